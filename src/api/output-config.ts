@@ -20,6 +20,8 @@ export interface OutputConfig {
   readonly release: ReleaseMode;
   /** Other rules for what the guest says from these ports, unless `release` is `immediate`. */
   readonly ports: readonly { readonly port: number; readonly release: ReleaseMode }[];
+  /** What happens to output while no backup is in sync. Absent: `serve`. */
+  readonly whenUnprotected?: 'serve' | 'hold' | undefined;
   /** Bytes of a connection's output that go into one hash. */
   readonly queueBytes: number;
   /** Hashes of a connection between two checks. */

@@ -21,6 +21,8 @@ export const adminMethods = [
   'divergence',
   'member',
   'boot',
+  'power',
+  'reserve',
   'keep-disks',
   'check-disks',
   'disks-equal',

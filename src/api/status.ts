@@ -1,4 +1,5 @@
 /** What a replica tells about itself: the answer to `status` on the admin socket. */
+import type { DesiredState, HaltCause, Verdict } from '../guest/verdict.js';
 import type { DiskContent } from '../lib/disks.js';
 import type { Formats } from '../lib/formats.js';
 import type { ReleaseMode } from '../lib/release-mode.js';
@@ -371,6 +372,10 @@ export interface ReplicaStatus {
   readonly disks: DiskStatus | null;
   /** null: a guest is known, or this replica does not lead. */
   readonly bootWait: BootWaitStatus | null;
+  /** null: this replica is not the primary. Absent: it speaks protocol 10 or older. */
+  readonly protection?: Verdict<string> | null;
+  /** As this replica has it from the log. `lastHalt` is null until the VM first halts. Absent as `protection` is. */
+  readonly power?: { readonly desired: DesiredState; readonly lastHalt: HaltCause | null };
   readonly durability: 'disk' | 'memory';
   readonly fabric: string;
   readonly link: LinkStatus;

@@ -72,6 +72,8 @@ export interface QemuVmConfig {
   /** The VM has a device by which its kernel tells of a panic, and a watchdog that something inside may feed. */
   readonly panicDevice: boolean;
   readonly watchdog: boolean;
+  /** What follows when the guest powers itself off. Absent: `restart`. */
+  readonly onPoweroff?: 'stop' | 'restart' | undefined;
   readonly readyTimeoutMs: number;
   /** How long a primary waits for a quorum of ready guests before it serves with those that are. */
   readonly quorumReadyWaitMs: number;

@@ -256,6 +256,8 @@ export const bounds = {
   daemonStartMs: 30_000,
   /** From then until there is a primary, beside what the guest may take to boot. */
   primaryWaitMs: 60_000,
+  /** The default of `falcon down --timeout`. */
+  guestShutdownMs: 60_000,
   shutdownWaitMs: 6_000,
   terminateWaitMs: 3_000,
   killWaitMs: 3_000,

@@ -15,21 +15,22 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   output: ['lib', 'wire', 'ports'],
   transfer: ['lib', 'wire', 'ports'],
   guard: ['lib', 'wire', 'ports'],
-  engine: ['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard'],
-  adapters: ['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard'],
+  guest: ['lib', 'wire', 'ports'],
+  engine: ['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'guest'],
+  adapters: ['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'guest'],
   fleet: ['lib', 'wire', 'ports'],
-  api: ['lib', 'wire', 'guard', 'fleet'],
+  api: ['lib', 'wire', 'guard', 'guest', 'fleet'],
   hosts: ['lib', 'api', 'adapters', 'fleet'],
-  manager: ['lib', 'wire', 'fleet', 'api', 'hosts'],
-  cli: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'manager'],
+  manager: ['lib', 'wire', 'fleet', 'api', 'hosts', 'guest'],
+  cli: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'manager', 'guest'],
   daemon: [
     ...['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'engine', 'adapters', 'api'],
-    ...['fleet', 'manager'],
+    ...['fleet', 'manager', 'guest'],
   ],
 };
 
 /** Cores: no clock, no randomness, no input or output, no promises. */
-const pure = ['consensus', 'output', 'transfer', 'guard', 'fleet'];
+const pure = ['consensus', 'output', 'transfer', 'guard', 'guest', 'fleet'];
 const impure: readonly (readonly [pattern: RegExp, what: string])[] = [
   [/\bfrom '(node:(?!assert\b)[^']+|[a-z@][^'.]*)'/, 'imports what is not its own'],
   [/\bDate\b(?!\w)/, 'reads a clock'],
@@ -69,7 +70,7 @@ function layerOf(path: string): string | null {
 
 /** Types that the seams speak in; they are gone when the program runs. */
 const vocabulary = 'src/consensus/types.ts';
-const speaksIt = ['ports', 'output', 'transfer', 'guard', 'fleet', 'manager'];
+const speaksIt = ['ports', 'output', 'transfer', 'guard', 'guest', 'fleet', 'manager'];
 
 /** Why an import is not allowed; null if it is. */
 function objection({ from, specifier, typesOnly }: Import): string | null {

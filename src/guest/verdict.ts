@@ -1,0 +1,57 @@
+/**
+ * The protection verdict: whether the VM serves, and how many host failures it tolerates. The primary computes it
+ * (protection.ts) and publishes it in its status. Everything else reads it there.
+ */
+
+/** The power state that the cluster is to keep the VM in. */
+export const desiredStates = [
+  'running',
+  /** The guest powered itself off. This survives restarts of the replicas. */
+  'stopped',
+  /** `falcon down` is stopping the cluster. The VM boots when its replicas start again. */
+  'down',
+] as const;
+export type DesiredState = (typeof desiredStates)[number];
+
+/** Why the VM's last run ended. `cut`: the guest did not shut down in time. */
+export const haltCauses = ['reset', 'poweroff', 'cut'] as const;
+export type HaltCause = (typeof haltCauses)[number];
+
+export type MemberStanding =
+  /** Holds everything that clients were told, and can take over. */
+  | 'in-sync'
+  /** Runs a guest that needs a checkpoint first. Normal for a spare backup of a non-deterministic service. */
+  | 'out-of-sync'
+  /** Boots, or receives its initial sync. */
+  | 'syncing'
+  /** Its guest is frozen, unresponsive, or stalled on a disk error. */
+  | 'faulty'
+  | 'no-guest'
+  | 'witness'
+  | 'unreachable';
+
+export interface MemberVerdict<Name> {
+  readonly node: Name;
+  readonly standing: MemberStanding;
+  /** It follows the log, and could vote in an election now. */
+  readonly votes: boolean;
+  /**
+   * What stopping it now would cost. `quorum`: the others are no majority. `state`: no other member is in sync.
+   * `protection`: it is one of the last two in sync, and another guest could take its place after a checkpoint.
+   * null: it may stop.
+   */
+  readonly neededFor: 'quorum' | 'state' | 'protection' | null;
+}
+
+export interface Verdict<Name> {
+  /** Clients get responses. */
+  readonly serving: boolean;
+  /** Any so many hosts may die now without the loss of an acknowledged write or an open connection. */
+  readonly tolerated: number;
+  /** What `tolerated` is when all members are healthy. */
+  readonly designed: number;
+  /** Why the VM does not serve; null: it does. `held`: by `output.whenUnprotected: hold`. */
+  readonly outage: 'stopped' | 'booting' | 'waiting' | 'failover' | 'held' | null;
+  /** Every member in the order of the configuration, the primary included. */
+  readonly members: readonly MemberVerdict<Name>[];
+}
