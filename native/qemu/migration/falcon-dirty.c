@@ -33,6 +33,7 @@
 #include "qapi/qapi-commands-falcon.h"
 #include "qemu/bitops.h"
 #include "qemu/rcu.h"
+#include "system/cpu-throttle.h"
 #include "system/tcg.h"
 #include "falcon.h"
 #include "trace.h"
@@ -212,4 +213,15 @@ FalconDirtyPages *qmp_falcon_dirty_collect(const char *path, Error **errp)
     result->pages = pages;
     result->total = (words + disk_words) * BITS_PER_LONG;
     return result;
+}
+
+void qmp_falcon_throttle(uint8_t percent, Error **errp)
+{
+    if (percent > 99) {
+        error_setg(errp, "percent must be at most 99");
+    } else if (percent) {
+        cpu_throttle_set(percent);
+    } else {
+        cpu_throttle_stop();
+    }
 }

@@ -23,6 +23,7 @@
 #include "qemu/bitops.h"
 #include "qemu/notify.h"
 #include "system/runstate.h"
+#include "system/runstate-action.h"
 #include "falcon.h"
 
 #define PAGE_BYTES 4096
@@ -73,10 +74,15 @@ static bool start_disk(const char *name, Disk *disk, Error **errp)
     return true;
 }
 
-/* No node may be in use when QEMU ends. */
+/*
+ * No node may be in use when QEMU ends.  With -no-shutdown it outlives the
+ * guest, whose last writes are still to be collected.
+ */
 static void shutdown_notify(Notifier *notifier, void *data)
 {
-    falcon_disks_stop();
+    if (shutdown_action != SHUTDOWN_ACTION_PAUSE) {
+        falcon_disks_stop();
+    }
 }
 
 static Notifier shutdown_notifier = { .notify = shutdown_notify };
