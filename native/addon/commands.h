@@ -73,7 +73,8 @@ bool DispatchCommand(const std::string& name, const std::vector<Napi::Value>& ar
     const auto data = i < args.size() ? BytesOf(args[i]) : std::span<const std::byte>{};
     return std::string(reinterpret_cast<const char*>(data.data()), data.size());
   };
-  if (name == "transferRest") return deliver([a](DataPlane& p) { p.sessions().Rest(a); }), true;
+  if (name == "transferRest")
+    return deliver([a](DataPlane& p) { p.sessions().Of(a).Rest(a); }), true;
   if (name == "transferOpen") {
     TransferOptions o;
     o.session = a;
@@ -89,15 +90,22 @@ bool DispatchCommand(const std::string& name, const std::vector<Napi::Value>& ar
     o.grant = text(9);
     o.verify = number(10) != 0;
     o.beside_path = text(11);
-    for (size_t i = 12; i + 2 < args.size(); i += 3)
+    o.lane = number(12);
+    o.must_stage = number(13) != 0;
+    if (auto changes = bytes(14); !changes.empty()) o.disk_changes = std::move(changes);
+    for (size_t i = 15; i + 2 < args.size(); i += 3)
       o.disks.push_back({text(i), text(i + 1), number(i + 2)});
     return deliver([o](DataPlane& p) { p.sessions().Open(o); }), true;
   }
   if (name == "transferAttach") {
     return deliver([a, inbox = text(1), ram = text(2)](DataPlane& p) {
-             p.sessions().Attach(a, inbox, ram);
+             p.sessions().Of(a).Attach(a, inbox, ram);
            }),
            true;
+  }
+  if (name == "transferLimitDisks") {
+    deliver([a, changes = bytes(1)](DataPlane& p) { p.sessions().Of(a).LimitDisks(a, changes); });
+    return true;
   }
   if (name == "transferCollected")
     return deliver([a, file = text(1)](DataPlane& p) { p.sessions().Collected(a, file); }), true;
@@ -106,22 +114,29 @@ bool DispatchCommand(const std::string& name, const std::vector<Napi::Value>& ar
     const auto pages = static_cast<RoundPages>(c);
     const bool final = number(3) != 0;
     const size_t from = number(4);
-    return deliver([=](DataPlane& p) { p.sessions().Round(a, round, pages, final, from); }), true;
+    return deliver([=](DataPlane& p) { p.sessions().Of(a).Round(a, round, pages, final, from); }),
+           true;
   }
-  if (name == "transferSync") return deliver([a](DataPlane& p) { p.sessions().Sync(a); }), true;
+  if (name == "transferSync")
+    return deliver([a](DataPlane& p) { p.sessions().Of(a).Sync(a); }), true;
   if (name == "transferSend")
-    return deliver([a, file = text(1)](DataPlane& p) { p.sessions().Send(a, file); }), true;
-  if (name == "transferLook") return deliver([a](DataPlane& p) { p.sessions().Look(a); }), true;
+    return deliver([a, file = text(1)](DataPlane& p) { p.sessions().Of(a).Send(a, file); }), true;
+  if (name == "transferLook")
+    return deliver([a](DataPlane& p) { p.sessions().Of(a).Look(a); }), true;
   if (name == "transferTake")
-    return deliver([a, file = text(1)](DataPlane& p) { p.sessions().Take(a, file); }), true;
-  if (name == "transferSettle") return deliver([a](DataPlane& p) { p.sessions().Settle(a); }), true;
+    return deliver([a, file = text(1)](DataPlane& p) { p.sessions().Of(a).Take(a, file); }), true;
+  if (name == "transferSettle")
+    return deliver([a](DataPlane& p) { p.sessions().Of(a).Settle(a); }), true;
   if (name == "transferRelease")
-    return deliver([a](DataPlane& p) { p.sessions().Release(a); }), true;
-  if (name == "transferRings") return deliver([a](DataPlane& p) { p.sessions().Rings(a); }), true;
-  if (name == "transferApply") return deliver([a](DataPlane& p) { p.sessions().Apply(a); }), true;
+    return deliver([a](DataPlane& p) { p.sessions().Of(a).Release(a); }), true;
+  if (name == "transferRings")
+    return deliver([a](DataPlane& p) { p.sessions().Of(a).Rings(a); }), true;
+  if (name == "transferApply")
+    return deliver([a](DataPlane& p) { p.sessions().Of(a).Apply(a); }), true;
   if (name == "transferInstall")
-    return deliver([a](DataPlane& p) { p.sessions().Install(a); }), true;
-  if (name == "transferClose") return deliver([a](DataPlane& p) { p.sessions().Close(a); }), true;
+    return deliver([a](DataPlane& p) { p.sessions().Of(a).Install(a); }), true;
+  if (name == "transferClose")
+    return deliver([a](DataPlane& p) { p.sessions().Of(a).Close(a); }), true;
   if (name == "transferForget") return deliver([a](DataPlane& p) { p.sessions().Forget(a); }), true;
   return false;
 }

@@ -314,6 +314,8 @@ Napi::Object EventObject(Napi::Env env, const PlaneEvent& event) {
       o.Set("bytes", Bytes(env, event.bytes));
       break;
     case PlaneEvent::Kind::kTransferRound:
+      o.Set("pending", static_cast<double>(event.pending_pages));
+      [[fallthrough]];
     case PlaneEvent::Kind::kTransferDiffering:
     case PlaneEvent::Kind::kTransferProgress:
     case PlaneEvent::Kind::kTransferHeld:

@@ -94,6 +94,14 @@ Status ParseGrant(std::string_view text, const Grant& expected, Grant* grant) {
   return Ok();
 }
 
+RegionId GrantedRegion(std::string_view text) {
+  constexpr std::string_view kField = " region ";
+  const size_t at = text.find(kField);
+  if (at == std::string_view::npos || at + kField.size() >= text.size()) return 0;
+  const auto region = static_cast<RegionId>(text[at + kField.size()] - '0');
+  return region < kMaxRegions ? region : 0;
+}
+
 Status CheckExposable(RegionId region, const ExposedMemory& memory, bool in_use) {
   const std::string number = "region " + std::to_string(region);
   if (region >= kMaxRegions || in_use)

@@ -39,4 +39,7 @@ Status ParseGrant(std::string_view text, const Grant& expected, Grant* grant);
 // What every fabric asks of Expose's arguments. Errors: FABRIC_REGION.
 Status CheckExposable(RegionId region, const ExposedMemory& memory, bool in_use);
 
+// The region that a grant names, before anything else of it is checked; 0: none.
+[[nodiscard]] RegionId GrantedRegion(std::string_view text);
+
 }  // namespace falcon

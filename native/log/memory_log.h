@@ -56,9 +56,11 @@ class MemoryLog {
   [[nodiscard]] View ViewOf(Op op) const;
   [[nodiscard]] size_t used_bytes() const { return static_cast<size_t>(tail_ - head_); }
   // The entries from `op` on, which is there, take half of the room.
-  [[nodiscard]] bool IsHalfFull(Op op) const {
-    return Holds(op) &&
-           (last_op_ - op >= index_.size() / 2 || tail_ - PlaceOf(op).position >= capacity_ / 2);
+  [[nodiscard]] bool IsHalfFull(Op op) const { return Fills(op, 2); }
+  // The same for one part in so many.
+  [[nodiscard]] bool Fills(Op op, size_t parts) const {
+    return Holds(op) && (last_op_ - op >= index_.size() / parts ||
+                         tail_ - PlaceOf(op).position >= capacity_ / parts);
   }
   [[nodiscard]] size_t capacity_bytes() const { return capacity_; }
   // All of it, for a device that sends from where entries lie.

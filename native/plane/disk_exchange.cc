@@ -37,12 +37,18 @@ void DiskSource::Changed(const PageSet& guest, size_t first) {
   UniteDisks(&pending_, guest, first);
 }
 
+void DiskSource::Limit(const PageSet& disks) {
+  UniteDisks(&pending_, disks, 0);
+  limited_ = true;
+}
+
 void DiskSource::Begin(RoundPages which, const TransferBase* since, size_t first, bool still,
                        size_t from) {
   FALCON_CHECK(!running());
   compares_ = which == RoundPages::kDisks;
-  const bool all = compares_ || (which != RoundPages::kPending && since == nullptr);
-  if (which == RoundPages::kSinceBase && !all) UniteDisks(&pending_, since->changed, first);
+  const bool all = compares_ || (which != RoundPages::kPending && since == nullptr && !limited_);
+  if (which == RoundPages::kSinceBase && since != nullptr)
+    UniteDisks(&pending_, since->changed, first);
   if (compares_) {
     differing_ = pages_ = NoPages(places_);
     adds_ = DiskAdds::kUsed;

@@ -76,6 +76,8 @@ class DiskSource {
   // Changed since the last collection: pending for the next sweep. `guest` has the pages of disks
   // from `first` on.
   void Changed(const PageSet& guest, size_t first);
+  // Only these pages, and what the target adds, may differ: no sweep needs all that is used.
+  void Limit(const PageSet& disks);
   // A sweep over what is pending, and for a first round over what has changed `since`, or, null,
   // all that the images use.
   // `from`: with kDisks, the window to begin with, counted over all disks.
@@ -117,6 +119,7 @@ class DiskSource {
   uint32_t question_ = 0;  // the last that was asked; its answer has the same number
   DiskAdds adds_ = DiskAdds::kChanged;
   bool still_ = false;
+  bool limited_ = false;
   bool compares_ = false;           // and moves nothing
   std::vector<PageSet> differing_;  // none: nothing was compared
   std::vector<PageSet> pending_;    // for the next sweep

@@ -40,7 +40,12 @@ Status DiskTarget::Open() {
   if (Status s = OpenImages(places_, &images_); !s.ok()) return s;
   for (size_t disk = 0; disk < disks_.size(); ++disk) {
     if (Status s = disks_[disk].Open(&images_[disk], places_[disk].beside); !s.ok()) return s;
-    if (anew_) images_[disk].Forget(0, images_[disk].pages());
+    if (anew_) {
+      // Pages that compare equal are not written, and may be in the page cache only. If this fails
+      // they are dropped, and differ.
+      (void)images_[disk].Force();
+      images_[disk].Forget(0, images_[disk].pages());
+    }
     if (since_) continue;
     if (Status s = images_[disk].UsedPages(&changed_[disk]); !s.ok()) return s;
   }

@@ -117,7 +117,7 @@ int GuestPort::PollIngress(Nanoseconds now) {
   }
   for (; frames < kFramesPerRound; ++frames) {
     if (leading && guest_ != GuestMode::kNone &&
-        (input_held_ || pace_.InputWaits() || !replication_->CanPropose())) {
+        (input_held_ || backup_full_ || pace_.InputWaits() || !replication_->CanPropose())) {
       ingress_blocked_ = true;
       break;
     }
@@ -165,6 +165,12 @@ void GuestPort::LookAtPace(Nanoseconds now) {
     pace_.Look(member, own ? delivered_op_ : replication_->DeliveredBy(member, now), own, now);
   }
   pace_.Judge();
+  // A paused backup loses its guest when half of its log waits for it. Load must not cost that.
+  backup_full_ = std::ranges::any_of(relied_, [&](const Relied& one) {
+    const std::optional<Op> delivered = replication_->DeliveredBy(one.peer, now);
+    return delivered.has_value() && watcher_->RunsWith(one.peer) &&
+           replication_->log().Fills(*delivered + 1, 4);
+  });
 }
 
 // Frames that reach the VM's host from elsewhere: to its address, or asking for it.

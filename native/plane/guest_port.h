@@ -30,6 +30,8 @@ class SyncWatcher {
   virtual ~SyncWatcher() = default;
   // True: nothing behind it is delivered until GuestPort::GoOn.
   virtual bool StandsBehind(Op op, std::span<const std::byte> payload) = 0;
+  // A session with this peer runs, so its guest may be paused.
+  [[nodiscard]] virtual bool RunsWith(PeerId peer) const = 0;
 };
 
 class GuestPort final : private FlowSink {
@@ -208,6 +210,7 @@ class GuestPort final : private FlowSink {
   bool deliver_blocked_ = false;
   bool awaits_guest_ = false;  // to say something, or to take something
   Nanoseconds next_look_ahead_ = 0;
+  bool backup_full_ = false;      // more input would outrun a backup that output relies on
   bool ingress_blocked_ = false;  // for want of room, or on purpose
   bool ingress_held_ = false;     // and there is something to be taken
   Nanoseconds next_held_heard_ = 0;

@@ -119,6 +119,7 @@ struct PlaneEvent {
   Op commit_op = 0;
   std::vector<ViewTableRow> table;
   std::array<uint64_t, kTransferNumbers> numbers{};
+  size_t pending_pages = 0;  // kTransferRound: what other sessions have collected meanwhile
 };
 
 struct PlaneSnapshot {

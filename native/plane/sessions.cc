@@ -1,370 +1,89 @@
 #include "plane/sessions.h"
 
 #include <algorithm>
-#include <cstring>
 #include <utility>
 
 #include "os/check.h"
 
 namespace falcon {
-namespace {
 
-void Append(std::vector<std::byte>* to, std::span<const std::byte> bytes) {
-  to->insert(to->end(), bytes.begin(), bytes.end());
-}
-
-std::string Coded(const Status& status) {
-  return std::string(status.code()) + " " + status.detail();
-}
-
-}  // namespace
-
-PlaneEvent& Sessions::Emit(PlaneEvent::Kind kind, SessionId session) {
-  PlaneEvent& event = events_->Emit(kind);
-  event.op = session;
-  return event;
-}
-
-void Sessions::Failed(SessionId session, const std::string& why) {
-  Emit(PlaneEvent::Kind::kTransferFailed, session).bytes = PlaneEvents::BytesOf(why);
-}
-
-void Sessions::Rest(SessionId session) {
-  rested_ = session;
-  port_->Rest();
-}
-
-void Sessions::EndRest(SessionId session) {
-  if (rested_ != session) return;
-  rested_ = 0;
-  port_->GoOn();
-}
-
-// A guest that is kept misses what the log has no room to keep for it.
-void Sessions::LookAtWhatRests() {
-  if (!port_->resting() || !replication_->IsFullBehind(port_->delivered_op())) return;
-  port_->Outrun();
-  Emit(PlaneEvent::Kind::kTransferOutrun, rested_);
+Sessions::Sessions(const PlaneOptions& options, Clock* clock, Fabric* fabric,
+                   Replication* replication, GuestPort* port, PlaneEvents* events) {
+  for (auto& lane : lanes_)
+    lane =
+        std::make_unique<SessionLane>(options, clock, fabric, replication, port, events, &bases_);
 }
 
 void Sessions::Open(TransferOptions options) {
-  if (transfer_ != nullptr) Close(transfer_->options().session);
-  if (rested_ == options.session) port_->Rest();
-  options.digest_threads = digest_threads_;
-  LetLeave();
-  if (leaving_ != nullptr) {
-    waiting_ = std::move(options);
-    return;
-  }
-  Begin(std::move(options));
-}
-
-void Sessions::Begin(TransferOptions options) {
+  FALCON_CHECK(options.lane < kLanes && (options.source || options.lane == 0));
+  // A target's regions have the numbers of a source's inboxes.
+  for (size_t lane = 1; lane < kLanes && !options.source; ++lane) lanes_[lane]->CloseAny();
   guest_pages_ = options.pages();
-  // The session before, if it still has them, is put away before this one is prepared.
-  if (parts_ == nullptr) parts_ = std::make_shared<StandingParts>();
-  options.parts = parts_;
-  if (options.verify) {
-    auto verify = MakeVerifySession(std::move(options), fabric_, aside_.get());
-    verify_ = verify.get();
-    transfer_ = std::move(verify);
-  } else if (options.source) {
-    auto source = MakeTransferSource(std::move(options), fabric_, aside_.get());
-    source_ = source.get();
-    transfer_ = std::move(source);
-  } else {
-    const TransferBase* base = options.based ? bases_.Since(options.peer) : nullptr;
-    auto target = MakeTransferTarget(std::move(options), fabric_, aside_.get(), base);
-    target_ = target.get();
-    transfer_ = std::move(target);
+  SessionLane& lane = *lanes_[options.lane];
+  lane.Open(std::move(options));
+}
+
+SessionLane& Sessions::Of(SessionId session) {
+  for (auto& lane : lanes_) {
+    if (lane->Has(session)) return *lane;
   }
-  // It is destroyed aside, too, so it is there for as long as this takes.
-  prepared_ = aside_->Do([this, made = transfer_.get()] { prepare_status_ = made->Prepare(); });
-  opening_ = true;
-}
-
-// What was prepared aside is opened to the peer.
-void Sessions::OpenPrepared() {
-  opening_ = false;
-  const SessionId session = transfer_->options().session;
-  std::string inbox, ram;
-  Status status = prepare_status_;
-  if (status.ok()) status = transfer_->Open(&inbox, &ram);
-  if (!status.ok()) return Failed(session, Coded(status));
-  const bool beside = target_ != nullptr && target_->beside() && port_->resting();
-  if (!beside) EndRest(session);
-  PlaneEvent& event = Emit(PlaneEvent::Kind::kTransferOpened, session);
-  event.numbers[0] = beside ? 1 : 0;
-  event.bytes = {static_cast<std::byte>(inbox.size() & 0xFF),
-                 static_cast<std::byte>(inbox.size() >> 8)};
-  Append(&event.bytes, PlaneEvents::BytesOf(inbox));
-  Append(&event.bytes, PlaneEvents::BytesOf(ram));
-}
-
-void Sessions::Attach(SessionId session, std::string_view inbox, std::string_view ram) {
-  if (!InSession(session) || source_ == nullptr) return;
-  if (Status s = source_->Attach(inbox, ram); !s.ok()) Failed(session, Coded(s));
+  return *lanes_[0];
 }
 
 void Sessions::Collected(SessionId session, const std::string& path) {
+  if (guest_pages_ == 0) return;
   PageSet changed(guest_pages_);
-  if (Status s = changed.LoadFile(path); guest_pages_ > 0 && !s.ok()) {
-    // What has changed is not known any more.
+  if (const Status status = changed.LoadFile(path); !status.ok()) {
     bases_.ForgetAll();
-    return Failed(session, Coded(s));
+    Of(session).Failed(session, status);
+    for (auto& lane : lanes_) lane->MissedChanges(status);
+    return;
   }
   bases_.Changed(changed);
-  if (InSession(session) && source_ != nullptr) source_->Changed(changed);
-  if (InSession(session) && verify_ != nullptr) verify_->Changed(changed);
-}
-
-void Sessions::Round(SessionId session, uint32_t round, RoundPages pages, bool final, size_t from) {
-  if (InSession(session) && source_ != nullptr) source_->Round(round, pages, final, &bases_, from);
-}
-
-void Sessions::Sync(SessionId session) {
-  if (!InSession(session) || !transfer_->options().source) return;
-  const VmSyncPayload payload{session, self_, transfer_->options().peer, {}};
-  if (!replication_->leading() ||
-      !replication_->AppendOwn(EntryKind::kVmSync, std::as_bytes(std::span(&payload, 1))))
-    Failed(session, "LEADERSHIP_LOST the vm-sync was not proposed");
-}
-
-// If the vm-sync is of the session that runs here, nothing behind it is delivered.
-bool Sessions::StandsBehind(Op op, std::span<const std::byte> payload) {
-  VmSyncPayload sync{};
-  if (payload.size() != sizeof sync) return false;
-  std::memcpy(&sync, payload.data(), sizeof sync);
-  if (!InSession(sync.session)) return false;
-  Emit(PlaneEvent::Kind::kTransferHeld, sync.session).numbers[0] = op;
-  return true;
-}
-
-void Sessions::Send(SessionId session, const std::string& path) {
-  if (!InSession(session) || source_ == nullptr || port_->held_op() == 0) return;
-  std::vector<std::byte> state;
-  port_->CaptureState(&state, clock_->Now());
-  if (Status s = source_->Send(port_->held_op(), port_->boot_op(), path, state); !s.ok())
-    Failed(session, Coded(s));
-}
-
-// A verification begins with a look at a guest that runs.
-void Sessions::Look(SessionId session) {
-  if (!InSession(session) || verify_ == nullptr) return;
-  verify_->Look();
-}
-
-// A verification: the guest stands still, and the state of its devices is in the file.
-void Sessions::Take(SessionId session, const std::string& path) {
-  if (!InSession(session) || verify_ == nullptr || port_->held_op() == 0) return;
-  if (Status s = verify_->Take(port_->held_op(), path, port_->CaptureFacts(clock_->Now())); !s.ok())
-    Failed(session, Coded(s));
-}
-
-void Sessions::Settle(SessionId session) { Emit(PlaneEvent::Kind::kTransferSettled, session); }
-
-void Sessions::Release(SessionId session) {
-  if (!InSession(session)) return;
-  if (verify_ != nullptr) verify_->GoesOn(clock_->Now() - port_->held_since());
-  port_->GoOn();
-}
-
-void Sessions::Rings(SessionId session) {
-  if (InSession(session)) port_->RestartRings();
-}
-
-void Sessions::Apply(SessionId session) {
-  if (!InSession(session) || target_ == nullptr) return;
-  EndRest(session);
-  applying_ = true;
-}
-
-// Delivery has to come to the vm-sync first: its entries are those of a guest that is gone.
-void Sessions::GoOnApplying() {
-  if (!applying_ || port_->held_op() != target_->op()) return;
-  bool done = false;
-  const Status status = target_->Apply(&done);
-  applying_ = status.ok() && !done;
-  if (!status.ok()) return Failed(target_->options().session, Coded(status));
-  if (!done) return;
-  Emit(PlaneEvent::Kind::kTransferApplied, target_->options().session);
-}
-
-void Sessions::Install(SessionId session) {
-  if (!InSession(session) || target_ == nullptr) return;
-  if (port_->held_op() == 0 || port_->held_op() != target_->op())
-    return Failed(session, "SYNC_PEER the state is not of this vm-sync");
-  const Status status =
-      port_->InstallState(target_->plane_state(), target_->boot_op(), clock_->Now());
-  if (!status.ok()) return Failed(session, Coded(status));
-  // The guest is a copy of the source's, and of nobody else's, since now.
-  bases_.ForgetAll();
-  bases_.Begin(transfer_->options().peer, guest_pages_, target_->resident());
-  Emit(PlaneEvent::Kind::kTransferInstalled, session);
-}
-
-void Sessions::Close(SessionId session) {
-  EndRest(session);
-  if (waiting_.has_value() && waiting_->session == session) waiting_.reset();
-  if (transfer_ == nullptr || transfer_->options().session != session) return;
-  const PeerId peer = transfer_->options().peer;
-  transfer_->End();
-  leaving_ = std::move(transfer_);
-  leaving_generation_ = replication_->peer(peer).generation;
-  leaving_ticket_ = fabric_->Posted(peer);
-  closed_at_ = clock_->Now();
-  LetLeave();
-  source_ = nullptr;
-  target_ = nullptr;
-  verify_ = nullptr;
-  port_->GoOn();
-  arrived_ = false;
-  applying_ = false;
-  opening_ = false;
-}
-
-// The buffers of a session that is over, until nothing is sent from them any more.
-void Sessions::LetLeave() {
-  if (leaving_ == nullptr) return;
-  const PeerLink& peer = replication_->peer(leaving_->options().peer);
-  if (peer.up && peer.generation == leaving_generation_ &&
-      !replication_->HasLeft(peer.id, leaving_ticket_))
-    return;
-  aside_->Destroy(std::move(leaving_));
-}
-
-void Sessions::End() {
-  waiting_.reset();
-  for (std::unique_ptr<TransferSession>* session : {&transfer_, &leaving_}) {
-    if (*session == nullptr) continue;
-    // Nothing is sent from its buffers any more.
-    fabric_->Disconnect((*session)->options().peer);
-    (*session)->End();
-    aside_->Destroy(std::move(*session));
-  }
-  source_ = nullptr;
-  target_ = nullptr;
-  verify_ = nullptr;
-  opening_ = false;
-  DropParts();
-  aside_.reset();
+  for (auto& lane : lanes_) lane->Changed(changed);
 }
 
 void Sessions::Forget(size_t peer) {
-  if (peer < kMaxMembers) {
-    bases_.Forget(static_cast<PeerId>(peer));
-  } else {
-    bases_.ForgetAll();
-    // The guest may be another.
-    DropParts();
+  if (peer < kMaxMembers) return bases_.Forget(static_cast<PeerId>(peer));
+  bases_.ForgetAll();
+  // The guest may be another, or of another size.
+  guest_pages_ = 0;
+  for (auto& lane : lanes_) {
+    lane->MissedChanges({"PAGE_SET", "the dirty log was restarted"});
+    lane->DropParts();
   }
 }
 
-// To unmap memory takes as long as it is large.
-void Sessions::DropParts() {
-  if (parts_ != nullptr) aside_->Do([parts = std::exchange(parts_, nullptr)] {});
-}
-
-// While both guests run: steps that take some time together, and when the next are due.
-int Sessions::PatientSteps() {
-  const Nanoseconds began = clock_->Now();
-  Nanoseconds ended = began;
-  int done = 0;
-  for (bool more = true; more;) {
-    const int step = transfer_->Poll(ended, &transfer_news_);
-    done += step;
-    const Nanoseconds now = clock_->Now();
-    // A simulated clock stands still.
-    more = step > 0 && now > ended && now - began < kStepLeast && transfer_->patient();
-    ended = now;
-  }
-  transfer_rests_ = done > 0;
-  const Nanoseconds rest = std::min(kRests * (ended - began), kRestMost);
-  transfer_due_ = ended + (transfer_rests_ ? rest : kPatientLook);
-  return done;
+void Sessions::End() {
+  for (auto& lane : lanes_) lane->End();
 }
 
 int Sessions::Poll(Nanoseconds now) {
-  LookAtWhatRests();
-  if (waiting_.has_value()) {
-    LetLeave();
-    if (leaving_ == nullptr) Begin(*std::exchange(waiting_, std::nullopt));
-  }
-  if (transfer_ == nullptr) {
-    if (leaving_ == nullptr && now - closed_at_ > kStanding) DropParts();
-    return 0;
-  }
-  if (opening_) {
-    if (!prepared_.done()) return 0;
-    OpenPrepared();
-    return 1;
-  }
-  TellArrival();
-  GoOnApplying();
-  // This thread may be a realtime one, and a guest's the ordinary one beside it that gets what is
-  // left.
-  const bool patient = transfer_->patient();
-  if (patient && transfer_rests_ && now < transfer_due_) return 0;
-  transfer_news_.clear();
-  const SessionId session = transfer_->options().session;
-  const PeerId peer = transfer_->options().peer;
-  const int done = patient ? PatientSteps() : transfer_->Poll(now, &transfer_news_);
-  if (done > 0) fabric_->Ring(peer);
-  for (const TransferNews& news : transfer_news_) {
-    switch (news.kind) {
-      case TransferNews::Kind::kRound:
-        Emit(PlaneEvent::Kind::kTransferRound, session).numbers = news.numbers;
-        break;
-      case TransferNews::Kind::kDiffering:
-        Emit(PlaneEvent::Kind::kTransferDiffering, session).numbers = news.numbers;
-        break;
-      case TransferNews::Kind::kSent:
-        Emit(PlaneEvent::Kind::kTransferSent, session).numbers = {news.numbers[0],
-                                                                  port_->covered_output()};
-        break;
-      case TransferNews::Kind::kProgress:
-        Emit(PlaneEvent::Kind::kTransferProgress, session).numbers = news.numbers;
-        break;
-      case TransferNews::Kind::kArrived:
-        arrived_ = true;
-        break;
-      case TransferNews::Kind::kTaken:
-        Emit(PlaneEvent::Kind::kTransferTaken, session);
-        break;
-      case TransferNews::Kind::kVerified: {
-        const auto report = verify_->report();
-        Emit(PlaneEvent::Kind::kTransferVerified, session)
-            .bytes.assign(report.begin(), report.end());
-        break;
-      }
-      case TransferNews::Kind::kFailed:
-        Failed(session, news.why);
-        break;
-    }
-  }
-  TellArrival();
+  int done = 0;
+  for (auto& lane : lanes_) done += lane->Poll(now);
   return done;
 }
 
-// The state may be here before the log is.
-void Sessions::TellArrival() {
-  if (!arrived_ || target_ == nullptr) return;
-  const bool known = port_->resting() ? replication_->commit_op() >= target_->op()
-                                      : port_->held_op() == target_->op();
-  if (!known) return;
-  arrived_ = false;
-  Emit(PlaneEvent::Kind::kTransferArrived, target_->options().session).numbers = {
-      target_->op(), target_->boot_op()};
+void Sessions::LetLeave() {
+  for (auto& lane : lanes_) lane->LetLeave();
+}
+
+bool Sessions::active() const {
+  return std::ranges::any_of(lanes_, [](const auto& lane) { return lane->active(); });
 }
 
 Nanoseconds Sessions::NextDeadline(Nanoseconds now) const {
-  if (opening_) return now + kPatientLook;
-  if (waiting_.has_value()) return now + kUrgentLook;
-  if (applying_) return now + kUrgentLook;
-  if (transfer_ == nullptr || !transfer_->busy()) return now + kSecond;
-  // What is due was looked at just before this; a plane that has failed does not look.
-  const Nanoseconds look = transfer_due_ > now ? transfer_due_ : now + kPatientLook;
-  return transfer_->patient() ? look : now + kUrgentLook;
+  Nanoseconds next = now + kSecond;
+  for (const auto& lane : lanes_) next = std::min(next, lane->NextDeadline(now));
+  return next;
+}
+
+bool Sessions::StandsBehind(Op op, std::span<const std::byte> payload) {
+  return std::ranges::any_of(lanes_, [&](auto& lane) { return lane->StandsBehind(op, payload); });
+}
+
+bool Sessions::RunsWith(PeerId peer) const {
+  return std::ranges::any_of(lanes_, [peer](const auto& lane) { return lane->RunsWith(peer); });
 }
 
 }  // namespace falcon

@@ -1,25 +1,16 @@
-// Sessions of state transfer and verification at the data plane: one at a time (transfer.h,
-// verify.h).
+// The sessions of state transfer and verification that run on this replica.
 //
-// Commands name the session that they are for; one that is over takes none. What fails comes back
-// as kTransferFailed.
+// A source runs up to kLanes at once, each with another peer, so that a checkpoint need not wait
+// for an initial sync. A target runs one. Sessions share the guest's dirty log; the engine lets
+// only one of them pause the guest at a time.
 #pragma once
 
+#include <array>
 #include <memory>
-#include <optional>
 #include <span>
 #include <string>
-#include <string_view>
-#include <vector>
 
-#include "fabric/fabric.h"
-#include "os/aside.h"
-#include "os/clock.h"
-#include "plane/guest_port.h"
-#include "plane/plane_events.h"
-#include "plane/replication.h"
-#include "plane/transfer.h"
-#include "plane/verify.h"
+#include "plane/session_lane.h"
 
 namespace falcon {
 
@@ -27,112 +18,30 @@ class Sessions final : public SyncWatcher {
  public:
   // All arguments outlive the sessions.
   Sessions(const PlaneOptions& options, Clock* clock, Fabric* fabric, Replication* replication,
-           GuestPort* port, PlaneEvents* events)
-      : self_(options.self),
-        digest_threads_(options.digest_threads),
-        clock_(clock),
-        fabric_(fabric),
-        replication_(replication),
-        port_(port),
-        events_(events),
-        aside_(std::make_unique<Aside>(options.digest_threads != 0)) {}
-  ~Sessions() override { End(); }
+           GuestPort* port, PlaneEvents* events);
 
-  // The guest here is about to stand still for this session, and may go on as what it is.
-  void Rest(SessionId session);
+  // Ends the session that had the lane. A target's session ends all others too.
   void Open(TransferOptions options);
-  void Attach(SessionId session, std::string_view inbox, std::string_view ram);
+  // The lane that runs the session; the first lane if none does.
+  [[nodiscard]] SessionLane& Of(SessionId session);
+  // The file holds the pages that were written since the last collection, by any session.
   void Collected(SessionId session, const std::string& path);
-  void Round(SessionId session, uint32_t round, RoundPages pages, bool final, size_t from = 0);
-  void Sync(SessionId session);
-  void Send(SessionId session, const std::string& path);
-  void Look(SessionId session);
-  void Take(SessionId session, const std::string& path);
-  void Release(SessionId session);
-  // Answered by kTransferSettled, whether or not there is such a session.
-  void Settle(SessionId session);
-  void Rings(SessionId session);
-  // Target: the guest that was here is none any more, and what has arrived takes its place.
-  void Apply(SessionId session);
-  void Install(SessionId session);
-  void Close(SessionId session);
-  // kMaxMembers or more: all.
+  // Forgets the common point with a peer; kMaxMembers or more: with all.
   void Forget(size_t peer);
-  // The last that is asked of it: no session is there any more, nor what it held of the fabric,
-  // which may then go. Waits for what is done aside. Idempotent.
+  // As SessionLane's, for all lanes.
   void End();
-
   int Poll(Nanoseconds now);
-  // The buffers of a session that is over, until nothing is sent from them any more.
   void LetLeave();
-  // A session always has something to do.
-  [[nodiscard]] bool active() const { return transfer_ != nullptr || waiting_.has_value(); }
+  [[nodiscard]] bool active() const;
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
 
   bool StandsBehind(Op op, std::span<const std::byte> payload) override;
+  [[nodiscard]] bool RunsWith(PeerId peer) const override;
 
  private:
-  // How often a session is looked at that waits for what rings no doorbell (digests, work aside):
-  // while a guest stands still, and while it runs, since each look interrupts it.
-  static constexpr Nanoseconds kUrgentLook = 100 * kMicrosecond;
-  static constexpr Nanoseconds kPatientLook = 500 * kMicrosecond;
-  // So long after a session the next finds what it has left. The guest's memory is mapped, and
-  // with verbs locked, for as long.
-  static constexpr Nanoseconds kStanding = 10 * kSecond;
-  // How many times as long as a step took a patient session rests: a quarter of the time is its
-  // own. A step that was kept from running seems long: no rest is, since a guest may stand still by
-  // then.
-  static constexpr int kRests = 3;
-  static constexpr Nanoseconds kRestMost = kMillisecond;
-  // A wake-up takes 30 to 50 us: steps are joined until they are worth one.
-  static constexpr Nanoseconds kStepLeast = 100 * kMicrosecond;
-
-  void Begin(TransferOptions options);
-  void DropParts();
-  int PatientSteps();
-  void TellArrival();
-  void GoOnApplying();
-  void LookAtWhatRests();
-  void EndRest(SessionId session);
-  void OpenPrepared();
-  PlaneEvent& Emit(PlaneEvent::Kind kind, SessionId session);
-  void Failed(SessionId session, const std::string& why);
-  [[nodiscard]] bool InSession(SessionId session) const {
-    return transfer_ != nullptr && !opening_ && transfer_->options().session == session;
-  }
-
-  PeerId self_;
-  int digest_threads_;
-  // What the last session has left for the next, for a while.
-  std::shared_ptr<StandingParts> parts_;
-  Nanoseconds closed_at_ = 0;
-  Clock* clock_;
-  Fabric* fabric_;
-  Replication* replication_;
-  GuestPort* port_;
-  PlaneEvents* events_;
-
-  std::unique_ptr<TransferSession> transfer_;
-  TransferSource* source_ = nullptr;  // transfer_, as what it is
-  TransferTarget* target_ = nullptr;
-  VerifySession* verify_ = nullptr;
-  std::unique_ptr<TransferSession> leaving_;
-  std::optional<TransferOptions> waiting_;  // a session that begins when that one has left
-  uint64_t leaving_generation_ = 0;
-  uint64_t leaving_ticket_ = 0;
-  TransferBases bases_;
-  size_t guest_pages_ = 0;  // of the session that was opened last
-  bool arrived_ = false;    // target: the whole state, which may be ahead of the log
-  std::vector<TransferNews> transfer_news_;
-  // A patient session is looked at then; before, when something wakes this thread, unless it rests.
-  Nanoseconds transfer_due_ = 0;
-  bool transfer_rests_ = false;
-  bool opening_ = false;  // transfer_: is being prepared
-  bool applying_ = false;
-  SessionId rested_ = 0;  // whose guest rests, or did; 0: nobody's
-  AsideTicket prepared_;
-  Status prepare_status_;
-  std::unique_ptr<Aside> aside_;
+  TransferBases bases_;     // before the lanes, which use it
+  size_t guest_pages_ = 0;  // 0: no session was opened for this guest
+  std::array<std::unique_ptr<SessionLane>, kLanes> lanes_;
 };
 
 }  // namespace falcon

@@ -13,7 +13,7 @@ constexpr size_t kPagesKept = 4096;
 
 }  // namespace
 
-bool Beside::Make(const std::string& path, size_t ram_bytes) {
+bool Beside::Make(const std::string& path, size_t ram_bytes, bool for_all) {
   if (memory_.IsFile(path, ram_bytes)) return true;
   Remove();
   unlink(path.c_str());
@@ -22,7 +22,8 @@ bool Beside::Make(const std::string& path, size_t ram_bytes) {
   exposed_ = {memory_.all(), path, nullptr};
   // The last page is written to even if no other is.
   const PageSet none(memory_.pages());
-  if (memory_.HasRoom().ok() && memory_.Reserve(none, [] { return true; }).ok()) return true;
+  const bool has_room = !for_all || memory_.HasRoom().ok();
+  if (has_room && memory_.Reserve(none, [] { return true; }).ok()) return true;
   Remove();
   return false;
 }

@@ -25,8 +25,8 @@ class Beside {
   Beside& operator=(const Beside&) = delete;
   ~Beside() { Remove(); }
 
-  // Unless it is there. False: there is no room for a copy of the guest.
-  bool Make(const std::string& path, size_t ram_bytes);
+  // Unless it is there. False: there is no room; with `for_all`, none for a copy of the guest.
+  bool Make(const std::string& path, size_t ram_bytes, bool for_all);
   // What of it takes long at the fabric. Errors: those of LockMemory.
   Status Lock(const Fabric& fabric);
   // Room for these pages. Errors: GUEST_MEMORY.

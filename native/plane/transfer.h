@@ -1,4 +1,4 @@
-// State transfer, as the data plane sees it: one session at a time in which a source brings a
+// State transfer, as the data plane sees it: a session in which a source brings a
 // target to a full copy of its guest (DESIGN section 9).
 //
 // The source says which pages to look at, the target digests them and says which others it has
@@ -17,6 +17,7 @@
 #include <atomic>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <vector>
@@ -34,6 +35,9 @@
 namespace falcon {
 
 using SessionId = uint64_t;
+
+// Sessions that a source runs at once. Each needs a region for its inbox; region 0 is the log's.
+inline constexpr size_t kLanes = kMaxRegions - 1;
 
 // What a vm-sync entry carries.
 struct VmSyncPayload {
@@ -55,6 +59,7 @@ struct TransferOptions {
   SessionId session = 0;
   PeerId peer = 0;
   bool source = false;
+  size_t lane = 0;      // source: below kLanes
   bool based = false;   // target: of the common point, not of everything
   bool verify = false;  // the guests are compared (verify.h)
   size_t ram_bytes = 0;
@@ -63,12 +68,21 @@ struct TransferOptions {
   std::string ram_path, inbox_path, state_path;
   // Target: what comes is kept here until all of it is there, if there is room; empty: nowhere.
   std::string beside_path;
+  // Target: stage what comes even without room for all of the memory, and fail if that runs out.
+  bool must_stage = false;
+  // Target that is not `based`: a bit for each MiB of the disks, in their order, set where they
+  // have changed since a generation that both sides share. None: all that is used may have.
+  std::optional<std::vector<std::byte>> disk_changes;
   std::string grant;                     // target: of the source's inbox
   std::shared_ptr<StandingParts> parts;  // of sessions before; null: there were none
   std::vector<DiskPlace> disks;
 
   // What a dirty log tells of: pages of memory, and those of the disks behind them, in their order.
   [[nodiscard]] size_t pages() const;
+  // The pages of the disks that such a bitmap names. What it does not cover counts as changed.
+  [[nodiscard]] PageSet DiskPages(std::span<const std::byte> changes) const;
+  // The region of the source's inbox.
+  [[nodiscard]] RegionId SourceInbox() const;
 };
 
 // kDisks: whatever either side's disks have is compared, nothing is moved, and what is pending
@@ -181,6 +195,8 @@ class TransferSource : public TransferSession {
   virtual Status Attach(std::string_view inbox, std::string_view ram) = 0;
   // Changed since the last collection, of memory and disks: pending for the next round.
   virtual void Changed(const PageSet& pages) = 0;
+  // The first round looks at these parts of the disks, not at all (TransferOptions::disk_changes).
+  virtual void LimitDisks(std::span<const std::byte> changes) = 0;
   // `bases` gives the pages since the common point, and with `final` begins a new one. `from`: with
   // kDisks, where to begin.
   virtual void Round(uint32_t round, RoundPages pages, bool final, TransferBases* bases,

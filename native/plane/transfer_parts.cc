@@ -7,6 +7,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "fabric/grant.h"
 #include "os/crc32c.h"
 #include "os/unique_fd.h"
 #include "plane/refinement.h"
@@ -40,6 +41,23 @@ size_t TransferOptions::pages() const {
   size_t pages = ram_bytes / kPageBytes;
   for (const DiskPlace& disk : disks) pages += disk.bytes / kPageBytes;
   return pages;
+}
+
+PageSet TransferOptions::DiskPages(std::span<const std::byte> changes) const {
+  constexpr size_t kExtentPages = (size_t{1} << 20) / kPageBytes;
+  PageSet set(pages() - ram_bytes / kPageBytes);
+  for (size_t extent = 0, first = 0; first < set.pages(); ++extent, first += kExtentPages) {
+    const size_t at = extent / 8;
+    if (at >= changes.size() || (std::to_integer<unsigned>(changes[at]) >> extent % 8 & 1) != 0)
+      set.SetRun({first, std::min(kExtentPages, set.pages() - first)});
+  }
+  return set;
+}
+
+RegionId TransferOptions::SourceInbox() const {
+  if (source) return static_cast<RegionId>(kInboxRegion + lane);
+  // Attach refuses a grant that is malformed, or of the log's region.
+  return std::max(GrantedRegion(grant), kInboxRegion);
 }
 
 void TransferBases::Begin(PeerId peer, size_t pages, PageSet resident) {

@@ -44,7 +44,7 @@ class Source final : public TransferSource {
   void Leave() override {
     fabric_->Detach(options_.peer, kInboxRegion);
     fabric_->Detach(options_.peer, kRamRegion);
-    fabric_->Conceal(kInboxRegion);
+    fabric_->Conceal(options_.SourceInbox());
   }
 
   Status MakeReady() override {
@@ -63,7 +63,7 @@ class Source final : public TransferSource {
   }
 
   Status Open(std::string* inbox, std::string* /*ram*/) override {
-    return fabric_->Expose(kInboxRegion, options_.peer, inbox_.exposed(), inbox);
+    return fabric_->Expose(options_.SourceInbox(), options_.peer, inbox_.exposed(), inbox);
   }
 
   Status Attach(std::string_view inbox, std::string_view ram) override {
@@ -76,6 +76,10 @@ class Source final : public TransferSource {
     pending_.UnitePart(pages, 0);
     resident_.UnitePart(pages, 0);
     if (disks_ != nullptr) disks_->Changed(pages, pages_);
+  }
+
+  void LimitDisks(std::span<const std::byte> changes) override {
+    if (disks_ != nullptr) disks_->Limit(options_.DiskPages(changes));
   }
 
   void Round(uint32_t round, RoundPages which, bool final, TransferBases* bases,

@@ -25,8 +25,10 @@ class Target final : public TransferTarget {
         looked_at_(pages_),
         resident_(pages_),
         hasher_(options_.key),
-        writer_(fabric, options_.peer, kInboxRegion),
+        writer_(fabric, options_.peer, options_.SourceInbox()),
         disks_(DiskTarget::Make(options_, aside, &writer_)) {
+    if (disks_ != nullptr && options_.disk_changes.has_value())
+      disks_->Since(options_.DiskPages(*options_.disk_changes), 0);
     if (base == nullptr) return;
     changed_ = std::make_unique<PageSet>(pages_);
     changed_->UnitePart(base->changed, 0);
@@ -46,7 +48,7 @@ class Target final : public TransferTarget {
   }
 
   void Leave() override {
-    fabric_->Detach(options_.peer, kInboxRegion);
+    fabric_->Detach(options_.peer, options_.SourceInbox());
     fabric_->Conceal(kRamRegion);
     fabric_->Conceal(kInboxRegion);
   }
@@ -62,7 +64,7 @@ class Target final : public TransferTarget {
     }
     // Without room for it the guest is written in place, as one that is worth nothing.
     const std::string& path = options_.beside_path;
-    kept_ = !path.empty() && beside_.Make(path, options_.ram_bytes);
+    kept_ = !path.empty() && beside_.Make(path, options_.ram_bytes, !options_.must_stage);
     if (Status s = StillWanted(); !s.ok()) return s;
     if (disks_ != nullptr) {
       if (Status s = disks_->Open(); !s.ok()) return s;
@@ -78,7 +80,8 @@ class Target final : public TransferTarget {
   }
 
   Status Open(std::string* inbox, std::string* ram) override {
-    if (Status s = fabric_->Attach(options_.peer, kInboxRegion, options_.grant); !s.ok()) return s;
+    if (Status s = fabric_->Attach(options_.peer, options_.SourceInbox(), options_.grant); !s.ok())
+      return s;
     if (Status s = fabric_->Expose(kInboxRegion, options_.peer, inbox_.exposed(), inbox); !s.ok())
       return s;
     if (pages_ > 0) {

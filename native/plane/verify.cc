@@ -107,7 +107,7 @@ class Session final : public VerifySession {
         looked_(page_count_),
         changed_(page_count_),
         stale_(page_count_),
-        writer_(fabric, options_.peer, kInboxRegion) {}
+        writer_(fabric, options_.peer, options_.SourceInbox()) {}
 
   ~Session() override {
     if (digester_ != nullptr) digester_->Cancel();
@@ -115,8 +115,8 @@ class Session final : public VerifySession {
   }
 
   void Leave() override {
-    fabric_->Detach(options_.peer, kInboxRegion);
-    fabric_->Conceal(kInboxRegion);
+    fabric_->Detach(options_.peer, options_.SourceInbox());
+    fabric_->Conceal(options_.SourceInbox());
   }
 
   Status MakeReady() override {
@@ -132,8 +132,8 @@ class Session final : public VerifySession {
 
   Status Open(std::string* inbox, std::string* /*ram*/) override {
     if (options_.source)
-      return fabric_->Expose(kInboxRegion, options_.peer, inbox_.exposed(), inbox);
-    return fabric_->Attach(options_.peer, kInboxRegion, options_.grant);
+      return fabric_->Expose(options_.SourceInbox(), options_.peer, inbox_.exposed(), inbox);
+    return fabric_->Attach(options_.peer, options_.SourceInbox(), options_.grant);
   }
 
   void Look() override {

@@ -68,8 +68,10 @@ bool OpenBoth(Pair& pair, const std::string& directory, TransferOptions* options
     pair.member[i].plane->sessions().Open(*options);
     if (!pair.Until(i, PlaneEvent::Kind::kTransferOpened)) return false;
   }
-  pair.member[0].plane->sessions().Attach(options->session, Opened(pair.member[1], 0),
-                                          Opened(pair.member[1], 1));
+  pair.member[0]
+      .plane->sessions()
+      .Of(options->session)
+      .Attach(options->session, Opened(pair.member[1], 0), Opened(pair.member[1], 1));
   return true;
 }
 
@@ -104,9 +106,9 @@ TEST(APlaneWhoseDeliveryStandsSleeps) {
   options.peer = 0;
   pair.member[1].plane->sessions().Open(options);
   REQUIRE(pair.Until(1, PlaneEvent::Kind::kTransferOpened));
-  for (auto& m : pair.member) m.plane->sessions().Look(5);
+  for (auto& m : pair.member) m.plane->sessions().Of(5).Look(5);
   pair.Settle();
-  pair.member[0].plane->sessions().Sync(5);
+  pair.member[0].plane->sessions().Of(5).Sync(5);
   pair.Settle();
   pair.clock.now += 5 * kSecond;
   for (auto& m : pair.member) m.plane->events().clear();
@@ -114,17 +116,17 @@ TEST(APlaneWhoseDeliveryStandsSleeps) {
   for (PeerId i : {0, 1}) {
     const Nanoseconds next = pair.member[i].plane->NextDeadline(pair.clock.now);
     CHECK(next >= pair.clock.now + 50 * kMicrosecond);
-    pair.member[i].plane->sessions().Take(5, state);
+    pair.member[i].plane->sessions().Of(5).Take(5, state);
   }
   pair.Settle();
   for (PeerId i : {0, 1}) {
     CHECK(pair.Count(i, PlaneEvent::Kind::kTransferTaken) == 1);
-    pair.member[i].plane->sessions().Release(5);
+    pair.member[i].plane->sessions().Of(5).Release(5);
   }
   CHECK(pair.Until(1, PlaneEvent::Kind::kTransferSent));
   CHECK(pair.Until(0, PlaneEvent::Kind::kTransferVerified));
   CHECK(pair.Count(0, PlaneEvent::Kind::kTransferFailed) == 0);
-  for (PeerId i : {0, 1}) pair.member[i].plane->sessions().Close(5);
+  for (PeerId i : {0, 1}) pair.member[i].plane->sessions().Of(5).Close(5);
   pair.Settle();
 }
 
@@ -217,18 +219,18 @@ TEST(ThePollingThreadNeitherLocksNorUnlocksMemory) {
     pair.Settle();
     CHECK(pair.member[1].plane->last_op() == before + 1);
     // What comes for a session that is not open yet is not its own.
-    source.sessions().Round(4, 1, RoundPages::kResident, false);
-    source.sessions().Attach(4, "", "");
-    source.sessions().Close(4);
+    source.sessions().Of(4).Round(4, 1, RoundPages::kResident, false);
+    source.sessions().Of(4).Attach(4, "", "");
+    source.sessions().Of(4).Close(4);
     pair.Settle();
     memory.Go();
 
     options.session = 5;
     REQUIRE(OpenBoth(pair, directory, &options));
     CHECK(pair.Count(0, PlaneEvent::Kind::kTransferOpened) == 1);
-    source.sessions().Round(5, 1, RoundPages::kResident, false);
+    source.sessions().Of(5).Round(5, 1, RoundPages::kResident, false);
     REQUIRE(pair.Until(0, PlaneEvent::Kind::kTransferRound));
-    for (PeerId i : {0, 1}) pair.member[i].plane->sessions().Close(5);
+    for (PeerId i : {0, 1}) pair.member[i].plane->sessions().Of(5).Close(5);
     pair.Settle();
     // And one that is still open when everything ends.
     options.session = 6;
@@ -277,7 +279,7 @@ TEST(ASourceWhoseGuestRunsTakesAQuarterOfTheTime) {
     most = 0;
     // Less than one poll moves, and more than what is asked for beside it.
     const size_t least = final ? 1 << 19 : 100 << 10;
-    source.sessions().Round(5, number, RoundPages::kResident, final);
+    source.sessions().Of(5).Round(5, number, RoundPages::kResident, final);
     const Nanoseconds give_up =
         MonotonicNow() + 60 * kSecond;  // the digests have threads of their own
     int polls = 0, first = 0, last = 0, moved = 0;
@@ -322,7 +324,7 @@ TEST(ASourceWhoseGuestRunsTakesAQuarterOfTheTime) {
   CHECK(joined >= 15 && most >= 512 << 10);
   dirty();
   CHECK(resting(4, kMillisecond / 5, true) == 0);
-  for (PeerId i : {0, 1}) pair.member[i].plane->sessions().Close(5);
+  for (PeerId i : {0, 1}) pair.member[i].plane->sessions().Of(5).Close(5);
   pair.Settle();
 }
 
@@ -339,7 +341,7 @@ TEST(ASourceThatWaitsLooksRarelyWhileItsGuestRuns) {
     TransferOptions options = SessionOf(kRam);
     REQUIRE(OpenBoth(pair, directory, &options));
     DataPlane& source = *pair.member[0].plane;
-    source.sessions().Round(5, 1, RoundPages::kResident, final);
+    source.sessions().Of(5).Round(5, 1, RoundPages::kResident, final);
     // The target says nothing. There are heartbeats, too: the longest look ahead is the session's.
     Nanoseconds ahead = 0;
     for (int polls = 0; polls < 2000; ++polls) {
@@ -348,7 +350,7 @@ TEST(ASourceThatWaitsLooksRarelyWhileItsGuestRuns) {
     }
     const Nanoseconds most = (final ? 100 : 500) * kMicrosecond;
     CHECK(ahead <= most && ahead > most - 100 * kMicrosecond);
-    for (PeerId i : {0, 1}) pair.member[i].plane->sessions().Close(5);
+    for (PeerId i : {0, 1}) pair.member[i].plane->sessions().Of(5).Close(5);
     pair.Settle();
   }
 }

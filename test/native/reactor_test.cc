@@ -244,16 +244,16 @@ TEST(a_reactor_ends_whatever_its_session_does) {
       if (i == 1) {
         reactors[0]->Post(
             [own = text.substr(2, inbox), ram = text.substr(2 + inbox)](DataPlane& plane) {
-              plane.sessions().Attach(9, own, ram);
-              plane.sessions().Round(9, 1, RoundPages::kResident, false);
+              plane.sessions().Of(9).Attach(9, own, ram);
+              plane.sessions().Of(9).Round(9, 1, RoundPages::kResident, false);
             });
       }
     }
     if (end == std::string("closed")) {
       for (auto& reactor : reactors)
-        reactor->Post([](DataPlane& plane) { plane.sessions().Close(9); });
+        reactor->Post([](DataPlane& plane) { plane.sessions().Of(9).Close(9); });
       for (auto& reactor : reactors)
-        reactor->Post([](DataPlane& plane) { plane.sessions().Settle(9); });
+        reactor->Post([](DataPlane& plane) { plane.sessions().Of(9).Settle(9); });
       for (auto& reactor : reactors) (void)EventOf(*reactor, PlaneEvent::Kind::kTransferSettled);
     }
     reactors.clear();
