@@ -142,7 +142,7 @@ function startMember(index: number, place: Place, c: LoadCase, broken: (why: str
       transfer: {
         core: transferOptions(index),
         machine: 'none',
-        files: { inbox: '', beside: '', dirty: ['', ''], state: '' },
+        files: { inbox: '', beside: '', dirty: '', state: '' },
         key: () => new Uint8Array(32),
         recordsMax: 1,
       },
@@ -170,6 +170,8 @@ function startMember(index: number, place: Place, c: LoadCase, broken: (why: str
       logIsForced: () => undefined,
       speaks: () => 0,
       decided: () => undefined,
+      announce: () => undefined,
+      keepRecord: () => undefined,
       guest: null,
       disks: null,
       clock: { now: () => monotonicNs() / ns },

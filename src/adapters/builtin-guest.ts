@@ -14,8 +14,10 @@ export class BuiltinGuest implements GuestRunner {
   readonly ramPath = null;
   readonly ramBytes = 0;
   readonly disks = [];
+  private callbacks: GuestCallbacks | null = null;
 
   start(callbacks: GuestCallbacks): Promise<void> {
+    this.callbacks = callbacks;
     callbacks.onEmpty();
     setImmediate(() => callbacks.onReady());
     return Promise.resolve();
@@ -29,6 +31,23 @@ export class BuiltinGuest implements GuestRunner {
     return nextTurn();
   }
 
+  quiesce(): Promise<void> {
+    return nextTurn();
+  }
+
+  async powerButton(): Promise<void> {
+    await nextTurn();
+    this.callbacks?.onHalt?.('poweroff');
+  }
+
+  throttle(): Promise<void> {
+    return nextTurn();
+  }
+
+  growDisk(): Promise<never> {
+    return Promise.reject(new FalconError('DISK_FAILED', 'the built-in service has no disks'));
+  }
+
   mayGiveUp(): Promise<void> {
     return nextTurn();
   }
@@ -40,6 +59,7 @@ export class BuiltinGuest implements GuestRunner {
   }
 
   prepare(callbacks: GuestCallbacks): Promise<void> {
+    this.callbacks = callbacks;
     callbacks.onEmpty();
     return nextTurn();
   }

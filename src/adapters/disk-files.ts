@@ -19,11 +19,17 @@ import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { readRecord, replaceFile } from '../lib/forced-file.js';
 import type { DiskNote, DiskNotes } from '../ports/disk-notes.js';
+import type { DiskHistory } from '../wire/disk-history.js';
+import { checkpointFiles } from './checkpoint-files.js';
+import { DiskIdentity } from './disk-identity.js';
 
 /** With the names of the disks that it is about. */
 type KeptNote = DiskNote & { readonly names: readonly string[] };
 
 export class DiskNoteFile implements DiskNotes {
+  readonly sealed: DiskHistory | null;
+  readonly files = checkpointFiles;
+  private readonly identity: DiskIdentity;
   private readonly path: string;
   private readonly names: readonly string[];
   private current: DiskNote;
@@ -48,18 +54,28 @@ export class DiskNoteFile implements DiskNotes {
       levelAt: 0,
       equalAt: 0,
       count: 0,
+      servedOp: 0,
       names: [],
     };
     const { names, ...note } = { ...first, ...known };
     // Whoever has lost an image has no copy any more, whatever was noted. One that is new to the VM is missing everywhere.
     const lost = missing.some(({ name }) => names.includes(name));
-    this.current = lost ? { ...note, content: 'empty' } : note;
+    this.identity = new DiskIdentity(directory, disks);
+    const { same, history } = this.identity.examine(note);
+    const swapped = !same && note.content === 'whole' && note.servedView > 0;
+    this.current = { ...note, content: lost ? 'empty' : swapped ? 'outdated' : note.content };
+    this.sealed = this.current.content === 'whole' ? history : null;
     this.write(this.current);
     for (const disk of missing) makeImage(disk);
     for (const disk of disks) {
       mkdirSync(dirname(disk.beside), { recursive: true, mode: 0o700 });
       growImage(disk);
     }
+    this.identity.open();
+  }
+
+  seal(history: DiskHistory): void {
+    this.identity.seal(this.current, history);
   }
 
   get note(): DiskNote {

@@ -121,6 +121,9 @@ export class NativePlane implements DataPlane {
       o.grant,
       o.verify ? 1 : 0,
       text(o.beside),
+      o.lane ?? 0,
+      o.mustStage === true ? 1 : 0,
+      o.diskChanges ?? new Uint8Array(),
       ...o.disks.flatMap(({ path, beside, bytes }) => [text(path), text(beside), bytes]),
     );
   }
@@ -133,6 +136,9 @@ export class NativePlane implements DataPlane {
   }
   transferAttach(session: number, inbox: Uint8Array, ram: Uint8Array): void {
     this.command('transferAttach', session, inbox, ram);
+  }
+  transferLimitDisks(session: number, changes: Uint8Array): void {
+    this.command('transferLimitDisks', session, changes);
   }
   transferCollected(session: number, file: string): void {
     this.command('transferCollected', session, Buffer.from(file));
@@ -335,6 +341,7 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
       const counts = { pages, equal, sent, found, partial, bytes: moved, overheadBytes };
       return {
         type: 'transfer-round',
+        pending: event.pending ?? 0,
         session: op,
         figures: { ...counts, digestNs, waitNs, refineNs, moveNs },
       };

@@ -20,6 +20,7 @@ export interface NativeEvent {
   readonly table?: { view: number; firstOp: number }[];
   readonly numbers?: number[];
   readonly beside?: number;
+  readonly pending?: number;
 }
 
 export interface NativeLoad {

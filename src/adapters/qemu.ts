@@ -7,9 +7,7 @@
  */
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
-import { closeSync, existsSync, openSync, rmSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:net';
-import type { Server, Socket } from 'node:net';
+import { closeSync, existsSync, openSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Duplex } from 'node:stream';
 import type { Readable } from 'node:stream';
@@ -20,6 +18,9 @@ import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { BoundedLog } from '../lib/log-file.js';
 import { monotonicMs, sleep } from '../lib/time.js';
 import type { GuestCallbacks, GuestRunner } from '../ports/guest.js';
+import { growImage } from './disk-files.js';
+import { listenToGuest } from './guest-channel.js';
+import type { GuestChannel } from './guest-channel.js';
 import { GuestCore } from './guest-core.js';
 import { isLimited, qemuArguments } from './qemu-arguments.js';
 import type { QemuMachine } from './qemu-arguments.js';
@@ -51,7 +52,7 @@ interface Machine {
   readonly ramPath: string;
   readonly shared: SharedFiles;
   readonly core: GuestCore;
-  readonly readiness: Server;
+  readonly readiness: GuestChannel;
   /** Disks whose places are larger. */
   readonly limited: readonly string[];
   readyTimer: NodeJS.Timeout | null;
@@ -99,20 +100,28 @@ export class QemuGuest implements GuestRunner {
     return this.machine === null || !this.machine.limited.includes(name);
   }
 
-  /** The guest that runs hears of it, and the next ones have it so. The place has room already. Errors: QMP_FAILED. */
-  async growDisk(name: string, bytes: number): Promise<void> {
+  async growDisk(name: string, bytes: number): Promise<{ readonly zeroed: boolean }> {
+    const places = this.places.map((place) => (place.name === name ? { ...place, bytes } : place));
+    const grown = places.find((place) => place.name === name);
+    if (grown === undefined) throw new FalconError('DISK_FAILED', `there is no ${name}`);
+    growImage(grown);
     if (this.machine !== null) await this.execute('block_resize', { 'node-name': name, size: bytes });
-    this.places = this.places.map((place) => (place.name === name ? { ...place, bytes } : place));
+    this.places = places;
+    return { zeroed: statSync(grown.path).isFile() };
   }
 
   private get logPath(): string {
     return join(this.options.directory, 'qemu.log');
   }
 
-  start(callbacks: GuestCallbacks): Promise<void> {
+  start(callbacks: GuestCallbacks, logDirty = false): Promise<void> {
     return this.afterLast(async () => {
-      const machine = await this.launch(callbacks, [], reserveRamFile);
+      const machine = await this.launch(callbacks, logDirty ? ['-S'] : [], reserveRamFile);
       machine.announced = true;
+      if (logDirty) {
+        await this.dirtyStart();
+        await this.execute('cont');
+      }
       const { ready, readyTimeoutMs } = this.options;
       if (ready === 'started' || ready === 'port') {
         await machine.qmp.execute('query-status');
@@ -167,7 +176,7 @@ export class QemuGuest implements GuestRunner {
     callbacks.onEmpty();
     const { directory, readySocket } = this.options;
     const ramPath = await this.makeMemory(reserve);
-    let readiness: Server | null = null;
+    let readiness: GuestChannel | null = null;
     let child: ChildProcess;
     let shared: SharedFiles | null = null;
     let core: GuestCore | null = null;
@@ -176,12 +185,13 @@ export class QemuGuest implements GuestRunner {
       console = openSync(join(directory, 'console.log'), 'a', 0o600);
       shared = new SharedFiles(this.options.ramDirectory, this.options.user);
       core = new GuestCore(directory, this.options.user);
-      readiness = await this.listenForReady(readySocket, () => {
+      readiness = await listenToGuest(readySocket, this.options.ready === 'agent', () => {
         if (machine.readyTimer !== null) clearTimeout(machine.readyTimer);
         machine.readyTimer = null;
         callbacks.onReady();
       });
-      child = this.spawnQemu(ramPath, shared, core, more);
+      const halts = callbacks.onHalt === undefined ? [] : ['-no-shutdown'];
+      child = this.spawnQemu(ramPath, shared, core, [...halts, ...more]);
     } catch (error) {
       readiness?.close();
       shared?.close();
@@ -192,6 +202,7 @@ export class QemuGuest implements GuestRunner {
     }
     const qmp = new QmpClient(streamOf(child, childFd.monitor), {
       onEvent: (name, data) => {
+        if (name === 'SHUTDOWN' && this.machine === machine) onShutdown(data, callbacks);
         if (name === 'GUEST_PANICKED') callbacks.onPanic?.('the kernel inside has panicked');
         if (name === 'WATCHDOG') callbacks.onPanic?.('nobody inside has fed the watchdog');
         if (name === 'FALCON_MEMORY_ERROR')
@@ -333,6 +344,20 @@ export class QemuGuest implements GuestRunner {
     await this.execute('falcon-freeze');
   }
 
+  async quiesce(): Promise<void> {
+    this.held = true;
+    await this.execute('stop');
+  }
+
+  async powerButton(): Promise<void> {
+    this.running.readiness.askToShutDown();
+    await this.execute('system_powerdown');
+  }
+
+  async throttle(percent: number): Promise<void> {
+    await this.execute('falcon-throttle', { percent });
+  }
+
   async mayGiveUp(may: boolean): Promise<void> {
     await this.execute('falcon-may-freeze', { enable: may });
   }
@@ -427,37 +452,13 @@ export class QemuGuest implements GuestRunner {
       return Promise.reject(new FalconError('GUEST_WRONG_STATE', `${command}: no guest runs`));
     return this.machine.qmp.execute(command, args);
   }
-
-  private isReady(said: string): boolean {
-    return said.includes(this.options.ready === 'agent' ? '"return"' : 'ready\n');
-  }
-
-  private listenForReady(path: string, onReady: () => void): Promise<Server> {
-    rmSync(path, { force: true });
-    return new Promise((resolve, reject) => {
-      let ready = false;
-      const server = createServer((socket) => {
-        let text = '';
-        socket.on('error', () => socket.destroy());
-        socket.on('data', (chunk) => {
-          text = (text + chunk.toString('latin1')).slice(-64);
-          if (ready || !this.isReady(text)) return;
-          ready = true;
-          onReady();
-        });
-        if (this.options.ready === 'agent') pingAgent(socket);
-      });
-      server.once('error', reject);
-      server.listen(path, () => resolve(server));
-    });
-  }
 }
 
-/** Until the socket ends, since the agent may be started anew. */
-function pingAgent(socket: Socket): void {
-  const ping = (): boolean => socket.write('{"execute":"guest-ping"}\n');
-  const timer = setInterval(ping, bounds.agentPingMs);
-  socket.once('close', () => clearInterval(timer));
+/** With -no-reboot a reset is a shutdown too. After a signal or `quit` QEMU exits, which is a crash. */
+function onShutdown(data: unknown, { onHalt }: GuestCallbacks): void {
+  const { reason } = data as { reason?: unknown };
+  if (reason === 'guest-reset' || reason === 'host-qmp-system-reset') onHalt?.('reset');
+  if (reason === 'guest-shutdown') onHalt?.('poweroff');
 }
 
 function streamOf(child: ChildProcess, fd: number): Duplex {

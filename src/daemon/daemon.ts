@@ -14,29 +14,28 @@ import { openHardState } from '../adapters/hard-state.js';
 import { takeLock } from '../adapters/lock.js';
 import { convertEvent, NativePlane } from '../adapters/native-plane.js';
 import { loadNative, openReplica } from '../adapters/native.js';
-import type { NativeReplicaOptions, NativeVerbsOptions } from '../adapters/native.js';
 import type { EventRecord } from '../api/events.js';
 import { claimCluster } from '../api/claim.js';
 import { diskPlaces, nodePaths, shmDirectory } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import { ownGarbage } from '../api/lifecycle.js';
-import { cardsOf } from '../api/vm-config.js';
-import type { QemuVmConfig } from '../api/vm-config.js';
 import { startAdminServer } from '../api/server.js';
 import type { AdminServer } from '../api/server.js';
-import { forces, ledBy, safetyAtStart, safetyOf, waitedFor } from '../consensus/safety.js';
-import type { SafetyState } from '../consensus/safety.js';
+import { forces, safetyAtStart, safetyOf, waitedFor } from '../consensus/safety.js';
 import { ReplicaEngine } from '../engine/replica.js';
 import type { TransferFiles } from '../engine/types.js';
 import { bounds } from '../lib/bounds.js';
-import { policyOf, releaseModes } from '../lib/release-mode.js';
+import { policyOf } from '../lib/release-mode.js';
 import { FalconError, messageOf, remoteError } from '../lib/errors.js';
 import { formats, spokenFrom } from '../lib/formats.js';
 import { Random } from '../lib/random.js';
 import { sleep } from '../lib/time.js';
+import type { GuestRunner } from '../ports/guest.js';
 import { transferOptions } from '../transfer/defaults.js';
 import { sessionKeyBytes } from '../wire/transfer-messages.js';
+import { clusterEvent } from './cluster-events.js';
+import { RecordFile, withDiskSizes } from './cluster-record.js';
 import { checkDisks } from './disk-check.js';
 import { growDisk } from './disk-growth.js';
 import { FleetMember } from './fleet.js';
@@ -44,6 +43,8 @@ import { ForcedLog, hadCleanStop } from './forced-log.js';
 import { makeGuest } from './guest.js';
 import { logIdentity } from './log-identity.js';
 import { MemberNames } from './member-names.js';
+import { replaceMember } from './member-replace.js';
+import { nativeOptions, nsPerMs, realtime } from './native-options.js';
 import {
   backup,
   boot,
@@ -51,7 +52,7 @@ import {
   discardGuest,
   dumpGuest,
   memberOf,
-  replaceMember,
+  power,
   sync,
   transferLeader,
   verify,
@@ -64,8 +65,6 @@ import { divergenceReport, replicaStatus } from './status.js';
 import type { StatusSources } from './status.js';
 import { termsOf } from './terms.js';
 import { eventOf, guardOptions, notify, report, startWatch } from './watch.js';
-
-const nsPerMs = 1e6;
 
 export interface Daemon {
   /** Settles when the daemon has stopped; the code is what ended it, null after a stop that was asked for. */
@@ -123,8 +122,11 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
   forced.force();
 
   const hasDisks = config.vm.kind === 'qemu' && config.vm.disks.length > 0;
-  const disks = hasDisks ? new DiskNoteFile(paths.directory, diskPlaces(cluster, node)) : null;
-  const { guest, machine, hardware, qemu = null } = makeGuest(cluster, node, replica);
+  const recordFile = new RecordFile(paths.directory);
+  const record = recordFile.read();
+  const shaped = { ...cluster, config: withDiskSizes(config, record.disks) };
+  const disks = hasDisks ? new DiskNoteFile(paths.directory, diskPlaces(shaped, node)) : null;
+  const { guest, machine, hardware, qemu = null } = makeGuest(shaped, node, replica);
   const plane = new NativePlane(replica, () => {
     if (!forces(engine.safety.state)) forced.writes();
   });
@@ -134,8 +136,13 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
   const random = new Random(randomInt(2 ** 47));
   const names = new MemberNames(nodeNames);
   const journal = new Journal<EventRecord>(paths.events);
+  const publish = (event: EventRecord): void => {
+    journal.write(event);
+    notify(config, event, (what) => logger.warn(what));
+  };
+  const speaks = (peer: number): number => bootstrap?.versionOf(peer) ?? formats.protocol.oldest;
   const manager = config.fleet ? new FleetMember(cluster, node, { replica, logger }) : null;
-  const engine = new ReplicaEngine(
+  const engine: ReplicaEngine = new ReplicaEngine(
     {
       core: {
         self,
@@ -172,6 +179,9 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       release: policyOf(config.output),
       lan: { deafMs: bounds.lanSilentMs, framesMin: bounds.lanFramesMin },
       guard: guardOptions(config),
+      record,
+      whenUnprotected: config.output.whenUnprotected,
+      onPoweroff: config.vm.kind === 'qemu' ? config.vm.onPoweroff : 'restart',
     },
     {
       plane,
@@ -188,7 +198,8 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
         memory.keepSafety(state);
       },
       logIsForced: () => forced.isForced(),
-      speaks: (peer) => bootstrap?.versionOf(peer) ?? formats.protocol.oldest,
+      keepRecord: (next) => recordFile.keep(next, { running, replaced, warn: (text) => logger.warn(text) }),
+      speaks,
       guest,
       disks,
       reader: manager,
@@ -198,11 +209,8 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
         bootstrap?.reset(peer);
       },
       fail: (why) => end(failure(names.in(why))),
-      decided: (verdict) => {
-        const event = eventOf(verdict, node.name, engine.core.status.view);
-        journal.write(event);
-        notify(config, event, (what) => logger.warn(what));
-      },
+      decided: (verdict) => publish(eventOf(verdict, node.name, engine.core.status.view)),
+      announce: (event) => publish(clusterEvent(event, nodeNames, self, engine.core.status.view)),
       log: (level, text, fields) => logger[level](names.inFields(fields ?? {}), names.in(text)),
     },
   );
@@ -211,9 +219,10 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     .map(memberOf)
     .map((member) => (member.index === self ? member : memory.newest(member.name, member)));
   const replaced = (member: BootstrapMember): void => {
+    if (member.incarnation <= members[member.index]!.incarnation) return;
+    if (member.index === self)
+      return end(new FalconError('MEMBER_REPLACED', `${node.name} is at ${member.address} now`));
     memory.learn(member.name, member);
-    // Whatever guest the old host had is given up.
-    engine.boots.holders.giveUp(member.index);
     members[member.index] = member;
     bootstrap?.replace(member);
   };
@@ -246,7 +255,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       status: () => replicaStatus(sources()),
       shutdown: () => {
         setImmediate(() => end(null));
-        return { stopping: true, keepsMemory: engine.guest.keepsMemory };
+        return { stopping: true, keepsMemory: engine.vm.guest.keepsMemory };
       },
       divergence: () => divergenceReport(sources()),
       'transfer-leader': (params) => transferLeader(cluster, engine, params, now()),
@@ -254,9 +263,11 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       verify: (params) => verify(cluster, node, engine, params),
       'check-disks': (params) => checkDisks(config, engine, self, backup(cluster, engine, params)),
       boot: (params) => boot(cluster, engine, params),
-      'keep-disks': () => ({ kept: engine.guest.keepDisks(bounds.backupKeepMs) }),
+      power: (params) => power(engine, params),
+      reserve: () => ({ reserved: engine.vm.guest.reserve(bounds.backupKeepMs) }),
+      'keep-disks': () => ({ kept: engine.vm.guest.reserve(bounds.backupKeepMs) }),
       'disks-equal': () => {
-        engine.guest.disksAreEqual();
+        engine.vm.disks?.foundEqual();
         return {};
       },
       'grow-disk': (params) => growDisk({ cluster, running, node, engine, qemu }, params),
@@ -269,7 +280,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       discard: () => discardGuest(engine, now()),
       config: () => running.current,
       'change-safety': (params) => changeSafety(running, engine, params),
-      member: (params) => replaceMember(running, node, engine, params, replaced),
+      member: (params) => replaceMember({ running, node, engine, speaks }, params),
       ...manager?.handlers,
     });
     replica.start((events) => engine.onPlaneEvents(events.map(convertEvent)));
@@ -327,11 +338,12 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     () => clearInterval(timer),
     endWatch,
     endSigns,
-    () => engine.stop(),
+    () => void engine.leave(),
+    () => sleep(bounds.farewellMs),
     () => bootstrap?.close(),
-    () => (guest !== null && engine.guest.keepsMemory ? engine.guest.saveEvidence(guest) : undefined),
-    () => guest?.stop(),
+    () => (guest === null ? undefined : endGuest(engine, guest)),
     () => replica.close(),
+    () => engine.seal(),
     () => admin?.close(),
     () => journal.close(),
     () => rmSync(paths.pidFile, { force: true }),
@@ -342,6 +354,16 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     return error;
   });
   return { ended: finished, stop: () => end(null) };
+}
+
+/** A QEMU that hangs is not waited for: its last writes are unknown then, and the next resync compares all. */
+async function endGuest({ vm }: ReplicaEngine, guest: GuestRunner): Promise<void> {
+  const { state } = vm.guest;
+  if (state.phase === 'quarantined' && !state.dumped) await vm.guest.saveEvidence(guest, state.reason);
+  const timer = setTimeout(() => void guest.stop(), bounds.guestStopMs);
+  await vm.queue.drained;
+  clearTimeout(timer);
+  await guest.stop();
 }
 
 /**
@@ -359,111 +381,9 @@ async function outliveLease(memory: Memory, boundMs: number): Promise<void> {
 /** In shared memory: they live for one session, and a disk would make guests wait. */
 function sessionFiles(config: ClusterConfig, node: NodeConfig): TransferFiles {
   const file = (kind: string): string => join(shmDirectory(config.cluster), `${node.name}.${kind}`);
-  const dirty = [file('dirty0'), file('dirty1')] as const;
   // A daemon that was killed has left them, as large as a guest.
-  for (const large of ['inbox', 'beside']) rmSync(file(large), { force: true });
-  return { inbox: file('inbox'), beside: file('beside'), dirty, state: file('state') };
-}
-
-/** A thread that never sleeps must not keep everything else from running. */
-function realtime(config: ClusterConfig): boolean {
-  return config.poll.realtime && config.poll.mode !== 'busy';
-}
-
-function nativeOptions(
-  cluster: Cluster,
-  node: NodeConfig,
-  { self, promisedView, safety }: { self: number; promisedView: number; safety: SafetyState },
-): NativeReplicaOptions {
-  const { config, directory } = cluster;
-  const { log, vm, poll } = config;
-  const { heartbeatMs, leaseMs } = ledBy(safety);
-  const paths = nodePaths(directory, node.name);
-  return {
-    self,
-    promisedView,
-    members: config.nodes.length,
-    force: forces(safety),
-    logBytes: 2 ** Math.floor(Math.log2(log.memoryBytes)),
-    logEntries: bounds.logEntriesMax,
-    ringBytes: log.ringBytes,
-    inflightEntries: bounds.inflightEntriesMax,
-    heartbeatNs: heartbeatMs * nsPerMs,
-    leaseNs: leaseMs * nsPerMs,
-    deciderStallNs: config.timing.stallMs * nsPerMs,
-    keepUnproposed: config.lan === 'flood',
-    hashSeed: randomInt(1, 2 ** 48 - 1),
-    ...(vm.kind === 'qemu'
-      ? { watchedPort: vm.port, flowsMax: vm.connectionsMax, vmAddresses: addressesOf(vm) }
-      : {}),
-    synchronised: config.output.release !== 'immediate',
-    compared: policyOf(config.output) === 'compared',
-    release: releaseModes.indexOf(config.output.release),
-    releaseOfPorts: config.output.ports.flatMap(({ port, release }) => [port, releaseModes.indexOf(release)]),
-    outputQueueBytes: config.output.queueBytes,
-    outputCompareEvery: config.output.compareEvery,
-    outputCheckNs: config.output.checkMs * nsPerMs,
-    outputWaitNs: config.output.waitMs * nsPerMs,
-    outputMasks: config.output.masks.flatMap(({ port, mask }) =>
-      mask.map(({ start, bytes }) => ({ port, start: Buffer.from(start), bytes })),
-    ),
-    faults: testFaults(node.name),
-    vmMac: macBytes(vm.mac),
-    vmAddress: addressBytes(vm.address),
-    moreCards: cardsOf(vm)
-      .slice(1)
-      .map(({ mac, address }) => ({ mac: macBytes(mac), address: addressBytes(address ?? '') })),
-    cluster: config.cluster,
-    walDirectory: paths.wal,
-    walSalt: randomInt(1, 2 ** 32),
-    segmentBytes: log.segmentBytes,
-    retainBytes: log.retainBytes,
-    fabric: config.fabric,
-    fabricAddress: config.nodes[self]?.address ?? '',
-    fabricEncrypts: config.tcp.encrypt,
-    verbs: config.fabric === 'verbs' ? verbsOptions(config, node) : null,
-    shmDirectory: shmDirectory(config.cluster),
-    shmName: node.name,
-    vm: node.vm,
-    builtin: vm.kind === 'none',
-    vmSocket: paths.vmSocket,
-    taps: node.vm ? cardsOf(vm).map(({ tap }) => tap) : [],
-    mtu: vm.kind === 'qemu' ? vm.mtu : 0,
-    busy: poll.mode === 'busy',
-    spinNs: poll.spinUs * 1000,
-    realtime: realtime(config),
-  };
-}
-
-function macBytes(mac: string): Uint8Array {
-  return Uint8Array.from(mac.split(':').map((part) => parseInt(part, 16)));
-}
-
-/** Of an IPv4 address; none for an empty one. */
-function addressBytes(address: string): Uint8Array {
-  return Uint8Array.from(address === '' ? [] : address.split('.').map(Number));
-}
-
-/** None: any. By a card whose address Falcon does not know, the guest may use any as well. */
-function addressesOf(vm: QemuVmConfig): readonly string[] {
-  if (vm.moreAddresses === null) return [];
-  return [...cardsOf(vm).flatMap(({ address }) => address ?? []), ...vm.moreAddresses];
-}
-
-function verbsOptions(config: ClusterConfig, { rdma }: NodeConfig): NativeVerbsOptions {
-  return { ...config.verbs, device: rdma.device ?? '', port: rdma.port, gidIndex: rdma.gidIndex ?? -1 };
-}
-
-/**
- * For tests: FALCON_TEST_FAULT = {"node": "h2", "replace": [["...", "..."]]} replaces a text in the input of one
- * node's guest by another of the same length, so that this guest, and no other, answers otherwise.
- */
-function testFaults(node: string): NonNullable<NativeReplicaOptions['faults']> {
-  const given = process.env['FALCON_TEST_FAULT'];
-  if (given === undefined) return [];
-  const fault = JSON.parse(given) as { node: string; replace: [from: string, to: string][] };
-  if (fault.node !== node) return [];
-  return fault.replace.map(([from, to]) => ({ from: Buffer.from(from), to: Buffer.from(to) }));
+  for (const large of ['inbox', 'inbox1', 'inbox2', 'beside']) rmSync(file(large), { force: true });
+  return { inbox: file('inbox'), beside: file('beside'), dirty: file('dirty'), state: file('state') };
 }
 
 /** "CODE detail", as the data plane and the engine say why a replica must stop. */

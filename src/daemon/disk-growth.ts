@@ -1,15 +1,15 @@
-/** A disk of the VM grows while the VM runs: each member's copy first gets the room, then each guest hears of the new size. */
+/** A disk of the VM grows while the VM runs: each member checks that it has room, then the new size goes through the log. */
 import type { QemuGuest } from '../adapters/qemu.js';
-import { checkRoom, growImage } from '../adapters/disk-files.js';
+import { checkRoom } from '../adapters/disk-files.js';
 import { diskPlaces, loadConfig } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import type { ReplicaEngine } from '../engine/replica.js';
-import type { DiskPlace } from '../lib/disks.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import { waitUntil } from '../lib/time.js';
+import { demandDone, withDiskSizes } from './cluster-record.js';
 import type { RunningConfig } from './running-config.js';
 
 export interface DiskGrowthPorts {
@@ -18,10 +18,10 @@ export interface DiskGrowthPorts {
   readonly node: NodeConfig;
   readonly engine: ReplicaEngine;
   /** null: no guest runs here. */
-  readonly qemu: Pick<QemuGuest, 'canGrow' | 'growDisk'> | null;
+  readonly qemu: Pick<QemuGuest, 'canGrow'> | null;
 }
 
-/** `step`: `room` or `size`. Errors: REQUEST_INVALID, DISK_FAILED, CONFIG_INVALID. */
+/** `step`: `room`, then `commit`; or `size` for this member alone, while some speak protocol 10. Errors: REQUEST_INVALID, DISK_FAILED, CONFIG_INVALID. */
 export async function growDisk(ports: DiskGrowthPorts, params: unknown): Promise<object> {
   const { disk, sizeMiB, step } = (params ?? {}) as { disk?: unknown; sizeMiB?: unknown; step?: unknown };
   if (typeof disk !== 'string' || typeof sizeMiB !== 'number')
@@ -37,40 +37,19 @@ export async function growDisk(ports: DiskGrowthPorts, params: unknown): Promise
     );
   // Nothing has been changed so far, on any host.
   if (step === 'room') return { sizeMiB };
-  if (place !== undefined) growImage(place);
-  if (place !== undefined && ports.qemu !== null) await tellGuest(engine, ports.qemu, place);
-  ports.running.change((before) => grownConfig(before, disk, sizeMiB));
+  const { record, growth } = engine.vm;
+  if (step === 'commit') {
+    if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
+    demandDone(
+      await record.commit({ disks: [{ name: disk, sizeMiB }] }, engine.core.status.view),
+      'CHANGE_REFUSED',
+    );
+  } else growth.growAlone(disk, sizeMiB);
+  const grown = (): Promise<boolean> => Promise.resolve(growth.has(disk, sizeMiB));
+  if (!(await waitUntil(grown, { timeoutMs: bounds.adminTransferMs, everyMs: bounds.tickMs })))
+    throw new FalconError('DISK_FAILED', growth.failure ?? `${node.name} is in a resync; try again later`);
+  if (step !== 'commit') ports.running.change((before) => grownConfig(before, disk, sizeMiB));
   return { sizeMiB };
-}
-
-/**
- * The log of changes begins anew, with the new size. A session that counts on it would miss changes: it is waited for. Errors: DISK_FAILED, those of QEMU.
- */
-async function tellGuest(
-  { stateTransfer }: ReplicaEngine,
-  qemu: Pick<QemuGuest, 'growDisk'>,
-  { name, bytes }: DiskPlace,
-): Promise<void> {
-  const { told, verification } = stateTransfer;
-  const attempt = (): Promise<boolean> =>
-    new Promise((resolve, reject) => {
-      told.enqueue(async (guest) => {
-        const runs = stateTransfer.sending ?? stateTransfer.receiving;
-        if (runs !== null || verification.active) return resolve(false);
-        try {
-          if (!guest.disks.some((disk) => disk.name === name && disk.bytes === bytes)) {
-            await qemu.growDisk(name, bytes);
-            if (told.tracking) await guest.dirtyStop();
-            stateTransfer.onGuestChanged();
-          }
-          resolve(true);
-        } catch (error) {
-          reject(error instanceof Error ? error : new Error(String(error)));
-        }
-      });
-    });
-  if (!(await waitUntil(attempt, { timeoutMs: bounds.adminTransferMs, everyMs: 2 })))
-    throw new FalconError('DISK_FAILED', 'copies are being made all the time; try again later');
 }
 
 /** Errors: DISK_FAILED if it would shrink, or is none; CONFIG_INVALID. */
@@ -80,6 +59,5 @@ export function grownConfig(config: ClusterConfig, name: string, sizeMiB: number
   if (vm.kind !== 'qemu' || before === undefined) throw new FalconError('DISK_FAILED', `there is no ${name}`);
   if (sizeMiB < before.sizeMiB)
     throw new FalconError('DISK_FAILED', `${name} has ${before.sizeMiB} MiB, and cannot shrink`);
-  const disks = vm.disks.map((disk) => (disk === before ? { ...disk, sizeMiB } : disk));
-  return parseConfig({ ...config, vm: { ...vm, disks } });
+  return parseConfig(withDiskSizes(config, [{ name, sizeMiB }]));
 }

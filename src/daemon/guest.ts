@@ -25,7 +25,7 @@ export interface NodeGuest {
   /** null: there is no emulated machine. */
   readonly hardware: Omit<HardwareStatus, 'disks'> | null;
   /** What a disk that grows is told to. */
-  readonly qemu?: Pick<QemuGuest, 'canGrow' | 'growDisk'>;
+  readonly qemu?: Pick<QemuGuest, 'canGrow'>;
 }
 
 /** Errors: QEMU_FAILED. */

@@ -1,7 +1,6 @@
 /** What an operator asks of a daemon, and what it answers. */
 import type { BootstrapMember } from '../adapters/bootstrap.js';
-import { replacedConfig } from '../api/cluster.js';
-import type { Cluster, NewPlace } from '../api/cluster.js';
+import type { Cluster } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import { safetyOf, sameSafety } from '../consensus/safety.js';
@@ -14,9 +13,10 @@ import { waitUntil } from '../lib/time.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { sourceNoMore } from '../transfer/source.js';
 import type { TransferRecord } from '../transfer/types.js';
+import { demandDone } from './cluster-record.js';
 import { MemberNames } from './member-names.js';
 import type { RunningConfig } from './running-config.js';
-import { syncRecord, verifyResult } from './status.js';
+import { publicState, syncRecord, verifyResult } from './status.js';
 
 export function memberOf({ name, address, port, incarnation }: NodeConfig, index: number): BootstrapMember {
   return { index, name, address, port, incarnation };
@@ -37,12 +37,12 @@ export async function transferLeader(
     if (target < 0) throw new FalconError('USAGE', `no node ${to}`);
   }
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
-  if (target !== null && engine.guard.hadTrouble(target, now))
+  if (target !== null && engine.vm.guard.hadTrouble(target, now))
     throw new FalconError(
       'TRANSFER_REFUSED',
       `${String(to)} has had trouble (falcon events), and would hand over again; once that is seen to: falcon report --severity mended`,
     );
-  const outcome = await engine.transfer(target);
+  const outcome = await engine.plannedTransfer(target);
   const names = new MemberNames(cluster.config.nodes.map(({ name }) => name));
   if (outcome.code !== null) throw new FalconError(outcome.code, names.in(outcome.reason));
   return { to: outcome.to === null ? null : (cluster.config.nodes[outcome.to]?.name ?? null) };
@@ -61,7 +61,7 @@ export function boot(cluster: Cluster, engine: ReplicaEngine, params: unknown): 
     throw new FalconError('REQUEST_INVALID', 'a node by its name', { path: 'from' });
   const refused = engine.giveUp(members, from === null ? null : indexOf(from));
   if (refused !== null) throw new FalconError('BOOT_REFUSED', refused);
-  return { waitsFor: (engine.boots.wait?.members ?? []).map((member) => nodes[member]?.name) };
+  return { waitsFor: (engine.vm.boots.wait?.members ?? []).map((member) => nodes[member]?.name) };
 }
 
 /** The member that a request to the primary is about. */
@@ -128,40 +128,25 @@ export async function verify(
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
   if (name === self.name) throw new FalconError('VERIFY_REFUSED', `${self.name} is the primary`);
   if (nodes[node]?.vm !== true) throw new FalconError('VERIFY_REFUSED', `${String(name)} runs no guest`);
-  const outcome = lasting(await engine.stateTransfer.verification.request(node));
+  const outcome = lasting(await engine.vm.transfer.verification.request(node));
   if ('refused' in outcome) throw new FalconError('VERIFY_REFUSED', outcome.refused);
   if (!outcome.ok) throw givenUp('VERIFY_ABANDONED', outcome.why);
   return verifyResult(outcome, self.name, (index) => nodes[index]?.name ?? String(index));
 }
 
-/** Another host takes a member's place: known here at once, and after a restart. */
-export function replaceMember(
-  running: RunningConfig,
-  self: NodeConfig,
-  engine: ReplicaEngine,
-  params: unknown,
-  tell: (member: BootstrapMember) => void,
-): unknown {
-  const given = (params ?? {}) as Readonly<Record<keyof NewPlace | 'node', unknown>>;
-  const { node: name, address, port, incarnation, ssh } = given;
-  if (typeof name !== 'string' || typeof address !== 'string' || typeof incarnation !== 'number')
-    throw new FalconError('REQUEST_INVALID', 'node, address and incarnation');
-  if (name === self.name) throw new FalconError('MEMBER_REFUSED', `${name} runs`);
-  // What the lost one has said counts until then.
-  if (engine.safety.state.next !== null)
-    throw new FalconError('MEMBER_REFUSED', 'safety settings are being changed; try again in some seconds');
-  const member = running.current.nodes.findIndex((candidate) => candidate.name === name);
-  if (engine.role === 'primary' && engine.peers.reaches(member))
-    throw new FalconError('MEMBER_REFUSED', `${self.name} hears ${name}, which lives: stop it first`);
-  const place = {
-    ...{ address, incarnation, ssh: typeof ssh === 'string' ? ssh : null },
-    ...(typeof port === 'number' ? { port } : {}),
+/** Sets the VM's desired power state. Errors: REQUEST_INVALID, NOT_PRIMARY, CHANGE_REFUSED, LEADERSHIP_LOST. */
+export async function power(engine: ReplicaEngine, params: unknown): Promise<unknown> {
+  const { desired, graceMs = bounds.guestShutdownMs } = (params ?? {}) as {
+    desired?: unknown;
+    graceMs?: unknown;
   };
-  running.change((config) => replacedConfig(config, name, place));
-  const { nodes } = running.current;
-  const index = nodes.findIndex((candidate) => candidate.name === name);
-  tell(memberOf(nodes[index]!, index));
-  return { node: name, incarnation };
+  if (desired !== 'running' && desired !== 'down')
+    throw new FalconError('REQUEST_INVALID', 'running or down', { path: 'desired' });
+  if (typeof graceMs !== 'number' || !Number.isSafeInteger(graceMs) || graceMs < 0)
+    throw new FalconError('REQUEST_INVALID', 'a whole number of milliseconds', { path: 'graceMs' });
+  if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
+  demandDone(await engine.vm.power.order(desired, graceMs, engine.core.status.view), 'CHANGE_REFUSED');
+  return {};
 }
 
 /** Changes what members rely on of each other, through the log. Answers when all go by it. */
@@ -215,18 +200,21 @@ export async function dumpGuest(
   params: unknown,
 ): Promise<unknown> {
   const { paged } = (params ?? {}) as { paged?: unknown };
-  if (guest === null || engine.guest.state !== 'frozen')
-    throw new FalconError('GUEST_WRONG_STATE', `the guest is not frozen but ${engine.guest.state}`);
-  const path = await guest.dump(paged === true, bounds.adminDumpMs);
-  engine.guest.evidence = null;
+  demandFrozen(engine);
+  const path = await guest?.dump(paged === true, bounds.adminDumpMs);
+  engine.vm.guest.send({ type: 'dumped' });
   return { path };
 }
 
 /** Errors: GUEST_WRONG_STATE. */
 export function discardGuest(engine: ReplicaEngine, now: number): unknown {
-  const { state } = engine.guest;
-  if (!engine.guest.discard())
-    throw new FalconError('GUEST_WRONG_STATE', `the guest is not frozen but ${state}`);
-  engine.guard.mended(now);
+  demandFrozen(engine);
+  engine.vm.guest.send({ type: 'discard' });
+  engine.vm.guard.mended(now);
   return {};
+}
+
+function demandFrozen({ vm: { guest } }: ReplicaEngine): void {
+  if (guest.state.phase !== 'quarantined')
+    throw new FalconError('GUEST_WRONG_STATE', `the guest is not frozen but ${publicState(guest.state)}`);
 }

@@ -24,13 +24,14 @@ import type {
 import type { ReplicaEngine } from '../engine/replica.js';
 import type { StateTransfer } from '../engine/state-transfer.js';
 import type { Takeover } from '../engine/takeover-clock.js';
+import type { GuestState } from '../guest/state.js';
 import type { DataPlane } from '../ports/data-plane.js';
 import type { DiskNote, DiskNotes } from '../ports/disk-notes.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { formats, spokenFrom, version } from '../lib/formats.js';
 import { mebibyte } from '../lib/disks.js';
 import { pageBytes } from '../transfer/device-state.js';
-import type { SourceStatus } from '../transfer/source.js';
+import type { SourceStatus } from '../transfer/source-session.js';
 import type { Verification } from '../engine/verification.js';
 import type { TransferRecord } from '../transfer/types.js';
 import type { VerifyRecord } from '../transfer/verify-types.js';
@@ -64,6 +65,8 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
   const primary = engine.primary === null ? null : (config.nodes[engine.primary]?.name ?? null);
   const takeover = engine.takeovers.last;
   const counters = plane.counters();
+  const { state, summary, history } = engine.vm.guest;
+  const verdict = engine.vm.verdict();
   return {
     node: node.name,
     index: self,
@@ -84,17 +87,19 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     lagOps: Math.max(0, progress.commitOp - progress.deliveredOp),
     lease: { held: progress.role === 'leading' && remainingMs !== null && remainingMs > 0, remainingMs },
     gate: progress.gate,
-    admitted: engine.guest.admitted,
+    admitted: summary.admittedBootOp > 0,
     guest: {
-      state: engine.guest.state,
-      epoch: engine.guest.boots,
+      state: publicState(state),
+      epoch: history.boots,
       pid: guest?.pid ?? null,
-      syncOp: engine.guest.own.syncOp,
-      frozen: engine.guest.frozen && {
-        reason: engine.guest.frozen.reason,
-        at: wallTime(engine.guest.frozen.at, now),
-      },
+      syncOp: summary.syncOp,
+      frozen: state.phase === 'quarantined' ? { reason: state.reason, at: wallTime(state.since, now) } : null,
     },
+    protection: verdict && {
+      ...verdict,
+      members: verdict.members.map((member) => ({ ...member, node: config.nodes[member.node]!.name })),
+    },
+    power: { desired: engine.vm.power.desired(engine.core.status.view), lastHalt: engine.vm.power.lastHalt },
     hardware: sources.hardware && {
       ...sources.hardware,
       disks: guest?.disks.map(({ bytes }) => bytes / mebibyte) ?? [],
@@ -106,17 +111,17 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     link: linkStatus(counters, sources.link),
     refused: { ...sources.refused },
     lan: config.lan,
-    heardInsteadBy: engine.serving.lan
+    heardInsteadBy: engine.vm.serving.lan
       .hearingInstead(self, now)
       .map((index) => config.nodes[index]?.name ?? String(index)),
     recovering: engine.core.status.recovering,
     peers: config.nodes.flatMap((peer, index) =>
       index === self ? [] : [peerStatus(sources, peer.name, index, progress.acked[index] ?? null, now)],
     ),
-    sync: syncStatus(engine.stateTransfer, node.name, (index) => config.nodes[index]?.name ?? String(index)),
+    sync: syncStatus(engine.vm.transfer, node.name, (index) => config.nodes[index]?.name ?? String(index)),
     release: releaseStatus(sources, counters, progress.heldSince, now),
     outputs: plane.outputs(),
-    healsWaiting: [...engine.outputs.pace.waiting.values()].map(({ member, at, reason }) => ({
+    healsWaiting: [...engine.vm.outputs.pace.waiting.values()].map(({ member, at, reason }) => ({
       node: config.nodes[member]?.name ?? String(member),
       inMs: Math.max(0, Math.round(at - now)),
       why: reason,
@@ -124,6 +129,20 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     counters,
     ...(takeover === null ? {} : { lastTakeover: takeoverStatus(takeover, now) }),
   };
+}
+
+/** By the names that status has always had. */
+export function publicState(state: GuestState): ReplicaStatus['guest']['state'] {
+  if (state.phase === 'absent') return state.crashed ? 'lost' : 'none';
+  const names = {
+    booting: 'booting',
+    running: 'ready',
+    receiving: 'filling',
+    applying: 'filling',
+    halted: 'lost',
+    quarantined: 'frozen',
+  } as const;
+  return names[state.phase];
 }
 
 function diskStatus({ content, levelAt, equalAt }: DiskNote): DiskStatus {
@@ -138,8 +157,8 @@ function releaseStatus(
   now: number,
 ): ReleaseStatus {
   const { output, nodes } = cluster.config;
-  const { current } = engine.inSync;
-  const copies = engine.stateTransfer.records.filter(({ ok }) => ok);
+  const { current } = engine.vm.roster.inSync;
+  const copies = engine.vm.transfer.records.filter(({ ok }) => ok);
   const [first, last] = [copies.at(0), copies.at(-1)];
   const spanMs = (last?.startedAt ?? 0) - (first?.startedAt ?? 0);
   const mean = (of: (record: TransferRecord) => number): number =>
@@ -173,8 +192,8 @@ function bootWaitStatus(
   name: (index: number) => string,
   now: number,
 ): BootWaitStatus | null {
-  const { boots, peers } = engine;
-  const { wait, rests } = boots;
+  const { peers } = engine;
+  const { wait, rests } = engine.vm.boots;
   if (wait === null) return null;
   const time = (at: number | null): string | null => (at === null ? null : wallTime(at, now));
   return {
@@ -320,7 +339,7 @@ function peerStatus(
           },
     ackedOp,
     anewFromOp: engine.core.status.anew.get(index) ?? null,
-    guest: engine.peers.report(index).ready,
+    guest: engine.peers.report(index).phase === 'running',
     witness: cluster.config.nodes[index]?.vm === false,
   };
 }
@@ -374,7 +393,7 @@ function wallTime(at: number, now: number): string {
 
 export function divergenceReport(sources: StatusSources): DivergenceReport {
   const { cluster, node, engine, plane } = sources;
-  const { ledger, healsWanted } = engine.outputs;
+  const { ledger, healsWanted } = engine.vm.outputs;
   const nameOf = (member: number): string => cluster.config.nodes[member]?.name ?? String(member);
   return {
     node: node.name,

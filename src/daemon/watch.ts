@@ -38,7 +38,7 @@ export interface WatchPorts {
 export function startWatch(config: ClusterConfig, node: NodeConfig, ports: WatchPorts): () => void {
   const { native, engine, now, missing } = ports;
   const { guard, vm, cluster } = config;
-  const observed = (observation: Observation): void => engine.guard.observe(now(), observation);
+  const observed = (observation: Observation): void => engine.vm.guard.observe(now(), observation);
   const host = new HostWatch({
     ...{ native, observed, missing, hardware: guard.hardware, links: guard.links },
     name: `falcon-${cluster.slice(-8)}-${node.name}`,
@@ -50,8 +50,8 @@ export function startWatch(config: ClusterConfig, node: NodeConfig, ports: Watch
       : new ServiceProbe({
           ...{ ...rest, probe, address: vm.address, port: vm.port },
           serves: () => engine.role === 'primary' && engine.serves,
-          failed: (detail, answered) => engine.guard.probeFailed(now(), detail, answered),
-          recovered: () => engine.guard.recovered(now(), 'probe'),
+          failed: (detail, answered) => engine.vm.guard.probeFailed(now(), detail, answered),
+          recovered: () => engine.vm.guard.recovered(now(), 'probe'),
         });
   return () => {
     host.close();
@@ -60,7 +60,7 @@ export function startWatch(config: ClusterConfig, node: NodeConfig, ports: Watch
 }
 
 /** What another program has noticed, or that a host's trouble is over. Errors: REQUEST_INVALID. */
-export function report({ guard }: ReplicaEngine, params: unknown, now: number): void {
+export function report({ vm: { guard } }: ReplicaEngine, params: unknown, now: number): void {
   const { scope, severity } = (params ?? {}) as { scope?: unknown; severity?: unknown };
   if (severity === 'mended' && scope === 'host') guard.mended(now);
   else guard.observe(now, reported(params));
@@ -92,7 +92,7 @@ export function eventOf(
 export function notify({ guard }: ClusterConfig, event: EventRecord, missing: (what: string) => void): void {
   const [program, ...args] = guard.notify ?? [];
   if (program === undefined || event.decision === 'note') return;
-  const { node, source, scope, severity, decision, detail } = event;
+  const { node, source, scope, severity, decision, detail, reason } = event;
   const env = {
     ...process.env,
     FALCON_NODE: node,
@@ -101,6 +101,7 @@ export function notify({ guard }: ClusterConfig, event: EventRecord, missing: (w
     FALCON_SCOPE: scope,
     FALCON_SEVERITY: severity,
     FALCON_DETAIL: detail,
+    FALCON_REASON: reason,
   };
   execFile(program, args, { env, timeout: bounds.guardNotifyMs }, (error) => {
     if (error !== null) missing(`guard.notify: ${messageOf(error)}`);

@@ -1,20 +1,14 @@
-/**
- * The boots of the guest, as one replica sees them: what its log and the other members have told, and, while it leads,
- * whether guests are booted, or for whom that waits. The rules are those of boot-policy and holders.
- */
+/** Carries out the succession (src/guest/succession.ts) on a primary: it proposes cold boots, admits input, and takes an operator's word. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { bootModes, BootRests, decideBoot } from '../guest/boot-policy.js';
+import { countOnWord, encodeInSync } from '../guest/in-sync.js';
+import type { Succession } from '../guest/succession.js';
 import { entryKinds } from '../ports/data-plane.js';
-import type { DataPlane, PlaneEvent, PlaneProgress } from '../ports/data-plane.js';
-import { bootModes, BootRests, decideBoot } from './boot-policy.js';
-import type { BootDecision } from './boot-policy.js';
-import type { DiskOrigin, DiskRecord } from './disk-record.js';
+import type { PlaneProgress } from '../ports/data-plane.js';
+import type { View } from '../wire/viewstamp.js';
+import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
-import { Holders } from './holders.js';
-import { countOnWord, encodeInSync } from './in-sync.js';
-import type { InSyncSet } from './in-sync.js';
-import type { Peers } from './peers.js';
-import type { GuestReport } from '../wire/engine-mail.js';
-import type { Op, View } from '../wire/viewstamp.js';
+import type { Roster, Survey } from './roster.js';
 import type { BootWait, EngineOptions, EnginePorts } from './types.js';
 
 /** In the second byte of a vm-boot: an operator has given up the copies that may still have been there. */
@@ -22,131 +16,89 @@ const onWord = 1;
 /** A wait that is over sooner is none to be told of. */
 const briefMs = 1000;
 
-export interface BootsPorts {
-  readonly plane: DataPlane;
+export interface BootsPorts extends Pick<EnginePorts, 'plane' | 'log' | 'announce'> {
   readonly keeper: GuestKeeper;
-  readonly peers: Peers;
-  readonly inSync: InSyncSet;
+  readonly roster: Roster;
   /** null: the VM has no disks. */
   readonly disks: DiskRecord | null;
-  readonly log: EnginePorts['log'];
 }
 
 /** Of the view that this replica leads. */
 export interface LeadingFacts {
   readonly now: Milliseconds;
+  readonly view: View;
+  readonly since: Milliseconds;
   /** Its first entry has come through the log, and so has all that was committed before. */
   readonly committed: boolean;
   readonly progress: PlaneProgress;
-  /** Members that this primary cannot feed. */
-  readonly apart: readonly NodeId[];
+  readonly survey: Survey;
 }
 
+const operatorsWord = 'an operator has given up the newest state';
+
 export class Boots {
-  readonly holders: Holders;
   readonly rests: BootRests;
-  /** This replica leads and knows of no guest; null: else. */
-  wait: BootWait | null = null;
   private readonly options: EngineOptions;
   private readonly ports: BootsPorts;
-  private leadingSince: Milliseconds = 0;
+  private waiting: (BootWait & { readonly logged: boolean }) | null = null;
   /** When a vm-boot was proposed that has not come through the log yet; null: none was. */
   private proposedAt: Milliseconds | null = null;
   private quorumReadyAt: Milliseconds | null = null;
-  /** In this view an operator has given up a copy. */
-  private wordGiven = false;
-  private waitLogged = false;
-  /** Members that may have a whole copy and do not say how it is. */
-  private unheard: readonly NodeId[] = [];
-  /** Members that this primary cannot feed. */
-  private apart: readonly NodeId[] = [];
-  /** That this replica leads. */
-  private view: View = 0;
-  /** Nobody has a guest, and this member has the disks to boot from; null: else. */
-  private diskOrigin: NodeId | null = null;
+  /** Of the next boot; null: nothing more is known than that no guest is left. */
+  private reason: string | null = null;
 
   constructor(options: EngineOptions, ports: BootsPorts) {
     this.options = options;
     this.ports = ports;
-    const { members, witnesses, self } = options.core;
-    const others = members.filter((member) => member !== self && !witnesses.includes(member));
-    this.holders = new Holders(others, options.tail.last.op);
     this.rests = new BootRests(options.boot);
   }
 
-  /** A view of this replica begins. */
-  leads(view: View, now: Milliseconds): void {
-    this.view = view;
-    this.leadingSince = now;
-    this.proposedAt = null;
-    this.quorumReadyAt = null;
-    this.wordGiven = false;
+  /** This replica leads, and no guest may serve; null: else. */
+  get wait(): BootWait | null {
+    return this.waiting;
   }
 
-  leadsNot(): void {
-    this.wait = null;
-    this.apart = [];
-    this.diskOrigin = null;
+  /** A view of this replica begins or ends, or a boot is done. */
+  reset(): void {
+    this.waiting = this.proposedAt = this.quorumReadyAt = this.reason = null;
   }
 
-  /** The log goes on behind `agreeOp`, or begins anew behind it. */
-  follows(agreeOp: Op, anew: boolean): void {
-    if (anew) this.ports.inSync.passedOver(agreeOp);
-    this.holders.follows(agreeOp, anew);
-  }
-
-  /** A member says how its guest is, and what it has noted. */
-  hears(member: NodeId, report: GuestReport): void {
-    this.holders.said(member, report);
-    this.ports.inSync.hears(report);
-    this.ports.disks?.hears(report);
-    if (this.ports.keeper.fit) this.ports.disks?.isLevel();
-  }
-
-  /** An entry has come through the log. `proposer`: who led its view; null: not known. */
-  told(event: Extract<PlaneEvent, { type: 'control' }>, proposer: NodeId | null, now: Milliseconds): void {
-    this.holders.told(event, proposer);
-    if (event.kind !== entryKinds.vmBoot) return;
-    this.rests.booted(now);
-    this.proposedAt = null;
-    this.quorumReadyAt = null;
-    if (this.ports.keeper.own.ready && event.payload[1] === onWord)
+  /** A vm-boot has come through the log. `leads`: this replica has proposed it. */
+  booted(payload: Uint8Array, leads: boolean, now: Milliseconds): void {
+    if (leads) this.ports.announce({ type: 'boot', reason: this.reason ?? 'no guest is left' });
+    if (this.ports.keeper.runs && payload[1] === onWord)
       this.ports.log('warn', 'GUEST_GIVEN_UP: an operator has had another one booted, the guest here ends');
+    this.rests.booted(now);
+    this.reset();
   }
 
-  /** Proposes a vm-boot if it is time for one. Returns whether input may be let in. */
-  decide(facts: LeadingFacts): boolean {
-    const { now, progress } = facts;
-    this.noticeLostBoot(progress, now);
-    const { keeper, peers } = this.ports;
-    const { members, witnesses } = this.options.core;
-    // A guest whose replica cannot follow is of no use now, and may still be the last one.
-    const reports = [...peers.reports].filter(
-      ([peer, one]) => one.bootOp === 0 || !facts.apart.includes(peer),
-    );
-    const known = reports.filter(([, { bootOp }]) => bootOp > 0).map(([peer]) => peer);
-    const origin = this.diskOriginOf([keeper.own, ...reports.map(([, report]) => report)]);
-    const awaited = this.options.boot.expendable === true ? [] : members;
-    const unheard = awaited.filter(
-      (member) =>
-        (!this.isOnWord && this.holders.mayHold(member) && !known.includes(member)) ||
-        origin.awaited.includes(member),
-    );
+  /** The next boot is wanted, and no part of a crash loop. */
+  expect(reason: string): void {
+    this.reason = reason;
+    this.rests.forgive();
+  }
+
+  /** `wanted`: the VM is to run. */
+  decide(facts: LeadingFacts, wanted: boolean): void {
+    const { now, survey } = facts;
+    const { keeper } = this.ports;
+    const { succession, members, own } = survey;
+    this.noticeLostBoot(facts.progress, now);
+    const heard = survey.others.filter(({ report, apart }) => report !== null && !apart);
     const decision = decideBoot(
       {
         now,
-        leadingSince: this.leadingSince,
+        leadingSince: facts.since,
         viewCommitted: facts.committed,
         members: members.length,
-        guestMembers: members.length - witnesses.length,
+        guestMembers: members.filter(({ witness }) => !witness).length,
         selfCanRun: this.options.canRunGuest,
-        own: keeper.own,
-        ownReadyAt: keeper.readyAt,
-        peers: reports.map(([, report]) => report),
-        peersCanRun: [...peers.reports.keys()].filter((node) => !witnesses.includes(node)).length,
-        lastBootOp: keeper.lastBootOp,
-        unheard: unheard.length,
-        hasDisks: origin.member === this.options.core.self,
+        own: own.report!,
+        ownReadyAt: keeper.state.phase === 'running' ? keeper.state.since : null,
+        peers: heard.map(({ report }) => report!),
+        peersCanRun: heard.filter(({ witness }) => !witness).length,
+        lastBootOp: keeper.history.bootOp,
+        bootsHere: wanted && succession.type === 'boot' && succession.node === own.node,
         bootProposed: this.proposedAt !== null,
         restUntil: this.rests.until,
         quorumReadyAt: this.quorumReadyAt,
@@ -154,146 +106,65 @@ export class Boots {
       this.options.boot,
     );
     if (decision.quorumReady) this.quorumReadyAt ??= now;
-    if (decision.boot) this.propose(decision.reason, now);
-    // It leads as soon as it is known to be the one.
-    this.diskOrigin = decision.waits && unheard.length === 0 ? origin.member : null;
-    this.unheard = unheard;
-    this.apart = facts.apart;
-    this.noteWait(decision, unheard, now);
-    return decision.admit;
+    if (decision.admit) keeper.send({ type: 'admitted', bootOp: own.report!.bootOp });
+    if (decision.boot) {
+      const usual = keeper.history.bootOp === 0 ? 'first boot' : 'no guest is left';
+      this.anew(survey.origin?.chosen === true ? operatorsWord : (this.reason ?? usual), now);
+    }
+    this.noteWait(wanted && this.proposedAt === null ? succession : { type: 'pending' }, facts);
   }
 
-  /** Memory is worth more than disks: they count when nobody has a guest. */
-  private diskOriginOf(guests: readonly GuestReport[]): DiskOrigin {
-    const { disks } = this.ports;
-    const someone = guests.some(({ bootOp, filling }) => bootOp > 0 || filling);
-    return disks === null || someone
-      ? { member: this.options.core.self, awaited: [] }
-      : disks.origin(this.view);
-  }
-
-  /** An operator has said that the VM boots from the disks here: what other members may have is given up. */
-  private get isOnWord(): boolean {
-    const { keeper, disks } = this.ports;
-    const { self } = this.options.core;
-    return disks !== null && disks.note.chosen && disks.note.server === self && !keeper.own.ready;
-  }
-
-  /** Another member has a guest that could serve now. */
-  get othersFit(): boolean {
-    const { peers } = this.ports;
-    return [...peers.reports].some(([peer, { stuck }]) => !stuck && peers.reaches(peer) && this.isFit(peer));
-  }
-
-  /** Another member has a guest that may serve, as far as is known. One that cannot follow this log cannot lead it either. */
-  isFit(peer: NodeId): boolean {
-    return !this.apart.includes(peer) && this.ports.inSync.isFit(peer, this.ports.peers.report(peer));
-  }
-
-  /** Of all that have told of their guests: whether they could take over; null: only if nobody has a better one. */
-  fitness(): Map<NodeId, boolean | null> {
-    const fit = new Map(
-      [...this.ports.peers.reports].map(([peer, { ready }]) => [
-        peer,
-        this.isFit(peer) || (ready ? null : false),
-      ]),
-    );
-    const best = this.unheard.length === 0 && !this.someoneIsFit ? this.newest() : null;
-    const next = best ?? this.diskOrigin;
-    if (next !== null && next !== this.options.core.self) fit.set(next, true);
-    return fit;
-  }
-
-  private get someoneIsFit(): boolean {
-    const { keeper, peers } = this.ports;
-    return keeper.fit || [...peers.reports.keys()].some((peer) => this.isFit(peer));
-  }
-
-  /** Who has the newest copy of those that are left: when none is fit, that is the best there can be. null: there is none. */
-  private newest(): NodeId | null {
-    const [best] = this.guestsLeft().sort(([, a], [, b]) => b.syncOp - a.syncOp);
-    return best?.[0] ?? null;
-  }
-
-  private guestsLeft(): (readonly [NodeId, GuestReport])[] {
-    const { keeper, peers } = this.ports;
-    const reachable = [...peers.reports].filter(([peer]) => !this.apart.includes(peer));
-    const own = [this.options.core.self, keeper.own] as const;
-    return [own, ...reachable].filter(([, { ready }]) => ready);
-  }
-
-  /** This guest may speak: nobody can have one that knows more, and a majority knows whose disks hold what it says. */
-  get mayServe(): boolean {
-    return this.isBest && (this.ports.disks?.isKnown(this.view) ?? true);
-  }
-
-  /** The guest has caught up, and would serve. A VM with disks is heard only when a majority has noted whose they are. */
-  claim(): void {
-    if (this.isBest) this.ports.disks?.claim(this.view);
-  }
-
-  private get isBest(): boolean {
-    const { keeper } = this.ports;
-    if (keeper.fit || !keeper.own.ready) return keeper.fit;
-    return this.unheard.length === 0 && !this.someoneIsFit && this.newest() === this.options.core.self;
+  /** Every guest ends, and the VM boots here. */
+  anew(reason: string, now: Milliseconds): void {
+    if (this.proposedAt !== null) return;
+    this.proposedAt = now;
+    this.reason = reason;
+    this.ports.log('info', 'guests are booted', { reason });
+    const [mode, word] = [bootModes[this.options.boot.mode], reason === operatorsWord ? onWord : 0];
+    this.ports.plane.propose(entryKinds.vmBoot, Uint8Array.of(mode, word, 0, 0, 0, 0, 0, 0));
   }
 
   /**
-   * An operator's word: the copies that these members may have are lost, or given up. Guests are booted anew when nobody else
-   * may have one, and with `from` that member's guest goes on, whatever it lacks. Returns why not; null: it is as was said.
+   * An operator's word: what these members have, or had, is given up. When the VM waits for nobody else it continues with
+   * the guest or the disks of `from`, whatever they lack. Returns why not; null: it is as was said.
    */
-  giveUp(given: readonly NodeId[], from: NodeId | null): string | null {
-    const waited = this.wait?.members ?? [];
-    if (waited.length === 0) return 'the VM waits for no member';
-    if (!given.every((member) => waited.includes(member))) return 'the VM does not wait for all of them';
-    const refused = this.wait?.guest === 'none' ? this.refusesDisks(given, from) : this.refusesGuest(from);
+  giveUp(given: readonly NodeId[], from: NodeId | null, view: View): string | null {
+    const { roster, plane } = this.ports;
+    const survey = roster.survey();
+    const { succession } = survey;
+    if (this.waiting === null || succession.type !== 'wait') return 'the VM waits for no member';
+    if (!given.every((member) => succession.members.includes(member)))
+      return 'the VM does not wait for all of them';
+    const [newest] = succession.stale;
+    const guest = from === null ? newest : succession.stale.find((node) => node === from);
+    const refused = guest === undefined ? this.chooseDisks(given, from, view, survey) : null;
     if (refused !== null) return refused;
     for (const peer of given) {
       this.ports.log('warn', "GUEST_GIVEN_UP: an operator gives up the member's copy of the guest", { peer });
-      this.holders.giveUp(peer);
+      roster.holders.giveUp(peer);
     }
-    this.wordGiven = true;
-    if (this.wait?.guest === 'behind') this.relyOnWhatIsLeft(from);
+    const left = survey.members.filter(
+      ({ node }) => succession.members.includes(node) && !given.includes(node),
+    );
+    if (guest === undefined) this.reason = operatorsWord;
+    // Through the log, so that whoever has the guest, and leads next, knows of the word.
+    else if (left.every(({ rank }) => rank !== 'unknown'))
+      plane.propose(entryKinds.inSync, encodeInSync({ members: [guest], count: countOnWord }));
     return null;
   }
 
-  private refusesGuest(from: NodeId | null): string | null {
-    if (from === null || this.guestsLeft().some(([node]) => node === from)) return null;
-    return 'it has no whole guest that can be reached';
-  }
-
   /** Whose disks are booted has to be said if those that were written last are given up. */
-  private refusesDisks(given: readonly NodeId[], from: NodeId | null): string | null {
+  private chooseDisks(
+    given: readonly NodeId[],
+    from: NodeId | null,
+    view: View,
+    { origin }: Survey,
+  ): string | null {
     const { disks } = this.ports;
-    if (disks === null) return this.refusesGuest(from);
-    if (from !== null) return disks.choose(from, this.view);
-    const { awaited } = disks.origin(this.view);
-    return awaited.some((member) => given.includes(member))
-      ? 'say whose disks the VM boots from: with --from'
-      : null;
-  }
-
-  /** So that whoever has it, and leads next, knows of the operator's word. */
-  private relyOnWhatIsLeft(from: NodeId | null): void {
-    const best = from ?? this.newest();
-    const waits = this.unheard.some((member) => this.holders.mayHold(member));
-    const needsWord = this.ports.inSync.synchronised || from !== null;
-    if (!needsWord || best === null || waits) return;
-    const payload = encodeInSync({ members: [best], count: countOnWord });
-    this.ports.plane.propose(entryKinds.inSync, payload);
-  }
-
-  /** Every guest ends, and the VM begins a new life. */
-  anew(reason: string, now: Milliseconds): void {
-    if (this.proposedAt === null) this.propose(reason, now);
-  }
-
-  private propose(reason: string, now: Milliseconds): void {
-    this.proposedAt = now;
-    this.ports.log('info', 'guests are booted', { reason });
-    const mode = bootModes[this.options.boot.mode];
-    const word = this.wordGiven || this.isOnWord ? onWord : 0;
-    this.ports.plane.propose(entryKinds.vmBoot, Uint8Array.of(mode, word, 0, 0, 0, 0, 0, 0));
+    if (from !== null)
+      return disks === null ? 'it has no whole guest that can be reached' : disks.choose(from, view);
+    const needed = origin?.awaited.some((member) => given.includes(member)) ?? false;
+    return needed ? 'say whose disks the VM boots from: with --from' : null;
   }
 
   /** A log without room takes no entry, and does not say so: all that it holds has come through, and the vm-boot has not. */
@@ -302,24 +173,19 @@ export class Boots {
     if (now - this.proposedAt >= this.options.boot.rebootWaitMs) this.proposedAt = null;
   }
 
-  private noteWait({ waits }: BootDecision, members: readonly NodeId[], now: Milliseconds): void {
-    if (members.length > 0 && !this.someoneIsFit && this.newest() !== null) {
-      this.wait = { guest: 'behind', since: this.wait?.since ?? now, members, bootAt: null };
+  private noteWait(succession: Succession, facts: LeadingFacts): void {
+    if (succession.type === 'guest' || succession.type === 'pending') {
+      this.waiting = null;
       return;
     }
-    if (!waits) {
-      this.wait = null;
-      this.waitLogged = false;
-      return;
-    }
-    const first = this.ports.keeper.lastBootOp === 0;
-    const restUntil = first ? this.leadingSince + this.options.boot.firstBootWaitMs : this.rests.until;
-    const since = this.wait?.since ?? now;
-    this.wait = { guest: 'none', since, members, bootAt: members.length > 0 ? null : restUntil };
-    if (this.waitLogged || members.length === 0 || now - since < briefMs) return;
-    this.waitLogged = true;
-    this.ports.log('warn', 'no guest runs, and members that are not heard may have the last copy of it', {
-      members,
-    });
+    const { members, stale } = succession.type === 'wait' ? succession : { members: [], stale: [] };
+    const first = this.ports.keeper.history.bootOp === 0;
+    const restUntil = first ? facts.since + this.options.boot.firstBootWaitMs : this.rests.until;
+    const since = this.waiting?.since ?? facts.now;
+    const logged = members.length > 0 && facts.now - since >= briefMs;
+    if (logged && this.waiting?.logged !== true)
+      this.ports.log('warn', 'the VM waits for members that may have its newest state', { members });
+    const guest = stale.length > 0 ? 'behind' : 'none';
+    this.waiting = { guest, since, members, bootAt: members.length > 0 ? null : restUntil, logged };
   }
 }

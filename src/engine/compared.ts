@@ -15,7 +15,8 @@ import type { PeerFacts } from '../transfer/types.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import { CopyRequests } from './copy-requests.js';
-import type { InSyncSet } from './in-sync.js';
+import type { InSyncSet } from '../guest/in-sync.js';
+import { idle, promising } from './release.js';
 import type { Capture, ReleaseFacts, ReleasePolicy, ReleasePorts } from './release.js';
 import { SetEntries } from './set-entries.js';
 
@@ -40,7 +41,7 @@ export class ComparedRelease implements ReleasePolicy {
   private readonly options: Pick<CoreOptions, 'self' | 'members'>;
   private readonly ports: ReleasePorts;
   private readonly set: InSyncSet;
-  private readonly entries: SetEntries;
+  readonly entries: SetEntries;
   private readonly pace = new HealPace();
   private view: View = 0;
   private now: Milliseconds = 0;
@@ -51,8 +52,8 @@ export class ComparedRelease implements ReleasePolicy {
   private relied: readonly NodeId[] = [];
   /** Nobody is relied on, and the set says so. */
   private alone = false;
-  /** A copy of a state that has been captured is on its way to a member. */
-  private joining: Joining | null = null;
+  /** Members that a captured state is on its way to. */
+  private readonly joining = new Map<NodeId, Joining>();
   private told = '';
   private rule = 0;
   /** Output has not been looked at in this view. */
@@ -73,15 +74,15 @@ export class ComparedRelease implements ReleasePolicy {
     const known = this.relied.includes(peer) ? this.level.get(peer) : undefined;
     // What was said before needs the copy only if this member is relied on for it.
     const covered = known === undefined && this.open ? null : (known?.covered ?? 0);
-    this.joining = { session, relied: { peer, since: op, covered } };
+    this.joining.set(peer, { session, relied: { peer, since: op, covered } });
     this.tell();
   }
 
   copied({ peer, session, op }: Capture, until: number): void {
     this.requests.copied(peer);
     this.copiedAt.set(peer, this.now);
-    if (this.joining?.session !== session) return;
-    this.joining = null;
+    if (this.joining.get(peer)?.session !== session) return;
+    this.joining.delete(peer);
     this.pace.healed(peer, this.now);
     this.level.set(peer, { since: op, covered: until, at: this.now, seenAt: this.now });
     // What has been said since the capture goes on waiting for it: the next set will name it.
@@ -91,26 +92,40 @@ export class ComparedRelease implements ReleasePolicy {
   }
 
   tick(facts: ReleaseFacts): void {
-    const { now, view, leads, progress, peers, sending } = facts;
+    const { now, view, leads, progress, peers, sessions, plan } = facts;
     this.now = now;
     const serves = leads && progress.gate === 'open';
     if (view !== this.view || !serves) this.begin(view);
     if (!serves) return;
-    if (this.joining !== null && this.joining.session !== sending?.session) this.joining = null;
+    for (const [peer, { session }] of this.joining)
+      if (!sessions.some((one) => one.session === session)) this.joining.delete(peer);
     if (this.fresh) this.takeOver(facts);
     const { members } = this.options;
-    const guests = peers.filter(({ reachable, ready }) => reachable && ready).map(({ node }) => node);
+    const guests = peers
+      .filter(({ node, reachable, ready }) => reachable && ready && !plan.spared.includes(node))
+      .map(({ node }) => node);
     this.lookWhoIsBack(peers);
     const good = [...this.level.keys()].filter((node) => this.isGood(node, facts));
-    const needed = Math.min((members.length - 1) / 2, Math.max(guests.length, 1));
+    const needed = Math.min((members.length - 1) / 2, Math.max(guests.length, plan.least, 1));
     // Where no other guest can be reached, there is no copy to wait for.
     const patienceMs = guests.length === 0 ? bounds.comparedLateMs : bounds.releaseAloneMs;
     const waitsLong = progress.heldSince !== null && now - progress.heldSince > patienceMs;
-    // Whoever becomes a copy after that lacks what has left meanwhile.
-    if (waitsLong) this.joining = null;
-    if (good.length >= needed || waitsLong || (this.alone && this.joining === null)) this.relyOn(good);
+    if (waitsLong) this.dropJoining(good, needed, facts);
+    const makesDo = (waitsLong || this.alone) && this.joining.size === 0 && good.length >= plan.least;
+    if (good.length >= needed || makesDo) this.relyOn(good);
     this.tell();
-    this.sync(facts, guests, good, good.length < needed);
+    this.sync(
+      facts,
+      guests.filter((node) => !good.includes(node)),
+      needed - good.length,
+    );
+  }
+
+  /** Output stops waiting for checkpoints that it can do without, or whose member has failed. Those members lack what leaves then. */
+  private dropJoining(good: readonly NodeId[], needed: number, { plan }: ReleaseFacts): void {
+    const enough = good.filter((node) => !this.joining.has(node)).length >= needed;
+    for (const peer of this.joining.keys())
+      if (enough || !plan.healthy.includes(peer)) this.joining.delete(peer);
   }
 
   private begin(view: View): void {
@@ -121,7 +136,7 @@ export class ComparedRelease implements ReleasePolicy {
     this.open = false;
     this.relied = [];
     this.alone = false;
-    this.joining = null;
+    this.joining.clear();
     this.told = '';
     this.fresh = true;
     this.requests.forget();
@@ -139,13 +154,14 @@ export class ComparedRelease implements ReleasePolicy {
   }
 
   /** Why the member's word does not count any more; null: it does. */
-  private whyNot(node: NodeId, { now, peers, progress, sending }: ReleaseFacts): string | null {
+  private whyNot(node: NodeId, { now, peers, progress, sessions, plan }: ReleaseFacts): string | null {
     const level = this.level.get(node)!;
     const facts = peers.find((peer) => peer.node === node);
     // What the data plane says of a member goes by the copy that it has been told of.
     const judged = progress.heldRule === this.rule && this.relied.includes(node);
     const is = (mask: number): boolean => judged && ((mask >>> node) & 1) === 1;
     const waitedMs = now - Math.max(progress.heldSince ?? now, level.at);
+    if (plan.spared.includes(node)) return 'it is reserved for other work';
     if (is(progress.heldDiffering)) return 'its guest says something else';
     if (is(progress.heldUnsaid) && waitedMs > bounds.comparedLateMs) return 'its guest is late';
     // A connection that is made anew changes nothing about the guest.
@@ -156,7 +172,7 @@ export class ComparedRelease implements ReleasePolicy {
     level.seenAt = now;
     // What it said before it was a copy may still come.
     if (now - level.at <= bounds.comparedLateMs) return null;
-    if (sending?.peer === node && !facts.whole) return 'it is made a copy';
+    if (sessions.some(({ peer }) => peer === node) && !facts.whole) return 'it is made a copy';
     return facts.whole && facts.syncOp === level.since ? null : 'it has another guest, or none';
   }
 
@@ -194,35 +210,42 @@ export class ComparedRelease implements ReleasePolicy {
 
   /** The data plane learns by whom output goes. */
   private tell(): void {
-    const joining = this.joining?.relied;
+    const joining = [...this.joining.values()].map(({ relied }) => relied);
     const others = this.relied
-      .filter((node) => node !== joining?.peer)
+      .filter((node) => !this.joining.has(node))
       .map((peer): Relied => {
         const { since, covered } = this.level.get(peer)!;
         return { peer, since, covered };
       });
-    const all = joining === undefined ? others : [...others, joining];
-    const relied = this.open ? all : [];
-    const until = this.alone && joining === undefined ? null : 0;
+    const relied = this.open ? [...others, ...joining] : [];
+    const until = this.alone && joining.length === 0 ? null : 0;
     const rule = JSON.stringify([until, relied]);
     if (rule === this.told) return;
     this.told = rule;
     this.ports.plane.releaseOutput(this.view, until, ++this.rule, relied);
   }
 
-  /** `urgent`: output waits for a copy, or soon will. */
-  private sync(
-    { now, sending }: ReleaseFacts,
-    guests: readonly NodeId[],
-    good: readonly NodeId[],
-    urgent: boolean,
-  ): void {
-    if (sending !== null || !this.requests.isDue(now)) return;
-    const others = guests.filter((node) => !good.includes(node));
-    for (const node of others) this.pace.ask(node, 'it is out of the in-sync set', now);
+  /** `others`: guests that output does not go by. `lacking`: how many of them it waits for, or soon will. */
+  private sync(facts: ReleaseFacts, others: readonly NodeId[], lacking: number): void {
+    const { now, sessions, peers } = facts;
+    if (!this.requests.isDue(now) || (lacking <= 0 && sessions.length > 0)) return;
+    const free = idle(others, facts);
+    for (const node of free) this.pace.ask(node, 'it is out of the in-sync set', now);
+    const inSet = (peer: NodeId): boolean => this.set.membership(peer) === 'in';
+    const coming = promising(facts);
+    if (coming.some(({ peer }) => inSet(peer))) return;
+    // A member of the set does not wait for the resync of one outside of it.
+    const urgent = coming.length > 0 ? free.filter(inSet) : free;
+    const reserved = (peer: NodeId): boolean => peers.some((one) => one.node === peer && one.reserved);
+    const wanted =
+      lacking > 0
+        ? urgent
+        : this.pace
+            .due(now)
+            .map(({ member }) => member)
+            .filter((peer) => !reserved(peer));
     // The newest copy needs the least.
     const copiedAt = (peer: NodeId): number => this.copiedAt.get(peer) ?? 0;
-    const wanted = urgent ? others : this.pace.due(now).map(({ member }) => member);
     this.requests.ask(wanted, now, (a, b) => copiedAt(b) - copiedAt(a));
   }
 }

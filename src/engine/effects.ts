@@ -2,16 +2,16 @@
 import type { Effect, HardState, Message, NodeId } from '../consensus/types.js';
 import { mailTags } from '../wire/engine-mail.js';
 import { encodeMessage } from '../wire/messages.js';
-import type { Boots } from './boots.js';
+import type { GuestKeeper } from './guest-keeper.js';
 import type { Handover } from './handover.js';
 import { command } from './plane-commands.js';
-import type { StateTransfer } from './state-transfer.js';
+import type { Roster } from './roster.js';
 import type { EnginePorts } from './types.js';
 
 export interface EffectsPorts extends Pick<EnginePorts, 'plane' | 'store' | 'clock' | 'log' | 'fail'> {
   readonly handover: Handover;
-  readonly boots: Boots;
-  readonly transfer: StateTransfer;
+  readonly roster: Roster;
+  readonly keeper: GuestKeeper;
   passedOver(): void;
   role(effect: Extract<Effect, { type: 'role' }>): void;
 }
@@ -48,15 +48,15 @@ export class Effects {
   }
 
   private follow({ view, primary, agreeOp, base }: Extract<Effect, { type: 'follow' }>): void {
-    const { plane, log, transfer, boots } = this.ports;
+    const { plane, log, keeper, roster } = this.ports;
     if (base !== null) {
       const text = 'WAL_RELEASED: the primary no longer holds what this log lacks, it begins anew';
       log('warn', text, { primary, firstOp: base.op + 1 });
       // Its guest has not taken what the log passes over.
-      transfer.endStaleGuest('the log begins anew');
+      keeper.send({ type: 'dropped' });
       this.ports.passedOver();
     }
-    boots.follows(agreeOp, base !== null);
+    roster.follows(agreeOp, base !== null);
     plane.follow(view, primary, agreeOp, base);
   }
 

@@ -12,6 +12,8 @@ import { mailTags } from '../wire/engine-mail.js';
 import type { Boots } from './boots.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { Peers } from './peers.js';
+import { successors } from './roster.js';
+import type { Survey } from './roster.js';
 import type { EnginePorts } from './types.js';
 
 export interface EngineGuardOptions extends Omit<GuardOptions, 'self'> {
@@ -46,7 +48,6 @@ export interface GuardPorts {
   readonly keeper: GuestKeeper;
   readonly log: EnginePorts['log'];
   leave(to: NodeId): void;
-  doubt(doubtful: boolean): void;
   /** For the journal. */
   decided(verdict: Verdict): void;
 }
@@ -55,7 +56,6 @@ export class Guard {
   private readonly options: EngineGuardOptions;
   private readonly ports: GuardPorts;
   private readonly policy: GuardPolicy;
-  private readonly others: readonly NodeId[];
   /** The guest knows whether it may give up for a memory error. */
   private expendable: { readonly guest: string; readonly is: boolean } | null = null;
   private plight: Plight = 'none';
@@ -66,11 +66,9 @@ export class Guard {
   /** Somebody has asked the service, and has no answer. */
   private owes = false;
 
-  /** `members`: that can run a guest. */
-  constructor(options: EngineGuardOptions, self: NodeId, members: readonly NodeId[], ports: GuardPorts) {
+  constructor(options: EngineGuardOptions, self: NodeId, ports: GuardPorts) {
     this.options = options;
     this.ports = ports;
-    this.others = members.filter((member) => member !== self);
     this.policy = new GuardPolicy({ ...options, self });
   }
 
@@ -116,19 +114,29 @@ export class Guard {
     if (plight !== undefined) this.step({ type: 'peer', now, node, plight });
   }
 
-  tick(now: Milliseconds, progress: PlaneProgress): void {
+  /** `leads`: this replica leads, and its guest is the VM. */
+  tick(now: Milliseconds, progress: PlaneProgress, survey: Survey, leads: boolean): void {
     this.watchLogDisk(now, progress);
-    const { peers, boots, keeper } = this.ports;
-    const fit = [...peers.reports.keys()].filter((peer) => peers.reaches(peer) && boots.isFit(peer));
-    const whole = keeper.own.ready;
-    const [leads, serves] = [progress.role === 'leading', progress.gate === 'open' && whole];
-    const live = this.others.filter((member) => peers.reaches(member) && peers.report(member).ready);
-    const holders = this.others.filter((member) => boots.holders.mayHold(member));
-    this.step({ type: 'tick', now, facts: { leads, serves, whole, fit, live, holders } });
+    const { keeper } = this.ports;
+    const nodes = (members: Survey['members']): NodeId[] => members.map(({ node }) => node);
+    const whole = keeper.runs;
+    const facts = {
+      leads,
+      serves: progress.gate === 'open' && whole,
+      whole,
+      inSync: survey.own.rank !== 'stale',
+      fit: nodes(successors(survey)),
+      owing: nodes(survey.others.filter(({ report }) => report?.conditions.includes('owes-response'))),
+      live: nodes(survey.others.filter(({ report }) => report?.phase === 'running')),
+      holders: nodes(survey.others.filter(({ mayHoldSince }) => mayHoldSince > 0)),
+    };
+    this.step({ type: 'tick', now, facts });
+    keeper.set('host-degraded', this.policy.isDegraded);
     // A copy of a guest that is silent is so from its first moment on.
     this.watchReplies(now, progress, whole);
     // Each copy may run in a QEMU of its own.
-    if (whole) this.tellExpendable(`${keeper.own.bootOp}/${keeper.own.syncOp}`, fit.length > 0);
+    const { bootOp, syncOp } = keeper.summary;
+    if (whole) this.tellExpendable(`${bootOp}/${syncOp}`, facts.fit.length > 0);
     if (this.plight !== 'none' && now >= this.nextAt) this.tell(now);
   }
 
@@ -162,7 +170,11 @@ export class Guard {
     // What it has said may wait for a copy, which then cannot wait for it. After that, what the guard decides counts. A service may owe no answer.
     const patienceMs = Math.min(this.options.silentMs, bounds.guestMuteMaxMs);
     const mute = now - since >= this.options.muteMs && now - since < patienceMs;
-    this.ports.keeper.mute = mute && heldSince === null;
+    this.ports.keeper.set('quiet', (mute || this.policy.mustNotSpread(now)) && heldSince === null);
+    this.ports.keeper.set(
+      'owes-response',
+      now - since >= Math.min(this.options.graceMs, this.options.silentMs),
+    );
     if (silent === this.silent) return;
     this.silent = silent;
     if (!silent) return this.recovered(now, 'replies');
@@ -176,13 +188,13 @@ export class Guard {
     this.policy.step(event, effects);
     for (const effect of effects) {
       if (effect.type === 'decided') this.carryOut(effect, event.now);
-      else if (effect.type === 'doubt') this.ports.doubt(effect.doubtful);
+      else if (effect.type === 'doubt') this.ports.keeper.set('host-degraded', effect.doubtful);
       else {
         this.plight = effect.plight;
         this.tell(event.now);
       }
     }
-    this.ports.keeper.suspect = this.policy.mustNotSpread(event.now);
+    this.ports.keeper.set('suspected', this.policy.isUndecided);
   }
 
   private tell(now: Milliseconds): void {
@@ -207,13 +219,13 @@ export class Guard {
       case 'leave':
         return this.ports.leave(verdict.to!);
       case 'freeze':
-        return void keeper.freeze(`GUEST_FROZEN ${text}`, because.scope === 'guest');
+        return void keeper.quarantine(text, because.scope === 'guest' ? 'guest' : 'host');
       case 'heal':
-        return void keeper.fallBehind(text);
+        return keeper.set('unresponsive', true);
       case 'boot':
         // First: whoever leads next must know of it. What the memory of this guest tells is kept until the next one starts.
         boots.anew(reason, now);
-        return void keeper.freeze(`GUEST_FROZEN ${text}`, true);
+        return void keeper.quarantine(text, 'guest');
     }
   }
 }

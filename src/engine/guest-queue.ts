@@ -1,13 +1,17 @@
 /**
- * What sessions tell the guest, one after the other, in the order in which it was asked for: a guest must not be resumed
- * before the stop that is under way. And which pages it has changed, which every session that asks takes from all others.
+ * What the guest is told, one after the other, in the order in which it was asked for: a guest must not be resumed
+ * before the stop that is under way. Every collection of its dirty log passes through here, so that no write is missed
+ * from the start of a hypervisor process to its end.
  */
 import type { NodeId } from '../consensus/types.js';
+import { DiskGenerations } from '../guest/generations.js';
 import { mebibyte } from '../lib/disks.js';
 import { messageOf } from '../lib/errors.js';
-import type { GuestRunner } from '../ports/guest.js';
+import type { GuestCallbacks, GuestRunner } from '../ports/guest.js';
+import { lanes } from '../transfer/schedule.js';
 import type { SessionId } from '../wire/transfer-messages.js';
-import type { StateTransferPorts } from './types.js';
+import type { Op } from '../wire/viewstamp.js';
+import type { EnginePorts } from './types.js';
 
 /** The answers of a guest that is made to stand still, in the order in which they come. */
 export interface Freeze {
@@ -18,54 +22,126 @@ export interface Freeze {
   readonly saved: Promise<unknown>;
 }
 
+export interface QueuePorts extends Pick<EnginePorts, 'plane' | 'guest' | 'disks' | 'log'> {
+  /** The guest cannot be resumed. */
+  stuck(reason: string): void;
+}
+
+/** A session collects at most twice before the data plane has answered it, and so has read the files. */
+const dirtyFiles = 2 * lanes.length;
+
 export class GuestQueue {
-  /** The dirty log is on. */
-  tracking = false;
-  private readonly ports: Pick<StateTransferPorts, 'plane' | 'guest' | 'keeper' | 'log'>;
-  private readonly dirtyFiles: readonly [string, string];
-  /** What has changed since any common point is not known any more. */
-  private readonly lost: () => void;
-  private turn: 0 | 1 = 0;
+  /** The vm-sync at which this guest and a peer's were equal last, and every change since is known. */
+  readonly bases = new Map<NodeId, Op>();
+  /** null: there are no disks here. */
+  readonly generations: DiskGenerations | null = null;
+  private readonly ports: QueuePorts;
+  private readonly dirtyPath: string;
+  private readonly replicated: boolean;
+  private logging = false;
+  private collections = 0;
   /** Pages of all collections, and how many there were when a peer's copy was made. */
   private changed = 0;
   private readonly copiedAt = new Map<NodeId, number>();
   private last: Promise<void> = Promise.resolve();
   private queued = 0;
 
-  constructor(
-    ports: Pick<StateTransferPorts, 'plane' | 'guest' | 'keeper' | 'log'>,
-    dirtyFiles: readonly [string, string],
-    lost: () => void,
-  ) {
+  /** `replicated`: another member can run the guest. */
+  constructor(ports: QueuePorts, dirtyPath: string, replicated: boolean) {
     this.ports = ports;
-    this.dirtyFiles = dirtyFiles;
-    this.lost = lost;
+    this.dirtyPath = dirtyPath;
+    this.replicated = replicated;
+    const { disks, guest } = ports;
+    if (disks === null || guest === null) return;
+    this.generations = new DiskGenerations(guest.disks.map(({ bytes }) => bytes / mebibyte));
+    if (disks.sealed !== null) this.generations.adopt(disks.sealed);
   }
 
   get busy(): boolean {
     return this.queued > 0;
   }
 
+  /** Settles when all that has been enqueued is done. */
+  get drained(): Promise<void> {
+    return this.last;
+  }
+
+  /** The dirty log is on. */
+  get tracking(): boolean {
+    return this.logging;
+  }
+
+  enqueue(work: (guest: GuestRunner) => Promise<void>): void {
+    const { guest } = this.ports;
+    if (guest === null) return;
+    this.queued++;
+    this.last = this.last
+      .then(() => work(guest))
+      .catch((error: unknown) => this.ports.log('warn', messageOf(error)))
+      .finally(() => this.queued--);
+  }
+
+  /** Nothing is known of what the guest's memory has in common with any peer's. */
+  forgetBases(): void {
+    this.bases.clear();
+    this.ports.plane.transferForget(null);
+  }
+
+  // ---- for work that is enqueued
+
+  async start(guest: GuestRunner, callbacks: GuestCallbacks): Promise<void> {
+    await this.closeLog(guest);
+    this.logging = this.generations !== null && this.replicated;
+    await guest.start(callbacks, this.logging);
+  }
+
+  async prepare(guest: GuestRunner, callbacks: GuestCallbacks): Promise<void> {
+    await this.closeLog(guest);
+    await guest.prepare(callbacks);
+  }
+
+  async stop(guest: GuestRunner): Promise<void> {
+    await this.closeLog(guest);
+    await guest.stop();
+  }
+
+  /** After such a fault the dirty log is not trusted. */
+  async quarantine(guest: GuestRunner): Promise<void> {
+    this.logging = false;
+    this.generations?.forget();
+    await guest.freeze();
+  }
+
+  /** The dirty log restarts with the new size while the guest is paused. No session may run. */
+  async growDisk(guest: GuestRunner, name: string, bytes: number): Promise<void> {
+    const { logging } = this;
+    await this.closeLog(guest);
+    try {
+      if (logging) await guest.dirtyStop();
+      const { zeroed } = await guest.growDisk(name, bytes);
+      const disk = guest.disks.findIndex((one) => one.name === name);
+      this.generations?.grow(disk, bytes / mebibyte, zeroed);
+    } finally {
+      if (logging) await this.collect(guest, 0).finally(() => this.resume(guest));
+    }
+  }
+
   /** Pages changed since the last collection, told to the native side; 0 when only now changes begin to be noted. */
   async collect(guest: GuestRunner, session: SessionId): Promise<number> {
-    if (!this.tracking) {
-      await guest.dirtyStart();
-      this.tracking = true;
-      return 0;
-    }
-    // The one before may not have been read yet. The one before that has: a session that asks has been opened since, or
-    // has had an answer to a round.
-    this.turn = this.turn === 0 ? 1 : 0;
-    const dirtyFile = this.dirtyFiles[this.turn];
     try {
-      const { pages } = await guest.dirtyCollect(dirtyFile);
+      if (!this.logging) {
+        await guest.dirtyStart();
+        this.logging = true;
+        return 0;
+      }
+      const { file, pages } = await this.takeLog(guest);
       this.changed += pages;
-      this.ports.plane.transferCollected(session, dirtyFile);
+      this.ports.plane.transferCollected(session, file);
       return pages;
     } catch (error) {
       // It may have been done all the same: then nobody knows of these changes any more, whatever they are counted against.
-      this.lost();
-      this.ports.plane.transferForget(null);
+      this.generations?.forget();
+      this.forgetBases();
       throw error;
     }
   }
@@ -82,7 +158,9 @@ export class GuestQueue {
     };
     const paused = asked(guest.pause());
     const collected = asked(this.collect(guest, session));
-    return { session, paused, collected, saved: asked(guest.saveState(stateFile)) };
+    // QEMU has one file for its dirty log: another session's collection must not overtake this one's answer.
+    const settled = paused.finally(() => collected.catch(() => undefined));
+    return { session, paused: asked(settled), collected, saved: asked(guest.saveState(stateFile)) };
   }
 
   /** A copy for this peer is made now. */
@@ -95,16 +173,6 @@ export class GuestQueue {
     return this.changed - (this.copiedAt.get(peer) ?? 0);
   }
 
-  enqueue(work: (guest: GuestRunner) => Promise<void>): void {
-    const { guest } = this.ports;
-    if (guest === null) return;
-    this.queued++;
-    this.last = this.last
-      .then(() => work(guest))
-      .catch((error: unknown) => this.ports.log('warn', messageOf(error)))
-      .finally(() => this.queued--);
-  }
-
   /** A guest that stands still for ever is none: then this replica is better off without it. */
   async resume(guest: GuestRunner): Promise<void> {
     try {
@@ -114,10 +182,33 @@ export class GuestQueue {
       try {
         await guest.resume();
       } catch (error) {
-        if (this.ports.keeper.state === 'ready')
-          this.ports.keeper.onExit(`QEMU_LOST it does not go on: ${messageOf(error)}`);
+        this.ports.stuck(`QEMU_LOST it does not go on: ${messageOf(error)}`);
         throw error;
       }
+    }
+  }
+
+  private async takeLog(guest: GuestRunner): Promise<{ file: string; pages: number }> {
+    const file = `${this.dirtyPath}${this.collections++ % dirtyFiles}`;
+    const { pages } = await guest.dirtyCollect(file);
+    const { disks } = this.ports;
+    const diskBytes = guest.disks.reduce((sum, { bytes }) => sum + bytes, 0);
+    if (disks !== null) this.generations?.written(disks.files.dirtyExtents(file, guest.ramBytes, diskBytes));
+    return { file, pages };
+  }
+
+  /** Stops the guest and notes its last writes. Those of a hypervisor that has crashed are unknown. */
+  private async closeLog(guest: GuestRunner): Promise<void> {
+    const { logging, generations } = this;
+    this.logging = false;
+    this.forgetBases();
+    if (!logging || generations === null) return;
+    try {
+      await guest.quiesce();
+      await this.takeLog(guest);
+    } catch (error) {
+      generations.forget();
+      this.ports.log('info', `the next resync compares the whole disks: ${messageOf(error)}`);
     }
   }
 }

@@ -1,7 +1,7 @@
 import type { CoreOptions } from '../consensus/types.js';
 import type { ReleaseMode } from '../lib/release-mode.js';
 import { ComparedRelease } from './compared.js';
-import type { InSyncSet } from './in-sync.js';
+import type { InSyncSet } from '../guest/in-sync.js';
 import { Release } from './release.js';
 import type { ReleasePolicy, ReleasePorts } from './release.js';
 import type { StateTransfer } from './state-transfer.js';
@@ -14,6 +14,6 @@ export function makeRelease(
   { transfer, ...others }: Omit<ReleasePorts, 'sync'> & { readonly transfer: StateTransfer },
 ): ReleasePolicy | null {
   if (mode === 'immediate') return null;
-  const ports: ReleasePorts = { ...others, sync: (peer, reason) => void transfer.request(peer, reason) };
+  const ports: ReleasePorts = { ...others, sync: (peer, reason) => transfer.ask(peer, reason) };
   return mode === 'compared' ? new ComparedRelease(options, set, ports) : new Release(options, set, ports);
 }

@@ -17,8 +17,6 @@ export interface OutputPorts {
   fail(why: string): void;
   /** A state transfer would make this member's guest right. */
   heal(member: NodeId, reason: string): void;
-  /** This replica's guest has said something else than clients were told, or is healed. */
-  doubt(doubtful: boolean): void;
   /** Returns whether the member leads now. */
   transferTo(member: NodeId): Promise<boolean>;
 }
@@ -78,13 +76,11 @@ export class OutputChecks {
 
   private step(event: LedgerEvent): void {
     const effects: LedgerEffect[] = [];
-    const { doubtful } = this.ledger;
     try {
       this.ledger.step(event, effects);
     } catch (error) {
       return this.ports.fail(`INVARIANT_BROKEN ${messageOf(error)}`);
     }
-    if (this.ledger.doubtful !== doubtful) this.ports.doubt(!doubtful);
     for (const effect of effects) this.carryOut(effect);
   }
 

@@ -1,7 +1,6 @@
 /** What an engine knows of the other members beside consensus: connections, what broke them, and their guests. */
-import type { CoreOptions, Milliseconds, NodeId } from '../consensus/types.js';
+import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { PlaneProgress } from '../ports/data-plane.js';
-import type { PeerFacts } from '../transfer/types.js';
 import { noGuest } from '../wire/engine-mail.js';
 import type { GuestReport } from '../wire/engine-mail.js';
 import type { Op } from '../wire/viewstamp.js';
@@ -77,6 +76,11 @@ export class Peers {
     return this.connected.has(peer) && this.doubts.get(peer)?.lives !== false;
   }
 
+  /** It is reached, and has shown a sign of life after `since`. */
+  isHeard(peer: NodeId, since: Milliseconds): boolean {
+    return this.reaches(peer) && Math.max(this.lifeAt.get(peer) ?? 0, this.mailAt.get(peer) ?? 0) > since;
+  }
+
   /** The peer may have ended: from now on the fabric is watched for signs of its life. False: it is not connected. */
   doubt(peer: NodeId, now: Milliseconds): boolean {
     if (this.connected.has(peer)) this.doubts.set(peer, { since: now, lives: null });
@@ -118,13 +122,7 @@ export class Peers {
 
   reported(peer: NodeId, report: GuestReport, now: Milliseconds): void {
     this.reports.set(peer, report);
-    if (report.ready) this.wholeAt.set(peer, now);
-  }
-
-  /** It has said so itself, ahead of its next report. */
-  becameWhole(peer: NodeId, syncOp: Op, bootOp: Op, now: Milliseconds): void {
-    const whole = { ready: true, behind: false, filling: false } as const;
-    this.reported(peer, { ...this.report(peer), ...whole, syncOp, bootOp }, now);
+    if (report.phase === 'running') this.wholeAt.set(peer, now);
   }
 
   /** Refusals repeat themselves: since when counts. */
@@ -186,25 +184,5 @@ export class Peers {
 
   report(peer: NodeId): GuestReport {
     return this.reports.get(peer) ?? noGuest;
-  }
-
-  /** Those that are there and whose guest is a whole copy. One that stands still to become a copy, `healed`, says nothing. */
-  speaking(healed: NodeId | null): NodeId[] {
-    return [...this.reports.keys()].filter(
-      (peer) => this.report(peer).ready && this.connected.has(peer) && peer !== healed,
-    );
-  }
-
-  /** For the source of a state transfer: of all others that can run a guest. `acked`: by member, null for those that do not follow. */
-  facts(
-    { members, witnesses, self }: Pick<CoreOptions, 'members' | 'witnesses' | 'self'>,
-    acked: readonly (Op | null)[],
-  ): PeerFacts[] {
-    const others = members.filter((node) => node !== self && !witnesses.includes(node));
-    return others.map((node) => {
-      const { ready, behind, bootOp, syncOp } = this.report(node);
-      const reachable = this.connected.has(node) && this.reports.has(node) && acked[node] !== null;
-      return { node, reachable, ready, whole: ready && !behind, booting: !ready && bootOp > 0, syncOp };
-    });
   }
 }

@@ -4,17 +4,18 @@
  * What the primary's guest says waits until f others, or as many as have a guest, are copies of a state that covers it. A state
  * transfer makes them that: one is asked for as soon as something waits. The members that are relied on are the in-sync set; a
  * change of it is an entry of the log, committed before anything leaves that relies on it. The others are made copies in their turn,
- * and when nothing waits all copies are in the set. When nobody becomes a copy for too long, the primary goes on alone, and its set
- * is itself.
+ * and when nothing waits all copies are in the set. Only failures make the set smaller (src/guest/backup-plan.ts).
  */
 import type { CoreOptions, Milliseconds, NodeId } from '../consensus/types.js';
+import type { BackupPlan } from '../guest/backup-plan.js';
 import { bounds } from '../lib/bounds.js';
 import type { DataPlane, PlaneProgress } from '../ports/data-plane.js';
-import type { PeerFacts, TransferReason } from '../transfer/types.js';
+import type { SourceStatus } from '../transfer/source-session.js';
+import type { PeerFacts } from '../transfer/types.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import { CopyRequests } from './copy-requests.js';
-import type { InSyncSet } from './in-sync.js';
+import type { InSyncSet } from '../guest/in-sync.js';
 import { SetEntries } from './set-entries.js';
 import type { EnginePorts } from './types.js';
 
@@ -34,12 +35,9 @@ export interface ReleaseFacts {
   readonly peers: readonly PeerFacts[];
   /** Members that have shown a sign of life too lately for anybody to have been elected for want of it. */
   readonly lively: readonly NodeId[];
-  /** The state transfer that runs. */
-  readonly sending: {
-    readonly session: SessionId;
-    readonly peer: NodeId;
-    readonly reason: TransferReason;
-  } | null;
+  readonly plan: BackupPlan;
+  /** The state transfers that run. */
+  readonly sessions: readonly Pick<SourceStatus, 'session' | 'peer' | 'reason' | 'startedAt'>[];
 }
 
 /** The guest here stands behind a vm-sync, and its state is about to go to a peer. */
@@ -51,6 +49,7 @@ export interface Capture {
 
 /** Decides when output may leave, and asks for copies. */
 export interface ReleasePolicy {
+  readonly entries: SetEntries;
   /** From here on output waits for the copy. */
   captures(capture: Capture): void;
   /** The member is a copy of a state that covers output up to `until`. */
@@ -58,19 +57,32 @@ export interface ReleasePolicy {
   tick(facts: ReleaseFacts): void;
 }
 
+/** Checkpoints that should be done soon. Beside one that takes long, another member is tried. */
+export function promising({ now, sessions }: ReleaseFacts): ReleaseFacts['sessions'] {
+  return sessions.filter(
+    ({ reason, startedAt }) =>
+      (reason === 'asked' || reason === 'turn') && now - startedAt < bounds.releaseAloneMs,
+  );
+}
+
+/** Those that a checkpoint could begin with now. A session that is made in its turn can become one. */
+export function idle(peers: readonly NodeId[], { sessions }: ReleaseFacts): NodeId[] {
+  return peers.filter((node) => !sessions.some(({ peer, reason }) => peer === node && reason !== 'turn'));
+}
+
 export class Release implements ReleasePolicy {
   private readonly options: Pick<CoreOptions, 'self' | 'members'>;
   private readonly ports: ReleasePorts;
   private readonly set: InSyncSet;
   private view: View = 0;
-  private readonly entries: SetEntries;
+  readonly entries: SetEntries;
   /** Up to which output each member's guest is a copy. */
   private readonly covered = new Map<NodeId, number>();
   /** What has been let go: up to a number, or everything as it comes. */
   private released = 0;
   private free = false;
-  /** The session that captured a state last: since then output waits. null: more has left since than any covers. */
-  private capturedIn: SessionId | null = null;
+  /** The session that captured a state for each peer last, unless more has left since than it covers. */
+  private readonly capturedIn = new Map<NodeId, SessionId>();
   private readonly requests: CopyRequests;
   /** When a member had its turn last, and when each was made a copy, or was to be. */
   private turnAt: Milliseconds = 0;
@@ -85,25 +97,27 @@ export class Release implements ReleasePolicy {
     this.requests = new CopyRequests((peer) => ports.sync(peer, 'asked'));
   }
 
-  captures({ session }: Capture): void {
-    this.capturedIn = session;
+  captures({ session, peer }: Capture): void {
+    this.capturedIn.set(peer, session);
     this.free = false;
   }
 
   copied({ peer, session }: Capture, until: number): void {
     this.requests.copied(peer);
     this.copiedAt.set(peer, this.now);
-    if (session === this.capturedIn) this.covered.set(peer, until);
+    if (session === this.capturedIn.get(peer)) this.covered.set(peer, until);
   }
 
   tick(facts: ReleaseFacts): void {
-    const { now, view, leads, progress } = facts;
+    const { now, view, leads, progress, plan, sessions } = facts;
     const serves = leads && progress.gate === 'open';
     const waitsSince = progress.heldSince;
     this.now = now;
     // One that is being made a copy once more is still what it was, or will soon be better.
     const isGuest = ({ node, reachable, ready }: PeerFacts): boolean =>
-      reachable && (ready || (node === facts.sending?.peer && this.covered.has(node)));
+      reachable &&
+      !plan.spared.includes(node) &&
+      (ready || (sessions.some(({ peer }) => peer === node) && this.covered.has(node)));
     const guests = facts.peers.filter(isGuest).map(({ node }) => node);
     if (view !== this.view || !serves) this.begin(view, now);
     if (!serves) return;
@@ -114,23 +128,27 @@ export class Release implements ReleasePolicy {
     const { current } = this.set;
     if (current?.members.some((node) => node !== self && !guests.includes(node)) === true)
       this.entries.isAway();
-    const needed = Math.min((members.length - 1) / 2, guests.length);
+    const needed = Math.max(plan.least, Math.min((members.length - 1) / 2, guests.length));
     const coveredBy = (peer: NodeId): number => this.covered.get(peer) ?? 0;
     const copies = [...this.covered.keys()].sort((a, b) => coveredBy(b) - coveredBy(a)).slice(0, needed);
     const waitsLong = waitsSince !== null && now - waitsSince > bounds.releaseAloneMs;
     // Fewer will do when nothing has left for too long.
     const newer = copies.filter((peer) => coveredBy(peer) > this.released);
-    const enough = waitsLong ? newer : copies.length === needed ? copies : [];
+    const enough = waitsLong && newer.length >= plan.least ? newer : copies.length === needed ? copies : [];
     // All that has left is in the state of each of them. Fewer than are needed are better than none.
     const all = waitsSince === null && (this.covered.size >= needed || this.isAlone());
     const relied = all ? [...this.covered.keys()] : enough;
     if (relied.length > 0) {
       if (this.entries.become([self, ...relied], now)) this.release(Math.min(...relied.map(coveredBy)));
-    } else if (waitsLong || (this.isAlone() && copies.length === 0 && !this.isCapturing(facts))) {
+    } else if (
+      plan.least === 0 &&
+      !this.isCapturing(facts) &&
+      (waitsLong || (this.isAlone() && copies.length === 0))
+    ) {
       if (this.entries.become([self], now)) this.releaseAll();
     }
-    const others = guests.filter((peer) => !copies.includes(peer));
-    this.sync(facts, guests, copies.length === needed ? copies : others);
+    const usual = copies.length === needed ? copies : guests.filter((peer) => !copies.includes(peer));
+    this.sync(facts, guests, waitsLong ? guests : usual);
   }
 
   private begin(view: View, now: Milliseconds): void {
@@ -139,14 +157,16 @@ export class Release implements ReleasePolicy {
     this.covered.clear();
     this.released = 0;
     this.free = false;
-    this.capturedIn = null;
+    this.capturedIn.clear();
     this.turnAt = now;
     this.requests.forget();
   }
 
   /** Who is a copy will soon be known, and may be told of what waits. */
-  private isCapturing({ sending }: ReleaseFacts): boolean {
-    return sending !== null && sending.session === this.capturedIn;
+  private isCapturing({ sessions, plan }: ReleaseFacts): boolean {
+    return sessions.some(
+      ({ peer, session }) => session === this.capturedIn.get(peer) && plan.healthy.includes(peer),
+    );
   }
 
   private isAlone(): boolean {
@@ -163,7 +183,7 @@ export class Release implements ReleasePolicy {
     if (this.free) return;
     this.free = true;
     this.covered.clear();
-    this.capturedIn = null;
+    this.capturedIn.clear();
     this.ports.plane.releaseOutput(this.view, null);
   }
 
@@ -181,14 +201,17 @@ export class Release implements ReleasePolicy {
 
   /** One that is relied on already needs the least. */
   private sync(facts: ReleaseFacts, guests: readonly NodeId[], candidates: readonly NodeId[]): void {
-    const { now, progress, sending } = facts;
+    const { now, progress, sessions, plan } = facts;
     const waitsMs = progress.heldSince === null ? 0 : now - progress.heldSince;
-    const yields = sending?.reason === 'turn' && waitsMs > bounds.releaseYieldMs;
-    if ((sending !== null && !yields) || !this.requests.isDue(now)) return;
-    if (sending === null && this.takesTurn(guests, now)) return;
-    if (progress.heldSince === null && !this.free) return;
+    const yields = waitsMs > bounds.releaseYieldMs;
+    if (promising(facts).some(({ reason }) => reason !== 'turn' || !yields) || !this.requests.isDue(now))
+      return;
+    if (sessions.length === 0 && this.takesTurn(guests, now)) return;
     const inSet = (peer: NodeId): number => (this.set.current?.members.includes(peer) === true ? 0 : 1);
     const covered = (peer: NodeId): number => this.covered.get(peer) ?? 0;
-    this.requests.ask(candidates, now, (a, b) => inSet(a) - inSet(b) || covered(a) - covered(b));
+    const lacks =
+      this.covered.size < plan.least && (this.isAlone() || plan.spared.some((peer) => inSet(peer) === 0));
+    if (progress.heldSince === null && !this.free && !lacks) return;
+    this.requests.ask(idle(candidates, facts), now, (a, b) => inSet(a) - inSet(b) || covered(a) - covered(b));
   }
 }

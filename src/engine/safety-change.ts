@@ -2,7 +2,7 @@
  * Carries out changes of what members rely on of each other: what the log says of it (consensus/safety.ts) counts here, in the data
  * plane and on disk before any other member hears that it does; the primary drives a change on, or gives it up.
  */
-import { pack, unpack } from 'msgpackr';
+import { pack } from 'msgpackr';
 
 import {
   applied,
@@ -23,6 +23,7 @@ import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
 import { entryKinds } from '../ports/data-plane.js';
 import { mailTags } from '../wire/engine-mail.js';
+import { unpacked } from '../wire/unpacked.js';
 import type { View } from '../wire/viewstamp.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
@@ -188,14 +189,5 @@ export class SafetyChange {
 
   private propose(entry: SafetyEntry): void {
     this.ports.plane.propose(entryKinds.safety, pack(encodeSafetyEntry(entry)));
-  }
-}
-
-/** null: it cannot be read. */
-function unpacked(bytes: Uint8Array): unknown {
-  try {
-    return unpack(bytes);
-  } catch {
-    return null;
   }
 }

@@ -4,15 +4,15 @@
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { DataPlane, PlaneProgress } from '../ports/data-plane.js';
-import type { Boots } from './boots.js';
 import type { TransferOutcome } from './handover.js';
 import { LanWatch } from './lan-watch.js';
 import type { LanWatchOptions } from './lan-watch.js';
+import { successors } from './roster.js';
+import type { Survey } from './roster.js';
 import type { EnginePorts } from './types.js';
 
 export interface ServingPorts {
   readonly plane: DataPlane;
-  readonly boots: Boots;
   readonly log: EnginePorts['log'];
   handOver(to: NodeId): void;
 }
@@ -38,15 +38,18 @@ export class Serving {
     this.gateView = view;
   }
 
+  /** The guest has caught up, and would serve. */
+  get waits(): boolean {
+    return this.gateView !== 0;
+  }
+
   guestLost(): void {
     this.gateView = 0;
   }
 
-  /** As soon as no other guest can know more than this one. */
+  /** No other guest can know more than this one. */
   openGate(): void {
     if (this.gateView === 0) return;
-    this.ports.boots.claim();
-    if (!this.ports.boots.mayServe) return;
     this.ports.plane.openGate(this.gateView);
     this.gateView = 0;
   }
@@ -58,16 +61,18 @@ export class Serving {
     return { ok: false, to, reason, code: 'TRANSFER_REFUSED' };
   }
 
-  tick(now: Milliseconds, { framesHeard, gate }: PlaneProgress, busy: boolean): void {
+  tick(now: Milliseconds, { framesHeard, gate }: PlaneProgress, busy: boolean, survey: Survey): void {
     this.lan.heard(this.self, framesHeard, now);
-    if (gate === 'open' && !busy) this.leaveSilentLan(now);
+    if (gate === 'open' && !busy) this.leaveSilentLan(now, survey);
   }
 
   /** Clients that cannot reach this primary can reach another member. */
-  private leaveSilentLan(now: Milliseconds): void {
+  private leaveSilentLan(now: Milliseconds, survey: Survey): void {
     if (now - this.movedAt < this.options.deafMs) return;
-    const { boots, log } = this.ports;
-    const to = this.lan.hearingInstead(this.self, now).find((peer) => boots.isFit(peer));
+    const { log } = this.ports;
+    const to = this.lan
+      .hearingInstead(this.self, now)
+      .find((peer) => successors(survey).some(({ node }) => node === peer));
     if (to === undefined) return;
     this.movedAt = now;
     log('warn', "LAN_SILENT: the VM's network does not reach this replica, and reaches another", { to });

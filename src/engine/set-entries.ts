@@ -4,8 +4,8 @@ import { bounds } from '../lib/bounds.js';
 import { entryKinds } from '../ports/data-plane.js';
 import type { DataPlane } from '../ports/data-plane.js';
 import type { View } from '../wire/viewstamp.js';
-import { encodeInSync, maskOf } from './in-sync.js';
-import type { InSyncSet } from './in-sync.js';
+import { encodeInSync, maskOf } from '../guest/in-sync.js';
+import type { InSyncSet } from '../guest/in-sync.js';
 import type { EnginePorts } from './types.js';
 
 export class SetEntries {
@@ -36,6 +36,11 @@ export class SetEntries {
   get areSettled(): boolean {
     const { current } = this.set;
     return current !== null && current.view === this.view && current.count === this.count;
+  }
+
+  /** The set that is proposed and not yet committed; null: none is. */
+  get pending(): readonly NodeId[] | null {
+    return this.areSettled ? null : (this.proposed?.members ?? null);
   }
 
   has(members: readonly NodeId[]): boolean {

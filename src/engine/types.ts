@@ -1,6 +1,9 @@
 /** What the engine of a replica, and its part that carries out state transfers, are made with. */
 import type { SafetyState } from '../consensus/safety.js';
 import type { CoreOptions, HardState, Milliseconds, NodeId } from '../consensus/types.js';
+import type { Announcement } from '../guest/announcements.js';
+import type { BootPolicyOptions } from '../guest/boot-policy.js';
+import type { ClusterRecord } from '../guest/record.js';
 import type { ReleaseMode } from '../lib/release-mode.js';
 import type { LedgerOptions } from '../output/types.js';
 import type { Clock } from '../ports/clock.js';
@@ -11,9 +14,10 @@ import type { HardStateStore } from '../ports/hard-state-store.js';
 import type { PeerFacts, TransferOptions, TransferRecord } from '../transfer/types.js';
 import type { LogTail } from '../wire/view-table.js';
 import type { View } from '../wire/viewstamp.js';
-import type { BootPolicyOptions } from './boot-policy.js';
+import type { DiskRecord } from './disk-record.js';
 import type { EngineGuardOptions, Verdict } from './guard.js';
 import type { GuestKeeper } from './guest-keeper.js';
+import type { GuestQueue } from './guest-queue.js';
 import type { LanWatchOptions } from './lan-watch.js';
 import type { Capture } from './release.js';
 
@@ -35,6 +39,11 @@ export interface EngineOptions {
   readonly release: ReleaseMode;
   readonly lan: LanWatchOptions;
   readonly guard: EngineGuardOptions;
+  /** As it was stored; absent: the log has changed nothing. */
+  readonly record?: ClusterRecord | undefined;
+  /** As the configuration has them; absent: `serve` and `restart`. */
+  readonly whenUnprotected?: 'serve' | 'hold' | undefined;
+  readonly onPoweroff?: 'stop' | 'restart' | undefined;
 }
 
 /** Why a primary without a guest boots none, or does not let the one speak that it has. */
@@ -61,6 +70,8 @@ export interface EnginePorts {
   readonly store: HardStateStore;
   /** Returns when it is on disk: the next start begins with it. */
   keepSafety(safety: SafetyState): void;
+  /** Returns when it is on disk, and hosts that it has replaced are shut out. */
+  keepRecord(record: ClusterRecord): void;
   /** All of the log is on disk, which it was not when this replica ran with `durability: memory`. */
   logIsForced(): void;
   /** The newest version of the protocol that a peer has said it speaks. */
@@ -74,6 +85,7 @@ export interface EnginePorts {
   reconnect(peer: NodeId, why: string): void;
   /** What the guard has decided, for people to read later. */
   decided(verdict: Verdict): void;
+  announce(event: Announcement): void;
   /** The replica must stop: `why` begins with a code. */
   fail(why: string): void;
   log(level: 'debug' | 'info' | 'warn' | 'error', text: string, fields?: Record<string, unknown>): void;
@@ -83,8 +95,8 @@ export interface TransferFiles {
   readonly inbox: string;
   /** As large as the guest's memory. */
   readonly beside: string;
-  /** Used in turn: one may still be read while the next is written. */
-  readonly dirty: readonly [string, string];
+  /** With a digit behind it: one may still be read while the next is written. */
+  readonly dirty: string;
   readonly state: string;
 }
 
@@ -105,6 +117,8 @@ export interface TransferFacts {
   readonly primary: NodeId | null;
   /** This replica leads `view`, and its first entry is committed. */
   readonly leads: boolean;
+  /** No further checkpoint is to begin. */
+  readonly holdsBack: boolean;
   readonly peers: readonly PeerFacts[];
 }
 
@@ -112,6 +126,9 @@ export interface StateTransferPorts {
   readonly plane: DataPlane;
   readonly guest: GuestRunner | null;
   readonly keeper: GuestKeeper;
+  readonly queue: GuestQueue;
+  readonly disks: DiskRecord | null;
+  speaks(peer: NodeId): number;
   /** The connection to a peer is dropped, and made anew: what was posted to it is read no more. */
   cutOff(peer: NodeId): void;
   captures(capture: Capture): void;

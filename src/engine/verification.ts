@@ -1,7 +1,7 @@
 /**
  * Verification carried out: the two pure cores (src/transfer/verify-source, verify-target), joined to the data plane,
- * the guest and mail. It uses what state transfer has, one session at a time of either kind: the queue of what the guest
- * is told, the files, the data plane's session.
+ * the guest and mail. It uses what state transfer has: the queue of what the guest is told, the files, and the data
+ * plane's first lane.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { messageOf } from '../lib/errors.js';
@@ -25,11 +25,12 @@ import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
 import type { VerifyReport } from '../wire/verify-report.js';
 import type { View } from '../wire/viewstamp.js';
 import type { GuestQueue } from './guest-queue.js';
-import type { StateTransferOptions, StateTransferPorts } from './types.js';
+import type { SessionContext } from './session-context.js';
+import type { StateTransferOptions } from './types.js';
 
-export interface VerificationPorts extends Pick<StateTransferPorts, 'plane' | 'guest' | 'now' | 'log'> {
-  send(to: NodeId, message: TransferMessage): void;
-  transferring(): boolean;
+export interface VerificationPorts extends SessionContext {
+  /** A state transfer has the first lane, or this peer. */
+  transferring(peer: NodeId): boolean;
 }
 
 export interface VerificationFacts {
@@ -86,11 +87,6 @@ export class Verification {
     return this.source.status !== null || this.target.status !== null;
   }
 
-  /** A verification runs, or is the next session. */
-  get wanted(): boolean {
-    return this.asked !== null || this.source.status !== null;
-  }
-
   /** Compares this guest with the peer's, after a state transfer that runs; refused if that takes longer than `progressWaitMs`. */
   request(peer: NodeId): Promise<VerifyOutcome> {
     return new Promise((resolve) => {
@@ -106,7 +102,7 @@ export class Verification {
     const { asked } = this;
     if (asked === null) return;
     const now = this.ports.now();
-    const transferring = this.ports.transferring();
+    const transferring = this.ports.transferring(asked.peer);
     if (transferring && now < asked.until) return;
     this.asked = null;
     this.toSource({ type: 'request', now, peer: asked.peer, transferring });
@@ -191,7 +187,7 @@ export class Verification {
   private carryOutSource(effect: VerifySourceEffect): void {
     switch (effect.type) {
       case 'propose':
-        return this.ports.plane.transferSync(effect.session);
+        return this.ports.turns.ask(effect.session);
       case 'refuse':
         return this.settle({ refused: effect.why });
       case 'record':
@@ -234,9 +230,11 @@ export class Verification {
           await this.told.resume(guest);
           // What the data plane tells of the rest of the session comes behind this, and must not come before the answer.
           plane.transferRelease(effect.session);
+          this.ports.turns.end(effect.session);
         });
       case 'close':
-        return plane.transferClose(effect.session);
+        plane.transferClose(effect.session);
+        return this.ports.turns.end(effect.session);
     }
   }
 

@@ -41,7 +41,16 @@ interface Trouble {
 const saidTimes = 4;
 /** A hand-over that did not come about is tried again after so many times the grace. */
 const retryTimes = 20;
-const nobody: GuardFacts = { leads: false, serves: false, whole: false, fit: [], live: [], holders: [] };
+const nobody: GuardFacts = {
+  leads: false,
+  serves: false,
+  whole: false,
+  inSync: false,
+  fit: [],
+  owing: [],
+  live: [],
+  holders: [],
+};
 
 export class GuardPolicy {
   private readonly options: GuardOptions;
@@ -104,6 +113,15 @@ export class GuardPolicy {
     if (guest.postponed !== true) return true;
     const fresh = now < guest.since + this.options.forgetMs;
     return guest.because.source === 'replies' && fresh && facts.live.some((node) => !this.isIll(node, now));
+  }
+
+  /** Something was noticed of the guest, and nothing has been decided yet. */
+  get isUndecided(): boolean {
+    return this.guest !== null && this.guest.postponed !== true;
+  }
+
+  get isDegraded(): boolean {
+    return this.worse !== null;
   }
 
   /** What this member has said of itself is worse than what is the matter here. */
@@ -253,7 +271,10 @@ export class GuardPolicy {
   private decideGuest(trouble: Trouble, now: Milliseconds): void {
     const { holders, leads } = this.facts;
     const { scope, severity, source } = trouble.because;
-    const well = this.well(now);
+    // A guest that is out of sync may not understand its requests, and is resynced anyway.
+    if (source === 'replies' && !this.facts.inSync) return;
+    // A request without a response is a hang only if another guest has responded.
+    const well = this.well(now).filter((node) => source !== 'replies' || !this.facts.owing.includes(node));
     if (scope === 'guest') {
       this.guest = null;
       // What QEMU says of a kernel is certain. Others may be wrong.

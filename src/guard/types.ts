@@ -46,8 +46,12 @@ export interface GuardFacts {
   readonly serves: boolean;
   /** It has a guest. */
   readonly whole: boolean;
-  /** Other members that could take over at once. */
+  /** That guest has the state that clients know. */
+  readonly inSync: boolean;
+  /** Other members that could take over at once, by a fresh report. */
   readonly fit: readonly NodeId[];
+  /** Other members whose service has left a request without a response for a while. */
+  readonly owing: readonly NodeId[];
   /** Other members that have a guest, whole or not. */
   readonly live: readonly NodeId[];
   /** Other members that may have a whole guest, also if nobody can reach them. */

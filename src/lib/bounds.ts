@@ -64,6 +64,23 @@ export const bounds = {
   // the engine
   tickMs: 5,
   guestReportMs: 100,
+  /** A member that shows no sign of life for so many reports is silent: it counts for nothing. */
+  silentReports: 5,
+  /** A backup keeps a halted guest for so many reports, and a new primary announces no loss of protection for as many. */
+  settleReports: 20,
+  /** A guest that is to shut down gets the power button again: it may have been booting. */
+  powerButtonMs: 3_000,
+  /** How long a change of the cluster record may take to reach a majority. */
+  recordChangeMs: 10_000,
+  /** A stopping replica gives its last report so long to leave. */
+  farewellMs: 20,
+  /** How long a planned leadership transfer tries to bring its target in sync. */
+  handoverSyncMs: 15_000,
+  /** Primaries that a disk's lineage remembers. A member that has missed more compares its whole disks. */
+  diskBranchesMax: 24,
+  diskStampRunsMax: 128 * 1024,
+  /** Extents of 1 MiB by which a disk is recognised after a clean stop. */
+  diskSampleExtents: 16,
   /** A replica whose guest has so much of the log still to take lets others stand for election first. */
   guestLateEntries: 1024,
   /** A peer that lives and sends no report for so long gets a new connection. */
@@ -100,7 +117,7 @@ export const bounds = {
   /** A copy's clock is set ahead of its source's by what might pass unseen, so that clients do not see time go back. */
   guestClockAheadMs: 10,
   guestStopMs: 2_000,
-  /** With `synchronised` output: the longest that it waits for a copy before the primary goes on alone, and between two tries. */
+  /** How long output waits for another backup after the failure of the last one in sync, and between two tries. */
   releaseAloneMs: 1_000,
   releaseRetryMs: 100,
   /** So often, at most, a member whose copy is older than what has left is made one in its turn. */
@@ -158,6 +175,8 @@ export const bounds = {
   /** A few replies, of a guest that changes few pages meanwhile. */
   transferSettleMs: 3,
   transferRoundsMax: 8,
+  /** A backup whose checkpoints fail, or go unanswered, for so long has failed. */
+  transferFailingMs: 5_000,
   transferRecordsMax: 64,
   statusSyncsMax: 8,
   /** An operator waits so long for a member to be made a copy. */
@@ -281,7 +300,10 @@ assert(
 assert(bounds.statusWatchMs < bounds.adminIdleMs, 'a watching client is not idle');
 assert(bounds.pollMs < bounds.progressMs);
 assert(bounds.snapshotPartBytes + 1024 < 128 * 1024, 'an entry of the log has room for a part');
-assert(bounds.handoverOutcomeMs < bounds.adminTransferMs, 'an operator hears the outcome');
+assert(
+  bounds.handoverSyncMs + bounds.handoverOutcomeMs < bounds.adminTransferMs,
+  'an operator hears the outcome',
+);
 assert(bounds.safetyChangeMs < bounds.adminTransferMs, 'an operator hears the outcome');
 assert(4 * bounds.guardTellMs < bounds.guardGraceMs, 'a lost mail is repeated in time');
 assert(bounds.descriptorMaxBytes < bounds.bootstrapHelloMaxBytes, 'a descriptor fits a hello');

@@ -18,6 +18,6 @@ export interface DiskPlace {
   readonly bus: (typeof diskBuses)[number];
 }
 
-/** What a member's copies of the VM's disks hold: nothing yet, a mixture of two states, or one state. */
-export const diskContents = ['empty', 'partial', 'whole'] as const;
+/** What a member's copies of the VM's disks hold: nothing yet, a mixture of two states, one state, or another state than the cluster recorded. */
+export const diskContents = ['empty', 'partial', 'whole', 'outdated'] as const;
 export type DiskContent = (typeof diskContents)[number];

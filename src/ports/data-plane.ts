@@ -71,7 +71,7 @@ export interface DataPlane {
   sendMail(peer: NodeId, message: Uint8Array): void;
   propose(kind: EntryKind, payload: Uint8Array): void;
 
-  // ---- state transfer: one session at a time. What fails is told by `transfer-failed`.
+  // ---- state transfer: one session a lane. What fails is told by `transfer-failed`.
   /**
    * Target: the guest is about to stand still, and takes no input until the session is closed: then it goes on from there, if it
    * has not been given up.
@@ -81,6 +81,8 @@ export interface DataPlane {
   transferOpen(options: TransferOpen): void;
   /** Source: the target's memory, by its grants. */
   transferAttach(session: SessionId, inbox: Uint8Array, ram: Uint8Array): void;
+  /** Source, before the first round: as `diskChanges` of TransferOpen. */
+  transferLimitDisks(session: SessionId, changes: Uint8Array): void;
   /** The file says which pages have changed since it was written last. */
   transferCollected(session: SessionId, file: string): void;
   /** Source: compares and moves. Answered by `transfer-round`. `final`: this becomes the common point. `from`: of `disks`, where the last such round has ended. */
@@ -197,6 +199,12 @@ export interface TransferOpen {
   readonly grant: Uint8Array;
   /** Two guests are compared: nothing but the source's inbox is opened. */
   readonly verify: boolean;
+  /** Source: see transfer/schedule.ts. Absent: the first. */
+  readonly lane?: number;
+  /** Target: stage what comes even without room for all of the memory, and fail if that runs out. */
+  readonly mustStage?: boolean;
+  /** Target that is not `based`: a bit for each MiB of the disks that has changed since a common generation. Absent: compare all. */
+  readonly diskChanges?: Uint8Array | undefined;
 }
 
 export type PlaneEvent =
@@ -251,7 +259,13 @@ export type PlaneEvent =
       /** The guest stays what it is until `transferApply`, and takes no input meanwhile. */
       readonly beside: boolean;
     }
-  | { readonly type: 'transfer-round'; readonly session: SessionId; readonly figures: RoundFigures }
+  /** `pending`: dirty pages that other sessions have collected during the round. */
+  | {
+      readonly type: 'transfer-round';
+      readonly session: SessionId;
+      readonly figures: RoundFigures;
+      readonly pending?: number;
+    }
   /** Before the rounds behind one over `disks`: pages that differed, and were not written since. The first, each behind 2^45 times its disk's number. */
   | {
       readonly type: 'transfer-differing';

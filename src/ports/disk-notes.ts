@@ -1,13 +1,16 @@
 /** What each member of a VM with disks notes on a disk of its own, so that it outlives the loss of all hosts. */
 import type { NodeId } from '../consensus/types.js';
 import type { DiskContent } from '../lib/disks.js';
-import type { View } from '../wire/viewstamp.js';
+import type { DiskHistory } from '../wire/disk-history.js';
+import type { Op, View } from '../wire/viewstamp.js';
 
 export interface DiskNote {
   /** The newest view in which a guest was heard, as far as this member knows, and whose guest; view 0: none was. */
   readonly servedView: View;
   /** Of the notes of that view: the highest counts. */
   readonly count: number;
+  /** The server has served up to here at least, with its log on disk. */
+  readonly servedOp: Op;
   readonly server: NodeId;
   /** An operator has said that the VM goes on with that member's disks, whatever they lack. */
   readonly chosen: boolean;
@@ -24,4 +27,19 @@ export interface DiskNotes {
   write(note: DiskNote): void;
   /** Milliseconds since 1970. */
   now(): number;
+  /** As a clean stop has sealed it; null: the disks may have changed since. */
+  readonly sealed: DiskHistory | null;
+  /** At a clean stop, when nothing writes to the disks any more. Throws what the file system says. */
+  seal(history: DiskHistory): void;
+  readonly files: CheckpointFiles;
+}
+
+/** The parts of a checkpoint's files that are about the history of the disks. All throw if a file is malformed. */
+export interface CheckpointFiles {
+  /** The extents of 1 MiB, numbered through all disks, that a file of `dirtyCollect` names. */
+  dirtyExtents(path: string, ramBytes: number, diskBytes: number): number[];
+  /** Appends the history to a file of `saveState`. */
+  attach(path: string, history: DiskHistory): void;
+  /** Takes it off again. */
+  detach(path: string): DiskHistory;
 }

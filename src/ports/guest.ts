@@ -6,6 +6,8 @@ export interface GuestCallbacks {
   readonly onEmpty: () => void;
   readonly onReady: () => void;
   readonly onExit: (reason: string) => void;
+  /** The guest has reset itself or powered off. It stands, and its dirty log can still be collected. */
+  readonly onHalt?: (cause: 'reset' | 'poweroff') => void;
   /** A disk of this host has failed, or is full, and the guest stands still before it hears of that. It is tried again. */
   readonly onDiskError?: (reason: string) => void;
   /** The kernel inside has panicked, or its watchdog was not fed: the guest stands still. */
@@ -68,9 +70,20 @@ export interface GuestRunner extends GuestMemory {
   /**
    * Starts a fresh guest; one that runs is stopped first, and starts that overlap are carried out one after the
    * other. `onReady` is called once when the service inside answers. `onExit` is called once when the guest ends without having been told to, or is
-   * not ready in time; the reason begins with a code.
+   * not ready in time; the reason begins with a code. With `logDirty` the dirty log is on from the first instruction.
    */
-  start(callbacks: GuestCallbacks): Promise<void>;
+  start(callbacks: GuestCallbacks, logDirty?: boolean): Promise<void>;
+  /** Like `pause`, and also for a guest that has halted: it writes nothing more before `stop`. */
+  quiesce(): Promise<void>;
+  /** Asks the guest to shut down. `onHalt` tells when it has. */
+  powerButton(): Promise<void>;
+  /** The vCPUs sleep for so many percent of the time, at most 99. */
+  throttle(percent: number): Promise<void>;
+  /**
+   * Enlarges a disk, for the guest that runs and for later ones. `zeroed`: the new part reads as zeros.
+   * Errors: DISK_FAILED, QMP_FAILED.
+   */
+  growDisk(name: string, bytes: number): Promise<{ readonly zeroed: boolean }>;
   stop(): Promise<void>;
   /** It stands for good, and lets its disks and its network go. Its memory stays until `stop`. */
   freeze(): Promise<void>;

@@ -17,6 +17,7 @@ export function transferOptions(self: NodeId): TransferOptions {
     healEveryMs: bounds.transferHealEveryMs,
     settledPages: bounds.transferSettledPages,
     settleMs: bounds.transferSettleMs,
+    failingMs: bounds.transferFailingMs,
     roundsMax: bounds.transferRoundsMax,
   };
 }

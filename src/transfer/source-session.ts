@@ -20,6 +20,7 @@ export type Phase =
 export interface Session {
   readonly id: SessionId;
   readonly peer: NodeId;
+  readonly lane: number;
   reason: TransferReason;
   readonly key: Uint8Array;
   readonly startedAt: Milliseconds;
@@ -32,6 +33,12 @@ export interface Session {
   proposeAt: Milliseconds;
   based: boolean;
   accepted: boolean;
+  /** The newest generation of the disks that both have; 0: none; null: the peer or the VM has no generations. */
+  generation: number | null;
+  /** Percent that this session needs the guest to be throttled by. */
+  throttle: number;
+  /** How long the last round took. */
+  roundMs: Milliseconds;
   rounds: number;
   disks: DiskProgress;
   /** Of disks that were compared (`checked`). */
@@ -43,7 +50,7 @@ export interface Session {
   pausedAt: Milliseconds | null;
   pauseMs: Milliseconds;
   parts: PauseParts;
-  /** When the step of the pause that runs was begun. */
+  /** When the round, or the step of the pause, that runs was begun. */
   stepAt: Milliseconds;
   finalDone: boolean;
   saved: boolean;
@@ -62,8 +69,7 @@ const noPause: PauseParts = { stopMs: 0, collectMs: 0, roundMs: 0, saveMs: 0, se
 
 export function newSession(
   id: SessionId,
-  peer: NodeId,
-  reason: TransferReason,
+  { peer, lane, reason }: Pick<Session, 'peer' | 'lane' | 'reason'>,
   key: Uint8Array,
   now: Milliseconds,
   deadline: Milliseconds,
@@ -75,6 +81,10 @@ export function newSession(
     proposeAt: 0,
     based: false,
     accepted: false,
+    lane,
+    generation: null,
+    throttle: 0,
+    roundMs: 0,
     rounds: 0,
     disks: noDisks,
     damage: { pages: 0, first: [], next: 0 },
@@ -107,5 +117,46 @@ export function sum(a: RoundFigures, b: RoundFigures): RoundFigures {
     waitNs: a.waitNs + b.waitNs,
     refineNs: a.refineNs + b.refineNs,
     moveNs: a.moveNs + b.moveNs,
+  };
+}
+
+/** What an operator sees of the session that runs. */
+export interface SourceStatus {
+  readonly session: SessionId;
+  readonly peer: NodeId;
+  readonly phase: Phase;
+  readonly reason: TransferReason;
+  readonly rounds: number;
+  readonly pages: number;
+  readonly sent: number;
+  readonly pendingPages: number;
+  readonly disks: DiskProgress;
+  readonly startedAt: Milliseconds;
+  readonly lane: number;
+  readonly generation: number | null;
+  readonly throttle: number;
+  /** The target keeps its guest until all has arrived. */
+  readonly staged: boolean;
+  /** The two have turned out to share no state, so all of the disks is compared. */
+  readonly full: boolean;
+}
+
+export function statusOf(s: Session): SourceStatus {
+  return {
+    session: s.id,
+    peer: s.peer,
+    phase: s.phase,
+    reason: s.reason,
+    rounds: s.rounds,
+    pages: s.figures.pages,
+    sent: s.figures.sent,
+    pendingPages: s.pendingPages,
+    disks: s.disks,
+    startedAt: s.startedAt,
+    lane: s.lane,
+    generation: s.generation,
+    throttle: s.throttle,
+    staged: s.offer?.keep ?? true,
+    full: s.accepted && !s.based && (s.generation ?? 0) === 0,
   };
 }

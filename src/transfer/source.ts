@@ -1,5 +1,5 @@
 /**
- * The source of a state transfer: the primary, which brings one member at a time to a full copy of its guest.
+ * The source of a state transfer: the primary, which brings members to a full copy of its guest, each in a session of its own.
  *
  *   idle -> opening -> offering -> copying (rounds, the guest runs) -> settling (few pages are left)
  *        -> syncing (vm-sync is in the log) -> pausing -> final (both guests stand still) -> sending -> resuming -> confirming -> idle
@@ -12,12 +12,15 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { RoundFigures, RoundPages } from '../ports/data-plane.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import { firstVerification, sessionId } from '../wire/transfer-messages.js';
-import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
+import type { TransferMessage } from '../wire/transfer-messages.js';
+import type { Branch } from '../wire/disk-history.js';
+import { nextRound } from './convergence.js';
 import { memoryDeadline } from './defaults.js';
-import { newSession, noDisks, sum } from './source-session.js';
-import type { Phase, Session } from './source-session.js';
+import { freeLanes, isAwaited, Schedule } from './schedule.js';
+import type { Slot } from './schedule.js';
+import { newSession, noDisks, statusOf, sum } from './source-session.js';
+import type { Phase, Session, SourceStatus } from './source-session.js';
 import type {
-  DiskProgress,
   PauseParts,
   PeerFacts,
   SourceEffect,
@@ -38,8 +41,10 @@ export interface SourceSetting {
   readonly baseOf: (peer: NodeId) => Op;
   /** How many pages have changed since then, at most. */
   readonly changedSince: (peer: NodeId) => number;
-  /** Whether another session may begin now. */
-  readonly free: () => boolean;
+  /** Of the disks; null: the VM has none, or the peer knows no generations. */
+  readonly lineageFor: (peer: NodeId) => readonly Branch[] | null;
+  /** The member that a verification runs with, on the first lane; null: none runs. */
+  readonly verifying: () => NodeId | null;
 }
 
 /** Why a session is given up that has compared disks. */
@@ -47,34 +52,16 @@ export const sourceNoMore = 'this replica is the source no more';
 export const damaged = 'its disks differ where nobody has written';
 export const unknown = 'it is not known what has changed since it was a copy';
 
-/** What an operator sees of the session that runs. */
-export interface SourceStatus {
-  readonly session: SessionId;
-  readonly peer: NodeId;
-  readonly phase: Phase;
-  readonly reason: TransferReason;
-  readonly rounds: number;
-  readonly pages: number;
-  readonly sent: number;
-  readonly pendingPages: number;
-  readonly disks: DiskProgress;
-  readonly startedAt: Milliseconds;
-}
-
 export class TransferSource {
   private readonly options: TransferOptions;
   private readonly setting: SourceSetting;
-  private session: Session | null = null;
+  private sessions: readonly Session[] = [];
+  private schedule: Schedule;
   private view: View = 0;
   private count = 0;
   private able = false;
   private mute = false;
   private peers: readonly PeerFacts[] = [];
-  private readonly requests = new Map<NodeId, TransferReason>();
-  /** A guest that parts again as soon as it has been healed is not healed all the time: since when it may be. */
-  private readonly restUntil = new Map<NodeId, Milliseconds>();
-  private readonly begunAt = new Map<NodeId, Milliseconds>();
-  private readonly backOff = new Map<NodeId, { until: Milliseconds; ms: Milliseconds }>();
   /** Their disks hold something else than this host's, and nobody has said which is right: no more than changes go over. */
   private readonly differing = new Set<NodeId>();
   /** Where to begin with comparing their disks, as it was asked for. */
@@ -84,65 +71,53 @@ export class TransferSource {
   constructor(options: TransferOptions, setting: SourceSetting) {
     this.options = options;
     this.setting = setting;
+    this.schedule = new Schedule(options);
   }
 
-  get status(): SourceStatus | null {
-    const s = this.session;
-    if (s === null) return null;
-    const { id: session, peer, phase, reason, rounds, pendingPages, disks, startedAt } = s;
-    return {
-      session,
-      peer,
-      phase,
-      reason,
-      rounds,
-      pages: s.figures.pages,
-      sent: s.figures.sent,
-      pendingPages,
-      disks,
-      startedAt,
-    };
+  /** The oldest first. */
+  get running(): SourceStatus[] {
+    return this.sessions.map(statusOf);
   }
 
   /** Members that a request waits for. */
   get requested(): ReadonlyMap<NodeId, TransferReason> {
-    return this.requests;
+    return this.schedule.requests;
+  }
+
+  /** Waiting for a checkpoint of this member is of no use: they fail, or its QEMU or its disk hangs. */
+  isFailing(peer: NodeId, now: Milliseconds): boolean {
+    const { failingMs, slowestBytesPerMs } = this.options;
+    const s = this.sessions.find((one) => one.peer === peer);
+    if (s?.phase === 'offering' && now - s.startedAt > failingMs) return true;
+    if (s?.phase === 'confirming') return now - s.stepAt > failingMs + s.figures.bytes / slowestBytesPerMs;
+    return this.schedule.keepsFailing(peer);
   }
 
   step(event: SourceEvent, out: SourceEffect[]): void {
     this.out = out;
     if (event.type === 'tick') return this.tick(event);
     if (event.type === 'request') return this.request(event);
-    const s = this.session;
-    if (s === null) return;
-    if (event.type === 'peer-down') {
-      if (event.peer === s.peer) this.lose(s, event.now, 'its connection broke');
-      return;
+    for (const s of this.sessions) {
+      if (event.type === 'peer-down') {
+        if (event.peer === s.peer) this.lose(s, event.now, 'its connection broke');
+      } else if (event.type === 'mail') {
+        if (event.from === s.peer && event.message.session === s.id) this.mail(s, event.now, event.message);
+      } else if (event.session === s.id) this.progress(s, event);
     }
-    if (event.type === 'mail') {
-      if (event.from === s.peer && event.message.session === s.id) this.mail(s, event.now, event.message);
-      return;
-    }
-    if (event.session !== s.id) return;
-    this.progress(s, event);
   }
 
   private request({ peer, reason, from = 0, now }: Extract<SourceEvent, { type: 'request' }>): void {
     if (reason === 'checked') this.compareFrom.set(peer, from);
-    const before = this.requests.get(peer);
-    // A copy that somebody waits for does as well, but for one that looks at more.
-    if (reason === 'turn' ? before !== undefined : before === 'mended') return;
-    this.requests.set(peer, reason);
-    // Somebody waits for it.
-    if (reason !== 'asked' && reason !== 'mended' && reason !== 'checked') return;
-    const s = this.session;
-    if (s?.reason === 'turn') {
-      if (s.peer === peer && reason === 'asked') s.reason = reason;
-      // From the vm-sync on, the rest is sooner done than undone.
-      else if (mayYield.includes(s.phase)) this.lose(s, now, 'another copy is waited for');
-    }
-    this.backOff.delete(peer);
-    if (this.able && this.session === null) this.begin(now);
+    this.schedule.request(peer, reason);
+    if (!isAwaited(reason)) return;
+    const facts = this.peers.find(({ node }) => node === peer);
+    const hasLane = facts !== undefined && freeLanes(facts, this.slots).length > 0;
+    const s = this.sessions.find((one) => one.reason === 'turn');
+    if (s?.peer === peer && reason === 'asked') s.reason = reason;
+    // From the vm-sync on, the rest is sooner done than undone.
+    else if (s !== undefined && !hasLane && mayYield.includes(s.phase))
+      this.lose(s, now, 'another copy is waited for');
+    if (this.able) this.begin(now);
   }
 
   private tick(event: Extract<SourceEvent, { type: 'tick' }>): void {
@@ -152,52 +127,32 @@ export class TransferSource {
     if (view !== this.view) {
       this.view = view;
       this.count = 0;
-      this.requests.clear();
-      this.backOff.clear();
-      this.restUntil.clear();
+      this.schedule = new Schedule(this.options);
     }
     this.able = able;
     // This host becomes a copy of the one that leads.
     if (event.follows) this.differing.clear();
-    const s = this.session;
-    if (s !== null) return this.watch(s, now);
-    if (able) this.begin(now);
+    const before = this.sessions;
+    for (const s of before) this.watch(s, now);
+    // A lane that has just become free is a verification's first.
+    if (able && this.sessions === before) this.begin(now);
   }
 
-  private wanted(peer: PeerFacts, now: Milliseconds): boolean {
-    if (!peer.whole) return true;
-    const reason = this.requests.get(peer.node);
-    return reason !== undefined && (reason !== 'diverged' || (this.restUntil.get(peer.node) ?? 0) <= now);
+  private get slots(): readonly Slot[] {
+    const peer = this.setting.verifying();
+    return peer === null ? this.sessions : [...this.sessions, { peer, lane: 0, reason: 'checked' }];
   }
 
   private begin(now: Milliseconds): void {
-    if (!this.setting.free()) return;
-    const candidates = this.peers.filter(
-      (peer) =>
-        peer.reachable &&
-        !peer.booting &&
-        // What hangs would take a guest that answers with it.
-        !(this.mute && peer.ready) &&
-        this.wanted(peer, now) &&
-        (this.backOff.get(peer.node)?.until ?? 0) <= now,
-    );
-    // In turn: one that is asked for all the time does not keep others from being filled.
-    const begunAt = ({ node }: PeerFacts): number => this.begunAt.get(node) ?? 0;
-    const last = ({ node }: PeerFacts): number => Number(this.requests.get(node) === 'turn');
-    const [next] = candidates.sort((a, b) => last(a) - last(b) || begunAt(a) - begunAt(b));
-    if (next === undefined || this.count + 1 >= firstVerification) return;
-    this.count++;
-    this.begunAt.set(next.node, now);
-    this.session = newSession(
-      sessionId(this.view, this.count),
-      next.node,
-      this.requests.get(next.node) ?? 'fill',
-      this.setting.key(),
-      now,
-      memoryDeadline(this.options, now, this.setting.ramBytes()),
-    );
-    const { id: session, peer, key } = this.session;
-    this.out.push({ type: 'open', session, peer, key });
+    if (this.count + 1 >= firstVerification) return;
+    // What hangs would take a guest that answers with it.
+    const peers = this.peers.filter((peer) => !(this.mute && peer.ready));
+    const slot = this.schedule.next(now, peers, this.slots);
+    if (slot === null) return;
+    const deadline = memoryDeadline(this.options, now, this.setting.ramBytes());
+    const s = newSession(sessionId(this.view, ++this.count), slot, this.setting.key(), now, deadline);
+    this.sessions = [...this.sessions, s];
+    this.out.push({ type: 'open', session: s.id, peer: s.peer, lane: s.lane, key: s.key });
   }
 
   private watch(s: Session, now: Milliseconds): void {
@@ -223,14 +178,19 @@ export class TransferSource {
     if (message.type === 'refuse' || message.type === 'abandon')
       return this.lose(s, now, `the target gave it up: ${message.reason}`);
     if (message.type !== 'accept' || s.phase !== 'offering') return;
-    if (s.reason === 'checked' && !message.based) return this.lose(s, now, unknown);
-    if (this.differing.has(s.peer) && !message.based && s.reason !== 'mended')
+    const { based, generation = null } = message;
+    const knowsChanges = based || (generation ?? 0) > 0;
+    if (s.reason === 'checked' && !knowsChanges) return this.lose(s, now, unknown);
+    if (this.differing.has(s.peer) && !knowsChanges && s.reason !== 'mended')
       return this.lose(s, now, `${damaged}, and nobody has said which are right`);
     s.phase = 'copying';
-    s.based = message.based;
+    s.based = based;
+    s.generation = generation;
     s.accepted = true;
     this.advance(s, now);
     this.out.push({ type: 'attach', session: s.id, inbox: message.inbox, ram: message.ram });
+    if (!based && generation !== null && generation > 0)
+      this.out.push({ type: 'limit-disks', session: s.id, generation });
     // From here on every change counts: without a base the first round looks at all pages there are.
     this.out.push({ type: 'collect', session: s.id });
   }
@@ -246,6 +206,7 @@ export class TransferSource {
       case 'collected':
         return this.onCollected(s, now, event.pages);
       case 'round-done':
+        s.pendingPages = Math.max(s.pendingPages, event.pending ?? 0);
         return this.onRoundDone(s, now, event.figures);
       case 'differing':
         s.damage = event.damage;
@@ -279,6 +240,7 @@ export class TransferSource {
         this.spent(s, 'sendMs', now);
         s.stateBytes = event.bytes;
         s.covered = event.covered;
+        this.throttle(s, 0);
         this.out.push({ type: 'resume', session: s.id });
         return;
       case 'resumed':
@@ -301,19 +263,22 @@ export class TransferSource {
     s.phase = 'offering';
     s.deadline = now + this.options.offerWaitMs;
     s.sendAt = now + this.options.offerRetryMs;
+    // The dirty logs know what guests wrote. What made a guest part may have been something else, a failing
+    // memory module say, so all of it is looked at.
+    const all = s.reason === 'diverged' || s.reason === 'mended';
+    const lineage = this.setting.lineageFor(s.peer);
     s.offer = {
       type: 'offer',
       session: s.id,
       view: this.view,
       machine: this.setting.machine(),
       ramBytes: this.setting.ramBytes(),
-      // The dirty logs know what guests wrote. What made a guest part may have been something else, a failing
-      // memory module say, so all of its memory is looked at.
-      baseOp: ['diverged', 'mended'].includes(s.reason) ? 0 : this.setting.baseOf(s.peer),
-      keep: s.reason === 'checked',
+      baseOp: all ? 0 : this.setting.baseOf(s.peer),
+      keep: s.reason === 'checked' || this.peers.some(({ node, precious }) => node === s.peer && precious),
       key: s.key,
       inbox,
     };
+    if (lineage !== null) s.offer = { ...s.offer, lineage: all ? [] : lineage };
     this.out.push({ type: 'send', to: s.peer, message: s.offer });
   }
 
@@ -326,17 +291,19 @@ export class TransferSource {
       return;
     }
     if (s.phase !== 'copying') return;
+    s.stepAt = now;
     this.advance(s, now);
     if (s.reason === 'checked' && s.rounds > 0 && this.check(s, now)) return;
-    const { settledPages, roundsMax } = this.options;
+    const { settledPages } = this.options;
     // What has changed since the last copy is little: both guests may as well stand still for it.
     const hurry = s.based && (s.reason === 'asked' || s.reason === 'turn');
     const brief = hurry && this.setting.changedSince(s.peer) <= 2 * settledPages;
     if (s.rounds === 0 && !brief) return this.round(s, s.based ? 'since-base' : 'resident', false);
-    // A round that leaves almost as much as it took will not be the last of its kind.
-    const settled =
-      s.pendingPages <= settledPages || s.rounds >= roundsMax || s.pendingPages * 10 > s.roundPages * 8;
-    if (!settled) return this.round(s, 'pending', false);
+    const throttle = nextRound(s, this.options);
+    if (throttle !== null) {
+      this.throttle(s, throttle);
+      return this.round(s, 'pending', false);
+    }
     s.phase = 'settling';
     // To say which pages it has changed, the guest has just been held up. It answers what it was asked meanwhile first, so
     // that nobody waits for both. One that changes more than can be followed would only change more.
@@ -380,6 +347,7 @@ export class TransferSource {
     }
     if (s.phase !== 'copying') return;
     s.roundPages = figures.pages;
+    s.roundMs = now - s.stepAt;
     this.advance(s, now);
     this.out.push({ type: 'collect', session: s.id });
   }
@@ -389,6 +357,12 @@ export class TransferSource {
     s.phase = 'sending';
     s.stepAt = now;
     this.out.push({ type: 'send-state', session: s.id, peer: s.peer, op: s.op });
+  }
+
+  private throttle(s: Session, percent: number): void {
+    if (percent === s.throttle) return;
+    s.throttle = percent;
+    this.out.push({ type: 'throttle', percent: Math.max(...this.sessions.map((one) => one.throttle)) });
   }
 
   private spent(s: Session, step: keyof PauseParts, now: Milliseconds): void {
@@ -406,29 +380,22 @@ export class TransferSource {
     if (s.pausedAt !== null) this.out.push({ type: 'resume', session: s.id });
     this.out.push({ type: 'close', session: s.id });
     const reason = why;
-    // It will have another.
-    const once = s.reason === 'turn' || s.reason === 'checked';
-    if (once && this.requests.get(s.peer) === s.reason) this.requests.delete(s.peer);
     if (s.offer !== null)
       this.out.push({ type: 'send', to: s.peer, message: { type: 'abandon', session: s.id, reason } });
-    const waited = this.backOff.get(s.peer)?.ms ?? 0;
-    const { backOffMinMs, backOffMaxMs } = this.options;
-    const ms = Math.min(Math.max(2 * waited, backOffMinMs), backOffMaxMs);
-    this.backOff.set(s.peer, { until: now + ms, ms });
+    this.schedule.failed(s, now);
     this.end(s, now, why);
   }
 
   private finish(s: Session, now: Milliseconds, why: null): void {
     this.out.push({ type: 'close', session: s.id });
-    if (this.requests.get(s.peer) !== 'mended' || s.reason === 'mended') this.requests.delete(s.peer);
     if (s.reason === 'mended') this.differing.delete(s.peer);
-    this.backOff.delete(s.peer);
-    this.restUntil.set(s.peer, now + this.options.healEveryMs);
+    this.schedule.succeeded(s, now);
     this.end(s, now, why);
   }
 
   private end(s: Session, now: Milliseconds, why: string | null): void {
-    this.session = null;
+    this.throttle(s, 0);
+    this.sessions = this.sessions.filter((one) => one !== s);
     const pauseMs = s.pausedAt === null ? s.pauseMs : now - s.pausedAt;
     this.out.push({
       type: 'record',

@@ -10,6 +10,7 @@
  * to belongs to nobody.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
+import type { Branch } from '../wire/disk-history.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
 import { memoryDeadline } from './defaults.js';
@@ -28,6 +29,8 @@ interface Session {
   intact: boolean;
   /** ... and is to stay so unless it becomes a copy. */
   readonly precious: boolean;
+  readonly lineage: readonly Branch[] | undefined;
+  generation: number | undefined;
   based: boolean;
   deadline: Milliseconds;
   accept: Extract<TransferMessage, { type: 'accept' }> | null;
@@ -45,7 +48,7 @@ export interface TargetSetting {
   readonly machine: () => string | null;
   readonly ramBytes: () => number;
   /** Whether there is a guest: none; one that is being started or stopped; one that may go on as what it is; one that is kept to be examined. */
-  readonly guest: () => 'none' | 'busy' | 'live' | 'frozen';
+  readonly guest: (source: NodeId) => 'none' | 'busy' | 'live' | 'frozen';
 }
 
 export interface TargetStatus {
@@ -53,6 +56,11 @@ export interface TargetStatus {
   readonly peer: NodeId;
   readonly phase: Phase;
   readonly based: boolean;
+  /** The guest must not be overwritten in place. */
+  readonly precious: boolean;
+  /** As in the offer, and in the answer to it. */
+  readonly lineage: readonly Branch[] | undefined;
+  readonly generation: number | undefined;
 }
 
 export class TransferTarget {
@@ -72,7 +80,9 @@ export class TransferTarget {
 
   get status(): TargetStatus | null {
     const s = this.session;
-    return s === null ? null : { session: s.id, peer: s.peer, phase: s.phase, based: s.based };
+    if (s === null) return null;
+    const { id: session, peer, phase, based, precious, lineage, generation } = s;
+    return { session, peer, phase, based, precious, lineage, generation };
   }
 
   step(event: TargetEvent, out: TargetEffect[]): void {
@@ -123,7 +133,7 @@ export class TransferTarget {
       return refuse(`the machines differ: ${offer.machine}, and ${machine} here`);
     if (this.setting.ramBytes() !== offer.ramBytes) return refuse('the sizes of memory differ');
     if (this.session !== null) this.lose(this.session, 'another session begins');
-    const guest = this.setting.guest();
+    const guest = this.setting.guest(from);
     // It is waited for: the offer is repeated.
     if (guest === 'busy') return;
     if (guest === 'frozen') return refuse('its guest is frozen, until somebody discards it');
@@ -138,6 +148,8 @@ export class TransferTarget {
       phase: 'preparing',
       intact: keep,
       precious: offer.keep,
+      lineage: offer.lineage,
+      generation: undefined,
       offeredAt: now,
       based: false,
       deadline: now + this.options.offerWaitMs,
@@ -164,6 +176,7 @@ export class TransferTarget {
         if (s.phase !== 'preparing') return;
         s.phase = 'opening';
         s.based = event.based;
+        s.generation = event.generation;
         this.advance(s, event.now);
         this.out.push({
           type: 'open',
@@ -179,6 +192,7 @@ export class TransferTarget {
         if (s.precious && !event.beside)
           return this.lose(s, 'there is no room in /dev/shm to keep the guest meanwhile');
         s.accept = { type: 'accept', session: s.id, based: s.based, inbox: event.inbox, ram: event.ram };
+        if (s.generation !== undefined) s.accept = { ...s.accept, generation: s.generation };
         this.advance(s, event.now);
         // A guest that cannot be kept is given up only for a source that lives now. After a pause of this process an offer may be
         // old, and the source and its guest gone: what says so comes behind it, and no other offer does.
@@ -194,7 +208,7 @@ export class TransferTarget {
         if (s.phase !== 'filling') return;
         s.phase = 'applying';
         s.op = event.op;
-        this.overwrite(s);
+        s.intact = false;
         this.out.push({ type: 'apply', session: s.id, op: s.op });
         return;
       case 'applied':

@@ -36,6 +36,8 @@ export interface TransferOptions {
    */
   readonly settleMs: Milliseconds;
   readonly roundsMax: number;
+  /** A target whose sessions fail, or that does not answer, for so long has failed. */
+  readonly failingMs: Milliseconds;
 }
 
 /** Why a session is begun. */
@@ -129,6 +131,12 @@ export interface PeerFacts {
   readonly booting: boolean;
   /** The vm-sync by which its guest became what it is; 0: none. */
   readonly syncOp: Op;
+  /** Protection rests on its guest, which must not be overwritten in place. */
+  readonly precious: boolean;
+  /** It gets only sessions that somebody waits for. */
+  readonly reserved: boolean;
+  /** Its protocol has concurrent sessions. */
+  readonly anyLane: boolean;
 }
 
 export type SourceEvent =
@@ -175,6 +183,8 @@ export type SourceEvent =
       readonly now: Milliseconds;
       readonly session: SessionId;
       readonly figures: RoundFigures;
+      /** Dirty pages that other sessions have collected meanwhile. */
+      readonly pending?: number;
     }
   | {
       readonly type: 'differing';
@@ -205,7 +215,13 @@ export type SourceEvent =
 export type SourceEffect =
   | { readonly type: 'send'; readonly to: NodeId; readonly message: TransferMessage }
   /** Native: memory for the target's answers. Answered by `opened`. */
-  | { readonly type: 'open'; readonly session: SessionId; readonly peer: NodeId; readonly key: Uint8Array }
+  | {
+      readonly type: 'open';
+      readonly session: SessionId;
+      readonly peer: NodeId;
+      readonly lane: number;
+      readonly key: Uint8Array;
+    }
   /** Native: the target's memory, as its grants say. */
   | {
       readonly type: 'attach';
@@ -213,6 +229,10 @@ export type SourceEffect =
       readonly inbox: Uint8Array;
       readonly ram: Uint8Array;
     }
+  /** Native: of the disks, only what has changed since this generation is compared. */
+  | { readonly type: 'limit-disks'; readonly session: SessionId; readonly generation: number }
+  /** Guest: its vCPUs sleep for so many percent of the time. */
+  | { readonly type: 'throttle'; readonly percent: number }
   /** Guest: pages changed since the last collection become pending. Answered by `collected`. */
   | { readonly type: 'collect'; readonly session: SessionId }
   /**
@@ -263,6 +283,8 @@ export type TargetEvent =
       readonly now: Milliseconds;
       readonly session: SessionId;
       readonly based: boolean;
+      /** As in `accept`. */
+      readonly generation?: number;
     }
   | {
       readonly type: 'opened';

@@ -7,69 +7,134 @@ import { pack, unpack } from 'msgpackr';
 import { diskContents } from '../lib/disks.js';
 import type { DiskContent } from '../lib/disks.js';
 
-export const mailTags = { consensus: 1, engine: 2, transfer: 3, output: 4, safety: 5, guard: 6 } as const;
+export const mailTags = {
+  consensus: 1,
+  engine: 2,
+  transfer: 3,
+  output: 4,
+  safety: 5,
+  guard: 6,
+  record: 7,
+} as const;
+
+/** The protocol that added phases and conditions, the cluster record, disk generations and concurrent sessions. */
+export const verdictProtocol = 11;
+
+/** The tags of src/guest/state.ts. Their order is part of the protocol. */
+export const guestPhases = [
+  'absent',
+  'booting',
+  'running',
+  'receiving',
+  'applying',
+  'halted',
+  'quarantined',
+] as const;
+export type GuestPhase = (typeof guestPhases)[number];
+
+/** What can be true of a running guest. Their order is part of the protocol. */
+export const guestConditions = [
+  /** It lacks something that clients were told. Only a checkpoint, or an operator, clears this. */
+  'stale',
+  /** Its service is silent where another guest's responds. */
+  'unresponsive',
+  /** With `immediate` output: it contradicts what clients were told. */
+  'diverged',
+  /** It is paused for a checkpoint, or has much of the log still to execute. */
+  'lagging',
+  'disk-stalled',
+  'host-degraded',
+  /** A request has had no response for a while. That is no fault, and no evidence of health either. */
+  'owes-response',
+  /** The guard is deciding whether it is faulty: it is the source of no checkpoint. */
+  'suspected',
+  /** It may hang: it replaces another guest only when output waits for that. */
+  'quiet',
+  /** It is being backed up, or is about to stop: other members should carry the protection. */
+  'reserved',
+] as const;
+export type GuestCondition = (typeof guestConditions)[number];
 
 export interface GuestReport {
+  readonly phase: GuestPhase;
+  readonly conditions: readonly GuestCondition[];
   /** Op of the vm-boot entry that the guest was started by; 0: no guest. */
   readonly bootOp: number;
-  readonly ready: boolean;
   /** The vm-boot entry since which the cluster takes input; 0: none. */
   readonly admittedBootOp: number;
   /** The vm-sync entry by which the guest became what it is; 0: it was booted. */
   readonly syncOp: number;
-  /** A state transfer fills it, and may make it a whole copy without another word from anybody. */
-  readonly filling: boolean;
   /** The newest entry that the member had taken when it said this: a guest may come of later ones. */
   readonly asOf: number;
-  /** The guest did not say in time what clients had heard of the primary's: it has to be made a copy again before it serves. */
-  readonly behind: boolean;
   /** The in-sync set as the member knows it, as bits; 0: nothing has left since the VM was booted; -1: it does not know. */
   readonly inSync: number;
   /** Frames for the VM that the member's tap has shown. */
   readonly heard: number;
   /** The view that the member follows. */
   readonly view: number;
+  /** It is fetching a log that it lost, and does not vote yet. */
+  readonly recovering: boolean;
   /** As DiskNote has them; a VM without disks has 0, 0, 'empty' and 0. */
   readonly servedView: number;
   readonly count: number;
+  /** null: the member's protocol has no such field. */
+  readonly servedOp: number | null;
   readonly server: number;
   readonly chosen: boolean;
   readonly disks: DiskContent;
   readonly levelAt: number;
-  /** The guest stands still, since a disk of this host has failed, or is full. */
-  readonly stuck: boolean;
 }
 
 export const noGuest: GuestReport = {
+  phase: 'absent',
+  conditions: [],
   bootOp: 0,
-  ready: false,
   admittedBootOp: 0,
   syncOp: 0,
-  filling: false,
   asOf: 0,
-  behind: false,
   inSync: 0,
   heard: 0,
   view: 0,
+  recovering: false,
   servedView: 0,
   count: 0,
+  servedOp: 0,
   server: 0,
   chosen: false,
   disks: 'empty',
   levelAt: 0,
-  stuck: false,
 };
 
-const reportBytesMax = 96;
+const reportBytesMax = 160;
+/** Fields of a report before `verdictProtocol`, whose members refuse any other number. */
+const baseFields = 17;
 
-export function encodeGuestReport(report: GuestReport): Uint8Array {
-  const { bootOp, ready, admittedBootOp, syncOp, filling, asOf, behind, inSync, heard } = report;
-  const { view, servedView, count, server, chosen, disks, levelAt, stuck } = report;
-  const body = pack([
-    ...[bootOp, ready, admittedBootOp, syncOp, filling, asOf, behind, inSync, heard],
-    ...[view, servedView, server, diskContents.indexOf(disks), levelAt, chosen, count, stuck],
-  ]);
-  return Uint8Array.from([mailTags.engine, ...body]);
+/** `protocol`: the newest that the receiver speaks. */
+export function encodeGuestReport(report: GuestReport, protocol: number = verdictProtocol): Uint8Array {
+  const { phase, conditions } = report;
+  const extended = protocol >= verdictProtocol;
+  const fields = [
+    report.bootOp,
+    phase === 'running',
+    report.admittedBootOp,
+    report.syncOp,
+    phase === 'receiving' || phase === 'applying',
+    report.asOf,
+    conditions.includes('stale') || conditions.includes('unresponsive'),
+    report.inSync,
+    report.heard,
+    report.view,
+    report.servedView,
+    report.server,
+    diskContents.indexOf(report.disks === 'outdated' && !extended ? 'partial' : report.disks),
+    report.levelAt,
+    report.chosen,
+    report.count,
+    conditions.includes('disk-stalled'),
+  ];
+  const mask = conditions.reduce((bits, one) => bits | (1 << guestConditions.indexOf(one)), 0);
+  if (extended) fields.push(guestPhases.indexOf(phase), mask, report.recovering, report.servedOp ?? 0);
+  return Uint8Array.from([mailTags.engine, ...pack(fields)]);
 }
 
 /** null: malformed. */
@@ -81,9 +146,18 @@ export function decodeGuestReport(bytes: Uint8Array): GuestReport | null {
   } catch {
     return null;
   }
-  if (!Array.isArray(value) || value.length !== 17) return null;
-  const [bootOp, ready, admittedBootOp, syncOp, filling, asOf, behind, inSync, heard, ...more] =
-    value as unknown[];
+  if (!Array.isArray(value)) return null;
+  const report = decodeBase(value);
+  if (report === null || value.length === baseFields) return report;
+  const [index, mask, recovering, servedOp] = value.slice(baseFields) as unknown[];
+  const phase = isOp(index) ? guestPhases[index] : undefined;
+  if (phase === undefined || !isOp(mask) || typeof recovering !== 'boolean' || !isOp(servedOp)) return null;
+  const conditions = guestConditions.filter((_one, bit) => ((mask >>> bit) & 1) === 1);
+  return { ...report, phase, conditions, recovering, servedOp };
+}
+
+function decodeBase(fields: readonly unknown[]): GuestReport | null {
+  const [bootOp, ready, admittedBootOp, syncOp, filling, asOf, behind, inSync, heard, ...more] = fields;
   const [view, servedView, server, content, levelAt, chosen, count, stuck] = more;
   if (![ready, filling, behind, chosen, stuck].every((flag) => typeof flag === 'boolean')) return null;
   if (!isOp(bootOp) || !isOp(admittedBootOp) || !isOp(syncOp) || !isOp(asOf) || !isOp(heard)) return null;
@@ -92,24 +166,28 @@ export function decodeGuestReport(bytes: Uint8Array): GuestReport | null {
   const disks = diskContents[content];
   if (disks === undefined) return null;
   if (!Number.isInteger(inSync) || (inSync as number) < -1 || (inSync as number) >= 2 ** 32) return null;
+  const conditions: GuestCondition[] = [];
+  if (behind === true) conditions.push('stale');
+  if (stuck === true) conditions.push('disk-stalled');
+  const idle = bootOp > 0 ? 'booting' : 'absent';
   return {
+    phase: ready === true ? 'running' : filling === true ? 'receiving' : idle,
+    conditions,
     bootOp,
-    ready: ready === true,
     admittedBootOp,
     syncOp,
-    filling: filling === true,
     asOf,
-    behind: behind === true,
     inSync: inSync as number,
     heard,
     view,
+    recovering: false,
     servedView,
     count,
+    servedOp: null,
     server,
     chosen: chosen === true,
     disks,
     levelAt,
-    stuck: stuck === true,
   };
 }
 

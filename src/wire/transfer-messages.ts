@@ -5,6 +5,8 @@
 import { pack, unpack } from 'msgpackr';
 
 import { assert } from '../lib/assert.js';
+import { areTriples } from './disk-history.js';
+import type { Branch } from './disk-history.js';
 import type { Op, View } from './viewstamp.js';
 
 /** Longest message, in bytes: two grants and the words around them. */
@@ -40,6 +42,8 @@ export type TransferMessage =
       readonly ramBytes: number;
       readonly baseOp: Op;
       readonly keep: boolean;
+      /** Of the source's disks; empty: compare all of them. With it, their history follows the device state. From protocol 11. */
+      readonly lineage?: readonly Branch[];
       readonly key: Uint8Array;
       readonly inbox: Uint8Array;
     }
@@ -58,6 +62,8 @@ export type TransferMessage =
       readonly type: 'accept';
       readonly session: SessionId;
       readonly based: boolean;
+      /** In answer to a `lineage`: the newest generation that both have; 0: none. */
+      readonly generation?: number;
       readonly inbox: Uint8Array;
       readonly ram: Uint8Array;
     }
@@ -73,14 +79,17 @@ export function encodeTransfer(message: TransferMessage): Uint8Array {
     switch (message.type) {
       case 'offer': {
         const { view, machine, ramBytes, baseOp, keep, key, inbox } = message;
-        return [view, machine, ramBytes, baseOp, keep, Buffer.from(key), Buffer.from(inbox)];
+        const more = message.lineage === undefined ? [] : [message.lineage];
+        return [view, machine, ramBytes, baseOp, keep, Buffer.from(key), Buffer.from(inbox), ...more];
       }
       case 'verify': {
         const { view, machine, ramBytes, key, inbox } = message;
         return [view, machine, ramBytes, Buffer.from(key), Buffer.from(inbox)];
       }
-      case 'accept':
-        return [message.based, Buffer.from(message.inbox), Buffer.from(message.ram)];
+      case 'accept': {
+        const more = message.generation === undefined ? [] : [message.generation];
+        return [message.based, Buffer.from(message.inbox), Buffer.from(message.ram), ...more];
+      }
       case 'refuse':
       case 'abandon':
         return [message.reason.slice(0, maxTextChars)];
@@ -106,9 +115,8 @@ export function decodeTransfer(bytes: Uint8Array): TransferMessage | null {
   if (type === undefined || !isCount(session) || session === 0) return null;
   switch (type) {
     case 'offer': {
-      const [view, machine, ramBytes, baseOp, keep, key, inbox] = rest;
+      const [view, machine, ramBytes, baseOp, keep, key, inbox, lineage] = rest;
       if (
-        rest.length !== 7 ||
         typeof keep !== 'boolean' ||
         !isCount(view) ||
         !isText(machine) ||
@@ -117,7 +125,9 @@ export function decodeTransfer(bytes: Uint8Array): TransferMessage | null {
       )
         return null;
       if (!isBytes(key) || key.length !== sessionKeyBytes || !isBytes(inbox)) return null;
-      return { type, session, view, machine, ramBytes, baseOp, keep, key, inbox };
+      const offer = { type, session, view, machine, ramBytes, baseOp, keep, key, inbox };
+      if (rest.length === 7) return offer;
+      return rest.length === 8 && areTriples(lineage) ? { ...offer, lineage } : null;
     }
     case 'verify': {
       const [view, machine, ramBytes, key, inbox] = rest;
@@ -126,9 +136,11 @@ export function decodeTransfer(bytes: Uint8Array): TransferMessage | null {
       return { type, session, view, machine, ramBytes, key, inbox };
     }
     case 'accept': {
-      const [based, inbox, ram] = rest;
-      if (rest.length !== 3 || typeof based !== 'boolean' || !isBytes(inbox) || !isBytes(ram)) return null;
-      return { type, session, based, inbox, ram };
+      const [based, inbox, ram, generation] = rest;
+      if (typeof based !== 'boolean' || !isBytes(inbox) || !isBytes(ram)) return null;
+      const accept = { type, session, based, inbox, ram };
+      if (rest.length === 3) return accept;
+      return rest.length === 4 && isCount(generation) ? { ...accept, generation } : null;
     }
     case 'refuse':
     case 'abandon': {

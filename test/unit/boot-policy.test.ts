@@ -1,8 +1,8 @@
 /** When guests are booted and when input is let in: the rules one by one, and that no state waits for ever. */
 import t from 'tap';
 
-import { BootRests, decideBoot } from '../../src/engine/boot-policy.js';
-import type { BootFacts, BootPolicyOptions } from '../../src/engine/boot-policy.js';
+import { BootRests, decideBoot } from '../../src/guest/boot-policy.js';
+import type { BootFacts, BootPolicyOptions } from '../../src/guest/boot-policy.js';
 import { Random } from '../../src/lib/random.js';
 import { decodeGuestReport, encodeGuestReport, noGuest as none } from '../../src/wire/engine-mail.js';
 import type { GuestReport } from '../../src/wire/engine-mail.js';

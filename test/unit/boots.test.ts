@@ -4,7 +4,7 @@ import t from 'tap';
 import { Boots } from '../../src/engine/boots.js';
 import type { BootsPorts, LeadingFacts } from '../../src/engine/boots.js';
 import { GuestKeeper } from '../../src/engine/guest-keeper.js';
-import { countOnWord, encodeInSync, InSyncSet } from '../../src/engine/in-sync.js';
+import { countOnWord, encodeInSync, InSyncSet } from '../../src/guest/in-sync.js';
 import type { DataPlane } from '../../src/ports/data-plane.js';
 import type { GuestCallbacks, GuestRunner } from '../../src/ports/guest.js';
 import type { EngineOptions } from '../../src/engine/types.js';

@@ -2,7 +2,7 @@
 import t from 'tap';
 
 import { ComparedRelease } from '../../src/engine/compared.js';
-import { decodeInSync, encodeInSync, InSyncSet } from '../../src/engine/in-sync.js';
+import { decodeInSync, encodeInSync, InSyncSet } from '../../src/guest/in-sync.js';
 import type { ReleaseFacts } from '../../src/engine/release.js';
 import { bounds } from '../../src/lib/bounds.js';
 import type { DataPlane, Relied } from '../../src/ports/data-plane.js';

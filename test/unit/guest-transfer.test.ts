@@ -7,7 +7,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 
 import { unguarded } from '../../src/engine/guard.js';
 import { ReplicaEngine } from '../../src/engine/replica.js';
-import { bootModes } from '../../src/engine/boot-policy.js';
+import { bootModes } from '../../src/guest/boot-policy.js';
 import { entryKinds } from '../../src/ports/data-plane.js';
 import type { DataPlane, PlaneEvent, PlaneProgress } from '../../src/ports/data-plane.js';
 import type { GuestCallbacks, GuestRunner } from '../../src/ports/guest.js';
@@ -161,7 +161,7 @@ class Bench {
 
   tick(): void {
     this.now++;
-    this.engine.stateTransfer.tick({ view, primary: 0, leads: false, peers: [] });
+    this.engine.vm.transfer.tick({ view, primary: 0, leads: false, peers: [] });
   }
 
   async settle(): Promise<void> {
@@ -240,7 +240,7 @@ void t.test('a boot is not ended with the session before it', async (t) => {
   const deeds = bench.told.filter((what) => ['prepare', 'stop', 'start'].includes(what));
   t.same(deeds, ['prepare', 'stop', 'start']);
   bench.callbacks!.onReady();
-  t.match(bench.engine.guest.own, { ready: true, bootOp: 60 });
+  t.match(bench.engine.vm.guest.own, { ready: true, bootOp: 60 });
 });
 
 void t.test('what was loaded is whole', async (t) => {
@@ -248,10 +248,10 @@ void t.test('what was loaded is whole', async (t) => {
   const session = bench.offer(1);
   await bench.load(session);
   t.equal(bench.told.at(-1), `transferInstall ${session}`);
-  t.notOk(bench.engine.guest.own.ready);
+  t.notOk(bench.engine.vm.guest.own.ready);
   bench.events({ type: 'transfer-installed', session });
   await bench.settle();
-  t.match(bench.engine.guest.own, { ready: true, syncOp: 50, bootOp: 10 });
+  t.match(bench.engine.vm.guest.own, { ready: true, syncOp: 50, bootOp: 10 });
 });
 
 void t.test('an offer does not take the place of a guest that is being loaded', async (t) => {
@@ -261,7 +261,7 @@ void t.test('an offer does not take the place of a guest that is being loaded', 
   bench.offer(2);
   bench.events({ type: 'transfer-installed', session });
   await bench.settle();
-  t.match(bench.engine.guest.own, { ready: true, syncOp: 50 });
+  t.match(bench.engine.vm.guest.own, { ready: true, syncOp: 50 });
   t.equal(bench.told.filter((one) => one === 'prepare').length, 1);
   t.notOk(bench.told.includes('stop'));
 });
@@ -277,7 +277,7 @@ void t.test('a late word of a session that failed makes no other guest whole', a
   await bench.settle();
   t.equal(bench.told.filter((one) => one === 'prepare').length, 2);
   t.notOk(bench.told.includes('resume'), 'the empty guest does not run');
-  t.notOk(bench.engine.guest.own.ready);
+  t.notOk(bench.engine.vm.guest.own.ready);
 });
 
 void t.test('a guest of an earlier boot is no copy when the primary alone boots anew', async (t) => {
@@ -286,10 +286,10 @@ void t.test('a guest of an earlier boot is no copy when the primary alone boots 
   await bench.load(session);
   bench.events({ type: 'transfer-installed', session });
   await bench.settle();
-  t.ok(bench.engine.guest.own.ready);
+  t.ok(bench.engine.vm.guest.own.ready);
   bench.vmBoot(60, 'clone');
   await bench.settle();
-  t.notOk(bench.engine.guest.own.ready, 'the data plane has no guest any more, either');
+  t.notOk(bench.engine.vm.guest.own.ready, 'the data plane has no guest any more, either');
   t.equal(bench.told.at(-1), 'stop');
 });
 
@@ -305,7 +305,7 @@ void t.test('a vm-boot of the past does not boot beside a transfer', async (t) =
   await bench.load(session);
   bench.events({ type: 'transfer-installed', session });
   await bench.settle();
-  t.match(bench.engine.guest.own, { ready: true, syncOp: 50 });
+  t.match(bench.engine.vm.guest.own, { ready: true, syncOp: 50 });
 });
 
 void t.test('input that was taken before the source died is taken after it', async (t) => {
@@ -317,8 +317,8 @@ void t.test('input that was taken before the source died is taken after it', asy
   bench.engine.onPeerDown(0);
   bench.events({ type: 'transfer-installed', session });
   await bench.settle();
-  t.match(bench.engine.guest.own, { ready: true, syncOp: 50, admittedBootOp: 10 });
-  t.ok(bench.engine.guest.admitted);
+  t.match(bench.engine.vm.guest.own, { ready: true, syncOp: 50, admittedBootOp: 10 });
+  t.ok(bench.engine.vm.guest.admitted);
 });
 
 void t.test('changes that may have been collected and lost are counted against nothing', async (t) => {
@@ -331,7 +331,7 @@ void t.test('changes that may have been collected and lost are counted against n
   // This one leads now, and fills member 2.
   bench.engine.onPeerUp(2, none, none);
   const peers = [{ node: 2, reachable: true, ready: true, whole: false, booting: false, syncOp: 0 }];
-  bench.engine.stateTransfer.tick({ view, primary: 1, leads: true, peers });
+  bench.engine.vm.transfer.tick({ view, primary: 1, leads: true, peers });
   const session = sessionId(view, 1);
   bench.events({ type: 'transfer-opened', session, inbox: none, ram: none, beside: false });
   const accept = encodeTransfer({ type: 'accept', session, based: false, inbox: none, ram: none });
@@ -342,7 +342,7 @@ void t.test('changes that may have been collected and lost are counted against n
     bytes: Uint8Array.from([mailTags.transfer, ...accept]),
   });
   for (let i = 0; i < 20; i++) await nextTurn();
-  t.match(bench.engine.stateTransfer.records.at(-1), { ok: false, peer: 2 });
+  t.match(bench.engine.vm.transfer.records.at(-1), { ok: false, peer: 2 });
   t.ok(bench.told.includes('transferForget null'), 'nor against the common point with member 0');
 });
 
@@ -359,13 +359,13 @@ void t.test('a guest that is whole ends when the log passes over what it has not
   await bench.load(session);
   bench.events({ type: 'transfer-installed', session });
   await bench.settle();
-  t.ok(bench.engine.guest.own.ready);
+  t.ok(bench.engine.vm.guest.own.ready);
   bench.told.length = 0;
   bench.beginAnew();
   await bench.settle();
   t.same(bench.told, ['setGuest "none"', 'transferForget null', `follow ${view}`, 'stop']);
-  t.match(bench.engine.guest.own, { ready: false, bootOp: 0 });
-  t.equal(bench.engine.guest.state, 'none');
+  t.match(bench.engine.vm.guest.own, { ready: false, bootOp: 0 });
+  t.equal(bench.engine.vm.guest.state, 'none');
 });
 
 void t.test('nor does a guest become whole that was being loaded then', async (t) => {
@@ -377,13 +377,13 @@ void t.test('nor does a guest become whole that was being loaded then', async (t
   await bench.settle();
   t.ok(bench.told.indexOf(`transferClose ${session}`) < bench.told.indexOf(`follow ${view}`));
   t.ok(bench.told.includes(`transferClose ${session}`) && bench.told.includes('stop'));
-  t.notOk(bench.engine.guest.own.ready);
-  t.equal(bench.engine.guest.state, 'none');
+  t.notOk(bench.engine.vm.guest.own.ready);
+  t.equal(bench.engine.vm.guest.state, 'none');
   const next = bench.offer(2);
   await bench.load(next);
   bench.events({ type: 'transfer-installed', session: next });
   await bench.settle();
-  t.match(bench.engine.guest.own, { ready: true, syncOp: 50 }, 'the next one fills it');
+  t.match(bench.engine.vm.guest.own, { ready: true, syncOp: 50 }, 'the next one fills it');
 });
 
 void t.test('a guest that has served may fail to boot, one that never has ends the replica', async (t) => {
@@ -395,12 +395,12 @@ void t.test('a guest that has served may fail to boot, one that never has ends t
   served.vmBoot(10, 'each');
   await served.settle();
   served.callbacks?.onReady();
-  t.ok(served.engine.guest.own.ready);
+  t.ok(served.engine.vm.guest.own.ready);
   served.callbacks?.onExit('QEMU_LOST it ended with 0');
   served.vmBoot(20, 'each');
   await served.settle();
   served.callbacks?.onExit('GUEST_NOT_READY within 1 ms');
   await served.settle();
-  t.match(served.engine.guest, { state: 'lost', own: { bootOp: 0, ready: false } });
+  t.match(served.engine.vm.guest, { state: 'lost', own: { bootOp: 0, ready: false } });
   t.equal(served.told.at(-1), 'stop', 'what was not ready in time does not go on');
 });

@@ -1,8 +1,8 @@
 /** Who may still have a whole copy of the guest: what entries give, what members say, and what neither tells. */
 import t from 'tap';
 
-import { bootModes } from '../../src/engine/boot-policy.js';
-import { Holders } from '../../src/engine/holders.js';
+import { bootModes } from '../../src/guest/boot-policy.js';
+import { Holders } from '../../src/guest/holders.js';
 import { entryKinds } from '../../src/ports/data-plane.js';
 import { noGuest } from '../../src/wire/engine-mail.js';
 import { firstVerification, sessionId } from '../../src/wire/transfer-messages.js';

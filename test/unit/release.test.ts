@@ -1,7 +1,7 @@
 /** When output may leave with `output.release: synchronised`: what is proposed, what is asked for, and in which order. */
 import t from 'tap';
 
-import { decodeInSync, encodeInSync, InSyncSet } from '../../src/engine/in-sync.js';
+import { decodeInSync, encodeInSync, InSyncSet } from '../../src/guest/in-sync.js';
 import { Release } from '../../src/engine/release.js';
 import type { ReleaseFacts } from '../../src/engine/release.js';
 import { bounds } from '../../src/lib/bounds.js';

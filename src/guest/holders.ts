@@ -71,7 +71,12 @@ export class Holders {
   }
 
   said(member: NodeId, report: GuestReport): void {
-    if (report.bootOp === 0 && !report.filling) this.gone(member, report.asOf);
+    if (report.phase === 'absent' || report.phase === 'quarantined') this.gone(member, report.asOf);
+  }
+
+  /** The VM has halted at this entry, which ends every guest. */
+  halted(op: Op): void {
+    for (const member of this.members) this.gone(member, op);
   }
 
   /** Its guest is lost, or given up: an operator says so. */
@@ -83,8 +88,9 @@ export class Holders {
     this.noneAt.set(member, Math.max(asOf, this.noneAt.get(member) ?? 0));
   }
 
-  mayHold(member: NodeId): boolean {
-    if (!this.members.includes(member)) return false;
-    return (this.noneAt.get(member) ?? 0) < Math.max(this.gotAt.get(member) ?? 0, this.unseenOp);
+  /** The newest entry by which the member may have got a guest that it still has; 0: it has none. */
+  mayHoldSince(member: NodeId): Op {
+    const gotAt = Math.max(this.gotAt.get(member) ?? 0, this.unseenOp);
+    return this.members.includes(member) && (this.noneAt.get(member) ?? 0) < gotAt ? gotAt : 0;
   }
 }

@@ -2,8 +2,8 @@
  * When the primary boots guests, and when it lets input in. Pure: facts in, a decision out.
  *
  * A guest lives from one vm-boot entry of the log on and executes every frame behind it. A new vm-boot ends every guest
- * of an earlier one, so it is proposed only when no member can still have one: each has said so, or an operator has
- * (holders.ts). A member that cannot be heard is waited for, however long that takes. Input is admitted only when enough
+ * of an earlier one, so it is proposed only when succession.ts has found that nothing is lost by it.
+ * Input is admitted only when enough
  * guests are ready that it survives the loss of f hosts, or at once if it was admitted before this primary.
  */
 import type { GuestReport } from '../wire/engine-mail.js';
@@ -27,10 +27,8 @@ export interface BootFacts {
   readonly peers: readonly GuestReport[];
   /** The newest vm-boot entry known to be committed or in the log; 0: none. */
   readonly lastBootOp: number;
-  /** Members that may have a whole copy and do not say how it is. */
-  readonly unheard: number;
-  /** The disks here are those to boot from. */
-  readonly hasDisks: boolean;
+  /** The VM is to run, and to boot on this member. */
+  readonly bootsHere: boolean;
   /** A vm-boot was proposed and has not come through the log yet. */
   readonly bootProposed: boolean;
   /** When guests may be booted again: those that end soon after each boot are given longer and longer rests. */
@@ -61,32 +59,25 @@ export interface BootPolicyOptions {
 
 export interface BootDecision {
   readonly boot: boolean;
-  /** No guest is known, and none is booted now. */
-  readonly waits: boolean;
   readonly admit: boolean;
   readonly quorumReady: boolean;
-  readonly reason: string;
 }
 
 export function decideBoot(facts: BootFacts, options: BootPolicyOptions): BootDecision {
   const all = [facts.own, ...facts.peers];
   const newest = Math.max(facts.lastBootOp, ...all.map((report) => report.bootOp));
-  const ready = all.filter((report) => report.ready && report.bootOp === newest && newest > 0).length;
+  const ready = all.filter(
+    (report) => report.phase === 'running' && report.bootOp === newest && newest > 0,
+  ).length;
   const quorum = Math.floor(facts.members / 2) + 1;
   const quorumReady =
     ready > 0 && ready >= Math.min(quorum, facts.guestMembers, reachable(facts, options, all, newest));
   const admit =
-    facts.own.ready &&
+    facts.own.phase === 'running' &&
     facts.own.bootOp === newest &&
     mayAdmit(facts, options, all, newest, ready, quorumReady);
-  const missing = !facts.bootProposed && !all.some((report) => report.bootOp > 0 || report.filling);
-  const boot = missing && facts.viewCommitted && mayBoot(facts, options, all);
-  const reason = boot
-    ? newest === 0
-      ? 'first boot'
-      : 'no guest is left'
-    : `${ready} of ${facts.guestMembers} guests ready`;
-  return { boot, waits: missing && !boot, admit, quorumReady, reason };
+  const boot = facts.bootsHere && !facts.bootProposed && facts.viewCommitted && mayBoot(facts, options, all);
+  return { boot, admit, quorumReady };
 }
 
 /**
@@ -126,10 +117,9 @@ function mayAdmit(
   );
 }
 
-/** Nobody who can be heard has a guest. */
 function mayBoot(facts: BootFacts, options: BootPolicyOptions, all: readonly GuestReport[]): boolean {
   // With `clone` nobody else boots.
-  if (facts.unheard > 0 || !facts.hasDisks || (options.mode === 'clone' && !facts.selfCanRun)) return false;
+  if (options.mode === 'clone' && !facts.selfCanRun) return false;
   if (facts.lastBootOp > 0) return facts.now >= facts.restUntil;
   // So that all begin together. It loses nothing if somebody comes later.
   return all.length === facts.members || facts.now - facts.leadingSince >= options.firstBootWaitMs;
@@ -145,6 +135,12 @@ export class BootRests {
 
   constructor(options: Pick<BootPolicyOptions, 'againMinMs' | 'againMaxMs'>) {
     this.options = options;
+  }
+
+  /** The last run ended on purpose, and is no part of a crash loop. */
+  forgive(): void {
+    if (this.bootedAt !== null) this.until = this.bootedAt + this.options.againMinMs;
+    this.bootedAt = null;
   }
 
   /** A vm-boot has come through the log. */

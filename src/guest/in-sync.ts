@@ -1,7 +1,7 @@
 /**
  * The in-sync set: the members whose guests have the state that clients have been told of. It is part of the replicated state:
  * entries of the log change it, each committed before any output relies on it. Whoever is not in it does not serve, unless
- * nobody else has a better guest.
+ * an operator says so.
  *
  * Until the first entry of a VM's life nothing has left, and every guest is as good as another.
  */
@@ -42,27 +42,27 @@ function membersOf(mask: number): NodeId[] {
 /** An entry with this number was made by an operator's word. */
 export const countOnWord = 2 ** 32 - 1;
 
+export type SetMembership = 'in' | 'out' | 'unknown';
+
 export class InSyncSet {
   /** null: nothing has left since the VM was booted. */
   current: (InSyncEntry & { readonly view: View }) | null = null;
   readonly synchronised: boolean;
-  private readonly self: NodeId;
   /** What the log says is known: this replica has read it from the beginning, or an entry since. */
   private known: boolean;
   private startOp: Op;
-  private speaks = false;
 
   /** `synchronised`: there is such a set. Otherwise all are in it. `startOp`: the last entry of this replica's log at its start. */
-  constructor(self: NodeId, synchronised: boolean, startOp: Op) {
-    this.self = self;
+  constructor(synchronised: boolean, startOp: Op) {
     this.synchronised = synchronised;
     this.startOp = startOp;
     this.known = startOp === 0;
   }
 
-  /** The member has a guest that may serve: a copy that knows what clients know. */
-  isFit(member: NodeId, { ready, behind }: Pick<GuestReport, 'ready' | 'behind'>): boolean {
-    return ready && !behind && this.has(member);
+  membership(member: NodeId): SetMembership {
+    if (!this.synchronised) return 'in';
+    if (!this.known) return 'unknown';
+    return this.current === null || this.current.members.includes(member) ? 'in' : 'out';
   }
 
   /** An operator has said that the VM goes on with this member's guest, whatever it lacks. */
@@ -76,26 +76,19 @@ export class InSyncSet {
     if (entry === null) return;
     this.current = { ...entry, view };
     this.known = true;
-    this.speaks = false;
   }
 
   /** A new life of the VM begins. */
   booted(): void {
     this.current = null;
     this.known = true;
-    this.speaks = false;
   }
 
   /** The log goes on behind `op`, and this replica has not read what came before: others have to tell. */
   passedOver(op: Op): void {
     this.startOp = op;
     this.current = null;
-    this.known = this.speaks = false;
-  }
-
-  /** This member's guest is heard: what it says is what clients know, whether it was in the set or not. */
-  opened(): void {
-    this.speaks = true;
+    this.known = false;
   }
 
   /** For others who have restarted since the last entry: as GuestReport.inSync has it. */
@@ -108,10 +101,5 @@ export class InSyncSet {
     if (this.known || inSync < 0 || asOf < this.startOp) return;
     this.known = true;
     if (inSync > 0) this.current = { members: membersOf(inSync), count: 0, view: 0 };
-  }
-
-  private has(member: NodeId): boolean {
-    if (!this.synchronised || (member === this.self && this.speaks)) return true;
-    return this.known && (this.current === null || this.current.members.includes(member));
   }
 }

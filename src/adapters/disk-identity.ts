@@ -1,0 +1,166 @@
+/**
+ * Whether the images at a member's paths are those that its note is about. A raw image has no room for a label, so
+ * `disk-identity.json` records what the file system knows of each.
+ *
+ * After a clean stop the record is sealed: modification times, a digest of the extents that changed last, and the disks'
+ * history. After a crash only the files' identities can be compared, and that their times have not gone back. A directory
+ * that was moved or copied as a whole has other identities; the cluster's notes tell whether it is the newest.
+ */
+import { createHash } from 'node:crypto';
+import { closeSync, existsSync, fsyncSync, openSync, readFileSync, readSync, statSync } from 'node:fs';
+import type { BigIntStats } from 'node:fs';
+import { join } from 'node:path';
+
+import { bounds } from '../lib/bounds.js';
+import { mebibyte } from '../lib/disks.js';
+import type { DiskPlace } from '../lib/disks.js';
+import { FalconError, messageOf } from '../lib/errors.js';
+import { readRecord, replaceFile } from '../lib/forced-file.js';
+import type { DiskNote } from '../ports/disk-notes.js';
+import { isDiskHistory } from '../wire/disk-history.js';
+import type { DiskHistory } from '../wire/disk-history.js';
+
+interface Image {
+  readonly name: string;
+  /** An inode and its birth time, or a block device's UUID or WWID; empty: the device has none. */
+  readonly id: string;
+  /** 0 for a block device. */
+  readonly modifiedMs: number;
+}
+
+interface Seal {
+  /** Of the note. A release that knows no seals changes the note, and so voids this one. */
+  readonly levelAt: number;
+  readonly digest: string;
+  readonly history: DiskHistory;
+}
+
+interface Identity {
+  readonly directory: string;
+  readonly images: readonly Image[];
+  readonly seal: Seal | null;
+}
+
+export class DiskIdentity {
+  private readonly directory: string;
+  private readonly path: string;
+  private readonly disks: readonly DiskPlace[];
+
+  constructor(directory: string, disks: readonly DiskPlace[]) {
+    this.directory = directory;
+    this.path = join(directory, 'disk-identity.json');
+    this.disks = disks;
+  }
+
+  /** At a start, before anything touches the images. `history` is null unless they are untouched since the seal. */
+  examine(note: DiskNote): { readonly same: boolean; readonly history: DiskHistory | null } {
+    const known = readRecord(this.path, isIdentity);
+    if (known === null) return { same: true, history: null };
+    const pairs = known.images.flatMap((before) => {
+      const disk = this.disks.find(({ name, path }) => name === before.name && existsSync(path));
+      return disk === undefined ? [] : [{ before, disk, now: imageOf(disk) }];
+    });
+    const moved = known.directory !== fileId(statSync(this.directory, { bigint: true }));
+    const { seal } = known;
+    if (seal?.levelAt !== note.levelAt || pairs.length !== known.images.length) {
+      const kept = pairs.every(
+        ({ before, now }) => now.id === before.id && now.modifiedMs >= before.modifiedMs,
+      );
+      return { same: kept || moved, history: null };
+    }
+    const untouched = pairs.every(({ before, now }) => now.modifiedMs === before.modifiedMs);
+    const sealed = pairs.map(({ disk }) => disk);
+    const same = (untouched || moved) && digestOf(sealed, seal.history) === seal.digest;
+    const sameShape = this.disks.every(
+      (disk, at) => disk === sealed[at] && disk.bytes === seal.history.sizes[at]! * mebibyte,
+    );
+    return { same, history: same && untouched && sameShape ? seal.history : null };
+  }
+
+  /** Breaks the seal: from here on the images are written to. Errors: DISK_FAILED. */
+  open(): void {
+    this.write(null);
+  }
+
+  /** Errors: DISK_FAILED. */
+  seal({ levelAt }: DiskNote, history: DiskHistory): void {
+    this.write({ levelAt, digest: digestOf(this.disks, history), history });
+  }
+
+  private write(seal: Seal | null): void {
+    // A modification time survives a power cut only after fsync.
+    for (const { path } of this.disks) withImage(path, fsyncSync);
+    const directory = fileId(statSync(this.directory, { bigint: true }));
+    const identity: Identity = { directory, images: this.disks.map(imageOf), seal };
+    replaceFile(this.path, `${JSON.stringify(identity)}\n`);
+  }
+}
+
+function imageOf({ name, path }: DiskPlace): Image {
+  const status = statSync(path, { bigint: true });
+  if (status.isFile()) return { name, id: fileId(status), modifiedMs: Number(status.mtimeMs) };
+  return { name, id: deviceId(status.rdev), modifiedMs: 0 };
+}
+
+/** Without the device number, which may change with a reboot. */
+function fileId({ ino, birthtimeNs }: BigIntStats): string {
+  return `${ino}@${birthtimeNs}`;
+}
+
+function deviceId(device: bigint): string {
+  const [major, minor] = [(device >> 8n) & 0xfffn, (device & 0xffn) | ((device >> 12n) & 0xfff00n)];
+  for (const name of ['dm/uuid', 'md/uuid', 'wwid', 'device/wwid', 'loop/backing_file']) {
+    try {
+      return readFileSync(`/sys/dev/block/${major}:${minor}/${name}`, 'utf8').trim();
+    } catch {
+      // Each kind of device has at most one of them.
+    }
+  }
+  return '';
+}
+
+/** Of each disk's first extent, where another disk differs, and of those that changed last, where an older one does. */
+function digestOf(disks: readonly DiskPlace[], { sizes, runs }: DiskHistory): string {
+  const most = bounds.diskSampleExtents;
+  const newest = runs.toSorted((a, b) => b[2] - a[2]).slice(0, most);
+  const extents = newest
+    .flatMap(([first, count]) => Array.from({ length: Math.min(count, most) }, (_, at) => first + at))
+    .slice(0, most);
+  const hash = createHash('sha256');
+  const bytes = Buffer.allocUnsafe(mebibyte);
+  let first = 0;
+  for (const [index, { path }] of disks.entries()) {
+    const size = sizes[index] ?? 0;
+    const own = extents.map((extent) => extent - first).filter((extent) => extent > 0 && extent < size);
+    withImage(path, (file) => {
+      for (const extent of [0, ...own])
+        hash.update(bytes.subarray(0, readSync(file, bytes, 0, mebibyte, extent * mebibyte)));
+    });
+    first += size;
+  }
+  return hash.digest('hex');
+}
+
+function withImage(path: string, work: (file: number) => void): void {
+  let file: number | null = null;
+  try {
+    file = openSync(path, 'r');
+    work(file);
+  } catch (error) {
+    throw new FalconError('DISK_FAILED', `${path}: ${messageOf(error)}`, { cause: error });
+  } finally {
+    if (file !== null) closeSync(file);
+  }
+}
+
+function isIdentity(value: unknown): value is Identity {
+  const { directory, images, seal } = (value ?? {}) as Partial<Identity>;
+  const isImage = (one: Partial<Image> | null): boolean =>
+    typeof one?.name === 'string' && typeof one.id === 'string' && typeof one.modifiedMs === 'number';
+  return (
+    typeof directory === 'string' &&
+    Array.isArray(images) &&
+    images.every(isImage) &&
+    (seal === null || isDiskHistory(seal?.history))
+  );
+}

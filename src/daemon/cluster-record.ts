@@ -1,0 +1,81 @@
+/** Stores the cluster record (src/guest/record.ts), and brings this host's configuration in line with it. */
+import { join } from 'node:path';
+
+import type { BootstrapMember } from '../adapters/bootstrap.js';
+import { replacedConfig } from '../api/cluster.js';
+import type { ClusterConfig } from '../api/config.js';
+import { emptyRecord, isRecordEntry } from '../guest/record.js';
+import type { ClusterRecord } from '../guest/record.js';
+import { FalconError, messageOf } from '../lib/errors.js';
+import { readRecord, replaceFile } from '../lib/forced-file.js';
+import type { ChangeOutcome } from '../engine/shared-record.js';
+import type { RunningConfig } from './running-config.js';
+
+export interface RecordFilePorts {
+  readonly running: RunningConfig;
+  /** Shuts the member's earlier host out, for good. Called again for hosts that are known. */
+  replaced(member: BootstrapMember): void;
+  warn(text: string): void;
+}
+
+export class RecordFile {
+  private readonly path: string;
+
+  constructor(directory: string) {
+    this.path = join(directory, 'cluster-record.json');
+  }
+
+  /** Errors: CONFIG_UNREADABLE. */
+  read(): ClusterRecord {
+    return readRecord(this.path, isRecordEntry) ?? emptyRecord;
+  }
+
+  /** Errors: those of the file system. */
+  keep(record: ClusterRecord, ports: RecordFilePorts): void {
+    const { running } = ports;
+    for (const { node: index, incarnation, address, port } of record.hosts) {
+      const name = running.current.nodes[index]?.name;
+      if (name !== undefined) ports.replaced({ index, name, incarnation, address, port });
+    }
+    replaceFile(this.path, `${JSON.stringify(record)}\n`);
+    try {
+      if (withRecord(running.current, record) !== running.current)
+        running.change((config) => withRecord(config, record));
+    } catch (error) {
+      ports.warn(`falcon.json is not updated, and the cluster record overrides it: ${messageOf(error)}`);
+    }
+  }
+}
+
+/** Returns `config` itself if it has all of the record. Errors: CONFIG_INVALID. */
+export function withRecord(
+  config: ClusterConfig,
+  { hosts, disks }: Pick<ClusterRecord, 'hosts' | 'disks'>,
+): ClusterConfig {
+  let next = config;
+  for (const host of hosts) {
+    const node = next.nodes[host.node];
+    if (node !== undefined && node.incarnation < host.incarnation)
+      next = replacedConfig(next, node.name, host);
+  }
+  return withDiskSizes(next, disks);
+}
+
+/** A disk that is larger already stays so. */
+export function withDiskSizes(config: ClusterConfig, sizes: ClusterRecord['disks']): ClusterConfig {
+  const { vm } = config;
+  if (vm.kind !== 'qemu') return config;
+  const disks = vm.disks.map((disk) => {
+    const sizeMiB = sizes.find(({ name }) => name === disk.name)?.sizeMiB ?? 0;
+    return sizeMiB > disk.sizeMiB ? { ...disk, sizeMiB } : disk;
+  });
+  return disks.every((disk, at) => disk === vm.disks[at]) ? config : { ...config, vm: { ...vm, disks } };
+}
+
+/** Errors: `refusal`, LEADERSHIP_LOST. */
+export function demandDone(outcome: ChangeOutcome, refusal: 'MEMBER_REFUSED' | 'CHANGE_REFUSED'): void {
+  const again = 'the change may still take effect; run the command again';
+  if (outcome === 'busy') throw new FalconError(refusal, 'another change is under way');
+  if (outcome === 'deposed') throw new FalconError('LEADERSHIP_LOST', again);
+  if (outcome === 'timeout') throw new FalconError(refusal, `no majority has confirmed it; ${again}`);
+}

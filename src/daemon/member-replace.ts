@@ -1,0 +1,79 @@
+/** The admin request `member`: another host takes a member's place, through the log. */
+import { replacedConfig } from '../api/cluster.js';
+import type { NewPlace } from '../api/cluster.js';
+import type { NodeConfig } from '../api/config.js';
+import type { ReplicaEngine } from '../engine/replica.js';
+import type { MemberHost } from '../guest/record.js';
+import { bounds } from '../lib/bounds.js';
+import { FalconError } from '../lib/errors.js';
+import { waitUntil } from '../lib/time.js';
+import { verdictProtocol } from '../wire/engine-mail.js';
+import { demandDone } from './cluster-record.js';
+import type { RunningConfig } from './running-config.js';
+
+export interface ReplacePorts {
+  readonly running: RunningConfig;
+  readonly node: NodeConfig;
+  readonly engine: ReplicaEngine;
+  speaks(member: number): number;
+}
+
+/** Errors: REQUEST_INVALID, USAGE, MEMBER_REFUSED, LEADERSHIP_LOST. */
+export async function replaceMember(ports: ReplacePorts, params: unknown): Promise<unknown> {
+  const { running, engine } = ports;
+  const given = (params ?? {}) as Readonly<Record<keyof NewPlace | 'node' | 'alsoTells', unknown>>;
+  const { node: name, address, port, incarnation, ssh, alsoTells } = given;
+  if (typeof name !== 'string' || typeof address !== 'string' || typeof incarnation !== 'number')
+    throw new FalconError('REQUEST_INVALID', 'node, address and incarnation');
+  if (name === ports.node.name) throw new FalconError('MEMBER_REFUSED', `${name} runs`);
+  // What the lost one has said counts until then.
+  if (engine.safety.state.next !== null)
+    throw new FalconError('MEMBER_REFUSED', 'safety settings are being changed; try again in some seconds');
+  const place = { address, incarnation, ssh: typeof ssh === 'string' ? ssh : null };
+  const { nodes } = replacedConfig(
+    running.current,
+    name,
+    typeof port === 'number' ? { ...place, port } : place,
+  );
+  const node = nodes.findIndex((candidate) => candidate.name === name);
+  const host: MemberHost = { ...place, node, port: nodes[node]!.port };
+  if (engine.role === 'primary') {
+    // A tool of the release before tells every member that it reaches.
+    const told = (member: number): boolean =>
+      Array.isArray(alsoTells) ? alsoTells.includes(nodes[member]?.name) : engine.vm.roster.isHeard(member);
+    const vouched = [...nodes.keys()].filter(
+      (member) => ports.speaks(member) < verdictProtocol && told(member),
+    );
+    await commit(engine, name, host, vouched);
+  } else await learn(ports, host);
+  return { node: name, incarnation };
+}
+
+async function commit(
+  engine: ReplicaEngine,
+  name: string,
+  host: MemberHost,
+  vouched: readonly number[],
+): Promise<void> {
+  const { roster, record } = engine.vm;
+  if (!(await soon(() => !roster.isHeard(host.node))))
+    throw new FalconError(
+      'MEMBER_REFUSED',
+      `${name} is still connected to the primary: stop it first, or pass --stop`,
+    );
+  demandDone(await record.commit({ hosts: [host] }, engine.core.status.view, vouched), 'MEMBER_REFUSED');
+}
+
+async function learn(ports: ReplacePorts, host: MemberHost): Promise<void> {
+  const { engine, running } = ports;
+  // Such a primary writes no entry: the request is all that there is.
+  if (engine.primary !== null && ports.speaks(engine.primary) < verdictProtocol) engine.vm.record.adopt(host);
+  if (!(await soon(() => running.current.nodes[host.node]!.incarnation >= host.incarnation)))
+    throw new FalconError('MEMBER_REFUSED', 'the log has no such replacement: ask the primary first');
+}
+
+/** Within twice the time that a host takes to count as silent. */
+function soon(holds: () => boolean): Promise<boolean> {
+  const timeoutMs = 2 * bounds.silentReports * bounds.guestReportMs;
+  return waitUntil(() => Promise.resolve(holds()), { timeoutMs, everyMs: bounds.pollMs });
+}

@@ -1,0 +1,116 @@
+/** The configuration, as the data plane of one replica takes it. */
+import { randomInt } from 'node:crypto';
+
+import type { NativeReplicaOptions, NativeVerbsOptions } from '../adapters/native.js';
+import { nodePaths, shmDirectory } from '../api/cluster.js';
+import type { Cluster } from '../api/cluster.js';
+import type { ClusterConfig, NodeConfig } from '../api/config.js';
+import { cardsOf } from '../api/vm-config.js';
+import type { QemuVmConfig } from '../api/vm-config.js';
+import { forces, ledBy } from '../consensus/safety.js';
+import type { SafetyState } from '../consensus/safety.js';
+import { bounds } from '../lib/bounds.js';
+import { policyOf, releaseModes } from '../lib/release-mode.js';
+
+export const nsPerMs = 1e6;
+
+/** A thread that never sleeps must not keep everything else from running. */
+export function realtime(config: ClusterConfig): boolean {
+  return config.poll.realtime && config.poll.mode !== 'busy';
+}
+
+export function nativeOptions(
+  cluster: Cluster,
+  node: NodeConfig,
+  { self, promisedView, safety }: { self: number; promisedView: number; safety: SafetyState },
+): NativeReplicaOptions {
+  const { config, directory } = cluster;
+  const { log, vm, poll } = config;
+  const { heartbeatMs, leaseMs } = ledBy(safety);
+  const paths = nodePaths(directory, node.name);
+  return {
+    self,
+    promisedView,
+    members: config.nodes.length,
+    force: forces(safety),
+    logBytes: 2 ** Math.floor(Math.log2(log.memoryBytes)),
+    logEntries: bounds.logEntriesMax,
+    ringBytes: log.ringBytes,
+    inflightEntries: bounds.inflightEntriesMax,
+    heartbeatNs: heartbeatMs * nsPerMs,
+    leaseNs: leaseMs * nsPerMs,
+    deciderStallNs: config.timing.stallMs * nsPerMs,
+    keepUnproposed: config.lan === 'flood',
+    hashSeed: randomInt(1, 2 ** 48 - 1),
+    ...(vm.kind === 'qemu'
+      ? { watchedPort: vm.port, flowsMax: vm.connectionsMax, vmAddresses: addressesOf(vm) }
+      : {}),
+    synchronised: config.output.release !== 'immediate',
+    compared: policyOf(config.output) === 'compared',
+    release: releaseModes.indexOf(config.output.release),
+    releaseOfPorts: config.output.ports.flatMap(({ port, release }) => [port, releaseModes.indexOf(release)]),
+    outputQueueBytes: config.output.queueBytes,
+    outputCompareEvery: config.output.compareEvery,
+    outputCheckNs: config.output.checkMs * nsPerMs,
+    outputWaitNs: config.output.waitMs * nsPerMs,
+    outputMasks: config.output.masks.flatMap(({ port, mask }) =>
+      mask.map(({ start, bytes }) => ({ port, start: Buffer.from(start), bytes })),
+    ),
+    faults: testFaults(node.name),
+    vmMac: macBytes(vm.mac),
+    vmAddress: addressBytes(vm.address),
+    moreCards: cardsOf(vm)
+      .slice(1)
+      .map(({ mac, address }) => ({ mac: macBytes(mac), address: addressBytes(address ?? '') })),
+    cluster: config.cluster,
+    walDirectory: paths.wal,
+    walSalt: randomInt(1, 2 ** 32),
+    segmentBytes: log.segmentBytes,
+    retainBytes: log.retainBytes,
+    fabric: config.fabric,
+    fabricAddress: config.nodes[self]?.address ?? '',
+    fabricEncrypts: config.tcp.encrypt,
+    verbs: config.fabric === 'verbs' ? verbsOptions(config, node) : null,
+    shmDirectory: shmDirectory(config.cluster),
+    shmName: node.name,
+    vm: node.vm,
+    builtin: vm.kind === 'none',
+    vmSocket: paths.vmSocket,
+    taps: node.vm ? cardsOf(vm).map(({ tap }) => tap) : [],
+    mtu: vm.kind === 'qemu' ? vm.mtu : 0,
+    busy: poll.mode === 'busy',
+    spinNs: poll.spinUs * 1000,
+    realtime: realtime(config),
+  };
+}
+
+function macBytes(mac: string): Uint8Array {
+  return Uint8Array.from(mac.split(':').map((part) => parseInt(part, 16)));
+}
+
+/** Of an IPv4 address; none for an empty one. */
+function addressBytes(address: string): Uint8Array {
+  return Uint8Array.from(address === '' ? [] : address.split('.').map(Number));
+}
+
+/** None: any. By a card whose address Falcon does not know, the guest may use any as well. */
+function addressesOf(vm: QemuVmConfig): readonly string[] {
+  if (vm.moreAddresses === null) return [];
+  return [...cardsOf(vm).flatMap(({ address }) => address ?? []), ...vm.moreAddresses];
+}
+
+function verbsOptions(config: ClusterConfig, { rdma }: NodeConfig): NativeVerbsOptions {
+  return { ...config.verbs, device: rdma.device ?? '', port: rdma.port, gidIndex: rdma.gidIndex ?? -1 };
+}
+
+/**
+ * For tests: FALCON_TEST_FAULT = {"node": "h2", "replace": [["...", "..."]]} replaces a text in the input of one
+ * node's guest by another of the same length, so that this guest, and no other, answers otherwise.
+ */
+function testFaults(node: string): NonNullable<NativeReplicaOptions['faults']> {
+  const given = process.env['FALCON_TEST_FAULT'];
+  if (given === undefined) return [];
+  const fault = JSON.parse(given) as { node: string; replace: [from: string, to: string][] };
+  if (fault.node !== node) return [];
+  return fault.replace.map(([from, to]) => ({ from: Buffer.from(from), to: Buffer.from(to) }));
+}

@@ -1,0 +1,60 @@
+/**
+ * Prepares an operator's leadership transfer. Under a non-deterministic service a backup is out of sync, or in the middle
+ * of a checkpoint, most of the time. So the target gets a checkpoint, and no other begins until it has taken over.
+ */
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { bounds } from '../lib/bounds.js';
+import type { TransferOutcome } from './handover.js';
+import type { Survey } from './roster.js';
+import type { StateTransfer } from './state-transfer.js';
+
+interface Plan {
+  readonly to: NodeId | null;
+  readonly begin: () => void;
+  until: Milliseconds | null;
+  /** When the target was last seen loading a checkpoint. The entry that adds it to the in-sync set follows. */
+  loadsAt: Milliseconds;
+}
+
+export class PlannedTransfer {
+  private readonly transfer: StateTransfer;
+  private plan: Plan | null = null;
+
+  constructor(transfer: StateTransfer) {
+    this.transfer = transfer;
+  }
+
+  /** `handOver` is called when the target is ready, or will not become so: then it says why. */
+  ask(to: NodeId | null, handOver: () => Promise<TransferOutcome>): Promise<TransferOutcome> {
+    if (this.plan !== null)
+      return Promise.resolve({ ok: false, to, reason: 'a transfer is under way', code: 'TRANSFER_REFUSED' });
+    return new Promise((resolve) => {
+      this.plan = { to, begin: () => resolve(handOver()), until: null, loadsAt: -Infinity };
+    });
+  }
+
+  /** `checkpoints`: this replica can bring a member into the in-sync set. Returns whether new checkpoints have to wait. */
+  tick(now: Milliseconds, { others }: Survey, checkpoints: boolean): boolean {
+    const { plan, transfer } = this;
+    if (plan === null) return false;
+    plan.until ??= now + bounds.handoverSyncMs;
+    const phaseOf = (node: NodeId): string | undefined =>
+      transfer.sessions.find(({ peer }) => peer === node)?.phase;
+    const targets = others.filter(
+      ({ node, report }) =>
+        (plan.to ?? node) === node &&
+        report !== null &&
+        (report.phase === 'running' || phaseOf(node) !== undefined),
+    );
+    const ready = targets.some(({ node, rank }) => rank === 'eligible' && phaseOf(node) === undefined);
+    if (ready || !checkpoints || targets.length === 0 || now >= plan.until) {
+      this.plan = null;
+      plan.begin();
+      return false;
+    }
+    if (targets.some(({ node }) => phaseOf(node) === 'confirming')) plan.loadsAt = now;
+    if (now - plan.loadsAt < bounds.comparedLateMs) return true;
+    if (targets.every(({ node }) => !transfer.requested.has(node))) transfer.ask(targets[0]!.node, 'asked');
+    return false;
+  }
+}

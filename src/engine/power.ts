@@ -1,0 +1,112 @@
+/** Resets, power-offs and shutdowns. The primary turns each into a halt entry, which ends the guests of all members. */
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { desiredIn } from '../guest/record.js';
+import type { PowerOrder } from '../guest/record.js';
+import type { DesiredState, HaltCause } from '../guest/verdict.js';
+import { bounds } from '../lib/bounds.js';
+import { verdictProtocol } from '../wire/engine-mail.js';
+import type { Op, View } from '../wire/viewstamp.js';
+import type { Boots, LeadingFacts } from './boots.js';
+import type { GuestKeeper } from './guest-keeper.js';
+import type { GuestQueue } from './guest-queue.js';
+import type { Roster } from './roster.js';
+import type { ChangeOutcome, SharedRecord } from './shared-record.js';
+import type { EngineOptions, EnginePorts } from './types.js';
+
+export interface PowerPorts extends Pick<EnginePorts, 'announce' | 'speaks'> {
+  readonly keeper: GuestKeeper;
+  readonly queue: GuestQueue;
+  readonly roster: Roster;
+  readonly boots: Boots;
+  readonly record: SharedRecord;
+}
+
+export class Power {
+  private readonly options: EngineOptions;
+  private readonly ports: PowerPorts;
+  private cause: HaltCause | null = null;
+  private orders = 0;
+  private shutdown: {
+    readonly order: PowerOrder;
+    readonly cutAt: Milliseconds;
+    pressAt: Milliseconds;
+  } | null = null;
+  /** A proposal may be dropped, and is repeated then. */
+  private proposeAt: Milliseconds = 0;
+
+  constructor(options: EngineOptions, ports: PowerPorts) {
+    this.options = options;
+    this.ports = ports;
+  }
+
+  get lastHalt(): HaltCause | null {
+    return this.cause;
+  }
+
+  desired(view: View): DesiredState {
+    return desiredIn(this.ports.record.current, view);
+  }
+
+  /** On the primary of `view`. A VM that has powered itself off stays `stopped` through a `down`. */
+  order(desired: 'running' | 'down', graceMs: Milliseconds, view: View): Promise<ChangeOutcome> {
+    const { record, roster } = this.ports;
+    if (desired === 'down' && this.desired(view) === 'stopped') return Promise.resolve('done');
+    // They know no desired state, so there is nothing for them to store.
+    const isOlder = (node: NodeId): boolean =>
+      roster.isHeard(node) && this.ports.speaks(node) < verdictProtocol;
+    return record.commit(
+      { power: this.next(view, desired, graceMs) },
+      view,
+      this.options.core.members.filter(isOlder),
+    );
+  }
+
+  /** A halt entry has come through the log. `leads`: this replica has proposed it. */
+  halted(op: Op, cause: HaltCause, view: View, leads: boolean): void {
+    const { keeper, roster, boots } = this.ports;
+    this.cause = cause;
+    if (leads && keeper.state.phase !== 'absent') this.ports.announce({ type: 'halt', cause });
+    if (this.desired(view) !== 'running') boots.expect('an operator has started the VM');
+    else if (cause === 'reset') boots.expect('the guest has rebooted');
+    roster.holders.halted(op);
+    keeper.send({ type: 'vm-halt', op });
+  }
+
+  /** `speaksForVm`: the guest here is the VM, and a majority knows whose disks those are. */
+  decide(facts: LeadingFacts, speaksForVm: boolean): void {
+    const { state } = this.ports.keeper;
+    const { view } = facts;
+    const desired = this.desired(view);
+    if (state.phase === 'halted' && speaksForVm) {
+      const stays = state.cause === 'poweroff' && desired === 'running' && this.options.onPoweroff === 'stop';
+      return this.propose(facts, {
+        halt: state.cause,
+        ...(stays && { power: this.next(view, 'stopped', 0) }),
+      });
+    }
+    if (!speaksForVm && state.phase !== 'booting') return;
+    if (desired === 'down') this.shutDown(facts);
+    // A primary that did not know of the power-off has booted it. A VM that runs is never stopped for that.
+    if (desired === 'stopped') this.propose(facts, { power: this.next(view, 'running', 0) });
+  }
+
+  private shutDown(facts: LeadingFacts): void {
+    const { now } = facts;
+    const order = this.ports.record.current.power;
+    if (this.shutdown?.order !== order) this.shutdown = { order, cutAt: now + order.graceMs, pressAt: now };
+    if (now >= this.shutdown.cutAt) return this.propose(facts, { halt: 'cut' });
+    if (now < this.shutdown.pressAt) return;
+    this.shutdown.pressAt = now + bounds.powerButtonMs;
+    this.ports.queue.enqueue((guest) => guest.powerButton());
+  }
+
+  private propose({ now, committed }: LeadingFacts, entry: Parameters<SharedRecord['propose']>[0]): void {
+    if (!committed || now < this.proposeAt) return;
+    this.proposeAt = now + bounds.silentReports * this.options.reportIntervalMs;
+    this.ports.record.propose(entry);
+  }
+
+  private next(view: View, desired: DesiredState, graceMs: Milliseconds): PowerOrder {
+    return { view, count: ++this.orders, desired, graceMs };
+  }
+}

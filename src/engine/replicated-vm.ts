@@ -1,0 +1,335 @@
+/**
+ * The VM's side of a replica's engine. It builds the parts that look after the guest, routes log entries and reports to
+ * them, and gives all of them the same survey of the cluster. The rules are in src/guest.
+ */
+import type { CoreStatus } from '../consensus/core.js';
+import type { Event, Milliseconds, NodeId } from '../consensus/types.js';
+import { ProtectionWatch } from '../guest/announcements.js';
+import { bootModes } from '../guest/boot-policy.js';
+import type { Verdict } from '../guest/verdict.js';
+import { bounds } from '../lib/bounds.js';
+import { entryKinds } from '../ports/data-plane.js';
+import type { PlaneEvent, PlaneProgress } from '../ports/data-plane.js';
+import { encodeGuestReport } from '../wire/engine-mail.js';
+import type { GuestPhase, GuestReport } from '../wire/engine-mail.js';
+import type { Op, View } from '../wire/viewstamp.js';
+import { Backups } from './backups.js';
+import { Boots } from './boots.js';
+import type { LeadingFacts } from './boots.js';
+import { DiskGrowth } from './disk-growth.js';
+import { DiskRecord } from './disk-record.js';
+import { Guard } from './guard.js';
+import { GuestKeeper } from './guest-keeper.js';
+import { GuestNews } from './guest-news.js';
+import { GuestQueue } from './guest-queue.js';
+import { OutputChecks } from './outputs.js';
+import type { Peers } from './peers.js';
+import { PlannedTransfer } from './planned-transfer.js';
+import { Power } from './power.js';
+import { isHere, Roster, successors } from './roster.js';
+import type { Survey } from './roster.js';
+import { Serving } from './serving.js';
+import { SharedRecord } from './shared-record.js';
+import { StateTransfer } from './state-transfer.js';
+import type { EngineOptions, EnginePorts } from './types.js';
+
+export interface VmPorts extends EnginePorts {
+  readonly peers: Peers;
+  now(): Milliseconds;
+  stopped(): boolean;
+  consensus(): CoreStatus;
+  step(event: Event): void;
+  /** Returns whether the member leads now. */
+  transferTo(member: NodeId): Promise<boolean>;
+  handsOver(): boolean;
+  cutOff(peer: NodeId): void;
+}
+
+export class ReplicatedVm {
+  readonly guest: GuestKeeper;
+  readonly queue: GuestQueue;
+  /** null: the VM has no disks. */
+  readonly disks: DiskRecord | null;
+  readonly roster: Roster;
+  readonly record: SharedRecord;
+  readonly boots: Boots;
+  readonly power: Power;
+  readonly transfer: StateTransfer;
+  readonly growth: DiskGrowth;
+  readonly planned: PlannedTransfer;
+  readonly serving: Serving;
+  readonly guard: Guard;
+  readonly outputs: OutputChecks;
+  private readonly options: EngineOptions;
+  private readonly ports: VmPorts;
+  private readonly backups: Backups;
+  private readonly news: GuestNews;
+  private readonly watch: ProtectionWatch;
+  /** The view that this replica led last. */
+  private led = { view: 0, startOp: 0, since: 0 };
+  /** The newest view-start that has come through the log. */
+  private viewStartOp: Op = 0;
+  /** The primary that this replica has followed since its own guest last served or booted. */
+  private predecessor: NodeId | null = null;
+  private reported = { at: -Infinity, digest: '' };
+
+  constructor(options: EngineOptions, ports: VmPorts) {
+    this.options = options;
+    this.ports = ports;
+    const { self, members, witnesses } = options.core;
+    const settleMs = bounds.settleReports * options.reportIntervalMs;
+    const noted = { self, members, recoveredOp: options.tail.last.op };
+    const log: EnginePorts['log'] = (...line) => ports.log(...line);
+    const disks = ports.disks && new DiskRecord(noted, ports.disks, ports.peers, () => this.report(), log);
+    const stuck = (reason: string): void => {
+      if (keeper.runs) keeper.send({ type: 'crashed', reason });
+    };
+    const queue = new GuestQueue(
+      { ...ports, stuck },
+      options.transfer.files.dirty,
+      members.length - witnesses.length > 1,
+    );
+    const keeper = this.makeKeeper(queue, settleMs);
+    const roster = new Roster(options, { ...ports, keeper, disks });
+    const parts = { ...ports, keeper, queue, disks, roster };
+    this.guest = keeper;
+    this.queue = queue;
+    this.disks = disks;
+    this.roster = roster;
+    this.record = new SharedRecord(options, ports);
+    this.boots = new Boots(options, parts);
+    this.power = new Power(options, { ...parts, boots: this.boots, record: this.record });
+    this.transfer = new StateTransfer(options.transfer, {
+      ...parts,
+      captures: (capture) => this.backups.release?.captures(capture),
+      whole: (record) => {
+        this.forgetGuestOf(record.peer);
+        this.backups.release?.copied(record, record.covered);
+      },
+    });
+    this.backups = new Backups(options, { ...parts, transfer: this.transfer });
+    this.growth = new DiskGrowth({ ...parts, transfer: this.transfer });
+    this.planned = new PlannedTransfer(this.transfer);
+    const handOver = (to: NodeId): void => void ports.transferTo(to);
+    this.serving = new Serving(self, options.lan, { ...ports, handOver });
+    this.guard = new Guard(options.guard, self, { ...parts, boots: this.boots, leave: handOver });
+    const heal = (member: NodeId): void => this.transfer.ask(member, 'diverged');
+    this.outputs = new OutputChecks({ ...options.outputs, self }, { ...ports, heal });
+    this.news = new GuestNews((event) => ports.step(event));
+    this.watch = new ProtectionWatch(settleMs);
+  }
+
+  /** null: this replica is not the primary. */
+  verdict(): Verdict<NodeId> | null {
+    return this.verdictOf(this.leading(this.ports.plane.progress(), this.roster.survey()));
+  }
+
+  /** The replica stops. It tells the others that its guest is gone, so that no boot waits for it. */
+  leave(): void {
+    this.guest.send({ type: 'dropped' });
+    // Only an entry after these can give a guest to its next process.
+    this.report(this.ports.plane.progress().commitOp);
+  }
+
+  reportSoon(): void {
+    this.reported = { at: -Infinity, digest: '' };
+  }
+
+  onLeading(view: View, startOp: Op): void {
+    this.led = { view, startOp, since: this.ports.now() };
+    this.boots.reset();
+  }
+
+  onPrimary(view: View, primary: NodeId | null): void {
+    if (primary !== null && primary !== this.options.core.self) this.predecessor = primary;
+    this.outputs.setPrimary(view, primary);
+  }
+
+  onGateOpened(): void {
+    this.guest.send({ type: 'gate-opened' });
+    if (this.predecessor !== null) this.ports.announce({ type: 'failover', from: this.predecessor });
+    this.predecessor = null;
+  }
+
+  onReport(from: NodeId, report: GuestReport): void {
+    const now = this.ports.now();
+    this.ports.peers.reported(from, report, now);
+    this.roster.hears(from, report);
+    this.guest.send({ type: 'admitted', bootOp: report.admittedBootOp });
+    this.serving.lan.heard(from, report.heard, now);
+  }
+
+  /** The peer's connection has ended or begun: nothing is known of its guest. */
+  onPeerLost(peer: NodeId): void {
+    this.forgetGuestOf(peer);
+    this.transfer.onPeerDown(peer);
+    this.look(this.ports.plane.progress());
+  }
+
+  onEntry(event: Extract<PlaneEvent, { type: 'control' }>): void {
+    const { kind, op, view, payload } = event;
+    const { self } = this.options.core;
+    const { inSync, holders } = this.roster;
+    const consensus = this.ports.consensus();
+    const leads = consensus.role === 'primary' && this.led.view === view;
+    holders.told(event, leads ? self : consensus.view === view ? consensus.primary : null);
+    switch (kind) {
+      case entryKinds.viewStart:
+        this.viewStartOp = op;
+        return;
+      case entryKinds.vmSync:
+        return this.transfer.target.syncHeard(op);
+      case entryKinds.vmBoot:
+        return this.onBoot(op, payload, leads);
+      case entryKinds.inSync:
+        inSync.changes(view, payload);
+        return this.guest.send({ type: 'set-changed', chosen: inSync.isChosen(self) });
+      case entryKinds.safety: {
+        const halt = this.record.onEntry(payload)?.halt;
+        if (halt !== undefined) this.power.halted(op, halt, view, leads);
+        return;
+      }
+      default:
+        return;
+    }
+  }
+
+  /** After events of the data plane: output may wait for what they brought, and the next tick would be late. */
+  decide(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null; speaks: boolean } {
+    const { survey, leading } = this.look(progress);
+    const speaks = leading !== null && this.lead(leading);
+    if (leading === null) this.boots.reset();
+    const { view, primary } = this.ports.consensus();
+    const holdsBack = this.planned.tick(this.ports.now(), survey, speaks && this.roster.inSync.synchronised);
+    const leads = speaks && !this.ports.handsOver();
+    this.backups.tick({ now: this.ports.now(), view, primary, leads, holdsBack, progress, survey });
+    return { survey, leading, speaks };
+  }
+
+  tick(now: Milliseconds, progress: PlaneProgress): void {
+    const { guest, transfer } = this;
+    guest.set('diverged', this.outputs.ledger.doubtful);
+    guest.set(
+      'lagging',
+      transfer.receiving !== null || progress.commitOp - progress.deliveredOp > bounds.guestLateEntries,
+    );
+    this.growth.tick(now, this.record.current);
+    const { survey, leading, speaks } = this.decide(progress);
+    guest.send({ type: 'tick', leads: leading !== null && isHere(survey) });
+    if (survey.own.rank === 'eligible' && guest.runs) this.disks?.isLevel();
+    this.record.tick(now, leading?.view ?? null);
+    this.serving.tick(now, progress, this.ports.handsOver(), survey);
+    this.guard.tick(now, progress, survey, speaks);
+    const targets = transfer.sessions.map(({ peer }) => peer);
+    const speaking = survey.others.filter(
+      ({ node, report }) => report?.phase === 'running' && !targets.includes(node),
+    );
+    this.outputs.tick(
+      guest.runs,
+      speaking.map(({ node }) => node),
+    );
+    this.announceProtection(now, leading);
+    if (now >= this.reported.at + this.options.reportIntervalMs || this.digest !== this.reported.digest)
+      this.report();
+  }
+
+  private makeKeeper(queue: GuestQueue, haltedMs: Milliseconds): GuestKeeper {
+    const { ports } = this;
+    return new GuestKeeper(
+      { hasDisks: ports.disks !== null, haltedMs },
+      {
+        ...ports,
+        queue,
+        leads: () => ports.consensus().role === 'primary',
+        othersFit: () =>
+          successors(this.roster.survey()).some(({ report }) => !report?.conditions.includes('disk-stalled')),
+        entered: (phase) => this.onEntered(phase),
+        memoryFailed: (reason) => this.guard.gaveUp(reason),
+        panicked: (detail) =>
+          this.guard.observe(ports.now(), { source: 'QEMU', scope: 'guest', severity: 'fatal', detail }),
+      },
+    );
+  }
+
+  private onBoot(op: Op, payload: Uint8Array, leads: boolean): void {
+    this.boots.booted(payload, leads, this.ports.now());
+    this.roster.inSync.booted();
+    if (leads) this.predecessor = null;
+    const outdated = this.transfer.target.bootHeard(op);
+    // With `clone` the primary's guest alone boots, and the others get checkpoints of it.
+    const here = this.options.canRunGuest && !outdated && (leads || payload[0] !== bootModes.clone);
+    this.guest.send({ type: 'vm-boot', op, here });
+  }
+
+  private onEntered(phase: GuestPhase): void {
+    if (this.ports.stopped()) return;
+    if (phase !== 'running' && phase !== 'receiving' && phase !== 'applying') this.transfer.onGuestEnded();
+    if (phase !== 'running') this.serving.guestLost();
+    this.forgetGuestOf(this.options.core.self);
+    this.report();
+  }
+
+  /** The member has another guest, or none. What the one before heard and said counts no more. */
+  private forgetGuestOf(member: NodeId): void {
+    this.serving.lan.gone(member);
+    this.outputs.healed(member);
+  }
+
+  /** Surveys the cluster, and keeps the consensus core informed. */
+  private look(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null } {
+    // The guest that clients hear lacks nothing that they know.
+    if (progress.behind && progress.gate === 'closed') this.guest.set('stale', true);
+    const survey = this.roster.survey();
+    const leading = this.leading(progress, survey);
+    const targets = this.transfer.sessions.map(({ peer }) => peer);
+    this.news.tell(this.ports.now(), survey, leading?.committed === true, targets);
+    return { survey, leading };
+  }
+
+  private leading(progress: PlaneProgress, survey: Survey): LeadingFacts | null {
+    const { role, view } = this.ports.consensus();
+    if (role !== 'primary' || this.led.view !== view || progress.role !== 'leading') return null;
+    const committed = this.viewStartOp >= this.led.startOp;
+    return { now: this.ports.now(), view, since: this.led.since, committed, progress, survey };
+  }
+
+  /** What only a primary does. Returns whether its guest is the VM, and a majority knows whose disks those are. */
+  private lead(facts: LeadingFacts): boolean {
+    const { view, committed, progress, survey } = facts;
+    this.boots.decide(facts, this.power.desired(view) === 'running');
+    const here = committed && isHere(survey);
+    if (here && (this.serving.waits || this.guest.state.phase === 'halted')) this.disks?.claim(view);
+    const speaks = here && (this.disks?.isKnown(view) ?? true);
+    if (speaks) this.serving.openGate();
+    if (speaks && progress.forced) this.disks?.served(view, Math.min(progress.commitOp, progress.durableOp));
+    this.power.decide(facts, speaks);
+    return speaks;
+  }
+
+  private verdictOf(leading: LeadingFacts | null): Verdict<NodeId> | null {
+    return leading && this.backups.verdict(leading, this.power.desired(leading.view));
+  }
+
+  private announceProtection(now: Milliseconds, leading: LeadingFacts | null): void {
+    const { primary } = this.ports.consensus();
+    const follows = primary !== null && this.roster.isHeard(primary);
+    const event = this.watch.look(now, follows ? 'follows' : this.verdictOf(leading));
+    if (event !== null) this.ports.announce(event);
+  }
+
+  /** What of a report others should hear at once. */
+  private get digest(): string {
+    const { conditions, admittedBootOp } = this.guest.summary;
+    const urgent = conditions.filter((one) => one !== 'lagging');
+    return `${this.viewStartOp} ${admittedBootOp} ${urgent.join()}`;
+  }
+
+  private report(asOfLeast: Op = 0): void {
+    const { plane, peers } = this.ports;
+    this.reported = { at: this.ports.now(), digest: this.digest };
+    const { commitOp, framesHeard } = plane.progress();
+    const report = this.roster.report(Math.max(asOfLeast, this.roster.holders.asOf(commitOp)), framesHeard);
+    for (const peer of peers.connected)
+      plane.sendMail(peer, encodeGuestReport(report, this.ports.speaks(peer)));
+  }
+}

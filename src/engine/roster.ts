@@ -1,0 +1,138 @@
+/** Gathers what this replica knows of every member, itself included, and has src/guest rank them. It decides nothing. */
+import type { CoreStatus } from '../consensus/core.js';
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { diskOrigin } from '../guest/disk-origin.js';
+import type { DiskOrigin } from '../guest/disk-origin.js';
+import { Holders } from '../guest/holders.js';
+import { InSyncSet } from '../guest/in-sync.js';
+import { failoverRank } from '../guest/rank.js';
+import type { RankedMember } from '../guest/rank.js';
+import { decideSuccession } from '../guest/succession.js';
+import type { Succession } from '../guest/succession.js';
+import { bounds } from '../lib/bounds.js';
+import { noGuest } from '../wire/engine-mail.js';
+import type { GuestReport } from '../wire/engine-mail.js';
+import type { Op } from '../wire/viewstamp.js';
+import type { DiskRecord } from './disk-record.js';
+import type { GuestKeeper } from './guest-keeper.js';
+import type { Peers } from './peers.js';
+import type { EngineOptions } from './types.js';
+
+export interface RosterPorts {
+  readonly keeper: GuestKeeper;
+  readonly peers: Peers;
+  readonly disks: DiskRecord | null;
+  now(): Milliseconds;
+  consensus(): Pick<CoreStatus, 'view' | 'recovering' | 'apart'>;
+}
+
+/** The cluster at one moment. */
+export interface Survey {
+  readonly members: readonly RankedMember[];
+  readonly own: RankedMember;
+  readonly others: readonly RankedMember[];
+  /** These two are binding only on a primary whose first entry is committed. */
+  readonly origin: DiskOrigin | null;
+  readonly succession: Succession;
+}
+
+export class Roster {
+  readonly holders: Holders;
+  readonly inSync: InSyncSet;
+  private readonly options: EngineOptions;
+  private readonly ports: RosterPorts;
+
+  constructor(options: EngineOptions, ports: RosterPorts) {
+    this.options = options;
+    this.ports = ports;
+    const { members, witnesses, self } = options.core;
+    const others = members.filter((member) => member !== self && !witnesses.includes(member));
+    this.holders = new Holders(others, options.tail.last.op);
+    this.inSync = new InSyncSet(options.release !== 'immediate', options.tail.last.op);
+  }
+
+  /** The log goes on behind `agreeOp`, or begins anew behind it. */
+  follows(agreeOp: Op, anew: boolean): void {
+    if (anew) this.inSync.passedOver(agreeOp);
+    this.holders.follows(agreeOp, anew);
+  }
+
+  hears(member: NodeId, report: GuestReport): void {
+    this.holders.said(member, report);
+    this.inSync.hears(report);
+    this.ports.disks?.hears(report);
+  }
+
+  /** An open connection proves nothing: a host that loses power does not close it. */
+  isHeard(peer: NodeId): boolean {
+    return this.ports.peers.isHeard(
+      peer,
+      this.ports.now() - bounds.silentReports * this.options.reportIntervalMs,
+    );
+  }
+
+  report(asOf: Op, heard: number, { view, recovering } = this.ports.consensus()): GuestReport {
+    const { phase, conditions, bootOp, syncOp, admittedBootOp } = this.ports.keeper.summary;
+    const note = this.ports.disks?.note;
+    const { servedView, count, servedOp, server, chosen, levelAt } = note ?? noGuest;
+    return {
+      phase,
+      conditions,
+      bootOp,
+      admittedBootOp,
+      syncOp,
+      asOf,
+      inSync: this.inSync.told,
+      heard,
+      view,
+      recovering,
+      servedView,
+      count,
+      servedOp,
+      server,
+      chosen,
+      disks: note?.content ?? 'empty',
+      levelAt,
+    };
+  }
+
+  survey(): Survey {
+    const { keeper, peers, disks } = this.ports;
+    const { self, witnesses } = this.options.core;
+    const consensus = this.ports.consensus();
+    const reportOf = (node: NodeId): GuestReport | null => {
+      if (node === self) return this.report(0, 0, consensus);
+      return this.isHeard(node) ? (peers.reports.get(node) ?? null) : null;
+    };
+    const members = this.options.core.members.map((node): RankedMember => {
+      const facts = {
+        node,
+        witness: witnesses.includes(node),
+        report: reportOf(node),
+        set: this.inSync.membership(node),
+        mayHoldSince: this.holders.mayHoldSince(node),
+        apart: consensus.apart.includes(node),
+      };
+      return Object.assign(facts, { rank: failoverRank(facts, keeper.history.endedOp) });
+    });
+    const origin = disks === null ? null : diskOrigin(self, consensus.view, members);
+    const expendable = this.options.boot.expendable === true;
+    return {
+      members,
+      own: members.find(({ node }) => node === self)!,
+      others: members.filter(({ node }) => node !== self),
+      origin,
+      succession: decideSuccession({ self, own: keeper.state, members, origin, expendable }),
+    };
+  }
+}
+
+/** Other members that could take over at once. */
+export function successors({ others }: Survey): RankedMember[] {
+  return others.filter(({ rank }) => rank === 'eligible');
+}
+
+/** The guest here is the VM, if this replica leads. */
+export function isHere({ succession, own }: Survey): boolean {
+  return succession.type === 'guest' && succession.node === own.node;
+}

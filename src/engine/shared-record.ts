@@ -1,0 +1,161 @@
+/**
+ * Replicates the cluster record (src/guest/record.ts). A change is an entry of the log. A member stores it, and acts on
+ * it, before it tells the others that it has it; the change is complete when a majority has told so.
+ *
+ * The entries are of the kind `safety`. Members of protocol 10 skip those that they cannot read.
+ */
+import { pack } from 'msgpackr';
+
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { majorityOf } from '../guest/protection.js';
+import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../guest/record.js';
+import type { ClusterRecord, MemberHost, RecordEntry } from '../guest/record.js';
+import { bounds } from '../lib/bounds.js';
+import { messageOf } from '../lib/errors.js';
+import { entryKinds } from '../ports/data-plane.js';
+import { mailTags, verdictProtocol } from '../wire/engine-mail.js';
+import { unpacked } from '../wire/unpacked.js';
+import type { View } from '../wire/viewstamp.js';
+import type { Peers } from './peers.js';
+import type { EngineOptions, EnginePorts } from './types.js';
+
+/** `busy`: another change is under way. After `timeout` or `deposed` the change may still take effect. */
+export type ChangeOutcome = 'done' | 'busy' | 'timeout' | 'deposed';
+
+export interface RecordPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'log' | 'speaks' | 'keepRecord'> {
+  readonly peers: Peers;
+}
+
+interface Change {
+  readonly part: ClusterRecord;
+  readonly view: View;
+  /** Members of an older protocol that the caller tells itself. */
+  readonly vouched: readonly NodeId[];
+  readonly until: Milliseconds;
+  readonly resolve: (outcome: ChangeOutcome) => void;
+}
+
+export class SharedRecord {
+  private readonly options: EngineOptions;
+  private readonly ports: RecordPorts;
+  /** What the log has said, and how much of that is stored here. */
+  private known: ClusterRecord;
+  private stored: ClusterRecord;
+  /** What each peer has stored, as it has told over its present connection. */
+  private readonly told = new Map<NodeId, ClusterRecord>();
+  private change: Change | null = null;
+  private nextAt: Milliseconds = 0;
+
+  constructor(options: EngineOptions, ports: RecordPorts) {
+    this.options = options;
+    this.ports = ports;
+    this.known = this.stored = options.record ?? emptyRecord;
+  }
+
+  get current(): ClusterRecord {
+    return this.known;
+  }
+
+  /** On the primary of `view`. One change at a time. */
+  commit(part: Partial<ClusterRecord>, view: View, vouched: readonly NodeId[] = []): Promise<ChangeOutcome> {
+    if (this.change !== null) return Promise.resolve('busy');
+    return new Promise((resolve) => {
+      const until = this.ports.clock.now() + bounds.recordChangeMs;
+      this.change = { part: { ...emptyRecord, ...part }, view, vouched, until, resolve };
+      this.nextAt = 0;
+    });
+  }
+
+  /** A full log drops it: the caller repeats. */
+  propose(entry: Partial<RecordEntry>): void {
+    this.ports.plane.propose(entryKinds.safety, pack({ ...emptyRecord, ...entry }));
+  }
+
+  /** A replacement that a primary of protocol 10 has made without the log. */
+  adopt(host: MemberHost): void {
+    this.learn({ ...emptyRecord, hosts: [host] });
+  }
+
+  /** null: it is an entry of another sort. */
+  onEntry(payload: Uint8Array): RecordEntry | null {
+    const entry = unpacked(payload);
+    if (!isRecordEntry(entry)) return null;
+    this.learn(entry);
+    return entry;
+  }
+
+  onMail(from: NodeId, bytes: Uint8Array): void {
+    const record = unpacked(bytes.subarray(2));
+    if (!isRecordEntry(record)) return this.ports.log('warn', 'malformed mail', { from });
+    this.told.set(from, record);
+    this.learn(record);
+    if (bytes[1] === 1) this.tell(from, false);
+  }
+
+  onPeerUp(peer: NodeId): void {
+    this.told.delete(peer);
+    if (this.lags(peer)) this.tell(peer, true);
+  }
+
+  /** `leads`: the view that this replica leads; null: none. */
+  tick(now: Milliseconds, leads: View | null): void {
+    const { change } = this;
+    if (change !== null) {
+      if (this.isShared(change)) this.end('done');
+      else if (leads !== change.view) this.end('deposed');
+      else if (now >= change.until) this.end('timeout');
+    }
+    if (now < this.nextAt) return;
+    this.nextAt = now + this.options.reportIntervalMs;
+    if (this.change !== null && !covers(this.known, this.change.part)) this.propose(this.change.part);
+    this.spread();
+  }
+
+  stop(): void {
+    this.end('deposed');
+  }
+
+  private learn(part: ClusterRecord): void {
+    if (covers(this.known, part)) return;
+    this.known = mergeRecords(this.known, part);
+    this.spread();
+  }
+
+  private spread(): void {
+    try {
+      if (this.stored !== this.known) this.ports.keepRecord(this.known);
+      this.stored = this.known;
+    } catch (error) {
+      this.nextAt = this.ports.clock.now() + bounds.diskRetryMs;
+      this.ports.log('error', `CHANGE_REFUSED: the cluster record cannot be stored: ${messageOf(error)}`);
+    }
+    for (const peer of this.ports.peers.connected) if (this.lags(peer)) this.tell(peer, true);
+  }
+
+  private lags(peer: NodeId): boolean {
+    return (
+      this.ports.speaks(peer) >= verdictProtocol && !covers(this.told.get(peer) ?? emptyRecord, this.stored)
+    );
+  }
+
+  private tell(peer: NodeId, wantsAnswer: boolean): void {
+    this.ports.plane.sendMail(
+      peer,
+      Uint8Array.of(mailTags.record, Number(wantsAnswer), ...pack(this.stored)),
+    );
+  }
+
+  /** A member that is being replaced does not count. */
+  private isShared({ part, vouched }: Change): boolean {
+    const { members, self } = this.options.core;
+    const has = (node: NodeId): boolean =>
+      node === self || vouched.includes(node) || covers(this.told.get(node) ?? emptyRecord, part);
+    const counted = members.filter((node) => has(node) && !part.hosts.some((host) => host.node === node));
+    return covers(this.stored, part) && counted.length >= majorityOf(members.length);
+  }
+
+  private end(outcome: ChangeOutcome): void {
+    this.change?.resolve(outcome);
+    this.change = null;
+  }
+}

@@ -1,0 +1,265 @@
+/**
+ * The life of one replica's guest, as a function from events to effects. The log, the hypervisor, state transfer,
+ * the guard and operators send events; nothing else changes the state.
+ *
+ * Reading order: state.ts, this file, rank.ts (what a member's guest is good for), succession.ts (who serves next),
+ * disk-origin.ts (whose disks boot), protection.ts (the verdict).
+ */
+import type { Milliseconds } from '../consensus/types.js';
+import { assert } from '../lib/assert.js';
+import type { GuestCondition, GuestReport } from '../wire/engine-mail.js';
+import type { Op } from '../wire/viewstamp.js';
+import { assertTransition } from './state.js';
+import type { Conditions, GuestState, Running } from './state.js';
+import type { GuestEffect, GuestEvent, GuestOptions } from './types.js';
+
+export type GuestSummary = Pick<GuestReport, 'phase' | 'conditions' | 'bootOp' | 'syncOp' | 'admittedBootOp'>;
+
+/** What this replica has learnt of the VM, whatever becomes of its own guest. */
+export interface VmHistory {
+  /** The newest vm-boot. */
+  readonly bootOp: Op;
+  /** The newest boot or halt: guests from before it are void. */
+  readonly endedOp: Op;
+  /** The newest vm-boot since which some member takes input. */
+  readonly admittedBootOp: Op;
+  /** The boot of the last guest that ran here; 0: none has. */
+  readonly ranBootOp: Op;
+  /** Guests that were booted here. */
+  readonly boots: number;
+}
+
+/** These describe the member, not the state that a checkpoint replaces. */
+const outlastCheckpoints: readonly GuestCondition[] = ['reserved', 'host-degraded'];
+const none: Conditions = new Map();
+
+export class GuestCore {
+  private readonly options: GuestOptions;
+  private current: GuestState = { phase: 'absent', crashed: false };
+  private vm: VmHistory = { bootOp: 0, endedOp: 0, admittedBootOp: 0, ranBootOp: 0, boots: 0 };
+  private out: GuestEffect[] = [];
+
+  constructor(options: GuestOptions) {
+    this.options = options;
+  }
+
+  get state(): GuestState {
+    return this.current;
+  }
+
+  get history(): VmHistory {
+    return this.vm;
+  }
+
+  get summary(): GuestSummary {
+    const state = this.current;
+    return {
+      phase: state.phase,
+      conditions: [...this.conditions.keys()],
+      bootOp: 'bootOp' in state ? state.bootOp : 0,
+      syncOp: 'syncOp' in state ? state.syncOp : 0,
+      admittedBootOp: state.phase === 'running' && state.admitted ? state.bootOp : 0,
+    };
+  }
+
+  has(condition: GuestCondition): boolean {
+    return this.conditions.has(condition);
+  }
+
+  step(now: Milliseconds, event: GuestEvent, out: GuestEffect[]): void {
+    this.out = out;
+    const state = this.current;
+    switch (event.type) {
+      case 'vm-boot':
+        return this.onBoot(event.op, event.here);
+      case 'vm-halt':
+        return this.endRun(event.op);
+      case 'set-changed':
+        return this.onSetChanged(now, event.chosen);
+      case 'admitted':
+        return this.onAdmitted(event.bootOp);
+      case 'gate-opened':
+        return this.vouch('served');
+      case 'ready':
+        return this.onReady(now, event.bootOp);
+      case 'halted':
+        return this.onHalted(now, event);
+      case 'crashed':
+        return this.onCrashed(event.reason);
+      case 'overwritten':
+        return this.leave({ phase: 'receiving', conditions: this.lasting });
+      case 'checkpoint-arrived':
+        return this.leave({ phase: 'applying', conditions: this.lasting });
+      case 'checkpoint-loaded':
+        return this.onLoaded(now, event.op, event.bootOp);
+      case 'dropped':
+        if (state.phase !== 'absent' && state.phase !== 'quarantined') this.stop();
+        return;
+      case 'condition':
+        return this.setCondition(now, event.condition, event.until);
+      case 'quarantine':
+        return this.onQuarantine(now, event);
+      case 'dumped':
+        if (state.phase === 'quarantined') this.current = { ...state, dumped: true };
+        return;
+      case 'discard':
+        if (state.phase === 'quarantined') this.stop();
+        return;
+      case 'tick':
+        return this.onTick(now, event.leads);
+    }
+  }
+
+  private onBoot(op: Op, here: boolean): void {
+    assert(op >= this.vm.endedOp, 'boots and halts come in the order of the log');
+    const state = this.current;
+    this.vm = { ...this.vm, bootOp: op, endedOp: op, boots: this.vm.boots + Number(here) };
+    if (!here) {
+      // The data plane may take the entry for a boot here, and would wait for that guest.
+      this.out.push({ type: 'deliver', mode: 'none', bootOp: op });
+      return state.phase === 'quarantined' && state.fault === 'guest' ? this.stop() : this.endRun(op);
+    }
+    const evidence = state.phase === 'quarantined' && !state.dumped ? state.reason : null;
+    this.trace('info', 'the guest boots');
+    this.out.push({ type: 'admit', admit: false }, { type: 'start', bootOp: op, evidence });
+    this.enter({ phase: 'booting', bootOp: op });
+  }
+
+  /** A resync may bring a state from after `op`. That is judged when it is loaded. */
+  private endRun(op: Op): void {
+    this.vm = { ...this.vm, endedOp: op };
+    if ('bootOp' in this.current) this.stop();
+  }
+
+  /** Guests that boot side by side draw different random numbers, so a set names none that was only booted. */
+  private onSetChanged(now: Milliseconds, chosen: boolean): void {
+    if (chosen) return this.vouch('operator');
+    if (this.current.phase === 'running' && this.current.basis === 'boot')
+      this.setCondition(now, 'stale', Infinity);
+  }
+
+  /** From here on this guest's state is the VM's. */
+  private vouch(basis: 'operator' | 'served'): void {
+    if (this.current.phase !== 'running') return;
+    const conditions = this.only((one) => one !== 'stale' && one !== 'unresponsive');
+    this.current = { ...this.current, basis, conditions };
+  }
+
+  private onAdmitted(bootOp: Op): void {
+    if (bootOp > this.vm.admittedBootOp) this.vm = { ...this.vm, admittedBootOp: bootOp };
+    const state = this.current;
+    if (state.phase !== 'running' || state.admitted || state.bootOp !== bootOp) return;
+    this.current = { ...state, admitted: true };
+    this.trace('info', 'input is admitted');
+    this.out.push({ type: 'admit', admit: true });
+  }
+
+  private onReady(now: Milliseconds, bootOp: Op): void {
+    if (this.current.phase !== 'booting' || this.current.bootOp !== bootOp) return;
+    this.trace('info', 'the guest is ready');
+    this.out.push({ type: 'deliver', mode: 'running', bootOp });
+    this.run({ bootOp, syncOp: 0, since: now, basis: 'boot' });
+  }
+
+  private onLoaded(now: Milliseconds, op: Op, bootOp: Op): void {
+    assert(this.current.phase === 'applying', 'only a checkpoint that has arrived is loaded');
+    assert(op > bootOp, 'a checkpoint is of a guest that was booted before it');
+    if (op < this.vm.endedOp) return this.stop();
+    this.vm = { ...this.vm, bootOp: Math.max(this.vm.bootOp, bootOp) };
+    if (bootOp !== this.vm.ranBootOp) this.trace('info', 'the guest is a whole copy');
+    this.run({ bootOp, syncOp: op, since: now, basis: 'checkpoint' });
+  }
+
+  private run(guest: Pick<Running, 'bootOp' | 'syncOp' | 'since' | 'basis'>): void {
+    const admitted = guest.bootOp === this.vm.admittedBootOp;
+    this.vm = { ...this.vm, ranBootOp: guest.bootOp };
+    if (admitted) this.out.push({ type: 'admit', admit: true });
+    this.enter({ ...guest, phase: 'running', admitted, conditions: this.lasting });
+  }
+
+  private onHalted(now: Milliseconds, { cause, as }: Extract<GuestEvent, { type: 'halted' }>): void {
+    const { phase, bootOp, syncOp } = this.summary;
+    if (phase === 'halted' || phase === 'quarantined') return;
+    // An installed system may reboot before it is ready, after fsck for example. One without disks would do so for ever.
+    const expected = phase === 'running' || (phase === 'booting' && this.options.hasDisks);
+    if (!expected) return this.onCrashed(`QEMU_LOST the guest ended by ${cause} before it was ready`);
+    this.trace('info', `the guest has halted: ${cause}`);
+    const conditions = this.only((one) => one === 'stale');
+    this.leave({ phase: 'halted', bootOp, syncOp, cause, as, since: now, conditions });
+  }
+
+  private onCrashed(reason: string): void {
+    const { phase } = this.current;
+    if (phase === 'absent') return;
+    // No further boot helps a guest that has never run here: its files or options are wrong.
+    if (phase === 'booting' && this.vm.ranBootOp === 0)
+      return void this.out.push({ type: 'fail', why: reason });
+    this.trace('error', reason);
+    this.stop(true);
+  }
+
+  private onQuarantine(
+    now: Milliseconds,
+    { reason, fault }: Extract<GuestEvent, { type: 'quarantine' }>,
+  ): void {
+    if (this.current.phase !== 'running') return;
+    this.trace('error', reason);
+    this.out.push({ type: 'freeze' });
+    this.leave({ phase: 'quarantined', reason, since: now, fault, dumped: false });
+  }
+
+  private setCondition(now: Milliseconds, condition: GuestCondition, until: Milliseconds): void {
+    const state = this.current;
+    if (!('conditions' in state)) return;
+    if (state.phase !== 'running' && !outlastCheckpoints.includes(condition)) return;
+    if (condition === 'stale') {
+      assert(until === Infinity, 'a stale guest does not recover by itself');
+      if (this.has('stale') || (state.phase === 'running' && state.basis === 'operator')) return;
+      this.trace('warn', 'GUEST_BEHIND: the guest lacks state that clients have seen');
+    }
+    const conditions = new Map(state.conditions);
+    if (until > now) conditions.set(condition, until);
+    else conditions.delete(condition);
+    this.current = { ...state, conditions };
+  }
+
+  private onTick(now: Milliseconds, leads: boolean): void {
+    for (const [condition, until] of this.conditions)
+      if (until <= now) this.setCondition(now, condition, until);
+    const state = this.current;
+    if (state.phase === 'halted' && !leads && now - state.since >= this.options.haltedMs) this.stop();
+  }
+
+  private stop(crashed = false): void {
+    this.out.push({ type: 'stop' });
+    this.leave({ phase: 'absent', crashed });
+  }
+
+  /** To a state in which no guest executes the log. */
+  private leave(next: GuestState): void {
+    this.out.push({ type: 'admit', admit: false }, { type: 'deliver', mode: 'none', bootOp: this.vm.bootOp });
+    this.enter(next);
+  }
+
+  private enter(next: GuestState): void {
+    assertTransition(this.current.phase, next.phase);
+    this.current = next;
+    this.out.push({ type: 'entered', phase: next.phase });
+  }
+
+  private get conditions(): Conditions {
+    return 'conditions' in this.current ? this.current.conditions : none;
+  }
+
+  private get lasting(): Conditions {
+    return this.only((one) => outlastCheckpoints.includes(one));
+  }
+
+  private only(keep: (condition: GuestCondition) => boolean): Conditions {
+    return new Map([...this.conditions].filter(([condition]) => keep(condition)));
+  }
+
+  private trace(level: 'info' | 'warn' | 'error', text: string): void {
+    this.out.push({ type: 'trace', level, text });
+  }
+}

@@ -1,0 +1,128 @@
+/**
+ * Disk generations: what lets any two members resync only what changed, whoever was primary in between.
+ *
+ * Every checkpoint is a generation, numbered along a branch. A member that starts to send checkpoints forks a branch
+ * with a random id, so numbers are never reused, not even by storage that was restored. Each member keeps its lineage,
+ * and for each MiB of its disks the generation in which it last changed. A target adopts both from its source.
+ *
+ * Two members' disks can then differ only where either has a stamp after their newest common generation.
+ */
+import { assert } from '../lib/assert.js';
+import { bounds } from '../lib/bounds.js';
+import type { Branch, DiskHistory, StampRun } from '../wire/disk-history.js';
+
+/** Of extents that were written since the last generation. */
+const unnumbered = Number.MAX_SAFE_INTEGER;
+
+/** The newest generation in both lineages; 0: there is none. */
+export function commonGeneration(ours: readonly Branch[], theirs: readonly Branch[]): number {
+  let newest = 0;
+  for (const [id, first, last] of ours) {
+    const other = theirs.find(([otherId]) => otherId === id);
+    const shared = other === undefined ? 0 : Math.min(last, other[2]);
+    if (other !== undefined && shared >= Math.max(first, other[1])) newest = Math.max(newest, shared);
+  }
+  return newest;
+}
+
+export class DiskGenerations {
+  private branches: readonly Branch[] = [];
+  /** The branch that this process has forked, and may extend. */
+  private ownBranch: number | null = null;
+  /** In MiB. Extents are numbered through all disks, in their order. */
+  private sizes: readonly number[];
+  private stamps: Float64Array;
+
+  constructor(sizes: readonly number[]) {
+    this.sizes = sizes;
+    this.stamps = new Float64Array(sum(sizes));
+  }
+
+  get lineage(): readonly Branch[] {
+    return this.branches;
+  }
+
+  /** The guest has written to these extents. */
+  written(extents: Iterable<number>): void {
+    for (const extent of extents) {
+      assert(extent < this.stamps.length, 'a guest writes within its disks');
+      this.stamps[extent] = unnumbered;
+    }
+  }
+
+  /** The disks have changed in unknown places. */
+  forget(): void {
+    this.branches = [];
+    this.ownBranch = null;
+  }
+
+  /** The disks as they are now become a generation. `id` names a new branch, should one be needed. */
+  advance(id: number): void {
+    const tip = this.branches.at(-1);
+    const generation = (tip?.[2] ?? 0) + 1;
+    if (tip === undefined) this.stamps.fill(0);
+    if (tip !== undefined && tip[0] === this.ownBranch) {
+      this.branches = [...this.branches.slice(0, -1), [tip[0], tip[1], generation]];
+    } else {
+      this.branches = [...this.branches.slice(1 - bounds.diskBranchesMax), [id, generation, generation]];
+      this.ownBranch = id;
+    }
+    this.clamp(generation);
+  }
+
+  /** A bit for each extent, set where it has changed after `generation`. */
+  changedSince(generation: number): Uint8Array {
+    assert(generation > 0, 'changes are counted from a generation');
+    const bits = new Uint8Array(Math.ceil(this.stamps.length / 8));
+    for (let at = 0; at < this.stamps.length; at++)
+      if (this.stamps[at]! > generation) bits[at >> 3]! |= 1 << (at & 7);
+    return bits;
+  }
+
+  /** What a member that shares generation `since` lacks of this history; 0: all of it. */
+  export(since: number): DiskHistory {
+    const { stamps } = this;
+    const runs: StampRun[] = [];
+    // Too many runs are merged: a stamp that is too new costs a comparison, and loses nothing.
+    const step = Math.ceil(stamps.length / bounds.diskStampRunsMax);
+    for (let at = 0; at < stamps.length; at++) {
+      const stamp = stamps[at]!;
+      if (stamp <= since) continue;
+      const [first, count, before] = runs.at(-1) ?? [-step, 0, 0];
+      const joins = (first + count === at && before === stamp) || at - first < step;
+      if (joins) runs[runs.length - 1] = [first, at + 1 - first, Math.max(before, stamp)];
+      else runs.push([at, 1, stamp]);
+    }
+    return { sizes: this.sizes, lineage: this.branches, since, runs };
+  }
+
+  /** The disks here have become equal to those that the history is of. */
+  adopt({ sizes, lineage, since, runs }: DiskHistory): void {
+    assert(sizes.join() === this.sizes.join(), 'equal disks have equal sizes');
+    this.clamp(since);
+    for (const [first, count, stamp] of runs) this.stamps.fill(stamp, first, first + count);
+    this.branches = lineage;
+    this.ownBranch = null;
+  }
+
+  /** A disk has grown. `zeroed`: the new part reads as zeros, so it is equal on all members. */
+  grow(disk: number, size: number, zeroed: boolean): void {
+    const added = size - this.sizes[disk]!;
+    assert(added >= 0, 'a disk does not shrink');
+    const end = sum(this.sizes.slice(0, disk + 1));
+    const stamps = new Float64Array(this.stamps.length + added).fill(zeroed ? 0 : unnumbered);
+    stamps.set(this.stamps.subarray(0, end));
+    stamps.set(this.stamps.subarray(end), end + added);
+    this.stamps = stamps;
+    this.sizes = this.sizes.with(disk, size);
+  }
+
+  private clamp(newest: number): void {
+    const { stamps } = this;
+    for (let at = 0; at < stamps.length; at++) if (stamps[at]! > newest) stamps[at] = newest;
+  }
+}
+
+function sum(numbers: readonly number[]): number {
+  return numbers.reduce((total, one) => total + one, 0);
+}

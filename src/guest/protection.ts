@@ -1,0 +1,86 @@
+/**
+ * Computes the verdict (verdict.ts). After any n hosts have died, a majority must still vote and one in-sync guest
+ * must be left, so n is the smaller of the spare votes and the in-sync backups.
+ */
+import type { NodeId } from '../consensus/types.js';
+import { assert } from '../lib/assert.js';
+import type { GuestCondition } from '../wire/engine-mail.js';
+import type { RankedMember } from './rank.js';
+import type { MemberStanding, MemberVerdict, Verdict } from './verdict.js';
+
+export interface ProtectionFacts {
+  readonly self: NodeId;
+  readonly members: readonly RankedMember[];
+  /** Backups that acknowledge this view's log. */
+  readonly following: readonly NodeId[];
+  /** Targets of running sessions. A `staged` one has its old state or the new one at every moment. */
+  readonly targets: ReadonlyMap<NodeId, 'staged' | 'in-place'>;
+  /** An in-sync set that is proposed, and may be committed at any moment; null: none is. */
+  readonly proposed: readonly NodeId[] | null;
+  /** Why the primary's guest does not serve, apart from `whenUnprotected`. */
+  readonly outage: Verdict<NodeId>['outage'];
+  readonly whenUnprotected: 'serve' | 'hold';
+}
+
+const faults: readonly GuestCondition[] = ['unresponsive', 'disk-stalled'];
+
+export function majorityOf(members: number): number {
+  return Math.floor(members / 2) + 1;
+}
+
+export function protection(facts: ProtectionFacts): Verdict<NodeId> {
+  const { self, proposed } = facts;
+  const majority = majorityOf(facts.members.length);
+  const all = facts.members.map((member) => ({
+    node: member.node,
+    standing: standingOf(member, facts),
+    votes: member.report?.recovering === false && follows(member.node, facts),
+  }));
+  const backups = all.filter(({ node, standing }) => node !== self && standing === 'in-sync').length;
+  const spareVotes = all.filter(({ votes }) => votes).length - majority;
+  const held = facts.whenUnprotected === 'hold' && backups === 0;
+  const outage = facts.outage ?? (held ? 'held' : null);
+  const promised = Math.min(spareVotes, backups, proposed === null ? Infinity : proposed.length - 1);
+  const tolerated = outage === null ? Math.max(0, promised) : 0;
+  const hosts = facts.members.filter(({ witness }) => !witness).length;
+  const designed = Math.min(all.length - majority, Math.max(0, hosts - 1));
+  assert(tolerated <= designed, 'a VM tolerates no more failures than its members allow');
+  const members = all.map((member) => ({ ...member, neededFor: neededFor(member, all, spareVotes) }));
+  return { serving: outage === null, tolerated, designed, outage, members };
+}
+
+function follows(node: NodeId, { self, following }: ProtectionFacts): boolean {
+  return node === self || following.includes(node);
+}
+
+function standingOf(
+  { node, witness, report, rank, set }: RankedMember,
+  facts: ProtectionFacts,
+): MemberStanding {
+  if (report === null || !follows(node, facts)) return 'unreachable';
+  if (witness) return 'witness';
+  const { phase, conditions } = report;
+  const target = facts.targets.get(node);
+  if (phase === 'quarantined' || conditions.some((one) => faults.includes(one))) return 'faulty';
+  if (phase === 'applying' && set === 'in') return 'in-sync';
+  if (phase === 'applying') return 'out-of-sync';
+  if (phase === 'booting' || phase === 'receiving') return 'syncing';
+  if (phase !== 'running' || rank === 'none') return 'no-guest';
+  const inSync = rank === 'eligible' && target !== 'in-place' && !conditions.includes('diverged');
+  return inSync ? 'in-sync' : 'out-of-sync';
+}
+
+type Member = Omit<MemberVerdict<NodeId>, 'neededFor'>;
+
+function neededFor(
+  member: Member,
+  all: readonly Member[],
+  spareVotes: number,
+): MemberVerdict<NodeId>['neededFor'] {
+  if (member.votes && spareVotes <= 0) return 'quorum';
+  if (member.standing !== 'in-sync') return null;
+  const others = all.filter((other) => other !== member).map(({ standing }) => standing);
+  const inSync = others.filter((standing) => standing === 'in-sync').length;
+  if (inSync === 0) return 'state';
+  return inSync === 1 && (others.includes('out-of-sync') || others.includes('syncing')) ? 'protection' : null;
+}

@@ -1,0 +1,50 @@
+/** What a member's guest is good for in a failover. Elections, boots, the guard and the verdict all go by this one ranking. */
+import type { NodeId } from '../consensus/types.js';
+import type { GuestReport } from '../wire/engine-mail.js';
+import type { Op } from '../wire/viewstamp.js';
+import type { SetMembership } from './in-sync.js';
+
+export type Rank =
+  /** In sync and running. */
+  | 'eligible'
+  /** In sync, but unresponsive or halted. It takes over when no member is eligible; nothing is lost by that. */
+  | 'last-resort'
+  /** It is between states, and will soon have another rank without anybody's help. */
+  | 'pending'
+  /** It runs, and may lack what clients were told. It serves only on an operator's word. */
+  | 'stale'
+  /** It is proven to have no guest. */
+  | 'none'
+  /** It may have a guest, and there is no fresh evidence. */
+  | 'unknown';
+
+export interface MemberFacts {
+  readonly node: NodeId;
+  readonly witness: boolean;
+  /** null: the member is silent. */
+  readonly report: GuestReport | null;
+  readonly set: SetMembership;
+  /** The newest entry by which it may have got a guest that it has not disowned since (holders.ts); 0: none. */
+  readonly mayHoldSince: Op;
+  /** This primary cannot continue its log, so it cannot lead either. */
+  readonly apart: boolean;
+}
+
+export interface RankedMember extends MemberFacts {
+  readonly rank: Rank;
+}
+
+/** `endedOp`: the newest boot or halt in the log. */
+export function failoverRank({ report, set, mayHoldSince, apart }: MemberFacts, endedOp: Op): Rank {
+  const unproven = mayHoldSince > 0 ? 'unknown' : 'none';
+  if (report === null || apart) return unproven;
+  const { phase, conditions, bootOp, syncOp, asOf } = report;
+  if (phase === 'receiving' || phase === 'applying') return 'pending';
+  if (phase === 'absent' || phase === 'quarantined' || Math.max(bootOp, syncOp) < endedOp) return unproven;
+  if (phase === 'booting') return 'pending';
+  if (set === 'in' && !conditions.includes('stale'))
+    return phase === 'halted' || conditions.includes('unresponsive') ? 'last-resort' : 'eligible';
+  if (phase === 'halted') return 'pending';
+  // A checkpoint may have reached it since it reported.
+  return set !== 'out' && asOf < mayHoldSince ? 'unknown' : 'stale';
+}

@@ -1,0 +1,110 @@
+/**
+ * The cluster record: the VM's desired power state, the hosts of its members, and the sizes of its disks.
+ *
+ * It changes only by entries of the log. The log is truncated, and is not replayed at a start, so members also store
+ * the record and send it to each other. Every part only grows, so records merge in any order.
+ */
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { areCounts } from '../wire/disk-history.js';
+import type { View } from '../wire/viewstamp.js';
+import { desiredStates, haltCauses } from './verdict.js';
+import type { DesiredState, HaltCause } from './verdict.js';
+
+export interface PowerOrder {
+  /** Orders are ordered by the view that made them, then by their count. */
+  readonly view: View;
+  readonly count: number;
+  readonly desired: DesiredState;
+  /** With `down`: how long the guest has to shut down. */
+  readonly graceMs: Milliseconds;
+}
+
+export interface MemberHost {
+  readonly node: NodeId;
+  readonly incarnation: number;
+  readonly address: string;
+  readonly port: number;
+  readonly ssh: string | null;
+}
+
+export interface DiskSize {
+  readonly name: string;
+  readonly sizeMiB: number;
+}
+
+/** What it does not name is as the configuration has it. */
+export interface ClusterRecord {
+  readonly power: PowerOrder;
+  readonly hosts: readonly MemberHost[];
+  readonly disks: readonly DiskSize[];
+}
+
+/** An entry of the log: a record to merge. With `halt` it also ends every guest. */
+export interface RecordEntry extends ClusterRecord {
+  readonly halt?: HaltCause;
+}
+
+export const emptyRecord: ClusterRecord = {
+  power: { view: 0, count: 0, desired: 'running', graceMs: 0 },
+  hosts: [],
+  disks: [],
+};
+
+/** `down` lapses with its view: a cluster that is started again runs its VM. */
+export function desiredIn({ power }: ClusterRecord, view: View): DesiredState {
+  return power.desired === 'down' && power.view !== view ? 'running' : power.desired;
+}
+
+/** Returns `known` itself if `other` adds nothing to it. */
+export function mergeRecords(known: ClusterRecord, other: ClusterRecord): ClusterRecord {
+  const later = (other.power.view - known.power.view || other.power.count - known.power.count) > 0;
+  const hosts = other.hosts.filter(
+    ({ node, incarnation }) =>
+      !known.hosts.some((one) => one.node === node && one.incarnation >= incarnation),
+  );
+  const disks = other.disks.filter(
+    ({ name, sizeMiB }) => !known.disks.some((one) => one.name === name && one.sizeMiB >= sizeMiB),
+  );
+  if (!later && hosts.length === 0 && disks.length === 0) return known;
+  return {
+    power: later ? other.power : known.power,
+    hosts: [...known.hosts.filter(({ node }) => !hosts.some((one) => one.node === node)), ...hosts],
+    disks: [...known.disks.filter(({ name }) => !disks.some((one) => one.name === name)), ...disks],
+  };
+}
+
+export function covers(record: ClusterRecord, part: ClusterRecord): boolean {
+  return mergeRecords(record, part) === record;
+}
+
+export function isRecordEntry(value: unknown): value is RecordEntry {
+  const { power, hosts, disks, halt } = fieldsOf<RecordEntry>(value);
+  const { view, count, desired, graceMs } = fieldsOf<PowerOrder>(power);
+  return (
+    areCounts([view, count, graceMs]) &&
+    desiredStates.some((one) => one === desired) &&
+    (halt === undefined || haltCauses.some((one) => one === halt)) &&
+    Array.isArray(hosts) &&
+    hosts.every(isHost) &&
+    Array.isArray(disks) &&
+    disks.every(isDiskSize)
+  );
+}
+
+function isHost(value: unknown): boolean {
+  const { node, incarnation, address, port, ssh } = fieldsOf<MemberHost>(value);
+  return (
+    areCounts([node, incarnation, port]) &&
+    typeof address === 'string' &&
+    (ssh === null || typeof ssh === 'string')
+  );
+}
+
+function isDiskSize(value: unknown): boolean {
+  const { name, sizeMiB } = fieldsOf<DiskSize>(value);
+  return typeof name === 'string' && areCounts([sizeMiB]);
+}
+
+function fieldsOf<T>(value: unknown): Partial<Record<keyof T, unknown>> {
+  return typeof value === 'object' && value !== null ? value : {};
+}

@@ -1,0 +1,77 @@
+/**
+ * Where the VM continues, as a primary decides it. Falcon never goes back to an older state on its own:
+ *
+ *   1. A guest of the in-sync set serves.
+ *   2. While a silent member may have such a guest, the VM waits for it.
+ *   3. With none left, a VM with disks boots from the disks that served last, or waits for them.
+ *   4. A VM without disks boots empty only when no guest at all is left. A stale one is for an operator to judge.
+ */
+import type { NodeId } from '../consensus/types.js';
+import { assert } from '../lib/assert.js';
+import type { DiskOrigin } from './disk-origin.js';
+import type { Rank, RankedMember } from './rank.js';
+import type { GuestState } from './state.js';
+
+export interface SuccessionFacts {
+  readonly self: NodeId;
+  readonly own: GuestState;
+  readonly members: readonly RankedMember[];
+  /** null: the VM has no disks. */
+  readonly origin: DiskOrigin | null;
+  /** The guest holds nothing that could be lost. */
+  readonly expendable: boolean;
+}
+
+export type Succession =
+  /** This member's guest is the VM. */
+  | { readonly type: 'guest'; readonly node: NodeId }
+  | { readonly type: 'pending' }
+  /** A cold boot on this member, which ends all stale guests. */
+  | { readonly type: 'boot'; readonly node: NodeId }
+  /** `stale`: the guests that an operator may continue with, the newest first; none: the alternative is a boot. */
+  | { readonly type: 'wait'; readonly members: readonly NodeId[]; readonly stale: readonly NodeId[] };
+
+export function decideSuccession(facts: SuccessionFacts): Succession {
+  const { self, own, members } = facts;
+  const ranked = (rank: Rank): NodeId[] => nodesOf(members.filter((member) => member.rank === rank));
+  const [eligible, lastResort] = [ranked('eligible'), ranked('last-resort')];
+  // A reset or power-off of the primary's guest is the VM's, and no reason to fail over.
+  if (own.phase === 'halted' && own.as === 'primary' && lastResort.includes(self))
+    return { type: 'guest', node: self };
+  const best = eligible.length > 0 ? eligible : lastResort;
+  if (best.length > 0) return { type: 'guest', node: best.includes(self) ? self : best[0]! };
+  if (ranked('pending').length > 0) return { type: 'pending' };
+  if (facts.expendable) return { type: 'boot', node: self };
+  return facts.origin === null ? withoutDisks(self, members) : fromDisks(facts.origin, members);
+}
+
+function fromDisks(origin: DiskOrigin, members: readonly RankedMember[]): Succession {
+  assert(origin.member === null || origin.awaited.length === 0, 'disks that are proven wait for nobody');
+  const mayBeInSync = ({ rank, set }: RankedMember): boolean => rank === 'unknown' && set !== 'out';
+  const awaited = members.filter(
+    (member) => (mayBeInSync(member) && !origin.chosen) || origin.awaited.includes(member.node),
+  );
+  if (origin.member !== null && awaited.length === 0) return { type: 'boot', node: origin.member };
+  // The disks that served last hold more than any stale guest does.
+  return { type: 'wait', members: nodesOf(awaited), stale: origin.member === null ? staleOf(members) : [] };
+}
+
+function withoutDisks(self: NodeId, members: readonly RankedMember[]): Succession {
+  const stale = staleOf(members);
+  const unknown = nodesOf(members.filter(({ rank }) => rank === 'unknown'));
+  if (unknown.length > 0) return { type: 'wait', members: unknown, stale };
+  if (stale.length === 0) return { type: 'boot', node: self };
+  const lost = nodesOf(
+    members.filter(({ rank, set, witness }) => rank === 'none' && set !== 'out' && !witness),
+  );
+  return { type: 'wait', members: lost.length > 0 ? lost : stale, stale };
+}
+
+function staleOf(members: readonly RankedMember[]): NodeId[] {
+  const syncOp = ({ report }: RankedMember): number => report?.syncOp ?? 0;
+  return nodesOf(members.filter(({ rank }) => rank === 'stale').sort((a, b) => syncOp(b) - syncOp(a)));
+}
+
+function nodesOf(members: readonly RankedMember[]): NodeId[] {
+  return members.map(({ node }) => node);
+}

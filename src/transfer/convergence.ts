@@ -1,0 +1,34 @@
+/** When the rounds of a resync end, and how much the guest is throttled so that they do. */
+import type { Milliseconds } from '../consensus/types.js';
+import type { TransferOptions } from './types.js';
+
+/** Percent of the time that the vCPUs sleep. Each step halves their speed. */
+const throttleSteps = [50, 75, 88, 94, 97, 99] as const;
+/** The last round is planned for this share of the longest pause. */
+const pauseShare = 1 / 4;
+
+export interface Rounds {
+  readonly rounds: number;
+  /** Of the last round. */
+  readonly roundPages: number;
+  readonly roundMs: Milliseconds;
+  /** Dirtied since it began. */
+  readonly pendingPages: number;
+  readonly throttle: number;
+}
+
+/** The throttle for a further round; null: pause the guest for the last one. */
+export function nextRound(
+  last: Rounds,
+  { settledPages, roundsMax, pauseMaxMs }: TransferOptions,
+): number | null {
+  const { rounds, roundPages, roundMs, pendingPages, throttle } = last;
+  if (rounds === 0 || pendingPages <= settledPages) return null;
+  const shrinks = pendingPages * 10 <= roundPages * 8;
+  if (shrinks && rounds < roundsMax) return throttle;
+  const budgetMs = pauseMaxMs * pauseShare;
+  if ((roundMs * pendingPages) / Math.max(1, roundPages) <= budgetMs) return null;
+  // A short round says little about the speed of the link.
+  if (roundMs <= budgetMs && rounds < roundsMax) return throttle;
+  return throttleSteps.find((step) => step > throttle) ?? (shrinks ? throttle : null);
+}

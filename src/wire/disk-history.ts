@@ -1,0 +1,28 @@
+/** The history of a member's disks (src/guest/generations.ts), as checkpoints carry it and a clean stop stores it. */
+
+export type Branch = readonly [id: number, first: number, last: number];
+/** Neighbouring extents of 1 MiB that last changed in one generation. */
+export type StampRun = readonly [first: number, count: number, generation: number];
+
+export interface DiskHistory {
+  /** Of each disk, in MiB. */
+  readonly sizes: readonly number[];
+  /** Oldest first; empty: nothing is known. */
+  readonly lineage: readonly Branch[];
+  /** Extents that `runs` leaves out have not changed after this generation. */
+  readonly since: number;
+  readonly runs: readonly StampRun[];
+}
+
+export function isDiskHistory(value: unknown): value is DiskHistory {
+  const { sizes, lineage, since, runs } = (value ?? {}) as Partial<Record<keyof DiskHistory, unknown>>;
+  return areCounts(sizes) && areCounts([since]) && areTriples(lineage) && areTriples(runs);
+}
+
+export function areTriples(value: unknown): value is readonly Branch[] {
+  return Array.isArray(value) && value.every((one) => areCounts(one) && one.length === 3);
+}
+
+export function areCounts(value: unknown): value is readonly number[] {
+  return Array.isArray(value) && value.every((one) => Number.isSafeInteger(one) && (one as number) >= 0);
+}
