@@ -34,6 +34,7 @@ images: setup ## build the patched QEMU and the guest image
 	@cluster/guest/build >/dev/null
 
 check: build ## format, lint, types and layers, in seconds
+	@cluster/setup cluster/build/check-packages
 	@cluster/build/check
 
 format: setup ## rewrite all sources in the project's format
