@@ -5,10 +5,13 @@ SHELL := /bin/bash
 # As it was typed: no dollar of it is for make.
 SOFTROCE_COMMAND := $(value CMD)
 export SOFTROCE_COMMAND
+# In bash, SECONDS is a running clock, so the value travels under another name.
+unexport SECONDS
+chaos: export CHAOS_SECONDS := $(value SECONDS)
 export FALCON_CACHE ?= $(HOME)/.cache/falcon
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build program benches images deb check format test test-long test-softroce softroce demo demo-divergence demo-trouble demo-fleet sim bench-fabric bench-log bench-vm bench-transfer clean
+.PHONY: help setup build program benches images deb check format test test-long test-softroce softroce demo demo-divergence demo-trouble demo-fleet chaos sim bench-fabric bench-log bench-vm bench-transfer clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -75,6 +78,9 @@ demo-trouble: program images ## bad memory, a slow disk, a hung service, a panic
 
 demo-fleet: program images ## five hosts with power controls, three VMs; hosts die one after the other: JSON=1
 	@cluster/demo/run fleet
+
+chaos: program images ## admin commands, reboots and host deaths under PostgreSQL clients: SECONDS= SEED= VM=small LOGS= JSON=1
+	@cluster/chaos/run
 
 sim: build ## simulate whole clusters: SEEDS=1000 or SEED=17
 	@node dist/test/sim/main.js

@@ -1,0 +1,144 @@
+/** Everything that the random operator can do, through the real CLI. */
+import { statSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { writeConfig } from '../../src/api/cluster.js';
+import type { DiskCheckResult } from '../../src/api/status.js';
+import { answered } from '../../src/cli/replicas.js';
+import { exitCodes } from '../../src/lib/errors.js';
+import { backup } from './backup.js';
+import { limits } from './limits.js';
+import { downAndUp, poweroff, reboot } from './power.js';
+import type { Step } from './step.js';
+
+export interface Action {
+  readonly name: string;
+  /**
+   * It stops a member or the guest, or marks a host faulty, so a verdict read while it runs may be out of date
+   * by the time a host has been killed. A host dies right after such an action, and in the middle of any other.
+   */
+  readonly lowersTolerance?: true;
+  /** It is also run while one member is stopped or dead. */
+  readonly worksDegraded?: true;
+  perform(step: Step): Promise<unknown>;
+}
+
+const sectorsPerMiB = 2048;
+
+async function inspect({ cluster, someMember }: Step): Promise<void> {
+  await cluster.falcon('serves', ['--node', someMember]);
+  for (const name of ['status', 'events', 'divergence', 'config check', 'config show'])
+    await cluster.falcon(name);
+}
+
+async function transferLeader({ cluster, random, someBackup }: Step): Promise<void> {
+  await cluster.falcon('transfer-leader', random.chance(0.7) ? ['--to', someBackup] : []);
+}
+
+/** Nothing damages a disk here, so a difference is a replication fault, even if the command repairs it. */
+async function verifyDisks({ cluster }: Step): Promise<void> {
+  const output = await cluster.falcon('verify --disks', ['--json']);
+  const { results } = JSON.parse(output) as { results: DiskCheckResult[] };
+  if (results.some(({ pages }) => pages > 0)) throw new Error(`the replicas' disks differ: ${output}`);
+}
+
+async function resizeDisk({ cluster, clients, primary, run }: Step): Promise<void> {
+  const sizeMiB = (primary.hardware?.disks[0] ?? 0) + 8;
+  await cluster.falcon('disk resize', ['--size', `${sizeMiB}M`]);
+  const hasGrown = async (): Promise<boolean> =>
+    Number(await clients.shell('cat /sys/block/vda/size')) === sizeMiB * sectorsPerMiB;
+  await run.until(`the guest to see a disk of ${sizeMiB} MiB`, hasGrown, limits.retryMs);
+}
+
+/** Toggles a setting that changes through the log between its default and one millisecond more. */
+async function reload({ cluster }: Step): Promise<void> {
+  const { config } = cluster.place;
+  const timing = { ...config.timing, electionTimeoutMaxMs: config.timing.electionTimeoutMaxMs ^ 1 };
+  writeConfig(cluster.directory, { ...config, timing });
+  await cluster.falcon('reload');
+}
+
+async function reloadWithRestart({ cluster }: Step): Promise<void> {
+  const { config } = cluster.place;
+  const guard = { ...config.guard, correctedMax: config.guard.correctedMax ^ 1 };
+  writeConfig(cluster.directory, { ...config, guard });
+  await cluster.falcon('reload --restart');
+}
+
+/** The operator starts it again after another action. */
+async function stopMember({ cluster, someMember }: Step): Promise<void> {
+  await cluster.falcon('down --node', [someMember]);
+  cluster.absent = someMember;
+}
+
+async function replaceMember({ cluster, someMember }: Step): Promise<void> {
+  await cluster.falcon('member replace --stop', ['--node', someMember]);
+  await cluster.falcon('up --node', [someMember]);
+}
+
+async function reportRecoverable({ cluster, primary }: Step): Promise<void> {
+  await cluster.falcon('report', ['--node', primary.node, '--severity', 'recoverable']);
+  await cluster.primaryWith('another primary', ({ node }) => node !== primary.node);
+  await cluster.falcon('report', ['--node', primary.node, '--severity', 'mended']);
+}
+
+async function reportFatal({ cluster, clients, run, scratch, someMember }: Step): Promise<void> {
+  const member = ['--node', someMember];
+  run.checker.faultReported();
+  await cluster.falcon('report', [...member, '--severity', 'fatal']);
+  await run.until(`the guest of ${someMember} to freeze`, async () =>
+    answered(await cluster.statuses()).some(
+      ({ node, guest }) => node === someMember && guest.state === 'frozen',
+    ),
+  );
+  await clients.progress();
+  const core = join(scratch, 'core');
+  await cluster.falcon('dump', [...member, '--to', core]);
+  if (statSync(core).size === 0) throw new Error('the dump is empty');
+  await cluster.falcon('report', [...member, '--severity', 'mended']);
+  await cluster.falcon('discard', member);
+}
+
+export const verifyDisksAction: Action = { name: 'verify-disks', perform: verifyDisks };
+export const rebootAction: Action = {
+  name: 'reboot',
+  lowersTolerance: true,
+  worksDegraded: true,
+  perform: reboot,
+};
+
+export const actions: readonly Action[] = [
+  { name: 'inspect', worksDegraded: true, perform: inspect },
+  { name: 'doctor', perform: ({ cluster }) => cluster.falcon('doctor') },
+  { name: 'boot-refused', perform: ({ cluster }) => cluster.falcon('boot', ['--yes'], exitCodes.refused) },
+  { name: 'transfer-leader', worksDegraded: true, perform: transferLeader },
+  {
+    name: 'sync',
+    worksDegraded: true,
+    perform: ({ cluster, someBackup }) => cluster.falcon('sync', ['--node', someBackup]),
+  },
+  {
+    name: 'sync-whole',
+    perform: ({ cluster, someBackup }) => cluster.falcon('sync --whole', ['--node', someBackup]),
+  },
+  { name: 'verify', perform: ({ cluster }) => cluster.falcon('verify') },
+  verifyDisksAction,
+  { name: 'backup', worksDegraded: true, perform: backup },
+  { name: 'disk-resize', perform: resizeDisk },
+  { name: 'reload', perform: reload },
+  { name: 'reload-restart', lowersTolerance: true, perform: reloadWithRestart },
+  { name: 'restart', lowersTolerance: true, perform: ({ cluster }) => cluster.falcon('restart') },
+  {
+    name: 'restart-node',
+    lowersTolerance: true,
+    perform: ({ cluster, someMember }) => cluster.falcon('restart --node', [someMember]),
+  },
+  { name: 'down-node', lowersTolerance: true, perform: stopMember },
+  { name: 'member-replace', lowersTolerance: true, perform: replaceMember },
+  { name: 'report-recoverable', lowersTolerance: true, perform: reportRecoverable },
+  { name: 'report-fatal', lowersTolerance: true, perform: reportFatal },
+  rebootAction,
+  { name: 'poweroff', lowersTolerance: true, perform: poweroff },
+  { name: 'down', lowersTolerance: true, perform: (step) => downAndUp(step, 'down') },
+  { name: 'down-force', lowersTolerance: true, perform: (step) => downAndUp(step, 'down --force') },
+];

@@ -1,0 +1,99 @@
+/** The VM as its users see it, from the clients' network namespace. */
+import { monotonicMs } from '../../src/lib/time.js';
+import { reach } from '../demo/stage.js';
+import type { Cluster } from './cluster.js';
+import { limits } from './limits.js';
+import { execute, outputOf, Session } from './programs.js';
+import type { Argv } from './programs.js';
+import type { RunState } from './run-state.js';
+import { idsIn, ssh } from './workloads.js';
+import type { Workload } from './workloads.js';
+import { Writer } from './writer.js';
+
+const printBootId = 'cat /proc/sys/kernel/random/boot_id';
+
+export class Clients {
+  private readonly netns: string;
+  private readonly host: string;
+  private readonly workloads: readonly Workload[];
+  private readonly run: RunState;
+  private readonly writers: Writer[] = [];
+
+  constructor(cluster: Cluster, workloads: readonly Workload[], run: RunState) {
+    const { netns, host } = reach(cluster.place);
+    this.netns = netns;
+    this.host = host;
+    this.workloads = workloads;
+    this.run = run;
+  }
+
+  /** Waits for a new boot of the guest, and connects to it. The old connections write for as long as they last. */
+  async connectAfterBoot(): Promise<void> {
+    const { run, host } = this;
+    const newBootId = async (): Promise<string | false> => {
+      const id = await this.probe(ssh(host, printBootId));
+      return id !== run.checker.bootId && id;
+    };
+    const bootId = await run.until('the guest to respond with a new boot id', newBootId, limits.retryMs);
+    await this.close();
+    run.checker.guestSeen(bootId);
+    run.announce(`  the guest is up, boot id ${bootId}`);
+    for (const workload of this.workloads) {
+      await run.until('the service to start', () => this.probe(workload.prepare(host)), limits.retryMs);
+      for (let number = 1; number <= workload.connections; number++) {
+        const session = new Session(this.inNamespace(workload.client(host)));
+        this.writers.push(new Writer(`${workload.kind} writer ${number}`, session, workload, run));
+      }
+    }
+    await this.progress();
+  }
+
+  /** Waits until every connection has completed a write that it sent after this call. */
+  async progress(): Promise<void> {
+    const nowMs = monotonicMs();
+    await this.run.until('all clients to write', () => this.writers.every((one) => one.provenAtMs > nowMs));
+  }
+
+  /** Reads everything back from the guest. */
+  async audit(): Promise<void> {
+    const { checker } = this.run;
+    checker.guestSeen(await this.shell(printBootId));
+    for (const workload of this.workloads) {
+      const beganMs = monotonicMs();
+      const listed = await outputOf(this.inNamespace(workload.list(this.host)));
+      checker.contents('the guest', workload.kind, idsIn(listed, workload.kind), beganMs);
+    }
+    this.run.check();
+  }
+
+  shell(command: string): Promise<string> {
+    return outputOf(this.inNamespace(ssh(this.host, command)), limits.responseMs);
+  }
+
+  /** Runs a command that ends the guest, and then `awaitBoot`. Such a command may never return. */
+  async shutDownBy(command: string, awaitBoot: () => Promise<void>): Promise<void> {
+    const session = new Session(this.inNamespace(ssh(this.host, 'exec sh')));
+    try {
+      await session.request('echo connected');
+      this.run.announce(`  in the guest: ${command}`);
+      this.run.checker.shutdownOrdered();
+      session.send(command);
+      await awaitBoot();
+    } finally {
+      await session.close();
+    }
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(this.writers.splice(0).map((writer) => writer.close()));
+  }
+
+  private async probe(argv: Argv): Promise<string | false> {
+    const { status, stdout } = await execute(this.inNamespace(argv), limits.probeMs);
+    return status === 0 && stdout.trim();
+  }
+
+  private inNamespace(argv: Argv): Argv {
+    return ['ip', 'netns', 'exec', this.netns, ...argv];
+  }
+}

@@ -1,0 +1,109 @@
+/** The cluster under test: its CLI, its status, and the links and processes of its hosts. */
+import { join } from 'node:path';
+
+import { loadConfig } from '../../src/api/cluster.js';
+import { findDaemon } from '../../src/api/lifecycle.js';
+import type { ClusterPlace } from '../../src/api/lifecycle.js';
+import type { ReplicaStatus, StatusRow } from '../../src/api/status.js';
+import { fetchAll, primaryOf } from '../../src/cli/replicas.js';
+import { withHosts } from '../../src/hosts/open-cluster.js';
+import { signal } from '../../src/lib/processes.js';
+import { repositoryRoot } from '../../src/lib/root.js';
+import { monotonicMs } from '../../src/lib/time.js';
+import { seconds } from '../demo/stage.js';
+import { execute, outputOf } from './programs.js';
+import type { Argv } from './programs.js';
+import { StepAborted } from './run-state.js';
+import type { RunState } from './run-state.js';
+
+const cli = join(repositoryRoot, 'dist/src/cli/main.js');
+const netScript = join(repositoryRoot, 'cluster/hosts/net');
+
+export class Cluster {
+  readonly directory: string;
+  /** The member that the operator has stopped or killed. */
+  absent: string | null = null;
+  private readonly run: RunState;
+
+  constructor(directory: string, run: RunState) {
+    this.directory = directory;
+    this.run = run;
+  }
+
+  get place(): ClusterPlace {
+    return { directory: this.directory, config: loadConfig(this.directory) };
+  }
+
+  get present(): string[] {
+    return this.place.config.nodes.map(({ name }) => name).filter((name) => name !== this.absent);
+  }
+
+  /** `name`: the command, with the flags that it is counted by. Returns its output; aborts the step if it fails. */
+  async falcon(name: string, args: readonly string[] = [], expected = 0): Promise<string> {
+    this.run.check();
+    this.run.announce(`  falcon ${[name, ...args].join(' ')}`);
+    const startedMs = monotonicMs();
+    const { status, stdout, stderr } = await execute(this.commandLine(name, args));
+    this.run.interrupt.check();
+    const lastLine = (stderr || stdout).trim().split('\n').at(-1) ?? '';
+    this.run.record(`  exit ${status} after ${seconds(monotonicMs() - startedMs)} s: ${lastLine}`);
+    this.run.checker.commandEnded({ name, startedMs, status, expected, stderr: lastLine });
+    if (status !== expected) throw new StepAborted();
+    return stdout;
+  }
+
+  statuses(): Promise<StatusRow[]> {
+    return fetchAll(withHosts(this.place));
+  }
+
+  /** Waits until the primary's status satisfies `wanted`. No daemon may exit meanwhile. */
+  primaryWith(what: string, wanted: (primary: ReplicaStatus) => boolean): Promise<ReplicaStatus> {
+    return this.run.until(what, async () => {
+      const exited = this.present.find((node) => findDaemon(this.directory, node) === null);
+      if (exited !== undefined) throw new Error(`the daemon of ${exited} exited by itself`);
+      const primary = primaryOf(await this.statuses());
+      return primary !== null && wanted(primary) && primary;
+    });
+  }
+
+  /** Waits until the VM serves, a backup is in sync, and every present member votes and runs a guest. */
+  async settled(): Promise<ReplicaStatus> {
+    const primary = await this.primaryWith('all present members to be ready', ({ protection }) => {
+      if (!protection?.serving) return false;
+      const members = protection.members.filter(({ node }) => node !== this.absent);
+      return (
+        members.every(({ votes, standing }) => votes && ['in-sync', 'out-of-sync'].includes(standing)) &&
+        members.filter(({ standing }) => standing === 'in-sync').length >= 2
+      );
+    });
+    this.run.checker.recovered();
+    return primary;
+  }
+
+  /** Cuts the links first, so that no FIN or RST tells the other hosts. */
+  async killHost(node: string): Promise<void> {
+    this.absent = node;
+    await outputOf([netScript, 'partition', this.id, node]);
+    const pids = await outputOf(['ip', 'netns', 'pids', `falcon-${this.id}-${node}`]);
+    for (const pid of pids.match(/\d+/g) ?? []) signal(Number(pid), 'SIGKILL');
+  }
+
+  async reconnectHost(node: string): Promise<void> {
+    await outputOf([netScript, 'heal', this.id, node]);
+  }
+
+  /** Cleans up, also after a violation or a signal. */
+  async destroy(): Promise<void> {
+    await outputOf(this.commandLine('down --force', []));
+  }
+
+  private get id(): string {
+    return this.place.config.cluster.slice(-8);
+  }
+
+  private commandLine(name: string, args: readonly string[]): Argv {
+    const words = name.split(' ');
+    const verbs = words.filter((word) => !word.startsWith('--'));
+    return [process.execPath, cli, ...verbs, this.directory, ...words.slice(verbs.length), ...args];
+  }
+}

@@ -1,0 +1,13 @@
+/** The bounds of a chaos run. They detect hangs on a busy machine with emulated CPUs; they are not speed targets. */
+export const limits = {
+  /** A connection that gets no response for this long counts as broken. */
+  responseMs: 60_000,
+  commandMs: 300_000,
+  /** For a boot, or for the return of protection. */
+  recoveryMs: 240_000,
+  /** One attempt to reach a guest that may be rebooting. */
+  probeMs: 20_000,
+  pollMs: 100,
+  retryMs: 500,
+  outputBytes: 256 * 1024 * 1024,
+} as const;

@@ -1,0 +1,79 @@
+/** `make chaos`: creates a cluster, lets the operator work on it, reports, and removes it. */
+import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+
+import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../../src/lib/errors.js';
+import { monotonicMs } from '../../src/lib/time.js';
+import { Clients } from './clients.js';
+import { Cluster } from './cluster.js';
+import { monitor } from './monitor.js';
+import { operate } from './operator.js';
+import { help, parseOptions } from './options.js';
+import type { Options } from './options.js';
+import { keepLogs, reportLines, reportOf } from './report.js';
+import { RunState, StepAborted } from './run-state.js';
+import type { Testbed } from './step.js';
+
+/** Any error is a violation, unless a signal caused it. */
+async function judged(run: RunState, work: () => Promise<void>): Promise<void> {
+  try {
+    await work();
+  } catch (error) {
+    const isKnown = error instanceof StepAborted && run.checker.violations.length > 0;
+    if (!isKnown && run.interrupt.signal === null) run.checker.violations.push(messageOf(error));
+  }
+}
+
+async function exercise(bed: Testbed, options: Options): Promise<void> {
+  const { run, cluster, clients } = bed;
+  const finished = new AbortController();
+  const monitoring = monitor(cluster, run, finished.signal);
+  await judged(run, async () => {
+    await cluster.falcon('up');
+    await clients.connectAfterBoot();
+    await operate(bed, options);
+  });
+  finished.abort();
+  await monitoring;
+  const statuses = await cluster.statuses();
+  await clients.close();
+  await judged(run, () => cluster.destroy());
+  if (options.logs === null && run.checker.violations.length === 0) return;
+  const logs = options.logs ?? mkdtempSync(join(tmpdir(), 'falcon-chaos-logs-'));
+  keepLogs(cluster.directory, logs, run.timeline, statuses);
+  run.announce(`the logs are in ${logs}`);
+}
+
+async function main(options: Options): Promise<number> {
+  const { guest } = options;
+  const image = guest.build();
+  const startedMs = monotonicMs();
+  const run = new RunState();
+  const directory = realpathSync(mkdtempSync(join(tmpdir(), 'falcon-chaos-')));
+  run.announce(`VM=${guest.name} SEED=${options.seed} SECONDS=${options.seconds}`);
+  await judged(run, async () => {
+    const cluster = new Cluster(join(directory, 'c'), run);
+    await cluster.falcon(guest.createdBy, [...image, '--fabric', 'tcp', '--lan', 'learn']);
+    const clients = new Clients(cluster, guest.workloads, run);
+    await exercise({ run, cluster, clients, guest, scratch: join(directory, 'scratch') }, options);
+  });
+  rmSync(directory, { recursive: true, force: true });
+  run.interrupt.dispose();
+  const report = reportOf(run.checker, options, monotonicMs() - startedMs);
+  if (report.ok) run.interrupt.check();
+  else process.stdout.write(`${run.timeline.join('\n')}\n\n`);
+  process.stdout.write(`${reportLines(report).join('\n')}\n`);
+  if (options.json) process.stdout.write(`${JSON.stringify(report)}\n`);
+  return report.ok ? exitCodes.ok : exitCodes.failure;
+}
+
+try {
+  if (process.argv[2] === '--help') process.stdout.write(`${help}\n`);
+  else if (process.argv.length > 2)
+    throw new FalconError('USAGE', 'options are NAME=VALUE variables; see --help');
+  else process.exitCode = await main(parseOptions(process.env));
+} catch (error) {
+  process.stderr.write(`${formatError(error, 'chaos')}\n`);
+  process.exitCode = asFalconError(error).exit;
+}

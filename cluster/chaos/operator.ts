@@ -1,0 +1,155 @@
+/**
+ * The random operator. It draws actions without replacement, so each runs once before any runs twice, and it kills
+ * hosts when the primary's verdict tolerates that. The seed fixes the plan; the timing of real processes varies.
+ */
+import { mkdir, rm } from 'node:fs/promises';
+
+import { assert } from '../../src/lib/assert.js';
+import { Random } from '../../src/lib/random.js';
+import { monotonicMs } from '../../src/lib/time.js';
+import { rebootAction, verifyDisksAction } from './actions.js';
+import type { Action } from './actions.js';
+import type { Options } from './options.js';
+import { StepAborted } from './run-state.js';
+import type { Step, Testbed } from './step.js';
+
+interface Death {
+  readonly role: 'primary' | 'backup';
+  /** From the start of the action. */
+  readonly afterMs: number;
+  /** The host never returns, and an empty one replaces it. */
+  readonly permanent: boolean;
+}
+
+interface Plan {
+  readonly action: Action;
+  readonly death: Death | null;
+  /** Runs while a member is stopped or dead. */
+  readonly meanwhile: Action | null;
+}
+
+/** Even the shortest run has a failover in the middle of a command, and a reboot. */
+const opening: readonly Plan[] = [
+  { action: verifyDisksAction, death: { role: 'primary', afterMs: 700, permanent: false }, meanwhile: null },
+  { action: rebootAction, death: null, meanwhile: null },
+];
+
+export async function operate(bed: Testbed, options: Options): Promise<void> {
+  const random = new Random(options.seed);
+  const endMs = monotonicMs() + options.seconds * 1000;
+  for (const plan of opening) await carryOut(bed, plan, random.fork());
+  for (const plan of plans(options.actions, random.fork())) {
+    if (monotonicMs() >= endMs) break;
+    await carryOut(bed, plan, random.fork());
+  }
+  await perform(bed, verifyDisksAction, random);
+  await bed.clients.audit();
+}
+
+function* plans(actions: readonly Action[], random: Random): Generator<Plan> {
+  const degraded = actions.filter(({ worksDegraded }) => worksDegraded);
+  let deck: readonly Action[] = [];
+  for (;;) {
+    if (deck.length === 0) deck = actions;
+    const action = random.pick(deck);
+    deck = deck.filter((other) => other !== action);
+    yield {
+      action,
+      death: random.chance(0.5) ? drawDeath(random) : null,
+      meanwhile: degraded.length > 0 && random.chance(0.5) ? random.pick(degraded) : null,
+    };
+  }
+}
+
+function drawDeath(random: Random): Death {
+  return {
+    role: random.chance(0.6) ? 'primary' : 'backup',
+    // Most commands take under a second; those that read a disk take many.
+    afterMs: random.below(random.pick([500, 1000, 4000])),
+    permanent: random.chance(0.2),
+  };
+}
+
+async function carryOut(bed: Testbed, plan: Plan, random: Random): Promise<void> {
+  const { action, death } = plan;
+  const { cluster, clients, run } = bed;
+  const bootId = run.checker.bootId;
+  if (death === null || action.lowersTolerance) {
+    await perform(bed, action, random);
+    if (cluster.absent !== null) await sitOutAbsence(bed, plan.meanwhile, false, random);
+    if (death !== null) {
+      await killHost(bed, death, random);
+      await sitOutAbsence(bed, plan.meanwhile, death.permanent, random);
+    }
+  } else {
+    const completed = await performUnderDeath(bed, action, death, random);
+    await sitOutAbsence(bed, plan.meanwhile, death.permanent, random);
+    // An interrupted operation must complete when it is run again.
+    if (!completed) await perform(bed, action, random);
+  }
+  await clients.progress();
+  if (death !== null || run.checker.bootId !== bootId) await clients.audit();
+}
+
+async function beginStep(bed: Testbed, action: Action, random: Random): Promise<Step> {
+  await rm(bed.scratch, { recursive: true, force: true });
+  await mkdir(bed.scratch, { mode: 0o700 });
+  const primary = await bed.cluster.settled();
+  const { present, absent } = bed.cluster;
+  bed.run.announce(absent === null ? action.name : `${action.name}, without ${absent}`);
+  const someBackup = random.pick(present.filter((node) => node !== primary.node));
+  const someMember = random.pick([primary.node, someBackup]);
+  return { ...bed, random: random.fork(), primary, someBackup, someMember };
+}
+
+async function perform(bed: Testbed, action: Action, random: Random): Promise<void> {
+  await action.perform(await beginStep(bed, action, random));
+  await bed.clients.progress();
+}
+
+/** Returns whether the action completed all the same. */
+async function performUnderDeath(
+  bed: Testbed,
+  action: Action,
+  death: Death,
+  random: Random,
+): Promise<boolean> {
+  const step = await beginStep(bed, action, random);
+  const [performed, killed] = await Promise.allSettled([
+    action.perform(step),
+    bed.run.interrupt.pause(death.afterMs).then(() => killHost(bed, death, random)),
+  ]);
+  if (performed.status === 'rejected' && !(performed.reason instanceof StepAborted)) throw performed.reason;
+  if (killed.status === 'rejected') throw killed.reason;
+  return performed.status === 'fulfilled';
+}
+
+async function killHost({ cluster, run }: Testbed, { role }: Death, random: Random): Promise<void> {
+  const primary = await cluster.primaryWith(
+    'a failure to be tolerated',
+    ({ protection }) => (protection?.tolerated ?? 0) >= 1,
+  );
+  const backups = cluster.present.filter((node) => node !== primary.node);
+  const victim = role === 'primary' ? primary.node : random.pick(backups);
+  run.announce(`  ${victim} (${role}) dies; in sync: ${primary.release.inSync?.join(' ')}`);
+  run.checker.hostDied(role, monotonicMs());
+  await cluster.killHost(victim);
+}
+
+/** The VM must serve without the absent member before that returns. */
+async function sitOutAbsence(
+  bed: Testbed,
+  meanwhile: Action | null,
+  replace: boolean,
+  random: Random,
+): Promise<void> {
+  const { cluster, clients } = bed;
+  const node = cluster.absent;
+  assert(node !== null, 'a member is absent');
+  await clients.progress();
+  if (meanwhile !== null) await perform(bed, meanwhile, random);
+  if (replace) await cluster.falcon('member replace', ['--node', node]);
+  await cluster.reconnectHost(node);
+  await cluster.falcon('up --node', [node]);
+  cluster.absent = null;
+}

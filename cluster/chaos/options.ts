@@ -1,0 +1,58 @@
+/** The options of a chaos run, from the environment as make passes it on. */
+import { randomInt } from 'node:crypto';
+
+import { FalconError } from '../../src/lib/errors.js';
+import { actions } from './actions.js';
+import type { Action } from './actions.js';
+import { guests } from './guests.js';
+import type { Guest } from './guests.js';
+
+export interface Options {
+  readonly seconds: number;
+  readonly seed: number;
+  readonly guest: Guest;
+  readonly actions: readonly Action[];
+  readonly logs: string | null;
+  readonly json: boolean;
+}
+
+export const help = `usage: make chaos [NAME=VALUE]...
+
+Runs a VM on three hosts (network namespaces) while clients write to it, a random operator runs admin commands,
+and hosts die silently. Stops at the first violation, keeps the logs, and prints the seed and the timeline.
+
+  SECONDS=N     no step starts later than this; CHAOS_SECONDS without make  [300]
+  SEED=N        decides the order of steps, their targets and their delays  [random]
+  VM=debian     installed Debian with PostgreSQL; or small: Redis           [debian]
+  ACTIONS=A,B   only these, after the opening failover and reboot           [all]
+  LOGS=DIR      keep the logs there, also after a good run
+  JSON=1        the last line is one JSON object
+
+Actions:
+${actions.map(({ name }) => `  ${name}`).join('\n')}
+
+Exit status: 0 no violation; 1 a violation; 2 wrong usage; 130 interrupted.`;
+
+/** An empty value counts as absent. Errors: USAGE. */
+export function parseOptions(env: NodeJS.ProcessEnv): Options {
+  const names = env['ACTIONS'];
+  return {
+    seconds: integer('SECONDS', env['CHAOS_SECONDS'] || '300', 86_400),
+    seed: integer('SEED', env['SEED'] || String(randomInt(2 ** 32)), 2 ** 32 - 1),
+    guest: named('VM', env['VM'] || 'debian', guests),
+    actions: names ? names.split(',').map((name) => named('ACTIONS', name, actions)) : actions,
+    logs: env['LOGS'] || null,
+    json: integer('JSON', env['JSON'] || '0', 1) === 1,
+  };
+}
+
+function integer(option: string, value: string, max: number): number {
+  if (/^\d+$/.test(value) && Number(value) <= max) return Number(value);
+  throw new FalconError('USAGE', `${option} must be 0 to ${max}, not ${value}`);
+}
+
+function named<T extends { readonly name: string }>(option: string, value: string, all: readonly T[]): T {
+  const found = all.find(({ name }) => name === value);
+  if (found !== undefined) return found;
+  throw new FalconError('USAGE', `${option}: ${value} is none of ${all.map(({ name }) => name).join(', ')}`);
+}

@@ -1,0 +1,66 @@
+/** The result of a chaos run, and the files that help to explain it. */
+import { cpSync, mkdirSync, statSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import type { StatusRow } from '../../src/api/status.js';
+import { seconds } from '../demo/stage.js';
+import type { Checker } from './checker.js';
+import type { Options } from './options.js';
+
+export interface Report extends Readonly<Checker['counts']> {
+  readonly ok: boolean;
+  readonly vm: string;
+  readonly seed: number;
+  readonly durationMs: number;
+  readonly rows: number;
+  readonly files: number;
+  readonly commands: Readonly<Record<string, number>>;
+  readonly violations: readonly string[];
+}
+
+export function reportOf(checker: Checker, options: Options, durationMs: number): Report {
+  return {
+    ok: checker.violations.length === 0,
+    vm: options.guest.name,
+    seed: options.seed,
+    durationMs,
+    rows: checker.writeCount('row'),
+    files: checker.writeCount('file'),
+    ...checker.counts,
+    commands: checker.commands,
+    violations: checker.violations,
+  };
+}
+
+export function reportLines(report: Report): string[] {
+  const commands = Object.entries(report.commands).map(([name, count]) => `${name} (${count})`);
+  return [
+    `run                  VM=${report.vm} SEED=${report.seed}, ${seconds(report.durationMs)} s`,
+    `acknowledged writes  ${report.rows} rows, ${report.files} files`,
+    `lost writes          ${report.lostWrites}`,
+    `broken connections   ${report.brokenConnections}`,
+    `host deaths          ${report.hostDeaths}, ${report.primaryDeaths} of the primary`,
+    `  during a command   ${report.commandsUnderDeath}; ${report.commandsFailedUnderDeath} of those commands failed`,
+    `guest reboots        ${report.reboots}`,
+    `commands             ${commands.sort().join(', ')}`,
+    `longest stall        ${seconds(report.longestStallMs)} s, reboots excluded`,
+    `primary alone        ${seconds(report.aloneMs)} s in the in-sync set without a failure`,
+    ...report.violations.map((violation) => `VIOLATION            ${violation}`),
+    `result               ${report.ok ? 'ok' : 'FAILED'}`,
+  ];
+}
+
+/** Copies logs, journals and JSON state; no disk images and no secret. */
+export function keepLogs(
+  from: string,
+  to: string,
+  timeline: readonly string[],
+  statuses: readonly StatusRow[],
+): void {
+  mkdirSync(to, { recursive: true });
+  writeFileSync(join(to, 'timeline.txt'), `${timeline.join('\n')}\n`);
+  writeFileSync(join(to, 'status.json'), JSON.stringify(statuses, null, 2));
+  const filter = (path: string): boolean =>
+    /\.(log(\.\d+)?|jsonl?)$/.test(path) || statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
+  cpSync(from, to, { recursive: true, filter });
+}
