@@ -36,9 +36,9 @@ const table: readonly (readonly [pattern: RegExp, reach: Reach, remark: string])
   [/^guard\./, 'restart', atStart],
   [/^timing\.(retryMs|stallMs)$/, 'restart', atStart],
   [/^(timing\.|durability$)/, 'log', 'all members take it over together'],
-  [/^output\.(compareEvery|checkMs|waitMs|primaryDiverged)$/, 'restart', atStart],
+  [/^output\.(compareEvery|checkMs|waitMs|primaryDiverged|whenUnprotected)$/, 'restart', atStart],
   [
-    /^vm\.(qemu|kernel|initrd|append|tap|ready|readyAfterMs|readyTimeoutMs|quorumReadyWaitMs)$/,
+    /^vm\.(qemu|kernel|initrd|append|tap|ready|readyAfterMs|readyTimeoutMs|quorumReadyWaitMs|onPoweroff)$/,
     'restart',
     atStart,
   ],

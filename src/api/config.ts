@@ -250,7 +250,7 @@ const checkShape = object({
   ),
   timing: withDefault(timingFields, defaultTiming),
   log: withDefault(logFields, defaultLog),
-  output: withDefault(outputFields, defaultOutput),
+  output: withDefault<OutputConfig>(outputFields, defaultOutput),
   guard: withDefault(guardFields, defaultGuard),
   nodes: list(checkNode, { min: 1, max: bounds.nodesMax }),
   vm: withDefault(checkVm, checkVm({ kind: 'none' }, 'vm')),
@@ -269,6 +269,7 @@ export function parseConfig(value: unknown): ClusterConfig {
   checkGuard(config.guard);
   checkConnections(config);
   checkNodes(config.nodes);
+  checkHold(config);
   checkTaps(config);
   if (config.fleet && (config.vm.kind !== 'none' || config.vm.tap !== null))
     invalid('vm', 'must be { "kind": "none", "tap": null } for the manager of a fleet');
@@ -330,6 +331,15 @@ function checkNodes(nodes: readonly NodeConfig[]): void {
   unique(nodes, 'nodes', 'address', (node) => `${node.address}:${node.port}`);
   unique(nodes, 'nodes', 'netns', (node) => node.netns);
   if (!nodes.some((node) => node.vm)) invalid('nodes', 'must have at least one node with "vm": true');
+}
+
+/** Output can only be held where it waits for a backup, and where there can be one. */
+function checkHold({ output, nodes }: ClusterConfig): void {
+  if (output.whenUnprotected !== 'hold') return;
+  if (output.release === 'immediate')
+    invalid('output.whenUnprotected', 'needs output.release compared or synchronised', 'hold');
+  if (nodes.filter((node) => node.vm).length < 2)
+    invalid('output.whenUnprotected', 'needs at least two nodes with "vm": true', 'hold');
 }
 
 /** Guests that boot from disks of their own would not be the same. */

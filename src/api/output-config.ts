@@ -2,7 +2,7 @@
 import { bounds } from '../lib/bounds.js';
 import { releaseModes } from '../lib/release-mode.js';
 import type { ReleaseMode } from '../lib/release-mode.js';
-import { integer, invalid, list, object, oneOf, text, withDefault } from './schema.js';
+import { integer, invalid, list, object, oneOf, optional, text, withDefault } from './schema.js';
 
 /** Bytes that guests may say differently: `bytes` of them behind each `start`. */
 export interface MaskConfig {
@@ -58,6 +58,7 @@ const checkMask = object({
 export const outputFields = object({
   release: withDefault(oneOf(releaseModes), defaultOutput.release),
   ports: withDefault(list(object({ port: tcpPort, release: oneOf(releaseModes) }), { min: 0, max: 64 }), []),
+  whenUnprotected: optional(oneOf(['serve', 'hold'])),
   queueBytes: withDefault(integer({ min: 64, max: 16 * KiB, unit: 'bytes' }), defaultOutput.queueBytes),
   compareEvery: withDefault(integer({ min: 1, max: 1024, unit: 'hashes' }), defaultOutput.compareEvery),
   checkMs: withDefault(integer({ min: 10, max: 3600 * second, unit: 'ms' }), defaultOutput.checkMs),

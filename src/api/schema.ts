@@ -64,6 +64,11 @@ export function withDefault<T>(inner: Check<T>, value: NoInfer<T>): Check<T> {
   return (given, path) => (given === undefined ? value : inner(given, path));
 }
 
+/** A missing key stays missing, also in a file that is written back: older releases refuse keys that they do not know. */
+export function optional<T>(inner: Check<T>): Check<T | undefined> {
+  return (given, path) => (given === undefined ? undefined : inner(given, path));
+}
+
 export function list<T>(
   inner: Check<T>,
   length: { readonly min: number; readonly max: number },
@@ -88,7 +93,7 @@ export function object<const S extends Shape>(shape: S): Check<Checked<S>> {
     const checked = Object.entries(shape).map(
       ([key, check]) => [key, check(value[key], join(path, key))] as const,
     );
-    return Object.fromEntries(checked) as Checked<S>;
+    return Object.fromEntries(checked.filter(([, found]) => found !== undefined)) as Checked<S>;
   };
 }
 

@@ -12,6 +12,7 @@ import {
   nullable,
   object,
   oneOf,
+  optional,
   text,
   withDefault,
 } from './schema.js';
@@ -157,6 +158,7 @@ const checkQemu = object({
   connectionsMax: withDefault(integer({ min: 64, max: 16 * KiB, unit: 'connections' }), 4096),
   panicDevice: withDefault(boolean(), false),
   watchdog: withDefault(boolean(), false),
+  onPoweroff: optional(oneOf(['stop', 'restart'])),
   readyTimeoutMs: withDefault(integer({ min: second, max: 3600 * second, unit: 'ms' }), 120 * second),
   quorumReadyWaitMs: withDefault(integer({ min: 0, max: 3600 * second, unit: 'ms' }), 15 * second),
 });

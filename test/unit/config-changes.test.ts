@@ -55,3 +55,16 @@ t.test('what members compare when they meet changes together', (t) => {
   }
   t.end();
 });
+
+t.test('onPoweroff and whenUnprotected are absent unless set, and take a restart', (t) => {
+  t.notMatch(JSON.stringify(withSection('output', {})), /onPoweroff|whenUnprotected/);
+  t.match(changesOf(config, withSection('vm', { onPoweroff: 'stop' })), [{ reach: 'restart' }]);
+  const output = { release: 'compared', whenUnprotected: 'hold' };
+  t.match(changesOf(withSection('output', { release: 'compared' }), withSection('output', output)), [
+    { reach: 'restart' },
+  ]);
+  t.throws(() => withSection('vm', { onPoweroff: 'halt' }), /vm.onPoweroff: must be/);
+  t.throws(() => withSection('output', { whenUnprotected: 'hold' }), /needs output.release/);
+  t.throws(() => parseConfig({ ...base, output, nodes: base.nodes.slice(0, 1) }), /at least two nodes/);
+  t.end();
+});

@@ -24,6 +24,7 @@ t.test('a qcow2 image, alone and as the disk of a libvirt domain', async (t) => 
   t.match(loadConfig(plain).vm, {
     ...{ firmware: 'bios', memoryMiB: 512, address: '192.0.2.7', prefix: 25, port: 22, moreAddresses: null },
     disks: [{ name: 'disk0', sizeMiB: 6 }],
+    onPoweroff: 'stop',
   });
   const disk = join(plain, 'h1/disks/disk0.raw');
   t.equal(statSync(disk).size, 6 * mebibyte);

@@ -122,6 +122,7 @@ function describeVm(options: Options, { images, domain }: Guest): object {
     kind: 'qemu',
     firmware: options.value('firmware') ?? (domain?.uefi === true ? 'uefi' : 'bios'),
     ready: options.value('ready'),
+    onPoweroff: 'stop',
     ...describeMachine(options),
     memoryMiB: memory === null ? (domain?.memoryMiB ?? 1024) : parseMemory(memory),
     cpus: Number(options.value('cpus') ?? domain?.cpus ?? 1),
