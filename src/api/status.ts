@@ -1,5 +1,6 @@
 /** What a replica tells about itself: the answer to `status` on the admin socket. */
 import type { DesiredState, HaltCause, Verdict } from '../guest/verdict.js';
+import { bounds } from '../lib/bounds.js';
 import type { DiskContent } from '../lib/disks.js';
 import type { Formats } from '../lib/formats.js';
 import type { ReleaseMode } from '../lib/release-mode.js';
@@ -402,8 +403,17 @@ export interface ReplicaStatus {
 }
 
 /** Clients hear this replica, as far as it knows. */
-export function isServing({ role, gate }: Pick<ReplicaStatus, 'role' | 'gate'>): boolean {
-  return role === 'primary' && gate === 'open';
+export function isServing({
+  role,
+  gate,
+  protection,
+}: Pick<ReplicaStatus, 'role' | 'gate' | 'protection'>): boolean {
+  return protection?.serving ?? (role === 'primary' && gate === 'open');
+}
+
+/** Its connections may take longer to end. */
+export function isHeard({ connected, silentMs }: Partial<PeerStatus>): boolean {
+  return connected === true && (silentMs ?? 0) < bounds.replicaSilentMs;
 }
 
 /** A row of `falcon status`: a replica's answer, or why there is none. */

@@ -1,4 +1,5 @@
 /** `falcon verify --disks`: finds damaged places of the hosts' copies, and mends them where it is known which copy is right. */
+import { verdictOf } from '../api/protection.js';
 import type { AdminMethod } from '../api/protocol.js';
 import type { DiskCheckResult } from '../api/status.js';
 import { statusOf } from '../hosts/open-cluster.js';
@@ -117,7 +118,7 @@ async function newPrimary(place: OpenCluster, before: string): Promise<string> {
   let found: string | null = null;
   const serves = async (): Promise<boolean> => {
     const primary = primaryOf(await fetchAll(place));
-    found = primary !== null && primary.node !== before && primary.gate === 'open' ? primary.node : null;
+    found = primary !== null && primary.node !== before && verdictOf(primary).serving ? primary.node : null;
     return found !== null;
   };
   await waitUntil(serves, { timeoutMs: bounds.adminTransferMs, everyMs: bounds.pollMs });

@@ -36,6 +36,7 @@ function protection({ members, moving, lacks }: FleetVm): string {
   if (moving !== null) return `${moving.node} goes from ${moving.from} to ${moving.host}`;
   const away = members.filter(({ state }) => state === 'away').map(({ host }) => host);
   if (away.length > 0) return `nothing is heard of its replica on ${away.join(' and ')}`;
+  if (members.some(({ state }) => state === 'stopped')) return 'stopped';
   return members.some(({ state }) => state === 'filling') ? 'copies are being made' : 'full';
 }
 

@@ -1,13 +1,29 @@
-/** A replica that is to end, while the others go on with the VM. */
+/** The planned stop of one replica, while the others keep the VM running. */
 import { refuseElsewhere } from '../api/claim.js';
 import type { NodeConfig } from '../api/config.js';
+import { memberIn, verdictOf } from '../api/protection.js';
 import type { ReplicaStatus } from '../api/status.js';
+import type { Verdict } from '../guest/verdict.js';
 import { hasMachines } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
-import { FalconError } from '../lib/errors.js';
+import { asFalconError, FalconError } from '../lib/errors.js';
+import type { Interrupt } from '../lib/interrupt.js';
+import { monotonicMs, sleep } from '../lib/time.js';
 import type { Output } from './command.js';
 import { answered, fetchAll, primaryOf } from './replicas.js';
+import { whileReserved } from './reservation.js';
+import { faultsText } from './survival.js';
+
+/** Why a replica cannot stop yet, and how long that may take to pass. */
+const obstacles = {
+  quorum: { waitMs: bounds.adminSlowMs, text: 'the other members would be no majority' },
+  state: { waitMs: bounds.adminTransferMs, text: 'no other member is in sync' },
+  protection: { waitMs: bounds.adminSyncMs, text: 'no other backup is in sync yet' },
+  handover: { waitMs: bounds.adminTransferMs, text: 'no other member has become primary' },
+} as const;
+
+type Obstacle = keyof typeof obstacles;
 
 /** Returns whether it ran. Errors: STOP_REFUSED if the VM needs it, those of a leadership transfer; the replica runs on then. */
 export async function stopReplica(place: OpenCluster, node: NodeConfig, output: Output): Promise<boolean> {
@@ -15,43 +31,88 @@ export async function stopReplica(place: OpenCluster, node: NodeConfig, output: 
   if (!hasMachines(place)) refuseElsewhere(place);
   const rows = answered(await fetchAll(place));
   const status = rows.find((row) => row.node === node.name);
-  if (!servesWithout(place, node.name, rows)) {
-    if (status === undefined) await refuseUnknown(place, node.name);
-    else if (status.primary !== null) await letGo(place, status, output);
-  }
+  const primary = primaryOf(rows);
+  if (status === undefined) await refuseUnknown(place, node.name, primary);
+  else if (primary !== null || status.primary !== null) await letGo(place, status, output);
   const ran = await place.host(node.name).stop();
   output.out(ran ? `stopped ${node.name}` : `${node.name} was not running`);
   return ran;
 }
 
-/** The others go on without it: they are a majority, and one of them leads. */
+/**
+ * Moves leadership and protection to other members. The caller stops the replica at once, while its reservation lasts.
+ * Errors: STOP_REFUSED, INTERRUPTED, those of a leadership transfer.
+ */
 export async function letGo(
   place: OpenCluster,
-  { node, role, peers }: ReplicaStatus,
+  replica: ReplicaStatus,
   output: Output,
+  interrupt?: Interrupt,
 ): Promise<void> {
-  const others = peers.filter(({ state }) => state === 'up').length;
-  const members = peers.length + 1;
-  if (2 * others <= members)
-    throw new FalconError(
-      'STOP_REFUSED',
-      `without ${node} only ${others} of ${members} replicas would be left, no majority; falcon down stops all`,
-    );
-  if (role !== 'primary') return;
-  await place.host(node).ask('transfer-leader', { to: null }, { timeoutMs: bounds.adminTransferMs });
-  output.out(`${node} has handed over`);
+  if (replica.role === 'primary' && !(await handOver(place, replica, output))) return;
+  await whileReserved(place, replica, () => untilUnneeded(place, replica.node, output, interrupt));
 }
 
-/** Another member leads, and has a majority without it. What the replica itself hears does not matter then. */
-function servesWithout({ config }: OpenCluster, node: string, rows: readonly ReplicaStatus[]): boolean {
-  const primary = primaryOf(rows);
-  if (primary?.gate !== 'open' || primary.node === node) return false;
-  const up = primary.peers.filter(({ name, state }) => name !== node && state === 'up').length;
-  return 2 * (up + 1) > config.nodes.length;
+/** Returns false if the VM is stopped and has no use for a handover. */
+async function handOver(place: OpenCluster, primary: ReplicaStatus, output: Output): Promise<boolean> {
+  const { node } = primary;
+  const verdict = verdictOf(primary);
+  if (memberIn(verdict, node).neededFor === 'quorum') throw refusal(node, 'quorum', verdict);
+  try {
+    await place.host(node).ask('transfer-leader', { to: null }, { timeoutMs: bounds.adminTransferMs });
+  } catch (error) {
+    if (verdict.outage === 'stopped' && asFalconError(error).code === 'TRANSFER_REFUSED') return false;
+    throw error;
+  }
+  output.out(`${node} has handed over`);
+  return true;
+}
+
+async function untilUnneeded(
+  place: OpenCluster,
+  node: string,
+  output: Output,
+  interrupt?: Interrupt,
+): Promise<void> {
+  const began = monotonicMs();
+  let nextReport = began + bounds.progressMs;
+  for (;;) {
+    interrupt?.check();
+    const rows = answered(await fetchAll(place));
+    // Hosts need not reach each other by ssh, so the replica itself may be the only one to ask.
+    const judge = primaryOf(rows) ?? rows.find((row) => row.node === node);
+    if (judge === undefined) throw new FalconError('STOP_REFUSED', `neither ${node} nor a primary answers`);
+    const verdict = verdictOf(judge);
+    const electing = judge.role !== 'primary' && rows.some((row) => row.node === judge.primary);
+    const unsettled = electing || judge.primary === null || judge.primary === node;
+    const obstacle = memberIn(verdict, node).neededFor ?? (unsettled ? 'handover' : null);
+    if (obstacle === null) return;
+    const now = monotonicMs();
+    if (now - began >= obstacles[obstacle].waitMs) throw refusal(node, obstacle, verdict);
+    if (now >= nextReport) {
+      output.say(`waiting to stop ${node}: ${obstacles[obstacle].text}`);
+      nextReport = now + bounds.progressMs;
+    }
+    await sleep(bounds.pollMs);
+  }
+}
+
+function refusal(node: string, obstacle: Obstacle, { members }: Verdict<string>): FalconError {
+  const faults = faultsText(members.filter((member) => member.node !== node));
+  const why = faults === '' ? '' : ` (${faults})`;
+  return new FalconError(
+    'STOP_REFUSED',
+    `${node} keeps running: ${obstacles[obstacle].text}${why}; falcon down stops all`,
+  );
 }
 
 /** One that does not answer may still be the one that serves. Errors: STOP_REFUSED, HOST_UNREACHABLE. */
-async function refuseUnknown(place: OpenCluster, node: string): Promise<void> {
+async function refuseUnknown(place: OpenCluster, node: string, primary: ReplicaStatus | null): Promise<void> {
+  if (primary !== null) {
+    const verdict = verdictOf(primary);
+    const settled = verdict.outage !== 'waiting' && verdict.outage !== 'failover';
+    if (settled && memberIn(verdict, node).neededFor === null) return;
+  }
   const { running } = await place.host(node).fate();
   if (!running || place.config.nodes.length === 1) return;
   throw new FalconError(

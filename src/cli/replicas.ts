@@ -1,9 +1,8 @@
 /** Asking all replicas of a cluster at once. */
 import { refuseElsewhere } from '../api/claim.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
-import { isServing } from '../api/status.js';
+import { isHeard, isServing } from '../api/status.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
-import { isHeard } from '../hosts/neighbour.js';
 import { hasMachines, statusOf } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
@@ -24,7 +23,7 @@ export async function fetchAll(cluster: OpenCluster, except: string | null = nul
       const row = await fetchOne(cluster, name, limits.get(name)!.signal);
       rows.set(name, row);
       // One that waits for a copy of the VM may not be the one to say that the copy is gone.
-      if ('error' in row || !isServing(row)) return;
+      if ('error' in row || !(isServing(row) || row.protection?.outage === 'stopped')) return;
       for (const peer of row.peers) {
         if (isHeard(peer) || rows.has(peer.name)) continue;
         const missed = new FalconError(

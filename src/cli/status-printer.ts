@@ -1,8 +1,10 @@
 /** The table of `falcon status`. */
 import type { ClusterConfig } from '../api/config.js';
+import { memberIn } from '../api/protection.js';
 import type {
   DiskProgressStatus,
   AwaitedMember,
+  BootWaitStatus,
   OutputStatus,
   PeerStatus,
   RdmaStatus,
@@ -125,13 +127,15 @@ function leaseCell(status: ReplicaStatus): string {
 }
 
 /** Why no guest runs, and what an operator can do. */
-export function bootWaitLines({ node, bootWait: wait }: ReplicaStatus): string[] {
-  if (wait === null) return [];
+export function bootWaitLines({ node, bootWait: wait, protection }: ReplicaStatus): string[] {
+  if (wait === null || protection?.outage === 'stopped') return [];
   if (wait.members.length === 0) {
     const again = wait.boots === 0 ? '' : `; ${wait.boots} boots in a row have ended soon`;
     return ['', `${node} leads, and no guest runs: one is booted at ${wait.bootAt ?? 'once'}${again}`];
   }
   const names = wait.members.map(({ name }) => name).join(' and ');
+  const follows = (name: string): boolean => protection != null && memberIn(protection, name).votes;
+  if (wait.members.every(({ name }) => follows(name))) return ['', ...lostStateLines(node, wait)];
   return [
     '',
     wait.guest === 'behind'
@@ -141,6 +145,19 @@ export function bootWaitLines({ node, bootWait: wait }: ReplicaStatus): string[]
     wait.guest === 'behind'
       ? `  The VM goes on when ${names} can be reached. If that copy is lost, falcon boot lets the newest of them speak.`
       : `  The VM goes on when ${names} can be reached. If that copy is lost, falcon boot boots the VM anew.`,
+  ];
+}
+
+/** The awaited members are back without the newest state, so waiting longer does not help. */
+function lostStateLines(node: string, { since, guest, members }: BootWaitStatus): string[] {
+  const lost = (member: AwaitedMember): string =>
+    member.disks === null ? `${member.name}: connected, but its in-sync guest is gone` : awaitedLine(member);
+  return [
+    `${node} leads, and the VM waits since ${since}: no member can prove that it has the newest state`,
+    ...members.map((member) => `  ${lost(member)}`),
+    guest === 'behind'
+      ? '  falcon boot resumes from an out-of-sync guest, which may lack acknowledged writes.'
+      : '  Put the right disks back, or choose disks with falcon boot --from NODE. They may lack acknowledged writes.',
   ];
 }
 
@@ -169,6 +186,8 @@ function silentLanLines(status: ReplicaStatus): string[] {
 }
 
 export function awaitedLine({ name, connected, trouble, wholeAt, disks }: AwaitedMember): string {
+  if ((disks as string) === 'outdated')
+    return `${name}: its disks are outdated: consistent, but not the disks or the generation that the cluster recorded (restored or swapped?)`;
   if (disks !== null && disks !== 'whole')
     return `${name}: it is there, and its disks are ${disks === 'empty' ? 'empty' : 'a mixture: a copy was under way'}`;
   const why =
@@ -179,7 +198,7 @@ export function awaitedLine({ name, connected, trouble, wholeAt, disks }: Awaite
     wholeAt === null
       ? 'the primary has not heard of its guest since it was started'
       : `its guest was whole at ${wholeAt} (${formatDuration(Date.now() - Date.parse(wholeAt))} ago)`;
-  return `${name}: ${connected ? 'connected, and does not have the log yet' : why}; ${whole}`;
+  return `${name}: ${connected ? 'connected, without a guest that is known to be in sync' : why}; ${whole}`;
 }
 
 /** What crossed the fabric, and what is wrong with it. */

@@ -1,65 +1,90 @@
-/** What an operator wants to know first: how much may still fail. */
+/** What an operator wants to know first: whether the VM is protected, and why not. */
 import type { ClusterConfig } from '../api/config.js';
+import { verdictOf } from '../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
-import { isHeard } from '../hosts/neighbour.js';
+import type { MemberStanding, MemberVerdict, Verdict } from '../guest/verdict.js';
 import { answered, primaryOf } from './replicas.js';
 
-/** Whether clients are answered, as far as anybody says who answers here. */
+const standingTexts: Readonly<Record<MemberStanding, string | null>> = {
+  'in-sync': null,
+  witness: null,
+  'out-of-sync': 'out of sync',
+  syncing: 'syncing',
+  faulty: 'faulty',
+  'no-guest': 'without a guest',
+  unreachable: 'unreachable',
+};
+
+/** Whether clients get responses, as far as the replicas that answer here know. */
 export function serves(rows: readonly StatusRow[]): boolean {
-  return primaryOf(rows)?.gate === 'open';
-}
-
-/** One line. */
-export function survivalLines(config: ClusterConfig, rows: readonly StatusRow[]): string[] {
   const primary = primaryOf(rows);
-  const { nodes, vm } = config;
+  return primary !== null && verdictOf(primary).serving;
+}
+
+/** One line; none if no replica answers. */
+export function survivalLines({ vm }: ClusterConfig, rows: readonly StatusRow[]): string[] {
   const what = vm.kind === 'none' ? 'the service' : 'the VM';
-  if (primary === null || !serves(rows)) {
-    const teller = primary ?? answered(rows)[0];
-    return teller === undefined ? [] : [`${what} ${silence(config, teller)}`];
+  const primary = primaryOf(rows);
+  if (primary !== null) return [verdictLine(what, primary)];
+  const [backup] = answered(rows);
+  return backup === undefined ? [] : [noPrimaryLine(backup)];
+}
+
+/** Like `h2 and h3 are out of sync, h4 is unreachable`; empty if all are healthy. */
+export function faultsText(members: readonly MemberVerdict<string>[]): string {
+  const groups = new Map<string, string[]>();
+  for (const { node, standing, votes } of members) {
+    const text = standingTexts[standing] ?? (votes ? null : 'not following the log');
+    if (text !== null) groups.set(text, [...(groups.get(text) ?? []), node]);
   }
-  if (nodes.length === 1) return [`${what} has one host, and ends with it`];
-  const away = primary.peers.filter((peer) => !isHeard(peer)).map(({ name }) => name);
-  const hosts = nodes.filter((node) => node.vm && node.name !== primary.node).map(({ name }) => name);
-  const copies = hosts.filter((name) => isCopy(primary, name));
-  const majority = Math.floor(nodes.length / 2) + 1;
-  const more = Math.min(nodes.length - away.length - majority, copies.length);
-  const lacking = hosts.filter((name) => !copies.includes(name) && !away.includes(name));
-  const reasons = [
-    ...(away.length > 0 ? [`${away.join(' and ')} cannot be reached`] : []),
-    ...(lacking.length > 0 ? [`${lacking.join(' and ')} has no copy of all that clients know`] : []),
-  ];
-  const why = reasons.length > 0 ? `: ${reasons.join(', ')}` : '';
-  return [`${what} survives the loss of ${more <= 0 ? 'no more host' : hostsText(more)}${why}`];
+  return [...groups]
+    .map(([text, nodes]) => `${nodes.join(' and ')} ${nodes.length === 1 ? 'is' : 'are'} ${text}`)
+    .join(', ');
 }
 
-/** Why clients get no answer, by what one replica knows. */
-function silence(
-  { nodes }: ClusterConfig,
-  { node, role, primary, peers, guest, bootWait }: ReplicaStatus,
-): string {
-  const away = peers.filter((peer) => !isHeard(peer)).map(({ name }) => name);
-  const majority = Math.floor(nodes.length / 2) + 1;
-  if (nodes.length - away.length < majority)
-    return `answers no clients, as far as ${node} knows: it cannot reach ${away.join(' and ')}, and ${majority} of ${nodes.length} hosts are needed`;
-  if (bootWait?.guest === 'behind')
-    return `answers no clients: ${node} leads, and the guests that are left may lack what clients know`;
-  if (bootWait != null) return `answers no clients: ${node} leads, and no guest runs`;
-  if (role === 'primary')
-    return guest.state === 'ready' || guest.state === 'none'
-      ? `answers no clients yet: ${node} leads, and lets no output go`
-      : `answers no clients: ${node} leads, and its guest is ${guest.state}`;
-  if (primary !== null && primary !== node && !away.includes(primary))
-    return `may answer clients: ${node} says that ${primary} leads, which does not answer here`;
-  return 'answers no clients: no host leads';
+function verdictLine(what: string, primary: ReplicaStatus): string {
+  const verdict = verdictOf(primary);
+  const why = because(verdict.members);
+  switch (verdict.outage) {
+    case null:
+      return protectionLine(what, verdict);
+    case 'stopped': {
+      const cause = primary.power?.desired === 'down' ? 'was shut down by falcon down' : 'powered itself off';
+      return `stopped: ${what} ${cause}; falcon up starts it`;
+    }
+    case 'held':
+      return `UNPROTECTED: output is held until a backup is in sync (output.whenUnprotected)${why}`;
+    case 'booting':
+      return `NOT SERVING: ${what} is starting${why}`;
+    case 'failover':
+      return `NOT SERVING: a failover is in progress${why}`;
+    case 'waiting': {
+      const names = primary.bootWait?.members.map(({ name }) => name) ?? [];
+      if (names.length === 0) return `NOT SERVING: ${what} waits for a member with the newest state${why}`;
+      return `NOT SERVING: ${what} waits for the newest state, last known on ${names.join(' and ')}`;
+    }
+  }
 }
 
-function hostsText(count: number): string {
-  return count === 1 ? '1 more host' : `${count} more hosts`;
+function protectionLine(what: string, { tolerated, designed, members }: Verdict<string>): string {
+  if (designed === 0) return `UNPROTECTED: ${what} runs on one host only`;
+  if (tolerated === 0) return `UNPROTECTED: ${faultsText(members) || 'no backup can take over'}`;
+  const tolerates = `${what} tolerates ${tolerated} host ${tolerated === 1 ? 'failure' : 'failures'}`;
+  if (tolerated < designed)
+    return `protected, degraded: ${tolerates} instead of ${designed}${because(members)}`;
+  // A spare backup of a non-deterministic service is normally out of sync.
+  return `protected: ${tolerates}${because(members.filter(({ standing }) => standing !== 'out-of-sync'))}`;
 }
 
-/** It could take over at once. */
-function isCopy({ peers, release }: ReplicaStatus, name: string): boolean {
-  const peer = peers.find((one) => one.name === name);
-  return peer?.connected === true && peer.guest && (release.inSync?.includes(name) ?? true);
+function noPrimaryLine(status: ReplicaStatus): string {
+  const { node, primary } = status;
+  const away = verdictOf(status).members.filter(({ standing }) => standing === 'unreachable');
+  if (primary !== null && primary !== node && !away.some((member) => member.node === primary))
+    return `protection unknown: ${node} follows the primary ${primary}, which does not answer here`;
+  return `NOT SERVING: ${node} knows no primary, and electing one takes a majority${because(away)}`;
+}
+
+function because(members: readonly MemberVerdict<string>[]): string {
+  const faults = faultsText(members);
+  return faults === '' ? '' : `; ${faults}`;
 }

@@ -1,7 +1,7 @@
 /** Which builds of Falcon get on with each other. */
+import { isHeard } from '../api/status.js';
 import type { ReplicaStatus } from '../api/status.js';
 import type { Build } from '../hosts/host.js';
-import { isHeard } from '../hosts/neighbour.js';
 import { FalconError } from '../lib/errors.js';
 import { common, includes, rangeText } from '../lib/formats.js';
 

@@ -58,8 +58,11 @@ export interface VmPlace {
   readonly host: string;
 }
 
-/** serves: clients hear it. whole: it could take over. filling: it runs, and has no whole guest yet. away: the others do not hear it. */
-export const memberStates = ['serves', 'whole', 'filling', 'away'] as const;
+/**
+ * serves: clients hear it. whole: it could take over, or is a spare of a fully protected VM. filling: it runs, and has no whole guest yet. away: the
+ * others do not hear it. stopped: it runs, and the VM is deliberately powered off.
+ */
+export const memberStates = ['serves', 'whole', 'filling', 'away', 'stopped'] as const;
 export type MemberState = (typeof memberStates)[number];
 
 /**

@@ -43,7 +43,8 @@ export class VmPolicy {
       if (now.host === member.host && now.state === member.state) return member;
       const place = now.host === member.host ? member.host : `${now.host}, not ${member.host}`;
       this.note(vm, `replica ${member.node} on ${place}: ${member.state} -> ${now.state}`);
-      if (now.state === 'serves') vm.boot = this.state.host(now.host)?.boot ?? null;
+      if (now.state === 'serves' || now.state === 'stopped')
+        vm.boot = this.state.host(now.host)?.boot ?? null;
       return { ...now, since: this.state.time };
     });
     if (vm.action !== null || !vm.members.every(isCopy)) return;
@@ -85,11 +86,19 @@ export class VmPolicy {
     const [only] = vm.members;
     if (only !== undefined && vm.members.length === 1) return this.tickAlone(vm, only);
     const lost = vm.members.filter((member) => this.isLost(member));
+    if (vm.members.some(({ state }) => state === 'stopped')) return this.tickStopped(vm, lost);
     if (lost.length > 0) return this.replace(vm, lost);
     const leaving = vm.members.filter((member) => this.isMaintained(member));
     const free = leaving.find((one) => othersAreWhole(vm, one));
     if (free === undefined) return this.lacks(vm, this.unfilled(vm, leaving));
     this.give(vm, free, 'move', this.placeFor(vm, free));
+  }
+
+  /** A new member gets its disks from a running guest, so moving the replicas of a stopped VM would discard its data. */
+  private tickStopped(vm: VmRecord, lost: readonly MemberRecord[]): void {
+    const due = lost[0] ?? vm.members.find((member) => this.isMaintained(member));
+    if (due === undefined) return this.lacks(vm, null);
+    this.lacks(vm, `it is stopped; replica ${due.node} on ${due.host} is replaced after falcon up`);
   }
 
   /** One of those that are lost. One that has a place does not wait for one that has none. */
@@ -242,7 +251,7 @@ function othersAreWhole({ members }: VmRecord, leaving: MemberRecord): boolean {
   return members.every((one) => one === leaving || isCopy(one));
 }
 
-/** It could take over, or serves. */
+/** It could take over, or serves, or has nothing to do because the VM is stopped. */
 export function isCopy({ state }: MemberRecord): boolean {
-  return state === 'serves' || state === 'whole';
+  return state === 'serves' || state === 'whole' || state === 'stopped';
 }

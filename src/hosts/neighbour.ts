@@ -5,7 +5,7 @@ import { connect } from 'node:net';
 import { givesSigns } from '../adapters/alive.js';
 import { fetchStatus } from '../api/client.js';
 import { nodePaths } from '../api/cluster.js';
-import type { PeerStatus } from '../api/status.js';
+import { isHeard } from '../api/status.js';
 import type { Activity } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
 import { errnoOf } from '../lib/errors.js';
@@ -43,11 +43,6 @@ async function replicasOn(address: string): Promise<boolean[]> {
     }),
   );
   return found.flat();
-}
-
-/** Its connections may take longer to end. */
-export function isHeard({ connected, silentMs }: Partial<PeerStatus>): boolean {
-  return connected === true && (silentMs ?? 0) < bounds.replicaSilentMs;
 }
 
 /** A refusal is an answer, too. */

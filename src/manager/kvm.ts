@@ -6,16 +6,15 @@ import { join } from 'node:path';
 
 import { parseConfig } from '../api/config.js';
 import { isRecord } from '../api/schema.js';
-import { isServing } from '../api/status.js';
 import type { ReplicaStatus } from '../api/status.js';
-import type { Activity, HostRecord, MemberState, VmAction, VmPlace, VmRecord } from '../fleet/types.js';
-import { isHeard } from '../hosts/neighbour.js';
+import type { Activity, HostRecord, VmAction, VmPlace, VmRecord } from '../fleet/types.js';
 import { relocate } from '../hosts/relocation.js';
 import { commandThere, SshSession } from '../hosts/ssh.js';
 import { ordered } from '../hosts/token.js';
 import { hostedClusters } from '../hosts/unit.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError } from '../lib/errors.js';
+import { speaksForAll, stateOf } from './member-state.js';
 import { NotStartedError, UncertainError } from './providers.js';
 import type { HostProvider, Hosts, SeenMember, VmProvider } from './providers.js';
 
@@ -70,10 +69,10 @@ export class KvmHosts implements HostProvider, VmProvider {
     const known = vm.members.find(({ state }) => state === 'serves');
     const served = known === undefined ? null : await ask(known);
     const statuses =
-      served !== null && isServing(served)
+      served !== null && speaksForAll(served)
         ? vm.members.map((member) => (member === known ? served : null))
         : await Promise.all(vm.members.map(ask));
-    const leaders = statuses.filter((one) => one !== null).filter(isServing);
+    const leaders = statuses.filter((one) => one !== null).filter(speaksForAll);
     const primary = leaders.sort((a, b) => b.view - a.view)[0] ?? null;
     return vm.members.map(({ node, host }, i) => {
       // A move that was given up may have been done after all.
@@ -169,14 +168,4 @@ export class KvmHosts implements HostProvider, VmProvider {
     this.silences.delete(reach);
     session.close();
   }
-}
-
-function stateOf(node: string, own: ReplicaStatus | null, primary: ReplicaStatus | null): MemberState {
-  if (primary?.node === node) return 'serves';
-  const peer = primary?.peers.find(({ name }) => name === node);
-  // Without a primary a replica can speak for itself alone.
-  if (primary === null ? own === null : !isHeard(peer ?? {})) return 'away';
-  if (peer?.witness === true || own?.role === 'witness') return 'whole';
-  const isCopy = primary === null ? own?.guest.state === 'ready' : peer?.guest === true;
-  return isCopy ? 'whole' : 'filling';
 }

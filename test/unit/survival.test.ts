@@ -1,71 +1,64 @@
-/** How much may still fail, as an operator reads it. */
+/** The protection verdict as an operator and the fleet read it. */
 import t from 'tap';
 
-import { parseConfig } from '../../src/api/config.js';
-import type { StatusRow } from '../../src/api/status.js';
+import { verdictOf } from '../../src/api/protection.js';
+import type { AwaitedMember } from '../../src/api/status.js';
+import { bootWaitLines } from '../../src/cli/status-printer.js';
 import { survivalLines } from '../../src/cli/survival.js';
+import { speaksForAll, stateOf } from '../../src/manager/member-state.js';
+import { rowsOf, threeHosts } from '../support/verdicts.js';
+import type { Situation } from '../support/verdicts.js';
 
-interface Case {
-  readonly away?: readonly string[];
-  readonly without?: readonly string[];
-  readonly inSync?: readonly string[] | null;
-  readonly gate?: string;
-  readonly role?: string;
-  readonly leader?: string | null;
-  readonly guest?: string;
-}
+const spare: Situation = { standings: { h3: 'out-of-sync' } };
+const alone: Situation = { tolerated: 0, standings: { h2: 'out-of-sync', h3: 'out-of-sync' } };
+const away: Situation = {
+  tolerated: 0,
+  standings: { h3: 'unreachable' },
+  needed: { h1: 'quorum', h2: 'quorum' },
+};
+const stopped: Situation = { outage: 'stopped', power: { desired: 'stopped', lastHalt: 'poweroff' } };
 
-function said(count: number, witnesses: readonly string[], changes: Case): string | undefined {
-  const {
-    away = [],
-    without = witnesses,
-    inSync = null,
-    gate = 'open',
-    role = 'primary',
-    leader = 'h1',
-    guest = 'ready',
-  } = changes;
-  const names = Array.from({ length: count }, (_, i) => `h${i + 1}`);
-  const config = parseConfig({
-    version: 1,
-    cluster: 'demo-0a1b2c3d',
-    nodes: names.map((name, i) => ({ name, address: `10.0.0.${i + 1}`, vm: !witnesses.includes(name) })),
-  });
-  const peers = names.slice(1).map((name) => ({
-    ...{ name, connected: !away.includes(name) },
-    guest: !without.includes(name),
-  }));
-  const row = {
-    ...{ node: 'h1', role, primary: leader, view: 1, gate, peers },
-    ...{ guest: { state: guest }, release: { inSync } },
-  };
-  return survivalLines(config, [row as unknown as StatusRow])[0];
-}
-
-t.test('hosts that may be lost', (t) => {
-  t.equal(said(3, [], {}), 'the service survives the loss of 1 more host');
-  t.equal(said(5, [], {}), 'the service survives the loss of 2 more hosts');
-  t.equal(said(1, [], {}), 'the service has one host, and ends with it');
-  const none = 'the service survives the loss of no more host';
-  t.equal(said(3, [], { away: ['h3'] }), `${none}: h3 cannot be reached`);
-  t.equal(said(3, ['h3'], {}), 'the service survives the loss of 1 more host');
-  t.equal(said(3, ['h3'], { without: ['h2'] }), `${none}: h2 has no copy of all that clients know`);
-  t.equal(
-    said(3, [], { inSync: ['h1', 'h2'] }),
-    'the service survives the loss of 1 more host: h3 has no copy of all that clients know',
-  );
+t.test('the line of status', (t) => {
+  const line = (situation: Situation): string => survivalLines(threeHosts, rowsOf(situation)).join();
+  t.equal(line(spare), 'protected: the VM tolerates 1 host failure');
+  t.equal(line({ standings: { h3: 'faulty' } }), 'protected: the VM tolerates 1 host failure; h3 is faulty');
+  t.match(line({ ...spare, designed: 2 }), /^protected, degraded: .* instead of 2; h3 is out of sync$/);
+  t.equal(line(alone), 'UNPROTECTED: h2 and h3 are out of sync');
+  t.equal(line(away), 'UNPROTECTED: h3 is unreachable');
+  t.equal(line({ tolerated: 0, designed: 0 }), 'UNPROTECTED: the VM runs on one host only');
+  t.match(line({ ...alone, outage: 'held' }), /^UNPROTECTED: output is held/);
+  t.equal(line(stopped), 'stopped: the VM powered itself off; falcon up starts it');
+  t.match(line({ ...away, primary: null }), /^NOT SERVING: h1 knows no primary.*h3 is unreachable$/);
+  t.match(survivalLines(threeHosts, rowsOf({}).slice(1)), [/^protection unknown: h2 follows the primary h1/]);
   t.end();
 });
 
-t.test('nobody serves', (t) => {
-  const closed = { gate: 'closed' };
-  const needed = 'it cannot reach h2 and h3, and 2 of 3 hosts are needed';
-  const said3 = (changes: Case): string | undefined => said(3, [], { ...closed, ...changes });
-  t.equal(said3({ away: ['h2', 'h3'] }), `the service answers no clients, as far as h1 knows: ${needed}`);
-  t.equal(said3({}), 'the service answers no clients yet: h1 leads, and lets no output go');
-  t.equal(said3({ guest: 'frozen' }), 'the service answers no clients: h1 leads, and its guest is frozen');
-  const elsewhere = 'the service may answer clients: h1 says that h2 leads, which does not answer here';
-  t.equal(said3({ role: 'backup', leader: 'h2' }), elsewhere);
-  t.equal(said3({ role: 'candidate', leader: null }), 'the service answers no clients: no host leads');
+t.test('an older primary yields the same verdict', (t) => {
+  for (const situation of [{}, spare, alone, away, { standings: { h3: 'witness' } } as const])
+    t.strictSame(verdictOf(rowsOf({ ...situation, legacy: ['h1'] })[0]!), rowsOf(situation)[0]?.protection);
+  t.end();
+});
+
+t.test('a wait for a connected member names the way out', (t) => {
+  const text = (guest: 'none' | 'behind', disks: string | null): string => {
+    const member = { name: 'h2', connected: true, trouble: null, wholeAt: null, disks } as AwaitedMember;
+    const bootWait = { guest, since: 'noon', members: [member], bootAt: null, boots: 0 };
+    return bootWaitLines({ ...rowsOf({ outage: 'waiting' })[0]!, bootWait }).join(' ');
+  };
+  t.match(text('none', 'outdated'), /h2: its disks are outdated.*falcon boot --from NODE/);
+  t.match(text('behind', null), /h2: connected, but its in-sync guest is gone.*falcon boot resumes/);
+  t.end();
+});
+
+t.test('member states of the fleet', (t) => {
+  const states = (situation: Situation): string => {
+    const rows = rowsOf(situation);
+    return rows.map((row) => stateOf(row.node, row, rows.find(speaksForAll) ?? null)).join(' ');
+  };
+  t.equal(states(spare), 'serves whole whole');
+  t.equal(states(alone), 'serves filling filling');
+  t.equal(states({ ...away, outage: 'held' }), 'serves whole away');
+  t.equal(states({ ...away, ...stopped }), 'stopped stopped away');
+  t.equal(states({ ...stopped, primary: null }), 'stopped stopped stopped');
   t.end();
 });

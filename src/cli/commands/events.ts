@@ -15,7 +15,10 @@ export const events: Command = {
   about:
     'Each line says who noticed what, and what was decided after how many ms, and why. note: nothing. leave: another member\n' +
     'leads. freeze: the guest stands for good, and is kept to be examined. heal: the guest is made a copy of another. boot: all\n' +
-    'guests boot anew.',
+    'guests boot anew.\n\n' +
+    'Events of the VM as a whole are noticed by `cluster`, and also reach guard.notify. failover: another member serves. boot: the\n' +
+    'VM boots. halt: it was reset or powered off. unprotected: it tolerates no host failure. degraded: it tolerates fewer than\n' +
+    'designed. protected: it has full protection.',
   options: {
     node: {
       type: 'string',

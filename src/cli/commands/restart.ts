@@ -1,4 +1,6 @@
 import { nodeNamed } from '../../api/cluster.js';
+import { verdictOf } from '../../api/protection.js';
+import type { MemberStanding } from '../../guest/verdict.js';
 import type { Build } from '../../hosts/host.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
@@ -9,8 +11,11 @@ import type { Command, Output } from '../command.js';
 import { letGo } from '../leaving.js';
 import { openWhereItIs } from '../moved.js';
 import { answered, fetchAll, primaryOf, refuseSilence } from '../replicas.js';
+import { faultsText } from '../survival.js';
 import { refuseStranger } from '../versions.js';
 import { waitForReplica } from '../waiting.js';
+
+const unready: readonly MemberStanding[] = ['syncing', 'no-guest', 'faulty'];
 
 export const restart: Command = {
   name: 'restart',
@@ -67,27 +72,17 @@ export async function restartReplicas(
   }
 }
 
-/**
- * With fewer copies the VM would rest on one host while this replica is away. A member that the primary hears and this command does
- * not counts as one without a copy. Errors: STOP_REFUSED.
- */
+/** Members that are still syncing finish first, so that they can protect the VM while this one is away. Errors: STOP_REFUSED. */
 async function untilOthersAreWhole(cluster: OpenCluster, node: string, interrupt: Interrupt): Promise<void> {
-  const guests = cluster.config.nodes.filter(({ name, vm }) => vm && name !== node).map(({ name }) => name);
   for (const end = monotonicMs() + bounds.adminSyncMs; ; await interrupt.pause(bounds.statusWatchMs)) {
     interrupt.check();
-    const rows = answered(await fetchAll(cluster));
-    const peers = primaryOf(rows)?.peers ?? [];
-    const lacking = guests.filter((name) => {
-      const row = rows.find((one) => one.node === name);
-      if (row !== undefined) return row.guest.state !== 'ready';
-      return peers.some((peer) => peer.name === name && peer.connected);
-    });
-    if (lacking.length === 0) return;
+    const primary = primaryOf(await fetchAll(cluster));
+    if (primary === null) return;
+    const { outage, members } = verdictOf(primary);
+    const lacking = members.filter((one) => one.node !== node && unready.includes(one.standing));
+    if (outage === 'stopped' || lacking.length === 0) return;
     if (monotonicMs() >= end)
-      throw new FalconError(
-        'STOP_REFUSED',
-        `${lacking.join(' and ')} has no whole guest, so ${node} is not restarted`,
-      );
+      throw new FalconError('STOP_REFUSED', `${faultsText(lacking)}, so ${node} is not restarted`);
   }
 }
 
@@ -101,7 +96,7 @@ async function restartOne(
   // Another one may lead by now, and others may be gone.
   const replica = answered(await fetchAll(cluster)).find((one) => one.node === node);
   if (replica === undefined) throw new FalconError('DAEMON_UNREACHABLE', `${node} does not answer any more`);
-  await letGo(cluster, replica, output);
+  await letGo(cluster, replica, output, interrupt);
   await cluster.host(node).restart();
   const { text, code } = await waitForReplica(cluster, nodeNamed(cluster.config, node), interrupt, output);
   if (code !== exitCodes.ok) throw new FalconError('START_FAILED', text);

@@ -1,4 +1,5 @@
 import { nodeNamed } from '../../api/cluster.js';
+import { hasReadyGuest, verdictOf } from '../../api/protection.js';
 import type { ReplicaStatus, VerifyResult } from '../../api/status.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
@@ -54,7 +55,8 @@ export const verify: Command = {
 
 /** As the primary knows them, in the order of the configuration. */
 function wholeBackups(primary: ReplicaStatus): string[] {
-  const whole = primary.peers.filter(({ connected, guest }) => connected && guest).map(({ name }) => name);
+  const ready = verdictOf(primary).members.filter(hasReadyGuest);
+  const whole = ready.map(({ node }) => node).filter((node) => node !== primary.node);
   if (whole.length === 0) throw new FalconError('VERIFY_REFUSED', 'no backup has a whole guest');
   return whole;
 }

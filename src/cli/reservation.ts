@@ -1,0 +1,31 @@
+/** Reserving a backup: the primary moves protection to other members, and sends this one no checkpoints. */
+import { isLegacy } from '../api/protection.js';
+import type { ReplicaStatus } from '../api/status.js';
+import type { OpenCluster } from '../hosts/open-cluster.js';
+import { bounds } from '../lib/bounds.js';
+
+const renewalsPerTerm = 5;
+
+/** Lasts bounds.backupKeepMs. A failure is not reported: callers go by the verdict, which shows whether it took effect. */
+export async function reserve(place: OpenCluster, backup: ReplicaStatus): Promise<void> {
+  const method = isLegacy(backup) ? 'keep-disks' : 'reserve';
+  await place
+    .host(backup.node)
+    .ask(method)
+    .catch(() => undefined);
+}
+
+/** Renews the reservation until `work` ends. */
+export async function whileReserved<T>(
+  place: OpenCluster,
+  backup: ReplicaStatus,
+  work: () => Promise<T>,
+): Promise<T> {
+  await reserve(place, backup);
+  const timer = setInterval(() => void reserve(place, backup), bounds.backupKeepMs / renewalsPerTerm);
+  try {
+    return await work();
+  } finally {
+    clearInterval(timer);
+  }
+}

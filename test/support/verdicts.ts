@@ -1,0 +1,79 @@
+/** Statuses with a given verdict, and a cluster whose daemons are a function, for tests of what reads the verdict. */
+import { parseConfig } from '../../src/api/config.js';
+import type { ReplicaStatus } from '../../src/api/status.js';
+import type { MemberStanding, MemberVerdict, Verdict } from '../../src/guest/verdict.js';
+import type { Host } from '../../src/hosts/host.js';
+import type { OpenCluster } from '../../src/hosts/open-cluster.js';
+
+const names = ['h1', 'h2', 'h3'];
+
+export const threeHosts = parseConfig({
+  version: 1,
+  cluster: 'demo-0a1b2c3d',
+  nodes: names.map((name, i) => ({ name, address: `10.0.0.${i + 1}` })),
+  vm: { kind: 'qemu' },
+});
+
+export interface Situation extends Partial<Omit<Verdict<string>, 'members' | 'serving'>> {
+  readonly primary?: string | null;
+  /** Those not named are in sync, and not needed. */
+  readonly standings?: Readonly<Record<string, MemberStanding>>;
+  readonly needed?: Readonly<Record<string, MemberVerdict<string>['neededFor']>>;
+  readonly power?: ReplicaStatus['power'];
+  /** Members that speak protocol 10. */
+  readonly legacy?: readonly string[];
+}
+
+export function rowsOf(situation: Situation): ReplicaStatus[] {
+  const { primary = 'h1', tolerated = 1, designed = 1, outage = null } = situation;
+  const members = names.map((node) => {
+    const standing = situation.standings?.[node] ?? 'in-sync';
+    return { node, standing, votes: standing !== 'unreachable', neededFor: situation.needed?.[node] ?? null };
+  });
+  const verdict = { serving: outage === null, tolerated, designed, outage, members };
+  const peers = members.map(({ node, standing, votes }) => ({
+    name: node,
+    connected: votes,
+    state: votes ? 'up' : 'down',
+    witness: standing === 'witness',
+    guest: standing === 'in-sync' || standing === 'out-of-sync',
+  }));
+  return names.map((node, index) => {
+    const old = {
+      node,
+      index,
+      primary,
+      view: 1,
+      role: node === primary ? 'primary' : 'backup',
+      gate: node === primary && outage === null ? 'open' : 'closed',
+      guest: { state: 'ready' },
+      bootWait: null,
+      peers: peers.filter(({ name }) => name !== node),
+      release: { inSync: names.filter((_name, i) => members[i]?.standing === 'in-sync') },
+    } as unknown as ReplicaStatus;
+    if (situation.legacy?.includes(node) === true) return old;
+    const power = situation.power ?? { desired: 'running', lastHalt: null };
+    return { ...old, power, protection: node === primary ? verdict : null };
+  });
+}
+
+/** `after`: the situation that follows a request, by its node and method, like `h1 sync`. */
+export function scriptedCluster(
+  first: Situation,
+  after: Readonly<Record<string, Situation>> = {},
+): OpenCluster & { readonly requests: readonly string[]; readonly params: readonly unknown[] } {
+  let situation = first;
+  const requests: string[] = [];
+  const params: unknown[] = [];
+  const host = (node: string): Host => {
+    const ask: Host['ask'] = (method, given) => {
+      if (method === 'status') return Promise.resolve(rowsOf(situation).find((row) => row.node === node));
+      requests.push(`${node} ${method}`);
+      params.push(given);
+      situation = after[`${node} ${method}`] ?? situation;
+      return Promise.resolve({});
+    };
+    return { ask } as Host;
+  };
+  return { directory: '/nonexistent', config: threeHosts, host, requests, params };
+}
