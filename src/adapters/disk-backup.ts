@@ -1,149 +1,120 @@
 /**
- * Images of a running guest's disks, all of one moment, by what QEMU has for that: what the guest overwrites is copied before. The images
- * are written by QEMU's own server for network disks, since the guest's QEMU may open no files.
+ * Crash-consistent images of a running guest's disks. The disks are copied while the guest writes to them, and the snapshot's undo
+ * images then roll the result back to the instant at which it began.
+ *
+ * The guest's QEMU never touches the target. Each checkpoint drains all of QEMU's I/O, so a block job with a slow target would stall the VM.
  */
-import { execFile, spawn } from 'node:child_process';
-import type { ChildProcess } from 'node:child_process';
-import { existsSync, mkdtempSync, rmSync } from 'node:fs';
-import { chmod, chown } from 'node:fs/promises';
-import { connect } from 'node:net';
-import { tmpdir } from 'node:os';
+import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { promisify } from 'node:util';
 
-import { bounds } from '../lib/bounds.js';
-import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
-import { forceFile } from '../lib/forced-file.js';
-import { monotonicMs, sleep } from '../lib/time.js';
-import { QmpClient } from './qmp.js';
+import { BackupSnapshot, undoDirectory } from './backup-snapshot.js';
+import type { BackupSource } from './backup-snapshot.js';
+import { BackupStaging } from './backup-staging.js';
+import { BackupTool } from './backup-tool.js';
+import { takeLock } from './lock.js';
+import type { Lock } from './lock.js';
 
 export interface BackupOptions {
-  /** Of the guest's monitor. */
-  readonly qmpSocket: string;
-  /** User of the guest's QEMU; null: that of this process. */
-  readonly user: number | null;
-  readonly disks: readonly DiskPlace[];
-  /** An image for each disk, to be made. */
+  /** An image for each disk, to be made; all in one directory. */
   readonly targets: readonly string[];
   readonly format: 'qcow2' | 'raw';
-  /** All disks have their moment now. */
-  readonly begun: () => Promise<void>;
-  /** How much of them is done. Throws to give it up. */
-  readonly tell: (bytes: number, ofBytes: number) => Promise<void>;
+  /** Throws if anything but the guest has written to the disks. Called from the snapshot until after the last read. */
+  readonly checkSource: () => Promise<void>;
+  /** Throws to abort. */
+  readonly onProgress: (bytes: number, ofBytes: number) => void;
 }
 
-const pollMs = 250;
+/** null: another backup reads this replica. */
+export function lockBackup({ directory }: BackupSource): Lock | null {
+  return takeLock(join(directory, 'backup.lock'));
+}
 
-/** Returns when the images are on disk. Errors: BACKUP_FAILED, what `tell` throws; the images are removed then. */
-export async function backUpDisks(options: BackupOptions): Promise<void> {
-  const { disks, targets } = options;
-  // Nobody else knows its name.
-  const place = mkdtempSync(join(tmpdir(), 'falcon-backup-'));
-  const servers: ChildProcess[] = [];
-  const finished = new Map<string, string | null>();
-  const monitor = new QmpClient(connect(options.qmpSocket), {
-    onEvent: (name, data) => {
-      if (name !== 'BLOCK_JOB_COMPLETED' && name !== 'BLOCK_JOB_CANCELLED') return;
-      const { device, error } = data as { device?: unknown; error?: unknown };
-      const trouble =
-        typeof error === 'string' ? error : name === 'BLOCK_JOB_CANCELLED' ? 'it was ended' : null;
-      finished.set(String(device), trouble);
-    },
-  });
-  const jobs = disks.map(({ name }) => `falcon-backup-${name}`);
+/** Removes what a killed backup has left at this replica. Returns false, and removes nothing, while a backup runs. */
+export async function clearBackup(source: BackupSource): Promise<boolean> {
+  if (!existsSync(undoDirectory(source))) return true;
+  const lock = lockBackup(source);
+  if (lock === null) return false;
+  await new BackupSnapshot(source).close();
+  lock.release();
+  return true;
+}
+
+/**
+ * Returns when the images are fsynced under their final names. The caller holds `lockBackup`.
+ * Errors: BACKUP_FAILED, BACKUP_REFUSED, those of QMP and of the callbacks; no image is left then.
+ */
+export async function backUpDisks(source: BackupSource, options: BackupOptions): Promise<void> {
+  let staging: BackupStaging | null = null;
   try {
-    await chmod(place, 0o711);
-    for (const [i, disk] of disks.entries()) {
-      const socket = join(place, disk.name);
-      servers.push(await serve(options, targets[i]!, disk, socket));
-      const server = { type: 'unix', path: socket };
-      await monitor.execute('blockdev-add', {
-        driver: 'nbd',
-        'node-name': jobs[i],
-        server,
-        export: disk.name,
-      });
-    }
-    const actions = disks.map(({ name }, i) => {
-      const data = { 'job-id': jobs[i], device: name, target: jobs[i], sync: 'full', 'auto-dismiss': true };
-      return { type: 'blockdev-backup', data };
-    });
-    await monitor.execute('transaction', { actions });
-    await options.begun();
-    while (finished.size < jobs.length) {
-      await sleep(pollMs);
-      const running = (await monitor.execute('query-block-jobs')) as readonly {
-        offset: number;
-        len: number;
-      }[];
-      const sum = (of: (job: { offset: number; len: number }) => number): number =>
-        running.reduce((total, job) => total + of(job), 0);
-      await options.tell(
-        sum(({ offset }) => offset),
-        sum(({ len }) => len),
-      );
-    }
-    for (const trouble of finished.values())
-      if (trouble !== null) throw new FalconError('BACKUP_FAILED', trouble);
-    for (const job of jobs) await monitor.execute('blockdev-del', { 'node-name': job });
-    await Promise.all(servers.map((server) => ended(server)));
-    for (const target of targets) await forceFile(target);
+    staging = new BackupStaging(options.targets);
+    await writeImages(source, staging.images, options);
+    await staging.publish();
   } catch (error) {
-    await endJobs(monitor, jobs, finished);
-    for (const target of targets) rmSync(target, { force: true });
     if (error instanceof FalconError) throw error;
     throw new FalconError('BACKUP_FAILED', messageOf(error), { cause: error });
   } finally {
-    for (const server of servers) server.kill('SIGTERM');
-    monitor.close();
-    rmSync(place, { recursive: true, force: true });
+    staging?.close();
   }
 }
 
-/** A server for one image, and for one client. */
-async function serve(
-  { format, user }: BackupOptions,
-  target: string,
-  { name, bytes }: DiskPlace,
-  socket: string,
-): Promise<ChildProcess> {
-  await promisify(execFile)('qemu-img', ['create', '-q', '-f', format, target, String(bytes)]);
-  const args = ['--format', format, '--cache', 'writeback', '--discard', 'unmap', '--export-name', name];
-  const server = spawn('qemu-nbd', [...args, '--socket', socket, target], {
-    stdio: ['ignore', 'ignore', 'pipe'],
-  });
-  let said = '';
-  server.stderr?.on('data', (chunk: Buffer) => (said = (said + chunk.toString()).slice(-1000)));
-  server.on('error', (error) => (said = messageOf(error)));
-  for (const end = monotonicMs() + bounds.backupServerMs; !existsSync(socket); await sleep(20)) {
-    if (server.exitCode !== null || monotonicMs() >= end) {
-      server.kill('SIGKILL');
-      throw new FalconError('BACKUP_FAILED', `qemu-nbd does not serve ${target}: ${said.trim()}`);
-    }
-  }
-  if (user !== null) await chown(socket, user, user);
-  return server;
-}
-
-/** What a guest's QEMU still does for a backup that is given up. */
-async function endJobs(
-  monitor: QmpClient,
-  jobs: readonly string[],
-  finished: ReadonlyMap<string, unknown>,
+async function writeImages(
+  source: BackupSource,
+  images: readonly string[],
+  options: BackupOptions,
 ): Promise<void> {
-  const tries = (command: string, args: object): Promise<unknown> =>
-    monitor.execute(command, args as Readonly<Record<string, unknown>>).catch(() => null);
-  for (const job of jobs)
-    if (!finished.has(job)) await tries('block-job-cancel', { device: job, force: true });
-  for (const end = monotonicMs() + bounds.backupServerMs; monotonicMs() < end; await sleep(pollMs)) {
-    const running = await tries('query-block-jobs', {});
-    if (!Array.isArray(running) || running.length === 0) break;
+  const { format, checkSource, onProgress } = options;
+  const snapshot = new BackupSnapshot(source);
+  try {
+    const disks = await snapshot.begin();
+    await checkSource();
+    const total = disks.reduce((sum, { bytes }) => sum + bytes, 0);
+    let done = 0;
+    for (const { index, bytes } of disks) {
+      await copyDisk({ path: source.disks[index]!.path, bytes }, images[index]!, format, async (fraction) => {
+        onProgress(done + Math.floor(fraction * bytes), total);
+        await checkSource();
+        snapshot.check();
+      });
+      done += bytes;
+    }
+    await checkSource();
+    await snapshot.end(disks);
+    for (const disk of disks) {
+      const backing = { driver: format, file: fileNode(images[disk.index]!) };
+      const undo = { driver: 'qcow2', file: fileNode(snapshot.undoImage(disk)), backing };
+      const commit = new BackupTool('qemu-img', [
+        'commit',
+        '-q',
+        '-d',
+        '-t',
+        'writeback',
+        `json:${JSON.stringify(undo)}`,
+      ]);
+      await commit.finish(() => onProgress(total, total));
+    }
+  } finally {
+    await snapshot.close();
   }
-  for (const job of jobs) await tries('blockdev-del', { 'node-name': job });
 }
 
-function ended(server: ChildProcess): Promise<void> {
-  if (server.exitCode !== null || server.signalCode !== null) return Promise.resolve();
-  return new Promise((resolve) => server.once('exit', () => resolve()));
+/** Reads through the page cache, as the guest's QEMU writes. */
+function copyDisk(
+  disk: { readonly path: string; readonly bytes: number },
+  image: string,
+  format: BackupOptions['format'],
+  watch: (fraction: number) => Promise<void>,
+): Promise<void> {
+  const from = `json:${JSON.stringify({ driver: 'raw', size: disk.bytes, file: fileNode(disk.path) })}`;
+  let fraction = 0;
+  const args = ['convert', '-p', '--force-share', '-O', format, from, image];
+  const convert = new BackupTool('qemu-img', args, (text) => {
+    const percent = [...text.matchAll(/\(([\d.]+)\/100%\)/g)].at(-1)?.[1];
+    if (percent !== undefined) fraction = Number(percent) / 100;
+  });
+  return convert.finish(() => watch(fraction));
+}
+
+function fileNode(filename: string): object {
+  return { driver: statSync(filename).isBlockDevice() ? 'host_device' : 'file', filename };
 }

@@ -27,6 +27,8 @@ export interface Host {
   restart(): Promise<void>;
   /** Stops the daemon and removes what it leaves outside its directory; false: it did not run. Errors: HOST_UNREACHABLE, STOP_FAILED. */
   stop(): Promise<boolean>;
+  /** Removes what a killed `falcon backup` has left at the replica; false: one is running there. */
+  clearBackup(): Promise<boolean>;
   facts(): Promise<HostFacts>;
   /** As the host has it: members that were replaced, and disks that have grown, are written down there. */
   config(): Promise<ClusterConfig>;

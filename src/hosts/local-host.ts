@@ -4,14 +4,17 @@ import { existsSync } from 'node:fs';
 import { networkInterfaces } from 'node:os';
 import { join } from 'node:path';
 
+import type { BackupSource } from '../adapters/backup-snapshot.js';
 import { joinBridges, leaveBridges } from '../adapters/bridge.js';
 import type { JoinedTap } from '../adapters/bridge.js';
+import { clearBackup } from '../adapters/disk-backup.js';
+import { guestUser } from '../adapters/guest-user.js';
 import { hostFacts } from '../adapters/host-facts.js';
 import type { HostFacts } from '../adapters/host-facts.js';
 import { refuseElsewhere } from '../api/claim.js';
 import { callDaemon, fetchStatus } from '../api/client.js';
 import type { CallOptions } from '../api/client.js';
-import { loadConfig, nodePaths, writeConfig } from '../api/cluster.js';
+import { diskPlaces, loadConfig, nodeNamed, nodePaths, writeConfig } from '../api/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import { endOfDaemon } from '../api/last-words.js';
 import { findDaemon, refuseSecondStart, removeShared, stopDaemons } from '../api/lifecycle.js';
@@ -109,6 +112,10 @@ export class LocalHost implements Host {
     return running;
   }
 
+  clearBackup(): Promise<boolean> {
+    return clearBackup(backupSource(this.place, this.node.name));
+  }
+
   facts(): Promise<HostFacts> {
     return Promise.resolve(hostFacts(this.place.directory));
   }
@@ -129,6 +136,13 @@ export class LocalHost implements Host {
   private get adminSocket(): string {
     return nodePaths(this.place.directory, this.node.name).adminSocket;
   }
+}
+
+/** A replica of this machine, as a backup reads it. */
+export function backupSource(place: ClusterPlace, node: string): BackupSource {
+  const { directory, qmpSocket } = nodePaths(place.directory, node);
+  const disks = diskPlaces(place, nodeNamed(place.config, node));
+  return { directory, qmpSocket, disks, user: guestUser(`${place.config.cluster}/${node}`) };
 }
 
 /** What a replica needs on its host before it starts. Errors: START_REFUSED, ALREADY_RUNNING, CLUSTER_ELSEWHERE, TAP_OPEN, and STOP_FAILED if what an unclean end has left cannot be removed. */

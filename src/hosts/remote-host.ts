@@ -5,6 +5,7 @@ import { parseConfig } from '../api/config.js';
 import type { ClusterConfig } from '../api/config.js';
 import type { AdminMethod } from '../api/protocol.js';
 import { bounds } from '../lib/bounds.js';
+import { asFalconError } from '../lib/errors.js';
 import type { Build, DaemonFate, Host } from './host.js';
 import type { HostRequests } from './requests.js';
 import type { SshSession } from './ssh.js';
@@ -39,6 +40,16 @@ export class RemoteHost implements Host {
 
   async stop(): Promise<boolean> {
     return (await this.request('stop', bounds.hostStopMs)) as boolean;
+  }
+
+  async clearBackup(): Promise<boolean> {
+    try {
+      return (await this.request('clear-backup', bounds.hostStopMs)) as boolean;
+    } catch (error) {
+      // An older release has no snapshots to leave behind.
+      if (asFalconError(error).code === 'METHOD_UNKNOWN') return true;
+      throw error;
+    }
   }
 
   async facts(): Promise<HostFacts> {

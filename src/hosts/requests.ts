@@ -61,6 +61,7 @@ export const hostRequests = {
   stop: (params: Params) => hostIn(params).stop(),
   config: (params: Params) => hostIn(params).config(),
   configure: (params: Params) => hostIn(params).configure(parseConfig(params['config'])),
+  'clear-backup': (params: Params) => hostIn(params).clearBackup(),
   facts: (params: Params) => hostIn(params).facts(),
   installed: (params: Params) => hostIn(params).installed(),
   survey,

@@ -1,110 +1,127 @@
-import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 
-import { backUpDisks } from '../../adapters/disk-backup.js';
-import { guestUser } from '../../adapters/guest-user.js';
-import { diskPlaces, nodeNamed, nodePaths } from '../../api/cluster.js';
+import { refuseExisting } from '../../adapters/backup-staging.js';
+import { backUpDisks, lockBackup } from '../../adapters/disk-backup.js';
+import { nodeNamed, openPlace } from '../../api/cluster.js';
+import { verdictProtocol } from '../../api/protection.js';
 import type { ReplicaStatus } from '../../api/status.js';
-import { isHere } from '../../hosts/local-host.js';
+import { backupSource, isHere } from '../../hosts/local-host.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { runThere } from '../../hosts/ssh.js';
 import { hostedClusters } from '../../hosts/unit.js';
+import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { monotonicMs } from '../../lib/time.js';
+import {
+  chooseSource,
+  requireUntouched,
+  runningPrimary,
+  settledStatus,
+  SourceLostError,
+  whileCurrent,
+} from '../backup-source.js';
 import type { Command, Output } from '../command.js';
 import { answered, fetchAll, refuseSilence } from '../replicas.js';
 import { formatBytes } from '../status-printer.js';
 
-const tellEveryMs = 2000;
-const retryMs = 200;
-
 export const backup: Command = {
   name: 'backup',
-  summary: "write images of the VM's disks, all of one moment, from a backup replica",
+  summary: "write crash-consistent images of the VM's disks while it runs",
   about:
-    "Writes the disks of one replica's guest to FILE, and FILE.1 and so on for further ones, as they were at one moment: a VM\n" +
-    'that boots from them finds what it would after a power cut. The guest goes on, and the one that clients hear has nothing to do with it.\n' +
-    'No copy is put there meanwhile, so that member may be out of the in-sync set for as long.',
+    'Writes the disks to FILE, and FILE.1 and so on for further ones, as they were at one instant. The images contain all that\n' +
+    'the guest had flushed before the command began. They have mode 0600, and get their names only when complete.\n\n' +
+    'It reads a backup replica that protection does not need, or else the primary, and writes the images on that host.\n' +
+    "What the guest overwrites meanwhile is kept in that replica's directory. One backup of a VM runs at a time.",
   options: {
     to: { type: 'string', value: 'FILE', help: 'the image; it must not exist' },
-    node: { type: 'string', value: 'NODE', help: 'whose disks [a backup with a whole guest]' },
+    node: { type: 'string', value: 'NODE', help: 'whose disks [a spare backup, else the primary]' },
     format: { type: 'string', choices: ['qcow2', 'raw'], fallback: 'qcow2', help: 'of the images' },
+    'no-sync': {
+      type: 'boolean',
+      help: "read the replica's disks as they are: they may lack acknowledged writes",
+    },
   },
   async run(directory, options, output) {
     const place = openCluster(directory);
-    const to = options.needed('to');
-    let replica = await choose(place, options.value('node'));
-    const node = nodeNamed(place.config, replica.node);
-    if (node.ssh !== null && !isHere(node)) {
-      const there = ['backup', join(hostedClusters, place.config.cluster), '--node', node.name];
-      output.say(`the images are written on ${node.ssh}`);
-      return runThere(node.ssh, [...there, '--to', resolve(to), '--format', options.needed('format')]);
-    }
-    const disks = diskPlaces(place, node);
-    if (disks.length === 0) throw new FalconError('BACKUP_REFUSED', 'the VM has no disks');
-    const targets = disks.map((_disk, index) => resolve(index === 0 ? to : `${to}.${index}`));
-    for (const target of targets)
-      if (existsSync(target)) throw new FalconError('BACKUP_REFUSED', `${target} exists`);
-    const { qmpSocket } = nodePaths(place.directory, replica.node);
-    const interrupt = new Interrupt();
-    let at = replica;
-    let next = monotonicMs() + tellEveryMs;
-    const keep = async (): Promise<ReplicaStatus> => {
-      interrupt.check();
-      await place.host(replica.node).ask('keep-disks');
-      return await statusOf(place, replica.node);
-    };
-    /** What is written to its disks from outside is none of the guest's. */
-    const look = async (): Promise<ReplicaStatus> => {
-      const now = await keep();
-      const copied = now.guest.syncOp !== replica.guest.syncOp || now.guest.epoch !== replica.guest.epoch;
-      if (copied || now.guest.state !== 'ready')
-        throw new FalconError(
-          'BACKUP_FAILED',
-          `the guest of ${now.node} was made a copy anew, or has ended: try again`,
-        );
-      return now;
-    };
+    const to = resolve(options.needed('to'));
+    const name = options.value('node');
+    if (name !== null) nodeNamed(place.config, name);
+    const rows = await fetchAll(place);
+    refuseSilence(place, rows);
+    const { vm } = place.config;
+    if (vm.kind !== 'qemu' || vm.disks.length === 0)
+      throw new FalconError('BACKUP_REFUSED', 'the VM has no disks');
+    const primary = options.flag('no-sync') ? null : runningPrimary(rows);
+    const source = chooseSource(rows, name);
+    for (const { node } of answered(rows)) if (!(await place.host(node).clearBackup())) throw busy(node);
+    const job: Job = { place, to, format: options.value('format') === 'raw' ? 'raw' : 'qcow2', output };
     try {
-      // A copy that is on its way comes first.
-      for (replica = await keep(); replica.sync.active?.role === 'target'; replica = await keep())
-        await interrupt.pause(retryMs);
-      await backUpDisks({
-        ...{ qmpSocket, disks, targets, user: guestUser(`${place.config.cluster}/${replica.node}`) },
-        format: options.value('format') === 'raw' ? 'raw' : 'qcow2',
-        begun: async () => void (at = await look()),
-        tell: async (bytes, ofBytes) => {
-          await look();
-          if (monotonicMs() < next || ofBytes === 0) return;
-          next += tellEveryMs;
-          output.say(`${formatBytes(bytes)} of ${formatBytes(ofBytes)}`);
-        },
-      });
-    } finally {
-      interrupt.dispose();
+      return await backUpFrom(job, source, primary);
+    } catch (error) {
+      if (name !== null || !(error instanceof SourceLostError)) throw error;
+      output.say(`${error.detail}; starting over from the primary`);
+      const next = runningPrimary(await fetchAll(place));
+      return backUpFrom(job, next, next);
     }
-    tellResult(output, at, targets);
-    return exitCodes.ok;
   },
 };
 
-function tellResult({ out }: Output, { node, deliveredOp }: ReplicaStatus, targets: readonly string[]): void {
-  out(
-    `${targets.join(' and ')}: the disks of ${node} when its guest had taken the log up to about op ${deliveredOp}`,
-  );
+interface Job {
+  readonly place: OpenCluster;
+  readonly to: string;
+  readonly format: 'qcow2' | 'raw';
+  readonly output: Output;
 }
 
-/** Errors: BACKUP_REFUSED, DAEMON_UNREACHABLE. */
-async function choose(place: OpenCluster, name: string | null): Promise<ReplicaStatus> {
-  if (name !== null) nodeNamed(place.config, name);
-  const rows = await fetchAll(place);
-  refuseSilence(place, rows);
-  const whole = answered(rows).filter(({ guest }) => guest.state === 'ready');
-  const found =
-    name === null ? whole.find(({ role }) => role === 'backup') : whole.find(({ node }) => node === name);
-  if (found !== undefined) return found;
-  const who = name ?? 'no backup';
-  throw new FalconError('BACKUP_REFUSED', `${who} has ${name === null ? 'a' : 'no'} whole guest`);
+function busy(node: string): FalconError {
+  return new FalconError('BACKUP_REFUSED', `another backup is reading the disks of ${node}`);
+}
+
+/** Returns the exit code. */
+async function backUpFrom(job: Job, replica: ReplicaStatus, primary: ReplicaStatus | null): Promise<number> {
+  const { place, to, format, output } = job;
+  const node = nodeNamed(place.config, replica.node);
+  const hosted = join(hostedClusters, place.config.cluster);
+  const { ssh } = node;
+  if (ssh !== null && !isHere(node)) {
+    const words = ['backup', hosted, '--node', node.name, '--to', to, '--format', format];
+    // The sync is requested from here: that host may not reach the primary by ssh.
+    const { formats } = await place.host(node.name).installed();
+    if (formats.protocol.newest >= verdictProtocol) words.push('--no-sync');
+    output.say(`the images are written on ${ssh}`);
+    return whileCurrent(place, replica, primary, () => runThere(ssh, words));
+  }
+  const source = backupSource(ssh === null ? place : openPlace(hosted), node.name);
+  const targets = source.disks.map((_disk, index) => (index === 0 ? to : `${to}.${index}`));
+  for (const target of targets) refuseExisting(target);
+  // Before the sync, which would spoil another backup's snapshot.
+  const lock = lockBackup(source);
+  if (lock === null) throw busy(node.name);
+  const read = async (): Promise<ReplicaStatus> => {
+    const before = await settledStatus(place, node.name);
+    const checkSource = async (): Promise<void> => requireUntouched(before, await statusOf(place, node.name));
+    const interrupt = new Interrupt();
+    const onProgress = progressReporter(interrupt, output);
+    await backUpDisks(source, { targets, format, checkSource, onProgress }).finally(() =>
+      interrupt.dispose(),
+    );
+    return before;
+  };
+  const { deliveredOp } = await whileCurrent(place, replica, primary, read).finally(() => lock.release());
+  output.out(
+    `${targets.join(' and ')}: the disks of ${node.name} when its guest had taken the log up to about op ${deliveredOp}`,
+  );
+  return exitCodes.ok;
+}
+
+function progressReporter(interrupt: Interrupt, output: Output): (bytes: number, ofBytes: number) => void {
+  let next = monotonicMs() + bounds.progressMs;
+  return (bytes, ofBytes) => {
+    interrupt.check();
+    if (monotonicMs() < next) return;
+    next = monotonicMs() + bounds.progressMs;
+    output.say(`${formatBytes(bytes)} of ${formatBytes(ofBytes)}`);
+  };
 }

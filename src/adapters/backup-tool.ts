@@ -1,0 +1,54 @@
+/** qemu-img and qemu-nbd as child processes of a backup. */
+import { spawn } from 'node:child_process';
+import type { ChildProcess } from 'node:child_process';
+
+import { FalconError, messageOf } from '../lib/errors.js';
+import { keepTail } from '../lib/processes.js';
+import { sleep } from '../lib/time.js';
+
+const watchEveryMs = 100;
+
+export class BackupTool {
+  private readonly child: ChildProcess;
+  /** Resolves with why it failed, or null. */
+  private readonly ended: Promise<string | null>;
+
+  /** It dies with this process. It has its own session, so that ctrl-Z cannot suspend a server that the guest waits for. */
+  constructor(program: string, args: readonly string[], onOutput: (text: string) => void = () => undefined) {
+    const child = spawn('setpriv', ['--pdeathsig', 'KILL', program, ...args], {
+      stdio: ['ignore', 'pipe', 'pipe'],
+      detached: true,
+    });
+    const errors = keepTail(child.stderr);
+    child.stdout.setEncoding('utf8').on('data', onOutput);
+    this.child = child;
+    this.ended = new Promise((resolve) => {
+      child.once('error', (error) => resolve(messageOf(error)));
+      child.once('close', (code, signal) =>
+        resolve(code === 0 ? null : errors().trim() || `${program} ended with ${code ?? signal}`),
+      );
+    });
+  }
+
+  get running(): boolean {
+    return this.child.exitCode === null && this.child.signalCode === null;
+  }
+
+  /** Waits for its exit, and calls `watch` meanwhile. Errors: BACKUP_FAILED; what `watch` throws, which kills it. */
+  async finish(watch: () => Promise<void> | void = () => undefined): Promise<void> {
+    try {
+      for (;;) {
+        const failure = await Promise.race([this.ended, sleep(watchEveryMs)]);
+        if (failure === null) return;
+        if (typeof failure === 'string') throw new FalconError('BACKUP_FAILED', failure);
+        await watch();
+      }
+    } finally {
+      this.kill();
+    }
+  }
+
+  kill(): void {
+    this.child.kill('SIGKILL');
+  }
+}

@@ -1,0 +1,103 @@
+/** Which replica a backup reads, and how its disks come to hold every write that the guest has flushed. */
+import { hasReadyGuest, isLegacy, isRunning, memberIn, verdictOf } from '../api/protection.js';
+import type { ReplicaStatus, StatusRow } from '../api/status.js';
+import { statusOf } from '../hosts/open-cluster.js';
+import type { OpenCluster } from '../hosts/open-cluster.js';
+import { bounds } from '../lib/bounds.js';
+import { FalconError } from '../lib/errors.js';
+import { waitUntil } from '../lib/time.js';
+import { answered, primaryOf } from './replicas.js';
+import { whileReserved } from './reservation.js';
+
+/** The replica's disks cannot be kept free of checkpoints. The primary's may still do. */
+export class SourceLostError extends FalconError {
+  constructor(detail: string) {
+    super('BACKUP_FAILED', detail);
+  }
+}
+
+/** The primary, whose guest has every flushed write. Errors: BACKUP_REFUSED. */
+export function runningPrimary(rows: readonly StatusRow[]): ReplicaStatus {
+  const primary = primaryOf(rows);
+  if (primary === null)
+    throw new FalconError(
+      'BACKUP_REFUSED',
+      "no primary is reachable from here; --node NODE --no-sync reads a replica's disks as they are",
+    );
+  const verdict = verdictOf(primary);
+  if (!isRunning(verdict))
+    throw new FalconError('BACKUP_REFUSED', `the VM is not running (${verdict.outage})`);
+  return primary;
+}
+
+/** `name`, else a backup that protection does not need, else the primary. Errors: BACKUP_REFUSED. */
+export function chooseSource(rows: readonly StatusRow[], name: string | null): ReplicaStatus {
+  if (name !== null) {
+    const named = answered(rows).find(({ node, guest }) => node === name && guest.state === 'ready');
+    if (named === undefined) throw new FalconError('BACKUP_REFUSED', `${name} has no ready guest`);
+    return named;
+  }
+  const primary = runningPrimary(rows);
+  const verdict = verdictOf(primary);
+  const spares = answered(rows).filter(({ node }) => node !== primary.node && isSpare(primary, node));
+  return (
+    spares.find(({ node }) => memberIn(verdict, node).standing === 'out-of-sync') ?? spares[0] ?? primary
+  );
+}
+
+/** `neededFor` alone does not tell: the only backup beside a witness may stop, but cannot do without checkpoints. */
+function isSpare(primary: ReplicaStatus, node: string): boolean {
+  const verdict = verdictOf(primary);
+  const member = memberIn(verdict, node);
+  const others = verdict.members.filter((one) => one.node !== node && one.node !== primary.node);
+  const inSync = others.filter(({ standing }) => standing === 'in-sync').length;
+  return hasReadyGuest(member) && member.neededFor === null && inSync >= Math.max(1, verdict.tolerated);
+}
+
+/** Runs `read` once `source` has all that `primary` had, and keeps checkpoints off it. `primary` null: without a sync. */
+export async function whileCurrent<T>(
+  place: OpenCluster,
+  source: ReplicaStatus,
+  primary: ReplicaStatus | null,
+  read: () => Promise<T>,
+): Promise<T> {
+  if (source.role === 'primary' && (primary === null || primary.node === source.node)) return read();
+  if (primary === null) return whileReserved(place, source, read);
+  const { node } = source;
+  const sync = (): Promise<unknown> =>
+    place.host(primary.node).ask('sync', { node }, { timeoutMs: bounds.adminSyncMs });
+  if (isLegacy(primary) || isLegacy(source)) {
+    // The first answer may be for a checkpoint that was under way, and a reserved member takes none.
+    await sync();
+    await sync();
+    return whileReserved(place, source, read);
+  }
+  return whileReserved(place, source, async () => {
+    const relieved = async (): Promise<boolean> =>
+      memberIn(verdictOf(await statusOf(place, primary.node)), node).neededFor !== 'protection';
+    if (!(await waitUntil(relieved, { timeoutMs: bounds.adminSyncMs, everyMs: bounds.pollMs })))
+      throw new SourceLostError(`${node} is needed to protect the VM; try without --node`);
+    await sync();
+    return read();
+  });
+}
+
+/** Its status once no checkpoint is on its way to it. Errors: SourceLostError. */
+export async function settledStatus(place: OpenCluster, node: string): Promise<ReplicaStatus> {
+  const settled = async (): Promise<boolean> => (await statusOf(place, node)).sync.active?.role !== 'target';
+  await waitUntil(settled, { timeoutMs: bounds.adminSlowMs, everyMs: bounds.pollMs });
+  const status = await statusOf(place, node);
+  requireUntouched(status, status);
+  return status;
+}
+
+/** A checkpoint writes to the disks behind the snapshot's back. Errors: SourceLostError. */
+export function requireUntouched(
+  { guest: before }: ReplicaStatus,
+  { node, guest, sync }: ReplicaStatus,
+): void {
+  if (guest.syncOp !== before.syncOp || sync.active?.role === 'target')
+    throw new SourceLostError(`${node} received a checkpoint during the backup`);
+  if (guest.state !== 'ready' || guest.epoch !== before.epoch || guest.pid !== before.pid)
+    throw new SourceLostError(`the guest of ${node} stopped during the backup`);
+}

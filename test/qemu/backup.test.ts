@@ -1,0 +1,165 @@
+/** Backups of the disks of a real QEMU. A second monitor writes through the guest's devices in place of a guest. */
+import { execFileSync, spawn } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs';
+import { connect } from 'node:net';
+import { join } from 'node:path';
+import t from 'tap';
+
+import { findDisks } from '../../src/adapters/backup-filter.js';
+import { undoDirectory } from '../../src/adapters/backup-snapshot.js';
+import { BackupStaging } from '../../src/adapters/backup-staging.js';
+import { backUpDisks, clearBackup, lockBackup } from '../../src/adapters/disk-backup.js';
+import { firmwareArguments, machineType } from '../../src/adapters/qemu-arguments.js';
+import { QmpClient } from '../../src/adapters/qmp.js';
+import { diskBuses, mebibyte } from '../../src/lib/disks.js';
+import { findProcesses } from '../../src/lib/processes.js';
+import { waitUntil } from '../../src/lib/time.js';
+import { temporaryDirectory } from '../support/directory.js';
+import { cannotRun, qemuBinary } from './lab.js';
+
+const bytes = 8 * mebibyte;
+
+t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t) => {
+  const directory = temporaryDirectory(t);
+  const disks = diskBuses.map((bus, i) => ({
+    name: `disk${i}`,
+    path: join(directory, `disk${i}`),
+    beside: '',
+    bytes,
+    bus,
+  }));
+  const source = { directory, qmpSocket: join(directory, 'qmp'), user: null, disks };
+  const writerSocket = join(directory, 'writer');
+  const args = [
+    '-nodefaults',
+    '-S',
+    '-display',
+    'none',
+    '-machine',
+    machineType,
+    ...firmwareArguments(qemuBinary()),
+  ];
+  for (const { name, path } of disks) {
+    writeFileSync(path, randomBytes(bytes / 2));
+    truncateSync(path, bytes);
+    args.push(
+      '-blockdev',
+      `driver=raw,node-name=${name},discard=unmap,file.driver=file,file.filename=${path}`,
+    );
+  }
+  for (const device of ['virtio-blk-pci,drive=disk0', 'virtio-scsi-pci', 'scsi-hd,drive=disk1'])
+    args.push('-device', device);
+  for (const socket of [source.qmpSocket, writerSocket])
+    args.push('-qmp', `unix:${socket},server=on,wait=off`);
+  const qemu = spawn(qemuBinary(), args, { stdio: 'ignore' });
+  t.teardown(() => qemu.kill('SIGKILL'));
+  await waitUntil(() => existsSync(writerSocket), { timeoutMs: 20_000, everyMs: 50 });
+  const writer = new QmpClient(connect(writerSocket));
+  const devices = await findDisks(writer, ['disk0', 'disk1']);
+  const io = (disk: number, command: string): Promise<unknown> =>
+    writer.execute('human-monitor-command', {
+      'command-line': `qemu-io -d ${devices[disk]!.device} "${command}"`,
+    });
+  const nodeCount = async (): Promise<number> =>
+    ((await writer.execute('query-named-block-nodes')) as unknown[]).length;
+  const ownNodes = await nodeCount();
+  const servers = (): number[] =>
+    findProcesses('qemu-nbd', (words) => words.some((word) => word.startsWith(directory)));
+
+  /** Into the directory `name`. `meanwhile` runs after the snapshot and before the first read. */
+  async function backUp(name: string, format: 'raw' | 'qcow2', meanwhile: () => unknown): Promise<string[]> {
+    mkdirSync(join(directory, name), { recursive: true });
+    const targets = ['a', 'b'].map((file) => join(directory, name, file));
+    let checks = 0;
+    const checkSource = async (): Promise<void> => {
+      if (checks++ === 0) await meanwhile();
+    };
+    await backUpDisks(source, { targets, format, checkSource, onProgress: () => undefined });
+    return targets;
+  }
+
+  for (const [round, format] of (['raw', 'qcow2'] as const).entries()) {
+    await t.test(`${format} images hold none of the later writes`, async (t) => {
+      const before = disks.map(({ path }) => readFileSync(path));
+      const writes = [
+        `write -P ${round + 1} 512 100k`,
+        `write -P 7 ${5 + round}M 4k`,
+        `discard ${1 + round}M 512k`,
+        'write -z 3M 8k',
+      ];
+      const images = await backUp(format, format, async () => {
+        for (const disk of [0, 1]) for (const write of writes) await io(disk, write);
+      });
+      t.same(readdirSync(join(directory, format)), ['a', 'b']);
+      for (const [i, image] of images.entries()) {
+        t.equal(statSync(image).mode & 0o777, 0o600);
+        execFileSync('qemu-img', ['convert', '-f', format, '-O', 'raw', image, `${image}.raw`]);
+        t.ok(readFileSync(`${image}.raw`).equals(before[i]!), 'the image is the disk as it was');
+        t.notOk(readFileSync(disks[i]!.path).equals(before[i]!), 'the disk has changed');
+      }
+      t.equal(await nodeCount(), ownNodes);
+    });
+  }
+
+  await t.test('the disks are of one instant while they are written in turn', async (t) => {
+    let writing = true;
+    for (const disk of [0, 1]) await io(disk, 'write -P 0 0 512');
+    const writes = async (): Promise<void> => {
+      for (let n = 1; writing; n++) for (const disk of [0, 1]) await io(disk, `write -P ${n % 256} 0 512`);
+    };
+    const [images] = await Promise.all([
+      backUp('busy', 'raw', () => undefined).finally(() => (writing = false)),
+      writes(),
+    ]);
+    const [first = 0, second = 0] = images.map((image) => readFileSync(image)[0]);
+    t.ok(first === second || first === (second + 1) % 256, `counters ${first} and ${second}`);
+  });
+
+  const faults = {
+    killed: (pid: number) => process.kill(pid, 'SIGKILL'),
+    full: (pid: number) => execFileSync('prlimit', [`--pid=${pid}`, '--fsize=400000']),
+  };
+  for (const [name, fault] of Object.entries(faults)) {
+    await t.test(`a ${name} snapshot fails the backup, not the write`, async (t) => {
+      const pattern = name.charCodeAt(0);
+      const meanwhile = async (): Promise<void> => {
+        for (const pid of servers()) fault(pid);
+        await io(0, `write -P ${pattern} 0 1M`);
+      };
+      await t.rejects(backUp(name, 'raw', meanwhile), { code: 'BACKUP_FAILED' });
+      t.equal(readFileSync(disks[0]!.path)[0], pattern);
+      t.same(readdirSync(join(directory, name)), []);
+      t.equal(await nodeCount(), ownNodes);
+    });
+  }
+
+  await t.test('a file that appears meanwhile is not replaced', async (t) => {
+    const taken = join(directory, 'taken/a');
+    await t.rejects(
+      backUp('taken', 'raw', () => writeFileSync(taken, 'mine')),
+      { code: 'BACKUP_REFUSED' },
+    );
+    t.equal(readFileSync(taken, 'utf8'), 'mine');
+    t.same(readdirSync(join(directory, 'taken')), ['a']);
+  });
+
+  await t.test('another backup leaves a running one alone', async (t) => {
+    const lock = lockBackup(source);
+    await backUp('shared', 'raw', async () => {
+      t.equal(await clearBackup(source), false);
+      new BackupStaging([join(directory, 'shared/other')]).close();
+    });
+    lock?.release();
+    t.same(readdirSync(join(directory, 'shared')), ['a', 'b']);
+    t.notOk(existsSync(undoDirectory(source)));
+  });
+});
