@@ -1,8 +1,10 @@
+import { isLegacy, memberIn, verdictOf, verdictProtocol } from '../../api/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/status.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import type { Command } from '../command.js';
-import { answered, fetchAll, refuseSilence } from '../replicas.js';
+import { answered, fetchAll, primaryOf, refuseSilence } from '../replicas.js';
 import { parseSize } from '../size.js';
 
 export const diskResize: Command = {
@@ -10,7 +12,7 @@ export const diskResize: Command = {
   summary: 'make a disk of the VM larger while it runs',
   about:
     'Every host makes room first, then each guest hears of the new size; what it makes of it is its own affair (growpart,\n' +
-    'resize2fs). All hosts must be there. Block devices are made larger on each host before.',
+    'resize2fs). A host that is away follows when it returns. Block devices are made larger on each host before.',
   options: {
     disk: { type: 'string', value: 'NAME', help: 'which one, if there are several' },
     size: { type: 'string', value: 'SIZE', help: 'its new size, like 40G' },
@@ -29,7 +31,11 @@ export const diskResize: Command = {
     const sizeMiB = parseSize(size, '--size');
     const rows = await fetchAll(place);
     refuseSilence(place, rows);
-    const silent = rows.filter((row) => 'error' in row).map(({ node }) => node);
+    const primary = committer(rows);
+    const absent = rows.filter((row) => 'error' in row).map(({ node }) => node);
+    const silent = absent.filter(
+      (node) => primary === null || memberIn(verdictOf(primary), node).standing !== 'unreachable',
+    );
     if (silent.length > 0)
       throw new FalconError(
         'DISK_FAILED',
@@ -37,11 +43,27 @@ export const diskResize: Command = {
       );
     // Whoever leads comes last: what its guest writes there, the others' can write by then.
     const nodes = answered(rows).sort((a, b) => Number(a.role === 'primary') - Number(b.role === 'primary'));
-    for (const step of ['room', 'size'])
-      for (const { node } of nodes) {
-        await place.host(node).ask('grow-disk', { disk, sizeMiB, step }, { timeoutMs: bounds.adminSyncMs });
-      }
+    const ask = (node: string, step: string): Promise<unknown> =>
+      place.host(node).ask('grow-disk', { disk, sizeMiB, step }, { timeoutMs: bounds.adminSyncMs });
+    for (const { node } of nodes) {
+      // QEMU cannot resize a disk under a backup's snapshot.
+      if (!(await place.host(node).clearBackup()))
+        throw new FalconError('DISK_FAILED', `a backup is reading the disks of ${node}; try again after it`);
+      await ask(node, 'room');
+    }
+    if (primary !== null) await ask(primary.node, 'commit');
+    else for (const { node } of nodes) await ask(node, 'size');
     output.out(`${disk} has ${size} on ${nodes.map(({ node }) => node).join(', ')}`);
+    for (const node of absent) output.out(`${node} is unreachable, and grows its disk when it returns`);
     return exitCodes.ok;
   },
 };
+
+/** The primary that commits the size; null: a member runs an older release, so each is told. Errors: DISK_FAILED. */
+function committer(rows: readonly StatusRow[]): ReplicaStatus | null {
+  if (answered(rows).some(isLegacy)) return null;
+  const primary = primaryOf(rows);
+  if (primary === null)
+    throw new FalconError('DISK_FAILED', 'no primary is reachable to commit the new size');
+  return primary.spoken >= verdictProtocol ? primary : null;
+}

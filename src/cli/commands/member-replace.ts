@@ -4,6 +4,7 @@ import { realFileSystem } from '../../adapters/file-system.js';
 import { createHardState, readmittedState } from '../../adapters/hard-state.js';
 import { nodeNamed, nodePaths, replacedConfig, writeConfig } from '../../api/cluster.js';
 import { findDaemon } from '../../api/lifecycle.js';
+import { isRunning, memberIn, verdictOf } from '../../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/status.js';
 import { deliver, handOver } from '../../hosts/delivery.js';
 import { openCluster } from '../../hosts/open-cluster.js';
@@ -15,6 +16,8 @@ import type { Command, Output } from '../command.js';
 import { stopReplica } from '../leaving.js';
 import { findReplacement } from '../machines.js';
 import { findAll, sayMoved } from '../moved.js';
+import { commitReplacement, tellBackups } from '../replacement.js';
+import type { Survivors } from '../replacement.js';
 import { answered, fetchAll, primaryOf } from '../replicas.js';
 
 export const memberReplace: Command = {
@@ -25,7 +28,7 @@ export const memberReplace: Command = {
     'the primary before it votes, and is then made a copy. The old host is not let in again. Start the new one with --start,\n' +
     'or later with `falcon up DIR --node NODE`.\n\n' +
     'With --stop it moves a replica that runs to another host: the old one is ended when the new host is known to take\n' +
-    'it, and is started again if that fails.',
+    'it, and is started again if that fails. An interrupted replacement can be run again.',
   options: {
     node: { type: 'string', value: 'NODE', help: 'the member' },
     host: {
@@ -48,7 +51,7 @@ export const memberReplace: Command = {
       throw new FalconError('ALREADY_RUNNING', `${name} runs; --stop ends it first`);
     if (!moves && answered(rows).some((row) => row.node === name))
       throw new FalconError('ALREADY_RUNNING', `${name} answers; --stop ends it first`);
-    const primary = whoServes(rows, moves ? null : name);
+    const primary = whoServes(rows);
     // Disks that have grown, and earlier replacements, may be known there alone.
     const known = await place.host(primary.node).config();
     const before = nodeNamed(known, name);
@@ -64,26 +67,23 @@ export const memberReplace: Command = {
     const now = { address, port, incarnation: before.incarnation + 1, ssh: machine?.ssh ?? null };
     const config = replacedConfig(known, name, now);
     const ended = moves && (await endFirst(place, name, output));
-    let serving: Serving;
+    let survivors: Survivors;
     try {
-      // It may have come back while the new host was looked at.
-      serving = await othersServe(place, name, ended ? bounds.adminSlowMs : 0);
+      survivors = await othersServe(place, name, ended ? bounds.adminSlowMs : 0);
       // First the others: from here on the old host is not let in. The primary refuses if it hears that one.
-      await tellLeader(place, serving.leader, { node: name, ...now });
+      await commitReplacement(place, survivors, { node: name, ...now });
     } catch (error) {
       if (ended && (await place.host(name).start())) output.say(`${name} runs again where it was`);
       throw error;
     }
-    const { leader, view, others } = serving;
-    for (const node of others.filter((one) => one !== leader))
-      await place.host(node).ask('member', { node: name, ...now });
+    await tellBackups(place, survivors, { node: name, ...now }, output);
     writeConfig(place.directory, config);
     const paths = nodePaths(place.directory, name);
     if (existsSync(paths.directory))
       renameSync(paths.directory, `${paths.directory}.replaced-${before.incarnation}`);
     mkdirSync(paths.wal, { recursive: true, mode: 0o700 });
     const identity = { cluster: config.cluster, node: name };
-    createHardState(realFileSystem, paths.directory, identity, readmittedState(view));
+    createHardState(realFileSystem, paths.directory, identity, readmittedState(survivors.primary.view));
     const renewed = [nodeNamed(config, name)];
     await deliver({ directory: place.directory, config }, renewed);
     await handOver({ directory: place.directory, config }, renewed);
@@ -95,20 +95,13 @@ export const memberReplace: Command = {
   },
 };
 
-interface Serving {
-  readonly leader: string;
-  readonly view: number;
-  /** All that answer. */
-  readonly others: readonly string[];
-}
-
 /** Returns whether it ran. One that cannot be ended, and that nobody hears, is shut out all the same. Errors: those of stopReplica. */
 async function endFirst(place: OpenCluster, name: string, output: Output): Promise<boolean> {
   try {
     return await stopReplica(place, nodeNamed(place.config, name), output);
   } catch (error) {
     const isMissed = await othersServe(place, name, 0).then(
-      () => true,
+      ({ primary }) => memberIn(verdictOf(primary), name).standing === 'unreachable',
       () => false,
     );
     if (!isMissed) throw error;
@@ -117,31 +110,14 @@ async function endFirst(place: OpenCluster, name: string, output: Output): Promi
   }
 }
 
-/** Its answer may be lost, and the member has its new place then. */
-async function tellLeader(
-  place: OpenCluster,
-  leader: string,
-  member: { readonly node: string; readonly incarnation: number },
-): Promise<void> {
-  try {
-    await place.host(leader).ask('member', member);
-  } catch (error) {
-    const known = await place
-      .host(leader)
-      .config()
-      .catch(() => null);
-    if (known === null || nodeNamed(known, member.node).incarnation !== member.incarnation) throw error;
-  }
-}
-
-/** `patienceMs`: a member that has just ended may have to be missed first, and its successor to lead. Errors: MEMBER_REFUSED. */
-async function othersServe(place: OpenCluster, name: string, patienceMs: number): Promise<Serving> {
+/** `patienceMs`: the successor of a member that has just stopped may have to be elected first. Errors: MEMBER_REFUSED. */
+async function othersServe(place: OpenCluster, name: string, patienceMs: number): Promise<Survivors> {
   const until = monotonicMs() + patienceMs;
   for (;;) {
     const rows = await fetchAll(place, name);
     try {
-      const { node: leader, view } = whoServes(rows, name);
-      return { leader, view, others: answered(rows).map(({ node }) => node) };
+      const primary = whoServes(rows);
+      return { primary, backups: answered(rows).filter((row) => row !== primary) };
     } catch (error) {
       if (monotonicMs() >= until) throw error;
       await sleep(bounds.pollMs);
@@ -149,8 +125,8 @@ async function othersServe(place: OpenCluster, name: string, patienceMs: number)
   }
 }
 
-/** The primary, if the VM can go on without what `name` had; null: it still has it. Errors: MEMBER_REFUSED. */
-function whoServes(rows: readonly StatusRow[], name: string | null): ReplicaStatus {
+/** The primary, if its guest runs: the new member is synced from it. Errors: MEMBER_REFUSED. */
+function whoServes(rows: readonly StatusRow[]): ReplicaStatus {
   const primary = primaryOf(rows);
   const waited = primary?.bootWait?.members ?? [];
   if (waited.length > 0)
@@ -158,10 +134,12 @@ function whoServes(rows: readonly StatusRow[], name: string | null): ReplicaStat
       'MEMBER_REFUSED',
       `the VM waits for ${waited.map((member) => member.name).join(' and ')}; if that copy is lost, give it up first (falcon boot)`,
     );
-  if (primary?.gate !== 'open')
+  if (primary !== null && verdictOf(primary).outage === 'stopped')
+    throw new FalconError(
+      'MEMBER_REFUSED',
+      'the VM is stopped, so a new member cannot be synced; falcon up starts it',
+    );
+  if (primary === null || !isRunning(verdictOf(primary)))
     throw new FalconError('MEMBER_REFUSED', 'there is no primary that serves: who knows the log now?');
-  // That it does not answer here may be ssh's fault.
-  if (primary.peers.some((peer) => peer.name === name && peer.connected))
-    throw new FalconError('MEMBER_REFUSED', `${primary.node} hears ${name}, which lives: stop it first`);
   return primary;
 }
