@@ -1,5 +1,6 @@
 /** Waiting until a cluster serves, or until one replica is a full copy, with a word about how far it is now and then. */
 import type { NodeConfig } from '../api/config.js';
+import { hasReadyGuest, memberIn, verdictOf } from '../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
 import { hasMachines } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
@@ -11,6 +12,8 @@ import type { Output } from './command.js';
 import { portAnswers } from './reach.js';
 import { answered, fetchAll, primaryOf } from './replicas.js';
 import { bootWaitLines, diskProgressText } from './status-printer.js';
+import { survivalLines } from './survival.js';
+import { isPoweredOff } from './vm-power.js';
 
 /** What came of waiting. */
 export interface Waited {
@@ -33,12 +36,14 @@ export async function waitForService(
     interrupt.check();
     const rows = await fetchAll(place);
     const primary = primaryOf(rows);
-    const open = primary?.gate === 'open' && primary.admitted;
+    const open = primary !== null && verdictOf(primary).serving && primary.admitted;
     const byPort = vm.kind === 'qemu' && vm.ready === 'port';
     if (open && (!byPort || (await portAnswers(place.config)))) {
       const text = `${primary.cluster} serves: ${primary.node} is primary of view ${primary.view}`;
       return { text, code: exitCodes.ok, rows };
     }
+    if (primary?.power?.desired === 'stopped')
+      return { text: survivalLines(place.config, rows).join('\n'), code: exitCodes.failure, rows };
     const waits = longWait(rows);
     if (waits !== null) return waits;
     await failIfOneEnded(place, rows);
@@ -73,14 +78,11 @@ export async function waitForReplica(
     const [status] = answered(own);
     const { role, guest, primary } = status ?? {
       role: 'no answer',
-      guest: { state: 'none', syncOp: 0 },
+      guest: { state: 'none' },
       primary: null,
     };
-    if (primary !== null && (guest.state === 'ready' || !node.vm)) {
-      const copy = guest.syncOp > 0 ? 'its guest is a full copy' : 'its guest was booted anew';
-      const text = `${node.name} is back: ${node.vm ? copy : 'it votes and stores'}`;
-      return { text, code: exitCodes.ok, rows };
-    }
+    const back = status === undefined ? null : rejoined(node, status, primaryOf(rows));
+    if (back !== null) return { text: `${node.name} is back: ${back}`, code: exitCodes.ok, rows };
     const waits = longWait(rows);
     if (waits !== null) return waits;
     if (status !== undefined) failIfRefused(status);
@@ -95,6 +97,16 @@ export async function waitForReplica(
     }
     await interrupt.pause(bounds.pollMs);
   }
+}
+
+/** How the replica takes part again; null: it does not yet. `primary` is null if it cannot be asked from here. */
+function rejoined(node: NodeConfig, own: ReplicaStatus, primary: ReplicaStatus | null): string | null {
+  const member = memberIn(verdictOf(primary ?? own), node.name);
+  if (own.primary === null || !member.votes) return null;
+  if (!node.vm) return 'it votes and stores';
+  if (isPoweredOff([primary ?? own])) return 'the VM is stopped';
+  if (own.guest.state !== 'ready' || !hasReadyGuest(member)) return null;
+  return own.guest.syncOp > 0 ? 'its guest is a full copy' : 'its guest was booted anew';
 }
 
 /** Errors: VERSION_MISMATCH if that keeps it from all others: better known before the next one is started like it. */

@@ -99,6 +99,8 @@ void t.test('transcripts', { timeout: 240_000 }, (t) => {
     'transfer-leader ',
     'boot ',
     'down ',
+    'backup ',
+    'events ',
   ])
     record(`${verb}--help`);
   record('');
@@ -156,6 +158,13 @@ void t.test('transcripts', { timeout: 240_000 }, (t) => {
   record('up one');
   record('status one');
   record('down one');
+  record('up one --node h1', { h1: { poweredOff: true } });
+  record('serves one');
+  record('up one --no-wait');
+  record('serves one');
+  record('down one --timeout soon');
+  record('down one --force --node h1');
+  record('down one --force');
   record('config check one');
   record('config show one --effective');
   record('init rdma --hosts local --fabric verbs --name rdma');

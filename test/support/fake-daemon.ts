@@ -7,6 +7,7 @@ import { parseArgs } from 'node:util';
 
 import { loadCluster, nodePaths } from '../../src/api/cluster.js';
 import { formats } from '../../src/lib/formats.js';
+import { findDaemon } from '../../src/api/lifecycle.js';
 import { startAdminServer } from '../../src/api/server.js';
 import type {
   BootWaitStatus,
@@ -15,6 +16,7 @@ import type {
   ReplicaStatus,
   VerifyResult,
 } from '../../src/api/status.js';
+import type { Verdict } from '../../src/guest/verdict.js';
 import { FalconError, formatError } from '../../src/lib/errors.js';
 
 export interface FakeBehaviour {
@@ -32,6 +34,8 @@ export interface FakeBehaviour {
   readonly deafBehind?: number;
   /** As primary it has no guest, and this peer may have the last one. */
   readonly waitsFor?: string;
+  /** Its guest has powered itself off. */
+  readonly poweredOff?: boolean;
   /** Takes no notice of `shutdown` and SIGTERM. */
   readonly stubborn?: boolean;
 }
@@ -118,6 +122,29 @@ function fakeVerification(source: string, target: string): VerifyResult {
   };
 }
 
+/** Every member whose daemon runs is in sync. */
+function fakeVerdict(
+  directory: string,
+  names: readonly string[],
+  outage: Verdict<string>['outage'],
+  away?: string,
+): Verdict<string> {
+  const running = names.filter((node) => node !== away && findDaemon(directory, node) !== null);
+  const designed = (names.length - 1) / 2;
+  const spare = Math.max(0, running.length - designed - 1);
+  return {
+    serving: outage === null,
+    tolerated: outage === null ? spare : 0,
+    designed,
+    outage,
+    members: names.map((node) =>
+      running.includes(node)
+        ? { node, standing: 'in-sync', votes: true, neededFor: spare === 0 ? 'quorum' : null }
+        : { node, standing: 'unreachable', votes: false, neededFor: null },
+    ),
+  };
+}
+
 function fail(behaviour: FakeBehaviour): never {
   process.stdout.write(`${JSON.stringify({ level: 60, ...behaviour.failWith })}\n`);
   process.exit(1);
@@ -134,6 +161,15 @@ async function main(): Promise<void> {
   const index = config.nodes.findIndex((node) => node.name === name);
   const primary = index === 0 && behaviour.passive !== true;
   const started = performance.now();
+  let power: NonNullable<ReplicaStatus['power']> =
+    behaviour.poweredOff === true
+      ? { desired: 'stopped', lastHalt: 'poweroff' }
+      : { desired: 'running', lastHalt: null };
+  const verdict = (): Verdict<string> => {
+    const names = config.nodes.map((node) => node.name);
+    if (behaviour.waitsFor !== undefined) return fakeVerdict(dir, names, 'waiting', behaviour.waitsFor);
+    return fakeVerdict(dir, names, power.desired === 'running' ? null : 'stopped', behaviour.losesPeer);
+  };
 
   const status = (): ReplicaStatus => ({
     node: name,
@@ -166,6 +202,8 @@ async function main(): Promise<void> {
     hardware: config.vm.kind === 'none' ? null : { accelerator: 'tcg', cpus: 2, memoryMiB: 256, disks: [] },
     disks: null,
     bootWait: primary && behaviour.waitsFor !== undefined ? fakeWait(behaviour.waitsFor) : null,
+    protection: primary ? verdict() : null,
+    power,
     durability: config.durability,
     fabric: config.fabric,
     lan: config.lan,
@@ -249,6 +287,12 @@ async function main(): Promise<void> {
     sync: (params) => params,
     verify: (params) => fakeVerification(name, (params as { node: string }).node),
     member: (params) => params,
+    reserve: () => ({ reserved: true }),
+    power: (params) => {
+      const { desired, graceMs } = params as { desired: 'running' | 'down'; graceMs?: number };
+      power = { desired, lastHalt: graceMs === 0 ? 'cut' : 'poweroff' };
+      return {};
+    },
     boot: () => ({ waitsFor: [] }),
     divergence: () => fakeDivergence(name, status()),
   });

@@ -13,7 +13,9 @@ import { Interrupt } from '../../lib/interrupt.js';
 import { repositoryRoot } from '../../lib/root.js';
 import type { Command, Output } from '../command.js';
 import { reachLines } from '../reach.js';
+import { fetchAll } from '../replicas.js';
 import { survivalLines } from '../survival.js';
+import { isPoweredOff, powerOn, shutDownGuest } from '../vm-power.js';
 import { waitForReplica, waitForService } from '../waiting.js';
 
 export const up: Command = {
@@ -22,8 +24,10 @@ export const up: Command = {
   about:
     'Starts the daemons through cluster/launch and waits until the cluster serves: there is a primary, its gate is\n' +
     'open, and enough guests are ready. If that fails, everything that was started is stopped again.\n' +
-    'On hosts of their own it starts those that do not run, also after each boot of the host, and stops none.\n\n' +
-    'With --node it brings one replica back into a cluster that runs, and waits until it is a full copy again.',
+    'On hosts of their own it starts those that do not run, also after each boot of the host, and stops none.\n' +
+    'A stopped VM is powered on, also if its replicas run already.\n\n' +
+    'With --node it brings one replica back into a cluster that runs, and waits until it is a full copy again.\n' +
+    'That leaves a stopped VM off.',
   options: {
     node: { type: 'string', value: 'NODE', help: 'start this replica alone' },
     foreground: { type: 'boolean', help: 'stay, and stop the cluster on ctrl-C' },
@@ -38,6 +42,8 @@ export const up: Command = {
       if (foreground) throw new FalconError('USAGE', '--foreground is for replicas on this machine');
       return startMachines(started, options.flag('no-wait'), output);
     }
+    if (name === null && !foreground && isPoweredOff(await fetchAll(place)))
+      return startMachines(started, options.flag('no-wait'), output);
     await refuseSecondStart(place, nodesOf(started));
     const interrupt = new Interrupt();
     try {
@@ -125,6 +131,7 @@ async function serve(
     await takeBack(started, output);
     throw error;
   }
+  if (started.node === null) await shutDownGuest(started.place, bounds.guestShutdownMs, output);
   await takeBack(started, output);
   output.out('stopped');
   return exitCodes.ok;
@@ -137,6 +144,7 @@ async function tellService(
   interrupt: Interrupt,
   output: Output,
 ): Promise<number> {
+  if (node === null) await powerOn(place, interrupt);
   if (noWait) {
     output.out(`${node?.name ?? place.config.cluster} is starting`);
     return exitCodes.ok;

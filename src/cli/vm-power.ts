@@ -1,0 +1,102 @@
+/** Powering the VM on and shutting it down, through whichever member is primary. */
+import { isLegacy, verdictOf } from '../api/protection.js';
+import type { ReplicaStatus, StatusRow } from '../api/status.js';
+import type { OpenCluster } from '../hosts/open-cluster.js';
+import { bounds } from '../lib/bounds.js';
+import { asFalconError, FalconError } from '../lib/errors.js';
+import type { ErrorCode } from '../lib/errors.js';
+import type { Interrupt } from '../lib/interrupt.js';
+import { monotonicMs, sleep, waitUntil } from '../lib/time.js';
+import type { Output } from './command.js';
+import { answered, fetchAll, primaryOf } from './replicas.js';
+
+/** After these the request may be repeated, to the next primary if need be. */
+const transient: readonly ErrorCode[] = [
+  'NOT_PRIMARY',
+  'LEADERSHIP_LOST',
+  'DAEMON_UNREACHABLE',
+  'DAEMON_TIMEOUT',
+  'HOST_UNREACHABLE',
+];
+
+/** Whether the VM is meant to be off. Without a primary, any member may have the newest log. */
+export function isPoweredOff(rows: readonly StatusRow[]): boolean {
+  const primary = primaryOf(rows);
+  const asked = primary === null ? answered(rows) : [primary];
+  return asked.some(({ power }) => power !== undefined && power.desired !== 'running');
+}
+
+/** Does nothing unless the VM is off. Does not wait for the boot. Errors: START_FAILED, INTERRUPTED, the daemon's refusal. */
+export async function powerOn(place: OpenCluster, interrupt: Interrupt): Promise<void> {
+  if (place.config.vm.kind !== 'qemu') return;
+  const done = async (): Promise<boolean> => {
+    interrupt.check();
+    const rows = await fetchAll(place);
+    if (!isPoweredOff(rows)) return true;
+    const primary = primaryOf(rows);
+    return primary !== null && (await request(place, primary, { desired: 'running' }));
+  };
+  if (!(await waitUntil(done, { timeoutMs: bounds.primaryWaitMs, everyMs: bounds.pollMs })))
+    throw new FalconError('START_FAILED', 'the VM is stopped, and there is no primary to power it on');
+}
+
+/** Shuts the guest down before all replicas stop, and reports if that is a power cut. Never fails: they stop in any case. */
+export async function shutDownGuest(place: OpenCluster, graceMs: number, output: Output): Promise<void> {
+  if (place.config.vm.kind !== 'qemu') return;
+  const rows = await fetchAll(place);
+  if (answered(rows).length === 0) return;
+  const primary = primaryOf(rows);
+  if (primary !== null && verdictOf(primary).outage === 'stopped') return;
+  const hasGuest = answered(rows).some(({ guest }) => guest.state !== 'none' && guest.state !== 'lost');
+  if (primary === null && !hasGuest && isPoweredOff(rows)) return;
+  const cut = await untilOff(place, graceMs, output).catch((error: unknown) => asFalconError(error).message);
+  if (cut === null) output.out('the guest has shut down');
+  else output.out(`cut the VM's power: ${cut}`);
+}
+
+/** Returns why the power is cut; null: the guest shut down. */
+async function untilOff(place: OpenCluster, graceMs: number, output: Output): Promise<string | null> {
+  const cutAt = monotonicMs() + graceMs;
+  const late = graceMs === 0 ? 'as requested' : `the guest did not shut down within ${graceMs / 1000} s`;
+  let nextReport = monotonicMs() + bounds.progressMs;
+  let askedView: number | null = null;
+  for (;;) {
+    const primary = await findPrimary(place);
+    if (primary === null) return 'no primary is reachable to shut the guest down';
+    if (isLegacy(primary)) return `${primary.node} runs an older release, which cannot shut the guest down`;
+    const { outage } = verdictOf(primary);
+    if (outage === 'stopped') return primary.power?.lastHalt === 'cut' ? late : null;
+    if (outage === 'waiting') return 'no in-sync guest is reachable to shut down';
+    const now = monotonicMs();
+    if (now >= cutAt + bounds.shutdownWaitMs) return late;
+    const leftMs = Math.max(0, Math.ceil(cutAt - now));
+    if (askedView !== primary.view && (await request(place, primary, { desired: 'down', graceMs: leftMs })))
+      askedView = primary.view;
+    if (now >= nextReport) {
+      output.say(`waiting for the guest to shut down, at most ${Math.ceil(leftMs / 1000)} s`);
+      nextReport = now + bounds.progressMs;
+    }
+    await sleep(bounds.pollMs);
+  }
+}
+
+/** Waits for as long as an election takes. */
+async function findPrimary(place: OpenCluster): Promise<ReplicaStatus | null> {
+  const end = monotonicMs() + bounds.statusWatchMs + 2 * place.config.timing.electionTimeoutMaxMs;
+  for (;;) {
+    const primary = primaryOf(await fetchAll(place));
+    if (primary !== null || monotonicMs() >= end) return primary;
+    await sleep(bounds.pollMs);
+  }
+}
+
+/** Returns whether it is committed. */
+async function request(place: OpenCluster, { node }: ReplicaStatus, params: object): Promise<boolean> {
+  try {
+    await place.host(node).ask('power', params, { timeoutMs: bounds.adminSlowMs });
+    return true;
+  } catch (error) {
+    if (transient.includes(asFalconError(error).code)) return false;
+    throw error;
+  }
+}

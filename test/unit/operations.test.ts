@@ -1,0 +1,102 @@
+/** Which requests planned operations send, and in which order. */
+import t from 'tap';
+
+import { chooseSource, requireUntouched, whileCurrent } from '../../src/cli/backup-source.js';
+import { letGo } from '../../src/cli/leaving.js';
+import { commitReplacement } from '../../src/cli/replacement.js';
+import { powerOn, shutDownGuest } from '../../src/cli/vm-power.js';
+import { Interrupt } from '../../src/lib/interrupt.js';
+import { sleep } from '../../src/lib/time.js';
+import { rowsOf, scriptedCluster } from '../support/verdicts.js';
+import type { Situation } from '../support/verdicts.js';
+
+const quiet = { out: () => undefined, say: () => undefined };
+const stopped: Situation = { outage: 'stopped', power: { desired: 'stopped', lastHalt: 'poweroff' } };
+
+t.test('a primary hands over, and stays until protection has moved', async (t) => {
+  const cluster = scriptedCluster(
+    {},
+    {
+      'h1 transfer-leader': { primary: 'h2', needed: { h1: 'protection' } },
+      'h2 sync': { primary: 'h2' },
+    },
+  );
+  const leaving = letGo(cluster, rowsOf({})[0]!, quiet).then(() => 'left');
+  t.equal(await Promise.race([leaving, sleep(300)]), undefined);
+  t.same(cluster.requests.slice(0, 2), ['h1 transfer-leader', 'h1 reserve']);
+  await cluster.host('h2').ask('sync');
+  t.equal(await leaving, 'left');
+});
+
+t.test('a member that the majority needs is not stopped', async (t) => {
+  const situation: Situation = { standings: { h3: 'unreachable' }, needed: { h1: 'quorum', h2: 'quorum' } };
+  const cluster = scriptedCluster(situation);
+  for (const row of rowsOf(situation).slice(0, 2))
+    await t.rejects(letGo(cluster, row, quiet), {
+      code: 'STOP_REFUSED',
+      detail: /no majority \(h3 is unreachable\)/,
+    });
+  t.notOk(cluster.requests.includes('h1 transfer-leader'));
+});
+
+t.test('down reports each power cut', async (t) => {
+  const down = async (first: Situation, lastHalt: 'cut' | 'poweroff' = 'poweroff'): Promise<string> => {
+    const cluster = scriptedCluster(first, {
+      'h1 power': { outage: 'stopped', power: { desired: 'down', lastHalt } },
+    });
+    const lines: string[] = [];
+    await shutDownGuest(cluster, 9000, { ...quiet, out: (line) => lines.push(line) });
+    return [...cluster.requests, ...lines].join('; ');
+  };
+  t.equal(await down({}), 'h1 power; the guest has shut down');
+  t.equal(await down({}, 'cut'), "h1 power; cut the VM's power: the guest did not shut down within 9 s");
+  t.match(await down({ legacy: ['h1'] }), /^cut the VM's power: h1 runs an older release/);
+  t.match(await down({ primary: null }), /^cut the VM's power: no primary/);
+  t.equal(await down(stopped), '', 'a stopped VM stays stopped');
+});
+
+t.test('only a stopped VM is powered on', async (t) => {
+  const interrupt = new Interrupt();
+  t.teardown(() => interrupt.dispose());
+  const clusters = [stopped, {}, { legacy: ['h1'] }].map((situation) => scriptedCluster(situation));
+  for (const cluster of clusters) await powerOn(cluster, interrupt);
+  t.same(
+    clusters.map(({ params }) => params),
+    [[{ desired: 'running' }], [], []],
+  );
+});
+
+t.test('a backup reads a spare, or else the primary', (t) => {
+  const source = (situation: Situation): string => chooseSource(rowsOf(situation), null).node;
+  t.equal(source({}), 'h2');
+  t.equal(source({ standings: { h3: 'out-of-sync' } }), 'h3');
+  for (const h3 of ['witness', 'unreachable', 'syncing'] as const)
+    t.equal(source({ standings: { h3 } }), 'h1');
+  t.throws(() => source(stopped), { code: 'BACKUP_REFUSED' });
+  t.end();
+});
+
+t.test('a backup replica is synced before it is read, and not after', async (t) => {
+  const before = (situation: Situation): Promise<string> => {
+    const cluster = scriptedCluster(situation);
+    const [primary, backup] = rowsOf(situation);
+    return whileCurrent(cluster, backup!, primary!, () => Promise.resolve(cluster.requests.join(', ')));
+  };
+  t.equal(await before({}), 'h2 reserve, h1 sync');
+  t.equal(await before({ legacy: ['h2'] }), 'h1 sync, h1 sync, h2 keep-disks');
+  const row = rowsOf({})[1]!;
+  t.throws(
+    () => requireUntouched(row, { ...row, guest: { ...row.guest, syncOp: 9 } }),
+    /received a checkpoint/,
+  );
+});
+
+t.test('the primary judges a replacement, and learns which older members are told', async (t) => {
+  const member = { node: 'h3', address: '10.0.0.9', incarnation: 2, ssh: null };
+  const cluster = scriptedCluster({});
+  const [primary, backup] = rowsOf({ legacy: ['h2'] });
+  await commitReplacement(cluster, { primary: primary!, backups: [backup!] }, member);
+  t.same(cluster.params, [{ ...member, alsoTells: ['h2'] }], 'though h3 still counts as connected');
+  const minority = { primary: rowsOf({ legacy: ['h1'] })[0]!, backups: [] };
+  await t.rejects(commitReplacement(cluster, minority, member), { code: 'MEMBER_REFUSED' });
+});
