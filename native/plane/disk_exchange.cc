@@ -218,9 +218,9 @@ Status DiskSource::Compare(std::span<const std::byte> answer) {
   if (!missing.Empty() || digests.size() != theirs.Count() * sizeof(Digest)) return misfit;
   std::vector<Digest> their_digests(theirs.Count());
   if (!digests.empty()) std::memcpy(their_digests.data(), digests.data(), digests.size());
-  if (Status s = ReadPages(disk, window_, theirs, compares_, &buffer_); !s.ok()) return s;
+  if (Status s = ReadPages(disk, window_, theirs, compares_, &WindowBuffer()); !s.ok()) return s;
   PageSet differing(kWindowPages);
-  const std::vector<Digest> own = DigestsOf(hasher_, theirs, buffer_);
+  const std::vector<Digest> own = DigestsOf(hasher_, theirs, WindowBuffer());
   if (Status s = DifferingPages(theirs, own, theirs, their_digests, &differing); !s.ok()) return s;
   figures_.pages += theirs.Count();
   figures_.equal += theirs.Count() - differing.Count();
@@ -234,7 +234,7 @@ Status DiskSource::Compare(std::span<const std::byte> answer) {
   figures_.sent += differing.Count();
   if (differing.Empty()) return Ok();
   PagePacker packer(differing);
-  while (!packer.Step(buffer_, kWindowPages)) {
+  while (!packer.Step(WindowBuffer(), kWindowPages)) {
   }
   packed_ = std::move(packer.packed());
   figures_.bytes += packed_.size();

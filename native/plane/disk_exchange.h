@@ -129,7 +129,6 @@ class DiskSource {
   uint32_t window_ = 0;  // that is looked at
   size_t from_ = 0, next_ = 0;
   uint32_t compared_ = 0;  // windows
-  std::vector<std::byte> buffer_;
   AsideTicket aside_does_;
   Status failure_;
   std::vector<std::byte> packed_;  // empty: nothing differs
@@ -184,7 +183,6 @@ class DiskTarget {
   bool applies_ = false;
   size_t unforced_ = 0;  // bytes that were written since a disk was forced
   std::vector<std::byte> answer_;
-  std::vector<std::byte> buffer_;
   AsideTicket aside_does_;
   Status failure_;
   SweepProgress progress_;

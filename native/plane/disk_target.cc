@@ -139,7 +139,7 @@ Status DiskTarget::ListWindows(DiskAdds adds) {
 void DiskTarget::FindUnreadable(const DiskStage& disk, size_t window, const PageSet& pages,
                                 PageSet* unreadable) {
   for (size_t page = pages.Next(0); page < kWindowPages; page = pages.Next(page + 1)) {
-    const auto into = std::span(buffer_).subspan(page * kPageBytes, kPageBytes);
+    const auto into = std::span(WindowBuffer()).subspan(page * kPageBytes, kPageBytes);
     if (!disk.Read(window * kWindowPages + page, into).ok()) unreadable->Set(page);
   }
 }
@@ -155,10 +155,10 @@ Status DiskTarget::DigestWindow(const DiskRecord& record, std::span<const std::b
     pages.Unite(InWindow(in_use_[record.disk], record.window));
   const bool anew = adds == DiskAdds::kUsed;
   PageSet unreadable(kWindowPages);
-  if (!ReadPages(disk, record.window, pages, anew, &buffer_).ok())
+  if (!ReadPages(disk, record.window, pages, anew, &WindowBuffer()).ok())
     FindUnreadable(disk, record.window, pages, &unreadable);
   AppendSet(&answer_, pages);
-  std::vector<Digest> digests = DigestsOf(hasher_, pages, buffer_);
+  std::vector<Digest> digests = DigestsOf(hasher_, pages, WindowBuffer());
   // They are as good as different, and are written anew: then a disk takes another place for them.
   for (size_t page = pages.Next(0), at = 0; page < kWindowPages;
        page = pages.Next(page + 1), ++at) {
@@ -175,8 +175,7 @@ Status DiskTarget::TakePages(const DiskRecord& record, std::span<const std::byte
   if (content.size() < kSetBytes || !pages.Load(content.first(kSetBytes)).ok() ||
       !Fits(pages, disk.pages(), record.window))
     return {"SYNC_PEER", "pages have come that a disk does not have"};
-  buffer_.resize(kWindowPages * kPageBytes);
-  PageStage window{std::span(buffer_)};
+  PageStage window{std::span(WindowBuffer())};
   PageUnpacker unpacker;
   Status status = unpacker.Take(content, pages);
   for (bool unpacked = false; status.ok() && !unpacked;)
@@ -184,8 +183,8 @@ Status DiskTarget::TakePages(const DiskRecord& record, std::span<const std::byte
   if (!status.ok()) return {"SYNC_PEER", status.detail()};
   for (PageRun run = pages.NextRun(0, kWindowPages); run.count > 0;
        run = pages.NextRun(run.first + run.count, kWindowPages)) {
-    const auto from =
-        std::span<const std::byte>(buffer_).subspan(run.first * kPageBytes, run.count * kPageBytes);
+    const auto from = std::span<const std::byte>(WindowBuffer())
+                          .subspan(run.first * kPageBytes, run.count * kPageBytes);
     if (Status s = disk.Write(record.window * kWindowPages + run.first, from); !s.ok()) return s;
     unforced_ += from.size();
   }

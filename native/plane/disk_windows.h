@@ -35,12 +35,18 @@ inline bool Fits(const PageSet& window, size_t disk_pages, size_t index) {
   return window.Next(std::min(room, kWindowPages)) == kWindowPages;
 }
 
+// Scratch space for one call. It outlives the session: a new one costs a thousand page faults while
+// the guest is paused.
+inline std::vector<std::byte>& WindowBuffer() {
+  thread_local std::vector<std::byte> buffer(kWindowPages * kPageBytes);
+  return buffer;
+}
+
 // Fills the pages of the set in the buffer of a window. `anew`: as the disk has them, whatever is
 // known of them.
 template <typename Disk>
 Status ReadPages(const Disk& disk, size_t window, const PageSet& pages, bool anew,
                  std::vector<std::byte>* buffer) {
-  buffer->resize(kWindowPages * kPageBytes);
   if (anew) disk.Forget(window * kWindowPages, kWindowPages);
   for (PageRun run = pages.NextRun(0, kWindowPages); run.count > 0;
        run = pages.NextRun(run.first + run.count, kWindowPages)) {

@@ -34,7 +34,7 @@ void Inbox::Remove() {
   file_.Reset();
 }
 
-Status Inbox::Make(const std::string& path, size_t payload_bytes) {
+Status Inbox::Make(const std::string& path, size_t payload_bytes, bool reserve) {
   const size_t bytes = kInboxPayloadAt + ((payload_bytes + 4095) & ~size_t{4095});
   const bool there = exposed_.path == path && exposed_.memory.size() >= bytes;
   if (there && IsFileOf(path, file_.get())) return Ok();
@@ -44,7 +44,8 @@ Status Inbox::Make(const std::string& path, size_t payload_bytes) {
   UniqueFd fd = MakePrivateFile(path, &why);
   if (!fd.valid()) return {"SYNC_MEMORY", why};
   // All of it now: where a peer writes later, a file system that is full would end this process.
-  int error = posix_fallocate(fd.get(), 0, static_cast<off_t>(bytes));
+  const auto from = static_cast<off_t>(reserve ? 0 : bytes - 1);
+  int error = posix_fallocate(fd.get(), from, static_cast<off_t>(bytes) - from);
   void* at = MAP_FAILED;
   if (error == 0) {
     at = mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, fd.get(), 0);

@@ -56,7 +56,8 @@ class Inbox {
   void Remove();
   // Makes the file `path` anew, unless this inbox has it and is large enough; it goes with the
   // inbox. Errors: SYNC_MEMORY.
-  Status Make(const std::string& path, size_t payload_bytes);
+  // `reserve`: as PlaneOptions::reserve_inbox.
+  Status Make(const std::string& path, size_t payload_bytes, bool reserve = true);
   // What of it takes long at the fabric. Errors: those of LockMemory.
   Status Lock(const Fabric& fabric);
   [[nodiscard]] const ExposedMemory& exposed() const { return exposed_; }

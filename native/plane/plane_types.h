@@ -49,6 +49,8 @@ struct PlaneOptions {
   std::vector<Fault> faults;
   // Of state transfers; 0: none, and nothing else is done aside.
   int digest_threads = DigesterOptions::kAuto;
+  // False leaves inboxes sparse. A simulation makes thousands, and writes little to each.
+  bool reserve_inbox = true;
   Nanoseconds release_interval = kSecond;  // how often the log on disk is looked at
   // IPv4 of the guest on each card, in network order, for announcements; 0: RARP only.
   std::vector<uint32_t> announced = {0};

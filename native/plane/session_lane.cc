@@ -57,6 +57,7 @@ void SessionLane::Open(TransferOptions options) {
   CloseAny();
   if (rested_ == options.session) port_->Rest();
   options.digest_threads = digest_threads_;
+  options.reserve_inbox = reserve_inbox_;
   LetLeave();
   if (leaving_ != nullptr) {
     waiting_ = std::move(options);

@@ -30,6 +30,7 @@ class SessionLane {
               GuestPort* port, PlaneEvents* events, TransferBases* bases)
       : self_(options.self),
         digest_threads_(options.digest_threads),
+        reserve_inbox_(options.reserve_inbox),
         clock_(clock),
         fabric_(fabric),
         replication_(replication),
@@ -116,6 +117,7 @@ class SessionLane {
 
   PeerId self_;
   int digest_threads_;
+  bool reserve_inbox_;
   // What the last session has left for the next, for a while.
   std::shared_ptr<StandingParts> parts_;
   Nanoseconds closed_at_ = 0;

@@ -65,6 +65,7 @@ struct TransferOptions {
   size_t ram_bytes = 0;
   DigestKey key{};
   int digest_threads = DigesterOptions::kAuto;
+  bool reserve_inbox = true;
   std::string ram_path, inbox_path, state_path;
   // Target: what comes is kept here until all of it is there, if there is room; empty: nowhere.
   std::string beside_path;

@@ -54,7 +54,9 @@ class Target final : public TransferTarget {
   }
 
   Status MakeReady() override {
-    if (Status s = inbox_.Make(options_.inbox_path, TargetInboxBytes(pages_)); !s.ok()) return s;
+    const size_t bytes = TargetInboxBytes(pages_);
+    if (Status s = inbox_.Make(options_.inbox_path, bytes, options_.reserve_inbox); !s.ok())
+      return s;
     if (Status s = inbox_.Lock(*fabric_); !s.ok() || pages_ == 0) return s;
     const Status opened =
         options_.parts->Open(options_.ram_path, options_.ram_bytes, options_.digest_threads);

@@ -126,7 +126,9 @@ class Session final : public VerifySession {
       if (!s.ok()) return s;
     }
     if (!options_.source) return Ok();
-    if (Status s = inbox_.Make(options_.inbox_path, RecordBytes(page_count_)); !s.ok()) return s;
+    const size_t bytes = RecordBytes(page_count_);
+    if (Status s = inbox_.Make(options_.inbox_path, bytes, options_.reserve_inbox); !s.ok())
+      return s;
     return inbox_.Lock(*fabric_);
   }
 

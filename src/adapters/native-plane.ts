@@ -229,39 +229,50 @@ const roles = ['idle', 'leading', 'following'] as const;
 const gates = ['closed', 'armed', 'open'] as const;
 const guests = ['none', 'booting', 'running'] as const;
 
+type ProgressField = (typeof progressFields)[number];
+const at = Object.fromEntries(progressFields.map((name, index) => [name, index])) as Record<
+  ProgressField,
+  number
+>;
+
+function timeOf(ns: number): number | null {
+  return ns > 0 ? ns / nsPerMs : null;
+}
+
 /** What a progress call has filled. */
 export function readProgress(numbers: Float64Array): PlaneProgress {
-  const [role, promisedView, lastOp, durableOp, commitOp, deliveredOp, leaseEndNs, gate, ...rest] = numbers;
-  const [heardView = 0, heardFrom = 0, heardAtNs = -1, guest = 0, ...more] = rest;
-  const [baseOp = 0, baseView = 0, baseChecksum = 0, ...most] = more;
-  const [committedView = 0, committedChecksum = 0, framesHeard = 0, behind = 0, ...last] = most;
-  const [heldSinceNs = 0, heldRule = 0, heldUnsaid = 0, heldDiffering = 0, ...late] = last;
-  const [askedSinceNs = 0, refusesSinceNs = 0, forced = 0, ...ofMembers] = late;
-  const [acked, words] = [ofMembers.slice(0, progressMembers), ofMembers.slice(progressMembers)];
+  const of = (index: number): number => numbers[index] ?? 0;
+  const acked: (number | null)[] = [];
+  const wordsAt: (number | null)[] = [];
+  for (let index = progressFields.length; acked.length < progressMembers; index++) {
+    acked.push(of(index) < 0 ? null : of(index));
+    wordsAt.push(timeOf(of(index + progressMembers)));
+  }
+  const heardAt = of(at.heardAtNs) / nsPerMs;
   return {
-    role: roles[role ?? 0] ?? 'idle',
-    promisedView: promisedView ?? 0,
-    lastOp: lastOp ?? 0,
-    durableOp: durableOp ?? 0,
-    commitOp: commitOp ?? 0,
-    deliveredOp: deliveredOp ?? 0,
-    base: { op: baseOp, view: baseView, checksum: baseChecksum },
-    committed: { op: commitOp ?? 0, view: committedView, checksum: committedChecksum },
-    acked: acked.map((op) => (op < 0 ? null : op)),
-    wordsAt: words.map((at) => (at > 0 ? at / nsPerMs : null)),
-    leaseEndsAt: leaseEndNs !== undefined && leaseEndNs > 0 ? leaseEndNs / nsPerMs : null,
-    gate: gates[gate ?? 0] ?? 'closed',
-    heard: heardAtNs >= 0 ? { view: heardView, from: heardFrom, at: heardAtNs / nsPerMs } : null,
-    guest: guests[guest] ?? 'none',
-    framesHeard,
-    behind: behind !== 0,
-    heldSince: heldSinceNs > 0 ? heldSinceNs / nsPerMs : null,
-    heldRule,
-    heldUnsaid,
-    heldDiffering,
-    askedSince: askedSinceNs > 0 ? askedSinceNs / nsPerMs : null,
-    refusesSince: refusesSinceNs > 0 ? refusesSinceNs / nsPerMs : null,
-    forced: forced !== 0,
+    role: roles[of(at.role)] ?? 'idle',
+    promisedView: of(at.promisedView),
+    lastOp: of(at.lastOp),
+    durableOp: of(at.durableOp),
+    commitOp: of(at.commitOp),
+    deliveredOp: of(at.deliveredOp),
+    base: { op: of(at.baseOp), view: of(at.baseView), checksum: of(at.baseChecksum) },
+    committed: { op: of(at.commitOp), view: of(at.committedView), checksum: of(at.committedChecksum) },
+    acked,
+    wordsAt,
+    leaseEndsAt: timeOf(of(at.leaseEndNs)),
+    gate: gates[of(at.gate)] ?? 'closed',
+    heard: heardAt >= 0 ? { view: of(at.heardView), from: of(at.heardFrom), at: heardAt } : null,
+    guest: guests[of(at.guest)] ?? 'none',
+    framesHeard: of(at.framesHeard),
+    behind: of(at.behind) !== 0,
+    heldSince: timeOf(of(at.heldSinceNs)),
+    heldRule: of(at.heldRule),
+    heldUnsaid: of(at.heldUnsaid),
+    heldDiffering: of(at.heldDiffering),
+    askedSince: timeOf(of(at.askedSinceNs)),
+    refusesSince: timeOf(of(at.refusesSinceNs)),
+    forced: of(at.forced) !== 0,
   };
 }
 
