@@ -166,11 +166,12 @@ void GuestPort::LookAtPace(Nanoseconds now) {
   }
   pace_.Judge();
   // A paused backup loses its guest when half of its log waits for it. Load must not cost that.
-  backup_full_ = std::ranges::any_of(relied_, [&](const Relied& one) {
-    const std::optional<Op> delivered = replication_->DeliveredBy(one.peer, now);
-    return delivered.has_value() && watcher_->RunsWith(one.peer) &&
-           replication_->log().Fills(*delivered + 1, 4);
-  });
+  backup_full_ = false;
+  for (PeerId member = 0; member < options_.members; ++member) {
+    if (!watcher_->Spares(member)) continue;
+    const std::optional<Op> delivered = replication_->DeliveredBy(member, now);
+    if (delivered.has_value() && replication_->log().Fills(*delivered + 1, 4)) backup_full_ = true;
+  }
 }
 
 // Frames that reach the VM's host from elsewhere: to its address, or asking for it.

@@ -30,8 +30,8 @@ class SyncWatcher {
   virtual ~SyncWatcher() = default;
   // True: nothing behind it is delivered until GuestPort::GoOn.
   virtual bool StandsBehind(Op op, std::span<const std::byte> payload) = 0;
-  // A session with this peer runs, so its guest may be paused.
-  [[nodiscard]] virtual bool RunsWith(PeerId peer) const = 0;
+  // The peer's guest is paused for a session, and must not be lost by that.
+  [[nodiscard]] virtual bool Spares(PeerId peer) const = 0;
 };
 
 class GuestPort final : private FlowSink {
@@ -210,7 +210,7 @@ class GuestPort final : private FlowSink {
   bool deliver_blocked_ = false;
   bool awaits_guest_ = false;  // to say something, or to take something
   Nanoseconds next_look_ahead_ = 0;
-  bool backup_full_ = false;      // more input would outrun a backup that output relies on
+  bool backup_full_ = false;      // more input would outrun a backup that is spared
   bool ingress_blocked_ = false;  // for want of room, or on purpose
   bool ingress_held_ = false;     // and there is something to be taken
   Nanoseconds next_held_heard_ = 0;

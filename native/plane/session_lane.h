@@ -43,8 +43,8 @@ class SessionLane {
   SessionLane& operator=(const SessionLane&) = delete;
 
   [[nodiscard]] bool Has(SessionId session) const;
-  [[nodiscard]] bool RunsWith(PeerId peer) const {
-    return transfer_ != nullptr && transfer_->options().peer == peer;
+  [[nodiscard]] bool Spares(PeerId peer) const {
+    return source_ != nullptr && source_->options().peer == peer && source_->options().must_stage;
   }
 
   // The guest here is about to stand still for this session, and may go on as what it is.

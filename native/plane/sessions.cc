@@ -82,8 +82,8 @@ bool Sessions::StandsBehind(Op op, std::span<const std::byte> payload) {
   return std::ranges::any_of(lanes_, [&](auto& lane) { return lane->StandsBehind(op, payload); });
 }
 
-bool Sessions::RunsWith(PeerId peer) const {
-  return std::ranges::any_of(lanes_, [peer](const auto& lane) { return lane->RunsWith(peer); });
+bool Sessions::Spares(PeerId peer) const {
+  return std::ranges::any_of(lanes_, [peer](const auto& lane) { return lane->Spares(peer); });
 }
 
 }  // namespace falcon

@@ -36,7 +36,7 @@ class Sessions final : public SyncWatcher {
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
 
   bool StandsBehind(Op op, std::span<const std::byte> payload) override;
-  [[nodiscard]] bool RunsWith(PeerId peer) const override;
+  [[nodiscard]] bool Spares(PeerId peer) const override;
 
  private:
   TransferBases bases_;     // before the lanes, which use it

@@ -70,6 +70,7 @@ struct TransferOptions {
   // Target: what comes is kept here until all of it is there, if there is room; empty: nowhere.
   std::string beside_path;
   // Target: stage what comes even without room for all of the memory, and fail if that runs out.
+  // Source: hold input rather than outrun the target.
   bool must_stage = false;
   // Target that is not `based`: a bit for each MiB of the disks, in their order, set where they
   // have changed since a generation that both sides share. None: all that is used may have.

@@ -61,7 +61,10 @@ export class DiskNoteFile implements DiskNotes {
     // Whoever has lost an image has no copy any more, whatever was noted. One that is new to the VM is missing everywhere.
     const lost = missing.some(({ name }) => names.includes(name));
     this.identity = new DiskIdentity(directory, disks);
-    const { same, history } = this.identity.examine(note);
+    const { same, history } = this.identity.examine(
+      note,
+      known === null ? Infinity : statSync(this.path).mtimeMs,
+    );
     const swapped = !same && note.content === 'whole' && note.servedView > 0;
     this.current = { ...note, content: lost ? 'empty' : swapped ? 'outdated' : note.content };
     this.sealed = this.current.content === 'whole' ? history : null;

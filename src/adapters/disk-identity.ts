@@ -3,7 +3,7 @@
  * `disk-identity.json` records what the file system knows of each.
  *
  * After a clean stop the record is sealed: modification times, a digest of the extents that changed last, and the disks'
- * history. After a crash only the files' identities can be compared, and that their times have not gone back. A directory
+ * history. After a crash only the files' identities can be compared, and that they last changed while the replica ran. A directory
  * that was moved or copied as a whole has other identities; the cluster's notes tell whether it is the newest.
  */
 import { createHash } from 'node:crypto';
@@ -52,8 +52,14 @@ export class DiskIdentity {
     this.disks = disks;
   }
 
-  /** At a start, before anything touches the images. `history` is null unless they are untouched since the seal. */
-  examine(note: DiskNote): { readonly same: boolean; readonly history: DiskHistory | null } {
+  /**
+   * At a start, before anything touches the images. `history` is null unless they are untouched since the seal.
+   * `notedAtMs`: when the note was last written.
+   */
+  examine(
+    note: DiskNote,
+    notedAtMs: number,
+  ): { readonly same: boolean; readonly history: DiskHistory | null } {
     const known = readRecord(this.path, isIdentity);
     if (known === null) return { same: true, history: null };
     const pairs = known.images.flatMap((before) => {
@@ -66,9 +72,14 @@ export class DiskIdentity {
       const kept = pairs.every(
         ({ before, now }) => now.id === before.id && now.modifiedMs >= before.modifiedMs,
       );
-      return { same: kept || moved, history: null };
+      const foreign = pairs.some(({ disk }) => changedAfter(disk, notedAtMs + bounds.diskForeignAfterMs));
+      return { same: (kept && !foreign) || moved, history: null };
     }
-    const untouched = pairs.every(({ before, now }) => now.modifiedMs === before.modifiedMs);
+    // A file keeps its time when it is moved. A device has only its id.
+    const untouched = pairs.every(
+      ({ before, now }) =>
+        now.modifiedMs === before.modifiedMs && (now.modifiedMs > 0 || now.id === before.id),
+    );
     const sealed = pairs.map(({ disk }) => disk);
     const same = (untouched || moved) && digestOf(sealed, seal.history) === seal.digest;
     const sameShape = this.disks.every(
@@ -100,6 +111,11 @@ function imageOf({ name, path }: DiskPlace): Image {
   const status = statSync(path, { bigint: true });
   if (status.isFile()) return { name, id: fileId(status), modifiedMs: Number(status.mtimeMs) };
   return { name, id: deviceId(status.rdev), modifiedMs: 0 };
+}
+
+function changedAfter({ path }: DiskPlace, ms: number): boolean {
+  const status = statSync(path);
+  return status.isFile() && status.ctimeMs > ms;
 }
 
 /** Without the device number, which may change with a reboot. */

@@ -1,7 +1,8 @@
 /** Keeps this member's note on the VM's disks: who served last, and what the disks here hold. The rules are in src/guest/disk-origin.ts. */
-import type { NodeId } from '../consensus/types.js';
+import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { compareTerms, learnNote } from '../guest/disk-origin.js';
 import { majorityOf } from '../guest/protection.js';
+import { bounds } from '../lib/bounds.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { messageOf } from '../lib/errors.js';
 import type { CheckpointFiles, DiskNote, DiskNotes } from '../ports/disk-notes.js';
@@ -10,9 +11,6 @@ import type { GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import type { Peers } from './peers.js';
 import type { EnginePorts } from './types.js';
-
-/** So exactly is it known how old a copy is that has been level with the others all the time. */
-const levelEveryMs = 10_000;
 
 export interface DiskRecordOptions {
   readonly self: NodeId;
@@ -32,6 +30,7 @@ export class DiskRecord {
   private readonly log: Log;
   /** Ahead of the stored note in `servedOp` only, which moves too fast to be written each time. */
   private current: DiskNote;
+  private refreshAt: Milliseconds = 0;
 
   constructor(options: DiskRecordOptions, notes: DiskNotes, peers: Peers, tell: () => void, log: Log) {
     this.options = options;
@@ -69,9 +68,14 @@ export class DiskRecord {
     this.write({ ...served, content: 'whole', levelAt: this.notes.now() });
   }
 
-  /** The log is committed, and on this host's disk, up to `op`. */
+  /** This member's storage would prove after a crash that it has served up to `op`: its log is on disk so far. */
   served(view: View, op: Op): void {
     if (this.servesIn(view) && op > this.note.servedOp) this.current = { ...this.note, servedOp: op };
+  }
+
+  /** The same with `durability: memory`, where only the note can prove it. */
+  noteServed(view: View, op: Op): void {
+    if (this.servesIn(view) && op > this.note.servedOp) this.write({ servedOp: op });
   }
 
   /** A majority has noted that this replica serves in `view`. */
@@ -111,10 +115,15 @@ export class DiskRecord {
     this.write({ equalAt: this.notes.now() });
   }
 
-  /** The guest here knows what clients know. */
-  isLevel(): void {
-    const { content, levelAt } = this.note;
-    if (content === 'whole' && this.notes.now() - levelAt >= levelEveryMs) this.level();
+  /**
+   * Rewrites the note now and then: an image that has changed much later than its note was replaced from outside.
+   * `inSync`: the guest here knows what clients know. `commitOp`: of `view`.
+   */
+  refresh(now: Milliseconds, inSync: boolean, view: View, commitOp: Op): void {
+    if (now < this.refreshAt || this.note.content !== 'whole') return;
+    this.refreshAt = now + bounds.diskNoteEveryMs;
+    const served = this.servesIn(view) && commitOp > this.note.servedOp;
+    this.write({ ...(inSync && { levelAt: this.notes.now() }), ...(served && { servedOp: commitOp }) });
   }
 
   /** At a clean stop. `history`: null on a witness. */

@@ -96,6 +96,7 @@ export class GuestQueue {
   }
 
   async prepare(guest: GuestRunner, callbacks: GuestCallbacks): Promise<void> {
+    this.forgetBases();
     await this.closeLog(guest);
     await guest.prepare(callbacks);
   }
@@ -115,6 +116,7 @@ export class GuestQueue {
   /** The dirty log restarts with the new size while the guest is paused. No session may run. */
   async growDisk(guest: GuestRunner, name: string, bytes: number): Promise<void> {
     const { logging } = this;
+    this.forgetBases();
     await this.closeLog(guest);
     try {
       if (logging) await guest.dirtyStop();
@@ -201,7 +203,6 @@ export class GuestQueue {
   private async closeLog(guest: GuestRunner): Promise<void> {
     const { logging, generations } = this;
     this.logging = false;
-    this.forgetBases();
     if (!logging || generations === null) return;
     try {
       await guest.quiesce();

@@ -84,6 +84,15 @@ export class Power {
         ...(stays && { power: this.next(view, 'stopped', 0) }),
       });
     }
+    const { succession, members, own } = facts.survey;
+    // A member of protocol 10 boots only when no guest at all is left, and would hand leadership back.
+    if (
+      succession.type === 'boot' &&
+      succession.node !== own.node &&
+      this.ports.speaks(succession.node) < verdictProtocol &&
+      members.some(({ rank }) => rank === 'stale')
+    )
+      return this.propose(facts, { halt: 'reset' });
     if (!speaksForVm && state.phase !== 'booting') return;
     if (desired === 'down') this.shutDown(facts);
     // A primary that did not know of the power-off has booted it. A VM that runs is never stopped for that.

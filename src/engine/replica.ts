@@ -155,7 +155,7 @@ export class ReplicaEngine {
       if (this.stopped) return;
       this.onPlaneEvent(event);
     }
-    if (!this.stopped) this.vm.decide(this.ports.plane.progress());
+    if (!this.stopped) this.vm.react();
   }
 
   /** Every few milliseconds. */
@@ -193,7 +193,7 @@ export class ReplicaEngine {
   /** An operator gives up the copies that these members may have, for the guest of `from`. Returns why not; null: done. */
   giveUp(members: readonly NodeId[], from: NodeId | null = null): string | null {
     const refused = this.vm.boots.giveUp(members, from, this.core.status.view);
-    if (refused === null) this.vm.decide(this.ports.plane.progress());
+    if (refused === null) this.vm.react();
     return refused;
   }
 

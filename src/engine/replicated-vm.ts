@@ -186,24 +186,21 @@ export class ReplicatedVm {
         return this.guest.send({ type: 'set-changed', chosen: inSync.isChosen(self) });
       case entryKinds.safety: {
         const halt = this.record.onEntry(payload)?.halt;
-        if (halt !== undefined) this.power.halted(op, halt, view, leads);
-        return;
+        if (halt === undefined) return;
+        this.disks?.noteServed(view, op);
+        return this.power.halted(op, halt, view, leads);
       }
       default:
         return;
     }
   }
 
-  /** After events of the data plane: output may wait for what they brought, and the next tick would be late. */
-  decide(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null; speaks: boolean } {
-    const { survey, leading } = this.look(progress);
-    const speaks = leading !== null && this.lead(leading);
-    if (leading === null) this.boots.reset();
-    const { view, primary } = this.ports.consensus();
-    const holdsBack = this.planned.tick(this.ports.now(), survey, speaks && this.roster.inSync.synchronised);
-    const leads = speaks && !this.ports.handsOver();
-    this.backups.tick({ now: this.ports.now(), view, primary, leads, holdsBack, progress, survey });
-    return { survey, leading, speaks };
+  /** After events of the data plane, or an operator's word. */
+  react(): void {
+    const progress = this.ports.plane.progress();
+    const { survey, speaks } = this.decide(progress);
+    // Output may wait for what has come: the next tick would be late.
+    if (this.roster.inSync.synchronised) this.tendBackups(progress, survey, speaks);
   }
 
   tick(now: Milliseconds, progress: PlaneProgress): void {
@@ -215,8 +212,9 @@ export class ReplicatedVm {
     );
     this.growth.tick(now, this.record.current);
     const { survey, leading, speaks } = this.decide(progress);
+    this.tendBackups(progress, survey, speaks);
     guest.send({ type: 'tick', leads: leading !== null && isHere(survey) });
-    if (survey.own.rank === 'eligible' && guest.runs) this.disks?.isLevel();
+    this.disks?.refresh(now, survey.own.rank === 'eligible', leading?.view ?? -1, progress.commitOp);
     this.record.tick(now, leading?.view ?? null);
     this.serving.tick(now, progress, this.ports.handsOver(), survey);
     this.guard.tick(now, progress, survey, speaks);
@@ -233,10 +231,24 @@ export class ReplicatedVm {
       this.report();
   }
 
+  private decide(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null; speaks: boolean } {
+    const { survey, leading } = this.look(progress);
+    if (leading === null) this.boots.reset();
+    return { survey, leading, speaks: leading !== null && this.lead(leading) };
+  }
+
+  private tendBackups(progress: PlaneProgress, survey: Survey, speaks: boolean): void {
+    const now = this.ports.now();
+    const { view, primary } = this.ports.consensus();
+    const holdsBack = this.planned.tick(now, survey, speaks && this.roster.inSync.synchronised);
+    const leads = speaks && !this.ports.handsOver();
+    this.backups.tick({ now, view, primary, leads, holdsBack, progress, survey });
+  }
+
   private makeKeeper(queue: GuestQueue, haltedMs: Milliseconds): GuestKeeper {
     const { ports } = this;
     return new GuestKeeper(
-      { hasDisks: ports.disks !== null, haltedMs },
+      { hasDisks: ports.disks !== null, outputWaits: this.options.release !== 'immediate', haltedMs },
       {
         ...ports,
         queue,

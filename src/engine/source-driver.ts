@@ -143,7 +143,7 @@ export class SourceDriver {
     }
   }
 
-  private open({ session, peer, lane, key }: Extract<SourceEffect, { type: 'open' }>): void {
+  private open({ session, peer, lane, key, holdsInput }: Extract<SourceEffect, { type: 'open' }>): void {
     const { guest, plane } = this.ports;
     const { inbox, state } = this.options.files;
     plane.transferOpen({
@@ -160,6 +160,7 @@ export class SourceDriver {
       state,
       beside: '',
       based: false,
+      mustStage: holdsInput,
       verify: false,
     });
   }

@@ -38,7 +38,7 @@ export class StateTransfer {
         ports.plane.sendMail(to, Uint8Array.of(mailTags.transfer, ...encodeTransfer(message))),
       stopped: () => this.stopped,
     };
-    this.source = new SourceDriver(options, context, () => this.verification.sending?.peer ?? null);
+    this.source = new SourceDriver(options, context, () => this.verification.peer);
     this.target = new TargetDriver(options, context, () => this.exclusive !== null);
     this.verification = new Verification(options, ports.queue, {
       ...context,
@@ -102,12 +102,14 @@ export class StateTransfer {
   }
 
   /** Whether output can wait for a checkpoint of this member. */
-  availability({ node, reachable, ready, reserved }: PeerFacts): Availability {
+  availability({ node, reachable, ready, reserved, anyLane }: PeerFacts): Availability {
     const session = this.sessions.find(({ peer }) => peer === node);
     if (!reachable || (!ready && session === undefined)) return 'failed';
     if (this.source.core.isFailing(node, this.ports.now())) return 'failed';
-    const long = (session?.full === true && this.ports.disks !== null) || session?.reason === 'fill';
-    if (long && session.phase !== 'confirming') return 'resyncing';
+    // A member of protocol 10 also waits for whoever has the first lane.
+    const ahead = session ?? this.sessions.find(({ lane }) => !anyLane && lane === 0);
+    const long = (ahead?.full === true && this.ports.disks !== null) || ahead?.reason === 'fill';
+    if (long && ahead.phase !== 'confirming') return 'resyncing';
     const examined = session?.reason === 'checked' || this.verification.sending?.peer === node;
     return reserved || examined ? 'reserved' : 'available';
   }
@@ -123,8 +125,8 @@ export class StateTransfer {
     const primary = facts.leads ? null : facts.primary;
     const follows = primary !== null && primary !== this.options.core.self;
     const mute = keeper.has('quiet') || facts.holdsBack;
-    this.source.step({ type: 'tick', now, view, peers, able, mute, follows });
     this.verification.tick({ view, primary, able, whole, peers });
+    this.source.step({ type: 'tick', now, view, peers, able, mute, follows });
     this.target.step({ type: 'tick', now, view, primary });
     const work = this.exclusive;
     if (typeof work !== 'function' || this.inSession) return;

@@ -167,6 +167,7 @@ export class TargetDriver {
     const { guest, plane, queue, disks } = this.ports;
     const { inbox, state, beside } = this.options.files;
     const { precious, generation = 0 } = this.core.status!;
+    const places = guest?.disks ?? [];
     plane.transferOpen({
       session,
       peer,
@@ -176,7 +177,7 @@ export class TargetDriver {
       role: 'target',
       ram: guest?.ramPath ?? '',
       ramBytes: guest?.ramBytes ?? 0,
-      disks: disks?.toFill(guest?.disks ?? []) ?? [],
+      disks: this.kept || disks === null ? places : disks.toFill(places),
       diskChanges: !based && generation > 0 ? queue.generations?.changedSince(generation) : undefined,
       inbox,
       state,

@@ -87,6 +87,12 @@ export class Verification {
     return this.source.status !== null || this.target.status !== null;
   }
 
+  /** The member that a verification runs with, or begins with at the next tick; null: none. */
+  get peer(): NodeId | null {
+    const next = this.asked !== null && !this.ports.transferring(this.asked.peer) ? this.asked : null;
+    return (this.sending ?? next)?.peer ?? null;
+  }
+
   /** Compares this guest with the peer's, after a state transfer that runs; refused if that takes longer than `progressWaitMs`. */
   request(peer: NodeId): Promise<VerifyOutcome> {
     return new Promise((resolve) => {

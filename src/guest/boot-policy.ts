@@ -109,7 +109,7 @@ function mayAdmit(
   quorumReady: boolean,
 ): boolean {
   if (all.some((report) => report.admittedBootOp === newest)) return true;
-  if (ready === facts.guestMembers) return true;
+  if (ready >= Math.min(facts.guestMembers, reachable(facts, options, all, newest))) return true;
   return (
     quorumReady &&
     facts.quorumReadyAt !== null &&

@@ -184,7 +184,8 @@ export class GuestCore {
     const expected = phase === 'running' || (phase === 'booting' && this.options.hasDisks);
     if (!expected) return this.onCrashed(`QEMU_LOST the guest ended by ${cause} before it was ready`);
     this.trace('info', `the guest has halted: ${cause}`);
-    const conditions = this.only((one) => one === 'stale');
+    const stale = this.has('stale') || (as === 'backup' && !this.options.outputWaits);
+    const conditions: Conditions = stale ? new Map([['stale', Infinity]]) : none;
     this.leave({ phase: 'halted', bootOp, syncOp, cause, as, since: now, conditions });
   }
 

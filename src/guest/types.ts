@@ -6,6 +6,8 @@ import type { Halted, Quarantined } from './state.js';
 
 export interface GuestOptions {
   readonly hasDisks: boolean;
+  /** Output waits for the in-sync set, so a member of it cannot fall behind clients. */
+  readonly outputWaits: boolean;
   /** How long a halted guest is kept: its primary may halt too, or die before it does. */
   readonly haltedMs: Milliseconds;
 }

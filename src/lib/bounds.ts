@@ -81,6 +81,11 @@ export const bounds = {
   diskStampRunsMax: 128 * 1024,
   /** Extents of 1 MiB by which a disk is recognised after a clean stop. */
   diskSampleExtents: 16,
+  /** A replica rewrites the note on its disks so often. An image that changed so much later was not written by its guest. */
+  diskNoteEveryMs: 10_000,
+  diskForeignAfterMs: 60_000,
+  /** A backup that protection rests on waits so long, when it is stopped, for another to take its place. */
+  drainMs: 2_000,
   /** A replica whose guest has so much of the log still to take lets others stand for election first. */
   guestLateEntries: 1024,
   /** A peer that lives and sends no report for so long gets a new connection. */

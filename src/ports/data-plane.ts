@@ -201,7 +201,7 @@ export interface TransferOpen {
   readonly verify: boolean;
   /** Source: see transfer/schedule.ts. Absent: the first. */
   readonly lane?: number;
-  /** Target: stage what comes even without room for all of the memory, and fail if that runs out. */
+  /** Target: stage what comes even without room for all of the memory, and fail if that runs out. Source: hold input rather than outrun the target. */
   readonly mustStage?: boolean;
   /** Target that is not `based`: a bit for each MiB of the disks that has changed since a common generation. Absent: compare all. */
   readonly diskChanges?: Uint8Array | undefined;

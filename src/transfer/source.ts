@@ -134,7 +134,7 @@ export class TransferSource {
     if (event.follows) this.differing.clear();
     const before = this.sessions;
     for (const s of before) this.watch(s, now);
-    // A lane that has just become free is a verification's first.
+    // The facts are older than the end of a session.
     if (able && this.sessions === before) this.begin(now);
   }
 
@@ -152,7 +152,9 @@ export class TransferSource {
     const deadline = memoryDeadline(this.options, now, this.setting.ramBytes());
     const s = newSession(sessionId(this.view, ++this.count), slot, this.setting.key(), now, deadline);
     this.sessions = [...this.sessions, s];
-    this.out.push({ type: 'open', session: s.id, peer: s.peer, lane: s.lane, key: s.key });
+    const brief = s.reason === 'asked' || s.reason === 'checked';
+    const holdsInput = brief && peers.some(({ node, precious }) => node === s.peer && precious);
+    this.out.push({ type: 'open', session: s.id, peer: s.peer, lane: s.lane, holdsInput, key: s.key });
   }
 
   private watch(s: Session, now: Milliseconds): void {

@@ -220,6 +220,8 @@ export type SourceEffect =
       readonly session: SessionId;
       readonly peer: NodeId;
       readonly lane: number;
+      /** Input waits before the paused target would miss too much of it to keep its guest. */
+      readonly holdsInput: boolean;
       readonly key: Uint8Array;
     }
   /** Native: the target's memory, as its grants say. */

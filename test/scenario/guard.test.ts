@@ -13,10 +13,19 @@ const options = {
   ...{ restarts: 1, restartWindowMs: 60_000 },
 };
 
-/** Of member 1. Verbs: `new`; `is` with `serves`, `whole`, `fit=0,2` `live=0,2` and `holders=0,2`; `see SCOPE SEVERITY SOURCE`; `well SOURCE`; `mended`; `peer N PLIGHT`; `pass MS`. */
+/** Of member 1. Verbs: `new`; `is` with `serves`, `whole`, `stale`, `owing=0,2`, `fit=0,2` `live=0,2` and `holders=0,2`; `see SCOPE SEVERITY SOURCE`; `well SOURCE`; `mended`; `peer N PLIGHT`; `pass MS`. */
 class Bench {
   private policy = new GuardPolicy(options);
-  private facts: GuardFacts = { leads: false, serves: false, whole: false, fit: [], live: [], holders: [] };
+  private facts: GuardFacts = {
+    leads: false,
+    serves: false,
+    whole: false,
+    inSync: false,
+    fit: [],
+    owing: [],
+    live: [],
+    holders: [],
+  };
   private now = 0;
   private held = false;
   private readonly trace: string[] = [];
@@ -45,7 +54,8 @@ class Bench {
           members('fit') ?? [],
         ];
         const [live, holders] = [members('live') ?? fit, members('holders') ?? fit];
-        this.facts = { leads: serves, serves, whole, fit, live, holders };
+        const [inSync, owing] = [!words.includes('stale'), members('owing') ?? []];
+        this.facts = { leads: serves, serves, whole, inSync, fit, owing, live, holders };
         return this.step({ type: 'tick', now, facts: this.facts });
       }
       case 'see': {

@@ -193,7 +193,7 @@ export class LiveCluster {
 
   private clear(): void {
     for (const pid of this.processes()) signal(pid, 'SIGCONT');
-    run(process.execPath, cli, 'down', this.directory);
+    run(process.execPath, cli, 'down', this.directory, '--force');
     for (const pid of this.processes()) signal(pid, 'SIGKILL');
   }
 }

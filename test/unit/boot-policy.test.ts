@@ -16,8 +16,8 @@ const options: BootPolicyOptions = {
   againMinMs: 100,
   againMaxMs: 1000,
 };
-const booting = (bootOp: number): GuestReport => ({ ...none, bootOp });
-const ready = (bootOp: number): GuestReport => ({ ...none, bootOp, ready: true });
+const booting = (bootOp: number): GuestReport => ({ ...none, bootOp, phase: 'booting' });
+const ready = (bootOp: number): GuestReport => ({ ...none, bootOp, phase: 'running' });
 const admitted = (bootOp: number): GuestReport => ({ ...ready(bootOp), admittedBootOp: bootOp });
 
 function facts(changes: Partial<BootFacts>): BootFacts {
@@ -28,13 +28,12 @@ function facts(changes: Partial<BootFacts>): BootFacts {
     members: 3,
     guestMembers: 3,
     selfCanRun: true,
-    hasDisks: true,
+    bootsHere: true,
     own: none,
     ownReadyAt: null,
     peers: [none, none],
     peersCanRun: 2,
     lastBootOp: 0,
-    unheard: 0,
     bootProposed: false,
     restUntil: 0,
     quorumReadyAt: null,
@@ -50,32 +49,19 @@ void t.test('a first boot', (t) => {
     'not before the view is committed',
   );
   t.equal(decideBoot(facts({ bootProposed: true }), options).boot, false, 'one at a time');
-  t.match(
-    decideBoot(facts({ peers: [none] }), options),
-    { boot: false, waits: true },
-    'so that all begin together',
-  );
+  t.match(decideBoot(facts({ peers: [none] }), options), { boot: false }, 'so that all begin together');
   t.equal(decideBoot(facts({ peers: [none], now: 1300 }), options).boot, true, 'nobody has ever had a guest');
-  const away = facts({ peers: [none], unheard: 1, now: 99_000 });
-  t.match(decideBoot(away, options), { boot: false, waits: true }, 'who is away may have one of long ago');
-  t.end();
-});
-
-void t.test('a guest that lives is never booted over', (t) => {
-  for (const report of [booting(5), ready(5), admitted(5), { ...none, filling: true }]) {
-    const peers = [none, report];
-    const decision = decideBoot(facts({ peers, lastBootOp: 5, now: 99_000 }), options);
-    t.match(decision, { boot: false, waits: false });
-  }
+  const away = facts({ peers: [none], bootsHere: false, now: 99_000 });
+  t.match(decideBoot(away, options), { boot: false }, 'who is away may have one of long ago');
   t.end();
 });
 
 void t.test('all guests are gone', (t) => {
   const gone = facts({ lastBootOp: 5 });
   t.equal(decideBoot(gone, options).boot, true, 'all have said so');
-  t.match(decideBoot({ ...gone, restUntil: 1001 }, options), { boot: false, waits: true }, 'they ended soon');
-  const cut = { ...gone, peers: [none], unheard: 1, now: 1e9 };
-  t.match(decideBoot(cut, options), { boot: false, waits: true }, 'out of reach is not gone, however long');
+  t.match(decideBoot({ ...gone, restUntil: 1001 }, options), { boot: false }, 'they ended soon');
+  const cut = { ...gone, peers: [none], bootsHere: false, now: 1e9 };
+  t.match(decideBoot(cut, options), { boot: false }, 'out of reach is not gone, however long');
   const witness = { ...gone, selfCanRun: false };
   t.equal(decideBoot(witness, options).boot, true);
   t.equal(decideBoot(witness, { ...options, mode: 'clone' }).boot, false, 'nobody would boot');
@@ -103,13 +89,16 @@ void t.test('what members tell of their guests', (t) => {
     view: 7,
     servedView: 6,
     count: 1,
-    stuck: true,
+    servedOp: 2 ** 40,
     server: 2,
     chosen: true,
     disks: 'partial',
     levelAt: 2 ** 41,
   } as const;
-  const report = { ...ops, ...noted, ready: true, filling: false, behind: true, inSync: 5 };
+  const conditions = ['stale', 'disk-stalled', 'reserved'] as const;
+  const report = { ...ops, ...noted, phase: 'running', conditions, recovering: true, inSync: 5 } as const;
+  const older = { ...report, conditions: ['stale', 'disk-stalled'], recovering: false, servedOp: null };
+  t.same(decodeGuestReport(encodeGuestReport({ ...report, disks: 'outdated' }, 10)), older, 'protocol 10');
   t.same(decodeGuestReport(encodeGuestReport(report)), report);
   t.equal(decodeGuestReport(encodeGuestReport({ ...report, asOf: -1 })), null);
   t.end();
@@ -117,7 +106,7 @@ void t.test('what members tell of their guests', (t) => {
 
 void t.test('input is admitted when it survives the loss of f hosts', (t) => {
   const one = decideBoot(facts({ own: ready(2), peers: [booting(2), booting(2)] }), options);
-  t.match(one, { admit: false, quorumReady: false, reason: '1 of 3 guests ready' });
+  t.match(one, { admit: false, quorumReady: false });
   const two = facts({ own: ready(2), peers: [ready(2), booting(2)] });
   t.match(decideBoot(two, options), { admit: false, quorumReady: true }, 'the third gets a moment');
   t.equal(decideBoot({ ...two, quorumReadyAt: 900 }, options).admit, true, 'not for ever');
@@ -161,14 +150,20 @@ void t.test('whatever the others report, a primary ends up with a boot or with i
     const report = (): GuestReport => {
       const bootOp = random.chance(0.4) ? 0 : lastBootOp;
       const isReady = bootOp > 0 && random.chance(0.7);
-      return { ...none, bootOp, ready: isReady, admittedBootOp: isReady && random.chance(0.3) ? bootOp : 0 };
+      return {
+        ...none,
+        bootOp,
+        phase: isReady ? 'running' : bootOp > 0 ? 'booting' : 'absent',
+        admittedBootOp: isReady && random.chance(0.3) ? bootOp : 0,
+      };
     };
     const own = report();
     const peers = [report(), report()].slice(0, random.below(3));
-    const later = facts({ own, peers, lastBootOp, now: 100_000, quorumReadyAt: 50_000 });
+    const bootsHere = [own, ...peers].every(({ phase }) => phase === 'absent');
+    const later = facts({ bootsHere, own, peers, lastBootOp, now: 100_000, quorumReadyAt: 50_000 });
     const { boot, admit } = decideBoot(later, options);
     // What can still change is waited for: a guest that boots, or a primary without the guest that others have.
-    const waits = [own, ...peers].some(({ bootOp, ready: isReady }) => bootOp > 0 && !isReady);
+    const waits = [own, ...peers].some(({ phase }) => phase === 'booting');
     const handsOver = own.bootOp === 0 && peers.some(({ bootOp }) => bootOp > 0);
     if ((boot && admit) || (!boot && !admit && !waits && !handsOver)) {
       t.fail(JSON.stringify(later));

@@ -6,13 +6,14 @@ import { decodeInSync, encodeInSync, InSyncSet } from '../../src/guest/in-sync.j
 import type { ReleaseFacts } from '../../src/engine/release.js';
 import { bounds } from '../../src/lib/bounds.js';
 import type { DataPlane, Relied } from '../../src/ports/data-plane.js';
+import { plainPeer, planFor } from '../support/peer-facts.js';
 
 const self = 0;
 const view = 3;
 
 /** A primary with two backups, as far as the release of output knows them. */
 class Primary {
-  readonly set = new InSyncSet(self, true, 0);
+  readonly set = new InSyncSet(true, 0);
   now = 1000;
   heldSince: number | null = null;
   unsaid = 0;
@@ -23,7 +24,9 @@ class Primary {
     [1, 0],
     [2, 0],
   ]);
-  sending: ReleaseFacts['sending'] = null;
+  sending: Omit<ReleaseFacts['sessions'][number], 'startedAt'> | null = null;
+  failing: readonly number[] = [];
+  whenUnprotected: 'serve' | 'hold' = 'serve';
   lively: readonly number[] = [];
   readonly away = new Set<number>();
   private done: string[] = [];
@@ -56,7 +59,7 @@ class Primary {
     this.now += afterMs;
     const peers = [...this.guests].map(([node, syncOp]) => {
       const ready = syncOp > 0;
-      return { node, reachable: !this.away.has(node), ready, whole: ready, booting: false, syncOp };
+      return { node, reachable: !this.away.has(node), ready, whole: ready, ...plainPeer, syncOp };
     });
     const progress = {
       gate: 'open',
@@ -72,7 +75,8 @@ class Primary {
       progress,
       peers,
       lively: this.lively,
-      sending: this.sending,
+      plan: planFor(peers, this.set, this.failing, this.whenUnprotected),
+      sessions: this.sending === null ? [] : [{ ...this.sending, startedAt: this.now }],
     });
     return this.done.splice(0);
   }
@@ -184,9 +188,10 @@ void t.test('when nobody else is level, output waits for a copy, and not for eve
   primary.commit();
   t.match(primary.tick(), [/^by 2 since 30 after 50$/]);
   primary.differing = 0b110;
+  primary.failing = [2];
   primary.tick(bounds.releaseAloneMs + 10);
   primary.commit();
-  t.ok(primary.tick().includes('all leaves'), 'it goes on alone');
+  t.ok(primary.tick().includes('all leaves'), 'it goes on alone when the last one has failed');
 });
 
 void t.test('a primary without any other guest does not wait for a copy', async (t) => {
@@ -228,3 +233,21 @@ void t.test(
     }
   },
 );
+
+void t.test('load does not cost protection, a failure does', async (t) => {
+  const waiting = (): Primary => {
+    const primary = new Primary();
+    primary.settle();
+    primary.heldSince = primary.now;
+    primary.differing = 0b110;
+    return primary;
+  };
+  const slow = waiting();
+  t.notOk(slow.tick(60_000).includes('propose 0'), 'output waits for healthy backups, however slow');
+  slow.failing = [1, 2];
+  t.ok(slow.tick().includes('propose 0'), 'not for those whose checkpoints keep failing');
+  const holds = waiting();
+  holds.failing = [1, 2];
+  holds.whenUnprotected = 'hold';
+  t.notOk(holds.tick(60_000).includes('propose 0'), 'unless it is to be held');
+});

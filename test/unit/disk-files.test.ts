@@ -33,6 +33,7 @@ t.test('images that are missing are made, and are no copy of anything', (t) => {
   notes.write({
     servedView: 3,
     count: 0,
+    servedOp: 0,
     server: 1,
     chosen: false,
     content: 'whole',
@@ -73,7 +74,16 @@ t.test('a disk that has grown in the configuration', (t) => {
   const directory = temporaryDirectory(t);
   const system = place(directory, 'system');
   new DiskNoteFile(directory, [system]).write({
-    ...{ servedView: 3, count: 0, server: 1, chosen: false, content: 'whole', levelAt: 5, equalAt: 0 },
+    ...{
+      servedView: 3,
+      count: 0,
+      servedOp: 0,
+      server: 1,
+      chosen: false,
+      content: 'whole',
+      levelAt: 5,
+      equalAt: 0,
+    },
   });
   const grown = { ...system, bytes: 4 * mebibyte };
   t.equal(new DiskNoteFile(directory, [grown]).note.content, 'whole');

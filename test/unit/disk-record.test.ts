@@ -6,13 +6,28 @@ import { Peers } from '../../src/engine/peers.js';
 import type { DiskContent } from '../../src/lib/disks.js';
 import type { DiskNote, DiskNotes } from '../../src/ports/disk-notes.js';
 import { noGuest } from '../../src/wire/engine-mail.js';
+import { diskOrigin, learnNote } from '../../src/guest/disk-origin.js';
+import { checkpointFiles } from '../../src/adapters/checkpoint-files.js';
+import type { GuestReport } from '../../src/wire/engine-mail.js';
 
 class Notes implements DiskNotes {
   note: DiskNote;
   at = 1000;
   full = false;
+  readonly sealed = null;
+  readonly files = checkpointFiles;
+  readonly seal = (): void => undefined;
   constructor(content: DiskContent) {
-    this.note = { servedView: 0, count: 0, server: 0, chosen: false, content, levelAt: 0, equalAt: 0 };
+    this.note = {
+      servedView: 0,
+      count: 0,
+      servedOp: 0,
+      server: 0,
+      chosen: false,
+      content,
+      levelAt: 0,
+      equalAt: 0,
+    };
   }
   write(note: DiskNote): void {
     if (this.full) throw new Error('ENOSPC');
@@ -26,21 +41,35 @@ class Notes implements DiskNotes {
 /** Members that tell each other what they have noted, if they can. */
 class Members {
   readonly notes: readonly Notes[];
-  readonly records: readonly DiskRecord[];
+  readonly records: DiskRecord[];
   readonly down = new Set<number>();
   private readonly peers: readonly Peers[];
   private readonly views: number[];
+  private readonly witnesses: readonly number[];
 
   constructor(contents: readonly DiskContent[], witnesses: readonly number[] = []) {
+    this.witnesses = witnesses;
     this.notes = contents.map((content) => new Notes(content));
     this.peers = contents.map(() => new Peers());
     this.views = contents.map(() => 0);
-    const members = contents.map((_content, index) => index);
-    this.records = members.map((self) => {
-      const tell = (): void => this.tell(self);
-      const options = { self, members, witnesses };
-      return new DiskRecord(options, this.notes[self]!, this.peers[self]!, tell, () => undefined);
-    });
+    this.records = contents.map((_content, self) => this.start(self));
+  }
+
+  /** It restarts, and finds no images. */
+  losesDisks(member: number): void {
+    this.notes[member]!.note = { ...this.notes[member]!.note, content: 'empty' };
+    this.records[member] = this.start(member);
+  }
+
+  private start(self: number): DiskRecord {
+    const options = { self, members: [...this.views.keys()], recoveredOp: 0 };
+    return new DiskRecord(
+      options,
+      this.notes[self]!,
+      this.peers[self]!,
+      () => this.tell(self),
+      () => undefined,
+    );
   }
 
   /** Those that are up follow the view. */
@@ -50,10 +79,25 @@ class Members {
     for (const member of this.views.keys()) this.tell(member);
   }
 
+  origin(self: number, view: number) {
+    const facts = [...this.views.keys()].map((node) => ({
+      node,
+      witness: this.witnesses.includes(node),
+      report: node === self ? { ...this.report(self), view } : (this.peers[self]!.reports.get(node) ?? null),
+    }));
+    const { member, awaited } = diskOrigin(self, view, facts);
+    return { member, awaited };
+  }
+
+  private report(member: number): GuestReport {
+    const { note } = this.records[member]!;
+    return { ...noGuest, ...note, disks: note.content, view: this.views[member]! };
+  }
+
   tell(from: number): void {
     for (const [to, peers] of this.peers.entries()) {
       if (to === from || this.down.has(from) || this.down.has(to)) continue;
-      const report = { ...noGuest, ...this.records[from]!.told, view: this.views[from]! };
+      const report = this.report(from);
       peers.reported(from, report, 1);
       this.records[to]!.hears(report);
     }
@@ -76,7 +120,7 @@ t.test('the member that was heard last has them', (t) => {
   t.ok(members.records[2]!.isKnown(3));
   members.restart(0, 1);
   members.follow(5);
-  t.same(members.records[0]!.origin(5), { member: null, awaited: [2] }, 'it is away');
+  t.same(members.origin(0, 5), { member: null, awaited: [2] }, 'it is away');
   t.end();
 });
 
@@ -96,8 +140,8 @@ t.test('what was said before the view counts for nothing', (t) => {
   const members = new Members(['whole', 'whole', 'whole']);
   members.follow(1);
   members.records[0]!.claim(1);
-  t.equal(members.records[1]!.origin(1).member, 0);
-  t.equal(members.records[1]!.origin(2).member, null);
+  t.equal(members.origin(1, 1).member, 0);
+  t.equal(members.origin(1, 2).member, null);
   t.end();
 });
 
@@ -105,11 +149,11 @@ t.test('an image that was put on one host', (t) => {
   const members = new Members(['empty', 'whole', 'empty'], [2]);
   members.restart(0, 2);
   members.follow(1);
-  t.equal(members.records[0]!.origin(1).member, null, 'the host that may have it is not heard');
+  t.equal(members.origin(0, 1).member, null, 'the host that may have it is not heard');
   members.restart(0, 1);
   members.follow(2);
-  t.equal(members.records[0]!.origin(2).member, 1);
-  t.equal(members.records[1]!.origin(2).member, 1);
+  t.equal(members.origin(0, 2).member, 1);
+  t.equal(members.origin(1, 2).member, 1);
   t.end();
 });
 
@@ -117,10 +161,10 @@ t.test('empty disks everywhere: whoever leads boots from its own', (t) => {
   const members = new Members(['empty', 'empty', 'empty']);
   members.restart(0, 1);
   members.follow(1);
-  t.equal(members.records[0]!.origin(1).member, null, 'the third may have an image');
+  t.equal(members.origin(0, 1).member, null, 'the third may have an image');
   members.restart(0, 1, 2);
   members.follow(2);
-  t.equal(members.records[0]!.origin(2).member, 0);
+  t.equal(members.origin(0, 2).member, 0);
   t.end();
 });
 
@@ -131,7 +175,7 @@ t.test("an operator's word", (t) => {
   members.restart(1, 2);
   members.follow(2);
   t.equal(members.records[1]!.choose(2, 2), null);
-  t.equal(members.records[1]!.origin(2).member, 2);
+  t.equal(members.origin(1, 2).member, 2);
   members.records[2]!.spoil();
   t.match(members.records[1]!.choose(2, 3), /no whole copy/);
   members.notes[2]!.at = 9000;
@@ -145,20 +189,20 @@ t.test('the member that was heard last has lost its disks', (t) => {
   const members = new Members(['whole', 'whole', 'whole']);
   members.follow(1);
   members.records[0]!.claim(1);
-  members.notes[0]!.note = { ...members.notes[0]!.note, content: 'empty' };
+  members.losesDisks(0);
   members.follow(2);
-  for (const record of members.records) t.same(record.origin(2), { member: null, awaited: [0] });
+  for (const self of [0, 1, 2]) t.same(members.origin(self, 2), { member: null, awaited: [0] });
   t.equal(members.records[0]!.choose(1, 2), null);
-  t.equal(members.records[2]!.origin(2).member, 1);
+  t.equal(members.origin(2, 2).member, 1);
   t.end();
 });
 
 t.test('images on several hosts, and nobody has ever been heard', (t) => {
   const members = new Members(['whole', 'whole', 'empty']);
   members.follow(1);
-  t.same(members.records[2]!.origin(1), { member: null, awaited: [0, 1] });
+  t.same(members.origin(2, 1), { member: null, awaited: [0, 1] });
   t.equal(members.records[2]!.choose(1, 1), null);
-  t.equal(members.records[0]!.origin(1).member, 1);
+  t.equal(members.origin(0, 1).member, 1);
   t.end();
 });
 
@@ -171,9 +215,9 @@ t.test("an operator's word ends when the VM serves", (t) => {
   t.notOk(members.records[0]!.isKnown(2), 'the word alone says nothing of who serves');
   members.records[0]!.claim(2);
   t.ok(members.records[0]!.isKnown(2));
-  members.notes[0]!.note = { ...members.notes[0]!.note, content: 'empty' };
+  members.losesDisks(0);
   members.follow(3);
-  t.same(members.records[1]!.origin(3), { member: null, awaited: [0] }, 'it has lost its disks since');
+  t.same(members.origin(1, 3), { member: null, awaited: [0] }, 'it has lost its disks since');
   t.end();
 });
 
@@ -183,12 +227,12 @@ t.test("an operator's word in the view in which the last one served, and a secon
   members.records[0]!.claim(1);
   t.equal(members.records[0]!.choose(1, 1), null);
   members.follow(2);
-  t.equal(members.records[2]!.origin(2).member, 1);
+  t.equal(members.origin(2, 2).member, 1);
   members.restart(0, 2);
   members.follow(3);
-  t.same(members.records[2]!.origin(3), { member: null, awaited: [1] }, 'the chosen one is away');
+  t.same(members.origin(2, 3), { member: null, awaited: [1] }, 'the chosen one is away');
   t.equal(members.records[2]!.choose(2, 3), null);
-  t.equal(members.records[0]!.origin(3).member, 2);
+  t.equal(members.origin(0, 3).member, 2);
   t.end();
 });
 
@@ -199,5 +243,17 @@ t.test('a member that can note nothing counts for nothing', (t) => {
   members.records[2]!.claim(1);
   t.notOk(members.records[2]!.isKnown(1));
   t.notOk(members.records[0]!.spoil(), 'nothing may be written over its disks');
+  t.end();
+});
+
+t.test('a server that learns of its own service from others was restored', (t) => {
+  const note = { ...new Notes('whole').note, servedView: 3, server: 1, servedOp: 40 };
+  const after = (said: Partial<GuestReport>): string =>
+    learnNote(note, { ...noGuest, servedView: 3, server: 1, ...said }, 1, 50).content;
+  t.equal(after({ servedView: 4 }), 'outdated', 'from before a later view');
+  t.equal(after({ servedOp: 51 }), 'outdated', 'from a snapshot of the same view');
+  t.equal(after({ servedOp: 50 }), 'whole', 'after a crash its log proves more than its note');
+  t.equal(after({ servedView: 4, server: 2 }), 'whole', 'another member has served since');
+  t.equal(after({ servedView: 4, chosen: true }), 'whole', 'an operator has chosen it');
   t.end();
 });

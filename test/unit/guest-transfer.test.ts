@@ -18,6 +18,7 @@ import type { Message } from '../../src/wire/messages.js';
 import { noBase } from '../../src/wire/view-table.js';
 import { encodeTransfer, sessionId, sessionKeyBytes } from '../../src/wire/transfer-messages.js';
 import type { TransferMessage } from '../../src/wire/transfer-messages.js';
+import { plainPeer } from '../support/peer-facts.js';
 
 const view = 3;
 const times = { electionTimeoutMinMs: 1e6, electionTimeoutMaxMs: 2e6, leaseMs: 40, driftMarginMs: 2 };
@@ -125,7 +126,7 @@ class Bench {
         transfer: {
           core: transferOptions(1),
           machine: 'pc',
-          files: { inbox: '', beside: '', dirty: ['', ''], state: '' },
+          files: { inbox: '', beside: '', dirty: '', state: '' },
           key: () => new Uint8Array(sessionKeyBytes),
           recordsMax: 4,
         },
@@ -144,6 +145,8 @@ class Bench {
         logIsForced: () => undefined,
         speaks: () => 0,
         decided: () => undefined,
+        announce: () => undefined,
+        keepRecord: () => undefined,
         guest,
         disks: null,
         clock: { now: () => this.now },
@@ -161,7 +164,7 @@ class Bench {
 
   tick(): void {
     this.now++;
-    this.engine.vm.transfer.tick({ view, primary: 0, leads: false, peers: [] });
+    this.engine.vm.transfer.tick({ view, primary: 0, leads: false, holdsBack: false, peers: [] });
   }
 
   async settle(): Promise<void> {
@@ -234,13 +237,14 @@ class Bench {
 void t.test('a boot is not ended with the session before it', async (t) => {
   const bench = new Bench('each');
   const session = bench.offer(1);
+  await Promise.resolve();
   bench.hear({ type: 'abandon', session, reason: 'the source is none any more' });
   bench.vmBoot(60, 'each');
   await bench.settle();
   const deeds = bench.told.filter((what) => ['prepare', 'stop', 'start'].includes(what));
   t.same(deeds, ['prepare', 'stop', 'start']);
   bench.callbacks!.onReady();
-  t.match(bench.engine.vm.guest.own, { ready: true, bootOp: 60 });
+  t.match(bench.engine.vm.guest.summary, { phase: 'running', bootOp: 60 });
 });
 
 void t.test('what was loaded is whole', async (t) => {
@@ -248,10 +252,10 @@ void t.test('what was loaded is whole', async (t) => {
   const session = bench.offer(1);
   await bench.load(session);
   t.equal(bench.told.at(-1), `transferInstall ${session}`);
-  t.notOk(bench.engine.vm.guest.own.ready);
+  t.notOk(bench.engine.vm.guest.runs);
   bench.events({ type: 'transfer-installed', session });
   await bench.settle();
-  t.match(bench.engine.vm.guest.own, { ready: true, syncOp: 50, bootOp: 10 });
+  t.match(bench.engine.vm.guest.summary, { phase: 'running', syncOp: 50, bootOp: 10 });
 });
 
 void t.test('an offer does not take the place of a guest that is being loaded', async (t) => {
@@ -261,7 +265,7 @@ void t.test('an offer does not take the place of a guest that is being loaded', 
   bench.offer(2);
   bench.events({ type: 'transfer-installed', session });
   await bench.settle();
-  t.match(bench.engine.vm.guest.own, { ready: true, syncOp: 50 });
+  t.match(bench.engine.vm.guest.summary, { phase: 'running', syncOp: 50 });
   t.equal(bench.told.filter((one) => one === 'prepare').length, 1);
   t.notOk(bench.told.includes('stop'));
 });
@@ -277,7 +281,7 @@ void t.test('a late word of a session that failed makes no other guest whole', a
   await bench.settle();
   t.equal(bench.told.filter((one) => one === 'prepare').length, 2);
   t.notOk(bench.told.includes('resume'), 'the empty guest does not run');
-  t.notOk(bench.engine.vm.guest.own.ready);
+  t.notOk(bench.engine.vm.guest.runs);
 });
 
 void t.test('a guest of an earlier boot is no copy when the primary alone boots anew', async (t) => {
@@ -286,10 +290,10 @@ void t.test('a guest of an earlier boot is no copy when the primary alone boots 
   await bench.load(session);
   bench.events({ type: 'transfer-installed', session });
   await bench.settle();
-  t.ok(bench.engine.vm.guest.own.ready);
+  t.ok(bench.engine.vm.guest.runs);
   bench.vmBoot(60, 'clone');
   await bench.settle();
-  t.notOk(bench.engine.vm.guest.own.ready, 'the data plane has no guest any more, either');
+  t.notOk(bench.engine.vm.guest.runs, 'the data plane has no guest any more, either');
   t.equal(bench.told.at(-1), 'stop');
 });
 
@@ -305,20 +309,26 @@ void t.test('a vm-boot of the past does not boot beside a transfer', async (t) =
   await bench.load(session);
   bench.events({ type: 'transfer-installed', session });
   await bench.settle();
-  t.match(bench.engine.vm.guest.own, { ready: true, syncOp: 50 });
+  t.match(bench.engine.vm.guest.summary, { phase: 'running', syncOp: 50 });
 });
 
 void t.test('input that was taken before the source died is taken after it', async (t) => {
   const bench = new Bench('each');
-  const report = encodeGuestReport({ ...noGuest, bootOp: 10, ready: true, admittedBootOp: 10, syncOp: 0 });
+  const report = encodeGuestReport({
+    ...noGuest,
+    bootOp: 10,
+    phase: 'running',
+    admittedBootOp: 10,
+    syncOp: 0,
+  });
   bench.events({ type: 'mail', from: 0, generation: 1, bytes: report });
   const session = bench.offer(1);
   await bench.load(session);
   bench.engine.onPeerDown(0);
   bench.events({ type: 'transfer-installed', session });
   await bench.settle();
-  t.match(bench.engine.vm.guest.own, { ready: true, syncOp: 50, admittedBootOp: 10 });
-  t.ok(bench.engine.vm.guest.admitted);
+  t.match(bench.engine.vm.guest.summary, { phase: 'running', syncOp: 50, admittedBootOp: 10 });
+  t.match(bench.engine.vm.guest.state, { admitted: true });
 });
 
 void t.test('changes that may have been collected and lost are counted against nothing', async (t) => {
@@ -330,8 +340,8 @@ void t.test('changes that may have been collected and lost are counted against n
   bench.told.length = 0;
   // This one leads now, and fills member 2.
   bench.engine.onPeerUp(2, none, none);
-  const peers = [{ node: 2, reachable: true, ready: true, whole: false, booting: false, syncOp: 0 }];
-  bench.engine.vm.transfer.tick({ view, primary: 1, leads: true, peers });
+  const peers = [{ node: 2, reachable: true, ready: true, whole: false, ...plainPeer, syncOp: 0 }];
+  bench.engine.vm.transfer.tick({ view, primary: 1, leads: true, holdsBack: false, peers });
   const session = sessionId(view, 1);
   bench.events({ type: 'transfer-opened', session, inbox: none, ram: none, beside: false });
   const accept = encodeTransfer({ type: 'accept', session, based: false, inbox: none, ram: none });
@@ -359,13 +369,13 @@ void t.test('a guest that is whole ends when the log passes over what it has not
   await bench.load(session);
   bench.events({ type: 'transfer-installed', session });
   await bench.settle();
-  t.ok(bench.engine.vm.guest.own.ready);
+  t.ok(bench.engine.vm.guest.runs);
   bench.told.length = 0;
   bench.beginAnew();
   await bench.settle();
   t.same(bench.told, ['setGuest "none"', 'transferForget null', `follow ${view}`, 'stop']);
-  t.match(bench.engine.vm.guest.own, { ready: false, bootOp: 0 });
-  t.equal(bench.engine.vm.guest.state, 'none');
+  t.match(bench.engine.vm.guest.summary, { phase: 'absent', bootOp: 0 });
+  t.equal(bench.engine.vm.guest.state.phase, 'absent');
 });
 
 void t.test('nor does a guest become whole that was being loaded then', async (t) => {
@@ -377,13 +387,13 @@ void t.test('nor does a guest become whole that was being loaded then', async (t
   await bench.settle();
   t.ok(bench.told.indexOf(`transferClose ${session}`) < bench.told.indexOf(`follow ${view}`));
   t.ok(bench.told.includes(`transferClose ${session}`) && bench.told.includes('stop'));
-  t.notOk(bench.engine.vm.guest.own.ready);
-  t.equal(bench.engine.vm.guest.state, 'none');
+  t.notOk(bench.engine.vm.guest.runs);
+  t.equal(bench.engine.vm.guest.state.phase, 'absent');
   const next = bench.offer(2);
   await bench.load(next);
   bench.events({ type: 'transfer-installed', session: next });
   await bench.settle();
-  t.match(bench.engine.vm.guest.own, { ready: true, syncOp: 50 }, 'the next one fills it');
+  t.match(bench.engine.vm.guest.summary, { phase: 'running', syncOp: 50 }, 'the next one fills it');
 });
 
 void t.test('a guest that has served may fail to boot, one that never has ends the replica', async (t) => {
@@ -395,12 +405,12 @@ void t.test('a guest that has served may fail to boot, one that never has ends t
   served.vmBoot(10, 'each');
   await served.settle();
   served.callbacks?.onReady();
-  t.ok(served.engine.vm.guest.own.ready);
+  t.ok(served.engine.vm.guest.runs);
   served.callbacks?.onExit('QEMU_LOST it ended with 0');
   served.vmBoot(20, 'each');
   await served.settle();
   served.callbacks?.onExit('GUEST_NOT_READY within 1 ms');
   await served.settle();
-  t.match(served.engine.vm.guest, { state: 'lost', own: { bootOp: 0, ready: false } });
+  t.match(served.engine.vm.guest.state, { phase: 'absent', crashed: true });
   t.equal(served.told.at(-1), 'stop', 'what was not ready in time does not go on');
 });

@@ -24,7 +24,7 @@ function sync(op: number, source: number, target: number, count = 1) {
 
 /** Seen by member 0 of three, all of which run guests. */
 const seenFrom = (lastOp: number) => new Holders([1, 2], lastOp);
-const may = (holders: Holders): number[] => [0, 1, 2, 3].filter((member) => holders.mayHold(member));
+const may = (holders: Holders): number[] => [0, 1, 2, 3].filter((member) => holders.mayHoldSince(member) > 0);
 
 void t.test('in a new cluster nobody has one until the log gives it', (t) => {
   const holders = seenFrom(0);
@@ -43,7 +43,7 @@ void t.test('a word counts as of what had been taken', (t) => {
   holders.told(sync(9, 1, 2), 1);
   holders.said(2, { ...noGuest, asOf: 8 });
   t.same(may(holders), [1, 2], 'the copy was made later');
-  holders.said(2, { ...noGuest, asOf: 9, filling: true });
+  holders.said(2, { ...noGuest, asOf: 9, phase: 'receiving' });
   t.same(may(holders), [1, 2], 'it is being loaded');
   holders.said(2, { ...noGuest, asOf: 9 });
   t.same(may(holders), [1]);

@@ -6,18 +6,21 @@ import { Release } from '../../src/engine/release.js';
 import type { ReleaseFacts } from '../../src/engine/release.js';
 import { bounds } from '../../src/lib/bounds.js';
 import type { DataPlane } from '../../src/ports/data-plane.js';
+import { plainPeer, planFor } from '../support/peer-facts.js';
 
 const self = 0;
 const view = 3;
 
 /** A primary with two backups, as far as the release of output knows them. */
 class Primary {
-  readonly set = new InSyncSet(self, true, 0);
+  readonly set = new InSyncSet(true, 0);
   now = 1000;
   heldSince: number | null = null;
   backups: number[];
   private readonly members: readonly number[];
-  sending: ReleaseFacts['sending'] = null;
+  sending: Omit<ReleaseFacts['sessions'][number], 'startedAt'> | null = null;
+  failing: readonly number[] = [];
+  whenUnprotected: 'serve' | 'hold' = 'serve';
   /** What was done, in its order. */
   done: string[] = [];
   private proposed: Uint8Array[] = [];
@@ -47,7 +50,7 @@ class Primary {
       .filter((node) => node !== self)
       .map((node) => {
         const ready = this.backups.includes(node);
-        return { node, reachable: ready, ready, whole: ready, booting: false, syncOp: 0 };
+        return { node, reachable: ready, ready, whole: ready, ...plainPeer, syncOp: 0 };
       });
     const progress = {
       gate: 'open',
@@ -63,19 +66,20 @@ class Primary {
       progress,
       peers,
       lively: [],
-      sending: this.sending,
+      plan: planFor(peers, this.set, this.failing, this.whenUnprotected),
+      sessions: this.sending === null ? [] : [{ ...this.sending, startedAt: this.now }],
     });
     return this.done.splice(0);
   }
 
   /** A state transfer to the member begins and ends. */
   copy(peer: number, session: number, until: number): void {
-    this.begins(session);
+    this.begins(session, peer);
     this.ends(peer, session, until);
   }
 
-  begins(session: number): void {
-    this.release.captures({ session, peer: 1, op: 1 });
+  begins(session: number, peer = 1): void {
+    this.release.captures({ session, peer, op: 1 });
   }
 
   ends(peer: number, session: number, until: number): void {
@@ -154,9 +158,8 @@ t.test('with five members one that is away for a moment does not make the set sm
   const primary = new Primary(5);
   primary.heldSince = primary.now;
   primary.tick();
-  primary.begins(7);
-  primary.ends(1, 7, 40);
-  primary.ends(2, 7, 40);
+  primary.copy(1, 6, 40);
+  primary.copy(2, 7, 40);
   t.ok(primary.tick().includes('propose 0,1,2'));
   primary.commit();
   primary.tick();
@@ -237,26 +240,24 @@ t.test('a copy of a state that more has left since counts for nothing', (t) => {
 });
 
 t.test('who may serve', (t) => {
-  const guest = { ready: true, behind: false };
-  const set = new InSyncSet(1, true, 0);
-  t.ok(set.isFit(1, guest), 'before anything has left, all are alike');
+  const set = new InSyncSet(true, 0);
+  t.ok(set.membership(1) === 'in', 'before anything has left, all are alike');
   set.changes(view, encodeInSync({ members: [0, 2], count: 1 }));
   t.same(
-    [0, 1, 2].map((member) => set.isFit(member, guest)),
+    [0, 1, 2].map((member) => set.membership(member) === 'in'),
     [true, false, true],
   );
-  t.notOk(set.isFit(2, { ready: true, behind: true }));
   set.changes(view, Uint8Array.of(1));
-  t.notOk(set.isFit(1, guest), 'an entry of another form changes nothing');
-  const restarted = new InSyncSet(1, true, 50);
-  t.notOk(restarted.isFit(0, guest), 'nobody is known to be, until the log says more');
+  t.notOk(set.membership(1) === 'in', 'an entry of another form changes nothing');
+  const restarted = new InSyncSet(true, 50);
+  t.notOk(restarted.membership(0) === 'in', 'nobody is known to be, until the log says more');
   restarted.hears({ inSync: set.told, asOf: 49 } as Parameters<InSyncSet['hears']>[0]);
-  t.notOk(restarted.isFit(0, guest), 'the other has read less than this one held');
+  t.notOk(restarted.membership(0) === 'in', 'the other has read less than this one held');
   restarted.hears({ inSync: set.told, asOf: 50 } as Parameters<InSyncSet['hears']>[0]);
-  t.ok(restarted.isFit(0, guest));
+  t.ok(restarted.membership(0) === 'in');
   restarted.passedOver(90);
-  t.notOk(restarted.isFit(0, guest), 'it has not read who is in the set');
+  t.notOk(restarted.membership(0) === 'in', 'it has not read who is in the set');
   set.booted();
-  t.ok(set.isFit(1, guest), 'a new life of the VM');
+  t.ok(set.membership(1) === 'in', 'a new life of the VM');
   t.end();
 });

@@ -1,6 +1,7 @@
 /** The source of a state transfer as it is carried out: what the guest is told waits for what the data plane does. */
 import t from 'tap';
 
+import { GuestQueue } from '../../src/engine/guest-queue.js';
 import { StateTransfer } from '../../src/engine/state-transfer.js';
 import type { StateTransferPorts } from '../../src/engine/types.js';
 import type { DataPlane, RoundFigures } from '../../src/ports/data-plane.js';
@@ -8,6 +9,7 @@ import type { GuestRunner } from '../../src/ports/guest.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 import { encodeTransfer, sessionId, sessionKeyBytes } from '../../src/wire/transfer-messages.js';
+import { plainPeer } from '../support/peer-facts.js';
 
 const view = 3;
 const peer = 0;
@@ -23,8 +25,10 @@ const figures: RoundFigures = {
 class Bench {
   readonly told: string[] = [];
   readonly transfer: StateTransfer;
-  readonly keeper: { state: 'ready'; fillable: 'live'; mute: boolean } = {
-    ...{ state: 'ready', fillable: 'live', mute: false },
+  readonly keeper = {
+    runs: true,
+    mute: false,
+    has: (condition: string): boolean => condition === 'quiet' && this.keeper.mute,
   };
   private now = 1;
 
@@ -54,14 +58,21 @@ class Bench {
       {
         core: transferOptions(1),
         machine: 'pc',
-        files: { inbox: '', beside: '', dirty: ['', ''], state: '' },
+        files: { inbox: '', beside: '', dirty: '', state: '' },
         key: () => new Uint8Array(sessionKeyBytes),
         recordsMax: 4,
       },
       {
         plane,
         guest,
-        keeper: this.keeper as StateTransferPorts['keeper'],
+        keeper: this.keeper as unknown as StateTransferPorts['keeper'],
+        queue: new GuestQueue(
+          { plane, guest, disks: null, log: () => undefined, stuck: () => undefined },
+          '',
+          true,
+        ),
+        disks: null,
+        speaks: () => 10,
         cutOff: () => this.told.push('cut off'),
         captures: () => undefined,
         whole: () => undefined,
@@ -77,8 +88,8 @@ class Bench {
 
   tick(ms: number, whole = false): void {
     this.now += ms;
-    const peers = [{ node: peer, reachable: true, ready: true, whole, booting: false, syncOp: 0 }];
-    this.transfer.tick({ view, primary: 1, leads: true, peers });
+    const peers = [{ node: peer, reachable: true, ready: true, whole, ...plainPeer, syncOp: 0 }];
+    this.transfer.tick({ view, primary: 1, leads: true, holdsBack: false, peers });
   }
 
   /** Up to where few pages are left. */

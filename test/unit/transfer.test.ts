@@ -19,6 +19,7 @@ import type {
 } from '../../src/transfer/types.js';
 import { decodeTransfer, encodeTransfer, sessionId } from '../../src/wire/transfer-messages.js';
 import type { SessionId, TransferMessage } from '../../src/wire/transfer-messages.js';
+import { plainPeer } from '../support/peer-facts.js';
 
 const none = new Uint8Array();
 const figures = {
@@ -68,7 +69,8 @@ class Pair {
       ramBytes: () => 4096,
       baseOf: () => 17,
       changedSince: () => 0,
-      free: () => true,
+      lineageFor: () => null,
+      verifying: () => null,
     });
     const guest = (): typeof this.guest => this.guest;
     this.target = new TransferTarget(transferOptions(1), {
@@ -85,7 +87,7 @@ class Pair {
     for (const one of ready) one.run();
     const whole = this.whole !== 0;
     const peers = [
-      { node: 1, reachable: this.connected, ready: true, whole, booting: false, syncOp: this.wholeOp },
+      { node: 1, reachable: this.connected, ready: true, whole, ...plainPeer, syncOp: this.wholeOp },
     ];
     this.toSource({ type: 'tick', now: this.now, view: this.view, able: true, peers });
     this.toTarget({ type: 'tick', now: this.now, view: this.view, primary: 0 });
@@ -102,7 +104,7 @@ class Pair {
   }
 
   get idle(): boolean {
-    return this.source.status === null && this.target.status === null && this.due.length === 0;
+    return this.source.running.length === 0 && this.target.status === null && this.due.length === 0;
   }
 
   private later(run: () => void): void {
@@ -212,6 +214,8 @@ class Pair {
         this.guest = 'busy';
         return;
       case 'apply':
+        this.lose();
+        this.guest = 'busy';
         return say(effect.session, { type: 'applied' });
       case 'restore':
         assert(this.whole !== 0 && this.whole === this.before, 'what was there is what it was');
@@ -271,15 +275,16 @@ void t.test('a guest that has parted is compared with all of its memory', (t) =>
     ramBytes: () => 4096,
     baseOf: () => 17,
     changedSince: () => 0,
-    free: () => true,
+    lineageFor: () => null,
+    verifying: () => null,
   });
-  const peers = [{ node: 1, reachable: true, ready: true, whole: true, booting: false, syncOp: 17 }];
+  const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
   const offered = (reason: 'asked' | 'diverged', view: number): unknown => {
     const out: SourceEffect[] = [];
     source.step({ type: 'tick', now: 0, view, able: false, peers }, out);
     source.step({ type: 'request', now: 0, peer: 1, reason }, out);
     source.step({ type: 'tick', now: 0, view, able: true, peers }, out);
-    const session = source.status?.session ?? 0;
+    const session = source.running[0]?.session ?? 0;
     source.step({ type: 'opened', now: 0, session, inbox: new Uint8Array() }, out);
     source.step({ type: 'failed', now: 0, session, why: 'SYNC_MEMORY it was to be' }, out);
     return out.find((effect) => effect.type === 'send')?.message;
@@ -299,13 +304,14 @@ void t.test(
         ramBytes: () => 4096,
         baseOf: () => 17,
         changedSince: () => changed,
-        free: () => true,
+        lineageFor: () => null,
+        verifying: () => null,
       });
       const out: SourceEffect[] = [];
-      const peers = [{ node: 1, reachable: true, ready: true, whole: true, booting: false, syncOp: 17 }];
+      const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
       source.step({ type: 'tick', now: 0, view: 1, able: true, peers }, out);
       source.step({ type: 'request', now: 0, peer: 1, reason: 'asked' }, out);
-      const session = source.status?.session ?? 0;
+      const session = source.running[0]?.session ?? 0;
       const none = new Uint8Array();
       source.step({ type: 'opened', now: 0, session, inbox: none }, out);
       const message = { type: 'accept', session, based: true, inbox: none, ram: none } as const;
@@ -328,11 +334,12 @@ void t.test('a copy that is made in its turn gives way to one that is asked for'
     ramBytes: () => 4096,
     baseOf: () => 17,
     changedSince: () => 0,
-    free: () => true,
+    lineageFor: () => null,
+    verifying: () => null,
   });
   const out: SourceEffect[] = [];
   const peers = [1, 2].map((node) => {
-    return { node, reachable: true, ready: true, whole: true, booting: false, syncOp: 17 };
+    return { node, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 };
   });
   const ask = (peer: number, reason: 'asked' | 'turn', now: number): void => {
     source.step({ type: 'request', now, peer, reason }, out);
@@ -340,12 +347,12 @@ void t.test('a copy that is made in its turn gives way to one that is asked for'
   };
   source.step({ type: 'tick', now: 0, view: 1, able: true, peers }, out);
   ask(2, 'turn', 0);
-  t.match(source.status, { peer: 2, reason: 'turn' });
+  t.match(source.running[0], { peer: 2, reason: 'turn' });
   ask(1, 'asked', 5);
-  t.match(source.status, { peer: 1, reason: 'asked' });
+  t.match(source.running[0], { peer: 1, reason: 'asked' });
   t.match([...source.requested], [[1, 'asked']], 'the other has to be given its turn anew');
   ask(2, 'asked', 10);
-  t.match(source.status, { peer: 1 }, 'nothing else gives way');
+  t.match(source.running[0], { peer: 1 }, 'nothing else gives way');
   ask(2, 'turn', 15);
   t.match(
     [...source.requested],
@@ -355,13 +362,16 @@ void t.test('a copy that is made in its turn gives way to one that is asked for'
     ],
     'a turn takes no request away',
   );
-  source.step({ type: 'failed', now: 20, session: source.status?.session ?? 0, why: 'it was to be' }, out);
+  source.step(
+    { type: 'failed', now: 20, session: source.running[0]?.session ?? 0, why: 'it was to be' },
+    out,
+  );
   source.step({ type: 'tick', now: 25, view: 2, able: true, peers }, out);
   ask(2, 'turn', 25);
   ask(2, 'asked', 30);
-  t.match(source.status, { peer: 2, reason: 'asked' });
+  t.match(source.running[0], { peer: 2, reason: 'asked' });
   ask(1, 'asked', 35);
-  t.match(source.status, { peer: 2 }, 'one that is asked for meanwhile is no turn any more');
+  t.match(source.running[0], { peer: 2 }, 'one that is asked for meanwhile is no turn any more');
   t.end();
 });
 
@@ -401,10 +411,11 @@ function copying(ramBytes: number): Copying {
     ramBytes: () => ramBytes,
     baseOf: () => 0,
     changedSince: () => 0,
-    free: () => true,
+    lineageFor: () => null,
+    verifying: () => null,
   });
   const out: SourceEffect[] = [];
-  const peers = [{ node: 1, reachable: true, ready: true, whole: false, booting: false, syncOp: 0 }];
+  const peers = [{ node: 1, reachable: true, ready: true, whole: false, ...plainPeer, syncOp: 0 }];
   const session = sessionId(1, 1);
   const tick = (now: number): void => source.step({ type: 'tick', now, view: 1, able: true, peers }, out);
   tick(1);
@@ -449,10 +460,10 @@ void t.test('a backup whose disks are compared', (t) => {
   const compare = (based: boolean, pages: number): { asked: string[]; why: string | undefined } => {
     const source = new TransferSource(transferOptions(0), {
       ...{ key: () => new Uint8Array(32), machine: () => 'pc', ramBytes: () => 4096 },
-      ...{ baseOf: () => 17, changedSince: () => 0, free: () => true },
+      ...{ baseOf: () => 17, changedSince: () => 0, lineageFor: () => null, verifying: () => null },
     });
     const out: SourceEffect[] = [];
-    const peers = [{ node: 1, reachable: true, ready: true, whole: true, booting: false, syncOp: 17 }];
+    const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
     const session = sessionId(1, 1);
     source.step({ type: 'tick', now: 1, view: 1, able: true, peers }, out);
     source.step({ type: 'request', now: 1, peer: 1, reason: 'checked' }, out);
@@ -483,10 +494,10 @@ void t.test('a backup whose disks are compared', (t) => {
 void t.test('a comparison that was given up half-way does not pass for the rest', (t) => {
   const source = new TransferSource(transferOptions(0), {
     ...{ key: () => new Uint8Array(32), machine: () => 'pc', ramBytes: () => 4096 },
-    ...{ baseOf: () => 17, changedSince: () => 0, free: () => true },
+    ...{ baseOf: () => 17, changedSince: () => 0, lineageFor: () => null, verifying: () => null },
   });
   const out: SourceEffect[] = [];
-  const peers = [{ node: 1, reachable: true, ready: true, whole: true, booting: false, syncOp: 17 }];
+  const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
   let now = 1;
   /** Where the comparison begins that a session makes; it gets as far as window 256. */
   const begunAt = (): number | undefined => {
@@ -494,7 +505,7 @@ void t.test('a comparison that was given up half-way does not pass for the rest'
     source.step({ type: 'tick', now: (now += 10_000), view: 1, able: true, peers }, out);
     source.step({ type: 'request', now, peer: 1, reason: 'checked' }, out);
     source.step({ type: 'tick', now, view: 1, able: true, peers }, out);
-    const session = source.status?.session ?? 0;
+    const session = source.running[0]?.session ?? 0;
     source.step({ type: 'opened', now, session, inbox: none }, out);
     const message = { type: 'accept', session, based: true, inbox: none, ram: none } as const;
     source.step({ type: 'mail', now, from: 1, message }, out);
@@ -516,18 +527,18 @@ void t.test('a comparison that was given up half-way does not pass for the rest'
 void t.test('a disk that may be the right one is not written over', (t) => {
   const source = new TransferSource(transferOptions(0), {
     ...{ key: () => new Uint8Array(32), machine: () => 'pc', ramBytes: () => 4096 },
-    ...{ baseOf: () => 17, changedSince: () => 0, free: () => true },
+    ...{ baseOf: () => 17, changedSince: () => 0, lineageFor: () => null, verifying: () => null },
   });
   const out: SourceEffect[] = [];
   let session = 0;
   let now = 1;
   const tick = (able: boolean, whole: boolean): void => {
-    const peers = [{ node: 1, reachable: true, ready: true, whole, booting: false, syncOp: 17 }];
+    const peers = [{ node: 1, reachable: true, ready: true, whole, ...plainPeer, syncOp: 17 }];
     source.step({ type: 'tick', now: (now += 10_000), view: 1, able, peers }, out);
   };
   /** Why the session ends at once; undefined: it goes on. */
   const accepted = (based: boolean): string | undefined => {
-    session = source.status?.session ?? 0;
+    session = source.running[0]?.session ?? 0;
     source.step({ type: 'opened', now, session, inbox: none }, out);
     out.length = 0;
     const message = { type: 'accept', session, based, inbox: none, ram: none } as const;
@@ -544,7 +555,7 @@ void t.test('a disk that may be the right one is not written over', (t) => {
     source.step({ type: 'differing', now, session, damage }, out);
     source.step({ type: 'round-done', now, session, figures }, out);
   }
-  t.equal(source.status, null);
+  t.equal(source.running.length, 0);
   tick(true, false);
   t.match(accepted(false), /nobody has said which are right/, 'its guest is gone, and would be filled');
   source.step({ type: 'request', now, peer: 1, reason: 'mended' }, out);
@@ -562,9 +573,9 @@ void t.test('a round of a large guest may take longer than any other step', (t) 
   const ramBytes = (): number => large;
   const { source, session, tick } = copying(large);
   tick(60_000);
-  t.equal(source.status?.phase, 'copying', 'the source waits for its round');
+  t.equal(source.running[0]?.phase, 'copying', 'the source waits for its round');
   tick(10 * 60_000);
-  t.equal(source.status, null, 'but not for ever');
+  t.equal(source.running.length, 0, 'but not for ever');
 
   const target = new TransferTarget(transferOptions(1), {
     machine: () => 'pc',

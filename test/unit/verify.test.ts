@@ -22,6 +22,7 @@ import type {
 import { decodeTransfer, encodeTransfer, sessionId } from '../../src/wire/transfer-messages.js';
 import type { SessionId, TransferMessage } from '../../src/wire/transfer-messages.js';
 import { decodeVerifyReport } from '../../src/wire/verify-report.js';
+import { plainPeer } from '../support/peer-facts.js';
 
 const none = new Uint8Array();
 const findings: VerifyFindings = {
@@ -91,7 +92,7 @@ class Pair {
     const ready = this.due.filter((one) => one.at <= this.now);
     this.due.splice(0, this.due.length, ...this.due.filter((one) => one.at > this.now));
     for (const one of ready) one.run();
-    const peers = [{ node: 1, reachable: true, ready: true, whole: this.whole, booting: false, syncOp: 0 }];
+    const peers = [{ node: 1, reachable: true, ready: true, whole: this.whole, ...plainPeer, syncOp: 0 }];
     this.toSource({ type: 'tick', now: this.now, view: this.view, able: true, peers });
     this.toTarget({ type: 'tick', now: this.now, view: this.view, primary: 0, whole: this.whole });
     for (const guest of Object.values(this.guests))

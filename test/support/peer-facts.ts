@@ -1,0 +1,26 @@
+/** Facts of backups for tests of state transfer and the release of output. */
+import { planBackups } from '../../src/guest/backup-plan.js';
+import type { BackupPlan } from '../../src/guest/backup-plan.js';
+import type { InSyncSet } from '../../src/guest/in-sync.js';
+import type { PeerFacts } from '../../src/transfer/types.js';
+
+/** A member that gets one session at a time, and that nothing rests on. */
+export const plainPeer = { booting: false, precious: false, reserved: false, anyLane: false } as const;
+
+/** `failing`: members whose checkpoints keep failing. */
+export function planFor(
+  peers: readonly PeerFacts[],
+  set: InSyncSet,
+  failing: readonly number[],
+  whenUnprotected: 'serve' | 'hold',
+): BackupPlan {
+  return planBackups({
+    wanted: peers.length / 2,
+    whenUnprotected,
+    inSync: set.current?.members ?? [],
+    backups: peers.map(({ node, reachable, ready }) => ({
+      node,
+      availability: reachable && ready && !failing.includes(node) ? 'available' : 'failed',
+    })),
+  });
+}

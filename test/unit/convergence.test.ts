@@ -1,0 +1,29 @@
+/** A resync against a model of a guest that dirties pages, and of a link that carries them. */
+import t from 'tap';
+
+import { nextRound } from '../../src/transfer/convergence.js';
+import { transferOptions } from '../../src/transfer/defaults.js';
+
+const options = transferOptions(0);
+const [memoryPages, linkPagesPerMs] = [1_000_000, 30];
+
+function resync(dirtyPagesPerMs: number) {
+  let [roundPages, throttle] = [memoryPages, 0];
+  for (let rounds = 1; rounds < 100; rounds++) {
+    const roundMs = roundPages / linkPagesPerMs;
+    const pendingPages = Math.min(memoryPages, roundMs * dirtyPagesPerMs * (1 - throttle / 100));
+    const next = nextRound({ rounds, roundPages, roundMs, pendingPages, throttle }, options);
+    if (next === null) return { throttle, pauseMs: pendingPages / linkPagesPerMs };
+    [roundPages, throttle] = [pendingPages, next];
+  }
+  throw new Error('the rounds do not end');
+}
+
+void t.test('a guest is throttled only if the link cannot follow it, and until the pause fits', async (t) => {
+  for (const times of [0.01, 0.3, 1, 2, 10, 50]) {
+    const { throttle, pauseMs } = resync(times * linkPagesPerMs);
+    t.equal(throttle > 0, times >= 1, `${times} times the link: throttled by ${throttle} %`);
+    t.ok(pauseMs <= options.pauseMaxMs / 4);
+  }
+  t.equal(resync(1000 * linkPagesPerMs).throttle, 99, 'the rounds end even when nothing helps');
+});

@@ -1,0 +1,59 @@
+/** Images that come back older or different are not trusted; a directory that is moved as a whole is. */
+import { copyFileSync, cpSync, mkdirSync, renameSync, utimesSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import t from 'tap';
+import type { Test } from 'tap';
+
+import { DiskNoteFile } from '../../src/adapters/disk-files.js';
+
+const history = { sizes: [2], lineage: [[7, 1, 3]], since: 0, runs: [[1, 1, 3]] } as const;
+
+function start(directory: string): DiskNoteFile {
+  const path = join(directory, 'disk.raw');
+  return new DiskNoteFile(directory, [
+    { name: 'disk', path, beside: `${path}.copy`, bytes: 2 << 20, bus: 'virtio-blk' },
+  ]);
+}
+
+/** A member that has served, and an older image of its disk. */
+function served(test: Test, ending: 'stop' | 'crash') {
+  const directory = join(test.testdir(), 'h1');
+  mkdirSync(directory);
+  const [image, older] = [join(directory, 'disk.raw'), join(directory, 'older.raw')];
+  const notes = start(directory);
+  notes.write({ ...notes.note, content: 'whole', servedView: 3, levelAt: 5 });
+  copyFileSync(image, older);
+  writeFileSync(image, Buffer.alloc(2 << 20).fill(1, 1 << 20));
+  if (ending === 'stop') notes.seal(history);
+  return { directory, image, older };
+}
+
+for (const ending of ['stop', 'crash'] as const) {
+  void t.test(`after a ${ending}, untouched`, async (t) => {
+    const { directory } = served(t, ending);
+    const notes = start(directory);
+    t.same([notes.note.content, notes.sealed], ['whole', ending === 'stop' ? history : null]);
+    t.equal(start(directory).sealed, null, 'a seal is good for one start');
+  });
+
+  void t.test(`after a ${ending}, another file is at the path`, async (t) => {
+    const { directory, image, older } = served(t, ending);
+    renameSync(older, image);
+    t.match(start(directory), { note: { content: 'outdated' }, sealed: null });
+    t.equal(start(directory).note.content, 'outdated', 'a restart does not forget it');
+  });
+
+  void t.test(`after a ${ending}, the image is restored in place`, async (t) => {
+    const { directory, image, older } = served(t, ending);
+    copyFileSync(older, image);
+    const crashedAt = Date.now() / 1000 - 120;
+    if (ending === 'crash') utimesSync(join(directory, 'disks.json'), crashedAt, crashedAt);
+    t.equal(start(directory).note.content, 'outdated');
+  });
+
+  void t.test(`after a ${ending}, the directory is copied elsewhere`, async (t) => {
+    const { directory } = served(t, ending);
+    cpSync(directory, `${directory}.new`, { recursive: true });
+    t.equal(start(`${directory}.new`).note.content, 'whole');
+  });
+}

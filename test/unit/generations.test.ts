@@ -1,0 +1,79 @@
+/** Disk generations against a plain model of the disks' contents. */
+import t from 'tap';
+
+import { commonGeneration, DiskGenerations } from '../../src/guest/generations.js';
+import { Random } from '../../src/lib/random.js';
+
+const extents = 64;
+
+class Member {
+  disk = new Array<number>(extents).fill(0);
+  generations = new DiskGenerations([24, 40]);
+
+  write(extent: number, value: number): void {
+    this.disk[extent] = value;
+    this.generations.written([extent]);
+  }
+
+  /** As after a clean stop. */
+  stored(): Member {
+    const copy = new Member();
+    copy.disk = [...this.disk];
+    copy.generations.adopt(this.generations.export(0));
+    return copy;
+  }
+
+  /** Returns the extents that were compared. */
+  resync(target: Member, id: number): number[] {
+    const common = commonGeneration(target.generations.lineage, this.generations.lineage);
+    const maps = common === 0 ? null : [this, target].map((one) => one.generations.changedSince(common));
+    const compared = [...this.disk.keys()].filter(
+      (at) => maps?.some((bits) => (bits[at >> 3]! >> (at & 7)) & 1) ?? true,
+    );
+    for (const at of compared) target.disk[at] = this.disk[at]!;
+    this.generations.advance(id);
+    target.generations.adopt(this.generations.export(common));
+    return compared;
+  }
+}
+
+void t.test('two backups that never met compare only what changed', async (t) => {
+  const [a, b, c] = [new Member(), new Member(), new Member()];
+  t.equal(a.resync(b, 1).length, extents);
+  a.write(3, 1);
+  t.equal(a.resync(c, 2).length, extents);
+  b.write(40, 2);
+  t.same(b.stored().resync(c, 3), [3, 40]);
+});
+
+void t.test('a disk that grows keeps its history', async (t) => {
+  const generations = new DiskGenerations([4, 4]);
+  generations.advance(1);
+  generations.written([1, 5]);
+  generations.grow(0, 8, true);
+  generations.grow(1, 6, false);
+  t.same([...generations.changedSince(1)], [0b10, 0b110010]);
+});
+
+void t.test('disks are equal after every resync, through forks, crashes and restores', async (t) => {
+  const random = new Random(1);
+  const members = Array.from({ length: 5 }, () => new Member());
+  let [snapshot, partial, differing] = [new Member(), 0, 0];
+  for (let step = 1; step <= 50_000; step++) {
+    const at = random.below(members.length);
+    const [one, other] = [members[at]!, random.pick(members)];
+    one.write(random.below(extents), step);
+    if (one !== other && random.chance(0.5)) {
+      if (one.resync(other, step).length < extents / 2) partial++;
+      if (one.disk.join() !== other.disk.join()) differing++;
+    }
+    if (random.chance(0.01)) {
+      one.disk[random.below(extents)] = -step;
+      one.generations.forget();
+    }
+    if (random.chance(0.05)) snapshot = one.stored();
+    if (random.chance(0.02)) members[at] = snapshot.stored();
+  }
+  t.equal(differing, 0);
+  t.ok(partial > 10_000, `${partial} resyncs compared less than half`);
+});

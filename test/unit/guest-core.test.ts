@@ -1,0 +1,118 @@
+/** The life of one guest: what the log, the hypervisor and the guard make of it. */
+import t from 'tap';
+
+import { GuestKeeper } from '../../src/engine/guest-keeper.js';
+import { GuestQueue } from '../../src/engine/guest-queue.js';
+import type { GuestEvent } from '../../src/guest/types.js';
+import type { DataPlane } from '../../src/ports/data-plane.js';
+
+class Bench {
+  now = 1000;
+  othersFit = false;
+  failure: string | null = null;
+  readonly keeper: GuestKeeper;
+
+  constructor(...events: GuestEvent[]) {
+    const nothing = (): void => undefined;
+    const plane = new Proxy({}, { get: () => nothing }) as DataPlane;
+    this.keeper = new GuestKeeper(
+      { hasDisks: true, outputWaits: false, haltedMs: 2000 },
+      {
+        plane,
+        queue: new GuestQueue({ plane, guest: null, disks: null, log: nothing, stuck: nothing }, '', true),
+        log: nothing,
+        fail: (why) => void (this.failure = why),
+        now: () => this.now,
+        leads: () => false,
+        othersFit: () => this.othersFit,
+        entered: nothing,
+        panicked: nothing,
+        memoryFailed: nothing,
+      },
+    );
+    this.send(...events);
+  }
+
+  /** Returns the phase that the guest is in then. */
+  send(...events: GuestEvent[]): string {
+    for (const event of events) this.keeper.send(event);
+    return this.keeper.state.phase;
+  }
+}
+
+const booted: GuestEvent[] = [
+  { type: 'vm-boot', op: 2, here: true },
+  { type: 'ready', bootOp: 2 },
+];
+const arrived: GuestEvent = { type: 'checkpoint-arrived' };
+const loaded: GuestEvent = { type: 'checkpoint-loaded', op: 5, bootOp: 2 };
+
+void t.test('no guest outlives a halt', async (t) => {
+  const halt: GuestEvent = { type: 'vm-halt', op: 9 };
+  t.equal(new Bench(...booted).send(halt), 'absent');
+  t.equal(new Bench(...booted).send(arrived, halt, loaded), 'absent', 'nor one that was being loaded');
+  t.equal(
+    new Bench(...booted).send(arrived, halt, { ...loaded, op: 12, bootOp: 10 }),
+    'running',
+    'a later one does',
+  );
+});
+
+void t.test(
+  "a backup's halted guest is kept for a while, a primary's until the log has the halt",
+  async (t) => {
+    const bench = new Bench(...booted, { type: 'halted', cause: 'reset', as: 'backup' });
+    t.equal(bench.send({ type: 'tick', leads: false }), 'halted');
+    t.ok(bench.keeper.has('stale'), 'immediate output goes on without it');
+    bench.now += 2000;
+    t.equal(bench.send({ type: 'tick', leads: true }), 'halted');
+    t.equal(bench.send({ type: 'tick', leads: false }), 'absent');
+  },
+);
+
+void t.test('a checkpoint clears what was wrong with the guest, and keeps a reservation', async (t) => {
+  const bench = new Bench(...booted);
+  bench.keeper.set('stale', true);
+  t.ok(bench.keeper.reserve(500));
+  bench.send(arrived, loaded);
+  t.same(bench.keeper.summary.conditions, ['reserved']);
+  bench.now += 500;
+  bench.send({ type: 'tick', leads: false });
+  t.same(bench.keeper.summary.conditions, []);
+});
+
+void t.test("a guest that was only booted serves on an operator's word", async (t) => {
+  const bench = new Bench(...booted, { type: 'set-changed', chosen: false });
+  t.ok(bench.keeper.has('stale'), 'clients know another');
+  bench.send({ type: 'set-changed', chosen: true });
+  bench.keeper.set('stale', true);
+  t.notOk(bench.keeper.has('stale'));
+});
+
+void t.test('a transition that the table lacks stops the replica', async (t) => {
+  t.match(new Bench(arrived).failure, /^INVARIANT_BROKEN .*from absent to applying/);
+});
+
+void t.test('what an earlier hypervisor reports is not about this guest', async (t) => {
+  const bench = new Bench(...booted);
+  const earlier = bench.keeper.callbacks(2);
+  bench.send({ type: 'vm-boot', op: 7, here: true });
+  earlier.onExit('QEMU_LOST late');
+  t.equal(bench.send(), 'booting');
+});
+
+void t.test('a disk that fails again and again', async (t) => {
+  const bench = new Bench(...booted);
+  const { onDiskError } = bench.keeper.callbacks(2);
+  const failsAfter = (ms: number): string => {
+    bench.now += ms;
+    bench.send({ type: 'tick', leads: false });
+    onDiskError!('no space');
+    return bench.send();
+  };
+  t.same([0, 1000, 1000].map(failsAfter), ['running', 'running', 'running'], 'the only guest stays');
+  t.ok(bench.keeper.has('disk-stalled'), 'others hear that it stands still');
+  bench.othersFit = true;
+  t.equal(failsAfter(60_000), 'running', 'it is tried once more');
+  t.equal(failsAfter(1000), 'absent', 'another one continues');
+});
