@@ -38,9 +38,21 @@ Status SimGuest::Start(const std::string& path, size_t pages, uint64_t seed) {
 void SimGuest::Stop() {
   running_ = false;
   memory_.Close();
+  service_.disk().Close();
 }
 
-PageSet SimGuest::TakeDirty() { return std::exchange(dirty_, PageSet(memory_.pages())); }
+void SimGuest::Run(bool run) {
+  running_ = run;
+  if (!run) service_.disk().Flush();
+}
+
+PageSet SimGuest::TakeDirty() {
+  const PageSet ram = std::exchange(dirty_, PageSet(memory_.pages()));
+  PageSet all(ram.pages() + service_.disk().pages());
+  for (size_t page = ram.Next(0); page < ram.pages(); page = ram.Next(page + 1)) all.Set(page);
+  for (const size_t page : service_.disk().TakeDirty()) all.Set(ram.pages() + page);
+  return all;
+}
 
 uint64_t SimGuest::Noise() { return Mix(noise_ += 0x9E3779B97F4A7C15); }
 

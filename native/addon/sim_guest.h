@@ -23,14 +23,15 @@ class SimGuest {
   Status Start(const std::string& path, size_t pages, uint64_t seed);
   // No guest is there; its file is left to whoever named it.
   void Stop();
-  // While it stands still it takes no frame and writes no page.
-  void Run(bool run) { running_ = run; }
+  // While it stands still it takes no frame and writes no page. Pausing flushes its disk, as QEMU's
+  // `stop` does.
+  void Run(bool run);
   // What happens in one step. Returns frames taken.
   int Poll(Nanoseconds now);
 
   // Pages count as clean from now on.
-  void LogDirty() { dirty_ = PageSet(memory_.pages()); }
-  // The pages written since the last call, as bytes; they count as clean then.
+  void LogDirty() { (void)TakeDirty(); }
+  // The pages written since the last call, the disk's after the memory's; they count as clean then.
   [[nodiscard]] PageSet TakeDirty();
 
  private:

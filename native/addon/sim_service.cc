@@ -38,7 +38,7 @@ template <typename Archive>
 void SimService::Connection::VisitState(Archive& archive) {
   tcp.VisitState(archive);
   sim::VisitText(archive, request);
-  for (uint32_t* number : {&upload_left, &checksum, &download_at, &download_left})
+  for (uint32_t* number : {&upload_left, &checksum, &download_at, &download_left, &blocked_until})
     archive.Number(*number);
   archive.Number(key);
 }
@@ -48,6 +48,7 @@ void SimService::Begin(uint64_t seed) {
   connections_.clear();
   registers_ = {};
   lag_ = 1;
+  hung_ = false;
 }
 
 void SimService::Save(std::vector<std::byte>* state) const {
@@ -66,6 +67,7 @@ bool SimService::Load(std::span<const std::byte> state) {
   StateReader in(state.subspan(kFactsBytes), now_);
   for (uint32_t& value : registers_) in.Number(value);
   connections_.clear();
+  hung_ = false;
   uint32_t connections = 0;
   in.Number(connections);
   for (; in.ok() && connections > 0; --connections) {
@@ -84,6 +86,8 @@ int SimService::Step(Nanoseconds now) {
   std::vector<Connection*> waiting;
   for (auto& [port, connection] : connections_) {
     connection->tcp.Tick(now);
+    if (hung_) continue;
+    Unblock(connection.get());
     if (connection->HasWork()) waiting.push_back(connection.get());
     if (connection->tcp.peer_finished()) connection->tcp.Finish(now);
   }
@@ -143,19 +147,38 @@ void SimService::Serve(Connection* c) {
   if (c->request.size() == kMessageBytes) TakeRequest(c);
 }
 
+void SimService::Unblock(Connection* c) {
+  if (c->blocked_until == 0 || registers_[c->key] < c->blocked_until) return;
+  c->tcp.Write(Message('V', c->key, std::exchange(c->blocked_until, 0)), now_);
+}
+
+uint32_t SimService::Draw() {
+  return kDrawnFrom + static_cast<uint32_t>(Below(1'000'000 - kDrawnFrom));
+}
+
 void SimService::TakeRequest(Connection* c) {
   const std::string request = std::exchange(c->request, {});
   const auto number = static_cast<uint32_t>(std::stoul(request.substr(2)));
   c->key = static_cast<uint8_t>(request[1] - '0');
   switch (request[0]) {
     case 'X':
-      registers_[c->key] = kDrawnFrom + static_cast<uint32_t>(Below(1'000'000 - kDrawnFrom));
+      registers_[c->key] = Draw();
       return c->tcp.Write(Message('V', c->key, registers_[c->key]), now_);
     case 'W':
       registers_[c->key] = number;
       [[fallthrough]];
     case 'R':
       return c->tcp.Write(Message('V', c->key, registers_[c->key]), now_);
+    case 'B':
+      c->blocked_until = number;
+      return;
+    case 'P':
+    case 'N':
+      disk_.Write(number, request[0] == 'P' ? number : Draw());
+      disk_.Flush();
+      [[fallthrough]];
+    case 'G':
+      return c->tcp.Write(Message('V', c->key, disk_.Read(number)), now_);
     case 'U':
       c->upload_left = number;
       c->checksum = 0;

@@ -6,6 +6,10 @@
 //   R1000000   read it                         its value, V1000042
 //   U1060000   60000 bytes follow              their checksum, V1 and 6 digits
 //   D1060000   60000 bytes are to be sent      those bytes (PatternByte)
+//   B1000042   block until register 1 is at least 42   V1000042
+//   P1000042   put 42 in slot 42 of the disk, flush    V1000042
+//   N1000042   the same with a number that the guest draws     that number
+//   G1000042   get slot 42 from the disk       its value
 //
 // Guests differ as real ones do: in their sequence numbers, in how fast they are, in which of
 // several readable connections they serve first, and in where they pause in a long answer.
@@ -17,6 +21,7 @@
 #include <random>
 #include <string>
 
+#include "addon/sim_disk.h"
 #include "addon/sim_tcp.h"
 #include "vm/builtin_service.h"
 
@@ -41,6 +46,9 @@ class SimService final : public BuiltinService {
   void Begin(uint64_t seed);
   // One step of a guest that runs. Returns frames taken.
   int Step(Nanoseconds now);
+  // The application serves nobody until the next boot or checkpoint; the kernel still acknowledges.
+  void Hang() { hung_ = true; }
+  SimDisk& disk() { return disk_; }
 
   void Save(std::vector<std::byte>* state) const override;
   [[nodiscard]] bool Load(std::span<const std::byte> state) override;
@@ -52,6 +60,7 @@ class SimService final : public BuiltinService {
     std::string request;
     uint32_t upload_left = 0, checksum = 0;
     uint32_t download_at = 0, download_left = 0;
+    uint32_t blocked_until = 0;  // 0: it is not blocked
     uint8_t key = 0;
     Connection(Seq iss, uint16_t port, SimService* service);
     [[nodiscard]] bool HasWork() const { return tcp.readable() > 0 || download_left > 0; }
@@ -63,11 +72,15 @@ class SimService final : public BuiltinService {
   void Refuse(const Packet& packet);
   void Serve(Connection* connection);
   void TakeRequest(Connection* connection);
+  void Unblock(Connection* connection);
+  uint32_t Draw();
   uint64_t Below(uint64_t bound) { return random_() % bound; }
 
   std::mt19937_64 random_;
   Nanoseconds now_ = 0, busy_ = 0;
   uint64_t lag_ = 1;
+  bool hung_ = false;
+  SimDisk disk_;
   std::map<uint16_t, std::unique_ptr<Connection>> connections_;  // by the client's port
   std::array<uint32_t, 10> registers_{};
 };

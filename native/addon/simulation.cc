@@ -8,6 +8,11 @@ namespace falcon::addon {
 namespace {
 
 constexpr uint64_t kSimRingBytes = 512 << 10;
+// Of one channel in one step.
+constexpr int kDeliveriesMax = 8;
+constexpr uint64_t kTornBytesMax = 200;
+constexpr double kStaleChance = 0.2;
+constexpr size_t kObservedFields = 5;
 
 PeerId Peer(const Napi::CallbackInfo& info, size_t argument) {
   const uint32_t peer = info[argument].ToNumber().Uint32Value();
@@ -22,8 +27,9 @@ Napi::Function Simulation::Define(Napi::Env env) {
                      {InstanceMethod("start", &Simulation::Start),
                       InstanceMethod("kill", &Simulation::Kill),
                       InstanceMethod("loseDisk", &Simulation::LoseDisk),
+                      InstanceMethod("snapshotLog", &Simulation::SnapshotLog),
+                      InstanceMethod("restoreLog", &Simulation::RestoreLog),
                       InstanceMethod("poll", &Simulation::Poll),
-                      InstanceMethod("stepWal", &Simulation::StepWal),
                       InstanceMethod("events", &Simulation::Events),
                       InstanceMethod("command", &Simulation::Command),
                       InstanceMethod("connect", &Simulation::Connect),
@@ -38,16 +44,24 @@ Napi::Function Simulation::Define(Napi::Env env) {
                       InstanceMethod("openClients", &Simulation::OpenClients),
                       InstanceMethod("stepClients", &Simulation::StepClients),
                       InstanceMethod("operations", &Simulation::Operations),
+                      InstanceMethod("sendRequest", &Simulation::SendRequest),
+                      InstanceMethod("dropSocket", &Simulation::DropSocket),
+                      InstanceMethod("stepSockets", &Simulation::StepSockets),
+                      InstanceMethod("observe", &Simulation::Observe),
                       InstanceMethod("service", &Simulation::Service),
                       InstanceMethod("startGuest", &Simulation::StartGuest),
                       InstanceMethod("stopGuest", &Simulation::StopGuest),
                       InstanceMethod("runGuest", &Simulation::RunGuest),
+                      InstanceMethod("hangGuest", &Simulation::HangGuest),
+                      InstanceMethod("attachDisk", &Simulation::AttachDisk),
+                      InstanceMethod("writeUnflushed", &Simulation::WriteUnflushed),
+                      InstanceMethod("loseUnflushed", &Simulation::LoseUnflushed),
+                      InstanceMethod("readImage", &Simulation::ReadImage),
                       InstanceMethod("logDirty", &Simulation::LogDirty),
                       InstanceMethod("takeDirty", &Simulation::TakeDirty),
                       InstanceMethod("entries", &Simulation::Entries),
                       InstanceMethod("pending", &Simulation::Pending),
                       InstanceMethod("deliver", &Simulation::Deliver),
-                      InstanceMethod("deliverStale", &Simulation::DeliverStale),
                       InstanceMethod("cut", &Simulation::Cut),
                       InstanceMethod("break", &Simulation::Break)});
 }
@@ -56,6 +70,7 @@ Simulation::Simulation(const Napi::CallbackInfo& info) : Napi::ObjectWrap<Simula
   members_ = info[0].ToNumber().Uint32Value();
   const uint64_t seed = info[1].ToNumber().Uint32Value();
   FALCON_CHECK(members_ >= 1 && members_ <= kMaxMembers);
+  random_.seed(seed);
   disks_ = ~(seed * kMaxMembers);
   for (size_t i = 0; i < members_; ++i) {
     nodes_[i].storage = std::make_unique<SimStorage>(seed * kMaxMembers + i + 1);
@@ -81,7 +96,7 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
   PlaneOptions options = ReadPlaneOptions(from);
   options.digest_threads = 0;
   WalOptions wal;
-  wal.directory = "/wal";
+  wal.directory = kWalDirectory;
   wal.force = options.force;
   wal.segment_bytes = static_cast<uint64_t>(Number(from, "segmentBytes"));
   wal.retain_bytes = static_cast<uint64_t>(Number(from, "retainBytes"));
@@ -135,15 +150,10 @@ Napi::Value Simulation::Poll(const Napi::CallbackInfo& info) {
   Node& node = At(info);
   if (node.plane == nullptr) return Napi::Number::New(info.Env(), 0);
   node.clock.now = static_cast<Nanoseconds>(info[1].ToNumber().DoubleValue());
-  int done = node.plane->PollOnce(node.clock.now);
-  if (node.rings != nullptr) done += node.guest.Poll(node.clock.now);
-  return Napi::Number::New(info.Env(), done);
-}
-
-Napi::Value Simulation::StepWal(const Napi::CallbackInfo& info) {
-  Node& node = At(info);
-  const size_t entries = node.wal == nullptr ? 0 : node.wal->Step();
-  return Napi::Number::New(info.Env(), static_cast<double>(entries));
+  node.plane->PollOnce(node.clock.now);
+  if (node.rings != nullptr) node.guest.Poll(node.clock.now);
+  if (info[2].As<Napi::Boolean>().Value()) node.wal->Step();
+  return Napi::Number::New(info.Env(), static_cast<double>(node.plane->events().size()));
 }
 
 Napi::Value Simulation::Events(const Napi::CallbackInfo& info) {
@@ -267,11 +277,7 @@ Napi::Value Simulation::StepClients(const Napi::CallbackInfo& info) {
     });
   }
   clients_->Step(now, info[1].ToBoolean().Value());
-  for (const sim::Bytes& frame : clients_->arrived()) {
-    for (Node& node : nodes_) {
-      if (node.plane != nullptr && node.rings != nullptr) (void)node.tap.Push(frame);
-    }
-  }
+  Flood(clients_->arrived());
   const auto texts = [&info](const std::vector<std::string>& from) {
     Napi::Array list = Napi::Array::New(info.Env(), from.size());
     for (uint32_t i = 0; i < from.size(); ++i) list.Set(i, from[i]);
@@ -301,6 +307,63 @@ Napi::Value Simulation::Operations(const Napi::CallbackInfo& info) {
   return list;
 }
 
+void Simulation::Flood(const std::vector<sim::Bytes>& frames) {
+  for (const sim::Bytes& frame : frames) {
+    for (Node& node : nodes_) {
+      if (node.plane != nullptr && node.rings != nullptr) (void)node.tap.Push(frame);
+    }
+  }
+}
+
+Napi::Value Simulation::SendRequest(const Napi::CallbackInfo& info) {
+  sockets_.Send(static_cast<uint16_t>(info[0].ToNumber().Uint32Value()),
+                info[1].As<Napi::String>().Utf8Value(),
+                static_cast<Nanoseconds>(info[2].ToNumber().DoubleValue()));
+  return info.Env().Undefined();
+}
+
+Napi::Value Simulation::DropSocket(const Napi::CallbackInfo& info) {
+  sockets_.Drop(static_cast<uint16_t>(info[0].ToNumber().Uint32Value()));
+  return info.Env().Undefined();
+}
+
+Napi::Value Simulation::StepSockets(const Napi::CallbackInfo& info) {
+  const auto now = static_cast<Nanoseconds>(info[0].ToNumber().DoubleValue());
+  for (Node& node : nodes_) {
+    std::erase_if(node.wire.outputs, [this, now](const auto& output) {
+      const bool ours = ParseFrame(output.frame).kind == PacketKind::kTcp;
+      if (ours) sockets_.Receive(output.frame, now);
+      return ours;
+    });
+  }
+  const std::vector<SimSockets::Reply> replies = sockets_.Step(now);
+  Flood(sockets_.TakeSent());
+  if (replies.empty()) return info.Env().Null();
+  Napi::Array list = Napi::Array::New(info.Env(), replies.size());
+  for (uint32_t i = 0; i < replies.size(); ++i) {
+    Napi::Object object = Napi::Object::New(info.Env());
+    object.Set("port", replies[i].port);
+    object.Set("text", replies[i].text);
+    list.Set(i, object);
+  }
+  return list;
+}
+
+Napi::Value Simulation::Observe(const Napi::CallbackInfo& info) {
+  auto rows = info[0].As<Napi::Float64Array>();
+  FALCON_CHECK(rows.ElementLength() == members_ * kObservedFields);
+  for (size_t i = 0; i < members_; ++i) {
+    Node& node = nodes_[i];
+    const std::span row(rows.Data() + i * kObservedFields, kObservedFields);
+    node.clock.now = static_cast<Nanoseconds>(row[0]);
+    row[1] = node.plane != nullptr && node.plane->MayRelease() ? 1 : 0;
+    row[2] = static_cast<double>(node.guest.service().frames());
+    row[3] = node.guest.service().digest();
+    row[4] = static_cast<double>(node.wire.outputs.size());
+  }
+  return info.Env().Undefined();
+}
+
 Napi::Value Simulation::Service(const Napi::CallbackInfo& info) {
   const Node& node = At(info);
   Napi::Object object = Napi::Object::New(info.Env());
@@ -323,6 +386,11 @@ Napi::Value Simulation::StopGuest(const Napi::CallbackInfo& info) {
 
 Napi::Value Simulation::RunGuest(const Napi::CallbackInfo& info) {
   At(info).guest.Run(info[1].ToBoolean().Value());
+  return info.Env().Undefined();
+}
+
+Napi::Value Simulation::HangGuest(const Napi::CallbackInfo& info) {
+  At(info).guest.service().Hang();
   return info.Env().Undefined();
 }
 
@@ -376,15 +444,26 @@ Napi::Value Simulation::Pending(const Napi::CallbackInfo& info) {
 }
 
 Napi::Value Simulation::Deliver(const Napi::CallbackInfo& info) {
-  const PeerId from = Peer(info, 0), to = Peer(info, 1);
-  const uint32_t bytes = info[2].ToNumber().Uint32Value();
-  const bool done = bytes == 0 ? network_.DeliverNext(from, to)
-                               : network_.DeliverPart(from, to, bytes, Tear::kBytes) > 0;
-  return Napi::Boolean::New(info.Env(), done);
+  const double chance = info[0].As<Napi::Number>().DoubleValue();
+  const double tear_chance = info[1].As<Napi::Number>().DoubleValue();
+  for (size_t from = 0; from < members_; ++from) {
+    for (size_t to = 0; to < members_; ++to) {
+      if (from != to)
+        DeliverSome(static_cast<PeerId>(from), static_cast<PeerId>(to), chance, tear_chance);
+    }
+  }
+  return info.Env().Undefined();
 }
 
-Napi::Value Simulation::DeliverStale(const Napi::CallbackInfo& info) {
-  return Napi::Boolean::New(info.Env(), network_.DeliverStale(Peer(info, 0), Peer(info, 1)));
+void Simulation::DeliverSome(PeerId from, PeerId to, double chance, double tear_chance) {
+  for (int n = 0; n < kDeliveriesMax && network_.Pending(from, to) > 0 && Chance(chance); ++n) {
+    const bool done =
+        Chance(tear_chance)
+            ? network_.DeliverPart(from, to, 1 + random_() % kTornBytesMax, Tear::kBytes) > 0
+            : network_.DeliverNext(from, to);
+    if (!done) break;
+  }
+  if (network_.StalePending(from, to) > 0 && Chance(kStaleChance)) network_.DeliverStale(from, to);
 }
 
 Napi::Value Simulation::Cut(const Napi::CallbackInfo& info) {

@@ -6,12 +6,15 @@
 
 #include <array>
 #include <deque>
+#include <map>
 #include <memory>
+#include <random>
 #include <string>
 #include <vector>
 
 #include "addon/sim_clients.h"
 #include "addon/sim_guest.h"
+#include "addon/sim_sockets.h"
 #include "fabric/sim.h"
 #include "log/sim_storage.h"
 #include "plane/data_plane.h"
@@ -25,6 +28,8 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
   explicit Simulation(const Napi::CallbackInfo& info);
 
  private:
+  static constexpr const char* kWalDirectory = "/wal";
+
   // Records what the gate let out, with the time at which it did.
   struct Recorder final : WireSink {
     bool Write(Frame frame) override;
@@ -40,7 +45,8 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
     Nanoseconds now = 0;
   };
   struct Node {
-    std::unique_ptr<SimStorage> storage;  // survives the process
+    std::unique_ptr<SimStorage> storage;                     // survives the process
+    std::map<std::string, std::vector<std::byte>> snapshot;  // of `storage`, by path
     NodeClock clock;
     Recorder wire;
     std::unique_ptr<VmRings> rings;
@@ -57,8 +63,9 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
   Napi::Value Start(const Napi::CallbackInfo& info);  // (node, options, vm) -> recovered
   Napi::Value Kill(const Napi::CallbackInfo& info);   // (node, losePower, keepWire)
   Napi::Value LoseDisk(const Napi::CallbackInfo& info);
-  Napi::Value Poll(const Napi::CallbackInfo& info);     // (node, nowNs) -> work done
-  Napi::Value StepWal(const Napi::CallbackInfo& info);  // (node) -> entries written
+  Napi::Value SnapshotLog(const Napi::CallbackInfo& info);
+  Napi::Value RestoreLog(const Napi::CallbackInfo& info);
+  Napi::Value Poll(const Napi::CallbackInfo& info);     // (node, nowNs, stepWal) -> events waiting
   Napi::Value Events(const Napi::CallbackInfo& info);   // (node) -> events
   Napi::Value Command(const Napi::CallbackInfo& info);  // (node, name, ...args)
   Napi::Value Connect(const Napi::CallbackInfo& info);  // (node, peer, connection, descriptor)
@@ -76,25 +83,41 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
   Napi::Value OpenClients(const Napi::CallbackInfo& info);
   Napi::Value StepClients(const Napi::CallbackInfo& info);
   Napi::Value Operations(const Napi::CallbackInfo& info);
+  // Connections that the test drives itself.
+  Napi::Value SendRequest(const Napi::CallbackInfo& info);  // (port, text, nowNs)
+  Napi::Value DropSocket(const Napi::CallbackInfo& info);   // (port)
+  Napi::Value StepSockets(const Napi::CallbackInfo& info);  // (nowNs) -> [{port, text}] or null
+  // (rows): one for each node, with its time; fills in gate, frames, digest and outputs waiting.
+  Napi::Value Observe(const Napi::CallbackInfo& info);
   Napi::Value Service(const Napi::CallbackInfo& info);  // (node) -> {frames, digest}
   // The guest: (node, ...)
   Napi::Value StartGuest(const Napi::CallbackInfo& info);  // (node, path, pages, seed)
   Napi::Value StopGuest(const Napi::CallbackInfo& info);
   Napi::Value RunGuest(const Napi::CallbackInfo& info);  // (node, run)
+  Napi::Value HangGuest(const Napi::CallbackInfo& info);
+  Napi::Value AttachDisk(const Napi::CallbackInfo& info);      // (node, path, bytes)
+  Napi::Value WriteUnflushed(const Napi::CallbackInfo& info);  // (node, slot, value)
+  Napi::Value LoseUnflushed(const Napi::CallbackInfo& info);   // (node) -> writes lost
+  Napi::Value ReadImage(const Napi::CallbackInfo& info);       // (path) -> as ReadSparseImage
   Napi::Value LogDirty(const Napi::CallbackInfo& info);
   Napi::Value TakeDirty(const Napi::CallbackInfo& info);  // (node) -> {pages, set}
   Napi::Value Entries(const Napi::CallbackInfo& info);  // (node, from, until) -> [{view, op, kind,
                                                         // checksum}] from its disk and memory
   // The network: (from, to, ...)
   Napi::Value Pending(const Napi::CallbackInfo& info);
-  Napi::Value Deliver(const Napi::CallbackInfo& info);  // (from, to, bytes; 0: whole) -> done
-  Napi::Value DeliverStale(const Napi::CallbackInfo& info);
+  Napi::Value Deliver(const Napi::CallbackInfo& info);  // (chance, tearChance), on all channels
   Napi::Value Cut(const Napi::CallbackInfo& info);
   Napi::Value Break(const Napi::CallbackInfo& info);  // (from, to, known, keepStale)
 
   Node& At(const Napi::CallbackInfo& info, size_t argument = 0);
+  void DeliverSome(PeerId from, PeerId to, double chance, double tear_chance);
+  bool Chance(double chance) { return std::bernoulli_distribution(chance)(random_); }
+  void Flood(const std::vector<sim::Bytes>& frames);
 
   std::unique_ptr<SimClients> clients_;
+  SimSockets sockets_;
+  std::mt19937_64 random_;
+  std::vector<std::byte> image_;  // reused by ReadImage
   SimNetwork network_{{.lazy_completions = true}};
   std::array<Node, kMaxMembers> nodes_;
   uint64_t disks_ = 0;  // seed of the disk that was made last, of those that replace others

@@ -44,7 +44,7 @@ function pagesDiffering(a: Uint8Array, b: Uint8Array): string {
 export class Checkers {
   private readonly world: World;
   /** null: output does not wait for copies. */
-  private readonly outputRule: OutputRule | null;
+  readonly outputRule: OutputRule | null;
   private readonly committed = new Map<number, { view: number; checksum: number }>();
   private readonly checkedOp: number[];
   private readonly viewOf: number[];
@@ -93,25 +93,33 @@ export class Checkers {
       if (!node.alive) continue;
       this.wholeCopies(node);
       this.sameGuests(node);
-      this.collect(node);
+      if (node.seen.outputs > 0) this.collect(node);
     }
     this.outputRule?.check();
   }
 
   /** At most one replica may let output out at any instant, paused ones not excepted: they may go on at once. */
   private oneOpenGate(): void {
-    const open = this.world.nodes.filter(
-      (node) => node.alive && this.world.sim.mayRelease(node.id, this.world.localNs(node)),
-    );
-    assert(open.length <= 1, `gates of ${open.map((node) => node.id).join(' and ')} are open at once`);
+    const open = this.world.nodes.filter((node) => node.seen.gateOpen);
+    if (open.length > 1)
+      assert(false, `gates of ${open.map((node) => node.id).join(' and ')} are open at once`);
   }
 
   /** An operator's word. */
   giveUp(member: number): void {
+    this.mayEnd(member);
+    this.outputRule?.givenUp();
+  }
+
+  /** All guests may end for a new boot. That excuses no guest that serves an older state. */
+  expectBoot(): void {
+    for (const { id } of this.world.nodes) this.mayEnd(id);
+  }
+
+  private mayEnd(member: number): void {
     // It may have been given up before, and not know of that yet.
     const whole = this.wholeOf[member]!;
     if (whole !== 0) this.givenUp.set(member, whole);
-    this.outputRule?.givenUp();
   }
 
   /** Nobody boots an empty guest while one lives that clients know, wherever it is and whoever can reach it. */
@@ -161,8 +169,9 @@ export class Checkers {
     );
     const copy = node.guest?.image() ?? null;
     assert(copy !== null, `${who} has no memory`);
-    if (copy.hash !== source.image.hash)
+    if (Buffer.compare(copy.bytes, source.image.bytes) !== 0)
       assert(false, `${who} differs in ${pagesDiffering(copy.bytes, source.image.bytes)}`);
+    assert(copy.disk.equals(source.image.disk), `${who} has a different disk`);
     this.copies++;
   }
 
@@ -188,7 +197,7 @@ export class Checkers {
   /** Guests of one boot that have taken n frames have taken the same n frames. */
   private sameGuests(node: SimNode): void {
     if (node.bootOp === 0) return;
-    const { frames, digest } = this.world.sim.service(node.id);
+    const { frames, digest } = node.seen;
     const before = this.framesOf[node.id]!;
     if (before.bootOp === node.bootOp && before.frames === frames) return;
     assert(

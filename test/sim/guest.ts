@@ -3,9 +3,9 @@
  * is its life: every call takes some of the world's time, and holds to what src/ports/guest.ts promises, errors
  * included. What checkers compare is written down beside it.
  */
-import { createHash } from 'node:crypto';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 
+import type { DiskPlace } from '../../src/lib/disks.js';
 import { FalconError } from '../../src/lib/errors.js';
 import type { Random } from '../../src/lib/random.js';
 import type { GuestCallbacks, GuestRunner } from '../../src/ports/guest.js';
@@ -16,6 +16,10 @@ const nsPerMs = 1e6;
 export interface GuestWorld {
   readonly nowNs: number;
   readonly pages: number;
+  /** None, or one. */
+  readonly disks: readonly DiskPlace[];
+  attachDisk(place: DiskPlace): void;
+  readImage(path: string): Buffer;
   startGuest(path: string, pages: number, seed: number): void;
   stopGuest(): void;
   runGuest(run: boolean): void;
@@ -35,10 +39,15 @@ export interface GuestWorld {
   goesOn(memory: () => GuestMemoryImage): void;
 }
 
-/** A memory at one moment. */
+/** Memory and disk at one moment. */
 export interface GuestMemoryImage {
   readonly bytes: Uint8Array;
-  readonly hash: string;
+  /** As NativeSimulation.readImage returns it. */
+  readonly disk: Buffer;
+}
+
+export function sameImage(a: GuestMemoryImage, b: GuestMemoryImage): boolean {
+  return Buffer.compare(a.bytes, b.bytes) === 0 && a.disk.equals(b.disk);
 }
 
 interface Deed {
@@ -49,7 +58,7 @@ interface Deed {
 export class SimGuest implements GuestRunner {
   readonly pid = null;
   readonly ramBytes: number;
-  readonly disks = [];
+  disks: readonly DiskPlace[];
   ramPath: string | null = null;
   private readonly world: GuestWorld;
   private readonly random: Random;
@@ -64,6 +73,7 @@ export class SimGuest implements GuestRunner {
   constructor(world: GuestWorld, random: Random) {
     this.world = world;
     this.random = random;
+    this.disks = world.disks;
     this.ramBytes = world.pages * pageBytes;
   }
 
@@ -96,7 +106,17 @@ export class SimGuest implements GuestRunner {
   image(): GuestMemoryImage | null {
     if (this.ramPath === null) return null;
     const bytes = readFileSync(this.ramPath).subarray(0, this.ramBytes);
-    return { bytes, hash: createHash('sha256').update(bytes).digest('hex') };
+    const [place] = this.disks;
+    return { bytes, disk: place === undefined ? Buffer.alloc(0) : this.world.readImage(place.path) };
+  }
+
+  get running(): boolean {
+    return this.ramPath !== null && !this.paused;
+  }
+
+  resize(bytes: number): void {
+    this.disks = this.disks.map((place) => ({ ...place, bytes }));
+    if (this.ramPath !== null) for (const place of this.disks) this.world.attachDisk(place);
   }
 
   start({ onEmpty, onReady, onExit }: GuestCallbacks): Promise<void> {
@@ -197,6 +217,7 @@ export class SimGuest implements GuestRunner {
     onEmpty();
     this.ramPath = this.world.ramPath();
     this.world.startGuest(this.ramPath, this.world.pages, this.random.uint32());
+    for (const place of this.disks) this.world.attachDisk(place);
   }
 
   private empty(): void {

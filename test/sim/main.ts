@@ -1,27 +1,43 @@
-/** make sim SEEDS=n [SEED=first]: runs seeds and says which one failed, with the end of its trace. */
-import { addUp, noResult, runSeed, SeedFailure } from './run.js';
+/**
+ * make sim SEEDS=n [SEED=first] [KIND=faults|drill]: runs seeds and lists those that fail; a single seed prints its trace.
+ * Without KIND every fourth seed is a run of random faults (run.ts), and the others are drills (drill-run.ts).
+ */
+import { assert } from '../../src/lib/assert.js';
+import { randomPlan, runDrill } from './drill-run.js';
+import { runSeed, SeedFailure } from './run.js';
 
 const count = Number(process.env['SEEDS'] ?? '200');
 const first = Number(process.env['SEED'] ?? '1');
+const only = process.env['KIND'];
+assert(only === undefined || only === 'faults' || only === 'drill', 'KIND is faults or drill');
+const progressMs = 10_000;
+
+const totals = { faults: new Map<string, number>(), drill: new Map<string, number>() };
+const failures: string[] = [];
 const started = performance.now();
-const total = noResult();
-let nextProgress = started + 2000;
+let nextProgress = started + progressMs;
 for (let seed = first; seed < first + count; seed++) {
+  const kind = only ?? (seed % 4 === 0 ? 'faults' : 'drill');
   try {
-    addUp(total, await runSeed(seed));
+    const result = await (kind === 'faults' ? runSeed(seed) : runDrill(randomPlan(seed)));
+    for (const [name, value] of Object.entries({ passed: 1, ...result }))
+      if (name !== 'seed' && name !== 'members')
+        totals[kind].set(name, (totals[kind].get(name) ?? 0) + value);
   } catch (error) {
     if (!(error instanceof SeedFailure)) throw error;
-    console.error(error.trace.slice(-120).join('\n'));
-    console.error(error.cause instanceof Error ? error.cause.stack : error.cause);
-    console.error(`${error.message}\nplay it again: make sim SEEDS=1 SEED=${seed}`);
-    process.exit(1);
+    if (count === 1) console.error(error.trace.join('\n'), '\n', error.cause);
+    console.error(error.message);
+    failures.push(`${error.message}\n  replay: make sim SEEDS=1 SEED=${seed} KIND=${kind}`);
   }
   if (performance.now() > nextProgress) {
-    nextProgress = performance.now() + 2000;
-    console.error(`${seed - first + 1} of ${count} seeds, ${total.commits} entries committed`);
+    nextProgress = performance.now() + progressMs;
+    console.error(`${seed - first + 1} of ${count} seeds, ${failures.length} failed`);
   }
 }
+for (const failure of failures) console.log(failure);
+for (const [kind, total] of Object.entries(totals))
+  if (total.size > 0)
+    console.log(`${kind}: ${[...total].map(([name, value]) => `${name} ${value}`).join(', ')}`);
 const seconds = ((performance.now() - started) / 1000).toFixed(1);
-console.log(
-  `${count} seeds passed in ${seconds} s: ${total.commits} entries committed, ${total.outputs} answers, ${total.kills} kills, ${total.views} views, ${total.syncs} state transfers (${total.syncsBased} from a common point), ${total.syncsAbandoned} given up (${total.restored} left the guest what it was), ${total.copies} copies compared, ${total.compared} guests verified (${total.flips} with a flipped byte), ${total.replaced} members replaced, ${total.rebases} logs begun anew, ${total.ends} guests ended by themselves, ${total.cutsWhileFilling} members cut off while they filled another, ${total.lastCopies} with the last whole guest`,
-);
+console.log(`${count - failures.length} of ${count} seeds passed in ${seconds} s`);
+process.exitCode = failures.length === 0 ? 0 : 1;

@@ -49,8 +49,10 @@ export interface NativeSimulation {
   ): NativeRecovered;
   kill(node: number, losePower: boolean, keepWire: boolean): void;
   loseDisk(node: number): void;
-  poll(node: number, nowNs: number): number;
-  stepWal(node: number): number;
+  snapshotLog(node: number): void;
+  restoreLog(node: number): void;
+  /** Returns how many events wait. */
+  poll(node: number, nowNs: number, stepWal: boolean): number;
   events(node: number): NativeEvent[];
   command(node: number, name: string, ...args: (number | Uint8Array)[]): boolean;
   connect(node: number, peer: number, connection: Uint8Array, descriptor: Uint8Array): void;
@@ -68,16 +70,30 @@ export interface NativeSimulation {
   stepClients(nowNs: number, ask: boolean): SimClients;
   /** On registers; each value was written once, 0 never. */
   operations(): SimOperation[];
+  /** Over the TCP connection from `port`, which is opened if need be. */
+  sendRequest(port: number, text: string, nowNs: number): void;
+  dropSocket(port: number): void;
+  /** Replies that have arrived. An empty text: the connection was reset. */
+  stepSockets(nowNs: number): { port: number; text: string }[] | null;
+  /** A row for each node: its time goes in; gate, frames, digest and waiting outputs come out. */
+  observe(rows: Float64Array): void;
   service(node: number): { frames: number; digest: number };
   startGuest(node: number, path: string, pages: number, seed: number): void;
   stopGuest(node: number): void;
   runGuest(node: number, run: boolean): void;
+  hangGuest(node: number): void;
+  attachDisk(node: number, path: string, bytes: number): void;
+  writeUnflushed(node: number, slot: number, value: number): void;
+  /** Returns how many writes were lost. */
+  loseUnflushed(node: number): number;
+  /** Every page that is not zero, each after its 32-bit number. */
+  readImage(path: string): Buffer;
   logDirty(node: number): void;
   takeDirty(node: number): { pages: number; set: Uint8Array };
   entries(node: number, from: number, until: number): SimEntry[];
   pending(from: number, to: number): number;
-  deliver(from: number, to: number, bytes: number): boolean;
-  deliverStale(from: number, to: number): boolean;
+  /** One step of every channel. */
+  deliver(chance: number, tearChance: number): void;
   cut(from: number, to: number, cut: boolean): void;
   break(from: number, to: number, known: boolean, keepStale: boolean): void;
 }

@@ -8,10 +8,15 @@ import { entryKinds } from '../../src/ports/data-plane.js';
 import type { SimNode, World } from './world.js';
 
 const entriesARead = 256;
+/** The log is also read whenever output leaves or a gate opens. */
+const checksARead = 16;
 
 export class OutputRule {
   private readonly world: World;
   private readOp = 0;
+  private checks = 0;
+  /** Committed in-sync sets of a single member. */
+  timesAlone = 0;
   /** As bits: what the newest entry says that the log has committed since the VM's boot; null: there is none. */
   private inSync: number | null = null;
   private readonly serving = new Set<number>();
@@ -49,9 +54,9 @@ export class OutputRule {
   }
 
   check(): void {
-    this.read();
+    if (++this.checks % checksARead === 0) this.read();
     for (const node of this.world.nodes) {
-      const serves = node.alive && this.world.sim.mayRelease(node.id, this.world.localNs(node));
+      const serves = node.seen.gateOpen;
       if (serves && !this.serving.has(node.id)) this.mayServe(node);
       if (serves) this.serving.add(node.id);
       else this.serving.delete(node.id);
@@ -62,31 +67,28 @@ export class OutputRule {
   }
 
   /** A copy goes on by itself, and what it says counts. That it has taken the same frames is checked elsewhere. */
-  private follows({ id, alive }: SimNode): void {
+  private follows({ id, alive, seen }: SimNode): void {
     if (this.world.options.release !== 'compared' || !alive) return;
     const copied = this.copiedAt[id] ?? null;
-    if (copied !== null) this.copiedAt[id] = Math.max(copied, this.world.sim.service(id).frames);
+    if (copied !== null) this.copiedAt[id] = Math.max(copied, seen.frames);
   }
 
   /** Its gate has opened. */
   private mayServe(node: SimNode): void {
-    if (this.inSync === null || this.knows(node)) return;
-    const better = this.world.nodes.find(
-      (other) => other.alive && other.bootOp === node.bootOp && this.isIn(other) && this.knows(other),
-    );
+    this.read();
     assert(
-      better === undefined,
-      `a member out of the in-sync set serves: ${node.id}, while ${better?.id} has what clients know`,
+      this.inSync === null || this.knows(node),
+      `P11: a member out of the in-sync set serves: ${node.id} has frame ${this.copiedAt[node.id]}, clients know of ${this.known.get(node.bootOp)}`,
     );
-    // It is lost with those who knew. From now on clients learn of this guest.
-    this.known.delete(node.bootOp);
   }
 
   /** One that was booted since, and is no copy, says so itself. */
   private coversWhatIsKnown(node: SimNode): void {
     const copied = this.copiedAt[node.id] ?? null;
+    if (copied === null || this.knows(node)) return;
+    this.read();
     assert(
-      copied === null || this.knows(node),
+      !this.isIn(node),
       `a copy counted before it was one: ${node.id} is in the in-sync set as of frame ${copied}, clients know of ${this.known.get(node.bootOp)}`,
     );
   }
@@ -95,11 +97,11 @@ export class OutputRule {
     return (this.copiedAt[id] ?? 0) >= (this.known.get(bootOp) ?? 0);
   }
 
-  private isIn({ id }: SimNode): boolean {
+  isIn({ id }: SimNode): boolean {
     return (((this.inSync ?? 0) >>> id) & 1) === 1;
   }
 
-  private read(): void {
+  read(): void {
     for (const node of this.world.nodes) {
       if (!node.alive) continue;
       const { commitOp, base } = this.world.progress(node);
@@ -111,8 +113,9 @@ export class OutputRule {
         for (const { op, kind, payload } of entries) {
           this.readOp = op;
           if (kind === entryKinds.vmBoot) this.inSync = null;
-          if (kind === entryKinds.inSync)
-            this.inSync = new DataView(payload.buffer, payload.byteOffset).getUint32(0, true);
+          if (kind !== entryKinds.inSync) continue;
+          this.inSync = new DataView(payload.buffer, payload.byteOffset).getUint32(0, true);
+          if ((this.inSync & (this.inSync - 1)) === 0) this.timesAlone++;
         }
       }
     }

@@ -50,7 +50,7 @@ const faults: readonly Fault[] = [
   },
   {
     name: 'a member is elected that is out of the in-sync set',
-    finds: /^a member out of the in-sync set serves/,
+    finds: /^P11: a member out of the in-sync set serves/,
     plant: () =>
       exchange(
         InSyncSet.prototype,

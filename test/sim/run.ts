@@ -1,11 +1,10 @@
 /** One seeded run: a cluster under load and faults, then a time of peace in which it must serve again. */
-import { defaultTiming } from '../../src/api/config.js';
 import { safetyOf } from '../../src/consensus/safety.js';
-import type { Timing } from '../../src/consensus/safety.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
 import type { ReleaseMode } from '../../src/lib/release-mode.js';
 import { Checkers } from './checkers.js';
+import { otherTimes } from './settings.js';
 import { stepNs, vmMac, World } from './world.js';
 import type { SimNode } from './world.js';
 
@@ -116,7 +115,7 @@ export async function runSeed(seed: number): Promise<RunResult> {
     release: releaseOf(seed),
   });
   const checkers = new Checkers(world);
-  world.bootsAnew = () => world.nodes.forEach(({ id }) => checkers.giveUp(id));
+  world.bootsAnew = () => checkers.expectBoot();
   // Of its own, so that the faults of a seed are the same with and without it.
   const curious = new Random(seed + 1_000_003);
   const fickle = new Random(seed + 3_000_003);
@@ -295,12 +294,6 @@ function compare(world: World, checkers: Checkers, random: Random): void {
     if (outcome !== null && 'findings' in outcome) world.judge(() => checkers.comparison(primary, outcome));
   });
 }
-
-const otherTimes: readonly Timing[] = [
-  defaultTiming,
-  { heartbeatMs: 4, leaseMs: 20, driftMarginMs: 1, electionTimeoutMinMs: 30, electionTimeoutMaxMs: 60 },
-  { heartbeatMs: 10, leaseMs: 90, driftMarginMs: 4, electionTimeoutMinMs: 120, electionTimeoutMaxMs: 240 },
-];
 
 /** What `falcon reload` asks for. */
 function changeSafety(world: World, random: Random): void {

@@ -17,7 +17,7 @@ export async function testSeeds(first: number, count: number): Promise<void> {
         } catch (error) {
           if (!(error instanceof SeedFailure)) throw error;
           t.comment(error.trace.slice(-traceLines).join('\n'));
-          t.fail(`${error.message}; play it again: make sim SEEDS=1 SEED=${seed}`);
+          t.fail(`${error.message}; play it again: make sim SEEDS=1 SEED=${seed} KIND=faults`);
         }
       }
       t.pass('each serves again after its faults');

@@ -1,7 +1,8 @@
 /** What the bootstrap finds when two hosts' files set different times. */
 import { firstDifference } from '../../src/adapters/hello.js';
 import type { Terms } from '../../src/adapters/hello.js';
-import { parseConfig } from '../../src/api/config.js';
+import { defaultTiming, parseConfig } from '../../src/api/config.js';
+import type { Timing } from '../../src/consensus/safety.js';
 import { termsOf } from '../../src/daemon/terms.js';
 import type { SimNode } from './world.js';
 
@@ -24,6 +25,15 @@ export const guard = {
     logSlowMs: 150,
   },
 } as const;
+
+/** For a VM whose port is watched. */
+export const watchfulGuard = { ...guard, silentMs: 400, muteMs: 100, provenMs: 450 } as const;
+
+export const otherTimes: readonly Timing[] = [
+  defaultTiming,
+  { heartbeatMs: 4, leaseMs: 20, driftMarginMs: 1, electionTimeoutMinMs: 30, electionTimeoutMaxMs: 60 },
+  { heartbeatMs: 10, leaseMs: 90, driftMarginMs: 4, electionTimeoutMinMs: 120, electionTimeoutMaxMs: 240 },
+];
 
 type Member = Pick<SimNode, 'id' | 'timing' | 'durability' | 'engine'>;
 

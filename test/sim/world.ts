@@ -10,35 +10,38 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 
-import { convertEvent, NativePlane, progressBuffer, readProgress } from '../../src/adapters/native-plane.js';
+import { convertEvent, progressBuffer, readProgress } from '../../src/adapters/native-plane.js';
 import { loadNative, uncomparedOutput } from '../../src/adapters/native.js';
-import type { NativeRecovered } from '../../src/adapters/native.js';
 import { defaultTiming } from '../../src/api/config.js';
 import type { TimingConfig } from '../../src/api/config.js';
 import type { HardState, NodeId } from '../../src/consensus/types.js';
 import type { EngineOptions, TransferFiles } from '../../src/engine/types.js';
-import { forces, ledBy, safetyAtStart, safetyOf, waitedFor } from '../../src/consensus/safety.js';
+import { forces, ledBy, safetyAtStart, safetyOf } from '../../src/consensus/safety.js';
 import type { Durability, SafetyState } from '../../src/consensus/safety.js';
-import { ReplicaEngine } from '../../src/engine/replica.js';
+import type { ReplicaEngine } from '../../src/engine/replica.js';
 import { assert } from '../../src/lib/assert.js';
-import { formats } from '../../src/lib/formats.js';
 import { Random } from '../../src/lib/random.js';
-import type { PlaneProgress } from '../../src/ports/data-plane.js';
-import { transferOptions } from '../../src/transfer/defaults.js';
+import type { PlaneEvent, PlaneProgress } from '../../src/ports/data-plane.js';
+import { makeEngine } from './engine.js';
 import { exchangeByte } from './flipped.js';
 import type { Flipped } from './flipped.js';
-import { SimGuest } from './guest.js';
+import { sameImage, SimGuest } from './guest.js';
 import type { GuestMemoryImage } from './guest.js';
+import { HostStorage } from './host-storage.js';
 import type { NativeSimulation } from './native-simulation.js';
-import { agree, bootTimes, guard } from './settings.js';
+import { agree } from './settings.js';
 
 export const stepNs = 500_000;
 const nsPerMs = 1e6;
 const tickMs = 5;
 const capturesMax = 16;
 const flippedBit = 0x40;
+const servicePort = 6379;
+const observedFields = 5;
+/** Steps between two turns of the event loop. */
+const stepsATurn = 500;
 
-const longLog = { segmentBytes: 4 << 20, retainBytes: 1 << 28, batchBytes: 1 << 20, releaseNs: 1e9 };
+const longLog = { segmentBytes: 512 << 10, retainBytes: 1 << 28, batchBytes: 256 << 10, releaseNs: 1e9 };
 /** The smallest segments that hold the largest entry, and only the newest one kept. */
 const shortLog = { segmentBytes: 136 << 10, retainBytes: 1, batchBytes: 129 << 10, releaseNs: 10e6 };
 
@@ -54,6 +57,8 @@ export interface WorldOptions {
   /** Logs keep so little that whoever is away for a while begins anew. */
   readonly shortLogs: boolean;
   readonly release: EngineOptions['release'];
+  /** The VM has a disk, and the guard watches its service's port. */
+  readonly disk?: boolean;
 }
 
 export interface SimNode {
@@ -83,6 +88,10 @@ export interface SimNode {
   failure: string | null;
   /** World time of its death. */
   diedAtNs: number;
+  /** null: the VM has no disk. */
+  readonly storage: HostStorage | null;
+  /** As of the end of the last step. `outputs`: frames on the wire that nobody has taken yet. */
+  readonly seen: { gateOpen: boolean; frames: number; digest: number; outputs: number };
 }
 
 /** A guest that stood still while it was copied. */
@@ -113,14 +122,20 @@ export class World {
   tearChance = 0.02;
   readonly trace: string[] = [];
   private readonly numbers = progressBuffer();
-  private readonly links = new Map<string, Link>();
+  private readonly links = new Map<number, Link>();
   private readonly directory = mkdtempSync('/dev/shm/falcon-sim-');
-  private readonly clone: boolean;
+  readonly clone: boolean;
   /** Of every guest's memory. */
   private readonly pages: number;
+  private readonly observed: Float64Array;
+  private steps = 0;
   private memories = 0;
   /** Logs that began anew behind what the primary keeps. */
   rebases = 0;
+  /** Writes of guests that a power loss has undone. */
+  unflushedLost = 0;
+  /** Sees what each data plane reports to its engine. */
+  onPlaneEvent: (node: SimNode, event: PlaneEvent) => void = () => undefined;
   private synced = 0;
   private based = 0;
   private abandoned = 0;
@@ -128,8 +143,9 @@ export class World {
   constructor(options: WorldOptions) {
     this.options = options;
     this.random = new Random(options.seed);
-    this.clone = this.random.chance(0.5);
-    this.pages = 64 + this.random.below(193);
+    this.clone = options.disk === true || this.random.chance(0.5);
+    this.pages = options.disk === true ? 64 : 64 + this.random.below(193);
+    this.observed = new Float64Array(options.members * observedFields);
     const Simulation = loadNative().Simulation as unknown as new (
       members: number,
       seed: number,
@@ -155,8 +171,14 @@ export class World {
         guest: null,
         failure: null,
         diedAtNs: 0,
+        storage:
+          options.disk === true
+            ? new HostStorage(join(this.directory, `host${id}`), this.runsGuest(id))
+            : null,
+        seen: { gateOpen: false, frames: 0, digest: 0, outputs: 0 },
       });
     }
+    this.random.pick(this.nodes.filter(({ id }) => this.runsGuest(id))).storage?.install(1);
     for (const node of this.nodes) this.start(node);
   }
 
@@ -203,6 +225,8 @@ export class World {
       ...uncomparedOutput,
       synchronised: this.options.release !== 'immediate',
       compared: this.options.release === 'compared',
+      ...(node.storage === null ? {} : { watchedPort: servicePort }),
+      flowsMax: 1024,
       vmMac,
       vmAddress: new Uint8Array(),
       ...(this.options.shortLogs ? shortLog : longLog),
@@ -221,7 +245,7 @@ export class World {
     node.guest = this.runsGuest(node.id) ? this.makeGuest(node) : null;
     node.failure = null;
     node.nextTickNs = this.localNs(node);
-    node.engine = this.makeEngine(node, recovered, safety);
+    node.engine = makeEngine(this, node, recovered, safety);
     this.log(`start ${node.id} view ${node.hard.view} last ${recovered.lastOp}`);
     for (const peer of this.nodes) {
       if (peer !== node && peer.alive) this.scheduleConnect(node.id, peer.id);
@@ -233,6 +257,7 @@ export class World {
     assert(!node.alive, 'a live process is not replaced');
     this.log(`replace ${node.id}`);
     this.sim.loseDisk(node.id);
+    node.storage?.erase();
     node.hard = { view, votedFor: null, recovering: true };
     node.timing = timing;
     node.durability = durability;
@@ -247,7 +272,9 @@ export class World {
     this.countSyncs(node);
     node.engine?.stop();
     node.engine = null;
+    if (losePower) this.unflushedLost += this.sim.loseUnflushed(node.id);
     node.guest?.end();
+    node.seen.gateOpen = false;
     this.standing.delete(node.id);
     this.flipped.delete(node.id);
     node.guest = null;
@@ -263,106 +290,6 @@ export class World {
     }
   }
 
-  private makeEngine(node: SimNode, recovered: NativeRecovered, safety: SafetyState): ReplicaEngine {
-    const { sim } = this;
-    const { id } = node;
-    const plane = new NativePlane({
-      command: (name, ...args) => sim.command(id, name, ...args),
-      connect: (peer, connection, descriptor) => sim.connect(id, peer, connection, descriptor),
-      tick: () => sim.tick(id, this.localNs(node)),
-      progress: (into) => sim.progress(id, into),
-      counters: () => sim.counters(id),
-      outputs: () => [],
-      expectVm: () => sim.expectVm(id),
-    });
-    const random = this.random.fork();
-    const members = Array.from({ length: this.options.members }, (_unused, index) => index);
-    return new ReplicaEngine(
-      {
-        core: {
-          self: id,
-          members,
-          witnesses: members.filter((member) => !this.runsGuest(member)),
-          ...waitedFor(safety),
-          retryMs: node.timing.retryMs,
-          random: () => random.float(),
-        },
-        safety,
-        hardState: node.hard,
-        tail: {
-          last: { view: recovered.lastView, op: recovered.lastOp },
-          commitOp: 0,
-          table: recovered.table,
-        },
-        boot: { mode: this.clone ? 'clone' : 'each', ...bootTimes },
-        transfer: {
-          core: {
-            ...transferOptions(id),
-            offerRetryMs: 10,
-            offerWaitMs: 400,
-            progressWaitMs: 400,
-            pauseMaxMs: 200,
-            confirmWaitMs: 400,
-            backOffMinMs: 20,
-            backOffMaxMs: 200,
-            settledPages: 4,
-            roundsMax: 6,
-          },
-          machine: 'sim',
-          files: this.files(id),
-          key: () => Uint8Array.from({ length: 32 }, () => random.below(256)),
-          recordsMax: 16,
-        },
-        canRunGuest: this.runsGuest(id),
-        reportIntervalMs: 20,
-        mailSilenceMs: 500,
-        outputs: { waitMs: 500, primaryDiverged: 'heal-backups' },
-        release: this.options.release,
-        lan: { deafMs: 200, framesMin: 3 },
-        guard,
-      },
-      {
-        plane,
-        store: {
-          write: (state) => {
-            node.hard = state;
-          },
-        },
-        keepSafety: (state) => {
-          node.unforced ||= !forces(state);
-          node.keptSafety = state;
-          if (state.next !== null) return;
-          const { durability, ...timing } = state.inForce;
-          node.timing = { ...node.timing, ...timing };
-          node.durability = durability;
-        },
-        logIsForced: () => {
-          node.unforced = false;
-        },
-        speaks: () => formats.protocol.newest,
-        decided: ({ decision }) => {
-          this.decisions[decision]++;
-          if (decision === 'boot') this.bootsAnew();
-        },
-        guest: node.guest,
-        disks: null,
-        clock: { now: () => this.localNs(node) / nsPerMs },
-        reconnect: (peer) => {
-          this.links.get(linkKey(id, peer))?.usedBy.delete(id);
-          this.scheduleConnect(id, peer);
-        },
-        fail: (why) => {
-          node.failure = why;
-        },
-        log: (level, text, fields) => {
-          if (text.endsWith('it begins anew')) this.rebases++;
-          if (level !== 'debug' || process.env['SIM_TRACE'] === '1')
-            this.log(`${id} ${text} ${JSON.stringify(fields ?? {})}`);
-        },
-      },
-    );
-  }
-
   private makeGuest(node: SimNode): SimGuest {
     const { sim } = this;
     const { id } = node;
@@ -373,6 +300,9 @@ export class World {
           return now();
         },
         pages: this.pages,
+        disks: node.storage?.places ?? [],
+        attachDisk: ({ path, bytes }) => sim.attachDisk(id, path, bytes),
+        readImage: (path) => sim.readImage(path),
         startGuest: (path, pages, seed) => sim.startGuest(id, path, pages, seed),
         stopGuest: () => sim.stopGuest(id),
         runGuest: (run) => sim.runGuest(id, run),
@@ -396,8 +326,8 @@ export class World {
   readonly stood = new Map<number, Map<NodeId, Capture>>();
   private readonly flipped = new Map<NodeId, Flipped>();
   flips = 0;
-  /** Of guests that stand still to be compared, or to become copies: a hash of what they held. */
-  private readonly standing = new Map<NodeId, string>();
+  /** Of guests that stand still to be compared, or to become copies: what they held. */
+  private readonly standing = new Map<NodeId, GuestMemoryImage>();
 
   /** Of a guest that is about to be compared: now and then one byte of it is another until that is over. */
   private flip(node: SimNode, path: string): void {
@@ -422,7 +352,7 @@ export class World {
   restored = 0;
 
   private stand(node: SimNode, image: () => GuestMemoryImage): void {
-    if (node.engine?.stateTransfer.receiving != null) this.standing.set(node.id, image().hash);
+    if (node.engine?.stateTransfer.receiving != null) this.standing.set(node.id, image());
   }
 
   /** Comparing has changed nothing, and nor has a transfer that was given up. */
@@ -431,8 +361,8 @@ export class World {
     this.standing.delete(node.id);
     if (before !== undefined && node.engine?.stateTransfer.verification.active === false) this.restored++;
     assert(
-      before === undefined || before === image().hash,
-      `a session that leaves the guest of ${node.id} what it was has changed its memory`,
+      before === undefined || sameImage(before, image()),
+      `a session that leaves the guest of ${node.id} what it was has changed its memory or disk`,
     );
     this.unflip(node);
   }
@@ -464,7 +394,7 @@ export class World {
   }
 
   private captureOfTwo(op: number, node: SimNode, image: GuestMemoryImage): void {
-    this.standing.set(node.id, image.hash);
+    this.standing.set(node.id, image);
     const both = this.stood.get(op) ?? new Map<NodeId, Capture>();
     both.set(node.id, { node: node.id, image, ...this.sim.service(node.id) });
     this.stood.set(op, both);
@@ -474,7 +404,7 @@ export class World {
     }
   }
 
-  private files(id: NodeId): TransferFiles {
+  files(id: NodeId): TransferFiles {
     const file = (kind: string): string => join(this.directory, `${id}.${kind}`);
     const dirty = [file('dirty0'), file('dirty1')] as const;
     return { inbox: file('inbox'), beside: file('beside'), dirty, state: file('state') };
@@ -509,6 +439,12 @@ export class World {
   }
 
   // ---- connections
+
+  /** A member drops its connection to a peer, and asks for a new one. */
+  reconnect(id: NodeId, peer: NodeId): void {
+    this.links.get(linkKey(id, peer))?.usedBy.delete(id);
+    this.scheduleConnect(id, peer);
+  }
 
   scheduleConnect(a: NodeId, b: NodeId): void {
     const link = this.links.get(linkKey(a, b)) ?? { connectAtNs: null, usedBy: new Set() };
@@ -591,17 +527,21 @@ export class World {
       [order[i], order[j]] = [order[j]!, order[i]!];
     }
     for (const index of order) this.run(this.nodes[index]!);
-    this.deliver();
-    if (this.nodes.some((node) => node.engine?.stateTransfer.active === true)) await nextTurn();
+    this.sim.deliver(this.deliveryChance, this.tearChance);
+    // Either way every promise that can settle does so first.
+    if (++this.steps % stepsATurn === 0) await nextTurn();
+    else await new Promise((resolve) => process.nextTick(resolve));
+    this.observe();
   }
 
   private run(node: SimNode): void {
     if (!node.alive || node.paused || node.engine === null) return;
     const localNs = this.localNs(node);
-    this.sim.poll(node.id, localNs);
-    if (this.random.chance(node.diskSpeed)) this.sim.stepWal(node.id);
-    const events = this.sim.events(node.id);
-    if (events.length > 0) node.engine.onPlaneEvents(events.map(convertEvent));
+    if (this.sim.poll(node.id, localNs, this.random.chance(node.diskSpeed)) > 0) {
+      const events = this.sim.events(node.id).map(convertEvent);
+      for (const event of events) this.onPlaneEvent(node, event);
+      node.engine.onPlaneEvents(events);
+    }
     if (localNs >= node.nextTickNs) {
       node.nextTickNs = localNs + tickMs * nsPerMs;
       node.engine.tick();
@@ -613,24 +553,23 @@ export class World {
     // While it boots, what the service says is of the guest before.
     const { ready, bootOp } = node.engine.guest.own;
     node.bootOp = ready ? bootOp : 0;
-    assert(node.failure === null, `node ${node.id} failed: ${node.failure ?? ''}`);
+    if (node.failure !== null) assert(false, `node ${node.id} failed: ${node.failure}`);
   }
 
-  private deliver(): void {
-    const { sim, random } = this;
-    for (const from of this.nodes) {
-      for (const to of this.nodes) {
-        if (from === to) continue;
-        for (let n = 0; n < 8 && random.chance(this.deliveryChance); n++) {
-          const bytes = random.chance(this.tearChance) ? 1 + random.below(200) : 0;
-          if (!sim.deliver(from.id, to.id, bytes)) break;
-        }
-        if (random.chance(0.2)) sim.deliverStale(from.id, to.id);
-      }
+  private observe(): void {
+    const { observed } = this;
+    for (const node of this.nodes) observed[node.id * observedFields] = this.localNs(node);
+    this.sim.observe(observed);
+    for (const { id, seen } of this.nodes) {
+      const row = id * observedFields;
+      seen.gateOpen = observed[row + 1] === 1;
+      seen.frames = observed[row + 2]!;
+      seen.digest = observed[row + 3]!;
+      seen.outputs = observed[row + 4]!;
     }
   }
 }
 
-function linkKey(a: NodeId, b: NodeId): string {
-  return a < b ? `${a}-${b}` : `${b}-${a}`;
+function linkKey(a: NodeId, b: NodeId): number {
+  return (1 << a) | (1 << b);
 }

@@ -1,0 +1,114 @@
+/** One seeded drill: a VM with a disk goes through a few episodes, and must be fully protected again after each. */
+import { Random } from '../../src/lib/random.js';
+import { Drill } from './drill.js';
+import { killAny, killTolerated, mishaps } from './mishaps.js';
+import { operations } from './operations.js';
+import { SeedFailure } from './run.js';
+import type { WorldOptions } from './world.js';
+
+export type Operation = keyof typeof operations;
+export type Mishap = keyof typeof mishaps;
+export const operationNames = Object.keys(operations) as Operation[];
+export const mishapNames = Object.keys(mishaps) as Mishap[];
+
+/** `deaths`: which hosts die in the middle of it. */
+export type Episode =
+  | { readonly operation: Operation; readonly deaths: 'none' | 'tolerated' | 'any' }
+  | { readonly mishap: Mishap; readonly deaths: 'none' | 'any' };
+
+export interface DrillPlan {
+  readonly world: WorldOptions;
+  /** As Ledger has it. */
+  readonly drawnShare: number;
+  readonly episodes: readonly Episode[];
+}
+
+export interface DrillResult {
+  readonly records: number;
+  readonly checkpoints: number;
+  readonly toleratedDeaths: number;
+  readonly boots: number;
+  readonly unflushedLost: number;
+  readonly guardDecisions: number;
+}
+
+const episodesADrill = 2;
+/** After these the VM must recover without an operator, whichever hosts die meanwhile. */
+const interruptible: readonly Mishap[] = ['reset', 'guest crashes'];
+
+function randomEpisode(random: Random): Episode {
+  if (random.chance(0.6))
+    return {
+      operation: random.pick(operationNames),
+      deaths: random.pick(['none', 'none', 'tolerated', 'tolerated', 'any'] as const),
+    };
+  const mishap = random.pick(mishapNames);
+  return { mishap, deaths: interruptible.includes(mishap) && random.chance(0.4) ? 'any' : 'none' };
+}
+
+export function randomPlan(seed: number): DrillPlan {
+  const random = new Random(seed);
+  return {
+    world: {
+      members: random.chance(0.8) ? 3 : 5,
+      seed,
+      durability: 'disk',
+      drift: 0.01,
+      witness: random.chance(0.15),
+      shortLogs: random.chance(0.5),
+      release: random.chance(0.85) ? 'compared' : 'synchronised',
+    },
+    drawnShare: random.pick([0, 0.1, 0.3, 0.6]),
+    episodes: Array.from({ length: episodesADrill }, () => randomEpisode(random)),
+  };
+}
+
+/** Three hosts with default settings and a non-deterministic service. */
+export function scriptedPlan(seed: number, episodes: readonly Episode[]): DrillPlan {
+  const { world } = randomPlan(seed);
+  return { world: { ...world, members: 3, witness: false, release: 'compared' }, drawnShare: 0.5, episodes };
+}
+
+async function play(drill: Drill, episode: Episode): Promise<void> {
+  const { judge, random } = drill;
+  const planned = 'operation' in episode ? episode.operation : null;
+  const script = 'operation' in episode ? operations[episode.operation] : mishaps[episode.mishap];
+  judge.expectProtection(planned);
+  judge.expectIncremental(planned);
+  if (episode.deaths === 'none') return script(drill);
+  const atMs = drill.nowMs + random.below(random.pick([20, 100, 400]));
+  const due = (): boolean => drill.nowMs >= atMs && (episode.deaths === 'any' || drill.tolerated > 0);
+  await drill.interrupt(async () => {
+    await script(drill);
+    await drill.until('protection does not return', due);
+  }, due);
+  await (episode.deaths === 'any' ? killAny(drill) : killTolerated(drill));
+}
+
+/** Errors: SeedFailure. */
+export async function runDrill(plan: DrillPlan): Promise<DrillResult> {
+  const drill = new Drill(plan.world);
+  const { world, ledger, judge } = drill;
+  try {
+    world.log(JSON.stringify(plan));
+    ledger.drawnShare = plan.drawnShare;
+    await drill.recover();
+    for (const episode of plan.episodes) {
+      world.log(`episode ${JSON.stringify(episode)}`);
+      await play(drill, episode);
+      await drill.recover();
+    }
+    return {
+      records: ledger.acknowledged.size,
+      checkpoints: drill.checkers.copies,
+      toleratedDeaths: drill.toleratedDeaths,
+      boots: judge.boots,
+      unflushedLost: world.unflushedLost,
+      guardDecisions: Object.values(world.decisions).reduce((sum, count) => sum + count),
+    };
+  } catch (error) {
+    throw new SeedFailure(plan.world.seed, error, world.trace);
+  } finally {
+    world.close();
+  }
+}

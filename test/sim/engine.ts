@@ -1,0 +1,211 @@
+/** The simulator's access to the engine: it stands in for falcond's wiring, status and admin requests. */
+import { DiskNoteFile, growImage } from '../../src/adapters/disk-files.js';
+import { NativePlane } from '../../src/adapters/native-plane.js';
+import type { NativeRecovered } from '../../src/adapters/native.js';
+import { forces, safetyOf, waitedFor } from '../../src/consensus/safety.js';
+import type { SafetyState, Timing } from '../../src/consensus/safety.js';
+import type { NodeId } from '../../src/consensus/types.js';
+import { ReplicaEngine } from '../../src/engine/replica.js';
+import { assert } from '../../src/lib/assert.js';
+import { bounds } from '../../src/lib/bounds.js';
+import { formats } from '../../src/lib/formats.js';
+import { transferOptions } from '../../src/transfer/defaults.js';
+import type { TransferRecord } from '../../src/transfer/types.js';
+import type { VerifyRecord } from '../../src/transfer/verify-types.js';
+import type { HostStorage } from './host-storage.js';
+import { bootTimes, guard, watchfulGuard } from './settings.js';
+import type { SimNode, World } from './world.js';
+
+const nsPerMs = 1e6;
+
+export function makeEngine(
+  world: World,
+  node: SimNode,
+  recovered: NativeRecovered,
+  safety: SafetyState,
+): ReplicaEngine {
+  const { sim } = world;
+  const { id } = node;
+  const plane = new NativePlane({
+    command: (name, ...args) => sim.command(id, name, ...args),
+    connect: (peer, connection, descriptor) => sim.connect(id, peer, connection, descriptor),
+    tick: () => sim.tick(id, world.localNs(node)),
+    progress: (into) => sim.progress(id, into),
+    counters: () => sim.counters(id),
+    outputs: () => [],
+    expectVm: () => sim.expectVm(id),
+  });
+  const random = world.random.fork();
+  const members = Array.from({ length: world.options.members }, (_unused, index) => index);
+  return new ReplicaEngine(
+    {
+      core: {
+        self: id,
+        members,
+        witnesses: members.filter((member) => !world.runsGuest(member)),
+        ...waitedFor(safety),
+        retryMs: node.timing.retryMs,
+        random: () => random.float(),
+      },
+      safety,
+      hardState: node.hard,
+      tail: {
+        last: { view: recovered.lastView, op: recovered.lastOp },
+        commitOp: 0,
+        table: recovered.table,
+      },
+      boot: { mode: world.clone ? 'clone' : 'each', ...bootTimes },
+      transfer: {
+        core: {
+          ...transferOptions(id),
+          offerRetryMs: 10,
+          offerWaitMs: 400,
+          progressWaitMs: 400,
+          pauseMaxMs: 200,
+          confirmWaitMs: 400,
+          backOffMinMs: 20,
+          backOffMaxMs: 200,
+          settledPages: 4,
+          roundsMax: 6,
+        },
+        machine: 'sim',
+        files: world.files(id),
+        key: () => Uint8Array.from({ length: 32 }, () => random.below(256)),
+        recordsMax: 16,
+      },
+      canRunGuest: world.runsGuest(id),
+      reportIntervalMs: 20,
+      mailSilenceMs: 500,
+      outputs: { waitMs: 500, primaryDiverged: 'heal-backups' },
+      release: world.options.release,
+      lan: { deafMs: 200, framesMin: 3 },
+      guard: node.storage === null ? guard : watchfulGuard,
+    },
+    {
+      plane,
+      store: {
+        write: (state) => {
+          node.hard = state;
+        },
+      },
+      keepSafety: (state) => {
+        node.unforced ||= !forces(state);
+        node.keptSafety = state;
+        if (state.next !== null) return;
+        const { durability, ...timing } = state.inForce;
+        node.timing = { ...node.timing, ...timing };
+        node.durability = durability;
+      },
+      logIsForced: () => {
+        node.unforced = false;
+      },
+      speaks: () => formats.protocol.newest,
+      decided: ({ decision }) => {
+        world.decisions[decision]++;
+        if (decision === 'boot') world.bootsAnew();
+      },
+      guest: node.guest,
+      disks: node.storage && openNotes(world, node.storage),
+      clock: { now: () => world.localNs(node) / nsPerMs },
+      reconnect: (peer) => {
+        world.reconnect(id, peer);
+      },
+      fail: (why) => {
+        node.failure = why;
+      },
+      log: (level, text, fields) => {
+        if (text.endsWith('it begins anew')) world.rebases++;
+        if (level !== 'debug' || process.env['SIM_TRACE'] === '1')
+          world.log(`${id} ${text} ${JSON.stringify(fields ?? {})}`);
+      },
+    },
+  );
+}
+
+function openNotes(world: World, storage: HostStorage): DiskNoteFile {
+  const notes = new DiskNoteFile(storage.directory, storage.places);
+  notes.now = () => Math.floor(world.nowNs / nsPerMs);
+  return notes;
+}
+
+function engineOf({ id, engine }: SimNode): ReplicaEngine {
+  assert(engine !== null, `${id} is not running`);
+  return engine;
+}
+
+// ---- status
+
+export function isPrimary(node: SimNode): boolean {
+  return node.engine?.role === 'primary';
+}
+
+/** How many host failures the primary says that the VM tolerates. */
+export function tolerated(world: World, primary: SimNode): number {
+  const { peers, inSync } = engineOf(primary);
+  const reached = world.nodes.filter(({ id }) => id !== primary.id && peers.reaches(id));
+  const copies = reached.filter(
+    ({ id }) => peers.report(id).ready && inSync.current?.members.includes(id) === true,
+  );
+  return Math.min(reached.length - (world.nodes.length - 1) / 2, copies.length);
+}
+
+/** The members without which the VM does not go on, unless an operator gives them up. */
+export function awaited(node: SimNode): readonly NodeId[] {
+  return node.engine?.boots.wait?.members ?? [];
+}
+
+// ---- admin requests
+
+export async function transfer(primary: SimNode, to: NodeId | null): Promise<boolean> {
+  return (await engineOf(primary).transfer(to)).ok;
+}
+
+/** `mended` is `sync --whole`, and `checked` is `verify --disks`. null: the request has to be repeated. */
+export async function sync(
+  primary: SimNode,
+  to: NodeId,
+  reason: 'asked' | 'mended' | 'checked',
+): Promise<TransferRecord | null> {
+  const record = await engineOf(primary).sync(to, reason);
+  return reason === 'asked' || record?.reason === reason ? record : null;
+}
+
+export async function verify(primary: SimNode, to: NodeId): Promise<VerifyRecord | null> {
+  const outcome = await engineOf(primary).stateTransfer.verification.request(to);
+  return outcome !== null && 'findings' in outcome ? outcome : null;
+}
+
+export function reserve(backup: SimNode): boolean {
+  return engineOf(backup).guest.keepDisks(bounds.backupKeepMs);
+}
+
+/** Returns whether the timing is in force; to be repeated until then. */
+export function reload(primary: SimNode, timing: Timing): boolean {
+  const { safety } = engineOf(primary);
+  if (safety.state.next !== null) return false;
+  if (safety.state.inForce.leaseMs === timing.leaseMs) return true;
+  safety.ask(safetyOf({ timing, durability: primary.durability }));
+  return false;
+}
+
+/** Returns whether the member's disk has grown; to be repeated until then. */
+export function growDisk(node: SimNode, bytes: number): boolean {
+  const { stateTransfer } = engineOf(node);
+  if (stateTransfer.active) return false;
+  node.storage!.bytes = bytes;
+  node.storage!.places.forEach(growImage);
+  node.guest?.resize(bytes);
+  if (stateTransfer.told.tracking) stateTransfer.told.enqueue((guest) => guest.dirtyStop());
+  stateTransfer.onGuestChanged();
+  return true;
+}
+
+export function replaceMember(node: SimNode, member: NodeId): void {
+  engineOf(node).boots.holders.giveUp(member);
+  engineOf(node).onPeerReplaced(member);
+}
+
+/** `falcon boot`. Returns why it was refused, or null. */
+export function boot(primary: SimNode, from: NodeId | null): string | null {
+  return engineOf(primary).giveUp(awaited(primary), from);
+}

@@ -1,0 +1,190 @@
+/** What can happen to a protected VM besides planned work: failures, reboots, and storage that comes back changed. */
+import { rmSync } from 'node:fs';
+
+import { detectionMs } from './drill.js';
+import type { Drill } from './drill.js';
+import * as engine from './engine.js';
+import { pagesOf } from './host-storage.js';
+import { bootFrom, down, replaceMember, stopMember } from './operations.js';
+import { watchfulGuard } from './settings.js';
+import type { SimNode } from './world.js';
+
+/** So long an operator watches a VM that waits. */
+const operatorMs = 700;
+
+/** The primary more often than any other. */
+function victimOf(drill: Drill, among = drill.alive): SimNode {
+  const primary = among.find(engine.isPrimary);
+  return primary !== undefined && drill.random.chance(0.4) ? primary : drill.random.pick(among);
+}
+
+/** P10: as many hosts die as the primary says may, and the others must serve on. */
+export async function killTolerated(drill: Drill): Promise<void> {
+  const count = drill.tolerated;
+  for (let killed = 0; killed < count; killed++) drill.killSilently(victimOf(drill));
+  drill.toleratedDeaths += count;
+  if (drill.ledger.quiet) await drill.pass(2 * watchfulGuard.silentMs);
+  await drill.served(`P10: ${count} tolerated hosts died, and clients are not served`);
+  // A host that lost its power cannot know what reached its disk.
+  drill.judge.expectIncremental(null);
+}
+
+/** P11: any hosts die, whatever is tolerated, and come back in any order. */
+export async function killAny(drill: Drill): Promise<void> {
+  const { random, world } = drill;
+  drill.judge.allowBoot();
+  drill.judge.expectIncremental(null);
+  drill.fault();
+  for (let left = 1 + random.below(drill.alive.length); left > 0; left--) {
+    if (random.chance(0.7)) drill.killSilently(victimOf(drill));
+    else world.kill(victimOf(drill), false);
+    if (random.chance(0.5)) await drill.pass(random.below(200));
+  }
+  while (drill.alive.length < world.nodes.length) {
+    await drill.pass(random.below(200));
+    drill.start(random.pick(world.nodes.filter(({ alive }) => !alive)));
+  }
+}
+
+/** The verdict is taken at its word again after a failure, and while the dead host rejoins. */
+async function deathsInARow(drill: Drill): Promise<void> {
+  drill.killSilently(victimOf(drill));
+  await drill.pass(detectionMs);
+  if (drill.tolerated === 0) drill.startAll();
+  await drill.until('protection does not return', () => drill.tolerated > 0);
+  await killTolerated(drill);
+}
+
+/** The whole in-sync set crashes and restarts. Only stale guests are left. */
+async function inSyncSetCrashes(drill: Drill): Promise<void> {
+  drill.ledger.drawnShare = 1;
+  await drill.served();
+  await drill.served();
+  drill.judge.allowBoot();
+  for (const node of drill.hosts) if (drill.checkers.outputRule!.isIn(node)) drill.killSilently(node);
+  await drill.pass(drill.random.below(200));
+}
+
+async function partition(drill: Drill): Promise<void> {
+  const node = victimOf(drill);
+  drill.fault();
+  drill.isolate(node, true);
+  await drill.pass(drill.random.below(700));
+  drill.isolate(node, false);
+  await drill.pass(detectionMs);
+}
+
+/** The primary's guest halts, and so do some backups' guests, which got the same command. */
+async function halt(drill: Drill, cause: 'reset' | 'poweroff'): Promise<void> {
+  const { random, judge } = drill;
+  if (random.chance(0.3)) await stopMember(drill, random.pick(drill.backups));
+  await drill.served();
+  await drill.until('the guest does not run', () => judge.server?.guest?.running === true);
+  const { boots, server } = judge;
+  drill.fault();
+  judge.requireBoot();
+  for (const node of drill.hosts) if (node === server || random.chance(0.4)) node.guest?.endByItself();
+  await drill.until(
+    `a reset is a reboot: the VM does not boot after its ${cause}`,
+    () => judge.boots > boots,
+  );
+}
+
+async function guestCrashes(drill: Drill): Promise<void> {
+  drill.fault();
+  victimOf(drill, drill.hosts).guest?.endByItself();
+  await drill.served('P10: one guest crashed, and clients are not served');
+}
+
+async function serviceHangs(drill: Drill): Promise<void> {
+  const { id } = victimOf(drill, drill.hosts);
+  drill.fault();
+  drill.world.log(`the service of ${id} hangs`);
+  drill.world.sim.hangGuest(id);
+  await drill.served('the service hangs in one guest, and clients are not served');
+}
+
+async function hostIsReplaced(drill: Drill): Promise<void> {
+  const node = victimOf(drill);
+  drill.killSilently(node);
+  await drill.served('P10: a tolerated host died, and clients are not served');
+  await replaceMember(drill, node);
+}
+
+/** All hosts lose power, and the primary's stays away until the operator has given it up. */
+async function lastDiskStaysAway(drill: Drill): Promise<void> {
+  const primary = await drill.primary();
+  drill.judge.allowBoot();
+  for (const node of drill.alive) drill.killSilently(node);
+  for (const node of drill.world.nodes) if (node !== primary) drill.start(node);
+  await bootIfWaiting(drill, drill.hosts);
+  await drill.served();
+}
+
+async function bootIfWaiting(drill: Drill, candidates: readonly SimNode[]): Promise<void> {
+  if (!(await drill.pass(operatorMs, () => drill.judge.server !== null))) await bootFrom(drill, candidates);
+}
+
+type StorageChange = 'older directory' | 'older image' | 'foreign image' | 'no image';
+
+/** Takes a snapshot of a host. Returns what changes its storage, once it is down. */
+function prepareChange(drill: Drill, node: SimNode, change: StorageChange): () => void {
+  const { sim } = drill.world;
+  const { hard, keptSafety } = node;
+  const storage = node.storage!;
+  const image = pagesOf(drill.judge.imageOf(node));
+  const metadata = storage.readMetadata();
+  sim.snapshotLog(node.id);
+  return () => {
+    const inPlace = change !== 'no image' && drill.random.chance(0.5);
+    drill.world.log(`${node.id} comes back with: ${change}${inPlace ? ', written in place' : ''}`);
+    if (!inPlace) rmSync(storage.imagePath);
+    if (change === 'no image') return;
+    if (change === 'foreign image') return storage.install(2);
+    storage.writeImage(image);
+    if (change === 'older image') return;
+    storage.writeMetadata(metadata);
+    sim.restoreLog(node.id);
+    node.hard = hard;
+    node.keptSafety = keptSafety;
+  };
+}
+
+async function storageChanges(drill: Drill, change: StorageChange): Promise<void> {
+  const { random } = drill;
+  const node = victimOf(drill, drill.hosts);
+  const apply = prepareChange(drill, node, change);
+  await drill.served();
+  await drill.pass(random.below(200));
+  if (random.chance(0.6)) await down(drill);
+  else {
+    await stopMember(drill, node);
+    await drill.served();
+  }
+  apply();
+  drill.startAll();
+  await bootIfWaiting(
+    drill,
+    drill.hosts.filter((other) => other !== node),
+  );
+}
+
+export const mishaps = {
+  'deaths in a row': deathsInARow,
+  'in-sync set crashes': inSyncSetCrashes,
+  partition,
+  reset: (drill) => halt(drill, 'reset'),
+  poweroff: (drill) => halt(drill, 'poweroff'),
+  'guest crashes': guestCrashes,
+  'service hangs': serviceHangs,
+  'member replace': hostIsReplaced,
+  'down and up': async (drill) => {
+    drill.judge.expectIncremental('down and up');
+    await down(drill);
+  },
+  'last disk stays away': lastDiskStaysAway,
+  'older directory': (drill) => storageChanges(drill, 'older directory'),
+  'older image': (drill) => storageChanges(drill, 'older image'),
+  'foreign image': (drill) => storageChanges(drill, 'foreign image'),
+  'no image': (drill) => storageChanges(drill, 'no image'),
+} as const satisfies Record<string, (drill: Drill) => Promise<void>>;

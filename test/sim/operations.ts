@@ -1,0 +1,133 @@
+/** Planned work on a protected VM, in the steps that the CLI takes. None of it may cost protection. */
+import { assert } from '../../src/lib/assert.js';
+import { mebibyte } from '../../src/lib/disks.js';
+import type { Drill } from './drill.js';
+import * as engine from './engine.js';
+import { otherTimes, watchfulGuard } from './settings.js';
+import type { SimNode } from './world.js';
+
+const triesMax = 20;
+const retryMs = 50;
+
+/** Repeats a request to the primary until it succeeds. */
+async function ask(
+  drill: Drill,
+  what: string,
+  request: (primary: SimNode) => Promise<boolean>,
+): Promise<void> {
+  for (let tries = 0; tries < triesMax; tries++) {
+    if (await drill.answer(what, request(await drill.primary()))) return;
+    await drill.pass(retryMs);
+  }
+  assert(false, `${what} fails ${triesMax} times`);
+}
+
+async function transfer(drill: Drill): Promise<void> {
+  const { random } = drill;
+  await ask(drill, 'transfer-leader', (primary) =>
+    engine.transfer(primary, random.chance(0.5) ? null : random.pick(drill.backups).id),
+  );
+}
+
+async function sync(drill: Drill, reason: 'asked' | 'mended' | 'checked', node?: SimNode): Promise<void> {
+  if (reason !== 'asked') drill.judge.expectIncremental(null);
+  await ask(drill, `sync (${reason})`, async (primary) => {
+    const record = await engine.sync(primary, (node ?? drill.random.pick(drill.backups)).id, reason);
+    assert((record?.damage.pages ?? 0) === 0, 'verify --disks reports damage on sound disks');
+    return record?.ok === true;
+  });
+}
+
+async function verify(drill: Drill): Promise<void> {
+  await ask(drill, 'verify', async (primary) => {
+    const record = await engine.verify(primary, drill.random.pick(drill.backups).id);
+    if (record !== null) drill.checkers.comparison(primary, record);
+    return record?.ok === true;
+  });
+}
+
+async function backup(drill: Drill): Promise<void> {
+  const node = drill.random.pick(drill.backups);
+  const flushed = new Map(drill.ledger.acknowledged);
+  await drill.until('the member cannot be reserved', () => engine.reserve(node));
+  drill.judge.checkBackup(node, flushed);
+  await drill.pass(drill.random.chance(0.2) ? 1300 : 100);
+}
+
+async function resize(drill: Drill): Promise<void> {
+  const sizeMiB = drill.ledger.diskMiB + 1;
+  drill.judge.expectIncremental(null);
+  for (const node of drill.alive)
+    await drill.until('the disk does not grow', () => engine.growDisk(node, sizeMiB * mebibyte));
+  drill.ledger.diskMiB = sizeMiB;
+}
+
+async function reload(drill: Drill): Promise<void> {
+  const timing = drill.random.pick(otherTimes);
+  await ask(drill, 'reload', (primary) => Promise.resolve(engine.reload(primary, timing)));
+}
+
+/** `falcon down --node`. */
+export async function stopMember(drill: Drill, node: SimNode): Promise<void> {
+  if (engine.isPrimary(node)) await transfer(drill);
+  // One guest cannot be in sync with another.
+  if (drill.hosts.length === 2 && drill.hosts.includes(node)) drill.judge.expectProtection(null);
+  await drill.stop(node);
+}
+
+async function restart(drill: Drill): Promise<void> {
+  await stopMember(drill, drill.random.pick(drill.alive));
+  await drill.pass(drill.random.below(drill.random.chance(0.2) ? 1300 : 100));
+  drill.startAll();
+}
+
+/** `falcon down`. */
+export async function down(drill: Drill): Promise<void> {
+  drill.judge.expectProtection(null);
+  drill.judge.allowBoot();
+  for (const node of drill.alive) await drill.stop(node);
+}
+
+/** An empty host takes the place of a dead member. */
+export async function replaceMember(drill: Drill, node: SimNode): Promise<void> {
+  const primary = await drill.primary();
+  for (const other of drill.alive) engine.replaceMember(other, node.id);
+  drill.world.replace(node, primary);
+}
+
+/** `falcon boot --from`, once the VM says that it waits. */
+export async function bootFrom(drill: Drill, candidates: readonly SimNode[]): Promise<void> {
+  await drill.until('falcon boot is not accepted', () => {
+    const primary = drill.alive.find((node) => engine.awaited(node).length > 0);
+    const from = drill.random.pick(candidates);
+    if (primary === undefined || engine.boot(primary, from.id) !== null) return false;
+    drill.world.log(`an operator boots from ${from.id}`);
+    drill.judge.operatorChose(from);
+    return true;
+  });
+}
+
+/** A client waits for longer than the guard's patience, and nobody else asks. */
+async function longRequest(drill: Drill): Promise<void> {
+  const { ledger } = drill;
+  ledger.quiet = true;
+  await drill.until('clients are not served', () => ledger.idle);
+  ledger.block();
+  await drill.pass(2 * watchfulGuard.silentMs);
+}
+
+export const operations = {
+  load: async (drill) => {
+    await drill.pass(100);
+  },
+  'long request': longRequest,
+  transfer,
+  sync: (drill) => sync(drill, 'asked'),
+  'sync --whole': (drill) => sync(drill, 'mended'),
+  verify,
+  'verify --disks': (drill) => sync(drill, 'checked'),
+  backup,
+  'disk resize': resize,
+  reload,
+  restart,
+} as const satisfies Record<string, (drill: Drill) => Promise<void>>;
