@@ -5,6 +5,7 @@
 import { assert } from '../../src/lib/assert.js';
 import type { VerifyRecord } from '../../src/transfer/verify-types.js';
 import type { LogBase } from '../../src/wire/view-table.js';
+import { bootOpOf, guestWasEnded, syncOpOf } from './engine.js';
 import { OutputRule } from './output-rule.js';
 import type { SimNode, World } from './world.js';
 
@@ -125,7 +126,7 @@ export class Checkers {
   /** Nobody boots an empty guest while one lives that clients know, wherever it is and whoever can reach it. */
   private noGuestGivenUp(): void {
     for (const node of this.world.nodes) {
-      const bootOp = node.engine?.guest.own.bootOp ?? 0;
+      const bootOp = bootOpOf(node);
       if (bootOp <= this.newestBoot) continue;
       this.newestBoot = bootOp;
       for (const other of this.world.nodes) {
@@ -145,16 +146,16 @@ export class Checkers {
   /** A replica ends its whole guest only if somebody else has one, of that boot or a later one. */
   private endedForNothing(node: SimNode): void {
     const before = this.wholeOf[node.id]!;
-    if (before === 0 || node.engine?.guest.state !== 'none' || !this.lastAnswer.has(before)) return;
+    if (before === 0 || !guestWasEnded(node) || !this.lastAnswer.has(before)) return;
     assert(
-      this.world.nodes.some((other) => (other.engine?.guest.own.bootOp ?? 0) >= before),
+      this.world.nodes.some((other) => (bootOpOf(other)) >= before),
       `${node.id} ends its guest, and nobody else has one that clients know`,
     );
   }
 
   /** A guest that becomes a copy as of a vm-sync is what the source's was behind that entry, to the last byte. */
   private wholeCopies(node: SimNode): void {
-    const op = node.engine?.guest.own.syncOp ?? 0;
+    const op = syncOpOf(node);
     if (op === this.syncOf[node.id]) return;
     this.syncOf[node.id] = op;
     const source = this.world.captures.get(op);

@@ -1,6 +1,7 @@
 /** One seeded drill: a VM with a disk goes through a few episodes, and must be fully protected again after each. */
 import { Random } from '../../src/lib/random.js';
 import { Drill } from './drill.js';
+import { describe } from './engine.js';
 import { killAny, killTolerated, mishaps } from './mishaps.js';
 import { operations } from './operations.js';
 import { SeedFailure } from './run.js';
@@ -57,6 +58,7 @@ export function randomPlan(seed: number): DrillPlan {
       witness: random.chance(0.15),
       shortLogs: random.chance(0.5),
       release: random.chance(0.85) ? 'compared' : 'synchronised',
+onPoweroff: random.pick(['stop', 'restart'] as const),
     },
     drawnShare: random.pick([0, 0.1, 0.3, 0.6]),
     episodes: Array.from({ length: episodesADrill }, () => randomEpisode(random)),
@@ -107,6 +109,7 @@ export async function runDrill(plan: DrillPlan): Promise<DrillResult> {
       guardDecisions: Object.values(world.decisions).reduce((sum, count) => sum + count),
     };
   } catch (error) {
+    for (const node of world.nodes) world.log(`${node.id} ${describe(node)}`);
     throw new SeedFailure(plan.world.seed, error, world.trace);
   } finally {
     world.close();

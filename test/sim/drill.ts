@@ -1,8 +1,9 @@
 /** A VM with a disk under client load, and the steps that operations and failures are scripted from. */
 import { assert } from '../../src/lib/assert.js';
+import { bounds } from '../../src/lib/bounds.js';
 import { Random } from '../../src/lib/random.js';
 import { Checkers } from './checkers.js';
-import { tolerated } from './engine.js';
+import { leave, verdictOf } from './engine.js';
 import { scratchSlot, slotsAPage } from './host-storage.js';
 import { Ledger } from './ledger.js';
 import { ProtectionCheckers } from './protection-checkers.js';
@@ -11,8 +12,8 @@ import type { SimNode, WorldOptions } from './world.js';
 
 /** For anything that must happen. Above the longest retransmission timeout of the simulated TCP. */
 const patienceMs = 8000;
-/** After so long the primary's verdict has to account for a fault. */
-export const detectionMs = 600;
+/** After so long the primary's verdict has to account for a fault: five missed reports, and a margin. */
+export const detectionMs = 150;
 /** For each running guest, in each step. */
 const scratchChance = 0.004;
 
@@ -59,7 +60,7 @@ export class Drill {
   /** What the primary reports; 0 while a fault may be undetected. */
   get tolerated(): number {
     const { server } = this.judge;
-    return server === null || this.nowMs - this.faultAtMs < detectionMs ? 0 : tolerated(this.world, server);
+    return server === null || this.nowMs - this.faultAtMs < detectionMs ? 0 : (verdictOf(server)?.tolerated ?? 0);
   }
 
   // ---- time
@@ -123,7 +124,7 @@ export class Drill {
       return (
         server !== null &&
         this.hosts.every(({ bootOp }) => bootOp === server.bootOp) &&
-        tolerated(world, server) === designed
+        verdictOf(server)?.tolerated === designed
       );
     });
     judge.checkRecords(judge.server!);
@@ -147,10 +148,16 @@ export class Drill {
     this.world.kill(node, true);
   }
 
-  async stop(node: SimNode): Promise<void> {
+  /** A clean stop. The script is not interrupted in the middle of it. */
+  async stop(...nodes: SimNode[]): Promise<void> {
+    const { interrupts } = this;
+    this.interrupts = null;
+    const seals = await this.answer('shutdown', Promise.all(nodes.map(leave)));
+    await this.pass(bounds.farewellMs);
+    for (const node of nodes) this.world.kill(node, false);
+    for (const seal of seals) seal();
     this.faultAtMs = this.nowMs;
-    await Promise.resolve();
-    this.world.kill(node, false);
+    this.interrupts = interrupts;
   }
 
   start(node: SimNode): void {

@@ -1,13 +1,17 @@
 /** The simulator's access to the engine: it stands in for falcond's wiring, status and admin requests. */
-import { DiskNoteFile, growImage } from '../../src/adapters/disk-files.js';
+import { DiskNoteFile } from '../../src/adapters/disk-files.js';
 import { NativePlane } from '../../src/adapters/native-plane.js';
 import type { NativeRecovered } from '../../src/adapters/native.js';
 import { forces, safetyOf, waitedFor } from '../../src/consensus/safety.js';
 import type { SafetyState, Timing } from '../../src/consensus/safety.js';
 import type { NodeId } from '../../src/consensus/types.js';
 import { ReplicaEngine } from '../../src/engine/replica.js';
+import type { StateTransfer } from '../../src/engine/state-transfer.js';
+import type { ClusterRecord } from '../../src/guest/record.js';
+import type { Verdict } from '../../src/guest/verdict.js';
 import { assert } from '../../src/lib/assert.js';
 import { bounds } from '../../src/lib/bounds.js';
+import { mebibyte } from '../../src/lib/disks.js';
 import { formats } from '../../src/lib/formats.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 import type { TransferRecord } from '../../src/transfer/types.js';
@@ -67,6 +71,7 @@ export function makeEngine(
           backOffMaxMs: 200,
           settledPages: 4,
           roundsMax: 6,
+failingMs: 1000,
         },
         machine: 'sim',
         files: world.files(id),
@@ -80,6 +85,9 @@ export function makeEngine(
       release: world.options.release,
       lan: { deafMs: 200, framesMin: 3 },
       guard: node.storage === null ? guard : watchfulGuard,
+record: node.record,
+onPoweroff: world.options.onPoweroff,
+whenUnprotected: world.options.whenUnprotected,
     },
     {
       plane,
@@ -99,6 +107,8 @@ export function makeEngine(
       logIsForced: () => {
         node.unforced = false;
       },
+      keepRecord: (record) => keepRecord(node, record),
+ announce: (event) => world.log(`${id} announces ${event.type}`),
       speaks: () => formats.protocol.newest,
       decided: ({ decision }) => {
         world.decisions[decision]++;
@@ -122,6 +132,16 @@ export function makeEngine(
   );
 }
 
+function keepRecord(node: SimNode, record: ClusterRecord): void {
+  const known = node.record?.hosts ?? [];
+  node.record = record;
+  for (const { sizeMiB } of record.disks) node.storage!.bytes = sizeMiB * mebibyte;
+  for (const host of record.hosts) {
+    const isNew = !known.some((one) => one.node === host.node && one.incarnation === host.incarnation);
+    if (isNew && host.node !== node.id) node.engine?.onPeerReplaced(host.node);
+  }
+}
+
 function openNotes(world: World, storage: HostStorage): DiskNoteFile {
   const notes = new DiskNoteFile(storage.directory, storage.places);
   notes.now = () => Math.floor(world.nowNs / nsPerMs);
@@ -139,25 +159,58 @@ export function isPrimary(node: SimNode): boolean {
   return node.engine?.role === 'primary';
 }
 
-/** How many host failures the primary says that the VM tolerates. */
-export function tolerated(world: World, primary: SimNode): number {
-  const { peers, inSync } = engineOf(primary);
-  const reached = world.nodes.filter(({ id }) => id !== primary.id && peers.reaches(id));
-  const copies = reached.filter(
-    ({ id }) => peers.report(id).ready && inSync.current?.members.includes(id) === true,
-  );
-  return Math.min(reached.length - (world.nodes.length - 1) / 2, copies.length);
+/** null: the member is not the primary. */
+export function verdictOf(node: SimNode): Verdict<NodeId> | null {
+  return node.engine?.vm.verdict() ?? null;
+}
+
+export function guestRuns(node: SimNode): boolean {
+  return node.engine?.vm.guest.runs === true;
+}
+
+/** It has no guest, and not because the last one crashed. */
+export function guestWasEnded(node: SimNode): boolean {
+  const state = node.engine?.vm.guest.state;
+  return state?.phase === 'absent' && !state.crashed;
+}
+
+export function isStale(node: SimNode): boolean {
+  return node.engine?.vm.guest.has('stale') === true;
+}
+
+/** 0: it has no guest. */
+export function bootOpOf(node: SimNode): number {
+  const state = node.engine?.vm.guest.state;
+  return state !== undefined && 'bootOp' in state ? state.bootOp : 0;
+}
+
+/** 0: it runs no guest that came from a checkpoint. */
+export function syncOpOf(node: SimNode): number {
+  const state = node.engine?.vm.guest.state;
+  return state?.phase === 'running' ? state.syncOp : 0;
+}
+
+export function sessionsOf(node: SimNode): StateTransfer | undefined {
+  return node.engine?.vm.transfer;
+}
+
+/** For the trace of a failed run. */
+export function describe({ engine }: SimNode): string {
+  if (engine === null) return 'is down';
+  const { members, succession } = engine.vm.roster.survey();
+  const ranks = members.map(({ rank, set }) => `${rank}/${set}`);
+  return JSON.stringify([engine.role, engine.vm.guest.summary, engine.vm.disks?.note.content, ranks, succession]);
 }
 
 /** The members without which the VM does not go on, unless an operator gives them up. */
 export function awaited(node: SimNode): readonly NodeId[] {
-  return node.engine?.boots.wait?.members ?? [];
+  return node.engine?.vm.boots.wait?.members ?? [];
 }
 
 // ---- admin requests
 
 export async function transfer(primary: SimNode, to: NodeId | null): Promise<boolean> {
-  return (await engineOf(primary).transfer(to)).ok;
+  return (await engineOf(primary).plannedTransfer(to)).ok;
 }
 
 /** `mended` is `sync --whole`, and `checked` is `verify --disks`. null: the request has to be repeated. */
@@ -171,12 +224,12 @@ export async function sync(
 }
 
 export async function verify(primary: SimNode, to: NodeId): Promise<VerifyRecord | null> {
-  const outcome = await engineOf(primary).stateTransfer.verification.request(to);
+  const outcome = await engineOf(primary).vm.transfer.verification.request(to);
   return outcome !== null && 'findings' in outcome ? outcome : null;
 }
 
 export function reserve(backup: SimNode): boolean {
-  return engineOf(backup).guest.keepDisks(bounds.backupKeepMs);
+  return engineOf(backup).vm.guest.reserve(bounds.backupKeepMs);
 }
 
 /** Returns whether the timing is in force; to be repeated until then. */
@@ -188,21 +241,32 @@ export function reload(primary: SimNode, timing: Timing): boolean {
   return false;
 }
 
-/** Returns whether the member's disk has grown; to be repeated until then. */
-export function growDisk(node: SimNode, bytes: number): boolean {
-  const { stateTransfer } = engineOf(node);
-  if (stateTransfer.active) return false;
-  node.storage!.bytes = bytes;
-  node.storage!.places.forEach(growImage);
-  node.guest?.resize(bytes);
-  if (stateTransfer.told.tracking) stateTransfer.told.enqueue((guest) => guest.dirtyStop());
-  stateTransfer.onGuestChanged();
-  return true;
+export async function growDisk(primary: SimNode, sizeMiB: number): Promise<boolean> {
+  const { vm, core } = engineOf(primary);
+  return (await vm.record.commit({ disks: [{ name: 'data', sizeMiB }] }, core.status.view)) === 'done';
 }
 
-export function replaceMember(node: SimNode, member: NodeId): void {
-  engineOf(node).boots.holders.giveUp(member);
-  engineOf(node).onPeerReplaced(member);
+export async function replaceMember(primary: SimNode, node: NodeId, incarnation: number): Promise<boolean> {
+  const { vm, core } = engineOf(primary);
+  if (vm.roster.isHeard(node)) return false;
+  const host = { node, incarnation, address: `host${node}`, port: 1, ssh: null };
+  return (await vm.record.commit({ hosts: [host] }, core.status.view)) === 'done';
+}
+
+export async function power(primary: SimNode, desired: 'running' | 'down', graceMs = 0): Promise<boolean> {
+  const { vm, core } = engineOf(primary);
+  return (await vm.power.order(desired, graceMs, core.status.view)) === 'done';
+}
+
+export function discard(node: SimNode): void {
+  node.engine?.vm.guest.send({ type: 'discard' });
+}
+
+/** Begins a clean stop. Resolves to its last step, for when the data plane is closed. */
+export async function leave(node: SimNode): Promise<() => void> {
+  const engine = engineOf(node);
+  await engine.leave();
+  return () => engine.seal();
 }
 
 /** `falcon boot`. Returns why it was refused, or null. */

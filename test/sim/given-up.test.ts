@@ -6,6 +6,7 @@ import t from 'tap';
 
 import { bounds } from '../../src/lib/bounds.js';
 import { calmWorld, stepsPerMs } from './calm-world.js';
+import { guestRuns } from './engine.js';
 import { requestFrame } from './run.js';
 import type { SimNode } from './world.js';
 
@@ -30,7 +31,7 @@ void t.test('falcon boot ends the wait', async (t) => {
     };
     const serving = (): SimNode | undefined =>
       world.nodes.find((node) => node.alive && world.sim.mayRelease(node.id, world.localNs(node)));
-    const whole = (): boolean => world.nodes.every((node) => node.engine?.guest.own.ready === true);
+    const whole = (): boolean => world.nodes.every(guestRuns);
     t.ok(await until(() => whole() && checkers.outputs > 20), `seed ${seed}: starts`);
     const lost = serving()!;
     const [left, empty] = world.nodes.filter((node) => node !== lost) as [SimNode, SimNode];
@@ -38,8 +39,8 @@ void t.test('falcon boot ends the wait', async (t) => {
     checkers.restarted(empty);
     world.start(empty);
     // Nobody becomes a copy any more.
-    lost.engine!.stateTransfer.tick = () => undefined;
-    const alone = (): boolean => lost.engine?.inSync.current?.members.join() === String(lost.id);
+    lost.engine!.vm.transfer.tick = () => undefined;
+    const alone = (): boolean => lost.engine?.vm.roster.inSync.current?.members.join() === String(lost.id);
     const before = checkers.outputs;
     t.ok(
       await until(() => alone() && checkers.outputs > before + 20, 3 * bounds.releaseAloneMs),
@@ -49,14 +50,14 @@ void t.test('falcon boot ends the wait', async (t) => {
     // The bootstrap finds that out.
     for (const { engine } of [left, empty]) engine?.onPeerDown(lost.id);
     const leader = (): SimNode | undefined =>
-      world.nodes.find(({ engine }) => engine?.role === 'primary' && engine.boots.wait !== null);
+      world.nodes.find(({ engine }) => engine?.role === 'primary' && engine.vm.boots.wait !== null);
     t.ok(await until(() => leader() !== undefined), 'the VM waits');
     if (!t.passing()) return t.comment(world.trace.slice(-60).join('\n'));
     await until(() => false, 500);
     t.equal(serving(), undefined, 'nobody speaks');
     const { engine, id } = leader()!;
     leaders.add(id === left.id ? 'with the guest' : 'without one');
-    t.match(engine?.boots.wait, { guest: 'behind', members: [lost.id] }, 'it says for whom');
+    t.match(engine?.vm.boots.wait, { guest: 'behind', members: [lost.id] }, 'it says for whom');
     t.match(engine?.giveUp([lost.id], empty.id), 'no whole guest', 'nobody goes on from nothing');
     checkers.giveUp(lost.id);
     t.equal(engine?.giveUp([lost.id], seed % 2 === 0 ? left.id : null), null);

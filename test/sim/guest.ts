@@ -5,6 +5,7 @@
  */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 
+import { growImage } from '../../src/adapters/disk-files.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 import { FalconError } from '../../src/lib/errors.js';
 import type { Random } from '../../src/lib/random.js';
@@ -33,7 +34,7 @@ export interface GuestWorld {
   captured(memory: GuestMemoryImage): void;
   /** It stands still from now on; `memory` asks what it holds. */
   stands(memory: () => GuestMemoryImage): void;
-  /** It has become what another was. */
+  /** It has become what another was, or has ended. */
   loaded(): void;
   /** It stands still no more; `memory` asks what it holds. */
   goesOn(memory: () => GuestMemoryImage): void;
@@ -66,6 +67,12 @@ export class SimGuest implements GuestRunner {
   private readyAtNs: number | null = null;
   private onReady: (() => void) | null = null;
   private onExit: ((reason: string) => void) | null = null;
+  private onHalt: GuestCallbacks['onHalt'];
+  private halted = false;
+  /** When it obeys the power button; null: that was not pressed. */
+  private offAtNs: number | null = null;
+  /** The share of steps in which it does not run. */
+  private throttled = 0;
   private paused = false;
   private frozen = false;
   private logging = false;
@@ -84,10 +91,22 @@ export class SimGuest implements GuestRunner {
       this.readyAtNs = null;
       this.onReady?.();
     }
+    if (this.offAtNs !== null && nowNs >= this.offAtNs) this.halt('poweroff');
+    if (this.throttled > 0 && this.running) this.world.runGuest(!this.random.chance(this.throttled));
     while (this.deeds[0] !== undefined && this.deeds[0].dueNs <= nowNs) this.deeds.shift()!.run();
   }
 
-  /** It shuts itself down, or crashes, and nobody has told it to. False: there is none. */
+  /** It resets or powers off. False: it does not run. */
+  halt(cause: 'reset' | 'poweroff'): boolean {
+    if (!this.running) return false;
+    this.halted = true;
+    this.readyAtNs = null;
+    this.world.runGuest(false);
+    this.onHalt?.(cause);
+    return true;
+  }
+
+  /** It crashes, and nobody has told it to. False: there is none. */
   endByItself(): boolean {
     const { onExit } = this;
     if (this.ramPath === null || onExit === null) return false;
@@ -111,18 +130,46 @@ export class SimGuest implements GuestRunner {
   }
 
   get running(): boolean {
-    return this.ramPath !== null && !this.paused;
+    return this.ramPath !== null && !this.paused && !this.halted;
   }
 
-  resize(bytes: number): void {
-    this.disks = this.disks.map((place) => ({ ...place, bytes }));
-    if (this.ramPath !== null) for (const place of this.disks) this.world.attachDisk(place);
+  growDisk(_name: string, bytes: number): Promise<{ zeroed: boolean }> {
+    return this.later(() => {
+      this.disks = this.disks.map((place) => ({ ...place, bytes }));
+      for (const place of this.disks) {
+        growImage(place);
+        if (this.ramPath !== null) this.world.attachDisk(place);
+      }
+      return { zeroed: true };
+    });
   }
 
-  start({ onEmpty, onReady, onExit }: GuestCallbacks): Promise<void> {
+  quiesce(): Promise<void> {
+    return this.withGuest(() => {
+      this.paused = true;
+      this.world.runGuest(false);
+    });
+  }
+
+  powerButton(): Promise<void> {
+    return this.withGuest(() => {
+      this.offAtNs ??= this.world.nowNs + this.random.below(60) * nsPerMs;
+    });
+  }
+
+  throttle(percent: number): Promise<void> {
+    return this.withGuest(() => {
+      this.throttled = percent / 100;
+      this.world.runGuest(this.running);
+    });
+  }
+
+  start({ onEmpty, onReady, onExit, onHalt }: GuestCallbacks, logDirty = false): Promise<void> {
     return this.later(() => {
       this.fresh(onEmpty);
       this.onExit = onExit;
+this.onHalt = onHalt;
+      this.logging = logDirty;
       this.world.runGuest(true);
       this.readyAtNs = this.world.nowNs + this.random.below(40) * nsPerMs;
       this.onReady = onReady;
@@ -149,10 +196,11 @@ export class SimGuest implements GuestRunner {
     return this.withGuest(() => '');
   }
 
-  prepare({ onEmpty, onExit }: GuestCallbacks): Promise<void> {
+  prepare({ onEmpty, onExit, onHalt }: GuestCallbacks): Promise<void> {
     return this.later(() => {
       this.fresh(onEmpty);
       this.onExit = onExit;
+this.onHalt = onHalt;
       this.paused = true;
     });
   }
@@ -225,12 +273,16 @@ export class SimGuest implements GuestRunner {
     if (this.ramPath !== null) rmSync(this.ramPath);
     this.ramPath = null;
     this.onExit = null;
-    this.paused = this.frozen = false;
+    this.paused = this.frozen = this.halted = false;
+this.offAtNs = null;
+this.throttled = 0;
+this.world.loaded();
     this.logging = false;
     this.readyAtNs = null;
   }
 
   private stand(still: boolean): void {
+if (this.halted) throw new FalconError('GUEST_WRONG_STATE', 'the guest has halted');
     if (!still && this.paused) this.world.goesOn(() => this.image()!);
     if (still && !this.paused) this.world.stands(() => this.image()!);
     this.paused = still;

@@ -97,7 +97,9 @@ export class HostStorage {
     for (const [path, content] of files) writeFileSync(path, content);
   }
 
-  erase(): void {
+  /** A new host, whose configuration has a disk of `bytes`. */
+erase(bytes: number): void {
+this.bytes = bytes;
     rmSync(this.directory, { recursive: true });
     mkdirSync(this.directory);
   }

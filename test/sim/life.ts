@@ -5,6 +5,7 @@ import type { Operation } from '../../cluster/demo/registers.js';
 import { Random } from '../../src/lib/random.js';
 import { calmWorld, stepsPerMs } from './calm-world.js';
 import type { Checkers } from './checkers.js';
+import { guestRuns, isStale } from './engine.js';
 import { requestFrame } from './run.js';
 import type { SimClients } from './native-simulation.js';
 import type { SimNode, World, WorldOptions } from './world.js';
@@ -46,9 +47,9 @@ export class Life {
 
   /** Everybody has a whole guest, and somebody serves whose place another could take. */
   readonly whole = (): boolean =>
-    this.world.nodes.every(({ engine }) => engine?.guest.own.ready === true && !engine.guest.own.behind) &&
+    this.world.nodes.every((node) => guestRuns(node) && !isStale(node)) &&
     this.primary() !== undefined &&
-    this.primary()?.engine?.inSync.current?.members.length !== 1;
+    this.primary()?.engine?.vm.roster.inSync.current?.members.length !== 1;
 
   primary(): SimNode | undefined {
     const { sim } = this.world;

@@ -1,11 +1,12 @@
 /** What can happen to a protected VM besides planned work: failures, reboots, and storage that comes back changed. */
 import { rmSync } from 'node:fs';
 
+import { assert } from '../../src/lib/assert.js';
 import { detectionMs } from './drill.js';
 import type { Drill } from './drill.js';
 import * as engine from './engine.js';
 import { pagesOf } from './host-storage.js';
-import { bootFrom, down, replaceMember, stopMember } from './operations.js';
+import { bootFrom, down, replaceMember, stopMember, untilOff } from './operations.js';
 import { watchfulGuard } from './settings.js';
 import type { SimNode } from './world.js';
 
@@ -83,11 +84,32 @@ async function halt(drill: Drill, cause: 'reset' | 'poweroff'): Promise<void> {
   const { boots, server } = judge;
   drill.fault();
   judge.requireBoot();
-  for (const node of drill.hosts) if (node === server || random.chance(0.4)) node.guest?.endByItself();
+  drill.world.log(`${cause} in the guest`);
+  for (const node of drill.hosts) if (node === server || random.chance(0.4)) node.guest?.halt(cause);
+  if (cause === 'poweroff' && drill.world.options.onPoweroff === 'stop') await staysOff(drill);
   await drill.until(
     `a reset is a reboot: the VM does not boot after its ${cause}`,
     () => judge.boots > boots,
   );
+}
+
+/** Until `falcon up`, even if all replicas restart. */
+async function staysOff(drill: Drill): Promise<void> {
+  await untilOff(drill);
+  if (drill.random.chance(0.5)) {
+    await drill.stop(...drill.alive);
+    drill.startAll();
+  }
+  const booted = await drill.pass(operatorMs, () => drill.judge.server !== null);
+  assert(!booted, 'a VM that powered itself off runs again without an operator');
+  assert(await drill.answer('power', engine.power(await untilOff(drill), 'running')), 'falcon up fails');
+}
+
+/** That is a fault of one guest, and no reboot of the VM. */
+async function backupResets(drill: Drill): Promise<void> {
+  const node = drill.random.pick(drill.backups);
+  drill.fault();
+  await drill.until('the guest does not run', () => node.guest?.halt('reset') === true);
 }
 
 async function guestCrashes(drill: Drill): Promise<void> {
@@ -130,7 +152,7 @@ type StorageChange = 'older directory' | 'older image' | 'foreign image' | 'no i
 /** Takes a snapshot of a host. Returns what changes its storage, once it is down. */
 function prepareChange(drill: Drill, node: SimNode, change: StorageChange): () => void {
   const { sim } = drill.world;
-  const { hard, keptSafety } = node;
+  const { hard, keptSafety, record } = node;
   const storage = node.storage!;
   const image = pagesOf(drill.judge.imageOf(node));
   const metadata = storage.readMetadata();
@@ -146,6 +168,7 @@ function prepareChange(drill: Drill, node: SimNode, change: StorageChange): () =
     storage.writeMetadata(metadata);
     sim.restoreLog(node.id);
     node.hard = hard;
+node.record = record;
     node.keptSafety = keptSafety;
   };
 }
@@ -175,6 +198,7 @@ export const mishaps = {
   partition,
   reset: (drill) => halt(drill, 'reset'),
   poweroff: (drill) => halt(drill, 'poweroff'),
+  'backup resets': backupResets,
   'guest crashes': guestCrashes,
   'service hangs': serviceHangs,
   'member replace': hostIsReplaced,

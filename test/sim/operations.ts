@@ -46,19 +46,28 @@ async function verify(drill: Drill): Promise<void> {
   });
 }
 
+/** Moves the protection to other members. */
+async function relieve(drill: Drill, node: SimNode): Promise<void> {
+  await drill.until(`${node.id} is still needed`, () => {
+    engine.reserve(node);
+    const { server } = drill.judge;
+    return server !== null && engine.verdictOf(server)?.members[node.id]?.neededFor === null;
+  });
+}
+
 async function backup(drill: Drill): Promise<void> {
   const node = drill.random.pick(drill.backups);
   const flushed = new Map(drill.ledger.acknowledged);
-  await drill.until('the member cannot be reserved', () => engine.reserve(node));
+  await relieve(drill, node);
+  await sync(drill, 'asked', node);
   drill.judge.checkBackup(node, flushed);
-  await drill.pass(drill.random.chance(0.2) ? 1300 : 100);
+  await drill.pass(drill.random.chance(0.1) ? 1300 : 100);
 }
 
 async function resize(drill: Drill): Promise<void> {
   const sizeMiB = drill.ledger.diskMiB + 1;
-  drill.judge.expectIncremental(null);
-  for (const node of drill.alive)
-    await drill.until('the disk does not grow', () => engine.growDisk(node, sizeMiB * mebibyte));
+  await ask(drill, 'disk resize', (primary) => engine.growDisk(primary, sizeMiB));
+  await drill.until('the disk does not grow', () => drill.judge.server?.guest?.disks[0]?.bytes === sizeMiB * mebibyte);
   drill.ledger.diskMiB = sizeMiB;
 }
 
@@ -70,6 +79,7 @@ async function reload(drill: Drill): Promise<void> {
 /** `falcon down --node`. */
 export async function stopMember(drill: Drill, node: SimNode): Promise<void> {
   if (engine.isPrimary(node)) await transfer(drill);
+  await relieve(drill, node);
   // One guest cannot be in sync with another.
   if (drill.hosts.length === 2 && drill.hosts.includes(node)) drill.judge.expectProtection(null);
   await drill.stop(node);
@@ -77,7 +87,7 @@ export async function stopMember(drill: Drill, node: SimNode): Promise<void> {
 
 async function restart(drill: Drill): Promise<void> {
   await stopMember(drill, drill.random.pick(drill.alive));
-  await drill.pass(drill.random.below(drill.random.chance(0.2) ? 1300 : 100));
+  await drill.pass(drill.random.below(drill.random.chance(0.1) ? 1300 : 100));
   drill.startAll();
 }
 
@@ -85,14 +95,27 @@ async function restart(drill: Drill): Promise<void> {
 export async function down(drill: Drill): Promise<void> {
   drill.judge.expectProtection(null);
   drill.judge.allowBoot();
-  for (const node of drill.alive) await drill.stop(node);
+  const graceMs = drill.random.pick([0, 30, 1000]);
+  await ask(drill, 'power', (primary) => engine.power(primary, 'down', graceMs));
+  await untilOff(drill);
+  drill.judge.requireBoot();
+  if (drill.random.chance(0.5)) return drill.stop(...drill.alive);
+  while (drill.alive.length > 0) await drill.stop(drill.random.pick(drill.alive));
+}
+
+/** Returns the primary that reports the VM as stopped. */
+export async function untilOff(drill: Drill): Promise<SimNode> {
+  const primary = (): SimNode | undefined =>
+    drill.alive.find((node) => engine.isPrimary(node) && engine.verdictOf(node)?.outage === 'stopped');
+  await drill.until('the VM is not off', () => primary() !== undefined);
+  return primary()!;
 }
 
 /** An empty host takes the place of a dead member. */
 export async function replaceMember(drill: Drill, node: SimNode): Promise<void> {
-  const primary = await drill.primary();
-  for (const other of drill.alive) engine.replaceMember(other, node.id);
-  drill.world.replace(node, primary);
+  const incarnation = Math.floor(drill.nowMs);
+  await ask(drill, 'member replace', (primary) => engine.replaceMember(primary, node.id, incarnation));
+  drill.world.replace(node, await drill.primary());
 }
 
 /** `falcon boot --from`, once the VM says that it waits. */

@@ -5,6 +5,7 @@
  */
 import { assert } from '../../src/lib/assert.js';
 import { entryKinds } from '../../src/ports/data-plane.js';
+import { guestRuns } from './engine.js';
 import type { SimNode, World } from './world.js';
 
 const entriesARead = 256;
@@ -61,7 +62,7 @@ export class OutputRule {
       if (serves) this.serving.add(node.id);
       else this.serving.delete(node.id);
       this.follows(node);
-      if (node.engine?.guest.own.ready !== true) this.copiedAt[node.id] = null;
+      if (!guestRuns(node)) this.copiedAt[node.id] = null;
       else if (this.isIn(node) && !serves) this.coversWhatIsKnown(node);
     }
   }

@@ -2,7 +2,7 @@
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { InSyncSet } from '../../src/engine/in-sync.js';
+import { InSyncSet } from '../../src/guest/in-sync.js';
 import { ComparedRelease } from '../../src/engine/compared.js';
 import { Release } from '../../src/engine/release.js';
 import { SetEntries } from '../../src/engine/set-entries.js';
@@ -52,13 +52,7 @@ const faults: readonly Fault[] = [
     name: 'a member is elected that is out of the in-sync set',
     finds: /^P11: a member out of the in-sync set serves/,
     plant: () =>
-      exchange(
-        InSyncSet.prototype,
-        'isFit',
-        () =>
-          (_member, { ready }) =>
-            ready,
-      ),
+exchange(InSyncSet.prototype, 'membership', () => () => 'in'),
     // Where guests answer alike, one that is out of the set knows as much.
     modes: ['synchronised'],
   },
@@ -71,8 +65,7 @@ const faults: readonly Fault[] = [
         'tick',
         (tick) =>
           function (this: Release, facts) {
-            const { sending } = facts;
-            if (sending !== null) this.copied({ ...sending, op: 0 }, Number.MAX_SAFE_INTEGER);
+for (const session of facts.sessions) this.copied({ ...session, op: 0 }, Number.MAX_SAFE_INTEGER);
             tick.call(this, facts);
           },
       ),

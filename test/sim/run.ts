@@ -4,6 +4,7 @@ import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
 import type { ReleaseMode } from '../../src/lib/release-mode.js';
 import { Checkers } from './checkers.js';
+import { awaited, boot, describe, discard, guestRuns, isStale, sessionsOf, syncOpOf } from './engine.js';
 import { otherTimes } from './settings.js';
 import { stepNs, vmMac, World } from './world.js';
 import type { SimNode } from './world.js';
@@ -75,7 +76,7 @@ export class SeedFailure extends Error {
   constructor(seed: number, cause: unknown, trace: readonly string[]) {
     super(`seed ${seed}: ${cause instanceof Error ? cause.message : String(cause)}`, { cause });
     this.seed = seed;
-    this.trace = trace;
+    this.trace = [...trace];
   }
 }
 
@@ -169,6 +170,7 @@ export async function runSeed(seed: number): Promise<RunResult> {
     };
     return { seed, members, views, kills, ...told, ...world.syncs() };
   } catch (error) {
+    for (const node of world.nodes) world.log(`${node.id} ${describe(node)}`);
     throw new SeedFailure(seed, error, world.trace);
   } finally {
     world.close();
@@ -239,7 +241,7 @@ function disturb(world: World, checkers: Checkers, random: Random, nemesis: Neme
       const primary = alive.find((node) => node.engine?.role === 'primary' && !node.paused);
       if (primary === undefined) return 0;
       // One that is a copy already has a common point with its source.
-      const copies = alive.filter((node) => (node.engine?.guest.own.syncOp ?? 0) !== 0);
+      const copies = alive.filter((node) => (syncOpOf(node)) !== 0);
       const to = random.pick(copies.length > 0 && random.chance(0.6) ? copies : alive);
       if (to === primary || !world.runsGuest(to.id)) return 0;
       world.log(`sync from ${primary.id} to ${to.id}`);
@@ -289,7 +291,7 @@ function compare(world: World, checkers: Checkers, random: Random): void {
   const primary = alive.find((node) => node.engine?.role === 'primary');
   const to = random.pick(world.nodes);
   if (primary === undefined || to === primary || !world.runsGuest(to.id)) return;
-  void primary.engine?.stateTransfer.verification.request(to.id).then((outcome) => {
+  void sessionsOf(primary)?.verification.request(to.id).then((outcome) => {
     world.log(`verify from ${primary.id} to ${to.id}: ${JSON.stringify(outcome)}`);
     if (outcome !== null && 'findings' in outcome) world.judge(() => checkers.comparison(primary, outcome));
   });
@@ -314,14 +316,14 @@ function trouble(world: World, random: Random): void {
   for (const node of struck.filter(({ alive, paused }) => alive && !paused)) {
     world.log(`${severity} trouble of the ${scope} on ${node.id}`);
     const detail = 'made by the nemesis';
-    node.engine?.guard.observe(world.localNs(node) / 1e6, {
+    node.engine?.vm.guard.observe(world.localNs(node) / 1e6, {
       source: scope === 'guest' ? 'QEMU' : 'nemesis',
       scope,
       severity,
       detail,
     });
   }
-  if (random.chance(0.3)) random.pick(world.nodes).engine?.guest.discard();
+  if (random.chance(0.3)) discard(random.pick(world.nodes));
 }
 
 /** Between two members or all of them, while the fabric stays as it is. */
@@ -340,7 +342,7 @@ function loseBootstrap(world: World, random: Random): void {
 /** One guest ends by itself; or all do, as when somebody inside has shut the machine down. */
 function endGuests(world: World, random: Random): number {
   const running = world.nodes.filter(
-    (node) => node.alive && !node.paused && node.engine?.guest.own.ready === true,
+    (node) => node.alive && !node.paused && guestRuns(node),
   );
   if (running.length === 0) return 0;
   const ending = random.chance(0.5) ? running : [random.pick(running)];
@@ -365,7 +367,7 @@ async function lastCopy(world: World, checkers: Checkers, random: Random, nemesi
   };
   heal(world, checkers, nemesis);
   await pass(outOfReachMs);
-  const holder = world.nodes.find((node) => node.engine?.role === 'primary' && node.engine.guest.own.ready);
+  const holder = world.nodes.find((node) => node.engine?.role === 'primary' && guestRuns(node));
   if (holder === undefined) return 0;
   world.log(`${holder.id} is out of reach with the last guest`);
   for (const other of world.nodes) {
@@ -387,7 +389,7 @@ async function lastCopy(world: World, checkers: Checkers, random: Random, nemesi
 
 /** The one that fills another's guest is out of everybody's reach, perhaps with the only whole copy. */
 function cutWhileFilling(world: World, random: Random, nemesis: Nemesis): number {
-  const source = world.nodes.find((node) => node.alive && node.engine?.stateTransfer.sending != null);
+  const source = world.nodes.find((node) => node.alive && sessionsOf(node)?.sending != null);
   if (source === undefined || !random.chance(0.2)) return 0;
   let cuts = 0;
   for (const other of world.nodes) {
@@ -431,7 +433,7 @@ function heal(world: World, checkers: Checkers, nemesis: Nemesis): void {
     node.paused = false;
     node.diskSpeed = 0.9;
     if (!node.alive) restart(world, checkers, node);
-    node.engine?.guest.discard();
+    discard(node);
   }
   world.deliveryChance = 0.98;
   world.tearChance = 0.01;
@@ -442,11 +444,11 @@ async function awaitCopies(world: World, checkers: Checkers): Promise<void> {
   const boundMs = 8000;
   const lost = world.nodes.filter((node) => node.hard.recovering).length > (world.nodes.length - 1) / 2;
   const without = (): SimNode[] =>
-    world.nodes.filter((node) => world.runsGuest(node.id) && node.engine?.guest.own.ready !== true);
+    world.nodes.filter((node) => world.runsGuest(node.id) && !guestRuns(node));
   for (let i = 0; i < boundMs * stepsPerMs && without().length > 0; i++) {
     await world.step();
     // An operator has seen what gave up last.
-    if (i === 1000 * stepsPerMs) for (const { engine } of world.nodes) engine?.guest.discard();
+    if (i === 1000 * stepsPerMs) world.nodes.forEach(discard);
     checkers.check();
   }
   const missing = without().map((node) => node.id);
@@ -459,14 +461,19 @@ async function awaitCopies(world: World, checkers: Checkers): Promise<void> {
 /** So long an operator looks on. */
 const operatorMs = 1500;
 
-/** `falcon boot`: the last whole guest is of a log that nobody can continue. All else must mend itself. */
+/**
+ * `falcon boot`: the in-sync guests are gone, or of a log that nobody can continue. All else must mend itself.
+ */
 function giveUpWhatCannotGoOn(world: World, checkers: Checkers): void {
-  for (const { id, engine } of world.nodes) {
-    const members = engine?.boots.wait?.members ?? [];
-    if (members.length === 0 || !members.every((one) => engine?.core.status.apart.includes(one))) continue;
+  for (const node of world.nodes) {
+    const members = awaited(node);
+    const isApart = (id: number): boolean => node.engine?.core.status.apart.includes(id) === true;
+    const inSync = (one: SimNode): boolean => guestRuns(one) && !isStale(one) && (checkers.outputRule?.isIn(one) ?? true);
+    const onlyStale = world.nodes.some(guestRuns) && world.nodes.every((one) => !inSync(one) || isApart(one.id));
+    if (members.length === 0 || !(members.every(isApart) || onlyStale)) continue;
     world.log(`an operator gives up the guests of ${members.join(', ')}`);
     for (const member of members) checkers.giveUp(member);
-    assert(engine?.giveUp(members) === null, `${id} waits for others than it says`);
+    assert(boot(node, null) === null, `${node.id} waits for others than it says`);
   }
 }
 
@@ -494,10 +501,6 @@ async function awaitService(
       return Math.max(...world.nodes.map((node) => node.hard.view));
     }
   }
-  for (const node of world.nodes)
-    world.log(
-      `${node.id} ${JSON.stringify(world.progress(node))} ${JSON.stringify(node.engine?.guest.own)} ${node.engine?.guest.state} ${node.engine?.guest.admitted} ${JSON.stringify(world.sim.counters(node.id))}`,
-    );
   assert(lost, `no answer within ${boundMs} ms of peace`);
   return Math.max(...world.nodes.map((node) => node.hard.view));
 }

@@ -12,6 +12,7 @@ import { encodeSafetyState, safetyOf } from '../../src/consensus/safety.js';
 import { messageOf } from '../../src/lib/errors.js';
 import { Random } from '../../src/lib/random.js';
 import { calmWorld, stepsPerMs } from './calm-world.js';
+import { guestRuns } from './engine.js';
 import { exchange } from './exchange.js';
 import { requestFrame } from './run.js';
 import type { SimNode } from './world.js';
@@ -42,7 +43,7 @@ async function life(t: Test, seed: number): Promise<void> {
     return until();
   };
   // Whoever comes next can speak as well.
-  const whole = (): boolean => world.nodes.every(({ engine }) => engine?.guest.own.ready === true);
+  const whole = (): boolean => world.nodes.every(guestRuns);
   const primary = (): SimNode | undefined =>
     world.nodes.find(({ engine }) => whole() && engine?.core.status.followers.length === 2);
   for (const wanted of [long, short, long]) {

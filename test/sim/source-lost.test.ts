@@ -5,6 +5,7 @@
 import t from 'tap';
 
 import { calmWorld, stepsPerMs } from './calm-world.js';
+import { bootOpOf, guestRuns, sessionsOf } from './engine.js';
 import { requestFrame } from './run.js';
 import type { SimNode } from './world.js';
 
@@ -29,7 +30,7 @@ void t.test('a guest outlives the source that was to fill it', async (t) => {
     };
     const serving = (): SimNode | undefined =>
       world.nodes.find((node) => node.alive && world.sim.mayRelease(node.id, world.localNs(node)));
-    const whole = (): boolean => world.nodes.every((node) => node.engine?.guest.own.ready === true);
+    const whole = (): boolean => world.nodes.every(guestRuns);
     t.ok(
       await until(() => whole() && serving() !== undefined && checkers.outputs > 20),
       `seed ${seed}: starts`,
@@ -40,18 +41,17 @@ void t.test('a guest outlives the source that was to fill it', async (t) => {
     world.kill(witness, false);
     checkers.restarted(witness);
     world.start(witness);
-    const { stateTransfer } = source.engine!;
-    void stateTransfer.request(target.id, 'asked');
+    void source.engine!.sync(target.id);
     // Somewhere on the way.
     let steps = world.random.below(40);
-    const underWay = (): boolean => target.engine?.stateTransfer.receiving != null && steps-- <= 0;
+    const underWay = (): boolean => sessionsOf(target)?.receiving != null && steps-- <= 0;
     await until(underWay);
-    const phase = target.engine?.stateTransfer.receiving?.phase ?? 'none';
+    const phase = sessionsOf(target)?.receiving?.phase ?? 'none';
     phases.set(phase, (phases.get(phase) ?? 0) + 1);
     world.kill(source, true);
     t.ok(await until(() => serving() === target), `seed ${seed}: its guest goes on, given up while ${phase}`);
     checkers.nothingForgotten(target);
-    t.equal(target.bootOp > 0 && target.bootOp, target.engine?.guest.own.bootOp);
+    t.equal(target.bootOp > 0 && target.bootOp, bootOpOf(target));
     if (!t.passing()) return t.comment(world.trace.slice(-60).join('\n'));
     world.close();
   }

@@ -2,6 +2,7 @@
 import t from 'tap';
 
 import { calmWorld, stepsPerMs } from './calm-world.js';
+import { guestRuns, syncOpOf } from './engine.js';
 import type { SimNode } from './world.js';
 
 void t.test('a copy that is asked for, and one that runs', async (t) => {
@@ -15,22 +16,22 @@ void t.test('a copy that is asked for, and one that runs', async (t) => {
       return until();
     };
     const primary = (): SimNode | undefined =>
-      world.nodes.every(({ engine }) => engine?.guest.own.ready === true)
+      world.nodes.every(guestRuns)
         ? world.nodes.find(({ engine }) => engine?.core.status.followers.length === 2)
         : undefined;
     t.ok(await pass(5000, () => primary() !== undefined), 'all have a guest');
     const leader = primary()!;
     const { engine } = leader;
-    const sending = (): boolean => engine?.stateTransfer.sending != null;
+    const sending = (): boolean => engine?.vm.transfer.sending != null;
     const [other] = world.nodes.filter(({ id }) => id !== leader.id);
-    const before = other!.engine?.guest.own.syncOp;
+    const before = syncOpOf(other!);
     const copied = engine?.sync(other!.id);
     if (runsAlready) t.ok(await pass(100, sending), 'it runs');
     const observation = { source: 'QEMU', scope: 'guest', severity: 'fatal', detail: 'a panic' } as const;
-    engine?.guard.observe(world.localNs(leader) / 1e6, observation);
-    const isFrozen = (): boolean => engine?.guest.state === 'frozen';
+    engine?.vm.guard.observe(world.localNs(leader) / 1e6, observation);
+    const isFrozen = (): boolean => engine?.vm.guest.state.phase === 'quarantined';
     t.ok(await pass(5000, isFrozen), 'it is frozen');
     t.not((await copied)?.ok, true, 'no copy was made');
-    t.equal(other!.engine?.guest.own.syncOp, before);
+    t.equal(syncOpOf(other!), before);
   }
 });

@@ -22,7 +22,7 @@ import type { ReplicaEngine } from '../../src/engine/replica.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
 import type { PlaneEvent, PlaneProgress } from '../../src/ports/data-plane.js';
-import { makeEngine } from './engine.js';
+import { bootOpOf, guestRuns, makeEngine, sessionsOf } from './engine.js';
 import { exchangeByte } from './flipped.js';
 import type { Flipped } from './flipped.js';
 import { sameImage, SimGuest } from './guest.js';
@@ -59,6 +59,8 @@ export interface WorldOptions {
   readonly release: EngineOptions['release'];
   /** The VM has a disk, and the guard watches its service's port. */
   readonly disk?: boolean;
+  readonly onPoweroff?: EngineOptions['onPoweroff'];
+  readonly whenUnprotected?: EngineOptions['whenUnprotected'];
 }
 
 export interface SimNode {
@@ -70,6 +72,7 @@ export interface SimNode {
   readonly rate: number;
   /** What survives the process. */
   hard: HardState;
+  record: EngineOptions['record'];
   started: boolean;
   engine: ReplicaEngine | null;
   nextTickNs: number;
@@ -159,7 +162,8 @@ export class World {
         offsetNs: this.random.below(1_000_000_000),
         rate: 1 + (this.random.float() * 2 - 1) * options.drift,
         hard: { view: 0, votedFor: null, recovering: false },
-        started: false,
+        record: undefined,
+started: false,
         engine: null,
         nextTickNs: 0,
         timing: defaultTiming,
@@ -253,11 +257,12 @@ export class World {
   }
 
   /** An empty host takes the place of a dead one: the configuration names it, its log is empty and it does not vote yet. */
-  replace(node: SimNode, { hard: { view }, timing, durability }: SimNode): void {
+  replace(node: SimNode, { hard: { view }, timing, durability, storage }: SimNode): void {
     assert(!node.alive, 'a live process is not replaced');
     this.log(`replace ${node.id}`);
     this.sim.loseDisk(node.id);
-    node.storage?.erase();
+    node.storage?.erase(storage!.bytes);
+    node.record = undefined;
     node.hard = { view, votedFor: null, recovering: true };
     node.timing = timing;
     node.durability = durability;
@@ -331,7 +336,7 @@ export class World {
 
   /** Of a guest that is about to be compared: now and then one byte of it is another until that is over. */
   private flip(node: SimNode, path: string): void {
-    if (node.engine?.stateTransfer.verification.receiving?.phase !== 'looking') return;
+    if (sessionsOf(node)?.verification.receiving?.phase !== 'looking') return;
     if (this.flipped.has(node.id) || !this.random.chance(0.5)) return;
     const at = this.random.below(this.pages * 4096);
     const was = exchangeByte(path, at, (value) => value ^ flippedBit);
@@ -352,14 +357,14 @@ export class World {
   restored = 0;
 
   private stand(node: SimNode, image: () => GuestMemoryImage): void {
-    if (node.engine?.stateTransfer.receiving != null) this.standing.set(node.id, image());
+    if (sessionsOf(node)?.receiving != null) this.standing.set(node.id, image());
   }
 
   /** Comparing has changed nothing, and nor has a transfer that was given up. */
   private goOn(node: SimNode, image: () => GuestMemoryImage): void {
     const before = this.standing.get(node.id);
     this.standing.delete(node.id);
-    if (before !== undefined && node.engine?.stateTransfer.verification.active === false) this.restored++;
+    if (before !== undefined && sessionsOf(node)?.verification.active === false) this.restored++;
     assert(
       before === undefined || sameImage(before, image()),
       `a session that leaves the guest of ${node.id} what it was has changed its memory or disk`,
@@ -369,7 +374,9 @@ export class World {
 
   private capture(node: SimNode, image: GuestMemoryImage): void {
     const op = this.progress(node).deliveredOp;
-    if (node.engine?.stateTransfer.verification.active === true) return this.captureOfTwo(op, node, image);
+    // A verification may run beside a checkpoint.
+    if (sessionsOf(node)?.verification.active === true) this.captureOfTwo(op, node, image);
+    if (sessionsOf(node)?.sending == null) return;
     this.captures.set(op, { node: node.id, image, ...this.sim.service(node.id) });
     for (const old of this.captures.keys()) {
       if (this.captures.size <= capturesMax) break;
@@ -406,8 +413,7 @@ export class World {
 
   files(id: NodeId): TransferFiles {
     const file = (kind: string): string => join(this.directory, `${id}.${kind}`);
-    const dirty = [file('dirty0'), file('dirty1')] as const;
-    return { inbox: file('inbox'), beside: file('beside'), dirty, state: file('state') };
+    return { inbox: file('inbox'), beside: file('beside'), dirty: file('dirty'), state: file('state') };
   }
 
   /** No inbox can be made on this host until what is returned is called; null: there is something already. */
@@ -426,7 +432,7 @@ export class World {
   }
 
   private countSyncs(node: SimNode): void {
-    const records = node.engine?.stateTransfer.records.splice(0) ?? [];
+    const records = sessionsOf(node)?.records.splice(0) ?? [];
     this.synced += records.filter((record) => record.ok).length;
     this.based += records.filter((record) => record.ok && record.based).length;
     this.abandoned += records.filter((record) => !record.ok).length;
@@ -547,12 +553,9 @@ export class World {
       node.engine.tick();
     }
     // A session that ended early ends what was flipped for it, before the guest does anything else.
-    if (this.flipped.has(node.id) && node.engine.stateTransfer.verification.receiving === null)
+    if (this.flipped.has(node.id) && sessionsOf(node)?.verification.receiving === null)
       this.unflip(node);
     node.guest?.step();
-    // While it boots, what the service says is of the guest before.
-    const { ready, bootOp } = node.engine.guest.own;
-    node.bootOp = ready ? bootOp : 0;
     if (node.failure !== null) assert(false, `node ${node.id} failed: ${node.failure}`);
   }
 
@@ -560,7 +563,10 @@ export class World {
     const { observed } = this;
     for (const node of this.nodes) observed[node.id * observedFields] = this.localNs(node);
     this.sim.observe(observed);
-    for (const { id, seen } of this.nodes) {
+    for (const node of this.nodes) {
+ const { id, seen } = node;
+ // While it boots, what the service says is of the guest before.
+ node.bootOp = guestRuns(node) ? bootOpOf(node) : 0;
       const row = id * observedFields;
       seen.gateOpen = observed[row + 1] === 1;
       seen.frames = observed[row + 2]!;
