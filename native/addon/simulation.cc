@@ -95,6 +95,7 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
   const auto from = info[1].As<Napi::Object>();
   PlaneOptions options = ReadPlaneOptions(from);
   options.digest_threads = 0;
+  options.reserve_inbox = false;
   WalOptions wal;
   wal.directory = kWalDirectory;
   wal.force = options.force;

@@ -21,7 +21,8 @@ import { join } from 'node:path';
 import { mebibyte } from '../../src/lib/disks.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 
-const pageBytes = 4096;
+export const pageBytes = 4096;
+export const pagesAMiB = mebibyte / pageBytes;
 const slotBytes = 16;
 const pageNumberBytes = 4;
 export const slotsAPage = pageBytes / slotBytes;

@@ -5,7 +5,7 @@
  * P11: the VM never goes back to an older state without an operator's word.
  */
 import { assert } from '../../src/lib/assert.js';
-import { installedPages } from './host-storage.js';
+import { installedPages, pageBytes, pagesAMiB } from './host-storage.js';
 import type { Ledger } from './ledger.js';
 import type { OutputRule } from './output-rule.js';
 import type { SimNode, World } from './world.js';
@@ -105,9 +105,11 @@ export class ProtectionCheckers {
     this.ledger.reconnect();
   }
 
+  /** A MiB that has changed counts with its holes, and a sweep over all that is allocated without them. */
   private checkRound(source: SimNode, pages: number): void {
+    const whole = pages % pagesAMiB >= installedPages || pages >= source.storage!.bytes / pageBytes;
     assert(
-      this.incremental === null || pages < installedPages,
+      this.incremental === null || !whole,
       `a resync costs what changed: ${source.id} compares the whole disk after ${this.incremental}`,
     );
   }
