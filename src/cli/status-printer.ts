@@ -186,7 +186,7 @@ function silentLanLines(status: ReplicaStatus): string[] {
 }
 
 export function awaitedLine({ name, connected, trouble, wholeAt, disks }: AwaitedMember): string {
-  if ((disks as string) === 'outdated')
+  if (disks === 'outdated')
     return `${name}: its disks are outdated: consistent, but not the disks or the generation that the cluster recorded (restored or swapped?)`;
   if (disks !== null && disks !== 'whole')
     return `${name}: it is there, and its disks are ${disks === 'empty' ? 'empty' : 'a mixture: a copy was under way'}`;

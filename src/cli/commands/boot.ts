@@ -104,7 +104,7 @@ function diskLines(from: string | null, rows: readonly StatusRow[]): string[] {
     const { content, levelAt } = disks;
     if (content === 'partial') return [`The disks of ${node} are a mixture: a copy was under way.`];
     if (content === 'empty') return [`The disks of ${node} are empty.`];
-    if ((content as string) === 'outdated')
+    if (content === 'outdated')
       return [`The disks of ${node} are consistent but outdated. What was written since is lost.`];
     const level = levelAt === null ? 'have never been level with others' : `were level last at ${levelAt}`;
     return [`The disks of ${node} ${level}. What was written since is lost.`];
