@@ -36,7 +36,7 @@ export const guests: readonly Guest[] = [
   {
     name: 'small',
     createdBy: 'init',
-    build() {
+    build(): string[] {
       const image = runBuilder('cluster/guest/build', '--service', 'ssh-redis', '--disk');
       return ['--kernel', join(image, 'vmlinux'), '--initrd', join(image, 'initrd'), '--disk', '128M'];
     },
