@@ -63,8 +63,7 @@ export class ReplicaEngine {
       consensus: () => this.core.status,
       transferTo: async (member) => (await this.transfer(member)).ok,
       handsOver: () => this.handover.running,
-      cutOff: (peer) =>
-        this.connections.renew(peer, 'SYNC_ABANDONED', 'the guest goes on before its pages have left'),
+      cutOff: (peer, why) => this.connections.renew(peer, 'SYNC_ABANDONED', why),
     });
     this.safety = new SafetyChange(options, {
       ...shared,

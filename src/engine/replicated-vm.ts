@@ -42,7 +42,7 @@ export interface VmPorts extends EnginePorts {
   /** Returns whether the member leads now. */
   transferTo(member: NodeId): Promise<boolean>;
   handsOver(): boolean;
-  cutOff(peer: NodeId): void;
+  cutOff(peer: NodeId, why: string): void;
 }
 
 export class ReplicatedVm {
@@ -213,6 +213,7 @@ export class ReplicatedVm {
     this.growth.tick(now, this.record.current);
     const { survey, leading, speaks } = this.decide(progress);
     this.tendBackups(progress, survey, speaks);
+    if (transfer.openingMs(now) > this.options.reportIntervalMs) this.cutOffSilent();
     guest.send({ type: 'tick', leads: leading !== null && isHere(survey) });
     this.disks?.refresh(now, survey.own.rank === 'eligible', leading?.view ?? -1, progress.commitOp);
     this.record.tick(now, leading?.view ?? null);
@@ -243,6 +244,12 @@ export class ReplicatedVm {
     const holdsBack = this.planned.tick(now, survey, speaks && this.roster.inSync.synchronised);
     const leads = speaks && !this.ports.handsOver();
     this.backups.tick({ now, view, primary, leads, holdsBack, progress, survey });
+  }
+
+  /** A lane stays taken until the writes of its last session have left. To a dead host they do so only with the connection. */
+  private cutOffSilent(): void {
+    for (const peer of this.ports.peers.connected)
+      if (!this.roster.isHeard(peer)) this.ports.cutOff(peer, 'it is silent, and may hold up a checkpoint');
   }
 
   private makeKeeper(queue: GuestQueue, haltedMs: Milliseconds): GuestKeeper {

@@ -199,7 +199,7 @@ export class SourceDriver {
     const { leaving } = this;
     if (leaving?.session !== session) return;
     this.leaving = null;
-    this.ports.cutOff(leaving.peer);
+    this.ports.cutOff(leaving.peer, 'the guest goes on before its pages have left');
     // The guest's monitor is quick; the data plane may have been kept from running.
     this.dropped = new Promise((resolve) => (this.settling = { session, resolve }));
     this.ports.plane.transferSettle(session);

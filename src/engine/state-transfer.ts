@@ -2,7 +2,7 @@
  * All sessions of one replica: as their source, as a target, and verifications. The pure cores (src/transfer) decide;
  * their drivers turn each effect into one call, and what takes time comes back as an event with the session's number.
  */
-import type { NodeId } from '../consensus/types.js';
+import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { Availability } from '../guest/backup-plan.js';
 import type { TransferPlaneEvent } from '../ports/data-plane.js';
 import type { GuestRunner } from '../ports/guest.js';
@@ -26,6 +26,7 @@ export class StateTransfer {
   private readonly ports: StateTransferPorts;
   /** Work that no session may run beside: waiting for them to end, or under way. */
   private exclusive: ((guest: GuestRunner) => Promise<void>) | 'running' | null = null;
+  private opening: { readonly session: number; readonly since: Milliseconds } | null = null;
   private stopped = false;
 
   constructor(options: StateTransferOptions, ports: StateTransferPorts) {
@@ -112,6 +113,15 @@ export class StateTransfer {
     if (long && ahead.phase !== 'confirming') return 'resyncing';
     const examined = session?.reason === 'checked' || this.verification.sending?.peer === node;
     return reserved || examined ? 'reserved' : 'available';
+  }
+
+  /** For how long a session has been waiting for its lane to open; 0: none is. To be asked on every tick. */
+  openingMs(now: Milliseconds): Milliseconds {
+    const all = [...this.sessions, this.receiving, this.verification.sending, this.verification.receiving];
+    const session = all.find((one) => one?.phase === 'opening')?.session;
+    if (session !== this.opening?.session)
+      this.opening = session === undefined ? null : { session, since: now };
+    return now - (this.opening?.since ?? now);
   }
 
   tick(facts: TransferFacts): void {

@@ -130,7 +130,7 @@ export interface StateTransferPorts {
   readonly disks: DiskRecord | null;
   speaks(peer: NodeId): number;
   /** The connection to a peer is dropped, and made anew: what was posted to it is read no more. */
-  cutOff(peer: NodeId): void;
+  cutOff(peer: NodeId, why: string): void;
   captures(capture: Capture): void;
   /** A member has become a copy of this replica's guest. */
   whole(record: TransferRecord): void;
