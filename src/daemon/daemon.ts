@@ -35,7 +35,7 @@ import type { GuestRunner } from '../ports/guest.js';
 import { transferOptions } from '../transfer/defaults.js';
 import { sessionKeyBytes } from '../wire/transfer-messages.js';
 import { clusterEvent } from './cluster-events.js';
-import { RecordFile, withDiskSizes } from './cluster-record.js';
+import { RecordFile, withRecord } from './cluster-record.js';
 import { checkDisks } from './disk-check.js';
 import { growDisk } from './disk-growth.js';
 import { FleetMember } from './fleet.js';
@@ -90,7 +90,9 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
   const nodeNames = config.nodes.map(({ name }) => name);
   const memory = Memory.open(paths.directory, nodeNames);
   const safety = safetyAtStart(safetyOf(config), memory.safety(config.durability));
-  const running = new RunningConfig(cluster.directory, config);
+  const recordFile = new RecordFile(paths.directory);
+  const record = recordFile.read();
+  const running = new RunningConfig(cluster.directory, withRecord(config, record));
   const store = openHardState(realFileSystem, paths.directory, { cluster: config.cluster, node: node.name });
   const native = loadNative();
   native.handleMemoryErrors();
@@ -122,9 +124,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
   forced.force();
 
   const hasDisks = config.vm.kind === 'qemu' && config.vm.disks.length > 0;
-  const recordFile = new RecordFile(paths.directory);
-  const record = recordFile.read();
-  const shaped = { ...cluster, config: withDiskSizes(config, record.disks) };
+  const shaped = { ...cluster, config: running.current };
   const disks = hasDisks ? new DiskNoteFile(paths.directory, diskPlaces(shaped, node)) : null;
   const { guest, machine, hardware, qemu = null } = makeGuest(shaped, node, replica);
   const plane = new NativePlane(replica, () => {
@@ -220,8 +220,12 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     .map((member) => (member.index === self ? member : memory.newest(member.name, member)));
   const replaced = (member: BootstrapMember): void => {
     if (member.incarnation <= members[member.index]!.incarnation) return;
-    if (member.index === self)
-      return end(new FalconError('MEMBER_REPLACED', `${node.name} is at ${member.address} now`));
+    if (member.index === self) {
+      // Not stored: after a restart this host would pass for its successor.
+      const error = new FalconError('MEMBER_REPLACED', `${node.name} is at ${member.address} now`);
+      end(error);
+      throw error;
+    }
     memory.learn(member.name, member);
     members[member.index] = member;
     bootstrap?.replace(member);
