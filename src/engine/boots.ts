@@ -108,7 +108,7 @@ export class Boots {
     if (decision.quorumReady) this.quorumReadyAt ??= now;
     if (decision.admit) keeper.send({ type: 'admitted', bootOp: own.report!.bootOp });
     if (decision.boot) {
-      const usual = keeper.history.bootOp === 0 ? 'first boot' : 'no guest is left';
+      const usual = keeper.history.bootOp === 0 ? 'the cluster has started' : 'no guest is left';
       this.anew(survey.origin?.chosen === true ? operatorsWord : (this.reason ?? usual), now);
     }
     this.noteWait(wanted && this.proposedAt === null ? succession : { type: 'pending' }, facts);

@@ -120,7 +120,7 @@ export class DiskRecord {
    * `inSync`: the guest here knows what clients know. `commitOp`: of `view`.
    */
   refresh(now: Milliseconds, inSync: boolean, view: View, commitOp: Op): void {
-    if (now < this.refreshAt || this.note.content !== 'whole') return;
+    if (now < this.refreshAt) return;
     this.refreshAt = now + bounds.diskNoteEveryMs;
     const served = this.servesIn(view) && commitOp > this.note.servedOp;
     this.write({ ...(inSync && { levelAt: this.notes.now() }), ...(served && { servedOp: commitOp }) });

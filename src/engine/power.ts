@@ -67,7 +67,9 @@ export class Power {
     this.cause = cause;
     if (leads && keeper.state.phase !== 'absent') this.ports.announce({ type: 'halt', cause });
     if (this.desired(view) !== 'running') boots.expect('an operator has started the VM');
-    else if (cause === 'reset') boots.expect('the guest has rebooted');
+    // One that resets before it is ever ready is in a crash loop.
+    else if (cause === 'reset' && keeper.history.ranBootOp === keeper.history.bootOp)
+      boots.expect('the guest has rebooted');
     roster.holders.halted(op);
     keeper.send({ type: 'vm-halt', op });
   }
