@@ -52,6 +52,13 @@ export class Cluster {
     return stdout;
   }
 
+  /** How long the CLI takes to load under the present load. */
+  async cliStartupMs(): Promise<number> {
+    const startedMs = monotonicMs();
+    await outputOf([process.execPath, cli, '--version']);
+    return monotonicMs() - startedMs;
+  }
+
   statuses(): Promise<StatusRow[]> {
     return fetchAll(withHosts(this.place));
   }

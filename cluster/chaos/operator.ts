@@ -15,7 +15,7 @@ import type { Step, Testbed } from './step.js';
 
 interface Death {
   readonly role: 'primary' | 'backup';
-  /** From the start of the action. */
+  /** From when the action's first command has loaded. */
   readonly afterMs: number;
   /** The host never returns, and an empty one replaces it. */
   readonly permanent: boolean;
@@ -30,7 +30,7 @@ interface Plan {
 
 /** Even the shortest run has a failover in the middle of a command, and a reboot. */
 const opening: readonly Plan[] = [
-  { action: verifyDisksAction, death: { role: 'primary', afterMs: 700, permanent: false }, meanwhile: null },
+  { action: verifyDisksAction, death: { role: 'primary', afterMs: 200, permanent: false }, meanwhile: null },
   { action: rebootAction, death: null, meanwhile: null },
 ];
 
@@ -65,7 +65,7 @@ function drawDeath(random: Random): Death {
   return {
     role: random.chance(0.6) ? 'primary' : 'backup',
     // Most commands take under a second; those that read a disk take many.
-    afterMs: random.below(random.pick([500, 1000, 4000])),
+    afterMs: random.below(random.pick([100, 500, 3000])),
     permanent: random.chance(0.2),
   };
 }
@@ -115,9 +115,10 @@ async function performUnderDeath(
   random: Random,
 ): Promise<boolean> {
   const step = await beginStep(bed, action, random);
+  const delayMs = (await bed.cluster.cliStartupMs()) + death.afterMs;
   const [performed, killed] = await Promise.allSettled([
     action.perform(step),
-    bed.run.interrupt.pause(death.afterMs).then(() => killHost(bed, death, random)),
+    bed.run.interrupt.pause(delayMs).then(() => killHost(bed, death, random)),
   ]);
   if (performed.status === 'rejected' && !(performed.reason instanceof StepAborted)) throw performed.reason;
   if (killed.status === 'rejected') throw killed.reason;
