@@ -37,7 +37,8 @@ const opening: readonly Plan[] = [
 export async function operate(bed: Testbed, options: Options): Promise<void> {
   const random = new Random(options.seed);
   const endMs = monotonicMs() + options.seconds * 1000;
-  for (const plan of opening) await carryOut(bed, plan, random.fork());
+  for (const plan of opening)
+    if (options.actions.includes(plan.action)) await carryOut(bed, plan, random.fork());
   for (const plan of plans(options.actions, random.fork())) {
     if (monotonicMs() >= endMs) break;
     await carryOut(bed, plan, random.fork());
@@ -88,7 +89,8 @@ async function carryOut(bed: Testbed, plan: Plan, random: Random): Promise<void>
     if (!completed) await perform(bed, action, random);
   }
   await clients.progress();
-  if (death !== null || run.checker.bootId !== bootId) await clients.audit();
+  // A lost write stays lost, so the slow audit can wait for the next boot or the end of the run.
+  if (run.checker.bootId !== bootId) await clients.audit();
 }
 
 async function beginStep(bed: Testbed, action: Action, random: Random): Promise<Step> {

@@ -24,7 +24,7 @@ and hosts die silently. Stops at the first violation, keeps the logs, and prints
   SECONDS=N     no step starts later than this; CHAOS_SECONDS without make  [300]
   SEED=N        decides the order of steps, their targets and their delays  [random]
   VM=debian     installed Debian with PostgreSQL; or small: Redis           [debian]
-  ACTIONS=A,B   only these, after the opening failover and reboot           [all]
+  ACTIONS=A,B   only these actions                                          [all]
   LOGS=DIR      keep the logs there, also after a good run
   JSON=1        the last line is one JSON object
 
