@@ -1,4 +1,9 @@
 /** The actions that end the guest's run. Only they may break connections. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { nodePaths } from '../../src/api/cluster.js';
+import type { Cluster } from './cluster.js';
 import type { Step } from './step.js';
 
 export async function reboot({ clients, guest, random }: Step): Promise<void> {
@@ -20,10 +25,16 @@ export async function downAndUp(step: Step, command: 'down' | 'down --force'): P
   const { cluster, clients, run } = step;
   run.checker.shutdownOrdered();
   await cluster.falcon(command);
+  if (command === 'down' && !hasPoweredOff(cluster)) throw new Error('falcon down cut the power');
   await clients.close();
   await cluster.falcon('up');
   await clients.connectAfterBoot();
-  const { power } = await cluster.primaryWith('a primary', () => true);
-  if (command === 'down' && power?.lastHalt !== 'poweroff')
-    throw new Error(`falcon down did not shut the guest down: its last halt was ${power?.lastHalt}`);
+}
+
+/** The kernel's last words prove that the guest obeyed the power button. */
+function hasPoweredOff({ directory, present }: Cluster): boolean {
+  return present.some((node) => {
+    const output = readFileSync(join(nodePaths(directory, node).directory, 'console.log'), 'latin1');
+    return output.trimEnd().endsWith('reboot: Power down');
+  });
 }
