@@ -7,6 +7,7 @@ import type { DiskCheckResult } from '../../src/api/status.js';
 import { answered } from '../../src/cli/replicas.js';
 import { exitCodes } from '../../src/lib/errors.js';
 import { backup } from './backup.js';
+import type { Cluster } from './cluster.js';
 import { limits } from './limits.js';
 import { downAndUp, poweroff, reboot } from './power.js';
 import type { Step } from './step.js';
@@ -76,16 +77,20 @@ async function replaceMember({ cluster, someMember }: Step): Promise<void> {
   await cluster.falcon('up --node', [someMember]);
 }
 
+async function report(cluster: Cluster, node: string, severity: string): Promise<void> {
+  await cluster.falcon('report', ['--node', node, '--severity', severity, '--detail', 'chaos']);
+}
+
 async function reportRecoverable({ cluster, primary }: Step): Promise<void> {
-  await cluster.falcon('report', ['--node', primary.node, '--severity', 'recoverable']);
+  await report(cluster, primary.node, 'recoverable');
   await cluster.primaryWith('another primary', ({ node }) => node !== primary.node);
-  await cluster.falcon('report', ['--node', primary.node, '--severity', 'mended']);
+  await report(cluster, primary.node, 'mended');
 }
 
 async function reportFatal({ cluster, clients, run, scratch, someMember }: Step): Promise<void> {
   const member = ['--node', someMember];
   run.checker.faultReported();
-  await cluster.falcon('report', [...member, '--severity', 'fatal']);
+  await report(cluster, someMember, 'fatal');
   await run.until(`the guest of ${someMember} to freeze`, async () =>
     answered(await cluster.statuses()).some(
       ({ node, guest }) => node === someMember && guest.state === 'frozen',
@@ -95,7 +100,7 @@ async function reportFatal({ cluster, clients, run, scratch, someMember }: Step)
   const core = join(scratch, 'core');
   await cluster.falcon('dump', [...member, '--to', core]);
   if (statSync(core).size === 0) throw new Error('the dump is empty');
-  await cluster.falcon('report', [...member, '--severity', 'mended']);
+  await report(cluster, someMember, 'mended');
   await cluster.falcon('discard', member);
 }
 

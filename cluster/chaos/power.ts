@@ -23,18 +23,17 @@ export async function poweroff({ cluster, clients, guest }: Step): Promise<void>
 
 export async function downAndUp(step: Step, command: 'down' | 'down --force'): Promise<void> {
   const { cluster, clients, run } = step;
+  const before = poweroffCount(cluster);
   run.checker.shutdownOrdered();
   await cluster.falcon(command);
-  if (command === 'down' && !hasPoweredOff(cluster)) throw new Error('falcon down cut the power');
+  if (command === 'down' && poweroffCount(cluster) <= before) throw new Error('falcon down cut the power');
   await clients.close();
   await cluster.falcon('up');
   await clients.connectAfterBoot();
 }
 
 /** The kernel's last words prove that the guest obeyed the power button. */
-function hasPoweredOff({ directory, present }: Cluster): boolean {
-  return present.some((node) => {
-    const output = readFileSync(join(nodePaths(directory, node).directory, 'console.log'), 'latin1');
-    return output.trimEnd().endsWith('reboot: Power down');
-  });
+function poweroffCount({ directory, present }: Cluster): number {
+  const consoles = present.map((node) => join(nodePaths(directory, node).directory, 'console.log'));
+  return consoles.flatMap((path) => readFileSync(path, 'latin1').match(/reboot: Power down/g) ?? []).length;
 }
