@@ -49,16 +49,19 @@ function randomEpisode(random: Random): Episode {
 
 export function randomPlan(seed: number): DrillPlan {
   const random = new Random(seed);
+  const witness = random.chance(0.15);
   return {
     world: {
       members: random.chance(0.8) ? 3 : 5,
       seed,
       durability: 'disk',
       drift: 0.01,
-      witness: random.chance(0.15),
+      witness,
       shortLogs: random.chance(0.5),
       release: random.chance(0.85) ? 'compared' : 'synchronised',
 onPoweroff: random.pick(['stop', 'restart'] as const),
+// Beside a witness, holding output would rightly end the service with one failure.
+whenUnprotected: !witness && random.chance(0.15) ? 'hold' : 'serve',
     },
     drawnShare: random.pick([0, 0.1, 0.3, 0.6]),
     episodes: Array.from({ length: episodesADrill }, () => randomEpisode(random)),
@@ -68,7 +71,7 @@ onPoweroff: random.pick(['stop', 'restart'] as const),
 /** Three hosts with default settings and a non-deterministic service. */
 export function scriptedPlan(seed: number, episodes: readonly Episode[]): DrillPlan {
   const { world } = randomPlan(seed);
-  return { world: { ...world, members: 3, witness: false, release: 'compared' }, drawnShare: 0.5, episodes };
+  return { world: { ...world, members: 3, witness: false, release: 'compared', whenUnprotected: 'serve' }, drawnShare: 0.5, episodes };
 }
 
 async function play(drill: Drill, episode: Episode): Promise<void> {

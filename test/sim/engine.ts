@@ -39,6 +39,8 @@ export function makeEngine(
     outputs: () => [],
     expectVm: () => sim.expectVm(id),
   });
+  // Drills make hosts slow, which no session may take for a failure.
+  const waitMs = node.storage === null ? 400 : 1500;
   const random = world.random.fork();
   const members = Array.from({ length: world.options.members }, (_unused, index) => index);
   return new ReplicaEngine(
@@ -63,15 +65,15 @@ export function makeEngine(
         core: {
           ...transferOptions(id),
           offerRetryMs: 10,
-          offerWaitMs: 400,
-          progressWaitMs: 400,
+          offerWaitMs: waitMs,
+          progressWaitMs: waitMs,
           pauseMaxMs: 200,
-          confirmWaitMs: 400,
+          confirmWaitMs: waitMs,
           backOffMinMs: 20,
           backOffMaxMs: 200,
           settledPages: 4,
           roundsMax: 6,
-failingMs: 1000,
+failingMs: 2000,
         },
         machine: 'sim',
         files: world.files(id),

@@ -96,6 +96,11 @@ export class SimGuest implements GuestRunner {
     while (this.deeds[0] !== undefined && this.deeds[0].dueNs <= nowNs) this.deeds.shift()!.run();
   }
 
+  /** Its hypervisor answers no command for so long, as on an overloaded host. */
+  delayCommands(ms: number): void {
+    this.deeds.push({ dueNs: this.world.nowNs + ms * nsPerMs, run: () => undefined });
+  }
+
   /** It resets or powers off. False: it does not run. */
   halt(cause: 'reset' | 'poweroff'): boolean {
     if (!this.running) return false;

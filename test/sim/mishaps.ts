@@ -56,6 +56,17 @@ async function deathsInARow(drill: Drill): Promise<void> {
   await killTolerated(drill);
 }
 
+/** All backups lose their guests. The verdict is taken at its word while their slow resyncs run. */
+async function backupsCrash(drill: Drill): Promise<void> {
+  drill.fault();
+  for (const { guest } of drill.backups) {
+    guest?.endByItself();
+    guest?.delayCommands(detectionMs + drill.random.below(100));
+  }
+  await drill.until('protection does not return', () => drill.tolerated > 0);
+  await killTolerated(drill);
+}
+
 /** The whole in-sync set crashes and restarts. Only stale guests are left. */
 async function inSyncSetCrashes(drill: Drill): Promise<void> {
   drill.ledger.drawnShare = 1;
@@ -149,18 +160,22 @@ async function bootIfWaiting(drill: Drill, candidates: readonly SimNode[]): Prom
 
 type StorageChange = 'older directory' | 'older image' | 'foreign image' | 'no image';
 
-/** Takes a snapshot of a host. Returns what changes its storage, once it is down. */
-function prepareChange(drill: Drill, node: SimNode, change: StorageChange): () => void {
+/**
+ * Takes a snapshot of a host. Returns what changes its storage, once it is down.
+ * After a crash Falcon cannot tell an image that was overwritten in place from one that its guest wrote.
+ */
+function prepareChange(drill: Drill, node: SimNode, change: StorageChange): (crashed: boolean) => void {
   const { sim } = drill.world;
   const { hard, keptSafety, record } = node;
   const storage = node.storage!;
   const image = pagesOf(drill.judge.imageOf(node));
   const metadata = storage.readMetadata();
   sim.snapshotLog(node.id);
-  return () => {
-    const inPlace = change !== 'no image' && drill.random.chance(0.5);
+  return (crashed) => {
+    const inPlace = change !== 'no image' && !crashed && drill.random.chance(0.5);
     drill.world.log(`${node.id} comes back with: ${change}${inPlace ? ', written in place' : ''}`);
     if (!inPlace) rmSync(storage.imagePath);
+    if (!inPlace && change === 'older directory') storage.erase(storage.bytes);
     if (change === 'no image') return;
     if (change === 'foreign image') return storage.install(2);
     storage.writeImage(image);
@@ -179,12 +194,20 @@ async function storageChanges(drill: Drill, change: StorageChange): Promise<void
   const apply = prepareChange(drill, node, change);
   await drill.served();
   await drill.pass(random.below(200));
-  if (random.chance(0.6)) await down(drill);
+  const crashed = random.chance(0.3);
+  if (crashed) {
+    // A restored log breaks what consensus assumes, unless every committed entry is on another majority too.
+    drill.ledger.quiet = true;
+    await drill.until('clients are not served', () => drill.ledger.idle);
+    await drill.pass(detectionMs);
+    drill.judge.allowBoot();
+    for (const other of drill.alive) drill.killSilently(other);
+  } else if (random.chance(0.6)) await down(drill);
   else {
     await stopMember(drill, node);
     await drill.served();
   }
-  apply();
+  apply(crashed);
   drill.startAll();
   await bootIfWaiting(
     drill,
@@ -195,6 +218,7 @@ async function storageChanges(drill: Drill, change: StorageChange): Promise<void
 export const mishaps = {
   'deaths in a row': deathsInARow,
   'in-sync set crashes': inSyncSetCrashes,
+  'backups crash': backupsCrash,
   partition,
   reset: (drill) => halt(drill, 'reset'),
   poweroff: (drill) => halt(drill, 'poweroff'),

@@ -1,5 +1,6 @@
 /** Planned work on a protected VM, in the steps that the CLI takes. None of it may cost protection. */
 import { assert } from '../../src/lib/assert.js';
+import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import type { Drill } from './drill.js';
 import * as engine from './engine.js';
@@ -139,11 +140,19 @@ async function longRequest(drill: Drill): Promise<void> {
   await drill.pass(2 * watchfulGuard.silentMs);
 }
 
+/** Load is no failure: checkpoints take longer than output would wait for a backup that has failed. */
+async function slowBackups(drill: Drill): Promise<void> {
+  const ms = bounds.releaseAloneMs + 200;
+  for (const { guest } of drill.backups) guest?.delayCommands(ms);
+  await drill.pass(ms);
+}
+
 export const operations = {
   load: async (drill) => {
     await drill.pass(100);
   },
   'long request': longRequest,
+  'slow backups': slowBackups,
   transfer,
   sync: (drill) => sync(drill, 'asked'),
   'sync --whole': (drill) => sync(drill, 'mended'),

@@ -1,0 +1,26 @@
+/** Every operation and every mishap once, on a VM with a disk. `make sim` combines them at random. */
+import t from 'tap';
+
+import { mishapNames, operationNames, runDrill, scriptedPlan } from './drill-run.js';
+import type { Episode } from './drill-run.js';
+
+t.setTimeout(300_000);
+
+for (const [seed, operation] of operationNames.entries()) {
+  void t.test(`${operation} keeps the VM protected, and survives a host's death`, async (t) => {
+    const episodes: Episode[] = [
+      { operation, deaths: 'none' },
+      { operation, deaths: 'tolerated' },
+    ];
+    const { records, toleratedDeaths, boots } = await runDrill(scriptedPlan(seed, episodes));
+    t.ok(records > 0, `${records} records were acknowledged and kept`);
+    t.same({ toleratedDeaths, boots }, { toleratedDeaths: 1, boots: 1 });
+  });
+}
+
+for (const [seed, mishap] of mishapNames.entries()) {
+  void t.test(`${mishap}: no acknowledged record is lost`, async (t) => {
+    const { records } = await runDrill(scriptedPlan(seed, [{ mishap, deaths: 'none' }]));
+    t.ok(records > 0, `${records} records were acknowledged and kept`);
+  });
+}
