@@ -97,6 +97,9 @@ export async function runDrill(plan: DrillPlan): Promise<DrillResult> {
   try {
     world.log(JSON.stringify(plan));
     ledger.drawnShare = plan.drawnShare;
+// A SYN that is sent sooner costs a retransmission timeout.
+ledger.quiet = true;
+await drill.until('the VM does not boot', () => drill.tolerated > 0);
     await drill.recover();
     for (const episode of plan.episodes) {
       world.log(`episode ${JSON.stringify(episode)}`);

@@ -26,7 +26,7 @@ export const pagesAMiB = mebibyte / pageBytes;
 const slotBytes = 16;
 const pageNumberBytes = 4;
 export const slotsAPage = pageBytes / slotBytes;
-export const firstDiskMiB = 8;
+export const firstDiskMiB = 5;
 /** More than the memory and all other pages together, so a round of so many pages has read the installed data. */
 export const installedPages = 96;
 
