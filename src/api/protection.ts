@@ -3,8 +3,7 @@ import type { MemberStanding, MemberVerdict, Verdict } from '../guest/verdict.js
 import { isHeard, isServing } from './status.js';
 import type { PeerStatus, ReplicaStatus } from './status.js';
 
-/** The first version of the protocol with a verdict, and with power, members and disk sizes in the log. */
-export const verdictProtocol = 11;
+export { verdictProtocol } from '../wire/engine-mail.js';
 
 /**
  * The verdict that a primary publishes. A status without one (protocol 10 or older, or a backup whose primary cannot be
