@@ -148,7 +148,7 @@ export class Checkers {
     const before = this.wholeOf[node.id]!;
     if (before === 0 || !guestWasEnded(node) || !this.lastAnswer.has(before)) return;
     assert(
-      this.world.nodes.some((other) => (bootOpOf(other)) >= before),
+      this.world.nodes.some((other) => bootOpOf(other) >= before),
       `${node.id} ends its guest, and nobody else has one that clients know`,
     );
   }

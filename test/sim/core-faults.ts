@@ -16,30 +16,108 @@ const rollback = /P11: \d serves without \d+ of \d+ acknowledged records/;
 const outage = /P10: \d tolerated hosts died, and clients are not served/;
 
 export const coreFaults: readonly CoreFault[] = [
-{
-name: "a guest outside the in-sync set is eligible", module: "rank", right: "set === 'in' && !conditions.includes('stale')", wrong: "true", episode: { mishap: "in-sync set crashes", deaths: "none" }, finds: rollback },
-{
-name: "a stale guest is preferred to a boot from the newest disk", module: "succession", right: "ranked('last-resort')", wrong: "ranked('stale')", episode: { mishap: "in-sync set crashes", deaths: "none" }, finds: rollback },
-{
-name: "a cold boot does not wait for the disk that served last", module: "disk-origin", right: "waitFor([last.server])", wrong: "{ member: self, awaited: [], chosen: true }", episode: { mishap: "last disk stays away", deaths: "none" }, finds: rollback },
-{
-name: "a restored directory is not noticed", module: "disk-origin", right: "server === self && !chosen && forgotten", wrong: "false", episode: { mishap: "older directory", deaths: "none" }, finds: rollback },
-{
-name: "an outdated image is booted", module: "disk-origin", right: "hosts.length === 1", wrong: "true", episode: { mishap: "foreign image", deaths: "none" }, finds: rollback },
-{
-name: "the primary's reset is taken for a crash", module: "succession", right: "own.as === 'primary'", wrong: "false", episode: { mishap: "reset", deaths: "none" }, finds: /a reset is a reboot/ },
-{
-name: "the verdict counts a backup that is still syncing", module: "protection", right: "node !== self && standing === 'in-sync'", wrong: "node !== self && standing !== 'unreachable'", episode: { mishap: "backups crash", deaths: "none" }, finds: outage },
-{
-name: "the verdict counts the votes of dead hosts", module: "protection", right: "all.filter(({ votes }) => votes).length", wrong: "all.length", episode: { mishap: "deaths in a row", deaths: "none" }, finds: outage },
-{
-name: "output does not wait for a slow backup", module: "backup-plan", right: "backups.filter(({ availability }) => kinds.includes(availability))", wrong: "[]", episode: { operation: "slow backups", deaths: "none" }, finds: /only a failure costs protection/ },
-{
-name: "a resync skips changed extents", module: "generations", right: "this.stamps[at] > generation", wrong: "false", episode: { operation: "restart", deaths: "none" }, finds: /has a different disk/ },
-{
-name: "the common generation is the newer of the two", module: "generations", right: "Math.min(last, other[2])", wrong: "Math.max(last, other[2])", episode: { operation: "restart", deaths: "none" }, finds: /has a different disk/ },
-{
-name: "a target does not adopt its source's lineage", module: "generations", right: "this.branches = lineage", wrong: "this.branches = []", episode: { operation: "restart", deaths: "none" }, finds: /a resync costs what changed/ },
-{
-name: "a power-off lapses with its view", module: "record", right: "power.desired === 'down'", wrong: "true", episode: { mishap: "poweroff", deaths: "none" }, finds: /runs again without an operator/ },
+  {
+    name: 'a guest outside the in-sync set is eligible',
+    module: 'rank',
+    right: "set === 'in' && !conditions.includes('stale')",
+    wrong: 'true',
+    episode: { mishap: 'in-sync set crashes', deaths: 'none' },
+    finds: rollback,
+  },
+  {
+    name: 'a stale guest is preferred to a boot from the newest disk',
+    module: 'succession',
+    right: "ranked('last-resort')",
+    wrong: "ranked('stale')",
+    episode: { mishap: 'in-sync set crashes', deaths: 'none' },
+    finds: rollback,
+  },
+  {
+    name: 'a cold boot does not wait for the disk that served last',
+    module: 'disk-origin',
+    right: 'waitFor([last.server])',
+    wrong: '{ member: self, awaited: [], chosen: true }',
+    episode: { mishap: 'last disk stays away', deaths: 'none' },
+    finds: rollback,
+  },
+  {
+    name: 'a restored directory is not noticed',
+    module: 'disk-origin',
+    right: 'server === self && !chosen && forgotten',
+    wrong: 'false',
+    episode: { mishap: 'older directory', deaths: 'none' },
+    finds: rollback,
+  },
+  {
+    name: 'an outdated image is booted',
+    module: 'disk-origin',
+    right: 'hosts.length === 1',
+    wrong: 'true',
+    episode: { mishap: 'foreign image', deaths: 'none' },
+    finds: rollback,
+  },
+  {
+    name: "the primary's reset is taken for a crash",
+    module: 'succession',
+    right: "own.as === 'primary'",
+    wrong: 'false',
+    episode: { mishap: 'reset', deaths: 'none' },
+    finds: /a reset is a reboot/,
+  },
+  {
+    name: 'the verdict counts a backup that is still syncing',
+    module: 'protection',
+    right: "node !== self && standing === 'in-sync'",
+    wrong: "node !== self && standing !== 'unreachable'",
+    episode: { mishap: 'backups crash', deaths: 'none' },
+    finds: outage,
+  },
+  {
+    name: 'the verdict counts the votes of dead hosts',
+    module: 'protection',
+    right: 'all.filter(({ votes }) => votes).length',
+    wrong: 'all.length',
+    episode: { mishap: 'deaths in a row', deaths: 'none' },
+    finds: outage,
+  },
+  {
+    name: 'output does not wait for a slow backup',
+    module: 'backup-plan',
+    right: 'backups.filter(({ availability }) => kinds.includes(availability))',
+    wrong: '[]',
+    episode: { operation: 'slow backups', deaths: 'none' },
+    finds: /only a failure costs protection/,
+  },
+  {
+    name: 'a resync skips changed extents',
+    module: 'generations',
+    right: 'this.stamps[at] > generation',
+    wrong: 'false',
+    episode: { operation: 'restart', deaths: 'none' },
+    finds: /has a different disk/,
+  },
+  {
+    name: 'the common generation is the newer of the two',
+    module: 'generations',
+    right: 'Math.min(last, other[2])',
+    wrong: 'Math.max(last, other[2])',
+    episode: { operation: 'restart', deaths: 'none' },
+    finds: /has a different disk/,
+  },
+  {
+    name: "a target does not adopt its source's lineage",
+    module: 'generations',
+    right: 'this.branches = lineage',
+    wrong: 'this.branches = []',
+    episode: { operation: 'restart', deaths: 'none' },
+    finds: /a resync costs what changed/,
+  },
+  {
+    name: 'a power-off lapses with its view',
+    module: 'record',
+    right: "power.desired === 'down'",
+    wrong: 'true',
+    episode: { mishap: 'poweroff', deaths: 'none' },
+    finds: /runs again without an operator/,
+  },
 ];

@@ -59,9 +59,9 @@ export function randomPlan(seed: number): DrillPlan {
       witness,
       shortLogs: random.chance(0.5),
       release: random.chance(0.85) ? 'compared' : 'synchronised',
-onPoweroff: random.pick(['stop', 'restart'] as const),
-// Beside a witness, holding output would rightly end the service with one failure.
-whenUnprotected: !witness && random.chance(0.15) ? 'hold' : 'serve',
+      onPoweroff: random.pick(['stop', 'restart'] as const),
+      // Beside a witness, holding output would rightly end the service with one failure.
+      whenUnprotected: !witness && random.chance(0.15) ? 'hold' : 'serve',
     },
     drawnShare: random.pick([0, 0.1, 0.3, 0.6]),
     episodes: Array.from({ length: episodesADrill }, () => randomEpisode(random)),
@@ -71,7 +71,11 @@ whenUnprotected: !witness && random.chance(0.15) ? 'hold' : 'serve',
 /** Three hosts with default settings and a non-deterministic service. */
 export function scriptedPlan(seed: number, episodes: readonly Episode[]): DrillPlan {
   const { world } = randomPlan(seed);
-  return { world: { ...world, members: 3, witness: false, release: 'compared', whenUnprotected: 'serve' }, drawnShare: 0.5, episodes };
+  return {
+    world: { ...world, members: 3, witness: false, release: 'compared', whenUnprotected: 'serve' },
+    drawnShare: 0.5,
+    episodes,
+  };
 }
 
 async function play(drill: Drill, episode: Episode): Promise<void> {
@@ -97,9 +101,9 @@ export async function runDrill(plan: DrillPlan): Promise<DrillResult> {
   try {
     world.log(JSON.stringify(plan));
     ledger.drawnShare = plan.drawnShare;
-// A SYN that is sent sooner costs a retransmission timeout.
-ledger.quiet = true;
-await drill.until('the VM does not boot', () => drill.tolerated > 0);
+    // A SYN that is sent sooner costs a retransmission timeout.
+    ledger.quiet = true;
+    await drill.until('the VM does not boot', () => drill.tolerated > 0);
     await drill.recover();
     for (const episode of plan.episodes) {
       world.log(`episode ${JSON.stringify(episode)}`);

@@ -60,7 +60,9 @@ export class Drill {
   /** What the primary reports; 0 while a fault may be undetected. */
   get tolerated(): number {
     const { server } = this.judge;
-    return server === null || this.nowMs - this.faultAtMs < detectionMs ? 0 : (verdictOf(server)?.tolerated ?? 0);
+    return server === null || this.nowMs - this.faultAtMs < detectionMs
+      ? 0
+      : (verdictOf(server)?.tolerated ?? 0);
   }
 
   // ---- time

@@ -73,7 +73,7 @@ export function makeEngine(
           backOffMaxMs: 200,
           settledPages: 4,
           roundsMax: 6,
-failingMs: 2000,
+          failingMs: 2000,
         },
         machine: 'sim',
         files: world.files(id),
@@ -87,9 +87,9 @@ failingMs: 2000,
       release: world.options.release,
       lan: { deafMs: 200, framesMin: 3 },
       guard: node.storage === null ? guard : watchfulGuard,
-record: node.record,
-onPoweroff: world.options.onPoweroff,
-whenUnprotected: world.options.whenUnprotected,
+      record: node.record,
+      onPoweroff: world.options.onPoweroff,
+      whenUnprotected: world.options.whenUnprotected,
     },
     {
       plane,
@@ -110,7 +110,7 @@ whenUnprotected: world.options.whenUnprotected,
         node.unforced = false;
       },
       keepRecord: (record) => keepRecord(node, record),
- announce: (event) => world.log(`${id} announces ${event.type}`),
+      announce: (event) => world.log(`${id} announces ${event.type}`),
       speaks: () => formats.protocol.newest,
       decided: ({ decision }) => {
         world.decisions[decision]++;
@@ -201,7 +201,13 @@ export function describe({ engine }: SimNode): string {
   if (engine === null) return 'is down';
   const { members, succession } = engine.vm.roster.survey();
   const ranks = members.map(({ rank, set }) => `${rank}/${set}`);
-  return JSON.stringify([engine.role, engine.vm.guest.summary, engine.vm.disks?.note.content, ranks, succession]);
+  return JSON.stringify([
+    engine.role,
+    engine.vm.guest.summary,
+    engine.vm.disks?.note.content,
+    ranks,
+    succession,
+  ]);
 }
 
 /** The members without which the VM does not go on, unless an operator gives them up. */

@@ -173,7 +173,7 @@ export class SimGuest implements GuestRunner {
     return this.later(() => {
       this.fresh(onEmpty);
       this.onExit = onExit;
-this.onHalt = onHalt;
+      this.onHalt = onHalt;
       this.logging = logDirty;
       this.world.runGuest(true);
       this.readyAtNs = this.world.nowNs + this.random.below(40) * nsPerMs;
@@ -205,7 +205,7 @@ this.onHalt = onHalt;
     return this.later(() => {
       this.fresh(onEmpty);
       this.onExit = onExit;
-this.onHalt = onHalt;
+      this.onHalt = onHalt;
       this.paused = true;
     });
   }
@@ -279,15 +279,15 @@ this.onHalt = onHalt;
     this.ramPath = null;
     this.onExit = null;
     this.paused = this.frozen = this.halted = false;
-this.offAtNs = null;
-this.throttled = 0;
-this.world.loaded();
+    this.offAtNs = null;
+    this.throttled = 0;
+    this.world.loaded();
     this.logging = false;
     this.readyAtNs = null;
   }
 
   private stand(still: boolean): void {
-if (this.halted) throw new FalconError('GUEST_WRONG_STATE', 'the guest has halted');
+    if (this.halted) throw new FalconError('GUEST_WRONG_STATE', 'the guest has halted');
     if (!still && this.paused) this.world.goesOn(() => this.image()!);
     if (still && !this.paused) this.world.stands(() => this.image()!);
     this.paused = still;

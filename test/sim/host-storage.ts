@@ -99,8 +99,8 @@ export class HostStorage {
   }
 
   /** A new host, whose configuration has a disk of `bytes`. */
-erase(bytes: number): void {
-this.bytes = bytes;
+  erase(bytes: number): void {
+    this.bytes = bytes;
     rmSync(this.directory, { recursive: true });
     mkdirSync(this.directory);
   }

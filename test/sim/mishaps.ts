@@ -2,6 +2,7 @@
 import { rmSync } from 'node:fs';
 
 import { assert } from '../../src/lib/assert.js';
+import { bounds } from '../../src/lib/bounds.js';
 import { detectionMs } from './drill.js';
 import type { Drill } from './drill.js';
 import * as engine from './engine.js';
@@ -162,7 +163,7 @@ type StorageChange = 'older directory' | 'older image' | 'foreign image' | 'no i
 
 /**
  * Takes a snapshot of a host. Returns what changes its storage, once it is down.
- * After a crash Falcon cannot tell an image that was overwritten in place from one that its guest wrote.
+ * Just after a crash Falcon cannot tell an image that was overwritten in place from one that its guest wrote.
  */
 function prepareChange(drill: Drill, node: SimNode, change: StorageChange): (crashed: boolean) => void {
   const { sim } = drill.world;
@@ -183,7 +184,7 @@ function prepareChange(drill: Drill, node: SimNode, change: StorageChange): (cra
     storage.writeMetadata(metadata);
     sim.restoreLog(node.id);
     node.hard = hard;
-node.record = record;
+    node.record = record;
     node.keptSafety = keptSafety;
   };
 }
@@ -199,7 +200,8 @@ async function storageChanges(drill: Drill, change: StorageChange): Promise<void
     // A restored log breaks what consensus assumes, unless every committed entry is on another majority too.
     drill.ledger.quiet = true;
     await drill.until('clients are not served', () => drill.ledger.idle);
-    await drill.pass(detectionMs);
+    // Backups store the primary's position only so often: a younger snapshot passes for the crashed directory.
+    await drill.pass(detectionMs + (change === 'older directory' ? bounds.diskNoteEveryMs : 0));
     drill.judge.allowBoot();
     for (const other of drill.alive) drill.killSilently(other);
   } else if (random.chance(0.6)) await down(drill);

@@ -68,7 +68,10 @@ async function backup(drill: Drill): Promise<void> {
 async function resize(drill: Drill): Promise<void> {
   const sizeMiB = drill.ledger.diskMiB + 1;
   await ask(drill, 'disk resize', (primary) => engine.growDisk(primary, sizeMiB));
-  await drill.until('the disk does not grow', () => drill.judge.server?.guest?.disks[0]?.bytes === sizeMiB * mebibyte);
+  await drill.until(
+    'the disk does not grow',
+    () => drill.judge.server?.guest?.disks[0]?.bytes === sizeMiB * mebibyte,
+  );
   drill.ledger.diskMiB = sizeMiB;
 }
 

@@ -51,8 +51,7 @@ const faults: readonly Fault[] = [
   {
     name: 'a member is elected that is out of the in-sync set',
     finds: /^P11: a member out of the in-sync set serves/,
-    plant: () =>
-exchange(InSyncSet.prototype, 'membership', () => () => 'in'),
+    plant: () => exchange(InSyncSet.prototype, 'membership', () => () => 'in'),
     // Where guests answer alike, one that is out of the set knows as much.
     modes: ['synchronised'],
   },
@@ -65,7 +64,7 @@ exchange(InSyncSet.prototype, 'membership', () => () => 'in'),
         'tick',
         (tick) =>
           function (this: Release, facts) {
-for (const session of facts.sessions) this.copied({ ...session, op: 0 }, Number.MAX_SAFE_INTEGER);
+            for (const session of facts.sessions) this.copied({ ...session, op: 0 }, Number.MAX_SAFE_INTEGER);
             tick.call(this, facts);
           },
       ),

@@ -241,7 +241,7 @@ function disturb(world: World, checkers: Checkers, random: Random, nemesis: Neme
       const primary = alive.find((node) => node.engine?.role === 'primary' && !node.paused);
       if (primary === undefined) return 0;
       // One that is a copy already has a common point with its source.
-      const copies = alive.filter((node) => (syncOpOf(node)) !== 0);
+      const copies = alive.filter((node) => syncOpOf(node) !== 0);
       const to = random.pick(copies.length > 0 && random.chance(0.6) ? copies : alive);
       if (to === primary || !world.runsGuest(to.id)) return 0;
       world.log(`sync from ${primary.id} to ${to.id}`);
@@ -291,10 +291,12 @@ function compare(world: World, checkers: Checkers, random: Random): void {
   const primary = alive.find((node) => node.engine?.role === 'primary');
   const to = random.pick(world.nodes);
   if (primary === undefined || to === primary || !world.runsGuest(to.id)) return;
-  void sessionsOf(primary)?.verification.request(to.id).then((outcome) => {
-    world.log(`verify from ${primary.id} to ${to.id}: ${JSON.stringify(outcome)}`);
-    if (outcome !== null && 'findings' in outcome) world.judge(() => checkers.comparison(primary, outcome));
-  });
+  void sessionsOf(primary)
+    ?.verification.request(to.id)
+    .then((outcome) => {
+      world.log(`verify from ${primary.id} to ${to.id}: ${JSON.stringify(outcome)}`);
+      if (outcome !== null && 'findings' in outcome) world.judge(() => checkers.comparison(primary, outcome));
+    });
 }
 
 /** What `falcon reload` asks for. */
@@ -341,9 +343,7 @@ function loseBootstrap(world: World, random: Random): void {
 
 /** One guest ends by itself; or all do, as when somebody inside has shut the machine down. */
 function endGuests(world: World, random: Random): number {
-  const running = world.nodes.filter(
-    (node) => node.alive && !node.paused && guestRuns(node),
-  );
+  const running = world.nodes.filter((node) => node.alive && !node.paused && guestRuns(node));
   if (running.length === 0) return 0;
   const ending = random.chance(0.5) ? running : [random.pick(running)];
   world.log(`the guests of ${ending.map((node) => node.id).join(', ')} end by themselves`);
@@ -443,8 +443,7 @@ function heal(world: World, checkers: Checkers, nemesis: Nemesis): void {
 async function awaitCopies(world: World, checkers: Checkers): Promise<void> {
   const boundMs = 8000;
   const lost = world.nodes.filter((node) => node.hard.recovering).length > (world.nodes.length - 1) / 2;
-  const without = (): SimNode[] =>
-    world.nodes.filter((node) => world.runsGuest(node.id) && !guestRuns(node));
+  const without = (): SimNode[] => world.nodes.filter((node) => world.runsGuest(node.id) && !guestRuns(node));
   for (let i = 0; i < boundMs * stepsPerMs && without().length > 0; i++) {
     await world.step();
     // An operator has seen what gave up last.
@@ -468,8 +467,10 @@ function giveUpWhatCannotGoOn(world: World, checkers: Checkers): void {
   for (const node of world.nodes) {
     const members = awaited(node);
     const isApart = (id: number): boolean => node.engine?.core.status.apart.includes(id) === true;
-    const inSync = (one: SimNode): boolean => guestRuns(one) && !isStale(one) && (checkers.outputRule?.isIn(one) ?? true);
-    const onlyStale = world.nodes.some(guestRuns) && world.nodes.every((one) => !inSync(one) || isApart(one.id));
+    const inSync = (one: SimNode): boolean =>
+      guestRuns(one) && !isStale(one) && (checkers.outputRule?.isIn(one) ?? true);
+    const onlyStale =
+      world.nodes.some(guestRuns) && world.nodes.every((one) => !inSync(one) || isApart(one.id));
     if (members.length === 0 || !(members.every(isApart) || onlyStale)) continue;
     world.log(`an operator gives up the guests of ${members.join(', ')}`);
     for (const member of members) checkers.giveUp(member);

@@ -163,7 +163,7 @@ export class World {
         rate: 1 + (this.random.float() * 2 - 1) * options.drift,
         hard: { view: 0, votedFor: null, recovering: false },
         record: undefined,
-started: false,
+        started: false,
         engine: null,
         nextTickNs: 0,
         timing: defaultTiming,
@@ -553,8 +553,7 @@ started: false,
       node.engine.tick();
     }
     // A session that ended early ends what was flipped for it, before the guest does anything else.
-    if (this.flipped.has(node.id) && sessionsOf(node)?.verification.receiving === null)
-      this.unflip(node);
+    if (this.flipped.has(node.id) && sessionsOf(node)?.verification.receiving === null) this.unflip(node);
     node.guest?.step();
     if (node.failure !== null) assert(false, `node ${node.id} failed: ${node.failure}`);
   }
@@ -564,9 +563,9 @@ started: false,
     for (const node of this.nodes) observed[node.id * observedFields] = this.localNs(node);
     this.sim.observe(observed);
     for (const node of this.nodes) {
- const { id, seen } = node;
- // While it boots, what the service says is of the guest before.
- node.bootOp = guestRuns(node) ? bootOpOf(node) : 0;
+      const { id, seen } = node;
+      // While it boots, what the service says is of the guest before.
+      node.bootOp = guestRuns(node) ? bootOpOf(node) : 0;
       const row = id * observedFields;
       seen.gateOpen = observed[row + 1] === 1;
       seen.frames = observed[row + 2]!;
