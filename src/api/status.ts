@@ -375,7 +375,7 @@ export interface ReplicaStatus {
   readonly bootWait: BootWaitStatus | null;
   /** null: this replica is not the primary. Absent: it speaks protocol 10 or older. */
   readonly protection?: Verdict<string> | null;
-  /** As this replica has it from the log. `lastHalt` is null until the VM first halts. Absent as `protection` is. */
+  /** As this replica has it from the log. `lastHalt` is null if this process has seen no halt. Absent as `protection` is. */
   readonly power?: { readonly desired: DesiredState; readonly lastHalt: HaltCause | null };
   readonly durability: 'disk' | 'memory';
   readonly fabric: string;

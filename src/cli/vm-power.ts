@@ -14,6 +14,7 @@ import { answered, fetchAll, primaryOf } from './replicas.js';
 const transient: readonly ErrorCode[] = [
   'NOT_PRIMARY',
   'LEADERSHIP_LOST',
+  'CHANGE_REFUSED',
   'DAEMON_UNREACHABLE',
   'DAEMON_TIMEOUT',
   'HOST_UNREACHABLE',

@@ -41,7 +41,9 @@ export const boot: Command = {
       throw new FalconError('DAEMON_UNREACHABLE', `no replica of ${place.config.cluster} answers`);
     const primary = primaryOf(rows);
     const [leader, awaited] = awaitedBy(primary);
-    const behind = primary?.bootWait?.guest === 'behind';
+    const source = answered(rows).find((row) => row.node === from);
+    const fromDisks = source?.disks != null && source.guest.state !== 'ready';
+    const behind = primary?.bootWait?.guest === 'behind' && !fromDisks;
     const given = awaited.filter(({ name }) => node === null || name === node);
     if (given.length === 0) throw new FalconError('BOOT_REFUSED', `the VM does not wait for ${node}`);
     for (const line of lossLines(given, rows)) output.say(line);
