@@ -27,7 +27,8 @@ export const guests: readonly Guest[] = [
   {
     name: 'debian',
     createdBy: 'import',
-    build: () => [runBuilder('cluster/image/build', '--service', 'postgres')],
+    // Until its agent answers only the primary's guest runs, so one machine emulates one boot and not three.
+    build: () => [runBuilder('cluster/image/build', '--service', 'postgres'), '--ready', 'agent'],
     workloads: [postgres, files('/')],
     fileSystemOffsetBytes: 1024 * 1024,
     rebootCommands: ['reboot', 'reboot -f', 'reboot -f -n'],
