@@ -97,8 +97,7 @@ t.test('a VM on three machines', skip, async (t) => {
     await machines.kill(lost);
     await expectServed(t, client);
     // Nothing tells that its connections are dead.
-    const isKnown = (): boolean =>
-      /survives the loss of no more host: h\d cannot be reached/.test(falcon('status').out);
+    const isKnown = (): boolean => /UNPROTECTED: .*h\d is unreachable/.test(falcon('status').out);
     t.ok(await waitUntil(isKnown, { timeoutMs: answerMs, everyMs: 100 }), 'status says what that means');
     t.match(falcon('up'), { status: 4, err: new RegExp(`${lost}: falcon: HOST_UNREACHABLE`) });
     await machines.boot(lost);
@@ -288,7 +287,7 @@ t.test('a VM on three machines', skip, async (t) => {
     t.match(falcon('restart'), { status: 3, err: /VERSION_MISMATCH.*0.9.0.*Install a release in between/ });
     t.same(versions(), installed);
     // The log has changed the durability, which an earlier release would not understand.
-    const earlier = { oldest: protocol - 1, newest: protocol - 1 };
+    const earlier = { oldest: formats.protocol.oldest, newest: formats.protocol.oldest };
     install('h1', '0.0.9', { protocol: earlier, storage: { oldest: storage, newest: storage } }, true);
     t.match(falcon('restart'), { status: 3, err: /VERSION_MISMATCH.*0.0.9, which speaks version/ });
     for (const name of ['h1', 'h2', 'h3'])
