@@ -252,7 +252,9 @@ export class GuardPolicy {
   private hasProved(node: NodeId, now: Milliseconds): boolean {
     const { provenMs, graceMs } = this.options;
     const [fit, well] = [this.fitSince.get(node) ?? now, this.wellSince.get(node) ?? -Infinity];
-    return now - fit >= provenMs && now - well >= graceMs;
+    // After a long request one guest responds first. The others get as long as for any request.
+    const lateMs = this.guest?.because.source === 'replies' ? provenMs : graceMs;
+    return now - fit >= provenMs && now - well >= lateMs;
   }
 
   private decideUnsafe(trouble: Trouble, now: Milliseconds): void {
