@@ -299,7 +299,7 @@ export class ReplicaEngine {
       this.ports.log('info', `role ${role}`, { view, primary, reason });
     this.role = role;
     this.primary = primary;
-    this.vm.onPrimary(view, role === 'primary' ? this.options.core.self : primary);
+    this.vm.outputs.setPrimary(view, role === 'primary' ? this.options.core.self : primary);
   }
 
   private fail(why: string): void {

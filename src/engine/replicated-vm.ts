@@ -69,7 +69,7 @@ export class ReplicatedVm {
   private led = { view: 0, startOp: 0, since: 0 };
   /** The newest view-start that has come through the log. */
   private viewStartOp: Op = 0;
-  /** The primary that this replica has followed since its own guest last served or booted. */
+  /** The last other primary with a guest in sync, since the guest here last served or booted. */
   private predecessor: NodeId | null = null;
   private reported = { at: -Infinity, digest: '' };
 
@@ -138,11 +138,6 @@ export class ReplicatedVm {
   onLeading(view: View, startOp: Op): void {
     this.led = { view, startOp, since: this.ports.now() };
     this.boots.reset();
-  }
-
-  onPrimary(view: View, primary: NodeId | null): void {
-    if (primary !== null && primary !== this.options.core.self) this.predecessor = primary;
-    this.outputs.setPrimary(view, primary);
   }
 
   onGateOpened(): void {
@@ -227,7 +222,9 @@ export class ReplicatedVm {
       guest.runs,
       speaking.map(({ node }) => node),
     );
-    this.announceProtection(now, leading);
+    const { primary } = this.ports.consensus();
+    if (successors(survey).some(({ node }) => node === primary)) this.predecessor = primary;
+    this.announceProtection(now, leading, primary);
     if (now >= this.reported.at + this.options.reportIntervalMs || this.digest !== this.reported.digest)
       this.report();
   }
@@ -329,8 +326,7 @@ export class ReplicatedVm {
     return leading && this.backups.verdict(leading, this.power.desired(leading.view));
   }
 
-  private announceProtection(now: Milliseconds, leading: LeadingFacts | null): void {
-    const { primary } = this.ports.consensus();
+  private announceProtection(now: Milliseconds, leading: LeadingFacts | null, primary: NodeId | null): void {
     const follows = primary !== null && this.roster.isHeard(primary);
     const event = this.watch.look(now, follows ? 'follows' : this.verdictOf(leading));
     if (event !== null) this.ports.announce(event);
