@@ -30,7 +30,7 @@ import { policyOf } from '../lib/release-mode.js';
 import { FalconError, messageOf, remoteError } from '../lib/errors.js';
 import { formats, spokenFrom } from '../lib/formats.js';
 import { Random } from '../lib/random.js';
-import { sleep, waitUntil } from '../lib/time.js';
+import { sleep } from '../lib/time.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { transferOptions } from '../transfer/defaults.js';
 import { sessionKeyBytes } from '../wire/transfer-messages.js';
@@ -339,10 +339,10 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
 
   stopping.push(
     () => manager?.stop(),
+    () => engine.leave(),
     () => clearInterval(timer),
     endWatch,
     endSigns,
-    () => void engine.leave(),
     () => sleep(bounds.farewellMs),
     () => bootstrap?.close(),
     () => (guest === null ? undefined : endGuest(engine, guest)),
@@ -353,25 +353,12 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     () => rmSync(paths.pidFile, { force: true }),
   );
   const finished = ended.then(async (error) => {
-    if (error === null) await drain(engine);
+    if (error !== null) engine.stop();
     for (const step of stopping) await step();
     if (error === null) forced.force();
     return error;
   });
   return { ended: finished, stop: () => end(null) };
-}
-
-/** A host's shutdown is planned work: the only backup in sync lets another guest take its place first. */
-async function drain(engine: ReplicaEngine): Promise<void> {
-  const { roster, guest } = engine.vm;
-  const isRelieved = (): Promise<boolean> => {
-    const { own, others } = roster.survey();
-    const led = others.some(({ node, rank }) => node === engine.primary && rank === 'eligible');
-    const last = own.set === 'in' && roster.inSync.current?.members.length === 2;
-    const spare = others.some(({ rank }) => rank === 'stale' || rank === 'pending');
-    return Promise.resolve(!(led && last && spare && guest.reserve(bounds.backupKeepMs)));
-  };
-  await waitUntil(isRelieved, { timeoutMs: bounds.drainMs, everyMs: bounds.pollMs });
 }
 
 /** A QEMU that hangs is not waited for: its last writes are unknown then, and the next resync compares all. */

@@ -43,6 +43,7 @@ export class ReplicaEngine {
   private leadingView = 0;
   private heardAt = -1;
   private readonly handover = new Handover(bounds.handoverOutcomeMs);
+  private leaving: { readonly until: number; readonly resolve: () => void } | null = null;
   private stopped = false;
 
   constructor(options: EngineOptions, ports: EnginePorts) {
@@ -101,13 +102,22 @@ export class ReplicaEngine {
     this.vm.transfer.stop();
     this.vm.record.stop();
     this.handover.end({ ok: false, to: null, reason: 'the replica stops' });
+    const { leaving } = this;
+    this.leaving = null;
+    if (leaving === null) return;
+    this.vm.leave();
+    leaving.resolve();
   }
 
-  /** A clean stop: the others are told, and the guest ends unless it is quarantined. */
+  /**
+   * A clean stop. Ticks must go on until it resolves: for a while it waits for a moment at which the stop costs nothing.
+   * Then the others are told, and the guest is told to end unless it is quarantined.
+   */
   leave(): Promise<void> {
-    this.stop();
-    this.vm.leave();
-    return this.vm.queue.drained;
+    return new Promise((resolve) => {
+      this.leaving = { until: this.ports.clock.now() + bounds.drainMs, resolve };
+      if (this.stopped || this.vm.drain()) this.stop();
+    });
   }
 
   /** After `leave`, when the data plane is closed: the next start resyncs only what has changed. */
@@ -161,6 +171,7 @@ export class ReplicaEngine {
   tick(): void {
     if (this.stopped) return;
     const now = this.ports.clock.now();
+    if (this.leaving !== null && (now >= this.leaving.until || this.vm.drain())) return this.stop();
     this.ports.plane.tick();
     const progress = this.ports.plane.progress();
     this.observe(progress, now);

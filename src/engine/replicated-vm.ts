@@ -124,11 +124,26 @@ export class ReplicatedVm {
     return this.verdictOf(this.leading(this.ports.plane.progress(), this.roster.survey()));
   }
 
+  /**
+   * Asks for other members to take this one's place. Returns whether it can stop now: it is not the only backup in sync
+   * while another guest could be, and its disks are not half way through a checkpoint.
+   */
+  drain(): boolean {
+    if (!this.guest.reserve(bounds.backupKeepMs)) return true;
+    const { own, others } = this.roster.survey();
+    const { primary } = this.ports.consensus();
+    const led = others.some(({ node, rank }) => node === primary && rank === 'eligible');
+    const last = own.set === 'in' && this.roster.inSync.current?.members.length === 2;
+    const spare = others.some(({ rank }) => rank === 'stale' || rank === 'pending');
+    return this.guest.state.phase !== 'applying' && !(led && last && spare);
+  }
+
   /** The replica stops. It tells the others that its guest is gone, so that no boot waits for it. */
   leave(): void {
     this.guest.send({ type: 'dropped' });
-    // Only an entry after these can give a guest to its next process.
-    this.report(this.ports.plane.progress().commitOp);
+    // Only a later entry can give a guest to its next process, and this one votes no more.
+    const { commitOp, framesHeard } = this.ports.plane.progress();
+    this.send({ ...this.roster.report(commitOp, framesHeard), recovering: true });
   }
 
   reportSoon(): void {
@@ -339,12 +354,15 @@ export class ReplicatedVm {
     return `${this.viewStartOp} ${admittedBootOp} ${urgent.join()}`;
   }
 
-  private report(asOfLeast: Op = 0): void {
-    const { plane, peers } = this.ports;
+  private report(): void {
+    if (this.ports.stopped()) return;
     this.reported = { at: this.ports.now(), digest: this.digest };
-    const { commitOp, framesHeard } = plane.progress();
-    const report = this.roster.report(Math.max(asOfLeast, this.roster.holders.asOf(commitOp)), framesHeard);
-    for (const peer of peers.connected)
-      plane.sendMail(peer, encodeGuestReport(report, this.ports.speaks(peer)));
+    const { commitOp, framesHeard } = this.ports.plane.progress();
+    this.send(this.roster.report(this.roster.holders.asOf(commitOp), framesHeard));
+  }
+
+  private send(report: GuestReport): void {
+    for (const peer of this.ports.peers.connected)
+      this.ports.plane.sendMail(peer, encodeGuestReport(report, this.ports.speaks(peer)));
   }
 }

@@ -72,7 +72,7 @@ export interface GuestReport {
   readonly heard: number;
   /** The view that the member follows. */
   readonly view: number;
-  /** It is fetching a log that it lost, and does not vote yet. */
+  /** It does not vote: it is fetching a log that it lost, or is stopping. */
   readonly recovering: boolean;
   /** As DiskNote has them; a VM without disks has 0, 0, 'empty' and 0. */
   readonly servedView: number;

@@ -274,6 +274,7 @@ export function discard(node: SimNode): void {
 export async function leave(node: SimNode): Promise<() => void> {
   const engine = engineOf(node);
   await engine.leave();
+  await engine.vm.queue.drained;
   return () => engine.seal();
 }
 
