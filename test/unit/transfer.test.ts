@@ -156,6 +156,8 @@ class Pair {
       case 'open':
         return say(effect.session, { type: 'opened', inbox: none });
       case 'attach':
+      case 'limit-disks':
+      case 'throttle':
         return;
       case 'collect':
         return say(effect.session, { type: 'collected', pages: this.random.below(2000) });
