@@ -224,6 +224,8 @@ export class TransferSource {
         s.pausedAt = now;
         s.stepAt = now;
         s.deadline = now + this.options.pauseMaxMs;
+        // A throttled vCPU sleeps even when paused, and the last collection would wait for it.
+        this.throttle(s, 0);
         this.out.push({ type: 'pause', session: s.id });
         return;
       case 'paused':
@@ -242,7 +244,6 @@ export class TransferSource {
         this.spent(s, 'sendMs', now);
         s.stateBytes = event.bytes;
         s.covered = event.covered;
-        this.throttle(s, 0);
         this.out.push({ type: 'resume', session: s.id });
         return;
       case 'resumed':

@@ -43,7 +43,8 @@ t.test('a resync over 100 Mbit/s', cannot === null ? {} : { skip: cannot }, asyn
   const target = (primary.index + 1) % config.nodes.length;
   const shape = ['root', 'tbf', 'rate', '100mbit', 'burst', '128k', 'latency', '20ms'];
   t.match(run('tc', '-n', netns('lan'), 'qdisc', 'add', 'dev', `rep${target + 1}`, ...shape), { status: 0 });
-  t.match(await falcon('sync', directory, '--node', config.nodes[target]!.name), { status: 0 });
+  const synced = await falcon('sync', directory, '--node', config.nodes[target]!.name);
+  t.equal(synced.status, 0, `${synced.out}${synced.err}`.trim());
 
   const log = readFileSync(join(directory, primary.node, 'falcond.log'), 'utf8');
   const steps = [...log.matchAll(/"percent":(\d+)/g)].map(([, percent]) => Number(percent));
