@@ -1,7 +1,7 @@
 /** The planned stop of one replica, while the others keep the VM running. */
 import { refuseElsewhere } from '../api/claim.js';
 import type { NodeConfig } from '../api/config.js';
-import { memberIn, verdictOf } from '../api/protection.js';
+import { isLegacy, memberIn, verdictOf } from '../api/protection.js';
 import type { ReplicaStatus } from '../api/status.js';
 import type { Verdict } from '../guest/verdict.js';
 import { hasMachines } from '../hosts/open-cluster.js';
@@ -58,11 +58,18 @@ async function handOver(place: OpenCluster, primary: ReplicaStatus, output: Outp
   const { node } = primary;
   const verdict = verdictOf(primary);
   if (memberIn(verdict, node).neededFor === 'quorum') throw refusal(node, 'quorum', verdict);
-  try {
-    await place.host(node).ask('transfer-leader', { to: null }, { timeoutMs: bounds.adminTransferMs });
-  } catch (error) {
-    if (verdict.outage === 'stopped' && asFalconError(error).code === 'TRANSFER_REFUSED') return false;
-    throw error;
+  // A primary of protocol 10 refuses while its backup is in a checkpoint.
+  const until = monotonicMs() + (isLegacy(primary) ? bounds.adminSlowMs : 0);
+  for (;;) {
+    try {
+      await place.host(node).ask('transfer-leader', { to: null }, { timeoutMs: bounds.adminTransferMs });
+      break;
+    } catch (error) {
+      if (asFalconError(error).code !== 'TRANSFER_REFUSED') throw error;
+      if (verdict.outage === 'stopped') return false;
+      if (monotonicMs() >= until) throw error;
+      await sleep(bounds.pollMs);
+    }
   }
   output.out(`${node} has handed over`);
   return true;
