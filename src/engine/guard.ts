@@ -9,6 +9,7 @@ import type { GuardEffect, GuardEvent, GuardOptions, Observation, Plight } from 
 import { bounds } from '../lib/bounds.js';
 import type { DataPlane, PlaneProgress } from '../ports/data-plane.js';
 import { mailTags } from '../wire/engine-mail.js';
+import type { GuestCondition } from '../wire/engine-mail.js';
 import type { Boots } from './boots.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { Peers } from './peers.js';
@@ -38,6 +39,9 @@ export const unguarded: EngineGuardOptions = {
   muteMs: Infinity,
   logSlowMs: Infinity,
 };
+
+/** A guest that is paused, or far behind, has not been asked yet. */
+const noEvidence: readonly GuestCondition[] = ['owes-response', 'lagging'];
 
 export type Verdict = Extract<GuardEffect, { type: 'decided' }>;
 
@@ -126,7 +130,9 @@ export class Guard {
       whole,
       inSync: survey.own.rank !== 'stale',
       fit: nodes(successors(survey)),
-      owing: nodes(survey.others.filter(({ report }) => report?.conditions.includes('owes-response'))),
+      owing: nodes(
+        survey.others.filter(({ report }) => report?.conditions.some((one) => noEvidence.includes(one))),
+      ),
       live: nodes(survey.others.filter(({ report }) => report?.phase === 'running')),
       holders: nodes(survey.others.filter(({ mayHoldSince }) => mayHoldSince > 0)),
     };

@@ -129,14 +129,15 @@ export class StateTransfer {
     const now = this.ports.now();
     const { view, peers } = facts;
     const whole = keeper.runs && this.exclusive === null;
-    const able = facts.leads && whole && !keeper.has('suspected');
+    const able = facts.leads && whole;
+    const suspected = keeper.has('suspected');
     // Nobody else knows of the request.
     if (!facts.leads || !keeper.runs) this.source.waiters.dismiss();
     const primary = facts.leads ? null : facts.primary;
     const follows = primary !== null && primary !== this.options.core.self;
     const mute = keeper.has('quiet') || facts.holdsBack;
     this.verification.tick({ view, primary, able, whole, peers });
-    this.source.step({ type: 'tick', now, view, peers, able, mute, follows });
+    this.source.step({ type: 'tick', now, view, peers, able, mute, suspected, follows });
     this.target.step({ type: 'tick', now, view, primary });
     const work = this.exclusive;
     if (typeof work !== 'function' || this.inSession) return;

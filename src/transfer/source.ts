@@ -32,6 +32,8 @@ import type {
 /** While a session that is made in its member's turn gives way to one that is asked for. */
 const mayYield: readonly Phase[] = ['opening', 'offering', 'copying', 'settling'];
 
+const longWork: readonly TransferReason[] = ['fill', 'checked', 'mended'];
+
 export interface SourceSetting {
   /** Fresh for each session. */
   readonly key: () => Uint8Array;
@@ -61,6 +63,7 @@ export class TransferSource {
   private count = 0;
   private able = false;
   private mute = false;
+  private suspected = false;
   private peers: readonly PeerFacts[] = [];
   /** Their disks hold something else than this host's, and nobody has said which is right: no more than changes go over. */
   private readonly differing = new Set<NodeId>();
@@ -124,6 +127,7 @@ export class TransferSource {
     const { now, view, able, mute = false, peers } = event;
     this.peers = peers;
     this.mute = mute;
+    this.suspected = event.suspected ?? false;
     if (view !== this.view) {
       this.view = view;
       this.count = 0;
@@ -144,7 +148,7 @@ export class TransferSource {
   }
 
   private begin(now: Milliseconds): void {
-    if (this.count + 1 >= firstVerification) return;
+    if (this.suspected || this.count + 1 >= firstVerification) return;
     // What hangs would take a guest that answers with it.
     const peers = this.peers.filter((peer) => !(this.mute && peer.ready));
     const slot = this.schedule.next(now, peers, this.slots);
@@ -159,7 +163,10 @@ export class TransferSource {
 
   private watch(s: Session, now: Milliseconds): void {
     const peer = this.peers.find((facts) => facts.node === s.peer);
-    if (!this.able && s.phase !== 'confirming') return this.lose(s, now, sourceNoMore);
+    // Every long request is suspected for a moment. Long work waits that out; a checkpoint frees its target.
+    const waits = longWork.includes(s.reason) && mayYield.includes(s.phase);
+    const barred = !this.able || (this.suspected && !waits);
+    if (barred && s.phase !== 'confirming') return this.lose(s, now, sourceNoMore);
     if (peer === undefined || !peer.reachable) return this.lose(s, now, 'the target is out of reach');
     if (s.phase === 'confirming' && peer.whole && peer.syncOp === s.op) return this.finish(s, now, null);
     if (now >= s.deadline) return this.lose(s, now, `nothing happened while ${s.phase}`);
@@ -171,7 +178,7 @@ export class TransferSource {
   }
 
   private propose(s: Session, now: Milliseconds): void {
-    if (s.phase !== 'settling' || now < s.proposeAt) return;
+    if (s.phase !== 'settling' || now < s.proposeAt || this.suspected) return;
     s.phase = 'syncing';
     this.out.push({ type: 'propose', session: s.id, peer: s.peer });
   }

@@ -147,6 +147,8 @@ export type SourceEvent =
       readonly view: View;
       readonly able: boolean;
       readonly mute?: boolean;
+      /** The guard is judging the guest: no state of it is captured meanwhile. */
+      readonly suspected?: boolean;
       readonly follows?: boolean;
       readonly peers: readonly PeerFacts[];
     }

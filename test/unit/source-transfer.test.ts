@@ -28,7 +28,8 @@ class Bench {
   readonly keeper = {
     runs: true,
     mute: false,
-    has: (condition: string): boolean => condition === 'quiet' && this.keeper.mute,
+    suspected: false,
+    has: (condition: string): boolean => (condition === 'quiet' ? this.keeper.mute : this.keeper.suspected),
   };
   private now = 1;
 
@@ -245,3 +246,17 @@ void t.test('nobody who has a guest becomes a copy of one that owes an answer', 
   bench.tick(bounds.transferSettleMs);
   t.ok(bench.told.includes('transferSync'), 'a guest that is replaced already has nothing to lose');
 });
+
+void t.test(
+  'an initial sync outlasts a suspicion of the guest, and captures nothing meanwhile',
+  async (t) => {
+    const bench = new Bench();
+    await bench.untilCopied();
+    bench.keeper.suspected = true;
+    bench.tick(bounds.guardGraceMs);
+    t.match(bench.transfer.sending, { session, phase: 'settling' });
+    bench.keeper.suspected = false;
+    bench.tick(bounds.tickMs);
+    t.match(bench.transfer.sending, { session, phase: 'syncing' });
+  },
+);
