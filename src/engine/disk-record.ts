@@ -120,7 +120,8 @@ export class DiskRecord {
    * `inSync`: the guest here knows what clients know. `commitOp`: of `view`.
    */
   refresh(now: Milliseconds, inSync: boolean, view: View, commitOp: Op): void {
-    if (now < this.refreshAt) return;
+    // During an initial sync an fsync here could take long enough to cost the primary its lease.
+    if (now < this.refreshAt || this.note.content === 'partial') return;
     this.refreshAt = now + bounds.diskNoteEveryMs;
     const served = this.servesIn(view) && commitOp > this.note.servedOp;
     this.write({ ...(inSync && { levelAt: this.notes.now() }), ...(served && { servedOp: commitOp }) });
