@@ -67,6 +67,8 @@ export class GuardPolicy {
   /** Since when each of them could take over, and since when the guests of those that were ill are well. */
   private readonly fitSince = new Map<NodeId, Milliseconds>();
   private readonly wellSince = new Map<NodeId, Milliseconds>();
+  /** When each of them last owed a response. */
+  private readonly owedAt = new Map<NodeId, Milliseconds>();
   private boots: Milliseconds[] = [];
   private out: GuardEffect[] = [];
 
@@ -145,6 +147,7 @@ export class GuardPolicy {
     this.facts = facts;
     for (const node of this.fitSince.keys()) if (!facts.fit.includes(node)) this.fitSince.delete(node);
     for (const node of facts.fit) if (!this.fitSince.has(node)) this.fitSince.set(node, now);
+    for (const node of facts.owing) this.owedAt.set(node, now);
   }
 
   private mend(now: Milliseconds): void {
@@ -253,8 +256,11 @@ export class GuardPolicy {
     const { provenMs, graceMs } = this.options;
     const [fit, well] = [this.fitSince.get(node) ?? now, this.wellSince.get(node) ?? -Infinity];
     // After a long request one guest responds first. The others get as long as for any request.
-    const lateMs = this.guest?.because.source === 'replies' ? provenMs : graceMs;
-    return now - fit >= provenMs && now - well >= lateMs;
+    const hasWaited =
+      this.guest?.because.source === 'replies'
+        ? now - Math.max(well, this.owedAt.get(node) ?? well) >= provenMs
+        : now - well >= graceMs;
+    return now - fit >= provenMs && hasWaited;
   }
 
   private decideUnsafe(trouble: Trouble, now: Milliseconds): void {
