@@ -4,6 +4,7 @@ import { createServer } from 'node:net';
 import type { Socket } from 'node:net';
 
 import { bounds } from '../lib/bounds.js';
+import { monotonicMs } from '../lib/time.js';
 
 export interface GuestChannel {
   /** Through the agent. Without one it does nothing. */
@@ -17,6 +18,7 @@ export function listenToGuest(path: string, agent: boolean, onReady: () => void)
   return new Promise((resolve, reject) => {
     let ready = false;
     let toAgent: Socket | null = null;
+    let askAt = 0;
     const server = createServer((socket) => {
       let text = '';
       socket.on('error', () => socket.destroy());
@@ -31,7 +33,11 @@ export function listenToGuest(path: string, agent: boolean, onReady: () => void)
       pingAgent(socket);
     });
     const channel: GuestChannel = {
-      askToShutDown: () => void toAgent?.write('{"execute":"guest-shutdown"}\n'),
+      askToShutDown: () => {
+        if (toAgent === null || monotonicMs() < askAt) return;
+        askAt = monotonicMs() + bounds.agentShutdownMs;
+        toAgent.write('{"execute":"guest-shutdown"}\n');
+      },
       close: () => void server.close(),
     };
     server.once('error', reject);

@@ -70,6 +70,8 @@ export const bounds = {
   settleReports: 20,
   /** A guest that is to shut down gets the power button again: it may have been booting. */
   powerButtonMs: 3_000,
+  /** The agent is asked less often, since each request starts a program in the guest. */
+  agentShutdownMs: 30_000,
   /** How long a change of the cluster record may take to reach a majority. */
   recordChangeMs: 10_000,
   /** A stopping replica gives its last report so long to leave. */
@@ -280,8 +282,8 @@ export const bounds = {
   daemonStartMs: 30_000,
   /** From then until there is a primary, beside what the guest may take to boot. */
   primaryWaitMs: 60_000,
-  /** The default of `falcon down --timeout`. */
-  guestShutdownMs: 60_000,
+  /** The default of `falcon down --timeout`: twice the 90 s that systemd gives a unit to stop. */
+  guestShutdownMs: 180_000,
   shutdownWaitMs: 6_000,
   terminateWaitMs: 3_000,
   killWaitMs: 3_000,
