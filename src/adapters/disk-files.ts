@@ -22,6 +22,7 @@ import type { DiskNote, DiskNotes } from '../ports/disk-notes.js';
 import type { DiskHistory } from '../wire/disk-history.js';
 import { checkpointFiles } from './checkpoint-files.js';
 import { DiskIdentity } from './disk-identity.js';
+import { DiskPulse } from './disk-pulse.js';
 
 /** With the names of the disks that it is about. */
 type KeptNote = DiskNote & { readonly names: readonly string[] };
@@ -30,6 +31,7 @@ export class DiskNoteFile implements DiskNotes {
   readonly sealed: DiskHistory | null;
   readonly files = checkpointFiles;
   private readonly identity: DiskIdentity;
+  private readonly pulse: DiskPulse;
   private readonly path: string;
   private readonly names: readonly string[];
   private current: DiskNote;
@@ -57,13 +59,14 @@ export class DiskNoteFile implements DiskNotes {
       servedOp: 0,
       names: [],
     };
-    const { names, ...note } = { ...first, ...known };
+    this.pulse = new DiskPulse(directory);
+    const { names, ...note } = this.pulse.complete({ ...first, ...known });
     // Whoever has lost an image has no copy any more, whatever was noted. One that is new to the VM is missing everywhere.
     const lost = missing.some(({ name }) => names.includes(name));
     this.identity = new DiskIdentity(directory, disks);
     const { same, history } = this.identity.examine(
       note,
-      known === null ? Infinity : statSync(this.path).mtimeMs,
+      known === null ? Infinity : this.pulse.ranUntil(statSync(this.path).mtimeMs),
     );
     const swapped = !same && note.content === 'whole' && note.servedView > 0;
     this.current = { ...note, content: lost ? 'empty' : swapped ? 'outdated' : note.content };
@@ -88,6 +91,10 @@ export class DiskNoteFile implements DiskNotes {
   write(note: DiskNote): void {
     replaceFile(this.path, `${JSON.stringify({ ...note, names: this.names })}\n`);
     this.current = note;
+  }
+
+  beat(note: DiskNote): void {
+    this.pulse.beat(note);
   }
 
   now(): number {

@@ -54,11 +54,11 @@ export class DiskIdentity {
 
   /**
    * At a start, before anything touches the images. `history` is null unless they are untouched since the seal.
-   * `notedAtMs`: when the note was last written.
+   * `ranUntilMs`: the latest time at which the guest can have written to them.
    */
   examine(
     note: DiskNote,
-    notedAtMs: number,
+    ranUntilMs: number,
   ): { readonly same: boolean; readonly history: DiskHistory | null } {
     const known = readRecord(this.path, isIdentity);
     if (known === null) return { same: true, history: null };
@@ -72,7 +72,7 @@ export class DiskIdentity {
       const kept = pairs.every(
         ({ before, now }) => now.id === before.id && now.modifiedMs >= before.modifiedMs,
       );
-      const foreign = pairs.some(({ disk }) => changedAfter(disk, notedAtMs + bounds.diskForeignAfterMs));
+      const foreign = pairs.some(({ disk }) => changedAfter(disk, ranUntilMs));
       return { same: (kept && !foreign) || moved, history: null };
     }
     // A file keeps its time when it is moved. A device has only its id.

@@ -31,6 +31,7 @@ export class DiskRecord {
   /** Ahead of the stored note in `servedOp` only, which moves too fast to be written each time. */
   private current: DiskNote;
   private refreshAt: Milliseconds = 0;
+  private beaten = { at: -Infinity, op: 0 };
 
   constructor(options: DiskRecordOptions, notes: DiskNotes, peers: Peers, tell: () => void, log: Log) {
     this.options = options;
@@ -125,6 +126,14 @@ export class DiskRecord {
     this.refreshAt = now + bounds.diskNoteEveryMs;
     const served = this.servesIn(view) && commitOp > this.note.servedOp;
     this.write({ ...(inSync && { levelAt: this.notes.now() }), ...(served && { servedOp: commitOp }) });
+  }
+
+  /** Progress is recorded as often as it is reported; the mere fact that the replica runs, less often. */
+  beat(now: Milliseconds, reportIntervalMs: Milliseconds): void {
+    const { servedOp } = this.note;
+    if (now - this.beaten.at < (servedOp === this.beaten.op ? bounds.diskPulseMs : reportIntervalMs)) return;
+    this.beaten = { at: now, op: servedOp };
+    this.notes.beat(this.note);
   }
 
   /** At a clean stop. `history`: null on a witness. */

@@ -86,6 +86,9 @@ export const bounds = {
   /** A replica rewrites the note on its disks so often. An image that changed so much later was not written by its guest. */
   diskNoteEveryMs: 10_000,
   diskForeignAfterMs: 60_000,
+  /** The same for the pulse, which tells more exactly when a process died while its host stayed up. */
+  diskPulseMs: 500,
+  diskPulseSlackMs: 3_000,
   /** A backup that protection rests on waits so long, when it is stopped, for another to take its place. */
   drainMs: 2_000,
   /** A replica whose guest has so much of the log still to take lets others stand for election first. */

@@ -25,6 +25,8 @@ export interface DiskNotes {
   readonly note: DiskNote;
   /** Returns when it is on disk. Throws what the file system says. */
   write(note: DiskNote): void;
+  /** Records in the background that the replica runs, and the note's `servedOp`. */
+  beat(note: DiskNote): void;
   /** Milliseconds since 1970. */
   now(): number;
   /** As a clean stop has sealed it; null: the disks may have changed since. */

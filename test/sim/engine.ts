@@ -1,5 +1,9 @@
 /** The simulator's access to the engine: it stands in for falcond's wiring, status and admin requests. */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+
 import { DiskNoteFile } from '../../src/adapters/disk-files.js';
+import { pulseText } from '../../src/adapters/disk-pulse.js';
 import { NativePlane } from '../../src/adapters/native-plane.js';
 import type { NativeRecovered } from '../../src/adapters/native.js';
 import { forces, safetyOf, waitedFor } from '../../src/consensus/safety.js';
@@ -147,6 +151,9 @@ function keepRecord(node: SimNode, record: ClusterRecord): void {
 function openNotes(world: World, storage: HostStorage): DiskNoteFile {
   const notes = new DiskNoteFile(storage.directory, storage.places);
   notes.now = () => Math.floor(world.nowNs / nsPerMs);
+  // The seed fixes neither when a background write lands, nor the wall clock that file times are compared with.
+  notes.beat = (note) =>
+    writeFileSync(join(storage.directory, 'disk-pulse'), pulseText(note, Number.MAX_SAFE_INTEGER));
   return notes;
 }
 

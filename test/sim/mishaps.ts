@@ -2,7 +2,6 @@
 import { rmSync } from 'node:fs';
 
 import { assert } from '../../src/lib/assert.js';
-import { bounds } from '../../src/lib/bounds.js';
 import { detectionMs } from './drill.js';
 import type { Drill } from './drill.js';
 import * as engine from './engine.js';
@@ -200,8 +199,7 @@ async function storageChanges(drill: Drill, change: StorageChange): Promise<void
     // A restored log breaks what consensus assumes, unless every committed entry is on another majority too.
     drill.ledger.quiet = true;
     await drill.until('clients are not served', () => drill.ledger.idle);
-    // Backups store the primary's position only so often: a younger snapshot passes for the crashed directory.
-    await drill.pass(detectionMs + (change === 'older directory' ? bounds.diskNoteEveryMs : 0));
+    await drill.pass(detectionMs);
     drill.judge.allowBoot();
     for (const other of drill.alive) drill.killSilently(other);
   } else if (random.chance(0.6)) await down(drill);

@@ -1,10 +1,22 @@
 /** Images that come back older or different are not trusted; a directory that is moved as a whole is. */
-import { copyFileSync, cpSync, mkdirSync, renameSync, utimesSync, writeFileSync } from 'node:fs';
+import {
+  copyFileSync,
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  renameSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs';
+import { uptime } from 'node:os';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import t from 'tap';
 import type { Test } from 'tap';
 
 import { DiskNoteFile } from '../../src/adapters/disk-files.js';
+import { DiskPulse } from '../../src/adapters/disk-pulse.js';
 
 const history = { sizes: [2], lineage: [[7, 1, 3]], since: 0, runs: [[1, 1, 3]] } as const;
 
@@ -25,7 +37,7 @@ function served(test: Test, ending: 'stop' | 'crash') {
   copyFileSync(image, older);
   writeFileSync(image, Buffer.alloc(2 << 20).fill(1, 1 << 20));
   if (ending === 'stop') notes.seal(history);
-  return { directory, image, older };
+  return { directory, image, older, notes };
 }
 
 for (const ending of ['stop', 'crash'] as const) {
@@ -57,3 +69,44 @@ for (const ending of ['stop', 'crash'] as const) {
     t.equal(start(`${directory}.new`).note.content, 'whole');
   });
 }
+
+/** A member that crashed `agoMs` ago, after its last pulse. */
+async function crashedWithPulse(test: Test, agoMs: number, change = {}) {
+  const member = served(test, 'crash');
+  const pulse = join(member.directory, 'disk-pulse');
+  member.notes.beat({ ...member.notes.note, servedOp: 77 });
+  while (!existsSync(pulse) || readFileSync(pulse).length === 0) await sleep(5);
+  const atMs = Math.round(Date.now() - agoMs);
+  const written = JSON.parse(readFileSync(pulse, 'utf8')) as object;
+  writeFileSync(pulse, JSON.stringify({ ...written, atMs, ...change }));
+  utimesSync(join(member.directory, 'disks.json'), atMs / 1000, atMs / 1000);
+  return { ...member, pulse, atMs };
+}
+
+void t.test('progress since the last note survives a crash', async (t) => {
+  const { directory } = await crashedWithPulse(t, 0);
+  t.match(start(directory).note, { content: 'whole', servedOp: 77 });
+});
+
+void t.test('progress of another term does not count', async (t) => {
+  const { directory } = await crashedWithPulse(t, 0, { servedView: 2 });
+  t.equal(start(directory).note.servedOp, 0);
+});
+
+void t.test('a torn pulse is ignored', async (t) => {
+  const { directory, pulse } = await crashedWithPulse(t, 0);
+  writeFileSync(pulse, '{"boot');
+  t.match(start(directory).note, { content: 'whole', servedOp: 0 });
+});
+
+void t.test('an image is restored in place seconds after a crash', async (t) => {
+  const { directory, image, older } = await crashedWithPulse(t, 5000);
+  copyFileSync(older, image);
+  t.equal(start(directory).note.content, 'outdated');
+});
+
+void t.test("after a power cut, no write since the boot is the guest's", async (t) => {
+  const { directory, atMs } = await crashedWithPulse(t, (uptime() + 30) * 1000, { bootId: 'earlier' });
+  const ranForMs = new DiskPulse(directory).ranUntil(atMs) - atMs;
+  t.equal(Math.round(ranForMs / 30_000), 1, 'until the boot, 30 s after the last pulse on disk');
+});

@@ -16,6 +16,7 @@ class Notes implements DiskNotes {
   full = false;
   readonly sealed = null;
   readonly files = checkpointFiles;
+  readonly beat = (): void => undefined;
   readonly seal = (): void => undefined;
   constructor(content: DiskContent) {
     this.note = {
