@@ -97,7 +97,7 @@ class DiskSource {
   // the next such sweep is to begin, or 0, since a guest stands still meanwhile; and the first
   // pages, each behind its disk's number times 2^kDiskShift.
   static constexpr int kDiskShift = 45;
-  static constexpr uint32_t kComparedMost = 256;  // windows in one sweep: 1 GiB
+  static constexpr uint32_t kComparedMost = 64;  // windows in one sweep: 256 MiB
   [[nodiscard]] std::array<uint64_t, kTransferNumbers> differing() const;
 
  private:

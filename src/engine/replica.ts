@@ -197,7 +197,7 @@ export class ReplicaEngine {
 
   /** Makes `peer` a copy of this guest, and waits for the session's end; null: leadership was lost before. */
   sync(peer: NodeId, reason: TransferReason = 'asked', from = 0): Promise<TransferRecord | null> {
-    return this.vm.transfer.request(peer, reason, from);
+    return this.vm.transfer.request(peer, reason, reason === 'mended' ? this.vm.repairSlices(peer) : from);
   }
 
   /** An operator gives up the copies that these members may have, for the guest of `from`. Returns why not; null: done. */

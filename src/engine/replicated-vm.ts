@@ -10,7 +10,7 @@ import type { Verdict } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
 import { entryKinds } from '../ports/data-plane.js';
 import type { PlaneEvent, PlaneProgress } from '../ports/data-plane.js';
-import { encodeGuestReport } from '../wire/engine-mail.js';
+import { encodeGuestReport, verdictProtocol } from '../wire/engine-mail.js';
 import type { GuestPhase, GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import { Backups } from './backups.js';
@@ -136,6 +136,15 @@ export class ReplicatedVm {
     const last = own.set === 'in' && this.roster.inSync.current?.members.length === 2;
     const spare = others.some(({ rank }) => rank === 'stale' || rank === 'pending');
     return this.guest.state.phase !== 'applying' && !(led && last && spare);
+  }
+
+  /** Into how many checkpoints a whole resync of the member is sliced; 0: other backups can stand in for one long session. */
+  repairSlices(peer: NodeId): number {
+    const { members = [], designed = 0 } = this.verdict() ?? {};
+    const guests = members.filter(({ standing }) => standing === 'in-sync' || standing === 'out-of-sync');
+    const needed = guests.some(({ node }) => node === peer) && guests.length - 1 <= designed;
+    if (!needed || this.ports.speaks(peer) < verdictProtocol) return 0;
+    return Math.ceil((this.queue.generations?.extents ?? 0) / this.options.transfer.core.sliceMiB);
   }
 
   /** The replica stops. It tells the others that its guest is gone, so that no boot waits for it. */

@@ -3,6 +3,7 @@ import type { NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import type { TransferPlaneEvent } from '../ports/data-plane.js';
 import type { GuestRunner } from '../ports/guest.js';
+import { extentsOfSlice } from '../transfer/repair-slices.js';
 import { TransferSource } from '../transfer/source.js';
 import { damageOf } from '../transfer/types.js';
 import type { SourceEffect, SourceEvent, TransferRecord } from '../transfer/types.js';
@@ -107,6 +108,11 @@ export class SourceDriver {
         if (queue.generations !== null)
           plane.transferLimitDisks(effect.session, queue.generations.changedSince(effect.generation));
         return;
+      case 'add-slice':
+        return plane.transferLimitDisks(
+          effect.session,
+          extentsOfSlice(effect.slice, this.options.core.sliceMiB, queue.generations?.extents ?? 0),
+        );
       case 'throttle':
         this.ports.log('info', 'the guest is throttled for a resync', { percent: effect.percent });
         return queue.enqueue((guest) => guest.throttle(effect.percent));
@@ -208,7 +214,7 @@ export class SourceDriver {
   private note(record: TransferRecord): void {
     this.records.push(record);
     if (this.records.length > this.options.recordsMax) this.records.shift();
-    this.waiters.tell(record);
+    if (record.continues !== true) this.waiters.tell(record);
     if (record.ok) this.ports.whole(record);
     // Up to the vm-sync nothing was counted anew.
     else if (record.op !== 0) {

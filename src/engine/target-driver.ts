@@ -216,7 +216,7 @@ export class TargetDriver {
     await guest.resume(this.ports.now() - since + bounds.guestClockAheadMs);
     if (this.isCurrent(status.session)) {
       queue.bases.set(status.peer, op);
-      disks?.level(!status.based && (status.generation ?? 0) === 0);
+      disks?.level(status.repairs || (!status.based && (status.generation ?? 0) === 0));
       keeper.send({ type: 'checkpoint-loaded', op, bootOp });
     }
     return { type: 'loaded' };

@@ -42,6 +42,10 @@ export class DiskGenerations {
     return this.branches;
   }
 
+  get extents(): number {
+    return this.stamps.length;
+  }
+
   /** The guest has written to these extents. */
   written(extents: Iterable<number>): void {
     for (const extent of extents) {

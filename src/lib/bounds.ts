@@ -185,6 +185,8 @@ export const bounds = {
   /** A few replies, of a guest that changes few pages meanwhile. */
   transferSettleMs: 3,
   transferRoundsMax: 8,
+  /** So much of the disks is compared between two checkpoints that output waits for. */
+  transferSliceMiB: 256,
   /** A backup whose checkpoints fail, or go unanswered, for so long has failed. */
   transferFailingMs: 5_000,
   transferRecordsMax: 64,

@@ -18,6 +18,7 @@ export function transferOptions(self: NodeId): TransferOptions {
     settledPages: bounds.transferSettledPages,
     settleMs: bounds.transferSettleMs,
     failingMs: bounds.transferFailingMs,
+    sliceMiB: bounds.transferSliceMiB,
     roundsMax: bounds.transferRoundsMax,
   };
 }

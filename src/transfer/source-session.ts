@@ -3,7 +3,7 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { RoundFigures } from '../ports/data-plane.js';
 import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
 import type { Op } from '../wire/viewstamp.js';
-import type { DiskDamage, DiskProgress, PauseParts, TransferReason } from './types.js';
+import type { DiskDamage, DiskProgress, PauseParts, TransferReason, TransferRecord } from './types.js';
 
 export type Phase =
   | 'opening'
@@ -35,6 +35,8 @@ export interface Session {
   accepted: boolean;
   /** The newest generation of the disks that both have; 0: none; null: the peer or the VM has no generations. */
   generation: number | null;
+  /** Of a repair (repair-slices.ts); 0: none. */
+  slice: number;
   /** Percent that this session needs the guest to be throttled by. */
   throttle: number;
   /** How long the last round took. */
@@ -83,6 +85,7 @@ export function newSession(
     accepted: false,
     lane,
     generation: null,
+    slice: 0,
     throttle: 0,
     roundMs: 0,
     rounds: 0,
@@ -158,5 +161,30 @@ export function statusOf(s: Session): SourceStatus {
     throttle: s.throttle,
     staged: s.offer?.keep ?? true,
     full: s.accepted && !s.based && (s.generation ?? 0) === 0,
+  };
+}
+
+/** `why`: it was given up; null: it has succeeded. */
+export function recordOf(s: Session, now: Milliseconds, why: string | null): TransferRecord {
+  const pauseMs = s.pausedAt === null ? s.pauseMs : now - s.pausedAt;
+  return {
+    ...s.figures,
+    session: s.id,
+    peer: s.peer,
+    reason: s.reason,
+    ok: why === null,
+    why: why ?? '',
+    based: s.based,
+    op: s.op,
+    rounds: s.rounds,
+    finalPages: s.finalFigures.pages,
+    finalSent: s.finalFigures.sent,
+    stateBytes: s.stateBytes,
+    damage: s.damage,
+    covered: s.covered,
+    startedAt: s.startedAt,
+    durationMs: now - s.startedAt,
+    pauseMs,
+    pauseParts: s.parts,
   };
 }

@@ -16,9 +16,10 @@ import type { TransferMessage } from '../wire/transfer-messages.js';
 import type { Branch } from '../wire/disk-history.js';
 import { nextRound } from './convergence.js';
 import { memoryDeadline } from './defaults.js';
+import { RepairSlices } from './repair-slices.js';
 import { freeLanes, isAwaited, Schedule } from './schedule.js';
 import type { Slot } from './schedule.js';
-import { newSession, noDisks, statusOf, sum } from './source-session.js';
+import { newSession, noDisks, recordOf, statusOf, sum } from './source-session.js';
 import type { Phase, Session, SourceStatus } from './source-session.js';
 import type {
   PauseParts,
@@ -27,6 +28,7 @@ import type {
   SourceEvent,
   TransferOptions,
   TransferReason,
+  TransferRecord,
 } from './types.js';
 
 /** While a session that is made in its member's turn gives way to one that is asked for. */
@@ -69,6 +71,7 @@ export class TransferSource {
   private readonly differing = new Set<NodeId>();
   /** Where to begin with comparing their disks, as it was asked for. */
   private readonly compareFrom = new Map<NodeId, number>();
+  private readonly slices = new RepairSlices();
   private out: SourceEffect[] = [];
 
   constructor(options: TransferOptions, setting: SourceSetting) {
@@ -111,6 +114,7 @@ export class TransferSource {
 
   private request({ peer, reason, from = 0, now }: Extract<SourceEvent, { type: 'request' }>): void {
     if (reason === 'checked') this.compareFrom.set(peer, from);
+    if (reason === 'mended') this.slices.begin(peer, from);
     this.schedule.request(peer, reason);
     if (!isAwaited(reason)) return;
     const facts = this.peers.find(({ node }) => node === peer);
@@ -156,7 +160,8 @@ export class TransferSource {
     const deadline = memoryDeadline(this.options, now, this.setting.ramBytes());
     const s = newSession(sessionId(this.view, ++this.count), slot, this.setting.key(), now, deadline);
     this.sessions = [...this.sessions, s];
-    const brief = s.reason === 'asked' || s.reason === 'checked';
+    if (s.reason === 'mended') s.slice = this.slices.next(s.peer);
+    const brief = s.reason === 'asked' || s.reason === 'checked' || s.slice > 0;
     const holdsInput = brief && peers.some(({ node, precious }) => node === s.peer && precious);
     this.out.push({ type: 'open', session: s.id, peer: s.peer, lane: s.lane, holdsInput, key: s.key });
   }
@@ -200,6 +205,7 @@ export class TransferSource {
     this.out.push({ type: 'attach', session: s.id, inbox: message.inbox, ram: message.ram });
     if (!based && generation !== null && generation > 0)
       this.out.push({ type: 'limit-disks', session: s.id, generation });
+    if (knowsChanges && s.slice > 0) this.out.push({ type: 'add-slice', session: s.id, slice: s.slice });
     // From here on every change counts: without a base the first round looks at all pages there are.
     this.out.push({ type: 'collect', session: s.id });
   }
@@ -275,7 +281,7 @@ export class TransferSource {
     s.sendAt = now + this.options.offerRetryMs;
     // The dirty logs know what guests wrote. What made a guest part may have been something else, a failing
     // memory module say, so all of it is looked at.
-    const all = s.reason === 'diverged' || s.reason === 'mended';
+    const all = s.reason === 'diverged' || (s.reason === 'mended' && s.slice === 0);
     const lineage = this.setting.lineageFor(s.peer);
     s.offer = {
       type: 'offer',
@@ -283,12 +289,13 @@ export class TransferSource {
       view: this.view,
       machine: this.setting.machine(),
       ramBytes: this.setting.ramBytes(),
-      baseOp: all ? 0 : this.setting.baseOf(s.peer),
+      baseOp: all || s.slice === 1 ? 0 : this.setting.baseOf(s.peer),
       keep: s.reason === 'checked' || this.peers.some(({ node, precious }) => node === s.peer && precious),
       key: s.key,
       inbox,
     };
     if (lineage !== null) s.offer = { ...s.offer, lineage: all ? [] : lineage };
+    if (lineage !== null && s.slice > 0) s.offer = { ...s.offer, repairs: true };
     this.out.push({ type: 'send', to: s.peer, message: s.offer });
   }
 
@@ -393,42 +400,22 @@ export class TransferSource {
     if (s.offer !== null)
       this.out.push({ type: 'send', to: s.peer, message: { type: 'abandon', session: s.id, reason } });
     this.schedule.failed(s, now);
-    this.end(s, now, why);
+    this.end(s, recordOf(s, now, why));
   }
 
   private finish(s: Session, now: Milliseconds, why: null): void {
     this.out.push({ type: 'close', session: s.id });
-    if (s.reason === 'mended') this.differing.delete(s.peer);
+    const own = recordOf(s, now, why);
+    const record = s.slice === 0 ? own : this.slices.finished(own, s.slice);
     this.schedule.succeeded(s, now);
-    this.end(s, now, why);
+    if (record.continues === true) this.schedule.request(s.peer, 'mended');
+    else if (s.reason === 'mended') this.differing.delete(s.peer);
+    this.end(s, record);
   }
 
-  private end(s: Session, now: Milliseconds, why: string | null): void {
+  private end(s: Session, record: TransferRecord): void {
     this.throttle(s, 0);
     this.sessions = this.sessions.filter((one) => one !== s);
-    const pauseMs = s.pausedAt === null ? s.pauseMs : now - s.pausedAt;
-    this.out.push({
-      type: 'record',
-      record: {
-        ...s.figures,
-        session: s.id,
-        peer: s.peer,
-        reason: s.reason,
-        ok: why === null,
-        why: why ?? '',
-        based: s.based,
-        op: s.op,
-        rounds: s.rounds,
-        finalPages: s.finalFigures.pages,
-        finalSent: s.finalFigures.sent,
-        stateBytes: s.stateBytes,
-        damage: s.damage,
-        covered: s.covered,
-        startedAt: s.startedAt,
-        durationMs: now - s.startedAt,
-        pauseMs,
-        pauseParts: s.parts,
-      },
-    });
+    this.out.push({ type: 'record', record });
   }
 }

@@ -31,6 +31,7 @@ interface Session {
   readonly precious: boolean;
   readonly lineage: readonly Branch[] | undefined;
   generation: number | undefined;
+  readonly repairs: boolean;
   based: boolean;
   deadline: Milliseconds;
   accept: Extract<TransferMessage, { type: 'accept' }> | null;
@@ -61,6 +62,7 @@ export interface TargetStatus {
   /** As in the offer, and in the answer to it. */
   readonly lineage: readonly Branch[] | undefined;
   readonly generation: number | undefined;
+  readonly repairs: boolean;
 }
 
 export class TransferTarget {
@@ -81,8 +83,8 @@ export class TransferTarget {
   get status(): TargetStatus | null {
     const s = this.session;
     if (s === null) return null;
-    const { id: session, peer, phase, based, precious, lineage, generation } = s;
-    return { session, peer, phase, based, precious, lineage, generation };
+    const { id: session, peer, phase, based, precious, lineage, generation, repairs } = s;
+    return { session, peer, phase, based, precious, lineage, generation, repairs };
   }
 
   step(event: TargetEvent, out: TargetEffect[]): void {
@@ -150,6 +152,7 @@ export class TransferTarget {
       precious: offer.keep,
       lineage: offer.lineage,
       generation: undefined,
+      repairs: offer.repairs === true,
       offeredAt: now,
       based: false,
       deadline: now + this.options.offerWaitMs,

@@ -36,6 +36,8 @@ export interface TransferOptions {
    */
   readonly settleMs: Milliseconds;
   readonly roundsMax: number;
+  /** See repair-slices.ts. */
+  readonly sliceMiB: number;
   /** A target whose sessions fail, or that does not answer, for so long has failed. */
   readonly failingMs: Milliseconds;
 }
@@ -83,6 +85,8 @@ export interface TransferRecord extends RoundFigures {
   readonly peer: NodeId;
   readonly reason: TransferReason;
   readonly ok: boolean;
+  /** It was one slice of a repair, and more follow. */
+  readonly continues?: boolean;
   /** Why it was given up; empty if it was not. */
   readonly why: string;
   /** Both sides knew a common point. */
@@ -157,7 +161,7 @@ export type SourceEvent =
       readonly now: Milliseconds;
       readonly peer: NodeId;
       readonly reason: TransferReason;
-      /** Of `checked`: `next` of the damage that the session before has told; 0 if it is not said. */
+      /** Of `checked`: `next` of the damage that the session before has told; 0 if it is not said. Of `mended`: the number of slices. */
       readonly from?: number;
     }
   | {
@@ -235,6 +239,8 @@ export type SourceEffect =
     }
   /** Native: of the disks, only what has changed since this generation is compared. */
   | { readonly type: 'limit-disks'; readonly session: SessionId; readonly generation: number }
+  /** Native: this slice of the disks is compared as well, changed or not. */
+  | { readonly type: 'add-slice'; readonly session: SessionId; readonly slice: number }
   /** Guest: its vCPUs sleep for so many percent of the time. */
   | { readonly type: 'throttle'; readonly percent: number }
   /** Guest: pages changed since the last collection become pending. Answered by `collected`. */

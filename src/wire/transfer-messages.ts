@@ -44,6 +44,8 @@ export type TransferMessage =
       readonly keep: boolean;
       /** Of the source's disks; empty: compare all of them. With it, their history follows the device state. From protocol 11. */
       readonly lineage?: readonly Branch[];
+      /** With a `lineage`: extents that nobody has written are overwritten too. */
+      readonly repairs?: true;
       readonly key: Uint8Array;
       readonly inbox: Uint8Array;
     }
@@ -79,7 +81,7 @@ export function encodeTransfer(message: TransferMessage): Uint8Array {
     switch (message.type) {
       case 'offer': {
         const { view, machine, ramBytes, baseOp, keep, key, inbox } = message;
-        const more = message.lineage === undefined ? [] : [message.lineage];
+        const more = [message.lineage, message.repairs].filter((field) => field !== undefined);
         return [view, machine, ramBytes, baseOp, keep, Buffer.from(key), Buffer.from(inbox), ...more];
       }
       case 'verify': {
@@ -115,7 +117,7 @@ export function decodeTransfer(bytes: Uint8Array): TransferMessage | null {
   if (type === undefined || !isCount(session) || session === 0) return null;
   switch (type) {
     case 'offer': {
-      const [view, machine, ramBytes, baseOp, keep, key, inbox, lineage] = rest;
+      const [view, machine, ramBytes, baseOp, keep, key, inbox, lineage, repairs] = rest;
       if (
         typeof keep !== 'boolean' ||
         !isCount(view) ||
@@ -127,7 +129,9 @@ export function decodeTransfer(bytes: Uint8Array): TransferMessage | null {
       if (!isBytes(key) || key.length !== sessionKeyBytes || !isBytes(inbox)) return null;
       const offer = { type, session, view, machine, ramBytes, baseOp, keep, key, inbox };
       if (rest.length === 7) return offer;
-      return rest.length === 8 && areTriples(lineage) ? { ...offer, lineage } : null;
+      if (!areTriples(lineage)) return null;
+      if (rest.length === 8) return { ...offer, lineage };
+      return rest.length === 9 && repairs === true ? { ...offer, lineage, repairs } : null;
     }
     case 'verify': {
       const [view, machine, ramBytes, key, inbox] = rest;

@@ -75,6 +75,7 @@ export function makeEngine(
           confirmWaitMs: waitMs,
           backOffMinMs: 20,
           backOffMaxMs: 200,
+          sliceMiB: 1,
           settledPages: 4,
           roundsMax: 6,
           failingMs: 2000,
