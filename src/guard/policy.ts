@@ -69,6 +69,8 @@ export class GuardPolicy {
   private readonly wellSince = new Map<NodeId, Milliseconds>();
   /** When each of them last owed a response. */
   private readonly owedAt = new Map<NodeId, Milliseconds>();
+  /** Those that have owed nothing at some moment of the trouble here. Their later requests are other ones. */
+  private readonly responded = new Set<NodeId>();
   private boots: Milliseconds[] = [];
   private out: GuardEffect[] = [];
 
@@ -147,7 +149,9 @@ export class GuardPolicy {
     this.facts = facts;
     for (const node of this.fitSince.keys()) if (!facts.fit.includes(node)) this.fitSince.delete(node);
     for (const node of facts.fit) if (!this.fitSince.has(node)) this.fitSince.set(node, now);
-    for (const node of facts.owing) this.owedAt.set(node, now);
+    if (this.guest === null) this.responded.clear();
+    else for (const node of facts.fit) if (!facts.owing.includes(node)) this.responded.add(node);
+    for (const node of facts.owing) if (!this.responded.has(node)) this.owedAt.set(node, now);
   }
 
   private mend(now: Milliseconds): void {
