@@ -3,7 +3,7 @@
  * `disks.json`, which is too costly to replace several times a second. It is one sector that is overwritten in place,
  * off the event loop. A pulse that is missing or torn proves nothing, and harms nothing.
  */
-import { constants, readFileSync } from 'node:fs';
+import { constants, readFileSync, statSync, utimesSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { uptime } from 'node:os';
 import { join } from 'node:path';
@@ -51,10 +51,23 @@ export class DiskPulse {
     // A release that writes no pulse may have run since.
     if (last === null || last.atMs + bounds.diskForeignAfterMs < notedAtMs) return latest;
     const aliveAtMs = Math.max(last.atMs, notedAtMs);
-    if (last.bootId === bootId) return aliveAtMs + bounds.diskPulseSlackMs;
-    // The last pulses may be lost with the page cache, but nothing has run since this host booted.
+    if (last.bootId === bootId) {
+      const endedAtMs = Math.max(aliveAtMs, statSync(this.path).mtimeMs);
+      return Math.min(latest, endedAtMs + bounds.diskPulseSlackMs);
+    }
+    // The last pulses may be lost with the page cache, but nothing has run since this host booted, if its clock is right.
     const bootedAtMs = Date.now() - uptime() * 1000;
-    return bootedAtMs > aliveAtMs ? Math.min(latest, bootedAtMs) : latest;
+    const plausible = bootedAtMs > aliveAtMs + bounds.diskNoteEveryMs + bounds.diskPulseSlackMs;
+    return plausible ? Math.min(latest, bootedAtMs) : latest;
+  }
+
+  /** For a supervisor that has just seen the replica's processes end: a guest writes on while its daemon hangs. */
+  ended(): void {
+    try {
+      utimesSync(this.path, new Date(), new Date());
+    } catch {
+      // The VM has no disks, or the file system has failed. The last pulse counts.
+    }
   }
 
   /** Does not wait for the disk, and skips a pulse while the one before is being written. */

@@ -11,6 +11,7 @@ import { clearBackup } from '../adapters/disk-backup.js';
 import { guestUser } from '../adapters/guest-user.js';
 import { hostFacts } from '../adapters/host-facts.js';
 import type { HostFacts } from '../adapters/host-facts.js';
+import { DiskPulse } from '../adapters/disk-pulse.js';
 import { refuseElsewhere } from '../api/claim.js';
 import { callDaemon, fetchStatus } from '../api/client.js';
 import type { CallOptions } from '../api/client.js';
@@ -162,6 +163,7 @@ export function joinTaps(config: ClusterConfig, node: NodeConfig): void {
 export async function tidyHost(place: ClusterPlace, node: NodeConfig, say: Say): Promise<void> {
   refuseElsewhere(place);
   await stopDaemons(place, [node], say);
+  new DiskPulse(nodePaths(place.directory, node.name).directory).ended();
   leaveBridges(tapsOf(place.config, node).map(({ tap }) => tap));
   removeShared(place.config.cluster, say);
 }

@@ -79,7 +79,8 @@ async function crashedWithPulse(test: Test, agoMs: number, change = {}) {
   const atMs = Math.round(Date.now() - agoMs);
   const written = JSON.parse(readFileSync(pulse, 'utf8')) as object;
   writeFileSync(pulse, JSON.stringify({ ...written, atMs, ...change }));
-  utimesSync(join(member.directory, 'disks.json'), atMs / 1000, atMs / 1000);
+  for (const file of [pulse, join(member.directory, 'disks.json')])
+    utimesSync(file, atMs / 1000, atMs / 1000);
   return { ...member, pulse, atMs };
 }
 
@@ -109,4 +110,15 @@ void t.test("after a power cut, no write since the boot is the guest's", async (
   const { directory, atMs } = await crashedWithPulse(t, (uptime() + 30) * 1000, { bootId: 'earlier' });
   const ranForMs = new DiskPulse(directory).ranUntil(atMs) - atMs;
   t.equal(Math.round(ranForMs / 30_000), 1, 'until the boot, 30 s after the last pulse on disk');
+});
+
+void t.test('a guest writes while its daemon hangs, until the supervisor ends both', async (t) => {
+  const { directory } = await crashedWithPulse(t, 20_000);
+  new DiskPulse(directory).ended();
+  t.equal(start(directory).note.content, 'whole');
+});
+
+void t.test('a boot that seems to precede the last writes proves nothing', async (t) => {
+  const { directory, atMs } = await crashedWithPulse(t, (uptime() + 6) * 1000, { bootId: 'earlier' });
+  t.equal(new DiskPulse(directory).ranUntil(atMs), atMs + 60_000);
 });
