@@ -142,7 +142,8 @@ export class ReplicatedVm {
   repairSlices(peer: NodeId): number {
     const { members = [], designed = 0 } = this.verdict() ?? {};
     const guests = members.filter(({ standing }) => standing === 'in-sync' || standing === 'out-of-sync');
-    const needed = guests.some(({ node }) => node === peer) && guests.length - 1 <= designed;
+    const rest = guests.filter(({ node }) => node !== peer && !this.transfer.isFailing(node));
+    const needed = guests.some(({ node }) => node === peer) && rest.length <= designed;
     if (!needed || this.ports.speaks(peer) < verdictProtocol) return 0;
     return Math.ceil((this.queue.generations?.extents ?? 0) / this.options.transfer.core.sliceMiB);
   }

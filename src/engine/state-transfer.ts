@@ -102,11 +102,15 @@ export class StateTransfer {
     this.exclusive ??= work;
   }
 
+  isFailing(peer: NodeId): boolean {
+    return this.source.core.isFailing(peer, this.ports.now());
+  }
+
   /** Whether output can wait for a checkpoint of this member. */
   availability({ node, reachable, ready, reserved, anyLane }: PeerFacts): Availability {
     const session = this.sessions.find(({ peer }) => peer === node);
     if (!reachable || (!ready && session === undefined)) return 'failed';
-    if (this.source.core.isFailing(node, this.ports.now())) return 'failed';
+    if (this.isFailing(node)) return 'failed';
     // A member of protocol 10 also waits for whoever has the first lane.
     const ahead = session ?? this.sessions.find(({ lane }) => !anyLane && lane === 0);
     const long = (ahead?.full === true && this.ports.disks !== null) || ahead?.reason === 'fill';

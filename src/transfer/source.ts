@@ -295,7 +295,7 @@ export class TransferSource {
       inbox,
     };
     if (lineage !== null) s.offer = { ...s.offer, lineage: all ? [] : lineage };
-    if (lineage !== null && s.slice > 0) s.offer = { ...s.offer, repairs: true };
+    if (lineage !== null && s.slice === 1) s.offer = { ...s.offer, repairs: true };
     this.out.push({ type: 'send', to: s.peer, message: s.offer });
   }
 
@@ -400,7 +400,10 @@ export class TransferSource {
     if (s.offer !== null)
       this.out.push({ type: 'send', to: s.peer, message: { type: 'abandon', session: s.id, reason } });
     this.schedule.failed(s, now);
-    this.end(s, recordOf(s, now, why));
+    // A slice outlasts a suspicion. After any other failure it would stand in the way of the checkpoints that output waits for.
+    const continues = s.slice > 0 && this.able && why === sourceNoMore;
+    if (s.slice > 0 && !continues) this.schedule.requests.delete(s.peer);
+    this.end(s, { ...recordOf(s, now, why), ...(continues && { continues }) });
   }
 
   private finish(s: Session, now: Milliseconds, why: null): void {

@@ -44,7 +44,7 @@ export type TransferMessage =
       readonly keep: boolean;
       /** Of the source's disks; empty: compare all of them. With it, their history follows the device state. From protocol 11. */
       readonly lineage?: readonly Branch[];
-      /** With a `lineage`: extents that nobody has written are overwritten too. */
+      /** With a `lineage`: this checkpoint completes a row that has compared all of the disks. */
       readonly repairs?: true;
       readonly key: Uint8Array;
       readonly inbox: Uint8Array;
