@@ -47,6 +47,7 @@ format: setup ## rewrite all sources in the project's format
 test: check images ## run all tests but the long ones: TYPES="unit golden" for some of them
 	@if [[ -z '$(TYPES)' || ' $(TYPES) ' == *' qemu '* ]]; then cluster/setup test/packages; fi
 	@if [[ -z '$(TYPES)' || ' $(TYPES) ' == *' softroce '* ]]; then cluster/setup cluster/softroce/test-packages || echo 'softroce: not all packages; its tests are skipped' >&2; fi
+	@if [[ ' $(TYPES) ' == *' kvm '* ]]; then cluster/setup test/packages cluster/softroce/test-packages; fi
 	@if [[ -z '$(TYPES)' || ' $(TYPES) ' == *' e2e '* ]]; then test/machines/root "$$(cluster/package/build)" >/dev/null; fi
 	@cluster/build/run-tests $(TYPES)
 
@@ -54,7 +55,7 @@ test-long: check images ## run what takes long and seldom finds anything, and th
 	@cluster/setup test/packages cluster/softroce/test-packages
 	@cluster/build/run-tests long
 	@cluster/qemu/build --series 10.0 >/dev/null
-	@FALCON_QEMU_SERIES=10.0 cluster/build/run-tests qemu
+	@FALCON_QEMU_SERIES=10.0 cluster/build/run-tests qemu kvm
 
 test-softroce: build ## run only the tests on soft-RoCE, and skip none
 	@cluster/setup cluster/softroce/test-packages

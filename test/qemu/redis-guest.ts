@@ -33,7 +33,9 @@ export interface GuestImage {
 /** Builds the image if the cache does not have it. */
 export function guestImage(): GuestImage {
   const build = join(repositoryRoot, 'cluster/guest/build');
-  const folder = execFileSync(build, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'inherit'] }).trim();
+  const folder =
+    process.env['FALCON_TEST_GUEST'] ??
+    execFileSync(build, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'inherit'] }).trim();
   const manifest = JSON.parse(readFileSync(join(folder, 'manifest.json'), 'utf8')) as {
     append: string;
     memoryMiB: number;

@@ -41,13 +41,19 @@ export interface BedRun {
   readonly stderr: string;
 }
 
-export function runBed(
-  args: readonly string[],
-  options: { readonly timeoutMs: number; readonly onLine?: (line: string) => void },
-): Promise<BedRun> {
+export interface RunOptions {
+  readonly timeoutMs: number;
+  readonly onLine?: (line: string) => void;
+}
+
+export function runBed(args: readonly string[], options: RunOptions): Promise<BedRun> {
+  return runProgram(bedScript, args, options);
+}
+
+export function runProgram(program: string, args: readonly string[], options: RunOptions): Promise<BedRun> {
   return new Promise((resolve, reject) => {
     // SIGTERM, so that it takes the machine down with it.
-    const child = spawn(bedScript, args, { stdio: ['ignore', 'pipe', 'pipe'], timeout: options.timeoutMs });
+    const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'pipe'], timeout: options.timeoutMs });
     let stdout = '';
     let stderr = '';
     let lineStart = 0;

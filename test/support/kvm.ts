@@ -1,0 +1,46 @@
+/** Runs a program with KVM: directly on a host whose KVM works, otherwise in the test bed. */
+import { dirname } from 'node:path';
+
+import { hostKvmWorks } from '../../cluster/softroce/host-kvm.js';
+import { qemuBinary } from '../qemu/lab.js';
+import { guestImage } from '../qemu/redis-guest.js';
+import { runBed, runProgram } from '../softroce/bed.js';
+import type { BedRun, RunOptions } from '../softroce/bed.js';
+
+export interface KvmOptions extends RunOptions {
+  /** Slows the bed's clock by this factor. `timeoutMs` goes by the host's clock. */
+  readonly slow?: number;
+  readonly env?: Readonly<Record<string, string>>;
+  /** A directory for results, which the program finds as $SOFTROCE_OUT. */
+  readonly out?: string;
+}
+
+/** The bed reaches its own limit first, because it then prints its console. */
+const bedGraceMs = 10_000;
+
+let onHost: Promise<boolean> | undefined;
+
+/**
+ * QEMU and the guest image are built beforehand, so the program's `qemuBinary()` and `guestImage()` return at
+ * once. $SOFTROCE is set only in the bed.
+ */
+export async function runWithKvm(command: readonly string[], options: KvmOptions): Promise<BedRun> {
+  const { timeoutMs, slow = 1, out } = options;
+  const binary = qemuBinary();
+  const { kernel, initrd } = guestImage();
+  const env = { FALCON_TEST_QEMU: binary, FALCON_TEST_GUEST: dirname(kernel), ...options.env };
+  const variables = Object.entries(env).map(([name, value]) => `${name}=${value}`);
+
+  onHost ??= hostKvmWorks({ binary, kernel, initrd });
+  if (await onHost) {
+    if (out !== undefined) variables.push(`SOFTROCE_OUT=${out}`);
+    return runProgram('env', [...variables, ...command], options);
+  }
+  const bed = ['--kvm', '--devices', '1', '--slow', String(slow)];
+  bed.push('--limit', String(Math.ceil(timeoutMs / 1000)));
+  if (out !== undefined) bed.push('--out', out);
+  return runBed([...bed, '--', 'env', ...variables, ...command], {
+    ...options,
+    timeoutMs: timeoutMs + bedGraceMs,
+  });
+}
