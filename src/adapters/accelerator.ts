@@ -19,6 +19,13 @@ export interface Trial extends KernelFiles, Processors {
 const cameUp = /Run \S+ as init process/;
 const outputMax = 64 * 1024;
 
+/** QEMU names each missing CPU feature on a line of its own, and none on its last line. */
+export function whyItEnded(printed: string): string {
+  const missing = [...printed.matchAll(/host doesn't support requested feature: \S*?(?:E[A-D]X|\))\.(\S+)/g)];
+  if (missing.length > 0) return `the host lacks ${[...new Set(missing.map(([, name]) => name))].join(', ')}`;
+  return printed.trim().split('\n').at(-1) || 'it says nothing';
+}
+
 export function hasKvm(): boolean {
   try {
     accessSync('/dev/kvm', constants.R_OK | constants.W_OK);
@@ -64,8 +71,7 @@ export function whyItDoesNotBoot(
     child.stderr.on('data', hear);
     child.once('error', (error) => end(messageOf(error)));
     child.once('close', () => {
-      const last = said.trim().split('\n').at(-1) ?? '';
-      end(`${accelerator} does not run the guest's kernel: ${last || 'it says nothing'}`);
+      end(`${accelerator} does not run the guest's kernel: ${whyItEnded(said)}`);
     });
   });
 }

@@ -15,6 +15,7 @@ import { connect as tlsConnect, createServer } from 'node:tls';
 import type { Server, TLSSocket } from 'node:tls';
 
 import { bounds } from '../lib/bounds.js';
+import type { CpuReport } from '../lib/cpu.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import type { ErrorCode } from '../lib/errors.js';
 import { rangeText, spokenByAll } from '../lib/formats.js';
@@ -40,6 +41,8 @@ export interface BootstrapOptions {
   readonly fabric: string;
   /** What else must be the same on all members; who they are and the fabric always must. */
   readonly terms: () => Terms;
+  /** Exchanged in the hellos. No member is refused for its CPU. */
+  readonly cpus?: { readonly own: CpuReport | null; met(peer: number, cpu: CpuReport | null): void };
   /** The versions of the protocol in which this member can go on. */
   readonly versions: () => Range;
   /** How peers reach this replica's memory, asked for whenever a peer is met: after some failures to connect it is another one. */
@@ -330,6 +333,7 @@ export class Bootstrap {
       incarnation: self.incarnation,
       descriptor: descriptor(),
       terms: this.terms,
+      cpu: this.options.cpus?.own ?? null,
       places: members.map((member) => {
         const { incarnation, address, port } = this.members.get(member.index) ?? member;
         return { incarnation, address, port };
@@ -382,6 +386,7 @@ export class Bootstrap {
     }
     this.letIn(socket, hello, expected !== null);
     this.speaks.set(hello.node, hello.speaks);
+    this.options.cpus?.met(hello.node, hello.cpu ?? null);
     const stands = kept.length > 0 && sameBytes(kept, hello.standing[self.index]);
     if (stands) return this.options.onPeerBack(hello.node);
     const connection = nameOf(said, hello);

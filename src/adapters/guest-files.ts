@@ -50,7 +50,7 @@ export function kernelFiles(vm: NamedFiles, aloud = false): KernelFiles {
   };
 }
 
-function binaryOf({ qemu }: NamedFiles, aloud: boolean): string {
+export function binaryOf({ qemu }: Pick<NamedFiles, 'qemu'>, aloud: boolean): string {
   return qemu ?? built(aloud, 'cluster/qemu/build', '--cached');
 }
 

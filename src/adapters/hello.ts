@@ -9,6 +9,8 @@ import { isIPv4 } from 'node:net';
 import { pack, unpack } from 'msgpackr';
 
 import { bounds } from '../lib/bounds.js';
+import { isCpuReport } from '../lib/cpu.js';
+import type { CpuReport } from '../lib/cpu.js';
 import { common, formats } from '../lib/formats.js';
 import type { Range } from '../lib/formats.js';
 
@@ -40,6 +42,8 @@ export interface Hello {
   readonly places: readonly Place[];
   /** By member: the connection of the fabric that the sender has and goes on using; empty: none. */
   readonly standing: readonly Uint8Array[];
+  /** The vCPU that the sender's host provides. Absent or null: it reports none. */
+  readonly cpu?: CpuReport | null;
 }
 
 /** A hello that came: `speaks` is the newest version that its sender knows. */
@@ -106,6 +110,7 @@ export function encodeHello(hello: Hello, versions: Range = formats.protocol): U
     Object.entries(hello.terms),
     hello.places.map(({ incarnation, address, port }) => [incarnation, address, port]),
     hello.standing,
+    hello.cpu ?? null,
   ]);
   return pack([versions.newest, cluster, node, fabric, nonce, about, incarnation, versions.oldest]);
 }
@@ -130,17 +135,19 @@ export function parseHello(
     : { cluster, node, fabric, nonce: nonce.slice(), incarnation, speaks: newest, ...rest };
 }
 
-type About = Pick<Hello, 'name' | 'descriptor' | 'terms' | 'places' | 'standing'>;
+type About = Pick<Hello, 'name' | 'descriptor' | 'terms' | 'places' | 'standing' | 'cpu'>;
 
 function parseAbout(body: Uint8Array): About | null {
   const value = listOf(body);
   if (value === null) return null;
-  const [name, descriptor, terms, places, standing] = value;
+  const [name, descriptor, terms, places, standing, cpu = null] = value;
   if (typeof name !== 'string' || !isBytes(descriptor, 0, bounds.descriptorMaxBytes)) return null;
   if (!isListOf(terms, isTerm) || !isListOf(places, isPlace)) return null;
   if (!isListOf(standing, (one) => isBytes(one, 0, connectionBytes))) return null;
+  if (cpu !== null && !isCpuReport(cpu)) return null;
   return {
     name,
+    cpu,
     descriptor: descriptor.slice(),
     terms: Object.fromEntries(terms),
     places: places.map(([incarnation, address, port]) => ({ incarnation, address, port })),

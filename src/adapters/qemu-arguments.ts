@@ -11,7 +11,7 @@ export type Readiness = 'service' | 'agent' | 'port' | 'started';
 /** What all replicas of a guest must have alike, and what its state depends on. */
 export interface Processors {
   readonly accelerator: 'kvm' | 'tcg';
-  /** One of QEMU's models; null: the default of the accelerator. */
+  /** One of QEMU's models, with features; null: the default of the accelerator. */
   readonly cpuModel: string | null;
   readonly cpus: number;
 }
@@ -75,7 +75,7 @@ const emulated = [
   'ss sse4.1 sse4.2 sse4a ssse3 svme-addr-chk umip vaes vgif xgetbv1 xsave xsaveopt',
 ].flatMap((line) => line.split(' '));
 
-/** With KVM, one that is as old as x86-64-v2, which every host of today can be. */
+/** For VMs whose configuration names no model. These must never change: existing guests have them. */
 const defaultModels = {
   tcg: ['qemu64', ...emulated.map((feature) => `${feature}=on`)].join(','),
   kvm: 'Nehalem',
@@ -90,7 +90,7 @@ const readyPorts = {
 } as const;
 
 /** What a guest finds, whatever version of QEMU runs it. */
-export function modelOf({ accelerator, cpuModel }: Processors): string {
+export function modelOf({ accelerator, cpuModel }: Omit<Processors, 'cpus'>): string {
   return cpuModel ?? defaultModels[accelerator];
 }
 

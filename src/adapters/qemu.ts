@@ -447,7 +447,7 @@ export class QemuGuest implements GuestRunner {
     return this.machine;
   }
 
-  private execute(command: string, args: Readonly<Record<string, unknown>> = {}): Promise<unknown> {
+  protected execute(command: string, args: Readonly<Record<string, unknown>> = {}): Promise<unknown> {
     if (this.machine === null)
       return Promise.reject(new FalconError('GUEST_WRONG_STATE', `${command}: no guest runs`));
     return this.machine.qmp.execute(command, args);

@@ -1,6 +1,7 @@
 /** What a replica tells about itself: the answer to `status` on the admin socket. */
 import type { DesiredState, HaltCause, Verdict } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
+import type { Vcpu } from '../lib/cpu.js';
 import type { DiskContent } from '../lib/disks.js';
 import type { Formats } from '../lib/formats.js';
 import type { ReleaseMode } from '../lib/release-mode.js';
@@ -369,6 +370,8 @@ export interface ReplicaStatus {
   };
   /** null: a witness, or a cluster without a VM. */
   readonly hardware: HardwareStatus | null;
+  /** The vCPU of this replica's guest. Absent: it does not depend on the host, or is not known. */
+  readonly cpu?: Vcpu;
   /** null: the VM has none, or runs no guest here. */
   readonly disks: DiskStatus | null;
   /** null: a guest is known, or this replica does not lead. */

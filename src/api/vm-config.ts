@@ -2,6 +2,7 @@
 import { isIP } from 'node:net';
 
 import { bounds } from '../lib/bounds.js';
+import { cpuModelPattern, featureObjection } from '../lib/cpu-models.js';
 import { diskBuses } from '../lib/disks.js';
 import {
   boolean,
@@ -53,7 +54,7 @@ export interface QemuVmConfig {
   readonly disks: readonly DiskConfig[];
   /** The same on all hosts: KVM, or emulation. */
   readonly accelerator: 'kvm' | 'tcg';
-  /** One of QEMU's processor models that all hosts have; null: the one that Falcon takes for the accelerator. */
+  /** A QEMU CPU model with optional features; null: Nehalem with KVM, else the default emulated CPU. */
   readonly cpuModel: string | null;
   /** Of its first network card, whose network is `address`. */
   readonly mac: string;
@@ -116,6 +117,24 @@ export const interfaceName = text(
 export const file = text(/^\/[^\0\n]*$/, 'an absolute path', 4096);
 export const tcpPort = integer({ min: 1, max: 65535 });
 
+const cpuModelText = text(
+  cpuModelPattern,
+  'a QEMU CPU model with optional features, like Haswell-v4,+md-clear',
+  bounds.cpuModelMaxChars,
+);
+
+export const checkCpuModel: Check<string> = (value, path) => {
+  const model = cpuModelText(value, path);
+  const objection = featureObjection(model);
+  return objection === null ? model : invalid(path, objection);
+};
+
+export const checkCpuSpec = object({
+  accelerator: oneOf(accelerators),
+  cpuModel: nullable(checkCpuModel),
+  qemu: nullable(file),
+});
+
 const checkDisk = object({
   name: lowerCaseName,
   sizeMiB: integer({ min: 1, max: 64 * 1024 * KiB, unit: 'MiB' }),
@@ -143,10 +162,7 @@ const checkQemu = object({
   cpus: withDefault(integer({ min: 1, max: bounds.guestCpusMax, unit: 'processors' }), 1),
   disks: withDefault(list(checkDisk, { min: 0, max: bounds.guestDisksMax }), []),
   accelerator: withDefault(oneOf(accelerators), 'tcg'),
-  cpuModel: withDefault(
-    nullable(text(/^[A-Za-z0-9][A-Za-z0-9._-]*$/, "one of QEMU's processor models", 64)),
-    null,
-  ),
+  cpuModel: withDefault(nullable(checkCpuModel), null),
   mac: withDefault(mac, '52:54:00:fa:1c:01'),
   address: withDefault(ipv4Address, '10.77.1.10'),
   prefix: withDefault(integer({ min: 1, max: 30, unit: 'bits' }), 24),

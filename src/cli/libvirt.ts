@@ -2,12 +2,15 @@
 import { XMLParser, XMLValidator } from 'fast-xml-parser';
 
 import { bounds } from '../lib/bounds.js';
+import { cpuModelPattern, featureObjection, isPassthrough, whyForbidden } from '../lib/cpu-models.js';
 import { FalconError } from '../lib/errors.js';
 
 export interface Domain {
   readonly name: string;
   readonly memoryMiB: number;
   readonly cpus: number;
+  /** As `vm.cpuModel` has it; null: the domain names none. */
+  readonly cpuModel: string | null;
   readonly uefi: boolean;
   /** MAC addresses of its network cards, in their order. */
   readonly macs: readonly string[];
@@ -39,7 +42,7 @@ export function parseDomain(xml: string): Domain {
     attributeNamePrefix: '@',
     parseTagValue: false,
     processEntities: false,
-    isArray: (_name, path) => /^domain\.devices\.[a-z]+$/.test(String(path)),
+    isArray: (_name, path) => /^domain\.(devices\.[a-z]+|cpu\.feature)$/.test(String(path)),
   });
   const domain = child(parser.parse(xml) as Element, 'domain');
   if (domain === null) throw new FalconError('IMAGE_UNUSABLE', 'it describes no libvirt domain');
@@ -72,12 +75,50 @@ export function parseDomain(xml: string): Domain {
     name: text(domain['name']) || 'vm',
     memoryMiB: Math.ceil(memory(domain['memory'])),
     cpus: Number(text(domain['vcpu']) || '1'),
+    cpuModel: cpuModel(child(domain, 'cpu'), left),
     uefi: text(os?.['@firmware']) === 'efi' || os?.['loader'] !== undefined,
     macs,
     mtu: Math.max(0, ...sizes) || null,
     images,
     left,
   };
+}
+
+/** libvirt knows these CPU features, and QEMU has no switch for them. */
+const libvirtOnly = ['cmt', 'mbm_total', 'mbm_local', 'osxsave', 'ospke', 'pconfig'];
+
+/** SVM's sub-features, which mean nothing without it. */
+const svmDetails =
+  /^(npt|lbrv|svm-lock|nrip-save|tsc-scale|vmcb-clean|flushbyasid|pause-filter|pfthreshold|v-vmsave-vmload|vgif|vnmi|svme-addr-chk)$/;
+
+/** Adds what it drops to `left`. */
+function cpuModel(cpu: Element | null, left: string[]): string | null {
+  if (cpu === null) return null;
+  for (const part of ['topology', 'numa']) if (part in cpu) left.push(`CPU ${part}`);
+  const mode = text(cpu['@mode']) || 'custom';
+  if (mode !== 'custom') {
+    left.push(`CPU mode ${mode}`);
+    return null;
+  }
+  const name = text(cpu['model']);
+  if (name === '') return null;
+  const features = (cpu['feature'] as readonly Element[] | undefined) ?? [];
+  const model = [name, ...features.flatMap((feature) => cpuFeature(feature, left))].join(',');
+  const valid = model.length <= bounds.cpuModelMaxChars && cpuModelPattern.test(model);
+  if (valid && featureObjection(model) === null && !isPassthrough(model)) return model;
+  left.push(`CPU model ${model}`);
+  return null;
+}
+
+function cpuFeature(feature: Element, left: string[]): string[] {
+  const name = text(feature['@name']);
+  const policy = text(feature['@policy']) || 'require';
+  if (libvirtOnly.includes(name) || name.startsWith('vmx-') || svmDetails.test(name)) return [];
+  if (policy === 'disable' || policy === 'forbid') return [`-${name}`];
+  const why = policy === 'optional' ? 'it is optional' : whyForbidden(name);
+  if (why === null) return [`+${name}`];
+  left.push(`CPU feature ${name} (${why})`);
+  return [];
 }
 
 /** In MiB. Without a unit libvirt means KiB. */

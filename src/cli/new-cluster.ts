@@ -10,15 +10,18 @@ import { createHardState } from '../adapters/hard-state.js';
 import { loadCluster, nodePaths, openPlace } from '../api/cluster.js';
 import { clusterSizes, fabrics, parseConfig } from '../api/config.js';
 import type { ClusterConfig } from '../api/config.js';
-import { accelerators } from '../api/vm-config.js';
+import { accelerators, checkCpuModel } from '../api/vm-config.js';
 import type { VmConfig } from '../api/vm-config.js';
+import { cpuHostAt, thisCpuHost } from '../hosts/cpu-host.js';
 import { deliver, handOver, holderThere } from '../hosts/delivery.js';
 import { hostedClusters } from '../hosts/unit.js';
 import { bounds } from '../lib/bounds.js';
+import { isPassthrough } from '../lib/cpu-models.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import { writeForced } from '../lib/forced-file.js';
 import { requirePrivate } from '../lib/private.js';
 import type { Options, OptionSpecs, Output } from './command.js';
+import { chooseCpu } from './cpu-choice.js';
 import type { Found } from './machines.js';
 import { parseAddress } from './size.js';
 
@@ -73,30 +76,43 @@ export const machineOptions = {
     fallback: 'auto',
     help: 'what runs the guest; auto: KVM if it can do so here, else emulation',
   },
+  'cpu-model': {
+    type: 'string',
+    value: 'MODEL',
+    help: 'a QEMU CPU model with optional features, like Haswell-v4,+md-clear [the best that all hosts support]',
+  },
   qemu: { type: 'string', value: 'FILE', help: 'the patched QEMU [what cluster/qemu/build made]' },
   unchecked: {
     type: 'boolean',
-    help: "with --host: also if something on the hosts' network answers for the address",
+    help: "also if the address is in use on the hosts' network, or a host's CPU does not fit",
   },
 } as const satisfies OptionSpecs;
 
-/** What `machineOptions` say of the VM. */
+/** What `machineOptions` say of the VM. Errors: USAGE, CONFIG_INVALID. */
 export function describeMachine(options: Options): {
   readonly qemu: string | null;
   readonly accelerator: string;
+  readonly cpuModel: string | null;
   readonly panicDevice: true;
 } {
   const qemu = options.value('qemu');
+  const cpuModel = options.value('cpu-model');
+  if (cpuModel !== null && isPassthrough(checkCpuModel(cpuModel, '--cpu-model')))
+    throw new FalconError(
+      'USAGE',
+      `--cpu-model ${cpuModel} differs between hosts: name a model, or omit the option`,
+    );
   return {
     qemu: qemu === null ? null : resolve(qemu),
     accelerator: options.value('accelerator') === 'kvm' ? 'kvm' : 'tcg',
+    cpuModel,
     panicDevice: true,
   };
 }
 
 /**
  * Makes the directory of a cluster. `fill` puts there what is needed beside the configuration. Errors: CLUSTER_EXISTS, ADDRESS_TAKEN, USAGE, those of the
- * configuration and of `fill`; nothing is left then.
+ * configuration, of chooseCpu and of `fill`; nothing is left then. `importedCpu`: the model that the VM had before.
  */
 export async function makeCluster(
   directory: string,
@@ -104,11 +120,13 @@ export async function makeCluster(
   options: Options,
   output: Output,
   fill: (real: string) => Promise<void> = () => Promise.resolve(),
+  importedCpu: string | null = null,
 ): Promise<void> {
   refuseUsed(directory);
   if (!options.flag('unchecked')) await refuseTaken(described);
   const auto = options.value('accelerator') === 'auto' && options.all('host').length === 0;
-  const config = auto ? await withAccelerator(described, output) : described;
+  const accelerated = auto ? await withAccelerator(described, output) : described;
+  const config = await withCpu(accelerated, importedCpu, options, output);
   await create(directory, config, fill);
   const machines = config.nodes.filter(({ ssh }) => ssh !== null);
   const place = openPlace(directory);
@@ -150,12 +168,26 @@ async function refuseTaken({ vm, nodes }: ClusterConfig): Promise<void> {
   );
 }
 
+async function withCpu(
+  config: ClusterConfig,
+  imported: string | null,
+  options: Options,
+  output: Output,
+): Promise<ClusterConfig> {
+  const { vm, nodes } = config;
+  if (vm.kind !== 'qemu') return config;
+  const remote = nodes.flatMap(({ ssh }) => (ssh === null ? [] : [cpuHostAt(ssh)]));
+  const wish = { ...vm, imported, unchecked: options.flag('unchecked') };
+  const cpuModel = await chooseCpu(wish, remote.length > 0 ? remote : [thisCpuHost], output);
+  return { ...config, vm: { ...vm, cpuModel } };
+}
+
 /** KVM, if this host can run the guest with it. */
 async function withAccelerator(config: ClusterConfig, output: Output): Promise<ClusterConfig> {
   const { vm } = config;
   if (vm.kind !== 'qemu' || !hasKvm()) return config;
   output.say('finding out whether KVM can run the guest');
-  const trouble = await whyItDoesNotBoot({ ...vm, ...kernelFiles(vm), accelerator: 'kvm' });
+  const trouble = await whyItDoesNotBoot({ ...vm, ...kernelFiles(vm), accelerator: 'kvm', cpuModel: null });
   if (trouble === null) return { ...config, vm: { ...vm, accelerator: 'kvm' } };
   output.say(`the guest will be emulated: ${trouble}`);
   return config;

@@ -11,6 +11,7 @@ const standingTexts: Readonly<Record<MemberStanding, string | null>> = {
   'out-of-sync': 'out of sync',
   syncing: 'syncing',
   faulty: 'faulty',
+  incompatible: 'incompatible',
   'no-guest': 'without a guest',
   unreachable: 'unreachable',
 };
@@ -33,8 +34,9 @@ export function survivalLines({ vm }: ClusterConfig, rows: readonly StatusRow[])
 /** Like `h2 and h3 are out of sync, h4 is unreachable`; empty if all are healthy. */
 export function faultsText(members: readonly MemberVerdict<string>[]): string {
   const groups = new Map<string, string[]>();
-  for (const { node, standing, votes } of members) {
-    const text = standingTexts[standing] ?? (votes ? null : 'not following the log');
+  for (const { node, standing, votes, reason } of members) {
+    const fault = standingTexts[standing] ?? (votes ? null : 'not following the log');
+    const text = reason === undefined ? fault : `${fault} (${reason.code}: ${reason.detail})`;
     if (text !== null) groups.set(text, [...(groups.get(text) ?? []), node]);
   }
   return [...groups]

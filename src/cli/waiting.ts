@@ -86,6 +86,7 @@ export async function waitForReplica(
     const waits = longWait(rows);
     if (waits !== null) return waits;
     if (status !== undefined) failIfRefused(status);
+    failIfIncompatible(node.name, primaryOf(rows));
     const now = monotonicMs();
     const text = `${node.name}: ${role}, primary ${primary ?? 'unknown'}, guest ${guest.state}`;
     const state = `${text}${fillText(rows, node.name)}`;
@@ -115,6 +116,12 @@ function failIfRefused({ node, peers }: ReplicaStatus): void {
   const other = peers.find(({ trouble }) => trouble?.code === 'VERSION_MISMATCH');
   if (other !== undefined)
     throw new FalconError('VERSION_MISMATCH', `${node} and ${other.name}: ${other.trouble?.detail}`);
+}
+
+/** Errors: CPU_MISMATCH: the replica will never be in sync. */
+function failIfIncompatible(node: string, primary: ReplicaStatus | null): void {
+  const reason = primary === null ? undefined : memberIn(verdictOf(primary), node).reason;
+  if (reason !== undefined) throw new FalconError(reason.code, reason.detail);
 }
 
 /** Errors: START_FAILED if a daemon on this machine has ended. On a machine of its own it is started anew. */

@@ -42,6 +42,7 @@ import { FleetMember } from './fleet.js';
 import { ForcedLog, hadCleanStop } from './forced-log.js';
 import { makeGuest } from './guest.js';
 import { logIdentity } from './log-identity.js';
+import { MemberCpus } from './member-cpus.js';
 import { MemberNames } from './member-names.js';
 import { replaceMember } from './member-replace.js';
 import { nativeOptions, nsPerMs, realtime } from './native-options.js';
@@ -126,7 +127,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
   const hasDisks = config.vm.kind === 'qemu' && config.vm.disks.length > 0;
   const shaped = { ...cluster, config: running.current };
   const disks = hasDisks ? new DiskNoteFile(paths.directory, diskPlaces(shaped, node)) : null;
-  const { guest, machine, hardware, qemu = null } = makeGuest(shaped, node, replica);
+  const { guest, machine, hardware, qemu = null, cpu = null } = makeGuest(shaped, node, replica);
   const plane = new NativePlane(replica, () => {
     if (!forces(engine.safety.state)) forced.writes();
   });
@@ -141,6 +142,10 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     notify(config, event, (what) => logger.warn(what));
   };
   const speaks = (peer: number): number => bootstrap?.versionOf(peer) ?? formats.protocol.oldest;
+  const cpus = new MemberCpus(cpu, nodeNames, {
+    warn: (text) => logger.warn(text),
+    recovered: () => nodeNames.forEach((_name, peer) => bootstrap?.reset(peer)),
+  });
   const manager = config.fleet ? new FleetMember(cluster, node, { replica, logger }) : null;
   const engine: ReplicaEngine = new ReplicaEngine(
     {
@@ -200,6 +205,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       logIsForced: () => forced.isForced(),
       keepRecord: (next) => recordFile.keep(next, { running, replaced, warn: (text) => logger.warn(text) }),
       speaks,
+      cpuMismatch: (peer) => cpus.mismatch(peer),
       guest,
       disks,
       reader: manager,
@@ -247,6 +253,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
         link,
         guest,
         hardware,
+        cpu: cpus.guest,
         disks,
         startedAt,
         spoken,
@@ -290,6 +297,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     replica.start((events) => engine.onPlaneEvents(events.map(convertEvent)));
     const { leaseMs, driftMarginMs } = waitedFor(safety);
     await outliveLease(memory, leaseMs + driftMarginMs);
+    await cpus.probe();
     bootstrap = await Bootstrap.start({
       cluster: config.cluster,
       secret: cluster.secret,
@@ -297,6 +305,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       members,
       fabric: config.fabric,
       terms: () => termsOf(config, engine.safety.state),
+      cpus,
       versions: () => spokenFrom(engine.safety.state.version),
       descriptor: () => replica.descriptor(),
       remember: (member) => memory.learn(member.name, member),

@@ -122,6 +122,7 @@ export class FleetMember implements LogReader {
       fleet.state,
       { memoryMiB: Number(wish['memoryMiB']), spread },
       Number(wish['replicas']),
+      Array.isArray(wish['except']) ? wish['except'].map(String) : [],
     );
     if (hosts !== null) return hosts;
     const rooms = roomsOf(fleet.state);

@@ -4,8 +4,10 @@ import { copyFileSync, existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import { BuiltinGuest } from '../adapters/builtin-guest.js';
+import { probeCpu } from '../adapters/cpu-probe.js';
 import { guestFiles } from '../adapters/guest-files.js';
 import { guestUser } from '../adapters/guest-user.js';
+import { KvmGuest } from '../adapters/kvm-guest.js';
 import type { NativeReplica } from '../adapters/native.js';
 import { uefi, machineType, modelOf } from '../adapters/qemu-arguments.js';
 import { QemuGuest } from '../adapters/qemu.js';
@@ -14,8 +16,10 @@ import type { Cluster } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import { cardsOf } from '../api/vm-config.js';
 import type { HardwareStatus } from '../api/status.js';
+import { dependsOnHost } from '../lib/cpu.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import type { GuestRunner } from '../ports/guest.js';
+import type { CpuSource } from './member-cpus.js';
 
 export interface NodeGuest {
   /** null: a witness. */
@@ -26,6 +30,8 @@ export interface NodeGuest {
   readonly hardware: Omit<HardwareStatus, 'disks'> | null;
   /** What a disk that grows is told to. */
   readonly qemu?: Pick<QemuGuest, 'canGrow'>;
+  /** Absent: the vCPU is the same on every host. */
+  readonly cpu?: CpuSource;
 }
 
 /** Errors: QEMU_FAILED. */
@@ -37,7 +43,8 @@ export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeRep
   const { accelerator, cpus, cpuModel, memoryMiB } = vm;
   const macs = cardsOf(vm).map(({ mac }) => mac);
   const paths = nodePaths(cluster.directory, node.name);
-  const guest = new QemuGuest({
+  const Guest = accelerator === 'kvm' ? KvmGuest : QemuGuest;
+  const guest = new Guest({
     ...files,
     ...{ accelerator, cpus, cpuModel, memoryMiB },
     disks: diskPlaces(cluster, node),
@@ -61,15 +68,20 @@ export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeRep
     readyTimeoutMs: vm.readyTimeoutMs,
   });
   // A mail has no room for a long list of features.
-  const model = digestOf(modelOf({ accelerator, cpus, cpuModel }));
+  const model = digestOf(modelOf(vm));
   // Nothing for those that there were before.
   const devices = `${vm.panicDevice ? ', panic' : ''}${vm.watchdog ? ', watchdog' : ''}`;
   const machine = `${accelerator} ${machineType} ${model} ${memoryMiB} MiB ${macs.join(' ')} ${vm.connectionsMax} connections${devices}`;
+  const cpu: CpuSource = {
+    probe: () => probeCpu({ accelerator, cpuModel, qemu: files.binary }),
+    loadedTscKhz: () => (guest instanceof KvmGuest ? guest.loadedTscKhz : null),
+  };
   return {
     guest,
     machine,
     hardware: { accelerator, cpus, memoryMiB },
     qemu: guest,
+    ...(dependsOnHost(vm) ? { cpu } : {}),
   };
 }
 

@@ -108,6 +108,8 @@ export async function copyFor(
 export async function sync(cluster: Cluster, engine: ReplicaEngine, params: unknown): Promise<unknown> {
   const { nodes } = cluster.config;
   const node = backup(cluster, engine, params);
+  const reason = engine.vm.verdict()?.members[node]?.reason;
+  if (reason !== undefined) throw new FalconError(reason.code, reason.detail);
   const { whole } = params as { whole?: unknown };
   const record = whole === true ? await copyFor('mended', engine, node) : lasting(await engine.sync(node));
   if (!record.ok) throw givenUp('SYNC_ABANDONED', record.why);

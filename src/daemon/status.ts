@@ -25,6 +25,7 @@ import type { ReplicaEngine } from '../engine/replica.js';
 import type { StateTransfer } from '../engine/state-transfer.js';
 import type { Takeover } from '../engine/takeover-clock.js';
 import type { GuestState } from '../guest/state.js';
+import type { Vcpu } from '../lib/cpu.js';
 import type { DataPlane } from '../ports/data-plane.js';
 import type { DiskNote, DiskNotes } from '../ports/disk-notes.js';
 import type { GuestRunner } from '../ports/guest.js';
@@ -45,6 +46,7 @@ export interface StatusSources {
   readonly link: NativeLink | null;
   readonly guest: GuestRunner | null;
   readonly hardware: Omit<HardwareStatus, 'disks'> | null;
+  readonly cpu: Vcpu | null;
   readonly disks: DiskNotes | null;
   /** performance.now() at the start. */
   readonly startedAt: number;
@@ -100,6 +102,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
       members: verdict.members.map((member) => ({ ...member, node: config.nodes[member.node]!.name })),
     },
     power: { desired: engine.vm.power.desired(engine.core.status.view), lastHalt: engine.vm.power.lastHalt },
+    ...(sources.cpu === null ? {} : { cpu: sources.cpu }),
     hardware: sources.hardware && {
       ...sources.hardware,
       disks: guest?.disks.map(({ bytes }) => bytes / mebibyte) ?? [],

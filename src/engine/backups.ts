@@ -17,7 +17,7 @@ import type { Roster, Survey } from './roster.js';
 import type { StateTransfer } from './state-transfer.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
-export interface BackupsPorts extends Pick<EnginePorts, 'plane' | 'log' | 'speaks'> {
+export interface BackupsPorts extends Pick<EnginePorts, 'plane' | 'log' | 'speaks' | 'cpuMismatch'> {
   readonly roster: Roster;
   readonly peers: Peers;
   readonly transfer: StateTransfer;
@@ -74,10 +74,16 @@ export class Backups {
       members: survey.members,
       following: survey.others.map(({ node }) => node).filter((node) => progress.acked[node] !== null),
       targets: new Map(sessions.map(({ peer, staged }) => [peer, staged ? 'staged' : 'in-place'])),
+      // A primary without a guest has none to compare with.
+      cpuMismatch: (node) => (survey.own.report?.phase === 'running' ? this.cpuMismatch(node) : null),
       proposed: this.release?.entries.pending ?? null,
       outage: outageOf(facts, desired),
       whenUnprotected: this.options.whenUnprotected ?? 'serve',
     });
+  }
+
+  private cpuMismatch(node: NodeId): string | null {
+    return this.ports.cpuMismatch?.(node) ?? null;
   }
 
   private factsOf(member: RankedMember, survey: Survey, { acked }: PlaneProgress): PeerFacts {
@@ -90,7 +96,8 @@ export class Backups {
     const joins = this.release?.entries.pending?.includes(node) === true;
     return {
       node,
-      reachable: report !== null && acked[node] !== null,
+      // An incompatible member gets no checkpoint, and output does not rely on it.
+      reachable: report !== null && acked[node] !== null && this.cpuMismatch(node) === null,
       ready,
       whole:
         ready && rank !== 'none' && !conditions.includes('stale') && !conditions.includes('unresponsive'),

@@ -76,6 +76,8 @@ export interface EnginePorts {
   logIsForced(): void;
   /** The newest version of the protocol that a peer has said it speaks. */
   speaks(peer: NodeId): number;
+  /** Why a peer's host cannot continue this replica's guest; null: it can. Absent: all hosts are alike. */
+  cpuMismatch?(peer: NodeId): string | null;
   readonly guest: GuestRunner | null;
   /** null: the VM has no disks. */
   readonly disks: DiskNotes | null;

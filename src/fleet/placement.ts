@@ -50,10 +50,15 @@ export function nextHost(
 }
 
 /** Hosts for all replicas of a new VM; null: there are not enough. */
-export function placeVm(state: FleetState, wish: Wish, replicas: number): string[] | null {
+export function placeVm(
+  state: FleetState,
+  wish: Wish,
+  replicas: number,
+  except: readonly string[] = [],
+): string[] | null {
   const hosts: string[] = [];
   while (hosts.length < replicas) {
-    const next = nextHost(state, wish, hosts);
+    const next = nextHost(state, wish, hosts, except);
     if (next === null) return null;
     hosts.push(next.name);
   }

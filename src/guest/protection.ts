@@ -15,6 +15,8 @@ export interface ProtectionFacts {
   readonly following: readonly NodeId[];
   /** Targets of running sessions. A `staged` one has its old state or the new one at every moment. */
   readonly targets: ReadonlyMap<NodeId, 'staged' | 'in-place'>;
+  /** Why a member's host cannot continue the primary's guest; null: it can. */
+  readonly cpuMismatch?: (node: NodeId) => string | null;
   /** An in-sync set that is proposed, and may be committed at any moment; null: none is. */
   readonly proposed: readonly NodeId[] | null;
   /** Why the primary's guest does not serve, apart from `whenUnprotected`. */
@@ -33,7 +35,7 @@ export function protection(facts: ProtectionFacts): Verdict<NodeId> {
   const majority = majorityOf(facts.members.length);
   const all = facts.members.map((member) => ({
     node: member.node,
-    standing: standingOf(member, facts),
+    ...judge(member, facts),
     votes: member.report?.recovering === false && follows(member.node, facts),
   }));
   const backups = all.filter(({ node, standing }) => node !== self && standing === 'in-sync').length;
@@ -51,6 +53,13 @@ export function protection(facts: ProtectionFacts): Verdict<NodeId> {
 
 function follows(node: NodeId, { self, following }: ProtectionFacts): boolean {
   return node === self || following.includes(node);
+}
+
+function judge(member: RankedMember, facts: ProtectionFacts): Pick<Member, 'standing' | 'reason'> {
+  const standing = standingOf(member, facts);
+  const detail = standing === 'unreachable' ? null : (facts.cpuMismatch?.(member.node) ?? null);
+  if (detail === null) return { standing };
+  return { standing: 'incompatible', reason: { code: 'CPU_MISMATCH', detail } };
 }
 
 function standingOf(

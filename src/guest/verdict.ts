@@ -26,6 +26,8 @@ export type MemberStanding =
   | 'syncing'
   /** Its guest is frozen, unresponsive, or stalled on a disk error. */
   | 'faulty'
+  /** Its host's CPU cannot continue the primary's guest. It only votes and stores the log. */
+  | 'incompatible'
   | 'no-guest'
   | 'witness'
   | 'unreachable';
@@ -33,6 +35,8 @@ export type MemberStanding =
 export interface MemberVerdict<Name> {
   readonly node: Name;
   readonly standing: MemberStanding;
+  /** Why it is `incompatible`. */
+  readonly reason?: { readonly code: 'CPU_MISMATCH'; readonly detail: string };
   /** It follows the log, and could vote in an election now. */
   readonly votes: boolean;
   /**

@@ -3,6 +3,7 @@ import type { HostFacts } from '../adapters/host-facts.js';
 import type { CallOptions } from '../api/client.js';
 import type { ClusterConfig } from '../api/config.js';
 import type { AdminMethod } from '../api/protocol.js';
+import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import type { Formats } from '../lib/formats.js';
 
 export interface DaemonFate {
@@ -36,4 +37,6 @@ export interface Host {
   configure(config: ClusterConfig): Promise<void>;
   /** What its next daemon will be; the one that runs may be older. */
   installed(): Promise<Build>;
+  /** Tries a CPU model there; null: its release cannot. */
+  cpu(spec: CpuSpec): Promise<CpuReport | null>;
 }

@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import type { BackupSource } from '../adapters/backup-snapshot.js';
 import { joinBridges, leaveBridges } from '../adapters/bridge.js';
 import type { JoinedTap } from '../adapters/bridge.js';
+import { probeCpu } from '../adapters/cpu-probe.js';
 import { clearBackup } from '../adapters/disk-backup.js';
 import { guestUser } from '../adapters/guest-user.js';
 import { hostFacts } from '../adapters/host-facts.js';
@@ -23,6 +24,7 @@ import type { ClusterPlace, Say } from '../api/lifecycle.js';
 import type { AdminMethod } from '../api/protocol.js';
 import { cardsOf } from '../api/vm-config.js';
 import { bounds } from '../lib/bounds.js';
+import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { formats, version } from '../lib/formats.js';
 import { keepTail } from '../lib/processes.js';
@@ -128,6 +130,10 @@ export class LocalHost implements Host {
   configure(config: ClusterConfig): Promise<void> {
     writeConfig(this.place.directory, config);
     return Promise.resolve();
+  }
+
+  cpu(spec: CpuSpec): Promise<CpuReport> {
+    return probeCpu(spec);
   }
 
   installed(): Promise<Build> {

@@ -5,7 +5,9 @@ import { parseConfig } from '../api/config.js';
 import type { ClusterConfig } from '../api/config.js';
 import type { AdminMethod } from '../api/protocol.js';
 import { bounds } from '../lib/bounds.js';
+import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { asFalconError } from '../lib/errors.js';
+import { cpuThere } from './cpu-host.js';
 import type { Build, DaemonFate, Host } from './host.js';
 import type { HostRequests } from './requests.js';
 import type { SshSession } from './ssh.js';
@@ -66,6 +68,10 @@ export class RemoteHost implements Host {
 
   async installed(): Promise<Build> {
     return (await this.request('installed')) as Build;
+  }
+
+  cpu(spec: CpuSpec): Promise<CpuReport | null> {
+    return cpuThere(this.session, spec);
   }
 
   private request(

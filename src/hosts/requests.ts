@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { hasKvm, whyItDoesNotBoot } from '../adapters/accelerator.js';
 import { holderOf } from '../adapters/address-probe.js';
 import { bridgesHere } from '../adapters/bridge.js';
+import { probeCpu, probeOffer } from '../adapters/cpu-probe.js';
 import { sizeOf } from '../adapters/disk-files.js';
 import { kernelFiles } from '../adapters/guest-files.js';
 import { oneEmulated } from '../adapters/qemu-arguments.js';
@@ -16,8 +17,9 @@ import type { NodeConfig } from '../api/config.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
 import { adminMethods } from '../api/protocol.js';
 import type { AdminMethod } from '../api/protocol.js';
-import { isRecord } from '../api/schema.js';
-import { ipv4Address } from '../api/vm-config.js';
+import { isRecord, nullable } from '../api/schema.js';
+import { checkCpuSpec, file, ipv4Address } from '../api/vm-config.js';
+import { dependsOnHost } from '../lib/cpu.js';
 import { mebibyte } from '../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { makePrivate } from '../lib/private.js';
@@ -65,6 +67,8 @@ export const hostRequests = {
   facts: (params: Params) => hostIn(params).facts(),
   installed: (params: Params) => hostIn(params).installed(),
   survey,
+  cpu: (params: Params) => probeCpu(checkCpuSpec(params, 'cpu')),
+  'cpu-offer': ({ qemu }: Params) => probeOffer(nullable(file)(qemu, 'qemu')),
   /** Of an address on the network of a bridge. */
   holder: ({ bridge, address }: Params) => {
     const known = bridgesHere().find((name) => name === bridge);
@@ -148,6 +152,7 @@ async function startAlone(params: Params): Promise<boolean> {
   // A start whose answer was lost is asked for again, and what could go wrong with that must not end the VM.
   if ((await host.fate()).running) return false;
   try {
+    await requireModel(place);
     fitDisks(place, node);
     return await host.start();
   } catch (error) {
@@ -156,6 +161,13 @@ async function startAlone(params: Params): Promise<boolean> {
     await host.stop();
     throw new FalconError('NOT_STARTED', messageOf(error), { cause: error });
   }
+}
+
+/** Errors: CPU_UNSUPPORTED. */
+async function requireModel({ config: { vm } }: ClusterPlace): Promise<void> {
+  if (vm.kind !== 'qemu' || !dependsOnHost(vm)) return;
+  const report = await probeCpu(vm);
+  if ('problem' in report) throw new FalconError('CPU_UNSUPPORTED', `it ${report.problem}`);
 }
 
 /** The disks may have grown since the VM was here, or since the manager was told of it. */

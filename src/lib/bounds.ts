@@ -206,6 +206,12 @@ export const bounds = {
   qmpLineMaxBytes: 1024 * 1024,
   /** Requests that are not answered yet. */
   qmpPendingMaxRequests: 64,
+
+  // CPU models
+  cpuModelMaxChars: 1024,
+  /** For each answer of a QEMU that is asked about CPUs. */
+  cpuProbeMs: 30_000,
+  cpuProbeRetryMs: 30_000,
   guestPageBytes: 4096,
   /** Behind the guest's memory in its file, not seen by QEMU. */
   ramTrailerBytes: 4096,

@@ -152,6 +152,8 @@ export const errorTable = {
   PAGE_SET: { severity: 'error', exit: x.failure, text: 'a set of pages is not valid' },
   IMAGE_UNUSABLE: { severity: 'error', exit: x.failure, text: 'the disk image cannot be taken over' },
   DISK_FAILED: { severity: 'error', exit: x.storage, text: 'a disk of the VM cannot be used' },
+  CPU_UNSUPPORTED: { severity: 'error', exit: x.configuration, text: "a host does not support the VM's CPU" },
+  CPU_MISMATCH: { severity: 'error', exit: x.refused, text: "the hosts' CPUs are incompatible" },
   QEMU_FAILED: { severity: 'error', exit: x.failure, text: 'QEMU did not start' },
   QEMU_LOST: { severity: 'error', exit: x.failure, text: 'QEMU ended' },
   VM_LINK: { severity: 'error', exit: x.failure, text: 'the link to QEMU failed' },

@@ -38,6 +38,7 @@ t.test('a domain', (t) => {
     name: 'shop-db',
     memoryMiB: 2048,
     cpus: 2,
+    cpuModel: null,
     uefi: false,
     macs: ['52:54:00:ab:cd:ef', '52:54:00:12:34:56'],
     mtu: 9000,
@@ -46,6 +47,28 @@ t.test('a domain', (t) => {
   });
   const uefi = domain.replace('<os>', "<os firmware='efi'>").replace("unit='KiB'>2097152", '>1048576');
   t.match(parseDomain(uefi), { memoryMiB: 1024, uefi: true });
+  t.end();
+});
+
+t.test('its CPU is kept, and what is dropped is named', (t) => {
+  const parsed = (cpu: string): unknown[] => {
+    const { cpuModel, left } = parseDomain(domain.replace('<devices>', `${cpu}<devices>`));
+    return [cpuModel, ...left.filter((what) => what.startsWith('CPU')).map((what) => what.split(' (')[0])];
+  };
+  const features = (policy: string, ...names: string[]): string =>
+    names.map((name) => `<feature policy='${policy}' name='${name}'/>`).join('');
+  const model = "<model fallback='forbid'>Skylake-Server</model>";
+  t.same(parsed(`<cpu>${model}${features('require', 'md-clear')}</cpu>`), ['Skylake-Server,+md-clear']);
+  const many =
+    features('require', 'vmx', 'vmx-ept', 'invtsc', 'tsc_adjust') + features('disable', 'hle', 'ospke');
+  t.same(parsed(`<cpu mode='custom'>${model}<topology cores='2'/>${many}</cpu>`), [
+    'Skylake-Server,+tsc_adjust,-hle',
+    'CPU topology',
+    'CPU feature vmx',
+    'CPU feature invtsc',
+  ]);
+  t.same(parsed("<cpu mode='host-passthrough'/>"), [null, 'CPU mode host-passthrough']);
+  t.same(parsed('<cpu><model>EPYC,enforce=off</model></cpu>'), [null, 'CPU model EPYC,enforce=off']);
   t.end();
 });
 

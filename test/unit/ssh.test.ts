@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { nodeNames } from '../../src/cli/machines.js';
+import { cpuHostAt } from '../../src/hosts/cpu-host.js';
 import { SshSession } from '../../src/hosts/ssh.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { temporaryDirectory } from '../support/directory.js';
@@ -32,6 +33,15 @@ function withSsh(t: Parameters<typeof temporaryDirectory>[0], script: string): v
 
 const timeoutMs = 10_000;
 const nobody = { cluster: 'none-00000000', node: 'h1' };
+
+t.test('CPU probes run on the other machine', async (t) => {
+  withSsh(t, 'exec sh -c "$command"');
+  const host = cpuHostAt('root@h1');
+  const spec = { accelerator: 'kvm', cpuModel: 'EPYC,+ibpb', qemu: '/no/qemu' } as const;
+  t.match(await host.cpu(spec), { problem: /^cannot run CPU model EPYC: .*\/no\/qemu/ });
+  t.match(await refusal(host.offer(spec.qemu)), /^QEMU_FAILED/);
+  t.match(await refusal(host.cpu({ ...spec, cpuModel: 'EPYC,+svm' })), /^CONFIG_INVALID/);
+});
 
 t.test('the other end answers, each request its own', async (t) => {
   withSsh(t, 'exec sh -c "$command"');

@@ -1,10 +1,12 @@
 import { hostFacts } from '../../adapters/host-facts.js';
 import type { HostFacts } from '../../adapters/host-facts.js';
+import { thisCpuHost } from '../../hosts/cpu-host.js';
 import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { asFalconError, exitCodes } from '../../lib/errors.js';
 import type { Command, Output } from '../command.js';
+import { CpuFindings } from '../cpu-findings.js';
 import { compareHosts, findingsOf } from '../host-findings.js';
 import type { Finding } from '../host-findings.js';
 
@@ -12,7 +14,7 @@ export const doctor: Command = {
   name: 'doctor',
   summary: 'say what this host lacks for a replica, and what helps',
   about:
-    'Looks at this host, or at all if they are machines of their own: kernel, rights, memory, the disk that DIR is on (a\n' +
+    'Looks at this host, or at all if they are machines of their own: kernel, rights, CPU, memory, the disk that DIR is on (a\n' +
     'small file is written there for a moment), clocks, bridges, firewall and RDMA. DIR is a cluster directory, or where\n' +
     'one is to be; without DIR this host alone is looked at, for any cluster. The exit code is 1 if no replica could live here.',
   place: hostedClusters,
@@ -27,6 +29,8 @@ export const doctor: Command = {
     if (cluster !== null && hasMachines(cluster))
       return examineMachines(cluster, options.flag('json'), output);
     const findings = findingsOf(hostFacts(directory), cluster?.config ?? null);
+    if (cluster !== null)
+      findings.push(...(await new CpuFindings(cluster.config.vm).of(thisCpuHost.name, thisCpuHost)));
     if (options.flag('json')) output.out(JSON.stringify(findings));
     else for (const line of findingLines(findings)) output.out(line);
     return exitOf(findings);
@@ -36,13 +40,17 @@ export const doctor: Command = {
 /** All at once; one that cannot be reached is a finding, too. */
 async function examineMachines(cluster: OpenCluster, json: boolean, output: Output): Promise<number> {
   const known: Record<string, HostFacts> = {};
+  const cpus = new CpuFindings(cluster.config.vm);
   const askedAt = Date.now();
+  let answeredAt = askedAt;
   const reports = await Promise.all(
     cluster.config.nodes.map(async (node) => {
       const { name } = node;
       try {
         const facts = (known[name] = await cluster.host(name).facts());
-        return { node: name, findings: findingsOf(facts, cluster.config, node) };
+        answeredAt = Date.now();
+        const cpu = node.vm ? await cpus.of(name, cluster.host(name)) : [];
+        return { node: name, findings: [...findingsOf(facts, cluster.config, node), ...cpu] };
       } catch (error) {
         const found = asFalconError(error).message;
         const finding: Finding = { what: 'reach', state: 'bad', found, remedy: 'see whether ssh reaches it' };
@@ -51,7 +59,10 @@ async function examineMachines(cluster: OpenCluster, json: boolean, output: Outp
     }),
   );
   if (Object.keys(known).length > 1)
-    reports.push({ node: 'all', findings: compareHosts(known, askedAt, Date.now()) });
+    reports.push({
+      node: 'all',
+      findings: [...compareHosts(known, askedAt, answeredAt), ...cpus.compared()],
+    });
   if (json) output.out(JSON.stringify(reports));
   else
     for (const { node, findings } of reports) {

@@ -1,11 +1,14 @@
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 
+import { cpuHostAt } from '../../hosts/cpu-host.js';
 import { surveyHost } from '../../hosts/delivery.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
-import type { Command, Options } from '../command.js';
+import type { Command, Options, Output } from '../command.js';
+import { bestOf } from '../cpu-choice.js';
+import { reportUnfitVms } from '../fleet-cpus.js';
 import { askManager, fleetOption, fleetStatus, openFleet, orderFleet } from '../fleet.js';
 import { hostTable } from '../fleet-printer.js';
 import { parseMemory } from '../size.js';
@@ -58,7 +61,7 @@ export const hostAdd: Command = {
   async run(_directory, options, output) {
     const name = options.needed('NAME');
     const fleet = openFleet(options);
-    const host = { ...(await describeHost(name, options)), name, ...passwordOf(options) };
+    const host = { ...(await describeHost(name, options, output)), name, ...passwordOf(options) };
     const { zone, cluster, rack, bmc } = {
       ...{ zone: options.needed('zone'), cluster: options.needed('cluster') },
       ...{ rack: options.value('rack') ?? name, bmc: options.value('bmc') },
@@ -69,6 +72,8 @@ export const hostAdd: Command = {
       const says = (await askManager(fleet, 'fleet', { power: spec })) as string;
       output.say(`its power control says ${says}`);
     }
+    if (host.provider === 'kvm')
+      await reportUnfitVms(cpuHostAt(host.reach, name), await fleetStatus(fleet), output);
     await orderFleet(fleet, { type: 'add-host', host: spec });
     output.out(`${name} is part of the fleet`);
     return exitCodes.ok;
@@ -78,6 +83,7 @@ export const hostAdd: Command = {
 async function describeHost(
   name: string,
   options: Options,
+  output: Output,
 ): Promise<{ provider: 'kvm' | 'simulator'; reach: string; address: string; memoryMiB: number }> {
   const memory = options.value('memory');
   const simulated = options.value('simulated');
@@ -96,6 +102,10 @@ async function describeHost(
   // Everybody finds himself there.
   if (address === null || address.startsWith('127.'))
     throw new FalconError('USAGE', `at which address do other hosts find ${reach}? --address`);
+  const noKvm = survey.kvm ? survey.kvmTrouble : 'it has no /dev/kvm';
+  const best = noKvm === null ? await bestOf([cpuHostAt(reach, name)], null, output) : null;
+  if (noKvm !== null) output.say(`${name} can run emulated VMs only: ${noKvm}`);
+  if (best !== null) output.say(`${name} supports CPU models up to ${best}`);
   const free = Math.min(survey.memoryMiB - reservedMiB, survey.sharedMemoryMiB);
   return {
     provider: 'kvm',

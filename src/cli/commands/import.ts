@@ -36,7 +36,7 @@ export const importImage: Command = {
   about:
     'Makes DIR for an installed system: IMAGE (qcow2, vmdk, vdi, raw) becomes the disk of the first node, and the VM boots\n' +
     'from that. The other nodes get their copies while it serves. IMAGE stays what it is: end the VM that uses it first.\n' +
-    'With --libvirt the disks, memory, processors and network cards are those of the domain.\n' +
+    'With --libvirt the disks, memory, vCPUs, CPU model and network cards are those of the domain.\n' +
     'The VM has virtio disks and network cards; its system needs drivers for both, as all Linux systems have.',
   operand: 'IMAGE',
   options: {
@@ -76,7 +76,7 @@ export const importImage: Command = {
     const config = describe(options, found, () => describeVm(options, guest));
     const interrupt = new Interrupt();
     try {
-      await makeCluster(directory, config, options, output, async (real) => {
+      const fill = async (real: string): Promise<void> => {
         const disks = diskPlaces({ directory: real, config }, config.nodes[0]!);
         for (const [i, { path, facts }] of guest.images.entries()) {
           const { path: target, bytes } = disks[i]!;
@@ -85,7 +85,8 @@ export const importImage: Command = {
           await convertImage(path, facts, target, bytes, telling(path, output, interrupt));
           interrupt.check();
         }
-      });
+      };
+      await makeCluster(directory, config, options, output, fill, guest.domain?.cpuModel);
     } finally {
       interrupt.dispose();
     }

@@ -6,6 +6,7 @@ import { nodeNamed, nodePaths, replacedConfig, writeConfig } from '../../api/clu
 import { findDaemon } from '../../api/lifecycle.js';
 import { isRunning, memberIn, verdictOf } from '../../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/status.js';
+import { cpuHostAt } from '../../hosts/cpu-host.js';
 import { deliver, handOver } from '../../hosts/delivery.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
@@ -13,6 +14,7 @@ import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import type { Command, Output } from '../command.js';
+import { requireCpu } from '../cpu-choice.js';
 import { stopReplica } from '../leaving.js';
 import { findReplacement } from '../machines.js';
 import { findAll, sayMoved } from '../moved.js';
@@ -57,6 +59,8 @@ export const memberReplace: Command = {
     const before = nodeNamed(known, name);
     const host = options.value('host') ?? before.ssh;
     const machine = host === null ? null : await findReplacement(known.cluster, before, host);
+    if (machine !== null && before.vm && known.vm.kind === 'qemu')
+      await requireCpu(cpuHostAt(machine.ssh), known.vm, primary.cpu ?? null);
     const address = options.value('address') ?? machine?.address ?? before.address;
     if (before.netns !== null && address !== before.address)
       throw new FalconError(

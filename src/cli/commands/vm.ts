@@ -2,6 +2,8 @@ import { sharedStorage } from '../../adapters/alive.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config.js';
 import type { FleetHost, FleetVm } from '../../api/fleet.js';
 import type { VmPlace, VmSpec } from '../../fleet/types.js';
+import { cpuHostAt } from '../../hosts/cpu-host.js';
+import type { CpuHost } from '../../hosts/cpu-host.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { SshSession } from '../../hosts/ssh.js';
@@ -9,8 +11,10 @@ import { bounds } from '../../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
 import type { Command, Options, Output } from '../command.js';
+import { placeByCpu } from '../fleet-cpus.js';
 import { askManager, fleetOption, fleetStatus, openFleet, orderFleet } from '../fleet.js';
 import { vmTable } from '../fleet-printer.js';
+import { describeMachine } from '../new-cluster.js';
 import { parseMemory } from '../size.js';
 import { init } from './init.js';
 import { up } from './up.js';
@@ -57,13 +61,13 @@ export const vmAdd: Command = {
     };
     refuse(vms.find((vm) => vm.name === name));
     const spread = options.value('spread') === 'zone' ? 'zone' : 'rack';
-    const choose = async (memoryMiB: number, replicas: number): Promise<readonly string[]> => {
+    const choose: Choose = async (memoryMiB, replicas, except = []) => {
       // Of a host that was added a moment ago nobody knows yet whether it is well.
       const isAsked = async (): Promise<boolean> =>
         (await fleetStatus(fleet)).hosts.every(({ healthy }) => healthy !== null);
       await waitUntil(isAsked, { timeoutMs: bounds.adminTransferMs, everyMs: bounds.pollMs });
       return (await askManager(fleet, 'fleet', {
-        place: { memoryMiB, spread, replicas },
+        place: { memoryMiB, spread, replicas, except },
       })) as readonly string[];
     };
     const take = async (found: FoundVm, place: OpenCluster | null): Promise<number> => {
@@ -113,7 +117,7 @@ interface FoundVm {
   readonly home: string | null;
 }
 
-type Choose = (memoryMiB: number, replicas: number) => Promise<readonly string[]>;
+type Choose = (memoryMiB: number, replicas: number, except?: readonly string[]) => Promise<readonly string[]>;
 
 /** Makes and starts a VM where the fleet has room. Returns the exit code of `falcon up`. Errors: CHANGE_REFUSED if there is no room, those of init and up. */
 async function makeVm(
@@ -126,7 +130,11 @@ async function makeVm(
   output: Output,
 ): Promise<number> {
   const directory = options.needed('new');
-  const chosen = await choose(parseMemory(options.needed('memory')), Number(options.value('nodes')));
+  const place = (except: readonly string[]): Promise<readonly string[]> =>
+    choose(parseMemory(options.needed('memory')), Number(options.value('nodes')), except);
+  const hostNamed = (one: string): CpuHost => cpuHostAt(hosts.find((known) => known.name === one)!.reach);
+  const accelerator = options.value('accelerator') === 'tcg' ? 'tcg' : 'kvm';
+  const chosen = await placeByCpu({ ...describeMachine(options), accelerator }, { place, hostNamed }, output);
   output.say(`${name} goes to ${chosen.join(', ')}`);
   const host = chosen.map((one) => {
     const { reach, address } = hosts.find((known) => known.name === one)!;

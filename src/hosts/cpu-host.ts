@@ -1,0 +1,42 @@
+/** CPU probes on this machine or on another one. A null answer comes from a release that has no probes. */
+import { probeCpu, probeOffer } from '../adapters/cpu-probe.js';
+import { bounds } from '../lib/bounds.js';
+import type { CpuOffer } from '../lib/cpu-models.js';
+import type { CpuReport, CpuSpec } from '../lib/cpu.js';
+import { asFalconError } from '../lib/errors.js';
+import { SshSession } from './ssh.js';
+
+export interface CpuHost {
+  readonly name: string;
+  /** Errors: HOST_UNREACHABLE. */
+  cpu(spec: CpuSpec): Promise<CpuReport | null>;
+  /** Errors: HOST_UNREACHABLE, QEMU_FAILED. */
+  offer(qemu: string | null): Promise<CpuOffer | null>;
+}
+
+export const thisCpuHost: CpuHost = { name: 'this host', cpu: probeCpu, offer: probeOffer };
+
+export function cpuHostAt(ssh: string, name: string = ssh): CpuHost {
+  const session = new SshSession(ssh);
+  return {
+    name,
+    cpu: (spec) => cpuThere(session, spec),
+    offer: async (qemu) => (await ask(session, 'cpu-offer', { qemu })) as CpuOffer | null,
+  };
+}
+
+export async function cpuThere(session: SshSession, spec: CpuSpec): Promise<CpuReport | null> {
+  const { accelerator, cpuModel, qemu } = spec;
+  const report = (await ask(session, 'cpu', { accelerator, cpuModel, qemu })) as CpuReport | null;
+  if (report !== null || cpuModel?.includes(',') !== true) return report;
+  return { problem: 'has an older Falcon, which accepts no features in vm.cpuModel' };
+}
+
+async function ask(session: SshSession, method: string, params: object): Promise<unknown> {
+  try {
+    return await session.request(method, params, bounds.hostFactsMs);
+  } catch (error) {
+    if (asFalconError(error).code === 'METHOD_UNKNOWN') return null;
+    throw error;
+  }
+}
