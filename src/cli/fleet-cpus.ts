@@ -128,6 +128,9 @@ async function requireCpuOfVm(
   // A VM with one replica moves by a cold boot.
   if (nodes.length === 1) return requireCpu(host, vm, null);
   const request = { ...member, method: 'status', params: {}, timeoutMs };
-  const status = (await session.request('ask', request, timeoutMs)) as ReplicaStatus;
-  await requireCpu(host, vm, status.cpu ?? null);
+  const [status] = await Promise.allSettled([session.request('ask', request, timeoutMs)]);
+  // The model can be tried even if the replica is down.
+  const guest = status.status === 'fulfilled' ? (status.value as ReplicaStatus).cpu : null;
+  await requireCpu(host, vm, guest ?? null);
+  if (status.status === 'rejected') throw status.reason;
 }
