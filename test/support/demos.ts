@@ -70,7 +70,8 @@ export async function expectService(t: Test, service: Service): Promise<void> {
   const { status, out, err } = await runLong(demo, [], env);
   t.equal(status, 0, err.slice(-2000));
   const report = JSON.parse(out.trimEnd().split('\n').at(-1) ?? '') as Record<string, unknown>;
-  t.match(report, { ok: true, wrong: 0, broken: 0, trouble: [] });
+  t.match(report, { ok: true, wrong: 0, broken: 0 });
+  t.same(report['trouble'], []);
   t.ok((report['replies'] as number) > 10, `${report['replies'] as number} replies`);
   t.ok((report['sessions'] as number) > 0, `${report['sessions'] as number} sessions`);
   t.equal((err.match(/^demo: killed h\d/gm) ?? []).length, 2);
