@@ -6,7 +6,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import { fromLog, fromTrace } from '../guard/kernel-events.js';
+import { cpuAndMemory, fromLog, fromTrace } from '../guard/kernel-events.js';
 import type { Observation } from '../guard/types.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
@@ -18,6 +18,8 @@ export interface HostWatchOptions {
   readonly name: string;
   readonly hardware: boolean;
   readonly links: readonly string[];
+  /** The kernel's names of the devices that the VM depends on now. */
+  devices(): ReadonlySet<string>;
   observed(observation: Observation): void;
   /** What cannot be watched, and why. */
   missing(what: string): void;
@@ -33,6 +35,8 @@ export class HostWatch {
   private readonly instance: string;
   private readonly timer: NodeJS.Timeout | null = null;
   private counters: ReadonlyMap<string, number> = new Map();
+  /** The last two scans: a failed device may leave sysfs before its error is read. */
+  private devices: readonly ReadonlySet<string>[] = [];
 
   constructor(options: HostWatchOptions) {
     this.options = options;
@@ -42,9 +46,10 @@ export class HostWatch {
     this.watch('kernel log', { log: kernelLog, trace: '', links: false });
     this.watchTrace();
     this.counters = readCounters();
-    if (this.counters.size === 0) return;
+    this.devices = [options.devices()];
     this.timer = setInterval(() => {
       try {
+        this.devices = [...this.devices.slice(-1), options.devices()];
         this.compareCounters();
       } catch (error) {
         options.missing(`counters: ${messageOf(error)}`);
@@ -80,8 +85,8 @@ export class HostWatch {
 
   private heard(source: string, text: string): void {
     if (source === 'links') return this.heardLink(text);
-    const users = process.env['FALCON_TEST_KMSG'] === '1';
-    const observation = source === 'log' ? fromLog(text, users) : fromTrace(text);
+    const dependsOn = (device: string): boolean => this.devices.some((names) => names.has(device));
+    const observation = source === 'log' ? fromLog(text, dependsOn) : fromTrace(text, dependsOn);
     if (observation !== null) this.options.observed(observation);
   }
 
@@ -99,7 +104,8 @@ export class HostWatch {
       if (more <= 0) continue;
       const severity = path.endsWith('ce_count') ? 'corrected' : 'recoverable';
       const detail = `${more} more errors in ${path}`;
-      this.options.observed({ source: 'counters', scope: 'host', severity, detail });
+      const errors = { part: cpuAndMemory, channel: 'counters', count: more };
+      this.options.observed({ source: 'counters', scope: 'host', severity, detail, errors });
     }
     this.counters = now;
   }
@@ -125,7 +131,7 @@ function mountTracing(): void {
     execFileSync('mount', ['-t', 'tracefs', 'tracefs', tracing], { stdio: 'ignore' });
 }
 
-/** Of the memory controllers, by path. Those that the trace tells of count twice, which harms nobody. */
+/** Of the memory controllers, by path. */
 function readCounters(): Map<string, number> {
   const memory = '/sys/devices/system/edac/mc';
   const counters = new Map<string, number>();

@@ -338,6 +338,8 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
   manager?.start(engine, plane, now);
   const endWatch = startWatch(config, node, {
     ...{ native, engine, now: () => native.monotonicNs() / nsPerMs },
+    files: [paths.directory, paths.wal, ...diskPlaces(shaped, node).map(({ path }) => path)],
+    rdma: () => replica.link()?.device ?? null,
     missing: (what) => logger.info(`HOST_EVENTS: ${what}`),
   });
   const endSigns = giveSigns(node, (error) =>

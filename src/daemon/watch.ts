@@ -1,11 +1,14 @@
 /** What this replica's guard hears of: the host's kernel, the VM's service, and programs of the operator's. */
 import { execFile } from 'node:child_process';
+import { networkInterfaces } from 'node:os';
 
+import { deviceNames, volumesOf } from '../adapters/host-devices.js';
 import { HostWatch } from '../adapters/host-watch.js';
 import type { NativeAddon } from '../adapters/native.js';
 import { ServiceProbe } from '../adapters/service-probe.js';
 import type { EventRecord } from '../api/events.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
+import { cardsOf } from '../api/vm-config.js';
 import type { EngineGuardOptions, Verdict } from '../engine/guard.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import { scopes, severities } from '../guard/types.js';
@@ -30,6 +33,10 @@ export function guardOptions({ guard, output }: ClusterConfig): EngineGuardOptio
 export interface WatchPorts {
   readonly native: NativeAddon;
   readonly engine: ReplicaEngine;
+  /** The log and the disk images. */
+  readonly files: readonly string[];
+  /** The RDMA device in use, if any. */
+  readonly rdma: () => string | null;
   readonly now: () => number;
   readonly missing: (what: string) => void;
 }
@@ -39,7 +46,9 @@ export function startWatch(config: ClusterConfig, node: NodeConfig, ports: Watch
   const { native, engine, now, missing } = ports;
   const { guard, vm, cluster } = config;
   const observed = (observation: Observation): void => engine.vm.guard.observe(now(), observation);
+  const volumes = volumesOf([...ports.files, process.execPath]);
   const host = new HostWatch({
+    devices: () => deviceNames({ volumes, interfaces: interfacesOf(config, node), rdma: ports.rdma() }),
     ...{ native, observed, missing, hardware: guard.hardware, links: guard.links },
     name: `falcon-${cluster.slice(-8)}-${node.name}`,
   });
@@ -57,6 +66,14 @@ export function startWatch(config: ClusterConfig, node: NodeConfig, ports: Watch
     host.close();
     service?.close();
   };
+}
+
+/** The network interfaces that carry replication or the VM's traffic, and those that the operator has named. */
+function interfacesOf({ guard, vm }: ClusterConfig, node: NodeConfig): string[] {
+  const own = Object.entries(networkInterfaces())
+    .filter(([, addresses]) => addresses?.some(({ address }) => address === node.address))
+    .map(([label]) => label.replace(/:.*/, ''));
+  return [...own, ...cardsOf(vm).map(({ tap }) => tap), ...guard.links];
 }
 
 /** What another program has noticed, or that a host's trouble is over. Errors: REQUEST_INVALID. */

@@ -18,6 +18,7 @@
  * lowest number keeps its guest. Only a primary gives up for its host without waiting: every moment counts, and the others wait.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { ErrorTally } from './error-tally.js';
 import { plights } from './types.js';
 import type {
   Decision,
@@ -55,7 +56,9 @@ const nobody: GuardFacts = {
 export class GuardPolicy {
   private readonly options: GuardOptions;
   private facts: GuardFacts = nobody;
-  private corrected: Milliseconds[] = [];
+  private readonly tally = new ErrorTally();
+  private corrected: { readonly at: Milliseconds; readonly count: number }[] = [];
+  private advisedAt = -Infinity;
   private said: Plight = 'none';
   /** Of the guest, or of the service inside. */
   private guest: Trouble | null = null;
@@ -166,7 +169,11 @@ export class GuardPolicy {
   private observe(because: Observation, now: Milliseconds): void {
     const { scope, severity } = because;
     if (scope !== 'host') return this.observeGuest(because, now);
-    if (severity === 'corrected') return this.observeCorrected(because, now);
+    if (because.advisory === true) return this.advise(because, now);
+    const fresh = this.tally.add(because, now);
+    // Duplicates are inferred, which is not enough to ignore a fatal error.
+    if (fresh === 0 && severity !== 'fatal') return;
+    if (severity === 'corrected') return this.observeCorrected(because, fresh, now);
     const trouble = { because, since: now, decideAt: now };
     if (severity === 'fatal') {
       const decideAt = this.facts.serves ? now : now + this.options.graceMs;
@@ -175,10 +182,25 @@ export class GuardPolicy {
     this.tick(now);
   }
 
-  private observeCorrected(because: Observation, now: Milliseconds): void {
+  /** Rate-limited: a noisy device must not displace the VM's own events from the journal. */
+  private advise(because: Observation, now: Milliseconds): void {
+    if (now - this.advisedAt < this.options.forgetMs) return;
+    this.advisedAt = now;
+    this.decide(
+      'note',
+      { because, since: now, decideAt: now },
+      'it shows no new fault in a device that the VM uses',
+      now,
+    );
+  }
+
+  private observeCorrected(because: Observation, fresh: number, now: Milliseconds): void {
     const { correctedMax, correctedWindowMs } = this.options;
-    this.corrected = [...this.corrected.filter((at) => at > now - correctedWindowMs), now];
-    const count = this.corrected.length;
+    this.corrected = [
+      ...this.corrected.filter(({ at }) => at > now - correctedWindowMs),
+      { at: now, count: fresh },
+    ];
+    const count = this.corrected.reduce((sum, one) => sum + one.count, 0);
     if (count < correctedMax)
       return this.decide('note', { because, since: now, decideAt: now }, 'it was corrected', now);
     this.corrected = [];

@@ -15,6 +15,10 @@ export interface Observation {
   readonly scope: Scope;
   readonly severity: Severity;
   readonly detail: string;
+  /** Of the host: `count` errors of a hardware part, which other channels may report too. */
+  readonly errors?: { readonly part: string; readonly channel: string; readonly count: number };
+  /** Of the host: recorded, and never acted on. */
+  readonly advisory?: boolean;
 }
 
 /**

@@ -45,6 +45,7 @@ function failPage(): void {
 
 /** A PCI Express port waits for an answer in vain, and goes on: struct aer_error_inj of Linux, include/linux/aer.h's bits. */
 function failPort(): void {
+  // The port counts because of the disk behind it: on an overlay, a replica depends on every fixed disk.
   const completionTimeout = 0x4000;
   const error = Buffer.alloc(32);
   error.writeUInt8(1, 1); // the device: 00:01.0
