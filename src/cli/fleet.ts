@@ -76,6 +76,7 @@ export async function askManager(
   fleet: OpenCluster,
   method: AdminMethod,
   params: unknown = {},
+  timeoutMs: number = bounds.adminSlowMs,
 ): Promise<unknown> {
   const until = monotonicMs() + bounds.adminTransferMs;
   for (;;) {
@@ -84,7 +85,7 @@ export async function askManager(
     const primary = primaryOf(rows);
     try {
       if (primary === null) throw new FalconError('NOT_PRIMARY', 'nobody manages the fleet now');
-      return await fleet.host(primary.node).ask(method, params, { timeoutMs: bounds.adminSlowMs });
+      return await fleet.host(primary.node).ask(method, params, { timeoutMs });
     } catch (error) {
       const { code } = asFalconError(error);
       const passes = ['NOT_PRIMARY', 'LEADERSHIP_LOST', 'DAEMON_TIMEOUT', 'DAEMON_UNREACHABLE'].includes(

@@ -18,6 +18,7 @@ import type { FleetState } from '../fleet/state.js';
 import type { HostRecord } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
+import { retrying } from '../manager/bmc-retry.js';
 import { controlOf } from '../manager/controls.js';
 import type { LogEntry } from '../manager/fleet-log.js';
 import { KvmHosts } from '../manager/kvm.js';
@@ -144,9 +145,10 @@ export class FleetMember implements LogReader {
       throw new FalconError('CHANGE_REFUSED', `its power control does not answer: ${why}`);
     };
     const limit = AbortSignal.timeout(bounds.powerTryMs);
-    const says = await controlOf(this.secret, order.host as HostRecord)
-      .status(limit)
-      .catch((error: unknown) => refuse(messageOf(error)));
+    const control = controlOf(this.secret, order.host as HostRecord);
+    const says = await retrying(() => control.status(limit), limit, bounds.powerTryAttempts).catch(
+      (error: unknown) => refuse(messageOf(error)),
+    );
     return says === 'unknown' ? refuse('it does not say whether the host is on') : says;
   }
 }

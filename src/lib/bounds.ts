@@ -36,6 +36,8 @@ export const bounds = {
 
   // other machines
   sshConnectMs: 10_000,
+  /** For ssh to print its configuration. */
+  sshConfigMs: 2_000,
   /** A machine whose replica the primary does not hear either is waited for so much longer than the primary. */
   missedHostMs: 3_500,
   /** How often a machine is asked whether it is still there. */
@@ -269,7 +271,21 @@ export const bounds = {
   /** A replica that has said nothing for so long is not heard, whatever becomes of its connections. */
   replicaSilentMs: 2_000,
   /** A power control has so long to answer before its host is added. */
-  powerTryMs: 10_000,
+  powerTryMs: 30_000,
+  powerTryAttempts: 3,
+  bmcBackOffMaxMs: 30_000,
+  /** After so many refused resets in a row the host is fenced instead. */
+  resetRefusalsMax: 3,
+  /** Each reset without a response may have interrupted a boot. */
+  resetsUnconfirmedMax: 2,
+  redfishRequestMs: 20_000,
+  redfishResponseMaxBytes: 1024 * 1024,
+  redfishRedirectsMax: 5,
+  redfishPagesMax: 64,
+  /** ipmitool's wait for one datagram, at first and after a failure. Whole seconds. */
+  ipmiResponseMs: 2_000,
+  ipmiSlowResponseMs: 4_000,
+  ipmiTransmissions: 3,
   /** Signs of life on shared storage, and how long somebody waits for the next one. */
   aliveEveryMs: 500,
   aliveLookMs: 1_200,

@@ -30,3 +30,14 @@ export function powerUrl(text: string): URL {
     );
   return url;
 }
+
+/** For a host that is being added: stricter than for URLs that are stored already. Errors: REQUEST_INVALID. */
+export function checkPowerUrl(text: string): void {
+  const { protocol, host, searchParams } = powerUrl(text);
+  if (protocol !== 'simulator:' && !URL.canParse(`https://${host}`))
+    throw new FalconError('REQUEST_INVALID', 'the URL of the BMC has no valid address');
+  if (!/^\d{1,2}$/.test(searchParams.get('cipher') ?? '3'))
+    throw new FalconError('REQUEST_INVALID', 'cipher must be the number of an IPMI cipher suite, such as 17');
+  if (!/^(operator|administrator)$/i.test(searchParams.get('privilege') ?? 'operator'))
+    throw new FalconError('REQUEST_INVALID', 'privilege must be operator or administrator');
+}

@@ -30,7 +30,9 @@ import type { View } from '../wire/viewstamp.js';
 import { FleetLog, packEntry, packSnapshot } from './fleet-log.js';
 import type { LogEntry } from './fleet-log.js';
 import { Lane } from './lane.js';
-import { isOver, switchPower, tokenText } from './power.js';
+import { PowerActions } from './power-actions.js';
+import type { PowerAction } from './power-actions.js';
+import { tokenText } from './power.js';
 import type { ControlOf } from './power.js';
 import { NotStartedError, UncertainError } from './providers.js';
 import type { HostProvider, Hosts, SeenMember, VmProvider } from './providers.js';
@@ -86,6 +88,7 @@ export class Manager {
   private readonly lookedAt = new Map<string, Milliseconds>();
   /** What this member has begun, also before it led anew. */
   private readonly begun = new Set<string>();
+  private readonly power = new PowerActions();
   private readonly fillingSince = new Map<string, Milliseconds>();
   /** Tasks whose outcome is on its way into the log. */
   private readonly told = new Set<string>();
@@ -257,6 +260,7 @@ export class Manager {
       (error: unknown) => ({ passed: false, detail: messageOf(error), boot: null }),
     );
     if (!signal.aborted) this.find({ type: 'health', host: host.name, ...found });
+    if (found.passed) this.power.onHealthy(host.name);
     return found.passed;
   }
 
@@ -343,18 +347,10 @@ export class Manager {
         const order = { kind, inherited, timeoutMs: fleet.state.period(setting, host) };
         this.lanes.power.run(key, async (signal) => {
           this.begun.add(key);
-          const about = { host: host.name, token };
           const control = this.ports.controlOf(host);
-          const done = await isOver(control, order, signal);
-          if (signal.aborted) return;
-          const seen = done ? null : await this.lookAgain(fleet, host, signal);
-          if (seen?.spares === true) {
-            const { activity, detail } = seen;
-            return outcome({ type: 'spared', ...about, activity, detail }, signal);
-          }
-          const result = await switchPower(control, order, signal);
-          const detail = seen === null ? result.detail : `${result.detail} (asked again, ${seen.detail})`;
-          outcome({ type: 'power', ...about, ...result, detail }, signal);
+          const look: PowerAction['look'] = () => this.lookAgain(fleet, host, signal);
+          const finding = await this.power.carryOut({ host: host.name, token, control, order, look }, signal);
+          if (finding !== null) outcome(finding, signal);
         });
         return;
       }

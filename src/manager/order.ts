@@ -17,7 +17,7 @@ import { file, ipv4Address, lowerCaseName } from '../api/vm-config.js';
 import { providers, scopeKinds } from '../fleet/types.js';
 import type { HostSpec, Order, Provider } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
-import { powerUrl } from './controls.js';
+import { checkPowerUrl } from './controls.js';
 import { seal } from './seal.js';
 
 const memoryMiB = integer({ min: 1, max: 64 * 1024 * 1024, unit: 'MiB' });
@@ -92,7 +92,7 @@ export function orderOf(value: unknown, secret: Uint8Array): Order {
 /** Its password goes no further than here. */
 function checkedHost(host: HostSpec, secret: Uint8Array): HostSpec {
   const { name, rack, provider, reach, power, password } = host;
-  if (power !== null) powerUrl(power);
+  if (power !== null) checkPowerUrl(power);
   reachOf[provider](reach, 'order.host.reach');
   return { ...host, rack: rack ?? name, password: password === null ? null : seal(secret, password) };
 }

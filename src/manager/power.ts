@@ -5,7 +5,8 @@
 import type { HostRecord, Power, Token } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
-import { limited, monotonicMs, sleep } from '../lib/time.js';
+import { limited } from '../lib/time.js';
+import { backOff, pause, UnconfirmedError } from './bmc-retry.js';
 import type { PowerControl } from './providers.js';
 
 export interface PowerOutcome {
@@ -19,6 +20,8 @@ export interface PowerOrder {
   /** Another primary has ordered it, and may have begun. */
   readonly inherited: boolean;
   readonly timeoutMs: number;
+  /** Asked before each retry: the host may have recovered meanwhile. */
+  readonly isStillWanted?: () => Promise<boolean>;
 }
 
 /** Whether the primary before has come so far that nothing would be switched any more. */
@@ -33,45 +36,68 @@ export async function isOver(
   return (await control.status(limit).catch(() => 'unknown')) === 'off';
 }
 
-/** Never rejects: what went wrong is the outcome. */
+type MayRetry = (error: unknown, attempt: number) => Promise<boolean>;
+
+/** Retries transient failures until the timeout. Never rejects: what went wrong is the outcome. */
 export async function switchPower(
   control: PowerControl,
-  { kind, inherited, timeoutMs }: PowerOrder,
+  { kind, inherited, timeoutMs, isStillWanted }: PowerOrder,
   signal: AbortSignal,
 ): Promise<PowerOutcome> {
-  const until = monotonicMs() + timeoutMs;
   const limit = limited(signal, timeoutMs);
-  try {
-    if (inherited) await sleep(Math.min(bounds.powerPatienceMs, timeoutMs / 2));
-    if (signal.aborted) return { done: false, says: 'unknown', detail: 'given up' };
-    if (kind === 'reset') {
-      if (inherited)
-        return {
-          done: true,
-          says: 'unknown',
-          detail: 'the primary before has ordered it, and may have done it',
-        };
+  if (inherited) await pause(Math.min(bounds.powerPatienceMs, timeoutMs / 2), signal);
+  if (signal.aborted) return { done: false, says: 'unknown', detail: 'given up' };
+  const mayRetry: MayRetry = async (error, attempt) =>
+    (await backOff(error, attempt, limit)) && (await isStillWanted?.()) !== false && !limit.aborted;
+  if (kind === 'off') return powerOff(control, mayRetry, limit);
+  if (!inherited) return reset(control, mayRetry, limit);
+  return { done: true, says: 'unknown', detail: 'the primary before has ordered it, and may have done it' };
+}
+
+async function reset(control: PowerControl, mayRetry: MayRetry, limit: AbortSignal): Promise<PowerOutcome> {
+  let unconfirmed = 0;
+  for (let attempt = 1; ; attempt++) {
+    try {
       await control.reset(limit);
       return { done: true, says: 'on', detail: 'done' };
+    } catch (error) {
+      if (error instanceof UnconfirmedError) unconfirmed++;
+      // A host that is off cannot be reset, and its VMs wait for it to be fenced.
+      const says = await control.status(limit).catch((): Power => 'unknown');
+      if (says !== 'off' && unconfirmed < bounds.resetsUnconfirmedMax && (await mayRetry(error, attempt)))
+        continue;
+      if (unconfirmed === 0) return { done: false, says, detail: messageOf(error) };
+      // The host may be booting, and gets the time for that.
+      return { done: true, says: 'unknown', detail: `sent, but not confirmed: ${messageOf(error)}` };
     }
-    if ((await control.status(limit)) === 'off')
-      return { done: true, says: 'off', detail: 'it was off already' };
-    const refused = await control.off(limit).then(
-      () => null,
-      (error: unknown) => messageOf(error),
-    );
-    let says: Power = 'unknown';
-    while (!limit.aborted && monotonicMs() < until) {
-      says = await control.status(limit).catch(() => says);
-      if (says === 'off') return { done: true, says, detail: 'done' };
-      // An order that was refused has no effect that could be waited for.
-      if (refused !== null) break;
-      await sleep(bounds.powerPollMs);
-    }
-    return { done: false, says, detail: refused ?? `its power control says ${says}` };
-  } catch (error) {
-    return { done: false, says: 'unknown', detail: limit.aborted ? 'no answer in time' : messageOf(error) };
   }
+}
+
+async function powerOff(
+  control: PowerControl,
+  mayRetry: MayRetry,
+  limit: AbortSignal,
+): Promise<PowerOutcome> {
+  let says: Power = 'unknown';
+  let sent = false;
+  for (let attempt = 1; ; attempt++) {
+    try {
+      says = await control.status(limit);
+      if (says === 'off') return { done: true, says, detail: sent ? 'done' : 'it was off already' };
+      sent = true;
+      await control.off(limit);
+      break;
+    } catch (error) {
+      if (sent) says = await control.status(limit).catch(() => says);
+      if (says === 'off') return { done: true, says, detail: 'done' };
+      if (!(await mayRetry(error, attempt))) return { done: false, says, detail: messageOf(error) };
+    }
+  }
+  do {
+    says = await control.status(limit).catch(() => says);
+    if (says === 'off') return { done: true, says, detail: 'done' };
+  } while (await pause(bounds.powerPollMs, limit));
+  return { done: false, says, detail: `its power control says ${says}` };
 }
 
 /** For people, and for the keys of lanes. */

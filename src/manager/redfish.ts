@@ -2,106 +2,141 @@
  * Power by Redfish: `redfish://USER@ADDRESS[:PORT][?insecure=true][&system=ID]`. `insecure`: whoever has the address
  * is taken for the control, whatever its certificate says, as most controls come with one that nobody has signed.
  */
-import { request } from 'node:https';
-
 import { isRecord } from '../api/schema.js';
 import type { Power } from '../fleet/types.js';
+import { bounds } from '../lib/bounds.js';
+import { pause, retrying, TransientError, UnconfirmedError } from './bmc-retry.js';
 import type { PowerControl } from './providers.js';
+import { BadRequestError, RedfishClient } from './redfish-client.js';
+import type { Resource } from './redfish-client.js';
 
-const answerMaxBytes = 1024 * 1024;
+/** In order of preference. The graceful types need an operating system that responds. */
+const restartTypes = ['ForceRestart', 'PowerCycle'];
+const failedTaskStates: readonly unknown[] = ['Exception', 'Killed', 'Cancelled'];
 
 interface System {
   readonly power: Power;
-  readonly resetAt: string;
+  readonly action: Resource;
+  readonly target: string;
 }
 
 export class RedfishPower implements PowerControl {
-  private readonly url: URL;
-  private readonly password: string;
+  private readonly client: RedfishClient;
+  private readonly named: string | null;
+  private path: string | null = null;
 
   constructor(url: URL, password: string) {
-    this.url = url;
-    this.password = password;
+    this.client = new RedfishClient(url, password);
+    this.named = url.searchParams.get('system');
   }
 
   async status(signal: AbortSignal): Promise<Power> {
     return (await this.system(signal)).power;
   }
 
-  off(signal: AbortSignal): Promise<void> {
-    return this.order('ForceOff', signal);
+  async off(signal: AbortSignal): Promise<void> {
+    const { target } = await this.system(signal);
+    await this.client.send(target, { ResetType: 'ForceOff' }, signal);
   }
 
-  reset(signal: AbortSignal): Promise<void> {
-    return this.order('ForceRestart', signal);
+  async reset(signal: AbortSignal): Promise<void> {
+    const { action, target, power } = await this.system(signal);
+    // Somebody may be working on it, and a power cycle would start it.
+    if (power === 'off') throw new Error('the host is powered off');
+    const offered = (await this.offeredTypes(action, signal)) ?? restartTypes;
+    const usable = restartTypes.filter((type) => offered.includes(type));
+    for (const type of usable) {
+      try {
+        return await this.command(target, type, signal);
+      } catch (error) {
+        if (!(error instanceof BadRequestError) || type === usable.at(-1)) throw error;
+      }
+    }
+    if (!offered.includes('ForceOff') || !offered.includes('On'))
+      throw new Error(`the BMC offers no forced reset, only: ${offered.join(', ')}`);
+    await this.offAndOn(target, signal);
   }
 
-  private async order(ResetType: string, signal: AbortSignal): Promise<void> {
-    const { resetAt } = await this.system(signal);
-    await this.ask('POST', resetAt, signal, { ResetType });
+  private async offAndOn(target: string, signal: AbortSignal): Promise<void> {
+    await this.command(target, 'ForceOff', signal).catch((error: unknown) => {
+      if (!(error instanceof UnconfirmedError)) throw error;
+    });
+    while ((await retrying(() => this.status(signal), signal)) !== 'off')
+      await pause(bounds.powerPollMs, signal);
+    await retrying(async () => {
+      if ((await this.status(signal)) === 'off') await this.command(target, 'On', signal);
+    }, signal);
+  }
+
+  /** A service that responds with 202 can still refuse the command, through its task. */
+  private async command(target: string, type: string, signal: AbortSignal): Promise<void> {
+    const { status, headers } = await this.client.send(target, { ResetType: type }, signal);
+    if (status !== 202 || headers.location === undefined) return;
+    do {
+      const task = await this.client.send(headers.location, null, signal).catch((error: unknown) => {
+        if (error instanceof BadRequestError) throw error;
+        // Services delete finished tasks.
+        return null;
+      });
+      const state = task?.body?.['TaskState'];
+      if (failedTaskStates.includes(state))
+        throw new TransientError(`${type}: the task ended as ${String(state)}`);
+      if (state === 'Completed' || (task?.status !== 202 && state === undefined)) return;
+    } while (await pause(bounds.powerPollMs, signal));
+  }
+
+  /** null: the service does not list them. */
+  private async offeredTypes(action: Resource, signal: AbortSignal): Promise<string[] | null> {
+    let types = listOf(action['ResetType@Redfish.AllowableValues']);
+    const link = action['@Redfish.ActionInfo'];
+    if (types.length === 0 && typeof link === 'string') {
+      const info = await this.client.get(link, signal).catch((): Resource => ({}));
+      const parameter = listOf(info['Parameters'])
+        .filter(isRecord)
+        .find((one) => one['Name'] === 'ResetType');
+      types = listOf(parameter?.['AllowableValues']);
+    }
+    return types.length === 0 ? null : types.map(String);
   }
 
   private async system(signal: AbortSignal): Promise<System> {
-    const root = await this.ask('GET', '/redfish/v1', signal);
-    const systems = await this.ask('GET', pathIn(root['Systems']), signal);
-    const members = (Array.isArray(systems['Members']) ? systems['Members'] : []).map(pathIn);
-    // One control may have many machines behind it, and switching another one off would be worse than none.
-    const named = this.url.searchParams.get('system');
-    const fitting = named === null ? members : members.filter((path) => path.endsWith(`/${named}`));
-    if (fitting.length !== 1)
-      throw new Error(
-        `the control has ${members.length} systems; ?system=ID names one: ${members.join(', ')}`,
-      );
-    const system = await this.ask('GET', fitting[0]!, signal);
-    const { Actions: actions, PowerState: says } = system;
-    const reset = isRecord(actions) ? actions['#ComputerSystem.Reset'] : null;
-    const resetAt = isRecord(reset) ? reset['target'] : null;
-    if (typeof resetAt !== 'string') throw new Error('the system cannot be reset by Redfish');
-    return { power: says === 'On' ? 'on' : says === 'Off' ? 'off' : 'unknown', resetAt };
+    this.path ??= await this.findSystem(signal);
+    const { Actions: actions, PowerState: says } = await this.client.get(this.path, signal);
+    const action = isRecord(actions) ? actions['#ComputerSystem.Reset'] : null;
+    if (!isRecord(action) || typeof action['target'] !== 'string')
+      throw new Error('the system cannot be reset by Redfish');
+    return {
+      power: says === 'On' ? 'on' : says === 'Off' ? 'off' : 'unknown',
+      action,
+      target: action['target'],
+    };
   }
 
-  private ask(
-    method: 'GET' | 'POST',
-    path: string,
-    signal: AbortSignal,
-    body?: object,
-  ): Promise<Record<string, unknown>> {
-    const { hostname, port, username, searchParams } = this.url;
-    const text = body === undefined ? '' : JSON.stringify(body);
-    const options = {
-      ...{ method, path, hostname, port: port || 443, signal },
-      auth: `${decodeURIComponent(username)}:${this.password}`,
-      headers: { 'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(text) },
-      rejectUnauthorized: searchParams.get('insecure') !== 'true',
-    };
-    return new Promise((resolve, reject) => {
-      const asked = request(options, (answer) => {
-        let said = '';
-        answer.setEncoding('utf8').on('data', (chunk: string) => {
-          said += chunk;
-          if (said.length > answerMaxBytes) asked.destroy(new Error('an answer without end'));
-        });
-        answer.once('end', () => {
-          const status = answer.statusCode ?? 0;
-          if (status === 401 || status === 403) reject(new Error('wrong user or password'));
-          else if (status < 200 || status > 299) reject(new Error(`${method} ${path}: status ${status}`));
-          else resolve(parsed(said));
-        });
-      });
-      asked.once('error', reject);
-      asked.end(text);
-    });
+  /** One control may have many machines behind it, and switching another one off would be worse than none. */
+  private async findSystem(signal: AbortSignal): Promise<string> {
+    const root = await this.client.get('/redfish/v1', signal);
+    const members: string[] = [];
+    let total = 0;
+    let next: unknown = pathIn(root['Systems']);
+    for (let pages = 0; typeof next === 'string' && next !== ''; pages++) {
+      if (pages === bounds.redfishPagesMax) throw new Error('the list of systems has too many pages');
+      const page = await this.client.get(next, signal);
+      members.push(...listOf(page['Members']).map(pathIn));
+      total = Math.max(total, members.length, Number(page['Members@odata.count']) || 0);
+      next = page['Members@odata.nextLink'];
+    }
+    const { named } = this;
+    const fitting = members.filter((path) =>
+      named === null ? total === 1 : path.endsWith(`/${named}`) || path.endsWith(`/${named}/`),
+    );
+    if (fitting.length !== 1)
+      throw new Error(`the control has ${total} systems; ?system=ID names one: ${members.join(', ')}`);
+    return fitting[0]!;
   }
 }
 
-/** Nothing, if an answer has no body. */
-function parsed(text: string): Record<string, unknown> {
-  try {
-    const value: unknown = JSON.parse(text);
-    return isRecord(value) ? value : {};
-  } catch {
-    return {};
-  }
+function listOf(value: unknown): readonly unknown[] {
+  return Array.isArray(value) ? value : [];
 }
 
 function pathIn(link: unknown): string {

@@ -245,6 +245,23 @@ t.test('power controls that cannot be trusted: fenced is only who says Off', asy
   }
 });
 
+t.test('a refused reset does not count, and endless refusals do not block fencing', async (t) => {
+  const world = new World(t);
+  await world.hosts('h1', 'h2', 'h3');
+  await world.order({ type: 'set', scope: null, name: 'kvm.ha.recover.failure.threshold', value: 1 });
+  const orders = (): readonly string[] => readSimulated(world.script('h1')).orders;
+  changeSimulated(world.script('h1'), { health: 'silent', control: 'refuses' });
+  await waitUntil(() => orders().length > 0, { timeoutMs: 10_000, everyMs: 5 });
+  changeSimulated(world.script('h1'), { control: 'obeys' });
+  await world.becomes('h1', 'Available');
+  t.same(orders(), ['reset', 'reset']);
+  t.match(world.story('h1'), /its BMC did not accept the reset: wrong password/);
+
+  changeSimulated(world.script('h1'), { health: 'silent', control: 'refuses', orders: [] });
+  await world.becomes('h1', 'Fencing');
+  t.same(orders(), ['reset', 'reset', 'reset']);
+});
+
 t.test('a host dies, and its VM has a new third replica', async (t) => {
   const world = new World(t);
   await world.hosts('h1', 'h2', 'h3', 'h4');

@@ -69,7 +69,8 @@ export const hostAdd: Command = {
     const spec = { ...host, zone, cluster, rack, power: bmc };
     // Better now than when it has to be switched off.
     if (bmc !== null && !options.flag('unchecked')) {
-      const says = (await askManager(fleet, 'fleet', { power: spec })) as string;
+      const timeoutMs = bounds.powerTryMs + bounds.adminSlowMs;
+      const says = (await askManager(fleet, 'fleet', { power: spec }, timeoutMs)) as string;
       output.say(`its power control says ${says}`);
     }
     if (host.provider === 'kvm')
@@ -100,8 +101,8 @@ async function describeHost(
   const survey = await surveyHost(reach);
   const address = options.value('address') ?? survey.address;
   // Everybody finds himself there.
-  if (address === null || address.startsWith('127.'))
-    throw new FalconError('USAGE', `at which address do other hosts find ${reach}? --address`);
+  if (address === null || address.startsWith('127.') || address.includes(':'))
+    throw new FalconError('USAGE', `at which IPv4 address do other hosts find ${reach}? --address`);
   const noKvm = survey.kvm ? survey.kvmTrouble : 'it has no /dev/kvm';
   const best = noKvm === null ? await bestOf([cpuHostAt(reach, name)], null, output) : null;
   if (noKvm !== null) output.say(`${name} can run emulated VMs only: ${noKvm}`);
