@@ -6,6 +6,7 @@
  * before anybody may stand for election) are checked here as well: they are what the promises rest on.
  */
 import { bounds } from '../lib/bounds.js';
+import { parseDestination } from '../lib/ssh-destination.js';
 import { boolean, integer, invalid, list, nullable, object, oneOf, text, withDefault } from './schema.js';
 import { checkGuard, defaultGuard, guardFields } from './guard-config.js';
 import type { GuardConfig } from './guard-config.js';
@@ -152,12 +153,11 @@ export const checkClusterName = text(
   bounds.clusterNameMaxChars,
 );
 
-/** A hyphen in front would be an option of ssh. */
-export const sshDestination = text(
-  /^([A-Za-z0-9_][A-Za-z0-9._-]*@)?[A-Za-z0-9_][A-Za-z0-9._-]*$/,
-  'a host for ssh, like root@h1',
-  255,
-);
+export function sshDestination(value: unknown, path: string): string {
+  const what = 'a host for ssh, like root@h1';
+  const given = text(/./, what, 255)(value, path);
+  return parseDestination(given) === null ? invalid(path, `must be ${what}`, value) : given;
+}
 
 const rdmaFields = object({
   device: withDefault(

@@ -7,6 +7,7 @@ import { surveyHost } from '../hosts/delivery.js';
 import type { HostSurvey } from '../hosts/requests.js';
 import { hostedClusters } from '../hosts/unit.js';
 import { FalconError } from '../lib/errors.js';
+import { parseDestination } from '../lib/ssh-destination.js';
 import type { Options, Output } from './command.js';
 
 /** A node of the configuration. */
@@ -92,8 +93,8 @@ export async function findReplacement(
 function addressOf({ ssh, address, survey: { address: reached } }: Surveyed): string {
   const found = address ?? reached;
   // A name of the machine on which this runs often means this one alone.
-  if (found === null || found.startsWith('127.'))
-    throw new FalconError('USAGE', `at which address do other hosts find ${ssh}? --host ${ssh}=ADDRESS`);
+  if (found === null || found.startsWith('127.') || found.includes(':'))
+    throw new FalconError('USAGE', `at which IPv4 address do other hosts find ${ssh}? --host ${ssh}=ADDRESS`);
   return found;
 }
 
@@ -109,7 +110,9 @@ async function survey(host: string): Promise<Surveyed> {
 
 /** The machines' own first names if they can be nodes' and differ, else h1, h2 and so on. */
 export function nodeNames(hosts: readonly string[]): string[] {
-  const own = hosts.map((host) => host.replace(/^.*@/, '').split('.')[0] ?? '');
+  const own = hosts.map(
+    (host) => (parseDestination(host)?.login ?? host).replace(/^.*@/, '').split('.')[0] ?? '',
+  );
   return own.every(isName) && new Set(own).size === own.length ? own : hosts.map((_host, i) => `h${i + 1}`);
 }
 

@@ -10,19 +10,20 @@ import type { Activity } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
 import { errnoOf } from '../lib/errors.js';
 import { clusterHere } from './hosted.js';
+import { defaultSshPort } from './ssh.js';
 import { hostedClusters } from './unit.js';
 
 /**
  * active: a replica there is heard by one here, its system answers on the network, or it writes to storage that both share. inactive: nothing of that,
  * and somebody here would notice. silent: nothing of that, and nobody here would.
  */
-export async function activityOf(address: string): Promise<Activity> {
+export async function activityOf(address: string, sshPort: number): Promise<Activity> {
   const [heard, answers, writes] = await Promise.all([
     replicasOn(address),
-    systemAnswers(address),
+    Promise.all([...new Set([sshPort, defaultSshPort])].map((port) => systemAnswers(address, port))),
     givesSigns(address),
   ]);
-  if (answers || heard.includes(true) || writes === true) return 'active';
+  if (answers.includes(true) || heard.includes(true) || writes === true) return 'active';
   return heard.length > 0 || writes === false ? 'inactive' : 'silent';
 }
 
@@ -46,9 +47,9 @@ async function replicasOn(address: string): Promise<boolean[]> {
 }
 
 /** A refusal is an answer, too. */
-function systemAnswers(address: string): Promise<boolean> {
+function systemAnswers(address: string, port: number): Promise<boolean> {
   return new Promise((resolve) => {
-    const socket = connect({ host: address, port: 22, timeout: bounds.neighbourAnswerMs });
+    const socket = connect({ host: address, port, timeout: bounds.neighbourAnswerMs });
     const settle = (answers: boolean): void => {
       socket.destroy();
       resolve(answers);

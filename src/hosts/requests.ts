@@ -18,7 +18,7 @@ import type { ClusterPlace } from '../api/lifecycle.js';
 import { adminMethods } from '../api/protocol.js';
 import type { AdminMethod } from '../api/protocol.js';
 import { isRecord, nullable } from '../api/schema.js';
-import { checkCpuSpec, file, ipv4Address } from '../api/vm-config.js';
+import { checkCpuSpec, file, ipv4Address, tcpPort } from '../api/vm-config.js';
 import { dependsOnHost } from '../lib/cpu.js';
 import { mebibyte } from '../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
@@ -29,6 +29,7 @@ import { clusterHere, clusterIn } from './hosted.js';
 import { LocalHost } from './local-host.js';
 import { activityOf } from './neighbour.js';
 import { bootId, Permit } from './permit.js';
+import { defaultSshPort } from './ssh.js';
 import { obey } from './token.js';
 import { hostedClusters } from './unit.js';
 
@@ -77,7 +78,8 @@ export const hostRequests = {
   },
   /** For the manager of a fleet. */
   health: () => ({ boot: bootId() }),
-  activity: ({ address }: Params) => activityOf(ipv4Address(address, 'address')),
+  activity: ({ address, port = defaultSshPort }: Params) =>
+    activityOf(ipv4Address(address, 'address'), tcpPort(port, 'port')),
   /** What was received becomes a cluster of this machine. */
   accept: ({ cluster }: Params) => {
     const name = clusterIn(cluster);

@@ -2,7 +2,7 @@
  * A session with another machine: `falcon-host serve` there, its standard input and output here, and the admin protocol between
  * them. Who may do so, and how the machine is found, is ssh's affair: the user's keys, known hosts and configuration.
  */
-import { spawn } from 'node:child_process';
+import { execFile, spawn } from 'node:child_process';
 import type { ChildProcessByStdio } from 'node:child_process';
 import { Socket } from 'node:net';
 import type { Readable, Writable } from 'node:stream';
@@ -11,6 +11,7 @@ import { formatLine, LineSplitter, parseReply } from '../api/protocol.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError, messageOf, remoteError } from '../lib/errors.js';
 import { keepTail } from '../lib/processes.js';
+import { parseDestination } from '../lib/ssh-destination.js';
 
 /** No question is asked that a script could not answer, and a machine that is gone is noticed. */
 const options = [
@@ -29,11 +30,33 @@ export type Ssh = ChildProcessByStdio<Writable, Readable, Readable>;
 /** Becomes root by sudo if it is not, and runs what it is given. */
 const asRoot = '[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@"';
 
+/** The command line of ssh, up to the destination. Errors: USAGE. */
+function sshTo(destination: string, flags: readonly string[]): [program: string, args: string[]] {
+  const [program = 'ssh', ...own] = (process.env['FALCON_SSH'] ?? 'ssh').split(' ');
+  const parsed = parseDestination(destination);
+  if (parsed === null) throw new FalconError('USAGE', `a host is [USER@]HOST[:PORT], not ${destination}`);
+  const port = parsed.port === null ? [] : ['-p', String(parsed.port)];
+  return [program, [...own, ...flags, ...port, parsed.login]];
+}
+
 /** The command that runs `words` there as root. */
 function sshCommand(destination: string, words: readonly string[]): [program: string, args: string[]] {
-  const [program = 'ssh', ...own] = (process.env['FALCON_SSH'] ?? 'ssh').split(' ');
+  const [program, args] = sshTo(destination, options);
   const command = ['sh', '-c', quoted(asRoot), 'sh', ...words.map(quoted)].join(' ');
-  return [program, [...own, ...options, destination, command]];
+  return [program, [...args, command]];
+}
+
+export const defaultSshPort = 22;
+
+/** The port that ssh would connect to, also if its configuration sets it. Makes no connection. */
+export function sshPort(destination: string): Promise<number> {
+  const [program, args] = sshTo(destination, ['-G']);
+  return new Promise((resolve) => {
+    execFile(program, args, { timeout: bounds.sshConfigMs }, (_error, out) => {
+      const configured = /^port (\d+)$/m.exec(out)?.[1];
+      resolve(Number(configured ?? parseDestination(destination)?.port ?? defaultSshPort));
+    });
+  });
 }
 
 /** As one word, whatever shell the user has there. */
@@ -103,6 +126,9 @@ export function endOfSsh(destination: string, code: number | null, said: string)
   return new FalconError('HOST_UNREACHABLE', `${destination}: ${line || `ssh ended with ${code}`}`);
 }
 
+/** A login script may leave its last line unterminated, so the first reply can begin anywhere in a line. */
+const firstReply = /\{"id":\d+,"(?:result|error)":.*/s;
+
 interface Waiting {
   readonly resolve: (result: unknown) => void;
   readonly reject: (error: FalconError) => void;
@@ -151,11 +177,17 @@ export class SshSession {
     const splitter = new LineSplitter();
     const said = keepTail(child.stderr);
     let wrong: string | null = null;
+    // The last line that the login shell has printed; null once replies have begun.
+    let greeting: string | null = '';
     child.stdout.on('data', (chunk: Buffer) => {
       try {
-        for (const line of splitter.take(chunk)) this.take(line);
+        for (const line of splitter.take(chunk)) {
+          const reply = greeting === null ? line : firstReply.exec(line)?.[0];
+          greeting = reply === undefined ? line.slice(0, bounds.logLineMaxChars) : null;
+          if (reply !== undefined) this.take(reply);
+        }
       } catch (error) {
-        // What a login script says there is no answer, and nothing that follows can be trusted to be one.
+        // After garbage between replies, nothing that follows can be trusted to be one.
         wrong = `${this.destination} says what is no answer (${messageOf(error)})`;
         child.kill();
       }
@@ -169,7 +201,9 @@ export class SshSession {
     child.once('error', (error) =>
       end(new FalconError('HOST_UNREACHABLE', messageOf(error), { cause: error })),
     );
-    child.once('close', (code) => end(endOfSsh(this.destination, code, wrong ?? said())));
+    child.once('close', (code) =>
+      end(endOfSsh(this.destination, code, wrong ?? `${greeting ?? ''}\n${said()}`)),
+    );
     return child;
   }
 

@@ -9,7 +9,7 @@ import { isRecord } from '../api/schema.js';
 import type { ReplicaStatus } from '../api/status.js';
 import type { Activity, HostRecord, VmAction, VmPlace, VmRecord } from '../fleet/types.js';
 import { relocate } from '../hosts/relocation.js';
-import { commandThere, SshSession } from '../hosts/ssh.js';
+import { commandThere, sshPort, SshSession } from '../hosts/ssh.js';
 import { ordered } from '../hosts/token.js';
 import { hostedClusters } from '../hosts/unit.js';
 import { bounds } from '../lib/bounds.js';
@@ -47,10 +47,10 @@ export class KvmHosts implements HostProvider, VmProvider {
     }
   }
 
-  async activity({ address }: HostRecord, neighbour: HostRecord): Promise<Activity> {
+  async activity({ address, reach }: HostRecord, neighbour: HostRecord): Promise<Activity> {
     return (await this.session(neighbour.reach).request(
       'activity',
-      { address },
+      { address, port: await sshPort(reach) },
       bounds.adminSlowMs,
     )) as Activity;
   }

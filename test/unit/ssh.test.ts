@@ -6,7 +6,7 @@ import t from 'tap';
 
 import { nodeNames } from '../../src/cli/machines.js';
 import { cpuHostAt } from '../../src/hosts/cpu-host.js';
-import { SshSession } from '../../src/hosts/ssh.js';
+import { sshPort, SshSession } from '../../src/hosts/ssh.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { refusal } from '../support/refusal.js';
@@ -59,7 +59,8 @@ t.test('what no session comes of is said', async (t) => {
   const cases: readonly (readonly [script: string, expected: RegExp])[] = [
     ['echo "Permission denied (publickey)." >&2; exit 255', /^HOST_UNREACHABLE.*root@h1: Permission denied/],
     ['exit 127', /^HOST_UNREACHABLE.*install Falcon's package/],
-    ['echo "Welcome to h1"; cat >/dev/null', /^HOST_UNREACHABLE.*says what is no answer/],
+    ['echo "This account is not available."; exit 1', /^HOST_UNREACHABLE.*This account is not available/],
+    [`echo '{"id":9,"result":0}'; echo garbage; cat >/dev/null`, /^HOST_UNREACHABLE.*says what is no answer/],
   ];
   for (const [script, expected] of cases) {
     await t.test(script, async (t) => {
@@ -69,10 +70,34 @@ t.test('what no session comes of is said', async (t) => {
   }
 });
 
+t.test('what a login shell prints is skipped', async (t) => {
+  withSsh(t, `printf 'Welcome\\n{"id":1}\\nno newline'; exec sh -c "$command"`);
+  t.match(await new SshSession('root@h1').request('health', {}, timeoutMs), { boot: String });
+});
+
+t.test('ports and IPv6 addresses, as ssh itself reads them', async (t) => {
+  const config = join(temporaryDirectory(t), 'config');
+  writeFileSync(config, 'Host h2\n  Port 2202\nHost fd00::2\n  Port 2206\n');
+  withSsh(t, `exec /usr/bin/ssh -F "${config}" "$@"`);
+  const ports = {
+    h1: 22,
+    'root@h2': 2202,
+    'root@h2:23': 23,
+    'root@fd00::2': 2206,
+    '[fd00::2]': 2206,
+    'root@[fd00::2]:24': 24,
+  };
+  for (const [destination, port] of Object.entries(ports))
+    t.equal(await sshPort(destination), port, destination);
+  for (const bad of ['', '-v', 'root@-v', 'h1:0', 'h1:65536', 'h1:', '[h1]:22', 'h 1', 'h1\n'])
+    t.throws(() => sshPort(bad), { code: 'USAGE' }, JSON.stringify(bad));
+});
+
 t.test('nodes are called like their hosts, if they can be', (t) => {
   t.same(nodeNames(['root@alpha', 'beta.example.org', 'ops@gamma']), ['alpha', 'beta', 'gamma']);
   t.same(nodeNames(['a.one.org', 'a.two.org']), ['h1', 'h2'], 'two of one name');
   t.same(nodeNames(['10.0.0.1', '10.0.0.2']), ['h1', 'h2'], 'addresses');
+  t.same(nodeNames(['root@alpha:2222', 'beta']), ['alpha', 'beta'], 'ports');
   t.same(nodeNames(['HostA', 'b']), ['h1', 'h2'], 'capitals');
   t.end();
 });
