@@ -1,6 +1,6 @@
 /**
- * The disks of a VM as one host has them, and what its member notes of them (ports/disk-notes.ts). An image that is missing is made:
- * empty, sparse, and noted as such before it is there.
+ * The disks of a VM as one host has them, and what its member notes of them (ports/disk-notes.ts). An image that is missing is made, unless
+ * its storage may be absent: empty, sparse, and noted as such before it is there.
  */
 import {
   closeSync,
@@ -22,10 +22,25 @@ import type { DiskNote, DiskNotes } from '../ports/disk-notes.js';
 import type { DiskHistory } from '../wire/disk-history.js';
 import { checkpointFiles } from './checkpoint-files.js';
 import { DiskIdentity } from './disk-identity.js';
+import { whyNotCreated } from './missing-image.js';
 import { DiskPulse } from './disk-pulse.js';
 
 /** With the names of the disks that it is about. */
 type KeptNote = DiskNote & { readonly names: readonly string[] };
+
+const noteName = 'disks.json';
+
+/** Changes nothing, so the disks are as valid as before once their storage is back. Errors: DISK_FAILED, CONFIG_UNREADABLE. */
+export function requireStorage(directory: string, disks: readonly DiskPlace[]): void {
+  for (const disk of disks.filter(({ path }) => !existsSync(path))) {
+    const known = readRecord(join(directory, noteName), isNote);
+    const why = whyNotCreated(
+      disk,
+      known !== null && known.content !== 'empty' && known.names.includes(disk.name),
+    );
+    if (why !== null) throw new FalconError('DISK_FAILED', `${disk.path} is missing: ${why}`);
+  }
+}
 
 export class DiskNoteFile implements DiskNotes {
   readonly sealed: DiskHistory | null;
@@ -41,7 +56,8 @@ export class DiskNoteFile implements DiskNotes {
    * damaged.
    */
   constructor(directory: string, disks: readonly DiskPlace[]) {
-    this.path = join(directory, 'disks.json');
+    requireStorage(directory, disks);
+    this.path = join(directory, noteName);
     this.names = disks.map(({ name }) => name);
     const known = readRecord(this.path, isNote);
     const missing = disks.filter(({ path }) => !existsSync(path));
@@ -62,7 +78,9 @@ export class DiskNoteFile implements DiskNotes {
     this.pulse = new DiskPulse(directory);
     const { names, ...note } = this.pulse.complete({ ...first, ...known });
     // Whoever has lost an image has no copy any more, whatever was noted. One that is new to the VM is missing everywhere.
-    const lost = missing.some(({ name }) => names.includes(name));
+    const lost = disks
+      .filter(({ path }) => !existsSync(path) || sizeOf(path) === 0)
+      .some(({ name }) => names.includes(name));
     this.identity = new DiskIdentity(directory, disks);
     const { same, history } = this.identity.examine(
       note,

@@ -9,6 +9,7 @@ import { joinBridges, leaveBridges } from '../adapters/bridge.js';
 import type { JoinedTap } from '../adapters/bridge.js';
 import { probeCpu } from '../adapters/cpu-probe.js';
 import { clearBackup } from '../adapters/disk-backup.js';
+import { requireStorage } from '../adapters/disk-files.js';
 import { guestUser } from '../adapters/guest-user.js';
 import { hostFacts } from '../adapters/host-facts.js';
 import type { HostFacts } from '../adapters/host-facts.js';
@@ -71,6 +72,7 @@ export class LocalHost implements Host {
       await launch(this.place.directory, this.node.name);
       return true;
     }
+    checkStorage(this.place, this.node);
     this.unit.start();
     await this.untilItAnswers(this.unit);
     return true;
@@ -152,9 +154,15 @@ export function backupSource(place: ClusterPlace, node: string): BackupSource {
   return { directory, qmpSocket, disks, user: guestUser(`${place.config.cluster}/${node}`) };
 }
 
-/** What a replica needs on its host before it starts. Errors: START_REFUSED, ALREADY_RUNNING, CLUSTER_ELSEWHERE, TAP_OPEN, and STOP_FAILED if what an unclean end has left cannot be removed. */
+/** Errors: DISK_FAILED. */
+function checkStorage(place: ClusterPlace, node: NodeConfig): void {
+  requireStorage(nodePaths(place.directory, node.name).directory, diskPlaces(place, node));
+}
+
+/** What a replica needs on its host before it starts. Errors: START_REFUSED, DISK_FAILED, ALREADY_RUNNING, CLUSTER_ELSEWHERE, TAP_OPEN, and STOP_FAILED if what an unclean end has left cannot be removed. */
 export async function prepareHost(place: ClusterPlace, node: NodeConfig, say: Say): Promise<void> {
   new Permit(place, node).check();
+  checkStorage(place, node);
   await refuseSecondStart(place, [node]);
   await stopDaemons(place, [node], say);
   joinTaps(place.config, node);

@@ -72,7 +72,7 @@ async function receive(cluster: string): Promise<void> {
   });
 }
 
-/** When a host boots, its address and its bridges may come up later. */
+/** When a host boots, its address, its bridges and its storage may come up later. */
 async function prepared(cluster: string): Promise<ReturnType<typeof clusterHere>> {
   for (const end = monotonicMs() + bounds.hostAddressWaitMs; ; await sleep(bounds.pollMs)) {
     try {
@@ -81,7 +81,7 @@ async function prepared(cluster: string): Promise<ReturnType<typeof clusterHere>
       return place;
     } catch (error) {
       const { code } = asFalconError(error);
-      if ((code !== 'HOST_WRONG' && code !== 'TAP_OPEN') || monotonicMs() >= end) throw error;
+      if (!['HOST_WRONG', 'TAP_OPEN', 'DISK_FAILED'].includes(code) || monotonicMs() >= end) throw error;
     }
   }
 }

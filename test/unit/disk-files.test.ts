@@ -3,6 +3,7 @@ import {
   closeSync,
   existsSync,
   openSync,
+  renameSync,
   rmSync,
   statSync,
   truncateSync,
@@ -13,6 +14,7 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { DiskNoteFile } from '../../src/adapters/disk-files.js';
+import { whyNotCreated } from '../../src/adapters/missing-image.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { codeOf } from '../support/error-code.js';
@@ -112,5 +114,36 @@ t.test('what does not fit is refused', (t) => {
     codeOf(() => new DiskNoteFile(directory, [system])),
     'CONFIG_UNREADABLE',
   );
+  t.end();
+});
+
+t.test('storage that is not mounted is not taken for a new disk', (t) => {
+  const [directory, volume] = [temporaryDirectory(t), temporaryDirectory(t)];
+  const disk = { ...place(directory, 'system'), path: join(volume, 'system.raw') };
+  const notes = new DiskNoteFile(directory, [disk]);
+  notes.write({ ...notes.note, content: 'whole' });
+  renameSync(disk.path, join(volume, 'away'));
+  t.throws(() => new DiskNoteFile(directory, [disk]), { code: 'DISK_FAILED', message: /mount its storage/ });
+  t.notOk(existsSync(disk.path));
+  renameSync(join(volume, 'away'), disk.path);
+  t.equal(new DiskNoteFile(directory, [disk]).note.content, 'whole', 'mounted again');
+  writeFileSync(disk.path, '');
+  t.equal(new DiskNoteFile(directory, [disk]).note.content, 'empty', 'the operator has given it up');
+  t.equal(statSync(disk.path).size, disk.bytes);
+  t.end();
+});
+
+t.test('where not even a new image is created', (t) => {
+  const directory = temporaryDirectory(t);
+  const tables = { configured: join(directory, 'fstab'), mounted: join(directory, 'mounts') };
+  writeFileSync(tables.configured, 'a / ext4\n#b /vol/old ext4\nc\t/vol/my\\040vms/ xfs\nd /vol/here xfs\n');
+  writeFileSync(tables.mounted, 'd /vol/here xfs rw 0 0\n');
+  const why = (path: string): string | null =>
+    whyNotCreated({ ...place(directory, 'a'), path }, false, tables);
+  t.equal(why('/vol/my vms/a.raw'), '/vol/my vms is not mounted');
+  t.equal(why('/dev/inactive-group/a'), 'attach the device');
+  t.match(why('/var/lib/falcon-shared/a.raw'), /mount its storage/);
+  for (const path of ['/vol/here/a.raw', '/vol/old/a.raw', '/vol/my vms2/a.raw'])
+    t.equal(why(path), null, path);
   t.end();
 });
