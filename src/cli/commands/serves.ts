@@ -1,8 +1,12 @@
+import { hostname } from 'node:os';
+
 import { nodeNamed } from '../../api/cluster.js';
+import type { ClusterConfig } from '../../api/config.js';
 import { verdictOf } from '../../api/protection.js';
 import { isHere } from '../../hosts/local-host.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
-import { exitCodes, FalconError } from '../../lib/errors.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { asFalconError, exitCodes, FalconError } from '../../lib/errors.js';
 import type { Command } from '../command.js';
 
 export const serves: Command = {
@@ -12,16 +16,45 @@ export const serves: Command = {
     'Prints one word: `serves`; `waits` for a replica that could take over, or is becoming one that can; `frozen` for one that has\n' +
     'given up. A primary prints `stopped` while the VM is powered off, and `held` while output.whenUnprotected holds its output.\n' +
     'Asks that replica alone.',
-  options: { node: { type: 'string', value: 'NODE', help: 'the replica [that of this host]' } },
+  options: {
+    node: { type: 'string', value: 'NODE', help: 'the replica [that of this host]' },
+    probe: { type: 'boolean', help: "print the replica's name first, and `down` if its daemon does not run" },
+  },
   async run(directory, options, output) {
     const cluster = openCluster(directory);
-    const name = options.value('node') ?? cluster.config.nodes.find((node) => isHere(node))?.name;
+    const { config } = cluster;
+    const probes = options.flag('probe');
+    const name = options.value('node') ?? (probes ? ownNode(config) : config.nodes.find(isHere)?.name);
     if (name === undefined) throw new FalconError('HOST_WRONG', 'no replica of this cluster lives here');
-    const status = await statusOf(cluster, nodeNamed(cluster.config, name).name);
-    const { serving, outage } = verdictOf(status);
-    if (serving) output.out('serves');
-    else if (outage === 'stopped' || outage === 'held') output.out(outage);
-    else output.out(status.guest.state === 'frozen' ? 'frozen' : 'waits');
+    nodeNamed(config, name);
+    output.out(probes ? `${name} ${await probe(cluster, name)}` : await stateOf(cluster, name));
     return exitCodes.ok;
   },
 };
+
+/** By address, or else by host name. It never guesses among several local replicas. */
+function ownNode({ nodes }: ClusterConfig): string | undefined {
+  const [only, ...others] = nodes.filter(isHere);
+  if (only !== undefined && others.length === 0) return only.name;
+  const [short] = hostname().toLowerCase().split('.');
+  return nodes.find(({ name }) => name === short)?.name;
+}
+
+async function stateOf(cluster: OpenCluster, name: string): Promise<string> {
+  const status = await statusOf(cluster, name);
+  const { serving, outage } = verdictOf(status);
+  if (serving) return 'serves';
+  if (outage === 'stopped' || outage === 'held') return outage;
+  return status.guest.state === 'frozen' ? 'frozen' : 'waits';
+}
+
+/** A daemon that runs and does not respond may still serve, so that remains an error. */
+async function probe(cluster: OpenCluster, name: string): Promise<string> {
+  try {
+    return await stateOf(cluster, name);
+  } catch (error) {
+    if (asFalconError(error).code !== 'DAEMON_UNREACHABLE' || (await cluster.host(name).fate()).running)
+      throw error;
+    return 'down';
+  }
+}
