@@ -152,9 +152,10 @@ export class GuardPolicy {
     this.facts = facts;
     for (const node of this.fitSince.keys()) if (!facts.fit.includes(node)) this.fitSince.delete(node);
     for (const node of facts.fit) if (!this.fitSince.has(node)) this.fitSince.set(node, now);
+    const { owing = [] } = facts;
     if (this.guest === null) this.responded.clear();
-    else for (const node of facts.fit) if (!facts.owing.includes(node)) this.responded.add(node);
-    for (const node of facts.owing) if (!this.responded.has(node)) this.owedAt.set(node, now);
+    else for (const node of facts.fit) if (!owing.includes(node)) this.responded.add(node);
+    for (const node of owing) if (!this.responded.has(node)) this.owedAt.set(node, now);
   }
 
   private mend(now: Milliseconds): void {
@@ -308,7 +309,7 @@ export class GuardPolicy {
     // A guest that is out of sync may not understand its requests, and is resynced anyway.
     if (source === 'replies' && !this.facts.inSync) return;
     // A request without a response is a hang only if another guest has responded.
-    const well = this.well(now).filter((node) => source !== 'replies' || !this.facts.owing.includes(node));
+    const well = this.well(now).filter((node) => source !== 'replies' || !this.facts.owing?.includes(node));
     if (scope === 'guest') {
       this.guest = null;
       // What QEMU says of a kernel is certain. Others may be wrong.

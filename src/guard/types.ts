@@ -54,8 +54,8 @@ export interface GuardFacts {
   readonly inSync: boolean;
   /** Other members that could take over at once, by a fresh report. */
   readonly fit: readonly NodeId[];
-  /** Other members whose service has left a request without a response for a while. */
-  readonly owing: readonly NodeId[];
+  /** Other members whose service has left a request without a response for a while. Absent: none. */
+  readonly owing?: readonly NodeId[];
   /** Other members that have a guest, whole or not. */
   readonly live: readonly NodeId[];
   /** Other members that may have a whole guest, also if nobody can reach them. */
