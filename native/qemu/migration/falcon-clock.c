@@ -16,6 +16,10 @@
  *
  * Ticks are those of the host's cycle counter.  How many of them a nanosecond
  * has, the guest's own past tells: both have counted the same time.
+ *
+ * KVM has two clocks of its own, kvmclock and the TSC.  Both run on through a
+ * pause, so it is enough to keep QEMU from setting kvmclock back.  After a load
+ * both are set, since a guest may use either.
  */
 
 #include "qemu/osdep.h"
@@ -23,10 +27,13 @@
 #include "net/falcon-compat.h"
 #include "qapi/error.h"
 #include "qapi/qapi-commands-falcon.h"
+#include "system/kvm.h"
 #include "system/runstate.h"
 #include "falcon.h"
 
 #define DAY_NS (24 * 3600 * (int64_t)NANOSECONDS_PER_SECOND)
+
+typedef enum { KEEP, GO_ON, GO_ON_SINCE } ClockStart;
 
 static struct {
     bool watched;
@@ -35,8 +42,12 @@ static struct {
     int64_t clock_offset;
     int64_t ticks_offset;
     /* What the next start does. */
-    enum { KEEP, GO_ON, GO_ON_SINCE } next;
+    ClockStart next;
     int64_t since;
+    /* What the start that is under way does to KVM's clocks. */
+    ClockStart kvm;
+    /* A load has written the TSC during this pause, even if it then failed. */
+    bool tsc_written;
     /* As they are while the guest stands. */
     int64_t clock;
     double ticks_per_ns;
@@ -52,6 +63,29 @@ static void set_offsets(int64_t clock_offset, int64_t ticks_offset)
                          &timers_state.vm_clock_lock);
 }
 
+static void start_kvm_clocks(void)
+{
+    state.kvm = state.next;
+    if (state.next == GO_ON && state.tsc_written) {
+        state.kvm = GO_ON_SINCE;
+        if (state.known) {
+            /* The moment of the stop. */
+            state.since = state.clock - state.clock_offset;
+        }
+    }
+    state.tsc_written = false;
+    if (state.kvm == GO_ON_SINCE) {
+        falcon_kvm_advance_tsc(state.since);
+    }
+}
+
+bool falcon_clock_start_kvmclock(uint64_t clock, int *ret)
+{
+    *ret = state.kvm == GO_ON_SINCE
+        ? falcon_kvm_advance_clock(clock, state.since) : 0;
+    return state.kvm != KEEP;
+}
+
 /* The clocks run again, and no vCPU does yet. */
 static void before_the_guest_runs(void)
 {
@@ -64,6 +98,9 @@ static void before_the_guest_runs(void)
 
         set_offsets(offset + missed, timers_state.cpu_ticks_offset +
                     (int64_t)(missed * state.ticks_per_ns));
+    }
+    if (kvm_enabled()) {
+        start_kvm_clocks();
     }
     state.next = KEEP;
     state.known = true;
@@ -98,6 +135,7 @@ void falcon_clock_watch(void)
  */
 void falcon_clock_loading(void)
 {
+    state.tsc_written = true;
     seqlock_write_lock(&timers_state.vm_clock_seqlock,
                        &timers_state.vm_clock_lock);
     timers_state.cpu_ticks_prev = 0;
@@ -116,7 +154,7 @@ void qmp_falcon_advance_clock(bool has_since, int64_t since, Error **errp)
 {
     int64_t now = get_clock();
 
-    if (!falcon_check_paused(errp)) {
+    if (!runstate_check(RUN_STATE_IO_ERROR) && !falcon_check_paused(errp)) {
         return;
     }
     if (has_since && (since > now || since < now - DAY_NS)) {

@@ -18,6 +18,7 @@
 #include "qemu/bswap.h"
 #include "qemu/rcu.h"
 #include "system/cpus.h"
+#include "system/kvm.h"
 #include "system/runstate.h"
 #include "system/tcg.h"
 #include "falcon.h"
@@ -381,7 +382,7 @@ static bool load_all(const GArray *blocks, const uint8_t *devices, size_t size,
         return false;
     }
     drop_translated_code();
-    return true;
+    return !kvm_enabled() || falcon_kvm_drop_shadow_pages(errp);
 }
 
 /* qemu_save_device_state() begins with it; QEMU's loader is behind it. */

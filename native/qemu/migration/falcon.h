@@ -47,6 +47,16 @@ bool falcon_check_paused(Error **errp);
 void falcon_clock_loading(void);
 void falcon_clock_loaded(void);
 
+/*
+ * Set KVM's clocks as if they had run from @since, in nanoseconds of the host's
+ * monotonic clock, when kvmclock showed @clock.  Returns 0 or -errno.
+ */
+void falcon_kvm_advance_tsc(int64_t since);
+int falcon_kvm_advance_clock(uint64_t clock, int64_t since);
+
+/* Make KVM forget what it derived from the former contents of the main RAM. */
+bool falcon_kvm_drop_shadow_pages(Error **errp);
+
 /* Create or truncate the file @path with the @size bytes at @buf. */
 bool falcon_write_file(const char *path, const void *buf, size_t size,
                        Error **errp);

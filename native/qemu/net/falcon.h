@@ -101,4 +101,11 @@ FalconPortInfoList *falcon_port_infos(void);
  */
 void falcon_clock_watch(void);
 
+/*
+ * The guest resumes; it was stopped or loaded with kvmclock at @clock.  Returns
+ * false if the caller is to restore that value.  Otherwise kvmclock has counted
+ * the pause, and *@ret is 0 or -errno.
+ */
+bool falcon_clock_start_kvmclock(uint64_t clock, int *ret);
+
 #endif /* NET_FALCON_H */
