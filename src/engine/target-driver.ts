@@ -195,9 +195,9 @@ export class TargetDriver {
     // All at once: a guest carries out what it is told in this order.
     await Promise.all([
       this.kept ? guest.restartRings() : null,
-      guest.loadState(state),
-      // From here on changes count against the common point.
+      // From here on changes count against the common point. That includes the pages that KVM writes during the load.
       queue.collect(guest, 0),
+      guest.loadState(state),
     ]);
     queue.bases.clear();
     if (history === undefined) queue.generations?.forget();

@@ -258,6 +258,13 @@ void t.test('what was loaded is whole', async (t) => {
   t.match(bench.engine.vm.guest.summary, { phase: 'running', syncOp: 50, bootOp: 10 });
 });
 
+void t.test('pages that a load writes stay in the dirty log for the next checkpoint', async (t) => {
+  const bench = new Bench('each');
+  const session = bench.offer(1);
+  await bench.load(session);
+  t.same(bench.told.slice(-3), ['dirtyStart', 'loadState', `transferInstall ${session}`]);
+});
+
 void t.test('an offer does not take the place of a guest that is being loaded', async (t) => {
   const bench = new Bench('each');
   const session = bench.offer(1);
