@@ -24,6 +24,7 @@ import type { GuestChannel } from './guest-channel.js';
 import { GuestCore } from './guest-core.js';
 import { isLimited, qemuArguments } from './qemu-arguments.js';
 import type { QemuMachine } from './qemu-arguments.js';
+import { dispatchEvent } from './qemu-events.js';
 import { QmpClient } from './qmp.js';
 import { SharedFiles } from './shared-file.js';
 import { clearRamFile, makeRamFile, removeRamFile, removeRamFiles, reserveRamFile } from './ram-file.js';
@@ -48,6 +49,7 @@ const childFd = { console: 3, monitor: 4, dirty: 5, state: 6, core: 7, taps: 8 }
 /** One QEMU process, from its start to its end. */
 interface Machine {
   readonly child: ChildProcess;
+  readonly callbacks: GuestCallbacks;
   readonly qmp: QmpClient;
   readonly ramPath: string;
   readonly shared: SharedFiles;
@@ -202,20 +204,19 @@ export class QemuGuest implements GuestRunner {
     }
     const qmp = new QmpClient(streamOf(child, childFd.monitor), {
       onEvent: (name, data) => {
-        if (name === 'SHUTDOWN' && this.machine === machine) onShutdown(data, callbacks);
-        if (name === 'GUEST_PANICKED') callbacks.onPanic?.('the kernel inside has panicked');
-        if (name === 'WATCHDOG') callbacks.onPanic?.('nobody inside has fed the watchdog');
-        if (name === 'FALCON_MEMORY_ERROR')
-          callbacks.onMemoryError?.("the host's memory has failed in a page of the guest");
-        if (name !== 'BLOCK_IO_ERROR') return;
-        const { action, reason, 'node-name': node } = data as Readonly<Record<string, unknown>>;
-        if (action !== 'stop') return;
-        callbacks.onDiskError?.(`${String(node)}: ${String(reason)}`);
-        void this.tryDisksAgain(machine);
+        if (this.machine !== machine) return;
+        dispatchEvent(name, data, callbacks, {
+          onDiskStop: () => void this.tryDisksAgain(machine),
+          onStop: () => {
+            // `pause` checks the status itself.
+            if (!this.held) void this.reportInternalError(machine);
+          },
+        });
       },
     });
     const machine: Machine = {
       child,
+      callbacks,
       qmp,
       ramPath,
       shared,
@@ -372,9 +373,24 @@ export class QemuGuest implements GuestRunner {
     this.held = true;
     const [, answer] = await Promise.all([this.execute('stop'), this.execute('query-status')]);
     const { status } = answer as { status?: unknown };
+    if (status === 'internal-error') await this.reportInternalError(this.running);
     // One that stands still for a disk's error does so already, with the request that failed.
     if (status !== 'paused' && status !== 'prelaunch' && status !== 'io-error')
       throw new FalconError('GUEST_WRONG_STATE', `it is not paused but ${String(status)}`);
+  }
+
+  /**
+   * A guest that KVM has stopped cannot be resumed. QEMU stays until `stop`, so its last disk writes can be collected.
+   * A frozen guest has the same status, and is kept.
+   */
+  private async reportInternalError(machine: Machine): Promise<void> {
+    const answer = await machine.qmp.execute('query-falcon').catch(() => ({}));
+    const { status, frozen } = answer as { status?: unknown; frozen?: unknown };
+    if (status !== 'internal-error' || frozen === true) return;
+    if (this.machine !== machine || !machine.announced) return;
+    machine.announced = false;
+    if (machine.readyTimer !== null) clearTimeout(machine.readyTimer);
+    machine.callbacks.onExit(`QEMU_LOST KVM stopped the guest with an internal error; see ${this.logPath}`);
   }
 
   /** A session has made the guest stand still. */
@@ -386,9 +402,9 @@ export class QemuGuest implements GuestRunner {
     if (this.machine !== machine) return;
     try {
       const { status } = (await machine.qmp.execute('query-status')) as { status?: unknown };
-      if (status !== 'io-error') return;
+      if (status !== 'io-error' || this.machine !== machine) return;
       if (this.held) throw new FalconError('GUEST_WRONG_STATE', 'a session has it');
-      await machine.qmp.execute('cont');
+      await this.resume();
     } catch {
       return this.tryDisksAgain(machine);
     }
@@ -452,13 +468,6 @@ export class QemuGuest implements GuestRunner {
       return Promise.reject(new FalconError('GUEST_WRONG_STATE', `${command}: no guest runs`));
     return this.machine.qmp.execute(command, args);
   }
-}
-
-/** With -no-reboot a reset is a shutdown too. After a signal or `quit` QEMU exits, which is a crash. */
-function onShutdown(data: unknown, { onHalt }: GuestCallbacks): void {
-  const { reason } = data as { reason?: unknown };
-  if (reason === 'guest-reset' || reason === 'host-qmp-system-reset') onHalt?.('reset');
-  if (reason === 'guest-shutdown') onHalt?.('poweroff');
 }
 
 function streamOf(child: ChildProcess, fd: number): Duplex {
