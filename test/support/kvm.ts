@@ -10,6 +10,8 @@ import type { BedRun, RunOptions } from '../softroce/bed.js';
 export interface KvmOptions extends RunOptions {
   /** Slows the bed's clock by this factor. `timeoutMs` goes by the host's clock. */
   readonly slow?: number;
+  /** Turns nested paging off, which takes the bed on every host. */
+  readonly shadowPaging?: boolean;
   readonly env?: Readonly<Record<string, string>>;
   /** A directory for results, which the program finds as $SOFTROCE_OUT. */
   readonly out?: string;
@@ -32,12 +34,13 @@ export async function runWithKvm(command: readonly string[], options: KvmOptions
   const variables = Object.entries(env).map(([name, value]) => `${name}=${value}`);
 
   onHost ??= hostKvmWorks({ binary, kernel, initrd });
-  if (await onHost) {
+  if ((await onHost) && options.shadowPaging !== true) {
     if (out !== undefined) variables.push(`SOFTROCE_OUT=${out}`);
     return runProgram('env', [...variables, ...command], options);
   }
   const bed = ['--kvm', '--devices', '1', '--slow', String(slow)];
   bed.push('--limit', String(Math.ceil(timeoutMs / 1000)));
+  if (options.shadowPaging === true) bed.push('--shadow-paging');
   if (out !== undefined) bed.push('--out', out);
   return runBed([...bed, '--', 'env', ...variables, ...command], {
     ...options,
