@@ -1,0 +1,38 @@
+// The part of the KVM tests that needs /dev/kvm: `node measure.js PLAN` prints a Report, which run.ts judges.
+import { type ClockSteps, type Failover, measureFailover, measureSteps } from './measure-clock.js';
+import { measureMemory, type MemoryReport } from './measure-memory.js';
+import { measureStops, type StopsReport } from './measure-stops.js';
+import { Pair } from './pair.js';
+
+export interface Plan {
+  readonly initrd: string;
+  readonly unrunnable: string;
+  /** Before the failover, and the guest's clock source during them. */
+  readonly checkpoints: number;
+  readonly source: 'kvm-clock' | 'tsc';
+}
+
+export interface Report {
+  readonly memory: MemoryReport;
+  readonly steps: readonly ClockSteps[];
+  readonly failover: Failover;
+  readonly stops: StopsReport;
+}
+
+const plan = JSON.parse(process.argv[2] ?? '') as Plan;
+const teardowns: (() => void | Promise<void>)[] = [];
+const scope = { teardown: (handler: (typeof teardowns)[number]) => void teardowns.unshift(handler) };
+try {
+  const stops = await measureStops(scope, plan.unrunnable);
+  const pair = new Pair(scope, plan.initrd);
+  await pair.start();
+  const report: Report = {
+    stops,
+    memory: await measureMemory(pair),
+    steps: [await measureSteps(pair, 'tsc'), await measureSteps(pair, 'kvm-clock')],
+    failover: await measureFailover(pair, plan.source, plan.checkpoints),
+  };
+  process.stdout.write(`${JSON.stringify(report)}\n`);
+} finally {
+  for (const teardown of teardowns) await teardown();
+}

@@ -1,0 +1,114 @@
+// Linux under KVM on Falcon's virtual hardware, with probe.c as its only process.
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { readFileSync, rmSync } from 'node:fs';
+import { createServer, type Socket } from 'node:net';
+import { join } from 'node:path';
+import type { Duplex } from 'node:stream';
+
+import { oneEmulated, qemuArguments } from '../../src/adapters/qemu-arguments.js';
+import { QmpClient } from '../../src/adapters/qmp.js';
+import { makeRamFile } from '../../src/adapters/ram-file.js';
+import type { Test } from '../qemu/host.js';
+import { qemuBinary } from '../qemu/lab.js';
+import { Lines } from '../qemu/lines.js';
+import { guestImage } from '../qemu/redis-guest.js';
+import { DIES_WITH_US, PREFIX, remember } from '../qemu/remains.js';
+import { setBits } from '../qemu/tiny.js';
+import { temporaryDirectory } from '../support/directory.js';
+
+const MEMORY_MIB = 128;
+export const RAM_BYTES = MEMORY_MIB * 1024 * 1024;
+/** The NIC has a driver and interrupts, and is connected to nothing. */
+const NIC = ['-netdev', 'hubport,id=lan,hubid=0', '-device', 'virtio-net-pci,netdev=lan,romfile='];
+const MONITOR = ['-chardev', 'socket,id=monitor,fd=3', '-mon', 'chardev=monitor,mode=control'];
+
+let guests = 0;
+
+export class ProbeGuest {
+  readonly qmp: QmpClient;
+  readonly ramPath: string;
+  readonly statePath: string;
+  readonly kill: () => void;
+  private readonly dirtyPath: string;
+  private readonly port: Promise<Lines>;
+
+  /** The guest is paused before its first instruction. Its console goes to standard error. */
+  constructor(t: Test, initrd: string) {
+    const directory = temporaryDirectory(t);
+    const name = `${PREFIX}${process.pid}-probe${guests++}`;
+    this.ramPath = makeRamFile({ directory: '/dev/shm', name, bytes: RAM_BYTES });
+    this.statePath = join(directory, 'state');
+    this.dirtyPath = join(directory, 'dirty');
+    const readySocket = join(directory, 'probe.sock');
+    const server = createServer().listen(readySocket);
+    this.port = once(server, 'connection').then(([socket]) => new Lines(socket as Socket, socket as Socket));
+
+    const binary = qemuBinary();
+    const args = qemuArguments({
+      ...oneEmulated,
+      ...guestImage(),
+      accelerator: 'kvm',
+      cpuModel: 'Nehalem,tsc-deadline=on',
+      cpus: 2,
+      binary,
+      initrd,
+      memoryMiB: MEMORY_MIB,
+      disks: [],
+      ready: 'service',
+      macs: [],
+      netdevs: [],
+      mtu: 1500,
+      address: '',
+      ramPath: this.ramPath,
+      console: 'stdio',
+      qmpSocket: join(directory, 'qmp.sock'),
+      readySocket,
+      user: null,
+    });
+    const [setpriv, ...words] = [...DIES_WITH_US, binary, ...args, ...NIC, ...MONITOR, '-S'];
+    const child = spawn(setpriv, words, { stdio: ['ignore', 'pipe', 'inherit', 'pipe'] });
+    child.stdout?.pipe(process.stderr);
+    this.qmp = new QmpClient(child.stdio[3] as Duplex);
+    this.kill = () => void child.kill('SIGKILL');
+    t.teardown(
+      remember(() => {
+        this.kill();
+        this.qmp.close();
+        server.close();
+        rmSync(this.ramPath, { force: true });
+      }),
+    );
+  }
+
+  async boot(): Promise<void> {
+    await this.qmp.execute('cont');
+    await (await this.port).next();
+  }
+
+  async ask(command: string): Promise<string> {
+    return (await this.port).ask(command);
+  }
+
+  /** `sinceMs`: when the state that was loaded was current, by the host's monotonic clock. */
+  async resume(sinceMs?: number): Promise<void> {
+    const since = sinceMs === undefined ? {} : { since: Math.round(sinceMs * 1e6) };
+    await Promise.all([this.qmp.execute('falcon-advance-clock', since), this.qmp.execute('cont')]);
+  }
+
+  async collect(): Promise<number[]> {
+    await this.qmp.execute('falcon-dirty-collect', { path: this.dirtyPath });
+    return setBits(readFileSync(this.dirtyPath));
+  }
+
+  /** One of KVM's statistics; those of vCPUs are summed. */
+  async statistic(target: 'vm' | 'vcpu', name: string): Promise<number> {
+    const providers = [{ provider: 'kvm', names: [name] }];
+    const results = (await this.qmp.execute('query-stats', { target, providers })) as {
+      stats: { value: number }[];
+    }[];
+    const values = results.flatMap(({ stats }) => stats);
+    if (values.length === 0) throw new Error(`KVM has no statistic ${name}`);
+    return values.reduce((sum, { value }) => sum + value, 0);
+  }
+}
