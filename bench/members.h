@@ -138,11 +138,12 @@ class Cluster {
  public:
   explicit Cluster(const Membership& of) {
     for (PeerId i = 0; i < of.up; ++i) members_.push_back(std::make_unique<Member>(of, i));
+    std::vector<std::string> descriptors;
+    for (auto& member : members_) descriptors.push_back(member->fabric().Descriptor());
     for (PeerId a = 0; a < of.up; ++a) {
       for (PeerId b = 0; b < of.up; ++b) {
         const uint64_t connection = 1 + std::min(a, b) * kMembers + std::max(a, b);
-        if (a != b)
-          Must(members_[a]->plane().Connect(b, connection, members_[b]->fabric().Descriptor()));
+        if (a != b) Must(members_[a]->plane().Connect(b, connection, descriptors[b]));
       }
     }
     for (auto& member : members_) member->plane().Promise(kView);

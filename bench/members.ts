@@ -8,6 +8,7 @@ import { join } from 'node:path';
 import { convertEvent, NativePlane } from '../src/adapters/native-plane.js';
 import { loadNative, uncomparedOutput } from '../src/adapters/native.js';
 import type { NativeCounters, NativeLoad, NativeReplica } from '../src/adapters/native.js';
+import { verbsOptions } from '../src/adapters/verbs-options.js';
 import { defaultRdma, defaultVerbs } from '../src/api/config.js';
 import type { fabrics } from '../src/api/config.js';
 import { transferOptions } from '../src/transfer/defaults.js';
@@ -94,13 +95,11 @@ function startMember(index: number, place: Place, c: LoadCase, broken: (why: str
     fabricEncrypts: true,
     verbs:
       place.fabric === 'verbs'
-        ? {
-            ...defaultVerbs,
-            timeout: verbsTimeout,
-            device: place.devices[index] ?? '',
-            port: defaultRdma.port,
-            gidIndex: -1,
-          }
+        ? verbsOptions(
+            { ...defaultVerbs, timeout: verbsTimeout },
+            { address: '', rdma: { ...defaultRdma, device: place.devices[index] ?? null } },
+            { waitsForDevice: false },
+          )
         : null,
     shmDirectory: place.shm,
     shmName: `m${index}`,
@@ -189,11 +188,12 @@ function startMember(index: number, place: Place, c: LoadCase, broken: (why: str
 
 /** Every two of them get each other's address, as the bootstrap would give it. */
 function connect(started: readonly Member[]): void {
+  const descriptors = started.map(({ native }) => native.descriptor());
   started.forEach((one, a) => {
-    started.forEach((other, b) => {
+    descriptors.forEach((descriptor, b) => {
       if (a === b) return;
       const connection = Uint8Array.from([1, 2, 3, 4, 5, 6, Math.min(a, b), Math.max(a, b)]);
-      one.engine.onPeerUp(b, connection, other.native.descriptor());
+      one.engine.onPeerUp(b, connection, descriptor);
     });
   });
 }

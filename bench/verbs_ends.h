@@ -10,7 +10,7 @@
 #include <string>
 
 #include "fabric/shared_copy.h"
-#include "fabric/verbs_objects.h"
+#include "fabric/verbs_port.h"
 #include "program.h"
 
 namespace falcon::bench {
@@ -23,7 +23,8 @@ class VerbsEnds {
     for (size_t i = 0; i < ends_.size(); ++i) {
       End& end = ends_[i];
       end.options.device = i == 0 ? one : other;
-      Must(OpenVerbsDevice(end.options, &end.device));
+      Must(OpenVerbsDevice(end.options, {}, &end.device, &end.port));
+      if (!end.port.down.empty()) Fail(end.port.down.c_str());
       Must(VerbsBuffer::Make(end.device, bytes_, &end.source));
       Must(VerbsBuffer::Make(end.device, bytes_, &end.target));
       end.queue.reset(ibv_create_cq(end.device.context.get(), kDepth, nullptr, nullptr, 0));
@@ -80,6 +81,7 @@ class VerbsEnds {
   struct End {
     VerbsOptions options;
     VerbsDevice device;
+    VerbsPort port;
     VerbsBuffer source;
     VerbsBuffer target;
     VerbsQueue queue;
@@ -88,12 +90,12 @@ class VerbsEnds {
 
   static void Connect(End& own, const End& other) {
     VerbsMember peer{};
-    peer.lid = other.device.port.lid;
-    std::memcpy(peer.gid.data(), other.device.gid.raw, peer.gid.size());
-    const ibv_mtu mtu = std::min(own.device.port.active_mtu, other.device.port.active_mtu);
+    peer.lid = other.port.attributes.lid;
+    std::memcpy(peer.gid.data(), other.port.gid.raw, peer.gid.size());
+    const ibv_mtu mtu = std::min(own.port.attributes.active_mtu, other.port.attributes.active_mtu);
     const VerbsRoute route{other.pair->qp_num, 1, 1, mtu, 1};
-    Must(InitPair(own.pair.get(), own.options));
-    Must(PairReadyToReceive(own.pair.get(), own.options, own.device, peer, route));
+    Must(InitPair(own.pair.get(), own.port));
+    Must(PairReadyToReceive(own.pair.get(), own.options, own.port, peer, route));
     Must(PairReadyToSend(own.pair.get(), own.options, route));
   }
 

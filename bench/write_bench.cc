@@ -91,9 +91,10 @@ class OverFabric final : public Writer {
       Must(fabrics_[i]->AddRegion(0, bytes_));
     }
     Must(fabrics_[0]->AddSource(sources_));
+    const std::array descriptors = {fabrics_[0]->Descriptor(), fabrics_[1]->Descriptor()};
     for (PeerId i = 0; i < 2; ++i) {
       const PeerId other = i == 0 ? 1 : 0;
-      Must(fabrics_[i]->Connect(other, 1, fabrics_[other]->Descriptor()));
+      Must(fabrics_[i]->Connect(other, 1, descriptors[other]));
     }
   }
 

@@ -250,6 +250,11 @@ VerbsOptions ReadVerbsOptions(const Napi::Value& value) {
   o.device = Text(from, "device");
   o.port = static_cast<uint8_t>(Number(from, "port"));
   o.gid_index = static_cast<int>(Number(from, "gidIndex"));
+  o.address = Text(from, "address");
+  o.waits_for_device = Flag(from, "waitsForDevice");
+  o.traffic_class = static_cast<uint8_t>(Number(from, "trafficClass"));
+  o.service_level = static_cast<uint8_t>(Number(from, "serviceLevel"));
+  o.pkey = static_cast<uint16_t>(Number(from, "pkey"));
   o.timeout = static_cast<uint8_t>(Number(from, "timeout"));
   o.retry = static_cast<uint8_t>(Number(from, "retry"));
   o.rnr_retry = static_cast<uint8_t>(Number(from, "rnrRetry"));
@@ -264,6 +269,7 @@ Napi::Object LinkObject(Napi::Env env, const VerbsLink& link) {
   o.Set("device", link.device);
   o.Set("gid", link.gid);
   o.Set("linkLayer", link.link_layer);
+  o.Set("down", link.down);
   Put(o, "port", link.port);
   Put(o, "gidIndex", link.gid_index);
   Put(o, "mtuBytes", link.mtu_bytes);

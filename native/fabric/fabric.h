@@ -73,7 +73,7 @@ class Fabric {
   [[nodiscard]] virtual std::span<std::byte> region(RegionId region) = 0;
 
   // What a peer needs to reach this replica's regions; opaque, at most 4 KiB, carried by the
-  // bootstrap.
+  // bootstrap. It is good for the next Connect to each peer.
   [[nodiscard]] virtual std::string Descriptor() const = 0;
 
   // What of Connect(peer, ..., descriptor) may take long: with verbs the kernel finds the peer's
@@ -120,8 +120,8 @@ class Fabric {
                         std::string* grant) = 0;
   // What of Expose takes as long as the memory is large: with verbs all of it is locked, and what
   // was not there is allocated. May be called on any thread while others use the fabric; so may the
-  // last holder of `locked` let it go, which must be before the fabric is destroyed. Errors:
-  // FABRIC_REGION.
+  // last holder of `locked` let it go, which must be before the fabric is destroyed. Call it
+  // before each Expose: it keeps a lock that is still valid. Errors: FABRIC_REGION.
   virtual Status LockMemory(ExposedMemory* /*memory*/) const { return Ok(); }
 
   // Ends it; idempotent. When this returns, no operation of that peer touches the memory any more,
@@ -131,7 +131,8 @@ class Fabric {
   // inside a Write at this moment finishes it, and one that is stopped there (SIGSTOP) finishes it
   // when it goes on, however late. Whoever gives a session up with such a peer gives up the file,
   // too. And with verbs the memory is open for as long as somebody holds what LockMemory gave, also
-  // when this, Disconnect or Connect has returned.
+  // when this, Disconnect or Connect has returned; and a device that the kernel is removing may
+  // write until the kernel has stopped it, like the late writer of shm.
   virtual void Conceal(RegionId region) = 0;
 
   // The other side: makes what `peer` has exposed to this member reachable by Write and Read, as

@@ -41,7 +41,7 @@ class SimFabric final : public Fabric {
                 std::string* grant) override;
   Status LockMemory(ExposedMemory* memory) const override {
     const auto& told = network_->options_.on_lock;
-    if (told == nullptr) return Ok();
+    if (told == nullptr || memory->locked != nullptr) return Ok();
     told(true);
     memory->locked = {network_, [told](void*) { told(false); }};
     return Ok();

@@ -1,6 +1,5 @@
 #include "fabric/verbs.h"
 
-#include <arpa/inet.h>
 #include <fcntl.h>
 #include <sys/epoll.h>
 #include <sys/eventfd.h>
@@ -41,10 +40,9 @@ uint64_t Mix(uint64_t x) {  // the finisher of SplitMix64
 
 }  // namespace
 
-// Queue pairs first fall silent, then go; events that were not taken would hold their queues.
+// Queue pairs first fall silent, then go.
 VerbsFabricImpl::~VerbsFabricImpl() {
   for (VerbsPeer& peer : peers_) peer.Disconnect();
-  if (channel_ != nullptr) TakeEvents();
 }
 
 Status VerbsFabricImpl::Watch(int fd) {
@@ -59,22 +57,15 @@ Status VerbsFabricImpl::Watch(int fd) {
 }
 
 Status VerbsFabricImpl::Start() {
-  Status status = OpenVerbsDevice(options_, &device_);
-  if (!status.ok()) return status;
   if (getrandom(&incarnation_, sizeof incarnation_, 0) != sizeof incarnation_)
     return {"VERBS_OPEN", ErrnoText("getrandom", errno)};
   wake_.Reset(epoll_create1(EPOLL_CLOEXEC));
   kick_.Reset(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK));
-  channel_.reset(ibv_create_comp_channel(device_.context.get()));
-  if (!wake_.valid() || !kick_.valid() || channel_ == nullptr)
-    return {"VERBS_OPEN", ErrnoText("wake descriptors", errno)};
-  for (const int fd : {kick_.get(), channel_->fd, device_.context->async_fd}) {
-    if (status = Watch(fd); !status.ok()) return status;
-  }
-  status = VerbsBuffer::Make(device_, kMaxMembers * kControlStride, &control_);
-  for (PeerId peer = 0; status.ok() && peer < kMaxMembers; ++peer)
-    status = peers_[peer].Make(options_, device_, channel_.get(), &verbs_counters_);
-  return status;
+  if (!wake_.valid() || !kick_.valid()) return {"VERBS_OPEN", ErrnoText("wake descriptors", errno)};
+  if (Status s = Watch(kick_.get()); !s.ok()) return s;
+  if (Status s = VerbsBuffer::Map(kMaxMembers * kControlStride, &control_); !s.ok()) return s;
+  const Status status = FindPort();
+  return options_.waits_for_device ? Ok() : status;
 }
 
 Status VerbsFabricImpl::AddRegion(RegionId region, size_t bytes) {
@@ -83,8 +74,9 @@ Status VerbsFabricImpl::AddRegion(RegionId region, size_t bytes) {
     return {"FABRIC_REGION", number + " of " + std::to_string(bytes) + " bytes is out of range"};
   if (regions_[region].ok()) return {"FABRIC_REGION", number + " was made before"};
   if (connected_once_) return {"FABRIC_REGION", number + " comes after the first connection"};
-  Status status = VerbsBuffer::Make(device_, bytes, &regions_[region]);
-  if (status.ok()) sources_.push_back({regions_[region].bytes(), regions_[region].lkey()});
+  if (device_ == nullptr) return VerbsBuffer::Map(bytes, &regions_[region]);
+  Status status = VerbsBuffer::Make(*device_, bytes, &regions_[region]);
+  ListSources();
   return status;
 }
 
@@ -95,57 +87,65 @@ std::span<std::byte> VerbsFabricImpl::region(RegionId region) {
 
 Status VerbsFabricImpl::AddSource(std::span<std::byte> memory) {
   VerbsKey key;
-  Status status = RegisterVerbsMemory(device_, memory, 0, &key);
-  if (!status.ok()) return status;
-  sources_.push_back({memory, key->lkey});
-  source_keys_.push_back(std::move(key));
-  return status;
+  if (device_ != nullptr) {
+    if (Status s = RegisterVerbsMemory(*device_, memory, 0, &key); !s.ok()) return s;
+  }
+  added_sources_.push_back({memory, std::move(key)});
+  ListSources();
+  return Ok();
 }
 
 void VerbsFabricImpl::RemoveSource(std::span<std::byte> memory) {
-  const auto source = std::find_if(sources_.begin(), sources_.end(), [&](const VerbsSource& each) {
+  const auto source = std::ranges::find_if(added_sources_, [&](const AddedSource& each) {
     return each.memory.data() == memory.data() && each.memory.size() == memory.size();
   });
-  if (source == sources_.end()) return;
-  std::erase_if(source_keys_, [&](const VerbsKey& key) { return key->lkey == source->lkey; });
-  sources_.erase(source);
+  if (source == added_sources_.end()) return;
+  added_sources_.erase(source);
+  ListSources();
+}
+
+void VerbsFabricImpl::ListSources() {
+  sources_.clear();
+  if (device_ == nullptr) return;
+  for (const VerbsBuffer& region : regions_) {
+    if (region.ok()) sources_.push_back({region.bytes(), region.lkey()});
+  }
+  for (const AddedSource& source : added_sources_)
+    sources_.push_back({source.memory, source.key->lkey});
 }
 
 std::string VerbsFabricImpl::Descriptor() const {
+  return port_.down.empty() ? FormatVerbsMember(Self()) : FormatVerbsDown(port_.down);
+}
+
+VerbsMember VerbsFabricImpl::Self() const {
   VerbsMember member{};
   member.incarnation = incarnation_;
   member.self = self_;
-  member.ethernet = device_.ethernet() ? 1 : 0;
-  member.mtu = static_cast<uint8_t>(device_.port.active_mtu);
+  member.ethernet = port_.ethernet() ? 1 : 0;
+  member.mtu = static_cast<uint8_t>(port_.attributes.active_mtu);
   member.max_reads = static_cast<uint8_t>(std::clamp(
-      std::min(device_.attributes.max_qp_rd_atom, device_.attributes.max_qp_init_rd_atom), 1, 16));
-  member.lid = device_.port.lid;
-  std::memcpy(member.gid.data(), device_.gid.raw, member.gid.size());
-  for (PeerId peer = 0; peer < kMaxMembers; ++peer) member.queue_pairs[peer] = QueuePair(peer);
+      std::min(device_->attributes.max_qp_rd_atom, device_->attributes.max_qp_init_rd_atom), 1,
+      16));
+  member.lid = port_.attributes.lid;
+  std::memcpy(member.gid.data(), port_.gid.raw, member.gid.size());
+  for (PeerId peer = 0; peer < kMaxMembers; ++peer)
+    member.queue_pairs[peer] = At(peer).spare_number();
   for (RegionId region = 0; region < kMaxRegions; ++region) {
     if (regions_[region].ok()) member.regions[region] = regions_[region].memory();
   }
   member.control = control_.memory();
-  return FormatVerbsMember(member);
-}
-
-// An address handle costs the same look-up as a queue pair that is about to receive. What it found
-// stays in the kernel's table.
-Status VerbsFabricImpl::Prepare(PeerId /*peer*/, std::string_view descriptor) {
-  VerbsMember member;
-  if (Status status = ParseVerbsMember(descriptor, &member); !status.ok()) return status;
-  if (!device_.ethernet()) return Ok();
-  return ResolveVerbsPeer(options_, device_, member);
+  return member;
 }
 
 Status VerbsFabricImpl::Connect(PeerId id, uint64_t connection, std::string_view descriptor) {
   Disconnect(id);
+  TakeDeviceEvents();
+  if (!port_.down.empty()) return {"FABRIC_CONNECT", port_.down};
   VerbsMember member;
   Status status = ParseVerbsMember(descriptor, &member);
   if (!status.ok()) return status;
-  VerbsMember own;
-  status = ParseVerbsMember(Descriptor(), &own);
-  FALCON_CHECK(status.ok());
+  const VerbsMember own = Self();
   if (member.self != id) return {"FABRIC_CONNECT", "the descriptor is of another member"};
   if (id == self_) return {"FABRIC_CONNECT", "a member does not connect to itself"};
   if (member.ethernet != own.ethernet)
@@ -156,15 +156,18 @@ Status VerbsFabricImpl::Connect(PeerId id, uint64_t connection, std::string_view
                          VerbsPsn(connection, self_, id),
                          static_cast<ibv_mtu>(std::min(member.mtu, own.mtu)),
                          std::clamp<uint8_t>(member.max_reads, 1, own.max_reads)};
-  // What an earlier connection said must not be taken for this one's; the pair is in RESET, so
+  // What an earlier connection said must not be taken for this one's; its pair is in RESET, so
   // nobody writes here now.
   StoreSharedWord(ControlWord(id, kSleepWord), 0);
   StoreSharedWord(ControlWord(id, kConnectionWord), connection);
   status =
-      At(id).Connect(member, route,
+      At(id).Connect(port_, member, route,
                      {connection, member.control.address + self_ * kControlStride + kConnectionWord,
                       member.control.rkey, control_.lkey(), ControlWord(id, kProbedWord)});
-  if (!status.ok()) return {"FABRIC_CONNECT", status.detail()};
+  if (!status.ok()) {
+    CloseFailedDevice();
+    return {"FABRIC_CONNECT", status.detail()};
+  }
   connected_once_ = true;
   connections_[id] = connection;
   connected_ |= 1u << id;
@@ -176,6 +179,7 @@ void VerbsFabricImpl::Disconnect(PeerId peer) {
   connected_ &= ~(1u << peer);
   attached_[peer] = {};
   exposures_.CloseFor(peer);
+  CloseFailedDevice();
 }
 
 // ---- exposed memory
@@ -191,6 +195,7 @@ Status VerbsFabricImpl::Expose(RegionId region, PeerId id, const ExposedMemory& 
 void VerbsFabricImpl::Conceal(RegionId region) {
   FALCON_CHECK(region < kMaxRegions);
   exposures_.Close(region);
+  CloseFailedDevice();
 }
 
 Status VerbsFabricImpl::Attach(PeerId id, RegionId region, std::string_view grant) {
@@ -226,7 +231,7 @@ Status VerbsFabricImpl::Find(const VerbsPeer& peer, RemoteAddress address, size_
   const VerbsMemory& region = peer.member().regions[address.region];
   if (address.offset > region.bytes || bytes > region.bytes - address.offset)
     return {"FABRIC_BOUNDS", "beyond the end of the peer's region"};
-  if (bytes > device_.port.max_msg_sz)
+  if (bytes > port_.attributes.max_msg_sz)
     return {"FABRIC_BOUNDS", "larger than one message of this device"};
   *at = {region.address + address.offset, bytes, region.rkey, 0};
   return Ok();
@@ -299,32 +304,6 @@ int VerbsFabricImpl::Poll() {
     happened += PollPeer(static_cast<PeerId>(std::countr_zero(left)), tend, &now);
   if (++polls_ >= kPollsBetweenEvents) TakeDeviceEvents();
   return happened;
-}
-
-// What the device says of itself and of queue pairs, rarely.
-void VerbsFabricImpl::TakeDeviceEvents() {
-  polls_ = 0;
-  ibv_async_event event;
-  while (ibv_get_async_event(device_.context.get(), &event) == 0) {
-    for (VerbsPeer& peer : peers_) {
-      switch (event.event_type) {
-        case IBV_EVENT_QP_FATAL:
-        case IBV_EVENT_QP_REQ_ERR:
-        case IBV_EVENT_QP_ACCESS_ERR:
-          if (event.element.qp == peer.pair()) peer.Break(ibv_event_type_str(event.event_type));
-          break;
-        case IBV_EVENT_CQ_ERR:
-          if (peer.owns(event.element.cq)) peer.Break(ibv_event_type_str(event.event_type));
-          break;
-        case IBV_EVENT_DEVICE_FATAL:
-          peer.Break(ibv_event_type_str(event.event_type));
-          break;
-        default:
-          break;
-      }
-    }
-    ibv_ack_async_event(&event);
-  }
 }
 
 // ---- sleeping
@@ -408,7 +387,7 @@ void VerbsFabricImpl::TakeEvents() {
       epoll_wait(wake_.get(), readable.data(), static_cast<int>(readable.size()), /*timeout=*/0);
   for (int i = 0; i < count; ++i) {
     const int fd = readable[static_cast<size_t>(i)].data.fd;
-    if (fd == channel_->fd) {
+    if (channel_ != nullptr && fd == channel_->fd) {
       ibv_cq* queue = nullptr;
       void* context = nullptr;
       while (ibv_get_cq_event(channel_.get(), &queue, &context) == 0) ibv_ack_cq_events(queue, 1);
@@ -419,21 +398,6 @@ void VerbsFabricImpl::TakeEvents() {
       TakeDeviceEvents();
     }
   }
-}
-
-VerbsLink VerbsFabricImpl::link() const {
-  VerbsLink link;
-  link.device = ibv_get_device_name(device_.context->device);
-  link.link_layer = device_.ethernet() ? "ethernet" : "infiniband";
-  link.port = options_.port;
-  link.gid_index = device_.gid_index;
-  link.mtu_bytes = 128u << static_cast<uint32_t>(device_.port.active_mtu);
-  link.inline_bytes = peers_[0].inline_bytes();
-  std::array<char, INET6_ADDRSTRLEN> text{};
-  if (device_.gid_index >= 0 &&
-      inet_ntop(AF_INET6, device_.gid.raw, text.data(), text.size()) != nullptr)
-    link.gid = text.data();
-  return link;
 }
 
 uint32_t VerbsPsn(uint64_t connection, PeerId from, PeerId to) {
@@ -461,7 +425,7 @@ Status MakeVerbsFabric(const VerbsOptions& options, PeerId self, std::unique_ptr
       options.probe_late_us < options.probe_us || options.receives > kVerbsReceives ||
       options.send_queue > 8192 || options.staging_bytes < 4096 || options.port == 0 ||
       options.timeout == 0 || options.timeout > 31 || options.retry > 7 || options.rnr_retry > 6 ||
-      options.min_rnr_timer > 31 || options.gid_index > 255)
+      options.min_rnr_timer > 31 || options.gid_index > 255 || options.service_level > 15)
     return {"VERBS_OPEN", "an option is out of range"};
   auto made = std::make_unique<VerbsFabricImpl>(options, self);
   Status status = made->Start();

@@ -1,10 +1,13 @@
 // The fabric over RDMA: libibverbs reliable-connected queue pairs on InfiniBand, RoCE or soft-RoCE.
 //
-// Every possible peer has its queue pair from the start, so that the descriptor does not change
-// (but when a device loses one: Connect then says so, and both sides connect once more); a
-// connection resets it and brings it up with packet sequence numbers drawn from `connection`, which
-// therefore must be the same number on both sides. Both sides connect; what is written before the
-// peer has done so waits for it, for as long as timeout and retry allow.
+// Every connection has a new queue pair: irdma cannot use one again after a reset. The descriptor
+// names, for each possible peer, the spare that the next Connect will use, so both sides take their
+// descriptors before either connects. Packet sequence numbers are drawn from `connection`, which
+// therefore must be the same number on both sides. What is written before the peer has connected
+// waits for it, for as long as timeout and retry allow.
+//
+// The fabric outlives its link and its device. Without them, connections are kBroken, Connect
+// fails, and the regions keep their place and contents.
 //
 // What is special here:
 //  - Small writes are copied into the send queue. Of larger ones, pieces that lie in this fabric's
@@ -40,10 +43,17 @@
 namespace falcon {
 
 struct VerbsOptions {
-  std::string device;  // as ibv_devices lists it; empty: the first with an active port
-  uint8_t port = 1;
-  int gid_index = -1;  // -1: on Ethernet the first RoCE v2 GID with an IPv4 address, else any RoCE
-                       // v2; on InfiniBand none, the LID is enough
+  // As ibv_devices lists it. Empty: the one that has `address`, else the first with an active port.
+  std::string device;
+  uint8_t port = 1;  // without `device`, 1 also allows another port that has `address`
+  // -1: on Ethernet the RoCE v2 GID of `address`, else the first with an IPv4 address, else any. On
+  // InfiniBand none: the LID is enough.
+  int gid_index = -1;
+  std::string address;            // the node's IPv4 address; may be empty
+  bool waits_for_device = false;  // a missing device is no error at the start
+  uint8_t traffic_class = 0;      // on RoCE v2 the IP header's DSCP and ECN bits
+  uint8_t service_level = 0;      // 0..15
+  uint16_t pkey = 0;              // the partition; 0: the first entry of the port's table
   // A lost peer is noticed after about 4.096 µs * 2^timeout * (retry + 1): here 270 ms, between a
   // scheduling hiccup and an election. Nothing but speed depends on it.
   uint8_t timeout = 14;  // 1..31; 0 would be for ever
@@ -80,16 +90,19 @@ struct VerbsLink {
   int gid_index = -1;
   uint32_t mtu_bytes = 0;
   uint32_t inline_bytes = 0;  // what the device granted
+  std::string down;           // why it cannot be used now; empty: it can
 };
 
 class VerbsFabric : public Fabric {
  public:
   [[nodiscard]] virtual VerbsCounters verbs_counters() const = 0;
   [[nodiscard]] virtual VerbsLink link() const = 0;
-  // For tests: the queue pair's number and both packet sequence numbers, and a way to kill it.
+  // Closes a device that has gone, and looks for a missing device or link. Call it several times a
+  // second. True: link() or Descriptor() may have changed since the last call.
+  virtual bool Maintain(Nanoseconds now) = 0;
+  // For tests, while connected: the queue pair's number, and a way to kill it.
   [[nodiscard]] virtual uint32_t QueuePair(PeerId peer) const = 0;
   virtual Status KillQueuePair(PeerId peer) = 0;
-  virtual void SpoilQueuePair(PeerId peer) = 0;
 };
 
 // The 24-bit packet sequence number that the direction from -> to of a connection starts at. Late
@@ -103,8 +116,9 @@ class VerbsFabric : public Fabric {
 // Empty if a device can be opened; otherwise why not, for a test that has to be skipped.
 [[nodiscard]] std::string VerbsMissing();
 
-// Errors: VERBS_OPEN (no such device, port down, no GID, libibverbs refuses). AddRegion's errors:
-// FABRIC_REGION (also: RLIMIT_MEMLOCK is too small). The object made is a VerbsFabric.
+// Errors: VERBS_OPEN (no such device or port, libibverbs refuses); a link that is down is none.
+// AddRegion's errors: FABRIC_REGION (also: RLIMIT_MEMLOCK is too small). The object made is a
+// VerbsFabric.
 Status MakeVerbsFabric(const VerbsOptions& options, PeerId self, std::unique_ptr<Fabric>* fabric);
 
 }  // namespace falcon

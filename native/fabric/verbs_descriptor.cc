@@ -10,6 +10,7 @@ namespace falcon {
 namespace {
 
 constexpr std::string_view kPrefix = "verbs 2 ";
+constexpr std::string_view kDownPrefix = "verbs down ";
 constexpr std::string_view kDigits = "0123456789abcdef";
 
 uint32_t Checksum(const VerbsMember& member) {
@@ -37,7 +38,13 @@ std::string FormatVerbsMember(VerbsMember member) {
   return text;
 }
 
+std::string FormatVerbsDown(std::string_view why) { return std::string(kDownPrefix).append(why); }
+
 Status ParseVerbsMember(std::string_view text, VerbsMember* member) {
+  if (text.starts_with(kDownPrefix)) {
+    text.remove_prefix(kDownPrefix.size());
+    return {"FABRIC_CONNECT", "the peer's RDMA link is down: " + std::string(text)};
+  }
   if (!text.starts_with(kPrefix)) return Refused("not one of this version");
   text.remove_prefix(kPrefix.size());
   if (text.size() != 2 * sizeof(VerbsMember)) return Refused("wrong length");

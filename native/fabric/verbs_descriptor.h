@@ -39,6 +39,8 @@ struct VerbsMember {
 static_assert(sizeof(VerbsMember) == 8 + 8 + 16 + 32 + 24 * 5 + 8);
 
 [[nodiscard]] std::string FormatVerbsMember(VerbsMember member);
+// The descriptor of a member without a link. Parsing it fails, with `why` in the error.
+[[nodiscard]] std::string FormatVerbsDown(std::string_view why);
 
 // Errors: FABRIC_CONNECT.
 Status ParseVerbsMember(std::string_view text, VerbsMember* member);

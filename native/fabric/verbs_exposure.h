@@ -13,14 +13,14 @@ namespace falcon {
 
 class VerbsExposures {
  public:
-  // Registers memory for a peer. Errors: FABRIC_REGION.
-  static Status Lock(const VerbsDevice& device, ExposedMemory* memory);
+  // Registers memory for a peer, unless it is registered with this device. Errors: FABRIC_REGION.
+  static Status Lock(const std::shared_ptr<VerbsDevice>& device, ExposedMemory* memory);
   // The same, unless that was done, and completes `grant`, which says who, where and for whom.
   // Errors: FABRIC_REGION.
-  Status Open(const VerbsDevice& device, Grant grant, const ExposedMemory& memory,
+  Status Open(const std::shared_ptr<VerbsDevice>& device, Grant grant, const ExposedMemory& memory,
               std::string* text);
   // When these return the device takes nothing more for the memory, unless somebody else holds what
-  // Lock gave.
+  // Lock gave, or the device is marked as failed.
   void Close(RegionId region);
   void CloseFor(PeerId writer);
 
@@ -29,7 +29,7 @@ class VerbsExposures {
  private:
   struct Exposure {
     PeerId writer = 0;
-    std::shared_ptr<void> key;  // an ibv_mr
+    std::shared_ptr<void> key;  // what Lock gave
   };
   std::array<Exposure, kMaxRegions> open_;
   uint64_t count_ = 0;

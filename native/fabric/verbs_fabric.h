@@ -2,7 +2,10 @@
 #pragma once
 
 #include <array>
+#include <atomic>
 #include <cstdint>
+#include <memory>
+#include <mutex>
 #include <string>
 #include <vector>
 
@@ -38,9 +41,7 @@ class VerbsFabricImpl final : public VerbsFabric {
   Status Read(PeerId peer, RemoteAddress from, std::span<std::byte> into) override;
   Status Expose(RegionId region, PeerId peer, const ExposedMemory& memory,
                 std::string* grant) override;
-  Status LockMemory(ExposedMemory* memory) const override {
-    return VerbsExposures::Lock(device_, memory);
-  }
+  Status LockMemory(ExposedMemory* memory) const override;
   void Conceal(RegionId region) override;
   Status Attach(PeerId peer, RegionId region, std::string_view grant) override;
   void Detach(PeerId peer, RegionId region) override;
@@ -59,14 +60,19 @@ class VerbsFabricImpl final : public VerbsFabric {
   void RemoveSource(std::span<std::byte> memory) override;
   [[nodiscard]] VerbsCounters verbs_counters() const override { return verbs_counters_; }
   [[nodiscard]] VerbsLink link() const override;
+  bool Maintain(Nanoseconds now) override;
   [[nodiscard]] std::string BrokenBecause(PeerId peer) const override { return At(peer).because(); }
   [[nodiscard]] uint32_t QueuePair(PeerId peer) const override { return At(peer).pair()->qp_num; }
   Status KillQueuePair(PeerId peer) override { return FailPair(At(peer).pair()); }
-  void SpoilQueuePair(PeerId peer) override { At(peer).Spoil(); }
 
  private:
   // Memory of the fabric's own: for each peer a cache line of three words.
   static constexpr size_t kControlStride = 64;
+
+  struct AddedSource {
+    std::span<std::byte> memory;
+    VerbsKey key;  // null: there is no device
+  };
 
   const VerbsPeer& At(PeerId peer) const {
     FALCON_CHECK(peer < kMaxMembers);
@@ -87,8 +93,19 @@ class VerbsFabricImpl final : public VerbsFabric {
   void ObserveSleep(PeerId id);
   int PollPeer(PeerId id, bool tend, Nanoseconds* now);
   void TakeEvents();
-  void TakeDeviceEvents();
   void Kick();
+  void ListSources();
+  [[nodiscard]] VerbsMember Self() const;
+
+  // In verbs_link.cc.
+  Status FindPort();
+  Status UseDevice(std::shared_ptr<VerbsDevice> device);
+  void CloseDevice(const std::string& why);
+  void CloseFailedDevice();
+  void SetPort(VerbsPort port);
+  void OnDeviceEvent(const ibv_async_event& event);
+  void TakeDeviceEvents();
+  bool WantsSearch();
 
   const VerbsOptions options_;
   const PeerId self_;
@@ -101,8 +118,17 @@ class VerbsFabricImpl final : public VerbsFabric {
   FabricCounters counters_;
   VerbsCounters verbs_counters_;
 
+  Nanoseconds next_search_ = 0;
+  bool link_changed_ = false;  // since the last Maintain
+  std::atomic<bool> port_stale_{false};
+  std::atomic<bool> attempted_{false};  // a connection was prepared since the last search
+  // Held by the owner to change port_, last_up_ and device_, and by other threads to read them.
+  mutable std::mutex link_mutex_;
+  VerbsPort port_;  // down whenever there is no device
+  VerbsPort last_up_;
+
   // Destroyed from the bottom: queue pairs and keys before the domain, that before the context.
-  VerbsDevice device_;
+  std::shared_ptr<VerbsDevice> device_;  // null: there is none now
   UniqueFd kick_;
   UniqueFd wake_;
   VerbsChannel channel_;
@@ -112,7 +138,7 @@ class VerbsFabricImpl final : public VerbsFabric {
   // By the peer's number: of the connection, and which of its regions it has exposed to us.
   std::array<uint64_t, kMaxMembers> connections_{};
   std::array<std::array<bool, kMaxRegions>, kMaxMembers> attached_{};
-  std::vector<VerbsKey> source_keys_;
+  std::vector<AddedSource> added_sources_;
   std::vector<VerbsSource> sources_;
   std::array<VerbsPeer, kMaxMembers> peers_;
 };

@@ -1,9 +1,9 @@
-// Owners of libibverbs objects, the choice of device and GID, and the steps of a queue pair: each
-// one function and one error.
+// Owners of libibverbs objects, and the steps of a queue pair: each one function and one error.
 #pragma once
 
 #include <infiniband/verbs.h>
 
+#include <atomic>
 #include <cstddef>
 #include <memory>
 #include <span>
@@ -29,19 +29,27 @@ using VerbsQueue = std::unique_ptr<ibv_cq, VerbsDeleter<ibv_destroy_cq>>;
 using VerbsPair = std::unique_ptr<ibv_qp, VerbsDeleter<ibv_destroy_qp>>;
 using VerbsKey = std::unique_ptr<ibv_mr, VerbsDeleter<ibv_dereg_mr>>;
 
-// An open device and what its port says.
+// An open device.
 struct VerbsDevice {
   VerbsContext context;
   VerbsDomain domain;
   ibv_device_attr attributes{};
-  ibv_port_attr port{};
-  ibv_gid gid{};
-  int gid_index = -1;  // -1: the LID is the address
-  [[nodiscard]] bool ethernet() const { return port.link_layer == IBV_LINK_LAYER_ETHERNET; }
+  // It is gone, or has refused to revoke a peer's access: the fabric closes it. Set on any thread.
+  std::atomic<bool> failed{false};
 };
 
-// Errors: VERBS_OPEN.
-Status OpenVerbsDevice(const VerbsOptions& options, VerbsDevice* device);
+// A port at one moment.
+struct VerbsPort {
+  std::string device;
+  uint8_t number = 0;
+  ibv_port_attr attributes{};
+  ibv_gid gid{};
+  int gid_index = -1;  // -1: the LID is the address
+  uint16_t pkey_index = 0;
+  bool has_address = false;  // one of its GIDs is the node's address
+  std::string down;          // why it cannot be used; empty: it can
+  [[nodiscard]] bool ethernet() const { return attributes.link_layer == IBV_LINK_LAYER_ETHERNET; }
+};
 
 // Zeroed memory, registered. Not inherited by children: a page that a child shares could be copied
 // away from under the device.
@@ -54,6 +62,10 @@ class VerbsBuffer {
 
   // Errors: FABRIC_REGION.
   static Status Make(const VerbsDevice& device, size_t bytes, VerbsBuffer* buffer);
+  // The two halves of Make, for memory that outlives a device.
+  static Status Map(size_t bytes, VerbsBuffer* buffer);
+  Status Register(const VerbsDevice& device);
+  void Unregister() { key_.reset(); }
 
   [[nodiscard]] bool ok() const { return base_ != nullptr; }
   [[nodiscard]] std::span<std::byte> bytes() const { return {base_, bytes_}; }
@@ -85,15 +97,15 @@ struct VerbsRoute {
   uint8_t max_reads;
 };
 
-// The life of a queue pair: any state -> RESET -> INIT -> RTR -> RTS. Errors: FABRIC_CONNECT, with
+// The life of a queue pair: INIT -> RTR -> RTS -> RESET, once. Errors: FABRIC_CONNECT, with
 // the step named.
 Status ResetPair(ibv_qp* pair);
-Status InitPair(ibv_qp* pair, const VerbsOptions& options);
+Status InitPair(ibv_qp* pair, const VerbsPort& port);
 // Waits until the kernel knows the Ethernet address of the peer, or has given up. Errors:
 // FABRIC_CONNECT.
 Status ResolveVerbsPeer(const VerbsOptions& options, const VerbsDevice& device,
-                        const VerbsMember& peer);
-Status PairReadyToReceive(ibv_qp* pair, const VerbsOptions& options, const VerbsDevice& device,
+                        const VerbsPort& port, const VerbsMember& peer);
+Status PairReadyToReceive(ibv_qp* pair, const VerbsOptions& options, const VerbsPort& port,
                           const VerbsMember& peer, const VerbsRoute& route);
 Status PairReadyToSend(ibv_qp* pair, const VerbsOptions& options, const VerbsRoute& route);
 Status FailPair(ibv_qp* pair);

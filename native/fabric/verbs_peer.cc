@@ -15,26 +15,43 @@ uint64_t Address(const std::byte* at) { return reinterpret_cast<uint64_t>(at); }
 
 }  // namespace
 
-Status VerbsPeer::Make(const VerbsOptions& options, const VerbsDevice& device,
-                       ibv_comp_channel* channel, VerbsCounters* counters) {
+Status VerbsPeer::Make(const VerbsOptions& options, VerbsDevice& device, ibv_comp_channel* channel,
+                       VerbsCounters* counters) {
   options_ = &options;
   stall_ = VerbsStallBound(options);
   device_ = &device;
   counters_ = counters;
-  const uint32_t depth = options.send_queue + kVerbsControlSlots;
-  slots_.resize(depth);
-  ibv_context* context = device.context.get();
-  sends_.reset(ibv_create_cq(context, static_cast<int>(depth) + 1, nullptr, channel, 0));
-  receives_.reset(ibv_create_cq(context, kVerbsReceives + 1, nullptr, channel, 0));
-  if (sends_ == nullptr || receives_ == nullptr) return NoVerbsObject("completion queue", errno);
-  return MakePair();
+  channel_ = channel;
+  slots_.resize(options.send_queue + kVerbsControlSlots);
+  return MakeSpare();
 }
 
-Status VerbsPeer::MakePair() {
-  VerbsPair made;
+void VerbsPeer::Release() {
+  FALCON_CHECK(state_ != PeerState::kUp);
+  DestroyQueues();
+  spare_.reset();
+  large_.clear();
+  staging_ = {};
+  device_ = nullptr;
+}
+
+void VerbsPeer::DestroyQueues() {
+  pair_.reset();
+  sends_.reset();
+  receives_.reset();
+}
+
+Status VerbsPeer::MakeSpare() {
+  auto made = std::make_unique<Queues>();
+  ibv_context* context = device_->context.get();
+  const int depth = static_cast<int>(slots_.size());
+  made->sends.reset(ibv_create_cq(context, depth + 1, nullptr, channel_, 0));
+  made->receives.reset(ibv_create_cq(context, kVerbsReceives + 1, nullptr, channel_, 0));
+  if (made->sends == nullptr || made->receives == nullptr)
+    return NoVerbsObject("completion queue", errno);
   ibv_qp_init_attr wanted{};
-  wanted.send_cq = sends_.get();
-  wanted.recv_cq = receives_.get();
+  wanted.send_cq = made->sends.get();
+  wanted.recv_cq = made->receives.get();
   wanted.qp_type = IBV_QPT_RC;
   wanted.sq_sig_all = 0;
   wanted.cap.max_send_wr = static_cast<uint32_t>(slots_.size());
@@ -45,61 +62,67 @@ Status VerbsPeer::MakePair() {
   for (uint32_t inline_bytes = options_->inline_bytes;; inline_bytes /= 2) {
     wanted.cap.max_inline_data = inline_bytes;
     ibv_qp_init_attr granted = wanted;
-    made.reset(ibv_create_qp(device_->domain.get(), &granted));
-    inline_bytes_ = std::min(inline_bytes, granted.cap.max_inline_data);
-    if (made != nullptr || inline_bytes == 0) break;
+    made->pair.reset(ibv_create_qp(device_->domain.get(), &granted));
+    if (made->pair != nullptr) {
+      inline_bytes_ = std::min(inline_bytes, granted.cap.max_inline_data);
+      spare_ = std::move(made);
+      return Ok();
+    }
+    if (inline_bytes == 0) return NoVerbsObject("queue pair", errno);
   }
-  if (made == nullptr) return NoVerbsObject("queue pair", errno);
-  pair_ = std::move(made);
-  spoiled_ = false;
+}
+
+// The last connection's queue pair is destroyed only now that the peer is reachable again: rxe
+// would wait for its packets that are queued behind neighbour discovery.
+Status VerbsPeer::TakeSpare() {
+  DestroyQueues();
+  std::unique_ptr<Queues> taken = std::move(spare_);
+  if (Status status = MakeSpare(); !status.ok()) {
+    spare_ = std::move(taken);
+    return status;
+  }
+  sends_ = std::move(taken->sends);
+  receives_ = std::move(taken->receives);
+  pair_ = std::move(taken->pair);
   return Ok();
 }
 
-Status VerbsPeer::Connect(const VerbsMember& peer, const VerbsRoute& route,
+Status VerbsPeer::Connect(const VerbsPort& port, const VerbsMember& peer, const VerbsRoute& route,
                           const VerbsProbe& probe) {
   FALCON_CHECK(state_ == PeerState::kDown && free_ == next_);
   if (!staging_.ok()) {
     Status status = VerbsBuffer::Make(*device_, options_->staging_bytes, &staging_);
     if (!status.ok()) return status;
   }
+  if (Status status = TakeSpare(); !status.ok()) return status;
   member_ = peer;
   probe_ = probe;
-  Status status = InitPair(pair_.get(), *options_);
+  Status status = InitPair(pair_.get(), port);
   if (status.ok()) status = PostReceives();
-  if (status.ok()) status = PairReadyToReceive(pair_.get(), *options_, *device_, peer, route);
+  if (status.ok()) status = PairReadyToReceive(pair_.get(), *options_, port, peer, route);
   if (status.ok()) status = PairReadyToSend(pair_.get(), *options_, route);
   state_ = PeerState::kUp;
   if (!status.ok()) Disconnect();
   return status;
 }
 
-// rxe of Linux 6.1 can lose a queue pair where packets overtake each other: it then answers no
-// packet any more, and is not emptied when it is reset. The next one has another number.
 Status VerbsPeer::PostReceives() {
-  uint32_t posted = 0;
-  while (!spoiled_ && posted < options_->receives && PostReceive()) ++posted;
-  if (posted == options_->receives) return Ok();
-  const std::string number = std::to_string(pair_->qp_num);
-  if (Status status = MakePair(); !status.ok()) return {"FABRIC_CONNECT", status.detail()};
-  return {"FABRIC_CONNECT", "the device no longer resets queue pair " + number +
-                                "; it was replaced, and the peer has to be told"};
+  for (uint32_t posted = 0; posted < options_->receives; ++posted) {
+    if (!PostReceive())
+      return {"FABRIC_CONNECT",
+              "queue pair " + std::to_string(pair_->qp_num) + " takes no receives"};
+  }
+  return Ok();
 }
 
 void VerbsPeer::Disconnect() {
   if (state_ == PeerState::kDown) return;
-  const Status status = ResetPair(pair_.get());
-  // A queue pair that cannot even be reset would go on touching memory that is about to be reused.
-  FALCON_CHECK(status.ok());
-  DrainQueues();
+  // A queue pair that is neither reset nor destroyed would go on taking the peer's writes.
+  if (pair_ != nullptr && !ResetPair(pair_.get()).ok() && ibv_destroy_qp(pair_.release()) != 0)
+    device_->failed = true;
   ForgetPosts();
   state_ = PeerState::kDown;
   because_.clear();
-}
-
-void VerbsPeer::DrainQueues() {
-  ibv_wc completion;
-  while (ibv_poll_cq(sends_.get(), 1, &completion) > 0) continue;
-  while (ibv_poll_cq(receives_.get(), 1, &completion) > 0) continue;
 }
 
 void VerbsPeer::ForgetPosts() {

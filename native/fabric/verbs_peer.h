@@ -4,6 +4,7 @@
 
 #include <cstdint>
 #include <deque>
+#include <memory>
 #include <span>
 #include <string>
 #include <vector>
@@ -41,15 +42,18 @@ struct VerbsSource {
 
 class VerbsPeer {
  public:
-  // Makes the queue pair. Errors: VERBS_OPEN.
-  Status Make(const VerbsOptions& options, const VerbsDevice& device, ibv_comp_channel* channel,
+  // Makes the spare queue pair. Errors: VERBS_OPEN.
+  Status Make(const VerbsOptions& options, VerbsDevice& device, ibv_comp_channel* channel,
               VerbsCounters* counters);
+  // Destroys all that belongs to the device. The connection must not be kUp.
+  void Release();
 
-  // Errors: FABRIC_CONNECT, FABRIC_REGION; it is down then.
-  Status Connect(const VerbsMember& peer, const VerbsRoute& route, const VerbsProbe& probe);
+  // Uses the spare, and makes another. Errors: FABRIC_CONNECT, FABRIC_REGION, VERBS_OPEN; it is
+  // down then.
+  Status Connect(const VerbsPort& port, const VerbsMember& peer, const VerbsRoute& route,
+                 const VerbsProbe& probe);
+  // Revokes the peer's access, or marks the device as failed.
   void Disconnect();
-  // As if the device no longer reset the queue pair; for tests.
-  void Spoil() { spoiled_ = true; }
   [[gnu::cold, gnu::noinline]] void Break(std::string because);
   // A region that comes or goes while connected.
   void SetRegion(RegionId region, const VerbsMemory& memory) { member_.regions[region] = memory; }
@@ -85,6 +89,7 @@ class VerbsPeer {
     return queue == sends_.get() || queue == receives_.get();
   }
   [[nodiscard]] ibv_qp* pair() const { return pair_.get(); }
+  [[nodiscard]] uint32_t spare_number() const { return spare_->pair->qp_num; }
   [[nodiscard]] uint64_t posted() const { return posted_; }
   [[nodiscard]] uint64_t completed() const { return completed_; }
   [[nodiscard]] uint32_t inline_bytes() const { return inline_bytes_; }
@@ -113,8 +118,16 @@ class VerbsPeer {
     uint64_t slot;
     VerbsBuffer buffer;
   };
+  // Completion queues are not used twice either: some providers keep old completions in them.
+  struct Queues {
+    VerbsQueue sends;
+    VerbsQueue receives;
+    VerbsPair pair;
+  };
 
-  Status MakePair();
+  Status MakeSpare();
+  Status TakeSpare();
+  void DestroyQueues();
   Status PostReceives();
   Status Usable();
   [[gnu::noinline]] Status Stage(size_t bytes, std::byte** at, uint32_t* lkey);
@@ -131,10 +144,10 @@ class VerbsPeer {
   [[nodiscard]] bool IsAwaited() const;
   void Retire(uint64_t through);
   void ForgetPosts();
-  void DrainQueues();
 
   const VerbsOptions* options_ = nullptr;
-  const VerbsDevice* device_ = nullptr;
+  VerbsDevice* device_ = nullptr;
+  ibv_comp_channel* channel_ = nullptr;
   VerbsCounters* counters_ = nullptr;
   PeerState state_ = PeerState::kDown;
   std::string because_;
@@ -157,7 +170,6 @@ class VerbsPeer {
   size_t unsignaled_bytes_ = 0;
   Nanoseconds stall_ = 0;
   Nanoseconds waiting_since_ = 0;  // a completion is due, and none has come; 0: not looked yet
-  bool spoiled_ = false;
   VerbsProbe probe_;
   bool probing_ = false;
   uint64_t proving_ = 0;            // of the user's posts, these are before the probe on its way
@@ -175,6 +187,7 @@ class VerbsPeer {
   VerbsQueue sends_;
   VerbsQueue receives_;
   VerbsPair pair_;
+  std::unique_ptr<Queues> spare_;
 };
 
 }  // namespace falcon

@@ -61,9 +61,7 @@ Status Inbox::Make(const std::string& path, size_t payload_bytes, bool reserve) 
   return Ok();
 }
 
-Status Inbox::Lock(const Fabric& fabric) {
-  return exposed_.locked != nullptr ? Ok() : fabric.LockMemory(&exposed_);
-}
+Status Inbox::Lock(const Fabric& fabric) { return fabric.LockMemory(&exposed_); }
 
 bool Inbox::Find(uint64_t session, InboxKind kind, uint32_t round, InboxHeader* header) const {
   std::memcpy(header, exposed_.memory.data(), sizeof *header);

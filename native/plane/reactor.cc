@@ -104,9 +104,9 @@ Status Reactor::Open(const ReactorOptions& options) {
       [this](const Connector::Request& request, const Status& status) {
         Post([this, request, status](DataPlane& plane) {
           if (!status.ok()) return plane.NotConnected(request.peer, status);
-          // Before the failure is told: a new attempt has to bring what peers need then.
-          if (!plane.Connect(request.peer, request.connection, request.descriptor).ok())
-            PublishDescriptor();
+          // A failure is an event, which is published after the descriptor for the next attempt.
+          static_cast<void>(plane.Connect(request.peer, request.connection, request.descriptor));
+          PublishDescriptor();
         });
       });
   for (int fd : {command_bell_.get(), fabric_->wake_fd()}) {
@@ -161,7 +161,6 @@ Status Reactor::OpenVerbs() {
                           "netdev DEVICE makes one of an ordinary network device"};
   }
   verbs_ = static_cast<VerbsFabric*>(fabric_.get());
-  rdma_link_ = verbs_->link();
   return Ok();
 }
 
@@ -328,6 +327,7 @@ void Reactor::Run() {
     if (vm_called_ || now >= next_vm_look) {
       vm_called_ = false;
       PollVm();
+      if (verbs_ != nullptr && verbs_->Maintain(now)) PublishDescriptor();
       next_vm_look = now + kVmLookInterval;
     }
     if (Due() && Round(now) > 0) {
@@ -384,6 +384,12 @@ void Reactor::PublishDescriptor() {
   std::string descriptor = fabric_->Descriptor();
   const std::lock_guard lock(published_mutex_);
   published_descriptor_ = std::move(descriptor);
+  if (verbs_ != nullptr) published_link_ = verbs_->link();
+}
+
+std::optional<VerbsLink> Reactor::link() {
+  const std::lock_guard lock(published_mutex_);
+  return published_link_;
 }
 
 std::string Reactor::descriptor() {

@@ -67,7 +67,7 @@ class Reactor {
   // Whole entries of the recovered log from op `from` on, some of them at a time; none at its end.
   // Before Start.
   Status ReadLog(Op from, std::vector<std::byte>* into);
-  // What peers need to reach this replica; another one after some failures to connect.
+  // What peers need to reach this replica; it may change with each connection.
   [[nodiscard]] std::string descriptor();
   [[nodiscard]] const std::vector<UniqueFd>& taps() const { return taps_; }
 
@@ -75,7 +75,7 @@ class Reactor {
   void Stop();  // idempotent; the log is drained and everything closed
 
   // Which RDMA port carries the log; nothing on another fabric.
-  [[nodiscard]] const std::optional<VerbsLink>& link() const { return rdma_link_; }
+  [[nodiscard]] std::optional<VerbsLink> link();
   // DataPlane::Connect, on the reactor thread, once that is prepared. A failure is an event.
   void Connect(PeerId peer, uint64_t connection, std::string descriptor);
   // Runs `command` on the reactor thread soon, in the order of the calls.
@@ -125,7 +125,6 @@ class Reactor {
   std::unique_ptr<DataPlane> plane_;
   std::unique_ptr<Load> load_;
   VerbsFabric* verbs_ = nullptr;  // the fabric, if it is that one
-  std::optional<VerbsLink> rdma_link_;
   std::unique_ptr<Connector> connector_;
 
   UniqueFd epoll_;
@@ -146,6 +145,7 @@ class Reactor {
   std::vector<VmHappened> published_vm_;
   PlaneSnapshot published_snapshot_;
   std::string published_descriptor_;
+  std::optional<VerbsLink> published_link_;
   LoadResult published_load_;
   Nanoseconds next_publish_ = 0;
 

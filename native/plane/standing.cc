@@ -28,9 +28,7 @@ bool Beside::Make(const std::string& path, size_t ram_bytes, bool for_all) {
   return false;
 }
 
-Status Beside::Lock(const Fabric& fabric) {
-  return exposed_.locked != nullptr ? Ok() : fabric.LockMemory(&exposed_);
-}
+Status Beside::Lock(const Fabric& fabric) { return fabric.LockMemory(&exposed_); }
 
 Status Beside::Reserve(const PageSet& pages, const std::function<bool()>& wanted) {
   PageSet missing = pages;

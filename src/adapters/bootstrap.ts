@@ -45,7 +45,7 @@ export interface BootstrapOptions {
   readonly cpus?: { readonly own: CpuReport | null; met(peer: number, cpu: CpuReport | null): void };
   /** The versions of the protocol in which this member can go on. */
   readonly versions: () => Range;
-  /** How peers reach this replica's memory, asked for whenever a peer is met: after some failures to connect it is another one. */
+  /** How peers reach this replica's memory, asked for whenever a peer is met: it may change with each connection. */
   readonly descriptor: () => Uint8Array;
   /** Returns when it is on disk that an earlier incarnation of this member is let in no more; it throws if it is not. */
   remember(member: BootstrapMember): void;

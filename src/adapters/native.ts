@@ -103,11 +103,16 @@ export interface NativePlaneOptions {
   readonly vmAddresses?: readonly string[];
 }
 
-/** Empty device: the first with an active port. gidIndex -1: chosen. */
+/** As VerbsOptions of native/fabric/verbs.h. An empty device, gidIndex -1 and pkey 0: the fabric chooses. */
 export interface NativeVerbsOptions {
   readonly device: string;
   readonly port: number;
   readonly gidIndex: number;
+  readonly address: string;
+  readonly waitsForDevice: boolean;
+  readonly trafficClass: number;
+  readonly serviceLevel: number;
+  readonly pkey: number;
   readonly timeout: number;
   readonly retry: number;
   readonly rnrRetry: number;
@@ -125,6 +130,18 @@ export interface NativeLink {
   readonly gidIndex: number;
   readonly mtuBytes: number;
   readonly inlineBytes: number;
+  /** Why it cannot be used now; empty: it can. */
+  readonly down: string;
+}
+
+/** Calls block, and throw errors with codes. */
+export interface NativeRdmaProbe {
+  link(): NativeLink;
+  descriptor(): string;
+  connect(peer: number, connection: number, descriptor: string): void;
+  /** Writes into the peer's memory, and returns what is read there afterwards. */
+  echo(peer: number, bytes: Uint8Array): Uint8Array;
+  close(): void;
 }
 
 export interface NativeReplicaOptions extends NativePlaneOptions {
@@ -212,6 +229,7 @@ export interface NativeAddon {
   /** A memory error of the host that hits this process is told on standard error before it ends. */
   handleMemoryErrors(): void;
   readonly Replica: new (options: NativeReplicaOptions) => NativeReplica;
+  readonly RdmaProbe: new (options: NativeVerbsOptions, self: number, bytes: number) => NativeRdmaProbe;
   readonly Simulation: new (options: Record<string, unknown>) => unknown;
   readonly progressFields: readonly string[];
   readonly progressMembers: number;
@@ -226,8 +244,15 @@ export interface NativeAddon {
 
 /** Opens log, fabric, tap and guest link. Errors: those of the native code, with their codes. */
 export function openReplica(addon: NativeAddon, options: NativeReplicaOptions): NativeReplica {
+  // Without this, libibverbs leaks the objects of a device that was removed: see ibv_open_device(3).
+  if (options.verbs !== null) process.env['RDMAV_ALLOW_DISASSOC_DESTROY'] = '1';
+  return withNativeErrors(() => new addon.Replica(options));
+}
+
+/** Turns what native code throws into a FalconError. */
+export function withNativeErrors<T>(call: () => T): T {
   try {
-    return new addon.Replica(options);
+    return call();
   } catch (error) {
     throw isRecord(error) ? remoteError(error['code'], messageOf(error)) : error;
   }

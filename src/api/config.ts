@@ -7,7 +7,19 @@
  */
 import { bounds } from '../lib/bounds.js';
 import { parseDestination } from '../lib/ssh-destination.js';
-import { boolean, integer, invalid, list, nullable, object, oneOf, text, withDefault } from './schema.js';
+import {
+  boolean,
+  integer,
+  invalid,
+  list,
+  nullable,
+  object,
+  oneOf,
+  optional,
+  text,
+  withDefault,
+} from './schema.js';
+import type { Check } from './schema.js';
 import { checkGuard, defaultGuard, guardFields } from './guard-config.js';
 import type { GuardConfig } from './guard-config.js';
 import { checkOutput, defaultOutput, outputFields } from './output-config.js';
@@ -17,10 +29,10 @@ import type { VmConfig } from './vm-config.js';
 
 /** Which RDMA port a node uses; of no meaning with another fabric. */
 export interface RdmaConfig {
-  /** As ibv_devices lists it; null: the first with an active port. */
+  /** As ibv_devices lists it; null: the one with the node's address, else the first with an active port. */
   readonly device: string | null;
   readonly port: number;
-  /** Row of the port's GID table; null: on Ethernet the first RoCE v2 address with IPv4, else any RoCE v2. */
+  /** Row of the port's GID table; null: on Ethernet the node's address, else the first RoCE v2 GID with IPv4, else any. */
   readonly gidIndex: number | null;
 }
 
@@ -78,6 +90,11 @@ export interface VerbsConfig {
   readonly sendQueue: number;
   /** Writes up to this size are copied into the work request. */
   readonly inlineBytes: number;
+  /** On RoCE v2 the DSCP and ECN bits of the IP header; left out: 0. */
+  readonly trafficClass?: number | undefined;
+  readonly serviceLevel?: number | undefined;
+  /** The partition, like "0x8001"; left out: the first of the port's table. */
+  readonly pkey?: string | undefined;
 }
 
 /** Of the `tcp` fabric. */
@@ -168,7 +185,7 @@ const rdmaFields = object({
   gidIndex: withDefault(nullable(integer({ min: 0, max: 255 })), defaultRdma.gidIndex),
 });
 
-const verbsFields = object({
+const verbsFields: Check<VerbsConfig> = object({
   // Below 8 (1 ms) a scheduling hiccup of the peer looks like its death; above 20 (4.3 s) a lost peer holds its
   // queue for half a minute.
   timeout: withDefault(integer({ min: 8, max: 20 }), defaultVerbs.timeout),
@@ -180,6 +197,11 @@ const verbsFields = object({
   // Completions come once a quarter, and what waits for them (kWordsSlab in peer_link.h) has room for 256.
   sendQueue: withDefault(integer({ min: 64, max: 512 }), defaultVerbs.sendQueue),
   inlineBytes: withDefault(integer({ min: 0, max: 1024, unit: 'bytes' }), defaultVerbs.inlineBytes),
+  trafficClass: optional(integer({ min: 0, max: 255 })),
+  serviceLevel: optional(integer({ min: 0, max: 15 })),
+  pkey: optional(
+    text(/^0x(?![08]000)[0-9a-fA-F]{4}$/, 'a P_Key like "0x8001", of a partition other than 0', 6),
+  ),
 });
 
 const checkNode = object({

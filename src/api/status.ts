@@ -205,6 +205,8 @@ export interface DiskCheckResult {
 export interface RdmaStatus {
   readonly device: string;
   readonly port: number;
+  /** Why the port cannot be used now; absent while it can. */
+  readonly down?: string;
   /** null: none is used, the LID is the address. */
   readonly gid: string | null;
   readonly gidIndex: number | null;

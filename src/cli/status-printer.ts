@@ -232,7 +232,8 @@ function trafficLine({ node, fabric, link }: ReplicaStatus): string {
   return `${node} ${fabric}${rdma === null ? '' : ` on ${portName(rdma)}`}: ${parts.join(', ')}`;
 }
 
-function portName({ device, port, gid, gidIndex, linkLayer, mtuBytes }: RdmaStatus): string {
+function portName({ device, port, gid, gidIndex, linkLayer, mtuBytes, down }: RdmaStatus): string {
+  if (down !== undefined) return `a link that is DOWN (${down})`;
   const address = gid === null ? 'by LID' : `GID ${gid} (index ${gidIndex ?? '-'})`;
   return `${device} port ${port}, ${address}, ${linkLayer}, MTU ${mtuBytes}`;
 }

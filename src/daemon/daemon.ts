@@ -60,6 +60,7 @@ import {
   withSafety,
 } from './requests.js';
 import { Journal } from './journal.js';
+import { logRdmaLink } from './rdma-link.js';
 import { Memory } from './remembered.js';
 import { RunningConfig } from './running-config.js';
 import { divergenceReport, replicaStatus } from './status.js';
@@ -131,8 +132,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
   const plane = new NativePlane(replica, () => {
     if (!forces(engine.safety.state)) forced.writes();
   });
-  const link = replica.link();
-  if (link !== null) logger.info(link, 'RDMA port opened');
+  logRdmaLink(replica, logger);
   let bootstrap: Bootstrap | null = null;
   const random = new Random(randomInt(2 ** 47));
   const names = new MemberNames(nodeNames);
@@ -250,7 +250,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
         self,
         engine,
         plane,
-        link,
+        link: replica.link(),
         guest,
         hardware,
         cpu: cpus.guest,

@@ -1,7 +1,8 @@
 /** The configuration, as the data plane of one replica takes it. */
 import { randomInt } from 'node:crypto';
 
-import type { NativeReplicaOptions, NativeVerbsOptions } from '../adapters/native.js';
+import type { NativeReplicaOptions } from '../adapters/native.js';
+import { verbsOptions } from '../adapters/verbs-options.js';
 import { nodePaths, shmDirectory } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
@@ -70,7 +71,11 @@ export function nativeOptions(
     fabric: config.fabric,
     fabricAddress: config.nodes[self]?.address ?? '',
     fabricEncrypts: config.tcp.encrypt,
-    verbs: config.fabric === 'verbs' ? verbsOptions(config, node) : null,
+    // At a node's first start, a missing device is more likely a wrong name than a late driver.
+    verbs:
+      config.fabric === 'verbs'
+        ? verbsOptions(config.verbs, node, { waitsForDevice: promisedView > 0 })
+        : null,
     shmDirectory: shmDirectory(config.cluster),
     shmName: node.name,
     vm: node.vm,
@@ -97,10 +102,6 @@ function addressBytes(address: string): Uint8Array {
 function addressesOf(vm: QemuVmConfig): readonly string[] {
   if (vm.moreAddresses === null) return [];
   return [...cardsOf(vm).flatMap(({ address }) => address ?? []), ...vm.moreAddresses];
-}
-
-function verbsOptions(config: ClusterConfig, { rdma }: NodeConfig): NativeVerbsOptions {
-  return { ...config.verbs, device: rdma.device ?? '', port: rdma.port, gidIndex: rdma.gidIndex ?? -1 };
 }
 
 /**

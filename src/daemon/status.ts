@@ -367,6 +367,7 @@ function rdmaStatus(of: (name: string) => number, link: NativeLink): RdmaStatus 
   return {
     device: link.device,
     port: link.port,
+    ...(link.down === '' ? {} : { down: link.down }),
     gid: link.gid === '' ? null : link.gid,
     gidIndex: link.gidIndex < 0 ? null : link.gidIndex,
     linkLayer: link.linkLayer,

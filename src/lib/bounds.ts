@@ -19,6 +19,9 @@ export const bounds = {
   interfaceNameMaxChars: 15,
   /** IB_DEVICE_NAME_MAX of Linux is 64 with its terminating zero. */
   rdmaDeviceMaxChars: 63,
+  /** Many packets of the largest MTU, so that a switch with a smaller one is found. */
+  rdmaProbeBytes: 64 * 1024,
+  rdmaLinkLogMs: 1_000,
   /** A kernel command line of x86-64. */
   kernelAppendMaxChars: 1024,
 

@@ -95,8 +95,9 @@ class VerbsBed final : public FabricBed {
     return status;
   }
   Status Connect(PeerId from, PeerId to, uint64_t connection) {
+    const std::string of_to = at(to).Descriptor();
     Status status = at(to).Connect(from, connection, at(from).Descriptor());
-    return status.ok() ? at(from).Connect(to, connection, at(to).Descriptor()) : status;
+    return status.ok() ? at(from).Connect(to, connection, of_to) : status;
   }
   void Drive() override {
     const Nanoseconds give_up = MonotonicNow() + kPatience;
@@ -155,8 +156,8 @@ class VerbsBed final : public FabricBed {
     return at(member).State(peer) == PeerState::kBroken;
   }
 
-  // Then a connection is made as replicas make it, once more if it fails: the look-up of an address
-  // may be lost, and a device may lose a queue pair, which is replaced.
+  // Then a connection is made as replicas make it, once more if it fails: the
+  // look-up of an address may be lost.
   bool loses_packets = std::getenv("FALCON_LOSES_PACKETS") != nullptr;
 
   std::array<VerbsOptions, kMaxMembers> options = [] {

@@ -65,8 +65,9 @@ TEST(ends_of_different_connections_do_not_talk) {
   int late = 0;
   for (uint64_t round = 0; round < 24; ++round) {
     const uint64_t ours = 100 + 2 * round;
+    const std::string descriptor = bed.at(1).Descriptor();
     CHECK(bed.at(1).Connect(0, ours + 1, bed.at(0).Descriptor()).ok());
-    CHECK(bed.at(0).Connect(1, ours, bed.at(1).Descriptor()).ok());
+    CHECK(bed.at(0).Connect(1, ours, descriptor).ok());
     CHECK(WriteOne(bed.at(0), 1, {0, 0}, data).ok());
     CHECK(bed.AwaitBroken(0, 1));
     CHECK(IsZero(bed.at(1).region(0)));
@@ -108,43 +109,36 @@ TEST(a_queue_that_stands_still_breaks) {
   CHECK(VerbsStallBound(usual) > falcon::kSecond && VerbsStallBound(usual) < 2 * falcon::kSecond);
 }
 
-// The old connection's packets are still being sent again when the other side is up anew, with the
-// same queue pair numbers.
+// The old connection's packets are still being sent again when the other side is up anew.
 TEST(a_stale_write_does_not_land_after_reconnection) {
   VerbsBed bed;
   bed.StartAll(2);
-  const uint32_t pair = bed.verbs(1).QueuePair(0);
   const Bytes stale = Pattern(2, 4096);
   const Bytes fresh = Pattern(3, 64);
   for (uint64_t round = 1; round <= 10; ++round) {
     bed.at(1).Disconnect(0);
     CHECK(WriteOne(bed.at(0), 1, {0, 0}, stale).ok());
     usleep(5000);
+    const std::string descriptor = bed.at(1).Descriptor();
     CHECK(bed.at(1).Connect(0, 1000 + round, bed.at(0).Descriptor()).ok());
     CHECK(bed.AwaitBroken(0, 1));
     CHECK(IsZero(bed.at(1).region(0)));
-    CHECK(bed.at(0).Connect(1, 1000 + round, bed.at(1).Descriptor()).ok());
+    CHECK(bed.at(0).Connect(1, 1000 + round, descriptor).ok());
     CHECK(WriteOne(bed.at(0), 1, {1, 0}, fresh).ok());
     bed.Drive();
     CHECK(Holds(bed.at(1), 1, 0, fresh) && IsZero(bed.at(1).region(0)));
     std::fill(bed.at(1).region(1).begin(), bed.at(1).region(1).end(), std::byte{0});
   }
-  CHECK(bed.verbs(1).QueuePair(0) == pair);
 }
 
-// Seen with rxe where packets overtake each other: a queue pair that no reset brings back.
-TEST(a_queue_pair_that_cannot_be_reset_is_replaced) {
+TEST(every_connection_has_a_new_queue_pair) {
   VerbsBed bed;
   bed.StartAll(3);
   const Bytes data = Pattern(8, 3000);
   const size_t objects = KernelObjects();
   const uint32_t before = bed.verbs(1).QueuePair(0);
-  bed.verbs(1).SpoilQueuePair(0);
-  const Status status = bed.Connect(0, 1, 7);
-  CHECK(Is(status, "FABRIC_CONNECT"));
-  CHECK(status.detail().find(std::to_string(before)) != std::string::npos);
-  CHECK(bed.at(1).State(0) == PeerState::kDown && bed.verbs(1).QueuePair(0) != before);
   CHECK(bed.Connect(0, 1).ok());
+  CHECK(bed.verbs(1).QueuePair(0) != before);
   bed.Settle(0, 1);
   CHECK(WriteOne(bed.at(0), 1, {0, 64}, data).ok() && WriteOne(bed.at(1), 0, {0, 64}, data).ok());
   CHECK(WriteOne(bed.at(2), 1, {1, 64}, data).ok());

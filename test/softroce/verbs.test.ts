@@ -29,6 +29,7 @@ const parts: readonly Part[] = [
     command: `FALCON_RDMA_DEVICES=1 FALCON_WAKE_RACES=960000 FALCON_WAKE_SECONDS=85 ${program('fabric_verbs_test')} no_wake`,
   },
   { title: 'faults', command: program('fabric_verbs_faults_test') },
+  { title: 'links and devices', command: program('fabric_verbs_link_test') },
   // On one machine, a sleep is known to the peer before the next instruction. Only on a long wire do it and a
   // write pass each other.
   {
