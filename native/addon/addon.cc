@@ -8,6 +8,7 @@
 
 #include "addon/convert.h"
 #include "addon/host_watcher.h"
+#include "addon/rdma_probe.h"
 #include "addon/replica.h"
 #include "addon/simulation.h"
 #include "os/clock.h"
@@ -55,6 +56,7 @@ void KeepFreedMemory() {
 Napi::Object Init(Napi::Env env, Napi::Object exports) {
   KeepFreedMemory();
   exports.Set("Replica", Replica::Define(env));
+  exports.Set("RdmaProbe", RdmaProbe::Define(env));
   exports.Set("Simulation", Simulation::Define(env));
   exports.Set("HostWatcher", HostWatcher::Define(env));
   exports.Set("handleMemoryErrors",

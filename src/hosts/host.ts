@@ -5,6 +5,7 @@ import type { ClusterConfig } from '../api/config.js';
 import type { AdminMethod } from '../api/protocol.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import type { Formats } from '../lib/formats.js';
+import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 
 export interface DaemonFate {
   readonly running: boolean;
@@ -31,6 +32,8 @@ export interface Host {
   /** Removes what a killed `falcon backup` has left at the replica; false: one is running there. */
   clearBackup(): Promise<boolean>;
   facts(): Promise<HostFacts>;
+  /** Errors: those of runRdmaProbeStep; METHOD_UNKNOWN from an older release. */
+  probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null>;
   /** As the host has it: members that were replaced, and disks that have grown, are written down there. */
   config(): Promise<ClusterConfig>;
   /** Writes it down there, for the next start. Errors: CONFIG_INVALID, CONFIG_UNREADABLE. */

@@ -33,6 +33,8 @@ import { repositoryRoot } from '../lib/root.js';
 import { waitUntil } from '../lib/time.js';
 import type { Build, DaemonFate, Host } from './host.js';
 import { Permit } from './permit.js';
+import { runRdmaProbeStep } from './rdma-probe.js';
+import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import { ReplicaUnit } from './unit.js';
 
 /** Whether this machine has the node's address. One that no other machine reaches by ssh is looked for here in any case. */
@@ -123,6 +125,12 @@ export class LocalHost implements Host {
 
   facts(): Promise<HostFacts> {
     return Promise.resolve(hostFacts(this.place.directory));
+  }
+
+  probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null> {
+    return new Promise((resolve) => {
+      resolve(runRdmaProbeStep(this.place.config, this.node, step));
+    });
   }
 
   config(): Promise<ClusterConfig> {

@@ -9,6 +9,7 @@ import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { asFalconError } from '../lib/errors.js';
 import { cpuThere } from './cpu-host.js';
 import type { Build, DaemonFate, Host } from './host.js';
+import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import type { HostRequests } from './requests.js';
 import type { SshSession } from './ssh.js';
 
@@ -56,6 +57,10 @@ export class RemoteHost implements Host {
 
   async facts(): Promise<HostFacts> {
     return (await this.request('facts', bounds.hostFactsMs)) as HostFacts;
+  }
+
+  async probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null> {
+    return (await this.request('rdma-probe', bounds.hostFactsMs, step)) as RdmaEndpoint | null;
   }
 
   async config(): Promise<ClusterConfig> {

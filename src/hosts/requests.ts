@@ -30,6 +30,7 @@ import { LocalHost } from './local-host.js';
 import { activityOf } from './neighbour.js';
 import { bootId, Permit } from './permit.js';
 import { defaultSshPort } from './ssh.js';
+import { parseRdmaProbeStep } from './rdma-probe.js';
 import { obey } from './token.js';
 import { hostedClusters } from './unit.js';
 
@@ -65,6 +66,7 @@ export const hostRequests = {
   config: (params: Params) => hostIn(params).config(),
   configure: (params: Params) => hostIn(params).configure(parseConfig(params['config'])),
   'clear-backup': (params: Params) => hostIn(params).clearBackup(),
+  'rdma-probe': (params: Params) => hostIn(params).probeRdma(parseRdmaProbeStep(params)),
   facts: (params: Params) => hostIn(params).facts(),
   installed: (params: Params) => hostIn(params).installed(),
   survey,

@@ -9,6 +9,7 @@ import type { Command, Output } from '../command.js';
 import { CpuFindings } from '../cpu-findings.js';
 import { compareHosts, findingsOf } from '../host-findings.js';
 import type { Finding } from '../host-findings.js';
+import { rdmaFindings } from '../rdma-findings.js';
 
 export const doctor: Command = {
   name: 'doctor',
@@ -31,6 +32,7 @@ export const doctor: Command = {
     const findings = findingsOf(hostFacts(directory), cluster?.config ?? null);
     if (cluster !== null)
       findings.push(...(await new CpuFindings(cluster.config.vm).of(thisCpuHost.name, thisCpuHost)));
+    if (cluster !== null) findings.push(...(await rdmaFindings(cluster)));
     if (options.flag('json')) output.out(JSON.stringify(findings));
     else for (const line of findingLines(findings)) output.out(line);
     return exitOf(findings);
@@ -63,6 +65,11 @@ async function examineMachines(cluster: OpenCluster, json: boolean, output: Outp
       node: 'all',
       findings: [...compareHosts(known, askedAt, answeredAt), ...cpus.compared()],
     });
+  const reached = reports.filter(({ node }) => Object.hasOwn(known, node));
+  // Under "all", or under the only host that answers.
+  const shared = reached.length > 1 ? reports.at(-1) : reached[0];
+  const names = reached.map(({ node }) => node);
+  shared?.findings.push(...(await rdmaFindings(cluster, names)));
   if (json) output.out(JSON.stringify(reports));
   else
     for (const { node, findings } of reports) {

@@ -1,0 +1,79 @@
+/** The RDMA test of `falcon doctor`: every host writes into the memory of every other, and reads the data back. */
+import { randomInt } from 'node:crypto';
+
+import type { ClusterConfig } from '../api/config.js';
+import type { Host } from '../hosts/host.js';
+import type { RdmaEndpoint } from '../hosts/rdma-probe.js';
+import { bounds } from '../lib/bounds.js';
+import { asFalconError } from '../lib/errors.js';
+import type { Finding } from './host-findings.js';
+import { formatBytes } from './status-printer.js';
+
+type ProbeHost = Pick<Host, 'probeRdma'>;
+
+interface ProbedCluster {
+  readonly config: ClusterConfig;
+  readonly host: (node: string) => ProbeHost;
+}
+
+interface End extends RdmaEndpoint {
+  readonly name: string;
+  readonly host: ProbeHost;
+}
+
+const portRemedy = 'compare "rdma link show" and ibv_devinfo with nodes[].rdma and verbs.pkey';
+const pathRemedy =
+  'check that both ports are on one network that carries their MTU and, for RoCE, UDP port 4791';
+
+/** One finding for each of `nodes`, and one for each pair with usable ports. None on another fabric. */
+export async function rdmaFindings(
+  cluster: ProbedCluster,
+  nodes: readonly string[] = cluster.config.nodes.map(({ name }) => name),
+): Promise<Finding[]> {
+  if (cluster.config.fabric !== 'verbs') return [];
+  const opened = await Promise.all(nodes.map((name) => open(name, cluster.host(name))));
+  const findings = opened.map(({ finding }) => finding);
+  const ends = opened.flatMap(({ end }) => end ?? []);
+  const usable = ends.filter(({ link }) => link.down === '');
+  // One at a time: all peers write to the same bytes of a probe.
+  for (const [i, one] of usable.entries())
+    for (const other of usable.slice(i + 1)) findings.push(await testPair(one, other));
+  // A probe that cannot be reached ends with its session.
+  await Promise.allSettled(ends.map(({ host }) => host.probeRdma({ step: 'close' })));
+  return findings;
+}
+
+async function open(name: string, host: ProbeHost): Promise<{ finding: Finding; end?: End }> {
+  const what = `RDMA port ${name}`;
+  try {
+    const end = { name, host, ...(await host.probeRdma({ step: 'open' }))! };
+    const { device, port, gid, mtuBytes, down } = end.link;
+    if (down !== '') return { end, finding: { what, state: 'bad', found: down, remedy: portRemedy } };
+    const found = `${device} port ${port}, ${gid === '' ? 'by LID' : `GID ${gid}`}, MTU ${mtuBytes}`;
+    return { end, finding: { what, state: 'good', found, remedy: '' } };
+  } catch (error) {
+    const { code, message } = asFalconError(error);
+    if (code !== 'METHOD_UNKNOWN')
+      return { finding: { what, state: 'bad', found: message, remedy: portRemedy } };
+    const found = 'not tested: its release has no RDMA test';
+    return { finding: { what, state: 'warning', found, remedy: `upgrade Falcon on ${name}` } };
+  }
+}
+
+async function testPair(one: End, other: End): Promise<Finding> {
+  const what = `RDMA write ${one.name}, ${other.name}`;
+  const connection = randomInt(1, 2 ** 47);
+  for (const step of ['connect', 'write'] as const) {
+    for (const from of [one, other]) {
+      const { name: peer, descriptor } = from === one ? other : one;
+      try {
+        await from.host.probeRdma({ step, peer, connection, descriptor });
+      } catch (error) {
+        const found = `${from.name} cannot ${step} to ${peer}: ${asFalconError(error).detail}`;
+        return { what, state: 'bad', found, remedy: pathRemedy };
+      }
+    }
+  }
+  const found = `${formatBytes(bounds.rdmaProbeBytes)} written and read back, both ways`;
+  return { what, state: 'good', found, remedy: '' };
+}

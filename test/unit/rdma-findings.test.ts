@@ -1,0 +1,94 @@
+/** What doctor reports of the hosts' RDMA probes. Real writes: test/softroce/cluster-inside. */
+import t from 'tap';
+
+import { verbsOptions } from '../../src/adapters/verbs-options.js';
+import { parseConfig } from '../../src/api/config.js';
+import type { ClusterConfig } from '../../src/api/config.js';
+import { rdmaFindings } from '../../src/cli/rdma-findings.js';
+import { parseRdmaProbeStep, runRdmaProbeStep } from '../../src/hosts/rdma-probe.js';
+import type { RdmaEndpoint, RdmaProbeStep } from '../../src/hosts/rdma-probe.js';
+import { FalconError } from '../../src/lib/errors.js';
+
+const configWith = (more: object): ClusterConfig =>
+  parseConfig({
+    version: 1,
+    cluster: 'demo-0a1b2c3d',
+    fabric: 'verbs',
+    nodes: [1, 2, 3].map((i) => ({ name: `h${i}`, address: `10.0.0.${i}` })),
+    vm: { kind: 'none' },
+    ...more,
+  });
+const config = configWith({});
+const link = {
+  device: 'mlx5_0',
+  gid: '',
+  linkLayer: 'infiniband',
+  port: 1,
+  gidIndex: -1,
+  mtuBytes: 4096,
+  inlineBytes: 256,
+};
+
+/** `faults`, by "node step" or "node step peer": an error, or why the link is down. */
+async function examine(faults: Record<string, FalconError | string>, of = config): Promise<string[]> {
+  const probe = (name: string, request: RdmaProbeStep): Promise<RdmaEndpoint> => {
+    const fault = faults[`${name} ${request.step}${'peer' in request ? ` ${request.peer}` : ''}`] ?? '';
+    if (typeof fault !== 'string') return Promise.reject(fault);
+    return Promise.resolve({ link: { ...link, down: fault }, descriptor: name });
+  };
+  const findings = await rdmaFindings({
+    config: of,
+    host: (name) => ({ probeRdma: (request) => probe(name, request) }),
+  });
+  return findings.map(({ what, state, found }) => (state === 'good' ? what : `${state} ${what}: ${found}`));
+}
+
+await t.test('every pair is tested in both directions', async (t) => {
+  t.same((await examine({ 'h3 write h1': new FalconError('FABRIC_DOWN', 'lost') })).slice(3), [
+    'RDMA write h1, h2',
+    'bad RDMA write h1, h3: h3 cannot write to h1: lost',
+    'RDMA write h2, h3',
+  ]);
+  t.same(await examine({}, configWith({ fabric: 'tcp' })), []);
+});
+
+await t.test('a host that cannot take part is named, and the others are tested', async (t) => {
+  for (const [fault, finding] of [
+    ['no link', 'bad RDMA port h1: no link'],
+    [new FalconError('VERBS_OPEN'), 'bad RDMA port h1: the RDMA device cannot be used'],
+    [new FalconError('METHOD_UNKNOWN'), 'warning RDMA port h1: not tested: its release has no RDMA test'],
+  ] as const)
+    t.same(await examine({ 'h1 open': fault }), [
+      finding,
+      'RDMA port h2',
+      'RDMA port h3',
+      'RDMA write h2, h3',
+    ]);
+});
+
+await t.test('malformed and misplaced steps are refused', (t) => {
+  const steps = [
+    null,
+    { step: 'write' },
+    { step: 'connect', peer: 'h2' },
+    { step: 'write', peer: 'h9' },
+    { step: 'write', peer: 'h2' },
+  ];
+  for (const step of steps)
+    t.throws(() => runRdmaProbeStep(config, config.nodes[0]!, parseRdmaProbeStep(step)), {
+      code: 'REQUEST_INVALID',
+    });
+  t.end();
+});
+
+await t.test('path settings reach the fabric, and stay out of a file that has none', (t) => {
+  const { verbs, nodes } = configWith({ verbs: { trafficClass: 106, serviceLevel: 3, pkey: '0x8001' } });
+  t.has(verbsOptions(verbs, nodes[1]!, { waitsForDevice: false }), {
+    trafficClass: 106,
+    serviceLevel: 3,
+    pkey: 0x8001,
+    address: '10.0.0.2',
+  });
+  t.notMatch(JSON.stringify(configWith({ verbs: {} })), /trafficClass|serviceLevel|pkey/);
+  t.end();
+});
