@@ -7,7 +7,7 @@ import t from 'tap';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { inBed, runBed, TapReader } from '../softroce/bed.js';
 
-const limitSeconds = 540;
+const limitSeconds = 900;
 t.setTimeout((limitSeconds + 50) * 1000);
 const inside = join(repositoryRoot, 'dist/test/softroce/cluster-inside.js');
 
@@ -27,7 +27,7 @@ await t.test('a cluster over verbs', inBed((limitSeconds + 60) * 1000), async (t
       });
     },
   });
-  t.equal(reader.points.length, 9, 'as many steps as there are');
+  t.equal(reader.points.length, 15, 'as many steps as there are');
   t.equal(reader.planned, reader.points.length, 'as planned');
   t.equal(run.ended, 0, 'its exit code');
   if (run.ended !== 0) t.comment(`${run.stdout.slice(-6000)}\n${run.stderr.slice(-2000)}`);

@@ -18,12 +18,17 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 import { readRdmaRetries } from '../../src/adapters/rdma-retries.js';
+import { callDaemon } from '../../src/api/client.js';
 import { nodePaths } from '../../src/api/cluster.js';
-import type { PeerStatus, ReplicaStatus } from '../../src/api/status.js';
+import type { PeerStatus, ReplicaStatus, SyncRecord } from '../../src/api/status.js';
+import type { Finding } from '../../src/cli/host-findings.js';
 import { messageOf } from '../../src/lib/errors.js';
+import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
+import { waitUntil } from '../../src/lib/time.js';
 import { fabricSteps } from '../support/fabric-cluster.js';
 import type { FabricBed, FabricCluster, Step } from '../support/fabric-cluster.js';
+import { falcon, runLong } from '../support/live-cluster.js';
 import { emulatedTiming } from './bed.js';
 
 const patienceMs = 120_000;
@@ -79,7 +84,7 @@ const bed: FabricBed = {
   environment: (node) => ({ LD_PRELOAD: join(native, 'lost_pair.so'), FALCON_LOSE_PAIR: join(orders, node) }),
   configure(config, directory) {
     running.directory = directory;
-    config['verbs'] = { timeout: 16, retry: 3 };
+    config['verbs'] = { timeout: 16, retry: 3, trafficClass: 106, serviceLevel: 3 };
     // Where the emulated processors are few, a thread with realtime priority keeps the device's own work waiting.
     config['poll'] = { realtime: false };
     (config['nodes'] as Record<string, unknown>[]).forEach((node, i) => {
@@ -92,6 +97,11 @@ const bed: FabricBed = {
     await step('status names the port', () => namesThePort(made));
     await step('a backup whose RDMA link is cut holds nobody up', () => cutOneLink(made));
     await step('a queue pair that its device has lost is replaced', () => loseOnePair(made));
+    await step('doctor writes between the hosts of a running cluster', () => examine(made));
+    await step('both backups take checkpoints at once', () => syncBoth(made));
+    await step("the primary's device is removed, and returns", () => removeDevice(made));
+    await step('all links go down, and come back', () => dropAllLinks(made));
+    await step('a replica starts before its device and its link', () => startEarly(made));
   },
   comment,
   skip: (name, why) => point(true, name, ` # SKIP ${why}`),
@@ -159,15 +169,109 @@ async function loseOnePair(made: FabricCluster): Promise<void> {
   assert.ok(!existsSync(order), 'a queue pair was lost');
   const told = readFileSync(log, 'utf8')
     .split('\n')
-    .filter((line) => line.includes('it was replaced'));
+    .filter((line) => line.includes('takes no receives'));
   assert.equal(told.length, 1, 'one was replaced, and the log says so');
   comment(told[0]!);
+}
+
+/** What `falcon doctor` finds for the pairs h1 h2, h1 h3 and h2 h3. */
+async function writesByDoctor(directory: string): Promise<string[]> {
+  const findings = JSON.parse((await falcon('doctor', directory, '--json')).out) as Finding[];
+  const writes = findings.filter(({ what }) => what.startsWith('RDMA write'));
+  for (const { what, found } of writes) comment(`${what}: ${found}`);
+  return writes.map(({ state }) => state);
+}
+
+async function examine(made: FabricCluster): Promise<void> {
+  assert.deepEqual(await writesByDoctor(made.live.directory), ['good', 'good', 'good']);
+  await made.goesOn();
+}
+
+async function examineSmallMtu(): Promise<void> {
+  run('ip', 'link', 'set', 'p3', 'mtu', '600');
+  assert.deepEqual(await writesByDoctor(running.directory), ['good', 'bad', 'bad']);
+}
+
+/** Sessions that overlap use different lanes, each with a region of its own. */
+async function syncBoth(made: FabricCluster): Promise<void> {
+  const { node, peers } = await made.primary();
+  const { adminSocket } = nodePaths(made.live.directory, node);
+  const records = await Promise.all(
+    peers.map(({ name }) => callDaemon(adminSocket, 'sync', { node: name }, { timeoutMs: patienceMs })),
+  );
+  for (const record of records as SyncRecord[]) assert.ok(record.ok, JSON.stringify(record));
+  await made.goesOn();
+}
+
+const linkIsDown = (made: FabricCluster, node: string, why: RegExp): Promise<void> =>
+  made.becomes(node, `down with ${why}`, ({ link }) => why.test(link.rdma?.down ?? ''));
+
+async function setDevice(index: number, verb: 'add' | 'delete'): Promise<void> {
+  const more = verb === 'add' ? ['type', 'rxe', 'netdev', `h${index + 1}`] : [];
+  const done = await runLong('rdma', ['link', verb, `rxe${index + 1}`, ...more]);
+  assert.equal(done.status, 0, done.err);
+}
+
+async function rejoins(made: FabricCluster, node: string): Promise<void> {
+  const { commitOp } = await made.primary();
+  await made.becomes(
+    node,
+    'a member with a ready guest',
+    (one) =>
+      one.commitOp > commitOp &&
+      one.guest.state === 'ready' &&
+      one.peers.every(({ state }) => state === 'up'),
+  );
+  await made.goesOn();
+}
+
+/** Nothing here restarts a daemon, and the judges refuse a second boot of the guest. */
+async function removeDevice(made: FabricCluster): Promise<void> {
+  const { node, index, view } = await made.primary();
+  await setDevice(index, 'delete');
+  await linkIsDown(made, node, /no RDMA device is called/);
+  await made.primary(view);
+  await made.goesOn();
+  assert.equal((await made.live.replica(node)).guest.state, 'ready');
+  await setDevice(index, 'add');
+  await rejoins(made, node);
+  await syncBoth(made);
+}
+
+async function dropAllLinks(made: FabricCluster): Promise<void> {
+  const { node } = await made.primary();
+  const hosts = [1, 2, 3];
+  for (const i of hosts) run('ip', 'link', 'set', `p${i}`, 'down');
+  for (const i of hosts) await linkIsDown(made, `h${i}`, /is not active/);
+  await made.becomes(node, 'silent', ({ gate }) => gate === 'closed');
+  for (const i of hosts) run('ip', 'link', 'set', `p${i}`, 'up');
+  for (const i of hosts) await rejoins(made, `h${i}`);
+}
+
+async function startEarly(made: FabricCluster): Promise<void> {
+  const { node, index, pid } = (await made.live.replicas()).find(({ role }) => role === 'backup')!;
+  signal(pid, 'SIGKILL');
+  await setDevice(index, 'delete');
+  run('ip', 'link', 'set', `p${index + 1}`, 'down');
+  // A client and status requests would take the emulated CPUs from the daemon that starts.
+  await made.rest();
+  made.launch(node);
+  const { pidFile } = nodePaths(made.live.directory, node);
+  const runs = (): boolean => Number(readFileSync(pidFile, 'utf8')) !== pid;
+  assert.ok(await waitUntil(runs, { timeoutMs: patienceMs, everyMs: 500 }), 'the daemon starts');
+  made.keepAsking();
+  await linkIsDown(made, node, /no RDMA device is called/);
+  await setDevice(index, 'add');
+  await linkIsDown(made, node, /is not active/);
+  run('ip', 'link', 'set', `p${index + 1}`, 'up');
+  await rejoins(made, node);
 }
 
 const teardowns: (() => void)[] = [];
 let failed = false;
 try {
   await fabricSteps(step, { teardown: (handler) => teardowns.unshift(handler) }, bed);
+  await step('doctor finds a switch port with a small MTU, in a stopped cluster', examineSmallMtu);
 } catch (error) {
   failed = true;
   const { cluster, directory } = running;
