@@ -27,6 +27,7 @@ import {
 } from '../src/api/lifecycle.js';
 import type { ClusterPlace } from '../src/api/lifecycle.js';
 import { explainingLine, startRecord } from '../src/api/last-words.js';
+import { useTimeouts } from '../src/api/timeouts.js';
 import { commandHelp, helpRequested, parseCommandLine } from '../src/cli/command.js';
 import type { Command, Options } from '../src/cli/command.js';
 import { isHere, joinTaps } from '../src/hosts/local-host.js';
@@ -62,6 +63,7 @@ const launch: Command = {
   },
   async run(directory, options) {
     const place = loadCluster(directory);
+    useTimeouts(place.config);
     const only = options.value('only');
     const nodes = only === null ? place.config.nodes : [nodeNamed(place.config, only)];
     for (const node of nodes) {

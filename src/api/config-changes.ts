@@ -1,6 +1,7 @@
 /** What it takes to change a setting of a cluster that runs. */
 import type { ClusterConfig } from './config.js';
 import { isRecord } from './schema.js';
+import { timeoutNames, timeoutOf } from './timeouts.js';
 
 export const reaches = ['now', 'log', 'restart', 'together', 'command'] as const;
 
@@ -34,6 +35,8 @@ const table: readonly (readonly [pattern: RegExp, reach: Reach, remark: string])
   [/^(poll|verbs|lan)$/, 'restart', atStart],
   [/^log\.(memoryBytes|segmentBytes|retainBytes)$/, 'restart', atStart],
   [/^guard\./, 'restart', atStart],
+  [/^timeouts\.(daemonStartMs|servingMs)$/, 'now', ''],
+  [/^timeouts\.(?!reportMs$)/, 'restart', atStart],
   [/^timing\.(retryMs|stallMs)$/, 'restart', atStart],
   [/^(timing\.|durability$)/, 'log', 'all members take it over together'],
   [/^output\.(compareEvery|checkMs|waitMs|primaryDiverged|whenUnprotected)$/, 'restart', atStart],
@@ -47,14 +50,22 @@ const table: readonly (readonly [pattern: RegExp, reach: Reach, remark: string])
 ];
 
 /** What is compared as a whole: its parts have one fate. */
-const whole = /^((nodes\[\d+\]|vm|timing|log|output|guard)\.\w+|(?!(nodes|vm|timing|log|output|guard)$)\w+)$/;
+const whole =
+  /^((nodes\[\d+\]|vm|timing|timeouts|log|output|guard)\.\w+|(?!(nodes|vm|timing|timeouts|log|output|guard)$)\w+)$/;
 
 /** In the order of the file. */
 export function changesOf(before: ClusterConfig, after: ClusterConfig): Change[] {
-  return pathsThatDiffer(before, after, '').map((path) => {
+  return pathsThatDiffer(withAllTimeouts(before), withAllTimeouts(after), '').map((path) => {
     const [, reach, remark] = table.find(([pattern]) => pattern.test(path))!;
     return { path, reach, remark };
   });
+}
+
+function withAllTimeouts(config: ClusterConfig): ClusterConfig {
+  return {
+    ...config,
+    timeouts: Object.fromEntries(timeoutNames.map((name) => [name, timeoutOf(config, name)])),
+  };
 }
 
 function pathsThatDiffer(a: unknown, b: unknown, path: string): string[] {

@@ -24,6 +24,8 @@ import { checkGuard, defaultGuard, guardFields } from './guard-config.js';
 import type { GuardConfig } from './guard-config.js';
 import { checkOutput, defaultOutput, outputFields } from './output-config.js';
 import type { OutputConfig } from './output-config.js';
+import { checkTimeouts, timeoutsFields } from './timeouts.js';
+import type { TimeoutsConfig } from './timeouts.js';
 import { cardsOf, checkVm, file, interfaceName, ipv4Address, lowerCaseName, tcpPort } from './vm-config.js';
 import type { VmConfig } from './vm-config.js';
 
@@ -116,6 +118,7 @@ export interface ClusterConfig {
   readonly firstBoot: 'clone' | 'each';
   readonly poll: { readonly mode: 'adaptive' | 'busy'; readonly spinUs: number; readonly realtime: boolean };
   readonly timing: TimingConfig;
+  readonly timeouts?: TimeoutsConfig | undefined;
   readonly log: LogConfig;
   readonly output: OutputConfig;
   readonly guard: GuardConfig;
@@ -271,6 +274,7 @@ const checkShape = object({
     { mode: 'adaptive', spinUs: 10, realtime: true },
   ),
   timing: withDefault(timingFields, defaultTiming),
+  timeouts: optional(timeoutsFields),
   log: withDefault(logFields, defaultLog),
   output: withDefault<OutputConfig>(outputFields, defaultOutput),
   guard: withDefault(guardFields, defaultGuard),
@@ -286,6 +290,7 @@ const checkShape = object({
 export function parseConfig(value: unknown): ClusterConfig {
   const config: ClusterConfig = checkShape(value, '');
   checkTiming(config.timing);
+  checkTimeouts(config, config.timing);
   checkLog(config.log);
   checkOutput(config.output);
   checkGuard(config.guard);

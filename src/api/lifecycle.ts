@@ -17,6 +17,7 @@ import { callDaemon, someoneListens } from './client.js';
 import { nodePaths, shmDirectory } from './cluster.js';
 import type { ClusterConfig, NodeConfig } from './config.js';
 import { isRecord } from './schema.js';
+import { timeoutOf } from './timeouts.js';
 
 /** What stopping needs to know; a secret is not part of it. */
 export interface ClusterPlace {
@@ -83,7 +84,7 @@ export async function stopDaemons(
   nodes: readonly NodeConfig[],
   say: Say,
 ): Promise<void> {
-  const results = await Promise.allSettled(nodes.map((node) => stopDaemon(place.directory, node.name, say)));
+  const results = await Promise.allSettled(nodes.map((node) => stopDaemon(place, node.name, say)));
   const failed = results.find((result) => result.status === 'rejected');
   if (failed !== undefined) throw asFalconError(failed.reason);
   if (nodes.length === place.config.nodes.length) {
@@ -108,13 +109,14 @@ export function removeShared(cluster: string, say: Say): void {
   }
 }
 
-async function stopDaemon(directory: string, node: string, say: Say): Promise<void> {
+async function stopDaemon({ directory, config }: ClusterPlace, node: string, say: Say): Promise<void> {
   const paths = nodePaths(directory, node);
   const pid = findDaemon(directory, node);
-  let waitMs: number = bounds.shutdownWaitMs;
+  let waitMs = timeoutOf(config, 'daemonStopMs');
   if (pid !== null) {
     try {
-      const said = await callDaemon(paths.adminSocket, 'shutdown');
+      const timeoutMs = timeoutOf(config, 'adminRequestMs');
+      const said = await callDaemon(paths.adminSocket, 'shutdown', {}, { timeoutMs });
       if (isRecord(said) && said['keepsMemory'] === true) {
         say(`${node}: the memory of its frozen guest is kept as a core`);
         waitMs += bounds.coreAtBootMs;

@@ -17,10 +17,10 @@ import { faultsText } from './survival.js';
 
 /** Why a replica cannot stop yet, and how long that may take to pass. */
 const obstacles = {
-  quorum: { waitMs: bounds.adminSlowMs, text: 'the other members would be no majority' },
-  state: { waitMs: bounds.adminTransferMs, text: 'no other member is in sync' },
-  protection: { waitMs: bounds.adminSyncMs, text: 'no other backup is in sync yet' },
-  handover: { waitMs: bounds.adminTransferMs, text: 'no other member has become primary' },
+  quorum: { wait: 'adminSlowMs', text: 'the other members would be no majority' },
+  state: { wait: 'adminTransferMs', text: 'no other member is in sync' },
+  protection: { wait: 'adminSyncMs', text: 'no other backup is in sync yet' },
+  handover: { wait: 'adminTransferMs', text: 'no other member has become primary' },
 } as const;
 
 type Obstacle = keyof typeof obstacles;
@@ -95,7 +95,7 @@ async function untilUnneeded(
     const obstacle = memberIn(verdict, node).neededFor ?? (unsettled ? 'handover' : null);
     if (obstacle === null) return;
     const now = monotonicMs();
-    if (now - began >= obstacles[obstacle].waitMs) throw refusal(node, obstacle, verdict);
+    if (now - began >= bounds[obstacles[obstacle].wait]) throw refusal(node, obstacle, verdict);
     if (now >= nextReport) {
       output.say(`waiting to stop ${node}: ${obstacles[obstacle].text}`);
       nextReport = now + bounds.progressMs;

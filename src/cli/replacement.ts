@@ -20,8 +20,6 @@ export interface Survivors {
   readonly backups: readonly ReplicaStatus[];
 }
 
-const patiently = { timeoutMs: bounds.adminTransferMs };
-
 /** The primary judges whether the old host is gone. Errors: MEMBER_REFUSED, those of the request. */
 export async function commitReplacement(
   place: OpenCluster,
@@ -32,7 +30,7 @@ export async function commitReplacement(
   if (isLegacy(primary)) return tellLegacyPrimary(place, survivors, member);
   const alsoTells = backups.filter(isLegacy).map(({ node }) => node);
   const ask = (): Promise<unknown> =>
-    place.host(primary.node).ask('member', { ...member, alsoTells }, patiently);
+    place.host(primary.node).ask('member', { ...member, alsoTells }, { timeoutMs: bounds.adminTransferMs });
   try {
     await ask();
   } catch (error) {
@@ -52,7 +50,7 @@ export async function tellBackups(
 ): Promise<void> {
   for (const backup of backups) {
     try {
-      await place.host(backup.node).ask('member', member, patiently);
+      await place.host(backup.node).ask('member', member, { timeoutMs: bounds.adminTransferMs });
     } catch (error) {
       if (isLegacy(primary) || isLegacy(backup)) throw error;
       output.say(`${backup.node} will learn of the replacement from the log: ${messageOf(error)}`);

@@ -8,6 +8,7 @@ import type { Logger } from 'pino';
 
 import { loadNative } from '../adapters/native.js';
 import { loadCluster, nodeNamed } from '../api/cluster.js';
+import { useTimeouts } from '../api/timeouts.js';
 import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../lib/errors.js';
 import { bounds } from '../lib/bounds.js';
 import { BoundedLog } from '../lib/log-file.js';
@@ -51,6 +52,7 @@ async function main(): Promise<number> {
   if (values.dir === undefined || values.node === undefined)
     throw new FalconError('USAGE', 'needs --dir and --node (see --help)');
   const cluster = loadCluster(values.dir);
+  useTimeouts(cluster.config);
   const node = nodeNamed(cluster.config, values.node);
   const log = new BoundedLog(1, bounds.daemonLogMaxBytes);
   const logger = pino({ base: { node: node.name }, level: process.env['FALCON_LOG_LEVEL'] ?? 'info' }, log);

@@ -4,6 +4,7 @@ import { createHash } from 'node:crypto';
 import { either, span } from '../adapters/hello.js';
 import type { Terms } from '../adapters/hello.js';
 import type { ClusterConfig } from '../api/config.js';
+import { timeoutOf } from '../api/timeouts.js';
 import { cardsOf } from '../api/vm-config.js';
 import type { QemuVmConfig } from '../api/vm-config.js';
 import { safetyOf, timingKeys } from '../consensus/safety.js';
@@ -20,10 +21,13 @@ export function termsOf(
 ): Terms {
   const { vm, output, nodes } = config;
   const witnesses = nodes.filter((node) => !node.vm).map(({ name }) => name);
+  const reportMs = timeoutOf(config, 'reportMs');
   return {
     witnesses: witnesses.length === 0 ? 'none' : witnesses.join(' '),
     durability: either(safety.inForce.durability, (safety.next ?? safety.inForce).durability),
     ...timesOf(safety),
+    // A member that reports less often than its peers expect would count as silent.
+    ...(reportMs === timeoutOf({}, 'reportMs') ? {} : { 'timeouts.reportMs': String(reportMs) }),
     'log.ringBytes': String(config.log.ringBytes),
     firstBoot: config.firstBoot,
     'vm.kind': vm.kind,

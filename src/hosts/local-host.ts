@@ -23,6 +23,7 @@ import { endOfDaemon } from '../api/last-words.js';
 import { findDaemon, refuseSecondStart, removeShared, stopDaemons } from '../api/lifecycle.js';
 import type { ClusterPlace, Say } from '../api/lifecycle.js';
 import type { AdminMethod } from '../api/protocol.js';
+import { timeoutOf } from '../api/timeouts.js';
 import { cardsOf } from '../api/vm-config.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
@@ -94,7 +95,7 @@ export class LocalHost implements Host {
   /** Errors: START_FAILED. */
   private async untilItAnswers(unit: ReplicaUnit): Promise<void> {
     const answers = (): Promise<boolean> =>
-      fetchStatus(this.adminSocket).then(
+      fetchStatus(this.adminSocket, { timeoutMs: timeoutOf(this.place.config, 'adminRequestMs') }).then(
         () => true,
         () => false,
       );
@@ -103,7 +104,8 @@ export class LocalHost implements Host {
       ended = !unit.active;
       return ended || (await answers());
     };
-    const inTime = await waitUntil(settled, { timeoutMs: bounds.daemonStartMs, everyMs: bounds.pollMs });
+    const timeoutMs = timeoutOf(this.place.config, 'daemonStartMs');
+    const inTime = await waitUntil(settled, { timeoutMs, everyMs: bounds.pollMs });
     if (inTime && !ended) return;
     const why = unit.lastWords ?? (ended ? 'it has ended' : 'it does not answer');
     throw new FalconError('START_FAILED', `${this.node.name}: ${why}`);

@@ -7,6 +7,7 @@ import { nodeNamed, openPlace } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
 import type { ReplicaStatus } from '../api/status.js';
+import { useTimeouts } from '../api/timeouts.js';
 import type { Host } from './host.js';
 import { isHere, LocalHost } from './local-host.js';
 import { RemoteHost } from './remote-host.js';
@@ -25,7 +26,9 @@ export function openCluster(directory: string): OpenCluster {
   return withHosts(openPlace(directory));
 }
 
+/** From here on the command runs with this cluster's timeouts. */
 export function withHosts(place: ClusterPlace): OpenCluster {
+  useTimeouts(place.config);
   const hosts = new Map<string, Host>();
   return {
     ...place,
