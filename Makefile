@@ -11,7 +11,7 @@ chaos: export CHAOS_SECONDS := $(value SECONDS)
 export FALCON_CACHE ?= $(HOME)/.cache/falcon
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build program benches images deb check format test test-long test-softroce softroce demo demo-divergence demo-trouble demo-fleet chaos sim bench-fabric bench-log bench-vm bench-transfer clean
+.PHONY: help setup build program benches images deb check format test test-long test-softroce softroce demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-transfer clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -79,6 +79,9 @@ demo-trouble: program images ## bad memory, a slow disk, a hung service, a panic
 
 demo-fleet: program images ## five hosts with power controls, three VMs; hosts die one after the other: JSON=1
 	@cluster/demo/run fleet
+
+demo-rdma: program images ## a KVM guest with a disk over RDMA loses its primary: RDMA= GUESTS= RELEASE= SLOW= JSON=1 LOGS=
+	@cluster/demo/run rdma
 
 chaos: program images ## admin commands, reboots and host deaths under PostgreSQL clients: SECONDS= SEED= VM=small LOGS= JSON=1
 	@cluster/chaos/run

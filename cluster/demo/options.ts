@@ -125,6 +125,33 @@ switched off, one after the other. A table says what became of each, when all VM
 
 Exit status: 0 if all VMs went on and have three copies in the end; 1 if not; 2 wrong usage.`;
 
+export interface RdmaDemoOptions {
+  /** RDMA devices of this host; none: the demo runs in the test bed. */
+  readonly devices: readonly string[];
+  readonly guests: number;
+  readonly release: 'compared' | 'synchronised';
+  readonly slow: number;
+  readonly seed: number;
+  readonly json: boolean;
+  readonly logs: string | null;
+}
+
+export const rdmaDemoHelp = `usage: make demo-rdma [NAME=VALUE]...
+
+Runs Redis in a KVM guest with a disk, on three replicas over the verbs fabric. While a client writes on one connection, leadership
+is transferred and the new primary is killed. That replica then rejoins. Every acknowledged write is read back, and looked up in the
+disk image. Without RDMA= it runs in the test bed (cluster/softroce), which needs neither KVM nor an RDMA NIC.
+
+  RDMA=A[,B,C]   use this host's KVM and these RDMA devices instead of the test bed
+  GUESTS=N       2: the third replica is a witness; or 3            [2]
+  RELEASE=MODE   compared or synchronised                           [compared]
+  SLOW=N         slow the bed's clock N times, 4 to 32              [16]
+  SEED=N         what the client writes                             [random]
+  JSON=1         the last line is one JSON object
+  LOGS=DIR       keep the logs of daemons and guests there
+
+Exit status: 0 if no acknowledged write was lost and the connection survived; 1 if not; 2 wrong usage.`;
+
 type Environment = Readonly<Record<string, string | undefined>>;
 
 /** Errors: USAGE. */
@@ -183,6 +210,22 @@ export function troubleDemoOptions(env: Environment, randomSeed: number): Troubl
   return {
     seed: integer(env, 'SEED', randomSeed, 0, 2 ** 32 - 1),
     writeS: integer(env, 'WRITE', 2, 1, 600),
+    json: choice(env, 'JSON', ['0', '1']) === '1',
+    logs: given(env, 'LOGS') ?? null,
+  };
+}
+
+/** Errors: USAGE. */
+export function rdmaDemoOptions(env: Environment, randomSeed: number): RdmaDemoOptions {
+  const devices = given(env, 'RDMA')?.split(',') ?? [];
+  if (devices.length > 3 || devices.some((name) => !/^[A-Za-z0-9][\w.-]*$/.test(name)))
+    wrong('RDMA', `must name 1 to 3 RDMA devices, like mlx5_0,mlx5_1, not ${devices.join()}`);
+  return {
+    devices,
+    guests: integer(env, 'GUESTS', 2, 2, 3),
+    release: choice(env, 'RELEASE', ['compared', 'synchronised']),
+    slow: integer(env, 'SLOW', 16, 4, 32),
+    seed: integer(env, 'SEED', randomSeed, 0, 2 ** 32 - 1),
     json: choice(env, 'JSON', ['0', '1']) === '1',
     logs: given(env, 'LOGS') ?? null,
   };

@@ -226,7 +226,11 @@ export class Stage {
   private keepLogs(to: string): void {
     for (const { name } of loadConfig(this.cluster).nodes) {
       const paths = nodePaths(this.cluster, name);
-      for (const log of [paths.log, join(paths.directory, 'console.log')]) {
+      for (const log of [
+        paths.log,
+        join(paths.directory, 'console.log'),
+        join(paths.directory, 'qemu.log'),
+      ]) {
         if (!existsSync(log)) continue;
         mkdirSync(join(to, name), { recursive: true });
         cpSync(log, join(to, name, basename(log)));
@@ -276,6 +280,8 @@ interface Program<Options, Report> {
   readonly help: string;
   /** Errors: USAGE. */
   readonly options: () => Options;
+  /** Runs the demo on another machine and returns its exit code; null: it runs here. */
+  readonly delegate?: (options: Options) => number | null;
   readonly show: (options: Options) => Show<Report>;
   readonly lines: (report: Report) => readonly string[];
 }
@@ -304,6 +310,8 @@ async function present<Options extends { readonly json: boolean }, Report extend
     return 0;
   }
   const options = program.options();
+  const delegated = program.delegate?.(options) ?? null;
+  if (delegated !== null) return delegated;
   const show = program.show(options);
   let report: Report | null = null;
   try {

@@ -81,7 +81,16 @@ for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
 }
 
 void t.test('wrong usage', bed, async (t) => {
-  for (const args of [[], ['--nothing'], ['--devices', '9', 'true'], ['--devices'], ['--env', '1', 'true']]) {
+  for (const args of [
+    [],
+    ['--nothing'],
+    ['--devices', '9', 'true'],
+    ['--devices'],
+    ['--env', '1', 'true'],
+    ['--slow', '0', 'true'],
+    ['--slow', '33', 'true'],
+    ['--kvm', '--count-instructions', 'true'],
+  ]) {
     const run = await runBed(args, { timeoutMs });
     t.equal(run.ended, 2, args.join(' '));
     t.match(run.stderr, /^falcon: USAGE: wrong usage: .*\n$/);
