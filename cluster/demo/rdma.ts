@@ -63,7 +63,7 @@ class RdmaDemo {
     stage.say('reading everything back');
     const tally = await stage.ask(client, 'verify', limits.verifyMs);
 
-    await stage.checked(['down', place.directory]);
+    await stage.down();
     const [disk] = diskPlaces(place, nodeNamed(place.config, last.node));
     const onDisk = writesInImage(disk!.path, seed);
     return makeRdmaReport({ seed, primaries: [first, second, last], tally, onDisk });

@@ -61,6 +61,7 @@ export class Stage {
   private readonly deadline: number;
   private running: ChildProcess | null = null;
   private made = false;
+  private stopped = false;
 
   constructor(options: StageOptions) {
     this.options = options;
@@ -78,7 +79,9 @@ export class Stage {
     this.running?.kill('SIGTERM');
     if (this.made) {
       if (failed && this.interrupt.signal === null) this.tellLogs();
-      const status = await this.falcon(['down', this.cluster], limits.stopMs).catch(messageOf);
+      const status = this.stopped
+        ? 0
+        : await this.falcon(['down', this.cluster], limits.stopMs).catch(messageOf);
       if (status !== 0) this.say(`falcon down: ${status}`);
       if (this.options.logs !== null) this.keepLogs(this.options.logs);
     }
@@ -108,6 +111,12 @@ export class Stage {
     await this.checked(['up', this.cluster]);
     this.say(`the cluster serves after ${seconds(monotonicMs() - started)} s`);
     return { directory: this.cluster, config: loadConfig(this.cluster) };
+  }
+
+  /** The last step of a demo that inspects the stopped cluster's files before end() removes them. */
+  async down(): Promise<void> {
+    await this.checked(['down', this.cluster]);
+    this.stopped = true;
   }
 
   connect(
