@@ -4,6 +4,7 @@ import type { NativeVerbsOptions } from './native.js';
 type QueueSetting = 'timeout' | 'retry' | 'rnrRetry' | 'minRnrTimer' | 'sendQueue' | 'inlineBytes';
 
 interface VerbsSettings extends Pick<NativeVerbsOptions, QueueSetting> {
+  readonly followAddress?: boolean | undefined;
   readonly trafficClass?: number | undefined;
   readonly serviceLevel?: number | undefined;
   readonly pkey?: string | undefined;
@@ -15,7 +16,7 @@ interface NodeSettings {
 }
 
 export function verbsOptions(
-  verbs: VerbsSettings,
+  { followAddress = false, ...verbs }: VerbsSettings,
   { address, rdma }: NodeSettings,
   { waitsForDevice }: { readonly waitsForDevice: boolean },
 ): NativeVerbsOptions {
@@ -27,7 +28,7 @@ export function verbsOptions(
     device: rdma.device ?? '',
     port: rdma.port,
     gidIndex: rdma.gidIndex ?? -1,
-    address,
+    address: followAddress ? address : '',
     waitsForDevice,
   };
 }

@@ -92,6 +92,8 @@ export interface VerbsConfig {
   readonly sendQueue: number;
   /** Writes up to this size are copied into the work request. */
   readonly inlineBytes: number;
+  /** The port and GID that have a node's address come first. Left out: no, so that an upgrade moves no host to another network. */
+  readonly followAddress?: boolean | undefined;
   /** On RoCE v2 the DSCP and ECN bits of the IP header; left out: 0. */
   readonly trafficClass?: number | undefined;
   readonly serviceLevel?: number | undefined;
@@ -200,6 +202,7 @@ const verbsFields: Check<VerbsConfig> = object({
   // Completions come once a quarter, and what waits for them (kWordsSlab in peer_link.h) has room for 256.
   sendQueue: withDefault(integer({ min: 64, max: 512 }), defaultVerbs.sendQueue),
   inlineBytes: withDefault(integer({ min: 0, max: 1024, unit: 'bytes' }), defaultVerbs.inlineBytes),
+  followAddress: optional(boolean()),
   trafficClass: optional(integer({ min: 0, max: 255 })),
   serviceLevel: optional(integer({ min: 0, max: 15 })),
   pkey: optional(

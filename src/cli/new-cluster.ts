@@ -216,6 +216,7 @@ export function describe(
     version: 1,
     cluster: `${options.value('name')}-${id}`,
     fabric: options.value('fabric') ?? (own ? 'tcp' : 'shm'),
+    ...(options.value('fabric') === 'verbs' && { verbs: { followAddress: true } }),
     durability: options.value('durability'),
     // A switch that has learned where the VM is sends what is for it to that host alone.
     lan: options.value('lan') ?? (own ? 'learn' : 'flood'),

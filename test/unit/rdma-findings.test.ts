@@ -82,13 +82,23 @@ await t.test('malformed and misplaced steps are refused', (t) => {
 });
 
 await t.test('path settings reach the fabric, and stay out of a file that has none', (t) => {
-  const { verbs, nodes } = configWith({ verbs: { trafficClass: 106, serviceLevel: 3, pkey: '0x8001' } });
+  const { verbs, nodes } = configWith({
+    verbs: { followAddress: true, trafficClass: 106, serviceLevel: 3, pkey: '0x8001' },
+  });
   t.has(verbsOptions(verbs, nodes[1]!, { waitsForDevice: false }), {
     trafficClass: 106,
     serviceLevel: 3,
     pkey: 0x8001,
     address: '10.0.0.2',
   });
-  t.notMatch(JSON.stringify(configWith({ verbs: {} })), /trafficClass|serviceLevel|pkey/);
+  t.notMatch(JSON.stringify(configWith({ verbs: {} })), /followAddress|trafficClass|serviceLevel|pkey/);
+  t.end();
+});
+
+await t.test("an earlier release's configuration keeps its port", (t) => {
+  for (const given of [{}, { followAddress: false }]) {
+    const { verbs, nodes } = configWith({ verbs: given });
+    t.equal(verbsOptions(verbs, nodes[1]!, { waitsForDevice: true }).address, '');
+  }
   t.end();
 });
