@@ -9,7 +9,7 @@
 //   nap          sleeps on each vCPU, which needs its timer
 //
 // SPDX-License-Identifier: Apache-2.0
-#define _GNU_SOURCE
+#define _GNU_SOURCE  // NOLINT(bugprone-reserved-identifier): glibc reads it
 #include <err.h>
 #include <fcntl.h>
 #include <sched.h>

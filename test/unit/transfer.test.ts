@@ -157,6 +157,7 @@ class Pair {
         return say(effect.session, { type: 'opened', inbox: none });
       case 'attach':
       case 'limit-disks':
+      case 'add-slice':
       case 'throttle':
         return;
       case 'collect':
