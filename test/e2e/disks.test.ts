@@ -157,6 +157,8 @@ t.test('a VM with a disk', skip, async (t) => {
     await expectServed(t, client);
     faulty.mend();
     t.ok(await cluster.becomes(name, ready, fillMs), 'it is a copy again');
+    // The kernel has logged I/O errors of its disk, so the host may not lead until an operator clears them.
+    t.match(await falcon('report', cluster.directory, '--node', name, '--severity', 'mended'), { status: 0 });
     t.match(await falcon('transfer-leader', cluster.directory, '--to', name), { status: 0 });
     await expectServed(t, client);
     const { view } = await cluster.replica(name);
