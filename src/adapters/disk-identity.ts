@@ -19,6 +19,7 @@ import { readRecord, replaceFile } from '../lib/forced-file.js';
 import type { DiskNote } from '../ports/disk-notes.js';
 import { isDiskHistory } from '../wire/disk-history.js';
 import type { DiskHistory } from '../wire/disk-history.js';
+import { deviceNumber } from './host-devices.js';
 
 interface Image {
   readonly name: string;
@@ -124,10 +125,9 @@ function fileId({ ino, birthtimeNs }: BigIntStats): string {
 }
 
 function deviceId(device: bigint): string {
-  const [major, minor] = [(device >> 8n) & 0xfffn, (device & 0xffn) | ((device >> 12n) & 0xfff00n)];
   for (const name of ['dm/uuid', 'md/uuid', 'wwid', 'device/wwid', 'loop/backing_file']) {
     try {
-      return readFileSync(`/sys/dev/block/${major}:${minor}/${name}`, 'utf8').trim();
+      return readFileSync(`/sys/dev/block/${deviceNumber(device)}/${name}`, 'utf8').trim();
     } catch {
       // Each kind of device has at most one of them.
     }

@@ -3,12 +3,13 @@
  * `disks.json`, which is too costly to replace several times a second. It is one sector that is overwritten in place,
  * off the event loop. A pulse that is missing or torn proves nothing, and harms nothing.
  */
-import { constants, readFileSync, statSync, utimesSync } from 'node:fs';
+import { constants, statSync, utimesSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { uptime } from 'node:os';
 import { join } from 'node:path';
 
 import { compareTerms } from '../guest/disk-origin.js';
+import { bootId } from '../lib/boot-id.js';
 import { bounds } from '../lib/bounds.js';
 import { forceFile, readRecord } from '../lib/forced-file.js';
 import type { DiskNote } from '../ports/disk-notes.js';
@@ -19,7 +20,6 @@ interface Pulse extends Pick<DiskNote, 'servedView' | 'count' | 'servedOp'> {
 }
 
 const sectorBytes = 512;
-const bootId = readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim();
 
 export class DiskPulse {
   private readonly path: string;
@@ -51,7 +51,7 @@ export class DiskPulse {
     // A release that writes no pulse may have run since.
     if (last === null || last.atMs + bounds.diskForeignAfterMs < notedAtMs) return latest;
     const aliveAtMs = Math.max(last.atMs, notedAtMs);
-    if (last.bootId === bootId) {
+    if (last.bootId === bootId()) {
       const endedAtMs = Math.max(aliveAtMs, statSync(this.path).mtimeMs);
       return Math.min(latest, endedAtMs + bounds.diskPulseSlackMs);
     }
@@ -94,7 +94,7 @@ export class DiskPulse {
 }
 
 export function pulseText({ servedView, count, servedOp }: DiskNote, atMs: number): string {
-  const pulse: Pulse = { bootId, atMs, servedView, count, servedOp };
+  const pulse: Pulse = { bootId: bootId(), atMs, servedView, count, servedOp };
   return `${JSON.stringify(pulse).padEnd(sectorBytes - 1)}\n`;
 }
 

@@ -26,7 +26,8 @@ export function volumesOf(paths: readonly string[]): string[] {
     });
 }
 
-function deviceNumber(device: bigint): string {
+/** MAJOR:MINOR, as sysfs names it. */
+export function deviceNumber(device: bigint): string {
   return `${(device >> 8n) & 0xfffn}:${(device & 0xffn) | ((device >> 12n) & 0xfff00n)}`;
 }
 

@@ -8,13 +8,9 @@ import { join } from 'node:path';
 import { diskPlaces, nodePaths } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
+import { bootId } from '../lib/boot-id.js';
 import { FalconError } from '../lib/errors.js';
 import { replaceFile } from '../lib/forced-file.js';
-
-/** Differs after each start of this machine. */
-export function bootId(): string {
-  return readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim();
-}
 
 export class Permit {
   private readonly place: ClusterPlace;
