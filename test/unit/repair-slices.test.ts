@@ -1,11 +1,10 @@
 /** `sync --whole` in slices, as the source decides it. */
 import t from 'tap';
 
-import { transferOptions } from '../../src/transfer/defaults.js';
 import { extentsOfSlice } from '../../src/transfer/repair-slices.js';
-import { TransferSource } from '../../src/transfer/source.js';
 import type { SourceEffect } from '../../src/transfer/types.js';
 import { plainPeer } from '../support/peer-facts.js';
+import { sourceWith } from '../support/transfer-source.js';
 
 const none = new Uint8Array();
 const figures = {
@@ -23,15 +22,7 @@ const figures = {
 };
 
 function repair(slices: number) {
-  const source = new TransferSource(transferOptions(0), {
-    key: () => new Uint8Array(32),
-    machine: () => 'pc',
-    ramBytes: () => 4096,
-    baseOf: () => 17,
-    changedSince: () => 0,
-    lineageFor: () => [[1, 1, 1]],
-    verifying: () => null,
-  });
+  const source = sourceWith({ lineageFor: () => [[1, 1, 1]] });
   const out: SourceEffect[] = [];
   const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
   let now = 0;

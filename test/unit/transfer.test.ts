@@ -7,7 +7,8 @@ import t from 'tap';
 
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
-import { damaged, TransferSource } from '../../src/transfer/source.js';
+import { damaged } from '../../src/transfer/source.js';
+import type { TransferSource } from '../../src/transfer/source.js';
 import { TransferTarget } from '../../src/transfer/target.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 import type {
@@ -20,6 +21,7 @@ import type {
 import { decodeTransfer, encodeTransfer, sessionId } from '../../src/wire/transfer-messages.js';
 import type { SessionId, TransferMessage } from '../../src/wire/transfer-messages.js';
 import { plainPeer } from '../support/peer-facts.js';
+import { sourceWith } from '../support/transfer-source.js';
 
 const none = new Uint8Array();
 const figures = {
@@ -63,15 +65,7 @@ class Pair {
 
   constructor(seed: number) {
     this.random = new Random(seed);
-    this.source = new TransferSource(transferOptions(0), {
-      key: () => new Uint8Array(32),
-      machine: () => 'pc',
-      ramBytes: () => 4096,
-      baseOf: () => 17,
-      changedSince: () => 0,
-      lineageFor: () => null,
-      verifying: () => null,
-    });
+    this.source = sourceWith();
     const guest = (): typeof this.guest => this.guest;
     this.target = new TransferTarget(transferOptions(1), {
       machine: () => 'pc',
@@ -272,15 +266,7 @@ void t.test('a target is filled, and a request fills it again', (t) => {
 });
 
 void t.test('a guest that has parted is compared with all of its memory', (t) => {
-  const source = new TransferSource(transferOptions(0), {
-    key: () => new Uint8Array(32),
-    machine: () => 'pc',
-    ramBytes: () => 4096,
-    baseOf: () => 17,
-    changedSince: () => 0,
-    lineageFor: () => null,
-    verifying: () => null,
-  });
+  const source = sourceWith();
   const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
   const offered = (reason: 'asked' | 'diverged', view: number): unknown => {
     const out: SourceEffect[] = [];
@@ -301,15 +287,7 @@ void t.test(
   'both guests stand still at once only if little has changed since the last copy for this member',
   (t) => {
     const first = (changed: number): string | undefined => {
-      const source = new TransferSource(transferOptions(0), {
-        key: () => new Uint8Array(32),
-        machine: () => 'pc',
-        ramBytes: () => 4096,
-        baseOf: () => 17,
-        changedSince: () => changed,
-        lineageFor: () => null,
-        verifying: () => null,
-      });
+      const source = sourceWith({ changedSince: () => changed });
       const out: SourceEffect[] = [];
       const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
       source.step({ type: 'tick', now: 0, view: 1, able: true, peers }, out);
@@ -331,15 +309,7 @@ void t.test(
 );
 
 void t.test('a copy that is made in its turn gives way to one that is asked for', (t) => {
-  const source = new TransferSource(transferOptions(0), {
-    key: () => new Uint8Array(32),
-    machine: () => 'pc',
-    ramBytes: () => 4096,
-    baseOf: () => 17,
-    changedSince: () => 0,
-    lineageFor: () => null,
-    verifying: () => null,
-  });
+  const source = sourceWith();
   const out: SourceEffect[] = [];
   const peers = [1, 2].map((node) => {
     return { node, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 };
@@ -408,15 +378,7 @@ void t.test('with failures everywhere', (t) => {
 
 /** A source in its first round, from 4 on. */
 function copying(ramBytes: number): Copying {
-  const source = new TransferSource(transferOptions(0), {
-    key: () => new Uint8Array(32),
-    machine: () => 'pc',
-    ramBytes: () => ramBytes,
-    baseOf: () => 0,
-    changedSince: () => 0,
-    lineageFor: () => null,
-    verifying: () => null,
-  });
+  const source = sourceWith({ ramBytes: () => ramBytes, baseOf: () => 0 });
   const out: SourceEffect[] = [];
   const peers = [{ node: 1, reachable: true, ready: true, whole: false, ...plainPeer, syncOp: 0 }];
   const session = sessionId(1, 1);
@@ -461,10 +423,7 @@ void t.test('a guest has time to answer between the last look at its changes and
 
 void t.test('a backup whose disks are compared', (t) => {
   const compare = (based: boolean, pages: number): { asked: string[]; why: string | undefined } => {
-    const source = new TransferSource(transferOptions(0), {
-      ...{ key: () => new Uint8Array(32), machine: () => 'pc', ramBytes: () => 4096 },
-      ...{ baseOf: () => 17, changedSince: () => 0, lineageFor: () => null, verifying: () => null },
-    });
+    const source = sourceWith();
     const out: SourceEffect[] = [];
     const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
     const session = sessionId(1, 1);
@@ -495,10 +454,7 @@ void t.test('a backup whose disks are compared', (t) => {
 });
 
 void t.test('a comparison that was given up half-way does not pass for the rest', (t) => {
-  const source = new TransferSource(transferOptions(0), {
-    ...{ key: () => new Uint8Array(32), machine: () => 'pc', ramBytes: () => 4096 },
-    ...{ baseOf: () => 17, changedSince: () => 0, lineageFor: () => null, verifying: () => null },
-  });
+  const source = sourceWith();
   const out: SourceEffect[] = [];
   const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
   let now = 1;
@@ -528,10 +484,7 @@ void t.test('a comparison that was given up half-way does not pass for the rest'
 });
 
 void t.test('a disk that may be the right one is not written over', (t) => {
-  const source = new TransferSource(transferOptions(0), {
-    ...{ key: () => new Uint8Array(32), machine: () => 'pc', ramBytes: () => 4096 },
-    ...{ baseOf: () => 17, changedSince: () => 0, lineageFor: () => null, verifying: () => null },
-  });
+  const source = sourceWith();
   const out: SourceEffect[] = [];
   let session = 0;
   let now = 1;
