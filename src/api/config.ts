@@ -31,10 +31,10 @@ import type { VmConfig } from './vm-config.js';
 
 /** Which RDMA port a node uses; of no meaning with another fabric. */
 export interface RdmaConfig {
-  /** As ibv_devices lists it; null: the one with the node's address, else the first with an active port. */
+  /** As ibv_devices lists it; null: the first with an active port, but see `verbs.followAddress`. */
   readonly device: string | null;
   readonly port: number;
-  /** Row of the port's GID table; null: on Ethernet the node's address, else the first RoCE v2 GID with IPv4, else any. */
+  /** Row of the port's GID table; null: on Ethernet the first RoCE v2 GID with IPv4, else any, but see `verbs.followAddress`. */
   readonly gidIndex: number | null;
 }
 

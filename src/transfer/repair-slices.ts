@@ -1,7 +1,7 @@
 /**
  * `sync --whole` of a backup that protection rests on. One session over all of its disks would outlast any client's
  * patience, so the work is spread over a row of checkpoints. Each also compares one slice of the disks, and releases the
- * output that has waited for it. Slices are numbered from 1 and taken from the end; the first also covers all memory.
+ * output that has waited for it. Slices are numbered from 1 and taken from the end; slice 1 also covers all memory.
  */
 import type { NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
