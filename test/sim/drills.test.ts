@@ -24,3 +24,12 @@ for (const [seed, mishap] of mishapNames.entries()) {
     t.ok(records > 0, `${records} records were acknowledged and kept`);
   });
 }
+
+// A backup stores the primary's progress with each checkpoint. A deterministic service needs none, which leaves the pulse.
+void t.test('a rollback of the primary is noticed without checkpoints', async (t) => {
+  for (const seed of [1, 2, 3]) {
+    const plan = scriptedPlan(seed, [{ mishap: 'primary is rolled back after a crash', deaths: 'none' }]);
+    const { records } = await runDrill({ ...plan, drawnShare: 0 });
+    t.ok(records > 0, `${records} records were acknowledged and kept`);
+  }
+});

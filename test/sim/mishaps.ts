@@ -160,19 +160,15 @@ async function bootIfWaiting(drill: Drill, candidates: readonly SimNode[]): Prom
 
 type StorageChange = 'older directory' | 'older image' | 'foreign image' | 'no image';
 
-/**
- * Takes a snapshot of a host. Returns what changes its storage, once it is down.
- * Just after a crash Falcon cannot tell an image that was overwritten in place from one that its guest wrote.
- */
-function prepareChange(drill: Drill, node: SimNode, change: StorageChange): (crashed: boolean) => void {
+/** Takes a snapshot of a host. Returns what changes its storage, once it is down. */
+function prepareChange(drill: Drill, node: SimNode, change: StorageChange): (inPlace: boolean) => void {
   const { sim } = drill.world;
   const { hard, keptSafety, record } = node;
   const storage = node.storage!;
   const image = pagesOf(drill.judge.imageOf(node));
   const metadata = storage.readMetadata();
   sim.snapshotLog(node.id);
-  return (crashed) => {
-    const inPlace = change !== 'no image' && !crashed && drill.random.chance(0.5);
+  return (inPlace) => {
     drill.world.log(`${node.id} comes back with: ${change}${inPlace ? ', written in place' : ''}`);
     if (!inPlace) rmSync(storage.imagePath);
     if (!inPlace && change === 'older directory') storage.erase(storage.bytes);
@@ -188,6 +184,30 @@ function prepareChange(drill: Drill, node: SimNode, change: StorageChange): (cra
   };
 }
 
+async function crashAllAtRest(drill: Drill): Promise<void> {
+  // A restored log breaks what consensus assumes, unless every committed entry is on another majority too.
+  drill.ledger.quiet = true;
+  await drill.until('clients are not served', () => drill.ledger.idle);
+  await drill.pass(detectionMs);
+  drill.judge.allowBoot();
+  for (const other of drill.alive) drill.killSilently(other);
+}
+
+/** The files keep their identities, so only the progress that the others have recorded exposes the rollback. */
+async function primaryIsRolledBack(drill: Drill): Promise<void> {
+  const node = drill.hosts.find(engine.isPrimary);
+  assert(node !== undefined, 'a drill begins with a primary');
+  const apply = prepareChange(drill, node, 'older directory');
+  await drill.served();
+  await crashAllAtRest(drill);
+  apply(true);
+  drill.startAll();
+  await bootIfWaiting(
+    drill,
+    drill.hosts.filter((other) => other !== node),
+  );
+}
+
 async function storageChanges(drill: Drill, change: StorageChange): Promise<void> {
   const { random } = drill;
   const node = victimOf(drill, drill.hosts);
@@ -195,19 +215,14 @@ async function storageChanges(drill: Drill, change: StorageChange): Promise<void
   await drill.served();
   await drill.pass(random.below(200));
   const crashed = random.chance(0.3);
-  if (crashed) {
-    // A restored log breaks what consensus assumes, unless every committed entry is on another majority too.
-    drill.ledger.quiet = true;
-    await drill.until('clients are not served', () => drill.ledger.idle);
-    await drill.pass(detectionMs);
-    drill.judge.allowBoot();
-    for (const other of drill.alive) drill.killSilently(other);
-  } else if (random.chance(0.6)) await down(drill);
+  if (crashed) await crashAllAtRest(drill);
+  else if (random.chance(0.6)) await down(drill);
   else {
     await stopMember(drill, node);
     await drill.served();
   }
-  apply(crashed);
+  // Just after a crash Falcon cannot tell an image that was overwritten in place from one that its guest wrote.
+  apply(change !== 'no image' && !crashed && random.chance(0.5));
   drill.startAll();
   await bootIfWaiting(
     drill,
@@ -235,4 +250,5 @@ export const mishaps = {
   'older image': (drill) => storageChanges(drill, 'older image'),
   'foreign image': (drill) => storageChanges(drill, 'foreign image'),
   'no image': (drill) => storageChanges(drill, 'no image'),
+  'primary is rolled back after a crash': primaryIsRolledBack,
 } as const satisfies Record<string, (drill: Drill) => Promise<void>>;
