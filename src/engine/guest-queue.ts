@@ -28,7 +28,7 @@ export interface QueuePorts extends Pick<EnginePorts, 'plane' | 'guest' | 'disks
 }
 
 /** A session collects at most twice before the data plane has answered it, and so has read the files. */
-const dirtyFiles = 2 * lanes.length;
+export const dirtyFiles = 2 * lanes.length;
 
 export class GuestQueue {
   /** The vm-sync at which this guest and a peer's were equal last, and every change since is known. */

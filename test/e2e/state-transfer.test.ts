@@ -10,6 +10,7 @@ import t from 'tap';
 import { callDaemon, fetchStatus } from '../../src/api/client.js';
 import { nodePaths, shmDirectory } from '../../src/api/cluster.js';
 import type { ReplicaStatus, SyncRecord } from '../../src/api/status.js';
+import { dirtyFiles } from '../../src/engine/guest-queue.js';
 import { messageOf } from '../../src/lib/errors.js';
 import { monotonicMs, sleep, waitUntil } from '../../src/lib/time.js';
 import { LiveCluster, falcon } from '../support/live-cluster.js';
@@ -181,8 +182,8 @@ t.test('sessions with troubles', skip, async (t) => {
     ] as const) {
       const target = (await others())[0]!;
       const { node } = side === 'source' ? primary : target;
-      // Changes have two files in turn.
-      const names = kind === 'dirty' ? ['dirty0', 'dirty1'] : [kind];
+      // Collections use their files in turn.
+      const names = kind === 'dirty' ? Array.from({ length: dirtyFiles }, (_, at) => `dirty${at}`) : [kind];
       const files = names.map((name) => join(shared, `${node}.${name}`));
       for (const file of files) {
         rmSync(file, { force: true });
