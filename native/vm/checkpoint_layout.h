@@ -1,0 +1,74 @@
+/*
+ * How falcond asks its QEMU for the checkpoints of the stream. Plain C11, shared by both.
+ *
+ * Copyright (c) 2026 The Falcon authors
+ *
+ * SPDX-License-Identifier: GPL-2.0-or-later OR Apache-2.0
+ *
+ * A FalconCheckpoint lies at FALCON_CHECKPOINT_AT in the ring memory of every NIC (ring_layout.h).
+ * The one with a `capacity` carries the requests, by that NIC's doorbells; of the others only the
+ * two ring positions are used.
+ *
+ * falcond fills in a request, increments `requested` and rings. QEMU pauses the vCPUs, copies the
+ * dirty pages to the staging area, saves the devices and resumes. It stores `completed` before it
+ * moves another frame through any deliver or egress ring, and rings. One request is outstanding at
+ * a time, and every request is answered.
+ *
+ * Pages are numbered as in the dirty log: the main RAM, then the disks in their order. A page that
+ * a checkpoint reports is not reported to falcon-dirty-collect. While `stream` is not 0, a page
+ * that falcon-dirty-collect reports is reported to the next checkpoint as well.
+ */
+#ifndef FALCON_CHECKPOINT_LAYOUT_H
+#define FALCON_CHECKPOINT_LAYOUT_H
+
+#include <stdint.h>
+
+#define FALCON_CHECKPOINT_AT 1024u
+#define FALCON_CHECKPOINT_VERSION 1u
+#define FALCON_CHECKPOINT_PAGE_BYTES 4096u
+/* In a page number: it counts pages of the file that falcon-save-state would have written. */
+#define FALCON_CHECKPOINT_DEVICE_PAGE (1ULL << 63)
+
+/* Only FALCON_CHECKPOINT_TAKEN consumes the dirty log. */
+enum {
+  FALCON_CHECKPOINT_TAKEN = 0,
+  FALCON_CHECKPOINT_NOT_RUNNING = 1, /* the guest is stopped, or about to be: ask again */
+  FALCON_CHECKPOINT_TOO_LARGE = 2,   /* more than `capacity` pages */
+  FALCON_CHECKPOINT_FAILED = 3, /* the dirty log is off, or a disk or a device cannot be read */
+};
+
+typedef struct FalconCheckpoint {
+  /* fixed when the memory is made; offsets count from its start, and are page-aligned */
+  uint64_t capacity;       /* pages */
+  uint64_t numbers_offset; /* uint64_t[capacity], in any order, none twice */
+  uint64_t pages_offset;   /* their contents, in the same order */
+  uint64_t pad0[5];
+
+  /* written by falcond */
+  /*
+   * 0: no stream runs. A new stream gets a new number, while the guest is stopped and its dirty log
+   * has just been collected. falcond rings after each change.
+   */
+  uint64_t stream;
+  uint64_t requested;
+  uint32_t wait_us;     /* the checkpoint is taken when the guest is idle, or after this time */
+  uint32_t all_devices; /* 0: only the device pages that differ from the last checkpoint taken */
+  uint64_t pad1[5];
+
+  /* written by QEMU */
+  uint64_t completed;
+  uint32_t version; /* FALCON_CHECKPOINT_VERSION once attached; 0: it takes no checkpoints */
+  uint32_t status;
+  uint64_t pages;
+  uint64_t device_bytes; /* of the whole device state; its last page is padded with zeros */
+  uint64_t pause_ns;
+  uint64_t deliver_head; /* of this NIC's rings, during the pause */
+  uint64_t egress_tail;
+  /*
+   * 1, with a ring: an eighth of `capacity` is dirty. From a half on QEMU stalls the vCPUs. Both
+   * end when a checkpoint is taken or the stream ends.
+   */
+  uint64_t pressure;
+} FalconCheckpoint;
+
+#endif /* FALCON_CHECKPOINT_LAYOUT_H */
