@@ -46,8 +46,11 @@ async function defaultModel(
   if (imported === null) return bestOf(hosts, qemu, output);
   const { problems } = await tryModel({ ...wish, cpuModel: imported }, hosts);
   if (problems === null) return imported;
+  const best = await bestOf(hosts, qemu, output);
+  // Nothing is gained by another model that does not run either.
+  if ((await tryModel({ ...wish, cpuModel: best }, hosts)).problems !== null) return imported;
   output.out(`not taken over: CPU model ${imported} (${problems})`);
-  return bestOf(hosts, qemu, output);
+  return best;
 }
 
 /** null: the hosts share no model, or one cannot list its models. Errors: HOST_UNREACHABLE. */

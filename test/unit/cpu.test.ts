@@ -114,6 +114,14 @@ void t.test('a named model must fit; an imported one yields, and says so', async
   });
 });
 
+void t.test('an imported model is kept where no other runs either', async (t) => {
+  const unfit = { ...host('unfit', intel, []), cpu: () => Promise.resolve({ problem: 'lacks popcnt' }) };
+  t.match(await choose([unfit], { imported: 'Skylake-Server' }), {
+    model: 'Skylake-Server',
+    printed: /^CPU_UNSUPPORTED: unfit lacks popcnt/,
+  });
+});
+
 void t.test('vendor, features and TSC frequency are compared', (t) => {
   t.match(cpuMismatch(intel, amd), /vendor AuthenticAMD/);
   t.match(cpuMismatch(intel, { ...intel, features: ['aes'] }), /features avx$/);
