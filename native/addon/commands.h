@@ -93,7 +93,8 @@ bool DispatchCommand(const std::string& name, const std::vector<Napi::Value>& ar
     o.lane = number(12);
     o.must_stage = number(13) != 0;
     if (auto changes = bytes(14); !changes.empty()) o.disk_changes = std::move(changes);
-    for (size_t i = 15; i + 2 < args.size(); i += 3)
+    o.journal_path = text(15);
+    for (size_t i = 16; i + 2 < args.size(); i += 3)
       o.disks.push_back({text(i), text(i + 1), number(i + 2)});
     return deliver([o](DataPlane& p) { p.sessions().Open(o); }), true;
   }
@@ -120,7 +121,9 @@ bool DispatchCommand(const std::string& name, const std::vector<Napi::Value>& ar
   if (name == "transferSync")
     return deliver([a](DataPlane& p) { p.sessions().Of(a).Sync(a); }), true;
   if (name == "transferSend")
-    return deliver([a, file = text(1)](DataPlane& p) { p.sessions().Of(a).Send(a, file); }), true;
+    return deliver(
+               [a, c, file = text(1)](DataPlane& p) { p.sessions().Of(a).Send(a, file, c != 0); }),
+           true;
   if (name == "transferLook")
     return deliver([a](DataPlane& p) { p.sessions().Of(a).Look(a); }), true;
   if (name == "transferTake")
@@ -134,10 +137,17 @@ bool DispatchCommand(const std::string& name, const std::vector<Napi::Value>& ar
   if (name == "transferApply")
     return deliver([a](DataPlane& p) { p.sessions().Of(a).Apply(a); }), true;
   if (name == "transferInstall")
-    return deliver([a](DataPlane& p) { p.sessions().Of(a).Install(a); }), true;
+    return deliver([a, b](DataPlane& p) { p.sessions().Of(a).Install(a, b != 0); }), true;
   if (name == "transferClose")
     return deliver([a](DataPlane& p) { p.sessions().Of(a).Close(a); }), true;
   if (name == "transferForget") return deliver([a](DataPlane& p) { p.sessions().Forget(a); }), true;
+  if (name == "transferRebase")
+    return deliver([peer_a, b](DataPlane& p) { p.sessions().Rebase(peer_a, b); }), true;
+  if (name == "streamDrop")
+    return deliver([peer_a](DataPlane& p) { p.stream().Drop(peer_a); }), true;
+  if (name == "streamSettle")
+    return deliver([a](DataPlane& p) { p.stream().Settle(a != 0); }), true;
+  if (name == "streamActivate") return deliver([](DataPlane& p) { p.stream().Activate(); }), true;
   return false;
 }
 

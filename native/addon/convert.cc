@@ -6,8 +6,6 @@
 #include <cstring>
 #include <iterator>
 
-#include "os/check.h"
-
 namespace falcon::addon {
 namespace {
 
@@ -55,7 +53,12 @@ constexpr const char* kEventNames[] = {"promised",
                                        "transfer-failed",
                                        "transfer-taken",
                                        "transfer-verified",
-                                       "transfer-settled"};
+                                       "transfer-settled",
+                                       "epoch-wrote",
+                                       "epoch-anchor",
+                                       "epoch-feed-ended",
+                                       "epoch-lost",
+                                       "epoch-settled"};
 
 template <typename T>
 void Put(Napi::Object& into, const char* key, T value) {
@@ -196,6 +199,13 @@ PlaneOptions ReadPlaneOptions(const Napi::Object& from) {
     o.release_interval = static_cast<Nanoseconds>(Number(from, "releaseNs"));
   o.gate.lease = static_cast<Nanoseconds>(Number(from, "leaseNs"));
   o.gate.decider_stall = static_cast<Nanoseconds>(Number(from, "deciderStallNs"));
+  if (from.Has("streamRingBytes"))
+    o.stream_ring_bytes = static_cast<size_t>(Number(from, "streamRingBytes"));
+  for (const auto& [key, time] : {std::pair{"streamLateNs", &o.stream_late},
+                                  {"streamStuckNs", &o.stream_stuck},
+                                  {"streamAnchorNs", &o.stream_anchor}}) {
+    if (from.Has(key)) *time = static_cast<Nanoseconds>(Number(from, key));
+  }
   o.keep_unproposed = Flag(from, "keepUnproposed");
   o.flows.hash_seed = static_cast<uint64_t>(Number(from, "hashSeed"));
   o.pool.hash_seed = o.flows.hash_seed;
@@ -316,6 +326,10 @@ Napi::Object EventObject(Napi::Env env, const PlaneEvent& event) {
     case PlaneEvent::Kind::kTransferFailed:
     case PlaneEvent::Kind::kTransferVerified:
     case PlaneEvent::Kind::kCheckDue:
+    case PlaneEvent::Kind::kEpochWrote:
+    case PlaneEvent::Kind::kEpochFeedEnded:
+    case PlaneEvent::Kind::kEpochLost:
+    case PlaneEvent::Kind::kEpochSettled:
     case PlaneEvent::Kind::kVerdicts:
       o.Set("bytes", Bytes(env, event.bytes));
       break;
@@ -324,6 +338,7 @@ Napi::Object EventObject(Napi::Env env, const PlaneEvent& event) {
       [[fallthrough]];
     case PlaneEvent::Kind::kTransferDiffering:
     case PlaneEvent::Kind::kTransferProgress:
+    case PlaneEvent::Kind::kEpochAnchor:
     case PlaneEvent::Kind::kTransferHeld:
     case PlaneEvent::Kind::kTransferSent:
     case PlaneEvent::Kind::kTransferArrived: {
@@ -337,43 +352,6 @@ Napi::Object EventObject(Napi::Env env, const PlaneEvent& event) {
       break;
   }
   return o;
-}
-
-void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
-  FALCON_CHECK(out.size() == kProgressFields.size() + 2 * kMaxMembers);
-  const auto number = [](auto value) { return static_cast<double>(value); };
-  const double values[] = {number(s.role),
-                           number(s.promised_view),
-                           number(s.last_op),
-                           number(s.durable_op),
-                           number(s.commit_op),
-                           number(s.delivered_op),
-                           number(s.lease_end),
-                           s.gate_open    ? 2.0
-                           : s.gate_armed ? 1.0
-                                          : 0.0,
-                           number(s.heard_view),
-                           number(s.heard_from),
-                           number(s.heard_at),
-                           number(s.guest),
-                           number(s.base.op),
-                           number(s.base.view),
-                           number(s.base.checksum),
-                           number(s.committed.view),
-                           number(s.committed.checksum),
-                           number(s.frames_heard),
-                           s.behind ? 1.0 : 0.0,
-                           number(s.held_since),
-                           number(s.held_rule),
-                           number(s.held_unsaid),
-                           number(s.held_differing),
-                           number(s.flows.asked_since),
-                           number(s.flows.refuses_since),
-                           s.forced ? 1.0 : 0.0};
-  static_assert(std::size(values) == kProgressFields.size());
-  double* at = std::copy(std::begin(values), std::end(values), out.data());
-  for (size_t i = 0; i < kMaxMembers; ++i) *at++ = s.acks[i] ? number(s.acked[i]) : -1.0;
-  for (const Nanoseconds words : s.words_at) *at++ = number(words);
 }
 
 Napi::Object CountersObject(Napi::Env env, const PlaneSnapshot& s) {

@@ -55,7 +55,24 @@ inline constexpr std::array kProgressFields = {"role",
                                                "heldDiffering",
                                                "askedSinceNs",
                                                "refusesSinceNs",
-                                               "forced"};
+                                               "forced",
+                                               "leftFrames",
+                                               "leftWaitNs",
+                                               "streamSupported",
+                                               "streamFed",
+                                               "streamLate",
+                                               "streamCurrent",
+                                               "mustReplay",
+                                               "epochs",
+                                               "epochPages",
+                                               "epochBytes",
+                                               "epochPauseNs",
+                                               "olderBranch",
+                                               "olderFirst",
+                                               "olderLast",
+                                               "newerBranch",
+                                               "newerFirst",
+                                               "newerLast"};
 void FillProgress(const PlaneSnapshot& snapshot, std::span<double> out);
 [[nodiscard]] Napi::Object CountersObject(Napi::Env env, const PlaneSnapshot& snapshot);
 // One object per application, with what the guest has said and how comparing it went.

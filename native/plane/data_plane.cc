@@ -16,7 +16,8 @@ DataPlane::DataPlane(const PlaneOptions& options, Clock* clock, Fabric* fabric, 
       gate_(options.gate),
       replication_(options, clock, fabric, wal, recovered, &events_),
       port_(options, clock, &replication_, &gate_, rings, wire, &sessions_, &events_),
-      sessions_(options, clock, fabric, &replication_, &port_, &events_) {
+      stream_(options, clock, fabric, &replication_, &port_, &events_),
+      sessions_(options, clock, fabric, &replication_, &port_, &events_, &stream_) {
   FALCON_CHECK(options.members >= 1 && options.members <= kMaxMembers &&
                options.self < options.members);
   FALCON_CHECK(fabric->region(0).size() >= RegionBytes(options));
@@ -124,7 +125,7 @@ void DataPlane::PollGate(Nanoseconds now) {
 }
 
 int DataPlane::PollOnce(Nanoseconds now) {
-  if (events_.failed()) return 0;
+  if (events_.failed()) return stream_.PollStandby(now);
   ++polls_;
   looks_ = 0;
   const bool quiet = fabric_->IsQuiet();
@@ -150,13 +151,17 @@ int DataPlane::PollOnce(Nanoseconds now) {
   }
   replication_.HandToWal();
   if (leading()) PollLease(now);
+  // Delivery comes between an answer and the next request, so that a vm-sync gets its turn.
+  done += stream_.PollSender(now);
   done += port_.PollDelivery(now);
+  done += stream_.PollStandby(now);
   done += port_.PollEgress(now);
+  stream_.RequestIfDue(now);
   done += sessions_.Poll(now);
   sessions_.LetLeave();
   if (leading()) PollGate(now);
   port_.PollOutputs(now);
-  replication_.SetEvictionFloor(port_.delivered_op(), port_.paced_op());
+  replication_.SetEvictionFloor(port_.needed_op(), port_.paced_op());
   replication_.PostWords();
   if (quiet) done += fabric_->Poll();
   replication_.WakeWal(now);
@@ -184,7 +189,7 @@ void DataPlane::DisarmWake() {
 
 Nanoseconds DataPlane::NextDeadline(Nanoseconds now) const {
   Nanoseconds next = std::min(now + 10 * kMillisecond, port_.NextDeadline(now));
-  next = std::min(next, sessions_.NextDeadline(now));
+  next = std::min({next, sessions_.NextDeadline(now), stream_.NextDeadline(now)});
   if (leading() && !gate_.surrendered()) next = std::min(next, gate_.next_heartbeat());
   // The guest tells nobody when its ring has run empty: looked after while somebody waits for it.
   if (leading() && !caught_up_told_ && port_.running())
@@ -196,6 +201,7 @@ void DataPlane::FillSnapshot(PlaneSnapshot* s) const {
   *s = {};
   replication_.FillSnapshot(s);
   port_.FillSnapshot(s);
+  stream_.FillSnapshot(&s->stream);
   s->lease_end = gate_.lease_end();
   s->gate_open = gate_.open();
   s->gate_armed = gate_.armed();

@@ -1,10 +1,10 @@
 // The data plane of one replica: everything between a frame's arrival and its delivery, as a state
 // machine.
 //
-// It has four parts, each of which owns its data: Replication (the log, on its way to all members
+// It has five parts, each of which owns its data: Replication (the log, on its way to all members
 // and to disk), Gate (the lease, and whether output may leave), GuestPort (rings, connections, and
-// what the guest is given when) and Sessions (copies of guests). Here is the order in which they
-// work in one round, and little else.
+// what the guest is given when), Sessions (copies of guests) and Stream (checkpoints for passive
+// backups). Here is the order in which they work in one round, and little else.
 //
 // PollOnce(now) does a bounded amount of work and never waits; a reactor thread calls it in a loop
 // (reactor.h) and the simulator calls it when it likes. What to do (who leads, whom to follow, when
@@ -40,7 +40,7 @@ class DataPlane final {
 
   // Bytes of fabric region 0 that a plane with these options needs.
   [[nodiscard]] static size_t RegionBytes(const PlaneOptions& options) {
-    return RegionLayout{options.ring_bytes}.Bytes(options.members);
+    return StreamLayout(options).RegionBytes(options.members);
   }
 
   // ---- commands (replication.h says what each does to the log)
@@ -78,6 +78,7 @@ class DataPlane final {
   void SetBuiltin(BuiltinService* builtin) { port_.SetBuiltin(builtin); }
   void Tick(Nanoseconds now) { decider_at_ = now; }
   [[nodiscard]] Sessions& sessions() { return sessions_; }
+  [[nodiscard]] Stream& stream() { return stream_; }
 
   // ---- the loop
   // One round. Returns how much was done (0: idle).
@@ -120,7 +121,7 @@ class DataPlane final {
 
   // A session always has something to do.
   [[nodiscard]] bool HasNews() const {
-    return replication_.HasNews() || sessions_.active() || port_.HasNews();
+    return replication_.HasNews() || sessions_.active() || stream_.active() || port_.HasNews();
   }
   [[nodiscard]] bool LeadsIn(View view) const { return leading() && view == replication_.view(); }
   void StopLeading();
@@ -137,6 +138,7 @@ class DataPlane final {
   Gate gate_;
   Replication replication_;
   GuestPort port_;
+  Stream stream_;
   Sessions sessions_;
 
   Nanoseconds decider_at_ = 0;

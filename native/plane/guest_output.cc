@@ -21,15 +21,23 @@ constexpr uint64_t kComeEnough = 8;
 
 int GuestPort::PollEgress(Nanoseconds now) {
   if (rings_ == nullptr) return 0;
-  int frames = 0;
   int left = PollMarks();
   if (held_ != nullptr) {
     left += LetGo(now);
     if (egress_waits()) return left;
   }
+  const int frames = TakeEgress(now);
+  // Others may have said it before.
+  if (comparison_ != nullptr) left += replication_->PostMarks() + LetGo(now);
+  return frames + left;
+}
+
+int GuestPort::TakeEgress(Nanoseconds now) {
+  int frames = 0;
   for (; frames < kFramesPerRound; ++frames) {
     const Frame frame = egress_.Front();
-    if (frame.empty()) break;
+    // In this order: QEMU answers a checkpoint before it passes on a frame of the next epoch.
+    if (frame.empty() || checkpoints_.Answered()) break;
     flows_->FromGuest(frame, now);
     egress_.Pop();
   }
@@ -39,9 +47,7 @@ int GuestPort::PollEgress(Nanoseconds now) {
     next_flow_tick_ = std::min(next_flow_tick_, now + kMillisecond);
   }
   if (egress_.corrupt()) events_->Fail({"VM_LINK", "the egress ring is corrupt"});
-  // Others may have said it before.
-  if (comparison_ != nullptr) left += replication_->PostMarks() + LetGo(now);
-  return frames + left;
+  return frames;
 }
 
 // What has waited, and need not any more.
@@ -55,6 +61,7 @@ int GuestPort::LetGo(Nanoseconds now) {
     }
     if (frames == kFramesPerRound || !gate_->MayRelease(clock_->Now())) return frames;
     Write(one.frame);
+    newest_left_ = std::max(newest_left_, one.number);
     held_->Remove(one.position, now);
     ++frames;
   }
@@ -65,7 +72,7 @@ int GuestPort::LetGo(Nanoseconds now) {
 bool GuestPort::MayLeave(uint64_t number, const OutputPlace& place) const {
   if (number <= held_->until() || (place.flow != 0 && flows_->IsOver(place))) return true;
   return !relied_.empty() && std::ranges::all_of(relied_, [&](const Relied& one) {
-    return number <= one.covered || comparison_->HasSaid(one.peer, one.since, place);
+    return number <= CoveredBy(one) || comparison_->HasSaid(one.peer, one.since, place);
   });
 }
 

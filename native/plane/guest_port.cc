@@ -52,6 +52,7 @@ void GuestPort::AttachRings() {
   ingress_.Attach(*rings_, FALCON_RING_INGRESS);
   deliver_.Attach(*rings_, FALCON_RING_DELIVER);
   egress_.Attach(*rings_, FALCON_RING_EGRESS);
+  checkpoints_.Attach(rings_);
   // What the guest before said last is none of the next one's.
   if (held_ != nullptr) held_->Clear();
 }
@@ -105,8 +106,10 @@ int GuestPort::PollIngress(Nanoseconds now) {
   const bool leading = replication_->leading();
   if (leading) {
     LookAtPace(now);
+    if (pool_waits_) ProposeUnproposed(now);
   } else {
     NoteLogged(now);
+    if (passive()) frames += PollTaps(now);
   }
   // Ends of connections that only the flow table here knows to be over.
   while (leading && admit_input_ && running() && !input_held_ && replication_->CanPropose()) {
@@ -117,30 +120,17 @@ int GuestPort::PollIngress(Nanoseconds now) {
   }
   for (; frames < kFramesPerRound; ++frames) {
     if (leading && guest_ != GuestMode::kNone &&
-        (input_held_ || backup_full_ || pace_.InputWaits() || !replication_->CanPropose())) {
+        (input_held_ || replays() || backup_full_ || pace_.InputWaits() ||
+         !replication_->CanPropose())) {
       ingress_blocked_ = true;
       break;
     }
     const Frame frame = ingress_.Front();
     if (frame.empty()) break;
-    if (IsHeard(frame)) ++frames_heard_;
-    if (frame.size() > 6 && std::memcmp(frame.data(), macs_.Of(frame).data(), 6) == 0)
-      ++frames_come_;
-    size_t length = 0;
-    const bool wanted =
-        guest_ != GuestMode::kNone &&
-        (leading ? admit_input_ && guest_ == GuestMode::kRunning : options_.keep_unproposed);
-    if (wanted && flows_->Admit(frame, normalised_, &length, now) == Admission::kPropose) {
-      const Frame normalised(normalised_.data(), length);
-      if (leading && pace_.DatagramsWait() && IsDatagram(normalised)) {
-        ++datagrams_dropped_;
-      } else if (leading && !ProposeAdmitted(normalised)) {
-        ingress_blocked_ = true;  // no room: the tap waits
-        break;
-      }
-      if (!leading) pool_->Saw(normalised, now);
+    if (!TakeIngress(frame, now)) {
+      ingress_blocked_ = true;  // no room: the tap waits
+      break;
     }
-    ++frames_in_;
     ingress_.Pop();
   }
   ingress_.Release();
@@ -150,6 +140,27 @@ int GuestPort::PollIngress(Nanoseconds now) {
   }
   if (ingress_.corrupt()) events_->Fail({"VM_LINK", "the ingress ring is corrupt"});
   return frames;
+}
+
+bool GuestPort::TakeIngress(Frame frame, Nanoseconds now) {
+  const bool leading = replication_->leading();
+  if (IsHeard(frame)) ++frames_heard_;
+  if (frame.size() > 6 && std::memcmp(frame.data(), macs_.Of(frame).data(), 6) == 0) ++frames_come_;
+  size_t length = 0;
+  const bool wanted =
+      guest_ != GuestMode::kNone &&
+      (leading ? admit_input_ && guest_ == GuestMode::kRunning : options_.keep_unproposed);
+  if (wanted && flows_->Admit(frame, normalised_, &length, now) == Admission::kPropose) {
+    const Frame normalised(normalised_.data(), length);
+    if (leading && pace_.DatagramsWait() && IsDatagram(normalised)) {
+      ++datagrams_dropped_;
+    } else if (leading && !ProposeAdmitted(normalised)) {
+      return false;
+    }
+    if (!leading) pool_->Saw(normalised, now);
+  }
+  ++frames_in_;
+  return true;
 }
 
 void GuestPort::LookAtPace(Nanoseconds now) {
@@ -215,7 +226,8 @@ void GuestPort::NoteLogged(Nanoseconds now) {
 // log has not.
 void GuestPort::ProposeUnproposed(Nanoseconds now) {
   NoteLogged(now);
-  if (!options_.keep_unproposed) return;
+  pool_waits_ = replays();
+  if (!options_.keep_unproposed || pool_waits_) return;
   if (guest_ != GuestMode::kRunning || !admit_input_) {
     pool_->Clear();
     return;
@@ -250,6 +262,8 @@ int GuestPort::PollDelivery(Nanoseconds now) {
   deliver_.Look(now);
   const MemoryLog& log = replication_->log();
   for (; delivered_op_ < replication_->commit_op() && taken < kFramesPerRound; ++taken) {
+    // The frames that waited at a checkpoint have to be copied before they are overwritten.
+    if (checkpoints_.Answered()) break;
     const Op op = delivered_op_ + 1;
     if (!log.Holds(op)) {
       // Only entries from before this replica's start are not in memory: there is no guest to take
@@ -280,7 +294,12 @@ int GuestPort::PollDelivery(Nanoseconds now) {
 bool GuestPort::DeliverEntry(const EntryHeader& header, std::span<const std::byte> payload,
                              Nanoseconds now) {
   const bool running = guest_ == GuestMode::kRunning;
+  if (header.op <= replays_until_ && header.kind != EntryKind::kFrame) return true;
   switch (header.kind) {
+    case EntryKind::kVmSync:
+      // A session's pause must not overtake a checkpoint of the stream.
+      if (running && checkpoints_.outstanding()) return false;
+      break;
     case EntryKind::kFrame:
       return DeliverFrame(payload, now);
     case EntryKind::kReleased:
@@ -314,7 +333,7 @@ void GuestPort::LookAhead(Op waiting, Nanoseconds now) {
 }
 
 bool GuestPort::DeliverFrame(std::span<const std::byte> frame, Nanoseconds now) {
-  if (guest_ == GuestMode::kNone) return true;
+  if (guest_ == GuestMode::kNone || passive()) return true;
   if (guest_ == GuestMode::kBooting) return false;
   if (deliver_.IsFull()) {
     deliver_blocked_ = true;
@@ -415,6 +434,7 @@ void GuestPort::FillSnapshot(PlaneSnapshot* s) const {
   s->behind = flows_->behind();
   if (held_ != nullptr) {
     s->held_since = held_->since();
+    s->held_waited = held_->waited();
     s->held_bytes = held_->bytes();
     s->held_dropped = held_->dropped();
     std::ranges::copy(held_->waits(), s->held_waits.begin());

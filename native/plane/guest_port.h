@@ -2,8 +2,10 @@
 // guest is given what is committed.
 #pragma once
 
+#include <array>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <span>
 #include <vector>
 
@@ -14,9 +16,12 @@
 #include "plane/pace.h"
 #include "plane/plane_events.h"
 #include "plane/plane_types.h"
+#include "plane/port_state.h"
 #include "plane/replication.h"
 #include "vm/builtin_service.h"
 #include "vm/card_rings.h"
+#include "vm/checkpoint_channel.h"
+#include "vm/flow_mirror.h"
 #include "vm/flow_table.h"
 #include "vm/ingress_pool.h"
 
@@ -114,6 +119,29 @@ class GuestPort final : private FlowSink {
   // The guest has become a copy as of the vm-sync that delivery stands behind, and goes on.
   Status InstallState(std::span<const std::byte> state, Op boot_op, Nanoseconds now);
 
+  // ---- the checkpoint stream, on a primary (guest_stream.cc)
+  [[nodiscard]] CheckpointChannel& checkpoints() { return checkpoints_; }
+  // Appends the port's state as of the checkpoint, which then covers all up to last_output().
+  // `whole`: not as changes. Errors: VM_LINK.
+  Status CaptureEpoch(const Checkpoint& checkpoint, bool whole, std::vector<std::byte>* state,
+                      Nanoseconds now);
+  [[nodiscard]] uint64_t last_output() const { return held_->last(); }
+  // The peer that joined at `since` holds an epoch that covers output up to there.
+  void Streamed(PeerId peer, Op since, uint64_t covered);
+  [[nodiscard]] bool ReliesOn(PeerId peer) const;
+  [[nodiscard]] bool HoldsAllReleased(PeerId peer) const;
+
+  // ---- a passive guest (guest_stream.cc). Errors: SYNC_PEER, FLOW_STATE.
+  [[nodiscard]] bool passive() const { return guest_ == GuestMode::kPassive; }
+  // The guest still needs the entries behind this one.
+  [[nodiscard]] Op needed_op() const { return passive() ? kept_.op : delivered_op_; }
+  // Like InstallState, but the guest stays paused.
+  Status KeepState(std::span<const std::byte> state, Op boot_op, Nanoseconds now);
+  // What CaptureEpoch made at `op`. After an error nothing has changed.
+  Status KeepEpoch(Op op, std::span<const std::byte> state, Nanoseconds now);
+  // Loads what is kept, and delivers the frames since.
+  Status Activate(Nanoseconds now);
+
   void FillSnapshot(PlaneSnapshot* snapshot) const;
 
  private:
@@ -126,6 +154,16 @@ class GuestPort final : private FlowSink {
     return builtin_ != nullptr ? builtin_->Busy() : use_.Busy();
   }
 
+  // False: the log has no room for it.
+  bool TakeIngress(Frame frame, Nanoseconds now);
+  int PollTaps(Nanoseconds now);
+  int TakeEgress(Nanoseconds now);
+  Status Load(const PortState& state, Nanoseconds now);
+  [[nodiscard]] uint32_t OwesMs(Nanoseconds now) const;
+  void Owes(const PortState& state, Nanoseconds now);
+  [[nodiscard]] uint64_t CoveredBy(const Relied& one) const;
+  // The flows lack a part of the log, so they cannot judge new input.
+  [[nodiscard]] bool replays() const { return passive() || delivered_op_ < replays_until_; }
   void NoteLogged(Nanoseconds now);
   void ProposeUnproposed(Nanoseconds now);
   bool ProposePooled(Frame frame, Nanoseconds now);
@@ -215,6 +253,19 @@ class GuestPort final : private FlowSink {
   bool ingress_held_ = false;     // and there is something to be taken
   Nanoseconds next_held_heard_ = 0;
   Nanoseconds next_flow_tick_ = 0;
+
+  CheckpointChannel checkpoints_;
+  std::array<Relied, kMaxMembers> streamed_{};
+  uint64_t newest_left_ = 0;  // of the output that has waited
+  struct Kept {
+    Op op = 0;
+    std::vector<std::byte> state;
+    std::optional<FlowMirror> flows;  // once an epoch has come; before, they are in `state`
+  };
+  Kept kept_;
+  Op replays_until_ = 0;     // up to here, entries other than frames have had their effect
+  bool pool_waits_ = false;  // for the end of the replay, to be proposed
+  Nanoseconds next_tap_look_ = 0;
 
   Pace pace_;
   Nanoseconds next_pace_look_ = 0;

@@ -8,28 +8,9 @@
 #include "plane/verify.h"
 
 namespace falcon {
-namespace {
-
-constexpr uint32_t kStateMagic = 0x31535046;  // "FPS1"
-
-struct StateHeader {
-  uint32_t magic;
-  // Since when the guest owes somebody an answer, in milliseconds; 0: it owes none. The copy owes
-  // it as well, and if it hangs, that is found out at the same time.
-  uint32_t owes_ms;
-  uint64_t flow_bytes;
-  uint64_t frame_bytes;
-  uint64_t builtin_bytes;
-};
-
-void Append(std::vector<std::byte>* to, std::span<const std::byte> bytes) {
-  to->insert(to->end(), bytes.begin(), bytes.end());
-}
-
-}  // namespace
 
 void GuestPort::Rest() {
-  if (resting_ || guest_ != GuestMode::kRunning) return;
+  if (resting_ || !(running() || passive())) return;
   resting_ = true;
   rested_since_ = clock_->Now();
 }
@@ -63,17 +44,21 @@ void GuestPort::CaptureState(std::vector<std::byte>* state, Nanoseconds now) {
   if (!deliver_.CopyWaiting(&frames))
     return events_->Fail({"VM_LINK", "the deliver ring is corrupt"});
   if (builtin_ != nullptr) builtin_->Save(&builtin);
+  PortState{OwesMs(now), flows, frames, builtin}.AppendTo(state);
+}
+
+uint32_t GuestPort::OwesMs(Nanoseconds now) const {
   const FlowCounters counters = flows_->counters();
   uint32_t owes_ms = 0;
   for (const Nanoseconds since : {counters.asked_since, counters.refuses_since}) {
     if (since != 0)
       owes_ms = std::max(owes_ms, static_cast<uint32_t>(1 + (now - since) / kMillisecond));
   }
-  const StateHeader header{kStateMagic, owes_ms, flows.size(), frames.size(), builtin.size()};
-  Append(state, std::as_bytes(std::span(&header, 1)));
-  Append(state, flows);
-  Append(state, frames);
-  Append(state, builtin);
+  return owes_ms;
+}
+
+void GuestPort::Owes(const PortState& state, Nanoseconds now) {
+  flows_->Owes(state.owes_ms == 0 ? 0 : now - state.owes_ms * kMillisecond);
 }
 
 PlaneFacts GuestPort::CaptureFacts(Nanoseconds now) {
@@ -102,32 +87,24 @@ void GuestPort::RestartRings() {
 }
 
 Status GuestPort::InstallState(std::span<const std::byte> state, Op boot_op, Nanoseconds now) {
-  StateHeader header{};
-  if (state.size() < sizeof header) return {"SYNC_PEER", "the state is cut"};
-  std::memcpy(&header, state.data(), sizeof header);
-  auto rest = state.subspan(sizeof header);
-  const bool fits = header.magic == kStateMagic && header.flow_bytes <= rest.size() &&
-                    header.frame_bytes <= rest.size() - header.flow_bytes &&
-                    header.builtin_bytes == rest.size() - header.flow_bytes - header.frame_bytes;
-  if (!fits) return {"SYNC_PEER", "the state is malformed"};
-  if (Status s = flows_->Load(rest.first(header.flow_bytes), now); !s.ok()) return s;
-  flows_->Owes(header.owes_ms == 0 ? 0 : now - header.owes_ms * kMillisecond);
-  rest = rest.subspan(header.flow_bytes);
-  for (auto frames = rest.first(header.frame_bytes); !frames.empty();) {
-    uint32_t length = 0;
-    if (frames.size() < sizeof length) return {"SYNC_PEER", "a frame is cut"};
-    std::memcpy(&length, frames.data(), sizeof length);
-    frames = frames.subspan(sizeof length);
-    if (length == 0 || length > frames.size() || length > FALCON_FRAME_MAX_BYTES ||
-        !deliver_.Push(frames.first(length)))
-      return {"SYNC_PEER", "a frame does not fit"};
-    frames = frames.subspan(length);
+  PortState parsed;
+  if (Status s = parsed.Parse(state); !s.ok()) return s;
+  const Op since = held_op_;
+  if (Status s = Load(parsed, now); !s.ok()) return s;
+  boot_op_ = boot_op;
+  SpeaksSince(since);
+  return Ok();
+}
+
+Status GuestPort::Load(const PortState& state, Nanoseconds now) {
+  if (Status s = flows_->Load(state.flows, now); !s.ok()) return s;
+  Owes(state, now);
+  for (auto frames = state.frames; !frames.empty();) {
+    if (!deliver_.Push(TakeFrame(&frames))) return {"SYNC_PEER", "a frame does not fit"};
   }
   deliver_.Ring();
-  if (builtin_ != nullptr && !builtin_->Load(rest.subspan(header.frame_bytes)))
+  if (builtin_ != nullptr && !builtin_->Load(state.builtin))
     return {"SYNC_PEER", "not the state of the built-in service"};
-  boot_op_ = boot_op;
-  SpeaksSince(held_op_);
   guest_ = GuestMode::kRunning;
   next_flow_tick_ = 0;
   GoOn();

@@ -62,6 +62,7 @@ void HeldOutput::Remove(uint64_t position, Nanoseconds now) {
   Header header = HeaderAt(position);
   const auto waited = static_cast<uint64_t>(std::max<Nanoseconds>(now - header.at, 0) / 1000);
   ++waits_[std::min<size_t>(static_cast<size_t>(std::bit_width(waited)), kWaits - 1)];
+  waited_ += std::max<Nanoseconds>(now - header.at, 0);
   header.has_left = 1;
   std::memcpy(memory_.data() + PlaceOf(position), &header, sizeof header);
   for (; head_ != tail_ && HeaderAt(head_).has_left != 0; head_ = SkipUnused(head_))

@@ -60,6 +60,7 @@ class HeldOutput {
   // Of all frames that have left so far, held or not: so many waited at most 2^i microseconds.
   static constexpr size_t kWaits = 24;
   [[nodiscard]] std::span<const uint64_t> waits() const { return waits_; }
+  [[nodiscard]] Nanoseconds waited() const { return waited_; }  // all of them together
   // So much of them, a part of 1, waited no longer. In microseconds, up to the next power of two.
   [[nodiscard]] static uint64_t WaitedAtMost(std::span<const uint64_t> waits, double part);
 
@@ -86,6 +87,7 @@ class HeldOutput {
   uint64_t last_ = 0;
   uint64_t until_ = 0;  // may leave
   uint64_t dropped_ = 0;
+  Nanoseconds waited_ = 0;
   uint64_t waits_[kWaits] = {};
 };
 

@@ -41,6 +41,11 @@ struct PlaneOptions {
   ReleaseMode release = ReleaseMode::kCompared;
   std::vector<std::pair<uint16_t, ReleaseMode>> release_of_ports;
   size_t held_bytes = 8 << 20;  // of output that waits (flows.synchronised), a power of two
+  // The checkpoint stream. Its inbound ring for each peer; 0: this replica takes no part.
+  size_t stream_ring_bytes = 0;
+  Nanoseconds stream_late = 20 * kMillisecond;  // a backup lacks what f others have held so long
+  Nanoseconds stream_stuck = 5 * kSecond;       // a backup that takes nothing so long is dropped
+  Nanoseconds stream_anchor = 5 * kSecond;      // between two generations of the disks
   // For tests: in frames for this guest a text is replaced by another, as long. Its guest then
   // answers otherwise.
   struct Fault {
@@ -62,6 +67,7 @@ enum class GuestMode : uint8_t {
   kNone,     // no guest here: frames are stored, not delivered
   kBooting,  // delivery waits
   kRunning,
+  kPassive,  // it is paused at a checkpoint, and the frames since are kept for it
 };
 
 // With flows.compared: a member that output relies on. It has said what its guest's marks tell, and
@@ -109,6 +115,12 @@ struct PlaneEvent {
     kTransferTaken,
     kTransferVerified,  // bytes = VerifyReport, and what is behind it
     kTransferSettled,   // all commands before TransferSettle have been carried out
+    // The checkpoint stream.
+    kEpochWrote,      // bytes = disk extents of 1 MiB (u32 each)
+    kEpochAnchor,     // numbers = branch, epoch
+    kEpochFeedEnded,  // peer, bytes = "CODE detail"
+    kEpochLost,       // the disks here lack acknowledged epochs: bytes = "CODE detail"
+    kEpochSettled,    // op, at = of the last epoch (0: none); bytes = "CODE detail" if it failed
   };
   Kind kind;
   PeerId peer = 0;
@@ -122,6 +134,27 @@ struct PlaneEvent {
   std::vector<ViewTableRow> table;
   std::array<uint64_t, kTransferNumbers> numbers{};
   size_t pending_pages = 0;  // kTransferRound: what other sessions have collected meanwhile
+};
+
+// Epochs of one primary's stream that a guest has had. `id` 0: none.
+struct EpochBranch {
+  uint64_t id = 0, first = 0, last = 0;
+};
+using EpochLineage = std::array<EpochBranch, 2>;  // the newest last
+
+struct StreamTotals {
+  uint64_t epochs = 0, pages = 0, bytes = 0;
+  Nanoseconds pause = 0;
+};
+
+struct StreamSnapshot {
+  bool supported = false;  // the guest here can be the source
+  // Members as bits: they get epochs; they lag f others; output relies on them, and they hold all
+  // that has left.
+  uint32_t fed = 0, late = 0, current = 0;
+  bool must_replay = false;  // the log has little room left for the input of this passive guest
+  EpochLineage lineage{};
+  StreamTotals totals;
 };
 
 struct PlaneSnapshot {
@@ -164,6 +197,8 @@ struct PlaneSnapshot {
   uint32_t held_unsaid = 0, held_differing = 0;
   uint64_t held_rule = 0;  // the last DataPlane::ReleaseOutput, which these two go by
   std::array<uint64_t, HeldOutput::kWaits> held_waits{};
+  Nanoseconds held_waited = 0;
+  StreamSnapshot stream;
   bool behind = false;  // this guest was not waited for any longer (vm/flow_table.h)
   // Of the built-in service, where that is the guest.
   uint64_t service_frames = 0;
@@ -179,6 +214,8 @@ class WireSink {
   virtual ~WireSink() = default;
   // False: not now (the frame is lost, as on any busy wire).
   virtual bool Write(Frame frame) = 0;
+  // While the guest is passive: the next frame from the network, if any. Valid until the next call.
+  virtual Frame Read() { return {}; }
 };
 
 // Time, as the check at the gate must see it: fresh, not as of the start of a poll round.

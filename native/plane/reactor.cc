@@ -2,7 +2,6 @@
 
 #include <sched.h>
 #include <sys/eventfd.h>
-#include <sys/uio.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -14,7 +13,7 @@
 #include "os/realtime.h"
 #include "os/tap.h"
 #include "os/threads.h"
-#include "vm/cards.h"
+#include "plane/tap_wire.h"
 
 namespace falcon {
 namespace {
@@ -35,26 +34,6 @@ constexpr Nanoseconds kBusyYield = 100 * kMicrosecond;
 class Reactor::MonotonicClock final : public Clock {
  public:
   Nanoseconds Now() override { return MonotonicNow(); }
-};
-
-class Reactor::TapWire final : public WireSink {
- public:
-  explicit TapWire(const std::vector<UniqueFd>* taps) : taps_(taps) {}
-  bool Write(Frame frame) override {
-    const size_t card = CardOf(frame);
-    if (card >= taps_->size()) return false;
-    const auto [macs, rest] = card == 0 ? std::array{frame, Frame{}} : AroundTag(frame);
-    const iovec pieces[2] = {{const_cast<std::byte*>(macs.data()), macs.size()},
-                             {const_cast<std::byte*>(rest.data()), rest.size()}};
-    ssize_t wrote = 0;
-    do {
-      wrote = writev((*taps_)[card].get(), pieces, card == 0 ? 1 : 2);
-    } while (wrote < 0 && errno == EINTR);
-    return wrote == static_cast<ssize_t>(macs.size() + rest.size());
-  }
-
- private:
-  const std::vector<UniqueFd>* taps_;
 };
 
 Reactor::Reactor() = default;
@@ -129,7 +108,8 @@ Status Reactor::OpenCards() {
   }
   if (!options_.vm) return Ok();
   const size_t cards = std::max<size_t>(options_.taps.size(), 1);
-  if (Status s = rings_.Make(options_.vm_ring_bytes, cards); !s.ok()) return s;
+  if (Status s = rings_.Make(options_.vm_ring_bytes, cards, options_.staged_pages); !s.ok())
+    return s;
   if (options_.builtin) return Ok();
   for (VmRings* card = rings_.next(); card != nullptr; card = card->next()) {
     const auto& link = more_links_.emplace_back(std::make_unique<VmLink>());

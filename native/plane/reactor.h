@@ -44,7 +44,8 @@ struct ReactorOptions {
   std::vector<std::string> taps;
   int mtu = 0;  // what the taps carry at least
   uint64_t vm_ring_bytes = 1 << 20;
-  bool busy = false;  // never sleep
+  size_t staged_pages = 0;  // of one checkpoint of the stream; 0: QEMU takes none
+  bool busy = false;        // never sleep
   Nanoseconds spin = 10 * kMicrosecond;
   bool realtime = false;  // the reactor's thread; the log's has an option of its own
 };
@@ -91,7 +92,6 @@ class Reactor {
   void TakeSnapshot(PlaneSnapshot* snapshot, LoadResult* load);
 
  private:
-  class TapWire;
   class MonotonicClock;
 
   Status OpenCards();

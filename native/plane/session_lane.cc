@@ -47,8 +47,7 @@ void SessionLane::EndRest(SessionId session) {
 
 // A guest that is kept misses what the log has no room to keep for it.
 void SessionLane::LookAtWhatRests() {
-  if (rested_ == 0 || !port_->resting() || !replication_->IsFullBehind(port_->delivered_op()))
-    return;
+  if (rested_ == 0 || !port_->resting() || !replication_->IsFullBehind(port_->needed_op())) return;
   port_->Outrun();
   Emit(PlaneEvent::Kind::kTransferOutrun, rested_);
 }
@@ -156,12 +155,13 @@ bool SessionLane::StandsBehind(Op op, std::span<const std::byte> payload) {
   return true;
 }
 
-void SessionLane::Send(SessionId session, const std::string& path) {
+void SessionLane::Send(SessionId session, const std::string& path, bool passive) {
   if (!InSession(session) || source_ == nullptr || port_->held_op() == 0) return;
   std::vector<std::byte> state;
   port_->CaptureState(&state, clock_->Now());
   if (Status s = source_->Send(port_->held_op(), port_->boot_op(), path, state); !s.ok())
-    Failed(session, s);
+    return Failed(session, s);
+  if (passive) stream_->Feed(source_->options());
 }
 
 // A verification begins with a look at a guest that runs.
@@ -206,12 +206,14 @@ void SessionLane::GoOnApplying() {
   Emit(PlaneEvent::Kind::kTransferApplied, target_->options().session);
 }
 
-void SessionLane::Install(SessionId session) {
+void SessionLane::Install(SessionId session, bool passive) {
   if (!InSession(session) || target_ == nullptr) return;
   if (port_->held_op() == 0 || port_->held_op() != target_->op())
     return Failed(session, "SYNC_PEER the state is not of this vm-sync");
+  stream_->Forget();
   const Status status =
-      port_->InstallState(target_->plane_state(), target_->boot_op(), clock_->Now());
+      passive ? stream_->StandBy(target_->options(), target_->plane_state(), target_->boot_op())
+              : port_->InstallState(target_->plane_state(), target_->boot_op(), clock_->Now());
   if (!status.ok()) return Failed(session, status);
   // The guest is a copy of the source's, and of nobody else's, since now.
   bases_->ForgetAll();
@@ -328,7 +330,8 @@ int SessionLane::Poll(Nanoseconds now) {
       case TransferNews::Kind::kRound: {
         PlaneEvent& event = Emit(PlaneEvent::Kind::kTransferRound, session);
         event.numbers = news.numbers;
-        event.pending_pages = std::exchange(pending_, PageSet()).Count();
+        event.pending_pages =
+            std::exchange(pending_, PageSet()).Count() + stream_->History().unreported_pages();
         break;
       }
       case TransferNews::Kind::kDiffering:

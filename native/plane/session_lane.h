@@ -18,6 +18,7 @@
 #include "plane/guest_port.h"
 #include "plane/plane_events.h"
 #include "plane/replication.h"
+#include "plane/stream.h"
 #include "plane/transfer.h"
 #include "plane/verify.h"
 
@@ -27,7 +28,7 @@ class SessionLane {
  public:
   // All arguments outlive the sessions.
   SessionLane(const PlaneOptions& options, Clock* clock, Fabric* fabric, Replication* replication,
-              GuestPort* port, PlaneEvents* events, TransferBases* bases)
+              GuestPort* port, PlaneEvents* events, TransferBases* bases, Stream* stream)
       : self_(options.self),
         digest_threads_(options.digest_threads),
         reserve_inbox_(options.reserve_inbox),
@@ -37,6 +38,7 @@ class SessionLane {
         port_(port),
         events_(events),
         bases_(bases),
+        stream_(stream),
         aside_(std::make_unique<Aside>(options.digest_threads != 0)) {}
   ~SessionLane() { End(); }
   SessionLane(const SessionLane&) = delete;
@@ -60,7 +62,8 @@ class SessionLane {
   void Failed(SessionId session, const Status& why);
   void Round(SessionId session, uint32_t round, RoundPages pages, bool final, size_t from = 0);
   void Sync(SessionId session);
-  void Send(SessionId session, const std::string& path);
+  // `passive`, here and below: the target joins the checkpoint stream.
+  void Send(SessionId session, const std::string& path, bool passive = false);
   void Look(SessionId session);
   void Take(SessionId session, const std::string& path);
   void Release(SessionId session);
@@ -69,7 +72,7 @@ class SessionLane {
   void Rings(SessionId session);
   // Target: the guest that was here is none any more, and what has arrived takes its place.
   void Apply(SessionId session);
-  void Install(SessionId session);
+  void Install(SessionId session, bool passive = false);
   void Close(SessionId session);
   void CloseAny();
   void DropParts();
@@ -127,6 +130,7 @@ class SessionLane {
   GuestPort* port_;
   PlaneEvents* events_;
   TransferBases* bases_;
+  Stream* stream_;
 
   std::unique_ptr<TransferSession> transfer_;
   TransferSource* source_ = nullptr;  // transfer_, as what it is

@@ -8,16 +8,18 @@
 namespace falcon {
 
 Sessions::Sessions(const PlaneOptions& options, Clock* clock, Fabric* fabric,
-                   Replication* replication, GuestPort* port, PlaneEvents* events) {
+                   Replication* replication, GuestPort* port, PlaneEvents* events, Stream* stream)
+    : stream_(stream) {
   for (auto& lane : lanes_)
-    lane =
-        std::make_unique<SessionLane>(options, clock, fabric, replication, port, events, &bases_);
+    lane = std::make_unique<SessionLane>(options, clock, fabric, replication, port, events, &bases_,
+                                         stream);
 }
 
 void Sessions::Open(TransferOptions options) {
   FALCON_CHECK(options.lane < kLanes && (options.source || options.lane == 0));
   // A target's regions have the numbers of a source's inboxes.
   for (size_t lane = 1; lane < kLanes && !options.source; ++lane) lanes_[lane]->CloseAny();
+  CollectEpochs();
   guest_pages_ = options.pages();
   SessionLane& lane = *lanes_[options.lane];
   lane.Open(std::move(options));
@@ -35,17 +37,36 @@ void Sessions::Collected(SessionId session, const std::string& path) {
   PageSet changed(guest_pages_);
   if (const Status status = changed.LoadFile(path); !status.ok()) {
     bases_.ForgetAll();
+    stream_->Forget();
     Of(session).Failed(session, status);
     for (auto& lane : lanes_) lane->MissedChanges(status);
     return;
   }
-  bases_.Changed(changed);
-  for (auto& lane : lanes_) lane->Changed(changed);
+  CollectEpochs();
+  stream_->History().Collected(changed);
+  Changed(changed);
+}
+
+void Sessions::Changed(const PageSet& pages) {
+  bases_.Changed(pages);
+  for (auto& lane : lanes_) lane->Changed(pages);
+}
+
+void Sessions::CollectEpochs() {
+  if (const auto pages = stream_->History().TakeUnreported()) Changed(*pages);
+}
+
+void Sessions::Rebase(PeerId peer, uint64_t epoch) {
+  CollectEpochs();
+  bases_.Forget(peer);
+  if (auto changed = stream_->History().ChangedSince(epoch))
+    bases_.Restore(peer, std::move(*changed));
 }
 
 void Sessions::Forget(size_t peer) {
   if (peer < kMaxMembers) return bases_.Forget(static_cast<PeerId>(peer));
   bases_.ForgetAll();
+  stream_->Forget();
   // The guest may be another, or of another size.
   guest_pages_ = 0;
   for (auto& lane : lanes_) {

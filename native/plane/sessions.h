@@ -18,7 +18,7 @@ class Sessions final : public SyncWatcher {
  public:
   // All arguments outlive the sessions.
   Sessions(const PlaneOptions& options, Clock* clock, Fabric* fabric, Replication* replication,
-           GuestPort* port, PlaneEvents* events);
+           GuestPort* port, PlaneEvents* events, Stream* stream);
 
   // Ends the session that had the lane. A target's session ends all others too.
   void Open(TransferOptions options);
@@ -26,6 +26,8 @@ class Sessions final : public SyncWatcher {
   [[nodiscard]] SessionLane& Of(SessionId session);
   // The file holds the pages that were written since the last collection, by any session.
   void Collected(SessionId session, const std::string& path);
+  // The common point with the peer is this epoch of the stream, which both have had.
+  void Rebase(PeerId peer, uint64_t epoch);
   // Forgets the common point with a peer; kMaxMembers or more: with all.
   void Forget(size_t peer);
   // As SessionLane's, for all lanes.
@@ -39,6 +41,10 @@ class Sessions final : public SyncWatcher {
   [[nodiscard]] bool Spares(PeerId peer) const override;
 
  private:
+  void Changed(const PageSet& pages);
+  void CollectEpochs();
+
+  Stream* stream_;
   TransferBases bases_;     // before the lanes, which use it
   size_t guest_pages_ = 0;  // 0: no session was opened for this guest
   std::array<std::unique_ptr<SessionLane>, kLanes> lanes_;

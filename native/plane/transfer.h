@@ -67,6 +67,7 @@ struct TransferOptions {
   int digest_threads = DigesterOptions::kAuto;
   bool reserve_inbox = true;
   std::string ram_path, inbox_path, state_path;
+  std::string journal_path;  // target that becomes passive: of its disks (pages/disk_journal.h)
   // Target: what comes is kept here until all of it is there, if there is room; empty: nowhere.
   std::string beside_path;
   // Target: stage what comes even without room for all of the memory, and fail if that runs out.
@@ -113,6 +114,8 @@ class TransferBases {
  public:
   // The common point with `peer` is now.
   void Begin(PeerId peer, size_t pages, PageSet resident);
+  // It was earlier, and these pages have changed since.
+  void Restore(PeerId peer, PageSet changed);
   void Forget(PeerId peer);
   void ForgetAll();
   void Changed(const PageSet& pages);

@@ -64,6 +64,10 @@ void TransferBases::Begin(PeerId peer, size_t pages, PageSet resident) {
   bases_[peer] = std::make_unique<TransferBase>(PageSet(pages), std::move(resident));
 }
 
+void TransferBases::Restore(PeerId peer, PageSet changed) {
+  bases_[peer] = std::make_unique<TransferBase>(std::move(changed), PageSet());
+}
+
 void TransferBases::Forget(PeerId peer) { bases_[peer].reset(); }
 
 void TransferBases::ForgetAll() {

@@ -33,6 +33,8 @@ class BuiltinService {
   int Poll();
   // What makes it this service and no other, for a state transfer. Load refuses other lengths.
   virtual void Save(std::vector<std::byte>* state) const { SaveFacts(state); }
+  // The same as of the pause of the last checkpoint, for a service that takes part in the stream.
+  virtual void SaveAtCheckpoint(std::vector<std::byte>* state) const { Save(state); }
   [[nodiscard]] virtual bool Load(std::span<const std::byte> state);
   // Of that, what every replica's has to have alike.
   void SaveFacts(std::vector<std::byte>* facts) const;

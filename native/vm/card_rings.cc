@@ -41,6 +41,11 @@ void CardConsumer::Pop() {
 
 bool CardConsumer::HasData() const { return std::ranges::any_of(cards_, &RingConsumer::HasData); }
 
+void CardConsumer::StopAt(std::span<const uint64_t> positions) {
+  for (size_t card = 0; card < cards_.size(); ++card)
+    cards_[card].StopAt(positions.empty() ? UINT64_MAX : positions[card]);
+}
+
 void CardConsumer::Release() { std::ranges::for_each(cards_, &RingConsumer::Release); }
 
 bool CardConsumer::WaitForData() {
@@ -129,16 +134,19 @@ void CardProducer::Ring() {
   for (Card& card : cards_) card.ring.Ring();
 }
 
-bool CardProducer::CopyWaiting(std::vector<std::byte>* frames) const {
+bool CardProducer::CopyWaiting(std::vector<std::byte>* frames,
+                               std::span<const uint64_t> from) const {
   std::vector<std::byte> own;
-  std::vector<std::byte> tagged(FALCON_FRAME_MAX_BYTES + kCardTagBytes);
+  std::vector<std::byte> tagged;
   for (size_t card = 0; card < cards_.size(); ++card) {
+    const auto head = from.empty() ? std::nullopt : std::optional(from[card]);
     if (card == 0) {
-      if (!cards_[card].ring.CopyWaiting(frames)) return false;
+      if (!cards_[card].ring.CopyWaiting(frames, head)) return false;
       continue;
     }
     own.clear();
-    if (!cards_[card].ring.CopyWaiting(&own)) return false;
+    if (!cards_[card].ring.CopyWaiting(&own, head)) return false;
+    tagged.resize(own.size() + kCardTagBytes);
     for (auto rest = std::span<const std::byte>(own); !rest.empty();) {
       uint32_t length = 0;
       std::memcpy(&length, rest.data(), sizeof length);

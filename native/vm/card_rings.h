@@ -22,6 +22,7 @@ class CardConsumer {
   void Pop();
   [[nodiscard]] bool HasData() const;
   // The rest as with RingConsumer, for all cards.
+  void StopAt(std::span<const uint64_t> positions);  // none: nowhere
   void Release();
   [[nodiscard]] bool WaitForData();
   void StopWaiting();
@@ -62,7 +63,8 @@ class CardProducer {
   [[nodiscard]] Nanoseconds NextLook(Nanoseconds now) const;
   // As with RingProducer, for all cards.
   void Ring();
-  [[nodiscard]] bool CopyWaiting(std::vector<std::byte>* frames) const;
+  [[nodiscard]] bool CopyWaiting(std::vector<std::byte>* frames,
+                                 std::span<const uint64_t> from = {}) const;
   [[nodiscard]] uint64_t doorbells() const;
 
  private:

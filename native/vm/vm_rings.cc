@@ -120,8 +120,8 @@ uint64_t RingProducer::waiting() const {
 
 bool RingProducer::Empty() const { return LoadAcquire(ring_->head) == tail_; }
 
-bool RingProducer::CopyWaiting(std::vector<std::byte>* frames) const {
-  uint64_t head = LoadAcquire(ring_->head);
+bool RingProducer::CopyWaiting(std::vector<std::byte>* frames, std::optional<uint64_t> from) const {
+  uint64_t head = from.value_or(LoadAcquire(ring_->head));
   if (head > tail_ || tail_ - head > capacity_ || (head & 7) != 0) return false;
   while (head != tail_) {
     // The records are this side's own; only where the consumer stands was told by it.
@@ -167,7 +167,7 @@ std::span<const std::byte> RingConsumer::Front() {
   if (corrupt_) return {};
   for (;;) {
     const uint64_t tail = LoadAcquire(ring_->tail);
-    if (tail == head_) return {};
+    if (tail == head_ || head_ >= stop_at_) return {};
     if (tail < head_ || tail - head_ > capacity_ || (tail & 7) != 0) return Corrupt();
     const uint64_t at = head_ & (capacity_ - 1);
     uint32_t header[2];
@@ -217,7 +217,8 @@ VmRings::~VmRings() {
   if (shm_ != nullptr) munmap(shm_, total_bytes_);
 }
 
-Status VmRings::Make(uint64_t ring_bytes, size_t cards) {
+Status VmRings::Make(uint64_t ring_bytes, size_t cards, size_t staged_pages) {
+  staged_pages_ = staged_pages;
   if (Status s = MakeOne(ring_bytes); !s.ok()) return s;
   for (VmRings* last = this; --cards > 0; last = last->next()) {
     last->next_ = std::make_unique<VmRings>();
@@ -232,16 +233,22 @@ Status VmRings::MakeOne(uint64_t ring_bytes) {
   FALCON_CHECK(shm_ == nullptr);
   FALCON_CHECK(std::has_single_bit(ring_bytes) && ring_bytes >= 4 * FALCON_FRAME_MAX_BYTES);
   ring_bytes_ = ring_bytes;
-  total_bytes_ = FALCON_CONTROL_BYTES + FALCON_RING_COUNT * ring_bytes;
-  static_assert(sizeof(FalconShm) <= FALCON_CONTROL_BYTES);
+  constexpr uint64_t kPage = FALCON_CHECKPOINT_PAGE_BYTES;
+  numbers_offset_ = FALCON_CONTROL_BYTES + FALCON_RING_COUNT * ring_bytes;
+  pages_offset_ = numbers_offset_ + (staged_pages_ * sizeof(uint64_t) + kPage - 1) / kPage * kPage;
+  total_bytes_ = pages_offset_ + staged_pages_ * kPage;
+  static_assert(sizeof(FalconShm) <= FALCON_CHECKPOINT_AT);
+  static_assert(FALCON_CHECKPOINT_AT + sizeof(FalconCheckpoint) <= FALCON_CONTROL_BYTES);
   memory_fd_.Reset(memfd_create("falcon-vm-rings", MFD_CLOEXEC));
   if (!memory_fd_.valid() || ftruncate(memory_fd_.get(), static_cast<off_t>(total_bytes_)) != 0) {
     return {"VM_LINK", ErrnoText("memory for the guest's rings", errno)};
   }
-  void* memory = mmap(nullptr, total_bytes_, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_POPULATE,
-                      memory_fd_.get(), 0);
+  void* memory =
+      mmap(nullptr, total_bytes_, PROT_READ | PROT_WRITE, MAP_SHARED, memory_fd_.get(), 0);
   if (memory == MAP_FAILED) return {"VM_LINK", ErrnoText("map the guest's rings", errno)};
   shm_ = static_cast<FalconShm*>(memory);
+  // The rings get their pages now, the staging area when a checkpoint needs them.
+  madvise(memory, numbers_offset_, MADV_POPULATE_WRITE);
   to_falcond_.Reset(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK));
   to_guest_.Reset(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK));
   if (!to_falcond_.valid() || !to_guest_.valid()) return {"VM_LINK", ErrnoText("doorbells", errno)};
@@ -259,6 +266,9 @@ void VmRings::Reset() {
     shm_->ring[i].offset = FALCON_CONTROL_BYTES + i * ring_bytes_;
     shm_->ring[i].capacity = ring_bytes_;
   }
+  checkpoint()->capacity = staged_pages_;
+  checkpoint()->numbers_offset = numbers_offset_;
+  checkpoint()->pages_offset = pages_offset_;
   DrainDoorbell(to_falcond_.get());
   DrainDoorbell(to_guest_.get());
   if (next_ != nullptr) next_->Reset();

@@ -8,11 +8,13 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <span>
 #include <vector>
 
 #include "os/status.h"
 #include "os/unique_fd.h"
+#include "vm/checkpoint_layout.h"
 #include "vm/ring_layout.h"
 
 namespace falcon {
@@ -35,8 +37,9 @@ class RingProducer {
   // True when the consumer has taken everything.
   [[nodiscard]] bool Empty() const;
   // Appends the frames that the consumer has not taken, each behind its length (uint32). The
-  // consumer must stand still. False: its position is impossible.
-  [[nodiscard]] bool CopyWaiting(std::vector<std::byte>* frames) const;
+  // consumer must stand still, or have stood at `from`. False: its position is impossible.
+  [[nodiscard]] bool CopyWaiting(std::vector<std::byte>* frames,
+                                 std::optional<uint64_t> from = {}) const;
   [[nodiscard]] uint64_t doorbells() const { return doorbells_; }
 
  private:
@@ -57,6 +60,8 @@ class RingConsumer {
   // The next frame, in place; empty if there is none. Valid until Pop.
   [[nodiscard]] std::span<const std::byte> Front();
   void Pop();
+  // Front sees nothing from this position on.
+  void StopAt(uint64_t position) { stop_at_ = position; }
   [[nodiscard]] bool HasData() const;
   // Publishes what was consumed and wakes a producer that waits for space.
   void Release();
@@ -73,6 +78,7 @@ class RingConsumer {
   uint64_t capacity_ = 0;
   uint64_t head_ = 0;
   uint64_t released_ = 0;
+  uint64_t stop_at_ = UINT64_MAX;
   uint64_t front_bytes_ = 0;  // of the record at head_, once Front has found it
   uint64_t frames_ = 0;
   int doorbell_fd_ = -1;
@@ -87,8 +93,9 @@ class VmRings {
   VmRings& operator=(const VmRings&) = delete;
   ~VmRings();
 
-  // `ring_bytes`: capacity of each ring, a power of two. Errors: VM_LINK.
-  Status Make(uint64_t ring_bytes, size_t cards = 1);
+  // `ring_bytes`: capacity of each ring, a power of two. `staged_pages`: of a checkpoint. Errors:
+  // VM_LINK.
+  Status Make(uint64_t ring_bytes, size_t cards = 1, size_t staged_pages = 0);
   // Empties the rings of all cards for a new guest. Only while no guest is attached.
   void Reset();
   // Empties deliver and egress under a guest that stands still and will look at them anew.
@@ -99,6 +106,12 @@ class VmRings {
   // What follows is of this card. One doorbell calls falcond for all.
 
   [[nodiscard]] FalconShm* shm() const { return shm_; }
+  [[nodiscard]] FalconCheckpoint* checkpoint() const {
+    return At<FalconCheckpoint>(FALCON_CHECKPOINT_AT);
+  }
+  [[nodiscard]] size_t staged_pages() const { return staged_pages_; }
+  [[nodiscard]] uint64_t* staged_numbers() const { return At<uint64_t>(numbers_offset_); }
+  [[nodiscard]] std::byte* staged_contents() const { return At<std::byte>(pages_offset_); }
   [[nodiscard]] uint64_t total_bytes() const { return total_bytes_; }
   [[nodiscard]] int memory_fd() const { return memory_fd_.get(); }
   [[nodiscard]] int to_falcond_fd() const { return to_falcond_.get(); }
@@ -106,10 +119,16 @@ class VmRings {
 
  private:
   Status MakeOne(uint64_t ring_bytes);
+  template <typename T>
+  [[nodiscard]] T* At(uint64_t offset) const {
+    return reinterpret_cast<T*>(reinterpret_cast<std::byte*>(shm_) + offset);
+  }
 
   FalconShm* shm_ = nullptr;
   uint64_t total_bytes_ = 0;
   uint64_t ring_bytes_ = 0;
+  size_t staged_pages_ = 0;
+  uint64_t numbers_offset_ = 0, pages_offset_ = 0;
   UniqueFd memory_fd_;
   UniqueFd to_falcond_;
   UniqueFd to_guest_;

@@ -124,6 +124,7 @@ export class NativePlane implements DataPlane {
       o.lane ?? 0,
       o.mustStage === true ? 1 : 0,
       o.diskChanges ?? new Uint8Array(),
+      text(o.journal ?? ''),
       ...o.disks.flatMap(({ path, beside, bytes }) => [text(path), text(beside), bytes]),
     );
   }
@@ -149,8 +150,8 @@ export class NativePlane implements DataPlane {
   transferSync(session: number): void {
     this.command('transferSync', session);
   }
-  transferSend(session: number, file: string): void {
-    this.command('transferSend', session, Buffer.from(file));
+  transferSend(session: number, file: string, passive: boolean): void {
+    this.command('transferSend', session, Buffer.from(file), Number(passive));
   }
   transferLook(session: number): void {
     this.command('transferLook', session);
@@ -170,14 +171,27 @@ export class NativePlane implements DataPlane {
   transferApply(session: number): void {
     this.command('transferApply', session);
   }
-  transferInstall(session: number): void {
-    this.command('transferInstall', session);
+  transferInstall(session: number, passive: boolean): void {
+    this.command('transferInstall', session, Number(passive));
   }
   transferClose(session: number): void {
     this.command('transferClose', session);
   }
   transferForget(peer: NodeId | null): void {
     this.command('transferForget', peer ?? progressMembers);
+  }
+  transferRebase(peer: NodeId, epoch: number): void {
+    this.command('transferRebase', peer, epoch);
+  }
+
+  streamDrop(peer: NodeId): void {
+    this.command('streamDrop', peer);
+  }
+  streamSettle(withDevices: boolean): void {
+    this.command('streamSettle', Number(withDevices));
+  }
+  streamActivate(): void {
+    this.command('streamActivate');
   }
 
   tick(): void {
@@ -223,11 +237,28 @@ export const progressFields = [
   'askedSinceNs',
   'refusesSinceNs',
   'forced',
+  'leftFrames',
+  'leftWaitNs',
+  'streamSupported',
+  'streamFed',
+  'streamLate',
+  'streamCurrent',
+  'mustReplay',
+  'epochs',
+  'epochPages',
+  'epochBytes',
+  'epochPauseNs',
+  'olderBranch',
+  'olderFirst',
+  'olderLast',
+  'newerBranch',
+  'newerFirst',
+  'newerLast',
 ] as const;
 export const progressMembers = 8;
 const roles = ['idle', 'leading', 'following'] as const;
 const gates = ['closed', 'armed', 'open'] as const;
-const guests = ['none', 'booting', 'running'] as const;
+const guests = ['none', 'booting', 'running', 'passive'] as const;
 
 type ProgressField = (typeof progressFields)[number];
 const at = Object.fromEntries(progressFields.map((name, index) => [name, index])) as Record<
@@ -273,6 +304,29 @@ export function readProgress(numbers: Float64Array): PlaneProgress {
     askedSince: timeOf(of(at.askedSinceNs)),
     refusesSince: timeOf(of(at.refusesSinceNs)),
     forced: of(at.forced) !== 0,
+    left: { frames: of(at.leftFrames), heldMs: of(at.leftWaitNs) / nsPerMs },
+    stream: readStream(of),
+  };
+}
+
+function readStream(of: (index: number) => number): PlaneProgress['stream'] {
+  const branches = [
+    [of(at.olderBranch), of(at.olderFirst), of(at.olderLast)],
+    [of(at.newerBranch), of(at.newerFirst), of(at.newerLast)],
+  ] as const;
+  return {
+    supported: of(at.streamSupported) !== 0,
+    fed: of(at.streamFed),
+    late: of(at.streamLate),
+    current: of(at.streamCurrent),
+    mustReplay: of(at.mustReplay) !== 0,
+    lineage: branches.filter((branch) => branch[0] !== 0),
+    totals: {
+      epochs: of(at.epochs),
+      pages: of(at.epochPages),
+      bytes: of(at.epochBytes),
+      pauseMs: of(at.epochPauseNs) / nsPerMs,
+    },
   };
 }
 
@@ -399,6 +453,16 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
       };
     case 'transfer-failed':
       return { type: 'transfer-failed', session: op, why: text() };
+    case 'epoch-wrote':
+      return { type: event.type, extents: [...new Uint32Array(Uint8Array.from(event.bytes ?? []).buffer)] };
+    case 'epoch-anchor':
+      return { type: event.type, branch: event.numbers?.[0] ?? 0, epoch: event.numbers?.[1] ?? 0 };
+    case 'epoch-feed-ended':
+      return { type: event.type, peer, why: text() };
+    case 'epoch-lost':
+      return { type: event.type, why: text() };
+    case 'epoch-settled':
+      return { type: event.type, op, at: timeOf(event.atNs), failure: text() || null };
     case 'check-due':
       return { type: 'check-due', view, bytes: event.bytes ?? new Uint8Array() };
     case 'verdicts':

@@ -81,6 +81,11 @@ export interface NativePlaneOptions {
   readonly releaseOfPorts?: readonly number[];
   /** How often the log on disk is looked at for what may go; a second if it is not said. */
   readonly releaseNs?: number;
+  /** The checkpoint stream, as PlaneOptions has it. Without a ring this replica takes no part. */
+  readonly streamRingBytes?: number;
+  readonly streamLateNs?: number;
+  readonly streamStuckNs?: number;
+  readonly streamAnchorNs?: number;
   /** Below 2^48, random: nobody outside may choose where a table keeps its flow. */
   readonly hashSeed: number;
   /** Open connections, and a quarter as many that are being opened; 4096 if it is not said. */
@@ -167,6 +172,8 @@ export interface NativeReplicaOptions extends NativePlaneOptions {
   readonly taps: readonly string[];
   /** What the taps carry at least, in bytes; 0: as they are. */
   readonly mtu: number;
+  /** The most that one checkpoint carries. */
+  readonly stagedPages?: number;
   readonly busy: boolean;
   readonly spinNs: number;
   /** Threads of the data path run with realtime priority, if that is permitted. */

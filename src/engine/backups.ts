@@ -8,6 +8,7 @@ import type { PlaneProgress } from '../ports/data-plane.js';
 import type { PeerFacts } from '../transfer/types.js';
 import { noGuest, verdictProtocol } from '../wire/engine-mail.js';
 import type { View } from '../wire/viewstamp.js';
+import { BackupKinds } from './backup-kinds.js';
 import type { LeadingFacts } from './boots.js';
 import { makeRelease } from './make-release.js';
 import type { Peers } from './peers.js';
@@ -38,12 +39,14 @@ export interface BackupsFacts {
 export class Backups {
   /** null: output leaves as the guest gives it. */
   readonly release: ReleasePolicy | null;
+  readonly kinds: BackupKinds;
   private readonly options: EngineOptions;
   private readonly ports: BackupsPorts;
 
   constructor(options: EngineOptions, ports: BackupsPorts) {
     this.options = options;
     this.ports = ports;
+    this.kinds = new BackupKinds(options, ports);
     this.release = makeRelease(options.release, options.core, ports.roster.inSync, ports);
   }
 
@@ -52,6 +55,7 @@ export class Backups {
     const { core, whenUnprotected = 'serve' } = this.options;
     const hosts = survey.others.filter(({ witness }) => !witness);
     const peers = hosts.map((member) => this.factsOf(member, survey, progress));
+    if (leads) this.kinds.measure(now, progress, peers);
     transfer.tick({ view, primary, leads, holdsBack, peers });
     if (this.release === null) return;
     const backups = peers.map((peer, at) => {
@@ -64,6 +68,7 @@ export class Backups {
     const plan = planBackups({ wanted: (core.members.length - 1) / 2, whenUnprotected, inSync, backups });
     const lively = this.ports.peers.lively(now, core.electionTimeoutMinMs);
     this.release.tick({ now, view, leads, progress, peers, lively, plan, sessions: transfer.sessions });
+    if (leads && progress.gate === 'open') this.kinds.tend(now, progress, peers);
   }
 
   verdict(facts: LeadingFacts, desired: DesiredState): Verdict<NodeId> {
@@ -109,6 +114,7 @@ export class Backups {
         (member.set === 'in' || joins) &&
         !conditions.includes('stale'),
       reserved: conditions.includes('reserved'),
+      passive: conditions.includes('passive'),
       anyLane: this.ports.speaks(node) >= verdictProtocol,
     };
   }

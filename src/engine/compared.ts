@@ -6,6 +6,8 @@
  * says something else, or nothing for too long, is made a copy again: at once if output needs it, otherwise at a pace that clients
  * do not feel. The data plane compares (native/plane/comparison.h); it goes by whoever any set names that may be committed, so the
  * rule is widened before an entry is proposed, and narrowed when it is committed.
+ *
+ * A passive backup says nothing. It stays in the set while it acknowledges the epochs of the checkpoint stream in time.
  */
 import type { CoreOptions, Milliseconds, NodeId } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
@@ -15,10 +17,12 @@ import type { PeerFacts } from '../transfer/types.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import { CopyRequests } from './copy-requests.js';
+import { hasMember } from '../guest/in-sync.js';
 import type { InSyncSet } from '../guest/in-sync.js';
 import { idle, promising } from './release.js';
 import type { Capture, ReleaseFacts, ReleasePolicy, ReleasePorts } from './release.js';
 import { SetEntries } from './set-entries.js';
+import { StreamReturns } from './stream-returns.js';
 
 /** A member that is level with this guest, or was when a set that names it was committed. */
 interface Level {
@@ -26,6 +30,9 @@ interface Level {
   readonly since: Op;
   /** The last output that it has with that copy. */
   readonly covered: number;
+  readonly passive: boolean;
+  /** Passive, and a later session has ended the stream that it joined at `since`. */
+  readonly replaced?: true;
   readonly at: Milliseconds;
   /** When its connection was there last. */
   seenAt: Milliseconds;
@@ -35,6 +42,7 @@ interface Level {
 interface Joining {
   readonly session: SessionId;
   readonly relied: Relied;
+  readonly passive: boolean;
 }
 
 export class ComparedRelease implements ReleasePolicy {
@@ -54,6 +62,7 @@ export class ComparedRelease implements ReleasePolicy {
   private alone = false;
   /** Members that a captured state is on its way to. */
   private readonly joining = new Map<NodeId, Joining>();
+  private readonly returns = new StreamReturns();
   private told = '';
   private rule = 0;
   /** Output has not been looked at in this view. */
@@ -70,25 +79,33 @@ export class ComparedRelease implements ReleasePolicy {
     this.requests = new CopyRequests((peer) => ports.sync(peer, 'asked'));
   }
 
-  captures({ session, peer, op }: Capture): void {
+  captures({ session, peer, op, passive = false }: Capture): void {
+    this.returns.forget(peer);
     const known = this.relied.includes(peer) ? this.level.get(peer) : undefined;
+    // Whatever it is fed from now on belongs to this session.
+    if (known?.passive === true) this.level.set(peer, { ...known, replaced: true });
     // What was said before needs the copy only if this member is relied on for it.
     const covered = known === undefined && this.open ? null : (known?.covered ?? 0);
-    this.joining.set(peer, { session, relied: { peer, since: op, covered } });
+    this.joining.set(peer, { session, passive, relied: { peer, since: op, covered } });
     this.tell();
   }
 
   copied({ peer, session, op }: Capture, until: number): void {
     this.requests.copied(peer);
     this.copiedAt.set(peer, this.now);
-    if (this.joining.get(peer)?.session !== session) return;
+    const joining = this.joining.get(peer);
+    if (joining?.session !== session) return;
     this.joining.delete(peer);
     this.pace.healed(peer, this.now);
-    this.level.set(peer, { since: op, covered: until, at: this.now, seenAt: this.now });
-    // What has been said since the capture goes on waiting for it: the next set will name it.
+    this.admit(peer, { since: op, covered: until, passive: joining.passive });
+    this.tell();
+  }
+
+  /** Output goes on waiting for the member: the next set will name it. */
+  private admit(peer: NodeId, level: Pick<Level, 'since' | 'covered' | 'passive'>): void {
+    this.level.set(peer, { ...level, at: this.now, seenAt: this.now });
     this.alone = false;
     if (!this.relied.includes(peer)) this.relied = [...this.relied, peer];
-    this.tell();
   }
 
   tick(facts: ReleaseFacts): void {
@@ -107,6 +124,7 @@ export class ComparedRelease implements ReleasePolicy {
     this.lookWhoIsBack(peers);
     const good = [...this.level.keys()].filter((node) => this.isGood(node, facts));
     const needed = Math.min((members.length - 1) / 2, Math.max(guests.length, plan.least, 1));
+    good.push(...this.takeBack(facts, guests, good.length < needed));
     // Where no other guest can be reached, there is no copy to wait for.
     const patienceMs = guests.length === 0 ? bounds.comparedLateMs : bounds.releaseAloneMs;
     const waitsLong = progress.heldSince !== null && now - progress.heldSince > patienceMs;
@@ -114,11 +132,22 @@ export class ComparedRelease implements ReleasePolicy {
     const makesDo = (waitsLong || this.alone) && this.joining.size === 0 && good.length >= plan.least;
     if (good.length >= needed || makesDo) this.relyOn(good);
     this.tell();
-    this.sync(
-      facts,
-      guests.filter((node) => !good.includes(node)),
-      needed - good.length,
-    );
+    const others = guests.filter((node) => !good.includes(node));
+    const apart = others.filter((node) => !this.isFed(node, progress));
+    this.sync(facts, apart, needed - good.length - (others.length - apart.length));
+  }
+
+  /** It catches up by the stream, and needs no session. */
+  private isFed(node: NodeId, progress: ReleaseFacts['progress']): boolean {
+    const { passive = false, replaced = false } = this.level.get(node) ?? {};
+    return hasMember(progress.stream.fed, node) && (this.returns.has(node) || (passive && !replaced));
+  }
+
+  private takeBack({ now, progress }: ReleaseFacts, guests: readonly NodeId[], urgent: boolean): NodeId[] {
+    const judged = progress.heldRule === this.rule;
+    const returned = this.returns.tick({ now, stream: progress.stream, judged, guests, urgent });
+    for (const { peer, since } of returned) this.admit(peer, { since, covered: 0, passive: true });
+    return returned.map(({ peer }) => peer);
   }
 
   /** Output stops waiting for checkpoints that it can do without, or whose member has failed. Those members lack what leaves then. */
@@ -137,6 +166,7 @@ export class ComparedRelease implements ReleasePolicy {
     this.relied = [];
     this.alone = false;
     this.joining.clear();
+    this.returns.forget(null);
     this.told = '';
     this.fresh = true;
     this.requests.forget();
@@ -148,9 +178,9 @@ export class ComparedRelease implements ReleasePolicy {
     this.fresh = false;
     const members = this.set.current?.members ?? [];
     if (!members.includes(this.options.self)) return;
-    for (const { node, reachable, whole, syncOp } of peers)
+    for (const { node, reachable, whole, syncOp } of peers.filter(({ passive }) => passive !== true))
       if (members.includes(node) && (reachable || lively.includes(node)) && whole && syncOp > 0)
-        this.level.set(node, { since: syncOp, covered: 0, at: this.now, seenAt: this.now });
+        this.level.set(node, { since: syncOp, covered: 0, passive: false, at: this.now, seenAt: this.now });
   }
 
   /** Why the member's word does not count any more; null: it does. */
@@ -159,9 +189,11 @@ export class ComparedRelease implements ReleasePolicy {
     const facts = peers.find((peer) => peer.node === node);
     // What the data plane says of a member goes by the copy that it has been told of.
     const judged = progress.heldRule === this.rule && this.relied.includes(node);
-    const is = (mask: number): boolean => judged && ((mask >>> node) & 1) === 1;
+    const is = (mask: number): boolean => judged && !level.passive && hasMember(mask, node);
     const waitedMs = now - Math.max(progress.heldSince ?? now, level.at);
     if (plan.spared.includes(node)) return 'it is reserved for other work';
+    if (level.passive && !this.isFed(node, progress)) return 'it has left the checkpoint stream';
+    if (level.passive && hasMember(progress.stream.late, node)) return 'it acknowledges checkpoints late';
     if (is(progress.heldDiffering)) return 'its guest says something else';
     if (is(progress.heldUnsaid) && waitedMs > bounds.comparedLateMs) return 'its guest is late';
     // A connection that is made anew changes nothing about the guest.
@@ -205,12 +237,17 @@ export class ComparedRelease implements ReleasePolicy {
     this.open = true;
     this.relied = good;
     this.alone = good.length === 0;
-    for (const node of [...this.level.keys()]) if (!good.includes(node)) this.level.delete(node);
+    for (const [peer, { since, passive, replaced = false }] of this.level) {
+      if (good.includes(peer)) continue;
+      this.level.delete(peer);
+      if (passive && !replaced) this.returns.left({ peer, since }, this.now);
+    }
   }
 
   /** The data plane learns by whom output goes. */
   private tell(): void {
     const joining = [...this.joining.values()].map(({ relied }) => relied);
+    for (const { peer, since } of this.returns.awaited) joining.push({ peer, since, covered: 0 });
     const others = this.relied
       .filter((node) => !this.joining.has(node))
       .map((peer): Relied => {

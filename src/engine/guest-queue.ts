@@ -11,6 +11,7 @@ import type { GuestCallbacks, GuestRunner } from '../ports/guest.js';
 import { lanes } from '../transfer/schedule.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { Op } from '../wire/viewstamp.js';
+import { StreamCalls } from './stream-calls.js';
 import type { EnginePorts } from './types.js';
 
 /** The answers of a guest that is made to stand still, in the order in which they come. */
@@ -35,11 +36,13 @@ export class GuestQueue {
   readonly bases = new Map<NodeId, Op>();
   /** null: there are no disks here. */
   readonly generations: DiskGenerations | null = null;
+  readonly stream: StreamCalls;
   private readonly ports: QueuePorts;
   private readonly dirtyPath: string;
   private readonly replicated: boolean;
   private logging = false;
   private collections = 0;
+  private finished = 0;
   /** Pages of all collections, and how many there were when a peer's copy was made. */
   private changed = 0;
   private readonly copiedAt = new Map<NodeId, number>();
@@ -49,6 +52,7 @@ export class GuestQueue {
   /** `replicated`: another member can run the guest. */
   constructor(ports: QueuePorts, dirtyPath: string, replicated: boolean) {
     this.ports = ports;
+    this.stream = new StreamCalls(ports.plane);
     this.dirtyPath = dirtyPath;
     this.replicated = replicated;
     const { disks, guest } = ports;
@@ -71,6 +75,11 @@ export class GuestQueue {
     return this.logging;
   }
 
+  /** How many collections have been answered. */
+  get collected(): number {
+    return this.finished;
+  }
+
   enqueue(work: (guest: GuestRunner) => Promise<void>): void {
     const { guest } = this.ports;
     if (guest === null) return;
@@ -85,6 +94,12 @@ export class GuestQueue {
   forgetBases(): void {
     this.bases.clear();
     this.ports.plane.transferForget(null);
+  }
+
+  /** The common point with the peer is this epoch of the stream, and no longer a vm-sync. */
+  rebase(peer: NodeId, epoch: number): void {
+    this.bases.delete(peer);
+    this.ports.plane.transferRebase(peer, epoch);
   }
 
   // ---- for work that is enqueued
@@ -167,12 +182,12 @@ export class GuestQueue {
 
   /** A copy for this peer is made now. */
   copied(peer: NodeId): void {
-    this.copiedAt.set(peer, this.changed);
+    this.copiedAt.set(peer, this.allChanged);
   }
 
   /** At most so many pages have been changed and collected since. */
   changedSince(peer: NodeId): number {
-    return this.changed - (this.copiedAt.get(peer) ?? 0);
+    return this.allChanged - (this.copiedAt.get(peer) ?? 0);
   }
 
   /** A guest that stands still for ever is none: then this replica is better off without it. */
@@ -190,9 +205,14 @@ export class GuestQueue {
     }
   }
 
+  private get allChanged(): number {
+    return this.changed + this.ports.plane.progress().stream.totals.pages;
+  }
+
   private async takeLog(guest: GuestRunner): Promise<{ file: string; pages: number }> {
     const file = `${this.dirtyPath}${this.collections++ % dirtyFiles}`;
     const { pages } = await guest.dirtyCollect(file);
+    this.finished++;
     const { disks } = this.ports;
     const diskBytes = guest.disks.reduce((sum, { bytes }) => sum + bytes, 0);
     if (disks !== null) this.generations?.written(disks.files.dirtyExtents(file, guest.ramBytes, diskBytes));
@@ -203,7 +223,7 @@ export class GuestQueue {
   private async closeLog(guest: GuestRunner): Promise<void> {
     const { logging, generations } = this;
     this.logging = false;
-    if (!logging || generations === null) return;
+    if (!logging || generations === null) return this.stream.quiesce();
     try {
       await guest.quiesce();
       await this.takeLog(guest);
@@ -211,6 +231,7 @@ export class GuestQueue {
       generations.forget();
       this.ports.log('info', `the next resync compares the whole disks: ${messageOf(error)}`);
     }
+    await this.stream.quiesce();
   }
 }
 

@@ -31,7 +31,10 @@ export interface ReleaseFacts {
   readonly view: View;
   /** This replica leads it. */
   readonly leads: boolean;
-  readonly progress: Pick<PlaneProgress, 'gate' | 'heldSince' | 'heldRule' | 'heldUnsaid' | 'heldDiffering'>;
+  readonly progress: Pick<
+    PlaneProgress,
+    'gate' | 'heldSince' | 'heldRule' | 'heldUnsaid' | 'heldDiffering' | 'stream'
+  >;
   readonly peers: readonly PeerFacts[];
   /** Members that have shown a sign of life too lately for anybody to have been elected for want of it. */
   readonly lively: readonly NodeId[];
@@ -45,6 +48,8 @@ export interface Capture {
   readonly session: SessionId;
   readonly peer: NodeId;
   readonly op: Op;
+  /** The peer joins the checkpoint stream with it. */
+  readonly passive?: boolean;
 }
 
 /** Decides when output may leave, and asks for copies. */

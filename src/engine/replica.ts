@@ -12,6 +12,8 @@ import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
 import { entryKinds } from '../ports/data-plane.js';
 import type { PlaneEvent, PlaneProgress } from '../ports/data-plane.js';
+import { isStreamEvent } from '../ports/stream.js';
+import type { StreamEvent } from '../ports/stream.js';
 import type { TransferReason, TransferRecord } from '../transfer/types.js';
 import { decodeGuestReport, mailTags } from '../wire/engine-mail.js';
 import { decodeMessage } from '../wire/messages.js';
@@ -161,8 +163,8 @@ export class ReplicaEngine {
 
   onPlaneEvents(events: readonly PlaneEvent[]): void {
     for (const event of events) {
-      if (this.stopped) return;
-      this.onPlaneEvent(event);
+      if (isStreamEvent(event)) this.vm.stream.onEvent(event);
+      else if (!this.stopped) this.onPlaneEvent(event);
     }
     if (!this.stopped) this.vm.react();
   }
@@ -217,7 +219,7 @@ export class ReplicaEngine {
     this.step(progressEvent(now, progress));
   }
 
-  private onPlaneEvent(event: PlaneEvent): void {
+  private onPlaneEvent(event: Exclude<PlaneEvent, StreamEvent>): void {
     const now = this.ports.clock.now();
     switch (event.type) {
       case 'promised':
@@ -281,6 +283,7 @@ export class ReplicaEngine {
     if (bytes[0] === mailTags.safety) return this.safety.onMail(from, bytes);
     if (bytes[0] === mailTags.guard) return this.vm.guard.onMail(now, from, bytes);
     if (bytes[0] === mailTags.record) return this.vm.record.onMail(from, bytes);
+    if (bytes[0] === mailTags.anchor) return this.vm.stream.onMail(from, bytes);
     const report = decodeGuestReport(bytes);
     if (report === null) return this.ports.log('warn', 'malformed mail', { from });
     this.vm.onReport(from, report);

@@ -5,6 +5,7 @@
 import type { CoreStatus } from '../consensus/core.js';
 import type { Event, Milliseconds, NodeId } from '../consensus/types.js';
 import { ProtectionWatch } from '../guest/announcements.js';
+import type { BackupMode } from '../guest/backup-mode.js';
 import { bootModes } from '../guest/boot-policy.js';
 import type { Verdict } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
@@ -31,6 +32,7 @@ import type { Survey } from './roster.js';
 import { Serving } from './serving.js';
 import { SharedRecord } from './shared-record.js';
 import { StateTransfer } from './state-transfer.js';
+import { StreamDisks } from './stream-disks.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
 export interface VmPorts extends EnginePorts {
@@ -55,6 +57,7 @@ export class ReplicatedVm {
   readonly boots: Boots;
   readonly power: Power;
   readonly transfer: StateTransfer;
+  readonly stream: StreamDisks;
   readonly growth: DiskGrowth;
   readonly planned: PlannedTransfer;
   readonly serving: Serving;
@@ -101,6 +104,7 @@ export class ReplicatedVm {
     this.power = new Power(options, { ...parts, boots: this.boots, record: this.record });
     this.transfer = new StateTransfer(options.transfer, {
       ...parts,
+      wantsPassive: (peer) => this.backups.kinds.wantsPassive(peer),
       captures: (capture) => this.backups.release?.captures(capture),
       whole: (record) => {
         this.forgetGuestOf(record.peer);
@@ -108,6 +112,7 @@ export class ReplicatedVm {
       },
     });
     this.backups = new Backups(options, { ...parts, transfer: this.transfer });
+    this.stream = new StreamDisks(parts);
     this.growth = new DiskGrowth({ ...parts, transfer: this.transfer });
     this.planned = new PlannedTransfer(this.transfer);
     const handOver = (to: NodeId): void => void ports.transferTo(to);
@@ -122,6 +127,16 @@ export class ReplicatedVm {
   /** null: this replica is not the primary. */
   verdict(): Verdict<NodeId> | null {
     return this.verdictOf(this.leading(this.ports.plane.progress(), this.roster.survey()));
+  }
+
+  /** As this replica has it while it leads. */
+  get backupMode(): BackupMode {
+    return this.backups.kinds.mode;
+  }
+
+  get passiveMembers(): NodeId[] {
+    const { members } = this.roster.survey();
+    return members.filter(({ report }) => report?.conditions.includes('passive')).map(({ node }) => node);
   }
 
   /**
@@ -163,6 +178,7 @@ export class ReplicatedVm {
   onLeading(view: View, startOp: Op): void {
     this.led = { view, startOp, since: this.ports.now() };
     this.boots.reset();
+    this.backups.kinds.lead(this.ports.now(), this.passiveMembers.length > 0);
   }
 
   onGateOpened(): void {
@@ -258,6 +274,9 @@ export class ReplicatedVm {
   private decide(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null; speaks: boolean } {
     const { survey, leading } = this.look(progress);
     if (leading === null) this.boots.reset();
+    if (leading !== null) this.transfer.activate('this replica leads');
+    else if (this.guest.has('reserved')) this.transfer.activate('it is reserved');
+    else if (progress.stream.mustReplay) this.transfer.activate('its input fills the log');
     return { survey, leading, speaks: leading !== null && this.lead(leading) };
   }
 

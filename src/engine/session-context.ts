@@ -4,11 +4,13 @@ import { messageOf } from '../lib/errors.js';
 import type { GuestRunner } from '../ports/guest.js';
 import type { TransferMessage } from '../wire/transfer-messages.js';
 import type { GuestQueue } from './guest-queue.js';
+import type { PassiveGuest } from './passive-guest.js';
 import type { PauseTurns } from './pause-turns.js';
 import type { StateTransferPorts } from './types.js';
 
 export interface SessionContext extends StateTransferPorts {
   readonly turns: PauseTurns;
+  readonly passive: PassiveGuest;
   send(to: NodeId, message: TransferMessage): void;
   /** The replica stops: no core takes events any more. */
   stopped(): boolean;

@@ -46,6 +46,10 @@ export class SourceDriver {
       changedSince: (peer) => queue.changedSince(peer),
       lineageFor: (peer) =>
         ports.speaks(peer) >= verdictProtocol ? (queue.generations?.lineage ?? null) : null,
+      streamFor: (peer) => ({
+        passive: ports.wantsPassive(peer),
+        epochs: ports.plane.progress().stream.lineage,
+      }),
       verifying,
     });
   }
@@ -104,6 +108,8 @@ export class SourceDriver {
         return this.open(effect);
       case 'attach':
         return plane.transferAttach(effect.session, effect.inbox, effect.ram);
+      case 'rebase':
+        return queue.rebase(effect.peer, effect.epoch);
       case 'limit-disks':
         if (queue.generations !== null)
           plane.transferLimitDisks(effect.session, queue.generations.changedSince(effect.generation));
@@ -134,11 +140,7 @@ export class SourceDriver {
       case 'save':
         return this.guestDo(effect.session, () => this.save(effect.session));
       case 'send-state':
-        queue.bases.set(effect.peer, effect.op);
-        queue.copied(effect.peer);
-        this.leaving = { session: effect.session, peer: effect.peer };
-        this.ports.captures(effect);
-        return plane.transferSend(effect.session, this.options.files.state);
+        return this.sendState(effect);
       case 'resume':
         return this.resume(effect.session);
       case 'close':
@@ -183,6 +185,17 @@ export class SourceDriver {
     return { type: 'saved' };
   }
 
+  private sendState({ session, peer, op }: Extract<SourceEffect, { type: 'send-state' }>): void {
+    const { plane, queue } = this.ports;
+    const passive = this.core.running.some((one) => one.session === session && one.passive);
+    queue.bases.set(peer, op);
+    queue.copied(peer);
+    if (passive) queue.stream.begins();
+    this.leaving = { session, peer };
+    this.ports.captures({ session, peer, op, passive });
+    plane.transferSend(session, this.options.files.state, passive);
+  }
+
   private resume(session: SessionId): void {
     const { plane, queue, turns, keeper } = this.ports;
     this.dropWhatIsLeaving(session);
@@ -220,6 +233,7 @@ export class SourceDriver {
     else if (record.op !== 0) {
       this.ports.queue.bases.delete(record.peer);
       this.ports.plane.transferForget(record.peer);
+      this.ports.plane.streamDrop(record.peer);
     }
     logTransfer(this.ports, record);
   }

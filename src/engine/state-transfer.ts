@@ -11,6 +11,7 @@ import type { TargetStatus } from '../transfer/target.js';
 import type { PeerFacts, TransferReason, TransferRecord } from '../transfer/types.js';
 import { mailTags } from '../wire/engine-mail.js';
 import { decodeTransfer, encodeTransfer } from '../wire/transfer-messages.js';
+import { PassiveGuest } from './passive-guest.js';
 import { PauseTurns } from './pause-turns.js';
 import type { SessionContext } from './session-context.js';
 import { SourceDriver } from './source-driver.js';
@@ -22,6 +23,7 @@ export class StateTransfer {
   readonly verification: Verification;
   readonly target: TargetDriver;
   private readonly source: SourceDriver;
+  private readonly passive: PassiveGuest;
   private readonly options: StateTransferOptions;
   private readonly ports: StateTransferPorts;
   /** Work that no session may run beside: waiting for them to end, or under way. */
@@ -32,15 +34,21 @@ export class StateTransfer {
   constructor(options: StateTransferOptions, ports: StateTransferPorts) {
     this.options = options;
     this.ports = ports;
+    this.passive = new PassiveGuest(options.files.state, ports);
     const context: SessionContext = {
       ...ports,
+      passive: this.passive,
       turns: new PauseTurns((session) => ports.plane.transferSync(session)),
       send: (to, message) =>
         ports.plane.sendMail(to, Uint8Array.of(mailTags.transfer, ...encodeTransfer(message))),
       stopped: () => this.stopped,
     };
     this.source = new SourceDriver(options, context, () => this.verification.peer);
-    this.target = new TargetDriver(options, context, () => this.exclusive !== null);
+    this.target = new TargetDriver(
+      options,
+      context,
+      () => this.exclusive !== null || this.passive.activating,
+    );
     this.verification = new Verification(options, ports.queue, {
       ...context,
       transferring: (peer) => this.sessions.some((one) => one.lane === 0 || one.peer === peer),
@@ -102,6 +110,11 @@ export class StateTransfer {
     this.exclusive ??= work;
   }
 
+  /** Makes a passive guest here run, unless a session is replacing it. */
+  activate(why: string): void {
+    if (this.receiving === null) this.passive.activate(why);
+  }
+
   isFailing(peer: NodeId): boolean {
     return this.source.core.isFailing(peer, this.ports.now());
   }
@@ -146,6 +159,7 @@ export class StateTransfer {
     const work = this.exclusive;
     if (typeof work !== 'function' || this.inSession) return;
     this.exclusive = 'running';
+    this.passive.activate('its disks change');
     this.ports.queue.enqueue((guest) => work(guest).finally(() => (this.exclusive = null)));
   }
 
@@ -153,6 +167,9 @@ export class StateTransfer {
     const message = decodeTransfer(bytes);
     const now = this.ports.now();
     if (message === null) return this.ports.log('warn', 'malformed mail', { from });
+    // The request is repeated.
+    if (message.type === 'verify' && this.ports.keeper.has('passive'))
+      return this.activate('it is to be verified');
     // A transfer that begins ends what was compared: that guest goes on before this one stands still.
     this.verification.onMail(from, message);
     this.source.step({ type: 'mail', now, from, message });

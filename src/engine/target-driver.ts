@@ -133,7 +133,7 @@ export class TargetDriver {
       case 'close':
         return plane.transferClose(effect.session);
       case 'restore':
-        if (keeper.runs) queue.enqueue((guest) => queue.resume(guest));
+        if (keeper.runs && !keeper.has('passive')) queue.enqueue((guest) => queue.resume(guest));
         return;
       case 'discard':
         return keeper.send({ type: 'dropped' });
@@ -149,16 +149,18 @@ export class TargetDriver {
     this.progressAt = Infinity;
     if (keep) plane.transferRest(session);
     else keeper.send({ type: 'overwritten' });
-    this.guestDo(session, async (guest, { lineage }) => {
+    this.guestDo(session, async (guest, { lineage, stream }) => {
       if (keep) await Promise.all([guest.pause(), queue.tracking ? queue.collect(guest, session) : null]);
       else await queue.prepare(guest, keeper.callbacks(0));
-      const based = baseOp !== 0 && queue.bases.get(peer) === baseOp;
+      await queue.stream.quiesce();
+      const epoch = keep ? commonGeneration(plane.progress().stream.lineage, stream?.epochs ?? []) : 0;
+      if (epoch > 0) queue.rebase(peer, epoch);
       if (disks?.note.content !== 'whole') queue.generations?.forget();
-      if (lineage === undefined) return { type: 'prepared', based };
       return {
         type: 'prepared',
-        based,
-        generation: commonGeneration(queue.generations?.lineage ?? [], lineage),
+        based: epoch > 0 || (baseOp !== 0 && queue.bases.get(peer) === baseOp),
+        ...(epoch > 0 && { epoch }),
+        ...(lineage && { generation: commonGeneration(queue.generations?.lineage ?? [], lineage) }),
       };
     });
   }
@@ -183,11 +185,12 @@ export class TargetDriver {
       state,
       beside: this.kept ? beside : '',
       mustStage: precious,
+      journal: places[0] && `${places[0].beside}.journal`,
       verify: false,
     });
   }
 
-  private async load(guest: GuestRunner, { session, lineage }: TargetStatus): Promise<null> {
+  private async load(guest: GuestRunner, { session, lineage, stream }: TargetStatus): Promise<null> {
     const { plane, queue, disks } = this.ports;
     const { state } = this.options.files;
     const history = lineage === undefined ? undefined : disks?.files.detach(state);
@@ -202,7 +205,10 @@ export class TargetDriver {
     queue.bases.clear();
     if (history === undefined) queue.generations?.forget();
     else queue.generations?.adopt(history);
-    plane.transferInstall(session);
+    // A passive guest has loaded this one state too, so it is known to be able to.
+    const passive = stream?.passive ?? false;
+    if (passive) queue.stream.begins();
+    plane.transferInstall(session, passive);
     return null;
   }
 
@@ -213,11 +219,13 @@ export class TargetDriver {
     const heardAt = this.lastSync?.op === op ? this.lastSync.at : this.ports.now();
     // A guest that was kept has come to the vm-sync only when all was there.
     const since = Math.min(heardAt, this.progressAt);
-    await guest.resume(this.ports.now() - since + bounds.guestClockAheadMs);
+    const passive = status.stream?.passive ?? false;
+    if (passive) this.ports.passive.joined(since);
+    else await guest.resume(this.ports.now() - since + bounds.guestClockAheadMs);
     if (this.isCurrent(status.session)) {
       queue.bases.set(status.peer, op);
       disks?.level(status.repairs || (!status.based && (status.generation ?? 0) === 0));
-      keeper.send({ type: 'checkpoint-loaded', op, bootOp });
+      keeper.send({ type: 'checkpoint-loaded', op, bootOp, passive });
     }
     return { type: 'loaded' };
   }

@@ -2,9 +2,10 @@
 import type { SafetyState } from '../consensus/safety.js';
 import type { CoreOptions, HardState, Milliseconds, NodeId } from '../consensus/types.js';
 import type { Announcement } from '../guest/announcements.js';
+import type { BackupPolicyOptions } from '../guest/backup-mode.js';
 import type { BootPolicyOptions } from '../guest/boot-policy.js';
 import type { ClusterRecord } from '../guest/record.js';
-import type { ReleaseMode } from '../lib/release-mode.js';
+import type { BackupSetting, ReleaseMode } from '../lib/release-mode.js';
 import type { LedgerOptions } from '../output/types.js';
 import type { Clock } from '../ports/clock.js';
 import type { DataPlane, PlaneEvent } from '../ports/data-plane.js';
@@ -37,6 +38,9 @@ export interface EngineOptions {
   readonly mailSilenceMs: number;
   readonly outputs: Omit<LedgerOptions, 'self'>;
   readonly release: ReleaseMode;
+  /** Absent: `active`. The others need `release: compared`. */
+  readonly backups?: BackupSetting | undefined;
+  readonly backupPolicy?: BackupPolicyOptions | undefined;
   readonly lan: LanWatchOptions;
   readonly guard: EngineGuardOptions;
   /** As it was stored; absent: the log has changed nothing. */
@@ -133,6 +137,8 @@ export interface StateTransferPorts {
   speaks(peer: NodeId): number;
   /** The connection to a peer is dropped, and made anew: what was posted to it is read no more. */
   cutOff(peer: NodeId, why: string): void;
+  /** What a session that begins now makes of the peer. */
+  wantsPassive(peer: PeerFacts): boolean;
   captures(capture: Capture): void;
   /** A member has become a copy of this replica's guest. */
   whole(record: TransferRecord): void;

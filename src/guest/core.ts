@@ -91,7 +91,9 @@ export class GuestCore {
       case 'checkpoint-arrived':
         return this.leave({ phase: 'applying', conditions: this.lasting });
       case 'checkpoint-loaded':
-        return this.onLoaded(now, event.op, event.bootOp);
+        return this.onLoaded(now, event);
+      case 'activated':
+        return this.onActivated(event.op);
       case 'dropped':
         if (state.phase !== 'absent' && state.phase !== 'quarantined') this.stop();
         return;
@@ -161,20 +163,34 @@ export class GuestCore {
     this.run({ bootOp, syncOp: 0, since: now, basis: 'boot' });
   }
 
-  private onLoaded(now: Milliseconds, op: Op, bootOp: Op): void {
+  private onLoaded(
+    now: Milliseconds,
+    { op, bootOp, passive }: Extract<GuestEvent, { type: 'checkpoint-loaded' }>,
+  ): void {
     assert(this.current.phase === 'applying', 'only a checkpoint that has arrived is loaded');
     assert(op > bootOp, 'a checkpoint is of a guest that was booted before it');
     if (op < this.vm.endedOp) return this.stop();
     this.vm = { ...this.vm, bootOp: Math.max(this.vm.bootOp, bootOp) };
     if (bootOp !== this.vm.ranBootOp) this.trace('info', 'the guest is a whole copy');
-    this.run({ bootOp, syncOp: op, since: now, basis: 'checkpoint' });
+    const conditions = passive === true ? new Map(this.lasting).set('passive', Infinity) : this.lasting;
+    this.run({ bootOp, syncOp: op, since: now, basis: 'checkpoint' }, conditions);
   }
 
-  private run(guest: Pick<Running, 'bootOp' | 'syncOp' | 'since' | 'basis'>): void {
+  private onActivated(op: Op): void {
+    const state = this.current;
+    if (state.phase !== 'running') return;
+    assert(this.has('passive') && op >= state.syncOp, 'a passive guest continues from its newest checkpoint');
+    this.current = { ...state, syncOp: op, conditions: this.only((one) => one !== 'passive') };
+  }
+
+  private run(
+    guest: Pick<Running, 'bootOp' | 'syncOp' | 'since' | 'basis'>,
+    conditions = this.lasting,
+  ): void {
     const admitted = guest.bootOp === this.vm.admittedBootOp;
     this.vm = { ...this.vm, ranBootOp: guest.bootOp };
     if (admitted) this.out.push({ type: 'admit', admit: true });
-    this.enter({ ...guest, phase: 'running', admitted, conditions: this.lasting });
+    this.enter({ ...guest, phase: 'running', admitted, conditions });
   }
 
   private onHalted(now: Milliseconds, { cause, as }: Extract<GuestEvent, { type: 'halted' }>): void {
@@ -211,6 +227,7 @@ export class GuestCore {
 
   private setCondition(now: Milliseconds, condition: GuestCondition, until: Milliseconds): void {
     const state = this.current;
+    assert(condition !== 'passive', 'only a checkpoint or an activation changes that');
     if (!('conditions' in state)) return;
     if (state.phase !== 'running' && !outlastCheckpoints.includes(condition)) return;
     if (condition === 'stale') {

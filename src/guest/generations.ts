@@ -13,6 +13,8 @@ import type { Branch, DiskHistory, StampRun } from '../wire/disk-history.js';
 
 /** Of extents that were written since the last generation. */
 const unnumbered = Number.MAX_SAFE_INTEGER;
+/** Of those that were last written before a mark. */
+const marked = unnumbered - 1;
 
 /** The newest generation in both lineages; 0: there is none. */
 export function commonGeneration(ours: readonly Branch[], theirs: readonly Branch[]): number {
@@ -72,6 +74,26 @@ export class DiskGenerations {
       this.ownBranch = id;
     }
     this.clamp(generation);
+  }
+
+  /** Like `advance`, on the branch that this process has forked. False: it has none. */
+  extend(): boolean {
+    if (this.ownBranch !== null) this.advance(this.ownBranch);
+    return this.ownBranch !== null;
+  }
+
+  /** On a passive backup: the primary may make a generation of the disks as they are now. */
+  mark(): void {
+    this.clamp(marked);
+  }
+
+  /** It has: the disks at the mark are the last generation of `lineage`. */
+  name(lineage: readonly Branch[]): void {
+    const { stamps } = this;
+    if (commonGeneration(this.branches, lineage) === 0) return;
+    const [, , generation] = lineage.at(-1)!;
+    for (let at = 0; at < stamps.length; at++) if (stamps[at] === marked) stamps[at] = generation;
+    this.branches = lineage;
   }
 
   /** A bit for each extent, set where it has changed after `generation`. */

@@ -35,6 +35,10 @@ export function maskOf(members: Iterable<NodeId>): number {
   return [...members].reduce((mask, node) => (mask | (1 << node)) >>> 0, 0);
 }
 
+export function hasMember(mask: number, node: NodeId): boolean {
+  return ((mask >>> node) & 1) === 1;
+}
+
 function membersOf(mask: number): NodeId[] {
   return Array.from({ length: 32 }, (_unused, node) => node).filter((node) => (mask >>> node) & 1);
 }

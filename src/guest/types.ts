@@ -31,7 +31,9 @@ export type GuestEvent =
   // ---- from state transfer
   | { readonly type: 'overwritten' }
   | { readonly type: 'checkpoint-arrived' }
-  | { readonly type: 'checkpoint-loaded'; readonly op: Op; readonly bootOp: Op }
+  | { readonly type: 'checkpoint-loaded'; readonly op: Op; readonly bootOp: Op; readonly passive?: boolean }
+  /** A passive guest runs, from its checkpoint at `op`. */
+  | { readonly type: 'activated'; readonly op: Op }
   /** The guest is of no use any more. A quarantined one stays. */
   | { readonly type: 'dropped' }
   // ---- from the guard and from operators

@@ -173,6 +173,18 @@ export const defaultBounds = {
   /** A core is as large as the guest's memory. */
   adminDumpMs: 3_600_000,
 
+  // the checkpoint stream
+  /** Heartbeats can queue behind so much on a connection. */
+  streamRingBytes: 2 ** 20,
+  /** A passive backup leaves the in-sync set when f others have held an epoch for so long without it. */
+  streamLateMs: 20,
+  /** It returns when it has kept up for so long, or at once if it is needed. */
+  streamReturnMs: 1_000,
+  /** One checkpoint carries at most one part in so many of the guest's memory, within these limits. */
+  stagingParts: 16,
+  stagingMinMiB: 16,
+  stagingMaxMiB: 256,
+
   // state transfer
   transferOfferRetryMs: 100,
   /** A target may have to start its guest's process first. */

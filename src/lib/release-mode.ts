@@ -2,6 +2,10 @@
 export const releaseModes = ['immediate', 'compared', 'synchronised'] as const;
 export type ReleaseMode = (typeof releaseModes)[number];
 
+/** Whether backups execute the log or receive checkpoints (`vm.backups`; docs/backups.md). */
+export const backupSettings = ['active', 'passive', 'auto'] as const;
+export type BackupSetting = (typeof backupSettings)[number];
+
 /** How a primary decides (src/engine/make-release.ts): where any port is compared, by comparing. */
 export function policyOf(output: {
   readonly release: ReleaseMode;

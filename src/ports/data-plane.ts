@@ -9,6 +9,7 @@ import type { LogBase, LogTail } from '../wire/view-table.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { VerifyReport } from '../wire/verify-report.js';
 import type { Op, View } from '../wire/viewstamp.js';
+import type { StreamCommands, StreamEvent, StreamProgress } from './stream.js';
 
 export const entryKinds = {
   frame: 1,
@@ -37,7 +38,7 @@ export interface Relied {
   readonly covered: number | null;
 }
 
-export interface DataPlane {
+export interface DataPlane extends StreamCommands {
   /** `connection`: 8 bytes that name this incarnation on both sides. An earlier connection is dropped. */
   connect(peer: NodeId, connection: Uint8Array, descriptor: Uint8Array): void;
   disconnect(peer: NodeId): void;
@@ -91,9 +92,9 @@ export interface DataPlane {
   transferSync(session: SessionId): void;
   /**
    * Source: sends flows, rings, and the state of devices in `file`. Answered by `transfer-sent` when all pages have left: the
-   * guest may write to them again. The state itself is a copy, and may still be leaving.
+   * guest may write to them again. The state itself is a copy, and may still be leaving. `passive`: epochs follow it.
    */
-  transferSend(session: SessionId, file: string): void;
+  transferSend(session: SessionId, file: string, passive: boolean): void;
   /** Verification: digests the memory of a guest that runs. Answered by `transfer-taken`. */
   transferLook(session: SessionId): void;
   /**
@@ -115,10 +116,12 @@ export interface DataPlane {
   transferApply(session: SessionId): void;
   /** Target: makes the guest's rings empty while it stands still, but keeps it attached. */
   transferRings(session: SessionId): void;
-  /** Target: takes flows and rings over and delivers what is behind the vm-sync. Answered by `transfer-installed`. */
-  transferInstall(session: SessionId): void;
+  /** Target: takes flows and rings over and delivers what is behind the vm-sync, or with `passive` keeps them and takes epochs. Answered by `transfer-installed`. */
+  transferInstall(session: SessionId, passive: boolean): void;
   /** Whatever the session had open is closed, and delivery that stood goes on. Nothing of it is answered any more. */
   transferClose(session: SessionId): void;
+  /** The common point with the peer is this epoch of the stream. */
+  transferRebase(peer: NodeId, epoch: number): void;
   /** The common point with a peer, or with all, is forgotten. */
   transferForget(peer: NodeId | null): void;
 
@@ -205,9 +208,12 @@ export interface TransferOpen {
   readonly mustStage?: boolean;
   /** Target that is not `based`: a bit for each MiB of the disks that has changed since a common generation. Absent: compare all. */
   readonly diskChanges?: Uint8Array | undefined;
+  /** Target that becomes passive: the file through which epochs reach its disks. */
+  readonly journal?: string | undefined;
 }
 
 export type PlaneEvent =
+  | StreamEvent
   | {
       readonly type: 'promised';
       readonly view: View;
@@ -338,7 +344,7 @@ export interface PlaneProgress {
   readonly gate: 'open' | 'armed' | 'closed';
   /** The last heartbeat that was acknowledged; null: none yet. */
   readonly heard: { readonly view: View; readonly from: NodeId; readonly at: number } | null;
-  readonly guest: GuestMode;
+  readonly guest: GuestMode | 'passive';
   /** Frames for the VM that this replica's tap has shown, since its start. Taps that hear the same network count alike. */
   readonly framesHeard: number;
   /** This guest did not say in time what clients had heard from the primary's: it may lack what they know, until it is a copy again. */
@@ -356,4 +362,7 @@ export interface PlaneProgress {
   readonly refusesSince: number | null;
   /** All that was acknowledged is on disk, forced, and what comes will be before it is acknowledged. */
   readonly forced: boolean;
+  /** Running totals of output that has left. */
+  readonly left: { readonly frames: number; readonly heldMs: number };
+  readonly stream: StreamProgress;
 }

@@ -140,6 +140,8 @@ export interface SourceStatus {
   readonly throttle: number;
   /** The target keeps its guest until all has arrived. */
   readonly staged: boolean;
+  /** The target joins the checkpoint stream. */
+  readonly passive: boolean;
   /** The two have turned out to share no state, so all of the disks is compared. */
   readonly full: boolean;
 }
@@ -160,6 +162,7 @@ export function statusOf(s: Session): SourceStatus {
     generation: s.generation,
     throttle: s.throttle,
     staged: s.offer?.keep ?? true,
+    passive: s.offer?.stream?.passive ?? false,
     full: s.accepted && !s.based && (s.generation ?? 0) === 0,
   };
 }

@@ -12,7 +12,7 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { RoundFigures, RoundPages } from '../ports/data-plane.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import { firstVerification, sessionId } from '../wire/transfer-messages.js';
-import type { TransferMessage } from '../wire/transfer-messages.js';
+import type { StreamOffer, TransferMessage } from '../wire/transfer-messages.js';
 import type { Branch } from '../wire/disk-history.js';
 import { nextRound } from './convergence.js';
 import { memoryDeadline } from './defaults.js';
@@ -47,6 +47,8 @@ export interface SourceSetting {
   readonly changedSince: (peer: NodeId) => number;
   /** Of the disks; null: the VM has none, or the peer knows no generations. */
   readonly lineageFor: (peer: NodeId) => readonly Branch[] | null;
+  /** Absent: there is no checkpoint stream. */
+  readonly streamFor?: (peer: PeerFacts) => StreamOffer;
   /** The member that a verification runs with, on the first lane; null: none runs. */
   readonly verifying: () => NodeId | null;
 }
@@ -161,7 +163,7 @@ export class TransferSource {
     const s = newSession(sessionId(this.view, ++this.count), slot, this.setting.key(), now, deadline);
     this.sessions = [...this.sessions, s];
     if (s.reason === 'mended') s.slice = this.slices.next(s.peer);
-    const brief = s.reason === 'asked' || s.reason === 'checked' || s.slice > 0;
+    const brief = s.reason === 'asked' || s.reason === 'turn' || s.reason === 'checked' || s.slice > 0;
     const holdsInput = brief && peers.some(({ node, precious }) => node === s.peer && precious);
     this.out.push({ type: 'open', session: s.id, peer: s.peer, lane: s.lane, holdsInput, key: s.key });
   }
@@ -173,7 +175,8 @@ export class TransferSource {
     const barred = !this.able || (this.suspected && !waits);
     if (barred && s.phase !== 'confirming') return this.lose(s, now, sourceNoMore);
     if (peer === undefined || !peer.reachable) return this.lose(s, now, 'the target is out of reach');
-    if (s.phase === 'confirming' && peer.whole && peer.syncOp === s.op) return this.finish(s, now, null);
+    // A passive target may have been activated from a later checkpoint.
+    if (s.phase === 'confirming' && peer.whole && peer.syncOp >= s.op) return this.finish(s, now, null);
     if (now >= s.deadline) return this.lose(s, now, `nothing happened while ${s.phase}`);
     if (s.phase === 'offering' && s.offer !== null && now >= s.sendAt) {
       s.sendAt = now + this.options.offerRetryMs;
@@ -203,6 +206,7 @@ export class TransferSource {
     s.accepted = true;
     this.advance(s, now);
     this.out.push({ type: 'attach', session: s.id, inbox: message.inbox, ram: message.ram });
+    if (message.epoch !== undefined) this.out.push({ type: 'rebase', peer: s.peer, epoch: message.epoch });
     if (!based && generation !== null && generation > 0)
       this.out.push({ type: 'limit-disks', session: s.id, generation });
     if (knowsChanges && s.slice > 0) this.out.push({ type: 'add-slice', session: s.id, slice: s.slice });
@@ -296,6 +300,10 @@ export class TransferSource {
     };
     if (lineage !== null) s.offer = { ...s.offer, lineage: all ? [] : lineage };
     if (lineage !== null && s.slice === 1) s.offer = { ...s.offer, repairs: true };
+    const peer = this.peers.find(({ node, anyLane }) => node === s.peer && anyLane);
+    const stream = peer && this.setting.streamFor?.(peer);
+    if (stream !== undefined)
+      s.offer = { ...s.offer, stream: all || s.slice === 1 ? { ...stream, epochs: [] } : stream };
     this.out.push({ type: 'send', to: s.peer, message: s.offer });
   }
 

@@ -12,7 +12,7 @@
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { Branch } from '../wire/disk-history.js';
 import type { Op, View } from '../wire/viewstamp.js';
-import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
+import type { SessionId, StreamOffer, TransferMessage } from '../wire/transfer-messages.js';
 import { memoryDeadline } from './defaults.js';
 import type { TargetEffect, TargetEvent, TransferOptions } from './types.js';
 
@@ -31,7 +31,9 @@ interface Session {
   readonly precious: boolean;
   readonly lineage: readonly Branch[] | undefined;
   generation: number | undefined;
+  epoch: number | undefined;
   readonly repairs: boolean;
+  readonly stream: StreamOffer | undefined;
   based: boolean;
   deadline: Milliseconds;
   accept: Extract<TransferMessage, { type: 'accept' }> | null;
@@ -63,6 +65,7 @@ export interface TargetStatus {
   readonly lineage: readonly Branch[] | undefined;
   readonly generation: number | undefined;
   readonly repairs: boolean;
+  readonly stream: StreamOffer | undefined;
 }
 
 export class TransferTarget {
@@ -83,8 +86,8 @@ export class TransferTarget {
   get status(): TargetStatus | null {
     const s = this.session;
     if (s === null) return null;
-    const { id: session, peer, phase, based, precious, lineage, generation, repairs } = s;
-    return { session, peer, phase, based, precious, lineage, generation, repairs };
+    const { id: session, peer, phase, based, precious, lineage, generation, repairs, stream } = s;
+    return { session, peer, phase, based, precious, lineage, generation, repairs, stream };
   }
 
   step(event: TargetEvent, out: TargetEffect[]): void {
@@ -152,6 +155,8 @@ export class TransferTarget {
       precious: offer.keep,
       lineage: offer.lineage,
       generation: undefined,
+      epoch: undefined,
+      stream: offer.stream,
       repairs: offer.repairs === true,
       offeredAt: now,
       based: false,
@@ -180,6 +185,7 @@ export class TransferTarget {
         s.phase = 'opening';
         s.based = event.based;
         s.generation = event.generation;
+        s.epoch = event.epoch;
         this.advance(s, event.now);
         this.out.push({
           type: 'open',
@@ -196,6 +202,7 @@ export class TransferTarget {
           return this.lose(s, 'there is no room in /dev/shm to keep the guest meanwhile');
         s.accept = { type: 'accept', session: s.id, based: s.based, inbox: event.inbox, ram: event.ram };
         if (s.generation !== undefined) s.accept = { ...s.accept, generation: s.generation };
+        if (s.epoch !== undefined) s.accept = { ...s.accept, epoch: s.epoch };
         this.advance(s, event.now);
         // A guest that cannot be kept is given up only for a source that lives now. After a pause of this process an offer may be
         // old, and the source and its guest gone: what says so comes behind it, and no other offer does.

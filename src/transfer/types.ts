@@ -139,6 +139,8 @@ export interface PeerFacts {
   readonly precious: boolean;
   /** It gets only sessions that somebody waits for. */
   readonly reserved: boolean;
+  /** Its guest is paused at a checkpoint of the stream. */
+  readonly passive?: boolean;
   /** Its protocol has concurrent sessions. */
   readonly anyLane: boolean;
 }
@@ -237,6 +239,8 @@ export type SourceEffect =
       readonly inbox: Uint8Array;
       readonly ram: Uint8Array;
     }
+  /** Native: the common point with the peer is this epoch. */
+  | { readonly type: 'rebase'; readonly peer: NodeId; readonly epoch: number }
   /** Native: of the disks, only what has changed since this generation is compared. */
   | { readonly type: 'limit-disks'; readonly session: SessionId; readonly generation: number }
   /** Native: this slice of the disks is compared as well, changed or not. */
@@ -295,6 +299,7 @@ export type TargetEvent =
       readonly based: boolean;
       /** As in `accept`. */
       readonly generation?: number;
+      readonly epoch?: number;
     }
   | {
       readonly type: 'opened';

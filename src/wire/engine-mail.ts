@@ -15,9 +15,10 @@ export const mailTags = {
   safety: 5,
   guard: 6,
   record: 7,
+  anchor: 8,
 } as const;
 
-/** The protocol that added phases and conditions, the cluster record, disk generations and concurrent sessions. */
+/** The protocol that added phases and conditions, the cluster record, disk generations, concurrent sessions and passive backups. */
 export const verdictProtocol = 11;
 
 /** The tags of src/guest/state.ts. Their order is part of the protocol. */
@@ -52,6 +53,8 @@ export const guestConditions = [
   'quiet',
   /** It is being backed up, or is about to stop: other members should carry the protection. */
   'reserved',
+  /** It is paused at a checkpoint of the stream, and has to be activated before it executes the log. */
+  'passive',
 ] as const;
 export type GuestCondition = (typeof guestConditions)[number];
 

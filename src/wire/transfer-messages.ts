@@ -28,6 +28,13 @@ export function sessionId(view: View, count: number): SessionId {
   return view * sessionsPerView + count;
 }
 
+export interface StreamOffer {
+  /** The target stays paused, and gets the epochs that follow. */
+  readonly passive: boolean;
+  /** Those that the source's guest descends from. */
+  readonly epochs: readonly Branch[];
+}
+
 export type TransferMessage =
   /**
    * The primary of `view` would fill the receiver. `machine` must equal the receiver's own. `key`: of the page
@@ -46,6 +53,8 @@ export type TransferMessage =
       readonly lineage?: readonly Branch[];
       /** With a `lineage`: this checkpoint completes a row that has compared all of the disks. */
       readonly repairs?: true;
+      /** From protocol 11. Absent: the target becomes active, and no epoch is a common point. */
+      readonly stream?: StreamOffer;
       readonly key: Uint8Array;
       readonly inbox: Uint8Array;
     }
@@ -66,6 +75,8 @@ export type TransferMessage =
       readonly based: boolean;
       /** In answer to a `lineage`: the newest generation that both have; 0: none. */
       readonly generation?: number;
+      /** It is `based` on this epoch of the offered ones, and not on `baseOp`. */
+      readonly epoch?: number;
       readonly inbox: Uint8Array;
       readonly ram: Uint8Array;
     }
@@ -81,7 +92,8 @@ export function encodeTransfer(message: TransferMessage): Uint8Array {
     switch (message.type) {
       case 'offer': {
         const { view, machine, ramBytes, baseOp, keep, key, inbox } = message;
-        const more = [message.lineage, message.repairs].filter((field) => field !== undefined);
+        const { lineage, repairs, stream } = message;
+        const more = optionalFields([lineage, repairs, stream && [stream.passive, stream.epochs]]);
         return [view, machine, ramBytes, baseOp, keep, Buffer.from(key), Buffer.from(inbox), ...more];
       }
       case 'verify': {
@@ -89,7 +101,7 @@ export function encodeTransfer(message: TransferMessage): Uint8Array {
         return [view, machine, ramBytes, Buffer.from(key), Buffer.from(inbox)];
       }
       case 'accept': {
-        const more = message.generation === undefined ? [] : [message.generation];
+        const more = optionalFields([message.generation, message.epoch]);
         return [message.based, Buffer.from(message.inbox), Buffer.from(message.ram), ...more];
       }
       case 'refuse':
@@ -117,7 +129,7 @@ export function decodeTransfer(bytes: Uint8Array): TransferMessage | null {
   if (type === undefined || !isCount(session) || session === 0) return null;
   switch (type) {
     case 'offer': {
-      const [view, machine, ramBytes, baseOp, keep, key, inbox, lineage, repairs] = rest;
+      const [view, machine, ramBytes, baseOp, keep, key, inbox, ...more] = rest;
       if (
         typeof keep !== 'boolean' ||
         !isCount(view) ||
@@ -128,10 +140,7 @@ export function decodeTransfer(bytes: Uint8Array): TransferMessage | null {
         return null;
       if (!isBytes(key) || key.length !== sessionKeyBytes || !isBytes(inbox)) return null;
       const offer = { type, session, view, machine, ramBytes, baseOp, keep, key, inbox };
-      if (rest.length === 7) return offer;
-      if (!areTriples(lineage)) return null;
-      if (rest.length === 8) return { ...offer, lineage };
-      return rest.length === 9 && repairs === true ? { ...offer, lineage, repairs } : null;
+      return withOptional(offer, more);
     }
     case 'verify': {
       const [view, machine, ramBytes, key, inbox] = rest;
@@ -140,11 +149,14 @@ export function decodeTransfer(bytes: Uint8Array): TransferMessage | null {
       return { type, session, view, machine, ramBytes, key, inbox };
     }
     case 'accept': {
-      const [based, inbox, ram, generation] = rest;
+      const [based, inbox, ram, generation, epoch] = rest;
       if (typeof based !== 'boolean' || !isBytes(inbox) || !isBytes(ram)) return null;
       const accept = { type, session, based, inbox, ram };
       if (rest.length === 3) return accept;
-      return rest.length === 4 && isCount(generation) ? { ...accept, generation } : null;
+      if (rest.length === 4) return isCount(generation) ? { ...accept, generation } : null;
+      if (rest.length !== 5 || !isCount(epoch)) return null;
+      if (generation === null) return { ...accept, epoch };
+      return isCount(generation) ? { ...accept, generation, epoch } : null;
     }
     case 'refuse':
     case 'abandon': {
@@ -153,6 +165,32 @@ export function decodeTransfer(bytes: Uint8Array): TransferMessage | null {
       return { type, session, reason };
     }
   }
+}
+
+/** Absent fields are null, and left out at the end: members of protocol 10 accept none. */
+function optionalFields(fields: readonly unknown[]): unknown[] {
+  return fields
+    .slice(0, fields.findLastIndex((field) => field !== undefined) + 1)
+    .map((field) => field ?? null);
+}
+
+type Offer = Extract<TransferMessage, { type: 'offer' }>;
+
+function withOptional(offer: Offer, fields: readonly unknown[]): Offer | null {
+  const [lineage = null, repairs = null, stream = null] = fields;
+  if (fields.length > 3 || fields.at(-1) === null) return null;
+  if (lineage !== null && !areTriples(lineage)) return null;
+  if (repairs !== null && (repairs !== true || lineage === null)) return null;
+  const disks: Offer = {
+    ...offer,
+    ...(lineage !== null && { lineage }),
+    ...(repairs === true && { repairs }),
+  };
+  if (stream === null) return disks;
+  const [passive, epochs] = Array.isArray(stream) && stream.length === 2 ? (stream as unknown[]) : [];
+  return typeof passive === 'boolean' && areTriples(epochs)
+    ? { ...disks, stream: { passive, epochs } }
+    : null;
 }
 
 function isCount(value: unknown): value is number {

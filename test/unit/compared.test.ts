@@ -6,7 +6,7 @@ import { decodeInSync, encodeInSync, InSyncSet } from '../../src/guest/in-sync.j
 import type { ReleaseFacts } from '../../src/engine/release.js';
 import { bounds } from '../../src/lib/bounds.js';
 import type { DataPlane, Relied } from '../../src/ports/data-plane.js';
-import { plainPeer, planFor } from '../support/peer-facts.js';
+import { noStream, plainPeer, planFor } from '../support/peer-facts.js';
 
 const self = 0;
 const view = 3;
@@ -19,6 +19,8 @@ class Primary {
   unsaid = 0;
   differing = 0;
   rule = 0;
+  passive = false;
+  stream = { fed: 0b110, late: 0, current: 0 };
   /** The vm-sync of each backup's guest; 0: it has none. */
   guests = new Map([
     [1, 0],
@@ -59,7 +61,15 @@ class Primary {
     this.now += afterMs;
     const peers = [...this.guests].map(([node, syncOp]) => {
       const ready = syncOp > 0;
-      return { node, reachable: !this.away.has(node), ready, whole: ready, ...plainPeer, syncOp };
+      return {
+        node,
+        reachable: !this.away.has(node),
+        ready,
+        whole: ready,
+        ...plainPeer,
+        syncOp,
+        passive: this.passive,
+      };
     });
     const progress = {
       gate: 'open',
@@ -67,6 +77,7 @@ class Primary {
       heldRule: this.rule,
       heldUnsaid: this.unsaid,
       heldDiffering: this.differing,
+      stream: { ...noStream, ...this.stream },
     } as const;
     this.release.tick({
       now: this.now,
@@ -83,7 +94,7 @@ class Primary {
 
   begins(peer: number, op: number): void {
     this.sending = { session: op, peer, reason: 'asked' };
-    this.release.captures({ session: op, peer, op });
+    this.release.captures({ session: op, peer, op, passive: this.passive });
   }
 
   ends(peer: number, op: number, until: number): void {
@@ -250,4 +261,45 @@ void t.test('load does not cost protection, a failure does', async (t) => {
   holds.failing = [1, 2];
   holds.whenUnprotected = 'hold';
   t.notOk(holds.tick(60_000).includes('propose 0'), 'unless it is to be held');
+});
+
+/** Both backups are passive, and member 2 has left the set for being late. */
+function withLateBackup(): Primary {
+  const primary = new Primary();
+  primary.passive = true;
+  primary.tick();
+  primary.settle();
+  primary.stream.late = 0b100;
+  primary.tick();
+  primary.commit();
+  primary.tick();
+  return primary;
+}
+
+void t.test('a late passive backup returns without a session, once it holds all that has left', async (t) => {
+  const primary = withLateBackup();
+  t.same(primary.set.current?.members, [0, 1]);
+  t.same(primary.tick(2 * bounds.streamReturnMs), [], 'not while it is late');
+  primary.stream.late = 0;
+  t.same(primary.tick(), [], 'nor at once');
+  t.same(primary.tick(bounds.streamReturnMs), ['by 1 since 10 after 1, 2 since 20 after 0']);
+  t.same(primary.tick(), [], 'output waits for it first');
+  primary.stream.current = 0b110;
+  t.same(primary.tick(), ['propose 0,1,2']);
+});
+
+void t.test('the only passive backup in sync is replaced before it leaves the set', async (t) => {
+  const primary = withLateBackup();
+  primary.stream.late = 0b010;
+  t.same(primary.tick(), ['by 1 since 10 after 1, 2 since 20 after 0']);
+  primary.stream.current = 0b110;
+  t.same(primary.tick(), ['propose 0,2']);
+  primary.commit();
+  t.same(primary.tick(), ['by 2 since 20 after 0']);
+});
+
+void t.test('a backup whose stream has ended needs a session', async (t) => {
+  const primary = withLateBackup();
+  primary.stream.fed = 0b010;
+  t.same(primary.tick(bounds.releaseRetryMs), ['sync 2']);
 });

@@ -46,6 +46,20 @@ void t.test('two backups that never met compare only what changed', async (t) =>
   t.same(b.stored().resync(c, 3), [3, 40]);
 });
 
+void t.test('passive backups follow the generations that the primary makes of anchors', async (t) => {
+  const all = [new Member(), new Member(), new Member()] as const;
+  const [primary, b, c] = all;
+  primary.resync(b, 1);
+  primary.resync(c, 2);
+  for (const member of all) for (const extent of [3, 5]) member.write(extent, 1);
+  for (const { generations } of [b, c]) generations.mark();
+  t.ok(primary.generations.extend());
+  // The next epoch overtakes the mail, and reaches one of them only.
+  b.write(5, 2);
+  for (const { generations } of [b, c]) generations.name(primary.generations.lineage);
+  t.same(c.stored().resync(b.stored(), 3), [5]);
+});
+
 void t.test('a disk that grows keeps its history', async (t) => {
   const generations = new DiskGenerations([4, 4]);
   generations.advance(1);

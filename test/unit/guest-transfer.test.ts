@@ -19,6 +19,7 @@ import { noBase } from '../../src/wire/view-table.js';
 import { encodeTransfer, sessionId, sessionKeyBytes } from '../../src/wire/transfer-messages.js';
 import type { TransferMessage } from '../../src/wire/transfer-messages.js';
 import { plainPeer } from '../support/peer-facts.js';
+import { noStream } from '../support/peer-facts.js';
 
 const view = 3;
 const times = { electionTimeoutMinMs: 1e6, electionTimeoutMaxMs: 2e6, leaseMs: 40, driftMarginMs: 2 };
@@ -57,6 +58,8 @@ class Bench {
       askedSince: null,
       refusesSince: null,
       forced: true,
+      left: { frames: 0, heldMs: 0 },
+      stream: noStream,
     };
     const plane = new Proxy(
       {},

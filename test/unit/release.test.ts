@@ -6,7 +6,7 @@ import { Release } from '../../src/engine/release.js';
 import type { ReleaseFacts } from '../../src/engine/release.js';
 import { bounds } from '../../src/lib/bounds.js';
 import type { DataPlane } from '../../src/ports/data-plane.js';
-import { plainPeer, planFor } from '../support/peer-facts.js';
+import { noStream, plainPeer, planFor } from '../support/peer-facts.js';
 
 const self = 0;
 const view = 3;
@@ -58,6 +58,7 @@ class Primary {
       heldRule: 0,
       heldUnsaid: 0,
       heldDiffering: 0,
+      stream: noStream,
     } as const;
     this.release.tick({
       now: this.now,

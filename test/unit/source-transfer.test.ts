@@ -9,7 +9,7 @@ import type { GuestRunner } from '../../src/ports/guest.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 import { encodeTransfer, sessionId, sessionKeyBytes } from '../../src/wire/transfer-messages.js';
-import { plainPeer } from '../support/peer-facts.js';
+import { noStream, plainPeer } from '../support/peer-facts.js';
 
 const view = 3;
 const peer = 0;
@@ -38,7 +38,8 @@ class Bench {
       {},
       {
         get: (_plane, name: string) => () => {
-          this.told.push(name);
+          if (name === 'progress') return { stream: noStream };
+          return void this.told.push(name);
         },
       },
     ) as DataPlane;
@@ -75,6 +76,7 @@ class Bench {
         disks: null,
         speaks: () => 10,
         cutOff: () => this.told.push('cut off'),
+        wantsPassive: () => false,
         captures: () => undefined,
         whole: () => undefined,
         now: () => this.now,

@@ -1,0 +1,116 @@
+#include "plane/epoch.h"
+
+#include <algorithm>
+#include <bit>
+#include <cstring>
+
+namespace falcon {
+namespace {
+
+constexpr size_t kBlocks = 64;
+constexpr size_t kBlockSize = kPageBytes / kBlocks;
+constexpr uint64_t kWhole = UINT64_MAX;
+constexpr uint64_t kNoPage = UINT64_MAX;
+
+struct PageHeader {
+  uint64_t page;
+  uint64_t mask;
+};
+
+void AppendHeader(const PageHeader& header, std::vector<std::byte>* out) {
+  const auto bytes = std::as_bytes(std::span(&header, 1));
+  out->insert(out->end(), bytes.begin(), bytes.end());
+}
+
+// Without a branch or a call for each block, so that the compiler uses vector instructions.
+uint64_t DifferingBlocks(const std::byte* one, const std::byte* other) {
+  uint64_t mask = 0;
+  for (size_t block = 0; block < kBlocks; ++block, one += kBlockSize, other += kBlockSize) {
+    uint64_t difference = 0;
+#pragma GCC unroll 8
+    for (size_t at = 0; at < kBlockSize; at += sizeof(uint64_t)) {
+      uint64_t a = 0;
+      uint64_t b = 0;
+      std::memcpy(&a, one + at, sizeof a);
+      std::memcpy(&b, other + at, sizeof b);
+      difference |= a ^ b;
+    }
+    mask |= static_cast<uint64_t>(difference != 0) << block;
+  }
+  return mask;
+}
+
+// Calls visit(offset, bytes) for each run of neighbouring blocks.
+template <typename Visit>
+void ForEachRun(uint64_t mask, Visit visit) {
+  while (mask != 0) {
+    const auto first = static_cast<size_t>(std::countr_zero(mask));
+    const auto count = static_cast<size_t>(std::countr_one(mask >> first));
+    visit(first * kBlockSize, count * kBlockSize);
+    mask = first + count == kBlocks ? 0 : mask & kWhole << (first + count);
+  }
+}
+
+}  // namespace
+
+PageEncoder::PageEncoder(size_t cached_pages)
+    : cached_(cached_pages, kNoPage), contents_(cached_pages * kPageBytes) {}
+
+void PageEncoder::Forget() { std::ranges::fill(cached_, kNoPage); }
+
+void PageEncoder::AppendWhole(uint64_t page, const std::byte* content,
+                              std::vector<std::byte>* out) {
+  AppendHeader({page, kWhole}, out);
+  out->insert(out->end(), content, content + kPageBytes);
+}
+
+void PageEncoder::AppendChanges(uint64_t page, const std::byte* content,
+                                std::vector<std::byte>* out) {
+  const size_t slot = page % cached_.size();
+  std::byte* before = contents_.data() + slot * kPageBytes;
+  const uint64_t mask = cached_[slot] == page ? DifferingBlocks(before, content) : kWhole;
+  if (mask == 0) return;
+  cached_[slot] = page;
+  AppendHeader({page, mask}, out);
+  ForEachRun(mask, [&](size_t at, size_t bytes) {
+    std::memcpy(before + at, content + at, bytes);
+    out->insert(out->end(), before + at, before + at + bytes);
+  });
+}
+
+void PageChange::ApplyTo(std::byte* content) const {
+  const std::byte* from = blocks;
+  ForEachRun(mask, [&](size_t at, size_t bytes) {
+    std::memcpy(content + at, from, bytes);
+    from += bytes;
+  });
+}
+
+Status ParseEpoch(std::span<const std::byte> bytes, const GuestShape& shape, ParsedEpoch* epoch) {
+  EpochHeader& header = epoch->header;
+  epoch->changes.clear();
+  if (bytes.size() < sizeof header) return {"SYNC_PEER", "an epoch has no header"};
+  std::memcpy(&header, bytes.data(), sizeof header);
+  auto rest = bytes.subspan(sizeof header);
+  if (header.bytes != bytes.size() || header.port_bytes > rest.size() ||
+      header.device_bytes > kDeviceBytesMax || header.number == 0)
+    return {"SYNC_PEER", "an epoch's header is malformed"};
+  epoch->port_state = rest.first(header.port_bytes);
+  for (rest = rest.subspan(header.port_bytes); !rest.empty();) {
+    PageHeader page{};
+    if (rest.size() < sizeof page) return {"SYNC_PEER", "an epoch is truncated"};
+    std::memcpy(&page, rest.data(), sizeof page);
+    rest = rest.subspan(sizeof page);
+    const size_t size = static_cast<size_t>(std::popcount(page.mask)) * kBlockSize;
+    if (size > rest.size()) return {"SYNC_PEER", "an epoch is truncated"};
+    if (!shape.Has(page.page, header.device_bytes))
+      return {"SYNC_PEER", "an epoch has a page outside the guest"};
+    if (shape.IsDisk(page.page) && page.mask != kWhole)
+      return {"SYNC_PEER", "an epoch has a part of a disk page"};
+    epoch->changes.push_back({page.page, page.mask, rest.data()});
+    rest = rest.subspan(size);
+  }
+  return Ok();
+}
+
+}  // namespace falcon

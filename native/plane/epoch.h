@@ -1,0 +1,88 @@
+// One epoch of the checkpoint stream, as it travels:
+//
+//   epoch = EpochHeader, the port's state (port_state.h), page*
+//   page  = number (u64), mask (u64), the 64-byte blocks that the mask names
+//
+// Pages are numbered as in vm/checkpoint_layout.h. Disk pages are always whole.
+#pragma once
+
+#include <cstdint>
+#include <span>
+#include <vector>
+
+#include "log/entry.h"
+#include "os/mapped_memory.h"
+#include "os/status.h"
+#include "pages/page_set.h"
+#include "vm/checkpoint_layout.h"
+
+namespace falcon {
+
+inline constexpr uint64_t kDeviceBytesMax = uint64_t{256} << 20;
+inline constexpr uint64_t kPortStateBytesMax = uint64_t{256} << 20;
+
+struct EpochHeader {
+  uint64_t bytes;   // of the whole epoch
+  uint64_t branch;  // the vm-sync with which its primary began this stream
+  uint64_t number;
+  Op op;  // the guest had been given the log up to here
+  uint64_t port_bytes;
+  uint64_t device_bytes;
+  uint64_t anchor;  // 1: the disks at this epoch may become a generation
+};
+static_assert(sizeof(EpochHeader) == 56);
+
+struct GuestShape {
+  size_t ram_pages = 0;
+  size_t pages = 0;  // with those of the disks
+
+  [[nodiscard]] static bool IsDevice(uint64_t page) {
+    return (page & FALCON_CHECKPOINT_DEVICE_PAGE) != 0;
+  }
+  [[nodiscard]] static uint64_t DeviceIndex(uint64_t page) {
+    return page & ~FALCON_CHECKPOINT_DEVICE_PAGE;
+  }
+  [[nodiscard]] bool IsDisk(uint64_t page) const { return page >= ram_pages && page < pages; }
+  [[nodiscard]] bool Has(uint64_t page, uint64_t device_bytes) const {
+    if (!IsDevice(page)) return page < pages;
+    return DeviceIndex(page) < (device_bytes + kPageBytes - 1) / kPageBytes;
+  }
+  bool operator==(const GuestShape&) const = default;
+};
+
+// Most dirty pages differ from the epoch before in a few words, so what was sent last is cached.
+class PageEncoder {
+ public:
+  static constexpr size_t kPageBytesMax = 2 * sizeof(uint64_t) + kPageBytes;
+
+  explicit PageEncoder(size_t cached_pages);
+  // A backup joins that has not received what is cached.
+  void Forget();
+  // Appends nothing for a page that has not changed.
+  void AppendChanges(uint64_t page, const std::byte* content, std::vector<std::byte>* out);
+  static void AppendWhole(uint64_t page, const std::byte* content, std::vector<std::byte>* out);
+
+ private:
+  std::vector<uint64_t> cached_;  // the page in each slot
+  MappedMemory contents_;
+};
+
+struct PageChange {
+  uint64_t page;
+  uint64_t mask;
+  const std::byte* blocks;
+
+  void ApplyTo(std::byte* content) const;
+};
+
+// Points into the bytes that it was parsed from.
+struct ParsedEpoch {
+  EpochHeader header{};
+  std::span<const std::byte> port_state;
+  std::vector<PageChange> changes;
+};
+
+// Checks all of it, so that applying cannot fail half way. Errors: SYNC_PEER.
+Status ParseEpoch(std::span<const std::byte> bytes, const GuestShape& shape, ParsedEpoch* epoch);
+
+}  // namespace falcon

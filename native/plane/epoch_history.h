@@ -1,0 +1,69 @@
+// Which epoch last wrote each page of this replica's guest, on a primary and on its passive backups
+// alike. Two members that have had the same epoch differ only where either has a later stamp, so a
+// session between them costs what changed, also after a failover.
+//
+// QEMU's dirty log does not report what epochs carry. Sessions and the disk generations
+// (src/guest/generations.ts) learn of it here.
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <vector>
+
+#include "plane/epoch.h"
+#include "plane/plane_events.h"
+
+namespace falcon {
+
+class EpochHistory {
+ public:
+  explicit EpochHistory(PlaneEvents* events) : events_(events) {}
+
+  // A stream begins here, in either role. A history that is intact continues.
+  void Begin(const GuestShape& shape);
+  // The guest was replaced, or its writes may be missed: there is no lineage until Begin.
+  void Forget();
+
+  // `epoch` is later than last(). Device pages are ignored.
+  void Written(uint64_t page, uint64_t epoch);
+  // After Written: emits the disk extents that are new.
+  void ReportExtents();
+  // After ReportExtents: the guest here has had this epoch.
+  void Complete(const EpochHeader& epoch);
+  // QEMU has reported these to a session.
+  void Collected(const PageSet& pages);
+
+  // What epochs have written since the last call; nothing if they have not.
+  [[nodiscard]] std::optional<PageSet> TakeUnreported();
+  [[nodiscard]] size_t unreported_pages() const {
+    return unreported_.has_value() ? unreported_->Count() : 0;
+  }
+  // Nothing: that epoch is not in the lineage.
+  [[nodiscard]] std::optional<PageSet> ChangedSince(uint64_t epoch) const;
+
+  [[nodiscard]] const GuestShape& shape() const { return shape_; }
+  [[nodiscard]] uint64_t last() const { return lineage_.back().last; }
+  [[nodiscard]] const EpochLineage& lineage() const { return lineage_; }
+  [[nodiscard]] bool disks_written() const { return disks_written_; }
+
+ private:
+  // Disks are large, so neighbouring pages of theirs share a stamp.
+  static constexpr size_t kDiskStampPages = 64;
+  static constexpr size_t kExtentPages = (size_t{1} << 20) / kPageBytes;
+
+  [[nodiscard]] size_t StampOf(uint64_t page) const;
+  [[nodiscard]] uint64_t* stamps() const { return reinterpret_cast<uint64_t*>(stamps_->data()); }
+  void ForgetExtents();
+
+  PlaneEvents* events_;
+  GuestShape shape_;
+  std::unique_ptr<MappedMemory> stamps_;  // null: there is no lineage
+  EpochLineage lineage_{};
+  std::optional<PageSet> unreported_;
+  // Each extent is reported once between two moments at which a generation can be made.
+  std::vector<bool> reported_;
+  std::vector<uint32_t> new_extents_;
+  bool disks_written_ = false;
+};
+
+}  // namespace falcon

@@ -1,0 +1,124 @@
+// The port's part in the checkpoint stream (stream.h): the flows and frames of each epoch on a
+// primary, and a guest that is passive.
+#include <algorithm>
+
+#include "os/check.h"
+#include "plane/guest_port.h"
+
+namespace falcon {
+namespace {
+
+constexpr Nanoseconds kTapLook = kMillisecond;
+constexpr int kTapFramesPerRound = 128;
+
+}  // namespace
+
+// The guest runs again by now. The flows have seen nothing that it sent after the pause, and what
+// it was given since counts as still waiting.
+Status GuestPort::CaptureEpoch(const Checkpoint& checkpoint, bool whole,
+                               std::vector<std::byte>* state, Nanoseconds now) {
+  egress_.StopAt(checkpoint.egress_tails);
+  while (TakeEgress(now) > 0) {
+  }
+  egress_.StopAt({});
+  std::vector<std::byte> flows;
+  std::vector<std::byte> frames;
+  std::vector<std::byte> builtin;
+  if (!deliver_.CopyWaiting(&frames, checkpoint.deliver_heads))
+    return {"VM_LINK", "the frames that waited at a checkpoint are overwritten"};
+  flows_->SaveChanges(&flows, whole, now);
+  if (builtin_ != nullptr) builtin_->SaveAtCheckpoint(&builtin);
+  PortState{OwesMs(now), flows, frames, builtin}.AppendTo(state);
+  return Ok();
+}
+
+void GuestPort::Streamed(PeerId peer, Op since, uint64_t covered) {
+  streamed_[peer] = {peer, since, covered};
+  look_at_held_ = true;
+}
+
+uint64_t GuestPort::CoveredBy(const Relied& one) const {
+  const Relied& streamed = streamed_[one.peer];
+  return streamed.since == one.since ? std::max(one.covered, streamed.covered) : one.covered;
+}
+
+bool GuestPort::ReliesOn(PeerId peer) const {
+  return std::ranges::find(relied_, peer, &Relied::peer) != relied_.end();
+}
+
+bool GuestPort::HoldsAllReleased(PeerId peer) const {
+  const auto one = std::ranges::find(relied_, peer, &Relied::peer);
+  return one != relied_.end() && CoveredBy(*one) >= std::max(held_->until(), newest_left_);
+}
+
+Status GuestPort::KeepState(std::span<const std::byte> state, Op boot_op, Nanoseconds now) {
+  PortState parsed;
+  if (Status s = parsed.Parse(state); !s.ok()) return s;
+  // A table that cannot take the primary's flows must not find that out in a failover.
+  if (Status s = flows_->Load(parsed.flows, now); !s.ok()) return s;
+  flows_->Reset();
+  Owes(parsed, now);
+  kept_ = {held_op_, {state.begin(), state.end()}, std::nullopt};
+  boot_op_ = boot_op;
+  guest_ = GuestMode::kPassive;
+  GoOn();
+  return Ok();
+}
+
+Status GuestPort::KeepEpoch(Op op, std::span<const std::byte> state, Nanoseconds now) {
+  FALCON_CHECK(passive() && op <= delivered_op_);
+  if (op < kept_.op) return {"SYNC_PEER", "an epoch goes back in the log"};
+  PortState parsed;
+  if (Status s = parsed.Parse(state); !s.ok()) return s;
+  if (kept_.flows.has_value()) {
+    if (Status s = kept_.flows->Apply(parsed.flows); !s.ok()) return s;
+  } else {
+    FlowMirror first;
+    if (Status s = first.Apply(parsed.flows); !s.ok()) return s;
+    kept_.flows = std::move(first);
+  }
+  Owes(parsed, now);
+  parsed.flows = {};
+  kept_.op = op;
+  kept_.state.clear();
+  parsed.AppendTo(&kept_.state);
+  return Ok();
+}
+
+Status GuestPort::Activate(Nanoseconds now) {
+  FALCON_CHECK(passive());
+  PortState parsed;
+  if (Status s = parsed.Parse(kept_.state); !s.ok()) return s;
+  std::vector<std::byte> flows;
+  if (kept_.flows.has_value()) {
+    kept_.flows->Assemble(&flows);
+    parsed.flows = flows;
+  }
+  // Only a backup's table takes it upon itself to repeat input that the guest has dropped.
+  flows_->SetRole(FlowRole::kBackup);
+  Status loaded = Load(parsed, now);
+  if (replication_->leading()) flows_->SetRole(FlowRole::kPrimary);
+  if (!loaded.ok()) return loaded;
+  replays_until_ = delivered_op_;
+  delivered_op_ = kept_.op;
+  catches_up_ = true;
+  SpeaksSince(kept_.op);
+  kept_ = {};
+  return Ok();
+}
+
+// A paused QEMU does not read its taps. What waited there would pass for new after a failover.
+int GuestPort::PollTaps(Nanoseconds now) {
+  if (now < next_tap_look_) return 0;
+  for (int frames = 0; frames < kTapFramesPerRound; ++frames) {
+    const Frame frame = wire_->Read();
+    if (frame.empty()) {
+      next_tap_look_ = now + kTapLook;
+      return frames;
+    }
+    TakeIngress(frame, now);
+  }
+  return kTapFramesPerRound;
+}
+
+}  // namespace falcon

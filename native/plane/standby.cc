@@ -1,0 +1,143 @@
+#include "plane/standby.h"
+
+#include <algorithm>
+#include <cstring>
+#include <utility>
+
+#include "plane/transfer_parts.h"
+
+namespace falcon {
+namespace {
+
+constexpr int kRecordsPerRound = 8;
+constexpr size_t kPagesPerRound = 512;
+// For the disks' thread, and for room in the fabric.
+constexpr Nanoseconds kLook = 200 * kMicrosecond;
+
+}  // namespace
+
+Standby::Standby(const StreamParts& parts, const TransferOptions& session, Op since,
+                 GuestMemory memory, Aside* aside, StreamAckWriter* acks)
+    : parts_(parts),
+      acks_(acks),
+      primary_{session.peer, parts.replication->peer(session.peer).generation},
+      view_(parts.replication->view()),
+      shape_{session.ram_bytes / kPageBytes, session.pages()},
+      state_path_(session.state_path),
+      memory_(std::move(memory)),
+      disks_(session, parts.port->checkpoints().capacity() / 4 + 1, aside) {
+  const PlaneOptions& options = *parts.options;
+  ack_.since = since;
+  ring_.Reset(parts.replication->peer(session.peer).connection, since,
+              parts.fabric->region(0).subspan(StreamLayout(options).RingAt(session.peer),
+                                              options.stream_ring_bytes));
+  parts.history->Begin(shape_);
+}
+
+bool Standby::Follows() const {
+  const Replication& replication = *parts_.replication;
+  return parts_.port->passive() && replication.role() == PlaneRole::kFollowing &&
+         replication.view() == view_ && primary_.IsUp(replication);
+}
+
+int Standby::Poll(Nanoseconds now) {
+  int done = 0;
+  if (!Follows()) End();
+  if (ack_.ended == 0 && !applying_) {
+    if (const Status status = Receive(now, &done); !status.ok()) {
+      // The epoch before is intact. The primary learns of the end, and makes a session.
+      PlaneEvent& event = parts_.events->Emit(PlaneEvent::Kind::kEpochFeedEnded);
+      event.peer = parts_.options->self;
+      event.bytes = PlaneEvents::TextOf(status);
+      End();
+    }
+  }
+  ack_waits_ = !acks_->Post(parts_, primary_, ack_);
+  if (applying_) {
+    Apply(now);
+    return done + 1;
+  }
+  if (const Status status = disks_.Poll(ack_.ended != 0, now); !status.ok()) {
+    failed_ = true;
+    End();
+    parts_.events->Emit(PlaneEvent::Kind::kEpochLost).bytes = PlaneEvents::TextOf(status);
+  }
+  return done;
+}
+
+EpochHeader Standby::ReceivedHeader() const {
+  EpochHeader header{};
+  if (received_.size() >= sizeof header) std::memcpy(&header, received_.data(), sizeof header);
+  return header;
+}
+
+bool Standby::HasWholeEpoch() const {
+  return received_.size() >= sizeof(EpochHeader) && received_.size() >= ReceivedHeader().bytes;
+}
+
+Status Standby::Receive(Nanoseconds now, int* done) {
+  const size_t most = sizeof(EpochHeader) + kPortStateBytesMax +
+                      parts_.port->checkpoints().capacity() * PageEncoder::kPageBytesMax;
+  for (int i = 0; i < kRecordsPerRound && !HasWholeEpoch() && ring_.NextInto(&record_); ++i) {
+    if (received_.empty()) receiving_since_ = now;
+    received_.insert(received_.end(), record_.begin(), record_.end());
+    if (ReceivedHeader().bytes > most) return {"SYNC_PEER", "an epoch is too large"};
+    received_.reserve(ReceivedHeader().bytes);
+    ++*done;
+  }
+  // Room in the ring is worth a write of its own only before the ring is full.
+  if (ring_.consumed() - ack_.consumed >= parts_.options->stream_ring_bytes / 4)
+    ack_.consumed = ring_.consumed();
+  // The replay begins behind the epoch's op, so the log here has to reach that far.
+  if (!HasWholeEpoch() || parts_.port->delivered_op() < ReceivedHeader().op) return Ok();
+  return disks_.full() || parts_.events->full() ? Ok() : Accept(now);
+}
+
+Status Standby::Accept(Nanoseconds now) {
+  if (Status s = ParseEpoch(received_, shape_, &epoch_); !s.ok()) return s;
+  const EpochHeader& header = epoch_.header;
+  if (ack_.epoch != 0 && header.number != ack_.epoch + 1)
+    return {"SYNC_PEER", "an epoch is missing"};
+  if (Status s = parts_.port->KeepEpoch(header.op, epoch_.port_state, now); !s.ok()) return s;
+  device_bytes_ = header.device_bytes;
+  const size_t whole_pages = (device_bytes_ + kPageBytes - 1) / kPageBytes * kPageBytes;
+  devices_.resize(std::max(devices_.size(), whole_pages));
+  epoch_at_ = receiving_since_;
+  ack_.epoch = header.number;
+  ack_.consumed = ring_.consumed();
+  applying_ = true;
+  applied_ = 0;
+  return Ok();
+}
+
+void Standby::Apply(Nanoseconds now) {
+  EpochHistory& history = *parts_.history;
+  const size_t until = std::min(applied_ + kPagesPerRound, epoch_.changes.size());
+  for (; applied_ < until; ++applied_) {
+    const PageChange& change = epoch_.changes[applied_];
+    if (GuestShape::IsDevice(change.page)) {
+      change.ApplyTo(devices_.data() + GuestShape::DeviceIndex(change.page) * kPageBytes);
+    } else if (shape_.IsDisk(change.page)) {
+      change.ApplyTo(disks_.Place(change.page - shape_.ram_pages, now));
+    } else {
+      change.ApplyTo(memory_.ram().data() + change.page * kPageBytes);
+    }
+    history.Written(change.page, epoch_.header.number);
+  }
+  if (applied_ < epoch_.changes.size()) return;
+  history.ReportExtents();
+  history.Complete(epoch_.header);
+  received_.clear();
+  applying_ = false;
+}
+
+Status Standby::WriteDevices() const {
+  return WriteFile(state_path_, std::span(devices_).first(device_bytes_));
+}
+
+Nanoseconds Standby::NextDeadline(Nanoseconds now) const {
+  const bool waits = ack_waits_ || (ack_.ended != 0 ? !settled() : disks_.full());
+  return now + (waits ? kLook : kSecond);
+}
+
+}  // namespace falcon

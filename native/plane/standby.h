@@ -1,0 +1,66 @@
+// A passive backup's end of the checkpoint stream. Its QEMU is paused. An epoch is received whole,
+// checked and acknowledged, and only then applied, so one that arrives in part changes nothing.
+#pragma once
+
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "log/record_ring.h"
+#include "pages/guest_memory.h"
+#include "plane/standby_disks.h"
+#include "plane/stream_link.h"
+
+namespace falcon {
+
+class Standby {
+ public:
+  // The guest is in the state of the vm-sync `since`, which `session` has brought.
+  Standby(const StreamParts& parts, const TransferOptions& session, Op since, GuestMemory memory,
+          Aside* aside, StreamAckWriter* acks);
+
+  int Poll(Nanoseconds now);
+  // It takes no further epoch. It is soon settled().
+  void End() { ack_.ended = 1; }
+  // It has ended, and memory and disks are those of its last epoch, unless it has failed.
+  [[nodiscard]] bool settled() const { return ack_.ended != 0 && !applying_ && disks_.closed(); }
+  [[nodiscard]] bool failed() const { return failed_; }
+  // When the last epoch began to arrive; 0: none has, so QEMU has the device state already.
+  [[nodiscard]] Nanoseconds epoch_at() const { return epoch_at_; }
+  // For falcon-load-state. Errors: SYNC_MEMORY.
+  [[nodiscard]] Status WriteDevices() const;
+  [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
+
+ private:
+  [[nodiscard]] bool Follows() const;
+  [[nodiscard]] EpochHeader ReceivedHeader() const;
+  [[nodiscard]] bool HasWholeEpoch() const;
+  Status Receive(Nanoseconds now, int* done);
+  Status Accept(Nanoseconds now);
+  void Apply(Nanoseconds now);
+
+  StreamParts parts_;
+  StreamAckWriter* acks_;
+  StreamConnection primary_;
+  View view_;
+  GuestShape shape_;
+  std::string state_path_;
+
+  RecordRingReader ring_;
+  std::vector<std::byte> record_, received_;
+  Nanoseconds receiving_since_ = 0;
+  ParsedEpoch epoch_;
+  size_t applied_ = 0;
+  bool applying_ = false;
+  StreamAck ack_;
+  bool ack_waits_ = false;
+
+  GuestMemory memory_;
+  StandbyDisks disks_;
+  std::vector<std::byte> devices_;  // whole pages; it never shrinks
+  size_t device_bytes_ = 0;
+  Nanoseconds epoch_at_ = 0;
+  bool failed_ = false;
+};
+
+}  // namespace falcon

@@ -1,0 +1,58 @@
+#include "plane/standby_disks.h"
+
+#include <utility>
+
+namespace falcon {
+namespace {
+
+// A failover writes what has gathered, and a power cut on this host loses it.
+constexpr Nanoseconds kBatchAge = 250 * kMillisecond;
+
+}  // namespace
+
+StandbyDisks::StandbyDisks(const TransferOptions& session, size_t batch_pages, Aside* aside)
+    : aside_(aside), batch_pages_(batch_pages), closed_(session.disks.empty()) {
+  if (closed_) return;
+  writer_ = std::make_shared<Writer>();
+  std::vector<DiskJournal::Disk> images;
+  images.reserve(session.disks.size());
+  for (const DiskPlace& disk : session.disks) images.push_back({disk.path, disk.bytes});
+  work_ = aside_->Do([writer = writer_, path = session.journal_path, images] {
+    writer->status = writer->journal.Open(path, images);
+  });
+}
+
+std::byte* StandbyDisks::Place(uint64_t page, Nanoseconds now) {
+  if (batch_ == nullptr) {
+    batch_ = std::make_shared<DiskBatch>();
+    batch_->contents.reserve(4 * batch_pages_ * kPageBytes);
+    batch_since_ = now;
+  }
+  const auto [place, added] = places_.try_emplace(page, batch_->pages.size());
+  if (added) {
+    batch_->pages.push_back(page);
+    batch_->contents.resize(batch_->pages.size() * kPageBytes);
+  }
+  return batch_->contents.data() + place->second * kPageBytes;
+}
+
+Status StandbyDisks::Poll(bool closing, Nanoseconds now) {
+  if (closed_ || !work_.done()) return Ok();
+  if (closing_ || !writer_->status.ok()) {
+    closed_ = true;
+    Status status = writer_->status;
+    aside_->Do([writer = std::move(writer_), batch = std::move(batch_)] {});
+    return status;
+  }
+  const bool due = batch_ != nullptr && (full() || now - batch_since_ >= kBatchAge);
+  if (!due && !closing) return Ok();
+  closing_ = closing;
+  places_.clear();
+  work_ = aside_->Do([writer = writer_, batch = std::exchange(batch_, nullptr), closing] {
+    if (batch != nullptr) writer->status = writer->journal.Commit(*batch);
+    if (closing && writer->status.ok()) writer->status = writer->journal.Close();
+  });
+  return Ok();
+}
+
+}  // namespace falcon

@@ -1,0 +1,48 @@
+// The disks of a passive backup. Pages of whole epochs gather in memory, and go to the images in
+// batches through a journal, on a thread of their own: an acknowledgement waits for no disk.
+#pragma once
+
+#include <memory>
+#include <unordered_map>
+#include <vector>
+
+#include "os/aside.h"
+#include "pages/disk_journal.h"
+#include "plane/transfer.h"
+
+namespace falcon {
+
+class StandbyDisks {
+ public:
+  // Those of the session, which may have none. A batch is due at `batch_pages`.
+  StandbyDisks(const TransferOptions& session, size_t batch_pages, Aside* aside);
+
+  // Where the content of a page goes, counted through all disks. Valid until the next call.
+  [[nodiscard]] std::byte* Place(uint64_t page, Nanoseconds now);
+  // Only between two epochs. With `closing` all is written, and the images are left to others.
+  // Errors: DISK_FAILED, once; nothing is written after it.
+  Status Poll(bool closing, Nanoseconds now);
+
+  // The next epoch has to wait.
+  [[nodiscard]] bool full() const { return places_.size() >= batch_pages_; }
+  [[nodiscard]] bool closed() const { return closed_; }
+
+ private:
+  // The thread's, while `work_` is not done.
+  struct Writer {
+    DiskJournal journal;
+    Status status;
+  };
+
+  Aside* aside_;
+  size_t batch_pages_;
+  std::shared_ptr<Writer> writer_;
+  AsideTicket work_;
+  std::shared_ptr<DiskBatch> batch_;
+  std::unordered_map<uint64_t, size_t> places_;
+  Nanoseconds batch_since_ = 0;
+  bool closing_ = false;
+  bool closed_;
+};
+
+}  // namespace falcon

@@ -1,0 +1,96 @@
+#include "plane/stream.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace falcon {
+namespace {
+
+// A passive guest whose input takes one part in so many of the log's memory has to replay it.
+constexpr size_t kReplayParts = 4;
+
+}  // namespace
+
+Stream::Stream(PlaneOptions options, Clock* clock, Fabric* fabric, Replication* replication,
+               GuestPort* port, PlaneEvents* events)
+    : options_(std::move(options)),
+      clock_(clock),
+      history_(events),
+      parts_{&options_, fabric, replication, port, events, &history_},
+      sender_(parts_) {}
+
+void Stream::Feed(const TransferOptions& session) {
+  sender_.Join(session.peer, {session.ram_bytes / kPageBytes, session.pages()}, clock_->Now());
+}
+
+Status Stream::StandBy(const TransferOptions& session, std::span<const std::byte> state,
+                       Op boot_op) {
+  FALCON_CHECK(standby_ == nullptr || standby_->settled());
+  if (options_.stream_ring_bytes == 0) return {"SYNC_PEER", "this replica cannot be passive"};
+  GuestMemory memory;
+  if (Status s = GuestMemory::Open(session.ram_path, session.ram_bytes, &memory); !s.ok()) return s;
+  const Op since = parts_.port->held_op();
+  if (Status s = parts_.port->KeepState(state, boot_op, clock_->Now()); !s.ok()) return s;
+  if (aside_ == nullptr) aside_ = std::make_unique<Aside>(options_.digest_threads != 0);
+  aside_->Destroy(std::move(standby_));
+  standby_ =
+      std::make_unique<Standby>(parts_, session, since, std::move(memory), aside_.get(), &acks_);
+  return Ok();
+}
+
+EpochHistory& Stream::History() {
+  sender_.TakeAnswer(clock_->Now());
+  return history_;
+}
+
+void Stream::Forget() {
+  sender_.DropAll({"PAGE_SET", "the dirty log was restarted"});
+  History().Forget();
+}
+
+void Stream::Drop(PeerId peer) { sender_.Drop(peer, {"SYNC_ABANDONED", "the primary dropped it"}); }
+
+void Stream::Settle(bool with_devices) {
+  FALCON_CHECK(!settling_.has_value());
+  sender_.TakeAnswer(clock_->Now());
+  settling_ = with_devices;
+  if (standby_ != nullptr) standby_->End();
+}
+
+void Stream::Activate() {
+  const bool ready = standby_ != nullptr && standby_->settled() && !standby_->failed();
+  if (!ready || !parts_.port->passive()) return Answer({"GUEST_WRONG_STATE", "it is not passive"});
+  Answer(parts_.port->Activate(clock_->Now()));
+}
+
+void Stream::Answer(const Status& status) {
+  PlaneEvent& event = parts_.events->Emit(PlaneEvent::Kind::kEpochSettled);
+  event.op = parts_.port->needed_op();
+  event.at = standby_ == nullptr ? 0 : standby_->epoch_at();
+  if (!status.ok()) event.bytes = PlaneEvents::TextOf(status);
+}
+
+int Stream::PollStandby(Nanoseconds now) {
+  const int done = standby_ == nullptr ? 0 : standby_->Poll(now);
+  if (standby_ != nullptr && !standby_->settled()) return done;
+  if (const std::optional<bool> with_devices = std::exchange(settling_, std::nullopt))
+    Answer(*with_devices && standby_ != nullptr ? standby_->WriteDevices() : Ok());
+  // Unmapping takes as long as the memory is large.
+  if (standby_ != nullptr && !parts_.port->passive()) aside_->Destroy(std::move(standby_));
+  return done;
+}
+
+Nanoseconds Stream::NextDeadline(Nanoseconds now) const {
+  const Nanoseconds next = sender_.NextDeadline(now);
+  return standby_ == nullptr ? next : std::min(next, standby_->NextDeadline(now));
+}
+
+void Stream::FillSnapshot(StreamSnapshot* snapshot) const {
+  const GuestPort& port = *parts_.port;
+  sender_.FillSnapshot(snapshot, sender_.streaming() ? clock_->Now() : 0);
+  snapshot->lineage = history_.lineage();
+  snapshot->must_replay =
+      port.passive() && parts_.replication->log().Fills(port.needed_op() + 1, kReplayParts);
+}
+
+}  // namespace falcon

@@ -1,0 +1,59 @@
+// The checkpoint stream of one replica (docs/backups.md): the sender while it leads, the standby
+// while its guest is passive. A session makes a backup join, and hands its state over to here.
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <span>
+
+#include "plane/standby.h"
+#include "plane/stream_sender.h"
+
+namespace falcon {
+
+class Stream {
+ public:
+  // All pointers outlive the stream.
+  Stream(PlaneOptions options, Clock* clock, Fabric* fabric, Replication* replication,
+         GuestPort* port, PlaneEvents* events);
+
+  // ---- for sessions, while delivery stands behind their vm-sync
+  void Feed(const TransferOptions& session);
+  // Errors: GUEST_MEMORY, SYNC_PEER, FLOW_STATE.
+  Status StandBy(const TransferOptions& session, std::span<const std::byte> state, Op boot_op);
+  // Up to date with every checkpoint that QEMU has taken.
+  [[nodiscard]] EpochHistory& History();
+  // The dirty log restarts, or the guest is another.
+  void Forget();
+
+  // ---- commands
+  void Drop(PeerId peer);
+  // Ends the standby. Answered by kEpochSettled when the stream writes neither memory nor disks any
+  // more, and has reported what it wrote. `with_devices`: their state is put into its file.
+  void Settle(bool with_devices);
+  // After Settle: the guest replays the log from its checkpoint. Answered by kEpochSettled.
+  void Activate();
+
+  int PollSender(Nanoseconds now) { return sender_.Poll(now); }
+  // Also in a plane that has failed: stopping the guest waits for the answer to Settle.
+  int PollStandby(Nanoseconds now);
+  void RequestIfDue(Nanoseconds now) { sender_.RequestIfDue(now); }
+  [[nodiscard]] bool active() const { return sender_.streaming() || standby_ != nullptr; }
+  [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
+  void FillSnapshot(StreamSnapshot* snapshot) const;
+
+ private:
+  void Answer(const Status& status);
+
+  PlaneOptions options_;
+  Clock* clock_;
+  EpochHistory history_;
+  StreamParts parts_;
+  StreamSender sender_;
+  StreamAckWriter acks_;
+  std::unique_ptr<Aside> aside_;  // made with the first standby
+  std::unique_ptr<Standby> standby_;
+  std::optional<bool> settling_;  // as Settle was given it
+};
+
+}  // namespace falcon

@@ -1,0 +1,105 @@
+#include "plane/stream_feed.h"
+
+#include <algorithm>
+
+namespace falcon {
+namespace {
+
+constexpr size_t kRecordBytes = Fabric::kPlainWriteBytes - kRecordHeaderBytes;
+// The log and heartbeats share the connection, and get their turn in between.
+constexpr int kRecordsPerRound = 4;
+
+}  // namespace
+
+void StreamFeed::Join(Op since, uint64_t first) {
+  Leave();
+  ReleaseSources();
+  const PeerLink& link = parts_.replication->peer(to_.peer);
+  const PlaneOptions& options = *parts_.options;
+  to_.generation = link.generation;
+  since_ = since;
+  first_ = first;
+  ring_.Reset(link.connection, since, options.stream_ring_bytes,
+              {0, StreamLayout(options).RingAt(options.self)});
+}
+
+void StreamFeed::Leave() {
+  since_ = 0;
+  backlog_.clear();
+  backlog_bytes_ = posting_ = posted_bytes_ = 0;
+}
+
+void StreamFeed::Push(const std::shared_ptr<Epoch>& epoch, Nanoseconds now) {
+  if (!joined() || epoch->number < first_) return;
+  if (backlog_.empty()) moved_at_ = now;
+  backlog_.push_back(epoch);
+  backlog_bytes_ += epoch->bytes.size();
+}
+
+Status StreamFeed::Poll(Nanoseconds now, int* done) {
+  ReleaseSources();
+  if (!joined()) return Ok();
+  if (!to_.IsUp(*parts_.replication)) return {"FABRIC_DOWN", "its connection has ended"};
+  const std::optional<StreamAck> ack = ReadStreamAck(parts_, to_.peer);
+  if (ack.has_value() && ack->since == since_ && *ack != seen_) {
+    Acknowledge(*ack, now);
+    ++*done;
+    if (ack->ended != 0) return {"SYNC_ABANDONED", "it takes no more checkpoints"};
+  }
+  // Until its first word it is still applying the session, which has a timeout of its own.
+  if (seen_.since == since_ && !backlog_.empty() && now - moved_at_ > parts_.options->stream_stuck)
+    return {"SYNC_ABANDONED", "it does not acknowledge checkpoints"};
+  *done += Post();
+  return Ok();
+}
+
+void StreamFeed::Acknowledge(const StreamAck& ack, Nanoseconds now) {
+  seen_ = ack;
+  moved_at_ = now;
+  ring_.SetConsumed(ack.consumed);
+  for (; posting_ > 0 && backlog_.front()->number <= ack.epoch; --posting_) {
+    Epoch& epoch = *backlog_.front();
+    if (++epoch.holders == parts_.options->members / 2) epoch.quorum_at = now;
+    parts_.port->Streamed(to_.peer, since_, epoch.covered);
+    backlog_bytes_ -= epoch.bytes.size();
+    // It has arrived, so it has left. With verbs the completion may come much later.
+    if (!leaving_.empty() && leaving_.front().epoch.get() == &epoch)
+      parts_.fabric->RequestCompletion(to_.peer);
+    backlog_.pop_front();
+  }
+}
+
+int StreamFeed::Post() {
+  int records = 0;
+  for (; records < kRecordsPerRound && blocked(); ++records) {
+    const std::shared_ptr<Epoch>& epoch = backlog_[posting_];
+    const size_t bytes =
+        std::min({epoch->bytes.size() - posted_bytes_, kRecordBytes, ring_.Space()});
+    const Status status =
+        ring_.Post(*parts_.fabric, to_.peer, std::span(epoch->bytes).subspan(posted_bytes_, bytes));
+    // Even a post that fails may have queued a part.
+    if (leaving_.empty() || leaving_.back().epoch != epoch) leaving_.push_back({epoch, 0});
+    leaving_.back().ticket = parts_.fabric->Posted(to_.peer);
+    if (!status.ok()) break;
+    posted_bytes_ += bytes;
+    if (posted_bytes_ < epoch->bytes.size()) continue;
+    ++posting_;
+    posted_bytes_ = 0;
+  }
+  if (records > 0) parts_.fabric->Ring(to_.peer);
+  return records;
+}
+
+void StreamFeed::ReleaseSources() {
+  if (leaving_.empty()) return;
+  if (!to_.IsUp(*parts_.replication)) return leaving_.clear();
+  const uint64_t completed = parts_.fabric->Completed(to_.peer);
+  while (!leaving_.empty() && leaving_.front().ticket <= completed) leaving_.pop_front();
+}
+
+Nanoseconds StreamFeed::Lag(Nanoseconds now) const {
+  if (backlog_.empty() || backlog_.front()->quorum_at == 0) return 0;
+  return now - backlog_.front()->quorum_at;
+}
+
+}  // namespace falcon

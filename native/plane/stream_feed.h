@@ -1,0 +1,66 @@
+// The epochs on their way to one passive backup.
+#pragma once
+
+#include <deque>
+#include <memory>
+#include <vector>
+
+#include "log/record_ring.h"
+#include "plane/stream_link.h"
+
+namespace falcon {
+
+// Shared by all feeds, and freed when the last is done with it.
+struct Epoch {
+  uint64_t number = 0;
+  uint64_t covered = 0;  // the last output that it covers
+  std::vector<std::byte> bytes;
+  size_t holders = 0;
+  Nanoseconds quorum_at = 0;  // when f backups held it; 0: they do not
+};
+
+class StreamFeed {
+ public:
+  StreamFeed(const StreamParts& parts, PeerId peer) : parts_(parts), to_{peer, 0} {}
+
+  // The backup gets the guest's state at the vm-sync `since` from a session, and then every epoch
+  // from `first` on.
+  void Join(Op since, uint64_t first);
+  void Leave();
+  void Push(const std::shared_ptr<Epoch>& epoch, Nanoseconds now);
+  // Takes its acknowledgement and posts what fits. Errors: FABRIC_DOWN, SYNC_ABANDONED.
+  Status Poll(Nanoseconds now, int* done);
+
+  [[nodiscard]] PeerId peer() const { return to_.peer; }
+  [[nodiscard]] bool joined() const { return since_ != 0; }
+  [[nodiscard]] size_t backlog_epochs() const { return backlog_.size(); }
+  [[nodiscard]] size_t backlog_bytes() const { return backlog_bytes_; }
+  // Something waits for room in the fabric, which rings no doorbell.
+  [[nodiscard]] bool blocked() const { return posting_ < backlog_.size() && ring_.Space() > 0; }
+  // For how long it has lacked an epoch that f others hold.
+  [[nodiscard]] Nanoseconds Lag(Nanoseconds now) const;
+
+ private:
+  struct Leaving {
+    std::shared_ptr<Epoch> epoch;
+    uint64_t ticket;
+  };
+
+  void Acknowledge(const StreamAck& ack, Nanoseconds now);
+  int Post();
+  void ReleaseSources();
+
+  StreamParts parts_;
+  StreamConnection to_;
+  Op since_ = 0;
+  uint64_t first_ = 0;
+  RecordRingWriter ring_;
+  std::deque<std::shared_ptr<Epoch>> backlog_;  // not acknowledged
+  size_t backlog_bytes_ = 0;
+  size_t posting_ = 0, posted_bytes_ = 0;  // which of them is being posted, and how far
+  std::deque<Leaving> leaving_;            // the fabric may still read these
+  StreamAck seen_;
+  Nanoseconds moved_at_ = 0;
+};
+
+}  // namespace falcon

@@ -1,0 +1,224 @@
+#include "plane/stream_sender.h"
+
+#include <algorithm>
+#include <cstring>
+#include <utility>
+
+namespace falcon {
+namespace {
+
+// Without output an epoch ends after these times, which bound the replay after a failover.
+constexpr Nanoseconds kEpochWithInput = 100 * kMillisecond;
+constexpr Nanoseconds kEpochIdle = kSecond;
+// A backup keeps the log since its checkpoint in memory: an epoch takes one part in so many.
+constexpr size_t kLogParts = 32;
+// Output waits for a busy guest for so many pauses, which bounds their share of its time.
+constexpr Nanoseconds kPausesPerWait = 8;
+constexpr Nanoseconds kOutputWaitLeast = kMillisecond;
+constexpr Nanoseconds kOutputWaitMost = 20 * kMillisecond;
+constexpr Nanoseconds kRetry = kMillisecond;
+constexpr Nanoseconds kBlockedLook = 200 * kMicrosecond;
+constexpr size_t kEpochsInFlight = 2;
+constexpr size_t kPagesPerRound = 512;
+constexpr size_t kCachedPagesMost = 8192;
+
+Status StatusOf(const Checkpoint& checkpoint, const GuestShape& shape) {
+  if (checkpoint.status == FALCON_CHECKPOINT_TOO_LARGE)
+    return {"SYNC_MEMORY", "a checkpoint is larger than the staging memory"};
+  if (checkpoint.status != FALCON_CHECKPOINT_TAKEN)
+    return {"GUEST_WRONG_STATE", "QEMU cannot take a checkpoint"};
+  const auto inside = [&](uint64_t page) { return shape.Has(page, checkpoint.device_bytes); };
+  if (checkpoint.device_bytes > kDeviceBytesMax || !std::ranges::all_of(checkpoint.pages, inside))
+    return {"VM_LINK", "a checkpoint has a page outside the guest"};
+  return Ok();
+}
+
+}  // namespace
+
+StreamSender::StreamSender(const StreamParts& parts) : parts_(parts) {
+  feeds_.reserve(parts.options->members);
+  for (size_t peer = 0; peer < parts.options->members; ++peer)
+    feeds_.emplace_back(parts, static_cast<PeerId>(peer));
+}
+
+void StreamSender::Join(PeerId peer, const GuestShape& shape, Nanoseconds now) {
+  GuestPort& port = *parts_.port;
+  if (!channel().supported() || !parts_.replication->leading() || !port.running()) return;
+  FALCON_CHECK(port.held_op() != 0 && !channel().outstanding());
+  if (!streaming()) {
+    branch_ = op_ = port.held_op();
+    view_ = parts_.replication->view();
+    covered_ = port.last_output();
+    taken_at_ = anchored_at_ = now;
+    output_since_ = 0;
+    parts_.history->Begin(shape);
+    channel().SetStream(branch_);
+  }
+  if (encoder_ == nullptr)
+    encoder_ = std::make_unique<PageEncoder>(
+        std::clamp<size_t>(channel().capacity() / 2, 1, kCachedPagesMost));
+  newcomer_ = true;
+  feeds_[peer].Join(port.held_op(), parts_.history->last() + 1);
+}
+
+void StreamSender::Drop(PeerId peer, const Status& why) {
+  if (peer >= feeds_.size() || !feeds_[peer].joined()) return;
+  feeds_[peer].Leave();
+  PlaneEvent& event = parts_.events->Emit(PlaneEvent::Kind::kEpochFeedEnded);
+  event.peer = peer;
+  event.bytes = PlaneEvents::TextOf(why);
+  if (std::ranges::any_of(feeds_, &StreamFeed::joined)) return;
+  branch_ = 0;
+  encoding_.reset();
+  channel().SetStream(0);
+}
+
+void StreamSender::DropAll(const Status& why) {
+  for (const StreamFeed& feed : feeds_) Drop(feed.peer(), why);
+}
+
+int StreamSender::TakeAnswer(Nanoseconds now) {
+  const Replication& replication = *parts_.replication;
+  if (streaming() &&
+      !(replication.leading() && replication.view() == view_ && parts_.port->running()))
+    DropAll({"LEADERSHIP_LOST", "the guest here is no longer the primary's"});
+  if (!channel().Answered()) return 0;
+  channel().Take(&taken_);
+  if (taken_.status == FALCON_CHECKPOINT_NOT_RUNNING) {
+    retry_at_ = now + kRetry;
+    return 1;
+  }
+  EpochHistory& history = *parts_.history;
+  for (const uint64_t page : taken_.pages) history.Written(page, history.last() + 1);
+  history.ReportExtents();
+  totals_.pages += taken_.pages.size();
+  if (!streaming()) return 1;
+  if (const Status status = BeginEpoch(now); !status.ok()) DropAll(status);
+  return 1;
+}
+
+Status StreamSender::BeginEpoch(Nanoseconds now) {
+  EpochHistory& history = *parts_.history;
+  GuestPort& port = *parts_.port;
+  if (Status s = StatusOf(taken_, history.shape()); !s.ok()) return s;
+  const bool whole = std::exchange(newcomer_, false);
+  if (whole) encoder_->Forget();
+  encoding_ = std::make_shared<Epoch>();
+  std::vector<std::byte>& bytes = encoding_->bytes;
+  bytes.resize(sizeof header_);
+  if (Status s = port.CaptureEpoch(taken_, whole, &bytes, now); !s.ok()) return s;
+  const bool anchor =
+      history.disks_written() && now - anchored_at_ >= parts_.options->stream_anchor;
+  if (anchor) anchored_at_ = now;
+  op_ = port.delivered_op();
+  header_ = {.bytes = 0,
+             .branch = branch_,
+             .number = history.last() + 1,
+             .op = op_,
+             .port_bytes = bytes.size() - sizeof header_,
+             .device_bytes = taken_.device_bytes,
+             .anchor = anchor ? 1U : 0U};
+  history.Complete(header_);
+  bytes.reserve(bytes.size() + taken_.pages.size() * PageEncoder::kPageBytesMax);
+  encoding_->number = header_.number;
+  encoding_->covered = covered_ = port.last_output();
+  encoded_pages_ = 0;
+  taken_at_ = now;
+  output_since_ = 0;
+  mean_pause_ += (taken_.pause - mean_pause_) / 16;
+  ++totals_.epochs;
+  totals_.pause += taken_.pause;
+  return Ok();
+}
+
+void StreamSender::Encode(Nanoseconds now) {
+  std::vector<std::byte>& bytes = encoding_->bytes;
+  const size_t until = std::min(encoded_pages_ + kPagesPerRound, taken_.pages.size());
+  for (; encoded_pages_ < until; ++encoded_pages_) {
+    const uint64_t page = taken_.pages[encoded_pages_];
+    const std::byte* content = taken_.contents + encoded_pages_ * kPageBytes;
+    if (parts_.history->shape().IsDisk(page)) {
+      PageEncoder::AppendWhole(page, content, &bytes);
+    } else {
+      encoder_->AppendChanges(page, content, &bytes);
+    }
+  }
+  if (encoded_pages_ < taken_.pages.size()) return;
+  header_.bytes = bytes.size();
+  std::memcpy(bytes.data(), &header_, sizeof header_);
+  // The backlog is bounded by size, so it must not hold much more than that.
+  if (bytes.size() < bytes.capacity() / 2) bytes.shrink_to_fit();
+  totals_.bytes += bytes.size();
+  const std::shared_ptr<Epoch> epoch = std::exchange(encoding_, nullptr);
+  for (StreamFeed& feed : feeds_) {
+    if (feed.backlog_bytes() > staging_bytes())
+      Drop(feed.peer(), {"SYNC_MEMORY", "it is too far behind the stream"});
+    feed.Push(epoch, now);
+  }
+}
+
+int StreamSender::Poll(Nanoseconds now) {
+  int done = TakeAnswer(now);
+  if (encoding_ != nullptr) {
+    Encode(now);
+    ++done;
+  }
+  for (StreamFeed& feed : feeds_) {
+    if (const Status status = feed.Poll(now, &done); !status.ok()) Drop(feed.peer(), status);
+  }
+  return done;
+}
+
+// While there is none, dirty pages gather in QEMU, which stalls the guest at its bound. So only
+// backups that output relies on throttle it.
+bool StreamSender::HasRoom() const {
+  bool wanted = false;
+  for (const StreamFeed& feed : feeds_) {
+    if (!feed.joined()) continue;
+    const bool full = feed.backlog_bytes() > staging_bytes() / 2;
+    if (full && parts_.port->ReliesOn(feed.peer())) return false;
+    wanted = wanted || (!full && feed.backlog_epochs() < kEpochsInFlight);
+  }
+  return wanted;
+}
+
+bool StreamSender::BoundReached(Nanoseconds now) const {
+  if (channel().under_pressure()) return true;
+  if (parts_.port->delivered_op() == op_) return now - taken_at_ >= kEpochIdle;
+  return now - taken_at_ >= kEpochWithInput || parts_.replication->log().Fills(op_ + 1, kLogParts);
+}
+
+Nanoseconds StreamSender::OutputWait() const {
+  return std::clamp(kPausesPerWait * mean_pause_, kOutputWaitLeast, kOutputWaitMost);
+}
+
+void StreamSender::RequestIfDue(Nanoseconds now) {
+  const GuestPort& port = *parts_.port;
+  if (!streaming()) return;
+  if (output_since_ == 0 && port.last_output() > covered_) output_since_ = now;
+  if (channel().outstanding() || encoding_ != nullptr || now < retry_at_) return;
+  if (port.held_op() != 0 || parts_.events->full() || !HasRoom()) return;
+  if (output_since_ == 0 && !BoundReached(now)) return;
+  const Nanoseconds waited = output_since_ == 0 ? 0 : now - output_since_;
+  const Nanoseconds wait = channel().under_pressure() ? 0 : OutputWait() - waited;
+  channel().Request(std::max<Nanoseconds>(wait, 0), newcomer_);
+}
+
+Nanoseconds StreamSender::NextDeadline(Nanoseconds now) const {
+  if (std::ranges::any_of(feeds_, &StreamFeed::blocked)) return now + kBlockedLook;
+  return streaming() && retry_at_ > now ? retry_at_ : now + kSecond;
+}
+
+void StreamSender::FillSnapshot(StreamSnapshot* snapshot, Nanoseconds now) const {
+  snapshot->supported = channel().supported() && parts_.options->stream_ring_bytes > 0;
+  snapshot->totals = totals_;
+  for (const StreamFeed& feed : feeds_) {
+    if (!feed.joined()) continue;
+    const uint32_t bit = 1U << feed.peer();
+    snapshot->fed |= bit;
+    if (feed.Lag(now) > parts_.options->stream_late) snapshot->late |= bit;
+    if (parts_.port->HoldsAllReleased(feed.peer())) snapshot->current |= bit;
+  }
+}
+
+}  // namespace falcon

@@ -1,0 +1,65 @@
+// The primary's end of the checkpoint stream: it ends epochs, encodes them while the guest runs the
+// next, and feeds them to all passive backups.
+#pragma once
+
+#include <memory>
+#include <vector>
+
+#include "plane/stream_feed.h"
+#include "vm/checkpoint_channel.h"
+
+namespace falcon {
+
+class StreamSender {
+ public:
+  explicit StreamSender(const StreamParts& parts);
+
+  // The guest is paused behind a vm-sync, and a session is sending that state to the peer.
+  void Join(PeerId peer, const GuestShape& shape, Nanoseconds now);
+  void Drop(PeerId peer, const Status& why);
+  void DropAll(const Status& why);
+  // Takes a checkpoint that QEMU has finished, if there is one. Its pages are in no dirty log any
+  // more, so this is done even when the stream has ended.
+  int TakeAnswer(Nanoseconds now);
+
+  int Poll(Nanoseconds now);
+  // After the guest's output was taken.
+  void RequestIfDue(Nanoseconds now);
+  [[nodiscard]] bool streaming() const { return branch_ != 0; }
+  [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
+  void FillSnapshot(StreamSnapshot* snapshot, Nanoseconds now) const;
+
+ private:
+  Status BeginEpoch(Nanoseconds now);
+  void Encode(Nanoseconds now);
+  [[nodiscard]] bool HasRoom() const;
+  [[nodiscard]] bool BoundReached(Nanoseconds now) const;
+  [[nodiscard]] Nanoseconds OutputWait() const;
+  [[nodiscard]] size_t staging_bytes() const { return channel().capacity() * kPageBytes; }
+  [[nodiscard]] CheckpointChannel& channel() const { return parts_.port->checkpoints(); }
+
+  StreamParts parts_;
+  std::vector<StreamFeed> feeds_;
+  uint64_t branch_ = 0;  // 0: no backup is fed
+  View view_ = 0;
+  bool newcomer_ = false;  // the next epoch builds on no earlier one
+
+  Checkpoint taken_;
+  std::unique_ptr<PageEncoder> encoder_;
+  std::shared_ptr<Epoch> encoding_;
+  EpochHeader header_{};
+  size_t encoded_pages_ = 0;
+
+  // Of the last epoch.
+  uint64_t covered_ = 0;
+  Op op_ = 0;
+  Nanoseconds taken_at_ = 0;
+
+  Nanoseconds output_since_ = 0;  // when the first output after it was seen; 0: there is none
+  Nanoseconds retry_at_ = 0;
+  Nanoseconds anchored_at_ = 0;
+  Nanoseconds mean_pause_ = 0;
+  StreamTotals totals_;
+};
+
+}  // namespace falcon

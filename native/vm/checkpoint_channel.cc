@@ -1,0 +1,76 @@
+#include "vm/checkpoint_channel.h"
+
+#include <algorithm>
+#include <atomic>
+
+#include "os/check.h"
+
+namespace falcon {
+namespace {
+
+template <typename T>
+T Load(T& word) {
+  return std::atomic_ref<T>(word).load(std::memory_order_acquire);
+}
+
+void Store(uint64_t& word, uint64_t value) {
+  std::atomic_ref<uint64_t>(word).store(value, std::memory_order_release);
+}
+
+}  // namespace
+
+void CheckpointChannel::Attach(const VmRings* rings) {
+  rings_ = rings;
+  requested_ = 0;
+  outstanding_ = false;
+}
+
+bool CheckpointChannel::supported() const {
+  return capacity() > 0 && Load(rings_->checkpoint()->version) == FALCON_CHECKPOINT_VERSION;
+}
+
+bool CheckpointChannel::under_pressure() const { return Load(rings_->checkpoint()->pressure) != 0; }
+
+void CheckpointChannel::SetStream(uint64_t stream) {
+  Store(rings_->checkpoint()->stream, stream);
+  RingDoorbell(rings_->to_guest_fd());
+}
+
+void CheckpointChannel::Request(Nanoseconds wait, bool all_devices) {
+  FALCON_CHECK(!outstanding_);
+  FalconCheckpoint& shared = *rings_->checkpoint();
+  shared.wait_us = static_cast<uint32_t>(wait / kMicrosecond);
+  shared.all_devices = all_devices ? 1 : 0;
+  Store(shared.requested, ++requested_);
+  outstanding_ = true;
+  RingDoorbell(rings_->to_guest_fd());
+}
+
+bool CheckpointChannel::Answered() const {
+  return outstanding_ && Load(rings_->checkpoint()->completed) == requested_;
+}
+
+void CheckpointChannel::Take(Checkpoint* checkpoint) {
+  outstanding_ = false;
+  FalconCheckpoint& shared = *rings_->checkpoint();
+  const uint64_t pages = Load(shared.pages);
+  checkpoint->status = Load(shared.status);
+  checkpoint->pages.clear();
+  if (checkpoint->status != FALCON_CHECKPOINT_TAKEN) return;
+  if (pages > capacity()) {
+    checkpoint->status = FALCON_CHECKPOINT_FAILED;
+    return;
+  }
+  checkpoint->device_bytes = Load(shared.device_bytes);
+  checkpoint->pause = static_cast<Nanoseconds>(std::min<uint64_t>(Load(shared.pause_ns), kSecond));
+  checkpoint->pages.assign(rings_->staged_numbers(), rings_->staged_numbers() + pages);
+  checkpoint->contents = rings_->staged_contents();
+  checkpoint->deliver_heads.clear();
+  checkpoint->egress_tails.clear();
+  for (const VmRings* card = rings_; card != nullptr; card = card->next()) {
+    checkpoint->deliver_heads.push_back(Load(card->checkpoint()->deliver_head));
+    checkpoint->egress_tails.push_back(Load(card->checkpoint()->egress_tail));
+  }
+}
+
+}  // namespace falcon

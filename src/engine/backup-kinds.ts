@@ -1,0 +1,77 @@
+/** Makes each backup active or passive, as the policy wants (src/guest/backup-mode.ts). A switch is one session. */
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { BackupModePolicy, defaultBackupPolicy } from '../guest/backup-mode.js';
+import type { BackupMode, BackupObstacle } from '../guest/backup-mode.js';
+import { hasMember } from '../guest/in-sync.js';
+import { bounds } from '../lib/bounds.js';
+import type { PlaneProgress } from '../ports/data-plane.js';
+import type { PeerFacts } from '../transfer/types.js';
+import type { StateTransfer } from './state-transfer.js';
+import type { EngineOptions, EnginePorts } from './types.js';
+
+export interface KindsPorts extends Pick<EnginePorts, 'plane' | 'log'> {
+  readonly transfer: StateTransfer;
+}
+
+export class BackupKinds {
+  private readonly policy: BackupModePolicy;
+  private readonly ports: KindsPorts;
+  private askAt: Milliseconds = 0;
+
+  constructor({ backups = 'active', backupPolicy = defaultBackupPolicy }: EngineOptions, ports: KindsPorts) {
+    this.policy = new BackupModePolicy(backups, backupPolicy);
+    this.ports = ports;
+  }
+
+  get mode(): BackupMode {
+    return this.policy.current;
+  }
+
+  lead(now: Milliseconds, passive: boolean): void {
+    this.policy.lead(now, passive);
+  }
+
+  /** A reserved member is being backed up, and QEMU's snapshot would not see what the stream writes. */
+  wantsPassive({ reserved, anyLane }: PeerFacts): boolean {
+    return this.mode.mode === 'passive' && anyLane && !reserved;
+  }
+
+  /** On a primary whose guest is the VM, before any session begins. */
+  measure(now: Milliseconds, progress: PlaneProgress, peers: readonly PeerFacts[]): void {
+    const before = this.mode.mode;
+    const joins = this.ports.transfer.sessions.some(
+      ({ reason }) => before === 'passive' || reason === 'fill',
+    );
+    this.policy.step({
+      now,
+      ...progress.left,
+      unsettled: joins || this.toSwitch(peers) !== undefined,
+      obstacle: obstacleOf(progress, peers),
+    });
+    const { mode, reason } = this.mode;
+    if (mode !== before) this.ports.log('info', `backups become ${mode}`, { reason });
+  }
+
+  /** One at a time, so that the others keep committing output. */
+  tend(now: Milliseconds, { stream }: PlaneProgress, peers: readonly PeerFacts[]): void {
+    const { plane, transfer } = this.ports;
+    // Epochs that nobody takes would stall the guest.
+    for (const { node, reachable } of peers)
+      if (!reachable && hasMember(stream.fed, node)) plane.streamDrop(node);
+    const next = this.toSwitch(peers);
+    if (next === undefined || transfer.active || now < this.askAt) return;
+    this.askAt = now + bounds.releaseRetryMs;
+    transfer.ask(next, 'turn');
+  }
+
+  private toSwitch(peers: readonly PeerFacts[]): NodeId | undefined {
+    const usable = ({ node, reachable, whole, reserved }: PeerFacts): boolean =>
+      reachable && whole && !reserved && !this.ports.transfer.isFailing(node);
+    return peers.find((peer) => usable(peer) && (peer.passive ?? false) !== this.wantsPassive(peer))?.node;
+  }
+}
+
+function obstacleOf({ stream }: PlaneProgress, peers: readonly PeerFacts[]): BackupObstacle | null {
+  if (!stream.supported) return 'unsupported';
+  return peers.some(({ reachable, anyLane }) => reachable && !anyLane) ? 'older-member' : null;
+}

@@ -1,0 +1,93 @@
+/**
+ * Keeps the disk generations (src/guest/generations.ts) in step with the checkpoint stream. Every few seconds an epoch
+ * is an anchor. The primary makes it a generation, and tells its number to the passive backups.
+ */
+import type { NodeId } from '../consensus/types.js';
+import { hasMember } from '../guest/in-sync.js';
+import type { StreamEvent } from '../ports/stream.js';
+import { decodeAnchor, encodeAnchor } from '../wire/anchor-mail.js';
+import type { Anchor } from '../wire/anchor-mail.js';
+import type { DiskRecord } from './disk-record.js';
+import type { GuestKeeper } from './guest-keeper.js';
+import type { GuestQueue } from './guest-queue.js';
+import type { Peers } from './peers.js';
+import type { EnginePorts } from './types.js';
+
+export interface StreamDisksPorts extends Pick<EnginePorts, 'plane' | 'log'> {
+  readonly keeper: GuestKeeper;
+  readonly queue: GuestQueue;
+  readonly disks: DiskRecord | null;
+  readonly peers: Peers;
+  stopped(): boolean;
+}
+
+type Reached = Extract<StreamEvent, { type: 'epoch-anchor' }>;
+
+export class StreamDisks {
+  private readonly ports: StreamDisksPorts;
+  private collections = 0;
+  /** The mail and its epoch may arrive in either order. */
+  private reached: (Reached & { readonly syncOp: number }) | null = null;
+  private named: Anchor | null = null;
+
+  constructor(ports: StreamDisksPorts) {
+    this.ports = ports;
+  }
+
+  /** Also while the replica stops: it seals its generations then. */
+  onEvent(event: StreamEvent): void {
+    const { queue, log } = this.ports;
+    switch (event.type) {
+      case 'epoch-settled':
+        return queue.stream.answered(event);
+      case 'epoch-feed-ended':
+        return log('info', 'a backup has left the checkpoint stream', { peer: event.peer, why: event.why });
+      case 'epoch-wrote':
+        return queue.generations?.written(event.extents);
+      case 'epoch-anchor':
+        return this.onAnchor(event);
+      case 'epoch-lost':
+        return this.onLost(event.why);
+    }
+  }
+
+  onMail(from: NodeId, bytes: Uint8Array): void {
+    this.named = decodeAnchor(bytes);
+    if (this.named === null) return this.ports.log('warn', 'malformed mail', { from });
+    this.follow();
+  }
+
+  private onAnchor(anchor: Reached): void {
+    const { keeper, queue, plane, peers } = this.ports;
+    const { generations } = queue;
+    if (generations === null || !keeper.runs || this.ports.stopped()) return;
+    if (keeper.has('passive')) {
+      generations.mark();
+      this.reached = { ...anchor, syncOp: keeper.summary.syncOp };
+      return this.follow();
+    }
+    // A collection may have reported writes from after the anchor already.
+    const disturbed = queue.collected !== this.collections;
+    this.collections = queue.collected;
+    if (disturbed || !generations.extend()) return;
+    const mail = encodeAnchor({ ...anchor, lineage: generations.lineage });
+    const { fed } = plane.progress().stream;
+    for (const peer of peers.connected) if (hasMember(fed, peer)) plane.sendMail(peer, mail);
+  }
+
+  private follow(): void {
+    const { keeper, queue } = this.ports;
+    const { reached, named } = this;
+    if (named === null || reached?.branch !== named.branch || reached.epoch !== named.epoch) return;
+    if (keeper.has('passive') && keeper.summary.syncOp === reached.syncOp)
+      queue.generations?.name(named.lineage);
+    this.reached = null;
+  }
+
+  private onLost(reason: string): void {
+    const { keeper, queue, disks } = this.ports;
+    disks?.spoil();
+    queue.generations?.forget();
+    keeper.send({ type: 'crashed', reason });
+  }
+}

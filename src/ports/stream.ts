@@ -1,0 +1,66 @@
+/** The data plane's checkpoint stream (native/plane/stream.h). Sessions make backups join it. */
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import type { Branch } from '../wire/disk-history.js';
+import type { Op } from '../wire/viewstamp.js';
+
+export interface StreamCommands {
+  /** Primary: the peer gets no more epochs. */
+  streamDrop(peer: NodeId): void;
+  /**
+   * A passive guest takes no more epochs. Answered by `epoch-settled` when the stream writes neither memory nor disks any
+   * more, and has reported what it wrote. `withDevices`: their state is put into the sessions' file. One call at a time.
+   */
+  streamSettle(withDevices: boolean): void;
+  /** After that: loads the flows, and replays the log from the checkpoint. Answered by `epoch-settled`. */
+  streamActivate(): void;
+}
+
+export interface EpochSettled {
+  readonly type: 'epoch-settled';
+  /** Of a passive guest's checkpoint. */
+  readonly op: Op;
+  /** When that arrived; null: it is still the session's, which QEMU has loaded. */
+  readonly at: Milliseconds | null;
+  /** Begins with a code; null: done. */
+  readonly failure: string | null;
+}
+
+export type StreamEvent =
+  /** Disk extents of 1 MiB that are in no dirty log. */
+  | { readonly type: 'epoch-wrote'; readonly extents: readonly number[] }
+  /** All extents up to this epoch are reported, and none after it. */
+  | { readonly type: 'epoch-anchor'; readonly branch: number; readonly epoch: number }
+  | { readonly type: 'epoch-feed-ended'; readonly peer: NodeId; readonly why: string }
+  /** The disks here lack epochs that were acknowledged. */
+  | { readonly type: 'epoch-lost'; readonly why: string }
+  | EpochSettled;
+
+/** Of the checkpoints that this replica has taken since it started. */
+export interface StreamTotals {
+  readonly epochs: number;
+  /** Dirty pages of memory, disks and device state. */
+  readonly pages: number;
+  /** Sent to each backup. */
+  readonly bytes: number;
+  readonly pauseMs: Milliseconds;
+}
+
+export interface StreamProgress {
+  /** The guest here can be the source. */
+  readonly supported: boolean;
+  /** Members as bits. They get epochs. */
+  readonly fed: number;
+  /** They lack an epoch that f others have held for a while. */
+  readonly late: number;
+  /** By `heldRule` output relies on them, and they hold all that has left. */
+  readonly current: number;
+  /** The log has little room left for the input of this passive guest. */
+  readonly mustReplay: boolean;
+  /** The epochs that this guest descends from, and since which its changes are known. */
+  readonly lineage: readonly Branch[];
+  readonly totals: StreamTotals;
+}
+
+export function isStreamEvent(event: { readonly type: string }): event is StreamEvent {
+  return event.type.startsWith('epoch-');
+}

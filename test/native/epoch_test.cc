@@ -1,0 +1,135 @@
+// The encoding of epochs against plain copies, and the history of what they wrote.
+#include "plane/epoch.h"
+
+#include <cstring>
+#include <vector>
+
+#include "check.h"
+#include "os/random.h"
+#include "plane/epoch_history.h"
+
+namespace {
+
+using falcon::EpochHeader;
+using falcon::EpochHistory;
+using falcon::kPageBytes;
+using falcon::PageEncoder;
+using falcon::PageSet;
+using falcon::ParsedEpoch;
+using Bytes = std::vector<std::byte>;
+
+constexpr falcon::GuestShape kShape{64, 64 + 1024};
+
+EpochHeader HeaderOf(uint64_t branch, uint64_t number) {
+  EpochHeader header{};
+  header.branch = branch;
+  header.number = number;
+  return header;
+}
+
+bool Parses(Bytes* bytes, ParsedEpoch* parsed) {
+  EpochHeader header = HeaderOf(1, 1);
+  header.bytes = bytes->size();
+  header.device_bytes = 100;
+  std::memcpy(bytes->data(), &header, sizeof header);
+  return ParseEpoch(*bytes, kShape, parsed).ok();
+}
+
+TEST(a_backup_that_applies_every_epoch_equals_the_source) {
+  falcon::Random random(1);
+  PageEncoder encoder(24);  // pages evict each other
+  Bytes source(kShape.ram_pages * kPageBytes);
+  Bytes backup = source;
+  for (int epoch = 0; epoch < 300; ++epoch) {
+    Bytes bytes(sizeof(EpochHeader));
+    for (uint64_t page = random.Below(9); page < kShape.ram_pages; page += 1 + random.Below(30)) {
+      std::byte* content = source.data() + page * kPageBytes;
+      for (uint64_t writes = random.Below(200); writes > 0; --writes)
+        content[random.Below(kPageBytes)] = static_cast<std::byte>(random.Below(3));
+      encoder.AppendChanges(page, content, &bytes);
+    }
+    ParsedEpoch parsed;
+    REQUIRE(Parses(&bytes, &parsed));
+    for (const auto& change : parsed.changes)
+      change.ApplyTo(backup.data() + change.page * kPageBytes);
+    REQUIRE(backup == source);
+  }
+}
+
+TEST(a_cached_page_costs_the_blocks_that_changed) {
+  PageEncoder encoder(4);
+  Bytes page(kPageBytes);
+  const auto cost = [&] {
+    Bytes bytes;
+    encoder.AppendChanges(7, page.data(), &bytes);
+    return bytes.size();
+  };
+  CHECK(cost() == PageEncoder::kPageBytesMax);
+  CHECK(cost() == 0);
+  page.back() = std::byte{1};
+  CHECK(cost() == 16 + 64);
+  encoder.Forget();
+  CHECK(cost() == PageEncoder::kPageBytesMax);
+}
+
+TEST(an_epoch_that_is_cut_or_reaches_outside_the_guest_is_refused) {
+  const Bytes content(kPageBytes);
+  const auto parses = [&](uint64_t page, size_t cut) {
+    Bytes bytes(sizeof(EpochHeader));
+    PageEncoder::AppendWhole(page, content.data(), &bytes);
+    bytes.resize(bytes.size() - cut);
+    ParsedEpoch parsed;
+    return Parses(&bytes, &parsed);
+  };
+  CHECK(parses(kShape.pages - 1, 0) && parses(FALCON_CHECKPOINT_DEVICE_PAGE, 0));
+  CHECK(!parses(kShape.pages, 0) && !parses(FALCON_CHECKPOINT_DEVICE_PAGE | 1, 0));
+  CHECK(!parses(0, 1) && !parses(0, kPageBytes + 1));
+}
+
+TEST(changes_are_known_since_each_epoch_of_the_lineage) {
+  falcon::PlaneEvents events;
+  EpochHistory history(&events);
+  const auto changed = [&](uint64_t epoch) {
+    return history.ChangedSince(epoch).value_or(PageSet()).Count();
+  };
+  history.Begin(kShape);
+  for (uint64_t epoch = 5; epoch <= 7; ++epoch) {
+    history.Written(epoch, epoch);
+    history.Complete(HeaderOf(100, epoch));
+  }
+  // Its guest is activated, and becomes the source of another stream.
+  PageSet own(kShape.pages);
+  own.Set(20);
+  history.Collected(own);
+  history.Begin(kShape);
+  history.Written(21, 8);
+  history.Complete(HeaderOf(200, 8));
+  CHECK(changed(5) == 4 && changed(7) == 2);
+  CHECK(!history.ChangedSince(4).has_value() && !history.ChangedSince(9).has_value());
+  history.Forget();
+  CHECK(!history.ChangedSince(7).has_value());
+}
+
+TEST(a_disk_extent_is_reported_again_after_a_generation_may_have_been_made) {
+  falcon::PlaneEvents events;
+  EpochHistory history(&events);
+  history.Begin(kShape);
+  const auto reported = [&] {
+    events.queue().clear();
+    history.Written(kShape.ram_pages + 300, 1);
+    history.ReportExtents();
+    return !events.queue().empty() && events.queue().front().bytes.front() == std::byte{1};
+  };
+  CHECK(reported());
+  CHECK(!reported());
+  history.Collected(PageSet(kShape.pages));
+  CHECK(reported());
+  EpochHeader anchor = HeaderOf(1, 1);
+  anchor.anchor = 1;
+  history.Complete(anchor);
+  CHECK(reported());
+}
+
+}  // namespace
+
+int main(int argc, char** argv) { return falcon::test::Main(argc, argv); }
