@@ -41,7 +41,7 @@ const table: readonly (readonly [pattern: RegExp, reach: Reach, remark: string])
   [/^(timing\.|durability$)/, 'log', 'all members take it over together'],
   [/^output\.(compareEvery|checkMs|waitMs|primaryDiverged|whenUnprotected)$/, 'restart', atStart],
   [
-    /^vm\.(qemu|kernel|initrd|append|tap|ready|readyAfterMs|readyTimeoutMs|quorumReadyWaitMs|onPoweroff)$/,
+    /^vm\.(qemu|kernel|initrd|append|tap|ready|readyAfterMs|readyTimeoutMs|quorumReadyWaitMs|onPoweroff|backups)$/,
     'restart',
     atStart,
   ],

@@ -300,6 +300,8 @@ export function parseConfig(value: unknown): ClusterConfig {
   checkConnections(config);
   checkNodes(config.nodes);
   checkHold(config);
+  if (config.vm.kind === 'qemu' && config.vm.backups === 'passive' && config.output.release === 'immediate')
+    invalid('vm.backups', 'needs output.release compared or synchronised', 'passive');
   checkTaps(config);
   if (config.fleet && (config.vm.kind !== 'none' || config.vm.tap !== null))
     invalid('vm', 'must be { "kind": "none", "tap": null } for the manager of a fleet');

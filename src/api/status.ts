@@ -5,6 +5,7 @@ import type { Vcpu } from '../lib/cpu.js';
 import type { DiskContent } from '../lib/disks.js';
 import type { Formats } from '../lib/formats.js';
 import type { ReleaseMode } from '../lib/release-mode.js';
+import type { BackupsStatus } from './backups.js';
 
 export type GuestState = 'none' | 'booting' | 'ready' | 'filling' | 'frozen' | 'lost';
 
@@ -367,6 +368,8 @@ export interface ReplicaStatus {
     readonly pid: number | null;
     /** Op of the vm-sync entry by which it became a copy of another; 0: it was booted here, or there is none. */
     readonly syncOp: number;
+    /** It is paused, and receives checkpoints. Absent: it is not. */
+    readonly passive?: true;
     /** It stands for good, and is kept to be examined; null: it is not. */
     readonly frozen: { readonly reason: string; readonly at: string } | null;
   };
@@ -400,6 +403,8 @@ export interface ReplicaStatus {
   readonly peers: readonly PeerStatus[];
   readonly sync: SyncStatus;
   readonly release: ReleaseStatus;
+  /** Of a primary with a VM and backups for it, from protocol 11. */
+  readonly backups?: BackupsStatus;
   readonly outputs: readonly OutputStatus[];
   /** Members that say something else again and again, and wait for their next copy: it stops the VM for a moment. */
   readonly healsWaiting: readonly { readonly node: string; readonly inMs: number; readonly why: string }[];

@@ -35,7 +35,7 @@ export const timeoutSettings = {
     bound: 'comparedLateMs',
     min: 100,
     max: 5 * second,
-    extends: ['releaseAloneMs', 'releaseYieldMs', 'guestMuteMs'],
+    extends: ['releaseAloneMs', 'releaseYieldMs', 'guestMuteMs', 'streamLateMs'],
   },
   checkpointPauseMs: {
     bound: 'transferPauseMaxMs',

@@ -4,6 +4,8 @@ import { isIP } from 'node:net';
 import { bounds } from '../lib/bounds.js';
 import { cpuModelPattern, featureObjection } from '../lib/cpu-models.js';
 import { diskBuses } from '../lib/disks.js';
+import { backupSettings } from '../lib/release-mode.js';
+import type { BackupSetting } from '../lib/release-mode.js';
 import {
   boolean,
   integer,
@@ -76,6 +78,8 @@ export interface QemuVmConfig {
   readonly watchdog: boolean;
   /** What follows when the guest powers itself off. Absent: `restart`. */
   readonly onPoweroff?: 'stop' | 'restart' | undefined;
+  /** Absent: `active`. The value on the primary applies. */
+  readonly backups?: BackupSetting | undefined;
   readonly readyTimeoutMs: number;
   /** How long a primary waits for a quorum of ready guests before it serves with those that are. */
   readonly quorumReadyWaitMs: number;
@@ -174,6 +178,7 @@ const checkQemu = object({
   connectionsMax: withDefault(integer({ min: 64, max: 16 * KiB, unit: 'connections' }), 4096),
   panicDevice: withDefault(boolean(), false),
   watchdog: withDefault(boolean(), false),
+  backups: optional(oneOf(backupSettings)),
   onPoweroff: optional(oneOf(['stop', 'restart'])),
   readyTimeoutMs: withDefault(integer({ min: second, max: 3600 * second, unit: 'ms' }), 120 * second),
   quorumReadyWaitMs: withDefault(integer({ min: 0, max: 3600 * second, unit: 'ms' }), 15 * second),

@@ -84,7 +84,7 @@ export async function whileCurrent<T>(
 
 /** Its status once no checkpoint is on its way to it. Errors: SourceLostError. */
 export async function settledStatus(place: OpenCluster, node: string): Promise<ReplicaStatus> {
-  const settled = async (): Promise<boolean> => (await statusOf(place, node)).sync.active?.role !== 'target';
+  const settled = async (): Promise<boolean> => !receives(await statusOf(place, node));
   await waitUntil(settled, { timeoutMs: bounds.adminSlowMs, everyMs: bounds.pollMs });
   const status = await statusOf(place, node);
   requireUntouched(status, status);
@@ -92,12 +92,14 @@ export async function settledStatus(place: OpenCluster, node: string): Promise<R
 }
 
 /** A checkpoint writes to the disks behind the snapshot's back. Errors: SourceLostError. */
-export function requireUntouched(
-  { guest: before }: ReplicaStatus,
-  { node, guest, sync }: ReplicaStatus,
-): void {
-  if (guest.syncOp !== before.syncOp || sync.active?.role === 'target')
+export function requireUntouched({ guest: before }: ReplicaStatus, status: ReplicaStatus): void {
+  const { node, guest } = status;
+  if (guest.syncOp !== before.syncOp || receives(status))
     throw new SourceLostError(`${node} received a checkpoint during the backup`);
   if (guest.state !== 'ready' || guest.epoch !== before.epoch || guest.pid !== before.pid)
     throw new SourceLostError(`the guest of ${node} stopped during the backup`);
+}
+
+function receives({ guest, sync }: ReplicaStatus): boolean {
+  return guest.passive === true || sync.active?.role === 'target';
 }

@@ -20,6 +20,7 @@ import { isPassthrough } from '../lib/cpu-models.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import { writeForced } from '../lib/forced-file.js';
 import { requirePrivate } from '../lib/private.js';
+import { backupSettings } from '../lib/release-mode.js';
 import type { Options, OptionSpecs, Output } from './command.js';
 import { chooseCpu } from './cpu-choice.js';
 import type { Found } from './machines.js';
@@ -81,6 +82,12 @@ export const machineOptions = {
     value: 'MODEL',
     help: 'a QEMU CPU model with optional features, like Haswell-v4,+md-clear [the best that all hosts support]',
   },
+  backups: {
+    type: 'string',
+    choices: backupSettings,
+    fallback: 'auto',
+    help: 'whether backups execute the input or receive checkpoints; auto: whichever costs less',
+  },
   qemu: { type: 'string', value: 'FILE', help: 'the patched QEMU [what cluster/qemu/build made]' },
   unchecked: {
     type: 'boolean',
@@ -94,6 +101,7 @@ export function describeMachine(options: Options): {
   readonly accelerator: string;
   readonly cpuModel: string | null;
   readonly panicDevice: true;
+  readonly backups: string | null;
 } {
   const qemu = options.value('qemu');
   const cpuModel = options.value('cpu-model');
@@ -107,6 +115,7 @@ export function describeMachine(options: Options): {
     accelerator: options.value('accelerator') === 'kvm' ? 'kvm' : 'tcg',
     cpuModel,
     panicDevice: true,
+    backups: options.value('backups'),
   };
 }
 

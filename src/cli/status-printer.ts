@@ -14,6 +14,7 @@ import type {
 } from '../api/status.js';
 import { mebibyte } from '../lib/disks.js';
 import { bounds } from '../lib/bounds.js';
+import { backupsLines } from './backups-printer.js';
 import { reachLines } from './reach.js';
 import { serves, survivalLines } from './survival.js';
 import { answered, endLines } from './replicas.js';
@@ -50,6 +51,7 @@ export function statusTable(config: ClusterConfig, rows: readonly StatusRow[]): 
     ...linkLines(rows),
     ...takeoverLines(rows),
     ...answered(rows).flatMap(releaseLines),
+    ...answered(rows).flatMap(backupsLines),
     ...syncLines(rows),
     ...outputLines(rows),
   ];

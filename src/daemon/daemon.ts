@@ -14,6 +14,7 @@ import { openHardState } from '../adapters/hard-state.js';
 import { takeLock } from '../adapters/lock.js';
 import { convertEvent, NativePlane } from '../adapters/native-plane.js';
 import { loadNative, openReplica } from '../adapters/native.js';
+import { backupsOf, releasePolicyOf } from '../api/backups.js';
 import type { EventRecord } from '../api/events.js';
 import { claimCluster } from '../api/claim.js';
 import { diskPlaces, nodePaths, shmDirectory } from '../api/cluster.js';
@@ -26,7 +27,6 @@ import { forces, safetyAtStart, safetyOf, waitedFor } from '../consensus/safety.
 import { ReplicaEngine } from '../engine/replica.js';
 import type { TransferFiles } from '../engine/types.js';
 import { bounds } from '../lib/bounds.js';
-import { policyOf } from '../lib/release-mode.js';
 import { FalconError, messageOf, remoteError } from '../lib/errors.js';
 import { formats, spokenFrom } from '../lib/formats.js';
 import { Random } from '../lib/random.js';
@@ -181,7 +181,8 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       reportIntervalMs: bounds.guestReportMs,
       mailSilenceMs: bounds.mailSilenceMs,
       outputs: { waitMs: config.output.waitMs, primaryDiverged: config.output.primaryDiverged },
-      release: policyOf(config.output),
+      release: releasePolicyOf(config),
+      backups: backupsOf(config),
       lan: { deafMs: bounds.lanSilentMs, framesMin: bounds.lanFramesMin },
       guard: guardOptions(config),
       record,

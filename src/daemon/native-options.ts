@@ -3,6 +3,7 @@ import { randomInt } from 'node:crypto';
 
 import type { NativeReplicaOptions } from '../adapters/native.js';
 import { verbsOptions } from '../adapters/verbs-options.js';
+import { releasePolicyOf, stagingMiBOf } from '../api/backups.js';
 import { nodePaths, shmDirectory } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
@@ -11,7 +12,8 @@ import type { QemuVmConfig } from '../api/vm-config.js';
 import { forces, ledBy } from '../consensus/safety.js';
 import type { SafetyState } from '../consensus/safety.js';
 import { bounds } from '../lib/bounds.js';
-import { policyOf, releaseModes } from '../lib/release-mode.js';
+import { mebibyte } from '../lib/disks.js';
+import { releaseModes } from '../lib/release-mode.js';
 
 export const nsPerMs = 1e6;
 
@@ -47,7 +49,8 @@ export function nativeOptions(
       ? { watchedPort: vm.port, flowsMax: vm.connectionsMax, vmAddresses: addressesOf(vm) }
       : {}),
     synchronised: config.output.release !== 'immediate',
-    compared: policyOf(config.output) === 'compared',
+    compared: releasePolicyOf(config) === 'compared',
+    ...streamOptions(config),
     release: releaseModes.indexOf(config.output.release),
     releaseOfPorts: config.output.ports.flatMap(({ port, release }) => [port, releaseModes.indexOf(release)]),
     outputQueueBytes: config.output.queueBytes,
@@ -86,6 +89,17 @@ export function nativeOptions(
     busy: poll.mode === 'busy',
     spinNs: poll.spinUs * 1000,
     realtime: realtime(config),
+  };
+}
+
+/** Also with `vm.backups: active`, so that members can change that setting one at a time. */
+function streamOptions(config: ClusterConfig): Partial<NativeReplicaOptions> {
+  if (config.vm.kind !== 'qemu' || releasePolicyOf(config) !== 'compared') return {};
+  return {
+    streamRingBytes: bounds.streamRingBytes,
+    streamLateNs: bounds.streamLateMs * nsPerMs,
+    streamStuckNs: bounds.transferFailingMs * nsPerMs,
+    stagedPages: (stagingMiBOf(config.vm) * mebibyte) / bounds.guestPageBytes,
   };
 }
 

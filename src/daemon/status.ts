@@ -95,6 +95,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
       epoch: history.boots,
       pid: guest?.pid ?? null,
       syncOp: summary.syncOp,
+      ...(summary.conditions.includes('passive') && { passive: true }),
       frozen: state.phase === 'quarantined' ? { reason: state.reason, at: wallTime(state.since, now) } : null,
     },
     protection: verdict && {
@@ -123,6 +124,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     ),
     sync: syncStatus(engine.vm.transfer, node.name, (index) => config.nodes[index]?.name ?? String(index)),
     release: releaseStatus(sources, counters, progress.heldSince, now),
+    ...(verdict !== null && verdict.designed > 0 && backupsStatus(sources)),
     outputs: plane.outputs(),
     healsWaiting: [...engine.vm.outputs.pace.waiting.values()].map(({ member, at, reason }) => ({
       node: config.nodes[member]?.name ?? String(member),
@@ -151,6 +153,14 @@ export function publicState(state: GuestState): ReplicaStatus['guest']['state'] 
 function diskStatus({ content, levelAt, equalAt }: DiskNote): DiskStatus {
   const time = (at: number): string | null => (at === 0 ? null : new Date(at).toISOString());
   return { content, levelAt: time(levelAt), equalAt: time(equalAt) };
+}
+
+function backupsStatus({ cluster, engine, plane }: StatusSources): Pick<ReplicaStatus, 'backups'> {
+  const { vm, nodes } = cluster.config;
+  if (vm.kind !== 'qemu') return {};
+  const passive = engine.vm.passiveMembers.map((member) => nodes[member]!.name);
+  const stream = plane.progress().stream.totals;
+  return { backups: { setting: vm.backups ?? 'active', ...engine.vm.backupMode, passive, stream } };
 }
 
 function releaseStatus(

@@ -3,12 +3,14 @@ import { createHash } from 'node:crypto';
 
 import { either, span } from '../adapters/hello.js';
 import type { Terms } from '../adapters/hello.js';
+import { releasePolicyOf } from '../api/backups.js';
 import type { ClusterConfig } from '../api/config.js';
 import { timeoutOf } from '../api/timeouts.js';
 import { cardsOf } from '../api/vm-config.js';
 import type { QemuVmConfig } from '../api/vm-config.js';
 import { safetyOf, timingKeys } from '../consensus/safety.js';
 import type { SafetyState } from '../consensus/safety.js';
+import { policyOf } from '../lib/release-mode.js';
 
 /**
  * By the paths of the configuration. Leases and elections rest on times that all keep, a commit on a disk that all force; rings
@@ -53,6 +55,7 @@ export function termsOf(
       vm.kind === 'none' || vm.moreAddresses === null ? 'any' : vm.moreAddresses.join(' ') || 'none',
     'tcp.encrypt': String(config.tcp.encrypt),
     'output.release': output.release,
+    ...(releasePolicyOf(config) === policyOf(output) ? {} : { 'vm.backups': 'passive' }),
     'output.ports': output.ports.map(({ port, release }) => `${port}: ${release}`).join(', ') || 'none',
     'output.queueBytes': String(output.queueBytes),
     'output.masks': masksOf(output.masks),

@@ -1,0 +1,33 @@
+/** What `vm.backups` means for the rest of a configuration, and how status reports it. */
+import type { BackupMode } from '../guest/backup-mode.js';
+import { bounds } from '../lib/bounds.js';
+import { policyOf } from '../lib/release-mode.js';
+import type { BackupSetting, ReleaseMode } from '../lib/release-mode.js';
+import type { StreamTotals } from '../ports/stream.js';
+import type { ClusterConfig } from './config.js';
+import type { QemuVmConfig } from './vm-config.js';
+
+export type BackupsStatus = BackupMode & {
+  readonly setting: BackupSetting;
+  /** The members whose guests are passive now. */
+  readonly passive: readonly string[];
+  readonly stream: StreamTotals;
+};
+
+/** `auto` has a choice only where output can leave by comparison, and has to wait for it. */
+export function backupsOf({ vm, output }: ClusterConfig): BackupSetting {
+  const setting = (vm.kind === 'qemu' ? vm.backups : undefined) ?? 'active';
+  if (setting !== 'auto') return setting;
+  return ({ immediate: 'active', compared: 'auto', synchronised: 'passive' } as const)[policyOf(output)];
+}
+
+/** The stream releases output through the comparing policy, even where no port is compared. */
+export function releasePolicyOf(config: ClusterConfig): ReleaseMode {
+  return backupsOf(config) === 'active' ? policyOf(config.output) : 'compared';
+}
+
+/** The most that one checkpoint can carry. */
+export function stagingMiBOf({ memoryMiB }: Pick<QemuVmConfig, 'memoryMiB'>): number {
+  const share = Math.floor(memoryMiB / bounds.stagingParts);
+  return Math.min(Math.max(share, bounds.stagingMinMiB), bounds.stagingMaxMiB);
+}
