@@ -1,0 +1,139 @@
+#include "pages/disk_journal.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <filesystem>
+#include <numeric>
+
+#include "os/check.h"
+#include "os/crc32c.h"
+#include "os/private_file.h"
+
+namespace falcon {
+namespace {
+
+constexpr uint64_t kMagic = 0x314a4c46;  // "FLJ1"
+constexpr size_t kRunBytes = 256 * kPageBytes;
+
+// `order`: positions in the batch, by ascending page. `first`: the number of the image's page 0.
+Status WriteRuns(const DiskBatch& batch, std::span<const size_t> order, size_t first,
+                 DiskImage* image) {
+  std::vector<std::byte> run;
+  for (size_t at = 0; at < order.size();) {
+    const uint64_t start = batch.pages[order[at]];
+    run.clear();
+    while (at < order.size() && run.size() < kRunBytes &&
+           batch.pages[order[at]] == start + run.size() / kPageBytes) {
+      const auto page = std::span(batch.contents).subspan(order[at++] * kPageBytes, kPageBytes);
+      run.insert(run.end(), page.begin(), page.end());
+    }
+    if (Status s = image->Write(start - first, run); !s.ok()) return s;
+  }
+  return order.empty() ? Ok() : image->Force();
+}
+
+}  // namespace
+
+Status DiskJournal::Open(const std::string& path, const std::vector<Disk>& disks) {
+  FALCON_CHECK(path_.empty());
+  path_ = path;
+  status_ = OpenImages(disks);
+  if (status_.ok()) status_ = CreateFile();
+  return status_;
+}
+
+Status DiskJournal::Commit(const DiskBatch& batch) {
+  if (!status_.ok() || batch.pages.empty()) return status_;
+  FALCON_CHECK(fd_.valid() && batch.contents.size() == batch.pages.size() * kPageBytes);
+  status_ = WriteRecord(batch);
+  if (status_.ok()) status_ = WriteImages(batch);
+  if (status_.ok()) status_ = InvalidateRecord();
+  return status_;
+}
+
+Status DiskJournal::Close() {
+  fd_.Reset();
+  images_.clear();
+  return status_;
+}
+
+Status DiskJournal::OpenImages(const std::vector<Disk>& disks) {
+  for (const Disk& disk : disks) {
+    DiskImage& image = images_.emplace_back();
+    if (Status s = DiskImage::Open(disk.path, &image); !s.ok()) return s;
+    if (image.pages() * kPageBytes < disk.bytes)
+      return {"DISK_FAILED", disk.path + " is smaller than the VM's disk"};
+    image.Limit(disk.bytes / kPageBytes);
+    pages_ += image.pages();
+  }
+  return Ok();
+}
+
+Status DiskJournal::CreateFile() {
+  if (unlink(path_.c_str()) != 0 && errno != ENOENT) return Failed("remove", errno);
+  std::string why;
+  fd_ = MakePrivateFile(path_, &why);
+  if (!fd_.valid()) return {"DISK_FAILED", why};
+  const auto parent = std::filesystem::path(path_).replace_filename(".");
+  const UniqueFd directory(open(parent.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  if (!directory.valid() || fsync(directory.get()) != 0)
+    return Failed("fsync the directory of", errno);
+  return Ok();
+}
+
+Status DiskJournal::WriteRecord(const DiskBatch& batch) {
+  if (std::ranges::max(batch.pages) >= pages_)
+    return {"DISK_FAILED", "a checkpoint has a page beyond the end of the disks"};
+  std::vector<uint64_t> words{0, images_.size() | batch.pages.size() << 32};
+  for (const DiskImage& image : images_) words.push_back(image.pages());
+  words.insert(words.end(), batch.pages.begin(), batch.pages.end());
+  const auto head = std::as_bytes(std::span(words));
+  const uint64_t checksum = Crc32c(batch.contents, Crc32c(head.subspan(sizeof(uint64_t))));
+  words[0] = kMagic | checksum << 32;
+  if (Status s = Write(0, head); !s.ok()) return s;
+  if (Status s = Write(head.size(), batch.contents); !s.ok()) return s;
+  return Sync();
+}
+
+Status DiskJournal::WriteImages(const DiskBatch& batch) {
+  const auto page_at = [&batch](size_t position) { return batch.pages[position]; };
+  std::vector<size_t> order(batch.pages.size());
+  std::iota(order.begin(), order.end(), size_t{0});
+  std::ranges::sort(order, {}, page_at);
+  size_t first = 0;
+  for (DiskImage& image : images_) {
+    const auto begin = std::ranges::lower_bound(order, first, {}, page_at);
+    const auto end = std::ranges::lower_bound(order, first + image.pages(), {}, page_at);
+    if (Status s = WriteRuns(batch, {begin, end}, first, &image); !s.ok()) return s;
+    first += image.pages();
+  }
+  return Ok();
+}
+
+Status DiskJournal::InvalidateRecord() {
+  const uint64_t zero = 0;
+  if (Status s = Write(0, std::as_bytes(std::span(&zero, 1))); !s.ok()) return s;
+  return Sync();
+}
+
+Status DiskJournal::Write(size_t at, std::span<const std::byte> bytes) {
+  for (size_t put = 0; put < bytes.size();) {
+    const ssize_t n =
+        pwrite(fd_.get(), bytes.data() + put, bytes.size() - put, static_cast<off_t>(at + put));
+    if (n < 0 && errno == EINTR) continue;
+    if (n <= 0) return Failed("write", n < 0 ? errno : EIO);
+    put += static_cast<size_t>(n);
+  }
+  return Ok();
+}
+
+Status DiskJournal::Sync() { return fdatasync(fd_.get()) == 0 ? Ok() : Failed("fsync", errno); }
+
+Status DiskJournal::Failed(const char* what, int error) const {
+  return {"DISK_FAILED", ErrnoText(std::string(what) + " " + path_, error)};
+}
+
+}  // namespace falcon

@@ -1,0 +1,63 @@
+// Writes batches of pages to the guest's disk images, atomically across a power cut.
+//
+// A batch goes to a redo record first, and then to the images. The record is valid only while the
+// images may be torn, so whoever writes them after a successful Commit is safe from a replay. A
+// failed Commit may leave it valid. src/adapters/disk-journal.ts replays or removes it.
+//
+// The record, little-endian (test/golden/disk-journal.hex):
+//   u32 magic, u32 CRC32C of all that follows, u32 disks, u32 pages,
+//   u64[disks] their sizes in pages, u64[pages] page numbers, the contents of the pages.
+//
+// Calls wait for the disk: not for the reactor thread.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "os/status.h"
+#include "os/unique_fd.h"
+#include "pages/disk_image.h"
+
+namespace falcon {
+
+struct DiskBatch {
+  // Numbered through all disks in their order. Unsorted, none twice.
+  std::vector<uint64_t> pages;
+  std::vector<std::byte> contents;
+};
+
+class DiskJournal {
+ public:
+  struct Disk {
+    std::string path;
+    size_t bytes;
+  };
+
+  // Replaces any file at `path`. Errors: DISK_FAILED.
+  Status Open(const std::string& path, const std::vector<Disk>& disks);
+  // The batch is durable when it returns. Errors: DISK_FAILED; every later call fails too.
+  Status Commit(const DiskBatch& batch);
+  // Others may write the images then. Waits for no disk. Errors: that of an earlier call.
+  Status Close();
+
+ private:
+  Status OpenImages(const std::vector<Disk>& disks);
+  Status CreateFile();
+  Status WriteRecord(const DiskBatch& batch);
+  Status WriteImages(const DiskBatch& batch);
+  Status InvalidateRecord();
+  Status Write(size_t at, std::span<const std::byte> bytes);
+  Status Sync();
+  [[nodiscard]] Status Failed(const char* what, int error) const;
+
+  std::string path_;
+  UniqueFd fd_;
+  std::vector<DiskImage> images_;
+  size_t pages_ = 0;
+  Status status_;
+};
+
+}  // namespace falcon

@@ -1,0 +1,153 @@
+// The order of the journal's writes and fsyncs, and a failure of each. Recovery
+// from what they leave is in test/unit/disk-journal.test.ts; both use the
+// record of test/golden/disk-journal.hex.
+#include "pages/disk_journal.h"
+
+#include <sys/syscall.h>
+
+#include <filesystem>
+#include <fstream>
+#include <sstream>
+
+#include "check.h"
+
+namespace {
+
+namespace fs = std::filesystem;
+using falcon::DiskBatch;
+using falcon::DiskJournal;
+using falcon::kPageBytes;
+
+constexpr size_t kDiskBytes = 256 * kPageBytes;
+
+std::vector<std::string> calls;
+size_t failing_call = 0; // from 1
+
+bool Fails(const std::string &what, int fd) {
+  const fs::path file = fs::read_symlink("/proc/self/fd/" + std::to_string(fd));
+  calls.push_back(what + " " + file.filename().string());
+  errno = EIO;
+  return calls.size() == failing_call;
+}
+
+std::string Content(const std::string &path) {
+  std::ostringstream text;
+  text << std::ifstream(path).rdbuf();
+  return text.str();
+}
+
+DiskBatch GoldenBatch() {
+  DiskBatch batch{{256, 3, 255, 2}, {}};
+  for (uint8_t fill = 1; fill <= 4; ++fill)
+    batch.contents.resize(fill * kPageBytes, std::byte{fill});
+  return batch;
+}
+
+std::string GoldenRecord() {
+  const std::string text = Content(FALCON_GOLDEN_DIRECTORY "/disk-journal.hex");
+  std::string record;
+  for (size_t at = text.find('\n') + 1; at + 1 < text.size(); at += 2)
+    record += static_cast<char>(std::stoi(text.substr(at, 2), nullptr, 16));
+  for (char fill = 1; fill <= 4; ++fill)
+    record.append(kPageBytes, fill);
+  return record;
+}
+
+std::string ImagesBefore() { return std::string(2 * kDiskBytes, '\0'); }
+
+std::string ImagesAfter() {
+  std::string images = ImagesBefore();
+  char fill = 0;
+  for (const uint64_t page : GoldenBatch().pages)
+    images.replace(page * kPageBytes, kPageBytes, kPageBytes, ++fill);
+  return images;
+}
+
+struct Host {
+  Host() {
+    CHECK(mkdtemp(root.data()) != nullptr);
+    for (const char *name : {"/a", "/b"})
+      std::ofstream(root + name) << std::string(kDiskBytes, 0);
+    calls.clear();
+    failing_call = 0;
+  }
+  ~Host() { fs::remove_all(root); }
+
+  falcon::Status Open(size_t bytes = kDiskBytes) {
+    return journal.Open(root + "/journal",
+                        {{root + "/a", bytes}, {root + "/b", bytes}});
+  }
+  std::string images() const {
+    return Content(root + "/a") + Content(root + "/b");
+  }
+  bool has_record() const {
+    return Content(root + "/journal") == GoldenRecord();
+  }
+
+  std::string root = fs::temp_directory_path() / "falcon-journal-XXXXXX";
+  DiskJournal journal;
+};
+
+bool IsDiskFailure(const falcon::Status &status) {
+  return std::string(status.code()) == "DISK_FAILED";
+}
+
+const std::vector<std::string> kCommitCalls = {
+    "write journal", "write journal", "fsync journal", "write a",
+    "write a",       "fsync a",       "write b",       "fsync b",
+    "write journal", "fsync journal"};
+
+} // namespace
+
+// These replace the C library's in this program.
+extern "C" ssize_t pwrite(int fd, const void *bytes, size_t count, off_t at) {
+  return Fails("write", fd) ? -1 : syscall(SYS_pwrite64, fd, bytes, count, at);
+}
+extern "C" int fdatasync(int fd) { return Fails("fsync", fd) ? -1 : 0; }
+
+TEST(each_step_is_durable_before_the_next_begins) {
+  Host host;
+  REQUIRE(host.Open().ok());
+  CHECK(host.journal.Commit(GoldenBatch()).ok());
+  CHECK(host.journal.Commit({}).ok());
+  CHECK(host.journal.Close().ok());
+  CHECK(calls == kCommitCalls);
+  CHECK(host.images() == ImagesAfter());
+  CHECK(!host.has_record());
+}
+
+TEST(a_failure_at_any_step_leaves_a_batch_boundary_or_the_record) {
+  size_t torn = 0;
+  for (size_t step = 1; step <= kCommitCalls.size(); ++step) {
+    Host host;
+    REQUIRE(host.Open().ok());
+    failing_call = step;
+    CHECK(IsDiskFailure(host.journal.Commit(GoldenBatch())));
+    CHECK(IsDiskFailure(host.journal.Commit(GoldenBatch())));
+    CHECK(IsDiskFailure(host.journal.Close()));
+    CHECK(calls.size() == step);
+    if (host.images() == ImagesBefore() || host.images() == ImagesAfter())
+      continue;
+    ++torn;
+    CHECK(host.has_record());
+  }
+  CHECK(torn == 3);
+}
+
+TEST(open_replaces_an_old_record_with_a_private_file) {
+  Host host;
+  std::ofstream(host.root + "/journal") << GoldenRecord();
+  REQUIRE(host.Open().ok());
+  CHECK(!host.has_record());
+  CHECK(fs::status(host.root + "/journal").permissions() == fs::perms{0600});
+}
+
+TEST(a_short_image_and_a_page_beyond_the_disks_are_refused) {
+  CHECK(IsDiskFailure(Host().Open(2 * kDiskBytes)));
+  Host host;
+  REQUIRE(host.Open(kDiskBytes / 2).ok());
+  CHECK(IsDiskFailure(host.journal.Commit(GoldenBatch())));
+  CHECK(calls.empty());
+}
+
+int main(int argc, char **argv) { return falcon::test::Main(argc, argv); }
