@@ -11,6 +11,7 @@ import {
   readSync,
   statSync,
   truncateSync,
+  utimesSync,
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 
@@ -22,6 +23,7 @@ import type { DiskNote, DiskNotes } from '../ports/disk-notes.js';
 import type { DiskHistory } from '../wire/disk-history.js';
 import { checkpointFiles } from './checkpoint-files.js';
 import { DiskIdentity } from './disk-identity.js';
+import { readJournal, removeJournal, replayWrites } from './disk-journal.js';
 import { whyNotCreated } from './missing-image.js';
 import { DiskPulse } from './disk-pulse.js';
 
@@ -49,7 +51,10 @@ export class DiskNoteFile implements DiskNotes {
   private readonly pulse: DiskPulse;
   private readonly path: string;
   private readonly names: readonly string[];
+  private readonly disks: readonly DiskPlace[];
   private current: DiskNote;
+  /** A failed batch may have left its record. It has to be gone before anyone else's writes count as `whole`. */
+  private journalStale = false;
 
   /**
    * `disks`: of this host; none on a witness. Makes the images that are missing. Errors: DISK_FAILED, CONFIG_UNREADABLE if the file is
@@ -58,6 +63,7 @@ export class DiskNoteFile implements DiskNotes {
   constructor(directory: string, disks: readonly DiskPlace[]) {
     requireStorage(directory, disks);
     this.path = join(directory, noteName);
+    this.disks = disks;
     this.names = disks.map(({ name }) => name);
     const known = readRecord(this.path, isNote);
     const missing = disks.filter(({ path }) => !existsSync(path));
@@ -88,7 +94,10 @@ export class DiskNoteFile implements DiskNotes {
     );
     const swapped = !same && note.content === 'whole' && note.servedView > 0;
     this.current = { ...note, content: lost ? 'empty' : swapped ? 'outdated' : note.content };
-    this.sealed = this.current.content === 'whole' ? history : null;
+    const whole = this.current.content === 'whole';
+    const replayed = whole && same && this.replayJournal(names);
+    removeJournal(disks);
+    this.sealed = whole && !replayed ? history : null;
     this.write(this.current);
     for (const disk of missing) makeImage(disk);
     for (const disk of disks) {
@@ -107,8 +116,11 @@ export class DiskNoteFile implements DiskNotes {
   }
 
   write(note: DiskNote): void {
-    replaceFile(this.path, `${JSON.stringify({ ...note, names: this.names })}\n`);
+    if (note.content === 'partial') this.journalStale ||= this.current.content !== 'partial';
+    else this.dropStaleJournal();
+    this.store({ ...note, names: this.names });
     this.current = note;
+    this.dropStaleJournal();
   }
 
   beat(note: DiskNote): void {
@@ -117,6 +129,34 @@ export class DiskNoteFile implements DiskNotes {
 
   now(): number {
     return Date.now();
+  }
+
+  private store(note: KeptNote): void {
+    replaceFile(this.path, `${JSON.stringify(note)}\n`);
+  }
+
+  private dropStaleJournal(): void {
+    if (!this.journalStale) return;
+    // The disks could not be marked `partial`, so nobody has written to them since the batch.
+    if (this.current.content === 'whole') this.replayJournal(this.names);
+    removeJournal(this.disks);
+    this.journalStale = false;
+  }
+
+  /** `names`: the VM's disks when the record was written. False: there is no record. */
+  private replayJournal(names: readonly string[]): boolean {
+    const disks = names.map((name) => this.disks.find((disk) => disk.name === name));
+    const record = disks[0] === undefined ? null : readJournal(disks[0]);
+    if (record === null) return false;
+    // After a crash in here, the identity check must not take these writes for an operator's: it goes by the seal
+    // and by the time of the note.
+    this.store({ ...this.current, names });
+    const present = disks.filter((disk) => disk !== undefined);
+    new DiskIdentity(dirname(this.path), present).open();
+    const touchNote = (): void => utimesSync(this.path, new Date(), new Date());
+    for (const [index, disk] of disks.entries())
+      if (disk !== undefined) replayWrites(disk, record[index] ?? [], touchNote);
+    return true;
   }
 }
 

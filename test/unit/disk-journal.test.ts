@@ -1,0 +1,134 @@
+/** Recovery from a power cut at each step of a passive backup's disk batch, and at each step of the recovery. */
+import fs from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
+import { join } from 'node:path';
+import t from 'tap';
+import type { Test } from 'tap';
+
+import { DiskNoteFile } from '../../src/adapters/disk-files.js';
+import { mebibyte } from '../../src/lib/disks.js';
+import { repositoryRoot } from '../../src/lib/root.js';
+
+const pageBytes = 4096;
+const pages = [256, 3, 255, 2];
+const head = fs.readFileSync(join(repositoryRoot, 'test/golden/disk-journal.hex'), 'utf8').split('\n')[1]!;
+const record = Buffer.concat([
+  Buffer.from(head, 'hex'),
+  ...pages.map((_, at) => Buffer.alloc(pageBytes, at + 1)),
+]);
+
+/** Both images, with the first `written` pages of the batch. */
+function imagesWith(written: number): Buffer {
+  const images = Buffer.alloc(2 * mebibyte);
+  for (const [at, page] of pages.slice(0, written).entries())
+    images.fill(at + 1, page * pageBytes, (page + 1) * pageBytes);
+  return images;
+}
+
+function cutHost(test: Test, journalBytes: Buffer, written: number) {
+  const directory = test.testdir();
+  const file = (name: string): string => join(directory, name);
+  const start = (names = ['a', 'b'], bytes = mebibyte): DiskNoteFile =>
+    new DiskNoteFile(
+      directory,
+      names.map((name) => ({
+        name,
+        path: file(name),
+        beside: file(`${name}.copy`),
+        bytes,
+        bus: 'virtio-blk',
+      })),
+    );
+  const notes = start();
+  notes.write({ ...notes.note, content: 'whole', servedView: 3, levelAt: 5 });
+  fs.writeFileSync(file('a'), imagesWith(written).subarray(0, mebibyte));
+  fs.writeFileSync(file('b'), imagesWith(written).subarray(mebibyte));
+  const journal = file('a.copy.journal');
+  fs.writeFileSync(journal, journalBytes);
+  const image = (name: string): Buffer => fs.readFileSync(file(name)).subarray(0, mebibyte);
+  const holds = (count: number): boolean => Buffer.concat([image('a'), image('b')]).equals(imagesWith(count));
+  return { file, start, notes, journal, holds };
+}
+
+/** Runs `work` with a failure of the `step`th call that changes a file. False: it makes fewer calls. */
+function failsAt(step: number, work: () => void): boolean {
+  const { writeSync, fsyncSync, renameSync, rmSync } = fs;
+  const originals = { writeSync, fsyncSync, renameSync, rmSync };
+  let calls = 0;
+  for (const [name, original] of Object.entries(originals)) {
+    const failing = (...values: unknown[]): unknown => {
+      if (++calls === step) throw new Error('power cut');
+      return Reflect.apply(original, fs, values);
+    };
+    Object.assign(fs, { [name]: failing });
+  }
+  syncBuiltinESMExports();
+  try {
+    work();
+    return false;
+  } catch (error) {
+    if (calls < step) throw error;
+    return true;
+  } finally {
+    Object.assign(fs, originals);
+    syncBuiltinESMExports();
+  }
+}
+
+const incomplete = {
+  'an empty journal': Buffer.alloc(0),
+  'a cut in the header': record.subarray(0, 12),
+  'a cut in the contents': record.subarray(0, -512),
+  'a lost sector': Buffer.from(record).fill(0, 1024, 1536),
+  'an invalidated record': Buffer.from(record).fill(0, 0, 8),
+};
+for (const [name, bytes] of Object.entries(incomplete)) {
+  void t.test(`${name} is not replayed`, async (t) => {
+    const host = cutHost(t, bytes, 0);
+    t.same([host.start().note.content, host.holds(0), fs.existsSync(host.journal)], ['whole', true, false]);
+  });
+}
+
+for (let written = 0; written <= pages.length; written++) {
+  void t.test(`a batch that was cut after ${written} pages is completed`, async (t) => {
+    const host = cutHost(t, Buffer.concat([record, Buffer.from('the rest of a longer record')]), written);
+    t.same([host.start().note.content, host.holds(4), fs.existsSync(host.journal)], ['whole', true, false]);
+  });
+}
+
+void t.test(
+  'recovery is repeatable, also with sealed disks that have since grown and changed order',
+  async (t) => {
+    let torn = 0;
+    for (let step = 1, pending = true; pending; step++) {
+      const host = cutHost(t, record, 1);
+      host.notes.seal({ sizes: [1, 1], lineage: [[7, 1, 3]], since: 0, runs: [[1, 1, 3]] });
+      const start = (): DiskNoteFile => host.start(['new', 'b', 'a'], 2 * mebibyte);
+      t.ok(failsAt(step, start));
+      pending = fs.existsSync(host.journal);
+      if (!host.holds(1) && !host.holds(4)) torn++;
+      const { note, sealed } = start();
+      t.same([note.content, sealed, host.holds(4)], ['whole', null, true], `cut at step ${step}`);
+    }
+    t.equal(torn, 2);
+  },
+);
+
+void t.test('an image that the operator replaced is not written', async (t) => {
+  const host = cutHost(t, record, 0);
+  fs.copyFileSync(host.file('a'), host.file('restored'));
+  fs.renameSync(host.file('restored'), host.file('a'));
+  t.same([host.start().note.content, host.holds(0), fs.existsSync(host.journal)], ['outdated', true, false]);
+});
+
+void t.test('the record of a failed batch is never replayed over later writes', async (t) => {
+  for (let step = 1, failed = true; failed; step++) {
+    const { notes, ...host } = cutHost(t, record, 2);
+    failed = failsAt(step, () => notes.write({ ...notes.note, content: 'partial' }));
+    const marked = notes.note.content === 'partial';
+    notes.write({ ...notes.note, content: 'whole' });
+    t.ok(host.holds(marked ? 2 : 4), 'disks that could not be marked are repaired');
+    for (const name of ['a', 'b']) fs.writeFileSync(host.file(name), Buffer.alloc(mebibyte));
+    t.same([host.start().note.content, host.holds(0)], ['whole', true], `failure at step ${step}`);
+  }
+});
