@@ -20,6 +20,9 @@ export class Checker {
   readonly counts = {
     hostDeaths: 0,
     primaryDeaths: 0,
+    /** A death in the middle of a switch counts for both. */
+    deathsWithPassive: 0,
+    deathsWithActive: 0,
     commandsUnderDeath: 0,
     commandsFailedUnderDeath: 0,
     reboots: 0,
@@ -85,9 +88,12 @@ export class Checker {
     this.shuttingDown = false;
   }
 
-  hostDied(role: 'primary' | 'backup', nowMs: number): void {
+  /** `backups`: the kind of each in-sync backup just before. */
+  hostDied(role: 'primary' | 'backup', nowMs: number, backups: readonly ('active' | 'passive')[]): void {
     this.counts.hostDeaths++;
     if (role === 'primary') this.counts.primaryDeaths++;
+    if (backups.includes('passive')) this.counts.deathsWithPassive++;
+    if (backups.includes('active')) this.counts.deathsWithActive++;
     this.lastDeathMs = nowMs;
     this.recovering = true;
   }

@@ -46,15 +46,23 @@ async function exercise(bed: Testbed, options: Options): Promise<void> {
 }
 
 async function main(options: Options): Promise<number> {
-  const { guest } = options;
+  const { guest, backups } = options;
   const image = guest.build();
   const startedMs = monotonicMs();
   const run = new RunState();
   const directory = realpathSync(mkdtempSync(join(tmpdir(), 'falcon-chaos-')));
-  run.announce(`VM=${guest.name} SEED=${options.seed} SECONDS=${options.seconds}`);
+  run.announce(`VM=${guest.name} BACKUPS=${backups} SEED=${options.seed} SECONDS=${options.seconds}`);
   await judged(run, async () => {
     const cluster = new Cluster(join(directory, 'c'), run);
-    await cluster.falcon(guest.createdBy, [...image, '--fabric', 'tcp', '--lan', 'learn']);
+    await cluster.falcon(guest.createdBy, [
+      ...image,
+      '--fabric',
+      'tcp',
+      '--lan',
+      'learn',
+      '--backups',
+      backups,
+    ]);
     const clients = new Clients(cluster, guest.workloads, run);
     await exercise({ run, cluster, clients, guest, scratch: join(directory, 'scratch') }, options);
   });

@@ -134,8 +134,12 @@ async function killHost({ cluster, run }: Testbed, { role }: Death, random: Rand
   );
   const backups = cluster.present.filter((node) => node !== primary.node);
   const victim = role === 'primary' ? primary.node : random.pick(backups);
-  run.announce(`  ${victim} (${role}) dies; in sync: ${primary.release.inSync?.join(' ')}`);
-  run.checker.hostDied(role, monotonicMs());
+  const inSync = primary.release.inSync ?? [];
+  const kinds = backups
+    .filter((node) => inSync.includes(node))
+    .map((node) => (primary.backups?.passive.includes(node) ? 'passive' : 'active'));
+  run.announce(`  ${victim} (${role}) dies; in sync: ${inSync.join(' ')}; backups: ${kinds.join(' ')}`);
+  run.checker.hostDied(role, monotonicMs(), kinds);
   await cluster.killHost(victim);
 }
 

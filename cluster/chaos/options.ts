@@ -2,6 +2,8 @@
 import { randomInt } from 'node:crypto';
 
 import { FalconError } from '../../src/lib/errors.js';
+import { backupSettings } from '../../src/lib/release-mode.js';
+import type { BackupSetting } from '../../src/lib/release-mode.js';
 import { actions } from './actions.js';
 import type { Action } from './actions.js';
 import { guests } from './guests.js';
@@ -11,6 +13,7 @@ export interface Options {
   readonly seconds: number;
   readonly seed: number;
   readonly guest: Guest;
+  readonly backups: BackupSetting;
   readonly actions: readonly Action[];
   readonly logs: string | null;
   readonly json: boolean;
@@ -24,6 +27,7 @@ and hosts die silently. Stops at the first violation, keeps the logs, and prints
   SECONDS=N     no step starts later than this; CHAOS_SECONDS without make  [300]
   SEED=N        decides the order of steps, their targets and their delays  [random]
   VM=debian     installed Debian with PostgreSQL; or small: Redis           [debian]
+  BACKUPS=auto  vm.backups: active, passive or auto                         [auto]
   ACTIONS=A,B   only these actions                                          [all]
   LOGS=DIR      keep the logs there, also after a good run
   JSON=1        the last line is one JSON object
@@ -36,10 +40,12 @@ Exit status: 0 no violation; 1 a violation; 2 wrong usage; 130 interrupted.`;
 /** An empty value counts as absent. Errors: USAGE. */
 export function parseOptions(env: NodeJS.ProcessEnv): Options {
   const names = env['ACTIONS'];
+  const settings = backupSettings.map((name) => ({ name }));
   return {
     seconds: integer('SECONDS', env['CHAOS_SECONDS'] || '300', 86_400),
     seed: integer('SEED', env['SEED'] || String(randomInt(2 ** 32)), 2 ** 32 - 1),
     guest: named('VM', env['VM'] || 'debian', guests),
+    backups: named('BACKUPS', env['BACKUPS'] || 'auto', settings).name,
     actions: names ? names.split(',').map((name) => named('ACTIONS', name, actions)) : actions,
     logs: env['LOGS'] || null,
     json: integer('JSON', env['JSON'] || '0', 1) === 1,

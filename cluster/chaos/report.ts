@@ -10,6 +10,7 @@ import type { Options } from './options.js';
 export interface Report extends Readonly<Checker['counts']> {
   readonly ok: boolean;
   readonly vm: string;
+  readonly backups: Options['backups'];
   readonly seed: number;
   readonly durationMs: number;
   readonly rows: number;
@@ -22,6 +23,7 @@ export function reportOf(checker: Checker, options: Options, durationMs: number)
   return {
     ok: checker.violations.length === 0,
     vm: options.guest.name,
+    backups: options.backups,
     seed: options.seed,
     durationMs,
     rows: checker.writeCount('row'),
@@ -35,11 +37,12 @@ export function reportOf(checker: Checker, options: Options, durationMs: number)
 export function reportLines(report: Report): string[] {
   const commands = Object.entries(report.commands).map(([name, count]) => `${name} (${count})`);
   return [
-    `run                  VM=${report.vm} SEED=${report.seed}, ${seconds(report.durationMs)} s`,
+    `run                  VM=${report.vm} BACKUPS=${report.backups} SEED=${report.seed}, ${seconds(report.durationMs)} s`,
     `acknowledged writes  ${report.rows} rows, ${report.files} files`,
     `lost writes          ${report.lostWrites}`,
     `broken connections   ${report.brokenConnections}`,
     `host deaths          ${report.hostDeaths}, ${report.primaryDeaths} of the primary`,
+    `  by kind of backup  ${report.deathsWithPassive} with passive, ${report.deathsWithActive} with active backups`,
     `  during a command   ${report.commandsUnderDeath}; ${report.commandsFailedUnderDeath} of those commands failed`,
     `guest reboots        ${report.reboots}`,
     `commands             ${commands.sort().join(', ')}`,

@@ -21,5 +21,7 @@ export function testChaos(t: Test, name: string, variables: NodeJS.ProcessEnv, l
     t.match(report, { ok: true, lostWrites: 0, brokenConnections: 0 });
     for (const count of ['rows', 'files', 'primaryDeaths', 'reboots'] as const)
       t.ok(report[count] > 0, `the run had ${count}`);
+    if (report.backups === 'active') t.equal(report.deathsWithPassive, 0, 'no backup was passive');
+    if (report.backups === 'passive') t.ok(report.deathsWithPassive > 0, 'deaths met passive backups');
   });
 }

@@ -43,7 +43,7 @@ t.test('a reboot excuses broken connections and stalls, but no lost write', asyn
 
 t.test('a host death excuses neither a broken connection nor a reboot', async (t) => {
   const checker = running();
-  checker.hostDied('primary', 0);
+  checker.hostDied('primary', 0, ['active']);
   checker.connectionBroke('psql', 'reset');
   checker.guestSeen('second');
   t.match(checker.violations, [/psql broke/, /rebooted without an order/]);
@@ -62,7 +62,7 @@ t.test('a reboot must lead to a boot id that was never seen', async (t) => {
 t.test('a command may fail only if a host died while it ran', async (t) => {
   const checker = running();
   const failed = { name: 'sync', startedMs: 10, status: 8, expected: 0, stderr: 'refused' };
-  checker.hostDied('backup', 20);
+  checker.hostDied('backup', 20, ['active']);
   checker.commandEnded(failed);
   t.same(checker.violations, []);
   checker.commandEnded({ ...failed, startedMs: 21 });
@@ -76,11 +76,18 @@ t.test('time alone in the in-sync set counts unless a failure explains it', asyn
   const checker = running();
   checker.inSyncSampled(['h1'], 0);
   checker.inSyncSampled(['h1', 'h2'], 100);
-  checker.hostDied('backup', 150);
+  checker.hostDied('backup', 150, ['active']);
   checker.inSyncSampled(['h1'], 200);
   checker.inSyncSampled(['h1', 'h3'], 900);
   checker.recovered();
   checker.inSyncSampled(['h1'], 1000);
   checker.inSyncSampled(null, 1050);
   t.equal(checker.counts.aloneMs, 150);
+});
+
+void t.test('deaths are counted by the kinds of backup that they met', async (t) => {
+  const checker = new Checker();
+  checker.hostDied('primary', 0, ['passive', 'passive']);
+  checker.hostDied('backup', 1, ['active', 'passive']);
+  t.match(checker.counts, { hostDeaths: 2, deathsWithPassive: 2, deathsWithActive: 1 });
 });
