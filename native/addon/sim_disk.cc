@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "os/check.h"
+#include "os/crc32c.h"
 #include "pages/disk_image.h"
 
 namespace falcon::addon {
@@ -16,6 +17,7 @@ namespace falcon::addon {
 void SimDisk::Open(const std::string& path, size_t bytes) {
   file_ = UniqueFd(open(path.c_str(), O_RDWR | O_CLOEXEC));
   FALCON_CHECK(file_.get() >= 0);
+  path_ = path;
   slots_ = bytes / kSlotBytes;
 }
 
@@ -53,6 +55,19 @@ size_t SimDisk::LosePower(uint64_t seed) {
 }
 
 std::set<size_t> SimDisk::TakeDirty() { return std::exchange(dirty_, {}); }
+
+void SimDisk::ReadPage(size_t page, std::byte* into) const {
+  const auto at = static_cast<off_t>(page * kPageBytes);
+  FALCON_CHECK(pread(file_.get(), into, kPageBytes, at) == kPageBytes);
+}
+
+uint32_t SimDisk::Checksum() const {
+  if (!file_.valid()) return 0;
+  // Reused: allocating it for each checkpoint would take longer than the rest.
+  static thread_local std::vector<std::byte> pages;
+  FALCON_CHECK(ReadSparseImage(path_, &pages).ok());
+  return Crc32c(pages);
+}
 
 Status ReadSparseImage(const std::string& path, std::vector<std::byte>* pages) {
   static constexpr std::array<std::byte, kPageBytes> kZero{};

@@ -32,10 +32,15 @@ class SimDisk {
   size_t LosePower(uint64_t seed);
   // The pages written since the last call.
   std::set<size_t> TakeDirty();
+  [[nodiscard]] const std::set<size_t>& dirty() const { return dirty_; }
+  void ReadPage(size_t page, std::byte* into) const;
+  // Of the image as it is now, whoever wrote it. 0 without a disk.
+  [[nodiscard]] uint32_t Checksum() const;
 
  private:
   void Store(size_t slot, uint32_t value);
 
+  std::string path_;
   UniqueFd file_;
   size_t slots_ = 0;
   std::map<size_t, uint32_t> unflushed_;  // by slot: its value at the last flush

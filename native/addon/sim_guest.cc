@@ -1,7 +1,10 @@
 #include "addon/sim_guest.h"
 
+#include <algorithm>
 #include <cstring>
 #include <utility>
+
+#include "os/crc32c.h"
 
 namespace falcon::addon {
 namespace {
@@ -24,19 +27,23 @@ uint64_t Mix(uint64_t x) {
 
 }  // namespace
 
-Status SimGuest::Start(const std::string& path, size_t pages, uint64_t seed) {
+Status SimGuest::Start(const std::string& path, size_t pages, uint64_t seed, VmRings* rings,
+                       History* history) {
   GuestMemory made;
   if (Status s = GuestMemory::Create(path, pages * kPageBytes, &made); !s.ok()) return s;
   memory_ = std::move(made);
   dirty_ = PageSet(pages);
   noise_ = seed;
   service_.Begin(seed);
-  running_ = false;
+  checkpoints_.emplace(rings, seed);
+  history_ = history;
+  running_ = logging_ = false;
   return Ok();
 }
 
 void SimGuest::Stop() {
   running_ = false;
+  checkpoints_.reset();
   memory_.Close();
   service_.disk().Close();
 }
@@ -46,12 +53,79 @@ void SimGuest::Run(bool run) {
   if (!run) service_.disk().Flush();
 }
 
+SimCheckpoints::Pages SimGuest::DirtyPages() {
+  SimCheckpoints::Pages pages;
+  for (size_t page = dirty_.Next(0); page < dirty_.pages(); page = dirty_.Next(page + 1))
+    pages.insert(page);
+  for (const size_t page : service_.disk().dirty()) pages.insert(dirty_.pages() + page);
+  return pages;
+}
+
+void SimGuest::ClearDirty() {
+  dirty_ = PageSet(memory_.pages());
+  service_.disk().TakeDirty();
+}
+
+void SimGuest::LogDirty(bool on) {
+  logging_ = on;
+  ClearDirty();
+}
+
 PageSet SimGuest::TakeDirty() {
-  const PageSet ram = std::exchange(dirty_, PageSet(memory_.pages()));
-  PageSet all(ram.pages() + service_.disk().pages());
-  for (size_t page = ram.Next(0); page < ram.pages(); page = ram.Next(page + 1)) all.Set(page);
-  for (const size_t page : service_.disk().TakeDirty()) all.Set(ram.pages() + page);
+  const SimCheckpoints::Pages pages = DirtyPages();
+  ClearDirty();
+  if (checkpoints_) checkpoints_->Collected(pages);
+  PageSet all(memory_.pages() + service_.disk().pages());
+  for (const size_t page : pages) all.Set(page);
   return all;
+}
+
+void SimGuest::WriteBurst(size_t pages) {
+  for (size_t page = 1; page < std::min(pages + 1, memory_.pages()); ++page) {
+    const uint64_t value = Noise();
+    WritePage(page, value >> 40, value);
+  }
+}
+
+SimGuest::Head SimGuest::ReadHead() {
+  Head head{};
+  if (checkpoints_) std::memcpy(&head, memory_.ram().data(), sizeof head);
+  return head;
+}
+
+SimGuest::State SimGuest::CurrentState() {
+  return {service_.frames(), service_.digest(), Crc32c(memory_.ram()), service_.disk().Checksum(),
+          checkpoints_ ? Crc32c(checkpoints_->devices()) : 0};
+}
+
+bool SimGuest::PollCheckpoints(SimCheckpoints& checkpoints, Nanoseconds now) {
+  if (checkpoints.IsDue(now)) AnswerRequest(checkpoints);
+  const size_t dirty = checkpoints.streaming() ? checkpoints.WithCollected(DirtyPages()).size() : 0;
+  const bool stalls = checkpoints.Throttle(dirty);
+  if (stalls) ++history_->stalls;
+  return stalls;
+}
+
+void SimGuest::AnswerRequest(SimCheckpoints& checkpoints) {
+  if (!running_) {
+    ++history_->not_running;
+    return checkpoints.Answer(FALCON_CHECKPOINT_NOT_RUNNING);
+  }
+  if (!logging_) return checkpoints.Answer(FALCON_CHECKPOINT_FAILED);
+  SimCheckpoints::Pages pages = checkpoints.WithCollected(DirtyPages());
+  pages.insert(kStatePage);
+  if (!checkpoints.Fits(pages.size())) {
+    ++history_->too_large;
+    return checkpoints.Answer(FALCON_CHECKPOINT_TOO_LARGE);
+  }
+  WritePage(kStatePage, 2, history_->taken.size() + 1);
+  ClearDirty();
+  service_.Checkpoint();
+  checkpoints.Take(pages, [this](size_t page, std::byte* into) {
+    if (page >= memory_.pages()) return service_.disk().ReadPage(page - memory_.pages(), into);
+    std::memcpy(into, memory_.ram().data() + page * kPageBytes, kPageBytes);
+  });
+  history_->taken.push_back(CurrentState());
 }
 
 uint64_t SimGuest::Noise() { return Mix(noise_ += 0x9E3779B97F4A7C15); }
@@ -63,7 +137,7 @@ void SimGuest::WritePage(size_t page, uint64_t word, uint64_t value) {
 }
 
 int SimGuest::Poll(Nanoseconds now) {
-  if (!running_) return 0;
+  if (!checkpoints_ || PollCheckpoints(*checkpoints_, now) || !running_) return 0;
   const uint64_t before = service_.frames();
   const int taken = service_.Step(now);
   for (uint64_t frame = before + 1; frame <= service_.frames(); ++frame) {

@@ -5,8 +5,11 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
+#include <vector>
 
+#include "addon/sim_checkpoints.h"
 #include "addon/sim_service.h"
 #include "os/status.h"
 #include "pages/guest_memory.h"
@@ -16,11 +19,27 @@ namespace falcon::addon {
 
 class SimGuest {
  public:
+  // The last three are checksums.
+  struct State {
+    uint64_t frames;
+    uint32_t digest, memory, disk, devices;
+  };
+  // Of all guests of a cluster. A checkpoint's stamp is its place in `taken`, from 1.
+  struct History {
+    std::vector<State> taken;
+    uint32_t not_running = 0, too_large = 0, stalls = 0;
+  };
+  // How the memory begins.
+  struct Head {
+    uint64_t frames, digest, stamp;
+  };
+
   SimService& service() { return service_; }
   [[nodiscard]] const SimService& service() const { return service_; }
 
   // A new guest with a new memory, in a file that must not exist. Errors: GUEST_MEMORY.
-  Status Start(const std::string& path, size_t pages, uint64_t seed);
+  Status Start(const std::string& path, size_t pages, uint64_t seed, VmRings* rings,
+               History* history);
   // No guest is there; its file is left to whoever named it.
   void Stop();
   // While it stands still it takes no frame and writes no page. Pausing flushes its disk, as QEMU's
@@ -30,17 +49,33 @@ class SimGuest {
   int Poll(Nanoseconds now);
 
   // Pages count as clean from now on.
-  void LogDirty() { (void)TakeDirty(); }
+  void LogDirty(bool on);
   // The pages written since the last call, the disk's after the memory's; they count as clean then.
   [[nodiscard]] PageSet TakeDirty();
+  // Writes so many pages at once, as DMA does: no stall holds it back.
+  void WriteBurst(size_t pages);
+
+  [[nodiscard]] Head ReadHead();
+  [[nodiscard]] State CurrentState();
+  [[nodiscard]] bool checkpoint_requested() const {
+    return checkpoints_ && checkpoints_->requested();
+  }
 
  private:
+  SimCheckpoints::Pages DirtyPages();
+  void ClearDirty();
+  // Returns whether the guest stalls.
+  bool PollCheckpoints(SimCheckpoints& checkpoints, Nanoseconds now);
+  void AnswerRequest(SimCheckpoints& checkpoints);
   void WritePage(size_t page, uint64_t word, uint64_t value);
   uint64_t Noise();
 
   SimService service_;
   GuestMemory memory_;
   PageSet dirty_;
+  std::optional<SimCheckpoints> checkpoints_;
+  History* history_ = nullptr;
+  bool logging_ = false;
   bool running_ = false;
   uint64_t noise_ = 0;  // state of the generator
 };

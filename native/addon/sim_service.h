@@ -51,6 +51,8 @@ class SimService final : public BuiltinService {
   SimDisk& disk() { return disk_; }
 
   void Save(std::vector<std::byte>* state) const override;
+  void Checkpoint() { Save(&at_checkpoint_); }
+  void SaveAtCheckpoint(std::vector<std::byte>* state) const override { *state = at_checkpoint_; }
   [[nodiscard]] bool Load(std::span<const std::byte> state) override;
   [[nodiscard]] Nanoseconds Busy() const override { return busy_; }
 
@@ -83,6 +85,7 @@ class SimService final : public BuiltinService {
   SimDisk disk_;
   std::map<uint16_t, std::unique_ptr<Connection>> connections_;  // by the client's port
   std::array<uint32_t, 10> registers_{};
+  std::vector<std::byte> at_checkpoint_;
 };
 
 }  // namespace falcon::addon

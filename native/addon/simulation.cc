@@ -12,7 +12,6 @@ constexpr uint64_t kSimRingBytes = 512 << 10;
 constexpr int kDeliveriesMax = 8;
 constexpr uint64_t kTornBytesMax = 200;
 constexpr double kStaleChance = 0.2;
-constexpr size_t kObservedFields = 5;
 
 PeerId Peer(const Napi::CallbackInfo& info, size_t argument) {
   const uint32_t peer = info[argument].ToNumber().Uint32Value();
@@ -59,6 +58,11 @@ Napi::Function Simulation::Define(Napi::Env env) {
                       InstanceMethod("readImage", &Simulation::ReadImage),
                       InstanceMethod("logDirty", &Simulation::LogDirty),
                       InstanceMethod("takeDirty", &Simulation::TakeDirty),
+                      InstanceMethod("guestState", &Simulation::GuestState),
+                      InstanceMethod("checkpointState", &Simulation::CheckpointState),
+                      InstanceMethod("checkpointCounts", &Simulation::CheckpointCounts),
+                      InstanceMethod("lastAck", &Simulation::LastAck),
+                      InstanceMethod("writeBurst", &Simulation::WriteBurst),
                       InstanceMethod("entries", &Simulation::Entries),
                       InstanceMethod("pending", &Simulation::Pending),
                       InstanceMethod("deliver", &Simulation::Deliver),
@@ -96,6 +100,7 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
   PlaneOptions options = ReadPlaneOptions(from);
   options.digest_threads = 0;
   options.reserve_inbox = false;
+  node.options = options;
   WalOptions wal;
   wal.directory = kWalDirectory;
   wal.force = options.force;
@@ -112,7 +117,8 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
     return info.Env().Null();
   if (Flag(from, "vm")) {
     node.rings = std::make_unique<VmRings>();
-    if (Throw(info.Env(), node.rings->Make(kSimRingBytes))) return info.Env().Null();
+    const auto staged = static_cast<size_t>(Number(from, "stagedPages"));
+    if (Throw(info.Env(), node.rings->Make(kSimRingBytes, 1, staged))) return info.Env().Null();
     node.guest.service().Attach(node.rings.get());
     node.tap.Attach(node.rings->shm(), FALCON_RING_INGRESS, node.rings->to_falcond_fd());
   }
@@ -350,21 +356,6 @@ Napi::Value Simulation::StepSockets(const Napi::CallbackInfo& info) {
   return list;
 }
 
-Napi::Value Simulation::Observe(const Napi::CallbackInfo& info) {
-  auto rows = info[0].As<Napi::Float64Array>();
-  FALCON_CHECK(rows.ElementLength() == members_ * kObservedFields);
-  for (size_t i = 0; i < members_; ++i) {
-    Node& node = nodes_[i];
-    const std::span row(rows.Data() + i * kObservedFields, kObservedFields);
-    node.clock.now = static_cast<Nanoseconds>(row[0]);
-    row[1] = node.plane != nullptr && node.plane->MayRelease() ? 1 : 0;
-    row[2] = static_cast<double>(node.guest.service().frames());
-    row[3] = node.guest.service().digest();
-    row[4] = static_cast<double>(node.wire.outputs.size());
-  }
-  return info.Env().Undefined();
-}
-
 Napi::Value Simulation::Service(const Napi::CallbackInfo& info) {
   const Node& node = At(info);
   Napi::Object object = Napi::Object::New(info.Env());
@@ -376,7 +367,9 @@ Napi::Value Simulation::Service(const Napi::CallbackInfo& info) {
 Napi::Value Simulation::StartGuest(const Napi::CallbackInfo& info) {
   const std::string path = info[1].As<Napi::String>().Utf8Value();
   const uint32_t pages = info[2].ToNumber().Uint32Value();
-  Throw(info.Env(), At(info).guest.Start(path, pages, info[3].ToNumber().Uint32Value()));
+  const uint32_t seed = info[3].ToNumber().Uint32Value();
+  Node& node = At(info);
+  Throw(info.Env(), node.guest.Start(path, pages, seed, node.rings.get(), &history_));
   return info.Env().Undefined();
 }
 
@@ -396,7 +389,7 @@ Napi::Value Simulation::HangGuest(const Napi::CallbackInfo& info) {
 }
 
 Napi::Value Simulation::LogDirty(const Napi::CallbackInfo& info) {
-  At(info).guest.LogDirty();
+  At(info).guest.LogDirty(info[1].ToBoolean().Value());
   return info.Env().Undefined();
 }
 

@@ -47,6 +47,7 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
   struct Node {
     std::unique_ptr<SimStorage> storage;                     // survives the process
     std::map<std::string, std::vector<std::byte>> snapshot;  // of `storage`, by path
+    PlaneOptions options;
     NodeClock clock;
     Recorder wire;
     std::unique_ptr<VmRings> rings;
@@ -87,7 +88,7 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
   Napi::Value SendRequest(const Napi::CallbackInfo& info);  // (port, text, nowNs)
   Napi::Value DropSocket(const Napi::CallbackInfo& info);   // (port)
   Napi::Value StepSockets(const Napi::CallbackInfo& info);  // (nowNs) -> [{port, text}] or null
-  // (rows): one for each node, with its time; fills in gate, frames, digest and outputs waiting.
+  // (rows): one for each node, with its time; fills in what World.observe reads.
   Napi::Value Observe(const Napi::CallbackInfo& info);
   Napi::Value Service(const Napi::CallbackInfo& info);  // (node) -> {frames, digest}
   // The guest: (node, ...)
@@ -103,6 +104,12 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
   Napi::Value TakeDirty(const Napi::CallbackInfo& info);  // (node) -> {pages, set}
   Napi::Value Entries(const Napi::CallbackInfo& info);  // (node, from, until) -> [{view, op, kind,
                                                         // checksum}] from its disk and memory
+  // The checkpoint stream, as test/sim/native-simulation.ts describes them.
+  Napi::Value GuestState(const Napi::CallbackInfo& info);
+  Napi::Value CheckpointState(const Napi::CallbackInfo& info);
+  Napi::Value CheckpointCounts(const Napi::CallbackInfo& info);
+  Napi::Value LastAck(const Napi::CallbackInfo& info);
+  Napi::Value WriteBurst(const Napi::CallbackInfo& info);
   // The network: (from, to, ...)
   Napi::Value Pending(const Napi::CallbackInfo& info);
   Napi::Value Deliver(const Napi::CallbackInfo& info);  // (chance, tearChance), on all channels
@@ -116,6 +123,7 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
 
   std::unique_ptr<SimClients> clients_;
   SimSockets sockets_;
+  SimGuest::History history_;
   std::mt19937_64 random_;
   std::vector<std::byte> image_;  // reused by ReadImage
   SimNetwork network_{{.lazy_completions = true}};

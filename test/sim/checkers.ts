@@ -5,8 +5,9 @@
 import { assert } from '../../src/lib/assert.js';
 import type { VerifyRecord } from '../../src/transfer/verify-types.js';
 import type { LogBase } from '../../src/wire/view-table.js';
-import { bootOpOf, guestWasEnded, syncOpOf } from './engine.js';
+import { bootOpOf, guestWasEnded, isPassive, syncOpOf } from './engine.js';
 import { OutputRule } from './output-rule.js';
+import { PassiveChecker } from './passive-checker.js';
 import type { SimNode, World } from './world.js';
 
 const ethernetBytes = 14;
@@ -46,6 +47,7 @@ export class Checkers {
   private readonly world: World;
   /** null: output does not wait for copies. */
   readonly outputRule: OutputRule | null;
+  readonly passive: PassiveChecker;
   private readonly committed = new Map<number, { view: number; checksum: number }>();
   private readonly checkedOp: number[];
   private readonly viewOf: number[];
@@ -72,6 +74,7 @@ export class Checkers {
   constructor(world: World) {
     this.world = world;
     this.outputRule = world.options.release === 'immediate' ? null : new OutputRule(world);
+    this.passive = new PassiveChecker(world);
     this.checkedOp = world.nodes.map(() => 0);
     this.viewOf = world.nodes.map(() => 0);
     this.syncOf = world.nodes.map(() => 0);
@@ -84,6 +87,7 @@ export class Checkers {
     // A view that was promised and not yet forced to disk bound nobody: no vote had left.
     this.viewOf[node.id] = node.hard.view;
     this.syncOf[node.id] = 0;
+    this.passive.forget(node);
     this.framesOf[node.id] = { bootOp: 0, frames: 0 };
   }
 
@@ -156,12 +160,19 @@ export class Checkers {
   /** A guest that becomes a copy as of a vm-sync is what the source's was behind that entry, to the last byte. */
   private wholeCopies(node: SimNode): void {
     const op = syncOpOf(node);
+    if (op === 0) this.passive.forget(node);
+    if (this.passive.has(node) && !isPassive(node)) {
+      this.passive.activated(node);
+      this.syncOf[node.id] = op;
+    }
     if (op === this.syncOf[node.id]) return;
     this.syncOf[node.id] = op;
     const source = this.world.captures.get(op);
     this.outputRule?.copied(node, source?.frames ?? null);
     if (op === 0) return;
     assert(source !== undefined, `the guest of ${node.id} is a copy as of op ${op}, of which none was made`);
+    this.copies++;
+    if (isPassive(node)) return this.passive.joined(node, source);
     const who = `the copy on ${node.id} of the guest of ${source.node} as of op ${op}`;
     const { frames, digest } = this.world.sim.service(node.id);
     assert(
@@ -173,7 +184,6 @@ export class Checkers {
     if (Buffer.compare(copy.bytes, source.image.bytes) !== 0)
       assert(false, `${who} differs in ${pagesDiffering(copy.bytes, source.image.bytes)}`);
     assert(copy.disk.equals(source.image.disk), `${who} has a different disk`);
-    this.copies++;
   }
 
   /** What comparing two guests has told is what a look at both, byte by byte, would have. */

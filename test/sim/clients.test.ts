@@ -7,6 +7,7 @@ import t from 'tap';
 
 import { contradictions } from '../../cluster/demo/registers.js';
 import { Life } from './life.js';
+import { modesOf } from './run.js';
 import type { WorldOptions } from './world.js';
 
 const first = Number(process.env['SEED'] ?? 1);
@@ -20,11 +21,11 @@ const answerMs = 8000;
 t.setTimeout(590_000);
 
 const runs = modes.flatMap((release) =>
-  Array.from({ length: seeds }, (_, i) => ({ release, seed: first + i })),
+  Array.from({ length: seeds }, (_, i) => ({ ...modesOf(first + i, release), seed: first + i })),
 );
-for (const { release, seed } of runs) {
-  void t.test(`${release}, seed ${seed}`, async (t) => {
-    const life = new Life(t, seed, release);
+for (const { release, backups, seed } of runs) {
+  void t.test(`${release}, ${backups} backups, seed ${seed}`, async (t) => {
+    const life = new Life(t, seed, release, backups);
     const expectWhole = async (when: string): Promise<void> => {
       t.ok(await life.pass(calmMs, true, life.whole), `all are whole ${when}`);
     };

@@ -1,10 +1,14 @@
 /** One seeded drill: a VM with a disk goes through a few episodes, and must be fully protected again after each. */
 import { Random } from '../../src/lib/random.js';
+import type { BackupSetting } from '../../src/lib/release-mode.js';
 import { Drill } from './drill.js';
 import { describe } from './engine.js';
 import { killAny, killTolerated, mishaps } from './mishaps.js';
+import type { CheckpointCounts } from './native-simulation.js';
 import { operations } from './operations.js';
-import { SeedFailure } from './run.js';
+import { modesOf, SeedFailure } from './run.js';
+import { killAtStep, streamSteps, victims } from './stream-steps.js';
+import type { StreamStep, Victim } from './stream-steps.js';
 import type { WorldOptions } from './world.js';
 
 export type Operation = keyof typeof operations;
@@ -15,7 +19,8 @@ export const mishapNames = Object.keys(mishaps) as Mishap[];
 /** `deaths`: which hosts die in the middle of it. */
 export type Episode =
   | { readonly operation: Operation; readonly deaths: 'none' | 'tolerated' | 'any' }
-  | { readonly mishap: Mishap; readonly deaths: 'none' | 'any' };
+  | { readonly mishap: Mishap; readonly deaths: 'none' | 'any' }
+  | { readonly step: StreamStep; readonly victim: Victim };
 
 export interface DrillPlan {
   readonly world: WorldOptions;
@@ -24,7 +29,8 @@ export interface DrillPlan {
   readonly episodes: readonly Episode[];
 }
 
-export interface DrillResult {
+export interface DrillResult extends CheckpointCounts {
+  readonly activations: number;
   readonly records: number;
   readonly checkpoints: number;
   readonly toleratedDeaths: number;
@@ -47,10 +53,10 @@ function randomEpisode(random: Random): Episode {
   return { mishap, deaths: interruptible.includes(mishap) && random.chance(0.4) ? 'any' : 'none' };
 }
 
-export function randomPlan(seed: number): DrillPlan {
+export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
   const random = new Random(seed);
   const witness = random.chance(0.15);
-  return {
+  const plan: DrillPlan = {
     world: {
       members: random.chance(0.8) ? 3 : 5,
       seed,
@@ -58,7 +64,7 @@ export function randomPlan(seed: number): DrillPlan {
       drift: 0.01,
       witness,
       shortLogs: random.chance(0.5),
-      release: random.chance(0.85) ? 'compared' : 'synchronised',
+      ...modesOf(seed, random.chance(0.85) ? 'compared' : 'synchronised', backups),
       onPoweroff: random.pick(['stop', 'restart'] as const),
       // Beside a witness, holding output would rightly end the service with one failure.
       whenUnprotected: !witness && random.chance(0.15) ? 'hold' : 'serve',
@@ -66,13 +72,32 @@ export function randomPlan(seed: number): DrillPlan {
     drawnShare: random.pick([0, 0.1, 0.3, 0.6]),
     episodes: Array.from({ length: episodesADrill }, () => randomEpisode(random)),
   };
+  const steps = streamSteps.filter(
+    ({ world }) => world.backups === plan.world.backups && (world.members ?? 0) <= plan.world.members,
+  );
+  if (witness || steps.length === 0 || random.chance(0.6)) return plan;
+  return {
+    ...plan,
+    episodes: plan.episodes.with(0, { step: random.pick(steps), victim: random.pick(victims) }),
+  };
 }
 
-/** Three hosts with default settings and a non-deterministic service. */
-export function scriptedPlan(seed: number, episodes: readonly Episode[]): DrillPlan {
-  const { world } = randomPlan(seed);
+/** A non-deterministic service on three hosts with active backups, unless `changes` differ. */
+export function scriptedPlan(
+  seed: number,
+  episodes: readonly Episode[],
+  changes: Partial<WorldOptions> = {},
+): DrillPlan {
+  const { world } = randomPlan(seed, 'active');
   return {
-    world: { ...world, members: 3, witness: false, release: 'compared', whenUnprotected: 'serve' },
+    world: {
+      ...world,
+      members: 3,
+      witness: false,
+      release: 'compared',
+      whenUnprotected: 'serve',
+      ...changes,
+    },
     drawnShare: 0.5,
     episodes,
   };
@@ -80,6 +105,11 @@ export function scriptedPlan(seed: number, episodes: readonly Episode[]): DrillP
 
 async function play(drill: Drill, episode: Episode): Promise<void> {
   const { judge, random } = drill;
+  if ('step' in episode) {
+    judge.expectProtection(episode.step.name);
+    judge.expectIncremental(null);
+    return killAtStep(drill, episode.step, episode.victim);
+  }
   const planned = 'operation' in episode ? episode.operation : null;
   const script = 'operation' in episode ? operations[episode.operation] : mishaps[episode.mishap];
   judge.expectProtection(planned);
@@ -111,6 +141,8 @@ export async function runDrill(plan: DrillPlan): Promise<DrillResult> {
       await drill.recover();
     }
     return {
+      ...world.sim.checkpointCounts(),
+      activations: drill.checkers.passive.activations,
       records: ledger.acknowledged.size,
       checkpoints: drill.checkers.copies,
       toleratedDeaths: drill.toleratedDeaths,

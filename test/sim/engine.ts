@@ -21,7 +21,7 @@ import { transferOptions } from '../../src/transfer/defaults.js';
 import type { TransferRecord } from '../../src/transfer/types.js';
 import type { VerifyRecord } from '../../src/transfer/verify-types.js';
 import type { HostStorage } from './host-storage.js';
-import { bootTimes, guard, watchfulGuard } from './settings.js';
+import { backupPolicy, bootTimes, guard, watchfulGuard } from './settings.js';
 import type { SimNode, World } from './world.js';
 
 const nsPerMs = 1e6;
@@ -90,6 +90,8 @@ export function makeEngine(
       mailSilenceMs: 500,
       outputs: { waitMs: 500, primaryDiverged: 'heal-backups' },
       release: world.options.release,
+      backups: world.options.backups,
+      backupPolicy,
       lan: { deafMs: 200, framesMin: 3 },
       guard: node.storage === null ? guard : watchfulGuard,
       record: node.record,
@@ -186,6 +188,18 @@ export function guestWasEnded(node: SimNode): boolean {
 
 export function isStale(node: SimNode): boolean {
   return node.engine?.vm.guest.has('stale') === true;
+}
+
+export function isPassive(node: SimNode): boolean {
+  return node.engine?.vm.guest.has('passive') === true;
+}
+
+export function guestIsBusy(node: SimNode): boolean {
+  return engineOf(node).vm.queue.busy;
+}
+
+export function backupModeOf(primary: SimNode): 'active' | 'passive' {
+  return engineOf(primary).vm.backupMode.mode;
 }
 
 /** 0: it has no guest. */

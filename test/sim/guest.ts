@@ -24,7 +24,7 @@ export interface GuestWorld {
   startGuest(path: string, pages: number, seed: number): void;
   stopGuest(): void;
   runGuest(run: boolean): void;
-  logDirty(): void;
+  logDirty(on: boolean): void;
   takeDirty(): { pages: number; set: Uint8Array };
   /** A fresh path for each memory. */
   ramPath(): string;
@@ -61,6 +61,8 @@ export class SimGuest implements GuestRunner {
   readonly ramBytes: number;
   disks: readonly DiskPlace[];
   ramPath: string | null = null;
+  /** The device state that it has loaded last. That of a session is empty. */
+  devices: Uint8Array = new Uint8Array();
   private readonly world: GuestWorld;
   private readonly random: Random;
   private readonly deeds: Deed[] = [];
@@ -134,6 +136,10 @@ export class SimGuest implements GuestRunner {
     return { bytes, disk: place === undefined ? Buffer.alloc(0) : this.world.readImage(place.path) };
   }
 
+  get hasCommands(): boolean {
+    return this.deeds.length > 0;
+  }
+
   get running(): boolean {
     return this.ramPath !== null && !this.paused && !this.halted;
   }
@@ -175,6 +181,7 @@ export class SimGuest implements GuestRunner {
       this.onExit = onExit;
       this.onHalt = onHalt;
       this.logging = logDirty;
+      this.world.logDirty(logDirty);
       this.world.runGuest(true);
       this.readyAtNs = this.world.nowNs + this.random.below(40) * nsPerMs;
       this.onReady = onReady;
@@ -226,13 +233,14 @@ export class SimGuest implements GuestRunner {
       if (this.logging) throw new FalconError('GUEST_WRONG_STATE', 'the dirty log is on');
       this.world.collecting(this.ramPath!);
       this.logging = true;
-      this.world.logDirty();
+      this.world.logDirty(true);
     });
   }
 
   dirtyStop(): Promise<void> {
     return this.withGuest(() => {
       this.logging = false;
+      this.world.logDirty(false);
     });
   }
 
@@ -254,8 +262,9 @@ export class SimGuest implements GuestRunner {
     });
   }
 
-  loadState(): Promise<{ bytes: number }> {
+  loadState(path: string): Promise<{ bytes: number }> {
     return this.stopped(() => {
+      this.devices = readFileSync(path);
       this.world.loaded();
       return { bytes: 0 };
     });

@@ -20,8 +20,8 @@ export class Life {
   private opened = false;
   seen: SimClients = { waiting: [], troubles: [], transferred: 0, connections: 0 };
 
-  constructor(t: Test, seed: number, release: WorldOptions['release']) {
-    ({ world: this.world, checkers: this.checkers } = calmWorld(t, seed, release));
+  constructor(t: Test, seed: number, release: WorldOptions['release'], backups?: WorldOptions['backups']) {
+    ({ world: this.world, checkers: this.checkers } = calmWorld(t, seed, release, 'disk', backups));
     this.random = new Random(seed);
   }
 

@@ -77,6 +77,20 @@ async function inSyncSetCrashes(drill: Drill): Promise<void> {
   await drill.pass(drill.random.below(200));
 }
 
+/** A backup's guest stays at an older state while its log keeps up. Then the primary dies. */
+async function backupFallsBehind(drill: Drill): Promise<void> {
+  const primary = await drill.primary();
+  const { id, guest } = drill.random.pick(drill.backups);
+  drill.fault();
+  drill.ledger.drawnShare = 1;
+  guest?.delayCommands(2 * detectionMs);
+  drill.world.sim.command(primary.id, 'streamDrop', id);
+  await drill.served();
+  await drill.until('protection does not return', () => drill.tolerated > 0);
+  drill.killSilently(drill.judge.server!);
+  await drill.served('P10: a tolerated host died, and clients are not served');
+}
+
 async function partition(drill: Drill): Promise<void> {
   const node = victimOf(drill);
   drill.fault();
@@ -120,7 +134,11 @@ async function staysOff(drill: Drill): Promise<void> {
 async function backupResets(drill: Drill): Promise<void> {
   const node = drill.random.pick(drill.backups);
   drill.fault();
-  await drill.until('the guest does not run', () => node.guest?.halt('reset') === true);
+  await drill.until('the guest does not run', () => {
+    // That activates it.
+    if (engine.isPassive(node)) engine.reserve(node);
+    return node.guest?.halt('reset') === true;
+  });
 }
 
 async function guestCrashes(drill: Drill): Promise<void> {
@@ -251,4 +269,5 @@ export const mishaps = {
   'foreign image': (drill) => storageChanges(drill, 'foreign image'),
   'no image': (drill) => storageChanges(drill, 'no image'),
   'primary is rolled back after a crash': primaryIsRolledBack,
+  'backup falls behind': backupFallsBehind,
 } as const satisfies Record<string, (drill: Drill) => Promise<void>>;

@@ -37,6 +37,12 @@ export interface SimOperation {
   readonly endNs: number;
 }
 
+/** The last three are checksums. */
+export type SimGuestState = Readonly<Record<'frames' | 'digest' | 'memory' | 'disk' | 'devices', number>>;
+
+/** How guests have answered requests for checkpoints, and for how many steps dirty pages have stalled them. */
+export type CheckpointCounts = Readonly<Record<'epochs' | 'notRunning' | 'tooLarge' | 'stalls', number>>;
+
 export interface NativeSimulation {
   start(
     node: number,
@@ -44,6 +50,7 @@ export interface NativeSimulation {
       segmentBytes: number;
       retainBytes: number;
       batchBytes: number;
+      stagedPages: number;
       vm: boolean;
     },
   ): NativeRecovered;
@@ -75,7 +82,7 @@ export interface NativeSimulation {
   dropSocket(port: number): void;
   /** Replies that have arrived. An empty text: the connection was reset. */
   stepSockets(nowNs: number): { port: number; text: string }[] | null;
-  /** A row for each node: its time goes in; gate, frames, digest and waiting outputs come out. */
+  /** A row for each node: its time goes in; what `SimNode.seen` needs comes out. */
   observe(rows: Float64Array): void;
   service(node: number): { frames: number; digest: number };
   startGuest(node: number, path: string, pages: number, seed: number): void;
@@ -88,7 +95,15 @@ export interface NativeSimulation {
   loseUnflushed(node: number): number;
   /** Every page that is not zero, each after its 32-bit number. */
   readImage(path: string): Buffer;
-  logDirty(node: number): void;
+  guestState(node: number): SimGuestState;
+  /** During the pause of the checkpoint with that stamp; null: there was none. */
+  checkpointState(stamp: number): SimGuestState | null;
+  checkpointCounts(): CheckpointCounts;
+  /** The backup's acknowledgement in the primary's memory. `consumed`: bytes of its ring. */
+  lastAck(primary: number, backup: number): { consumed: number; epoch: number };
+  /** Dirties so many pages of memory at once, even in a guest that is stalled. */
+  writeBurst(node: number, pages: number): void;
+  logDirty(node: number, on: boolean): void;
   takeDirty(node: number): { pages: number; set: Uint8Array };
   entries(node: number, from: number, until: number): SimEntry[];
   pending(from: number, to: number): number;

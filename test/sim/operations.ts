@@ -4,7 +4,7 @@ import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import type { Drill } from './drill.js';
 import * as engine from './engine.js';
-import { otherTimes, watchfulGuard } from './settings.js';
+import { otherTimes, stagedPages, watchfulGuard } from './settings.js';
 import type { SimNode } from './world.js';
 
 const triesMax = 20;
@@ -150,6 +150,15 @@ async function slowBackups(drill: Drill): Promise<void> {
   await drill.pass(ms);
 }
 
+/** The first burst stalls a guest that is streamed, and the second is too large for a checkpoint. */
+async function writeBursts(drill: Drill): Promise<void> {
+  for (const pages of [stagedPages / 2, stagedPages]) {
+    await drill.until('the guest does not run', () => drill.judge.server?.guest?.running === true);
+    drill.world.sim.writeBurst(drill.judge.server!.id, pages);
+    await drill.served();
+  }
+}
+
 export const operations = {
   load: async (drill) => {
     await drill.pass(100);
@@ -165,4 +174,5 @@ export const operations = {
   'disk resize': resize,
   reload,
   restart,
+  'write bursts': writeBursts,
 } as const satisfies Record<string, (drill: Drill) => Promise<void>>;

@@ -2,14 +2,16 @@
 import { safetyOf } from '../../src/consensus/safety.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
-import type { ReleaseMode } from '../../src/lib/release-mode.js';
+import { backupSettings } from '../../src/lib/release-mode.js';
+import type { BackupSetting, ReleaseMode } from '../../src/lib/release-mode.js';
 import { Checkers } from './checkers.js';
 import { awaited, boot, describe, discard, guestRuns, isStale, sessionsOf, syncOpOf } from './engine.js';
+import type { CheckpointCounts } from './native-simulation.js';
 import { otherTimes } from './settings.js';
 import { stepNs, vmMac, World } from './world.js';
 import type { SimNode } from './world.js';
 
-export interface RunResult {
+export interface RunResult extends CheckpointCounts {
   readonly seed: number;
   readonly members: number;
   readonly commits: number;
@@ -39,6 +41,8 @@ export interface RunResult {
   readonly timings: number;
   /** Guests that gave up for trouble of their hosts. */
   readonly frozen: number;
+  /** Passive backups that were activated, and compared with their checkpoint. */
+  readonly activations: number;
 }
 
 export type Totals = { -readonly [Key in Exclude<keyof RunResult, 'seed' | 'members'>]: number };
@@ -63,6 +67,11 @@ export function noResult(): Totals {
     lastCopies: 0,
     timings: 0,
     frozen: 0,
+    activations: 0,
+    epochs: 0,
+    notRunning: 0,
+    tooLarge: 0,
+    stalls: 0,
   };
 }
 
@@ -103,7 +112,17 @@ function releaseOf(seed: number): ReleaseMode {
   return new Random(seed + 5_000_003).chance(0.4) ? 'compared' : 'immediate';
 }
 
-export async function runSeed(seed: number): Promise<RunResult> {
+/** `backups`: instead of what the seed draws. Only compared output has a choice. */
+export function modesOf(
+  seed: number,
+  release: ReleaseMode,
+  backups?: BackupSetting,
+): { release: ReleaseMode; backups: BackupSetting } {
+  backups ??= release === 'compared' ? new Random(seed + 8_000_003).pick(backupSettings) : 'active';
+  return { release: backups === 'active' ? release : 'compared', backups };
+}
+
+export async function runSeed(seed: number, backups?: BackupSetting): Promise<RunResult> {
   const random = new Random(seed);
   const members = random.chance(0.6) ? 3 : 5;
   const world = new World({
@@ -113,7 +132,7 @@ export async function runSeed(seed: number): Promise<RunResult> {
     drift: 0.01,
     witness: random.chance(0.15),
     shortLogs: random.chance(0.5),
-    release: releaseOf(seed),
+    ...modesOf(seed, releaseOf(seed), backups),
   });
   const checkers = new Checkers(world);
   world.bootsAnew = () => checkers.expectBoot();
@@ -165,6 +184,8 @@ export async function runSeed(seed: number): Promise<RunResult> {
       ends,
       cutsWhileFilling,
       lastCopies,
+      activations: checkers.passive.activations,
+      ...world.sim.checkpointCounts(),
       frozen: world.decisions.freeze,
       timings: Math.max(...world.nodes.map(({ engine }) => engine?.safety.state.count ?? 0)),
     };

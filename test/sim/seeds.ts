@@ -40,5 +40,9 @@ export async function testSeeds(first: number, count: number): Promise<void> {
   );
   t.ok(timings > count / 4, `${timings} times other lease times were announced`);
   t.ok(frozen > count / 10, `${frozen} guests gave up for trouble of their hosts`);
+  t.ok(
+    total.activations > count / 10,
+    `${total.activations} passive backups were activated from one checkpoint`,
+  );
   t.ok(commits > count * 50, `${commits} entries were committed under faults`);
 }

@@ -29,6 +29,13 @@ export const guard = {
 /** For a VM whose port is watched. */
 export const watchfulGuard = { ...guard, silentMs: 400, muteMs: 100, provenMs: 450 } as const;
 
+/** The ring is so small that most epochs arrive in pieces. */
+export const stream = { streamRingBytes: 8 << 10, streamStuckNs: 1e9, streamAnchorNs: 50e6 } as const;
+/** Less than any guest's memory with its devices. */
+export const stagedPages = 64;
+/** Active backups look costly and are tried again soon, so `auto` keeps switching. */
+export const backupPolicy = { windowMs: 20, assumedMs: 1e-9, trialMinMs: 150, trialMaxMs: 300 } as const;
+
 export const otherTimes: readonly Timing[] = [
   defaultTiming,
   { heartbeatMs: 4, leaseMs: 20, driftMarginMs: 1, electionTimeoutMinMs: 30, electionTimeoutMaxMs: 60 },

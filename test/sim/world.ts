@@ -22,14 +22,14 @@ import type { ReplicaEngine } from '../../src/engine/replica.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
 import type { PlaneEvent, PlaneProgress } from '../../src/ports/data-plane.js';
-import { bootOpOf, guestRuns, makeEngine, sessionsOf } from './engine.js';
+import { bootOpOf, guestRuns, isPassive, makeEngine, sessionsOf } from './engine.js';
 import { exchangeByte } from './flipped.js';
 import type { Flipped } from './flipped.js';
 import { sameImage, SimGuest } from './guest.js';
 import type { GuestMemoryImage } from './guest.js';
 import { HostStorage } from './host-storage.js';
 import type { NativeSimulation } from './native-simulation.js';
-import { agree } from './settings.js';
+import { agree, stagedPages, stream } from './settings.js';
 
 export const stepNs = 500_000;
 const nsPerMs = 1e6;
@@ -37,7 +37,7 @@ const tickMs = 5;
 const capturesMax = 16;
 const flippedBit = 0x40;
 const servicePort = 6379;
-const observedFields = 5;
+const observedFields = 9;
 /** Steps between two turns of the event loop. */
 const stepsATurn = 500;
 
@@ -57,6 +57,7 @@ export interface WorldOptions {
   /** Logs keep so little that whoever is away for a while begins anew. */
   readonly shortLogs: boolean;
   readonly release: EngineOptions['release'];
+  readonly backups?: EngineOptions['backups'];
   /** The VM has a disk, and the guard watches its service's port. */
   readonly disk?: boolean;
   readonly onPoweroff?: EngineOptions['onPoweroff'];
@@ -94,7 +95,16 @@ export interface SimNode {
   /** null: the VM has no disk. */
   readonly storage: HostStorage | null;
   /** As of the end of the last step. `outputs`: frames on the wire that nobody has taken yet. */
-  readonly seen: { gateOpen: boolean; frames: number; digest: number; outputs: number };
+  readonly seen: {
+    gateOpen: boolean;
+    frames: number;
+    digest: number;
+    outputs: number;
+    /** Of the last checkpoint that the memory has had. */
+    stamp: number;
+    /** The guest is asked for a checkpoint. */
+    requested: boolean;
+  };
 }
 
 /** A guest that stood still while it was copied. */
@@ -179,7 +189,7 @@ export class World {
           options.disk === true
             ? new HostStorage(join(this.directory, `host${id}`), this.runsGuest(id))
             : null,
-        seen: { gateOpen: false, frames: 0, digest: 0, outputs: 0 },
+        seen: { gateOpen: false, frames: 0, digest: 0, outputs: 0, stamp: 0, requested: false },
       });
     }
     this.random.pick(this.nodes.filter(({ id }) => this.runsGuest(id))).storage?.install(1);
@@ -230,6 +240,8 @@ export class World {
       synchronised: this.options.release !== 'immediate',
       compared: this.options.release === 'compared',
       ...(node.storage === null ? {} : { watchedPort: servicePort }),
+      ...(this.options.release === 'compared' && stream),
+      stagedPages,
       flowsMax: 1024,
       vmMac,
       vmAddress: new Uint8Array(),
@@ -311,7 +323,7 @@ export class World {
         startGuest: (path, pages, seed) => sim.startGuest(id, path, pages, seed),
         stopGuest: () => sim.stopGuest(id),
         runGuest: (run) => sim.runGuest(id, run),
-        logDirty: () => sim.logDirty(id),
+        logDirty: (on) => sim.logDirty(id, on),
         takeDirty: () => sim.takeDirty(id),
         ramPath: () => join(this.directory, `${id}.ram.${++this.memories}`),
         collecting: (path) => this.flip(node, path),
@@ -568,9 +580,13 @@ export class World {
       node.bootOp = guestRuns(node) ? bootOpOf(node) : 0;
       const row = id * observedFields;
       seen.gateOpen = observed[row + 1] === 1;
-      seen.frames = observed[row + 2]!;
-      seen.digest = observed[row + 3]!;
+      // A passive guest's service is not loaded, but its memory shows how far that is.
+      const service = row + (isPassive(node) ? 5 : 2);
+      seen.frames = observed[service]!;
+      seen.digest = observed[service + 1]!;
       seen.outputs = observed[row + 4]!;
+      seen.stamp = observed[row + 7]!;
+      seen.requested = observed[row + 8] === 1;
     }
   }
 }

@@ -1,0 +1,16 @@
+/** A death at each step of an epoch and of an activation. Switches and five members are in test/long/simulated-stream. */
+import t from 'tap';
+
+import { runDrill, scriptedPlan } from './drill-run.js';
+import { testSteps } from './stream-tests.js';
+
+t.setTimeout(300_000);
+
+testSteps(/^(epoch|activation)/, 3);
+
+void t.test('a guest that outruns the staging memory stays protected', async (t) => {
+  const plan = scriptedPlan(1, [{ operation: 'write bursts', deaths: 'none' }], { backups: 'passive' });
+  const { stalls, tooLarge } = await runDrill(plan);
+  t.ok(stalls > 0, 'the guest was stalled');
+  t.ok(tooLarge > 0, 'a checkpoint was too large');
+});
