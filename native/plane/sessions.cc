@@ -58,9 +58,9 @@ void Sessions::CollectEpochs() {
 
 void Sessions::Rebase(PeerId peer, uint64_t epoch) {
   CollectEpochs();
-  bases_.Forget(peer);
-  if (auto changed = stream_->History().ChangedSince(epoch))
-    bases_.Restore(peer, std::move(*changed));
+  std::optional<PageSet> changed = stream_->History().ChangedSince(epoch);
+  if (!changed.has_value()) return bases_.Forget(peer);
+  bases_.Restore(peer, std::move(*changed));
 }
 
 void Sessions::Forget(size_t peer) {

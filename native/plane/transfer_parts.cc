@@ -65,7 +65,13 @@ void TransferBases::Begin(PeerId peer, size_t pages, PageSet resident) {
 }
 
 void TransferBases::Restore(PeerId peer, PageSet changed) {
-  bases_[peer] = std::make_unique<TransferBase>(std::move(changed), PageSet());
+  // Every base knows the same of this guest, and a search takes as long as its memory is large.
+  PageSet resident;
+  for (const auto& base : bases_) {
+    if (base != nullptr && base->changed.pages() == changed.pages() && resident.pages() == 0)
+      resident = base->resident;
+  }
+  bases_[peer] = std::make_unique<TransferBase>(std::move(changed), std::move(resident));
 }
 
 void TransferBases::Forget(PeerId peer) { bases_[peer].reset(); }
