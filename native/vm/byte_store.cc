@@ -66,6 +66,8 @@ uint32_t ByteQueue::Find(const BlockPool& pool, size_t at) const {
 void ByteQueue::Write(BlockPool& pool, size_t at, std::span<const std::byte> bytes) {
   FALCON_CHECK(at <= length_ && bytes.size() <= length_ - at);
   if (bytes.empty()) return;
+  changes_.from = changes_.to == 0 ? at : std::min(changes_.from, at);
+  changes_.to = std::max(changes_.to, at + bytes.size());
   uint32_t block = Find(pool, at);
   size_t inside = (skip_ + at) % BlockPool::kBlockBytes;
   while (!bytes.empty()) {
@@ -95,6 +97,9 @@ void ByteQueue::Drop(BlockPool& pool, size_t count) {
   if (count >= length_) return Clear(pool);
   pool.stored_ -= count;
   length_ -= count;
+  changes_.dropped += count;
+  changes_.from -= std::min(changes_.from, count);
+  changes_.to -= std::min(changes_.to, count);
   size_t skip = skip_ + count;
   while (skip >= BlockPool::kBlockBytes) {
     const uint32_t block = head_;

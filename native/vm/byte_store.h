@@ -7,6 +7,7 @@
 #include <cstdint>
 #include <memory>
 #include <span>
+#include <utility>
 #include <vector>
 
 namespace falcon {
@@ -56,6 +57,15 @@ class ByteQueue {
     return length == 0 ? 0 : (skip + length + BlockPool::kBlockBytes - 1) / BlockPool::kBlockBytes;
   }
 
+  // What turns an earlier copy of the queue into the present one: drop bytes at its front, set its
+  // length, and copy [from, to).
+  struct Changes {
+    size_t dropped = 0;
+    size_t from = 0, to = 0;
+  };
+  // Since the last call.
+  [[nodiscard]] Changes TakeChanges() { return std::exchange(changes_, {}); }
+
  private:
   // The block that holds byte `at`, which must be inside.
   [[nodiscard]] uint32_t Find(const BlockPool& pool, size_t at) const;
@@ -64,6 +74,7 @@ class ByteQueue {
   uint32_t blocks_ = 0;
   uint32_t skip_ = 0;  // bytes of the head block that are already dropped
   size_t length_ = 0;
+  Changes changes_;
 };
 
 }  // namespace falcon

@@ -62,6 +62,8 @@ struct KeptFrame {
 };
 
 struct Flow {
+  static constexpr int kMaxBackOff = 7;  // doublings of the time between offers
+
   FlowKey key;
   uint32_t index = 0;
 
@@ -122,6 +124,8 @@ struct Flow {
   // Bookkeeping of the index.
   bool used = false;
   uint8_t list = 0;
+  // Lists and free slots are in ascending order of rank, then in descending order of slot.
+  uint64_t rank = 0;
   uint32_t list_previous = UINT32_MAX, list_next = UINT32_MAX;
 
   // What to add to a number in wire space to get the guest's. Behind a shorter answer the next one

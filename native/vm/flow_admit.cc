@@ -104,7 +104,7 @@ bool FlowEngine::MayProposeSyn(Frame frame, const Packet& packet, Flow* flow, ui
     ChallengeClient(frame, packet, *flow);
     return false;
   }
-  if (flow == nullptr && live() >= options_.max_flows && now < full_until_ &&
+  if (flow == nullptr && live() >= options_.max_flows && now < admission_.full_until &&
       !CrowdBefore(packet.source, now).has_value()) {
     RefuseClient(frame, packet);
     return false;

@@ -94,7 +94,7 @@ bool FlowEngine::HasAnswered(Nanoseconds now) {
   if (options_.synchronised) return true;
   if (awaited_since_ == 0) awaited_since_ = now;
   for (; awaited_ < index_.slots(); ++awaited_) {
-    Flow* flow = &index_.at(static_cast<uint32_t>(awaited_));
+    Flow* flow = &index_.Edit(static_cast<uint32_t>(awaited_));
     if (!flow->used || !flow->defined || flow->closed) continue;
     // What its client has acknowledged, somebody has said; what else the primary before has said
     // is not known. A service that has not answered for a while is not going to.

@@ -6,7 +6,7 @@ namespace falcon {
 void FlowEngine::FromGuest(Frame frame, Nanoseconds now) {
   now_ = now;
   ++counters_.frames_from_guest;
-  guest_spoke_at_ = now;
+  admission_.guest_spoke_at = now;
   const Packet packet = ParseFrame(frame);
   if (!guard_.Allows(frame, packet)) return void(++counters_.forged);
   if (!GatherFromGuest(frame, packet, now)) TakeFromGuest(frame, packet, now);

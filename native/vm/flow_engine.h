@@ -8,7 +8,7 @@
 //   flow_timer.cc    what time and changes of role bring: re-offers, holds that end, expiry
 //   flow_room.cc     who makes room in a full table, and connections that nobody has any more
 //   flow_table.cc    opening and ending flows; what the others share
-//   flow_state.cc    copying a table to another replica
+// FlowSaver, FlowDeltaWriter and FlowLoader copy its state to another replica.
 #pragma once
 
 #include <memory>
@@ -19,14 +19,15 @@
 #include "vm/byte_store.h"
 #include "vm/cards.h"
 #include "vm/flow.h"
+#include "vm/flow_delta.h"
 #include "vm/flow_index.h"
+#include "vm/flow_state.h"
 #include "vm/flow_table.h"
 #include "vm/fragments.h"
 #include "vm/neighbours.h"
 #include "vm/output_book.h"
 #include "vm/pending_syns.h"
 #include "vm/slot_line.h"
-#include "vm/state_archive.h"
 #include "vm/syn_cookies.h"
 
 namespace falcon {
@@ -68,9 +69,14 @@ class FlowEngine final : public FlowTable {
   [[nodiscard]] std::span<const OutputApplication> Applications() const override {
     return book_.applications();
   }
-  void Save(std::vector<std::byte>* out, Nanoseconds now) override;
+  void Save(std::vector<std::byte>* out, Nanoseconds now) override {
+    FlowSaver(state()).Save(out, now);
+  }
+  void SaveChanges(std::vector<std::byte>* out, bool all, Nanoseconds now) override {
+    deltas_.Save(out, all, now);
+  }
   void Facts(std::vector<FlowFacts>* out) const override;
-  Status Load(std::span<const std::byte> state, Nanoseconds now) override;
+  Status Load(std::span<const std::byte> saved, Nanoseconds now) override;
   [[nodiscard]] FlowCounters counters() const override;
 
  private:
@@ -80,7 +86,6 @@ class FlowEngine final : public FlowTable {
   // Furthest from the SYN that the first segment of a connection can be: SYN-ACK windows are not
   // scaled.
   static constexpr int32_t kFirstWindowBytes = 65536;
-  static constexpr int kMaxBackOff = 7;
   static constexpr uint8_t kMaxSynOffersUndefined = 6;
   static constexpr uint8_t kMaxProbeAnswers = 3;
   static constexpr int kReofferSegments = 4;
@@ -96,7 +101,6 @@ class FlowEngine final : public FlowTable {
   // Longer than any guest waits before it repeats what its client has not acknowledged.
   static constexpr Nanoseconds kAskAfter = 150 * kSecond;
   static constexpr uint8_t kMaxAsks = 5;
-  static constexpr size_t kMaxProposals = 64;
   // A host with so many times the connections of another one makes room for it in a full table.
   static constexpr uint32_t kCrowd = 4;
   static constexpr uint16_t kCookieWindowBytes = 16384;  // until the guest says more
@@ -232,20 +236,8 @@ class FlowEngine final : public FlowTable {
   void ResendRetained(Flow* flow);
   void AbortToClient(Flow* flow);
 
-  // ---- flow_state.cc
-  // What a state needs of this table's bounds; collected while it is checked.
-  struct StateNeeds;
-  // Reads a state's body; with `apply` into this table, which is empty, otherwise only to check it.
-  [[nodiscard]] const char* ReadState(std::span<const std::byte> body, Nanoseconds now, bool apply);
-  [[nodiscard]] const char* ReadFlow(StateReader& in, StateNeeds* needs, bool apply);
-  [[nodiscard]] bool FlowIsSound(const Flow& flow) const;
-  [[nodiscard]] const char* ReadOrders(StateReader& in, StateNeeds* needs, bool apply);
-  [[nodiscard]] const char* ReadNeighbours(StateReader& in, bool apply);
-  [[nodiscard]] const char* ReadPending(StateReader& in, bool apply);
-  [[nodiscard]] const char* ReadProposals(StateReader& in, bool apply);
-  void WriteFlow(StateWriter& out, Flow* flow);
-
   // ---- flow_table.cc
+  [[nodiscard]] FlowState state();
   [[nodiscard]] Flow* Open(const FlowKey& key, Nanoseconds now);
   [[nodiscard]] bool EvictOne();
   void RetireGuestSide(Flow* flow);
@@ -305,9 +297,7 @@ class FlowEngine final : public FlowTable {
   BlockPool held_, retained_;
   OutputBook book_;
   FlowCounters counters_;
-  std::vector<uint32_t> blocked_;    // slots that wait for GuestWritable, a ring
-  std::vector<uint8_t> is_blocked_;  // per slot: it is in that ring
-  size_t blocked_first_ = 0, blocked_count_ = 0;
+  SlotLine blocked_;  // slots that wait for GuestWritable
   // Answers before questions. On the primary: flows with output that the log does not know to be
   // released, and how many of them the last ReleasedBefore looked at.
   SlotLine moved_;
@@ -327,14 +317,9 @@ class FlowEngine final : public FlowTable {
   Nanoseconds rest_since_ = 0, rest_seen_ = 0, rest_busy_ = 0;
   Nanoseconds roomless_since_ =
       0;  // since when there has been no room for the next frame; 0: there is
-  SynCookies cookies_;
-  Nanoseconds cookies_until_ = 0;          // a client may still answer to one
+  AdmissionState admission_;
   Fragments fragments_, guest_fragments_;  // of the network, and of this guest
-  // What TakeProposal hands out, a ring.
-  std::array<KeptFrame, kMaxProposals> proposals_;
-  size_t first_proposal_ = 0, proposals_count_ = 0;
-  Nanoseconds full_until_ = 0;  // before this no flow can have been idle for long enough
-  Nanoseconds guest_spoke_at_ = 0;
+  FlowDeltaWriter deltas_{state()};
   std::unique_ptr<std::byte[]> scratch_;
   [[nodiscard]] std::span<std::byte> scratch() { return {scratch_.get(), kMaxFrameBytes}; }
   // For a frame that was put together, and for a part of a frame.

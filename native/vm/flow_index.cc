@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <bit>
+#include <functional>
 
 #include "os/check.h"
 #include "os/hash.h"
@@ -21,7 +22,7 @@ void DeadlineHeap::Up(size_t at) {
   const uint32_t slot = heap_[at];
   while (at > 0) {
     const size_t parent = (at - 1) / 2;
-    if (when_[heap_[parent]] <= when_[slot]) break;
+    if (Before(heap_[parent], slot)) break;
     Place(at, heap_[parent]);
     at = parent;
   }
@@ -33,8 +34,8 @@ void DeadlineHeap::Down(size_t at) {
   while (true) {
     size_t child = 2 * at + 1;
     if (child >= heap_.size()) break;
-    if (child + 1 < heap_.size() && when_[heap_[child + 1]] < when_[heap_[child]]) ++child;
-    if (when_[slot] <= when_[heap_[child]]) break;
+    if (child + 1 < heap_.size() && Before(heap_[child + 1], heap_[child])) ++child;
+    if (Before(slot, heap_[child])) break;
     Place(at, heap_[child]);
     at = child;
   }
@@ -80,7 +81,7 @@ FlowIndex::FlowIndex(size_t slots, uint64_t hash_seed)
       buckets_(std::bit_ceil(slots * 2 + 2), kNone) {
   free_.reserve(slots);
   for (size_t i = slots; i-- > 0;) {
-    flows_[i].index = static_cast<uint32_t>(i);
+    flows_.Edit(i).index = static_cast<uint32_t>(i);
     free_.push_back(static_cast<uint32_t>(i));
   }
   std::ranges::fill(first_, kNone);
@@ -99,15 +100,14 @@ uint64_t FlowIndex::Hash(const FlowKey& key) const {
 Flow* FlowIndex::Find(const FlowKey& key) {
   const size_t mask = buckets_.size() - 1;
   for (size_t at = Home(key); buckets_[at] != kNone; at = (at + 1) & mask) {
-    Flow& flow = flows_[buckets_[at]];
-    if (flow.key == key) return &flow;
+    if (flows_[buckets_[at]].key == key) return &Edit(buckets_[at]);
   }
   return nullptr;
 }
 
 Flow* FlowIndex::Add(const FlowKey& key) {
   if (free_.empty()) return nullptr;
-  Flow& flow = flows_[free_.back()];
+  Flow& flow = Edit(free_.back());
   free_.pop_back();
   const uint32_t index = flow.index;
   flow = Flow();
@@ -129,7 +129,7 @@ void FlowIndex::Insert(const Flow& flow) {
 
 Flow* FlowIndex::Restore(uint32_t slot, const Flow& flow) {
   FALCON_CHECK(!flows_[slot].used);
-  Flow& restored = flows_[slot];
+  Flow& restored = Edit(slot);
   restored = flow;
   restored.index = slot;
   restored.used = true;
@@ -137,6 +137,14 @@ Flow* FlowIndex::Restore(uint32_t slot, const Flow& flow) {
   restored.list_previous = restored.list_next = kNone;
   Insert(restored);
   return &restored;
+}
+
+void FlowIndex::SetFree(std::span<const uint32_t> slots) {
+  free_.assign(slots.begin(), slots.end());
+  // Slots that are still in their initial order need no rank, and so no room in a delta.
+  const auto ranked = std::ranges::is_sorted_until(slots, std::greater());
+  for (auto slot = slots.begin(); slot != slots.end(); ++slot)
+    Edit(*slot).rank = slot < ranked ? 0 : ++last_rank_;
 }
 
 void FlowIndex::Remove(Flow* flow) {
@@ -156,6 +164,7 @@ void FlowIndex::Remove(Flow* flow) {
   }
   buckets_[hole] = kNone;
   flow->used = false;
+  flow->rank = ++last_rank_;
   free_.push_back(flow->index);
   --size_;
 }
@@ -163,9 +172,9 @@ void FlowIndex::Remove(Flow* flow) {
 void FlowIndex::Unlink(Flow* flow) {
   if (flow->list == kNoList) return;
   uint32_t& before =
-      flow->list_previous == kNone ? first_[flow->list] : flows_[flow->list_previous].list_next;
+      flow->list_previous == kNone ? first_[flow->list] : Edit(flow->list_previous).list_next;
   uint32_t& behind =
-      flow->list_next == kNone ? last_[flow->list] : flows_[flow->list_next].list_previous;
+      flow->list_next == kNone ? last_[flow->list] : Edit(flow->list_next).list_previous;
   before = flow->list_next;
   behind = flow->list_previous;
   --counts_[flow->list];
@@ -179,14 +188,13 @@ void FlowIndex::MoveTo(Flow* flow, List list) {
   Unlink(flow);
   if (list == kNoList) return;
   flow->list = list;
+  flow->rank = ++last_rank_;
   flow->list_previous = last_[list];
-  (last_[list] == kNone ? first_[list] : flows_[last_[list]].list_next) = flow->index;
+  (last_[list] == kNone ? first_[list] : Edit(last_[list]).list_next) = flow->index;
   last_[list] = flow->index;
   ++counts_[list];
 }
 
-Flow* FlowIndex::Oldest(List list) {
-  return first_[list] == kNone ? nullptr : &flows_[first_[list]];
-}
+Flow* FlowIndex::Oldest(List list) { return first_[list] == kNone ? nullptr : &Edit(first_[list]); }
 
 }  // namespace falcon

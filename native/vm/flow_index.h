@@ -9,11 +9,12 @@
 
 #include "vm/flow.h"
 #include "vm/flow_sources.h"
+#include "vm/tracked_array.h"
 
 namespace falcon {
 
 // Which flow wants attention first. A flow's deadline may be moved at any time; a heap of slot
-// numbers.
+// numbers. Of equal deadlines the lower slot is first, so the layout of the heap decides nothing.
 class DeadlineHeap {
  public:
   explicit DeadlineHeap(size_t slots);
@@ -24,12 +25,14 @@ class DeadlineHeap {
   [[nodiscard]] Nanoseconds first_time() const { return when_[heap_.front()]; }
   [[nodiscard]] bool Holds(uint32_t slot) const { return place_[slot] != kNowhere; }
   [[nodiscard]] Nanoseconds time(uint32_t slot) const { return when_[slot]; }
-  // Slots in the order of the heap: set again in this order, they stand as they did.
   [[nodiscard]] std::span<const uint32_t> order() const { return heap_; }
   void Clear();
 
  private:
   static constexpr uint32_t kNowhere = UINT32_MAX;
+  [[nodiscard]] bool Before(uint32_t a, uint32_t b) const {
+    return when_[a] != when_[b] ? when_[a] < when_[b] : a < b;
+  }
   void Place(size_t at, uint32_t slot);
   void Up(size_t at);
   void Down(size_t at);
@@ -57,7 +60,9 @@ class FlowIndex {
   [[nodiscard]] size_t count(List list) const { return counts_[list]; }
   [[nodiscard]] size_t size() const { return size_; }
   [[nodiscard]] size_t slots() const { return flows_.size(); }
-  [[nodiscard]] Flow& at(uint32_t slot) { return flows_[slot]; }
+  // A flow that is handed out as mutable, here or above, counts as changed, together with its
+  // deadline and its output chain.
+  [[nodiscard]] Flow& Edit(uint32_t slot) { return flows_.Edit(slot); }
   [[nodiscard]] const Flow& at(uint32_t slot) const { return flows_[slot]; }
 
   // ---- saving and loading (flow_state.cc)
@@ -69,7 +74,11 @@ class FlowIndex {
   // Puts a flow into a slot, which must be free; it is in no list, and its streams keep nothing.
   Flow* Restore(uint32_t slot, const Flow& flow);
   // Which slots are free, and in which order they are taken. Exactly those that no flow has.
-  void SetFree(std::span<const uint32_t> slots) { free_.assign(slots.begin(), slots.end()); }
+  void SetFree(std::span<const uint32_t> slots);
+  template <typename Take>
+  void TakeChanged(bool all, Take take) {
+    flows_.TakeChanged(all, take);
+  }
 
   // Of the flows in no list.
   [[nodiscard]] FlowSources& sources() { return sources_; }
@@ -85,10 +94,11 @@ class FlowIndex {
 
   uint64_t hash_seed_;
   FlowSources sources_;
-  std::vector<Flow> flows_;
+  TrackedArray<Flow> flows_;
   std::vector<uint32_t> free_;
   std::vector<uint32_t> buckets_;  // open addressing, at most half full
   size_t size_ = 0;
+  uint64_t last_rank_ = 0;
   uint32_t first_[kLists], last_[kLists];
   size_t counts_[kLists] = {};
 };

@@ -11,14 +11,14 @@
 namespace falcon {
 
 Flow* FlowEngine::LongestIdle(std::optional<FlowSources::Place> of) {
-  Flow* longest = nullptr;
+  const Flow* longest = nullptr;
   for (uint32_t slot = 0; slot < index_.slots(); ++slot) {
-    Flow& flow = index_.at(slot);
+    const Flow& flow = index_.at(slot);
     if (!flow.used || flow.list != FlowIndex::kNoList || flow.ending) continue;
     if (of.has_value() && index_.sources().Of(flow.key.client) != *of) continue;
     if (longest == nullptr || flow.last_heard < longest->last_heard) longest = &flow;
   }
-  return longest;
+  return longest == nullptr ? nullptr : &index_.Edit(longest->index);
 }
 
 // The host that has so many connections that one of them has to make room for a host with few, how
@@ -42,10 +42,10 @@ bool FlowEngine::MakeRoomFor(Frame frame, const Packet& packet, Flow* flow, Nano
   Flow* idle = nullptr;
   if (crowd.has_value()) {
     idle = LongestIdle(crowd);
-  } else if (now >= full_until_) {
+  } else if (now >= admission_.full_until) {
     idle = LongestIdle();
     if (idle != nullptr && now - idle->last_heard < options_.idle_at_least) {
-      full_until_ = idle->last_heard + options_.idle_at_least;
+      admission_.full_until = idle->last_heard + options_.idle_at_least;
       idle = nullptr;
     }
   }
@@ -96,13 +96,13 @@ bool FlowEngine::HasHandshakeRoom(size_t most, Nanoseconds now) {
 void FlowEngine::AnswerWithCookie(Frame frame, const Packet& packet, Nanoseconds now) {
   if (!serving_) return;
   ++counters_.cookies_sent;
-  cookies_until_ = now + 2 * SynCookies::kSlot;
+  admission_.cookies_until = now + 2 * SynCookies::kSlot;
   const SynOptions options =
       ReadSynOptions(frame.subspan(packet.OptionsAt(), packet.OptionBytes()));
   const SynCookies::Offer offer{options.mss, options.sack};
   std::array<std::byte, kMaxLinkBytes> link;
   TcpSegment segment = AnswerTo(frame, packet, &link);
-  segment.seq = cookies_.Make(KeyOfClient(packet), packet.seq, offer, now);
+  segment.seq = admission_.cookies.Make(KeyOfClient(packet), packet.seq, offer, now);
   segment.ack = packet.seq + 1;
   segment.flags = kTcpSyn | kTcpAck;
   segment.window = kCookieWindowBytes;
@@ -111,9 +111,9 @@ void FlowEngine::AnswerWithCookie(Frame frame, const Packet& packet, Nanoseconds
 }
 
 std::optional<SynCookies::Offer> FlowEngine::CookieOf(const Packet& packet, Nanoseconds now) const {
-  if (now >= cookies_until_ || !serving_ || !packet.Has(kTcpAck) || packet.Has(kTcpRst))
+  if (now >= admission_.cookies_until || !serving_ || !packet.Has(kTcpAck) || packet.Has(kTcpRst))
     return std::nullopt;
-  return cookies_.Read(KeyOfClient(packet), packet.seq - 1, packet.ack - 1, now);
+  return admission_.cookies.Read(KeyOfClient(packet), packet.seq - 1, packet.ack - 1, now);
 }
 
 // The acknowledgement itself is not proposed: it would come before the guests' SYN-ACKs. The client
@@ -123,7 +123,7 @@ void FlowEngine::ProposeSynOf(Frame frame, const Packet& packet, const SynCookie
   // Whoever has proved its address has places beside those of a flood. If they are taken, it comes
   // again. More are kept than that: two on their way may count as one.
   const size_t most = options_.max_half_open + options_.max_half_open / 4;
-  if (proposals_count_ == kMaxProposals || !HasHandshakeRoom(most, now)) return;
+  if (!admission_.MayPropose() || !HasHandshakeRoom(most, now)) return;
   ++counters_.cookies_taken;
   TcpSegment segment;
   segment.link = frame.first(packet.link_bytes);
@@ -139,14 +139,14 @@ void FlowEngine::ProposeSynOf(Frame frame, const Packet& packet, const SynCookie
 }
 
 void FlowEngine::Propose(Frame frame) {
-  proposals_[(first_proposal_ + proposals_count_++) % kMaxProposals].Set(frame);
+  admission_.Proposal(admission_.proposal_count++).Set(frame);
 }
 
 // A guest that has something to send to its client and is silent has given it up, or waits for the
 // client's end. Who still has the connection answers to an acknowledgement out of place, who has
 // not, with a reset; neither moves the guest's own timers.
 void FlowEngine::AskGuest(Flow* flow, Nanoseconds now) {
-  if (flow->asks >= kMaxAsks && guest_spoke_at_ > flow->last_heard + kAskAfter) {
+  if (flow->asks >= kMaxAsks && admission_.guest_spoke_at > flow->last_heard + kAskAfter) {
     (void)EndForAll(flow, now);
     return;
   }
@@ -156,7 +156,7 @@ void FlowEngine::AskGuest(Flow* flow, Nanoseconds now) {
 
 bool FlowEngine::EndForAll(Flow* flow, Nanoseconds now) {
   flow->looked_at = now;
-  if (!serving_ || proposals_count_ == kMaxProposals) return false;
+  if (!serving_ || !admission_.MayPropose()) return false;
   ++counters_.ends_proposed;
   flow->ending = true;
   Schedule(flow, now + kAskAfter);  // in case the log had no room
@@ -170,11 +170,11 @@ bool FlowEngine::EndForAll(Flow* flow, Nanoseconds now) {
 }
 
 size_t FlowEngine::TakeProposal(std::span<std::byte> into) {
-  if (proposals_count_ == 0) return 0;
-  const Frame frame = proposals_[first_proposal_].view();
+  if (admission_.proposal_count == 0) return 0;
+  const Frame frame = admission_.Proposal(0).view();
   std::memcpy(into.data(), frame.data(), frame.size());
-  first_proposal_ = (first_proposal_ + 1) % kMaxProposals;
-  --proposals_count_;
+  admission_.first_proposal = (admission_.first_proposal + 1) % AdmissionState::kMaxProposals;
+  --admission_.proposal_count;
   return frame.size();
 }
 

@@ -5,6 +5,7 @@
 
 #include "os/check.h"
 #include "vm/flow_engine.h"
+#include "vm/flow_loader.h"
 
 namespace falcon {
 
@@ -21,9 +22,8 @@ FlowEngine::FlowEngine(const FlowOptions& options, FlowSink* sink)
       retained_(options.retain_bytes),
       book_(options.output, index_.slots()),
       blocked_(index_.slots()),
-      is_blocked_(index_.slots(), 0),
       moved_(index_.slots()),
-      cookies_(options.hash_seed),
+      admission_(options.hash_seed),
       fragments_(options.max_fragmented),
       guest_fragments_(kMaxGuestFragmented),
       scratch_(std::make_unique<std::byte[]>(3 * kMaxFrameBytes)) {
@@ -150,17 +150,16 @@ void FlowEngine::Diverge(Flow* flow, FlowDivergence why) {
 
 void FlowEngine::Reset() {
   for (uint32_t i = 0; i < index_.slots(); ++i) {
-    if (index_.at(i).used) Remove(&index_.at(i));
+    if (index_.at(i).used) Remove(&index_.Edit(i));
   }
   pending_.Clear();
   fragments_.Clear();
   guest_fragments_.Clear();
-  proposals_count_ = 0;
-  full_until_ = 0;
+  admission_.proposal_count = 0;
+  admission_.full_until = 0;
   neighbours_.Clear();
   book_.Clear();
-  std::ranges::fill(is_blocked_, uint8_t{0});
-  blocked_first_ = blocked_count_ = 0;
+  blocked_.Clear();
   moved_.Clear();
   ForgetAwaited();
   behind_ = false;
@@ -178,6 +177,41 @@ FlowCounters FlowEngine::counters() const {
   counters.held_bytes = held_.stored_bytes();
   counters.output_gaps = book_.gaps();
   return counters;
+}
+
+// ---- state transfer
+
+FlowState FlowEngine::state() {
+  return {options_, index_, held_, retained_, book_, blocked_, neighbours_, pending_, admission_};
+}
+
+Status FlowEngine::Load(std::span<const std::byte> saved, Nanoseconds now) {
+  FlowLoader loader(state(), saved, now);
+  if (Status status = loader.Check(); !status.ok()) return status;
+  Reset();
+  loader.Apply();
+  for (const uint32_t slot : index_.deadlines.order())
+    counters_.flows_opened += !index_.at(slot).closed;
+  if (!serving_) {
+    admission_.proposal_count = 0;
+    for (uint32_t slot = 0; slot < index_.slots(); ++slot) {
+      Flow& flow = index_.Edit(slot);
+      flow.has_room = flow.ending = false;
+      if (flow.used && flow.opened_here) Adopt(&flow);
+    }
+  }
+  return Ok();
+}
+
+void FlowEngine::Facts(std::vector<FlowFacts>* out) const {
+  for (uint32_t slot = 0; slot < index_.slots(); ++slot) {
+    const Flow& flow = index_.at(slot);
+    if (!flow.used || !flow.defined || flow.closed) continue;
+    const Seq said = flow.ready() ? flow.guest_next - flow.Delta() : Seq{0};
+    out->push_back({flow.key.client, flow.key.vm, flow.key.client_port, flow.key.vm_port,
+                    flow.client_iss, flow.wire_iss, flow.client_ack, said,
+                    static_cast<uint32_t>(flow.divergence)});
+  }
 }
 
 // ---- time
@@ -206,22 +240,15 @@ void FlowEngine::ArmReoffer(Flow* flow, Nanoseconds now) {
 
 // ---- the line of flows that have something for a guest whose ring was full
 
-void FlowEngine::Block(Flow* flow) {
-  if (is_blocked_[flow->index] != 0) return;
-  is_blocked_[flow->index] = 1;
-  blocked_[(blocked_first_ + blocked_count_) % blocked_.size()] = flow->index;
-  ++blocked_count_;
-}
+void FlowEngine::Block(Flow* flow) { blocked_.Push(flow->index); }
 
 void FlowEngine::Unblock(Nanoseconds now) {
-  for (size_t left = blocked_count_; left > 0; --left) {
-    const uint32_t slot = blocked_[blocked_first_];
-    blocked_first_ = (blocked_first_ + 1) % blocked_.size();
-    --blocked_count_;
-    is_blocked_[slot] = 0;
+  for (size_t left = blocked_.count(); left > 0; --left) {
+    const uint32_t slot = blocked_.Front();
+    blocked_.Pop();
     if (!index_.at(slot).used) continue;
-    Service(&index_.at(slot), now);
-    if (is_blocked_[slot] != 0) return;  // full again
+    Service(&index_.Edit(slot), now);
+    if (blocked_.Has(slot)) return;  // full again
   }
 }
 
@@ -254,7 +281,7 @@ void FlowEngine::OfferSyn(Flow* flow, Nanoseconds now) {
     return Block(flow);
   }
   flow->syn_offers = static_cast<uint8_t>(std::min<int>(flow->syn_offers + 1, UINT8_MAX));
-  const int back_off = std::min<int>(flow->syn_offers, kMaxBackOff);
+  const int back_off = std::min<int>(flow->syn_offers, Flow::kMaxBackOff);
   const bool again =
       flow->defined || (role_ == FlowRole::kBackup && flow->syn_offers < kMaxSynOffersUndefined);
   flow->syn_offer_at = again ? now + (options_.reoffer_after << (back_off - 1)) : 0;

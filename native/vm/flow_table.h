@@ -272,6 +272,9 @@ class FlowTable {
   // Appends the whole state: flows, what is held and retained, neighbours, SYNs under way. Role and
   // counters are the replica's own and not part of it; times are relative to `now`.
   virtual void Save(std::vector<std::byte>* out, Nanoseconds now) = 0;
+  // Appends what has changed since the last call, for a FlowMirror; with `all`, and the first time,
+  // everything. Save does not affect it. Stood, SetRole, TakeOver and Load change every flow.
+  virtual void SaveChanges(std::vector<std::byte>* out, bool all, Nanoseconds now) = 0;
   // Takes the place of everything that this table has. The bytes may come from anywhere: they are
   // checked as a whole first, and with FLOW_STATE nothing has changed. A table that does not serve
   // itself takes what a primary's client was to repeat upon itself. Calls no sink.

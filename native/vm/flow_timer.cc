@@ -11,7 +11,7 @@ Nanoseconds FlowEngine::Tick(Nanoseconds now) {
   book_.Tick(now);
   for (int i = 0; i < kTickFlows; ++i) {
     if (index_.deadlines.empty() || index_.deadlines.first_time() > now) break;
-    OnDeadline(&index_.at(index_.deadlines.first()), now);
+    OnDeadline(&index_.Edit(index_.deadlines.first()), now);
   }
   if (index_.deadlines.empty()) return now + kTickBound;
   return std::clamp(index_.deadlines.first_time(), now, now + kTickBound);
@@ -29,8 +29,8 @@ void FlowEngine::Stood(Nanoseconds span, Nanoseconds now) {
   later(counters_.asked_since);
   later(counters_.refuses_since);
   for (uint32_t i = 0; i < index_.slots(); ++i) {
-    Flow& flow = index_.at(i);
-    if (!flow.used) continue;
+    if (!index_.at(i).used) continue;
+    Flow& flow = index_.Edit(i);
     for (Nanoseconds* time : {&flow.hold_until, &flow.last_heard, &flow.asked_at, &flow.spoke_at,
                               &flow.heard_at, &flow.probed_at, &flow.looked_at})
       later(*time);
@@ -104,7 +104,7 @@ void FlowEngine::Reoffer(Flow* flow, Nanoseconds now) {
   }
   if (sent == 0 && !SendAckToGuest(flow, input.acked() - 1)) OweAck(flow);
   Pump(flow, now);
-  flow->reoffers = static_cast<uint8_t>(std::min<int>(flow->reoffers + 1, kMaxBackOff));
+  flow->reoffers = static_cast<uint8_t>(std::min<int>(flow->reoffers + 1, Flow::kMaxBackOff));
   flow->reoffer_at = now + (options_.reoffer_after << flow->reoffers);
 }
 
@@ -112,12 +112,12 @@ void FlowEngine::SetRole(FlowRole role) {
   if (role == role_) return;
   role_ = role;
   serving_ = false;
-  proposals_count_ = 0;
+  admission_.proposal_count = 0;
   pending_.Clear();
   moved_.Clear();
   for (uint32_t i = 0; i < index_.slots(); ++i) {
-    Flow& flow = index_.at(i);
-    if (!flow.used) continue;
+    if (!index_.at(i).used) continue;
+    Flow& flow = index_.Edit(i);
     Adopt(&flow);
     // What this replica proposed may not have stayed in the log.
     if (flow.defined && !options_.synchronised)
@@ -141,8 +141,8 @@ void FlowEngine::TakeOver(Nanoseconds now) {
   role_ = FlowRole::kPrimary;
   serving_ = true;
   for (uint32_t i = 0; i < index_.slots(); ++i) {
-    Flow& flow = index_.at(i);
-    if (!flow.used) continue;
+    if (!index_.at(i).used) continue;
+    Flow& flow = index_.Edit(i);
     // Another primary's SYN-ACK may be what the client of a half-open flow has seen.
     if (!served) flow.opened_here = false;
     if (flow.diverged()) {

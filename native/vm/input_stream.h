@@ -115,6 +115,7 @@ class InputStream {
       take(Offset(island_[i].start), static_cast<size_t>(island_[i].end - island_[i].start));
   }
   [[nodiscard]] ByteQueue& kept() { return bytes_; }
+  [[nodiscard]] const ByteQueue& kept() const { return bytes_; }
 
  private:
   // Behind anything that a window can have allowed.

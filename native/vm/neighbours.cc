@@ -74,16 +74,16 @@ auto RankOf(const Neighbours::Entry& entry) {
 Neighbours::Neighbours(size_t max_entries, uint64_t hash_seed, const CardMacs& macs)
     : entries_(std::bit_ceil(std::max(max_entries, kWays))), hash_seed_(hash_seed), macs_(macs) {}
 
-void Neighbours::Clear() { std::ranges::fill(entries_, Entry{}); }
+void Neighbours::Clear() { entries_.Fill(Entry{}); }
 
-std::span<Neighbours::Entry> Neighbours::SetOf(const Address& address) {
+std::span<const Neighbours::Entry> Neighbours::SetOf(const Address& address) const {
   const uint64_t hash = HashBytes(std::as_bytes(std::span(address)), hash_seed_);
   const size_t set = static_cast<size_t>(hash) & (entries_.size() / kWays - 1);
-  return std::span(entries_).subspan(set * kWays, kWays);
+  return entries().subspan(set * kWays, kWays);
 }
 
 const Neighbours::Entry* Neighbours::Find(Frame frame, const Address& address) const {
-  for (const Entry& entry : const_cast<Neighbours*>(this)->SetOf(address)) {
+  for (const Entry& entry : SetOf(address)) {
     if (entry.used && entry.address == address && entry.card == CardOf(frame)) return &entry;
   }
   return nullptr;
@@ -95,31 +95,32 @@ bool Neighbours::MayHold(const Entry& entry) const {
 }
 
 void Neighbours::Restore(const Entry& entry) {
-  Entry* victim = nullptr;
-  for (Entry& place : SetOf(entry.address)) {
+  const Entry* victim = nullptr;
+  for (const Entry& place : SetOf(entry.address)) {
     if (place.used && place.address == entry.address && place.card == entry.card) return;
     if (victim == nullptr || RankOf(place) < RankOf(*victim)) victim = &place;
   }
-  if (!victim->used || RankOf(*victim) < RankOf(entry)) *victim = entry;
+  if (!victim->used || RankOf(*victim) < RankOf(entry)) Edit(victim) = entry;
 }
 
 void Neighbours::Put(size_t card, const Address& address, const Mac& mac, bool shown) {
   const Entry made{address, mac, static_cast<uint16_t>(card), true, shown, clock_ + 1};
   if (!MayHold(made)) return;
-  Entry* victim = nullptr;
-  for (Entry& entry : SetOf(address)) {
+  const Entry* victim = nullptr;
+  for (const Entry& entry : SetOf(address)) {
     if (entry.used && entry.address == address && entry.card == card) {
       if (entry.shown && !shown && entry.mac != mac) return;
-      entry.mac = mac;
-      entry.shown = entry.shown || shown;
-      entry.heard = ++clock_;
+      Entry& known = Edit(&entry);
+      known.mac = mac;
+      known.shown = known.shown || shown;
+      known.heard = ++clock_;
       return;
     }
     if (entry.used && entry.shown && !shown) continue;
     if (victim == nullptr || RankOf(entry) < RankOf(*victim)) victim = &entry;
   }
   if (victim == nullptr) return;
-  *victim = made;
+  Edit(victim) = made;
   ++clock_;
 }
 

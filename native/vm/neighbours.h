@@ -13,9 +13,9 @@
 #include <cstddef>
 #include <cstdint>
 #include <span>
-#include <vector>
 
 #include "vm/cards.h"
+#include "vm/tracked_array.h"
 
 namespace falcon {
 
@@ -43,7 +43,11 @@ class Neighbours {
   };
 
   // ---- saving and loading (flow_state.cc)
-  [[nodiscard]] std::span<const Entry> entries() const { return entries_; }
+  [[nodiscard]] std::span<const Entry> entries() const { return entries_.view(); }
+  template <typename Take>
+  void TakeChanged(bool all, Take take) {
+    entries_.TakeChanged(all, take);
+  }
   [[nodiscard]] uint64_t clock() const { return clock_; }
   [[nodiscard]] bool MayHold(const Entry& entry) const;
   // Takes an entry of another table. Where its set is full, the better ones stay.
@@ -55,7 +59,10 @@ class Neighbours {
 
   void Put(size_t card, const Address& address, const Mac& mac, bool shown);
   [[nodiscard]] const Entry* Find(Frame frame, const Address& address) const;
-  [[nodiscard]] std::span<Entry> SetOf(const Address& address);
+  [[nodiscard]] std::span<const Entry> SetOf(const Address& address) const;
+  [[nodiscard]] Entry& Edit(const Entry* entry) {
+    return entries_.Edit(static_cast<size_t>(entry - entries().data()));
+  }
   void LearnArp(Frame frame, const Packet& packet);
   void LearnDiscovery(Frame frame, const Packet& packet);
   [[nodiscard]] size_t AnswerArp(Frame frame, const Packet& packet,
@@ -63,7 +70,7 @@ class Neighbours {
   [[nodiscard]] size_t AnswerSolicitation(Frame frame, const Packet& packet,
                                           std::span<std::byte> into) const;
 
-  std::vector<Entry> entries_;
+  TrackedArray<Entry> entries_;
   uint64_t hash_seed_;
   CardMacs macs_;
   uint64_t clock_ = 0;  // counts what was learnt; the smallest `heard` is the oldest

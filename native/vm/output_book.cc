@@ -391,13 +391,23 @@ void OutputBook::Tell(uint64_t op, uint16_t index, const CheckItem& item, Verdic
 
 // ---- saving and loading
 
-void OutputBook::SaveFlow(StateWriter& out, uint32_t slot) {
+void OutputBook::SaveChain(StateWriter& out, uint32_t slot) {
   Track& track = tracks_[slot];
   track.chain.VisitState(out);
   out.Number(track.cut);
   out.Number(track.summed);
-  const uint64_t bytes = std::min<uint64_t>(track.chain.position(), shape_.RingBytes());
-  if (track.chain.open()) out.Bytes(Ring(slot).first(static_cast<size_t>(bytes)));
+}
+
+std::span<const std::byte> OutputBook::FilledRing(uint32_t slot) {
+  const OutputChain& chain = tracks_[slot].chain;
+  if (!chain.open()) return {};
+  return Ring(slot).first(std::min<size_t>(chain.position(), shape_.RingBytes()));
+}
+
+uint64_t OutputBook::TakeGrowth(uint32_t slot) {
+  Track& track = tracks_[slot];
+  const uint64_t position = track.chain.position();
+  return position - std::exchange(track.taken, position);
 }
 
 bool OutputBook::LoadFlow(StateReader& in, const Flow& flow, uint32_t slot, bool apply) {

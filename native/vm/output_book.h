@@ -99,7 +99,11 @@ class OutputBook {
   [[nodiscard]] static FlowKey KeyOf(const CheckItem& item);
 
   // ---- saving and loading: a flow's chain with its bytes, and the applications
-  void SaveFlow(StateWriter& out, uint32_t slot);
+  void SaveChain(StateWriter& out, uint32_t slot);
+  // The flow's latest output: the byte at position p is at p % size.
+  [[nodiscard]] std::span<const std::byte> FilledRing(uint32_t slot);
+  // How many bytes the flow has output since the last call; all, if it was opened or loaded since.
+  [[nodiscard]] uint64_t TakeGrowth(uint32_t slot);
   void SaveApplications(StateWriter& out);
   // With `apply` into this book, otherwise only to check. False: it cannot be.
   [[nodiscard]] bool LoadFlow(StateReader& in, const Flow& flow, uint32_t slot, bool apply);
@@ -123,6 +127,7 @@ class OutputBook {
     uint64_t wake_at = 0;  // the lowest position that one of them waits for
     uint64_t checked = 0;  // the highest position that a check was made of
     uint64_t agreed = 0;
+    uint64_t taken = 0;  // the position at the last TakeGrowth
     Nanoseconds due_since = 0;
   };
   // A flow that the table has forgotten.

@@ -83,6 +83,7 @@ class OutputStream {
     urgent_.VisitState(archive);
   }
   [[nodiscard]] ByteQueue& kept() { return bytes_; }
+  [[nodiscard]] const ByteQueue& kept() const { return bytes_; }
 
  private:
   ByteQueue bytes_;

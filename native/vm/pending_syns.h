@@ -7,10 +7,11 @@
 #include <algorithm>
 #include <cstddef>
 #include <cstdint>
-#include <vector>
+#include <span>
 
 #include "os/clock.h"
 #include "vm/flow.h"
+#include "vm/tracked_array.h"
 
 namespace falcon {
 
@@ -19,10 +20,18 @@ class PendingSyns {
   static constexpr size_t kPlaces = 4096;
   static constexpr Nanoseconds kMaxAge = 60 * kSecond;  // a proposal that came to nothing
 
+  struct Entry {
+    uint64_t hash = 0;
+    Seq client_iss = 0;
+    bool used = false;
+    Nanoseconds since = 0;
+    FlowKey key;  // another replica hashes it otherwise
+  };
+
   PendingSyns() : places_(kPlaces) {}
 
   void Add(uint64_t hash, const FlowKey& key, Seq client_iss, Nanoseconds now) {
-    Entry& entry = Place(hash);
+    Entry& entry = places_.Edit(Place(hash));
     count_ += entry.used ? 0 : 1;
     entry = {hash, client_iss, true, now, key};
   }
@@ -31,47 +40,38 @@ class PendingSyns {
     if (count_ > 0 && now >= count_again_) {
       count_again_ = now + kSecond;
       count_ = static_cast<size_t>(std::ranges::count_if(
-          places_, [now](const Entry& e) { return e.used && now - e.since <= kSecond; }));
+          entries(), [now](const Entry& e) { return e.used && now - e.since <= kSecond; }));
     }
     return count_;
   }
   // True if a SYN of this key is on its way through the log.
   [[nodiscard]] bool Has(uint64_t hash, Nanoseconds now) {
-    const Entry& entry = Place(hash);
+    const Entry& entry = places_[Place(hash)];
     return entry.used && entry.hash == hash && now - entry.since <= kMaxAge;
   }
   void Delivered(uint64_t hash, Seq client_iss) {
-    Entry& entry = Place(hash);
+    Entry& entry = places_.Edit(Place(hash));
     if (!entry.used || entry.hash != hash || entry.client_iss != client_iss) return;
     entry.used = false;
     count_ -= std::min<size_t>(count_, 1);
   }
   void Clear() {
-    std::ranges::fill(places_, Entry{});
+    places_.Fill(Entry{});
     count_ = 0;
   }
 
-  // A SYN that waits, for saving.
+  [[nodiscard]] std::span<const Entry> entries() const { return places_.view(); }
   template <typename Take>
-  void ForEach(Take take) const {
-    for (const Entry& entry : places_) {
-      if (entry.used) take(entry.key, entry.client_iss, entry.since);
-    }
+  void TakeChanged(bool all, Take take) {
+    places_.TakeChanged(all, take);
   }
 
  private:
-  struct Entry {
-    uint64_t hash = 0;
-    Seq client_iss = 0;
-    bool used = false;
-    Nanoseconds since = 0;
-    FlowKey key;  // another replica hashes it otherwise
-  };
-  [[nodiscard]] Entry& Place(uint64_t hash) {
-    return places_[static_cast<size_t>(hash >> 32) % kPlaces];
+  [[nodiscard]] static size_t Place(uint64_t hash) {
+    return static_cast<size_t>(hash >> 32) % kPlaces;
   }
 
-  std::vector<Entry> places_;
+  TrackedArray<Entry> places_;
   size_t count_ = 0;
   Nanoseconds count_again_ = 0;
 };

@@ -22,9 +22,15 @@ namespace falcon {
 
 static_assert(std::endian::native == std::endian::little, "numbers are copied as they are");
 
+// Appends to a vector, which it extends ahead of what it writes: nobody else may use the vector
+// until the writer is destroyed.
 class StateWriter {
  public:
-  StateWriter(std::vector<std::byte>* out, Nanoseconds now) : out_(out), now_(now) {}
+  StateWriter(std::vector<std::byte>* out, Nanoseconds now)
+      : out_(out), now_(now), size_(out->size()) {}
+  StateWriter(const StateWriter&) = delete;
+  StateWriter& operator=(const StateWriter&) = delete;
+  ~StateWriter() { out_->resize(size_); }
 
   template <std::unsigned_integral T>
   void Number(const T& value) {
@@ -45,13 +51,23 @@ class StateWriter {
     if (time != 0) Time(time);
   }
   void Bytes(std::span<const std::byte> bytes) {
-    out_->insert(out_->end(), bytes.begin(), bytes.end());
+    if (!bytes.empty()) std::memcpy(Extend(bytes.size()).data(), bytes.data(), bytes.size());
+  }
+  // The next `count` bytes, for the caller to fill before it writes anything else.
+  [[nodiscard]] std::span<std::byte> Extend(size_t count) {
+    const size_t at = size_;
+    size_ += count;
+    if (size_ > out_->size()) out_->resize(size_ + kAheadBytes);
+    return {out_->data() + at, count};
   }
   [[nodiscard]] bool ok() const { return true; }
 
  private:
+  static constexpr size_t kAheadBytes = 512;
+
   std::vector<std::byte>* out_;
   Nanoseconds now_;
+  size_t size_;
 };
 
 class StateReader {
