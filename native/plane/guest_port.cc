@@ -179,9 +179,16 @@ void GuestPort::LookAtPace(Nanoseconds now) {
   // A paused backup loses its guest when half of its log waits for it. Load must not cost that.
   backup_full_ = false;
   for (PeerId member = 0; member < options_.members; ++member) {
-    if (!watcher_->Spares(member)) continue;
+    std::optional<Op>& from = spared_from_[member];
     const std::optional<Op> delivered = replication_->DeliveredBy(member, now);
-    if (delivered.has_value() && replication_->log().Fills(*delivered + 1, 4)) backup_full_ = true;
+    // While it is paused it reports the commit op, so its position before that counts.
+    if (!watcher_->Spares(member)) {
+      from.reset();
+    } else if (!from.has_value()) {
+      from = delivered;
+    }
+    if (delivered.has_value() && from.has_value() && replication_->log().Fills(*from + 1, 4))
+      backup_full_ = true;
   }
 }
 

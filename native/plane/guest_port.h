@@ -251,6 +251,7 @@ class GuestPort final : private FlowSink {
   bool backup_full_ = false;      // more input would outrun a backup that is spared
   bool ingress_blocked_ = false;  // for want of room, or on purpose
   bool ingress_held_ = false;     // and there is something to be taken
+  std::array<std::optional<Op>, kMaxMembers> spared_from_{};
   Nanoseconds next_held_heard_ = 0;
   Nanoseconds next_flow_tick_ = 0;
 

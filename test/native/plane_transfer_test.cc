@@ -130,6 +130,44 @@ TEST(APlaneWhoseDeliveryStandsSleeps) {
   pair.Settle();
 }
 
+TEST(InputWaitsBeforeItOutrunsAPausedBackup) {
+  constexpr size_t kRam = 1 << 20;
+  const Folder folder;
+  for (const char* ram : {"/ram0", "/ram1"})
+    REQUIRE(WriteFile(folder.path() + ram, std::vector<std::byte>(kRam)).ok());
+  Pair pair(64 << 10, 3, true);
+  REQUIRE(pair.Lead());
+  DataPlane& primary = *pair.member[0].plane;
+  REQUIRE(primary.Propose(EntryKind::kVmBoot, std::vector<std::byte>(8)));
+  pair.Settle();
+  for (auto& m : pair.member) m.plane->SetGuest(GuestMode::kRunning, primary.last_op());
+  primary.AdmitInput(true);
+  TransferOptions options = SessionOf(kRam);
+  options.must_stage = true;
+  options.beside_path = folder.path() + "/beside";
+  pair.member[1].plane->sessions().Of(5).Rest(5);
+  REQUIRE(OpenBoth(pair, folder.path(), &options));
+
+  VmRings& rings = pair.member[0].rings;
+  RingProducer tap;
+  tap.Attach(rings.shm(), FALCON_RING_INGRESS, rings.to_falcond_fd());
+  BuiltinService guest;
+  guest.Attach(&rings);
+  std::vector<std::byte> frame(1000, std::byte{0x42});
+  std::fill_n(frame.begin(), 6, std::byte{0});  // the VM's address
+  for (int frames = 0; frames < 800; ++frames) {
+    REQUIRE(tap.Push(frame));
+    pair.Settle();
+    guest.Poll();
+  }
+  CHECK(pair.Count(1, PlaneEvent::Kind::kTransferOutrun) == 0);
+  const Op held_at = primary.last_op();
+  CHECK(held_at > 100 && held_at < 400);
+  for (auto& m : pair.member) m.plane->sessions().Of(5).Close(5);
+  for (int i = 0; i < 10; ++i) pair.Settle();
+  CHECK(primary.last_op() > held_at);
+}
+
 // In one view the gate opens for one guest after the other, and never for none.
 TEST(TheGateIsClosedWhileThereIsNoGuest) {
   Pair pair(8 << 10, 3, true);
