@@ -83,7 +83,7 @@ void t.test('passive backups', { skip: whyNoNamespaces() ?? false }, async (t) =
     ]) {
       await withPassive(cluster, 2);
       const ran = await falcon(...command);
-      t.equal(ran.status, 0, command.join(" "), ran);
+      t.equal(ran.status, 0, command.join(' '), ran);
       t.notMatch(ran.out, /damaged|mended/);
     }
     // 1: the journal was replayed.

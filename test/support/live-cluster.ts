@@ -65,9 +65,14 @@ export class LiveCluster {
   }
 
   /** `falcon init` with `args`; taken down when the test ends, however it ends. */
-  static async init(t: Test, ...args: string[]): Promise<LiveCluster> {
+  static init(t: Test, ...args: string[]): Promise<LiveCluster> {
+    return LiveCluster.initBy(falcon, t, ...args);
+  }
+
+  /** The same with the command of another build. */
+  static async initBy(command: typeof falcon, t: Test, ...args: string[]): Promise<LiveCluster> {
     const directory = join(temporaryDirectory(t), 'c');
-    const made = await falcon('init', directory, ...args);
+    const made = await command('init', directory, ...args);
     if (made.status !== 0) throw new Error(`falcon init: ${made.err}`);
     const cluster = new LiveCluster({ directory, config: loadConfig(directory) });
     t.teardown(() => cluster.clear());
