@@ -133,6 +133,7 @@ export class Guard {
       owing: nodes(
         survey.others.filter(({ report }) => report?.conditions.some((one) => noEvidence.includes(one))),
       ),
+      passive: nodes(survey.others.filter(({ report }) => report?.conditions.includes('passive'))),
       live: nodes(survey.others.filter(({ report }) => report?.phase === 'running')),
       holders: nodes(survey.others.filter(({ mayHoldSince }) => mayHoldSince > 0)),
     };

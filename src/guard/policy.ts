@@ -270,6 +270,15 @@ export class GuardPolicy {
   }
 
   private isIll(node: NodeId, now: Milliseconds): boolean {
+    const { scope, severity } = this.guest?.because ?? {};
+    // A response leaves only when passive backups hold the state that gave it, so theirs would be as wrong.
+    if (
+      scope === 'service' &&
+      severity === 'fatal' &&
+      this.facts.leads &&
+      this.facts.passive?.includes(node) === true
+    )
+      return true;
     return plights.indexOf(this.plightOf(node, now)) >= plights.indexOf('hung');
   }
 

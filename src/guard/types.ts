@@ -56,6 +56,8 @@ export interface GuardFacts {
   readonly fit: readonly NodeId[];
   /** Other members whose service has left a request without a response for a while. Absent: none. */
   readonly owing?: readonly NodeId[];
+  /** Other members whose guest is a checkpoint of the primary's. Absent: none. */
+  readonly passive?: readonly NodeId[];
   /** Other members that have a guest, whole or not. */
   readonly live: readonly NodeId[];
   /** Other members that may have a whole guest, also if nobody can reach them. */

@@ -13,7 +13,7 @@ const options = {
   ...{ restarts: 1, restartWindowMs: 60_000 },
 };
 
-/** Of member 1. Verbs: `new`; `is` with `serves`, `whole`, `stale`, `owing=0,2`, `fit=0,2` `live=0,2` and `holders=0,2`; `see SCOPE SEVERITY SOURCE`; `well SOURCE`; `mended`; `peer N PLIGHT`; `pass MS`. */
+/** Of member 1. Verbs: `new`; `is` with `serves`, `whole`, `stale`, `owing=0,2`, `passive=0,2`, `fit=0,2` `live=0,2` and `holders=0,2`; `see SCOPE SEVERITY SOURCE`; `well SOURCE`; `mended`; `peer N PLIGHT`; `pass MS`. */
 class Bench {
   private policy = new GuardPolicy(options);
   private facts: GuardFacts = {
@@ -55,7 +55,17 @@ class Bench {
         ];
         const [live, holders] = [members('live') ?? fit, members('holders') ?? fit];
         const [inSync, owing] = [!words.includes('stale'), members('owing') ?? []];
-        this.facts = { leads: serves, serves, whole, inSync, fit, owing, live, holders };
+        this.facts = {
+          leads: serves,
+          serves,
+          whole,
+          inSync,
+          fit,
+          owing,
+          live,
+          holders,
+          passive: members('passive') ?? [],
+        };
         return this.step({ type: 'tick', now, facts: this.facts });
       }
       case 'see': {
