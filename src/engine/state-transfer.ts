@@ -158,8 +158,9 @@ export class StateTransfer {
     this.target.step({ type: 'tick', now, view, primary });
     const work = this.exclusive;
     if (typeof work !== 'function' || this.inSession) return;
+    // The work resumes the guest, which must have loaded its checkpoint by then, or be stopped.
+    if (keeper.has('passive')) return this.activate('its disks change');
     this.exclusive = 'running';
-    this.passive.activate('its disks change');
     this.ports.queue.enqueue((guest) => work(guest).finally(() => (this.exclusive = null)));
   }
 
