@@ -172,7 +172,7 @@ int StreamSender::Poll(Nanoseconds now) {
 // While there is none, dirty pages gather in QEMU, which stalls the guest at its bound. So only
 // backups that output relies on throttle it.
 bool StreamSender::HasRoom() const {
-  bool wanted = false;
+  bool wanted = channel().under_pressure();
   for (const StreamFeed& feed : feeds_) {
     if (!feed.joined()) continue;
     const bool full = feed.backlog_bytes() > staging_bytes() / 2;

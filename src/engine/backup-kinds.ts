@@ -55,9 +55,12 @@ export class BackupKinds {
   /** One at a time, so that the others keep committing output. */
   tend(now: Milliseconds, { stream }: PlaneProgress, peers: readonly PeerFacts[]): void {
     const { plane, transfer } = this.ports;
+    const hangs = (node: NodeId): boolean =>
+      transfer.isFailing(node) &&
+      transfer.sessions.some(({ peer, phase }) => peer === node && phase === 'confirming');
     // Epochs that nobody takes would stall the guest.
     for (const { node, reachable } of peers)
-      if (!reachable && hasMember(stream.fed, node)) plane.streamDrop(node);
+      if (hasMember(stream.fed, node) && (!reachable || hangs(node))) plane.streamDrop(node);
     const next = this.toSwitch(peers);
     if (next === undefined || transfer.active || now < this.askAt) return;
     this.askAt = now + bounds.releaseRetryMs;
