@@ -47,6 +47,7 @@ void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
                            number(s.stream.late),
                            number(s.stream.current),
                            number(s.stream.must_replay),
+                           number(s.stream.disks_hang),
                            number(s.stream.totals.epochs),
                            number(s.stream.totals.pages),
                            number(s.stream.totals.bytes),

@@ -17,11 +17,16 @@ namespace {
 
 constexpr uint64_t kMagic = 0x314a4c46;  // "FLJ1"
 constexpr size_t kRunBytes = 256 * kPageBytes;
+// Between two fsyncs: at most so many bytes, and so many seeks.
+constexpr size_t kSyncBytes = size_t{16} << 20;
+constexpr size_t kSyncRuns = 256;
 
 // `order`: positions in the batch, by ascending page. `first`: the number of the image's page 0.
 Status WriteRuns(const DiskBatch& batch, std::span<const size_t> order, size_t first,
-                 DiskImage* image) {
+                 DiskImage* image, std::atomic<uint64_t>* syncs) {
   std::vector<std::byte> run;
+  size_t runs = 0;
+  size_t bytes = 0;
   for (size_t at = 0; at < order.size();) {
     const uint64_t start = batch.pages[order[at]];
     run.clear();
@@ -31,8 +36,13 @@ Status WriteRuns(const DiskBatch& batch, std::span<const size_t> order, size_t f
       run.insert(run.end(), page.begin(), page.end());
     }
     if (Status s = image->Write(start - first, run); !s.ok()) return s;
+    bytes += run.size();
+    if (++runs < kSyncRuns && bytes < kSyncBytes && at < order.size()) continue;
+    if (Status s = image->Force(); !s.ok()) return s;
+    ++*syncs;
+    runs = bytes = 0;
   }
-  return order.empty() ? Ok() : image->Force();
+  return Ok();
 }
 
 }  // namespace
@@ -94,8 +104,13 @@ Status DiskJournal::WriteRecord(const DiskBatch& batch) {
   const uint64_t checksum = Crc32c(batch.contents, Crc32c(head.subspan(sizeof(uint64_t))));
   words[0] = kMagic | checksum << 32;
   if (Status s = Write(0, head); !s.ok()) return s;
-  if (Status s = Write(head.size(), batch.contents); !s.ok()) return s;
-  return Sync();
+  for (size_t at = 0; at < batch.contents.size(); at += kSyncBytes) {
+    const auto part =
+        std::span(batch.contents).subspan(at, std::min(kSyncBytes, batch.contents.size() - at));
+    if (Status s = Write(head.size() + at, part); !s.ok()) return s;
+    if (Status s = Sync(); !s.ok()) return s;
+  }
+  return Ok();
 }
 
 Status DiskJournal::WriteImages(const DiskBatch& batch) {
@@ -107,7 +122,7 @@ Status DiskJournal::WriteImages(const DiskBatch& batch) {
   for (DiskImage& image : images_) {
     const auto begin = std::ranges::lower_bound(order, first, {}, page_at);
     const auto end = std::ranges::lower_bound(order, first + image.pages(), {}, page_at);
-    if (Status s = WriteRuns(batch, {begin, end}, first, &image); !s.ok()) return s;
+    if (Status s = WriteRuns(batch, {begin, end}, first, &image, &syncs_); !s.ok()) return s;
     first += image.pages();
   }
   return Ok();
@@ -130,7 +145,11 @@ Status DiskJournal::Write(size_t at, std::span<const std::byte> bytes) {
   return Ok();
 }
 
-Status DiskJournal::Sync() { return fdatasync(fd_.get()) == 0 ? Ok() : Failed("fsync", errno); }
+Status DiskJournal::Sync() {
+  if (fdatasync(fd_.get()) != 0) return Failed("fsync", errno);
+  ++syncs_;
+  return Ok();
+}
 
 Status DiskJournal::Failed(const char* what, int error) const {
   return {"DISK_FAILED", ErrnoText(std::string(what) + " " + path_, error)};

@@ -11,6 +11,7 @@
 // Calls wait for the disk: not for the reactor thread.
 #pragma once
 
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <span>
@@ -42,6 +43,8 @@ class DiskJournal {
   Status Commit(const DiskBatch& batch);
   // Others may write the images then. Waits for no disk. Errors: that of an earlier call.
   Status Close();
+  // For any thread. It grows with every few MiB, so a slow disk can be told from a hung one.
+  [[nodiscard]] uint64_t syncs() const { return syncs_.load(std::memory_order_relaxed); }
 
  private:
   Status OpenImages(const std::vector<Disk>& disks);
@@ -58,6 +61,7 @@ class DiskJournal {
   std::vector<DiskImage> images_;
   size_t pages_ = 0;
   Status status_;
+  std::atomic<uint64_t> syncs_{0};
 };
 
 }  // namespace falcon

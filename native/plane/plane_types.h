@@ -153,6 +153,7 @@ struct StreamSnapshot {
   // that has left.
   uint32_t fed = 0, late = 0, current = 0;
   bool must_replay = false;  // the log has little room left for the input of this passive guest
+  bool disks_hang = false;   // this passive guest cannot be activated until they respond
   EpochLineage lineage{};
   StreamTotals totals;
 };

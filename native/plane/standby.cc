@@ -52,6 +52,7 @@ int Standby::Poll(Nanoseconds now) {
       End();
     }
   }
+  if (disks_.full()) ack_.syncs = disks_.syncs();
   ack_waits_ = !acks_->Post(parts_, primary_, ack_);
   if (applying_) {
     Apply(now);

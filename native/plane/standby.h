@@ -25,6 +25,7 @@ class Standby {
   // It has ended, and memory and disks are those of its last epoch, unless it has failed.
   [[nodiscard]] bool settled() const { return ack_.ended != 0 && !applying_ && disks_.closed(); }
   [[nodiscard]] bool failed() const { return failed_; }
+  [[nodiscard]] bool disks_hang() const { return disks_.waited() > parts_.options->stream_stuck; }
   // When the last epoch began to arrive; 0: none has, so QEMU has the device state already.
   [[nodiscard]] Nanoseconds epoch_at() const { return epoch_at_; }
   // For falcon-load-state. Errors: SYNC_MEMORY.

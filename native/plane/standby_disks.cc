@@ -37,7 +37,12 @@ std::byte* StandbyDisks::Place(uint64_t page, Nanoseconds now) {
 }
 
 Status StandbyDisks::Poll(bool closing, Nanoseconds now) {
-  if (closed_ || !work_.done()) return Ok();
+  if (closed_) return Ok();
+  const bool idle = work_.done();
+  const uint64_t before = std::exchange(syncs_, writer_->journal.syncs());
+  if (idle || syncs_ != before || moved_at_ == 0) moved_at_ = now;
+  waited_ = now - moved_at_;
+  if (!idle) return Ok();
   if (closing_ || !writer_->status.ok()) {
     closed_ = true;
     Status status = writer_->status;

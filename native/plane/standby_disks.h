@@ -26,6 +26,9 @@ class StandbyDisks {
   // The next epoch has to wait.
   [[nodiscard]] bool full() const { return places_.size() >= batch_pages_; }
   [[nodiscard]] bool closed() const { return closed_; }
+  // As of the last Poll: DiskJournal::syncs, and for how long the next has been outstanding.
+  [[nodiscard]] uint64_t syncs() const { return syncs_; }
+  [[nodiscard]] Nanoseconds waited() const { return waited_; }
 
  private:
   // The thread's, while `work_` is not done.
@@ -41,6 +44,8 @@ class StandbyDisks {
   std::shared_ptr<DiskBatch> batch_;
   std::unordered_map<uint64_t, size_t> places_;
   Nanoseconds batch_since_ = 0;
+  uint64_t syncs_ = 0;
+  Nanoseconds moved_at_ = 0, waited_ = 0;
   bool closing_ = false;
   bool closed_;
 };

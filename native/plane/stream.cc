@@ -89,6 +89,7 @@ void Stream::FillSnapshot(StreamSnapshot* snapshot) const {
   const GuestPort& port = *parts_.port;
   sender_.FillSnapshot(snapshot, sender_.streaming() ? clock_->Now() : 0);
   snapshot->lineage = history_.lineage();
+  snapshot->disks_hang = standby_ != nullptr && standby_->disks_hang();
   snapshot->must_replay =
       port.passive() && parts_.replication->log().Fills(port.needed_op() + 1, kReplayParts);
 }

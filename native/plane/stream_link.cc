@@ -7,7 +7,8 @@ namespace falcon {
 namespace {
 
 uint64_t MarkFor(uint64_t connection, const StreamAck& ack) {
-  return MarkOf(MarkKey(connection, ack.since), ack.consumed, 2 * ack.epoch + ack.ended);
+  return MarkOf(MarkKey(MarkKey(connection, ack.since), ack.syncs), ack.consumed,
+                2 * ack.epoch + ack.ended);
 }
 
 }  // namespace

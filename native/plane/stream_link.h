@@ -28,6 +28,7 @@ struct StreamAck {
   uint64_t consumed = 0;  // bytes of the ring
   uint64_t epoch = 0;     // the last that it holds whole
   uint64_t ended = 0;     // 1: it takes no more
+  uint64_t syncs = 0;     // grows while it waits for disks that are slow, and not hung
   uint64_t mark = 0;
 
   bool operator==(const StreamAck&) const = default;

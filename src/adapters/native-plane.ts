@@ -244,6 +244,7 @@ export const progressFields = [
   'streamLate',
   'streamCurrent',
   'mustReplay',
+  'disksHang',
   'epochs',
   'epochPages',
   'epochBytes',
@@ -320,6 +321,7 @@ function readStream(of: (index: number) => number): PlaneProgress['stream'] {
     late: of(at.streamLate),
     current: of(at.streamCurrent),
     mustReplay: of(at.mustReplay) !== 0,
+    disksHang: of(at.disksHang) !== 0,
     lineage: branches.filter((branch) => branch[0] !== 0),
     totals: {
       epochs: of(at.epochs),

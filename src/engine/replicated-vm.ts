@@ -246,6 +246,7 @@ export class ReplicatedVm {
       'lagging',
       transfer.receiving !== null || progress.commitOp - progress.deliveredOp > bounds.guestLateEntries,
     );
+    if (guest.has('passive')) guest.set('disk-stalled', progress.stream.disksHang);
     this.growth.tick(now, this.record.current);
     const { survey, leading, speaks } = this.decide(progress);
     this.tendBackups(progress, survey, speaks);

@@ -180,7 +180,11 @@ export class GuestCore {
     const state = this.current;
     if (state.phase !== 'running') return;
     assert(this.has('passive') && op >= state.syncOp, 'a passive guest continues from its newest checkpoint');
-    this.current = { ...state, syncOp: op, conditions: this.only((one) => one !== 'passive') };
+    this.current = {
+      ...state,
+      syncOp: op,
+      conditions: this.only((one) => one !== 'passive' && one !== 'disk-stalled'),
+    };
   }
 
   private run(

@@ -7,7 +7,7 @@ import type { SetMembership } from './in-sync.js';
 export type Rank =
   /** In sync and running. */
   | 'eligible'
-  /** In sync, but unresponsive or halted. It takes over when no member is eligible; nothing is lost by that. */
+  /** In sync, but unresponsive, halted, or passive on disks that hang. It takes over when no member is eligible; nothing is lost by that. */
   | 'last-resort'
   /** It is between states, and will soon have another rank without anybody's help. */
   | 'pending'
@@ -42,8 +42,9 @@ export function failoverRank({ report, set, mayHoldSince, apart }: MemberFacts, 
   if (phase === 'receiving' || phase === 'applying') return 'pending';
   if (phase === 'absent' || phase === 'quarantined' || Math.max(bootOp, syncOp) < endedOp) return unproven;
   if (phase === 'booting') return 'pending';
+  const stuck = conditions.includes('passive') && conditions.includes('disk-stalled');
   if (set === 'in' && !conditions.includes('stale'))
-    return phase === 'halted' || conditions.includes('unresponsive') ? 'last-resort' : 'eligible';
+    return phase === 'halted' || stuck || conditions.includes('unresponsive') ? 'last-resort' : 'eligible';
   if (phase === 'halted') return 'pending';
   // A checkpoint may have reached it since it reported.
   return set !== 'out' && asOf < mayHoldSince ? 'unknown' : 'stale';

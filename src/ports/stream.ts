@@ -56,6 +56,8 @@ export interface StreamProgress {
   readonly current: number;
   /** The log has little room left for the input of this passive guest. */
   readonly mustReplay: boolean;
+  /** It cannot be activated until its disks respond. */
+  readonly disksHang: boolean;
   /** The epochs that this guest descends from, and since which its changes are known. */
   readonly lineage: readonly Branch[];
   readonly totals: StreamTotals;

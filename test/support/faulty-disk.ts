@@ -24,8 +24,10 @@ export class FaultyDisk {
   readonly path: string;
   private readonly broken: string;
   private readonly rate: string;
+  private readonly server: ChildProcess;
 
-  private constructor(path: string, directory: string) {
+  private constructor(path: string, directory: string, server: ChildProcess) {
+    this.server = server;
     this.path = path;
     this.broken = join(directory, 'broken');
     this.rate = join(directory, 'rate');
@@ -61,7 +63,13 @@ export class FaultyDisk {
     const file = join(mount, 'nbd');
     await there(file);
     device = execFileSync('losetup', ['--show', '-f', file], { encoding: 'utf8' }).trim();
-    return new FaultyDisk(device, directory);
+    return new FaultyDisk(device, directory, started[0]!);
+  }
+
+  /** No request completes while `work` runs. */
+  async hangDuring(work: () => Promise<void>): Promise<void> {
+    this.server.kill('SIGSTOP');
+    await work().finally(() => this.server.kill('SIGCONT'));
   }
 
   /** Nothing can be read or written any more. */

@@ -14,6 +14,7 @@ export const noStream: StreamProgress = {
   late: 0,
   current: 0,
   mustReplay: false,
+  disksHang: false,
   lineage: [],
   totals: { epochs: 0, pages: 0, bytes: 0, pauseMs: 0 },
 };
