@@ -11,7 +11,7 @@ chaos: export CHAOS_SECONDS := $(value SECONDS)
 export FALCON_CACHE ?= $(HOME)/.cache/falcon
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build program benches images deb check format test test-long test-softroce softroce demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-transfer clean
+.PHONY: help setup build program benches images deb check format test test-long test-softroce softroce demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -99,6 +99,10 @@ bench-log: benches ## latency and throughput of the log, beside floors
 bench-vm: benches images ## Redis in a VM: alone, with one replica, with three
 	@cluster/setup bench/packages
 	@node dist/bench/vm.js
+
+bench-services: program images ## six services beside an unprotected guest: SERVICES= LOADS= FABRICS= CPUS= BACKUPS= MEMORY= IDLE= RUNS= KILLS= AGAINST= JSON=1
+	@cluster/setup bench/services/packages
+	@node dist/bench/services/main.js
 
 bench-transfer: benches images ## state transfer: bytes, pause and what the client notices, beside all dirty pages
 	@cluster/setup bench/packages

@@ -1,0 +1,152 @@
+/** Runs every selected combination. A step that fails is recorded, and the others still run. */
+import { messageOf } from '../../src/lib/errors.js';
+import type { Interrupt } from '../../src/lib/interrupt.js';
+import { repositoryRoot } from '../../src/lib/root.js';
+import { Cluster } from './cluster.js';
+import type { Deployment } from './cluster.js';
+import { buildImage } from './images.js';
+import { measureLoad, measureOutage, withIdleConnections } from './measure.js';
+import type { Run } from './measure.js';
+import type { Machine, Options, Replication } from './options.js';
+import { PlainGuest } from './plain.js';
+import { describe } from './results.js';
+import type { Build, Section } from './results.js';
+import { schedule } from './schedule.js';
+import { withTarget } from './target.js';
+import type { Setup, Target } from './target.js';
+
+type RunsByLoad = Record<string, Run[]>;
+
+function say(line: string): void {
+  process.stderr.write(`bench-services: ${process.uptime().toFixed(0)} s: ${line}\n`);
+}
+
+export class Benchmark {
+  readonly sections: Section[] = [];
+  readonly failures: string[] = [];
+  private readonly options: Options;
+  private readonly interrupt: Interrupt;
+  private readonly builds: readonly Build[];
+
+  constructor(options: Options, interrupt: Interrupt) {
+    this.options = options;
+    this.interrupt = interrupt;
+    this.builds = options.against === null ? ['this'] : ['this', 'other'];
+  }
+
+  /** Errors: INTERRUPTED. */
+  async run(): Promise<void> {
+    for (const machine of this.options.machines) await this.runMachine(machine);
+  }
+
+  private async runMachine(machine: Machine): Promise<void> {
+    const { services, replications, plainRuns, fresh, kills } = this.options;
+    const sections = replications.map((one): Section => ({ ...machine, ...one, loads: [], outages: [] }));
+    this.sections.push(...sections);
+    for (const service of services) {
+      say(`${service.name}: preparing the image`);
+      const setup = { service, machine, image: await buildImage(service), interrupt: this.interrupt };
+      const plain: RunsByLoad = {};
+      for (const { runs } of schedule(['plain'], plainRuns, fresh)) {
+        const create = (scratch: string): Target => new PlainGuest(scratch, setup);
+        await this.runLoads(`${service.name}, plain`, setup, create, runs, plain);
+      }
+      for (const section of sections) {
+        say(`${service.name}: ${describe(section)}`);
+        if (this.options.runs > 0) await this.compare(setup, section, plain);
+        if (kills > 0) await this.runOutages(setup, section);
+      }
+    }
+  }
+
+  private async compare(setup: Setup, section: Section, plain: RunsByLoad): Promise<void> {
+    const service = setup.service.name;
+    const seen: Record<Build, RunsByLoad> = { this: {}, other: {} };
+    for (const { build, runs } of schedule(this.builds, this.options.runs, this.options.fresh)) {
+      const create = (scratch: string): Target =>
+        new Cluster(scratch, setup, this.deployment(build, section));
+      await this.runLoads(`${service}, ${build} build`, setup, create, runs, seen[build]);
+    }
+    for (const { name: load } of setup.service.loads) {
+      const runs = { plain: plain[load] ?? [], this: seen.this[load] ?? [], other: seen.other[load] ?? [] };
+      section.loads.push({ service, load, runs });
+    }
+  }
+
+  private async runLoads(
+    label: string,
+    setup: Setup,
+    create: (scratch: string) => Target,
+    runs: number,
+    into: RunsByLoad,
+  ): Promise<void> {
+    await this.boot(label, setup, create, async (target) => {
+      await setup.service.prepare?.(target);
+      for (let run = 0; run < runs; run++)
+        await withIdleConnections(target, setup, () => this.runOnce(label, setup, target, into));
+    });
+  }
+
+  private async runOnce(label: string, setup: Setup, target: Target, into: RunsByLoad): Promise<void> {
+    await target.settle();
+    for (const load of setup.service.loads) {
+      await this.attempt(`${label}, ${load.name}`, async () => {
+        const run = await measureLoad(target, setup, load);
+        (into[load.name] ??= []).push(run);
+        say(`${label}, ${load.name}: ${run.perSecond}/s`);
+      });
+    }
+  }
+
+  private async runOutages(setup: Setup, section: Section): Promise<void> {
+    const service = setup.service.name;
+    for (const lan of this.options.lans) {
+      for (const build of this.builds) {
+        const outagesMs: number[] = [];
+        section.outages.push({ service, build, lan, outagesMs });
+        const deployment = { ...this.deployment(build, section), lan };
+        const create = (scratch: string): Cluster => new Cluster(scratch, setup, deployment);
+        await this.boot(`${service}, ${build} build, lan ${lan}`, setup, create, (cluster) =>
+          withIdleConnections(cluster, setup, () => this.killPrimaries(cluster, setup, outagesMs)),
+        );
+      }
+    }
+  }
+
+  private async killPrimaries(cluster: Cluster, setup: Setup, outagesMs: number[]): Promise<void> {
+    for (let left = this.options.kills; left > 0; left--) {
+      const { killed, outageMs } = await measureOutage(cluster, setup);
+      this.interrupt.check();
+      outagesMs.push(outageMs);
+      say(`killed ${killed}: outage of ${outageMs.toFixed(0)} ms`);
+      if (left > 1) await cluster.revive(killed);
+    }
+  }
+
+  private deployment(build: Build, { fabric, backups }: Replication): Deployment {
+    const { against } = this.options;
+    if (build === 'other' && against !== null) return { checkout: against, fabric, backups: 'default' };
+    return { checkout: repositoryRoot, fabric, backups };
+  }
+
+  private boot<T extends Target>(
+    label: string,
+    setup: Setup,
+    create: (scratch: string) => T,
+    use: (target: T) => Promise<void>,
+  ): Promise<void> {
+    say(`${label}: booting`);
+    return this.attempt(label, () => withTarget(setup, create, use));
+  }
+
+  private async attempt(label: string, step: () => Promise<void>): Promise<void> {
+    this.interrupt.check();
+    try {
+      await step();
+    } catch (error) {
+      this.interrupt.check();
+      this.failures.push(`${label}: ${messageOf(error)}`);
+      say(`FAILED: ${label}: ${messageOf(error)}`);
+    }
+  }
+}

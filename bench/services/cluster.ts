@@ -1,0 +1,146 @@
+/** Three hosts in network namespaces, run by the CLI, daemon and QEMU of one checkout. */
+import { execFileSync } from 'node:child_process';
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { outputOf } from '../../cluster/chaos/programs.js';
+import { fetchStatus } from '../../src/api/client.js';
+import { clientNamespace, nodePaths } from '../../src/api/cluster.js';
+import type { ReplicaStatus } from '../../src/api/status.js';
+import { FalconError } from '../../src/lib/errors.js';
+import { signal } from '../../src/lib/processes.js';
+import { monotonicMs } from '../../src/lib/time.js';
+import { limits } from './constants.js';
+import type { HostProcess } from './cpu.js';
+import { cliPath } from './options.js';
+import type { Replication } from './options.js';
+import type { Setup, Target } from './target.js';
+import { isProtected, primaryAmong, watchCluster } from './watch.js';
+import type { ClusterFigures } from './watch.js';
+
+export interface Deployment extends Replication {
+  readonly checkout: string;
+  readonly lan?: string;
+}
+
+/** The part of falcon.json that every version writes. */
+interface Identity {
+  readonly cluster: string;
+  readonly nodes: readonly { readonly name: string }[];
+}
+
+export class Cluster implements Target {
+  readonly scratch: string;
+  private readonly directory: string;
+  private readonly setup: Setup;
+  private readonly deployment: Deployment;
+
+  constructor(scratch: string, setup: Setup, deployment: Deployment) {
+    this.scratch = scratch;
+    this.directory = join(scratch, 'c');
+    this.setup = setup;
+    this.deployment = deployment;
+  }
+
+  get netns(): string {
+    return clientNamespace(this.identity().cluster);
+  }
+
+  async start(): Promise<void> {
+    const { image, machine, service, interrupt } = this.setup;
+    const { fabric, backups, lan } = this.deployment;
+    const options = [
+      ...['--memory', `${machine.memoryMiB}M`, '--cpus', `${machine.cpus}`],
+      ...['--accelerator', machine.accelerator, '--fabric', fabric],
+      ...(backups === 'default' ? [] : ['--backups', backups]),
+      ...(lan === undefined ? [] : ['--lan', lan]),
+    ];
+    if (image.kind === 'installed') {
+      await this.falcon('import', image.path, '--port', `${service.port}`, '--ready', 'agent', ...options);
+    } else {
+      const disk = image.diskMiB === null ? [] : ['--disk', `${image.diskMiB}M`];
+      await this.falcon('init', '--kernel', image.kernel, '--initrd', image.initrd, ...disk, ...options);
+    }
+    interrupt.check();
+    await this.falcon('up');
+  }
+
+  async stop(): Promise<void> {
+    if (!existsSync(join(this.directory, 'falcon.json'))) return;
+    // Versions without --force always cut the power.
+    const hasForce = (await this.falcon('down', '--help')).includes('--force');
+    await this.falcon('down', ...(hasForce ? ['--force'] : []));
+  }
+
+  /** Waits until the VM is protected and every host has a guest. */
+  async settle(): Promise<void> {
+    const { interrupt } = this.setup;
+    const deadline = monotonicMs() + limits.readyMs;
+    await interrupt.pause(limits.settleMs);
+    while (monotonicMs() < deadline) {
+      interrupt.check();
+      const replicas = await this.replicas();
+      if (replicas.some((one) => isProtected(one) && one.peers.every(({ guest }) => guest))) return;
+      await interrupt.pause(limits.retryMs);
+    }
+    throw new FalconError('START_FAILED', `the VM is not protected after ${limits.readyMs} ms`);
+  }
+
+  async processes(): Promise<HostProcess[]> {
+    return (await this.replicas()).flatMap((replica) => {
+      const role = replica.role === 'primary' ? 'primary' : 'backups';
+      const { qmpSocket } = nodePaths(this.directory, replica.node);
+      const daemon: HostProcess = { role, pid: replica.pid, qmpSocket: null };
+      return replica.guest.pid === null ? [daemon] : [daemon, { role, pid: replica.guest.pid, qmpSocket }];
+    });
+  }
+
+  watch<T>(load: () => Promise<T>): Promise<[T, ClusterFigures]> {
+    return watchCluster(this, load);
+  }
+
+  status(node: string): Promise<ReplicaStatus> {
+    return fetchStatus(nodePaths(this.directory, node).adminSocket);
+  }
+
+  replicas(): Promise<ReplicaStatus[]> {
+    return Promise.all(this.identity().nodes.map(({ name }) => this.status(name)));
+  }
+
+  unprotectedEvents(): number {
+    return this.identity()
+      .nodes.map(({ name }) => nodePaths(this.directory, name).events)
+      .filter((path) => existsSync(path))
+      .flatMap((path) => readFileSync(path, 'utf8').match(/"decision":"unprotected"/g) ?? []).length;
+  }
+
+  /** Kills the primary's host so that no FIN or RST reaches a peer. Returns its name. */
+  async killPrimary(): Promise<string> {
+    const { node, index, pid, guest } = primaryAmong(await this.replicas());
+    const pids = guest.pid === null ? [pid] : [pid, guest.pid];
+    const switches = this.netns.replace(/client$/, 'lan');
+    const input = `link set lan${index + 1} nomaster\nlink set rep${index + 1} nomaster\n`;
+    // Cutting the links takes milliseconds, and a host dies at one instant.
+    for (const one of pids) signal(one, 'SIGSTOP');
+    try {
+      execFileSync('ip', ['-n', switches, '-batch', '-'], { input });
+    } finally {
+      for (const one of pids) signal(one, 'SIGKILL');
+    }
+    return node;
+  }
+
+  async revive(node: string): Promise<void> {
+    await outputOf([join(this.deployment.checkout, 'cluster/hosts/net'), 'heal', this.directory, node]);
+    await this.falcon('up', '--node', node);
+  }
+
+  private identity(): Identity {
+    return JSON.parse(readFileSync(join(this.directory, 'falcon.json'), 'utf8')) as Identity;
+  }
+
+  private falcon(verb: string, ...args: string[]): Promise<string> {
+    const cli = join(this.deployment.checkout, cliPath);
+    return outputOf([process.execPath, cli, verb, this.directory, ...args], limits.commandMs);
+  }
+}

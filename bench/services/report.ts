@@ -1,0 +1,110 @@
+/** The results as tables and as JSON. */
+import { aligned } from '../../src/cli/status-printer.js';
+import { roles, threads } from './cpu.js';
+import type { Run } from './measure.js';
+import { describe, medianOf, summarize } from './results.js';
+import type { LoadResult, OutageResult, Section } from './results.js';
+import type { Checkpoints } from './watch.js';
+
+type Row = Readonly<Record<string, string>>;
+
+const fixed = (value: number, digits = 0): string => (Number.isFinite(value) ? value.toFixed(digits) : '-');
+const nameOf = ({ service, load }: LoadResult): string => `${service} ${load}`;
+const rates = (runs: readonly Run[]): string => runs.map((run) => fixed(run.perSecond, 1)).join(' ');
+const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
+
+function table(title: string, rows: readonly Row[]): string[] {
+  const [first] = rows;
+  if (first === undefined) return [];
+  return [title, ...aligned([Object.keys(first), ...rows.map((row) => Object.values(row))]), ''];
+}
+
+function clientRow(result: LoadResult): Row {
+  const { plainPerSecond, perSecond, share, addedP50Ms, addedP99Ms } = summarize(result);
+  return {
+    load: nameOf(result),
+    'plain/s': fixed(plainPerSecond, 1),
+    'protected/s': fixed(perSecond, 1),
+    'share %': fixed(100 * share, 1),
+    'added p50 ms': fixed(addedP50Ms, 2),
+    'added p99 ms': fixed(addedP99Ms, 2),
+    errors: fixed(sum(result.runs.this.map(({ errors }) => errors))),
+  };
+}
+
+/** Totals, because a median would hide one bad run. */
+function unprotected(runs: readonly Run[]): string {
+  const all = runs.flatMap(({ cluster }) => cluster ?? []);
+  if (all.length === 0) return '-';
+  const events = sum(all.map((one) => one.unprotectedEvents));
+  return `${fixed(sum(all.map((one) => one.unprotectedMs)))} ms${events > 0 ? ` (events: ${events})` : ''}`;
+}
+
+function replicationRow(result: LoadResult): Row {
+  const runs = result.runs.this;
+  const all = runs.flatMap(({ cluster, requests }) => (cluster === null ? [] : { ...cluster, requests }));
+  const checkpoint = (figure: keyof Checkpoints): number => medianOf(all, (one) => one.checkpoints[figure]);
+  const bytesPerSecond = medianOf(all, (one) => one.fabricBytes / one.seconds);
+  return {
+    load: nameOf(result),
+    unprotected: unprotected(runs),
+    'fabric B/request': fixed(medianOf(all, (one) => one.fabricBytes / one.requests)),
+    'MB/s': fixed(bytesPerSecond / 1e6, 1),
+    'checkpoints/s': fixed(checkpoint('perSecond'), 1),
+    'pause ms': fixed(checkpoint('pauseMs'), 2),
+    pages: fixed(checkpoint('pages')),
+    kB: fixed(checkpoint('bytes') / 1000, 1),
+    backups: [...new Set(all.map(({ modes }) => modes.join('>')))].join(', ') || '-',
+    reason: all.at(-1)?.reason ?? '-',
+  };
+}
+
+function cpuRows(result: LoadResult): Row[] {
+  return roles.flatMap((role) => {
+    const runs = role === 'plain' ? result.runs.plain : result.runs.this;
+    const times = runs.flatMap((run) => run.cpuMicrosPerRequest?.[role] ?? []);
+    if (times.length === 0) return [];
+    const cells = threads.map((thread) => [thread, fixed(medianOf(times, (one) => one[thread]))] as const);
+    const total = fixed(medianOf(times, (one) => sum(Object.values(one))));
+    return { load: nameOf(result), host: role, total, ...Object.fromEntries(cells) };
+  });
+}
+
+function ratioRow(result: LoadResult): Row {
+  const { perSecond, otherPerSecond, ratio } = summarize(result);
+  return {
+    load: nameOf(result),
+    'this/s': fixed(perSecond, 1),
+    'other/s': fixed(otherPerSecond, 1),
+    ratio: fixed(ratio, 2),
+    'runs of this': rates(result.runs.this),
+    'runs of other': rates(result.runs.other),
+    'other unprotected': unprotected(result.runs.other),
+  };
+}
+
+function outageRow({ service, build, lan, outagesMs }: OutageResult): Row {
+  const kills = outagesMs.map((ms) => fixed(ms)).join(' ');
+  return { service, build, lan, median: fixed(medianOf(outagesMs, Number)), kills };
+}
+
+export function sectionLines(section: Section): string[] {
+  const { loads, outages } = section;
+  return [
+    `== ${describe(section)}`,
+    '',
+    ...table('Clients', loads.map(clientRow)),
+    ...table('Replication (pause, pages and kB are per checkpoint)', loads.map(replicationRow)),
+    ...table('CPU per request, in µs (both backups together)', loads.flatMap(cpuRows)),
+    ...table('Against the other build', loads.filter(({ runs }) => runs.other.length > 0).map(ratioRow)),
+    ...table('Outage at a silent host death, in ms', outages.map(outageRow)),
+  ];
+}
+
+export function sectionJson(section: Section): object {
+  return {
+    ...section,
+    loads: section.loads.map((load) => ({ ...load, ...summarize(load) })),
+    outages: section.outages.map((outage) => ({ ...outage, medianMs: medianOf(outage.outagesMs, Number) })),
+  };
+}

@@ -1,0 +1,64 @@
+/** The results of the benchmark, and the figures derived from them. */
+import { mean } from '../statistics.js';
+import type { Run } from './measure.js';
+import type { Machine, Replication } from './options.js';
+
+/** `other` is the checkout that AGAINST names. */
+export type Build = 'this' | 'other';
+
+export interface LoadResult {
+  readonly service: string;
+  readonly load: string;
+  readonly runs: Readonly<Record<Build | 'plain', readonly Run[]>>;
+}
+
+export interface OutageResult {
+  readonly service: string;
+  readonly build: Build;
+  readonly lan: string;
+  readonly outagesMs: readonly number[];
+}
+
+/** All services on one configuration. */
+export interface Section extends Machine, Replication {
+  readonly loads: LoadResult[];
+  readonly outages: OutageResult[];
+}
+
+/** Of this build. What was not measured is NaN, which JSON shows as null. */
+export interface Summary {
+  readonly perSecond: number;
+  readonly plainPerSecond: number;
+  readonly otherPerSecond: number;
+  readonly share: number;
+  readonly ratio: number;
+  readonly addedP50Ms: number;
+  readonly addedP99Ms: number;
+}
+
+export function describe({ fabric, cpus, accelerator, memoryMiB, backups, idle }: Section): string {
+  return `${fabric}, ${cpus} vCPU (${accelerator}), ${memoryMiB} MiB, ${backups} backups, ${idle} idle connections`;
+}
+
+/** The median over the items that have the figure; NaN if none has. */
+export function medianOf<T>(items: readonly T[], figure: (item: T) => number | undefined): number {
+  const sorted = items.flatMap((item) => figure(item) ?? []).sort((a, b) => a - b);
+  return mean(sorted.slice((sorted.length - 1) >> 1, (sorted.length >> 1) + 1));
+}
+
+export function summarize({ runs }: LoadResult): Summary {
+  const of = (side: keyof typeof runs, figure: 'perSecond' | 'p50Ms' | 'p99Ms'): number =>
+    medianOf(runs[side], (run) => run[figure]);
+  const perSecond = of('this', 'perSecond');
+  const plainPerSecond = of('plain', 'perSecond');
+  const otherPerSecond = of('other', 'perSecond');
+  return {
+    perSecond,
+    plainPerSecond,
+    otherPerSecond,
+    share: perSecond / plainPerSecond,
+    ratio: perSecond / otherPerSecond,
+    addedP50Ms: of('this', 'p50Ms') - of('plain', 'p50Ms'),
+    addedP99Ms: of('this', 'p99Ms') - of('plain', 'p99Ms'),
+  };
+}

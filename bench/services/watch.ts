@@ -1,0 +1,125 @@
+/** What a cluster does during one load, from the replicas' status. */
+import { verdictOf } from '../../src/api/protection.js';
+import type { ReplicaStatus } from '../../src/api/status.js';
+import { monotonicMs, sleep } from '../../src/lib/time.js';
+import { limits } from './constants.js';
+
+type StreamTotals = Readonly<Record<'epochs' | 'pages' | 'bytes' | 'pauseMs', number>>;
+
+/** Builds without passive backups do not report this. */
+interface Backups {
+  readonly mode: string;
+  readonly reason: string | null;
+  readonly stream: StreamTotals;
+}
+
+/** The rate of checkpoints, and the means of one. */
+export interface Checkpoints {
+  readonly perSecond: number;
+  readonly pauseMs?: number;
+  readonly bytes?: number;
+  readonly pages?: number;
+}
+
+export interface ClusterFigures {
+  readonly seconds: number;
+  /** Written by all replicas. */
+  readonly fabricBytes: number;
+  readonly unprotectedMs: number;
+  /** From the event journals, which also record a lapse between two samples. */
+  readonly unprotectedEvents: number;
+  /** The backups' modes in the order seen, and the reason for the last. */
+  readonly modes: readonly string[];
+  readonly reason: string | null;
+  readonly checkpoints: Checkpoints;
+}
+
+export interface Watched {
+  replicas(): Promise<ReplicaStatus[]>;
+  status(node: string): Promise<ReplicaStatus>;
+  unprotectedEvents(): number;
+}
+
+export function isProtected(status: ReplicaStatus): boolean {
+  return status.role === 'primary' && verdictOf(status).tolerated > 0;
+}
+
+export function primaryAmong(replicas: readonly ReplicaStatus[]): ReplicaStatus {
+  const primary = replicas.toSorted((a, b) => b.view - a.view).find(({ role }) => role === 'primary');
+  if (primary === undefined) throw new Error('the cluster has no primary');
+  return primary;
+}
+
+function backupsOf(status: object): Backups | null {
+  return (status as { backups?: Backups | null }).backups ?? null;
+}
+
+/** Active backups get their checkpoints by resync, and status lists the last few of those. */
+function resyncsAfter(first: ReplicaStatus, samples: readonly ReplicaStatus[]): StreamTotals[] {
+  const records = samples.flatMap(({ sync }) => sync.last).filter(({ ok, op }) => ok && op > first.lastOp);
+  const distinct = new Map(records.map((record) => [record.op, record]));
+  return [...distinct.values()].map(({ pages, bytes, pauseMs }) => ({ epochs: 1, pages, bytes, pauseMs }));
+}
+
+function checkpointsAfter(first: ReplicaStatus, samples: readonly ReplicaStatus[], seconds: number): Checkpoints {
+  const resyncs = resyncsAfter(first, samples);
+  const grown = (total: keyof StreamTotals): number => {
+    const streamed = (status: ReplicaStatus): number => backupsOf(status)?.stream[total] ?? 0;
+    return resyncs.reduce((sum, one) => sum + one[total], streamed(samples.at(-1) ?? first) - streamed(first));
+  };
+  const count = grown('epochs');
+  if (count === 0) return { perSecond: 0 };
+  return { perSecond: count / seconds, pauseMs: grown('pauseMs') / count, bytes: grown('bytes') / count, pages: grown('pages') / count };
+}
+
+function writtenBytes(replicas: readonly ReplicaStatus[]): number {
+  return replicas.reduce((sum, { link }) => sum + link.writtenBytes, 0);
+}
+
+/** Samples the primary until `load` settles. A sample that fails counts as unprotected. */
+async function sample(
+  cluster: Watched,
+  node: string,
+  load: Promise<unknown>,
+): Promise<{ unprotectedMs: number; samples: ReplicaStatus[] }> {
+  const ended = Promise.allSettled([load]).then(() => true);
+  const samples: ReplicaStatus[] = [];
+  let unprotectedMs = 0;
+  for (let done = false; !done;) {
+    const since = monotonicMs();
+    done = await Promise.race([ended, sleep(limits.sampleMs).then(() => false)]);
+    const status = await cluster.status(node).catch(() => null);
+    if (status === null || !isProtected(status)) unprotectedMs += monotonicMs() - since;
+    if (status !== null) samples.push(status);
+  }
+  return { unprotectedMs, samples };
+}
+
+/** Fails after a failover, because the figures would mix two primaries. */
+export async function watchCluster<T>(
+  cluster: Watched,
+  load: () => Promise<T>,
+): Promise<[T, ClusterFigures]> {
+  const before = await cluster.replicas();
+  const first = primaryAmong(before);
+  const eventsBefore = cluster.unprotectedEvents();
+  const running = load();
+  const { unprotectedMs, samples } = await sample(cluster, first.node, running);
+  const result = await running;
+  const after = await cluster.replicas();
+  const last = primaryAmong(after);
+  if (last.node !== first.node)
+    throw new Error(`the VM failed over to ${last.node} during the load`);
+  const seconds = (last.uptimeMs - first.uptimeMs) / 1000;
+  const modes = [first, ...samples].flatMap((status) => backupsOf(status)?.mode ?? []);
+  const figures = {
+    unprotectedMs,
+modes: modes.filter((mode, i) => mode !== modes[i - 1]),
+    seconds,
+    fabricBytes: writtenBytes(after) - writtenBytes(before),
+    unprotectedEvents: cluster.unprotectedEvents() - eventsBefore,
+    reason: backupsOf(last)?.reason ?? null,
+    checkpoints: checkpointsAfter(first, [...samples, last], seconds),
+  };
+  return [result, figures];
+}
