@@ -93,7 +93,7 @@ export class Benchmark {
       await this.attempt(`${label}, ${load.name}`, async () => {
         const run = await measureLoad(target, setup, load);
         (into[load.name] ??= []).push(run);
-        say(`${label}, ${load.name}: ${run.perSecond}/s`);
+        say(`${label}, ${load.name}: ${run.perSecond.toFixed(1)}/s`);
       });
     }
   }

@@ -9,7 +9,7 @@ import { withProbe } from './probe.js';
 import type { Setup, Target } from './target.js';
 import type { ClusterFigures } from './watch.js';
 
-export interface Run extends Throughput, Latency {
+export interface Run extends Throughput, Partial<Latency> {
   readonly cpuMicrosPerRequest: CpuTimes | null;
   readonly cluster: ClusterFigures | null;
 }
@@ -17,7 +17,8 @@ export interface Run extends Throughput, Latency {
 export async function measureLoad(target: Target, { service }: Setup, { tool }: Load): Promise<Run> {
   const readCpu = await meterCpu(await target.processes());
   const [{ latency, ...throughput }, cluster] = await target.watch(() => tool(target, service.seconds));
-  if (throughput.requests === 0) throw new Error('no request completed');
+  // A stalled run counts: leaving it out would raise the median.
+  if (throughput.requests === 0) return { ...throughput, cpuMicrosPerRequest: null, cluster };
   const cpuMicrosPerRequest = readCpu(throughput.requests);
   return { ...throughput, ...(await latency()), cpuMicrosPerRequest, cluster };
 }
@@ -34,8 +35,7 @@ export async function withIdleConnections(
     await probe.say(`hold ${idle}`, limits.commandMs);
     await use();
     const open = await probe.say(`hold ${idle}`, limits.commandMs);
-    if (open < idle)
-      throw new Error(`only ${open} of ${idle} idle connections stayed open`);
+    if (open < idle) throw new Error(`only ${open} of ${idle} idle connections stayed open`);
   });
 }
 

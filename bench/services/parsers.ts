@@ -97,8 +97,9 @@ export function pgbenchLatency(log: string): Latency {
 
 export function memcaslapThroughput(report: string): Throughput {
   if (/(CLIENT|SERVER)_ERROR/.test(report)) unusable('the server responded with errors', report);
-  const [requests, perSecond] = find(report, /^Run time: \S+ Ops: (\d+) TPS: (\d+)/);
-  return { perSecond: Number(perSecond), requests: Number(requests), errors: 0 };
+  // Its own TPS includes the requests that were still unanswered at the end.
+  const requests = figure(report, /^Total Statistics \((\d+) events\)/);
+  return { perSecond: requests / figure(report, /^Run time: ([\d.]+)s/), requests, errors: 0 };
 }
 
 /** `memcaslap --stat_freq`. Bucket n ends at 2^n microseconds; a row starts with its first n. */

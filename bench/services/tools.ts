@@ -29,7 +29,7 @@ function run(site: ClientSite, argv: readonly string[], seconds = 0): Promise<st
 }
 
 const timedOut = 124;
-const redisLatencyRequestsMin = 32;
+const redisLatencyRequestsMin = 16;
 
 /** redis-benchmark has no time limit, and prints percentiles only if it finishes: those take a second, counted run. */
 export function redisBenchmark(options: string): Tool {
@@ -41,8 +41,7 @@ export function redisBenchmark(options: string): Tool {
       inNamespace(site, timed),
       seconds * 1000 + limits.commandMs,
     );
-    if (status !== timedOut)
-      throw new Error(`redis-benchmark exited with ${status}: ${stderr.trim()}`);
+    if (status !== timedOut) throw new Error(`redis-benchmark exited with ${status}: ${stderr.trim()}`);
     const throughput = parse.redisThroughput(stdout, seconds);
     const count = Math.max(redisLatencyRequestsMin, Math.round(throughput.requests / 6));
     const counted = [...program, '--csv', '-n', `${count}`, ...load];

@@ -61,15 +61,27 @@ function resyncsAfter(first: ReplicaStatus, samples: readonly ReplicaStatus[]): 
   return [...distinct.values()].map(({ pages, bytes, pauseMs }) => ({ epochs: 1, pages, bytes, pauseMs }));
 }
 
-function checkpointsAfter(first: ReplicaStatus, samples: readonly ReplicaStatus[], seconds: number): Checkpoints {
+function checkpointsAfter(
+  first: ReplicaStatus,
+  samples: readonly ReplicaStatus[],
+  seconds: number,
+): Checkpoints {
   const resyncs = resyncsAfter(first, samples);
   const grown = (total: keyof StreamTotals): number => {
     const streamed = (status: ReplicaStatus): number => backupsOf(status)?.stream[total] ?? 0;
-    return resyncs.reduce((sum, one) => sum + one[total], streamed(samples.at(-1) ?? first) - streamed(first));
+    return resyncs.reduce(
+      (sum, one) => sum + one[total],
+      streamed(samples.at(-1) ?? first) - streamed(first),
+    );
   };
   const count = grown('epochs');
   if (count === 0) return { perSecond: 0 };
-  return { perSecond: count / seconds, pauseMs: grown('pauseMs') / count, bytes: grown('bytes') / count, pages: grown('pages') / count };
+  return {
+    perSecond: count / seconds,
+    pauseMs: grown('pauseMs') / count,
+    bytes: grown('bytes') / count,
+    pages: grown('pages') / count,
+  };
 }
 
 function writtenBytes(replicas: readonly ReplicaStatus[]): number {
@@ -108,13 +120,12 @@ export async function watchCluster<T>(
   const result = await running;
   const after = await cluster.replicas();
   const last = primaryAmong(after);
-  if (last.node !== first.node)
-    throw new Error(`the VM failed over to ${last.node} during the load`);
+  if (last.node !== first.node) throw new Error(`the VM failed over to ${last.node} during the load`);
   const seconds = (last.uptimeMs - first.uptimeMs) / 1000;
   const modes = [first, ...samples].flatMap((status) => backupsOf(status)?.mode ?? []);
   const figures = {
     unprotectedMs,
-modes: modes.filter((mode, i) => mode !== modes[i - 1]),
+    modes: modes.filter((mode, i) => mode !== modes[i - 1]),
     seconds,
     fabricBytes: writtenBytes(after) - writtenBytes(before),
     unprotectedEvents: cluster.unprotectedEvents() - eventsBefore,
