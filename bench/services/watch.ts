@@ -2,16 +2,8 @@
 import { verdictOf } from '../../src/api/protection.js';
 import type { ReplicaStatus } from '../../src/api/status.js';
 import { monotonicMs, sleep } from '../../src/lib/time.js';
+import type { StreamTotals } from '../../src/ports/stream.js';
 import { limits } from './constants.js';
-
-type StreamTotals = Readonly<Record<'epochs' | 'pages' | 'bytes' | 'pauseMs', number>>;
-
-/** Builds without passive backups do not report this. */
-interface Backups {
-  readonly mode: string;
-  readonly reason: string | null;
-  readonly stream: StreamTotals;
-}
 
 /** The rate of checkpoints, and the means of one. */
 export interface Checkpoints {
@@ -50,10 +42,6 @@ export function primaryAmong(replicas: readonly ReplicaStatus[]): ReplicaStatus 
   return primary;
 }
 
-function backupsOf(status: object): Backups | null {
-  return (status as { backups?: Backups | null }).backups ?? null;
-}
-
 /** Active backups get their checkpoints by resync, and status lists the last few of those. */
 function resyncsAfter(first: ReplicaStatus, samples: readonly ReplicaStatus[]): StreamTotals[] {
   const records = samples.flatMap(({ sync }) => sync.last).filter(({ ok, op }) => ok && op > first.lastOp);
@@ -68,7 +56,7 @@ function checkpointsAfter(
 ): Checkpoints {
   const resyncs = resyncsAfter(first, samples);
   const grown = (total: keyof StreamTotals): number => {
-    const streamed = (status: ReplicaStatus): number => backupsOf(status)?.stream[total] ?? 0;
+    const streamed = (status: ReplicaStatus): number => status.backups?.stream[total] ?? 0;
     return resyncs.reduce(
       (sum, one) => sum + one[total],
       streamed(samples.at(-1) ?? first) - streamed(first),
@@ -122,14 +110,14 @@ export async function watchCluster<T>(
   const last = primaryAmong(after);
   if (last.node !== first.node) throw new Error(`the VM failed over to ${last.node} during the load`);
   const seconds = (last.uptimeMs - first.uptimeMs) / 1000;
-  const modes = [first, ...samples].flatMap((status) => backupsOf(status)?.mode ?? []);
+  const modes = [first, ...samples].flatMap((status) => status.backups?.mode ?? []);
   const figures = {
     unprotectedMs,
     modes: modes.filter((mode, i) => mode !== modes[i - 1]),
     seconds,
     fabricBytes: writtenBytes(after) - writtenBytes(before),
     unprotectedEvents: cluster.unprotectedEvents() - eventsBefore,
-    reason: backupsOf(last)?.reason ?? null,
+    reason: last.backups?.reason ?? null,
     checkpoints: checkpointsAfter(first, [...samples, last], seconds),
   };
   return [result, figures];
