@@ -2,7 +2,7 @@
 import { verdictOf } from '../../src/api/protection.js';
 import type { ReplicaStatus } from '../../src/api/status.js';
 import { monotonicMs, sleep } from '../../src/lib/time.js';
-import type { StreamTotals } from '../../src/ports/stream.js';
+import type { StreamTotals } from '../../src/lib/stream-totals.js';
 import { limits } from './constants.js';
 
 /** The rate of checkpoints, and the means of one. */

@@ -3,7 +3,7 @@ import type { BackupMode } from '../guest/backup-mode.js';
 import { bounds } from '../lib/bounds.js';
 import { policyOf } from '../lib/release-mode.js';
 import type { BackupSetting, ReleaseMode } from '../lib/release-mode.js';
-import type { StreamTotals } from '../ports/stream.js';
+import type { StreamTotals } from '../lib/stream-totals.js';
 import type { ClusterConfig } from './config.js';
 import type { QemuVmConfig } from './vm-config.js';
 

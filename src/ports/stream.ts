@@ -1,5 +1,6 @@
 /** The data plane's checkpoint stream (native/plane/stream.h). Sessions make backups join it. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
+import type { StreamTotals } from '../lib/stream-totals.js';
 import type { Branch } from '../wire/disk-history.js';
 import type { Op } from '../wire/viewstamp.js';
 
@@ -34,16 +35,6 @@ export type StreamEvent =
   /** The disks here lack epochs that were acknowledged. */
   | { readonly type: 'epoch-lost'; readonly why: string }
   | EpochSettled;
-
-/** Of the checkpoints that this replica has taken since it started. */
-export interface StreamTotals {
-  readonly epochs: number;
-  /** Dirty pages of memory, disks and device state. */
-  readonly pages: number;
-  /** Sent to each backup. */
-  readonly bytes: number;
-  readonly pauseMs: Milliseconds;
-}
 
 export interface StreamProgress {
   /** The guest here can be the source. */
