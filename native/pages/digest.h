@@ -16,7 +16,7 @@
 // differ and are compared only with the block at the same place: 2^20 of them, which is many for a
 // heal, let one pass unseen with a probability of at most 2^-44.
 //
-// Why not a keyed BLAKE2b: it would do more than is needed, at 0.4 of the speed (DECISIONS.md).
+// Why not a keyed BLAKE2b: it would do more than is needed, and is slower (docs/performance.md).
 #pragma once
 
 #include <array>
