@@ -27,9 +27,12 @@
 #include "net/falcon-compat.h"
 #include "qapi/error.h"
 #include "qapi/qapi-commands-falcon.h"
+#include "system/cpu-timers.h"
 #include "system/kvm.h"
 #include "system/runstate.h"
 #include "falcon.h"
+#include "falcon-checkpoint.h"
+#include "falcon-hooks.h"
 
 #define DAY_NS (24 * 3600 * (int64_t)NANOSECONDS_PER_SECOND)
 
@@ -47,7 +50,7 @@ static struct {
     /* What the start that is under way does to KVM's clocks. */
     ClockStart kvm;
     /* A load has written the TSC during this pause, even if it then failed. */
-    bool tsc_written;
+    bool loaded;
     /* As they are while the guest stands. */
     int64_t clock;
     double ticks_per_ns;
@@ -66,14 +69,13 @@ static void set_offsets(int64_t clock_offset, int64_t ticks_offset)
 static void start_kvm_clocks(void)
 {
     state.kvm = state.next;
-    if (state.next == GO_ON && state.tsc_written) {
+    if (state.next == GO_ON && state.loaded) {
         state.kvm = GO_ON_SINCE;
         if (state.known) {
             /* The moment of the stop. */
             state.since = state.clock - state.clock_offset;
         }
     }
-    state.tsc_written = false;
     if (state.kvm == GO_ON_SINCE) {
         falcon_kvm_advance_tsc(state.since);
     }
@@ -103,6 +105,7 @@ static void before_the_guest_runs(void)
         start_kvm_clocks();
     }
     state.next = KEEP;
+    state.loaded = false;
     state.known = true;
     state.clock_offset = timers_state.cpu_clock_offset;
     state.ticks_offset = timers_state.cpu_ticks_offset;
@@ -135,7 +138,8 @@ void falcon_clock_watch(void)
  */
 void falcon_clock_loading(void)
 {
-    state.tsc_written = true;
+    falcon_clock_watch();
+    state.loaded = true;
     seqlock_write_lock(&timers_state.vm_clock_seqlock,
                        &timers_state.vm_clock_lock);
     timers_state.cpu_ticks_prev = 0;
@@ -148,6 +152,25 @@ void falcon_clock_loaded(void)
 {
     state.known = false;
     state.since = get_clock();
+}
+
+bool falcon_is_dormant(void)
+{
+    return state.loaded;
+}
+
+/* The offsets are saved, and are the clocks' values only while those stand. */
+void falcon_clock_before_save(void)
+{
+    state.clock_offset = timers_state.cpu_clock_offset;
+    state.ticks_offset = timers_state.cpu_ticks_offset;
+    cpu_disable_ticks();
+}
+
+void falcon_clock_after_save(void)
+{
+    cpu_enable_ticks();
+    set_offsets(state.clock_offset, state.ticks_offset);
 }
 
 void qmp_falcon_advance_clock(bool has_since, int64_t since, Error **errp)

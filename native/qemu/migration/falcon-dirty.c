@@ -33,9 +33,9 @@
 #include "qapi/qapi-commands-falcon.h"
 #include "qemu/bitops.h"
 #include "qemu/rcu.h"
-#include "system/cpu-throttle.h"
 #include "system/tcg.h"
 #include "falcon.h"
+#include "falcon-checkpoint.h"
 #include "trace.h"
 
 /* The file has words of 64 bits, and words are taken out of the log whole. */
@@ -178,6 +178,7 @@ void qmp_falcon_dirty_stop(Error **errp)
     dirty_log_active = false;
     memory_global_dirty_log_stop(GLOBAL_DIRTY_FALCON);
     falcon_disks_stop();
+    falcon_checkpoint_log_stopped();
     trace_falcon_dirty_stop();
 }
 
@@ -209,19 +210,9 @@ FalconDirtyPages *qmp_falcon_dirty_collect(const char *path, Error **errp)
         falcon_disks_give_back(bitmap + words);
         return NULL;
     }
+    falcon_checkpoint_collected(bitmap, words + disk_words);
     result = g_new0(FalconDirtyPages, 1);
     result->pages = pages;
     result->total = (words + disk_words) * BITS_PER_LONG;
     return result;
-}
-
-void qmp_falcon_throttle(uint8_t percent, Error **errp)
-{
-    if (percent > 99) {
-        error_setg(errp, "percent must be at most 99");
-    } else if (percent) {
-        cpu_throttle_set(percent);
-    } else {
-        cpu_throttle_stop();
-    }
 }

@@ -19,12 +19,16 @@
 #include "block/block.h"
 #include "block/block_int.h"
 #include "block/dirty-bitmap.h"
+#include "net/falcon-compat.h"
 #include "qapi/error.h"
 #include "qemu/bitops.h"
+#include "qemu/main-loop.h"
 #include "qemu/notify.h"
 #include "system/runstate.h"
 #include "system/runstate-action.h"
 #include "falcon.h"
+#include "falcon-checkpoint.h"
+#include "falcon-hooks.h"
 
 #define PAGE_BYTES 4096
 #define WORD_BYTES (64 * PAGE_BYTES)
@@ -36,6 +40,7 @@ typedef struct Disk {
 } Disk;
 
 static GArray *disks;
+static bool written_outside;
 
 void falcon_disks_stop(void)
 {
@@ -169,5 +174,106 @@ void falcon_disks_give_back(const uint64_t *bitmap)
             }
         }
         bitmap += disk->words;
+    }
+}
+
+/* Advances *@from and *@bytes, both 0 at first, to the next dirty range. */
+static bool next_dirty(const Disk *disk, int64_t *from, int64_t *bytes)
+{
+    int64_t end = (int64_t)disk->words * WORD_BYTES;
+
+    return bdrv_dirty_bitmap_next_dirty_area(disk->log, *from + *bytes, end,
+                                             end, from, bytes);
+}
+
+void falcon_disks_gather(HBitmap *pages, uint64_t base)
+{
+    guint i;
+
+    for (i = 0; disks && i < disks->len; i++) {
+        const Disk *disk = &g_array_index(disks, Disk, i);
+        int64_t from = 0, bytes = 0;
+
+        while (next_dirty(disk, &from, &bytes)) {
+            hbitmap_set(pages, base + from / PAGE_BYTES, bytes / PAGE_BYTES);
+        }
+        base += disk->words * 64;
+    }
+}
+
+void falcon_disks_clean(void)
+{
+    guint i;
+
+    for (i = 0; disks && i < disks->len; i++) {
+        const Disk *disk = &g_array_index(disks, Disk, i);
+        int64_t from = 0, bytes = 0;
+
+        while (next_dirty(disk, &from, &bytes)) {
+            bdrv_reset_dirty_bitmap(disk->log, from, bytes);
+        }
+    }
+}
+
+/* Past the block layer, which would use a thread and poll the event loop. */
+static bool read_image(const Disk *disk, uint8_t *to, size_t bytes, off_t at)
+{
+    BlockDriverState *bs = disk->bs;
+
+    while (bs->drv && bs->file &&
+           (bs->drv->is_filter || !strcmp(bs->drv->format_name, "raw"))) {
+        bs = bs->file->bs;
+    }
+    return TEMP_FAILURE_RETRY(pread(bdrv_posix_fd(bs), to, bytes, at)) == bytes;
+}
+
+bool falcon_disks_read(const uint64_t *numbers, size_t count, uint64_t base,
+                       uint8_t *pages)
+{
+    size_t at = 0;
+    guint i;
+
+    for (i = 0; disks && i < disks->len; i++) {
+        const Disk *disk = &g_array_index(disks, Disk, i);
+        uint64_t end = base + disk->words * 64;
+
+        /* What a disk has gained since the log began has no page numbers. */
+        if (bdrv_dirty_bitmap_next_dirty(disk->log, disk->words * WORD_BYTES,
+                                         INT64_MAX) >= 0) {
+            return false;
+        }
+        while (at < count && numbers[at] < end) {
+            size_t most = MIN(count - at, end - numbers[at]);
+            size_t run = 1;
+
+            while (run < most && numbers[at + run] == numbers[at] + run) {
+                run++;
+            }
+            if (!read_image(disk, pages + at * PAGE_BYTES, run * PAGE_BYTES,
+                            (numbers[at] - base) * PAGE_BYTES)) {
+                return false;
+            }
+            at += run;
+        }
+        base = end;
+    }
+    return at == count;
+}
+
+void falcon_disks_loaded(void)
+{
+    written_outside = true;
+}
+
+/* QEMU skips the fsync of a node that it has not written since the last. */
+void falcon_before_guest_flush(void)
+{
+    BlockDriverState *bs = NULL;
+
+    if (written_outside && bql_locked()) {
+        written_outside = false;
+        while ((bs = bdrv_next_all_states(bs))) {
+            qatomic_inc(&bs->write_gen);
+        }
     }
 }

@@ -370,7 +370,10 @@ static bool load_all(const GArray *blocks, const uint8_t *devices, size_t size,
 {
     guint i;
 
+    /* Otherwise each PCI BAR that is unmapped rebuilds the memory map. */
+    memory_region_transaction_begin();
     qemu_system_reset(SHUTDOWN_CAUSE_SNAPSHOT_LOAD);
+    memory_region_transaction_commit();
     for (i = 0; i < blocks->len; i++) {
         if (!load_block(&g_array_index(blocks, LoadedBlock, i), errp)) {
             return false;

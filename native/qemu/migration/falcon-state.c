@@ -147,7 +147,7 @@ static void put_block(GByteArray *out, RAMBlock *rb)
     stl_le_p(out->data + at, pages);
 }
 
-static void put_blocks(GByteArray *out, const RAMBlock *main_ram)
+void falcon_state_put_blocks(GByteArray *out, const RAMBlock *main_ram)
 {
     uint32_t at = out->len;
     uint32_t count = 0;
@@ -164,12 +164,21 @@ static void put_blocks(GByteArray *out, const RAMBlock *main_ram)
     stl_le_p(out->data + at, count);
 }
 
-static bool put_devices(GByteArray *out, Error **errp)
+bool falcon_state_put_devices(GByteArray *out, Error **errp)
 {
-    QIOChannelBuffer *ioc = qio_channel_buffer_new(64 * KiB);
-    QEMUFile *f = qemu_file_new_output(QIO_CHANNEL(ioc));
-    int ret = qemu_save_device_state(f);
+    /* Kept, because fresh memory costs more than filling it. */
+    static QIOChannelBuffer *ioc;
+    static QEMUFile *f;
+    int ret;
 
+    if (!f) {
+        ioc = qio_channel_buffer_new(64 * KiB);
+        f = qemu_file_new_output(QIO_CHANNEL(ioc));
+        object_unref(OBJECT(ioc));
+    }
+    ioc->usage = 0;
+    ioc->offset = 0;
+    ret = qemu_save_device_state(f);
     qemu_fflush(f);
     if (!ret) {
         ret = qemu_file_get_error(f);
@@ -177,13 +186,28 @@ static bool put_devices(GByteArray *out, Error **errp)
     if (ret) {
         error_setg(errp, FALCON_WRONG_STATE "a device's state cannot be "
                    "saved (%d)", ret);
+        qemu_fclose(f);
+        f = NULL;
     } else {
         put_u64(out, ioc->usage);
         g_byte_array_append(out, ioc->data, ioc->usage);
     }
-    object_unref(OBJECT(ioc));
-    qemu_fclose(f);
     return !ret;
+}
+
+void falcon_state_put_head(GByteArray *out, const RAMBlock *main_ram)
+{
+    /* A part of QEMU's device state; what loads it does not look at it. */
+    global_state_store_running();
+    g_byte_array_append(out, (const uint8_t *)STATE_MAGIC, 8);
+    put_u32(out, STATE_VERSION);
+    put_u32(out, 0);
+    put_u64(out, 0);
+
+    put_string(out, MACHINE_GET_CLASS(current_machine)->name);
+    put_u32(out, current_machine->smp.cpus);
+    put_u64(out, main_ram->used_length);
+    put_sections(out);
 }
 
 GByteArray *falcon_state_pack(Error **errp)
@@ -194,20 +218,10 @@ GByteArray *falcon_state_pack(Error **errp)
     if (!main_ram) {
         return NULL;
     }
-    /* A part of QEMU's device state; what loads it does not look at it. */
-    global_state_store_running();
     out = g_byte_array_new();
-    g_byte_array_append(out, (const uint8_t *)STATE_MAGIC, 8);
-    put_u32(out, STATE_VERSION);
-    put_u32(out, 0);
-    put_u64(out, 0);
-
-    put_string(out, MACHINE_GET_CLASS(current_machine)->name);
-    put_u32(out, current_machine->smp.cpus);
-    put_u64(out, main_ram->used_length);
-    put_sections(out);
-    put_blocks(out, main_ram);
-    if (!put_devices(out, errp)) {
+    falcon_state_put_head(out, main_ram);
+    falcon_state_put_blocks(out, main_ram);
+    if (!falcon_state_put_devices(out, errp)) {
         g_byte_array_free(out, true);
         return NULL;
     }

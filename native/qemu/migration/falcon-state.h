@@ -20,4 +20,9 @@
 /* CRC32C */
 uint32_t falcon_state_checksum(const uint8_t *data, size_t len);
 
+/* The three parts of the file.  The head lacks its checksum and length. */
+void falcon_state_put_head(GByteArray *out, const RAMBlock *main_ram);
+void falcon_state_put_blocks(GByteArray *out, const RAMBlock *main_ram);
+bool falcon_state_put_devices(GByteArray *out, Error **errp);
+
 #endif /* MIGRATION_FALCON_STATE_H */

@@ -169,6 +169,7 @@ FalconStateSize *qmp_falcon_load_state(const char *path, Error **errp)
         return NULL;
     }
     falcon_clock_loaded();
+    falcon_disks_loaded();
     trace_falcon_state_loaded(size);
     return state_size(size);
 }

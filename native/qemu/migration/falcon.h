@@ -39,6 +39,8 @@ size_t falcon_disks_words(void);
 uint64_t falcon_disks_take(uint64_t *bitmap);
 /* Nobody has seen these pages, so they are not clean yet. */
 void falcon_disks_give_back(const uint64_t *bitmap);
+/* falcond has written the images, so the guest's next flush must reach them. */
+void falcon_disks_loaded(void);
 
 /* Whether the guest is paused; an error with a code if not. */
 bool falcon_check_paused(Error **errp);

@@ -27,6 +27,8 @@
 #define falcon_add_migration_blocker migrate_add_blocker
 #define falcon_del_migration_blocker migrate_del_blocker
 #define falcon_dirty_log_start memory_global_dirty_log_start
+#define falcon_kvm_put_registers(cpu, level) \
+    kvm_arch_put_registers(cpu, level, NULL)
 
 static inline void falcon_dirty_log_sync(void)
 {
@@ -44,6 +46,9 @@ static inline bool falcon_migration_is_idle(void)
 
 #define falcon_dirty_log_sync memory_global_dirty_log_sync
 #define falcon_migration_is_idle migration_is_idle
+#define falcon_kvm_put_registers kvm_arch_put_registers
+#define bql_locked qemu_mutex_iothread_locked
+#define qemu_cond_wait_bql qemu_cond_wait_iothread
 
 /* Takes *@reason; it is NULL after an error. */
 static inline int falcon_add_migration_blocker(Error **reason, Error **errp)

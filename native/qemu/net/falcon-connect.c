@@ -16,9 +16,11 @@
 #include <sys/mman.h>
 #include <sys/socket.h>
 #include <sys/un.h>
+#include "migration/falcon-hooks.h"
 #include "qapi/error.h"
 #include "qemu/cutils.h"
 #include "qemu/host-utils.h"
+#include "qemu/range.h"
 #include "qemu/sockets.h"
 #include "qemu/timer.h"
 #include "qemu/units.h"
@@ -327,6 +329,60 @@ static int check_layout(FalconConnection *conn, const char *path, Error **errp)
     return 0;
 }
 
+static bool area_in_bounds(const FalconConnection *conn, uint64_t offset,
+                           uint64_t bytes)
+{
+    int i;
+
+    if (!QEMU_IS_ALIGNED(offset, FALCON_CHECKPOINT_PAGE_BYTES) ||
+        offset < FALCON_CONTROL_BYTES || offset > conn->shm_bytes - bytes) {
+        return false;
+    }
+    for (i = 0; i < FALCON_RING_COUNT; i++) {
+        if (ranges_overlap(offset, bytes, conn->offset[i], conn->capacity[i])) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static int check_staging(FalconConnection *conn, const char *path, Error **errp)
+{
+    uint8_t *base = (uint8_t *)conn->shm;
+    FalconCheckpoint *shared = (void *)(base + FALCON_CHECKPOINT_AT);
+    uint64_t capacity = qatomic_read(&shared->capacity);
+    uint64_t numbers = qatomic_read(&shared->numbers_offset);
+    uint64_t pages = qatomic_read(&shared->pages_offset);
+    uint64_t numbers_bytes = capacity * sizeof(uint64_t);
+    uint64_t pages_bytes = capacity * FALCON_CHECKPOINT_PAGE_BYTES;
+
+    QEMU_BUILD_BUG_ON(sizeof(FalconShm) > FALCON_CHECKPOINT_AT);
+    QEMU_BUILD_BUG_ON(FALCON_CHECKPOINT_AT + sizeof(*shared) >
+                      FALCON_CONTROL_BYTES);
+
+    conn->checkpoint = shared;
+    conn->staging.capacity = capacity;
+    if (!capacity) {
+        return 0;
+    }
+    if (capacity > conn->shm_bytes / FALCON_CHECKPOINT_PAGE_BYTES ||
+        !area_in_bounds(conn, numbers, numbers_bytes) ||
+        !area_in_bounds(conn, pages, pages_bytes) ||
+        ranges_overlap(numbers, numbers_bytes, pages, pages_bytes)) {
+        error_setg(errp, "falcon: the staging area of '%s' has bad bounds "
+                   "(capacity %" PRIu64 ", numbers at %" PRIu64 ", pages at %"
+                   PRIu64 ")", path, capacity, numbers, pages);
+        return -1;
+    }
+    if (falcon_takes_checkpoints()) {
+        error_setg(errp, "falcon: '%s' offers a second staging area", path);
+        return -1;
+    }
+    conn->staging.numbers = (uint64_t *)(base + numbers);
+    conn->staging.pages = base + pages;
+    return 0;
+}
+
 static int take_over(FalconConnection *conn, const FalconWelcome *welcome,
                      const int *fds, const char *path, Error **errp)
 {
@@ -341,7 +397,8 @@ static int take_over(FalconConnection *conn, const FalconWelcome *welcome,
         return -1;
     }
     conn->shm_bytes = welcome->total_bytes;
-    if (check_layout(conn, path, errp) < 0) {
+    if (check_layout(conn, path, errp) < 0 ||
+        check_staging(conn, path, errp) < 0) {
         munmap(conn->shm, conn->shm_bytes);
         return -1;
     }

@@ -9,7 +9,15 @@
 #ifndef NET_FALCON_CONNECT_H
 #define NET_FALCON_CONNECT_H
 
+#include "net/falcon-checkpoint-layout.h"
 #include "net/falcon-ring-layout.h"
+
+/* Where checkpoints go. */
+typedef struct FalconStaging {
+    uint64_t capacity;          /* pages; 0 if this port has no such area */
+    uint64_t *numbers;
+    uint8_t *pages;
+} FalconStaging;
 
 /* What falcond has handed over, checked; all of it belongs to the receiver. */
 typedef struct FalconConnection {
@@ -22,6 +30,8 @@ typedef struct FalconConnection {
     uint64_t capacity[FALCON_RING_COUNT];
     uint64_t tail[FALCON_RING_COUNT];
     uint64_t head[FALCON_RING_COUNT];
+    FalconCheckpoint *checkpoint;
+    FalconStaging staging;
 } FalconConnection;
 
 /*

@@ -23,6 +23,7 @@ typedef struct FalconRingEnd {
     uint64_t capacity;
     uint64_t position;          /* our tail or head, in bytes since the start */
     uint64_t frames;            /* produced or consumed through this end */
+    uint32_t *wake;             /* waiting word to check after this burst */
 } FalconRingEnd;
 
 typedef enum FalconRingResult {

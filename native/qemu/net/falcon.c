@@ -26,6 +26,7 @@
 
 #include "qemu/osdep.h"
 #include "block/aio.h"
+#include "migration/falcon-checkpoint.h"
 #include "net/eth.h"
 #include "net/tap.h"
 #include "qapi/error.h"
@@ -39,6 +40,7 @@
 #include "falcon.h"
 #include "falcon-connect.h"
 #include "falcon-guard.h"
+#include "falcon-port.h"
 #include "falcon-ring.h"
 #include "trace.h"
 
@@ -48,27 +50,7 @@
 
 QEMU_BUILD_BUG_ON(FALCON_FRAME_MAX_BYTES < NET_BUFSIZE);
 
-struct FalconPort {
-    NetClientState *nc;
-    FalconTapPoll *tap_poll;
-    FalconConnection conn;
-    FalconRingEnd ingress;
-    FalconRingEnd deliver;
-    FalconRingEnd egress;
-    QEMUBH *deliver_bh;
-    VMChangeStateEntry *vm_state;
-    bool running;
-    bool released;              /* nothing comes or goes any more */
-    bool ingress_blocked;
-    bool egress_blocked;
-    bool deliver_blocked;       /* the NIC's queue holds frame[] for now */
-    size_t frame_bytes;         /* of the record that frame[] came from */
-    uint8_t frame[FALCON_FRAME_MAX_BYTES];
-    QLIST_ENTRY(FalconPort) next;
-};
-
-static QLIST_HEAD(, FalconPort) falcon_ports =
-    QLIST_HEAD_INITIALIZER(falcon_ports);
+FalconPorts falcon_ports = QLIST_HEAD_INITIALIZER(falcon_ports);
 
 static FalconPort *falcon_find(NetClientState *nc)
 {
@@ -92,7 +74,7 @@ static void *falcon_exit_limit(void *opaque)
  * Stopping the guest may wait for a disk, and a replica must not wait for a
  * disk before it goes: a thread of its own bounds the time that it takes.
  */
-static G_NORETURN void falcon_exit(void)
+void falcon_exit(void)
 {
     QemuThread limit;
 
@@ -110,32 +92,6 @@ static G_NORETURN void falcon_corrupt(FalconPort *port,
     error_report("falcon: netdev '%s': the %s ring is corrupt at byte %" PRIu64
                  ", exiting", port->nc->name, end->name, end->position);
     falcon_exit();
-}
-
-/* Doorbells */
-
-static void falcon_ring_doorbell(FalconPort *port)
-{
-    const uint64_t one = 1;
-    ssize_t len = TEMP_FAILURE_RETRY(write(port->conn.to_falcond, &one,
-                                           sizeof(one)));
-
-    /* EAGAIN means that it has been ringing for very long already. */
-    if (len < 0 && errno != EAGAIN) {
-        error_report("falcon: netdev '%s': cannot ring falcond: %s, exiting",
-                     port->nc->name, strerror(errno));
-        falcon_exit();
-    }
-}
-
-/* After a publication: wake falcond up if its @waiting word says so. */
-static void falcon_wake(FalconPort *port, uint32_t *waiting)
-{
-    /* Pairs with the barrier of a falcond that arms its word and looks again */
-    smp_mb();
-    if (qatomic_read(waiting) && qatomic_xchg(waiting, 0)) {
-        falcon_ring_doorbell(port);
-    }
 }
 
 /* Before a second look at a ring and going to sleep. */
@@ -193,7 +149,8 @@ void falcon_ingress(FalconPort *port, const uint8_t *buf, size_t size)
         FALCON_RING_DONE) {
         falcon_corrupt(port, &port->ingress);
     }
-    falcon_wake(port, &port->ingress.shared->consumer_waiting);
+    falcon_wake_soon(port, &port->ingress,
+                     &port->ingress.shared->consumer_waiting);
 }
 
 static void falcon_ingress_retry(FalconPort *port)
@@ -248,7 +205,8 @@ ssize_t falcon_egress(FalconPort *port, const struct iovec *iov, int iovcnt)
         }
         qatomic_set(waiting, 0);
     }
-    falcon_wake(port, &port->egress.shared->consumer_waiting);
+    falcon_wake_soon(port, &port->egress,
+                     &port->egress.shared->consumer_waiting);
     return size;
 }
 
@@ -265,7 +223,8 @@ static void falcon_egress_retry(FalconPort *port)
 static void falcon_delivered(FalconPort *port)
 {
     falcon_ring_consume(&port->deliver, port->frame_bytes);
-    falcon_wake(port, &port->deliver.shared->producer_waiting);
+    falcon_wake_soon(port, &port->deliver,
+                     &port->deliver.shared->producer_waiting);
 }
 
 /*
@@ -400,6 +359,7 @@ static void falcon_set_running(FalconPort *port, bool running)
 
 static void falcon_vm_state(void *opaque, bool running, RunState state)
 {
+    falcon_end_bursts();
     falcon_set_running(opaque, running);
 }
 
@@ -448,6 +408,10 @@ FalconPort *falcon_attach(NetClientState *nc, const char *path,
                                   port);
     falcon_clock_watch();
     falcon_freeze_init();
+    falcon_watch_main_loop();
+    if (port->conn.staging.capacity) {
+        falcon_checkpoint_attach(&port->conn);
+    }
     port->vm_state = qemu_add_vm_change_state_handler(falcon_vm_state, port);
     qemu_set_fd_handler(port->conn.to_qemu, falcon_doorbell, NULL, port);
     qemu_set_fd_handler(port->conn.sock, falcon_socket_event, NULL, port);
@@ -468,6 +432,9 @@ static void falcon_let_go(FalconPort *port)
     qemu_del_vm_change_state_handler(port->vm_state);
     qemu_bh_delete(port->deliver_bh);
     QLIST_REMOVE(port, next);
+    if (port->conn.staging.capacity) {
+        falcon_checkpoint_detach();
+    }
     falcon_disconnect(&port->conn);
     falcon_guard_remove();
 }

@@ -67,6 +67,15 @@ bool falcon_refuses(const char *what, Error **errp);
  */
 void falcon_restart_rings(void);
 
+/* No deliver ring holds a frame. */
+bool falcon_all_delivered(void);
+
+/* Store the ring positions of each port in its FalconCheckpoint. */
+void falcon_publish_ring_positions(void);
+
+/* Ring the doorbell of the port that has the staging area. */
+void falcon_ring_for_checkpoint(void);
+
 /* Some net client is attached to a falcond. */
 bool falcon_is_used(void);
 

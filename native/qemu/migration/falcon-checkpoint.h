@@ -1,0 +1,121 @@
+/*
+ * The parts of a checkpoint
+ *
+ * Copyright (c) 2026 The Falcon authors
+ *
+ * SPDX-License-Identifier: GPL-2.0-or-later
+ *
+ * All of them run in the main thread, under the big QEMU lock.
+ */
+
+#ifndef MIGRATION_FALCON_CHECKPOINT_H
+#define MIGRATION_FALCON_CHECKPOINT_H
+
+#include "net/falcon-connect.h"
+#include "qemu/hbitmap.h"
+
+/* falcon-checkpoint.c */
+
+/* @conn has a staging area, and stays valid until it is detached. */
+void falcon_checkpoint_attach(const FalconConnection *conn);
+void falcon_checkpoint_detach(void);
+
+/* Between two iterations of the main loop; may shorten the next one's wait. */
+void falcon_checkpoint_poll(uint32_t *timeout_ms);
+
+/* falcon-dirty-collect has taken @bitmap out of the dirty log. */
+void falcon_checkpoint_collected(const uint64_t *bitmap, size_t words);
+void falcon_checkpoint_log_stopped(void);
+
+/* falcon-vcpus.c */
+
+typedef enum FalconHold {
+    FALCON_HOLD_CHECKPOINT = 1,
+    FALCON_HOLD_PRESSURE = 2,
+    FALCON_HOLD_THROTTLE = 4,
+} FalconHold;
+
+/* The vCPUs stay out of the guest while any reason holds.  Neither waits. */
+void falcon_vcpus_hold(FalconHold reason);
+void falcon_vcpus_release(FalconHold reason);
+
+/* Wait, without the lock, until the held vCPUs sleep and have no work. */
+void falcon_vcpus_wait(void);
+
+/* All are held, or halted with no interrupt pending. */
+bool falcon_vcpus_idle(void);
+
+/* Wake the main loop when the last vCPU sleeps.  KVM's halts are not seen. */
+void falcon_vcpus_watch(bool enable);
+
+/* falcon-epoch.c: the pages of RAM and disks that the next checkpoint has */
+
+void falcon_epoch_forget(void);
+void falcon_epoch_add(const uint64_t *bitmap, size_t words);
+
+/* Add what the dirty log has, without consuming it.  Returns the total. */
+uint64_t falcon_epoch_gather(void);
+
+/* Copy the gathered pages.  Returns false if a disk cannot be read. */
+bool falcon_epoch_stage(uint64_t *numbers, uint8_t *pages);
+
+/* The staged pages are clean.  Up to @hot_max may be reported again. */
+void falcon_epoch_end(size_t hot_max);
+
+/* falcon-disk.c; @base is the number of the first disk's first page */
+
+void falcon_disks_gather(HBitmap *pages, uint64_t base);
+bool falcon_disks_read(const uint64_t *numbers, size_t count, uint64_t base,
+                       uint8_t *pages);
+void falcon_disks_clean(void);
+
+/* falcon-state-delta.c: the device state, as pages of its file */
+
+/* Writes to ROMs and flash may have gone unlogged. */
+void falcon_delta_invalidate(void);
+
+/*
+ * Save the devices; the dirty log must have been synchronized.  Returns the
+ * number of pages to stage, or -1 with @errp set.
+ */
+int64_t falcon_delta_save(bool all, Error **errp);
+
+/* Copy those pages and count them as reported.  Returns the file's size. */
+uint64_t falcon_delta_stage(uint64_t *numbers, uint8_t *pages);
+
+/* falcon-virtio.c */
+
+/* While the gate is closed, virtio disks start no new request. */
+void falcon_disk_gate_close(void);
+void falcon_disk_gate_open(void);
+
+/* The guest has queued a frame that its NIC has not sent. */
+bool falcon_nics_sending(void);
+
+/* Around a save; the second is needed even if the first fails. */
+bool falcon_nics_before_save(Error **errp);
+void falcon_nics_after_save(void);
+
+/* falcon-clock.c: around a save of a running guest, which loses no time */
+
+void falcon_clock_before_save(void);
+void falcon_clock_after_save(void);
+
+/* falcon-kvm-checkpoint.c */
+
+/* Around a save, while the vCPUs are held and asleep. */
+void falcon_kvm_before_save(void);
+void falcon_kvm_after_save(void);
+
+/* Have KVM log the next write to these pages of @rb, in ascending order. */
+void falcon_kvm_protect(RAMBlock *rb, const uint64_t *numbers, size_t count,
+                        size_t hot_max);
+
+/* falcon-kvm-idle.c */
+
+bool falcon_kvm_halted(void);
+
+/* False only if no vCPU has run since the last call. */
+bool falcon_kvm_has_run(void);
+
+#endif /* MIGRATION_FALCON_CHECKPOINT_H */

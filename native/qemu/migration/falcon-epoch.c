@@ -1,0 +1,192 @@
+/*
+ * The pages of RAM and disks that the next checkpoint has
+ *
+ * Copyright (c) 2026 The Falcon authors
+ *
+ * SPDX-License-Identifier: GPL-2.0-or-later
+ *
+ * They are gathered from the dirty log into a hierarchical bitmap, and leave
+ * the log only when a checkpoint has been taken.  One read of the RAM's log,
+ * 32 KiB for each GiB, is the only step whose cost depends on the guest's size.
+ */
+
+#include "qemu/osdep.h"
+#include "cpu.h"
+#include "exec/cputlb.h"
+#include "exec/exec-all.h"
+#include "exec/ram_addr.h"
+#include "net/falcon-compat.h"
+#include "qemu/cutils.h"
+#include "qemu/rcu.h"
+#include "system/kvm.h"
+#include "system/tcg.h"
+#include "falcon.h"
+#include "falcon-checkpoint.h"
+
+/* So many words of the log are tested for zero at once. */
+#define SCAN_WORDS 128
+#define CACHE_LINE_BYTES 64
+
+QEMU_BUILD_BUG_ON(TARGET_PAGE_SIZE != FALCON_CHECKPOINT_PAGE_BYTES);
+QEMU_BUILD_BUG_ON(DIRTY_MEMORY_BLOCK_SIZE % (SCAN_WORDS * BITS_PER_LONG));
+
+static struct {
+    RAMBlock *ram;
+    uint64_t ram_pages;
+    HBitmap *pages;
+    /* A private copy of the staged numbers, in ascending order. */
+    uint64_t *staged;
+    size_t staged_count;
+    size_t staged_ram;
+} epoch;
+
+void falcon_epoch_forget(void)
+{
+    g_clear_pointer(&epoch.pages, hbitmap_free);
+}
+
+static void prepare(void)
+{
+    if (!epoch.pages) {
+        epoch.ram = falcon_main_ram(&error_abort);
+        epoch.ram_pages = epoch.ram->used_length >> TARGET_PAGE_BITS;
+        epoch.pages = hbitmap_alloc(
+            epoch.ram_pages + falcon_disks_words() * BITS_PER_LONG, 0);
+    }
+}
+
+static void add_word(uint64_t first_page, uint64_t bits)
+{
+    while (bits) {
+        int from = ctz64(bits);
+        int count = cto64(bits >> from);
+
+        hbitmap_set(epoch.pages, first_page + from, count);
+        bits &= ~MAKE_64BIT_MASK(from, count);
+    }
+}
+
+void falcon_epoch_add(const uint64_t *bitmap, size_t words)
+{
+    size_t i;
+
+    prepare();
+    for (i = 0; i < words; i++) {
+        add_word(i * BITS_PER_LONG, le64_to_cpu(bitmap[i]));
+    }
+}
+
+/* The word of QEMU's log with @page of the main RAM.  Needs the RCU lock. */
+static unsigned long *log_word(uint64_t page)
+{
+    DirtyMemoryBlocks *log =
+        qatomic_rcu_read(&ram_list.dirty_memory[DIRTY_MEMORY_MIGRATION]);
+
+    page += epoch.ram->offset >> TARGET_PAGE_BITS;
+    return log->blocks[page / DIRTY_MEMORY_BLOCK_SIZE] +
+           BIT_WORD(page % DIRTY_MEMORY_BLOCK_SIZE);
+}
+
+static void gather_ram(void)
+{
+    size_t base = BIT_WORD(epoch.ram->offset >> TARGET_PAGE_BITS);
+    size_t total = BIT_WORD(epoch.ram_pages);
+    size_t at, count, i;
+
+    RCU_READ_LOCK_GUARD();
+    for (at = 0; at < total; at += count) {
+        unsigned long *words = log_word(at * BITS_PER_LONG);
+
+        count = MIN(total - at, SCAN_WORDS - (base + at) % SCAN_WORDS);
+        if (buffer_is_zero(words, count * sizeof(*words))) {
+            continue;
+        }
+        for (i = 0; i < count; i++) {
+            add_word((at + i) * BITS_PER_LONG, qatomic_read(&words[i]));
+        }
+    }
+}
+
+uint64_t falcon_epoch_gather(void)
+{
+    prepare();
+    falcon_dirty_log_sync();
+    gather_ram();
+    falcon_disks_gather(epoch.pages, epoch.ram_pages);
+    return hbitmap_count(epoch.pages);
+}
+
+static void list_pages(void)
+{
+    HBitmapIter iter;
+    size_t i;
+
+    epoch.staged_count = hbitmap_count(epoch.pages);
+    epoch.staged = g_renew(uint64_t, epoch.staged, epoch.staged_count + 1);
+    epoch.staged_ram = 0;
+    hbitmap_iter_init(&iter, epoch.pages, 0);
+    for (i = 0; i < epoch.staged_count; i++) {
+        epoch.staged[i] = hbitmap_iter_next(&iter);
+        epoch.staged_ram += epoch.staged[i] < epoch.ram_pages;
+    }
+}
+
+static const uint8_t *staged_source(size_t index)
+{
+    return epoch.ram->host + epoch.staged[index] * TARGET_PAGE_SIZE;
+}
+
+/* The processor's own prefetcher stops at the end of a page. */
+static void copy_page(uint8_t *to, const uint8_t *from, const uint8_t *next)
+{
+    size_t at;
+
+    for (at = 0; at < TARGET_PAGE_SIZE; at += CACHE_LINE_BYTES) {
+        __builtin_prefetch(next + at);
+        __builtin_prefetch(to + TARGET_PAGE_SIZE + at, 1);
+        memcpy(to + at, from + at, CACHE_LINE_BYTES);
+    }
+}
+
+bool falcon_epoch_stage(uint64_t *numbers, uint8_t *pages)
+{
+    size_t i;
+
+    list_pages();
+    memcpy(numbers, epoch.staged, epoch.staged_count * sizeof(*numbers));
+    for (i = 0; i < epoch.staged_ram; i++, pages += TARGET_PAGE_SIZE) {
+        copy_page(pages, staged_source(i),
+                  staged_source(MIN(i + 1, epoch.staged_ram - 1)));
+    }
+    return falcon_disks_read(epoch.staged + i, epoch.staged_count - i,
+                             epoch.ram_pages, pages);
+}
+
+void falcon_epoch_end(size_t hot_max)
+{
+    CPUState *cpu;
+    size_t i;
+
+    RCU_READ_LOCK_GUARD();
+    for (i = 0; i < epoch.staged_count; i++) {
+        uint64_t page = epoch.staged[i];
+
+        if (i < epoch.staged_ram) {
+            *log_word(page) &= ~BIT_MASK(page);
+        }
+        if (hbitmap_get(epoch.pages, page)) {
+            hbitmap_reset(epoch.pages, ROUND_DOWN(page, BITS_PER_LONG),
+                          BITS_PER_LONG);
+        }
+    }
+    falcon_disks_clean();
+    if (kvm_enabled()) {
+        falcon_kvm_protect(epoch.ram, epoch.staged, epoch.staged_ram, hot_max);
+    } else if (tcg_enabled()) {
+        /* No vCPU is in the middle of a write, so its TLB needs no flush. */
+        CPU_FOREACH(cpu) {
+            tlb_reset_dirty(cpu, (uintptr_t)epoch.ram->host,
+                            epoch.ram->used_length);
+        }
+    }
+}

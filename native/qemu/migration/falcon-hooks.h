@@ -1,0 +1,52 @@
+/*
+ * What the checkpoint stream adds to QEMU's own files
+ *
+ * Copyright (c) 2026 The Falcon authors
+ *
+ * SPDX-License-Identifier: GPL-2.0-or-later
+ */
+
+#ifndef MIGRATION_FALCON_HOOKS_H
+#define MIGRATION_FALCON_HOOKS_H
+
+struct BlockDriverState;
+struct VirtIODevice;
+struct VMStateField;
+
+/* A port with a staging area is attached. */
+bool falcon_takes_checkpoints(void);
+
+/* No vCPU may enter the guest, whatever the run state is. */
+bool falcon_vcpus_held(void);
+
+/* Once for each vCPU, around its thread's wait for the halt condition. */
+void falcon_vcpu_sleeps(void);
+void falcon_vcpu_wakes(void);
+
+/* Returns true if the kick is to be ignored; it is repeated later. */
+bool falcon_defer_kick(struct VirtIODevice *vdev, int queue);
+
+/* Whether a virtio interrupt must bypass its guest notifier. */
+bool falcon_notifies_directly(void);
+
+/* A state was loaded, and the guest has not run since. */
+bool falcon_is_dormant(void);
+
+void falcon_before_guest_flush(void);
+
+/*
+ * Save or load all @count elements of @field, which lie @stride bytes apart.
+ * Return false, with nothing done, unless they consist of plain integers.
+ */
+bool falcon_put_array(QEMUFile *f, const struct VMStateField *field,
+                      void *first, int count, int stride);
+bool falcon_get_array(QEMUFile *f, const struct VMStateField *field,
+                      void *first, int count, int stride);
+
+/* Whether a device waits for a request to complete (block/block-backend.c). */
+bool blk_devices_busy(void);
+
+/* The descriptor of a file or host_device node, or -1 (block/file-posix.c). */
+int bdrv_posix_fd(struct BlockDriverState *bs);
+
+#endif /* MIGRATION_FALCON_HOOKS_H */

@@ -1,0 +1,50 @@
+/*
+ * A Falcon port, as falcon.c and falcon-notify.c share it
+ *
+ * Copyright (c) 2026 The Falcon authors
+ *
+ * SPDX-License-Identifier: GPL-2.0-or-later
+ */
+
+#ifndef NET_FALCON_PORT_H
+#define NET_FALCON_PORT_H
+
+#include "system/runstate.h"
+#include "falcon.h"
+#include "falcon-connect.h"
+#include "falcon-ring.h"
+
+struct FalconPort {
+    NetClientState *nc;
+    FalconTapPoll *tap_poll;
+    FalconConnection conn;
+    FalconRingEnd ingress;
+    FalconRingEnd deliver;
+    FalconRingEnd egress;
+    QEMUBH *deliver_bh;
+    VMChangeStateEntry *vm_state;
+    bool running;
+    bool released;              /* nothing comes or goes any more */
+    bool ingress_blocked;
+    bool egress_blocked;
+    bool deliver_blocked;       /* the NIC's queue holds frame[] for now */
+    size_t frame_bytes;         /* of the record that frame[] came from */
+    uint8_t frame[FALCON_FRAME_MAX_BYTES];
+    QLIST_ENTRY(FalconPort) next;
+};
+
+typedef QLIST_HEAD(, FalconPort) FalconPorts;
+extern FalconPorts falcon_ports;
+
+G_NORETURN void falcon_exit(void);
+
+/* Wake falcond once for all frames of this iteration of the main loop. */
+void falcon_wake_soon(FalconPort *port, FalconRingEnd *end, uint32_t *waiting);
+
+/* Do that now. */
+void falcon_end_bursts(void);
+
+/* From now on bursts end, and checkpoints are taken.  Idempotent. */
+void falcon_watch_main_loop(void);
+
+#endif /* NET_FALCON_PORT_H */
