@@ -17,7 +17,7 @@ export interface Interval {
 export const STEP_MS = 400;
 
 /** Reads clocks as one client would, whichever guest serves it. */
-class Observer {
+export class Observer {
   backwards = 0;
   private lastMs = 0;
 
@@ -57,7 +57,7 @@ export interface ClockSteps {
 }
 
 /** Linux registers the TSC some time after it has booted. */
-function selectSource(guest: ProbeGuest, source: string): Promise<void> {
+export function selectSource(guest: ProbeGuest, source: string): Promise<void> {
   return until(`the clock source is ${source}`, async () => (await guest.ask(`source ${source}`)) === source);
 }
 
@@ -93,7 +93,7 @@ export async function measureSteps(pair: Pair, source: string): Promise<ClockSte
 }
 
 /** A clock that is set counts from the request to stop, so it gains up to the time that stopping took. */
-function allowing(stopMs: number, gain: Interval): Interval {
+export function allowing(stopMs: number, gain: Interval): Interval {
   return { ...gain, minMs: gain.minMs - stopMs };
 }
 

@@ -1,4 +1,4 @@
-// Linux under KVM on Falcon's virtual hardware, with probe.c as its only process.
+// Linux, by default under KVM, on Falcon's virtual hardware, with probe.c as its only process.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, rmSync } from 'node:fs';
@@ -9,6 +9,7 @@ import type { Duplex } from 'node:stream';
 import { oneEmulated, qemuArguments } from '../../src/adapters/qemu-arguments.js';
 import { QmpClient } from '../../src/adapters/qmp.js';
 import { makeRamFile } from '../../src/adapters/ram-file.js';
+import type { DiskPlace } from '../../src/lib/disks.js';
 import type { Test } from '../qemu/host.js';
 import { qemuBinary } from '../qemu/lab.js';
 import { Lines } from '../qemu/lines.js';
@@ -23,6 +24,13 @@ export const RAM_BYTES = MEMORY_MIB * 1024 * 1024;
 const NIC = ['-netdev', 'hubport,id=lan,hubid=0', '-device', 'virtio-net-pci,netdev=lan,romfile='];
 const MONITOR = ['-chardev', 'socket,id=monitor,fd=3', '-mon', 'chardev=monitor,mode=control'];
 
+export interface ProbeOptions {
+  readonly accelerator?: 'kvm' | 'tcg';
+  readonly disks?: readonly DiskPlace[];
+  /** Options of the NIC's tap, which QEMU makes in a network namespace of its own. */
+  readonly tap?: string;
+}
+
 let guests = 0;
 
 export class ProbeGuest {
@@ -34,7 +42,7 @@ export class ProbeGuest {
   private readonly port: Promise<Lines>;
 
   /** The guest is paused before its first instruction. Its console goes to standard error. */
-  constructor(t: Test, initrd: string) {
+  constructor(t: Test, initrd: string, { accelerator = 'kvm', disks = [], tap }: ProbeOptions = {}) {
     const directory = temporaryDirectory(t);
     const name = `${PREFIX}${process.pid}-probe${guests++}`;
     this.ramPath = makeRamFile({ directory: '/dev/shm', name, bytes: RAM_BYTES });
@@ -48,16 +56,16 @@ export class ProbeGuest {
     const args = qemuArguments({
       ...oneEmulated,
       ...guestImage(),
-      accelerator: 'kvm',
-      cpuModel: 'Nehalem,tsc-deadline=on',
+      accelerator,
+      cpuModel: accelerator === 'kvm' ? 'Nehalem,tsc-deadline=on' : null,
       cpus: 2,
       binary,
       initrd,
       memoryMiB: MEMORY_MIB,
-      disks: [],
+      disks,
       ready: 'service',
-      macs: [],
-      netdevs: [],
+      macs: tap === undefined ? [] : ['52:54:00:fa:1c:01'],
+      netdevs: tap === undefined ? [] : [tap],
       mtu: 1500,
       address: '',
       ramPath: this.ramPath,
@@ -66,7 +74,8 @@ export class ProbeGuest {
       readySocket,
       user: null,
     });
-    const [setpriv, ...words] = [...DIES_WITH_US, binary, ...args, ...NIC, ...MONITOR, '-S'];
+    const command = tap === undefined ? [binary, ...args, ...NIC] : ['unshare', '--net', binary, ...args];
+    const [setpriv, ...words] = [...DIES_WITH_US, ...command, ...MONITOR, '-S'];
     const child = spawn(setpriv, words, { stdio: ['ignore', 'pipe', 'inherit', 'pipe'] });
     child.stdout?.pipe(process.stderr);
     this.qmp = new QmpClient(child.stdio[3] as Duplex);

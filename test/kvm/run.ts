@@ -19,11 +19,11 @@ const sources = join(repositoryRoot, 'test/kvm');
 const BUFFER_PAGES = 4096;
 
 /** The probe, and the kernel modules of the project's guest. */
-function buildInitrd(directory: string): string {
+export function buildInitrd(directory: string, image = guestImage()): string {
   const [cwd, initrd] = [join(directory, 'root'), join(directory, 'initrd')];
   for (const name of ['dev', 'sys']) mkdirSync(join(cwd, name), { recursive: true });
   execFileSync('gcc', ['-static', '-O1', '-Wall', '-o', 'init', join(sources, 'probe.c')], { cwd });
-  execFileSync('cpio', ['--quiet', '-id', '-F', guestImage().initrd, 'modules/*'], { cwd });
+  execFileSync('cpio', ['--quiet', '-id', '-F', image.initrd, 'modules/*'], { cwd });
   const input = readdirSync(cwd, { recursive: true }).sort().join('\n');
   execFileSync('cpio', ['--quiet', '-o', '-H', 'newc', '-F', initrd], { cwd, input });
   return initrd;
@@ -35,7 +35,13 @@ function buildUnrunnable(cwd: string): string {
   return join(cwd, 'kernel');
 }
 
-function near(t: Test, { minMs, maxMs }: Interval, wantedMs: number, slackMs: number, what: string): void {
+export function near(
+  t: Test,
+  { minMs, maxMs }: Interval,
+  wantedMs: number,
+  slackMs: number,
+  what: string,
+): void {
   const text = `${what}: the clock gained ${minMs.toFixed(0)} to ${maxMs.toFixed(0)} ms`;
   t.ok(minMs <= wantedMs + slackMs && maxMs >= wantedMs - slackMs, text);
 }

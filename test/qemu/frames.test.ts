@@ -80,9 +80,11 @@ void t.test(
   'the doorbell rings once for a falcond that waits, and never for one that does not',
   { skip },
   async (t) => {
-    const { peer, nic } = await start(makeLab(t), 64);
+    const { peer, nic, machine } = await start(makeLab(t), 64);
+    // QEMU rings when the iteration of its main loop ends, and a command runs in a later one.
+    const rings = (): Promise<number> => machine.execute('query-status').then(() => peer.rings());
     await idle(peer);
-    await peer.rings();
+    await rings();
     const size = 100;
 
     t.equal(await peer.injectMany(0, 20, size), 20);
@@ -90,23 +92,23 @@ void t.test(
     await nic.send([numberedFrame(0, size)]);
     t.equal(await peer.pushMany(0, 20, size), 20);
     await until('the guest has taken all', async () => (await peer.state('deliver')).consumed === 20);
-    t.equal(await peer.rings(), 0, 'nobody waits');
+    t.equal(await rings(), 0, 'nobody waits');
 
     await peer.arm('ingress', 'consumer');
     t.equal(await peer.injectMany(20, 20, size), 20);
     await takeNumbered(t, peer, 'ingress', { first: 20, count: 20, size });
-    t.equal(await peer.rings(), 1, 'ingress');
+    t.equal(await rings(), 1, 'ingress');
     t.notOk((await peer.state('ingress')).consumerWaiting, 'and the word is cleared');
 
     await peer.arm('egress', 'consumer');
     await nic.send([numberedFrame(1, size), numberedFrame(2, size)]);
-    t.equal(await peer.rings(), 1, 'egress');
+    t.equal(await rings(), 1, 'egress');
 
     await idle(peer);
     await peer.arm('deliver', 'producer');
     t.equal(await peer.pushMany(20, 20, size), 20);
     await until('the guest has taken all', async () => (await peer.state('deliver')).consumed === 40);
-    t.equal(await peer.rings(), 1, 'deliver');
+    t.equal(await rings(), 1, 'deliver');
   },
 );
 

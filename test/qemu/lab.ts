@@ -55,6 +55,13 @@ interface Teardown {
   teardown(handler: () => void): void;
 }
 
+export function buildPeer(folder: string): string {
+  const binary = join(folder, 'peer');
+  const source = join(repositoryRoot, 'test/qemu/peer.c');
+  execFileSync('gcc', ['-O1', '-Wall', `-I${join(repositoryRoot, 'native/vm')}`, '-o', binary, source]);
+  return binary;
+}
+
 let labs = 0;
 
 export function makeLab(t: Teardown): Lab {
@@ -74,10 +81,7 @@ export function makeLab(t: Teardown): Lab {
   execFileSync('ip', ['netns', 'add', namespace]);
   prepareTap(namespace);
 
-  const binary = join(folder, 'peer');
-  const source = join(repositoryRoot, 'test/qemu/peer.c');
-  execFileSync('gcc', ['-O1', '-Wall', `-I${join(repositoryRoot, 'native/vm')}`, '-o', binary, source]);
-
+  const binary = buildPeer(folder);
   const socket = join(folder, 'falcond.sock');
   const plain = `tap,id=n0,ifname=${TAP},script=no,downscript=no,vnet_hdr=off`;
   let machines = 0;

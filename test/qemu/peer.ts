@@ -16,7 +16,7 @@ export interface RingState {
 
 export interface PeerOptions {
   readonly binary: string;
-  readonly namespace: string;
+  readonly namespace: string | null;
   readonly socket: string;
   readonly mode: string;
   readonly tap: string;
@@ -35,7 +35,8 @@ export class Peer {
 
   static async start(options: PeerOptions): Promise<Peer> {
     const { binary, namespace, socket, capacity, mode, tap } = options;
-    const command = ['ip', 'netns', 'exec', namespace, binary, socket, `${capacity}`, mode, tap];
+    const enter = namespace === null ? [] : ['ip', 'netns', 'exec', namespace];
+    const command = [...enter, binary, socket, `${capacity}`, mode, tap];
     const [setpriv, ...words] = [...DIES_WITH_US, ...command];
     const child = spawn(setpriv, words, { stdio: ['pipe', 'pipe', 'inherit'] });
     const peer = new Peer(child, new Lines(child.stdout, child.stdin));
@@ -98,6 +99,14 @@ export class Peer {
 
   async sniff(count: number): Promise<Buffer[]> {
     return frames(await this.lines.ask(`sniff ${count}`));
+  }
+
+  memoryPath(): Promise<string> {
+    return this.lines.ask('memory');
+  }
+
+  async increment(offset: number): Promise<void> {
+    await this.lines.ask(`increment ${offset}`);
   }
 
   async hangup(): Promise<void> {

@@ -30,12 +30,12 @@ export interface GuestImage {
   readonly memoryMiB: number;
 }
 
-/** Builds the image if the cache does not have it. */
-export function guestImage(): GuestImage {
+/** Builds the image if the cache does not have it. `options`: of cluster/guest/build. */
+export function guestImage(...options: string[]): GuestImage {
   const build = join(repositoryRoot, 'cluster/guest/build');
   const folder =
     process.env['FALCON_TEST_GUEST'] ??
-    execFileSync(build, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'inherit'] }).trim();
+    execFileSync(build, options, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'inherit'] }).trim();
   const manifest = JSON.parse(readFileSync(join(folder, 'manifest.json'), 'utf8')) as {
     append: string;
     memoryMiB: number;

@@ -29,6 +29,8 @@ export interface TinyOptions {
   readonly memoryMiB?: number;
   /** By default the one that is tested. */
   readonly qemu?: string;
+  /** QEMU gets an empty network namespace, in which it can make taps. */
+  readonly ownNetwork?: boolean;
 }
 
 let tinies = 0;
@@ -52,6 +54,7 @@ export class Tiny {
     const qemu = options.qemu ?? qemuBinary();
     const [setpriv, ...words] = [
       ...DIES_WITH_US,
+      ...(options.ownNetwork === true ? ['unshare', '--net'] : []),
       ...[qemu, '-L', `${dirname(qemu)}/share`, '-nodefaults', '-no-user-config', '-display', 'none', '-S'],
       ...[
         '-machine',
