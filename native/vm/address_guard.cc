@@ -39,6 +39,10 @@ bool AddressGuard::IsOwn(const Address& address) const {
   return std::ranges::find(addresses_, address) != addresses_.end();
 }
 
+bool AddressGuard::AllowsAnyAddress(size_t card) const {
+  return addresses_.empty() || std::ranges::find(any_, card) != any_.end();
+}
+
 bool AddressGuard::AllowsArp(Frame frame, size_t at) const {
   return frame.size() >= at + kArpBytes &&
          std::memcmp(frame.data() + at + kArpSenderMacAt, macs_.Of(frame).data(), sizeof(Mac)) ==
@@ -51,7 +55,7 @@ bool AddressGuard::Allows(Frame frame, const Packet& packet) const {
   if (frame.size() < kSourceMacAt + sizeof(Mac) ||
       std::memcmp(frame.data() + kSourceMacAt, macs_.Of(frame).data(), sizeof(Mac)) != 0)
     return false;
-  if (std::ranges::find(any_, CardOf(frame)) != any_.end()) return true;
+  if (AllowsAnyAddress(CardOf(frame))) return true;
   // What is not understood here may be understood elsewhere.
   if (packet.kind == PacketKind::kMalformed || packet.ether_type == kEtherVlan ||
       packet.ether_type == kEtherVlanOuter)

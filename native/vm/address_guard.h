@@ -17,6 +17,13 @@ class AddressGuard {
   AddressGuard(const CardMacs& macs, std::vector<Address> addresses, std::vector<size_t> any);
 
   [[nodiscard]] bool Allows(Frame frame, const Packet& packet) const;
+  // The guest may send from MAC addresses that are not its own, as a bridge does.
+  [[nodiscard]] bool AllowsAnyMac() const { return addresses_.empty(); }
+  // The guest may send from any IP address on this NIC, as a router does.
+  [[nodiscard]] bool AllowsAnyAddress(size_t card) const;
+  [[nodiscard]] bool AllowsAddress(size_t card, const Address& address) const {
+    return AllowsAnyAddress(card) || IsOwn(address);
+  }
 
  private:
   [[nodiscard]] bool IsOwn(const Address& address) const;

@@ -34,6 +34,7 @@ Admission FlowEngine::Admit(Frame frame, std::span<std::byte> normalised, size_t
     if (normalised.size() < frame.size()) return Refuse(false);
   }
   if (packet.kind == PacketKind::kMalformed) return Refuse(true);
+  if (!unicast && chatter_.Drops(frame, packet)) return Refuse(false);
   size_t bytes = frame.size();
   std::memcpy(normalised.data(), frame.data(), bytes);
   if (packet.kind == PacketKind::kTcp) {

@@ -21,7 +21,11 @@ bool FlowEngine::Deliver(Frame frame, Nanoseconds now) {
     if (!SegmentsToGuest(frame, packet, nullptr)) ++counters_.dropped_to_guest;
     return true;
   }
-  if (!ToGuest(TranslateErrorToGuest(frame, packet))) ++counters_.dropped_to_guest;
+  if (!ToGuest(TranslateErrorToGuest(frame, packet))) {
+    ++counters_.dropped_to_guest;
+    return true;
+  }
+  chatter_.Delivered(frame, packet);
   return true;
 }
 

@@ -18,6 +18,7 @@
 #include "vm/address_guard.h"
 #include "vm/byte_store.h"
 #include "vm/cards.h"
+#include "vm/chatter_filter.h"
 #include "vm/flow.h"
 #include "vm/flow_delta.h"
 #include "vm/flow_index.h"
@@ -291,6 +292,7 @@ class FlowEngine final : public FlowTable {
                           // is this replica's guest
   CardMacs macs_;
   AddressGuard guard_;
+  ChatterFilter chatter_{options_, macs_, &guard_};
   FlowIndex index_;
   PendingSyns pending_;
   Neighbours neighbours_;

@@ -158,6 +158,7 @@ void FlowEngine::Reset() {
   admission_.proposal_count = 0;
   admission_.full_until = 0;
   neighbours_.Clear();
+  chatter_.Clear();
   book_.Clear();
   blocked_.Clear();
   moved_.Clear();

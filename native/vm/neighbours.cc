@@ -71,6 +71,20 @@ auto RankOf(const Neighbours::Entry& entry) {
 
 }  // namespace
 
+std::optional<AddressQuery> ReadAddressQuery(Frame frame, const Packet& packet) {
+  const auto host = [](const Address& address) {
+    return IsHost(address) ? std::optional(address) : std::nullopt;
+  };
+  const size_t at = packet.link_bytes;
+  if (IsArpForIpv4(frame, packet) && Load16(frame, at + 6) == 1) {
+    return AddressQuery{Ipv4Address(frame.data() + at + 24),
+                        host(Ipv4Address(frame.data() + at + 14)), MacAt(frame, at + 8)};
+  }
+  if (!IsDiscovery(frame, packet, kSolicitation)) return std::nullopt;
+  return AddressQuery{AddressAt(frame, packet.payload_at + 8), host(packet.source),
+                      MacAt(frame, kSourceMacAt)};
+}
+
 Neighbours::Neighbours(size_t max_entries, uint64_t hash_seed, const CardMacs& macs)
     : entries_(std::bit_ceil(std::max(max_entries, kWays))), hash_seed_(hash_seed), macs_(macs) {}
 

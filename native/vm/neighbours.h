@@ -12,12 +12,21 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <span>
 
 #include "vm/cards.h"
 #include "vm/tracked_array.h"
 
 namespace falcon {
+
+// An ARP request or an IPv6 neighbour solicitation.
+struct AddressQuery {
+  Address target{};
+  std::optional<Address> sender;  // none in duplicate address detection
+  Mac sender_mac{};
+};
+[[nodiscard]] std::optional<AddressQuery> ReadAddressQuery(Frame frame, const Packet& packet);
 
 class Neighbours {
  public:
@@ -42,6 +51,9 @@ class Neighbours {
     uint64_t heard = 0;
   };
 
+  // On the network that the frame belongs to. Null if the address is unknown.
+  [[nodiscard]] const Entry* Find(Frame frame, const Address& address) const;
+
   // ---- saving and loading (flow_state.cc)
   [[nodiscard]] std::span<const Entry> entries() const { return entries_.view(); }
   template <typename Take>
@@ -58,7 +70,6 @@ class Neighbours {
   static constexpr size_t kWays = 4;
 
   void Put(size_t card, const Address& address, const Mac& mac, bool shown);
-  [[nodiscard]] const Entry* Find(Frame frame, const Address& address) const;
   [[nodiscard]] std::span<const Entry> SetOf(const Address& address) const;
   [[nodiscard]] Entry& Edit(const Entry* entry) {
     return entries_.Edit(static_cast<size_t>(entry - entries().data()));
