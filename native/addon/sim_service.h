@@ -47,7 +47,7 @@ class SimService final : public BuiltinService {
   // One step of a guest that runs. Returns frames taken.
   int Step(Nanoseconds now);
   // The application serves nobody until the next boot or checkpoint; the kernel still acknowledges.
-  void Hang() { hung_ = true; }
+  void Hang(bool hung) { hung_ = hung; }
   SimDisk& disk() { return disk_; }
 
   void Save(std::vector<std::byte>* state) const override;

@@ -384,7 +384,7 @@ Napi::Value Simulation::RunGuest(const Napi::CallbackInfo& info) {
 }
 
 Napi::Value Simulation::HangGuest(const Napi::CallbackInfo& info) {
-  At(info).guest.service().Hang();
+  At(info).guest.service().Hang(info[1].ToBoolean().Value());
   return info.Env().Undefined();
 }
 

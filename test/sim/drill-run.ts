@@ -136,6 +136,8 @@ export async function runDrill(plan: DrillPlan): Promise<DrillResult> {
     await drill.until('the VM does not boot', () => drill.tolerated > 0);
     await drill.recover();
     for (const episode of plan.episodes) {
+      // So that it meets backups of either kind, or a switch.
+      if (plan.world.backups === 'auto') await drill.pass(drill.random.below(300));
       world.log(`episode ${JSON.stringify(episode)}`);
       await play(drill, episode);
       await drill.recover();

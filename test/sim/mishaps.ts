@@ -151,7 +151,12 @@ async function serviceHangs(drill: Drill): Promise<void> {
   const { id } = victimOf(drill, drill.hosts);
   drill.fault();
   drill.world.log(`the service of ${id} hangs`);
-  drill.world.sim.hangGuest(id);
+  drill.world.sim.hangGuest(id, true);
+  // Passive backups share the primary's hang, so nobody takes over. It must cost nothing but the wait.
+  if (drill.world.options.backups !== 'active') {
+    await drill.pass(2 * watchfulGuard.silentMs);
+    drill.world.sim.hangGuest(id, false);
+  }
   await drill.served('the service hangs in one guest, and clients are not served');
 }
 

@@ -88,7 +88,7 @@ export interface NativeSimulation {
   startGuest(node: number, path: string, pages: number, seed: number): void;
   stopGuest(node: number): void;
   runGuest(node: number, run: boolean): void;
-  hangGuest(node: number): void;
+  hangGuest(node: number, hung: boolean): void;
   attachDisk(node: number, path: string, bytes: number): void;
   writeUnflushed(node: number, slot: number, value: number): void;
   /** Returns how many writes were lost. */

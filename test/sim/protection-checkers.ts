@@ -5,6 +5,7 @@
  * P11: the VM never goes back to an older state without an operator's word.
  */
 import { assert } from '../../src/lib/assert.js';
+import { sessionsOf } from './engine.js';
 import { installedPages, pageBytes, pagesAMiB } from './host-storage.js';
 import type { Ledger } from './ledger.js';
 import type { OutputRule } from './output-rule.js';
@@ -28,7 +29,7 @@ export class ProtectionCheckers {
     this.ledger = ledger;
     this.log = log;
     world.onPlaneEvent = (node, event) => {
-      if (event.type === 'transfer-round') this.checkRound(node, event.figures.pages);
+      if (event.type === 'transfer-round') this.checkRound(node, event.session, event.figures.pages);
     };
   }
 
@@ -106,8 +107,15 @@ export class ProtectionCheckers {
   }
 
   /** A MiB that has changed counts with its holes, and a sweep over all that is allocated without them. */
-  private checkRound(source: SimNode, pages: number): void {
-    const whole = pages % pagesAMiB >= installedPages || pages >= source.storage!.bytes / pageBytes;
+  private checkRound(source: SimNode, session: number, pages: number): void {
+    // Changes since an epoch count in quarters of a MiB, which can add up to the size of a sweep.
+    const sinceEpoch =
+      this.world.options.backups !== 'active' &&
+      this.world.nodes
+        .map((node) => sessionsOf(node)?.receiving)
+        .some((one) => one?.session === session && one.based);
+    const swept = !sinceEpoch && pages % pagesAMiB >= installedPages;
+    const whole = swept || pages >= source.storage!.bytes / pageBytes;
     assert(
       this.incremental === null || !whole,
       `a resync costs what changed: ${source.id} compares the whole disk after ${this.incremental}`,

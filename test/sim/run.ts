@@ -150,6 +150,7 @@ export async function runSeed(seed: number, backups?: BackupSetting): Promise<Ru
   let kills = 0;
   let replaced = 0;
   try {
+    if (world.options.backups !== 'active') await lateBackups(world, checkers, new Random(seed + 9_000_003));
     const faultSteps = 1200 * stepsPerMs;
     for (let i = 0; i < faultSteps; i++) {
       await world.step();
@@ -196,6 +197,24 @@ export async function runSeed(seed: number, backups?: BackupSetting): Promise<Ru
   } finally {
     world.close();
   }
+}
+
+/** Faults so mild that the stream goes on, while its backups leave the in-sync set and return. */
+async function lateBackups(world: World, checkers: Checkers, random: Random): Promise<void> {
+  for (let i = 0; i < 800 * stepsPerMs; i++) {
+    await world.step();
+    checkers.check();
+    if (random.chance(0.2)) inject(world, random, 2e6 + i);
+    const primary = world.nodes.find(({ seen }) => seen.gateOpen);
+    if (primary === undefined || !random.chance(0.015)) continue;
+    const backup = random.pick(world.nodes.filter((node) => node !== primary));
+    const late = random.chance(0.7) ? backup : null;
+    world.log(`pause only ${late?.id}`);
+    for (const node of world.nodes) node.paused = node === late;
+    if (random.chance(0.1) && world.runsGuest(backup.id)) void primary.engine?.sync(backup.id);
+    if (random.chance(0.05)) world.break(primary.id, backup.id, true);
+  }
+  for (const node of world.nodes) node.paused = false;
 }
 
 /** The client's frame comes by every tap, or by most. */
