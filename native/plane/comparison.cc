@@ -2,19 +2,15 @@
 
 #include <algorithm>
 
-#include "os/hash.h"
-
 namespace falcon {
 
 Comparison::Comparison(size_t members, size_t slots)
-    : slots_(slots), own_(kMarks), frames_(kFrames), members_(members) {}
-
-size_t Comparison::IndexOf(const OutputMark& mark) {
-  return MarkKey(mark.flow, mark.place) % kMarks;
+    : slots_(slots), frames_(kFrames), members_(members) {
+  own_.Reset();
 }
 
 void Comparison::BeginAnew() {
-  own_.assign(kMarks, {});
+  own_.Reset();
   frames_.assign(kFrames, {});
   for (Member& member : members_) {
     if (member.since != 0) Begin(&member, member.since);
@@ -33,18 +29,17 @@ void Comparison::Begin(Member* member, uint64_t since) {
   const uint32_t bit = 1u << (member - members_.data());
   for (OwnFrameMark& frame : frames_) frame.said_by &= ~bit;
   member->agreed.assign(slots_, {});
-  member->early.assign(kMarks, {});
+  member->early.Reset();
   member->contents.assign(kFrames, 0);
 }
 
 void Comparison::Own(const OutputMark& mark, uint32_t slot, uint64_t kind) {
-  OwnMark& own = own_[IndexOf(mark)];
-  own = {mark, slot, kind};
+  OwnMark& own = own_.Put({mark, slot, kind});
   for (PeerId peer = 0; peer < members_.size(); ++peer) {
-    const Member& member = members_[peer];
+    Member& member = members_[peer];
     if (member.since == 0) continue;
-    const OutputMark& early = member.early[IndexOf(mark)];
-    if (early.flow == mark.flow && early.place == mark.place) Compare(peer, own, early);
+    const EarlyMark* early = member.early.Find(mark);
+    if (early != nullptr) Compare(peer, own, early->mark);
   }
 }
 
@@ -80,11 +75,10 @@ void Comparison::Theirs(PeerId peer, uint64_t since, const OutputMark& mark) {
     differing_ &= ~(1u << peer);
   }
   if (mark.flow != 0) {
-    const OwnMark& own = own_[IndexOf(mark)];
-    if (own.mark.flow == mark.flow && own.mark.place == mark.place) {
-      Compare(peer, own, mark);
+    if (OwnMark* own = own_.Find(mark); own != nullptr) {
+      Compare(peer, *own, mark);
     } else {
-      member.early[IndexOf(mark)] = mark;
+      member.early.Put({mark});
     }
     return;
   }

@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "fabric/fabric.h"
+#include "plane/mark_table.h"
 #include "vm/flow_table.h"
 
 namespace falcon {
@@ -53,13 +54,15 @@ class Comparison {
   [[nodiscard]] uint64_t TakeDifference() { return std::exchange(difference_, 0); }
 
  private:
-  static constexpr size_t kMarks = 1 << 13;
   static constexpr size_t kFrames = 1 << 10;
 
   struct OwnMark {
     OutputMark mark{};
     uint32_t slot = 0;
     uint64_t kind = 0;
+  };
+  struct EarlyMark {
+    OutputMark mark{};
   };
   struct OwnFrameMark {
     uint64_t number = 0;  // 0: unused
@@ -76,17 +79,16 @@ class Comparison {
     uint64_t since = 0;
     uint64_t first_frame = 0;        // what it says is compared with frames from here on
     std::vector<Agreed> agreed;      // by slot
-    std::vector<OutputMark> early;   // this guest has not come so far
+    MarkTable<EarlyMark> early;      // this guest has not come so far
     std::vector<uint64_t> contents;  // the same for frames; 0: unused
     size_t next_content = 0;
   };
 
-  [[nodiscard]] static size_t IndexOf(const OutputMark& mark);
   void Compare(PeerId member, const OwnMark& own, const OutputMark& theirs);
   void Begin(Member* member, uint64_t since);
 
   size_t slots_;
-  std::vector<OwnMark> own_;
+  MarkTable<OwnMark> own_;
   std::vector<OwnFrameMark> frames_;
   uint64_t frames_made_ = 0, first_frame_ = 1;
   std::array<Capture, 8> captures_{};

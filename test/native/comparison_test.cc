@@ -121,6 +121,27 @@ TEST(what_differs_again_is_expected_to) {
   CHECK(falcon::Habits::KindOf(1, 10, 80) == falcon::Habits::KindOf(2, 20, 80));
 }
 
+TEST(marks_that_wait_at_the_same_time_do_not_evict_each_other) {
+  constexpr uint32_t kFlows = 2000;
+  Comparison comparison(3, kFlows);
+  falcon::Random random(1);
+  std::vector<uint64_t> flows(kFlows);
+  for (uint64_t& flow : flows) flow = 1 + random.Below(uint64_t{1} << 60);
+  uint64_t missed = 0;
+  for (uint64_t place = 10; place <= 200; place += 10) {
+    // Member 1 is ahead of the primary, member 2 behind it.
+    for (const uint64_t flow : flows) comparison.Theirs(1, kSince, At(place, flow));
+    for (uint32_t slot = 0; slot < kFlows; ++slot) comparison.Own(At(place, flows[slot]), slot);
+    for (const uint64_t flow : flows) comparison.Theirs(2, kSince, At(place, flow));
+    for (uint32_t slot = 0; slot < kFlows; ++slot) {
+      const OutputPlace output{slot, 80, flows[slot], place};
+      if (!comparison.HasSaid(1, kSince, output) || !comparison.HasSaid(2, kSince, output))
+        ++missed;
+    }
+  }
+  CHECK(missed == 0);
+}
+
 }  // namespace
 
 int main(int argc, char** argv) { return falcon::test::Main(argc, argv); }
