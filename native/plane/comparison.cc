@@ -43,10 +43,12 @@ void Comparison::Own(const OutputMark& mark, uint32_t slot, uint64_t kind) {
   }
 }
 
-void Comparison::Compare(PeerId peer, const OwnMark& own, const OutputMark& theirs) {
+void Comparison::Compare(PeerId peer, OwnMark& own, const OutputMark& theirs) {
   if (own.mark.hash != theirs.hash) {
+    // Marks are cumulative: after its first difference a member differs until its next checkpoint.
+    const bool first = (differing_ >> peer & 1) == 0;
+    if (first && !std::exchange(own.reported, true)) difference_ = own.kind;
     differing_ |= 1u << peer;
-    difference_ = own.kind;
     return;
   }
   Agreed& agreed = members_[peer].agreed[own.slot];

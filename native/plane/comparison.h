@@ -60,6 +60,7 @@ class Comparison {
     OutputMark mark{};
     uint32_t slot = 0;
     uint64_t kind = 0;
+    bool reported = false;  // as a difference
   };
   struct EarlyMark {
     OutputMark mark{};
@@ -84,7 +85,7 @@ class Comparison {
     size_t next_content = 0;
   };
 
-  void Compare(PeerId member, const OwnMark& own, const OutputMark& theirs);
+  void Compare(PeerId member, OwnMark& own, const OutputMark& theirs);
   void Begin(Member* member, uint64_t since);
 
   size_t slots_;

@@ -142,6 +142,31 @@ TEST(marks_that_wait_at_the_same_time_do_not_evict_each_other) {
   CHECK(missed == 0);
 }
 
+TEST(one_difference_is_reported_once) {
+  Comparison comparison(3, 16);
+  const auto differ = [&](falcon::PeerId member, uint64_t since, uint64_t place) {
+    comparison.Theirs(member, since, {kFlow, place, 1});
+    return comparison.TakeDifference();
+  };
+  for (const uint64_t place : {100u, 200u, 300u}) comparison.Own(At(place), kSlot, kFlow);
+  CHECK(differ(1, kSince, 100) == kFlow);
+  CHECK(differ(2, kSince, 100) == 0);
+  CHECK(differ(1, kSince, 200) == 0);
+  CHECK(comparison.Differs(1, kSince) && comparison.Differs(2, kSince));
+  CHECK(differ(1, kSince + 1, 300) == kFlow);
+}
+
+TEST(a_date_header_does_not_make_every_response_wait_for_a_checkpoint) {
+  falcon::Habits habits;
+  int expected = 0;
+  for (int response = 0; response < 1000; ++response) {
+    const falcon::Nanoseconds now = falcon::kSecond + response * falcon::kSecond / 100;
+    if (habits.WillDiffer(kFlow, now)) ++expected;
+    if (response % 100 == 0) habits.Differed(kFlow, now);
+  }
+  CHECK(expected == 0);
+}
+
 }  // namespace
 
 int main(int argc, char** argv) { return falcon::test::Main(argc, argv); }
