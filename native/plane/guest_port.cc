@@ -125,6 +125,7 @@ int GuestPort::PollIngress(Nanoseconds now) {
       ingress_blocked_ = true;
       break;
     }
+    if (now < NextBatchAt()) break;
     const Frame frame = ingress_.Front();
     if (frame.empty()) break;
     if (!TakeIngress(frame, now)) {
@@ -137,6 +138,7 @@ int GuestPort::PollIngress(Nanoseconds now) {
   if (leading) {
     noted_op_ = replication_->last_op();  // it came by this tap
     pace_.Proposed(noted_op_, now);
+    if (frames < kFramesPerRound) batch_.Close(noted_op_, now);
   }
   if (ingress_.corrupt()) events_->Fail({"VM_LINK", "the ingress ring is corrupt"});
   return frames;
@@ -214,6 +216,7 @@ bool GuestPort::ProposeAdmitted(Frame frame) {
     if (!replication_->AppendOwn(EntryKind::kReleased, said)) return false;
     flows_->ReleasedLogged();
   }
+  if (replication_->forces()) batch_.Add(frame, clock_->Now());
   return replication_->AppendOwn(EntryKind::kFrame, frame);
 }
 
@@ -404,7 +407,8 @@ bool GuestPort::ArmWake() {
   if (rings_ == nullptr) return false;
   bool work = false;
   // Input that is held back must not keep this replica awake.
-  if (!ingress_blocked_) work = ingress_.WaitForData();
+  batch_waited_ = clock_->Now() < NextBatchAt();
+  if (!ingress_blocked_ && !batch_waited_) work = ingress_.WaitForData();
   if (!egress_waits() && egress_.WaitForData()) work = true;
   if (deliver_blocked_ && deliver_.WaitForRoom()) work = true;
   return work;
@@ -417,9 +421,10 @@ void GuestPort::DisarmWake() {
 }
 
 Nanoseconds GuestPort::NextDeadline(Nanoseconds now) const {
+  const Nanoseconds input = batch_waited_ || now < NextBatchAt() ? NextBatchAt() : now + kSecond;
   // Flows rest while delivery does: a tick that is due already must not keep this thread awake.
-  if (guest_ != GuestMode::kRunning || held_op_ != 0 || resting_) return now + kSecond;
-  const Nanoseconds next = std::min(next_flow_tick_, deliver_.NextLook(now));
+  if (guest_ != GuestMode::kRunning || held_op_ != 0 || resting_) return input;
+  const Nanoseconds next = std::min({input, next_flow_tick_, deliver_.NextLook(now)});
   // What the guest says wakes this replica; that it says nothing, only time tells.
   return awaits_guest_ ? std::min(next, now + kAwaitedLook) : next;
 }

@@ -13,6 +13,7 @@
 #include "plane/comparison.h"
 #include "plane/gate.h"
 #include "plane/habits.h"
+#include "plane/input_batch.h"
 #include "plane/pace.h"
 #include "plane/plane_events.h"
 #include "plane/plane_types.h"
@@ -199,6 +200,10 @@ class GuestPort final : private FlowSink {
   void AnnounceCard(size_t card);
   // Again, until traffic shows that it worked.
   void AnnounceAgain(Nanoseconds now);
+  [[nodiscard]] Nanoseconds NextBatchAt() const {
+    const bool batches = replication_->leading() && replication_->forces();
+    return batches ? batch_.NextAt(replication_->commit_op()) : 0;
+  }
   void LookAtPace(Nanoseconds now);
   [[nodiscard]] bool IsHeard(Frame frame) const;
 
@@ -268,6 +273,8 @@ class GuestPort final : private FlowSink {
   bool pool_waits_ = false;  // for the end of the replay, to be proposed
   Nanoseconds next_tap_look_ = 0;
 
+  InputBatch batch_;
+  bool batch_waited_ = false;  // at ArmWake, so the ingress doorbell is off
   Pace pace_;
   Nanoseconds next_pace_look_ = 0;
   // Announcements since the gate opened, when the next one is due, and how many frames for the VM

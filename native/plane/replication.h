@@ -80,6 +80,7 @@ class Replication {
   // Changes durability (PlaneOptions::force). PlaneSnapshot::forced tells when acknowledgements
   // mean that entries are on disk.
   void SetForce(bool force);
+  [[nodiscard]] bool forces() const { return options_.force; }
   // Leading: appends an entry. False: no room now.
   bool AppendOwn(EntryKind kind, std::span<const std::byte> payload);
   [[nodiscard]] bool CanPropose() const {

@@ -1,0 +1,83 @@
+// What wakes a data plane, and that input is never left without a doorbell or a deadline.
+#include <poll.h>
+
+#include "frame_builder.h"
+#include "plane_pair.h"
+
+namespace {
+
+using namespace falcon;
+using namespace falcon::test;
+
+constexpr size_t kRing = 8 << 10;
+
+// A primary and a backup with running guests. The test takes the place of their QEMUs.
+struct Cluster : Pair {
+  explicit Cluster(bool force = true) : Pair(kRing, 3, true, force) {
+    CHECK(Lead());
+    for (PeerId i = 0; i < 2; ++i) {
+      member[i].plane->SetGuest(GuestMode::kRunning, 0);
+      taps[i].Attach(member[i].rings.shm(), FALCON_RING_INGRESS, member[i].rings.to_falcond_fd());
+    }
+    primary.AdmitInput(true);
+    Settle();
+  }
+  // A broadcast arrives at a member's tap. True if that rings its doorbell.
+  bool Arrive(PeerId i) {
+    CHECK(taps[i].Push(Bytes(60, std::byte{0xFF})));
+    taps[i].Ring();
+    pollfd bell{member[i].rings.to_falcond_fd(), POLLIN, 0};
+    const bool rung = poll(&bell, 1, 0) == 1;
+    DrainDoorbell(bell.fd);
+    return rung;
+  }
+  PlaneSnapshot SnapshotOf(PeerId i) {
+    PlaneSnapshot snapshot;
+    member[i].plane->FillSnapshot(&snapshot);
+    return snapshot;
+  }
+  DataPlane& primary = *member[0].plane;
+  RingProducer taps[2];
+};
+
+TEST(frames_that_arrive_during_an_fsync_share_the_next_commit) {
+  for (const bool force : {true, false}) {
+    Cluster cluster(force);
+    const PlaneSnapshot before = cluster.SnapshotOf(0);
+    for (int i = 0; i < 10; ++i) {
+      CHECK(!cluster.primary.ArmWake());
+      CHECK(cluster.Arrive(0) == (i == 0 || !force));
+      cluster.primary.DisarmWake();
+      cluster.Poll(0);
+    }
+    cluster.Settle();
+    CHECK(cluster.primary.commit_op() == before.commit_op + 10);
+    CHECK(cluster.SnapshotOf(0).records_posted == before.records_posted + (force ? 2 : 10));
+  }
+}
+
+TEST(input_waits_for_a_commit_only_until_a_deadline) {
+  Cluster cluster;
+  cluster.Arrive(0);
+  cluster.Poll(0);
+  cluster.Arrive(0);
+  CHECK(!cluster.primary.ArmWake());
+  const Nanoseconds deadline = cluster.primary.NextDeadline(cluster.clock.now);
+  CHECK(deadline == cluster.clock.now + InputBatch::kLongestWait);
+  cluster.clock.now = deadline;
+  cluster.Poll(0);
+  CHECK(cluster.primary.last_op() == cluster.primary.commit_op() + 2);
+}
+
+TEST(a_commit_just_before_the_sleep_does_not_leave_the_doorbell_off) {
+  Cluster cluster;
+  cluster.Arrive(0);
+  cluster.Poll(0);
+  CHECK(!cluster.primary.ArmWake());
+  cluster.Settle();
+  CHECK(cluster.primary.NextDeadline(cluster.clock.now) == cluster.clock.now);
+}
+
+}  // namespace
+
+int main(int argc, char** argv) { return falcon::test::Main(argc, argv); }
