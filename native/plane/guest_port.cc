@@ -408,7 +408,9 @@ bool GuestPort::ArmWake() {
   bool work = false;
   // Input that is held back must not keep this replica awake.
   batch_waited_ = clock_->Now() < NextBatchAt();
-  if (!ingress_blocked_ && !batch_waited_) work = ingress_.WaitForData();
+  // A backup only pools its input, which can wait until the same frames arrive in the log.
+  const bool follows = replication_->role() == PlaneRole::kFollowing;
+  if (!ingress_blocked_ && !batch_waited_ && !follows) work = ingress_.WaitForData();
   if (!egress_waits() && egress_.WaitForData()) work = true;
   if (deliver_blocked_ && deliver_.WaitForRoom()) work = true;
   return work;

@@ -78,6 +78,14 @@ TEST(a_commit_just_before_the_sleep_does_not_leave_the_doorbell_off) {
   CHECK(cluster.primary.NextDeadline(cluster.clock.now) == cluster.clock.now);
 }
 
+TEST(a_backup_pools_flooded_frames_without_a_doorbell) {
+  Cluster cluster;
+  CHECK(!cluster.member[1].plane->ArmWake());
+  CHECK(!cluster.Arrive(1));
+  cluster.Poll(1);
+  CHECK(cluster.SnapshotOf(1).pool_frames == 1);
+}
+
 }  // namespace
 
 int main(int argc, char** argv) { return falcon::test::Main(argc, argv); }
