@@ -138,6 +138,7 @@ struct PeerLink {
 
   // entries from them
   RecordRingReader entries_in;
+  size_t unreported_bytes = 0;  // consumed since the last words or acknowledgement
   // The header of a record is there and its entries are not whole: how often it was looked at, and
   // the peer's words of the second time.
   uint32_t torn_looks = 0;

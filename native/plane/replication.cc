@@ -159,7 +159,11 @@ bool Replication::CopyRecord(PeerLink& peer) {
   received_ = copy;
   peer.torn_looks = 0;
   peer.entries_in.Consume();
-  peer.ack_dirty = true;
+  // The acknowledgement after the fsync reports the free space too, so one is usually enough.
+  peer.unreported_bytes += copy.size();
+  const bool repeated = ReadEntryHeader(copy).op <= log_.last_op();
+  if (!options_.force || repeated || peer.unreported_bytes >= options_.ring_bytes / 8)
+    peer.ack_dirty = true;
   return true;
 }
 

@@ -109,6 +109,7 @@ void Replication::PostWords() {
       if (fabric_->Write(peer->id, {0, at}, std::span(&piece, 1)).ok()) {
         peer->words_ticket[slot] = fabric_->Posted(peer->id);
         ++peer->words_sent;
+        peer->unreported_bytes = 0;
         peer->words_dirty = peer->ack_dirty = false;
         peer->wrote = true;
       }

@@ -273,9 +273,7 @@ TEST(WhatHasComeMakesARoundDue) {
   pair.network.DeliverAll(0, 1);
   CHECK(pair.Due(1));  // an entry
   pair.member[1].plane->PollOnce(pair.clock.now);
-  pair.network.DeliverAll(1, 0);  // it was taken out of the ring
-  CHECK(pair.Due(0));
-  pair.member[0].plane->PollOnce(pair.clock.now);
+  pair.network.DeliverAll(1, 0);  // nothing comes before the backup's fsync
   CHECK(!pair.Due(0) && !pair.Due(1));
   pair.member[1].wal->Step();
   pair.member[1].plane->PollOnce(pair.clock.now);

@@ -86,6 +86,19 @@ TEST(a_backup_pools_flooded_frames_without_a_doorbell) {
   CHECK(cluster.SnapshotOf(1).pool_frames == 1);
 }
 
+TEST(a_backup_acknowledges_before_its_fsync_only_to_free_the_ring) {
+  for (const size_t bytes : {size_t{56}, kRing / 4}) {
+    Cluster cluster;
+    REQUIRE(cluster.primary.Propose(EntryKind::kNoop, Bytes(bytes)));
+    cluster.Poll(0);
+    cluster.network.DeliverEverything();
+    cluster.Poll(1);
+    CHECK(cluster.network.Pending(1, 0) == (bytes == 56 ? 0 : 1));
+    cluster.Settle();
+    CHECK(cluster.primary.commit_op() == cluster.primary.last_op());
+  }
+}
+
 }  // namespace
 
 int main(int argc, char** argv) { return falcon::test::Main(argc, argv); }
