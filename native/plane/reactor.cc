@@ -13,6 +13,7 @@
 #include "os/realtime.h"
 #include "os/tap.h"
 #include "os/threads.h"
+#include "plane/spin_policy.h"
 #include "plane/tap_wire.h"
 
 namespace falcon {
@@ -297,6 +298,7 @@ void Reactor::Publish(Nanoseconds now) {
 void Reactor::Run() {
   NameThread("falcon-reactor");
   if (options_.realtime) MakeRealtime(RealtimePriority::kDataPath);
+  SpinPolicy spins;
   Nanoseconds idle_since = 0;
   Nanoseconds next_vm_look = 0;
   Nanoseconds due = MonotonicNow();  // when this round could have begun
@@ -311,11 +313,13 @@ void Reactor::Run() {
       next_vm_look = now + kVmLookInterval;
     }
     if (Due() && Round(now) > 0) {
+      if (idle_since != 0) spins.Hit();
       idle_since = 0;
       continue;
     }
     if (idle_since == 0) idle_since = now;
-    if (now - idle_since < (options_.busy ? kBusyYield : options_.spin)) continue;
+    const Nanoseconds spin = spins.ShouldSpin() ? options_.spin : 0;
+    if (now - idle_since < (options_.busy ? kBusyYield : spin)) continue;
     idle_since = 0;
     if (options_.busy) {
       sched_yield();
@@ -327,6 +331,7 @@ void Reactor::Run() {
       const Nanoseconds from = MonotonicNow();
       const Nanoseconds until = plane_->NextDeadline(from);
       Sleep(until);
+      spins.Slept();
       due = std::min(until, MonotonicNow());
       slept_ += due - from;
     }

@@ -2,6 +2,7 @@
 #include <poll.h>
 
 #include "frame_builder.h"
+#include "plane/spin_policy.h"
 #include "plane_pair.h"
 
 namespace {
@@ -97,6 +98,25 @@ TEST(a_backup_acknowledges_before_its_fsync_only_to_free_the_ring) {
     cluster.Settle();
     CHECK(cluster.primary.commit_op() == cluster.primary.last_op());
   }
+}
+
+TEST(spinning_stops_while_it_finds_nothing_and_resumes_when_it_does) {
+  SpinPolicy policy;
+  const auto spins_of_1000 = [&](int short_wait_every) {
+    int spins = 0;
+    for (int wait = 1; wait <= 1000; ++wait) {
+      if (policy.ShouldSpin()) ++spins;
+      if (policy.ShouldSpin() && wait % short_wait_every == 0) {
+        policy.Hit();
+      } else {
+        policy.Slept();
+      }
+    }
+    return spins;
+  };
+  CHECK(spins_of_1000(1) == 1000);
+  CHECK(spins_of_1000(50) < 100);
+  CHECK(spins_of_1000(2) > 950);
 }
 
 }  // namespace
