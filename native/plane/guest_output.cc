@@ -38,6 +38,7 @@ int GuestPort::TakeEgress(Nanoseconds now) {
     const Frame frame = egress_.Front();
     // In this order: QEMU answers a checkpoint before it passes on a frame of the next epoch.
     if (frame.empty() || checkpoints_.Answered()) break;
+    deliver_.BeginBurst();
     flows_->FromGuest(frame, now);
     egress_.Pop();
   }

@@ -349,12 +349,14 @@ bool GuestPort::DeliverFrame(std::span<const std::byte> frame, Nanoseconds now) 
     deliver_blocked_ = true;
     return false;
   }
+  deliver_.BeginBurst();
   awaits_guest_ = !flows_->Deliver(options_.faults.empty() ? frame : WithFault(frame), now);
   return !awaits_guest_;
 }
 
 void GuestPort::DeliverControl(const EntryHeader& header, std::span<const std::byte> payload,
                                Nanoseconds now) {
+  deliver_.Ring();  // ends the burst: a vm-sync captures the ring
   if (header.kind == EntryKind::kOutputCheck && guest_ == GuestMode::kRunning)
     flows_->TakeCheck(header.op, payload, now);
   if (header.kind == EntryKind::kVmBoot && rings_ != nullptr) {

@@ -68,6 +68,20 @@ void CardProducer::Attach(const VmRings& rings, int ring) {
 
 bool CardProducer::Push(Frame frame) {
   const size_t number = CardOf(frame);
+  const bool merges = in_burst_ && number < cards_.size() && !cards_[number].IsFull();
+  if (merges && acks_.Add(frame)) return true;
+  EndAckRun();
+  return (merges && acks_.Add(frame)) || PushNow(frame);
+}
+
+// There was room when the ACK was kept, and no other frame has been pushed since.
+void CardProducer::EndAckRun() {
+  const Frame ack = acks_.Take();
+  if (!ack.empty()) static_cast<void>(PushNow(ack));
+}
+
+bool CardProducer::PushNow(Frame frame) {
+  const size_t number = CardOf(frame);
   if (number >= cards_.size()) return false;
   Card& card = cards_[number];
   if (card.deaf && card.IsFull()) return false;
@@ -131,6 +145,8 @@ Nanoseconds CardProducer::NextLook(Nanoseconds now) const {
 }
 
 void CardProducer::Ring() {
+  EndAckRun();
+  in_burst_ = false;
   for (Card& card : cards_) card.ring.Ring();
 }
 

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "os/clock.h"
+#include "vm/ack_run.h"
 #include "vm/cards.h"
 #include "vm/vm_rings.h"
 
@@ -49,6 +50,8 @@ class CardProducer {
   void Attach(const VmRings& rings, int ring);
   // False: no room (nothing was written).
   [[nodiscard]] bool Push(Frame frame);
+  // Until the next Ring, which must come before Empty or CopyWaiting, runs of ACKs are merged.
+  void BeginBurst() { in_burst_ = true; }
   // Which cards take what they are given: to be called before frames are given.
   void Look(Nanoseconds now);
   // Nobody could take anything until now.
@@ -83,7 +86,12 @@ class CardProducer {
     }
   };
 
+  [[nodiscard]] bool PushNow(Frame frame);
+  void EndAckRun();
+
   std::vector<Card> cards_;
+  bool in_burst_ = false;
+  AckRun acks_;
   Nanoseconds now_ = 0;
   std::vector<std::byte> untagged_;
 };
