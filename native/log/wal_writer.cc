@@ -13,6 +13,12 @@
 namespace falcon {
 namespace {
 
+constexpr uint64_t kBlockBytes = 4096;
+constexpr uint64_t kZeroAheadBytes = 128 << 10;
+// Larger batches gain less from zeroed blocks than writing the blocks twice costs.
+constexpr uint64_t kSmallBatchBytes = 8 << 10;
+constexpr uint64_t kSmallBatchesBeforeZeroing = 64;
+
 // Where the log was begun anew, the segments before that place are of the log that it was. They may
 // still be there if the process died soon after.
 size_t ForsakenPrefix(const std::vector<std::shared_ptr<Segment>>& segments) {
@@ -186,6 +192,7 @@ Status WalWriter::WriteBatch() {
   const int written = WriteFully(storage_, segment_->handle, batch, offset_);
   if (written < 0) return Failed("write", segment_->path, -written);
   if (force_) {
+    if (Status status = ZeroAhead(bytes); !status.ok()) return status;
     const int forced = storage_.Force(segment_->handle);
     if (forced < 0) return Failed("force", segment_->path, -forced);
     forced_batch_ = next_batch_;
@@ -205,6 +212,24 @@ Status WalWriter::WriteBatch() {
   bytes_.fetch_add(bytes, std::memory_order_relaxed);
   payload_bytes_ = 0;
   entries_ = 0;
+  return Ok();
+}
+
+// The first write to a preallocated block changes the file's extents, and fdatasync has to write
+// that metadata too. Writing the zeros that the next blocks already read as pays that once for many
+// batches. One write per block keeps the page cache from making a large folio of them, which each
+// batch would dirty whole.
+Status WalWriter::ZeroAhead(uint64_t batch_bytes) {
+  static constexpr std::array<std::byte, kBlockBytes> kZeros{};
+  const uint64_t end = offset_ + batch_bytes;
+  small_batches_ = batch_bytes <= kSmallBatchBytes ? small_batches_ + 1 : 0;
+  if (small_batches_ < kSmallBatchesBeforeZeroing || end <= zeroed_until_) return Ok();
+  const uint64_t from = (end + kBlockBytes - 1) / kBlockBytes * kBlockBytes;
+  zeroed_until_ = std::min(from + kZeroAheadBytes, segment_->header.segment_bytes);
+  for (uint64_t at = from; at + kBlockBytes <= zeroed_until_; at += kBlockBytes) {
+    const int written = WriteFully(storage_, segment_->handle, kZeros, at);
+    if (written < 0) return Failed("write", segment_->path, -written);
+  }
   return Ok();
 }
 
@@ -245,6 +270,7 @@ Status WalWriter::BeginSegment() {
   if (!status.ok()) return status;
   segment_ = std::move(segment);
   offset_ = kSegmentHeaderBytes;
+  zeroed_until_ = 0;
   segments_.push_back(segment_);
   UpdateSegmentCounters();
   return Ok();

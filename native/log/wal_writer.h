@@ -68,6 +68,7 @@ class WalWriter {
   Status EnsureRoom(uint64_t bytes);
   Status BeginSegment();
   Status MakeSegmentFile(const SegmentHeader& header, std::shared_ptr<Segment>* segment);
+  Status ZeroAhead(uint64_t batch_bytes);
   void WriteMark();
   void UpdateSegmentCounters();
   [[nodiscard]] size_t ReleasablePrefix(Op floor) const;
@@ -88,6 +89,8 @@ class WalWriter {
 
   std::shared_ptr<Segment> segment_;  // nullptr: begin one with the next batch
   uint64_t offset_ = 0;
+  uint64_t zeroed_until_ = 0;   // offset in segment_
+  uint64_t small_batches_ = 0;  // in a row
   std::vector<std::shared_ptr<Segment>> segments_;
   std::vector<std::shared_ptr<Segment>> forsaken_;  // of a log that was begun anew, to be removed
 
