@@ -178,7 +178,7 @@ class Fabric {
   // then DisarmWake(). A write that lands after ArmWake makes wake_fd readable.
   [[nodiscard]] virtual int wake_fd() const = 0;  // -1: cannot sleep (sim)
   virtual void ArmWake() = 0;
-  virtual void DisarmWake() = 0;  // also drains wake_fd
+  virtual void DisarmWake() = 0;  // this or the next Poll drains wake_fd
 
   [[nodiscard]] virtual FabricCounters counters() const = 0;
 };

@@ -34,10 +34,7 @@ Status TcpFabric::Start() {
       static_cast<ssize_t>(member_.token.size()))
     return {"FABRIC_CONNECT", ErrnoText("getrandom", errno)};
   events_.Reset(epoll_create1(EPOLL_CLOEXEC));
-  wake_.Reset(epoll_create1(EPOLL_CLOEXEC));
-  epoll_event event{};
-  if (!events_.valid() || !wake_.valid() ||
-      epoll_ctl(wake_.get(), EPOLL_CTL_ADD, events_.get(), &event) != 0 ||
+  if (!events_.valid() ||
       !Watch(listener_.get(), EPOLLIN, TcpEventKey(TcpPlace::kListener, 0, 0), true))
     return {"FABRIC_CONNECT", ErrnoText("epoll", errno)};
   return Ok();
@@ -213,7 +210,12 @@ void TcpFabric::ServeReceiver(PeerId id) {
 
 int TcpFabric::Poll() {
   for (PeerId id = 0; id < kMaxMembers; ++id) FlushPeer(id);
-  if (++turns_ % kTurnsPerAsking != 0 && MayReadDirectly()) {
+  const Sleep sleep = std::exchange(sleep_, Sleep::kAwake);
+  if (sleep == Sleep::kLastLook) {
+    // ArmWake has just read the sockets.
+  } else if (sleep == Sleep::kWoken) {
+    if (Ask() > 0) ++counters_.wakes_received;
+  } else if (++turns_ % kTurnsPerAsking != 0 && MayReadDirectly()) {
     for (PeerId id = 0; id < kMaxMembers; ++id) {
       if (peers_[id].receiver.open()) ServeReceiver(id);
     }
@@ -235,11 +237,12 @@ bool TcpFabric::MayReadDirectly() const {
   return receivers > 0 && receivers <= kDirectReceivers;
 }
 
-void TcpFabric::Ask() {
+int TcpFabric::Ask() {
   std::array<epoll_event, kEventsPerPoll> events;
   const int count = epoll_wait(events_.get(), events.data(), kEventsPerPoll, 0);
   for (int i = 0; i < count; ++i) Dispatch(events[static_cast<size_t>(i)].data.u64);
   WatchTheClock();
+  return count;
 }
 
 void TcpFabric::Dispatch(uint64_t key) {
@@ -263,22 +266,17 @@ void TcpFabric::Dispatch(uint64_t key) {
 }
 
 void TcpFabric::ArmWake() {
-  armed_ = true;
-  epoll_event event{};
-  event.events = EPOLLIN;
-  FALCON_CHECK(epoll_ctl(wake_.get(), EPOLL_CTL_MOD, events_.get(), &event) == 0);
+  // The last look sees the sends that have completed: they are no reason for another round.
+  for (Peer& peer : peers_) static_cast<void>(peer.sender.Retire());
+  done_ = 0;
   // What came before is in memory for the last look; what comes later is an event.
+  if (sleep_ == Sleep::kLastLook) sleep_ = Sleep::kAwake;
   turns_ = kTurnsPerAsking - 1;
   done_ = Poll();
+  sleep_ = Sleep::kLastLook;
 }
 
-void TcpFabric::DisarmWake() {
-  if (!std::exchange(armed_, false)) return;
-  epoll_event event{};
-  if (epoll_wait(wake_.get(), &event, 1, 0) == 1) ++counters_.wakes_received;
-  event = {};
-  FALCON_CHECK(epoll_ctl(wake_.get(), EPOLL_CTL_MOD, events_.get(), &event) == 0);
-}
+void TcpFabric::DisarmWake() { sleep_ = Sleep::kWoken; }
 
 // Looks at a clock only while somebody is waited for.
 void TcpFabric::WatchTheClock() {

@@ -82,7 +82,7 @@ class TcpFabric final : public Fabric {
   }
   void Ring(PeerId peer) override { FlushPeer(peer); }
   int Poll() override;
-  [[nodiscard]] int wake_fd() const override { return wake_.get(); }
+  [[nodiscard]] int wake_fd() const override { return events_.get(); }
   void ArmWake() override;
   void DisarmWake() override;
   [[nodiscard]] FabricCounters counters() const override { return counters_; }
@@ -145,7 +145,7 @@ class TcpFabric final : public Fabric {
   void FlushPeer(PeerId peer);
   void ServeReceiver(PeerId peer);
   [[nodiscard]] bool MayReadDirectly() const;
-  void Ask();
+  int Ask();  // returns the number of events
   void Dispatch(uint64_t key);
 
   void Accept();
@@ -169,9 +169,10 @@ class TcpFabric final : public Fabric {
   uint16_t exposures_ = 0;
   size_t guest_count_ = 0;
   Nanoseconds listen_again_ = 0;  // 0: the listener is watched
-  bool armed_ = false;
+  // What the next Poll follows: another Poll, ArmWake or DisarmWake.
+  enum class Sleep : uint8_t { kAwake, kLastLook, kWoken };
+  Sleep sleep_ = Sleep::kAwake;
   UniqueFd events_;  // of all sockets
-  UniqueFd wake_;    // readable when events_ is, while armed
   UniqueFd listener_;
   std::array<Guest, kMaxTcpGuests> guests_;
   std::array<Peer, kMaxMembers> peers_;

@@ -628,6 +628,27 @@ TEST(latency_beside_a_plain_stream) {
   Report("plain TCP", times);
 }
 
+TEST(a_send_does_not_keep_its_sender_awake) {
+  const auto sender = MakeMember(0), sleeper = MakeMember(1);
+  REQUIRE(sender != nullptr && sleeper != nullptr);
+  REQUIRE(sender->Connect(1, 1, sleeper->Descriptor()).ok());
+  REQUIRE(sleeper->Connect(0, 1, sender->Descriptor()).ok());
+  REQUIRE(PollUntil({sender.get(), sleeper.get()}, [&] {
+    return sender->State(1) == PeerState::kUp && sleeper->State(0) == PeerState::kUp;
+  }));
+  sleeper->ArmWake();
+  const uint64_t word = 7;
+  CHECK(WriteOne(*sender, 1, {0, 0}, WordBytes(word)).ok());
+  sender->Ring(1);
+  sender->ArmWake();
+  CHECK(sender->Poll() == 0 && sender->Completed(1) == 1);
+  pollfd wait{sleeper->wake_fd(), POLLIN, 0};
+  CHECK(poll(&wait, 1, 5000) == 1);
+  sleeper->DisarmWake();
+  CHECK(sleeper->Poll() > 0 && Word(*sleeper, 0, 0) == word);
+  CHECK(sleeper->counters().wakes_received == 1);
+}
+
 }  // namespace
 
 int main(int argc, char** argv) {
