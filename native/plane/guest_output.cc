@@ -45,7 +45,7 @@ int GuestPort::TakeEgress(Nanoseconds now) {
   egress_.Release();
   if (frames > 0) {
     deliver_.Ring();
-    next_flow_tick_ = std::min(next_flow_tick_, now + kMillisecond);
+    next_flow_tick_ = now;  // the next round finds the timers that these frames have set
   }
   if (egress_.corrupt()) events_->Fail({"VM_LINK", "the egress ring is corrupt"});
   return frames;

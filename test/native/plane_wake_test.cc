@@ -119,6 +119,18 @@ TEST(spinning_stops_while_it_finds_nothing_and_resumes_when_it_does) {
   CHECK(spins_of_1000(2) > 950);
 }
 
+TEST(output_causes_no_timer_wake_up) {
+  Cluster cluster;
+  Member& backup = cluster.member[1];
+  RingProducer guest;
+  guest.Attach(backup.rings.shm(), FALCON_RING_EGRESS, backup.rings.to_falcond_fd());
+  REQUIRE(guest.Push(Bytes(60)));
+  cluster.Poll(1);
+  cluster.Poll(1);
+  CHECK(guest.Empty());
+  CHECK(backup.plane->NextDeadline(cluster.clock.now) > cluster.clock.now + kMillisecond);
+}
+
 }  // namespace
 
 int main(int argc, char** argv) { return falcon::test::Main(argc, argv); }
