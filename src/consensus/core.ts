@@ -68,6 +68,8 @@ export interface CoreStatus {
 
 export class Core {
   private readonly s: State;
+  /** Callers ask for the status many times between two steps. */
+  private cachedStatus: CoreStatus | null = null;
 
   /**
    * `hard`: what the hard-state file holds. `startedAt`: now, on the clock of the events. `tail`: the log as the scan at start found
@@ -86,6 +88,7 @@ export class Core {
       `a tick went back from ${s.lastTickAt} to ${event.now}`,
     );
     const viewBefore = s.hard.view;
+    this.cachedStatus = null;
     s.now = Math.max(s.now, event.now);
     s.out = out;
     dispatch(s, event);
@@ -95,6 +98,10 @@ export class Core {
   }
 
   get status(): CoreStatus {
+    return (this.cachedStatus ??= this.makeStatus());
+  }
+
+  private makeStatus(): CoreStatus {
     const s = this.s;
     return {
       role: s.role,

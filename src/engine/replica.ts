@@ -221,6 +221,7 @@ export class ReplicaEngine {
 
   private onPlaneEvent(event: Exclude<PlaneEvent, StreamEvent>): void {
     const now = this.ports.clock.now();
+    if (event.type !== 'mail') this.vm.pace.wake(now);
     switch (event.type) {
       case 'promised':
       case 'following':
@@ -300,6 +301,7 @@ export class ReplicaEngine {
       // Whoever called must not go on with a core that is broken.
       return this.fail(`INVARIANT_BROKEN ${messageOf(error)}`);
     }
+    if (effects.length > 0) this.vm.pace.wake(event.now);
     for (const effect of effects) {
       if (this.stopped) return;
       this.effects.carryOut(effect);

@@ -23,6 +23,7 @@ import { Guard } from './guard.js';
 import { GuestKeeper } from './guest-keeper.js';
 import { GuestNews } from './guest-news.js';
 import { GuestQueue } from './guest-queue.js';
+import { IdlePace } from './idle-pace.js';
 import { OutputChecks } from './outputs.js';
 import type { Peers } from './peers.js';
 import { PlannedTransfer } from './planned-transfer.js';
@@ -63,6 +64,7 @@ export class ReplicatedVm {
   readonly serving: Serving;
   readonly guard: Guard;
   readonly outputs: OutputChecks;
+  readonly pace: IdlePace;
   private readonly options: EngineOptions;
   private readonly ports: VmPorts;
   private readonly backups: Backups;
@@ -122,6 +124,7 @@ export class ReplicatedVm {
     this.outputs = new OutputChecks({ ...options.outputs, self }, { ...ports, heal });
     this.news = new GuestNews((event) => ports.step(event));
     this.watch = new ProtectionWatch(settleMs);
+    this.pace = new IdlePace(options.reportIntervalMs);
   }
 
   /** null: this replica is not the primary. */
@@ -241,6 +244,8 @@ export class ReplicatedVm {
 
   tick(now: Milliseconds, progress: PlaneProgress): void {
     const { guest, transfer } = this;
+    if (transfer.inSession) this.pace.wake(now);
+    if (!this.pace.isDue(now, progress, this.isReportDue(now))) return;
     guest.set('diverged', this.outputs.ledger.doubtful);
     guest.set(
       'lagging',
@@ -268,8 +273,11 @@ export class ReplicatedVm {
     const { primary } = this.ports.consensus();
     if (successors(survey).some(({ node }) => node === primary)) this.predecessor = primary;
     this.announceProtection(now, leading, primary);
-    if (now >= this.reported.at + this.options.reportIntervalMs || this.digest !== this.reported.digest)
-      this.report();
+    if (this.isReportDue(now)) this.report();
+  }
+
+  private isReportDue(now: Milliseconds): boolean {
+    return now >= this.reported.at + this.options.reportIntervalMs || this.digest !== this.reported.digest;
   }
 
   private decide(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null; speaks: boolean } {
@@ -325,6 +333,7 @@ export class ReplicatedVm {
 
   private onEntered(phase: GuestPhase): void {
     if (this.ports.stopped()) return;
+    this.pace.wake(this.ports.now());
     if (phase !== 'running' && phase !== 'receiving' && phase !== 'applying') this.transfer.onGuestEnded();
     if (phase !== 'running') this.serving.guestLost();
     this.forgetGuestOf(this.options.core.self);

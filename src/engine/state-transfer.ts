@@ -199,7 +199,7 @@ export class StateTransfer {
     this.target.onPlaneEvent(event);
   }
 
-  private get inSession(): boolean {
+  get inSession(): boolean {
     return this.sending !== null || this.receiving !== null || this.verification.active;
   }
 }

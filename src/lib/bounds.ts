@@ -70,6 +70,9 @@ export const defaultBounds = {
   // the engine
   tickMs: 5,
   guestReportMs: 100,
+  /** After so long without activity a replica surveys its guests only every `idleSurveyMs`. */
+  idleAfterMs: 500,
+  idleSurveyMs: 25,
   /** A member that shows no sign of life for so many reports is silent: it counts for nothing. */
   silentReports: 5,
   /** A backup keeps a halted guest for so many reports, and a new primary announces no loss of protection for as many. */
