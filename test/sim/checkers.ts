@@ -172,6 +172,8 @@ export class Checkers {
     if (op === 0) return;
     assert(source !== undefined, `the guest of ${node.id} is a copy as of op ${op}, of which none was made`);
     this.copies++;
+    // A primary that the stream has stalled is behind its active backups. The frames that it lacks come with its state.
+    if (this.world.sim.checkpointCounts().stalls > 0) this.framesOf[node.id] = { bootOp: 0, frames: 0 };
     if (isPassive(node)) return this.passive.joined(node, source);
     const who = `the copy on ${node.id} of the guest of ${source.node} as of op ${op}`;
     const { frames, digest } = this.world.sim.service(node.id);
