@@ -132,7 +132,7 @@ async function churns(guest: ProbeGuest): Promise<void> {
   );
 }
 
-/** Takes `count` frames at a time until some are of churn.h, and returns their numbers. */
+/** Takes `count` frames at a time until some are of churn.c, and returns their numbers. */
 async function takeFrames({ peer }: Stream, count: number): Promise<number[]> {
   let frames: Buffer[] = [];
   const arrived = async (): Promise<boolean> => {

@@ -6,7 +6,7 @@
 //   read         reads every page of a 16 MiB buffer; answers with the number
 //   of intact pages remap N      maps a fixed address to the page that holds N,
 //   then acts as peek peek         the number at that address nap sleeps on
-//   each vCPU, which needs its timer churn        starts the load of churn.h;
+//   each vCPU, which needs its timer churn        starts the load of churn.c;
 //   answers with its rounds on memory and on each disk
 //
 // SPDX-License-Identifier: Apache-2.0

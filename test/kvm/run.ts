@@ -22,7 +22,8 @@ const BUFFER_PAGES = 4096;
 export function buildInitrd(directory: string, image = guestImage()): string {
   const [cwd, initrd] = [join(directory, 'root'), join(directory, 'initrd')];
   for (const name of ['dev', 'sys']) mkdirSync(join(cwd, name), { recursive: true });
-  execFileSync('gcc', ['-static', '-O1', '-Wall', '-o', 'init', join(sources, 'probe.c')], { cwd });
+  const files = ['probe.c', 'churn.c'].map((name) => join(sources, name));
+  execFileSync('gcc', ['-static', '-O1', '-Wall', '-o', 'init', ...files], { cwd });
   execFileSync('cpio', ['--quiet', '-id', '-F', image.initrd, 'modules/*'], { cwd });
   const input = readdirSync(cwd, { recursive: true }).sort().join('\n');
   execFileSync('cpio', ['--quiet', '-o', '-H', 'newc', '-F', initrd], { cwd, input });
