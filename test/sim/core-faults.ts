@@ -107,8 +107,8 @@ export const coreFaults: readonly CoreFault[] = [
   {
     name: "a target does not adopt its source's lineage",
     module: 'generations',
-    right: 'this.branches = lineage',
-    wrong: 'this.branches = []',
+    right: 'this.clamp(since)',
+    wrong: 'this.clamp(since), (lineage = [])',
     episode: { operation: 'restart', deaths: 'none' },
     finds: /a resync costs what changed/,
   },
