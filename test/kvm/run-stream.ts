@@ -14,6 +14,7 @@ import type { StreamPlan, StreamReport } from './measure-stream.js';
 import { buildInitrd, near } from './run.js';
 
 export const timeoutMs = 900_000;
+const emulatedMs = 180_000;
 
 export async function testStream(t: Test, options: Omit<StreamPlan, 'initrd' | 'peer'>): Promise<void> {
   const directory = temporaryDirectory(t);
@@ -24,7 +25,7 @@ export async function testStream(t: Test, options: Omit<StreamPlan, 'initrd' | '
   const command = [`FALCON_TEST_GUEST=${dirname(image.kernel)}`, process.execPath, ...args];
   const ran = await (plan.accelerator === 'kvm'
     ? runWithKvm(['env', ...command], { timeoutMs })
-    : runProgram('env', command, { timeoutMs }));
+    : runProgram('env', command, { timeoutMs: emulatedMs }));
   if (ran.ended !== 0) throw new Error(`stream-inside.js exited with ${ran.ended}:\n${ran.stderr}`);
   t.notMatch(ran.stderr, /BUG:|Oops/, 'the guests report no fault');
 
