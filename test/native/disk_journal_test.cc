@@ -44,7 +44,7 @@ DiskBatch GoldenBatch() {
 }
 
 std::string GoldenRecord() {
-  const std::string text = Content(FALCON_GOLDEN_DIRECTORY "/disk-journal.hex");
+  const std::string text = Content("test/golden/disk-journal.hex");
   std::string record;
   for (size_t at = text.find('\n') + 1; at + 1 < text.size(); at += 2)
     record += static_cast<char>(std::stoi(text.substr(at, 2), nullptr, 16));
