@@ -3,7 +3,7 @@ import type { Test } from 'tap';
 
 import { IdlePace } from '../../src/engine/idle-pace.js';
 
-const quiet = { lastOp: 7, deliveredOp: 7, heldSince: null };
+const quiet = { heldSince: null };
 
 /** How many of 100 ticks survey. */
 function surveys(pace: IdlePace, from: number): number {
@@ -26,13 +26,10 @@ void t.test('an idle replica surveys for a report, and stays idle', (t) => {
   t.end();
 });
 
-void t.test('an entry, held output or an event restores the full rate at once', (t) => {
-  for (const change of [{ lastOp: 8, deliveredOp: 8 }, { deliveredOp: 6 }, { heldSince: 995 }]) {
-    const pace = idlePace(t);
-    t.equal(pace.isDue(996, { ...quiet, ...change }, false), true);
-    t.equal(surveys(pace, 1000), 100);
-  }
+void t.test('output that is held for long, or an event, restores the full rate at once', (t) => {
   const pace = idlePace(t);
+  t.equal(pace.isDue(996, { heldSince: 995 }, false), false);
+  t.equal(pace.isDue(996, { heldSince: 980 }, false), true);
   pace.wake(996);
   t.equal(surveys(pace, 1000), 100);
   t.end();
