@@ -308,7 +308,7 @@ bool GuestPort::DeliverEntry(const EntryHeader& header, std::span<const std::byt
   switch (header.kind) {
     case EntryKind::kVmSync:
       // A session's pause must not overtake a checkpoint of the stream.
-      if (running && checkpoints_.outstanding()) return false;
+      if (running && replication_->leading() && checkpoints_.outstanding()) return false;
       break;
     case EntryKind::kFrame:
       return DeliverFrame(payload, now);
