@@ -20,7 +20,9 @@ function reasonOf({ mode, reason, setting }: BackupsStatus): string {
     case 'configured':
       return setting === 'auto' ? 'output.release is synchronised' : 'set by vm.backups';
     case 'cheaper':
-      return mode === 'active' ? 'they respond alike, and in time' : 'active ones held output for longer';
+      return mode === 'active' ? 'they respond alike, and in time' : 'active ones cost more';
+    case 'initial':
+      return 'the other kind has not been tried yet';
     case 'trial':
       return 'measuring whether that costs less';
     case 'inherited':

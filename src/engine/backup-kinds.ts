@@ -6,6 +6,7 @@ import { hasMember } from '../guest/in-sync.js';
 import { bounds } from '../lib/bounds.js';
 import type { PlaneProgress } from '../ports/data-plane.js';
 import type { PeerFacts } from '../transfer/types.js';
+import type { Survey } from './roster.js';
 import type { StateTransfer } from './state-transfer.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
@@ -27,8 +28,11 @@ export class BackupKinds {
     return this.policy.current;
   }
 
-  lead(now: Milliseconds, passive: boolean): void {
-    this.policy.lead(now, passive);
+  /** This replica has become the primary. */
+  lead({ members }: Survey): void {
+    const guests = members.flatMap(({ report }) => (report?.phase === 'running' ? [report] : []));
+    const passive = guests.some(({ conditions }) => conditions.includes('passive'));
+    this.policy.lead(guests.length === 0 ? null : passive ? 'passive' : 'active');
   }
 
   /** A reserved member is being backed up, and QEMU's snapshot would not see what the stream writes. */

@@ -181,7 +181,7 @@ export class ReplicatedVm {
   onLeading(view: View, startOp: Op): void {
     this.led = { view, startOp, since: this.ports.now() };
     this.boots.reset();
-    this.backups.kinds.lead(this.ports.now(), this.passiveMembers.length > 0);
+    this.backups.kinds.lead(this.roster.survey());
   }
 
   onGateOpened(): void {

@@ -1,25 +1,30 @@
 /**
  * Whether backups execute the log or receive checkpoints. The cost of either way is how long output is held.
  *
- * Active backups that cost more than passive ones did become passive within a second. The opposite cannot be measured
- * while they are passive, so it is tried, and less often after each trial that fails.
+ * Most services are not deterministic, so backups begin passive. What active ones cost cannot be measured meanwhile: they
+ * are tried, and less often after each trial that fails. Active backups that come to cost more are passive within a second.
  */
 import type { Milliseconds } from '../consensus/types.js';
 import type { BackupSetting } from '../lib/release-mode.js';
 
 export interface BackupPolicyOptions {
+  readonly initial: 'active' | 'passive';
   /** Hold times are averaged over so long. */
   readonly windowMs: Milliseconds;
   /** What passive backups are taken to cost until that is measured. */
   readonly assumedMs: Milliseconds;
-  /** Until active backups are tried again. Doubles up to the second. */
+  /** A trial lets the backups' caches warm up for so many windows, and measures for as many. */
+  readonly trialWindows: number;
+  /** Time with output until active backups are tried. Doubles up to the second. */
   readonly trialMinMs: Milliseconds;
   readonly trialMaxMs: Milliseconds;
 }
 
 export const defaultBackupPolicy: BackupPolicyOptions = {
+  initial: 'passive',
   windowMs: 100,
   assumedMs: 3,
+  trialWindows: 10,
   trialMinMs: 30_000,
   trialMaxMs: 30 * 60_000,
 };
@@ -30,10 +35,12 @@ export type BackupObstacle =
   /** A member runs a release without passive backups. */
   | 'older-member';
 
+/** `initial`: nothing is measured yet. `inherited`: they were so under the previous primary. */
+type CommonReason = 'configured' | 'cheaper' | 'initial' | 'inherited';
+
 export type BackupMode =
-  | { readonly mode: 'active'; readonly reason: 'configured' | 'cheaper' | 'trial' | BackupObstacle }
-  /** `inherited`: they were passive under the previous primary. */
-  | { readonly mode: 'passive'; readonly reason: 'configured' | 'cheaper' | 'inherited' };
+  | { readonly mode: 'active'; readonly reason: CommonReason | 'trial' | BackupObstacle }
+  | { readonly mode: 'passive'; readonly reason: CommonReason };
 
 export interface CostSample {
   readonly now: Milliseconds;
@@ -46,7 +53,9 @@ export interface CostSample {
 }
 
 /** Active backups are given up when so many of the last windows with output cost so much more. */
-const costly = { windows: 3, of: 5, factor: 1.25 } as const;
+const costly = { windows: 3, of: 5, factor: 1.25, factorWhileCold: 5 } as const;
+/** A trial fails below this share of the output rate: active backups may take CPU time from the primary. */
+const rateKept = 0.9;
 /** The weight of one window in the cost of passive backups. */
 const smoothing = 1 / 8;
 
@@ -54,7 +63,11 @@ export class BackupModePolicy {
   private readonly setting: BackupSetting;
   private readonly options: BackupPolicyOptions;
   private chosen: BackupMode;
-  private chosenAt: Milliseconds = 0;
+  /** With output, since the mode was chosen. */
+  private windows = 0;
+  /** Frames per ms: smoothed while backups were passive, and the mean of a trial. */
+  private passiveRate = 0;
+  private trialRate = 0;
   private obstacle: BackupObstacle | null = null;
   private window: CostSample | null = null;
   /** Whether each of the last windows was costly. */
@@ -66,7 +79,9 @@ export class BackupModePolicy {
     this.setting = setting;
     this.options = options;
     this.chosen =
-      setting === 'auto' ? { mode: 'active', reason: 'cheaper' } : { mode: setting, reason: 'configured' };
+      setting === 'auto'
+        ? { mode: options.initial, reason: 'initial' }
+        : { mode: setting, reason: 'configured' };
     this.passiveMs = options.assumedMs;
     this.trialAfterMs = options.trialMinMs;
   }
@@ -76,13 +91,9 @@ export class BackupModePolicy {
     return barred ? { mode: 'active', reason: this.obstacle! } : this.chosen;
   }
 
-  /** This replica has become the primary. `passive`: it or another backup was. */
-  lead(now: Milliseconds, passive: boolean): void {
-    if (this.setting !== 'auto') return;
-    this.choose(
-      now,
-      passive ? { mode: 'passive', reason: 'inherited' } : { mode: 'active', reason: 'cheaper' },
-    );
+  /** This replica has become the primary. `before`: what backups were; null: no guest runs. */
+  lead(before: BackupMode['mode'] | null): void {
+    if (this.setting === 'auto' && before !== null) this.choose({ mode: before, reason: 'inherited' });
   }
 
   step(sample: CostSample): void {
@@ -93,32 +104,48 @@ export class BackupModePolicy {
     if (!skipped && window !== null && sample.now - window.now < this.options.windowMs) return;
     this.window = skipped ? null : sample;
     if (skipped || window === null || sample.frames === window.frames) return;
-    const meanMs = (sample.heldMs - window.heldMs) / (sample.frames - window.frames);
-    if (this.chosen.mode === 'active') this.judgeActive(sample.now, meanMs);
-    else this.judgePassive(sample.now, meanMs);
+    const frames = sample.frames - window.frames;
+    const [meanMs, rate] = [(sample.heldMs - window.heldMs) / frames, frames / (sample.now - window.now)];
+    this.windows++;
+    if (this.chosen.mode === 'passive') this.judgePassive(meanMs, rate);
+    else if (this.chosen.reason === 'trial') this.judgeTrial(meanMs, rate);
+    else if (this.isCostly(meanMs, costly.factor)) this.giveUpActive();
   }
 
-  private judgeActive(now: Milliseconds, meanMs: Milliseconds): void {
-    const { trialMinMs, trialMaxMs } = this.options;
-    const trial = this.chosen.reason === 'trial';
-    this.recent = [...this.recent.slice(1 - costly.of), meanMs > costly.factor * this.passiveMs];
-    if (this.recent.filter(Boolean).length >= costly.windows) {
-      this.trialAfterMs = trial ? Math.min(2 * this.trialAfterMs, trialMaxMs) : trialMinMs;
-      this.choose(now, { mode: 'passive', reason: 'cheaper' });
-    } else if (trial && this.recent.length === costly.of && now - this.chosenAt >= trialMinMs) {
-      this.choose(now, { mode: 'active', reason: 'cheaper' });
-    }
-  }
-
-  private judgePassive(now: Milliseconds, meanMs: Milliseconds): void {
+  private judgePassive(meanMs: Milliseconds, rate: number): void {
     // One stall must not make active backups look cheap for good.
     this.passiveMs += smoothing * (Math.min(meanMs, 2 * this.passiveMs) - this.passiveMs);
-    if (now - this.chosenAt >= this.trialAfterMs) this.choose(now, { mode: 'active', reason: 'trial' });
+    this.passiveRate += smoothing * (rate - this.passiveRate);
+    if (this.windows * this.options.windowMs >= this.trialAfterMs)
+      this.choose({ mode: 'active', reason: 'trial' });
   }
 
-  private choose(now: Milliseconds, mode: BackupMode): void {
+  private judgeTrial(meanMs: Milliseconds, rate: number): void {
+    const { trialWindows } = this.options;
+    const cold = this.windows <= trialWindows;
+    if (this.isCostly(meanMs, cold ? costly.factorWhileCold : costly.factor)) return this.giveUpActive();
+    if (!cold) this.trialRate += rate / trialWindows;
+    if (this.windows < 2 * trialWindows) return;
+    if (this.trialRate < rateKept * this.passiveRate) return this.giveUpActive();
+    this.choose({ mode: 'active', reason: 'cheaper' });
+  }
+
+  private isCostly(meanMs: Milliseconds, factor: number): boolean {
+    this.recent = [...this.recent.slice(1 - costly.of), meanMs > factor * this.passiveMs];
+    return this.recent.filter(Boolean).length >= costly.windows;
+  }
+
+  private giveUpActive(): void {
+    const { windowMs, trialMinMs, trialMaxMs } = this.options;
+    const lasted = this.windows * windowMs >= trialMinMs;
+    this.trialAfterMs = lasted ? trialMinMs : Math.min(2 * this.trialAfterMs, trialMaxMs);
+    this.choose({ mode: 'passive', reason: 'cheaper' });
+  }
+
+  private choose(mode: BackupMode): void {
     this.chosen = mode;
-    this.chosenAt = now;
+    this.windows = 0;
+    this.trialRate = 0;
     this.window = null;
     this.recent = [];
   }

@@ -9,10 +9,10 @@ import { expectNothingLost } from '../support/serving.js';
 
 t.setTimeout(400_000);
 
-void t.test('backups become passive, and active again', { skip: whyNoNamespaces() ?? false }, async (t) => {
+void t.test('backups become active, and passive again', { skip: whyNoNamespaces() ?? false }, async (t) => {
   const cluster = await LiveCluster.init(t);
   t.match(await cluster.up(), { status: 0 });
-  t.match((await withPassive(cluster, 0, 2)).backups, { setting: 'auto', mode: 'active' });
+  t.match((await withPassive(cluster, 2)).backups, { setting: 'auto', mode: 'passive' });
   const tolerated = new Set<number | undefined>();
   const becomes = (passive: number): Promise<boolean> =>
     waitUntil(
@@ -24,13 +24,13 @@ void t.test('backups become passive, and active again', { skip: whyNoNamespaces(
       { timeoutMs: 150_000, everyMs: 20 },
     );
 
-  const asked = redisCli(cluster, '-r', '500', 'TIME');
-  t.ok(await becomes(2), 'for responses that differ');
-  await asked;
   const client = await cluster.client(72, 1);
   t.teardown(() => client.stop());
   await client.say('write', 40_000);
   t.ok(await becomes(0), 'for responses that are equal');
+  const asked = redisCli(cluster, '-r', '500', 'TIME');
+  t.ok(await becomes(2), 'for responses that differ');
+  await asked;
   t.same([...tolerated], [1]);
   await expectNothingLost(t, client);
 });

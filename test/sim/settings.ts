@@ -34,7 +34,14 @@ export const stream = { streamRingBytes: 8 << 10, streamStuckNs: 1e9, streamAnch
 /** Less than any guest's memory with its devices. */
 export const stagedPages = 64;
 /** Active backups look costly and are tried again soon, so `auto` keeps switching. */
-export const backupPolicy = { windowMs: 20, assumedMs: 1e-9, trialMinMs: 150, trialMaxMs: 300 } as const;
+export const backupPolicy = {
+  initial: 'active',
+  trialWindows: 3,
+  windowMs: 20,
+  assumedMs: 1e-9,
+  trialMinMs: 150,
+  trialMaxMs: 300,
+} as const;
 
 export const otherTimes: readonly Timing[] = [
   defaultTiming,

@@ -11,6 +11,9 @@ class Service {
   readonly policy: BackupModePolicy;
   private sample: CostSample = { now: 0, frames: 0, heldMs: 0, unsettled: false, obstacle: null };
 
+  /** Frames in a window with active backups; with passive ones there are 10. */
+  activeFrames = 10;
+
   constructor(setting: BackupSetting = 'auto') {
     this.policy = new BackupModePolicy(setting, defaultBackupPolicy);
     this.policy.step(this.sample);
@@ -26,7 +29,8 @@ class Service {
     for (let passed = windowMs; passed <= ms; passed += windowMs) {
       const { mode } = this.policy.current;
       const { now, frames, heldMs } = this.sample;
-      const output = cost && { frames: frames + 10, heldMs: heldMs + 10 * cost[mode] };
+      const count = mode === 'active' ? this.activeFrames : 10;
+      const output = cost && { frames: frames + count, heldMs: heldMs + count * cost[mode] };
       this.sample = { ...this.sample, now: now + windowMs, ...output };
       this.policy.step({ ...this.sample, ...more });
       if (this.policy.current.mode !== mode) changes.push(passed);
@@ -38,16 +42,23 @@ class Service {
 const deterministic = { active: 0.3, passive: 2 };
 const random = { active: 40, passive: 2 };
 
-void t.test('backups that agree stay active through a single divergence', async (t) => {
+function withActiveBackups(): Service {
   const service = new Service();
-  t.same(service.run(60_000, deterministic), []);
+  service.run(3 * trialMinMs, deterministic);
+  return service;
+}
+
+void t.test('backups that agree become active, and stay so through a single divergence', async (t) => {
+  t.same(new Service().policy.current, { mode: 'passive', reason: 'initial' });
+  const service = withActiveBackups();
   t.same(service.run(windowMs, random), []);
   t.same(service.run(60_000, deterministic), []);
+  t.same(service.policy.current, { mode: 'active', reason: 'cheaper' });
 });
 
 void t.test('a non-deterministic service makes them passive, with ever fewer trials', async (t) => {
-  const service = new Service();
-  const [first = 0, ...rest] = service.run(8 * trialMinMs, random);
+  const service = withActiveBackups();
+  const [first = Infinity, ...rest] = service.run(8 * trialMinMs, random);
   t.ok(first < 1000, `after ${first} ms`);
   const trials = rest.filter((_at, index) => index % 2 === 0);
   t.same(
@@ -57,26 +68,29 @@ void t.test('a non-deterministic service makes them passive, with ever fewer tri
   t.same(service.policy.current, { mode: 'passive', reason: 'cheaper' });
 });
 
-void t.test('they become active again when that pays, and not while the VM is idle', async (t) => {
+void t.test('an idle VM has no trials', async (t) => {
+  t.same(new Service().run(10 * trialMinMs, null), []);
+});
+
+void t.test('a trial fails if clients get less done, however briefly output is held', async (t) => {
   const service = new Service();
-  service.run(1000, random);
-  t.same(service.run(10 * trialMinMs, null), []);
-  t.equal(service.run(2 * trialMinMs, deterministic).length, 1);
-  t.same(service.policy.current, { mode: 'active', reason: 'cheaper' });
+  service.activeFrames = 7;
+  t.equal(service.run(2 * trialMinMs, deterministic).length, 2);
+  t.equal(service.policy.current.mode, 'passive');
 });
 
 void t.test('costs that are about equal cause no switch', async (t) => {
-  t.same(new Service().run(10 * trialMinMs, { active: 3.5, passive: 3 }), []);
+  t.same(withActiveBackups().run(10 * trialMinMs, { active: 2.3, passive: 2 }), []);
 });
 
 void t.test('the wait for a joining backup is no cost of a mode', async (t) => {
-  t.same(new Service().run(5000, random, { unsettled: true }), []);
+  t.same(withActiveBackups().run(5000, random, { unsettled: true }), []);
 });
 
-void t.test('a new primary continues with passive backups', async (t) => {
+void t.test('a new primary continues with the kind of backups that it finds', async (t) => {
   const { policy } = new Service();
-  policy.lead(0, true);
-  t.same(policy.current, { mode: 'passive', reason: 'inherited' });
+  policy.lead('active');
+  t.same(policy.current, { mode: 'active', reason: 'inherited' });
 });
 
 void t.test('a configured kind holds, except during a rolling upgrade', async (t) => {
