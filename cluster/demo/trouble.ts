@@ -106,7 +106,11 @@ class TroubleDemo {
     const { seed, writeS } = options;
     stage.say(`seed ${seed}: 3 hosts, ${this.troubles.length} kinds of trouble`);
     Object.assign(process.env, hangsAt(faulty));
-    const place = await stage.start(['--nodes', '3', '--name', 'demo', ...panicsOnNmi], configure);
+    // Passive backups would share the hang of the service.
+    const place = await stage.start(
+      ['--nodes', '3', '--name', 'demo', '--backups', 'active', ...panicsOnNmi],
+      configure,
+    );
     const client = (this.client = await stage.connect(place, { seed, depth: 1 }));
     await stage.ask(client, 'write', limits.clientMs);
     const seen: (Omit<Seen, 'waited_ms'> & { readonly fromMs: number; readonly toMs: number })[] = [];
