@@ -21,16 +21,16 @@ using falcon::kPageBytes;
 constexpr size_t kDiskBytes = 256 * kPageBytes;
 
 std::vector<std::string> calls;
-size_t failing_call = 0; // from 1
+size_t failing_call = 0;  // from 1
 
-bool Fails(const std::string &what, int fd) {
+bool Fails(const std::string& what, int fd) {
   const fs::path file = fs::read_symlink("/proc/self/fd/" + std::to_string(fd));
   calls.push_back(what + " " + file.filename().string());
   errno = EIO;
   return calls.size() == failing_call;
 }
 
-std::string Content(const std::string &path) {
+std::string Content(const std::string& path) {
   std::ostringstream text;
   text << std::ifstream(path).rdbuf();
   return text.str();
@@ -48,8 +48,7 @@ std::string GoldenRecord() {
   std::string record;
   for (size_t at = text.find('\n') + 1; at + 1 < text.size(); at += 2)
     record += static_cast<char>(std::stoi(text.substr(at, 2), nullptr, 16));
-  for (char fill = 1; fill <= 4; ++fill)
-    record.append(kPageBytes, fill);
+  for (char fill = 1; fill <= 4; ++fill) record.append(kPageBytes, fill);
   return record;
 }
 
@@ -66,41 +65,34 @@ std::string ImagesAfter() {
 struct Host {
   Host() {
     CHECK(mkdtemp(root.data()) != nullptr);
-    for (const char *name : {"/a", "/b"})
-      std::ofstream(root + name) << std::string(kDiskBytes, 0);
+    for (const char* name : {"/a", "/b"}) std::ofstream(root + name) << std::string(kDiskBytes, 0);
     calls.clear();
     failing_call = 0;
   }
   ~Host() { fs::remove_all(root); }
 
   falcon::Status Open(size_t bytes = kDiskBytes) {
-    return journal.Open(root + "/journal",
-                        {{root + "/a", bytes}, {root + "/b", bytes}});
+    return journal.Open(root + "/journal", {{root + "/a", bytes}, {root + "/b", bytes}});
   }
-  std::string images() const {
-    return Content(root + "/a") + Content(root + "/b");
-  }
-  bool has_record() const {
-    return Content(root + "/journal") == GoldenRecord();
-  }
+  std::string images() const { return Content(root + "/a") + Content(root + "/b"); }
+  bool has_record() const { return Content(root + "/journal") == GoldenRecord(); }
 
   std::string root = fs::temp_directory_path() / "falcon-journal-XXXXXX";
   DiskJournal journal;
 };
 
-bool IsDiskFailure(const falcon::Status &status) {
+bool IsDiskFailure(const falcon::Status& status) {
   return std::string(status.code()) == "DISK_FAILED";
 }
 
 const std::vector<std::string> kCommitCalls = {
-    "write journal", "write journal", "fsync journal", "write a",
-    "write a",       "fsync a",       "write b",       "fsync b",
-    "write journal", "fsync journal"};
+    "write journal", "write journal", "fsync journal", "write a",       "write a",
+    "fsync a",       "write b",       "fsync b",       "write journal", "fsync journal"};
 
-} // namespace
+}  // namespace
 
 // These replace the C library's in this program.
-extern "C" ssize_t pwrite(int fd, const void *bytes, size_t count, off_t at) {
+extern "C" ssize_t pwrite(int fd, const void* bytes, size_t count, off_t at) {
   return Fails("write", fd) ? -1 : syscall(SYS_pwrite64, fd, bytes, count, at);
 }
 extern "C" int fdatasync(int fd) { return Fails("fsync", fd) ? -1 : 0; }
@@ -126,8 +118,7 @@ TEST(a_failure_at_any_step_leaves_a_batch_boundary_or_the_record) {
     CHECK(IsDiskFailure(host.journal.Commit(GoldenBatch())));
     CHECK(IsDiskFailure(host.journal.Close()));
     CHECK(calls.size() == step);
-    if (host.images() == ImagesBefore() || host.images() == ImagesAfter())
-      continue;
+    if (host.images() == ImagesBefore() || host.images() == ImagesAfter()) continue;
     ++torn;
     CHECK(host.has_record());
   }
@@ -150,4 +141,4 @@ TEST(a_short_image_and_a_page_beyond_the_disks_are_refused) {
   CHECK(calls.empty());
 }
 
-int main(int argc, char **argv) { return falcon::test::Main(argc, argv); }
+int main(int argc, char** argv) { return falcon::test::Main(argc, argv); }

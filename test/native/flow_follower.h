@@ -9,7 +9,7 @@ namespace falcon::test {
 
 struct Follower {
   // Returns the size of the delta.
-  size_t Follow(FlowTable &table, Nanoseconds now, bool all = false) {
+  size_t Follow(FlowTable& table, Nanoseconds now, bool all = false) {
     Bytes saved, delta;
     table.Save(&saved, now);
     table.SaveChanges(&delta, all, now);
@@ -28,4 +28,4 @@ struct Follower {
   FlowMirror mirror;
 };
 
-} // namespace falcon::test
+}  // namespace falcon::test

@@ -17,8 +17,8 @@ namespace {
 
 constexpr size_t kHeaderBytes = 20;
 
-uint64_t FromEnvironment(const char *name, uint64_t otherwise) {
-  const char *text = std::getenv(name);
+uint64_t FromEnvironment(const char* name, uint64_t otherwise) {
+  const char* text = std::getenv(name);
   return text == nullptr ? otherwise : std::strtoull(text, nullptr, 10);
 }
 
@@ -27,13 +27,10 @@ struct Transcript : FlowSink {
   std::vector<std::pair<bool, Bytes>> said;
   bool full = false;
   bool ToGuest(Frame frame) override {
-    if (!full)
-      said.emplace_back(true, Bytes(frame.begin(), frame.end()));
+    if (!full) said.emplace_back(true, Bytes(frame.begin(), frame.end()));
     return !full;
   }
-  void ToWire(Frame frame) override {
-    said.emplace_back(false, Bytes(frame.begin(), frame.end()));
-  }
+  void ToWire(Frame frame) override { said.emplace_back(false, Bytes(frame.begin(), frame.end())); }
 };
 
 FlowOptions SmallOptions() {
@@ -59,8 +56,7 @@ struct Host {
   }
   void SetRole(FlowRole role) {
     table->SetRole(role);
-    if (role == FlowRole::kPrimary)
-      table->TakeOver(now);
+    if (role == FlowRole::kPrimary) table->TakeOver(now);
   }
   Bytes Save() {
     Bytes state;
@@ -74,36 +70,32 @@ struct Host {
 
 // The same calls for one or for several tables.
 class Driver {
-public:
+ public:
   explicit Driver(uint64_t seed) : frames_(seed), random_(seed ^ 0x5EED) {}
   uint64_t Below(uint64_t bound) { return random_() % bound; }
 
-  void Turn(std::span<Host *const> hosts) {
+  void Turn(std::span<Host* const> hosts) {
     const auto step =
-        static_cast<Nanoseconds>(Below(8) == 0 ? Below(20 * kMillisecond)
-                                               : Below(50'000)) +
+        static_cast<Nanoseconds>(Below(8) == 0 ? Below(20 * kMillisecond) : Below(50'000)) +
         (Below(4000) == 0 ? static_cast<Nanoseconds>(Below(100)) * kSecond : 0);
     const uint64_t what = Below(100);
     const Bytes frame = what < 50 ? frames_.OfClient() : frames_.OfGuest(0);
     const bool full = Below(3) == 0;
-    const FlowRole role =
-        Below(2) == 0 ? FlowRole::kPrimary : FlowRole::kBackup;
+    const FlowRole role = Below(2) == 0 ? FlowRole::kPrimary : FlowRole::kBackup;
     const bool change = what == 99 && Below(20) == 0;
-    for (Host *host : hosts) {
+    for (Host* host : hosts) {
       host->now += step;
       Do(host, what, frame, full);
-      if (change)
-        host->SetRole(role);
+      if (change) host->SetRole(role);
     }
   }
 
-private:
-  static void Do(Host *host, uint64_t what, const Bytes &frame, bool full) {
+ private:
+  static void Do(Host* host, uint64_t what, const Bytes& frame, bool full) {
     if (what < 50) {
       Bytes normalised(frame.size());
       size_t length = 0;
-      if (host->table->Admit(frame, normalised, &length, host->now) ==
-          Admission::kPropose)
+      if (host->table->Admit(frame, normalised, &length, host->now) == Admission::kPropose)
         host->table->Deliver(Frame(normalised).first(length), host->now);
     } else if (what < 90) {
       host->table->FromGuest(frame, host->now);
@@ -111,8 +103,7 @@ private:
       host->table->Tick(host->now);
     } else if (what < 98) {
       host->sink.full = full;
-      if (!full)
-        host->table->GuestWritable(host->now);
+      if (!full) host->table->GuestWritable(host->now);
     }
   }
 
@@ -120,7 +111,7 @@ private:
   std::mt19937_64 random_;
 };
 
-void Refit(Bytes *state) {
+void Refit(Bytes* state) {
   const uint64_t length = state->size() - kHeaderBytes;
   const uint32_t crc = Crc32c(std::span(*state).subspan(kHeaderBytes));
   std::memcpy(state->data() + 8, &length, sizeof length);
@@ -133,58 +124,48 @@ TEST(a_copy_does_what_the_original_does) {
   uint64_t said = 0, resent = 0;
   for (uint64_t seed = first; seed < first + rounds; ++seed) {
     Driver driver(seed);
-    const FlowRole role =
-        seed % 2 == 0 ? FlowRole::kBackup : FlowRole::kPrimary;
+    const FlowRole role = seed % 2 == 0 ? FlowRole::kBackup : FlowRole::kPrimary;
     Host original(role, kStart, 0);
-    Host *one[] = {&original};
-    for (uint64_t turns = 2000 + driver.Below(4000); turns > 0; --turns)
-      driver.Turn(one);
-    if (driver.Below(3) == 0)
-      original.SetRole(FlowRole::kBackup);
+    Host* one[] = {&original};
+    for (uint64_t turns = 2000 + driver.Below(4000); turns > 0; --turns) driver.Turn(one);
+    if (driver.Below(3) == 0) original.SetRole(FlowRole::kBackup);
     const bool primary = role == FlowRole::kPrimary && driver.Below(2) == 0;
-    if (primary)
-      original.SetRole(FlowRole::kPrimary);
-    if (!primary)
-      original.SetRole(FlowRole::kBackup);
+    if (primary) original.SetRole(FlowRole::kPrimary);
+    if (!primary) original.SetRole(FlowRole::kBackup);
 
     // Its clock began earlier or later, its table hashes otherwise and was not
     // empty.
     Host copy(primary ? FlowRole::kPrimary : FlowRole::kBackup,
-              kStart + static_cast<Nanoseconds>(driver.Below(1000)) * kSecond,
-              seed % 3);
-    Host *other[] = {&copy};
-    for (uint64_t turns = driver.Below(1000); turns > 0; --turns)
-      driver.Turn(other);
+              kStart + static_cast<Nanoseconds>(driver.Below(1000)) * kSecond, seed % 3);
+    Host* other[] = {&copy};
+    for (uint64_t turns = driver.Below(1000); turns > 0; --turns) driver.Turn(other);
     copy.SetRole(primary ? FlowRole::kPrimary : FlowRole::kBackup);
     const Bytes state = original.Save();
     copy.sink.said.clear();
     REQUIRE(copy.table->Load(state, copy.now).ok());
     CHECK(copy.sink.said.empty());
-    const FlowCounters a = original.table->counters(),
-                       b = copy.table->counters();
+    const FlowCounters a = original.table->counters(), b = copy.table->counters();
     CHECK(a.flows == b.flows && a.half_open == b.half_open);
     CHECK(a.held_bytes == b.held_bytes && a.retained_bytes == b.retained_bytes);
     CHECK(b.flows_opened - b.flows_closed <= b.flows);
 
     original.sink.said.clear();
     original.sink.full = copy.sink.full = false;
-    Host *both[] = {&original, &copy};
+    Host* both[] = {&original, &copy};
     for (int turns = 0; turns < 3000; ++turns) {
       driver.Turn(both);
       if (original.sink.said != copy.sink.said) {
         return Fail(__FILE__, __LINE__,
-                    "FALCON_FUZZ_SEED=" + std::to_string(seed) +
-                        ": another answer in turn " + std::to_string(turns));
+                    "FALCON_FUZZ_SEED=" + std::to_string(seed) + ": another answer in turn " +
+                        std::to_string(turns));
       }
       said += original.sink.said.size();
       original.sink.said.clear();
       copy.sink.said.clear();
     }
-    resent += copy.table->counters().retained_resent +
-              copy.table->counters().reoffered;
+    resent += copy.table->counters().retained_resent + copy.table->counters().reoffered;
     // Byte for byte, but for the places of waiting SYNs, which follow the hash.
-    if (seed % 3 == 0)
-      CHECK(original.Save() == copy.Save());
+    if (seed % 3 == 0) CHECK(original.Save() == copy.Save());
   }
   CHECK(said > rounds * 1000 && resent > rounds);
 }
@@ -195,55 +176,43 @@ TEST(a_damaged_state_changes_nothing) {
   uint64_t refused = 0, taken = 0;
   for (uint64_t seed = first; seed < first + rounds; ++seed) {
     Driver driver(seed);
-    Host original(seed % 2 == 0 ? FlowRole::kPrimary : FlowRole::kBackup,
-                  kStart, 0);
-    Host *one[] = {&original};
-    for (int turns = 0; turns < 3000; ++turns)
-      driver.Turn(one);
+    Host original(seed % 2 == 0 ? FlowRole::kPrimary : FlowRole::kBackup, kStart, 0);
+    Host* one[] = {&original};
+    for (int turns = 0; turns < 3000; ++turns) driver.Turn(one);
     const Bytes state = original.Save();
     Host target(FlowRole::kBackup, kStart, 0);
-    Host *other[] = {&target};
-    for (int turns = 0; turns < 200; ++turns)
-      driver.Turn(other);
+    Host* other[] = {&target};
+    for (int turns = 0; turns < 200; ++turns) driver.Turn(other);
     for (int damage = 0; damage < 60; ++damage) {
       Bytes bent = state;
       const uint64_t how = driver.Below(8);
-      if (how == 0)
-        bent.resize(driver.Below(bent.size()));
-      if (how == 1)
-        bent.insert(bent.end(), 1 + driver.Below(30), std::byte{0});
-      for (uint64_t times = how < 2 ? 0 : 1 + driver.Below(how < 5 ? 1 : 6);
-           times > 0; --times) {
+      if (how == 0) bent.resize(driver.Below(bent.size()));
+      if (how == 1) bent.insert(bent.end(), 1 + driver.Below(30), std::byte{0});
+      for (uint64_t times = how < 2 ? 0 : 1 + driver.Below(how < 5 ? 1 : 6); times > 0; --times) {
         const uint64_t value = driver.Below(4);
-        bent[driver.Below(bent.size())] =
-            value == 0   ? std::byte{0}
-            : value == 1 ? std::byte{0xFF}
-                         : static_cast<std::byte>(driver.Below(256));
+        bent[driver.Below(bent.size())] = value == 0   ? std::byte{0}
+                                          : value == 1 ? std::byte{0xFF}
+                                                       : static_cast<std::byte>(driver.Below(256));
       }
       const bool fitted = driver.Below(10) != 0 && bent.size() >= kHeaderBytes;
-      if (fitted)
-        Refit(&bent);
+      if (fitted) Refit(&bent);
       const Bytes before = target.Save();
       const Status status = target.table->Load(bent, target.now);
       if (!status.ok()) {
         ++refused;
-        CHECK(std::string(status.code()) == "FLOW_STATE" &&
-              !status.detail().empty());
+        CHECK(std::string(status.code()) == "FLOW_STATE" && !status.detail().empty());
         CHECK(target.Save() == before);
         continue;
       }
       ++taken;
       CHECK(fitted || bent == state);
       // Whatever passed, the table lives with it.
-      for (int turns = 0; turns < 100; ++turns)
-        driver.Turn(other);
+      for (int turns = 0; turns < 100; ++turns) driver.Turn(other);
       const FlowCounters c = target.table->counters();
       CHECK(c.held_bytes <= SmallOptions().hold_bytes);
       CHECK(c.retained_bytes <= SmallOptions().retain_bytes);
     }
-    if (Failures() > 0)
-      return Fail(__FILE__, __LINE__,
-                  "FALCON_FUZZ_SEED=" + std::to_string(seed));
+    if (Failures() > 0) return Fail(__FILE__, __LINE__, "FALCON_FUZZ_SEED=" + std::to_string(seed));
   }
   CHECK(refused > rounds * 10 && taken > rounds * 5);
 }
@@ -251,27 +220,20 @@ TEST(a_damaged_state_changes_nothing) {
 TEST(a_mirror_follows_every_step_and_pauses_and_loads) {
   for (uint64_t seed = 1; seed <= 4; ++seed) {
     Driver driver(seed);
-    Host host(seed % 2 == 0 ? FlowRole::kPrimary : FlowRole::kBackup, kStart,
-              seed);
-    Host *one[] = {&host};
+    Host host(seed % 2 == 0 ? FlowRole::kPrimary : FlowRole::kBackup, kStart, seed);
+    Host* one[] = {&host};
     Follower follower;
     Bytes earlier = host.Save();
     Bytes proposal(kMaxFrameBytes);
     for (int turn = 0; turn < 3000 && Failures() == 0; ++turn) {
       driver.Turn(one);
       const uint64_t what = driver.Below(300);
-      if (what == 0)
-        earlier = host.Save();
-      if (what == 1)
-        CHECK(host.table->Load(earlier, host.now).ok());
-      if (what == 2)
-        host.table->Stood(kMillisecond, host.now);
-      if (what == 3)
-        (void)host.table->TakeProposal(proposal);
-      if (what == 4)
-        host.table->HasAnswered(host.now);
-      if (what > 250 && !host.table->ReleasedBefore().empty())
-        host.table->ReleasedLogged();
+      if (what == 0) earlier = host.Save();
+      if (what == 1) CHECK(host.table->Load(earlier, host.now).ok());
+      if (what == 2) host.table->Stood(kMillisecond, host.now);
+      if (what == 3) (void)host.table->TakeProposal(proposal);
+      if (what == 4) host.table->HasAnswered(host.now);
+      if (what > 250 && !host.table->ReleasedBefore().empty()) host.table->ReleasedLogged();
       follower.Follow(*host.table, host.now, what == 5);
     }
   }
@@ -280,23 +242,20 @@ TEST(a_mirror_follows_every_step_and_pauses_and_loads) {
 TEST(a_damaged_delta_changes_nothing) {
   Driver driver(1);
   Host host(FlowRole::kBackup, kStart, 0), target(FlowRole::kBackup, kStart, 0);
-  Host *one[] = {&host};
+  Host* one[] = {&host};
   Follower follower;
   follower.Follow(*host.table, host.now);
   int refused = 0, taken = 0;
   for (int round = 0; round < 100; ++round) {
-    for (int turn = 0; turn < 30; ++turn)
-      driver.Turn(one);
+    for (int turn = 0; turn < 30; ++turn) driver.Turn(one);
     Bytes delta;
     host.table->SaveChanges(&delta, false, host.now);
     const Bytes before = follower.Assembled();
     for (int damage = 0; damage < 20; ++damage) {
       Follower copy = follower;
       Bytes bent = delta;
-      bent[driver.Below(bent.size())] ^=
-          static_cast<std::byte>(1 + driver.Below(255));
-      if (damage % 4 == 0)
-        bent.resize(kHeaderBytes + driver.Below(bent.size() - kHeaderBytes));
+      bent[driver.Below(bent.size())] ^= static_cast<std::byte>(1 + driver.Below(255));
+      if (damage % 4 == 0) bent.resize(kHeaderBytes + driver.Below(bent.size() - kHeaderBytes));
       CHECK(!copy.mirror.Apply(bent).ok());
       Refit(&bent);
       if (copy.mirror.Apply(bent).ok()) {
@@ -313,18 +272,17 @@ TEST(a_damaged_delta_changes_nothing) {
 
 TEST(a_delta_out_of_sequence_is_refused) {
   Replica a(7000), b(9000);
-  const auto next = [](Replica &r, bool all) {
+  const auto next = [](Replica& r, bool all) {
     ++r.port;
     r.Open(500);
     Bytes delta;
     r.table->SaveChanges(&delta, all, r.now);
     return delta;
   };
-  const Bytes first = next(a, true), second = next(a, false),
-              third = next(a, false);
+  const Bytes first = next(a, true), second = next(a, false), third = next(a, false);
   const Bytes other_first = next(b, true), other_second = next(b, false);
   Follower follower;
-  FlowMirror &mirror = follower.mirror;
+  FlowMirror& mirror = follower.mirror;
   CHECK(std::string(mirror.Apply(second).code()) == "FLOW_STATE");
   CHECK(follower.Assembled().empty());
   CHECK(mirror.Apply(first).ok());
@@ -349,8 +307,7 @@ std::vector<size_t> DeltaSizes(size_t max_flows, int idle, int lingering) {
   for (int i = 0; i < idle + lingering; ++i, ++r.port) {
     r.Open(7000);
     exchange();
-    if (i >= idle)
-      r.Deliver(r.Client(9, 7007, kTcpRst));
+    if (i >= idle) r.Deliver(r.Client(9, 7007, kTcpRst));
   }
   CHECK(r.table->counters().flows == static_cast<size_t>(idle + lingering));
   Follower follower;
@@ -383,17 +340,15 @@ TEST(held_and_retained_bytes_are_sent_once) {
     const std::string text(1000, static_cast<char>(i));
     r.Deliver(r.Client(1 + i * 1000, 7001 + i * 500, kTcpAck, text));
     r.FromGuest(r.Guest(1 + i * 1000, 1 + i * 500, kTcpAck, text));
-    CHECK(follower.Follow(*r.table, r.now) <
-          4000); // held, retained, and the output ring
+    CHECK(follower.Follow(*r.table, r.now) < 4000);  // held, retained, and the output ring
   }
-  CHECK(r.table->counters().held_bytes > 50'000 &&
-        r.table->counters().retained_bytes > 50'000);
+  CHECK(r.table->counters().held_bytes > 50'000 && r.table->counters().retained_bytes > 50'000);
 }
 
 // Two guests that count by numbers of their own.
 TEST(facts_are_equal_where_guests_have_said_the_same) {
   Replica a(7000), b(9000);
-  const auto facts = [](const Replica &r) {
+  const auto facts = [](const Replica& r) {
     std::vector<FlowFacts> out;
     r.table->Facts(&out);
     return out;
@@ -403,10 +358,10 @@ TEST(facts_are_equal_where_guests_have_said_the_same) {
     return x.size() == y.size() &&
            std::memcmp(x.data(), y.data(), x.size() * sizeof(FlowFacts)) == 0;
   };
-  for (Replica *r : {&a, &b}) {
+  for (Replica* r : {&a, &b}) {
     r->Syn();
     r->SynAck();
-    CHECK(facts(*r).empty()); // half-open
+    CHECK(facts(*r).empty());  // half-open
     r->Deliver(r->Client(1, 501, kTcpAck));
     r->FromGuest(r->Guest(1, 1, kTcpAck, "hello"));
   }
@@ -419,25 +374,21 @@ TEST(facts_are_equal_where_guests_have_said_the_same) {
   CHECK(equal());
   a.Deliver(a.Client(1, 510, kTcpAck));
   CHECK(!equal());
-  for (Replica *r : {&a, &b})
-    r->Deliver(r->Client(1, 510, kTcpRst | kTcpAck));
-  CHECK(facts(a).empty() && facts(b).empty()); // closed
+  for (Replica* r : {&a, &b}) r->Deliver(r->Client(1, 510, kTcpRst | kTcpAck));
+  CHECK(facts(a).empty() && facts(b).empty());  // closed
 }
 
 TEST(every_prefix_is_refused) {
   Replica a(7000, FlowRole::kPrimary);
   a.Open(7000);
-  a.FromGuest(
-      a.Guest(1, 1, kTcpAck | kTcpPsh, "kept until it is acknowledged"));
+  a.FromGuest(a.Guest(1, 1, kTcpAck | kTcpPsh, "kept until it is acknowledged"));
   Bytes state;
   a.table->Save(&state, a.now);
   Replica b(9000);
-  for (size_t length = 0; length < state.size();
-       length += length < 2000 ? 1 : 97) {
+  for (size_t length = 0; length < state.size(); length += length < 2000 ? 1 : 97) {
     Bytes part(state.begin(), state.begin() + static_cast<ptrdiff_t>(length));
     CHECK(!b.table->Load(part, b.now).ok());
-    if (length < kHeaderBytes)
-      continue;
+    if (length < kHeaderBytes) continue;
     Refit(&part);
     CHECK(!b.table->Load(part, b.now).ok());
   }
@@ -474,16 +425,14 @@ TEST(the_copy_of_a_primary_can_take_over) {
   b.table->SetRole(FlowRole::kPrimary);
   b.table->TakeOver(b.now);
   REQUIRE(b.sink.wire.size() == 1);
-  CHECK(PayloadText(b.sink.wire[0]) == "answer" &&
-        ParseFrame(b.sink.wire[0]).seq == 7001);
-  b.iss = 7000; // its guest is the other's
+  CHECK(PayloadText(b.sink.wire[0]) == "answer" && ParseFrame(b.sink.wire[0]).seq == 7001);
+  b.iss = 7000;  // its guest is the other's
   b.Deliver(b.Client(9, 7007, kTcpAck | kTcpPsh, "next"));
   REQUIRE(b.sink.guest.size() == 1);
-  CHECK(ParseFrame(b.sink.guest[0]).ack == 7007 &&
-        PayloadText(b.sink.guest[0]) == "next");
+  CHECK(ParseFrame(b.sink.guest[0]).ack == 7007 && PayloadText(b.sink.guest[0]) == "next");
 }
 
-} // namespace
-} // namespace falcon::test
+}  // namespace
+}  // namespace falcon::test
 
-int main(int argc, char **argv) { return falcon::test::Main(argc, argv); }
+int main(int argc, char** argv) { return falcon::test::Main(argc, argv); }

@@ -150,6 +150,7 @@ class Pair {
       case 'open':
         return say(effect.session, { type: 'opened', inbox: none });
       case 'attach':
+      case 'rebase':
       case 'limit-disks':
       case 'add-slice':
       case 'throttle':
