@@ -48,11 +48,11 @@ test: check images ## run all tests but the long ones: TYPES="unit golden" for s
 	@if [[ -z '$(TYPES)' || ' $(TYPES) ' == *' qemu '* || ' $(TYPES) ' == *' unit '* ]]; then cluster/setup test/packages; fi
 	@if [[ -z '$(TYPES)' || ' $(TYPES) ' == *' softroce '* ]]; then cluster/setup cluster/softroce/test-packages || echo 'softroce: not all packages; its tests are skipped' >&2; fi
 	@if [[ ' $(TYPES) ' == *' kvm '* ]]; then cluster/setup test/packages cluster/softroce/test-packages; fi
-	@if [[ -z '$(TYPES)' || ' $(TYPES) ' == *' e2e '* ]]; then test/machines/root "$$(cluster/package/build)" >/dev/null; fi
 	@cluster/build/run-tests $(TYPES)
 
 test-long: check images ## run what takes long and seldom finds anything, and the tests of QEMU with 10.0; an hour and more
 	@cluster/setup test/packages cluster/softroce/test-packages
+	@test/machines/root "$$(cluster/package/build)" >/dev/null
 	@cluster/build/run-tests long
 	@cluster/qemu/build --series 10.0 >/dev/null
 	@FALCON_QEMU_SERIES=10.0 cluster/build/run-tests qemu kvm
