@@ -1,6 +1,11 @@
 # What a guest of Falcon can have, and what the tests play with. With all devices of QEMU the build takes a third
 # longer, and nobody asks for them.
 CONFIG_I440FX=y
+CONFIG_Q35=y
+CONFIG_PCIE_PORT=y
+CONFIG_E1000E_PCI_EXPRESS=y
+CONFIG_USB_XHCI_PCI=y
+CONFIG_USB_HID=y
 CONFIG_VIRTIO_PCI=y
 CONFIG_VIRTIO_NET=y
 CONFIG_VIRTIO_BLK=y
