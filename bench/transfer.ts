@@ -29,7 +29,7 @@ import { nodePaths } from '../src/api/cluster.js';
 import { callDaemon } from '../src/api/client.js';
 import type { ClusterPlace } from '../src/api/lifecycle.js';
 import type { SyncRecord } from '../src/api/status.js';
-import { answered, fetchAll } from '../src/cli/replicas.js';
+import { answered, fetchAll } from '../src/operations/replicas.js';
 import { withHosts } from '../src/hosts/open-cluster.js';
 import { bounds } from '../src/lib/bounds.js';
 import { asFalconError, FalconError, formatError } from '../src/lib/errors.js';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import { writeConfig } from '../../src/api/cluster.js';
 import type { DiskCheckResult } from '../../src/api/status.js';
-import { answered } from '../../src/cli/replicas.js';
+import { answered } from '../../src/operations/replicas.js';
 import { exitCodes } from '../../src/lib/errors.js';
 import { backup } from './backup.js';
 import type { Cluster } from './cluster.js';

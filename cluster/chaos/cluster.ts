@@ -5,7 +5,7 @@ import { loadConfig } from '../../src/api/cluster.js';
 import { findDaemon } from '../../src/api/lifecycle.js';
 import type { ClusterPlace } from '../../src/api/lifecycle.js';
 import type { ReplicaStatus, StatusRow } from '../../src/api/status.js';
-import { fetchAll, primaryOf } from '../../src/cli/replicas.js';
+import { fetchAll, primaryOf } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';

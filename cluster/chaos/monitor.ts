@@ -1,6 +1,6 @@
 /** Samples the primary's status for the checker, and writes each change of protection to the timeline. */
 import type { ReplicaStatus } from '../../src/api/status.js';
-import { primaryOf } from '../../src/cli/replicas.js';
+import { primaryOf } from '../../src/operations/replicas.js';
 import { messageOf } from '../../src/lib/errors.js';
 import { monotonicMs, sleep } from '../../src/lib/time.js';
 import type { Cluster } from './cluster.js';

@@ -9,7 +9,7 @@ import { callDaemon } from '../../src/api/client.js';
 import { nodePaths } from '../../src/api/cluster.js';
 import type { ClusterPlace } from '../../src/api/lifecycle.js';
 import type { DivergenceReport, DivergenceStatus, ReplicaStatus, SyncRecord } from '../../src/api/status.js';
-import { answered, fetchAll } from '../../src/cli/replicas.js';
+import { answered, fetchAll } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../src/lib/errors.js';
 import { Random } from '../../src/lib/random.js';

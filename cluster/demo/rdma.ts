@@ -10,7 +10,7 @@ import { diskPlaces, loadConfig, nodeNamed } from '../../src/api/cluster.js';
 import type { ClusterPlace } from '../../src/api/lifecycle.js';
 import { verdictOf } from '../../src/api/protection.js';
 import type { ReplicaStatus } from '../../src/api/status.js';
-import { fetchAll, primaryOf } from '../../src/cli/replicas.js';
+import { fetchAll, primaryOf } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { keyName, valueOf } from './key-client.js';

@@ -21,7 +21,7 @@ import { loadConfig, nodePaths } from '../../src/api/cluster.js';
 import { explainingLine } from '../../src/api/last-words.js';
 import type { ClusterPlace } from '../../src/api/lifecycle.js';
 import type { ReplicaStatus } from '../../src/api/status.js';
-import { fetchAll, primaryOf } from '../../src/cli/replicas.js';
+import { fetchAll, primaryOf } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { asFalconError, FalconError, formatError, messageOf } from '../../src/lib/errors.js';
 import { Interrupt } from '../../src/lib/interrupt.js';

@@ -6,8 +6,8 @@
 import { openCluster } from '../hosts/open-cluster.js';
 import { asFalconError, exitCodes, formatError } from '../lib/errors.js';
 import type { Formats } from '../lib/formats.js';
-import { answered, fetchAll } from './replicas.js';
-import { refuseStranger, refuseUnheard } from './versions.js';
+import { answered, fetchAll } from '../operations/replicas.js';
+import { refuseStranger, refuseUnheard } from '../operations/versions.js';
 
 const [directory = '', node = '', version = '', formats = ''] = process.argv.slice(2);
 try {

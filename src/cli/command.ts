@@ -2,13 +2,9 @@
 import { parseArgs } from 'node:util';
 
 import { exitCodeTable, FalconError, messageOf } from '../lib/errors.js';
+import type { Output } from '../operations/output.js';
 
-export interface Output {
-  /** Results: standard output. */
-  readonly out: (line: string) => void;
-  /** Progress: standard error. */
-  readonly say: (line: string) => void;
-}
+export type { Output };
 
 interface OptionSpec {
   readonly type: 'boolean' | 'string';

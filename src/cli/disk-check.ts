@@ -7,10 +7,10 @@ import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError } from '../lib/errors.js';
 import { waitUntil } from '../lib/time.js';
+import { judgeDisks } from '../operations/disk-verdict.js';
+import { answered, fetchAll, primaryOf } from '../operations/replicas.js';
+import { diskProgressText } from '../operations/wait-reasons.js';
 import type { Output } from './command.js';
-import { judgeDisks } from './disk-verdict.js';
-import { answered, fetchAll, primaryOf } from './replicas.js';
-import { diskProgressText } from './status-printer.js';
 
 const handOversMax = 5;
 

@@ -1,6 +1,7 @@
 /** The fleet as tables for people. */
 import type { FleetEvent, FleetHost, FleetVm } from '../api/fleet.js';
-import { aligned, formatDuration } from './status-printer.js';
+import { formatDuration } from '../lib/units.js';
+import { aligned } from './status-printer.js';
 
 export function hostTable(hosts: readonly FleetHost[]): string[] {
   return aligned([

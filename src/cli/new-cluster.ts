@@ -21,8 +21,8 @@ import { asFalconError, errnoOf, FalconError, messageOf } from '../lib/errors.js
 import { writeForced } from '../lib/forced-file.js';
 import { requirePrivate } from '../lib/private.js';
 import { backupSettings } from '../lib/release-mode.js';
+import { chooseCpu } from '../operations/cpu-choice.js';
 import type { Options, OptionSpecs, Output } from './command.js';
-import { chooseCpu } from './cpu-choice.js';
 import type { Found } from './machines.js';
 import { parseAddress } from './size.js';
 

@@ -1,10 +1,6 @@
 /** The table of `falcon status`. */
 import type { ClusterConfig } from '../api/config.js';
-import { memberIn } from '../api/protection.js';
 import type {
-  DiskProgressStatus,
-  AwaitedMember,
-  BootWaitStatus,
   OutputStatus,
   PeerStatus,
   RdmaStatus,
@@ -12,12 +8,14 @@ import type {
   StatusRow,
   SyncRecord,
 } from '../api/status.js';
-import { mebibyte } from '../lib/disks.js';
 import { bounds } from '../lib/bounds.js';
+import { mebibyte } from '../lib/disks.js';
+import { formatBytes, formatDuration } from '../lib/units.js';
+import { reachLines } from '../operations/reach.js';
+import { answered, endLines } from '../operations/replicas.js';
+import { serves, survivalLines } from '../operations/survival.js';
+import { bootWaitLines, diskProgressText } from '../operations/wait-reasons.js';
 import { backupsLines } from './backups-printer.js';
-import { reachLines } from './reach.js';
-import { serves, survivalLines } from './survival.js';
-import { answered, endLines } from './replicas.js';
 import { verifyLine } from './verify-printer.js';
 
 const columns: readonly (readonly [title: string, cell: (status: ReplicaStatus) => string])[] = [
@@ -67,22 +65,6 @@ export function aligned(cells: readonly (readonly string[])[]): string[] {
   );
 }
 
-export function formatDuration(milliseconds: number): string {
-  const seconds = Math.floor(milliseconds / 1000);
-  if (seconds < 60) return `${seconds} s`;
-  if (seconds < 3600) return `${Math.floor(seconds / 60)} min`;
-  if (seconds < 48 * 3600) return `${Math.floor(seconds / 3600)} h`;
-  return `${Math.floor(seconds / 86_400)} d`;
-}
-
-export function formatBytes(bytes: number): string {
-  const units = ['bytes', 'KiB', 'MiB', 'GiB', 'TiB'];
-  let value = bytes;
-  let unit = 0;
-  for (; value >= 1024 && unit < units.length - 1; unit++) value /= 1024;
-  return `${unit === 0 ? value : value.toFixed(1)} ${units[unit]}`;
-}
-
 function headLines(config: ClusterConfig, rows: readonly StatusRow[]): string[] {
   const first = answered(rows)[0];
   if (first === undefined) return [];
@@ -128,41 +110,6 @@ function leaseCell(status: ReplicaStatus): string {
   return status.lease.remainingMs === null ? 'held' : `${Math.round(status.lease.remainingMs)} ms`;
 }
 
-/** Why no guest runs, and what an operator can do. */
-export function bootWaitLines({ node, bootWait: wait, protection }: ReplicaStatus): string[] {
-  if (wait === null || protection?.outage === 'stopped') return [];
-  if (wait.members.length === 0) {
-    const again = wait.boots === 0 ? '' : `; ${wait.boots} boots in a row have ended soon`;
-    return ['', `${node} leads, and no guest runs: one is booted at ${wait.bootAt ?? 'once'}${again}`];
-  }
-  const names = wait.members.map(({ name }) => name).join(' and ');
-  const follows = (name: string): boolean => protection != null && memberIn(protection, name).votes;
-  if (wait.members.every(({ name }) => follows(name))) return ['', ...lostStateLines(node, wait)];
-  return [
-    '',
-    wait.guest === 'behind'
-      ? `${node} leads, and no guest speaks since ${wait.since}: those that are left may lack what clients know, and ${names} may have a better one`
-      : `${node} leads, and no guest runs since ${wait.since}: ${names} may have the last whole copy`,
-    ...wait.members.map((member) => `  ${awaitedLine(member)}`),
-    wait.guest === 'behind'
-      ? `  The VM goes on when ${names} can be reached. If that copy is lost, falcon boot lets the newest of them speak.`
-      : `  The VM goes on when ${names} can be reached. If that copy is lost, falcon boot boots the VM anew.`,
-  ];
-}
-
-/** The awaited members are back without the newest state, so waiting longer does not help. */
-function lostStateLines(node: string, { since, guest, members }: BootWaitStatus): string[] {
-  const lost = (member: AwaitedMember): string =>
-    member.disks === null ? `${member.name}: connected, but its in-sync guest is gone` : awaitedLine(member);
-  return [
-    `${node} leads, and the VM waits since ${since}: no member can prove that it has the newest state`,
-    ...members.map((member) => `  ${lost(member)}`),
-    guest === 'behind'
-      ? '  falcon boot resumes from an out-of-sync guest, which may lack acknowledged writes.'
-      : '  Put the right disks back, or choose disks with falcon boot --from NODE. They may lack acknowledged writes.',
-  ];
-}
-
 function frozenLines({ node, guest }: ReplicaStatus): string[] {
   const { frozen } = guest;
   if (frozen == null) return [];
@@ -185,22 +132,6 @@ function silentLanLines(status: ReplicaStatus): string[] {
     '',
     `LAN_SILENT: ${node}'s tap shows no frames for the VM, and that of ${others.join(' and ')} does: ${cause}`,
   ];
-}
-
-export function awaitedLine({ name, connected, trouble, wholeAt, disks }: AwaitedMember): string {
-  if (disks === 'outdated')
-    return `${name}: its disks are outdated: consistent, but not the disks or the generation that the cluster recorded (restored or swapped?)`;
-  if (disks !== null && disks !== 'whole')
-    return `${name}: it is there, and its disks are ${disks === 'empty' ? 'empty' : 'a mixture: a copy was under way'}`;
-  const why =
-    trouble === null
-      ? 'not met since the primary was started'
-      : `${trouble.code}: ${trouble.detail}, since ${trouble.at}`;
-  const whole =
-    wholeAt === null
-      ? 'the primary has not heard of its guest since it was started'
-      : `its guest was whole at ${wholeAt} (${formatDuration(Date.now() - Date.parse(wholeAt))} ago)`;
-  return `${name}: ${connected ? 'connected, without a guest that is known to be in sync' : why}; ${whole}`;
 }
 
 /** What crossed the fabric, and what is wrong with it. */
@@ -289,14 +220,6 @@ function releaseLines({ node, role, release }: ReplicaStatus): string[] {
     '',
     `${node} lets output go when others have ${mode === 'compared' ? 'said the same, or have ' : ''}its state: ${set}; it has waited p50 ${Math.round(waitP50Ms)} ms, p99 ${Math.round(waitP99Ms)} ms${now}${rate}`,
   ];
-}
-
-/** Of a session that is at the disks; empty: it is not. */
-export function diskProgressText(disks: DiskProgressStatus | null): string {
-  if (disks === null) return '';
-  const percent = Math.floor((100 * disks.bytes) / disks.ofBytes);
-  const rate = formatBytes((1000 * (disks.ofBytes - disks.bytes)) / Math.max(disks.leftMs, 1));
-  return `, ${percent} % of ${formatBytes(disks.ofBytes)} of disks, ${rate}/s, ${formatDuration(disks.leftMs)} to go`;
 }
 
 function syncLines(rows: readonly StatusRow[]): string[] {

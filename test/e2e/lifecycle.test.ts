@@ -8,7 +8,7 @@ import t from 'tap';
 import { clientNamespace } from '../../src/api/cluster.js';
 import type { EventRecord } from '../../src/api/events.js';
 import { hasReadyGuest } from '../../src/api/protection.js';
-import { primaryOf } from '../../src/cli/replicas.js';
+import { primaryOf } from '../../src/operations/replicas.js';
 import type { Verdict } from '../../src/guest/verdict.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';

@@ -11,7 +11,7 @@ import { RemoteClient } from '../../cluster/demo/remote-client.js';
 import type { StatusRow } from '../../src/api/status.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
-import { answered, primaryOf } from '../../src/cli/replicas.js';
+import { answered, primaryOf } from '../../src/operations/replicas.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { Machines, whyNoMachines } from '../support/machines.js';
 import { expectServed } from '../support/serving.js';

@@ -12,7 +12,7 @@ import { parseConfig } from '../../src/api/config.js';
 import type { ClusterConfig } from '../../src/api/config.js';
 import type { ClusterPlace } from '../../src/api/lifecycle.js';
 import type { ReplicaStatus } from '../../src/api/status.js';
-import { answered, fetchAll } from '../../src/cli/replicas.js';
+import { answered, fetchAll } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { findProcesses, signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';

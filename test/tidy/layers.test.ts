@@ -22,7 +22,8 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   api: ['lib', 'wire', 'guard', 'guest', 'fleet'],
   hosts: ['lib', 'api', 'adapters', 'fleet'],
   manager: ['lib', 'wire', 'fleet', 'api', 'hosts', 'guest'],
-  cli: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'manager', 'guest'],
+  operations: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'guest'],
+  cli: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'manager', 'guest', 'operations'],
   daemon: [
     ...['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'engine', 'adapters', 'api'],
     ...['fleet', 'manager', 'guest'],
@@ -135,6 +136,7 @@ void t.test('the test itself finds what it looks for', (t) => {
   t.equal(at('src/engine/x.ts', '../adapters/y.js'), 'engine may not import adapters');
   t.equal(at('src/adapters/x.ts', '../engine/y.js'), 'adapters may not import engine');
   t.equal(at('src/cli/commands/x.ts', '../../daemon/main.js'), 'cli may not import daemon');
+  t.equal(at('src/operations/x.ts', '../cli/command.js'), 'operations may not import cli');
   t.equal(at('src/cli/x.ts', '../../cluster/launch.js'), 'leaves src');
   t.equal(at('src/daemon/main.ts', '../engine/y.js'), null);
   t.equal(at('src/ports/x.ts', '../consensus/types.js', true), null);

@@ -1,7 +1,7 @@
 import t from 'tap';
 
 import type { CallOptions } from '../../src/api/client.js';
-import { askPrimary, fetchAll } from '../../src/cli/replicas.js';
+import { askPrimary, fetchAll } from '../../src/operations/replicas.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../src/lib/errors.js';
 

@@ -1,7 +1,7 @@
 /** What is taken over from a libvirt domain. */
 import t from 'tap';
 
-import { parseDomain } from '../../src/cli/libvirt.js';
+import { parseDomain } from '../../src/operations/libvirt.js';
 import { codeOf } from '../support/error-code.js';
 
 const domain = `<?xml version="1.0"?>

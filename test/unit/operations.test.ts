@@ -1,10 +1,10 @@
 /** Which requests planned operations send, and in which order. */
 import t from 'tap';
 
-import { chooseSource, requireUntouched, whileCurrent } from '../../src/cli/backup-source.js';
-import { letGo } from '../../src/cli/leaving.js';
-import { commitReplacement } from '../../src/cli/replacement.js';
-import { powerOn, shutDownGuest } from '../../src/cli/vm-power.js';
+import { chooseSource, requireUntouched, whileCurrent } from '../../src/operations/backup-source.js';
+import { letGo } from '../../src/operations/leaving.js';
+import { commitReplacement } from '../../src/operations/replacement.js';
+import { powerOn, shutDownGuest } from '../../src/operations/vm-power.js';
 import { Interrupt } from '../../src/lib/interrupt.js';
 import { sleep } from '../../src/lib/time.js';
 import { rowsOf, scriptedCluster } from '../support/verdicts.js';

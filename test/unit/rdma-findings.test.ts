@@ -4,7 +4,7 @@ import t from 'tap';
 import { verbsOptions } from '../../src/adapters/verbs-options.js';
 import { parseConfig } from '../../src/api/config.js';
 import type { ClusterConfig } from '../../src/api/config.js';
-import { rdmaFindings } from '../../src/cli/rdma-findings.js';
+import { rdmaFindings } from '../../src/operations/rdma-findings.js';
 import { parseRdmaProbeStep, runRdmaProbeStep } from '../../src/hosts/rdma-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from '../../src/hosts/rdma-probe.js';
 import { FalconError } from '../../src/lib/errors.js';

@@ -3,8 +3,8 @@ import t from 'tap';
 
 import { verdictOf } from '../../src/api/protection.js';
 import type { AwaitedMember } from '../../src/api/status.js';
-import { bootWaitLines } from '../../src/cli/status-printer.js';
-import { survivalLines } from '../../src/cli/survival.js';
+import { bootWaitLines } from '../../src/operations/wait-reasons.js';
+import { survivalLines } from '../../src/operations/survival.js';
 import { speaksForAll, stateOf } from '../../src/manager/member-state.js';
 import { rowsOf, threeHosts } from '../support/verdicts.js';
 import type { Situation } from '../support/verdicts.js';

@@ -14,6 +14,7 @@ import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { monotonicMs } from '../../lib/time.js';
+import { formatBytes } from '../../lib/units.js';
 import {
   chooseSource,
   requireUntouched,
@@ -21,10 +22,9 @@ import {
   settledStatus,
   SourceLostError,
   whileCurrent,
-} from '../backup-source.js';
+} from '../../operations/backup-source.js';
+import { answered, fetchAll, refuseSilence } from '../../operations/replicas.js';
 import type { Command, Output } from '../command.js';
-import { answered, fetchAll, refuseSilence } from '../replicas.js';
-import { formatBytes } from '../status-printer.js';
 
 export const backup: Command = {
   name: 'backup',

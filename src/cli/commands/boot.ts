@@ -4,9 +4,9 @@ import { nodeNamed } from '../../api/cluster.js';
 import type { AwaitedMember, ReplicaStatus, StatusRow } from '../../api/status.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
+import { answered, fetchAll, primaryOf } from '../../operations/replicas.js';
+import { awaitedLine } from '../../operations/wait-reasons.js';
 import type { Command, Output } from '../command.js';
-import { answered, fetchAll, primaryOf } from '../replicas.js';
-import { awaitedLine } from '../status-printer.js';
 
 export const boot: Command = {
   name: 'boot',

@@ -3,8 +3,8 @@ import type { ReplicaStatus, StatusRow } from '../../api/status.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
+import { answered, fetchAll, primaryOf, refuseSilence } from '../../operations/replicas.js';
 import type { Command } from '../command.js';
-import { answered, fetchAll, primaryOf, refuseSilence } from '../replicas.js';
 import { parseSize } from '../size.js';
 
 export const diskResize: Command = {

@@ -5,11 +5,11 @@ import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { asFalconError, exitCodes } from '../../lib/errors.js';
+import { CpuFindings } from '../../operations/cpu-findings.js';
+import { compareHosts, findingsOf } from '../../operations/host-findings.js';
+import type { Finding } from '../../operations/host-findings.js';
+import { rdmaFindings } from '../../operations/rdma-findings.js';
 import type { Command, Output } from '../command.js';
-import { CpuFindings } from '../cpu-findings.js';
-import { compareHosts, findingsOf } from '../host-findings.js';
-import type { Finding } from '../host-findings.js';
-import { rdmaFindings } from '../rdma-findings.js';
 
 export const doctor: Command = {
   name: 'doctor',

@@ -6,10 +6,10 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../../lib/errors.js';
 import { repositoryRoot } from '../../lib/root.js';
+import { stopReplica } from '../../operations/leaving.js';
+import { openWhereItIs } from '../../operations/moved.js';
+import { shutDownGuest } from '../../operations/vm-power.js';
 import type { Command, Options, Output } from '../command.js';
-import { stopReplica } from '../leaving.js';
-import { openWhereItIs } from '../moved.js';
-import { shutDownGuest } from '../vm-power.js';
 
 const timeoutMaxSeconds = 86_400;
 

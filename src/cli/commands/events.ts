@@ -1,12 +1,12 @@
-import type { EventRecord } from '../../api/events.js';
 import { nodeNamed } from '../../api/cluster.js';
+import type { EventRecord } from '../../api/events.js';
 import type { FleetEvent } from '../../api/fleet.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { asFalconError, exitCodes } from '../../lib/errors.js';
+import { refuseSilence } from '../../operations/replicas.js';
 import type { Command, Options, Output } from '../command.js';
 import { fleetEventTable } from '../fleet-printer.js';
-import { refuseSilence } from '../replicas.js';
 import { aligned } from '../status-printer.js';
 
 export const events: Command = {

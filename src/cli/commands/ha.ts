@@ -1,8 +1,9 @@
 import { isSettingName, settingTable } from '../../fleet/settings.js';
 import type { Setting } from '../../fleet/settings.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
+import { fleetStatus, orderFleet } from '../../operations/fleet.js';
 import type { Command, Options, Output } from '../command.js';
-import { fleetOption, fleetStatus, openFleet, orderFleet, scopeOf, scopeOptions } from '../fleet.js';
+import { fleetOption, openFleet, scopeOf, scopeOptions } from '../fleet.js';
 import { aligned } from '../status-printer.js';
 
 const about =

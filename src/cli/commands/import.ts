@@ -9,9 +9,10 @@ import { mebibyte } from '../../lib/disks.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { monotonicMs } from '../../lib/time.js';
+import { parseDomain } from '../../operations/libvirt.js';
+import type { Domain } from '../../operations/libvirt.js';
 import type { Command, Options, Output } from '../command.js';
-import { parseDomain } from '../libvirt.js';
-import type { Domain } from '../libvirt.js';
+import { findMachines } from '../machines.js';
 import {
   addressOf,
   clusterOptions,
@@ -20,7 +21,6 @@ import {
   machineOptions,
   makeCluster,
 } from '../new-cluster.js';
-import { findMachines } from '../machines.js';
 import { parseMemory } from '../size.js';
 
 const tellEveryMs = 2000;

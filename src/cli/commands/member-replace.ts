@@ -13,14 +13,14 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
+import { requireCpu } from '../../operations/cpu-choice.js';
+import { stopReplica } from '../../operations/leaving.js';
+import { findAll, sayMoved } from '../../operations/moved.js';
+import { commitReplacement, tellBackups } from '../../operations/replacement.js';
+import type { Survivors } from '../../operations/replacement.js';
+import { answered, fetchAll, primaryOf } from '../../operations/replicas.js';
 import type { Command, Output } from '../command.js';
-import { requireCpu } from '../cpu-choice.js';
-import { stopReplica } from '../leaving.js';
 import { findReplacement } from '../machines.js';
-import { findAll, sayMoved } from '../moved.js';
-import { commitReplacement, tellBackups } from '../replacement.js';
-import type { Survivors } from '../replacement.js';
-import { answered, fetchAll, primaryOf } from '../replicas.js';
 
 export const memberReplace: Command = {
   name: 'member replace',

@@ -5,11 +5,11 @@ import { parseConfig } from '../../api/config.js';
 import type { ClusterConfig } from '../../api/config.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { exitCodes, FalconError } from '../../lib/errors.js';
 import { bounds } from '../../lib/bounds.js';
+import { exitCodes, FalconError } from '../../lib/errors.js';
+import { openWhereItIs } from '../../operations/moved.js';
+import { fetchAll, primaryOf, refuseSilence } from '../../operations/replicas.js';
 import type { Command, Output } from '../command.js';
-import { openWhereItIs } from '../moved.js';
-import { fetchAll, primaryOf, refuseSilence } from '../replicas.js';
 import { restartReplicas } from './restart.js';
 
 export const reload: Command = {

@@ -7,13 +7,13 @@ import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { monotonicMs } from '../../lib/time.js';
+import { letGo } from '../../operations/leaving.js';
+import { openWhereItIs } from '../../operations/moved.js';
+import { answered, fetchAll, primaryOf, refuseSilence } from '../../operations/replicas.js';
+import { faultsText } from '../../operations/survival.js';
+import { refuseStranger } from '../../operations/versions.js';
+import { waitForReplica } from '../../operations/waiting.js';
 import type { Command, Output } from '../command.js';
-import { letGo } from '../leaving.js';
-import { openWhereItIs } from '../moved.js';
-import { answered, fetchAll, primaryOf, refuseSilence } from '../replicas.js';
-import { faultsText } from '../survival.js';
-import { refuseStranger } from '../versions.js';
-import { waitForReplica } from '../waiting.js';
 
 const unready: readonly MemberStanding[] = ['syncing', 'no-guest', 'faulty'];
 

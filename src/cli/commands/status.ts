@@ -5,9 +5,9 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
+import { findAll, sayMoved } from '../../operations/moved.js';
+import { answered, fetchAll, refuseSilence } from '../../operations/replicas.js';
 import type { Command, Options, Output } from '../command.js';
-import { findAll, sayMoved } from '../moved.js';
-import { answered, fetchAll, refuseSilence } from '../replicas.js';
 import { statusTable } from '../status-printer.js';
 
 export const status: Command = {

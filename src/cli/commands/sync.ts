@@ -3,8 +3,8 @@ import type { SyncRecord } from '../../api/status.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes } from '../../lib/errors.js';
+import { askPrimary } from '../../operations/replicas.js';
 import type { Command } from '../command.js';
-import { askPrimary } from '../replicas.js';
 import { syncLine } from '../status-printer.js';
 
 export const sync: Command = {

@@ -4,8 +4,8 @@ import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
+import { fetchAll, primaryOf, refuseSilence } from '../../operations/replicas.js';
 import type { Command } from '../command.js';
-import { fetchAll, primaryOf, refuseSilence } from '../replicas.js';
 
 export const transferLeader: Command = {
   name: 'transfer-leader',

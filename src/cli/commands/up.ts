@@ -11,12 +11,12 @@ import { bounds } from '../../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { repositoryRoot } from '../../lib/root.js';
+import { reachLines } from '../../operations/reach.js';
+import { fetchAll } from '../../operations/replicas.js';
+import { survivalLines } from '../../operations/survival.js';
+import { isPoweredOff, powerOn, shutDownGuest } from '../../operations/vm-power.js';
+import { waitForReplica, waitForService } from '../../operations/waiting.js';
 import type { Command, Output } from '../command.js';
-import { reachLines } from '../reach.js';
-import { fetchAll } from '../replicas.js';
-import { survivalLines } from '../survival.js';
-import { isPoweredOff, powerOn, shutDownGuest } from '../vm-power.js';
-import { waitForReplica, waitForService } from '../waiting.js';
 
 export const up: Command = {
   name: 'up',

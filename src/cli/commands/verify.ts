@@ -4,9 +4,9 @@ import type { ReplicaStatus, VerifyResult } from '../../api/status.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
+import { askPrimary, primaryOver } from '../../operations/replicas.js';
 import type { Command } from '../command.js';
 import { checkDisks } from '../disk-check.js';
-import { askPrimary, primaryOver } from '../replicas.js';
 import { verifyLines } from '../verify-printer.js';
 
 export const verify: Command = {

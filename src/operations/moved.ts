@@ -4,7 +4,7 @@ import { parseConfig } from '../api/config.js';
 import type { StatusRow } from '../api/status.js';
 import { hasMachines, openCluster } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
-import type { Output } from './command.js';
+import type { Output } from './output.js';
 import { answered, fetchAll, primaryOf } from './replicas.js';
 
 export interface Looked {

@@ -8,7 +8,7 @@ import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { waitUntil } from '../lib/time.js';
-import type { Output } from './command.js';
+import type { Output } from './output.js';
 
 export interface Replacement extends NewPlace {
   readonly node: string;

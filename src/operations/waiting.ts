@@ -8,12 +8,12 @@ import { bounds } from '../lib/bounds.js';
 import { exitCodes, FalconError } from '../lib/errors.js';
 import type { Interrupt } from '../lib/interrupt.js';
 import { monotonicMs } from '../lib/time.js';
-import type { Output } from './command.js';
+import type { Output } from './output.js';
 import { portAnswers } from './reach.js';
 import { answered, fetchAll, primaryOf } from './replicas.js';
-import { bootWaitLines, diskProgressText } from './status-printer.js';
 import { survivalLines } from './survival.js';
 import { isPoweredOff } from './vm-power.js';
+import { bootWaitLines, diskProgressText } from './wait-reasons.js';
 
 /** What came of waiting. */
 export interface Waited {

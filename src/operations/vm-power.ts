@@ -7,7 +7,7 @@ import { asFalconError, FalconError } from '../lib/errors.js';
 import type { ErrorCode } from '../lib/errors.js';
 import type { Interrupt } from '../lib/interrupt.js';
 import { monotonicMs, sleep, waitUntil } from '../lib/time.js';
-import type { Output } from './command.js';
+import type { Output } from './output.js';
 import { answered, fetchAll, primaryOf } from './replicas.js';
 
 /** After these the request may be repeated, to the next primary if need be. */

@@ -8,8 +8,8 @@ import { bounds } from '../lib/bounds.js';
 import { cpuMismatch, dependsOnHost, isVcpu } from '../lib/cpu.js';
 import type { CpuReport, CpuSpec, Vcpu } from '../lib/cpu.js';
 import { asFalconError, messageOf } from '../lib/errors.js';
-import type { Output } from './command.js';
 import { requireCpu } from './cpu-choice.js';
+import type { Output } from './output.js';
 
 /** The manager's choice of hosts, leaving some out. Errors: CHANGE_REFUSED if too few remain. */
 type Place = (except: readonly string[]) => Promise<readonly string[]>;

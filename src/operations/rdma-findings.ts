@@ -6,8 +6,8 @@ import type { Host } from '../hosts/host.js';
 import type { RdmaEndpoint } from '../hosts/rdma-probe.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError } from '../lib/errors.js';
+import { formatBytes } from '../lib/units.js';
 import type { Finding } from './host-findings.js';
-import { formatBytes } from './status-printer.js';
 
 type ProbeHost = Pick<Host, 'probeRdma'>;
 

@@ -2,7 +2,7 @@
 import type { HostFacts } from '../adapters/host-facts.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import { mebibyte } from '../lib/disks.js';
-import { formatBytes } from './status-printer.js';
+import { formatBytes } from '../lib/units.js';
 
 export interface Finding {
   readonly what: string;

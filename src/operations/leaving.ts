@@ -10,7 +10,7 @@ import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
 import type { Interrupt } from '../lib/interrupt.js';
 import { monotonicMs, sleep } from '../lib/time.js';
-import type { Output } from './command.js';
+import type { Output } from './output.js';
 import { answered, fetchAll, primaryOf } from './replicas.js';
 import { whileReserved } from './reservation.js';
 import { faultsText } from './survival.js';
