@@ -130,8 +130,12 @@ t.test('the life of a VM', skip, async (t) => {
   for (const hostAway of [false, true]) {
     await t.test(`a reboot keeps a flushed write${hostAway ? ' while a host is stopped' : ''}`, async (t) => {
       await until(cluster, isHealthy);
-      if (hostAway)
+      if (hostAway) {
         t.match(await falcon('down', directory, '--node', (await cluster.primary()).node), { status: 0 });
+        // Backups get time to join the new primary before this is an event, and a halt would preempt it.
+        const alerted = (): boolean => readFileSync(notified, 'utf8').endsWith('cluster unprotected\n');
+        t.ok(await waitUntil(alerted, patiently), 'the loss of protection is reported');
+      }
       const text = await inside(cluster, 'touch /tmp/old; cat /proc/sys/kernel/random/uuid | tee file; sync');
       await halt(cluster, 'reboot');
       await cluster.primary(0, patiently.timeoutMs);
