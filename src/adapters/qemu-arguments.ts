@@ -2,8 +2,16 @@
 import { existsSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import type { DiskPlace } from '../lib/disks.js';
-import { sizeOf } from './disk-files.js';
+import type { Hardware } from '../lib/hardware.js';
+import {
+  displayArguments,
+  driveArguments,
+  escaped,
+  nicArguments,
+  rngArguments,
+  slotOption,
+} from './qemu-devices.js';
+import type { Devices } from './qemu-devices.js';
 
 /** How a guest is known to have started: it says so, its agent answers, or it is not asked; whether its port answers is for clients to see. */
 export type Readiness = 'service' | 'agent' | 'port' | 'started';
@@ -16,26 +24,19 @@ export interface Processors {
   readonly cpus: number;
 }
 
-export interface QemuMachine extends Processors {
+export interface QemuMachine extends Processors, Devices {
   readonly binary: string;
   /** null: the boot loader on the first disk is started. */
   readonly kernel: string | null;
   readonly initrd: string | null;
   readonly append: string;
   readonly memoryMiB: number;
-  /** Of its network cards. */
-  readonly macs: readonly string[];
-  /** Of its networks, in bytes. */
-  readonly mtu: number;
   /** The guest's static address and prefix, a.b.c.d/n. */
   readonly address: string;
-  /** For each card what comes behind `tap,id=net0,` of -netdev. */
-  readonly netdevs: readonly string[];
   /** A file of at least `memoryMiB` for the guest's memory; null for memory that nobody else maps. */
   readonly ramPath: string | null;
   /** What comes behind `-chardev` for the guest's console, without an id: `file,path=...`. */
   readonly console: string;
-  readonly disks: readonly DiskPlace[];
   /** This host's copy of what the VM's UEFI firmware remembers; none: it has a BIOS. */
   readonly uefiVariables?: string;
   /** For the operator. */
@@ -61,6 +62,10 @@ export const sandbox = 'on,obsolete=deny,elevateprivileges=allow,spawn=deny,reso
  * take each other's guests.
  */
 export const machineType = 'pc-i440fx-7.2';
+
+export function machineTypeOf(hardware: Hardware | undefined): string {
+  return hardware?.machine === 'q35' ? 'pc-q35-7.2' : machineType;
+}
 
 /** What every host can be. */
 export const oneEmulated: Processors = { accelerator: 'tcg', cpuModel: null, cpus: 1 };
@@ -118,62 +123,34 @@ export function qemuArguments(machine: QemuMachine): string[] {
     ...['-sandbox', sandbox],
     ...(m.user === null ? [] : ['-run-with', `user=${m.user}:${m.user}`]),
     ...firmwareArguments(m.binary),
-    ...['-machine', `${machineType},hpet=off,memory-backend=ram,usb=off`],
+    ...['-machine', `${machineTypeOf(m.hardware)},hpet=off,memory-backend=ram,usb=off`],
     ...processorArguments(m),
     // Time of day goes by the guest's own clock, so that it is transferred with it.
-    ...['-rtc', 'base=utc,clock=vm'],
+    ...['-rtc', `base=${m.hardware?.rtc ?? 'utc'},clock=vm`],
+    ...(m.hardware?.uuid == null ? [] : ['-uuid', m.hardware.uuid]),
     ...['-m', `${m.memoryMiB}M`],
     ...['-object', `${ram},id=ram,size=${m.memoryMiB}M,share=on`],
     ...(m.kernel === null || m.initrd === null
       ? []
       : ['-kernel', m.kernel, '-initrd', m.initrd, '-append', `${m.append} falcon.ip=${m.address}`]),
     ...(m.uefiVariables === undefined ? [] : uefiArguments(m.uefiVariables)),
-    ...m.disks.flatMap((disk) => diskArguments(disk)),
+    ...driveArguments(m),
     ...['-chardev', `${m.console},id=console`, '-serial', 'chardev:console'],
-    ...['-device', 'virtio-serial-pci'],
-    ...['-chardev', `socket,id=ready,path=${m.readySocket}`],
+    ...['-device', `virtio-serial-pci${slotOption(m, 'serial')}`],
+    ...['-chardev', `socket,id=ready,path=${escaped(m.readySocket)}`],
     ...['-device', `virtserialport,chardev=ready,name=${readyPorts[m.ready]}`],
-    ...m.macs.flatMap((mac, index) => cardArguments(`net${index}`, m.netdevs[index] ?? '', mac, m.mtu)),
+    ...nicArguments(m),
     // Behind all others, whose places do not change.
-    ...(m.panicDevice === true ? ['-device', 'pvpanic-pci', '-action', 'panic=pause'] : []),
-    ...(m.watchdog === true ? ['-device', 'i6300esb', '-action', 'watchdog=pause'] : []),
-    ...['-qmp', `unix:${m.qmpSocket},server=on,wait=off`],
+    ...(m.panicDevice === true
+      ? ['-device', `pvpanic-pci${slotOption(m, 'panic')}`, '-action', 'panic=pause']
+      : []),
+    ...(m.watchdog === true
+      ? ['-device', `i6300esb${slotOption(m, 'watchdog')}`, '-action', 'watchdog=pause']
+      : []),
+    ...displayArguments(m),
+    ...rngArguments(m),
+    ...['-qmp', `unix:${escaped(m.qmpSocket)},server=on,wait=off`],
   ];
-}
-
-/** A guest that was loaded is the guest that it was: QEMU must not ask it to announce itself. */
-function cardArguments(id: string, netdev: string, mac: string, mtu: number): string[] {
-  // The guest learns of another size than the ordinary one.
-  const size = mtu === 1500 ? '' : `,host_mtu=${mtu}`;
-  const device = `virtio-net-pci,netdev=${id},mac=${mac},romfile=,guest_announce=off${size}`;
-  return ['-netdev', `tap,id=${id},${netdev}`, '-device', device];
-}
-
-/** Its place has more room than the disk, so QEMU has to be told where that ends, and cannot be told otherwise. */
-export function isLimited({ path, bytes }: DiskPlace): boolean {
-  return sizeOf(path) > bytes;
-}
-
-/**
- * The host's page cache is used, which falcond sees too; what the guest flushes is forced. An error, or a lack of room, stops the guest
- * before it hears of that: no other replica's guest would.
- */
-function diskArguments(place: DiskPlace): string[] {
-  const { name, path, bytes, bus } = place;
-  const driver = statSync(path).isBlockDevice() ? 'host_device' : 'file';
-  const node = {
-    ...{ driver: 'raw', 'node-name': name, discard: 'unmap', file: { driver, filename: path } },
-    ...(isLimited(place) ? { size: bytes } : {}),
-  };
-  const behaviour = `drive=${name},serial=${name},werror=stop,rerror=stop,write-cache=on`;
-  const device =
-    bus === 'virtio-blk'
-      ? ['-device', `virtio-blk-pci,${behaviour},discard=on`]
-      : [
-          ...['-device', `virtio-scsi-pci,id=scsi-${name}`],
-          ...['-device', `scsi-hd,bus=scsi-${name}.0,${behaviour}`],
-        ];
-  return ['-blockdev', JSON.stringify(node), ...device];
 }
 
 /** Of Debian's package ovmf: the build that Debian 12 and 13 both have. */
@@ -191,9 +168,4 @@ function uefiArguments(variables: string): string[] {
     ...['-drive', `if=pflash,unit=0,format=raw,readonly=on,file=${code}`],
     ...['-drive', `if=pflash,unit=1,format=raw,file=${escaped(variables)}`],
   ];
-}
-
-/** QEMU's options take a comma for the end of a value, and two for one. */
-export function escaped(value: string): string {
-  return value.replaceAll(',', ',,');
 }

@@ -22,8 +22,9 @@ import { growImage } from './disk-files.js';
 import { listenToGuest } from './guest-channel.js';
 import type { GuestChannel } from './guest-channel.js';
 import { GuestCore } from './guest-core.js';
-import { isLimited, qemuArguments } from './qemu-arguments.js';
+import { qemuArguments } from './qemu-arguments.js';
 import type { QemuMachine } from './qemu-arguments.js';
+import { escaped, isLimited } from './qemu-devices.js';
 import { dispatchEvent } from './qemu-events.js';
 import { QmpClient } from './qmp.js';
 import { SharedFiles } from './shared-file.js';
@@ -41,6 +42,8 @@ export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | '
   /** On a memory file system: the guest's memory is a file here, whose name begins with `ramName`. */
   readonly ramDirectory: string;
   readonly ramName: string;
+  /** Awaited before each start of QEMU. */
+  readonly prepareFiles?: () => Promise<void>;
 }
 
 /** What the descriptors of the child are. */
@@ -176,6 +179,7 @@ export class QemuGuest implements GuestRunner {
     await this.end();
     this.held = false;
     callbacks.onEmpty();
+    await this.options.prepareFiles?.();
     const { directory, readySocket } = this.options;
     const ramPath = await this.makeMemory(reserve);
     let readiness: GuestChannel | null = null;
@@ -273,7 +277,7 @@ export class QemuGuest implements GuestRunner {
       ramPath,
       netdevs: this.options.tapFds.map((_fd, card) => {
         const socket = card === 0 ? this.options.vmSocket : `${this.options.vmSocket}.${card}`;
-        return `fd=${childFd.taps + card},falcon=${socket}`;
+        return `fd=${childFd.taps + card},falcon=${escaped(socket)}`;
       }),
       console: `socket,fd=${childFd.console}`,
     });

@@ -30,6 +30,7 @@ export interface NodePaths {
   readonly vmSocket: string;
   readonly qmpSocket: string;
   readonly readySocket: string;
+  readonly vncSocket: string;
   /** Of the VM's disks, unless the configuration names a place for them. */
   readonly disks: string;
   readonly uefi: string;
@@ -57,6 +58,7 @@ export function nodePaths(clusterDirectory: string, node: string): NodePaths {
     vmSocket: join(directory, 'vm.sock'),
     qmpSocket: join(directory, 'qmp.sock'),
     readySocket: join(directory, 'ready.sock'),
+    vncSocket: join(directory, 'vnc.sock'),
     disks: join(directory, 'disks'),
     uefi: join(directory, 'uefi-variables.fd'),
     events: join(directory, 'events.jsonl'),
@@ -68,13 +70,19 @@ export function diskPlaces({ directory, config }: Omit<Cluster, 'secret'>, node:
   const { vm } = config;
   if (vm.kind !== 'qemu' || !node.vm) return [];
   const { disks } = nodePaths(directory, node.name);
-  return vm.disks.map(({ name, sizeMiB, bus }, index) => ({
+  return vm.disks.map(({ name, sizeMiB, bus, serial }, index) => ({
     name,
     path: node.disks[index] ?? join(disks, `${name}.raw`),
     beside: join(disks, `${name}.copy`),
     bytes: sizeMiB * mebibyte,
     bus,
+    ...(serial === undefined ? {} : { serial }),
   }));
+}
+
+/** Of the VM's CD-ROM images and initial UEFI variables. Every host has all of them. */
+export function mediaDirectory(clusterDirectory: string): string {
+  return join(clusterDirectory, 'media');
 }
 
 /** Where the `shm` fabric and the guest's memory of a cluster live. */

@@ -22,6 +22,7 @@ import {
 import type { Check } from './schema.js';
 import { checkGuard, defaultGuard, guardFields } from './guard-config.js';
 import type { GuardConfig } from './guard-config.js';
+import { checkDevices } from './hardware-config.js';
 import { checkOutput, defaultOutput, outputFields } from './output-config.js';
 import type { OutputConfig } from './output-config.js';
 import { checkTimeouts, timeoutsFields } from './timeouts.js';
@@ -306,6 +307,7 @@ export function parseConfig(value: unknown): ClusterConfig {
   if (config.fleet && (config.vm.kind !== 'none' || config.vm.tap !== null))
     invalid('vm', 'must be { "kind": "none", "tap": null } for the manager of a fleet');
   checkDisks(config);
+  if (config.vm.kind === 'qemu') checkDevices(config.vm);
   checkHosts(config);
   return config;
 }

@@ -4,8 +4,10 @@ import { isIP } from 'node:net';
 import { bounds } from '../lib/bounds.js';
 import { cpuModelPattern, featureObjection } from '../lib/cpu-models.js';
 import { diskBuses } from '../lib/disks.js';
+import type { Hardware } from '../lib/hardware.js';
 import { backupSettings } from '../lib/release-mode.js';
 import type { BackupSetting } from '../lib/release-mode.js';
+import { checkHardware } from './hardware-config.js';
 import {
   boolean,
   integer,
@@ -26,6 +28,8 @@ export interface DiskConfig {
   readonly name: string;
   readonly sizeMiB: number;
   readonly bus: (typeof diskBuses)[number];
+  /** The serial number that the guest sees. Absent: its name. */
+  readonly serial?: string | undefined;
 }
 
 /** A network card behind the first, on a network of its own. */
@@ -76,6 +80,8 @@ export interface QemuVmConfig {
   /** The VM has a device by which its kernel tells of a panic, and a watchdog that something inside may feed. */
   readonly panicDevice: boolean;
   readonly watchdog: boolean;
+  /** Absent: the hardware of earlier releases. */
+  readonly hardware?: Hardware | undefined;
   /** What follows when the guest powers itself off. Absent: `restart`. */
   readonly onPoweroff?: 'stop' | 'restart' | undefined;
   /** Absent: `active`. The value on the primary applies. */
@@ -143,6 +149,7 @@ const checkDisk = object({
   name: lowerCaseName,
   sizeMiB: integer({ min: 1, max: 64 * 1024 * KiB, unit: 'MiB' }),
   bus: withDefault(oneOf(diskBuses), 'virtio-blk'),
+  serial: optional(text(/^[\x20-\x7e]+$/, 'printable ASCII', bounds.diskSerialMaxChars)),
 });
 
 const checkCard = object({
@@ -178,6 +185,7 @@ const checkQemu = object({
   connectionsMax: withDefault(integer({ min: 64, max: 16 * KiB, unit: 'connections' }), 4096),
   panicDevice: withDefault(boolean(), false),
   watchdog: withDefault(boolean(), false),
+  hardware: optional(checkHardware),
   backups: optional(oneOf(backupSettings)),
   onPoweroff: optional(oneOf(['stop', 'restart'])),
   readyTimeoutMs: withDefault(integer({ min: second, max: 3600 * second, unit: 'ms' }), 120 * second),

@@ -154,7 +154,7 @@ export async function makeCluster(
 }
 
 function contentsOf({ nodes }: ClusterConfig): string[] {
-  return [...nodes.map(({ name }) => name), 'secret', 'falcon.json'];
+  return [...nodes.map(({ name }) => name), 'media', 'secret', 'falcon.json'];
 }
 
 /** Of the VM. On a network that others use only its owner knows one that is free. Errors: USAGE. */

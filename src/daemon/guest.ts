@@ -1,6 +1,6 @@
 /** The guest of a node, as the configuration and this host have it. */
 import { createHash } from 'node:crypto';
-import { copyFileSync, existsSync, readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import { BuiltinGuest } from '../adapters/builtin-guest.js';
@@ -8,16 +8,19 @@ import { probeCpu } from '../adapters/cpu-probe.js';
 import { guestFiles } from '../adapters/guest-files.js';
 import { guestUser } from '../adapters/guest-user.js';
 import { KvmGuest } from '../adapters/kvm-guest.js';
+import { MediaCheck } from '../adapters/media.js';
 import type { NativeReplica } from '../adapters/native.js';
-import { uefi, machineType, modelOf } from '../adapters/qemu-arguments.js';
+import { uefi, machineTypeOf, modelOf } from '../adapters/qemu-arguments.js';
 import { QemuGuest } from '../adapters/qemu.js';
-import { diskPlaces, nodePaths, shmDirectory } from '../api/cluster.js';
+import { diskPlaces, mediaDirectory, nodePaths, shmDirectory } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import { cardsOf } from '../api/vm-config.js';
 import type { HardwareStatus } from '../api/status.js';
 import { dependsOnHost } from '../lib/cpu.js';
 import { FalconError, messageOf } from '../lib/errors.js';
+import { replaceFile } from '../lib/forced-file.js';
+import { mediaOf } from '../lib/hardware.js';
 import type { GuestRunner } from '../ports/guest.js';
 import type { CpuSource } from './member-cpus.js';
 
@@ -40,9 +43,12 @@ export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeRep
   if (!node.vm) return { guest: null, machine: 'none', hardware: null };
   if (vm.kind === 'none') return { guest: new BuiltinGuest(), machine: 'none', hardware: null };
   const files = guestFiles(vm);
-  const { accelerator, cpus, cpuModel, memoryMiB } = vm;
+  const { accelerator, cpus, cpuModel, memoryMiB, hardware } = vm;
   const macs = cardsOf(vm).map(({ mac }) => mac);
   const paths = nodePaths(cluster.directory, node.name);
+  const media = mediaDirectory(cluster.directory);
+  const check = new MediaCheck(media);
+  const template = hardware?.uefiVariables == null ? uefi.variables : join(media, hardware.uefiVariables);
   const Guest = accelerator === 'kvm' ? KvmGuest : QemuGuest;
   const guest = new Guest({
     ...files,
@@ -53,7 +59,14 @@ export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeRep
     panicDevice: vm.panicDevice,
     watchdog: vm.watchdog,
     readyAfterMs: vm.readyAfterMs,
-    ...(vm.firmware === 'uefi' ? { uefiVariables: uefiVariables(paths.uefi) } : {}),
+    ...(vm.firmware === 'uefi' ? { uefiVariables: paths.uefi } : {}),
+    hardware,
+    mediaDirectory: media,
+    vncSocket: paths.vncSocket,
+    prepareFiles: async () => {
+      await check.verify(mediaOf(vm));
+      if (vm.firmware === 'uefi') createUefiVariables(paths.uefi, template);
+    },
     macs,
     mtu: vm.mtu,
     address: `${vm.address}/${vm.prefix}`,
@@ -67,11 +80,13 @@ export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeRep
     user: guestUser(`${cluster.config.cluster}/${node.name}`),
     readyTimeoutMs: vm.readyTimeoutMs,
   });
+  if (vm.firmware === 'uefi' && !existsSync(uefi.code) && !existsSync(paths.uefi))
+    throw new FalconError('QEMU_FAILED', `UEFI needs Debian's package ovmf: there is no ${uefi.code}`);
   // A mail has no room for a long list of features.
   const model = digestOf(modelOf(vm));
   // Nothing for those that there were before.
   const devices = `${vm.panicDevice ? ', panic' : ''}${vm.watchdog ? ', watchdog' : ''}`;
-  const machine = `${accelerator} ${machineType} ${model} ${memoryMiB} MiB ${macs.join(' ')} ${vm.connectionsMax} connections${devices}`;
+  const machine = `${accelerator} ${machineTypeOf(hardware)} ${model} ${memoryMiB} MiB ${macs.join(' ')} ${vm.connectionsMax} connections${devices}`;
   const cpu: CpuSource = {
     probe: () => probeCpu({ accelerator, cpuModel, qemu: files.binary }),
     loadedTscKhz: () => (guest instanceof KvmGuest ? guest.loadedTscKhz : null),
@@ -90,12 +105,11 @@ function digestOf(text: string): string {
 }
 
 /** As a new machine has them, unless the VM has run here. Errors: QEMU_FAILED. */
-function uefiVariables(path: string): string {
+function createUefiVariables(path: string, template: string): void {
   try {
-    if (!existsSync(path)) copyFileSync(uefi.variables, path);
-    return path;
+    if (!existsSync(path)) replaceFile(path, readFileSync(template));
   } catch (error) {
-    throw new FalconError('QEMU_FAILED', `UEFI needs Debian's package ovmf: ${messageOf(error)}`, {
+    throw new FalconError('QEMU_FAILED', `cannot create the UEFI variable store: ${messageOf(error)}`, {
       cause: error,
     });
   }

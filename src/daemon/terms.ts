@@ -10,6 +10,7 @@ import { cardsOf } from '../api/vm-config.js';
 import type { QemuVmConfig } from '../api/vm-config.js';
 import { safetyOf, timingKeys } from '../consensus/safety.js';
 import type { SafetyState } from '../consensus/safety.js';
+import { slotsOf } from '../lib/hardware.js';
 import { policyOf } from '../lib/release-mode.js';
 
 /**
@@ -43,6 +44,7 @@ export function termsOf(
     // Members of an earlier release do not know of them.
     ...(vm.kind === 'qemu' && vm.panicDevice ? { 'vm.panicDevice': 'true' } : {}),
     ...(vm.kind === 'qemu' && vm.watchdog ? { 'vm.watchdog': 'true' } : {}),
+    ...(vm.kind === 'qemu' ? hardwareTerms(vm) : {}),
     'vm.mac': vm.mac,
     'vm.address': vm.kind === 'qemu' ? `${vm.address}/${vm.prefix}` : vm.address,
     'vm.moreCards':
@@ -75,6 +77,22 @@ function timesOf({ inForce, next }: SafetyState): Terms {
 /** A disk may be growing: members whose disks have other sizes vote together, and make no copies of each other's. */
 function disksOf({ disks }: QemuVmConfig): string {
   return disks.map(({ name, bus }) => `${name} ${bus}`).join(', ') || 'none';
+}
+
+/** One term for each field, so that a refusal names what differs. A VM of an earlier release has none. */
+function hardwareTerms({ hardware, disks }: QemuVmConfig): Terms {
+  const serials = disks.map(({ serial }) => serial ?? null);
+  const fields = {
+    ...(hardware === undefined ? {} : { ...hardware, slots: [...slotsOf(hardware)].sort() }),
+    ...(serials.some((serial) => serial !== null) ? { diskSerials: serials } : {}),
+  };
+  return Object.fromEntries(
+    Object.entries(fields).map(([field, value]) => {
+      const json = JSON.stringify(value);
+      const digest = createHash('sha256').update(json).digest('hex').slice(0, 12);
+      return [`vm.hardware.${field}`, json.length <= 40 ? json : `digest ${digest}`];
+    }),
+  );
 }
 
 /** They may be long: a digest tells whether they are the same. */

@@ -1,13 +1,16 @@
-/** Bringing a new cluster's directory to its hosts: each gets the configuration, the secret, and what is its own node's. */
+/** Bringing a new cluster's directory to its hosts: each gets the configuration, the secret, the media, and what is its own node's. */
 import { spawn } from 'node:child_process';
 import { rmSync } from 'node:fs';
+import { join } from 'node:path';
 
-import { nodePaths } from '../api/cluster.js';
+import { MediaCheck } from '../adapters/media.js';
+import { mediaDirectory, nodePaths } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { formats, includes, rangeText, version } from '../lib/formats.js';
+import { mediaOf } from '../lib/hardware.js';
 import { keepTail } from '../lib/processes.js';
 import { arriving } from './requests.js';
 import type { HostSurvey } from './requests.js';
@@ -47,9 +50,11 @@ function tell(method: 'accept' | 'refuse', { config }: ClusterPlace, { ssh }: De
   return new SshSession(ssh).request(method, { cluster: config.cluster }, bounds.hostFactsMs);
 }
 
-/** To the hosts of all `nodes`, or to none. No host takes it for a cluster yet. Errors: HOST_UNREACHABLE, CLUSTER_EXISTS. */
+/** To the hosts of all `nodes`, or to none. No host takes it for a cluster yet. Errors: HOST_UNREACHABLE, CLUSTER_EXISTS, MEDIA_INVALID. */
 export async function deliver(place: ClusterPlace, nodes: readonly NodeConfig[]): Promise<void> {
   const targets = targetsOf(nodes);
+  if (targets.length > 0)
+    await new MediaCheck(mediaDirectory(place.directory)).verify(mediaOf(place.config.vm));
   const sent = await Promise.allSettled(targets.map(({ node, ssh }) => send(place, node.name, ssh)));
   const failed = sent.find((outcome) => outcome.status === 'rejected');
   if (failed === undefined) return;
@@ -83,7 +88,8 @@ export async function handOver(place: ClusterPlace, nodes: readonly NodeConfig[]
 /** Holes of files are not sent. */
 function send({ directory, config }: ClusterPlace, node: string, ssh: string): Promise<void> {
   const remote = startSsh(ssh, ['falcon-host', 'receive', config.cluster]);
-  const words = ['--create', '--sparse', '--directory', directory, 'falcon.json', 'secret', node];
+  const media = mediaOf(config.vm).map((digest) => join(mediaDirectory('.'), digest));
+  const words = ['--create', '--sparse', '--directory', directory, 'falcon.json', 'secret', node, ...media];
   const tar = spawn('tar', words, { stdio: ['ignore', remote.stdin, 'ignore'] });
   // The other end shall see it end when tar does.
   remote.stdin.destroy();

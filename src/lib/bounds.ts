@@ -113,6 +113,9 @@ export const defaultBounds = {
   guestCpusMax: 64,
   guestDisksMax: 8,
   guestCardsMax: 8,
+  guestCdromsMax: 4,
+  /** ATA and virtio-blk have room for no more. */
+  diskSerialMaxChars: 20,
   /** How often a guest's agent is asked whether it answers, until it does. */
   agentPingMs: 1_000,
   /** How long a guest stands still for a disk that has failed before that is tried again. */

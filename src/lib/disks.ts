@@ -3,8 +3,8 @@
 /** In bytes; sizes of disks are multiples of it. */
 export const mebibyte = 1024 * 1024;
 
-/** What a disk is to the guest: a device of its own, or one of a SCSI host adapter. */
-export const diskBuses = ['virtio-blk', 'virtio-scsi'] as const;
+/** What a disk is to the guest: a device of its own, or one of a SCSI or AHCI controller. */
+export const diskBuses = ['virtio-blk', 'virtio-scsi', 'sata'] as const;
 
 /** A disk of the guest, as this host has it. */
 export interface DiskPlace {
@@ -16,6 +16,8 @@ export interface DiskPlace {
   readonly beside: string;
   readonly bytes: number;
   readonly bus: (typeof diskBuses)[number];
+  /** The serial number that the guest sees. Absent: its name. */
+  readonly serial?: string | undefined;
 }
 
 /** What a member's copies of the VM's disks hold: nothing yet, a mixture of two states, one state, or another state than the cluster recorded. */

@@ -154,6 +154,11 @@ export const errorTable = {
   DISK_FAILED: { severity: 'error', exit: x.storage, text: 'a disk of the VM cannot be used' },
   CPU_UNSUPPORTED: { severity: 'error', exit: x.configuration, text: "a host does not support the VM's CPU" },
   CPU_MISMATCH: { severity: 'error', exit: x.refused, text: "the hosts' CPUs are incompatible" },
+  MEDIA_INVALID: {
+    severity: 'error',
+    exit: x.storage,
+    text: 'a CD-ROM image or UEFI variable file cannot be used',
+  },
   QEMU_FAILED: { severity: 'error', exit: x.failure, text: 'QEMU did not start' },
   QEMU_LOST: { severity: 'error', exit: x.failure, text: 'QEMU ended' },
   VM_LINK: { severity: 'error', exit: x.failure, text: 'the link to QEMU failed' },

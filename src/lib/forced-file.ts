@@ -6,7 +6,7 @@ import { dirname } from 'node:path';
 import { errnoOf, FalconError, messageOf } from './errors.js';
 
 /** `flags`: `wx` for a file that must be new. Errors: those of the file system. */
-export function writeForced(path: string, text: string, flags: 'w' | 'wx'): void {
+export function writeForced(path: string, text: string | Uint8Array, flags: 'w' | 'wx'): void {
   const file = openSync(path, flags, 0o600);
   try {
     writeFileSync(file, text);
@@ -20,7 +20,7 @@ export function writeForced(path: string, text: string, flags: 'w' | 'wx'): void
  * The file is the old one or the new one at any instant, also if several processes write it at once. Errors: those of the file
  * system; then it is what it was.
  */
-export function replaceFile(path: string, text: string): void {
+export function replaceFile(path: string, text: string | Uint8Array): void {
   const unfinished = `${path}.new-${process.pid}`;
   writeForced(unfinished, text, 'w');
   renameSync(unfinished, path);

@@ -1,0 +1,180 @@
+/** QEMU's arguments for the PCI devices and drives of a VM. */
+import { statSync } from 'node:fs';
+import { join } from 'node:path';
+
+import type { DiskPlace } from '../lib/disks.js';
+import { isBehindRootPort, rootPortSlot, slotsOf } from '../lib/hardware.js';
+import type { Cdrom, Hardware } from '../lib/hardware.js';
+import { sizeOf } from './disk-files.js';
+
+export interface Devices {
+  /** Absent: QEMU assigns PCI slots in the order of the arguments, which therefore must not change. */
+  readonly hardware?: Hardware | undefined;
+  /** Where the CD-ROM images are. */
+  readonly mediaDirectory?: string;
+  /** QEMU's VNC server listens here if the VM has a display. */
+  readonly vncSocket?: string;
+  readonly disks: readonly DiskPlace[];
+  /** Of its NICs. */
+  readonly macs: readonly string[];
+  /** Of its networks, in bytes. */
+  readonly mtu: number;
+  /** For each NIC, what follows `tap,id=net0,` in -netdev. */
+  readonly netdevs: readonly string[];
+}
+
+/** Each AHCI controller has six ports: the first four for disks, the other two for CD-ROM drives. */
+const sataPorts = { disks: 4, cdroms: 2 } as const;
+
+/** Enough for 1280x800 at 32 bits. The saved device state contains all of it. */
+const videoMemoryMiB = 4;
+
+/** QEMU's options take a comma for the end of a value, and two for one. */
+export function escaped(value: string): string {
+  return value.replaceAll(',', ',,');
+}
+
+/** Its place has more room than the disk, so QEMU has to be told where that ends, and cannot be told otherwise. */
+export function isLimited({ path, bytes }: DiskPlace): boolean {
+  return sizeOf(path) > bytes;
+}
+
+/** The options that put `device`, one of `slotNames`, into its slot. */
+export function slotOption({ hardware }: Devices, device: string): string {
+  if (hardware === undefined) return '';
+  const slot = slotsOf(hardware).get(device)!;
+  if (isBehindRootPort(hardware.machine, device)) return `,bus=port${slot},addr=0`;
+  return `,bus=${hardware.machine === 'q35' ? 'pcie.0' : 'pci.0'},addr=0x${slot.toString(16)}`;
+}
+
+export function displayArguments(devices: Devices): string[] {
+  if (devices.hardware?.display !== 'vga') return [];
+  const { vncSocket } = devices;
+  return [
+    ...['-device', `VGA,vgamem_mb=${videoMemoryMiB}${slotOption(devices, 'display')}`],
+    ...(vncSocket === undefined ? [] : ['-vnc', `unix:${escaped(vncSocket)}`]),
+  ];
+}
+
+export function rngArguments(devices: Devices): string[] {
+  return devices.hardware?.rng === true ? ['-device', `virtio-rng-pci${slotOption(devices, 'rng')}`] : [];
+}
+
+/** A guest that was loaded is the guest that it was: QEMU must not ask it to announce itself. */
+export function nicArguments(devices: Devices): string[] {
+  const { hardware, macs, mtu, netdevs } = devices;
+  // The guest learns of another size than the ordinary one.
+  const size = mtu === 1500 ? '' : `,host_mtu=${mtu}`;
+  const nics = macs.flatMap((mac, index) => {
+    const common = `netdev=net${index},mac=${mac},romfile=`;
+    const device =
+      hardware?.nicModels[index] === 'e1000e'
+        ? `e1000e,${common}`
+        : `virtio-net-pci,${common},guest_announce=off${size}`;
+    return [
+      ...['-netdev', `tap,id=net${index},${netdevs[index] ?? ''}`],
+      ...['-device', `${device}${slotOption(devices, `nic${index}`)}`],
+    ];
+  });
+  return [...rootPortArguments(devices), ...nics];
+}
+
+/** Firmware numbers buses in the order of their ports, so the ports before the last used one exist too. */
+function rootPortArguments({ hardware, macs }: Devices): string[] {
+  if (hardware?.machine !== 'q35') return [];
+  const slots = slotsOf(hardware);
+  const count = Math.max(0, ...macs.map((_, index) => slots.get(`nic${index}`)!));
+  return Array.from({ length: count }, (_, index) => [
+    '-device',
+    `pcie-root-port,id=port${index + 1},chassis=${index + 1},bus=pcie.0,addr=${rootPortSlot}.${index},multifunction=on,hotplug=off`,
+  ]).flat();
+}
+
+/** Disks, CD-ROM drives, and their controllers. */
+export function driveArguments(devices: Devices): string[] {
+  const cdroms = devices.hardware?.cdroms ?? [];
+  const scsi = cdroms.some(({ bus }) => bus === 'virtio-scsi');
+  return [
+    ...sataControllerArguments(devices),
+    ...devices.disks.flatMap((disk, index) => diskArguments(devices, disk, index)),
+    ...(scsi ? ['-device', `virtio-scsi-pci,id=cdroms${slotOption(devices, 'cdroms')}`] : []),
+    ...cdroms.flatMap((cdrom, index) => cdromArguments(devices, cdrom, index)),
+  ];
+}
+
+interface SataPort {
+  readonly controller: number;
+  readonly port: number;
+}
+
+function sataPortOf(kind: keyof typeof sataPorts, index: number): SataPort {
+  const first = kind === 'disks' ? 0 : sataPorts.disks;
+  return { controller: Math.floor(index / sataPorts[kind]), port: first + (index % sataPorts[kind]) };
+}
+
+/** The first controller of q35 is part of its chipset. */
+function isBuiltIn({ hardware }: Devices, controller: number): boolean {
+  return hardware?.machine === 'q35' && controller === 0;
+}
+
+function sataBus(devices: Devices, { controller, port }: SataPort): string {
+  return `${isBuiltIn(devices, controller) ? 'ide' : `sata${controller}`}.${port}`;
+}
+
+function sataControllerArguments(devices: Devices): string[] {
+  const used = (kind: keyof typeof sataPorts, drives: readonly { readonly bus: string }[]): number[] =>
+    drives.flatMap(({ bus }, index) => (bus === 'sata' ? [sataPortOf(kind, index).controller] : []));
+  const controllers = new Set([
+    ...used('disks', devices.disks),
+    ...used('cdroms', devices.hardware?.cdroms ?? []),
+  ]);
+  return [...controllers]
+    .filter((controller) => !isBuiltIn(devices, controller))
+    .flatMap((n) => ['-device', `ich9-ahci,id=sata${n}${slotOption(devices, `sata${n}`)}`]);
+}
+
+function bootOption({ hardware, disks }: Devices, name: string): string {
+  if (hardware === undefined) return '';
+  const all = [...disks, ...hardware.cdroms].map((drive) => drive.name);
+  const position = (hardware.bootOrder.length > 0 ? hardware.bootOrder : all).indexOf(name);
+  // Index 0 belongs to a kernel that is booted directly.
+  return position < 0 ? '' : `,bootindex=${position + 1}`;
+}
+
+/**
+ * The host's page cache is used, which falcond sees too; what the guest flushes is forced. An error, or a lack of room, stops the guest
+ * before it hears of that: no other replica's guest would.
+ */
+function diskArguments(devices: Devices, place: DiskPlace, index: number): string[] {
+  const { name, path, bytes, bus, serial = name } = place;
+  const driver = statSync(path).isBlockDevice() ? 'host_device' : 'file';
+  const node = {
+    ...{ driver: 'raw', 'node-name': name, discard: 'unmap', file: { driver, filename: path } },
+    ...(isLimited(place) ? { size: bytes } : {}),
+  };
+  const drive = `drive=${name},serial=${escaped(serial)},werror=stop,rerror=stop,write-cache=on${bootOption(devices, name)}`;
+  const slot = slotOption(devices, `disk${index}`);
+  const device = {
+    'virtio-blk': ['-device', `virtio-blk-pci,${drive},discard=on${slot}`],
+    'virtio-scsi': [
+      ...['-device', `virtio-scsi-pci,id=scsi-${name}${slot}`],
+      ...['-device', `scsi-hd,bus=scsi-${name}.0,${drive}`],
+    ],
+    sata: ['-device', `ide-hd,bus=${sataBus(devices, sataPortOf('disks', index))},${drive}`],
+  };
+  return ['-blockdev', JSON.stringify(node), ...device[bus]];
+}
+
+function cdromArguments(devices: Devices, { name, bus, image }: Cdrom, index: number): string[] {
+  const device =
+    bus === 'sata'
+      ? `ide-cd,bus=${sataBus(devices, sataPortOf('cdroms', index))}`
+      : `scsi-cd,bus=cdroms.0,scsi-id=${index}`;
+  const drive = `${device}${bootOption(devices, name)}`;
+  if (image === null) return ['-device', drive];
+  // Disk names have no underscore, so this cannot be one of them.
+  const nodeName = `cdrom_${index}`;
+  const file = { driver: 'file', filename: join(devices.mediaDirectory ?? '', image) };
+  const node = { driver: 'raw', 'node-name': nodeName, 'read-only': true, file };
+  return ['-blockdev', JSON.stringify(node), '-device', `${drive},drive=${nodeName}`];
+}

@@ -1,0 +1,135 @@
+/**
+ * The `vm.hardware` section of the configuration.
+ *
+ * A VM without the section has the hardware of earlier releases: i440fx, no display, and PCI slots in the order of its devices.
+ */
+import { randomUUID } from 'node:crypto';
+
+import { z } from 'zod';
+
+import { bounds } from '../lib/bounds.js';
+import {
+  cdromBuses,
+  chipsets,
+  displays,
+  isBehindRootPort,
+  nicModels,
+  rtcBases,
+  slotNames,
+  usableSlots,
+} from '../lib/hardware.js';
+import type { Hardware } from '../lib/hardware.js';
+import { invalid } from './schema.js';
+import type { QemuVmConfig } from './vm-config.js';
+
+const sha256 = z.string().regex(/^[0-9a-f]{64}$/, 'must be a SHA-256 digest in lower-case hex');
+
+const driveName = z
+  .string()
+  .max(bounds.nodeNameMaxChars)
+  .regex(/^[a-z0-9]([a-z0-9-]*[a-z0-9])?$/, 'must be a name of lower-case letters, digits and inner hyphens');
+
+const cdromSchema = z.strictObject({
+  name: driveName,
+  bus: z.enum(cdromBuses).default('sata'),
+  image: sha256.nullable().default(null),
+});
+
+/** The defaults describe stored configurations and must never change. `newHardware` has those of new VMs. */
+export const hardwareSchema = z.strictObject({
+  machine: z.enum(chipsets).default('i440fx'),
+  display: z.enum(displays).default('none'),
+  rng: z.boolean().default(false),
+  uuid: z.guid('must be a UUID').toLowerCase().nullable().default(null),
+  rtc: z.enum(rtcBases).default('utc'),
+  bootOrder: z
+    .array(driveName)
+    .max(bounds.guestDisksMax + bounds.guestCdromsMax)
+    .default([]),
+  cdroms: z.array(cdromSchema).max(bounds.guestCdromsMax).default([]),
+  nicModels: z.array(z.enum(nicModels)).max(bounds.guestCardsMax).default([]),
+  uefiVariables: sha256.nullable().default(null),
+  slots: z.record(z.string(), z.int()).default({}),
+});
+
+/** Errors: CONFIG_INVALID. */
+export function checkHardware(value: unknown, path: string): Hardware {
+  const result = hardwareSchema.safeParse(value);
+  if (result.success) return result.data;
+  const issue = result.error.issues[0]!;
+  const steps = issue.path.map((key) => (typeof key === 'number' ? `[${key}]` : `.${String(key)}`));
+  return invalid(`${path}${steps.join('')}`, issue.message);
+}
+
+/**
+ * The hardware of a new VM, with a new UUID; `wishes` override it. A guest that boots a kernel directly gets
+ * neither a display nor virtio-rng, which would only slow its boot. Errors: CONFIG_INVALID.
+ */
+export function newHardware(firmware: QemuVmConfig['firmware'], wishes: Partial<Hardware> = {}): Hardware {
+  const installed = firmware !== 'kernel';
+  const defaults = { display: installed ? 'vga' : 'none', rng: installed, uuid: randomUUID() };
+  return checkHardware({ ...defaults, ...wishes }, 'vm.hardware');
+}
+
+/**
+ * The VM's hardware. For a VM without the section, a section that keeps each device in the slot that it has now:
+ * store it before a disk or a NIC is added.
+ */
+export function pinnedHardware(vm: QemuVmConfig): Hardware {
+  if (vm.hardware !== undefined) return vm.hardware;
+  const devices = [
+    ...vm.disks.map((_, index) => `disk${index}`),
+    'serial',
+    ...[vm, ...vm.moreCards].map((_, index) => `nic${index}`),
+    ...(vm.panicDevice ? ['panic'] : []),
+    ...(vm.watchdog ? ['watchdog'] : []),
+  ];
+  const slots = Object.fromEntries(
+    devices.map((device, index) => [device, usableSlots('i440fx', device)[index]]),
+  );
+  return checkHardware({ slots }, 'vm.hardware');
+}
+
+/** What the section and the rest of the VM must agree on. Errors: CONFIG_INVALID. */
+export function checkDevices(vm: QemuVmConfig): void {
+  const { hardware } = vm;
+  if (hardware === undefined) {
+    const index = vm.disks.findIndex(({ bus }) => bus === 'sata');
+    if (index >= 0) invalid(`vm.disks[${index}].bus`, 'needs the section vm.hardware', 'sata');
+    return;
+  }
+  if (hardware.uefiVariables !== null && vm.firmware !== 'uefi')
+    invalid('vm.hardware.uefiVariables', 'needs vm.firmware "uefi"');
+  if (hardware.nicModels.length > vm.moreCards.length + 1)
+    invalid('vm.hardware.nicModels', 'has more entries than the VM has NICs', hardware.nicModels);
+  checkDrives(vm, hardware);
+  checkSlots(hardware);
+}
+
+function checkDrives({ disks }: QemuVmConfig, { cdroms, bootOrder }: Hardware): void {
+  const names = disks.map(({ name }) => name);
+  for (const [index, { name }] of cdroms.entries()) {
+    if (names.includes(name)) invalid(`vm.hardware.cdroms[${index}].name`, 'is that of another drive', name);
+    names.push(name);
+  }
+  for (const [index, name] of bootOrder.entries()) {
+    const path = `vm.hardware.bootOrder[${index}]`;
+    if (!names.includes(name)) invalid(path, `must name a disk or CD-ROM drive: ${names.join(', ')}`, name);
+    if (bootOrder.indexOf(name) < index) invalid(path, 'is listed twice', name);
+  }
+}
+
+function checkSlots({ machine, slots }: Hardware): void {
+  const owners = new Map<string, string>();
+  for (const [device, slot] of Object.entries(slots)) {
+    if (!slotNames.includes(device))
+      invalid('vm.hardware.slots', `must name devices: ${slotNames.join(', ')}`, device);
+    const path = `vm.hardware.slots.${device}`;
+    const usable = usableSlots(machine, device);
+    if (!usable.includes(slot)) invalid(path, `must be one of ${usable.join(', ')} on ${machine}`, slot);
+    const place = `${isBehindRootPort(machine, device) ? 'port' : 'slot'} ${slot}`;
+    const owner = owners.get(place);
+    if (owner !== undefined) invalid(path, `is the slot of ${owner}`, slot);
+    owners.set(place, device);
+  }
+}

@@ -1,0 +1,103 @@
+/** The virtual hardware of a VM beyond its vCPUs and memory, and the PCI slot of each device. */
+import { bounds } from './bounds.js';
+
+export const chipsets = ['i440fx', 'q35'] as const;
+export const displays = ['none', 'vga'] as const;
+export const rtcBases = ['utc', 'localtime'] as const;
+export const nicModels = ['virtio-net', 'e1000e'] as const;
+export const cdromBuses = ['sata', 'virtio-scsi'] as const;
+
+export type Chipset = (typeof chipsets)[number];
+export type NicModel = (typeof nicModels)[number];
+
+export interface Cdrom {
+  readonly name: string;
+  readonly bus: (typeof cdromBuses)[number];
+  /** SHA-256 of the image, which is also its file name in the cluster's `media` directory; null: an empty drive. */
+  readonly image: string | null;
+}
+
+export interface Hardware {
+  readonly machine: Chipset;
+  readonly display: (typeof displays)[number];
+  /** Whether the guest has a virtio-rng device. */
+  readonly rng: boolean;
+  /** The SMBIOS system UUID; null: none. */
+  readonly uuid: string | null;
+  /** `localtime`: the RTC starts at the local time of the host that boots the VM. */
+  readonly rtc: (typeof rtcBases)[number];
+  /** Names of disks and CD-ROM drives. Empty: the disks in their order, then the CD-ROM drives. */
+  readonly bootOrder: readonly string[];
+  readonly cdroms: readonly Cdrom[];
+  /** By NIC. A NIC beyond the end of the list is virtio-net. */
+  readonly nicModels: readonly NicModel[];
+  /** SHA-256 of the file in `media` that UEFI variables start from; null: the firmware's template. */
+  readonly uefiVariables: string | null;
+  /** Devices that are not in their default slot, by the names in `slotNames`. */
+  readonly slots: Readonly<Record<string, number>>;
+}
+
+const numbered = (prefix: string, count: number): string[] =>
+  Array.from({ length: count }, (_, index) => `${prefix}${index}`);
+
+const nicNames = numbered('nic', bounds.guestCardsMax);
+
+/** Every PCI device that a VM can have. The order gives the default slots, so names may only be appended. */
+export const slotNames: readonly string[] = [
+  'display',
+  ...nicNames,
+  ...numbered('disk', bounds.guestDisksMax),
+  ...['serial', 'rng', 'panic', 'watchdog', 'sata0', 'sata1', 'cdroms'],
+];
+
+/** On q35 this slot holds the PCIe root ports, one function for each. */
+export const rootPortSlot = 2;
+
+const range = (first: number, last: number): number[] =>
+  Array.from({ length: last - first + 1 }, (_, index) => first + index);
+
+/** On q35 a NIC sits behind a root port, and its "slot" is the number of that port and of its bus. */
+export function isBehindRootPort(machine: Chipset, device: string): boolean {
+  return machine === 'q35' && nicNames.includes(device);
+}
+
+/** The slots that the chipset leaves for `device`. */
+export function usableSlots(machine: Chipset, device: string): readonly number[] {
+  if (isBehindRootPort(machine, device)) return range(1, bounds.guestCardsMax);
+  return machine === 'q35' ? range(1, 30).filter((slot) => slot !== rootPortSlot) : range(2, 31);
+}
+
+/**
+ * The slot of every device in `slotNames`. Absent devices keep theirs free, so adding a disk or a NIC moves nothing.
+ * The first NIC is where libvirt puts it: Linux names it ens3 on i440fx and enp1s0 on q35.
+ */
+export function slotsOf({
+  machine,
+  slots,
+}: Pick<Hardware, 'machine' | 'slots'>): ReadonlyMap<string, number> {
+  const placed = new Map(Object.entries(slots));
+  const isTaken = (device: string, slot: number): boolean =>
+    [...placed].some(
+      ([other, its]) =>
+        its === slot && isBehindRootPort(machine, other) === isBehindRootPort(machine, device),
+    );
+  for (const device of slotNames.filter((name) => !placed.has(name))) {
+    placed.set(
+      device,
+      usableSlots(machine, device).find((slot) => !isTaken(device, slot))!,
+    );
+  }
+  return placed;
+}
+
+/** The SHA-256 of each file in `media` that the VM needs. */
+export function mediaOf({
+  hardware,
+}: {
+  readonly kind: string;
+  readonly hardware?: Hardware | undefined;
+}): string[] {
+  if (hardware === undefined) return [];
+  const digests = [...hardware.cdroms.map(({ image }) => image), hardware.uefiVariables];
+  return [...new Set(digests.filter((digest) => digest !== null))];
+}
