@@ -31,14 +31,6 @@ export class Options {
     this.values = values;
   }
 
-  /** For another command that does a part of the work: its fallbacks, and what is given here as far as it knows that. */
-  for(command: Command, more: Readonly<Record<string, string | string[]>> = {}): Options {
-    const own = Object.entries(command.options).map(([name, { fallback }]) => {
-      return [name, more[name] ?? this.values[name] ?? fallback] as const;
-    });
-    return new Options(command, Object.fromEntries(own));
-  }
-
   flag(name: string): boolean {
     return this.values[name] === true;
   }

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { nodeNames } from '../../src/cli/machines.js';
+import { nodeNames } from '../../src/operations/machines.js';
 import { cpuHostAt } from '../../src/hosts/cpu-host.js';
 import { sshPort, SshSession } from '../../src/hosts/ssh.js';
 import { repositoryRoot } from '../../src/lib/root.js';

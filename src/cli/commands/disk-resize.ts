@@ -1,9 +1,5 @@
-import { isLegacy, memberIn, verdictOf, verdictProtocol } from '../../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../../api/status.js';
-import { openCluster } from '../../hosts/open-cluster.js';
-import { bounds } from '../../lib/bounds.js';
-import { exitCodes, FalconError } from '../../lib/errors.js';
-import { answered, fetchAll, primaryOf, refuseSilence } from '../../operations/replicas.js';
+import { exitCodes } from '../../lib/errors.js';
+import { resizeDisk } from '../../operations/resize.js';
 import type { Command } from '../command.js';
 import { parseSize } from '../size.js';
 
@@ -18,52 +14,13 @@ export const diskResize: Command = {
     size: { type: 'string', value: 'SIZE', help: 'its new size, like 40G' },
   },
   async run(directory, options, output) {
-    const place = openCluster(directory);
-    const { vm } = place.config;
-    const names = vm.kind === 'qemu' ? vm.disks.map(({ name }) => name) : [];
     const size = options.needed('size');
-    const disk = options.value('disk') ?? (names.length === 1 ? names[0] : undefined);
-    if (disk === undefined || !names.includes(disk))
-      throw new FalconError(
-        'USAGE',
-        `--disk must be one of: ${names.join(', ') || 'none, the VM has no disks'}`,
-      );
-    const sizeMiB = parseSize(size, '--size');
-    const rows = await fetchAll(place);
-    refuseSilence(place, rows);
-    const primary = committer(rows);
-    const absent = rows.filter((row) => 'error' in row).map(({ node }) => node);
-    const silent = absent.filter(
-      (node) => primary === null || memberIn(verdictOf(primary), node).standing !== 'unreachable',
-    );
-    if (silent.length > 0)
-      throw new FalconError(
-        'DISK_FAILED',
-        `all hosts have to make room, and ${silent.join(', ')} cannot be reached from here`,
-      );
-    // Whoever leads comes last: what its guest writes there, the others' can write by then.
-    const nodes = answered(rows).sort((a, b) => Number(a.role === 'primary') - Number(b.role === 'primary'));
-    const ask = (node: string, step: string): Promise<unknown> =>
-      place.host(node).ask('grow-disk', { disk, sizeMiB, step }, { timeoutMs: bounds.adminSyncMs });
-    for (const { node } of nodes) {
-      // QEMU cannot resize a disk under a backup's snapshot.
-      if (!(await place.host(node).clearBackup()))
-        throw new FalconError('DISK_FAILED', `a backup is reading the disks of ${node}; try again after it`);
-      await ask(node, 'room');
-    }
-    if (primary !== null) await ask(primary.node, 'commit');
-    else for (const { node } of nodes) await ask(node, 'size');
-    output.out(`${disk} has ${size} on ${nodes.map(({ node }) => node).join(', ')}`);
+    const { disk, grown, absent } = await resizeDisk(directory, {
+      disk: options.value('disk'),
+      sizeMiB: parseSize(size, '--size'),
+    });
+    output.out(`${disk} has ${size} on ${grown.join(', ')}`);
     for (const node of absent) output.out(`${node} is unreachable, and grows its disk when it returns`);
     return exitCodes.ok;
   },
 };
-
-/** The primary that commits the size; null: a member runs an older release, so each is told. Errors: DISK_FAILED. */
-function committer(rows: readonly StatusRow[]): ReplicaStatus | null {
-  if (answered(rows).some(isLegacy)) return null;
-  const primary = primaryOf(rows);
-  if (primary === null)
-    throw new FalconError('DISK_FAILED', 'no primary is reachable to commit the new size');
-  return primary.spoken >= verdictProtocol ? primary : null;
-}

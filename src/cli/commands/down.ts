@@ -1,15 +1,7 @@
-import { refuseElsewhere } from '../../api/claim.js';
-import { nodeNamed } from '../../api/cluster.js';
-import { findDaemon, stopCluster } from '../../api/lifecycle.js';
-import { hasMachines } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
-import { asFalconError, exitCodes, FalconError, formatError } from '../../lib/errors.js';
-import { repositoryRoot } from '../../lib/root.js';
-import { stopReplica } from '../../operations/leaving.js';
-import { openWhereItIs } from '../../operations/moved.js';
-import { shutDownGuest } from '../../operations/vm-power.js';
-import type { Command, Options, Output } from '../command.js';
+import { exitCodes, FalconError } from '../../lib/errors.js';
+import { stopReplicas } from '../../operations/stop.js';
+import type { Command, Options } from '../command.js';
 
 const timeoutMaxSeconds = 86_400;
 
@@ -32,21 +24,7 @@ export const down: Command = {
     force: { type: 'boolean', help: 'cut the power at once' },
   },
   async run(directory, options, output) {
-    const graceMs = graceOf(options);
-    const place = await openWhereItIs(directory, output);
-    const only = options.value('node');
-    if (only !== null) {
-      await stopReplica(place, nodeNamed(place.config, only), output);
-      return exitCodes.ok;
-    }
-    if (!hasMachines(place)) refuseElsewhere(place);
-    await shutDownGuest(place, graceMs, output);
-    if (hasMachines(place)) return stopMachines(place, output);
-    const running = place.config.nodes.filter(({ name }) => findDaemon(place.directory, name) !== null);
-    await stopCluster(repositoryRoot, place, output.say);
-    output.out(
-      running.length === 0 ? 'nothing was running' : `stopped ${running.map(({ name }) => name).join(', ')}`,
-    );
+    await stopReplicas(directory, { node: options.value('node'), graceMs: graceOf(options) }, output);
     return exitCodes.ok;
   },
 };
@@ -62,23 +40,4 @@ function graceOf(options: Options): number {
   if (!/^\d+$/.test(timeout) || Number(timeout) > timeoutMaxSeconds)
     throw new FalconError('USAGE', `--timeout must be 0 to ${timeoutMaxSeconds} whole seconds`);
   return Number(timeout) * 1000;
-}
-
-/** Those that can be reached. Errors: the first of those that cannot, or that were not stopped. */
-async function stopMachines({ config, host }: OpenCluster, output: Output): Promise<number> {
-  const names = config.nodes.map(({ name }) => name);
-  const outcomes = await Promise.allSettled(names.map((name) => host(name).stop()));
-  const of = (wanted: boolean): string => names.filter((_name, i) => isValue(outcomes[i], wanted)).join(', ');
-  if (of(true) !== '') output.out(`stopped ${of(true)}`);
-  if (of(false) !== '') output.out(`not running: ${of(false)}`);
-  const failed = outcomes.flatMap((outcome) =>
-    outcome.status === 'rejected' ? [asFalconError(outcome.reason)] : [],
-  );
-  for (const other of failed.slice(1)) output.say(formatError(other));
-  if (failed[0] !== undefined) throw failed[0];
-  return exitCodes.ok;
-}
-
-function isValue(outcome: PromiseSettledResult<boolean> | undefined, wanted: boolean): boolean {
-  return outcome?.status === 'fulfilled' && outcome.value === wanted;
 }

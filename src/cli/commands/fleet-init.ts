@@ -1,19 +1,9 @@
 import { exitCodes } from '../../lib/errors.js';
+import { createFleet } from '../../operations/create-fleet.js';
 import type { Command } from '../command.js';
-import { findMachines } from '../machines.js';
-import { clusterOptions, describe, makeCluster } from '../new-cluster.js';
+import { clusterOptions, clusterSpecOf } from '../new-cluster.js';
 
 const { nodes, host, durability, fabric } = clusterOptions;
-
-/** Nothing that a client feels waits for the manager: it can take its time, and leaves processors to guests. */
-const calm = {
-  timing: {
-    ...{ heartbeatMs: 100, leaseMs: 1000, driftMarginMs: 50, retryMs: 200, stallMs: 2000 },
-    ...{ electionTimeoutMinMs: 1500, electionTimeoutMaxMs: 3000 },
-  },
-  poll: { mode: 'adaptive', spinUs: 0, realtime: false },
-  log: { memoryBytes: 16 << 20, ringBytes: 4 << 20, segmentBytes: 16 << 20, retainBytes: 64 << 20 },
-} as const;
 
 export const fleetInit: Command = {
   name: 'fleet init',
@@ -33,9 +23,7 @@ export const fleetInit: Command = {
     },
   },
   async run(directory, options, output) {
-    const found = await findMachines(options, output);
-    const config = describe(options, found, () => ({}), { fleet: true, ...calm });
-    await makeCluster(directory, config, options, output);
+    await createFleet(directory, clusterSpecOf(options), output);
     output.out(`falcon up ${directory} starts it; with FALCON_FLEET=${directory} later commands find it`);
     return exitCodes.ok;
   },

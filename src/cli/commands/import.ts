@@ -1,34 +1,9 @@
-import { mkdirSync, readFileSync } from 'node:fs';
-import { dirname, resolve } from 'node:path';
-
-import { convertImage, describeImage } from '../../adapters/disk-image.js';
-import type { ImageFacts } from '../../adapters/disk-image.js';
-import { diskPlaces } from '../../api/cluster.js';
 import { readinesses } from '../../api/vm-config.js';
-import { mebibyte } from '../../lib/disks.js';
-import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
-import { Interrupt } from '../../lib/interrupt.js';
-import { monotonicMs } from '../../lib/time.js';
-import { parseDomain } from '../../operations/libvirt.js';
-import type { Domain } from '../../operations/libvirt.js';
-import type { Command, Options, Output } from '../command.js';
-import { findMachines } from '../machines.js';
-import {
-  addressOf,
-  clusterOptions,
-  describe,
-  describeMachine,
-  machineOptions,
-  makeCluster,
-} from '../new-cluster.js';
+import { exitCodes } from '../../lib/errors.js';
+import { importVm } from '../../operations/import.js';
+import type { Command } from '../command.js';
+import { addressOf, clusterOptions, clusterSpecOf, describeMachine, machineOptions } from '../new-cluster.js';
 import { parseMemory } from '../size.js';
-
-const tellEveryMs = 2000;
-
-interface Guest {
-  readonly images: readonly { readonly path: string; readonly facts: ImageFacts }[];
-  readonly domain: Domain | null;
-}
 
 export const importImage: Command = {
   name: 'import',
@@ -70,82 +45,27 @@ export const importImage: Command = {
     ...machineOptions,
   },
   async run(directory, options, output) {
-    const guest = await findGuest(options);
-    addressOf(options);
-    const found = await findMachines(options, output);
-    const config = describe(options, found, () => describeVm(options, guest));
-    const interrupt = new Interrupt();
-    try {
-      const fill = async (real: string): Promise<void> => {
-        const disks = diskPlaces({ directory: real, config }, config.nodes[0]!);
-        for (const [i, { path, facts }] of guest.images.entries()) {
-          const { path: target, bytes } = disks[i]!;
-          interrupt.check();
-          mkdirSync(dirname(target), { recursive: true, mode: 0o700 });
-          await convertImage(path, facts, target, bytes, telling(path, output, interrupt));
-          interrupt.check();
-        }
-      };
-      await makeCluster(directory, config, options, output, fill, guest.domain?.cpuModel);
-    } finally {
-      interrupt.dispose();
-    }
-    for (const what of guest.domain?.left ?? []) output.out(`not taken over: ${what}`);
+    const [image, libvirt] = [options.value('IMAGE'), options.value('libvirt')];
+    const [memory, cpus] = [options.value('memory'), options.value('cpus')];
+    await importVm(
+      directory,
+      {
+        image,
+        libvirt,
+        cluster: clusterSpecOf(options),
+        memoryMiB: memory === null ? null : parseMemory(memory),
+        cpus: cpus === null ? null : Number(cpus),
+        firmware: options.value('firmware'),
+        mac: options.value('mac'),
+        vm: {
+          ready: options.value('ready'),
+          ...describeMachine(options),
+          ...addressOf(options),
+          port: Number(options.value('port')),
+        },
+      },
+      output,
+    );
     return exitCodes.ok;
   },
 };
-
-/** Errors: USAGE, IMAGE_UNUSABLE. */
-async function findGuest(options: Options): Promise<Guest> {
-  const [image, file] = [options.value('IMAGE'), options.value('libvirt')];
-  if ((image === null) === (file === null))
-    throw new FalconError('USAGE', 'either IMAGE or --libvirt FILE is needed (falcon import --help)');
-  const domain = file === null ? null : parseDomain(readDomain(file));
-  const paths = domain?.images ?? [resolve(image ?? '')];
-  const images = await Promise.all(paths.map(async (path) => ({ path, facts: await describeImage(path) })));
-  return { images, domain };
-}
-
-function readDomain(path: string): string {
-  try {
-    return readFileSync(path, 'utf8');
-  } catch (error) {
-    throw new FalconError('USAGE', messageOf(error), { cause: error });
-  }
-}
-
-function describeVm(options: Options, { images, domain }: Guest): object {
-  const memory = options.value('memory');
-  const [first = null, ...others] = domain?.macs ?? [];
-  const mac = options.value('mac') ?? first;
-  const sizes = images.map(({ facts }) => Math.ceil(facts.bytes / mebibyte));
-  return {
-    kind: 'qemu',
-    firmware: options.value('firmware') ?? (domain?.uefi === true ? 'uefi' : 'bios'),
-    ready: options.value('ready'),
-    onPoweroff: 'stop',
-    ...describeMachine(options),
-    memoryMiB: memory === null ? (domain?.memoryMiB ?? 1024) : parseMemory(memory),
-    cpus: Number(options.value('cpus') ?? domain?.cpus ?? 1),
-    disks: sizes.map((sizeMiB, index) => ({ name: `disk${index}`, sizeMiB })),
-    ...addressOf(options),
-    port: Number(options.value('port')),
-    // Its network is its own affair.
-    moreAddresses: null,
-    ...(mac === null ? {} : { mac }),
-    moreCards: others.map((other, index) => ({ mac: other, tap: `vm${index + 1}` })),
-    ...(domain?.mtu == null ? {} : { mtu: domain.mtu }),
-  };
-}
-
-/** What takes long is seen to go on. */
-function telling(path: string, { say }: Output, interrupt: Interrupt): (percent: number) => boolean {
-  let next = monotonicMs() + tellEveryMs;
-  return (percent) => {
-    if (interrupt.signal !== null) return false;
-    if (monotonicMs() < next) return true;
-    next += tellEveryMs;
-    say(`copying ${path}: ${Math.floor(percent)} %`);
-    return true;
-  };
-}

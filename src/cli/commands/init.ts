@@ -1,16 +1,9 @@
 import { resolve } from 'node:path';
 
 import { exitCodes } from '../../lib/errors.js';
+import { createCluster } from '../../operations/create.js';
 import type { Command, Options } from '../command.js';
-import {
-  addressOf,
-  clusterOptions,
-  describe,
-  describeMachine,
-  machineOptions,
-  makeCluster,
-} from '../new-cluster.js';
-import { findMachines } from '../machines.js';
+import { addressOf, clusterOptions, clusterSpecOf, describeMachine, machineOptions } from '../new-cluster.js';
 import { parseMemory, parseSize } from '../size.js';
 
 export const init: Command = {
@@ -57,16 +50,15 @@ export const init: Command = {
     ...machineOptions,
   },
   async run(directory, options, output) {
-    // Before hosts are asked, which takes longer.
-    if (options.value('vm') !== 'none') addressOf(options);
-    const found = await findMachines(options, output);
-    const config = describe(options, found, () => describeGuest(options));
-    await makeCluster(directory, config, options, output);
+    const spec = clusterSpecOf(options);
+    const vm = options.value('vm') ?? (spec.namespaces ? 'qemu' : 'none');
+    await createCluster(directory, spec, vm === 'qemu' ? describeGuest(options) : null, output);
     return exitCodes.ok;
   },
 };
 
-function describeGuest(options: Options): object {
+/** The `vm` section of the configuration. Errors: USAGE. */
+export function describeGuest(options: Options, onMachines?: boolean): object {
   const path = (name: string): string | null => {
     const value = options.value(name);
     return value === null ? null : resolve(value);
@@ -78,7 +70,7 @@ function describeGuest(options: Options): object {
     kernel: path('kernel'),
     initrd: path('initrd'),
     append: options.value('append') ?? '',
-    ...addressOf(options),
+    ...addressOf(options, onMachines),
     memoryMiB: parseMemory(options.value('memory') ?? ''),
     cpus: Number(options.value('cpus')),
     disks: describeDisks(options.value('disk')),

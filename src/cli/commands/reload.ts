@@ -1,16 +1,6 @@
-import { loadConfig, writeConfig } from '../../api/cluster.js';
-import { changesOf } from '../../api/config-changes.js';
-import type { Change } from '../../api/config-changes.js';
-import { parseConfig } from '../../api/config.js';
-import type { ClusterConfig } from '../../api/config.js';
-import { hasMachines } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { bounds } from '../../lib/bounds.js';
-import { exitCodes, FalconError } from '../../lib/errors.js';
-import { openWhereItIs } from '../../operations/moved.js';
-import { fetchAll, primaryOf, refuseSilence } from '../../operations/replicas.js';
-import type { Command, Output } from '../command.js';
-import { restartReplicas } from './restart.js';
+import { exitCodes } from '../../lib/errors.js';
+import { reloadConfig } from '../../operations/reload.js';
+import type { Command } from '../command.js';
 
 export const reload: Command = {
   name: 'reload',
@@ -22,92 +12,7 @@ export const reload: Command = {
     'anything is refused, nothing is changed.',
   options: { restart: { type: 'boolean', help: 'start replicas anew where that is needed' } },
   async run(directory, options, output) {
-    const cluster = await openWhereItIs(directory, output);
-    const wanted = loadConfig(directory);
-    const replicas = await Promise.all(
-      cluster.config.nodes.map(async ({ name }): Promise<Replica> => {
-        const host = cluster.host(name);
-        // Errors: a host that is not asked could start later with what it has.
-        const { running } = await host.fate();
-        const kept = changesOf(await host.config(), wanted);
-        if (!running) return { name, running, changes: kept };
-        const lived = changesOf(parseConfig(await host.ask('config')), wanted);
-        return { name, running, changes: changesFrom(lived, kept) };
-      }),
-    );
-    const changes = distinct(replicas.flatMap((replica) => replica.changes));
-    if (changes.length === 0) {
-      output.out('all hosts have it so');
-      return exitCodes.ok;
-    }
-    const anyRuns = replicas.some(({ running }) => running);
-    for (const { path, reach, remark } of changes) {
-      if (reach === 'command')
-        throw new FalconError('CONFIG_INVALID', `cannot change so: ${remark}`, { path });
-      if (reach === 'together' && anyRuns)
-        throw new FalconError(
-          'CONFIG_INVALID',
-          `${remark}, so it changes while none runs (falcon down, reload, up)`,
-          { path },
-        );
-      if (reach === 'restart' && anyRuns && !options.flag('restart'))
-        throw new FalconError('CONFIG_INVALID', `${remark}: falcon reload --restart does that`, { path });
-    }
-    if (anyRuns && changes.some(({ reach }) => reach === 'log')) await changeSafety(cluster, wanted, output);
-    await tellHosts(cluster, wanted);
-    output.out(`changed: ${changes.map(({ path }) => path).join(', ')}`);
-    const due = replicas.filter((one) => one.running && one.changes.some(({ reach }) => reach === 'restart'));
-    await restartReplicas(
-      cluster,
-      due.map(({ name }) => name),
-      output,
-    );
+    await reloadConfig(directory, { restart: options.flag('restart') }, output);
     return exitCodes.ok;
   },
 };
-
-interface Replica {
-  readonly name: string;
-  readonly running: boolean;
-  readonly changes: readonly Change[];
-}
-
-/** `lived`: what the replica runs with is different. `kept`: what it would start with is. */
-function changesFrom(lived: readonly Change[], kept: readonly Change[]): readonly Change[] {
-  const paths = lived.map(({ path }) => path);
-  const known = kept.map(({ path }) => path);
-  return [
-    // What nothing that runs reads is in the file alone.
-    ...lived.filter(({ path, reach }) => reach !== 'now' || known.includes(path)),
-    ...kept
-      .filter(({ path }) => !paths.includes(path))
-      .map((change) => ({ ...change, reach: 'now' as const })),
-  ];
-}
-
-function distinct(changes: readonly Change[]): Change[] {
-  return [...new Map(changes.map((change) => [change.path, change])).values()];
-}
-
-/** Errors: CHANGE_REFUSED, CHANGE_ABANDONED, CONFIG_INVALID, LEADERSHIP_LOST, DAEMON_UNREACHABLE. */
-async function changeSafety(
-  cluster: OpenCluster,
-  { timing, durability }: ClusterConfig,
-  output: Output,
-): Promise<void> {
-  const rows = await fetchAll(cluster);
-  refuseSilence(cluster, rows);
-  const primary = primaryOf(rows);
-  if (primary === null) throw new FalconError('CHANGE_REFUSED', 'there is no primary now');
-  output.out('all members take over what they rely on of each other');
-  await cluster
-    .host(primary.node)
-    .ask('change-safety', { ...timing, durability }, { timeoutMs: 2 * bounds.adminTransferMs });
-}
-
-/** Replicas on this machine read DIR itself. */
-async function tellHosts(cluster: OpenCluster, config: ClusterConfig): Promise<void> {
-  if (!hasMachines(cluster)) return;
-  for (const { name } of cluster.config.nodes) await cluster.host(name).configure(config);
-  writeConfig(cluster.directory, config);
-}

@@ -1,12 +1,7 @@
-import { nodeNamed } from '../../api/cluster.js';
-import { hasReadyGuest, verdictOf } from '../../api/protection.js';
-import type { ReplicaStatus, VerifyResult } from '../../api/status.js';
-import { openCluster } from '../../hosts/open-cluster.js';
-import { bounds } from '../../lib/bounds.js';
-import { exitCodes, FalconError } from '../../lib/errors.js';
-import { askPrimary, primaryOver } from '../../operations/replicas.js';
-import type { Command } from '../command.js';
-import { checkDisks } from '../disk-check.js';
+import type { DiskCheckResult, VerifyResult } from '../../api/status.js';
+import { exitCodes } from '../../lib/errors.js';
+import { verifyDisks, verifyGuests } from '../../operations/verify.js';
+import type { Command, Output } from '../command.js';
 import { verifyLines } from '../verify-printer.js';
 
 export const verify: Command = {
@@ -23,40 +18,49 @@ export const verify: Command = {
     json: { type: 'boolean', help: 'a list with one object for each backup' },
   },
   async run(directory, options, output) {
-    const place = openCluster(directory);
     const node = options.value('node');
-    if (node !== null) nodeNamed(place.config, node);
-    const primary = await primaryOver(place, node, 'VERIFY_REFUSED');
-    const json = options.flag('json');
-    const targets = node === null ? wholeBackups(primary) : [node];
-    if (options.flag('disks')) return checkDisks(place, primary.node, targets, json, output);
-    const results: VerifyResult[] = [];
-    try {
-      for (const target of targets) {
-        const waiting = setTimeout(() => output.say(`waiting for ${target} ...`), bounds.progressMs);
-        try {
-          const timeoutMs = bounds.adminVerifyMs;
-          const ask = (host: string): Promise<unknown> =>
-            place.host(host).ask('verify', { node: target }, { timeoutMs });
-          const { result } = await askPrimary(place, target, 'VERIFY_REFUSED', ask, output.say);
-          results.push(result as VerifyResult);
-          if (!json) for (const line of verifyLines(result as VerifyResult)) output.out(line);
-        } finally {
-          clearTimeout(waiting);
-        }
-      }
-    } finally {
-      // What was found before one failed is found all the same.
-      if (json && results.length > 0) output.out(JSON.stringify(results));
-    }
+    if (options.flag('disks')) await compareDisks(directory, node, options.flag('json'), output);
+    else await compareGuests(directory, node, options.flag('json'), output);
     return exitCodes.ok;
   },
 };
 
-/** As the primary knows them, in the order of the configuration. */
-function wholeBackups(primary: ReplicaStatus): string[] {
-  const ready = verdictOf(primary).members.filter(hasReadyGuest);
-  const whole = ready.map(({ node }) => node).filter((node) => node !== primary.node);
-  if (whole.length === 0) throw new FalconError('VERIFY_REFUSED', 'no backup has a whole guest');
-  return whole;
+async function compareGuests(
+  directory: string,
+  node: string | null,
+  json: boolean,
+  output: Output,
+): Promise<void> {
+  const results: VerifyResult[] = [];
+  const onResult = (result: VerifyResult): void => {
+    results.push(result);
+    if (!json) for (const line of verifyLines(result)) output.out(line);
+  };
+  try {
+    await verifyGuests(directory, { node, onResult }, output);
+  } finally {
+    // What was found before one failed is found all the same.
+    if (json && results.length > 0) output.out(JSON.stringify(results));
+  }
+}
+
+function compareDisks(directory: string, node: string | null, json: boolean, output: Output): Promise<void> {
+  return verifyDisks(
+    directory,
+    {
+      node,
+      onCompared: (results, verdict) => {
+        if (json) output.out(JSON.stringify({ results, ...verdict }));
+        else for (const result of results) output.out(resultLine(result));
+      },
+    },
+    json ? { out: output.say, say: output.say } : output,
+  );
+}
+
+function resultLine({ source, target, pages, first }: DiskCheckResult): string {
+  if (pages === 0) return `the disks of ${target} are as ${source}'s`;
+  const places = first.map(({ disk, byte }) => `${disk} at byte ${byte}`).join(', ');
+  const more = pages > first.length ? ', ...' : '';
+  return `${target} and ${source} differ in ${pages} ${pages === 1 ? 'page' : 'pages'} that nobody has written: ${places}${more}`;
 }

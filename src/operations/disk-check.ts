@@ -5,23 +5,30 @@ import type { DiskCheckResult } from '../api/status.js';
 import { statusOf } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
-import { asFalconError, exitCodes, FalconError } from '../lib/errors.js';
+import { asFalconError, FalconError } from '../lib/errors.js';
 import { waitUntil } from '../lib/time.js';
-import { judgeDisks } from '../operations/disk-verdict.js';
-import { answered, fetchAll, primaryOf } from '../operations/replicas.js';
-import { diskProgressText } from '../operations/wait-reasons.js';
-import type { Output } from './command.js';
+import { judgeDisks } from './disk-verdict.js';
+import type { DiskVerdict } from './disk-verdict.js';
+import type { Output } from './output.js';
+import { answered, fetchAll, primaryOf } from './replicas.js';
+import { diskProgressText } from './wait-reasons.js';
 
 const handOversMax = 5;
 
-/** `primary` leads, and the guests of `targets` are whole. Errors: DISKS_DIFFER, and those of the daemon. */
+export interface DiskCheckParams {
+  readonly primary: string;
+  /** Backups with a ready guest. */
+  readonly targets: readonly string[];
+  /** Called before anything is repaired. */
+  readonly onCompared: (results: readonly DiskCheckResult[], verdict: DiskVerdict) => void;
+}
+
+/** Errors: DISKS_DIFFER, and those of the daemon. */
 export async function checkDisks(
   place: OpenCluster,
-  primary: string,
-  targets: readonly string[],
-  json: boolean,
+  { primary, targets, onCompared }: DiskCheckParams,
   output: Output,
-): Promise<number> {
+): Promise<void> {
   const results: DiskCheckResult[] = [];
   const ask = asker(place, output);
   for (const node of targets) {
@@ -29,24 +36,22 @@ export async function checkDisks(
     results.push(result as DiskCheckResult);
   }
   const verdict = judgeDisks(results, await equalSince(place));
-  if (json) output.out(JSON.stringify({ results, ...verdict }));
-  else for (const result of results) output.out(resultLine(result));
+  onCompared(results, verdict);
   if (verdict.open.length > 0)
     throw new FalconError(
       'DISKS_DIFFER',
       `it cannot be told whether ${primary} or ${verdict.open.join(' and ')} is right. Let the one that you trust lead (falcon transfer-leader), then make the others its copies (falcon sync --whole)`,
     );
-  const say = json ? output.say : output.out;
   let leader = primary;
   const { damaged } = verdict;
   if (damaged.includes(primary)) {
     const sound = targets.filter((node) => !damaged.includes(node));
     leader = await handOver(place, primary, sound, ask);
-    say(`${primary}'s own disk is damaged, so ${leader} has taken over`);
+    output.out(`${primary}'s own disk is damaged, so ${leader} has taken over`);
   }
   for (const node of damaged) {
     await ask(leader, 'sync', { node, whole: true }, `mending the disks of ${node}`);
-    say(`the disks of ${node} are mended from ${leader}'s`);
+    output.out(`the disks of ${node} are mended from ${leader}'s`);
   }
   const left = place.config.nodes.filter(({ name, vm }) => vm && name !== primary && !targets.includes(name));
   // A part of them says nothing of who may have damage from whom.
@@ -55,7 +60,6 @@ export async function checkDisks(
       `not compared: ${left.map(({ name }) => name).join(', ')} (another one was asked for, or no whole guest is there)`,
     );
   else if (results.every(({ pages }) => pages === 0)) await noteEqual(place, [primary, ...targets]);
-  return exitCodes.ok;
 }
 
 /** By host, for the verdict. */
@@ -72,13 +76,6 @@ async function noteEqual(place: OpenCluster, nodes: readonly string[]): Promise<
       .host(node)
       .ask('disks-equal')
       .catch(() => undefined);
-}
-
-function resultLine({ source, target, pages, first }: DiskCheckResult): string {
-  if (pages === 0) return `the disks of ${target} are as ${source}'s`;
-  const places = first.map(({ disk, byte }) => `${disk} at byte ${byte}`).join(', ');
-  const more = pages > first.length ? ', ...' : '';
-  return `${target} and ${source} differ in ${pages} ${pages === 1 ? 'page' : 'pages'} that nobody has written: ${places}${more}`;
 }
 
 type Ask = (leader: string, method: AdminMethod, params: object, what: string) => Promise<unknown>;

@@ -8,7 +8,7 @@ import type { HostSurvey } from '../hosts/requests.js';
 import { hostedClusters } from '../hosts/unit.js';
 import { FalconError } from '../lib/errors.js';
 import { parseDestination } from '../lib/ssh-destination.js';
-import type { Options, Output } from './command.js';
+import type { Output } from './output.js';
 
 /** A node of the configuration. */
 export interface Machine {
@@ -34,10 +34,12 @@ interface Surveyed {
 
 const firstPort = 7400;
 
-/** Empty if no `--host` is given. Errors: USAGE, HOST_UNREACHABLE, VERSION_MISMATCH. */
-export async function findMachines(options: Options, output: Output): Promise<Found> {
-  const given = options.all('host');
-  const bridges = options.value('bridge')?.split(',') ?? [];
+/** `given`: each as `HOST[=ADDRESS]`. Errors: USAGE, HOST_UNREACHABLE, VERSION_MISMATCH. */
+export async function findMachines(
+  given: readonly string[],
+  bridges: readonly string[],
+  output: Output,
+): Promise<Found> {
   if (given.length === 0 && bridges.length > 0) throw new FalconError('USAGE', '--bridge is for --host');
   const surveyed = await Promise.all(given.map(survey));
   for (const one of surveyed) {

@@ -1,0 +1,20 @@
+/** Creating the manager of a fleet: a cluster without a VM. */
+import { describeCluster, makeCluster } from './create.js';
+import type { ClusterSpec } from './create.js';
+import type { Output } from './output.js';
+
+/** Nothing that a client feels waits for the manager: it can take its time, and leaves processors to guests. */
+const calm = {
+  timing: {
+    ...{ heartbeatMs: 100, leaseMs: 1000, driftMarginMs: 50, retryMs: 200, stallMs: 2000 },
+    ...{ electionTimeoutMinMs: 1500, electionTimeoutMaxMs: 3000 },
+  },
+  poll: { mode: 'adaptive', spinUs: 0, realtime: false },
+  log: { memoryBytes: 16 << 20, ringBytes: 4 << 20, segmentBytes: 16 << 20, retainBytes: 64 << 20 },
+} as const;
+
+/** Errors: those of describeCluster and makeCluster. */
+export async function createFleet(directory: string, spec: ClusterSpec, output: Output): Promise<void> {
+  const described = await describeCluster(spec, null, output, { fleet: true, ...calm });
+  await makeCluster(directory, described, spec, output);
+}

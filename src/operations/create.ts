@@ -1,0 +1,250 @@
+/** Creating a cluster: its configuration, its directory, and each machine's part of it. */
+import { randomBytes } from 'node:crypto';
+import { existsSync, mkdirSync, readdirSync, realpathSync, rmSync } from 'node:fs';
+import { basename, dirname, join, resolve } from 'node:path';
+
+import { hasKvm, whyItDoesNotBoot } from '../adapters/accelerator.js';
+import { realFileSystem } from '../adapters/file-system.js';
+import { kernelFiles } from '../adapters/guest-files.js';
+import { createHardState } from '../adapters/hard-state.js';
+import { loadCluster, nodePaths, openPlace } from '../api/cluster.js';
+import { parseConfig } from '../api/config.js';
+import type { ClusterConfig } from '../api/config.js';
+import type { VmConfig } from '../api/vm-config.js';
+import { cpuHostAt, thisCpuHost } from '../hosts/cpu-host.js';
+import { deliver, handOver, holderThere } from '../hosts/delivery.js';
+import { hostedClusters } from '../hosts/unit.js';
+import { bounds } from '../lib/bounds.js';
+import { asFalconError, errnoOf, FalconError, messageOf } from '../lib/errors.js';
+import { writeForced } from '../lib/forced-file.js';
+import { requirePrivate } from '../lib/private.js';
+import { chooseCpu } from './cpu-choice.js';
+import { findMachines } from './machines.js';
+import type { Output } from './output.js';
+
+const localPortBase = 7400;
+
+export interface ClusterSpec {
+  /** First part of the cluster's name. */
+  readonly name: string;
+  /** A machine for each replica, as `HOST[=ADDRESS]`; empty: all replicas run on this one. */
+  readonly machines: readonly string[];
+  /** The machines' bridges, one for each NIC. */
+  readonly bridges: readonly string[];
+  /** Without machines: how many replicas, and whether each gets a network namespace. */
+  readonly nodes: number;
+  readonly namespaces: boolean;
+  /** Fields of the configuration, which checks them; null: what suits the hosts. */
+  readonly fabric: string | null;
+  readonly durability: string | null;
+  readonly lan: string | null;
+  readonly release: string | null;
+  /** Use KVM if the hosts can, whatever `vm.accelerator` is. */
+  readonly autoAccelerator: boolean;
+  /** Skip the duplicate address check, and only warn of CPUs that do not fit. */
+  readonly unchecked: boolean;
+}
+
+/** `guest`: the `vm` section of the configuration; null: no VM. Errors: those of describeCluster and makeCluster. */
+export async function createCluster(
+  directory: string,
+  spec: ClusterSpec,
+  guest: object | null,
+  output: Output,
+): Promise<void> {
+  await makeCluster(directory, await describeCluster(spec, guest, output), spec, output);
+}
+
+/**
+ * Makes the directory of a cluster. `fill` puts there what is needed beside the configuration. Errors: CLUSTER_EXISTS, ADDRESS_TAKEN, USAGE, those of the
+ * configuration, of chooseCpu and of `fill`; nothing is left then. `importedCpu`: the model that the VM had before.
+ */
+export async function makeCluster(
+  directory: string,
+  described: ClusterConfig,
+  spec: ClusterSpec,
+  output: Output,
+  fill: (real: string) => Promise<void> = () => Promise.resolve(),
+  importedCpu: string | null = null,
+): Promise<void> {
+  refuseUsed(directory);
+  if (!spec.unchecked) await refuseTaken(described);
+  const auto = spec.autoAccelerator && spec.machines.length === 0;
+  const accelerated = auto ? await withAccelerator(described, output) : described;
+  const config = await withCpu(accelerated, importedCpu, spec, output);
+  await create(directory, config, fill);
+  const machines = config.nodes.filter(({ ssh }) => ssh !== null);
+  const place = openPlace(directory);
+  try {
+    await deliver(place, machines);
+  } catch (error) {
+    for (const name of contentsOf(config)) rmSync(join(directory, name), { recursive: true, force: true });
+    throw error;
+  }
+  await handOver(place, machines);
+  output.out(`${config.cluster}: ${config.nodes.length} nodes in ${directory}`);
+  if (machines.length > 0)
+    output.out(
+      `each of ${machines.map(({ name }) => name).join(', ')} has its part in ${join(hostedClusters, config.cluster)}`,
+    );
+}
+
+function contentsOf({ nodes }: ClusterConfig): string[] {
+  return [...nodes.map(({ name }) => name), 'media', 'secret', 'falcon.json'];
+}
+
+/** Two VMs with one address would both be lost to their clients. Errors: ADDRESS_TAKEN, HOST_UNREACHABLE. */
+async function refuseTaken({ vm, nodes }: ClusterConfig): Promise<void> {
+  const { ssh = null, bridges = [] } = nodes[0] ?? {};
+  const [bridge] = bridges;
+  if (vm.kind !== 'qemu' || ssh === null || bridge === undefined) return;
+  const mac = await holderThere(ssh, { bridge, address: vm.address });
+  if (mac === null) return;
+  throw new FalconError(
+    'ADDRESS_TAKEN',
+    `${mac} answers for ${vm.address} on ${bridge} of ${ssh}; if that is this VM, end it before falcon up, and say --unchecked now`,
+  );
+}
+
+async function withCpu(
+  config: ClusterConfig,
+  imported: string | null,
+  spec: ClusterSpec,
+  output: Output,
+): Promise<ClusterConfig> {
+  const { vm, nodes } = config;
+  if (vm.kind !== 'qemu') return config;
+  const remote = nodes.flatMap(({ ssh }) => (ssh === null ? [] : [cpuHostAt(ssh)]));
+  const wish = { ...vm, imported, unchecked: spec.unchecked };
+  const cpuModel = await chooseCpu(wish, remote.length > 0 ? remote : [thisCpuHost], output);
+  return { ...config, vm: { ...vm, cpuModel } };
+}
+
+/** KVM, if this host can run the guest with it. */
+async function withAccelerator(config: ClusterConfig, output: Output): Promise<ClusterConfig> {
+  const { vm } = config;
+  if (vm.kind !== 'qemu' || !hasKvm()) return config;
+  output.say('finding out whether KVM can run the guest');
+  const trouble = await whyItDoesNotBoot({ ...vm, ...kernelFiles(vm), accelerator: 'kvm', cpuModel: null });
+  if (trouble === null) return { ...config, vm: { ...vm, accelerator: 'kvm' } };
+  output.say(`the guest will be emulated: ${trouble}`);
+  return config;
+}
+
+/** Surveys the machines and returns the configuration, with `sections` added. Errors: USAGE, CONFIG_INVALID, those of findMachines. */
+export async function describeCluster(
+  spec: ClusterSpec,
+  guest: object | null,
+  output: Output,
+  sections: object = {},
+): Promise<ClusterConfig> {
+  const found = await findMachines(spec.machines, spec.bridges, output);
+  const own = found.machines.length > 0;
+  const count = own ? found.machines.length : spec.nodes;
+  if (guest !== null && !spec.namespaces && count > 1) {
+    throw new FalconError(
+      'USAGE',
+      '--vm qemu needs --hosts namespaces: on one host the replicas would share a tap',
+    );
+  }
+  const id = randomBytes(4).toString('hex');
+  // Checked like a file: an option that makes a wrong configuration is found here.
+  return parseConfig({
+    version: 1,
+    cluster: `${spec.name}-${id}`,
+    fabric: spec.fabric ?? (own ? 'tcp' : 'shm'),
+    ...(spec.fabric === 'verbs' && { verbs: { followAddress: true } }),
+    durability: spec.durability,
+    // A switch that has learned where the VM is sends what is for it to that host alone.
+    lan: spec.lan ?? (own ? 'learn' : 'flood'),
+    output: { release: spec.release ?? (guest !== null && count > 1 ? 'compared' : 'immediate') },
+    nodes: own ? found.machines : Array.from({ length: count }, (_, i) => describeNode(spec, id, i + 1)),
+    vm:
+      guest !== null
+        ? own
+          ? onMachines(guest, found.kvm, spec, id)
+          : guest
+        : { kind: 'none', tap: !spec.namespaces || own ? null : 'vm0' },
+    ...sections,
+  });
+}
+
+/** On a network that others use, too, no two VMs may have the same address, and on a host no two taps the same name. */
+function onMachines(guest: object, kvm: boolean, spec: ClusterSpec, id: string): object {
+  const { moreCards = [] } = guest as { readonly moreCards?: readonly object[] };
+  return {
+    mac: ['52', '54', '00', ...(id.slice(0, 6).match(/../g) ?? [])].join(':'),
+    ...guest,
+    ...(spec.autoAccelerator ? { accelerator: kvm ? 'kvm' : 'tcg' } : {}),
+    tap: `vm${id}`,
+    moreCards: moreCards.map((card, i) => ({ ...card, tap: `vm${id}-${i + 1}` })),
+  };
+}
+
+function describeNode({ namespaces }: ClusterSpec, id: string, number: number): object {
+  const name = `h${number}`;
+  return !namespaces
+    ? { name, address: '127.0.0.1', port: localPortBase + number }
+    : { name, address: `10.77.0.${number}`, port: localPortBase, netns: `falcon-${id}-${name}` };
+}
+
+function refuseUsed(directory: string): void {
+  if (existsSync(join(directory, 'falcon.json'))) throw new FalconError('CLUSTER_EXISTS', directory);
+  try {
+    if (readdirSync(directory).length > 0) throw new FalconError('USAGE', `${directory} is not empty`);
+  } catch (error) {
+    if (error instanceof FalconError) throw error;
+    if (errnoOf(error) !== 'ENOENT') throw new FalconError('USAGE', messageOf(error), { cause: error });
+  }
+}
+
+/** The configuration comes last: what has none is no cluster. What a failure leaves is removed. */
+async function create(
+  directory: string,
+  config: ClusterConfig,
+  fill: (real: string) => Promise<void>,
+): Promise<void> {
+  requirePrivate(withoutLinks(directory));
+  const made = mkdirOrUsage(directory);
+  const real = realpathSync(directory);
+  requirePrivate(real);
+  try {
+    for (const { name } of config.nodes) {
+      const paths = nodePaths(real, name);
+      mkdirSync(paths.wal, { recursive: true, mode: 0o700 });
+      createHardState(realFileSystem, paths.directory, { cluster: config.cluster, node: name });
+    }
+    await fill(real);
+    const text = JSON.stringify({ ...config, vm: withoutPort(config.vm) }, null, 2);
+    writeForced(join(real, 'secret'), `${randomBytes(bounds.secretBytes).toString('hex')}\n`, 'wx');
+    writeForced(join(real, 'falcon.json'), `${text}\n`, 'wx');
+    loadCluster(real);
+  } catch (error) {
+    for (const name of contentsOf(config)) rmSync(join(real, name), { recursive: true, force: true });
+    if (made !== undefined) rmSync(made, { recursive: true, force: true });
+    throw asFalconError(error);
+  }
+}
+
+/** The guest image knows its port, also when another one is configured later. */
+function withoutPort(vm: VmConfig): object {
+  if (vm.kind === 'qemu' && vm.firmware !== 'kernel') return vm;
+  return Object.fromEntries(Object.entries(vm).filter(([key]) => key !== 'port'));
+}
+
+/** Without links, also if the directory is still to be made. */
+function withoutLinks(directory: string): string {
+  const missing: string[] = [];
+  let at = resolve(directory);
+  for (; !existsSync(at); at = dirname(at)) missing.unshift(basename(at));
+  return join(realpathSync(at), ...missing);
+}
+
+/** Returns the topmost directory that was made. */
+function mkdirOrUsage(directory: string): string | undefined {
+  try {
+    return mkdirSync(directory, { recursive: true, mode: 0o700 });
+  } catch (error) {
+    throw new FalconError('USAGE', messageOf(error), { cause: error });
+  }
+}

@@ -1,0 +1,140 @@
+/** Putting an empty host in the place of a member. */
+import { existsSync, mkdirSync, renameSync } from 'node:fs';
+
+import { realFileSystem } from '../adapters/file-system.js';
+import { createHardState, readmittedState } from '../adapters/hard-state.js';
+import { nodeNamed, nodePaths, replacedConfig, writeConfig } from '../api/cluster.js';
+import { findDaemon } from '../api/lifecycle.js';
+import { isRunning, memberIn, verdictOf } from '../api/protection.js';
+import type { ReplicaStatus, StatusRow } from '../api/status.js';
+import { cpuHostAt } from '../hosts/cpu-host.js';
+import { deliver, handOver } from '../hosts/delivery.js';
+import { openCluster } from '../hosts/open-cluster.js';
+import type { OpenCluster } from '../hosts/open-cluster.js';
+import { bounds } from '../lib/bounds.js';
+import { FalconError, messageOf } from '../lib/errors.js';
+import { monotonicMs, sleep } from '../lib/time.js';
+import { requireCpu } from './cpu-choice.js';
+import { stopReplica } from './leaving.js';
+import { findReplacement } from './machines.js';
+import { findAll, sayMoved } from './moved.js';
+import type { Output } from './output.js';
+import { commitReplacement, tellBackups } from './replacement.js';
+import type { Survivors } from './replacement.js';
+import { answered, fetchAll, primaryOf } from './replicas.js';
+
+export interface ReplaceParams {
+  readonly node: string;
+  /** The new machine as `HOST[=ADDRESS]`; null: the one that the member was on. */
+  readonly host: string | null;
+  /** The new host's address; null: that of `host`, or the old one. */
+  readonly address: string | null;
+  /** Stop the member first, if it runs. */
+  readonly stop: boolean;
+  /** Start the new member. */
+  readonly start: boolean;
+}
+
+/** May be run again after an interruption. Errors: ALREADY_RUNNING, MEMBER_REFUSED, CLUSTER_EXISTS, CPU_MISMATCH, HOST_UNREACHABLE. */
+export async function replaceMember(directory: string, params: ReplaceParams, output: Output): Promise<void> {
+  const looked = await findAll(openCluster(directory));
+  sayMoved(looked, output);
+  const { place, rows } = looked;
+  const { node: name, stop: moves } = params;
+  nodeNamed(place.config, name);
+  if (!moves && findDaemon(place.directory, name) !== null)
+    throw new FalconError('ALREADY_RUNNING', `${name} runs; --stop ends it first`);
+  if (!moves && answered(rows).some((row) => row.node === name))
+    throw new FalconError('ALREADY_RUNNING', `${name} answers; --stop ends it first`);
+  const primary = whoServes(rows);
+  // Disks that have grown, and earlier replacements, may be known there alone.
+  const known = await place.host(primary.node).config();
+  const before = nodeNamed(known, name);
+  const host = params.host ?? before.ssh;
+  const machine = host === null ? null : await findReplacement(known.cluster, before, host);
+  if (machine !== null && before.vm && known.vm.kind === 'qemu')
+    await requireCpu(cpuHostAt(machine.ssh), known.vm, primary.cpu ?? null);
+  const address = params.address ?? machine?.address ?? before.address;
+  if (before.netns !== null && address !== before.address)
+    throw new FalconError(
+      'USAGE',
+      `${name} is a network namespace of this machine: its address cannot change`,
+    );
+  const port = machine?.port ?? before.port;
+  const now = { address, port, incarnation: before.incarnation + 1, ssh: machine?.ssh ?? null };
+  const config = replacedConfig(known, name, now);
+  const ended = moves && (await endFirst(place, name, output));
+  let survivors: Survivors;
+  try {
+    survivors = await othersServe(place, name, ended ? bounds.adminSlowMs : 0);
+    // First the others: from here on the old host is not let in. The primary refuses if it hears that one.
+    await commitReplacement(place, survivors, { node: name, ...now });
+  } catch (error) {
+    if (ended && (await place.host(name).start())) output.say(`${name} runs again where it was`);
+    throw error;
+  }
+  await tellBackups(place, survivors, { node: name, ...now }, output);
+  writeConfig(place.directory, config);
+  const paths = nodePaths(place.directory, name);
+  if (existsSync(paths.directory))
+    renameSync(paths.directory, `${paths.directory}.replaced-${before.incarnation}`);
+  mkdirSync(paths.wal, { recursive: true, mode: 0o700 });
+  const identity = { cluster: config.cluster, node: name };
+  createHardState(realFileSystem, paths.directory, identity, readmittedState(survivors.primary.view));
+  const renewed = [nodeNamed(config, name)];
+  await deliver({ directory: place.directory, config }, renewed);
+  await handOver({ directory: place.directory, config }, renewed);
+  output.out(`${name} is incarnation ${now.incarnation}: falcon up ${directory} --node ${name} starts it`);
+  if (!params.start) return;
+  await openCluster(place.directory).host(name).start();
+  output.out(`${name} is starting`);
+}
+
+/** Returns whether it ran. One that cannot be ended, and that nobody hears, is shut out all the same. Errors: those of stopReplica. */
+async function endFirst(place: OpenCluster, name: string, output: Output): Promise<boolean> {
+  try {
+    return await stopReplica(place, nodeNamed(place.config, name), output);
+  } catch (error) {
+    const isMissed = await othersServe(place, name, 0).then(
+      ({ primary }) => memberIn(verdictOf(primary), name).standing === 'unreachable',
+      () => false,
+    );
+    if (!isMissed) throw error;
+    output.say(`${name} could not be ended, and is shut out: ${messageOf(error)}`);
+    return false;
+  }
+}
+
+/** `patienceMs`: the successor of a member that has just stopped may have to be elected first. Errors: MEMBER_REFUSED. */
+async function othersServe(place: OpenCluster, name: string, patienceMs: number): Promise<Survivors> {
+  const until = monotonicMs() + patienceMs;
+  for (;;) {
+    const rows = await fetchAll(place, name);
+    try {
+      const primary = whoServes(rows);
+      return { primary, backups: answered(rows).filter((row) => row !== primary) };
+    } catch (error) {
+      if (monotonicMs() >= until) throw error;
+      await sleep(bounds.pollMs);
+    }
+  }
+}
+
+/** The primary, if its guest runs: the new member is synced from it. Errors: MEMBER_REFUSED. */
+function whoServes(rows: readonly StatusRow[]): ReplicaStatus {
+  const primary = primaryOf(rows);
+  const waited = primary?.bootWait?.members ?? [];
+  if (waited.length > 0)
+    throw new FalconError(
+      'MEMBER_REFUSED',
+      `the VM waits for ${waited.map((member) => member.name).join(' and ')}; if that copy is lost, give it up first (falcon boot)`,
+    );
+  if (primary !== null && verdictOf(primary).outage === 'stopped')
+    throw new FalconError(
+      'MEMBER_REFUSED',
+      'the VM is stopped, so a new member cannot be synced; falcon up starts it',
+    );
+  if (primary === null || !isRunning(verdictOf(primary)))
+    throw new FalconError('MEMBER_REFUSED', 'there is no primary that serves: who knows the log now?');
+  return primary;
+}

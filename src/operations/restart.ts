@@ -1,0 +1,103 @@
+/** Rolling restart: one replica after the other, while the VM serves. */
+import { nodeNamed } from '../api/cluster.js';
+import { verdictOf } from '../api/protection.js';
+import type { MemberStanding } from '../guest/verdict.js';
+import type { Build } from '../hosts/host.js';
+import type { OpenCluster } from '../hosts/open-cluster.js';
+import { bounds } from '../lib/bounds.js';
+import { exitCodes, FalconError } from '../lib/errors.js';
+import { Interrupt } from '../lib/interrupt.js';
+import { monotonicMs } from '../lib/time.js';
+import { letGo } from './leaving.js';
+import { openWhereItIs } from './moved.js';
+import type { Output } from './output.js';
+import { answered, fetchAll, primaryOf, refuseSilence } from './replicas.js';
+import { faultsText } from './survival.js';
+import { refuseStranger } from './versions.js';
+import { waitForReplica } from './waiting.js';
+
+const unready: readonly MemberStanding[] = ['syncing', 'no-guest', 'faulty'];
+
+export interface RestartParams {
+  /** Restart this replica alone. */
+  readonly node: string | null;
+  /** Skip replicas that run the version that their host has installed. */
+  readonly outdated: boolean;
+}
+
+/** Errors: VERSION_MISMATCH before anything stops, DAEMON_UNREACHABLE, those of restartReplicas. */
+export async function restartCluster(
+  directory: string,
+  { node: only, outdated }: RestartParams,
+  output: Output,
+): Promise<void> {
+  const cluster = await openWhereItIs(directory, output);
+  if (only !== null) nodeNamed(cluster.config, only);
+  const rows = await fetchAll(cluster);
+  refuseSilence(cluster, rows);
+  const running = answered(rows).filter(({ node }) => only === null || node === only);
+  if (running.length === 0) throw new FalconError('DAEMON_UNREACHABLE', `${only} does not answer`);
+  const builds = new Map<string, Build>();
+  for (const { node } of running) builds.set(node, await cluster.host(node).installed());
+  const due = running.filter(({ node, version }) => !outdated || builds.get(node)?.version !== version);
+  for (const replica of due) refuseStranger(replica, builds.get(replica.node)!, answered(rows), builds);
+  if (due.length === 0) output.out('all replicas run what is installed');
+  await restartReplicas(
+    cluster,
+    due.map(({ node }) => node),
+    output,
+  );
+}
+
+/** One after the other; each is a full copy before the next one ends. Errors: those of restartOne, INTERRUPTED. */
+export async function restartReplicas(
+  cluster: OpenCluster,
+  nodes: readonly string[],
+  output: Output,
+): Promise<void> {
+  if (nodes.length === 0) return;
+  const leader = primaryOf(await fetchAll(cluster))?.node;
+  // The one that leads comes last: it has to hand over once.
+  const order = nodes.toSorted((a, b) => Number(a === leader) - Number(b === leader));
+  const interrupt = new Interrupt();
+  try {
+    for (const node of order) {
+      interrupt.check();
+      await restartOne(cluster, node, interrupt, output);
+    }
+  } finally {
+    interrupt.dispose();
+  }
+}
+
+/** Members that are still syncing finish first, so that they can protect the VM while this one is away. Errors: STOP_REFUSED. */
+async function untilOthersAreWhole(cluster: OpenCluster, node: string, interrupt: Interrupt): Promise<void> {
+  for (const end = monotonicMs() + bounds.adminSyncMs; ; await interrupt.pause(bounds.statusWatchMs)) {
+    interrupt.check();
+    const primary = primaryOf(await fetchAll(cluster));
+    if (primary === null) return;
+    const { outage, members } = verdictOf(primary);
+    const lacking = members.filter((one) => one.node !== node && unready.includes(one.standing));
+    if (outage === 'stopped' || lacking.length === 0) return;
+    if (monotonicMs() >= end)
+      throw new FalconError('STOP_REFUSED', `${faultsText(lacking)}, so ${node} is not restarted`);
+  }
+}
+
+async function restartOne(
+  cluster: OpenCluster,
+  node: string,
+  interrupt: Interrupt,
+  output: Output,
+): Promise<void> {
+  await untilOthersAreWhole(cluster, node, interrupt);
+  // Another one may lead by now, and others may be gone.
+  const replica = answered(await fetchAll(cluster)).find((one) => one.node === node);
+  if (replica === undefined) throw new FalconError('DAEMON_UNREACHABLE', `${node} does not answer any more`);
+  await letGo(cluster, replica, output, interrupt);
+  await cluster.host(node).restart();
+  const { text, code } = await waitForReplica(cluster, nodeNamed(cluster.config, node), interrupt, output);
+  if (code !== exitCodes.ok) throw new FalconError('START_FAILED', text);
+  output.out(text);
+  await interrupt.pause(bounds.pollMs);
+}

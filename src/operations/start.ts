@@ -1,0 +1,194 @@
+/** Starting all replicas of a cluster, or one. */
+import { spawn } from 'node:child_process';
+import { join } from 'node:path';
+
+import { loadCluster, nodeNamed } from '../api/cluster.js';
+import { changesOf } from '../api/config-changes.js';
+import type { NodeConfig } from '../api/config.js';
+import { findDaemon, refuseSecondStart, stopCluster, stopDaemons } from '../api/lifecycle.js';
+import { hasMachines, withHosts } from '../hosts/open-cluster.js';
+import type { OpenCluster } from '../hosts/open-cluster.js';
+import { bounds } from '../lib/bounds.js';
+import { asFalconError, exitCodes, FalconError, formatError } from '../lib/errors.js';
+import { Interrupt } from '../lib/interrupt.js';
+import { repositoryRoot } from '../lib/root.js';
+import type { Output } from './output.js';
+import { reachLines } from './reach.js';
+import { fetchAll } from './replicas.js';
+import { survivalLines } from './survival.js';
+import { isPoweredOff, powerOn, shutDownGuest } from './vm-power.js';
+import { waitForReplica, waitForService } from './waiting.js';
+
+export interface StartParams {
+  /** Start this replica alone. */
+  readonly node?: string | null;
+  /** Stay until a signal, then stop what was started. */
+  readonly foreground?: boolean;
+  /** Return before the cluster serves. */
+  readonly noWait?: boolean;
+}
+
+/** Returns an exit code: not 0 if the VM is stopped, waits for a member, or lacks a replica. Errors: START_FAILED, ALREADY_RUNNING, INTERRUPTED. */
+export async function startCluster(
+  directory: string,
+  { node: name = null, foreground = false, noWait = false }: StartParams,
+  output: Output,
+): Promise<number> {
+  const place = withHosts(loadCluster(directory));
+  const started: Started = { place, node: name === null ? null : nodeNamed(place.config, name) };
+  if (hasMachines(place)) {
+    if (foreground) throw new FalconError('USAGE', '--foreground is for replicas on this machine');
+    return startMachines(started, noWait, output);
+  }
+  if (name === null && !foreground && isPoweredOff(await fetchAll(place)))
+    return startMachines(started, noWait, output);
+  await refuseSecondStart(place, nodesOf(started));
+  const interrupt = new Interrupt();
+  try {
+    const launched = await launch(started, interrupt);
+    if (launched !== exitCodes.ok) {
+      // The launch script has said what was wrong, and has cleaned up, unless the signal met it at its very end.
+      if (interrupt.signal !== null) await takeBack(started, output);
+      return launched;
+    }
+    return await serve(started, noWait, foreground, interrupt, output);
+  } finally {
+    interrupt.dispose();
+  }
+}
+
+/** What this call has started: all replicas, or one. */
+interface Started {
+  readonly place: OpenCluster;
+  readonly node: NodeConfig | null;
+}
+
+/**
+ * Starts what does not run, each on its host. Nothing is taken back: what serves already is somebody's VM. Errors: the first of
+ * those that were not started, when the others serve.
+ */
+async function startMachines(started: Started, noWait: boolean, output: Output): Promise<number> {
+  const { place } = started;
+  const failed: FalconError[] = [];
+  const start = async ({ name }: NodeConfig): Promise<void> => {
+    try {
+      output.say(`${name}: ${(await place.host(name).start()) ? 'started' : 'runs already'}`);
+    } catch (error) {
+      failed.push(asFalconError(error));
+      output.say(`${name}: ${formatError(error)}`);
+    }
+  };
+  await Promise.all(nodesOf(started).map(start));
+  for (const { name } of nodesOf(started)) await tellDifference(place, name, output);
+  const [first] = failed;
+  if (first !== undefined && 2 * failed.length > nodesOf(started).length) throw first;
+  const interrupt = new Interrupt();
+  try {
+    const code = await tellService(started, noWait, interrupt, output);
+    return first === undefined ? code : first.exit;
+  } finally {
+    interrupt.dispose();
+  }
+}
+
+/** An edited falcon.json has no effect before the hosts have it. */
+async function tellDifference(place: OpenCluster, node: string, output: Output): Promise<void> {
+  try {
+    if (changesOf(await place.host(node).config(), place.config).length > 0)
+      output.say(
+        `${node}: its own falcon.json says something else than the one here; falcon reload compares`,
+      );
+  } catch {
+    // It was not started, which is said already.
+  }
+}
+
+function nodesOf({ place, node }: Started): readonly NodeConfig[] {
+  return node === null ? place.config.nodes : [node];
+}
+
+function takeBack(started: Started, output: Output): Promise<void> {
+  const { place, node } = started;
+  if (node === null) return stopCluster(repositoryRoot, place, output.say);
+  return stopDaemons(place, [node], output.say);
+}
+
+async function serve(
+  started: Started,
+  noWait: boolean,
+  foreground: boolean,
+  interrupt: Interrupt,
+  output: Output,
+): Promise<number> {
+  try {
+    const code = await tellService(started, noWait, interrupt, output);
+    if (!foreground) return code;
+    await stay(started, interrupt, output);
+  } catch (error) {
+    await takeBack(started, output);
+    throw error;
+  }
+  if (started.node === null) await shutDownGuest(started.place, bounds.guestShutdownMs, output);
+  await takeBack(started, output);
+  output.out('stopped');
+  return exitCodes.ok;
+}
+
+/** Waits for what was started, and says what came of it. */
+async function tellService(
+  { place, node }: Started,
+  noWait: boolean,
+  interrupt: Interrupt,
+  output: Output,
+): Promise<number> {
+  if (node === null) await powerOn(place, interrupt);
+  if (noWait) {
+    output.out(`${node?.name ?? place.config.cluster} is starting`);
+    return exitCodes.ok;
+  }
+  const waited =
+    node === null
+      ? await waitForService(place, interrupt, output)
+      : await waitForReplica(place, node, interrupt, output);
+  output.out(waited.text);
+  if (node === null && waited.code === exitCodes.ok)
+    for (const line of [...reachLines(place.config), ...survivalLines(place.config, waited.rows)])
+      output.out(line);
+  return waited.code;
+}
+
+/** Runs the launch script to its end; returns its exit code. A signal is passed on, and it cleans up. */
+async function launch({ place, node }: Started, interrupt: Interrupt): Promise<number> {
+  const only = node === null ? [] : ['--only', node.name];
+  const child = spawn(join(repositoryRoot, 'cluster/launch'), [place.directory, ...only], {
+    stdio: ['ignore', 'inherit', 'inherit'],
+  });
+  const ended = new Promise<number>((resolve, reject) => {
+    child.once('error', (error) =>
+      reject(new FalconError('START_FAILED', `cluster/launch: ${error.message}`, { cause: error })),
+    );
+    child.once('close', (code, by) =>
+      resolve(code ?? (by === null ? exitCodes.failure : exitCodes.interrupted)),
+    );
+  });
+  let passedOn = false;
+  for (;;) {
+    const code = await Promise.race([ended, interrupt.pause(bounds.progressMs)]);
+    if (typeof code === 'number') return code;
+    if (interrupt.signal === null) continue;
+    if (!passedOn) child.kill('SIGTERM');
+    passedOn = true;
+    return ended;
+  }
+}
+
+/** Until a signal, or until no daemon is left. */
+async function stay(started: Started, interrupt: Interrupt, output: Output): Promise<void> {
+  output.say('ctrl-C stops the cluster');
+  while (interrupt.signal === null) {
+    await interrupt.pause(bounds.statusWatchMs);
+    if (nodesOf(started).every(({ name }) => findDaemon(started.place.directory, name) === null)) {
+      throw new FalconError('START_FAILED', 'all daemons have ended');
+    }
+  }
+}
