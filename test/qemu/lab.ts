@@ -48,7 +48,7 @@ export interface Lab {
   readonly netdev: string;
   machineOptions(netdev: string, more?: readonly string[]): MachineOptions;
   startPeer(mode?: string): Promise<Peer>;
-  startMachine(netdev: string, more?: readonly string[]): Promise<Machine>;
+  startMachine(netdev: string, more?: readonly string[], nic?: string): Promise<Machine>;
 }
 
 interface Teardown {
@@ -99,8 +99,8 @@ export function makeLab(t: Teardown): Lab {
       children.push({ kill: () => peer.process.kill('SIGKILL') });
       return peer;
     },
-    startMachine: async (netdev, more) => {
-      const machine = await Machine.start(machineOptions(netdev, more));
+    startMachine: async (netdev, more, nic = 'e1000') => {
+      const machine = await Machine.start({ ...machineOptions(netdev, more), nic });
       children.push(machine);
       return machine;
     },

@@ -13,6 +13,8 @@ export interface MachineOptions {
   readonly netdev: string;
   readonly qtestSocket: string;
   readonly more?: readonly string[];
+  /** e1000 by default. */
+  readonly nic?: string;
 }
 
 export interface Ended {
@@ -22,7 +24,7 @@ export interface Ended {
 }
 
 function commandLine(options: MachineOptions): string[] {
-  const nic = 'e1000,netdev=n0,mac=52:54:00:12:34:56,addr=4,romfile=';
+  const nic = `${options.nic ?? 'e1000'},netdev=n0,mac=52:54:00:12:34:56,addr=4,romfile=`;
   return [
     ...['ip', 'netns', 'exec', options.namespace, options.qemu, '-L', `${dirname(options.qemu)}/share`],
     ...['-M', machineType, '-accel', 'qtest', '-m', '64', '-nodefaults', '-display', 'none', '-qmp', 'stdio'],

@@ -24,6 +24,7 @@
 #include "exec/tb-flush.h"
 #include "system/cpu-timers-internal.h"
 
+#define FALCON_OTHER_OFFLOADS int ecn, int ufo, int uso4, int uso6
 #define falcon_add_migration_blocker migrate_add_blocker
 #define falcon_del_migration_blocker migrate_del_blocker
 #define falcon_dirty_log_start memory_global_dirty_log_start
@@ -44,6 +45,7 @@ static inline bool falcon_migration_is_idle(void)
 
 #include "../softmmu/timers-state.h"
 
+#define FALCON_OTHER_OFFLOADS int ecn, int ufo
 #define falcon_dirty_log_sync memory_global_dirty_log_sync
 #define falcon_migration_is_idle migration_is_idle
 #define falcon_kvm_put_registers kvm_arch_put_registers

@@ -12,6 +12,7 @@
 #include "system/runstate.h"
 #include "falcon.h"
 #include "falcon-connect.h"
+#include "falcon-offload.h"
 #include "falcon-ring.h"
 
 struct FalconPort {
@@ -28,8 +29,11 @@ struct FalconPort {
     bool ingress_blocked;
     bool egress_blocked;
     bool deliver_blocked;       /* the NIC's queue holds frame[] for now */
-    size_t frame_bytes;         /* of the record that frame[] came from */
+    FalconOffloads offloads;
+    size_t frame_bytes;
+    struct virtio_net_hdr hdr;  /* with offloads, sent in front of frame[] */
     uint8_t frame[FALCON_FRAME_MAX_BYTES];
+    uint8_t scratch[FALCON_FRAME_MAX_BYTES]; /* kept by nobody across a call */
     QLIST_ENTRY(FalconPort) next;
 };
 

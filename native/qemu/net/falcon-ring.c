@@ -77,20 +77,35 @@ static uint64_t skipped_bytes(const FalconRingEnd *end, uint64_t record)
     return left < record ? left : 0;
 }
 
-static FalconRingResult reserve(const FalconRingEnd *end, uint64_t record)
+/* Among several records the ring wraps once, and skips less than one. */
+static uint64_t run_bytes(size_t count, size_t size)
 {
+    return (count + 1) * record_bytes(size);
+}
+
+FalconRingResult falcon_ring_has_room_for(const FalconRingEnd *end,
+                                          size_t count, size_t size)
+{
+    uint64_t record = record_bytes(size);
+    uint64_t needed = count == 1 ? skipped_bytes(end, record) + record
+                                 : run_bytes(count, size);
     uint64_t used = producer_used(end);
 
     if (used == UINT64_MAX) {
         return FALCON_RING_CORRUPT;
     }
-    return end->capacity - used < skipped_bytes(end, record) + record
-           ? FALCON_RING_NOT_NOW : FALCON_RING_DONE;
+    return end->capacity - used < needed ? FALCON_RING_NOT_NOW
+                                         : FALCON_RING_DONE;
+}
+
+bool falcon_ring_can_hold(const FalconRingEnd *end, size_t count, size_t size)
+{
+    return run_bytes(count, size) <= end->capacity;
 }
 
 FalconRingResult falcon_ring_has_room(const FalconRingEnd *end)
 {
-    return reserve(end, record_bytes(FALCON_FRAME_MAX_BYTES));
+    return falcon_ring_has_room_for(end, 1, FALCON_FRAME_MAX_BYTES);
 }
 
 static void write_header(FalconRingEnd *end, uint32_t length)
@@ -112,7 +127,7 @@ FalconRingResult falcon_ring_produce(FalconRingEnd *end,
 
     assert(size > 0 && size <= FALCON_FRAME_MAX_BYTES);
 
-    result = reserve(end, record);
+    result = falcon_ring_has_room_for(end, 1, size);
     if (result != FALCON_RING_DONE) {
         return result;
     }
@@ -137,6 +152,20 @@ static void publish_head(FalconRingEnd *end, uint64_t bytes)
     end->position += bytes;
     qatomic_set(&end->shared->consumed_frames, end->frames);
     qatomic_store_release(&end->shared->head, end->position);
+}
+
+/* Of the record at @offset, behind which @used bytes are published. */
+static FalconRingResult copy_frame(const FalconRingEnd *end, uint64_t offset,
+                                   uint64_t used, uint32_t length,
+                                   uint8_t *frame, size_t *size)
+{
+    if (length == 0 || length > FALCON_FRAME_MAX_BYTES ||
+        record_bytes(length) > MIN(used, end->capacity - offset)) {
+        return FALCON_RING_CORRUPT;
+    }
+    memcpy(frame, end->bytes + offset + sizeof(FalconRecordHeader), length);
+    *size = length;
+    return FALCON_RING_DONE;
 }
 
 FalconRingResult falcon_ring_peek(FalconRingEnd *end, uint8_t *frame,
@@ -166,17 +195,41 @@ FalconRingResult falcon_ring_peek(FalconRingEnd *end, uint8_t *frame,
         memcpy(&header, end->bytes, sizeof(header));
     }
 
-    if (header.length == 0 || header.length > FALCON_FRAME_MAX_BYTES ||
-        record_bytes(header.length) > MIN(used, end->capacity - offset)) {
-        return FALCON_RING_CORRUPT;
-    }
-    memcpy(frame, end->bytes + offset + sizeof(header), header.length);
-    *size = header.length;
-    return FALCON_RING_DONE;
+    end->peeked_bytes = record_bytes(header.length);
+    end->peeked_frames = 1;
+    return copy_frame(end, offset, used, header.length, frame, size);
 }
 
-void falcon_ring_consume(FalconRingEnd *end, size_t size)
+FalconRingResult falcon_ring_peek_next(const FalconRingEnd *end, uint8_t *frame,
+                                       size_t *size)
 {
-    end->frames++;
-    publish_head(end, record_bytes(size));
+    uint64_t position = end->position + end->peeked_bytes;
+    uint64_t tail = qatomic_load_acquire(&end->shared->tail);
+    uint64_t used = checked_used(end, tail, position);
+    uint64_t offset = position & (end->capacity - 1);
+    FalconRecordHeader header;
+
+    if (used == UINT64_MAX) {
+        return FALCON_RING_CORRUPT;
+    }
+    if (used == 0) {
+        return FALCON_RING_NOT_NOW;
+    }
+    memcpy(&header, end->bytes + offset, sizeof(header));
+    if (header.length == FALCON_RING_WRAP) {
+        return FALCON_RING_NOT_NOW;
+    }
+    return copy_frame(end, offset, used, header.length, frame, size);
+}
+
+void falcon_ring_include_next(FalconRingEnd *end, size_t size)
+{
+    end->peeked_bytes += record_bytes(size);
+    end->peeked_frames++;
+}
+
+void falcon_ring_consume(FalconRingEnd *end)
+{
+    end->frames += end->peeked_frames;
+    publish_head(end, end->peeked_bytes);
 }

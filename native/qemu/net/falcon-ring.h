@@ -23,6 +23,8 @@ typedef struct FalconRingEnd {
     uint64_t capacity;
     uint64_t position;          /* our tail or head, in bytes since the start */
     uint64_t frames;            /* produced or consumed through this end */
+    uint64_t peeked_bytes;      /* of the records that a consumer has seen */
+    uint64_t peeked_frames;
     uint32_t *wake;             /* waiting word to check after this burst */
 } FalconRingEnd;
 
@@ -47,6 +49,13 @@ uint64_t falcon_ring_used(const FalconRingEnd *end);
 /* Is there room for a frame of any allowed size, wherever the tail stands? */
 FalconRingResult falcon_ring_has_room(const FalconRingEnd *end);
 
+/* Is there room for @count frames of at most @size bytes each? */
+FalconRingResult falcon_ring_has_room_for(const FalconRingEnd *end,
+                                          size_t count, size_t size);
+
+/* Would there be, if the ring were empty? */
+bool falcon_ring_can_hold(const FalconRingEnd *end, size_t count, size_t size);
+
 /* Copy a frame of @size bytes into the ring and publish it. */
 FalconRingResult falcon_ring_produce(FalconRingEnd *end,
                                      const struct iovec *iov, int iovcnt,
@@ -59,7 +68,17 @@ FalconRingResult falcon_ring_produce(FalconRingEnd *end,
 FalconRingResult falcon_ring_peek(FalconRingEnd *end, uint8_t *frame,
                                   size_t *size);
 
-/* Give the room of a frame of @size bytes, seen by the last peek, back. */
-void falcon_ring_consume(FalconRingEnd *end, size_t size);
+/*
+ * The same for the frame behind those that were peeked.  It is not seen if the
+ * ring wraps before it.
+ */
+FalconRingResult falcon_ring_peek_next(const FalconRingEnd *end, uint8_t *frame,
+                                       size_t *size);
+
+/* Count that frame, of @size bytes, among the peeked ones. */
+void falcon_ring_include_next(FalconRingEnd *end, size_t size);
+
+/* Give the room of the peeked frames back. */
+void falcon_ring_consume(FalconRingEnd *end);
 
 #endif /* NET_FALCON_RING_H */

@@ -49,6 +49,7 @@
 #define FALCON_EXIT_LIMIT_S 3
 
 QEMU_BUILD_BUG_ON(FALCON_FRAME_MAX_BYTES < NET_BUFSIZE);
+QEMU_BUILD_BUG_ON(endof(FalconPort, hdr) != offsetof(FalconPort, frame));
 
 FalconPorts falcon_ports = QLIST_HEAD_INITIALIZER(falcon_ports);
 
@@ -166,11 +167,10 @@ static void falcon_ingress_retry(FalconPort *port)
 
 /* Egress: guest to falcond */
 
-static bool falcon_egress_try(FalconPort *port, const struct iovec *iov,
-                              int iovcnt, size_t size)
+static bool falcon_egress_has_room(FalconPort *port, size_t count, size_t size)
 {
-    FalconRingResult result = falcon_ring_produce(&port->egress, iov, iovcnt,
-                                                  size);
+    FalconRingResult result = falcon_ring_has_room_for(&port->egress, count,
+                                                       size);
 
     if (result == FALCON_RING_CORRUPT) {
         falcon_corrupt(port, &port->egress);
@@ -178,9 +178,72 @@ static bool falcon_egress_try(FalconPort *port, const struct iovec *iov,
     return result == FALCON_RING_DONE;
 }
 
-ssize_t falcon_egress(FalconPort *port, const struct iovec *iov, int iovcnt)
+/* If there is no room, falcond has been asked to ring when there is. */
+static bool falcon_egress_ready(FalconPort *port, size_t count, size_t size)
 {
     uint32_t *waiting = &port->egress.shared->producer_waiting;
+
+    if (falcon_egress_has_room(port, count, size)) {
+        return true;
+    }
+    falcon_arm(waiting);
+    if (falcon_egress_has_room(port, count, size)) {
+        qatomic_set(waiting, 0);
+        return true;
+    }
+    trace_falcon_egress_full(port->nc->name, port->egress.frames);
+    port->egress_blocked = true;
+    return false;
+}
+
+static void falcon_egress_put(FalconPort *port, const struct iovec *iov,
+                              int iovcnt, size_t size)
+{
+    /* The caller has looked for room, and room only grows. */
+    if (falcon_ring_produce(&port->egress, iov, iovcnt, size) !=
+        FALCON_RING_DONE) {
+        falcon_corrupt(port, &port->egress);
+    }
+    falcon_wake_soon(port, &port->egress,
+                     &port->egress.shared->consumer_waiting);
+}
+
+/*
+ * All segments of a frame enter the ring or none, so that no checkpoint falls
+ * between them.  A frame that makes no sense is dropped, as a NIC would.
+ */
+static ssize_t falcon_egress_offloaded(FalconPort *port,
+                                       const struct iovec *iov, int iovcnt,
+                                       size_t size)
+{
+    struct virtio_net_hdr hdr;
+    FalconTso tso;
+    size_t bytes, i;
+
+    if (size <= sizeof(hdr)) {
+        return size;
+    }
+    iov_to_buf(iov, iovcnt, 0, &hdr, sizeof(hdr));
+    bytes = iov_to_buf(iov, iovcnt, sizeof(hdr), port->scratch,
+                       size - sizeof(hdr));
+    if (!falcon_tso_begin(&tso, &hdr, port->scratch, bytes) ||
+        !falcon_ring_can_hold(&port->egress, tso.count, tso.largest)) {
+        return size;
+    }
+    if (!falcon_egress_ready(port, tso.count, tso.largest)) {
+        return 0;
+    }
+    for (i = 0; i < tso.count; i++) {
+        struct iovec parts[2];
+
+        bytes = falcon_tso_frame(&tso, i, parts);
+        falcon_egress_put(port, parts, ARRAY_SIZE(parts), bytes);
+    }
+    return size;
+}
+
+ssize_t falcon_egress(FalconPort *port, const struct iovec *iov, int iovcnt)
+{
     size_t size = iov_size(iov, iovcnt);
 
     if (size == 0 || port->released) {
@@ -195,18 +258,13 @@ ssize_t falcon_egress(FalconPort *port, const struct iovec *iov, int iovcnt)
                      FALCON_FRAME_MAX_BYTES);
         falcon_exit();
     }
-
-    if (!falcon_egress_try(port, iov, iovcnt, size)) {
-        falcon_arm(waiting);
-        if (!falcon_egress_try(port, iov, iovcnt, size)) {
-            trace_falcon_egress_full(port->nc->name, port->egress.frames);
-            port->egress_blocked = true;
-            return 0;
-        }
-        qatomic_set(waiting, 0);
+    if (port->offloads.enabled) {
+        return falcon_egress_offloaded(port, iov, iovcnt, size);
     }
-    falcon_wake_soon(port, &port->egress,
-                     &port->egress.shared->consumer_waiting);
+    if (!falcon_egress_ready(port, 1, size)) {
+        return 0;
+    }
+    falcon_egress_put(port, iov, iovcnt, size);
     return size;
 }
 
@@ -222,7 +280,7 @@ static void falcon_egress_retry(FalconPort *port)
 
 static void falcon_delivered(FalconPort *port)
 {
-    falcon_ring_consume(&port->deliver, port->frame_bytes);
+    falcon_ring_consume(&port->deliver);
     falcon_wake_soon(port, &port->deliver,
                      &port->deliver.shared->producer_waiting);
 }
@@ -245,6 +303,22 @@ static void falcon_deliver_completed(NetClientState *nc, ssize_t len)
     qemu_bh_schedule(port->deliver_bh);
 }
 
+/* Append the segments that continue frame[], and fill in its header. */
+static size_t falcon_deliver_merge(FalconPort *port)
+{
+    FalconGro gro;
+    size_t size;
+
+    falcon_gro_begin(&gro, &port->offloads, port->frame, port->frame_bytes);
+    /* A corrupt record is reported when it is the oldest. */
+    while (gro.open &&
+           falcon_ring_peek_next(&port->deliver, port->scratch, &size) ==
+           FALCON_RING_DONE && falcon_gro_add(&gro, port->scratch, size)) {
+        falcon_ring_include_next(&port->deliver, size);
+    }
+    return falcon_gro_end(&gro, &port->hdr);
+}
+
 static ssize_t falcon_send_to_nic(FalconPort *port)
 {
     uint8_t min_pkt[ETH_ZLEN];
@@ -252,8 +326,11 @@ static ssize_t falcon_send_to_nic(FalconPort *port)
     const uint8_t *buf = port->frame;
     size_t size = port->frame_bytes;
 
-    if (net_peer_needs_padding(port->nc) &&
-        eth_pad_short_frame(min_pkt, &min_pktsz, buf, size)) {
+    if (port->offloads.enabled) {
+        buf = (const uint8_t *)port + offsetof(FalconPort, hdr);
+        size = sizeof(port->hdr) + falcon_deliver_merge(port);
+    } else if (net_peer_needs_padding(port->nc) &&
+               eth_pad_short_frame(min_pkt, &min_pktsz, buf, size)) {
         buf = min_pkt;
         size = min_pktsz;
     }
@@ -377,7 +454,7 @@ static void falcon_init_ring(FalconPort *port, FalconRingEnd *end, int index,
                      producer);
 }
 
-FalconPort *falcon_attach(NetClientState *nc, const char *path,
+FalconPort *falcon_attach(NetClientState *nc, const char *path, bool offloads,
                           FalconTapPoll *tap_poll, Error **errp)
 {
     FalconPort *port;
@@ -393,6 +470,9 @@ FalconPort *falcon_attach(NetClientState *nc, const char *path,
     }
     port->nc = nc;
     port->tap_poll = tap_poll;
+    if (offloads) {
+        falcon_offloads_enable(&port->offloads, nc);
+    }
     falcon_init_ring(port, &port->ingress, FALCON_RING_INGRESS, "ingress",
                      true);
     falcon_init_ring(port, &port->deliver, FALCON_RING_DELIVER, "deliver",
@@ -452,6 +532,9 @@ void falcon_detach(FalconPort *port)
 {
     if (port && !port->released) {
         falcon_let_go(port);
+    }
+    if (port && port->offloads.enabled) {
+        port->nc->info = port->offloads.tap_info;
     }
     g_free(port);
 }

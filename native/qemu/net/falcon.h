@@ -20,12 +20,13 @@ typedef void FalconTapPoll(NetClientState *nc, bool enable);
 /*
  * Attach @nc to the falcond that listens on the unix socket @path; blocks for
  * at most five seconds.  @tap_poll is called whenever reading from the tap is
- * to start or to stop; at first it is stopped, until the guest runs.
+ * to start or to stop; at first it is stopped, until the guest runs.  With
+ * @offloads the NIC is offered checksum and TCP segmentation offloads.
  *
  * Returns NULL with @errp set if there is no usable falcond.  If falcond goes
  * away later, the guest is stopped and QEMU exits with status 1.
  */
-FalconPort *falcon_attach(NetClientState *nc, const char *path,
+FalconPort *falcon_attach(NetClientState *nc, const char *path, bool offloads,
                           FalconTapPoll *tap_poll, Error **errp);
 
 /*

@@ -1,0 +1,86 @@
+/*
+ * What a port with offloads looks like to its NIC
+ *
+ * Copyright (c) 2026 The Falcon authors
+ *
+ * SPDX-License-Identifier: GPL-2.0-or-later
+ *
+ * The tap itself has no virtio-net header, because falcond writes plain frames
+ * to it.  So the net client answers the NIC in the tap's place.
+ */
+
+#include "qemu/osdep.h"
+#include "net/checksum.h"
+#include "qemu/bswap.h"
+#include "falcon-compat.h"
+#include "falcon-offload.h"
+
+static bool has_vnet_hdr(NetClientState *nc)
+{
+    return true;
+}
+
+/* virtio-net converts between this header and the longer ones of a guest. */
+static bool has_vnet_hdr_len(NetClientState *nc, int len)
+{
+    return len == sizeof(struct virtio_net_hdr);
+}
+
+static void set_offload(NetClientState *nc, int csum, int tso4, int tso6,
+                        FALCON_OTHER_OFFLOADS)
+{
+    FalconOffloads *offloads = container_of(nc->info, FalconOffloads, info);
+
+    offloads->guest_tso4 = csum && tso4;
+    offloads->guest_tso6 = csum && tso6;
+}
+
+#if QEMU_VERSION_MAJOR < 10
+/* Later versions add the header to QEMU's own announcements themselves. */
+static ssize_t receive_raw(NetClientState *nc, const uint8_t *buf, size_t size)
+{
+    struct virtio_net_hdr hdr = { };
+    const struct iovec iov[] = {
+        { .iov_base = &hdr, .iov_len = sizeof(hdr) },
+        { .iov_base = (void *)buf, .iov_len = size },
+    };
+
+    return nc->info->receive_iov(nc, iov, ARRAY_SIZE(iov));
+}
+#endif
+
+void falcon_offloads_enable(FalconOffloads *offloads, NetClientState *nc)
+{
+    offloads->info = (NetClientInfo) {
+        .type = nc->info->type,
+        .size = nc->info->size,
+        .receive = nc->info->receive,
+        .receive_iov = nc->info->receive_iov,
+#if QEMU_VERSION_MAJOR < 10
+        .receive_raw = receive_raw,
+#endif
+        .poll = nc->info->poll,
+        .cleanup = nc->info->cleanup,
+        .has_vnet_hdr = has_vnet_hdr,
+        .has_vnet_hdr_len = has_vnet_hdr_len,
+        .set_offload = set_offload,
+    };
+    offloads->tap_info = nc->info;
+    offloads->enabled = true;
+    nc->info = &offloads->info;
+    nc->vnet_hdr_len = sizeof(struct virtio_net_hdr);
+}
+
+void falcon_set_ip_length(uint8_t *frame, const FalconTcpLayout *at,
+                          size_t size)
+{
+    uint8_t *ip = frame + at->ip;
+
+    if (at->ipv6) {
+        stw_be_p(ip + FALCON_IP6_LENGTH, size - at->ip - FALCON_IP6_BYTES);
+        return;
+    }
+    stw_be_p(ip + FALCON_IP4_LENGTH, size - at->ip);
+    stw_be_p(ip + FALCON_IP4_CHECKSUM, 0);
+    stw_be_p(ip + FALCON_IP4_CHECKSUM, net_raw_checksum(ip, at->tcp - at->ip));
+}
