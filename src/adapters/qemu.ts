@@ -33,6 +33,8 @@ import { clearRamFile, makeRamFile, removeRamFile, removeRamFiles, reserveRamFil
 export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | 'console'> {
   /** Of its network cards, in their order. */
   readonly tapFds: readonly number[];
+  /** Virtio NICs offer checksum and TCP segmentation offloads. */
+  readonly offloads?: boolean;
   /** A guest that is not asked counts as started so long after its start. */
   readonly readyAfterMs: number;
   readonly vmSocket: string;
@@ -277,7 +279,9 @@ export class QemuGuest implements GuestRunner {
       ramPath,
       netdevs: this.options.tapFds.map((_fd, card) => {
         const socket = card === 0 ? this.options.vmSocket : `${this.options.vmSocket}.${card}`;
-        return `fd=${childFd.taps + card},falcon=${escaped(socket)}`;
+        const { offloads = false, hardware } = this.options;
+        const offloaded = offloads && hardware?.nicModels[card] !== 'e1000e';
+        return `fd=${childFd.taps + card},falcon=${escaped(socket)}${offloaded ? ',falcon-offloads=on' : ''}`;
       }),
       console: `socket,fd=${childFd.console}`,
     });

@@ -80,6 +80,8 @@ export interface QemuVmConfig {
   /** The VM has a device by which its kernel tells of a panic, and a watchdog that something inside may feed. */
   readonly panicDevice: boolean;
   readonly watchdog: boolean;
+  /** Its virtio NICs offer checksum and TCP segmentation offloads. Absent: they do not. */
+  readonly offloads?: boolean | undefined;
   /** Absent: the hardware of earlier releases. */
   readonly hardware?: Hardware | undefined;
   /** What follows when the guest powers itself off. Absent: `restart`. */
@@ -185,6 +187,7 @@ const checkQemu = object({
   connectionsMax: withDefault(integer({ min: 64, max: 16 * KiB, unit: 'connections' }), 4096),
   panicDevice: withDefault(boolean(), false),
   watchdog: withDefault(boolean(), false),
+  offloads: optional(boolean()),
   hardware: optional(checkHardware),
   backups: optional(oneOf(backupSettings)),
   onPoweroff: optional(oneOf(['stop', 'restart'])),

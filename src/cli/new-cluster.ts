@@ -83,6 +83,7 @@ export function describeMachine(options: Options): {
   readonly accelerator: string;
   readonly cpuModel: string | null;
   readonly panicDevice: true;
+  readonly offloads: true;
   readonly backups: string | null;
 } {
   const qemu = options.value('qemu');
@@ -97,6 +98,7 @@ export function describeMachine(options: Options): {
     accelerator: options.value('accelerator') === 'kvm' ? 'kvm' : 'tcg',
     cpuModel,
     panicDevice: true,
+    offloads: true,
     backups: options.value('backups'),
   };
 }

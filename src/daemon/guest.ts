@@ -58,6 +58,7 @@ export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeRep
     ready: vm.ready,
     panicDevice: vm.panicDevice,
     watchdog: vm.watchdog,
+    offloads: vm.offloads ?? false,
     readyAfterMs: vm.readyAfterMs,
     ...(vm.firmware === 'uefi' ? { uefiVariables: paths.uefi } : {}),
     hardware,

@@ -44,6 +44,7 @@ export function termsOf(
     // Members of an earlier release do not know of them.
     ...(vm.kind === 'qemu' && vm.panicDevice ? { 'vm.panicDevice': 'true' } : {}),
     ...(vm.kind === 'qemu' && vm.watchdog ? { 'vm.watchdog': 'true' } : {}),
+    ...(vm.kind === 'qemu' && vm.offloads === true ? { 'vm.offloads': 'true' } : {}),
     ...(vm.kind === 'qemu' ? hardwareTerms(vm) : {}),
     'vm.mac': vm.mac,
     'vm.address': vm.kind === 'qemu' ? `${vm.address}/${vm.prefix}` : vm.address,
