@@ -1,5 +1,5 @@
 /*
- * A Falcon port, as falcon.c and falcon-notify.c share it
+ * A Falcon port, as the files in net/ share it
  *
  * Copyright (c) 2026 The Falcon authors
  *
@@ -41,6 +41,13 @@ typedef QLIST_HEAD(, FalconPort) FalconPorts;
 extern FalconPorts falcon_ports;
 
 G_NORETURN void falcon_exit(void);
+G_NORETURN void falcon_corrupt(FalconPort *port, const FalconRingEnd *end);
+
+/* Before a second look at a ring and going to sleep. */
+void falcon_arm(uint32_t *waiting);
+
+/* Have the NIC send what has waited for room in the egress ring. */
+void falcon_egress_retry(FalconPort *port);
 
 /* Wake falcond once for all frames of this iteration of the main loop. */
 void falcon_wake_soon(FalconPort *port, FalconRingEnd *end, uint32_t *waiting);

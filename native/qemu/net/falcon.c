@@ -87,16 +87,14 @@ void falcon_exit(void)
     exit(EXIT_FAILURE);
 }
 
-static G_NORETURN void falcon_corrupt(FalconPort *port,
-                                      const FalconRingEnd *end)
+void falcon_corrupt(FalconPort *port, const FalconRingEnd *end)
 {
     error_report("falcon: netdev '%s': the %s ring is corrupt at byte %" PRIu64
                  ", exiting", port->nc->name, end->name, end->position);
     falcon_exit();
 }
 
-/* Before a second look at a ring and going to sleep. */
-static void falcon_arm(uint32_t *waiting)
+void falcon_arm(uint32_t *waiting)
 {
     qatomic_set(waiting, 1);
     /* Pairs with the barrier of a falcond that publishes and looks here */
@@ -162,117 +160,6 @@ static void falcon_ingress_retry(FalconPort *port)
     if (falcon_ingress_ready(port)) {
         port->ingress_blocked = false;
         falcon_update_tap(port);
-    }
-}
-
-/* Egress: guest to falcond */
-
-static bool falcon_egress_has_room(FalconPort *port, size_t count, size_t size)
-{
-    FalconRingResult result = falcon_ring_has_room_for(&port->egress, count,
-                                                       size);
-
-    if (result == FALCON_RING_CORRUPT) {
-        falcon_corrupt(port, &port->egress);
-    }
-    return result == FALCON_RING_DONE;
-}
-
-/* If there is no room, falcond has been asked to ring when there is. */
-static bool falcon_egress_ready(FalconPort *port, size_t count, size_t size)
-{
-    uint32_t *waiting = &port->egress.shared->producer_waiting;
-
-    if (falcon_egress_has_room(port, count, size)) {
-        return true;
-    }
-    falcon_arm(waiting);
-    if (falcon_egress_has_room(port, count, size)) {
-        qatomic_set(waiting, 0);
-        return true;
-    }
-    trace_falcon_egress_full(port->nc->name, port->egress.frames);
-    port->egress_blocked = true;
-    return false;
-}
-
-static void falcon_egress_put(FalconPort *port, const struct iovec *iov,
-                              int iovcnt, size_t size)
-{
-    /* The caller has looked for room, and room only grows. */
-    if (falcon_ring_produce(&port->egress, iov, iovcnt, size) !=
-        FALCON_RING_DONE) {
-        falcon_corrupt(port, &port->egress);
-    }
-    falcon_wake_soon(port, &port->egress,
-                     &port->egress.shared->consumer_waiting);
-}
-
-/*
- * All segments of a frame enter the ring or none, so that no checkpoint falls
- * between them.  A frame that makes no sense is dropped, as a NIC would.
- */
-static ssize_t falcon_egress_offloaded(FalconPort *port,
-                                       const struct iovec *iov, int iovcnt,
-                                       size_t size)
-{
-    struct virtio_net_hdr hdr;
-    FalconTso tso;
-    size_t bytes, i;
-
-    if (size <= sizeof(hdr)) {
-        return size;
-    }
-    iov_to_buf(iov, iovcnt, 0, &hdr, sizeof(hdr));
-    bytes = iov_to_buf(iov, iovcnt, sizeof(hdr), port->scratch,
-                       size - sizeof(hdr));
-    if (!falcon_tso_begin(&tso, &hdr, port->scratch, bytes) ||
-        !falcon_ring_can_hold(&port->egress, tso.count, tso.largest)) {
-        return size;
-    }
-    if (!falcon_egress_ready(port, tso.count, tso.largest)) {
-        return 0;
-    }
-    for (i = 0; i < tso.count; i++) {
-        struct iovec parts[2];
-
-        bytes = falcon_tso_frame(&tso, i, parts);
-        falcon_egress_put(port, parts, ARRAY_SIZE(parts), bytes);
-    }
-    return size;
-}
-
-ssize_t falcon_egress(FalconPort *port, const struct iovec *iov, int iovcnt)
-{
-    size_t size = iov_size(iov, iovcnt);
-
-    if (size == 0 || port->released) {
-        return -1;
-    }
-    if (falcon_is_frozen()) {
-        return size;
-    }
-    if (size > FALCON_FRAME_MAX_BYTES) {
-        error_report("falcon: netdev '%s': the guest sent a frame of %zu "
-                     "bytes, more than %u, exiting", port->nc->name, size,
-                     FALCON_FRAME_MAX_BYTES);
-        falcon_exit();
-    }
-    if (port->offloads.enabled) {
-        return falcon_egress_offloaded(port, iov, iovcnt, size);
-    }
-    if (!falcon_egress_ready(port, 1, size)) {
-        return 0;
-    }
-    falcon_egress_put(port, iov, iovcnt, size);
-    return size;
-}
-
-static void falcon_egress_retry(FalconPort *port)
-{
-    if (port->egress_blocked) {
-        port->egress_blocked = false;
-        qemu_flush_queued_packets(port->nc);
     }
 }
 
