@@ -15,6 +15,7 @@ import { mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import { replaceFile } from '../lib/forced-file.js';
+import { parseJson } from '../lib/json.js';
 import { requirePrivate } from '../lib/private.js';
 import { parseConfig } from './config.js';
 import type { ClusterConfig, NodeConfig } from './config.js';
@@ -132,7 +133,7 @@ function loadFrom(directory: string): ClusterConfig {
   const text = readBounded(path);
   let value: unknown;
   try {
-    value = JSON.parse(text);
+    value = parseJson(text);
   } catch (error) {
     throw new FalconError('CONFIG_UNREADABLE', `${path}: ${messageOf(error)}`, { cause: error });
   }
@@ -148,7 +149,7 @@ function withImagePort(value: unknown): unknown {
   if (!existsSync(manifest)) return value;
   let image: unknown;
   try {
-    image = JSON.parse(readBounded(manifest));
+    image = parseJson(readBounded(manifest));
   } catch (error) {
     throw new FalconError('CONFIG_UNREADABLE', `${manifest}: ${messageOf(error)}`, { cause: error });
   }

@@ -5,294 +5,98 @@
  * is checked, and an error names the path of the wrong value. Relations between fields (a lease must end
  * before anybody may stand for election) are checked here as well: they are what the promises rest on.
  */
+import { z } from 'zod';
+
 import { bounds } from '../lib/bounds.js';
-import { parseDestination } from '../lib/ssh-destination.js';
 import {
-  boolean,
-  integer,
-  invalid,
-  list,
-  nullable,
-  object,
-  oneOf,
-  optional,
-  text,
-  withDefault,
-} from './schema.js';
-import type { Check } from './schema.js';
-import { checkGuard, defaultGuard, guardFields } from './guard-config.js';
-import type { GuardConfig } from './guard-config.js';
+  logSchema,
+  nodeSchema,
+  pollSchema,
+  rdmaSchema,
+  tcpSchema,
+  timingSchema,
+  verbsSchema,
+} from './cluster-config.js';
+import { clusterName, list } from './fields.js';
+import { checkGuard, guardSchema } from './guard-config.js';
 import { checkDevices } from './hardware-config.js';
-import { checkOutput, defaultOutput, outputFields } from './output-config.js';
-import type { OutputConfig } from './output-config.js';
-import { checkTimeouts, timeoutsFields } from './timeouts.js';
-import type { TimeoutsConfig } from './timeouts.js';
-import { cardsOf, checkVm, file, interfaceName, ipv4Address, lowerCaseName, tcpPort } from './vm-config.js';
-import type { VmConfig } from './vm-config.js';
-
-/** Which RDMA port a node uses; of no meaning with another fabric. */
-export interface RdmaConfig {
-  /** As ibv_devices lists it; null: the first with an active port, but see `verbs.followAddress`. */
-  readonly device: string | null;
-  readonly port: number;
-  /** Row of the port's GID table; null: on Ethernet the first RoCE v2 GID with IPv4, else any, but see `verbs.followAddress`. */
-  readonly gidIndex: number | null;
-}
-
-export interface NodeConfig {
-  readonly name: string;
-  readonly address: string;
-  readonly port: number;
-  /** Grows when another host takes this member's place: an earlier one is let in no more. */
-  readonly incarnation: number;
-  /** Network namespace of this host on the operator's machine; null: none. */
-  readonly netns: string | null;
-  /** False: a witness. It votes and stores, and runs no guest. */
-  readonly vm: boolean;
-  readonly rdma: RdmaConfig;
-  /** Where this host has the VM's disks, in their order: files or block devices. None: in the node's directory. */
-  readonly disks: readonly string[];
-  /** By which this host is reached from others, as ssh takes it; null: commands find its replica on the machine where they run. */
-  readonly ssh: string | null;
-  /** Bridges of this host that the VM's network cards are joined to, in their order; none: their taps are there already. */
-  readonly bridges: readonly string[];
-}
-
-export interface TimingConfig {
-  readonly heartbeatMs: number;
-  readonly leaseMs: number;
-  /** Added to a lease before another replica trusts that it has ended. */
-  readonly driftMarginMs: number;
-  readonly electionTimeoutMinMs: number;
-  readonly electionTimeoutMaxMs: number;
-  readonly retryMs: number;
-  /** Heartbeats stop when the deciding thread has not ticked for this long. */
-  readonly stallMs: number;
-}
-
-export interface LogConfig {
-  readonly memoryBytes: number;
-  readonly ringBytes: number;
-  readonly segmentBytes: number;
-  readonly retainBytes: number;
-}
-
-/**
- * How queue pairs behave, the same on all nodes. Times are the exponents that InfiniBand defines. Nothing but speed
- * depends on them: a queue pair that is given up too early is made anew, one that is given up late delays
- * nobody but its own peer.
- */
-export interface VerbsConfig {
-  /** A write that is not acknowledged is repeated after 4.096 us * 2^timeout. */
-  readonly timeout: number;
-  /** ... so often, then the connection counts as broken. */
-  readonly retry: number;
-  readonly rnrRetry: number;
-  readonly minRnrTimer: number;
-  /** Writes posted and not completed, for each peer. */
-  readonly sendQueue: number;
-  /** Writes up to this size are copied into the work request. */
-  readonly inlineBytes: number;
-  /** The port and GID that have a node's address come first. Left out: no, so that an upgrade moves no host to another network. */
-  readonly followAddress?: boolean | undefined;
-  /** On RoCE v2 the DSCP and ECN bits of the IP header; left out: 0. */
-  readonly trafficClass?: number | undefined;
-  readonly serviceLevel?: number | undefined;
-  /** The partition, like "0x8001"; left out: the first of the port's table. */
-  readonly pkey?: string | undefined;
-}
-
-/** Of the `tcp` fabric. */
-export interface TcpConfig {
-  /** Whether nobody on the way can read the log and the guest's memory. Nobody can change them in either case. */
-  readonly encrypt: boolean;
-}
-
-export interface ClusterConfig {
-  readonly version: 1;
-  /** `<name>-<8 hex digits>`: no two clusters share it. */
-  readonly cluster: string;
-  readonly fabric: (typeof fabrics)[number];
-  readonly verbs: VerbsConfig;
-  readonly tcp: TcpConfig;
-  readonly durability: 'disk' | 'memory';
-  readonly lan: 'flood' | 'learn';
-  /** Whether every replica boots its guest, or the primary alone and the others become copies of it. */
-  readonly firstBoot: 'clone' | 'each';
-  readonly poll: { readonly mode: 'adaptive' | 'busy'; readonly spinUs: number; readonly realtime: boolean };
-  readonly timing: TimingConfig;
-  readonly timeouts?: TimeoutsConfig | undefined;
-  readonly log: LogConfig;
-  readonly output: OutputConfig;
-  readonly guard: GuardConfig;
-  readonly nodes: readonly NodeConfig[];
-  readonly vm: VmConfig;
-  /** It has no VM, and manages hosts with the VMs of others. */
-  readonly fleet: boolean;
-}
+import { checkOutput, outputSchema } from './output-config.js';
+import { invalid, parse } from './schema.js';
+import type { Parsed } from './schema.js';
+import { checkTimeouts, timeoutsSchema } from './timeouts.js';
+import { cardsOf, vmSchema } from './vm-config.js';
 
 export const fabrics = ['shm', 'tcp', 'verbs'] as const;
 
 export const clusterSizes = [1, 3, 5, 7] as const;
 
-export const defaultTiming: TimingConfig = {
-  heartbeatMs: 5,
-  leaseMs: 40,
-  driftMarginMs: 2,
-  electionTimeoutMinMs: 60,
-  electionTimeoutMaxMs: 120,
-  retryMs: 10,
-  stallMs: 1000,
-};
+/** Unknown keys are refused at every level: a misspelt option must not be ignored silently. */
+export const configSchema = z.strictObject({
+  version: z.literal(1).describe('The version of this format.'),
+  cluster: clusterName.describe("The cluster's unique name: a name, a hyphen and 8 hex digits."),
+  fabric: z
+    .enum(fabrics)
+    .default('shm')
+    .describe(
+      'The transport between replicas. `shm`: shared memory on one machine. `tcp`: between hosts. `verbs`: between hosts with RDMA.',
+    ),
+  verbs: verbsSchema
+    .prefault({})
+    .describe('Queue pairs of the `verbs` fabric. Timeouts and retries affect speed only, never safety.'),
+  tcp: tcpSchema.prefault({}).describe('The `tcp` fabric.'),
+  durability: z
+    .enum(['disk', 'memory'])
+    .default('disk')
+    .describe(
+      '`disk`: input is fsynced on f+1 hosts before a guest receives it. `memory`: it is in the memory of f+1 hosts, and in their files a millisecond later.',
+    ),
+  lan: z
+    .enum(['flood', 'learn'])
+    .default('flood')
+    .describe(
+      "`flood`: every replica's tap receives the frames for the VM. `learn`: the switch follows the primary.",
+    ),
+  firstBoot: z
+    .enum(['clone', 'each'])
+    .default('clone')
+    .describe(
+      '`clone`: the primary boots the guest, and the others are synced from it. `each`: every replica boots its own; not for a VM with disks.',
+    ),
+  poll: pollSchema.prefault({}).describe('How the data path waits for work.'),
+  timing: timingSchema.prefault({}).describe('Leases and elections.'),
+  timeouts: timeoutsSchema
+    .optional()
+    .describe('Limits for starts, requests and checkpoints ([timeouts](../configuration.md#timeouts)).'),
+  log: logSchema.prefault({}).describe('The replicated log. All sizes are multiples of 4096.'),
+  output: outputSchema.prefault({}).describe("When the guest's output is released, and how it is compared."),
+  guard: guardSchema
+    .prefault({})
+    .describe('Health checks of the host, the guest and the service ([faults](../trouble.md)).'),
+  nodes: list(nodeSchema, { min: 1, max: bounds.nodesMax }).describe('The members.'),
+  vm: vmSchema.prefault({ kind: 'none' }).describe('What is replicated. Absent: `{ "kind": "none" }`.'),
+  fleet: z.boolean().default(false).describe('The cluster has no VM and manages a [fleet](../fleet.md).'),
+});
 
-export const defaultLog: LogConfig = {
-  memoryBytes: 64 * 1024 * 1024,
-  ringBytes: 8 * 1024 * 1024,
-  segmentBytes: 64 * 1024 * 1024,
-  retainBytes: 1024 * 1024 * 1024,
-};
+export type ClusterConfig = Parsed<typeof configSchema>;
+export type NodeConfig = Parsed<typeof nodeSchema>;
+export type RdmaConfig = Parsed<typeof rdmaSchema>;
+export type TimingConfig = Parsed<typeof timingSchema>;
+export type LogConfig = Parsed<typeof logSchema>;
+export type VerbsConfig = Parsed<typeof verbsSchema>;
 
-/** The defaults of VerbsOptions, native/fabric/verbs.h; a test compares. */
-export const defaultVerbs: VerbsConfig = {
-  timeout: 14,
-  retry: 3,
-  rnrRetry: 6,
-  minRnrTimer: 12,
-  sendQueue: 512,
-  inlineBytes: 256,
-};
-
-export const defaultTcp: TcpConfig = { encrypt: true };
-
-export const defaultRdma: RdmaConfig = { device: null, port: 1, gidIndex: null };
+export const defaultTiming: TimingConfig = parse(timingSchema, {});
+export const defaultLog: LogConfig = parse(logSchema, {});
+export const defaultVerbs: VerbsConfig = parse(verbsSchema, {});
+export const defaultRdma: RdmaConfig = parse(rdmaSchema, {});
 
 const KiB = 1024;
-const GiB = 1024 * 1024 * 1024;
-const second = 1000;
-
-export const checkClusterName = text(
-  /^[a-z0-9]([a-z0-9-]*[a-z0-9])?-[0-9a-f]{8}$/,
-  'a name, a hyphen and 8 hex digits, like demo-0a1b2c3d',
-  bounds.clusterNameMaxChars,
-);
-
-export function sshDestination(value: unknown, path: string): string {
-  const what = 'a host for ssh, like root@h1';
-  const given = text(/./, what, 255)(value, path);
-  return parseDestination(given) === null ? invalid(path, `must be ${what}`, value) : given;
-}
-
-const rdmaFields = object({
-  device: withDefault(
-    nullable(text(/^[A-Za-z0-9][A-Za-z0-9_.-]*$/, 'the name of an RDMA device', bounds.rdmaDeviceMaxChars)),
-    defaultRdma.device,
-  ),
-  port: withDefault(integer({ min: 1, max: 254 }), defaultRdma.port),
-  gidIndex: withDefault(nullable(integer({ min: 0, max: 255 })), defaultRdma.gidIndex),
-});
-
-const verbsFields: Check<VerbsConfig> = object({
-  // Below 8 (1 ms) a scheduling hiccup of the peer looks like its death; above 20 (4.3 s) a lost peer holds its
-  // queue for half a minute.
-  timeout: withDefault(integer({ min: 8, max: 20 }), defaultVerbs.timeout),
-  retry: withDefault(integer({ min: 0, max: 7 }), defaultVerbs.retry),
-  // 7 would be for ever: a stopped process would hold its peers' queues.
-  rnrRetry: withDefault(integer({ min: 0, max: 6 }), defaultVerbs.rnrRetry),
-  // 0 would be the longest, 655 ms.
-  minRnrTimer: withDefault(integer({ min: 1, max: 31 }), defaultVerbs.minRnrTimer),
-  // Completions come once a quarter, and what waits for them (kWordsSlab in peer_link.h) has room for 256.
-  sendQueue: withDefault(integer({ min: 64, max: 512 }), defaultVerbs.sendQueue),
-  inlineBytes: withDefault(integer({ min: 0, max: 1024, unit: 'bytes' }), defaultVerbs.inlineBytes),
-  followAddress: optional(boolean()),
-  trafficClass: optional(integer({ min: 0, max: 255 })),
-  serviceLevel: optional(integer({ min: 0, max: 15 })),
-  pkey: optional(
-    text(/^0x(?![08]000)[0-9a-fA-F]{4}$/, 'a P_Key like "0x8001", of a partition other than 0', 6),
-  ),
-});
-
-const checkNode = object({
-  name: lowerCaseName,
-  address: ipv4Address,
-  port: withDefault(tcpPort, 7400),
-  incarnation: withDefault(integer({ min: 1, max: 2 ** 31 - 1 }), 1),
-  netns: withDefault(
-    nullable(text(/^[A-Za-z0-9][A-Za-z0-9_.-]*$/, 'the name of a network namespace', 64)),
-    null,
-  ),
-  vm: withDefault(boolean(), true),
-  rdma: withDefault(rdmaFields, defaultRdma),
-  disks: withDefault(list(file, { min: 0, max: bounds.guestDisksMax }), []),
-  ssh: withDefault(nullable(sshDestination), null),
-  bridges: withDefault(list(interfaceName, { min: 0, max: bounds.guestCardsMax }), []),
-});
-
-const timingFields = object({
-  heartbeatMs: withDefault(integer({ min: 1, max: second, unit: 'ms' }), defaultTiming.heartbeatMs),
-  leaseMs: withDefault(integer({ min: 5, max: 30 * second, unit: 'ms' }), defaultTiming.leaseMs),
-  driftMarginMs: withDefault(integer({ min: 1, max: 10 * second, unit: 'ms' }), defaultTiming.driftMarginMs),
-  electionTimeoutMinMs: withDefault(
-    integer({ min: 10, max: 60 * second, unit: 'ms' }),
-    defaultTiming.electionTimeoutMinMs,
-  ),
-  electionTimeoutMaxMs: withDefault(
-    integer({ min: 11, max: 120 * second, unit: 'ms' }),
-    defaultTiming.electionTimeoutMaxMs,
-  ),
-  retryMs: withDefault(integer({ min: 1, max: 10 * second, unit: 'ms' }), defaultTiming.retryMs),
-  stallMs: withDefault(integer({ min: 10, max: 60 * second, unit: 'ms' }), defaultTiming.stallMs),
-});
-
-const logFields = object({
-  memoryBytes: withDefault(
-    integer({ min: 1024 * KiB, max: 64 * GiB, unit: 'bytes' }),
-    defaultLog.memoryBytes,
-  ),
-  ringBytes: withDefault(integer({ min: 512 * KiB, max: GiB, unit: 'bytes' }), defaultLog.ringBytes),
-  // A segment holds the largest batch of the log writer, 1 MiB, and its own header.
-  segmentBytes: withDefault(
-    integer({ min: 2048 * KiB, max: 4 * GiB, unit: 'bytes' }),
-    defaultLog.segmentBytes,
-  ),
-  retainBytes: withDefault(
-    integer({ min: 1024 * KiB, max: 4096 * GiB, unit: 'bytes' }),
-    defaultLog.retainBytes,
-  ),
-});
-
-const checkShape = object({
-  version: oneOf([1]),
-  cluster: checkClusterName,
-  fabric: withDefault(oneOf(fabrics), 'shm'),
-  verbs: withDefault(verbsFields, defaultVerbs),
-  tcp: withDefault(object({ encrypt: withDefault(boolean(), defaultTcp.encrypt) }), defaultTcp),
-  durability: withDefault(oneOf(['disk', 'memory']), 'disk'),
-  lan: withDefault(oneOf(['flood', 'learn']), 'flood'),
-  firstBoot: withDefault(oneOf(['clone', 'each']), 'clone'),
-  poll: withDefault(
-    object({
-      mode: withDefault(oneOf(['adaptive', 'busy']), 'adaptive'),
-      spinUs: withDefault(integer({ min: 0, max: 10_000, unit: 'us' }), 10),
-      realtime: withDefault(boolean(), true),
-    }),
-    { mode: 'adaptive', spinUs: 10, realtime: true },
-  ),
-  timing: withDefault(timingFields, defaultTiming),
-  timeouts: optional(timeoutsFields),
-  log: withDefault(logFields, defaultLog),
-  output: withDefault<OutputConfig>(outputFields, defaultOutput),
-  guard: withDefault(guardFields, defaultGuard),
-  nodes: list(checkNode, { min: 1, max: bounds.nodesMax }),
-  vm: withDefault(checkVm, checkVm({ kind: 'none' }, 'vm')),
-  fleet: withDefault(boolean(), false),
-});
 
 /**
  * Checks a parsed `falcon.json` and fills in what it leaves out. Errors: CONFIG_INVALID with the path of
  * the wrong value.
  */
 export function parseConfig(value: unknown): ClusterConfig {
-  const config: ClusterConfig = checkShape(value, '');
+  const config: ClusterConfig = parse(configSchema, value);
   checkTiming(config.timing);
   checkTimeouts(config, config.timing);
   checkLog(config.log);

@@ -19,15 +19,11 @@ import {
   usableSlots,
 } from '../lib/hardware.js';
 import type { Hardware } from '../lib/hardware.js';
-import { invalid } from './schema.js';
+import { lowerCaseName as driveName } from './fields.js';
+import { invalid, parse } from './schema.js';
 import type { QemuVmConfig } from './vm-config.js';
 
 const sha256 = z.string().regex(/^[0-9a-f]{64}$/, 'must be a SHA-256 digest in lower-case hex');
-
-const driveName = z
-  .string()
-  .max(bounds.nodeNameMaxChars)
-  .regex(/^[a-z0-9]([a-z0-9-]*[a-z0-9])?$/, 'must be a name of lower-case letters, digits and inner hyphens');
 
 const cdromSchema = z.strictObject({
   name: driveName,
@@ -54,11 +50,7 @@ export const hardwareSchema = z.strictObject({
 
 /** Errors: CONFIG_INVALID. */
 export function checkHardware(value: unknown, path: string): Hardware {
-  const result = hardwareSchema.safeParse(value);
-  if (result.success) return result.data;
-  const issue = result.error.issues[0]!;
-  const steps = issue.path.map((key) => (typeof key === 'number' ? `[${key}]` : `.${String(key)}`));
-  return invalid(`${path}${steps.join('')}`, issue.message);
+  return parse(hardwareSchema, value, path);
 }
 
 /**

@@ -1,77 +1,78 @@
 /** The part of the configuration that says when the guests' outputs leave, and how they are compared. */
+import { z } from 'zod';
+
 import { bounds } from '../lib/bounds.js';
 import { releaseModes } from '../lib/release-mode.js';
-import type { ReleaseMode } from '../lib/release-mode.js';
-import { integer, invalid, list, object, oneOf, optional, text, withDefault } from './schema.js';
-
-/** Bytes that guests may say differently: `bytes` of them behind each `start`. */
-export interface MaskConfig {
-  readonly start: string;
-  readonly bytes: number;
-}
-
-/** When the guests' outputs leave, and how they are compared. */
-export interface OutputConfig {
-  /**
-   * immediate: as the primary's guest says it. compared: when another guest has said the same, or has the state that it tells of.
-   * synchronised: when another guest has that state. With the last two any service survives, not only one whose answers follow from
-   * its input.
-   */
-  readonly release: ReleaseMode;
-  /** Other rules for what the guest says from these ports, unless `release` is `immediate`. */
-  readonly ports: readonly { readonly port: number; readonly release: ReleaseMode }[];
-  /** What happens to output while no backup is in sync. Absent: `serve`. */
-  readonly whenUnprotected?: 'serve' | 'hold' | undefined;
-  /** Bytes of a connection's output that go into one hash. */
-  readonly queueBytes: number;
-  /** Hashes of a connection between two checks. */
-  readonly compareEvery: number;
-  /** New output waits no longer than this for a check. */
-  readonly checkMs: number;
-  /** How long a check waits for a guest that has not come so far. */
-  readonly waitMs: number;
-  readonly masks: readonly { readonly port: number; readonly mask: readonly MaskConfig[] }[];
-  /** What a primary does that is alone against a majority. */
-  readonly primaryDiverged: 'heal-backups' | 'transfer-leadership';
-}
-
-export const defaultOutput: OutputConfig = {
-  release: 'immediate',
-  ports: [],
-  queueBytes: 4096,
-  compareEvery: 16,
-  checkMs: 1000,
-  waitMs: 2000,
-  masks: [],
-  primaryDiverged: 'heal-backups',
-};
+import { integer, list, milliseconds, tcpPort, text } from './fields.js';
+import { invalid, parse } from './schema.js';
+import type { Parsed } from './schema.js';
 
 const KiB = 1024;
 const second = 1000;
-const tcpPort = integer({ min: 1, max: 65535 });
 
-const checkMask = object({
-  start: text(/^[\s\S]+$/, 'some text', bounds.outputMaskStartMaxBytes),
-  bytes: integer({ min: 1, max: bounds.outputMaskMaxBytes, unit: 'bytes' }),
+const portRuleSchema = z.strictObject({
+  port: tcpPort.describe("The guest's port."),
+  release: z.enum(releaseModes).describe('The release mode of output from that port.'),
 });
 
-export const outputFields = object({
-  release: withDefault(oneOf(releaseModes), defaultOutput.release),
-  ports: withDefault(list(object({ port: tcpPort, release: oneOf(releaseModes) }), { min: 0, max: 64 }), []),
-  whenUnprotected: optional(oneOf(['serve', 'hold'])),
-  queueBytes: withDefault(integer({ min: 64, max: 16 * KiB, unit: 'bytes' }), defaultOutput.queueBytes),
-  compareEvery: withDefault(integer({ min: 1, max: 1024, unit: 'hashes' }), defaultOutput.compareEvery),
-  checkMs: withDefault(integer({ min: 10, max: 3600 * second, unit: 'ms' }), defaultOutput.checkMs),
-  waitMs: withDefault(integer({ min: 10, max: 30 * second, unit: 'ms' }), defaultOutput.waitMs),
-  masks: withDefault(
-    list(object({ port: tcpPort, mask: list(checkMask, { min: 1, max: bounds.outputMasksMax }) }), {
-      min: 0,
-      max: 64,
-    }),
-    [],
+const maskSchema = z.strictObject({
+  start: text(/^[\s\S]+$/, 'some text', bounds.outputMaskStartMaxBytes).describe(
+    'The text that precedes the bytes.',
   ),
-  primaryDiverged: withDefault(oneOf(['heal-backups', 'transfer-leadership']), defaultOutput.primaryDiverged),
+  bytes: integer({ min: 1, max: bounds.outputMaskMaxBytes, unit: 'bytes' }).describe(
+    'How many bytes after `start` may differ.',
+  ),
 });
+
+const portMasksSchema = z.strictObject({
+  port: tcpPort.describe("The guest's port."),
+  mask: list(maskSchema, { min: 1, max: bounds.outputMasksMax }).describe('The masks of that port.'),
+});
+
+export const outputSchema = z.strictObject({
+  release: z
+    .enum(releaseModes)
+    .default('immediate')
+    .describe(
+      'When output is [released](../release.md). `immediate`: at once. `compared`: when a backup has produced the same bytes or holds a checkpoint that covers them. `synchronised`: when a backup holds such a checkpoint. `falcon init` writes `compared` for a VM with several replicas.',
+    ),
+  ports: list(portRuleSchema, { min: 0, max: 64 })
+    .default([])
+    .describe(
+      'Ports with another release mode, like `{ "port": 514, "release": "immediate" }`. Not with `release` `immediate`.',
+    ),
+  whenUnprotected: z
+    .enum(['serve', 'hold'])
+    .optional()
+    .describe(
+      'What happens to output [while no backup is in sync](../protection.md#when-no-backup-is-in-sync). Absent: `serve`. `hold` needs two nodes with guests, and a release mode other than `immediate`.',
+    ),
+  queueBytes: integer({ min: 64, max: 16 * KiB, unit: 'bytes' })
+    .default(4096)
+    .describe("Bytes of a connection's output that go into one hash."),
+  compareEvery: integer({ min: 1, max: 1024, unit: 'hashes' })
+    .default(16)
+    .describe('Hashes of a connection between two checks.'),
+  checkMs: milliseconds(10, 3600 * second)
+    .default(1000)
+    .describe('New output is checked after this long at the latest.'),
+  waitMs: milliseconds(10, 30 * second)
+    .default(2000)
+    .describe('How long a check waits for a lagging guest.'),
+  masks: list(portMasksSchema, { min: 0, max: 64 })
+    .default([])
+    .describe('Output that [may differ](../outputs.md) between guests.'),
+  primaryDiverged: z
+    .enum(['heal-backups', 'transfer-leadership'])
+    .default('heal-backups')
+    .describe(
+      'What a primary does when a majority contradicts its output: resync the backups, or hand over to one.',
+    ),
+});
+
+export type OutputConfig = Parsed<typeof outputSchema>;
+
+export const defaultOutput: OutputConfig = parse(outputSchema, {});
 
 export function checkOutput(output: OutputConfig): void {
   checkMasks(output);

@@ -10,6 +10,7 @@ import { StringDecoder } from 'node:string_decoder';
 
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
+import { parseJson } from '../lib/json.js';
 import { isRecord } from './schema.js';
 
 export const adminMethods = [
@@ -126,7 +127,7 @@ function joinText(parts: readonly Buffer[]): string {
 function parseObject(line: string): Record<string, unknown> {
   let value: unknown;
   try {
-    value = JSON.parse(line);
+    value = parseJson(line);
   } catch (error) {
     throw new FalconError('REQUEST_INVALID', messageOf(error), { cause: error });
   }

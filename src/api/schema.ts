@@ -1,14 +1,46 @@
-/**
- * Small checks that turn unknown JSON into typed values. A check either returns the value or throws
- * CONFIG_INVALID with the path of what is wrong; keys that nobody asked for are wrong as well, because a
- * misspelt option that is silently ignored is worse than a refusal.
- */
+/** Parses unknown values with zod schemas, and reports the first problem as a coded error with the path of the wrong value. */
+import type { z } from 'zod';
+
 import { FalconError } from '../lib/errors.js';
 
-export type Check<T> = (value: unknown, path: string) => T;
+type DeepReadonly<T> = T extends object ? { readonly [K in keyof T]: DeepReadonly<T[K]> } : T;
 
-type Shape = Readonly<Record<string, Check<unknown>>>;
-type Checked<S extends Shape> = { readonly [K in keyof S]: ReturnType<S[K]> };
+/** What a schema returns, with its defaults filled in. */
+export type Parsed<Schema extends z.ZodType> = DeepReadonly<z.output<Schema>>;
+
+/** What a schema accepts. */
+export type Accepted<Schema extends z.ZodType> = DeepReadonly<z.input<Schema>>;
+
+/** As `params` of a refinement: the error does not repeat the value. */
+export const valueHidden = { valueHidden: true } as const;
+
+type Issue = z.core.$ZodIssue;
+
+const typeNames: Readonly<Record<string, string>> = {
+  array: 'a list',
+  boolean: 'true or false',
+  int: 'a whole number',
+  number: 'a number',
+  object: 'an object',
+  record: 'an object',
+  string: 'text',
+};
+
+/** `root`: the path of `value` itself. Errors: CONFIG_INVALID. */
+export function parse<Schema extends z.ZodType>(schema: Schema, value: unknown, root = ''): z.output<Schema> {
+  // Most schemas parse one value in a process, so compiling them does not pay.
+  const result = schema.safeParse(value, { error: defaultMessage, jitless: true });
+  if (result.success) return result.data;
+  const issue = firstIssue(result.error.issues);
+  if (issue.code === 'unrecognized_keys')
+    invalid(pathText(root, [...issue.path, ...issue.keys.slice(0, 1)]), issue.message);
+  const path = pathText(root, issue.path);
+  const got = issue.path.reduce((inner, key) => (inner as Record<PropertyKey, unknown> | null)?.[key], value);
+  if (got === undefined) invalid(path, `is missing; it ${issue.message}`);
+  if (issue.code === 'custom' && issue.params?.['valueHidden'] === true) invalid(path, issue.message);
+  const isLength = (issue.code === 'too_big' || issue.code === 'too_small') && Array.isArray(got);
+  invalid(path, issue.message, isLength ? got.length : got);
+}
 
 /** Fails at `path`. `got` is shown, shortened. */
 export function invalid(path: string, expected: string, got?: unknown): never {
@@ -16,99 +48,44 @@ export function invalid(path: string, expected: string, got?: unknown): never {
   throw new FalconError('CONFIG_INVALID', `${expected}${shown}`, { path: path === '' ? 'top level' : path });
 }
 
-export function integer(range: {
-  readonly min: number;
-  readonly max: number;
-  readonly unit?: string;
-}): Check<number> {
-  const unit = range.unit === undefined ? '' : ` ${range.unit}`;
-  return (value, path) => {
-    if (typeof value !== 'number' || !Number.isSafeInteger(value))
-      return missingOr(value, path, 'must be a whole number');
-    if (value < range.min || value > range.max)
-      invalid(path, `must be ${range.min} to ${range.max}${unit}`, value);
-    return value;
-  };
-}
-
-/** `what` completes "must be ...". */
-export function text(pattern: RegExp, what: string, maxChars: number): Check<string> {
-  return (value, path) => {
-    if (typeof value !== 'string') return missingOr(value, path, `must be ${what}`);
-    if (value.length > maxChars) invalid(path, `must be at most ${maxChars} characters`, value);
-    if (!pattern.test(value)) invalid(path, `must be ${what}`, value);
-    return value;
-  };
-}
-
-export function boolean(): Check<boolean> {
-  return (value, path) =>
-    typeof value === 'boolean' ? value : missingOr(value, path, 'must be true or false');
-}
-
-export function oneOf<const T extends readonly (string | number)[]>(allowed: T): Check<T[number]> {
-  const list = allowed.map((item) => JSON.stringify(item)).join(' or ');
-  return (value, path) => {
-    const found = allowed.find((item) => item === value);
-    return found ?? missingOr(value, path, `must be ${list}`);
-  };
-}
-
-/** JSON null, or what `inner` takes. */
-export function nullable<T>(inner: Check<T>): Check<T | null> {
-  return (value, path) => (value === null ? null : inner(value, path));
-}
-
-/** A missing key stands for `value`, which is not checked again. */
-export function withDefault<T>(inner: Check<T>, value: NoInfer<T>): Check<T> {
-  return (given, path) => (given === undefined ? value : inner(given, path));
-}
-
-/** A missing key stays missing, also in a file that is written back: older releases refuse keys that they do not know. */
-export function optional<T>(inner: Check<T>): Check<T | undefined> {
-  return (given, path) => (given === undefined ? undefined : inner(given, path));
-}
-
-export function list<T>(
-  inner: Check<T>,
-  length: { readonly min: number; readonly max: number },
-): Check<readonly T[]> {
-  return (value, path) => {
-    if (!Array.isArray(value)) return missingOr(value, path, 'must be a list');
-    if (value.length < length.min || value.length > length.max) {
-      invalid(path, `must have ${length.min} to ${length.max} items`, value.length);
-    }
-    return value.map((item: unknown, i) => inner(item, `${path}[${i}]`));
-  };
-}
-
-/** Exactly the keys of `shape`; those whose check takes `undefined` may be missing. */
-export function object<const S extends Shape>(shape: S): Check<Checked<S>> {
-  return (value, path) => {
-    if (!isRecord(value)) return missingOr(value, path, 'must be an object');
-    for (const key of Object.keys(value)) {
-      if (!Object.hasOwn(shape, key))
-        invalid(join(path, key), `is not known here; known: ${Object.keys(shape).join(', ')}`);
-    }
-    const checked = Object.entries(shape).map(
-      ([key, check]) => [key, check(value[key], join(path, key))] as const,
-    );
-    return Object.fromEntries(checked.filter(([, found]) => found !== undefined)) as Checked<S>;
-  };
-}
-
 export function isRecord(value: unknown): value is Record<string, unknown> {
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
-function join(path: string, key: string): string {
-  const name = /^[A-Za-z_][A-Za-z0-9_]*$/.test(key) ? key : JSON.stringify(key);
-  return path === '' ? name : `${path}.${name}`;
+/** A problem of an enclosing value comes first: a misspelt key explains the key that is missing. */
+function firstIssue(issues: readonly Issue[]): Issue {
+  return issues.reduce((best, issue) =>
+    issue.path.length < best.path.length && issue.path.every((key, i) => key === best.path[i]) ? issue : best,
+  );
 }
 
-function missingOr(value: unknown, path: string, expected: string): never {
-  if (value === undefined) invalid(path, `is missing; it ${expected}`);
-  invalid(path, expected, value);
+/** For schemas that have no message of their own. */
+function defaultMessage(issue: z.core.$ZodRawIssue): string | undefined {
+  switch (issue.code) {
+    case 'invalid_type':
+      return `must be ${typeNames[issue.expected] ?? issue.expected}`;
+    case 'invalid_value':
+      return `must be ${alternatives(issue.values)}`;
+    case 'invalid_union':
+      return Array.isArray(issue['options']) ? `must be ${alternatives(issue['options'])}` : undefined;
+    case 'unrecognized_keys':
+      return `is not known here; known: ${Object.keys((issue.inst as z.ZodObject).shape).join(', ')}`;
+    default:
+      return undefined;
+  }
+}
+
+function alternatives(values: readonly unknown[]): string {
+  return values.map((value) => JSON.stringify(value)).join(' or ');
+}
+
+/** Like `nodes[1].port`. */
+function pathText(root: string, keys: readonly PropertyKey[]): string {
+  return keys.reduce<string>((path, key) => {
+    if (typeof key === 'number') return `${path}[${key}]`;
+    const name = /^[A-Za-z_]\w*$/.test(String(key)) ? String(key) : JSON.stringify(key);
+    return path === '' ? name : `${path}.${name}`;
+  }, root);
 }
 
 function shorten(json: string): string {

@@ -1,107 +1,26 @@
 /** The part of the configuration that describes the VM. */
 import { isIP } from 'node:net';
 
+import { z } from 'zod';
+
 import { bounds } from '../lib/bounds.js';
 import { cpuModelPattern, featureObjection } from '../lib/cpu-models.js';
 import { diskBuses } from '../lib/disks.js';
-import type { Hardware } from '../lib/hardware.js';
 import { backupSettings } from '../lib/release-mode.js';
-import type { BackupSetting } from '../lib/release-mode.js';
-import { checkHardware } from './hardware-config.js';
 import {
-  boolean,
+  file,
   integer,
-  invalid,
-  isRecord,
+  interfaceName,
+  ipv4Address,
   list,
-  nullable,
-  object,
-  oneOf,
-  optional,
+  lowerCaseName,
+  milliseconds,
+  tcpPort,
   text,
-  withDefault,
-} from './schema.js';
-import type { Check } from './schema.js';
-
-/** Every host has a copy of it. */
-export interface DiskConfig {
-  readonly name: string;
-  readonly sizeMiB: number;
-  readonly bus: (typeof diskBuses)[number];
-  /** The serial number that the guest sees. Absent: its name. */
-  readonly serial?: string | undefined;
-}
-
-/** A network card behind the first, on a network of its own. */
-export interface CardConfig {
-  readonly mac: string;
-  readonly tap: string;
-  /** The guest's address there; null: Falcon does not know it. */
-  readonly address: string | null;
-  readonly prefix: number;
-}
-
-export interface QemuVmConfig {
-  readonly kind: 'qemu';
-  readonly name: string;
-  /** Path of the patched QEMU; null: the one that `cluster/qemu/build` prints. */
-  readonly qemu: string | null;
-  /** What the guest starts from: the kernel below, or the boot loader on its first disk. */
-  readonly firmware: (typeof firmwares)[number];
-  /** When it counts as started: when it says so, when its guest agent answers, when its port answers a client, or `readyAfterMs` from its start on. */
-  readonly ready: (typeof readinesses)[number];
-  readonly readyAfterMs: number;
-  /** Paths of the guest's kernel and initrd; null: those that `cluster/guest/build` prints. */
-  readonly kernel: string | null;
-  readonly initrd: string | null;
-  readonly append: string;
-  readonly memoryMiB: number;
-  readonly cpus: number;
-  readonly disks: readonly DiskConfig[];
-  /** The same on all hosts: KVM, or emulation. */
-  readonly accelerator: 'kvm' | 'tcg';
-  /** A QEMU CPU model with optional features; null: Nehalem with KVM, else the default emulated CPU. */
-  readonly cpuModel: string | null;
-  /** Of its first network card, whose network is `address`. */
-  readonly mac: string;
-  /** The guest's static address, and the length of its network prefix in bits. */
-  readonly address: string;
-  readonly prefix: number;
-  readonly tap: string;
-  readonly moreCards: readonly CardConfig[];
-  /** What a packet on its networks may have, in bytes: above 1500, jumbo frames. */
-  readonly mtu: number;
-  /** The TCP port of the service inside. */
-  readonly port: number;
-  /** Open TCP connections; the same on every host. */
-  readonly connectionsMax: number;
-  /** What the guest may use on its network beside `address`. null: it may be whoever it likes. */
-  readonly moreAddresses: readonly string[] | null;
-  /** The VM has a device by which its kernel tells of a panic, and a watchdog that something inside may feed. */
-  readonly panicDevice: boolean;
-  readonly watchdog: boolean;
-  /** Its virtio NICs offer checksum and TCP segmentation offloads. Absent: they do not. */
-  readonly offloads?: boolean | undefined;
-  /** Absent: the hardware of earlier releases. */
-  readonly hardware?: Hardware | undefined;
-  /** What follows when the guest powers itself off. Absent: `restart`. */
-  readonly onPoweroff?: 'stop' | 'restart' | undefined;
-  /** Absent: `active`. The value on the primary applies. */
-  readonly backups?: BackupSetting | undefined;
-  readonly readyTimeoutMs: number;
-  /** How long a primary waits for a quorum of ready guests before it serves with those that are. */
-  readonly quorumReadyWaitMs: number;
-}
-
-export interface NoVmConfig {
-  readonly kind: 'none';
-  readonly mac: string;
-  readonly address: string;
-  /** null: frames come from tests only. */
-  readonly tap: string | null;
-}
-
-export type VmConfig = QemuVmConfig | NoVmConfig;
+} from './fields.js';
+import { hardwareSchema } from './hardware-config.js';
+import { parse, valueHidden } from './schema.js';
+import type { Parsed } from './schema.js';
 
 export const accelerators = ['kvm', 'tcg'] as const;
 
@@ -111,103 +30,199 @@ export const readinesses = ['service', 'agent', 'port', 'started'] as const;
 
 const KiB = 1024;
 const second = 1000;
+const hour = 3600 * second;
 
-export const ipv4Address = text(/^((25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)(\.(?!$)|$)){4}$/, 'an IPv4 address', 15);
-const anyAddress: Check<string> = (value, path) =>
-  typeof value === 'string' && isIP(value) !== 0 ? value : invalid(path, 'must be an IP address', value);
+const anyAddress = z
+  .string('must be an IP address')
+  .refine((given) => isIP(given) !== 0, 'must be an IP address');
 const mac = text(/^[0-9a-f][02468ace](:[0-9a-f]{2}){5}$/, 'a unicast MAC address like 52:54:00:fa:1c:01', 17);
-export const lowerCaseName = text(
-  /^[a-z0-9]([a-z0-9-]*[a-z0-9])?$/,
-  'a name of lower-case letters, digits and inner hyphens',
-  bounds.nodeNameMaxChars,
-);
-export const interfaceName = text(
-  /^[A-Za-z0-9][A-Za-z0-9_.-]*$/,
-  'the name of a network interface',
-  bounds.interfaceNameMaxChars,
-);
-export const file = text(/^\/[^\0\n]*$/, 'an absolute path', 4096);
-export const tcpPort = integer({ min: 1, max: 65535 });
+const prefix = integer({ min: 1, max: 30, unit: 'bits' })
+  .default(24)
+  .describe('The prefix length of `address`.');
+const firstMac = mac.default('52:54:00:fa:1c:01').describe('The MAC address of the first NIC.');
+const firstAddress = ipv4Address.default('10.77.1.10').describe('The static IPv4 address of the first NIC.');
 
-const cpuModelText = text(
+const cpuModel = text(
   cpuModelPattern,
   'a QEMU CPU model with optional features, like Haswell-v4,+md-clear',
   bounds.cpuModelMaxChars,
-);
-
-export const checkCpuModel: Check<string> = (value, path) => {
-  const model = cpuModelText(value, path);
-  const objection = featureObjection(model);
-  return objection === null ? model : invalid(path, objection);
-};
-
-export const checkCpuSpec = object({
-  accelerator: oneOf(accelerators),
-  cpuModel: nullable(checkCpuModel),
-  qemu: nullable(file),
+).superRefine((model, context) => {
+  const message = featureObjection(model);
+  if (message !== null) context.addIssue({ code: 'custom', message, params: valueHidden });
 });
 
-const checkDisk = object({
-  name: lowerCaseName,
-  sizeMiB: integer({ min: 1, max: 64 * 1024 * KiB, unit: 'MiB' }),
-  bus: withDefault(oneOf(diskBuses), 'virtio-blk'),
-  serial: optional(text(/^[\x20-\x7e]+$/, 'printable ASCII', bounds.diskSerialMaxChars)),
+/** Errors: CONFIG_INVALID. */
+export function checkCpuModel(value: unknown, path: string): string {
+  return parse(cpuModel, value, path);
+}
+
+export const cpuSpecSchema = z.strictObject({
+  accelerator: z.enum(accelerators),
+  cpuModel: cpuModel.nullable(),
+  qemu: file.nullable(),
 });
 
-const checkCard = object({
-  mac,
-  tap: interfaceName,
-  address: withDefault(nullable(ipv4Address), null),
-  prefix: withDefault(integer({ min: 1, max: 30, unit: 'bits' }), 24),
+const diskSchema = z.strictObject({
+  name: lowerCaseName.describe("The disk's name."),
+  sizeMiB: integer({ min: 1, max: 64 * 1024 * KiB, unit: 'MiB' }).describe("The disk's size."),
+  bus: z
+    .enum(diskBuses)
+    .default('virtio-blk')
+    .describe('How the disk is attached. `sata` needs `vm.hardware`.'),
+  serial: text(/^[\x20-\x7e]+$/, 'printable ASCII', bounds.diskSerialMaxChars)
+    .optional()
+    .describe("The serial number that the guest sees. Absent: the disk's name."),
 });
 
-const checkQemu = object({
-  kind: oneOf(['qemu']),
-  name: withDefault(lowerCaseName, 'vm'),
-  qemu: withDefault(nullable(file), null),
-  firmware: withDefault(oneOf(firmwares), 'kernel'),
-  ready: withDefault(oneOf(readinesses), 'service'),
-  readyAfterMs: withDefault(integer({ min: 0, max: 3600 * second, unit: 'ms' }), 0),
-  kernel: withDefault(nullable(file), null),
-  initrd: withDefault(nullable(file), null),
-  append: withDefault(text(/^[\x20-\x7e]*$/, 'printable ASCII', bounds.kernelAppendMaxChars), ''),
-  memoryMiB: withDefault(integer({ min: 32, max: 1024 * KiB, unit: 'MiB' }), 256),
-  cpus: withDefault(integer({ min: 1, max: bounds.guestCpusMax, unit: 'processors' }), 1),
-  disks: withDefault(list(checkDisk, { min: 0, max: bounds.guestDisksMax }), []),
-  accelerator: withDefault(oneOf(accelerators), 'tcg'),
-  cpuModel: withDefault(nullable(checkCpuModel), null),
-  mac: withDefault(mac, '52:54:00:fa:1c:01'),
-  address: withDefault(ipv4Address, '10.77.1.10'),
-  prefix: withDefault(integer({ min: 1, max: 30, unit: 'bits' }), 24),
-  tap: withDefault(interfaceName, 'vm0'),
-  moreCards: withDefault(list(checkCard, { min: 0, max: bounds.guestCardsMax - 1 }), []),
-  mtu: withDefault(integer({ min: 576, max: 65_000, unit: 'bytes' }), 1500),
-  port: withDefault(tcpPort, 6379),
-  moreAddresses: withDefault(nullable(list(anyAddress, { min: 0, max: 64 })), []),
-  connectionsMax: withDefault(integer({ min: 64, max: 16 * KiB, unit: 'connections' }), 4096),
-  panicDevice: withDefault(boolean(), false),
-  watchdog: withDefault(boolean(), false),
-  offloads: optional(boolean()),
-  hardware: optional(checkHardware),
-  backups: optional(oneOf(backupSettings)),
-  onPoweroff: optional(oneOf(['stop', 'restart'])),
-  readyTimeoutMs: withDefault(integer({ min: second, max: 3600 * second, unit: 'ms' }), 120 * second),
-  quorumReadyWaitMs: withDefault(integer({ min: 0, max: 3600 * second, unit: 'ms' }), 15 * second),
+const cardSchema = z.strictObject({
+  mac: mac.describe("The NIC's MAC address."),
+  tap: interfaceName.describe("The NIC's tap on each host."),
+  address: ipv4Address
+    .nullable()
+    .default(null)
+    .describe("The guest's address on that network. `null`: Falcon does not know it."),
+  prefix,
 });
 
-const checkNoVm = object({
-  kind: oneOf(['none']),
-  mac: withDefault(mac, '52:54:00:fa:1c:01'),
-  address: withDefault(ipv4Address, '10.77.1.10'),
-  tap: withDefault(nullable(interfaceName), null),
+const qemuVmSchema = z.strictObject({
+  kind: z.literal('qemu').describe('A QEMU guest.'),
+  name: lowerCaseName.default('vm').describe("The guest's name."),
+  qemu: file
+    .nullable()
+    .default(null)
+    .describe('The path of the patched QEMU. `null`: the one that comes with Falcon.'),
+  firmware: z
+    .enum(firmwares)
+    .default('kernel')
+    .describe('`kernel`: boot `vm.kernel` directly. `bios`, `uefi`: boot from a disk.'),
+  ready: z
+    .enum(readinesses)
+    .default('service')
+    .describe(
+      'When the VM counts as started. `service`: when it writes `ready` to its port `falcon.ready`. `agent`: when its guest agent responds. `port`: at once, while `falcon up` waits until `vm.port` accepts a connection. `started`: after `readyAfterMs`.',
+    ),
+  readyAfterMs: milliseconds(0, hour)
+    .default(0)
+    .describe('With `ready` `started`: the delay from the start of the VM.'),
+  kernel: file
+    .nullable()
+    .default(null)
+    .describe("The path of the guest's kernel. `null`: that of Falcon's small guest."),
+  initrd: file
+    .nullable()
+    .default(null)
+    .describe("The path of the guest's initrd. `null`: that of Falcon's small guest."),
+  append: text(/^[\x20-\x7e]*$/, 'printable ASCII', bounds.kernelAppendMaxChars)
+    .default('')
+    .describe("Added to the kernel's command line."),
+  memoryMiB: integer({ min: 32, max: 1024 * KiB, unit: 'MiB' })
+    .default(256)
+    .describe("The guest's memory."),
+  cpus: integer({ min: 1, max: bounds.guestCpusMax, unit: 'processors' })
+    .default(1)
+    .describe('The number of vCPUs.'),
+  disks: list(diskSchema, { min: 0, max: bounds.guestDisksMax })
+    .default([])
+    .describe("The VM's [disks](../disks.md). Every host has a replica of each."),
+  accelerator: z
+    .enum(accelerators)
+    .default('tcg')
+    .describe(
+      "`kvm`, or `tcg` for emulation; the same on all hosts. `falcon init` writes `kvm` if the guest's kernel boots with it.",
+    ),
+  cpuModel: cpuModel
+    .nullable()
+    .default(null)
+    .describe(
+      'A QEMU [CPU model](../cpu.md) with optional features. With KVM, `falcon init` writes the best one that all hosts support. `null`: `Nehalem` with KVM, else all that QEMU 7.2 emulates.',
+    ),
+  mac: firstMac,
+  address: firstAddress,
+  prefix,
+  tap: interfaceName.default('vm0').describe("The first NIC's tap on each host."),
+  moreCards: list(cardSchema, { min: 0, max: bounds.guestCardsMax - 1 })
+    .default([])
+    .describe('Further NICs, each on a network of its own.'),
+  mtu: integer({ min: 576, max: 65_000, unit: 'bytes' })
+    .default(1500)
+    .describe(
+      "The MTU of the VM's networks. Falcon advertises it to the guest and sets it on the taps, but not on the hosts' bridges and links.",
+    ),
+  port: tcpPort
+    .default(6379)
+    .describe(
+      "The TCP port of the VM's service. If a `manifest.json` beside `vm.kernel` names a port, that is the default.",
+    ),
+  moreAddresses: list(anyAddress, { min: 0, max: 64 })
+    .nullable()
+    .default([])
+    .describe(
+      'IPv4 or IPv6 source addresses that the guest may use beside those of its NICs; frames from others are dropped. `null`: any. IPv6 is filtered only if an IPv6 address is listed.',
+    ),
+  connectionsMax: integer({ min: 64, max: 16 * KiB, unit: 'connections' })
+    .default(4096)
+    .describe(
+      'Open TCP [connections](../connections.md); beyond that the longest idle one is evicted. Above 4096, this times `output.queueBytes` must not exceed 16 MiB.',
+    ),
+  panicDevice: z
+    .boolean()
+    .default(false)
+    .describe(
+      "A device through which the guest's kernel reports a panic. `falcon init` and `import` write `true`.",
+    ),
+  watchdog: z
+    .boolean()
+    .default(false)
+    .describe(
+      'A watchdog (i6300esb). Once a program in the guest has started it, that program must keep resetting it.',
+    ),
+  offloads: z
+    .boolean()
+    .optional()
+    .describe(
+      'The virtio NICs offer checksum and TCP segmentation offloads. Absent: `false`. New VMs get `true`.',
+    ),
+  hardware: hardwareSchema
+    .optional()
+    .describe(
+      'The virtual hardware. Absent: i440fx without a display, and PCI slots in the order of the devices.',
+    ),
+  backups: z
+    .enum(backupSettings)
+    .optional()
+    .describe(
+      "Whether [backups](../backups.md) execute the input or receive checkpoints. The primary's value applies. Absent: `active`. New clusters get `auto`.",
+    ),
+  onPoweroff: z
+    .enum(['stop', 'restart'])
+    .optional()
+    .describe(
+      'What follows when the guest [powers itself off](../lifecycle.md#power-off). Absent: `restart`. `falcon import` writes `stop`.',
+    ),
+  readyTimeoutMs: milliseconds(second, hour)
+    .default(120 * second)
+    .describe('How long the guest may take to become ready.'),
+  quorumReadyWaitMs: milliseconds(0, hour)
+    .default(15 * second)
+    .describe('After a boot, how long input waits for the remaining guests once a majority is ready.'),
 });
 
-const kindOnly = oneOf(['qemu', 'none']);
+const noVmSchema = z.strictObject({
+  kind: z
+    .literal('none')
+    .describe('A small built-in service instead of a guest, for trying and measuring the log.'),
+  mac: firstMac,
+  address: firstAddress,
+  tap: interfaceName.nullable().default(null).describe("The service's tap. `null`: it has no network."),
+});
 
-export const checkVm: Check<VmConfig> = (value, path) => {
-  if (!isRecord(value)) return invalid(path, 'must be an object', value);
-  return kindOnly(value['kind'], `${path}.kind`) === 'qemu' ? checkQemu(value, path) : checkNoVm(value, path);
-};
+export const vmSchema = z.discriminatedUnion('kind', [qemuVmSchema, noVmSchema]);
+
+export type DiskConfig = Parsed<typeof diskSchema>;
+export type CardConfig = Parsed<typeof cardSchema>;
+export type QemuVmConfig = Parsed<typeof qemuVmSchema>;
+export type NoVmConfig = Parsed<typeof noVmSchema>;
+export type VmConfig = QemuVmConfig | NoVmConfig;
 
 /** All network cards of the VM that have a tap, in the guest's order. */
 export function cardsOf(vm: VmConfig): readonly CardConfig[] {

@@ -2,16 +2,17 @@
 import { join } from 'node:path';
 
 import { openPlace } from '../api/cluster.js';
-import { checkClusterName } from '../api/config.js';
 import type { NodeConfig } from '../api/config.js';
+import { clusterName } from '../api/fields.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
+import { parse } from '../api/schema.js';
 import { FalconError } from '../lib/errors.js';
 import { isHere } from './local-host.js';
 import { hostedClusters } from './unit.js';
 
 /** Errors: CONFIG_INVALID if it is no name of a cluster. */
 export function clusterIn(value: unknown): string {
-  return checkClusterName(value, 'cluster');
+  return parse(clusterName, value, 'cluster');
 }
 
 /** Errors: NOT_INITIALISED, HOST_WRONG if it is here and this machine is none of its hosts. */

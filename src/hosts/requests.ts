@@ -14,24 +14,25 @@ import { oneEmulated } from '../adapters/qemu-arguments.js';
 import { diskPlaces, nodeNamed, writeConfig } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
 import type { NodeConfig } from '../api/config.js';
+import { file, ipv4Address, tcpPort } from '../api/fields.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
 import { adminMethods } from '../api/protocol.js';
 import type { AdminMethod } from '../api/protocol.js';
-import { isRecord, nullable } from '../api/schema.js';
-import { checkCpuSpec, file, ipv4Address, tcpPort } from '../api/vm-config.js';
+import { isRecord, parse } from '../api/schema.js';
+import { cpuSpecSchema } from '../api/vm-config.js';
 import { bootId } from '../lib/boot-id.js';
 import { dependsOnHost } from '../lib/cpu.js';
 import { mebibyte } from '../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
-import { makePrivate } from '../lib/private.js';
 import { formats, version } from '../lib/formats.js';
+import { makePrivate } from '../lib/private.js';
 import type { Build } from './host.js';
 import { clusterHere, clusterIn } from './hosted.js';
 import { LocalHost } from './local-host.js';
 import { activityOf } from './neighbour.js';
 import { Permit } from './permit.js';
-import { defaultSshPort } from './ssh.js';
 import { parseRdmaProbeStep } from './rdma-probe.js';
+import { defaultSshPort } from './ssh.js';
 import { obey } from './token.js';
 import { hostedClusters } from './unit.js';
 
@@ -71,18 +72,18 @@ export const hostRequests = {
   facts: (params: Params) => hostIn(params).facts(),
   installed: (params: Params) => hostIn(params).installed(),
   survey,
-  cpu: (params: Params) => probeCpu(checkCpuSpec(params, 'cpu')),
-  'cpu-offer': ({ qemu }: Params) => probeOffer(nullable(file)(qemu, 'qemu')),
+  cpu: (params: Params) => probeCpu(parse(cpuSpecSchema, params, 'cpu')),
+  'cpu-offer': ({ qemu }: Params) => probeOffer(parse(file.nullable(), qemu, 'qemu')),
   /** Of an address on the network of a bridge. */
   holder: ({ bridge, address }: Params) => {
     const known = bridgesHere().find((name) => name === bridge);
     if (known === undefined) throw new FalconError('REQUEST_INVALID', `no bridge ${String(bridge)}`);
-    return holderOf(known, ipv4Address(address, 'address'));
+    return holderOf(known, parse(ipv4Address, address, 'address'));
   },
   /** For the manager of a fleet. */
   health: () => ({ boot: bootId() }),
   activity: ({ address, port = defaultSshPort }: Params) =>
-    activityOf(ipv4Address(address, 'address'), tcpPort(port, 'port')),
+    activityOf(parse(ipv4Address, address, 'address'), parse(tcpPort, port, 'port')),
   /** What was received becomes a cluster of this machine. */
   accept: ({ cluster }: Params) => {
     const name = clusterIn(cluster);

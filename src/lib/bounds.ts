@@ -13,6 +13,8 @@ export const defaultBounds = {
   nodeNameMaxChars: 32,
   clusterNameMaxChars: 48,
   configMaxBytes: 256 * 1024,
+  /** Levels of objects and lists in a configuration or a request. */
+  jsonDepthMax: 64,
   secretBytes: 32,
   /** sun_path of Linux is 108 bytes with its terminating zero. */
   socketPathMaxBytes: 107,

@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 
 import type { NodeConfig } from '../api/config.js';
-import { lowerCaseName } from '../api/vm-config.js';
+import { lowerCaseName } from '../api/fields.js';
 import { surveyHost } from '../hosts/delivery.js';
 import type { HostSurvey } from '../hosts/requests.js';
 import { hostedClusters } from '../hosts/unit.js';
@@ -119,11 +119,6 @@ export function nodeNames(hosts: readonly string[]): string[] {
 }
 
 function isName(text: string): boolean {
-  try {
-    // An address begins with a number, and so does no name here.
-    lowerCaseName(text, 'name');
-    return !/^[0-9]/.test(text);
-  } catch {
-    return false;
-  }
+  // An address begins with a number, and so does no name here.
+  return lowerCaseName.safeParse(text).success && !/^[0-9]/.test(text);
 }

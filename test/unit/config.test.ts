@@ -276,6 +276,10 @@ void t.test('the directory', (t) => {
   t.equal(codeOf(), 'CONFIG_UNREADABLE');
   writeFileSync(file, 'x'.repeat(300_000));
   t.equal(codeOf(), 'CONFIG_UNREADABLE');
+  writeFileSync(file, `{"version":${'['.repeat(100_000)}${']'.repeat(100_000)}}`);
+  t.equal(codeOf(), 'CONFIG_UNREADABLE', 'nesting that would overflow the stack');
+  writeFileSync(file, JSON.stringify({ version: `"${'['.repeat(100)}` }));
+  t.equal(codeOf(), 'CONFIG_INVALID', 'brackets in a string are no nesting');
   writeFileSync(file, '{}');
   t.equal(codeOf(), 'CONFIG_INVALID');
   writeFileSync(file, JSON.stringify(short()));

@@ -4,7 +4,8 @@ import t from 'tap';
 
 import { whyItEnded } from '../../src/adapters/accelerator.js';
 import { encodeHello, nonceBytes, parseHello } from '../../src/adapters/hello.js';
-import { checkVm } from '../../src/api/vm-config.js';
+import { parse } from '../../src/api/schema.js';
+import { vmSchema } from '../../src/api/vm-config.js';
 import { chooseCpu, requireCpu } from '../../src/operations/cpu-choice.js';
 import type { CpuWish } from '../../src/operations/cpu-choice.js';
 import { CpuFindings } from '../../src/operations/cpu-findings.js';
@@ -67,7 +68,7 @@ async function choose(
 
 void t.test('vm.cpuModel takes features, except those that checkpoints do not support', (t) => {
   for (const cpuModel of ['host', 'Opteron_G5', 'Nehalem,+aes,-sse4.2,avx=on,vmx=off,-svm'])
-    t.has(checkVm({ kind: 'qemu', cpuModel }, 'vm'), { cpuModel });
+    t.has(parse(vmSchema, { kind: 'qemu', cpuModel }, 'vm'), { cpuModel });
   for (const wrong of [
     '',
     'aes',
@@ -80,7 +81,7 @@ void t.test('vm.cpuModel takes features, except those that checkpoints do not su
     'x_force_features=on',
   ])
     t.equal(
-      codeOf(() => checkVm({ kind: 'qemu', cpuModel: `EPYC,${wrong}` }, 'vm')),
+      codeOf(() => parse(vmSchema, { kind: 'qemu', cpuModel: `EPYC,${wrong}` }, 'vm')),
       'CONFIG_INVALID',
       wrong,
     );
@@ -175,7 +176,7 @@ void t.test('a hello carries the CPU, and that of an older release has none', (t
 });
 
 void t.test('doctor and member replace name what a host lacks', async (t) => {
-  const findings = new CpuFindings(checkVm({ kind: 'qemu', ...kvm }, 'vm'));
+  const findings = new CpuFindings(parse(vmSchema, { kind: 'qemu', ...kvm }, 'vm'));
   t.match(await findings.of('h1', icelake), [{ state: 'good', found: /^Nehalem / }]);
   t.match(await findings.of('h2', legacy), [{ state: 'warning' }]);
   await findings.of('h3', epyc);

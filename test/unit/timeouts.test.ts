@@ -26,7 +26,7 @@ function configWith(timeouts?: unknown, timing: object = {}): ClusterConfig {
 }
 
 void t.test('defaults are not written back, because older releases refuse the section', (t) => {
-  t.notOk('timeouts' in configWith());
+  t.notMatch(JSON.stringify(configWith()), 'timeouts');
   t.strictSame(configWith({ tickMs: 10 }).timeouts, { tickMs: 10 });
   t.end();
 });
