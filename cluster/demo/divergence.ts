@@ -137,7 +137,7 @@ class DivergenceDemo {
 
   private async divergence(place: ClusterPlace, node: string): Promise<DivergenceReport> {
     const { adminSocket } = nodePaths(place.directory, node);
-    return (await callDaemon(adminSocket, 'divergence')) as DivergenceReport;
+    return await callDaemon(adminSocket, 'divergence');
   }
 
   private async whenFound(place: ClusterPlace, primary: string, member: string): Promise<DivergenceStatus> {

@@ -75,7 +75,7 @@ class TroubleDemo {
       cause: async (place, { node }) => {
         // As `falcon report` does for a monitor; the start of that program would count as well.
         const [source, detail] = ['memory monitor', 'uncorrected error in DIMM_A1'];
-        const params = { scope: 'host', severity: 'fatal', source, detail };
+        const params = { scope: 'host', severity: 'fatal', source, detail } as const;
         await withHosts(place).host(node).ask('report', params);
         return () => Promise.resolve();
       },

@@ -454,7 +454,7 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
         report: decodeVerifyReport(event.bytes ?? new Uint8Array()),
       };
     case 'transfer-failed':
-      return { type: 'transfer-failed', session: op, why: text() };
+      return { type: 'transfer-failed', session: op, code: /^[A-Z_]*/.exec(text())![0], why: text() };
     case 'epoch-wrote':
       return { type: event.type, extents: [...new Uint32Array(Uint8Array.from(event.bytes ?? []).buffer)] };
     case 'epoch-anchor':

@@ -2,9 +2,9 @@
 import { connect } from 'node:net';
 
 import { bounds } from '../lib/bounds.js';
-import { asFalconError, errnoOf, FalconError, messageOf, remoteError } from '../lib/errors.js';
-import { formatLine, LineSplitter, parseReply } from './protocol.js';
-import type { AdminMethod } from './protocol.js';
+import { asFalconError, errnoOf, FalconError, messageOf } from '../lib/errors.js';
+import type { AdminInput, AdminMethod, AdminResult } from './admin-requests.js';
+import { errorFrom, formatLine, LineSplitter, parseReply } from './protocol.js';
 import type { ReplicaStatus } from './status.js';
 
 export interface CallOptions {
@@ -17,12 +17,16 @@ export interface CallOptions {
  * Asks the daemon behind the socket `path`. Errors: DAEMON_UNREACHABLE, DAEMON_TIMEOUT, and what the daemon
  * answers.
  */
-export function callDaemon(
+export async function callDaemon<Method extends AdminMethod>(
   path: string,
-  method: AdminMethod,
-  params: unknown = {},
+  method: Method,
+  params?: AdminInput<Method>,
   options: CallOptions = {},
-): Promise<unknown> {
+): Promise<AdminResult<Method>> {
+  return (await exchange(path, method, params ?? {}, options)) as AdminResult<Method>;
+}
+
+function exchange(path: string, method: string, params: unknown, options: CallOptions): Promise<unknown> {
   const timeoutMs = options.timeoutMs ?? bounds.adminRequestMs;
   const splitter = new LineSplitter();
   return new Promise((resolve, reject) => {
@@ -52,7 +56,7 @@ export function callDaemon(
         const line = splitter.take(chunk)[0];
         if (line === undefined) return;
         const reply = parseReply(line);
-        if ('error' in reply) finish(remoteError(reply.error.code, reply.error.message));
+        if ('error' in reply) finish(errorFrom(reply.error));
         else finish(null, reply.result);
       } catch (error) {
         finish(new FalconError('DAEMON_UNREACHABLE', `${path}: ${messageOf(error)}`, { cause: error }));
@@ -63,7 +67,7 @@ export function callDaemon(
 
 export async function fetchStatus(path: string, options: CallOptions = {}): Promise<ReplicaStatus> {
   // The shape is the daemon's own promise. One that has not been upgraded yet says nothing of whom it waits for.
-  const status = (await callDaemon(path, 'status', {}, options)) as ReplicaStatus;
+  const status = await callDaemon(path, 'status', {}, options);
   return { ...status, bootWait: (status as Partial<ReplicaStatus>).bootWait ?? null };
 }
 

@@ -31,7 +31,7 @@ const home = z.string('must be a falcon.json').superRefine((given, context) => {
   }
 });
 
-const host = z.strictObject({
+export const hostSchema = z.strictObject({
   name: lowerCaseName,
   zone: lowerCaseName.default('default'),
   cluster: lowerCaseName.default('default'),
@@ -57,7 +57,7 @@ const vm = z.strictObject({
 });
 
 export const orderSchema = z.discriminatedUnion('type', [
-  z.strictObject({ type: z.literal('add-host'), host }),
+  z.strictObject({ type: z.literal('add-host'), host: hostSchema }),
   z.strictObject({ type: z.literal('remove-host'), host: lowerCaseName }),
   z.strictObject({ type: z.literal('add-vm'), vm }),
   z.strictObject({ type: z.literal('remove-vm'), vm: lowerCaseName }),

@@ -117,7 +117,7 @@ async function stopDaemon({ directory, config }: ClusterPlace, node: string, say
     try {
       const timeoutMs = timeoutOf(config, 'adminRequestMs');
       const said = await callDaemon(paths.adminSocket, 'shutdown', {}, { timeoutMs });
-      if (isRecord(said) && said['keepsMemory'] === true) {
+      if (isRecord(said) && said.keepsMemory === true) {
         say(`${node}: the memory of its frozen guest is kept as a core`);
         waitMs += bounds.coreAtBootMs;
       }

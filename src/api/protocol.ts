@@ -2,44 +2,16 @@
  * The admin protocol: one JSON object a line, in both directions, over a Unix socket.
  *
  *   request  {"id": 1, "method": "status", "params": {}}
- *   reply    {"id": 1, "result": ...}   or   {"id": 1, "error": {"code": "...", "message": "..."}}
+ *   reply    {"id": 1, "result": ...}   or   {"id": 1, "error": {"code": "...", "message": "...", "detail": "..."}}
  *
  * A reply whose id is null answers something that was no request.
  */
 import { StringDecoder } from 'node:string_decoder';
 
 import { bounds } from '../lib/bounds.js';
-import { FalconError, messageOf } from '../lib/errors.js';
+import { asFalconError, FalconError, isErrorCode, messageOf, remoteError } from '../lib/errors.js';
 import { parseJson } from '../lib/json.js';
 import { isRecord } from './schema.js';
-
-export const adminMethods = [
-  'status',
-  'shutdown',
-  'transfer-leader',
-  'sync',
-  'verify',
-  'divergence',
-  'member',
-  'boot',
-  'power',
-  'reserve',
-  'keep-disks',
-  'check-disks',
-  'disks-equal',
-  'grow-disk',
-  'config',
-  'change-safety',
-  'events',
-  'dump',
-  'discard',
-  'report',
-  'fleet',
-  'fleet-order',
-  'fleet-events',
-] as const;
-
-export type AdminMethod = (typeof adminMethods)[number];
 
 export interface Request {
   readonly id: number | string;
@@ -47,11 +19,21 @@ export interface Request {
   readonly params: unknown;
 }
 
+/** Older releases send `code` and `message` alone. */
+export interface ReplyError {
+  readonly code: string;
+  /** The whole text, for people. */
+  readonly message: string;
+  readonly detail?: string | undefined;
+  readonly path?: string | undefined;
+  readonly node?: string | undefined;
+}
+
 export type Reply =
   | { readonly id: number | string | null; readonly result: unknown }
   | {
       readonly id: number | string | null;
-      readonly error: { readonly code: string; readonly message: string };
+      readonly error: ReplyError;
     };
 
 /** Errors: REQUEST_INVALID. */
@@ -76,7 +58,20 @@ export function parseReply(line: string): Reply {
   if (!isRecord(error) || typeof error['code'] !== 'string' || typeof error['message'] !== 'string') {
     throw new FalconError('REQUEST_INVALID', 'an error without code and message');
   }
-  return { id, error: { code: error['code'], message: error['message'] } };
+  const [detail, path, node] = [error['detail'], error['path'], error['node']].map((field) =>
+    typeof field === 'string' ? field : undefined,
+  );
+  return { id, error: { code: error['code'], message: error['message'], detail, path, node } };
+}
+
+export function errorReply(id: Reply['id'], error: unknown): Reply {
+  const { code, message, detail, path, node } = asFalconError(error);
+  return { id, error: { code, message, detail, path, node } };
+}
+
+export function errorFrom({ code, message, detail, path, node }: ReplyError): FalconError {
+  if (detail === undefined || !isErrorCode(code)) return remoteError(code, message);
+  return new FalconError(code, detail, { path, node });
 }
 
 /** A line with its newline. Errors: REQUEST_TOO_LARGE. */

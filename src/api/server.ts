@@ -11,14 +11,14 @@ import type { Server, Socket } from 'node:net';
 
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, errnoOf, FalconError } from '../lib/errors.js';
+import { adminRequests } from './admin-requests.js';
 import { someoneListens } from './client.js';
-import { formatLine, LineSplitter, parseRequest } from './protocol.js';
-import type { AdminMethod, Reply, Request } from './protocol.js';
+import { errorReply, formatLine, LineSplitter, parseRequest } from './protocol.js';
+import type { Request } from './protocol.js';
+import { dispatch } from './request-table.js';
+import type { HandlersOf } from './request-table.js';
 
-/** Answers a request: a JSON value, now or later. What it throws is sent as an error with its code. */
-export type AdminHandler = (params: unknown) => unknown;
-
-export type AdminHandlers = Readonly<Partial<Record<AdminMethod, AdminHandler>>>;
+export type AdminHandlers = Partial<HandlersOf<typeof adminRequests>>;
 
 export interface AdminServer {
   /** Stops listening, drops all clients, removes the socket. May be called again. */
@@ -199,16 +199,10 @@ class Connection {
       return { reply: '', wrong: asFalconError(error) };
     }
     try {
-      const handler = Object.hasOwn(this.handlers, request.method)
-        ? this.handlers[request.method as AdminMethod]
-        : undefined;
-      if (handler === undefined) throw new FalconError('METHOD_UNKNOWN', request.method.slice(0, 100));
-      return {
-        reply: formatLine({ id: request.id, result: (await handler(request.params)) ?? null }),
-        wrong: null,
-      };
+      const result = await dispatch(adminRequests, this.handlers, request);
+      return { reply: formatLine({ id: request.id, result }), wrong: null };
     } catch (error) {
-      return { reply: formatLine(errorReply(request.id, asFalconError(error))), wrong: null };
+      return { reply: formatLine(errorReply(request.id, error)), wrong: null };
     }
   }
 
@@ -234,8 +228,4 @@ class Connection {
     if (this.slowTimer !== null) clearTimeout(this.slowTimer);
     this.slowTimer = null;
   }
-}
-
-function errorReply(id: number | string | null, error: FalconError): Reply {
-  return { id, error: { code: error.code, message: error.message } };
 }

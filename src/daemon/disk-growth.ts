@@ -1,6 +1,7 @@
 /** A disk of the VM grows while the VM runs: each member checks that it has room, then the new size goes through the log. */
-import type { QemuGuest } from '../adapters/qemu.js';
 import { checkRoom } from '../adapters/disk-files.js';
+import type { QemuGuest } from '../adapters/qemu.js';
+import type { AdminParams, AdminResult } from '../api/admin-requests.js';
 import { diskPlaces, loadConfig } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
@@ -21,11 +22,11 @@ export interface DiskGrowthPorts {
   readonly qemu: Pick<QemuGuest, 'canGrow'> | null;
 }
 
-/** `step`: `room`, then `commit`; or `size` for this member alone, while some speak protocol 10. Errors: REQUEST_INVALID, DISK_FAILED, CONFIG_INVALID. */
-export async function growDisk(ports: DiskGrowthPorts, params: unknown): Promise<object> {
-  const { disk, sizeMiB, step } = (params ?? {}) as { disk?: unknown; sizeMiB?: unknown; step?: unknown };
-  if (typeof disk !== 'string' || typeof sizeMiB !== 'number')
-    throw new FalconError('REQUEST_INVALID', 'disk and sizeMiB');
+/** `step`: `room`, then `commit`; or `size` for this member alone, while some speak protocol 10. Errors: DISK_FAILED, CONFIG_INVALID. */
+export async function growDisk(
+  ports: DiskGrowthPorts,
+  { disk, sizeMiB, step }: AdminParams<'grow-disk'>,
+): Promise<AdminResult<'grow-disk'>> {
   const { cluster, node, engine } = ports;
   const config = grownConfig(loadConfig(cluster.directory), disk, sizeMiB);
   const place = diskPlaces({ directory: cluster.directory, config }, node).find(({ name }) => name === disk);

@@ -1,21 +1,20 @@
 /** A member of a fleet's manager: the log of this replica, its lease and its admin interface, joined to src/manager. */
 import { join } from 'node:path';
-
 import type { Logger } from 'pino';
 
 import type { NativeReplica } from '../adapters/native.js';
+import type { AdminParams } from '../api/admin-requests.js';
 import { nodePaths } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import type { FleetEvent, FleetStatus } from '../api/fleet.js';
-import { isRecord } from '../api/schema.js';
 import type { AdminHandlers } from '../api/server.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import type { LogReader } from '../engine/types.js';
 import { outlook } from '../fleet/outlook.js';
 import { isUsable, placeVm, roomsOf } from '../fleet/placement.js';
 import type { FleetState } from '../fleet/state.js';
-import type { HostRecord } from '../fleet/types.js';
+import type { HostRecord, HostSpec } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { retrying } from '../manager/bmc-retry.js';
@@ -23,7 +22,7 @@ import { controlOf } from '../manager/controls.js';
 import type { LogEntry } from '../manager/fleet-log.js';
 import { KvmHosts } from '../manager/kvm.js';
 import { Manager } from '../manager/manager.js';
-import { orderOf } from '../manager/order.js';
+import { checkedHost, orderOf } from '../manager/order.js';
 import { simulatedHosts, simulatedVms } from '../manager/simulator.js';
 import { entryKinds } from '../ports/data-plane.js';
 import type { DataPlane, PlaneEvent } from '../ports/data-plane.js';
@@ -65,17 +64,13 @@ export class FleetMember implements LogReader {
     });
     this.handlers = {
       fleet: (params) => this.tell(params),
-      'fleet-order': async (params) => {
-        const { id, order } = isRecord(params) ? params : {};
+      'fleet-order': async ({ id, order }) => {
         const given = orderOf(order, cluster.secret);
-        const refusal = await this.manager.order(given, typeof id === 'string' ? id : undefined);
+        const refusal = await this.manager.order(given, id);
         if (refusal !== null) throw new FalconError('CHANGE_REFUSED', refusal);
         return {};
       },
-      'fleet-events': (params) => {
-        const about = isRecord(params) ? params['about'] : null;
-        return this.journal.read(({ name }) => typeof about !== 'string' || name === about);
-      },
+      'fleet-events': ({ about }) => this.journal.read(({ name }) => about === null || name === about),
     };
   }
 
@@ -111,41 +106,36 @@ export class FleetMember implements LogReader {
   }
 
   /** With `place`: hosts for a VM that is to be made. Errors: NOT_PRIMARY, CHANGE_REFUSED. */
-  private async tell(params: unknown): Promise<FleetStatus | readonly string[] | string> {
+  private async tell({
+    power,
+    place: wish,
+  }: AdminParams<'fleet'>): Promise<FleetStatus | readonly string[] | string> {
     const { fleet } = this.manager.log;
     if (fleet === null || this.leads() === null)
       throw new FalconError('NOT_PRIMARY', 'this member does not manage the fleet now');
-    const { power, place: wish }: Record<string, unknown> = isRecord(params) ? params : {};
-    if (power !== undefined) return await this.tryPower(power);
-    if (!isRecord(wish)) return statusOf(fleet.state, this.manager.time);
-    const spread = wish['spread'] === 'zone' ? 'zone' : 'rack';
-    const hosts = placeVm(
-      fleet.state,
-      { memoryMiB: Number(wish['memoryMiB']), spread },
-      Number(wish['replicas']),
-      Array.isArray(wish['except']) ? wish['except'].map(String) : [],
-    );
+    if (power !== undefined) return await this.tryPower(checkedHost(power, this.secret));
+    if (wish === undefined) return statusOf(fleet.state, this.manager.time);
+    const { memoryMiB, spread, replicas, except } = wish;
+    const hosts = placeVm(fleet.state, { memoryMiB, spread }, replicas, except);
     if (hosts !== null) return hosts;
     const rooms = roomsOf(fleet.state);
     const fit = fleet.state.hosts.filter(
-      (host) => isUsable(host) && (rooms.get(host.name) ?? 0) >= Number(wish['memoryMiB']),
+      (host) => isUsable(host) && (rooms.get(host.name) ?? 0) >= memoryMiB,
     );
     const names = fit.length === 0 ? 'none' : fit.map(({ name }) => name).join(', ');
     throw new FalconError(
       'CHANGE_REFUSED',
-      `not enough hosts are well and have ${Number(wish['memoryMiB'])} MiB: ${Number(wish['replicas'])} are needed, and there are ${names}`,
+      `not enough hosts are well and have ${memoryMiB} MiB: ${replicas} are needed, and there are ${names}`,
     );
   }
 
   /** What the power control of a host says that is to be added. Errors: CHANGE_REFUSED if it says nothing. */
-  private async tryPower(host: unknown): Promise<string> {
-    const order = orderOf({ type: 'add-host', host }, this.secret);
-    if (order.type !== 'add-host') throw new FalconError('REQUEST_INVALID', 'no host');
+  private async tryPower(host: HostSpec): Promise<string> {
     const refuse = (why: string): never => {
       throw new FalconError('CHANGE_REFUSED', `its power control does not answer: ${why}`);
     };
     const limit = AbortSignal.timeout(bounds.powerTryMs);
-    const control = controlOf(this.secret, order.host as HostRecord);
+    const control = controlOf(this.secret, host as HostRecord);
     const says = await retrying(() => control.status(limit), limit, bounds.powerTryAttempts).catch(
       (error: unknown) => refuse(messageOf(error)),
     );

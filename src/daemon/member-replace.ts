@@ -1,6 +1,6 @@
 /** The admin request `member`: another host takes a member's place, through the log. */
+import type { AdminParams, AdminResult } from '../api/admin-requests.js';
 import { replacedConfig } from '../api/cluster.js';
-import type { NewPlace } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import type { MemberHost } from '../guest/record.js';
@@ -18,29 +18,25 @@ export interface ReplacePorts {
   speaks(member: number): number;
 }
 
-/** Errors: REQUEST_INVALID, USAGE, MEMBER_REFUSED, LEADERSHIP_LOST. */
-export async function replaceMember(ports: ReplacePorts, params: unknown): Promise<unknown> {
+/** Errors: USAGE, MEMBER_REFUSED, LEADERSHIP_LOST. */
+export async function replaceMember(
+  ports: ReplacePorts,
+  params: AdminParams<'member'>,
+): Promise<AdminResult<'member'>> {
   const { running, engine } = ports;
-  const given = (params ?? {}) as Readonly<Record<keyof NewPlace | 'node' | 'alsoTells', unknown>>;
-  const { node: name, address, port, incarnation, ssh, alsoTells } = given;
-  if (typeof name !== 'string' || typeof address !== 'string' || typeof incarnation !== 'number')
-    throw new FalconError('REQUEST_INVALID', 'node, address and incarnation');
+  const { node: name, address, port, incarnation, ssh, alsoTells } = params;
   if (name === ports.node.name) throw new FalconError('MEMBER_REFUSED', `${name} runs`);
   // What the lost one has said counts until then.
   if (engine.safety.state.next !== null)
     throw new FalconError('MEMBER_REFUSED', 'safety settings are being changed; try again in some seconds');
-  const place = { address, incarnation, ssh: typeof ssh === 'string' ? ssh : null };
-  const { nodes } = replacedConfig(
-    running.current,
-    name,
-    typeof port === 'number' ? { ...place, port } : place,
-  );
+  const place = { address, incarnation, ssh };
+  const { nodes } = replacedConfig(running.current, name, port === undefined ? place : { ...place, port });
   const node = nodes.findIndex((candidate) => candidate.name === name);
   const host: MemberHost = { ...place, node, port: nodes[node]!.port };
   if (engine.role === 'primary') {
     // A tool of the release before tells every member that it reaches.
     const told = (member: number): boolean =>
-      Array.isArray(alsoTells) ? alsoTells.includes(nodes[member]?.name) : engine.vm.roster.isHeard(member);
+      alsoTells?.includes(nodes[member]!.name) ?? engine.vm.roster.isHeard(member);
     const vouched = [...nodes.keys()].filter(
       (member) => ports.speaks(member) < verdictProtocol && told(member),
     );

@@ -1,5 +1,6 @@
 /** What an operator asks of a daemon, and what it answers. */
 import type { BootstrapMember } from '../adapters/bootstrap.js';
+import type { AdminParams, AdminResult } from '../api/admin-requests.js';
 import type { Cluster } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
@@ -25,12 +26,9 @@ export function memberOf({ name, address, port, incarnation }: NodeConfig, index
 export async function transferLeader(
   cluster: Cluster,
   engine: ReplicaEngine,
-  params: unknown,
+  { to }: AdminParams<'transfer-leader'>,
   now: number,
-): Promise<unknown> {
-  const to = (params as { to?: unknown } | null)?.to ?? null;
-  if (to !== null && typeof to !== 'string')
-    throw new FalconError('REQUEST_INVALID', 'a node by its name', { path: 'to' });
+): Promise<AdminResult<'transfer-leader'>> {
   let target: NodeId | null = null;
   if (to !== null) {
     target = cluster.config.nodes.findIndex((node) => node.name === to);
@@ -40,7 +38,7 @@ export async function transferLeader(
   if (target !== null && engine.vm.guard.hadTrouble(target, now))
     throw new FalconError(
       'TRANSFER_REFUSED',
-      `${String(to)} has had trouble (falcon events), and would hand over again; once that is seen to: falcon report --severity mended`,
+      `${to} has had trouble (falcon events), and would hand over again; once that is seen to: falcon report --severity mended`,
     );
   const outcome = await engine.plannedTransfer(target);
   const names = new MemberNames(cluster.config.nodes.map(({ name }) => name));
@@ -49,11 +47,14 @@ export async function transferLeader(
 }
 
 /** An operator gives up the copies of the guest that these members may have. */
-export function boot(cluster: Cluster, engine: ReplicaEngine, params: unknown): unknown {
+export function boot(
+  cluster: Cluster,
+  engine: ReplicaEngine,
+  { members: names, from }: AdminParams<'boot'>,
+): AdminResult<'boot'> {
   const { nodes } = cluster.config;
-  const { members: names, from = null } = (params ?? {}) as { members?: unknown; from?: unknown };
-  const indexOf = (name: unknown): number => nodes.findIndex((node) => node.name === name);
-  const members = Array.isArray(names) ? names.map(indexOf) : [];
+  const indexOf = (name: string): number => nodes.findIndex((node) => node.name === name);
+  const members = names.map(indexOf);
   if (members.length === 0 || members.includes(-1))
     throw new FalconError('REQUEST_INVALID', 'a list of nodes by their names', { path: 'members' });
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
@@ -61,16 +62,19 @@ export function boot(cluster: Cluster, engine: ReplicaEngine, params: unknown): 
     throw new FalconError('REQUEST_INVALID', 'a node by its name', { path: 'from' });
   const refused = engine.giveUp(members, from === null ? null : indexOf(from));
   if (refused !== null) throw new FalconError('BOOT_REFUSED', refused);
-  return { waitsFor: (engine.vm.boots.wait?.members ?? []).map((member) => nodes[member]?.name) };
+  return { waitsFor: (engine.vm.boots.wait?.members ?? []).map((member) => nodes[member]!.name) };
 }
 
 /** The member that a request to the primary is about. */
-export function backup(cluster: Cluster, engine: ReplicaEngine, params: unknown): NodeId {
+export function backup(
+  cluster: Cluster,
+  engine: ReplicaEngine,
+  { node: name }: AdminParams<'check-disks'>,
+): NodeId {
   const { nodes } = cluster.config;
-  const name = (params as { node?: unknown } | null)?.node;
   const node = nodes.findIndex((candidate) => candidate.name === name);
   if (node < 0) throw new FalconError('REQUEST_INVALID', 'a node by its name', { path: 'node' });
-  if (nodes[node]?.vm !== true) throw new FalconError('SYNC_REFUSED', `${String(name)} runs no guest`);
+  if (nodes[node]?.vm !== true) throw new FalconError('SYNC_REFUSED', `${name} runs no guest`);
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
   return node;
 }
@@ -105,13 +109,16 @@ export async function copyFor(
 }
 
 /** Brings a member to a full copy of this primary's guest, and says what that took. */
-export async function sync(cluster: Cluster, engine: ReplicaEngine, params: unknown): Promise<unknown> {
+export async function sync(
+  cluster: Cluster,
+  engine: ReplicaEngine,
+  params: AdminParams<'sync'>,
+): Promise<AdminResult<'sync'>> {
   const { nodes } = cluster.config;
   const node = backup(cluster, engine, params);
   const reason = engine.vm.verdict()?.members[node]?.reason;
   if (reason !== undefined) throw new FalconError(reason.code, reason.detail);
-  const { whole } = params as { whole?: unknown };
-  const record = whole === true ? await copyFor('mended', engine, node) : lasting(await engine.sync(node));
+  const record = params.whole ? await copyFor('mended', engine, node) : lasting(await engine.sync(node));
   if (!record.ok) throw givenUp('SYNC_ABANDONED', record.why);
   return syncRecord(record, (index) => nodes[index]?.name ?? String(index));
 }
@@ -121,31 +128,25 @@ export async function verify(
   cluster: Cluster,
   self: NodeConfig,
   engine: ReplicaEngine,
-  params: unknown,
-): Promise<unknown> {
+  { node: name }: AdminParams<'verify'>,
+): Promise<AdminResult<'verify'>> {
   const { nodes } = cluster.config;
-  const name = (params as { node?: unknown } | null)?.node;
   const node = nodes.findIndex((candidate) => candidate.name === name);
   if (node < 0) throw new FalconError('REQUEST_INVALID', 'a node by its name', { path: 'node' });
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
   if (name === self.name) throw new FalconError('VERIFY_REFUSED', `${self.name} is the primary`);
-  if (nodes[node]?.vm !== true) throw new FalconError('VERIFY_REFUSED', `${String(name)} runs no guest`);
+  if (nodes[node]?.vm !== true) throw new FalconError('VERIFY_REFUSED', `${name} runs no guest`);
   const outcome = lasting(await engine.vm.transfer.verification.request(node));
   if ('refused' in outcome) throw new FalconError('VERIFY_REFUSED', outcome.refused);
   if (!outcome.ok) throw givenUp('VERIFY_ABANDONED', outcome.why);
   return verifyResult(outcome, self.name, (index) => nodes[index]?.name ?? String(index));
 }
 
-/** Sets the VM's desired power state. Errors: REQUEST_INVALID, NOT_PRIMARY, CHANGE_REFUSED, LEADERSHIP_LOST. */
-export async function power(engine: ReplicaEngine, params: unknown): Promise<unknown> {
-  const { desired, graceMs = bounds.guestShutdownMs } = (params ?? {}) as {
-    desired?: unknown;
-    graceMs?: unknown;
-  };
-  if (desired !== 'running' && desired !== 'down')
-    throw new FalconError('REQUEST_INVALID', 'running or down', { path: 'desired' });
-  if (typeof graceMs !== 'number' || !Number.isSafeInteger(graceMs) || graceMs < 0)
-    throw new FalconError('REQUEST_INVALID', 'a whole number of milliseconds', { path: 'graceMs' });
+/** Sets the VM's desired power state. Errors: NOT_PRIMARY, CHANGE_REFUSED, LEADERSHIP_LOST. */
+export async function power(
+  engine: ReplicaEngine,
+  { desired, graceMs = bounds.guestShutdownMs }: AdminParams<'power'>,
+): Promise<AdminResult<'power'>> {
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
   demandDone(await engine.vm.power.order(desired, graceMs, engine.core.status.view), 'CHANGE_REFUSED');
   return {};
@@ -155,10 +156,10 @@ export async function power(engine: ReplicaEngine, params: unknown): Promise<unk
 export async function changeSafety(
   running: RunningConfig,
   engine: ReplicaEngine,
-  params: unknown,
-): Promise<unknown> {
+  params: AdminParams<'change-safety'>,
+): Promise<AdminResult<'change-safety'>> {
   const { current } = running;
-  const wanted = safetyOf(withSafety(current, (params ?? {}) as Safety));
+  const wanted = safetyOf(withSafety(current, params as Safety));
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
   if (wanted.durability === 'memory' && current.nodes.length === 1)
     throw new FalconError(
@@ -199,17 +200,17 @@ export function withSafety(config: ClusterConfig, { durability, ...timing }: Saf
 export async function dumpGuest(
   engine: ReplicaEngine,
   guest: GuestRunner | null,
-  params: unknown,
-): Promise<unknown> {
-  const { paged } = (params ?? {}) as { paged?: unknown };
+  { paged }: AdminParams<'dump'>,
+): Promise<AdminResult<'dump'>> {
   demandFrozen(engine);
-  const path = await guest?.dump(paged === true, bounds.adminDumpMs);
+  if (guest === null) throw new FalconError('GUEST_WRONG_STATE', 'this replica runs no guest');
+  const path = await guest.dump(paged, bounds.adminDumpMs);
   engine.vm.guest.send({ type: 'dumped' });
   return { path };
 }
 
 /** Errors: GUEST_WRONG_STATE. */
-export function discardGuest(engine: ReplicaEngine, now: number): unknown {
+export function discardGuest(engine: ReplicaEngine, now: number): object {
   demandFrozen(engine);
   engine.vm.guest.send({ type: 'discard' });
   engine.vm.guard.mended(now);

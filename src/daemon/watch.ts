@@ -6,12 +6,12 @@ import { deviceNames, volumesOf } from '../adapters/host-devices.js';
 import { HostWatch } from '../adapters/host-watch.js';
 import type { NativeAddon } from '../adapters/native.js';
 import { ServiceProbe } from '../adapters/service-probe.js';
-import type { EventRecord } from '../api/events.js';
+import type { AdminParams } from '../api/admin-requests.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
+import type { EventRecord } from '../api/events.js';
 import { cardsOf } from '../api/vm-config.js';
 import type { EngineGuardOptions, Verdict } from '../engine/guard.js';
 import type { ReplicaEngine } from '../engine/replica.js';
-import { scopes, severities } from '../guard/types.js';
 import type { Observation } from '../guard/types.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
@@ -77,22 +77,16 @@ function interfacesOf({ guard, vm }: ClusterConfig, node: NodeConfig): string[] 
 }
 
 /** What another program has noticed, or that a host's trouble is over. Errors: REQUEST_INVALID. */
-export function report({ vm: { guard } }: ReplicaEngine, params: unknown, now: number): void {
-  const { scope, severity } = (params ?? {}) as { scope?: unknown; severity?: unknown };
-  if (severity === 'mended' && scope === 'host') guard.mended(now);
-  else guard.observe(now, reported(params));
-}
-
-function reported(params: unknown): Observation {
-  const { source, scope, severity, detail } = (params ?? {}) as Partial<Record<keyof Observation, unknown>>;
-  const [ofScopes, ofSeverities]: readonly (readonly unknown[])[] = [scopes, severities];
-  if (!ofScopes!.includes(scope))
-    throw new FalconError('REQUEST_INVALID', scopes.join(' or '), { path: 'scope' });
-  if (!ofSeverities!.includes(severity))
-    throw new FalconError('REQUEST_INVALID', severities.join(' or '), { path: 'severity' });
-  if (typeof source !== 'string' || typeof detail !== 'string')
+export function report({ vm: { guard } }: ReplicaEngine, params: AdminParams<'report'>, now: number): void {
+  const { source, scope, severity, detail } = params;
+  if (severity === 'mended') {
+    if (scope !== 'host')
+      throw new FalconError('REQUEST_INVALID', 'mended is for the scope host', { path: 'severity' });
+    return guard.mended(now);
+  }
+  if (source === undefined || detail === undefined)
     throw new FalconError('REQUEST_INVALID', 'source and detail must be texts');
-  return { source, scope, severity, detail } as Observation;
+  guard.observe(now, { source, scope, severity, detail });
 }
 
 export function eventOf(

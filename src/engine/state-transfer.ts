@@ -193,7 +193,7 @@ export class StateTransfer {
 
   onPlaneEvent(event: TransferPlaneEvent): void {
     // The data plane has forgotten what has changed.
-    if (event.type === 'transfer-failed' && event.why.startsWith('PAGE_SET')) this.ports.queue.bases.clear();
+    if (event.type === 'transfer-failed' && event.code === 'PAGE_SET') this.ports.queue.bases.clear();
     this.verification.onPlaneEvent(event);
     this.source.onPlaneEvent(event);
     this.target.onPlaneEvent(event);

@@ -91,7 +91,7 @@ export class TargetDriver {
         return this.guestDo(session, (guest, status) => this.resume(guest, status));
       case 'transfer-failed':
         // There may be no room to stage the disks. Without a guest here, the next session writes them in place.
-        if (!this.kept && event.why.startsWith('DISK_FAILED')) disks?.spoil();
+        if (!this.kept && event.code === 'DISK_FAILED') disks?.spoil();
         return this.step({ ...event, type: 'failed', now });
       default:
         return;

@@ -4,6 +4,7 @@ import { bounds } from '../lib/bounds.js';
 import type { CpuOffer } from '../lib/cpu-models.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { asFalconError } from '../lib/errors.js';
+import type { HostInput, HostMethod, HostResult } from './host-requests.js';
 import { SshSession } from './ssh.js';
 
 export interface CpuHost {
@@ -21,18 +22,22 @@ export function cpuHostAt(ssh: string, name: string = ssh): CpuHost {
   return {
     name,
     cpu: (spec) => cpuThere(session, spec),
-    offer: async (qemu) => (await ask(session, 'cpu-offer', { qemu })) as CpuOffer | null,
+    offer: (qemu) => ask(session, 'cpu-offer', { qemu }),
   };
 }
 
 export async function cpuThere(session: SshSession, spec: CpuSpec): Promise<CpuReport | null> {
   const { accelerator, cpuModel, qemu } = spec;
-  const report = (await ask(session, 'cpu', { accelerator, cpuModel, qemu })) as CpuReport | null;
+  const report = await ask(session, 'cpu', { accelerator, cpuModel, qemu });
   if (report !== null || cpuModel?.includes(',') !== true) return report;
   return { problem: 'has an older Falcon, which accepts no features in vm.cpuModel' };
 }
 
-async function ask(session: SshSession, method: string, params: object): Promise<unknown> {
+async function ask<Method extends HostMethod>(
+  session: SshSession,
+  method: Method,
+  params: HostInput<Method>,
+): Promise<HostResult<Method> | null> {
   try {
     return await session.request(method, params, bounds.hostFactsMs);
   } catch (error) {

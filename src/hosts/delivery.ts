@@ -18,7 +18,7 @@ import { endOfSsh, SshSession, startSsh } from './ssh.js';
 
 /** Errors: HOST_UNREACHABLE, VERSION_MISMATCH if Falcon there could not read what is made here. */
 export async function surveyHost(ssh: string): Promise<HostSurvey> {
-  const survey = (await new SshSession(ssh).request('survey', {}, bounds.hostFactsMs)) as HostSurvey;
+  const survey = await new SshSession(ssh).request('survey', {}, bounds.hostFactsMs);
   const { storage } = survey.formats;
   const written = formats.storage.newest;
   if (!includes(storage, written))
@@ -34,7 +34,7 @@ export async function holderThere(
   ssh: string,
   place: { readonly bridge: string; readonly address: string },
 ): Promise<string | null> {
-  return (await new SshSession(ssh).request('holder', place, bounds.hostFactsMs)) as string | null;
+  return await new SshSession(ssh).request('holder', place, bounds.hostFactsMs);
 }
 
 interface Delivered {

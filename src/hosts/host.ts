@@ -1,8 +1,8 @@
 /** The machine of one replica, wherever the process that asks is. */
 import type { HostFacts } from '../adapters/host-facts.js';
+import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
 import type { CallOptions } from '../api/client.js';
 import type { ClusterConfig } from '../api/config.js';
-import type { AdminMethod } from '../api/protocol.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import type { Formats } from '../lib/formats.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
@@ -21,7 +21,11 @@ export interface Build {
 
 export interface Host {
   /** Asks the replica's daemon. Errors: HOST_UNREACHABLE, DAEMON_UNREACHABLE, DAEMON_TIMEOUT, and what the daemon answers. */
-  ask(method: AdminMethod, params?: unknown, options?: CallOptions): Promise<unknown>;
+  ask<Method extends AdminMethod>(
+    method: Method,
+    params?: AdminInput<Method>,
+    options?: CallOptions,
+  ): Promise<AdminResult<Method>>;
   fate(): Promise<DaemonFate>;
   /** Starts the daemon and waits until it answers; false: it ran already. Errors: HOST_UNREACHABLE, START_FAILED. */
   start(): Promise<boolean>;

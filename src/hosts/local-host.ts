@@ -10,10 +10,11 @@ import type { JoinedTap } from '../adapters/bridge.js';
 import { probeCpu } from '../adapters/cpu-probe.js';
 import { clearBackup } from '../adapters/disk-backup.js';
 import { requireStorage } from '../adapters/disk-files.js';
+import { DiskPulse } from '../adapters/disk-pulse.js';
 import { guestUser } from '../adapters/guest-user.js';
 import { hostFacts } from '../adapters/host-facts.js';
 import type { HostFacts } from '../adapters/host-facts.js';
-import { DiskPulse } from '../adapters/disk-pulse.js';
+import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
 import { refuseElsewhere } from '../api/claim.js';
 import { callDaemon, fetchStatus } from '../api/client.js';
 import type { CallOptions } from '../api/client.js';
@@ -22,12 +23,11 @@ import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import { endOfDaemon } from '../api/last-words.js';
 import { findDaemon, refuseSecondStart, removeShared, stopDaemons } from '../api/lifecycle.js';
 import type { ClusterPlace, Say } from '../api/lifecycle.js';
-import type { AdminMethod } from '../api/protocol.js';
 import { timeoutOf } from '../api/timeouts.js';
 import { cardsOf } from '../api/vm-config.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
-import { FalconError, messageOf } from '../lib/errors.js';
+import { errorAt, FalconError, messageOf } from '../lib/errors.js';
 import { formats, version } from '../lib/formats.js';
 import { keepTail } from '../lib/processes.js';
 import { repositoryRoot } from '../lib/root.js';
@@ -57,8 +57,14 @@ export class LocalHost implements Host {
     this.say = say;
   }
 
-  ask(method: AdminMethod, params: unknown = {}, options: CallOptions = {}): Promise<unknown> {
-    return callDaemon(this.adminSocket, method, params, options);
+  ask<Method extends AdminMethod>(
+    method: Method,
+    params?: AdminInput<Method>,
+    options: CallOptions = {},
+  ): Promise<AdminResult<Method>> {
+    return callDaemon(this.adminSocket, method, params, options).catch((error: unknown) => {
+      throw errorAt(this.node.name, error);
+    });
   }
 
   fate(): Promise<DaemonFate> {

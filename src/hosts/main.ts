@@ -7,14 +7,17 @@ import { execFileSync, spawn } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 
 import { refuseSecondStart } from '../api/lifecycle.js';
-import { formatLine, LineSplitter, parseRequest } from '../api/protocol.js';
+import { errorReply, formatLine, LineSplitter, parseRequest } from '../api/protocol.js';
 import type { Reply } from '../api/protocol.js';
+import { dispatch } from '../api/request-table.js';
+import type { HandlersOf } from '../api/request-table.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../lib/errors.js';
 import { monotonicMs, sleep } from '../lib/time.js';
-import { prepareHost, tidyHost } from './local-host.js';
+import { hostRequests } from './host-requests.js';
 import { clusterHere, clusterIn } from './hosted.js';
-import { answerRequest, makeArriving } from './requests.js';
+import { prepareHost, tidyHost } from './local-host.js';
+import { hostHandlers, makeArriving } from './requests.js';
 
 const help = `usage: falcon-host serve               answers requests on standard input, one JSON object a line
        falcon-host receive CLUSTER     unpacks a cluster's directory from standard input
@@ -27,6 +30,15 @@ For "falcon" on other machines, and for the unit falcond@CLUSTER. Not for people
 const environmentFolder = '/run/falcon';
 
 const say = (line: string): void => void process.stderr.write(`${line}\n`);
+
+const handlers: HandlersOf<typeof hostRequests> = {
+  ...hostHandlers,
+  'move-member': async (params) => {
+    // Loaded late: most sessions are health checks, which must start quickly.
+    const { moveMember } = await import('../operations/move-member.js');
+    await moveMember(params, { out: () => undefined, say: () => undefined });
+  },
+};
 
 /** Until standard input ends. */
 async function serve(): Promise<void> {
@@ -42,10 +54,9 @@ async function answer(line: string): Promise<void> {
   try {
     const request = parseRequest(line);
     ({ id } = request);
-    reply = { id, result: (await Promise.resolve(answerRequest(request.method, request.params))) ?? null };
+    reply = { id, result: await dispatch(hostRequests, handlers, request) };
   } catch (error) {
-    const { code, message } = asFalconError(error);
-    reply = { id, error: { code, message } };
+    reply = errorReply(id, error);
   }
   process.stdout.write(formatLine(reply));
 }

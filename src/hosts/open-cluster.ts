@@ -68,6 +68,6 @@ export async function statusOf(
   options: CallOptions = {},
 ): Promise<ReplicaStatus> {
   // The shape is the daemon's own promise. One that has not been upgraded yet says nothing of whom it waits for.
-  const status = (await cluster.host(node).ask('status', {}, options)) as ReplicaStatus;
+  const status = await cluster.host(node).ask('status', {}, options);
   return { ...status, bootWait: (status as Partial<ReplicaStatus>).bootWait ?? null };
 }

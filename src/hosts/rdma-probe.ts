@@ -8,7 +8,6 @@ import { loadNative, withNativeErrors } from '../adapters/native.js';
 import type { NativeLink, NativeRdmaProbe } from '../adapters/native.js';
 import { verbsOptions } from '../adapters/verbs-options.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
-import { isRecord } from '../api/schema.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 
@@ -32,18 +31,6 @@ export interface RdmaEndpoint {
 const patience = { timeout: 17, retry: 3 };
 
 const probes = new Map<string, NativeRdmaProbe>();
-
-/** Errors: REQUEST_INVALID. */
-export function parseRdmaProbeStep(value: unknown): RdmaProbeStep {
-  const { step, peer, connection, descriptor } = isRecord(value) ? value : {};
-  if (step === 'open' || step === 'close') return { step };
-  if (typeof peer === 'string') {
-    if (step === 'write') return { step, peer };
-    if (step === 'connect' && typeof connection === 'number' && typeof descriptor === 'string')
-      return { step, peer, connection, descriptor };
-  }
-  throw new FalconError('REQUEST_INVALID', 'not a step of the RDMA probe');
-}
 
 /** Only `open` returns an endpoint. Errors: VERBS_OPEN, FABRIC_REGION, FABRIC_CONNECT, FABRIC_DOWN, REQUEST_INVALID. */
 export function runRdmaProbeStep(

@@ -1,53 +1,56 @@
 /** Another machine, as that of one replica: what is asked of it is done there by `falcon-host`. */
 import type { HostFacts } from '../adapters/host-facts.js';
+import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
 import type { CallOptions } from '../api/client.js';
 import { parseConfig } from '../api/config.js';
 import type { ClusterConfig } from '../api/config.js';
-import type { AdminMethod } from '../api/protocol.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
-import { asFalconError } from '../lib/errors.js';
+import { asFalconError, errorAt } from '../lib/errors.js';
 import { cpuThere } from './cpu-host.js';
+import type { HostInput, HostMethod, HostResult } from './host-requests.js';
 import type { Build, DaemonFate, Host } from './host.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
-import type { HostRequests } from './requests.js';
 import type { SshSession } from './ssh.js';
 
 export class RemoteHost implements Host {
   private readonly session: SshSession;
-  private readonly cluster: string;
-  private readonly node: string;
+  private readonly replica: { readonly cluster: string; readonly node: string };
 
   constructor(session: SshSession, cluster: string, node: string) {
     this.session = session;
-    this.cluster = cluster;
-    this.node = node;
+    this.replica = { cluster, node };
   }
 
-  ask(method: AdminMethod, params: unknown = {}, options: CallOptions = {}): Promise<unknown> {
+  async ask<Method extends AdminMethod>(
+    method: Method,
+    params?: AdminInput<Method>,
+    options: CallOptions = {},
+  ): Promise<AdminResult<Method>> {
     const timeoutMs = options.timeoutMs ?? bounds.adminRequestMs;
-    return this.request('ask', timeoutMs, { method, params, timeoutMs }, options.signal);
+    const forwarded = { ...this.replica, method, params: params ?? {}, timeoutMs };
+    return (await this.request('ask', forwarded, timeoutMs, options.signal)) as AdminResult<Method>;
   }
 
-  async fate(): Promise<DaemonFate> {
-    return (await this.request('fate')) as DaemonFate;
+  fate(): Promise<DaemonFate> {
+    return this.request('fate', this.replica);
   }
 
-  async start(): Promise<boolean> {
-    return (await this.request('start', bounds.hostStartMs)) as boolean;
+  start(): Promise<boolean> {
+    return this.request('start', this.replica, bounds.hostStartMs);
   }
 
   async restart(): Promise<void> {
-    await this.request('restart', bounds.hostStartMs);
+    await this.request('restart', this.replica, bounds.hostStartMs);
   }
 
-  async stop(): Promise<boolean> {
-    return (await this.request('stop', bounds.hostStopMs)) as boolean;
+  stop(): Promise<boolean> {
+    return this.request('stop', this.replica, bounds.hostStopMs);
   }
 
   async clearBackup(): Promise<boolean> {
     try {
-      return (await this.request('clear-backup', bounds.hostStopMs)) as boolean;
+      return await this.request('clear-backup', this.replica, bounds.hostStopMs);
     } catch (error) {
       // An older release has no snapshots to leave behind.
       if (asFalconError(error).code === 'METHOD_UNKNOWN') return true;
@@ -55,36 +58,38 @@ export class RemoteHost implements Host {
     }
   }
 
-  async facts(): Promise<HostFacts> {
-    return (await this.request('facts', bounds.hostFactsMs)) as HostFacts;
+  facts(): Promise<HostFacts> {
+    return this.request('facts', this.replica, bounds.hostFactsMs);
   }
 
-  async probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null> {
-    return (await this.request('rdma-probe', bounds.hostFactsMs, step)) as RdmaEndpoint | null;
+  probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null> {
+    return this.request('rdma-probe', { ...this.replica, ...step }, bounds.hostFactsMs);
   }
 
   async config(): Promise<ClusterConfig> {
-    return parseConfig(await this.request('config'));
+    return parseConfig(await this.request('config', this.replica));
   }
 
   async configure(config: ClusterConfig): Promise<void> {
-    await this.request('configure', bounds.adminSlowMs, { config });
+    await this.request('configure', { ...this.replica, config });
   }
 
-  async installed(): Promise<Build> {
-    return (await this.request('installed')) as Build;
+  installed(): Promise<Build> {
+    return this.request('installed', this.replica);
   }
 
   cpu(spec: CpuSpec): Promise<CpuReport | null> {
     return cpuThere(this.session, spec);
   }
 
-  private request(
-    what: keyof HostRequests,
+  private request<Method extends HostMethod>(
+    method: Method,
+    params: HostInput<Method>,
     timeoutMs: number = bounds.adminSlowMs,
-    more = {},
     signal?: AbortSignal,
-  ): Promise<unknown> {
-    return this.session.request(what, { cluster: this.cluster, node: this.node, ...more }, timeoutMs, signal);
+  ): Promise<HostResult<Method>> {
+    return this.session.request(method, params, timeoutMs, signal).catch((error: unknown) => {
+      throw errorAt(this.replica.node, error);
+    });
   }
 }

@@ -11,27 +11,26 @@ import { probeCpu, probeOffer } from '../adapters/cpu-probe.js';
 import { sizeOf } from '../adapters/disk-files.js';
 import { kernelFiles } from '../adapters/guest-files.js';
 import { oneEmulated } from '../adapters/qemu-arguments.js';
+import { adminRequests } from '../api/admin-requests.js';
+import type { AdminInput, AdminMethod } from '../api/admin-requests.js';
 import { diskPlaces, nodeNamed, writeConfig } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
 import type { NodeConfig } from '../api/config.js';
-import { file, ipv4Address, tcpPort } from '../api/fields.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
-import { adminMethods } from '../api/protocol.js';
-import type { AdminMethod } from '../api/protocol.js';
-import { isRecord, parse } from '../api/schema.js';
-import { cpuSpecSchema } from '../api/vm-config.js';
+import type { HandlersOf } from '../api/request-table.js';
 import { bootId } from '../lib/boot-id.js';
+import { bounds } from '../lib/bounds.js';
 import { dependsOnHost } from '../lib/cpu.js';
 import { mebibyte } from '../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { formats, version } from '../lib/formats.js';
 import { makePrivate } from '../lib/private.js';
+import type { HostParams, hostRequests } from './host-requests.js';
 import type { Build } from './host.js';
-import { clusterHere, clusterIn } from './hosted.js';
+import { clusterHere } from './hosted.js';
 import { LocalHost } from './local-host.js';
 import { activityOf } from './neighbour.js';
 import { Permit } from './permit.js';
-import { parseRdmaProbeStep } from './rdma-probe.js';
 import { defaultSshPort } from './ssh.js';
 import { obey } from './token.js';
 import { hostedClusters } from './unit.js';
@@ -53,41 +52,38 @@ export interface HostSurvey extends Build {
   readonly clusters: readonly string[];
 }
 
-type Params = Readonly<Record<string, unknown>>;
-
-export const hostRequests = {
-  ask: (params: Params) => {
-    const { method, params: passed, timeoutMs } = params;
-    if (!adminMethods.some((one) => one === method)) throw new FalconError('METHOD_UNKNOWN', String(method));
-    return hostIn(params).ask(method as AdminMethod, passed, { timeoutMs: Number(timeoutMs) });
+/** All but `move-member`, which is an operation. */
+export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member'> = {
+  ask: ({ method, params, timeoutMs = bounds.adminRequestMs, ...replica }) => {
+    if (!Object.hasOwn(adminRequests, method)) throw new FalconError('METHOD_UNKNOWN', method);
+    // The daemon checks the parameters.
+    return hostIn(replica).ask(method as AdminMethod, params as AdminInput<AdminMethod>, { timeoutMs });
   },
-  fate: (params: Params) => hostIn(params).fate(),
-  start: (params: Params) => hostIn(params).start(),
-  restart: (params: Params) => hostIn(params).restart(),
-  stop: (params: Params) => hostIn(params).stop(),
-  config: (params: Params) => hostIn(params).config(),
-  configure: (params: Params) => hostIn(params).configure(parseConfig(params['config'])),
-  'clear-backup': (params: Params) => hostIn(params).clearBackup(),
-  'rdma-probe': (params: Params) => hostIn(params).probeRdma(parseRdmaProbeStep(params)),
-  facts: (params: Params) => hostIn(params).facts(),
-  installed: (params: Params) => hostIn(params).installed(),
+  fate: (params) => hostIn(params).fate(),
+  start: (params) => hostIn(params).start(),
+  restart: (params) => hostIn(params).restart(),
+  stop: (params) => hostIn(params).stop(),
+  config: (params) => hostIn(params).config(),
+  configure: (params) => hostIn(params).configure(parseConfig(params.config)),
+  'clear-backup': (params) => hostIn(params).clearBackup(),
+  'rdma-probe': (params) => hostIn(params).probeRdma(params),
+  facts: (params) => hostIn(params).facts(),
+  installed: (params) => hostIn(params).installed(),
   survey,
-  cpu: (params: Params) => probeCpu(parse(cpuSpecSchema, params, 'cpu')),
-  'cpu-offer': ({ qemu }: Params) => probeOffer(parse(file.nullable(), qemu, 'qemu')),
+  cpu: probeCpu,
+  'cpu-offer': ({ qemu }) => probeOffer(qemu),
   /** Of an address on the network of a bridge. */
-  holder: ({ bridge, address }: Params) => {
+  holder: ({ bridge, address }) => {
     const known = bridgesHere().find((name) => name === bridge);
-    if (known === undefined) throw new FalconError('REQUEST_INVALID', `no bridge ${String(bridge)}`);
-    return holderOf(known, parse(ipv4Address, address, 'address'));
+    if (known === undefined) throw new FalconError('REQUEST_INVALID', `no bridge ${bridge}`);
+    return holderOf(known, address);
   },
   /** For the manager of a fleet. */
   health: () => ({ boot: bootId() }),
-  activity: ({ address, port = defaultSshPort }: Params) =>
-    activityOf(parse(ipv4Address, address, 'address'), parse(tcpPort, port, 'port')),
+  activity: ({ address, port = defaultSshPort }) => activityOf(address, port),
   /** What was received becomes a cluster of this machine. */
-  accept: ({ cluster }: Params) => {
-    const name = clusterIn(cluster);
-    const [from, to] = [arriving(name), join(hostedClusters, name)];
+  accept: ({ cluster }) => {
+    const [from, to] = [arriving(cluster), join(hostedClusters, cluster)];
     // Asked again, since the first answer was lost.
     if (!existsSync(from) && existsSync(to)) return {};
     if (existsSync(to)) throw new FalconError('CLUSTER_EXISTS', to);
@@ -97,46 +93,44 @@ export const hostRequests = {
   },
   clusters: () => readdirSync(hostedClusters),
   /** A VM with one replica: from now on the manager of its fleet starts it, or (`always`) this machine does again. Tells which it was. */
-  permit: ({ cluster, always }: Params) => {
-    const { node, ...place } = clusterHere(clusterIn(cluster));
+  permit: ({ cluster, always }) => {
+    const { node, ...place } = clusterHere(cluster);
     const permit = new Permit(place, node);
     const was = permit.isNeeded;
-    if (always === true) permit.always();
+    if (always) permit.always();
     else permit.untilBoot();
     return { needed: was };
   },
   'start-alone': startAlone,
   /** Another host has this machine's place in the cluster: what is here is let in no more, and is put aside. */
-  retire: async ({ cluster, config, token }: Params) => {
-    obey(clusterIn(cluster), token);
-    const place = join(hostedClusters, clusterIn(cluster));
+  retire: async ({ cluster, config, token }) => {
+    obey(cluster, token);
+    const place = join(hostedClusters, cluster);
     if (!existsSync(place)) return {};
-    const { node } = clusterHere(clusterIn(cluster));
+    const { node } = clusterHere(cluster);
     if (nodeNamed(parseConfig(config), node.name).incarnation <= node.incarnation)
       throw new FalconError('MEMBER_REFUSED', `${node.name} lives here, and is a member still`);
     await hostIn({ cluster, node: node.name }).stop();
-    const aside = join(hostedClusters, `.${clusterIn(cluster)}.replaced`);
+    const aside = join(hostedClusters, `.${cluster}.replaced`);
     rmSync(aside, { recursive: true, force: true });
     renameSync(place, aside);
     return {};
   },
   /** What was received is of no use. */
-  refuse: ({ cluster }: Params) => {
-    rmSync(arriving(clusterIn(cluster)), { recursive: true, force: true });
+  refuse: ({ cluster }) => {
+    rmSync(arriving(cluster), { recursive: true, force: true });
     return {};
   },
-} as const;
-
-export type HostRequests = typeof hostRequests;
+};
 
 /** Where a cluster's directory arrives: nothing takes it for one before it is whole. */
 export function arriving(cluster: string): string {
   return join(hostedClusters, `.${cluster}.arriving`);
 }
 
-function hostIn({ cluster, node: name }: Params): LocalHost {
-  const place = clusterHere(clusterIn(cluster));
-  const node = nodeNamed(place.config, String(name));
+function hostIn({ cluster, node: name }: HostParams<'fate'>): LocalHost {
+  const place = clusterHere(cluster);
+  const node = nodeNamed(place.config, name);
   if (node !== place.node)
     throw new FalconError('HOST_WRONG', `this is the machine of ${place.node.name}, not of ${node.name}`);
   return new LocalHost(place, node, (line) => void process.stderr.write(`${line}\n`));
@@ -146,11 +140,11 @@ function hostIn({ cluster, node: name }: Params): LocalHost {
  * `boot`: the run of this machine that is meant. An order that comes late must not start what runs elsewhere by now. Errors: NOT_STARTED if it does not run here for
  * sure; any other: it may.
  */
-async function startAlone(params: Params): Promise<boolean> {
+async function startAlone(params: HostParams<'start-alone'>): Promise<boolean> {
   const { cluster, boot, token } = params;
   if (boot !== bootId())
     throw new FalconError('NOT_STARTED', 'this machine has booted since the order was given');
-  const { node, ...place } = clusterHere(clusterIn(cluster));
+  const { node, ...place } = clusterHere(cluster);
   obey(place.config.cluster, token);
   const host = hostIn(params);
   const permit = new Permit(place, node);
@@ -234,11 +228,4 @@ export function makeArriving(cluster: string): string {
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { mode: 0o700 });
   return folder;
-}
-
-/** Answers one request of a session. */
-export function answerRequest(method: string, params: unknown): unknown {
-  if (!Object.hasOwn(hostRequests, method)) throw new FalconError('METHOD_UNKNOWN', method);
-  if (!isRecord(params)) throw new FalconError('REQUEST_INVALID', 'params must be an object');
-  return hostRequests[method as keyof HostRequests](params);
 }

@@ -7,11 +7,12 @@ import type { ChildProcessByStdio } from 'node:child_process';
 import { Socket } from 'node:net';
 import type { Readable, Writable } from 'node:stream';
 
-import { formatLine, LineSplitter, parseReply } from '../api/protocol.js';
+import { errorFrom, formatLine, LineSplitter, parseReply } from '../api/protocol.js';
 import { bounds } from '../lib/bounds.js';
-import { asFalconError, FalconError, messageOf, remoteError } from '../lib/errors.js';
+import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { keepTail } from '../lib/processes.js';
 import { parseDestination } from '../lib/ssh-destination.js';
+import type { HostInput, HostMethod, HostResult } from './host-requests.js';
 
 /** No question is asked that a script could not answer, and a machine that is gone is noticed. */
 const options = [
@@ -85,7 +86,7 @@ export function runThere(destination: string, words: readonly string[]): Promise
   });
 }
 
-/** Runs a command there, and resolves when it has done its work. Errors: HOST_UNREACHABLE, and the code that the command ended with. */
+/** Runs a command there, and resolves when it has done its work. Errors: HOST_UNREACHABLE, HOST_COMMAND_FAILED. */
 export function commandThere(
   destination: string,
   words: readonly string[],
@@ -106,24 +107,26 @@ export function commandThere(
       signal.removeEventListener('abort', stop);
       if (code === 0) resolve();
       else if (code === 255 || code === notFound) reject(endOfSsh(destination, code, said()));
-      else reject(endOfCommand(said()));
+      else
+        reject(
+          new FalconError(
+            'HOST_COMMAND_FAILED',
+            `${destination}: ${lastLine(said()) || `exit code ${code}`}`,
+          ),
+        );
     });
   });
 }
 
-/** As `formatError` writes it, on its last line. */
-function endOfCommand(said: string): FalconError {
-  const line = said.trim().split('\n').at(-1) ?? '';
-  const [, code, text = ''] = /^falcon: ([A-Z_]+): (.*)$/.exec(line) ?? [];
-  return remoteError(code ?? 'INTERNAL', code === undefined ? line : text);
+function lastLine(text: string): string {
+  return text.trim().split('\n').at(-1) ?? '';
 }
 
 /** The error that ssh's end stands for; `said`: what came on its standard error. */
 export function endOfSsh(destination: string, code: number | null, said: string): FalconError {
   if (code === notFound)
     return new FalconError('HOST_UNREACHABLE', `${destination} has no falcon-host: install Falcon's package`);
-  const line = said.trim().split('\n').at(-1) ?? '';
-  return new FalconError('HOST_UNREACHABLE', `${destination}: ${line || `ssh ended with ${code}`}`);
+  return new FalconError('HOST_UNREACHABLE', `${destination}: ${lastLine(said) || `ssh ended with ${code}`}`);
 }
 
 /** A login script may leave its last line unterminated, so the first reply can begin anywhere in a line. */
@@ -149,7 +152,21 @@ export class SshSession {
   }
 
   /** `signal`: the answer is of no use any more. The session goes on. */
-  request(method: string, params: unknown, timeoutMs: number, signal?: AbortSignal): Promise<unknown> {
+  async request<Method extends HostMethod>(
+    method: Method,
+    params: HostInput<Method>,
+    timeoutMs: number,
+    signal?: AbortSignal,
+  ): Promise<HostResult<Method>> {
+    return (await this.exchange(method, params, timeoutMs, signal)) as HostResult<Method>;
+  }
+
+  private exchange(
+    method: string,
+    params: unknown,
+    timeoutMs: number,
+    signal?: AbortSignal,
+  ): Promise<unknown> {
     const child = (this.child ??= this.open());
     const id = this.next++;
     signal?.addEventListener('abort', () => this.settle(id, asFalconError(signal.reason)), { once: true });
@@ -211,7 +228,7 @@ export class SshSession {
     const reply = parseReply(line);
     this.hasAnswered = true;
     if (typeof reply.id !== 'number') throw new FalconError('REQUEST_INVALID', 'a reply to nothing');
-    if ('error' in reply) this.settle(reply.id, remoteError(reply.error.code, reply.error.message));
+    if ('error' in reply) this.settle(reply.id, errorFrom(reply.error));
     else this.settle(reply.id, null, reply.result);
   }
 

@@ -94,6 +94,7 @@ export const errorTable = {
 
   // other machines
   HOST_UNREACHABLE: { severity: 'error', exit: x.unreachable, text: 'the host cannot be reached' },
+  HOST_COMMAND_FAILED: { severity: 'error', exit: x.failure, text: 'a command failed on another host' },
   HOST_WRONG: { severity: 'error', exit: x.configuration, text: 'this is another host' },
 
   // the admin interface
@@ -224,7 +225,9 @@ export function isErrorCode(code: unknown): code is ErrorCode {
 
 export interface FalconErrorOptions {
   /** Path of the wrong value: `nodes[1].address`. */
-  readonly path?: string;
+  readonly path?: string | undefined;
+  /** The member that reported the error, or that could not be reached. */
+  readonly node?: string | undefined;
   readonly cause?: unknown;
 }
 
@@ -232,6 +235,7 @@ export class FalconError extends Error {
   readonly code: ErrorCode;
   readonly detail: string;
   readonly path: string | undefined;
+  readonly node: string | undefined;
 
   constructor(code: ErrorCode, detail = '', options: FalconErrorOptions = {}) {
     const parts = [errorTable[code].text, options.path ?? '', detail].filter((part) => part !== '');
@@ -240,6 +244,7 @@ export class FalconError extends Error {
     this.code = code;
     this.detail = detail;
     this.path = options.path;
+    this.node = options.node;
   }
 
   get severity(): Severity {
@@ -256,6 +261,13 @@ export class FalconError extends Error {
 export function asFalconError(error: unknown): FalconError {
   if (error instanceof FalconError) return error;
   return new FalconError('INTERNAL', messageOf(error), { cause: error });
+}
+
+/** `error` with its `node` set, unless it names one already. */
+export function errorAt(node: string, error: unknown): FalconError {
+  const known = asFalconError(error);
+  if (known.node !== undefined) return known;
+  return new FalconError(known.code, known.detail, { path: known.path, node, cause: known.cause });
 }
 
 /** The error that another process or the native code reported; a code we do not know becomes INTERNAL. */

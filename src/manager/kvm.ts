@@ -1,19 +1,19 @@
 /**
- * Real hosts, by ssh: their health is that `falcon-host` answers there, their activity what neighbours hear of them. Members of VMs are moved by the
- * commands that an operator would type, on a host that has the VM.
+ * Real hosts, by ssh: their health is that `falcon-host` answers there, their activity what neighbours hear of them. Members of VMs are moved by
+ * `falcon-host` on a host that has the VM.
  */
 import { join } from 'node:path';
 
 import { parseConfig } from '../api/config.js';
-import { isRecord } from '../api/schema.js';
 import type { ReplicaStatus } from '../api/status.js';
 import type { Activity, HostRecord, VmAction, VmPlace, VmRecord } from '../fleet/types.js';
+import type { HostInput } from '../hosts/host-requests.js';
 import { relocate } from '../hosts/relocation.js';
 import { commandThere, sshPort, SshSession } from '../hosts/ssh.js';
 import { ordered } from '../hosts/token.js';
 import { hostedClusters } from '../hosts/unit.js';
 import { bounds } from '../lib/bounds.js';
-import { asFalconError } from '../lib/errors.js';
+import { asFalconError, FalconError } from '../lib/errors.js';
 import { speaksForAll, stateOf } from './member-state.js';
 import { NotStartedError, UncertainError } from './providers.js';
 import type { HostProvider, Hosts, SeenMember, VmProvider } from './providers.js';
@@ -39,20 +39,20 @@ export class KvmHosts implements HostProvider, VmProvider {
     const late = (): void => this.noteSilence(reach);
     signal.addEventListener('abort', late, { once: true });
     try {
-      const answer = await this.session(reach).request('health', {}, bounds.adminRequestMs);
+      const { boot } = await this.session(reach).request('health', {}, bounds.adminRequestMs);
       this.silences.delete(reach);
-      return isRecord(answer) && typeof answer['boot'] === 'string' ? answer['boot'] : null;
+      return boot;
     } finally {
       signal.removeEventListener('abort', late);
     }
   }
 
   async activity({ address, reach }: HostRecord, neighbour: HostRecord): Promise<Activity> {
-    return (await this.session(neighbour.reach).request(
+    return await this.session(neighbour.reach).request(
       'activity',
       { address, port: await sshPort(reach) },
       bounds.adminSlowMs,
-    )) as Activity;
+    );
   }
 
   async look(vm: VmRecord, hosts: Hosts): Promise<readonly SeenMember[]> {
@@ -94,25 +94,19 @@ export class KvmHosts implements HostProvider, VmProvider {
     const helper = vm.members.find((member) => member.node !== node && member.state !== 'away');
     const from = hosts.named(helper?.host ?? '');
     if (from === null || helper === undefined) throw new Error('no host has the VM');
-    const directory = join(hostedClusters, vm.cluster);
-    const falcon = (...words: string[]): Promise<void> =>
-      commandThere(from.reach, ordered(vm.cluster, token, ['falcon', ...words]), signal);
     const asked = { cluster: vm.cluster, node: helper.node };
     const config = await this.session(from.reach).request('config', asked, bounds.adminSlowMs);
     signal.throwIfAborted();
     // How far its copy is, is seen once it has started. The primary before may have come so far, or half as far: the others know the new place, and nothing is there.
     const { nodes } = parseConfig(config);
     const isKnown = nodes.some(({ name, address }) => name === node && address === target.address);
-    if (isKnown && (await this.hasPart(target, vm.cluster)))
-      await falcon('up', directory, '--node', node, '--no-wait');
-    else {
-      // It may have had the VM before.
-      const order = { cluster: vm.cluster, config, token };
-      await this.session(target.reach).request('retire', order, bounds.hostStopMs);
-      const host = `${target.reach}=${target.address}`;
-      const ending = kind === 'move' ? ['--stop'] : [];
-      await falcon('member', 'replace', directory, '--node', node, '--host', host, '--start', ...ending);
-    }
+    const isThere = isKnown && (await this.hasPart(target, vm.cluster));
+    const { cluster } = vm;
+    // It may have had the VM before.
+    if (!isThere)
+      await this.session(target.reach).request('retire', { cluster, config, token }, bounds.hostStopMs);
+    const host = isThere ? null : `${target.reach}=${target.address}`;
+    await moveMember(from.reach, { cluster, node, host, stop: kind === 'move', token }, signal);
   }
 
   /** Of the run of the target in which it was found well, and of no later one. */
@@ -146,7 +140,7 @@ export class KvmHosts implements HostProvider, VmProvider {
 
   private async hasPart({ reach }: HostRecord, cluster: string): Promise<boolean> {
     const there = await this.session(reach).request('clusters', {}, bounds.adminRequestMs);
-    return (there as readonly string[]).includes(cluster);
+    return there.includes(cluster);
   }
 
   close(): void {
@@ -168,4 +162,31 @@ export class KvmHosts implements HostProvider, VmProvider {
     this.silences.delete(reach);
     session.close();
   }
+}
+
+/** In a session of its own, because the operation puts the VM's timeouts in force for its whole process. */
+export async function moveMember(
+  reach: string,
+  order: HostInput<'move-member'>,
+  signal: AbortSignal,
+): Promise<void> {
+  if (signal.aborted) throw new FalconError('LEADERSHIP_LOST', 'nothing is done any more');
+  const session = new SshSession(reach);
+  try {
+    await session.request('move-member', order, bounds.adminDisksMs, signal);
+  } catch (error) {
+    const { code, node } = asFalconError(error);
+    // With a node, the error comes from within the operation.
+    if (code !== 'METHOD_UNKNOWN' || node !== undefined) throw error;
+    await commandThere(reach, ordered(order.cluster, order.token, commandOf(order)), signal);
+  } finally {
+    session.close();
+  }
+}
+
+/** For a host whose release has no `move-member`. */
+function commandOf({ cluster, node, host, stop }: HostInput<'move-member'>): string[] {
+  const member = [join(hostedClusters, cluster), '--node', node];
+  if (host === null) return ['falcon', 'up', ...member, '--no-wait'];
+  return ['falcon', 'member', 'replace', ...member, '--host', host, '--start', ...(stop ? ['--stop'] : [])];
 }

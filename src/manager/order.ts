@@ -1,9 +1,10 @@
-/** Checks what an operator asks of the manager, to the last field, before it gets into the log of all members. */
+/** Completes the checks of an operator's order, and seals its password, before it gets into the log of all members. */
 import type { z } from 'zod';
 
 import { file, sshDestination } from '../api/fields.js';
-import { orderSchema } from '../api/fleet-order.js';
+import type { hostSchema, orderSchema } from '../api/fleet-order.js';
 import { parse } from '../api/schema.js';
+import type { Parsed } from '../api/schema.js';
 import type { HostSpec, Order, Provider } from '../fleet/types.js';
 import { checkPowerUrl } from './controls.js';
 import { seal } from './seal.js';
@@ -12,16 +13,12 @@ import { seal } from './seal.js';
 const reachOf: { readonly [Kind in Provider]: z.ZodString } = { kvm: sshDestination, simulator: file };
 
 /** Errors: CONFIG_INVALID with the path of what is wrong, REQUEST_INVALID. */
-export function orderOf(value: unknown, secret: Uint8Array): Order {
-  const order = parse(orderSchema, value, 'order');
+export function orderOf(order: Parsed<typeof orderSchema>, secret: Uint8Array): Order {
   return order.type === 'add-host' ? { ...order, host: checkedHost(order.host, secret) } : order;
 }
 
 /** Its password goes no further than here. */
-function checkedHost(
-  host: Omit<HostSpec, 'rack'> & { readonly rack: string | null },
-  secret: Uint8Array,
-): HostSpec {
+export function checkedHost(host: Parsed<typeof hostSchema>, secret: Uint8Array): HostSpec {
   const { name, rack, provider, reach, power, password } = host;
   if (power !== null) checkPowerUrl(power);
   parse(reachOf[provider], reach, 'order.host.reach');

@@ -41,9 +41,7 @@ export async function forceBoot(
   else for (const line of diskLines(from, rows)) output.say(line);
   const names = given.map(({ name }) => name);
   await confirm(names);
-  const { waitsFor } = (await place.host(leader).ask('boot', { members: names, from })) as {
-    waitsFor: readonly string[];
-  };
+  const { waitsFor } = await place.host(leader).ask('boot', { members: names, from });
   output.out(
     waitsFor.length === 0
       ? `${behind ? 'the VM goes on with the guest that is left' : 'the VM boots anew'}; the copy of ${names.join(' and ')} is given up`

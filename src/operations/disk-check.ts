@@ -1,6 +1,6 @@
 /** `falcon verify --disks`: finds damaged places of the hosts' copies, and mends them where it is known which copy is right. */
+import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
 import { verdictOf } from '../api/protection.js';
-import type { AdminMethod } from '../api/protocol.js';
 import type { DiskCheckResult } from '../api/status.js';
 import { statusOf } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
@@ -33,7 +33,7 @@ export async function checkDisks(
   const ask = asker(place, output);
   for (const node of targets) {
     const result = await ask(primary, 'check-disks', { node }, `comparing the disks of ${node}`);
-    results.push(result as DiskCheckResult);
+    results.push(result);
   }
   const verdict = judgeDisks(results, await equalSince(place));
   onCompared(results, verdict);
@@ -78,7 +78,12 @@ async function noteEqual(place: OpenCluster, nodes: readonly string[]): Promise<
       .catch(() => undefined);
 }
 
-type Ask = (leader: string, method: AdminMethod, params: object, what: string) => Promise<unknown>;
+type Ask = <Method extends AdminMethod>(
+  leader: string,
+  method: Method,
+  params: AdminInput<Method>,
+  what: string,
+) => Promise<AdminResult<Method>>;
 
 /**
  * To one of `sound`, whose guest has stood still while it was compared: it is brought up to date first, with no more than what was

@@ -95,7 +95,7 @@ export async function removeVm(fleet: OpenCluster, name: string): Promise<void> 
   // Its host has to hear that it starts the VM by itself again: better to fail before anything has changed.
   await alone?.request('clusters', {}, bounds.adminSlowMs);
   await orderFleet(fleet, { type: 'remove-vm', vm: name });
-  await alone?.request('permit', { cluster: vm?.cluster, always: true }, bounds.adminSlowMs);
+  await alone?.request('permit', { cluster: vm!.cluster, always: true }, bounds.adminSlowMs);
 }
 
 /** Errors: those of the order. */
@@ -186,7 +186,7 @@ async function homeOf({ config, host }: OpenCluster): Promise<string | null> {
 /** Whether this machine starts the VM by itself after a boot. Returns whether the manager's permission was needed before. */
 async function letStart({ ssh }: NodeConfig, cluster: string, always: boolean): Promise<boolean> {
   const said = await new SshSession(ssh ?? '').request('permit', { cluster, always }, bounds.adminSlowMs);
-  return (said as { readonly needed: boolean }).needed;
+  return said.needed;
 }
 
 function memoryOf({ vm, cluster }: ClusterConfig): number {

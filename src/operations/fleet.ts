@@ -1,8 +1,8 @@
 /** Requests to the manager of a fleet. */
 import { randomUUID } from 'node:crypto';
 
+import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
 import type { FleetStatus } from '../api/fleet.js';
-import type { AdminMethod } from '../api/protocol.js';
 import type { Order } from '../fleet/types.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
@@ -11,12 +11,12 @@ import { monotonicMs, sleep } from '../lib/time.js';
 import { fetchAll, primaryOf, refuseSilence } from './replicas.js';
 
 /** Asks whoever manages the fleet now. Errors: NOT_PRIMARY if nobody does for a while, DAEMON_UNREACHABLE, and what it answers. */
-export async function askManager(
+export async function askManager<Method extends AdminMethod>(
   fleet: OpenCluster,
-  method: AdminMethod,
-  params: unknown = {},
+  method: Method,
+  params?: AdminInput<Method>,
   timeoutMs: number = bounds.adminSlowMs,
-): Promise<unknown> {
+): Promise<AdminResult<Method>> {
   const until = monotonicMs() + bounds.adminTransferMs;
   for (;;) {
     const rows = await fetchAll(fleet);

@@ -106,13 +106,13 @@ const primariesMax = 3;
  * Asks the primary, and the next one if it has stopped to lead before it was done: what it had begun is forgotten then.
  * Errors: those of `primaryOver` and of the request.
  */
-export async function askPrimary(
+export async function askPrimary<Result>(
   place: OpenCluster,
   node: string,
   refused: 'SYNC_REFUSED' | 'VERIFY_REFUSED',
-  ask: (primary: string) => Promise<unknown>,
+  ask: (primary: string) => Promise<Result>,
   say: (text: string) => void,
-): Promise<{ readonly primary: string; readonly result: unknown }> {
+): Promise<{ readonly primary: string; readonly result: Result }> {
   for (let asked = 1; ; asked++) {
     const { node: primary } = await primaryOver(place, node, refused);
     try {

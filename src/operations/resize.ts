@@ -1,4 +1,5 @@
 /** Growing a disk of a running VM. */
+import type { AdminParams } from '../api/admin-requests.js';
 import { isLegacy, memberIn, verdictOf, verdictProtocol } from '../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
 import { openCluster } from '../hosts/open-cluster.js';
@@ -47,7 +48,7 @@ export async function resizeDisk(
     );
   // Whoever leads comes last: what its guest writes there, the others' can write by then.
   const nodes = answered(rows).sort((a, b) => Number(a.role === 'primary') - Number(b.role === 'primary'));
-  const ask = (node: string, step: string): Promise<unknown> =>
+  const ask = (node: string, step: AdminParams<'grow-disk'>['step']): Promise<unknown> =>
     place.host(node).ask('grow-disk', { disk, sizeMiB, step }, { timeoutMs: bounds.adminSyncMs });
   for (const { node } of nodes) {
     // QEMU cannot resize a disk under a backup's snapshot.

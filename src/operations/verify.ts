@@ -30,10 +30,10 @@ export async function verifyGuests(
     const waiting = setTimeout(() => output.say(`waiting for ${target} ...`), bounds.progressMs);
     try {
       const timeoutMs = bounds.adminVerifyMs;
-      const ask = (host: string): Promise<unknown> =>
+      const ask = (host: string): Promise<VerifyResult> =>
         place.host(host).ask('verify', { node: target }, { timeoutMs });
       const { result } = await askPrimary(place, target, 'VERIFY_REFUSED', ask, output.say);
-      onResult(result as VerifyResult);
+      onResult(result);
     } finally {
       clearTimeout(waiting);
     }

@@ -1,4 +1,5 @@
 /** Powering the VM on and shutting it down, through whichever member is primary. */
+import type { AdminInput } from '../api/admin-requests.js';
 import { isLegacy, verdictOf } from '../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
@@ -92,7 +93,11 @@ async function findPrimary(place: OpenCluster): Promise<ReplicaStatus | null> {
 }
 
 /** Returns whether it is committed. */
-async function request(place: OpenCluster, { node }: ReplicaStatus, params: object): Promise<boolean> {
+async function request(
+  place: OpenCluster,
+  { node }: ReplicaStatus,
+  params: AdminInput<'power'>,
+): Promise<boolean> {
   try {
     await place.host(node).ask('power', params, { timeoutMs: bounds.adminSlowMs });
     return true;

@@ -254,7 +254,7 @@ export type PlaneEvent =
       readonly code: string;
       readonly why: string;
     }
-  /** The replica must stop. `why` begins with a code. */
+  /** The replica must stop. `why` is for people, and begins with `code`. */
   | { readonly type: 'failed'; readonly why: string }
   | {
       readonly type: 'transfer-opened';
@@ -311,7 +311,12 @@ export type PlaneEvent =
   | { readonly type: 'transfer-taken'; readonly session: SessionId }
   | { readonly type: 'transfer-verified'; readonly session: SessionId; readonly report: VerifyReport }
   /** `why` begins with a code. */
-  | { readonly type: 'transfer-failed'; readonly session: SessionId; readonly why: string }
+  | {
+      readonly type: 'transfer-failed';
+      readonly session: SessionId;
+      readonly code: string;
+      readonly why: string;
+    }
   /** Output of this primary's guest is to be compared (wire/output-check: decodeDue). */
   | { readonly type: 'check-due'; readonly view: View; readonly bytes: Uint8Array }
   /** What comparing has shown here (wire/output-check: decodeVerdicts). */

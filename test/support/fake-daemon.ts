@@ -282,14 +282,15 @@ async function main(): Promise<void> {
     },
     shutdown: () => {
       if (behaviour.stubborn !== true) setTimeout(stop, 10);
+      return { stopping: true };
     },
     'transfer-leader': (params) => params,
-    sync: (params) => params,
-    verify: (params) => fakeVerification(name, (params as { node: string }).node),
+    sync: (params) => params as never,
+    verify: (params) => fakeVerification(name, params.node),
     member: (params) => params,
     reserve: () => ({ reserved: true }),
     power: (params) => {
-      const { desired, graceMs } = params as { desired: 'running' | 'down'; graceMs?: number };
+      const { desired, graceMs } = params;
       power = { desired, lastHalt: graceMs === 0 ? 'cut' : 'poweroff' };
       return {};
     },

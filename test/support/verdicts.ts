@@ -66,7 +66,7 @@ export function scriptedCluster(
   const requests: string[] = [];
   const params: unknown[] = [];
   const host = (node: string): Host => {
-    const ask: Host['ask'] = (method, given) => {
+    const ask = (method: string, given: unknown): Promise<unknown> => {
       if (method === 'status') return Promise.resolve(rowsOf(situation).find((row) => row.node === node));
       requests.push(`${node} ${method}`);
       params.push(given);

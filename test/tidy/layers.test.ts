@@ -73,6 +73,9 @@ function layerOf(path: string): string | null {
 const vocabulary = 'src/consensus/types.ts';
 const speaksIt = ['ports', 'output', 'transfer', 'guard', 'guest', 'fleet', 'manager'];
 
+/** `falcon-host` is a program like the CLI, and calls operations too. */
+const hostProgram = join(repositoryRoot, 'src/hosts/main.ts');
+
 /** Why an import is not allowed; null if it is. */
 function objection({ from, specifier, typesOnly }: Import): string | null {
   if (specifier.startsWith('#src/')) return 'uses #src in src: a relative path says the same';
@@ -81,6 +84,7 @@ function objection({ from, specifier, typesOnly }: Import): string | null {
   const target = layerOf(join(dirname(from), specifier));
   if (target === null) return 'leaves src';
   if (target === own || (layers[own] ?? []).includes(target)) return null;
+  if (from === hostProgram && target === 'operations') return null;
   const file = relative(repositoryRoot, join(dirname(from), specifier)).replace(/\.js$/, '.ts');
   if (speaksIt.includes(own) && file === vocabulary && typesOnly) return null;
   return `${own} may not import ${target}`;

@@ -1,13 +1,12 @@
 /** The admin socket: answers, refusals, and clients that mean no good. */
+import { spawnSync } from 'node:child_process';
 import { existsSync, statSync, writeFileSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import type { Socket } from 'node:net';
 import { join } from 'node:path';
-import { spawnSync } from 'node:child_process';
-import t from 'tap';
 
 import { callDaemon } from '../../src/api/client.js';
-import { LineSplitter } from '../../src/api/protocol.js';
+import { errorFrom, LineSplitter } from '../../src/api/protocol.js';
 import { startAdminServer } from '../../src/api/server.js';
 import type { AdminHandlers } from '../../src/api/server.js';
 import { bounds } from '../../src/lib/bounds.js';
@@ -16,9 +15,12 @@ import { sleep, waitUntil } from '../../src/lib/time.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { codeOfAnswer } from '../support/error-code.js';
 
+import t from 'tap';
+
 const handlers: AdminHandlers = {
-  status: (params) => ({ params }),
-  shutdown: () => undefined,
+  status: (params) => ({ params }) as never,
+  boot: ({ members }) => ({ waitsFor: members }),
+  config: () => undefined,
   'transfer-leader': () => Promise.reject(new FalconError('TRANSFER_REFUSED', 'not today')),
 };
 
@@ -55,8 +57,8 @@ function talk(path: string, send: string | Buffer, lines = Infinity): Promise<st
 
 void t.test('a request is answered', async (t) => {
   const path = await serve(t);
-  t.same(await callDaemon(path, 'status', { a: [1, 'ü'] }), { params: { a: [1, 'ü'] } });
-  t.equal(await callDaemon(path, 'shutdown'), null);
+  t.same(await callDaemon(path, 'boot', { members: ['a', 'ü'] }), { waitsFor: ['a', 'ü'] });
+  t.equal(await callDaemon(path, 'config'), null);
   t.equal(await codeOfAnswer(callDaemon(path, 'transfer-leader')), 'TRANSFER_REFUSED');
   t.equal(statSync(path).mode & 0o777, 0o600, 'for its owner alone');
   const several = '{"id":1,"method":"status"}\n{"id":"b","method":"none"}\n{"id":3,"method":"toString"}\n';
@@ -104,7 +106,7 @@ void t.test('a client that does not finish its line is refused', async (t) => {
 
 void t.test('a client that does not take its answers is dropped', async (t) => {
   const big = 'x'.repeat(900_000);
-  const path = await serve(t, { slowMs: 100, handlers: { status: () => big } });
+  const path = await serve(t, { slowMs: 100, handlers: { status: () => big as never } });
   const socket = connect(path);
   socket.on('error', () => undefined);
   let closed = false;
@@ -118,7 +120,7 @@ void t.test('a client that does not take its answers is dropped', async (t) => {
 });
 
 void t.test('an answer that is too large is refused', async (t) => {
-  const path = await serve(t, { handlers: { status: () => 'x'.repeat(bounds.adminLineMaxBytes) } });
+  const path = await serve(t, { handlers: { status: () => 'x'.repeat(bounds.adminLineMaxBytes) as never } });
   t.equal(await codeOfAnswer(callDaemon(path, 'status')), 'REQUEST_TOO_LARGE');
 });
 
@@ -187,4 +189,24 @@ void t.test('lines may be cut anywhere', (t) => {
     );
   }
   t.end();
+});
+
+void t.test('parameters are checked before the handler runs, and unknown ones are ignored', async (t) => {
+  const path = await serve(t);
+  await t.rejects(callDaemon(path, 'boot', { members: [7] } as never), {
+    code: 'REQUEST_INVALID',
+    path: 'members[0]',
+    detail: 'must be text (got 7)',
+  });
+  t.same(await callDaemon(path, 'boot', { members: ['a'], later: true } as never), { waitsFor: ['a'] });
+  const deep = `{"id":1,"method":"boot","params":${'['.repeat(100_000)}${']'.repeat(100_000)}}\n`;
+  t.match(await talk(path, deep), /"code":"REQUEST_INVALID".*levels deep/);
+});
+
+void t.test('an error keeps its code, detail and node, and one of an older release its text', async (t) => {
+  const failure = new FalconError('SYNC_REFUSED', 'no guest', { node: 'h2' });
+  const path = await serve(t, { handlers: { sync: () => Promise.reject(failure) } });
+  const { code, detail, node, message } = failure;
+  await t.rejects(callDaemon(path, 'sync', { node: 'h2' }), { code, detail, node, message });
+  t.has(errorFrom({ code, message }), { code, detail, message });
 });

@@ -5,7 +5,9 @@ import { verbsOptions } from '../../src/adapters/verbs-options.js';
 import { parseConfig } from '../../src/api/config.js';
 import type { ClusterConfig } from '../../src/api/config.js';
 import { rdmaFindings } from '../../src/operations/rdma-findings.js';
-import { parseRdmaProbeStep, runRdmaProbeStep } from '../../src/hosts/rdma-probe.js';
+import { dispatch } from '../../src/api/request-table.js';
+import { hostRequests } from '../../src/hosts/host-requests.js';
+import { runRdmaProbeStep } from '../../src/hosts/rdma-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from '../../src/hosts/rdma-probe.js';
 import { FalconError } from '../../src/lib/errors.js';
 
@@ -66,7 +68,7 @@ await t.test('a host that cannot take part is named, and the others are tested',
     ]);
 });
 
-await t.test('malformed and misplaced steps are refused', (t) => {
+await t.test('malformed and misplaced steps are refused', async (t) => {
   const steps = [
     null,
     { step: 'write' },
@@ -74,11 +76,15 @@ await t.test('malformed and misplaced steps are refused', (t) => {
     { step: 'write', peer: 'h9' },
     { step: 'write', peer: 'h2' },
   ];
-  for (const step of steps)
-    t.throws(() => runRdmaProbeStep(config, config.nodes[0]!, parseRdmaProbeStep(step)), {
+  const handlers = {
+    'rdma-probe': (step: RdmaProbeStep) => runRdmaProbeStep(config, config.nodes[0]!, step),
+  };
+  for (const step of steps) {
+    const params = step === null ? null : { cluster: config.cluster, node: 'h1', ...step };
+    await t.rejects(dispatch(hostRequests, handlers, { method: 'rdma-probe', params }), {
       code: 'REQUEST_INVALID',
     });
-  t.end();
+  }
 });
 
 await t.test('path settings reach the fabric, and stay out of a file that has none', (t) => {

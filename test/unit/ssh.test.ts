@@ -1,5 +1,5 @@
 /** Sessions with other machines: what is sent, what comes back, and what every kind of end is reported as. */
-import { chmodSync, writeFileSync } from 'node:fs';
+import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t from 'tap';
@@ -8,6 +8,7 @@ import { nodeNames } from '../../src/operations/machines.js';
 import { cpuHostAt } from '../../src/hosts/cpu-host.js';
 import { sshPort, SshSession } from '../../src/hosts/ssh.js';
 import { repositoryRoot } from '../../src/lib/root.js';
+import { moveMember } from '../../src/manager/kvm.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { refusal } from '../support/refusal.js';
 
@@ -48,11 +49,14 @@ t.test('the other end answers, each request its own', async (t) => {
   const session = new SshSession('root@h1');
   const answers = await Promise.all([
     refusal(session.request('fate', nobody, timeoutMs)),
-    refusal(session.request('juggle', nobody, timeoutMs)),
+    refusal(session.request('juggle' as 'fate', nobody, timeoutMs)),
     refusal(session.request('ask', { ...nobody, method: 'juggle' }, timeoutMs)),
-    refusal(session.request('fate', { cluster: '../etc', node: 'h1' }, timeoutMs)),
   ]);
-  t.match(answers, [/^NOT_INITIALISED/, /^METHOD_UNKNOWN/, /^METHOD_UNKNOWN/, /^CONFIG_INVALID.*cluster/]);
+  t.match(answers, [/^NOT_INITIALISED/, /^METHOD_UNKNOWN/, /^METHOD_UNKNOWN/]);
+  await t.rejects(session.request('fate', { cluster: '../etc', node: 'h1' }, timeoutMs), {
+    code: 'CONFIG_INVALID',
+    path: 'cluster',
+  });
 });
 
 t.test('what no session comes of is said', async (t) => {
@@ -100,4 +104,44 @@ t.test('nodes are called like their hosts, if they can be', (t) => {
   t.same(nodeNames(['root@alpha:2222', 'beta']), ['alpha', 'beta'], 'ports');
   t.same(nodeNames(['HostA', 'b']), ['h1', 'h2'], 'capitals');
   t.end();
+});
+
+const move = {
+  ...nobody,
+  host: 'root@h4=10.0.0.4',
+  stop: true,
+  token: { manager: 'fleet-1', view: 2, op: 3 },
+};
+
+t.test("the manager's order to move a member is a request, and its refusal has a code", async (t) => {
+  withSsh(t, 'exec sh -c "$command"');
+  const forged = { ...move, token: { ...move.token, manager: '../x' } };
+  await t.rejects(moveMember('root@h1', forged, new AbortController().signal), {
+    code: 'REQUEST_INVALID',
+    detail: /^an order without/,
+  });
+});
+
+t.test('a host of an older release gets the order as a command', async (t) => {
+  const words = join(temporaryDirectory(t), 'words');
+  withSsh(
+    t,
+    `case $command in
+*serve) read -r _; echo '{"id":1,"error":{"code":"METHOD_UNKNOWN","message":"move-member"}}'; cat >/dev/null;;
+*) echo "$command" >"${words}"; case $command in *--stop) echo 'falcon: MEMBER_REFUSED: not now' >&2; exit 8;; esac;;
+esac`,
+  );
+  const { signal } = new AbortController();
+  await t.rejects(moveMember('root@h1', move, signal), {
+    code: 'HOST_COMMAND_FAILED',
+    detail: 'root@h1: falcon: MEMBER_REFUSED: not now',
+  });
+  const order = 'env FALCON_ORDER=none-00000000:fleet-1:2.3 falcon';
+  const member = '/var/lib/falcon/none-00000000 --node h1';
+  t.match(
+    readFileSync(words, 'utf8'),
+    `${order} member replace ${member} --host root@h4=10.0.0.4 --start --stop\n`,
+  );
+  await moveMember('root@h1', { ...move, host: null }, signal);
+  t.match(readFileSync(words, 'utf8'), `${order} up ${member} --no-wait\n`);
 });

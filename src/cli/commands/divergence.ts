@@ -1,5 +1,4 @@
 import { nodeNamed } from '../../api/cluster.js';
-import type { DivergenceReport } from '../../api/status.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { asFalconError, exitCodes, FalconError } from '../../lib/errors.js';
 import type { Command } from '../command.js';
@@ -24,7 +23,7 @@ export const divergence: Command = {
     const rows = await Promise.all(
       names.map(async (node): Promise<DivergenceRow> => {
         try {
-          return (await cluster.host(node).ask('divergence')) as DivergenceReport;
+          return await cluster.host(node).ask('divergence');
         } catch (error) {
           const { code, message } = asFalconError(error);
           return { node, error: { code, message } };

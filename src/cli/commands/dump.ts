@@ -43,9 +43,7 @@ export const dump: Command = {
     const waiting = setTimeout(() => output.say('writing ...'), bounds.progressMs);
     try {
       const timeoutMs = bounds.adminDumpMs;
-      const { path } = (await cluster.host(node.name).ask('dump', { paged }, { timeoutMs })) as {
-        path: string;
-      };
+      const { path } = await cluster.host(node.name).ask('dump', { paged }, { timeoutMs });
       if (to !== null) await copyFile(path, to);
       output.out(to ?? path);
     } finally {

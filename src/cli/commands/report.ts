@@ -1,3 +1,4 @@
+import type { AdminInput } from '../../api/admin-requests.js';
 import { nodeNamed } from '../../api/cluster.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { exitCodes } from '../../lib/errors.js';
@@ -32,7 +33,7 @@ export const report: Command = {
     const { name } = nodeNamed(cluster.config, options.needed('node'));
     const [scope, severity, source] = ['scope', 'severity', 'source'].map((key) => options.value(key));
     const detail = severity === 'mended' ? '' : options.needed('detail');
-    await cluster.host(name).ask('report', { scope, severity, source, detail });
+    await cluster.host(name).ask('report', { scope, severity, source, detail } as AdminInput<'report'>);
     output.out(`${name} has heard of it; falcon events says what is done`);
     return exitCodes.ok;
   },

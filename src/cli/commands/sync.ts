@@ -28,10 +28,9 @@ export const sync: Command = {
     const waiting = setTimeout(() => output.say(`waiting for ${node} ...`), bounds.progressMs);
     try {
       const timeoutMs = bounds.adminDisksMs;
-      const ask = (host: string): Promise<unknown> =>
+      const ask = (host: string): Promise<SyncRecord> =>
         place.host(host).ask('sync', { node, whole: options.flag('whole') }, { timeoutMs });
-      const { primary, result } = await askPrimary(place, node, 'SYNC_REFUSED', ask, output.say);
-      const record = result as SyncRecord;
+      const { primary, result: record } = await askPrimary(place, node, 'SYNC_REFUSED', ask, output.say);
       output.out(options.flag('json') ? JSON.stringify(record) : syncLine(primary, record));
     } finally {
       clearTimeout(waiting);

@@ -1,0 +1,221 @@
+/** Every request that a daemon answers on its admin socket. */
+import { z } from 'zod';
+
+import { scopes, severities } from '../guard/types.js';
+import { timingSchema } from './cluster-config.js';
+import type { ClusterConfig } from './config.js';
+import type { EventRecord } from './events.js';
+import { hostSchema, orderSchema } from './fleet-order.js';
+import type { FleetEvent, FleetStatus } from './fleet.js';
+import { returns } from './request-table.js';
+import type { InputOf, ParamsOf, RequestTable, ResultOf } from './request-table.js';
+import type { DiskCheckResult, DivergenceReport, ReplicaStatus, SyncRecord, VerifyResult } from './status.js';
+
+const none = z.object({});
+const done = returns<object>('`{}`');
+const backup = z.string().describe('The backup, by its name.');
+
+/** Absent: unchanged. */
+const timing = (key: keyof typeof timingSchema.shape): z.ZodOptional<z.ZodInt> =>
+  timingSchema.shape[key].unwrap().optional().describe(`The new \`timing.${key}\`.`);
+
+const safetyParams = z.object({
+  durability: z.enum(['disk', 'memory']).describe('The new `durability`.').default('disk'),
+  heartbeatMs: timing('heartbeatMs'),
+  leaseMs: timing('leaseMs'),
+  driftMarginMs: timing('driftMarginMs'),
+  electionTimeoutMinMs: timing('electionTimeoutMinMs'),
+  electionTimeoutMaxMs: timing('electionTimeoutMaxMs'),
+  retryMs: timing('retryMs'),
+  stallMs: timing('stallMs'),
+});
+
+const placement = z.object({
+  memoryMiB: z.number().describe("The VM's memory."),
+  replicas: z.number().describe('How many hosts are needed.'),
+  spread: z.enum(['rack', 'zone']).default('rack').describe('The hosts are in different ones, if possible.'),
+  except: z.array(z.string()).default([]).describe('Hosts to leave out.'),
+});
+
+export const adminRequests = {
+  status: {
+    description: 'Report the state of this replica.',
+    params: none,
+    result: returns<ReplicaStatus>('one element of `falcon status --json`'),
+  },
+  shutdown: {
+    description: 'Stop the daemon.',
+    params: none,
+    result: returns<{ readonly stopping: boolean; readonly keepsMemory?: boolean }>(
+      "`{stopping, keepsMemory}`; `keepsMemory`: a frozen guest's memory is dumped first",
+    ),
+  },
+  'transfer-leader': {
+    description: 'Hand leadership over. Primary only.',
+    params: z.object({
+      to: z.string().nullable().default(null).describe('The successor. `null`: the primary chooses.'),
+    }),
+    result: returns<{ readonly to: string | null }>('`{to}`'),
+  },
+  sync: {
+    description: 'Resync a backup. Primary only.',
+    params: z.object({
+      node: backup,
+      whole: z.boolean().default(false).describe('Compare all memory and disks, not only what changed.'),
+    }),
+    result: returns<SyncRecord>('as `falcon sync --json`'),
+  },
+  verify: {
+    description: "Compare a backup's guest with the primary's. Primary only.",
+    params: z.object({ node: backup }),
+    result: returns<VerifyResult>('one element of `falcon verify --json`'),
+  },
+  divergence: {
+    description: "Report where the guests' outputs differed.",
+    params: none,
+    result: returns<DivergenceReport>('one element of `falcon divergence --json`'),
+  },
+  member: {
+    description:
+      "Put another host in a member's place. The primary commits it; a backup waits until it has learned it.",
+    params: z.object({
+      node: z.string().describe('The member.'),
+      address: z.string().describe("The new host's address."),
+      port: z.number().optional().describe('Its port. Absent: unchanged.'),
+      incarnation: z.number().describe('Higher than that of the old host.'),
+      ssh: z.string().nullable().default(null).describe('Its ssh destination. `null`: unchanged.'),
+      alsoTells: z
+        .array(z.string())
+        .optional()
+        .describe('Members of an older release to which the caller sends this request too.'),
+    }),
+    result: returns<{ readonly node: string; readonly incarnation: number }>('`{node, incarnation}`'),
+  },
+  boot: {
+    description: 'Stop waiting for members that may have the newest state, which is then lost. Primary only.',
+    params: z.object({
+      members: z.array(z.string()).describe('The members whose state is discarded.'),
+      from: z.string().nullable().default(null).describe('The member to continue from. `null`: the newest.'),
+    }),
+    result: returns<{ readonly waitsFor: readonly string[] }>('`{waitsFor}`: the members still awaited'),
+  },
+  power: {
+    description: "Set the VM's desired power state. Primary only.",
+    params: z.object({
+      desired: z.enum(['running', 'down']).describe('The state.'),
+      graceMs: z
+        .int()
+        .min(0, 'must not be negative')
+        .optional()
+        .describe('How long the guest may take to shut down before its power is cut.'),
+    }),
+    result: done,
+  },
+  reserve: {
+    description: 'Keep checkpoints off this backup for a short time. Repeat it to extend the reservation.',
+    params: none,
+    result: returns<{ readonly reserved: boolean }>('`{reserved}`'),
+  },
+  'keep-disks': {
+    description: 'The earlier name of `reserve`.',
+    params: none,
+    result: returns<{ readonly kept: boolean }>('`{kept}`'),
+  },
+  'check-disks': {
+    description: "Compare a backup's disks with the primary's. Primary only.",
+    params: z.object({ node: backup }),
+    result: returns<DiskCheckResult>('one element of `results` in `falcon verify --disks --json`'),
+  },
+  'disks-equal': {
+    description: "Record that this replica's disks were found equal to all others.",
+    params: none,
+    result: done,
+  },
+  'grow-disk': {
+    description: 'One step of `falcon disk resize`.',
+    params: z.object({
+      disk: z.string().describe("The disk's name."),
+      sizeMiB: z.number().describe('Its new size.'),
+      step: z
+        .enum(['room', 'commit', 'size'])
+        .default('size')
+        .describe(
+          '`room`: only check for space. `commit`: grow it everywhere through the log. `size`: grow it on this member, for older releases.',
+        ),
+    }),
+    result: returns<{ readonly sizeMiB: number }>('`{sizeMiB}`'),
+  },
+  config: {
+    description: 'Report the configuration that the daemon runs with.',
+    params: none,
+    result: returns<unknown>('as `falcon config show --effective`'),
+  },
+  'change-safety': {
+    description: 'Change lease times and durability on all members, through the log. Primary only.',
+    params: safetyParams,
+    result: returns<Partial<ClusterConfig['timing']>>('the settings in force'),
+    refusal: 'CONFIG_INVALID',
+  },
+  events: {
+    description: "Read this replica's event journal.",
+    params: none,
+    result: returns<readonly EventRecord[]>('a list of what `falcon events --json` prints'),
+  },
+  dump: {
+    description: "Write the memory of this replica's frozen guest to a file on its host.",
+    params: z.object({
+      paged: z.boolean().default(false).describe("Use the guest kernel's virtual addresses."),
+    }),
+    result: returns<{ readonly path: string }>('`{path}`'),
+  },
+  discard: {
+    description: "Discard this replica's frozen guest, so that it is resynced.",
+    params: none,
+    result: done,
+  },
+  report: {
+    description: 'Report a fault that an external monitor has detected.',
+    params: z.object({
+      scope: z.enum(scopes).describe('What has failed.'),
+      severity: z
+        .enum([...severities, 'mended'])
+        .describe("How serious it is. `mended` clears a host's fault."),
+      source: z.string().optional().describe('Who detected it. Required, except with `mended`.'),
+      detail: z.string().optional().describe('A description for people. Required, except with `mended`.'),
+    }),
+    result: done,
+  },
+  fleet: {
+    description:
+      "Report the fleet's state, choose hosts for a VM, or test a BMC. Primary of a fleet's manager only.",
+    params: z.object({
+      place: placement.optional().describe('Choose hosts for a new VM.'),
+      power: hostSchema.optional().describe('Ask the BMC of this host, which is yet to be added.'),
+    }),
+    result: returns<FleetStatus | readonly string[] | string>(
+      'the state; with `place` the names of hosts; with `power` the power state',
+    ),
+    refusal: 'CONFIG_INVALID',
+  },
+  'fleet-order': {
+    description: "Change the fleet. Primary of a fleet's manager only.",
+    params: z.object({
+      id: z.string().optional().describe('An order that is repeated with the same id is carried out once.'),
+      order: orderSchema.describe('The change.'),
+    }),
+    result: done,
+    refusal: 'CONFIG_INVALID',
+  },
+  'fleet-events': {
+    description: "Read the event journal of a fleet's manager.",
+    params: z.object({
+      about: z.string().nullable().default(null).describe('A host, VM or scope. `null`: all.'),
+    }),
+    result: returns<readonly FleetEvent[]>('a list of what `falcon events --json` prints'),
+  },
+} as const satisfies RequestTable;
+
+export type AdminMethod = keyof typeof adminRequests;
+export type AdminInput<Method extends AdminMethod> = InputOf<(typeof adminRequests)[Method]>;
+export type AdminParams<Method extends AdminMethod> = ParamsOf<(typeof adminRequests)[Method]>;
+export type AdminResult<Method extends AdminMethod> = ResultOf<(typeof adminRequests)[Method]>;

@@ -1,0 +1,208 @@
+/** Every request that `falcon-host serve` answers. Commands and the fleet's manager send them over ssh. */
+import { z } from 'zod';
+
+import type { HostFacts } from '../adapters/host-facts.js';
+import { clusterName, file, ipv4Address, tcpPort } from '../api/fields.js';
+import { returns } from '../api/request-table.js';
+import type { InputOf, ParamsOf, RequestTable, ResultOf } from '../api/request-table.js';
+import { cpuSpecSchema } from '../api/vm-config.js';
+import type { Activity } from '../fleet/types.js';
+import type { CpuOffer } from '../lib/cpu-models.js';
+import type { CpuReport } from '../lib/cpu.js';
+import type { Build, DaemonFate } from './host.js';
+import type { RdmaEndpoint } from './rdma-probe.js';
+import type { HostSurvey } from './requests.js';
+
+const none = z.object({});
+const ofCluster = z.object({ cluster: clusterName.describe("The cluster's name.") });
+const ofReplica = ofCluster.extend({ node: z.string().describe('The replica that lives on this host.') });
+
+/** As released, a wrong name, address or path is refused as a configuration would be. */
+const refusal = 'CONFIG_INVALID';
+
+const done = returns<unknown>('nothing');
+const config = z.unknown().describe('A falcon.json.');
+const token = z
+  .object({ manager: z.string(), view: z.int(), op: z.int() })
+  .describe(
+    "The log entry of the fleet's manager that the order comes from. A host refuses orders older than one that it has seen.",
+  );
+
+const rdmaProbeParams = z.discriminatedUnion('step', [
+  ofReplica.extend({ step: z.enum(['open', 'close']) }),
+  ofReplica.extend({
+    step: z.literal('connect'),
+    peer: z.string(),
+    connection: z.number(),
+    descriptor: z.string(),
+  }),
+  ofReplica.extend({ step: z.literal('write'), peer: z.string() }),
+]);
+
+export const hostRequests = {
+  ask: {
+    description: "Forward an admin request to the replica's daemon.",
+    params: ofReplica.extend({
+      method: z.string().describe('The admin request.'),
+      params: z.unknown().optional().describe('Its parameters.'),
+      timeoutMs: z.number().optional().describe('How long to wait for the reply.'),
+    }),
+    result: returns<unknown>("the daemon's result"),
+    refusal,
+  },
+  fate: {
+    description: 'Report whether the daemon runs, or why it exited.',
+    params: ofReplica,
+    result: returns<DaemonFate>('`{running, ended}`'),
+    refusal,
+  },
+  start: {
+    description: 'Start the daemon.',
+    params: ofReplica,
+    result: returns<boolean>('`false` if it was running'),
+    refusal,
+  },
+  restart: { description: 'Restart the daemon.', params: ofReplica, result: done, refusal },
+  stop: {
+    description: 'Stop the daemon and clean up.',
+    params: ofReplica,
+    result: returns<boolean>('`false` if it was not running'),
+    refusal,
+  },
+  config: {
+    description: "Read the host's falcon.json.",
+    params: ofReplica,
+    result: returns<unknown>('the configuration'),
+    refusal,
+  },
+  configure: {
+    description: "Replace the host's falcon.json.",
+    params: ofReplica.extend({ config }),
+    result: done,
+    refusal,
+  },
+  'clear-backup': {
+    description: 'Remove what an aborted `falcon backup` has left.',
+    params: ofReplica,
+    result: returns<boolean>('`false` if a backup is running'),
+    refusal,
+  },
+  'rdma-probe': {
+    description: 'One step of the RDMA test of `falcon doctor`.',
+    params: rdmaProbeParams,
+    result: returns<RdmaEndpoint | null>('the endpoint after `open`, else `null`'),
+  },
+  facts: {
+    description: 'Collect what `falcon doctor` checks.',
+    params: ofReplica,
+    result: returns<HostFacts>('facts about the host'),
+    refusal,
+  },
+  installed: {
+    description: 'Report the installed release.',
+    params: ofReplica,
+    result: returns<Build>('`{version, formats}`'),
+    refusal,
+  },
+  survey: {
+    description: 'Report what a new cluster needs to know of the host.',
+    params: none,
+    result: returns<HostSurvey>('its release, KVM support, bridges, memory, used ports and clusters'),
+  },
+  cpu: {
+    description: 'Try a CPU model.',
+    params: cpuSpecSchema,
+    result: returns<CpuReport>('the vCPU, or `{problem}`'),
+    refusal,
+  },
+  'cpu-offer': {
+    description: 'List the CPU models that the host can run.',
+    params: z.object({ qemu: file.nullable().describe("The path of QEMU. `null`: Falcon's own.") }),
+    result: returns<CpuOffer>('`{models, features}`'),
+    refusal,
+  },
+  holder: {
+    description: 'Probe for a duplicate IP address.',
+    params: z.object({
+      bridge: z.string().describe('The bridge to probe on.'),
+      address: ipv4Address.describe('The address.'),
+    }),
+    result: returns<string | null>('the MAC address that responds, or `null`'),
+    refusal,
+  },
+  health: {
+    description: "The health check of a fleet's manager.",
+    params: none,
+    result: returns<{ readonly boot: string }>("`{boot}`: the host's boot id"),
+  },
+  activity: {
+    description: 'Probe a neighbouring host that does not respond to the manager.',
+    params: z.object({
+      address: ipv4Address.describe("The neighbour's address."),
+      port: tcpPort.optional().describe('Its ssh port. Absent: 22.'),
+    }),
+    result: returns<Activity>('`active`, `inactive`, `silent` or `unknown`'),
+    refusal,
+  },
+  accept: {
+    description: 'Install the directory that `falcon-host receive` has unpacked.',
+    params: ofCluster,
+    result: done,
+    refusal,
+  },
+  refuse: {
+    description: 'Delete the directory that `falcon-host receive` has unpacked.',
+    params: ofCluster,
+    result: done,
+    refusal,
+  },
+  clusters: {
+    description: 'List the clusters that the host has a part of.',
+    params: none,
+    result: returns<readonly string[]>('their names'),
+  },
+  permit: {
+    description: "Set who starts a VM with one replica: this host, or the fleet's manager.",
+    params: ofCluster.extend({
+      always: z.boolean().default(false).describe('The host starts it by itself.'),
+    }),
+    result: returns<{ readonly needed: boolean }>(
+      "`{needed}`: whether the manager's permission was needed before",
+    ),
+    refusal,
+  },
+  'start-alone': {
+    description: 'Start a VM with one replica on the order of the manager.',
+    params: ofReplica.extend({
+      token,
+      boot: z.string().nullable().describe('The boot id for which the order is valid.'),
+    }),
+    result: returns<boolean>('`false` if it was running'),
+    refusal,
+  },
+  retire: {
+    description: 'Stop a replica that has been replaced, and move its directory aside.',
+    params: ofCluster.extend({ config, token }),
+    result: done,
+    refusal,
+  },
+  'move-member': {
+    description:
+      'Replace and start another member of a VM that this host has a replica of, on the order of the manager.',
+    params: ofCluster.extend({
+      node: z.string().describe('The member to move.'),
+      host: z
+        .string()
+        .nullable()
+        .describe('Its new host, as `HOST=ADDRESS`. `null`: it is there already, and is only started.'),
+      stop: z.boolean().describe('Stop the member first.'),
+      token,
+    }),
+    result: done,
+  },
+} as const satisfies RequestTable;
+
+export type HostMethod = keyof typeof hostRequests;
+export type HostInput<Method extends HostMethod> = InputOf<(typeof hostRequests)[Method]>;
+export type HostParams<Method extends HostMethod> = ParamsOf<(typeof hostRequests)[Method]>;
+export type HostResult<Method extends HostMethod> = ResultOf<(typeof hostRequests)[Method]>;
