@@ -19,11 +19,12 @@ export async function portAnswers(config: ClusterConfig): Promise<boolean> {
   });
 }
 
-/** One line, or none where there is no VM to talk to. */
-export function reachLines(config: ClusterConfig): string[] {
+/** One line, or none where there is no VM to talk to. `connected`: the caller has just connected to its port. */
+export function reachLines(config: ClusterConfig, connected = false): string[] {
   const { vm } = config;
   if (vm.kind === 'none') return [];
-  const place = `clients reach the VM at ${vm.address} port ${vm.port}`;
+  const address = `${vm.address} port ${vm.port}`;
+  const place = connected ? `clients reach the VM at ${address}` : `configured address: ${address}`;
   if (!usesNamespaces(config)) return [place];
-  return [`${place}; on this machine start them with: ip netns exec ${clientNamespace(config.cluster)}`];
+  return [`${place}; on this machine start clients with: ip netns exec ${clientNamespace(config.cluster)}`];
 }

@@ -152,7 +152,10 @@ async function tellService(
       : await waitForReplica(place, node, interrupt, output);
   output.out(waited.text);
   if (node === null && waited.code === exitCodes.ok)
-    for (const line of [...reachLines(place.config), ...survivalLines(place.config, waited.rows)])
+    for (const line of [
+      ...reachLines(place.config, waited.connected),
+      ...survivalLines(place.config, waited.rows),
+    ])
       output.out(line);
   return waited.code;
 }

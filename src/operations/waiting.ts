@@ -20,6 +20,8 @@ export interface Waited {
   readonly text: string;
   readonly code: number;
   readonly rows: readonly StatusRow[];
+  /** The VM's port has accepted a connection. */
+  readonly connected?: boolean;
 }
 
 /** Waits for an open gate, or until the VM waits for an absent member. Errors: START_FAILED with what the log of the failed one says, INTERRUPTED. */
@@ -39,8 +41,12 @@ export async function waitForService(
     const open = primary !== null && verdictOf(primary).serving && primary.admitted;
     const byPort = vm.kind === 'qemu' && vm.ready === 'port';
     if (open && (!byPort || (await portAnswers(place.config)))) {
-      const text = `${primary.cluster} serves: ${primary.node} is primary of view ${primary.view}`;
-      return { text, code: exitCodes.ok, rows };
+      const role = `${primary.node} is primary of view ${primary.view}`;
+      const text =
+        vm.kind === 'qemu' && vm.ready === 'started'
+          ? `${primary.cluster} is running: ${role}; falcon console shows whether its guest boots`
+          : `${primary.cluster} serves: ${role}`;
+      return { text, code: exitCodes.ok, rows, connected: byPort };
     }
     if (primary?.power?.desired === 'stopped')
       return { text: survivalLines(place.config, rows).join('\n'), code: exitCodes.failure, rows };

@@ -66,7 +66,7 @@ t.test('a VM on three machines', skip, async (t) => {
     first.map((name) => machines.ssh(name, 'ip -brief link show dev br0').out);
   const own = addresses();
   const up = falcon('up');
-  t.match(up, { status: 0, out: new RegExp(`clients reach the VM at ${vm} port 6379`) }, up.err);
+  t.match(up, { status: 0, out: new RegExp(`configured address: ${vm} port 6379`) }, up.err);
   t.same(addresses(), own, 'the LAN finds the hosts where they were');
   const rows = (): ReplicaStatus[] => {
     const { out } = falcon('status', '--json');

@@ -15,9 +15,10 @@ const config = (vm: object, netns: object = {}): ClusterConfig =>
 
 t.test('the address, and the way through the client namespace where hosts are namespaces', async (t) => {
   const web = { kind: 'qemu', address: '10.77.1.20', port: 80 };
-  t.same(reachLines(config(web)), ['clients reach the VM at 10.77.1.20 port 80']);
+  t.same(reachLines(config(web)), ['configured address: 10.77.1.20 port 80'], 'nobody has tried it');
+  t.same(reachLines(config(web), true), ['clients reach the VM at 10.77.1.20 port 80']);
   t.same(reachLines(config(web, { netns: 'falcon-0a1b2c3d-h1' })), [
-    'clients reach the VM at 10.77.1.20 port 80; on this machine start them with: ip netns exec falcon-0a1b2c3d-client',
+    'configured address: 10.77.1.20 port 80; on this machine start clients with: ip netns exec falcon-0a1b2c3d-client',
   ]);
   t.same(reachLines(config({ kind: 'none' })), [], 'there is no VM');
 });
