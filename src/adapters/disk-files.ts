@@ -15,9 +15,10 @@ import {
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import { diskContents } from '../lib/disks.js';
+import { diskContents, mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
+import { identifyFile } from '../lib/file-kinds.js';
 import { readRecord, replaceFile } from '../lib/forced-file.js';
 import type { DiskNote, DiskNotes } from '../ports/disk-notes.js';
 import type { DiskHistory } from '../wire/disk-history.js';
@@ -42,6 +43,24 @@ export function requireStorage(directory: string, disks: readonly DiskPlace[]): 
     );
     if (why !== null) throw new FalconError('DISK_FAILED', `${disk.path} is missing: ${why}`);
   }
+  for (const disk of disks.filter(({ path }) => existsSync(path))) requireRaw(directory, disk);
+}
+
+/**
+ * An image in another format would be run as raw, and overwritten. But a guest may write any header to its own disk, so a
+ * place with the disk's exact size passes, and so does one that has been this disk before it grew. Errors: DISK_FAILED.
+ */
+function requireRaw(directory: string, { name, path, bytes }: DiskPlace): void {
+  const size = sizeOf(path);
+  if (size === bytes) return;
+  const found = identifyFile(path);
+  if (found.kind !== 'image' || found.format === 'raw') return;
+  const used = readRecord(join(directory, noteName), isNote)?.names.includes(name) === true;
+  if (used && (size % mebibyte === 0 || !statSync(path).isFile())) return;
+  throw new FalconError(
+    'DISK_FAILED',
+    `${path} is a ${found.format} image, and a disk must be raw: convert it with qemu-img convert -O raw`,
+  );
 }
 
 export class DiskNoteFile implements DiskNotes {

@@ -147,3 +147,24 @@ t.test('where not even a new image is created', (t) => {
     t.equal(why(path), null, path);
   t.end();
 });
+
+t.test(
+  'a qcow2 image is refused and stays as it is, but a guest may write its header to a disk',
+  async (t) => {
+    const directory = temporaryDirectory(t);
+    const disk = { ...place(directory, 'system'), path: join(directory, 'own') };
+    const image = Buffer.alloc(192 * 1024);
+    image.write('QFI\xfb\0\0\0\x03', 'latin1');
+    const start = (bytes = disk.bytes): string =>
+      codeOf(() => new DiskNoteFile(directory, [{ ...disk, bytes }]));
+    writeFileSync(disk.path, image);
+    t.equal(start(), 'DISK_FAILED');
+    t.equal(statSync(disk.path).size, image.length);
+
+    truncateSync(disk.path, disk.bytes);
+    t.equal(start(), 'OK');
+    t.equal(start(3 * mebibyte), 'OK', 'the disk has grown meanwhile');
+    writeFileSync(disk.path, image);
+    t.equal(start(3 * mebibyte), 'DISK_FAILED', 'an image has taken its place');
+  },
+);
