@@ -64,6 +64,8 @@ export interface Command {
   readonly options: OptionSpecs;
   /** Name of a second argument behind DIR, which Options.value(name) has then. */
   readonly operand?: string;
+  /** The operand may be given several times, and Options.all(name) has it. */
+  readonly repeatsOperand?: true;
   /** There is no DIR: its options say what it is about. */
   readonly placeless?: true;
   /** DIR if none is given. */
@@ -107,16 +109,21 @@ export function parseCommandLine(
   const [directory, ...rest] = [before, parsed.positionals].flat();
   if (directory === undefined || directory === '') throw usage(command, 'DIR is missing');
   const { operand } = command;
-  const surplus = operand === undefined ? rest[0] : rest[1];
+  const repeats = command.repeatsOperand === true;
+  const surplus = repeats ? undefined : operand === undefined ? rest[0] : rest[1];
   if (surplus !== undefined) throw usage(command, `unexpected argument ${JSON.stringify(surplus)}`);
-  const more = operand === undefined ? {} : { [operand]: rest[0] };
+  const more = operand === undefined ? {} : { [operand]: repeats ? rest : rest[0] };
   return { directory, options: new Options(command, { ...values, ...more }) };
 }
 
 /** How a command is written, without its options. */
-export function synopsis({ name, placeless, place, operand }: Command, program = 'falcon'): string {
+export function synopsis(
+  { name, placeless, place, operand, repeatsOperand }: Command,
+  program = 'falcon',
+): string {
   const directory = placeless === true ? '' : place === undefined ? 'DIR' : '[DIR]';
-  return [program, name, directory, operand ?? ''].filter((word) => word !== '').join(' ');
+  const operands = repeatsOperand === true ? `${operand}...` : (operand ?? '');
+  return [program, name, directory, operands].filter((word) => word !== '').join(' ');
 }
 
 export function commandHelp(command: Command, program = 'falcon'): string {

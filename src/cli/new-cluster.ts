@@ -6,9 +6,10 @@ import { accelerators, checkCpuModel } from '../api/vm-config.js';
 import { isPassthrough } from '../lib/cpu-models.js';
 import { FalconError } from '../lib/errors.js';
 import { backupSettings } from '../lib/release-mode.js';
+import { lacksPrefix, parseAddress } from '../lib/typed-values.js';
 import type { ClusterSpec } from '../operations/create.js';
+import type { Output } from '../operations/output.js';
 import type { Options, OptionSpecs } from './command.js';
-import { parseAddress } from './size.js';
 
 export const clusterOptions = {
   nodes: { type: 'string', choices: clusterSizes.map(String), fallback: '3', help: 'how many replicas' },
@@ -111,6 +112,10 @@ export function addressOf(
   if (options.value('address') === null && onMachines)
     throw new FalconError('USAGE', "--address ADDRESS/BITS is missing: the VM's own, on the hosts' network");
   return parseAddress(options.value('address') ?? '10.77.1.10/24');
+}
+
+export function noteAssumedPrefix(options: Options, { say }: Output): void {
+  if (lacksPrefix(options.value('address') ?? '')) say('--address has no prefix or netmask: assuming /24');
 }
 
 export function clusterSpecOf(options: Options, name = options.needed('name')): ClusterSpec {

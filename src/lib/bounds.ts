@@ -111,6 +111,18 @@ export const defaultBounds = {
   lanFramesMin: 3,
   /** How long a first primary waits for members that have not reported before it boots guests. */
   firstBootWaitMs: 3_000,
+  /** A libvirt domain, an OVF descriptor or its manifest. */
+  importDocumentMaxBytes: 1024 * 1024,
+  importXmlMaxDepth: 32,
+  importXmlTagMaxChars: 8192,
+  /** Archives and compressed files inside each other: a compressed disk in an OVA in a zip file takes three. */
+  importLayersMax: 4,
+  importMembersMax: 256,
+  importListingMaxBytes: 4 * 1024 * 1024,
+  importBackingFilesMax: 64,
+  importDiskMaxBytes: 64 * 1024 ** 4,
+  /** Unpacking stops when less than this is free. */
+  importReserveBytes: 256 * 1024 * 1024,
   /** Processors, disks and network cards of a guest. */
   guestCpusMax: 64,
   guestDisksMax: 8,

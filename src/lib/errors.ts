@@ -151,7 +151,7 @@ export const errorTable = {
   GUEST_FROZEN: { severity: 'error', exit: x.failure, text: 'the guest is frozen' },
   GUEST_MEMORY: { severity: 'error', exit: x.failure, text: 'the memory of the guest cannot be used' },
   PAGE_SET: { severity: 'error', exit: x.failure, text: 'a set of pages is not valid' },
-  IMAGE_UNUSABLE: { severity: 'error', exit: x.failure, text: 'the disk image cannot be taken over' },
+  IMAGE_UNUSABLE: { severity: 'error', exit: x.failure, text: 'the image cannot be imported' },
   DISK_FAILED: { severity: 'error', exit: x.storage, text: 'a disk of the VM cannot be used' },
   CPU_UNSUPPORTED: { severity: 'error', exit: x.configuration, text: "a host does not support the VM's CPU" },
   CPU_MISMATCH: { severity: 'error', exit: x.refused, text: "the hosts' CPUs are incompatible" },

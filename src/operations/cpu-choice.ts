@@ -40,7 +40,8 @@ async function defaultModel(
 ): Promise<string | null> {
   const { imported, accelerator, qemu } = wish;
   if (accelerator === 'tcg') {
-    if (imported !== null) output.out(`not taken over: CPU model ${imported} (the VM is emulated)`);
+    if (imported !== null)
+      output.out(`changed: CPU model ${imported} becomes the default (the VM is emulated)`);
     return null;
   }
   if (imported === null) return bestOf(hosts, qemu, output);
@@ -49,7 +50,7 @@ async function defaultModel(
   const best = await bestOf(hosts, qemu, output);
   // Nothing is gained by another model that does not run either.
   if ((await tryModel({ ...wish, cpuModel: best }, hosts)).problems !== null) return imported;
-  output.out(`not taken over: CPU model ${imported} (${problems})`);
+  output.out(`changed: CPU model ${imported} becomes the default (${problems})`);
   return best;
 }
 

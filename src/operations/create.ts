@@ -188,7 +188,8 @@ function describeNode({ namespaces }: ClusterSpec, id: string, number: number): 
     : { name, address: `10.77.0.${number}`, port: localPortBase, netns: `falcon-${id}-${name}` };
 }
 
-function refuseUsed(directory: string): void {
+/** Errors: CLUSTER_EXISTS, USAGE. */
+export function refuseUsed(directory: string): void {
   if (existsSync(join(directory, 'falcon.json'))) throw new FalconError('CLUSTER_EXISTS', directory);
   try {
     if (readdirSync(directory).length > 0) throw new FalconError('USAGE', `${directory} is not empty`);

@@ -1,110 +1,152 @@
-/** Creating a cluster for an existing VM, from disk images or a libvirt domain. */
-import { mkdirSync, readFileSync } from 'node:fs';
-import { dirname, resolve } from 'node:path';
+/** Creating a cluster for an existing VM, from disk images, an OVA or a libvirt domain. */
+import { existsSync } from 'node:fs';
 
-import { convertImage, describeImage } from '../adapters/disk-image.js';
-import type { ImageFacts } from '../adapters/disk-image.js';
-import { diskPlaces } from '../api/cluster.js';
+import { newHardware } from '../api/hardware-config.js';
+import type { ImportContext } from '../import/context.js';
+import { checkImage, requirePartitionsInside } from '../import/image-check.js';
+import type { CheckedImage } from '../import/image-check.js';
+import { readImages } from '../import/inputs.js';
+import type { DiskOverrides } from '../import/libvirt-disks.js';
+import { readDomain } from '../import/libvirt.js';
+import { refuse } from '../import/refusal.js';
+import type { SourceVm } from '../import/source-vm.js';
+import { readXml } from '../import/xml.js';
+import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
-import { FalconError, messageOf } from '../lib/errors.js';
-import { Interrupt } from '../lib/interrupt.js';
-import { monotonicMs } from '../lib/time.js';
-import { describeCluster, makeCluster } from './create.js';
+import { FalconError } from '../lib/errors.js';
+import type { ImageFormat } from '../lib/file-kinds.js';
 import type { ClusterSpec } from './create.js';
-import { parseDomain } from './libvirt.js';
-import type { Domain } from './libvirt.js';
+import { fitBoot, fitCdroms } from './import-boot.js';
+import type { Firmware } from './import-boot.js';
+import { fitDisk, fitMachine, fitNics } from './import-devices.js';
+import type { DeviceChoices } from './import-devices.js';
+import { makeVm } from './new-vm.js';
+import type { VmPlan } from './new-vm.js';
 import type { Output } from './output.js';
 
-const tellEveryMs = 2000;
-
-export interface ImportParams {
-  /** Exactly one of these: the path of a disk image, or of a libvirt domain's XML. */
-  readonly image: string | null;
-  readonly libvirt: string | null;
-  readonly cluster: ClusterSpec;
-  /** These override the domain; null: its value, or a default. */
+/** What the operator asks of a new or imported VM. null: the source's value, or a default. */
+export interface VmChoices extends DeviceChoices {
   readonly memoryMiB: number | null;
   readonly cpus: number | null;
-  readonly firmware: string | null;
-  readonly mac: string | null;
+  readonly firmware: Firmware | null;
   /** Further fields of the configuration's `vm` section. */
-  readonly vm: object;
+  readonly vm: { readonly ready: string | null };
 }
 
-interface Guest {
-  readonly images: readonly { readonly path: string; readonly facts: ImageFacts }[];
-  readonly domain: Domain | null;
+export interface ImportParams extends VmChoices {
+  /** Exactly one of these: disk images with the boot disk first, or the path of a libvirt domain's XML. */
+  readonly images: readonly string[];
+  readonly libvirt: string | null;
+  /** Of all `images`; null: their content decides. */
+  readonly format: ImageFormat | null;
+  readonly diskFiles: DiskOverrides;
+  readonly cluster: ClusterSpec;
 }
 
-/** Leaves the images unchanged. Errors: USAGE, IMAGE_UNUSABLE, INTERRUPTED, those of makeCluster. */
+export const defaultMemoryMiB = 1024;
+
+/** Leaves the images unchanged. Errors: USAGE, IMAGE_UNUSABLE, DISK_FAILED, INTERRUPTED, those of makeCluster. */
 export async function importVm(directory: string, params: ImportParams, output: Output): Promise<void> {
-  const guest = await findGuest(params);
-  const config = await describeCluster(params.cluster, describeVm(params, guest), output);
-  const interrupt = new Interrupt();
-  try {
-    const fill = async (real: string): Promise<void> => {
-      const disks = diskPlaces({ directory: real, config }, config.nodes[0]!);
-      for (const [i, { path, facts }] of guest.images.entries()) {
-        const { path: target, bytes } = disks[i]!;
-        interrupt.check();
-        mkdirSync(dirname(target), { recursive: true, mode: 0o700 });
-        await convertImage(path, facts, target, bytes, telling(path, output, interrupt));
-        interrupt.check();
-      }
-    };
-    await makeCluster(directory, config, params.cluster, output, fill, guest.domain?.cpuModel);
-  } finally {
-    interrupt.dispose();
-  }
-  for (const what of guest.domain?.left ?? []) output.out(`not taken over: ${what}`);
-}
-
-/** Errors: USAGE, IMAGE_UNUSABLE. */
-async function findGuest({ image, libvirt: file }: ImportParams): Promise<Guest> {
-  if ((image === null) === (file === null))
+  const { images, libvirt } = params;
+  if ((images.length === 0) === (libvirt === null))
     throw new FalconError('USAGE', 'either IMAGE or --libvirt FILE is needed (falcon import --help)');
-  const domain = file === null ? null : parseDomain(readDomain(file));
-  const paths = domain?.images ?? [resolve(image ?? '')];
-  const images = await Promise.all(paths.map(async (path) => ({ path, facts: await describeImage(path) })));
-  return { images, domain };
+  if (libvirt === null && params.diskFiles.size > 0)
+    throw new FalconError('USAGE', '--disk-file needs --libvirt');
+  if (libvirt !== null && params.format !== null)
+    throw new FalconError('USAGE', '--format is for IMAGE; a domain declares the formats of its disks');
+  const plan = async (context: ImportContext): Promise<VmPlan> => {
+    const source = await readSource(params, context);
+    return planVm(source, await checkDisks(source, params.format, context), params, context);
+  };
+  await makeVm(directory, params.cluster, plan, output);
 }
 
-function readDomain(path: string): string {
-  try {
-    return readFileSync(path, 'utf8');
-  } catch (error) {
-    throw new FalconError('USAGE', messageOf(error), { cause: error });
+async function readSource(params: ImportParams, context: ImportContext): Promise<SourceVm> {
+  const { images, libvirt: path } = params;
+  if (path !== null)
+    return readDomain(
+      readXml({ path, label: path }, 'a libvirt domain'),
+      params.diskFiles,
+      context.differences,
+    );
+  // `falcon backup` of earlier releases wrote further disks to FILE.1, FILE.2 and so on.
+  const next = `${images[0]}.${images.length}`;
+  if (!images.includes(next) && existsSync(next))
+    context.differences.warning(`${next} was not imported; if it is a further disk, name it too`);
+  return readImages(images, params.format, context);
+}
+
+/** `format`: as the operator has declared it. Errors: IMAGE_UNUSABLE, DISK_FAILED, INTERRUPTED. */
+export async function checkDisks(
+  { disks }: SourceVm,
+  format: ImageFormat | null,
+  context: ImportContext,
+): Promise<CheckedImage[]> {
+  if (disks.length > bounds.guestDisksMax)
+    refuse(`there are ${disks.length} disks, and a VM can have ${bounds.guestDisksMax}`);
+  const images: CheckedImage[] = [];
+  for (const { file } of disks) {
+    const image = await checkImage(file, context);
+    if (format === null) requirePartitionsInside(image);
+    images.push(image);
   }
+  return images;
 }
 
-function describeVm(params: ImportParams, { images, domain }: Guest): object {
-  const [first = null, ...others] = domain?.macs ?? [];
-  const mac = params.mac ?? first;
-  const sizes = images.map(({ facts }) => Math.ceil(facts.bytes / mebibyte));
-  return {
+async function planVm(
+  source: SourceVm,
+  images: readonly CheckedImage[],
+  choices: VmChoices,
+  context: ImportContext,
+): Promise<VmPlan> {
+  const { differences } = context;
+  const diskNames = source.disks.map(({ name }) => name);
+  const bootIndex = source.bootOrder.map((name) => diskNames.indexOf(name)).find((index) => index >= 0) ?? 0;
+  const boot = await fitBoot(source, images[bootIndex]!, choices.firmware, context);
+  const disks = source.disks.map((disk, index) => {
+    const { bytes, label } = images[index]!;
+    const sizeMiB = Math.ceil(bytes / mebibyte);
+    if (bytes % mebibyte !== 0) differences.changed(`${label} grows from ${bytes} bytes to ${sizeMiB} MiB`);
+    return { name: `disk${index}`, sizeMiB, ...fitDisk(disk, choices, differences) };
+  });
+  const { cdroms, media } = await fitCdroms(source, context);
+  const drives = new Map([
+    ...disks.map(({ name }, index) => [diskNames[index], name] as const),
+    ...cdroms.map(({ name }, index) => [source.cdroms[index]?.name, name] as const),
+  ]);
+  const machine = fitMachine(source, choices, differences);
+  const { mac, moreCards, ...nics } = fitNics(source, machine, choices, differences);
+  if (source.guestAgent && choices.vm.ready !== 'agent')
+    differences.dropped("the guest agent's channel (--ready agent keeps it)");
+  const hardware = newHardware('bios', {
+    machine,
+    ...nics,
+    ...(source.uuid === null ? {} : { uuid: source.uuid }),
+    rtc: source.rtc,
+    cdroms,
+    bootOrder: source.bootOrder.flatMap((name) => drives.get(name) ?? []),
+    uefiVariables: boot.uefiVariables?.digest ?? null,
+  });
+  const vm = {
     kind: 'qemu',
-    firmware: params.firmware ?? (domain?.uefi === true ? 'uefi' : 'bios'),
-    onPoweroff: 'stop',
-    ...params.vm,
-    memoryMiB: params.memoryMiB ?? domain?.memoryMiB ?? 1024,
-    cpus: params.cpus ?? domain?.cpus ?? 1,
-    disks: sizes.map((sizeMiB, index) => ({ name: `disk${index}`, sizeMiB })),
-    // Its network is its own affair.
+    ...choices.vm,
+    ...boot.vm,
+    memoryMiB: choices.memoryMiB ?? source.memoryMiB ?? defaultMemoryMiB,
+    cpus: choices.cpus ?? source.cpus ?? 1,
+    onPoweroff: source.onPoweroff,
+    watchdog: source.watchdog,
+    disks,
+    // The guest configures its own network.
     moreAddresses: null,
     ...(mac === null ? {} : { mac }),
-    moreCards: others.map((other, index) => ({ mac: other, tap: `vm${index + 1}` })),
-    ...(domain?.mtu == null ? {} : { mtu: domain.mtu }),
+    moreCards,
+    ...(source.mtu === null ? {} : { mtu: source.mtu }),
+    hardware,
   };
-}
-
-/** What takes long is seen to go on. */
-function telling(path: string, { say }: Output, interrupt: Interrupt): (percent: number) => boolean {
-  let next = monotonicMs() + tellEveryMs;
-  return (percent) => {
-    if (interrupt.signal !== null) return false;
-    if (monotonicMs() < next) return true;
-    next += tellEveryMs;
-    say(`copying ${path}: ${Math.floor(percent)} %`);
-    return true;
+  return {
+    vm,
+    contents: () => Promise.resolve(images),
+    media: [...media, ...(boot.uefiVariables === null ? [] : [boot.uefiVariables])],
+    importedCpu: source.cpuModel,
   };
 }

@@ -22,7 +22,8 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   api: ['lib', 'wire', 'guard', 'guest', 'fleet'],
   hosts: ['lib', 'api', 'adapters', 'fleet'],
   manager: ['lib', 'wire', 'fleet', 'api', 'hosts', 'guest'],
-  operations: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'guest'],
+  import: ['lib'],
+  operations: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'guest', 'import'],
   cli: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'manager', 'guest', 'operations'],
   daemon: [
     ...['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'engine', 'adapters', 'api'],

@@ -111,7 +111,7 @@ void t.test('a named model must fit; an imported one yields, and says so', async
   t.equal((await choose([icelake], { imported: model })).model, model);
   t.match(await choose([haswell], { imported: model }), {
     model: 'Haswell-v4',
-    printed: /not taken over.*avx512f/,
+    printed: /changed: CPU model.*avx512f/,
   });
 });
 

@@ -1,57 +1,126 @@
-/** An image becomes the disk of a new cluster. */
-import { execFileSync } from 'node:child_process';
-import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+/** Images and libvirt domains become the disks and the hardware of a new cluster. */
+import { createHash } from 'node:crypto';
+import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
 import { loadConfig } from '../../src/api/cluster.js';
+import { mebibyte } from '../../src/lib/disks.js';
 import { temporaryDirectory } from '../support/directory.js';
+import { biosDisk, shell, uefiDisk } from '../support/disk-images.js';
 import { falcon } from '../support/live-cluster.js';
+import type { Ran } from '../support/network.js';
 
-const mebibyte = 1024 * 1024;
+t.setTimeout(300_000);
 
-t.test('a qcow2 image, alone and as the disk of a libvirt domain', async (t) => {
+const importTo = (directory: string, ...args: string[]): Promise<Ran> =>
+  falcon('import', directory, '--accelerator', 'tcg', ...args);
+
+t.test('several images', async (t) => {
   const place = temporaryDirectory(t);
-  const [raw, image] = [join(place, 'raw'), join(place, 'image.qcow2')];
-  const content = Buffer.alloc(5 * mebibyte + 4096, 'disk');
-  writeFileSync(raw, content);
-  execFileSync('qemu-img', ['convert', '-O', 'qcow2', raw, image]);
-
-  const plain = join(place, 'plain');
-  t.match(await falcon('import', plain, image, '--memory', '512', '--address', '192.0.2.7/25'), {
+  const content = biosDisk(5 * mebibyte + 4096);
+  writeFileSync(join(place, 'raw'), content);
+  shell(place, 'qemu-img convert -O qcow2 raw b.qcow2; qemu-img create -q -f qcow2 b.qcow2.1 1M');
+  const [image, plain] = [join(place, 'b.qcow2'), join(place, 'plain')];
+  const options = [
+    '--memory',
+    '0.5g',
+    '--address',
+    '192.0.2.7/255.255.255.128',
+    '--mac',
+    '52-54-00-AB-CD-EF',
+  ];
+  t.match(await importTo(plain, image, `${image}.1`, ...options), {
     status: 0,
+    out: /changed: .*grows .* 6 MiB/,
   });
   t.match(loadConfig(plain).vm, {
     ...{ firmware: 'bios', memoryMiB: 512, address: '192.0.2.7', prefix: 25, port: 22, moreAddresses: null },
-    disks: [{ name: 'disk0', sizeMiB: 6 }],
-    onPoweroff: 'stop',
+    disks: [
+      { name: 'disk0', sizeMiB: 6 },
+      { name: 'disk1', sizeMiB: 1 },
+    ],
+    ...{ onPoweroff: 'stop', mac: '52:54:00:ab:cd:ef' },
+    hardware: { machine: 'i440fx', display: 'vga', rng: true, uuid: /^[0-9a-f-]{36}$/ },
   });
   const disk = join(plain, 'h1/disks/disk0.raw');
   t.equal(statSync(disk).size, 6 * mebibyte);
   t.ok(readFileSync(disk).subarray(0, content.length).equals(content));
   t.notOk(existsSync(join(plain, 'h2/disks')), 'the others get theirs later');
-
-  const domain = join(place, 'domain.xml');
-  writeFileSync(
-    domain,
-    `<domain><name>a</name><memory unit='MiB'>300</memory><vcpu>2</vcpu><devices>
-      <disk device='disk'><source file='${image}'/></disk><sound/></devices></domain>`,
-  );
-  const taken = await falcon('import', join(place, 'taken'), '--libvirt', domain);
-  t.match(taken, { status: 0, out: /not taken over: sound/ });
-  t.match(loadConfig(join(place, 'taken')).vm, { memoryMiB: 300, cpus: 2 });
+  t.match(await importTo(join(place, 'one'), image, '--address', '192.0.2.7'), {
+    ...{ status: 0, out: /warning: .*b.qcow2.1 was not imported/, err: /assuming \/24/ },
+  });
 });
 
-t.test('what cannot be taken over leaves nothing', async (t) => {
+t.test('a disk that boots by UEFI only gets UEFI', async (t) => {
   const place = temporaryDirectory(t);
-  const [base, image, directory] = [join(place, 'base'), join(place, 'image'), join(place, 'c')];
-  execFileSync('qemu-img', ['create', '-q', '-f', 'qcow2', base, '1M']);
-  execFileSync('qemu-img', ['create', '-q', '-f', 'qcow2', '-b', base, '-F', 'qcow2', image]);
-  t.match(await falcon('import', directory, image), { status: 1, err: /IMAGE_UNUSABLE: .*rests on/ });
-  const [data, apart] = [join(place, 'data'), join(place, 'apart')];
-  execFileSync('qemu-img', ['create', '-q', '-f', 'qcow2', '-o', `data_file=${data}`, apart, '1M']);
-  t.match(await falcon('import', directory, apart), { status: 1, err: /contents in another file/ });
-  t.match(await falcon('import', directory, join(place, 'none')), { status: 1, err: /IMAGE_UNUSABLE/ });
-  t.match(await falcon('import', directory), { status: 2, err: /either IMAGE or --libvirt/ });
-  t.notOk(existsSync(directory));
+  writeFileSync(join(place, 'raw'), uefiDisk('BOOTX64 EFI'));
+  const { out } = await importTo(join(place, 'c'), join(place, 'raw'));
+  t.match(out, /changed: the VM gets UEFI/);
+  t.notMatch(out, /warning/);
+  t.match(loadConfig(join(place, 'c')).vm, { firmware: 'uefi' });
+});
+
+t.test('a domain keeps its hardware, and what Falcon lacks is replaced and listed', async (t) => {
+  const place = temporaryDirectory(t);
+  const [variables, iso] = [Buffer.alloc(528 * 1024, 'boot entries'), Buffer.from('a medium')];
+  writeFileSync(join(place, 'system'), uefiDisk(''));
+  writeFileSync(join(place, 'vars'), variables);
+  writeFileSync(join(place, 'iso'), iso);
+  shell(place, 'qemu-img create -q -f qcow2 nested 1G; truncate -s 1M nested');
+  const xml = `<domain><memory unit='MiB'>300</memory><vcpu>2</vcpu><uuid>${'ab'.repeat(16)}</uuid>
+    <os><type machine='pc-q35-9.0'>hvm</type><loader type='pflash'/><nvram>${place}/vars</nvram></os>
+    <clock offset='localtime'/>
+    <devices>
+      <disk><driver type='raw'/><source file='${place}/nested'/><target dev='hda'/></disk>
+      <disk><source file='${place}/system'/><target dev='vda'/><serial>S1</serial><boot order='1'/></disk>
+      <disk device='cdrom'><source file='${place}/iso'/><target dev='sda' bus='sata'/><boot order='2'/></disk>
+      <interface><model type='virtio'/><address type='pci' bus='0x07' slot='0x00'/></interface>
+      <interface><model type='e1000'/><address type='pci' bus='0x10' slot='0x01'/></interface>
+      <sound/>
+    </devices></domain>`;
+  // As PowerShell's redirection saves it.
+  writeFileSync(join(place, 'domain.xml'), Buffer.from(`\ufeff${xml}`, 'utf16le'));
+  const directory = join(place, 'c');
+  const { status, out, err } = await importTo(directory, '--libvirt', join(place, 'domain.xml'));
+  t.equal(status, 0, err);
+  const [variablesDigest, isoDigest] = [variables, iso].map((one) =>
+    createHash('sha256').update(one).digest('hex'),
+  );
+  t.match(loadConfig(directory).vm, {
+    ...{ memoryMiB: 300, cpus: 2, firmware: 'uefi', moreCards: [{ mac: /^52:54:00/ }] },
+    disks: [
+      { bus: 'sata', sizeMiB: 1 },
+      { bus: 'virtio-blk', serial: 'S1' },
+    ],
+    hardware: {
+      ...{ machine: 'q35', rtc: 'localtime', uuid: /^abababab-/, uefiVariables: variablesDigest },
+      ...{ bootOrder: ['disk1', 'cdrom0'], nicModels: ['virtio-net', 'e1000e'], slots: { nic0: 7 } },
+      cdroms: [{ bus: 'sata', image: isoDigest }],
+    },
+  });
+  t.same(readdirSync(join(directory, 'media')).sort(), [variablesDigest, isoDigest].sort());
+  t.ok(readFileSync(join(directory, 'h1/disks/disk0.raw')).equals(readFileSync(join(place, 'nested'))));
+  const listed = [
+    /hda: ide becomes SATA/,
+    /pc-q35-9.0 becomes/,
+    /e1000 becomes e1000e/,
+    /NIC 2 moves/,
+    /<sound>/,
+  ];
+  for (const line of [...listed, /nested is read as raw/]) t.match(out, line);
+});
+
+t.test('a refusal leaves nothing', async (t) => {
+  const place = temporaryDirectory(t);
+  shell(place, "echo '<html>' | gzip >page.gz; truncate -s 1G large");
+  const directory = join(place, 'c');
+  t.match(await importTo(directory, join(place, 'page.gz')), { status: 1, err: /IMAGE_UNUSABLE: .*HTML/ });
+  t.match(await importTo(directory, '--libvirt', join(place, 'large')), {
+    status: 1,
+    err: /too large for a libvirt/,
+  });
+  t.match(await importTo(directory, join(place, 'none')), { status: 1, err: /IMAGE_UNUSABLE/ });
+  t.match(await importTo(directory), { status: 2, err: /either IMAGE or --libvirt/ });
+  t.same(readdirSync(place).sort(), ['large', 'page.gz']);
 });

@@ -1,7 +1,7 @@
 import { exitCodes } from '../../lib/errors.js';
+import { parseSize } from '../../lib/typed-values.js';
 import { resizeDisk } from '../../operations/resize.js';
 import type { Command } from '../command.js';
-import { parseSize } from '../size.js';
 
 export const diskResize: Command = {
   name: 'disk resize',

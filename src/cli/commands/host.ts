@@ -6,13 +6,13 @@ import { surveyHost } from '../../hosts/delivery.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
+import { parseMemory } from '../../lib/typed-values.js';
 import { bestOf } from '../../operations/cpu-choice.js';
 import { reportUnfitVms } from '../../operations/fleet-cpus.js';
 import { askManager, fleetStatus, orderFleet } from '../../operations/fleet.js';
 import type { Command, Options, Output } from '../command.js';
 import { hostTable } from '../fleet-printer.js';
 import { fleetOption, openFleet } from '../fleet.js';
-import { parseMemory } from '../size.js';
 
 /** For the host's own system. */
 const reservedMiB = 1024;

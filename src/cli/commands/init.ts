@@ -1,10 +1,17 @@
 import { resolve } from 'node:path';
 
 import { exitCodes } from '../../lib/errors.js';
+import { parseMemory, parseSize } from '../../lib/typed-values.js';
 import { createCluster } from '../../operations/create.js';
 import type { Command, Options } from '../command.js';
-import { addressOf, clusterOptions, clusterSpecOf, describeMachine, machineOptions } from '../new-cluster.js';
-import { parseMemory, parseSize } from '../size.js';
+import {
+  addressOf,
+  clusterOptions,
+  clusterSpecOf,
+  describeMachine,
+  machineOptions,
+  noteAssumedPrefix,
+} from '../new-cluster.js';
 
 export const init: Command = {
   name: 'init',
@@ -52,6 +59,7 @@ export const init: Command = {
   async run(directory, options, output) {
     const spec = clusterSpecOf(options);
     const vm = options.value('vm') ?? (spec.namespaces ? 'qemu' : 'none');
+    noteAssumedPrefix(options, output);
     await createCluster(directory, spec, vm === 'qemu' ? describeGuest(options) : null, output);
     return exitCodes.ok;
   },

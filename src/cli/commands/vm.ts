@@ -1,4 +1,5 @@
 import { exitCodes } from '../../lib/errors.js';
+import { parseMemory } from '../../lib/typed-values.js';
 import { addVm, removeVm } from '../../operations/fleet-vms.js';
 import type { VmSource } from '../../operations/fleet-vms.js';
 import { fleetStatus } from '../../operations/fleet.js';
@@ -6,7 +7,6 @@ import type { Command, Options } from '../command.js';
 import { vmTable } from '../fleet-printer.js';
 import { fleetOption, openFleet } from '../fleet.js';
 import { clusterSpecOf, describeMachine } from '../new-cluster.js';
-import { parseMemory } from '../size.js';
 import { describeGuest, init } from './init.js';
 
 /** What a VM is made of; where its replicas go is the fleet's affair. */

@@ -1,0 +1,145 @@
+/**
+ * Reads a libvirt domain (`virsh dumpxml`) with libvirt's own defaults, units and ordering.
+ * Whatever the readers do not take or knowingly ignore is listed as dropped.
+ */
+import { resolve } from 'node:path';
+
+import { imageFormats } from '../lib/file-kinds.js';
+import type { Differences } from './differences.js';
+import { readCpuCount, readCpuModel, readMemory } from './libvirt-cpu.js';
+import { readDevices } from './libvirt-devices.js';
+import { readStorage } from './libvirt-disks.js';
+import type { DiskOverrides } from './libvirt-disks.js';
+import { refuse } from './refusal.js';
+import type { SourceVm } from './source-vm.js';
+import type { XmlElement } from './xml.js';
+
+/** They concern libvirt's own bookkeeping on the old host, and the guest cannot see them. */
+const bookkeeping = ['@type', '@id', 'name', 'title', 'description', 'metadata', 'seclabel', 'resource'];
+
+/** Errors: IMAGE_UNUSABLE, USAGE. */
+export function readDomain(domain: XmlElement, overrides: DiskOverrides, differences: Differences): SourceVm {
+  if (domain.name !== 'domain') refuse(`the XML describes a <${domain.name}>, not a libvirt <domain>`);
+  domain.ignore(...bookkeeping);
+  const os = domain.child('os');
+  const devices = domain.child('devices');
+  const machine = readPlatform(os, devices);
+  if (devices === null) refuse('the domain has no disk');
+  const vm: SourceVm = {
+    machine,
+    memoryMiB: readMemory(domain, differences),
+    cpus: readCpuCount(domain, differences),
+    cpuModel: readCpuModel(domain.child('cpu'), differences),
+    ...readFirmware(os, differences),
+    directKernel: readKernel(os),
+    uuid: readUuid(domain),
+    rtc: readClock(domain.child('clock'), differences),
+    ...readStorage(devices, os, overrides, differences),
+    ...readDevices(devices, differences),
+    onPoweroff: readLifecycle(domain, differences),
+  };
+  readFeatures(domain);
+  for (const what of domain.unread()) differences.dropped(what);
+  return vm;
+}
+
+/** Returns the machine type. Errors: IMAGE_UNUSABLE for anything but a fully virtualised PC. */
+function readPlatform(os: XmlElement | null, devices: XmlElement | null): string | null {
+  const type = os?.child('type');
+  const emulator = /qemu-system-(\w+)$/.exec(devices?.child('emulator')?.text ?? '')?.[1];
+  const architecture = type?.attribute('arch') ?? emulator ?? 'x86_64';
+  if (!['x86_64', 'i686', 'i386'].includes(architecture))
+    refuse(`the domain is for ${architecture}, and Falcon runs x86 guests only`);
+  const kind = type?.text || 'hvm';
+  if (kind !== 'hvm') refuse(`the domain's OS type is ${kind}, and Falcon runs full VMs (hvm) only`);
+  return type?.attribute('machine') ?? null;
+}
+
+function readFirmware(
+  os: XmlElement | null,
+  differences: Differences,
+): Pick<SourceVm, 'firmware' | 'uefiVariables'> {
+  const loader = os?.child('loader')?.done();
+  const chosen = os?.attribute('firmware') ?? null;
+  const isUefiLoader = loader?.attribute('type') === 'pflash' || /ovmf|edk2|efi/i.test(loader?.text ?? '');
+  const firmware = chosen === 'efi' || (chosen === null && isUefiLoader) ? 'uefi' : 'bios';
+  if (loader !== undefined && loader.text !== '')
+    differences.changed(
+      `firmware ${loader.text} becomes the hosts' ${firmware === 'uefi' ? 'OVMF' : 'SeaBIOS'}`,
+    );
+  const features = os?.child('firmware')?.done().children('feature') ?? [];
+  const secure = features.some(
+    (feature) => feature.attribute('name') === 'secure-boot' && feature.attribute('enabled') === 'yes',
+  );
+  if (secure || loader?.attribute('secure') === 'yes') differences.dropped('Secure Boot');
+  return { firmware, uefiVariables: readNvram(os, differences) };
+}
+
+function readNvram(os: XmlElement | null, differences: Differences): SourceVm['uefiVariables'] {
+  const nvram = os?.child('nvram')?.done();
+  if (nvram === undefined) return null;
+  const source = nvram.child('source');
+  const path = source === null ? nvram.text : (source.attribute('file') ?? source.attribute('dev') ?? '');
+  if (path === '') {
+    if (source !== null) differences.dropped('UEFI variables: they are not in a file');
+    return null;
+  }
+  const format = imageFormats.find((one) => one === nvram.attribute('format')) ?? 'raw';
+  return { path: resolve(path), label: path, format, companions: [] };
+}
+
+function readKernel(os: XmlElement | null): SourceVm['directKernel'] {
+  const kernel = os?.child('kernel')?.text ?? '';
+  if (kernel === '') return null;
+  const initrd = os?.child('initrd')?.text ?? '';
+  return {
+    kernel: resolve(kernel),
+    initrd: initrd === '' ? null : resolve(initrd),
+    append: os?.child('cmdline')?.text.replaceAll(/\s+/g, ' ') ?? '',
+  };
+}
+
+/** `<hwuuid>` is what the guest sees, if there is one. libvirt skips hyphens and spaces anywhere. */
+function readUuid(domain: XmlElement): string | null {
+  const [own, shown] = [domain.child('uuid'), domain.child('hwuuid')];
+  const text = (shown ?? own)?.text ?? '';
+  if (text === '') return null;
+  const digits = text.replaceAll(/[-\s]/g, '').toLowerCase();
+  if (!/^[0-9a-f]{32}$/.test(digits))
+    refuse(`the domain has the invalid UUID ${JSON.stringify(text.slice(0, 60))}`);
+  return digits.replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-');
+}
+
+function readClock(clock: XmlElement | null, differences: Differences): SourceVm['rtc'] {
+  if (clock === null) return 'utc';
+  // How lost ticks are made up for is tuning, and the VM has no HPET.
+  const isDefault = (timer: XmlElement): boolean =>
+    ['rtc', 'pit'].includes(timer.attribute('name') ?? '') ||
+    (timer.attribute('name') === 'hpet' && timer.attribute('present') === 'no');
+  for (const timer of clock.select('timer', isDefault)) timer.done();
+  const offset = clock.attribute('offset') ?? 'utc';
+  if (offset === 'utc' || offset === 'localtime') return offset;
+  const rtc = offset === 'timezone' || clock.attribute('basis') === 'localtime' ? 'localtime' : 'utc';
+  clock.ignore('@timezone', '@adjustment', '@start');
+  differences.changed(`clock offset ${offset} becomes ${rtc === 'utc' ? 'UTC' : "the hosts' local time"}`);
+  return rtc;
+}
+
+function readLifecycle(domain: XmlElement, differences: Differences): SourceVm['onPoweroff'] {
+  const action = (event: string, usual: string): string => domain.child(event)?.text || usual;
+  const [reboot, crash] = [action('on_reboot', 'restart'), action('on_crash', 'destroy')];
+  if (reboot !== 'restart') differences.changed(`on_reboot ${reboot} becomes restart`);
+  if (crash !== 'destroy') differences.changed(`on_crash ${crash}: Falcon's guard handles a crash`);
+  return action('on_poweroff', 'destroy').endsWith('restart') ? 'restart' : 'stop';
+}
+
+/** Marks what every VM has, or lacks, anyway. */
+function readFeatures(domain: XmlElement): void {
+  const features = domain.child('features');
+  features?.ignore('acpi', 'apic', 'pae');
+  for (const name of ['vmport', 'smm'])
+    features?.select(name, (feature) => feature.attribute('state') === 'off')[0]?.done();
+  const power = domain.child('pm');
+  for (const name of ['suspend-to-mem', 'suspend-to-disk'])
+    power?.select(name, (state) => state.attribute('enabled') === 'no')[0]?.done();
+}

@@ -1,0 +1,93 @@
+/** What `import` and `create` share: a cluster whose first node gets the content of the disks. */
+import { mkdirSync } from 'node:fs';
+import { dirname } from 'node:path';
+
+import { addMedia } from '../adapters/media.js';
+import { diskPlaces, mediaDirectory } from '../api/cluster.js';
+import type { ClusterConfig } from '../api/config.js';
+import type { ImportContext } from '../import/context.js';
+import { Differences } from '../import/differences.js';
+import { digestOf } from '../import/digest.js';
+import { Progress } from '../import/progress.js';
+import { convertImage } from '../import/qemu-image.js';
+import type { ImageFile } from '../import/qemu-image.js';
+import { refuse } from '../import/refusal.js';
+import { Scratch } from '../import/scratch.js';
+import type { NamedFile } from '../import/unpack.js';
+import { Interrupt } from '../lib/interrupt.js';
+import { describeCluster, makeCluster, refuseUsed } from './create.js';
+import type { ClusterSpec } from './create.js';
+import type { Output } from './output.js';
+
+/** A CD-ROM image or UEFI variables, with the SHA-256 by which the configuration names it. */
+export interface Medium extends NamedFile {
+  readonly digest: string;
+}
+
+export interface VmPlan {
+  /** The `vm` section of the configuration. */
+  readonly vm: object;
+  /** The content of each of its disks; null: it starts empty. */
+  readonly contents: (config: ClusterConfig) => Promise<readonly (ImageFile | null)[]>;
+  readonly media: readonly Medium[];
+  /** The CPU model that the VM had before. */
+  readonly importedCpu: string | null;
+}
+
+/**
+ * Makes the cluster that `plan` describes, and lists the differences that it has noted. After an error, neither
+ * the cluster nor an unpacked file is left. Errors: those of `plan`, describeCluster and makeCluster.
+ */
+export async function makeVm(
+  directory: string,
+  spec: ClusterSpec,
+  plan: (context: ImportContext) => Promise<VmPlan>,
+  output: Output,
+): Promise<ClusterConfig> {
+  // Before the unpacking, which may take long.
+  refuseUsed(directory);
+  const interrupt = new Interrupt();
+  const progress = new Progress(output.say, interrupt);
+  const context = { progress, scratch: new Scratch(directory), differences: new Differences() };
+  try {
+    const planned = await plan(context);
+    const config = await describeCluster(spec, planned.vm, output);
+    const fill = async (real: string): Promise<void> => {
+      await fillDirectory(real, config, planned, progress);
+      context.scratch.remove();
+      if (spec.machines.length > 0) progress.repeat('sending the VM to its hosts');
+    };
+    await makeCluster(directory, config, spec, output, fill, planned.importedCpu);
+    for (const line of context.differences.lines()) output.out(line);
+    return config;
+  } finally {
+    progress.stop();
+    context.scratch.remove();
+    interrupt.dispose();
+  }
+}
+
+/** Errors: IMAGE_UNUSABLE, INTERRUPTED. */
+export async function mediumOf(file: NamedFile, { progress }: ImportContext): Promise<Medium> {
+  return { path: file.path, label: file.label, digest: await digestOf(file, 'sha256', progress) };
+}
+
+async function fillDirectory(
+  directory: string,
+  config: ClusterConfig,
+  plan: VmPlan,
+  progress: Progress,
+): Promise<void> {
+  const places = diskPlaces({ directory, config }, config.nodes[0]!);
+  for (const [index, image] of (await plan.contents(config)).entries()) {
+    if (image === null) continue;
+    const place = places[index]!;
+    mkdirSync(dirname(place.path), { recursive: true, mode: 0o700 });
+    await convertImage(image, place, progress);
+  }
+  for (const { path, label, digest } of plan.media) {
+    const copied = await progress.during(`copying ${label}`, addMedia(mediaDirectory(directory), path));
+    if (copied !== digest) refuse(`${label} changed while it was copied`);
+  }
+  progress.interrupt.check();
+}
