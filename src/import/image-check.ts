@@ -31,11 +31,11 @@ const espScanBytes = 32 * mebibyte;
 
 /** Errors: IMAGE_UNUSABLE, DISK_FAILED, INTERRUPTED. */
 export async function checkImage(file: DiskFile, context: ImportContext): Promise<CheckedImage> {
-  const image = await plainImage(file, context);
   // The checks open backing files, so the chain is known to be the operator's first.
-  const chain = await readChain(image, context);
+  const chain = await readChain(await plainImage(file, context), context);
   for (const layer of chain) await checkLayer(layer, context);
-  const { bytes, snapshots } = chain[0]!.info;
+  const { image, info } = chain[0]!;
+  const { bytes, snapshots } = info;
   if (bytes === 0) refuse(`${image.label} holds a disk of 0 bytes`);
   if (bytes > bounds.importDiskMaxBytes) refuse(`${image.label} is larger than the largest disk`);
   if (snapshots > 0) context.differences.dropped(`the internal snapshots of ${image.label}`);
@@ -44,12 +44,10 @@ export async function checkImage(file: DiskFile, context: ImportContext): Promis
   return { ...image, bytes, layout };
 }
 
-/** A raw image has no metadata, so only its partition table can reveal a cut. Errors: IMAGE_UNUSABLE. */
-export function requirePartitionsInside({ label, format, bytes, layout }: CheckedImage): void {
-  if (format !== 'raw' || layout.end <= bytes) return;
-  refuse(
-    `${label} is incomplete: it has ${bytes} bytes, and its partitions end at byte ${layout.end}; as IMAGE, --format raw imports it anyway`,
-  );
+/** A raw image has no metadata, so only its partition table can reveal a cut. null: it does not. */
+export function cutInPartitions({ label, format, bytes, layout }: CheckedImage): string | null {
+  if (format !== 'raw' || layout.end <= bytes) return null;
+  return `${label} seems incomplete: it has ${bytes} bytes, and its partitions end at byte ${layout.end}`;
 }
 
 /**
@@ -72,6 +70,7 @@ export async function inspectBootDisk(
   return { hasDefaultLoader: loaders.includes('x86') };
 }
 
+/** The image and its backing files, each linked to the next. */
 async function readChain(top: PlainImage, { progress }: ImportContext): Promise<Layer[]> {
   const supplied = new Set(top.companions.map(realPath));
   const chain: Layer[] = [];
@@ -90,10 +89,12 @@ async function readChain(top: PlainImage, { progress }: ImportContext): Promise<
     chain.push({ image, info });
     image = backingOf(image, info);
   }
-  return chain;
+  return chain.reduceRight<Layer[]>((below, { image, info }) => {
+    const backing = below[0]?.image;
+    return [{ image: backing === undefined ? image : { ...image, backing }, info }, ...below];
+  }, []);
 }
 
-/** With the format that QEMU will use for it. */
 function backingOf({ label }: ImageFile, { backing }: ImageInfo): ImageFile | null {
   if (backing === null) return null;
   const file = { path: backing.path, label: backing.path };

@@ -16,6 +16,8 @@ import type { NamedFile } from './unpack.js';
 
 export interface ImageFile extends NamedFile {
   readonly format: ImageFormat;
+  /** Its backing file once that has been checked, so that QEMU opens it with the same format. */
+  readonly backing?: ImageFile;
 }
 
 export interface ImageInfo {
@@ -165,10 +167,11 @@ export async function convertImage(
   await progress.during(`syncing the copy of ${image.label}`, forceFile(target.path));
 }
 
-function nodeOf({ path, format }: ImageFile): object {
+function nodeOf({ path, format, backing }: ImageFile): object {
   const file = { driver: statSync(path).isBlockDevice() ? 'host_device' : 'file', filename: path };
   // By default QEMU derives the size of some VHDs from their geometry, which drops the last sectors.
-  return { driver: format, file, ...(format === 'vpc' && { force_size_calc: 'current_size' }) };
+  const size = format === 'vpc' && { force_size_calc: 'current_size' };
+  return { driver: format, file, ...size, ...(backing !== undefined && { backing: nodeOf(backing) }) };
 }
 
 function nameOf(image: ImageFile): string {

@@ -1,5 +1,6 @@
 /** A private folder for unpacked files. It lies beside the new cluster, because /tmp is often small or in memory. */
-import { existsSync, mkdtempSync, rmSync } from 'node:fs';
+import { accessSync, constants, existsSync, mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 
 import { FalconError, messageOf } from '../lib/errors.js';
@@ -16,9 +17,7 @@ export class Scratch {
   /** A new, empty folder. Errors: USAGE. */
   folder(): string {
     try {
-      let parent = dirname(this.beside);
-      while (!existsSync(parent)) parent = dirname(parent);
-      this.root ??= mkdtempSync(join(parent, 'falcon-import-'));
+      this.root ??= mkdtempSync(join(this.parent(), 'falcon-import-'));
       return mkdtempSync(join(this.root, 'part-'));
     } catch (error) {
       throw new FalconError('USAGE', messageOf(error), { cause: error });
@@ -28,5 +27,16 @@ export class Scratch {
   remove(): void {
     if (this.root !== null) rmSync(this.root, { recursive: true, force: true });
     this.root = null;
+  }
+
+  private parent(): string {
+    let parent = dirname(this.beside);
+    while (!existsSync(parent)) parent = dirname(parent);
+    try {
+      accessSync(parent, constants.W_OK);
+      return parent;
+    } catch {
+      return tmpdir();
+    }
   }
 }

@@ -2,7 +2,7 @@
  * Unpacks compressed files and archives. The tools only ever write to a pipe, and this module creates the files.
  * So no name, link or permission in an archive can take effect outside the folder that the caller names.
  */
-import { closeSync, ftruncateSync, openSync, statfsSync, writeSync } from 'node:fs';
+import { closeSync, ftruncateSync, openSync, realpathSync, statfsSync, writeSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
 import { bounds } from '../lib/bounds.js';
@@ -46,8 +46,8 @@ export async function decompress(
   progress: Progress,
 ): Promise<NamedFile> {
   const path = join(folder, 'content');
-  // With --force they follow a symbolic link, as a downloaded "latest" often is.
-  const args = ['--decompress', '--stdout', '--force', ...(decoderOptions[format] ?? []), file.path];
+  // zstd skips a symbolic link, and with --force all of them would pass damaged input through.
+  const args = ['--decompress', '--stdout', ...(decoderOptions[format] ?? []), realpathSync(file.path)];
   await save({ program: format, args }, { path, label: file.label }, progress);
   return { path, label: file.label };
 }

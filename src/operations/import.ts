@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs';
 
 import { newHardware } from '../api/hardware-config.js';
 import type { ImportContext } from '../import/context.js';
-import { checkImage, requirePartitionsInside } from '../import/image-check.js';
+import { checkImage, cutInPartitions } from '../import/image-check.js';
 import type { CheckedImage } from '../import/image-check.js';
 import { readImages } from '../import/inputs.js';
 import type { DiskOverrides } from '../import/libvirt-disks.js';
@@ -56,7 +56,8 @@ export async function importVm(directory: string, params: ImportParams, output: 
     throw new FalconError('USAGE', '--format is for IMAGE; a domain declares the formats of its disks');
   const plan = async (context: ImportContext): Promise<VmPlan> => {
     const source = await readSource(params, context);
-    return planVm(source, await checkDisks(source, params.format, context), params, context);
+    const declared = libvirt !== null || params.format !== null;
+    return planVm(source, await checkDisks(source, declared, context), params, context);
   };
   await makeVm(directory, params.cluster, plan, output);
 }
@@ -76,10 +77,13 @@ async function readSource(params: ImportParams, context: ImportContext): Promise
   return readImages(images, params.format, context);
 }
 
-/** `format`: as the operator has declared it. Errors: IMAGE_UNUSABLE, DISK_FAILED, INTERRUPTED. */
+/**
+ * `declared`: the operator or a domain vouches that these are disks, and a member of a RAID may show the whole array's
+ * partitions. Errors: IMAGE_UNUSABLE, DISK_FAILED, INTERRUPTED.
+ */
 export async function checkDisks(
   { disks }: SourceVm,
-  format: ImageFormat | null,
+  declared: boolean,
   context: ImportContext,
 ): Promise<CheckedImage[]> {
   if (disks.length > bounds.guestDisksMax)
@@ -87,7 +91,9 @@ export async function checkDisks(
   const images: CheckedImage[] = [];
   for (const { file } of disks) {
     const image = await checkImage(file, context);
-    if (format === null) requirePartitionsInside(image);
+    const cut = cutInPartitions(image);
+    if (cut !== null && !declared) refuse(`${cut}; falcon import --format raw takes it anyway`);
+    if (cut !== null) context.differences.warning(cut);
     images.push(image);
   }
   return images;

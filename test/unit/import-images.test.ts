@@ -47,7 +47,7 @@ async function take(folder: string, names: string[], format: ImageFormat | null 
       format,
       context,
     );
-    const images = await checkDisks(vm, format, context);
+    const images = await checkDisks(vm, format !== null, context);
     await inspectBootDisk(images[0]!, context);
     const disks: Buffer[] = [];
     for (const image of images) {
@@ -176,6 +176,23 @@ t.test('an image reads only files that the operator has named', async (t) => {
     ['apart', 'data'],
   ])
     t.match(await refusal(take(folder, names)), /incomplete/, `cut ${names[1]}`);
+});
+
+t.test('a backing file is read in the format in which it was checked', async (t) => {
+  // QEMU would take `base` for a VMDK descriptor if it had to guess, and read `raw` through it.
+  const folder = folderWith(t, 'touch base; qemu-img create -q -f qcow2 -b base -F raw top 1M');
+  const base = 'version=1\nCID=1\nparentCID=ffffffff\ncreateType="monolithicFlat"\nRW 2048 FLAT "raw" 0\n';
+  writeFileSync(join(folder, 'base'), base.padEnd(1024, '\n'));
+  const top = readFileSync(join(folder, 'top'));
+  // Hides the header extension that names the backing format.
+  top[top.indexOf(Buffer.from('e2792aca', 'hex'))] = 0;
+  writeFileSync(join(folder, 'top'), top);
+  t.equal((await take(folder, ['top', 'base'])).disks[0]!.toString('latin1', 0, base.length), base);
+});
+
+t.test('a damaged second gzip member is not passed through', async (t) => {
+  const folder = folderWith(t, 'gzip -1 <raw >a.gz; head -c 512 raw >>a.gz');
+  t.match(await refusal(take(folder, ['a.gz'])), /damaged or incomplete/);
 });
 
 t.test('what is not an x86 disk is refused with the cause', async (t) => {
