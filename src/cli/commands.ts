@@ -3,6 +3,7 @@ import type { Command } from './command.js';
 import { backup } from './commands/backup.js';
 import { boot } from './commands/boot.js';
 import { configCheck, configShow } from './commands/config.js';
+import { create } from './commands/create.js';
 import { discard } from './commands/discard.js';
 import { diskResize } from './commands/disk-resize.js';
 import { divergence } from './commands/divergence.js';
@@ -29,6 +30,7 @@ import { vmAdd, vmList, vmRemove } from './commands/vm.js';
 
 export const commands: readonly Command[] = [
   init,
+  create,
   importImage,
   up,
   status,
