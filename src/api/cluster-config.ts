@@ -51,7 +51,9 @@ export const nodeSchema = z.strictObject({
     .boolean()
     .default(true)
     .describe('`false`: a witness, which votes and stores the log but runs no guest.'),
-  rdma: rdmaSchema.prefault({}).describe('The port that the `verbs` fabric uses ([RDMA](../rdma.md)).'),
+  rdma: rdmaSchema
+    .prefault({})
+    .describe('The port that the `verbs` fabric uses ([RDMA](../operating/rdma.md)).'),
   disks: list(file, { min: 0, max: bounds.guestDisksMax })
     .default([])
     .describe(
@@ -97,7 +99,7 @@ export const verbsSchema = z.strictObject({
     .boolean()
     .optional()
     .describe(
-      "Prefer the [port that has the node's address](../rdma.md#choose-the-port). Absent: `false`. New `verbs` clusters get `true`.",
+      "Prefer the [port that has the node's address](../operating/rdma.md#choose-the-port). Absent: `false`. New `verbs` clusters get `true`.",
     ),
   trafficClass: integer({ min: 0, max: 255 })
     .optional()

@@ -71,10 +71,15 @@ export const configSchema = z.strictObject({
   output: outputSchema.prefault({}).describe("When the guest's output is released, and how it is compared."),
   guard: guardSchema
     .prefault({})
-    .describe('Health checks of the host, the guest and the service ([faults](../trouble.md)).'),
+    .describe(
+      'Health checks of the host, the guest and the service ([faults](../concepts/fault-detection.md)).',
+    ),
   nodes: list(nodeSchema, { min: 1, max: bounds.nodesMax }).describe('The members.'),
   vm: vmSchema.prefault({ kind: 'none' }).describe('What is replicated. Absent: `{ "kind": "none" }`.'),
-  fleet: z.boolean().default(false).describe('The cluster has no VM and manages a [fleet](../fleet.md).'),
+  fleet: z
+    .boolean()
+    .default(false)
+    .describe('The cluster has no VM and manages a [fleet](../operating/fleet.md).'),
 });
 
 export type ClusterConfig = Parsed<typeof configSchema>;

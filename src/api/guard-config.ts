@@ -69,7 +69,7 @@ export const guardSchema = z.strictObject({
     .nullable()
     .default(null)
     .describe(
-      'The absolute path and the arguments of a program to run for [events](../protection.md#events-and-alerts).',
+      'The absolute path and the arguments of a program to run for [events](../concepts/protection.md#events-and-alerts).',
     ),
   service: serviceSchema.prefault({}).describe('An active probe of the service.'),
 });

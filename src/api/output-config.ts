@@ -34,7 +34,7 @@ export const outputSchema = z.strictObject({
     .enum(releaseModes)
     .default('immediate')
     .describe(
-      'When output is [released](../release.md). `immediate`: at once. `compared`: when a backup has produced the same bytes or holds a checkpoint that covers them. `synchronised`: when a backup holds such a checkpoint. `falcon init` writes `compared` for a VM with several replicas.',
+      'When output is [released](../concepts/output-modes.md). `immediate`: at once. `compared`: when a backup has produced the same bytes or holds a checkpoint that covers them. `synchronised`: when a backup holds such a checkpoint. `falcon init` writes `compared` for a VM with several replicas.',
     ),
   ports: list(portRuleSchema, { min: 0, max: 64 })
     .default([])
@@ -45,7 +45,7 @@ export const outputSchema = z.strictObject({
     .enum(['serve', 'hold'])
     .optional()
     .describe(
-      'What happens to output [while no backup is in sync](../protection.md#when-no-backup-is-in-sync). Absent: `serve`. `hold` needs two nodes with guests, and a release mode other than `immediate`.',
+      'What happens to output [while no backup is in sync](../concepts/protection.md#when-no-backup-is-in-sync). Absent: `serve`. `hold` needs two nodes with guests, and a release mode other than `immediate`.',
     ),
   queueBytes: integer({ min: 64, max: 16 * KiB, unit: 'bytes' })
     .default(4096)
@@ -61,7 +61,7 @@ export const outputSchema = z.strictObject({
     .describe('How long a check waits for a lagging guest.'),
   masks: list(portMasksSchema, { min: 0, max: 64 })
     .default([])
-    .describe('Output that [may differ](../outputs.md) between guests.'),
+    .describe('Output that [may differ](../concepts/divergence.md) between guests.'),
   primaryDiverged: z
     .enum(['heal-backups', 'transfer-leadership'])
     .default('heal-backups')

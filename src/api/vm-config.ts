@@ -123,7 +123,7 @@ const qemuVmSchema = z.strictObject({
     .describe('The number of vCPUs.'),
   disks: list(diskSchema, { min: 0, max: bounds.guestDisksMax })
     .default([])
-    .describe("The VM's [disks](../disks.md). Every host has a replica of each."),
+    .describe("The VM's [disks](../concepts/disks.md). Every host has a replica of each."),
   accelerator: z
     .enum(accelerators)
     .default('tcg')
@@ -134,7 +134,7 @@ const qemuVmSchema = z.strictObject({
     .nullable()
     .default(null)
     .describe(
-      'A QEMU [CPU model](../cpu.md) with optional features. With KVM, `falcon init` writes the best one that all hosts support. `null`: `Nehalem` with KVM, else all that QEMU 7.2 emulates.',
+      'A QEMU [CPU model](../operating/cpu-models.md) with optional features. With KVM, `falcon init` writes the best one that all hosts support. `null`: `Nehalem` with KVM, else all that QEMU 7.2 emulates.',
     ),
   mac: firstMac,
   address: firstAddress,
@@ -162,7 +162,7 @@ const qemuVmSchema = z.strictObject({
   connectionsMax: integer({ min: 64, max: 16 * KiB, unit: 'connections' })
     .default(4096)
     .describe(
-      'Open TCP [connections](../connections.md); beyond that the longest idle one is evicted. Above 4096, this times `output.queueBytes` must not exceed 16 MiB.',
+      'Open TCP [connections](../concepts/connections.md); beyond that the longest idle one is evicted. Above 4096, this times `output.queueBytes` must not exceed 16 MiB.',
     ),
   panicDevice: z
     .boolean()
@@ -191,13 +191,13 @@ const qemuVmSchema = z.strictObject({
     .enum(backupSettings)
     .optional()
     .describe(
-      "Whether [backups](../backups.md) execute the input or receive checkpoints. The primary's value applies. Absent: `active`. New clusters get `auto`.",
+      "Whether [backups](../concepts/backup-modes.md) execute the input or receive checkpoints. The primary's value applies. Absent: `active`. New clusters get `auto`.",
     ),
   onPoweroff: z
     .enum(['stop', 'restart'])
     .optional()
     .describe(
-      'What follows when the guest [powers itself off](../lifecycle.md#power-off). Absent: `restart`. `falcon import` writes `stop`.',
+      'What follows when the guest [powers itself off](../operating/lifecycle.md#power-off). Absent: `restart`. `falcon import` writes `stop`.',
     ),
   readyTimeoutMs: milliseconds(second, hour)
     .default(120 * second)

@@ -1,8 +1,8 @@
-/** When what the primary's guest says may leave (`output.release`; docs/release.md). */
+/** When what the primary's guest says may leave (`output.release`; docs/concepts/output-modes.md). */
 export const releaseModes = ['immediate', 'compared', 'synchronised'] as const;
 export type ReleaseMode = (typeof releaseModes)[number];
 
-/** Whether backups execute the log or receive checkpoints (`vm.backups`; docs/backups.md). */
+/** Whether backups execute the log or receive checkpoints (`vm.backups`; docs/concepts/backup-modes.md). */
 export const backupSettings = ['active', 'passive', 'auto'] as const;
 export type BackupSetting = (typeof backupSettings)[number];
 

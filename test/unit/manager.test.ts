@@ -372,11 +372,14 @@ t.test('others fail before its power is switched: the network is suspected', asy
   t.same(readSimulated(world.script('h1')).orders, []);
 });
 
-t.test('the provider that docs/fleet.md shows does what is said there', async (t) => {
+t.test('the provider that docs/operating/fleet.md shows does what is said there', async (t) => {
   const [, shown] = readFileSync(join(repositoryRoot, 'test/support/answering-hosts.ts'), 'utf8').split(
     'shows it.\n',
   );
-  t.ok(readFileSync(join(repositoryRoot, 'docs/fleet.md'), 'utf8').includes(shown ?? '-'), 'the same text');
+  t.ok(
+    readFileSync(join(repositoryRoot, 'docs/operating/fleet.md'), 'utf8').includes(shown ?? '-'),
+    'the same text',
+  );
   const server = createServer();
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   const { port } = server.address() as AddressInfo;
