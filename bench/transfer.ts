@@ -167,13 +167,8 @@ class TransferBench {
     await this.load(place, loadS);
     const { primary, target } = await this.roles(place);
     const { adminSocket } = nodePaths(place.directory, primary);
-    const request = async (): Promise<SyncRecord> =>
-      (await callDaemon(
-        adminSocket,
-        'sync',
-        { node: target },
-        { timeoutMs: bounds.adminSyncMs },
-      )) as SyncRecord;
+    const request = (): Promise<SyncRecord> =>
+      callDaemon(adminSocket, 'sync', { node: target }, { timeoutMs: bounds.adminSyncMs });
     const { record, seen } = await this.watched(place, request);
     if (record !== undefined) this.note('heal', loadS, record, seen);
   }

@@ -37,10 +37,10 @@ type Outcome = SyncRecord | { readonly ok: false; readonly why: string };
 /** Asks the primary to make `target` a copy; resolves when it is over, one way or the other. */
 function sync(cluster: LiveCluster, primary: ReplicaStatus, target: string): Promise<Outcome> {
   const { adminSocket } = nodePaths(cluster.directory, primary.node);
-  return callDaemon(adminSocket, 'sync', { node: target }, { timeoutMs: fillMs }).then(
-    (record) => record as SyncRecord,
-    (error: unknown) => ({ ok: false, why: messageOf(error) }),
-  );
+  return callDaemon(adminSocket, 'sync', { node: target }, { timeoutMs: fillMs }).catch((error: unknown) => ({
+    ok: false,
+    why: messageOf(error),
+  }));
 }
 
 /** Looks at the source as often as it answers, and acts as soon as a session is in one of `phases` (none: any). */

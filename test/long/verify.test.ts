@@ -66,8 +66,7 @@ class Ram {
 /** Asks the primary; what it answers, or the code of its error. */
 function verify(cluster: LiveCluster, primary: ReplicaStatus, node: string): Promise<VerifyResult | string> {
   const { adminSocket } = nodePaths(cluster.directory, primary.node);
-  return callDaemon(adminSocket, 'verify', { node }, { timeoutMs: fillMs }).then(
-    (result) => result as VerifyResult,
+  return callDaemon(adminSocket, 'verify', { node }, { timeoutMs: fillMs }).catch(
     (error: unknown) => asFalconError(error).code,
   );
 }

@@ -20,7 +20,7 @@ import { join } from 'node:path';
 import { readRdmaRetries } from '../../src/adapters/rdma-retries.js';
 import { callDaemon } from '../../src/api/client.js';
 import { nodePaths } from '../../src/api/cluster.js';
-import type { PeerStatus, ReplicaStatus, SyncRecord } from '../../src/api/status.js';
+import type { PeerStatus, ReplicaStatus } from '../../src/api/status.js';
 import type { Finding } from '../../src/operations/host-findings.js';
 import { messageOf } from '../../src/lib/errors.js';
 import { signal } from '../../src/lib/processes.js';
@@ -199,7 +199,7 @@ async function syncBoth(made: FabricCluster): Promise<void> {
   const records = await Promise.all(
     peers.map(({ name }) => callDaemon(adminSocket, 'sync', { node: name }, { timeoutMs: patienceMs })),
   );
-  for (const record of records as SyncRecord[]) assert.ok(record.ok, JSON.stringify(record));
+  for (const record of records) assert.ok(record.ok, JSON.stringify(record));
   await made.goesOn();
 }
 

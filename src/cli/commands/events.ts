@@ -55,7 +55,7 @@ async function fleetEvents(cluster: OpenCluster, options: Options, output: Outpu
   const about = options.value('node');
   const asked = cluster.config.nodes.map(({ name }) => cluster.host(name).ask('fleet-events', { about }));
   const answers = (await Promise.allSettled(asked)).flatMap((one) =>
-    one.status === 'fulfilled' ? [one.value as readonly FleetEvent[]] : [],
+    one.status === 'fulfilled' ? [one.value] : [],
   );
   if (answers.length === 0) refuseSilence(cluster, []);
   const all = wholeStory(answers);
