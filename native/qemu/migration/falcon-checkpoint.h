@@ -85,9 +85,10 @@ uint64_t falcon_delta_stage(uint64_t *numbers, uint8_t *pages);
 
 /* falcon-virtio.c */
 
-/* While the gate is closed, virtio disks start no new request. */
+/* While the gate is closed, disks start no new request. */
 void falcon_disk_gate_close(void);
 void falcon_disk_gate_open(void);
+bool falcon_disk_gate_is_closed(void);
 
 /* The guest has queued a frame that its NIC has not sent. */
 bool falcon_nics_sending(void);
@@ -95,6 +96,11 @@ bool falcon_nics_sending(void);
 /* Around a save; the second is needed even if the first fails. */
 bool falcon_nics_before_save(Error **errp);
 void falcon_nics_after_save(void);
+
+/* falcon-devices.c */
+
+/* If the guest runs, resume what falcon_defer_commands() has held back. */
+void falcon_resume_commands(void);
 
 /* falcon-clock.c: around a save of a running guest, which loses no time */
 

@@ -26,6 +26,16 @@ void falcon_vcpu_wakes(void);
 /* Returns true if the kick is to be ignored; it is repeated later. */
 bool falcon_defer_kick(struct VirtIODevice *vdev, int queue);
 
+/*
+ * Returns true if a disk controller must start no command now.  @resume is
+ * called once when it may, and must not start one itself.
+ */
+bool falcon_defer_commands(DeviceState *owner, void (*resume)(void *opaque),
+                           void *opaque);
+
+/* A device has written guest memory that it keeps mapped. */
+void falcon_mapping_written(void *host, size_t bytes);
+
 /* Whether a virtio interrupt must bypass its guest notifier. */
 bool falcon_notifies_directly(void);
 

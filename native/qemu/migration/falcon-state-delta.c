@@ -6,14 +6,16 @@
  * SPDX-License-Identifier: GPL-2.0-or-later
  *
  * The file (falcon-state.c) is kept in memory.  Its head and the devices are
- * saved each time.  The blocks between them, megabytes of ROM and flash, are
- * read only when one has been written, and their checksum is kept.
+ * saved each time.  Of the blocks between them, megabytes of ROM, flash and
+ * video RAM, only the pages that were written are read.  Their checksum is kept
+ * and corrected page by page.
  */
 
 #include "qemu/osdep.h"
 #include "cpu.h"
 #include "exec/ram_addr.h"
 #include "qapi/error.h"
+#include "qemu/cutils.h"
 #include "qemu/rcu.h"
 #include "system/reset.h"
 #include "falcon.h"
@@ -26,10 +28,14 @@
 #define CRC_MODULUS 0x82f63b78u
 #define CRC_ONE 0x80000000u
 
+/* The dirty log of a block is searched in groups of so many pages. */
+#define GROUP_PAGES 64
+
 static struct {
     GByteArray *head;
     GByteArray *blocks;
     GByteArray *devices;
+    GArray *places;             /* of the pages in blocks */
     bool blocks_valid;
     uint32_t ram_list_version;
     uint32_t blocks_checksum;
@@ -80,6 +86,7 @@ static void prepare(void)
     if (!delta.file) {
         delta.head = g_byte_array_new();
         delta.blocks = g_byte_array_new();
+        delta.places = g_array_new(false, false, sizeof(uint32_t));
         delta.devices = g_byte_array_new();
         delta.changed = g_byte_array_new();
         delta.file = g_array_new(false, true, PAGE_BYTES);
@@ -89,25 +96,110 @@ static void prepare(void)
     g_byte_array_set_size(delta.devices, 0);
 }
 
+static void write_at(size_t at, const uint8_t *data, size_t size)
+{
+    while (size) {
+        size_t part = MIN(size, PAGE_BYTES - at % PAGE_BYTES);
+
+        if (memcmp(delta.file->data + at, data, part)) {
+            memcpy(delta.file->data + at, data, part);
+            delta.changed->data[at / PAGE_BYTES] = true;
+        }
+        at += part;
+        data += part;
+        size -= part;
+    }
+}
+
+/* Returns false if the page would have to enter or leave the file. */
+static bool update_page(RAMBlock *rb, size_t page, uint32_t place)
+{
+    const uint8_t *now = rb->host + page * PAGE_BYTES;
+    uint8_t *before = delta.blocks->data + place;
+    uint32_t difference;
+
+    if (!falcon_is_video_ram(rb) && buffer_is_zero(now, PAGE_BYTES) != !place) {
+        return false;
+    }
+    if (!place || !memcmp(before, now, PAGE_BYTES)) {
+        return true;
+    }
+    /* A CRC is linear in the difference of two inputs of the same length. */
+    difference = falcon_state_checksum(before, PAGE_BYTES) ^
+                 falcon_state_checksum(now, PAGE_BYTES);
+    delta.blocks_checksum ^= crc_join(difference, 0,
+                                      delta.blocks->len - place - PAGE_BYTES);
+    memcpy(before, now, PAGE_BYTES);
+    if (delta.blocks_at) {
+        write_at(delta.blocks_at + place, now, PAGE_BYTES);
+    }
+    return true;
+}
+
+static bool is_dirty(const RAMBlock *rb, size_t page, size_t count)
+{
+    return cpu_physical_memory_get_dirty(rb->offset + page * PAGE_BYTES,
+                                         count * PAGE_BYTES,
+                                         DIRTY_MEMORY_MIGRATION);
+}
+
+static bool update_block(RAMBlock *rb, const uint32_t *places)
+{
+    size_t pages = rb->used_length / PAGE_BYTES;
+    size_t group, page;
+
+    for (group = 0; group < pages; group += GROUP_PAGES) {
+        size_t count = MIN(GROUP_PAGES, pages - group);
+
+        if (!is_dirty(rb, group, count)) {
+            continue;
+        }
+        for (page = group; page < group + count; page++) {
+            if (is_dirty(rb, page, 1) && !update_page(rb, page, places[page])) {
+                return false;
+            }
+        }
+    }
+    return true;
+}
+
+/* A block can be resized without a new version of the list. */
+static bool same_layout(const RAMBlock *main_ram)
+{
+    size_t pages = 0;
+    RAMBlock *rb;
+
+    RAMBLOCK_FOREACH_MIGRATABLE(rb) {
+        pages += rb == main_ram ? 0 : rb->used_length / PAGE_BYTES;
+    }
+    return delta.ram_list_version == ram_list.version &&
+           delta.places->len == pages;
+}
+
 static void refresh_blocks(const RAMBlock *main_ram)
 {
+    size_t first = 0;
     RAMBlock *rb;
 
     RCU_READ_LOCK_GUARD();
+    delta.blocks_valid = delta.blocks_valid && same_layout(main_ram);
     RAMBLOCK_FOREACH_MIGRATABLE(rb) {
-        if (rb != main_ram &&
-            cpu_physical_memory_get_dirty(rb->offset, rb->used_length,
-                                          DIRTY_MEMORY_MIGRATION)) {
+        size_t pages = rb == main_ram ? 0 : rb->used_length / PAGE_BYTES;
+
+        if (pages && is_dirty(rb, 0, pages)) {
+            delta.blocks_valid = delta.blocks_valid &&
+                update_block(rb, (uint32_t *)delta.places->data + first);
             cpu_physical_memory_test_and_clear_dirty(
                 rb->offset, rb->used_length, DIRTY_MEMORY_MIGRATION);
-            delta.blocks_valid = false;
         }
+        first += pages;
     }
-    if (delta.blocks_valid && delta.ram_list_version == ram_list.version) {
+    if (delta.blocks_valid) {
         return;
     }
     g_byte_array_set_size(delta.blocks, 0);
-    falcon_state_put_blocks(delta.blocks, main_ram);
+    g_array_set_size(delta.places, 0);
+    falcon_state_put_blocks(delta.blocks, main_ram, delta.places);
     delta.blocks_checksum = falcon_state_checksum(delta.blocks->data,
                                                   delta.blocks->len);
     delta.blocks_at = 0;
@@ -129,21 +221,6 @@ static void seal_head(void)
     crc = crc_join(crc, falcon_state_checksum(devices->data, devices->len),
                    devices->len);
     stl_le_p(head + STATE_CHECKSUM_AT, crc);
-}
-
-static void write_at(size_t at, const uint8_t *data, size_t size)
-{
-    while (size) {
-        size_t part = MIN(size, PAGE_BYTES - at % PAGE_BYTES);
-
-        if (memcmp(delta.file->data + at, data, part)) {
-            memcpy(delta.file->data + at, data, part);
-            delta.changed->data[at / PAGE_BYTES] = true;
-        }
-        at += part;
-        data += part;
-        size -= part;
-    }
 }
 
 static void update_file(bool all)

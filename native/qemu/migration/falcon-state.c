@@ -125,8 +125,14 @@ static void put_sections(GByteArray *out)
     stl_le_p(out->data + at, list.count);
 }
 
-static void put_block(GByteArray *out, RAMBlock *rb)
+bool falcon_is_video_ram(RAMBlock *rb)
 {
+    return memory_region_is_logging(rb->mr, DIRTY_MEMORY_VGA);
+}
+
+static void put_block(GByteArray *out, RAMBlock *rb, GArray *places)
+{
+    bool all = places && falcon_is_video_ram(rb);
     uint32_t pages = 0;
     uint32_t at, i;
 
@@ -137,17 +143,23 @@ static void put_block(GByteArray *out, RAMBlock *rb)
     put_u32(out, 0);
     for (i = 0; i < rb->used_length / PAGE_BYTES; i++) {
         const uint8_t *page = rb->host + (size_t)i * PAGE_BYTES;
+        uint32_t place = 0;
 
-        if (!buffer_is_zero(page, PAGE_BYTES)) {
+        if (all || !buffer_is_zero(page, PAGE_BYTES)) {
             put_u32(out, i);
+            place = out->len;
             g_byte_array_append(out, page, PAGE_BYTES);
             pages++;
+        }
+        if (places) {
+            g_array_append_val(places, place);
         }
     }
     stl_le_p(out->data + at, pages);
 }
 
-void falcon_state_put_blocks(GByteArray *out, const RAMBlock *main_ram)
+void falcon_state_put_blocks(GByteArray *out, const RAMBlock *main_ram,
+                             GArray *places)
 {
     uint32_t at = out->len;
     uint32_t count = 0;
@@ -157,7 +169,7 @@ void falcon_state_put_blocks(GByteArray *out, const RAMBlock *main_ram)
     RCU_READ_LOCK_GUARD();
     RAMBLOCK_FOREACH_MIGRATABLE(rb) {
         if (rb != main_ram) {
-            put_block(out, rb);
+            put_block(out, rb, places);
             count++;
         }
     }
@@ -220,7 +232,7 @@ GByteArray *falcon_state_pack(Error **errp)
     }
     out = g_byte_array_new();
     falcon_state_put_head(out, main_ram);
-    falcon_state_put_blocks(out, main_ram);
+    falcon_state_put_blocks(out, main_ram, NULL);
     if (!falcon_state_put_devices(out, errp)) {
         g_byte_array_free(out, true);
         return NULL;

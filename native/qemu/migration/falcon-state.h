@@ -20,9 +20,18 @@
 /* CRC32C */
 uint32_t falcon_state_checksum(const uint8_t *data, size_t len);
 
-/* The three parts of the file.  The head lacks its checksum and length. */
+bool falcon_is_video_ram(RAMBlock *rb);
+
+/*
+ * The three parts of the file.  The head lacks its checksum and length.
+ *
+ * @places, if not NULL, gets a uint32_t for each page of each block: its offset
+ * in @out, or 0 if it is not listed.  All pages of video RAM are listed then,
+ * so that drawing moves nothing in the file.
+ */
 void falcon_state_put_head(GByteArray *out, const RAMBlock *main_ram);
-void falcon_state_put_blocks(GByteArray *out, const RAMBlock *main_ram);
+void falcon_state_put_blocks(GByteArray *out, const RAMBlock *main_ram,
+                             GArray *places);
 bool falcon_state_put_devices(GByteArray *out, Error **errp);
 
 #endif /* MIGRATION_FALCON_STATE_H */

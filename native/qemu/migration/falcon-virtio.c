@@ -62,9 +62,15 @@ void falcon_disk_gate_close(void)
     gate_closed = true;
 }
 
+bool falcon_disk_gate_is_closed(void)
+{
+    return gate_closed;
+}
+
 void falcon_disk_gate_open(void)
 {
     gate_closed = false;
+    falcon_resume_commands();
     while (!QSLIST_EMPTY(&deferred)) {
         g_autofree Kick *kick = QSLIST_FIRST(&deferred);
 
