@@ -47,12 +47,13 @@ export function slotOption({ hardware }: Devices, device: string): string {
   return `,bus=${hardware.machine === 'q35' ? 'pcie.0' : 'pci.0'},addr=0x${slot.toString(16)}`;
 }
 
+/** falcond paces the keys: those that QEMU delays would be in no checkpoint. */
 export function displayArguments(devices: Devices): string[] {
   if (devices.hardware?.display !== 'vga') return [];
   const { vncSocket } = devices;
   return [
     ...['-device', `VGA,vgamem_mb=${videoMemoryMiB}${slotOption(devices, 'display')}`],
-    ...(vncSocket === undefined ? [] : ['-vnc', `unix:${escaped(vncSocket)}`]),
+    ...(vncSocket === undefined ? [] : ['-vnc', `unix:${escaped(vncSocket)},key-delay-ms=0`]),
   ];
 }
 
@@ -176,5 +177,5 @@ function cdromArguments(devices: Devices, { name, bus, image }: Cdrom, index: nu
   const nodeName = `cdrom_${index}`;
   const file = { driver: 'file', filename: join(devices.mediaDirectory ?? '', image) };
   const node = { driver: 'raw', 'node-name': nodeName, 'read-only': true, file };
-  return ['-blockdev', JSON.stringify(node), '-device', `${drive},drive=${nodeName}`];
+  return ['-blockdev', JSON.stringify(node), '-device', `${drive},drive=${nodeName},rerror=stop`];
 }

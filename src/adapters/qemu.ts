@@ -10,12 +10,10 @@ import type { ChildProcess } from 'node:child_process';
 import { closeSync, existsSync, openSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Duplex } from 'node:stream';
-import type { Readable } from 'node:stream';
 
 import { bounds } from '../lib/bounds.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
-import { BoundedLog } from '../lib/log-file.js';
 import { monotonicMs, sleep } from '../lib/time.js';
 import type { GuestCallbacks, GuestRunner } from '../ports/guest.js';
 import { growImage } from './disk-files.js';
@@ -24,6 +22,7 @@ import type { GuestChannel } from './guest-channel.js';
 import { GuestCore } from './guest-core.js';
 import { qemuArguments } from './qemu-arguments.js';
 import type { QemuMachine } from './qemu-arguments.js';
+import { keepLog, QemuConsole } from './qemu-console.js';
 import { escaped, isLimited } from './qemu-devices.js';
 import { dispatchEvent } from './qemu-events.js';
 import { QmpClient } from './qmp.js';
@@ -49,7 +48,7 @@ export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | '
 }
 
 /** What the descriptors of the child are. */
-const childFd = { console: 3, monitor: 4, dirty: 5, state: 6, core: 7, taps: 8 } as const;
+const childFd = { console: 3, monitor: 4, dirty: 5, state: 6, core: 7, screen: 8, taps: 9 } as const;
 
 /** One QEMU process, from its start to its end. */
 interface Machine {
@@ -60,6 +59,7 @@ interface Machine {
   readonly shared: SharedFiles;
   readonly core: GuestCore;
   readonly readiness: GuestChannel;
+  readonly console: QemuConsole;
   /** Disks whose places are larger. */
   readonly limited: readonly string[];
   readyTimer: NodeJS.Timeout | null;
@@ -88,6 +88,10 @@ export class QemuGuest implements GuestRunner {
 
   get pid(): number | null {
     return this.machine?.child.pid ?? null;
+  }
+
+  get console(): QemuConsole | null {
+    return this.machine?.console ?? null;
   }
 
   get ramPath(): string | null {
@@ -228,6 +232,14 @@ export class QemuGuest implements GuestRunner {
       shared,
       core,
       readiness,
+      console: new QemuConsole({
+        qmp,
+        serial: streamOf(child, childFd.console),
+        vncSocket: this.options.hardware?.display === 'vga' ? (this.options.vncSocket ?? null) : null,
+        screen: shared.screen,
+        screenFd: childFd.screen,
+        isPaused: () => this.held,
+      }),
       limited: this.places.filter(isLimited).map(({ name }) => name),
       readyTimer: null,
       announced: false,
@@ -301,6 +313,7 @@ export class QemuGuest implements GuestRunner {
           shared.dirty.fd,
           shared.state.fd,
           core.fd,
+          shared.screen.fd,
           ...this.options.tapFds,
         ],
         // Signals to the daemon's process group are for the daemon: SIGHUP, which opens its log anew, would end QEMU.
@@ -483,17 +496,4 @@ function streamOf(child: ChildProcess, fd: number): Duplex {
   if (!(stream instanceof Duplex))
     throw new FalconError('INTERNAL', `descriptor ${fd} is no pair of sockets`);
   return stream;
-}
-
-/** Writes what the guest or QEMU says to a file that is turned over at its bound: both say what a guest likes them to. */
-function keepLog(streams: readonly (Readable | null)[], file: number): void {
-  const log = new BoundedLog(file, bounds.consoleLogMaxBytes);
-  let open = streams.length;
-  for (const stream of streams) {
-    stream?.on('data', (chunk: Buffer) => log.write(chunk));
-    stream?.once('error', () => stream.destroy());
-    stream?.once('close', () => {
-      if (--open === 0) closeSync(file);
-    });
-  }
 }

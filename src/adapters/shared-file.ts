@@ -8,7 +8,7 @@ import { join } from 'node:path';
 
 import { FalconError, messageOf } from '../lib/errors.js';
 
-class SharedFile {
+export class SharedFile {
   readonly fd: number;
 
   /** `directory`: on a memory file system. `user`: who opens it in QEMU; null: the same as here. Errors: those of the file system. */
@@ -27,6 +27,11 @@ class SharedFile {
   /** What QEMU has written becomes the file `path`. Errors: SYNC_MEMORY. */
   saveAs(path: string): void {
     copy(this.path, path);
+  }
+
+  /** What QEMU has written. */
+  read(): Buffer {
+    return readFileSync(this.path);
   }
 
   /** QEMU will read what is in the file `path`. Errors: SYNC_MEMORY. */
@@ -49,21 +54,27 @@ export class SharedFiles {
   readonly dirty: SharedFile;
   /** Of the devices. */
   readonly state: SharedFile;
+  /** The last screenshot. */
+  readonly screen: SharedFile;
+  private readonly all: SharedFile[] = [];
 
   /** Errors: those of the file system. */
   constructor(directory: string, user: number | null) {
-    this.dirty = new SharedFile(directory, user);
+    const open = (): SharedFile => {
+      const file = new SharedFile(directory, user);
+      this.all.push(file);
+      return file;
+    };
     try {
-      this.state = new SharedFile(directory, user);
+      [this.dirty, this.state, this.screen] = [open(), open(), open()];
     } catch (error) {
-      this.dirty.close();
+      this.close();
       throw error;
     }
   }
 
   close(): void {
-    this.dirty.close();
-    this.state.close();
+    for (const file of this.all) file.close();
   }
 }
 

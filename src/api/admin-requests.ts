@@ -111,6 +111,18 @@ export const adminRequests = {
     }),
     result: done,
   },
+  'restart-vm': {
+    description:
+      'End one boot of the VM and begin the next. Primary only. Repeating it, also to the next primary, causes no second restart.',
+    params: z.object({
+      how: z
+        .enum(['reboot', 'reset'])
+        .describe('`reboot`: press the power button, and boot when the guest is off. `reset`: boot at once.'),
+      bootOp: z.int().min(0).optional().describe('The boot to end. Absent: only report the current one.'),
+      forMs: z.int().min(0).describe('The order lapses after this time.'),
+    }),
+    result: returns<{ readonly bootOp: number }>('`{bootOp}`: the newest boot'),
+  },
   reserve: {
     description: 'Keep checkpoints off this backup for a short time. Repeat it to extend the reservation.',
     params: none,

@@ -32,6 +32,7 @@ export interface NodePaths {
   readonly qmpSocket: string;
   readonly readySocket: string;
   readonly vncSocket: string;
+  readonly consoleSocket: string;
   /** Of the VM's disks, unless the configuration names a place for them. */
   readonly disks: string;
   readonly uefi: string;
@@ -60,6 +61,7 @@ export function nodePaths(clusterDirectory: string, node: string): NodePaths {
     qmpSocket: join(directory, 'qmp.sock'),
     readySocket: join(directory, 'ready.sock'),
     vncSocket: join(directory, 'vnc.sock'),
+    consoleSocket: join(directory, 'tty.sock'),
     disks: join(directory, 'disks'),
     uefi: join(directory, 'uefi-variables.fd'),
     events: join(directory, 'events.jsonl'),

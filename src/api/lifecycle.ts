@@ -130,8 +130,9 @@ async function stopDaemon({ directory, config }: ClusterPlace, node: string, say
     await endProcess(directory, node, pid, waitMs, say);
   }
   await endGuests(paths.vmSocket, node, say);
-  const { adminSocket, vmSocket, qmpSocket, readySocket, pidFile } = paths;
-  for (const path of [adminSocket, vmSocket, qmpSocket, readySocket, pidFile]) rmSync(path, { force: true });
+  const { adminSocket, vmSocket, qmpSocket, readySocket, vncSocket, consoleSocket, pidFile } = paths;
+  for (const path of [adminSocket, vmSocket, qmpSocket, readySocket, vncSocket, consoleSocket, pidFile])
+    rmSync(path, { force: true });
 }
 
 async function endProcess(

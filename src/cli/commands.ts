@@ -3,6 +3,7 @@ import type { Command } from './command.js';
 import { backup } from './commands/backup.js';
 import { boot } from './commands/boot.js';
 import { configCheck, configShow } from './commands/config.js';
+import { consoleCommand } from './commands/console.js';
 import { create } from './commands/create.js';
 import { discard } from './commands/discard.js';
 import { diskResize } from './commands/disk-resize.js';
@@ -17,9 +18,11 @@ import { haDisable, haEnable, haSet } from './commands/ha.js';
 import { hostAdd, hostList, hostMaintain, hostRemove } from './commands/host.js';
 import { init } from './commands/init.js';
 import { memberReplace } from './commands/member-replace.js';
+import { reboot, reset } from './commands/reboot.js';
 import { reload } from './commands/reload.js';
 import { report } from './commands/report.js';
 import { restart } from './commands/restart.js';
+import { screenshot } from './commands/screenshot.js';
 import { serves } from './commands/serves.js';
 import { status } from './commands/status.js';
 import { sync } from './commands/sync.js';
@@ -35,6 +38,10 @@ export const commands: readonly Command[] = [
   up,
   status,
   serves,
+  consoleCommand,
+  screenshot,
+  reboot,
+  reset,
   events,
   divergence,
   sync,

@@ -36,6 +36,9 @@ import { transferOptions } from '../transfer/defaults.js';
 import { sessionKeyBytes } from '../wire/transfer-messages.js';
 import { clusterEvent } from './cluster-events.js';
 import { RecordFile, withRecord } from './cluster-record.js';
+import { consoleGuest } from './console-guest.js';
+import { startConsoleServer } from './console-server.js';
+import type { ConsoleServer } from './console-server.js';
 import { checkDisks } from './disk-check.js';
 import { growDisk } from './disk-growth.js';
 import { FleetMember } from './fleet.js';
@@ -62,6 +65,7 @@ import {
 import { Journal } from './journal.js';
 import { logRdmaLink } from './rdma-link.js';
 import { Memory } from './remembered.js';
+import { restartVm } from './restart-vm.js';
 import { RunningConfig } from './running-config.js';
 import { divergenceReport, replicaStatus } from './status.js';
 import type { StatusSources } from './status.js';
@@ -240,6 +244,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
   const now = (): number => native.monotonicNs() / nsPerMs;
   const stopping: (() => Promise<void> | void)[] = [];
   let admin: AdminServer | null = null;
+  let consoles: ConsoleServer | null = null;
   try {
     const sources = (): StatusSources => {
       const refused = bootstrap?.refused ?? noRefusals;
@@ -276,6 +281,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       'check-disks': (params) => checkDisks(config, engine, self, backup(cluster, engine, params)),
       boot: (params) => boot(cluster, engine, params),
       power: (params) => power(engine, params),
+      'restart-vm': (params) => restartVm(engine, params, now()),
       reserve: () => ({ reserved: engine.vm.guest.reserve(bounds.backupKeepMs) }),
       'keep-disks': () => ({ kept: engine.vm.guest.reserve(bounds.backupKeepMs) }),
       'disks-equal': () => {
@@ -295,6 +301,8 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       member: (params) => replaceMember({ running, node, engine, speaks }, params),
       ...manager?.handlers,
     });
+    if (config.vm.kind === 'qemu')
+      consoles = await startConsoleServer(paths.consoleSocket, consoleGuest(engine.vm, qemu));
     replica.start((events) => engine.onPlaneEvents(events.map(convertEvent)));
     const { leaseMs, driftMarginMs } = waitedFor(safety);
     await outliveLease(memory, leaseMs + driftMarginMs);
@@ -332,6 +340,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
   } catch (error) {
     await bootstrap?.close();
     replica.close();
+    consoles?.close();
     await admin?.close();
     throw error;
   }
@@ -351,6 +360,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
 
   stopping.push(
     () => manager?.stop(),
+    () => consoles?.close(),
     () => engine.leave(),
     () => clearInterval(timer),
     endWatch,

@@ -31,8 +31,8 @@ export interface NodeGuest {
   readonly machine: string;
   /** null: there is no emulated machine. */
   readonly hardware: Omit<HardwareStatus, 'disks'> | null;
-  /** What a disk that grows is told to. */
-  readonly qemu?: Pick<QemuGuest, 'canGrow'>;
+  /** What a disk that grows is told to, and what has the console. */
+  readonly qemu?: Pick<QemuGuest, 'canGrow' | 'console'>;
   /** Absent: the vCPU is the same on every host. */
   readonly cpu?: CpuSource;
 }

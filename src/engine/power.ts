@@ -21,6 +21,14 @@ export interface PowerPorts extends Pick<EnginePorts, 'announce' | 'speaks'> {
   readonly record: SharedRecord;
 }
 
+/** An operator's order to end one boot of the VM and begin the next. It lapses with the view. */
+export interface RestartOrder {
+  readonly how: 'reboot' | 'reset';
+  readonly view: View;
+  readonly bootOp: Op;
+  readonly until: Milliseconds;
+}
+
 export class Power {
   private readonly options: EngineOptions;
   private readonly ports: PowerPorts;
@@ -31,6 +39,8 @@ export class Power {
     readonly cutAt: Milliseconds;
     pressAt: Milliseconds;
   } | null = null;
+  private restartOrder: RestartOrder | null = null;
+  private rebootPressAt: Milliseconds = 0;
   /** A proposal may be dropped, and is repeated then. */
   private proposeAt: Milliseconds = 0;
 
@@ -61,6 +71,13 @@ export class Power {
     );
   }
 
+  /** On the primary. A reset takes the place of a reboot that is under way, and not the reverse. */
+  restart(order: RestartOrder): void {
+    const { how, view, bootOp } = this.restartOrder ?? {};
+    if (how !== 'reset' || view !== order.view || bootOp !== order.bootOp || order.how === 'reset')
+      this.restartOrder = order;
+  }
+
   /** A halt entry has come through the log. `leads`: this replica has proposed it. */
   halted(op: Op, cause: HaltCause, view: View, leads: boolean): void {
     const { keeper, roster, boots } = this.ports;
@@ -79,7 +96,9 @@ export class Power {
     const { state } = this.ports.keeper;
     const { view } = facts;
     const desired = this.desired(view);
+    const restart = desired === 'running' ? this.restartIn(facts) : null;
     if (state.phase === 'halted' && speaksForVm) {
+      if (restart !== null) return this.propose(facts, { halt: 'reset' });
       const stays = state.cause === 'poweroff' && desired === 'running' && this.options.onPoweroff === 'stop';
       return this.propose(facts, {
         halt: state.cause,
@@ -96,9 +115,23 @@ export class Power {
     )
       return this.propose(facts, { halt: 'reset' });
     if (!speaksForVm && state.phase !== 'booting') return;
+    if (restart === 'reset') this.propose(facts, { halt: 'reset' });
+    if (restart === 'reboot') this.pressForReboot(facts.now);
     if (desired === 'down') this.shutDown(facts);
     // A primary that did not know of the power-off has booted it. A VM that runs is never stopped for that.
     if (desired === 'stopped') this.propose(facts, { power: this.next(view, 'running', 0) });
+  }
+
+  private restartIn({ now, view }: LeadingFacts): RestartOrder['how'] | null {
+    const order = this.restartOrder;
+    const { bootOp } = this.ports.keeper.history;
+    return order?.view === view && order.bootOp === bootOp && now < order.until ? order.how : null;
+  }
+
+  private pressForReboot(now: Milliseconds): void {
+    if (now < this.rebootPressAt) return;
+    this.rebootPressAt = now + bounds.powerButtonMs;
+    this.ports.queue.enqueue((guest) => guest.powerButton());
   }
 
   private shutDown(facts: LeadingFacts): void {

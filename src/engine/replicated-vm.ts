@@ -24,6 +24,7 @@ import { GuestKeeper } from './guest-keeper.js';
 import { GuestNews } from './guest-news.js';
 import { GuestQueue } from './guest-queue.js';
 import { IdlePace } from './idle-pace.js';
+import { InputBarrier } from './input-barrier.js';
 import { OutputChecks } from './outputs.js';
 import type { Peers } from './peers.js';
 import { PlannedTransfer } from './planned-transfer.js';
@@ -65,6 +66,7 @@ export class ReplicatedVm {
   readonly guard: Guard;
   readonly outputs: OutputChecks;
   readonly pace: IdlePace;
+  readonly barrier: InputBarrier;
   private readonly options: EngineOptions;
   private readonly ports: VmPorts;
   private readonly backups: Backups;
@@ -125,6 +127,24 @@ export class ReplicatedVm {
     this.news = new GuestNews((event) => ports.step(event));
     this.watch = new ProtectionWatch(settleMs);
     this.pace = new IdlePace(options.reportIntervalMs);
+    this.barrier = new InputBarrier(self, {
+      transfer: this.transfer,
+      capturedFor: () =>
+        this.transfer.sessions
+          .filter(({ phase }) => phase === 'resuming' || phase === 'confirming')
+          .map(({ peer }) => peer),
+      isSpared: (peer) =>
+        this.transfer.isFailing(peer) ||
+        roster.survey().members[peer]?.report?.conditions.includes('reserved') === true,
+      verdict: () => this.verdict(),
+    });
+  }
+
+  /** This replica leads, and its guest is the VM or is booting to become it. */
+  get hasConsole(): boolean {
+    if (this.ports.consensus().role !== 'primary') return false;
+    const survey = this.roster.survey();
+    return this.guest.state.phase === 'booting' ? survey.succession.type === 'pending' : isHere(survey);
   }
 
   /** null: this replica is not the primary. */
@@ -244,6 +264,7 @@ export class ReplicatedVm {
 
   tick(now: Milliseconds, progress: PlaneProgress): void {
     const { guest, transfer } = this;
+    this.barrier.tick();
     if (transfer.inSession) this.pace.wake(now);
     if (!this.pace.isDue(now, progress, this.isReportDue(now))) return;
     guest.set('diverged', this.outputs.ledger.doubtful);

@@ -3,6 +3,7 @@ import type { HostFacts } from '../adapters/host-facts.js';
 import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
 import type { CallOptions } from '../api/client.js';
 import type { ClusterConfig } from '../api/config.js';
+import type { ConsoleConnection, ConsoleRequest } from '../api/console.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import type { Formats } from '../lib/formats.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
@@ -26,6 +27,8 @@ export interface Host {
     params?: AdminInput<Method>,
     options?: CallOptions,
   ): Promise<AdminResult<Method>>;
+  /** Connects to the replica's console socket. Errors: as for `ask`. */
+  console(request: ConsoleRequest): Promise<ConsoleConnection>;
   fate(): Promise<DaemonFate>;
   /** Starts the daemon and waits until it answers; false: it ran already. Errors: HOST_UNREACHABLE, START_FAILED. */
   start(): Promise<boolean>;

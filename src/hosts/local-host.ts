@@ -1,6 +1,7 @@
 /** The machine on which this process runs, as that of one replica. */
 import { spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
+import { connect } from 'node:net';
 import { networkInterfaces } from 'node:os';
 import { join } from 'node:path';
 
@@ -23,6 +24,8 @@ import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import { endOfDaemon } from '../api/last-words.js';
 import { findDaemon, refuseSecondStart, removeShared, stopDaemons } from '../api/lifecycle.js';
 import type { ClusterPlace, Say } from '../api/lifecycle.js';
+import { requestConsole } from '../api/console.js';
+import type { ConsoleConnection, ConsoleRequest } from '../api/console.js';
 import { timeoutOf } from '../api/timeouts.js';
 import { cardsOf } from '../api/vm-config.js';
 import { bounds } from '../lib/bounds.js';
@@ -65,6 +68,11 @@ export class LocalHost implements Host {
     return callDaemon(this.adminSocket, method, params, options).catch((error: unknown) => {
       throw errorAt(this.node.name, error);
     });
+  }
+
+  console(request: ConsoleRequest): Promise<ConsoleConnection> {
+    const socket = connect(nodePaths(this.place.directory, this.node.name).consoleSocket);
+    return requestConsole(socket, request, bounds.adminSlowMs);
   }
 
   fate(): Promise<DaemonFate> {

@@ -14,6 +14,7 @@ import type { HandlersOf } from '../api/request-table.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../lib/errors.js';
 import { monotonicMs, sleep } from '../lib/time.js';
+import { relayConsole } from './console-link.js';
 import { hostRequests } from './host-requests.js';
 import { clusterHere, clusterIn } from './hosted.js';
 import { prepareHost, tidyHost } from './local-host.js';
@@ -21,6 +22,7 @@ import { hostHandlers, makeArriving } from './requests.js';
 
 const help = `usage: falcon-host serve               answers requests on standard input, one JSON object a line
        falcon-host receive CLUSTER     unpacks a cluster's directory from standard input
+       falcon-host console CLUSTER     joins standard input and output to the console socket of this host's replica
        falcon-host prepare CLUSTER     makes the taps of this host's replica, and removes what an unclean end has left
        falcon-host tidy CLUSTER        removes what the replica has outside its directory
 
@@ -103,6 +105,7 @@ async function main([verb, name, ...rest]: readonly string[]): Promise<void> {
   if (name === undefined || rest.length > 0) throw new FalconError('USAGE', 'see falcon-host --help');
   const cluster = clusterIn(name);
   if (verb === 'receive') return receive(cluster);
+  if (verb === 'console') return relayConsole(cluster);
   if (verb !== 'prepare' && verb !== 'tidy') throw new FalconError('USAGE', 'see falcon-host --help');
   if (verb === 'tidy') {
     const { node, ...place } = clusterHere(cluster);

@@ -4,9 +4,12 @@ import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests
 import type { CallOptions } from '../api/client.js';
 import { parseConfig } from '../api/config.js';
 import type { ClusterConfig } from '../api/config.js';
+import { requestConsole } from '../api/console.js';
+import type { ConsoleConnection, ConsoleRequest } from '../api/console.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { asFalconError, errorAt } from '../lib/errors.js';
+import { consoleThere } from './console-link.js';
 import { cpuThere } from './cpu-host.js';
 import type { HostInput, HostMethod, HostResult } from './host-requests.js';
 import type { Build, DaemonFate, Host } from './host.js';
@@ -30,6 +33,11 @@ export class RemoteHost implements Host {
     const timeoutMs = options.timeoutMs ?? bounds.adminRequestMs;
     const forwarded = { ...this.replica, method, params: params ?? {}, timeoutMs };
     return (await this.request('ask', forwarded, timeoutMs, options.signal)) as AdminResult<Method>;
+  }
+
+  console(request: ConsoleRequest): Promise<ConsoleConnection> {
+    const stream = consoleThere(this.session.destination, this.replica.cluster);
+    return requestConsole(stream, request, bounds.sshConnectMs + bounds.adminSlowMs);
   }
 
   fate(): Promise<DaemonFate> {

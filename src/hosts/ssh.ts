@@ -140,7 +140,7 @@ interface Waiting {
 
 /** One for all requests of a command. It is opened by the first, and ends with this process. */
 export class SshSession {
-  private readonly destination: string;
+  readonly destination: string;
   private readonly waiting = new Map<number, Waiting>();
   private child: Ssh | null = null;
   private next = 1;

@@ -254,6 +254,19 @@ export const defaultBounds = {
   /** Behind the guest's memory in its file, not seen by QEMU. */
   ramTrailerBytes: 4096,
   consoleLogMaxBytes: 4 * 1024 * 1024,
+  consoleClientsMax: 8,
+  consoleLineMaxBytes: 4096,
+  /** A client that attaches gets so much of the serial port's earlier output. */
+  consoleReplayBytes: 4096,
+  /** Serial input is offered to the UART in pieces of this size. */
+  consoleInputBytes: 64,
+  /** Output that a client has not read, or that waits for a checkpoint. */
+  consoleBacklogMaxBytes: 32 * 1024 * 1024,
+  /** A console waits so long for a guest to attach to at first, and without a limit afterwards. */
+  consoleAttachMs: 5_000,
+  vncKeyDelayMs: 10,
+  vncTextMaxBytes: 1024 * 1024,
+  vncUpdateMaxBytes: 32 * 1024 * 1024,
   // comparing outputs
   /** Checks whose verdicts a replica keeps, and checks that it has proposed and not seen come back. */
   outputChecksKept: 256,

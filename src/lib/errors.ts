@@ -168,6 +168,9 @@ export const errorTable = {
   GUEST_WRONG_STATE: { severity: 'error', exit: x.refused, text: 'the guest is in no state for this' },
   GUEST_STATE_INVALID: { severity: 'error', exit: x.failure, text: 'the guest state is not valid here' },
   GUEST_PROTECTED: { severity: 'error', exit: x.refused, text: 'the guest is protected' },
+  NO_DISPLAY: { severity: 'error', exit: x.refused, text: 'the VM has no display' },
+  CONSOLE_CLOSED: { severity: 'error', exit: x.failure, text: 'the connection to the console has ended' },
+  REBOOT_TIMEOUT: { severity: 'error', exit: x.timeout, text: 'the VM has not restarted' },
   QMP_FAILED: { severity: 'error', exit: x.failure, text: 'QEMU refused a command' },
   QMP_TIMEOUT: { severity: 'error', exit: x.timeout, text: 'QEMU did not answer in time' },
   GUEST_BEHIND: {

@@ -12,7 +12,7 @@ import type { Output } from './output.js';
 import { answered, fetchAll, primaryOf } from './replicas.js';
 
 /** After these the request may be repeated, to the next primary if need be. */
-const transient: readonly ErrorCode[] = [
+export const transient: readonly ErrorCode[] = [
   'NOT_PRIMARY',
   'LEADERSHIP_LOST',
   'CHANGE_REFUSED',
@@ -93,7 +93,7 @@ async function findPrimary(place: OpenCluster): Promise<ReplicaStatus | null> {
 }
 
 /** Returns whether it is committed. */
-async function request(
+export async function request(
   place: OpenCluster,
   { node }: ReplicaStatus,
   params: AdminInput<'power'>,

@@ -71,6 +71,7 @@ function masked(line: string): string {
   return line
     .replaceAll(base, 'BASE')
     .replaceAll(/process \d+/g, 'process PID')
+    .replaceAll(/"uuid": ?"[0-9a-f-]{36}"/g, '"uuid": UUID')
     .replaceAll(/-[0-9a-f]{8}\b/g, '-ID')
     .replaceAll(/"pid":\d+/g, '"pid":PID')
     .replaceAll(/"uptimeMs":[0-9.]+/g, '"uptimeMs":MS')

@@ -6,7 +6,9 @@ import t from 'tap';
 
 import { nodeNames } from '../../src/operations/machines.js';
 import { cpuHostAt } from '../../src/hosts/cpu-host.js';
+import { RemoteHost } from '../../src/hosts/remote-host.js';
 import { sshPort, SshSession } from '../../src/hosts/ssh.js';
+import { ByteReader } from '../../src/lib/byte-reader.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { moveMember } from '../../src/manager/kvm.js';
 import { temporaryDirectory } from '../support/directory.js';
@@ -144,4 +146,25 @@ esac`,
   );
   await moveMember('root@h1', { ...move, host: null }, signal);
   t.match(readFileSync(words, 'utf8'), `${order} up ${member} --no-wait\n`);
+});
+
+t.test('a console on another machine', async (t) => {
+  const open = () =>
+    new RemoteHost(new SshSession('root@h1'), nobody.cluster, nobody.node).console({
+      method: 'serial',
+      params: {},
+    });
+  await t.test('carries bytes unchanged, and ends with ssh', async (t) => {
+    withSsh(t, `echo Welcome; read -r request; echo '{"id":1,"result":{"bootOp":2}}'; exec head -c 256`);
+    const { stream } = await open();
+    const bytes = Buffer.from(Array.from({ length: 256 }, (_, byte) => byte));
+    stream.write(bytes);
+    const reader = new ByteReader(stream);
+    t.same(await reader.read(256), bytes);
+    t.match(await refusal(reader.read(1)), /^CONSOLE_CLOSED/);
+  });
+  await t.test('reports why the other end has failed', async (t) => {
+    withSsh(t, 'exec sh -c "$command"');
+    t.match(await refusal(open()), /^HOST_UNREACHABLE.*NOT_INITIALISED/);
+  });
 });

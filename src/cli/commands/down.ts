@@ -37,6 +37,11 @@ function graceOf(options: Options): number {
     throw new FalconError('USAGE', '--timeout and --force stop the whole VM: they do not go with --node');
   if (timeout === null) return force ? 0 : bounds.guestShutdownMs;
   if (force) throw new FalconError('USAGE', '--force does not wait: it does not go with --timeout');
+  return parseTimeout(timeout);
+}
+
+/** The value of --timeout, in ms. Errors: USAGE. */
+export function parseTimeout(timeout: string): number {
   if (!/^\d+$/.test(timeout) || Number(timeout) > timeoutMaxSeconds)
     throw new FalconError('USAGE', `--timeout must be 0 to ${timeoutMaxSeconds} whole seconds`);
   return Number(timeout) * 1000;

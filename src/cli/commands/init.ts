@@ -1,5 +1,6 @@
 import { resolve } from 'node:path';
 
+import { newHardware } from '../../api/hardware-config.js';
 import { exitCodes } from '../../lib/errors.js';
 import { parseMemory, parseSize } from '../../lib/typed-values.js';
 import { createCluster } from '../../operations/create.js';
@@ -75,6 +76,7 @@ export function describeGuest(options: Options, onMachines?: boolean): object {
     kind: 'qemu',
     name: 'redis',
     ...describeMachine(options),
+    hardware: newHardware('kernel'),
     kernel: path('kernel'),
     initrd: path('initrd'),
     append: options.value('append') ?? '',

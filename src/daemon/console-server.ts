@@ -1,0 +1,86 @@
+/** The console socket of a replica (src/api/console.ts). Only the owner of the node's directory can reach it. */
+import { once } from 'node:events';
+import { chmodSync, rmSync } from 'node:fs';
+import { createServer } from 'node:net';
+import type { Socket } from 'node:net';
+
+import type { QemuConsole } from '../adapters/qemu-console.js';
+import { parseConsoleRequest } from '../api/console.js';
+import type { ConsoleReply } from '../api/console.js';
+import { errorReply, formatLine } from '../api/protocol.js';
+import { bounds } from '../lib/bounds.js';
+import { ByteReader } from '../lib/byte-reader.js';
+import { FalconError } from '../lib/errors.js';
+import { ConsoleSession, InputLedger } from './console-session.js';
+
+/** What the console needs of the replica. */
+export interface ConsoleGuest {
+  /** Of the QEMU that runs here; null: none does. */
+  current(): QemuConsole | null;
+  /** This replica is the primary, and its guest is the VM or is booting to be it. */
+  isVm(): boolean;
+  bootOp(): number;
+  /** See InputBarrier. */
+  barrier(): Promise<boolean>;
+  /** No checkpoint pauses the guest while `work` runs. */
+  betweenPauses<T>(work: () => Promise<T>): Promise<T>;
+}
+
+export interface ConsoleServer {
+  close(): void;
+}
+
+/** The caller holds the node's lock, so a socket at `path` is stale. */
+export async function startConsoleServer(path: string, guest: ConsoleGuest): Promise<ConsoleServer> {
+  const clients = new Set<Socket>();
+  const ledger = new InputLedger(() => guest.barrier());
+  const server = createServer((client) => {
+    client.on('error', () => client.destroy());
+    if (clients.size >= bounds.consoleClientsMax)
+      return refuse(client, new FalconError('ADMIN_BUSY', `${clients.size} consoles are open`));
+    clients.add(client);
+    client.once('close', () => clients.delete(client));
+    serve(client, guest, ledger).catch((error: unknown) => refuse(client, error));
+  });
+  rmSync(path, { force: true });
+  await once(server.listen(path), 'listening');
+  chmodSync(path, 0o600);
+  return {
+    close() {
+      server.close();
+      for (const client of clients) client.destroy();
+    },
+  };
+}
+
+function refuse(client: Socket, error: unknown): void {
+  finish(client, Buffer.from(formatLine(errorReply(1, error))));
+}
+
+function finish(client: Socket, last: Buffer): void {
+  client.end(last).resume();
+  client.setTimeout(bounds.adminSlowMs, () => client.destroy());
+}
+
+/** Fails only before the reply. */
+async function serve(client: Socket, guest: ConsoleGuest, ledger: InputLedger): Promise<void> {
+  const slow = setTimeout(() => client.destroy(), bounds.adminSlowMs);
+  const line = await new ByteReader(client)
+    .line(bounds.consoleLineMaxBytes)
+    .finally(() => clearTimeout(slow));
+  const { method, params } = parseConsoleRequest(line);
+  const qemu = guest.current();
+  if (qemu === null) throw new FalconError('GUEST_WRONG_STATE', 'no guest runs on this replica');
+  const bootOp = guest.bootOp();
+  const accept = (result: ConsoleReply): void => void client.write(formatLine({ id: 1, result }));
+  if (method === 'screenshot') {
+    const image = await qemu.screenshot();
+    accept({ bootOp, bytes: image.length });
+    return finish(client, image);
+  }
+  if (!guest.isVm()) throw new FalconError('NOT_PRIMARY', 'its guest is not the VM');
+  const display = method === 'vnc' ? await qemu.openDisplay() : null;
+  accept({ bootOp });
+  const session = new ConsoleSession({ client, guest, qemu, ledger });
+  await (display === null ? session.serial(params.seenBootOp !== bootOp) : session.vnc(display));
+}

@@ -1,0 +1,90 @@
+/**
+ * Replicates console input, which reaches the primary's guest without passing through the log.
+ *
+ * After input, each backup is resynced by a session that begins later. The console shows what followed the input only when no backup
+ * that is in sync, or could be without another session, still lacks it. This holds for active and passive backups and in every output mode.
+ */
+import type { NodeId } from '../consensus/types.js';
+import type { Verdict } from '../guest/verdict.js';
+import type { StateTransfer } from './state-transfer.js';
+
+export interface BarrierPorts {
+  readonly transfer: Pick<StateTransfer, 'request'>;
+  /** Targets of sessions that may have captured the guest already. */
+  capturedFor(): readonly NodeId[];
+  /** It is reserved for a backup, or its resyncs keep failing. Only a later session can bring it in sync. */
+  isSpared(peer: NodeId): boolean;
+  /** null: this replica is not the primary. */
+  verdict(): Pick<Verdict<NodeId>, 'members'> | null;
+}
+
+interface Waiter {
+  readonly number: number;
+  readonly resolve: (mayShow: boolean) => void;
+}
+
+interface Lack {
+  /** The last input that the backup has. */
+  passed: number;
+  resyncing: boolean;
+}
+
+export class InputBarrier {
+  private readonly self: NodeId;
+  private readonly ports: BarrierPorts;
+  private requested = 0;
+  private waiters: Waiter[] = [];
+  private readonly lacking = new Map<NodeId, Lack>();
+
+  constructor(self: NodeId, ports: BarrierPorts) {
+    this.self = self;
+    this.ports = ports;
+  }
+
+  /** The guest here has taken input. Resolves with true when no in-sync backup lacks it, and with false if this replica is deposed first. */
+  request(): Promise<boolean> {
+    const number = ++this.requested;
+    for (const { node, standing } of this.ports.verdict()?.members ?? []) {
+      if (node === this.self || standing === 'witness' || this.lacking.has(node)) continue;
+      this.lacking.set(node, { passed: number - 1, resyncing: false });
+    }
+    return new Promise((resolve) => this.waiters.push({ number, resolve }));
+  }
+
+  tick(): void {
+    if (this.waiters.length === 0 && this.lacking.size === 0) return;
+    const verdict = this.ports.verdict();
+    if (verdict === null) {
+      this.lacking.clear();
+      return this.settle(Infinity, false);
+    }
+    const captured = this.ports.capturedFor();
+    let passed = Infinity;
+    for (const { node, standing } of verdict.members) {
+      const lack = this.lacking.get(node);
+      if (lack === undefined) continue;
+      // A passive backup that is out of sync can return to the in-sync set without a session.
+      const awaited = standing === 'in-sync' || (standing === 'out-of-sync' && !this.ports.isSpared(node));
+      if (awaited && !lack.resyncing) this.resync(node, lack);
+      if (awaited || (standing === 'syncing' && captured.includes(node)))
+        passed = Math.min(passed, lack.passed);
+    }
+    this.settle(passed, true);
+  }
+
+  private resync(peer: NodeId, lack: Lack): void {
+    const { requested } = this;
+    lack.resyncing = true;
+    void this.ports.transfer.request(peer, 'asked').then((record) => {
+      lack.resyncing = false;
+      if (record?.ok === true) lack.passed = requested;
+      if (lack.passed === this.requested) this.lacking.delete(peer);
+    });
+  }
+
+  private settle(until: number, mayShow: boolean): void {
+    const due = this.waiters.filter(({ number }) => number <= until);
+    this.waiters = this.waiters.slice(due.length);
+    for (const { resolve } of due) resolve(mayShow);
+  }
+}
