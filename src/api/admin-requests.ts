@@ -170,7 +170,9 @@ export const adminRequests = {
   },
   events: {
     description: "Read this replica's event journal.",
-    params: none,
+    params: z.object({
+      from: z.string().optional().describe('Begin at the event with this `at`, if the journal has one.'),
+    }),
     result: returns<readonly EventRecord[]>('a list of what `falcon events --json` prints'),
   },
   dump: {

@@ -15,6 +15,7 @@ import { takeLock } from '../adapters/lock.js';
 import { convertEvent, NativePlane } from '../adapters/native-plane.js';
 import { loadNative, openReplica } from '../adapters/native.js';
 import { backupsOf, releasePolicyOf } from '../api/backups.js';
+import { eventsFrom } from '../api/events.js';
 import type { EventRecord } from '../api/events.js';
 import { claimCluster } from '../api/claim.js';
 import { diskPlaces, nodePaths, shmDirectory } from '../api/cluster.js';
@@ -22,7 +23,7 @@ import type { Cluster } from '../api/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import { ownGarbage } from '../api/lifecycle.js';
 import { startAdminServer } from '../api/server.js';
-import type { AdminServer } from '../api/server.js';
+import type { AdminHandlers, AdminServer } from '../api/server.js';
 import { forces, safetyAtStart, safetyOf, waitedFor } from '../consensus/safety.js';
 import { ReplicaEngine } from '../engine/replica.js';
 import type { TransferFiles } from '../engine/types.js';
@@ -64,7 +65,9 @@ import {
 } from './requests.js';
 import { Journal } from './journal.js';
 import { logRdmaLink } from './rdma-link.js';
+import { Recorder } from './recorder.js';
 import { Memory } from './remembered.js';
+import { withRequestLog } from './request-log.js';
 import { restartVm } from './restart-vm.js';
 import { RunningConfig } from './running-config.js';
 import { divergenceReport, replicaStatus } from './status.js';
@@ -141,8 +144,16 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
   const random = new Random(randomInt(2 ** 47));
   const names = new MemberNames(nodeNames);
   const journal = new Journal<EventRecord>(paths.events);
+  const now = (): number => native.monotonicNs() / nsPerMs;
+  const recorder: Recorder = new Recorder({
+    node: node.name,
+    names: nodeNames,
+    view: () => engine.core.status.view,
+    now,
+    write: (event) => journal.write(event),
+  });
   const publish = (event: EventRecord): void => {
-    journal.write(event);
+    journal.write(recorder.explainFailover(event, engine.takeovers.last));
     notify(config, event, (what) => logger.warn(what));
   };
   const speaks = (peer: number): number => bootstrap?.versionOf(peer) ?? formats.protocol.oldest;
@@ -222,6 +233,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       fail: (why) => end(failure(names.in(why))),
       decided: (verdict) => publish(eventOf(verdict, node.name, engine.core.status.view)),
       announce: (event) => publish(clusterEvent(event, nodeNames, self, engine.core.status.view)),
+      activity: (activity) => recorder.observe(activity),
       log: (level, text, fields) => logger[level](names.inFields(fields ?? {}), names.in(text)),
     },
   );
@@ -241,7 +253,6 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     members[member.index] = member;
     bootstrap?.replace(member);
   };
-  const now = (): number => native.monotonicNs() / nsPerMs;
   const stopping: (() => Promise<void> | void)[] = [];
   let admin: AdminServer | null = null;
   let consoles: ConsoleServer | null = null;
@@ -268,7 +279,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
         members,
       };
     };
-    admin = await startAdminServer(paths.adminSocket, {
+    const handlers: AdminHandlers = {
       status: () => replicaStatus(sources()),
       shutdown: () => {
         setImmediate(() => end(null));
@@ -289,7 +300,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
         return {};
       },
       'grow-disk': (params) => growDisk({ cluster, running, node, engine, qemu }, params),
-      events: () => journal.read(),
+      events: ({ from }) => eventsFrom(journal.read(), from),
       report: (params) => {
         report(engine, params, now());
         return {};
@@ -300,7 +311,8 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       'change-safety': (params) => changeSafety(running, engine, params),
       member: (params) => replaceMember({ running, node, engine, speaks }, params),
       ...manager?.handlers,
-    });
+    };
+    admin = await startAdminServer(paths.adminSocket, withRequestLog(handlers, recorder));
     if (config.vm.kind === 'qemu')
       consoles = await startConsoleServer(paths.consoleSocket, consoleGuest(engine.vm, qemu));
     replica.start((events) => engine.onPlaneEvents(events.map(convertEvent)));
@@ -357,6 +369,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
   );
   writeFileSync(paths.pidFile, `${process.pid}\n`, { mode: 0o600 });
   logger.info({ pid: process.pid, view: hardState.view }, 'falcond runs');
+  recorder.started(journal.read().at(-1));
 
   stopping.push(
     () => manager?.stop(),
@@ -371,6 +384,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     () => replica.close(),
     () => engine.seal(),
     () => admin?.close(),
+    async () => recorder.stopped(await ended),
     () => journal.close(),
     () => rmSync(paths.pidFile, { force: true }),
   );

@@ -17,6 +17,7 @@ import type { StreamEvent } from '../ports/stream.js';
 import type { TransferReason, TransferRecord } from '../transfer/types.js';
 import { decodeGuestReport, mailTags } from '../wire/engine-mail.js';
 import { decodeMessage } from '../wire/messages.js';
+import { ElectionWatch } from './activity.js';
 import { Connections } from './connections.js';
 import { Effects } from './effects.js';
 import { Handover } from './handover.js';
@@ -42,6 +43,7 @@ export class ReplicaEngine {
   private readonly ports: EnginePorts;
   readonly peers = new Peers();
   private readonly connections: Connections;
+  private readonly elections: ElectionWatch;
   private leadingView = 0;
   private heardAt = -1;
   private readonly handover = new Handover(bounds.handoverOutcomeMs);
@@ -52,6 +54,7 @@ export class ReplicaEngine {
     this.options = options;
     this.ports = ports;
     this.core = new Core(options.core, options.hardState, ports.clock.now(), options.tail);
+    this.elections = new ElectionWatch(options.core.self, ports.clock.now());
     const shared = {
       ...ports,
       fail: (why: string): void => this.fail(why),
@@ -214,6 +217,7 @@ export class ReplicaEngine {
     if (heard !== null && heard.at !== this.heardAt) {
       this.heardAt = heard.at;
       this.takeovers.heard(heard.at);
+      this.elections.heartbeat(heard.from, heard.at);
       this.step({ type: 'heard', now, view: heard.view, from: heard.from, at: heard.at });
     }
     this.step(progressEvent(now, progress));
@@ -277,6 +281,7 @@ export class ReplicaEngine {
     if (bytes[0] === mailTags.consensus) {
       const message = decodeMessage(bytes.subarray(1));
       if (message.type === 'malformed') return this.ports.log('warn', 'malformed mail', { from });
+      if (message.type === 'timeout-now') this.elections.invite(from, message.view);
       return this.step({ type: 'mail', now, from, message });
     }
     if (bytes[0] === mailTags.transfer) return this.vm.transfer.onMail(from, bytes.subarray(1));
@@ -315,6 +320,8 @@ export class ReplicaEngine {
       this.ports.log('info', `role ${role}`, { view, primary, reason });
     this.role = role;
     this.primary = primary;
+    const activity = this.elections.roleChanged(this.ports.clock.now(), role, view, reason);
+    if (activity !== null) this.ports.activity?.(activity);
     this.vm.outputs.setPrimary(view, role === 'primary' ? this.options.core.self : primary);
   }
 

@@ -236,6 +236,7 @@ export class SourceDriver {
       this.ports.plane.streamDrop(record.peer);
     }
     logTransfer(this.ports, record);
+    this.ports.activity?.({ type: 'session', record });
   }
 
   private guestDo(session: SessionId, work: (guest: GuestRunner) => Promise<Answer<SourceEvent>>): void {

@@ -15,6 +15,7 @@ import type { HardStateStore } from '../ports/hard-state-store.js';
 import type { PeerFacts, TransferOptions, TransferRecord } from '../transfer/types.js';
 import type { LogTail } from '../wire/view-table.js';
 import type { View } from '../wire/viewstamp.js';
+import type { Activity } from './activity.js';
 import type { DiskRecord } from './disk-record.js';
 import type { EngineGuardOptions, Verdict } from './guard.js';
 import type { GuestKeeper } from './guest-keeper.js';
@@ -92,6 +93,8 @@ export interface EnginePorts {
   /** What the guard has decided, for people to read later. */
   decided(verdict: Verdict): void;
   announce(event: Announcement): void;
+  /** Absent: nobody keeps a journal or metrics. */
+  activity?(activity: Activity): void;
   /** The replica must stop: `why` begins with a code. */
   fail(why: string): void;
   log(level: 'debug' | 'info' | 'warn' | 'error', text: string, fields?: Record<string, unknown>): void;
@@ -128,7 +131,7 @@ export interface TransferFacts {
   readonly peers: readonly PeerFacts[];
 }
 
-export interface StateTransferPorts {
+export interface StateTransferPorts extends Pick<EnginePorts, 'activity'> {
   readonly plane: DataPlane;
   readonly guest: GuestRunner | null;
   readonly keeper: GuestKeeper;

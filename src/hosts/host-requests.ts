@@ -2,6 +2,7 @@
 import { z } from 'zod';
 
 import type { HostFacts } from '../adapters/host-facts.js';
+import type { EventRecord } from '../api/events.js';
 import { clusterName, file, ipv4Address, tcpPort } from '../api/fields.js';
 import { returns } from '../api/request-table.js';
 import type { InputOf, ParamsOf, RequestTable, ResultOf } from '../api/request-table.js';
@@ -48,6 +49,12 @@ export const hostRequests = {
       timeoutMs: z.number().optional().describe('How long to wait for the reply.'),
     }),
     result: returns<unknown>("the daemon's result"),
+    refusal,
+  },
+  journal: {
+    description: "Read the replica's event journal from disk.",
+    params: ofReplica,
+    result: returns<readonly EventRecord[]>('a list of what `falcon events --json` prints'),
     refusal,
   },
   fate: {

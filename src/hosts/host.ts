@@ -4,6 +4,7 @@ import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests
 import type { CallOptions } from '../api/client.js';
 import type { ClusterConfig } from '../api/config.js';
 import type { ConsoleConnection, ConsoleRequest } from '../api/console.js';
+import type { EventRecord } from '../api/events.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import type { Formats } from '../lib/formats.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
@@ -30,6 +31,8 @@ export interface Host {
   /** Connects to the replica's console socket. Errors: as for `ask`. */
   console(request: ConsoleRequest): Promise<ConsoleConnection>;
   fate(): Promise<DaemonFate>;
+  /** The replica's newest events, read from disk: its daemon need not run. Errors: METHOD_UNKNOWN from an older release. */
+  journal(): Promise<readonly EventRecord[]>;
   /** Starts the daemon and waits until it answers; false: it ran already. Errors: HOST_UNREACHABLE, START_FAILED. */
   start(): Promise<boolean>;
   /** Ends the daemon, which hands over first, and starts another one. Errors: HOST_UNREACHABLE, START_FAILED. */

@@ -26,12 +26,14 @@ import { findDaemon, refuseSecondStart, removeShared, stopDaemons } from '../api
 import type { ClusterPlace, Say } from '../api/lifecycle.js';
 import { requestConsole } from '../api/console.js';
 import type { ConsoleConnection, ConsoleRequest } from '../api/console.js';
+import type { EventRecord } from '../api/events.js';
 import { timeoutOf } from '../api/timeouts.js';
 import { cardsOf } from '../api/vm-config.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { errorAt, FalconError, messageOf } from '../lib/errors.js';
 import { formats, version } from '../lib/formats.js';
+import { readJournal } from '../lib/journal-file.js';
 import { keepTail } from '../lib/processes.js';
 import { repositoryRoot } from '../lib/root.js';
 import { waitUntil } from '../lib/time.js';
@@ -80,6 +82,11 @@ export class LocalHost implements Host {
     const log = nodePaths(this.place.directory, this.node.name).log;
     const ended = running ? null : this.unit === null ? endOfDaemon(log) : this.unit.lastWords;
     return Promise.resolve({ running, ended });
+  }
+
+  journal(): Promise<readonly EventRecord[]> {
+    const { events } = nodePaths(this.place.directory, this.node.name);
+    return new Promise((resolve) => resolve(readJournal<EventRecord>(events).slice(-bounds.eventsToldMax)));
   }
 
   async start(): Promise<boolean> {

@@ -6,6 +6,7 @@ import { parseConfig } from '../api/config.js';
 import type { ClusterConfig } from '../api/config.js';
 import { requestConsole } from '../api/console.js';
 import type { ConsoleConnection, ConsoleRequest } from '../api/console.js';
+import type { EventRecord } from '../api/events.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { asFalconError, errorAt } from '../lib/errors.js';
@@ -42,6 +43,10 @@ export class RemoteHost implements Host {
 
   fate(): Promise<DaemonFate> {
     return this.request('fate', this.replica);
+  }
+
+  journal(): Promise<readonly EventRecord[]> {
+    return this.request('journal', this.replica);
   }
 
   start(): Promise<boolean> {

@@ -60,6 +60,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member'> 
     return hostIn(replica).ask(method as AdminMethod, params as AdminInput<AdminMethod>, { timeoutMs });
   },
   fate: (params) => hostIn(params).fate(),
+  journal: (params) => hostIn(params).journal(),
   start: (params) => hostIn(params).start(),
   restart: (params) => hostIn(params).restart(),
   stop: (params) => hostIn(params).stop(),

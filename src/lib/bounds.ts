@@ -187,6 +187,9 @@ export const defaultBounds = {
   countersMs: 60_000,
   eventsFileMaxBytes: 1024 * 1024,
   eventsToldMax: 1000,
+  eventsKeptMax: 16_000,
+  /** A kind of resync that repeats is journaled at most so often. */
+  eventsRepeatMs: 60_000,
   coresKept: 2,
   /** A boot waits so long for the core of the guest before. */
   coreAtBootMs: 30_000,

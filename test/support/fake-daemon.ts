@@ -294,6 +294,7 @@ async function main(): Promise<void> {
       power = { desired, lastHalt: graceMs === 0 ? 'cut' : 'poweroff' };
       return {};
     },
+    events: () => [],
     boot: () => ({ waitsFor: [] }),
     divergence: () => fakeDivergence(name, status()),
   });

@@ -1,92 +1,105 @@
-import { nodeNamed } from '../../api/cluster.js';
-import type { EventRecord } from '../../api/events.js';
-import type { FleetEvent } from '../../api/fleet.js';
 import { openCluster } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { asFalconError, exitCodes } from '../../lib/errors.js';
-import { refuseSilence } from '../../operations/replicas.js';
-import type { Command, Options, Output } from '../command.js';
+import { bounds } from '../../lib/bounds.js';
+import { exitCodes, FalconError } from '../../lib/errors.js';
+import { Interrupt } from '../../lib/interrupt.js';
+import { fleetTimeline, vmTimeline } from '../../operations/timeline.js';
+import type { Timeline, TimelinePage } from '../../operations/timeline.js';
+import type { Command, Output } from '../command.js';
+import { eventTable } from '../event-printer.js';
 import { fleetEventTable } from '../fleet-printer.js';
-import { aligned } from '../status-printer.js';
+import { parseSince } from '../since.js';
 
 export const events: Command = {
   name: 'events',
-  summary: 'what was noticed of hosts, guests and the service, and what was done about it',
+  summary: 'show one timeline of elections, failovers, resyncs, faults and operator actions',
   about:
-    'Each line says who noticed what, and what was decided after how many ms, and why. note: nothing. leave: another member\n' +
-    'leads. freeze: the guest stands for good, and is kept to be examined. heal: the guest is made a copy of another. boot: all\n' +
-    'guests boot anew.\n\n' +
-    'Events of the VM as a whole are noticed by `cluster`, and also reach guard.notify. failover: another member serves. boot: the\n' +
-    'VM boots. halt: it was reset or powered off. unprotected: it tolerates no host failure. degraded: it tolerates fewer than\n' +
-    'designed. protected: it has full protection.',
+    'Merges the journals of all replicas. Each line has the event, its duration and its cause. The journal of a\n' +
+    "replica that is down is read from its host's disk. A journal that cannot be read is named on standard error;\n" +
+    'if none can be read, the exit code is 4.',
   options: {
     node: {
       type: 'string',
       value: 'NODE',
-      help: 'of this replica alone; of the manager of a fleet: of this host, VM or scope',
+      help: 'only this replica; for a fleet: only this host, VM or scope',
     },
-    json: { type: 'boolean', help: 'as JSON, an object a line' },
+    since: {
+      type: 'string',
+      value: 'TIME',
+      help: 'only from this age (90s, 10m, 2h, 7d) or ISO 8601 time on; local time if it has no zone',
+    },
+    follow: { type: 'boolean', help: 'keep printing new events until ctrl-C' },
+    json: { type: 'boolean', help: 'print one JSON object a line' },
   },
-  async run(directory, options, output) {
+  run(directory, options, output) {
+    const since = options.value('since');
+    const query = {
+      node: options.value('node'),
+      since: since === null ? null : parseSince(since, Date.now()),
+    };
     const cluster = openCluster(directory);
-    if (cluster.config.fleet) return fleetEvents(cluster, options, output);
-    const node = options.value('node');
-    const nodes = node === null ? cluster.config.nodes : [nodeNamed(cluster.config, node)];
-    const told = await Promise.all(
-      nodes.map(async ({ name }): Promise<EventRecord[]> => {
-        try {
-          return (await cluster.host(name).ask('events')) as EventRecord[];
-        } catch (error) {
-          output.say(`${name} does not tell: ${asFalconError(error).code}`);
-          return [];
-        }
-      }),
-    );
-    const all = told.flat().sort((a, b) => a.at.localeCompare(b.at));
-    if (options.flag('json')) for (const event of all) output.out(JSON.stringify(event));
-    else if (all.length === 0) output.out('nothing was noticed');
-    else for (const line of eventTable(all)) output.out(line);
-    return exitCodes.ok;
+    const show = options.flag('follow') ? follow : showOnce;
+    const json = options.flag('json');
+    if (cluster.config.fleet)
+      return show(fleetTimeline(cluster, query), json ? null : fleetEventTable, output);
+    const nodes = cluster.config.nodes.map(({ name }) => name);
+    return show(vmTimeline(cluster, query), json ? null : (all) => eventTable(all, nodes), output);
   },
 };
 
-/** All members of a manager write the same story. One that was away for long lacks a part of it. */
-async function fleetEvents(cluster: OpenCluster, options: Options, output: Output): Promise<number> {
-  const about = options.value('node');
-  const asked = cluster.config.nodes.map(({ name }) => cluster.host(name).ask('fleet-events', { about }));
-  const answers = (await Promise.allSettled(asked)).flatMap((one) =>
-    one.status === 'fulfilled' ? [one.value] : [],
-  );
-  if (answers.length === 0) refuseSilence(cluster, []);
-  const all = wholeStory(answers);
-  if (options.flag('json')) for (const event of all) output.out(JSON.stringify(event));
-  else if (all.length === 0) output.out('nothing has happened');
-  else for (const line of fleetEventTable(all)) output.out(line);
+/** Returns a heading and a line for each event. null: JSON. */
+type Table<Event> = ((events: readonly Event[]) => string[]) | null;
+
+async function showOnce<Event>(
+  timeline: Timeline<Event>,
+  table: Table<Event>,
+  output: Output,
+): Promise<number> {
+  const page = await timeline.next();
+  const unread = page.unread.map(({ node, code }) => `${node} (${code})`).join(', ');
+  if (page.journals === 0) throw new FalconError('DAEMON_UNREACHABLE', `no journal can be read: ${unread}`);
+  if (table !== null && page.events.length === 0)
+    output.out(
+      unread === '' ? 'no events' : `no events in the journals that were read; unknown for ${unread}`,
+    );
+  else for (const line of linesOf(page.events, table)) output.out(line);
+  warn(page, [], output);
   return exitCodes.ok;
 }
 
-/** What each entry of the log has brought, as the first of them tells it that knows the entry. */
-function wholeStory(answers: readonly (readonly FleetEvent[])[]): FleetEvent[] {
-  const tellerOf = new Map<number, number>();
-  const told = answers.flatMap((events, teller) =>
-    events.filter(({ op }) => {
-      if (!tellerOf.has(op)) tellerOf.set(op, teller);
-      return tellerOf.get(op) === teller;
-    }),
-  );
-  return told.sort((a, b) => a.op - b.op);
+async function follow<Event>(
+  timeline: Timeline<Event>,
+  table: Table<Event>,
+  output: Output,
+): Promise<number> {
+  const interrupt = new Interrupt();
+  let before: TimelinePage<Event> | null = null;
+  try {
+    while (interrupt.signal === null) {
+      const page: TimelinePage<Event> = await timeline.next();
+      const headed = table !== null && before !== null;
+      for (const line of linesOf(page.events, table).slice(headed ? 1 : 0)) output.out(line);
+      warn(page, before?.unread.map(({ node }) => node) ?? [], output);
+      before = page;
+      await interrupt.pause(bounds.statusWatchMs);
+    }
+  } finally {
+    interrupt.dispose();
+  }
+  return exitCodes.ok;
 }
 
-export function eventTable(all: readonly EventRecord[]): string[] {
-  return aligned([
-    ['AT', 'NODE', 'NOTICED BY', 'DONE', 'AFTER', 'WHAT AND WHY'],
-    ...all.map(({ at, node, source, decision, afterMs, detail, reason }) => [
-      at,
-      node,
-      source,
-      decision,
-      `${afterMs} ms`,
-      `${detail}: ${reason}`,
-    ]),
-  ]);
+function linesOf<Event>(events: readonly Event[], table: Table<Event>): string[] {
+  return table === null ? events.map((event) => JSON.stringify(event)) : table(events);
+}
+
+/** `known`: replicas that have been reported as unread already. */
+function warn({ unread, truncated }: TimelinePage<unknown>, known: readonly string[], output: Output): void {
+  for (const { node, code } of unread)
+    if (!known.includes(node)) output.say(`incomplete: the journal of ${node} cannot be read (${code})`);
+  for (const name of known)
+    if (!unread.some(({ node }) => node === name)) output.say(`the journal of ${name} can be read again`);
+  for (const { node, at } of truncated)
+    output.say(
+      `incomplete: only the newest ${bounds.eventsToldMax} events of ${node} are shown, from ${at} on`,
+    );
 }
