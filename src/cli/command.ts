@@ -70,6 +70,8 @@ export interface Command {
   readonly placeless?: true;
   /** DIR if none is given. */
   readonly place?: string;
+  /** The exit code for a wrong command line, where a convention asks for another than the usual one. */
+  readonly usageExit?: number;
   /** Returns the exit code; trouble is thrown as FalconError. */
   run(directory: string, options: Options, output: Output): Promise<number>;
 }

@@ -12,6 +12,7 @@ import { doctor } from './commands/doctor.js';
 import { down } from './commands/down.js';
 import { dump } from './commands/dump.js';
 import { events } from './commands/events.js';
+import { health } from './commands/health.js';
 import { importImage } from './commands/import.js';
 import { fleetInit } from './commands/fleet-init.js';
 import { haDisable, haEnable, haSet } from './commands/ha.js';
@@ -37,6 +38,7 @@ export const commands: readonly Command[] = [
   importImage,
   up,
   status,
+  health,
   serves,
   consoleCommand,
   screenshot,

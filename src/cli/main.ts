@@ -35,7 +35,14 @@ async function main(args: readonly string[]): Promise<number> {
   const command = commands.find(({ name }) => name === verb);
   if (command === undefined)
     throw new FalconError('USAGE', `no command ${JSON.stringify(verb)} (falcon --help lists them)`);
-  const parsed = parseCommandLine(command, rest);
+  let parsed;
+  try {
+    parsed = parseCommandLine(command, rest);
+  } catch (error) {
+    if (command.usageExit === undefined) throw error;
+    output.say(formatError(error));
+    return command.usageExit;
+  }
   if (parsed === helpRequested) {
     output.out(commandHelp(command));
     return exitCodes.ok;

@@ -1,5 +1,6 @@
 /** The table of `falcon status`. */
 import type { ClusterConfig } from '../api/config.js';
+import type { ClusterPlace } from '../api/lifecycle.js';
 import type {
   OutputStatus,
   PeerStatus,
@@ -10,10 +11,11 @@ import type {
 } from '../api/status.js';
 import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
+import { falconCommand } from '../lib/shell.js';
 import { formatBytes, formatDuration } from '../lib/units.js';
 import { reachLines } from '../operations/reach.js';
 import { answered, endLines } from '../operations/replicas.js';
-import { serves, survivalLines } from '../operations/survival.js';
+import { serves } from '../operations/survival.js';
 import { bootWaitLines, diskProgressText } from '../operations/wait-reasons.js';
 import { backupsLines } from './backups-printer.js';
 import { verifyLine } from './verify-printer.js';
@@ -37,14 +39,14 @@ const columns: readonly (readonly [title: string, cell: (status: ReplicaStatus) 
 ];
 
 /** Lines of an aligned table; a replica that did not answer has its error code for a role. */
-export function statusTable(config: ClusterConfig, rows: readonly StatusRow[]): string[] {
+export function statusTable({ config, directory }: ClusterPlace, rows: readonly StatusRow[]): string[] {
   const table = aligned([columns.map(([title]) => title), ...rows.map(rowCells)]);
   return [
     ...headLines(config, rows),
     ...table,
-    ...answered(rows).flatMap(bootWaitLines),
-    ...answered(rows).flatMap(frozenLines),
-    ...answered(rows).flatMap(silentLanLines),
+    ...answered(rows).flatMap((row) => bootWaitLines(directory, row)),
+    ...answered(rows).flatMap((row) => frozenLines(directory, row)),
+    ...answered(rows).flatMap((row) => silentLanLines(directory, row)),
     ...endedLines(rows),
     ...linkLines(rows),
     ...takeoverLines(rows),
@@ -69,11 +71,7 @@ function headLines(config: ClusterConfig, rows: readonly StatusRow[]): string[] 
   const first = answered(rows)[0];
   if (first === undefined) return [];
   const cluster = `cluster ${first.cluster}, fabric ${first.fabric}, lan ${first.lan}`;
-  return [
-    ...(serves(rows) ? reachLines(config) : []),
-    ...survivalLines(config, rows),
-    ...[cluster, ...hardwareLines(rows), ''],
-  ];
+  return [...(serves(rows) ? reachLines(config) : []), ...[cluster, ...hardwareLines(rows), '']];
 }
 
 /** Hosts that differ cannot make copies of each other. */
@@ -83,7 +81,7 @@ function hardwareLines(rows: readonly StatusRow[]): string[] {
     if (hardware === null) continue;
     const { accelerator, cpus, memoryMiB, disks } = hardware;
     const sizes = disks.map((size) => `, a disk of ${formatBytes(size * mebibyte)}`).join('');
-    const processors = cpus === 1 ? '1 processor' : `${cpus} processors`;
+    const processors = cpus === 1 ? '1 vCPU' : `${cpus} vCPUs`;
     const kind = `${processors}, ${memoryMiB} MiB${sizes}, ${accelerator === 'kvm' ? 'KVM' : 'emulated'}`;
     kinds.set(kind, [...(kinds.get(kind) ?? []), node]);
   }
@@ -91,7 +89,7 @@ function hardwareLines(rows: readonly StatusRow[]): string[] {
   if (kinds.size <= 1) return only === undefined ? [] : [`the VM has ${only}`];
   const each = [...kinds].map(([kind, nodes]) => `${nodes.join(' and ')}: ${kind}`);
   return [
-    `ACCELERATOR_DIFFERS: no host can take over from another kind (vm.accelerator): ${each.join('; ')}`,
+    `ACCELERATOR_DIFFERS: failover needs the same accelerator, vCPUs, memory and disks on all hosts: ${each.join('; ')}`,
   ];
 }
 
@@ -110,27 +108,29 @@ function leaseCell(status: ReplicaStatus): string {
   return status.lease.remainingMs === null ? 'held' : `${Math.round(status.lease.remainingMs)} ms`;
 }
 
-function frozenLines({ node, guest }: ReplicaStatus): string[] {
+function frozenLines(directory: string, { node, guest }: ReplicaStatus): string[] {
   const { frozen } = guest;
   if (frozen == null) return [];
   return [
     '',
     `${node}'s guest is frozen since ${frozen.at}: ${frozen.reason}`,
-    `  falcon dump --node ${node} writes its memory to a file. falcon discard --node ${node} has it filled again.`,
+    `  To save its memory: ${falconCommand('dump', directory, '--node', node)}`,
+    `  To discard it and resync the replica: ${falconCommand('discard', directory, '--node', node)}`,
   ];
 }
 
-function silentLanLines(status: ReplicaStatus): string[] {
+function silentLanLines(directory: string, status: ReplicaStatus): string[] {
   const { node, heardInsteadBy: others, lagOps } = status;
   if (others.length === 0) return [];
+  const restart = ['down', 'up'].map((verb) => falconCommand(verb, directory, '--node', node)).join(' && ');
   // The guest's own process reads the tap.
   const cause =
     lagOps >= bounds.lanFramesMin
-      ? `its guest takes no input either: does its QEMU hang? (falcon down, then up, with --node ${node})`
-      : `a cable, or a firewall on ${node}?`;
+      ? `Its guest takes no input either, so QEMU may hang. Run: ${restart}`
+      : `Check the link and the firewall on ${node}.`;
   return [
     '',
-    `LAN_SILENT: ${node}'s tap shows no frames for the VM, and that of ${others.join(' and ')} does: ${cause}`,
+    `LAN_SILENT: ${node}'s tap receives no frames for the VM, unlike that of ${others.join(' and ')}. ${cause}`,
   ];
 }
 
@@ -157,7 +157,7 @@ function trafficLine({ node, fabric, link }: ReplicaStatus): string {
           `${percent(rdma.inlineFraction)} inline`,
           `${percent(rdma.stagedFraction)} staged`,
           rdma.retries === null
-            ? 'retries not told'
+            ? 'retries not reported'
             : `${Object.values(rdma.retries).reduce((sum, count) => sum + count, 0)} retries on the port`,
         ]),
     `${link.errors} errors`,
@@ -176,12 +176,12 @@ function peerLine(row: ReplicaStatus): (peer: PeerStatus) => string[] {
     if (refused !== null && state === 'down')
       return [`${row.node} refuses ${name}: ${refused.code}: ${refused.detail} (${refused.at})`];
     const why = trouble === null ? '' : `: ${trouble.code}: ${trouble.detail} (${trouble.at})`;
-    if (state === 'lost') return [`${row.node} cannot feed ${name}${why}`];
+    if (state === 'lost') return [`${row.node} cannot replicate the log to ${name}${why}`];
     if (state === 'down') return [`${row.node} sees ${name} down${why}`];
     const times = breaks === 1 ? 'once' : `${breaks} times`;
     return [
       ...(breaks === 0 ? [] : [`${row.node} sees ${name} up; its connection broke ${times}, last${why}`]),
-      ...(anewFromOp === null ? [] : [`${row.node} had ${name} begin its log anew at op ${anewFromOp}`]),
+      ...(anewFromOp === null ? [] : [`${row.node} restarted the log of ${name} at op ${anewFromOp}`]),
     ];
   };
 }
@@ -190,8 +190,17 @@ function refusedLine({ node, refused }: ReplicaStatus): string[] {
   const { secret, version, other, unfinished } = refused;
   const total = secret + version + other + unfinished;
   if (total === 0) return [];
+  const counts = {
+    'wrong secret': secret,
+    'wrong version': version,
+    'incomplete handshake': unfinished,
+    other,
+  };
+  const causes = Object.entries(counts).flatMap(([cause, count]) =>
+    count === 0 ? [] : [`${cause}: ${count}`],
+  );
   return [
-    `${node} let ${total} connections in no further: secret ${secret}, version ${version}, other ${other}, unfinished ${unfinished}`,
+    `${node} rejected ${total} peer ${total === 1 ? 'connection' : 'connections'} (${causes.join(', ')})`,
   ];
 }
 
@@ -201,7 +210,10 @@ function takeoverLines(rows: readonly StatusRow[]): string[] {
     const t = row.lastTakeover;
     const total = t.detectMs + t.electMs + t.catchUpMs + t.gateMs;
     const split = `detect ${t.detectMs}, elect ${t.electMs}, catch up ${t.catchUpMs}, gate ${t.gateMs}`;
-    return ['', `${row.node} took over in view ${t.view} at ${t.at}: ${Math.round(total)} ms (${split})`];
+    return [
+      '',
+      `${row.node} became primary of view ${t.view} at ${t.at}: ${Math.round(total)} ms (${split})`,
+    ];
   });
 }
 
@@ -210,15 +222,15 @@ function releaseLines({ node, role, release }: ReplicaStatus): string[] {
   const { mode, inSync, waitsMs, waitP50Ms, waitP99Ms, copies } = release;
   if (mode === 'immediate' || role !== 'primary') return [];
   const alone = inSync?.length === 1 ? ' alone; without it the VM would wait' : '';
-  const set = inSync === null ? 'nothing has left yet' : `in sync ${inSync.join(', ')}${alone}`;
+  const set = inSync === null ? 'no output yet' : `in sync: ${inSync.join(', ')}${alone}`;
   const rate =
     copies === null
       ? ''
-      : `; ${copies.perSecond} copies a second, each a pause of ${copies.pauseMs} ms and ${formatBytes(copies.bytes)}`;
-  const now = waitsMs === null ? '' : `, now for ${waitsMs} ms`;
+      : `; ${copies.perSecond} checkpoints/s, mean pause ${copies.pauseMs} ms, mean size ${formatBytes(copies.bytes)}`;
+  const now = waitsMs === null ? '' : `, now ${waitsMs} ms`;
   return [
     '',
-    `${node} lets output go when others have ${mode === 'compared' ? 'said the same, or have ' : ''}its state: ${set}; it has waited p50 ${Math.round(waitP50Ms)} ms, p99 ${Math.round(waitP99Ms)} ms${now}${rate}`,
+    `${node} holds output until backups ${mode === 'compared' ? 'match it or ' : ''}have a checkpoint; ${set}; hold time p50 ${Math.round(waitP50Ms)} ms, p99 ${Math.round(waitP99Ms)} ms${now}${rate}`,
   ];
 }
 
@@ -228,13 +240,11 @@ function syncLines(rows: readonly StatusRow[]): string[] {
     const now =
       active?.role === 'source'
         ? [
-            `${node} makes ${active.peer} a copy: ${active.phase}, round ${active.rounds}, ${active.sent} of ${active.pages} pages sent${diskProgressText(active.disks)}`,
+            `${node} is resyncing ${active.peer}: ${active.phase}, round ${active.rounds}, ${active.sent} of ${active.pages} pages sent${diskProgressText(active.disks)}`,
           ]
         : [];
     const comparing =
-      verifying?.role === 'source'
-        ? [`${node} compares its guest with ${verifying.peer}'s: ${verifying.phase}`]
-        : [];
+      verifying?.role === 'source' ? [`${node} is verifying ${verifying.peer}: ${verifying.phase}`] : [];
     const lines = [
       ...last.map((record) => syncLine(node, record)),
       ...now,
@@ -248,17 +258,17 @@ function syncLines(rows: readonly StatusRow[]): string[] {
 /** One session of state transfer in a line. */
 export function syncLine(source: string, r: SyncRecord): string {
   const reasons = {
-    fill: 'it had no guest',
-    diverged: 'it had diverged',
-    asked: 'on request',
-    turn: 'in its turn',
-    checked: 'to compare disks',
-    mended: 'all of it, on request',
+    fill: 'initial sync',
+    diverged: 'output diverged',
+    asked: 'on demand',
+    turn: 'periodic',
+    checked: 'disk verification',
+    mended: 'full resync',
   };
   const why = reasons[r.reason];
-  if (!r.ok) return `${source} gave up making ${r.target} a copy (${why}): ${r.why}`;
-  const pages = `${r.pages} pages looked at, ${r.equal} equal, ${r.found} found there, ${r.sent} sent`;
-  return `${source} made ${r.target} a copy as of op ${r.op} (${why}): ${pages}, ${r.rounds} rounds, pause ${r.pauseMs} ms`;
+  if (!r.ok) return `${source} aborted the resync of ${r.target} (${why}): ${r.why}`;
+  const pages = `${r.pages} pages compared, ${r.equal} equal, ${r.found} found elsewhere on the target, ${r.sent} sent`;
+  return `${source} resynced ${r.target} at op ${r.op} (${why}): ${pages}, ${r.rounds} rounds, pause ${r.pauseMs} ms`;
 }
 
 /** How comparing the guests' outputs went, by application, over all replicas that answer. */
@@ -270,7 +280,7 @@ function outputLines(rows: readonly StatusRow[]): string[] {
 function waitingHeals({ healsWaiting }: ReplicaStatus): string[] {
   return healsWaiting.map(
     ({ node, inMs, why }) =>
-      `${node} says something else again and again (${why}); its next copy is made in ${Math.ceil(inMs / 1000)} s`,
+      `${node} keeps diverging (${why}); its next resync is in ${Math.ceil(inMs / 1000)} s`,
   );
 }
 

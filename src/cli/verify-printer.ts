@@ -3,7 +3,7 @@ import type { VerifyResult } from '../api/status.js';
 
 /** One session in a line, for the status. */
 export function verifyLine(r: VerifyResult): string {
-  if (r.findings === null) return `${r.source} gave up comparing its guest with ${r.target}'s: ${r.why}`;
+  if (r.findings === null) return `${r.source} aborted the verification of ${r.target}: ${r.why}`;
   const { devices, flowsDiffering } = r.findings;
   const parts = [
     pagesText(r.findings),
@@ -39,7 +39,7 @@ export function verifyLines(r: VerifyResult): string[] {
 type Findings = NonNullable<VerifyResult['findings']>;
 
 function headText({ source, target, view, op }: VerifyResult): string {
-  return `${source} and ${target} behind op ${op} of view ${view}`;
+  return `${source} and ${target} at op ${op} of view ${view}`;
 }
 
 function pagesText({ pages, differing }: Findings): string {

@@ -11,6 +11,7 @@ import { errorFrom, formatLine, LineSplitter, parseReply } from '../api/protocol
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { keepTail } from '../lib/processes.js';
+import { quoted } from '../lib/shell.js';
 import { parseDestination } from '../lib/ssh-destination.js';
 import type { HostInput, HostMethod, HostResult } from './host-requests.js';
 
@@ -58,11 +59,6 @@ export function sshPort(destination: string): Promise<number> {
       resolve(Number(configured ?? parseDestination(destination)?.port ?? defaultSshPort));
     });
   });
-}
-
-/** As one word, whatever shell the user has there. */
-function quoted(word: string): string {
-  return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
 }
 
 export function startSsh(destination: string, words: readonly string[]): Ssh {

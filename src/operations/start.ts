@@ -12,10 +12,10 @@ import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../lib/errors.js';
 import { Interrupt } from '../lib/interrupt.js';
 import { repositoryRoot } from '../lib/root.js';
+import { healthLine, healthOf } from './health.js';
 import type { Output } from './output.js';
 import { reachLines } from './reach.js';
 import { fetchAll } from './replicas.js';
-import { survivalLines } from './survival.js';
 import { isPoweredOff, powerOn, shutDownGuest } from './vm-power.js';
 import { waitForReplica, waitForService } from './waiting.js';
 
@@ -154,7 +154,7 @@ async function tellService(
   if (node === null && waited.code === exitCodes.ok)
     for (const line of [
       ...reachLines(place.config, waited.connected),
-      ...survivalLines(place.config, waited.rows),
+      healthLine(healthOf(place, waited.rows)),
     ])
       output.out(line);
   return waited.code;

@@ -8,10 +8,10 @@ import { bounds } from '../lib/bounds.js';
 import { exitCodes, FalconError } from '../lib/errors.js';
 import type { Interrupt } from '../lib/interrupt.js';
 import { monotonicMs } from '../lib/time.js';
+import { healthLine, healthOf } from './health.js';
 import type { Output } from './output.js';
 import { portAnswers } from './reach.js';
 import { answered, fetchAll, primaryOf } from './replicas.js';
-import { survivalLines } from './survival.js';
 import { isPoweredOff } from './vm-power.js';
 import { bootWaitLines, diskProgressText } from './wait-reasons.js';
 
@@ -49,8 +49,8 @@ export async function waitForService(
       return { text, code: exitCodes.ok, rows, connected: byPort };
     }
     if (primary?.power?.desired === 'stopped')
-      return { text: survivalLines(place.config, rows).join('\n'), code: exitCodes.failure, rows };
-    const waits = longWait(rows);
+      return { text: healthLine(healthOf(place, rows)), code: exitCodes.failure, rows };
+    const waits = longWait(place, rows);
     if (waits !== null) return waits;
     await failIfOneEnded(place, rows);
     const now = monotonicMs();
@@ -89,7 +89,7 @@ export async function waitForReplica(
     };
     const back = status === undefined ? null : rejoined(node, status, primaryOf(rows));
     if (back !== null) return { text: `${node.name} is back: ${back}`, code: exitCodes.ok, rows };
-    const waits = longWait(rows);
+    const waits = longWait(place, rows);
     if (waits !== null) return waits;
     if (status !== undefined) failIfRefused(status);
     failIfIncompatible(node.name, primaryOf(rows));
@@ -161,10 +161,10 @@ function progress(rows: readonly StatusRow[]): string {
  * The VM waits for members that may have the last copy of its guest. That can take for ever and is for an operator to end,
  * which takes replicas that run: they are left as they are.
  */
-function longWait(rows: readonly StatusRow[]): Waited | null {
+function longWait({ directory }: OpenCluster, rows: readonly StatusRow[]): Waited | null {
   const primary = primaryOf(rows);
   const wait = primary?.bootWait ?? null;
   if (primary === null || wait === null || wait.members.length === 0) return null;
   if (Date.now() - Date.parse(wait.since) < bounds.guestWaitSaidMs) return null;
-  return { text: bootWaitLines(primary).join('\n').trim(), code: exitCodes.timeout, rows };
+  return { text: bootWaitLines(directory, primary).join('\n').trim(), code: exitCodes.timeout, rows };
 }

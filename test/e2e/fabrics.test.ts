@@ -102,7 +102,7 @@ t.test(
     const { firstOp } = await cluster.live.replica(victim.node);
     t.ok(firstOp > victim.lastOp + 1, `its log begins with op ${firstOp}; it ended with ${victim.lastOp}`);
     const text = await falcon('status', cluster.live.directory);
-    t.match(text.out, new RegExp(`${victim.node}.*anew`));
+    t.match(text.out, new RegExp(`restarted the log of ${victim.node} at op`));
     t.equal((await cluster.primary()).view, primary.view, 'the others have served on');
     t.match(await falcon('transfer-leader', cluster.live.directory, '--to', victim.node), { status: 0 });
     t.equal((await cluster.primary(primary.view)).node, victim.node, 'it leads');

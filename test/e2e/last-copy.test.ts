@@ -59,7 +59,7 @@ t.test('the last copy of a VM', skip, async (t) => {
     for (const one of await cluster.replicas())
       t.equal(one.guest.state, one.node === holder.node ? 'ready' : 'none', `the guest of ${one.node}`);
     const status = await falcon('status', cluster.directory);
-    t.match(status.out, `${holder.node} may have the last whole copy`);
+    t.match(status.out, `${holder.node} may have the newest state`);
     const asked = await falcon('boot', cluster.directory);
     t.match(asked, { status: 2, err: /--yes is missing/ }, 'nothing is given up without a word');
     t.equal(cluster.net('heal', holder.node).status, 0);

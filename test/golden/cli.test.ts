@@ -95,6 +95,7 @@ void t.test('transcripts', { timeout: 240_000 }, (t) => {
     'init ',
     'up ',
     'status ',
+    'health ',
     'divergence ',
     'verify ',
     'transfer-leader ',
@@ -114,6 +115,9 @@ void t.test('transcripts', { timeout: 240_000 }, (t) => {
   record('init demo --vm qemu --hosts local');
   record('init demo --name Big_Name');
   record('status nowhere');
+  record('health nowhere');
+  record('health');
+  record('events nowhere --since yesterday');
   record('init demo --hosts local --name demo');
   record('init demo');
   record('status demo');
@@ -126,6 +130,8 @@ void t.test('transcripts', { timeout: 240_000 }, (t) => {
   record('up demo');
   record('status demo');
   record('status demo --json');
+  record('health demo');
+  record('events demo --since 1h');
   record('divergence demo');
   record('divergence demo --node h2 --json');
   record('divergence demo --node h9');
@@ -137,13 +143,23 @@ void t.test('transcripts', { timeout: 240_000 }, (t) => {
   record('transfer-leader demo --to h1');
   record('transfer-leader demo --to h2');
   t.equal(spawnSync('cp', ['-a', join(base, 'demo'), join(base, 'copy')]).status, 0);
-  for (const command of ['status copy', 'up copy', 'down copy', 'down copy --node h1']) record(command);
+  for (const command of [
+    'status copy',
+    'health copy',
+    'events copy',
+    'up copy',
+    'down copy',
+    'down copy --node h1',
+  ])
+    record(command);
   record('down demo --node h9');
   record('down demo --node h3');
   record('down demo --node h3');
   record('up demo --node h3 --no-wait');
   endWith('h2', 'falcond: WAL_FULL: the disk of the log is full: op 121');
   record('status demo');
+  record('health demo');
+  record('health demo --json');
   record('down demo --node h1');
   record('down demo');
   record('down demo');
@@ -161,6 +177,7 @@ void t.test('transcripts', { timeout: 240_000 }, (t) => {
   record('down one');
   record('up one --node h1', { h1: { poweredOff: true } });
   record('serves one');
+  record('health one');
   record('up one --no-wait');
   record('serves one');
   record('down one --timeout soon');

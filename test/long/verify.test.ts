@@ -150,11 +150,11 @@ t.test('guests are compared', cannot === null ? {} : { skip: cannot }, async (t)
     const ran = await falcon('verify', cluster.directory);
     t.match(ran, { status: 0 });
     for (const node of nodes) {
-      t.match(ran.out, new RegExp(`${primary.node} and ${node} behind op \\d+ of view ${primary.view}:`));
+      t.match(ran.out, new RegExp(`${primary.node} and ${node} at op \\d+ of view ${primary.view}:`));
       t.match(await cluster.replica(node), { guest: { state: 'ready' } });
     }
     const { out } = await falcon('status', cluster.directory);
-    t.match(out, new RegExp(`${primary.node} and ${nodes[0]} behind op \\d+ .* pages .*, pause`));
+    t.match(out, new RegExp(`${primary.node} and ${nodes[0]} at op \\d+ .* pages .*, pause`));
     const healed = await falcon('sync', cluster.directory, '--node', nodes[0]!, '--json');
     t.match(JSON.parse(healed.out) as SyncRecord, { ok: true, based: true });
     await goesOn(t);

@@ -1,0 +1,161 @@
+/** Whether the VM is protected, why not, and what to run. It words the primary's verdict and judges nothing itself. */
+import { refuseElsewhere } from '../api/claim.js';
+import { healthStateOf } from '../api/health.js';
+import type { HealthState } from '../api/health.js';
+import type { ClusterPlace } from '../api/lifecycle.js';
+import { verdictOf } from '../api/protection.js';
+import type { ReplicaStatus, StatusRow } from '../api/status.js';
+import { majorityOf } from '../guest/protection.js';
+import type { MemberVerdict, Verdict } from '../guest/verdict.js';
+import { hasMachines } from '../hosts/open-cluster.js';
+import type { OpenCluster } from '../hosts/open-cluster.js';
+import { oneLine } from '../lib/one-line.js';
+import { falconCommand } from '../lib/shell.js';
+import { answered, endLines, primaryOf } from './replicas.js';
+import { faultsText } from './survival.js';
+
+export interface Health {
+  readonly state: HealthState;
+  readonly reason: string;
+  /** A shell command that repairs the fault or shows more of it, and never discards data. null: there is none. */
+  readonly remedy: string | null;
+}
+
+type Member = MemberVerdict<string>;
+
+/** Like `UNPROTECTED: h3 is unreachable. Run: falcon up /srv/db --node h3`. */
+export function healthLine({ state, reason, remedy }: Health): string {
+  return oneLine(`${state}: ${reason}${remedy === null ? '' : `. Run: ${remedy}`}`);
+}
+
+/** As `healthOf`. If no replica responds, it asks their hosts why. Errors: CLUSTER_ELSEWHERE. */
+export async function checkHealth(cluster: OpenCluster, rows: readonly StatusRow[]): Promise<Health> {
+  if (answered(rows).length > 0) return healthOf(cluster, rows);
+  if (!hasMachines(cluster)) refuseElsewhere(cluster);
+  const fates = await Promise.all(rows.map((row) => fateOf(cluster, row)));
+  const majority = majorityOf(rows.length);
+  // Without a majority nobody serves, whatever has become of the others.
+  if (fates.filter((fate) => fate !== 'unknown').length < majority) return healthOf(cluster, rows);
+  const remedy = falconCommand('up', cluster.directory);
+  if (fates.filter((fate) => fate === 'stopped').length >= majority)
+    return { state: 'STOPPED', reason: 'the replicas were stopped', remedy };
+  const absent = rows.filter((_row, i) => fates[i] !== 'unknown').map(({ node }) => node);
+  const reason =
+    absent.length === rows.length ? 'no replica is running' : `${absent.join(' and ')} are not running`;
+  return { state: 'DOWN', reason: [reason, ...rows.flatMap(endLines)].join('; '), remedy };
+}
+
+/** `rows`: of all replicas. */
+export function healthOf(place: ClusterPlace, rows: readonly StatusRow[]): Health {
+  const primary = primaryOf(rows);
+  const [newest] = answered(rows).sort((a, b) => b.view - a.view);
+  if (newest === undefined) {
+    const errors = rows.flatMap((row) => ('error' in row ? [`${row.node}: ${row.error.code}`] : []));
+    const reason = `no replica responds (${errors.join(', ')})`;
+    return { state: 'UNKNOWN', reason, remedy: falconCommand('doctor', place.directory) };
+  }
+  // A primary that serves holds the lease. One that does not may have been deposed without knowing.
+  if (primary === null || (primary.view < newest.view && !verdictOf(primary).serving))
+    return withoutPrimary(place, rows, newest);
+  const verdict = verdictOf(primary);
+  const what = place.config.vm.kind === 'none' ? 'the service' : 'the VM';
+  return {
+    state: healthStateOf(verdict),
+    reason: verdict.outage === null ? protectionText(what, verdict) : outageText(what, primary, verdict),
+    remedy: remedyOf(place, rows, primary),
+  };
+}
+
+async function fateOf(cluster: OpenCluster, row: StatusRow): Promise<'stopped' | 'absent' | 'unknown'> {
+  if (!('error' in row) || row.error.code !== 'DAEMON_UNREACHABLE') return 'unknown';
+  const host = cluster.host(row.node);
+  const { running } = await host.fate().catch(() => ({ running: true }));
+  if (running) return 'unknown';
+  const last = (await host.journal().catch(() => [])).at(-1);
+  return last?.decision === 'stop' && last.severity === 'corrected' ? 'stopped' : 'absent';
+}
+
+function withoutPrimary(place: ClusterPlace, rows: readonly StatusRow[], status: ReplicaStatus): Health {
+  const { node, primary } = status;
+  const away = verdictOf(status).members.filter(({ standing }) => standing === 'unreachable');
+  if (primary !== null && primary !== node && !away.some((member) => member.node === primary)) {
+    const reason = `${node} follows the primary ${primary}, which does not respond to this command`;
+    return { state: 'UNKNOWN', reason, remedy: falconCommand('doctor', place.directory) };
+  }
+  const reason = `${node} has no primary, and an election needs a majority${because(away)}`;
+  return { state: 'DOWN', reason, remedy: repair(place, rows, away) ?? watch(place) };
+}
+
+function protectionText(what: string, verdict: Verdict<string>): string {
+  const { tolerated, designed, members } = verdict;
+  if (designed === 0) return `${what} runs on one host only`;
+  if (tolerated === 0) return faultsText(members) || 'no backup is eligible for failover';
+  const tolerates = `${what} tolerates ${tolerated} host ${tolerated === 1 ? 'failure' : 'failures'}`;
+  return `${tolerates}${tolerated < designed ? ` instead of ${designed}` : ''}${because(concerns(verdict))}`;
+}
+
+function outageText(what: string, primary: ReplicaStatus, { outage, members }: Verdict<string>): string {
+  if (outage === 'stopped')
+    return `${what} ${primary.power?.desired === 'down' ? 'was shut down by falcon down' : 'powered itself off'}`;
+  if (outage === 'held')
+    return `output is held until a backup is in sync (output.whenUnprotected)${because(members)}`;
+  if (outage === 'booting') return `${what} is starting${because(members)}`;
+  if (outage === 'failover') return `a failover is in progress${because(members)}`;
+  const names = awaited(primary);
+  if (names.length === 0) return `${what} waits for a member with the newest state${because(members)}`;
+  return `${what} waits for the newest state, last known on ${names.join(' and ')}`;
+}
+
+function remedyOf(place: ClusterPlace, rows: readonly StatusRow[], primary: ReplicaStatus): string | null {
+  const verdict = verdictOf(primary);
+  const { outage, members } = verdict;
+  if (outage === 'stopped') return falconCommand('up', place.directory);
+  if (outage === 'booting' || outage === 'failover') return watch(place);
+  if (outage !== 'waiting') return repair(place, rows, concerns(verdict));
+  // `falcon boot` would end the wait too, but can lose writes. Status explains that choice.
+  const away = members.filter(
+    ({ node, standing }) => standing === 'unreachable' && awaited(primary).includes(node),
+  );
+  return repair(place, rows, away) ?? falconCommand('status', place.directory);
+}
+
+/** The command for the worst fault among these members; null: they have none. */
+function repair(place: ClusterPlace, rows: readonly StatusRow[], members: readonly Member[]): string | null {
+  const command = (verb: string, ...options: string[]): string =>
+    falconCommand(verb, place.directory, ...options);
+  const first = (...standings: Member['standing'][]): string | undefined =>
+    members.find(({ standing }) => standings.includes(standing))?.node;
+  const failing = (code: string): string[] =>
+    rows
+      .filter((row) => 'error' in row && row.error.code === code)
+      .map(({ node }) => node)
+      .filter((node) => members.some((member) => member.node === node && member.standing === 'unreachable'));
+  const down = [...failing('DAEMON_UNREACHABLE'), ...failing('HOST_UNREACHABLE')];
+  // One replica alone may not make a majority, so the first must not be waited for.
+  const more = down.length > 1 ? ['--no-wait'] : [];
+  if (down.length > 0) return down.map((node) => command('up', '--node', node, ...more)).join(' && ');
+  if (first('unreachable', 'incompatible') !== undefined) return command('doctor');
+  const faulty = first('faulty', 'no-guest');
+  if (faulty !== undefined) return command('events', '--node', faulty);
+  if (first('syncing') !== undefined) return watch(place);
+  const stale = first('out-of-sync');
+  return stale === undefined ? null : command('sync', '--node', stale);
+}
+
+/** A spare backup of a non-deterministic service is normally out of sync. */
+function concerns({ tolerated, designed, members }: Verdict<string>): readonly Member[] {
+  return tolerated < designed ? members : members.filter(({ standing }) => standing !== 'out-of-sync');
+}
+
+function awaited({ bootWait }: ReplicaStatus): string[] {
+  return bootWait?.members.map(({ name }) => name) ?? [];
+}
+
+function watch({ directory }: ClusterPlace): string {
+  return falconCommand('status', directory, '--watch');
+}
+
+function because(members: readonly Member[]): string {
+  const faults = faultsText(members);
+  return faults === '' ? '' : `; ${faults}`;
+}

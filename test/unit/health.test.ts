@@ -1,0 +1,113 @@
+/** The line of `falcon health`. */
+import { execFileSync } from 'node:child_process';
+import t from 'tap';
+
+import type { StatusRow } from '../../src/api/status.js';
+import type { Host } from '../../src/hosts/host.js';
+import { falconCommand } from '../../src/lib/shell.js';
+import { checkHealth, healthLine, healthOf } from '../../src/operations/health.js';
+import { rowsOf, threeHosts } from '../support/verdicts.js';
+import type { Situation } from '../support/verdicts.js';
+
+const place = { directory: '/db', config: threeHosts };
+const away: Situation = { tolerated: 0, standings: { h3: 'unreachable' } };
+const alone: Situation = { tolerated: 0, standings: { h2: 'out-of-sync', h3: 'out-of-sync' } };
+
+function failed(node: string, code: string): StatusRow {
+  return { node, error: { code, message: '' }, ended: null };
+}
+
+/** `errors`: of the replicas that do not respond to the command. */
+function line(situation: Situation, errors: Readonly<Record<string, string>> = {}): string {
+  const rows = rowsOf(situation).map((row) =>
+    row.node in errors ? failed(row.node, errors[row.node]!) : row,
+  );
+  return healthLine(healthOf(place, rows));
+}
+
+t.test('a VM that serves', (t) => {
+  t.equal(line({ standings: { h3: 'out-of-sync' } }), 'PROTECTED: the VM tolerates 1 host failure');
+  t.equal(
+    line({ standings: { h3: 'faulty' } }),
+    'PROTECTED: the VM tolerates 1 host failure; h3 is faulty. Run: falcon events /db --node h3',
+  );
+  t.equal(
+    line({ designed: 2, standings: { h3: 'syncing' } }),
+    'DEGRADED: the VM tolerates 1 host failure instead of 2; h3 is syncing. Run: falcon status /db --watch',
+  );
+  t.equal(line(alone), 'UNPROTECTED: h2 and h3 are out of sync. Run: falcon sync /db --node h2');
+  t.equal(line({ tolerated: 0, designed: 0 }), 'UNPROTECTED: the VM runs on one host only');
+  t.equal(line({ ...alone, legacy: ['h1'] }), line(alone), 'also under an older primary');
+  t.end();
+});
+
+t.test('only a replica that does not run is to be started', (t) => {
+  t.equal(
+    line(away, { h3: 'DAEMON_UNREACHABLE' }),
+    'UNPROTECTED: h3 is unreachable. Run: falcon up /db --node h3',
+  );
+  t.match(line(away, { h3: 'DAEMON_TIMEOUT' }), /Run: falcon doctor \/db$/);
+  t.match(line(away), /Run: falcon doctor \/db$/);
+  t.equal(line({}, { h3: 'HOST_UNREACHABLE' }), 'PROTECTED: the VM tolerates 1 host failure');
+  t.end();
+});
+
+t.test('a VM that does not serve', (t) => {
+  t.equal(
+    line({ outage: 'stopped', power: { desired: 'stopped', lastHalt: 'poweroff' } }),
+    'STOPPED: the VM powered itself off. Run: falcon up /db',
+  );
+  t.match(line({ ...alone, outage: 'held' }), /^DOWN: output is held/);
+  t.match(line({ outage: 'booting' }), /^DOWN: the VM is starting/);
+  t.match(line({ ...away, outage: 'waiting' }), /^DOWN: the VM waits .*Run: falcon status \/db$/);
+  t.equal(
+    line(
+      { primary: null, standings: { h2: 'unreachable', h3: 'unreachable' } },
+      { h2: 'HOST_UNREACHABLE', h3: 'DAEMON_UNREACHABLE' },
+    ),
+    'DOWN: h1 has no primary, and an election needs a majority; h2 and h3 are unreachable. ' +
+      'Run: falcon up /db --node h3 --no-wait && falcon up /db --node h2 --no-wait',
+  );
+  t.end();
+});
+
+t.test('without the word of the current primary the state is unknown', (t) => {
+  t.match(line({}, { h1: 'HOST_UNREACHABLE' }), /^UNKNOWN: h2 follows the primary h1/);
+  const deposed = rowsOf({ outage: 'failover' })[0]!;
+  const follower = { ...rowsOf({ primary: 'h3' })[1]!, view: 2 };
+  t.match(healthOf(place, [deposed, follower, failed('h3', 'HOST_UNREACHABLE')]), { state: 'UNKNOWN' });
+  t.end();
+});
+
+await t.test('when no replica responds, their hosts tell stopped from down from unknown', async (t) => {
+  const stateOf = async (...fates: readonly string[]): Promise<string> => {
+    const rows = fates.map((fate, i) =>
+      failed(`h${i + 1}`, fate === 'lost' ? 'HOST_UNREACHABLE' : 'DAEMON_UNREACHABLE'),
+    );
+    const host = (node: string): Host => {
+      const fate = fates[rows.findIndex((row) => row.node === node)];
+      const last = {
+        decision: fate === 'killed' ? 'start' : 'stop',
+        severity: fate === 'failed' ? 'recoverable' : 'corrected',
+      };
+      return {
+        fate: () => Promise.resolve({ running: fate === 'running', ended: null }),
+        journal: () => Promise.resolve([last]),
+      } as unknown as Host;
+    };
+    return (await checkHealth({ ...place, host }, rows)).state;
+  };
+  t.equal(await stateOf('stopped', 'stopped', 'lost'), 'STOPPED');
+  t.equal(await stateOf('stopped', 'killed', 'killed'), 'DOWN');
+  t.equal(await stateOf('failed', 'failed', 'lost'), 'DOWN');
+  t.equal(await stateOf('stopped', 'lost', 'lost'), 'UNKNOWN');
+  t.equal(await stateOf('running', 'running', 'killed'), 'UNKNOWN');
+});
+
+t.test('a directory stays one word, and the line stays one line', (t) => {
+  const directory = `/srv/it's $(false) "a" vm`;
+  const script = `falcon() { printf '%s\\n' "$@"; }; ${falconCommand('up', directory, '--node', 'h3')}`;
+  t.equal(execFileSync('sh', ['-c', script], { encoding: 'utf8' }), `up\n${directory}\n--node\nh3\n`);
+  t.equal(healthLine({ state: 'DOWN', reason: 'a\n\x1b[Jb', remedy: null }), 'DOWN: a [Jb');
+  t.end();
+});
