@@ -290,6 +290,7 @@ export class ReplicaEngine {
     if (bytes[0] === mailTags.guard) return this.vm.guard.onMail(now, from, bytes);
     if (bytes[0] === mailTags.record) return this.vm.record.onMail(from, bytes);
     if (bytes[0] === mailTags.anchor) return this.vm.stream.onMail(from, bytes);
+    if (bytes[0] === mailTags.placement) return this.ports.placementMail?.(from, bytes);
     const report = decodeGuestReport(bytes);
     if (report === null) return this.ports.log('warn', 'malformed mail', { from });
     this.vm.onReport(from, report);

@@ -95,6 +95,8 @@ export interface EnginePorts {
   announce(event: Announcement): void;
   /** Absent: nobody keeps a journal or metrics. */
   activity?(activity: Activity): void;
+  /** Mail for leader placement. Absent: that is off here. */
+  placementMail?(from: NodeId, bytes: Uint8Array): void;
   /** The replica must stop: `why` begins with a code. */
   fail(why: string): void;
   log(level: 'debug' | 'info' | 'warn' | 'error', text: string, fields?: Record<string, unknown>): void;

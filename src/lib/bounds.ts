@@ -196,6 +196,19 @@ export const defaultBounds = {
   /** A core is as large as the guest's memory. */
   adminDumpMs: 3_600_000,
 
+  // metrics
+  /** The event loop takes at most one sample in this time, however often it is scraped. */
+  metricsSampleMs: 500,
+  metricsRequestMs: 5_000,
+  metricsRetryMs: 30_000,
+  metricsConnectionsMax: 16,
+  metricsHeapMiB: 64,
+
+  // leader placement
+  placementEveryMs: 1_000,
+  /** A member whose last offer is older is no candidate. */
+  placementOfferMs: 3_500,
+
   // the checkpoint stream
   /** Heartbeats can queue behind so much on a connection. */
   streamRingBytes: 2 ** 20,

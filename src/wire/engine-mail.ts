@@ -16,6 +16,7 @@ export const mailTags = {
   guard: 6,
   record: 7,
   anchor: 8,
+  placement: 10,
 } as const;
 
 /** The protocol that added phases and conditions, the cluster record, disk generations, concurrent sessions and passive backups. */
