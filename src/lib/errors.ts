@@ -145,6 +145,7 @@ export const errorTable = {
 
   // the host
   HOST_EVENTS: { severity: 'warning', exit: x.failure, text: 'the host cannot be watched' },
+  METRICS_UNAVAILABLE: { severity: 'warning', exit: x.failure, text: 'metrics cannot be served' },
   HOST_MEMORY: { severity: 'fatal', exit: x.failure, text: 'the memory of the host has failed' },
 
   // the guest

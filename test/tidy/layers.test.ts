@@ -22,12 +22,13 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   api: ['lib', 'wire', 'guard', 'guest', 'fleet'],
   hosts: ['lib', 'api', 'adapters', 'fleet'],
   manager: ['lib', 'wire', 'fleet', 'api', 'hosts', 'guest'],
+  metrics: ['lib', 'api', 'fleet', 'guest'],
   import: ['lib'],
   operations: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'guest', 'import'],
   cli: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'manager', 'guest', 'operations'],
   daemon: [
     ...['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'engine', 'adapters', 'api'],
-    ...['fleet', 'manager', 'guest'],
+    ...['fleet', 'manager', 'guest', 'metrics'],
   ],
 };
 

@@ -1,0 +1,112 @@
+# Prometheus alerting rules for Falcon. They expect the scrape job to be called "falcon".
+groups:
+  - name: falcon
+    rules:
+      - alert: FalconVMDown
+        expr: |
+          max by (vm) (falcon_serving) == 0
+          unless on (vm) falcon_health{state="STOPPED"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.vm }} is not served by any replica that Prometheus reaches.'
+          remedy: falcon health /var/lib/falcon/{{ $labels.vm }}
+
+      - alert: FalconHealthUnknown
+        expr: |
+          max by (vm) (max_over_time(falcon_serving[1d]))
+          unless on (vm) falcon_serving
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'No replica of {{ $labels.vm }} can be scraped.'
+          remedy: falcon health /var/lib/falcon/{{ $labels.vm }}
+
+      # A VM with one replica is unprotected by design.
+      - alert: FalconUnprotected
+        expr: |
+          max by (vm) (falcon_health{state="UNPROTECTED"}) == 1
+          and on (vm) falcon_failures_designed > 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.vm }} tolerates no host failure.'
+          remedy: falcon health /var/lib/falcon/{{ $labels.vm }}
+
+      - alert: FalconDegraded
+        expr: max by (vm) (falcon_health{state="DEGRADED"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.vm }} tolerates fewer host failures than designed.'
+          remedy: falcon health /var/lib/falcon/{{ $labels.vm }}
+
+      - alert: FalconMemberFaulty
+        expr: max by (vm, member) (falcon_member_standing{standing=~"faulty|incompatible"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.member }} of {{ $labels.vm }} is not eligible for failover.'
+          remedy: falcon status /var/lib/falcon/{{ $labels.vm }}
+
+      - alert: FalconReplicaDown
+        expr: up{job="falcon"} == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The replica at {{ $labels.instance }} cannot be scraped.'
+          remedy: systemctl status 'falcond@*'
+
+      - alert: FalconFrequentElections
+        expr: sum by (vm) (increase(falcon_elections_won_total{cause=~"timeout|regained"}[15m])) > 3
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.vm }} has had more than 3 unplanned elections in 15 minutes.'
+          remedy: falcon events /var/lib/falcon/{{ $labels.vm }} --since 30m
+
+      # A periodic checkpoint yields to one that output waits for. That is no fault.
+      - alert: FalconResyncFailing
+        expr: sum by (vm) (increase(falcon_resyncs_total{result="aborted", reason!="periodic"}[15m])) > 10
+        labels:
+          severity: warning
+        annotations:
+          summary: 'More than 10 resyncs of {{ $labels.vm }} were aborted in 15 minutes.'
+          remedy: falcon events /var/lib/falcon/{{ $labels.vm }} --since 30m
+
+      # Output that never leaves is not in the mean.
+      - alert: FalconOutputDelayed
+        expr: |
+          sum by (vm) (rate(falcon_output_hold_seconds_sum[5m])) / sum by (vm) (rate(falcon_output_hold_seconds_count[5m])) > 1
+          or max by (vm) (falcon_output_oldest_held_seconds and falcon_serving == 1) > 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Output of {{ $labels.vm }} is held for more than a second.'
+          remedy: falcon status /var/lib/falcon/{{ $labels.vm }}
+
+      - alert: FalconFleetHostFailed
+        expr: |
+          sum by (vm) (falcon_fleet_hosts{state=~"Suspect|Checking|Degraded|Recovering|Recovered|Fencing|Fenced"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Hosts of the fleet {{ $labels.vm }} have failed or are suspected: {{ $value }}.'
+          remedy: falcon host list --fleet /var/lib/falcon/{{ $labels.vm }}
+
+      - alert: FalconFleetBlocked
+        expr: max by (vm) (falcon_fleet_blocked_vms) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The fleet {{ $labels.vm }} cannot restore the protection of some VMs: {{ $value }}.'
+          remedy: falcon vm list --fleet /var/lib/falcon/{{ $labels.vm }}

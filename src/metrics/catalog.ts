@@ -1,0 +1,214 @@
+/** Every metric, and how it is read from a sample. What a replica does not know is absent, never zero. */
+import { healthStateOf, healthStates } from '../api/health.js';
+import { isServing } from '../api/status.js';
+import type { MemberStanding } from '../guest/verdict.js';
+import type { MetricsSample, ResyncProgress, SessionTotals } from './sample.js';
+
+export type Series = readonly [labels: Readonly<Record<string, string>>, value: number];
+
+/** A number is one series without labels of its own. */
+type Read = (sample: MetricsSample) => number | readonly Series[] | null | undefined;
+
+export type Metric = { readonly name: string; readonly help: string } & (
+  | { readonly type: 'gauge' | 'counter'; readonly read: Read }
+  | { readonly type: 'summary'; readonly read: (sample: MetricsSample) => Record<'sum' | 'count', number> }
+);
+
+/** A record, so that a new standing cannot be forgotten. */
+const standings: Readonly<Record<MemberStanding, true>> = {
+  'in-sync': true,
+  'out-of-sync': true,
+  syncing: true,
+  faulty: true,
+  incompatible: true,
+  'no-guest': true,
+  witness: true,
+  unreachable: true,
+};
+
+const gauge = (name: string, help: string, read: Read): Metric => ({ type: 'gauge', name, help, read });
+const counter = (name: string, help: string, read: Read): Metric => ({ type: 'counter', name, help, read });
+
+const protection: readonly Metric[] = [
+  gauge('falcon_info', 'Always 1. The label has the version of the daemon.', ({ status }) => [
+    [{ version: status.version }, 1],
+  ]),
+  gauge('falcon_serving', '1 if this replica serves clients.', ({ status }) => Number(isServing(status))),
+  gauge('falcon_health', '1 for the state that falcon health reports. Primary only.', ({ status }) => {
+    const known = healthStates.filter((state) => state !== 'UNKNOWN');
+    return status.protection && oneHot('state', known, healthStateOf(status.protection));
+  }),
+  gauge(
+    'falcon_failures_tolerated',
+    'Hosts that may fail now. Primary only.',
+    ({ status }) => status.protection?.tolerated,
+  ),
+  gauge(
+    'falcon_failures_designed',
+    'Hosts that may fail when all members are healthy. Primary only.',
+    ({ status }) => status.protection?.designed,
+  ),
+  gauge('falcon_member_standing', '1 for the standing of each member. Primary only.', ({ status }) =>
+    status.protection?.members.flatMap(({ node, standing }) =>
+      oneHot('standing', Object.keys(standings), standing, { member: node }),
+    ),
+  ),
+];
+
+const consensus: readonly Metric[] = [
+  gauge('falcon_primary', '1 if this replica is the primary.', ({ status }) =>
+    Number(status.role === 'primary'),
+  ),
+  gauge('falcon_view', 'The current view.', ({ status }) => status.view),
+  gauge('falcon_commit_op', 'The last committed entry of the log.', ({ status }) => status.commitOp),
+  gauge(
+    'falcon_lag_entries',
+    'Committed entries that the guest has not received.',
+    ({ status }) => status.lagOps,
+  ),
+  counter(
+    'falcon_elections_started_total',
+    'Times this replica became a candidate.',
+    ({ totals }) => totals.candidacies,
+  ),
+  counter('falcon_elections_won_total', 'Elections that this replica won, by cause.', ({ totals }) =>
+    byLabel('cause', totals.elections),
+  ),
+  counter(
+    'falcon_failovers_total',
+    'Failovers to this replica, planned ones included.',
+    ({ totals }) => totals.failovers,
+  ),
+  gauge(
+    'falcon_last_takeover_seconds',
+    'The phases of the last time that this replica became primary.',
+    ({ status }) => {
+      if (status.lastTakeover === undefined) return null;
+      const { detectMs, electMs, catchUpMs, gateMs } = status.lastTakeover;
+      const phases = { detect: detectMs, elect: electMs, catch_up: catchUpMs, gate: gateMs };
+      return Object.entries(phases).map(([phase, ms]) => [{ phase }, ms / 1000]);
+    },
+  ),
+  counter(
+    'falcon_fabric_written_bytes_total',
+    'Bytes written to other replicas.',
+    ({ status }) => status.link.writtenBytes,
+  ),
+  counter(
+    'falcon_fabric_errors_total',
+    'Operations of the fabric that failed.',
+    ({ status }) => status.link.errors,
+  ),
+];
+
+const latency: readonly Metric[] = [
+  {
+    type: 'summary',
+    name: 'falcon_output_hold_seconds',
+    help: 'How long each output frame was held before its release.',
+    read: ({ released }) => ({ sum: released.heldMs / 1000, count: released.frames }),
+  },
+  gauge(
+    'falcon_output_oldest_held_seconds',
+    'The age of the oldest output that is held now.',
+    ({ status }) => (status.release.waitsMs ?? 0) / 1000,
+  ),
+];
+
+const checkpoints: readonly Metric[] = [
+  gauge(
+    'falcon_passive_backups',
+    'Backups that are passive now. Primary only.',
+    ({ status }) => status.backups?.passive.length,
+  ),
+  counter(
+    'falcon_checkpoints_total',
+    'Checkpoints streamed to passive backups.',
+    ({ stream }) => stream.epochs,
+  ),
+  counter(
+    'falcon_checkpoint_bytes_total',
+    'Bytes of streamed checkpoints, for each backup.',
+    ({ stream }) => stream.bytes,
+  ),
+  counter(
+    'falcon_checkpoint_pause_seconds_total',
+    'Time that the guest was paused for streamed checkpoints.',
+    ({ stream }) => stream.pauseMs / 1000,
+  ),
+  counter(
+    'falcon_resyncs_total',
+    'Resyncs from this replica, and checkpoints for active backups.',
+    ({ totals }) =>
+      totals.sessions.flatMap(({ reason, completed, aborted }) =>
+        byLabel('result', { completed, aborted }, { reason }),
+      ),
+  ),
+  counter(
+    'falcon_resync_bytes_total',
+    'Bytes that these have sent.',
+    perReason(({ bytes }) => bytes),
+  ),
+  counter(
+    'falcon_resync_pause_seconds_total',
+    'Time that the guest was paused for these.',
+    perReason(({ pauseMs }) => pauseMs / 1000),
+  ),
+  gauge(
+    'falcon_resync_elapsed_seconds',
+    'The age of a running resync.',
+    perTarget(({ elapsedMs }) => elapsedMs / 1000),
+  ),
+  gauge(
+    'falcon_resync_rounds',
+    'Rounds of a running resync so far.',
+    perTarget(({ rounds }) => rounds),
+  ),
+  gauge(
+    'falcon_resync_sent_bytes',
+    'Size of the pages that a running resync has sent.',
+    perTarget(({ sentBytes }) => sentBytes),
+  ),
+  gauge(
+    'falcon_resync_disk_ratio',
+    'The part of the disks that a running resync has compared.',
+    perTarget(({ diskRatio }) => diskRatio),
+  ),
+];
+
+const fleet: readonly Metric[] = [
+  gauge('falcon_fleet_hosts', 'Hosts by state.', ({ fleet }) => fleet && byLabel('state', fleet.hosts)),
+  gauge(
+    'falcon_fleet_replicas',
+    'Replicas of all VMs by state.',
+    ({ fleet }) => fleet && byLabel('state', fleet.replicas),
+  ),
+  gauge('falcon_fleet_vms', 'VMs that the fleet manages.', ({ fleet }) => fleet?.vms),
+  gauge(
+    'falcon_fleet_blocked_vms',
+    'VMs whose protection the manager cannot restore now.',
+    ({ fleet }) => fleet?.blockedVms,
+  ),
+];
+
+export const catalog: readonly Metric[] = [...protection, ...consensus, ...latency, ...checkpoints, ...fleet];
+
+function byLabel(label: string, values: Readonly<Record<string, number>>, more: Series[0] = {}): Series[] {
+  return Object.entries(values).map(([key, value]) => [{ ...more, [label]: key }, value]);
+}
+
+function oneHot(label: string, all: readonly string[], current: string, more: Series[0] = {}): Series[] {
+  return all.map((one) => [{ ...more, [label]: one }, Number(one === current)]);
+}
+
+function perReason(value: (totals: SessionTotals) => number): Read {
+  return ({ totals }) => totals.sessions.map((one) => [{ reason: one.reason }, value(one)]);
+}
+
+function perTarget(value: (progress: ResyncProgress) => number | null): Read {
+  return ({ resyncs }) =>
+    resyncs.flatMap((one): Series[] => {
+      const found = value(one);
+      return found === null ? [] : [[{ member: one.target }, found]];
+    });
+}
