@@ -51,6 +51,11 @@ export const nodeSchema = z.strictObject({
     .boolean()
     .default(true)
     .describe('`false`: a witness, which votes and stores the log but runs no guest.'),
+  priority: integer({ min: 0, max: 255 })
+    .optional()
+    .describe(
+      'The member with the highest is preferred as primary ([leader placement](../operating/leader-placement.md)). Absent: 0.',
+    ),
   rdma: rdmaSchema
     .prefault({})
     .describe('The port that the `verbs` fabric uses ([RDMA](../operating/rdma.md)).'),

@@ -20,7 +20,9 @@ import {
 import { clusterName, list } from './fields.js';
 import { checkGuard, guardSchema } from './guard-config.js';
 import { checkDevices } from './hardware-config.js';
+import { checkMetrics, metricsSchema } from './metrics-config.js';
 import { checkOutput, outputSchema } from './output-config.js';
+import { checkPlacement, placementSchema } from './placement-config.js';
 import { invalid, parse } from './schema.js';
 import type { Parsed } from './schema.js';
 import { checkTimeouts, timeoutsSchema } from './timeouts.js';
@@ -74,6 +76,14 @@ export const configSchema = z.strictObject({
     .describe(
       'Health checks of the host, the guest and the service ([faults](../concepts/fault-detection.md)).',
     ),
+  metrics: metricsSchema
+    .optional()
+    .describe('[Prometheus metrics](../operating/monitoring.md#metrics). Absent: off.'),
+  placement: placementSchema
+    .optional()
+    .describe(
+      '[Leader placement](../operating/leader-placement.md). Absent: off, unless a node has a `priority`.',
+    ),
   nodes: list(nodeSchema, { min: 1, max: bounds.nodesMax }).describe('The members.'),
   vm: vmSchema.prefault({ kind: 'none' }).describe('What is replicated. Absent: `{ "kind": "none" }`.'),
   fleet: z
@@ -109,6 +119,8 @@ export function parseConfig(value: unknown): ClusterConfig {
   checkGuard(config.guard);
   checkConnections(config);
   checkNodes(config.nodes);
+  checkMetrics(config);
+  checkPlacement(config);
   checkHold(config);
   if (config.vm.kind === 'qemu' && config.vm.backups === 'passive' && config.output.release === 'immediate')
     invalid('vm.backups', 'needs output.release compared or synchronised', 'passive');

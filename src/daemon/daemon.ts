@@ -22,6 +22,7 @@ import { diskPlaces, nodePaths, shmDirectory } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import { ownGarbage } from '../api/lifecycle.js';
+import { placementOf } from '../api/placement-config.js';
 import { startAdminServer } from '../api/server.js';
 import type { AdminHandlers, AdminServer } from '../api/server.js';
 import { forces, safetyAtStart, safetyOf, waitedFor } from '../consensus/safety.js';
@@ -49,6 +50,7 @@ import { logIdentity } from './log-identity.js';
 import { MemberCpus } from './member-cpus.js';
 import { MemberNames } from './member-names.js';
 import { replaceMember } from './member-replace.js';
+import { startMetrics, Tally } from './metrics.js';
 import { nativeOptions, nsPerMs, realtime } from './native-options.js';
 import {
   backup,
@@ -64,6 +66,7 @@ import {
   withSafety,
 } from './requests.js';
 import { Journal } from './journal.js';
+import { Placement } from './placement.js';
 import { logRdmaLink } from './rdma-link.js';
 import { Recorder } from './recorder.js';
 import { Memory } from './remembered.js';
@@ -152,7 +155,9 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     now,
     write: (event) => journal.write(event),
   });
+  const tally = new Tally();
   const publish = (event: EventRecord): void => {
+    if (event.decision === 'failover') tally.failedOver();
     journal.write(recorder.explainFailover(event, engine.takeovers.last));
     notify(config, event, (what) => logger.warn(what));
   };
@@ -233,10 +238,24 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       fail: (why) => end(failure(names.in(why))),
       decided: (verdict) => publish(eventOf(verdict, node.name, engine.core.status.view)),
       announce: (event) => publish(clusterEvent(event, nodeNames, self, engine.core.status.view)),
-      activity: (activity) => recorder.observe(activity),
+      activity: (activity) => [recorder, tally].forEach((one) => one.observe(activity)),
+      placementMail: (from, bytes) => placement?.onMail(from, bytes),
       log: (level, text, fields) => logger[level](names.inFields(fields ?? {}), names.in(text)),
     },
   );
+  const policy = placementOf(config);
+  const placement: Placement | null =
+    policy &&
+    new Placement(policy, node.priority ?? 0, {
+      engine,
+      plane,
+      recorder,
+      names: nodeNames,
+      guest,
+      speaks,
+      now,
+      random,
+    });
 
   const members = config.nodes
     .map(memberOf)
@@ -349,6 +368,8 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       onRefused: (code, text) => logger.warn(`${code}: ${text}`),
       onMemberRefused: (peer, code, text) => engine.onPeerRefused(peer, code, text),
     });
+    const metrics = startMetrics({ tally, logger, sources, manager, now });
+    stopping.push(() => void metrics?.close());
   } catch (error) {
     await bootstrap?.close();
     replica.close();
@@ -358,6 +379,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
   }
   const timer = setInterval(() => engine.tick(), bounds.tickMs);
   manager?.start(engine, plane, now);
+  placement?.start();
   const endWatch = startWatch(config, node, {
     ...{ native, engine, now: () => native.monotonicNs() / nsPerMs },
     files: [paths.directory, paths.wal, ...diskPlaces(shaped, node).map(({ path }) => path)],
@@ -372,6 +394,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
   recorder.started(journal.read().at(-1));
 
   stopping.push(
+    () => placement?.stop(),
     () => manager?.stop(),
     () => consoles?.close(),
     () => engine.leave(),

@@ -93,6 +93,11 @@ export class FleetMember implements LogReader {
     this.manager.log.committed({ view, op, payload, command: kind === entryKinds.command });
   }
 
+  /** null: this member does not manage the fleet now. */
+  get managed(): FleetState | null {
+    return this.leads() === null ? null : (this.manager.log.fleet?.state ?? null);
+  }
+
   passedOver(): void {
     this.manager.log.passedOver();
   }
