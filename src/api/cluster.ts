@@ -2,6 +2,7 @@
  * A cluster directory: where its files are, and how they are read.
  *
  *   <dir>/falcon.json, secret             configuration, and what lets a node join
+ *   <dir>/falcon.json.last-good           what status and down use if falcon.json is broken
  *   <dir>/<node>/wal/, hard-state*        log and votes
  *   <dir>/<node>/disks/, disks.json       its copy of the VM's disks, and what is known of that
  *   <dir>/<node>/falcond.{log,pid}, *.sock     the running daemon and its QEMU
@@ -13,7 +14,7 @@ import { dirname, join } from 'node:path';
 import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
-import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
+import { asFalconError, errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import { replaceFile } from '../lib/forced-file.js';
 import { parseJson } from '../lib/json.js';
 import { requirePrivate } from '../lib/private.js';
@@ -118,6 +119,41 @@ export function openPlace(directory: string): Omit<Cluster, 'secret'> {
   return { directory: real, config: loadFrom(real) };
 }
 
+export const lastGoodName = 'falcon.json.last-good';
+
+/**
+ * Like openPlace, for observing and stopping: if falcon.json is broken, it returns the last good configuration and
+ * `configError`. Errors: those of openPlace, if there is none.
+ */
+export function openLastGood(
+  directory: string,
+): Omit<Cluster, 'secret'> & { readonly configError?: FalconError } {
+  try {
+    return openPlace(directory);
+  } catch (error) {
+    const configError = asFalconError(error);
+    if (configError.code !== 'CONFIG_INVALID' && configError.code !== 'CONFIG_UNREADABLE') throw error;
+    const real = resolved(directory);
+    requirePrivate(real);
+    try {
+      return { directory: real, config: loadFrom(real, lastGoodName), configError };
+    } catch {
+      throw configError;
+    }
+  }
+}
+
+/** Stores a valid configuration for openLastGood. A directory that cannot be written does without. */
+export function keepLastGood({ directory, config }: Omit<Cluster, 'secret'>): void {
+  const path = join(directory, lastGoodName);
+  const text = `${JSON.stringify(config, null, 2)}\n`;
+  try {
+    if (!existsSync(path) || readFileSync(path, 'utf8') !== text) replaceFile(path, text);
+  } catch (error) {
+    if (errnoOf(error) === null) throw error;
+  }
+}
+
 export function loadConfig(directory: string): ClusterConfig {
   return openPlace(directory).config;
 }
@@ -130,16 +166,19 @@ function resolved(directory: string): string {
   }
 }
 
-function loadFrom(directory: string): ClusterConfig {
-  const path = join(directory, 'falcon.json');
+function loadFrom(directory: string, name = 'falcon.json'): ClusterConfig {
+  return parseConfig(withImagePort(readConfigJson(directory, name)));
+}
+
+/** The file as it is, unchecked. Errors: NOT_INITIALISED, CONFIG_UNREADABLE. */
+export function readConfigJson(directory: string, name = 'falcon.json'): unknown {
+  const path = join(directory, name);
   const text = readBounded(path);
-  let value: unknown;
   try {
-    value = parseJson(text);
+    return parseJson(text);
   } catch (error) {
     throw new FalconError('CONFIG_UNREADABLE', `${path}: ${messageOf(error)}`, { cause: error });
   }
-  return parseConfig(withImagePort(value));
 }
 
 /** A guest image says in its manifest which port its service has; a configuration that names none means that one. */
@@ -190,6 +229,7 @@ export function writeConfig(directory: string, config: ClusterConfig): void {
   } catch (error) {
     throw new FalconError('CONFIG_UNREADABLE', messageOf(error), { cause: error });
   }
+  keepLastGood({ directory, config });
 }
 
 /** The node called `name`. Errors: USAGE. */

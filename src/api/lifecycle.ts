@@ -14,7 +14,7 @@ import { findProcesses, hasWords, keepTail, readPidFile, runsWith, signal } from
 import { waitUntil } from '../lib/time.js';
 import { refuseElsewhere } from './claim.js';
 import { callDaemon, someoneListens } from './client.js';
-import { nodePaths, shmDirectory } from './cluster.js';
+import { nodePaths, openLastGood, shmDirectory } from './cluster.js';
 import type { ClusterConfig, NodeConfig } from './config.js';
 import { isRecord } from './schema.js';
 import { timeoutOf } from './timeouts.js';
@@ -23,6 +23,8 @@ import { timeoutOf } from './timeouts.js';
 export interface ClusterPlace {
   readonly directory: string;
   readonly config: ClusterConfig;
+  /** Why falcon.json cannot be used, if `config` is the last good one instead. */
+  readonly configError?: FalconError;
 }
 
 export type Say = (line: string) => void;
@@ -183,6 +185,7 @@ export async function runHostScript(root: string, verb: 'up' | 'down', directory
   const script = join(root, 'cluster/hosts/net');
   const child = spawn(script, [verb, directory], {
     stdio: ['ignore', 'pipe', 'pipe'],
+    env: { ...process.env, FALCON_NET_CONFIG: JSON.stringify(openLastGood(directory).config) },
     timeout: bounds.hostScriptMs,
   });
   const said = keepTail(child.stdout, child.stderr);

@@ -28,7 +28,11 @@ async function main(args: readonly string[]): Promise<number> {
     return exitCodes.ok;
   }
   const group = commands.filter(({ name }) => groups.has(args[0]) && name.startsWith(`${args[0]} `));
-  if (group.length > 0 && (args.length === 1 || ['--help', '-h'].includes(args[1] ?? ''))) {
+  if (group.length > 0 && args.length === 1) {
+    const verbs = group.map(({ name }) => name).join(', ');
+    throw new FalconError('USAGE', `a command is missing: ${verbs} (falcon ${verb} --help describes them)`);
+  }
+  if (group.length > 0 && ['--help', '-h'].includes(args[1] ?? '')) {
     output.out(overview(group));
     return exitCodes.ok;
   }

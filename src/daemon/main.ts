@@ -2,15 +2,14 @@
 /** falcond: one replica of one virtual machine. */
 import { fstatSync } from 'node:fs';
 import { getSystemErrorName, parseArgs } from 'node:util';
-
 import { pino } from 'pino';
 import type { Logger } from 'pino';
 
 import { loadNative } from '../adapters/native.js';
-import { loadCluster, nodeNamed } from '../api/cluster.js';
+import { keepLastGood, loadCluster, nodeNamed } from '../api/cluster.js';
 import { useTimeouts } from '../api/timeouts.js';
-import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../lib/errors.js';
 import { bounds } from '../lib/bounds.js';
+import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../lib/errors.js';
 import { BoundedLog } from '../lib/log-file.js';
 import { startDaemon } from './daemon.js';
 import { Signals } from './signals.js';
@@ -54,6 +53,7 @@ async function main(): Promise<number> {
   const cluster = loadCluster(values.dir);
   useTimeouts(cluster.config);
   const node = nodeNamed(cluster.config, values.node);
+  keepLastGood(cluster);
   const log = new BoundedLog(1, bounds.daemonLogMaxBytes);
   const logger = pino({ base: { node: node.name }, level: process.env['FALCON_LOG_LEVEL'] ?? 'info' }, log);
   signals.onHangUp(() => reopen(log, logger));

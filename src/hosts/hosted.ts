@@ -16,8 +16,8 @@ export function clusterIn(value: unknown): string {
 }
 
 /** Errors: NOT_INITIALISED, HOST_WRONG if it is here and this machine is none of its hosts. */
-export function clusterHere(cluster: string): ClusterPlace & { readonly node: NodeConfig } {
-  const place = openPlace(join(hostedClusters, cluster));
+export function clusterHere(cluster: string, open = openPlace): ClusterPlace & { readonly node: NodeConfig } {
+  const place = open(join(hostedClusters, cluster));
   const node = place.config.nodes.find((one) => one.ssh !== null && isHere(one));
   if (node === undefined)
     throw new FalconError('HOST_WRONG', `${cluster} has no node with an address of this machine`);

@@ -90,7 +90,7 @@ export class LocalHost implements Host {
   }
 
   async start(): Promise<boolean> {
-    new Permit(this.place, this.node).check();
+    this.requireStartable();
     if ((await this.fate()).running) return false;
     if (this.unit === null) {
       await launch(this.place.directory, this.node.name);
@@ -103,7 +103,7 @@ export class LocalHost implements Host {
   }
 
   async restart(): Promise<void> {
-    new Permit(this.place, this.node).check();
+    this.requireStartable();
     refuseElsewhere(this.place);
     if (this.unit === null) {
       await stopDaemons(this.place, [this.node], this.say);
@@ -111,6 +111,11 @@ export class LocalHost implements Host {
     }
     this.unit.restart();
     await this.untilItAnswers(this.unit);
+  }
+
+  private requireStartable(): void {
+    if (this.place.configError !== undefined) throw this.place.configError;
+    new Permit(this.place, this.node).check();
   }
 
   /** Errors: START_FAILED. */

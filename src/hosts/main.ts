@@ -6,6 +6,7 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 
+import { openLastGood } from '../api/cluster.js';
 import { refuseSecondStart } from '../api/lifecycle.js';
 import { errorReply, formatLine, LineSplitter, parseRequest } from '../api/protocol.js';
 import type { Reply } from '../api/protocol.js';
@@ -108,7 +109,7 @@ async function main([verb, name, ...rest]: readonly string[]): Promise<void> {
   if (verb === 'console') return relayConsole(cluster);
   if (verb !== 'prepare' && verb !== 'tidy') throw new FalconError('USAGE', 'see falcon-host --help');
   if (verb === 'tidy') {
-    const { node, ...place } = clusterHere(cluster);
+    const { node, ...place } = clusterHere(cluster, openLastGood);
     // The unit may have been refused because a replica runs that is none of its own.
     await refuseSecondStart(place, [node]);
     return tidyHost(place, node, say);

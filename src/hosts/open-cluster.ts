@@ -3,11 +3,12 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import type { CallOptions } from '../api/client.js';
-import { nodeNamed, openPlace } from '../api/cluster.js';
+import { keepLastGood, nodeNamed, openLastGood, openPlace } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
 import type { ReplicaStatus } from '../api/status.js';
 import { useTimeouts } from '../api/timeouts.js';
+import { FalconError } from '../lib/errors.js';
 import type { Host } from './host.js';
 import { isHere, LocalHost } from './local-host.js';
 import { RemoteHost } from './remote-host.js';
@@ -24,6 +25,13 @@ const say = (line: string): void => void process.stderr.write(`${line}\n`);
 /** Errors: those of openPlace. */
 export function openCluster(directory: string): OpenCluster {
   return withHosts(openPlace(directory));
+}
+
+/** For observing and stopping, which must survive a typo in falcon.json. Errors: those of openLastGood. */
+export function openDespiteTypo(directory: string): OpenCluster {
+  const place = openLastGood(directory);
+  if (place.configError === undefined) keepLastGood(place);
+  return withHosts(place);
 }
 
 /** From here on the command runs with this cluster's timeouts. */
@@ -54,7 +62,7 @@ export function withHosts(place: ClusterPlace): OpenCluster {
  */
 function ownPart({ config }: ClusterPlace, node: NodeConfig): ClusterPlace | null {
   const directory = join(hostedClusters, config.cluster);
-  return isHere(node) && existsSync(join(directory, 'falcon.json')) ? openPlace(directory) : null;
+  return isHere(node) && existsSync(join(directory, 'falcon.json')) ? openLastGood(directory) : null;
 }
 
 /** Whether the replicas live on machines of their own. */
@@ -69,5 +77,12 @@ export async function statusOf(
 ): Promise<ReplicaStatus> {
   // The shape is the daemon's own promise. One that has not been upgraded yet says nothing of whom it waits for.
   const status = await cluster.host(node).ask('status', {}, options);
+  const { version, formats } = status as Partial<ReplicaStatus>;
+  if (version !== undefined && formats === undefined)
+    throw new FalconError(
+      'VERSION_MISMATCH',
+      `${node} runs a release that is too old for this command or for a rolling upgrade; run falcon down, then falcon up`,
+      { node },
+    );
   return { ...status, bootWait: (status as Partial<ReplicaStatus>).bootWait ?? null };
 }

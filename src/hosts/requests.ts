@@ -13,7 +13,7 @@ import { kernelFiles } from '../adapters/guest-files.js';
 import { oneEmulated } from '../adapters/qemu-arguments.js';
 import { adminRequests } from '../api/admin-requests.js';
 import type { AdminInput, AdminMethod } from '../api/admin-requests.js';
-import { diskPlaces, nodeNamed, writeConfig } from '../api/cluster.js';
+import { diskPlaces, nodeNamed, openLastGood, writeConfig } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
 import type { NodeConfig } from '../api/config.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
@@ -130,7 +130,7 @@ export function arriving(cluster: string): string {
 }
 
 function hostIn({ cluster, node: name }: HostParams<'fate'>): LocalHost {
-  const place = clusterHere(cluster);
+  const place = clusterHere(cluster, openLastGood);
   const node = nodeNamed(place.config, name);
   if (node !== place.node)
     throw new FalconError('HOST_WRONG', `this is the machine of ${place.node.name}, not of ${node.name}`);

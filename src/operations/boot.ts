@@ -4,7 +4,7 @@ import type { AwaitedMember, ReplicaStatus, StatusRow } from '../api/status.js';
 import { openCluster } from '../hosts/open-cluster.js';
 import { FalconError } from '../lib/errors.js';
 import type { Output } from './output.js';
-import { answered, fetchAll, primaryOf } from './replicas.js';
+import { answered, fetchAll, primaryOf, refuseSilence } from './replicas.js';
 import { awaitedLine } from './wait-reasons.js';
 
 export interface BootParams {
@@ -27,8 +27,7 @@ export async function forceBoot(
   if (node !== null && from !== null)
     throw new FalconError('USAGE', '--from gives up all other copies: it does not go with --node');
   const rows = await fetchAll(place);
-  if (answered(rows).length === 0)
-    throw new FalconError('DAEMON_UNREACHABLE', `no replica of ${place.config.cluster} answers`);
+  refuseSilence(place, rows);
   const primary = primaryOf(rows);
   const [leader, awaited] = awaitedBy(primary);
   const source = answered(rows).find((row) => row.node === from);

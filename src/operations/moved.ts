@@ -2,7 +2,7 @@
 import { writeConfig } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
 import type { StatusRow } from '../api/status.js';
-import { hasMachines, openCluster } from '../hosts/open-cluster.js';
+import { hasMachines, openCluster, withHosts } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import type { Output } from './output.js';
 import { answered, fetchAll, primaryOf } from './replicas.js';
@@ -14,16 +14,24 @@ export interface Looked {
   readonly moved: readonly string[];
 }
 
+/** Reports where the directory's falcon.json did not apply. */
 export function sayMoved({ place, moved }: Looked, output: Output): void {
+  if (place.configError !== undefined) {
+    const { code, message } = place.configError;
+    return output.say(`warning: ${code}: ${message}; using the last good configuration`);
+  }
   for (const name of moved)
     output.say(`${name} lives on another host now; ${place.directory} knows that from here on`);
 }
 
 /** For commands that would do the wrong thing to a host that a member has left. */
-export async function openWhereItIs(directory: string, output: Output): Promise<OpenCluster> {
-  const place = openCluster(directory);
-  if (!hasMachines(place)) return place;
-  const looked = await findAll(place);
+export async function openWhereItIs(
+  directory: string,
+  output: Output,
+  open = openCluster,
+): Promise<OpenCluster> {
+  const place = open(directory);
+  const looked = hasMachines(place) ? await findAll(place) : { place, rows: [], moved: [] };
   sayMoved(looked, output);
   return looked.place;
 }
@@ -40,7 +48,7 @@ export async function findAll(place: OpenCluster): Promise<Looked> {
     .config()
     .catch(() => null);
   // Somebody may have changed it meanwhile.
-  const { config: before } = openCluster(place.directory);
+  const { config: before } = place.configError === undefined ? openCluster(place.directory) : place;
   const moved: string[] = [];
   const nodes = before.nodes.map((node) => {
     const there = known?.nodes.find(({ name }) => name === node.name);
@@ -50,7 +58,9 @@ export async function findAll(place: OpenCluster): Promise<Looked> {
     return { ...node, address, port, incarnation, ssh };
   });
   if (moved.length === 0) return { place, rows, moved };
-  writeConfig(place.directory, parseConfig({ ...before, nodes }));
-  const now = openCluster(place.directory);
+  const config = parseConfig({ ...before, nodes });
+  // A broken file is somebody's unfinished edit.
+  if (place.configError === undefined) writeConfig(place.directory, config);
+  const now = withHosts({ ...place, config });
   return { place: now, rows: await fetchAll(now), moved };
 }

@@ -6,7 +6,7 @@ import type { ReplicaStatus, StatusRow } from '../api/status.js';
 import { hasMachines, statusOf } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
-import { asFalconError, FalconError } from '../lib/errors.js';
+import { asFalconError, FalconError, remoteError } from '../lib/errors.js';
 import { waitUntil } from '../lib/time.js';
 
 /**
@@ -57,10 +57,13 @@ async function endOf(cluster: OpenCluster, node: string, code: string): Promise<
   }
 }
 
-/** Errors, if no replica answers: CLUSTER_ELSEWHERE, or DAEMON_UNREACHABLE with the reasons that are known. */
+/** Errors, if no replica answers: CLUSTER_ELSEWHERE, VERSION_MISMATCH, or DAEMON_UNREACHABLE with the reasons that are known. */
 export function refuseSilence(place: ClusterPlace, rows: readonly StatusRow[]): void {
   if (answered(rows).length > 0) return;
   if (!hasMachines(place)) refuseElsewhere(place);
+  for (const row of rows)
+    if ('error' in row && row.error.code === 'VERSION_MISMATCH')
+      throw remoteError(row.error.code, row.error.message);
   const reasons = rows.flatMap((row) => endLines(row).map((line) => `; ${line}`));
   throw new FalconError(
     'DAEMON_UNREACHABLE',

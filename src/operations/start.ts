@@ -2,10 +2,11 @@
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 
-import { loadCluster, nodeNamed } from '../api/cluster.js';
+import { keepLastGood, loadCluster, nodeNamed } from '../api/cluster.js';
 import { changesOf } from '../api/config-changes.js';
 import type { NodeConfig } from '../api/config.js';
 import { findDaemon, refuseSecondStart, stopCluster, stopDaemons } from '../api/lifecycle.js';
+import { keepAddressesUnfiltered } from '../api/old-config.js';
 import { hasMachines, withHosts } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
@@ -35,6 +36,7 @@ export async function startCluster(
   output: Output,
 ): Promise<number> {
   const place = withHosts(loadCluster(directory));
+  keepLastGood(place);
   const started: Started = { place, node: name === null ? null : nodeNamed(place.config, name) };
   if (hasMachines(place)) {
     if (foreground) throw new FalconError('USAGE', '--foreground is for replicas on this machine');
@@ -43,6 +45,11 @@ export async function startCluster(
   if (name === null && !foreground && isPoweredOff(await fetchAll(place)))
     return startMachines(started, noWait, output);
   await refuseSecondStart(place, nodesOf(started));
+  const isCold = place.config.nodes.every((node) => findDaemon(place.directory, node.name) === null);
+  if (isCold && keepAddressesUnfiltered(place.directory))
+    output.say(
+      'falcon.json predates the source address filter: set vm.moreAddresses to null, so that the guest keeps all its addresses',
+    );
   const interrupt = new Interrupt();
   try {
     const launched = await launch(started, interrupt);

@@ -2,7 +2,7 @@
 import { refuseElsewhere } from '../api/claim.js';
 import { nodeNamed } from '../api/cluster.js';
 import { findDaemon, stopCluster } from '../api/lifecycle.js';
-import { hasMachines } from '../hosts/open-cluster.js';
+import { hasMachines, openDespiteTypo } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { asFalconError, formatError } from '../lib/errors.js';
 import { repositoryRoot } from '../lib/root.js';
@@ -24,7 +24,7 @@ export async function stopReplicas(
   { node: only, graceMs }: StopParams,
   output: Output,
 ): Promise<void> {
-  const place = await openWhereItIs(directory, output);
+  const place = await openWhereItIs(directory, output, openDespiteTypo);
   if (only !== null) {
     await stopReplica(place, nodeNamed(place.config, only), output);
     return;

@@ -76,7 +76,7 @@ function masked(line: string): string {
     .replaceAll(/"pid":\d+/g, '"pid":PID')
     .replaceAll(/"uptimeMs":[0-9.]+/g, '"uptimeMs":MS')
     .replaceAll(/\(\d+ (s|min|h|d) ago\)/g, '(N ago)')
-    .replaceAll(/\b\d+ s$/g, 'N s');
+    .replaceAll(/\b\d+ (s|min)$/g, 'N s');
 }
 
 /** The daemon of a node of `demo` says `line` in its log and is no more. */
@@ -107,6 +107,7 @@ void t.test('transcripts', { timeout: 240_000 }, (t) => {
     record(`${verb}--help`);
   record('');
   record('fly');
+  record('member');
   record('up');
   record('up a b');
   record('up demo --fast');
@@ -206,7 +207,10 @@ void t.test('transcripts', { timeout: 240_000 }, (t) => {
   record('up demo');
   writeFileSync(file, good.replace('"nodes"', '"knots"'));
   record('status demo');
+  writeFileSync(file, good);
+  run(['up', 'demo']);
   writeFileSync(file, '{');
+  t.match(run(['status', 'demo']), { code: 0, stdout: /h1 +primary/, stderr: /^warning: CONFIG_UNREADABLE/ });
   record('down demo');
   writeFileSync(file, good);
   rmSync(join(base, 'demo/secret'));

@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { loadConfig } from '../../api/cluster.js';
+import { predatesAddressFilter } from '../../api/old-config.js';
 import { exitCodes } from '../../lib/errors.js';
 import type { Command } from '../command.js';
 
@@ -13,6 +14,10 @@ export const configCheck: Command = {
   run(directory, _options, output) {
     const { cluster, nodes } = loadConfig(directory);
     output.out(`${join(directory, 'falcon.json')} is right: ${cluster}, ${nodes.length} nodes`);
+    if (predatesAddressFilter(directory))
+      output.say(
+        'warning: it predates the source address filter. falcon up sets vm.moreAddresses to null (no filter) when it starts the cluster; set it to [] to filter',
+      );
     return Promise.resolve(exitCodes.ok);
   },
 };

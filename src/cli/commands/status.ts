@@ -1,5 +1,5 @@
 import type { StatusRow } from '../../api/status.js';
-import { openCluster } from '../../hosts/open-cluster.js';
+import { openDespiteTypo } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes } from '../../lib/errors.js';
@@ -22,10 +22,11 @@ export const status: Command = {
     watch: { type: 'boolean', help: 'refresh once a second until ctrl-C' },
   },
   async run(directory, options, output) {
-    const place = openCluster(directory);
+    const place = openDespiteTypo(directory);
     if (options.flag('watch')) return watch(place, options, output);
     const looked = await findAll(place);
     const { place: now, rows } = looked;
+    if (now.configError !== undefined && answered(rows).length === 0) throw now.configError;
     sayMoved(looked, output);
     await print(now, rows, options, output);
     refuseSilence(now, rows);
@@ -34,6 +35,7 @@ export const status: Command = {
 };
 
 async function watch(place: OpenCluster, options: Options, output: Output): Promise<number> {
+  sayMoved({ place, rows: [], moved: [] }, output);
   const interrupt = new Interrupt();
   const clear = process.stdout.isTTY ? '\x1b[H\x1b[J' : '';
   try {
