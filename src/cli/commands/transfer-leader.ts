@@ -1,10 +1,7 @@
 import { nodeNamed } from '../../api/cluster.js';
-import type { ReplicaStatus } from '../../api/status.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
-import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { bounds } from '../../lib/bounds.js';
-import { exitCodes, FalconError } from '../../lib/errors.js';
-import { fetchAll, primaryOf, refuseSilence } from '../../operations/replicas.js';
+import { exitCodes } from '../../lib/errors.js';
+import { transferLeadership } from '../../operations/transfer-leader.js';
 import type { Command } from '../command.js';
 
 export const transferLeader: Command = {
@@ -34,20 +31,9 @@ export const transferLeader: Command = {
       output.out(`${from} does not lead`);
       return exitCodes.ok;
     }
-    const primary = from === null ? await findPrimary(place) : { node: from };
-    if (primary === null) throw new FalconError('TRANSFER_REFUSED', 'there is no primary now');
-    if (primary.node === to) {
-      output.out(`${to} is the primary already`);
-      return exitCodes.ok;
-    }
-    await place.host(primary.node).ask('transfer-leader', { to }, { timeoutMs: bounds.adminTransferMs });
-    output.out(`${primary.node} has handed over${to === null ? '' : ` to ${to}`}`);
+    const done = await transferLeadership(place, to, from);
+    if (!done.transferred) output.out(`${to} is the primary already`);
+    else output.out(`${done.from} has handed over${to === null ? '' : ` to ${to}`}`);
     return exitCodes.ok;
   },
 };
-
-async function findPrimary(place: OpenCluster): Promise<ReplicaStatus | null> {
-  const rows = await fetchAll(place);
-  refuseSilence(place, rows);
-  return primaryOf(rows);
-}
