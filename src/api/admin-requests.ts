@@ -7,6 +7,7 @@ import type { ClusterConfig } from './config.js';
 import type { EventRecord } from './events.js';
 import { hostSchema, orderSchema } from './fleet-order.js';
 import type { FleetEvent, FleetStatus } from './fleet.js';
+import type { Latencies } from './latencies.js';
 import { returns } from './request-table.js';
 import type { InputOf, ParamsOf, RequestTable, ResultOf } from './request-table.js';
 import type { DiskCheckResult, DivergenceReport, ReplicaStatus, SyncRecord, VerifyResult } from './status.js';
@@ -167,6 +168,11 @@ export const adminRequests = {
     params: safetyParams,
     result: returns<Partial<ClusterConfig['timing']>>('the settings in force'),
     refusal: 'CONFIG_INVALID',
+  },
+  latencies: {
+    description: "Report this replica's output hold and checkpoint pauses since its start.",
+    params: none,
+    result: returns<Latencies>('`{outputHold, checkpointPause}`, each `{count, sumMs}`'),
   },
   events: {
     description: "Read this replica's event journal.",

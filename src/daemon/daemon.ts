@@ -66,6 +66,7 @@ import {
   withSafety,
 } from './requests.js';
 import { Journal } from './journal.js';
+import { latenciesOf } from './latencies.js';
 import { Placement } from './placement.js';
 import { logRdmaLink } from './rdma-link.js';
 import { Recorder } from './recorder.js';
@@ -304,6 +305,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
         setImmediate(() => end(null));
         return { stopping: true, keepsMemory: engine.vm.guest.keepsMemory };
       },
+      latencies: () => latenciesOf(plane.progress()),
       divergence: () => divergenceReport(sources()),
       'transfer-leader': (params) => transferLeader(cluster, engine, params, now()),
       sync: (params) => sync(cluster, engine, params),

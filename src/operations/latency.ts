@@ -1,0 +1,8 @@
+/** A replica's latency totals. */
+import type { Latencies } from '../api/latencies.js';
+import type { OpenCluster } from '../hosts/open-cluster.js';
+
+/** Errors: those of Host.ask; METHOD_UNKNOWN from an older release. */
+export function readLatencies(cluster: OpenCluster, node: string): Promise<Latencies> {
+  return cluster.host(node).ask('latencies', {});
+}
