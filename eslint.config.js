@@ -1,4 +1,12 @@
+import { readFileSync } from 'node:fs';
+
 import tseslint from 'typescript-eslint';
+
+const dom = readFileSync(new URL('node_modules/typescript/lib/lib.dom.d.ts', import.meta.url), 'utf8');
+/** Such as `name`, `status`, `event` and `close`. */
+const browserOnlyGlobals = [...new Set(dom.match(/(?<=^declare (?:var|const|function) )[a-z]\w*/gm))].filter(
+  (name) => !(name in globalThis),
+);
 
 export default tseslint.config(
   { ignores: ['dist/', 'build/', 'node_modules/', '.tap/'] },
@@ -27,6 +35,22 @@ export default tseslint.config(
           message: 'Node.js 20 forgets such signals: use limited() of src/lib/time.ts.',
         },
         { selector: 'TSEnumDeclaration', message: 'Use a tagged union or an `as const` table.' },
+      ],
+    },
+  },
+  {
+    // The page brings the DOM's declarations into the one TypeScript project, where they would hide a missing variable.
+    files: ['src/**/*.ts', 'test/**/*.ts', 'bench/**/*.ts', 'cluster/**/*.ts'],
+    ignores: ['src/ui/page/**'],
+    rules: { 'no-restricted-globals': ['error', ...browserOnlyGlobals] },
+  },
+  {
+    files: ['src/ui/page/**/*.ts'],
+    rules: {
+      'no-restricted-globals': ['error', 'Buffer', 'global', 'process', 'setImmediate'],
+      '@typescript-eslint/no-restricted-imports': [
+        'error',
+        { patterns: [{ regex: '^(?!\\./)', allowTypeImports: true, message: 'The page has no bundler.' }] },
       ],
     },
   },

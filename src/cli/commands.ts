@@ -28,6 +28,7 @@ import { serves } from './commands/serves.js';
 import { status } from './commands/status.js';
 import { sync } from './commands/sync.js';
 import { transferLeader } from './commands/transfer-leader.js';
+import { ui } from './commands/ui.js';
 import { up } from './commands/up.js';
 import { verify } from './commands/verify.js';
 import { vmAdd, vmList, vmRemove } from './commands/vm.js';
@@ -45,6 +46,7 @@ export const commands: readonly Command[] = [
   reboot,
   reset,
   events,
+  ui,
   divergence,
   sync,
   verify,

@@ -209,6 +209,19 @@ export const defaultBounds = {
   /** A member whose last offer is older is no candidate. */
   placementOfferMs: 3_500,
 
+  // the live page and its API
+  uiPollMs: 1_000,
+  /** A poll waits so long for a host. */
+  uiHostMs: 3_000,
+  /** A status this old is reported as unknown. */
+  uiStaleMs: 8_000,
+  uiEventsKept: 200,
+  uiLatencyPointsKept: 300,
+  uiMaxConnections: 256,
+  /** For a request to arrive. */
+  uiRequestMs: 10_000,
+  uiBodyMaxBytes: 64 * 1024,
+
   // the checkpoint stream
   /** Heartbeats can queue behind so much on a connection. */
   streamRingBytes: 2 ** 20,
@@ -414,6 +427,7 @@ function checkRelations(): void {
     'a host that lives can say that its replica hangs',
   );
   assert(bounds.statusWatchMs < bounds.adminIdleMs, 'a watching client is not idle');
+  assert(bounds.uiStaleMs > 2 * bounds.uiHostMs + bounds.uiPollMs, 'one silent host hides no status');
   assert(bounds.pollMs < bounds.progressMs);
   assert(bounds.snapshotPartBytes + 1024 < 128 * 1024, 'an entry of the log has room for a part');
   assert(

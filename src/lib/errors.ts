@@ -106,6 +106,13 @@ export const errorTable = {
   METHOD_UNKNOWN: { severity: 'error', exit: x.refused, text: 'the daemon has no such method' },
   ADMIN_BUSY: { severity: 'error', exit: x.refused, text: 'too many connections to the daemon' },
 
+  // the HTTP API
+  PORT_UNAVAILABLE: { severity: 'error', exit: x.failure, text: 'the port cannot be opened' },
+  TOKEN_WRONG: { severity: 'error', exit: x.refused, text: 'the token is missing or wrong' },
+  ORIGIN_REFUSED: { severity: 'error', exit: x.refused, text: 'the request comes from another origin' },
+  READ_ONLY: { severity: 'error', exit: x.refused, text: 'the server is read-only' },
+  RESOURCE_UNKNOWN: { severity: 'error', exit: x.refused, text: 'the API has no such resource' },
+
   // the log and the vote
   LOG_DAMAGED: { severity: 'error', exit: x.storage, text: 'the log is damaged below its durable mark' },
   RECORD_RING_FULL: { severity: 'warning', exit: x.failure, text: 'the ring of records is full' },

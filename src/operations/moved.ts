@@ -39,8 +39,8 @@ export async function openWhereItIs(
 /**
  * Asks all replicas, and one that has a say where they all are; the directory is told. A host whose member was replaced may answer still.
  */
-export async function findAll(place: OpenCluster): Promise<Looked> {
-  const rows = await fetchAll(place);
+export async function findAll(place: OpenCluster, deadlineMs?: number): Promise<Looked> {
+  const rows = await fetchAll(place, null, deadlineMs);
   const knows = primaryOf(rows) ?? answered(rows)[0];
   if (knows === undefined || !hasMachines(place)) return { place, rows, moved: [] };
   const known = await place

@@ -11,13 +11,22 @@ import { waitUntil } from '../lib/time.js';
 
 /**
  * One row per node, in the order of the configuration. A machine that is gone answers nothing, not even that: it is not waited for long if a primary that serves does not
- * hear it either. `except`: a node that is not asked.
+ * hear it either. `except`: a node that is not asked. `deadlineMs`: no host is waited for longer.
  */
-export async function fetchAll(cluster: OpenCluster, except: string | null = null): Promise<StatusRow[]> {
+export async function fetchAll(
+  cluster: OpenCluster,
+  except: string | null = null,
+  deadlineMs?: number,
+): Promise<StatusRow[]> {
   const rows = new Map<string, StatusRow>();
   const nodes = cluster.config.nodes.filter(({ name }) => name !== except);
   const limits = new Map(nodes.map(({ name }) => [name, new AbortController()] as const));
   const timers: NodeJS.Timeout[] = [];
+  const abortAll = (): void => {
+    for (const [name, limit] of limits)
+      limit.abort(new FalconError('HOST_UNREACHABLE', `${name} has not responded in ${deadlineMs} ms`));
+  };
+  if (deadlineMs !== undefined) timers.push(setTimeout(abortAll, deadlineMs));
   await Promise.all(
     nodes.map(async ({ name }) => {
       const row = await fetchOne(cluster, name, limits.get(name)!.signal);

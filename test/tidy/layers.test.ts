@@ -25,7 +25,8 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   metrics: ['lib', 'api', 'fleet', 'guest'],
   import: ['lib'],
   operations: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'guest', 'import'],
-  cli: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'manager', 'guest', 'operations'],
+  ui: ['lib', 'api', 'hosts', 'guest', 'operations'],
+  cli: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'manager', 'guest', 'operations', 'ui'],
   daemon: [
     ...['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'engine', 'adapters', 'api'],
     ...['fleet', 'manager', 'guest', 'metrics'],

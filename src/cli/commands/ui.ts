@@ -1,0 +1,59 @@
+import { openPlace } from '../../api/cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { exitCodes, FalconError } from '../../lib/errors.js';
+import { Interrupt } from '../../lib/interrupt.js';
+import type { Command } from '../command.js';
+
+const portMax = 65_535;
+
+export const ui: Command = {
+  name: 'ui',
+  summary: 'serve a live web page and an HTTP API on loopback',
+  about:
+    'Shows protection, hosts, latency and events in a browser, until ctrl-C. It listens on 127.0.0.1\n' +
+    'and prints an address with a token that is new at each start. Use an SSH tunnel from another machine.',
+  options: {
+    port: { type: 'string', value: 'PORT', fallback: '8470', help: 'the TCP port; 0 takes a free one' },
+    'allow-writes': { type: 'boolean', help: 'allow leadership transfer' },
+    json: { type: 'boolean', help: 'print url, origin and token as a JSON object' },
+  },
+  async run(directory, options, output) {
+    const port = parsePort(options.needed('port'));
+    const writable = options.flag('allow-writes');
+    const { directory: real, config } = openPlace(directory);
+    const vm = {
+      cluster: config.cluster,
+      name: config.cluster.replace(/-[0-9a-f]{8}$/, ''),
+      directory: real,
+    };
+    // No other command pays for loading the server.
+    const { Monitors } = await import('../../ui/monitors.js');
+    const { startUiServer } = await import('../../ui/server.js');
+    const monitors = new Monitors(() => [vm], { writable });
+    await monitors.poll();
+    const server = await startUiServer(monitors, port);
+    const interrupt = new Interrupt();
+    const { origin, token } = server;
+    const url = `${origin}/#token=${token}`;
+    output.out(options.flag('json') ? JSON.stringify({ url, origin, token }) : url);
+    output.say(
+      `${writable ? 'writes are allowed' : 'read-only'}; keep the address secret; ctrl-C stops the server`,
+    );
+    while (interrupt.signal === null) {
+      void monitors.poll();
+      await interrupt.pause(bounds.uiPollMs);
+    }
+    interrupt.dispose();
+    await server.close();
+    return exitCodes.ok;
+  },
+};
+
+function parsePort(text: string): number {
+  if (!/^\d{1,5}$/.test(text) || Number(text) > portMax)
+    throw new FalconError(
+      'USAGE',
+      `--port must be a number from 0 to ${portMax}, not ${JSON.stringify(text)}`,
+    );
+  return Number(text);
+}

@@ -1,0 +1,34 @@
+/** The files of the page. They are read once into a table, so no path of a request ever reaches the file system. */
+import { readdirSync, readFileSync } from 'node:fs';
+import { basename, extname, join } from 'node:path';
+
+import { repositoryRoot } from '../lib/root.js';
+
+export interface Asset {
+  readonly type: string;
+  readonly text: string;
+}
+
+const types: Readonly<Record<string, string>> = {
+  '.css': 'text/css',
+  '.html': 'text/html',
+  '.js': 'text/javascript',
+  '.svg': 'image/svg+xml',
+};
+
+/** By the path of their URL. */
+export function loadAssets(): ReadonlyMap<string, Asset> {
+  const files = [...filesIn('src/ui/static'), ...filesIn('dist/src/ui/page')];
+  const assets = new Map<string, Asset>();
+  for (const file of files) {
+    const type = types[extname(file)];
+    const path = basename(file) === 'index.html' ? '/' : `/${basename(file)}`;
+    if (type !== undefined) assets.set(path, { type, text: readFileSync(file, 'utf8') });
+  }
+  return assets;
+}
+
+function filesIn(directory: string): string[] {
+  const path = join(repositoryRoot, directory);
+  return readdirSync(path).map((name) => join(path, name));
+}

@@ -1,0 +1,54 @@
+/** Builds and updates the page. Strings only ever become text nodes, never markup. */
+/// <reference lib="dom" />
+
+/** The colour of a state. `none` is grey. */
+export type Tone = 'good' | 'warn' | 'bad' | 'accent' | 'none';
+
+type Attributes = Readonly<Record<string, string | number | boolean>>;
+export type Child = Node | string | null;
+
+export function html(tag: string, attributes: Attributes = {}, ...children: readonly Child[]): Element {
+  return fill(document.createElement(tag), attributes, children);
+}
+
+export function svg(tag: string, attributes: Attributes = {}, ...children: readonly Child[]): Element {
+  return fill(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes, children);
+}
+
+export function badge(text: string, tone: Tone): Element {
+  return html('span', { class: 'badge', 'data-tone': tone }, text);
+}
+
+export function part(id: string): HTMLElement {
+  const found = document.getElementById(id);
+  if (found === null) throw new Error(`the page has no #${id}`);
+  return found;
+}
+
+/** Gives `parent` these children, changing as little as possible: focus, a selection and a click in progress survive. */
+export function show(parent: Element, ...children: readonly Child[]): void {
+  const wanted = children.flatMap((child) => (typeof child === 'string' ? new Text(child) : (child ?? [])));
+  const present = [...parent.childNodes];
+  for (const surplus of present.slice(wanted.length)) surplus.remove();
+  for (const [i, node] of wanted.entries()) {
+    const old = present[i];
+    if (old === undefined) parent.append(node);
+    else if (!old.isEqualNode(node)) update(old, node);
+  }
+}
+
+function update(old: ChildNode, node: Node): void {
+  if (!(old instanceof Element && node instanceof Element && old.tagName === node.tagName))
+    return old.replaceWith(node);
+  for (const name of old.getAttributeNames()) if (!node.hasAttribute(name)) old.removeAttribute(name);
+  for (const { name, value } of node.attributes) old.setAttribute(name, value);
+  show(old, ...node.childNodes);
+}
+
+function fill(element: Element, attributes: Attributes, children: readonly Child[]): Element {
+  for (const [name, value] of Object.entries(attributes)) {
+    if (value !== false) element.setAttribute(name, value === true ? '' : String(value));
+  }
+  element.append(...children.filter((child) => child !== null));
+  return element;
+}

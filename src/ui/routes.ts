@@ -1,0 +1,71 @@
+/** Every route of the HTTP API. */
+import { z } from 'zod';
+
+import { version } from '../lib/formats.js';
+import { route } from './route.js';
+import type { Route } from './route.js';
+import * as schemas from './schemas.js';
+
+const nothing = z.strictObject({});
+
+export const routes: readonly Route[] = [
+  route(
+    {
+      id: 'listVms',
+      method: 'GET',
+      path: '/vms',
+      summary: 'List the VMs with their protection and hosts',
+      input: nothing,
+      result: schemas.overview,
+    },
+    ({ backend }) => ({
+      version,
+      writable: backend.writable,
+      vms: [...backend.vms().values()].map((vm) => vm.view()),
+    }),
+  ),
+  route(
+    {
+      id: 'getVm',
+      method: 'GET',
+      path: '/vms/{vm}',
+      summary: 'Get the protection and hosts of one VM',
+      input: nothing,
+      result: schemas.vm,
+    },
+    ({ vm }) => vm().view(),
+  ),
+  route(
+    {
+      id: 'getEvents',
+      method: 'GET',
+      path: '/vms/{vm}/events',
+      summary: 'Get the newest events of all replicas',
+      input: nothing,
+      result: schemas.timeline,
+    },
+    ({ vm }) => vm().timeline(),
+  ),
+  route(
+    {
+      id: 'getLatency',
+      method: 'GET',
+      path: '/vms/{vm}/latency',
+      summary: 'Get the output hold and checkpoint pause of the last minutes',
+      input: nothing,
+      result: schemas.latency,
+    },
+    ({ vm }) => vm().latency(),
+  ),
+  route(
+    {
+      id: 'transferLeader',
+      method: 'POST',
+      path: '/vms/{vm}/transfer-leader',
+      summary: 'Make another replica the primary',
+      input: schemas.transferRequest,
+      result: schemas.transferResult,
+    },
+    ({ vm, input }) => vm().transferLeader(input.to),
+  ),
+];

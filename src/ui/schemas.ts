@@ -1,0 +1,118 @@
+/** The bodies of the HTTP API. The server, the page and the OpenAPI description all take their shapes from here. */
+import { z } from 'zod';
+
+import { healthStates } from '../api/health.js';
+import type { Parsed } from '../api/schema.js';
+import { bounds } from '../lib/bounds.js';
+
+const time = z.iso.datetime();
+const count = z.int().nonnegative();
+const nodeName = z.string().min(1).max(bounds.nodeNameMaxChars);
+
+const problem = z.object({
+  code: z.string().describe('One of the error codes of the command line.'),
+  message: z.string(),
+});
+
+export const errorBody = z.object({ error: problem });
+
+const host = z.object({
+  name: nodeName,
+  address: z.string(),
+  standing: z
+    .string()
+    .nullable()
+    .describe('As the primary reports it, such as in-sync, syncing or unreachable. null without a primary.'),
+  replica: z
+    .object({
+      role: z.string().describe('primary, backup, candidate or witness.'),
+      passive: z.boolean().describe('Its guest is paused and receives checkpoints.'),
+      guest: z.string().describe('The state of its guest.'),
+      view: count,
+      commitOp: count,
+      lagOps: z.int().describe('Committed entries that its guest has not received.'),
+      uptimeMs: z.number(),
+      version: z.string(),
+    })
+    .nullable()
+    .describe('null if the replica did not respond.'),
+  error: problem.nullable().describe('Why the replica did not respond.'),
+});
+
+export const vm = z.object({
+  id: z.string().describe('Names the VM in paths.'),
+  cluster: z.string(),
+  name: z.string(),
+  directory: z.string(),
+  health: z
+    .object({
+      state: z.enum(healthStates),
+      reason: z.string(),
+      remedy: z.string().nullable().describe('A shell command.'),
+    })
+    .describe('As falcon health reports it. UNKNOWN also if the last poll is too old.'),
+  primary: nodeName.nullable(),
+  failures: z
+    .object({ tolerated: count, designed: count })
+    .nullable()
+    .describe('How many hosts may fail now, and when all are healthy. null if that is not known.'),
+  guest: z
+    .object({ address: z.string(), cpus: count, memoryMiB: count })
+    .nullable()
+    .describe('null for a cluster without a VM, or if its configuration cannot be read.'),
+  hosts: z.array(host),
+});
+
+export const overview = z.object({
+  version: z.string(),
+  writable: z.boolean().describe('Whether the server was started with --allow-writes.'),
+  vms: z.array(vm),
+});
+
+const event = z.object({
+  at: z.string().describe("ISO 8601, by the clock of the replica's host."),
+  node: z.string(),
+  source: z.string(),
+  event: z.string(),
+  severity: z.string(),
+  detail: z.string(),
+  reason: z.string(),
+  durationMs: z.number().nullable(),
+});
+
+export const timeline = z.object({
+  events: z.array(event).describe(`The newest ${bounds.uiEventsKept}, oldest first.`),
+  gaps: z.array(z.string()).describe('Why events may be missing. Empty if all journals were read just now.'),
+});
+
+const mean = z
+  .object({ samples: count, meanMs: z.number() })
+  .nullable()
+  .describe('null if there was no sample.');
+
+export const latency = z.object({
+  now: time.describe("By the server's clock, as the points are."),
+  points: z
+    .array(z.object({ at: time, primary: nodeName, outputHold: mean, checkpointPause: mean }))
+    .describe('One for each interval between two polls of the same primary, oldest first.'),
+  error: problem.nullable().describe('Why the last poll gave no measurement.'),
+});
+
+export const transferRequest = z.strictObject({
+  to: nodeName.nullable().default(null).describe('The new primary. null lets the primary choose.'),
+});
+
+export const transferResult = z.object({
+  from: nodeName.describe('The primary that was asked.'),
+  transferred: z.boolean().describe('false if the target was the primary already.'),
+});
+
+export type Problem = Parsed<typeof problem>;
+export type HostView = Parsed<typeof host>;
+export type VmView = Parsed<typeof vm>;
+export type Overview = Parsed<typeof overview>;
+export type EventView = Parsed<typeof event>;
+export type TimelineView = Parsed<typeof timeline>;
+export type LatencyView = Parsed<typeof latency>;
+export type LatencyPoint = LatencyView['points'][number];
+export type TransferResult = Parsed<typeof transferResult>;

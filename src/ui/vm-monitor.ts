@@ -1,0 +1,121 @@
+/**
+ * Polls one VM and keeps the results. Requests read what is kept, so more open pages put no more load on the replicas, and
+ * a host that hangs delays no response.
+ */
+import { setTimeout as delay } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
+
+import { openPlace } from '../api/cluster.js';
+import { withHosts } from '../hosts/open-cluster.js';
+import type { OpenCluster } from '../hosts/open-cluster.js';
+import { bounds } from '../lib/bounds.js';
+import { asFalconError, FalconError } from '../lib/errors.js';
+import { formatDuration } from '../lib/units.js';
+import { checkHealth } from '../operations/health.js';
+import { readLatencies } from '../operations/latency.js';
+import { findAll } from '../operations/moved.js';
+import { primaryOf } from '../operations/replicas.js';
+import { vmTimeline } from '../operations/timeline.js';
+import { transferLeadership } from '../operations/transfer-leader.js';
+import { LatencySeries } from './latency-series.js';
+import { RecentEvents } from './recent-events.js';
+import type { VmBackend } from './route.js';
+import type { LatencyView, TimelineView, TransferResult, VmView } from './schemas.js';
+import { unknown, vmView } from './vm-view.js';
+import type { Observation, VmIdentity } from './vm-view.js';
+
+interface Connection {
+  readonly cluster: OpenCluster;
+  readonly events: RecentEvents;
+}
+
+export class VmMonitor implements VmBackend {
+  readonly identity: VmIdentity;
+  private readonly now: () => number;
+  private readonly series = new LatencySeries();
+  private readonly running = new Set<string>();
+  private connection: Connection | null = null;
+  private observation: Observation = unknown(null, 'the replicas have not been polled yet');
+  /** When the poll for the observation began. */
+  private observedAt: number;
+
+  /** `now`: monotonic milliseconds. */
+  constructor(identity: VmIdentity, now: () => number) {
+    this.identity = identity;
+    this.now = now;
+    this.observedAt = now();
+  }
+
+  /** Starts each poll whose predecessor has ended. Never rejects. */
+  async poll(): Promise<void> {
+    await Promise.all([
+      this.alone('status', () => this.pollStatus()),
+      this.alone('latency', () => this.pollLatency()),
+    ]);
+  }
+
+  view(): VmView {
+    const ageMs = this.now() - this.observedAt;
+    if (ageMs <= bounds.uiStaleMs) return vmView(this.identity, this.observation);
+    const reason = `the last status is ${formatDuration(ageMs)} old`;
+    return vmView(this.identity, unknown(this.observation.config, reason));
+  }
+
+  timeline(): Promise<TimelineView> {
+    return this.connect().events.read(delay(bounds.uiPollMs, null, { ref: false }));
+  }
+
+  latency(): LatencyView {
+    return { now: new Date().toISOString(), points: this.series.points, error: this.series.error };
+  }
+
+  transferLeader(to: string | null): Promise<TransferResult> {
+    return transferLeadership(this.connect().cluster, to);
+  }
+
+  private async alone(name: string, poll: () => Promise<void>): Promise<void> {
+    if (this.running.has(name)) return;
+    this.running.add(name);
+    await poll();
+    this.running.delete(name);
+  }
+
+  /** Keeps the SSH sessions for as long as the configuration is the same. Errors: those of openPlace. */
+  private connect(): Connection {
+    const place = openPlace(this.identity.directory);
+    const { cluster: name, nodes } = place.config;
+    if (name !== this.identity.cluster)
+      throw new FalconError('NOT_INITIALISED', `${name} has replaced ${this.identity.cluster} there`);
+    if (this.connection !== null && isDeepStrictEqual(this.connection.cluster.config, place.config))
+      return this.connection;
+    const cluster = withHosts(place);
+    const timelines = nodes.map(
+      ({ name: node }) => [node, vmTimeline(cluster, { node, since: null })] as const,
+    );
+    this.connection = { cluster, events: new RecentEvents(new Map(timelines), this.now) };
+    return this.connection;
+  }
+
+  private async pollStatus(): Promise<void> {
+    const startedAt = this.now();
+    try {
+      const { place, rows } = await findAll(this.connect().cluster, bounds.uiHostMs);
+      this.observation = { config: place.config, rows, health: await checkHealth(place, rows) };
+    } catch (error) {
+      const { code, message } = asFalconError(error);
+      this.observation = unknown(this.observation.config, `${code}: ${message}`);
+    }
+    this.observedAt = startedAt;
+  }
+
+  private async pollLatency(): Promise<void> {
+    const primary = primaryOf(this.observation.rows);
+    if (primary === null) return this.series.miss({ code: 'NOT_PRIMARY', message: 'no primary responds' });
+    try {
+      const latencies = await readLatencies(this.connect().cluster, primary.node);
+      this.series.add({ at: new Date(), primary: primary.node, view: primary.view, latencies });
+    } catch (error) {
+      this.series.miss(asFalconError(error));
+    }
+  }
+}

@@ -1,0 +1,61 @@
+/** A VM and its hosts as the API reports them, from the replicas' status. */
+import type { ClusterConfig, NodeConfig } from '../api/config.js';
+import { memberIn, verdictOf } from '../api/protection.js';
+import type { StatusRow } from '../api/status.js';
+import type { Verdict } from '../guest/verdict.js';
+import type { Health } from '../operations/health.js';
+import { answered, primaryOf } from '../operations/replicas.js';
+import type { HostView, VmView } from './schemas.js';
+
+export type VmIdentity = Pick<VmView, 'id' | 'cluster' | 'name' | 'directory'>;
+
+export interface Observation {
+  /** null: it cannot be read. */
+  readonly config: ClusterConfig | null;
+  readonly rows: readonly StatusRow[];
+  readonly health: Health;
+}
+
+export function unknown(config: ClusterConfig | null, reason: string): Observation {
+  return { config, rows: [], health: { state: 'UNKNOWN', reason, remedy: null } };
+}
+
+export function vmView(identity: VmIdentity, { config, rows, health }: Observation): VmView {
+  const primary = primaryOf(rows);
+  const newestView = Math.max(...answered(rows).map(({ view }) => view));
+  // What a deposed primary believes about the others is out of date.
+  const leads = primary !== null && (primary.view === newestView || verdictOf(primary).serving);
+  const verdict = leads ? verdictOf(primary) : null;
+  const vm = config?.vm;
+  return {
+    ...identity,
+    health,
+    primary: leads ? primary.node : null,
+    failures: verdict && { tolerated: verdict.tolerated, designed: verdict.designed },
+    guest: vm?.kind === 'qemu' ? { address: vm.address, cpus: vm.cpus, memoryMiB: vm.memoryMiB } : null,
+    hosts: (config?.nodes ?? []).map((node) => hostView(node, rows, verdict)),
+  };
+}
+
+function hostView(
+  { name, address }: NodeConfig,
+  rows: readonly StatusRow[],
+  verdict: Verdict<string> | null,
+): HostView {
+  const host = { name, address, standing: verdict && memberIn(verdict, name).standing };
+  const row = rows.find(({ node }) => node === name);
+  if (row === undefined) return { ...host, replica: null, error: null };
+  if ('error' in row)
+    return {
+      ...host,
+      replica: null,
+      error: { code: row.error.code, message: row.ended ?? row.error.message },
+    };
+  const { role, guest, view, commitOp, lagOps, uptimeMs, version } = row;
+  const passive = guest.passive === true;
+  return {
+    ...host,
+    replica: { role, passive, guest: guest.state, view, commitOp, lagOps, uptimeMs, version },
+    error: null,
+  };
+}

@@ -1,0 +1,117 @@
+/** For tests of `falcon ui`: the command as a process, and a backend whose data a test sets. */
+import { spawn } from 'node:child_process';
+import type { ChildProcess } from 'node:child_process';
+import { once } from 'node:events';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+
+import { keepTail } from '../../src/lib/processes.js';
+import { repositoryRoot } from '../../src/lib/root.js';
+import type { Backend, VmBackend } from '../../src/ui/route.js';
+import type {
+  EventView,
+  HostView,
+  LatencyView,
+  TimelineView,
+  TransferResult,
+  VmView,
+} from '../../src/ui/schemas.js';
+import { startUiServer } from '../../src/ui/server.js';
+import type { UiServer } from '../../src/ui/server.js';
+
+interface Test {
+  teardown(handler: () => unknown): void;
+}
+
+export interface UiProcess {
+  readonly url: string;
+  readonly origin: string;
+  readonly token: string;
+  readonly child: ChildProcess;
+}
+
+/** On a free port. `program`: the words that run `falcon`. */
+export async function startUi(
+  t: Test,
+  args: readonly string[],
+  [program = '', ...words]: readonly string[] = [
+    process.execPath,
+    join(repositoryRoot, 'dist/src/cli/main.js'),
+  ],
+): Promise<UiProcess> {
+  const child = spawn(program, [...words, 'ui', ...args, '--port', '0', '--json']);
+  t.teardown(() => child.kill('SIGKILL'));
+  const errors = keepTail(child.stderr);
+  const lines = createInterface(child.stdout);
+  const [line] = (await Promise.race([once(lines, 'line'), once(child, 'close')])) as unknown[];
+  if (typeof line !== 'string') throw new Error(`falcon ui has ended: ${errors()}`);
+  return { ...(JSON.parse(line) as Omit<UiProcess, 'child'>), child };
+}
+
+/** A POST if there is a body. */
+export async function callApi(
+  { origin, token }: Pick<UiProcess, 'origin' | 'token'>,
+  path: string,
+  body?: object,
+): Promise<{ readonly status: number; readonly body: unknown }> {
+  const response = await fetch(`${origin}/api/v1${path}`, {
+    headers: { Authorization: `Bearer ${token}`, 'Content-Type': 'application/json' },
+    ...(body !== undefined && { method: 'POST', body: JSON.stringify(body) }),
+  });
+  return { status: response.status, body: (await response.json()) as unknown };
+}
+
+export function healthyHost(name: string, role: string): HostView {
+  const replica = { role, passive: false, guest: 'ready', view: 1, commitOp: 9, lagOps: 0 };
+  return {
+    ...{ name, address: '127.0.0.1', standing: 'in-sync', error: null },
+    replica: { ...replica, uptimeMs: 5000, version: '0.0.0' },
+  };
+}
+
+export class FakeVm implements VmBackend {
+  current: VmView;
+  events: EventView[] = [];
+  /** The targets that it was asked for. */
+  readonly transfers: (string | null)[] = [];
+  failure: Error | null = null;
+
+  constructor(id: string) {
+    this.current = {
+      ...{ id, cluster: id, name: id, directory: `/srv/${id}` },
+      health: { state: 'PROTECTED', reason: 'the VM tolerates 1 host failure', remedy: null },
+      primary: 'h1',
+      failures: { tolerated: 1, designed: 1 },
+      guest: { address: '10.0.0.2', cpus: 1, memoryMiB: 256 },
+      hosts: [healthyHost('h1', 'primary'), healthyHost('h2', 'backup'), healthyHost('h3', 'backup')],
+    };
+  }
+
+  view(): VmView {
+    return this.current;
+  }
+
+  async timeline(): Promise<TimelineView> {
+    return { events: this.events, gaps: [] };
+  }
+
+  latency(): LatencyView {
+    const now = new Date().toISOString();
+    const outputHold = { samples: 10, meanMs: 4 };
+    return { now, points: [{ at: now, primary: 'h1', outputHold, checkpointPause: null }], error: null };
+  }
+
+  async transferLeader(to: string | null): Promise<TransferResult> {
+    if (this.failure !== null) throw this.failure;
+    this.transfers.push(to);
+    return { from: 'h1', transferred: true };
+  }
+}
+
+/** The real server over these VMs, on a free port. */
+export async function serveFakes(t: Test, vms: readonly FakeVm[], writable: boolean): Promise<UiServer> {
+  const backend: Backend = { writable, vms: () => new Map(vms.map((vm) => [vm.current.id, vm])) };
+  const server = await startUiServer(backend, 0);
+  t.teardown(() => server.close());
+  return server;
+}
