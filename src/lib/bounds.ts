@@ -221,6 +221,9 @@ export const defaultBounds = {
   /** For a request to arrive. */
   uiRequestMs: 10_000,
   uiBodyMaxBytes: 64 * 1024,
+  uiConsoleKeptBytes: 64 * 1024,
+  /** A console that nobody has read for so long is detached. */
+  uiConsoleIdleMs: 10_000,
 
   // the checkpoint stream
   /** Heartbeats can queue behind so much on a connection. */

@@ -1,5 +1,6 @@
 /** The files of the page. They are read once into a table, so no path of a request ever reaches the file system. */
 import { readdirSync, readFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
 import { basename, extname, join } from 'node:path';
 
 import { repositoryRoot } from '../lib/root.js';
@@ -13,12 +14,19 @@ const types: Readonly<Record<string, string>> = {
   '.css': 'text/css',
   '.html': 'text/html',
   '.js': 'text/javascript',
+  '.mjs': 'text/javascript',
   '.svg': 'image/svg+xml',
 };
 
 /** By the path of their URL. */
 export function loadAssets(): ReadonlyMap<string, Asset> {
-  const files = [...filesIn('src/ui/static'), ...filesIn('dist/src/ui/page')];
+  const { resolve } = createRequire(import.meta.url);
+  const files = [
+    ...filesIn('src/ui/static'),
+    ...filesIn('dist/src/ui/page'),
+    resolve('@xterm/xterm/lib/xterm.mjs'),
+    resolve('@xterm/xterm/css/xterm.css'),
+  ];
   const assets = new Map<string, Asset>();
   for (const file of files) {
     const type = types[extname(file)];

@@ -20,6 +20,10 @@ export class Monitors implements Backend {
     return this.monitors;
   }
 
+  close(): void {
+    for (const monitor of this.monitors.values()) monitor.console.close();
+  }
+
   async poll(): Promise<void> {
     const monitors = new Map<string, VmMonitor>();
     for (const vm of this.list()) {

@@ -5,11 +5,13 @@ import { parse } from '../api/schema.js';
 import type { Parsed } from '../api/schema.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
 import type { LatencyView, TimelineView, TransferResult, VmView } from './schemas.js';
+import type { SharedConsole } from './shared-console.js';
 
 export const apiPrefix = '/api/v1';
 
 /** One VM, as the routes need it. */
 export interface VmBackend {
+  readonly console: SharedConsole;
   view(): VmView;
   timeline(): Promise<TimelineView>;
   latency(): LatencyView;

@@ -1,6 +1,7 @@
 /** Every route of the HTTP API. */
 import { z } from 'zod';
 
+import { bounds } from '../lib/bounds.js';
 import { version } from '../lib/formats.js';
 import { route } from './route.js';
 import type { Route } from './route.js';
@@ -67,5 +68,30 @@ export const routes: readonly Route[] = [
       result: schemas.transferResult,
     },
     ({ vm, input }) => vm().transferLeader(input.to),
+  ),
+  route(
+    {
+      id: 'readConsole',
+      method: 'GET',
+      path: '/vms/{vm}/console',
+      summary: 'Read the serial console; waits up to a second if there is no new output',
+      input: schemas.consoleQuery,
+      result: schemas.consoleOutput,
+    },
+    ({ vm, input }) => vm().console.read(input.from, AbortSignal.timeout(bounds.uiPollMs)),
+  ),
+  route(
+    {
+      id: 'writeConsole',
+      method: 'POST',
+      path: '/vms/{vm}/console',
+      summary: 'Type into the serial console; input is dropped while no guest is attached',
+      input: schemas.consoleInput,
+      result: z.object({}),
+    },
+    async ({ vm, input }) => {
+      await vm().console.write(Buffer.from(input.data, 'base64'));
+      return {};
+    },
   ),
 ];

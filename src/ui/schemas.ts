@@ -107,6 +107,20 @@ export const transferResult = z.object({
   transferred: z.boolean().describe('false if the target was the primary already.'),
 });
 
+export const consoleQuery = z.strictObject({
+  from: z.coerce.number().int().nonnegative().default(0).describe('`next` of the previous response.'),
+});
+
+export const consoleOutput = z.object({
+  offset: count.describe('The position of the first byte. If it differs from `from`, output was skipped.'),
+  next: count,
+  data: z.base64(),
+  status: z.string().describe('Such as "attached to h1".'),
+});
+
+export const consoleInput = z.strictObject({ data: z.base64('must be base64') });
+
+export type ConsoleOutput = Parsed<typeof consoleOutput>;
 export type Problem = Parsed<typeof problem>;
 export type HostView = Parsed<typeof host>;
 export type VmView = Parsed<typeof vm>;

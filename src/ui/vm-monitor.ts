@@ -11,6 +11,7 @@ import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
 import { formatDuration } from '../lib/units.js';
+import { openConsole } from '../operations/console.js';
 import { checkHealth } from '../operations/health.js';
 import { readLatencies } from '../operations/latency.js';
 import { findAll } from '../operations/moved.js';
@@ -21,6 +22,7 @@ import { LatencySeries } from './latency-series.js';
 import { RecentEvents } from './recent-events.js';
 import type { VmBackend } from './route.js';
 import type { LatencyView, TimelineView, TransferResult, VmView } from './schemas.js';
+import { SharedConsole } from './shared-console.js';
 import { unknown, vmView } from './vm-view.js';
 import type { Observation, VmIdentity } from './vm-view.js';
 
@@ -31,6 +33,7 @@ interface Connection {
 
 export class VmMonitor implements VmBackend {
   readonly identity: VmIdentity;
+  readonly console = new SharedConsole((say) => openConsole(this.connect().cluster, 'serial', { say }));
   private readonly now: () => number;
   private readonly series = new LatencySeries();
   private readonly running = new Set<string>();

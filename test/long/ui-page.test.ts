@@ -2,6 +2,7 @@
 import t from 'tap';
 
 import { FalconError } from '../../src/lib/errors.js';
+import { waitUntil } from '../../src/lib/time.js';
 import { openPage, startBrowser, stateShown } from '../support/browser.js';
 import { FakeVm, serveFakes } from '../support/ui.js';
 import type { UiServer } from '../../src/ui/server.js';
@@ -25,7 +26,7 @@ t.test('without the token nothing is shown, and the token leaves the address', l
   t.same(faults, []);
 });
 
-t.test('names and events are text', limit, async (t) => {
+t.test('names, events and guest output are text', limit, async (t) => {
   const vm = new FakeVm('db');
   vm.current = {
     ...{ ...vm.current, name: markup, directory: markup },
@@ -53,17 +54,48 @@ t.test('names and events are text', limit, async (t) => {
     },
   ];
   const { page, faults } = await openPage(t, browser, addressOf(await serveFakes(t, [vm], true)));
-  for (const id of ['vms', 'title', 'health', 'hosts', 'timeline'])
+  await page.getByRole('button', { name: 'Open console' }).click();
+  const queries = [
+    '[c',
+    '[>c',
+    '[5n',
+    '[6n',
+    '[?6n',
+    '[4$p',
+    '[?1$p',
+    '[?1004h',
+    '[18t',
+    '[21t',
+    'P$qm\x1b\\',
+    ']4;1;?\x07',
+    ']11;?\x07',
+  ];
+  vm.serial.push(`${queries.map((query) => `\x1b${query}`).join('')}\x1b]0;planted\x07`);
+  vm.serial.push(`\x1b]8;;http://example.invalid/\x07link\x1b]8;;\x07 ${markup}\r\n`);
+  for (const id of ['vms', 'title', 'health', 'hosts', 'timeline', 'terminal'])
     await page.locator(`#${id}`).getByText(markup).first().waitFor();
-  t.equal(await page.locator('#planted, b').count(), 0);
+  t.equal(await page.locator('#planted, b, #terminal [class*=underline]').count(), 0);
   t.equal(await page.title(), `${markup} · Falcon`);
+  await page.keyboard.type('ls');
+  await page.keyboard.insertText('ü');
+  await page.keyboard.press('Enter');
+  await waitUntil(() => vm.typed.endsWith('\r'), { timeoutMs: 60_000, everyMs: 20 });
+  t.equal(vm.typed, 'lsü\r', 'only what the operator typed reaches the guest');
   t.same(faults, []);
 });
 
 t.test('a read-only page offers no write', limit, async (t) => {
   const vm = new FakeVm('db');
   const { page } = await openPage(t, browser, addressOf(await serveFakes(t, [vm], false)));
+  const methods = new Set<string>();
+  page.on('request', (request) => methods.add(request.method()));
   t.ok(await page.getByRole('article', { name: 'h2' }).getByRole('button').isDisabled());
+  await page.getByRole('button', { name: 'Open console' }).click();
+  await page.getByText('attached to h1 · read-only').waitFor();
+  await page.keyboard.type('reboot\n');
+  vm.serial.push('still here');
+  await page.getByText('still here').waitFor();
+  t.same([...methods], ['GET']);
 });
 
 t.test('a transfer asks first, goes to the VM that is shown, and reports a refusal', limit, async (t) => {

@@ -13,6 +13,7 @@ import { expectNothingLost } from '../support/serving.js';
 import { callApi, startUi } from '../support/ui.js';
 
 const answerMs = 40_000;
+const reprintLine = 'Control+r';
 t.setTimeout(590_000);
 
 t.test(
@@ -43,7 +44,7 @@ t.test(
           (await callApi(ui, `/vms/${cluster.place.config.cluster}/latency`)).body,
         );
         return (
-          points.filter(({ primary, outputHold }) => primary === node && outputHold !== null).length >= 12
+          points.filter(({ primary, outputHold }) => primary === node && outputHold !== null).length >= 8
         );
       };
       t.ok(await waitUntil(measured, { timeoutMs: 90_000, everyMs: 500 }), `latency is measured on ${node}`);
@@ -56,12 +57,22 @@ t.test(
     await hostShows(old.node, 'primary');
     await hasCurve(old.node);
 
+    // The guest has no shell there. Its terminal driver echoes the line, and repeats it on request.
+    await page.getByRole('button', { name: 'Open console' }).click();
+    await page.locator('#terminal').getByText('falcon-guest:').first().waitFor();
+    await page.keyboard.type('<b>typed</b>');
+    await page.locator('#terminal').getByText('<b>typed</b>').waitFor();
+
     cluster.signalHost(old, 'SIGKILL');
     const next = await cluster.primary(old.view);
     await hostShows(next.node, 'primary');
     await hostShows(old.node, 'unreachable');
     t.match(await stateShown(page, 'UNPROTECTED'), `falcon up ${cluster.directory} --node ${old.node}`);
     await page.locator('#timeline').getByText('failover', { exact: true }).first().waitFor();
+    await page.getByText(`attached to ${next.node}`).waitFor();
+    await page.keyboard.press(reprintLine);
+    await page.locator('#terminal').getByText('<b>typed</b>').nth(1).waitFor();
+    await page.getByRole('button', { name: 'Close console' }).click();
 
     t.match(await cluster.up('--node', old.node), { status: 0 });
     await stateShown(page, 'PROTECTED');

@@ -4,6 +4,7 @@ import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
+import { Duplex } from 'node:stream';
 
 import { keepTail } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
@@ -18,6 +19,7 @@ import type {
 } from '../../src/ui/schemas.js';
 import { startUiServer } from '../../src/ui/server.js';
 import type { UiServer } from '../../src/ui/server.js';
+import { SharedConsole } from '../../src/ui/shared-console.js';
 
 interface Test {
   teardown(handler: () => unknown): void;
@@ -75,6 +77,16 @@ export class FakeVm implements VmBackend {
   /** The targets that it was asked for. */
   readonly transfers: (string | null)[] = [];
   failure: Error | null = null;
+  /** What was typed into its serial port. */
+  typed = '';
+  /** Push to it for output of the guest. */
+  serial = this.newSerial();
+  readonly console = new SharedConsole((say) => {
+    if (this.failure !== null) return Promise.reject(this.failure);
+    if (this.serial.destroyed) this.serial = this.newSerial();
+    say('attached to h1');
+    return Promise.resolve(this.serial);
+  });
 
   constructor(id: string) {
     this.current = {
@@ -105,6 +117,16 @@ export class FakeVm implements VmBackend {
     if (this.failure !== null) throw this.failure;
     this.transfers.push(to);
     return { from: 'h1', transferred: true };
+  }
+
+  private newSerial(): Duplex {
+    return new Duplex({
+      read: () => undefined,
+      write: (chunk: Buffer, _encoding, done) => {
+        this.typed += chunk.toString();
+        done();
+      },
+    });
   }
 }
 

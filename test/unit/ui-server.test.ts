@@ -154,7 +154,7 @@ t.test('the page needs no token, holds none, and has a strict policy', async (t)
   t.not(second.headers['content-security-policy'], policy, 'a nonce is used once');
   t.notMatch(first.body, server.token);
   const named = [...first.body.matchAll(/(?:href|src)="(.*?)"/g)].map(([, path = '']) => path);
-  for (const path of named) t.equal((await open(path)).outcome, '200 OK', path);
+  for (const path of [...named, '/xterm.mjs']) t.equal((await open(path)).outcome, '200 OK', path);
   t.match((await open('/api/v1/vms')).headers, {
     'x-content-type-options': 'nosniff',
     'cache-control': 'no-store',

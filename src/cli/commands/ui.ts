@@ -10,11 +10,11 @@ export const ui: Command = {
   name: 'ui',
   summary: 'serve a live web page and an HTTP API on loopback',
   about:
-    'Shows protection, hosts, latency and events in a browser, until ctrl-C. It listens on 127.0.0.1\n' +
+    'Shows protection, hosts, latency, events and the console in a browser, until ctrl-C. It listens on 127.0.0.1\n' +
     'and prints an address with a token that is new at each start. Use an SSH tunnel from another machine.',
   options: {
     port: { type: 'string', value: 'PORT', fallback: '8470', help: 'the TCP port; 0 takes a free one' },
-    'allow-writes': { type: 'boolean', help: 'allow leadership transfer' },
+    'allow-writes': { type: 'boolean', help: 'allow leadership transfer and console input' },
     json: { type: 'boolean', help: 'print url, origin and token as a JSON object' },
   },
   async run(directory, options, output) {
@@ -45,6 +45,7 @@ export const ui: Command = {
     }
     interrupt.dispose();
     await server.close();
+    monitors.close();
     return exitCodes.ok;
   },
 };

@@ -2,6 +2,7 @@
 import type { LatencyView, Overview, TimelineView, TransferResult, VmView } from '../schemas.js';
 import { latencyCharts } from './chart.js';
 import { get, messageOf, post, takeToken } from './client.js';
+import { ConsolePanel } from './console.js';
 import { html, part, show } from './dom.js';
 import type { Tone } from './dom.js';
 import { clock } from './format.js';
@@ -17,6 +18,7 @@ interface Shown {
   readonly id: string;
   readonly timeline: Poll<TimelineView>;
   readonly latency: Poll<LatencyView>;
+  console: ConsolePanel | null;
 }
 
 takeToken();
@@ -40,11 +42,13 @@ function follow(id: string): Shown {
   if (shown?.id === id) return shown;
   shown?.timeline.stop();
   shown?.latency.stop();
+  shown?.console?.close();
   notify('', 'none');
   shown = {
     id,
     timeline: new Poll(() => get(`/vms/${id}/events`), draw),
     latency: new Poll(() => get(`/vms/${id}/latency`), draw),
+    console: null,
   };
   return shown;
 }
@@ -63,7 +67,7 @@ function draw(): void {
 }
 
 function drawVm(vm: VmView): void {
-  const { timeline, latency } = follow(vm.id);
+  const { timeline, latency, console } = follow(vm.id);
   const writable = overview.last?.writable === true;
   const locked = !writable
     ? 'Start falcon ui with --allow-writes'
@@ -78,6 +82,8 @@ function drawVm(vm: VmView): void {
   const gaps = timeline.problem ?? timeline.last?.gaps.join('; ') ?? '';
   show(part('gaps'), gaps === '' ? null : `Incomplete: ${gaps}`);
   show(part('timeline'), timeline.last && eventTable(timeline.last.events));
+  part('console').hidden = vm.guest === null;
+  show(part('attach'), console === null ? 'Open console' : 'Close console');
 }
 
 function notify(text: string, tone: Tone): void {
@@ -113,6 +119,13 @@ part('hosts').addEventListener('click', ({ target }) => {
   const to = target instanceof HTMLButtonElement ? target.dataset['transfer'] : undefined;
   const vm = selectedVm(vms());
   if (to !== undefined && vm !== undefined) void transfer(vm, to);
+});
+part('attach').addEventListener('click', () => {
+  if (shown === null) return;
+  shown.console?.close();
+  shown.console =
+    shown.console === null ? new ConsolePanel(shown.id, overview.last?.writable === true) : null;
+  draw();
 });
 addEventListener('hashchange', () => {
   takeToken();
