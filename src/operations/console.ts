@@ -123,7 +123,7 @@ async function reattach(
 ): Promise<Attachment | null> {
   const hasLeft = (): boolean => left.aborted;
   for (
-    let waitMs = bounds.pollMs as number;
+    let waitMs: number = bounds.pollMs;
     !hasLeft();
     waitMs = Math.min(1.25 * waitMs, bounds.statusWatchMs)
   ) {
