@@ -68,6 +68,8 @@ export interface Command {
   readonly repeatsOperand?: true;
   /** There is no DIR: its options say what it is about. */
   readonly placeless?: true;
+  /** It makes DIR, so DIR is never the name of a known VM. */
+  readonly creates?: true;
   /** DIR if none is given. */
   readonly place?: string;
   /** The exit code for a wrong command line, where a convention asks for another than the usual one. */
@@ -147,7 +149,8 @@ export function overview(commands: readonly Command[]): string {
   return [
     'Usage: falcon COMMAND DIR [options]',
     '',
-    'Keeps a virtual machine serving its clients when the host under it dies. DIR is a cluster directory.',
+    'Keeps a virtual machine serving its clients when the host under it dies. DIR is a cluster directory,',
+    'or the name of a VM that falcon list shows.',
     '',
     'Commands:',
     ...columns(commands.map((command) => [command.name, command.summary] as const)),

@@ -18,6 +18,7 @@ import { fleetInit } from './commands/fleet-init.js';
 import { haDisable, haEnable, haSet } from './commands/ha.js';
 import { hostAdd, hostList, hostMaintain, hostRemove } from './commands/host.js';
 import { init } from './commands/init.js';
+import { list } from './commands/list.js';
 import { memberReplace } from './commands/member-replace.js';
 import { reboot, reset } from './commands/reboot.js';
 import { reload } from './commands/reload.js';
@@ -38,6 +39,7 @@ export const commands: readonly Command[] = [
   create,
   importImage,
   up,
+  list,
   status,
   health,
   serves,

@@ -3,6 +3,7 @@
 import { obeyEnvironment } from '../hosts/token.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../lib/errors.js';
 import { version } from '../lib/formats.js';
+import { rememberVm, resolveVm } from '../operations/known-vms.js';
 import { commandHelp, helpRequested, overview, parseCommandLine } from './command.js';
 import type { Output } from './command.js';
 import { commands } from './commands.js';
@@ -52,7 +53,12 @@ async function main(args: readonly string[]): Promise<number> {
     return exitCodes.ok;
   }
   obeyEnvironment();
-  return command.run(parsed.directory, parsed.options, output);
+  if (command.placeless === true) return command.run(parsed.directory, parsed.options, output);
+  const directory = command.creates === true ? parsed.directory : resolveVm(parsed.directory);
+  rememberVm(directory);
+  const code = await command.run(directory, parsed.options, output);
+  if (command.creates === true) rememberVm(directory);
+  return code;
 }
 
 // A reader that closes the pipe early (`falcon status | head -1`) is no error.

@@ -41,6 +41,7 @@ export const create: Command = {
     'With --iso the VM has an empty disk and boots an installer:\n' +
     '  falcon create DIR --iso debian-13-amd64-netinst.iso --disk 20G',
   operand: 'IMAGE',
+  creates: true,
   options: {
     iso: { type: 'string', value: 'FILE', help: 'an installer, instead of IMAGE' },
     disk: {

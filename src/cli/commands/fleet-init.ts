@@ -12,6 +12,7 @@ export const fleetInit: Command = {
     'The manager is a cluster without a VM. It survives the loss of hosts as a VM does, and needs little: run it on three of the\n' +
     "fleet's own hosts. They reach all others by ssh. `falcon up DIR` starts it; then add hosts and VMs:\n" +
     '  falcon fleet init DIR --host root@h1 --host root@h2 --host root@h3',
+  creates: true,
   options: {
     ...{ nodes, host, durability, fabric },
     name: { type: 'string', value: 'NAME', fallback: 'fleet', help: 'first part of the name of its cluster' },

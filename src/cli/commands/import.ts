@@ -15,6 +15,7 @@ export const importImage: Command = {
     'Shut the old VM down first. The images are checked and stay unchanged. Every difference from the old VM is listed.',
   operand: 'IMAGE',
   repeatsOperand: true,
+  creates: true,
   options: {
     libvirt: { type: 'string', value: 'FILE', help: 'a domain as virsh dumpxml writes it, instead of IMAGE' },
     'disk-file': {

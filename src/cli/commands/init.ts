@@ -23,6 +23,7 @@ export const init: Command = {
     'With --host for each, replicas live on machines of their own, which have Falcon installed and are reached by ssh. Each\n' +
     'gets its part at once:\n' +
     '  falcon init DIR --host root@h1 --host root@h2 --host root@h3 --bridge br0 --address 192.168.1.50/24',
+  creates: true,
   options: {
     ...clusterOptions,
     hosts: {

@@ -1,0 +1,58 @@
+/** The state of each VM known on this machine. */
+import { verdictOf } from '../api/protection.js';
+import type { StatusRow } from '../api/status.js';
+import type { Verdict } from '../guest/verdict.js';
+import { openCluster } from '../hosts/open-cluster.js';
+import { asFalconError } from '../lib/errors.js';
+import { knownVms } from './known-vms.js';
+import type { KnownVm } from './known-vms.js';
+import { answered, fetchAll, primaryOf } from './replicas.js';
+
+/** `down`: no replica runs. `unknown`: none answers, and some could not be asked. `invalid`: see `error`. */
+export type VmState =
+  'serving' | NonNullable<Verdict<string>['outage']> | 'no-primary' | 'down' | 'unknown' | 'invalid';
+
+export interface ListedVm extends KnownVm {
+  readonly state: VmState;
+  /** Host failures that it tolerates now; null: it does not serve. */
+  readonly tolerated: number | null;
+  readonly replicas: { readonly answering: number; readonly configured: number } | null;
+  readonly address: string | null;
+  readonly error: { readonly code: string; readonly message: string } | null;
+}
+
+export function listVms(): Promise<ListedVm[]> {
+  return Promise.all(knownVms().map(inspectVm));
+}
+
+export async function inspectVm(vm: KnownVm): Promise<ListedVm> {
+  try {
+    const place = openCluster(vm.directory);
+    const rows = await fetchAll(place);
+    const primary = primaryOf(rows);
+    const verdict = primary && verdictOf(primary);
+    return {
+      ...vm,
+      state: verdict === null ? stateWithoutPrimary(rows) : (verdict.outage ?? 'serving'),
+      tolerated: verdict?.serving === true ? verdict.tolerated : null,
+      replicas: { answering: answered(rows).length, configured: rows.length },
+      address: place.config.vm.kind === 'qemu' ? place.config.vm.address : null,
+      error: null,
+    };
+  } catch (error) {
+    const { code, message } = asFalconError(error);
+    return {
+      ...vm,
+      state: 'invalid',
+      tolerated: null,
+      replicas: null,
+      address: null,
+      error: { code, message },
+    };
+  }
+}
+
+function stateWithoutPrimary(rows: readonly StatusRow[]): VmState {
+  if (answered(rows).length > 0) return 'no-primary';
+  return rows.every((row) => 'error' in row && row.error.code === 'DAEMON_UNREACHABLE') ? 'down' : 'unknown';
+}
