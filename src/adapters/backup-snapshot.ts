@@ -157,13 +157,28 @@ export class BackupSnapshot {
   }
 }
 
-async function allocatedBytes(image: string): Promise<number> {
+/** As `qemu-img map` lists it. */
+export interface Extent {
+  readonly start: number;
+  readonly length: number;
+  readonly present: boolean;
+  readonly zero: boolean;
+  readonly data: boolean;
+  /** Of its data in the image file. */
+  readonly offset?: number;
+}
+
+export async function mapImage(image: string, format: 'qcow2' | 'raw'): Promise<readonly Extent[]> {
   let json = '';
   await new BackupTool(
     'qemu-img',
-    ['map', '-f', 'qcow2', '--output=json', image],
+    ['map', '--force-share', '-f', format, '--output=json', image],
     (text) => (json += text),
   ).finish();
-  const extents = JSON.parse(json) as readonly { length: number; present: boolean }[];
+  return JSON.parse(json) as readonly Extent[];
+}
+
+async function allocatedBytes(image: string): Promise<number> {
+  const extents = await mapImage(image, 'qcow2');
   return extents.reduce((sum, { length, present }) => sum + (present ? length : 0), 0);
 }

@@ -6,7 +6,7 @@ import { FalconError, messageOf } from '../lib/errors.js';
 import { keepTail } from '../lib/processes.js';
 import { sleep } from '../lib/time.js';
 
-const watchEveryMs = 100;
+export const watchEveryMs = 100;
 
 export class BackupTool {
   private readonly child: ChildProcess;

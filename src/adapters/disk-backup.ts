@@ -16,13 +16,17 @@ import { takeLock } from './lock.js';
 import type { Lock } from './lock.js';
 
 export interface BackupOptions {
-  /** An image for each disk, to be made; all in one directory. */
+  /** An image for each disk, then any further files, to be made; all in one directory. */
   readonly targets: readonly string[];
   readonly format: 'qcow2' | 'raw';
   /** Throws if anything but the guest has written to the disks. Called from the snapshot until after the last read. */
   readonly checkSource: () => Promise<void>;
   /** Throws to abort. */
   readonly onProgress: (bytes: number, ofBytes: number) => void;
+  /** Called at the instant of the snapshot, with the size of each disk. */
+  readonly atSnapshot?: (sizes: readonly number[]) => void;
+  /** Fills the further files once the images are complete. `staged`: a file for each target. */
+  readonly complete?: (staged: readonly string[]) => Promise<void>;
 }
 
 /** null: another backup reads this replica. */
@@ -49,13 +53,18 @@ export async function backUpDisks(source: BackupSource, options: BackupOptions):
   try {
     staging = new BackupStaging(options.targets);
     await writeImages(source, staging.images, options);
+    await options.complete?.(staging.images);
     await staging.publish();
   } catch (error) {
-    if (error instanceof FalconError) throw error;
-    throw new FalconError('BACKUP_FAILED', messageOf(error), { cause: error });
+    throw asBackupError(error);
   } finally {
     staging?.close();
   }
+}
+
+export function asBackupError(error: unknown): FalconError {
+  if (error instanceof FalconError) return error;
+  return new FalconError('BACKUP_FAILED', messageOf(error), { cause: error });
 }
 
 async function writeImages(
@@ -67,6 +76,7 @@ async function writeImages(
   const snapshot = new BackupSnapshot(source);
   try {
     const disks = await snapshot.begin();
+    options.atSnapshot?.(disks.map(({ bytes }) => bytes));
     await checkSource();
     const total = disks.reduce((sum, { bytes }) => sum + bytes, 0);
     let done = 0;

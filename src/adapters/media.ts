@@ -59,10 +59,13 @@ export class MediaCheck {
   }
 }
 
-async function sha256Of(path: string): Promise<string> {
+/** `onRead` is given the size of each chunk, and throws to abort. */
+export async function sha256Of(path: string, onRead?: (bytes: number) => void): Promise<string> {
   const hash = createHash('sha256');
-  for await (const chunk of createReadStream(path, { highWaterMark: 256 * 1024 }))
+  for await (const chunk of createReadStream(path, { highWaterMark: 256 * 1024 })) {
     hash.update(chunk as Buffer);
+    onRead?.((chunk as Buffer).length);
+  }
   return hash.digest('hex');
 }
 

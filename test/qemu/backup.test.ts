@@ -12,11 +12,15 @@ import {
 } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
+import { PassThrough } from 'node:stream';
 import t from 'tap';
 
 import { findDisks } from '../../src/adapters/backup-filter.js';
+import { sendBackup } from '../../src/adapters/backup-send.js';
+import type { SendOptions } from '../../src/adapters/backup-send.js';
 import { undoDirectory } from '../../src/adapters/backup-snapshot.js';
 import { BackupStaging } from '../../src/adapters/backup-staging.js';
+import { receiveBackup } from '../../src/adapters/backup-stream.js';
 import { backUpDisks, clearBackup, lockBackup } from '../../src/adapters/disk-backup.js';
 import { firmwareArguments, machineType } from '../../src/adapters/qemu-arguments.js';
 import { QmpClient } from '../../src/adapters/qmp.js';
@@ -30,7 +34,7 @@ const bytes = 8 * mebibyte;
 
 t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t) => {
   const directory = temporaryDirectory(t);
-  const disks = diskBuses.map((bus, i) => ({
+  const disks = diskBuses.slice(0, 2).map((bus, i) => ({
     name: `disk${i}`,
     path: join(directory, `disk${i}`),
     beside: '',
@@ -109,6 +113,39 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
       t.equal(await nodeCount(), ownNodes);
     });
   }
+
+  await t.test('a stream holds none of the later writes', async (t) => {
+    for (const disk of [0, 1])
+      for (const write of ['write -P 9 1M 2M', 'write -z 2M 128k']) await io(disk, write);
+    const before = disks.map(({ path }) => readFileSync(path));
+    const writes = ['write -P 3 512 100k', 'write -P 3 7M 4k', 'discard 1M 512k', 'write -P 3 2M 64k'];
+    let checks = 0;
+    const checkSource = async (): Promise<void> => {
+      if (checks++ === 0) for (const disk of [0, 1]) for (const write of writes) await io(disk, write);
+    };
+    const attachment = randomBytes(100);
+    const files = [...before, attachment].map((_bytes, i) => join(directory, `received${i}`));
+    for (const file of files) writeFileSync(file, '');
+    const stream = new PassThrough();
+    const atSnapshot = (): ReturnType<SendOptions['atSnapshot']> => ({
+      description: {},
+      attachments: [attachment],
+    });
+    await Promise.all([
+      sendBackup(source, stream, { atSnapshot, checkSource }),
+      receiveBackup(stream, { begin: () => files, onProgress: () => undefined }),
+    ]);
+    for (const [i, bytes] of [...before, attachment].entries())
+      t.ok(readFileSync(files[i]!).equals(bytes), `file ${i}`);
+    t.notOk(readFileSync(disks[0]!.path).equals(before[0]!), 'the disk has changed');
+    t.equal(await nodeCount(), ownNodes);
+
+    const lost = (): Promise<void> => (checks++ > 0 ? Promise.reject(new Error('lost')) : Promise.resolve());
+    checks = 0;
+    const stalled = sendBackup(source, new PassThrough(), { atSnapshot, checkSource: lost });
+    await t.rejects(stalled, { code: 'BACKUP_FAILED' }, 'the source is watched while the receiver stalls');
+    t.equal(await nodeCount(), ownNodes);
+  });
 
   await t.test('the disks are of one instant while they are written in turn', async (t) => {
     let writing = true;

@@ -1,0 +1,139 @@
+/**
+ * The manifest of a backup: the VM's description, and the size and SHA-256 of each file.
+ *
+ * It names files by their suffix behind the first image's path, so a backup may be moved or renamed as a whole. It holds neither
+ * the cluster's secret nor any path or program of a host.
+ */
+import { createHash } from 'node:crypto';
+
+import { z } from 'zod';
+
+import { FalconError, messageOf } from '../lib/errors.js';
+import { mediaOf } from '../lib/hardware.js';
+import { parseConfig } from './config.js';
+import type { ClusterConfig } from './config.js';
+import type { QemuVmConfig } from './vm-config.js';
+
+export const manifestSuffix = '.manifest.json';
+export const imageFormats = ['qcow2', 'raw'] as const;
+export type ImageFormat = (typeof imageFormats)[number];
+
+const kind = 'falcon-backup';
+const manifestVersion = 1;
+
+export interface BackupDescription {
+  readonly cluster: string;
+  /** The replica that was read, and when (ISO 8601). */
+  readonly node: string;
+  readonly createdAt: string;
+  readonly nodes: number;
+  readonly durability: ClusterConfig['durability'];
+  readonly output: ClusterConfig['output'];
+  readonly vm: QemuVmConfig;
+  /** The command line that the kernel's own manifest gives; null: none. */
+  readonly kernelAppend: string | null;
+}
+
+export interface FileDigest {
+  readonly bytes: number;
+  readonly sha256: string;
+}
+
+export interface BackupManifest extends BackupDescription {
+  readonly format: ImageFormat;
+  readonly files: readonly (FileDigest & { readonly suffix: string })[];
+}
+
+export type BackupPart = { readonly suffix: string } & (
+  | { readonly role: 'disk'; readonly index: number }
+  | { readonly role: 'cdrom'; readonly digest: string }
+  | { readonly role: 'kernel' | 'initrd' | 'uefi-vars' }
+);
+
+/** The files of a backup of this VM, the disks first. */
+export function partsOf(vm: QemuVmConfig): BackupPart[] {
+  const boot = { kernel: ['kernel', 'initrd'], uefi: ['uefi-vars'], bios: [] } as const;
+  const cdroms = mediaOf(vm).filter((digest) => vm.hardware?.cdroms.some(({ image }) => image === digest));
+  return [
+    ...vm.disks.map(
+      (_disk, index) => ({ role: 'disk', index, suffix: index === 0 ? '' : `.${index}` }) as const,
+    ),
+    ...boot[vm.firmware].map((role) => ({ role, suffix: `.${role}` })),
+    ...cdroms.map((digest, index) => ({ role: 'cdrom', digest, suffix: `.cdrom${index}` }) as const),
+  ];
+}
+
+/** Without what belongs to a host. The backup has the present UEFI variables in place of the initial ones. */
+export function portableVm(vm: QemuVmConfig): QemuVmConfig {
+  const hardware = vm.hardware && { hardware: { ...vm.hardware, uefiVariables: null } };
+  return { ...vm, qemu: null, kernel: null, initrd: null, ...hardware };
+}
+
+const descriptionSchema = z.object({
+  cluster: z.string(),
+  node: z.string(),
+  createdAt: z.iso.datetime(),
+  nodes: z.int().positive(),
+  durability: z.unknown(),
+  output: z.unknown(),
+  vm: z.unknown(),
+  kernelAppend: z.string().nullable(),
+});
+
+const contentsSchema = z.object({
+  format: z.enum(imageFormats),
+  files: z.array(z.object({ suffix: z.string(), bytes: z.int().nonnegative(), sha256: z.hash('sha256') })),
+});
+
+const envelopeSchema = z.looseObject({ kind: z.literal(kind), version: z.int(), sha256: z.hash('sha256') });
+
+export function formatManifest(manifest: BackupManifest): string {
+  const body = { kind, version: manifestVersion, ...manifest };
+  return `${JSON.stringify({ ...body, sha256: digestOf(body) }, null, 2)}\n`;
+}
+
+/** `path`: for messages. Errors: BACKUP_INVALID. */
+export function parseManifest(text: string, path: string): BackupManifest {
+  try {
+    const value: unknown = JSON.parse(text);
+    const { version, sha256 } = checked(envelopeSchema, value);
+    if (version !== manifestVersion) throw new Error(`its version is ${version}; use a newer Falcon`);
+    if (digestOf({ ...(value as object), sha256: undefined }) !== sha256)
+      throw new Error('its checksum does not match');
+    const manifest = { ...checkDescription(value), ...checked(contentsSchema, value) };
+    const suffixes = (list: readonly { suffix: string }[]): string =>
+      list.map(({ suffix }) => suffix).join('/');
+    if (manifest.files.length === 0 || suffixes(manifest.files) !== suffixes(partsOf(manifest.vm)))
+      throw new Error("its files are not those of the VM's description");
+    return manifest;
+  } catch (error) {
+    throw new FalconError('BACKUP_INVALID', `${path}: ${messageOf(error)}`, { cause: error });
+  }
+}
+
+/** Throws what is wrong. */
+export function checkDescription(value: unknown): BackupDescription {
+  const described = checked(descriptionSchema, value);
+  const nodes = [1, 2, 3].map((n) => ({ name: `h${n}`, address: `127.0.0.${n}` }));
+  const { cluster, durability, output, vm } = parseConfig({
+    version: 1,
+    cluster: described.cluster,
+    durability: described.durability,
+    output: described.output,
+    vm: described.vm,
+    nodes,
+  });
+  if (vm.kind !== 'qemu') throw new Error('it describes no VM');
+  return { ...described, cluster, durability, output, vm: portableVm(vm) };
+}
+
+function checked<T>(schema: z.ZodType<T>, value: unknown): T {
+  const result = schema.safeParse(value);
+  if (result.success) return result.data;
+  const { path, message } = result.error.issues[0]!;
+  throw new Error(`${path.join('.')}: ${message}`);
+}
+
+function digestOf(body: object): string {
+  return createHash('sha256').update(JSON.stringify(body)).digest('hex');
+}

@@ -1,0 +1,165 @@
+/** The files of a backup: what goes beside the disk images, their manifest, and their verification. */
+import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+
+import type { Attachment } from '../adapters/backup-send.js';
+import { refuseExisting } from '../adapters/backup-staging.js';
+import { kernelFiles } from '../adapters/guest-files.js';
+import { sha256Of } from '../adapters/media.js';
+import {
+  formatManifest,
+  manifestSuffix,
+  parseManifest,
+  partsOf,
+  portableVm,
+} from '../api/backup-manifest.js';
+import type { BackupDescription, BackupManifest, ImageFormat } from '../api/backup-manifest.js';
+import { mediaDirectory, nodePaths } from '../api/cluster.js';
+import type { ClusterPlace } from '../api/lifecycle.js';
+import { isRecord } from '../api/schema.js';
+import type { QemuVmConfig } from '../api/vm-config.js';
+import { bounds } from '../lib/bounds.js';
+import { mebibyte } from '../lib/disks.js';
+import { FalconError, messageOf } from '../lib/errors.js';
+
+/** Throws to abort. */
+export type Progress = (bytes: number, ofBytes: number) => void;
+
+export interface BackupContents {
+  readonly description: BackupDescription;
+  /** For the parts behind the disks, in their order. */
+  readonly attachments: readonly Attachment[];
+}
+
+const stableReadsMax = 100;
+
+/** Returns what to call at the instant of the snapshot, with the size of each disk in bytes. */
+export function contentsOf(
+  { directory, config }: ClusterPlace,
+  vm: QemuVmConfig,
+  node: string,
+): (sizes: readonly number[]) => BackupContents {
+  const boot = vm.firmware === 'kernel' ? kernelFiles(vm) : null;
+  return (sizes) => ({
+    description: {
+      cluster: config.cluster,
+      node,
+      createdAt: new Date().toISOString(),
+      nodes: config.nodes.length,
+      durability: config.durability,
+      output: config.output,
+      vm: portableVm({
+        ...vm,
+        disks: vm.disks.map((disk, i) => ({ ...disk, sizeMiB: sizes[i]! / mebibyte })),
+      }),
+      kernelAppend: boot && appendOf(boot.kernel),
+    },
+    attachments: partsOf(vm).flatMap((part): Attachment[] => {
+      if (part.role === 'disk') return [];
+      if (part.role === 'cdrom') return [join(mediaDirectory(directory), part.digest)];
+      return [part.role === 'uefi-vars' ? readStable(nodePaths(directory, node).uefi) : boot![part.role]];
+    }),
+  });
+}
+
+function appendOf(kernel: string): string | null {
+  const path = join(dirname(kernel), 'manifest.json');
+  const image: unknown = existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : null;
+  return isRecord(image) && typeof image['append'] === 'string' ? image['append'] : null;
+}
+
+/** The firmware may write meanwhile. Two equal reads in a row are of one instant. */
+function readStable(path: string): Buffer {
+  let before = readFileSync(path);
+  for (let reads = 0; reads < stableReadsMax; reads++) {
+    const now = readFileSync(path);
+    if (now.equals(before)) return now;
+    before = now;
+  }
+  throw new FalconError('BACKUP_FAILED', 'the guest writes its UEFI variables without a pause; try again');
+}
+
+/** The paths of a backup's parts, and last that of its manifest. Errors: BACKUP_REFUSED if one is taken. */
+export function freeTargets(to: string, vm: QemuVmConfig): string[] {
+  const targets = [...partsOf(vm).map(({ suffix }) => `${to}${suffix}`), `${to}${manifestSuffix}`];
+  const orphans = orphansOf(to);
+  for (const target of targets) if (!orphans.includes(target)) refuseExisting(target);
+  return targets;
+}
+
+/** What is left of an earlier backup whose images were removed, as scripts do that know of the images alone. */
+function orphansOf(to: string): string[] {
+  if (existsSync(to)) return [];
+  try {
+    const beside = partsOf(readManifest(to).vm).filter(({ role }) => role !== 'disk');
+    return [...beside.map(({ suffix }) => `${to}${suffix}`), `${to}${manifestSuffix}`];
+  } catch {
+    return [];
+  }
+}
+
+/** `staged`: a file for each of `freeTargets`. Writes the last one, and frees the names. Errors: MEDIA_INVALID. */
+export async function writeManifest(
+  { to, format }: { readonly to: string; readonly format: ImageFormat },
+  description: BackupDescription,
+  staged: readonly string[],
+  onProgress: Progress,
+): Promise<void> {
+  const parts = partsOf(description.vm);
+  const digests = await digestsOf(staged.slice(0, parts.length), onProgress);
+  const files = parts.map((part, index) => {
+    const sha256 = digests[index]!;
+    if (part.role === 'cdrom' && part.digest !== sha256)
+      throw new FalconError('MEDIA_INVALID', `media/${part.digest} of ${description.node} is damaged`);
+    return { suffix: part.suffix, bytes: statSync(staged[index]!).size, sha256 };
+  });
+  writeFileSync(staged.at(-1)!, formatManifest({ ...description, format, files }));
+  for (const orphan of orphansOf(to)) rmSync(orphan, { force: true });
+}
+
+/** `file`: the first image. Errors: BACKUP_INVALID. */
+export function readManifest(file: string): BackupManifest {
+  const path = `${file}${manifestSuffix}`;
+  if (!existsSync(path)) {
+    const why = existsSync(file)
+      ? `there is no ${path}; falcon import takes images without a manifest, as earlier releases wrote them`
+      : `there is no ${file}`;
+    throw new FalconError('BACKUP_INVALID', why);
+  }
+  if (sizeOfPart(path) > bounds.configMaxBytes)
+    throw new FalconError('BACKUP_INVALID', `${path} is too large`);
+  return parseManifest(readFileSync(path, 'utf8'), path);
+}
+
+/** Errors: BACKUP_INVALID. */
+export async function verifyFiles(
+  file: string,
+  { files }: BackupManifest,
+  onProgress: Progress,
+): Promise<void> {
+  const paths = files.map(({ suffix }) => `${file}${suffix}`);
+  for (const [index, path] of paths.entries()) {
+    const [found, { bytes }] = [sizeOfPart(path), files[index]!];
+    if (found !== bytes) throw new FalconError('BACKUP_INVALID', `${path} has ${found} bytes, not ${bytes}`);
+  }
+  const digests = await digestsOf(paths, onProgress).catch((error: unknown) => {
+    if (error instanceof FalconError) throw error;
+    throw new FalconError('BACKUP_INVALID', messageOf(error), { cause: error });
+  });
+  const damaged = paths.filter((_path, index) => digests[index] !== files[index]!.sha256);
+  if (damaged.length > 0) throw new FalconError('BACKUP_INVALID', `wrong checksum: ${damaged.join(', ')}`);
+}
+
+function sizeOfPart(path: string): number {
+  const found = existsSync(path) ? statSync(path) : null;
+  if (found?.isFile() !== true) throw new FalconError('BACKUP_INVALID', `${path} is missing, or not a file`);
+  return found.size;
+}
+
+async function digestsOf(paths: readonly string[], onProgress: Progress): Promise<string[]> {
+  const total = paths.reduce((sum, path) => sum + statSync(path).size, 0);
+  const digests: string[] = [];
+  let done = 0;
+  for (const path of paths) digests.push(await sha256Of(path, (bytes) => onProgress((done += bytes), total)));
+  return digests;
+}
