@@ -89,6 +89,11 @@ export function mediaDirectory(clusterDirectory: string): string {
   return join(clusterDirectory, 'media');
 }
 
+/** Of the kernel and initrd of a VM that was restored from a backup. Every host has them. */
+export function bootDirectory(clusterDirectory: string): string {
+  return join(clusterDirectory, 'restored-kernel');
+}
+
 /** Where the `shm` fabric and the guest's memory of a cluster live. */
 export function shmDirectory(cluster: string): string {
   return `/dev/shm/falcon-${cluster}`;

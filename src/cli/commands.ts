@@ -25,6 +25,7 @@ import { reload } from './commands/reload.js';
 import { report } from './commands/report.js';
 import { restart } from './commands/restart.js';
 import { screenshot } from './commands/screenshot.js';
+import { restore } from './commands/restore.js';
 import { serves } from './commands/serves.js';
 import { status } from './commands/status.js';
 import { sync } from './commands/sync.js';
@@ -59,6 +60,7 @@ export const commands: readonly Command[] = [
   discard,
   report,
   backup,
+  restore,
   diskResize,
   doctor,
   configCheck,

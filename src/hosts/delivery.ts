@@ -1,10 +1,10 @@
 /** Bringing a new cluster's directory to its hosts: each gets the configuration, the secret, the media, and what is its own node's. */
 import { spawn } from 'node:child_process';
-import { rmSync } from 'node:fs';
+import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { MediaCheck } from '../adapters/media.js';
-import { mediaDirectory, nodePaths } from '../api/cluster.js';
+import { bootDirectory, mediaDirectory, nodePaths } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
@@ -89,6 +89,7 @@ export async function handOver(place: ClusterPlace, nodes: readonly NodeConfig[]
 function send({ directory, config }: ClusterPlace, node: string, ssh: string): Promise<void> {
   const remote = startSsh(ssh, ['falcon-host', 'receive', config.cluster]);
   const media = mediaOf(config.vm).map((digest) => join(mediaDirectory('.'), digest));
+  if (existsSync(bootDirectory(directory))) media.push(bootDirectory('.'));
   const words = ['--create', '--sparse', '--directory', directory, 'falcon.json', 'secret', node, ...media];
   const tar = spawn('tar', words, { stdio: ['ignore', remote.stdin, 'ignore'] });
   // The other end shall see it end when tar does.

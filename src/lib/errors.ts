@@ -200,6 +200,7 @@ export const errorTable = {
   BACKUP_REFUSED: { severity: 'error', exit: x.refused, text: 'the backup was refused' },
   BACKUP_FAILED: { severity: 'error', exit: x.failure, text: 'the backup was given up' },
   BACKUP_INVALID: { severity: 'error', exit: x.storage, text: 'the backup is damaged or incomplete' },
+  TWIN_RUNNING: { severity: 'error', exit: x.refused, text: 'another instance of this VM is running' },
   SYNC_ABANDONED: { severity: 'warning', exit: x.failure, text: 'the state transfer was given up' },
   SYNC_MEMORY: { severity: 'error', exit: x.failure, text: 'memory or files of the state transfer fail' },
   SYNC_PEER: { severity: 'error', exit: x.failure, text: 'the other side of the state transfer is wrong' },

@@ -7,7 +7,7 @@ import { hasKvm, whyItDoesNotBoot } from '../adapters/accelerator.js';
 import { realFileSystem } from '../adapters/file-system.js';
 import { kernelFiles } from '../adapters/guest-files.js';
 import { createHardState } from '../adapters/hard-state.js';
-import { loadCluster, nodePaths, openPlace } from '../api/cluster.js';
+import { bootDirectory, loadCluster, nodePaths, openPlace } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
 import type { ClusterConfig } from '../api/config.js';
 import type { VmConfig } from '../api/vm-config.js';
@@ -23,6 +23,7 @@ import { findMachines } from './machines.js';
 import type { Output } from './output.js';
 
 const localPortBase = 7400;
+const defaultPort = 6379;
 
 export interface ClusterSpec {
   /** First part of the cluster's name. */
@@ -90,7 +91,14 @@ export async function makeCluster(
 }
 
 function contentsOf({ nodes }: ClusterConfig): string[] {
-  return [...nodes.map(({ name }) => name), 'media', 'secret', 'falcon.json'];
+  return [
+    ...nodes.map(({ name }) => name),
+    'media',
+    bootDirectory('.'),
+    'restored.json',
+    'secret',
+    'falcon.json',
+  ];
 }
 
 /** Two VMs with one address would both be lost to their clients. Errors: ADDRESS_TAKEN, HOST_UNREACHABLE. */
@@ -125,7 +133,11 @@ async function withAccelerator(config: ClusterConfig, output: Output): Promise<C
   const { vm } = config;
   if (vm.kind !== 'qemu' || !hasKvm()) return config;
   output.say('finding out whether KVM can run the guest');
-  const trouble = await whyItDoesNotBoot({ ...vm, ...kernelFiles(vm), accelerator: 'kvm', cpuModel: null });
+  // A restored kernel is not in its place yet.
+  const files = kernelFiles(
+    vm.kernel === null || existsSync(vm.kernel) ? vm : { ...vm, kernel: null, initrd: null },
+  );
+  const trouble = await whyItDoesNotBoot({ ...vm, ...files, accelerator: 'kvm', cpuModel: null });
   if (trouble === null) return { ...config, vm: { ...vm, accelerator: 'kvm' } };
   output.say(`the guest will be emulated: ${trouble}`);
   return config;
@@ -229,12 +241,12 @@ async function create(
 
 /** The guest image knows its port, also when another one is configured later. */
 function withoutPort(vm: VmConfig): object {
-  if (vm.kind === 'qemu' && vm.firmware !== 'kernel') return vm;
+  if (vm.kind === 'qemu' && (vm.firmware !== 'kernel' || vm.port !== defaultPort)) return vm;
   return Object.fromEntries(Object.entries(vm).filter(([key]) => key !== 'port'));
 }
 
 /** Without links, also if the directory is still to be made. */
-function withoutLinks(directory: string): string {
+export function withoutLinks(directory: string): string {
   const missing: string[] = [];
   let at = resolve(directory);
   for (; !existsSync(at); at = dirname(at)) missing.unshift(basename(at));

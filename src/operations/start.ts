@@ -17,6 +17,7 @@ import { healthLine, healthOf } from './health.js';
 import type { Output } from './output.js';
 import { reachLines } from './reach.js';
 import { fetchAll } from './replicas.js';
+import { refuseTwin } from './twins.js';
 import { isPoweredOff, powerOn, shutDownGuest } from './vm-power.js';
 import { waitForReplica, waitForService } from './waiting.js';
 
@@ -27,17 +28,20 @@ export interface StartParams {
   readonly foreground?: boolean;
   /** Return before the cluster serves. */
   readonly noWait?: boolean;
+  /** Start a restored VM beside its original, or the reverse. */
+  readonly allowTwin?: boolean;
 }
 
 /** Returns an exit code: not 0 if the VM is stopped, waits for a member, or lacks a replica. Errors: START_FAILED, ALREADY_RUNNING, INTERRUPTED. */
 export async function startCluster(
   directory: string,
-  { node: name = null, foreground = false, noWait = false }: StartParams,
+  { node: name = null, foreground = false, noWait = false, allowTwin = false }: StartParams,
   output: Output,
 ): Promise<number> {
   const place = withHosts(loadCluster(directory));
   keepLastGood(place);
   const started: Started = { place, node: name === null ? null : nodeNamed(place.config, name) };
+  await refuseTwin(place, allowTwin, output);
   if (hasMachines(place)) {
     if (foreground) throw new FalconError('USAGE', '--foreground is for replicas on this machine');
     return startMachines(started, noWait, output);

@@ -15,6 +15,7 @@ export const up: Command = {
     node: { type: 'string', value: 'NODE', help: 'start this replica alone' },
     foreground: { type: 'boolean', help: 'stay, and stop the cluster on ctrl-C' },
     'no-wait': { type: 'boolean', help: 'do not wait until the cluster serves' },
+    'allow-twin': { type: 'boolean', help: 'start a restored VM although its original runs, or the reverse' },
   },
   async run(directory, options, output) {
     return startCluster(
@@ -23,6 +24,7 @@ export const up: Command = {
         node: options.value('node'),
         foreground: options.flag('foreground'),
         noWait: options.flag('no-wait'),
+        allowTwin: options.flag('allow-twin'),
       },
       output,
     );

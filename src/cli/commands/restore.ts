@@ -1,0 +1,52 @@
+import { exitCodes, FalconError } from '../../lib/errors.js';
+import { restoreVm, verifyBackup } from '../../operations/restore.js';
+import type { Command } from '../command.js';
+import { clusterOptions, clusterSpecOf, describeMachine, machineOptions } from '../new-cluster.js';
+
+const { nodes, name, durability } = clusterOptions;
+const { backups } = machineOptions;
+const saved = '[as in the backup]';
+
+export const restore: Command = {
+  name: 'restore',
+  summary: 'make a cluster directory from a backup',
+  about:
+    'Verifies the backup that falcon backup wrote to FILE, and makes the same VM in DIR: its disks, virtual hardware and\n' +
+    'addresses. The options choose its hosts, as those of falcon init do. The VM is not started, and falcon up refuses to\n' +
+    'start it beside its original.\n\n' +
+    'falcon restore FILE --check only verifies a backup.',
+  operand: 'FILE',
+  creates: true,
+  options: {
+    check: { type: 'boolean', help: 'verify the backup, and restore nothing' },
+    ...clusterOptions,
+    nodes: { type: 'string', choices: nodes.choices, help: `${nodes.help} ${saved}` },
+    name: { type: 'string', value: name.value, help: `${name.help} ${saved}` },
+    durability: { type: 'string', choices: durability.choices, help: `${durability.help} ${saved}` },
+    ...machineOptions,
+    backups: { type: 'string', choices: backups.choices, help: `${backups.help} ${saved}` },
+  },
+  async run(directory, options, output) {
+    if (options.flag('check')) {
+      if (options.value('FILE') !== null) throw new FalconError('USAGE', '--check takes FILE alone');
+      await verifyBackup(directory, output);
+      return exitCodes.ok;
+    }
+    const { qemu, accelerator, cpuModel } = describeMachine(options);
+    const count = options.value('nodes');
+    await restoreVm(
+      directory,
+      {
+        file: options.needed('FILE'),
+        cluster: {
+          ...clusterSpecOf(options, ''),
+          name: options.value('name'),
+          nodes: count === null ? null : Number(count),
+        },
+        machine: { qemu, accelerator, cpuModel, backups: options.value('backups') },
+      },
+      output,
+    );
+    return exitCodes.ok;
+  },
+};

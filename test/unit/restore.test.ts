@@ -1,0 +1,167 @@
+/** Backups as files, and the clusters that are made from them. No guest runs. */
+import { execFileSync } from 'node:child_process';
+import { createHash, randomBytes } from 'node:crypto';
+import {
+  existsSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs';
+import { join } from 'node:path';
+import t from 'tap';
+
+import { checkDescription, partsOf } from '../../src/api/backup-manifest.js';
+import type { ImageFormat } from '../../src/api/backup-manifest.js';
+import { loadConfig } from '../../src/api/cluster.js';
+import type { QemuVmConfig } from '../../src/api/vm-config.js';
+import { mebibyte } from '../../src/lib/disks.js';
+import { freeTargets, writeManifest } from '../../src/operations/backup-files.js';
+import { restoreVm, verifyBackup } from '../../src/operations/restore.js';
+import type { RestoreParams } from '../../src/operations/restore.js';
+import { temporaryDirectory } from '../support/directory.js';
+import { codeOf } from '../support/error-code.js';
+import { refusal } from '../support/refusal.js';
+
+const quiet = { out: () => undefined, say: () => undefined };
+const sha256 = (bytes: Buffer): string => createHash('sha256').update(bytes).digest('hex');
+const iso = randomBytes(2048);
+const disks = [
+  { name: 'system', sizeMiB: 2 },
+  { name: 'data', sizeMiB: 1, bus: 'virtio-scsi' },
+];
+
+interface Backup {
+  readonly file: string;
+  readonly vm: QemuVmConfig;
+  /** By suffix; disks as the guest sees them. */
+  readonly contents: ReadonlyMap<string, Buffer>;
+}
+
+async function makeBackup(directory: string, format: ImageFormat, vm: object): Promise<Backup> {
+  const description = checkDescription({
+    ...{ cluster: 'shop-0a1b2c3d', node: 'h2', createdAt: new Date().toISOString(), nodes: 3 },
+    ...{ durability: 'memory', kernelAppend: 'console=ttyS0 mine' },
+    output: { release: 'synchronised', whenUnprotected: 'hold', ports: [{ port: 53, release: 'immediate' }] },
+    vm: { kind: 'qemu', disks, memoryMiB: 300, cpus: 2, port: 22, backups: 'passive', ...vm },
+  });
+  const file = join(directory, 'backup');
+  const targets = freeTargets(file, description.vm);
+  const contents = new Map<string, Buffer>();
+  for (const part of partsOf(description.vm)) {
+    const path = `${file}${part.suffix}`;
+    const size = part.role === 'disk' ? disks[part.index]!.sizeMiB * mebibyte : 4096;
+    const bytes = part.role === 'cdrom' ? iso : randomBytes(size);
+    // A guest may write what looks like another format.
+    if (part.role === 'disk') bytes.write('QFI\xfb\0\0\0\x03', 'latin1');
+    contents.set(part.suffix, bytes);
+    writeFileSync(path, bytes);
+    if (part.role !== 'disk' || format === 'raw') continue;
+    execFileSync('qemu-img', ['convert', '-f', 'raw', '-O', 'qcow2', path, `${path}~`]);
+    renameSync(`${path}~`, path);
+  }
+  const staged = `${file}~`;
+  await writeManifest({ to: file, format }, description, [...targets.slice(0, -1), staged], () => undefined);
+  renameSync(staged, targets.at(-1)!);
+  return { file, vm: description.vm, contents };
+}
+
+function restore(
+  directory: string,
+  file: string,
+  cluster: Partial<RestoreParams['cluster']> = {},
+): Promise<void> {
+  const hosts = { machines: [], bridges: [], namespaces: true, autoAccelerator: false, unchecked: false };
+  const saved = { name: null, nodes: null, fabric: null, durability: null, lan: null, release: null };
+  const machine = { qemu: null, accelerator: 'tcg', cpuModel: null, backups: null };
+  return restoreVm(directory, { file, cluster: { ...hosts, ...saved, ...cluster }, machine }, quiet);
+}
+
+for (const format of ['raw', 'qcow2'] as const) {
+  t.test(`a UEFI VM is restored from ${format} images`, async (t) => {
+    const base = temporaryDirectory(t);
+    const hardware = {
+      machine: 'q35',
+      uuid: 'c0ffee00-0000-4000-8000-000000000001',
+      cdroms: [{ name: 'cd', image: sha256(iso) }],
+    };
+    const moreCards = [{ mac: '52:54:00:00:00:02', tap: 'vm1' }];
+    const { file, vm, contents } = await makeBackup(base, format, { firmware: 'uefi', hardware, moreCards });
+    const directory = join(base, 'c');
+    await restore(directory, file);
+    const config = loadConfig(directory);
+    const uefiVariables = sha256(contents.get('.uefi-vars')!);
+    t.same(config.vm, { ...vm, hardware: { ...vm.hardware, uefiVariables } });
+    t.match(config, { cluster: /^shop-(?!0a1b2c3d)/, durability: 'memory', nodes: { length: 3 } });
+    t.match(config.output, { release: 'synchronised', whenUnprotected: 'hold', ports: [{ port: 53 }] });
+    t.ok(readFileSync(join(directory, 'h1/disks/system.raw')).equals(contents.get('')!));
+    t.ok(readFileSync(join(directory, 'h1/disks/data.raw')).equals(contents.get('.1')!));
+    t.same(readdirSync(join(directory, 'media')), [sha256(iso), uefiVariables].sort());
+  });
+}
+
+t.test('a VM with a kernel keeps it, its port and its PCI slots, also on one replica', async (t) => {
+  const base = temporaryDirectory(t);
+  const { file, contents } = await makeBackup(base, 'raw', { qemu: '/old/qemu', kernel: '/old/kernel' });
+  t.notMatch(readFileSync(`${file}.manifest.json`, 'utf8'), '/old');
+  await restore(join(base, 'c'), `${file}.manifest.json`, { nodes: 1, name: 'trial' });
+  const config = loadConfig(join(base, 'c'));
+  const vm = config.vm as QemuVmConfig;
+  t.match(config, {
+    cluster: /^trial-/,
+    output: { release: 'immediate' },
+    vm: { port: 22, backups: 'auto' },
+  });
+  t.equal(vm.hardware, undefined);
+  t.ok(readFileSync(vm.kernel!).equals(contents.get('.kernel')!));
+  t.ok(readFileSync(vm.initrd!).equals(contents.get('.initrd')!));
+  t.match(readFileSync(join(vm.kernel!, '../manifest.json'), 'utf8'), 'console=ttyS0 mine');
+});
+
+t.test('damage is named, and nothing is made', async (t) => {
+  const edit = (from: string, to: string) => (file: string) => {
+    const path = `${file}.manifest.json`;
+    writeFileSync(path, readFileSync(path, 'utf8').replace(from, to));
+  };
+  const damages: readonly (readonly [damage: (file: string) => void, expected: RegExp])[] = [
+    [(file) => writeFileSync(`${file}.1`, 'x', { flag: 'r+' }), /wrong checksum: .*backup\.1$/],
+    [(file) => truncateSync(file, mebibyte), /backup has 1048576 bytes, not 2097152/],
+    [(file) => rmSync(`${file}.initrd`), /backup\.initrd is missing/],
+    [(file) => rmSync(`${file}.manifest.json`), /falcon import takes images without a manifest/],
+    [(file) => truncateSync(`${file}.manifest.json`, 100), /manifest\.json: /],
+    [edit('"memoryMiB": 300', '"memoryMiB": 400'), /its checksum does not match/],
+    [edit('"version": 1', '"version": 2'), /use a newer Falcon/],
+  ];
+  for (const [damage, expected] of damages) {
+    const base = temporaryDirectory(t);
+    const { file } = await makeBackup(base, 'raw', {});
+    damage(file);
+    const said = await refusal(restore(join(base, 'c'), file));
+    t.match(said, /^BACKUP_INVALID/);
+    t.match(said, expected);
+    t.notOk(existsSync(join(base, 'c')));
+  }
+});
+
+t.test('a backup may be renamed', async (t) => {
+  const base = temporaryDirectory(t);
+  await makeBackup(base, 'raw', {});
+  for (const name of readdirSync(base))
+    renameSync(join(base, name), join(base, name.replace('backup', 'monday')));
+  t.match(await verifyBackup(join(base, 'monday'), quiet), { cluster: 'shop-0a1b2c3d' });
+});
+
+t.test("a name is free again once its images are removed, and nobody else's file is replaced", async (t) => {
+  const base = temporaryDirectory(t);
+  const { file, vm } = await makeBackup(base, 'raw', {});
+  const next = (): string => codeOf(() => freeTargets(file, vm));
+  t.equal(next(), 'BACKUP_REFUSED');
+  rmSync(file);
+  t.equal(next(), 'BACKUP_REFUSED', 'the second image is there');
+  rmSync(`${file}.1`);
+  t.equal(next(), 'OK');
+  writeFileSync(`${file}.manifest.json`, '{"mine": true}');
+  t.equal(next(), 'BACKUP_REFUSED');
+});
