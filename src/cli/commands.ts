@@ -5,6 +5,7 @@ import { boot } from './commands/boot.js';
 import { configCheck, configShow } from './commands/config.js';
 import { consoleCommand } from './commands/console.js';
 import { create } from './commands/create.js';
+import { destroy } from './commands/destroy.js';
 import { discard } from './commands/discard.js';
 import { diskResize } from './commands/disk-resize.js';
 import { divergence } from './commands/divergence.js';
@@ -68,6 +69,7 @@ export const commands: readonly Command[] = [
   reload,
   restart,
   down,
+  destroy,
   fleetInit,
   hostAdd,
   hostList,

@@ -94,6 +94,14 @@ export const hostRequests = {
     result: returns<boolean>('`false` if a backup is running'),
     refusal,
   },
+  destroy: {
+    description: "Stop the replica and remove the host's part of the cluster.",
+    params: ofReplica.extend({
+      step: z.enum(['check', 'remove']).describe('`check` only finds out whether that is allowed.'),
+    }),
+    result: returns<readonly string[]>('the paths that were kept'),
+    refusal,
+  },
   'rdma-probe': {
     description: 'One step of the RDMA test of `falcon doctor`.',
     params: rdmaProbeParams,

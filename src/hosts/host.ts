@@ -41,6 +41,11 @@ export interface Host {
   stop(): Promise<boolean>;
   /** Removes what a killed `falcon backup` has left at the replica; false: one is running there. */
   clearBackup(): Promise<boolean>;
+  /**
+   * `remove`: stops the replica, removes the host's part of the cluster, and returns the paths that stay. `check` changes
+   * nothing. Errors: DESTROY_REFUSED, DESTROY_FAILED; NOT_INITIALISED if it is gone; METHOD_UNKNOWN from an older release.
+   */
+  destroy(step: 'check' | 'remove'): Promise<readonly string[]>;
   facts(): Promise<HostFacts>;
   /** Errors: those of runRdmaProbeStep; METHOD_UNKNOWN from an older release. */
   probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null>;

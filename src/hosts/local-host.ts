@@ -41,6 +41,7 @@ import type { Build, DaemonFate, Host } from './host.js';
 import { Permit } from './permit.js';
 import { runRdmaProbeStep } from './rdma-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
+import { removeClusterFiles } from './removal.js';
 import { ReplicaUnit } from './unit.js';
 
 /** Whether this machine has the node's address. One that no other machine reaches by ssh is looked for here in any case. */
@@ -149,6 +150,15 @@ export class LocalHost implements Host {
 
   clearBackup(): Promise<boolean> {
     return clearBackup(backupSource(this.place, this.node.name));
+  }
+
+  async destroy(step: 'check' | 'remove'): Promise<readonly string[]> {
+    refuseElsewhere(this.place);
+    if (new Permit(this.place, this.node).isNeeded)
+      throw new FalconError('DESTROY_REFUSED', 'a fleet manages it; run falcon vm remove first');
+    if (step === 'check') return [];
+    await this.stop();
+    return removeClusterFiles(this.place);
   }
 
   facts(): Promise<HostFacts> {

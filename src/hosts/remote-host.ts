@@ -71,6 +71,10 @@ export class RemoteHost implements Host {
     }
   }
 
+  destroy(step: 'check' | 'remove'): Promise<readonly string[]> {
+    return this.request('destroy', { ...this.replica, step }, bounds.hostRemoveMs);
+  }
+
   facts(): Promise<HostFacts> {
     return this.request('facts', this.replica, bounds.hostFactsMs);
   }

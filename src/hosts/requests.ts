@@ -67,6 +67,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member'> 
   config: (params) => hostIn(params).config(),
   configure: (params) => hostIn(params).configure(parseConfig(params.config)),
   'clear-backup': (params) => hostIn(params).clearBackup(),
+  destroy: (params) => hostIn(params).destroy(params.step),
   'rdma-probe': (params) => hostIn(params).probeRdma(params),
   facts: (params) => hostIn(params).facts(),
   installed: (params) => hostIn(params).installed(),

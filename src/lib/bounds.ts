@@ -398,6 +398,8 @@ export const defaultBounds = {
   pollMs: 50,
   statusWatchMs: 1_000,
   progressMs: 2_000,
+  /** Removing large disk images takes a file system long. */
+  hostRemoveMs: 600_000,
   hostScriptMs: 60_000,
   daemonLogMaxBytes: 16 * 1024 * 1024,
   /** How much of the end of a daemon's log is read for its last line. */

@@ -90,6 +90,8 @@ export const errorTable = {
   NOT_STARTED: { severity: 'error', exit: x.failure, text: 'the VM does not run on this host' },
   STOP_FAILED: { severity: 'error', exit: x.failure, text: 'the cluster could not be stopped' },
   STOP_REFUSED: { severity: 'error', exit: x.refused, text: 'the VM needs this replica' },
+  DESTROY_REFUSED: { severity: 'error', exit: x.refused, text: 'the VM cannot be destroyed' },
+  DESTROY_FAILED: { severity: 'error', exit: x.failure, text: 'not all files of the VM were removed' },
   INTERRUPTED: { severity: 'error', exit: x.interrupted, text: 'interrupted' },
 
   // other machines

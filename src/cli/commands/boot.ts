@@ -1,8 +1,7 @@
-import { createInterface } from 'node:readline/promises';
-
-import { exitCodes, FalconError } from '../../lib/errors.js';
+import { exitCodes } from '../../lib/errors.js';
 import { forceBoot } from '../../operations/boot.js';
-import type { Command, Output } from '../command.js';
+import type { Command } from '../command.js';
+import { askToType } from '../consent.js';
 
 export const boot: Command = {
   name: 'boot',
@@ -28,21 +27,12 @@ export const boot: Command = {
   async run(directory, options, output) {
     const confirm = options.flag('yes')
       ? () => Promise.resolve()
-      : (names: readonly string[]) => consent(names, output);
+      : (names: readonly string[]) =>
+          askToType(
+            { purpose: 'To give it up', wanted: names.join(' '), declined: 'nothing was given up' },
+            output,
+          );
     await forceBoot(directory, { node: options.value('node'), from: options.value('from'), confirm }, output);
     return exitCodes.ok;
   },
 };
-
-/** Errors: USAGE without a terminal, INTERRUPTED if the answer is another. */
-async function consent(names: readonly string[], output: Output): Promise<void> {
-  if (!process.stdin.isTTY)
-    throw new FalconError('USAGE', '--yes is missing, and there is no terminal to ask on');
-  const wanted = names.join(' ');
-  output.say(`To give it up, type ${wanted}:`);
-  const lines = createInterface({ input: process.stdin });
-  const closed = new Promise<string>((resolve) => lines.once('close', () => resolve('')));
-  const answer = await Promise.race([lines.question(''), closed]);
-  lines.close();
-  if (answer.trim() !== wanted) throw new FalconError('INTERRUPTED', 'nothing was given up');
-}

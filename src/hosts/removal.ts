@@ -1,0 +1,114 @@
+/**
+ * Removes a cluster's files from this machine. It follows no link, enters no other file system, and keeps every file
+ * that the configuration names as the user's. falcon.json goes last, so an interrupted removal can be repeated.
+ */
+import { existsSync, lstatSync, readdirSync, realpathSync, rmdirSync, rmSync } from 'node:fs';
+import { basename, dirname, join } from 'node:path';
+
+import { bootDirectory, diskPlaces, mediaDirectory } from '../api/cluster.js';
+import type { ClusterPlace } from '../api/lifecycle.js';
+import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
+
+/** Returns the paths that stay. The replicas have been stopped. Errors: DESTROY_FAILED. */
+export function removeClusterFiles(place: ClusterPlace): string[] {
+  const { directory, config } = place;
+  try {
+    const removal = new Removal(place);
+    // First, so that no replica can start on what is left.
+    rmSync(join(directory, 'secret'), { force: true });
+    for (const name of readdirSync(directory)) {
+      const path = join(directory, name);
+      const isNode = config.nodes.some((node) => name.replace(/\.replaced-\d+$/, '') === node.name);
+      if (isNode || isClusterFile(directory, path)) removal.remove(path);
+      else if (name !== 'falcon.json') removal.kept.add(path);
+    }
+    rmSync(join(directory, 'falcon.json'), { force: true });
+    removeIfEmpty(directory);
+    return [...removal.kept];
+  } catch (error) {
+    throw new FalconError('DESTROY_FAILED', messageOf(error), { cause: error });
+  }
+}
+
+function isClusterFile(directory: string, path: string): boolean {
+  const own = /^(launch\.lock|restored\.json(\.new-\d+)?|falcon\.json\.new-\d+)$/;
+  return own.test(basename(path)) || [mediaDirectory(directory), bootDirectory(directory)].includes(path);
+}
+
+/** The disks that the configuration names and Falcon did not place, on the node's host. */
+export function userDisks(place: ClusterPlace, name: string): string[] {
+  return place.config.nodes
+    .filter((node) => node.name === name)
+    .flatMap((node) => {
+      const defaults = diskPlaces(place, { ...node, disks: [] }).map(({ path }) => path);
+      return node.disks.filter((path, index) => path !== defaults[index]);
+    });
+}
+
+class Removal {
+  readonly kept = new Set<string>();
+  /** With links resolved. */
+  private readonly spared: ReadonlySet<string>;
+  /** Names of the files that Falcon makes in a node's `disks`. */
+  private readonly images: ReadonlySet<string>;
+  private readonly directory: string;
+
+  constructor(place: ClusterPlace) {
+    const { directory, config } = place;
+    const { vm, nodes } = config;
+    const places = nodes.flatMap((node) => diskPlaces(place, { ...node, disks: [] }));
+    const links = places
+      .map(({ path }) => path)
+      .filter((path) => existsSync(path) && lstatSync(path).isSymbolicLink());
+    const programs = vm.kind === 'qemu' ? [vm.kernel, vm.initrd, vm.qemu] : [];
+    const named = [
+      ...nodes.flatMap(({ name }) => userDisks(place, name)),
+      ...links,
+      ...programs
+        .filter((path) => path !== null)
+        .filter((path) => dirname(path) !== bootDirectory(directory)),
+    ];
+    this.directory = directory;
+    this.spared = new Set(named.filter((path) => existsSync(path)).map((path) => realpathSync(path)));
+    this.images = new Set(
+      places.flatMap(({ path, beside }) => [path, beside, `${beside}.journal`]).map((path) => basename(path)),
+    );
+  }
+
+  remove(path: string): void {
+    const found = lstatSync(path, { throwIfNoEntry: false });
+    if (found === undefined) return;
+    if (found.isSymbolicLink() && existsSync(path)) this.kept.add(realpathSync(path));
+    if (this.isForeign(path) || found.isBlockDevice() || found.isCharacterDevice()) this.kept.add(path);
+    else if (!found.isDirectory()) rmSync(path, { force: true });
+    else if (found.dev !== lstatSync(dirname(path)).dev && !this.mayBeMounted(path)) this.kept.add(path);
+    else {
+      for (const name of readdirSync(path)) this.remove(join(path, name));
+      removeIfEmpty(path);
+    }
+  }
+
+  private isForeign(path: string): boolean {
+    const parent = dirname(path);
+    if (this.spared.has(path)) return true;
+    if (parent === mediaDirectory(this.directory)) return !/^([0-9a-f]{64}|partial-.*)$/.test(basename(path));
+    return basename(parent) === 'disks' && this.depth(path) === 3 && !this.images.has(basename(path));
+  }
+
+  /** A node's directory, its log and its disks may each have a file system of their own. */
+  private mayBeMounted(path: string): boolean {
+    return this.depth(path) === 1 || (this.depth(path) === 2 && ['wal', 'disks'].includes(basename(path)));
+  }
+
+  private depth(path: string): number {
+    return path.slice(this.directory.length).split('/').length - 1;
+  }
+}
+
+function removeIfEmpty(directory: string): void {
+  try {
+    rmdirSync(directory);
+  } catch (error) {
+    if (!['ENOTEMPTY', 'EBUSY', 'EEXIST'].includes(errnoOf(error) ?? '')) throw error;
+  }
+}

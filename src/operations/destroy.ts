@@ -1,0 +1,91 @@
+/** Removing a VM from all its hosts. The operator's directory goes last, so an interrupted run can be repeated. */
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { refuseElsewhere } from '../api/claim.js';
+import { nodeNamed } from '../api/cluster.js';
+import type { NodeConfig } from '../api/config.js';
+import { stopCluster } from '../api/lifecycle.js';
+import { isHere } from '../hosts/local-host.js';
+import { hasMachines } from '../hosts/open-cluster.js';
+import type { OpenCluster } from '../hosts/open-cluster.js';
+import { removeClusterFiles, userDisks } from '../hosts/removal.js';
+import { hostedClusters } from '../hosts/unit.js';
+import { bounds } from '../lib/bounds.js';
+import { asFalconError, FalconError } from '../lib/errors.js';
+import { repositoryRoot } from '../lib/root.js';
+import { forgetStaleVms } from './known-vms.js';
+import { openWhereItIs } from './moved.js';
+import type { Output } from './output.js';
+import { answered, fetchAll } from './replicas.js';
+import { shutDownGuest } from './vm-power.js';
+
+export interface DestroyParams {
+  /** Nodes whose hosts are lost for good, and are not asked. */
+  readonly without: readonly string[];
+  /** Called with the cluster's name after the summary, before anything changes. Throws to abort. */
+  readonly confirm: (cluster: string) => Promise<void>;
+}
+
+/** Errors: DESTROY_REFUSED, HOST_UNREACHABLE, CLUSTER_ELSEWHERE, STOP_FAILED, DESTROY_FAILED, those of `confirm`. */
+export async function destroyVm(directory: string, params: DestroyParams, output: Output): Promise<void> {
+  const place = await openWhereItIs(directory, output);
+  const { cluster, nodes } = place.config;
+  for (const name of params.without)
+    if (nodeNamed(place.config, name).ssh === null)
+      throw new FalconError('USAGE', `--without is for hosts of their own, and ${name} runs on this machine`);
+  if (!hasMachines(place)) refuseElsewhere(place);
+  const remote = nodes.filter(({ name, ssh }) => ssh !== null && !params.without.includes(name));
+  const present = await hostsWithReplica(place, remote);
+  const spared = nodes.flatMap((node) => ownDisks(place, node).map((path) => `${path} of ${node.name}`));
+  const running = answered(await fetchAll(place)).length > 0;
+  const hosts = present.length > 0 ? present.map(({ ssh }) => ssh).join(', ') : 'this machine';
+  output.say(`This removes ${cluster} (${place.directory}) with its disk images, from ${hosts}.`);
+  if (running) output.say('The VM is running.');
+  if (spared.length > 0) output.say(`Your own disks stay: ${spared.join(', ')}.`);
+  await params.confirm(cluster);
+
+  // Disks that stay should be left consistent.
+  if (running && spared.length > 0) await shutDownGuest(place, bounds.guestShutdownMs, output);
+  if (!hasMachines(place)) await stopCluster(repositoryRoot, place, output.say);
+  const stopped = nodes.filter((node) => present.includes(node) || (hasMachines(place) && node.ssh === null));
+  await Promise.all(stopped.map(({ name }) => place.host(name).stop()));
+  // `directory` may be this host's own part.
+  for (const node of present.toSorted((a, b) => Number(isHere(a)) - Number(isHere(b)))) {
+    for (const path of await place.host(node.name).destroy('remove'))
+      output.out(`kept on ${node.name}: ${path}`);
+    output.say(`removed from ${node.ssh}`);
+  }
+  if (existsSync(join(place.directory, 'falcon.json')))
+    for (const path of removeClusterFiles(place)) output.out(`kept: ${path}`);
+  forgetStaleVms();
+  for (const name of params.without)
+    output.out(`${name} was skipped: its host still has ${join(hostedClusters, cluster)}`);
+  output.out(`${cluster} is destroyed`);
+}
+
+function ownDisks({ directory, config }: OpenCluster, { name, ssh }: NodeConfig): string[] {
+  return userDisks(
+    { directory: ssh === null ? directory : join(hostedClusters, config.cluster), config },
+    name,
+  );
+}
+
+/** Those that an earlier run has not emptied. Errors: the first refusal. */
+async function hostsWithReplica(place: OpenCluster, nodes: readonly NodeConfig[]): Promise<NodeConfig[]> {
+  const check = async (node: NodeConfig): Promise<NodeConfig[]> => {
+    try {
+      await place.host(node.name).destroy('check');
+      return [node];
+    } catch (error) {
+      const { code, detail } = asFalconError(error);
+      if (code === 'NOT_INITIALISED') return [];
+      if (code === 'METHOD_UNKNOWN')
+        throw new FalconError('DESTROY_REFUSED', `Falcon on ${node.ssh} is too old for this; upgrade it`);
+      if (code !== 'HOST_UNREACHABLE') throw error;
+      const remedy = `nothing was removed; if that host is lost for good, pass --without ${node.name}`;
+      throw new FalconError(code, `${detail}; ${remedy}`, { cause: error });
+    }
+  };
+  return (await Promise.all(nodes.map(check))).flat();
+}
