@@ -14,6 +14,7 @@ import type { Socket } from 'node:net';
 import { connect as tlsConnect, createServer } from 'node:tls';
 import type { Server, TLSSocket } from 'node:tls';
 
+import type { ShapeOffer } from '../guest/shape.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuReport } from '../lib/cpu.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
@@ -43,6 +44,8 @@ export interface BootstrapOptions {
   readonly terms: () => Terms;
   /** Exchanged in the hellos. No member is refused for its CPU. */
   readonly cpus?: { readonly own: CpuReport | null; met(peer: number, cpu: CpuReport | null): void };
+  /** Lets a member that is refused for the VM's shape learn the present one. */
+  readonly shapes?: { offer(): ShapeOffer | null; offered(offer: ShapeOffer): void };
   /** The versions of the protocol in which this member can go on. */
   readonly versions: () => Range;
   /** How peers reach this replica's memory, asked for whenever a peer is met: it may change with each connection. */
@@ -334,6 +337,7 @@ export class Bootstrap {
       descriptor: descriptor(),
       terms: this.terms,
       cpu: this.options.cpus?.own ?? null,
+      shape: this.options.shapes?.offer() ?? null,
       places: members.map((member) => {
         const { incarnation, address, port } = this.members.get(member.index) ?? member;
         return { incarnation, address, port };
@@ -366,6 +370,7 @@ export class Bootstrap {
     const right = expected === null ? hello.node > self.index : hello.node === expected;
     const difference = firstDifference(this.terms, hello.terms);
     if (difference !== null) {
+      if (hello.shape) this.options.shapes?.offered(hello.shape);
       const { field, ours, theirs } = difference;
       const text = `${field} is ${ours} on ${self.name} and ${theirs} on ${hello.name}`;
       return this.drop(socket, right ? hello.node : expected, 'SETTINGS_DIFFER', text);

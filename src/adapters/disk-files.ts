@@ -63,6 +63,11 @@ function requireRaw(directory: string, { name, path, bytes }: DiskPlace): void {
   );
 }
 
+/** The disks that the node had when it ran last. Errors: CONFIG_UNREADABLE. */
+export function notedDiskNames(directory: string): readonly string[] {
+  return readRecord(join(directory, noteName), isNote)?.names ?? [];
+}
+
 export class DiskNoteFile implements DiskNotes {
   readonly sealed: DiskHistory | null;
   readonly files = checkpointFiles;
@@ -182,7 +187,7 @@ export class DiskNoteFile implements DiskNotes {
 const beginningBytes = 1024 * 1024;
 
 /** No partition table and no file system begins there. */
-function beginsEmpty(path: string): boolean {
+export function beginsEmpty(path: string): boolean {
   const file = openSync(path, 'r');
   try {
     const bytes = new Uint8Array(beginningBytes);

@@ -8,6 +8,8 @@ import { isIPv4 } from 'node:net';
 
 import { pack, unpack } from 'msgpackr';
 
+import { isShapeOffer } from '../guest/shape.js';
+import type { ShapeOffer } from '../guest/shape.js';
 import { bounds } from '../lib/bounds.js';
 import { isCpuReport } from '../lib/cpu.js';
 import type { CpuReport } from '../lib/cpu.js';
@@ -44,6 +46,8 @@ export interface Hello {
   readonly standing: readonly Uint8Array[];
   /** The vCPU that the sender's host provides. Absent or null: it reports none. */
   readonly cpu?: CpuReport | null;
+  /** Absent or null: the log has never changed the VM's shape, or the sender has another. */
+  readonly shape?: ShapeOffer | null;
 }
 
 /** A hello that came: `speaks` is the newest version that its sender knows. */
@@ -111,6 +115,7 @@ export function encodeHello(hello: Hello, versions: Range = formats.protocol): U
     hello.places.map(({ incarnation, address, port }) => [incarnation, address, port]),
     hello.standing,
     hello.cpu ?? null,
+    hello.shape ?? null,
   ]);
   return pack([versions.newest, cluster, node, fabric, nonce, about, incarnation, versions.oldest]);
 }
@@ -135,12 +140,12 @@ export function parseHello(
     : { cluster, node, fabric, nonce: nonce.slice(), incarnation, speaks: newest, ...rest };
 }
 
-type About = Pick<Hello, 'name' | 'descriptor' | 'terms' | 'places' | 'standing' | 'cpu'>;
+type About = Pick<Hello, 'name' | 'descriptor' | 'terms' | 'places' | 'standing' | 'cpu' | 'shape'>;
 
 function parseAbout(body: Uint8Array): About | null {
   const value = listOf(body);
   if (value === null) return null;
-  const [name, descriptor, terms, places, standing, cpu = null] = value;
+  const [name, descriptor, terms, places, standing, cpu = null, shape] = value;
   if (typeof name !== 'string' || !isBytes(descriptor, 0, bounds.descriptorMaxBytes)) return null;
   if (!isListOf(terms, isTerm) || !isListOf(places, isPlace)) return null;
   if (!isListOf(standing, (one) => isBytes(one, 0, connectionBytes))) return null;
@@ -148,6 +153,7 @@ function parseAbout(body: Uint8Array): About | null {
   return {
     name,
     cpu,
+    ...(isShapeOffer(shape) && { shape }),
     descriptor: descriptor.slice(),
     terms: Object.fromEntries(terms),
     places: places.map(([incarnation, address, port]) => ({ incarnation, address, port })),

@@ -11,6 +11,7 @@ import type { Latencies } from './latencies.js';
 import { returns } from './request-table.js';
 import type { InputOf, ParamsOf, RequestTable, ResultOf } from './request-table.js';
 import type { DiskCheckResult, DivergenceReport, ReplicaStatus, SyncRecord, VerifyResult } from './status.js';
+import { shapeSchema } from './vm-shape.js';
 
 const none = z.object({});
 const done = returns<object>('`{}`');
@@ -157,6 +158,20 @@ export const adminRequests = {
         ),
     }),
     result: returns<{ readonly sizeMiB: number }>('`{sizeMiB}`'),
+  },
+  reshape: {
+    description: 'One step of `falcon set`, `disk add`, `nic add` or `nic remove`.',
+    params: z.object({
+      step: z
+        .enum(['check', 'commit'])
+        .describe('`check`: only check this host. `commit`: on the primary, commit it for the next boot.'),
+      shape: shapeSchema.describe('The new shape.'),
+      base: z
+        .string()
+        .optional()
+        .describe('With `commit`: the id of the pending shape, else of the running one.'),
+    }),
+    result: done,
   },
   config: {
     description: 'Report the configuration that the daemon runs with.',

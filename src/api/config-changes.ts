@@ -28,7 +28,7 @@ const table: readonly (readonly [pattern: RegExp, reach: Reach, remark: string])
   [/^nodes$/, 'command', 'the number of members does not change'],
   [/^nodes\[\d+\]\.(name|vm)$/, 'command', 'members stay who they are'],
   [/^nodes\[\d+\]\.(address|port|incarnation|netns)$/, 'command', 'falcon member replace moves a member'],
-  [/^vm\.disks$/, 'command', 'falcon disk resize makes a disk larger; their number does not change'],
+  [/^vm\.disks$/, 'command', 'falcon disk resize makes a disk larger, and falcon disk add adds one'],
   [/^nodes\[\d+\]\.ssh$/, 'now', ''],
   [/^vm\.(port|name)$/, 'now', ''],
   [/^nodes\[\d+\]\.(rdma|disks|bridges|priority)$/, 'restart', atStart],
@@ -56,9 +56,16 @@ const whole =
 /** In the order of the file. */
 export function changesOf(before: ClusterConfig, after: ClusterConfig): Change[] {
   return pathsThatDiffer(withAllTimeouts(before), withAllTimeouts(after), '').map((path) => {
+    if (path === 'vm.disks' && onlyAddsDisks(before, after))
+      return { path, reach: 'together', remark: together };
     const [, reach, remark] = table.find(([pattern]) => pattern.test(path))!;
     return { path, reach, remark };
   });
+}
+
+function onlyAddsDisks({ vm: before }: ClusterConfig, { vm: after }: ClusterConfig): boolean {
+  if (before.kind !== 'qemu' || after.kind !== 'qemu') return false;
+  return JSON.stringify(after.disks.slice(0, before.disks.length)) === JSON.stringify(before.disks);
 }
 
 function withAllTimeouts(config: ClusterConfig): ClusterConfig {

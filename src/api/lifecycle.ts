@@ -181,15 +181,20 @@ export function usesNamespaces(config: ClusterConfig): boolean {
  * Makes or removes the hosts' network namespaces: `<root>/cluster/hosts/net up|down <directory>`.
  * Errors: START_FAILED, STOP_FAILED with what the script said last.
  */
-export async function runHostScript(root: string, verb: 'up' | 'down', directory: string): Promise<void> {
+export async function runHostScript(
+  root: string,
+  verb: 'up' | 'down' | 'rewire',
+  directory: string,
+  ...nodes: string[]
+): Promise<void> {
   const script = join(root, 'cluster/hosts/net');
-  const child = spawn(script, [verb, directory], {
+  const child = spawn(script, [verb, directory, ...nodes], {
     stdio: ['ignore', 'pipe', 'pipe'],
     env: { ...process.env, FALCON_NET_CONFIG: JSON.stringify(openLastGood(directory).config) },
     timeout: bounds.hostScriptMs,
   });
   const said = keepTail(child.stdout, child.stderr);
-  const code = verb === 'up' ? 'START_FAILED' : 'STOP_FAILED';
+  const code = verb === 'down' ? 'STOP_FAILED' : 'START_FAILED';
   await new Promise<void>((resolve, reject) => {
     child.once('error', (error) =>
       reject(new FalconError(code, `${script}: ${messageOf(error)}`, { cause: error })),

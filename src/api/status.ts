@@ -6,6 +6,7 @@ import type { DiskContent } from '../lib/disks.js';
 import type { Formats } from '../lib/formats.js';
 import type { ReleaseMode } from '../lib/release-mode.js';
 import type { BackupsStatus } from './backups.js';
+import type { ShapeStatus } from './vm-shape.js';
 
 export type GuestState = 'none' | 'booting' | 'ready' | 'filling' | 'frozen' | 'lost';
 
@@ -375,6 +376,8 @@ export interface ReplicaStatus {
   };
   /** null: a witness, or a cluster without a VM. */
   readonly hardware: HardwareStatus | null;
+  /** Absent: an older release, or no virtual hardware. */
+  readonly shape?: ShapeStatus | undefined;
   /** The vCPU of this replica's guest. Absent: it does not depend on the host, or is not known. */
   readonly cpu?: Vcpu;
   /** null: the VM has none, or runs no guest here. */

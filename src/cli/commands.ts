@@ -24,6 +24,7 @@ import { memberReplace } from './commands/member-replace.js';
 import { reboot, reset } from './commands/reboot.js';
 import { reload } from './commands/reload.js';
 import { report } from './commands/report.js';
+import { diskAdd, nicAdd, nicRemove, set } from './commands/reshape.js';
 import { restart } from './commands/restart.js';
 import { screenshot } from './commands/screenshot.js';
 import { restore } from './commands/restore.js';
@@ -62,7 +63,11 @@ export const commands: readonly Command[] = [
   report,
   backup,
   restore,
+  set,
+  diskAdd,
   diskResize,
+  nicAdd,
+  nicRemove,
   doctor,
   configCheck,
   configShow,

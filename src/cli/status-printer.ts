@@ -14,7 +14,7 @@ import { mebibyte } from '../lib/disks.js';
 import { falconCommand } from '../lib/shell.js';
 import { formatBytes, formatDuration } from '../lib/units.js';
 import { reachLines } from '../operations/reach.js';
-import { answered, endLines } from '../operations/replicas.js';
+import { answered, endLines, primaryOf } from '../operations/replicas.js';
 import { serves } from '../operations/survival.js';
 import { bootWaitLines, diskProgressText } from '../operations/wait-reasons.js';
 import { backupsLines } from './backups-printer.js';
@@ -71,7 +71,10 @@ function headLines(config: ClusterConfig, rows: readonly StatusRow[]): string[] 
   const first = answered(rows)[0];
   if (first === undefined) return [];
   const cluster = `cluster ${first.cluster}, fabric ${first.fabric}, lan ${first.lan}`;
-  return [...(serves(rows) ? reachLines(config) : []), ...[cluster, ...hardwareLines(rows), '']];
+  return [
+    ...(serves(rows) ? reachLines(config) : []),
+    ...[cluster, ...hardwareLines(rows), ...pendingLines(rows), ''],
+  ];
 }
 
 /** Hosts that differ cannot make copies of each other. */
@@ -91,6 +94,11 @@ function hardwareLines(rows: readonly StatusRow[]): string[] {
   return [
     `ACCELERATOR_DIFFERS: failover needs the same accelerator, vCPUs, memory and disks on all hosts: ${each.join('; ')}`,
   ];
+}
+
+function pendingLines(rows: readonly StatusRow[]): string[] {
+  const pending = (primaryOf(rows) ?? answered(rows)[0])?.shape?.pending;
+  return pending == null ? [] : [`pending until the next boot: ${pending.changes.join(', ')}`];
 }
 
 function endedLines(rows: readonly StatusRow[]): string[] {

@@ -73,7 +73,9 @@ import { Recorder } from './recorder.js';
 import { Memory } from './remembered.js';
 import { withRequestLog } from './request-log.js';
 import { restartVm } from './restart-vm.js';
+import { reshape } from './reshape.js';
 import { RunningConfig } from './running-config.js';
+import { ShapeFollower } from './shape-follower.js';
 import { divergenceReport, replicaStatus } from './status.js';
 import type { StatusSources } from './status.js';
 import { termsOf } from './terms.js';
@@ -82,6 +84,8 @@ import { eventOf, guardOptions, notify, report, startWatch } from './watch.js';
 export interface Daemon {
   /** Settles when the daemon has stopped; the code is what ended it, null after a stop that was asked for. */
   readonly ended: Promise<FalconError | null>;
+  /** It has stopped to restart with another shape of the VM. */
+  restarts(): boolean;
   stop(): void;
 }
 
@@ -138,6 +142,11 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
 
   const hasDisks = config.vm.kind === 'qemu' && config.vm.disks.length > 0;
   const shaped = { ...cluster, config: running.current };
+  const shapes = new ShapeFollower(shaped, node.name, record.shape, {
+    ...{ running, engine: () => engine, stop: () => end(null) },
+    log: (level, text) => logger[level](text),
+  });
+  let stopWanted = false;
   const disks = hasDisks ? new DiskNoteFile(paths.directory, diskPlaces(shaped, node)) : null;
   const { guest, machine, hardware, qemu = null, cpu = null } = makeGuest(shaped, node, replica);
   const plane = new NativePlane(replica, () => {
@@ -207,6 +216,8 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       lan: { deafMs: bounds.lanSilentMs, framesMin: bounds.lanFramesMin },
       guard: guardOptions(config),
       record,
+      shape: shapes.own,
+      reshaped: shapes.reshaped,
       whenUnprotected: config.output.whenUnprotected,
       onPoweroff: config.vm.kind === 'qemu' ? config.vm.onPoweroff : 'restart',
     },
@@ -225,7 +236,10 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
         memory.keepSafety(state);
       },
       logIsForced: () => forced.isForced(),
-      keepRecord: (next) => recordFile.keep(next, { running, replaced, warn: (text) => logger.warn(text) }),
+      keepRecord: (next) => {
+        shapes.learn(next.shape);
+        recordFile.keep(next, { running, replaced, warn: (text) => logger.warn(text) });
+      },
       speaks,
       cpuMismatch: (peer) => cpus.mismatch(peer),
       guest,
@@ -300,8 +314,9 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       };
     };
     const handlers: AdminHandlers = {
-      status: () => replicaStatus(sources()),
+      status: () => ({ ...replicaStatus(sources()), shape: shapes.status }),
       shutdown: () => {
+        stopWanted = true;
         setImmediate(() => end(null));
         return { stopping: true, keepsMemory: engine.vm.guest.keepsMemory };
       },
@@ -321,6 +336,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
         return {};
       },
       'grow-disk': (params) => growDisk({ cluster, running, node, engine, qemu }, params),
+      reshape: (params) => reshape({ ...cluster, config: running.current }, node.name, engine, params),
       events: ({ from }) => eventsFrom(journal.read(), from),
       report: (params) => {
         report(engine, params, now());
@@ -348,6 +364,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       fabric: config.fabric,
       terms: () => termsOf(config, engine.safety.state),
       cpus,
+      shapes,
       versions: () => spokenFrom(engine.safety.state.version),
       descriptor: () => replica.descriptor(),
       remember: (member) => memory.learn(member.name, member),
@@ -417,9 +434,10 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     if (error !== null) engine.stop();
     for (const step of stopping) await step();
     if (error === null) forced.force();
+    if (shapes.restarts) lock.release();
     return error;
   });
-  return { ended: finished, stop: () => end(null) };
+  return { ended: finished, restarts: () => shapes.restarts && !stopWanted, stop: () => end(null) };
 }
 
 /** A QEMU that hangs is not waited for: its last writes are unknown then, and the next resync compares all. */

@@ -7,11 +7,13 @@ import type { Logger } from 'pino';
 
 import { loadNative } from '../adapters/native.js';
 import { keepLastGood, loadCluster, nodeNamed } from '../api/cluster.js';
+import type { Cluster } from '../api/cluster.js';
 import { useTimeouts } from '../api/timeouts.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../lib/errors.js';
 import { BoundedLog } from '../lib/log-file.js';
 import { startDaemon } from './daemon.js';
+import { rewire } from './rewire.js';
 import { Signals } from './signals.js';
 
 const help = `usage: falcond --dir DIR --node NAME
@@ -57,15 +59,31 @@ async function main(): Promise<number> {
   const log = new BoundedLog(1, bounds.daemonLogMaxBytes);
   const logger = pino({ base: { node: node.name }, level: process.env['FALCON_LOG_LEVEL'] ?? 'info' }, log);
   signals.onHangUp(() => reopen(log, logger));
-  const daemon = await startDaemon(cluster, node, logger);
-  signals.onStop(() => daemon.stop());
-  const error = await daemon.ended;
+  const error = await runReplica(cluster, node.name, logger, signals);
   if (error === null) {
     logger.info('falcond stops');
     return exitCodes.ok;
   }
   process.stderr.write(`${formatError(error, 'falcond')}\n`);
   return error.exit;
+}
+
+/** Until it stops for good. A new shape of the VM restarts it within this process, which may have no supervisor. */
+async function runReplica(
+  first: Cluster,
+  name: string,
+  logger: Logger,
+  signals: Signals,
+): Promise<FalconError | null> {
+  for (let cluster = first; ;) {
+    const daemon = await startDaemon(cluster, nodeNamed(cluster.config, name), logger);
+    signals.onStop(() => daemon.stop());
+    const error = await daemon.ended;
+    if (error !== null || !daemon.restarts() || signals.stopping) return error;
+    const before = cluster.config;
+    cluster = loadCluster(cluster.directory);
+    await rewire(before, cluster, name);
+  }
 }
 
 /** Standard error goes where standard output does: what ends a process is said there. */

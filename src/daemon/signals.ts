@@ -13,6 +13,10 @@ export class Signals {
     for (const name of ['SIGUSR1', 'SIGUSR2'] as const) process.on(name, () => undefined);
   }
 
+  get stopping(): boolean {
+    return this.stopWanted;
+  }
+
   onHangUp(handler: () => void): void {
     this.hungUp = handler;
   }

@@ -9,6 +9,7 @@ import type { View } from '../wire/viewstamp.js';
 import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { Roster, Survey } from './roster.js';
+import type { ShapeChange } from './shape-change.js';
 import type { BootWait, EngineOptions, EnginePorts } from './types.js';
 
 /** In the second byte of a vm-boot: an operator has given up the copies that may still have been there. */
@@ -21,6 +22,7 @@ export interface BootsPorts extends Pick<EnginePorts, 'plane' | 'log' | 'announc
   readonly roster: Roster;
   /** null: the VM has no disks. */
   readonly disks: DiskRecord | null;
+  readonly shape: ShapeChange;
 }
 
 /** Of the view that this replica leads. */
@@ -107,7 +109,7 @@ export class Boots {
     );
     if (decision.quorumReady) this.quorumReadyAt ??= now;
     if (decision.admit) keeper.send({ type: 'admitted', bootOp: own.report!.bootOp });
-    if (decision.boot) {
+    if (decision.boot && !this.ports.shape.precedesBoot(facts.view)) {
       const usual = keeper.history.bootOp === 0 ? 'the cluster has started' : 'no guest is left';
       this.anew(survey.origin?.chosen === true ? operatorsWord : (this.reason ?? usual), now);
     }

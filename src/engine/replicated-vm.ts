@@ -32,6 +32,7 @@ import { Power } from './power.js';
 import { isHere, Roster, successors } from './roster.js';
 import type { Survey } from './roster.js';
 import { Serving } from './serving.js';
+import { ShapeChange } from './shape-change.js';
 import { SharedRecord } from './shared-record.js';
 import { StateTransfer } from './state-transfer.js';
 import { StreamDisks } from './stream-disks.js';
@@ -56,6 +57,7 @@ export class ReplicatedVm {
   readonly disks: DiskRecord | null;
   readonly roster: Roster;
   readonly record: SharedRecord;
+  readonly shape: ShapeChange;
   readonly boots: Boots;
   readonly power: Power;
   readonly transfer: StateTransfer;
@@ -104,7 +106,8 @@ export class ReplicatedVm {
     this.disks = disks;
     this.roster = roster;
     this.record = new SharedRecord(options, ports);
-    this.boots = new Boots(options, parts);
+    this.shape = new ShapeChange(options.shape ?? null, this.record);
+    this.boots = new Boots(options, { ...parts, shape: this.shape });
     this.power = new Power(options, { ...parts, boots: this.boots, record: this.record });
     this.transfer = new StateTransfer(options.transfer, {
       ...parts,

@@ -48,6 +48,7 @@ export class Roster {
     const { members, witnesses, self } = options.core;
     const others = members.filter((member) => member !== self && !witnesses.includes(member));
     this.holders = new Holders(others, options.tail.last.op);
+    if (options.reshaped === true) this.holders.halted(options.tail.last.op);
     this.inSync = new InSyncSet(options.release !== 'immediate', options.tail.last.op);
   }
 

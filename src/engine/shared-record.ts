@@ -10,6 +10,7 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { majorityOf } from '../guest/protection.js';
 import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../guest/record.js';
 import type { ClusterRecord, MemberHost, RecordEntry } from '../guest/record.js';
+import type { ShapeOrder } from '../guest/shape.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
 import { entryKinds } from '../ports/data-plane.js';
@@ -74,6 +75,15 @@ export class SharedRecord {
   /** A replacement that a primary of protocol 10 has made without the log. */
   adopt(host: MemberHost): void {
     this.learn({ ...emptyRecord, hosts: [host] });
+  }
+
+  /** From a member that is refused for its shape, and so sends no mail. */
+  adoptShape(shape: ShapeOrder): void {
+    this.learn({ ...emptyRecord, shape });
+  }
+
+  isStoredByMajority(part: Partial<ClusterRecord>): boolean {
+    return this.isShared({ part: { ...emptyRecord, ...part }, vouched: [] });
   }
 
   /** null: it is an entry of another sort. */
@@ -146,7 +156,7 @@ export class SharedRecord {
   }
 
   /** A member that is being replaced does not count. */
-  private isShared({ part, vouched }: Change): boolean {
+  private isShared({ part, vouched }: Pick<Change, 'part' | 'vouched'>): boolean {
     const { members, self } = this.options.core;
     const has = (node: NodeId): boolean =>
       node === self || vouched.includes(node) || covers(this.told.get(node) ?? emptyRecord, part);

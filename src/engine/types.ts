@@ -5,6 +5,7 @@ import type { Announcement } from '../guest/announcements.js';
 import type { BackupPolicyOptions } from '../guest/backup-mode.js';
 import type { BootPolicyOptions } from '../guest/boot-policy.js';
 import type { ClusterRecord } from '../guest/record.js';
+import type { Shape } from '../guest/shape.js';
 import type { BackupSetting, ReleaseMode } from '../lib/release-mode.js';
 import type { LedgerOptions } from '../output/types.js';
 import type { Clock } from '../ports/clock.js';
@@ -46,6 +47,10 @@ export interface EngineOptions {
   readonly guard: EngineGuardOptions;
   /** As it was stored; absent: the log has changed nothing. */
   readonly record?: ClusterRecord | undefined;
+  /** Absent: the VM has no virtual hardware. */
+  readonly shape?: Shape | undefined;
+  /** The log was written under another shape, so every guest that its entries started has ended. */
+  readonly reshaped?: boolean;
   /** As the configuration has them; absent: `serve` and `restart`. */
   readonly whenUnprotected?: 'serve' | 'hold' | undefined;
   readonly onPoweroff?: 'stop' | 'restart' | undefined;

@@ -7,6 +7,8 @@
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { areCounts } from '../wire/disk-history.js';
 import type { View } from '../wire/viewstamp.js';
+import { isLaterOrder, isShapeOrder } from './shape.js';
+import type { ShapeOrder } from './shape.js';
 import { desiredStates, haltCauses } from './verdict.js';
 import type { DesiredState, HaltCause } from './verdict.js';
 
@@ -37,6 +39,7 @@ export interface ClusterRecord {
   readonly power: PowerOrder;
   readonly hosts: readonly MemberHost[];
   readonly disks: readonly DiskSize[];
+  readonly shape?: ShapeOrder;
 }
 
 /** An entry of the log: a record to merge. With `halt` it also ends every guest. */
@@ -65,8 +68,10 @@ export function mergeRecords(known: ClusterRecord, other: ClusterRecord): Cluste
   const disks = other.disks.filter(
     ({ name, sizeMiB }) => !known.disks.some((one) => one.name === name && one.sizeMiB >= sizeMiB),
   );
-  if (!later && hosts.length === 0 && disks.length === 0) return known;
+  const shape = isLaterOrder(other.shape, known.shape) ? other.shape : known.shape;
+  if (!later && hosts.length === 0 && disks.length === 0 && shape === known.shape) return known;
   return {
+    ...(shape && { shape }),
     power: later ? other.power : known.power,
     hosts: [...known.hosts.filter(({ node }) => !hosts.some((one) => one.node === node)), ...hosts],
     disks: [...known.disks.filter(({ name }) => !disks.some((one) => one.name === name)), ...disks],
@@ -78,12 +83,13 @@ export function covers(record: ClusterRecord, part: ClusterRecord): boolean {
 }
 
 export function isRecordEntry(value: unknown): value is RecordEntry {
-  const { power, hosts, disks, halt } = fieldsOf<RecordEntry>(value);
+  const { power, hosts, disks, halt, shape } = fieldsOf<RecordEntry>(value);
   const { view, count, desired, graceMs } = fieldsOf<PowerOrder>(power);
   return (
     areCounts([view, count, graceMs]) &&
     desiredStates.some((one) => one === desired) &&
     (halt === undefined || haltCauses.some((one) => one === halt)) &&
+    (shape === undefined || isShapeOrder(shape)) &&
     Array.isArray(hosts) &&
     hosts.every(isHost) &&
     Array.isArray(disks) &&

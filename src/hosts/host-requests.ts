@@ -7,6 +7,8 @@ import { clusterName, file, ipv4Address, tcpPort } from '../api/fields.js';
 import { returns } from '../api/request-table.js';
 import type { InputOf, ParamsOf, RequestTable, ResultOf } from '../api/request-table.js';
 import { cpuSpecSchema } from '../api/vm-config.js';
+import { shapeSchema } from '../api/vm-shape.js';
+import type { ShapeOrder } from '../api/vm-shape.js';
 import type { Activity } from '../fleet/types.js';
 import type { CpuOffer } from '../lib/cpu-models.js';
 import type { CpuReport } from '../lib/cpu.js';
@@ -100,6 +102,14 @@ export const hostRequests = {
       step: z.enum(['check', 'remove']).describe('`check` only finds out whether that is allowed.'),
     }),
     result: returns<readonly string[]>('the paths that were kept'),
+    refusal,
+  },
+  'check-shape': {
+    description: 'Check that the host can run the VM with other memory, vCPUs, disks or NICs.',
+    params: ofReplica.extend({
+      shape: shapeSchema.nullable().describe('The new shape; `null` checks nothing of it.'),
+    }),
+    result: returns<ShapeOrder | null>('the last change of the shape that the replica has stored'),
     refusal,
   },
   'rdma-probe': {

@@ -5,6 +5,7 @@ import type { CallOptions } from '../api/client.js';
 import type { ClusterConfig } from '../api/config.js';
 import type { ConsoleConnection, ConsoleRequest } from '../api/console.js';
 import type { EventRecord } from '../api/events.js';
+import type { Shape, ShapeOrder } from '../api/vm-shape.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import type { Formats } from '../lib/formats.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
@@ -46,6 +47,11 @@ export interface Host {
    * nothing. Errors: DESTROY_REFUSED, DESTROY_FAILED; NOT_INITIALISED if it is gone; METHOD_UNKNOWN from an older release.
    */
   destroy(step: 'check' | 'remove'): Promise<readonly string[]>;
+  /**
+   * Whether the host can run the VM with that shape; null: only whether the VM may change at all. Returns the order that
+   * the node has stored. Errors: CHANGE_REFUSED.
+   */
+  checkShape(shape: Shape | null): Promise<ShapeOrder | null>;
   facts(): Promise<HostFacts>;
   /** Errors: those of runRdmaProbeStep; METHOD_UNKNOWN from an older release. */
   probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null>;

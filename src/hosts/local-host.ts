@@ -7,7 +7,6 @@ import { join } from 'node:path';
 
 import type { BackupSource } from '../adapters/backup-snapshot.js';
 import { joinBridges, leaveBridges } from '../adapters/bridge.js';
-import type { JoinedTap } from '../adapters/bridge.js';
 import { probeCpu } from '../adapters/cpu-probe.js';
 import { clearBackup } from '../adapters/disk-backup.js';
 import { requireStorage } from '../adapters/disk-files.js';
@@ -15,6 +14,7 @@ import { DiskPulse } from '../adapters/disk-pulse.js';
 import { guestUser } from '../adapters/guest-user.js';
 import { hostFacts } from '../adapters/host-facts.js';
 import type { HostFacts } from '../adapters/host-facts.js';
+import { requireNeeds } from '../adapters/shape-needs.js';
 import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
 import { refuseElsewhere } from '../api/claim.js';
 import { callDaemon, fetchStatus } from '../api/client.js';
@@ -27,8 +27,10 @@ import type { ClusterPlace, Say } from '../api/lifecycle.js';
 import { requestConsole } from '../api/console.js';
 import type { ConsoleConnection, ConsoleRequest } from '../api/console.js';
 import type { EventRecord } from '../api/events.js';
+import { needsOf, storedOrder } from '../api/shape-needs.js';
+import { tapsOf } from '../api/taps.js';
 import { timeoutOf } from '../api/timeouts.js';
-import { cardsOf } from '../api/vm-config.js';
+import type { Shape, ShapeOrder } from '../api/vm-shape.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { errorAt, FalconError, messageOf } from '../lib/errors.js';
@@ -161,6 +163,16 @@ export class LocalHost implements Host {
     return removeClusterFiles(this.place);
   }
 
+  async checkShape(shape: Shape | null): Promise<ShapeOrder | null> {
+    const { place, node } = this;
+    // The fleet would restart it elsewhere with the devices that it had when it was added.
+    if (new Permit(place, node).isNeeded)
+      throw new FalconError('CHANGE_REFUSED', 'a fleet manages it; run falcon vm remove first');
+    if (shape !== null && (await this.fate()).running) await this.ask('reshape', { step: 'check', shape });
+    else if (shape !== null) requireNeeds(node.name, needsOf(place, node.name, shape, false));
+    return storedOrder(place, node.name);
+  }
+
   facts(): Promise<HostFacts> {
     return Promise.resolve(hostFacts(this.place.directory));
   }
@@ -224,17 +236,14 @@ export async function tidyHost(place: ClusterPlace, node: NodeConfig, say: Say):
   refuseElsewhere(place);
   await stopDaemons(place, [node], say);
   new DiskPulse(nodePaths(place.directory, node.name).directory).ended();
-  leaveBridges(tapsOf(place.config, node).map(({ tap }) => tap));
+  leaveBridges([...tapsOf(place.config, node).map(({ tap }) => tap), ...addedTaps(place.config, node)]);
   removeShared(place.config.cluster, say);
 }
 
-function tapsOf({ vm, lan }: ClusterConfig, node: NodeConfig): JoinedTap[] {
-  if (!node.vm) return [];
-  const mtu = vm.kind === 'qemu' ? vm.mtu : 1500;
-  return cardsOf(vm).flatMap(({ tap }, index) => {
-    const bridge = node.bridges[index];
-    return bridge === undefined ? [] : [{ tap, bridge, mtu, learning: lan === 'learn' }];
-  });
+/** Those that `falcon nic add` may have named: the configuration forgets the tap of a NIC that was removed. */
+function addedTaps({ cluster }: ClusterConfig, { bridges }: NodeConfig): string[] {
+  const names = Array.from({ length: bounds.guestCardsMax }, (_, i) => `vm${cluster.slice(-8)}-${i + 1}`);
+  return bridges.length === 0 ? [] : names.filter((name) => existsSync(`/sys/class/net/${name}`));
 }
 
 /** Where no systemd runs it. Errors: START_FAILED with what the launch script said. */

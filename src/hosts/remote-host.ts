@@ -7,9 +7,10 @@ import type { ClusterConfig } from '../api/config.js';
 import { requestConsole } from '../api/console.js';
 import type { ConsoleConnection, ConsoleRequest } from '../api/console.js';
 import type { EventRecord } from '../api/events.js';
+import type { Shape, ShapeOrder } from '../api/vm-shape.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
-import { asFalconError, errorAt } from '../lib/errors.js';
+import { asFalconError, errorAt, FalconError } from '../lib/errors.js';
 import { consoleThere } from './console-link.js';
 import { cpuThere } from './cpu-host.js';
 import type { HostInput, HostMethod, HostResult } from './host-requests.js';
@@ -73,6 +74,15 @@ export class RemoteHost implements Host {
 
   destroy(step: 'check' | 'remove'): Promise<readonly string[]> {
     return this.request('destroy', { ...this.replica, step }, bounds.hostRemoveMs);
+  }
+
+  async checkShape(shape: Shape | null): Promise<ShapeOrder | null> {
+    try {
+      return await this.request('check-shape', { ...this.replica, shape }, bounds.hostFactsMs);
+    } catch (error) {
+      if (asFalconError(error).code !== 'METHOD_UNKNOWN') throw error;
+      throw new FalconError('CHANGE_REFUSED', `${this.replica.node} has an older release`, { cause: error });
+    }
   }
 
   facts(): Promise<HostFacts> {

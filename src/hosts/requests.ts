@@ -68,6 +68,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member'> 
   configure: (params) => hostIn(params).configure(parseConfig(params.config)),
   'clear-backup': (params) => hostIn(params).clearBackup(),
   destroy: (params) => hostIn(params).destroy(params.step),
+  'check-shape': (params) => hostIn(params).checkShape(params.shape),
   'rdma-probe': (params) => hostIn(params).probeRdma(params),
   facts: (params) => hostIn(params).facts(),
   installed: (params) => hostIn(params).installed(),

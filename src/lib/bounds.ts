@@ -60,7 +60,7 @@ export const defaultBounds = {
   bootstrapHandshakeMs: 3_000,
   /** Connections that have not said a right hello yet. */
   bootstrapConnectionsMax: 64,
-  bootstrapHelloMaxBytes: 8 * 1024,
+  bootstrapHelloMaxBytes: 16 * 1024,
   descriptorMaxBytes: 4 * 1024,
   bootstrapKeepAliveMs: 1_000,
   bootstrapRedialMinMs: 20,
@@ -127,6 +127,8 @@ export const defaultBounds = {
   guestCpusMax: 64,
   guestDisksMax: 8,
   guestCardsMax: 8,
+  /** The description of a VM's devices in the cluster record. A hello holds two. */
+  shapeMaxBytes: 4 * 1024,
   guestCdromsMax: 4,
   /** ATA and virtio-blk have room for no more. */
   diskSerialMaxChars: 20,

@@ -221,6 +221,11 @@ export const errorTable = {
   MEMBER_REFUSED: { severity: 'error', exit: x.refused, text: 'the member cannot be replaced' },
   CHANGE_REFUSED: { severity: 'error', exit: x.refused, text: 'the change was refused' },
   CHANGE_ABANDONED: { severity: 'warning', exit: x.timeout, text: 'the change was given up' },
+  RESTART_NEEDED: {
+    severity: 'warning',
+    exit: x.failure,
+    text: 'the replica exits so that its unit restarts it',
+  },
   NOT_PRIMARY: { severity: 'error', exit: x.refused, text: 'this replica is not the primary' },
   LEADERSHIP_LOST: { severity: 'warning', exit: x.failure, text: 'leadership was lost' },
   TRANSFER_REFUSED: { severity: 'error', exit: x.refused, text: 'the leadership transfer was refused' },

@@ -6,6 +6,7 @@ import { hasMachines, openCluster, withHosts } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import type { Output } from './output.js';
 import { answered, fetchAll, primaryOf } from './replicas.js';
+import { followShape } from './shape-sync.js';
 
 export interface Looked {
   readonly place: OpenCluster;
@@ -43,6 +44,8 @@ export async function findAll(place: OpenCluster, deadlineMs?: number): Promise<
   const rows = await fetchAll(place, null, deadlineMs);
   const knows = primaryOf(rows) ?? answered(rows)[0];
   if (knows === undefined || !hasMachines(place)) return { place, rows, moved: [] };
+  if (place.configError === undefined && (await followShape(place, knows)))
+    return findAll(openCluster(place.directory), deadlineMs);
   const known = await place
     .host(knows.node)
     .config()

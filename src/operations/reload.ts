@@ -12,6 +12,7 @@ import { openWhereItIs } from './moved.js';
 import type { Output } from './output.js';
 import { fetchAll, primaryOf, refuseSilence } from './replicas.js';
 import { restartReplicas } from './restart.js';
+import { pinSlots } from './shape-sync.js';
 
 export interface ReloadParams {
   /** Restart replicas where a change needs that, instead of refusing it. */
@@ -25,6 +26,7 @@ export async function reloadConfig(
   output: Output,
 ): Promise<void> {
   const cluster = await openWhereItIs(directory, output);
+  if (await pinSlots(cluster)) output.out('vm.hardware is added, so that the NICs keep their PCI slots');
   const wanted = loadConfig(directory);
   const replicas = await Promise.all(
     cluster.config.nodes.map(async ({ name }): Promise<Replica> => {

@@ -2,9 +2,9 @@
 import type { AdminParams } from '../api/admin-requests.js';
 import { isLegacy, memberIn, verdictOf, verdictProtocol } from '../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
-import { openCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
+import { openWhereItIs } from './moved.js';
 import { answered, fetchAll, primaryOf, refuseSilence } from './replicas.js';
 
 export interface ResizeParams {
@@ -25,7 +25,7 @@ export async function resizeDisk(
   directory: string,
   { disk: named, sizeMiB }: ResizeParams,
 ): Promise<Resized> {
-  const place = openCluster(directory);
+  const place = await openWhereItIs(directory, { out: () => undefined, say: () => undefined });
   const { vm } = place.config;
   const names = vm.kind === 'qemu' ? vm.disks.map(({ name }) => name) : [];
   const disk = named ?? (names.length === 1 ? names[0] : undefined);

@@ -17,6 +17,7 @@ import { healthLine, healthOf } from './health.js';
 import type { Output } from './output.js';
 import { reachLines } from './reach.js';
 import { fetchAll } from './replicas.js';
+import { pinSlots } from './shape-sync.js';
 import { refuseTwin } from './twins.js';
 import { isPoweredOff, powerOn, shutDownGuest } from './vm-power.js';
 import { waitForReplica, waitForService } from './waiting.js';
@@ -38,7 +39,8 @@ export async function startCluster(
   { node: name = null, foreground = false, noWait = false, allowTwin = false }: StartParams,
   output: Output,
 ): Promise<number> {
-  const place = withHosts(loadCluster(directory));
+  const found = withHosts(loadCluster(directory));
+  const place = !hasMachines(found) && (await pinSlots(found)) ? withHosts(loadCluster(directory)) : found;
   keepLastGood(place);
   const started: Started = { place, node: name === null ? null : nodeNamed(place.config, name) };
   await refuseTwin(place, allowTwin, output);

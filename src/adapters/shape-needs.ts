@@ -1,0 +1,69 @@
+/** Whether this host can run the VM after a change of its shape. It is checked before the change is committed. */
+import { accessSync, constants, existsSync, statfsSync, statSync } from 'node:fs';
+import { totalmem } from 'node:os';
+import { dirname } from 'node:path';
+
+import { mebibyte } from '../lib/disks.js';
+import type { DiskPlace } from '../lib/disks.js';
+import { FalconError, messageOf } from '../lib/errors.js';
+import { bridgesHere } from './bridge.js';
+import { beginsEmpty, sizeOf } from './disk-files.js';
+import { whyNotCreated } from './missing-image.js';
+
+export interface ShapeNeeds {
+  /** Where guests have their memory. */
+  readonly sharedDirectory: string;
+  /** Of all the VM's guests on this machine: what they will need, and by how much that exceeds what they have. */
+  readonly memoryMiB: number;
+  readonly moreMemoryMiB: number;
+  /** These are new. */
+  readonly disks: readonly DiskPlace[];
+  readonly bridges: readonly string[];
+  readonly taps: readonly string[];
+}
+
+/** `node`: for messages. Changes nothing. Errors: CHANGE_REFUSED. */
+export function requireNeeds(node: string, needs: ShapeNeeds): void {
+  const objection = [
+    memoryObjection(needs),
+    ...needs.disks.map(diskObjection),
+    ...needs.bridges.map((bridge) =>
+      bridgesHere().includes(bridge) ? null : `there is no bridge ${bridge}`,
+    ),
+    ...needs.taps.map((tap) =>
+      existsSync(`/sys/class/net/${tap}`) ? null : `there is no tap ${tap}; create it first`,
+    ),
+  ].find((one) => one !== null);
+  if (objection !== undefined) throw new FalconError('CHANGE_REFUSED', `${node}: ${objection}`);
+}
+
+function memoryObjection({ sharedDirectory, memoryMiB, moreMemoryMiB }: ShapeNeeds): string | null {
+  if (moreMemoryMiB <= 0) return null;
+  const directory = existsSync(sharedDirectory) ? sharedDirectory : dirname(sharedDirectory);
+  const { bavail, bsize } = statfsSync(directory);
+  const [free, total] = [Math.floor((bavail * bsize) / mebibyte), Math.floor(totalmem() / mebibyte)];
+  if (memoryMiB > total) return `the host has ${total} MiB of memory, and ${memoryMiB} MiB are needed`;
+  return moreMemoryMiB > free
+    ? `${directory} has ${free} MiB free, and ${moreMemoryMiB} MiB more are needed`
+    : null;
+}
+
+/** The initial sync overwrites a new disk, so it must hold nothing. */
+function diskObjection(place: DiskPlace): string | null {
+  const { path, beside, bytes } = place;
+  try {
+    if (!existsSync(path)) {
+      const why = whyNotCreated(place, false);
+      if (why === null && dirname(path) !== dirname(beside)) accessSync(dirname(path), constants.W_OK);
+      return why === null ? null : `${path} is missing: ${why}`;
+    }
+    accessSync(path, constants.R_OK | constants.W_OK);
+    const found = statSync(path);
+    if (!found.isBlockDevice())
+      return found.isFile() && found.size === 0 ? null : `${path} exists, and is not an empty file`;
+    if (sizeOf(path) < bytes) return `${path} has ${sizeOf(path)} bytes, and the disk would have ${bytes}`;
+    return beginsEmpty(path) ? null : `${path} holds data; zero its first MiB if it may be overwritten`;
+  } catch (error) {
+    return messageOf(error);
+  }
+}

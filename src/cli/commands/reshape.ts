@@ -1,0 +1,104 @@
+import { diskBuses } from '../../lib/disks.js';
+import { exitCodes, FalconError } from '../../lib/errors.js';
+import { nicModels } from '../../lib/hardware.js';
+import { parseAddress, parseCount, parseMac, parseMemory, parseSize } from '../../lib/typed-values.js';
+import { reshapeVm } from '../../operations/reshape.js';
+import { addDisk, addNic, removeNic, setResources } from '../../operations/shape-edits.js';
+import type { ShapeEdit } from '../../operations/shape-edits.js';
+import type { Command, Options } from '../command.js';
+
+const atNextBoot =
+  'The change takes effect when the VM boots next, for whatever reason. Until then falcon status shows it as pending, and\n' +
+  'falcon set --cancel drops it.';
+
+function running(editOf: (options: Options) => ShapeEdit | null): Command['run'] {
+  return async (directory, options, output) => {
+    await reshapeVm(directory, editOf(options), output);
+    return exitCodes.ok;
+  };
+}
+
+export const set: Command = {
+  name: 'set',
+  summary: "change the VM's memory or vCPUs at its next boot",
+  about: atNextBoot,
+  options: {
+    memory: { type: 'string', value: 'SIZE', help: "the VM's memory, like 4G" },
+    cpus: { type: 'string', value: 'N', help: 'its vCPUs' },
+    cancel: { type: 'boolean', help: 'drop all pending changes, also of disks and NICs' },
+  },
+  run: running((options) => {
+    const [memory, cpus] = [options.value('memory'), options.value('cpus')];
+    if (options.flag('cancel') !== (memory === null && cpus === null))
+      throw new FalconError('USAGE', 'give --memory, --cpus or both, or --cancel alone');
+    if (options.flag('cancel')) return null;
+    return setResources({
+      memoryMiB: memory === null ? null : parseMemory(memory),
+      cpus: cpus === null ? null : parseCount(cpus, '--cpus'),
+    });
+  }),
+};
+
+export const diskAdd: Command = {
+  name: 'disk add',
+  summary: 'give the VM another, empty disk at its next boot',
+  about: `No other device moves. The guest sees the disk's name as its serial number.\n${atNextBoot}`,
+  options: {
+    size: { type: 'string', value: 'SIZE', help: 'like 40G' },
+    name: { type: 'string', value: 'NAME', help: 'of the disk [disk1, disk2 and so on]' },
+    bus: { type: 'string', choices: diskBuses, help: "how it is attached [as the VM's last disk]" },
+    path: {
+      type: 'string',
+      multiple: true,
+      value: 'NODE=PATH',
+      help: "a new file or an empty block device on that node's host [an image in the node's directory]",
+    },
+  },
+  run: running((options) =>
+    addDisk({
+      sizeMiB: parseSize(options.needed('size'), '--size'),
+      name: options.value('name'),
+      bus: options.value('bus'),
+      paths: new Map(options.all('path').map(parsePath)),
+    }),
+  ),
+};
+
+export const nicAdd: Command = {
+  name: 'nic add',
+  summary: 'give the VM another NIC at its next boot',
+  about: `No other device moves. The guest configures the NIC itself.\n${atNextBoot}`,
+  options: {
+    bridge: { type: 'string', value: 'NAME', help: "the hosts' bridge to its network" },
+    tap: { type: 'string', value: 'NAME', help: 'its tap, on hosts whose taps you make yourself' },
+    mac: { type: 'string', value: 'MAC', help: 'its MAC address [a random one]' },
+    address: { type: 'string', value: 'ADDRESS/BITS', help: 'the address that the guest gives it' },
+    model: { type: 'string', choices: nicModels, fallback: 'virtio-net', help: 'the device' },
+  },
+  run: running((options) => {
+    const [mac, address] = [options.value('mac'), options.value('address')];
+    return addNic({
+      mac: mac === null ? null : parseMac(mac, '--mac'),
+      model: options.needed('model'),
+      bridge: options.value('bridge'),
+      tap: options.value('tap'),
+      address: address === null ? null : parseAddress(address),
+    });
+  }),
+};
+
+export const nicRemove: Command = {
+  name: 'nic remove',
+  summary: 'take a NIC from the VM at its next boot',
+  about: `No other device moves. The first NIC cannot be removed.\n${atNextBoot}`,
+  options: { mac: { type: 'string', value: 'MAC', help: 'which one' } },
+  run: running((options) => removeNic(parseMac(options.needed('mac'), '--mac'))),
+};
+
+/** Errors: USAGE. */
+function parsePath(text: string): [node: string, path: string] {
+  const [, node, path] = /^([^=]+)=(\/.*)$/s.exec(text) ?? [];
+  if (node === undefined || path === undefined)
+    throw new FalconError('USAGE', `--path must be like h1=/dev/vg/data, not ${JSON.stringify(text)}`);
+  return [node, path];
+}

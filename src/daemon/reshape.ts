@@ -1,0 +1,35 @@
+/** The `reshape` request: each member checks its host, then the primary commits the change for the next boot. */
+import { requireNeeds } from '../adapters/shape-needs.js';
+import type { AdminParams } from '../api/admin-requests.js';
+import type { ClusterPlace } from '../api/lifecycle.js';
+import { needsOf } from '../api/shape-needs.js';
+import { qemuVmOf, shapeOf, withShape } from '../api/vm-shape.js';
+import type { ReplicaEngine } from '../engine/replica.js';
+import { FalconError } from '../lib/errors.js';
+import { demandDone } from './cluster-record.js';
+
+/** `place`: with the running configuration. Errors: CHANGE_REFUSED, CONFIG_INVALID, NOT_PRIMARY, LEADERSHIP_LOST. */
+export async function reshape(
+  place: ClusterPlace,
+  node: string,
+  engine: ReplicaEngine,
+  params: AdminParams<'reshape'>,
+): Promise<object> {
+  const { shape } = params;
+  const next = withShape(place, shape);
+  const keepsDisks = qemuVmOf(place.config).disks.every(
+    (disk, i) => qemuVmOf(next).disks[i]?.name === disk.name,
+  );
+  if (!keepsDisks || shapeOf(next).id !== shape.id)
+    throw new FalconError('CHANGE_REFUSED', `it does not fit the devices that ${node} has`);
+  // Here, because the unit's sandbox decides which paths the replica can open.
+  if (params.step === 'check') {
+    requireNeeds(node, needsOf(place, node, shape, true));
+    return {};
+  }
+  if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
+  if (params.base !== (engine.vm.shape.pending ?? shapeOf(place.config)).id)
+    throw new FalconError('CHANGE_REFUSED', 'another change came first; run the command again');
+  demandDone(await engine.vm.shape.stage(shape, engine.core.status.view), 'CHANGE_REFUSED');
+  return {};
+}

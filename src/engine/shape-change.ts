@@ -1,0 +1,57 @@
+/** Commits changes of the VM's shape on a primary. The rules are in src/guest/shape.ts. */
+import { orderBeforeBoot, orderOf, pendingShape } from '../guest/shape.js';
+import type { OrderBody, Shape, ShapeOrder } from '../guest/shape.js';
+import type { View } from '../wire/viewstamp.js';
+import type { ChangeOutcome, SharedRecord } from './shared-record.js';
+
+export class ShapeChange {
+  /** What this process runs with; null: the VM has no virtual hardware. */
+  private readonly own: Shape | null;
+  private readonly record: SharedRecord;
+  private orders = 0;
+  /** The view in which this primary has proposed to apply the pending change. */
+  private applyingIn: View | null = null;
+  private replaced = false;
+
+  constructor(own: Shape | null, record: SharedRecord) {
+    this.own = own;
+    this.record = record;
+  }
+
+  get order(): ShapeOrder | undefined {
+    return this.record.current.shape;
+  }
+
+  get pending(): Shape | null {
+    return this.own && pendingShape(this.order, this.own.id);
+  }
+
+  /** The process is about to restart with another shape, and decides nothing more. */
+  retire(): void {
+    this.replaced = true;
+  }
+
+  /** On the primary of `view`. `next` null: nothing is pending any more. */
+  stage(next: Shape | null, view: View): Promise<ChangeOutcome> {
+    if (this.own === null || this.replaced || this.applyingIn === view) return Promise.resolve('busy');
+    return this.commit(orderOf(this.order, this.own, next), view);
+  }
+
+  /** The primary of `view` would boot the VM now. Returns whether a change of the shape comes first. */
+  precedesBoot(view: View): boolean {
+    const { own, order, record } = this;
+    if (own === null) return false;
+    if (this.replaced) return true;
+    const due = orderBeforeBoot(order, own);
+    if (order === undefined || due === null) return false;
+    // Once a majority has stored the pending change, no later primary boots the old shape.
+    if (!record.isStoredByMajority({ shape: order })) return true;
+    if (due.current.id !== own.id) this.applyingIn = view;
+    void this.commit(due, view);
+    return true;
+  }
+
+  private commit(body: OrderBody, view: View): Promise<ChangeOutcome> {
+    return this.record.commit({ shape: { ...body, view, count: ++this.orders } }, view);
+  }
+}

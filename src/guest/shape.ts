@@ -1,0 +1,106 @@
+/**
+ * The VM's shape: its memory, vCPUs, disks and NICs. A change waits in the cluster record until the next cold boot.
+ *
+ * The primary then commits the new shape in place of that boot. Every member restarts with it, and the next primary boots
+ * the VM. Members of different shapes refuse each other's connections, so no checkpoint or failover crosses a change.
+ */
+import { areCounts } from '../wire/disk-history.js';
+import type { View } from '../wire/viewstamp.js';
+
+export interface Shape {
+  /** Equal for members whose guests have the same devices. */
+  readonly id: string;
+  /** Opaque here; see src/api/vm-shape.ts. */
+  readonly spec: string;
+}
+
+export interface ShapeOrder {
+  /** Orders are ordered by the view that made them, then by their count. */
+  readonly view: View;
+  readonly count: number;
+  readonly current: Shape;
+  /** What the next cold boot changes to. */
+  readonly next: Shape | null;
+  /** Ids of the shapes that `current` has replaced, the newest first. */
+  readonly earlier: readonly string[];
+}
+
+/** Sent in the hello of a member that has `order.current`. */
+export interface ShapeOffer {
+  readonly order: ShapeOrder;
+  readonly view: View;
+}
+
+export type OrderBody = Omit<ShapeOrder, 'view' | 'count'>;
+
+const earlierMax = 8;
+
+export function isLaterOrder(one: ShapeOrder | undefined, than: ShapeOrder | undefined): one is ShapeOrder {
+  if (one === undefined || than === undefined) return one !== undefined;
+  return (one.view - than.view || one.count - than.count) > 0;
+}
+
+/** An edit of the configuration while the cluster was down voids a change that was pending. */
+export function pendingShape(order: ShapeOrder | undefined, ownId: string): Shape | null {
+  return order?.current.id === ownId ? order.next : null;
+}
+
+export function orderOf(before: ShapeOrder | undefined, current: Shape, next: Shape | null): OrderBody {
+  const earlier = before === undefined ? [] : [before.current.id, ...before.earlier];
+  return {
+    current,
+    next: next?.id === current.id ? null : next,
+    earlier: earlier.filter((id) => id !== current.id).slice(0, earlierMax),
+  };
+}
+
+/** What a primary has to commit before it may boot the VM; null: nothing. */
+export function orderBeforeBoot(order: ShapeOrder | undefined, own: Shape): OrderBody | null {
+  if (order === undefined) return null;
+  // A majority was given this shape while the cluster was down.
+  if (order.current.id !== own.id) return orderOf(order, own, null);
+  return order.next === null ? null : orderOf(order, order.next, null);
+}
+
+/** Whether a member restarts with `learned.current`. One whose configuration was edited since keeps the edit. */
+export function followsOrder(known: ShapeOrder | undefined, learned: ShapeOrder, ownId: string): boolean {
+  if (!isLaterOrder(learned, known) || learned.current.id === ownId) return false;
+  return known?.current.id === ownId || learned.earlier.includes(ownId);
+}
+
+export interface OfferFacts {
+  readonly known: ShapeOrder | undefined;
+  readonly ownId: string;
+  readonly view: View;
+  readonly hasGuest: boolean;
+}
+
+/**
+ * `adopt`: this member missed a change. `supersede`: the change reached a minority only, and the VM has continued without
+ * it in a later view. A running VM is never stopped for that.
+ */
+export function judgeOffer({ order, view }: ShapeOffer, own: OfferFacts): 'ignore' | 'adopt' | 'supersede' {
+  if (!isLaterOrder(order, own.known) || order.current.id === own.ownId) return 'ignore';
+  return own.hasGuest && own.view > view ? 'supersede' : 'adopt';
+}
+
+export function isShapeOrder(value: unknown): value is ShapeOrder {
+  const { view, count, current, next, earlier } = (value ?? {}) as Record<keyof ShapeOrder, unknown>;
+  return (
+    areCounts([view, count]) &&
+    isShape(current) &&
+    (next === null || isShape(next)) &&
+    Array.isArray(earlier) &&
+    earlier.every((id) => typeof id === 'string')
+  );
+}
+
+export function isShapeOffer(value: unknown): value is ShapeOffer {
+  const { order, view } = (value ?? {}) as Record<keyof ShapeOffer, unknown>;
+  return isShapeOrder(order) && areCounts([view]);
+}
+
+function isShape(value: unknown): boolean {
+  const { id, spec } = (value ?? {}) as Record<keyof Shape, unknown>;
+  return typeof id === 'string' && typeof spec === 'string';
+}

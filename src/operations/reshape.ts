@@ -1,0 +1,116 @@
+/** Changing the VM's memory, vCPUs, disks and NICs for its next boot (src/guest/shape.ts). */
+import { join } from 'node:path';
+
+import { writeConfig } from '../api/cluster.js';
+import { parseConfig } from '../api/config.js';
+import type { ClusterConfig } from '../api/config.js';
+import type { ClusterPlace } from '../api/lifecycle.js';
+import { memberIn, verdictOf, verdictProtocol } from '../api/protection.js';
+import type { StatusRow } from '../api/status.js';
+import { describeChanges, qemuVmOf, shapeOf, withShape } from '../api/vm-shape.js';
+import { isLaterOrder, pendingShape } from '../guest/shape.js';
+import type { Shape, ShapeOrder } from '../guest/shape.js';
+import { hasMachines } from '../hosts/open-cluster.js';
+import type { OpenCluster } from '../hosts/open-cluster.js';
+import { hostedClusters } from '../hosts/unit.js';
+import { bounds } from '../lib/bounds.js';
+import { FalconError } from '../lib/errors.js';
+import { openWhereItIs } from './moved.js';
+import type { Output } from './output.js';
+import { answered, fetchAll, primaryOf } from './replicas.js';
+import type { ShapeEdit } from './shape-edits.js';
+
+/**
+ * Adds `edit` to what is pending; null cancels all of that. Errors: CHANGE_REFUSED, LEADERSHIP_LOST, HOST_UNREACHABLE, those
+ * of `edit`.
+ */
+export async function reshapeVm(directory: string, edit: ShapeEdit | null, output: Output): Promise<void> {
+  const cluster = await openWhereItIs(directory, output);
+  qemuVmOf(cluster.config);
+  const rows = await fetchAll(cluster);
+  if (answered(rows).length > 0) await throughLog(cluster, rows, edit, output);
+  else await whileDown(cluster, edit, output);
+}
+
+/** Errors: CHANGE_REFUSED, those of `edit`. */
+function edited(place: ClusterPlace, pending: Shape | null, edit: ShapeEdit): Shape {
+  const config = pending === null ? place.config : withShape(place, pending);
+  const shape = shapeOf(edit({ ...place, config }));
+  if (Buffer.byteLength(shape.spec) > bounds.shapeMaxBytes)
+    throw new FalconError('CHANGE_REFUSED', 'the paths of the disks are too long to go through the log');
+  return shape;
+}
+
+function onReplicas(cluster: OpenCluster, config: ClusterConfig): ClusterPlace {
+  return {
+    directory: hasMachines(cluster) ? join(hostedClusters, config.cluster) : cluster.directory,
+    config,
+  };
+}
+
+async function throughLog(
+  cluster: OpenCluster,
+  rows: readonly StatusRow[],
+  edit: ShapeEdit | null,
+  output: Output,
+): Promise<void> {
+  const primary = primaryOf(rows);
+  if (primary === null) throw new FalconError('CHANGE_REFUSED', 'no primary is reachable to commit it');
+  if (primary.shape === undefined || primary.spoken < verdictProtocol)
+    throw new FalconError(
+      'CHANGE_REFUSED',
+      'a member runs an older release, or has not been seen since the primary started',
+    );
+  const absent = rows.filter((row) => 'error' in row).map(({ node }) => node);
+  const hidden = absent.filter((node) => memberIn(verdictOf(primary), node).standing !== 'unreachable');
+  if (hidden.length > 0)
+    throw new FalconError('CHANGE_REFUSED', `${hidden.join(', ')} cannot be checked from here`);
+  const host = cluster.host(primary.node);
+  const config = parseConfig(await host.ask('config'));
+  const pending = primary.shape.pending?.shape ?? null;
+  const shape = edit === null ? shapeOf(config) : edited(onReplicas(cluster, config), pending, edit);
+  for (const { node } of answered(rows)) await cluster.host(node).checkShape(shape);
+  const commit = { step: 'commit', shape, base: pending?.id ?? primary.shape.id } as const;
+  await host.ask('reshape', commit, { timeoutMs: bounds.adminSyncMs });
+  const changes = describeChanges(qemuVmOf(config), shape);
+  output.out(changes.length === 0 ? 'no change is pending' : `at the next boot: ${changes.join(', ')}`);
+  if (changes.length === 0) return;
+  for (const node of absent)
+    output.out(`${node} is unreachable and was not checked; it follows when it returns`);
+}
+
+/** There is no log to write to, so every host must take the change. */
+async function whileDown(cluster: OpenCluster, edit: ShapeEdit | null, output: Output): Promise<void> {
+  if (edit === null)
+    throw new FalconError('CHANGE_REFUSED', 'no replica runs; only the log can cancel a change');
+  const hosts = cluster.config.nodes.map(({ name }) => ({ name, host: cluster.host(name) }));
+  const configs: ClusterConfig[] = [];
+  let order: ShapeOrder | undefined;
+  for (const { name, host } of hosts) {
+    if ((await host.fate()).running)
+      throw new FalconError('CHANGE_REFUSED', `${name} runs, and does not answer`);
+    configs.push(await host.config());
+    const stored = (await host.checkShape(null)) ?? undefined;
+    if (isLaterOrder(stored, order)) order = stored;
+  }
+  const ids = new Set(configs.map((config) => shapeOf(config).id));
+  if (ids.size > 1)
+    throw new FalconError(
+      'CHANGE_REFUSED',
+      "the hosts differ in the VM's shape; falcon up or falcon reload aligns them",
+    );
+  const first = onReplicas(cluster, configs[0]!);
+  const pending = pendingShape(order, shapeOf(first.config).id);
+  const shape = edited(first, pending, edit);
+  if (pending !== null && ids.has(shape.id))
+    throw new FalconError('CHANGE_REFUSED', 'no replica runs; only the log can cancel a change');
+  for (const { host } of hosts) await host.checkShape(shape);
+  const own = withShape(onReplicas(cluster, cluster.config), shape);
+  // First, so that falcon reload can complete an interrupted run.
+  writeConfig(cluster.directory, own);
+  if (hasMachines(cluster))
+    for (const [index, { host }] of hosts.entries())
+      await host.configure(withShape(onReplicas(cluster, configs[index]!), shape));
+  const changes = describeChanges(qemuVmOf(first.config), shape);
+  output.out(changes.length === 0 ? 'nothing has changed' : `at the next boot: ${changes.join(', ')}`);
+}

@@ -1,0 +1,154 @@
+/** The changes that an operator can make to a VM's shape, each as a function of its configuration. */
+import { randomBytes } from 'node:crypto';
+
+import { diskPlaces, nodeNamed } from '../api/cluster.js';
+import { parseConfig } from '../api/config.js';
+import type { ClusterConfig } from '../api/config.js';
+import { pinnedHardware } from '../api/hardware-config.js';
+import type { ClusterPlace } from '../api/lifecycle.js';
+import { cardsOf } from '../api/vm-config.js';
+import type { DiskConfig } from '../api/vm-config.js';
+import { qemuVmOf } from '../api/vm-shape.js';
+import { bounds } from '../lib/bounds.js';
+import { FalconError } from '../lib/errors.js';
+import { slotsOf } from '../lib/hardware.js';
+
+/** `directory` is that of the replicas. Errors: USAGE, CONFIG_INVALID, CHANGE_REFUSED. */
+export type ShapeEdit = (place: ClusterPlace) => ClusterConfig;
+
+/** null: unchanged. */
+export function setResources(wanted: {
+  readonly memoryMiB: number | null;
+  readonly cpus: number | null;
+}): ShapeEdit {
+  return ({ config }) => {
+    const vm = qemuVmOf(config);
+    const [memoryMiB, cpus] = [wanted.memoryMiB ?? vm.memoryMiB, wanted.cpus ?? vm.cpus];
+    return parseConfig({ ...config, vm: { ...vm, memoryMiB, cpus } });
+  };
+}
+
+export interface NewDisk {
+  readonly sizeMiB: number;
+  /** null: the first free one of disk0, disk1 and so on; the bus of the last disk. */
+  readonly name: string | null;
+  readonly bus: string | null;
+  /** By node: a file or block device in place of an image in its directory. */
+  readonly paths: ReadonlyMap<string, string>;
+}
+
+export function addDisk({ sizeMiB, name, bus, paths }: NewDisk): ShapeEdit {
+  return ({ directory, config }) => {
+    const vm = qemuVmOf(config);
+    if (vm.disks.length >= bounds.guestDisksMax)
+      throw new FalconError('CHANGE_REFUSED', `a VM has at most ${bounds.guestDisksMax} disks`);
+    const names = vm.disks.map((disk) => disk.name);
+    if (name !== null && names.includes(name))
+      throw new FalconError('CHANGE_REFUSED', `the VM has a disk ${name}`);
+    for (const node of paths.keys())
+      if (!nodeNamed(config, node).vm)
+        throw new FalconError('USAGE', `${node} is a witness, and has no disks`);
+    const disk = { name: name ?? firstFree('disk', 0, names), sizeMiB, bus: bus ?? vm.disks.at(-1)?.bus };
+    const grown = { ...vm, disks: [...vm.disks, disk as DiskConfig], hardware: pinnedHardware(vm) };
+    const nodes = config.nodes.map((node) => {
+      if (node.disks.length === 0 && !paths.has(node.name)) return node;
+      const places = diskPlaces({ directory, config: { ...config, vm: grown } }, { ...node, vm: true });
+      return {
+        ...node,
+        disks: places.map(({ path }, i) => (i < names.length ? path : (paths.get(node.name) ?? path))),
+      };
+    });
+    const next = parseConfig({ ...config, vm: grown, nodes });
+    refuseSharedPaths({ directory, config: next }, paths);
+    return next;
+  };
+}
+
+/** Two disks on one machine must not be the same file. */
+function refuseSharedPaths(place: ClusterPlace, paths: NewDisk['paths']): void {
+  for (const [name, path] of paths) {
+    const { ssh } = nodeNamed(place.config, name);
+    const neighbours = place.config.nodes.filter((node) => node.ssh === ssh);
+    const uses = neighbours.flatMap((node) => diskPlaces(place, node)).filter((disk) => disk.path === path);
+    if (uses.length > 1) throw new FalconError('CHANGE_REFUSED', `${path} would hold two disks`);
+  }
+}
+
+export interface NewNic {
+  /** null: a random one. */
+  readonly mac: string | null;
+  readonly model: string;
+  /** The hosts' bridge, where Falcon makes the taps; else the tap, or null for a name of Falcon's. */
+  readonly bridge: string | null;
+  readonly tap: string | null;
+  /** The guest's own; null: Falcon does not know it. */
+  readonly address: { readonly address: string; readonly prefix: number } | null;
+}
+
+export function addNic({ mac, model, bridge, tap, address }: NewNic): ShapeEdit {
+  return ({ config }) => {
+    const vm = qemuVmOf(config);
+    const cards = cardsOf(vm);
+    if (cards.length >= bounds.guestCardsMax)
+      throw new FalconError('CHANGE_REFUSED', `a VM has at most ${bounds.guestCardsMax} NICs`);
+    const bridged = config.nodes.some(({ bridges }) => bridges.length > 0);
+    if (bridged && bridge === null)
+      throw new FalconError('USAGE', "--bridge is missing: the hosts' bridge for the NIC");
+    if (!bridged && bridge !== null)
+      throw new FalconError('USAGE', "--bridge: this VM's hosts name no bridges");
+    const isolated = config.nodes.some(({ netns }) => netns !== null);
+    if (tap !== null && (bridged || isolated))
+      throw new FalconError('USAGE', "--tap: Falcon makes this VM's taps itself");
+    const card = {
+      mac: mac ?? ['52:54:00', ...randomBytes(3).toString('hex').match(/../g)!].join(':'),
+      tap:
+        tap ??
+        firstFree(
+          isolated ? 'vm' : `vm${config.cluster.slice(-8)}-`,
+          1,
+          cards.map((one) => one.tap),
+        ),
+      ...address,
+    };
+    const hardware = pinnedHardware(vm);
+    const nicModels = [...cards.map((_card, index) => hardware.nicModels[index] ?? 'virtio-net'), model];
+    return parseConfig({
+      ...config,
+      vm: { ...vm, moreCards: [...vm.moreCards, card], hardware: { ...hardware, nicModels } },
+      nodes: config.nodes.map((node) =>
+        node.bridges.length === 0 ? node : { ...node, bridges: [...node.bridges, bridge] },
+      ),
+    });
+  };
+}
+
+/** The NICs behind it keep their PCI slots. */
+export function removeNic(mac: string): ShapeEdit {
+  return ({ config }) => {
+    const vm = qemuVmOf(config);
+    const macs = cardsOf(vm).map((card) => card.mac);
+    const index = macs.indexOf(mac);
+    if (index < 0) throw new FalconError('USAGE', `--mac must be one of: ${macs.join(', ')}`);
+    if (index === 0) throw new FalconError('CHANGE_REFUSED', "the first NIC has the VM's address, and stays");
+    const hardware = pinnedHardware(vm);
+    const present = slotsOf(hardware);
+    const before = macs.map((_mac, i) => present.get(`nic${i}`)!);
+    const after = [...before.toSpliced(index, 1), before[index]!];
+    const slots = { ...hardware.slots, ...Object.fromEntries(after.map((slot, i) => [`nic${i}`, slot])) };
+    return parseConfig({
+      ...config,
+      vm: {
+        ...vm,
+        moreCards: vm.moreCards.toSpliced(index - 1, 1),
+        hardware: { ...hardware, slots, nicModels: hardware.nicModels.toSpliced(index, 1) },
+      },
+      nodes: config.nodes.map((node) => ({ ...node, bridges: node.bridges.toSpliced(index, 1) })),
+    });
+  };
+}
+
+function firstFree(prefix: string, from: number, taken: readonly string[]): string {
+  let number = from;
+  while (taken.includes(`${prefix}${number}`)) number++;
+  return `${prefix}${number}`;
+}

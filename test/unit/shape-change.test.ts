@@ -1,0 +1,64 @@
+/** What a primary proposes for a change of the VM's shape, against a cluster record whose log and peers the test plays. */
+import { pack } from 'msgpackr';
+import t from 'tap';
+
+import type { Peers } from '../../src/engine/peers.js';
+import { ShapeChange } from '../../src/engine/shape-change.js';
+import { SharedRecord } from '../../src/engine/shared-record.js';
+import type { EngineOptions } from '../../src/engine/types.js';
+import type { DataPlane } from '../../src/ports/data-plane.js';
+import { mailTags, verdictProtocol } from '../../src/wire/engine-mail.js';
+
+const view = 4;
+const [small, large] = [
+  { id: 'small', spec: '' },
+  { id: 'large', spec: '' },
+];
+
+t.test(
+  'a change is applied only when a majority has stored it, and nothing boots or is staged meanwhile',
+  async (t) => {
+    const proposed: Uint8Array[] = [];
+    const plane = {
+      propose: (_kind: number, entry: Uint8Array) => proposed.push(entry),
+      sendMail: () => undefined,
+    };
+    const record = new SharedRecord(
+      { core: { self: 0, members: [0, 1, 2] }, reportIntervalMs: 0 } as unknown as EngineOptions,
+      {
+        plane: plane as unknown as DataPlane,
+        peers: { connected: [] } as unknown as Peers,
+        clock: { now: () => 0 },
+        log: () => undefined,
+        speaks: () => verdictProtocol,
+        keepRecord: () => undefined,
+      },
+    );
+    const commit = (now = 0): void => {
+      record.tick(now, view);
+      for (const entry of proposed.splice(0)) record.onEntry(entry);
+    };
+    const shape = new ShapeChange(small, record);
+    t.notOk(shape.precedesBoot(view));
+
+    const staged = shape.stage(large, view);
+    t.equal(await shape.stage(small, view), 'busy', 'one change at a time');
+    commit();
+    commit(Infinity);
+    t.equal(await staged, 'timeout');
+    t.ok(shape.precedesBoot(view), 'the old shape does not boot');
+    commit(Infinity);
+    t.same([shape.order?.current, shape.pending], [small, large], 'nor is the new one applied on a minority');
+
+    record.onMail(1, Uint8Array.of(mailTags.record, 0, ...pack(record.current)));
+    t.ok(shape.precedesBoot(view));
+    commit();
+    t.match(shape.order, { current: large, next: null });
+    shape.retire();
+    commit(Infinity);
+    t.equal(await shape.stage(small, view + 1), 'busy');
+    t.ok(shape.precedesBoot(view + 1));
+    commit(Infinity);
+    t.same(shape.order?.current, large, 'a process that restarts does not put its old shape back');
+  },
+);
