@@ -31,7 +31,7 @@ export function removeClusterFiles(place: ClusterPlace): string[] {
 }
 
 function isClusterFile(directory: string, path: string): boolean {
-  const own = /^(launch\.lock|restored\.json(\.new-\d+)?|falcon\.json\.new-\d+)$/;
+  const own = /^(launch\.lock|(restored\.json|falcon\.json\.last-good)(\.new-\d+)?|falcon\.json\.new-\d+)$/;
   return own.test(basename(path)) || [mediaDirectory(directory), bootDirectory(directory)].includes(path);
 }
 
