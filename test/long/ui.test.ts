@@ -78,7 +78,7 @@ t.test(
     await stateShown(page, 'PROTECTED');
     await hasCurve(next.node);
     const screenshot = process.env['SCREENSHOT'];
-    if (screenshot !== undefined) await page.screenshot({ path: screenshot, fullPage: true });
+    if (screenshot !== undefined) await page.screenshot({ path: screenshot });
 
     await page.getByRole('article', { name: old.node }).getByRole('button', { name: 'Make primary' }).click();
     await page.getByRole('button', { name: 'Transfer leadership' }).click();

@@ -33,7 +33,7 @@ export async function startBrowser(t: Test): Promise<Browser> {
 }
 
 export async function openPage(t: Test, browser: Browser, url: string): Promise<WatchedPage> {
-  const page = await browser.newPage({ viewport: { width: 1280, height: 900 } });
+  const page = await browser.newPage({ viewport: { width: 1280, height: 950 } });
   t.teardown(() => page.close());
   page.setDefaultTimeout(60_000);
   const faults: string[] = [];
