@@ -6,15 +6,18 @@ import t from 'tap';
 
 import { bounds } from '../../src/lib/bounds.js';
 import { repositoryRoot } from '../../src/lib/root.js';
+import { waitUntil } from '../../src/lib/time.js';
 import { fetchAll } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { overview } from '../../src/ui/schemas.js';
 import { VmMonitor } from '../../src/ui/vm-monitor.js';
+import { temporaryDirectory } from '../support/directory.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';
 import { callApi, startUi } from '../support/ui.js';
 
-t.setTimeout(120_000);
+t.setTimeout(300_000);
 process.env['FALCON_DAEMON'] = join(repositoryRoot, 'dist/test/support/fake-daemon.js');
+process.env['FALCON_REGISTRY'] = temporaryDirectory(t);
 const cluster = await LiveCluster.init(t, '--hosts', 'local', '--name', 'db');
 const { directory } = cluster;
 const id = cluster.place.config.cluster;
@@ -46,6 +49,19 @@ t.test('--allow-writes', async (t) => {
   t.same(await transfer('h2'), { status: 200, body: { from: 'h1', transferred: true } });
   t.same(await transfer('h1'), { status: 200, body: { from: 'h1', transferred: false } });
   t.match(await transfer('h9'), { status: 400, body: { error: { code: 'USAGE' } } });
+});
+
+t.test('without DIR it shows the known VMs, also those that are created later', async (t) => {
+  const ui = await startUi(t, []);
+  const states = async (): Promise<string[]> =>
+    overview.parse((await callApi(ui, '/vms')).body).vms.map(({ name, health }) => `${name} ${health.state}`);
+  t.ok((await states()).includes('db PROTECTED'));
+  t.match(await falcon('init', join(temporaryDirectory(t), 'c'), '--hosts', 'local', '--name', 'web'), {
+    status: 0,
+  });
+  t.ok(
+    await waitUntil(async () => (await states()).includes('web DOWN'), { timeoutMs: 60_000, everyMs: 100 }),
+  );
 });
 
 t.test('what the monitor does not know is UNKNOWN', async (t) => {

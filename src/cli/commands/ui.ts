@@ -1,7 +1,10 @@
 import { openPlace } from '../../api/cluster.js';
+import { hostedClusters } from '../../hosts/unit.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
+import { knownVms } from '../../operations/known-vms.js';
+import type { KnownVm } from '../../operations/known-vms.js';
 import type { Command } from '../command.js';
 
 const portMax = 65_535;
@@ -11,7 +14,9 @@ export const ui: Command = {
   summary: 'serve a live web page and an HTTP API on loopback',
   about:
     'Shows protection, hosts, latency, events and the console in a browser, until ctrl-C. It listens on 127.0.0.1\n' +
-    'and prints an address with a token that is new at each start. Use an SSH tunnel from another machine.',
+    'and prints an address with a token that is new at each start. Use an SSH tunnel from another machine.\n' +
+    'Without DIR it shows every VM of falcon list.',
+  place: hostedClusters,
   options: {
     port: { type: 'string', value: 'PORT', fallback: '8470', help: 'the TCP port; 0 takes a free one' },
     'allow-writes': { type: 'boolean', help: 'allow leadership transfer and console input' },
@@ -20,16 +25,11 @@ export const ui: Command = {
   async run(directory, options, output) {
     const port = parsePort(options.needed('port'));
     const writable = options.flag('allow-writes');
-    const { directory: real, config } = openPlace(directory);
-    const vm = {
-      cluster: config.cluster,
-      name: config.cluster.replace(/-[0-9a-f]{8}$/, ''),
-      directory: real,
-    };
+    const list = directory === hostedClusters ? knownVms : oneVm(directory);
     // No other command pays for loading the server.
     const { Monitors } = await import('../../ui/monitors.js');
     const { startUiServer } = await import('../../ui/server.js');
-    const monitors = new Monitors(() => [vm], { writable });
+    const monitors = new Monitors(list, { writable });
     await monitors.poll();
     const server = await startUiServer(monitors, port);
     const interrupt = new Interrupt();
@@ -49,6 +49,13 @@ export const ui: Command = {
     return exitCodes.ok;
   },
 };
+
+/** Errors: those of openPlace. */
+function oneVm(directory: string): () => KnownVm[] {
+  const { directory: real, config } = openPlace(directory);
+  const { cluster } = config;
+  return () => [{ cluster, name: cluster.replace(/-[0-9a-f]{8}$/, ''), directory: real }];
+}
 
 function parsePort(text: string): number {
   if (!/^\d{1,5}$/.test(text) || Number(text) > portMax)
