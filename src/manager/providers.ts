@@ -1,6 +1,6 @@
 /**
  * What the manager needs of hosts, VMs and power controls. Adding a kind of host is one HostProvider, a kind of power control one PowerControl;
- * docs/operating/fleet.md has an example. All of them are asked by one member at a time, and `signal` tells when their answer is of no use any more.
+ * docs/internals/fleet.md has an example. All of them are asked by one member at a time, and `signal` tells when their answer is of no use any more.
  */
 import type {
   Activity,

@@ -3,7 +3,7 @@ import { connect } from 'node:net';
 
 import type { HostProvider } from '../../src/manager/providers.js';
 
-// As docs/operating/fleet.md shows it.
+// As docs/internals/fleet.md shows it.
 export const answeringHosts: HostProvider = {
   // Resolves if the host is well, with what differs after each of its starts, if that is known.
   async health({ reach }, signal) {

@@ -372,12 +372,12 @@ t.test('others fail before its power is switched: the network is suspected', asy
   t.same(readSimulated(world.script('h1')).orders, []);
 });
 
-t.test('the provider that docs/operating/fleet.md shows does what is said there', async (t) => {
+t.test('the provider that docs/internals/fleet.md shows does what is said there', async (t) => {
   const [, shown] = readFileSync(join(repositoryRoot, 'test/support/answering-hosts.ts'), 'utf8').split(
     'shows it.\n',
   );
   t.ok(
-    readFileSync(join(repositoryRoot, 'docs/operating/fleet.md'), 'utf8').includes(shown ?? '-'),
+    readFileSync(join(repositoryRoot, 'docs/internals/fleet.md'), 'utf8').includes(shown ?? '-'),
     'the same text',
   );
   const server = createServer();
