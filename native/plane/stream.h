@@ -1,5 +1,5 @@
-// The checkpoint stream of one replica (docs/backups.md): the sender while it leads, the standby
-// while its guest is passive. A session makes a backup join, and hands its state over to here.
+// The checkpoint stream of one replica (docs/concepts/backup-modes.md): the sender while it leads,
+// the standby while its guest is passive. A session makes a backup join, and hands its state over.
 #pragma once
 
 #include <memory>
