@@ -7,9 +7,11 @@ import { join } from 'node:path';
 
 import { synopsis } from '../../src/cli/command.js';
 import type { Command } from '../../src/cli/command.js';
-import { commands } from '../../src/cli/commands.js';
+import { loadGroups } from '../../src/cli/commands.js';
 import { exitCodeTable } from '../../src/lib/errors.js';
 import { version } from '../../src/lib/formats.js';
+
+const commands = (await loadGroups()).flatMap((group) => group.commands);
 
 /** A line of text for roff: nothing in it is a request, and a hyphen is one. */
 function roff(text: string): string {
@@ -77,7 +79,7 @@ function completion(): string {
     '_falcon() {',
     '  local current=${COMP_WORDS[COMP_CWORD]} verb=${COMP_WORDS[1]} words=',
     '  if ((COMP_CWORD == 1)); then',
-    `    COMPREPLY=($(compgen -W '${firsts} --help --version' -- "$current"))`,
+    `    COMPREPLY=($(compgen -W '${firsts} help --help --version' -- "$current"))`,
     '    return',
     '  fi',
     '  if ((COMP_CWORD == 2)); then',

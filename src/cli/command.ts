@@ -145,19 +145,24 @@ export function commandHelp(command: Command, program = 'falcon'): string {
   return lines.join('\n');
 }
 
-export function overview(commands: readonly Command[]): string {
+export function overview(
+  groups: readonly { readonly title: string; readonly commands: readonly Command[] }[],
+): string {
+  const width = Math.max(...groups.flatMap(({ commands }) => commands.map(({ name }) => name.length)));
   return [
     'Usage: falcon COMMAND DIR [options]',
     '',
     'Keeps a virtual machine serving its clients when the host under it dies. DIR is a cluster directory,',
     'or the name of a VM that falcon list shows.',
     '',
-    'Commands:',
-    ...columns(commands.map((command) => [command.name, command.summary] as const)),
-    '',
+    ...groups.flatMap(({ title, commands }) => [
+      `${title}:`,
+      ...columns(commands.map(({ name, summary }) => [name.padEnd(width), summary] as const)),
+      '',
+    ]),
     'Options:',
     ...columns([
-      ['-h, --help', 'show this text; after a command, its options'],
+      ['-h, --help', 'show this text; falcon help COMMAND describes one command'],
       ['--version', 'show the version'],
     ]),
     '',
@@ -176,12 +181,12 @@ function checkChoice(command: Command, name: string, spec: OptionSpec, value: un
   throw usage(command, `--${name} must be ${spec.choices.join(' or ')}, not ${JSON.stringify(value)}`);
 }
 
-function optionLabel(name: string, spec: OptionSpec): string {
+export function optionLabel(name: string, spec: OptionSpec): string {
   if (spec.type === 'boolean') return `--${name}`;
   return `--${name} ${spec.choices?.join('|') ?? spec.value ?? 'VALUE'}`;
 }
 
-function optionHelp(spec: OptionSpec): string {
+export function optionHelp(spec: OptionSpec): string {
   return spec.fallback === undefined || spec.fallback === '' ? spec.help : `${spec.help} [${spec.fallback}]`;
 }
 

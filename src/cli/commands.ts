@@ -1,89 +1,105 @@
-/** Every verb of the command line, in the order of its help. */
+/** Every command, by task and in the order of the help. A command's module is loaded only when it is needed. */
+import { assert } from '../lib/assert.js';
 import type { Command } from './command.js';
-import { backup } from './commands/backup.js';
-import { boot } from './commands/boot.js';
-import { configCheck, configShow } from './commands/config.js';
-import { consoleCommand } from './commands/console.js';
-import { create } from './commands/create.js';
-import { destroy } from './commands/destroy.js';
-import { discard } from './commands/discard.js';
-import { diskResize } from './commands/disk-resize.js';
-import { divergence } from './commands/divergence.js';
-import { doctor } from './commands/doctor.js';
-import { down } from './commands/down.js';
-import { dump } from './commands/dump.js';
-import { events } from './commands/events.js';
-import { health } from './commands/health.js';
-import { importImage } from './commands/import.js';
-import { fleetInit } from './commands/fleet-init.js';
-import { haDisable, haEnable, haSet } from './commands/ha.js';
-import { hostAdd, hostList, hostMaintain, hostRemove } from './commands/host.js';
-import { init } from './commands/init.js';
-import { list } from './commands/list.js';
-import { memberReplace } from './commands/member-replace.js';
-import { reboot, reset } from './commands/reboot.js';
-import { reload } from './commands/reload.js';
-import { report } from './commands/report.js';
-import { diskAdd, nicAdd, nicRemove, set } from './commands/reshape.js';
-import { restart } from './commands/restart.js';
-import { screenshot } from './commands/screenshot.js';
-import { restore } from './commands/restore.js';
-import { serves } from './commands/serves.js';
-import { status } from './commands/status.js';
-import { sync } from './commands/sync.js';
-import { transferLeader } from './commands/transfer-leader.js';
-import { ui } from './commands/ui.js';
-import { up } from './commands/up.js';
-import { verify } from './commands/verify.js';
-import { vmAdd, vmList, vmRemove } from './commands/vm.js';
 
-export const commands: readonly Command[] = [
-  init,
-  create,
-  importImage,
-  up,
-  list,
-  status,
-  health,
-  serves,
-  consoleCommand,
-  screenshot,
-  reboot,
-  reset,
-  events,
-  ui,
-  divergence,
-  sync,
-  verify,
-  transferLeader,
-  memberReplace,
-  boot,
-  dump,
-  discard,
-  report,
-  backup,
-  restore,
-  set,
-  diskAdd,
-  diskResize,
-  nicAdd,
-  nicRemove,
-  doctor,
-  configCheck,
-  configShow,
-  reload,
-  restart,
-  down,
-  destroy,
-  fleetInit,
-  hostAdd,
-  hostList,
-  hostMaintain,
-  hostRemove,
-  vmAdd,
-  vmList,
-  vmRemove,
-  haEnable,
-  haDisable,
-  haSet,
-];
+/** By the name of a command: the module that exports it. */
+type Modules = Readonly<Record<string, () => Promise<object>>>;
+
+const tasks: Readonly<Record<string, Modules>> = {
+  'Create and remove': {
+    create: () => import('./commands/create.js'),
+    import: () => import('./commands/import.js'),
+    init: () => import('./commands/init.js'),
+    list: () => import('./commands/list.js'),
+    destroy: () => import('./commands/destroy.js'),
+  },
+  'Start, stop and log in': {
+    up: () => import('./commands/up.js'),
+    down: () => import('./commands/down.js'),
+    reboot: () => import('./commands/reboot.js'),
+    reset: () => import('./commands/reboot.js'),
+    console: () => import('./commands/console.js'),
+    screenshot: () => import('./commands/screenshot.js'),
+  },
+  Monitor: {
+    status: () => import('./commands/status.js'),
+    health: () => import('./commands/health.js'),
+    events: () => import('./commands/events.js'),
+    ui: () => import('./commands/ui.js'),
+    serves: () => import('./commands/serves.js'),
+    divergence: () => import('./commands/divergence.js'),
+    doctor: () => import('./commands/doctor.js'),
+  },
+  Change: {
+    set: () => import('./commands/reshape.js'),
+    'disk add': () => import('./commands/reshape.js'),
+    'disk resize': () => import('./commands/disk-resize.js'),
+    'nic add': () => import('./commands/reshape.js'),
+    'nic remove': () => import('./commands/reshape.js'),
+    'config check': () => import('./commands/config.js'),
+    'config show': () => import('./commands/config.js'),
+    reload: () => import('./commands/reload.js'),
+  },
+  'Back up and restore': {
+    backup: () => import('./commands/backup.js'),
+    restore: () => import('./commands/restore.js'),
+  },
+  'Maintain replicas': {
+    restart: () => import('./commands/restart.js'),
+    'transfer-leader': () => import('./commands/transfer-leader.js'),
+    sync: () => import('./commands/sync.js'),
+    verify: () => import('./commands/verify.js'),
+    'member replace': () => import('./commands/member-replace.js'),
+  },
+  'Recover from faults': {
+    boot: () => import('./commands/boot.js'),
+    report: () => import('./commands/report.js'),
+    dump: () => import('./commands/dump.js'),
+    discard: () => import('./commands/discard.js'),
+  },
+  'Manage a fleet': {
+    'fleet init': () => import('./commands/fleet-init.js'),
+    'host add': () => import('./commands/host.js'),
+    'host list': () => import('./commands/host.js'),
+    'host maintain': () => import('./commands/host.js'),
+    'host remove': () => import('./commands/host.js'),
+    'vm add': () => import('./commands/vm.js'),
+    'vm list': () => import('./commands/vm.js'),
+    'vm remove': () => import('./commands/vm.js'),
+    'ha enable': () => import('./commands/ha.js'),
+    'ha disable': () => import('./commands/ha.js'),
+    'ha set': () => import('./commands/ha.js'),
+  },
+};
+
+export interface CommandGroup {
+  readonly title: string;
+  readonly commands: readonly Command[];
+}
+
+const modules = new Map(Object.values(tasks).flatMap((task) => Object.entries(task)));
+
+export const commandNames: readonly string[] = [...modules.keys()];
+
+/** `name` is one of commandNames. */
+export async function loadCommand(name: string): Promise<Command> {
+  const exported = Object.values((await modules.get(name)?.()) ?? {}) as readonly Partial<Command>[];
+  const command = exported.find((one) => one.name === name && one.run !== undefined);
+  assert(command !== undefined, `a module exports the command ${name}`);
+  return command as Command;
+}
+
+/** The groups that have any of `names`. */
+export async function loadGroups(names = commandNames): Promise<CommandGroup[]> {
+  const groups = await Promise.all(
+    Object.entries(tasks).map(async ([title, task]) => ({
+      title,
+      commands: await Promise.all(
+        Object.keys(task)
+          .filter((name) => names.includes(name))
+          .map(loadCommand),
+      ),
+    })),
+  );
+  return groups.filter(({ commands }) => commands.length > 0);
+}

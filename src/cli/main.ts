@@ -6,40 +6,38 @@ import { version } from '../lib/formats.js';
 import { rememberVm, resolveVm } from '../operations/known-vms.js';
 import { commandHelp, helpRequested, overview, parseCommandLine } from './command.js';
 import type { Output } from './command.js';
-import { commands } from './commands.js';
+import { commandNames, loadCommand, loadGroups } from './commands.js';
 
 const output: Output = {
   out: (line) => process.stdout.write(`${line}\n`),
   say: (line) => process.stderr.write(`${line}\n`),
 };
 
-async function main(args: readonly string[]): Promise<number> {
-  // These have verbs of their own.
-  const groups = new Set(commands.flatMap(({ name }) => (name.includes(' ') ? name.split(' ')[0] : [])));
-  const words = groups.has(args[0]) && args.length > 1 ? 2 : 1;
-  const verb = args.length === 0 ? undefined : args.slice(0, words).join(' ');
-  const rest = args.slice(words);
-  if (verb === undefined) throw new FalconError('USAGE', 'a command is missing (falcon --help lists them)');
-  if (verb === '--help' || verb === '-h') {
-    output.out(overview(commands));
-    return exitCodes.ok;
-  }
-  if (verb === '--version') {
+async function main(given: readonly string[]): Promise<number> {
+  const args = given[0] === 'help' ? [...given.slice(1), '--help'] : given;
+  const [first, second] = args;
+  if (first === undefined) throw new FalconError('USAGE', 'a command is missing (falcon --help lists them)');
+  if (first === '--version') {
     output.out(version);
     return exitCodes.ok;
   }
-  const group = commands.filter(({ name }) => groups.has(args[0]) && name.startsWith(`${args[0]} `));
-  if (group.length > 0 && args.length === 1) {
-    const verbs = group.map(({ name }) => name).join(', ');
-    throw new FalconError('USAGE', `a command is missing: ${verbs} (falcon ${verb} --help describes them)`);
-  }
-  if (group.length > 0 && ['--help', '-h'].includes(args[1] ?? '')) {
-    output.out(overview(group));
+  // Like `member add` and `member replace`.
+  const family = commandNames.filter((name) => name.startsWith(`${first} `));
+  if (family.length > 0 && second === undefined)
+    throw new FalconError(
+      'USAGE',
+      `a command is missing: ${family.join(', ')} (falcon ${first} --help describes them)`,
+    );
+  const words = family.length > 0 ? 2 : 1;
+  if (['--help', '-h'].includes(args[words - 1] ?? '')) {
+    output.out(overview(await loadGroups(family.length > 0 ? family : commandNames)));
     return exitCodes.ok;
   }
-  const command = commands.find(({ name }) => name === verb);
-  if (command === undefined)
+  const verb = args.slice(0, words).join(' ');
+  const rest = args.slice(words);
+  if (!commandNames.includes(verb))
     throw new FalconError('USAGE', `no command ${JSON.stringify(verb)} (falcon --help lists them)`);
+  const command = await loadCommand(verb);
   let parsed;
   try {
     parsed = parseCommandLine(command, rest);

@@ -12,34 +12,34 @@ import type { Output } from '../operations/output.js';
 import type { Options, OptionSpecs } from './command.js';
 
 export const clusterOptions = {
-  nodes: { type: 'string', choices: clusterSizes.map(String), fallback: '3', help: 'how many replicas' },
+  nodes: { type: 'string', choices: clusterSizes.map(String), fallback: '3', help: 'the number of replicas' },
   name: {
     type: 'string',
     value: 'NAME',
     fallback: 'falcon',
-    help: 'first part of the name of the cluster',
+    help: "the first part of the cluster's name",
   },
   host: {
     type: 'string',
     multiple: true,
     value: 'HOST[=ADDRESS]',
-    help: "a machine of its own for a replica, as ssh takes it (root@h1); once for each. ADDRESS: on the replicas' network",
+    help: "a replica's host as an ssh destination (root@h1), once for each; ADDRESS is on the replication network",
   },
   bridge: {
     type: 'string',
     value: 'NAME',
-    help: "with --host: the hosts' bridge to the VM's network; several with commas for several network cards",
+    help: "with --host: the hosts' bridge to the VM's network; a comma-separated list for several NICs",
   },
   fabric: {
     type: 'string',
     choices: fabrics,
-    help: 'what carries the log between replicas [shm; with --host tcp]',
+    help: 'the transport between replicas [shm; with --host tcp]',
   },
   durability: {
     type: 'string',
     choices: ['disk', 'memory'],
     fallback: 'disk',
-    help: 'what an input must have reached before the guest sees it',
+    help: 'where a majority must hold input before the guest receives it',
   },
   lan: {
     type: 'string',
@@ -49,7 +49,7 @@ export const clusterOptions = {
   release: {
     type: 'string',
     value: 'MODE',
-    help: 'when answers leave: immediate, compared or synchronised [compared, where there are several guests]',
+    help: 'when output is released: immediate, compared or synchronised [compared with several guests]',
   },
 } as const satisfies OptionSpecs;
 
@@ -58,7 +58,7 @@ export const machineOptions = {
     type: 'string',
     choices: ['auto', ...accelerators],
     fallback: 'auto',
-    help: 'what runs the guest; auto: KVM if it can do so here, else emulation',
+    help: 'auto: KVM if it works on the hosts, else emulation',
   },
   'cpu-model': {
     type: 'string',
@@ -71,10 +71,10 @@ export const machineOptions = {
     fallback: 'auto',
     help: 'whether backups execute the input or receive checkpoints; auto: whichever costs less',
   },
-  qemu: { type: 'string', value: 'FILE', help: 'the patched QEMU [what cluster/qemu/build made]' },
+  qemu: { type: 'string', value: 'FILE', help: "the patched QEMU [Falcon's own]" },
   unchecked: {
     type: 'boolean',
-    help: "also if the address is in use on the hosts' network, or a host's CPU does not fit",
+    help: 'skip the duplicate IP address check, and only warn of incompatible CPUs',
   },
 } as const satisfies OptionSpecs;
 

@@ -108,6 +108,8 @@ void t.test('transcripts', { timeout: 240_000 }, (t) => {
   record('');
   record('fly');
   record('member');
+  record('help member');
+  record('help config check');
   record('up');
   record('up a b');
   record('up demo --fast');

@@ -5,22 +5,23 @@ import { askToType } from '../consent.js';
 
 export const boot: Command = {
   name: 'boot',
-  summary: 'boot the VM anew, and give up a copy that cannot be reached',
+  summary: 'stop waiting for a lost member and continue without it; may lose data',
   about:
-    'When no replica that can be reached has a guest, the VM waits for those that may have the last whole copy of it.\n' +
-    'This gives their copies up: the VM boots anew, with an empty memory, and what only they know is lost. They end their\n' +
-    'guests when they come back. It says first what may be lost, and asks.\n' +
-    'When a guest is left that lacks what clients know, the VM goes on with that one: the newest, or the one of --from.',
+    'When no reachable replica is known to have the newest state, the VM waits for the members that may have\n' +
+    'it. This command discards their state: what only they hold is lost, and they stop their guests when they\n' +
+    'return. It first lists what may be lost, and asks.\n\n' +
+    'If an out-of-sync guest is left, the VM resumes from it: the newest, or that of --from. Otherwise the VM\n' +
+    'boots.',
   options: {
     node: {
       type: 'string',
       value: 'NODE',
-      help: "give up this member's copy alone, and wait for the others",
+      help: "discard only this member's state, and keep waiting for the others",
     },
     from: {
       type: 'string',
       value: 'NODE',
-      help: "go on with this member's guest, or boot from its disks, whatever they lack [the newest that is left]",
+      help: "resume from this member's guest, or boot from its disks, even if outdated [the newest]",
     },
     yes: { type: 'boolean', help: 'do not ask' },
   },

@@ -8,7 +8,7 @@ import type { Command } from '../command.js';
 
 export const configCheck: Command = {
   name: 'config check',
-  summary: 'say whether falcon.json is right, or where it is wrong',
+  summary: 'validate falcon.json',
   about: 'Reads DIR/falcon.json as a daemon would, and changes nothing.',
   options: {},
   run(directory, _options, output) {
@@ -25,8 +25,7 @@ export const configCheck: Command = {
 export const configShow: Command = {
   name: 'config show',
   summary: 'print the configuration',
-  about:
-    'Prints DIR/falcon.json; with --effective every field, also those that the file leaves to their defaults.',
+  about: 'Prints DIR/falcon.json. With --effective it includes the fields that are left to their defaults.',
   options: { effective: { type: 'boolean', help: 'with all defaults' } },
   run(directory, options, output) {
     const config = loadConfig(directory);

@@ -5,11 +5,11 @@ import type { Command } from '../command.js';
 
 export const discard: Command = {
   name: 'discard',
-  summary: 'let a frozen guest go: its replica is made a copy of the VM again',
+  summary: 'discard a frozen guest and resync its replica',
   about:
-    'Whatever its memory could still have told is gone then: falcon dump writes it to a file before. If the host is what has\n' +
-    'failed, mend or replace it first.',
-  options: { node: { type: 'string', value: 'NODE', help: 'whose guest' } },
+    "The guest's memory is lost, so run `falcon dump` first if you need it. If the host has failed, repair or\n" +
+    'replace it first.',
+  options: { node: { type: 'string', value: 'NODE', help: 'the replica' } },
   async run(directory, options, output) {
     const cluster = openCluster(directory);
     const { name } = nodeNamed(cluster.config, options.needed('node'));

@@ -5,12 +5,13 @@ import type { Command } from '../command.js';
 
 export const diskResize: Command = {
   name: 'disk resize',
-  summary: 'make a disk of the VM larger while it runs',
+  summary: 'grow a disk while the VM runs',
   about:
-    'Every host makes room first, then each guest hears of the new size; what it makes of it is its own affair (growpart,\n' +
-    'resize2fs). A host that is away follows when it returns. Block devices are made larger on each host before.',
+    'Checks that every host has room, then grows the disk and notifies the guest. Grow partitions and file\n' +
+    'systems inside the guest yourself (growpart, resize2fs). An unreachable host follows when it returns.\n' +
+    'Grow block devices on each host first.',
   options: {
-    disk: { type: 'string', value: 'NAME', help: 'which one, if there are several' },
+    disk: { type: 'string', value: 'NAME', help: 'the disk, if there are several' },
     size: { type: 'string', value: 'SIZE', help: 'its new size, like 40G' },
   },
   async run(directory, options, output) {

@@ -7,10 +7,11 @@ import type { DivergenceRow } from '../divergence-printer.js';
 
 export const divergence: Command = {
   name: 'divergence',
-  summary: 'show where guests said something else',
+  summary: "show where the guests' outputs differed",
   about:
-    "Shows how comparing the guests' outputs went: checks by application and by replica, and the first and last\n" +
-    'places where a guest said something else than the primary, with the bytes round the first difference.',
+    'Shows the results of output checks by port and by replica, and the first and last places where a\n' +
+    "backup's output differed from the primary's, with the bytes around the first difference. Checks run only\n" +
+    'with output.release immediate; in the other modes a difference causes a checkpoint and is not listed.',
   options: {
     json: { type: 'boolean', help: 'print an array with one object per replica' },
     node: { type: 'string', value: 'NODE', help: 'ask this replica only' },

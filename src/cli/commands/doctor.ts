@@ -13,16 +13,17 @@ import type { Command, Output } from '../command.js';
 
 export const doctor: Command = {
   name: 'doctor',
-  summary: 'say what this host lacks for a replica, and what helps',
+  summary: 'check that hosts can run replicas, and suggest fixes',
   about:
-    'Looks at this host, or at all if they are machines of their own: kernel, rights, CPU, memory, the disk that DIR is on (a\n' +
-    'small file is written there for a moment), clocks, bridges, firewall and RDMA. DIR is a cluster directory, or where\n' +
-    'one is to be; without DIR this host alone is looked at, for any cluster. The exit code is 1 if no replica could live here.',
+    'Checks this host, or all hosts of a cluster: kernel, privileges, CPU, memory, the disk of DIR (it\n' +
+    'briefly writes a small file there), clocks, bridges, firewall and RDMA. DIR is a cluster directory, or\n' +
+    'the place for one. Without DIR it checks this host for any cluster. The exit code is 1 if a host cannot\n' +
+    'run a replica.',
   place: hostedClusters,
   options: {
     json: {
       type: 'boolean',
-      help: 'a list with one object for each finding; of several hosts a list of those',
+      help: 'print an array of findings, or one for each of several hosts',
     },
   },
   async run(directory, options, output) {

@@ -7,7 +7,7 @@ const timeoutMaxSeconds = 86_400;
 
 export const down: Command = {
   name: 'down',
-  summary: 'stop all replicas and leave nothing behind',
+  summary: 'shut the VM down and stop all replicas',
   about:
     'Presses the power button of the VM and waits for the guest to shut down. If it has to cut the power, it reports that.\n' +
     'Then it asks every daemon of the cluster to stop, kills what does not, and removes sockets, shared memory, taps and host\n' +

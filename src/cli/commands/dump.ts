@@ -15,14 +15,18 @@ export const dump: Command = {
   name: 'dump',
   summary: 'write the memory of a frozen guest to a file, for crash or gdb',
   about:
-    'The guest of NODE has given up, and another one goes on in its place. Its memory and registers become an ELF core on the\n' +
-    'host of NODE. falcon discard lets the guest go.',
+    'Writes the memory and registers of the frozen guest of NODE as an ELF core on that host. `falcon\n' +
+    'discard` then releases the guest.',
   options: {
-    node: { type: 'string', value: 'NODE', help: 'whose guest' },
-    to: { type: 'string', value: 'FILE', help: "the core; it must not exist [a file in the node's folder]" },
+    node: { type: 'string', value: 'NODE', help: 'the replica' },
+    to: {
+      type: 'string',
+      value: 'FILE',
+      help: "the core file; it must not exist [a file in the node's directory]",
+    },
     paged: {
       type: 'boolean',
-      help: "at the addresses that the guest's kernel uses, as gdb wants it; takes memory",
+      help: "use the guest kernel's virtual addresses, as gdb needs; uses more memory",
     },
   },
   async run(directory, options, output) {

@@ -7,15 +7,16 @@ const { nodes, host, durability, fabric } = clusterOptions;
 
 export const fleetInit: Command = {
   name: 'fleet init',
-  summary: 'make the manager of a fleet: many hosts, and the VMs on them',
+  summary: 'create the manager of a fleet of hosts and VMs',
   about:
-    'The manager is a cluster without a VM. It survives the loss of hosts as a VM does, and needs little: run it on three of the\n' +
-    "fleet's own hosts. They reach all others by ssh. `falcon up DIR` starts it; then add hosts and VMs:\n" +
+    'The manager is a small cluster without a VM, and tolerates host failures as a VM does. Run it on three\n' +
+    "of the fleet's own hosts, which must reach all others by ssh. Start it with `falcon up DIR`, then add\n" +
+    'hosts and VMs.\n' +
     '  falcon fleet init DIR --host root@h1 --host root@h2 --host root@h3',
   creates: true,
   options: {
     ...{ nodes, host, durability, fabric },
-    name: { type: 'string', value: 'NAME', fallback: 'fleet', help: 'first part of the name of its cluster' },
+    name: { type: 'string', value: 'NAME', fallback: 'fleet', help: "the first part of the cluster's name" },
     hosts: {
       type: 'string',
       choices: ['local'],

@@ -7,8 +7,9 @@ import { fleetOption, openFleet, scopeOf, scopeOptions } from '../fleet.js';
 import { aligned } from '../status-printer.js';
 
 const about =
-  'With host HA a host that fails is reset, and switched off if that does not help. It is on for a host if it was switched on for the host, its\n' +
-  'cluster, its zone or all, and off for none of them.';
+  'With host HA, a failed host is reset through its BMC, and powered off if that does not help. It applies\n' +
+  'to a host if it is enabled for the host, its cluster, its zone or the whole fleet, and disabled for none\n' +
+  'of them.';
 
 async function turn(on: boolean, options: Options, output: Output): Promise<number> {
   const scope = scopeOf(options);
@@ -29,7 +30,7 @@ async function turn(on: boolean, options: Options, output: Output): Promise<numb
 
 export const haEnable: Command = {
   name: 'ha enable',
-  summary: 'let failed hosts be reset and switched off',
+  summary: 'enable automatic host reset and fencing',
   about,
   placeless: true,
   options: { ...fleetOption, ...scopeOptions },
@@ -38,7 +39,7 @@ export const haEnable: Command = {
 
 export const haDisable: Command = {
   name: 'ha disable',
-  summary: 'touch no power, whatever happens',
+  summary: 'disable automatic host reset and fencing',
   about,
   placeless: true,
   options: { ...fleetOption, ...scopeOptions },
@@ -47,13 +48,13 @@ export const haDisable: Command = {
 
 export const haSet: Command = {
   name: 'ha set',
-  summary: 'change thresholds, periods and timeouts, or show them',
+  summary: 'show or change the thresholds and timeouts of host HA',
   about:
-    'NAME=VALUE sets one for a host, a cluster, a zone or all; the narrowest counts. NAME= goes back to what a wider one says. Without it all\n' +
-    'settings are shown. Names and units are those of CloudStack.',
+    'NAME=VALUE sets a value for a host, a cluster, a zone or the whole fleet; the narrowest scope applies.\n' +
+    'NAME= removes it. Without an argument it shows all settings. Names and units are those of CloudStack.',
   operand: 'NAME=VALUE',
   placeless: true,
-  options: { ...fleetOption, ...scopeOptions, json: { type: 'boolean', help: 'what was set, as JSON' } },
+  options: { ...fleetOption, ...scopeOptions, json: { type: 'boolean', help: 'print the settings as JSON' } },
   async run(_directory, options, output) {
     const fleet = openFleet(options);
     const given = options.value('NAME=VALUE');

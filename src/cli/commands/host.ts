@@ -19,45 +19,45 @@ const reservedMiB = 1024;
 
 export const hostAdd: Command = {
   name: 'host add',
-  summary: 'make a host part of the fleet',
+  summary: 'add a host to the fleet',
   about:
-    'The hosts of the manager reach it by ssh. With a power control (--bmc) it can be reset and switched off when it fails; host HA is off\n' +
-    'until `falcon ha enable`.',
+    "The manager's hosts must reach it by ssh. With a BMC (--bmc) it can be reset and fenced when it fails.\n" +
+    'Host HA is off until `falcon ha enable`.',
   operand: 'NAME',
   placeless: true,
   options: {
     ...fleetOption,
-    ssh: { type: 'string', value: 'HOST', help: 'as ssh takes it [root@NAME]' },
+    ssh: { type: 'string', value: 'HOST', help: 'its ssh destination [root@NAME]' },
     address: {
       type: 'string',
       value: 'ADDRESS',
-      help: "on the replicas' network [the one that ssh reaches]",
+      help: 'its address on the replication network [the one that ssh reaches]',
     },
     memory: {
       type: 'string',
       value: 'SIZE',
       help: 'for guests [all but 1 GiB, and what /dev/shm has room for]',
     },
-    zone: { type: 'string', value: 'NAME', fallback: 'default', help: 'where it is' },
+    zone: { type: 'string', value: 'NAME', fallback: 'default', help: 'its zone' },
     cluster: {
       type: 'string',
       value: 'NAME',
       fallback: 'default',
-      help: 'hosts that are neighbours of each other',
+      help: 'its group of hosts, which probe each other',
     },
-    rack: { type: 'string', value: 'NAME', help: 'what fails together [the host alone]' },
+    rack: { type: 'string', value: 'NAME', help: 'its failure domain [the host alone]' },
     bmc: {
       type: 'string',
       value: 'URL',
-      help: 'its power control: ipmi://USER@ADDRESS or redfish://USER@ADDRESS',
+      help: 'its BMC: ipmi://USER@ADDRESS or redfish://USER@ADDRESS',
     },
     'bmc-password-file': {
       type: 'string',
       value: 'FILE',
       help: 'its password: the first line of the file, - for standard input',
     },
-    unchecked: { type: 'boolean', help: 'also if its power control does not answer now' },
-    simulated: { type: 'string', value: 'FILE', help: 'no host at all, but what this file says of one' },
+    unchecked: { type: 'boolean', help: 'skip the check that the BMC responds' },
+    simulated: { type: 'string', value: 'FILE', help: 'a simulated host, described by this file' },
   },
   async run(_directory, options, output) {
     const name = options.needed('NAME');
@@ -130,13 +130,14 @@ function passwordOf(options: Options): { password: string | null } {
 
 export const hostList: Command = {
   name: 'host list',
-  summary: "show every host's state, since when, why, and what happens next",
+  summary: "show each host's state, its cause and the next step",
   about:
-    "States have CloudStack's names. Disabled: host HA is off for the host. Ineligible: nothing could be done to it. Available: it is well.\n" +
-    'Suspect, Checking: it does not answer, and its neighbours are asked. Degraded: it does not answer, and is at work. Recovering, Recovered: it\n' +
-    'is reset. Fencing, Fenced: it is switched off.',
+    "The states have CloudStack's names. Disabled: host HA is off for the host. Ineligible: it cannot be\n" +
+    'reset or fenced. Available: it is healthy. Suspect, Checking: it does not respond, and its neighbours\n' +
+    'probe it. Degraded: it does not respond, but is active. Recovering, Recovered: it is reset. Fencing,\n' +
+    'Fenced: it is powered off.',
   placeless: true,
-  options: { ...fleetOption, json: { type: 'boolean', help: 'as JSON, with all that is known' } },
+  options: { ...fleetOption, json: { type: 'boolean', help: 'print all details as JSON' } },
   async run(_directory, options, output) {
     const { hosts } = await fleetStatus(openFleet(options));
     if (options.flag('json')) output.out(JSON.stringify(hosts));
@@ -148,8 +149,8 @@ export const hostList: Command = {
 
 export const hostRemove: Command = {
   name: 'host remove',
-  summary: 'take a host out of the fleet',
-  about: 'It must have no replicas any more (`falcon host maintain`). Nothing is changed on the host itself.',
+  summary: 'remove a host from the fleet',
+  about: 'It must have no replicas (`falcon host maintain`). Nothing is changed on the host itself.',
   operand: 'NAME',
   placeless: true,
   options: fleetOption,
@@ -163,15 +164,15 @@ export const hostRemove: Command = {
 
 export const hostMaintain: Command = {
   name: 'host maintain',
-  summary: 'move all replicas off a host, so that it can be worked on',
+  summary: 'move all replicas off a host for maintenance',
   about:
-    'Each replica gets a successor on another host, one after the other for each VM, and clients notice nothing. Until it is back\n' +
-    '(--over), the host gets no replicas, and is neither reset nor switched off.',
+    'Moves each replica to another host, one at a time for each VM, while the VMs keep running. Until --over,\n' +
+    'the host gets no replicas and is neither reset nor fenced.',
   operand: 'NAME',
   placeless: true,
   options: {
     ...fleetOption,
-    over: { type: 'boolean', help: 'the host can be used again' },
+    over: { type: 'boolean', help: 'end the maintenance' },
     'no-wait': { type: 'boolean', help: 'do not wait until it is empty' },
   },
   async run(_directory, options, output) {

@@ -16,7 +16,7 @@ import {
 
 export const init: Command = {
   name: 'init',
-  summary: 'make a cluster directory with configuration and secret',
+  summary: 'create a cluster for a new VM',
   about:
     'Makes DIR with a configuration (falcon.json, to be edited before the first start), a secret and a directory\n' +
     'per node. The hosts are network namespaces of this machine, or with --hosts local just processes.\n\n' +
@@ -30,18 +30,18 @@ export const init: Command = {
       type: 'string',
       choices: ['namespaces', 'local'],
       fallback: 'namespaces',
-      help: 'what a host is',
+      help: 'without --host: run each replica in a network namespace, or as a plain process',
     },
     vm: {
       type: 'string',
       choices: ['qemu', 'none'],
       help: 'what is replicated [qemu; none with --hosts local]',
     },
-    kernel: { type: 'string', value: 'FILE', help: "the guest's kernel [what cluster/guest/build made]" },
+    kernel: { type: 'string', value: 'FILE', help: "the guest's kernel [that of Falcon's small guest]" },
     initrd: {
       type: 'string',
       value: 'FILE',
-      help: "the guest's initial file system [what cluster/guest/build made]",
+      help: "the guest's initrd [that of Falcon's small guest]",
     },
     append: { type: 'string', value: 'TEXT', help: "added to the guest kernel's command line" },
     address: {
@@ -55,7 +55,7 @@ export const init: Command = {
       value: 'SIZE',
       help: 'a disk for the VM, like 512M or 20G; several with commas between them',
     },
-    cpus: { type: 'string', value: 'N', fallback: '1', help: "the guest's processors" },
+    cpus: { type: 'string', value: 'N', fallback: '1', help: 'the number of vCPUs' },
     ...machineOptions,
   },
   async run(directory, options, output) {

@@ -4,13 +4,13 @@ import type { Command } from '../command.js';
 
 export const reload: Command = {
   name: 'reload',
-  summary: 'take over changes of falcon.json, on all hosts',
+  summary: 'apply falcon.json to all hosts',
   about:
-    'Compares DIR/falcon.json with what each replica runs with. What needs no restart counts at once. What a replica reads\n' +
-    'when it starts is refused, or with --restart taken over by one after the other while the VM serves. Lease times and\n' +
-    'durability change through the log, on all members together. What else all must have alike changes only while none of them runs. If\n' +
-    'anything is refused, nothing is changed.',
-  options: { restart: { type: 'boolean', help: 'start replicas anew where that is needed' } },
+    "Compares DIR/falcon.json with each replica's running configuration. Changes that need no restart apply\n" +
+    'at once. Those that need one are refused, or with --restart applied by a rolling restart. Lease times\n' +
+    'and durability change through the log, on all members together. Other cluster-wide settings change only\n' +
+    'while all replicas are stopped. If any change is refused, nothing is changed.',
+  options: { restart: { type: 'boolean', help: 'restart replicas where a change needs it' } },
   async run(directory, options, output) {
     await reloadConfig(directory, { restart: options.flag('restart') }, output);
     return exitCodes.ok;

@@ -6,13 +6,13 @@ import type { Command } from '../command.js';
 
 export const report: Command = {
   name: 'report',
-  summary: 'tell a replica of trouble that another program has noticed',
+  summary: 'report a fault that an external monitor has detected',
   about:
-    'For monitors that Falcon does not know: smartd, a management controller, a rack sensor. What is done is the same as if Falcon\n' +
-    'had noticed it: with `fatal` trouble of a host its guest is frozen, with `recoverable` trouble another member leads. Nothing is\n' +
-    'given up that nobody else has.',
+    'For monitors such as smartd, a BMC or a rack sensor. Falcon reacts as if it had detected the fault\n' +
+    "itself: a `fatal` host fault freezes that host's guest, and a `recoverable` one moves leadership away.\n" +
+    'State that no other replica holds is never discarded.',
   options: {
-    node: { type: 'string', value: 'NODE', help: 'whose host, guest or service' },
+    node: { type: 'string', value: 'NODE', help: 'the affected replica' },
     scope: {
       type: 'string',
       choices: ['host', 'guest', 'service'],
@@ -23,10 +23,10 @@ export const report: Command = {
       type: 'string',
       choices: ['corrected', 'recoverable', 'fatal', 'mended'],
       fallback: 'recoverable',
-      help: 'how bad it is; mended: the trouble of the host is over',
+      help: "how serious it is; mended clears a host's fault",
     },
-    source: { type: 'string', value: 'NAME', fallback: 'operator', help: 'who has noticed it' },
-    detail: { type: 'string', value: 'TEXT', help: 'what it is, for people' },
+    source: { type: 'string', value: 'NAME', fallback: 'operator', help: 'the monitor that detected it' },
+    detail: { type: 'string', value: 'TEXT', help: 'a description for people' },
   },
   async run(directory, options, output) {
     const cluster = openCluster(directory);

@@ -4,13 +4,14 @@ import type { Command } from '../command.js';
 
 export const restart: Command = {
   name: 'restart',
-  summary: 'start replicas anew, one after the other, while the VM serves',
+  summary: 'restart the replicas one by one; the VM keeps running',
   about:
-    'Each hands over if it leads, ends, starts, and is a full copy again before the next one ends. So a cluster is upgraded:\n' +
-    'install the new package on all hosts, then restart. What could not go on with the others is refused before anything ends.',
+    'Each replica hands over if it is the primary, restarts, and completes its resync before the next one\n' +
+    'stops. To upgrade, install the new package on all hosts and run this command. An incompatible release is\n' +
+    'refused before anything stops.',
   options: {
     node: { type: 'string', value: 'NODE', help: 'this replica alone' },
-    outdated: { type: 'boolean', help: 'only those that run another version than their host has installed' },
+    outdated: { type: 'boolean', help: 'only replicas that do not run the installed version' },
   },
   async run(directory, options, output) {
     await restartCluster(

@@ -11,11 +11,11 @@ import type { Command } from '../command.js';
 
 export const serves: Command = {
   name: 'serves',
-  summary: 'whether clients hear the VM from one replica, for scripts',
+  summary: 'print whether one replica serves clients, for scripts',
   about:
-    'Prints one word: `serves`; `waits` for a replica that could take over, or is becoming one that can; `frozen` for one that has\n' +
-    'given up. A primary prints `stopped` while the VM is powered off, and `held` while output.whenUnprotected holds its output.\n' +
-    'Asks that replica alone.',
+    'Queries one replica and prints one word: `serves`; `waits` for a backup, whether in sync or not;\n' +
+    '`frozen` if its guest was frozen after a fault. A primary prints `stopped` while the VM is powered off,\n' +
+    'and `held` while output.whenUnprotected holds its output.',
   options: {
     node: { type: 'string', value: 'NODE', help: 'the replica [that of this host]' },
     probe: { type: 'boolean', help: "print the replica's name first, and `down` if its daemon does not run" },

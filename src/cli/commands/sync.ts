@@ -9,17 +9,17 @@ import { syncLine } from '../status-printer.js';
 
 export const sync: Command = {
   name: 'sync',
-  summary: "make a replica's guest a copy of the primary's",
+  summary: 'resync a backup from the primary',
   about:
-    'Compares the memory of two guests and moves the pages that differ, then the state of devices and connections.\n' +
-    'The service goes on; it stands still for a moment at the end. Replicas without a guest are filled by themselves.',
+    'Copies the memory pages that differ, then the state of devices and connections. The VM keeps running,\n' +
+    'except for a short pause at the end. Replicas without a guest are synced automatically.',
   options: {
     node: { type: 'string', value: 'NODE', help: 'the replica' },
     whole: {
       type: 'boolean',
-      help: "compare all of its memory and disks, and take the primary's for right, whatever is known of them",
+      help: 'compare all memory and disks, not only what has changed, and overwrite what differs',
     },
-    json: { type: 'boolean', help: 'what it took, as JSON' },
+    json: { type: 'boolean', help: 'print the statistics as JSON' },
   },
   async run(directory, options, output) {
     const place = openCluster(directory);

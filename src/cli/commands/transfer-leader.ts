@@ -8,18 +8,18 @@ export const transferLeader: Command = {
   name: 'transfer-leader',
   summary: 'make another replica the primary',
   about:
-    'Hands the service over to another replica without losing anything. A transfer that cannot finish within\n' +
-    'an election timeout is abandoned, and the old primary goes on serving.',
+    'Hands leadership to another replica without losing data or connections. A transfer that cannot finish\n' +
+    'within an election timeout is aborted, and the old primary keeps serving.',
   options: {
     to: {
       type: 'string',
       value: 'NODE',
-      help: 'the replica that is to take over; without it the primary chooses',
+      help: 'the new primary [chosen by the current one]',
     },
     from: {
       type: 'string',
       value: 'NODE',
-      help: 'ask this replica alone, and do nothing if another one leads',
+      help: 'do nothing unless this replica is the primary',
     },
   },
   async run(directory, options, output) {

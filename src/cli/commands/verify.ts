@@ -6,15 +6,16 @@ import { verifyLines } from '../verify-printer.js';
 
 export const verify: Command = {
   name: 'verify',
-  summary: "compare backups' guests with the primary's",
+  summary: "compare the backups' guests or disks with the primary's",
   about:
-    'Compares memory, devices and connections of two guests at one place of the log, and changes nothing. The service\n' +
-    'stands still for a moment. Healthy guests differ somewhat: this tells how much and where, and judges nothing.\n\n' +
-    'With --disks it looks for places that differ though nobody has written there. Where a third copy tells which one is\n' +
-    'damaged, that is mended. The VM goes on meanwhile.',
+    'Compares memory, devices and connections of two guests at the same log position, and changes nothing.\n' +
+    'The VM pauses briefly. Healthy guests differ somewhat, so it reports how much and where, without a\n' +
+    'verdict.\n\n' +
+    'With --disks it looks for silent corruption, and repairs it where a third replica shows which disk is\n' +
+    'damaged. The VM keeps running.',
   options: {
-    disks: { type: 'boolean', help: 'compare the disks instead, and mend what is damaged' },
-    node: { type: 'string', value: 'NODE', help: 'this backup alone, not every one with a whole guest' },
+    disks: { type: 'boolean', help: 'compare the disks instead, and repair damage' },
+    node: { type: 'string', value: 'NODE', help: 'only this backup [all with a ready guest]' },
     json: { type: 'boolean', help: 'a list with one object for each backup' },
   },
   async run(directory, options, output) {

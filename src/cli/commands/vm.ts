@@ -16,29 +16,31 @@ const newVmOptions = Object.fromEntries(
 
 export const vmAdd: Command = {
   name: 'vm add',
-  summary: 'let the fleet look after a VM, or make one',
+  summary: 'add a VM to the fleet, or create one in it',
   about:
-    'With --new the fleet chooses hosts that are well and have room, and the VM is made and started there; all other options are those of falcon init:\n' +
+    'With --new the fleet chooses healthy hosts with enough memory, and the VM is created and started there.\n' +
+    'The other options are those of falcon init:\n' +
     '  falcon vm add web --new DIR --bridge br0 --address 192.168.1.50/24 --memory 2G --disk 20G\n\n' +
-    'With --from the VM runs already, on hosts of the fleet. From then on a replica whose host is lost gets a successor on another host by itself.\n\n' +
-    'A VM with one replica, whose disks are on storage that the hosts share (nodes[].disks), is started on another host when its own is fenced. From\n' +
-    'then on no host starts it by itself.',
+    'With --from the VM already runs on hosts of the fleet. From then on, a replica whose host is lost is\n' +
+    'replaced on another host.\n\n' +
+    'A VM with one replica and disks on shared storage (nodes[].disks) is restarted on another host when its\n' +
+    'own is fenced. Only the manager starts such a VM.',
   operand: 'NAME',
   placeless: true,
   options: {
     ...fleetOption,
-    new: { type: 'string', value: 'DIR', help: 'make a VM; its cluster directory will be DIR' },
+    new: { type: 'string', value: 'DIR', help: 'create a VM with the cluster directory DIR' },
     from: { type: 'string', value: 'DIR', help: 'the cluster directory of a VM that runs' },
     spread: {
       type: 'string',
       choices: ['rack', 'zone'],
       fallback: 'rack',
-      help: 'replicas are in different ones, if there are',
+      help: 'place replicas in different racks or zones, where possible',
     },
     simulated: {
       type: 'string',
       value: 'SIZE',
-      help: 'with simulated hosts: a VM with so much memory, and no more than that',
+      help: 'with simulated hosts: a simulated VM with this much memory',
     },
     ...newVmOptions,
   },
@@ -67,10 +69,10 @@ function sourceOf(options: Options, name: string): VmSource {
 
 export const vmList: Command = {
   name: 'vm list',
-  summary: 'show where the VMs of the fleet are, and whether they are fully protected',
-  about: 'A line for each VM, and what is missing, if anything is.',
+  summary: "show the fleet's VMs, their hosts and their protection",
+  about: 'Prints a line for each VM, with what it lacks for full protection.',
   placeless: true,
-  options: { ...fleetOption, json: { type: 'boolean', help: 'as JSON, with all that is known' } },
+  options: { ...fleetOption, json: { type: 'boolean', help: 'print all details as JSON' } },
   async run(_directory, options, output) {
     const { vms } = await fleetStatus(openFleet(options));
     if (options.flag('json')) output.out(JSON.stringify(vms));
@@ -82,8 +84,8 @@ export const vmList: Command = {
 
 export const vmRemove: Command = {
   name: 'vm remove',
-  summary: 'let the fleet look after a VM no more',
-  about: 'The VM runs on as it is.',
+  summary: 'stop managing a VM',
+  about: 'The VM keeps running.',
   operand: 'NAME',
   placeless: true,
   options: fleetOption,
