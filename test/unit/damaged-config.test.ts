@@ -1,16 +1,19 @@
 /** What still works with a falcon.json that is broken or old, and against daemons of an unsupported release. */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
 import type { Test } from 'tap';
 
 import { keepLastGood, loadConfig, openLastGood, writeConfig } from '../../src/api/cluster.js';
 import { parseConfig } from '../../src/api/config.js';
 import { keepAddressesUnfiltered } from '../../src/api/old-config.js';
-import { withHosts } from '../../src/hosts/open-cluster.js';
 import type { Host } from '../../src/hosts/host.js';
+import { withHosts } from '../../src/hosts/open-cluster.js';
+import { FalconError } from '../../src/lib/errors.js';
 import { fetchAll, refuseSilence } from '../../src/operations/replicas.js';
+import { vmTimeline } from '../../src/operations/timeline.js';
 import { temporaryDirectory } from '../support/directory.js';
+
+import t from 'tap';
 
 const short = { version: 1, cluster: 'demo-0a1b2c3d', nodes: [{ name: 'h1', address: '127.0.0.1' }] };
 
@@ -74,7 +77,9 @@ void t.test('a configuration from before the address filter does not gain one', 
 void t.test('a daemon whose status cannot be understood is named as too old', async (t) => {
   const old = { node: 'h1', version: '0.1.0', role: 'primary', peers: [] };
   const host = {
-    ask: () => Promise.resolve(old),
+    ask: (method: string) =>
+      method === 'status' ? Promise.resolve(old) : Promise.reject(new FalconError('METHOD_UNKNOWN', method)),
+    journal: () => Promise.resolve([]),
     fate: () => Promise.resolve({ running: true, ended: null }),
   };
   const place = {
@@ -85,4 +90,6 @@ void t.test('a daemon whose status cannot be understood is named as too old', as
   const rows = await fetchAll(place);
   t.match(rows, [{ node: 'h1', error: { code: 'VERSION_MISMATCH' } }]);
   t.throws(() => refuseSilence(place, rows), { code: 'VERSION_MISMATCH', message: /falcon down/ });
+  const page = await vmTimeline(place, { node: null, since: null }).next();
+  t.has(page, { journals: 0, unread: [{ node: 'h1', code: 'VERSION_MISMATCH' }] });
 });
