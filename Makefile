@@ -11,7 +11,7 @@ chaos: export CHAOS_SECONDS := $(value SECONDS)
 export FALCON_CACHE ?= $(HOME)/.cache/falcon
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build program benches images deb check format test test-long test-softroce softroce demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer clean
+.PHONY: help setup build program benches images deb check format reference test test-long test-softroce softroce demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -43,6 +43,10 @@ check: build ## format, lint, types and layers, in seconds
 format: setup ## rewrite all sources in the project's format
 	@npx --no-install prettier --log-level warn --write .
 	@find native test/native -not -path 'native/qemu/*' \( -name '*.h' -o -name '*.cc' -o -name '*.c' \) -print0 | xargs -0 -r clang-format -i --style=file:native/.clang-format
+
+reference: ## regenerate docs/reference from the source
+	@cluster/build/typescript
+	@node dist/cluster/reference/generate.js
 
 test: check images ## run all tests but the long ones: TYPES="unit golden" for some of them
 	@if [[ -z '$(TYPES)' || ' $(TYPES) ' == *' qemu '* || ' $(TYPES) ' == *' unit '* ]]; then cluster/setup test/packages; fi

@@ -26,26 +26,49 @@ import type { QemuVmConfig } from './vm-config.js';
 const sha256 = z.string().regex(/^[0-9a-f]{64}$/, 'must be a SHA-256 digest in lower-case hex');
 
 const cdromSchema = z.strictObject({
-  name: driveName,
-  bus: z.enum(cdromBuses).default('sata'),
-  image: sha256.nullable().default(null),
+  name: driveName.describe("The drive's name, for `bootOrder`."),
+  bus: z.enum(cdromBuses).default('sata').describe('How the drive is attached.'),
+  image: sha256
+    .nullable()
+    .default(null)
+    .describe('The SHA-256 digest of its image in `DIR/media`. `null`: the drive is empty.'),
 });
 
 /** The defaults describe stored configurations and must never change. `newHardware` has those of new VMs. */
 export const hardwareSchema = z.strictObject({
-  machine: z.enum(chipsets).default('i440fx'),
-  display: z.enum(displays).default('none'),
-  rng: z.boolean().default(false),
-  uuid: z.guid('must be a UUID').toLowerCase().nullable().default(null),
-  rtc: z.enum(rtcBases).default('utc'),
+  machine: z.enum(chipsets).default('i440fx').describe('The chipset.'),
+  display: z.enum(displays).default('none').describe('The display adapter.'),
+  rng: z.boolean().default(false).describe('A virtio-rng device.'),
+  uuid: z
+    .guid('must be a UUID')
+    .toLowerCase()
+    .nullable()
+    .default(null)
+    .describe("The machine's SMBIOS UUID."),
+  rtc: z.enum(rtcBases).default('utc').describe('The time base of the real-time clock.'),
   bootOrder: z
     .array(driveName)
     .max(bounds.guestDisksMax + bounds.guestCdromsMax)
-    .default([]),
-  cdroms: z.array(cdromSchema).max(bounds.guestCdromsMax).default([]),
-  nicModels: z.array(z.enum(nicModels)).max(bounds.guestCardsMax).default([]),
-  uefiVariables: sha256.nullable().default(null),
-  slots: z.record(z.string(), z.int()).default({}),
+    .default([])
+    .describe('Names of disks and CD-ROM drives, in the order in which the firmware tries them.'),
+  cdroms: z.array(cdromSchema).max(bounds.guestCdromsMax).default([]).describe('CD-ROM drives.'),
+  nicModels: z
+    .array(z.enum(nicModels))
+    .max(bounds.guestCardsMax)
+    .default([])
+    .describe('The model of each NIC, in their order. NICs without an entry are `virtio-net`.'),
+  uefiVariables: sha256
+    .nullable()
+    .default(null)
+    .describe(
+      'The SHA-256 digest of a file in `DIR/media` with the initial UEFI variables. Needs `vm.firmware` `uefi`.',
+    ),
+  slots: z
+    .record(z.string(), z.int())
+    .default({})
+    .describe(
+      'PCI slots by device, like `{ "disk0": 4 }`, for devices that must not have their default one.',
+    ),
 });
 
 /** Errors: CONFIG_INVALID. */

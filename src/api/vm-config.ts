@@ -180,12 +180,12 @@ const qemuVmSchema = z.strictObject({
     .boolean()
     .optional()
     .describe(
-      'The virtio NICs offer checksum and TCP segmentation offloads. Absent: `false`. New VMs get `true`.',
+      'The virtio NICs offer checksum and TCP segmentation offloads, which speed up large transfers. Changing it needs `falcon down` and `up`. Absent: `false`. New VMs get `true`.',
     ),
   hardware: hardwareSchema
     .optional()
     .describe(
-      'The virtual hardware. Absent: i440fx without a display, and PCI slots in the order of the devices.',
+      'The [virtual hardware](../operating/hardware.md). Absent: i440fx without a display, and PCI slots in the order of the devices.',
     ),
   backups: z
     .enum(backupSettings)

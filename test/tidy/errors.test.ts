@@ -19,6 +19,11 @@ const upper = '[A-Z][A-Z0-9]*(?:_[A-Z0-9]+)*';
 
 const table = join(repositoryRoot, 'src/lib/errors.ts');
 
+/** The reference names every code, and uses none. */
+const users = sourceFiles(['src', 'native', 'cluster']).filter(
+  (path) => path !== table && !path.includes('/cluster/reference/'),
+);
+
 /** Where a code is written down, by language. */
 const uses: readonly (readonly [ext: string, pattern: RegExp])[] = [
   ['.ts', new RegExp(`new FalconError\\(\\s*'(${upper})'`, 'g')],
@@ -31,7 +36,7 @@ const uses: readonly (readonly [ext: string, pattern: RegExp])[] = [
 
 void t.test('every code in the sources is in the table', (t) => {
   let found = 0;
-  for (const path of sourceFiles(['src', 'native', 'cluster']).filter((file) => file !== table)) {
+  for (const path of users) {
     const text = readFileSync(path, 'utf8');
     for (const [ext, pattern] of uses) {
       if (!path.endsWith(ext)) continue;
@@ -46,10 +51,7 @@ void t.test('every code in the sources is in the table', (t) => {
 });
 
 void t.test('every code in the table is used somewhere', (t) => {
-  const all = sourceFiles(['src', 'native', 'cluster'])
-    .filter((path) => path !== table)
-    .map((path) => readFileSync(path, 'utf8'))
-    .join('\n');
+  const all = users.map((path) => readFileSync(path, 'utf8')).join('\n');
   for (const code of Object.keys(errorTable)) t.ok(new RegExp(`\\b${code}\\b`).test(all), code);
   t.end();
 });

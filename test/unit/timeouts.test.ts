@@ -86,10 +86,10 @@ void t.test('members must agree on the report interval alone', (t) => {
 });
 
 void t.test('the manual states every default and range', (t) => {
-  const manual = readFileSync(join(repositoryRoot, 'docs/configuration.md'), 'utf8');
+  const manual = readFileSync(join(repositoryRoot, 'docs/reference/configuration.md'), 'utf8');
   for (const name of timeoutNames) {
     const { min, max } = timeoutSettings[name];
-    t.ok(manual.includes(`| \`${name}\` | ${timeoutOf({}, name)} | ${min} to ${max} |`), name);
+    t.ok(manual.includes(`| \`timeouts.${name}\` | ${min} to ${max} | \`${timeoutOf({}, name)}\` |`), name);
   }
   t.end();
 });
