@@ -5,6 +5,10 @@ import { delimiter, join } from 'node:path';
 import { chromium } from 'playwright-core';
 import type { Browser, Page } from 'playwright-core';
 
+import { waitUntil } from '../../src/lib/time.js';
+
+const waitMs = 60_000;
+
 interface Test {
   teardown(handler: () => unknown): void;
 }
@@ -35,7 +39,7 @@ export async function startBrowser(t: Test): Promise<Browser> {
 export async function openPage(t: Test, browser: Browser, url: string): Promise<WatchedPage> {
   const page = await browser.newPage({ viewport: { width: 1280, height: 950 } });
   t.teardown(() => page.close());
-  page.setDefaultTimeout(60_000);
+  page.setDefaultTimeout(waitMs);
   const faults: string[] = [];
   page.on('pageerror', (error) => faults.push(error.message));
   page.on('console', (message) => {
@@ -48,8 +52,13 @@ export async function openPage(t: Test, browser: Browser, url: string): Promise<
   return { page, faults };
 }
 
-/** Waits until the banner has this state, and returns its text. */
+/** Waits until the banner has this state, and returns the text of that same reading: the page may change right after. */
 export async function stateShown(page: Page, state: string): Promise<string> {
-  await page.locator('#health').getByText(state, { exact: true }).waitFor();
-  return page.locator('#health').innerText();
+  let text = '';
+  const hasState = async (): Promise<boolean> => {
+    text = await page.locator('#health').innerText();
+    return text.split(/\s/, 1)[0] === state;
+  };
+  if (await waitUntil(hasState, { timeoutMs: waitMs, everyMs: 200 })) return text;
+  throw new Error(`the page does not show ${state}: ${text}`);
 }
