@@ -150,7 +150,7 @@ t.test('the life of a VM', skip, async (t) => {
     await until(cluster, ({ outage }) => outage === 'stopped');
     t.match(await cluster.up('--node', away.name), { status: 0, out: /is back: the VM is stopped/ });
     t.match(await falcon('restart', directory), { status: 0 });
-    t.match((await falcon('status', directory)).out, /^stopped: the VM powered itself off/);
+    t.match((await falcon('status', directory)).out, /^STOPPED: the VM powered itself off/);
     t.match(await cluster.up(), { status: 0 });
     t.equal(await inside(cluster, 'cat file'), text);
   });

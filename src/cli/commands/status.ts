@@ -58,7 +58,7 @@ async function print(
   output: Output,
 ): Promise<void> {
   if (options.flag('json')) return output.out(JSON.stringify(rows));
-  output.out(healthLine(await checkHealth(place, rows)).replace(/^STOPPED/, 'stopped'));
+  output.out(healthLine(await checkHealth(place, rows)));
   // The table of a cluster that is down would say nothing but one error, several times.
   if (answered(rows).length > 0 || options.flag('watch'))
     for (const line of statusTable(place, rows)) output.out(line);
