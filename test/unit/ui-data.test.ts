@@ -46,7 +46,7 @@ function page(node: string, seconds: readonly number[]): TimelinePage<EventRecor
 const never = new Promise(() => undefined);
 
 t.test('a host that hangs delays no other journal, and is named', async (t) => {
-  let release = (_page: TimelinePage<EventRecord>): void => undefined;
+  let release: (page: TimelinePage<EventRecord>) => void = () => undefined;
   let reads = 0;
   const timelines = new Map<string, Timeline<EventRecord>>([
     ['h1', { next: () => new Promise((resolve) => (release = resolve)) }],
