@@ -121,9 +121,10 @@ t.test('the life of a VM', skip, async (t) => {
     const after = await save(cluster, 'after');
 
     t.match(await falcon('backup', directory, '--to', image, '--format', 'raw'), { status: 0 });
-    t.same(readdirSync(images), ['next']);
+    const written = readdirSync(images).sort();
+    t.same(written, ['next', 'next.initrd', 'next.kernel', 'next.manifest.json']);
     t.notOk(existsSync(join(directory, node, 'backup-undo')));
-    t.equal(statSync(image).mode & 0o777, 0o600);
+    for (const name of written) t.equal(statSync(join(images, name)).mode & 0o777, 0o600, name);
     for (const text of [during, after]) t.ok(readFileSync(image).includes(text), 'it has the flushed write');
   });
 
