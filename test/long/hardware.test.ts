@@ -151,7 +151,8 @@ async function expectDisplaySurvives(t: Test, { cluster, shell }: Rig): Promise<
   viewer.type('mark\n');
   await serial.out.expect(/has-run/);
   cluster.signalHost(old, 'SIGKILL');
-  t.equal(await shell('ls /tmp/typed'), '/tmp/typed');
+  // The next primary has the keys, and may not have run the command yet.
+  t.equal(await shell('until [ -e /tmp/typed ]; do usleep 100000; done; ls /tmp/typed'), '/tmp/typed');
   t.ok(await viewer.hasFullScreens(2), 'the viewer gets the screen of the next primary');
   viewer.type('mark\n');
   await serial.out.expect(/has-run/);
@@ -191,7 +192,7 @@ void t.test('q35 and UEFI with passive backups', { skip }, async (t) => {
         `${name} has them`,
       );
     t.match(await falcon('reboot', cluster.directory), { status: 0 });
-    t.match(await cluster.up(), { status: 0 });
+    await untilProtected(cluster);
     t.match(await openShell(t, cluster)(`cat ${variable}`), 'kept-in-flash');
   });
 });
