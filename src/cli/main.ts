@@ -21,7 +21,7 @@ async function main(given: readonly string[]): Promise<number> {
     output.out(version);
     return exitCodes.ok;
   }
-  // Like `member add` and `member replace`.
+  // Like `host add` and `host list`.
   const family = commandNames.filter((name) => name.startsWith(`${first} `));
   if (family.length > 0 && second === undefined)
     throw new FalconError(
