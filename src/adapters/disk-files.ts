@@ -15,6 +15,7 @@ import {
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 
+import { bounds } from '../lib/bounds.js';
 import { diskContents, mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
@@ -79,6 +80,7 @@ export class DiskNoteFile implements DiskNotes {
   private current: DiskNote;
   /** A failed batch may have left its record. It has to be gone before anyone else's writes count as `whole`. */
   private journalStale = false;
+  private advanceAtMs = 0;
 
   /**
    * `disks`: of this host; none on a witness. Makes the images that are missing. Errors: DISK_FAILED, CONFIG_UNREADABLE if the file is
@@ -149,6 +151,13 @@ export class DiskNoteFile implements DiskNotes {
 
   beat(note: DiskNote): void {
     this.pulse.beat(note);
+    if (note.content !== 'whole' || performance.now() < this.advanceAtMs) return;
+    this.advanceAtMs = Infinity;
+    void this.identity
+      .advance()
+      // Storing the note reports a failing file system.
+      .catch(() => undefined)
+      .finally(() => (this.advanceAtMs = performance.now() + bounds.diskNoteEveryMs));
   }
 
   now(): number {

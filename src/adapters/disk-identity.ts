@@ -3,8 +3,9 @@
  * `disk-identity.json` records what the file system knows of each.
  *
  * After a clean stop the record is sealed: modification times, a digest of the extents that changed last, and the disks'
- * history. After a crash only the files' identities can be compared, and that they last changed while the replica ran. A directory
- * that was moved or copied as a whole has other identities; the cluster's notes tell whether it is the newest.
+ * history. After a crash only the files' identities can be compared, and their modification times: no earlier than last recorded,
+ * and no later than the replica ran. A directory that was moved or copied as a whole has other identities; the cluster's notes tell
+ * whether it is the newest.
  */
 import { createHash } from 'node:crypto';
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, readSync, statSync } from 'node:fs';
@@ -15,7 +16,7 @@ import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
-import { readRecord, replaceFile } from '../lib/forced-file.js';
+import { forceFile, readRecord, replaceFile } from '../lib/forced-file.js';
 import type { DiskNote } from '../ports/disk-notes.js';
 import { isDiskHistory } from '../wire/disk-history.js';
 import type { DiskHistory } from '../wire/disk-history.js';
@@ -46,6 +47,7 @@ export class DiskIdentity {
   private readonly directory: string;
   private readonly path: string;
   private readonly disks: readonly DiskPlace[];
+  private stored: Identity | null = null;
 
   constructor(directory: string, disks: readonly DiskPlace[]) {
     this.directory = directory;
@@ -99,12 +101,32 @@ export class DiskIdentity {
     this.write({ levelAt, digest: digestOf(this.disks, history), history });
   }
 
+  /**
+   * Records the files' modification times while they are in use. A file system that is rolled back to a snapshot keeps
+   * its inodes, and only those times show it.
+   */
+  async advance(): Promise<void> {
+    const { stored } = this;
+    if (stored?.seal !== null) return;
+    const images = this.disks.map((disk, at) => {
+      const [before, now] = [stored.images[at]!, imageOf(disk)];
+      return now.id === before.id ? now : before;
+    });
+    const changed = this.disks.filter((_, at) => images[at]!.modifiedMs !== stored.images[at]!.modifiedMs);
+    for (const { path } of changed) await forceFile(path);
+    if (changed.length > 0 && this.stored === stored) this.store({ ...stored, images });
+  }
+
   private write(seal: Seal | null): void {
     // A modification time survives a power cut only after fsync.
     for (const { path } of this.disks) withImage(path, fsyncSync);
     const directory = fileId(statSync(this.directory, { bigint: true }));
-    const identity: Identity = { directory, images: this.disks.map(imageOf), seal };
+    this.store({ directory, images: this.disks.map(imageOf), seal });
+  }
+
+  private store(identity: Identity): void {
     replaceFile(this.path, `${JSON.stringify(identity)}\n`);
+    this.stored = identity;
   }
 }
 

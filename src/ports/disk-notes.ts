@@ -25,7 +25,7 @@ export interface DiskNotes {
   readonly note: DiskNote;
   /** Returns when it is on disk. Throws what the file system says. */
   write(note: DiskNote): void;
-  /** Records in the background that the replica runs, and the note's `servedOp`. */
+  /** Records in the background that the replica runs, the note's `servedOp`, and how new the images are. */
   beat(note: DiskNote): void;
   /** Milliseconds since 1970. */
   now(): number;

@@ -106,6 +106,46 @@ void t.test('an image is restored in place seconds after a crash', async (t) => 
   t.equal(start(directory).note.content, 'outdated');
 });
 
+/** Like a snapshot of the file system: the same inode, with the content and the time that it had. */
+async function crashedAfterSnapshot(test: Test) {
+  const directory = test.testdir();
+  const [image, identity] = [join(directory, 'disk.raw'), join(directory, 'disk-identity.json')];
+  const notes = start(directory);
+  notes.write({ ...notes.note, content: 'whole', servedView: 3, levelAt: 5 });
+  const [snapshotAtMs, recorded] = [Date.now() + 100, readFileSync(identity, 'utf8')];
+  await sleep(200);
+  writeFileSync(image, Buffer.alloc(2 << 20, 1));
+  notes.beat(notes.note);
+  while (readFileSync(identity, 'utf8') === recorded) await sleep(5);
+  const rollBack = () => {
+    writeFileSync(image, Buffer.alloc(2 << 20));
+    utimesSync(image, snapshotAtMs / 1000, snapshotAtMs / 1000);
+  };
+  return { directory, image, rollBack };
+}
+
+void t.test("after a crash, the image's file system is rolled back, and not the directory", async (t) => {
+  const { directory, rollBack } = await crashedAfterSnapshot(t);
+  rollBack();
+  t.equal(start(directory).note.content, 'outdated');
+});
+
+void t.test('writes after the last recorded modification time are kept', async (t) => {
+  const { directory, image } = await crashedAfterSnapshot(t);
+  writeFileSync(image, Buffer.alloc(2 << 20, 2));
+  t.equal(start(directory).note.content, 'whole');
+});
+
+void t.test('a clean stop keeps its seal while a modification time is being recorded', async (t) => {
+  const { directory, notes } = served(t, 'crash');
+  await sleep(20);
+  writeFileSync(join(directory, 'disk.raw'), Buffer.alloc(2 << 20, 2));
+  notes.beat(notes.note);
+  notes.seal(history);
+  await sleep(300);
+  t.same(start(directory).sealed, history);
+});
+
 void t.test("after a power cut, no write since the boot is the guest's", async (t) => {
   const { directory, atMs } = await crashedWithPulse(t, (uptime() + 30) * 1000, { bootId: 'earlier' });
   const ranForMs = new DiskPulse(directory).ranUntil(atMs) - atMs;
