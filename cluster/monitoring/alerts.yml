@@ -80,10 +80,10 @@ groups:
           summary: 'More than 10 resyncs of {{ $labels.vm }} were aborted in 15 minutes.'
           remedy: falcon events /var/lib/falcon/{{ $labels.vm }} --since 30m
 
-      # Output that never leaves is not in the mean.
+      # Output that never leaves is in no bucket of the histogram.
       - alert: FalconOutputDelayed
         expr: |
-          sum by (vm) (rate(falcon_output_hold_seconds_sum[5m])) / sum by (vm) (rate(falcon_output_hold_seconds_count[5m])) > 1
+          histogram_quantile(0.99, sum by (vm, le) (rate(falcon_output_hold_seconds_bucket[5m]))) > 1
           or max by (vm) (falcon_output_oldest_held_seconds and falcon_serving == 1) > 1
         for: 5m
         labels:

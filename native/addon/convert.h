@@ -76,6 +76,7 @@ inline constexpr std::array kProgressFields = {"role",
                                                "newerLast"};
 void FillProgress(const PlaneSnapshot& snapshot, std::span<double> out);
 [[nodiscard]] Napi::Object CountersObject(Napi::Env env, const PlaneSnapshot& snapshot);
+[[nodiscard]] Napi::Object LatenciesObject(Napi::Env env, const PlaneSnapshot& snapshot);
 // One object per application, with what the guest has said and how comparing it went.
 [[nodiscard]] Napi::Array OutputsArray(Napi::Env env, const PlaneSnapshot& snapshot);
 [[nodiscard]] std::span<double> NumbersOf(const Napi::Value& value);

@@ -45,6 +45,7 @@ Napi::Function Replica::Define(Napi::Env env) {
        InstanceMethod("connect", &Replica::Connect), InstanceMethod("tick", &Replica::Tick),
        InstanceMethod("progress", &Replica::Progress),
        InstanceMethod("counters", &Replica::Counters), InstanceMethod("outputs", &Replica::Outputs),
+       InstanceMethod("latencies", &Replica::Latencies),
        InstanceMethod("load", &Replica::LoadResults),
        InstanceMethod("recovered", &Replica::Recovered),
        InstanceMethod("readLog", &Replica::ReadLog),
@@ -144,6 +145,13 @@ Napi::Value Replica::Counters(const Napi::CallbackInfo& info) {
   LoadResult load;
   reactor_->TakeSnapshot(&snapshot, &load);
   return CountersObject(info.Env(), snapshot);
+}
+
+Napi::Value Replica::Latencies(const Napi::CallbackInfo& info) {
+  PlaneSnapshot snapshot;
+  LoadResult load;
+  if (reactor_ != nullptr) reactor_->TakeSnapshot(&snapshot, &load);
+  return LatenciesObject(info.Env(), snapshot);
 }
 
 Napi::Value Replica::Outputs(const Napi::CallbackInfo& info) {

@@ -12,6 +12,7 @@
 #include "log/entry.h"
 #include "log/wal.h"
 #include "os/clock.h"
+#include "plane/commit_timer.h"
 #include "plane/gate.h"
 #include "plane/held_output.h"
 #include "plane/transfer.h"
@@ -199,6 +200,7 @@ struct PlaneSnapshot {
   uint64_t held_rule = 0;  // the last DataPlane::ReleaseOutput, which these two go by
   std::array<uint64_t, HeldOutput::kWaits> held_waits{};
   Nanoseconds held_waited = 0;
+  CommitTimes commit_times;
   StreamSnapshot stream;
   bool behind = false;  // this guest was not waited for any longer (vm/flow_table.h)
   // Of the built-in service, where that is the guest.

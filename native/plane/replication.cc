@@ -279,6 +279,7 @@ bool Replication::AppendOwn(EntryKind kind, std::span<const std::byte> payload) 
              payload);
   log_.Commit(ReadEntryHeader(room));
   ++entries_proposed_;
+  if (commit_timer_.IsNext()) commit_timer_.Start(log_.last_op(), clock_->Now());
   return true;
 }
 
@@ -407,6 +408,7 @@ void Replication::AdvanceCommit() {
   if (op < view_start_op_ || op <= commit_op_) return;
   commit_op_ = op;
   if (time_commits_) committed_at_ = clock_->Now();
+  if (commit_timer_.IsCommittedBy(op)) commit_timer_.Stop(clock_->Now());
   MarkWords();
 }
 
@@ -453,6 +455,7 @@ void Replication::FillSnapshot(PlaneSnapshot* s) const {
   s->heard_at = heard_at_;
   s->wal = wal_->counters();
   s->entries_proposed = entries_proposed_;
+  s->commit_times = commit_timer_.times();
   s->records_posted = records_posted_;
   s->mail_dropped = mail_dropped_;
 }

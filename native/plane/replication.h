@@ -210,6 +210,7 @@ class Replication {
   uint64_t round_ = 0;  // of the heartbeats that peers are told
   bool time_commits_ = false;
   Nanoseconds committed_at_ = 0;
+  CommitTimer commit_timer_;
 
   // heartbeats acknowledged
   View heard_view_ = 0;

@@ -12,6 +12,7 @@ void Replication::BecomeIdle() {
   role_ = PlaneRole::kIdle;
   pending_ = Pending::kNone;
   received_ = {};
+  commit_timer_.Cancel();
   for (auto& peer : peers_) {
     if (peer != nullptr) peer->feeding = false;
   }

@@ -4,6 +4,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { FalconError, messageOf, remoteError } from '../lib/errors.js';
+import type { Latencies } from '../lib/latencies.js';
 import { repositoryRoot } from '../lib/root.js';
 import type { OutputApplication } from '../ports/data-plane.js';
 
@@ -202,6 +203,7 @@ export interface NativeReplica {
   /** Fills `into`: see native-plane.ts for the order. */
   progress(into: Float64Array): void;
   counters(): NativeCounters;
+  latencies(): Latencies;
   outputs(): OutputApplication[];
   load(): NativeLoad;
   recovered(): NativeRecovered;

@@ -387,7 +387,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       onRefused: (code, text) => logger.warn(`${code}: ${text}`),
       onMemberRefused: (peer, code, text) => engine.onPeerRefused(peer, code, text),
     });
-    const metrics = startMetrics({ tally, logger, sources, manager, now });
+    const metrics = startMetrics({ tally, logger, sources, replica, manager, now });
     stopping.push(() => void metrics?.close());
   } catch (error) {
     await bootstrap?.close();

@@ -1,6 +1,7 @@
 /** Counts what a replica does, and gathers the samples for its metrics endpoint. */
 import type { Logger } from 'pino';
 
+import type { NativeReplica } from '../adapters/native.js';
 import { metricsEndpoint } from '../api/metrics-config.js';
 import type { Activity, ElectionCause } from '../engine/activity.js';
 import { hostStates } from '../fleet/host-states.js';
@@ -58,6 +59,7 @@ export class Tally {
 export interface MetricsPorts {
   readonly tally: Tally;
   readonly logger: Logger;
+  readonly replica: NativeReplica;
   readonly manager: FleetMember | null;
   sources(): StatusSources;
   now(): number;
@@ -89,13 +91,12 @@ export function fleetCounts({ hosts, vms }: FleetState): FleetCounts {
 function sampleOf(ports: MetricsPorts): MetricsSample {
   const sources = ports.sources();
   const { cluster, engine, plane } = sources;
-  const { left, stream } = plane.progress();
   const fleet = ports.manager?.managed ?? null;
   return {
     // Without the link, status reads no counters of the RDMA device, which can block.
     status: replicaStatus({ ...sources, link: null }),
-    released: left,
-    stream: stream.totals,
+    latencies: ports.replica.latencies(),
+    stream: plane.progress().stream.totals,
     totals: ports.tally.totals,
     resyncs: engine.vm.transfer.sessions.map(({ peer, startedAt, rounds, sent, disks }) => ({
       target: cluster.config.nodes[peer]?.name ?? String(peer),

@@ -2,6 +2,7 @@
 import { healthStateOf, healthStates } from '../api/health.js';
 import { isServing } from '../api/status.js';
 import type { MemberStanding } from '../guest/verdict.js';
+import type { LatencyHistogram } from '../lib/latencies.js';
 import type { MetricsSample, ResyncProgress, SessionTotals } from './sample.js';
 
 export type Series = readonly [labels: Readonly<Record<string, string>>, value: number];
@@ -11,7 +12,7 @@ type Read = (sample: MetricsSample) => number | readonly Series[] | null | undef
 
 export type Metric = { readonly name: string; readonly help: string } & (
   | { readonly type: 'gauge' | 'counter'; readonly read: Read }
-  | { readonly type: 'summary'; readonly read: (sample: MetricsSample) => Record<'sum' | 'count', number> }
+  | { readonly type: 'histogram'; readonly read: (sample: MetricsSample) => LatencyHistogram }
 );
 
 /** A record, so that a new standing cannot be forgotten. */
@@ -103,10 +104,16 @@ const consensus: readonly Metric[] = [
 
 const latency: readonly Metric[] = [
   {
-    type: 'summary',
+    type: 'histogram',
+    name: 'falcon_commit_latency_seconds',
+    help: 'From append to commit on the primary, for a sample of the entries.',
+    read: ({ latencies }) => latencies.commit,
+  },
+  {
+    type: 'histogram',
     name: 'falcon_output_hold_seconds',
     help: 'How long each output frame was held before its release.',
-    read: ({ released }) => ({ sum: released.heldMs / 1000, count: released.frames }),
+    read: ({ latencies }) => latencies.outputHold,
   },
   gauge(
     'falcon_output_oldest_held_seconds',

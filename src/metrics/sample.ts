@@ -2,6 +2,7 @@
 import type { ReplicaStatus } from '../api/status.js';
 import type { HostState } from '../fleet/host-states.js';
 import type { MemberState } from '../fleet/types.js';
+import type { Latencies } from '../lib/latencies.js';
 import type { StreamTotals } from '../lib/stream-totals.js';
 
 export interface SessionTotals {
@@ -41,8 +42,7 @@ export interface FleetCounts {
 
 export interface MetricsSample {
   readonly status: ReplicaStatus;
-  /** Output frames that have been released, and how long all of them were held. */
-  readonly released: { readonly frames: number; readonly heldMs: number };
+  readonly latencies: Latencies;
   readonly stream: StreamTotals;
   readonly totals: ActivityTotals;
   readonly resyncs: readonly ResyncProgress[];

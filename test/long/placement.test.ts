@@ -40,9 +40,11 @@ void t.test(
     const inH3 = ['netns', 'exec', cluster.place.config.nodes[2]!.netns!, process.execPath, '-e', scrape];
     const counted = async (): Promise<boolean> => {
       const text = (await runLong('ip', inH3)).out;
-      return /^falcon_output_hold_seconds_count\S* [1-9]/m.test(text);
+      return ['commit_latency', 'output_hold'].every((name) =>
+        new RegExp(`^falcon_${name}_seconds_count\\S* [1-9]`, 'm').test(text),
+      );
     };
-    t.ok(await waitUntil(counted, { timeoutMs: patienceMs, everyMs: 500 }), 'output is measured');
+    t.ok(await waitUntil(counted, { timeoutMs: patienceMs, everyMs: 500 }), 'both latencies are measured');
     await expectNothingLost(t, client);
   },
 );

@@ -156,14 +156,18 @@ tests:
   - name: output that is slow, or never leaves
     interval: 15s
     input_series:
-      - series: 'falcon_output_hold_seconds_sum{vm="db",replica="h1"}'
-        values: 0+20x40
-      - series: 'falcon_output_hold_seconds_count{vm="db",replica="h1"}'
+      - series: 'falcon_output_hold_seconds_bucket{vm="db",replica="h1",le="0.524288"}'
+        values: 0+5x40
+      - series: 'falcon_output_hold_seconds_bucket{vm="db",replica="h1",le="2.097152"}'
         values: 0+10x40
-      - series: 'falcon_output_hold_seconds_sum{vm="fast",replica="h1"}'
-        values: 0+20x40
-      - series: 'falcon_output_hold_seconds_count{vm="fast",replica="h1"}'
-        values: 0+1000x40
+      - series: 'falcon_output_hold_seconds_bucket{vm="db",replica="h1",le="+Inf"}'
+        values: 0+10x40
+      - series: 'falcon_output_hold_seconds_bucket{vm="fast",replica="h1",le="0.524288"}'
+        values: 0+10x40
+      - series: 'falcon_output_hold_seconds_bucket{vm="fast",replica="h1",le="2.097152"}'
+        values: 0+10x40
+      - series: 'falcon_output_hold_seconds_bucket{vm="fast",replica="h1",le="+Inf"}'
+        values: 0+10x40
       - series: 'falcon_output_oldest_held_seconds{vm="stuck",replica="h1"}'
         values: 0+15x40
       - series: 'falcon_serving{vm="stuck",replica="h1"}'

@@ -43,7 +43,7 @@ function sampleOf(node: 0 | 1): MetricsSample {
       backups: { passive: ['h2'] },
       lastTakeover: { detectMs: 60, electMs: 10, catchUpMs: 5, gateMs: 1 },
     } as unknown as ReplicaStatus,
-    released: { frames: 7, heldMs: 500 },
+    latencies: { commit: { counts: [1, 0, 2, 4], sumNs: 5e8 }, outputHold: { counts: [0, 0], sumNs: 0 } },
     stream: { epochs: 3, pages: 4, bytes: 5, pauseMs: 6 },
     totals: tally.totals,
     resyncs: [{ target: 'h3', elapsedMs: 1500, rounds: 1, sentBytes: 4096, diskRatio: 0.25 }],
@@ -66,8 +66,11 @@ await t.test('the text', async (t) => {
     'falcon_member_standing{member="h3",standing="unreachable"} 1',
     'falcon_elections_won_total{cause="timeout"} 1',
     'falcon_elections_won_total{cause="transfer"} 0',
-    'falcon_output_hold_seconds_sum{} 0.5',
-    'falcon_output_hold_seconds_count{} 7',
+    'falcon_commit_latency_seconds_bucket{le="0.000002"} 1',
+    'falcon_commit_latency_seconds_bucket{le="0.000004"} 3',
+    'falcon_commit_latency_seconds_bucket{le="+Inf"} 7',
+    'falcon_commit_latency_seconds_sum{} 0.5',
+    'falcon_commit_latency_seconds_count{} 7',
     'falcon_resyncs_total{reason="initial",result="completed"} 1',
     'falcon_resync_pause_seconds_total{reason="initial"} 0.03',
     'falcon_resync_disk_ratio{member="h3"} 0.25',
@@ -108,7 +111,7 @@ t.test('rules, dashboard and manual name only metrics that exist, and the manual
   const namedIn = (path: string): string[] =>
     read(path)
       .match(/\bfalcon_[a-z_]+/g)!
-      .map((name) => name.replace(/_(sum|count)$/, ''));
+      .map((name) => name.replace(/_bucket$/, ''));
   for (const path of ['cluster/monitoring/alerts.yml', 'cluster/monitoring/dashboard.json'])
     t.same(
       namedIn(path).filter((name) => !known.includes(name)),
