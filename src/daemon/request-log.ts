@@ -1,5 +1,5 @@
 /** Journals the admin requests that change something, with their outcome and duration. */
-import type { AdminMethod } from '../api/admin-requests.js';
+import type { AdminMethod, AdminParams } from '../api/admin-requests.js';
 import type { AdminHandlers } from '../api/server.js';
 import { asFalconError } from '../lib/errors.js';
 import type { Recorder } from './recorder.js';
@@ -14,21 +14,31 @@ const actions: readonly AdminMethod[] = [
   'member',
   'boot',
   'power',
+  'restart-vm',
   'grow-disk',
+  'reshape',
   'change-safety',
   'dump',
   'discard',
 ];
 
 export function withRequestLog(handlers: AdminHandlers, recorder: Pick<Recorder, 'record'>): AdminHandlers {
+  const restarts = new RestartOrders();
+  const shown = (method: AdminMethod, params: object): object | null => {
+    if (method === 'restart-vm') return restarts.shown(params as AdminParams<'restart-vm'>);
+    if (method === 'reshape') return (params as AdminParams<'reshape'>).step === 'commit' ? {} : null;
+    return params;
+  };
   const logged = actions.flatMap((method) => {
     const handler = handlers[method] as ((params: object) => unknown) | undefined;
     if (handler === undefined) return [];
     const run = async (params: object): Promise<unknown> => {
+      const journaled = shown(method, params);
+      if (journaled === null) return await handler(params);
       // Stamped with its beginning, so that it precedes what it causes.
       const at = new Date();
       const startedAt = performance.now();
-      const detail = [method, ...parameters(params)].join(' ');
+      const detail = [method, ...parameters(journaled)].join(' ');
       const record = (reason: string, failed: boolean): void => {
         const durationMs = performance.now() - startedAt;
         recorder.record({ source: 'operator', event: 'request', at, detail, reason, failed, durationMs });
@@ -47,6 +57,19 @@ export function withRequestLog(handlers: AdminHandlers, recorder: Pick<Recorder,
     return [[method, run] as const];
   });
   return { ...handlers, ...Object.fromEntries(logged) };
+}
+
+/** `falcon reboot` repeats its order until the next boot has begun. Only the first is an action. */
+class RestartOrders {
+  private last = { order: '', until: 0 };
+
+  shown({ how, bootOp, forMs }: AdminParams<'restart-vm'>): object | null {
+    if (bootOp === undefined) return null;
+    const [order, now] = [`${how} ${bootOp}`, performance.now()];
+    if (order === this.last.order && now < this.last.until) return null;
+    this.last = { order, until: now + forMs };
+    return { how };
+  }
 }
 
 function parameters(params: object): string[] {

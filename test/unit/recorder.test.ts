@@ -105,6 +105,15 @@ await t.test('requests that change something are journaled with their outcome', 
   });
 });
 
+await t.test('a reboot is one line, however often its order is repeated', async (t) => {
+  const bench = new Bench();
+  const restart = withRequestLog({ 'restart-vm': () => ({ bootOp: 7 }) }, bench.recorder)['restart-vm']!;
+  await restart({ how: 'reboot', forMs: 0 });
+  for (const forMs of [9000, 8950, 8900]) await restart({ how: 'reboot', bootOp: 7, forMs });
+  await restart({ how: 'reset', bootOp: 7, forMs: 9000 });
+  t.same(bench.take(), ['restart-vm how=reboot: done', 'restart-vm how=reset: done']);
+});
+
 t.test('a journal continues its file, and writes nothing once it is closed', (t) => {
   const path = join(temporaryDirectory(t), 'events');
   const first = new Journal<number>(path);
