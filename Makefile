@@ -81,7 +81,7 @@ demo-divergence: program images ## flip a bit in a backup's memory under a clien
 demo-trouble: program images ## bad memory, a slow disk, a hung service, a panic, under a client: SEED= JSON=1 LOGS=
 	@cluster/demo/run trouble
 
-demo-fleet: program images ## five hosts with power controls, three VMs; hosts die one after the other: JSON=1
+demo-fleet: program images ## five hosts with BMCs, three VMs; hosts die one after the other: JSON=1
 	@cluster/demo/run fleet
 
 demo-rdma: program images ## a KVM guest with a disk over RDMA loses its primary: RDMA= GUESTS= RELEASE= SLOW= JSON=1 LOGS=

@@ -129,7 +129,7 @@ async function start(
     lock.release();
     await stay(started, interrupt);
     interrupt.check();
-    throw new FalconError('START_FAILED', 'all daemons have ended');
+    throw new FalconError('START_FAILED', 'all daemons have exited');
   } catch (error) {
     await takeBack(place, nodes);
     throw error;

@@ -23,7 +23,7 @@ const outputMax = 64 * 1024;
 export function whyItEnded(printed: string): string {
   const missing = [...printed.matchAll(/host doesn't support requested feature: \S*?(?:E[A-D]X|\))\.(\S+)/g)];
   if (missing.length > 0) return `the host lacks ${[...new Set(missing.map(([, name]) => name))].join(', ')}`;
-  return printed.trim().split('\n').at(-1) || 'it says nothing';
+  return printed.trim().split('\n').at(-1) || 'it printed nothing';
 }
 
 export function hasKvm(): boolean {
@@ -57,7 +57,10 @@ export function whyItDoesNotBoot(
       child.kill('SIGKILL');
       resolve(trouble);
     };
-    const silence = setTimeout(() => end(`under ${accelerator} the guest's kernel says nothing`), silenceMs);
+    const silence = setTimeout(
+      () => end(`under ${accelerator} the guest's kernel prints nothing`),
+      silenceMs,
+    );
     const limit = setTimeout(
       () => end(`under ${accelerator} the guest's kernel does not come up in time`),
       10 * silenceMs,

@@ -18,9 +18,9 @@ export function dispatchEvent(name: string, data: unknown, to: GuestCallbacks, r
       if (reason === 'guest-shutdown') to.onHalt?.('poweroff');
       return;
     case 'GUEST_PANICKED':
-      return to.onPanic?.('the kernel inside has panicked');
+      return to.onPanic?.("the guest's kernel has panicked");
     case 'WATCHDOG':
-      return to.onPanic?.('nobody inside has fed the watchdog');
+      return to.onPanic?.("the guest's watchdog has expired");
     case 'FALCON_MEMORY_ERROR':
       return to.onMemoryError?.("the host's memory has failed in a page of the guest");
     case 'BLOCK_IO_ERROR':

@@ -38,7 +38,7 @@ const table: readonly (readonly [pattern: RegExp, reach: Reach, remark: string])
   [/^timeouts\.(daemonStartMs|servingMs)$/, 'now', ''],
   [/^timeouts\.(?!reportMs$)/, 'restart', atStart],
   [/^timing\.(retryMs|stallMs)$/, 'restart', atStart],
-  [/^(timing\.|durability$)/, 'log', 'all members take it over together'],
+  [/^(timing\.|durability$)/, 'log', 'all members apply it together'],
   [/^output\.(compareEvery|checkMs|waitMs|primaryDiverged|whenUnprotected)$/, 'restart', atStart],
   [
     /^vm\.(qemu|kernel|initrd|append|tap|ready|readyAfterMs|readyTimeoutMs|quorumReadyWaitMs|onPoweroff|backups)$/,

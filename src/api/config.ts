@@ -220,7 +220,7 @@ function checkHosts({ fabric, nodes, vm }: ClusterConfig): void {
     if (ssh !== null && netns !== null)
       invalid(`nodes[${i}].ssh`, 'is not for a network namespace of this machine', ssh);
     if (bridges.length > 0 && bridges.length !== cards)
-      invalid(`nodes[${i}].bridges`, `must name one for each of ${cards} network cards, or none`, bridges);
+      invalid(`nodes[${i}].bridges`, `must name one for each of ${cards} NICs, or none`, bridges);
   }
 }
 
@@ -231,7 +231,7 @@ function checkTaps(config: ClusterConfig): void {
   for (const [i, card] of cards.entries()) {
     for (const field of ['mac', 'tap', 'address'] as const) {
       if (card[field] !== null && cards.slice(0, i).some((other) => other[field] === card[field]))
-        invalid(`vm.moreCards[${i - 1}].${field}`, 'is that of another card', card[field]);
+        invalid(`vm.moreCards[${i - 1}].${field}`, 'is that of another NIC', card[field]);
     }
   }
   const hosts = new Map<string, number>();

@@ -39,7 +39,7 @@ export const hostSchema = z.strictObject({
   provider: z.enum(providers).default('kvm'),
   reach: text(/./, 'how the host is reached', 4096),
   address: ipv4Address,
-  power: text(/./, 'the URL of a power control', 512).nullable().default(null),
+  power: text(/./, 'the URL of a BMC', 512).nullable().default(null),
   password: password.nullable().default(null),
   memoryMiB,
 });

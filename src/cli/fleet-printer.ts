@@ -36,9 +36,9 @@ function protection({ members, moving, lacks }: FleetVm): string {
     return `${moving.node} is started on ${moving.host} again`;
   if (moving !== null) return `${moving.node} goes from ${moving.from} to ${moving.host}`;
   const away = members.filter(({ state }) => state === 'away').map(({ host }) => host);
-  if (away.length > 0) return `nothing is heard of its replica on ${away.join(' and ')}`;
+  if (away.length > 0) return `no report from its replica on ${away.join(' and ')}`;
   if (members.some(({ state }) => state === 'stopped')) return 'stopped';
-  return members.some(({ state }) => state === 'filling') ? 'copies are being made' : 'full';
+  return members.some(({ state }) => state === 'filling') ? 'initial sync in progress' : 'full';
 }
 
 export function fleetEventTable(events: readonly FleetEvent[]): string[] {

@@ -254,7 +254,7 @@ function onPeerGuest(s: State, node: NodeId, whole: boolean | null): void {
   peer.guestWhole = whole === true;
   peer.guestUntold = whole === null;
   if (whole !== true && s.transfer?.automatic === false)
-    targetLost(s, node, `replica ${node} has no whole guest any more`);
+    targetLost(s, node, `replica ${node} no longer has a consistent guest`);
 }
 
 /** What holds after every step. */

@@ -23,7 +23,7 @@ function targetRefusal(s: State, node: NodeId, needsGuest: boolean): string | nu
   if (s.isWitness(node)) return `replica ${node} is a witness`;
   if (peer.link === 'down') return `replica ${node} is not connected`;
   if (peer.stage !== 'following') return `replica ${node} does not follow`;
-  if (needsGuest && !peer.guestWhole) return `replica ${node} has no whole guest`;
+  if (needsGuest && !peer.guestWhole) return `replica ${node} has no consistent guest`;
   return null;
 }
 
@@ -47,7 +47,7 @@ export function onTransfer(s: State, event: Extract<Event, { type: 'transfer' }>
   if (s.ownTail === null) return refuse('the view has not begun yet');
   if (s.transfer !== null) return refuse(`a transfer to replica ${s.transfer.to} is under way`);
   const to = event.to ?? bestTarget(s, true);
-  if (to === null) return refuse('no follower with a whole guest has caught up');
+  if (to === null) return refuse('no backup with a consistent guest has caught up');
   const reason = targetRefusal(s, to, true);
   if (reason !== null) return refuse(reason);
   begin(s, to, false);

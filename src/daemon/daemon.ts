@@ -117,7 +117,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     logger.warn('no realtime scheduling: not permitted; a busy host can cost this replica its leadership');
   else if (realtime(config) && !process.execArgv.includes(ownGarbage))
     logger.warn(
-      `node was started without ${ownGarbage}: the event loop can hold a processor for 0.1 s at a time`,
+      `node was started without ${ownGarbage}: the event loop can occupy a CPU for 0.1 s at a time`,
     );
   const replica = openReplica(
     native,
@@ -381,7 +381,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
         engine.onPeerDown(peer);
       },
       onPeerReplaced: (peer) => {
-        logger.info({ peer: config.nodes[peer]?.name }, 'another host takes the place of the peer');
+        logger.info({ peer: config.nodes[peer]?.name }, 'the peer is being replaced by another host');
         engine.onPeerReplaced(peer);
       },
       onRefused: (code, text) => logger.warn(`${code}: ${text}`),
@@ -406,7 +406,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     missing: (what) => logger.info(`HOST_EVENTS: ${what}`),
   });
   const endSigns = giveSigns(node, (error) =>
-    logger.warn(`neighbours cannot see on shared storage that this host lives: ${messageOf(error)}`),
+    logger.warn(`cannot write this host's heartbeat to shared storage: ${messageOf(error)}`),
   );
   writeFileSync(paths.pidFile, `${process.pid}\n`, { mode: 0o600 });
   logger.info({ pid: process.pid, view: hardState.view }, 'falcond runs');

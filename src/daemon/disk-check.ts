@@ -46,7 +46,7 @@ function refuseTrouble({ ok, why }: TransferRecord, source: string, target: stri
   if (why === unknown)
     throw new FalconError(
       'VERIFY_REFUSED',
-      `${source} has made no copy for ${target} since it leads, or since a disk grew; falcon sync DIR --node ${target} makes one, and takes ${source}'s disks for right`,
+      `${source} has not resynced ${target} since it became primary, or since a disk grew; falcon sync DIR --node ${target} does that, and treats ${source}'s disks as correct`,
     );
   if (!ok && why !== damaged) throw givenUp('VERIFY_ABANDONED', why, `${source} and ${target}: `);
 }

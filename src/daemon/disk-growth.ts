@@ -34,7 +34,7 @@ export async function growDisk(
   if (ports.qemu?.canGrow(disk) === false)
     throw new FalconError(
       'DISK_FAILED',
-      `${node.name}'s guest was started when its place for ${disk} was larger already, and cannot be told now: falcon down, set vm.disks[].sizeMiB in falcon.json, falcon up`,
+      `${node.name}'s storage for ${disk} was already larger when its guest started, so the disk cannot grow online: falcon down, set vm.disks[].sizeMiB in falcon.json, falcon up`,
     );
   // Nothing has been changed so far, on any host.
   if (step === 'room') return { sizeMiB };

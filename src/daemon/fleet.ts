@@ -130,21 +130,21 @@ export class FleetMember implements LogReader {
     const names = fit.length === 0 ? 'none' : fit.map(({ name }) => name).join(', ');
     throw new FalconError(
       'CHANGE_REFUSED',
-      `not enough hosts are well and have ${memoryMiB} MiB: ${replicas} are needed, and there are ${names}`,
+      `not enough hosts are healthy and have ${memoryMiB} MiB: ${replicas} are needed, and there are ${names}`,
     );
   }
 
   /** What the power control of a host says that is to be added. Errors: CHANGE_REFUSED if it says nothing. */
   private async tryPower(host: HostSpec): Promise<string> {
     const refuse = (why: string): never => {
-      throw new FalconError('CHANGE_REFUSED', `its power control does not answer: ${why}`);
+      throw new FalconError('CHANGE_REFUSED', `its BMC does not respond: ${why}`);
     };
     const limit = AbortSignal.timeout(bounds.powerTryMs);
     const control = controlOf(this.secret, host as HostRecord);
     const says = await retrying(() => control.status(limit), limit, bounds.powerTryAttempts).catch(
       (error: unknown) => refuse(messageOf(error)),
     );
-    return says === 'unknown' ? refuse('it does not say whether the host is on') : says;
+    return says === 'unknown' ? refuse('it does not report whether the host is on') : says;
   }
 }
 

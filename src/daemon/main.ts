@@ -97,9 +97,9 @@ function reopen(log: BoundedLog, logger: Logger): void {
         if (errno !== 0) throw new Error(`descriptor ${to}: ${getSystemErrorName(-errno)}`);
       }
     });
-    logger.info('SIGHUP: the log goes on in this file');
+    logger.info('SIGHUP: logging continues in this file');
   } catch (error) {
-    logger.error(`SIGHUP: the log file cannot be opened anew: ${messageOf(error)}`);
+    logger.error(`SIGHUP: the log file cannot be reopened: ${messageOf(error)}`);
   }
 }
 

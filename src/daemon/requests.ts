@@ -38,7 +38,7 @@ export async function transferLeader(
   if (target !== null && engine.vm.guard.hadTrouble(target, now))
     throw new FalconError(
       'TRANSFER_REFUSED',
-      `${to} has had trouble (falcon events), and would hand over again; once that is seen to: falcon report --severity mended`,
+      `${to} has had a fault (falcon events), and would transfer leadership again; after the repair: falcon report --severity mended`,
     );
   const outcome = await engine.plannedTransfer(target);
   const names = new MemberNames(cluster.config.nodes.map(({ name }) => name));
@@ -105,7 +105,7 @@ export async function copyFor(
     if (record.reason === reason) return record;
   }
   const code = reason === 'checked' ? 'VERIFY_ABANDONED' : 'SYNC_ABANDONED';
-  throw new FalconError(code, 'the member is needed for other copies');
+  throw new FalconError(code, 'the member is needed for other resyncs');
 }
 
 /** Brings a member to a full copy of this primary's guest, and says what that took. */

@@ -36,7 +36,7 @@ export interface LeadingFacts {
   readonly survey: Survey;
 }
 
-const operatorsWord = 'an operator has given up the newest state';
+const operatorsWord = 'an operator has discarded the newest state';
 
 export class Boots {
   readonly rests: BootRests;
@@ -69,7 +69,7 @@ export class Boots {
   booted(payload: Uint8Array, leads: boolean, now: Milliseconds): void {
     if (leads) this.ports.announce({ type: 'boot', reason: this.reason ?? 'no guest is left' });
     if (this.ports.keeper.runs && payload[1] === onWord)
-      this.ports.log('warn', 'GUEST_GIVEN_UP: an operator has had another one booted, the guest here ends');
+      this.ports.log('warn', 'GUEST_GIVEN_UP: an operator has booted another guest, so the one here stops');
     this.rests.booted(now);
     this.reset();
   }
@@ -142,7 +142,7 @@ export class Boots {
     const refused = guest === undefined ? this.chooseDisks(given, from, view, survey) : null;
     if (refused !== null) return refused;
     for (const peer of given) {
-      this.ports.log('warn', "GUEST_GIVEN_UP: an operator gives up the member's copy of the guest", { peer });
+      this.ports.log('warn', "GUEST_GIVEN_UP: an operator discards the member's guest", { peer });
       roster.holders.giveUp(peer);
     }
     const left = survey.members.filter(
@@ -164,9 +164,9 @@ export class Boots {
   ): string | null {
     const { disks } = this.ports;
     if (from !== null)
-      return disks === null ? 'it has no whole guest that can be reached' : disks.choose(from, view);
+      return disks === null ? 'it has no reachable guest with a consistent state' : disks.choose(from, view);
     const needed = origin?.awaited.some((member) => given.includes(member)) ?? false;
-    return needed ? 'say whose disks the VM boots from: with --from' : null;
+    return needed ? 'choose the disks that the VM boots from with --from' : null;
   }
 
   /** A log without room takes no entry, and does not say so: all that it holds has come through, and the vm-boot has not. */

@@ -194,17 +194,17 @@ export class ComparedRelease implements ReleasePolicy {
     if (plan.spared.includes(node)) return 'it is reserved for other work';
     if (level.passive && !this.isFed(node, progress)) return 'it has left the checkpoint stream';
     if (level.passive && hasMember(progress.stream.late, node)) return 'it acknowledges checkpoints late';
-    if (is(progress.heldDiffering)) return 'its guest says something else';
+    if (is(progress.heldDiffering)) return "its guest's output differs";
     if (is(progress.heldUnsaid) && waitedMs > bounds.comparedLateMs) return 'its guest is late';
     // A connection that is made anew changes nothing about the guest.
     if (facts?.reachable !== true) {
       const patienceMs = progress.heldSince === null ? bounds.releaseAloneMs : bounds.comparedAwayMs;
-      return now - level.seenAt <= patienceMs ? null : 'it is out of reach';
+      return now - level.seenAt <= patienceMs ? null : 'it is unreachable';
     }
     level.seenAt = now;
     // What it said before it was a copy may still come.
     if (now - level.at <= bounds.comparedLateMs) return null;
-    if (sessions.some(({ peer }) => peer === node) && !facts.whole) return 'it is made a copy';
+    if (sessions.some(({ peer }) => peer === node) && !facts.whole) return 'it is being resynced';
     return facts.whole && facts.syncOp === level.since ? null : 'it has another guest, or none';
   }
 
@@ -212,7 +212,7 @@ export class ComparedRelease implements ReleasePolicy {
     const why = this.whyNot(node, facts);
     const level = this.level.get(node)!;
     if (why !== null && why !== level.why)
-      this.ports.log('info', 'output does not go by this member now', { peer: node, why });
+      this.ports.log('info', 'output does not wait for this member now', { peer: node, why });
     level.why = why;
     return why === null;
   }

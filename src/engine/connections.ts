@@ -102,18 +102,21 @@ export class Connections {
   tick(now: number, progress: PlaneProgress): void {
     const { mailSilenceMs, proofMs, reportIntervalMs } = this.options;
     for (const peer of this.peers.silent(now, mailSilenceMs, progress)) {
-      const why = `the peer lives, and for ${mailSilenceMs} ms mail or entries did not get through`;
+      const why = `the peer is up, but no message or entry got through for ${mailSilenceMs} ms`;
       this.renew(peer, 'FABRIC_DOWN', why);
     }
     for (const [peer, lives] of this.peers.settleDoubts(now, proofMs, missedReports * reportIntervalMs)) {
       this.ports.step({ type: 'peer-doubt', now, node: peer, doubted: !lives });
-      if (lives) this.ports.log('info', 'the peer lives: the fabric goes on without the bootstrap', { peer });
+      if (lives)
+        this.ports.log('info', 'the peer is up: the fabric continues without the bootstrap connection', {
+          peer,
+        });
       else this.silent(peer, now);
     }
   }
 
   private silent(peer: NodeId, now: number): void {
-    const detail = 'the bootstrap connection ended, and the fabric brings nothing';
+    const detail = 'the bootstrap connection closed, and the fabric is silent';
     this.peers.silence(peer, { code: 'FABRIC_DOWN', detail, at: now });
     this.ports.withoutGuest(peer);
     // If it speaks again, it goes on where it was; but if they meet again first, they begin anew.

@@ -90,7 +90,7 @@ export class DiskRecord {
     const { note } = this;
     const content = server === this.options.self ? note.content : this.peers.report(server).disks;
     if (content === 'partial' || (content === 'empty' && note.servedView > 0))
-      return 'its disks are no whole copy';
+      return 'its disks are not consistent';
     return this.write({ ...this.nextOf(view), server, chosen: true }) ? null : 'the choice cannot be stored';
   }
 

@@ -50,7 +50,8 @@ export class Effects {
   private follow({ view, primary, agreeOp, base }: Extract<Effect, { type: 'follow' }>): void {
     const { plane, log, keeper, roster } = this.ports;
     if (base !== null) {
-      const text = 'WAL_RELEASED: the primary no longer holds what this log lacks, it begins anew';
+      const text =
+        'WAL_RELEASED: the primary no longer has the entries that this log lacks, so the log restarts';
       log('warn', text, { primary, firstOp: base.op + 1 });
       // Its guest has not taken what the log passes over.
       keeper.send({ type: 'dropped' });

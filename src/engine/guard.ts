@@ -87,7 +87,7 @@ export class Guard {
     // Others need as long to notice the same.
     if (answered || this.silent) return this.observe(now, because);
     if (this.owes) return;
-    const reason = 'the guest owes nobody an answer: the probe does not reach it';
+    const reason = 'the guest has no open request: the probe does not reach it';
     this.carryOut({ type: 'decided', decision: 'note', because, reason, afterMs: 0 }, now);
   }
 
@@ -165,7 +165,7 @@ export class Guard {
     if (ms < this.options.logSlowMs) return;
     // Each such time is told of once.
     this.forcing = { op: lastOp, since: now };
-    const detail = `the disk of the log has taken more than ${Math.round(ms)} ms to force an entry`;
+    const detail = `an fsync of the log has taken more than ${Math.round(ms)} ms`;
     this.observe(now, { source: 'log disk', scope: 'host', severity: 'recoverable', detail });
   }
 
@@ -185,7 +185,7 @@ export class Guard {
     if (silent === this.silent) return;
     this.silent = silent;
     if (!silent) return this.recovered(now, 'replies');
-    const what = since === refusesSince ? 'has taken no connection' : 'has answered nobody';
+    const what = since === refusesSince ? 'has accepted no connection' : 'has sent no response';
     const detail = `the service here ${what} for ${Math.round(now - since)} ms`;
     this.observe(now, { source: 'replies', scope: 'service', severity: 'recoverable', detail });
   }

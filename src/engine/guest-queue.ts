@@ -199,7 +199,7 @@ export class GuestQueue {
       try {
         await guest.resume();
       } catch (error) {
-        this.ports.stuck(`QEMU_LOST it does not go on: ${messageOf(error)}`);
+        this.ports.stuck(`QEMU_LOST it does not resume: ${messageOf(error)}`);
         throw error;
       }
     }

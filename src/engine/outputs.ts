@@ -98,7 +98,7 @@ export class OutputChecks {
         return plane.sendMail(effect.to, encodeOutputMail(effect.mail));
       case 'heal':
         this.healsWanted++;
-        this.ports.log('warn', 'OUTPUT_DIVERGED: a backup is to be healed', {
+        this.ports.log('warn', 'OUTPUT_DIVERGED: a backup will be resynced', {
           peer: effect.member,
           why: effect.reason,
         });
@@ -106,7 +106,7 @@ export class OutputChecks {
       case 'primary-diverged':
         this.ports.log(
           'error',
-          'PRIMARY_DIVERGED: other guests say what clients have heard, or what most guests say',
+          'PRIMARY_DIVERGED: other guests match the released output, or form a majority',
           {
             why: effect.reason,
           },
@@ -118,7 +118,7 @@ export class OutputChecks {
         return;
       case 'divergence': {
         const { member, ...fields } = effect.divergence;
-        const what = fields.cause === '' ? 'a guest said something else' : 'a guest has lost a connection';
+        const what = fields.cause === '' ? "a guest's output differs" : 'a guest has lost a connection';
         return this.ports.log('warn', `OUTPUT_DIVERGED: ${what}`, {
           peer: member,
           ...fields,

@@ -155,7 +155,7 @@ export class ReplicaEngine {
   /** Another host has taken the peer's place: the one before is not listened to any more. */
   onPeerReplaced(peer: NodeId): void {
     this.vm.roster.holders.giveUp(peer);
-    this.connections.drop(peer, 'MEMBER_REPLACED', 'another host takes the place of this member');
+    this.connections.drop(peer, 'MEMBER_REPLACED', 'this member is being replaced by another host');
   }
 
   /** A member lives and is no peer as it is: it was refused, or refused this one. */

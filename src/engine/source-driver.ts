@@ -218,7 +218,7 @@ export class SourceDriver {
     const { leaving } = this;
     if (leaving?.session !== session) return;
     this.leaving = null;
-    this.ports.cutOff(leaving.peer, 'the guest goes on before its pages have left');
+    this.ports.cutOff(leaving.peer, 'the guest resumed before its pages were sent');
     // The guest's monitor is quick; the data plane may have been kept from running.
     this.dropped = new Promise((resolve) => (this.settling = { session, resolve }));
     this.ports.plane.transferSettle(session);

@@ -186,7 +186,7 @@ export class StateTransfer {
 
   /** The guest has ended, or another one boots. */
   onGuestEnded(): void {
-    this.source.abortAll("the source's guest is no more");
+    this.source.abortAll("the source's guest has stopped");
     this.target.abort('the guest has ended');
     this.ports.queue.forgetBases();
   }

@@ -70,7 +70,7 @@ export class TargetDriver {
     const now = this.ports.now();
     const { session } = event;
     if (this.core.status?.session !== session) {
-      const reason = 'GUEST_BEHIND the guest has missed too much input to go on';
+      const reason = 'GUEST_BEHIND the guest has missed too much input to continue';
       if (event.type === 'transfer-outrun' && keeper.runs) keeper.send({ type: 'crashed', reason });
       return;
     }
@@ -126,7 +126,7 @@ export class TargetDriver {
         return keeper.send({ type: 'overwritten' });
       case 'apply':
         keeper.send({ type: 'checkpoint-arrived' });
-        if (disks?.spoil() === false) return this.abort('DISK_FAILED the copy cannot be noted');
+        if (disks?.spoil() === false) return this.abort('DISK_FAILED the resync cannot be recorded');
         return plane.transferApply(effect.session);
       case 'load':
         return this.guestDo(effect.session, (guest, status) => this.load(guest, status));

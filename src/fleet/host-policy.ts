@@ -39,7 +39,7 @@ export class HostPolicy {
   health(host: HostRecord, { passed, detail, boot }: FindingOf<'health'>): void {
     if (host.healthy !== passed) this.note(host, passed ? 'answers' : `does not answer: ${detail}`);
     const booted = passed && boot !== null && host.boot !== null && boot !== host.boot;
-    if (booted) this.note(host, 'has booted anew');
+    if (booted) this.note(host, 'has rebooted');
     host.healthy = passed;
     host.silentSince = passed ? null : (host.silentSince ?? this.state.time);
     if (passed && boot !== null) host.boot = boot;
@@ -54,7 +54,7 @@ export class HostPolicy {
     if (host.state !== 'Checking') return;
     const { samples } = host;
     this.note(host, `neighbours: ${activity} (${detail})`);
-    if (!canTell(this.state, host, activity)) return this.inVain(host, `nobody can tell: ${detail}`);
+    if (!canTell(this.state, host, activity)) return this.inVain(host, `activity unknown: ${detail}`);
     // Now somebody can tell: no reason to ask seldom, unless the answer will not count.
     if (this.spares(host) === null) samples.vain = 0;
     samples.taken++;
@@ -88,7 +88,7 @@ export class HostPolicy {
     this.note(host, `is left alone: ${detail}`);
     if (host.healthy === true) this.fire(host, 'HealthCheckPassed', 'it answers again');
     else if (activity === 'active')
-      this.fire(host, 'ActivityCheckFailureUnderThresholdRatio', 'it is at work after all');
+      this.fire(host, 'ActivityCheckFailureUnderThresholdRatio', 'it shows activity');
     else this.inVain(host, detail);
   }
 
@@ -103,7 +103,7 @@ export class HostPolicy {
       // Whatever it said last, it said before.
       host.healthy = host.silentSince = null;
       if (action.kind === 'reset') return this.fire(host, 'Recovered', 'it was reset');
-      return this.fire(host, 'Fenced', 'its power control says Off');
+      return this.fire(host, 'Fenced', 'its BMC reports Off');
     }
     if (host.healthy === true) return this.fire(host, 'HealthCheckPassed', 'it answers again');
     this.fire(host, action.kind === 'reset' ? 'RetryRecovery' : 'RetryFencing', detail);
@@ -122,7 +122,7 @@ export class HostPolicy {
       case 'Degraded':
         return this.fire(host, 'PeriodicRecheckResourceActivity', 'it still fails its checks');
       case 'Recovered':
-        return this.fire(host, 'RecoveryWaitPeriodTimeout', 'it is not well after its reset');
+        return this.fire(host, 'RecoveryWaitPeriodTimeout', 'it is not healthy after its reset');
       case 'Recovering':
         return this.resetOrSwitchOff(host);
       case 'Fencing':
@@ -160,7 +160,7 @@ export class HostPolicy {
     assert(host.action === null, 'one action on a power control at a time');
     const spared = this.spares(host);
     if (spared !== null) {
-      if (host.why !== spared) this.note(host, `its power is not touched: ${spared}`);
+      if (host.why !== spared) this.note(host, `it is not reset or fenced: ${spared}`);
       host.why = spared;
       host.dueAt = this.state.time + powerRestMinMs;
       return;
@@ -182,15 +182,15 @@ export class HostPolicy {
     );
     if (troubled > accepted) {
       const wayOut = `; if ${silent[0]} is off for good: falcon host maintain ${silent[0]}`;
-      return `${troubled} of ${near.length} hosts of ${host.cluster} are in trouble at once: the network is suspected, and no power is switched${silent.length === 0 ? '' : wayOut}`;
+      return `${troubled} of ${near.length} hosts of ${host.cluster} are failing at once: the network is suspected, so no host is reset or fenced${silent.length === 0 ? '' : wayOut}`;
     }
     for (const { name, members, home } of state.vms) {
       const here = members.some((member) => member.host === host.name);
       const elsewhere = members.some((member) => member.host !== host.name && member.state === 'serves');
       if (here && members.length === 1 && home === null)
-        return `it has the only copy of ${name}, which no other host can start`;
+        return `it has the only replica of ${name}, which no other host can start`;
       if (here && members.length > 1 && !elsewhere)
-        return `it may have the last copy of ${name}, which no other host serves`;
+        return `it may have the last replica of ${name}, which no other host serves`;
     }
     return null;
   }
@@ -244,7 +244,7 @@ export function canTell({ vms }: FleetState, { name }: HostRecord, activity: Act
 }
 
 function ineligible({ power, maintained }: HostRecord, hasNeighbours: boolean): string | null {
-  if (power === null) return 'it has no power control';
+  if (power === null) return 'it has no BMC';
   if (maintained) return 'it is in maintenance';
   return hasNeighbours ? null : 'it has no neighbour in its cluster';
 }

@@ -20,7 +20,7 @@ export function carryOut(state: FleetState, order: Order): Refusal {
         return `${user.name} has a replica there; falcon host maintain ${name} moves it away`;
       delete data.hosts[name];
       forget(state, { kind: 'host', name });
-      state.note('host', name, 'is no more in the fleet');
+      state.note('host', name, 'is no longer in the fleet');
       return null;
     }
     case 'add-vm':
@@ -31,7 +31,7 @@ export function carryOut(state: FleetState, order: Order): Refusal {
       if (vm.action !== null)
         return `replica ${vm.action.node} is on its way to ${vm.action.to}; try again when it is there`;
       delete data.vms[order.vm];
-      state.note('vm', order.vm, 'is looked after no more; it runs on');
+      state.note('vm', order.vm, 'is no longer managed; it keeps running');
       return null;
     }
     case 'switch': {
@@ -87,13 +87,13 @@ function addVm(state: FleetState, { members, ...spec }: VmSpec): Refusal {
   // One that is taken for switched off would have its VM started elsewhere at once.
   const silent = members.find(({ host }) => state.host(host)?.healthy !== true);
   if (spec.home !== null && silent !== undefined)
-    return `the manager does not hear ${silent.host}, on which the only replica is`;
+    return `the manager cannot reach ${silent.host}, which has the only replica`;
   state.data.vms[spec.name] = {
     ...spec,
     members: members.map((place) => ({ ...place, state: 'filling', since: state.time })),
     ...{ action: null, boot: null, lacks: null, restUntil: 0, avoids: [], forgivenAt: null, failure: null },
   };
-  state.note('vm', spec.name, `is looked after, on ${members.map(({ host }) => host).join(', ')}`);
+  state.note('vm', spec.name, `is managed, on ${members.map(({ host }) => host).join(', ')}`);
   return null;
 }
 

@@ -52,15 +52,15 @@ export const settingTable = {
   },
   'kvm.ha.recover.wait.period': {
     ...{ fallback: 300, min: 1, max: day, unit: 's' },
-    help: 'a host that was reset has so long to be well again',
+    help: 'a host that was reset has this long to become healthy',
   },
   'kvm.ha.fence.timeout': {
     ...{ fallback: 60, min: 1, max: day, unit: 's' },
-    help: 'for switching a host off, until its power control says Off',
+    help: 'for switching a host off, until its BMC reports Off',
   },
   'kvm.ha.accepted.problematic.hosts.ratio': {
     ...{ fallback: 0.3, min: 0, max: 1, unit: 'ratio' },
-    help: 'if more hosts of a cluster are in trouble at once (and more than one), the network is suspected and no power is switched',
+    help: 'if more hosts of a cluster fail at once (and more than one), the network is suspected and no host is reset or fenced',
   },
   'vm.replace.after': {
     ...{ fallback: 10, min: 1, max: day, unit: 's' },

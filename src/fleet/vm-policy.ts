@@ -64,7 +64,7 @@ export class VmPolicy {
       vm.forgivenAt = null;
     }
     const text = done
-      ? `replica ${node} was started on ${host}, and is not heard`
+      ? `replica ${node} was started on ${host}, and does not report`
       : `replica ${node} could not be started on ${host}: ${detail}`;
     vm.failure = { node, text };
     if (!done) {
@@ -158,7 +158,7 @@ export class VmPolicy {
     // What has ended there while the host went on may be somebody's wish.
     if (host.healthy === true && vm.boot !== null && host.boot !== vm.boot)
       return this.give(vm, member, 'restart', host);
-    const reason = host.healthy === true ? 'its replica has ended there' : 'which is silent, and not fenced';
+    const reason = host.healthy === true ? 'its replica has exited there' : 'which is silent, and not fenced';
     this.lacks(vm, `it has one replica, on ${host.name}: ${reason}`);
   }
 
@@ -167,11 +167,11 @@ export class VmPolicy {
     const { time } = this.state;
     const late = members.find(({ state, since }) => state === 'filling' && time >= since + fillMs);
     if (late !== undefined)
-      return `replica ${late.node} on ${late.host} has started and is no copy yet; falcon status tells why`;
+      return `replica ${late.node} on ${late.host} has started and is not in sync yet; falcon status shows why`;
     const [stays] = leaving;
     const waited = members.find((member) => member !== stays && !isCopy(member));
     if (stays === undefined || waited === undefined) return null;
-    return `replica ${stays.node} stays on ${stays.host}, which is in maintenance, until ${waited.node} on ${waited.host} is a copy`;
+    return `replica ${stays.node} stays on ${stays.host}, which is in maintenance, until ${waited.node} on ${waited.host} is in sync`;
   }
 
   private give(vm: VmRecord, member: MemberRecord, kind: VmAction['kind'], to: HostRecord | null): void {
@@ -181,7 +181,7 @@ export class VmPolicy {
       // A VM with one replica does not run meanwhile.
       const wait = vm.members.length === 1 ? restMs : retryMs;
       if (vm.avoids.length > 0) vm.forgivenAt ??= this.state.time + wait;
-      return this.lacks(vm, `${failed} host is well and has ${vm.memoryMiB} MiB for replica ${node}`);
+      return this.lacks(vm, `${failed} host is healthy and has ${vm.memoryMiB} MiB for replica ${node}`);
     }
     this.lacks(vm, null);
     this.order(vm, { kind, node: member.node, from: member.host, to: to.name, token: this.token });

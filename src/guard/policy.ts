@@ -162,9 +162,9 @@ export class GuardPolicy {
     this.corrected = [];
     this.unsafe = null;
     this.forgetWorse();
-    const [source, detail] = ['operator', 'the host has been seen to'];
+    const [source, detail] = ['operator', 'the host was repaired'];
     const because = { source, scope: 'host', severity: 'corrected', detail } as const;
-    this.decide('mend', { because, since: now, decideAt: now }, 'it counts like others again', now);
+    this.decide('mend', { because, since: now, decideAt: now }, 'it is eligible again', now);
   }
 
   private observe(because: Observation, now: Milliseconds): void {
@@ -218,12 +218,12 @@ export class GuardPolicy {
     if (before !== null) return;
     this.out.push({ type: 'doubt', doubtful: true });
     if (told) return;
-    if (!this.facts.serves) this.decide('note', trouble, 'others lead rather than this host', now);
+    if (!this.facts.serves) this.decide('note', trouble, 'other hosts are preferred as primary', now);
     else if (this.better(now).length === 0)
       this.decide(
         'note',
         trouble,
-        'nobody without trouble could take over yet; it is done when somebody can',
+        'no healthy host can become primary yet; the transfer follows when one can',
         now,
       );
   }
@@ -232,7 +232,7 @@ export class GuardPolicy {
     if (!this.facts.whole) return;
     const trouble = { because, since: now, decideAt: now + this.options.graceMs };
     if (because.scope === 'guest' && because.severity !== 'fatal')
-      return this.decide('note', trouble, 'the guest goes on', now);
+      return this.decide('note', trouble, 'the guest keeps running', now);
     const { guest } = this;
     const isOld = guest?.postponed === true && now >= guest.since + retryTimes * this.options.graceMs;
     // The hand-over has not come about, or leadership came back.
@@ -254,7 +254,7 @@ export class GuardPolicy {
     const [to] = this.better(now);
     if (!this.facts.serves || to === undefined || now < worse.leaveAt) return;
     this.worse = { ...worse, leaveAt: now + retryTimes * this.options.graceMs };
-    this.decide('leave', worse, 'a host without trouble takes over', now, to);
+    this.decide('leave', worse, 'a healthy host becomes primary', now, to);
   }
 
   private forgetWorse(): void {
@@ -308,7 +308,8 @@ export class GuardPolicy {
     };
     if (!whole) this.decide('note', trouble, 'there is no guest here', now);
     else if (fit.some(stays)) this.freeze(trouble, 'another member has the same guest', now);
-    else this.decide('note', trouble, 'nobody else has a whole guest: this one goes on', now);
+    else
+      this.decide('note', trouble, 'no other member has a consistent guest, so this one keeps running', now);
     this.becomeWorse(trouble, now, true);
   }
 
@@ -323,8 +324,13 @@ export class GuardPolicy {
       this.guest = null;
       // What QEMU says of a kernel is certain. Others may be wrong.
       if (well.length === 0 && source !== 'QEMU')
-        return this.decide('note', trouble, 'nobody else has a guest that is well: this one goes on', now);
-      const reason = well.length > 0 ? 'the others go on' : 'nothing can use it any more';
+        return this.decide(
+          'note',
+          trouble,
+          'no other member has a healthy guest, so this one keeps running',
+          now,
+        );
+      const reason = well.length > 0 ? 'the others keep running' : 'nothing can use it any more';
       return this.freeze(trouble, reason, now);
     }
     const [next] = well;
@@ -344,18 +350,14 @@ export class GuardPolicy {
     if (source === 'replies')
       return this.waitLonger(trouble, 'no guest answers, and perhaps none has to', now);
     if (!holders.every((node) => this.isIll(node, now)))
-      return this.waitLonger(trouble, 'somebody who cannot be reached may have a better guest', now);
+      return this.waitLonger(trouble, 'an unreachable member may have a better guest', now);
     const { restarts, restartWindowMs } = this.options;
     this.boots = this.boots.filter((at) => at > now - restartWindowMs);
     if (this.boots.length >= restarts)
-      return this.waitLonger(
-        trouble,
-        `no guest answers rightly; restarts that are allowed: ${restarts}`,
-        now,
-      );
+      return this.waitLonger(trouble, `no guest responds correctly; restarts allowed: ${restarts}`, now);
     this.boots.push(now);
     this.guest = null;
-    this.decide('boot', trouble, 'no guest answers rightly', now);
+    this.decide('boot', trouble, 'no guest responds correctly', now);
   }
 
   private freeze(trouble: Trouble, reason: string, now: Milliseconds): void {

@@ -18,7 +18,7 @@ import type { HostSurvey } from './requests.js';
 
 const none = z.object({});
 const ofCluster = z.object({ cluster: clusterName.describe("The cluster's name.") });
-const ofReplica = ofCluster.extend({ node: z.string().describe('The replica that lives on this host.') });
+const ofReplica = ofCluster.extend({ node: z.string().describe('The replica on this host.') });
 
 /** As released, a wrong name, address or path is refused as a configuration would be. */
 const refusal = 'CONFIG_INVALID';

@@ -112,7 +112,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member'> 
     if (!existsSync(place)) return {};
     const { node } = clusterHere(cluster);
     if (nodeNamed(parseConfig(config), node.name).incarnation <= node.incarnation)
-      throw new FalconError('MEMBER_REFUSED', `${node.name} lives here, and is a member still`);
+      throw new FalconError('MEMBER_REFUSED', `${node.name} is on this host, and is still a member`);
     await hostIn({ cluster, node: node.name }).stop();
     const aside = join(hostedClusters, `.${cluster}.replaced`);
     rmSync(aside, { recursive: true, force: true });

@@ -180,7 +180,7 @@ export class SshSession {
   /** Ends the session; what it was asked for fails. The next request opens another one. */
   close(): void {
     const { child } = this;
-    this.end(new FalconError('HOST_UNREACHABLE', `${this.destination}: the session was given up`));
+    this.end(new FalconError('HOST_UNREACHABLE', `${this.destination}: the session was aborted`));
     child?.kill();
   }
 
@@ -201,7 +201,7 @@ export class SshSession {
         }
       } catch (error) {
         // After garbage between replies, nothing that follows can be trusted to be one.
-        wrong = `${this.destination} says what is no answer (${messageOf(error)})`;
+        wrong = `${this.destination} sent an invalid response (${messageOf(error)})`;
         child.kill();
       }
     });

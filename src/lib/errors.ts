@@ -61,7 +61,7 @@ export const errorTable = {
   NOT_PRIVATE: {
     severity: 'error',
     exit: x.configuration,
-    text: 'somebody else could change this folder',
+    text: 'another user could change this directory',
   },
   CLUSTER_EXISTS: {
     severity: 'error',
@@ -138,12 +138,12 @@ export const errorTable = {
   FABRIC_GRANT: { severity: 'error', exit: x.failure, text: 'memory of a peer cannot be attached' },
   SHM_OPEN: { severity: 'fatal', exit: x.failure, text: 'the shared memory cannot be opened' },
   SHM_BUSY: { severity: 'error', exit: x.alreadyRunning, text: 'the shared memory is in use' },
-  PEER_STREAM: { severity: 'warning', exit: x.failure, text: 'what a peer writes does not fit' },
+  PEER_STREAM: { severity: 'warning', exit: x.failure, text: 'a peer sent an invalid record' },
   PEER_REFUSED: { severity: 'warning', exit: x.failure, text: 'a peer was refused' },
   MEMBER_REPLACED: {
     severity: 'warning',
     exit: x.failure,
-    text: 'another host has taken the place of this one',
+    text: 'this host was replaced by another',
   },
   SETTINGS_DIFFER: {
     severity: 'error',
@@ -186,41 +186,41 @@ export const errorTable = {
   GUEST_BEHIND: {
     severity: 'warning',
     exit: x.failure,
-    text: 'the guest may lack what clients know',
+    text: 'the guest may lack acknowledged state',
   },
   LAN_SILENT: {
     severity: 'warning',
     exit: x.refused,
     text: "the VM's network does not reach this replica",
   },
-  GUEST_GIVEN_UP: { severity: 'warning', exit: x.failure, text: 'a copy of the guest is given up' },
+  GUEST_GIVEN_UP: { severity: 'warning', exit: x.failure, text: "a replica's guest was discarded" },
   BOOT_REFUSED: { severity: 'error', exit: x.refused, text: 'no guest is booted' },
   GUEST_NOT_READY: { severity: 'fatal', exit: x.timeout, text: 'the guest is not ready' },
 
   // state transfer
-  SYNC_REFUSED: { severity: 'error', exit: x.refused, text: 'the state transfer was refused' },
+  SYNC_REFUSED: { severity: 'error', exit: x.refused, text: 'the resync was refused' },
   BACKUP_REFUSED: { severity: 'error', exit: x.refused, text: 'the backup was refused' },
-  BACKUP_FAILED: { severity: 'error', exit: x.failure, text: 'the backup was given up' },
+  BACKUP_FAILED: { severity: 'error', exit: x.failure, text: 'the backup was aborted' },
   BACKUP_INVALID: { severity: 'error', exit: x.storage, text: 'the backup is damaged or incomplete' },
   TWIN_RUNNING: { severity: 'error', exit: x.refused, text: 'another instance of this VM is running' },
-  SYNC_ABANDONED: { severity: 'warning', exit: x.failure, text: 'the state transfer was given up' },
-  SYNC_MEMORY: { severity: 'error', exit: x.failure, text: 'memory or files of the state transfer fail' },
-  SYNC_PEER: { severity: 'error', exit: x.failure, text: 'the other side of the state transfer is wrong' },
-  DISKS_DIFFER: { severity: 'error', exit: x.storage, text: 'the copies of a disk differ' },
+  SYNC_ABANDONED: { severity: 'warning', exit: x.failure, text: 'the resync was aborted' },
+  SYNC_MEMORY: { severity: 'error', exit: x.failure, text: 'the resync has no usable memory or files' },
+  SYNC_PEER: { severity: 'error', exit: x.failure, text: 'the peer sent invalid resync data' },
+  DISKS_DIFFER: { severity: 'error', exit: x.storage, text: 'the replicas of a disk differ' },
   VERIFY_REFUSED: { severity: 'error', exit: x.refused, text: 'comparing the guests was refused' },
-  VERIFY_ABANDONED: { severity: 'warning', exit: x.failure, text: 'comparing the guests was given up' },
+  VERIFY_ABANDONED: { severity: 'warning', exit: x.failure, text: 'comparing the guests was aborted' },
   // the outputs
-  OUTPUT_DIVERGED: { severity: 'warning', exit: x.failure, text: 'a guest said something else' },
+  OUTPUT_DIVERGED: { severity: 'warning', exit: x.failure, text: "a guest's output differs" },
   PRIMARY_DIVERGED: {
     severity: 'error',
     exit: x.failure,
-    text: 'a majority of guests says something else than the primary',
+    text: "the output of a majority of guests differs from the primary's",
   },
 
   // leadership
   MEMBER_REFUSED: { severity: 'error', exit: x.refused, text: 'the member cannot be replaced' },
   CHANGE_REFUSED: { severity: 'error', exit: x.refused, text: 'the change was refused' },
-  CHANGE_ABANDONED: { severity: 'warning', exit: x.timeout, text: 'the change was given up' },
+  CHANGE_ABANDONED: { severity: 'warning', exit: x.timeout, text: 'the change was aborted' },
   RESTART_NEEDED: {
     severity: 'warning',
     exit: x.failure,

@@ -21,13 +21,10 @@ export function powerUrl(text: string): URL {
   if (url === null || !['ipmi:', 'redfish:', 'simulator:'].includes(url.protocol))
     throw new FalconError(
       'REQUEST_INVALID',
-      `a power control is ipmi://USER@ADDRESS or redfish://USER@ADDRESS, not ${url === null ? 'that' : `${url.protocol}//`}`,
+      `a BMC's URL is ipmi://USER@ADDRESS or redfish://USER@ADDRESS, not ${url === null ? 'that' : `${url.protocol}//`}`,
     );
   if (url.password !== '')
-    throw new FalconError(
-      'REQUEST_INVALID',
-      'the password of a power control is no part of its URL, which others can see',
-    );
+    throw new FalconError('REQUEST_INVALID', "a BMC's password must not be in its URL, which others can see");
   return url;
 }
 

@@ -385,7 +385,7 @@ export class Manager {
     if (answers) return { activity: 'active', detail: 'it answers', spares: true };
     if (seen.activity === 'active') return { ...seen, spares: true };
     if (!canTell(fleet.state, host, seen.activity))
-      return { activity: 'unknown', detail: `nobody can tell: ${seen.detail}`, spares: true };
+      return { activity: 'unknown', detail: `activity unknown: ${seen.detail}`, spares: true };
     // Others may have failed since it was ordered.
     const spared = fleet.spares(host);
     if (spared !== null) return { activity: 'unknown', detail: spared, spares: true };

@@ -51,7 +51,7 @@ export async function switchPower(
     (await backOff(error, attempt, limit)) && (await isStillWanted?.()) !== false && !limit.aborted;
   if (kind === 'off') return powerOff(control, mayRetry, limit);
   if (!inherited) return reset(control, mayRetry, limit);
-  return { done: true, says: 'unknown', detail: 'the primary before has ordered it, and may have done it' };
+  return { done: true, says: 'unknown', detail: 'the previous primary ordered it, and may have done it' };
 }
 
 async function reset(control: PowerControl, mayRetry: MayRetry, limit: AbortSignal): Promise<PowerOutcome> {
@@ -97,7 +97,7 @@ async function powerOff(
     says = await control.status(limit).catch(() => says);
     if (says === 'off') return { done: true, says, detail: 'done' };
   } while (await pause(bounds.powerPollMs, limit));
-  return { done: false, says, detail: `its power control says ${says}` };
+  return { done: false, says, detail: `its BMC reports ${says}` };
 }
 
 /** For people, and for the keys of lanes. */

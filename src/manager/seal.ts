@@ -30,6 +30,6 @@ export function unseal(secret: Uint8Array, sealed: string): string {
     const password = [decipher.update(bytes.subarray(nonceBytes + tagBytes)), decipher.final()];
     return Buffer.concat(password).toString('utf8');
   } catch (error) {
-    throw new FalconError('SECRET_WRONG', 'the password of a power control', { cause: error });
+    throw new FalconError('SECRET_WRONG', 'the password of a BMC', { cause: error });
   }
 }

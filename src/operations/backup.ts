@@ -120,7 +120,7 @@ async function backUpFrom(job: Job, replica: ReplicaStatus, primary: ReplicaStat
   if (typeof to !== 'string') return exitCodes.ok;
   const images = targets.splice(0, source.disks.length);
   output.out(
-    `${images.join(' and ')}: the disks of ${node.name} when its guest had taken the log up to about op ${deliveredOp}`,
+    `${images.join(' and ')}: the disks of ${node.name} when its guest had applied the log up to about op ${deliveredOp}`,
   );
   output.say(`keep with them, for falcon restore: ${targets.join(', ')}`);
   return exitCodes.ok;

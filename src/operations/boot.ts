@@ -25,7 +25,10 @@ export async function forceBoot(
   const place = openCluster(directory);
   for (const name of [node, from]) if (name !== null) nodeNamed(place.config, name);
   if (node !== null && from !== null)
-    throw new FalconError('USAGE', '--from gives up all other copies: it does not go with --node');
+    throw new FalconError(
+      'USAGE',
+      '--from discards the state of all other replicas: it cannot be used with --node',
+    );
   const rows = await fetchAll(place);
   refuseSilence(place, rows);
   const primary = primaryOf(rows);
@@ -43,8 +46,8 @@ export async function forceBoot(
   const { waitsFor } = await place.host(leader).ask('boot', { members: names, from });
   output.out(
     waitsFor.length === 0
-      ? `${behind ? 'the VM goes on with the guest that is left' : 'the VM boots anew'}; the copy of ${names.join(' and ')} is given up`
-      : `the copy of ${names.join(' and ')} is given up; the VM waits for ${waitsFor.join(' and ')}`,
+      ? `${behind ? 'the VM continues with the remaining guest' : 'the VM boots again'}; the state of ${names.join(' and ')} is discarded`
+      : `the state of ${names.join(' and ')} is discarded; the VM waits for ${waitsFor.join(' and ')}`,
   );
 }
 
@@ -62,7 +65,7 @@ function awaitedBy(primary: ReplicaStatus | null): [leader: string, members: rea
 /** What may be lost. A member that the primary cannot reach may still answer here. */
 function lossLines(given: readonly AwaitedMember[], rows: readonly StatusRow[]): string[] {
   return [
-    'This gives up what may be the last whole copy of the VM:',
+    'This discards what may be the only up-to-date replica of the VM:',
     ...given.map((member) => {
       const own = answered(rows).find(({ node }) => node === member.name);
       const now = own === undefined ? '' : `; it answers here, its guest is ${own.guest.state} now`;
@@ -75,12 +78,12 @@ function lossLines(given: readonly AwaitedMember[], rows: readonly StatusRow[]):
 function guestLines(from: string | null, rows: readonly StatusRow[]): string[] {
   const whole = answered(rows).filter(({ guest }) => guest.state === 'ready');
   if (from !== null && !whole.some(({ node }) => node === from))
-    throw new FalconError('BOOT_REFUSED', `${from} has no whole guest that can be reached`);
+    throw new FalconError('BOOT_REFUSED', `${from} has no reachable guest with a consistent state`);
   return whole
     .filter(({ node }) => from === null || node === from)
     .map(({ node, guest, deliveredOp }) => {
-      const copy = guest.syncOp === 0 ? 'was booted there' : `is a copy as of op ${guest.syncOp}`;
-      return `The guest of ${node} ${copy}, and has taken the log up to op ${deliveredOp}. It may lack what clients were answered since.`;
+      const copy = guest.syncOp === 0 ? 'was booted there' : `was synced at op ${guest.syncOp}`;
+      return `The guest of ${node} ${copy}, and has applied the log up to op ${deliveredOp}. It may lack what was acknowledged since.`;
     });
 }
 
@@ -89,11 +92,11 @@ function diskLines(from: string | null, rows: readonly StatusRow[]): string[] {
   return answered(rows).flatMap(({ node, disks }) => {
     if (disks === null || (from !== null && node !== from)) return [];
     const { content, levelAt } = disks;
-    if (content === 'partial') return [`The disks of ${node} are a mixture: a copy was under way.`];
+    if (content === 'partial') return [`The disks of ${node} are inconsistent: a resync was in progress.`];
     if (content === 'empty') return [`The disks of ${node} are empty.`];
     if (content === 'outdated')
       return [`The disks of ${node} are consistent but outdated. What was written since is lost.`];
-    const level = levelAt === null ? 'have never been level with others' : `were level last at ${levelAt}`;
+    const level = levelAt === null ? 'have never been in sync' : `were last in sync at ${levelAt}`;
     return [`The disks of ${node} ${level}. What was written since is lost.`];
   });
 }

@@ -110,7 +110,7 @@ async function refuseTaken({ vm, nodes }: ClusterConfig): Promise<void> {
   if (mac === null) return;
   throw new FalconError(
     'ADDRESS_TAKEN',
-    `${mac} answers for ${vm.address} on ${bridge} of ${ssh}; if that is this VM, end it before falcon up, and say --unchecked now`,
+    `${mac} answers for ${vm.address} on ${bridge} of ${ssh}; if that is this VM, stop it before falcon up, and pass --unchecked now`,
   );
 }
 

@@ -40,24 +40,24 @@ export async function checkDisks(
   if (verdict.open.length > 0)
     throw new FalconError(
       'DISKS_DIFFER',
-      `it cannot be told whether ${primary} or ${verdict.open.join(' and ')} is right. Let the one that you trust lead (falcon transfer-leader), then make the others its copies (falcon sync --whole)`,
+      `Falcon cannot determine whether ${primary} or ${verdict.open.join(' and ')} is right. Make the one that you trust primary (falcon transfer-leader), then resync the others (falcon sync --whole)`,
     );
   let leader = primary;
   const { damaged } = verdict;
   if (damaged.includes(primary)) {
     const sound = targets.filter((node) => !damaged.includes(node));
     leader = await handOver(place, primary, sound, ask);
-    output.out(`${primary}'s own disk is damaged, so ${leader} has taken over`);
+    output.out(`${primary}'s own disk is damaged, so ${leader} is now primary`);
   }
   for (const node of damaged) {
-    await ask(leader, 'sync', { node, whole: true }, `mending the disks of ${node}`);
-    output.out(`the disks of ${node} are mended from ${leader}'s`);
+    await ask(leader, 'sync', { node, whole: true }, `repairing the disks of ${node}`);
+    output.out(`the disks of ${node} are repaired from ${leader}'s`);
   }
   const left = place.config.nodes.filter(({ name, vm }) => vm && name !== primary && !targets.includes(name));
   // A part of them says nothing of who may have damage from whom.
   if (left.length > 0)
     output.say(
-      `not compared: ${left.map(({ name }) => name).join(', ')} (another one was asked for, or no whole guest is there)`,
+      `not compared: ${left.map(({ name }) => name).join(', ')} (not selected, or without a consistent guest)`,
     );
   else if (results.every(({ pages }) => pages === 0)) await noteEqual(place, [primary, ...targets]);
 }
@@ -99,13 +99,13 @@ async function handOver(
   const near = answered(await fetchAll(place)).map(({ node }) => node);
   let last: unknown = new FalconError(
     'DISKS_DIFFER',
-    `${primary}'s own disk is damaged, and no sound copy can be reached from here`,
+    `${primary}'s own disk is damaged, and no intact replica can be reached from here`,
   );
   for (const to of sound.filter((node) => near.includes(node))) {
     for (let tries = 0; tries < handOversMax; tries++) {
       try {
-        await ask(primary, 'sync', { node: to }, `${to} is to take over`);
-        await ask(primary, 'transfer-leader', { to }, `${to} is to take over`);
+        await ask(primary, 'sync', { node: to }, `${to} is becoming primary`);
+        await ask(primary, 'transfer-leader', { to }, `${to} is becoming primary`);
         return await newPrimary(place, primary);
       } catch (error) {
         last = error;
@@ -124,7 +124,7 @@ async function newPrimary(place: OpenCluster, before: string): Promise<string> {
     return found !== null;
   };
   await waitUntil(serves, { timeoutMs: bounds.adminTransferMs, everyMs: bounds.pollMs });
-  if (found === null) throw new FalconError('TRANSFER_ABANDONED', `nobody has taken over from ${before}`);
+  if (found === null) throw new FalconError('TRANSFER_ABANDONED', `no replica has succeeded ${before}`);
   return found;
 }
 

@@ -64,7 +64,7 @@ export async function addVm(
   const take = async (found: FoundVm, place: OpenCluster | null): Promise<number> => {
     refuse(vms.find((vm) => vm.cluster === found.cluster));
     await lookAfter(fleet, { name, spread, ...found }, place);
-    output.out(`the fleet looks after ${name}, on ${found.members.map(({ host }) => host).join(', ')}`);
+    output.out(`the fleet manages ${name}, on ${found.members.map(({ host }) => host).join(', ')}`);
     return exitCodes.ok;
   };
   if (source.kind === 'simulated') return take(await simulate(name, source.memoryMiB, choose), null);
@@ -80,7 +80,7 @@ export async function addVm(
     return await take(await findVm(place, hosts), place);
   } catch (error) {
     output.say(
-      `${name} runs, and the fleet does not look after it; falcon vm add ${name} --from ${directory} tries again`,
+      `${name} runs, and the fleet does not manage it; falcon vm add ${name} --from ${directory} tries again`,
     );
     throw error;
   }

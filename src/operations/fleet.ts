@@ -23,7 +23,7 @@ export async function askManager<Method extends AdminMethod>(
     refuseSilence(fleet, rows);
     const primary = primaryOf(rows);
     try {
-      if (primary === null) throw new FalconError('NOT_PRIMARY', 'nobody manages the fleet now');
+      if (primary === null) throw new FalconError('NOT_PRIMARY', 'the fleet has no active manager');
       return await fleet.host(primary.node).ask(method, params, { timeoutMs });
     } catch (error) {
       const { code } = asFalconError(error);

@@ -122,7 +122,11 @@ function sharedMemory({ shmFreeBytes }: HostFacts, config: ClusterConfig | null)
   if (shmFreeBytes < guest)
     return ['bad', found, `${grow}: the guest's memory of ${formatBytes(guest)} is there`];
   if (shmFreeBytes < 2 * guest)
-    return ['warning', found, `${grow}: with room for two guests a copy that is given up costs nothing`];
+    return [
+      'warning',
+      found,
+      `${grow}: with room for two guests, an aborted resync leaves the old guest intact`,
+    ];
   return ['good', found];
 }
 
@@ -137,19 +141,19 @@ function forcing({ forcesMs }: HostFacts): Judged {
 }
 
 function clock({ clockSource, clockSynchronised, clockDriftPpm }: HostFacts): Judged {
-  const drift = clockDriftPpm === null ? '' : `, ${Math.abs(clockDriftPpm).toFixed(1)} millionths off`;
+  const drift = clockDriftPpm === null ? '' : `, ${Math.abs(clockDriftPpm).toFixed(1)} ppm off`;
   const found = `${clockSource}${drift}, ${clockSynchronised === null ? 'nobody says whether it is set by a server' : clockSynchronised ? 'set by a time server' : 'not set by a time server'}`;
   if (Math.abs(clockDriftPpm ?? 0) > driftMaxPpm)
     return [
       'warning',
       found,
-      'a clock that is so far off may be broken, and leases are measured with it: see the log of the time service',
+      'such drift suggests a faulty clock, and leases depend on it: see the log of the time service',
     ];
   if (!['tsc', 'kvm-clock', 'hyperv_clocksource_tsc_page', 'arch_sys_counter'].includes(clockSource))
     return [
       'warning',
       found,
-      'a slow clock source costs each look at the time a system call; see dmesg for why tsc was given up',
+      'with a slow clock source every clock read is a system call; dmesg shows why the TSC is not used',
     ];
   return clockSynchronised === false
     ? ['warning', found, 'install chrony or systemd-timesyncd: logs of hosts are hard to compare otherwise']
@@ -159,10 +163,10 @@ function clock({ clockSource, clockSynchronised, clockDriftPpm }: HostFacts): Ju
 function bridge({ bridgeFiltered, forwarding, bridgeDrops }: HostFacts): Judged {
   const silent = 'else the VM is silent here after a failover';
   if (bridgeDrops)
-    return ['bad', 'drops what bridges pass on', `nft list ruleset: let frames of the VM pass, ${silent}`];
-  if (!bridgeFiltered) return ['good', 'does not look at what bridges pass on'];
+    return ['bad', 'drops bridged traffic', `nft list ruleset: let frames of the VM pass, ${silent}`];
+  if (!bridgeFiltered) return ['good', 'does not filter bridged traffic'];
   const does = { accepted: 'lets it pass', dropped: 'drops it' };
-  const found = `looks at what bridges pass on, and ${forwarding === null ? 'nobody says what it does then' : `by default ${does[forwarding]}`}`;
+  const found = `filters bridged traffic, and ${forwarding === null ? 'its default policy is unknown' : `by default ${does[forwarding]}`}`;
   if (forwarding === 'accepted') return ['good', found];
   return [
     forwarding === 'dropped' ? 'bad' : 'warning',
@@ -181,7 +185,7 @@ function network(
     (name) => `${name} ${bridges[name] === undefined ? 'is missing' : `takes ${bridges[name]} bytes`}`,
   );
   if (wanted.some((name) => bridges[name] === undefined))
-    return ['bad', found.join(', '), "make the bridge, with the cable to the VM's network in it"];
+    return ['bad', found.join(', '), "create the bridge, and add the NIC that is on the VM's network"];
   if (wanted.some((name) => (bridges[name] ?? 0) < packet))
     return [
       'bad',
@@ -204,7 +208,7 @@ function rdma({ rdmaPorts }: HostFacts, config: ClusterConfig | null, node: Node
     return [
       'bad',
       `${all}${wanted}`,
-      'rdma link show tells of ports; rdma link add NAME type rxe netdev DEVICE makes one',
+      'rdma link show lists ports; rdma link add NAME type rxe netdev DEVICE makes one',
     ];
   if (own.every(({ gids }) => gids.length === 0))
     return ['bad', all, 'give the network device of the port an address: replicas find each other by it'];
@@ -242,7 +246,7 @@ export function compareHosts(
       remedy:
         apart < clocksApartMs
           ? ''
-          : 'install chrony or systemd-timesyncd: nothing rests on it but reading logs',
+          : 'install chrony or systemd-timesyncd: only the comparison of logs depends on it',
     },
   ];
 }

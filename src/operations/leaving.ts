@@ -71,7 +71,7 @@ async function handOver(place: OpenCluster, primary: ReplicaStatus, output: Outp
       await sleep(bounds.pollMs);
     }
   }
-  output.out(`${node} has handed over`);
+  output.out(`${node} has transferred leadership`);
   return true;
 }
 

@@ -21,8 +21,7 @@ export function sayMoved({ place, moved }: Looked, output: Output): void {
     const { code, message } = place.configError;
     return output.say(`warning: ${code}: ${message}; using the last good configuration`);
   }
-  for (const name of moved)
-    output.say(`${name} lives on another host now; ${place.directory} knows that from here on`);
+  for (const name of moved) output.say(`${name} has moved to another host; ${place.directory} was updated`);
 }
 
 /** For commands that would do the wrong thing to a host that a member has left. */

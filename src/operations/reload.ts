@@ -41,7 +41,7 @@ export async function reloadConfig(
   );
   const changes = distinct(replicas.flatMap((replica) => replica.changes));
   if (changes.length === 0) {
-    output.out('all hosts have it so');
+    output.out('all hosts have this configuration');
     return;
   }
   const anyRuns = replicas.some(({ running }) => running);
@@ -100,7 +100,7 @@ async function changeSafety(
   refuseSilence(cluster, rows);
   const primary = primaryOf(rows);
   if (primary === null) throw new FalconError('CHANGE_REFUSED', 'there is no primary now');
-  output.out('all members take over what they rely on of each other');
+  output.out('all members apply the safety settings');
   await cluster
     .host(primary.node)
     .ask('change-safety', { ...timing, durability }, { timeoutMs: 2 * bounds.adminTransferMs });

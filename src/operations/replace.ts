@@ -43,9 +43,9 @@ export async function replaceMember(directory: string, params: ReplaceParams, ou
   const { node: name, stop: moves } = params;
   nodeNamed(place.config, name);
   if (!moves && findDaemon(place.directory, name) !== null)
-    throw new FalconError('ALREADY_RUNNING', `${name} runs; --stop ends it first`);
+    throw new FalconError('ALREADY_RUNNING', `${name} is running; stop it, or pass --stop`);
   if (!moves && answered(rows).some((row) => row.node === name))
-    throw new FalconError('ALREADY_RUNNING', `${name} answers; --stop ends it first`);
+    throw new FalconError('ALREADY_RUNNING', `${name} still responds; stop it, or pass --stop`);
   const primary = whoServes(rows);
   // Disks that have grown, and earlier replacements, may be known there alone.
   const known = await place.host(primary.node).config();
@@ -100,7 +100,7 @@ async function endFirst(place: OpenCluster, name: string, output: Output): Promi
       () => false,
     );
     if (!isMissed) throw error;
-    output.say(`${name} could not be ended, and is shut out: ${messageOf(error)}`);
+    output.say(`${name} could not be stopped, and is excluded: ${messageOf(error)}`);
     return false;
   }
 }
@@ -127,7 +127,7 @@ function whoServes(rows: readonly StatusRow[]): ReplicaStatus {
   if (waited.length > 0)
     throw new FalconError(
       'MEMBER_REFUSED',
-      `the VM waits for ${waited.map((member) => member.name).join(' and ')}; if that copy is lost, give it up first (falcon boot)`,
+      `the VM waits for ${waited.map((member) => member.name).join(' and ')}; if that replica is lost, discard its state first (falcon boot)`,
     );
   if (primary !== null && verdictOf(primary).outage === 'stopped')
     throw new FalconError(
@@ -135,6 +135,9 @@ function whoServes(rows: readonly StatusRow[]): ReplicaStatus {
       'the VM is stopped, so a new member cannot be synced; falcon up starts it',
     );
   if (primary === null || !isRunning(verdictOf(primary)))
-    throw new FalconError('MEMBER_REFUSED', 'there is no primary that serves: who knows the log now?');
+    throw new FalconError(
+      'MEMBER_REFUSED',
+      'no primary is serving, so no member is known to have the newest log',
+    );
   return primary;
 }

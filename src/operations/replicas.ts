@@ -37,7 +37,7 @@ export async function fetchAll(
         if (isHeard(peer) || rows.has(peer.name)) continue;
         const missed = new FalconError(
           'HOST_UNREACHABLE',
-          `${peer.name} does not answer, and ${name} does not hear it`,
+          `${peer.name} does not answer, and is unreachable from ${name}`,
         );
         timers.push(setTimeout(() => limits.get(peer.name)?.abort(missed), bounds.missedHostMs));
       }
@@ -132,7 +132,7 @@ export async function askPrimary<Result>(
     } catch (error) {
       const { code } = asFalconError(error);
       if ((code !== 'LEADERSHIP_LOST' && code !== 'NOT_PRIMARY') || asked === primariesMax) throw error;
-      say(`${primary} leads no more; asking the next primary`);
+      say(`${primary} is no longer primary; asking the next primary`);
       const another = async (): Promise<boolean> => {
         const next = primaryOf(await fetchAll(place));
         return next !== null && next.node !== primary;

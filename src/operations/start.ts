@@ -108,9 +108,7 @@ async function startMachines(started: Started, noWait: boolean, output: Output):
 async function tellDifference(place: OpenCluster, node: string, output: Output): Promise<void> {
   try {
     if (changesOf(await place.host(node).config(), place.config).length > 0)
-      output.say(
-        `${node}: its own falcon.json says something else than the one here; falcon reload compares`,
-      );
+      output.say(`${node}: its falcon.json differs from the one here; falcon reload shows how`);
   } catch {
     // It was not started, which is said already.
   }
@@ -204,7 +202,7 @@ async function stay(started: Started, interrupt: Interrupt, output: Output): Pro
   while (interrupt.signal === null) {
     await interrupt.pause(bounds.statusWatchMs);
     if (nodesOf(started).every(({ name }) => findDaemon(started.place.directory, name) === null)) {
-      throw new FalconError('START_FAILED', 'all daemons have ended');
+      throw new FalconError('START_FAILED', 'all daemons have exited');
     }
   }
 }

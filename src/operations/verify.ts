@@ -63,6 +63,6 @@ async function findTargets(
 function wholeBackups(primary: ReplicaStatus): string[] {
   const ready = verdictOf(primary).members.filter(hasReadyGuest);
   const whole = ready.map(({ node }) => node).filter((node) => node !== primary.node);
-  if (whole.length === 0) throw new FalconError('VERIFY_REFUSED', 'no backup has a whole guest');
+  if (whole.length === 0) throw new FalconError('VERIFY_REFUSED', 'no backup has a consistent guest');
   return whole;
 }

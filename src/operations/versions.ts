@@ -31,7 +31,7 @@ export function refuseStranger(
     if (next === undefined || common(protocol, next.formats.protocol) !== null) continue;
     throw new FalconError(
       'VERSION_MISMATCH',
-      `${node} and ${name} would run ${build.version} and ${next.version}, which do not speak with each other`,
+      `${node} and ${name} would run ${build.version} and ${next.version}, which share no protocol version`,
     );
   }
   if (includes(storage, before.storage.newest)) return;

@@ -97,7 +97,10 @@ export async function waitForReplica(
     const text = `${node.name}: ${role}, primary ${primary ?? 'unknown'}, guest ${guest.state}`;
     const state = `${text}${fillText(rows, node.name)}`;
     if (now >= end)
-      throw new FalconError('START_FAILED', `no full copy after ${Math.round(limitMs / 1000)} s: ${state}`);
+      throw new FalconError(
+        'START_FAILED',
+        `no initial sync after ${Math.round(limitMs / 1000)} s: ${state}`,
+      );
     if (now >= nextReport) {
       output.say(`waiting: ${state}`);
       nextReport = now + bounds.progressMs;
@@ -113,7 +116,7 @@ function rejoined(node: NodeConfig, own: ReplicaStatus, primary: ReplicaStatus |
   if (!node.vm) return 'it votes and stores';
   if (isPoweredOff([primary ?? own])) return 'the VM is stopped';
   if (own.guest.state !== 'ready' || !hasReadyGuest(member)) return null;
-  return own.guest.syncOp > 0 ? 'its guest is a full copy' : 'its guest was booted anew';
+  return own.guest.syncOp > 0 ? 'its guest is synced' : 'its guest was booted';
 }
 
 /** Errors: VERSION_MISMATCH if that keeps it from all others: better known before the next one is started like it. */
@@ -137,7 +140,7 @@ async function failIfOneEnded(place: OpenCluster, rows: readonly StatusRow[]): P
     if (!('error' in row)) continue;
     const { running, ended } = await place.host(node).fate();
     if (!running)
-      throw new FalconError('START_FAILED', `${node} ended: ${ended ?? 'its log does not say why'}`);
+      throw new FalconError('START_FAILED', `${node} ended: ${ended ?? 'its log gives no cause'}`);
   }
 }
 

@@ -54,9 +54,9 @@ export interface SourceSetting {
 }
 
 /** Why a session is given up that has compared disks. */
-export const sourceNoMore = 'this replica is the source no more';
-export const damaged = 'its disks differ where nobody has written';
-export const unknown = 'it is not known what has changed since it was a copy';
+export const sourceNoMore = 'this replica is no longer the source';
+export const damaged = 'its disks differ where the guest has not written';
+export const unknown = 'it is not known what has changed since its last resync';
 
 export class TransferSource {
   private readonly options: TransferOptions;
@@ -125,7 +125,7 @@ export class TransferSource {
     if (s?.peer === peer && reason === 'asked') s.reason = reason;
     // From the vm-sync on, the rest is sooner done than undone.
     else if (s !== undefined && !hasLane && mayYield.includes(s.phase))
-      this.lose(s, now, 'another copy is waited for');
+      this.lose(s, now, 'another resync has priority');
     if (this.able) this.begin(now);
   }
 
@@ -174,7 +174,7 @@ export class TransferSource {
     const waits = longWork.includes(s.reason) && mayYield.includes(s.phase);
     const barred = !this.able || (this.suspected && !waits);
     if (barred && s.phase !== 'confirming') return this.lose(s, now, sourceNoMore);
-    if (peer === undefined || !peer.reachable) return this.lose(s, now, 'the target is out of reach');
+    if (peer === undefined || !peer.reachable) return this.lose(s, now, 'the target is unreachable');
     // A passive target may have been activated from a later checkpoint.
     if (s.phase === 'confirming' && peer.whole && peer.syncOp >= s.op) return this.finish(s, now, null);
     if (now >= s.deadline) return this.lose(s, now, `nothing happened while ${s.phase}`);
@@ -193,13 +193,13 @@ export class TransferSource {
 
   private mail(s: Session, now: Milliseconds, message: TransferMessage): void {
     if (message.type === 'refuse' || message.type === 'abandon')
-      return this.lose(s, now, `the target gave it up: ${message.reason}`);
+      return this.lose(s, now, `the target aborted it: ${message.reason}`);
     if (message.type !== 'accept' || s.phase !== 'offering') return;
     const { based, generation = null } = message;
     const knowsChanges = based || (generation ?? 0) > 0;
     if (s.reason === 'checked' && !knowsChanges) return this.lose(s, now, unknown);
     if (this.differing.has(s.peer) && !knowsChanges && s.reason !== 'mended')
-      return this.lose(s, now, `${damaged}, and nobody has said which are right`);
+      return this.lose(s, now, `${damaged}, and no operator has chosen the correct ones`);
     s.phase = 'copying';
     s.based = based;
     s.generation = generation;

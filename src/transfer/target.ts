@@ -109,7 +109,7 @@ export class TransferTarget {
     this.primary = primary;
     const s = this.session;
     if (s === null || hasAll(s)) return;
-    if (primary !== s.peer) return this.lose(s, 'the source leads no more');
+    if (primary !== s.peer) return this.lose(s, 'the source is no longer primary');
     if (now >= s.deadline) this.lose(s, `nothing happened while ${s.phase}`);
   }
 
@@ -117,7 +117,7 @@ export class TransferTarget {
     const s = this.session;
     if (s !== null && message.session === s.id && from === s.peer) {
       if (message.type === 'offer') this.onRepetition(s, now);
-      if (message.type === 'abandon' && !hasAll(s)) this.lose(s, `the source gave it up: ${message.reason}`);
+      if (message.type === 'abandon' && !hasAll(s)) this.lose(s, `the source aborted it: ${message.reason}`);
       return;
     }
     if (message.type === 'offer') this.onOffer(now, from, message);
@@ -141,7 +141,7 @@ export class TransferTarget {
     const guest = this.setting.guest(from);
     // It is waited for: the offer is repeated.
     if (guest === 'busy') return;
-    if (guest === 'frozen') return refuse('its guest is frozen, until somebody discards it');
+    if (guest === 'frozen') return refuse('its guest is frozen until it is discarded');
     const keep = guest === 'live';
     if (offer.keep && !keep) return refuse('there is no guest that could be kept');
     this.newest = session;

@@ -119,8 +119,8 @@ export class VerifySource {
     if (this.session !== null) return 'another verification runs';
     if (transferring) return 'a state transfer runs';
     const facts = this.peers.find(({ node }) => node === peer);
-    if (facts === undefined || !facts.reachable) return 'the replica is out of reach';
-    if (!facts.whole) return 'its guest is no whole copy';
+    if (facts === undefined || !facts.reachable) return 'the replica is unreachable';
+    if (!facts.whole) return 'its guest is not consistent';
     return this.count + 1 < sessionsPerView ? null : 'there were too many in this view';
   }
 
@@ -133,8 +133,8 @@ export class VerifySource {
     if (s === null) return;
     const peer = peers.find(({ node }) => node === s.peer);
     if (!able || view !== s.view) return this.end(s, now, sourceNoMore, null);
-    if (peer === undefined || !peer.reachable) return this.end(s, now, 'the target is out of reach', null);
-    if (!peer.whole) return this.end(s, now, "the target's guest is whole no more", null);
+    if (peer === undefined || !peer.reachable) return this.end(s, now, 'the target is unreachable', null);
+    if (!peer.whole) return this.end(s, now, "the target's guest is no longer consistent", null);
     if (now >= s.deadline) return this.end(s, now, `nothing happened while ${s.phase}`, null);
     if (s.phase === 'offering' && s.offer !== null && now >= s.sendAt) {
       s.sendAt = now + this.options.offerRetryMs;
@@ -144,7 +144,7 @@ export class VerifySource {
 
   private mail(s: Session, now: Milliseconds, message: TransferMessage): void {
     if (message.type === 'refuse' || message.type === 'abandon')
-      return this.end(s, now, `the target gave it up: ${message.reason}`, null);
+      return this.end(s, now, `the target aborted it: ${message.reason}`, null);
     if (message.type !== 'accept') return;
     s.accepted = true;
     this.propose(s, now);

@@ -69,8 +69,8 @@ export class VerifyTarget {
     this.whole = whole;
     const s = this.session;
     if (s === null) return;
-    if (primary !== s.peer || view !== s.view) return this.lose(s, 'the source leads no more');
-    if (!whole) return this.lose(s, 'the guest here is whole no more');
+    if (primary !== s.peer || view !== s.view) return this.lose(s, 'the source is no longer primary');
+    if (!whole) return this.lose(s, 'the guest here is no longer consistent');
     if (now >= s.deadline) this.lose(s, `nothing happened while ${s.phase}`);
   }
 
@@ -79,7 +79,7 @@ export class VerifyTarget {
     if (s !== null && message.session === s.id && from === s.peer) {
       if (message.type === 'verify' && s.accept !== null)
         this.out.push({ type: 'send', to: from, message: s.accept });
-      if (message.type === 'abandon') this.lose(s, `the source gave it up: ${message.reason}`);
+      if (message.type === 'abandon') this.lose(s, `the source aborted it: ${message.reason}`);
       return;
     }
     const current = from === this.primary && 'view' in message && message.view === this.view;
@@ -106,7 +106,7 @@ export class VerifyTarget {
   }
 
   private whyNot(offer: Offer): string | null {
-    if (!this.whole) return 'the guest here is no whole copy';
+    if (!this.whole) return 'the guest here is not consistent';
     if (this.setting.machine() !== offer.machine) return 'the machines differ';
     return this.setting.ramBytes() === offer.ramBytes ? null : 'the sizes of memory differ';
   }

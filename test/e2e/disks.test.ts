@@ -77,7 +77,7 @@ t.test('a VM with a disk', skip, async (t) => {
     cluster.signalHost(old, 'SIGKILL');
     await cluster.primary(old.view);
     await expectServed(t, client);
-    t.match(await cluster.up('--node', old.node), { status: 0, out: /its guest is a full copy/ });
+    t.match(await cluster.up('--node', old.node), { status: 0, out: /its guest is synced/ });
     await expectServed(t, client);
     await expectNothingLost(t, client);
   });
@@ -137,7 +137,7 @@ t.test('a VM with a disk', skip, async (t) => {
     const old = await cluster.primary();
     cluster.signalHost(old, 'SIGKILL');
     await cluster.primary(old.view);
-    t.match(await cluster.up('--node', old.node), { status: 0, out: /its guest is a full copy/ });
+    t.match(await cluster.up('--node', old.node), { status: 0, out: /its guest is synced/ });
     await expectServed(t, client);
     await expectNothingLost(t, client);
   });

@@ -84,7 +84,7 @@ t.test('a life with troubles', skip, async (t) => {
       t.equal(next.guest.state, 'ready');
       t.ok(await gone(guest.pid!, 'qemu', cluster), 'its QEMU ends with it');
       await goesOn(t);
-      t.match(await cluster.up('--node', node), { status: 0, out: /is back: its guest is a full copy/ });
+      t.match(await cluster.up('--node', node), { status: 0, out: /is back: its guest is synced/ });
       await goesOn(t);
       primary = await cluster.primary();
     }
@@ -122,7 +122,7 @@ t.test('a life with troubles', skip, async (t) => {
       'an empty vote is no vote',
     );
     t.match(await replace(), { status: 0, out: /is incarnation 2/ });
-    t.match(await cluster.up('--node', name), { status: 0, out: /is back: its guest is a full copy/ });
+    t.match(await cluster.up('--node', name), { status: 0, out: /is back: its guest is synced/ });
     t.ok(await cluster.becomes(name, (one) => !one.recovering, fillMs), 'it votes again');
     await goesOn(t);
     cluster.signalHost(primary, 'SIGKILL');

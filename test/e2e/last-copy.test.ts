@@ -85,7 +85,7 @@ t.test('the last copy of a VM', skip, async (t) => {
     const booted = await falcon('boot', cluster.directory, '--yes');
     t.match(booted, {
       status: 0,
-      out: /the VM boots anew/,
+      out: /the VM boots again/,
       err: new RegExp(`${holder.node}: .*; it answers here`),
     });
     t.not((await cluster.primary(holder.view, fillMs)).node, holder.node);

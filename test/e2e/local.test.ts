@@ -190,7 +190,7 @@ t.test('replicas are stopped one by one, and brought back at the same time', asy
   const { directory } = cluster;
   t.match(await falcon('down', directory, '--node', first.node), {
     status: 0,
-    out: `${first.node} has handed over\nstopped ${first.node}\n`,
+    out: `${first.node} has transferred leadership\nstopped ${first.node}\n`,
   });
   const second = await cluster.primary(first.view);
   const other = (await cluster.replicas()).find(({ node }) => node !== second.node)!;

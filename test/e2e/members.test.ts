@@ -56,11 +56,11 @@ t.test('lease times change while all serve, and not while one is away', async (t
   const change = (timing: object): void =>
     cluster.configure((now) => ({ timing: { ...now.timing, ...timing } }));
   const reload = (): Promise<Ran> => falcon('reload', cluster.directory);
-  t.match(await reload(), { status: 0, out: /all hosts have it so/ });
+  t.match(await reload(), { status: 0, out: /all hosts have this configuration/ });
   change({ leaseMs: 300, electionTimeoutMinMs: 400, electionTimeoutMaxMs: 600 });
   t.match(await reload(), { status: 0, out: /changed: timing.leaseMs, timing.electionTimeoutMinMs/ });
   t.match(await cluster.primary(), { node: before.node, view: before.view }, 'nobody had to lead anew');
-  t.match(await reload(), { status: 0, out: /all hosts have it so/ });
+  t.match(await reload(), { status: 0, out: /all hosts have this configuration/ });
 
   signal(before.pid, 'SIGKILL');
   const next = await cluster.primary(before.view);
@@ -119,7 +119,7 @@ t.test('what commands have changed is no change for reload', async (t) => {
   signal(lost.pid, 'SIGKILL');
   await isMissed(cluster, lost.node);
   t.match(await falcon('member', 'replace', cluster.directory, '--node', lost.node), { status: 0 });
-  t.match(await falcon('reload', cluster.directory), { status: 0, out: /all hosts have it so/ });
+  t.match(await falcon('reload', cluster.directory), { status: 0, out: /all hosts have this configuration/ });
   t.match(await cluster.down(), { status: 0 });
 });
 

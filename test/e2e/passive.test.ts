@@ -84,7 +84,7 @@ void t.test('passive backups', { skip: whyNoNamespaces() ?? false }, async (t) =
       await withPassive(cluster, 2);
       const ran = await falcon(...command);
       t.equal(ran.status, 0, command.join(' '), ran);
-      t.notMatch(ran.out, /damaged|mended/);
+      t.notMatch(ran.out, /damaged|repaired/);
     }
     // 1: the journal was replayed.
     t.ok([0, 1].includes(run('e2fsck', '-p', image).status ?? -1));

@@ -104,7 +104,7 @@ t.test('sessions with troubles', skip, async (t) => {
     await goesOn(t);
     t.match(await asked, { ok: false });
     t.equal((await cluster.primary()).node, primary.node, 'the primary is who it was');
-    t.match(await cluster.up('--node', target.node), { status: 0, out: /is back: its guest is a full copy/ });
+    t.match(await cluster.up('--node', target.node), { status: 0, out: /is back: its guest is synced/ });
     await goesOn(t);
   });
 
@@ -117,7 +117,7 @@ t.test('sessions with troubles', skip, async (t) => {
     await sleep(3000);
     cluster.signalHost(target, 'SIGCONT');
     const { ok } = await asked;
-    t.comment(ok ? 'the session went on' : 'the session was given up');
+    t.comment(ok ? 'the session went on' : 'the session was aborted');
     await goesOn(t);
     await becomeFull(t);
   });
@@ -132,7 +132,7 @@ t.test('sessions with troubles', skip, async (t) => {
     primary = await cluster.primary(dead.view);
     t.not(primary.node, dead.node);
     await goesOn(t);
-    t.match(await cluster.up('--node', dead.node), { status: 0, out: /is back: its guest is a full copy/ });
+    t.match(await cluster.up('--node', dead.node), { status: 0, out: /is back: its guest is synced/ });
     await becomeFull(t);
     await goesOn(t);
   });

@@ -167,7 +167,7 @@ t.test('a fleet', { timeout: timeoutMs }, async (t) => {
     /neighbours: inactive \(.*h1: inactive/,
     /^is reset$/,
     /^is switched off$/,
-    /power control says Off/,
+    /BMC reports Off/,
   ])
     t.ok(
       story.some((text) => part.test(text)),

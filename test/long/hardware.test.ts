@@ -125,7 +125,7 @@ async function expectBusyDevicesSurvive(t: Test, { cluster, shell, cdrom }: Rig)
   await untilProtected(cluster);
   const verified = await falcon('verify', cluster.directory, '--disks');
   t.equal(verified.status, 0, verified.err);
-  t.notMatch(verified.out, /damaged|mended/);
+  t.notMatch(verified.out, /damaged|repaired/);
 }
 
 async function screenshot(t: Test, { directory }: LiveCluster): Promise<Buffer> {

@@ -38,7 +38,7 @@ t.test('guests of 2 GiB', tooSmall === null ? {} : { skip: tooSmall }, async (t)
   const backup = (await cluster.replicas()).find(({ node }) => node !== primary.node)!;
   t.ok(await cluster.becomes(backup.node, full, fillMs));
   cluster.signalHost(backup, 'SIGKILL');
-  t.match(await cluster.up('--node', backup.node), { status: 0, out: /is back: its guest is a full copy/ });
+  t.match(await cluster.up('--node', backup.node), { status: 0, out: /is back: its guest is synced/ });
   const ran = await falcon('sync', cluster.directory, '--node', backup.node, '--json');
   t.match(ran, { status: 0 });
   const record = JSON.parse(ran.out) as SyncRecord;

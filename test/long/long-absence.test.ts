@@ -44,7 +44,7 @@ async function takesPart(
   name: string,
   lastOp: number,
 ): Promise<ReplicaStatus> {
-  t.match(await cluster.up('--node', name), { status: 0, out: /is back: its guest is a full copy/ });
+  t.match(await cluster.up('--node', name), { status: 0, out: /is back: its guest is synced/ });
   t.ok(
     await cluster.becomes(name, (one) => !one.recovering && one.guest.state === 'ready', fillMs),
     'it votes',
@@ -96,7 +96,7 @@ t.test('members that missed more than the log keeps', skip, async (t) => {
     const third = (await cluster.replicas()).find(({ node }) => node !== primary.node)!;
     cluster.signalHost(third, 'SIGKILL');
     await expectServed(t, client);
-    t.match(await cluster.up('--node', third.node), { status: 0, out: /is back: its guest is a full copy/ });
+    t.match(await cluster.up('--node', third.node), { status: 0, out: /is back: its guest is synced/ });
     await expectServed(t, client);
   });
 

@@ -108,14 +108,17 @@ t.test('a VM on three machines', skip, async (t) => {
   await t.test('a host is shut down as for maintenance: its replica hands over first', async (t) => {
     const leaving = primary()?.node ?? '';
     t.match(machines.ssh(leaving, `systemctl stop falcond@${cluster}`), { status: 0 });
-    t.match(machines.ssh(leaving, `journalctl -u falcond@${cluster} -o cat`).out, /has handed over/);
+    t.match(
+      machines.ssh(leaving, `journalctl -u falcond@${cluster} -o cat`).out,
+      /has transferred leadership/,
+    );
     await expectServed(t, client);
     t.notMatch(
       machines.ssh(leaving, 'ip -brief link; ls /dev/shm').out,
       /vm[0-9a-f]{8}|falcon-/,
       'nothing stays',
     );
-    t.match(falcon('up', '--node', leaving), { status: 0, out: /is back: its guest is a full copy/ });
+    t.match(falcon('up', '--node', leaving), { status: 0, out: /is back: its guest is synced/ });
   });
 
   await t.test('a host is rebooted by its own means', async (t) => {
@@ -124,7 +127,10 @@ t.test('a VM on three machines', skip, async (t) => {
     await machines.shutDown(leaving);
     await expectServed(t, client);
     await machines.boot(leaving);
-    t.match(machines.ssh(leaving, `journalctl -b -1 -u falcond@${cluster} -o cat`).out, /has handed over/);
+    t.match(
+      machines.ssh(leaving, `journalctl -b -1 -u falcond@${cluster} -o cat`).out,
+      /has transferred leadership/,
+    );
     t.ok(await whole(), 'its replica is back by itself');
     await expectServed(t, client);
   });
@@ -134,7 +140,7 @@ t.test('a VM on three machines', skip, async (t) => {
     t.match(seen, { status: 0, out: /h1 +(primary|backup).*\nh2 +(primary|backup).*\nh3 +(primary|backup)/ });
     t.match(
       machines.ssh('h2', `falcon transfer-leader ${there} --to h2`).out,
-      /handed over to h2|h2 is the primary/,
+      /transferred leadership to h2|h2 is the primary/,
     );
     const checked = falcon('doctor', '--json');
     t.same(
@@ -173,7 +179,7 @@ t.test('a VM on three machines', skip, async (t) => {
     const file = join(dir, 'falcon.json');
     const before = readFileSync(file, 'utf8');
     const change = (from: string, to: string): void => writeFileSync(file, before.replace(from, to));
-    t.match(falcon('reload'), { status: 0, out: /all hosts have it so/ });
+    t.match(falcon('reload'), { status: 0, out: /all hosts have this configuration/ });
     change('"cpus": 1', '"cpus": 2');
     t.match(falcon('reload'), { status: 3, err: /vm.cpus.*all members must have the same/ });
     change('"spinUs": 10', '"spinUs": 11');
@@ -208,7 +214,7 @@ t.test('a VM on three machines', skip, async (t) => {
     const replaced = falcon('member replace', '--node', 'h3', '--host', 'root@spare');
     t.match(replaced, { status: 0, out: /h3 is incarnation 2/ }, replaced.err);
     const back = falcon('up', '--node', 'h3');
-    t.match(back, { status: 0, out: /h3 is back: its guest is a full copy/ }, back.err);
+    t.match(back, { status: 0, out: /h3 is back: its guest is synced/ }, back.err);
     await machines.boot('h3');
     const stale = /the host that is incarnation 1 of h3 was replaced by incarnation 2/;
     t.ok(
@@ -220,7 +226,11 @@ t.test('a VM on three machines', skip, async (t) => {
     );
     t.equal(rows().length, 3);
     const found = machines.falcon('reload', old);
-    t.match(found, { status: 0, err: /h3 lives on another host now/, out: /all hosts have it so/ });
+    t.match(found, {
+      status: 0,
+      err: /h3 has moved to another host/,
+      out: /all hosts have this configuration/,
+    });
     t.match(readFileSync(join(old, 'falcon.json'), 'utf8'), /root@spare/);
     await expectServed(t, client);
   });
@@ -233,7 +243,7 @@ t.test('a VM on three machines', skip, async (t) => {
     machines.ssh('h3', `systemctl disable --now falcond@${cluster}; rm -r ${there}`);
     t.match(moved('root@h3'), { status: 0, out: /stopped h3[^]*h3 is incarnation 3/ });
     const back = falcon('up', '--node', 'h3');
-    t.match(back, { status: 0, out: /h3 is back: its guest is a full copy/ }, back.err);
+    t.match(back, { status: 0, out: /h3 is back: its guest is synced/ }, back.err);
     await expectServed(t, client);
   });
 

@@ -76,7 +76,7 @@ t.test('the life of a VM on three hosts', { skip: whyNoNamespaces() ?? false }, 
   await succeeds('up', 'second');
   t.match(await succeeds('status', 'second'), /a disk of 4.0 MiB, a disk of 2.0 MiB/);
   t.match(loadConfig(second), { vm: { disks: { length: 3 } }, nodes: [{ bridges: ['br0', 'br1'] }] });
-  t.match(await succeeds('reload', 'second'), /all hosts have it so/);
+  t.match(await succeeds('reload', 'second'), /all hosts have this configuration/);
   t.equal(await boots(second, 3), 3);
   t.equal(hosts.taps('h2').length, 2);
 

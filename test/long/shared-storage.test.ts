@@ -178,6 +178,6 @@ t.test('one replica, two hosts', cannot === null ? {} : { skip: cannot }, async 
   t.equal(await watcher.stop(), 1, 'never two at once');
 
   const made = `vm add web --new ${join(folder, 'web')} --nodes 1 --bridge br0 --address 10.88.0.51/24 --memory 128M`;
-  t.match(falcon(made), /the fleet looks after web, on k\d/);
+  t.match(falcon(made), /the fleet manages web, on k\d/);
   t.match(machines.run(['redis-cli', '-h', '10.88.0.51', 'ping']), { out: /PONG/ });
 });

@@ -127,7 +127,7 @@ t.test('a VM whose hosts and guests have trouble', skip, async (t) => {
     await expectServed(t, client);
     const [event] = (await events()).filter(({ decision }) => decision === 'leave');
     t.match(event, { node: primary.node, source: 'log disk', scope: 'host', severity: 'recoverable' });
-    t.match(await run('transfer-leader', '--to', primary.node), { status: 8, err: /has had trouble/ });
+    t.match(await run('transfer-leader', '--to', primary.node), { status: 8, err: /has had a fault/ });
     t.match(await run('report', '--node', primary.node, '--severity', 'mended'), { status: 0 });
   });
 

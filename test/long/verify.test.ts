@@ -178,7 +178,7 @@ t.test('guests are compared', cannot === null ? {} : { skip: cannot }, async (t)
     await goesOn(t);
     t.equal((await cluster.primary()).node, primary.node, 'the primary is who it was');
     t.equal(await verify(cluster, primary, target.node), 'VERIFY_REFUSED', 'there is nothing to compare');
-    t.match(await cluster.up('--node', target.node), { status: 0, out: /is back: its guest is a full copy/ });
+    t.match(await cluster.up('--node', target.node), { status: 0, out: /is back: its guest is synced/ });
   });
 
   await t.test('the primary dies in the middle', async (t) => {
@@ -190,7 +190,7 @@ t.test('guests are compared', cannot === null ? {} : { skip: cannot }, async (t)
     t.match(await asked, /^(DAEMON_UNREACHABLE|DAEMON_TIMEOUT)$/);
     primary = await cluster.primary(dead.view);
     await goesOn(t);
-    t.match(await cluster.up('--node', dead.node), { status: 0, out: /is back: its guest is a full copy/ });
+    t.match(await cluster.up('--node', dead.node), { status: 0, out: /is back: its guest is synced/ });
     for (const one of await others()) t.match(await verify(cluster, primary, one), { ok: true });
     await goesOn(t);
   });

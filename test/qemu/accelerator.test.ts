@@ -21,7 +21,7 @@ t.test('why it does not', async (t) => {
   const junk = join(t.testdir({}), 'kernel');
   writeFileSync(junk, Buffer.alloc(100_000, 7));
   t.match(await whyItDoesNotBoot({ ...trial, kernel: junk }), /^(tcg does not run|under tcg) /);
-  t.match(await whyItDoesNotBoot(trial, 1), /says nothing$/);
+  t.match(await whyItDoesNotBoot(trial, 1), /prints nothing$/);
   t.match(await whyItDoesNotBoot({ ...trial, cpuModel: 'none-such' }), /none-such/);
   if (!hasKvm()) t.match(await whyItDoesNotBoot({ ...trial, accelerator: 'kvm' }), /^kvm does not run/);
 });

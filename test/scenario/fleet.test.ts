@@ -115,7 +115,7 @@ class Bench {
             host: name,
             token,
             activity: how as Activity,
-            detail: how === 'unknown' ? 'nobody can tell: h2: unknown' : `h2: ${how}`,
+            detail: how === 'unknown' ? 'activity unknown: h2: unknown' : `h2: ${how}`,
           },
         ]);
       }

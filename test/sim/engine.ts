@@ -133,7 +133,7 @@ export function makeEngine(
         node.failure = why;
       },
       log: (level, text, fields) => {
-        if (text.endsWith('it begins anew')) world.rebases++;
+        if (text.endsWith('so the log restarts')) world.rebases++;
         if (level !== 'debug' || process.env['SIM_TRACE'] === '1')
           world.log(`${id} ${text} ${JSON.stringify(fields ?? {})}`);
       },

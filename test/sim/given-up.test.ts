@@ -58,7 +58,7 @@ void t.test('falcon boot ends the wait', async (t) => {
     const { engine, id } = leader()!;
     leaders.add(id === left.id ? 'with the guest' : 'without one');
     t.match(engine?.vm.boots.wait, { guest: 'behind', members: [lost.id] }, 'it says for whom');
-    t.match(engine?.giveUp([lost.id], empty.id), 'no whole guest', 'nobody goes on from nothing');
+    t.match(engine?.giveUp([lost.id], empty.id), 'no reachable guest', 'nobody goes on from nothing');
     checkers.giveUp(lost.id);
     t.equal(engine?.giveUp([lost.id], seed % 2 === 0 ? left.id : null), null);
     t.ok(await until(() => serving() === left), 'the guest that is left speaks');

@@ -409,7 +409,7 @@ async function lastCopy(world: World, checkers: Checkers, random: Random, nemesi
   await pass(outOfReachMs);
   const holder = world.nodes.find((node) => node.engine?.role === 'primary' && guestRuns(node));
   if (holder === undefined) return 0;
-  world.log(`${holder.id} is out of reach with the last guest`);
+  world.log(`${holder.id} is unreachable with the last guest`);
   for (const other of world.nodes) {
     if (other === holder) continue;
     for (const [from, to] of [

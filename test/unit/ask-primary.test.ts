@@ -32,7 +32,7 @@ t.test('a primary that stops to lead is followed by the next one', async (t) => 
     primary: 'h2',
     result: 'copied',
   });
-  t.same(said, ['h1 leads no more; asking the next primary']);
+  t.same(said, ['h1 is no longer primary; asking the next primary']);
 
   leader = 'h1';
   await t.rejects(
@@ -48,7 +48,7 @@ t.test('other errors are told at once', async (t) => {
     () => 'h1',
     () => {
       asked++;
-      return Promise.reject(new FalconError('SYNC_ABANDONED', 'the target is out of reach'));
+      return Promise.reject(new FalconError('SYNC_ABANDONED', 'the target is unreachable'));
     },
   );
   const ask = (host: string): Promise<unknown> => hosts.host(host).ask('sync');

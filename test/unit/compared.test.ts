@@ -228,7 +228,7 @@ void t.test('a new primary relies on the members of the set that there was', asy
 });
 
 void t.test(
-  'whoever has handed over is relied on before it follows; one that was voted out is not',
+  'whoever has transferred leadership is relied on before it follows; one that was voted out is not',
   async (t) => {
     for (const lively of [[1], []]) {
       const primary = new Primary();

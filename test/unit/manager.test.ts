@@ -227,7 +227,7 @@ t.test(
     changeSimulated(world.script('h2'), { health: 'well', boots: 2 });
     await world.becomes('h2', 'Available');
     t.same(readSimulated(world.script('h2')).orders, ['reset']);
-    t.match(world.story('h2'), /the primary before has ordered it, and may have done it/);
+    t.match(world.story('h2'), /the previous primary ordered it, and may have done it/);
   },
 );
 
@@ -297,7 +297,7 @@ t.test('an order that is sent twice is carried out once', async (t) => {
 
 const secondThoughts = {
   'a host that answers again': [{ health: 'well' }, 'Available', /is left alone: it answers/],
-  'a host that neighbours see at work': [{ activity: 'active' }, 'Degraded', /it is at work after all/],
+  'a host that neighbours see at work': [{ activity: 'active' }, 'Degraded', /it shows activity/],
   'a host of which nobody can tell': [{ activity: 'unknown' }, 'Suspect', /nobody can tell/],
 } as const;
 

@@ -300,7 +300,11 @@ void t.test('refusals', (t) => {
   pair.step(5);
   pair.ask();
   pair.ask();
-  t.same(pair.refusals, ['a state transfer runs', 'its guest is no whole copy', 'another verification runs']);
+  t.same(pair.refusals, [
+    'a state transfer runs',
+    'its guest is not consistent',
+    'another verification runs',
+  ]);
   settle(pair);
   t.match(pair.records, [{ ok: true }]);
   const source = new VerifySource(transferOptions(0), {
@@ -314,7 +318,7 @@ void t.test('refusals', (t) => {
   source.step({ type: 'request', now: 0, peer: 1, transferring: false }, out);
   t.match(out, [
     { type: 'refuse', why: "the primary's guest does not run now" },
-    { type: 'refuse', why: 'the replica is out of reach' },
+    { type: 'refuse', why: 'the replica is unreachable' },
   ]);
   t.end();
 });

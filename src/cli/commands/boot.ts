@@ -30,7 +30,7 @@ export const boot: Command = {
       ? () => Promise.resolve()
       : (names: readonly string[]) =>
           askToType(
-            { purpose: 'To give it up', wanted: names.join(' '), declined: 'nothing was given up' },
+            { purpose: 'To discard it', wanted: names.join(' '), declined: 'nothing was discarded' },
             output,
           );
     await forceBoot(directory, { node: options.value('node'), from: options.value('from'), confirm }, output);

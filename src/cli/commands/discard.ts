@@ -14,7 +14,7 @@ export const discard: Command = {
     const cluster = openCluster(directory);
     const { name } = nodeNamed(cluster.config, options.needed('node'));
     await cluster.host(name).ask('discard');
-    output.out(`${name} is filled again`);
+    output.out(`${name} will be resynced`);
     return exitCodes.ok;
   },
 };

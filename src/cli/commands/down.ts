@@ -11,9 +11,9 @@ export const down: Command = {
   about:
     'Presses the power button of the VM and waits for the guest to shut down. If it has to cut the power, it reports that.\n' +
     'Then it asks every daemon of the cluster to stop, kills what does not, and removes sockets, shared memory, taps and host\n' +
-    'namespaces. Logs, votes and configuration stay. A cluster that is down already is no error.\n\n' +
-    'With --node it stops one replica, and the others go on. Leadership and protection move to other members first.\n' +
-    'If the VM cannot go on without this replica, it is not stopped.',
+    'namespaces. Logs, votes and configuration are kept. Stopping a stopped cluster is not an error.\n\n' +
+    'With --node it stops one replica, and the others keep running. Leadership and protection move to other members first.\n' +
+    'If the VM cannot run without this replica, it is not stopped.',
   options: {
     node: { type: 'string', value: 'NODE', help: 'stop this replica alone' },
     timeout: {
@@ -34,7 +34,10 @@ function graceOf(options: Options): number {
   const timeout = options.value('timeout');
   const force = options.flag('force');
   if (options.value('node') !== null && (force || timeout !== null))
-    throw new FalconError('USAGE', '--timeout and --force stop the whole VM: they do not go with --node');
+    throw new FalconError(
+      'USAGE',
+      '--timeout and --force stop the whole VM: they cannot be used with --node',
+    );
   if (timeout === null) return force ? 0 : bounds.guestShutdownMs;
   if (force) throw new FalconError('USAGE', '--force does not wait: it does not go with --timeout');
   return parseTimeout(timeout);

@@ -72,7 +72,7 @@ export const hostAdd: Command = {
     if (bmc !== null && !options.flag('unchecked')) {
       const timeoutMs = bounds.powerTryMs + bounds.adminSlowMs;
       const says = (await askManager(fleet, 'fleet', { power: spec }, timeoutMs)) as string;
-      output.say(`its power control says ${says}`);
+      output.say(`its BMC reports ${says}`);
     }
     if (host.provider === 'kvm')
       await reportUnfitVms(cpuHostAt(host.reach, name), await fleetStatus(fleet), output);
@@ -157,7 +157,7 @@ export const hostRemove: Command = {
   async run(_directory, options, output) {
     const name = options.needed('NAME');
     await orderFleet(openFleet(options), { type: 'remove-host', host: name });
-    output.out(`${name} is no more in the fleet`);
+    output.out(`${name} is no longer in the fleet`);
     return exitCodes.ok;
   },
 };
@@ -198,14 +198,14 @@ export const hostMaintain: Command = {
     if (!(await waitUntil(isEmpty, { timeoutMs: bounds.memberMoveMs, everyMs: bounds.progressMs })))
       throw new FalconError(
         'CHANGE_ABANDONED',
-        `${said}; it goes on, and falcon host list tells when it is empty`,
+        `${said}; the evacuation continues, and falcon host list shows when the host is empty`,
       );
     const { hosts } = await fleetStatus(fleet);
     const own = fleet.config.nodes.find(
       ({ address }) => address === hosts.find((host) => host.name === name)?.address,
     );
     output.out(
-      `${name} has no replicas: it can be worked on${own === undefined ? '' : `; ${own.name} of the manager runs there, and the others go on without it`}`,
+      `${name} has no replicas: it can be worked on${own === undefined ? '' : `; ${own.name} of the manager runs there, and the others keep running without it`}`,
     );
     return exitCodes.ok;
   },

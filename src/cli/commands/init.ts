@@ -20,7 +20,7 @@ export const init: Command = {
   about:
     'Makes DIR with a configuration (falcon.json, to be edited before the first start), a secret and a directory\n' +
     'per node. The hosts are network namespaces of this machine, or with --hosts local just processes.\n\n' +
-    'With --host for each, replicas live on machines of their own, which have Falcon installed and are reached by ssh. Each\n' +
+    'With --host for each, replicas run on separate machines, which have Falcon installed and are reached by ssh. Each\n' +
     'gets its part at once:\n' +
     '  falcon init DIR --host root@h1 --host root@h2 --host root@h3 --bridge br0 --address 192.168.1.50/24',
   creates: true,

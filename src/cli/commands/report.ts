@@ -34,7 +34,7 @@ export const report: Command = {
     const [scope, severity, source] = ['scope', 'severity', 'source'].map((key) => options.value(key));
     const detail = severity === 'mended' ? '' : options.needed('detail');
     await cluster.host(name).ask('report', { scope, severity, source, detail } as AdminInput<'report'>);
-    output.out(`${name} has heard of it; falcon events says what is done`);
+    output.out(`${name} has received the report; falcon events shows what it does`);
     return exitCodes.ok;
   },
 };

@@ -25,7 +25,7 @@ export const serves: Command = {
     const { config } = cluster;
     const probes = options.flag('probe');
     const name = options.value('node') ?? (probes ? ownNode(config) : config.nodes.find(isHere)?.name);
-    if (name === undefined) throw new FalconError('HOST_WRONG', 'no replica of this cluster lives here');
+    if (name === undefined) throw new FalconError('HOST_WRONG', 'this host has no replica of the cluster');
     nodeNamed(config, name);
     output.out(probes ? `${name} ${await probe(cluster, name)}` : await stateOf(cluster, name));
     return exitCodes.ok;

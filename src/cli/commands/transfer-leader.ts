@@ -33,7 +33,7 @@ export const transferLeader: Command = {
     }
     const done = await transferLeadership(place, to, from);
     if (!done.transferred) output.out(`${to} is the primary already`);
-    else output.out(`${done.from} has handed over${to === null ? '' : ` to ${to}`}`);
+    else output.out(`${done.from} has transferred leadership${to === null ? '' : ` to ${to}`}`);
     return exitCodes.ok;
   },
 };

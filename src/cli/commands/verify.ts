@@ -63,5 +63,5 @@ function resultLine({ source, target, pages, first }: DiskCheckResult): string {
   if (pages === 0) return `the disks of ${target} are as ${source}'s`;
   const places = first.map(({ disk, byte }) => `${disk} at byte ${byte}`).join(', ');
   const more = pages > first.length ? ', ...' : '';
-  return `${target} and ${source} differ in ${pages} ${pages === 1 ? 'page' : 'pages'} that nobody has written: ${places}${more}`;
+  return `${target} and ${source} differ in ${pages} ${pages === 1 ? 'page' : 'pages'} that the guest has not written: ${places}${more}`;
 }

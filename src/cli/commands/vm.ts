@@ -93,7 +93,7 @@ export const vmRemove: Command = {
     const name = options.needed('NAME');
     const fleet = openFleet(options);
     await removeVm(fleet, name);
-    output.out(`${name} is looked after no more; it runs on`);
+    output.out(`${name} is no longer managed; it keeps running`);
     return exitCodes.ok;
   },
 };
