@@ -1,6 +1,7 @@
 /** The `reshape` request: each member checks its host, then the primary commits the change for the next boot. */
 import { requireNeeds } from '../adapters/shape-needs.js';
 import type { AdminParams } from '../api/admin-requests.js';
+import { requireAllowedChange } from '../api/allowed-paths.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
 import { needsOf } from '../api/shape-needs.js';
 import { qemuVmOf, shapeOf, withShape } from '../api/vm-shape.js';
@@ -17,6 +18,7 @@ export async function reshape(
 ): Promise<object> {
   const { shape } = params;
   const next = withShape(place, shape);
+  requireAllowedChange(place, next);
   const keepsDisks = qemuVmOf(place.config).disks.every(
     (disk, i) => qemuVmOf(next).disks[i]?.name === disk.name,
   );

@@ -2,6 +2,7 @@
 import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 
+import { requireAllowedChange } from '../api/allowed-paths.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../api/vm-shape.js';
 import type { ShapeStatus } from '../api/vm-shape.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
@@ -90,6 +91,7 @@ export class ShapeFollower {
 
   private changeTo(shape: Shape): void {
     const { running, engine, stop, log } = this.ports;
+    requireAllowedChange(this.place, withShape(this.place, shape));
     engine().vm.shape.retire();
     running.change((config) => withShape({ directory: this.place.directory, config }, shape));
     replaceFile(this.marker, `${shape.id}\n`);

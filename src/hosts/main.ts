@@ -6,6 +6,7 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 
+import type { AllowedPaths } from '../api/allowed-paths.js';
 import { openLastGood } from '../api/cluster.js';
 import { refuseSecondStart } from '../api/lifecycle.js';
 import { errorReply, formatLine, LineSplitter, parseRequest } from '../api/protocol.js';
@@ -20,10 +21,12 @@ import { hostRequests } from './host-requests.js';
 import { clusterHere, clusterIn } from './hosted.js';
 import { prepareHost, tidyHost } from './local-host.js';
 import { hostHandlers, makeArriving } from './requests.js';
+import { requestedWords, requireAllowedPaths, requireHarmless, restrictHandlers } from './restricted.js';
 
 const help = `usage: falcon-host serve               answers requests on standard input, one JSON object a line
        falcon-host receive CLUSTER     unpacks a cluster's directory from standard input
        falcon-host console CLUSTER     joins standard input and output to the console socket of this host's replica
+       falcon-host restricted          as the forced command of an ssh key: serve, receive or console, and nothing else
        falcon-host prepare CLUSTER     makes the taps of this host's replica, and removes what an unclean end has left
        falcon-host tidy CLUSTER        removes what the replica has outside its directory
 
@@ -34,7 +37,9 @@ const environmentFolder = '/run/falcon';
 
 const say = (line: string): void => void process.stderr.write(`${line}\n`);
 
-const handlers: HandlersOf<typeof hostRequests> = {
+type Handlers = HandlersOf<typeof hostRequests>;
+
+const allHandlers: Handlers = {
   ...hostHandlers,
   'move-member': async (params) => {
     // Loaded late: most sessions are health checks, which must start quickly.
@@ -44,14 +49,14 @@ const handlers: HandlersOf<typeof hostRequests> = {
 };
 
 /** Until standard input ends. */
-async function serve(): Promise<void> {
+async function serve(handlers: Handlers): Promise<void> {
   const splitter = new LineSplitter();
   for await (const chunk of process.stdin) {
-    for (const line of splitter.take(chunk as Buffer)) void answer(line);
+    for (const line of splitter.take(chunk as Buffer)) void answer(line, handlers);
   }
 }
 
-async function answer(line: string): Promise<void> {
+async function answer(line: string, handlers: Handlers): Promise<void> {
   let id: Reply['id'] = null;
   let reply: Reply;
   try {
@@ -64,9 +69,22 @@ async function answer(line: string): Promise<void> {
   process.stdout.write(formatLine(reply));
 }
 
-/** Files that are empty in places stay so. Errors: HOST_UNREACHABLE if not all of it comes. */
-async function receive(cluster: string): Promise<void> {
+/** Nothing that was refused or cut short is left for `accept`. Errors: those of unpack and requireHarmless. */
+async function receive(cluster: string, allowed: AllowedPaths | null): Promise<void> {
   const folder = makeArriving(cluster);
+  try {
+    await unpack(folder);
+    if (allowed !== null) requireHarmless(folder, cluster, allowed);
+  } catch (error) {
+    rmSync(folder, { recursive: true, force: true });
+    throw error;
+  }
+  // The sender gives up what it has: here it must outlive a loss of power.
+  execFileSync('sync', ['--file-system', folder]);
+}
+
+/** Files that are empty in places stay so. Errors: HOST_UNREACHABLE if not all of it comes. */
+async function unpack(folder: string): Promise<void> {
   const child = spawn('tar', ['--extract', '--no-same-owner', '--directory', folder], {
     stdio: ['inherit', 'ignore', 'inherit'],
   });
@@ -74,15 +92,9 @@ async function receive(cluster: string): Promise<void> {
     child.once('error', (error) =>
       reject(new FalconError('HOST_UNREACHABLE', messageOf(error), { cause: error })),
     );
-    child.once('close', (code) => {
-      if (code === 0) {
-        // The sender gives up what it has: here it must outlive a loss of power.
-        execFileSync('sync', ['--file-system', folder]);
-        return resolve();
-      }
-      rmSync(folder, { recursive: true, force: true });
-      reject(new FalconError('HOST_UNREACHABLE', `tar ended with ${code}`));
-    });
+    child.once('close', (code) =>
+      code === 0 ? resolve() : reject(new FalconError('HOST_UNREACHABLE', `tar ended with ${code}`)),
+    );
   });
 }
 
@@ -100,12 +112,16 @@ async function prepared(cluster: string): Promise<ReturnType<typeof clusterHere>
   }
 }
 
-async function main([verb, name, ...rest]: readonly string[]): Promise<void> {
+/** `allowed`: null unless the key is restricted. */
+async function main([verb, name, ...rest]: readonly string[], allowed: AllowedPaths | null): Promise<void> {
   if (verb === '--help' || verb === '-h') return void process.stdout.write(`${help}\n`);
-  if (verb === 'serve' && name === undefined) return serve();
+  if (verb === 'restricted' && name === undefined)
+    return main(requestedWords(process.env['SSH_ORIGINAL_COMMAND']), requireAllowedPaths());
+  if (verb === 'serve' && name === undefined)
+    return serve(allowed === null ? allHandlers : restrictHandlers(allHandlers, allowed));
   if (name === undefined || rest.length > 0) throw new FalconError('USAGE', 'see falcon-host --help');
   const cluster = clusterIn(name);
-  if (verb === 'receive') return receive(cluster);
+  if (verb === 'receive') return receive(cluster, allowed);
   if (verb === 'console') return relayConsole(cluster);
   if (verb !== 'prepare' && verb !== 'tidy') throw new FalconError('USAGE', 'see falcon-host --help');
   if (verb === 'tidy') {
@@ -121,7 +137,7 @@ async function main([verb, name, ...rest]: readonly string[]): Promise<void> {
 }
 
 try {
-  await main(process.argv.slice(2));
+  await main(process.argv.slice(2), null);
   process.exitCode = exitCodes.ok;
 } catch (error) {
   say(formatError(error, 'falcon-host'));

@@ -19,8 +19,8 @@ export class FakeHosts {
   private readonly id = `fake-${randomBytes(3).toString('hex')}`;
   private readonly folder: string;
 
-  /** Sets FALCON_SSH until the test ends. */
-  constructor(t: Parameters<typeof temporaryDirectory>[0]) {
+  /** Sets FALCON_SSH until the test ends. `restricted`: as sshd does for a key with Falcon's forced command. */
+  constructor(t: Parameters<typeof temporaryDirectory>[0], { restricted = false } = {}) {
     this.folder = temporaryDirectory(t);
     this.lan = `${this.id}-lan`;
     t.teardown(() => this.remove());
@@ -38,6 +38,7 @@ export class FakeHosts {
       `for word; do host=$command; command=$word; done
 [ ! -e "${this.folder}/$host/away" ] || { echo "No route to host" >&2; exit 255; }
 echo "Welcome to $host"
+${restricted ? 'export SSH_ORIGINAL_COMMAND="$command"; command="falcon-host restricted"' : ''}
 PATH="${this.folder}:$PATH" exec ip netns exec "${this.id}-$host" sh -ec \\
   "mount --bind ${this.folder}/$host/lib /var/lib; mount --bind /dev/shm/${this.id}/$host /dev/shm; $command"`,
     );

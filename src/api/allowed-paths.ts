@@ -1,0 +1,97 @@
+/**
+ * The programs and files that other hosts may name in a VM's configuration on this one. Without such a limit, whoever can
+ * send a configuration could run any program as root, and give a guest any disk.
+ */
+import { readFileSync } from 'node:fs';
+import { dirname, isAbsolute, resolve } from 'node:path';
+
+import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
+import { bootDirectory, nodePaths } from './cluster.js';
+import type { ClusterConfig } from './config.js';
+import type { ClusterPlace } from './lifecycle.js';
+
+export const allowedPathsFile = process.env['FALCON_ALLOWED_PATHS'] ?? '/etc/falcon/allowed-paths';
+
+interface Named {
+  /** Like `guard.notify[0]`. */
+  readonly field: string;
+  readonly path: string;
+}
+
+/** They may begin with a slash, and are no paths of the host. */
+const notOfHost = /^(guard\.service\.path|vm\.append|vm\.disks\[\d+\]\.serial|output\..*)$/;
+
+export class AllowedPaths {
+  private readonly entries: readonly string[];
+
+  /** An entry that ends in a slash allows everything below it. */
+  constructor(entries: readonly string[]) {
+    this.entries = entries;
+  }
+
+  /** null: the host has no such file. Errors: CONFIG_UNREADABLE. */
+  static read(file = allowedPathsFile): AllowedPaths | null {
+    let text: string;
+    try {
+      text = readFileSync(file, 'utf8');
+    } catch (error) {
+      if (errnoOf(error) === 'ENOENT') return null;
+      throw new FalconError('CONFIG_UNREADABLE', messageOf(error), { cause: error });
+    }
+    const lines = text.split('\n').map((line) => line.trim());
+    const entries = lines.filter((line) => line !== '' && !line.startsWith('#'));
+    const relative = entries.find((entry) => !isAbsolute(entry));
+    if (relative !== undefined)
+      throw new FalconError('CONFIG_UNREADABLE', `${file}: ${JSON.stringify(relative)} is no absolute path`);
+    return new AllowedPaths(entries);
+  }
+
+  /** Errors: HOST_RESTRICTED. */
+  require({ field, path }: Named): void {
+    const covers = (entry: string): boolean =>
+      entry.endsWith('/') ? path.startsWith(entry) : path === entry;
+    if (path !== resolve(path) || !this.entries.some(covers))
+      throw new FalconError('HOST_RESTRICTED', `${path} is not in ${allowedPathsFile}`, { path: field });
+  }
+
+  /** What `before` has in the same field stays allowed: the host's own operator has put it there. Errors: HOST_RESTRICTED. */
+  requireConfig(place: ClusterPlace, before: ClusterConfig | null): void {
+    const kept = before === null ? [] : pathsOf(before);
+    for (const named of pathsOf(place.config)) {
+      const same = (one: Named): boolean => one.field === named.field && one.path === named.path;
+      const isKept = kept.some(same) && useOf(place.config, named) === useOf(before, named);
+      if (!isKept && !isOwn(place, named)) this.require(named);
+    }
+  }
+}
+
+/** For a change that another member has put into the log. Errors: HOST_RESTRICTED, CONFIG_UNREADABLE. */
+export function requireAllowedChange({ directory, config }: ClusterPlace, next: ClusterConfig): void {
+  AllowedPaths.read()?.requireConfig({ directory, config: next }, config);
+}
+
+/** Every absolute path, so that a field that is added later is limited too. */
+function pathsOf(value: unknown, field = ''): Named[] {
+  if (typeof value === 'string')
+    return isAbsolute(value) && !notOfHost.test(field) ? [{ field, path: value }] : [];
+  if (Array.isArray(value)) return value.flatMap((item, index) => pathsOf(item, `${field}[${index}]`));
+  if (typeof value !== 'object' || value === null) return [];
+  return Object.entries(value).flatMap(([key, item]) => pathsOf(item, field === '' ? key : `${field}.${key}`));
+}
+
+/** A program that stays must keep its arguments, since it may be a shell. A disk must stay on its host. */
+function useOf(config: ClusterConfig | null, { field }: Named): string | null {
+  const node = /^nodes\[(\d+)\]/.exec(field)?.[1];
+  if (node !== undefined) return config?.nodes[Number(node)]?.address ?? null;
+  if (field.startsWith('guard.notify')) return JSON.stringify(config?.guard.notify);
+  return field.startsWith('guard.service.command') ? JSON.stringify(config?.guard.service.command) : null;
+}
+
+/** Data in the cluster's own directory. The sender supplies those files, so none of them may be a program. */
+function isOwn({ directory, config }: ClusterPlace, { field, path }: Named): boolean {
+  if (path !== resolve(path)) return false;
+  if (field === 'vm.kernel' || field === 'vm.initrd') return dirname(path) === bootDirectory(directory);
+  const inNode = ({ name }: { readonly name: string }): boolean =>
+    dirname(path) === resolve(nodePaths(directory, name).directory, 'disks');
+  return /^nodes\[\d+\]\.disks\[/.test(field) && config.nodes.some(inNode);
+}

@@ -1,0 +1,80 @@
+/**
+ * `falcon-host restricted`: the forced command of the ssh key that a fleet's hosts use among themselves. It serves what
+ * Falcon asks for, runs nothing else, and accepts only configurations that keep to the host's allowed paths.
+ */
+import { lstatSync, readdirSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { AllowedPaths, allowedPathsFile } from '../api/allowed-paths.js';
+import { bootDirectory, loadConfig, mediaDirectory, openLastGood } from '../api/cluster.js';
+import { parseConfig } from '../api/config.js';
+import type { HandlersOf } from '../api/request-table.js';
+import { FalconError } from '../lib/errors.js';
+import type { hostRequests } from './host-requests.js';
+import { clusterHere } from './hosted.js';
+import { hostedClusters } from './unit.js';
+
+type Handlers = HandlersOf<typeof hostRequests>;
+
+/** The words before it make the client's login root. They are never run here. */
+const served = /(?:^| )falcon-host (serve|(?:receive|console) [a-z0-9-]+)$/;
+
+const setIdBits = 0o6000;
+
+/** The arguments of `falcon-host` in what the client asked sshd to run. Errors: HOST_RESTRICTED. */
+export function requestedWords(command: string | undefined): string[] {
+  const words = served.exec(command ?? '')?.[1];
+  if (words === undefined)
+    throw new FalconError('HOST_RESTRICTED', 'this key is for Falcon alone; use your own for other commands');
+  return words.split(' ');
+}
+
+/** Daemons limit changes that come through the log only if the file exists. Errors: HOST_RESTRICTED, CONFIG_UNREADABLE. */
+export function requireAllowedPaths(): AllowedPaths {
+  const allowed = AllowedPaths.read();
+  if (allowed === null)
+    throw new FalconError('HOST_RESTRICTED', `${allowedPathsFile} is missing; it may be empty`);
+  return allowed;
+}
+
+export function restrictHandlers(handlers: Handlers, allowed: AllowedPaths): Handlers {
+  const requireQemu = (qemu: string | null): void => {
+    if (qemu !== null) allowed.require({ field: 'qemu', path: qemu });
+  };
+  return {
+    ...handlers,
+    configure: (params) => {
+      const { directory, config: before } = clusterHere(params.cluster, openLastGood);
+      allowed.requireConfig({ directory, config: parseConfig(params.config) }, before);
+      return handlers.configure(params);
+    },
+    cpu: (params) => {
+      requireQemu(params.qemu);
+      return handlers.cpu(params);
+    },
+    'cpu-offer': (params) => {
+      requireQemu(params.qemu);
+      return handlers['cpu-offer'](params);
+    },
+  };
+}
+
+/** Of a cluster's directory that has been unpacked into `folder`. Errors: HOST_RESTRICTED, those of loadConfig. */
+export function requireHarmless(folder: string, cluster: string, allowed: AllowedPaths): void {
+  requirePlainFiles(folder);
+  const config = loadConfig(folder);
+  const folders = [mediaDirectory('.'), bootDirectory('.'), ...config.nodes.map(({ name }) => name)];
+  const expected = ['falcon.json', 'secret', ...folders];
+  // Such as the last valid configuration, which is used when falcon.json is not.
+  const other = readdirSync(folder).find((name) => !expected.includes(name));
+  if (other !== undefined) throw new FalconError('HOST_RESTRICTED', `${other} is no part of a new replica`);
+  allowed.requireConfig({ directory: join(hostedClusters, cluster), config }, null);
+}
+
+/** A link or a device node in the place of an image would give the guest any file of the host. */
+function requirePlainFiles(path: string): void {
+  const status = lstatSync(path);
+  if (status.isDirectory()) return readdirSync(path).forEach((name) => requirePlainFiles(join(path, name)));
+  if (!status.isFile() || status.nlink > 1 || (status.mode & setIdBits) !== 0)
+    throw new FalconError('HOST_RESTRICTED', `${path} is not a plain file`);
+}
