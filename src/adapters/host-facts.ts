@@ -122,7 +122,7 @@ function memlock(): number | null {
   return limit === undefined || limit === 'unlimited' ? null : Number(limit);
 }
 
-function freeBytes(path: string): number {
+export function freeBytes(path: string): number {
   const { bavail, bsize } = statfsSync(path);
   return bavail * bsize;
 }
@@ -132,7 +132,7 @@ function existingPart(path: string): string {
 }
 
 /** On the disk: files of guests have holes. */
-function usedBytes(path: string): number {
+export function usedBytes(path: string): number {
   try {
     const found = lstatSync(path);
     const own = found.blocks * blockBytes;

@@ -5,7 +5,7 @@ import { scopes, severities } from '../guard/types.js';
 import { timingSchema } from './cluster-config.js';
 import type { ClusterConfig } from './config.js';
 import type { EventRecord } from './events.js';
-import { hostSchema, orderSchema } from './fleet-order.js';
+import { hostSchema, needsSchema, orderSchema } from './fleet-order.js';
 import type { FleetEvent, FleetStatus } from './fleet.js';
 import type { Latencies } from './latencies.js';
 import { returns } from './request-table.js';
@@ -34,6 +34,7 @@ const safetyParams = z.object({
 
 const placement = z.object({
   memoryMiB: z.number().describe("The VM's memory."),
+  needs: needsSchema.optional().describe('What each replica needs besides: `{stagingMiB, resyncMiB, cpus, diskMiB}`.'),
   replicas: z.number().describe('How many hosts are needed.'),
   spread: z.enum(['rack', 'zone']).default('rack').describe('The hosts are in different ones, if possible.'),
   except: z.array(z.string()).default([]).describe('Hosts to leave out.'),

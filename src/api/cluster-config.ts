@@ -185,3 +185,8 @@ export const logSchema = z.strictObject({
       'How much of the log is kept on disk; at least `segmentBytes`. A replica that was away for longer is resynced. Up to a quarter and two segments more are kept for one that is catching up.',
     ),
 });
+
+/** The most that the log takes on disk. */
+export function logBytesOf({ retainBytes, segmentBytes }: z.output<typeof logSchema>): number {
+  return 1.25 * retainBytes + 2 * segmentBytes;
+}

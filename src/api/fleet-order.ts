@@ -10,6 +10,9 @@ import { clusterName, integer, ipv4Address, list, lowerCaseName, text } from './
 import { valueHidden } from './schema.js';
 
 const memoryMiB = integer({ min: 1, max: 64 * 1024 * 1024, unit: 'MiB' });
+const amount = integer({ min: 0, max: 2 ** 40 });
+const capacity = z.strictObject({ cpus: amount, vcpus: amount, diskMiB: amount });
+export const needsSchema = z.strictObject({ stagingMiB: amount, resyncMiB: amount, cpus: amount, diskMiB: amount });
 const scope = z.strictObject({ kind: z.enum(scopeKinds), name: lowerCaseName }).nullable();
 
 const password = z.custom<string>(
@@ -42,12 +45,14 @@ export const hostSchema = z.strictObject({
   power: text(/./, 'the URL of a BMC', 512).nullable().default(null),
   password: password.nullable().default(null),
   memoryMiB,
+  capacity: capacity.optional(),
 });
 
 const vm = z.strictObject({
   name: lowerCaseName,
   cluster: clusterName,
   memoryMiB,
+  needs: needsSchema.optional(),
   spread: z.enum(['rack', 'zone']).default('rack'),
   home: home.nullable().default(null),
   members: list(z.strictObject({ node: lowerCaseName, host: lowerCaseName }), {

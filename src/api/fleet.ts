@@ -12,6 +12,8 @@ export interface FleetHost extends Omit<HostSpec, 'password'> {
   readonly healthy: boolean | null;
   readonly maintained: boolean;
   readonly roomMiB: number;
+  /** What is left of `capacity`. */
+  readonly room?: { readonly vcpus: number; readonly diskMiB: number };
   readonly vms: readonly string[];
 }
 
@@ -29,6 +31,8 @@ export interface FleetVm {
 export interface FleetStatus {
   readonly hosts: readonly FleetHost[];
   readonly vms: readonly FleetVm[];
+  /** Orders may have `capacity` and `needs`: all members of the manager count them. */
+  readonly countsNeeds?: boolean;
   /** Of host HA, by scope: `all`, `zone a`, `cluster c`, `host h1`. */
   readonly switches: Readonly<Record<string, boolean>>;
   /** By scope and name. */

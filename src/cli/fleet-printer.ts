@@ -12,11 +12,16 @@ export function hostTable(hosts: readonly FleetHost[]): string[] {
       formatDuration(host.forMs),
       host.healthy === null ? 'not asked' : host.healthy ? 'answers' : 'silent',
       String(host.vms.length),
-      `${host.roomMiB} MiB`,
+      roomText(host),
       host.why,
       host.next,
     ]),
   ]);
+}
+
+function roomText({ roomMiB, room }: FleetHost): string {
+  if (room === undefined) return `${roomMiB} MiB`;
+  return `${roomMiB} MiB, ${room.vcpus} vCPUs, ${Math.floor(room.diskMiB / 1024)} GiB disk`;
 }
 
 export function vmTable(vms: readonly FleetVm[]): string[] {

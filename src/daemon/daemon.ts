@@ -176,7 +176,8 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     warn: (text) => logger.warn(text),
     recovered: () => nodeNames.forEach((_name, peer) => bootstrap?.reset(peer)),
   });
-  const manager = config.fleet ? new FleetMember(cluster, node, { replica, logger }) : null;
+  const spoken = (): number => bootstrap?.spoken ?? formats.protocol.oldest;
+  const manager = config.fleet ? new FleetMember(cluster, node, { replica, logger, spoken }) : null;
   const engine: ReplicaEngine = new ReplicaEngine(
     {
       core: {

@@ -12,9 +12,10 @@ import type { AdminHandlers } from '../api/server.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import type { LogReader } from '../engine/types.js';
 import { outlook } from '../fleet/outlook.js';
-import { isUsable, placeVm, roomsOf } from '../fleet/placement.js';
+import { isUsable, placeVm } from '../fleet/placement.js';
+import { demandText, fits, freeMiB, roomsOf } from '../fleet/room.js';
 import type { FleetState } from '../fleet/state.js';
-import type { HostRecord, HostSpec } from '../fleet/types.js';
+import type { HostRecord, HostSpec, Order } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { retrying } from '../manager/bmc-retry.js';
@@ -26,8 +27,16 @@ import { checkedHost, orderOf } from '../manager/order.js';
 import { simulatedHosts, simulatedVms } from '../manager/simulator.js';
 import { entryKinds } from '../ports/data-plane.js';
 import type { DataPlane, PlaneEvent } from '../ports/data-plane.js';
+import { verdictProtocol } from '../wire/engine-mail.js';
 import { decodeEntry } from '../wire/entry.js';
 import { Journal } from './journal.js';
+
+export interface FleetPorts {
+  readonly replica: NativeReplica;
+  readonly logger: Logger;
+  /** The newest protocol version that all members know. */
+  readonly spoken: () => number;
+}
 
 export class FleetMember implements LogReader {
   readonly handlers: AdminHandlers;
@@ -35,6 +44,7 @@ export class FleetMember implements LogReader {
   private readonly journal: Journal<FleetEvent>;
   private readonly kvm: KvmHosts;
   private readonly secret: Uint8Array;
+  private readonly spoken: () => number;
   private engine: ReplicaEngine | null = null;
   private plane: DataPlane | null = null;
   private now: () => number = () => 0;
@@ -43,8 +53,9 @@ export class FleetMember implements LogReader {
   constructor(
     cluster: Cluster,
     node: NodeConfig,
-    { replica, logger }: { readonly replica: NativeReplica; readonly logger: Logger },
+    { replica, logger, spoken }: FleetPorts,
   ) {
+    this.spoken = spoken;
     this.secret = cluster.secret;
     this.kvm = new KvmHosts(cluster.config.cluster);
     this.journal = new Journal(join(nodePaths(cluster.directory, node.name).directory, 'fleet-events'));
@@ -66,6 +77,8 @@ export class FleetMember implements LogReader {
       fleet: (params) => this.tell(params),
       'fleet-order': async ({ id, order }) => {
         const given = orderOf(order, cluster.secret);
+        if (hasNeeds(given) && !this.countsNeeds)
+          throw new FalconError('CHANGE_REFUSED', 'a member of the manager runs a release that counts only memory');
         const refusal = await this.manager.order(given, id);
         if (refusal !== null) throw new FalconError('CHANGE_REFUSED', refusal);
         return {};
@@ -98,6 +111,11 @@ export class FleetMember implements LogReader {
     return this.leads() === null ? null : (this.manager.log.fleet?.state ?? null);
   }
 
+  /** A member that ignored them would place replicas elsewhere than the others. */
+  private get countsNeeds(): boolean {
+    return this.spoken() >= verdictProtocol;
+  }
+
   passedOver(): void {
     this.manager.log.passedOver();
   }
@@ -119,18 +137,18 @@ export class FleetMember implements LogReader {
     if (fleet === null || this.leads() === null)
       throw new FalconError('NOT_PRIMARY', 'this member does not manage the fleet now');
     if (power !== undefined) return await this.tryPower(checkedHost(power, this.secret));
-    if (wish === undefined) return statusOf(fleet.state, this.manager.time);
-    const { memoryMiB, spread, replicas, except } = wish;
-    const hosts = placeVm(fleet.state, { memoryMiB, spread }, replicas, except);
+    if (wish === undefined) return { ...statusOf(fleet.state, this.manager.time), countsNeeds: this.countsNeeds };
+    const { replicas, except } = wish;
+    const hosts = placeVm(fleet.state, wish, replicas, except);
     if (hosts !== null) return hosts;
     const rooms = roomsOf(fleet.state);
     const fit = fleet.state.hosts.filter(
-      (host) => isUsable(host) && (rooms.get(host.name) ?? 0) >= memoryMiB,
+      (host) => isUsable(host) && fits(rooms.get(host.name)!, wish),
     );
     const names = fit.length === 0 ? 'none' : fit.map(({ name }) => name).join(', ');
     throw new FalconError(
       'CHANGE_REFUSED',
-      `not enough hosts are healthy and have ${memoryMiB} MiB: ${replicas} are needed, and there are ${names}`,
+      `not enough hosts are healthy and have ${demandText(wish)}: ${replicas} are needed, and there are ${names}`,
     );
   }
 
@@ -146,6 +164,11 @@ export class FleetMember implements LogReader {
     );
     return says === 'unknown' ? refuse('it does not report whether the host is on') : says;
   }
+}
+
+function hasNeeds(order: Order): boolean {
+  if (order.type === 'add-host') return order.host.capacity !== undefined;
+  return order.type === 'add-vm' && order.vm.needs !== undefined;
 }
 
 function entriesOf(replica: NativeReplica): LogEntry[] {
@@ -170,13 +193,15 @@ function statusOf(state: FleetState, now: number): FleetStatus {
   const rooms = roomsOf(state);
   return {
     hosts: state.hosts.map((host) => {
-      const { name, zone, cluster, rack, provider, reach, address, power, memoryMiB } = host;
+      const { name, zone, cluster, rack, provider, reach, address, power, memoryMiB, capacity } = host;
+      const room = rooms.get(name)!;
       return {
         ...{ name, zone, cluster, rack, provider, reach, address, power, memoryMiB },
         ...{ state: host.state, why: host.why, healthy: host.healthy, maintained: host.maintained },
         forMs: Math.round(now - host.since),
         next: outlook(state, host, now),
-        roomMiB: rooms.get(name) ?? 0,
+        roomMiB: freeMiB(room),
+        ...(capacity && { capacity, room: { vcpus: room.vcpus, diskMiB: room.diskMiB } }),
         vms: state.vms.filter((vm) => vm.members.some((member) => member.host === name)).map((vm) => vm.name),
       };
     }),

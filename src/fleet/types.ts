@@ -39,6 +39,27 @@ export interface HostSpec {
   readonly password: string | null;
   /** For guests. */
   readonly memoryMiB: number;
+  /** Absent: only memory is counted. */
+  readonly capacity?: Capacity | undefined;
+}
+
+export interface Capacity {
+  /** No VM with more vCPUs is placed there. */
+  readonly cpus: number;
+  /** Of all its guests together. */
+  readonly vcpus: number;
+  /** For disk images and logs. */
+  readonly diskMiB: number;
+}
+
+/** Of each replica, besides the guest's memory. */
+export interface Needs {
+  /** Of the checkpoint stream. */
+  readonly stagingMiB: number;
+  /** Only during a resync, so the VMs of a host share it. */
+  readonly resyncMiB: number;
+  readonly cpus: number;
+  readonly diskMiB: number;
 }
 
 export interface VmSpec {
@@ -46,6 +67,8 @@ export interface VmSpec {
   /** Of its Falcon cluster: /var/lib/falcon/CLUSTER on its hosts. */
   readonly cluster: string;
   readonly memoryMiB: number;
+  /** Absent: only its memory is counted. */
+  readonly needs?: Needs | undefined;
   /** Its replicas are in different ones, as far as there are any. */
   readonly spread: 'rack' | 'zone';
   /** Of a VM with one replica: its falcon.json, by which another host can start it. null: nobody can. */

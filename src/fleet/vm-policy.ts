@@ -6,6 +6,7 @@
 import type { Milliseconds } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import { nextHost } from './placement.js';
+import { demandText } from './room.js';
 import type { FleetState } from './state.js';
 import { isSameToken } from './types.js';
 import type { FindingOf, HostRecord, MemberRecord, Token, VmAction, VmRecord } from './types.js';
@@ -181,7 +182,7 @@ export class VmPolicy {
       // A VM with one replica does not run meanwhile.
       const wait = vm.members.length === 1 ? restMs : retryMs;
       if (vm.avoids.length > 0) vm.forgivenAt ??= this.state.time + wait;
-      return this.lacks(vm, `${failed} host is healthy and has ${vm.memoryMiB} MiB for replica ${node}`);
+      return this.lacks(vm, `${failed} host is healthy and has ${demandText(vm)} for replica ${node}`);
     }
     this.lacks(vm, null);
     this.order(vm, { kind, node: member.node, from: member.host, to: to.name, token: this.token });

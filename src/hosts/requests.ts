@@ -1,7 +1,7 @@
 /** What `falcon-host` does on a machine for commands on others. */
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, statfsSync } from 'node:fs';
-import { totalmem } from 'node:os';
+import { availableParallelism, totalmem } from 'node:os';
 import { join } from 'node:path';
 
 import { hasKvm, whyItDoesNotBoot } from '../adapters/accelerator.js';
@@ -10,6 +10,7 @@ import { bridgesHere } from '../adapters/bridge.js';
 import { probeCpu, probeOffer } from '../adapters/cpu-probe.js';
 import { sizeOf } from '../adapters/disk-files.js';
 import { kernelFiles } from '../adapters/guest-files.js';
+import { freeBytes, usedBytes } from '../adapters/host-facts.js';
 import { oneEmulated } from '../adapters/qemu-arguments.js';
 import { adminRequests } from '../api/admin-requests.js';
 import type { AdminInput, AdminMethod } from '../api/admin-requests.js';
@@ -44,6 +45,10 @@ export interface HostSurvey extends Build {
   readonly memoryMiB: number;
   /** Guests live there. */
   readonly sharedMemoryMiB: number;
+  /** These two are absent in earlier releases. */
+  readonly cpus?: number;
+  /** Free, where clusters are kept, with what those there have taken already. */
+  readonly diskMiB?: number;
   /** The address at which the session came in; null: it tells none. */
   readonly address: string | null;
   /** Of the replicas that live there. */
@@ -203,6 +208,8 @@ async function survey(): Promise<HostSurvey> {
     bridges: bridgesHere(),
     memoryMiB: Math.floor(totalmem() / mebibyte),
     sharedMemoryMiB: Math.floor((shm.bsize * shm.blocks) / mebibyte),
+    cpus: availableParallelism(),
+    diskMiB: Math.floor((freeBytes(hostedClusters) + usedBytes(hostedClusters)) / mebibyte),
     address,
     ports: portsTaken(),
     clusters: readdirSync(hostedClusters),

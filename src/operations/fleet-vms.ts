@@ -1,7 +1,9 @@
 /** Handing a VM over to a fleet, and taking it back. */
 import { sharedStorage } from '../adapters/alive.js';
+import { logSchema } from '../api/cluster-config.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import type { FleetHost, FleetVm } from '../api/fleet.js';
+import type { Demand } from '../fleet/room.js';
 import type { VmPlace, VmSpec } from '../fleet/types.js';
 import { cpuHostAt } from '../hosts/cpu-host.js';
 import type { CpuHost } from '../hosts/cpu-host.js';
@@ -15,6 +17,8 @@ import { waitUntil } from '../lib/time.js';
 import { createCluster } from './create.js';
 import type { ClusterSpec } from './create.js';
 import { placeByCpu } from './fleet-cpus.js';
+import { needsOf, onlyMemoryCounts } from './fleet-needs.js';
+import type { VmSize } from './fleet-needs.js';
 import { askManager, fleetStatus, orderFleet } from './fleet.js';
 import type { Output } from './output.js';
 import { startCluster } from './start.js';
@@ -26,7 +30,7 @@ interface NewVm {
   readonly cluster: Omit<ClusterSpec, 'machines'>;
   /** The `vm` section of its configuration. */
   readonly guest: object;
-  readonly memoryMiB: number;
+  readonly size: VmSize;
   readonly cpu: CpuSpec;
 }
 
@@ -47,23 +51,25 @@ export async function addVm(
   { name, spread, source }: AddVmParams,
   output: Output,
 ): Promise<number> {
-  const { hosts, vms } = await fleetStatus(fleet);
+  const { hosts, vms, countsNeeds = false } = await fleetStatus(fleet);
+  const counted = ({ memoryMiB, needs }: Demand): Demand => ({ memoryMiB, ...(countsNeeds && needs && { needs }) });
   const refuse = (known: FleetVm | undefined): void => {
     if (known !== undefined) throw new FalconError('CHANGE_REFUSED', `there is a VM ${known.name} already`);
   };
   refuse(vms.find((vm) => vm.name === name));
-  const choose: Choose = async (memoryMiB, replicas, except = []) => {
+  const choose: Choose = async (demand, replicas, except = []) => {
     // Of a host that was added a moment ago nobody knows yet whether it is well.
     const isAsked = async (): Promise<boolean> =>
       (await fleetStatus(fleet)).hosts.every(({ healthy }) => healthy !== null);
     await waitUntil(isAsked, { timeoutMs: bounds.adminTransferMs, everyMs: bounds.pollMs });
     return (await askManager(fleet, 'fleet', {
-      place: { memoryMiB, spread, replicas, except },
+      place: { ...counted(demand), spread, replicas, except },
     })) as readonly string[];
   };
-  const take = async (found: FoundVm, place: OpenCluster | null): Promise<number> => {
+  const take = async ({ demand, ...found }: FoundVm, place: OpenCluster | null): Promise<number> => {
     refuse(vms.find((vm) => vm.cluster === found.cluster));
-    await lookAfter(fleet, { name, spread, ...found }, place);
+    await lookAfter(fleet, { name, spread, ...found, ...counted(demand) }, place);
+    if (!countsNeeds && demand.needs !== undefined) output.say(onlyMemoryCounts);
     output.out(`the fleet manages ${name}, on ${found.members.map(({ host }) => host).join(', ')}`);
     return exitCodes.ok;
   };
@@ -114,12 +120,12 @@ async function lookAfter(fleet: OpenCluster, vm: VmSpec, place: OpenCluster | nu
 
 interface FoundVm {
   readonly cluster: string;
-  readonly memoryMiB: number;
+  readonly demand: Demand;
   readonly members: readonly VmPlace[];
   readonly home: string | null;
 }
 
-type Choose = (memoryMiB: number, replicas: number, except?: readonly string[]) => Promise<readonly string[]>;
+type Choose = (demand: Demand, replicas: number, except?: readonly string[]) => Promise<readonly string[]>;
 
 /** Makes and starts a VM where the fleet has room. Returns the exit code of startCluster. Errors: CHANGE_REFUSED if there is no room, those of createCluster and startCluster. */
 async function makeVm(
@@ -128,11 +134,12 @@ async function makeVm(
     hosts,
     choose,
   }: { readonly name: string; readonly hosts: readonly FleetHost[]; readonly choose: Choose },
-  { directory, cluster, guest, memoryMiB, cpu }: NewVm,
+  { directory, cluster, guest, size, cpu }: NewVm,
   output: Output,
 ): Promise<number> {
+  const demand = { memoryMiB: size.memoryMiB, needs: needsOf(size, cluster.nodes, logSchema.parse({})) };
   const place = (except: readonly string[]): Promise<readonly string[]> =>
-    choose(memoryMiB, cluster.nodes, except);
+    choose(demand, cluster.nodes, except);
   const hostNamed = (one: string): CpuHost => cpuHostAt(hosts.find((known) => known.name === one)!.reach);
   const chosen = await placeByCpu(cpu, { place, hostNamed }, output);
   output.say(`${name} goes to ${chosen.join(', ')}`);
@@ -153,14 +160,14 @@ async function makeVm(
 }
 
 async function simulate(name: string, memoryMiB: number, choose: Choose): Promise<FoundVm> {
-  const members = (await choose(memoryMiB, 3)).map((host, i) => ({ node: `h${i + 1}`, host }));
-  return { cluster: `${name}-00000000`, memoryMiB, members, home: null };
+  const members = (await choose({ memoryMiB }, 3)).map((host, i) => ({ node: `h${i + 1}`, host }));
+  return { cluster: `${name}-00000000`, demand: { memoryMiB }, members, home: null };
 }
 
 async function findVm(place: OpenCluster, hosts: readonly FleetHost[]): Promise<FoundVm> {
   const { config } = place;
   const members = membersOf(config, hosts);
-  return { cluster: config.cluster, memoryMiB: memoryOf(config), members, home: await homeOf(place) };
+  return { cluster: config.cluster, demand: demandOf(config), members, home: await homeOf(place) };
 }
 
 /**
@@ -189,9 +196,12 @@ async function letStart({ ssh }: NodeConfig, cluster: string, always: boolean): 
   return said.needed;
 }
 
-function memoryOf({ vm, cluster }: ClusterConfig): number {
+/** Disks that all nodes keep elsewhere take nothing of what the fleet counts. */
+function demandOf({ vm, cluster, nodes, log }: ClusterConfig): Demand {
   if (vm.kind !== 'qemu') throw new FalconError('USAGE', `${cluster} has no VM`);
-  return vm.memoryMiB;
+  const inDirectory = nodes.some(({ disks }) => disks.length === 0);
+  const diskMiB = inDirectory ? vm.disks.reduce((sum, { sizeMiB }) => sum + sizeMiB, 0) : 0;
+  return { memoryMiB: vm.memoryMiB, needs: needsOf({ ...vm, diskMiB }, nodes.length, log) };
 }
 
 /** Errors: USAGE if a replica lives on a host that the fleet does not have. */

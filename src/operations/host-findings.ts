@@ -1,5 +1,6 @@
 /** What a host lacks for a replica, and what helps. */
 import type { HostFacts } from '../adapters/host-facts.js';
+import { logBytesOf } from '../api/cluster-config.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import { mebibyte } from '../lib/disks.js';
 import { formatBytes } from '../lib/units.js';
@@ -257,5 +258,5 @@ function guestBytes(config: ClusterConfig | null): number {
 
 /** Up to a quarter and two segments more than is kept. */
 function logBytes(config: ClusterConfig | null): number {
-  return config === null ? 0 : 1.25 * config.log.retainBytes + 2 * config.log.segmentBytes;
+  return config === null ? 0 : logBytesOf(config.log);
 }

@@ -67,6 +67,10 @@ t.test('a fleet', { timeout: timeoutMs }, async (t) => {
     err: /CHANGE_REFUSED.*there is a host h1 already/,
   });
   t.match(falcon('host add h9 --bmc ipmi://a:b@c --simulated', script('x')), { err: /others can see/ });
+  writeFileSync(script('h8'), '{}');
+  done('host add h8 --memory 4G --vcpus 8 --disk 10G --simulated', script('h8'));
+  t.match(done('host list'), /h8 .* 4096 MiB, 8 vCPUs, 10 GiB disk/);
+  done('host remove h8');
   for (const name of ['v1', 'v2', 'v3']) done(`vm add ${name} --simulated 1G`);
   t.match(falcon('vm add v4 --simulated 64G'), { status: 8, err: /not enough hosts/ });
   await isProtected();

@@ -17,6 +17,7 @@ const directory = join(repositoryRoot, 'test/scenario/fleet');
 const seen = new Set<string>();
 
 /**
+ * `capacity=CPUS,VCPUS,DISK` goes with `hosts`, and `needs=STAGING,RESYNC,CPUS,DISK` with `vm` and `place`.
  * Verbs: `hosts NAME... [power=none] [zone=Z] [cluster=C] [rack=R] [memory=MIB]`; `vm NAME HOST... [memory=MIB]`; `on|off [KIND NAME]`; `set [KIND NAME] SETTING VALUE`;
  * `maintain|release HOST`; `remove host|vm NAME`; `well|ill HOST...`; `boots HOST ID`; `neighbours HOST active|inactive|unknown`; `reset HOST done|failed`; `power HOST on|off|unknown`; `spared HOST active|unknown`;
  * `seen VM HOST=STATE...`; `setting NAME HOST...`: what counts for each; `place COUNT [memory=MIB] [spread=zone]`: where a new VM would go; `moved VM done|failed`; `pass SECONDS`; `states`; `restart`: what is known is written down and read again.
@@ -39,6 +40,12 @@ class Bench {
     const names = words.filter((word) => !word.includes('='));
     const [name = '', how = ''] = names;
     const memoryMiB = Number(value('memory', '1024'));
+    const figures = <Name extends string>(key: string, fields: Name[]) => {
+      const given = value(key, '').split(',');
+      const entries = fields.map((field, i) => [field, Number(given[i])]);
+      return given.length === 1 ? undefined : (Object.fromEntries(entries) as Record<Name, number>);
+    };
+    const needs = figures('needs', ['stagingMiB', 'resyncMiB', 'cpus', 'diskMiB']);
     const scopeOf = (kind?: string, of?: string): Scope =>
       kind === undefined || of === undefined ? null : ({ kind, name: of } as NonNullable<Scope>);
     switch (verb) {
@@ -51,6 +58,7 @@ class Bench {
               ...{ zone: value('zone', 'z'), cluster: value('cluster', 'c'), rack: value('rack', host) },
               power: value('power', 'ipmi://bmc') === 'none' ? null : 'ipmi://bmc',
               password: null,
+              capacity: figures('capacity', ['cpus', 'vcpus', 'diskMiB']),
             },
           });
         return;
@@ -60,7 +68,7 @@ class Bench {
         const home = words.includes('home=shared') ? '{}' : null;
         return this.order({
           type: 'add-vm',
-          vm: { name, cluster: `${name}-0`, memoryMiB, spread, home, members },
+          vm: { name, cluster: `${name}-0`, memoryMiB, needs, spread, home, members },
         });
       }
       case 'on':
@@ -150,7 +158,7 @@ class Bench {
         return;
       case 'place': {
         const spread = value('spread', 'rack') as 'rack' | 'zone';
-        const hosts = placeVm(this.fleet.state, { memoryMiB, spread }, Number(name));
+        const hosts = placeVm(this.fleet.state, { memoryMiB, needs, spread }, Number(name));
         this.trace.push(hosts === null ? 'no hosts' : hosts.join(' '));
         return;
       }

@@ -84,7 +84,7 @@ t.test('a machine that is gone is not waited for', async (t) => {
     { node: 'h2', role: 'backup' },
     {
       node: 'h3',
-      error: { code: 'HOST_UNREACHABLE', message: /h3 does not answer, and h1 does not hear it/ },
+      error: { code: 'HOST_UNREACHABLE', message: /h3 does not answer, and is unreachable from h1/ },
     },
   ]);
   t.same(

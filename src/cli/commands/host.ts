@@ -1,14 +1,17 @@
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 
+import type { Capacity, HostSpec } from '../../fleet/types.js';
 import { cpuHostAt } from '../../hosts/cpu-host.js';
 import { surveyHost } from '../../hosts/delivery.js';
+import type { HostSurvey } from '../../hosts/requests.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
-import { parseMemory } from '../../lib/typed-values.js';
+import { parseCount, parseMemory, parseSize } from '../../lib/typed-values.js';
 import { bestOf } from '../../operations/cpu-choice.js';
 import { reportUnfitVms } from '../../operations/fleet-cpus.js';
+import { onlyMemoryCounts } from '../../operations/fleet-needs.js';
 import { askManager, fleetStatus, orderFleet } from '../../operations/fleet.js';
 import type { Command, Options, Output } from '../command.js';
 import { hostTable } from '../fleet-printer.js';
@@ -16,6 +19,8 @@ import { fleetOption, openFleet } from '../fleet.js';
 
 /** For the host's own system. */
 const reservedMiB = 1024;
+/** Passive backups, two thirds of the replicas, need almost no CPU. */
+const vcpusPerCpu = 4;
 
 export const hostAdd: Command = {
   name: 'host add',
@@ -38,6 +43,8 @@ export const hostAdd: Command = {
       value: 'SIZE',
       help: 'for guests [all but 1 GiB, and what /dev/shm has room for]',
     },
+    vcpus: { type: 'string', value: 'N', help: `of all its guests together [${vcpusPerCpu} for each CPU]` },
+    disk: { type: 'string', value: 'SIZE', help: 'for disk images and logs [what /var/lib/falcon has room for]' },
     zone: { type: 'string', value: 'NAME', fallback: 'default', help: 'its zone' },
     cluster: {
       type: 'string',
@@ -62,7 +69,11 @@ export const hostAdd: Command = {
   async run(_directory, options, output) {
     const name = options.needed('NAME');
     const fleet = openFleet(options);
-    const host = { ...(await describeHost(name, options, output)), name, ...passwordOf(options) };
+    const status = await fleetStatus(fleet);
+    const { capacity, ...found } = await describeHost(name, options, output);
+    const counted = status.countsNeeds === true && capacity !== undefined;
+    if (!counted && capacity !== undefined) output.say(onlyMemoryCounts);
+    const host = { ...found, ...(counted && { capacity }), name, ...passwordOf(options) };
     const { zone, cluster, rack, bmc } = {
       ...{ zone: options.needed('zone'), cluster: options.needed('cluster') },
       ...{ rack: options.value('rack') ?? name, bmc: options.value('bmc') },
@@ -75,7 +86,7 @@ export const hostAdd: Command = {
       output.say(`its BMC reports ${says}`);
     }
     if (host.provider === 'kvm')
-      await reportUnfitVms(cpuHostAt(host.reach, name), await fleetStatus(fleet), output);
+      await reportUnfitVms(cpuHostAt(host.reach, name), status, output);
     await orderFleet(fleet, { type: 'add-host', host: spec });
     output.out(`${name} is part of the fleet`);
     return exitCodes.ok;
@@ -86,7 +97,7 @@ async function describeHost(
   name: string,
   options: Options,
   output: Output,
-): Promise<{ provider: 'kvm' | 'simulator'; reach: string; address: string; memoryMiB: number }> {
+): Promise<Pick<HostSpec, 'provider' | 'reach' | 'address' | 'memoryMiB' | 'capacity'>> {
   const memory = options.value('memory');
   const simulated = options.value('simulated');
   if (simulated !== null)
@@ -97,6 +108,7 @@ async function describeHost(
         address: options.value('address') ?? '127.0.0.1',
       },
       memoryMiB: parseMemory(memory ?? '64G'),
+      capacity: capacityOf(options, {}),
     };
   const reach = options.value('ssh') ?? `root@${name}`;
   const survey = await surveyHost(reach);
@@ -114,7 +126,18 @@ async function describeHost(
     reach,
     address,
     memoryMiB: memory === null ? Math.max(1, free) : parseMemory(memory),
+    capacity: capacityOf(options, survey),
   };
+}
+
+/** undefined: neither the host nor the options give both figures. Errors: USAGE. */
+function capacityOf(options: Options, found: Pick<HostSurvey, 'cpus' | 'diskMiB'>): Capacity | undefined {
+  const [count, size] = [options.value('vcpus'), options.value('disk')];
+  const vcpus = count === null ? found.cpus && vcpusPerCpu * found.cpus : parseCount(count, '--vcpus');
+  const diskMiB = size === null ? found.diskMiB : parseSize(size, '--disk');
+  if (vcpus !== undefined && diskMiB !== undefined) return { cpus: found.cpus ?? vcpus, vcpus, diskMiB };
+  if (count === null && size === null) return undefined;
+  throw new FalconError('USAGE', 'this host reports neither figure, so it needs both --vcpus and --disk');
 }
 
 function passwordOf(options: Options): { password: string | null } {

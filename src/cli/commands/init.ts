@@ -89,7 +89,7 @@ export function describeGuest(options: Options, onMachines?: boolean): object {
 }
 
 /** Errors: USAGE. */
-function describeDisks(sizes: string | null): object[] {
+export function describeDisks(sizes: string | null): { name: string; sizeMiB: number }[] {
   return (sizes?.split(',') ?? []).map((size, index) => ({
     name: `disk${index}`,
     sizeMiB: parseSize(size, '--disk'),

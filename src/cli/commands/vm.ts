@@ -1,5 +1,5 @@
 import { exitCodes } from '../../lib/errors.js';
-import { parseMemory } from '../../lib/typed-values.js';
+import { parseCount, parseMemory } from '../../lib/typed-values.js';
 import { addVm, removeVm } from '../../operations/fleet-vms.js';
 import type { VmSource } from '../../operations/fleet-vms.js';
 import { fleetStatus } from '../../operations/fleet.js';
@@ -7,7 +7,7 @@ import type { Command, Options } from '../command.js';
 import { vmTable } from '../fleet-printer.js';
 import { fleetOption, openFleet } from '../fleet.js';
 import { clusterSpecOf, describeMachine } from '../new-cluster.js';
-import { describeGuest, init } from './init.js';
+import { describeDisks, describeGuest, init } from './init.js';
 
 /** What a VM is made of; where its replicas go is the fleet's affair. */
 const newVmOptions = Object.fromEntries(
@@ -62,7 +62,11 @@ function sourceOf(options: Options, name: string): VmSource {
     directory,
     cluster: clusterSpecOf(options, name),
     guest: describeGuest(options, true),
-    memoryMiB: parseMemory(options.needed('memory')),
+    size: {
+      memoryMiB: parseMemory(options.needed('memory')),
+      cpus: parseCount(options.needed('cpus'), '--cpus'),
+      diskMiB: describeDisks(options.value('disk')).reduce((sum, { sizeMiB }) => sum + sizeMiB, 0),
+    },
     cpu: { ...describeMachine(options), accelerator },
   };
 }

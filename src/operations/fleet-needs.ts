@@ -1,0 +1,29 @@
+/** What a replica of a VM takes from its host besides the guest's memory. */
+import { stagingMiBOf } from '../api/backups.js';
+import { logBytesOf } from '../api/cluster-config.js';
+import type { ClusterConfig } from '../api/config.js';
+import type { Needs } from '../fleet/types.js';
+import { mebibyte } from '../lib/disks.js';
+
+export interface VmSize {
+  readonly memoryMiB: number;
+  readonly cpus: number;
+  /** Of the disks that are kept in the node's directory. */
+  readonly diskMiB: number;
+}
+
+/** Any replica may become primary, which holds so many checkpoints' worth (docs/concepts/backup-modes.md). */
+const stagedCheckpoints = 3.5;
+
+export const onlyMemoryCounts =
+  'warning: a member of the manager is unreachable or runs an earlier release, so placement counts only memory for this';
+
+export function needsOf(size: VmSize, replicas: number, log: ClusterConfig['log']): Needs {
+  const replicated = replicas > 1;
+  return {
+    stagingMiB: replicated ? Math.ceil(stagedCheckpoints * stagingMiBOf(size)) : 0,
+    resyncMiB: replicated ? size.memoryMiB : 0,
+    cpus: size.cpus,
+    diskMiB: size.diskMiB + Math.ceil(logBytesOf(log) / mebibyte),
+  };
+}
