@@ -81,12 +81,18 @@ export class DiskNoteFile implements DiskNotes {
   /** A failed batch may have left its record. It has to be gone before anyone else's writes count as `whole`. */
   private journalStale = false;
   private advanceAtMs = 0;
+  private readonly warn: (text: string) => void;
 
   /**
    * `disks`: of this host; none on a witness. Makes the images that are missing. Errors: DISK_FAILED, CONFIG_UNREADABLE if the file is
    * damaged.
    */
-  constructor(directory: string, disks: readonly DiskPlace[]) {
+  constructor(
+    directory: string,
+    disks: readonly DiskPlace[],
+    warn: (text: string) => void = () => undefined,
+  ) {
+    this.warn = warn;
     requireStorage(directory, disks);
     this.path = join(directory, noteName);
     this.disks = disks;
@@ -155,8 +161,9 @@ export class DiskNoteFile implements DiskNotes {
     this.advanceAtMs = Infinity;
     void this.identity
       .advance()
-      // Storing the note reports a failing file system.
-      .catch(() => undefined)
+      .catch((error: unknown) =>
+        this.warn(`DISK_FAILED: cannot record the images' times: ${messageOf(error)}`),
+      )
       .finally(() => (this.advanceAtMs = performance.now() + bounds.diskNoteEveryMs));
   }
 

@@ -10,6 +10,7 @@
 import { createHash } from 'node:crypto';
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, readSync, statSync } from 'node:fs';
 import type { BigIntStats } from 'node:fs';
+import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 
 import { bounds } from '../lib/bounds.js';
@@ -108,10 +109,7 @@ export class DiskIdentity {
   async advance(): Promise<void> {
     const { stored } = this;
     if (stored?.seal !== null) return;
-    const images = this.disks.map((disk, at) => {
-      const [before, now] = [stored.images[at]!, imageOf(disk)];
-      return now.id === before.id ? now : before;
-    });
+    const images = await Promise.all(this.disks.map(({ path }, at) => advanced(stored.images[at]!, path)));
     const changed = this.disks.filter((_, at) => images[at]!.modifiedMs !== stored.images[at]!.modifiedMs);
     for (const { path } of changed) await forceFile(path);
     if (changed.length > 0 && this.stored === stored) this.store({ ...stored, images });
@@ -134,6 +132,13 @@ function imageOf({ name, path }: DiskPlace): Image {
   const status = statSync(path, { bigint: true });
   if (status.isFile()) return { name, id: fileId(status), modifiedMs: Number(status.mtimeMs) };
   return { name, id: deviceId(status.rdev), modifiedMs: 0 };
+}
+
+/** Off the event loop: on NFS, stat first writes the file's dirty pages back. */
+async function advanced(before: Image, path: string): Promise<Image> {
+  const status = await stat(path, { bigint: true });
+  const same = status.isFile() && fileId(status) === before.id;
+  return same ? { ...before, modifiedMs: Number(status.mtimeMs) } : before;
 }
 
 function changedAfter({ path }: DiskPlace, ms: number): boolean {

@@ -147,7 +147,9 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     log: (level, text) => logger[level](text),
   });
   let stopWanted = false;
-  const disks = hasDisks ? new DiskNoteFile(paths.directory, diskPlaces(shaped, node)) : null;
+  const disks = hasDisks
+    ? new DiskNoteFile(paths.directory, diskPlaces(shaped, node), (text) => logger.warn(text))
+    : null;
   const { guest, machine, hardware, qemu = null, cpu = null } = makeGuest(shaped, node, replica);
   const plane = new NativePlane(replica, () => {
     if (!forces(engine.safety.state)) forced.writes();
