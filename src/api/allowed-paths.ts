@@ -21,10 +21,13 @@ interface Named {
 /** They may begin with a slash, and are no paths of the host. */
 const notOfHost = /^(guard\.service\.path|vm\.append|vm\.disks\[\d+\]\.serial|output\..*)$/;
 
+/** A directory that is allowed for disks may be writable by others, so each of these needs an entry of its own. */
+const programs = ['vm.qemu', 'guard.notify[0]', 'guard.service.command[0]'];
+
 export class AllowedPaths {
   private readonly entries: readonly string[];
 
-  /** An entry that ends in a slash allows everything below it. */
+  /** An entry that ends in a slash allows all data below it. */
   constructor(entries: readonly string[]) {
     this.entries = entries;
   }
@@ -49,7 +52,7 @@ export class AllowedPaths {
   /** Errors: HOST_RESTRICTED. */
   require({ field, path }: Named): void {
     const covers = (entry: string): boolean =>
-      entry.endsWith('/') ? path.startsWith(entry) : path === entry;
+      entry.endsWith('/') && !programs.includes(field) ? path.startsWith(entry) : path === entry;
     if (path !== resolve(path) || !this.entries.some(covers))
       throw new FalconError('HOST_RESTRICTED', `${path} is not in ${allowedPathsFile}`, { path: field });
   }
@@ -76,7 +79,9 @@ function pathsOf(value: unknown, field = ''): Named[] {
     return isAbsolute(value) && !notOfHost.test(field) ? [{ field, path: value }] : [];
   if (Array.isArray(value)) return value.flatMap((item, index) => pathsOf(item, `${field}[${index}]`));
   if (typeof value !== 'object' || value === null) return [];
-  return Object.entries(value).flatMap(([key, item]) => pathsOf(item, field === '' ? key : `${field}.${key}`));
+  return Object.entries(value).flatMap(([key, item]) =>
+    pathsOf(item, field === '' ? key : `${field}.${key}`),
+  );
 }
 
 /** A program that stays must keep its arguments, since it may be a shell. A disk must stay on its host. */

@@ -4,9 +4,8 @@
  * `falcond@CLUSTER` runs it before and after the replica.
  */
 import { execFileSync, spawn } from 'node:child_process';
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 
-import type { AllowedPaths } from '../api/allowed-paths.js';
 import { openLastGood } from '../api/cluster.js';
 import { refuseSecondStart } from '../api/lifecycle.js';
 import { errorReply, formatLine, LineSplitter, parseRequest } from '../api/protocol.js';
@@ -20,8 +19,8 @@ import { relayConsole } from './console-link.js';
 import { hostRequests } from './host-requests.js';
 import { clusterHere, clusterIn } from './hosted.js';
 import { prepareHost, tidyHost } from './local-host.js';
-import { hostHandlers, makeArriving } from './requests.js';
-import { requestedWords, requireAllowedPaths, requireHarmless, restrictHandlers } from './restricted.js';
+import { arriving, hostHandlers, makeUnpacking } from './requests.js';
+import { requestedWords, requireHarmless, restrictHandlers } from './restricted.js';
 
 const help = `usage: falcon-host serve               answers requests on standard input, one JSON object a line
        falcon-host receive CLUSTER     unpacks a cluster's directory from standard input
@@ -70,17 +69,18 @@ async function answer(line: string, handlers: Handlers): Promise<void> {
 }
 
 /** Nothing that was refused or cut short is left for `accept`. Errors: those of unpack and requireHarmless. */
-async function receive(cluster: string, allowed: AllowedPaths | null): Promise<void> {
-  const folder = makeArriving(cluster);
+async function receive(cluster: string, restricted: boolean): Promise<void> {
+  const folder = makeUnpacking(cluster);
   try {
     await unpack(folder);
-    if (allowed !== null) requireHarmless(folder, cluster, allowed);
+    if (restricted) requireHarmless(folder, cluster);
   } catch (error) {
     rmSync(folder, { recursive: true, force: true });
     throw error;
   }
+  renameSync(folder, arriving(cluster));
   // The sender gives up what it has: here it must outlive a loss of power.
-  execFileSync('sync', ['--file-system', folder]);
+  execFileSync('sync', ['--file-system', arriving(cluster)]);
 }
 
 /** Files that are empty in places stay so. Errors: HOST_UNREACHABLE if not all of it comes. */
@@ -112,16 +112,15 @@ async function prepared(cluster: string): Promise<ReturnType<typeof clusterHere>
   }
 }
 
-/** `allowed`: null unless the key is restricted. */
-async function main([verb, name, ...rest]: readonly string[], allowed: AllowedPaths | null): Promise<void> {
+async function main([verb, name, ...rest]: readonly string[], restricted: boolean): Promise<void> {
   if (verb === '--help' || verb === '-h') return void process.stdout.write(`${help}\n`);
   if (verb === 'restricted' && name === undefined)
-    return main(requestedWords(process.env['SSH_ORIGINAL_COMMAND']), requireAllowedPaths());
+    return main(requestedWords(process.env['SSH_ORIGINAL_COMMAND']), true);
   if (verb === 'serve' && name === undefined)
-    return serve(allowed === null ? allHandlers : restrictHandlers(allHandlers, allowed));
+    return serve(restricted ? restrictHandlers(allHandlers) : allHandlers);
   if (name === undefined || rest.length > 0) throw new FalconError('USAGE', 'see falcon-host --help');
   const cluster = clusterIn(name);
-  if (verb === 'receive') return receive(cluster, allowed);
+  if (verb === 'receive') return receive(cluster, restricted);
   if (verb === 'console') return relayConsole(cluster);
   if (verb !== 'prepare' && verb !== 'tidy') throw new FalconError('USAGE', 'see falcon-host --help');
   if (verb === 'tidy') {
@@ -137,7 +136,7 @@ async function main([verb, name, ...rest]: readonly string[], allowed: AllowedPa
 }
 
 try {
-  await main(process.argv.slice(2), null);
+  await main(process.argv.slice(2), false);
   process.exitCode = exitCodes.ok;
 } catch (error) {
   say(formatError(error, 'falcon-host'));

@@ -1,8 +1,8 @@
 /** What `falcon-host` does on a machine for commands on others. */
 import { execFileSync } from 'node:child_process';
-import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, statfsSync } from 'node:fs';
+import { existsSync, mkdtempSync, readdirSync, renameSync, rmSync, statfsSync } from 'node:fs';
 import { availableParallelism, totalmem } from 'node:os';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 
 import { hasKvm, whyItDoesNotBoot } from '../adapters/accelerator.js';
 import { holderOf } from '../adapters/address-probe.js';
@@ -229,13 +229,15 @@ function portsTaken(): number[] {
   });
 }
 
-/** Makes the folder in which a cluster's files arrive, in place of what an earlier attempt has left there. Errors: CLUSTER_EXISTS. */
-export function makeArriving(cluster: string): string {
+/**
+ * Makes a folder to unpack a cluster's files into, and removes what earlier attempts have left. It becomes `arriving` only
+ * when it is complete and checked, since `accept` may come at any time. Errors: CLUSTER_EXISTS.
+ */
+export function makeUnpacking(cluster: string): string {
   makePrivate(hostedClusters);
   const place = join(hostedClusters, cluster);
   if (existsSync(place)) throw new FalconError('CLUSTER_EXISTS', place);
-  const folder = arriving(cluster);
-  rmSync(folder, { recursive: true, force: true });
-  mkdirSync(folder, { mode: 0o700 });
-  return folder;
+  const earlier = readdirSync(hostedClusters).filter((name) => name.startsWith(basename(arriving(cluster))));
+  for (const name of earlier) rmSync(join(hostedClusters, name), { recursive: true, force: true });
+  return mkdtempSync(`${arriving(cluster)}-`);
 }

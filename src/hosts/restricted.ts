@@ -8,6 +8,7 @@ import { join } from 'node:path';
 import { AllowedPaths, allowedPathsFile } from '../api/allowed-paths.js';
 import { bootDirectory, loadConfig, mediaDirectory, openLastGood } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
+import type { ClusterConfig } from '../api/config.js';
 import type { HandlersOf } from '../api/request-table.js';
 import { FalconError } from '../lib/errors.js';
 import type { hostRequests } from './host-requests.js';
@@ -29,24 +30,36 @@ export function requestedWords(command: string | undefined): string[] {
   return words.split(' ');
 }
 
-/** Daemons limit changes that come through the log only if the file exists. Errors: HOST_RESTRICTED, CONFIG_UNREADABLE. */
-export function requireAllowedPaths(): AllowedPaths {
+/**
+ * Daemons limit changes that come through the log only if the file exists. It is read late, so that a mistake in it fails
+ * no health check. Errors: HOST_RESTRICTED, CONFIG_UNREADABLE.
+ */
+function allowedPaths(): AllowedPaths {
   const allowed = AllowedPaths.read();
   if (allowed === null)
     throw new FalconError('HOST_RESTRICTED', `${allowedPathsFile} is missing; it may be empty`);
   return allowed;
 }
 
-export function restrictHandlers(handlers: Handlers, allowed: AllowedPaths): Handlers {
+export function restrictHandlers(handlers: Handlers): Handlers {
   const requireQemu = (qemu: string | null): void => {
-    if (qemu !== null) allowed.require({ field: 'qemu', path: qemu });
+    if (qemu !== null) allowedPaths().require({ field: 'vm.qemu', path: qemu });
   };
   return {
     ...handlers,
     configure: (params) => {
-      const { directory, config: before } = clusterHere(params.cluster, openLastGood);
-      allowed.requireConfig({ directory, config: parseConfig(params.config) }, before);
+      const { config: before } = clusterHere(params.cluster, openLastGood);
+      requireConfig(params.cluster, parseConfig(params.config), before);
       return handlers.configure(params);
+    },
+    'move-member': (params) => {
+      // A new member of the manager would get the BMC passwords, and the manager never moves its own.
+      if (clusterHere(params.cluster).config.fleet)
+        throw new FalconError(
+          'HOST_RESTRICTED',
+          "use your own key to replace a member of the fleet's manager",
+        );
+      return handlers['move-member'](params);
     },
     cpu: (params) => {
       requireQemu(params.qemu);
@@ -60,7 +73,7 @@ export function restrictHandlers(handlers: Handlers, allowed: AllowedPaths): Han
 }
 
 /** Of a cluster's directory that has been unpacked into `folder`. Errors: HOST_RESTRICTED, those of loadConfig. */
-export function requireHarmless(folder: string, cluster: string, allowed: AllowedPaths): void {
+export function requireHarmless(folder: string, cluster: string): void {
   requirePlainFiles(folder);
   const config = loadConfig(folder);
   const folders = [mediaDirectory('.'), bootDirectory('.'), ...config.nodes.map(({ name }) => name)];
@@ -68,7 +81,14 @@ export function requireHarmless(folder: string, cluster: string, allowed: Allowe
   // Such as the last valid configuration, which is used when falcon.json is not.
   const other = readdirSync(folder).find((name) => !expected.includes(name));
   if (other !== undefined) throw new FalconError('HOST_RESTRICTED', `${other} is no part of a new replica`);
-  allowed.requireConfig({ directory: join(hostedClusters, cluster), config }, null);
+  requireConfig(cluster, config, null);
+}
+
+function requireConfig(cluster: string, config: ClusterConfig, before: ClusterConfig | null): void {
+  // Under another name the replica would not run in its unit, which is its sandbox.
+  if (config.cluster !== cluster)
+    throw new FalconError('HOST_RESTRICTED', `the configuration is of ${config.cluster}, not of ${cluster}`);
+  allowedPaths().requireConfig({ directory: join(hostedClusters, cluster), config }, before);
 }
 
 /** A link or a device node in the place of an image would give the guest any file of the host. */

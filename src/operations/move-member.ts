@@ -1,6 +1,8 @@
 /** Moving a member on the order of a fleet's manager. It runs on another host of the same VM. */
 import { join } from 'node:path';
 
+import { AllowedPaths } from '../api/allowed-paths.js';
+import { openPlace } from '../api/cluster.js';
 import type { HostParams } from '../hosts/host-requests.js';
 import { obey } from '../hosts/token.js';
 import { hostedClusters } from '../hosts/unit.js';
@@ -8,13 +10,15 @@ import type { Output } from './output.js';
 import { replaceMember } from './replace.js';
 import { startCluster } from './start.js';
 
-/** Errors: MEMBER_REFUSED if the order is stale, those of replaceMember and startCluster. */
+/** Errors: MEMBER_REFUSED if the order is stale, HOST_RESTRICTED, those of replaceMember and startCluster. */
 export async function moveMember(
   { cluster, node, host, stop, token }: HostParams<'move-member'>,
   output: Output,
 ): Promise<void> {
   obey(cluster, token);
   const directory = join(hostedClusters, cluster);
-  if (host === null) await startCluster(directory, { node, noWait: true }, output);
-  else await replaceMember(directory, { node, host, address: null, stop, start: true }, output);
+  if (host === null) return void (await startCluster(directory, { node, noWait: true }, output));
+  // The new host most likely has the same list, and would refuse only after the old replica was given up.
+  AllowedPaths.read()?.requireConfig(openPlace(directory), null);
+  await replaceMember(directory, { node, host, address: null, stop, start: true }, output);
 }

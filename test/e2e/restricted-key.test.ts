@@ -1,11 +1,13 @@
 /** Hosts whose key has `falcon-host restricted` as its forced command. */
 import { execFileSync, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
 import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import t from 'tap';
 
 import { loadConfig } from '../../src/api/cluster.js';
-import { commandThere, SshSession } from '../../src/hosts/ssh.js';
+import { commandThere, SshSession, startSsh } from '../../src/hosts/ssh.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { FakeHosts } from '../support/fake-hosts.js';
 import { falcon } from '../support/live-cluster.js';
@@ -44,16 +46,20 @@ void t.test('a restricted key', { skip: whyNoNamespaces() ?? false }, async (t) 
   t.match(readFileSync(join(hosts.clustersOf('h1'), cluster, 'falcon.json'), 'utf8'), /bin\/page/);
 
   const sent = join(base, 'sent');
+  const other = { ...config, cluster: 'other-00000000' };
+  const write = (one: object) =>
+    writeFileSync(join(sent, 'falcon.json'), JSON.stringify(one), { mode: 0o600 });
   const archives: Record<string, () => void> = {
     'a link': () => symlinkSync(allowed, join(sent, 'h1/disk0.raw')),
     'a setuid file': () => chmodSync(join(sent, 'falcon.json'), 0o4700),
     'a second configuration': () => writeFileSync(join(sent, 'falcon.json.last-good'), '{}'),
-    'a program': () => writeFileSync(join(sent, 'falcon.json'), JSON.stringify(notifying(['/bin/true']))),
+    'a program': () => write({ ...notifying(['/bin/true']), cluster: other.cluster }),
+    "another cluster's name": () => write(config),
   };
   for (const [what, add] of Object.entries(archives)) {
     rmSync(sent, { recursive: true, force: true });
     mkdirSync(join(sent, 'h1'), { recursive: true, mode: 0o700 });
-    writeFileSync(join(sent, 'falcon.json'), JSON.stringify(config), { mode: 0o600 });
+    write(other);
     add();
     const input = execFileSync('tar', ['--create', '--directory', sent, ...readdirSync(sent)]);
     const command = ['h1', 'falcon-host receive other-00000000'];
@@ -61,4 +67,16 @@ void t.test('a restricted key', { skip: whyNoNamespaces() ?? false }, async (t) 
     t.match(received, { status: 8, stderr: /HOST_RESTRICTED/ }, `refuses an archive with ${what}`);
     t.same(readdirSync(hosts.clustersOf('h1')), [cluster], 'and keeps nothing of it');
   }
+
+  const receiver = startSsh('h1', ['falcon-host', 'receive', other.cluster]);
+  receiver.stdout.resume();
+  const ended = once(receiver, 'close');
+  while (readdirSync(hosts.clustersOf('h1')).length === 1) await sleep(20);
+  await t.rejects(
+    session.request('accept', { cluster: other.cluster }, patienceMs),
+    'not before it is checked',
+  );
+  receiver.stdin.end();
+  await ended;
+  t.same(readdirSync(hosts.clustersOf('h1')), [cluster]);
 });

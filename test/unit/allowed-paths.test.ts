@@ -47,6 +47,7 @@ void t.test('configurations that are refused', async (t) => {
     { vm: { kernel: '/etc/shadow', initrd: '/etc/shadow' } },
     { vm: { qemu: `${directory}/restored-kernel/kernel` } },
     { guard: { notify: ['/usr/local/bin/pager'] } },
+    { vm: { qemu: '/dev/guests/program' } },
     { guard: { service: { probe: 'command', command: ['/bin/sh', '-c', 'true'] } } },
   ];
   for (const change of changes)
@@ -71,7 +72,14 @@ void t.test('the file', async (t) => {
 void t.test('commands', async (t) => {
   t.same(requestedWords(`sh -c 'exec "$@"' sh falcon-host serve`), ['serve']);
   t.same(requestedWords('falcon-host console shop-0a1b2c3d'), ['console', 'shop-0a1b2c3d']);
-  const refused = [undefined, '', 'bash', 'falcon-host serve; id', 'falcon-host tidy a', 'falcon-host receive ../a'];
+  const refused = [
+    undefined,
+    '',
+    'bash',
+    'falcon-host serve; id',
+    'falcon-host tidy a',
+    'falcon-host receive ../a',
+  ];
   for (const command of [...refused, 'falcon-host restricted', 'falcon down DIR'])
     t.throws(() => requestedWords(command), { code: 'HOST_RESTRICTED' }, String(command));
 });
