@@ -34,7 +34,9 @@ const safetyParams = z.object({
 
 const placement = z.object({
   memoryMiB: z.number().describe("The VM's memory."),
-  needs: needsSchema.optional().describe('What each replica needs besides: `{stagingMiB, resyncMiB, cpus, diskMiB}`.'),
+  needs: needsSchema
+    .optional()
+    .describe('What each replica needs besides: `{stagingMiB, resyncMiB, cpus, diskMiB}`.'),
   replicas: z.number().describe('How many hosts are needed.'),
   spread: z.enum(['rack', 'zone']).default('rack').describe('The hosts are in different ones, if possible.'),
   except: z.array(z.string()).default([]).describe('Hosts to leave out.'),

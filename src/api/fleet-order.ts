@@ -12,7 +12,12 @@ import { valueHidden } from './schema.js';
 const memoryMiB = integer({ min: 1, max: 64 * 1024 * 1024, unit: 'MiB' });
 const amount = integer({ min: 0, max: 2 ** 40 });
 const capacity = z.strictObject({ cpus: amount, vcpus: amount, diskMiB: amount });
-export const needsSchema = z.strictObject({ stagingMiB: amount, resyncMiB: amount, cpus: amount, diskMiB: amount });
+export const needsSchema = z.strictObject({
+  stagingMiB: amount,
+  resyncMiB: amount,
+  cpus: amount,
+  diskMiB: amount,
+});
 const scope = z.strictObject({ kind: z.enum(scopeKinds), name: lowerCaseName }).nullable();
 
 const password = z.custom<string>(

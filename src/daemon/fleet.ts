@@ -50,11 +50,7 @@ export class FleetMember implements LogReader {
   private now: () => number = () => 0;
   private timer: NodeJS.Timeout | null = null;
 
-  constructor(
-    cluster: Cluster,
-    node: NodeConfig,
-    { replica, logger, spoken }: FleetPorts,
-  ) {
+  constructor(cluster: Cluster, node: NodeConfig, { replica, logger, spoken }: FleetPorts) {
     this.spoken = spoken;
     this.secret = cluster.secret;
     this.kvm = new KvmHosts(cluster.config.cluster);
@@ -77,8 +73,12 @@ export class FleetMember implements LogReader {
       fleet: (params) => this.tell(params),
       'fleet-order': async ({ id, order }) => {
         const given = orderOf(order, cluster.secret);
-        if (hasNeeds(given) && !this.countsNeeds)
-          throw new FalconError('CHANGE_REFUSED', 'a member of the manager runs a release that counts only memory');
+        const isNew = id === undefined || this.manager.log.fleet?.state.answerTo(id) === undefined;
+        if (isNew && hasNeeds(given) && !this.countsNeeds)
+          throw new FalconError(
+            'CHANGE_REFUSED',
+            'a member of the manager runs a release that counts only memory',
+          );
         const refusal = await this.manager.order(given, id);
         if (refusal !== null) throw new FalconError('CHANGE_REFUSED', refusal);
         return {};
@@ -137,14 +137,13 @@ export class FleetMember implements LogReader {
     if (fleet === null || this.leads() === null)
       throw new FalconError('NOT_PRIMARY', 'this member does not manage the fleet now');
     if (power !== undefined) return await this.tryPower(checkedHost(power, this.secret));
-    if (wish === undefined) return { ...statusOf(fleet.state, this.manager.time), countsNeeds: this.countsNeeds };
+    if (wish === undefined)
+      return { ...statusOf(fleet.state, this.manager.time), countsNeeds: this.countsNeeds };
     const { replicas, except } = wish;
     const hosts = placeVm(fleet.state, wish, replicas, except);
     if (hosts !== null) return hosts;
     const rooms = roomsOf(fleet.state);
-    const fit = fleet.state.hosts.filter(
-      (host) => isUsable(host) && fits(rooms.get(host.name)!, wish),
-    );
+    const fit = fleet.state.hosts.filter((host) => isUsable(host) && fits(rooms.get(host.name)!, wish));
     const names = fit.length === 0 ? 'none' : fit.map(({ name }) => name).join(', ');
     throw new FalconError(
       'CHANGE_REFUSED',

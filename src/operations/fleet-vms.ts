@@ -10,6 +10,7 @@ import type { CpuHost } from '../hosts/cpu-host.js';
 import { openCluster } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { SshSession } from '../hosts/ssh.js';
+import { hostedClusters } from '../hosts/unit.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuSpec } from '../lib/cpu.js';
 import { asFalconError, exitCodes, FalconError } from '../lib/errors.js';
@@ -52,7 +53,10 @@ export async function addVm(
   output: Output,
 ): Promise<number> {
   const { hosts, vms, countsNeeds = false } = await fleetStatus(fleet);
-  const counted = ({ memoryMiB, needs }: Demand): Demand => ({ memoryMiB, ...(countsNeeds && needs && { needs }) });
+  const counted = ({ memoryMiB, needs }: Demand): Demand => ({
+    memoryMiB,
+    ...(countsNeeds && needs && { needs }),
+  });
   const refuse = (known: FleetVm | undefined): void => {
     if (known !== undefined) throw new FalconError('CHANGE_REFUSED', `there is a VM ${known.name} already`);
   };
@@ -70,6 +74,17 @@ export async function addVm(
     refuse(vms.find((vm) => vm.cluster === found.cluster));
     await lookAfter(fleet, { name, spread, ...found, ...counted(demand) }, place);
     if (!countsNeeds && demand.needs !== undefined) output.say(onlyMemoryCounts);
+    if (source.kind === 'running')
+      await warnIfNoSpare(
+        name,
+        () =>
+          choose(
+            demand,
+            1,
+            found.members.map(({ host }) => host),
+          ),
+        output,
+      );
     output.out(`the fleet manages ${name}, on ${found.members.map(({ host }) => host).join(', ')}`);
     return exitCodes.ok;
   };
@@ -89,6 +104,20 @@ export async function addVm(
       `${name} runs, and the fleet does not manage it; falcon vm add ${name} --from ${directory} tries again`,
     );
     throw error;
+  }
+}
+
+async function warnIfNoSpare(
+  name: string,
+  chooseSpare: () => Promise<unknown>,
+  output: Output,
+): Promise<void> {
+  try {
+    await chooseSpare();
+  } catch (error) {
+    const { code, detail } = asFalconError(error);
+    if (code === 'CHANGE_REFUSED')
+      output.say(`warning: no other host could replace a replica of ${name}: ${detail}`);
   }
 }
 
@@ -199,8 +228,9 @@ async function letStart({ ssh }: NodeConfig, cluster: string, always: boolean): 
 /** Disks that all nodes keep elsewhere take nothing of what the fleet counts. */
 function demandOf({ vm, cluster, nodes, log }: ClusterConfig): Demand {
   if (vm.kind !== 'qemu') throw new FalconError('USAGE', `${cluster} has no VM`);
-  const inDirectory = nodes.some(({ disks }) => disks.length === 0);
-  const diskMiB = inDirectory ? vm.disks.reduce((sum, { sizeMiB }) => sum + sizeMiB, 0) : 0;
+  const inDirectory = (_: unknown, index: number): boolean =>
+    nodes.some(({ disks }) => disks[index]?.startsWith(`${hostedClusters}/`) ?? true);
+  const diskMiB = vm.disks.filter(inDirectory).reduce((sum, { sizeMiB }) => sum + sizeMiB, 0);
   return { memoryMiB: vm.memoryMiB, needs: needsOf({ ...vm, diskMiB }, nodes.length, log) };
 }
 

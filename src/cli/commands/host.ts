@@ -44,7 +44,11 @@ export const hostAdd: Command = {
       help: 'for guests [all but 1 GiB, and what /dev/shm has room for]',
     },
     vcpus: { type: 'string', value: 'N', help: `of all its guests together [${vcpusPerCpu} for each CPU]` },
-    disk: { type: 'string', value: 'SIZE', help: 'for disk images and logs [what /var/lib/falcon has room for]' },
+    disk: {
+      type: 'string',
+      value: 'SIZE',
+      help: 'for disk images and logs [what /var/lib/falcon has room for]',
+    },
     zone: { type: 'string', value: 'NAME', fallback: 'default', help: 'its zone' },
     cluster: {
       type: 'string',
@@ -85,8 +89,7 @@ export const hostAdd: Command = {
       const says = (await askManager(fleet, 'fleet', { power: spec }, timeoutMs)) as string;
       output.say(`its BMC reports ${says}`);
     }
-    if (host.provider === 'kvm')
-      await reportUnfitVms(cpuHostAt(host.reach, name), status, output);
+    if (host.provider === 'kvm') await reportUnfitVms(cpuHostAt(host.reach, name), status, output);
     await orderFleet(fleet, { type: 'add-host', host: spec });
     output.out(`${name} is part of the fleet`);
     return exitCodes.ok;
