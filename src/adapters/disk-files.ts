@@ -80,7 +80,7 @@ export class DiskNoteFile implements DiskNotes {
   private current: DiskNote;
   /** A failed batch may have left its record. It has to be gone before anyone else's writes count as `whole`. */
   private journalStale = false;
-  private advanceAtMs = 0;
+  private advanceAtMs = performance.now() + bounds.diskNoteEveryMs;
   private readonly warn: (text: string) => void;
 
   /**

@@ -106,6 +106,12 @@ void t.test('an image is restored in place seconds after a crash', async (t) => 
   t.equal(start(directory).note.content, 'outdated');
 });
 
+function beatMuchLater(test: Test, notes: DiskNoteFile): void {
+  const clock = test.capture(performance, 'now', () => Number.MAX_SAFE_INTEGER);
+  notes.beat(notes.note);
+  clock.restore();
+}
+
 /** Like a snapshot of the file system: the same inode, with the content and the time that it had. */
 async function crashedAfterSnapshot(test: Test) {
   const directory = test.testdir();
@@ -115,7 +121,7 @@ async function crashedAfterSnapshot(test: Test) {
   const [snapshotAtMs, recorded] = [Date.now() + 100, readFileSync(identity, 'utf8')];
   await sleep(200);
   writeFileSync(image, Buffer.alloc(2 << 20, 1));
-  notes.beat(notes.note);
+  beatMuchLater(test, notes);
   while (readFileSync(identity, 'utf8') === recorded) await sleep(5);
   const rollBack = () => {
     writeFileSync(image, Buffer.alloc(2 << 20));
@@ -140,7 +146,7 @@ void t.test('a clean stop keeps its seal while a modification time is being reco
   const { directory, notes } = served(t, 'crash');
   await sleep(20);
   writeFileSync(join(directory, 'disk.raw'), Buffer.alloc(2 << 20, 2));
-  notes.beat(notes.note);
+  beatMuchLater(t, notes);
   notes.seal(history);
   await sleep(300);
   t.same(start(directory).sealed, history);
