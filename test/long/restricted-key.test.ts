@@ -21,8 +21,8 @@ void t.test('a restricted key', { skip: whyNoNamespaces() ?? false }, async (t) 
   const [directory, allowed] = [join(base, 'vm'), join(base, 'allowed-paths')];
   process.env['FALCON_ALLOWED_PATHS'] = allowed;
   const hosts = new FakeHosts(t, { restricted: true });
-  const init = () =>
-    falcon('init', directory, ...hosts.options, '--accelerator', 'tcg', '--address', '10.78.0.50/24');
+  const vm = ['--accelerator', 'tcg', '--address', '10.78.0.50/24', '--unchecked'];
+  const init = () => falcon('init', directory, ...hosts.options, ...vm);
 
   t.match((await init()).err, /allowed-paths is missing/);
   writeFileSync(allowed, '# Alerts\n/usr/local/bin/page\n');
