@@ -78,6 +78,7 @@ t.test(
     await stateShown(page, 'PROTECTED');
     await hasCurve(next.node);
     const screenshot = process.env['SCREENSHOT'];
+    await page.evaluate('scrollTo(0, 0)');
     if (screenshot !== undefined) await page.screenshot({ path: screenshot });
 
     await page.getByRole('article', { name: old.node }).getByRole('button', { name: 'Make primary' }).click();
