@@ -178,7 +178,7 @@ t.test("an operator's word", (t) => {
   t.equal(members.records[1]!.choose(2, 2), null);
   t.equal(members.origin(1, 2).member, 2);
   members.records[2]!.spoil();
-  t.match(members.records[1]!.choose(2, 3), /no whole copy/);
+  t.match(members.records[1]!.choose(2, 3), /not consistent/);
   members.notes[2]!.at = 9000;
   members.records[2]!.level();
   t.equal(members.notes[2]!.note.levelAt, 9000);

@@ -298,7 +298,7 @@ t.test('an order that is sent twice is carried out once', async (t) => {
 const secondThoughts = {
   'a host that answers again': [{ health: 'well' }, 'Available', /is left alone: it answers/],
   'a host that neighbours see at work': [{ activity: 'active' }, 'Degraded', /it shows activity/],
-  'a host of which nobody can tell': [{ activity: 'unknown' }, 'Suspect', /nobody can tell/],
+  'a host of which nobody can tell': [{ activity: 'unknown' }, 'Suspect', /activity unknown/],
 } as const;
 
 for (const [what, [found, state, told]] of Object.entries(secondThoughts))

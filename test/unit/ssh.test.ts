@@ -66,7 +66,10 @@ t.test('what no session comes of is said', async (t) => {
     ['echo "Permission denied (publickey)." >&2; exit 255', /^HOST_UNREACHABLE.*root@h1: Permission denied/],
     ['exit 127', /^HOST_UNREACHABLE.*install Falcon's package/],
     ['echo "This account is not available."; exit 1', /^HOST_UNREACHABLE.*This account is not available/],
-    [`echo '{"id":9,"result":0}'; echo garbage; cat >/dev/null`, /^HOST_UNREACHABLE.*says what is no answer/],
+    [
+      `echo '{"id":9,"result":0}'; echo garbage; cat >/dev/null`,
+      /^HOST_UNREACHABLE.*sent an invalid response/,
+    ],
   ];
   for (const [script, expected] of cases) {
     await t.test(script, async (t) => {

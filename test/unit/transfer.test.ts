@@ -514,7 +514,11 @@ void t.test('a disk that may be the right one is not written over', (t) => {
   }
   t.equal(source.running.length, 0);
   tick(true, false);
-  t.match(accepted(false), /nobody has said which are right/, 'its guest is gone, and would be filled');
+  t.match(
+    accepted(false),
+    /no operator has chosen the correct ones/,
+    'its guest is gone, and would be filled',
+  );
   source.step({ type: 'request', now, peer: 1, reason: 'mended' }, out);
   tick(true, false);
   t.equal(accepted(false), undefined, 'an operator has said it');
