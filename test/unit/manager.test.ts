@@ -367,7 +367,7 @@ t.test('others fail before its power is switched: the network is suspected', asy
   await world.order({ type: 'switch', scope: { kind: 'host', name: 'h2' }, on: false });
   changeSimulated(world.script('h2'), { health: 'silent' });
   changeSimulated(world.script('h1'), { health: 'silent' });
-  const spared = /2 of 5 hosts of c are in trouble at once/;
+  const spared = /2 of 5 hosts of c are failing at once/;
   t.ok(await waitUntil(() => spared.test(world.story('h1')), { timeoutMs: 10_000, everyMs: 10 }));
   t.same(readSimulated(world.script('h1')).orders, []);
 });
