@@ -2,10 +2,10 @@
  * The programs and files that other hosts may name in a VM's configuration on this one. Without such a limit, whoever can
  * send a configuration could run any program as root, and give a guest any disk.
  */
-import { readFileSync } from 'node:fs';
 import { dirname, isAbsolute, resolve } from 'node:path';
 
-import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
+import { FalconError } from '../lib/errors.js';
+import { readText } from '../lib/forced-file.js';
 import { bootDirectory, nodePaths } from './cluster.js';
 import type { ClusterConfig } from './config.js';
 import type { ClusterPlace } from './lifecycle.js';
@@ -34,13 +34,8 @@ export class AllowedPaths {
 
   /** null: the host has no such file. Errors: CONFIG_UNREADABLE. */
   static read(file = allowedPathsFile): AllowedPaths | null {
-    let text: string;
-    try {
-      text = readFileSync(file, 'utf8');
-    } catch (error) {
-      if (errnoOf(error) === 'ENOENT') return null;
-      throw new FalconError('CONFIG_UNREADABLE', messageOf(error), { cause: error });
-    }
+    const text = readText(file);
+    if (text === null) return null;
     const lines = text.split('\n').map((line) => line.trim());
     const entries = lines.filter((line) => line !== '' && !line.startsWith('#'));
     const relative = entries.find((entry) => !isAbsolute(entry));

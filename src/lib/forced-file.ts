@@ -42,15 +42,20 @@ export async function forceFile(path: string): Promise<void> {
   }
 }
 
-/** A record in JSON; null: there is no such file. Errors: CONFIG_UNREADABLE, also if it is none by `isRecord`. */
-export function readRecord<T>(path: string, isRecord: (value: unknown) => value is T): T | null {
-  let text: string;
+/** null: there is no such file. Errors: CONFIG_UNREADABLE. */
+export function readText(path: string): string | null {
   try {
-    text = readFileSync(path, 'utf8');
+    return readFileSync(path, 'utf8');
   } catch (error) {
     if (errnoOf(error) === 'ENOENT') return null;
     throw new FalconError('CONFIG_UNREADABLE', messageOf(error), { cause: error });
   }
+}
+
+/** A record in JSON; null: there is no such file. Errors: CONFIG_UNREADABLE, also if it is none by `isRecord`. */
+export function readRecord<T>(path: string, isRecord: (value: unknown) => value is T): T | null {
+  const text = readText(path);
+  if (text === null) return null;
   const value = parsed(text);
   if (!isRecord(value)) throw new FalconError('CONFIG_UNREADABLE', `${path} is damaged`);
   return value;
