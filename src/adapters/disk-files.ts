@@ -21,7 +21,7 @@ import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { identifyFile } from '../lib/file-kinds.js';
 import { readRecord, replaceFile } from '../lib/forced-file.js';
-import type { DiskNote, DiskNotes } from '../ports/disk-notes.js';
+import type { DiskNote, DiskNotes, LastWritten } from '../ports/disk-notes.js';
 import type { DiskHistory } from '../wire/disk-history.js';
 import { checkpointFiles } from './checkpoint-files.js';
 import { DiskIdentity } from './disk-identity.js';
@@ -152,17 +152,18 @@ export class DiskNoteFile implements DiskNotes {
     else this.dropStaleJournal();
     this.store({ ...note, names: this.names });
     this.current = note;
+    if (note.content === 'partial') this.identity.dropSamples();
     this.dropStaleJournal();
   }
 
-  beat(note: DiskNote): void {
+  beat(note: DiskNote, written: LastWritten): void {
     this.pulse.beat(note);
     if (note.content !== 'whole' || performance.now() < this.advanceAtMs) return;
     this.advanceAtMs = Infinity;
     void this.identity
-      .advance()
+      .advance(written)
       .catch((error: unknown) =>
-        this.warn(`DISK_FAILED: cannot record the images' times: ${messageOf(error)}`),
+        this.warn(`DISK_FAILED: cannot record how new the images are: ${messageOf(error)}`),
       )
       .finally(() => (this.advanceAtMs = performance.now() + bounds.diskNoteEveryMs));
   }

@@ -4,7 +4,7 @@
  *
  * After a clean stop the record is sealed: modification times, a digest of the extents that changed last, and the disks'
  * history. After a crash only the files' identities can be compared, and their modification times: no earlier than last recorded,
- * and no later than the replica ran. A directory that was moved or copied as a whole has other identities; the cluster's notes tell
+ * and no later than the replica ran. A block device has samples instead of times (device-samples.ts). A directory that was moved or copied as a whole has other identities; the cluster's notes tell
  * whether it is the newest.
  */
 import { createHash } from 'node:crypto';
@@ -12,15 +12,18 @@ import { closeSync, existsSync, fsyncSync, openSync, readFileSync, readSync, sta
 import type { BigIntStats } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 
 import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { forceFile, readRecord, replaceFile } from '../lib/forced-file.js';
-import type { DiskNote } from '../ports/disk-notes.js';
+import type { DiskNote, LastWritten } from '../ports/disk-notes.js';
 import { isDiskHistory } from '../wire/disk-history.js';
 import type { DiskHistory } from '../wire/disk-history.js';
+import { areSamples, DeviceSampler, holdsSample, lacksNewest } from './device-samples.js';
+import type { Sample } from './device-samples.js';
 import { deviceNumber } from './host-devices.js';
 
 interface Image {
@@ -29,6 +32,8 @@ interface Image {
   readonly id: string;
   /** 0 for a block device. */
   readonly modifiedMs: number;
+  /** Of a block device. */
+  readonly samples?: readonly Sample[];
 }
 
 interface Seal {
@@ -48,12 +53,14 @@ export class DiskIdentity {
   private readonly directory: string;
   private readonly path: string;
   private readonly disks: readonly DiskPlace[];
+  private readonly samplers: readonly DeviceSampler[];
   private stored: Identity | null = null;
 
   constructor(directory: string, disks: readonly DiskPlace[]) {
     this.directory = directory;
     this.path = join(directory, 'disk-identity.json');
     this.disks = disks;
+    this.samplers = disks.map(({ path }) => new DeviceSampler(path));
   }
 
   /**
@@ -74,7 +81,10 @@ export class DiskIdentity {
     const { seal } = known;
     if (seal?.levelAt !== note.levelAt || pairs.length !== known.images.length) {
       const kept = pairs.every(
-        ({ before, now }) => now.id === before.id && now.modifiedMs >= before.modifiedMs,
+        ({ before, disk, now }) =>
+          now.id === before.id &&
+          now.modifiedMs >= before.modifiedMs &&
+          !withImage(disk.path, (file) => lacksNewest(file, before.samples ?? [])),
       );
       const foreign = pairs.some(({ disk }) => changedAfter(disk, ranUntilMs));
       return { same: (kept && !foreign) || moved, history: null };
@@ -103,23 +113,39 @@ export class DiskIdentity {
   }
 
   /**
-   * Records the files' modification times while they are in use. A file system that is rolled back to a snapshot keeps
-   * its inodes, and only those times show it.
+   * Records how new the images are while they are in use. Storage that is rolled back to a snapshot keeps its inodes and
+   * ids, and only this shows it.
    */
-  async advance(): Promise<void> {
+  async advance(written: LastWritten): Promise<void> {
     const { stored } = this;
     if (stored?.seal !== null) return;
-    const images = await Promise.all(this.disks.map(({ path }, at) => advanced(stored.images[at]!, path)));
-    const changed = this.disks.filter((_, at) => images[at]!.modifiedMs !== stored.images[at]!.modifiedMs);
+    const images = await Promise.all(
+      stored.images.map(async (image, at) =>
+        image.samples === undefined
+          ? timed(image, this.disks[at]!.path)
+          : { ...image, samples: await this.samplers[at]!.next(image.samples, written(at)) },
+      ),
+    );
+    const changed = this.disks.filter((_, at) => !isDeepStrictEqual(images[at], stored.images[at]));
     for (const { path } of changed) await forceFile(path);
     if (changed.length > 0 && this.stored === stored) this.store({ ...stored, images });
+  }
+
+  /** Before the images are overwritten with another member's. */
+  dropSamples(): void {
+    const { stored } = this;
+    if (!stored?.images.some(({ samples = [] }) => samples.length > 0)) return;
+    const images = stored.images.map((image) => (image.samples ? { ...image, samples: [] } : image));
+    this.store({ ...stored, images });
   }
 
   private write(seal: Seal | null): void {
     // A modification time survives a power cut only after fsync.
     for (const { path } of this.disks) withImage(path, fsyncSync);
     const directory = fileId(statSync(this.directory, { bigint: true }));
-    this.store({ directory, images: this.disks.map(imageOf), seal });
+    const known = this.stored ?? readRecord(this.path, isIdentity);
+    const images = this.disks.map((disk) => withSamples(disk, known?.images ?? []));
+    this.store({ directory, images, seal });
   }
 
   private store(identity: Identity): void {
@@ -134,8 +160,19 @@ function imageOf({ name, path }: DiskPlace): Image {
   return { name, id: deviceId(status.rdev), modifiedMs: 0 };
 }
 
+/** A device keeps those of its samples that it still holds. */
+function withSamples(disk: DiskPlace, known: readonly Image[]): Image {
+  const image = imageOf(disk);
+  if (statSync(disk.path).isFile()) return image;
+  const samples = known.find(({ name }) => name === disk.name)?.samples ?? [];
+  return {
+    ...image,
+    samples: withImage(disk.path, (file) => samples.filter((one) => holdsSample(file, one))),
+  };
+}
+
 /** Off the event loop: on NFS, stat first writes the file's dirty pages back. */
-async function advanced(before: Image, path: string): Promise<Image> {
+async function timed(before: Image, path: string): Promise<Image> {
   const status = await stat(path, { bigint: true });
   const same = status.isFile() && fileId(status) === before.id;
   return same ? { ...before, modifiedMs: Number(status.mtimeMs) } : before;
@@ -184,11 +221,11 @@ function digestOf(disks: readonly DiskPlace[], { sizes, runs }: DiskHistory): st
   return hash.digest('hex');
 }
 
-function withImage(path: string, work: (file: number) => void): void {
+function withImage<Result>(path: string, work: (file: number) => Result): Result {
   let file: number | null = null;
   try {
     file = openSync(path, 'r');
-    work(file);
+    return work(file);
   } catch (error) {
     throw new FalconError('DISK_FAILED', `${path}: ${messageOf(error)}`, { cause: error });
   } finally {
@@ -199,7 +236,10 @@ function withImage(path: string, work: (file: number) => void): void {
 function isIdentity(value: unknown): value is Identity {
   const { directory, images, seal } = (value ?? {}) as Partial<Identity>;
   const isImage = (one: Partial<Image> | null): boolean =>
-    typeof one?.name === 'string' && typeof one.id === 'string' && typeof one.modifiedMs === 'number';
+    typeof one?.name === 'string' &&
+    typeof one.id === 'string' &&
+    typeof one.modifiedMs === 'number' &&
+    areSamples(one.samples ?? []);
   return (
     typeof directory === 'string' &&
     Array.isArray(images) &&

@@ -5,7 +5,7 @@ import { majorityOf } from '../guest/protection.js';
 import { bounds } from '../lib/bounds.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { messageOf } from '../lib/errors.js';
-import type { CheckpointFiles, DiskNote, DiskNotes } from '../ports/disk-notes.js';
+import type { CheckpointFiles, DiskNote, DiskNotes, LastWritten } from '../ports/disk-notes.js';
 import type { DiskHistory } from '../wire/disk-history.js';
 import type { GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
@@ -129,11 +129,11 @@ export class DiskRecord {
   }
 
   /** Progress is recorded as often as it is reported; the mere fact that the replica runs, less often. */
-  beat(now: Milliseconds, reportIntervalMs: Milliseconds): void {
+  beat(now: Milliseconds, reportIntervalMs: Milliseconds, written: LastWritten): void {
     const { servedOp } = this.note;
     if (now - this.beaten.at < (servedOp === this.beaten.op ? bounds.diskPulseMs : reportIntervalMs)) return;
     this.beaten = { at: now, op: servedOp };
-    this.notes.beat(this.note);
+    this.notes.beat(this.note, written);
   }
 
   /** At a clean stop. `history`: null on a witness. */

@@ -282,7 +282,11 @@ export class ReplicatedVm {
     if (transfer.openingMs(now) > this.options.reportIntervalMs) this.cutOffSilent();
     guest.send({ type: 'tick', leads: leading !== null && isHere(survey) });
     this.disks?.refresh(now, survey.own.rank === 'eligible', leading?.view ?? -1, progress.commitOp);
-    this.disks?.beat(now, this.options.reportIntervalMs);
+    this.disks?.beat(
+      now,
+      this.options.reportIntervalMs,
+      (disk) => this.queue.generations?.lastWritten(disk) ?? [],
+    );
     this.record.tick(now, leading?.view ?? null);
     this.serving.tick(now, progress, this.ports.handsOver(), survey);
     this.guard.tick(now, progress, survey, speaks);

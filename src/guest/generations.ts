@@ -105,6 +105,18 @@ export class DiskGenerations {
     return bits;
   }
 
+  /** The extents of one disk, numbered from its start, that have its newest stamp. */
+  lastWritten(disk: number): number[] {
+    const first = sum(this.sizes.slice(0, disk));
+    const stamps = this.stamps.subarray(first, first + this.sizes[disk]!);
+    let [newest, extents] = [1, [] as number[]];
+    for (let at = 0; at < stamps.length; at++) {
+      if (stamps[at]! > newest) [newest, extents] = [stamps[at]!, []];
+      if (stamps[at] === newest) extents.push(at);
+    }
+    return extents;
+  }
+
   /** What a member that shares generation `since` lacks of this history; 0: all of it. */
   export(since: number): DiskHistory {
     const { stamps } = this;

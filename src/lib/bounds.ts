@@ -94,6 +94,11 @@ export const defaultBounds = {
   diskStampRunsMax: 128 * 1024,
   /** Extents of 1 MiB by which a disk is recognised after a clean stop. */
   diskSampleExtents: 16,
+  /** Pages by which a block device is recognised after a crash: so many are recorded, and it must hold one of the newest. */
+  deviceSamplesMax: 64,
+  deviceSamplesJudged: 8,
+  /** Extents of 1 MiB in which those pages are looked for. */
+  deviceExtentsWatched: 8,
   /** A replica rewrites the note on its disks so often. An image that changed so much later was not written by its guest. */
   diskNoteEveryMs: 10_000,
   diskForeignAfterMs: 60_000,

@@ -21,12 +21,15 @@ export interface DiskNote {
   readonly equalAt: number;
 }
 
+/** The extents of 1 MiB that changed last on a disk, as far as checkpoints have shown. */
+export type LastWritten = (disk: number) => readonly number[];
+
 export interface DiskNotes {
   readonly note: DiskNote;
   /** Returns when it is on disk. Throws what the file system says. */
   write(note: DiskNote): void;
   /** Records in the background that the replica runs, the note's `servedOp`, and how new the images are. */
-  beat(note: DiskNote): void;
+  beat(note: DiskNote, written: LastWritten): void;
   /** Milliseconds since 1970. */
   now(): number;
   /** As a clean stop has sealed it; null: the disks may have changed since. */

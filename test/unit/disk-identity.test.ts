@@ -74,7 +74,7 @@ for (const ending of ['stop', 'crash'] as const) {
 async function crashedWithPulse(test: Test, agoMs: number, change = {}) {
   const member = served(test, 'crash');
   const pulse = join(member.directory, 'disk-pulse');
-  member.notes.beat({ ...member.notes.note, servedOp: 77 });
+  member.notes.beat({ ...member.notes.note, servedOp: 77 }, () => []);
   while (!existsSync(pulse) || readFileSync(pulse).length === 0) await sleep(5);
   const atMs = Math.round(Date.now() - agoMs);
   const written = JSON.parse(readFileSync(pulse, 'utf8')) as object;
@@ -108,7 +108,7 @@ void t.test('an image is restored in place seconds after a crash', async (t) => 
 
 function beatMuchLater(test: Test, notes: DiskNoteFile): void {
   const clock = test.capture(performance, 'now', () => Number.MAX_SAFE_INTEGER);
-  notes.beat(notes.note);
+  notes.beat(notes.note, () => []);
   clock.restore();
 }
 
