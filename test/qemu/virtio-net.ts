@@ -3,17 +3,24 @@ import type { Machine } from './machine.js';
 
 const PCI_DEVICE = 0x80000000 + (4 << 11);
 const IO = 0xc000;
-const REG = { offered: 0, accepted: 4, queuePage: 8, queueSelect: 14, notify: 16, status: 18 } as const;
+const REG = {
+  offered: 0,
+  accepted: 4,
+  queuePage: 8,
+  queueSize: 12,
+  queueSelect: 14,
+  notify: 16,
+  status: 18,
+} as const;
 const DRIVER = 3;
 const DRIVER_OK = 4;
-const QUEUE_SIZE = 256;
+const PAGE_BYTES = 4096;
 const DESCRIPTOR_BYTES = 16;
 const DEVICE_WRITES = 2;
-const AVAILABLE_AT = QUEUE_SIZE * DESCRIPTOR_BYTES;
-const USED_AT = 8192;
 const BUFFER_BYTES = 0x12000;
 const HEADER_BYTES = 12;
 const [RX, TX] = [0, 1] as const;
+type Queue = typeof RX | typeof TX;
 
 export const features = {
   csum: 1 << 0,
@@ -43,11 +50,13 @@ export const noOffload: Header = { flags: 0, gsoType: 0, gsoSize: 0, csumStart: 
 const ringOf = (queue: number): number => 0x100000 + queue * 0x10000;
 const bufferOf = (queue: number, index: number): number => (1 + queue) * 0x1400000 + index * BUFFER_BYTES;
 
-/** Each queue takes at most QUEUE_SIZE buffers in its life. */
+/** Each queue takes at most 256 buffers in its life. */
 export class VirtioNet {
   private readonly machine: Machine;
   private readonly posted: [number, number] = [0, 0];
   private seen = 0;
+  /** The device sets it, and with it the layout of a ring. It differs between builds of QEMU. */
+  private readonly queueSize: [number, number] = [0, 0];
 
   private constructor(machine: Machine) {
     this.machine = machine;
@@ -67,7 +76,8 @@ export class VirtioNet {
     await nic.out('l', REG.accepted, (await nic.offered()) & (wanted | features.mergeableBuffers));
     for (const queue of [RX, TX]) {
       await nic.out('w', REG.queueSelect, queue);
-      await nic.out('l', REG.queuePage, ringOf(queue) / 4096);
+      nic.queueSize[queue] = Number(await machine.qtestCommand(`inw ${IO + REG.queueSize}`));
+      await nic.out('l', REG.queuePage, ringOf(queue) / PAGE_BYTES);
     }
     await nic.out('b', REG.status, DRIVER | DRIVER_OK);
     return nic;
@@ -94,9 +104,9 @@ export class VirtioNet {
   /** What has arrived since the last call. */
   async received(): Promise<Packet[]> {
     const packets: Packet[] = [];
-    const used = (await this.read(ringOf(RX) + USED_AT + 2, 2)).readUInt16LE();
+    const used = (await this.read(this.usedRing(RX) + 2, 2)).readUInt16LE();
     for (; this.seen < used; this.seen++) {
-      const entry = await this.read(ringOf(RX) + USED_AT + 4 + this.seen * 8, 8);
+      const entry = await this.read(this.usedRing(RX) + 4 + this.seen * 8, 8);
       const bytes = await this.read(bufferOf(RX, entry.readUInt32LE(0)), entry.readUInt32LE(4));
       const header = {
         flags: bytes.readUInt8(0),
@@ -110,15 +120,24 @@ export class VirtioNet {
     return packets;
   }
 
-  private async post(queue: typeof RX | typeof TX, length: number, flags: number): Promise<void> {
+  private availableRing(queue: Queue): number {
+    return ringOf(queue) + this.queueSize[queue] * DESCRIPTOR_BYTES;
+  }
+
+  private usedRing(queue: Queue): number {
+    const availableEnd = this.availableRing(queue) + 6 + this.queueSize[queue] * 2;
+    return Math.ceil(availableEnd / PAGE_BYTES) * PAGE_BYTES;
+  }
+
+  private async post(queue: Queue, length: number, flags: number): Promise<void> {
     const index = this.posted[queue]++;
     const descriptor = Buffer.alloc(DESCRIPTOR_BYTES);
     descriptor.writeUInt32LE(bufferOf(queue, index), 0);
     descriptor.writeUInt32LE(length, 8);
     descriptor.writeUInt16LE(flags, 12);
     await this.write(ringOf(queue) + index * DESCRIPTOR_BYTES, descriptor);
-    await this.machine.qtestCommand(`writew ${ringOf(queue) + AVAILABLE_AT + 4 + index * 2} ${index}`);
-    await this.machine.qtestCommand(`writew ${ringOf(queue) + AVAILABLE_AT + 2} ${index + 1}`);
+    await this.machine.qtestCommand(`writew ${this.availableRing(queue) + 4 + index * 2} ${index}`);
+    await this.machine.qtestCommand(`writew ${this.availableRing(queue) + 2} ${index + 1}`);
     await this.out('w', REG.notify, queue);
   }
 
