@@ -116,7 +116,7 @@ t.test('a VM with a disk', skip, async (t) => {
     t.match(ran, { status: 0 }, ran.err);
     t.match(ran.out, `disk0 at byte ${200 * mebibyte}, disk0 at byte ${210 * mebibyte}`);
     t.match(ran.out, `${primary}'s own disk is damaged, so`);
-    for (const node of [backup, primary]) t.match(ran.out, `the disks of ${node} are mended`);
+    for (const node of [backup, primary]) t.match(ran.out, `the disks of ${node} are repaired from`);
     t.match(await checkDisks(), { status: 0, out: /are as h.'s\n.* are as/ });
     await expectServed(t, client);
     await expectNothingLost(t, client);
