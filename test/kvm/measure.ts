@@ -22,15 +22,25 @@ export interface Report {
 const plan = JSON.parse(process.argv[2] ?? '') as Plan;
 const teardowns: (() => void | Promise<void>)[] = [];
 const scope = { teardown: (handler: (typeof teardowns)[number]) => void teardowns.unshift(handler) };
+
+/** Names each step on standard error, so that a run that is out of time shows where it was. */
+function step<Result>(name: string, work: () => Promise<Result>): Promise<Result> {
+  process.stderr.write(`measure: ${name}, at ${process.uptime().toFixed(1)} s\n`);
+  return work();
+}
+
 try {
-  const stops = await measureStops(scope, plan.unrunnable);
+  const stops = await step('stops', () => measureStops(scope, plan.unrunnable));
   const pair = new Pair(scope, plan.initrd);
-  await pair.start();
+  await step('boot', () => pair.start());
   const report: Report = {
     stops,
-    memory: await measureMemory(pair),
-    steps: [await measureSteps(pair, 'tsc'), await measureSteps(pair, 'kvm-clock')],
-    failover: await measureFailover(pair, plan.source, plan.checkpoints),
+    memory: await step('memory', () => measureMemory(pair)),
+    steps: [
+      await step('tsc', () => measureSteps(pair, 'tsc')),
+      await step('kvm-clock', () => measureSteps(pair, 'kvm-clock')),
+    ],
+    failover: await step('failover', () => measureFailover(pair, plan.source, plan.checkpoints)),
   };
   process.stdout.write(`${JSON.stringify(report)}\n`);
 } finally {

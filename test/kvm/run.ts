@@ -17,6 +17,8 @@ import type { Plan, Report } from './measure.js';
 const sources = join(repositoryRoot, 'test/kvm');
 /** As in probe.c. */
 const BUFFER_PAGES = 4096;
+/** At their true rate, the timers of four vCPUs leave the test bed's CPU no time for their work on a slow host. */
+const SLOW = 8;
 
 /** The probe, and the kernel modules of the project's guest. */
 export function buildInitrd(directory: string, image = guestImage()): string {
@@ -103,8 +105,9 @@ export async function testUnderKvm(
     unrunnable: buildUnrunnable(directory),
   };
   const program = join(repositoryRoot, 'dist/test/kvm/measure.js');
-  const ran = await runWithKvm([process.execPath, program, JSON.stringify(plan)], options);
+  const ran = await runWithKvm([process.execPath, program, JSON.stringify(plan)], { slow: SLOW, ...options });
   if (ran.ended !== 0) throw new Error(`measure.js exited with ${ran.ended}:\n${ran.stderr}`);
+  t.comment(ran.stderr.match(/^measure: .*/gm)?.join('\n'));
   t.notMatch(ran.stderr, /BUG:|Oops|Call Trace/, "the guest's kernel reports no fault");
 
   const report = JSON.parse(ran.stdout) as Report;
