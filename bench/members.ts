@@ -171,6 +171,7 @@ function startMember(index: number, place: Place, c: LoadCase, broken: (why: str
       decided: () => undefined,
       announce: () => undefined,
       keepRecord: () => undefined,
+      keepMembership: () => undefined,
       guest: null,
       disks: null,
       clock: { now: () => monotonicNs() / ns },

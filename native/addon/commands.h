@@ -46,6 +46,8 @@ bool DispatchCommand(const std::string& name, const std::vector<Napi::Value>& ar
     return deliver([heartbeat, lease](DataPlane& p) { p.SetTimes(heartbeat, lease); }), true;
   }
   if (name == "setForce") return deliver([a](DataPlane& p) { p.SetForce(a != 0); }), true;
+  if (name == "setMembers")
+    return deliver([a, b](DataPlane& p) { p.SetMembers(a, static_cast<uint32_t>(b)); }), true;
   if (name == "releaseOutput") {
     const double until = args.size() > 1 ? args[1].ToNumber().DoubleValue() : 0;
     const uint64_t last = until < 0 ? HeldOutput::kAll : static_cast<uint64_t>(until);

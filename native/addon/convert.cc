@@ -189,6 +189,7 @@ PlaneOptions ReadPlaneOptions(const Napi::Object& from) {
   o.self = static_cast<PeerId>(Number(from, "self"));
   o.promised_view = static_cast<View>(Number(from, "promisedView"));
   o.members = static_cast<size_t>(Number(from, "members"));
+  if (from.Has("spareMembers")) o.spare_members = static_cast<size_t>(Number(from, "spareMembers"));
   o.force = Flag(from, "force");
   o.log_bytes = static_cast<size_t>(Number(from, "logBytes"));
   o.log_entries = static_cast<size_t>(Number(from, "logEntries"));

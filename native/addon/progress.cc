@@ -40,6 +40,7 @@ void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
                            number(s.flows.asked_since),
                            number(s.flows.refuses_since),
                            s.forced ? 1.0 : 0.0,
+                           number(s.voters),
                            number(std::reduce(s.held_waits.begin(), s.held_waits.end())),
                            number(s.held_waited),
                            number(s.stream.supported),

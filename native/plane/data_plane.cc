@@ -18,7 +18,7 @@ DataPlane::DataPlane(const PlaneOptions& options, Clock* clock, Fabric* fabric, 
       port_(options, clock, &replication_, &gate_, rings, wire, &sessions_, &events_),
       stream_(options, clock, fabric, &replication_, &port_, &events_),
       sessions_(options, clock, fabric, &replication_, &port_, &events_, &stream_) {
-  FALCON_CHECK(options.members >= 1 && options.members <= kMaxMembers &&
+  FALCON_CHECK(options.members >= 1 && options.members + options.spare_members <= kMaxMembers &&
                options.self < options.members);
   FALCON_CHECK(fabric->region(0).size() >= RegionBytes(options));
 }
@@ -69,6 +69,11 @@ void DataPlane::Surrender(View view) {
 
 void DataPlane::Reclaim(View view) {
   if (LeadsIn(view) && gate_.surrendered()) gate_.Reclaim();
+}
+
+void DataPlane::SetMembers(size_t members, uint32_t voters) {
+  replication_.SetMembers(members, voters);
+  if (members > 3) port_.ExpectManyCopies();
 }
 
 void DataPlane::OpenGate(View view) {

@@ -40,7 +40,7 @@ class DataPlane final {
 
   // Bytes of fabric region 0 that a plane with these options needs.
   [[nodiscard]] static size_t RegionBytes(const PlaneOptions& options) {
-    return StreamLayout(options).RegionBytes(options.members);
+    return StreamLayout(options).RegionBytes(options.members + options.spare_members);
   }
 
   // ---- commands (replication.h says what each does to the log)
@@ -63,6 +63,7 @@ class DataPlane final {
     gate_.SetTimes(heartbeat_interval, lease);
   }
   void SetForce(bool force) { replication_.SetForce(force); }
+  void SetMembers(size_t members, uint32_t voters);
   // With flows.synchronised: output up to this number may leave, and with flows.compared what all
   // of these have. `rule`: the number of this call, which snapshots go by.
   void ReleaseOutput(View view, uint64_t until, uint64_t rule = 0, std::vector<Relied> relied = {});

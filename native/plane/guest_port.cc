@@ -44,8 +44,13 @@ GuestPort::GuestPort(const PlaneOptions& options, Clock* clock, Replication* rep
   pool_ = MakeIngressPool(options.pool);
   if (options.flows.synchronised) held_ = std::make_unique<HeldOutput>(options.held_bytes);
   if (options.flows.compared)
-    comparison_ = std::make_unique<Comparison>(options.members, flows_->slots());
+    comparison_ =
+        std::make_unique<Comparison>(options.members + options.spare_members, flows_->slots());
   AttachRings();
+}
+
+void GuestPort::ExpectManyCopies() {
+  if (flows_ != nullptr) flows_->ExpectManyCopies();
 }
 
 void GuestPort::AttachRings() {
@@ -173,14 +178,14 @@ void GuestPort::LookAtPace(Nanoseconds now) {
     next_held_heard_ = now + kHeldHeard;
     ++frames_heard_;
   }
-  for (PeerId member = 0; member < options_.members; ++member) {
+  for (PeerId member = 0; member < replication_->members(); ++member) {
     const bool own = member == options_.self;
     pace_.Look(member, own ? delivered_op_ : replication_->DeliveredBy(member, now), own, now);
   }
   pace_.Judge();
   // A paused backup loses its guest when half of its log waits for it. Load must not cost that.
   backup_full_ = false;
-  for (PeerId member = 0; member < options_.members; ++member) {
+  for (PeerId member = 0; member < replication_->members(); ++member) {
     std::optional<Op>& from = spared_from_[member];
     const std::optional<Op> delivered = replication_->DeliveredBy(member, now);
     // While it is paused it reports the commit op, so its position before that counts.
@@ -444,7 +449,7 @@ void GuestPort::FillSnapshot(PlaneSnapshot* s) const {
   s->pool_proposed = pool_proposed_;
   s->frames_heard = frames_heard_;
   s->datagrams_dropped = datagrams_dropped_;
-  for (PeerId member = 0; member < options_.members; ++member)
+  for (PeerId member = 0; member < replication_->members(); ++member)
     s->late_guests += pace_.excused(member) ? 1 : 0;
   if (flows_ == nullptr) return;
   s->behind = flows_->behind();

@@ -71,6 +71,7 @@ class GuestPort final : private FlowSink {
   // Its gate has just opened: the network hears of it, and clients get what they may lack.
   void TakeOver(Nanoseconds now);
   void AdmitInput(bool admit) { admit_input_ = admit; }
+  void ExpectManyCopies();
   void HoldInput(bool hold) { input_held_ = hold; }
   // The guest has taken all input up to the start of this view.
   [[nodiscard]] bool CaughtUp() const;

@@ -27,7 +27,8 @@ enum class ReleaseMode : uint8_t { kImmediate, kCompared, kSynchronised };
 
 struct PlaneOptions {
   PeerId self = 0;
-  size_t members = 1;                 // 2f + 1
+  size_t members = 1;                 // ids are below it, and all vote, until SetMembers
+  size_t spare_members = 0;           // further ids that the region has rings for
   View promised_view = 0;             // from the hard state: nothing below it is accepted
   bool force = true;                  // durability "disk": an acknowledgement means forced
   size_t log_bytes = 64 << 20;        // of the log in memory, a power of two
@@ -164,6 +165,7 @@ struct PlaneSnapshot {
   View promised_view = 0;
   View log_view = 0;
   Op last_op = 0, durable_op = 0, commit_op = 0, delivered_op = 0;
+  uint32_t voters = 0;    // as bits
   bool forced = false;    // all that was acknowledged is on disk, and what comes will be
   LogPosition base;       // the entry before the first that is kept
   LogPosition committed;  // at commit_op, or view 0: not at hand

@@ -39,9 +39,7 @@ Replication::Replication(const PlaneOptions& options, Clock* clock, Fabric* fabr
   log_.Restore(recovered);
   durable_op_ = wal_durable_op_ = wal_base_op_ = wal_handed_op_ = recovered.last_op;
   commit_op_ = recovered.base.op;
-  for (PeerId i = 0; i < options.members; ++i) {
-    peers_.push_back(i == options.self ? nullptr : std::make_unique<PeerLink>(i));
-  }
+  SetMembers(options.members, (1u << options.members) - 1);
 }
 
 void Replication::Fail(const Status& why) {
@@ -395,7 +393,8 @@ int Replication::FeedFromDisk(PeerLink& peer) {
 void Replication::AdvanceCommit() {
   if (commit_op_ == log_.last_op()) return;
   std::array<Op, kMaxMembers> durable{};
-  for (PeerId i = 0; i < options_.members; ++i) {
+  for (PeerId i = 0; i < members(); ++i) {
+    if (!Votes(i)) continue;
     const PeerLink* peer = peers_[i].get();
     if (peer == nullptr) {
       durable[i] = durable_op_;
@@ -403,7 +402,7 @@ void Replication::AdvanceCommit() {
       durable[i] = std::min(peer->words.durable_op, log_.last_op());
     }
   }
-  const Op op = ReachedBy(durable, options_.members, Quorum());
+  const Op op = ReachedBy(durable, members(), quorum_);
   // Entries of older views are committed only together with one of this view (Raft, figure 8).
   if (op < view_start_op_ || op <= commit_op_) return;
   commit_op_ = op;
@@ -439,6 +438,7 @@ void Replication::FillSnapshot(PlaneSnapshot* s) const {
   s->last_op = log_.last_op();
   s->durable_op = durable_op_;
   s->forced = options_.force && durable_op_ <= wal_durable_op_;
+  s->voters = voters_;
   s->commit_op = commit_op_;
   const LogPosition base = wal_->base();
   s->base = base.op < begun_.op ? begun_ : base;

@@ -54,6 +54,11 @@ class Replication {
   // anew there: the guest here must have ended.
   bool Follow(View view, PeerId primary, Op agree_op, const LogPosition& base);
   void BecomeIdle();
+  // From now on ids are below `members`, and commits and leases take a majority of `voters` (bits).
+  // The caller keeps successive majorities overlapping.
+  void SetMembers(size_t members, uint32_t voters);
+  [[nodiscard]] size_t members() const { return peers_.size(); }
+  [[nodiscard]] size_t quorum() const { return quorum_; }
   void Feed(PeerId peer, View view, Op agree_op);
   // A command that waited for the log to be at rest is carried out when it is. What that did to the
   // log, for who takes entries out of it:
@@ -167,7 +172,7 @@ class Replication {
   [[nodiscard]] Op NeededFrom() const;
 
   [[gnu::cold, gnu::noinline]] void Fail(const Status& why);
-  [[nodiscard]] size_t Quorum() const { return options_.members / 2 + 1; }
+  [[nodiscard]] bool Votes(PeerId id) const { return (voters_ >> id & 1) != 0; }
 
   PlaneOptions options_;
   Clock* clock_;
@@ -176,6 +181,8 @@ class Replication {
   PlaneEvents* events_;
   MemoryLog log_;
   std::vector<std::unique_ptr<PeerLink>> peers_;  // null at self
+  uint32_t voters_ = 0;
+  size_t quorum_ = 1;
 
   PlaneRole role_ = PlaneRole::kIdle;
   View promised_view_ = 0;

@@ -1,6 +1,7 @@
 // From one role to the next: commands that wait until the log is at rest, when all of it is on disk
 // and nothing is under way.
 #include <algorithm>
+#include <bit>
 #include <limits>
 
 #include "os/check.h"
@@ -17,6 +18,16 @@ void Replication::BecomeIdle() {
     if (peer != nullptr) peer->feeding = false;
   }
   MarkWords();
+}
+
+void Replication::SetMembers(size_t members, uint32_t voters) {
+  FALCON_CHECK(members <= options_.members + options_.spare_members);
+  FALCON_CHECK(voters != 0 && voters >> members == 0);
+  // Links stay when members leave: events are told apart by their generations.
+  for (auto id = static_cast<PeerId>(peers_.size()); id < members; ++id)
+    peers_.push_back(id == options_.self ? nullptr : std::make_unique<PeerLink>(id));
+  voters_ = voters;
+  quorum_ = static_cast<size_t>(std::popcount(voters)) / 2 + 1;
 }
 
 bool Replication::Promise(View view) {

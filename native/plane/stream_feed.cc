@@ -59,7 +59,7 @@ void StreamFeed::Acknowledge(const StreamAck& ack, Nanoseconds now) {
   ring_.SetConsumed(ack.consumed);
   for (; posting_ > 0 && backlog_.front()->number <= ack.epoch; --posting_) {
     Epoch& epoch = *backlog_.front();
-    if (++epoch.holders == parts_.options->members / 2) epoch.quorum_at = now;
+    if (++epoch.holders == parts_.replication->quorum() - 1) epoch.quorum_at = now;
     parts_.port->Streamed(to_.peer, since_, epoch.covered);
     backlog_bytes_ -= epoch.bytes.size();
     // It has arrived, so it has left. With verbs the completion may come much later.

@@ -37,7 +37,7 @@ struct StreamAck {
 class StreamLayout {
  public:
   explicit StreamLayout(const PlaneOptions& options)
-      : begin_(RegionLayout{options.ring_bytes}.Bytes(options.members)),
+      : begin_(RegionLayout{options.ring_bytes}.Bytes(options.members + options.spare_members)),
         stride_(options.stream_ring_bytes == 0 ? 0 : kWordsStride + options.stream_ring_bytes) {}
 
   [[nodiscard]] uint64_t AckAt(size_t writer) const { return begin_ + writer * stride_; }

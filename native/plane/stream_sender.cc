@@ -36,8 +36,9 @@ Status StatusOf(const Checkpoint& checkpoint, const GuestShape& shape) {
 }  // namespace
 
 StreamSender::StreamSender(const StreamParts& parts) : parts_(parts) {
-  feeds_.reserve(parts.options->members);
-  for (size_t peer = 0; peer < parts.options->members; ++peer)
+  const size_t places = parts.options->members + parts.options->spare_members;
+  feeds_.reserve(places);
+  for (size_t peer = 0; peer < places; ++peer)
     feeds_.emplace_back(parts, static_cast<PeerId>(peer));
 }
 

@@ -163,7 +163,8 @@ void Replication::TellRound(uint64_t round) {
 
 uint64_t Replication::AcknowledgedRound() const {
   std::array<uint64_t, kMaxMembers> echoed{};
-  for (PeerId i = 0; i < options_.members; ++i) {
+  for (PeerId i = 0; i < members(); ++i) {
+    if (!Votes(i)) continue;
     const PeerLink* peer = peers_[i].get();
     if (peer == nullptr) {
       echoed[i] = round_;
@@ -171,7 +172,7 @@ uint64_t Replication::AcknowledgedRound() const {
       echoed[i] = std::min(peer->words.echo_round, round_);
     }
   }
-  return ReachedBy(echoed, options_.members, Quorum());
+  return ReachedBy(echoed, members(), quorum_);
 }
 
 std::optional<Op> Replication::DeliveredBy(PeerId member, Nanoseconds now) const {

@@ -254,6 +254,8 @@ class FlowTable {
   // it may have taken inputs in an order that contradicts what clients know. Until it is a copy
   // again.
   [[nodiscard]] virtual bool behind() const = 0;
+  // Sets FlowOptions::many_copies: the cluster has grown.
+  virtual void ExpectManyCopies() = 0;
 
   // ---- comparing outputs (vm/output_check.h)
   // On the primary: appends the payload of a check of what is due, and what was said before each of

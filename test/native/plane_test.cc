@@ -457,6 +457,24 @@ TEST(AConnectionThatCameToNothingCounts) {
   CHECK(mail->op == 3);
 }
 
+TEST(OnlyVotersCountTowardsCommitsAndLeases) {
+  Pair pair(8 << 10);
+  DataPlane& primary = *pair.member[0].plane;
+  const auto snapshot = [&primary] {
+    PlaneSnapshot taken;
+    primary.FillSnapshot(&taken);
+    return taken;
+  };
+  // Member 1 follows as a learner, and member 2 is absent.
+  primary.SetMembers(3, 0b101);
+  REQUIRE(pair.Lead());
+  CHECK(snapshot().voters == 0b101 && snapshot().acked[1] == 1);
+  CHECK(snapshot().commit_op == 0 && snapshot().lease_end == 0);
+  primary.SetMembers(3, 0b111);
+  pair.Settle();
+  CHECK(snapshot().commit_op == 1 && snapshot().lease_end > 0);
+}
+
 }  // namespace
 
 int main(int argc, char** argv) { return falcon::test::Main(argc, argv); }
