@@ -75,7 +75,8 @@ async function untilOff(place: OpenCluster, graceMs: number, output: Output): Pr
     if (askedView !== primary.view && (await request(place, primary, { desired: 'down', graceMs: leftMs })))
       askedView = primary.view;
     if (now >= nextReport) {
-      output.say(`waiting for the guest to shut down, at most ${Math.ceil(leftMs / 1000)} s`);
+      const wait = `waiting for the guest to shut down, at most ${Math.ceil(leftMs / 1000)} s`;
+      output.say(leftMs > 0 ? wait : "cutting the VM's power");
       nextReport = now + bounds.progressMs;
     }
     await sleep(bounds.pollMs);
