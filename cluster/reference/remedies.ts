@@ -88,6 +88,8 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   MEDIA_INVALID: 'Restore the named file in `DIR/media`, from another host or from its source.',
   MEMBER_REFUSED:
     'Bring up a majority with a serving primary, and remove the obstacle that the detail names.',
+  MEMBER_REMOVED:
+    'This host is no longer a member. Stop its replica; to use the host again, run `falcon member add`.',
   MEMBER_REPLACED: 'This host is no longer a member. Do not start it again; its directory can be removed.',
   METHOD_UNKNOWN: 'The host runs an older release. Install the new one there and run `falcon restart`.',
   METRICS_UNAVAILABLE:
@@ -118,6 +120,8 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
     'Look at the guest with `falcon console`. If it hangs, `falcon reset` restarts it without a shutdown.',
   RECORD_RING_FULL:
     'None: the sender waits for the peer. If a backup keeps lagging, check its load and its link.',
+  RECOVER_REFUSED:
+    'The message names the cause. While a majority responds, use `falcon member replace` or `falcon member remove`.',
   REQUEST_INVALID: 'Correct the [request](api.md). The message names the wrong parameter.',
   REQUEST_SLOW: 'Send each request as one complete line, and close idle connections.',
   REQUEST_TOO_LARGE: 'Send smaller [requests](api.md), and fewer at once.',

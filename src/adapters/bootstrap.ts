@@ -14,82 +14,17 @@ import type { Socket } from 'node:net';
 import { connect as tlsConnect, createServer } from 'node:tls';
 import type { Server, TLSSocket } from 'node:tls';
 
-import type { ShapeOffer } from '../guest/shape.js';
 import { bounds } from '../lib/bounds.js';
-import type { CpuReport } from '../lib/cpu.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
-import type { ErrorCode } from '../lib/errors.js';
 import { rangeText, spokenByAll } from '../lib/formats.js';
-import type { Range } from '../lib/formats.js';
+import { compareVersions, firstVersion } from '../wire/membership.js';
+import { noRefusals } from './bootstrap-types.js';
+import type { BootstrapMember, BootstrapOptions, Refusal, RefusalCode, Refusals } from './bootstrap-types.js';
 import { connectionBytes, encodeHello, firstDifference, nonceBytes, parseHello } from './hello.js';
 import type { ForeignHello, Hello, Terms } from './hello.js';
 
-export interface BootstrapMember {
-  readonly index: number;
-  readonly name: string;
-  readonly address: string;
-  readonly port: number;
-  /** Grows when another host takes the member's place: an earlier one is refused. */
-  readonly incarnation: number;
-}
-
-export interface BootstrapOptions {
-  readonly cluster: string;
-  /** Shared by all members; who has it may join. */
-  readonly secret: Uint8Array;
-  readonly self: BootstrapMember;
-  readonly members: readonly BootstrapMember[];
-  readonly fabric: string;
-  /** What else must be the same on all members; who they are and the fabric always must. */
-  readonly terms: () => Terms;
-  /** Exchanged in the hellos. No member is refused for its CPU. */
-  readonly cpus?: { readonly own: CpuReport | null; met(peer: number, cpu: CpuReport | null): void };
-  /** Lets a member that is refused for the VM's shape learn the present one. */
-  readonly shapes?: { offer(): ShapeOffer | null; offered(offer: ShapeOffer): void };
-  /** The versions of the protocol in which this member can go on. */
-  readonly versions: () => Range;
-  /** How peers reach this replica's memory, asked for whenever a peer is met: it may change with each connection. */
-  readonly descriptor: () => Uint8Array;
-  /** Returns when it is on disk that an earlier incarnation of this member is let in no more; it throws if it is not. */
-  remember(member: BootstrapMember): void;
-  /** A new connection is to be made, whatever was there before. */
-  onPeerUp(peer: number, connection: Uint8Array, descriptor: Uint8Array): void;
-  /** The peer is met again, and both sides have the same connection of the fabric still. */
-  onPeerBack(peer: number): void;
-  /** The bootstrap's connection has ended, which says nothing of the fabric's. */
-  onPeerDown(peer: number): void;
-  /** Another host has taken the peer's place: the one before must not be listened to any more. */
-  onPeerReplaced(peer: number): void;
-  /** Something that an operator should see; rate-limited by the bootstrap. */
-  onRefused(code: RefusalCode, text: string): void;
-  /** The same of a member, each time: it lives. */
-  onMemberRefused?(member: number, code: RefusalCode, text: string): void;
-}
-
-export type RefusalCode = Extract<
-  ErrorCode,
-  'PEER_REFUSED' | 'SECRET_WRONG' | 'VERSION_MISMATCH' | 'SETTINGS_DIFFER' | 'MEMBER_REPLACED'
->;
-
-/** Why a member was not let in when it was there last. It lives: a refused member is not a dead one. */
-export interface Refusal {
-  readonly code: RefusalCode;
-  readonly text: string;
-  /** performance.now() */
-  readonly at: number;
-}
-
-/** Connections refused since the start, by why. */
-export interface Refusals {
-  /** The TLS handshake failed: no secret, another one, or no TLS at all. */
-  readonly secret: number;
-  readonly version: number;
-  readonly other: number;
-  /** Left before they had said a hello: by themselves, out of time, or to make room for newer ones. */
-  readonly unfinished: number;
-}
-
-export const noRefusals: Refusals = { secret: 0, version: 0, other: 0, unfinished: 0 };
+export { noRefusals };
+export type { BootstrapMember, BootstrapOptions, Refusal, RefusalCode, Refusals };
 
 interface Redial {
   timer: NodeJS.Timeout | null;
@@ -112,6 +47,8 @@ const tlsOptions = {
   ciphers: 'ECDHE-PSK-CHACHA20-POLY1305',
 } as const;
 const noConnection = new Uint8Array();
+/** For an id that no member has. */
+const nowhere = { incarnation: 0, address: '0.0.0.0', port: 0 } as const;
 
 /** The name of a cluster's secret, which crosses the network in the clear and tells nothing of either. */
 export function bootstrapIdentity(cluster: string, secret: Uint8Array): string {
@@ -136,6 +73,7 @@ export class Bootstrap {
   private readonly identity: string;
   /** By member: the connection of the fabric that was made last, unless it has been reset since. */
   private readonly standing = new Map<number, Uint8Array>();
+  private visits: NodeJS.Timeout | undefined;
   private closed = false;
   private nextWarningAt = 0;
 
@@ -173,9 +111,8 @@ export class Bootstrap {
       });
       bootstrap.server.listen({ host: address, port }, resolve);
     });
-    for (const member of options.members) {
-      if (member.index < options.self.index) bootstrap.dial(member);
-    }
+    bootstrap.dialNew();
+    bootstrap.visits = setInterval(() => bootstrap.visitExcluded(), bounds.bootstrapRedialMaxMs);
     return bootstrap;
   }
 
@@ -203,9 +140,26 @@ export class Bootstrap {
     this.options.onPeerReplaced(member.index);
   }
 
+  /** The membership has changed. Throws if a replacement that comes with it cannot be remembered. */
+  setMembers(members: readonly BootstrapMember[]): void {
+    for (const { index, name } of [...this.members.values()]) {
+      if (members.some((member) => member.index === index && member.name === name)) continue;
+      const link = this.links.get(index);
+      for (const table of [this.members, this.links, this.standing, this.speaks, this.refusals])
+        table.delete(index);
+      link?.destroy();
+    }
+    for (const member of members) {
+      if (!this.members.has(member.index)) this.members.set(member.index, member);
+      else if (member.index !== this.options.self.index) this.replace(member);
+    }
+    this.dialNew();
+  }
+
   async close(): Promise<void> {
     if (this.closed) return;
     this.closed = true;
+    clearInterval(this.visits);
     for (const { timer } of this.redials.values()) if (timer !== null) clearTimeout(timer);
     for (const socket of this.open) socket.destroy();
     await new Promise<void>((resolve) => {
@@ -247,28 +201,50 @@ export class Bootstrap {
     socket.on('error', () => socket.destroy());
   }
 
-  private dial(member: BootstrapMember): void {
-    if (this.closed) return;
-    const socket = tlsConnect({
-      ...tlsOptions,
-      host: member.address,
-      port: member.port,
-      checkServerIdentity: () => undefined,
-      pskCallback: () => ({ psk: Buffer.from(this.options.secret), identity: this.identity }),
-    });
-    this.track(socket);
+  private dialNew(): void {
+    for (const index of this.members.keys())
+      if (index < this.options.self.index && !this.redials.has(index)) this.dial(index);
+  }
+
+  /** Again and again, while a member has this index. Another host may have taken its place meanwhile. */
+  private dial(index: number): void {
+    const member = this.members.get(index);
+    if (member === undefined) this.redials.delete(index);
+    if (this.closed || member === undefined) return;
+    this.redialOf(index);
+    const socket = this.connect(member, member.index);
     socket.once('error', (error: Error) => {
       // Not reached is no news; an alert of the other side is.
       if (!isTlsError(error)) return;
       this.noteRefusal(member.index, 'SECRET_WRONG', messageOf(error));
       this.refuse('SECRET_WRONG', `${messageOf(error)} (from ${member.name} at ${member.address})`);
     });
+    socket.once('close', () => this.redial(member));
+  }
+
+  /** A host that was excluded dials only lower indices, and stops when it reads a hello of the recovered cluster. */
+  private visitExcluded(): void {
+    for (const place of this.options.membership?.excluded() ?? []) this.connect(place, null);
+  }
+
+  private connect(
+    { address, port }: Pick<BootstrapMember, 'address' | 'port'>,
+    expected: number | null,
+  ): TLSSocket {
+    const socket = tlsConnect({
+      ...tlsOptions,
+      host: address,
+      port,
+      checkServerIdentity: () => undefined,
+      pskCallback: () => ({ psk: Buffer.from(this.options.secret), identity: this.identity }),
+    });
+    this.track(socket);
     socket.setTimeout(bounds.bootstrapHandshakeMs, () => socket.destroy());
     socket.once('secureConnect', () => {
       socket.setTimeout(0);
-      this.greet(socket, member.index);
+      this.greet(socket, expected);
     });
-    socket.once('close', () => this.redial(member));
+    return socket;
   }
 
   /** Soon after a connection that lasted; one that breaks as soon as it is made is not made again without end. */
@@ -279,8 +255,7 @@ export class Bootstrap {
     if (state.metAt !== null && performance.now() - state.metAt >= bounds.bootstrapSettledMs)
       state.delayMs = bounds.bootstrapRedialMinMs;
     state.metAt = null;
-    // Another host may have taken its place meanwhile.
-    state.timer = setTimeout(() => this.dial(this.members.get(member.index) ?? member), state.delayMs);
+    state.timer = setTimeout(() => this.dial(member.index), state.delayMs);
     state.delayMs = Math.min(state.delayMs * 2, bounds.bootstrapRedialMaxMs);
   }
 
@@ -321,12 +296,14 @@ export class Bootstrap {
   }
 
   private get terms(): Terms {
-    const { fabric, members, terms } = this.options;
+    const { fabric, terms } = this.options;
+    const members = [...this.members.values()].sort((a, b) => a.index - b.index);
     return { fabric, nodes: members.map(({ name }) => name).join(' '), ...terms() };
   }
 
   private hello(): Hello {
-    const { self, cluster, fabric, descriptor, members } = this.options;
+    const { self, cluster, fabric, descriptor } = this.options;
+    const indices = [...Array(Math.max(...this.members.keys()) + 1).keys()];
     return {
       cluster,
       node: self.index,
@@ -338,11 +315,12 @@ export class Bootstrap {
       terms: this.terms,
       cpu: this.options.cpus?.own ?? null,
       shape: this.options.shapes?.offer() ?? null,
-      places: members.map((member) => {
-        const { incarnation, address, port } = this.members.get(member.index) ?? member;
+      membership: this.options.membership?.own() ?? null,
+      places: indices.map((index) => {
+        const { incarnation, address, port } = this.members.get(index) ?? nowhere;
         return { incarnation, address, port };
       }),
-      standing: members.map(({ index }) => this.standing.get(index) ?? noConnection),
+      standing: indices.map((index) => this.standing.get(index) ?? noConnection),
     };
   }
 
@@ -366,6 +344,9 @@ export class Bootstrap {
       const text = `node ${hello.node} of cluster ${hello.cluster}`;
       return this.drop(socket, expected, 'PEER_REFUSED', text);
     }
+    const versions = [said.membership, this.options.membership?.own()].map((own) => own ?? firstVersion);
+    if (versions.some((own) => compareVersions(own, hello.membership ?? firstVersion) !== 0))
+      return this.reconcile(socket, expected, hello);
     // Who was dialled must answer; who comes must be one that dials.
     const right = expected === null ? hello.node > self.index : hello.node === expected;
     const difference = firstDifference(this.terms, hello.terms);
@@ -397,6 +378,25 @@ export class Bootstrap {
     const connection = nameOf(said, hello);
     this.standing.set(hello.node, connection);
     this.options.onPeerUp(hello.node, connection, hello.descriptor);
+  }
+
+  /** The one that lags adopts the other's membership, and they meet again. A removed member cannot. */
+  private reconcile(socket: TLSSocket, expected: number | null, hello: Hello): void {
+    const { membership, self } = this.options;
+    const theirs = hello.membership ?? null;
+    if (theirs !== null) membership?.met(theirs);
+    const order = compareVersions(theirs ?? firstVersion, membership?.own() ?? firstVersion);
+    const known = this.members.get(hello.node);
+    const isMember = known?.name === hello.name && known.incarnation <= hello.incarnation;
+    if (order > 0)
+      this.drop(
+        socket,
+        expected,
+        'MEMBER_REMOVED',
+        `${self.name} cannot join the membership of ${hello.name}`,
+      );
+    else if (order < 0 && !isMember) this.drop(socket, null, 'MEMBER_REMOVED', `${hello.name} was removed`);
+    else hangUp(socket);
   }
 
   /** One of the two is a host whose place another one has taken; null: neither is. */
@@ -449,12 +449,7 @@ export class Bootstrap {
     if (stranger !== undefined) stranger.refused = true;
     if (member !== null) this.noteRefusal(member, code, text);
     this.refuse(code, `${text} (from ${socket.remoteAddress ?? 'nowhere'})`);
-    // The other side finds out for itself, by a hello that may still be on its way out.
-    socket.removeAllListeners('data');
-    socket.resume();
-    const deadline = setTimeout(() => socket.destroy(), bounds.bootstrapHandshakeMs);
-    socket.once('close', () => clearTimeout(deadline));
-    socket.destroySoon();
+    hangUp(socket);
   }
 
   private noteRefusal(member: number, code: RefusalCode, text: string): void {
@@ -471,6 +466,15 @@ export class Bootstrap {
     this.nextWarningAt = now + bounds.bootstrapWarningEveryMs;
     this.options.onRefused(code, text);
   }
+}
+
+/** The other side finds out for itself, by a hello that may still be on its way out. */
+function hangUp(socket: TLSSocket): void {
+  socket.removeAllListeners('data');
+  socket.resume();
+  const deadline = setTimeout(() => socket.destroy(), bounds.bootstrapHandshakeMs);
+  socket.once('close', () => clearTimeout(deadline));
+  socket.destroySoon();
 }
 
 /** The same for a connection and for the TLS on it. */

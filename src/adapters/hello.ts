@@ -15,6 +15,8 @@ import { isCpuReport } from '../lib/cpu.js';
 import type { CpuReport } from '../lib/cpu.js';
 import { common, formats } from '../lib/formats.js';
 import type { Range } from '../lib/formats.js';
+import { isMembership } from '../wire/membership.js';
+import type { Membership } from '../wire/membership.js';
 
 export const nonceBytes = 16;
 export const connectionBytes = 8;
@@ -48,6 +50,8 @@ export interface Hello {
   readonly cpu?: CpuReport | null;
   /** Absent or null: the log has never changed the VM's shape, or the sender has another. */
   readonly shape?: ShapeOffer | null;
+  /** Absent or null: it has never changed. */
+  readonly membership?: Membership | null;
 }
 
 /** A hello that came: `speaks` is the newest version that its sender knows. */
@@ -116,6 +120,7 @@ export function encodeHello(hello: Hello, versions: Range = formats.protocol): U
     hello.standing,
     hello.cpu ?? null,
     hello.shape ?? null,
+    ...(hello.membership ? [hello.membership] : []),
   ]);
   return pack([versions.newest, cluster, node, fabric, nonce, about, incarnation, versions.oldest]);
 }
@@ -140,12 +145,15 @@ export function parseHello(
     : { cluster, node, fabric, nonce: nonce.slice(), incarnation, speaks: newest, ...rest };
 }
 
-type About = Pick<Hello, 'name' | 'descriptor' | 'terms' | 'places' | 'standing' | 'cpu' | 'shape'>;
+type About = Pick<
+  Hello,
+  'name' | 'descriptor' | 'terms' | 'places' | 'standing' | 'cpu' | 'shape' | 'membership'
+>;
 
 function parseAbout(body: Uint8Array): About | null {
   const value = listOf(body);
   if (value === null) return null;
-  const [name, descriptor, terms, places, standing, cpu = null, shape] = value;
+  const [name, descriptor, terms, places, standing, cpu = null, shape, membership] = value;
   if (typeof name !== 'string' || !isBytes(descriptor, 0, bounds.descriptorMaxBytes)) return null;
   if (!isListOf(terms, isTerm) || !isListOf(places, isPlace)) return null;
   if (!isListOf(standing, (one) => isBytes(one, 0, connectionBytes))) return null;
@@ -154,6 +162,7 @@ function parseAbout(body: Uint8Array): About | null {
     name,
     cpu,
     ...(isShapeOffer(shape) && { shape }),
+    ...(isMembership(membership) && { membership }),
     descriptor: descriptor.slice(),
     terms: Object.fromEntries(terms),
     places: places.map(([incarnation, address, port]) => ({ incarnation, address, port })),

@@ -89,6 +89,10 @@ export class NativePlane implements DataPlane {
   setTimes(heartbeatMs: number, leaseMs: number): void {
     this.command('setTimes', heartbeatMs * nsPerMs, leaseMs * nsPerMs);
   }
+  setMembers(members: number, voters: number): void {
+    this.command('setMembers', members, voters);
+  }
+
   setForce(force: boolean): void {
     this.command('setForce', force ? 1 : 0);
   }
@@ -237,6 +241,7 @@ export const progressFields = [
   'askedSinceNs',
   'refusesSinceNs',
   'forced',
+  'voters',
   'leftFrames',
   'leftWaitNs',
   'streamSupported',
@@ -305,6 +310,7 @@ export function readProgress(numbers: Float64Array): PlaneProgress {
     askedSince: timeOf(of(at.askedSinceNs)),
     refusesSince: timeOf(of(at.refusesSinceNs)),
     forced: of(at.forced) !== 0,
+    voters: of(at.voters),
     left: { frames: of(at.leftFrames), heldMs: of(at.leftWaitNs) / nsPerMs },
     stream: readStream(of),
   };

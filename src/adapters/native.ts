@@ -64,6 +64,8 @@ export interface NativePlaneOptions {
   /** From the hard state: nothing below it is accepted. */
   readonly promisedView: number;
   readonly members: number;
+  /** Further ids that rings are kept for. Their sum with `members` must be the same on all members. */
+  readonly spareMembers?: number;
   readonly force: boolean;
   readonly logBytes: number;
   readonly logEntries: number;

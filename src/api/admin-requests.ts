@@ -2,12 +2,13 @@
 import { z } from 'zod';
 
 import { scopes, severities } from '../guard/types.js';
-import { timingSchema } from './cluster-config.js';
+import { nodeSchema, timingSchema } from './cluster-config.js';
 import type { ClusterConfig } from './config.js';
 import type { EventRecord } from './events.js';
 import { hostSchema, needsSchema, orderSchema } from './fleet-order.js';
 import type { FleetEvent, FleetStatus } from './fleet.js';
 import type { Latencies } from './latencies.js';
+import type { Membership, SurvivorState } from './membership.js';
 import { returns } from './request-table.js';
 import type { InputOf, ParamsOf, RequestTable, ResultOf } from './request-table.js';
 import type { DiskCheckResult, DivergenceReport, ReplicaStatus, SyncRecord, VerifyResult } from './status.js';
@@ -15,6 +16,7 @@ import { shapeSchema } from './vm-shape.js';
 
 const none = z.object({});
 const done = returns<object>('`{}`');
+const members = returns<Membership>('the new membership');
 const backup = z.string().describe('The backup, by its name.');
 
 /** Absent: unchanged. */
@@ -95,6 +97,26 @@ export const adminRequests = {
         .describe('Members of an older release to which the caller sends this request too.'),
     }),
     result: returns<{ readonly node: string; readonly incarnation: number }>('`{node, incarnation}`'),
+  },
+  'member-add': {
+    description: 'Admit a node as a learner. The primary promotes it once it has caught up. Primary only.',
+    params: z.object({ node: nodeSchema.describe('As `nodes[]` of falcon.json.') }),
+    result: members,
+  },
+  'member-remove': {
+    description: 'Remove a voter or a learner. Primary only.',
+    params: z.object({ node: z.string().describe('The member.') }),
+    result: members,
+  },
+  survivor: {
+    description: 'Report what `recover` would continue from, or why it would be refused.',
+    params: none,
+    result: returns<SurvivorState>('`{recovered, guest, heardPrimaryAt}`'),
+  },
+  recover: {
+    description: 'Make this replica the only member, without a majority. Acknowledged writes may be lost.',
+    params: none,
+    result: members,
   },
   boot: {
     description: 'Stop waiting for members that may have the newest state, which is then lost. Primary only.',

@@ -69,6 +69,11 @@ export function nodePaths(clusterDirectory: string, node: string): NodePaths {
   };
 }
 
+/** It exists while the manager of a fleet decides where this VM starts (src/hosts/permit.ts). */
+export function permitPath(nodeDirectory: string): string {
+  return join(nodeDirectory, 'permitted-boot');
+}
+
 /** The disks of the VM as a node has them; none if it runs no guest. */
 export function diskPlaces({ directory, config }: Omit<Cluster, 'secret'>, node: NodeConfig): DiskPlace[] {
   const { vm } = config;

@@ -25,7 +25,7 @@ const atStart = 'a replica reads it when it starts';
 /** The first pattern that fits a path counts. */
 const table: readonly (readonly [pattern: RegExp, reach: Reach, remark: string])[] = [
   [/^(version|cluster|fleet)$/, 'command', 'it is what the cluster is'],
-  [/^nodes$/, 'command', 'the number of members does not change'],
+  [/^(nodes|membership)$/, 'command', 'falcon member add and remove change the members'],
   [/^nodes\[\d+\]\.(name|vm)$/, 'command', 'members stay who they are'],
   [/^nodes\[\d+\]\.(address|port|incarnation|netns)$/, 'command', 'falcon member replace moves a member'],
   [/^vm\.disks$/, 'command', 'falcon disk resize makes a disk larger, and falcon disk add adds one'],
@@ -55,7 +55,7 @@ const whole =
 
 /** In the order of the file. */
 export function changesOf(before: ClusterConfig, after: ClusterConfig): Change[] {
-  return pathsThatDiffer(withAllTimeouts(before), withAllTimeouts(after), '').map((path) => {
+  return pathsThatDiffer(comparable(before), comparable(after), '').map((path) => {
     if (path === 'vm.disks' && onlyAddsDisks(before, after))
       return { path, reach: 'together', remark: together };
     const [, reach, remark] = table.find(([pattern]) => pattern.test(path))!;
@@ -68,9 +68,11 @@ function onlyAddsDisks({ vm: before }: ClusterConfig, { vm: after }: ClusterConf
   return JSON.stringify(after.disks.slice(0, before.disks.length)) === JSON.stringify(before.disks);
 }
 
-function withAllTimeouts(config: ClusterConfig): ClusterConfig {
+/** Each host lists the former members that it has known. */
+function comparable(config: ClusterConfig): ClusterConfig {
   return {
     ...config,
+    membership: config.membership && { ...config.membership, former: [] },
     timeouts: Object.fromEntries(timeoutNames.map((name) => [name, timeoutOf(config, name)])),
   };
 }

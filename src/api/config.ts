@@ -20,6 +20,7 @@ import {
 import { clusterName, list } from './fields.js';
 import { checkGuard, guardSchema } from './guard-config.js';
 import { checkDevices } from './hardware-config.js';
+import { checkMembership, membershipSchema } from './membership-config.js';
 import { checkMetrics, metricsSchema } from './metrics-config.js';
 import { checkOutput, outputSchema } from './output-config.js';
 import { checkPlacement, placementSchema } from './placement-config.js';
@@ -85,6 +86,9 @@ export const configSchema = z.strictObject({
       '[Leader placement](../operating/leader-placement.md). Absent: off, unless a node has a `priority`.',
     ),
   nodes: list(nodeSchema, { min: 1, max: bounds.nodesMax }).describe('The members.'),
+  membership: membershipSchema
+    .optional()
+    .describe('Written by Falcon once the [members have changed](../operating/members.md). Do not edit it.'),
   vm: vmSchema.prefault({ kind: 'none' }).describe('What is replicated. Absent: `{ "kind": "none" }`.'),
   fleet: z
     .boolean()
@@ -118,7 +122,7 @@ export function parseConfig(value: unknown): ClusterConfig {
   checkOutput(config.output);
   checkGuard(config.guard);
   checkConnections(config);
-  checkNodes(config.nodes);
+  checkNodes(config);
   checkMetrics(config);
   checkPlacement(config);
   checkHold(config);
@@ -178,8 +182,9 @@ function checkConnections({ vm, output }: ClusterConfig): void {
     invalid('vm.connectionsMax', 'times output.queueBytes must not exceed 16 MiB', vm.connectionsMax);
 }
 
-function checkNodes(nodes: readonly NodeConfig[]): void {
-  if (!clusterSizes.some((size) => size === nodes.length)) {
+function checkNodes({ nodes, membership }: ClusterConfig): void {
+  if (membership !== undefined) checkMembership(membership, nodes);
+  else if (!clusterSizes.some((size) => size === nodes.length)) {
     invalid('nodes', `must be ${clusterSizes.join(', ')} nodes`, nodes.length);
   }
   unique(nodes, 'nodes', 'name', (node) => node.name);
@@ -189,11 +194,12 @@ function checkNodes(nodes: readonly NodeConfig[]): void {
 }
 
 /** Output can only be held where it waits for a backup, and where there can be one. */
-function checkHold({ output, nodes }: ClusterConfig): void {
+function checkHold({ output, nodes, membership }: ClusterConfig): void {
   if (output.whenUnprotected !== 'hold') return;
   if (output.release === 'immediate')
     invalid('output.whenUnprotected', 'needs output.release compared or synchronised', 'hold');
-  if (nodes.filter((node) => node.vm).length < 2)
+  // After a recovery, output is held until a member has been added.
+  if (nodes.filter((node) => node.vm).length < 2 && (membership?.recoveries ?? 0) === 0)
     invalid('output.whenUnprotected', 'needs at least two nodes with "vm": true', 'hold');
 }
 

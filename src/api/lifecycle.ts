@@ -178,14 +178,14 @@ export function usesNamespaces(config: ClusterConfig): boolean {
 }
 
 /**
- * Makes or removes the hosts' network namespaces: `<root>/cluster/hosts/net up|down <directory>`.
+ * Makes or removes the hosts' network namespaces: `<root>/cluster/hosts/net <verb> <directory> <nodes>`.
  * Errors: START_FAILED, STOP_FAILED with what the script said last.
  */
 export async function runHostScript(
   root: string,
-  verb: 'up' | 'down' | 'rewire',
+  verb: 'up' | 'down' | 'rewire' | 'add' | 'remove',
   directory: string,
-  ...nodes: string[]
+  ...nodes: readonly string[]
 ): Promise<void> {
   const script = join(root, 'cluster/hosts/net');
   const child = spawn(script, [verb, directory, ...nodes], {
@@ -194,7 +194,7 @@ export async function runHostScript(
     timeout: bounds.hostScriptMs,
   });
   const said = keepTail(child.stdout, child.stderr);
-  const code = verb === 'down' ? 'STOP_FAILED' : 'START_FAILED';
+  const code = verb === 'down' || verb === 'remove' ? 'STOP_FAILED' : 'START_FAILED';
   await new Promise<void>((resolve, reject) => {
     child.once('error', (error) =>
       reject(new FalconError(code, `${script}: ${messageOf(error)}`, { cause: error })),

@@ -14,12 +14,14 @@ export const metricsSchema = z.strictObject({
 
 /** Where a replica serves its metrics; null: nowhere. */
 export function metricsEndpoint(
-  { metrics, nodes }: ClusterConfig,
+  { metrics, nodes, membership }: ClusterConfig,
   node: NodeConfig,
 ): { readonly address: string; readonly port: number } | null {
   if (metrics === undefined) return null;
   const sharing = nodes.filter((other) => sharesAddress(other, node));
-  const port = metrics.port + sharing.findIndex(({ name }) => name === node.name);
+  // A member's id stays when others on its machine come and go.
+  const id = node.ssh === null && node.netns === null ? membership?.ids[node.name] : undefined;
+  const port = metrics.port + (id ?? sharing.findIndex(({ name }) => name === node.name));
   return { address: metrics.address ?? node.address, port };
 }
 

@@ -34,7 +34,7 @@ export const outputSchema = z.strictObject({
     .enum(releaseModes)
     .default('immediate')
     .describe(
-      'When output is [released](../concepts/output-modes.md). `immediate`: at once. `compared`: when a backup has produced the same bytes or holds a checkpoint that covers them. `synchronised`: when a backup holds such a checkpoint. `falcon init` writes `compared` for a VM with several replicas.',
+      'When output is [released](../concepts/output-modes.md). `immediate`: at once. `compared`: when a backup has produced the same bytes or holds a checkpoint that covers them. `synchronised`: when a backup holds such a checkpoint. `falcon init` writes `compared` for a VM.',
     ),
   ports: list(portRuleSchema, { min: 0, max: 64 })
     .default([])

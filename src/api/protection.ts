@@ -35,13 +35,18 @@ export function isLegacy({ power }: ReplicaStatus): boolean {
 
 function estimate(status: ReplicaStatus): Verdict<string> {
   const serving = isServing(status);
-  const peers = status.peers.map((peer) => ({
+  const voters = status.peers.filter(({ learner }) => learner !== true);
+  const peers = voters.map((peer) => ({
     node: peer.name,
     standing: peerStanding(status, peer),
     votes: isHeard(peer) && peer.state === 'up',
   }));
   const own = serving || status.guest.state === 'ready' ? 'in-sync' : 'no-guest';
-  const members = peers.toSpliced(status.index, 0, { node: status.node, standing: own, votes: true });
+  const members = peers.toSpliced(status.index, 0, {
+    node: status.node,
+    standing: own,
+    votes: status.learner !== true,
+  });
   const majority = Math.floor(members.length / 2) + 1;
   const spareVotes = members.filter(({ votes }) => votes).length - majority;
   const inSync = peers.filter(({ standing }) => standing === 'in-sync').length;
@@ -49,7 +54,7 @@ function estimate(status: ReplicaStatus): Verdict<string> {
   return {
     serving,
     tolerated: serving ? Math.max(0, Math.min(spareVotes, inSync)) : 0,
-    designed: Math.min(members.length - majority, status.peers.filter(({ witness }) => !witness).length),
+    designed: Math.min(members.length - majority, voters.filter(({ witness }) => !witness).length),
     outage: serving ? null : outage,
     members: members.map((one) => ({ ...one, neededFor: one.votes && spareVotes <= 0 ? 'quorum' : null })),
   };

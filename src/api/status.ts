@@ -38,6 +38,8 @@ export interface PeerStatus {
   readonly guest: boolean;
   /** It votes and stores, and runs no guest. */
   readonly witness: boolean;
+  /** It is joining, and does not vote yet. */
+  readonly learner?: true;
 }
 
 /** A member that may have the last whole copy of the guest, and cannot be asked. */
@@ -403,6 +405,8 @@ export interface ReplicaStatus {
   readonly heardInsteadBy: readonly string[];
   /** The log lost entries that may have been acknowledged: the replica does not vote until it has caught up. */
   readonly recovering: boolean;
+  /** It is joining, and does not vote yet. */
+  readonly learner?: true;
   readonly peers: readonly PeerStatus[];
   readonly sync: SyncStatus;
   readonly release: ReleaseStatus;

@@ -49,10 +49,13 @@ const tasks: Readonly<Record<string, Modules>> = {
     'transfer-leader': () => import('./commands/transfer-leader.js'),
     sync: () => import('./commands/sync.js'),
     verify: () => import('./commands/verify.js'),
+    'member add': () => import('./commands/member-add.js'),
+    'member remove': () => import('./commands/member-remove.js'),
     'member replace': () => import('./commands/member-replace.js'),
   },
   'Recover from faults': {
     boot: () => import('./commands/boot.js'),
+    recover: () => import('./commands/recover.js'),
     report: () => import('./commands/report.js'),
     dump: () => import('./commands/dump.js'),
     discard: () => import('./commands/discard.js'),

@@ -49,7 +49,7 @@ export const clusterOptions = {
   release: {
     type: 'string',
     value: 'MODE',
-    help: 'when output is released: immediate, compared or synchronised [compared with several guests]',
+    help: 'when output is released: immediate, compared or synchronised [compared; without a VM, immediate]',
   },
 } as const satisfies OptionSpecs;
 

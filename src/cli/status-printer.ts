@@ -22,7 +22,7 @@ import { verifyLine } from './verify-printer.js';
 
 const columns: readonly (readonly [title: string, cell: (status: ReplicaStatus) => string])[] = [
   ['NODE', (s) => s.node],
-  ['ROLE', (s) => (s.recovering ? `${s.role} (recovering)` : s.role)],
+  ['ROLE', (s) => (s.learner ? `${s.role} (learner)` : s.recovering ? `${s.role} (recovering)` : s.role)],
   ['VIEW', (s) => String(s.view)],
   ['LAST', (s) => String(s.lastOp)],
   ['DURABLE', (s) => String(s.durableOp)],

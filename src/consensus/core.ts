@@ -8,6 +8,7 @@
 import { assert, unreachable } from '../lib/assert.js';
 import type { LogTail } from '../wire/view-table.js';
 import type { Op, View } from '../wire/viewstamp.js';
+import { onMembers } from './on-members.js';
 import { onPromised } from './on-promised.js';
 import { onHeard, onPeerDoubt, onPeerDown, onPeerUp, onTick } from './on-tick.js';
 import { clearRecoveringIfCaughtUp, onFollow, onFollowing, onNewView } from './recv-follow.js';
@@ -171,6 +172,11 @@ function dispatch(s: State, event: Event): void {
     case 'timing':
       s.options = { ...s.options, ...event.timing };
       return;
+    case 'members':
+      return onMembers(s, event);
+    case 'peer-membership':
+      if (s.peers.has(event.node)) s.peer(event.node).outdated = event.outdated;
+      return;
     case 'transfer':
       return onTransfer(s, event);
     case 'input-held':
@@ -183,7 +189,7 @@ function dispatch(s: State, event: Event): void {
 }
 
 function onMail(s: State, from: NodeId, message: Message): void {
-  if (!s.peers.has(from)) {
+  if (!s.peerIds.includes(from)) {
     trace(s, `mail from ${from}, which is not a peer`);
     return;
   }

@@ -95,7 +95,7 @@ function lastResortDelayMs(s: State): Milliseconds {
   if (s.guestWhole && !witness) return s.guestDoubtful ? doubtMs : 0;
   const suspect = s.primary ?? s.suspect;
   for (const [node, peer] of s.peers) {
-    if (peer.link !== 'up' || node === suspect || s.isWitness(node)) continue;
+    if (peer.link !== 'up' || node === suspect || s.isWitness(node) || !s.isVoter(node)) continue;
     if (peer.guestWhole || witness) return lastResortTimeouts * s.options.electionTimeoutMaxMs;
   }
   return 0;

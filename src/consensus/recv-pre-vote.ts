@@ -22,6 +22,7 @@ function nextView(s: State): View {
 /** May this replica stand at all? (It must also not hear a primary.) */
 export function mayStand(s: State): boolean {
   return (
+    s.isVoter(s.options.self) &&
     !s.hard.recovering &&
     !s.isStarting() &&
     s.promising === null &&
@@ -72,6 +73,7 @@ function refusal(s: State, from: NodeId, ask: MessageOf<'pre-vote'>): string | n
   // Rule "stickiness": a voter that still hears a live primary, or is one, does not help to replace it.
   if (s.role === 'primary' && s.ownLeaseMayRun()) return 'live primary';
   if (s.role !== 'primary' && s.hearsPrimary()) return 'live primary';
+  if (s.peer(from).outdated) return 'newer membership';
   if (compareViewstamps(ask.last, s.lastStamp) < 0) return 'newer log';
   if (goesFirst(s, from, ask)) return 'asks itself';
   return null;

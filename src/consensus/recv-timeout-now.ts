@@ -11,6 +11,7 @@ function refusal(s: State, from: NodeId, message: MessageOf<'timeout-now'>): str
   if (message.view !== s.hard.view || message.last.view !== message.view) return 'of another view';
   if (s.promising !== null) return 'another view is being entered';
   if (s.role !== 'backup' || s.primary !== from) return 'not from the primary';
+  if (!s.isVoter(s.options.self)) return 'a learner';
   if (s.hard.recovering) return 'recovering';
   if (s.isStarting()) return 'just started';
   if (s.following === null || s.following.broken) return 'not following';

@@ -98,10 +98,11 @@ export function decideVote(s: State, from: NodeId, request: MessageOf<'vote'>): 
     refuse(s, from, request, 'live primary');
     return;
   }
-  // Rule "the newer log wins" (Raft section 5.4.1).
-  if (compareViewstamps(request.last, s.tail.last) < 0) {
+  // Rules "the newer log wins" (Raft section 5.4.1) and "the newer membership wins" (membership.ts).
+  const olderLog = compareViewstamps(request.last, s.tail.last) < 0;
+  if (olderLog || s.peer(from).outdated) {
     adoptView(s, view, s.hard.view === view ? s.hard.votedFor : null);
-    refuse(s, from, request, 'newer log');
+    refuse(s, from, request, olderLog ? 'newer log' : 'newer membership');
     return;
   }
   dropCandidacy(s);
@@ -179,7 +180,7 @@ export function onVoteReply(s: State, from: NodeId, reply: MessageOf<'vote-reply
   const open = s.peerIds.filter((node) => {
     const { link } = s.peer(node);
     const answered = candidacy.refused.has(node) || candidacy.granted.has(node);
-    return !answered && link !== 'down' && link !== 'doubted';
+    return s.isVoter(node) && !answered && link !== 'down' && link !== 'doubted';
   });
   if (candidacy.granted.size + open.length < quorumSize(s.options.members.length))
     loseElection(s, reply.reason);

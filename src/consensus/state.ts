@@ -13,7 +13,7 @@ import { noBase } from '../wire/view-table.js';
 import type { LogBase, LogTail } from '../wire/view-table.js';
 import type { Op, View, Viewstamp } from '../wire/viewstamp.js';
 import { Timeout, randomBetween } from './timer.js';
-import type { CoreOptions, Effect, HardState, Message, Milliseconds, NodeId, Role } from './types.js';
+import type { CoreOptions, Effect, HardState, Message, Milliseconds, NodeId, Role, Seats } from './types.js';
 
 export type MessageOf<Type extends Message['type']> = Extract<Message, { type: Type }>;
 
@@ -26,6 +26,8 @@ export type Duty =
 export interface Peer {
   /** doubted: connected, and something hints that it has ended. Mail to it still goes out, nobody counts on an answer. */
   link: 'unknown' | 'up' | 'doubted' | 'down';
+  /** It may count votes by an older membership than this replica has. */
+  outdated: boolean;
   guestWhole: boolean;
   /** It has not told of its guest yet, over this connection. */
   guestUntold: boolean;
@@ -88,9 +90,10 @@ export interface Transfer {
 }
 
 export class State {
-  /** Its times can change (timing.ts). */
+  /** Its times and its members can change. */
   options: CoreOptions;
-  readonly peerIds: readonly NodeId[];
+  /** The other voters and learners. `peers` also keeps former ones, which stay down. */
+  peerIds: readonly NodeId[] = [];
   readonly peers = new Map<NodeId, Peer>();
   /** Until then it may be bound by what it acknowledged before it was started anew. */
   readonly votesFrom: Milliseconds;
@@ -155,16 +158,6 @@ export class State {
   readonly handOver = new Timeout('hand-over');
 
   constructor(options: CoreOptions, hard: HardState, startedAt: Milliseconds, tail: LogTail) {
-    const members = options.members;
-    assert(members.includes(options.self), `replica ${options.self} is not a member`);
-    assert(
-      new Set(members).size === members.length && members.length % 2 === 1,
-      'members are 2f+1 different nodes',
-    );
-    assert(
-      options.witnesses.every((node) => members.includes(node)),
-      'a witness is a member',
-    );
     assert(
       options.electionTimeoutMinMs <= options.electionTimeoutMaxMs,
       'election timeouts the wrong way round',
@@ -172,8 +165,7 @@ export class State {
     assert(options.leaseMs > 0 && options.driftMarginMs >= 0 && options.retryMs > 0, 'times are positive');
     assert(tail.last.view <= hard.view, `log of view ${tail.last.view}, hard state of view ${hard.view}`);
     this.options = options;
-    this.peerIds = members.filter((node) => node !== options.self);
-    for (const node of this.peerIds) this.peers.set(node, newPeer());
+    seat(this, { members: options.members, learners: options.learners ?? [], witnesses: options.witnesses });
     this.votesFrom = startedAt + this.stickyMs();
     this.now = startedAt;
     this.lastTickAt = startedAt;
@@ -190,6 +182,10 @@ export class State {
     const peer = this.peers.get(node);
     assert(peer !== undefined, `replica ${node} is not a peer`);
     return peer;
+  }
+
+  isVoter(node: NodeId): boolean {
+    return this.options.members.includes(node);
   }
 
   isWitness(node: NodeId): boolean {
@@ -226,9 +222,27 @@ export class State {
   }
 }
 
+export function seat(s: State, seats: Seats): void {
+  const { self } = s.options;
+  const all = [...seats.members, ...seats.learners];
+  assert(all.includes(self), `replica ${self} is not a member`);
+  assert(
+    new Set(all).size === all.length && seats.members.length > 0,
+    'members are different nodes, and one votes',
+  );
+  assert(
+    seats.witnesses.every((node) => all.includes(node)),
+    'a witness is a member',
+  );
+  s.options = { ...s.options, ...seats };
+  s.peerIds = all.filter((node) => node !== self);
+  for (const node of s.peerIds) if (!s.peers.has(node)) s.peers.set(node, newPeer());
+}
+
 function newPeer(): Peer {
   return {
     link: 'unknown',
+    outdated: false,
     guestWhole: false,
     guestUntold: false,
     stage: 'unknown',

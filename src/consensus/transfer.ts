@@ -20,6 +20,7 @@ function targetRefusal(s: State, node: NodeId, needsGuest: boolean): string | nu
   if (node === s.options.self) return 'it is the primary already';
   const peer = s.peers.get(node);
   if (peer === undefined) return `replica ${node} is not a member`;
+  if (!s.isVoter(node)) return `replica ${node} does not vote`;
   if (s.isWitness(node)) return `replica ${node} is a witness`;
   if (peer.link === 'down') return `replica ${node} is not connected`;
   if (peer.stage !== 'following') return `replica ${node} does not follow`;

@@ -10,16 +10,20 @@ import type { Message } from '../wire/messages.js';
 import type { LogBase, LogTail, ViewTable } from '../wire/view-table.js';
 import type { Op, View } from '../wire/viewstamp.js';
 
-/** Index of a member in the configuration, 0 to 7. */
+/** A member's id, 0 to 7: its index in the configuration, until the membership changes. */
 export type NodeId = number & { readonly __brand?: 'node' };
 
 /** Milliseconds on a monotonic clock. */
 export type Milliseconds = number;
 
+export type Seats = Required<Pick<CoreOptions, 'members' | 'learners' | 'witnesses'>>;
+
 export interface CoreOptions {
   readonly self: NodeId;
-  /** All members, self included; 2f+1 of them. */
+  /** The voters, self included unless it is a learner. */
   readonly members: readonly NodeId[];
+  /** They follow the log, and neither stand nor count towards a majority. Absent: none. */
+  readonly learners?: readonly NodeId[];
   /** Members that never run a guest. */
   readonly witnesses: readonly NodeId[];
   readonly electionTimeoutMinMs: Milliseconds;
@@ -128,6 +132,24 @@ export type Event =
         CoreOptions,
         'leaseMs' | 'driftMarginMs' | 'electionTimeoutMinMs' | 'electionTimeoutMaxMs'
       >;
+    }
+  /**
+   * Another membership is stored (membership.ts), and all peers count as outdated. `view` is known to exist. `recovered`: an
+   * operator has made this replica the only member.
+   */
+  | {
+      readonly type: 'members';
+      readonly now: Milliseconds;
+      readonly seats: Seats;
+      readonly view: View;
+      readonly recovered: boolean;
+    }
+  /** Whether the peer may have an older membership than this replica. Then it gets no vote. */
+  | {
+      readonly type: 'peer-membership';
+      readonly now: Milliseconds;
+      readonly node: NodeId;
+      readonly outdated: boolean;
     }
   /** The operator asks for a leadership transfer; null: to the best target. */
   | { readonly type: 'transfer'; readonly now: Milliseconds; readonly to: NodeId | null }

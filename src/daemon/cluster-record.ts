@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import type { BootstrapMember } from '../adapters/bootstrap.js';
 import { replacedConfig } from '../api/cluster.js';
 import type { ClusterConfig } from '../api/config.js';
+import { nodesById } from '../api/membership.js';
 import { emptyRecord, isRecordEntry } from '../guest/record.js';
 import type { ClusterRecord } from '../guest/record.js';
 import { FalconError, messageOf } from '../lib/errors.js';
@@ -34,7 +35,7 @@ export class RecordFile {
   keep(record: ClusterRecord, ports: RecordFilePorts): void {
     const { running } = ports;
     for (const { node: index, incarnation, address, port } of record.hosts) {
-      const name = running.current.nodes[index]?.name;
+      const name = nodesById(running.current)[index]?.name;
       if (name !== undefined) ports.replaced({ index, name, incarnation, address, port });
     }
     replaceFile(this.path, `${JSON.stringify(record)}\n`);
@@ -54,7 +55,7 @@ export function withRecord(
 ): ClusterConfig {
   let next = config;
   for (const host of hosts) {
-    const node = next.nodes[host.node];
+    const node = nodesById(next)[host.node];
     if (node !== undefined && node.incarnation < host.incarnation)
       next = replacedConfig(next, node.name, host);
   }

@@ -7,7 +7,6 @@ import type { Logger } from 'pino';
 
 import { giveSigns } from '../adapters/alive.js';
 import { Bootstrap, noRefusals } from '../adapters/bootstrap.js';
-import type { BootstrapMember } from '../adapters/bootstrap.js';
 import { DiskNoteFile } from '../adapters/disk-files.js';
 import { realFileSystem } from '../adapters/file-system.js';
 import { openHardState } from '../adapters/hard-state.js';
@@ -22,9 +21,11 @@ import { diskPlaces, nodePaths, shmDirectory } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import { ownGarbage } from '../api/lifecycle.js';
+import { membershipOf, withMembership } from '../api/membership.js';
 import { placementOf } from '../api/placement-config.js';
 import { startAdminServer } from '../api/server.js';
 import type { AdminHandlers, AdminServer } from '../api/server.js';
+import { seatsOf } from '../consensus/membership.js';
 import { forces, safetyAtStart, safetyOf, waitedFor } from '../consensus/safety.js';
 import { ReplicaEngine } from '../engine/replica.js';
 import type { TransferFiles } from '../engine/types.js';
@@ -50,6 +51,8 @@ import { logIdentity } from './log-identity.js';
 import { MemberCpus } from './member-cpus.js';
 import { MemberNames } from './member-names.js';
 import { replaceMember } from './member-replace.js';
+import { memberHandlers } from './member-requests.js';
+import { Members, withCurrentMembers } from './members.js';
 import { startMetrics, Tally } from './metrics.js';
 import { nativeOptions, nsPerMs, realtime } from './native-options.js';
 import {
@@ -58,7 +61,6 @@ import {
   changeSafety,
   discardGuest,
   dumpGuest,
-  memberOf,
   power,
   sync,
   transferLeader,
@@ -89,27 +91,38 @@ export interface Daemon {
   stop(): void;
 }
 
-export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Logger): Promise<Daemon> {
-  const { config } = cluster;
-  const self = config.nodes.indexOf(node);
-  const paths = nodePaths(cluster.directory, node.name);
+export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logger): Promise<Daemon> {
+  const paths = nodePaths(given.directory, node.name);
   mkdirSync(paths.directory, { recursive: true, mode: 0o700 });
   // Before anything of the node's is read: a second daemon must not so much as tidy up.
   const lock = takeLock(paths.lock);
   if (lock === null) throw new FalconError('ALREADY_RUNNING', `another daemon has ${paths.directory}`);
-  claimCluster(cluster);
+  claimCluster(given);
   mkdirSync(paths.wal, { recursive: true, mode: 0o700 });
   const startedAt = performance.now();
 
   let end: (error: FalconError | null) => void = () => undefined;
   const ended = new Promise<FalconError | null>((resolve) => (end = resolve));
 
-  const nodeNames = config.nodes.map(({ name }) => name);
-  const memory = Memory.open(paths.directory, nodeNames);
+  const config = withMembership(given.config, Memory.membership(paths.directory));
+  const membership = membershipOf(config);
+  const memory = Memory.open(
+    paths.directory,
+    membership.members.map(({ name }) => name),
+    membership,
+  );
   const safety = safetyAtStart(safetyOf(config), memory.safety(config.durability));
   const recordFile = new RecordFile(paths.directory);
   const record = recordFile.read();
-  const running = new RunningConfig(cluster.directory, withRecord(config, record));
+  const running = new RunningConfig(given.directory, withRecord(config, record));
+  const cluster = withCurrentMembers({ ...given, config }, running);
+  const members = new Members(node, {
+    ...{ running, memory, end, warn: (text) => logger.warn(text) },
+    bootstrap: () => bootstrap,
+    record: () => engine.vm.record.current,
+  });
+  const { names: nodeNames } = members;
+  const self = members.self.index;
   const store = openHardState(realFileSystem, paths.directory, { cluster: config.cluster, node: node.name });
   const native = loadNative();
   native.handleMemoryErrors();
@@ -184,12 +197,12 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     {
       core: {
         self,
-        members: config.nodes.map((_node, index) => index),
-        witnesses: config.nodes.flatMap((candidate, index) => (candidate.vm ? [] : [index])),
+        ...seatsOf(membership),
         ...waitedFor(safety),
         retryMs: config.timing.retryMs,
         random: () => random.float(),
       },
+      membership,
       safety,
       hardState,
       tail: { last: { view: recovered.lastView, op: recovered.lastOp }, commitOp: 0, table: recovered.table },
@@ -243,6 +256,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
         shapes.learn(next.shape);
         recordFile.keep(next, { running, replaced, warn: (text) => logger.warn(text) });
       },
+      keepMembership: (next) => members.keep(next),
       speaks,
       cpuMismatch: (peer) => cpus.mismatch(peer),
       guest,
@@ -275,21 +289,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       random,
     });
 
-  const members = config.nodes
-    .map(memberOf)
-    .map((member) => (member.index === self ? member : memory.newest(member.name, member)));
-  const replaced = (member: BootstrapMember): void => {
-    if (member.incarnation <= members[member.index]!.incarnation) return;
-    if (member.index === self) {
-      // Not stored: after a restart this host would pass for its successor.
-      const error = new FalconError('MEMBER_REPLACED', `${node.name} is at ${member.address} now`);
-      end(error);
-      throw error;
-    }
-    memory.learn(member.name, member);
-    members[member.index] = member;
-    bootstrap?.replace(member);
-  };
+  const replaced = members.replaced.bind(members);
   const stopping: (() => Promise<void> | void)[] = [];
   let admin: AdminServer | null = null;
   let consoles: ConsoleServer | null = null;
@@ -313,7 +313,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
         spoken,
         refused,
         refusals,
-        members,
+        members: members.all,
       };
     };
     const handlers: AdminHandlers = {
@@ -328,7 +328,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       'transfer-leader': (params) => transferLeader(cluster, engine, params, now()),
       sync: (params) => sync(cluster, engine, params),
       verify: (params) => verify(cluster, node, engine, params),
-      'check-disks': (params) => checkDisks(config, engine, self, backup(cluster, engine, params)),
+      'check-disks': (params) => checkDisks(cluster.config, engine, self, backup(cluster, engine, params)),
       boot: (params) => boot(cluster, engine, params),
       power: (params) => power(engine, params),
       'restart-vm': (params) => restartVm(engine, params, now()),
@@ -350,6 +350,7 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
       config: () => running.current,
       'change-safety': (params) => changeSafety(running, engine, params),
       member: (params) => replaceMember({ running, node, engine, speaks }, params),
+      ...memberHandlers({ running, engine, names, plane, now, directory: paths.directory }),
       ...manager?.handlers,
     };
     admin = await startAdminServer(paths.adminSocket, withRequestLog(handlers, recorder));
@@ -362,29 +363,34 @@ export async function startDaemon(cluster: Cluster, node: NodeConfig, logger: Lo
     bootstrap = await Bootstrap.start({
       cluster: config.cluster,
       secret: cluster.secret,
-      self: members[self]!,
-      members,
+      self: members.self,
+      members: members.all,
+      membership: {
+        own: () => members.offered,
+        met: (theirs) => members.met(theirs, engine.membership),
+        excluded: () => members.excluded,
+      },
       fabric: config.fabric,
-      terms: () => termsOf(config, engine.safety.state),
+      terms: () => termsOf(cluster.config, engine.safety.state),
       cpus,
       shapes,
-      versions: () => spokenFrom(engine.safety.state.version),
+      versions: () => spokenFrom(engine.protocolNeeded),
       descriptor: () => replica.descriptor(),
-      remember: (member) => memory.learn(member.name, member),
+      remember: (member) => members.remember(member),
       onPeerUp: (peer, connection, descriptor) => {
-        logger.info({ peer: config.nodes[peer]?.name }, 'peer connected');
+        logger.info({ peer: nodeNames[peer] }, 'peer connected');
         engine.onPeerUp(peer, connection, descriptor);
       },
       onPeerBack: (peer) => {
-        logger.info({ peer: config.nodes[peer]?.name }, 'peer met again, its connection is the same');
+        logger.info({ peer: nodeNames[peer] }, 'peer met again, its connection is the same');
         engine.onPeerBack(peer);
       },
       onPeerDown: (peer) => {
-        logger.info({ peer: config.nodes[peer]?.name }, 'bootstrap connection ended');
+        logger.info({ peer: nodeNames[peer] }, 'bootstrap connection ended');
         engine.onPeerDown(peer);
       },
       onPeerReplaced: (peer) => {
-        logger.info({ peer: config.nodes[peer]?.name }, 'the peer is being replaced by another host');
+        logger.info({ peer: nodeNames[peer] }, 'the peer is being replaced by another host');
         engine.onPeerReplaced(peer);
       },
       onRefused: (code, text) => logger.warn(`${code}: ${text}`),

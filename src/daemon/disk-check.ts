@@ -1,5 +1,6 @@
 /** Comparing a member's disks with the primary's on an operator's word. */
 import type { ClusterConfig } from '../api/config.js';
+import { nameOf } from '../api/membership.js';
 import type { DiskCheckResult } from '../api/status.js';
 import type { NodeId } from '../consensus/types.js';
 import type { ReplicaEngine } from '../engine/replica.js';
@@ -11,14 +12,15 @@ import { copyFor, givenUp } from './requests.js';
 
 /** Errors: VERIFY_REFUSED, VERIFY_ABANDONED, LEADERSHIP_LOST. */
 export async function checkDisks(
-  { nodes, vm }: ClusterConfig,
+  config: ClusterConfig,
   engine: ReplicaEngine,
   self: NodeId,
   node: NodeId,
 ): Promise<DiskCheckResult> {
+  const { vm } = config;
   const disks = vm.kind === 'qemu' ? vm.disks : [];
-  const source = nodes[self]?.name ?? '';
-  const target = nodes[node]?.name ?? '';
+  const source = nameOf(config, self);
+  const target = nameOf(config, node);
   if (disks.length === 0) throw new FalconError('VERIFY_REFUSED', 'the VM has no disks');
   const found: DiskDamage[] = [];
   let durationMs = 0;

@@ -2,6 +2,7 @@
 import type { AdminParams, AdminResult } from '../api/admin-requests.js';
 import { replacedConfig } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
+import { nameOf, nodesById } from '../api/membership.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import type { MemberHost } from '../guest/record.js';
 import { bounds } from '../lib/bounds.js';
@@ -30,13 +31,15 @@ export async function replaceMember(
   if (engine.safety.state.next !== null)
     throw new FalconError('MEMBER_REFUSED', 'safety settings are being changed; try again in some seconds');
   const place = { address, incarnation, ssh };
-  const { nodes } = replacedConfig(running.current, name, port === undefined ? place : { ...place, port });
-  const node = nodes.findIndex((candidate) => candidate.name === name);
+  const nodes = nodesById(
+    replacedConfig(running.current, name, port === undefined ? place : { ...place, port }),
+  );
+  const node = nodes.findIndex((candidate) => candidate?.name === name);
   const host: MemberHost = { ...place, node, port: nodes[node]!.port };
   if (engine.role === 'primary') {
     // A tool of the release before tells every member that it reaches.
     const told = (member: number): boolean =>
-      alsoTells?.includes(nodes[member]!.name) ?? engine.vm.roster.isHeard(member);
+      alsoTells?.includes(nameOf(running.current, member)) ?? engine.vm.roster.isHeard(member);
     const vouched = [...nodes.keys()].filter(
       (member) => ports.speaks(member) < verdictProtocol && told(member),
     );
@@ -64,7 +67,8 @@ async function learn(ports: ReplacePorts, host: MemberHost): Promise<void> {
   const { engine, running } = ports;
   // Such a primary writes no entry: the request is all that there is.
   if (engine.primary !== null && ports.speaks(engine.primary) < verdictProtocol) engine.vm.record.adopt(host);
-  if (!(await soon(() => running.current.nodes[host.node]!.incarnation >= host.incarnation)))
+  const incarnation = (): number => nodesById(running.current)[host.node]?.incarnation ?? 0;
+  if (!(await soon(() => incarnation() >= host.incarnation)))
     throw new FalconError('MEMBER_REFUSED', 'the log has no such replacement: ask the primary first');
 }
 

@@ -2,6 +2,7 @@
 import type { Logger } from 'pino';
 
 import type { NativeReplica } from '../adapters/native.js';
+import { nameOf } from '../api/membership.js';
 import { metricsEndpoint } from '../api/metrics-config.js';
 import type { Activity, ElectionCause } from '../engine/activity.js';
 import { hostStates } from '../fleet/host-states.js';
@@ -99,7 +100,7 @@ function sampleOf(ports: MetricsPorts): MetricsSample {
     stream: plane.progress().stream.totals,
     totals: ports.tally.totals,
     resyncs: engine.vm.transfer.sessions.map(({ peer, startedAt, rounds, sent, disks }) => ({
-      target: cluster.config.nodes[peer]?.name ?? String(peer),
+      target: nameOf(cluster.config, peer),
       elapsedMs: ports.now() - startedAt,
       rounds,
       sentBytes: sent * pageBytes,

@@ -7,6 +7,7 @@ import { releasePolicyOf, stagingMiBOf } from '../api/backups.js';
 import { nodePaths, shmDirectory } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
+import { nodesById, whyFixedSize } from '../api/membership.js';
 import { cardsOf } from '../api/vm-config.js';
 import type { QemuVmConfig } from '../api/vm-config.js';
 import { forces, ledBy } from '../consensus/safety.js';
@@ -31,10 +32,13 @@ export function nativeOptions(
   const { log, vm, poll } = config;
   const { heartbeatMs, leaseMs } = ledBy(safety);
   const paths = nodePaths(directory, node.name);
+  const members = nodesById(config).length;
   return {
     self,
     promisedView,
-    members: config.nodes.length,
+    members,
+    spareMembers:
+      whyFixedSize(config) === null || config.membership !== undefined ? bounds.nodesMax - members : 0,
     force: forces(safety),
     logBytes: 2 ** Math.floor(Math.log2(log.memoryBytes)),
     logEntries: bounds.logEntriesMax,
@@ -72,7 +76,7 @@ export function nativeOptions(
     segmentBytes: log.segmentBytes,
     retainBytes: log.retainBytes,
     fabric: config.fabric,
-    fabricAddress: config.nodes[self]?.address ?? '',
+    fabricAddress: node.address,
     fabricEncrypts: config.tcp.encrypt,
     // At a node's first start, a missing device is more likely a wrong name than a late driver.
     verbs:

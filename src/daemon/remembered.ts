@@ -10,12 +10,18 @@ import { decodeSafetyState, encodeSafetyState, waitedFor } from '../consensus/sa
 import type { Durability, SafetyState } from '../consensus/safety.js';
 import { FalconError } from '../lib/errors.js';
 import { readRecord, replaceFile } from '../lib/forced-file.js';
+import { compareVersions, firstVersion, isMembership } from '../wire/membership.js';
+import type { Membership } from '../wire/membership.js';
 
 const fileName = 'remembered.json';
 
 interface Remembered {
   /** Names of all members, in their order. Votes are counted by it. */
   readonly nodes: readonly string[];
+  /** Absent: it has never changed. */
+  readonly membership?: Membership;
+  /** The VM was recovered without this node. */
+  readonly retired?: true;
   /** By name: the newest host in its place that was met, or told of. */
   readonly places: Readonly<Record<string, Place>>;
   /** A lease with its drift margin: the longest that a heartbeat acknowledged before may bind. */
@@ -35,13 +41,26 @@ export class Memory {
     this.state = state;
   }
 
+  /** null: it has never changed here. Errors: CONFIG_UNREADABLE. */
+  static membership(directory: string): Membership | null {
+    return readRecord(join(directory, fileName), isRemembered)?.membership ?? null;
+  }
+
   /**
-   * `nodes`: as the configuration has them. Errors: CONFIG_INVALID if this node has run with others, CONFIG_UNREADABLE if the
-   * file is damaged.
+   * `nodes`, `membership`: as the configuration has them. Errors: CONFIG_INVALID if this node has run with others, MEMBER_REMOVED,
+   * CONFIG_UNREADABLE if the file is damaged.
    */
-  static open(directory: string, nodes: readonly string[]): Memory {
+  static open(directory: string, nodes: readonly string[], membership?: Membership): Memory {
     const path = join(directory, fileName);
     const known = readRecord(path, isRemembered);
+    const stored = known?.membership ?? firstVersion;
+    if (known !== null && (known.retired === true || (membership?.recoveries ?? 0) > stored.recoveries))
+      throw new FalconError('MEMBER_REMOVED', 'the VM was recovered without it');
+    if (membership !== undefined && compareVersions(membership, stored) > 0) {
+      const memory = new Memory(path, known ?? { nodes, places: {}, boundMs: 0 });
+      memory.keepMembership(membership);
+      return memory;
+    }
     if (known !== null && known.nodes.join(' ') !== nodes.join(' ')) {
       const text = `this node has run in a cluster of ${known.nodes.join(' ')}; now there are ${nodes.join(' ')}`;
       throw new FalconError('CONFIG_INVALID', text, { path: 'nodes' });
@@ -62,8 +81,24 @@ export class Memory {
   keepSafety(safety: SafetyState): void {
     const { leaseMs, driftMarginMs } = waitedFor(safety);
     const boundMs = Math.max(this.state.boundMs, leaseMs + driftMarginMs);
-    const { nodes, places } = this.state;
-    this.write({ nodes, places, boundMs, safety: encodeSafetyState(safety) });
+    const { nodes, places, membership } = this.state;
+    this.write({
+      nodes,
+      places,
+      ...(membership && { membership }),
+      boundMs,
+      safety: encodeSafetyState(safety),
+    });
+  }
+
+  /** Returns when it is on disk. */
+  keepMembership(membership: Membership): void {
+    this.write({ ...this.state, nodes: membership.members.map(({ name }) => name), membership });
+  }
+
+  /** Returns when it is on disk that this node never starts again. */
+  retire(): void {
+    this.write({ ...this.state, retired: true });
   }
 
   /** The member as `known` has it, or as it was met since. */
@@ -92,7 +127,9 @@ export class Memory {
 
 function isRemembered(value: unknown): value is Remembered {
   if (typeof value !== 'object' || value === null) return false;
-  const { nodes, places, boundMs, safety, timing } = value as Partial<Record<keyof Remembered, unknown>>;
+  const { nodes, membership, places, boundMs, safety, timing } = value as Partial<
+    Record<keyof Remembered, unknown>
+  >;
   const isNumber = (one: unknown): boolean => typeof one === 'number' && one >= 0;
   return (
     Array.isArray(nodes) &&
@@ -103,6 +140,7 @@ function isRemembered(value: unknown): value is Remembered {
       (place) => isNumber(place?.incarnation) && isNumber(place?.port) && typeof place?.address === 'string',
     ) &&
     isNumber(boundMs) &&
+    (membership === undefined || isMembership(membership)) &&
     [safety, timing].every((one) => one === undefined || decodeSafetyState(one, 'disk') !== null)
   );
 }

@@ -12,6 +12,9 @@ const actions: readonly AdminMethod[] = [
   'verify',
   'check-disks',
   'member',
+  'member-add',
+  'member-remove',
+  'recover',
   'boot',
   'power',
   'restart-vm',
@@ -26,6 +29,7 @@ export function withRequestLog(handlers: AdminHandlers, recorder: Pick<Recorder,
   const restarts = new RestartOrders();
   const shown = (method: AdminMethod, params: object): object | null => {
     if (method === 'restart-vm') return restarts.shown(params as AdminParams<'restart-vm'>);
+    if (method === 'member-add') return { node: (params as AdminParams<'member-add'>).node.name };
     if (method === 'reshape') return (params as AdminParams<'reshape'>).step === 'commit' ? {} : null;
     return params;
   };

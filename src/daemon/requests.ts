@@ -1,9 +1,9 @@
 /** What an operator asks of a daemon, and what it answers. */
-import type { BootstrapMember } from '../adapters/bootstrap.js';
 import type { AdminParams, AdminResult } from '../api/admin-requests.js';
 import type { Cluster } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
+import { idOf, nameOf, nodesById } from '../api/membership.js';
 import { safetyOf, sameSafety } from '../consensus/safety.js';
 import type { Safety } from '../consensus/safety.js';
 import type { NodeId } from '../consensus/types.js';
@@ -19,10 +19,6 @@ import { MemberNames } from './member-names.js';
 import type { RunningConfig } from './running-config.js';
 import { publicState, syncRecord, verifyResult } from './status.js';
 
-export function memberOf({ name, address, port, incarnation }: NodeConfig, index: number): BootstrapMember {
-  return { index, name, address, port, incarnation };
-}
-
 export async function transferLeader(
   cluster: Cluster,
   engine: ReplicaEngine,
@@ -31,7 +27,7 @@ export async function transferLeader(
 ): Promise<AdminResult<'transfer-leader'>> {
   let target: NodeId | null = null;
   if (to !== null) {
-    target = cluster.config.nodes.findIndex((node) => node.name === to);
+    target = idOf(cluster.config, to);
     if (target < 0) throw new FalconError('USAGE', `no node ${to}`);
   }
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
@@ -41,9 +37,9 @@ export async function transferLeader(
       `${to} has had a fault (falcon events), and would transfer leadership again; after the repair: falcon report --severity mended`,
     );
   const outcome = await engine.plannedTransfer(target);
-  const names = new MemberNames(cluster.config.nodes.map(({ name }) => name));
+  const names = new MemberNames(nodesById(cluster.config).map((node) => node?.name ?? ''));
   if (outcome.code !== null) throw new FalconError(outcome.code, names.in(outcome.reason));
-  return { to: outcome.to === null ? null : (cluster.config.nodes[outcome.to]?.name ?? null) };
+  return { to: outcome.to === null ? null : nameOf(cluster.config, outcome.to) };
 }
 
 /** An operator gives up the copies of the guest that these members may have. */
@@ -52,8 +48,8 @@ export function boot(
   engine: ReplicaEngine,
   { members: names, from }: AdminParams<'boot'>,
 ): AdminResult<'boot'> {
-  const { nodes } = cluster.config;
-  const indexOf = (name: string): number => nodes.findIndex((node) => node.name === name);
+  const nodes = nodesById(cluster.config);
+  const indexOf = (name: string): number => nodes.findIndex((node) => node?.name === name);
   const members = names.map(indexOf);
   if (members.length === 0 || members.includes(-1))
     throw new FalconError('REQUEST_INVALID', 'a list of nodes by their names', { path: 'members' });
@@ -62,7 +58,7 @@ export function boot(
     throw new FalconError('REQUEST_INVALID', 'a node by its name', { path: 'from' });
   const refused = engine.giveUp(members, from === null ? null : indexOf(from));
   if (refused !== null) throw new FalconError('BOOT_REFUSED', refused);
-  return { waitsFor: (engine.vm.boots.wait?.members ?? []).map((member) => nodes[member]!.name) };
+  return { waitsFor: (engine.vm.boots.wait?.members ?? []).map((member) => nameOf(cluster.config, member)) };
 }
 
 /** The member that a request to the primary is about. */
@@ -71,8 +67,8 @@ export function backup(
   engine: ReplicaEngine,
   { node: name }: AdminParams<'check-disks'>,
 ): NodeId {
-  const { nodes } = cluster.config;
-  const node = nodes.findIndex((candidate) => candidate.name === name);
+  const nodes = nodesById(cluster.config);
+  const node = nodes.findIndex((candidate) => candidate?.name === name);
   if (node < 0) throw new FalconError('REQUEST_INVALID', 'a node by its name', { path: 'node' });
   if (nodes[node]?.vm !== true) throw new FalconError('SYNC_REFUSED', `${name} runs no guest`);
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
@@ -114,9 +110,9 @@ export async function sync(
   engine: ReplicaEngine,
   params: AdminParams<'sync'>,
 ): Promise<AdminResult<'sync'>> {
-  const { nodes } = cluster.config;
+  const nodes = nodesById(cluster.config);
   const node = backup(cluster, engine, params);
-  const reason = engine.vm.verdict()?.members[node]?.reason;
+  const reason = engine.vm.verdict()?.members.find((member) => member.node === node)?.reason;
   if (reason !== undefined) throw new FalconError(reason.code, reason.detail);
   const record = params.whole ? await copyFor('mended', engine, node) : lasting(await engine.sync(node));
   if (!record.ok) throw givenUp('SYNC_ABANDONED', record.why);
@@ -130,8 +126,8 @@ export async function verify(
   engine: ReplicaEngine,
   { node: name }: AdminParams<'verify'>,
 ): Promise<AdminResult<'verify'>> {
-  const { nodes } = cluster.config;
-  const node = nodes.findIndex((candidate) => candidate.name === name);
+  const nodes = nodesById(cluster.config);
+  const node = nodes.findIndex((candidate) => candidate?.name === name);
   if (node < 0) throw new FalconError('REQUEST_INVALID', 'a node by its name', { path: 'node' });
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
   if (name === self.name) throw new FalconError('VERIFY_REFUSED', `${self.name} is the primary`);
@@ -174,7 +170,7 @@ export async function changeSafety(
     if (sameSafety(state.inForce, wanted) && state.next === null)
       return state.count === 0 || engine.safety.isShared;
     if (state.count > count) return state.next === null;
-    const missing = engine.safety.ask(wanted).map((member) => current.nodes[member]?.name);
+    const missing = engine.safety.ask(wanted).map((member) => nameOf(current, member));
     if (missing.length === 0) return false;
     throw new FalconError(
       'CHANGE_REFUSED',

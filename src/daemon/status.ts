@@ -5,6 +5,7 @@ import type { NativeLink } from '../adapters/native.js';
 import { readRdmaRetries } from '../adapters/rdma-retries.js';
 import type { Cluster } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
+import { nodesById } from '../api/membership.js';
 import type {
   BootWaitStatus,
   DiskProgressStatus,
@@ -60,11 +61,12 @@ export interface StatusSources {
 export function replicaStatus(sources: StatusSources): ReplicaStatus {
   const { cluster, node, self, engine, plane, guest } = sources;
   const { config } = cluster;
+  const nodes = nodesById(config);
   const progress = plane.progress();
   const now = clockMs();
   const remainingMs =
     progress.leaseEndsAt === null ? null : Math.max(0, Math.round(progress.leaseEndsAt - now));
-  const primary = engine.primary === null ? null : (config.nodes[engine.primary]?.name ?? null);
+  const primary = engine.primary === null ? null : (nodes[engine.primary]?.name ?? null);
   const takeover = engine.takeovers.last;
   const counters = plane.counters();
   const { state, summary, history } = engine.vm.guest;
@@ -75,7 +77,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     pid: process.pid,
     uptimeMs: Math.round(performance.now() - sources.startedAt),
     version,
-    formats: { ...formats, protocol: spokenFrom(engine.safety.state.version) },
+    formats: { ...formats, protocol: spokenFrom(engine.protocolNeeded) },
     spoken: sources.spoken,
     cluster: config.cluster,
     role: engine.role === 'backup' && !node.vm ? 'witness' : engine.role,
@@ -100,7 +102,10 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     },
     protection: verdict && {
       ...verdict,
-      members: verdict.members.map((member) => ({ ...member, node: config.nodes[member.node]!.name })),
+      members: verdict.members.map((member) => ({
+        ...member,
+        node: nodes[member.node]?.name ?? String(member.node),
+      })),
     },
     power: { desired: engine.vm.power.desired(engine.core.status.view), lastHalt: engine.vm.power.lastHalt },
     ...(sources.cpu === null ? {} : { cpu: sources.cpu }),
@@ -109,7 +114,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
       disks: guest?.disks.map(({ bytes }) => bytes / mebibyte) ?? [],
     },
     disks: sources.disks === null || !node.vm ? null : diskStatus(sources.disks.note),
-    bootWait: bootWaitStatus(sources, (index) => config.nodes[index]?.name ?? String(index), now),
+    bootWait: bootWaitStatus(sources, (index) => nodes[index]?.name ?? String(index), now),
     durability: engine.safety.state.inForce.durability,
     fabric: config.fabric,
     link: linkStatus(counters, sources.link),
@@ -117,17 +122,20 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     lan: config.lan,
     heardInsteadBy: engine.vm.serving.lan
       .hearingInstead(self, now)
-      .map((index) => config.nodes[index]?.name ?? String(index)),
+      .map((index) => nodes[index]?.name ?? String(index)),
     recovering: engine.core.status.recovering,
-    peers: config.nodes.flatMap((peer, index) =>
-      index === self ? [] : [peerStatus(sources, peer.name, index, progress.acked[index] ?? null, now)],
+    ...(engine.membership.seats.learners.includes(self) && { learner: true }),
+    peers: nodes.flatMap((peer, index) =>
+      peer === undefined || index === self
+        ? []
+        : [peerStatus(sources, peer.name, index, progress.acked[index] ?? null, now)],
     ),
-    sync: syncStatus(engine.vm.transfer, node.name, (index) => config.nodes[index]?.name ?? String(index)),
+    sync: syncStatus(engine.vm.transfer, node.name, (index) => nodes[index]?.name ?? String(index)),
     release: releaseStatus(sources, counters, progress.heldSince, now),
     ...(verdict !== null && verdict.designed > 0 && backupsStatus(sources)),
     outputs: plane.outputs(),
     healsWaiting: [...engine.vm.outputs.pace.waiting.values()].map(({ member, at, reason }) => ({
-      node: config.nodes[member]?.name ?? String(member),
+      node: nodes[member]?.name ?? String(member),
       inMs: Math.max(0, Math.round(at - now)),
       why: reason,
     })),
@@ -156,9 +164,11 @@ function diskStatus({ content, levelAt, equalAt }: DiskNote): DiskStatus {
 }
 
 function backupsStatus({ cluster, engine, plane }: StatusSources): Pick<ReplicaStatus, 'backups'> {
-  const { vm, nodes } = cluster.config;
+  const { vm } = cluster.config;
   if (vm.kind !== 'qemu') return {};
-  const passive = engine.vm.passiveMembers.map((member) => nodes[member]!.name);
+  const passive = engine.vm.passiveMembers.map(
+    (member) => nodesById(cluster.config)[member]?.name ?? String(member),
+  );
   const stream = plane.progress().stream.totals;
   return { backups: { setting: vm.backups ?? 'active', ...engine.vm.backupMode, passive, stream } };
 }
@@ -169,7 +179,8 @@ function releaseStatus(
   heldSince: number | null,
   now: number,
 ): ReleaseStatus {
-  const { output, nodes } = cluster.config;
+  const { output } = cluster.config;
+  const nodes = nodesById(cluster.config);
   const { current } = engine.vm.roster.inSync;
   const copies = engine.vm.transfer.records.filter(({ ok }) => ok);
   const [first, last] = [copies.at(0), copies.at(-1)];
@@ -179,7 +190,7 @@ function releaseStatus(
   const waited = (name: string): number => (counters[`held.${name}`] ?? 0) / 1000;
   return {
     mode: output.release,
-    inSync: current === null ? null : current.members.map((member) => nodes[member]?.name ?? String(member)),
+    inSync: current === null ? null : current.members.flatMap((member) => nodes[member]?.name ?? []),
     waitsMs: heldSince === null ? null : Math.max(0, Math.round(now - heldSince)),
     waitP50Ms: waited('p50Us'),
     waitP99Ms: waited('p99Us'),
@@ -335,7 +346,7 @@ function peerStatus(
   const heardAt = engine.peers.heardAt(index);
   return {
     name,
-    address: members[index]?.address ?? '',
+    address: members.find((member) => member.index === index)?.address ?? '',
     silentMs: heardAt === null ? null : Math.round(now - heardAt),
     connected: engine.peers.reaches(index),
     state: engine.peerState(index),
@@ -353,7 +364,8 @@ function peerStatus(
     ackedOp,
     anewFromOp: engine.core.status.anew.get(index) ?? null,
     guest: engine.peers.report(index).phase === 'running',
-    witness: cluster.config.nodes[index]?.vm === false,
+    witness: nodesById(cluster.config)[index]?.vm === false,
+    ...(engine.membership.seats.learners.includes(index) && { learner: true }),
   };
 }
 
@@ -408,7 +420,7 @@ function wallTime(at: number, now: number): string {
 export function divergenceReport(sources: StatusSources): DivergenceReport {
   const { cluster, node, engine, plane } = sources;
   const { ledger, healsWanted } = engine.vm.outputs;
-  const nameOf = (member: number): string => cluster.config.nodes[member]?.name ?? String(member);
+  const nameOf = (member: number): string => nodesById(cluster.config)[member]?.name ?? String(member);
   return {
     node: node.name,
     role: engine.role === 'backup' && !node.vm ? 'witness' : engine.role,

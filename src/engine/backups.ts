@@ -1,6 +1,8 @@
 /** The primary's care for its backups: it feeds state transfer and the release policy, and computes the verdict from both. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { planBackups } from '../guest/backup-plan.js';
+import { backupsWanted, throughout } from '../guest/member-changes.js';
+import type { Transition } from '../guest/member-changes.js';
 import { protection } from '../guest/protection.js';
 import type { RankedMember } from '../guest/rank.js';
 import type { DesiredState, Verdict } from '../guest/verdict.js';
@@ -65,26 +67,34 @@ export class Backups {
       return { node: peer.node, availability };
     });
     const inSync = roster.inSync.current?.members ?? [];
-    const plan = planBackups({ wanted: (core.members.length - 1) / 2, whenUnprotected, inSync, backups });
+    const plan = planBackups({
+      wanted: backupsWanted(core.members.length),
+      whenUnprotected,
+      inSync,
+      backups,
+    });
     const lively = this.ports.peers.lively(now, core.electionTimeoutMinMs);
     this.release.tick({ now, view, leads, progress, peers, lively, plan, sessions: transfer.sessions });
     if (leads && progress.gate === 'open') this.kinds.tend(now, progress, peers);
   }
 
-  verdict(facts: LeadingFacts, desired: DesiredState): Verdict<NodeId> {
+  verdict(facts: LeadingFacts, desired: DesiredState, transition: Transition | null): Verdict<NodeId> {
     const { survey, progress } = facts;
     const { sessions } = this.ports.transfer;
-    return protection({
+    const electorates = [this.options.core.members, ...(transition?.electorates ?? [])];
+    const stays = (node: NodeId): boolean => electorates.every((voters) => voters.includes(node));
+    const verdict = protection({
       self: survey.own.node,
       members: survey.members,
       following: survey.others.map(({ node }) => node).filter((node) => progress.acked[node] !== null),
       targets: new Map(sessions.map(({ peer, staged }) => [peer, staged ? 'staged' : 'in-place'])),
       // A primary without a guest has none to compare with.
       cpuMismatch: (node) => (survey.own.report?.phase === 'running' ? this.cpuMismatch(node) : null),
-      proposed: this.release?.entries.pending ?? null,
+      proposed: this.release?.entries.pending?.filter(stays) ?? null,
       outage: outageOf(facts, desired),
       whenUnprotected: this.options.whenUnprotected ?? 'serve',
     });
+    return transition === null ? verdict : throughout(verdict, survey.own.node, transition);
   }
 
   private cpuMismatch(node: NodeId): string | null {

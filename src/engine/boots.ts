@@ -155,6 +155,18 @@ export class Boots {
     return null;
   }
 
+  /** After `falcon recover`: the VM continues with the guest or the disks here, whatever they lack. Returns why not. */
+  continueHere(view: View): string | null {
+    const { roster, plane, disks } = this.ports;
+    const { succession, own } = roster.survey();
+    if (succession.type !== 'wait') return null;
+    if (succession.stale.includes(own.node)) {
+      plane.propose(entryKinds.inSync, encodeInSync({ members: [own.node], count: countOnWord }));
+      return null;
+    }
+    return disks === null ? null : disks.choose(own.node, view);
+  }
+
   /** Whose disks are booted has to be said if those that were written last are given up. */
   private chooseDisks(
     given: readonly NodeId[],

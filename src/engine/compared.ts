@@ -10,6 +10,7 @@
  * A passive backup says nothing. It stays in the set while it acknowledges the epochs of the checkpoint stream in time.
  */
 import type { CoreOptions, Milliseconds, NodeId } from '../consensus/types.js';
+import { backupsWanted } from '../guest/member-changes.js';
 import { bounds } from '../lib/bounds.js';
 import { HealPace } from '../output/heal-pace.js';
 import type { Relied } from '../ports/data-plane.js';
@@ -123,7 +124,7 @@ export class ComparedRelease implements ReleasePolicy {
       .map(({ node }) => node);
     this.lookWhoIsBack(peers);
     const good = [...this.level.keys()].filter((node) => this.isGood(node, facts));
-    const needed = Math.min((members.length - 1) / 2, Math.max(guests.length, plan.least, 1));
+    const needed = Math.max(plan.least, Math.min(backupsWanted(members.length), Math.max(guests.length, 1)));
     good.push(...this.takeBack(facts, guests, good.length < needed));
     // Where no other guest can be reached, there is no copy to wait for.
     const patienceMs = guests.length === 0 ? bounds.comparedLateMs : bounds.releaseAloneMs;

@@ -81,8 +81,11 @@ export class DiskRecord {
 
   /** A majority has noted that this replica serves in `view`. */
   isKnown(view: View): boolean {
-    const same = [...this.peers.reports.values()].filter((report) => compareTerms(report, this.note) === 0);
-    return this.servesIn(view) && same.length + 1 >= majorityOf(this.options.members.length);
+    const { members } = this.options;
+    const same = [...this.peers.reports].filter(
+      ([node, report]) => members.includes(node) && compareTerms(report, this.note) === 0,
+    );
+    return this.servesIn(view) && same.length + 1 >= majorityOf(members.length);
   }
 
   /** An operator says that the VM goes on with the disks of this member. Returns why not; null: it does. */

@@ -39,7 +39,7 @@ export class GuestQueue {
   readonly stream: StreamCalls;
   private readonly ports: QueuePorts;
   private readonly dirtyPath: string;
-  private readonly replicated: boolean;
+  private readonly replicated: () => boolean;
   private logging = false;
   private collections = 0;
   private finished = 0;
@@ -50,7 +50,7 @@ export class GuestQueue {
   private queued = 0;
 
   /** `replicated`: another member can run the guest. */
-  constructor(ports: QueuePorts, dirtyPath: string, replicated: boolean) {
+  constructor(ports: QueuePorts, dirtyPath: string, replicated: () => boolean) {
     this.ports = ports;
     this.stream = new StreamCalls(ports.plane);
     this.dirtyPath = dirtyPath;
@@ -106,7 +106,7 @@ export class GuestQueue {
 
   async start(guest: GuestRunner, callbacks: GuestCallbacks): Promise<void> {
     await this.closeLog(guest);
-    this.logging = this.generations !== null && this.replicated;
+    this.logging = this.generations !== null && this.replicated();
     await guest.start(callbacks, this.logging);
   }
 

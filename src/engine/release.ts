@@ -8,6 +8,7 @@
  */
 import type { CoreOptions, Milliseconds, NodeId } from '../consensus/types.js';
 import type { BackupPlan } from '../guest/backup-plan.js';
+import { backupsWanted } from '../guest/member-changes.js';
 import { bounds } from '../lib/bounds.js';
 import type { DataPlane, PlaneProgress } from '../ports/data-plane.js';
 import type { SourceStatus } from '../transfer/source-session.js';
@@ -133,7 +134,7 @@ export class Release implements ReleasePolicy {
     const { current } = this.set;
     if (current?.members.some((node) => node !== self && !guests.includes(node)) === true)
       this.entries.isAway();
-    const needed = Math.max(plan.least, Math.min((members.length - 1) / 2, guests.length));
+    const needed = Math.max(plan.least, Math.min(backupsWanted(members.length), guests.length));
     const coveredBy = (peer: NodeId): number => this.covered.get(peer) ?? 0;
     const copies = [...this.covered.keys()].sort((a, b) => coveredBy(b) - coveredBy(a)).slice(0, needed);
     const waitsLong = waitsSince !== null && now - waitsSince > bounds.releaseAloneMs;

@@ -7,6 +7,7 @@
  * has no clock, no timer and no file of its own: all comes through ports, so that the simulator runs the very same code.
  */
 import { Core } from '../consensus/core.js';
+import { waitedFor } from '../consensus/safety.js';
 import type { Effect, Event, NodeId, Role } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
@@ -16,6 +17,7 @@ import { isStreamEvent } from '../ports/stream.js';
 import type { StreamEvent } from '../ports/stream.js';
 import type { TransferReason, TransferRecord } from '../transfer/types.js';
 import { decodeGuestReport, mailTags } from '../wire/engine-mail.js';
+import { hasChanged, membershipProtocol } from '../wire/membership.js';
 import { decodeMessage } from '../wire/messages.js';
 import { ElectionWatch } from './activity.js';
 import { Connections } from './connections.js';
@@ -28,6 +30,7 @@ import { progressEvent } from './plane-commands.js';
 import { ReplicatedVm } from './replicated-vm.js';
 import { TakeoverClock } from './takeover-clock.js';
 import { SafetyChange } from './safety-change.js';
+import { SharedMembership } from './shared-membership.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
 export class ReplicaEngine {
@@ -35,6 +38,7 @@ export class ReplicaEngine {
   readonly vm: ReplicatedVm;
   readonly takeovers = new TakeoverClock();
   readonly safety: SafetyChange;
+  readonly membership: SharedMembership;
   private readonly effects: Effects;
   role: Role = 'backup';
   primary: NodeId | null = null;
@@ -50,18 +54,27 @@ export class ReplicaEngine {
   private leaving: { readonly until: number; readonly resolve: () => void } | null = null;
   private stopped = false;
 
-  constructor(options: EngineOptions, ports: EnginePorts) {
-    this.options = options;
+  constructor(given: EngineOptions, ports: EnginePorts) {
     this.ports = ports;
-    this.core = new Core(options.core, options.hardState, ports.clock.now(), options.tail);
-    this.elections = new ElectionWatch(options.core.self, ports.clock.now());
+    this.core = new Core(given.core, given.hardState, ports.clock.now(), given.tail);
+    this.elections = new ElectionWatch(given.core.self, ports.clock.now());
     const shared = {
       ...ports,
       fail: (why: string): void => this.fail(why),
       step: (event: Event): void => this.step(event),
     };
+    this.membership = new SharedMembership(given, {
+      ...shared,
+      peers: this.peers,
+      view: () => this.core.status.view,
+      left: (member) => this.shutOut(member, 'MEMBER_REMOVED', 'it is no longer a member'),
+    });
+    const options = { ...given, core: this.membership.follow(given.core) };
+    this.options = options;
     this.vm = new ReplicatedVm(options, {
       ...shared,
+      membership: this.membership,
+      leaseMs: () => waitedFor(this.safety.state).leaseMs,
       guest: options.canRunGuest ? ports.guest : null,
       peers: this.peers,
       now: () => ports.clock.now(),
@@ -97,6 +110,11 @@ export class ReplicaEngine {
     return this.core.status.apart.includes(peer) ? 'lost' : 'up';
   }
 
+  /** The oldest version of the protocol that can go on with this log; 0: any. */
+  get protocolNeeded(): number {
+    return Math.max(this.safety.state.version, hasChanged(this.membership.current) ? membershipProtocol : 0);
+  }
+
   /** Clients hear this guest. */
   get serves(): boolean {
     return this.vm.guest.runs && this.ports.plane.progress().gate === 'open';
@@ -106,6 +124,7 @@ export class ReplicaEngine {
     this.stopped = true;
     this.vm.transfer.stop();
     this.vm.record.stop();
+    this.vm.memberChanges.stop();
     this.handover.end({ ok: false, to: null, reason: 'the replica stops' });
     const { leaving } = this;
     this.leaving = null;
@@ -134,6 +153,7 @@ export class ReplicaEngine {
 
   onPeerUp(peer: NodeId, connection: Uint8Array, descriptor: Uint8Array): void {
     this.connections.make(peer, connection, descriptor);
+    this.membership.onPeerUp(peer);
     this.safety.onPeerUp(peer);
     this.vm.record.onPeerUp(peer);
     this.vm.reportSoon();
@@ -154,8 +174,7 @@ export class ReplicaEngine {
 
   /** Another host has taken the peer's place: the one before is not listened to any more. */
   onPeerReplaced(peer: NodeId): void {
-    this.vm.roster.holders.giveUp(peer);
-    this.connections.drop(peer, 'MEMBER_REPLACED', 'this member is being replaced by another host');
+    this.shutOut(peer, 'MEMBER_REPLACED', 'this member is being replaced by another host');
   }
 
   /** A member lives and is no peer as it is: it was refused, or refused this one. */
@@ -181,7 +200,9 @@ export class ReplicaEngine {
     const progress = this.ports.plane.progress();
     this.observe(progress, now);
     this.connections.tick(now, progress);
-    this.safety.tick(now, progress.role === 'leading' ? this.leadingView : null, progress.forced);
+    const leads = progress.role === 'leading' ? this.leadingView : null;
+    this.safety.tick(now, leads, progress.forced);
+    this.membership.tick(now, leads);
     if (!this.stopped) this.vm.tick(now, progress);
     this.step({ type: 'tick', now });
     this.handover.tick(now, this.core.status.view, this.primary);
@@ -210,6 +231,11 @@ export class ReplicaEngine {
     const refused = this.vm.boots.giveUp(members, from, this.core.status.view);
     if (refused === null) this.vm.react();
     return refused;
+  }
+
+  private shutOut(peer: NodeId, code: PeerTrouble['code'], why: string): void {
+    this.vm.roster.holders.giveUp(peer);
+    this.connections.drop(peer, code, why);
   }
 
   private observe(progress: PlaneProgress, now: number): void {
@@ -245,6 +271,7 @@ export class ReplicaEngine {
           return this.vm.outputs.onCheck(event.view, event.op, event.payload);
         this.ports.reader?.committed(event);
         if (event.kind === entryKinds.safety) this.safety.onEntry(event.payload);
+        if (event.kind === entryKinds.safety) this.membership.onEntry(event.payload);
         return this.vm.onEntry(event);
       case 'check-due':
         return this.vm.outputs.onDue(event.bytes);
@@ -287,6 +314,7 @@ export class ReplicaEngine {
     if (bytes[0] === mailTags.transfer) return this.vm.transfer.onMail(from, bytes.subarray(1));
     if (bytes[0] === mailTags.output) return this.vm.outputs.onMail(from, bytes);
     if (bytes[0] === mailTags.safety) return this.safety.onMail(from, bytes);
+    if (bytes[0] === mailTags.membership) return this.membership.onMail(from, bytes);
     if (bytes[0] === mailTags.guard) return this.vm.guard.onMail(now, from, bytes);
     if (bytes[0] === mailTags.record) return this.vm.record.onMail(from, bytes);
     if (bytes[0] === mailTags.anchor) return this.vm.stream.onMail(from, bytes);

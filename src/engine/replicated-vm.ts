@@ -25,6 +25,7 @@ import { GuestNews } from './guest-news.js';
 import { GuestQueue } from './guest-queue.js';
 import { IdlePace } from './idle-pace.js';
 import { InputBarrier } from './input-barrier.js';
+import { MemberChanges } from './member-changes.js';
 import { OutputChecks } from './outputs.js';
 import type { Peers } from './peers.js';
 import { PlannedTransfer } from './planned-transfer.js';
@@ -33,6 +34,7 @@ import { isHere, Roster, successors } from './roster.js';
 import type { Survey } from './roster.js';
 import { Serving } from './serving.js';
 import { ShapeChange } from './shape-change.js';
+import type { SharedMembership } from './shared-membership.js';
 import { SharedRecord } from './shared-record.js';
 import { StateTransfer } from './state-transfer.js';
 import { StreamDisks } from './stream-disks.js';
@@ -40,6 +42,8 @@ import type { EngineOptions, EnginePorts } from './types.js';
 
 export interface VmPorts extends EnginePorts {
   readonly peers: Peers;
+  readonly membership: SharedMembership;
+  leaseMs(): Milliseconds;
   now(): Milliseconds;
   stopped(): boolean;
   consensus(): CoreStatus;
@@ -58,6 +62,7 @@ export class ReplicatedVm {
   readonly roster: Roster;
   readonly record: SharedRecord;
   readonly shape: ShapeChange;
+  readonly memberChanges: MemberChanges;
   readonly boots: Boots;
   readonly power: Power;
   readonly transfer: StateTransfer;
@@ -85,9 +90,16 @@ export class ReplicatedVm {
   constructor(options: EngineOptions, ports: VmPorts) {
     this.options = options;
     this.ports = ports;
-    const { self, members, witnesses } = options.core;
+    const { core } = options;
+    const { self } = core;
     const settleMs = bounds.settleReports * options.reportIntervalMs;
-    const noted = { self, members, recoveredOp: options.tail.last.op };
+    const noted = {
+      self,
+      recoveredOp: options.tail.last.op,
+      get members() {
+        return core.members;
+      },
+    };
     const log: EnginePorts['log'] = (...line) => ports.log(...line);
     const disks = ports.disks && new DiskRecord(noted, ports.disks, ports.peers, () => this.report(), log);
     const stuck = (reason: string): void => {
@@ -96,7 +108,7 @@ export class ReplicatedVm {
     const queue = new GuestQueue(
       { ...ports, stuck },
       options.transfer.files.dirty,
-      members.length - witnesses.length > 1,
+      () => ports.membership.current.members.filter(({ witness }) => !witness).length > 1,
     );
     const keeper = this.makeKeeper(queue, settleMs);
     const roster = new Roster(options, { ...ports, keeper, disks });
@@ -108,6 +120,8 @@ export class ReplicatedVm {
     this.record = new SharedRecord(options, ports);
     this.shape = new ShapeChange(options.shape ?? null, this.record);
     this.boots = new Boots(options, { ...parts, shape: this.shape });
+    const verdict = (facts: LeadingFacts): Verdict<NodeId> => this.verdictOf(facts)!;
+    this.memberChanges = new MemberChanges(options, { ...parts, record: this.record, verdict });
     this.power = new Power(options, { ...parts, boots: this.boots, record: this.record });
     this.transfer = new StateTransfer(options.transfer, {
       ...parts,
@@ -138,7 +152,9 @@ export class ReplicatedVm {
           .map(({ peer }) => peer),
       isSpared: (peer) =>
         this.transfer.isFailing(peer) ||
-        roster.survey().members[peer]?.report?.conditions.includes('reserved') === true,
+        roster
+          .survey()
+          .members.some(({ node, report }) => node === peer && report?.conditions.includes('reserved')),
       verdict: () => this.verdict(),
     });
   }
@@ -288,6 +304,7 @@ export class ReplicatedVm {
       (disk) => this.queue.generations?.lastWritten(disk) ?? [],
     );
     this.record.tick(now, leading?.view ?? null);
+    this.memberChanges.tick(now, progress, leading);
     this.serving.tick(now, progress, this.ports.handsOver(), survey);
     this.guard.tick(now, progress, survey, speaks);
     const targets = transfer.sessions.map(({ peer }) => peer);
@@ -406,7 +423,9 @@ export class ReplicatedVm {
   }
 
   private verdictOf(leading: LeadingFacts | null): Verdict<NodeId> | null {
-    return leading && this.backups.verdict(leading, this.power.desired(leading.view));
+    if (leading === null) return null;
+    const transition = this.memberChanges.transition(leading.progress);
+    return this.backups.verdict(leading, this.power.desired(leading.view), transition);
   }
 
   private announceProtection(now: Milliseconds, leading: LeadingFacts | null, primary: NodeId | null): void {

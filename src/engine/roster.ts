@@ -45,8 +45,8 @@ export class Roster {
   constructor(options: EngineOptions, ports: RosterPorts) {
     this.options = options;
     this.ports = ports;
-    const { members, witnesses, self } = options.core;
-    const others = members.filter((member) => member !== self && !witnesses.includes(member));
+    // Also for the ids that members may get later.
+    const others = [...Array(bounds.nodesMax).keys()].filter((member) => member !== options.core.self);
     this.holders = new Holders(others, options.tail.last.op);
     if (options.reshaped === true) this.holders.halted(options.tail.last.op);
     this.inSync = new InSyncSet(options.release !== 'immediate', options.tail.last.op);
@@ -99,19 +99,20 @@ export class Roster {
 
   survey(): Survey {
     const { keeper, peers, disks } = this.ports;
-    const { self, witnesses } = this.options.core;
+    const { self, witnesses, members: voters } = this.options.core;
     const consensus = this.ports.consensus();
     const reportOf = (node: NodeId): GuestReport | null => {
       if (node === self) return this.report(0, 0, consensus);
       return this.isHeard(node) ? (peers.reports.get(node) ?? null) : null;
     };
-    const members = this.options.core.members.map((node): RankedMember => {
+    // Nothing relies on a learner, so only the learner itself surveys it.
+    const members = (voters.includes(self) ? voters : [...voters, self]).map((node): RankedMember => {
       const facts = {
         node,
         witness: witnesses.includes(node),
         report: reportOf(node),
         set: this.inSync.membership(node),
-        mayHoldSince: this.holders.mayHoldSince(node),
+        mayHoldSince: witnesses.includes(node) ? 0 : this.holders.mayHoldSince(node),
         apart: consensus.apart.includes(node),
       };
       return Object.assign(facts, { rank: failoverRank(facts, keeper.history.endedOp) });

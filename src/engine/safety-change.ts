@@ -39,7 +39,7 @@ export interface SafetyPorts extends Pick<
 
 export class SafetyChange {
   state: SafetyState;
-  private readonly others: readonly NodeId[];
+  private readonly core: EngineOptions['core'];
   private readonly ports: SafetyPorts;
   /** What peers have said over the connection that they have now. */
   private readonly told = new Map<NodeId, { readonly state: SafetyState; readonly view: View }>();
@@ -53,10 +53,16 @@ export class SafetyChange {
 
   constructor({ core, safety }: Pick<EngineOptions, 'core' | 'safety'>, ports: SafetyPorts) {
     this.state = safety;
-    this.others = core.members.filter((member) => member !== core.self);
+    this.core = core;
     this.ports = ports;
     // A change that was under way has all its time again: whoever has adopted it may come back last.
     this.since = ports.clock.now();
+  }
+
+  /** A learner may be a voter at any moment. */
+  private get others(): readonly NodeId[] {
+    const { members, learners = [], self } = this.core;
+    return [...members, ...learners].filter((member) => member !== self);
   }
 
   /** On the primary. Returns whom the change would have to wait for; empty: it has been proposed, or is in force. */

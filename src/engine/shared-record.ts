@@ -57,6 +57,13 @@ export class SharedRecord {
     return this.known;
   }
 
+  get isOnMajority(): boolean {
+    const { members, self } = this.options.core;
+    const copyOf = (node: NodeId): ClusterRecord =>
+      node === self ? this.stored : (this.told.get(node) ?? emptyRecord);
+    return members.filter((node) => covers(copyOf(node), this.known)).length >= majorityOf(members.length);
+  }
+
   /** On the primary of `view`. One change at a time. */
   commit(part: Partial<ClusterRecord>, view: View, vouched: readonly NodeId[] = []): Promise<ChangeOutcome> {
     if (this.change !== null) return Promise.resolve('busy');

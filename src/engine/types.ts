@@ -14,6 +14,7 @@ import type { DiskNotes } from '../ports/disk-notes.js';
 import type { GuestRunner } from '../ports/guest.js';
 import type { HardStateStore } from '../ports/hard-state-store.js';
 import type { PeerFacts, TransferOptions, TransferRecord } from '../transfer/types.js';
+import type { Membership } from '../wire/membership.js';
 import type { LogTail } from '../wire/view-table.js';
 import type { View } from '../wire/viewstamp.js';
 import type { Activity } from './activity.js';
@@ -25,8 +26,10 @@ import type { LanWatchOptions } from './lan-watch.js';
 import type { Capture } from './release.js';
 
 export interface EngineOptions {
-  /** Its times are those that `safety` has one wait for. */
+  /** Its times are those that `safety` has one wait for. In the engine's parts its members follow the membership: read them at each use. */
   readonly core: CoreOptions;
+  /** It has the members of `core`. Absent: they have no names or hosts. */
+  readonly membership?: Membership;
   readonly safety: SafetyState;
   readonly hardState: HardState;
   /** The log as the scan at start found it. The data plane starts with hardState.view promised. */
@@ -82,6 +85,8 @@ export interface EnginePorts {
   keepSafety(safety: SafetyState): void;
   /** Returns when it is on disk, and hosts that it has replaced are shut out. */
   keepRecord(record: ClusterRecord): void;
+  /** Returns when it is on disk, and the handshake goes by it. */
+  keepMembership(membership: Membership): void;
   /** All of the log is on disk, which it was not when this replica ran with `durability: memory`. */
   logIsForced(): void;
   /** The newest version of the protocol that a peer has said it speaks. */

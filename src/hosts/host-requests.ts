@@ -211,6 +211,12 @@ export const hostRequests = {
     result: done,
     refusal,
   },
+  leave: {
+    description: 'Stop a replica that has been removed from its cluster, and rename its directory.',
+    params: ofCluster.extend({ config }),
+    result: returns<string | null>('the new path; `null`: there was none'),
+    refusal,
+  },
   'move-member': {
     description:
       'Replace and start another member of a VM that this host has a replica of, on the order of the manager.',

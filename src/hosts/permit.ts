@@ -3,9 +3,8 @@
  * boot the permission is void, whoever tries to start it.
  */
 import { existsSync, readFileSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
 
-import { diskPlaces, nodePaths } from '../api/cluster.js';
+import { diskPlaces, nodePaths, permitPath } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
 import { bootId } from '../lib/boot-id.js';
@@ -20,7 +19,7 @@ export class Permit {
   constructor(place: ClusterPlace, node: NodeConfig) {
     this.place = place;
     this.node = node;
-    this.path = join(nodePaths(place.directory, node.name).directory, 'permitted-boot');
+    this.path = permitPath(nodePaths(place.directory, node.name).directory);
   }
 
   /** Without one a replica may start at any time. */

@@ -18,6 +18,7 @@ import { diskPlaces, nodeNamed, openLastGood, writeConfig } from '../api/cluster
 import { parseConfig } from '../api/config.js';
 import type { NodeConfig } from '../api/config.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
+import { isRemovedBy } from '../api/membership.js';
 import type { HandlersOf } from '../api/request-table.js';
 import { bootId } from '../lib/boot-id.js';
 import { bounds } from '../lib/bounds.js';
@@ -26,6 +27,7 @@ import { mebibyte } from '../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { formats, version } from '../lib/formats.js';
 import { makePrivate } from '../lib/private.js';
+import { renameAside } from '../lib/rename-aside.js';
 import type { HostParams, hostRequests } from './host-requests.js';
 import type { Build } from './host.js';
 import { clusterHere } from './hosted.js';
@@ -110,6 +112,14 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member'> 
     return { needed: was };
   },
   'start-alone': startAlone,
+  leave: async ({ cluster, config }) => {
+    if (!existsSync(join(hostedClusters, cluster))) return null;
+    const { node, directory, config: own } = clusterHere(cluster);
+    if (!isRemovedBy(parseConfig(config), own, node.name))
+      throw new FalconError('CHANGE_REFUSED', `${node.name} is on this host, and is still a member`);
+    await hostIn({ cluster, node: node.name }).stop();
+    return renameAside(directory, join(hostedClusters, `.${cluster}.removed`));
+  },
   /** Another host has this machine's place in the cluster: what is here is let in no more, and is put aside. */
   retire: async ({ cluster, config, token }) => {
     obey(cluster, token);

@@ -65,6 +65,8 @@ export const defaultBounds = {
   bootstrapKeepAliveMs: 1_000,
   bootstrapRedialMinMs: 20,
   bootstrapRedialMaxMs: 1_000,
+  /** Removed members whose hosts are remembered, so that they can be stopped. */
+  formerMembersMax: 16,
   /** A connection that lasted so long is dialled anew at once; others by and by. */
   bootstrapSettledMs: 2_000,
   bootstrapWarningEveryMs: 10_000,
@@ -85,6 +87,10 @@ export const defaultBounds = {
   agentShutdownMs: 30_000,
   /** How long a change of the cluster record may take to reach a majority. */
   recordChangeMs: 10_000,
+  /** Up to this `log.ringBytes`, a replica keeps rings for `nodesMax` members, so that members can be added while it runs. */
+  spareRingMaxBytes: 32 * 1024 * 1024,
+  /** How long `falcon recover` waits for the survivor to lead and to settle what the VM continues from. */
+  recoverMs: 20_000,
   /** A stopping replica gives its last report so long to leave. */
   farewellMs: 20,
   /** How long a planned leadership transfer tries to bring its target in sync. */

@@ -141,6 +141,7 @@ export const errorTable = {
   SHM_BUSY: { severity: 'error', exit: x.alreadyRunning, text: 'the shared memory is in use' },
   PEER_STREAM: { severity: 'warning', exit: x.failure, text: 'a peer sent an invalid record' },
   PEER_REFUSED: { severity: 'warning', exit: x.failure, text: 'a peer was refused' },
+  MEMBER_REMOVED: { severity: 'error', exit: x.configuration, text: 'the host is no longer a member' },
   MEMBER_REPLACED: {
     severity: 'warning',
     exit: x.failure,
@@ -220,6 +221,7 @@ export const errorTable = {
 
   // leadership
   MEMBER_REFUSED: { severity: 'error', exit: x.refused, text: 'the member cannot be replaced' },
+  RECOVER_REFUSED: { severity: 'error', exit: x.refused, text: 'the recovery was refused' },
   CHANGE_REFUSED: { severity: 'error', exit: x.refused, text: 'the change was refused' },
   CHANGE_ABANDONED: { severity: 'warning', exit: x.timeout, text: 'the change was aborted' },
   RESTART_NEEDED: {

@@ -169,7 +169,8 @@ export async function describeCluster(
     durability: spec.durability,
     // A switch that has learned where the VM is sends what is for it to that host alone.
     lan: spec.lan ?? (own ? 'learn' : 'flood'),
-    output: { release: spec.release ?? (guest !== null && count > 1 ? 'compared' : 'immediate') },
+    // Also with one member: the mode cannot change while the VM runs, and members can.
+    output: { release: spec.release ?? (guest !== null ? 'compared' : 'immediate') },
     nodes: own ? found.machines : Array.from({ length: count }, (_, i) => describeNode(spec, id, i + 1)),
     vm:
       guest !== null

@@ -88,6 +88,7 @@ function withoutPrimary(place: ClusterPlace, rows: readonly StatusRow[], status:
 
 function protectionText(what: string, verdict: Verdict<string>): string {
   const { tolerated, designed, members } = verdict;
+  if (members.length === 2) return `${what} has two members, and needs both${because(members)}`;
   if (designed === 0) return `${what} runs on one host only`;
   if (tolerated === 0) return faultsText(members) || 'no backup is eligible for failover';
   const tolerates = `${what} tolerates ${tolerated} host ${tolerated === 1 ? 'failure' : 'failures'}`;

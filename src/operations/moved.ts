@@ -1,6 +1,7 @@
 /** Replicas that live on other machines than a cluster directory says: a fleet moves them, and other operators do. */
 import { writeConfig } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
+import { membershipOf, withMembership } from '../api/membership.js';
 import type { StatusRow } from '../api/status.js';
 import { hasMachines, openCluster, withHosts } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
@@ -50,7 +51,8 @@ export async function findAll(place: OpenCluster, deadlineMs?: number): Promise<
     .config()
     .catch(() => null);
   // Somebody may have changed it meanwhile.
-  const { config: before } = place.configError === undefined ? openCluster(place.directory) : place;
+  const { config: written } = place.configError === undefined ? openCluster(place.directory) : place;
+  const before = withMembership(written, known && membershipOf(known));
   const moved: string[] = [];
   const nodes = before.nodes.map((node) => {
     const there = known?.nodes.find(({ name }) => name === node.name);
@@ -59,7 +61,7 @@ export async function findAll(place: OpenCluster, deadlineMs?: number): Promise<
     const { address, port, incarnation, ssh } = there;
     return { ...node, address, port, incarnation, ssh };
   });
-  if (moved.length === 0) return { place, rows, moved };
+  if (moved.length === 0 && before === written) return { place, rows, moved };
   const config = parseConfig({ ...before, nodes });
   // A broken file is somebody's unfinished edit.
   if (place.configError === undefined) writeConfig(place.directory, config);

@@ -60,7 +60,8 @@ export async function restoreVm(directory: string, params: RestoreParams, output
   const spec: ClusterSpec = {
     ...params.cluster,
     name: params.cluster.name ?? manifest.cluster.replace(/-[0-9a-f]{8}$/, ''),
-    nodes: params.cluster.nodes ?? manifest.nodes,
+    // A cluster passes through even sizes, and never starts with one.
+    nodes: params.cluster.nodes ?? manifest.nodes | 1,
     durability: params.cluster.durability ?? manifest.durability,
   };
   const config = await describeRestored(directory, manifest, spec, params.machine, output);
@@ -92,7 +93,7 @@ async function describeRestored(
   const { vm } = manifest;
   const replicated = (spec.machines.length || spec.nodes) > 1;
   const release = spec.release ?? (replicated && manifest.nodes > 1 ? manifest.output.release : null);
-  const holdsOutput = release === null ? replicated : release !== 'immediate';
+  const holdsOutput = release !== 'immediate';
   const variables = manifest.files.find(({ suffix }) => suffix === '.uefi-vars');
   const guest = {
     ...vm,

@@ -57,6 +57,8 @@ export interface DataPlane extends StreamCommands {
   setTimes(heartbeatMs: number, leaseMs: number): void;
   /** Whether an entry must be on disk before it is acknowledged. `forced` of PlaneProgress tells when all of the log is. */
   setForce(force: boolean): void;
+  /** From now on ids are below `members`, and commits and leases take a majority of `voters` (bits). */
+  setMembers(members: number, voters: number): void;
   /**
    * With `synchronised` and `compared` output: what has a number up to this may leave; null: everything, as it comes. With
    * `compared`, also what all of `relied` have said or been given. `rule`: which of these calls PlaneProgress goes by.
@@ -367,6 +369,8 @@ export interface PlaneProgress {
   readonly refusesSince: number | null;
   /** All that was acknowledged is on disk, forced, and what comes will be before it is acknowledged. */
   readonly forced: boolean;
+  /** As bits: the members whose acknowledgements count. */
+  readonly voters: number;
   /** Running totals of output that has left. */
   readonly left: { readonly frames: number; readonly heldMs: number };
   readonly stream: StreamProgress;

@@ -16,6 +16,7 @@ export const mailTags = {
   guard: 6,
   record: 7,
   anchor: 8,
+  membership: 9,
   placement: 10,
 } as const;
 

@@ -61,6 +61,8 @@ export class Checkers {
   private readonly wholeOf: number[];
   /** Copies that an operator has given up: the member, and the boot they are of. */
   private readonly givenUp = new Map<number, number>();
+  /** Names of the members whose removal an operator was told of. */
+  private readonly former = new Set<string>();
   answered = new Set<number>();
   commits = 0;
   outputs = 0;
@@ -106,6 +108,7 @@ export class Checkers {
   /** At most one replica may let output out at any instant, paused ones not excepted: they may go on at once. */
   private oneOpenGate(): void {
     const open = this.world.nodes.filter((node) => node.seen.gateOpen);
+    for (const { seat } of open) assert(!this.former.has(seat.name), `${seat.name} was removed, and serves`);
     if (open.length > 1)
       assert(false, `gates of ${open.map((node) => node.id).join(' and ')} are open at once`);
   }
@@ -114,6 +117,19 @@ export class Checkers {
   giveUp(member: number): void {
     this.mayEnd(member);
     this.outputRule?.givenUp();
+  }
+
+  /** Its guest is given up with it. */
+  removed(node: SimNode): void {
+    this.former.add(node.seat.name);
+    this.mayEnd(node.id);
+  }
+
+  /** A recovery from this member gives up the entries that its log lacks, and what clients were told of them. */
+  forgetAfter(survivor: SimNode): void {
+    const { lastOp } = this.world.progress(survivor);
+    for (const op of this.committed.keys()) if (op > lastOp) this.committed.delete(op);
+    this.outputRule?.rewind(lastOp);
   }
 
   /** All guests may end for a new boot. That excuses no guest that serves an older state. */

@@ -45,7 +45,7 @@ export class Drill {
   }
 
   get alive(): SimNode[] {
-    return this.world.nodes.filter(({ alive }) => alive);
+    return this.world.seated.filter(({ alive }) => alive);
   }
 
   /** The live members that can run a guest. */
@@ -120,7 +120,7 @@ export class Drill {
     const { world, judge } = this;
     this.startAll();
     await this.served();
-    const designed = (world.nodes.length - 1) / 2;
+    const designed = Math.floor((world.seated.length - 1) / 2);
     await this.until('protection does not return', () => {
       const { server } = judge;
       return (
@@ -169,7 +169,7 @@ export class Drill {
   }
 
   startAll(): void {
-    for (const node of this.world.nodes) if (!node.alive) this.start(node);
+    for (const node of this.world.seated) if (!node.alive) this.start(node);
   }
 
   isolate({ id }: SimNode, cut: boolean): void {

@@ -6,6 +6,7 @@ import { DiskNoteFile } from '../../src/adapters/disk-files.js';
 import { pulseText } from '../../src/adapters/disk-pulse.js';
 import { NativePlane } from '../../src/adapters/native-plane.js';
 import type { NativeRecovered } from '../../src/adapters/native.js';
+import { memberNamed, seatsOf } from '../../src/consensus/membership.js';
 import { forces, safetyOf, waitedFor } from '../../src/consensus/safety.js';
 import type { SafetyState, Timing } from '../../src/consensus/safety.js';
 import type { NodeId } from '../../src/consensus/types.js';
@@ -21,6 +22,7 @@ import { transferOptions } from '../../src/transfer/defaults.js';
 import type { TransferRecord } from '../../src/transfer/types.js';
 import type { VerifyRecord } from '../../src/transfer/verify-types.js';
 import type { HostStorage } from './host-storage.js';
+import { keepMembership } from './members.js';
 import { backupPolicy, bootTimes, guard, watchfulGuard } from './settings.js';
 import type { SimNode, World } from './world.js';
 
@@ -46,17 +48,17 @@ export function makeEngine(
   // Drills make hosts slow, which no session may take for a failure.
   const waitMs = node.storage === null ? 400 : 1500;
   const random = world.random.fork();
-  const members = Array.from({ length: world.options.members }, (_unused, index) => index);
+  const { membership } = node.seat;
   return new ReplicaEngine(
     {
       core: {
         self: id,
-        members,
-        witnesses: members.filter((member) => !world.runsGuest(member)),
+        ...seatsOf(membership),
         ...waitedFor(safety),
         retryMs: node.timing.retryMs,
         random: () => random.float(),
       },
+      membership,
       safety,
       hardState: node.hard,
       tail: {
@@ -117,6 +119,12 @@ export function makeEngine(
         node.unforced = false;
       },
       keepRecord: (record) => keepRecord(node, record),
+      keepMembership: (next) => {
+        // As the bootstrap does: its connections to those who have left are not kept.
+        for (const { id: peer, name } of node.seat.membership.members)
+          if (!node.seat.readOnly && memberNamed(next, name) === undefined) world.reconnect(id, peer);
+        keepMembership(world, node, next);
+      },
       announce: (event) => world.log(`${id} announces ${event.type}`),
       speaks: () => formats.protocol.newest,
       decided: ({ decision }) => {

@@ -41,9 +41,9 @@ export async function killAny(drill: Drill): Promise<void> {
     else world.kill(victimOf(drill), false);
     if (random.chance(0.5)) await drill.pass(random.below(200));
   }
-  while (drill.alive.length < world.nodes.length) {
+  while (drill.alive.length < world.seated.length) {
     await drill.pass(random.below(200));
-    drill.start(random.pick(world.nodes.filter(({ alive }) => !alive)));
+    drill.start(random.pick(world.seated.filter(({ alive }) => !alive)));
   }
 }
 

@@ -41,6 +41,12 @@ export class OutputRule {
     this.known.clear();
   }
 
+  /** The log continues behind `op` with other entries. */
+  rewind(op: number): void {
+    this.readOp = Math.min(this.readOp, op);
+    this.givenUp();
+  }
+
   /** An answer is on the wire that tells of so many frames. */
   left(node: SimNode, frames: number): void {
     this.read();

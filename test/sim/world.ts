@@ -28,6 +28,8 @@ import type { Flipped } from './flipped.js';
 import { sameImage, SimGuest } from './guest.js';
 import type { GuestMemoryImage } from './guest.js';
 import { HostStorage } from './host-storage.js';
+import { firstSeat, shakeHands } from './members.js';
+import type { Seat } from './members.js';
 import type { NativeSimulation } from './native-simulation.js';
 import { agree, stagedPages, stream } from './settings.js';
 
@@ -46,7 +48,10 @@ const longLog = { segmentBytes: 512 << 10, retainBytes: 1 << 28, batchBytes: 256
 const shortLog = { segmentBytes: 136 << 10, retainBytes: 1, batchBytes: 129 << 10, releaseNs: 10e6 };
 
 export interface WorldOptions {
+  /** Hosts. */
   readonly members: number;
+  /** How many of them are members at first; absent: all. */
+  readonly founders?: number;
   readonly seed: number;
   /** Until the log changes it. */
   readonly durability: Durability;
@@ -74,6 +79,7 @@ export interface SimNode {
   /** What survives the process. */
   hard: HardState;
   record: EngineOptions['record'];
+  seat: Seat;
   started: boolean;
   engine: ReplicaEngine | null;
   nextTickNs: number;
@@ -173,6 +179,7 @@ export class World {
         rate: 1 + (this.random.float() * 2 - 1) * options.drift,
         hard: { view: 0, votedFor: null, recovering: false },
         record: undefined,
+        seat: firstSeat(options, id),
         started: false,
         engine: null,
         nextTickNs: 0,
@@ -192,8 +199,13 @@ export class World {
         seen: { gateOpen: false, frames: 0, digest: 0, outputs: 0, stamp: 0, requested: false },
       });
     }
-    this.random.pick(this.nodes.filter(({ id }) => this.runsGuest(id))).storage?.install(1);
-    for (const node of this.nodes) this.start(node);
+    this.random.pick(this.seated.filter(({ id }) => this.runsGuest(id))).storage?.install(1);
+    for (const node of this.seated) this.start(node);
+  }
+
+  /** The hosts that are members. */
+  get seated(): SimNode[] {
+    return this.nodes.filter(({ seat }) => seat.taken);
   }
 
   progress(node: SimNode): PlaneProgress {
@@ -218,13 +230,14 @@ export class World {
 
   start(node: SimNode): void {
     assert(!node.alive, 'a live process is not started');
-    const { members } = this.options;
+    const members = node.seat.membership.members.at(-1)!.id + 1;
     const safety = safetyAtStart(safetyOf(node), node.keptSafety);
     const { heartbeatMs, leaseMs } = ledBy(safety);
     const recovered = this.sim.start(node.id, {
       self: node.id,
       promisedView: node.hard.view,
       members,
+      spareMembers: this.options.members - members,
       force: forces(safety),
       logBytes: 1 << 20,
       logEntries: 1 << 12,
@@ -480,7 +493,7 @@ export class World {
         // The bootstrap runs over the same network.
         if (this.isCut(a, b) || this.isCut(b, a)) continue;
         link.connectAtNs = null;
-        if (!agree(left, right)) {
+        if (!shakeHands(left, right) || !agree(left, right)) {
           this.scheduleConnect(a, b);
           continue;
         }

@@ -90,6 +90,11 @@ export class LiveCluster {
     writeConfig(directory, this.at.config);
   }
 
+  /** After a command has changed falcon.json. */
+  reread(): void {
+    this.at = { directory: this.directory, config: loadConfig(this.directory) };
+  }
+
   /** A program of the tests with its arguments, in the client's namespace; it prints one JSON object. */
   async load(
     program: string,

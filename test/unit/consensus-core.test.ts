@@ -256,7 +256,7 @@ t.test('a core refuses to start on nonsense', async (t) => {
   const make = (change: object, hard = { view: 0, votedFor: null, recovering: false }): Core =>
     new Core({ ...options, random: () => 0.5, ...change }, hard, 0, emptyTail);
   t.throws(() => make({ members: [1, 2, 3] }), InvariantError, 'not a member');
-  t.throws(() => make({ members: [0, 1] }), InvariantError, 'two members');
+  t.throws(() => make({ members: [], learners: [0] }), InvariantError, 'no voter');
   t.throws(() => make({ members: [0, 1, 1] }), InvariantError, 'a member twice');
   t.throws(() => make({ witnesses: [9] }), InvariantError, 'a witness from elsewhere');
   t.throws(() => make({ leaseMs: 0 }), InvariantError, 'no lease');

@@ -19,7 +19,11 @@ class Bench {
       { hasDisks: true, outputWaits: false, haltedMs: 2000 },
       {
         plane,
-        queue: new GuestQueue({ plane, guest: null, disks: null, log: nothing, stuck: nothing }, '', true),
+        queue: new GuestQueue(
+          { plane, guest: null, disks: null, log: nothing, stuck: nothing },
+          '',
+          () => true,
+        ),
         log: nothing,
         fail: (why) => void (this.failure = why),
         now: () => this.now,

@@ -58,6 +58,7 @@ class Bench {
       askedSince: null,
       refusesSince: null,
       forced: true,
+      voters: 0b111,
       left: { frames: 0, heldMs: 0 },
       stream: noStream,
     };
@@ -150,6 +151,7 @@ class Bench {
         decided: () => undefined,
         announce: () => undefined,
         keepRecord: () => undefined,
+        keepMembership: () => undefined,
         guest,
         disks: null,
         clock: { now: () => this.now },

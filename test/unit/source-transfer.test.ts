@@ -71,7 +71,7 @@ class Bench {
         queue: new GuestQueue(
           { plane, guest, disks: null, log: () => undefined, stuck: () => undefined },
           '',
-          true,
+          () => true,
         ),
         disks: null,
         speaks: () => 10,

@@ -1,0 +1,38 @@
+import { Interrupt } from '../../lib/interrupt.js';
+import { addMember } from '../../operations/member-add.js';
+import type { Command } from '../command.js';
+
+export const memberAdd: Command = {
+  name: 'member add',
+  summary: 'add a member while the VM runs',
+  about:
+    'The new member first follows the log without a vote. Once it has caught up it votes, and receives its initial sync.\n' +
+    'Open connections are kept. An even number of members tolerates no more failures than one fewer, so add two.\n' +
+    'An interrupted run can be run again with the same --node or --host.',
+  options: {
+    node: {
+      type: 'string',
+      value: 'NODE',
+      help: "its name [the machine's, or the first free one of h1, h2, ...]",
+    },
+    host: {
+      type: 'string',
+      value: 'HOST[=ADDRESS]',
+      help: 'its ssh destination, if the replicas run on separate machines',
+    },
+    witness: { type: 'boolean', help: 'it votes and stores the log, and runs no guest' },
+  },
+  async run(directory, options, output) {
+    const params = {
+      node: options.value('node'),
+      host: options.value('host'),
+      witness: options.flag('witness'),
+    };
+    const interrupt = new Interrupt();
+    try {
+      return await addMember(directory, params, interrupt, output);
+    } finally {
+      interrupt.dispose();
+    }
+  },
+};

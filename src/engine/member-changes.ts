@@ -1,0 +1,204 @@
+/**
+ * The primary's side of adding and removing members: one change at a time, each when the one before has settled. It
+ * promotes a learner by itself once that has caught up.
+ */
+import {
+  changed,
+  isConfirmed,
+  isMade,
+  memberNamed,
+  refusalOf,
+  restated,
+  seatsOf,
+} from '../consensus/membership.js';
+import type { MemberChange } from '../consensus/membership.js';
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { maskOf } from '../guest/in-sync.js';
+import { removalObstacle } from '../guest/member-changes.js';
+import type { Transition } from '../guest/member-changes.js';
+import type { Verdict } from '../guest/verdict.js';
+import { bounds } from '../lib/bounds.js';
+import type { PlaneProgress } from '../ports/data-plane.js';
+import { compareVersions, hasChanged, membershipProtocol } from '../wire/membership.js';
+import type { Membership } from '../wire/membership.js';
+import type { Op, View } from '../wire/viewstamp.js';
+import type { LeadingFacts } from './boots.js';
+import type { DiskRecord } from './disk-record.js';
+import type { Peers } from './peers.js';
+import type { Roster } from './roster.js';
+import type { SharedMembership } from './shared-membership.js';
+import type { ChangeOutcome, SharedRecord } from './shared-record.js';
+import type { EngineOptions, EnginePorts } from './types.js';
+
+/** `refused`: the change was not proposed. */
+export type MemberOutcome = ChangeOutcome | { readonly refused: string };
+
+export interface MemberChangesPorts extends Pick<EnginePorts, 'clock' | 'speaks'> {
+  readonly membership: SharedMembership;
+  readonly peers: Peers;
+  readonly roster: Roster;
+  readonly record: SharedRecord;
+  readonly disks: DiskRecord | null;
+  verdict(facts: LeadingFacts): Verdict<NodeId>;
+  /** No lease of this replica is longer. */
+  leaseMs(): Milliseconds;
+  handsOver(): boolean;
+}
+
+interface Request {
+  readonly change: MemberChange;
+  readonly view: View;
+  readonly until: Milliseconds;
+  readonly resolve: (outcome: MemberOutcome) => void;
+  /** What it waited for last; null: the log. */
+  obstacle: string | null;
+}
+
+export class MemberChanges {
+  private readonly options: EngineOptions;
+  private readonly ports: MemberChangesPorts;
+  private request: Request | null = null;
+  /** It may be committed at any moment. Nothing else is proposed in its view before it is. */
+  private proposed: { readonly membership: Membership; readonly at: Milliseconds } | null = null;
+  /** Since when the data plane is known to count by these voters. */
+  private counting = { voters: 0, since: 0 };
+  /** A learner has caught up when it holds what was committed one tick earlier. */
+  private committedOp: Op = 0;
+
+  constructor(options: EngineOptions, ports: MemberChangesPorts) {
+    this.options = options;
+    this.ports = ports;
+  }
+
+  /** On the primary of `view`. It is done when the change is confirmed, also if it was made before. */
+  ask(change: MemberChange, view: View): Promise<MemberOutcome> {
+    if (this.request !== null) return Promise.resolve('busy');
+    return new Promise((resolve) => {
+      const until = this.ports.clock.now() + bounds.recordChangeMs;
+      this.request = { change, view, until, resolve, obstacle: null };
+    });
+  }
+
+  stop(): void {
+    this.end('deposed');
+  }
+
+  /** On a primary. null: all go by one membership. */
+  transition(progress: PlaneProgress): Transition | null {
+    const { membership, peers } = this.ports;
+    const lagging = [...membership.stored]
+      .filter(
+        ([node, stored]) =>
+          peers.reaches(node) && compareVersions(stored.membership, membership.current) !== 0,
+      )
+      .map(([, stored]) => stored.membership);
+    const others = this.proposed === null ? lagging : [this.proposed.membership, ...lagging];
+    if (others.length === 0) return null;
+    return {
+      electorates: others.map((one) => seatsOf(one).members),
+      caughtUp: membership.seats.learners.filter((node) => this.couldVote(node, progress)),
+    };
+  }
+
+  /** `leading`: null unless this replica is the primary. */
+  tick(now: Milliseconds, { voters, commitOp }: PlaneProgress, leading: LeadingFacts | null): void {
+    if (voters !== this.counting.voters) this.counting = { voters, since: now };
+    const { request, proposed } = this;
+    if (
+      proposed !== null &&
+      (proposed.membership.view !== leading?.view || this.isApplied(proposed.membership))
+    )
+      this.proposed = null;
+    if (request !== null && request.view !== leading?.view) this.end('deposed');
+    else if (request !== null && now >= request.until)
+      this.end(request.obstacle === null ? 'timeout' : { refused: request.obstacle });
+    if (leading?.committed === true) this.advance(leading);
+    this.committedOp = commitOp;
+  }
+
+  private advance(facts: LeadingFacts): void {
+    const { now, view } = facts;
+    const { self } = this.options.core;
+    const { current, stored } = this.ports.membership;
+    if (this.proposed !== null) {
+      if (now >= this.proposed.at + this.options.reportIntervalMs)
+        this.propose(this.proposed.membership, now);
+      return;
+    }
+    const change = this.request?.change ?? this.promotion(facts);
+    if (change === null) return;
+    const refused = refusalOf(current, self, change) ?? this.olderMember(change);
+    if (refused !== null) return this.end({ refused });
+    const made = isMade(current, change);
+    const obstacle = made ? null : this.obstacle(change, facts);
+    if (this.request !== null) this.request.obstacle = obstacle;
+    if (obstacle !== null) return;
+    if (current.view !== view) return this.propose(restated(current, view), now);
+    if (!isConfirmed(current, self, view, stored)) return;
+    if (made) return this.end('done');
+    const replaced = Math.max(0, ...this.ports.record.current.hosts.map(({ incarnation }) => incarnation));
+    if (this.hasOutlivedLease(now)) this.propose(changed(current, change, replaced), now);
+  }
+
+  private promotion({ progress }: LeadingFacts): MemberChange | null {
+    const learner = this.ports.membership.current.members.find(({ role }) => role === 'learner');
+    if (learner === undefined || !this.couldVote(learner.id, progress)) return null;
+    return (progress.acked[learner.id] ?? 0) >= this.committedOp
+      ? { type: 'promote', name: learner.name }
+      : null;
+  }
+
+  private couldVote(node: NodeId, { acked }: PlaneProgress): boolean {
+    const { peers, roster } = this.ports;
+    return acked[node] !== null && roster.isHeard(node) && peers.reports.get(node)?.recovering === false;
+  }
+
+  /** After the first change the handshake refuses older releases. */
+  private olderMember(change: MemberChange): string | null {
+    const { current } = this.ports.membership;
+    if (hasChanged(current)) return null;
+    const older = current.members.find(
+      ({ id, name }) =>
+        id !== this.options.core.self &&
+        !(change.type === 'remove' && change.name === name) &&
+        this.ports.speaks(id) < membershipProtocol,
+    );
+    return older === undefined ? null : `${older.name} runs an older release, or has not been reachable`;
+  }
+
+  /** What the change has to wait for; null: nothing. */
+  private obstacle(change: MemberChange, facts: LeadingFacts): string | null {
+    const { membership, record, disks } = this.ports;
+    if (this.ports.handsOver()) return 'a leadership transfer is under way';
+    if (change.type === 'add') return null;
+    const { id, role } = memberNamed(membership.current, change.name)!;
+    if (change.type === 'remove' && role === 'learner') return null;
+    const verdict = this.ports.verdict(facts);
+    if (!verdict.serving && verdict.outage !== 'held') return 'the VM is not running';
+    // Both live on a majority, outside of the log. Each majority has to pass them on to the next.
+    if (disks?.isKnown(facts.view) === false) return 'no majority has noted whose disks are the newest';
+    if (!record.isOnMajority) return 'no majority has stored the cluster record';
+    if (change.type === 'promote') return null;
+    return removalObstacle(verdict, this.options.core.self, id, membership.seats.witnesses);
+  }
+
+  /** A lease that the voters before have granted need not overlap with a majority of the voters after the next change. */
+  private hasOutlivedLease(now: Milliseconds): boolean {
+    const { voters, since } = this.counting;
+    return voters === maskOf(this.ports.membership.seats.members) && now >= since + this.ports.leaseMs();
+  }
+
+  private isApplied(membership: Membership): boolean {
+    return compareVersions(this.ports.membership.current, membership) >= 0;
+  }
+
+  private propose(membership: Membership, now: Milliseconds): void {
+    this.proposed = { membership, at: now };
+    this.ports.membership.propose(membership);
+  }
+
+  private end(outcome: MemberOutcome): void {
+    this.request?.resolve(outcome);
+    this.request = null;
+  }
+}

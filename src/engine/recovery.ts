@@ -1,0 +1,46 @@
+/** `falcon recover` on the survivor: it becomes the only member, and the VM continues with whatever it has. */
+import { isQuorum } from '../consensus/quorum.js';
+import type { ReplicaEngine } from './replica.js';
+
+export type RecoveryStep = 'done' | 'pending' | { readonly refused: string };
+
+/** Why this replica cannot be recovered from; null: it can, or has been. */
+export function recoveryRefusal(engine: ReplicaEngine): string | null {
+  if (isRecovered(engine)) return null;
+  const { membership, vm, peers, primary } = engine;
+  const { own } = vm.roster.survey();
+  const voting = membership.seats.members.filter((node) => {
+    const report = node === own.node ? own.report : vm.roster.isHeard(node) ? peers.reports.get(node) : null;
+    return report?.recovering === false;
+  });
+  if (isQuorum(new Set(voting), membership.seats.members)) return 'a majority of the members is reachable';
+  if (
+    primary !== null &&
+    primary !== own.node &&
+    vm.roster.isHeard(primary) &&
+    !engine.core.status.recovering
+  )
+    return `it still reaches its primary, replica ${primary}`;
+  if (own.witness) return 'it is a witness, and has no replica of the VM';
+  const note = vm.disks?.note;
+  const incomplete = note?.content === 'partial' || (note?.content === 'empty' && note.servedView > 0);
+  return incomplete ? 'its disks are not consistent' : null;
+}
+
+/** To be repeated while it is pending. Errors: those of `keepMembership`. */
+export function advanceRecovery(engine: ReplicaEngine): RecoveryStep {
+  const { vm, membership, core } = engine;
+  const refusal = recoveryRefusal(engine);
+  if (refusal !== null) return { refused: refusal };
+  // It may have heard of a view that it never joined, and has to serve in a later one.
+  if (!isRecovered(engine)) membership.recover(vm.disks?.note.servedView ?? 0);
+  if (vm.verdict() === null) return 'pending';
+  const { type } = vm.roster.survey().succession;
+  if (type === 'guest' || type === 'boot') return 'done';
+  const refused = vm.boots.continueHere(core.status.view);
+  return refused === null ? 'pending' : { refused };
+}
+
+export function isRecovered({ membership: { current }, core }: ReplicaEngine): boolean {
+  return current.recoveries > 0 && current.members.length === 1 && !core.status.recovering;
+}

@@ -1,0 +1,165 @@
+/**
+ * Replicates the membership (src/consensus/membership.ts). A member learns it from the log, from mail or from a hello. It
+ * stores it, and gives it to the core and the data plane, before it tells anybody that it has it.
+ *
+ * Until the first change nothing is stored or sent. The entries are of the kind `safety`, as those of the cluster record.
+ */
+import { pack } from 'msgpackr';
+
+import { adopts, recovered, seatsOf } from '../consensus/membership.js';
+import type { Stored } from '../consensus/membership.js';
+import type { CoreOptions, Event, Milliseconds, NodeId, Seats } from '../consensus/types.js';
+import { maskOf } from '../guest/in-sync.js';
+import { messageOf } from '../lib/errors.js';
+import { entryKinds } from '../ports/data-plane.js';
+import { areCounts } from '../wire/disk-history.js';
+import { mailTags } from '../wire/engine-mail.js';
+import { compareVersions, firstVersion, hasChanged, isMembership } from '../wire/membership.js';
+import type { Member, Membership } from '../wire/membership.js';
+import { unpacked } from '../wire/unpacked.js';
+import type { View } from '../wire/viewstamp.js';
+import type { Peers } from './peers.js';
+import type { EngineOptions, EnginePorts } from './types.js';
+
+export interface MembershipPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'log' | 'keepMembership'> {
+  readonly peers: Peers;
+  step(event: Event): void;
+  view(): View;
+  /** The member is none any more: its connection ends, and its guest counts for nothing. */
+  left(member: NodeId): void;
+}
+
+export class SharedMembership {
+  current: Membership;
+  seats: Seats;
+  /** By peer, over its present connection. */
+  readonly stored = new Map<NodeId, Stored>();
+  private readonly self: Member;
+  private readonly ports: MembershipPorts;
+  private readonly intervalMs: Milliseconds;
+  private nextAt: Milliseconds = 0;
+
+  constructor({ core, membership, reportIntervalMs }: EngineOptions, ports: MembershipPorts) {
+    this.current = membership ?? unnamed(core);
+    this.seats = seatsOf(this.current);
+    this.self = this.current.members.find(({ id }) => id === core.self)!;
+    this.ports = ports;
+    this.intervalMs = reportIntervalMs;
+    if (hasChanged(this.current)) this.tellPlane();
+  }
+
+  /** `core` with members, learners and witnesses that follow the membership. */
+  follow(core: CoreOptions): CoreOptions {
+    const live = (key: keyof Seats): PropertyDescriptor => ({ enumerable: true, get: () => this.seats[key] });
+    return Object.defineProperties(
+      { ...core },
+      { members: live('members'), learners: live('learners'), witnesses: live('witnesses') },
+    );
+  }
+
+  /** A full log drops it: the caller repeats. */
+  propose(membership: Membership): void {
+    this.ports.plane.propose(entryKinds.safety, pack({ membership }));
+  }
+
+  onEntry(payload: Uint8Array): void {
+    const { membership } = (unpacked(payload) ?? {}) as { membership?: unknown };
+    if (isMembership(membership)) this.learn(membership);
+  }
+
+  onMail(from: NodeId, bytes: Uint8Array): void {
+    const value = unpacked(bytes.subarray(1));
+    const [view, wantsAnswer, membership] = Array.isArray(value) ? (value as unknown[]) : [];
+    if (!areCounts([view]) || !isMembership(membership))
+      return this.ports.log('warn', 'malformed mail', { from });
+    this.note(from, { membership, view: Number(view) });
+    this.learn(membership);
+    if (wantsAnswer === true && this.ports.peers.connected.has(from)) this.tell(from, false);
+  }
+
+  /** The handshake lets a peer in only if both have the same version. */
+  onPeerUp(peer: NodeId): void {
+    this.note(peer, { membership: this.current, view: 0 });
+  }
+
+  /** `next` is committed. What cannot be stored is not adopted, and is heard of again. */
+  learn(next: Membership): void {
+    if (!adopts(this.self, this.current, next)) return;
+    try {
+      this.ports.keepMembership(next);
+    } catch (error) {
+      return this.ports.log('error', `CHANGE_REFUSED: the membership cannot be stored: ${messageOf(error)}`);
+    }
+    this.become(next, next.view);
+  }
+
+  /** This member goes on alone, in a view above `view`. Errors: those of `keepMembership`. */
+  recover(view: View): void {
+    const next = recovered(this.current, this.self);
+    this.ports.keepMembership(next);
+    this.become(next, view);
+  }
+
+  /** `leads`: the view that this replica leads; null: none. Mail may be lost, so those who lag are asked again. */
+  tick(now: Milliseconds, leads: View | null): void {
+    if (now < this.nextAt || !hasChanged(this.current)) return;
+    this.nextAt = now + this.intervalMs;
+    for (const peer of this.ports.peers.connected) {
+      const { membership = firstVersion, view = 0 } = this.stored.get(peer) ?? {};
+      const unconfirmed = leads === this.current.view && view !== leads;
+      if (compareVersions(membership, this.current) < 0 || unconfirmed) this.tell(peer, true);
+    }
+  }
+
+  private become(next: Membership, view: View): void {
+    const before = this.current;
+    this.current = next;
+    this.seats = seatsOf(next);
+    this.ports.log('info', 'the membership has changed', { members: this.seats.members, count: next.count });
+    for (const { id, name } of before.members) {
+      if (next.members.some((member) => member.id === id && member.name === name)) continue;
+      this.stored.delete(id);
+      this.ports.left(id);
+    }
+    // The core first: a primary that has to resign does so before the data plane counts by the new voters.
+    const now = this.ports.clock.now();
+    this.ports.step({
+      type: 'members',
+      now,
+      seats: this.seats,
+      view,
+      recovered: next.recoveries > before.recoveries,
+    });
+    this.tellPlane();
+    for (const [peer, stored] of this.stored) this.note(peer, stored);
+    for (const peer of this.ports.peers.connected) this.tell(peer, false);
+  }
+
+  private note(node: NodeId, stored: Stored): void {
+    this.stored.set(node, stored);
+    if (!hasChanged(this.current)) return;
+    const outdated = compareVersions(stored.membership, this.current) < 0;
+    this.ports.step({ type: 'peer-membership', now: this.ports.clock.now(), node, outdated });
+  }
+
+  private tellPlane(): void {
+    this.ports.plane.setMembers(this.current.members.at(-1)!.id + 1, maskOf(this.seats.members));
+  }
+
+  private tell(peer: NodeId, wantsAnswer: boolean): void {
+    const body = pack([this.ports.view(), wantsAnswer, this.current]);
+    this.ports.plane.sendMail(peer, Uint8Array.of(mailTags.membership, ...body));
+  }
+}
+
+function unnamed({ members, witnesses }: CoreOptions): Membership {
+  const memberOf = (id: NodeId): Member => ({
+    id,
+    name: `replica ${id}`,
+    incarnation: 1,
+    role: 'voter',
+    witness: witnesses.includes(id),
+    host: {},
+  });
+  return { ...firstVersion, retired: 0, members: members.map(memberOf) };
+}

@@ -1,0 +1,175 @@
+/** Adding a member to a running cluster. It joins as a learner, and the primary promotes it once it has the log. */
+import { existsSync, mkdirSync } from 'node:fs';
+
+import { realFileSystem } from '../adapters/file-system.js';
+import { createHardState, hardStatePath, readmittedState } from '../adapters/hard-state.js';
+import { nodeSchema } from '../api/cluster-config.js';
+import { nodeNamed, nodePaths, writeConfig } from '../api/cluster.js';
+import type { ClusterConfig, NodeConfig } from '../api/config.js';
+import { findDaemon, runHostScript } from '../api/lifecycle.js';
+import { withMembership } from '../api/membership.js';
+import { parse } from '../api/schema.js';
+import type { ReplicaStatus } from '../api/status.js';
+import { cpuHostAt } from '../hosts/cpu-host.js';
+import { deliver, handOver, surveyHost } from '../hosts/delivery.js';
+import { hasMachines, openCluster } from '../hosts/open-cluster.js';
+import type { OpenCluster } from '../hosts/open-cluster.js';
+import { FalconError } from '../lib/errors.js';
+import type { Interrupt } from '../lib/interrupt.js';
+import { repositoryRoot } from '../lib/root.js';
+import { membershipProtocol } from '../wire/membership.js';
+import { requireCpu } from './cpu-choice.js';
+import { findReplacement, nodeNames } from './machines.js';
+import { changeMembers, noteMembership, putAside, runningPrimary, sayProtection } from './membership.js';
+import { findAll, sayMoved } from './moved.js';
+import type { Output } from './output.js';
+import { waitForReplica } from './waiting.js';
+
+export interface AddParams {
+  /** null: the machine's own name, or the first free one of h1, h2 and so on. */
+  readonly node: string | null;
+  /** The machine as `HOST[=ADDRESS]`; null: the cluster lives on this one. */
+  readonly host: string | null;
+  readonly witness: boolean;
+}
+
+/**
+ * Returns when the member votes and its guest is ready. May be run again after an interruption.
+ * Errors: CHANGE_REFUSED, USAGE, CLUSTER_EXISTS, CPU_MISMATCH, HOST_UNREACHABLE, START_FAILED, INTERRUPTED.
+ */
+export async function addMember(
+  directory: string,
+  params: AddParams,
+  interrupt: Interrupt,
+  output: Output,
+): Promise<number> {
+  const looked = await findAll(openCluster(directory));
+  sayMoved(looked, output);
+  const primary = runningPrimary(looked.place, looked.rows);
+  // Disks that have grown, and changed settings, may be known there alone.
+  const known = await looked.place.host(primary.node).config();
+  const node = resumed(known, params) ?? (await newNode(looked.place, known, primary, params));
+  interrupt.check();
+  const membership = await changeMembers(looked.place, 'member-add', { node }, output);
+  if (hasMachines(looked.place)) writeConfig(looked.place.directory, withMembership(known, membership));
+  else noteMembership(looked.place.directory, membership);
+  const place = openCluster(directory);
+  const member = nodeNamed(place.config, node.name);
+  if (place.config.membership?.learner === node.name) {
+    output.out(`${node.name} is admitted as a learner`);
+    await prepareHost(place, member, primary.view);
+  }
+  await place.host(node.name).start();
+  const { code, text, rows } = await waitForReplica(place, member, interrupt, output);
+  const joined = await findAll(place);
+  output.out(code === 0 ? `${node.name} is a voting member` : text);
+  sayProtection(joined.place, rows, output);
+  if (known.vm.kind === 'qemu' && known.output.release === 'immediate' && node.vm)
+    output.say(
+      'output.release is immediate, so a failover can lose output: set it to compared, and run falcon down, reload and up',
+    );
+  return code;
+}
+
+/** The member that an earlier run has admitted. */
+function resumed({ nodes, membership }: ClusterConfig, { node, host }: AddParams): NodeConfig | undefined {
+  const ssh = host?.split('=')[0] ?? null;
+  const name = node ?? (ssh === null ? membership?.learner : null) ?? null;
+  const found = nodes.find((one) => (name === null ? ssh !== null && one.ssh === ssh : one.name === name));
+  if (found !== undefined && ssh !== null && found.ssh !== ssh)
+    throw new FalconError('USAGE', `${found.name} is a member already; falcon member replace moves it`);
+  return found;
+}
+
+/** It gets the primary's bridges and RDMA port. */
+async function newNode(
+  place: OpenCluster,
+  known: ClusterConfig,
+  primary: ReplicaStatus,
+  { node, host, witness }: AddParams,
+): Promise<NodeConfig> {
+  const model = nodeNamed(known, primary.node);
+  if ((model.ssh === null) !== (host === null))
+    throw new FalconError(
+      'USAGE',
+      host === null ? '--host is missing' : '--host is for clusters that were made with it',
+    );
+  if (known.vm.kind === 'qemu' && !witness && host === null && model.netns === null)
+    throw new FalconError('USAGE', 'a second replica on this host would share the tap of the first');
+  if (primary.shape?.pending)
+    throw new FalconError(
+      'CHANGE_REFUSED',
+      'a change of the hardware is pending: reboot the VM, or run falcon set --cancel',
+    );
+  const name = node ?? freeName(known, host);
+  const common = { name, vm: !witness, rdma: model.rdma, bridges: witness ? [] : model.bridges };
+  const where =
+    host === null
+      ? localPlace(known, model, name)
+      : await findReplacement(known.cluster, { ...model, ...common }, host);
+  const made = parse(nodeSchema, { ...common, ...where }, 'node');
+  if (made.ssh !== null) await requireRelease(made.ssh);
+  if (made.ssh !== null && made.vm && known.vm.kind === 'qemu')
+    await requireCpu(cpuHostAt(made.ssh), known.vm, primary.cpu ?? null);
+  if (findDaemon(place.directory, name) !== null)
+    throw new FalconError('ALREADY_RUNNING', `a former ${name} still runs: falcon member remove stops it`);
+  putAside(place.directory, name);
+  return made;
+}
+
+/** Errors: VERSION_MISMATCH, HOST_UNREACHABLE. */
+async function requireRelease(ssh: string): Promise<void> {
+  const { formats, version } = await surveyHost(ssh);
+  if (formats.protocol.newest < membershipProtocol)
+    throw new FalconError(
+      'VERSION_MISMATCH',
+      `${ssh} has ${version}, which cannot join a cluster; upgrade it`,
+    );
+}
+
+function freeName({ nodes }: ClusterConfig, host: string | null): string {
+  const isFree = (name: string): boolean => !nodes.some((node) => node.name === name);
+  const [own] = host === null ? [] : nodeNames([host.split('=')[0]!]);
+  return own !== undefined && isFree(own) ? own : `h${firstNumber(1, (number) => isFree(`h${number}`))}`;
+}
+
+/** Another network namespace, or another port of the same address. Errors: USAGE. */
+function localPlace({ nodes, cluster }: ClusterConfig, model: NodeConfig, name: string): object {
+  if (model.netns !== null) {
+    const network = model.address.replace(/\d+$/, '');
+    const last = firstNumber(1, (number) => !nodes.some(({ address }) => address === `${network}${number}`));
+    return { address: `${network}${last}`, port: model.port, netns: `falcon-${cluster.slice(-8)}-${name}` };
+  }
+  if (nodes.some(({ address }) => address !== model.address))
+    throw new FalconError('USAGE', 'the members are on several machines: set nodes[].ssh, then pass --host');
+  const lowest = Math.min(...nodes.map(({ port }) => port));
+  return {
+    address: model.address,
+    port: firstNumber(lowest, (port) => !nodes.some((node) => node.port === port)),
+  };
+}
+
+function firstNumber(from: number, fits: (number: number) => boolean): number {
+  let number = from;
+  while (!fits(number)) number++;
+  return number;
+}
+
+/** What an earlier run has prepared is kept. */
+async function prepareHost(place: OpenCluster, node: NodeConfig, view: number): Promise<void> {
+  const { directory, config } = place;
+  const paths = nodePaths(directory, node.name);
+  if (node.ssh !== null && (await surveyHost(node.ssh)).clusters.includes(config.cluster)) return;
+  if (!existsSync(hardStatePath(paths.directory))) {
+    mkdirSync(paths.wal, { recursive: true, mode: 0o700 });
+    createHardState(
+      realFileSystem,
+      paths.directory,
+      { cluster: config.cluster, node: node.name },
+      readmittedState(view),
+    );
+  }
+  if (node.netns !== null) await runHostScript(repositoryRoot, 'add', directory, node.name);
+  await deliver(place, [node]);
+  await handOver(place, [node]);
+}
