@@ -9,7 +9,7 @@ import { exitCodes } from '../../src/lib/errors.js';
 import { backup } from './backup.js';
 import type { Cluster } from './cluster.js';
 import { limits } from './limits.js';
-import { downAndUp, poweroff, reboot } from './power.js';
+import { changeMemory, downAndUp, poweroff, reboot, restartByCommand } from './power.js';
 import type { Step } from './step.js';
 
 export interface Action {
@@ -77,6 +77,12 @@ async function replaceMember({ cluster, someMember }: Step): Promise<void> {
   await cluster.falcon('up --node', [someMember]);
 }
 
+async function exchangeMember({ cluster, clients, someMember }: Step): Promise<void> {
+  await cluster.falcon('member add');
+  await clients.progress();
+  await cluster.falcon('member remove', ['--node', someMember]);
+}
+
 async function report(cluster: Cluster, node: string, severity: string): Promise<void> {
   await cluster.falcon('report', ['--node', node, '--severity', severity, '--detail', 'chaos']);
 }
@@ -116,6 +122,13 @@ export const actions: readonly Action[] = [
   { name: 'inspect', worksDegraded: true, perform: inspect },
   { name: 'doctor', perform: ({ cluster }) => cluster.falcon('doctor') },
   { name: 'boot-refused', perform: ({ cluster }) => cluster.falcon('boot', ['--yes'], exitCodes.refused) },
+  {
+    name: 'recover-refused',
+    // After a death, the survivors could be too few for a moment.
+    lowersTolerance: true,
+    perform: ({ cluster, someMember }) =>
+      cluster.falcon('recover', ['--from', someMember, '--yes'], exitCodes.refused),
+  },
   { name: 'transfer-leader', worksDegraded: true, perform: transferLeader },
   {
     name: 'sync',
@@ -140,9 +153,12 @@ export const actions: readonly Action[] = [
   },
   { name: 'down-node', lowersTolerance: true, perform: stopMember },
   { name: 'member-replace', lowersTolerance: true, perform: replaceMember },
+  { name: 'member-add-remove', lowersTolerance: true, perform: exchangeMember },
   { name: 'report-recoverable', lowersTolerance: true, perform: reportRecoverable },
   { name: 'report-fatal', lowersTolerance: true, perform: reportFatal },
   rebootAction,
+  { name: 'falcon-reboot', lowersTolerance: true, perform: changeMemory },
+  { name: 'falcon-reset', lowersTolerance: true, perform: (step) => restartByCommand(step, 'reset') },
   { name: 'poweroff', lowersTolerance: true, perform: poweroff },
   { name: 'down', lowersTolerance: true, perform: (step) => downAndUp(step, 'down') },
   { name: 'down-force', lowersTolerance: true, perform: (step) => downAndUp(step, 'down --force') },

@@ -3,11 +3,29 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { nodePaths } from '../../src/api/cluster.js';
+import { assert } from '../../src/lib/assert.js';
 import type { Cluster } from './cluster.js';
 import type { Step } from './step.js';
 
 export async function reboot({ clients, guest, random }: Step): Promise<void> {
   await clients.shutDownBy(random.pick(guest.rebootCommands), () => clients.connectAfterBoot());
+}
+
+export async function restartByCommand(
+  { cluster, clients, run }: Step,
+  command: 'reboot' | 'reset',
+): Promise<void> {
+  run.checker.shutdownOrdered();
+  await cluster.falcon(command);
+  await clients.connectAfterBoot();
+}
+
+/** The change takes effect at the boot. */
+export async function changeMemory(step: Step): Promise<void> {
+  const { vm } = step.cluster.place.config;
+  assert(vm.kind === 'qemu', 'a chaos run has a VM');
+  await step.cluster.falcon('set', ['--memory', `${vm.memoryMiB ^ 8}M`]);
+  await restartByCommand(step, 'reboot');
 }
 
 /** An imported VM stays off until `falcon up`; Falcon's small guest restarts. */
