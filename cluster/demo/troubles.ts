@@ -2,21 +2,29 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { connect } from 'node:net';
+import { fileURLToPath } from 'node:url';
 
 import { QmpClient } from '../../src/adapters/qmp.js';
 import { nodePaths } from '../../src/api/cluster.js';
 import type { ClusterPlace } from '../../src/api/lifecycle.js';
 import type { ReplicaStatus } from '../../src/api/status.js';
 import { FalconError } from '../../src/lib/errors.js';
+import type { InputFault } from './faulty-daemon.js';
 import { reach } from './stage.js';
 
 /** Both are inline commands of Redis. The guest of one node gets the second instead of the first, and answers nobody any more. */
 const harmless = 'ECHO everybody-gets-this';
 const hanging = 'EVAL "while 1 do end"  0';
 
-/** For falcond's environment: the guest of this node can be made to hang. */
+/** For the environment of `falcon up`. */
+export function withFaultyInput(fault: InputFault): NodeJS.ProcessEnv {
+  const daemon = fileURLToPath(new URL('faulty-daemon.js', import.meta.url));
+  return { FALCON_DAEMON: daemon, FALCON_TEST_FAULT: JSON.stringify(fault) };
+}
+
+/** For the same: the guest of this node can be made to hang. */
 export function hangsAt(node: string): NodeJS.ProcessEnv {
-  return { FALCON_TEST_FAULT: JSON.stringify({ node, replace: [[harmless, hanging]] }) };
+  return withFaultyInput({ node, replace: [[harmless, hanging]] });
 }
 
 /** A client asks for nothing special. */

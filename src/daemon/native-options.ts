@@ -64,7 +64,6 @@ export function nativeOptions(
     outputMasks: config.output.masks.flatMap(({ port, mask }) =>
       mask.map(({ start, bytes }) => ({ port, start: Buffer.from(start), bytes })),
     ),
-    faults: testFaults(node.name),
     vmMac: macBytes(vm.mac),
     vmAddress: addressBytes(vm.address),
     moreCards: cardsOf(vm)
@@ -120,16 +119,4 @@ function addressBytes(address: string): Uint8Array {
 function addressesOf(vm: QemuVmConfig): readonly string[] {
   if (vm.moreAddresses === null) return [];
   return [...cardsOf(vm).flatMap(({ address }) => address ?? []), ...vm.moreAddresses];
-}
-
-/**
- * For tests: FALCON_TEST_FAULT = {"node": "h2", "replace": [["...", "..."]]} replaces a text in the input of one
- * node's guest by another of the same length, so that this guest, and no other, answers otherwise.
- */
-function testFaults(node: string): NonNullable<NativeReplicaOptions['faults']> {
-  const given = process.env['FALCON_TEST_FAULT'];
-  if (given === undefined) return [];
-  const fault = JSON.parse(given) as { node: string; replace: [from: string, to: string][] };
-  if (fault.node !== node) return [];
-  return fault.replace.map(([from, to]) => ({ from: Buffer.from(from), to: Buffer.from(to) }));
 }

@@ -1,10 +1,11 @@
 /**
  * Outputs of three real guests, compared: mixed traffic raises no alarm, and a guest that answers otherwise is
- * found, whatever the difference. One node's guest is given other input than the others (FALCON_TEST_FAULT).
+ * found, whatever the difference. One node's guest is given other input than the others (cluster/demo/faulty-daemon.ts).
  */
 import { join } from 'node:path';
 import t from 'tap';
 
+import { withFaultyInput } from '../../cluster/demo/troubles.js';
 import type { DivergenceReport } from '../../src/api/status.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
@@ -30,8 +31,8 @@ const faults = {
 t.test('outputs are compared', skip, async (t) => {
   for (const [from, to] of Object.values(faults)) t.equal(from.length, to.length);
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--name', 'outputs', '--release', 'immediate');
-  process.env['FALCON_TEST_FAULT'] = JSON.stringify({ node: faulty, replace: Object.values(faults) });
-  t.teardown(() => delete process.env['FALCON_TEST_FAULT']);
+  Object.assign(process.env, withFaultyInput({ node: faulty, replace: Object.values(faults) }));
+  t.teardown(() => delete process.env['FALCON_DAEMON']);
   t.match(await cluster.up(), { status: 0 });
   const { vm, cluster: name } = cluster.place.config;
   if (vm.kind !== 'qemu') throw new Error('a guest is needed');

@@ -46,7 +46,7 @@ function guestRelease(): string {
 
 t.test('a VM whose hosts and guests have trouble', skip, async (t) => {
   Object.assign(process.env, hangsAt('h2'));
-  t.teardown(() => delete process.env['FALCON_TEST_FAULT']);
+  t.teardown(() => delete process.env['FALCON_DAEMON']);
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--backups', 'active', ...panicsOnNmi);
   cluster.configure(({ guard }) => ({ guard: { ...guard, silentMs: 3000 } }));
   const up = await cluster.up();
