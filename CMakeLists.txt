@@ -79,6 +79,11 @@ if(CMAKE_JS_VERSION AND addon_sources)
   target_link_libraries(falcon_addon PRIVATE falcon_whole ${CMAKE_JS_LIB})
 endif()
 
+# The package that npm installs has neither tests nor benchmarks.
+if(NOT EXISTS ${CMAKE_SOURCE_DIR}/test/native)
+  return()
+endif()
+
 # One test program per file; each prints TAP.
 file(GLOB test_sources CONFIGURE_DEPENDS test/native/*_test.cc)
 if(NOT verbs_include OR NOT verbs_library)
