@@ -1,6 +1,6 @@
 /** Between the membership that the log changes (src/wire/membership.ts) and the nodes of a configuration. */
 import { bounds } from '../lib/bounds.js';
-import { compareVersions, firstVersion } from '../wire/membership.js';
+import { compareVersions, firstVersion, membershipProtocol } from '../wire/membership.js';
 import type { Member, Membership } from '../wire/membership.js';
 import { parseConfig } from './config.js';
 import type { ClusterConfig, NodeConfig } from './config.js';
@@ -8,6 +8,7 @@ import type { FormerNode } from './membership-config.js';
 import { cardsOf } from './vm-config.js';
 
 export type { Membership };
+export { membershipProtocol };
 
 type Seated = Pick<ClusterConfig, 'nodes' | 'membership'>;
 
