@@ -57,7 +57,8 @@ export async function resizeDisk(
     await ask(node, 'room');
   }
   if (primary !== null) await ask(primary.node, 'commit');
-  else for (const { node } of nodes) await ask(node, 'size');
+  // After a commit the others grow by themselves, and this waits until they have.
+  for (const { node } of nodes) if (node !== primary?.node) await ask(node, 'size');
   return { disk, grown: nodes.map(({ node }) => node), absent };
 }
 
