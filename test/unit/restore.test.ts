@@ -111,8 +111,8 @@ t.test('a VM with a kernel keeps it, its port and its PCI slots, also on one rep
   const vm = config.vm as QemuVmConfig;
   t.match(config, {
     cluster: /^trial-/,
-    output: { release: 'immediate' },
-    vm: { port: 22, backups: 'auto' },
+    output: { release: 'compared' },
+    vm: { port: 22, backups: 'passive' },
   });
   t.equal(vm.hardware, undefined);
   t.ok(readFileSync(vm.kernel!).equals(contents.get('.kernel')!));
