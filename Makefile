@@ -54,7 +54,7 @@ test: check images ## run all tests but the long ones: TYPES="unit golden" for s
 	@if [[ ' $(TYPES) ' == *' kvm '* ]]; then cluster/setup test/packages cluster/softroce/test-packages; fi
 	@cluster/build/run-tests $(TYPES)
 
-test-long: check images ## run what takes long and seldom finds anything, and the tests of QEMU with 10.0; an hour and more
+test-long: check images ## run what takes long and seldom finds anything, and the tests of QEMU with 10.0; hours
 	@cluster/setup test/packages cluster/softroce/test-packages
 	@test/machines/root "$$(cluster/package/build)" >/dev/null
 	@cluster/build/run-tests long
