@@ -54,7 +54,7 @@ void t.test('a VM changes its machines', { skip: whyNoMachines() ?? false }, asy
 
   t.match(falcon('member add'), { status: 2, err: /--host is missing/ });
   for (const name of ['h2', 'h3', 'h3']) must(/is a voting member/, 'member add', '--host', `root@${name}`);
-  t.same(readdirSync(dir).sort(), ['falcon.json', 'secret']);
+  t.same(readdirSync(dir).sort(), ['falcon.json', 'falcon.json.last-good', 'secret']);
   await expectServed(t, client);
 
   must(/h1 is stopped; its data is kept in/, 'member remove', '--node', 'h1');
