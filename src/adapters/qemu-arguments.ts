@@ -136,6 +136,8 @@ export function qemuArguments(machine: QemuMachine): string[] {
     ...(m.uefiVariables === undefined ? [] : uefiArguments(m.uefiVariables)),
     ...driveArguments(m),
     ...['-chardev', `${m.console},id=console`, '-serial', 'chardev:console'],
+    // QEMU's main loop would poll an eventfd for each of the 64 queues on every frame. The guest sees no difference.
+    ...['-global', 'virtio-serial-pci.ioeventfd=off'],
     ...['-device', `virtio-serial-pci${slotOption(m, 'serial')}`],
     ...['-chardev', `socket,id=ready,path=${escaped(m.readySocket)}`],
     ...['-device', `virtserialport,chardev=ready,name=${readyPorts[m.ready]}`],
