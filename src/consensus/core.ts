@@ -102,6 +102,11 @@ export class Core {
     return (this.cachedStatus ??= this.makeStatus());
   }
 
+  /** When the election timeout is due; null: it is not armed. */
+  get electionAt(): Milliseconds | null {
+    return this.s.role === 'primary' ? null : this.s.election.deadline;
+  }
+
   private makeStatus(): CoreStatus {
     const s = this.s;
     return {

@@ -81,6 +81,7 @@ import { ShapeFollower } from './shape-follower.js';
 import { divergenceReport, replicaStatus } from './status.js';
 import type { StatusSources } from './status.js';
 import { termsOf } from './terms.js';
+import { startTicks } from './ticks.js';
 import { eventOf, guardOptions, notify, report, startWatch } from './watch.js';
 
 export interface Daemon {
@@ -405,7 +406,7 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
     await admin?.close();
     throw error;
   }
-  const timer = setInterval(() => engine.tick(), bounds.tickMs);
+  const endTicks = startTicks(engine);
   manager?.start(engine, plane, now);
   placement?.start();
   const endWatch = startWatch(config, node, {
@@ -426,7 +427,7 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
     () => manager?.stop(),
     () => consoles?.close(),
     () => engine.leave(),
-    () => clearInterval(timer),
+    endTicks,
     endWatch,
     endSigns,
     () => sleep(bounds.farewellMs),

@@ -139,6 +139,7 @@ export class ReplicaEngine {
    */
   leave(): Promise<void> {
     return new Promise((resolve) => {
+      this.vm.pace.wake(this.ports.clock.now());
       this.leaving = { until: this.ports.clock.now() + bounds.drainMs, resolve };
       if (this.stopped || this.vm.drain()) this.stop();
     });
@@ -167,6 +168,7 @@ export class ReplicaEngine {
 
   /** The bootstrap's connection to the peer has ended: a hint, and nothing that works is given up for it. */
   onPeerDown(peer: NodeId): void {
+    this.vm.pace.wake(this.ports.clock.now());
     this.connections.doubt(peer);
     // The peer may doubt this replica for the same reason.
     this.vm.reportSoon();
@@ -191,7 +193,7 @@ export class ReplicaEngine {
     if (!this.stopped) this.vm.react();
   }
 
-  /** Every few milliseconds. */
+  /** `vm.pace.restMs` after the last one. */
   tick(): void {
     if (this.stopped) return;
     const now = this.ports.clock.now();
@@ -206,6 +208,8 @@ export class ReplicaEngine {
     if (!this.stopped) this.vm.tick(now, progress);
     this.step({ type: 'tick', now });
     this.handover.tick(now, this.core.status.view, this.primary);
+    const { leaseMs } = waitedFor(this.safety.state);
+    this.vm.pace.rest(now, { heldSince: progress.heldSince, electionAt: this.core.electionAt, leaseMs });
   }
 
   /** Asks for a leadership transfer and waits for its outcome. */
@@ -306,6 +310,8 @@ export class ReplicaEngine {
   private onMail(from: NodeId, bytes: Uint8Array, now: number): void {
     this.peers.mail(from, now);
     if (bytes[0] === mailTags.consensus) {
+      // The answer to a candidate depends on the last heartbeat, which may have come since the last tick.
+      if (this.vm.pace.rests) this.observe(this.ports.plane.progress(), now);
       const message = decodeMessage(bytes.subarray(1));
       if (message.type === 'malformed') return this.ports.log('warn', 'malformed mail', { from });
       if (message.type === 'timeout-now') this.elections.invite(from, message.view);

@@ -74,8 +74,9 @@ export const defaultBounds = {
   // the engine
   tickMs: 5,
   guestReportMs: 100,
-  /** After so long without activity a replica surveys its guests only every `idleSurveyMs`. */
+  /** After so long without activity a replica ticks up to `idleTicks` times less often, and surveys at most every `idleSurveyMs`. */
   idleAfterMs: 500,
+  idleTicks: 4,
   idleSurveyMs: 25,
   /** A member that shows no sign of life for so many reports is silent: it counts for nothing. */
   silentReports: 5,

@@ -35,7 +35,6 @@ import { agree, stagedPages, stream } from './settings.js';
 
 export const stepNs = 500_000;
 const nsPerMs = 1e6;
-const tickMs = 5;
 const capturesMax = 16;
 const flippedBit = 0x40;
 const servicePort = 6379;
@@ -82,7 +81,7 @@ export interface SimNode {
   seat: Seat;
   started: boolean;
   engine: ReplicaEngine | null;
-  nextTickNs: number;
+  tickedNs: number;
   /** As its host's configuration has it. Another one counts from the next start on. */
   timing: TimingConfig;
   durability: Durability;
@@ -182,7 +181,7 @@ export class World {
         seat: firstSeat(options, id),
         started: false,
         engine: null,
-        nextTickNs: 0,
+        tickedNs: -Infinity,
         timing: defaultTiming,
         durability: options.durability,
         keptSafety: null,
@@ -273,7 +272,7 @@ export class World {
     node.bootOp = 0;
     node.guest = this.runsGuest(node.id) ? this.makeGuest(node) : null;
     node.failure = null;
-    node.nextTickNs = this.localNs(node);
+    node.tickedNs = -Infinity;
     node.engine = makeEngine(this, node, recovered, safety);
     this.log(`start ${node.id} view ${node.hard.view} last ${recovered.lastOp}`);
     for (const peer of this.nodes) {
@@ -573,8 +572,8 @@ export class World {
       for (const event of events) this.onPlaneEvent(node, event);
       node.engine.onPlaneEvents(events);
     }
-    if (localNs >= node.nextTickNs) {
-      node.nextTickNs = localNs + tickMs * nsPerMs;
+    if (localNs >= node.tickedNs + node.engine.vm.pace.restMs * nsPerMs) {
+      node.tickedNs = localNs;
       node.engine.tick();
     }
     // A session that ended early ends what was flipped for it, before the guest does anything else.

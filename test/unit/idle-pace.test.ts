@@ -2,6 +2,7 @@ import t from 'tap';
 import type { Test } from 'tap';
 
 import { IdlePace } from '../../src/engine/idle-pace.js';
+import type { Deadlines } from '../../src/engine/idle-pace.js';
 
 const quiet = { heldSince: null };
 
@@ -32,5 +33,39 @@ void t.test('output that is held for long, or an event, restores the full rate a
   t.equal(pace.isDue(996, { heldSince: 980 }, false), true);
   pace.wake(996);
   t.equal(surveys(pace, 1000), 100);
+  t.end();
+});
+
+function restOf(pace: IdlePace, now: number, deadlines: Partial<Deadlines> = {}): number {
+  pace.rest(now, { heldSince: null, electionAt: null, leaseMs: 40, ...deadlines });
+  return pace.restMs;
+}
+
+void t.test('only an idle replica rests, and for at most half a lease', (t) => {
+  const pace = new IdlePace(100);
+  t.equal(restOf(pace, 0), 5);
+  t.equal(restOf(pace, 500), 20);
+  t.equal(restOf(pace, 500, { leaseMs: 4000 }), 20);
+  t.equal(restOf(pace, 500, { leaseMs: 16 }), 8);
+  t.end();
+});
+
+void t.test('a rest ends at the election timeout, and when held output makes a backup late', (t) => {
+  const pace = idlePace(t);
+  t.equal(restOf(pace, 1000, { electionAt: 1012 }), 12);
+  t.equal(restOf(pace, 1000, { electionAt: 900 }), 5);
+  t.equal(restOf(pace, 1000, { heldSince: 996 }), 16);
+  t.equal(restOf(pace, 1000, { heldSince: 990 }), 5);
+  t.end();
+});
+
+void t.test('an event cuts a rest short, once', (t) => {
+  const pace = idlePace(t);
+  let wakes = 0;
+  pace.onWake = () => wakes++;
+  t.equal(restOf(pace, 1000), 20);
+  pace.wake(1001);
+  pace.wake(1002);
+  t.same([wakes, pace.restMs, restOf(pace, 1006)], [1, 5, 5]);
   t.end();
 });

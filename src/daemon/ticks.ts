@@ -1,0 +1,23 @@
+/** The engine's timer. */
+import type { ReplicaEngine } from '../engine/replica.js';
+
+/** Ticks at the engine's own pace. Returns what stops it. */
+export function startTicks(engine: ReplicaEngine): () => void {
+  const { pace } = engine.vm;
+  let timer: NodeJS.Timeout | undefined;
+  let stopped = false;
+  const arm = (): void => {
+    clearTimeout(timer);
+    if (!stopped) timer = setTimeout(tick, pace.restMs);
+  };
+  const tick = (): void => {
+    engine.tick();
+    arm();
+  };
+  pace.onWake = arm;
+  arm();
+  return () => {
+    stopped = true;
+    clearTimeout(timer);
+  };
+}
