@@ -81,9 +81,11 @@ export function wrkLatency(report: string): Latency {
 }
 
 export function pgbenchThroughput(report: string): Throughput {
+  const requests = figure(report, /actually processed: (\d+)/);
   return {
-    perSecond: figure(report, /^tps = ([\d.]+)/),
-    requests: figure(report, /actually processed: (\d+)/),
+    // Without a transaction it prints no rate.
+    perSecond: requests === 0 ? 0 : figure(report, /^tps = ([\d.]+)/),
+    requests,
     errors: figure(report, /failed transactions: (\d+)/),
   };
 }

@@ -90,6 +90,8 @@ void t.test('sysbench: transactions, and rows without a bar', async (t) => {
 
 void t.test('pgbench: percentiles of the transactions that succeeded', async (t) => {
   t.same(parse.pgbenchThroughput(pgbench), { perSecond: 36.483035, requests: 431, errors: 1 });
+  const stalled = 'number of transactions actually processed: 0\nnumber of failed transactions: 0 (NaN%)\n';
+  t.same(parse.pgbenchThroughput(stalled), { perSecond: 0, requests: 0, errors: 0 });
   const lines = Array.from({ length: 200 }, (_, i) => `0 ${i + 1} ${(200 - i) * 1000} 0 1798195000 12\n`);
   t.same(parse.pgbenchLatency(`${lines.join('')}0 201 failed 0 1798195000 13\n`), { p50Ms: 100, p99Ms: 198 });
 });
