@@ -120,7 +120,7 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
     const auto staged = static_cast<size_t>(Number(from, "stagedPages"));
     if (Throw(info.Env(), node.rings->Make(kSimRingBytes, 1, staged))) return info.Env().Null();
     node.guest.service().Attach(node.rings.get());
-    node.tap.Attach(node.rings->shm(), FALCON_RING_INGRESS, node.rings->to_falcond_fd());
+    node.tap.Attach(*node.rings, FALCON_RING_INGRESS, node.rings->to_falcond_fd());
   }
   node.plane = std::make_unique<DataPlane>(options, &node.clock, node.fabric.get(), node.wal.get(),
                                            node.recovered, node.rings.get(), &node.wire);
@@ -238,7 +238,7 @@ Napi::Value Simulation::ExpectVm(const Napi::CallbackInfo& info) {
   node.rings->Reset();
   node.plane->AttachRings();
   node.guest.service().Attach(node.rings.get());
-  node.tap.Attach(node.rings->shm(), FALCON_RING_INGRESS, node.rings->to_falcond_fd());
+  node.tap.Attach(*node.rings, FALCON_RING_INGRESS, node.rings->to_falcond_fd());
   return info.Env().Undefined();
 }
 

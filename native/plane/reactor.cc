@@ -71,7 +71,7 @@ Status Reactor::Open(const ReactorOptions& options) {
   if (options.vm && options.builtin) {
     plane_->SetBuiltin(&builtin_);
     builtin_.Attach(&rings_);
-    tap_ingress_.Attach(rings_.shm(), FALCON_RING_INGRESS, rings_.to_falcond_fd());
+    tap_ingress_.Attach(rings_, FALCON_RING_INGRESS, rings_.to_falcond_fd());
   }
   PublishDescriptor();
   epoll_.Reset(epoll_create1(EPOLL_CLOEXEC));
@@ -199,7 +199,7 @@ void Reactor::ExpectVm() {
     plane.AttachRings();
     if (options_.builtin) {
       builtin_.Attach(&rings_);
-      tap_ingress_.Attach(rings_.shm(), FALCON_RING_INGRESS, rings_.to_falcond_fd());
+      tap_ingress_.Attach(rings_, FALCON_RING_INGRESS, rings_.to_falcond_fd());
     } else {
       for (const UniqueFd& tap : taps_) DropFrames(tap);
       for (const auto& link : more_links_) link->Expect(true);

@@ -13,8 +13,8 @@ constexpr size_t kEthernetBytes = 14;
 }  // namespace
 
 void BuiltinService::Attach(VmRings* rings) {
-  deliver_.Attach(rings->shm(), FALCON_RING_DELIVER, rings->to_falcond_fd());
-  egress_.Attach(rings->shm(), FALCON_RING_EGRESS, rings->to_falcond_fd());
+  deliver_.Attach(*rings, FALCON_RING_DELIVER, rings->to_falcond_fd());
+  egress_.Attach(*rings, FALCON_RING_EGRESS, rings->to_falcond_fd());
   frames_ = 0;
   digest_ = 0;
 }

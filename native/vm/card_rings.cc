@@ -10,7 +10,7 @@ void CardConsumer::Attach(const VmRings& rings, int ring) {
   cards_.clear();
   at_ = 0;
   for (const VmRings* card = &rings; card != nullptr; card = card->next())
-    cards_.emplace_back().Attach(card->shm(), ring, card->to_guest_fd());
+    cards_.emplace_back().Attach(*card, ring, card->to_guest_fd());
   if (cards_.size() > 1) tagged_.resize(FALCON_FRAME_MAX_BYTES);
 }
 
@@ -61,7 +61,7 @@ bool CardConsumer::corrupt() const { return std::ranges::any_of(cards_, &RingCon
 void CardProducer::Attach(const VmRings& rings, int ring) {
   cards_.clear();
   for (const VmRings* card = &rings; card != nullptr; card = card->next())
-    cards_.emplace_back().ring.Attach(card->shm(), ring, card->to_guest_fd());
+    cards_.emplace_back().ring.Attach(*card, ring, card->to_guest_fd());
   if (cards_.size() > 1) untagged_.resize(FALCON_FRAME_MAX_BYTES);
   GoOn(now_);
 }

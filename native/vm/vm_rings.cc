@@ -38,8 +38,11 @@ void SetWaiting(uint32_t& word) {
   std::atomic_thread_fence(std::memory_order_seq_cst);
 }
 
+// At such a position a record's header lies inside the ring.
+constexpr uint64_t Aligned(uint64_t position) { return position & ~uint64_t{7}; }
+
 constexpr uint64_t RecordBytes(uint64_t length) {
-  return (FALCON_RING_RECORD_HEADER + length + 7) & ~uint64_t{7};
+  return Aligned(FALCON_RING_RECORD_HEADER + length + 7);
 }
 
 }  // namespace
@@ -56,11 +59,11 @@ void DrainDoorbell(int fd) {
   }
 }
 
-void RingProducer::Attach(FalconShm* shm, int ring, int doorbell_fd) {
-  ring_ = &shm->ring[ring];
-  bytes_ = reinterpret_cast<std::byte*>(shm) + ring_->offset;
-  capacity_ = ring_->capacity;
-  tail_ = LoadAcquire(ring_->tail);
+void RingProducer::Attach(const VmRings& rings, int ring, int doorbell_fd) {
+  ring_ = &rings.shm()->ring[ring];
+  bytes_ = rings.bytes_of(ring).data();
+  capacity_ = rings.bytes_of(ring).size();
+  tail_ = Aligned(LoadAcquire(ring_->tail));
   published_ = tail_;
   frames_ = ring_->produced_frames;
   doorbell_fd_ = doorbell_fd;
@@ -146,11 +149,11 @@ bool RingProducer::CopyWaiting(std::vector<std::byte>* frames, std::optional<uin
   return true;
 }
 
-void RingConsumer::Attach(FalconShm* shm, int ring, int doorbell_fd) {
-  ring_ = &shm->ring[ring];
-  bytes_ = reinterpret_cast<const std::byte*>(shm) + ring_->offset;
-  capacity_ = ring_->capacity;
-  head_ = LoadAcquire(ring_->head);
+void RingConsumer::Attach(const VmRings& rings, int ring, int doorbell_fd) {
+  ring_ = &rings.shm()->ring[ring];
+  bytes_ = rings.bytes_of(ring).data();
+  capacity_ = rings.bytes_of(ring).size();
+  head_ = Aligned(LoadAcquire(ring_->head));
   released_ = head_;
   front_bytes_ = 0;
   frames_ = ring_->consumed_frames;
@@ -239,8 +242,10 @@ Status VmRings::MakeOne(uint64_t ring_bytes) {
   total_bytes_ = pages_offset_ + staged_pages_ * kPage;
   static_assert(sizeof(FalconShm) <= FALCON_CHECKPOINT_AT);
   static_assert(FALCON_CHECKPOINT_AT + sizeof(FalconCheckpoint) <= FALCON_CONTROL_BYTES);
-  memory_fd_.Reset(memfd_create("falcon-vm-rings", MFD_CLOEXEC));
-  if (!memory_fd_.valid() || ftruncate(memory_fd_.get(), static_cast<off_t>(total_bytes_)) != 0) {
+  memory_fd_.Reset(memfd_create("falcon-vm-rings", MFD_CLOEXEC | MFD_ALLOW_SEALING));
+  // A QEMU that shrank it would end falcond with SIGBUS.
+  if (!memory_fd_.valid() || ftruncate(memory_fd_.get(), static_cast<off_t>(total_bytes_)) != 0 ||
+      fcntl(memory_fd_.get(), F_ADD_SEALS, F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_SEAL) != 0) {
     return {"VM_LINK", ErrnoText("memory for the guest's rings", errno)};
   }
   void* memory =

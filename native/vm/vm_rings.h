@@ -19,10 +19,12 @@
 
 namespace falcon {
 
+class VmRings;
+
 // The producing end of one ring.
 class RingProducer {
  public:
-  void Attach(FalconShm* shm, int ring, int doorbell_fd);
+  void Attach(const VmRings& rings, int ring, int doorbell_fd);
   // False: not enough space now (nothing was written).
   [[nodiscard]] bool Push(std::span<const std::byte> frame);
   [[nodiscard]] bool HasSpace(size_t frame_bytes) const;
@@ -56,7 +58,7 @@ class RingProducer {
 // The consuming end of one ring.
 class RingConsumer {
  public:
-  void Attach(FalconShm* shm, int ring, int doorbell_fd);
+  void Attach(const VmRings& rings, int ring, int doorbell_fd);
   // The next frame, in place; empty if there is none. Valid until Pop.
   [[nodiscard]] std::span<const std::byte> Front();
   void Pop();
@@ -106,6 +108,11 @@ class VmRings {
   // What follows is of this card. One doorbell calls falcond for all.
 
   [[nodiscard]] FalconShm* shm() const { return shm_; }
+  // The guest can overwrite the offset and capacity that `shm` states, but not this.
+  [[nodiscard]] std::span<std::byte> bytes_of(int ring) const {
+    const uint64_t offset = FALCON_CONTROL_BYTES + static_cast<uint64_t>(ring) * ring_bytes_;
+    return {At<std::byte>(offset), ring_bytes_};
+  }
   [[nodiscard]] FalconCheckpoint* checkpoint() const {
     return At<FalconCheckpoint>(FALCON_CHECKPOINT_AT);
   }

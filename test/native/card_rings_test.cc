@@ -2,6 +2,8 @@
 // nobody from what is theirs.
 #include "vm/card_rings.h"
 
+#include <unistd.h>
+
 #include "flow_fixture.h"
 
 namespace falcon::test {
@@ -29,8 +31,8 @@ struct Guest {
     ingress.Attach(rings, FALCON_RING_INGRESS);
     deliver.Attach(rings, FALCON_RING_DELIVER);
     for (VmRings* card = &rings; card != nullptr; card = card->next()) {
-      heard.emplace_back().Attach(card->shm(), FALCON_RING_DELIVER, card->to_falcond_fd());
-      taps.emplace_back().Attach(card->shm(), FALCON_RING_INGRESS, card->to_falcond_fd());
+      heard.emplace_back().Attach(*card, FALCON_RING_DELIVER, card->to_falcond_fd());
+      taps.emplace_back().Attach(*card, FALCON_RING_INGRESS, card->to_falcond_fd());
     }
   }
   Bytes Take(size_t card) {
@@ -45,6 +47,21 @@ struct Guest {
   std::vector<RingConsumer> heard;
   std::vector<RingProducer> taps;
 };
+
+TEST(a_qemu_that_rewrites_the_layout_moves_no_access_out_of_a_ring) {
+  Guest guest;
+  FalconRing& ring = guest.rings.shm()->ring[FALCON_RING_DELIVER];
+  ring.offset = ring.capacity = uint64_t{1} << 46;
+  guest.rings.Restart();
+  guest.deliver.Attach(guest.rings, FALCON_RING_DELIVER);
+  CHECK(guest.deliver.Push(Plain(1)));
+  CHECK(guest.Take(0) == Plain(1));
+}
+
+TEST(qemu_cannot_shrink_the_memory) {
+  const Guest guest;
+  CHECK(ftruncate(guest.rings.memory_fd(), 0) != 0);
+}
 
 TEST(frames_keep_to_their_card) {
   Guest guest;

@@ -150,7 +150,7 @@ TEST(InputWaitsBeforeItOutrunsAPausedBackup) {
 
   VmRings& rings = pair.member[0].rings;
   RingProducer tap;
-  tap.Attach(rings.shm(), FALCON_RING_INGRESS, rings.to_falcond_fd());
+  tap.Attach(rings, FALCON_RING_INGRESS, rings.to_falcond_fd());
   BuiltinService guest;
   guest.Attach(&rings);
   std::vector<std::byte> frame(1000, std::byte{0x42});

@@ -18,7 +18,7 @@ struct Cluster : Pair {
     CHECK(Lead());
     for (PeerId i = 0; i < 2; ++i) {
       member[i].plane->SetGuest(GuestMode::kRunning, 0);
-      taps[i].Attach(member[i].rings.shm(), FALCON_RING_INGRESS, member[i].rings.to_falcond_fd());
+      taps[i].Attach(member[i].rings, FALCON_RING_INGRESS, member[i].rings.to_falcond_fd());
     }
     primary.AdmitInput(true);
     Settle();
@@ -123,7 +123,7 @@ TEST(output_causes_no_timer_wake_up) {
   Cluster cluster;
   Member& backup = cluster.member[1];
   RingProducer guest;
-  guest.Attach(backup.rings.shm(), FALCON_RING_EGRESS, backup.rings.to_falcond_fd());
+  guest.Attach(backup.rings, FALCON_RING_EGRESS, backup.rings.to_falcond_fd());
   REQUIRE(guest.Push(Bytes(60)));
   cluster.Poll(1);
   cluster.Poll(1);
