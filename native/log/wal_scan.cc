@@ -20,6 +20,8 @@ namespace falcon {
 namespace {
 
 constexpr uint64_t kNoLimit = std::numeric_limits<uint64_t>::max();
+// No log counts so far. From a file that says more, the numbers of later appends would wrap.
+constexpr uint64_t kNumberMax = uint64_t{1} << 62;
 constexpr std::array<std::byte, kWalAlignment> kZeros{};
 
 class Scanner {
@@ -44,6 +46,7 @@ class Scanner {
                      std::span<const std::byte> bytes, const BatchHeader& batch,
                      const char** wrong);
   Status PositionBefore(Op op, const EntryHeader& first, LogPosition* position);
+  Status CheckNumbers() const;
   void CutTable(Op last_op);
   void FinishRelease();
   void Finish();
@@ -77,7 +80,21 @@ Status Scanner::Run() {
     status = ScanSegment(place);
     if (!status.ok()) return status;
   }
-  Finish();
+  status = CheckNumbers();
+  if (status.ok()) Finish();
+  return status;
+}
+
+// What no writer leaves, and what would hide every entry appended from now on.
+Status Scanner::CheckNumbers() const {
+  if (std::max({highest_seen_, log_.last_batch, log_.tail.op}) > kNumberMax)
+    return {"WAL_OPEN", options_.directory + ": a batch or an entry has an impossible number"};
+  // No later segment could give up a file that is numbered within the log.
+  for (size_t place = 0; place < log_.segments.size(); ++place) {
+    const Segment& segment = *log_.segments[place];
+    if (!segment.readable && segment.number <= std::min(log_.last_batch, LimitOf(place)))
+      return {"WAL_OPEN", segment.path + " is not a segment of this log; move it away"};
+  }
   return Ok();
 }
 
@@ -192,7 +209,8 @@ Status Scanner::ScanBatches(size_t place, uint64_t limit) {
     BatchHeader batch{};
     std::span<const std::byte> bytes = window.Get(offset, kWalAlignment);
     if (const auto header = ReadBatchHeader(bytes, segment->header.salt)) {
-      const uint64_t left = segment->header.segment_bytes - offset;
+      // The buffer follows the size of the file, whatever its headers say.
+      const uint64_t left = std::min(segment->header.segment_bytes, segment->bytes) - offset;
       bytes = window.Get(offset,
                          static_cast<size_t>(std::min(BatchBytes(header->payload_bytes), left)));
     }

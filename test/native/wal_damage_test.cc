@@ -149,6 +149,27 @@ TEST(DamageKeepsItsBytesAndTheLogGoesOn) {
   }
 }
 
+TEST(AStrayFileIsNamedAndLosesNothing) {
+  for (const uint64_t number : {0, 2}) {
+    SmallLog small(3);
+    Harness& h = small.harness;
+    const std::string stray = "wal/" + SegmentName(number);
+    REQUIRE(h.storage.Close(h.storage.Open(stray, true)) == 0);
+    const Status status = h.Open();
+    CHECK(std::string(status.code()) == "WAL_OPEN" && status.detail().starts_with(stray));
+    h.storage.Delete(stray);
+    REQUIRE(h.Open().ok());
+    CHECK(!h.recovered.damaged && h.Holds(h.log));
+  }
+}
+
+TEST(ALogWhoseNumbersWouldWrapIsRefused) {
+  SmallLog small(3);
+  Harness& h = small.harness;
+  REQUIRE(h.storage.Close(h.storage.Open("wal/" + SegmentName(UINT64_MAX), true)) == 0);
+  CHECK(std::string(h.Open().code()) == "WAL_OPEN");
+}
+
 TEST(AMissingSegmentIsDamage) {
   Harness h;
   REQUIRE(h.Open().ok());
