@@ -37,12 +37,12 @@ target_include_directories(falcon_core PUBLIC native)
 target_compile_options(falcon_core PRIVATE -Wall -Wextra -Wconversion -Wshadow -Werror)
 target_link_libraries(falcon_core PUBLIC Threads::Threads PkgConfig::sodium PkgConfig::lz4)
 if(FALCON_SANITIZE)
-  target_compile_options(falcon_core PUBLIC -fsanitize=${FALCON_SANITIZE} -fno-omit-frame-pointer)
+  # The library's assertions check the bounds of a span, which may lie inside a larger allocation.
+  target_compile_options(falcon_core PUBLIC -fsanitize=${FALCON_SANITIZE} -fno-sanitize-recover=all
+    -fno-omit-frame-pointer -O1 -g1 -D_GLIBCXX_ASSERTIONS)
+  # The build without sanitizers judges warnings. With them GCC reports false ones.
+  target_compile_options(falcon_core PUBLIC -w)
   target_link_options(falcon_core PUBLIC -fsanitize=${FALCON_SANITIZE})
-  if(FALCON_SANITIZE MATCHES thread)
-    # That fences are not understood is a warning, and would be an error.
-    target_compile_options(falcon_core PUBLIC -Wno-tsan)
-  endif()
 endif()
 
 # Whoever loads the addon might otherwise put functions of its own in place of exported ones, so none of
@@ -89,6 +89,10 @@ file(GLOB test_sources CONFIGURE_DEPENDS test/native/*_test.cc)
 if(NOT verbs_include OR NOT verbs_library)
   list(FILTER test_sources EXCLUDE REGEX "(fabric_verbs(_faults|_link)?|reactor_verbs)_test\\.cc$")
 endif()
+if(FALCON_SANITIZE STREQUAL thread)
+  # These have one thread.
+  list(FILTER test_sources EXCLUDE REGEX "/(flow_[a-z]+|codec_properties)_test\\.cc$")
+endif()
 foreach(source ${test_sources})
   get_filename_component(name ${source} NAME_WE)
   add_executable(${name} ${source})
@@ -97,6 +101,25 @@ foreach(source ${test_sources})
   target_compile_options(${name} PRIVATE -Wall -Wextra -Werror -O1 -g1)
   target_link_libraries(${name} PRIVATE falcon_plain)
 endforeach()
+
+# The fuzz targets run under libFuzzer (cluster/build/fuzz), and with seeded mutations as a test.
+file(GLOB fuzz_sources CONFIGURE_DEPENDS test/native/fuzz/*.cc)
+list(FILTER fuzz_sources EXCLUDE REGEX "/libfuzzer[a-z_]*\\.cc$")
+add_library(fuzz_targets STATIC EXCLUDE_FROM_ALL ${fuzz_sources})
+target_include_directories(fuzz_targets PUBLIC test/native)
+target_compile_options(fuzz_targets PRIVATE -Wall -Wextra -Werror -O1 -g1)
+target_link_libraries(fuzz_targets PUBLIC falcon_plain)
+if(TARGET codec_properties_test)
+  target_link_libraries(codec_properties_test PRIVATE fuzz_targets)
+endif()
+if(FALCON_SANITIZE MATCHES fuzzer-no-link)
+  file(GLOB flow_sources native/vm/flow_*.cc native/vm/output_book.cc)
+  set_source_files_properties(${flow_sources} PROPERTIES
+    COMPILE_OPTIONS -fsanitize-coverage-ignorelist=${CMAKE_SOURCE_DIR}/test/native/fuzz/untraced.txt)
+  add_executable(fuzzer test/native/fuzz/libfuzzer.cc test/native/fuzz/libfuzzer_memory.cc)
+  target_link_options(fuzzer PRIVATE -fsanitize=fuzzer)
+  target_link_libraries(fuzzer PRIVATE fuzz_targets)
+endif()
 
 # What speed is compared with, and the speed of what has no cluster around it.
 set(bench_programs floors_bench digest_bench fabric_bench commit_bench)

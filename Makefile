@@ -8,10 +8,11 @@ export SOFTROCE_COMMAND
 # In bash, SECONDS is a running clock, so the value travels under another name.
 unexport SECONDS
 chaos: export CHAOS_SECONDS := $(value SECONDS)
+fuzz: export FUZZ_SECONDS := $(value SECONDS)
 export FALCON_CACHE ?= $(HOME)/.cache/falcon
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build program benches images deb check format reference test test-long test-softroce softroce demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer clean
+.PHONY: help setup build program benches images deb check format reference test test-long test-softroce softroce sanitize fuzz demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -64,6 +65,14 @@ test-long: check images ## run what takes long and seldom finds anything, and th
 test-softroce: build ## run only the tests on soft-RoCE, and skip none
 	@cluster/setup cluster/softroce/test-packages
 	@FALCON_SOFTROCE=required cluster/build/run-tests softroce
+
+sanitize: setup ## run the native tests with sanitizers: SANITIZERS="address thread"
+	@cluster/build/typescript
+	@cluster/build/sanitize $(SANITIZERS)
+
+fuzz: setup ## run libFuzzer: TARGETS="frames entries wal rings checkpoints fabric" SECONDS=60 for each
+	@cluster/setup cluster/build/fuzz-packages
+	@cluster/build/fuzz $(TARGETS)
 
 softroce: ## run CMD='...' on a machine with RDMA devices (soft-RoCE): OUT=folder that it may write
 	@cluster/setup cluster/softroce/test-packages
