@@ -11,9 +11,10 @@ void CardConsumer::Attach(const VmRings& rings, int ring) {
   at_ = 0;
   for (const VmRings* card = &rings; card != nullptr; card = card->next())
     cards_.emplace_back().Attach(*card, ring, card->to_guest_fd());
-  if (cards_.size() > 1) tagged_.resize(FALCON_FRAME_MAX_BYTES);
+  copy_.resize(FALCON_FRAME_MAX_BYTES);
 }
 
+// In place, QEMU could change a field between its check and its use.
 Frame CardConsumer::Front() {
   for (size_t empty = 0; empty < cards_.size();) {
     const Frame frame = cards_[at_].Front();
@@ -23,12 +24,15 @@ Frame CardConsumer::Front() {
       continue;
     }
     // Only this side says which card a frame is of.
-    const bool wrong =
-        frame.size() >= kEthernetHeaderBytes && Load16(frame, kMacsBytes) == kEtherCard;
-    if (at_ == 0 && !wrong) return frame;
-    if (!wrong && frame.size() >= kEthernetHeaderBytes &&
-        frame.size() + kCardTagBytes <= tagged_.size())
-      return TagFrame(frame, at_, tagged_);
+    const bool has_type = frame.size() >= kEthernetHeaderBytes;
+    if (at_ == 0) {
+      std::ranges::copy(frame, copy_.begin());
+      if (!has_type || Load16(copy_, kMacsBytes) != kEtherCard)
+        return Frame(copy_).first(frame.size());
+    } else if (has_type && frame.size() + kCardTagBytes <= copy_.size()) {
+      const Frame tagged = TagFrame(frame, at_, copy_);
+      if (Load16(tagged, kMacsBytes + kCardTagBytes) != kEtherCard) return tagged;
+    }
     cards_[at_].Pop();
   }
   return {};
@@ -166,6 +170,7 @@ bool CardProducer::CopyWaiting(std::vector<std::byte>* frames,
     for (auto rest = std::span<const std::byte>(own); !rest.empty();) {
       uint32_t length = 0;
       std::memcpy(&length, rest.data(), sizeof length);
+      if (length < kMacsBytes) return false;  // QEMU has overwritten it
       const Frame frame = TagFrame(rest.subspan(sizeof length, length), card, tagged);
       const auto bytes = static_cast<uint32_t>(frame.size());
       const auto* header = reinterpret_cast<const std::byte*>(&bytes);

@@ -18,7 +18,7 @@ class CardConsumer {
  public:
   // `ring`: FALCON_RING_INGRESS or FALCON_RING_EGRESS.
   void Attach(const VmRings& rings, int ring);
-  // The next frame; empty if there is none. Valid until Pop.
+  // A copy of the next frame; empty if there is none. Valid until the next call.
   [[nodiscard]] Frame Front();
   void Pop();
   [[nodiscard]] bool HasData() const;
@@ -32,7 +32,7 @@ class CardConsumer {
  private:
   std::vector<RingConsumer> cards_;
   size_t at_ = 0;
-  std::vector<std::byte> tagged_;
+  std::vector<std::byte> copy_;
 };
 
 // Gives each frame to its card.

@@ -58,6 +58,23 @@ TEST(a_qemu_that_rewrites_the_layout_moves_no_access_out_of_a_ring) {
   CHECK(guest.Take(0) == Plain(1));
 }
 
+TEST(qemu_cannot_change_a_frame_that_is_being_parsed) {
+  Guest guest;
+  CHECK(guest.taps[0].Push(Plain(1)));
+  const Frame frame = guest.ingress.Front();
+  std::ranges::fill(guest.rings.bytes_of(FALCON_RING_INGRESS), std::byte{9});
+  CHECK(Copied(frame) == Plain(1));
+}
+
+TEST(a_waiting_frame_that_qemu_has_shortened_fails_the_checkpoint) {
+  Guest guest;
+  CHECK(guest.deliver.Push(Tagged(Plain(1, 16), 1)));
+  // Padded, a length of 9 takes the same room as one of 16.
+  guest.rings.next()->bytes_of(FALCON_RING_DELIVER)[0] = std::byte{9};
+  Bytes frames;
+  CHECK(!guest.deliver.CopyWaiting(&frames));
+}
+
 TEST(qemu_cannot_shrink_the_memory) {
   const Guest guest;
   CHECK(ftruncate(guest.rings.memory_fd(), 0) != 0);
