@@ -36,7 +36,9 @@ async function killPrimary(t: Test, cluster: LiveCluster): Promise<ReplicaStatus
 
 t.test('over IPv6', skip, async (t) => {
   const append = 'ipv6.disable=0 falcon.ip6=fd00:77::10/64';
-  const cluster = await LiveCluster.init(t, '--nodes', '3', '--name', 'six', '--append', append);
+  // A passive backup has no table in which a connection could make room.
+  const options = ['--nodes', '3', '--name', 'six', '--backups', 'active', '--append', append];
+  const cluster = await LiveCluster.init(t, ...options);
   cluster.configure(({ vm }) => ({ vm: { ...vm, connectionsMax } }));
   t.match(await cluster.up(), { status: 0 });
   inside(

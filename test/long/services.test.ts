@@ -121,7 +121,7 @@ case "$*" in
   */h1/qmp.sock*) year=2031 ;;
   */h2/qmp.sock*) year=2032 ;;
   */h3/qmp.sock*) year=2033 ;;
-  *) echo 'no known host' >&2; exit 1 ;;
+  *) exec '${real}' "$@" ;; # a probe of the CPU
 esac
 exec '${real}' "$@" -rtc base=$year-01-02T03:04:05,clock=vm
 `,
