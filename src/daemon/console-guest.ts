@@ -9,7 +9,7 @@ export function consoleGuest(vm: ReplicatedVm, qemu: Pick<QemuGuest, 'console'> 
     current: () => qemu?.console ?? null,
     isVm: () => vm.hasConsole,
     bootOp: () => vm.guest.history.bootOp,
-    barrier: () => vm.barrier.request(),
+    barrier: () => vm.afterInput(),
     betweenPauses: (work) =>
       new Promise((resolve, reject) => vm.queue.enqueue(() => work().then(resolve, reject))),
   };

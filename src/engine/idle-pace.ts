@@ -28,14 +28,10 @@ export class IdlePace {
     this.intervalMs = Math.min(bounds.idleSurveyMs, reportIntervalMs);
   }
 
-  get rests(): boolean {
-    return this.restMs > bounds.tickMs;
-  }
-
   wake(now: Milliseconds): void {
     this.activeAt = now;
-    if (!this.rests) return;
-    this.restMs = bounds.tickMs;
+    if (this.restMs <= bounds.tickMs) return;
+    this.restMs = 0;
     this.onWake();
   }
 

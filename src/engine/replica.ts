@@ -222,6 +222,7 @@ export class ReplicaEngine {
 
   /** An operator's transfer. A target that is out of sync, or in the middle of a checkpoint, is brought in sync first. */
   plannedTransfer(to: NodeId | null): Promise<TransferOutcome> {
+    this.vm.pace.wake(this.ports.clock.now());
     return this.vm.planned.ask(to, () => this.transfer(to));
   }
 
@@ -311,7 +312,7 @@ export class ReplicaEngine {
     this.peers.mail(from, now);
     if (bytes[0] === mailTags.consensus) {
       // The answer to a candidate depends on the last heartbeat, which may have come since the last tick.
-      if (this.vm.pace.rests) this.observe(this.ports.plane.progress(), now);
+      this.observe(this.ports.plane.progress(), now);
       const message = decodeMessage(bytes.subarray(1));
       if (message.type === 'malformed') return this.ports.log('warn', 'malformed mail', { from });
       if (message.type === 'timeout-now') this.elections.invite(from, message.view);

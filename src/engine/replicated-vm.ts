@@ -213,6 +213,12 @@ export class ReplicatedVm {
     this.send({ ...this.roster.report(commitOp, framesHeard), recovering: true });
   }
 
+  /** The guest here has taken input from its console. See `InputBarrier.request`. */
+  afterInput(): Promise<boolean> {
+    this.pace.wake(this.ports.now());
+    return this.barrier.request();
+  }
+
   reportSoon(): void {
     this.reported = { at: -Infinity, digest: '' };
   }

@@ -66,6 +66,6 @@ void t.test('an event cuts a rest short, once', (t) => {
   t.equal(restOf(pace, 1000), 20);
   pace.wake(1001);
   pace.wake(1002);
-  t.same([wakes, pace.restMs, restOf(pace, 1006)], [1, 5, 5]);
+  t.same([wakes, pace.restMs, restOf(pace, 1006)], [1, 0, 5]);
   t.end();
 });
