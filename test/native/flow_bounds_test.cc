@@ -20,6 +20,12 @@ TEST(input_past_the_bound_diverges_a_backup) {
   CHECK(far.table->counters().diverged == 0 && far.table->counters().held_bytes == 0);
 }
 
+TEST(a_logged_frame_that_no_ring_carries_is_dropped) {
+  Replica r(5000);
+  for (const size_t bytes : {size_t{0}, kMaxFrameBytes + 1}) r.Deliver(Bytes(bytes));
+  CHECK(r.sink.guest.empty() && r.table->counters().dropped_to_guest == 2);
+}
+
 TEST(storage_of_all_flows_together_is_bounded) {
   FlowOptions options;
   options.hold_bytes = 16 * 2048;
