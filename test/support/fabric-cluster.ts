@@ -157,6 +157,9 @@ export async function fabricSteps(
     cluster = await FabricCluster.start(t, bed);
     const primary = await cluster.primary();
     cluster.keepAsking();
+    // A majority serves before the last daemon has started.
+    for (const { name } of cluster.live.place.config.nodes)
+      await cluster.becomes(name, 'connected', ({ peers }) => peers.every(({ state }) => state === 'up'));
     await cluster.goesOn(30);
     assert.deepEqual(cluster.lan.speakers(), [`lan${primary.index + 1}`], 'one replica speaks');
     for (const replica of await cluster.live.replicas()) {
