@@ -148,8 +148,11 @@ void FlowEngine::TakeOver(Nanoseconds now) {
     if (flow.diverged()) {
       AbortToClient(&flow);
     } else if (!flow.defined && flow.guest_iss_known && !flow.closed) {
-      ++counters_.retained_resent;
-      ToWire(flow.handshake.view(), true);
+      // The guest itself repeats a SYN-ACK that was too long to keep.
+      if (flow.handshake.length > 0) {
+        ++counters_.retained_resent;
+        ToWire(flow.handshake.view(), true);
+      }
     } else if (flow.ready() && !flow.client_reset) {
       ResendRetained(&flow);
     }

@@ -42,6 +42,17 @@ TEST(a_fin_alone_is_sent_again_and_an_idle_flow_is_silent) {
   CHECK(Last(r.sink.wire).Has(kTcpFin) && Last(r.sink.wire).seq == 501);
 }
 
+TEST(a_syn_ack_is_sent_again_unless_it_was_too_long_to_keep) {
+  for (const size_t payload : {0, 300}) {
+    Replica r(7000);
+    r.Syn();
+    r.FromGuest(r.Guest(0, 1, kTcpSyn | kTcpAck, std::string(payload, 'a')));
+    r.sink.Clear();
+    r.table->TakeOver(r.now);
+    CHECK(r.sink.wire.size() == (payload == 0 ? 1 : 0));
+  }
+}
+
 TEST(output_beyond_the_bound_leaves_out_the_newest) {
   FlowOptions options;
   options.retain_bytes_per_flow = 2500;
