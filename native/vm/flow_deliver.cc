@@ -5,6 +5,12 @@ namespace falcon {
 
 bool FlowEngine::Deliver(Frame frame, Nanoseconds now) {
   now_ = now;
+  // Only a faulty primary logs such a frame, and the guest's ring cannot carry it.
+  if (frame.size() < kEthernetHeaderBytes || frame.size() > kMaxFrameBytes) {
+    ++counters_.frames_delivered;
+    ++counters_.dropped_to_guest;
+    return true;
+  }
   const Packet packet = ParseFrame(frame);
   Flow* flow = nullptr;
   if (packet.kind == PacketKind::kTcp && IsForVm(frame)) {
@@ -12,11 +18,6 @@ bool FlowEngine::Deliver(Frame frame, Nanoseconds now) {
     if (flow != nullptr && LacksRoom(packet, *flow, now)) return false;
   }
   ++counters_.frames_delivered;
-  // Only a faulty primary logs such a frame, and the guest's ring cannot carry it.
-  if (frame.size() < kEthernetHeaderBytes || frame.size() > kMaxFrameBytes) {
-    ++counters_.dropped_to_guest;
-    return true;
-  }
   neighbours_.Learn(frame, packet);
   if (packet.kind == PacketKind::kTcp && IsForVm(frame)) {
     if ((packet.flags & (kTcpSyn | kTcpAck | kTcpRst | kTcpFin)) == kTcpSyn) {
