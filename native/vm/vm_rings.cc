@@ -267,8 +267,8 @@ void VmRings::Reset() {
   shm_->version = FALCON_LAYOUT_VERSION;
   shm_->control_bytes = FALCON_CONTROL_BYTES;
   shm_->total_bytes = total_bytes_;
-  for (uint64_t i = 0; i < FALCON_RING_COUNT; ++i) {
-    shm_->ring[i].offset = FALCON_CONTROL_BYTES + i * ring_bytes_;
+  for (int i = 0; i < FALCON_RING_COUNT; ++i) {
+    shm_->ring[i].offset = static_cast<uint64_t>(bytes_of(i).data() - At<std::byte>(0));
     shm_->ring[i].capacity = ring_bytes_;
   }
   checkpoint()->capacity = staged_pages_;
