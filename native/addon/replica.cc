@@ -56,7 +56,6 @@ Napi::Function Replica::Define(Napi::Env env) {
 
 Replica::Replica(const Napi::CallbackInfo& info) : Napi::ObjectWrap<Replica>(info) {
   const ReactorOptions options = ReadOptions(info[0].As<Napi::Object>());
-  members_ = options.plane.members;
   reactor_ = std::make_unique<Reactor>();
   if (Throw(info.Env(), reactor_->Open(options))) reactor_.reset();
 }

@@ -38,7 +38,6 @@ class Replica : public Napi::ObjectWrap<Replica> {
   void Deliver(Napi::Env env, Napi::Function callback);
   void Stop();
 
-  size_t members_ = 0;
   // One call to JavaScript is under way for all that has happened: it takes everything when it
   // runs.
   std::atomic<bool> calling_{false};

@@ -73,7 +73,7 @@ export class ReplicatedVm {
   readonly guard: Guard;
   readonly outputs: OutputChecks;
   readonly pace: IdlePace;
-  readonly barrier: InputBarrier;
+  private readonly barrier: InputBarrier;
   private readonly options: EngineOptions;
   private readonly ports: VmPorts;
   private readonly backups: Backups;
