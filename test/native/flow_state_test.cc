@@ -3,7 +3,7 @@
 // part changes nothing.
 //
 //   FALCON_FUZZ_SEED=n   another run
-//   FALCON_FUZZ_ROUNDS=n copies and damaged states, more or fewer
+//   FALCON_FUZZ_STATES=n copies and damaged states, more or fewer
 #include <cstdlib>
 #include <random>
 
@@ -120,7 +120,7 @@ void Refit(Bytes* state) {
 
 TEST(a_copy_does_what_the_original_does) {
   const uint64_t first = FromEnvironment("FALCON_FUZZ_SEED", 1);
-  const uint64_t rounds = FromEnvironment("FALCON_FUZZ_ROUNDS", 120);
+  const uint64_t rounds = FromEnvironment("FALCON_FUZZ_STATES", 120);
   uint64_t said = 0, resent = 0;
   for (uint64_t seed = first; seed < first + rounds; ++seed) {
     Driver driver(seed);
@@ -172,7 +172,7 @@ TEST(a_copy_does_what_the_original_does) {
 
 TEST(a_damaged_state_changes_nothing) {
   const uint64_t first = FromEnvironment("FALCON_FUZZ_SEED", 1);
-  const uint64_t rounds = FromEnvironment("FALCON_FUZZ_ROUNDS", 120);
+  const uint64_t rounds = FromEnvironment("FALCON_FUZZ_STATES", 120);
   uint64_t refused = 0, taken = 0;
   for (uint64_t seed = first; seed < first + rounds; ++seed) {
     Driver driver(seed);

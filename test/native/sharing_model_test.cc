@@ -85,6 +85,7 @@ class Model {
       FlowOptions options;
       std::memcpy(options.vm_mac, kVmMac.data(), 6);
       options.max_flows = options.max_half_open = 16;
+      options.retain_bytes = options.hold_bytes = 1 << 20;
       replica.table = MakeFlowTable(options, &replica);
     }
     for (size_t c = 0; c < kClients; ++c) {
