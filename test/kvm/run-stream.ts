@@ -11,7 +11,7 @@ import { temporaryDirectory } from '../support/directory.js';
 import { runWithKvm } from '../support/kvm.js';
 import { STEP_MS } from './measure-clock.js';
 import type { StreamPlan, StreamReport } from './measure-stream.js';
-import { buildInitrd, near } from './run.js';
+import { buildInitrd, near, SLOW } from './run.js';
 
 export const timeoutMs = 900_000;
 const emulatedMs = 180_000;
@@ -24,7 +24,7 @@ export async function testStream(t: Test, options: Omit<StreamPlan, 'initrd' | '
   // The kernel must be that of the modules.
   const command = [`FALCON_TEST_GUEST=${dirname(image.kernel)}`, process.execPath, ...args];
   const ran = await (plan.accelerator === 'kvm'
-    ? runWithKvm(['env', ...command], { timeoutMs })
+    ? runWithKvm(['env', ...command], { timeoutMs, slow: SLOW })
     : runProgram('env', command, { timeoutMs: emulatedMs }));
   if (ran.ended !== 0) throw new Error(`stream-inside.js exited with ${ran.ended}:\n${ran.stderr}`);
   t.notMatch(ran.stderr, /BUG:|Oops/, 'the guests report no fault');

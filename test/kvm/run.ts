@@ -18,7 +18,7 @@ const sources = join(repositoryRoot, 'test/kvm');
 /** As in probe.c. */
 const BUFFER_PAGES = 4096;
 /** At their true rate, the timers of four vCPUs leave the test bed's CPU no time for their work on a slow host. */
-const SLOW = 8;
+export const SLOW = 8;
 
 /** The probe, and the kernel modules of the project's guest. */
 export function buildInitrd(directory: string, image = guestImage()): string {
