@@ -93,6 +93,8 @@ export class ProbeGuest {
   async boot(): Promise<void> {
     await this.qmp.execute('cont');
     await (await this.port).next();
+    // Input must reach a port that was just opened, although no monitor command has woken QEMU since.
+    await this.ask('nap');
   }
 
   async ask(command: string): Promise<string> {
