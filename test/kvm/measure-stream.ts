@@ -2,7 +2,7 @@
 import { closeSync, openSync, writeFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { diskBuses, mebibyte } from '../../src/lib/disks.js';
+import { mebibyte } from '../../src/lib/disks.js';
 import type { Test } from '../qemu/host.js';
 import { pause, until } from '../qemu/lines.js';
 import { copyPages, differingPages } from '../qemu/pages.js';
@@ -12,9 +12,12 @@ import { temporaryDirectory } from '../support/directory.js';
 import { allowing, type Interval, Observer, selectSource, STEP_MS } from './measure-clock.js';
 import { hostMs } from './pair.js';
 import { ProbeGuest, RAM_BYTES } from './probe-guest.js';
+import { step } from './progress.js';
 
 const CAPACITY_PAGES = 16384;
 const PATIENCE_MS = 120_000;
+/** Of the disks that churn.c writes. */
+const BUSES = ['virtio-blk', 'virtio-scsi'] as const;
 
 export interface StreamPlan {
   readonly accelerator: 'kvm' | 'tcg';
@@ -49,7 +52,7 @@ interface Replica {
 
 async function startReplica(t: Test, { accelerator, initrd, peer }: StreamPlan): Promise<Replica> {
   const directory = temporaryDirectory(t);
-  const disks = diskBuses.map((bus, i) => ({
+  const disks = BUSES.map((bus, i) => ({
     name: `disk${i}`,
     path: join(directory, `disk${i}`),
     beside: '',
@@ -145,14 +148,14 @@ async function takeFrames({ peer }: Stream, count: number): Promise<number[]> {
 
 async function runEpochs({ guest, stream }: Replica, mirror: Mirror, count: number): Promise<void> {
   // Only an idle guest ends this wait.
-  await mirror.checkpoint(FOREVER_US);
-  await churns(guest);
+  await step('idle checkpoint', () => mirror.checkpoint(FOREVER_US));
+  await step('load', () => churns(guest));
   for (let epoch = 0; epoch < count; epoch++) {
     if (epoch % 10 === 5) await guest.collect();
     await stream.peer.take('egress', 4);
-    await mirror.checkpoint(epoch % 2 === 0 ? 0 : 2000);
+    await step(`checkpoint ${epoch}`, () => mirror.checkpoint(epoch % 2 === 0 ? 0 : 2000));
   }
-  await churns(guest);
+  await step('load', () => churns(guest));
   await until(
     'a frame waits for room',
     async () => (await stream.peer.state('egress')).producerWaiting,
@@ -165,9 +168,9 @@ export async function measureStream(t: Test, plan: StreamPlan): Promise<StreamRe
   const { guest, stream } = primary;
   const mirror = new Mirror(primary, backup);
   const observer = new Observer();
-  await guest.boot();
+  await step('boot', () => guest.boot());
   if (plan.source !== null) await selectSource(guest, plan.source);
-  await mirror.join();
+  await step('join', () => mirror.join());
   const before = await observer.offset(guest);
   await runEpochs(primary, mirror, plan.checkpoints);
   const gains = [await observer.gain(guest, before)];
@@ -175,7 +178,7 @@ export async function measureStream(t: Test, plan: StreamPlan): Promise<StreamRe
   // Throttled, the guest writes next to nothing after the last checkpoint.
   await guest.qmp.execute('falcon-throttle', { percent: 99 });
   const asked = hostMs();
-  await mirror.checkpoint(0);
+  await step('last checkpoint', () => mirror.checkpoint(0));
   const answerMs = hostMs() - asked;
   const { produced, consumed, tail } = await stream.peer.state('egress');
   if (tail !== stream.get('egressTail')) throw new Error('egress_tail is not the tail of the full ring');
@@ -191,13 +194,13 @@ export async function measureStream(t: Test, plan: StreamPlan): Promise<StreamRe
 
   writeFileSync(guest.statePath, stream.devices);
   const loading = hostMs();
-  await backup.guest.qmp.execute('falcon-load-state', { path: guest.statePath });
+  await step('failover', () => backup.guest.qmp.execute('falcon-load-state', { path: guest.statePath }));
   const loadMs = hostMs() - loading;
   await backup.guest.resume(asked);
   await napped;
   gains.push(allowing(answerMs, await observer.gain(backup.guest, before)));
   next.push(...(await takeFrames(backup.stream, 1)));
-  await churns(backup.guest);
+  await step('load on the backup', () => churns(backup.guest));
   backup.guest.kill();
 
   const medians = {

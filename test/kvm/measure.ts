@@ -3,6 +3,7 @@ import { type ClockSteps, type Failover, measureFailover, measureSteps } from '.
 import { measureMemory, type MemoryReport } from './measure-memory.js';
 import { measureStops, type StopsReport } from './measure-stops.js';
 import { Pair } from './pair.js';
+import { step } from './progress.js';
 
 export interface Plan {
   readonly initrd: string;
@@ -22,12 +23,6 @@ export interface Report {
 const plan = JSON.parse(process.argv[2] ?? '') as Plan;
 const teardowns: (() => void | Promise<void>)[] = [];
 const scope = { teardown: (handler: (typeof teardowns)[number]) => void teardowns.unshift(handler) };
-
-/** Names each step on standard error, so that a run that is out of time shows where it was. */
-function step<Result>(name: string, work: () => Promise<Result>): Promise<Result> {
-  process.stderr.write(`measure: ${name}, at ${process.uptime().toFixed(1)} s\n`);
-  return work();
-}
 
 try {
   const stops = await step('stops', () => measureStops(scope, plan.unrunnable));
