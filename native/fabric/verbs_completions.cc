@@ -49,6 +49,8 @@ int VerbsPeer::PollReceives() {
   ibv_wc completion;
   while (state_ == PeerState::kUp && ibv_poll_cq(receives_.get(), 1, &completion) > 0) {
     if (completion.status != IBV_WC_SUCCESS) {
+      // A send that failed since the last poll has flushed the receives, and names the cause.
+      PollSends();
       Break(std::string("receive: ") + ibv_wc_status_str(completion.status));
       break;
     }
