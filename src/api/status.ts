@@ -314,7 +314,7 @@ export interface ReleaseStatus {
   /** Of all output of this replica that has left: so long it waited at most, up to the next power of two. */
   readonly waitP50Ms: number;
   readonly waitP99Ms: number;
-  /** Copies that were made lately, a second, and what one took: the pause of this guest, and bytes. null: fewer than two. */
+  /** Resyncs of the last ten seconds: their rate, and the mean pause and size. null: fewer than two. */
   readonly copies: { readonly perSecond: number; readonly pauseMs: number; readonly bytes: number } | null;
 }
 

@@ -37,6 +37,7 @@ import type { SourceStatus } from '../transfer/source-session.js';
 import type { Verification } from '../engine/verification.js';
 import type { TransferRecord } from '../transfer/types.js';
 import type { VerifyRecord } from '../transfer/verify-types.js';
+import { resyncRate } from './resync-rate.js';
 
 export interface StatusSources {
   readonly cluster: Cluster;
@@ -182,11 +183,6 @@ function releaseStatus(
   const { output } = cluster.config;
   const nodes = nodesById(cluster.config);
   const { current } = engine.vm.roster.inSync;
-  const copies = engine.vm.transfer.records.filter(({ ok }) => ok);
-  const [first, last] = [copies.at(0), copies.at(-1)];
-  const spanMs = (last?.startedAt ?? 0) - (first?.startedAt ?? 0);
-  const mean = (of: (record: TransferRecord) => number): number =>
-    copies.reduce((sum, record) => sum + of(record), 0) / copies.length;
   const waited = (name: string): number => (counters[`held.${name}`] ?? 0) / 1000;
   return {
     mode: output.release,
@@ -194,21 +190,8 @@ function releaseStatus(
     waitsMs: heldSince === null ? null : Math.max(0, Math.round(now - heldSince)),
     waitP50Ms: waited('p50Us'),
     waitP99Ms: waited('p99Us'),
-    copies:
-      spanMs <= 0
-        ? null
-        : {
-            perSecond: tenth(((copies.length - 1) * 1000) / spanMs),
-            pauseMs: tenth(mean(({ pauseMs }) => pauseMs)),
-            bytes: Math.round(
-              mean(({ bytes, overheadBytes, stateBytes }) => bytes + overheadBytes + stateBytes),
-            ),
-          },
+    copies: resyncRate(engine.vm.transfer.records, now),
   };
-}
-
-function tenth(value: number): number {
-  return Math.round(value * 10) / 10;
 }
 
 function bootWaitStatus(
