@@ -91,7 +91,7 @@ if(NOT verbs_include OR NOT verbs_library)
 endif()
 if(FALCON_SANITIZE STREQUAL thread)
   # These have one thread.
-  list(FILTER test_sources EXCLUDE REGEX "/(flow_[a-z]+|codec_properties)_test\\.cc$")
+  list(FILTER test_sources EXCLUDE REGEX "/(flow_[a-z]+|codec_properties|sharing_model|wal_damage)_test\\.cc$")
 endif()
 foreach(source ${test_sources})
   get_filename_component(name ${source} NAME_WE)
