@@ -26,6 +26,9 @@ using addon::Message;
 constexpr Nanoseconds kStep = kMillisecond;
 constexpr size_t kReplicas = 3, kClients = 4;
 constexpr int kKeys = 2;
+// As GuestPort::LookAhead.
+constexpr Nanoseconds kLookEvery = 2 * kMillisecond;
+constexpr size_t kEntriesAhead = 1024;
 constexpr Nanoseconds kLoad = 2 * kSecond, kPatience = 30 * kSecond;
 
 struct Operation {
@@ -258,8 +261,9 @@ class Model {
                      : entry.kind == Kind::kViewStart ? r.table->HasAnswered(now_)
                                                       : r.table->HasSaid(entry.bytes, now_);
     if (now) ++r.delivered;
-    if (!now && entry.kind == Kind::kReleased) {
-      for (size_t i = r.delivered + 1; i < log_.size(); ++i) {
+    if (!now && entry.kind == Kind::kReleased && now_ % kLookEvery == 0) {
+      const size_t end = std::min(r.delivered + 1 + kEntriesAhead, log_.size());
+      for (size_t i = r.delivered + 1; i < end; ++i) {
         if (log_[i].kind == Kind::kFrame) r.table->Foresee(log_[i].bytes);
       }
     }
