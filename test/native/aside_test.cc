@@ -41,7 +41,9 @@ TEST(work_is_done_in_order_on_another_thread) {
     order.push_back(1);
   });
   aside.Do([&] { order.push_back(2); });
-  REQUIRE(Wait(aside.Do([&] { order.push_back(3); })));
+  // Kept, since freeing it would order the threads by itself and hide a race in done().
+  const AsideTicket last = aside.Do([&] { order.push_back(3); });
+  REQUIRE(Wait(last));
   CHECK((order == std::vector<int>{1, 2, 3}));
   CHECK(where != std::this_thread::get_id());
   CHECK(!AsideTicket().done());
