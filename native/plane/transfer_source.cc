@@ -336,7 +336,7 @@ class Source final : public TransferSource {
     if (digests.size() != theirs.Count() * sizeof(Digest) || !found_.Empty())
       return {"SYNC_PEER", "the answer does not fit what was asked"};
     theirs_.resize(theirs.Count());
-    std::memcpy(theirs_.data(), digests.data(), digests.size());
+    if (!digests.empty()) std::memcpy(theirs_.data(), digests.data(), digests.size());
     answer_bytes_ = answer->size();
     added_ = theirs.Count() != looked_at_.Count();
     // Changed over there only. All in one set again keeps the two lists in one order.
