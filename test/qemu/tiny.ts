@@ -25,6 +25,8 @@ interface Test {
 
 export interface TinyOptions {
   readonly accelerator?: 'tcg,thread=multi' | 'tcg,thread=single' | 'kvm';
+  /** The source of another guest in this folder. */
+  readonly guest?: string;
   readonly more?: readonly string[];
   readonly memoryMiB?: number;
   /** By default the one that is tested. */
@@ -46,7 +48,7 @@ export class Tiny {
   /** The guest stands before its first instruction. */
   constructor(t: Test, options: TinyOptions = {}) {
     this.directory = temporaryDirectory(t);
-    const bios = assemble(this.directory);
+    const bios = assemble(this.directory, options.guest ?? 'tiny-guest.S');
     const memoryMiB = options.memoryMiB ?? RAM_MIB;
     const name = `${PREFIX}${process.pid}-${tinies++}`;
     this.ramPath = makeRamFile({ directory: RAM_DIRECTORY, name, bytes: memoryMiB * 1024 * 1024 });
@@ -151,9 +153,9 @@ export function setBits(bitmap: Uint8Array): number[] {
   return set;
 }
 
-function assemble(directory: string): string {
+function assemble(directory: string, guest: string): string {
   const [object, bios] = [join(directory, 'tiny.o'), join(directory, 'tiny.bin')];
-  const source = join(repositoryRoot, 'test/qemu/tiny-guest.S');
+  const source = join(repositoryRoot, 'test/qemu', guest);
   execFileSync('as', ['--32', '-o', object, source]);
   execFileSync('ld', ['-m', 'elf_i386', '--oformat', 'binary', '-Ttext=0', '-o', bios, object]);
   return bios;
