@@ -64,24 +64,37 @@ if(NOT FALCON_SANITIZE AND CMAKE_CXX_COMPILER_ID STREQUAL GNU)
   target_link_options(falcon_plain INTERFACE -fno-lto)
 endif()
 
-# The addon, when cmake-js drives the build.
-file(GLOB addon_sources CONFIGURE_DEPENDS native/addon/*.cc)
-if(CMAKE_JS_VERSION AND addon_sources)
+function(add_addon target name)
+  add_library(${target} SHARED ${ARGN} ${CMAKE_JS_SRC})
+  set_target_properties(${target} PROPERTIES PREFIX "" SUFFIX ".node" OUTPUT_NAME ${name}
+    CXX_VISIBILITY_PRESET hidden VISIBILITY_INLINES_HIDDEN ON)
+  target_link_libraries(${target} PRIVATE addon_parts ${CMAKE_JS_LIB})
+endfunction()
+
+# The addon, when cmake-js drives the build. The simulator is only in the addon for tests.
+if(CMAKE_JS_VERSION)
+  file(GLOB addon_sources CONFIGURE_DEPENDS native/addon/*.cc)
+  list(FILTER addon_sources EXCLUDE REGEX "/(sim[a-z_]*|module|test_module)\\.cc$")
   execute_process(COMMAND node -p "require('node-addon-api').include_dir"
     WORKING_DIRECTORY ${CMAKE_SOURCE_DIR} OUTPUT_VARIABLE addon_api OUTPUT_STRIP_TRAILING_WHITESPACE)
-  add_library(falcon_addon SHARED ${addon_sources} ${CMAKE_JS_SRC})
-  set_target_properties(falcon_addon PROPERTIES PREFIX "" SUFFIX ".node" OUTPUT_NAME falcon
-    CXX_VISIBILITY_PRESET hidden VISIBILITY_INLINES_HIDDEN ON)
   get_filename_component(addon_api ${addon_api} ABSOLUTE BASE_DIR ${CMAKE_SOURCE_DIR})
-  target_include_directories(falcon_addon SYSTEM PRIVATE ${CMAKE_JS_INC} ${addon_api})
-  target_compile_definitions(falcon_addon PRIVATE NAPI_VERSION=8 NAPI_DISABLE_CPP_EXCEPTIONS NODE_ADDON_API_DISABLE_DEPRECATED)
-  target_compile_options(falcon_addon PRIVATE -Wall -Wextra -Wconversion -Wshadow -Werror)
-  target_link_libraries(falcon_addon PRIVATE falcon_whole ${CMAKE_JS_LIB})
+  add_library(addon_parts OBJECT ${addon_sources})
+  set_target_properties(addon_parts PROPERTIES CXX_VISIBILITY_PRESET hidden VISIBILITY_INLINES_HIDDEN ON)
+  target_include_directories(addon_parts SYSTEM PUBLIC ${CMAKE_JS_INC} ${addon_api})
+  target_compile_definitions(addon_parts PUBLIC NAPI_VERSION=8 NAPI_DISABLE_CPP_EXCEPTIONS NODE_ADDON_API_DISABLE_DEPRECATED)
+  target_compile_options(addon_parts PUBLIC -Wall -Wextra -Wconversion -Wshadow -Werror)
+  target_link_libraries(addon_parts PUBLIC falcon_whole)
+  add_addon(falcon_addon falcon native/addon/module.cc)
 endif()
 
 # The package that npm installs has neither tests nor benchmarks.
 if(NOT EXISTS ${CMAKE_SOURCE_DIR}/test/native)
   return()
+endif()
+
+if(TARGET falcon_addon)
+  file(GLOB simulator_sources CONFIGURE_DEPENDS native/addon/sim*.cc)
+  add_addon(falcon_test_addon falcon-test native/addon/test_module.cc ${simulator_sources})
 endif()
 
 # One test program per file; each prints TAP.

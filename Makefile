@@ -87,7 +87,7 @@ demo: program images ## kill the primary under a client: SEED= IDLE= KILLS= HOST
 demo-divergence: program images ## flip a bit in a backup's memory under a client: SEED= JSON=1 LOGS=
 	@cluster/demo/run divergence
 
-demo-trouble: program images ## bad memory, a slow disk, a hung service, a panic, under a client: SEED= JSON=1 LOGS=
+demo-trouble: build images ## bad memory, a slow disk, a hung service, a panic, under a client: SEED= JSON=1 LOGS=
 	@cluster/demo/run trouble
 
 demo-fleet: program images ## five hosts with BMCs, three VMs; hosts die one after the other: JSON=1

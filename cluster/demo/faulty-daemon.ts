@@ -4,6 +4,7 @@
  */
 import { loadNative } from '../../src/adapters/native.js';
 import type { NativeReplica, NativeReplicaOptions } from '../../src/adapters/native.js';
+import { loadTestAddon } from '../../test/support/test-addon.js';
 
 export interface InputFault {
   readonly node: string;
@@ -13,11 +14,11 @@ export interface InputFault {
 const { node, replace } = JSON.parse(process.env['FALCON_TEST_FAULT'] ?? '') as InputFault;
 
 if (process.argv[process.argv.indexOf('--node') + 1] === node) {
-  const addon = loadNative();
+  const addon = loadTestAddon();
   const faults = replace.map(([from, to]) => ({ from: Buffer.from(from), to: Buffer.from(to) }));
   const construct = (Replica: typeof addon.Replica, [options]: [NativeReplicaOptions]): NativeReplica =>
     new Replica({ ...options, faults });
-  Object.assign(addon, { Replica: new Proxy(addon.Replica, { construct }) });
+  Object.assign(loadNative(), addon, { Replica: new Proxy(addon.Replica, { construct }) });
 }
 
 await import('../../src/daemon/main.js');

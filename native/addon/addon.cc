@@ -1,4 +1,6 @@
 // What the addon exports. src/adapters/native.ts is its one declaration file.
+#include "addon/addon.h"
+
 #include <malloc.h>
 #include <napi.h>
 #include <sys/file.h>
@@ -10,7 +12,6 @@
 #include "addon/host_watcher.h"
 #include "addon/rdma_probe.h"
 #include "addon/replica.h"
-#include "addon/simulation.h"
 #include "os/clock.h"
 #include "os/realtime.h"
 
@@ -53,11 +54,12 @@ void KeepFreedMemory() {
   mallopt(M_TRIM_THRESHOLD, 32 << 20);
 }
 
+}  // namespace
+
 Napi::Object Init(Napi::Env env, Napi::Object exports) {
   KeepFreedMemory();
   exports.Set("Replica", Replica::Define(env));
   exports.Set("RdmaProbe", RdmaProbe::Define(env));
-  exports.Set("Simulation", Simulation::Define(env));
   exports.Set("HostWatcher", HostWatcher::Define(env));
   exports.Set("handleMemoryErrors",
               Napi::Function::New(env, HandleMemoryErrors, "handleMemoryErrors"));
@@ -71,9 +73,5 @@ Napi::Object Init(Napi::Env env, Napi::Object exports) {
   exports.Set("monotonicNs", Napi::Function::New(env, Now, "monotonicNs"));
   return exports;
 }
-
-}  // namespace
-
-NODE_API_MODULE(falcon, Init)
 
 }  // namespace falcon::addon

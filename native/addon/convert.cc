@@ -125,19 +125,6 @@ std::vector<OutputMask> ReadMasks(const Napi::Value& value) {
   return masks;
 }
 
-std::vector<PlaneOptions::Fault> ReadFaults(const Napi::Value& value) {
-  std::vector<PlaneOptions::Fault> faults;
-  if (!value.IsArray()) return faults;
-  const auto list = value.As<Napi::Array>();
-  for (uint32_t i = 0; i < list.Length(); ++i) {
-    const auto one = list.Get(i).As<Napi::Object>();
-    const auto from = BytesOf(one.Get("from")), to = BytesOf(one.Get("to"));
-    if (from.empty() || from.size() != to.size()) continue;
-    faults.push_back({{from.begin(), from.end()}, {to.begin(), to.end()}});
-  }
-  return faults;
-}
-
 // Four bytes in network order; 0: none.
 uint32_t ReadIpv4(const Napi::Value& value) {
   const auto bytes = BytesOf(value);
@@ -234,7 +221,6 @@ PlaneOptions ReadPlaneOptions(const Napi::Object& from) {
   output.check_after = static_cast<Nanoseconds>(Number(from, "outputCheckNs"));
   output.wait = static_cast<Nanoseconds>(Number(from, "outputWaitNs"));
   output.masks = ReadMasks(from.Get("outputMasks"));
-  o.faults = ReadFaults(from.Get("faults"));
   const auto mac = BytesOf(from.Get("vmMac"));
   if (mac.size() == sizeof o.flows.vm_mac) std::memcpy(o.flows.vm_mac, mac.data(), mac.size());
   if (from.Has("vmAddresses")) o.flows.vm_addresses = ReadAddresses(from.Get("vmAddresses"));

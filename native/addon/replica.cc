@@ -38,7 +38,7 @@ ReactorOptions ReadOptions(const Napi::Object& from) {
 
 }  // namespace
 
-Napi::Function Replica::Define(Napi::Env env) {
+Napi::Function Replica::Define(Napi::Env env, ReadMore read_more) {
   return DefineClass(
       env, "Replica",
       {InstanceMethod("start", &Replica::Start), InstanceMethod("command", &Replica::Command),
@@ -51,11 +51,14 @@ Napi::Function Replica::Define(Napi::Env env) {
        InstanceMethod("readLog", &Replica::ReadLog),
        InstanceMethod("descriptor", &Replica::Descriptor), InstanceMethod("link", &Replica::Link),
        InstanceMethod("tapFds", &Replica::TapFds), InstanceMethod("expectVm", &Replica::ExpectVm),
-       InstanceMethod("startLoad", &Replica::StartLoad), InstanceMethod("close", &Replica::Close)});
+       InstanceMethod("startLoad", &Replica::StartLoad), InstanceMethod("close", &Replica::Close)},
+      reinterpret_cast<void*>(read_more));
 }
 
 Replica::Replica(const Napi::CallbackInfo& info) : Napi::ObjectWrap<Replica>(info) {
-  const ReactorOptions options = ReadOptions(info[0].As<Napi::Object>());
+  const auto given = info[0].As<Napi::Object>();
+  ReactorOptions options = ReadOptions(given);
+  if (const auto read_more = reinterpret_cast<ReadMore>(info.Data())) read_more(given, &options);
   reactor_ = std::make_unique<Reactor>();
   if (Throw(info.Env(), reactor_->Open(options))) reactor_.reset();
 }

@@ -13,7 +13,9 @@ namespace falcon::addon {
 
 class Replica : public Napi::ObjectWrap<Replica> {
  public:
-  static Napi::Function Define(Napi::Env env);
+  using ReadMore = void (*)(const Napi::Object& from, ReactorOptions* options);
+
+  static Napi::Function Define(Napi::Env env, ReadMore read_more = nullptr);
   explicit Replica(const Napi::CallbackInfo& info);
   ~Replica() override;
 

@@ -355,7 +355,8 @@ bool GuestPort::DeliverFrame(std::span<const std::byte> frame, Nanoseconds now) 
     return false;
   }
   deliver_.BeginBurst();
-  awaits_guest_ = !flows_->Deliver(options_.faults.empty() ? frame : WithFault(frame), now);
+  awaits_guest_ =
+      !flows_->Deliver(options_.input_filter ? options_.input_filter(frame) : frame, now);
   return !awaits_guest_;
 }
 
@@ -379,21 +380,6 @@ void GuestPort::DeliverControl(const EntryHeader& header, std::span<const std::b
   event.view = header.view;
   event.op = header.op;
   event.bytes.assign(payload.begin(), payload.end());
-}
-
-Frame GuestPort::WithFault(Frame frame) {
-  const Packet packet = ParseFrame(frame);
-  if (packet.kind != PacketKind::kTcp) return frame;
-  for (const auto& [from, to] : options_.faults) {
-    const auto found = std::ranges::search(frame, from);
-    if (found.empty()) continue;
-    const auto copy = std::span(normalised_).first(frame.size());
-    std::ranges::copy(frame, copy.begin());
-    std::ranges::copy(to, copy.begin() + (found.begin() - frame.begin()));
-    FillTcpChecksums(copy, packet);
-    return copy;
-  }
-  return frame;
 }
 
 bool GuestPort::CaughtUp() const {

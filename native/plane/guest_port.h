@@ -177,7 +177,6 @@ class GuestPort final : private FlowSink {
   bool DeliverFrame(std::span<const std::byte> frame, Nanoseconds now);
   void DeliverControl(const EntryHeader& header, std::span<const std::byte> payload,
                       Nanoseconds now);
-  [[nodiscard]] Frame WithFault(Frame frame);
   int LetGo(Nanoseconds now);
   [[nodiscard]] bool MayLeave(uint64_t number, const OutputPlace& place) const;
   // Whoever is relied on and has neither said what waits longest nor been given it, as bits; and

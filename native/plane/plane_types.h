@@ -4,6 +4,7 @@
 
 #include <array>
 #include <cstdint>
+#include <functional>
 #include <utility>
 #include <vector>
 
@@ -48,12 +49,8 @@ struct PlaneOptions {
   Nanoseconds stream_late = 20 * kMillisecond;  // a backup lacks what f others have held so long
   Nanoseconds stream_stuck = 5 * kSecond;       // a backup that takes nothing so long is dropped
   Nanoseconds stream_anchor = 5 * kSecond;      // between two generations of the disks
-  // For tests: in frames for this guest a text is replaced by another, as long. Its guest then
-  // answers otherwise.
-  struct Fault {
-    std::vector<std::byte> from, to;
-  };
-  std::vector<Fault> faults;
+  // Stands between the log and the guest. Only the test addon has one.
+  std::function<Frame(Frame)> input_filter;
   // Of state transfers; 0: none, and nothing else is done aside.
   int digest_threads = DigesterOptions::kAuto;
   // False leaves inboxes sparse. A simulation makes thousands, and writes little to each.

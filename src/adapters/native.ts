@@ -100,8 +100,6 @@ export interface NativePlaneOptions {
   readonly outputCheckNs: number;
   readonly outputWaitNs: number;
   readonly outputMasks: readonly NativeMask[];
-  /** For tests: in input for this guest a text is replaced by another, which is as long. */
-  readonly faults?: readonly { readonly from: Uint8Array; readonly to: Uint8Array }[];
   readonly vmMac: Uint8Array;
   /** IPv4 address, 4 bytes, or empty. */
   readonly vmAddress: Uint8Array;
@@ -241,7 +239,6 @@ export interface NativeAddon {
   handleMemoryErrors(): void;
   readonly Replica: new (options: NativeReplicaOptions) => NativeReplica;
   readonly RdmaProbe: new (options: NativeVerbsOptions, self: number, bytes: number) => NativeRdmaProbe;
-  readonly Simulation: new (options: Record<string, unknown>) => unknown;
   readonly progressFields: readonly string[];
   readonly progressMembers: number;
   readonly monotonicNs: () => number;
@@ -275,14 +272,15 @@ function isRecord(value: unknown): value is Record<string, unknown> {
 
 let loaded: NativeAddon | null = null;
 
-/**
- * Loads the addon from the folder FALCON_NATIVE, or from build/native, which the build links to its result.
- * Errors: ADDON_MISSING.
- */
+/** Errors: ADDON_MISSING. */
 export function loadNative(): NativeAddon {
-  if (loaded !== null) return loaded;
-  const file = join(process.env['FALCON_NATIVE'] ?? join(repositoryRoot, 'build/native'), 'falcon.node');
-  if (!existsSync(file)) throw new FalconError('ADDON_MISSING', `no ${file}; run make build`);
-  loaded = createRequire(import.meta.url)(file) as NativeAddon;
+  loaded ??= loadAddon('falcon.node');
   return loaded;
+}
+
+/** From the folder FALCON_NATIVE, or from build/native, which the build links to its result. Errors: ADDON_MISSING. */
+export function loadAddon(name: string): NativeAddon {
+  const file = join(process.env['FALCON_NATIVE'] ?? join(repositoryRoot, 'build/native'), name);
+  if (!existsSync(file)) throw new FalconError('ADDON_MISSING', `no ${file}; run make build`);
+  return createRequire(import.meta.url)(file) as NativeAddon;
 }

@@ -11,7 +11,7 @@ import { join } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 
 import { convertEvent, progressBuffer, readProgress } from '../../src/adapters/native-plane.js';
-import { loadNative, uncomparedOutput } from '../../src/adapters/native.js';
+import { uncomparedOutput } from '../../src/adapters/native.js';
 import { defaultTiming } from '../../src/api/config.js';
 import type { TimingConfig } from '../../src/api/config.js';
 import type { HardState, NodeId } from '../../src/consensus/types.js';
@@ -22,6 +22,7 @@ import type { ReplicaEngine } from '../../src/engine/replica.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
 import type { PlaneEvent, PlaneProgress } from '../../src/ports/data-plane.js';
+import { loadTestAddon } from '../support/test-addon.js';
 import { bootOpOf, guestRuns, isPassive, makeEngine, sessionsOf } from './engine.js';
 import { exchangeByte } from './flipped.js';
 import type { Flipped } from './flipped.js';
@@ -164,11 +165,7 @@ export class World {
     this.clone = options.disk === true || this.random.chance(0.5);
     this.pages = options.disk === true ? 64 : 64 + this.random.below(193);
     this.observed = new Float64Array(options.members * observedFields);
-    const Simulation = loadNative().Simulation as unknown as new (
-      members: number,
-      seed: number,
-    ) => NativeSimulation;
-    this.sim = new Simulation(options.members, this.random.uint32());
+    this.sim = new (loadTestAddon().Simulation)(options.members, this.random.uint32()) as NativeSimulation;
     for (let id = 0; id < options.members; id++) {
       this.nodes.push({
         id,

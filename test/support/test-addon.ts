@@ -1,0 +1,17 @@
+/** falcon-test.node (native/addon/test_module.cc): the addon with the simulator and with input faults. */
+import { loadAddon } from '../../src/adapters/native.js';
+import type { NativeAddon, NativeReplica, NativeReplicaOptions } from '../../src/adapters/native.js';
+
+export interface FaultyReplicaOptions extends NativeReplicaOptions {
+  /** In the guest's input, each text is replaced by another of the same length. */
+  readonly faults?: readonly { readonly from: Uint8Array; readonly to: Uint8Array }[];
+}
+
+export interface TestAddon extends NativeAddon {
+  readonly Replica: new (options: FaultyReplicaOptions) => NativeReplica;
+  readonly Simulation: new (members: number, seed: number) => unknown;
+}
+
+export function loadTestAddon(): TestAddon {
+  return loadAddon('falcon-test.node') as TestAddon;
+}
