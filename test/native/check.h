@@ -33,6 +33,14 @@ inline std::string& SkipReason() {
   return reason;
 }
 
+// True: the running case is skipped, and must return.
+inline bool SkipUnderThreadSanitizer([[maybe_unused]] const char* why) {
+#ifdef __SANITIZE_THREAD__
+  SkipReason() = why;
+#endif
+  return !SkipReason().empty();
+}
+
 struct Registrar {
   Registrar(const char* name, void (*run)()) { Cases().push_back({name, run}); }
 };

@@ -50,12 +50,7 @@ using falcon::test::conformance::WriteOne;
 constexpr falcon::Nanoseconds kPatience = 20 * falcon::kSecond;
 
 // For cases that make a fabric in a child while the parent has one: each has a thread.
-bool SkipUnderThreadSanitizer() {
-#ifdef __SANITIZE_THREAD__
-  falcon::test::SkipReason() = "the thread sanitizer cannot start threads after such a fork";
-#endif
-  return !falcon::test::SkipReason().empty();
-}
+constexpr const char* kForks = "the thread sanitizer cannot start threads after such a fork";
 
 // A directory of this test's own, removed with all that is in it.
 class TestDirectory {
@@ -162,7 +157,7 @@ bool BlockIsInOrder(Fabric& reader, PeerId writer) {
 }
 
 TEST(writers_in_other_processes_are_killed_in_the_middle) {
-  if (SkipUnderThreadSanitizer()) return;
+  if (falcon::test::SkipUnderThreadSanitizer(kForks)) return;
   const TestDirectory directory;
   const std::unique_ptr<Fabric> fabric = MakeMember(directory.path(), 0);
   REQUIRE(fabric != nullptr);
@@ -222,7 +217,7 @@ int WriteLentBlocks(const std::string& directory, int from_parent, int to_parent
 }
 
 TEST(a_writer_in_another_process_finishes_one_write_at_most) {
-  if (SkipUnderThreadSanitizer()) return;
+  if (falcon::test::SkipUnderThreadSanitizer(kForks)) return;
   for (int round = 0; round < 20; ++round) {
     ShmBed bed;
     bed.Start(0);
@@ -294,7 +289,7 @@ TEST(only_private_files_of_the_directory_are_lent) {
 }
 
 TEST(a_sleeper_is_woken_from_another_process) {
-  if (SkipUnderThreadSanitizer()) return;
+  if (falcon::test::SkipUnderThreadSanitizer(kForks)) return;
   const TestDirectory directory;
   const std::unique_ptr<Fabric> fabric = MakeMember(directory.path(), 0);
   REQUIRE(fabric != nullptr);
@@ -358,7 +353,7 @@ int DieWhileRinging(const TestDirectory& directory, int from_parent, int to_pare
 }
 
 TEST(a_peer_that_dies_while_it_rings_silences_nobody_else) {
-  if (SkipUnderThreadSanitizer()) return;
+  if (falcon::test::SkipUnderThreadSanitizer(kForks)) return;
   const TestDirectory directory;
   const std::unique_ptr<Fabric> sleeper = MakeMember(directory.path(), 0);
   const std::unique_ptr<Fabric> other = MakeMember(directory.path(), 2);

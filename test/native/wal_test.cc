@@ -14,6 +14,8 @@
 namespace falcon::test {
 namespace {
 
+constexpr const char* kOneThread = "it has one thread, and would take minutes";
+
 bool Is(const Status& status, const char* code) { return std::strcmp(status.code(), code) == 0; }
 
 TEST(QueueIsBoundedAndShowsOnlyWhatWasPublished) {
@@ -301,6 +303,7 @@ TEST(ReleaseRemovesWholeSegmentsAndKeepsTheRest) {
 // Where the machine stops does not matter: for every stopping point and both ways to go down, what
 // was durable is there, and what is there was appended.
 TEST(EveryStoppingPointInARollAndARelease) {
+  if (SkipUnderThreadSanitizer(kOneThread)) return;
   WalOptions options = SmallOptions();
   options.retain_bytes = options.segment_bytes;
   size_t stops = 0;
@@ -416,6 +419,7 @@ TEST(ALogBeginsAnew) {
 // Wherever the machine stops, what is found afterwards is the old log or the new one, and the new
 // one if it was said to be durable; and it goes on from there, over a release too.
 TEST(EveryStoppingPointWhereALogBeginsAnew) {
+  if (SkipUnderThreadSanitizer(kOneThread)) return;
   WalOptions options = SmallOptions();
   options.retain_bytes = options.segment_bytes;
   size_t stops = 0, old_logs = 0, new_logs = 0, leftovers = 0;
@@ -569,6 +573,7 @@ void RandomLife(uint64_t seed) {
 }
 
 TEST(RandomLivesAgainstANaiveLog) {
+  if (SkipUnderThreadSanitizer(kOneThread)) return;
   uint64_t first = 1;
   uint64_t count = 150;
   if (const char* seed = std::getenv("WAL_SEED")) {
