@@ -1,8 +1,7 @@
 // The properties of the fuzz targets (fuzz/), on their seeds and on seeded mutations of them. A
 // property that does not hold ends the program. FALCON_FUZZ_SEED=n makes other mutations.
-#include <cstdlib>
-
 #include "check.h"
+#include "environment.h"
 #include "fuzz/target.h"
 #include "os/random.h"
 
@@ -27,8 +26,7 @@ void Mutate(Random& random, Bytes* bytes) {
 }
 
 void Try(const Target& target) {
-  const char* given = std::getenv("FALCON_FUZZ_SEED");
-  Random random(given == nullptr ? 1 : std::strtoull(given, nullptr, 10));
+  Random random(test::FromEnvironment("FALCON_FUZZ_SEED", 1));
   const std::vector<Seed> seeds = target.seeds();
   REQUIRE(!seeds.empty());
   for (const Seed& seed : seeds) target.run(Input(seed.bytes()));

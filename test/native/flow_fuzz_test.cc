@@ -9,6 +9,7 @@
 #include <cstdlib>
 #include <random>
 
+#include "environment.h"
 #include "flow_fixture.h"
 #include "flow_follower.h"
 #include "flow_fuzz_frames.h"
@@ -298,11 +299,6 @@ class Fuzz {
   size_t behind_ = 0;  // where the backup is in the log
   std::unique_ptr<IngressPool> pool_ = MakeIngressPool(kPool);
 };
-
-uint64_t FromEnvironment(const char* name, uint64_t otherwise) {
-  const char* text = std::getenv(name);
-  return text == nullptr ? otherwise : std::strtoull(text, nullptr, 10);
-}
 
 TEST(tables_survive_made_up_and_mutated_frames) {
   const uint64_t seed = FromEnvironment("FALCON_FUZZ_SEED", 1);

@@ -7,6 +7,7 @@
 #include <cstdlib>
 #include <random>
 
+#include "environment.h"
 #include "flow_fixture.h"
 #include "flow_follower.h"
 #include "flow_fuzz_frames.h"
@@ -16,11 +17,6 @@ namespace falcon::test {
 namespace {
 
 constexpr size_t kHeaderBytes = 20;
-
-uint64_t FromEnvironment(const char* name, uint64_t otherwise) {
-  const char* text = std::getenv(name);
-  return text == nullptr ? otherwise : std::strtoull(text, nullptr, 10);
-}
 
 // Everything that leaves a table, in order.
 struct Transcript : FlowSink {
