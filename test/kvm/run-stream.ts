@@ -8,10 +8,10 @@ import { buildPeer } from '../qemu/lab.js';
 import { guestImage } from '../qemu/redis-guest.js';
 import { runProgram } from '../softroce/bed.js';
 import { temporaryDirectory } from '../support/directory.js';
-import { runWithKvm } from '../support/kvm.js';
+import { runWithKvm, SLOW } from '../support/kvm.js';
 import { STEP_MS } from './measure-clock.js';
 import type { StreamPlan, StreamReport } from './measure-stream.js';
-import { buildInitrd, near, SLOW } from './run.js';
+import { buildInitrd, near } from './run.js';
 
 export const timeoutMs = 900_000;
 const emulatedMs = 180_000;

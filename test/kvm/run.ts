@@ -8,7 +8,7 @@ import type { Test } from 'tap';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { guestImage } from '../qemu/redis-guest.js';
 import { temporaryDirectory } from '../support/directory.js';
-import { type KvmOptions, runWithKvm } from '../support/kvm.js';
+import { type KvmOptions, runWithKvm, SLOW } from '../support/kvm.js';
 import { type ClockSteps, type Failover, type Interval, STEP_MS } from './measure-clock.js';
 import type { MemoryReport } from './measure-memory.js';
 import type { StopsReport } from './measure-stops.js';
@@ -17,8 +17,6 @@ import type { Plan, Report } from './measure.js';
 const sources = join(repositoryRoot, 'test/kvm');
 /** As in probe.c. */
 const BUFFER_PAGES = 4096;
-/** At their true rate, the timers of four vCPUs leave the test bed's CPU no time for their work on a slow host. */
-export const SLOW = 8;
 
 /** The probe, and the kernel modules of the project's guest. */
 export function buildInitrd(directory: string, image = guestImage()): string {

@@ -17,6 +17,9 @@ export interface KvmOptions extends RunOptions {
   readonly out?: string;
 }
 
+/** At their true rate, the timers of four vCPUs leave the test bed's CPU no time for their work on a slow host. */
+export const SLOW = 8;
+
 /** The bed reaches its own limit first, because it then prints its console. */
 const bedGraceMs = 10_000;
 
