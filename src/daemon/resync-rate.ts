@@ -1,5 +1,6 @@
 /** How often this replica has resynced others lately, and what a resync cost. */
 import type { ReleaseStatus } from '../api/status.js';
+import { tenths } from '../lib/units.js';
 import type { TransferRecord } from '../transfer/types.js';
 
 /** Older resyncs belong to another load. */
@@ -15,12 +16,8 @@ export function resyncRate(records: readonly Resync[], now: number): ReleaseStat
   const mean = (of: (record: Resync) => number): number =>
     recent.reduce((sum, record) => sum + of(record), 0) / recent.length;
   return {
-    perSecond: tenth(((recent.length - 1) * 1000) / spanMs),
-    pauseMs: tenth(mean(({ pauseMs }) => pauseMs)),
+    perSecond: tenths(((recent.length - 1) * 1000) / spanMs),
+    pauseMs: tenths(mean(({ pauseMs }) => pauseMs)),
     bytes: Math.round(mean(({ bytes, overheadBytes, stateBytes }) => bytes + overheadBytes + stateBytes)),
   };
-}
-
-function tenth(value: number): number {
-  return Math.round(value * 10) / 10;
 }

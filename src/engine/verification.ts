@@ -5,6 +5,7 @@
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { messageOf } from '../lib/errors.js';
+import { tenths } from '../lib/units.js';
 import type { TransferPlaneEvent } from '../ports/data-plane.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { compareDeviceStates } from '../transfer/device-state.js';
@@ -286,8 +287,4 @@ function findingsOf({ devices, targetStoodNs, ...report }: VerifyReport): Verify
     devices: compareDeviceStates(devices.source, devices.target),
     targetPauseMs: targetStoodNs / nsPerMs,
   };
-}
-
-function tenths(ms: Milliseconds): Milliseconds {
-  return Math.round(ms * 10) / 10;
 }

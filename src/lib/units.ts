@@ -15,3 +15,7 @@ export function formatBytes(bytes: number): string {
   for (; value >= 1024 && unit < units.length - 1; unit++) value /= 1024;
   return `${unit === 0 ? value : value.toFixed(1)} ${units[unit]}`;
 }
+
+export function tenths(value: number): number {
+  return Math.round(value * 10) / 10;
+}
