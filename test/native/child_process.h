@@ -11,6 +11,7 @@
 #include <string>
 
 #include "os/unique_fd.h"
+#include "quiet_threads.h"
 
 namespace falcon::test {
 
@@ -21,6 +22,7 @@ class Child {
     int down[2];
     int up[2];
     if (pipe2(down, O_CLOEXEC) != 0 || pipe2(up, O_CLOEXEC) != 0) return;
+    QuietThreadsForSanitizer();
     pid_ = fork();
     if (pid_ == 0) {
       close(down[1]);
