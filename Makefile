@@ -9,6 +9,7 @@ export SOFTROCE_COMMAND
 unexport SECONDS
 chaos: export CHAOS_SECONDS := $(value SECONDS)
 fuzz: export FUZZ_SECONDS := $(value SECONDS)
+test-long: export RESUME_DIRECTORY := $(value RESUME)
 export FALCON_CACHE ?= $(HOME)/.cache/falcon
 
 .DEFAULT_GOAL := help
@@ -55,12 +56,12 @@ test: check images ## run all tests but the long ones: TYPES="unit golden" for s
 	@if [[ ' $(TYPES) ' == *' kvm '* ]]; then cluster/setup test/packages cluster/softroce/test-packages; fi
 	@cluster/build/run-tests $(TYPES)
 
-test-long: check images ## run what takes long and seldom finds anything, and the tests of QEMU with 10.0; hours
+test-long: check images ## run what takes long and seldom finds anything, and the tests of QEMU with 10.0; hours. RESUME=folder that keeps the results
 	@cluster/setup test/packages cluster/softroce/test-packages
 	@test/machines/root "$$(cluster/package/build)" >/dev/null
-	@cluster/build/run-tests long
+	@cluster/build/run-tests $${RESUME_DIRECTORY:+--resume "$$RESUME_DIRECTORY"} long
 	@cluster/qemu/build --series 10.0 >/dev/null
-	@FALCON_QEMU_SERIES=10.0 cluster/build/run-tests qemu kvm
+	@FALCON_QEMU_SERIES=10.0 cluster/build/run-tests $${RESUME_DIRECTORY:+--resume "$$RESUME_DIRECTORY"} qemu kvm
 
 test-softroce: build ## run only the tests on soft-RoCE, and skip none
 	@cluster/setup cluster/softroce/test-packages

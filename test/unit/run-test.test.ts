@@ -1,0 +1,40 @@
+/** cluster/build/run-test --resume, on test files that count their runs. */
+import { spawnSync } from 'node:child_process';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import t from 'tap';
+import type { Test } from 'tap';
+
+import { repositoryRoot } from '../../src/lib/root.js';
+import { temporaryDirectory } from '../support/directory.js';
+
+/** Runs a file that prints `point` twice. */
+function runTwice(t: Test, point: string, ...options: string[]) {
+  const cwd = temporaryDirectory(t);
+  writeFileSync(
+    join(cwd, 'a.test.js'),
+    `require('fs').appendFileSync('runs', '.'); console.log(${JSON.stringify(`${point}\n1..1`)});
+     process.exitCode = ${point.startsWith('ok') ? 0 : 1};`,
+  );
+  const run = () =>
+    spawnSync(join(repositoryRoot, 'cluster/build/run-test'), [...options, 'a.test.js', '.'], {
+      cwd,
+      encoding: 'utf8',
+    });
+  run();
+  const { status, stdout } = run();
+  return { status, stdout, runs: readFileSync(join(cwd, 'runs'), 'utf8').length };
+}
+
+t.test('a resumed run repeats every file but those that passed whole', (t) => {
+  t.match(runTwice(t, 'ok 1', '--resume'), { status: 0, runs: 1, stdout: /not run again: passed on/ });
+  t.match(runTwice(t, 'not ok 1', '--resume'), { status: 1, runs: 2, stdout: /^not ok/ });
+  t.match(runTwice(t, 'ok 1 - a # SKIP no KVM', '--resume'), { status: 0, runs: 2, stdout: /skipped/ });
+  t.end();
+});
+
+t.test('without --resume a file always runs', (t) => {
+  t.match(runTwice(t, 'ok 1'), { status: 0, runs: 2 });
+  t.end();
+});
