@@ -5,6 +5,7 @@
 #include <fcntl.h>
 #include <stdlib.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include <cstring>
@@ -176,13 +177,17 @@ TEST(wrong_files_are_refused_and_left) {
   CHECK(!opens(1 << 20));
 }
 
-// A terabyte of holes fits into a file, not into the memory of a machine that runs tests.
+// A sparse file may be larger than its file system. This one is only twice as large: the thread
+// sanitizer leaves a process little address space.
 TEST(room_for_the_holes_is_looked_for) {
   const TestFile small_file, large_file;
   GuestMemory small, large;
   REQUIRE(GuestMemory::Create(small_file.path(), 64 * kPageBytes, &small).ok());
   CHECK(small.HasRoom().ok());
-  REQUIRE(GuestMemory::Create(large_file.path(), uint64_t{1} << 40, &large).ok());
+  struct statvfs system {};
+  REQUIRE(statvfs(small_file.path().c_str(), &system) == 0);
+  const uint64_t capacity = uint64_t{system.f_blocks} * system.f_frsize;
+  REQUIRE(GuestMemory::Create(large_file.path(), 2 * capacity, &large).ok());
   CHECK(Is(large.HasRoom(), "GUEST_MEMORY"));
 }
 
