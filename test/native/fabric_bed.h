@@ -18,9 +18,14 @@ namespace falcon::test {
 inline constexpr size_t kRegion0Bytes = 512 << 10;
 inline constexpr size_t kRegion1Bytes = 64 << 10;
 
-// False: the fabric was asked to complete what is posted.
+// False: the fabric was asked to complete what is posted. A broken connection completes nothing
+// more, so that fails the case and ends the wait.
 inline bool AllCompleted(Fabric& fabric, PeerId peer) {
   if (fabric.Completed(peer) == fabric.Posted(peer)) return true;
+  if (fabric.State(peer) == PeerState::kBroken) {
+    Fail(__FILE__, __LINE__, "the connection broke: " + fabric.BrokenBecause(peer));
+    return true;
+  }
   fabric.RequestCompletion(peer);
   return false;
 }
