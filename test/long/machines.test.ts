@@ -18,7 +18,8 @@ const cannot = whyNoMachines();
 const skip = cannot === null ? {} : { skip: cannot };
 const vm = '10.88.0.50';
 const answerMs = 60_000;
-t.setTimeout(590_000);
+// Twice what the file takes on two idle cores.
+t.setTimeout(900_000);
 
 /** The same package as one of another version, which speaks and writes other formats. */
 function releaseOf(deb: string, folder: string, version: string, formats: object): string {
