@@ -12,7 +12,7 @@ t.setTimeout(4 * limitMs);
 
 /** The newest of each line; the package has 24. */
 const versions = ['22.24.0', '26.15.1'];
-const files = ['unit/bootstrap', 'unit/admin', 'golden/entry', 'sim/safety-change', 'e2e/members'];
+const files = ['unit/bootstrap', 'unit/admin', 'golden/entry', 'sim/safety-change', 'long/members'];
 
 for (const version of versions) {
   void t.test(`Node.js ${version}`, { timeout: limitMs }, async (t) => {
