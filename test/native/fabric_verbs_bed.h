@@ -68,7 +68,7 @@ inline VerbsOptions OptionsFor(PeerId member) {
   return options;
 }
 
-class VerbsBed final : public FabricBed {
+class VerbsBed : public FabricBed {
  public:
   [[nodiscard]] const char* name() const override { return "verbs"; }
   void Start(PeerId member) override {

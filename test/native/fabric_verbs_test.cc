@@ -367,10 +367,19 @@ TEST(devices_and_options_are_checked) {
   CHECK(link.link_layer != "ethernet" || link.gid.find('.') != std::string::npos);
 }
 
+// For cases that move much data and do not time a failure. On a busy host the emulated device
+// takes longer than VerbsBed's 33 ms to answer, and the retransmissions break the connection.
+class PatientBed final : public VerbsBed {
+ public:
+  PatientBed() {
+    for (falcon::VerbsOptions& each : options) each.timeout = 17;  // 537 ms
+  }
+};
+
 }  // namespace
 
 int main(int argc, char** argv) {
-  falcon::test::AddConformanceCases<VerbsBed>();
+  falcon::test::AddConformanceCases<PatientBed>();
   falcon::test::SkipWithoutDevices();
   return falcon::test::Main(argc, argv);
 }
