@@ -6,7 +6,6 @@ import t from 'tap';
 
 import { nodePaths } from '../../src/api/cluster.js';
 import { signal } from '../../src/lib/processes.js';
-import { waitUntil } from '../../src/lib/time.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';
 
 const local = ['--vm', 'none', '--hosts', 'local'];
@@ -92,8 +91,7 @@ t.test('a damaged log is reported, and fetched from the peers', async (t) => {
   t.match(await cluster.up(), { status: 0 });
   const primary = await cluster.primary();
   const victim = (await cluster.replicas()).find(({ node }) => node !== primary.node)!;
-  signal(victim.pid, 'SIGKILL');
-  await waitUntil(async () => (await cluster.replicas()).length === 2, { timeoutMs: 5000, everyMs: 20 });
+  await cluster.kill(victim);
   const paths = nodePaths(cluster.directory, victim.node);
   const segment = readdirSync(paths.wal).find((file) => file.endsWith('.seg')) ?? '';
   const bytes = readFileSync(join(paths.wal, segment));

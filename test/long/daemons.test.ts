@@ -126,8 +126,7 @@ t.test('a node with another secret is refused, and the cluster serves without it
   t.match(await cluster.up(), { status: 0 });
   const primary = await cluster.primary();
   const victim = (await cluster.replicas()).find(({ node }) => node !== primary.node)!;
-  signal(victim.pid, 'SIGKILL');
-  await waitUntil(async () => (await cluster.replicas()).length === 2, { timeoutMs: 5000, everyMs: 20 });
+  await cluster.kill(victim);
   const secret = join(cluster.directory, 'secret');
   const right = readFileSync(secret, 'utf8');
   writeFileSync(

@@ -28,8 +28,7 @@ t.test('a node with another lease is refused until it has the same, and status s
   t.match(await cluster.up(), { status: 0 });
   const primary = await cluster.primary();
   const victim = (await cluster.replicas()).find(({ node }) => node !== primary.node)!;
-  signal(victim.pid, 'SIGKILL');
-  await waitUntil(async () => (await cluster.replicas()).length === 2, { timeoutMs: 5000, everyMs: 20 });
+  await cluster.kill(victim);
   const right = cluster.place.config.timing;
   cluster.configure(({ timing }) => ({ timing: { ...timing, leaseMs: 30 } }));
   t.match(await cluster.launch(victim.node), { status: 0 });
@@ -41,8 +40,7 @@ t.test('a node with another lease is refused until it has the same, and status s
   t.ok(await reason(primary.node, victim.node), 'the primary says whom it refuses, and why');
   t.ok(await reason(victim.node, primary.node), 'and so does who is refused');
   t.match(await cluster.primary(), { node: primary.node, view: primary.view });
-  signal((await cluster.replica(victim.node)).pid, 'SIGKILL');
-  await waitUntil(async () => (await cluster.replicas()).length === 2, { timeoutMs: 5000, everyMs: 20 });
+  await cluster.kill(await cluster.replica(victim.node));
   cluster.configure(() => ({ timing: right }));
   t.match(await cluster.launch(victim.node), { status: 0 });
   t.ok(await cluster.becomes(victim.node, ({ commitOp }) => commitOp >= primary.commitOp), 'it follows');

@@ -157,6 +157,14 @@ export class LiveCluster {
     });
   }
 
+  /** SIGKILL to a node's falcond. Returns once it no longer answers. */
+  async kill({ node, pid }: ReplicaStatus): Promise<void> {
+    signal(pid, 'SIGKILL');
+    const isGone = async (): Promise<boolean> => (await this.replicas()).every((one) => one.node !== node);
+    if (!(await waitUntil(isGone, { timeoutMs: 5000, everyMs: 20 })))
+      throw new Error(`${node} still answers`);
+  }
+
   /** To falcond and QEMU at once, as if the host did it. */
   signalHost(replica: ReplicaStatus, name: NodeJS.Signals): void {
     signal(replica.pid, name);
