@@ -13,7 +13,6 @@ import { openHardState } from '../adapters/hard-state.js';
 import { takeLock } from '../adapters/lock.js';
 import { convertEvent, NativePlane } from '../adapters/native-plane.js';
 import { loadNative, openReplica } from '../adapters/native.js';
-import { backupsOf, releasePolicyOf } from '../api/backups.js';
 import { eventsFrom } from '../api/events.js';
 import type { EventRecord } from '../api/events.js';
 import { claimCluster } from '../api/claim.js';
@@ -44,6 +43,7 @@ import { startConsoleServer } from './console-server.js';
 import type { ConsoleServer } from './console-server.js';
 import { checkDisks } from './disk-check.js';
 import { growDisk } from './disk-growth.js';
+import { engineSettings } from './engine-settings.js';
 import { FleetMember } from './fleet.js';
 import { ForcedLog, hadCleanStop } from './forced-log.js';
 import { makeGuest } from './guest.js';
@@ -82,7 +82,7 @@ import { divergenceReport, replicaStatus } from './status.js';
 import type { StatusSources } from './status.js';
 import { termsOf } from './terms.js';
 import { startTicks } from './ticks.js';
-import { eventOf, guardOptions, notify, report, startWatch } from './watch.js';
+import { eventOf, notify, report, startWatch } from './watch.js';
 
 export interface Daemon {
   /** Settles when the daemon has stopped; the code is what ended it, null after a stop that was asked for. */
@@ -214,29 +214,10 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
         key: () => randomBytes(sessionKeyBytes),
         recordsMax: bounds.transferRecordsMax,
       },
-      boot: {
-        mode: config.firstBoot,
-        expendable: config.fleet,
-        firstBootWaitMs: bounds.firstBootWaitMs,
-        fillWaitMs: bounds.fillWaitMs,
-        rebootWaitMs: bounds.rebootWaitMs,
-        quorumReadyWaitMs: config.vm.kind === 'qemu' ? config.vm.quorumReadyWaitMs : 0,
-        againMinMs: bounds.bootAgainMinMs,
-        againMaxMs: bounds.bootAgainMaxMs,
-      },
-      canRunGuest: node.vm,
-      reportIntervalMs: bounds.guestReportMs,
-      mailSilenceMs: bounds.mailSilenceMs,
-      outputs: { waitMs: config.output.waitMs, primaryDiverged: config.output.primaryDiverged },
-      release: releasePolicyOf(config),
-      backups: backupsOf(config),
-      lan: { deafMs: bounds.lanSilentMs, framesMin: bounds.lanFramesMin },
-      guard: guardOptions(config),
+      ...engineSettings(config, node),
       record,
       shape: shapes.own,
       reshaped: shapes.reshaped,
-      whenUnprotected: config.output.whenUnprotected,
-      onPoweroff: config.vm.kind === 'qemu' ? config.vm.onPoweroff : 'restart',
     },
     {
       plane,

@@ -1,7 +1,7 @@
 /** The configuration, as the data plane of one replica takes it. */
 import { randomInt } from 'node:crypto';
 
-import type { NativeReplicaOptions } from '../adapters/native.js';
+import type { NativePlaneOptions, NativeReplicaOptions } from '../adapters/native.js';
 import { verbsOptions } from '../adapters/verbs-options.js';
 import { releasePolicyOf, stagingMiBOf } from '../api/backups.js';
 import { nodePaths, shmDirectory } from '../api/cluster.js';
@@ -23,15 +23,19 @@ export function realtime(config: ClusterConfig): boolean {
   return config.poll.realtime && config.poll.mode !== 'busy';
 }
 
-export function nativeOptions(
-  cluster: Cluster,
-  node: NodeConfig,
-  { self, promisedView, safety }: { self: number; promisedView: number; safety: SafetyState },
-): NativeReplicaOptions {
-  const { config, directory } = cluster;
-  const { log, vm, poll } = config;
+export interface PlaneStart {
+  readonly self: number;
+  readonly promisedView: number;
+  readonly safety: SafetyState;
+}
+
+/** What does not depend on the host. The simulator builds its data planes with this too. */
+export function planeOptions(
+  config: ClusterConfig,
+  { self, promisedView, safety }: PlaneStart,
+): NativePlaneOptions {
+  const { log, vm } = config;
   const { heartbeatMs, leaseMs } = ledBy(safety);
-  const paths = nodePaths(directory, node.name);
   const members = nodesById(config).length;
   return {
     self,
@@ -69,6 +73,15 @@ export function nativeOptions(
     moreCards: cardsOf(vm)
       .slice(1)
       .map(({ mac, address }) => ({ mac: macBytes(mac), address: addressBytes(address ?? '') })),
+  };
+}
+
+export function nativeOptions(cluster: Cluster, node: NodeConfig, start: PlaneStart): NativeReplicaOptions {
+  const { config, directory } = cluster;
+  const { log, vm, poll } = config;
+  const paths = nodePaths(directory, node.name);
+  return {
+    ...planeOptions(config, start),
     cluster: config.cluster,
     walDirectory: paths.wal,
     walSalt: randomInt(1, 2 ** 32),
@@ -80,7 +93,7 @@ export function nativeOptions(
     // At a node's first start, a missing device is more likely a wrong name than a late driver.
     verbs:
       config.fabric === 'verbs'
-        ? verbsOptions(config.verbs, node, { waitsForDevice: promisedView > 0 })
+        ? verbsOptions(config.verbs, node, { waitsForDevice: start.promisedView > 0 })
         : null,
     shmDirectory: shmDirectory(config.cluster),
     shmName: node.name,

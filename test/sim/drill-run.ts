@@ -6,7 +6,7 @@ import { describe } from './engine.js';
 import { killAny, killTolerated, mishaps } from './mishaps.js';
 import type { CheckpointCounts } from './native-simulation.js';
 import { operations } from './operations.js';
-import { modesOf, SeedFailure } from './run.js';
+import { mostlyDefaults, SeedFailure } from './run.js';
 import { killAtStep, streamSteps, victims } from './stream-steps.js';
 import type { StreamStep, Victim } from './stream-steps.js';
 import type { WorldOptions } from './world.js';
@@ -64,7 +64,7 @@ export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
       drift: 0.01,
       witness,
       shortLogs: random.chance(0.5),
-      ...modesOf(seed, random.chance(0.85) ? 'compared' : 'synchronised', backups),
+      ...mostlyDefaults(seed, random.chance(0.7) ? 'compared' : 'synchronised', backups),
       onPoweroff: random.pick(['stop', 'restart'] as const),
       // Beside a witness, holding output would rightly end the service with one failure.
       whenUnprotected: !witness && random.chance(0.15) ? 'hold' : 'serve',
@@ -73,7 +73,8 @@ export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
     episodes: Array.from({ length: episodesADrill }, () => randomEpisode(random)),
   };
   const steps = streamSteps.filter(
-    ({ world }) => world.backups === plan.world.backups && (world.members ?? 0) <= plan.world.members,
+    ({ world }) =>
+      world.backups === (plan.world.backups ?? 'passive') && (world.members ?? 0) <= plan.world.members,
   );
   if (witness || steps.length === 0 || random.chance(0.6)) return plan;
   return {
@@ -82,19 +83,20 @@ export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
   };
 }
 
-/** A non-deterministic service on three hosts with active backups, unless `changes` differ. */
+/** A non-deterministic service on three hosts with a new cluster's defaults, unless `changes` differ. */
 export function scriptedPlan(
   seed: number,
   episodes: readonly Episode[],
   changes: Partial<WorldOptions> = {},
 ): DrillPlan {
-  const { world } = randomPlan(seed, 'active');
+  const { world } = randomPlan(seed);
   return {
     world: {
       ...world,
       members: 3,
       witness: false,
       release: 'compared',
+      backups: undefined,
       whenUnprotected: 'serve',
       ...changes,
     },

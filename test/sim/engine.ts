@@ -10,6 +10,7 @@ import { memberNamed, seatsOf } from '../../src/consensus/membership.js';
 import { forces, safetyOf, waitedFor } from '../../src/consensus/safety.js';
 import type { SafetyState, Timing } from '../../src/consensus/safety.js';
 import type { NodeId } from '../../src/consensus/types.js';
+import { engineSettings } from '../../src/daemon/engine-settings.js';
 import { ReplicaEngine } from '../../src/engine/replica.js';
 import type { StateTransfer } from '../../src/engine/state-transfer.js';
 import type { ClusterRecord } from '../../src/guest/record.js';
@@ -49,8 +50,10 @@ export function makeEngine(
   const waitMs = node.storage === null ? 400 : 1500;
   const random = world.random.fork();
   const { membership } = node.seat;
+  const settings = engineSettings(world.config, { vm: world.runsGuest(id) });
   return new ReplicaEngine(
     {
+      ...settings,
       core: {
         self: id,
         ...seatsOf(membership),
@@ -66,7 +69,7 @@ export function makeEngine(
         commitOp: 0,
         table: recovered.table,
       },
-      boot: { mode: world.clone ? 'clone' : 'each', ...bootTimes },
+      boot: { ...settings.boot, ...bootTimes },
       transfer: {
         core: {
           ...transferOptions(id),
@@ -87,18 +90,13 @@ export function makeEngine(
         key: () => Uint8Array.from({ length: 32 }, () => random.below(256)),
         recordsMax: 16,
       },
-      canRunGuest: world.runsGuest(id),
       reportIntervalMs: 20,
       mailSilenceMs: 500,
-      outputs: { waitMs: 500, primaryDiverged: 'heal-backups' },
-      release: world.options.release,
-      backups: world.options.backups,
-      backupPolicy,
-      lan: { deafMs: 200, framesMin: 3 },
+      outputs: { ...settings.outputs, waitMs: 500 },
+      backupPolicy: world.options.backups === 'auto' ? backupPolicy : undefined,
+      lan: { ...settings.lan, deafMs: 200 },
       guard: node.storage === null ? guard : watchfulGuard,
       record: node.record,
-      onPoweroff: world.options.onPoweroff,
-      whenUnprotected: world.options.whenUnprotected,
     },
     {
       plane,

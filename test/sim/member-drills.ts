@@ -11,7 +11,7 @@ import * as engine from './engine.js';
 import { exchange } from './exchange.js';
 import { changeMembers, seatMember } from './members.js';
 import { killAny, killTolerated } from './mishaps.js';
-import { modesOf, SeedFailure } from './run.js';
+import { mostlyDefaults, SeedFailure } from './run.js';
 import type { SimNode, WorldOptions } from './world.js';
 
 const triesMax = 20;
@@ -27,7 +27,7 @@ export async function withMembers(
   const drill = new Drill({
     ...{ members: 5, founders, seed, durability: 'disk', drift: 0.01, witness: false },
     shortLogs: random.chance(0.5),
-    ...modesOf(seed, random.chance(0.75) ? 'compared' : 'synchronised', undefined),
+    ...mostlyDefaults(seed, random.chance(0.75) ? 'compared' : 'synchronised'),
     ...changes,
   });
   const { world, ledger } = drill;

@@ -17,7 +17,7 @@ t.setTimeout(300_000);
 /** Why the drill fails with this fault; null: it passes. */
 function failureOf(seed: number, episode: Episode, fault: number | null): Promise<string | null> {
   Object.assign(globalThis, { plantedFault: fault });
-  return runDrill(scriptedPlan(seed, [episode])).then(() => null, messageOf);
+  return runDrill(scriptedPlan(seed, [episode], { backups: 'active' })).then(() => null, messageOf);
 }
 
 for (const [index, { name, episode, finds }] of coreFaults.entries()) {

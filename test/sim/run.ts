@@ -9,7 +9,7 @@ import { awaited, boot, describe, discard, guestRuns, isStale, sessionsOf, syncO
 import type { CheckpointCounts } from './native-simulation.js';
 import { otherTimes } from './settings.js';
 import { stepNs, vmMac, World } from './world.js';
-import type { SimNode } from './world.js';
+import type { SimNode, WorldOptions } from './world.js';
 
 export interface RunResult extends CheckpointCounts {
   readonly seed: number;
@@ -112,14 +112,30 @@ function releaseOf(seed: number): ReleaseMode {
   return new Random(seed + 5_000_003).chance(0.4) ? 'compared' : 'immediate';
 }
 
-/** `backups`: instead of what the seed draws. Only compared output has a choice. */
-export function modesOf(
-  seed: number,
-  release: ReleaseMode,
-  backups?: BackupSetting,
-): { release: ReleaseMode; backups: BackupSetting } {
-  backups ??= release === 'compared' ? new Random(seed + 8_000_003).pick(backupSettings) : 'active';
-  return { release: backups === 'active' ? release : 'compared', backups };
+type Modes = Pick<WorldOptions, 'release' | 'backups' | 'lan'>;
+
+/** `backups`: instead of what the seed draws. */
+export function modesOf(seed: number, release: ReleaseMode, backups?: BackupSetting): Modes {
+  const choices = {
+    immediate: ['active'],
+    synchronised: ['active', 'passive'],
+    compared: backupSettings,
+  } as const;
+  const allowed: readonly BackupSetting[] = choices[release];
+  backups ??= new Random(seed + 8_000_003).pick(allowed);
+  return { release: allowed.includes(backups) ? release : 'compared', backups };
+}
+
+/** Most seeds get the defaults of a new cluster, on one machine or on real hosts. The others get `modesOf`. */
+export function mostlyDefaults(seed: number, release: ReleaseMode, backups?: BackupSetting): Modes {
+  const random = new Random(seed + 10_000_019);
+  const lan = random.pick(['flood', 'learn'] as const);
+  return {
+    lan,
+    ...(backups === undefined && random.chance(0.6)
+      ? { release: 'compared' }
+      : modesOf(seed, release, backups)),
+  };
 }
 
 export async function runSeed(seed: number, backups?: BackupSetting): Promise<RunResult> {
@@ -132,7 +148,7 @@ export async function runSeed(seed: number, backups?: BackupSetting): Promise<Ru
     drift: 0.01,
     witness: random.chance(0.15),
     shortLogs: random.chance(0.5),
-    ...modesOf(seed, releaseOf(seed), backups),
+    ...mostlyDefaults(seed, releaseOf(seed), backups),
   });
   const checkers = new Checkers(world);
   world.bootsAnew = () => checkers.expectBoot();

@@ -1,12 +1,35 @@
-/** What the bootstrap finds when two hosts' files set different times. */
+/** A simulated cluster's configuration, and where the simulator shrinks the daemon's sizes and times. */
 import { firstDifference } from '../../src/adapters/hello.js';
 import type { Terms } from '../../src/adapters/hello.js';
 import { defaultTiming, parseConfig } from '../../src/api/config.js';
+import type { ClusterConfig } from '../../src/api/config.js';
+import { machineOptions } from '../../src/cli/new-cluster.js';
 import type { Timing } from '../../src/consensus/safety.js';
 import { termsOf } from '../../src/daemon/terms.js';
-import type { SimNode } from './world.js';
+import type { SimNode, WorldOptions } from './world.js';
 
 const nodes = [1, 2, 3].map((n) => ({ name: `h${n}`, address: `10.0.0.${n}` }));
+
+const servicePort = 6379;
+
+/** falcon.json of a simulated cluster. What the options leave open is as `falcon init` makes it. */
+export function configOf(options: WorldOptions, clone: boolean): ClusterConfig {
+  const {
+    release,
+    whenUnprotected,
+    onPoweroff,
+    lan = 'flood',
+    backups = machineOptions.backups.fallback,
+  } = options;
+  return parseConfig({
+    ...{ version: 1, cluster: 'sim-00000001', nodes, lan, firstBoot: clone ? 'clone' : 'each' },
+    output: { release, whenUnprotected },
+    vm: {
+      ...{ kind: 'qemu', mac: '52:54:00:00:00:01', address: '10.9.0.1', port: servicePort },
+      ...{ backups, onPoweroff, connectionsMax: 1024 },
+    },
+  });
+}
 
 /** Everything takes less time than where people wait for it. */
 export const bootTimes = {

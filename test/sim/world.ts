@@ -11,13 +11,13 @@ import { join } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 
 import { convertEvent, progressBuffer, readProgress } from '../../src/adapters/native-plane.js';
-import { uncomparedOutput } from '../../src/adapters/native.js';
 import { defaultTiming } from '../../src/api/config.js';
-import type { TimingConfig } from '../../src/api/config.js';
+import type { ClusterConfig, TimingConfig } from '../../src/api/config.js';
 import type { HardState, NodeId } from '../../src/consensus/types.js';
 import type { EngineOptions, TransferFiles } from '../../src/engine/types.js';
-import { forces, ledBy, safetyAtStart, safetyOf } from '../../src/consensus/safety.js';
+import { forces, safetyAtStart, safetyOf } from '../../src/consensus/safety.js';
 import type { Durability, SafetyState } from '../../src/consensus/safety.js';
+import { planeOptions } from '../../src/daemon/native-options.js';
 import type { ReplicaEngine } from '../../src/engine/replica.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
@@ -32,13 +32,12 @@ import { HostStorage } from './host-storage.js';
 import { firstSeat, shakeHands } from './members.js';
 import type { Seat } from './members.js';
 import type { NativeSimulation } from './native-simulation.js';
-import { agree, stagedPages, stream } from './settings.js';
+import { agree, configOf, stagedPages, stream } from './settings.js';
 
 export const stepNs = 500_000;
 const nsPerMs = 1e6;
 const capturesMax = 16;
 const flippedBit = 0x40;
-const servicePort = 6379;
 const observedFields = 9;
 /** Steps between two turns of the event loop. */
 const stepsATurn = 500;
@@ -62,7 +61,9 @@ export interface WorldOptions {
   /** Logs keep so little that whoever is away for a while begins anew. */
   readonly shortLogs: boolean;
   readonly release: EngineOptions['release'];
+  /** Absent: as a new cluster has it. With `auto` they switch far more often than that. */
   readonly backups?: EngineOptions['backups'];
+  readonly lan?: ClusterConfig['lan'];
   /** The VM has a disk, and the guard watches its service's port. */
   readonly disk?: boolean;
   readonly onPoweroff?: EngineOptions['onPoweroff'];
@@ -143,7 +144,7 @@ export class World {
   private readonly numbers = progressBuffer();
   private readonly links = new Map<number, Link>();
   private readonly directory = mkdtempSync('/dev/shm/falcon-sim-');
-  readonly clone: boolean;
+  readonly config: ClusterConfig;
   /** Of every guest's memory. */
   private readonly pages: number;
   private readonly observed: Float64Array;
@@ -162,7 +163,7 @@ export class World {
   constructor(options: WorldOptions) {
     this.options = options;
     this.random = new Random(options.seed);
-    this.clone = options.disk === true || this.random.chance(0.5);
+    this.config = configOf(options, options.disk === true || this.random.chance(0.5));
     this.pages = options.disk === true ? 64 : 64 + this.random.below(193);
     this.observed = new Float64Array(options.members * observedFields);
     this.sim = new (loadTestAddon().Simulation)(options.members, this.random.uint32()) as NativeSimulation;
@@ -228,32 +229,20 @@ export class World {
     assert(!node.alive, 'a live process is not started');
     const members = node.seat.membership.members.at(-1)!.id + 1;
     const safety = safetyAtStart(safetyOf(node), node.keptSafety);
-    const { heartbeatMs, leaseMs } = ledBy(safety);
+    const shipped = planeOptions(this.config, { self: node.id, promisedView: node.hard.view, safety });
     const recovered = this.sim.start(node.id, {
-      self: node.id,
-      promisedView: node.hard.view,
+      ...shipped,
       members,
       spareMembers: this.options.members - members,
-      force: forces(safety),
       logBytes: 1 << 20,
       logEntries: 1 << 12,
       // Small, so that every ring goes round many times and torn records meet bytes of earlier laps.
       ringBytes: 1 << 13,
       inflightEntries: 512,
-      heartbeatNs: heartbeatMs * nsPerMs,
-      leaseNs: leaseMs * nsPerMs,
       deciderStallNs: 250 * nsPerMs,
-      keepUnproposed: true,
       hashSeed: 1 + this.options.seed,
-      ...uncomparedOutput,
-      synchronised: this.options.release !== 'immediate',
-      compared: this.options.release === 'compared',
-      ...(node.storage === null ? {} : { watchedPort: servicePort }),
-      ...(this.options.release === 'compared' && stream),
+      ...(shipped.streamRingBytes !== undefined && stream),
       stagedPages,
-      flowsMax: 1024,
-      vmMac,
-      vmAddress: new Uint8Array(),
       ...(this.options.shortLogs ? shortLog : longLog),
       vm: this.runsGuest(node.id),
     });

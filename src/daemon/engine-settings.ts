@@ -1,0 +1,38 @@
+/** The configuration, as the engine of one replica takes it. The simulator builds its engines with this too. */
+import { backupsOf, releasePolicyOf } from '../api/backups.js';
+import type { ClusterConfig, NodeConfig } from '../api/config.js';
+import type { EngineOptions } from '../engine/types.js';
+import { bounds } from '../lib/bounds.js';
+import { guardOptions } from './watch.js';
+
+/** The options that follow from the configuration alone, and not from what the replica has stored. */
+export type EngineSettings = Omit<
+  EngineOptions,
+  'core' | 'membership' | 'safety' | 'hardState' | 'tail' | 'transfer' | 'record' | 'shape' | 'reshaped'
+>;
+
+export function engineSettings(config: ClusterConfig, node: Pick<NodeConfig, 'vm'>): EngineSettings {
+  const { vm, output } = config;
+  return {
+    boot: {
+      mode: config.firstBoot,
+      expendable: config.fleet,
+      firstBootWaitMs: bounds.firstBootWaitMs,
+      fillWaitMs: bounds.fillWaitMs,
+      rebootWaitMs: bounds.rebootWaitMs,
+      quorumReadyWaitMs: vm.kind === 'qemu' ? vm.quorumReadyWaitMs : 0,
+      againMinMs: bounds.bootAgainMinMs,
+      againMaxMs: bounds.bootAgainMaxMs,
+    },
+    canRunGuest: node.vm,
+    reportIntervalMs: bounds.guestReportMs,
+    mailSilenceMs: bounds.mailSilenceMs,
+    outputs: { waitMs: output.waitMs, primaryDiverged: output.primaryDiverged },
+    release: releasePolicyOf(config),
+    backups: backupsOf(config),
+    lan: { deafMs: bounds.lanSilentMs, framesMin: bounds.lanFramesMin },
+    guard: guardOptions(config),
+    whenUnprotected: output.whenUnprotected,
+    onPoweroff: vm.kind === 'qemu' ? vm.onPoweroff : 'restart',
+  };
+}
