@@ -81,7 +81,7 @@ bool SimService::Load(std::span<const std::byte> state) {
 
 int SimService::Step(Nanoseconds now) {
   const Nanoseconds passed = now - std::exchange(now_, now);
-  const int taken = Poll();
+  const int taken = nic_disabled_ ? 0 : Poll();
   if (connections_.empty()) return taken;
   std::vector<Connection*> waiting;
   for (auto& [port, connection] : connections_) {

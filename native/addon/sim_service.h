@@ -48,6 +48,8 @@ class SimService final : public BuiltinService {
   int Step(Nanoseconds now);
   // The application serves nobody until the next boot or checkpoint; the kernel still acknowledges.
   void Hang(bool hung) { hung_ = hung; }
+  // The guest runs and takes no frame, as while its NIC is down.
+  void DisableNic(bool disabled) { nic_disabled_ = disabled; }
   SimDisk& disk() { return disk_; }
 
   void Save(std::vector<std::byte>* state) const override;
@@ -82,6 +84,7 @@ class SimService final : public BuiltinService {
   Nanoseconds now_ = 0, busy_ = 0;
   uint64_t lag_ = 1;
   bool hung_ = false;
+  bool nic_disabled_ = false;
   SimDisk disk_;
   std::map<uint16_t, std::unique_ptr<Connection>> connections_;  // by the client's port
   std::array<uint32_t, 10> registers_{};

@@ -64,6 +64,7 @@ Napi::Function Simulation::Define(Napi::Env env) {
                       InstanceMethod("lastAck", &Simulation::LastAck),
                       InstanceMethod("writeBurst", &Simulation::WriteBurst),
                       InstanceMethod("entries", &Simulation::Entries),
+                      InstanceMethod("setFaults", &Simulation::SetFaults),
                       InstanceMethod("pending", &Simulation::Pending),
                       InstanceMethod("deliver", &Simulation::Deliver),
                       InstanceMethod("cut", &Simulation::Cut),
@@ -83,7 +84,7 @@ Simulation::Simulation(const Napi::CallbackInfo& info) : Napi::ObjectWrap<Simula
 }
 
 bool Simulation::Recorder::Write(Frame frame) {
-  outputs.push_back({clock->Now(), {frame.begin(), frame.end()}});
+  if (transmits) outputs.push_back({clock->Now(), {frame.begin(), frame.end()}});
   return true;
 }
 
@@ -158,7 +159,7 @@ Napi::Value Simulation::Poll(const Napi::CallbackInfo& info) {
   if (node.plane == nullptr) return Napi::Number::New(info.Env(), 0);
   node.clock.now = static_cast<Nanoseconds>(info[1].ToNumber().DoubleValue());
   node.plane->PollOnce(node.clock.now);
-  if (node.rings != nullptr) node.guest.Poll(node.clock.now);
+  if (node.rings != nullptr && !node.hypervisor_hangs) node.guest.Poll(node.clock.now);
   if (info[2].As<Napi::Boolean>().Value()) node.wal->Step();
   return Napi::Number::New(info.Env(), static_cast<double>(node.plane->events().size()));
 }
@@ -243,10 +244,7 @@ Napi::Value Simulation::ExpectVm(const Napi::CallbackInfo& info) {
 }
 
 Napi::Value Simulation::Inject(const Napi::CallbackInfo& info) {
-  Node& node = At(info);
-  const bool taken =
-      node.plane != nullptr && node.rings != nullptr && node.tap.Push(BytesOf(info[1]));
-  return Napi::Boolean::New(info.Env(), taken);
+  return Napi::Boolean::New(info.Env(), At(info).Receive(BytesOf(info[1])));
 }
 
 Napi::Value Simulation::Outputs(const Napi::CallbackInfo& info) {
@@ -316,9 +314,7 @@ Napi::Value Simulation::Operations(const Napi::CallbackInfo& info) {
 
 void Simulation::Flood(const std::vector<sim::Bytes>& frames) {
   for (const sim::Bytes& frame : frames) {
-    for (Node& node : nodes_) {
-      if (node.plane != nullptr && node.rings != nullptr) (void)node.tap.Push(frame);
-    }
+    for (Node& node : nodes_) node.Receive(frame);
   }
 }
 

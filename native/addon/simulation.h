@@ -38,6 +38,7 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
       std::vector<std::byte> frame;
     };
     Clock* clock = nullptr;
+    bool transmits = true;
     std::vector<Output> outputs;
   };
   struct NodeClock final : Clock {
@@ -58,6 +59,14 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
     RecoveredLog recovered;
     std::unique_ptr<DataPlane> plane;  // null: the process is dead
     uint64_t taken_frames = 0;
+    bool hypervisor_hangs = false;
+    bool receives = true;  // from the VM's LAN
+
+    // False: the frame is lost.
+    bool Receive(Frame frame) {
+      return plane != nullptr && rings != nullptr && receives && !hypervisor_hangs &&
+             tap.Push(frame);
+    }
   };
 
   // All take the node's index first.
@@ -110,6 +119,8 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
   Napi::Value CheckpointCounts(const Napi::CallbackInfo& info);
   Napi::Value LastAck(const Napi::CallbackInfo& info);
   Napi::Value WriteBurst(const Napi::CallbackInfo& info);
+  // Gray faults: (node, faults), as test/sim/native-simulation.ts describes them.
+  Napi::Value SetFaults(const Napi::CallbackInfo& info);
   // The network: (from, to, ...)
   Napi::Value Pending(const Napi::CallbackInfo& info);
   Napi::Value Deliver(const Napi::CallbackInfo& info);  // (chance, tearChance), on all channels

@@ -3,6 +3,8 @@ import { Random } from '../../src/lib/random.js';
 import type { BackupSetting } from '../../src/lib/release-mode.js';
 import { Drill } from './drill.js';
 import { describe } from './engine.js';
+import { canStrike, grayFault, grayNames, grayVictims } from './gray-faults.js';
+import type { GrayName, GrayVictim } from './gray-faults.js';
 import { killAny, killTolerated, mishaps } from './mishaps.js';
 import type { CheckpointCounts } from './native-simulation.js';
 import { operations } from './operations.js';
@@ -20,6 +22,7 @@ export const mishapNames = Object.keys(mishaps) as Mishap[];
 export type Episode =
   | { readonly operation: Operation; readonly deaths: 'none' | 'tolerated' | 'any' }
   | { readonly mishap: Mishap; readonly deaths: 'none' | 'any' }
+  | { readonly gray: GrayName; readonly victim: GrayVictim }
   | { readonly step: StreamStep; readonly victim: Victim };
 
 export interface DrillPlan {
@@ -43,7 +46,12 @@ const episodesADrill = 2;
 /** After these the VM must recover without an operator, whichever hosts die meanwhile. */
 const interruptible: readonly Mishap[] = ['reset', 'guest crashes'];
 
-function randomEpisode(random: Random): Episode {
+function randomEpisode(random: Random, witness: boolean): Episode {
+  if (random.chance(0.25)) {
+    const gray = random.pick(grayNames);
+    const possible = grayVictims.filter((one) => canStrike(gray, one) && (witness || one !== 'witness'));
+    return { gray, victim: random.pick(possible) };
+  }
   if (random.chance(0.6))
     return {
       operation: random.pick(operationNames),
@@ -70,7 +78,7 @@ export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
       whenUnprotected: !witness && random.chance(0.15) ? 'hold' : 'serve',
     },
     drawnShare: random.pick([0, 0.1, 0.3, 0.6]),
-    episodes: Array.from({ length: episodesADrill }, () => randomEpisode(random)),
+    episodes: Array.from({ length: episodesADrill }, () => randomEpisode(random, witness)),
   };
   const steps = streamSteps.filter(
     ({ world }) =>
@@ -107,6 +115,7 @@ export function scriptedPlan(
 
 async function play(drill: Drill, episode: Episode): Promise<void> {
   const { judge, random } = drill;
+  if ('gray' in episode) return grayFault(drill, episode.gray, episode.victim);
   if ('step' in episode) {
     judge.expectProtection(episode.step.name);
     judge.expectIncremental(null);

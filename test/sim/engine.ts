@@ -102,6 +102,7 @@ export function makeEngine(
       plane,
       store: {
         write: (state) => {
+          world.writeDirectory(node, false);
           node.hard = state;
         },
       },
@@ -116,7 +117,10 @@ export function makeEngine(
       logIsForced: () => {
         node.unforced = false;
       },
-      keepRecord: (record) => keepRecord(node, record),
+      keepRecord: (record) => {
+        world.writeDirectory(node, true);
+        keepRecord(node, record);
+      },
       keepMembership: (next) => {
         // As the bootstrap does: its connections to those who have left are not kept.
         for (const { id: peer, name } of node.seat.membership.members)
@@ -130,7 +134,7 @@ export function makeEngine(
         if (decision === 'boot') world.bootsAnew();
       },
       guest: node.guest,
-      disks: node.storage && openNotes(world, node.storage),
+      disks: node.storage && openNotes(world, node, node.storage),
       clock: { now: () => world.localNs(node) / nsPerMs },
       reconnect: (peer) => {
         world.reconnect(id, peer);
@@ -157,8 +161,14 @@ function keepRecord(node: SimNode, record: ClusterRecord): void {
   }
 }
 
-function openNotes(world: World, storage: HostStorage): DiskNoteFile {
+function openNotes(world: World, node: SimNode, storage: HostStorage): DiskNoteFile {
   const notes = new DiskNoteFile(storage.directory, storage.places);
+  const write = notes.write.bind(notes);
+  // As on a copy-on-write file system, where even a write in place needs room.
+  notes.write = (note) => {
+    world.writeDirectory(node, true);
+    write(note);
+  };
   notes.now = () => Math.floor(world.nowNs / nsPerMs);
   // The seed fixes neither when a background write lands, nor the wall clock that file times are compared with.
   notes.beat = (note) =>

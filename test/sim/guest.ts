@@ -6,10 +6,12 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 
 import { growImage } from '../../src/adapters/disk-files.js';
+import { bounds } from '../../src/lib/bounds.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 import { FalconError } from '../../src/lib/errors.js';
 import type { Random } from '../../src/lib/random.js';
 import type { GuestCallbacks, GuestRunner } from '../../src/ports/guest.js';
+import type { HostFaults } from './host-faults.js';
 
 const pageBytes = 4096;
 const nsPerMs = 1e6;
@@ -17,6 +19,9 @@ const nsPerMs = 1e6;
 export interface GuestWorld {
   readonly nowNs: number;
   readonly pages: number;
+  faults(): HostFaults;
+  /** Its hypervisor has been killed. */
+  killed(): void;
   /** None, or one. */
   readonly disks: readonly DiskPlace[];
   attachDisk(place: DiskPlace): void;
@@ -70,6 +75,8 @@ export class SimGuest implements GuestRunner {
   private onReady: (() => void) | null = null;
   private onExit: ((reason: string) => void) | null = null;
   private onHalt: GuestCallbacks['onHalt'];
+  private onDiskError: GuestCallbacks['onDiskError'];
+  private diskRetryAtNs = 0;
   private halted = false;
   /** When it obeys the power button; null: that was not pressed. */
   private offAtNs: number | null = null;
@@ -89,6 +96,13 @@ export class SimGuest implements GuestRunner {
   /** What is due by now happens. */
   step(): void {
     const { nowNs } = this.world;
+    const { hypervisorHangs, imageVolume } = this.world.faults();
+    // Nearly every command waits for the disks.
+    if (hypervisorHangs || imageVolume === 'hung') return;
+    if (imageVolume === 'full' && this.running && nowNs >= this.diskRetryAtNs) {
+      this.diskRetryAtNs = nowNs + bounds.diskRetryMs * nsPerMs;
+      this.onDiskError?.('data: No space left on device');
+    }
     if (this.readyAtNs !== null && nowNs >= this.readyAtNs) {
       this.readyAtNs = null;
       this.onReady?.();
@@ -175,11 +189,12 @@ export class SimGuest implements GuestRunner {
     });
   }
 
-  start({ onEmpty, onReady, onExit, onHalt }: GuestCallbacks, logDirty = false): Promise<void> {
+  start({ onEmpty, onReady, onExit, onHalt, onDiskError }: GuestCallbacks, logDirty = false): Promise<void> {
     return this.later(() => {
       this.fresh(onEmpty);
       this.onExit = onExit;
       this.onHalt = onHalt;
+      this.onDiskError = onDiskError;
       this.logging = logDirty;
       this.world.logDirty(logDirty);
       this.world.runGuest(true);
@@ -189,6 +204,10 @@ export class SimGuest implements GuestRunner {
   }
 
   stop(): Promise<void> {
+    if (this.world.faults().hypervisorHangs) {
+      this.empty();
+      this.world.killed();
+    }
     return this.later(() => this.empty());
   }
 
@@ -208,11 +227,12 @@ export class SimGuest implements GuestRunner {
     return this.withGuest(() => '');
   }
 
-  prepare({ onEmpty, onExit, onHalt }: GuestCallbacks): Promise<void> {
+  prepare({ onEmpty, onExit, onHalt, onDiskError }: GuestCallbacks): Promise<void> {
     return this.later(() => {
       this.fresh(onEmpty);
       this.onExit = onExit;
       this.onHalt = onHalt;
+      this.onDiskError = onDiskError;
       this.paused = true;
     });
   }

@@ -92,6 +92,16 @@ export class Ledger {
     this.quiet = false;
   }
 
+  /** A record that the guest writes by itself, and that must be kept like the others: its slot and its value. */
+  unannounced(): [number, number] {
+    const index = this.used.get(1) ?? 0;
+    assert(index < slotsAPage, 'the disk has room for another record');
+    this.used.set(1, index + 1);
+    const slot = recordSlot(1, index);
+    this.acknowledged.set(slot, slot);
+    return [slot, slot];
+  }
+
   /** The slots of `records` that a disk image lacks. */
   missingFrom(image: Buffer, records: ReadonlyMap<number, number> = this.acknowledged): number[] {
     const pages = pagesOf(image);

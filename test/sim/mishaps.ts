@@ -5,6 +5,8 @@ import { assert } from '../../src/lib/assert.js';
 import { detectionMs } from './drill.js';
 import type { Drill } from './drill.js';
 import * as engine from './engine.js';
+import { backupsLoseEachOther, failoverWithoutNic, stalls } from './gray-faults.js';
+import { noFaults } from './host-faults.js';
 import { pagesOf } from './host-storage.js';
 import { bootFrom, down, replaceMember, stopMember, untilOff } from './operations.js';
 import { watchfulGuard } from './settings.js';
@@ -167,14 +169,72 @@ async function hostIsReplaced(drill: Drill): Promise<void> {
   await replaceMember(drill, node);
 }
 
-/** All hosts lose power, and the primary's stays away until the operator has given it up. */
+/** Starts every host but this one. The VM must come back on them, with every record, and without an operator. */
+async function bootWithout(drill: Drill, away: SimNode, what: string): Promise<void> {
+  drill.judge.expectIncremental(null);
+  for (const node of drill.world.seated) if (node !== away && !node.alive) drill.start(node);
+  await drill.served(`P12: ${what}, and the VM does not come back`);
+}
+
+/** All hosts lose power, and the primary's stays away. */
 async function lastDiskStaysAway(drill: Drill): Promise<void> {
+  await drill.until('protection does not return', () => drill.tolerated > 0);
   const primary = await drill.primary();
   drill.judge.allowBoot();
   for (const node of drill.alive) drill.killSilently(node);
-  for (const node of drill.world.nodes) if (node !== primary) drill.start(node);
+  await bootWithout(drill, primary, 'the last primary stays away after a power cut');
+}
+
+/** The primary has served alone when the power fails. No other disk may boot until the operator has given it up. */
+async function onlyDiskStaysAway(drill: Drill): Promise<void> {
+  const primary = await drill.primary();
+  if (drill.world.options.whenUnprotected === 'hold') return;
+  drill.fault();
+  for (const node of drill.backups) drill.world.setFaults(node, { hypervisorHangs: true });
+  for (const { guest } of drill.backups) guest?.endByItself();
+  await drill.served();
+  await drill.served();
+  drill.judge.allowBoot();
+  for (const node of drill.alive) drill.killSilently(node);
+  for (const node of drill.world.seated) drill.world.setFaults(node, noFaults);
+  for (const node of drill.world.seated) if (node !== primary) drill.start(node);
   await bootIfWaiting(drill, drill.hosts);
   await drill.served();
+}
+
+/** A service saves its state as the guest shuts down. No client hears of that. */
+function saveOnShutdown(drill: Drill, primary: SimNode): void {
+  const [slot, value] = drill.ledger.unannounced();
+  drill.world.sim.writeUnflushed(primary.id, slot, value);
+}
+
+async function hostDiesDuringReboot(drill: Drill): Promise<void> {
+  await drill.until(
+    'the guest does not run',
+    () => drill.tolerated > 0 && drill.judge.server?.guest?.running === true,
+  );
+  const primary = await drill.primary();
+  const { bootOp } = primary;
+  drill.fault();
+  drill.judge.requireBoot();
+  saveOnShutdown(drill, primary);
+  primary.guest?.halt('reset');
+  await drill.until('the VM does not boot', () => engine.bootOpOf(primary) > bootOp);
+  await drill.pass(drill.random.below(40));
+  drill.judge.allowBoot();
+  drill.killSilently(primary);
+  await bootWithout(drill, primary, "the primary's host died during a reboot");
+}
+
+async function hostLostAfterStop(drill: Drill): Promise<void> {
+  await drill.until(
+    'the guest does not run',
+    () => drill.tolerated > 0 && drill.judge.server?.guest?.running === true,
+  );
+  const primary = await drill.primary();
+  saveOnShutdown(drill, primary);
+  await down(drill);
+  await bootWithout(drill, primary, 'the last primary stays away after a clean stop');
 }
 
 async function bootIfWaiting(drill: Drill, candidates: readonly SimNode[]): Promise<void> {
@@ -269,6 +329,15 @@ export const mishaps = {
     await down(drill);
   },
   'last disk stays away': lastDiskStaysAway,
+  'only disk stays away': onlyDiskStaysAway,
+  'host dies during a reboot': hostDiesDuringReboot,
+  'host is lost after a clean stop': hostLostAfterStop,
+  'backups lose each other': backupsLoseEachOther,
+  'failover without a NIC': failoverWithoutNic,
+  'busy hosts': async (drill) => {
+    const elections = await stalls(drill, 8);
+    assert(elections <= 4, `detection does not adapt: ${elections} elections in 8 stalls`);
+  },
   'older directory': (drill) => storageChanges(drill, 'older directory'),
   'older image': (drill) => storageChanges(drill, 'older image'),
   'foreign image': (drill) => storageChanges(drill, 'foreign image'),

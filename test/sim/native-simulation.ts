@@ -43,7 +43,19 @@ export type SimGuestState = Readonly<Record<'frames' | 'digest' | 'memory' | 'di
 /** How guests have answered requests for checkpoints, and for how many steps dirty pages have stalled them. */
 export type CheckpointCounts = Readonly<Record<'epochs' | 'notRunning' | 'tooLarge' | 'stalls', number>>;
 
+export interface NativeFaults {
+  /** The guest does not run, and its tap is not read. */
+  readonly hypervisorHangs: boolean;
+  readonly lanDropsInput: boolean;
+  readonly lanDropsOutput: boolean;
+  /** The guest runs, and takes no frame. */
+  readonly nicDisabled: boolean;
+  /** The log can start no further segment. */
+  readonly logFull: boolean;
+}
+
 export interface NativeSimulation {
+  setFaults(node: number, faults: NativeFaults): void;
   start(
     node: number,
     options: NativePlaneOptions & {

@@ -37,6 +37,20 @@ export const bootTimes = {
   ...{ fillWaitMs: 1500, againMinMs: 50, againMaxMs: 400 },
 } as const;
 
+/** The daemon's intervals are so many times the simulator's. */
+export const timeScale = 5;
+
+/** What the manual promises with default settings, in the simulator's time. */
+export const limits = {
+  hungPrimaryMs: 5000 / timeScale,
+  hungVolumeMs: 15_000 / timeScale,
+  namedMs: 10_000 / timeScale,
+  /** For a verdict to settle after a failover. */
+  verdictMs: 400,
+  /** Not scaled, since the lease is not. */
+  stallMs: 150,
+} as const;
+
 export const guard = {
   ...{ correctedMax: 3, correctedWindowMs: 400, graceMs: 50, forgetMs: 300 },
   ...{

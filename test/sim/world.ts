@@ -28,6 +28,8 @@ import { exchangeByte } from './flipped.js';
 import type { Flipped } from './flipped.js';
 import { sameImage, SimGuest } from './guest.js';
 import type { GuestMemoryImage } from './guest.js';
+import { noFaults, noSpace } from './host-faults.js';
+import type { HostFaults } from './host-faults.js';
 import { HostStorage } from './host-storage.js';
 import { firstSeat, shakeHands } from './members.js';
 import type { Seat } from './members.js';
@@ -74,6 +76,7 @@ export interface SimNode {
   readonly id: NodeId;
   alive: boolean;
   paused: boolean;
+  faults: HostFaults;
   /** Local time = offsetNs + rate * world time. */
   readonly offsetNs: number;
   readonly rate: number;
@@ -172,6 +175,7 @@ export class World {
         id,
         alive: false,
         paused: false,
+        faults: noFaults,
         offsetNs: this.random.below(1_000_000_000),
         rate: 1 + (this.random.float() * 2 - 1) * options.drift,
         hard: { view: 0, votedFor: null, recovering: false },
@@ -305,6 +309,20 @@ export class World {
     }
   }
 
+  setFaults(node: SimNode, change: Partial<HostFaults>): void {
+    this.log(`faults of ${node.id}: ${JSON.stringify(change)}`);
+    if (node.faults.imageVolume !== null) this.sim.hangGuest(node.id, false);
+    node.faults = { ...node.faults, ...change };
+    this.sim.setFaults(node.id, { ...node.faults, logFull: node.faults.logVolume === 'full' });
+  }
+
+  /** The daemon writes a file in its directory, and waits for that. `allocates`: not in place. */
+  writeDirectory(node: SimNode, allocates: boolean): void {
+    const { logVolume, eventLoopHangs } = node.faults;
+    if (logVolume === 'full' && allocates) throw noSpace();
+    if (logVolume === 'hung' && !eventLoopHangs) this.setFaults(node, { eventLoopHangs: true });
+  }
+
   private makeGuest(node: SimNode): SimGuest {
     const { sim } = this;
     const { id } = node;
@@ -315,6 +333,10 @@ export class World {
           return now();
         },
         pages: this.pages,
+        faults: () => node.faults,
+        killed: () => {
+          if (node.faults.hypervisorHangs) this.setFaults(node, { hypervisorHangs: false });
+        },
         disks: node.storage?.places ?? [],
         attachDisk: ({ path, bytes }) => sim.attachDisk(id, path, bytes),
         readImage: (path) => sim.readImage(path),
@@ -553,7 +575,15 @@ export class World {
   private run(node: SimNode): void {
     if (!node.alive || node.paused || node.engine === null) return;
     const localNs = this.localNs(node);
-    if (this.sim.poll(node.id, localNs, this.random.chance(node.diskSpeed)) > 0) {
+    const { eventLoopHangs, logVolume, imageVolume } = node.faults;
+    if (imageVolume !== null) this.sim.hangGuest(node.id, true);
+    const events = this.sim.poll(
+      node.id,
+      localNs,
+      this.random.chance(node.diskSpeed) && logVolume !== 'hung',
+    );
+    if (eventLoopHangs) return;
+    if (events > 0) {
       const events = this.sim.events(node.id).map(convertEvent);
       for (const event of events) this.onPlaneEvent(node, event);
       node.engine.onPlaneEvents(events);
@@ -565,7 +595,8 @@ export class World {
     // A session that ended early ends what was flipped for it, before the guest does anything else.
     if (this.flipped.has(node.id) && sessionsOf(node)?.verification.receiving === null) this.unflip(node);
     node.guest?.step();
-    if (node.failure !== null) assert(false, `node ${node.id} failed: ${node.failure}`);
+    if (logVolume === 'full' && node.failure?.startsWith('WAL_FULL') === true) this.kill(node, false);
+    else if (node.failure !== null) assert(false, `node ${node.id} failed: ${node.failure}`);
   }
 
   private observe(): void {

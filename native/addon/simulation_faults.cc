@@ -1,0 +1,18 @@
+// The part of Simulation that makes a host fail without dying.
+#include "addon/convert.h"
+#include "addon/simulation.h"
+
+namespace falcon::addon {
+
+Napi::Value Simulation::SetFaults(const Napi::CallbackInfo& info) {
+  Node& node = At(info);
+  const auto faults = info[1].As<Napi::Object>();
+  node.hypervisor_hangs = Flag(faults, "hypervisorHangs");
+  node.receives = !Flag(faults, "lanDropsInput");
+  node.wire.transmits = !Flag(faults, "lanDropsOutput");
+  node.guest.service().DisableNic(Flag(faults, "nicDisabled"));
+  node.storage->SetCapacity(Flag(faults, "logFull") ? 0 : UINT64_MAX);
+  return info.Env().Undefined();
+}
+
+}  // namespace falcon::addon

@@ -1,0 +1,26 @@
+/** What can be wrong with a simulated host that has not died. */
+import type { NativeFaults } from './native-simulation.js';
+
+export type VolumeFault = 'hung' | 'full' | null;
+
+export interface HostFaults extends Omit<NativeFaults, 'logFull'> {
+  /** The daemon's event loop stands still, and its data plane runs on. */
+  readonly eventLoopHangs: boolean;
+  /** Of the node's directory and the log. */
+  readonly logVolume: VolumeFault;
+  readonly imageVolume: VolumeFault;
+}
+
+export const noFaults: HostFaults = {
+  eventLoopHangs: false,
+  hypervisorHangs: false,
+  logVolume: null,
+  imageVolume: null,
+  lanDropsInput: false,
+  lanDropsOutput: false,
+  nicDisabled: false,
+};
+
+export function noSpace(): Error {
+  return Object.assign(new Error('ENOSPC: no space left on device'), { code: 'ENOSPC' });
+}
