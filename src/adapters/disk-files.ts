@@ -20,7 +20,7 @@ import { diskContents, mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { identifyFile } from '../lib/file-kinds.js';
-import { readRecord, replaceFile } from '../lib/forced-file.js';
+import { readRecord, replaceSector } from '../lib/forced-file.js';
 import type { DiskNote, DiskNotes, LastWritten } from '../ports/disk-notes.js';
 import type { DiskHistory } from '../wire/disk-history.js';
 import { checkpointFiles } from './checkpoint-files.js';
@@ -173,7 +173,7 @@ export class DiskNoteFile implements DiskNotes {
   }
 
   private store(note: KeptNote): void {
-    replaceFile(this.path, `${JSON.stringify(note)}\n`);
+    replaceSector(this.path, JSON.stringify(note));
   }
 
   private dropStaleJournal(): void {

@@ -1,12 +1,12 @@
 /** Small files that are on disk when the call returns, and records that are kept in them. */
-import { closeSync, fsyncSync, openSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { closeSync, fsyncSync, openSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
 import { errnoOf, FalconError, messageOf } from './errors.js';
 
 /** `flags`: `wx` for a file that must be new. Errors: those of the file system. */
-export function writeForced(path: string, text: string | Uint8Array, flags: 'w' | 'wx'): void {
+export function writeForced(path: string, text: string | Uint8Array, flags: 'w' | 'wx' | 'r+'): void {
   const file = openSync(path, flags, 0o600);
   try {
     writeFileSync(file, text);
@@ -29,6 +29,25 @@ export function replaceFile(path: string, text: string | Uint8Array): void {
     fsyncSync(directory);
   } finally {
     closeSync(directory);
+  }
+}
+
+const sectorBytes = 512;
+
+/**
+ * Like `replaceFile`, for a line of text that has to be stored even when the file system is full. The file is padded to
+ * one sector, which needs no room to be overwritten, and which a disk writes whole or not at all.
+ */
+export function replaceSector(path: string, line: string): void {
+  const padding = ' '.repeat(Math.max(0, sectorBytes - 1 - Buffer.byteLength(line)));
+  const bytes = Buffer.from(`${line}${padding}\n`);
+  try {
+    replaceFile(path, bytes);
+  } catch (error) {
+    const full = errnoOf(error) === 'ENOSPC' || errnoOf(error) === 'EDQUOT';
+    const size = statSync(path, { throwIfNoEntry: false })?.size;
+    if (!full || bytes.length !== sectorBytes || size !== sectorBytes) throw error;
+    writeForced(path, bytes, 'r+');
   }
 }
 
