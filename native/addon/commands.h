@@ -45,6 +45,11 @@ bool DispatchCommand(const std::string& name, const std::vector<Napi::Value>& ar
     const auto heartbeat = static_cast<Nanoseconds>(a), lease = static_cast<Nanoseconds>(b);
     return deliver([heartbeat, lease](DataPlane& p) { p.SetTimes(heartbeat, lease); }), true;
   }
+  if (name == "setStretch")
+    return deliver([a](DataPlane& p) { p.SetStretch(static_cast<uint32_t>(a)); }), true;
+  if (name == "keepLogFrom") return deliver([a](DataPlane& p) { p.KeepLogFrom(a); }), true;
+  if (name == "probeLan")
+    return deliver([a, b](DataPlane& p) { p.lan().Set(static_cast<uint32_t>(a), b != 0); }), true;
   if (name == "setForce") return deliver([a](DataPlane& p) { p.SetForce(a != 0); }), true;
   if (name == "setMembers")
     return deliver([a, b](DataPlane& p) { p.SetMembers(a, static_cast<uint32_t>(b)); }), true;

@@ -133,6 +133,16 @@ uint32_t ReadIpv4(const Napi::Value& value) {
   return address;
 }
 
+LanProbeOptions ReadLanProbe(const Napi::Object& from) {
+  LanProbeOptions o;
+  o.cluster_id = static_cast<uint32_t>(Number(from, "clusterId"));
+  o.interval = static_cast<Nanoseconds>(Number(from, "intervalNs"));
+  const auto addresses = from.Get("hostAddresses").As<Napi::Array>();
+  for (uint32_t i = 0; i < addresses.Length(); ++i)
+    o.host_addresses.push_back(ReadIpv4(addresses.Get(i)));
+  return o;
+}
+
 // IPv4 and IPv6 addresses as text; the configuration has checked them.
 std::vector<Address> ReadAddresses(const Napi::Value& value) {
   std::vector<Address> addresses;
@@ -194,6 +204,7 @@ PlaneOptions ReadPlaneOptions(const Napi::Object& from) {
                                   {"streamAnchorNs", &o.stream_anchor}}) {
     if (from.Has(key)) *time = static_cast<Nanoseconds>(Number(from, key));
   }
+  if (from.Has("lanProbe")) o.lan_probe = ReadLanProbe(from.Get("lanProbe").As<Napi::Object>());
   o.keep_unproposed = Flag(from, "keepUnproposed");
   o.flows.hash_seed = static_cast<uint64_t>(Number(from, "hashSeed"));
   o.pool.hash_seed = o.flows.hash_seed;
@@ -296,6 +307,7 @@ Napi::Object EventObject(Napi::Env env, const PlaneEvent& event) {
     case PlaneEvent::Kind::kPromised:
       Put(o, "lastView", event.last_view);
       Put(o, "commitOp", event.commit_op);
+      Put(o, "stretch", event.numbers[0]);
       o.Set("table", TableArray(env, event.table));
       break;
     case PlaneEvent::Kind::kControl:
@@ -445,6 +457,15 @@ Napi::Object RecoveredObject(Napi::Env env, const RecoveredLog& r) {
   Put(o, "lastOp", r.last_op);
   Put(o, "lastView", r.last_view);
   o.Set("table", TableArray(env, r.view_table));
+  Napi::Array entries = Napi::Array::New(env);
+  for (const RecoveredEntry& entry : r.set_entries) {
+    Napi::Object one = Napi::Object::New(env);
+    Put(one, "op", entry.op);
+    Put(one, "kind", entry.kind);
+    one.Set("payload", Bytes(env, entry.payload));
+    entries.Set(entries.Length(), one);
+  }
+  o.Set("setEntries", entries);
   Put(o, "tornBytes", r.torn_bytes);
   o.Set("damaged", r.damaged);
   Put(o, "damagedAfterOp", r.damaged_after_op);

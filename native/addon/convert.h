@@ -28,8 +28,8 @@ bool Throw(Napi::Env env, const Status& status);
 [[nodiscard]] Napi::Object EventObject(Napi::Env env, const PlaneEvent& event);
 // What the event loop looks at on every tick, as plain numbers: making objects of it cost a quarter
 // of a processor. The fields in their order, then the acknowledged op of each member (-1: none),
-// then when its words came last (0: never).
-// src/adapters/native-plane.ts has the same names and compares.
+// then when its words came last, then when its LAN beacon did (0: never).
+// src/adapters/plane-progress.ts has the same names and compares.
 inline constexpr std::array kProgressFields = {"role",
                                                "promisedView",
                                                "lastOp",
@@ -74,7 +74,10 @@ inline constexpr std::array kProgressFields = {"role",
                                                "olderLast",
                                                "newerBranch",
                                                "newerFirst",
-                                               "newerLast"};
+                                               "newerLast",
+                                               "heardStretch",
+                                               "lanAnsweredAtNs",
+                                               "inputWaits"};
 void FillProgress(const PlaneSnapshot& snapshot, std::span<double> out);
 [[nodiscard]] Napi::Object CountersObject(Napi::Env env, const PlaneSnapshot& snapshot);
 [[nodiscard]] Napi::Object LatenciesObject(Napi::Env env, const PlaneSnapshot& snapshot);

@@ -9,7 +9,7 @@
 namespace falcon::addon {
 
 void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
-  FALCON_CHECK(out.size() == kProgressFields.size() + 2 * kMaxMembers);
+  FALCON_CHECK(out.size() == kProgressFields.size() + 3 * kMaxMembers);
   const auto number = [](auto value) { return static_cast<double>(value); };
   const auto& [older, newer] = s.stream.lineage;
   const double values[] = {number(s.role),
@@ -58,11 +58,15 @@ void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
                            number(older.last),
                            number(newer.id),
                            number(newer.first),
-                           number(newer.last)};
+                           number(newer.last),
+                           number(s.heard_stretch),
+                           number(s.lan.answered_at),
+                           number(s.lan.input_waits)};
   static_assert(std::size(values) == kProgressFields.size());
   double* at = std::copy(std::begin(values), std::end(values), out.data());
   for (size_t i = 0; i < kMaxMembers; ++i) *at++ = s.acks[i] ? number(s.acked[i]) : -1.0;
   for (const Nanoseconds words : s.words_at) *at++ = number(words);
+  for (const Nanoseconds beacon : s.lan.heard_at) *at++ = number(beacon);
 }
 
 }  // namespace falcon::addon

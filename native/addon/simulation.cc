@@ -83,11 +83,6 @@ Simulation::Simulation(const Napi::CallbackInfo& info) : Napi::ObjectWrap<Simula
   }
 }
 
-bool Simulation::Recorder::Write(Frame frame) {
-  if (transmits) outputs.push_back({clock->Now(), {frame.begin(), frame.end()}});
-  return true;
-}
-
 Simulation::Node& Simulation::At(const Napi::CallbackInfo& info, size_t argument) {
   const PeerId node = Peer(info, argument);
   FALCON_CHECK(node < members_);
@@ -126,6 +121,7 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
   node.plane = std::make_unique<DataPlane>(options, &node.clock, node.fabric.get(), node.wal.get(),
                                            node.recovered, node.rings.get(), &node.wire);
   if (node.rings != nullptr) node.plane->SetBuiltin(&node.guest.service());
+  MeetNeighbour(&node);
   return RecoveredObject(info.Env(), node.recovered);
 }
 
@@ -159,6 +155,7 @@ Napi::Value Simulation::Poll(const Napi::CallbackInfo& info) {
   if (node.plane == nullptr) return Napi::Number::New(info.Env(), 0);
   node.clock.now = static_cast<Nanoseconds>(info[1].ToNumber().DoubleValue());
   node.plane->PollOnce(node.clock.now);
+  RouteProbes(&node);
   if (node.rings != nullptr && !node.hypervisor_hangs) node.guest.Poll(node.clock.now);
   if (info[2].As<Napi::Boolean>().Value()) node.wal->Step();
   return Napi::Number::New(info.Env(), static_cast<double>(node.plane->events().size()));

@@ -39,6 +39,7 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
     };
     Clock* clock = nullptr;
     bool transmits = true;
+    std::vector<std::vector<std::byte>> probes;  // of the LAN probe, which passes no gate
     std::vector<Output> outputs;
   };
   struct NodeClock final : Clock {
@@ -130,6 +131,8 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
   Node& At(const Napi::CallbackInfo& info, size_t argument = 0);
   void DeliverSome(PeerId from, PeerId to, double chance, double tear_chance);
   bool Chance(double chance) { return std::bernoulli_distribution(chance)(random_); }
+  void RouteProbes(Node* from);
+  static void MeetNeighbour(Node* node);
   void Flood(const std::vector<sim::Bytes>& frames);
 
   std::unique_ptr<SimClients> clients_;

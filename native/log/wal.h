@@ -73,6 +73,12 @@ struct ViewTableRow {
   Op first_op;
 };
 
+struct RecoveredEntry {
+  Op op;
+  EntryKind kind;
+  std::vector<std::byte> payload;
+};
+
 // What a scan of the log found.
 struct RecoveredLog {
   Op first_op = 1;   // first op that is still on disk (1 if nothing was released yet)
@@ -81,7 +87,9 @@ struct RecoveredLog {
   View last_view = 0;
   uint32_t last_checksum = 0;
   std::vector<ViewTableRow> view_table;  // ascending; covers base.op..last_op
-  uint64_t torn_bytes = 0;               // bytes of torn tail that were ignored
+  // The last in-sync and vm-boot entries, ascending. They tell whose disks may boot.
+  std::vector<RecoveredEntry> set_entries;
+  uint64_t torn_bytes = 0;    // bytes of torn tail that were ignored
   bool damaged = false;       // an entry below the durable mark is not readable (LOG_DAMAGED):
   Op damaged_after_op = 0;    //   the good prefix ends here, and last_op is cut to it
   std::string damage_detail;  // file, offset, what is wrong

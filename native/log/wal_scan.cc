@@ -23,6 +23,8 @@ constexpr uint64_t kNoLimit = std::numeric_limits<uint64_t>::max();
 // No log counts so far. From a file that says more, the numbers of later appends would wrap.
 constexpr uint64_t kNumberMax = uint64_t{1} << 62;
 constexpr std::array<std::byte, kWalAlignment> kZeros{};
+// More than a primary leaves uncommitted, so one is left after any cut.
+constexpr size_t kSetEntriesKept = 64;
 
 class Scanner {
  public:
@@ -48,6 +50,7 @@ class Scanner {
   Status PositionBefore(Op op, const EntryHeader& first, LogPosition* position);
   Status CheckNumbers() const;
   void CutTable(Op last_op);
+  void KeepSetEntries(Op first_op, const std::vector<RecoveredEntry>& entries);
   void FinishRelease();
   void Finish();
 
@@ -293,18 +296,24 @@ Status Scanner::AcceptBatch(const std::shared_ptr<Segment>& segment, uint64_t of
   LogPosition position{}, before{};
   Status status;
   std::vector<ViewTableRow> rows;
-  *wrong = VisitEntries(bytes, batch, [&](const EntryHeader& entry, std::span<const std::byte>) {
-    if (entry.op == batch.first_op) {
-      if (entry.op > log_.tail.op + 1) return false;
-      status = PositionBefore(entry.op, entry, &position);
-      if (!status.ok()) return false;
-      before = position;
-    }
-    if (entry.previous != position.checksum || entry.view < position.view) return false;
-    if (entry.view > position.view || rows.empty()) rows.push_back({entry.view, entry.op});
-    position = {.op = entry.op, .view = entry.view, .checksum = entry.checksum};
-    return true;
-  });
+  std::vector<RecoveredEntry> set_entries;
+  *wrong =
+      VisitEntries(bytes, batch, [&](const EntryHeader& entry, std::span<const std::byte> whole) {
+        if (entry.op == batch.first_op) {
+          if (entry.op > log_.tail.op + 1) return false;
+          status = PositionBefore(entry.op, entry, &position);
+          if (!status.ok()) return false;
+          before = position;
+        }
+        if (entry.previous != position.checksum || entry.view < position.view) return false;
+        if (entry.view > position.view || rows.empty()) rows.push_back({entry.view, entry.op});
+        position = {.op = entry.op, .view = entry.view, .checksum = entry.checksum};
+        if (entry.kind == EntryKind::kInSync || entry.kind == EntryKind::kVmBoot) {
+          const auto payload = whole.subspan(kEntryHeaderBytes, entry.payload_length);
+          set_entries.push_back({entry.op, entry.kind, {payload.begin(), payload.end()}});
+        }
+        return true;
+      });
   if (!status.ok() || *wrong != nullptr) return status;
   const Op last_op = batch.first_op + batch.entries - 1;
   if (position.op != last_op) {
@@ -317,6 +326,7 @@ Status Scanner::AcceptBatch(const std::shared_ptr<Segment>& segment, uint64_t of
     log_.index.Reset(base_.op);
   }
   CutTable(batch.first_op - 1);
+  KeepSetEntries(batch.first_op, set_entries);
   for (const ViewTableRow& row : rows) {
     if (table_.empty() || row.view > table_.back().view) table_.push_back(row);
   }
@@ -350,6 +360,14 @@ Status Scanner::PositionBefore(Op op, const EntryHeader& first, LogPosition* pos
 
 void Scanner::CutTable(Op last_op) {
   while (!table_.empty() && table_.back().first_op > last_op) table_.pop_back();
+}
+
+// Of a batch that begins at `first_op`, and so replaces whatever the log had from there on.
+void Scanner::KeepSetEntries(Op first_op, const std::vector<RecoveredEntry>& entries) {
+  std::vector<RecoveredEntry>& kept = log_.recovered.set_entries;
+  while (!kept.empty() && kept.back().op >= first_op) kept.pop_back();
+  kept.insert(kept.end(), entries.begin(), entries.end());
+  if (kept.size() > kSetEntriesKept) kept.erase(kept.begin(), kept.end() - kSetEntriesKept);
 }
 
 void Scanner::Damage(const Segment& segment, uint64_t offset, const std::string& what) {

@@ -59,12 +59,15 @@ Status DiskJournal::Commit(const DiskBatch& batch) {
   if (!status_.ok() || batch.pages.empty()) return status_;
   FALCON_CHECK(fd_.valid() && batch.contents.size() == batch.pages.size() * kPageBytes);
   status_ = WriteRecord(batch);
-  if (status_.ok()) status_ = WriteImages(batch);
+  if (!status_.ok()) return status_;
+  ++records_;
+  status_ = WriteImages(batch);
   if (status_.ok()) status_ = InvalidateRecord();
   return status_;
 }
 
 Status DiskJournal::Close() {
+  if (status_.ok() && fd_.valid() && records() > 0) status_ = Sync();
   fd_.Reset();
   images_.clear();
   return status_;
@@ -130,8 +133,7 @@ Status DiskJournal::WriteImages(const DiskBatch& batch) {
 
 Status DiskJournal::InvalidateRecord() {
   const uint64_t zero = 0;
-  if (Status s = Write(0, std::as_bytes(std::span(&zero, 1))); !s.ok()) return s;
-  return Sync();
+  return Write(0, std::as_bytes(std::span(&zero, 1)));
 }
 
 Status DiskJournal::Write(size_t at, std::span<const std::byte> bytes) {

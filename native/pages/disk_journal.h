@@ -1,8 +1,8 @@
 // Writes batches of pages to the guest's disk images, atomically across a power cut.
 //
-// A batch goes to a redo record first, and then to the images. The record is valid only while the
-// images may be torn, so whoever writes them after a successful Commit is safe from a replay. A
-// failed Commit may leave it valid. src/adapters/disk-journal.ts replays or removes it.
+// A batch goes to a redo record first, and then to the images. Replaying the record is harmless
+// until somebody else writes the images, who is safe from it after a successful Close. A failed
+// call may leave it valid. src/adapters/disk-journal.ts replays or removes it.
 //
 // The record, little-endian (test/golden/disk-journal.hex):
 //   u32 magic, u32 CRC32C of all that follows, u32 disks, u32 pages,
@@ -41,10 +41,12 @@ class DiskJournal {
   Status Open(const std::string& path, const std::vector<Disk>& disks);
   // The batch is durable when it returns. Errors: DISK_FAILED; every later call fails too.
   Status Commit(const DiskBatch& batch);
-  // Others may write the images then. Waits for no disk. Errors: that of an earlier call.
+  // Others may write the images then. Errors: DISK_FAILED, also that of an earlier call.
   Status Close();
   // For any thread. It grows with every few MiB, so a slow disk can be told from a hung one.
   [[nodiscard]] uint64_t syncs() const { return syncs_.load(std::memory_order_relaxed); }
+  // For any thread: batches that survive a power cut. It grows before their Commit returns.
+  [[nodiscard]] uint64_t records() const { return records_.load(std::memory_order_acquire); }
 
  private:
   Status OpenImages(const std::vector<Disk>& disks);
@@ -62,6 +64,7 @@ class DiskJournal {
   size_t pages_ = 0;
   Status status_;
   std::atomic<uint64_t> syncs_{0};
+  std::atomic<uint64_t> records_{0};
 };
 
 }  // namespace falcon

@@ -59,6 +59,18 @@ Status DiskStage::Write(size_t page, std::span<const std::byte> from) {
   return status;
 }
 
+Status DiskStage::AppendTo(DiskBatch* batch, size_t first) const {
+  for (PageRun run = staged_.NextRun(0, kPagesAtOnce); run.count > 0;
+       run = staged_.NextRun(run.first + run.count, kPagesAtOnce)) {
+    for (size_t page = run.first; page < run.first + run.count; ++page)
+      batch->pages.push_back(first + page);
+    batch->contents.resize(batch->pages.size() * kPageBytes);
+    const auto into = std::span(batch->contents).last(run.count * kPageBytes);
+    if (Status s = beside_.Read(run.first, into); !s.ok()) return s;
+  }
+  return Ok();
+}
+
 Status DiskStage::Apply() {
   std::vector<std::byte> buffer;
   size_t next = 0;

@@ -13,6 +13,7 @@
 #include "os/status.h"
 #include "os/unique_fd.h"
 #include "pages/disk_image.h"
+#include "pages/disk_journal.h"
 #include "pages/page_set.h"
 
 namespace falcon {
@@ -35,6 +36,11 @@ class DiskStage {
   Status Write(size_t page, std::span<const std::byte> from);
   // What was written survives a loss of power. Errors: DISK_FAILED.
   Status Force() { return stages_ ? beside_.Force() : image_->Force(); }
+  // Whether the image is untouched, and how many pages wait beside it.
+  [[nodiscard]] bool stages() const { return stages_; }
+  [[nodiscard]] size_t staged_pages() const { return staged_.Count(); }
+  // Appends those pages. `first`: the batch's number for page 0. Errors: DISK_FAILED.
+  Status AppendTo(DiskBatch* batch, size_t first) const;
   // Puts everything in place, and forces it. Errors: DISK_FAILED; the image is a mixture then.
   Status Apply();
 

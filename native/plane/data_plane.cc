@@ -110,8 +110,11 @@ int DataPlane::Rest() {
 }
 
 void DataPlane::PollLease(Nanoseconds now) {
-  if (gate_.Beat(now, decider_at_)) replication_.TellRound(gate_.round());
-  if (!gate_.Level()) gate_.Acknowledged(replication_.AcknowledgedRound());
+  if (gate_.Beat(now, decider_at_)) replication_.TellRound(gate_.round(), gate_.stretch());
+  if (gate_.Level()) return;
+  gate_.Acknowledged(replication_.AcknowledgedRound(1));
+  if (const uint32_t stretch = gate_.stretch(); stretch > 1)
+    gate_.Acknowledged(replication_.AcknowledgedRound(stretch), stretch);
 }
 
 void DataPlane::PollGate(Nanoseconds now) {
@@ -166,13 +169,14 @@ int DataPlane::PollOnce(Nanoseconds now) {
   sessions_.LetLeave();
   if (leading()) PollGate(now);
   port_.PollOutputs(now);
+  port_.lan().Poll(now);
   replication_.SetEvictionFloor(port_.needed_op(), port_.paced_op());
   replication_.PostWords();
   if (quiet) done += fabric_->Poll();
   replication_.WakeWal(now);
   if (now >= next_release_) {
     next_release_ = now + release_interval_;
-    replication_.ReleaseWal(port_.delivered_op());
+    replication_.ReleaseWal(std::min(port_.delivered_op(), kept_op_));
   }
   if (done > 0) ++busy_polls_;
   if (done >= kFullRound) BeDue();

@@ -62,6 +62,9 @@ class DataPlane final {
   void SetTimes(Nanoseconds heartbeat_interval, Nanoseconds lease) {
     gate_.SetTimes(heartbeat_interval, lease);
   }
+  void SetStretch(uint32_t stretch) { gate_.SetStretch(stretch); }
+  // The log on disk keeps this entry and all later ones; 0: none in particular.
+  void KeepLogFrom(Op op) { kept_op_ = op == 0 ? UINT64_MAX : op - 1; }
   void SetForce(bool force) { replication_.SetForce(force); }
   void SetMembers(size_t members, uint32_t voters);
   // With flows.synchronised: output up to this number may leave, and with flows.compared what all
@@ -79,6 +82,7 @@ class DataPlane final {
   void SetBuiltin(BuiltinService* builtin) { port_.SetBuiltin(builtin); }
   void Tick(Nanoseconds now) { decider_at_ = now; }
   [[nodiscard]] Sessions& sessions() { return sessions_; }
+  [[nodiscard]] LanProbe& lan() { return port_.lan(); }
   [[nodiscard]] Stream& stream() { return stream_; }
 
   // ---- the loop
@@ -144,6 +148,7 @@ class DataPlane final {
 
   Nanoseconds decider_at_ = 0;
   Nanoseconds next_release_ = 0;
+  Op kept_op_ = UINT64_MAX;
   bool caught_up_told_ = false;
   uint32_t looks_ = kLooksPerRound;  // since the last round
   uint64_t polls_ = 0, busy_polls_ = 0;

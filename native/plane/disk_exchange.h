@@ -149,6 +149,10 @@ class DiskTarget {
   // No guest was here: its disk may have failed, and what the host's page cache has of it says
   // nothing of the disk.
   void ReadAnew() { anew_ = true; }
+  // Staged pages may go through this journal (pages/disk_journal.h).
+  void UseJournal(std::string path) { journal_path_ = std::move(path); }
+  // Once all has arrived: a power cut during Apply leaves the disks as they were, or complete.
+  [[nodiscard]] bool IsAtomic() const;
   // Once, aside. Errors: DISK_FAILED.
   Status Open();
   // Answers what has come. Errors as those of the source.
@@ -162,6 +166,7 @@ class DiskTarget {
  private:
   Status Work(InboxKind kind, std::span<const std::byte> question);
   Status PutInPlace();
+  Status PutThroughJournal();
   Status ListWindows(DiskAdds adds);
   void FindUnreadable(const DiskStage& disk, size_t window, const PageSet& pages,
                       PageSet* unreadable);
@@ -172,6 +177,7 @@ class DiskTarget {
   std::vector<DiskPlace> places_;
   std::vector<DiskImage> images_;
   std::vector<DiskStage> disks_;
+  std::string journal_path_;
   std::vector<PageSet> changed_;
   std::vector<PageSet> in_use_;  // when it was asked for last
   bool since_ = false;

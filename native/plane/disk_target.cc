@@ -12,6 +12,8 @@ namespace falcon {
 namespace {
 
 constexpr size_t kUnforcedMax = 64 << 20;
+// A record of the journal is built in memory.
+constexpr size_t kJournaledPagesMax = (256 << 20) / kPageBytes;
 
 }  // namespace
 
@@ -21,6 +23,7 @@ std::unique_ptr<DiskTarget> DiskTarget::Make(const TransferOptions& options, Asi
   const DiskSession session{options.session, aside, &options.parts->inbox, writer, options.key};
   auto target = std::make_unique<DiskTarget>(session, options.disks);
   if (options.beside_path.empty()) target->ReadAnew();
+  target->UseJournal(options.journal_path);
   return target;
 }
 
@@ -61,8 +64,33 @@ Status DiskTarget::Apply(bool* done) {
   return *done ? failure_ : Ok();
 }
 
+bool DiskTarget::IsAtomic() const {
+  size_t pages = 0;
+  for (const DiskStage& disk : disks_) pages += disk.staged_pages();
+  return !journal_path_.empty() && pages <= kJournaledPagesMax &&
+         std::ranges::all_of(disks_, &DiskStage::stages);
+}
+
+// Aside.
+Status DiskTarget::PutThroughJournal() {
+  DiskBatch batch;
+  std::vector<DiskJournal::Disk> images;
+  size_t first = 0;
+  for (size_t disk = 0; disk < disks_.size(); ++disk) {
+    if (Status s = disks_[disk].AppendTo(&batch, first); !s.ok()) return s;
+    first += disks_[disk].pages();
+    images.push_back({places_[disk].path, places_[disk].bytes});
+  }
+  if (batch.pages.empty()) return Ok();
+  DiskJournal journal;
+  if (Status s = journal.Open(journal_path_, images); !s.ok()) return s;
+  if (Status s = journal.Commit(batch); !s.ok()) return s;
+  return journal.Close();
+}
+
 // Aside.
 Status DiskTarget::PutInPlace() {
+  if (IsAtomic()) return PutThroughJournal();
   for (DiskStage& disk : disks_) {
     if (Status s = disk.Apply(); !s.ok()) return s;
   }

@@ -22,7 +22,20 @@ void Gate::Surrender() {
 void Gate::SetTimes(Nanoseconds heartbeat_interval, Nanoseconds lease) {
   options_.heartbeat_interval = heartbeat_interval;
   options_.lease = lease;
-  if (lease_end_ != 0) lease_end_ = std::min(lease_end_, lease_from_ + lease);
+  Restart();
+}
+
+void Gate::SetStretch(uint32_t stretch) {
+  if (stretch == stretch_) return;
+  stretch_ = stretch;
+  lease_stretch_ = std::min(lease_stretch_, stretch);
+  Restart();
+}
+
+// Peers may wait by the new times as soon as they hear the next round.
+void Gate::Restart() {
+  if (lease_end_ != 0)
+    lease_end_ = std::min(lease_end_, lease_from_ + lease_stretch_ * options_.lease);
   first_countable_round_ = round_ + 1;
   next_heartbeat_ = 0;
 }
@@ -42,11 +55,12 @@ bool Gate::Beat(Nanoseconds now, Nanoseconds decider_at) {
   return true;
 }
 
-void Gate::Acknowledged(uint64_t round) {
+void Gate::Acknowledged(uint64_t round, uint32_t stretch) {
   if (surrendered_ || round < first_countable_round_ || round_ - round >= kRounds) return;
   const Nanoseconds sent = round_sent_at_[round % kRounds];
-  if (sent + options_.lease <= lease_end_) return;
-  lease_end_ = sent + options_.lease;
+  if (sent + stretch * options_.lease <= lease_end_) return;
+  lease_end_ = sent + stretch * options_.lease;
+  lease_stretch_ = stretch;
   lease_from_ = sent;
 }
 

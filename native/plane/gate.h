@@ -35,6 +35,9 @@ class Gate {
   // Other times count from now on. A lease that there is becomes no longer by them: whoever has
   // acknowledged it may have waited by the times before.
   void SetTimes(Nanoseconds heartbeat_interval, Nanoseconds lease);
+  // Heartbeats ask peers to wait so many leases. A lower factor also shortens the current lease.
+  void SetStretch(uint32_t stretch);
+
   // The gate may open as soon as there is a lease.
   void Arm() { armed_ = true; }
   // There is nothing to let out: it has to be armed anew. The lease goes on.
@@ -44,10 +47,10 @@ class Gate {
   [[nodiscard]] bool Beat(Nanoseconds now, Nanoseconds decider_at);
   // The newest round is acknowledged: nothing that peers say prolongs the lease.
   [[nodiscard]] bool Level() const {
-    return lease_end_ >= round_sent_at_[round_ % kRounds] + options_.lease;
+    return lease_end_ >= round_sent_at_[round_ % kRounds] + stretch_ * options_.lease;
   }
-  // A quorum has acknowledged this round, itself included.
-  void Acknowledged(uint64_t round);
+  // A quorum, itself included, has acknowledged this round and waits `stretch` leases.
+  void Acknowledged(uint64_t round, uint32_t stretch = 1);
   // True: the gate has just opened.
   [[nodiscard]] bool Open(Nanoseconds now);
   // Output may leave at this very moment. Asked for each frame.
@@ -56,6 +59,7 @@ class Gate {
   }
 
   [[nodiscard]] uint64_t round() const { return round_; }
+  [[nodiscard]] uint32_t stretch() const { return stretch_; }
   [[nodiscard]] Nanoseconds lease_end() const { return lease_end_; }
   [[nodiscard]] Nanoseconds next_heartbeat() const { return next_heartbeat_; }
   [[nodiscard]] bool open() const { return open_; }
@@ -65,7 +69,11 @@ class Gate {
  private:
   static constexpr size_t kRounds = 256;
 
+  void Restart();
+
   GateOptions options_;
+  uint32_t stretch_ = 1;
+  uint32_t lease_stretch_ = 1;  // that the current lease was granted with
   bool armed_ = false, open_ = false, surrendered_ = false;
   uint64_t round_ = 0;
   uint64_t first_countable_round_ = 1;

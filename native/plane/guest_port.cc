@@ -36,7 +36,8 @@ GuestPort::GuestPort(const PlaneOptions& options, Clock* clock, Replication* rep
       wire_(wire),
       watcher_(watcher),
       events_(events),
-      macs_(options.flows.vm_mac, options.flows.more_macs) {
+      macs_(options.flows.vm_mac, options.flows.more_macs),
+      lan_(options, wire) {
   recovered_op_ = delivered_op_ = noted_op_ = replication->last_op();
   if (rings_ == nullptr) return;
   normalised_.resize(FALCON_FRAME_MAX_BYTES);
@@ -150,6 +151,7 @@ int GuestPort::PollIngress(Nanoseconds now) {
 }
 
 bool GuestPort::TakeIngress(Frame frame, Nanoseconds now) {
+  if (lan_.Take(frame, now)) return true;
   const bool leading = replication_->leading();
   if (IsHeard(frame)) ++frames_heard_;
   if (frame.size() > 6 && std::memcmp(frame.data(), macs_.Of(frame).data(), 6) == 0) ++frames_come_;
@@ -348,6 +350,7 @@ void GuestPort::LookAhead(Op waiting, Nanoseconds now) {
 }
 
 bool GuestPort::DeliverFrame(std::span<const std::byte> frame, Nanoseconds now) {
+  lan_.Learn(frame);
   if (guest_ == GuestMode::kNone || passive()) return true;
   if (guest_ == GuestMode::kBooting) return false;
   if (deliver_.IsFull()) {
@@ -427,6 +430,8 @@ Nanoseconds GuestPort::NextDeadline(Nanoseconds now) const {
 void GuestPort::FillSnapshot(PlaneSnapshot* s) const {
   s->delivered_op = std::min(delivered_op_, std::max(replication_->commit_op(), recovered_op_));
   s->guest = guest_;
+  lan_.FillSnapshot(&s->lan);
+  s->lan.input_waits = ingress_held_;
   s->doorbells = deliver_.doorbells();
   s->frames_in = frames_in_;
   s->frames_out = frames_out_;

@@ -14,6 +14,7 @@
 #include "plane/gate.h"
 #include "plane/habits.h"
 #include "plane/input_batch.h"
+#include "plane/lan_probe.h"
 #include "plane/pace.h"
 #include "plane/plane_events.h"
 #include "plane/plane_types.h"
@@ -55,6 +56,7 @@ class GuestPort final : private FlowSink {
   void SetBuiltin(BuiltinService* builtin) { builtin_ = builtin; }
   // Its QEMU's; 0: it has none.
   void SetProcess(pid_t process) { use_.Watch(process); }
+  [[nodiscard]] LanProbe& lan() { return lan_; }
   [[nodiscard]] Op boot_op() const { return boot_op_; }
   [[nodiscard]] bool running() const { return guest_ == GuestMode::kRunning; }
 
@@ -233,6 +235,7 @@ class GuestPort final : private FlowSink {
   Op speaks_since_ = 0;
   uint64_t told_listener_ = 0;  // who has been told what this guest had said before
   CardMacs macs_;
+  LanProbe lan_;
   CardConsumer ingress_;
   CardProducer deliver_;
   CardConsumer egress_;

@@ -31,7 +31,9 @@ struct PeerWords {
   uint64_t entries_consumed;  // bytes of stream following_view
   uint64_t mail_consumed;     // bytes of the mailbox
   uint64_t delivered_op;      // the writer's guest has been given the log up to here
-  uint32_t reserved;
+  // Leases that the primary asks peers to wait, or that the writer waits after `echo_round`.
+  // Members of protocol 11 write 0, which counts as 1.
+  uint32_t stretch;
   uint32_t checksum;  // CRC32C of everything before
 };
 static_assert(sizeof(PeerWords) == 104);

@@ -26,6 +26,13 @@ namespace falcon {
 // When output may leave (output.release), as src/lib/release-mode.ts numbers it.
 enum class ReleaseMode : uint8_t { kImmediate, kCompared, kSynchronised };
 
+struct LanProbeOptions {
+  uint32_t cluster_id = 0;  // part of the members' MAC addresses
+  Nanoseconds interval = 250 * kMillisecond;
+  // IPv4, in network order. This host answers for them even without an uplink.
+  std::vector<uint32_t> host_addresses;
+};
+
 struct PlaneOptions {
   PeerId self = 0;
   size_t members = 1;                 // ids are below it, and all vote, until SetMembers
@@ -39,6 +46,7 @@ struct PlaneOptions {
   GateOptions gate;
   FlowOptions flows;
   IngressPoolOptions pool;
+  LanProbeOptions lan_probe;
   bool keep_unproposed = true;  // lan: flood
   // With flows.compared: what holds for most ports, and for some.
   ReleaseMode release = ReleaseMode::kCompared;
@@ -80,7 +88,8 @@ struct Relied {
 
 struct PlaneEvent {
   enum class Kind : uint8_t {
-    kPromised,      // view; tail in log_tail; at = heartbeat acked at (-1: never)
+    kPromised,      // view; tail in log_tail; at = heartbeat acked at (-1: never),
+                    // numbers[0] = its stretch
     kFollowing,     // view
     kLeading,       // view, op = view-start
     kMail,          // peer, op = generation of the connection, bytes
@@ -106,7 +115,7 @@ struct PlaneEvent {
     kTransferHeld,       // numbers[0] = op of the vm-sync that delivery stands behind
     kTransferSent,       // numbers = bytes, number of the last output that the state covers
     kTransferProgress,   // source: numbers = pages of disks that were passed, of all
-    kTransferArrived,    // numbers = op, boot op
+    kTransferArrived,    // numbers = op, boot op, 1 if the disks are applied atomically
     kTransferApplied,    // all pages are in place
     kTransferOutrun,     // the guest that was kept has missed too much: it is none any more
     kTransferInstalled,
@@ -157,6 +166,13 @@ struct StreamSnapshot {
   StreamTotals totals;
 };
 
+// Times are the oldest over all NICs; 0: never.
+struct LanSnapshot {
+  std::array<Nanoseconds, kMaxMembers> heard_at{};  // each member's last beacon
+  Nanoseconds answered_at = 0;                      // a neighbour's last ARP reply
+  bool input_waits = false;                         // the taps are not being read, on purpose
+};
+
 struct PlaneSnapshot {
   PlaneRole role = PlaneRole::kIdle;
   View promised_view = 0;
@@ -175,6 +191,7 @@ struct PlaneSnapshot {
   View heard_view = 0;  // of the last heartbeat that was acknowledged
   PeerId heard_from = 0;
   Nanoseconds heard_at = -1;
+  uint32_t heard_stretch = 1;
   GuestMode guest = GuestMode::kNone;
   size_t pool_frames = 0;
   FlowCounters flows;
@@ -201,6 +218,7 @@ struct PlaneSnapshot {
   Nanoseconds held_waited = 0;
   CommitTimes commit_times;
   StreamSnapshot stream;
+  LanSnapshot lan;
   bool behind = false;  // this guest was not waited for any longer (vm/flow_table.h)
   // Of the built-in service, where that is the guest.
   uint64_t service_frames = 0;

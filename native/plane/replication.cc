@@ -453,6 +453,7 @@ void Replication::FillSnapshot(PlaneSnapshot* s) const {
   s->heard_view = heard_view_;
   s->heard_from = heard_from_;
   s->heard_at = heard_at_;
+  s->heard_stretch = heard_stretch_;
   s->wal = wal_->counters();
   s->entries_proposed = entries_proposed_;
   s->commit_times = commit_timer_.times();

@@ -122,9 +122,10 @@ class Replication {
 
   // ---- heartbeats
   // Peers are told this round with the next words.
-  void TellRound(uint64_t round);
+  void TellRound(uint64_t round, uint32_t stretch);
   // The newest round that a quorum has acknowledged, this replica included.
-  [[nodiscard]] uint64_t AcknowledgedRound() const;
+  // Only members that wait at least `stretch` leases count.
+  [[nodiscard]] uint64_t AcknowledgedRound(uint32_t stretch) const;
   // All peers get words soon.
   void MarkWords();
 
@@ -214,7 +215,8 @@ class Replication {
 
   // leading
   Op view_start_op_ = 0;
-  uint64_t round_ = 0;  // of the heartbeats that peers are told
+  uint64_t round_ = 0;    // of the heartbeats that peers are told
+  uint32_t stretch_ = 1;  // of that round
   bool time_commits_ = false;
   Nanoseconds committed_at_ = 0;
   CommitTimer commit_timer_;
@@ -224,6 +226,7 @@ class Replication {
   PeerId heard_from_ = 0;
   Nanoseconds heard_at_ = -1;
   uint64_t heard_round_ = 0;
+  uint32_t heard_stretch_ = 1;
 
   uint64_t entries_proposed_ = 0, records_posted_ = 0, mail_dropped_ = 0;
 };

@@ -111,6 +111,7 @@ void Replication::FinishPromise() {
   event.last_view = log_.last_view();
   event.commit_op = commit_op_;
   event.at = heard_at_;
+  event.numbers[0] = heard_stretch_;
   event.table = log_.table();
 }
 

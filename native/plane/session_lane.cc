@@ -156,7 +156,13 @@ bool SessionLane::StandsBehind(Op op, std::span<const std::byte> payload) {
 }
 
 void SessionLane::Send(SessionId session, const std::string& path, bool passive) {
-  if (!InSession(session) || source_ == nullptr || port_->held_op() == 0) return;
+  if (!InSession(session) || source_ == nullptr) return;
+  if (source_->options().disks_only()) {
+    if (Status s = source_->Send(replication_->commit_op(), 0, path, {}); !s.ok())
+      Failed(session, s);
+    return;
+  }
+  if (port_->held_op() == 0) return;
   std::vector<std::byte> state;
   port_->CaptureState(&state, clock_->Now());
   if (Status s = source_->Send(port_->held_op(), port_->boot_op(), path, state); !s.ok())
@@ -197,7 +203,8 @@ void SessionLane::Apply(SessionId session) {
 
 // Delivery has to come to the vm-sync first: its entries are those of a guest that is gone.
 void SessionLane::GoOnApplying() {
-  if (!applying_ || port_->held_op() != target_->op()) return;
+  if (!applying_) return;
+  if (!target_->options().disks_only() && port_->held_op() != target_->op()) return;
   bool done = false;
   const Status status = target_->Apply(&done);
   applying_ = status.ok() && !done;
@@ -370,10 +377,10 @@ void SessionLane::TellArrival() {
   if (!arrived_ || target_ == nullptr) return;
   const bool known = port_->resting() ? replication_->commit_op() >= target_->op()
                                       : port_->held_op() == target_->op();
-  if (!known) return;
+  if (!known && !target_->options().disks_only()) return;
   arrived_ = false;
   Emit(PlaneEvent::Kind::kTransferArrived, target_->options().session).numbers = {
-      target_->op(), target_->boot_op()};
+      target_->op(), target_->boot_op(), target_->IsAtomic() ? 1U : 0U};
 }
 
 Nanoseconds SessionLane::NextDeadline(Nanoseconds now) const {

@@ -52,18 +52,27 @@ int Standby::Poll(Nanoseconds now) {
       End();
     }
   }
-  if (disks_.full()) ack_.syncs = disks_.syncs();
-  ack_waits_ = !acks_->Post(parts_, primary_, ack_);
+  Acknowledge();
   if (applying_) {
     Apply(now);
-    return done + 1;
+    ++done;
+    if (applying_) return done;
   }
-  if (const Status status = disks_.Poll(ack_.ended != 0, now); !status.ok()) {
+  const bool urgent = parts_.replication->forces();
+  if (const Status status = disks_.Poll(ack_.ended != 0, urgent, now); !status.ok()) {
     failed_ = true;
     End();
     parts_.events->Emit(PlaneEvent::Kind::kEpochLost).bytes = PlaneEvents::TextOf(status);
   }
+  Acknowledge();
   return done;
+}
+
+void Standby::Acknowledge() {
+  const uint64_t waits = parts_.replication->forces() ? disks_.first_volatile() : 0;
+  ack_.epoch = std::max(ack_.epoch, waits == 0 ? accepted_ : waits - 1);
+  if (disks_.full() || ack_.epoch < accepted_) ack_.syncs = disks_.syncs();
+  ack_waits_ = !acks_->Post(parts_, primary_, ack_);
 }
 
 EpochHeader Standby::ReceivedHeader() const {
@@ -97,14 +106,15 @@ Status Standby::Receive(Nanoseconds now, int* done) {
 Status Standby::Accept(Nanoseconds now) {
   if (Status s = ParseEpoch(received_, shape_, &epoch_); !s.ok()) return s;
   const EpochHeader& header = epoch_.header;
-  if (ack_.epoch != 0 && header.number != ack_.epoch + 1)
-    return {"SYNC_PEER", "an epoch is missing"};
+  if (accepted_ != 0 && header.number != accepted_ + 1) return {"SYNC_PEER", "an epoch is missing"};
   if (Status s = parts_.port->KeepEpoch(header.op, epoch_.port_state, now); !s.ok()) return s;
   device_bytes_ = header.device_bytes;
   const size_t whole_pages = (device_bytes_ + kPageBytes - 1) / kPageBytes * kPageBytes;
   devices_.resize(std::max(devices_.size(), whole_pages));
   epoch_at_ = receiving_since_;
-  ack_.epoch = header.number;
+  accepted_ = header.number;
+  const auto on_disk = [this](const PageChange& change) { return shape_.IsDisk(change.page); };
+  if (std::ranges::any_of(epoch_.changes, on_disk)) disks_.Expect(accepted_);
   ack_.consumed = ring_.consumed();
   applying_ = true;
   applied_ = 0;
@@ -137,7 +147,8 @@ Status Standby::WriteDevices() const {
 }
 
 Nanoseconds Standby::NextDeadline(Nanoseconds now) const {
-  const bool waits = ack_waits_ || (ack_.ended != 0 ? !settled() : disks_.full());
+  const bool waits =
+      ack_waits_ || (ack_.ended != 0 ? !settled() : disks_.full() || ack_.epoch < accepted_);
   return now + (waits ? kLook : kSecond);
 }
 

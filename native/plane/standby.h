@@ -1,5 +1,6 @@
 // A passive backup's end of the checkpoint stream. Its QEMU is paused. An epoch is received whole,
 // checked and acknowledged, and only then applied, so one that arrives in part changes nothing.
+// With `durability: disk`, the acknowledgement also waits until its disk pages are durable.
 #pragma once
 
 #include <memory>
@@ -39,6 +40,7 @@ class Standby {
   Status Receive(Nanoseconds now, int* done);
   Status Accept(Nanoseconds now);
   void Apply(Nanoseconds now);
+  void Acknowledge();
 
   StreamParts parts_;
   StreamAckWriter* acks_;
@@ -53,6 +55,7 @@ class Standby {
   ParsedEpoch epoch_;
   size_t applied_ = 0;
   bool applying_ = false;
+  uint64_t accepted_ = 0;  // the last epoch that is here whole
   StreamAck ack_;
   bool ack_waits_ = false;
 

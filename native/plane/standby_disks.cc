@@ -5,7 +5,7 @@
 namespace falcon {
 namespace {
 
-// A failover writes what has gathered, and a power cut on this host loses it.
+// With `durability: memory`. A failover writes what has gathered, and a power cut loses it.
 constexpr Nanoseconds kBatchAge = 250 * kMillisecond;
 
 }  // namespace
@@ -22,6 +22,12 @@ StandbyDisks::StandbyDisks(const TransferOptions& session, size_t batch_pages, A
   });
 }
 
+void StandbyDisks::Expect(uint64_t epoch) {
+  if (gathering_ == 0) gathering_ = epoch;
+}
+
+uint64_t StandbyDisks::first_volatile() const { return writing_ != 0 ? writing_ : gathering_; }
+
 std::byte* StandbyDisks::Place(uint64_t page, Nanoseconds now) {
   if (batch_ == nullptr) {
     batch_ = std::make_shared<DiskBatch>();
@@ -36,9 +42,10 @@ std::byte* StandbyDisks::Place(uint64_t page, Nanoseconds now) {
   return batch_->contents.data() + place->second * kPageBytes;
 }
 
-Status StandbyDisks::Poll(bool closing, Nanoseconds now) {
+Status StandbyDisks::Poll(bool closing, bool urgent, Nanoseconds now) {
   if (closed_) return Ok();
   const bool idle = work_.done();
+  if (writer_->journal.records() == batches_) writing_ = 0;
   const uint64_t before = std::exchange(syncs_, writer_->journal.syncs());
   if (idle || syncs_ != before || moved_at_ == 0) moved_at_ = now;
   waited_ = now - moved_at_;
@@ -49,10 +56,12 @@ Status StandbyDisks::Poll(bool closing, Nanoseconds now) {
     aside_->Do([writer = std::move(writer_), batch = std::move(batch_)] {});
     return status;
   }
-  const bool due = batch_ != nullptr && (full() || now - batch_since_ >= kBatchAge);
+  const bool due = batch_ != nullptr && (urgent || full() || now - batch_since_ >= kBatchAge);
   if (!due && !closing) return Ok();
   closing_ = closing;
   places_.clear();
+  writing_ = std::exchange(gathering_, 0);
+  if (batch_ != nullptr) ++batches_;
   work_ = aside_->Do([writer = writer_, batch = std::exchange(batch_, nullptr), closing] {
     if (batch != nullptr) writer->status = writer->journal.Commit(*batch);
     if (closing && writer->status.ok()) writer->status = writer->journal.Close();

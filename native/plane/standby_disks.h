@@ -1,5 +1,5 @@
 // The disks of a passive backup. Pages of whole epochs gather in memory, and go to the images in
-// batches through a journal, on a thread of their own: an acknowledgement waits for no disk.
+// batches through a journal, on a thread of their own.
 #pragma once
 
 #include <memory>
@@ -17,11 +17,17 @@ class StandbyDisks {
   // Those of the session, which may have none. A batch is due at `batch_pages`.
   StandbyDisks(const TransferOptions& session, size_t batch_pages, Aside* aside);
 
+  // This epoch has disk pages. They are placed before the next Poll.
+  void Expect(uint64_t epoch);
   // Where the content of a page goes, counted through all disks. Valid until the next call.
   [[nodiscard]] std::byte* Place(uint64_t page, Nanoseconds now);
   // Only between two epochs. With `closing` all is written, and the images are left to others.
   // Errors: DISK_FAILED, once; nothing is written after it.
-  Status Poll(bool closing, Nanoseconds now);
+  // With `urgent` a batch is written as soon as the one before is.
+  Status Poll(bool closing, bool urgent, Nanoseconds now);
+
+  // The first epoch whose pages a power cut would lose; 0: none.
+  [[nodiscard]] uint64_t first_volatile() const;
 
   // The next epoch has to wait.
   [[nodiscard]] bool full() const { return places_.size() >= batch_pages_; }
@@ -44,6 +50,9 @@ class StandbyDisks {
   std::shared_ptr<DiskBatch> batch_;
   std::unordered_map<uint64_t, size_t> places_;
   Nanoseconds batch_since_ = 0;
+  // The first epochs of `batch_` and of the batch whose record is being written; 0: there is none.
+  uint64_t gathering_ = 0, writing_ = 0;
+  uint64_t batches_ = 0;
   uint64_t syncs_ = 0;
   Nanoseconds moved_at_ = 0, waited_ = 0;
   bool closing_ = false;

@@ -67,7 +67,7 @@ struct TransferOptions {
   int digest_threads = DigesterOptions::kAuto;
   bool reserve_inbox = true;
   std::string ram_path, inbox_path, state_path;
-  std::string journal_path;  // target that becomes passive: of its disks (pages/disk_journal.h)
+  std::string journal_path;  // target: of its disks (pages/disk_journal.h)
   // Target: what comes is kept here until all of it is there, if there is room; empty: nowhere.
   std::string beside_path;
   // Target: stage what comes even without room for all of the memory, and fail if that runs out.
@@ -84,6 +84,8 @@ struct TransferOptions {
   [[nodiscard]] size_t pages() const;
   // The pages of the disks that such a bitmap names. What it does not cover counts as changed.
   [[nodiscard]] PageSet DiskPages(std::span<const std::byte> changes) const;
+  // No guest runs on either side, so the session needs no vm-sync entry.
+  [[nodiscard]] bool disks_only() const { return ram_bytes == 0 && !disks.empty(); }
   // The region of the source's inbox.
   [[nodiscard]] RegionId SourceInbox() const;
 };
@@ -224,6 +226,8 @@ class TransferTarget : public TransferSession {
   // Once all has arrived: puts some of it in place. *done: all is. Errors: DISK_FAILED; the guest
   // is a mixture then.
   virtual Status Apply(bool* done) = 0;
+  // As DiskTarget::IsAtomic.
+  [[nodiscard]] virtual bool IsAtomic() const = 0;
   [[nodiscard]] virtual Op op() const = 0;
   [[nodiscard]] virtual Op boot_op() const = 0;
   // The pages of this guest that may hold something.

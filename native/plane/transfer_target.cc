@@ -57,7 +57,8 @@ class Target final : public TransferTarget {
     const size_t bytes = TargetInboxBytes(pages_);
     if (Status s = inbox_.Make(options_.inbox_path, bytes, options_.reserve_inbox); !s.ok())
       return s;
-    if (Status s = inbox_.Lock(*fabric_); !s.ok() || pages_ == 0) return s;
+    if (Status s = inbox_.Lock(*fabric_); !s.ok()) return s;
+    if (pages_ == 0) return disks_ == nullptr ? Ok() : disks_->Open();
     const Status opened =
         options_.parts->Open(options_.ram_path, options_.ram_bytes, options_.digest_threads);
     if (!opened.ok()) return opened;
@@ -108,6 +109,7 @@ class Target final : public TransferTarget {
     *done = stage_.Apply(kAppliedPages);
     return *done && disks_ != nullptr ? disks_->Apply(done) : Ok();
   }
+  [[nodiscard]] bool IsAtomic() const override { return disks_ != nullptr && disks_->IsAtomic(); }
   [[nodiscard]] bool busy() const override { return step_ != Step::kDone; }
   [[nodiscard]] bool patient() const override {
     return !still_ && (disks_ == nullptr || !disks_->still());

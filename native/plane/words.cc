@@ -74,6 +74,7 @@ void Replication::TakeWords(PeerLink& peer, const PeerWords& words) {
   heard_view_ = words.leading_view;
   heard_from_ = peer.id;
   heard_round_ = words.heartbeat_round;
+  heard_stretch_ = std::max(words.stretch, 1U);
   heard_at_ = clock_->Now();
   peer.words_dirty = true;
 }
@@ -133,6 +134,7 @@ void Replication::FillWords(const PeerLink& peer, PeerWords* words) const {
   if (role_ == PlaneRole::kLeading) {
     words->leading_view = promised_view_;
     words->heartbeat_round = round_;
+    words->stretch = stretch_;
     words->commit_op = commit_op_;
   }
   if (role_ == PlaneRole::kFollowing && primary_ == peer.id) {
@@ -143,6 +145,7 @@ void Replication::FillWords(const PeerLink& peer, PeerWords* words) const {
   if (heard_from_ == peer.id && heard_view_ == promised_view_) {
     words->echo_view = heard_view_;
     words->echo_round = heard_round_;
+    words->stretch = heard_stretch_;
   }
   words->mail_consumed = peer.mail_in.consumed();
   words->delivered_op = paced_op_;
@@ -156,19 +159,21 @@ void Replication::FillAck(const PeerLink& peer, PeerAck* ack) const {
   ack->mark = AckMark(peer.connection, promised_view_, *ack);
 }
 
-void Replication::TellRound(uint64_t round) {
+void Replication::TellRound(uint64_t round, uint32_t stretch) {
   round_ = round;
+  stretch_ = stretch;
   MarkWords();
 }
 
-uint64_t Replication::AcknowledgedRound() const {
+uint64_t Replication::AcknowledgedRound(uint32_t stretch) const {
   std::array<uint64_t, kMaxMembers> echoed{};
   for (PeerId i = 0; i < members(); ++i) {
     if (!Votes(i)) continue;
     const PeerLink* peer = peers_[i].get();
     if (peer == nullptr) {
       echoed[i] = round_;
-    } else if (peer->up && peer->words.echo_view == promised_view_) {
+    } else if (peer->up && peer->words.echo_view == promised_view_ &&
+               std::max(peer->words.stretch, 1U) >= stretch) {
       echoed[i] = std::min(peer->words.echo_round, round_);
     }
   }

@@ -99,7 +99,9 @@ bool CardProducer::PushNow(Frame frame) {
 
 void CardProducer::Look(Nanoseconds now) {
   now_ = now;
-  if (cards_.size() == 1) return;
+  // The rings' heads are in the guest's cache lines.
+  if (cards_.size() == 1 && now < next_look_) return;
+  next_look_ = now + kMillisecond;
   for (Card& card : cards_) {
     const uint64_t taken = card.ring.taken();
     if (taken != card.taken) card.took_at = now;
@@ -112,8 +114,6 @@ void CardProducer::Look(Nanoseconds now) {
   Nanoseconds took_at = 0;
   for (const Card& card : cards_) took_at = std::max(took_at, card.took_at);
   const auto stuck = [now](const Card& card) { return now - card.since >= kDeaf; };
-  // If all have frames and none takes any, the guest does not run.
-  if (std::ranges::all_of(cards_, stuck)) return;
   for (Card& card : cards_) {
     const bool others_take = took_at > card.since + kDeaf / 2;
     if (stuck(card) && (others_take || now - card.since >= kDeafAlone)) card.deaf = true;
@@ -134,13 +134,13 @@ bool CardProducer::WaitForRoom() {
 }
 
 bool CardProducer::Empty() const {
-  return std::ranges::all_of(cards_,
-                             [](const Card& card) { return card.deaf || card.ring.Empty(); });
+  return std::ranges::all_of(cards_, [this](const Card& card) {
+    return card.deaf || card.ring.Empty() || now_ - card.since >= kDeaf;
+  });
 }
 
 Nanoseconds CardProducer::NextLook(Nanoseconds now) const {
   Nanoseconds next = std::numeric_limits<Nanoseconds>::max();
-  if (cards_.size() == 1) return next;
   for (const Card& card : cards_) {
     if (!card.deaf && !card.ring.Empty()) next = std::min(next, card.since + kDeaf);
   }

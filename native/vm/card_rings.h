@@ -41,7 +41,7 @@ class CardConsumer {
 // theirs. So one that has taken nothing for kDeaf, while it had frames and another one took some,
 // is not waited for: what has no room before it is lost, as before any card. A guest that stands
 // still takes nothing either, and is waited for: that others take something tells the two apart,
-// or, where there is nothing for them, a long time.
+// or kDeafAlone does: a guest in a boot menu or a rescue shell takes nothing on any card.
 class CardProducer {
  public:
   static constexpr Nanoseconds kDeaf = 500 * kMillisecond;
@@ -60,7 +60,7 @@ class CardProducer {
   [[nodiscard]] bool IsFull() const;
   // Asks to be woken when cards have taken something; true if there is room already.
   [[nodiscard]] bool WaitForRoom();
-  // The cards that are waited for have taken everything.
+  // Each card has taken everything, or nothing for kDeaf.
   [[nodiscard]] bool Empty() const;
   // While Empty() or IsFull() may change by time alone: when to look again.
   [[nodiscard]] Nanoseconds NextLook(Nanoseconds now) const;
@@ -92,7 +92,7 @@ class CardProducer {
   std::vector<Card> cards_;
   bool in_burst_ = false;
   AckRun acks_;
-  Nanoseconds now_ = 0;
+  Nanoseconds now_ = 0, next_look_ = 0;
   std::vector<std::byte> untagged_;
 };
 

@@ -16,6 +16,7 @@ import type {
   TransferOpen,
 } from '../ports/data-plane.js';
 import type { NativeCounters, NativeEvent } from './native.js';
+import { progressBuffer, progressMembers, readProgress, timeOf } from './plane-progress.js';
 
 const nsPerMs = 1e6;
 const guestModes = { none: 0, booting: 1, running: 2 } as const;
@@ -88,6 +89,15 @@ export class NativePlane implements DataPlane {
   }
   setTimes(heartbeatMs: number, leaseMs: number): void {
     this.command('setTimes', heartbeatMs * nsPerMs, leaseMs * nsPerMs);
+  }
+  setStretch(stretch: number): void {
+    this.command('setStretch', stretch);
+  }
+  keepLogFrom(op: number): void {
+    this.command('keepLogFrom', op);
+  }
+  probeLan(members: number, asks: boolean): void {
+    this.command('probeLan', members, Number(asks));
   }
   setMembers(members: number, voters: number): void {
     this.command('setMembers', members, voters);
@@ -213,135 +223,6 @@ export class NativePlane implements DataPlane {
   }
 }
 
-/** The addon's kProgressFields, in its order; a test compares the two. */
-export const progressFields = [
-  'role',
-  'promisedView',
-  'lastOp',
-  'durableOp',
-  'commitOp',
-  'deliveredOp',
-  'leaseEndNs',
-  'gate',
-  'heardView',
-  'heardFrom',
-  'heardAtNs',
-  'guest',
-  'baseOp',
-  'baseView',
-  'baseChecksum',
-  'committedView',
-  'committedChecksum',
-  'framesHeard',
-  'behind',
-  'heldSinceNs',
-  'heldRule',
-  'heldUnsaid',
-  'heldDiffering',
-  'askedSinceNs',
-  'refusesSinceNs',
-  'forced',
-  'voters',
-  'leftFrames',
-  'leftWaitNs',
-  'streamSupported',
-  'streamFed',
-  'streamLate',
-  'streamCurrent',
-  'mustReplay',
-  'disksHang',
-  'epochs',
-  'epochPages',
-  'epochBytes',
-  'epochPauseNs',
-  'olderBranch',
-  'olderFirst',
-  'olderLast',
-  'newerBranch',
-  'newerFirst',
-  'newerLast',
-] as const;
-export const progressMembers = 8;
-const roles = ['idle', 'leading', 'following'] as const;
-const gates = ['closed', 'armed', 'open'] as const;
-const guests = ['none', 'booting', 'running', 'passive'] as const;
-
-type ProgressField = (typeof progressFields)[number];
-const at = Object.fromEntries(progressFields.map((name, index) => [name, index])) as Record<
-  ProgressField,
-  number
->;
-
-function timeOf(ns: number): number | null {
-  return ns > 0 ? ns / nsPerMs : null;
-}
-
-/** What a progress call has filled. */
-export function readProgress(numbers: Float64Array): PlaneProgress {
-  const of = (index: number): number => numbers[index] ?? 0;
-  const acked: (number | null)[] = [];
-  const wordsAt: (number | null)[] = [];
-  for (let index = progressFields.length; acked.length < progressMembers; index++) {
-    acked.push(of(index) < 0 ? null : of(index));
-    wordsAt.push(timeOf(of(index + progressMembers)));
-  }
-  const heardAt = of(at.heardAtNs) / nsPerMs;
-  return {
-    role: roles[of(at.role)] ?? 'idle',
-    promisedView: of(at.promisedView),
-    lastOp: of(at.lastOp),
-    durableOp: of(at.durableOp),
-    commitOp: of(at.commitOp),
-    deliveredOp: of(at.deliveredOp),
-    base: { op: of(at.baseOp), view: of(at.baseView), checksum: of(at.baseChecksum) },
-    committed: { op: of(at.commitOp), view: of(at.committedView), checksum: of(at.committedChecksum) },
-    acked,
-    wordsAt,
-    leaseEndsAt: timeOf(of(at.leaseEndNs)),
-    gate: gates[of(at.gate)] ?? 'closed',
-    heard: heardAt >= 0 ? { view: of(at.heardView), from: of(at.heardFrom), at: heardAt } : null,
-    guest: guests[of(at.guest)] ?? 'none',
-    framesHeard: of(at.framesHeard),
-    behind: of(at.behind) !== 0,
-    heldSince: timeOf(of(at.heldSinceNs)),
-    heldRule: of(at.heldRule),
-    heldUnsaid: of(at.heldUnsaid),
-    heldDiffering: of(at.heldDiffering),
-    askedSince: timeOf(of(at.askedSinceNs)),
-    refusesSince: timeOf(of(at.refusesSinceNs)),
-    forced: of(at.forced) !== 0,
-    voters: of(at.voters),
-    left: { frames: of(at.leftFrames), heldMs: of(at.leftWaitNs) / nsPerMs },
-    stream: readStream(of),
-  };
-}
-
-function readStream(of: (index: number) => number): PlaneProgress['stream'] {
-  const branches = [
-    [of(at.olderBranch), of(at.olderFirst), of(at.olderLast)],
-    [of(at.newerBranch), of(at.newerFirst), of(at.newerLast)],
-  ] as const;
-  return {
-    supported: of(at.streamSupported) !== 0,
-    fed: of(at.streamFed),
-    late: of(at.streamLate),
-    current: of(at.streamCurrent),
-    mustReplay: of(at.mustReplay) !== 0,
-    disksHang: of(at.disksHang) !== 0,
-    lineage: branches.filter((branch) => branch[0] !== 0),
-    totals: {
-      epochs: of(at.epochs),
-      pages: of(at.epochPages),
-      bytes: of(at.epochBytes),
-      pauseMs: of(at.epochPauseNs) / nsPerMs,
-    },
-  };
-}
-
-export function progressBuffer(): Float64Array {
-  return new Float64Array(progressFields.length + 2 * progressMembers);
-}
-
 function flatten(counters: NativeCounters): Record<string, number> {
   const flat: Record<string, number> = {};
   for (const [key, value] of Object.entries(counters)) {
@@ -372,6 +253,7 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
           table: event.table ?? [],
         },
         heartbeatAckedAt: event.atNs >= 0 ? event.atNs / nsPerMs : null,
+        stretch: event.stretch ?? 1,
       };
     case 'following':
       return { type: 'following', view };
@@ -452,6 +334,7 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
         session: op,
         op: event.numbers?.[0] ?? 0,
         bootOp: event.numbers?.[1] ?? 0,
+        atomic: event.numbers?.[2] === 1,
       };
     case 'transfer-verified':
       return {

@@ -21,6 +21,7 @@ export interface NativeEvent {
   readonly table?: { view: number; firstOp: number }[];
   readonly numbers?: number[];
   readonly beside?: number;
+  readonly stretch?: number;
   readonly pending?: number;
 }
 
@@ -75,6 +76,12 @@ export interface NativePlaneOptions {
   readonly leaseNs: number;
   readonly deciderStallNs: number;
   readonly keepUnproposed: boolean;
+  /** As LanProbeOptions of native/plane/plane_types.h. */
+  readonly lanProbe?: {
+    readonly clusterId: number;
+    readonly intervalNs: number;
+    readonly hostAddresses: readonly Uint8Array[];
+  };
   /** Output waits until another guest has the state that it tells of. */
   readonly synchronised: boolean;
   /** With `synchronised`: or until others have said the same. */
@@ -189,6 +196,8 @@ export interface NativeRecovered {
   readonly lastOp: number;
   readonly lastView: number;
   readonly table: { view: number; firstOp: number }[];
+  /** The last in-sync and vm-boot entries, ascending. */
+  readonly setEntries: { op: number; kind: number; payload: Uint8Array }[];
   readonly tornBytes: number;
   readonly damaged: boolean;
   readonly damagedAfterOp: number;
@@ -200,7 +209,7 @@ export interface NativeReplica {
   command(name: string, ...args: (number | Uint8Array)[]): boolean;
   connect(peer: number, connection: Uint8Array, descriptor: Uint8Array): void;
   tick(): void;
-  /** Fills `into`: see native-plane.ts for the order. */
+  /** Fills `into`: see plane-progress.ts for the order. */
   progress(into: Float64Array): void;
   counters(): NativeCounters;
   latencies(): Latencies;

@@ -55,6 +55,12 @@ export interface DataPlane extends StreamCommands {
   openGate(view: View): void;
   /** What this replica leads by. It counts at once, also for what others have acknowledged before. */
   setTimes(heartbeatMs: number, leaseMs: number): void;
+  /** Heartbeats ask peers to wait so many leases. The lease is that long once a majority has agreed. */
+  setStretch(stretch: number): void;
+  /** The log on disk keeps this entry and all later ones; 0: none in particular. */
+  keepLogFrom(op: Op): void;
+  /** These members, as bits, get beacons over the VM's LAN. With `asks`, neighbours get ARP probes too. */
+  probeLan(members: number, asks: boolean): void;
   /** Whether an entry must be on disk before it is acknowledged. `forced` of PlaneProgress tells when all of the log is. */
   setForce(force: boolean): void;
   /** From now on ids are below `members`, and commits and leases take a majority of `voters` (bits). */
@@ -189,7 +195,7 @@ export interface TransferOpen {
   readonly peer: NodeId;
   readonly role: 'source' | 'target';
   readonly key: Uint8Array;
-  /** The file that the guest's memory is, and its size in bytes; empty and 0: the guest has none. */
+  /** The file that the guest's memory is, and its size in bytes; empty and 0: it has none, or only the disks are synced. */
   readonly ram: string;
   readonly ramBytes: number;
   readonly disks: readonly DiskPlace[];
@@ -210,7 +216,7 @@ export interface TransferOpen {
   readonly mustStage?: boolean;
   /** Target that is not `based`: a bit for each MiB of the disks that has changed since a common generation. Absent: compare all. */
   readonly diskChanges?: Uint8Array | undefined;
-  /** Target that becomes passive: the file through which epochs reach its disks. */
+  /** Target: the file through which staged pages and epochs reach its disks. */
   readonly journal?: string | undefined;
 }
 
@@ -221,6 +227,8 @@ export type PlaneEvent =
       readonly view: View;
       readonly tail: LogTail;
       readonly heartbeatAckedAt: number | null;
+      /** Of that heartbeat. */
+      readonly stretch: number;
     }
   | { readonly type: 'following'; readonly view: View }
   | { readonly type: 'leading'; readonly view: View; readonly startOp: Op }
@@ -305,6 +313,8 @@ export type PlaneEvent =
       readonly session: SessionId;
       readonly op: Op;
       readonly bootOp: Op;
+      /** A power cut during `transferApply` leaves the disks as they were, or complete. */
+      readonly atomic: boolean;
     }
   | { readonly type: 'transfer-applied'; readonly session: SessionId }
   /** The guest that was to stay what it is has missed more than there is room for: it is none any more. */
@@ -350,7 +360,12 @@ export interface PlaneProgress {
   readonly leaseEndsAt: number | null;
   readonly gate: 'open' | 'armed' | 'closed';
   /** The last heartbeat that was acknowledged; null: none yet. */
-  readonly heard: { readonly view: View; readonly from: NodeId; readonly at: number } | null;
+  readonly heard: {
+    readonly view: View;
+    readonly from: NodeId;
+    readonly at: number;
+    readonly stretch: number;
+  } | null;
   readonly guest: GuestMode | 'passive';
   /** Frames for the VM that this replica's tap has shown, since its start. Taps that hear the same network count alike. */
   readonly framesHeard: number;
@@ -374,4 +389,11 @@ export interface PlaneProgress {
   /** Running totals of output that has left. */
   readonly left: { readonly frames: number; readonly heldMs: number };
   readonly stream: StreamProgress;
+  readonly lan: {
+    /** When each member's beacon, and a neighbour's ARP reply, last came on all NICs; 0: never. */
+    readonly beaconAt: readonly number[];
+    readonly answeredAt: number;
+    /** The taps are not being read, on purpose. */
+    readonly inputWaits: boolean;
+  };
 }

@@ -145,16 +145,22 @@ TEST(a_card_that_is_switched_off_keeps_nobody_waiting) {
   CHECK(!guest.deliver.Empty() && guest.deliver.Push(Tagged(Plain(1), 1)));
 }
 
-TEST(a_guest_that_stands_still_is_waited_for) {
-  Guest guest;
-  guest.deliver.Look(kStart);
-  CHECK(guest.deliver.Push(Tagged(Plain(2), 1)));
-  // There is nothing for the other card, which tells nothing.
-  guest.deliver.Look(kStart + 2 * CardProducer::kDeaf);
-  CHECK(!guest.deliver.Empty());
-  CHECK(guest.deliver.Push(Plain(1)));
-  guest.deliver.Look(kStart + CardProducer::kDeafAlone + 2 * CardProducer::kDeaf);
-  CHECK(!guest.deliver.Empty());
+TEST(a_guest_that_takes_nothing_ends_every_wait) {
+  for (const size_t cards : {1, 2}) {
+    VmRings rings;
+    REQUIRE(rings.Make(size_t{1} << 19, cards).ok());
+    CardProducer deliver;
+    deliver.Attach(rings, FALCON_RING_DELIVER);
+    deliver.Look(kStart);
+    while (!deliver.IsFull()) REQUIRE(deliver.Push(Plain(1)));
+    deliver.Look(kStart + CardProducer::kDeaf / 2);
+    CHECK(!deliver.Empty());
+    // A failover ends. No frame is dropped yet: the guest may only stand still.
+    deliver.Look(kStart + CardProducer::kDeaf);
+    CHECK(deliver.Empty() && deliver.IsFull());
+    deliver.Look(kStart + CardProducer::kDeafAlone);
+    CHECK(!deliver.IsFull() && !deliver.Push(Plain(1)));
+  }
 }
 
 // A connection by the second card: whatever is made of its frames has that card's address and tag.

@@ -88,6 +88,8 @@ bool IsDiskFailure(const falcon::Status& status) {
 const std::vector<std::string> kCommitCalls = {
     "write journal", "write journal", "fsync journal", "write a",       "write a",
     "fsync a",       "write b",       "fsync b",       "write journal", "fsync journal"};
+// The first so many make the record durable.
+constexpr size_t kRecordCalls = 3;
 
 }  // namespace
 
@@ -114,9 +116,11 @@ TEST(a_failure_at_any_step_leaves_a_batch_boundary_or_the_record) {
     Host host;
     REQUIRE(host.Open().ok());
     failing_call = step;
-    CHECK(IsDiskFailure(host.journal.Commit(GoldenBatch())));
-    CHECK(IsDiskFailure(host.journal.Commit(GoldenBatch())));
+    const bool closing = step == kCommitCalls.size();
+    CHECK(IsDiskFailure(host.journal.Commit(GoldenBatch())) != closing);
+    CHECK(host.journal.records() == (step > kRecordCalls ? 1 : 0));
     CHECK(IsDiskFailure(host.journal.Close()));
+    CHECK(IsDiskFailure(host.journal.Commit(GoldenBatch())));
     CHECK(calls.size() == step);
     if (host.images() == ImagesBefore() || host.images() == ImagesAfter()) continue;
     ++torn;

@@ -67,6 +67,21 @@ TEST(a_lease_becomes_shorter_at_once_and_longer_by_the_next_round) {
   CHECK(l.gate.lease_end() == 0 && !l.gate.MayRelease(l.now));
 }
 
+TEST(a_stretched_lease_needs_peers_that_wait_as_long) {
+  Leader l;
+  l.gate.SetStretch(4);
+  l.Round(0);
+  CHECK(l.gate.lease_end() == l.now + kOptions.lease && !l.gate.Level());
+  l.gate.Acknowledged(l.gate.round(), 4);
+  CHECK(l.gate.lease_end() == l.now + 4 * kOptions.lease && l.gate.Level());
+  l.gate.SetStretch(2);
+  CHECK(l.gate.lease_end() == l.now + 2 * kOptions.lease);
+  // Its sender may have heard a round with the lower factor since.
+  l.gate.SetStretch(4);
+  l.gate.Acknowledged(l.gate.round(), 4);
+  CHECK(l.gate.lease_end() == l.now + 2 * kOptions.lease);
+}
+
 TEST(without_decisions_there_are_no_heartbeats) {
   Leader l;
   const Nanoseconds decided = l.now;

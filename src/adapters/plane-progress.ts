@@ -1,0 +1,142 @@
+/** The data plane's progress, which the addon hands over as plain numbers on every tick. */
+import type { PlaneProgress } from '../ports/data-plane.js';
+
+const nsPerMs = 1e6;
+
+/** The addon's kProgressFields, in its order; a test compares the two. */
+export const progressFields = [
+  'role',
+  'promisedView',
+  'lastOp',
+  'durableOp',
+  'commitOp',
+  'deliveredOp',
+  'leaseEndNs',
+  'gate',
+  'heardView',
+  'heardFrom',
+  'heardAtNs',
+  'guest',
+  'baseOp',
+  'baseView',
+  'baseChecksum',
+  'committedView',
+  'committedChecksum',
+  'framesHeard',
+  'behind',
+  'heldSinceNs',
+  'heldRule',
+  'heldUnsaid',
+  'heldDiffering',
+  'askedSinceNs',
+  'refusesSinceNs',
+  'forced',
+  'voters',
+  'leftFrames',
+  'leftWaitNs',
+  'streamSupported',
+  'streamFed',
+  'streamLate',
+  'streamCurrent',
+  'mustReplay',
+  'disksHang',
+  'epochs',
+  'epochPages',
+  'epochBytes',
+  'epochPauseNs',
+  'olderBranch',
+  'olderFirst',
+  'olderLast',
+  'newerBranch',
+  'newerFirst',
+  'newerLast',
+  'heardStretch',
+  'lanAnsweredAtNs',
+  'inputWaits',
+] as const;
+export const progressMembers = 8;
+const roles = ['idle', 'leading', 'following'] as const;
+const gates = ['closed', 'armed', 'open'] as const;
+const guests = ['none', 'booting', 'running', 'passive'] as const;
+
+type ProgressField = (typeof progressFields)[number];
+const at = Object.fromEntries(progressFields.map((name, index) => [name, index])) as Record<
+  ProgressField,
+  number
+>;
+
+export function timeOf(ns: number): number | null {
+  return ns > 0 ? ns / nsPerMs : null;
+}
+
+/** What a progress call has filled. */
+export function readProgress(numbers: Float64Array): PlaneProgress {
+  const of = (index: number): number => numbers[index] ?? 0;
+  const acked: (number | null)[] = [];
+  const wordsAt: (number | null)[] = [];
+  const beaconAt: number[] = [];
+  for (let index = progressFields.length; acked.length < progressMembers; index++) {
+    acked.push(of(index) < 0 ? null : of(index));
+    wordsAt.push(timeOf(of(index + progressMembers)));
+    beaconAt.push(of(index + 2 * progressMembers) / nsPerMs);
+  }
+  const heardAt = of(at.heardAtNs) / nsPerMs;
+  return {
+    role: roles[of(at.role)] ?? 'idle',
+    promisedView: of(at.promisedView),
+    lastOp: of(at.lastOp),
+    durableOp: of(at.durableOp),
+    commitOp: of(at.commitOp),
+    deliveredOp: of(at.deliveredOp),
+    base: { op: of(at.baseOp), view: of(at.baseView), checksum: of(at.baseChecksum) },
+    committed: { op: of(at.commitOp), view: of(at.committedView), checksum: of(at.committedChecksum) },
+    acked,
+    wordsAt,
+    leaseEndsAt: timeOf(of(at.leaseEndNs)),
+    gate: gates[of(at.gate)] ?? 'closed',
+    heard:
+      heardAt >= 0
+        ? { view: of(at.heardView), from: of(at.heardFrom), at: heardAt, stretch: of(at.heardStretch) }
+        : null,
+    guest: guests[of(at.guest)] ?? 'none',
+    framesHeard: of(at.framesHeard),
+    behind: of(at.behind) !== 0,
+    heldSince: timeOf(of(at.heldSinceNs)),
+    heldRule: of(at.heldRule),
+    heldUnsaid: of(at.heldUnsaid),
+    heldDiffering: of(at.heldDiffering),
+    askedSince: timeOf(of(at.askedSinceNs)),
+    refusesSince: timeOf(of(at.refusesSinceNs)),
+    forced: of(at.forced) !== 0,
+    voters: of(at.voters),
+    left: { frames: of(at.leftFrames), heldMs: of(at.leftWaitNs) / nsPerMs },
+    stream: readStream(of),
+    lan: { beaconAt, answeredAt: of(at.lanAnsweredAtNs) / nsPerMs, inputWaits: of(at.inputWaits) !== 0 },
+  };
+}
+
+function readStream(of: (index: number) => number): PlaneProgress['stream'] {
+  const branches = [
+    [of(at.olderBranch), of(at.olderFirst), of(at.olderLast)],
+    [of(at.newerBranch), of(at.newerFirst), of(at.newerLast)],
+  ] as const;
+  return {
+    supported: of(at.streamSupported) !== 0,
+    fed: of(at.streamFed),
+    late: of(at.streamLate),
+    current: of(at.streamCurrent),
+    mustReplay: of(at.mustReplay) !== 0,
+    disksHang: of(at.disksHang) !== 0,
+    lineage: branches.filter((branch) => branch[0] !== 0),
+    totals: {
+      epochs: of(at.epochs),
+      pages: of(at.epochPages),
+      bytes: of(at.epochBytes),
+      pauseMs: of(at.epochPauseNs) / nsPerMs,
+    },
+  };
+}
+
+export function progressBuffer(): Float64Array {
+  return new Float64Array(progressFields.length + 3 * progressMembers);
+}
