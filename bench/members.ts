@@ -13,6 +13,7 @@ import { defaultRdma, defaultVerbs } from '../src/api/config.js';
 import type { fabrics } from '../src/api/config.js';
 import { transferOptions } from '../src/transfer/defaults.js';
 import { unguarded } from '../src/engine/guard.js';
+import { unprobed } from '../src/engine/readiness.js';
 import { ReplicaEngine } from '../src/engine/replica.js';
 import { bounds } from '../src/lib/bounds.js';
 import { Random } from '../src/lib/random.js';
@@ -160,6 +161,11 @@ function startMember(index: number, place: Place, c: LoadCase, broken: (why: str
       outputs: { waitMs: 1000, primaryDiverged: 'heal-backups' },
       release: 'immediate',
       guard: unguarded,
+      patience: { ceilingMs: 0, falseAlarmMs: 0, calmMs: 0 },
+      readiness: unprobed,
+      lastSync: { bootMs: 0, offMs: 0 },
+      setRenewalEntries: Infinity,
+      holdsAllOutput: false,
       lan: { deafMs: 1000, framesMin: 3 },
     },
     {

@@ -27,6 +27,10 @@ export class BuiltinGuest implements GuestRunner {
     return Promise.resolve();
   }
 
+  ping(): Promise<void> {
+    return Promise.resolve();
+  }
+
   freeze(): Promise<void> {
     return nextTurn();
   }

@@ -1,5 +1,5 @@
 /** Reads disk extents out of a dirty log. Carries the disks' history behind a device state: msgpack, then its length. */
-import { appendFileSync, readFileSync, truncateSync } from 'node:fs';
+import { appendFileSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
 
 import { pack, unpack } from 'msgpackr';
 
@@ -31,6 +31,11 @@ export const checkpointFiles: CheckpointFiles = {
     const length = Buffer.alloc(lengthBytes);
     length.writeUInt32LE(body.length);
     appendFileSync(path, Buffer.concat([body, length]));
+  },
+
+  create(path, history) {
+    writeFileSync(path, '', { mode: 0o600 });
+    this.attach(path, history);
   },
 
   detach(path) {

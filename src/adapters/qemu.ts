@@ -5,11 +5,9 @@
  * other. The guest says that its service answers through a virtio-serial port that ends in a socket here. Its console
  * and QEMU's monitor are pairs of sockets whose other end QEMU inherits.
  */
-import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
-import { closeSync, existsSync, openSync, statSync, writeFileSync } from 'node:fs';
+import { closeSync, existsSync, openSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { Duplex } from 'node:stream';
 
 import { bounds } from '../lib/bounds.js';
 import type { DiskPlace } from '../lib/disks.js';
@@ -20,35 +18,16 @@ import { growImage } from './disk-files.js';
 import { listenToGuest } from './guest-channel.js';
 import type { GuestChannel } from './guest-channel.js';
 import { GuestCore } from './guest-core.js';
-import { qemuArguments } from './qemu-arguments.js';
-import type { QemuMachine } from './qemu-arguments.js';
 import { keepLog, QemuConsole } from './qemu-console.js';
-import { escaped, isLimited } from './qemu-devices.js';
+import { isLimited } from './qemu-devices.js';
 import { dispatchEvent } from './qemu-events.js';
+import { childFd, spawnQemu, streamOf } from './qemu-process.js';
+import type { QemuOptions } from './qemu-process.js';
 import { QmpClient } from './qmp.js';
 import { SharedFiles } from './shared-file.js';
 import { clearRamFile, makeRamFile, removeRamFile, removeRamFiles, reserveRamFile } from './ram-file.js';
 
-export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | 'console'> {
-  /** Of its network cards, in their order. */
-  readonly tapFds: readonly number[];
-  /** Virtio NICs offer checksum and TCP segmentation offloads. */
-  readonly offloads?: boolean;
-  /** A guest that is not asked counts as started so long after its start. */
-  readonly readyAfterMs: number;
-  readonly vmSocket: string;
-  readonly readyTimeoutMs: number;
-  /** The logs of QEMU and of the guest's console go here. */
-  readonly directory: string;
-  /** On a memory file system: the guest's memory is a file here, whose name begins with `ramName`. */
-  readonly ramDirectory: string;
-  readonly ramName: string;
-  /** Awaited before each start of QEMU. */
-  readonly prepareFiles?: () => Promise<void>;
-}
-
-/** What the descriptors of the child are. */
-const childFd = { console: 3, monitor: 4, dirty: 5, state: 6, core: 7, screen: 8, taps: 9 } as const;
+export type { QemuOptions };
 
 /** One QEMU process, from its start to its end. */
 interface Machine {
@@ -203,7 +182,11 @@ export class QemuGuest implements GuestRunner {
         callbacks.onReady();
       });
       const halts = callbacks.onHalt === undefined ? [] : ['-no-shutdown'];
-      child = this.spawnQemu(ramPath, shared, core, [...halts, ...more]);
+      child = spawnQemu(
+        { ...this.options, disks: this.places },
+        { ramPath, shared, core, logPath: this.logPath },
+        [...halts, ...more],
+      );
     } catch (error) {
       readiness?.close();
       shared?.close();
@@ -213,6 +196,8 @@ export class QemuGuest implements GuestRunner {
       throw new FalconError('QEMU_FAILED', messageOf(error), { cause: error });
     }
     const qmp = new QmpClient(streamOf(child, childFd.monitor), {
+      // A timeout would cost the guest, which may be the last. The engine's watchdog decides that.
+      requestMs: Infinity,
       onEvent: (name, data) => {
         if (this.machine !== machine) return;
         dispatchEvent(name, data, callbacks, {
@@ -279,54 +264,6 @@ export class QemuGuest implements GuestRunner {
     }
   }
 
-  private spawnQemu(
-    ramPath: string,
-    shared: SharedFiles,
-    core: GuestCore,
-    more: readonly string[],
-  ): ChildProcess {
-    const args = qemuArguments({
-      ...this.options,
-      disks: this.places,
-      ramPath,
-      netdevs: this.options.tapFds.map((_fd, card) => {
-        const socket = card === 0 ? this.options.vmSocket : `${this.options.vmSocket}.${card}`;
-        const { offloads = false, hardware } = this.options;
-        const offloaded = offloads && hardware?.nicModels[card] !== 'e1000e';
-        return `fd=${childFd.taps + card},falcon=${escaped(socket)}${offloaded ? ',falcon-offloads=on' : ''}`;
-      }),
-      console: `socket,fd=${childFd.console}`,
-    });
-    const monitor = ['-chardev', `socket,id=monitor,fd=${childFd.monitor}`];
-    const control = ['-mon', 'chardev=monitor,mode=control'];
-    const command = [this.options.binary, ...args, ...monitor, ...control, ...more];
-    writeFileSync(this.logPath, '', { mode: 0o600 });
-    const log = openSync(this.logPath, 'a', 0o600);
-    try {
-      const child = spawn('setpriv', ['--no-new-privs', '--', ...command], {
-        stdio: [
-          'ignore',
-          'pipe',
-          'pipe',
-          'pipe',
-          'pipe',
-          shared.dirty.fd,
-          shared.state.fd,
-          core.fd,
-          shared.screen.fd,
-          ...this.options.tapFds,
-        ],
-        // Signals to the daemon's process group are for the daemon: SIGHUP, which opens its log anew, would end QEMU.
-        detached: true,
-      });
-      keepLog([child.stdout, child.stderr], log);
-      return child;
-    } catch (error) {
-      closeSync(log);
-      throw error;
-    }
-  }
-
   /** What runs ends at once, and whatever a start that is under way makes ends after it; the next start waits for both. */
   stop(): Promise<void> {
     const ended = this.end();
@@ -360,6 +297,11 @@ export class QemuGuest implements GuestRunner {
     core.close();
     readiness.close();
     this.removal = removeRamFile(ramPath);
+  }
+
+  async ping(): Promise<void> {
+    // One that is still starting has a time limit of its own.
+    if (this.machine?.qmp.isOpen === true) await this.execute('query-status').catch(() => undefined);
   }
 
   async freeze(): Promise<void> {
@@ -489,11 +431,4 @@ export class QemuGuest implements GuestRunner {
       return Promise.reject(new FalconError('GUEST_WRONG_STATE', `${command}: no guest runs`));
     return this.machine.qmp.execute(command, args);
   }
-}
-
-function streamOf(child: ChildProcess, fd: number): Duplex {
-  const stream = child.stdio[fd];
-  if (!(stream instanceof Duplex))
-    throw new FalconError('INTERNAL', `descriptor ${fd} is no pair of sockets`);
-  return stream;
 }

@@ -1,6 +1,6 @@
 /**
  * A client of QEMU's monitor protocol on a stream that is connected already: requests go out with an id and come back
- * in any order, events in between. Each request has a time limit; what comes after it is dropped.
+ * in any order, events in between. An answer that comes after a request's time limit is dropped.
  */
 import type { Duplex } from 'node:stream';
 
@@ -9,13 +9,14 @@ import { FalconError, isErrorCode, messageOf } from '../lib/errors.js';
 
 export interface QmpOptions {
   readonly greetingMs?: number;
+  /** `Infinity`: no limit. */
   readonly requestMs?: number;
   readonly onEvent?: (name: string, data: unknown) => void;
 }
 
 interface Pending {
   readonly command: string;
-  readonly timer: NodeJS.Timeout;
+  readonly timer: NodeJS.Timeout | undefined;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: FalconError) => void;
 }
@@ -38,6 +39,8 @@ export class QmpClient {
   private readonly pending = new Map<number, Pending>();
   /** The capabilities are negotiated: requests may go out. */
   private readonly opened: Promise<unknown>;
+  /** The capabilities have been negotiated. */
+  isOpen = false;
   private nextId = 1;
   private unread: Buffer[] = [];
   private unreadBytes = 0;
@@ -52,9 +55,12 @@ export class QmpClient {
     stream.once('close', () => this.end('the connection has ended'));
     // The greeting is waited for like the answer to a request that nobody has sent.
     this.opened = this.wait(0, greeting, options.greetingMs ?? bounds.qmpGreetingMs).then(() =>
-      this.request('qmp_capabilities', {}),
+      this.request('qmp_capabilities', {}, Math.min(this.requestMs, bounds.qmpRequestMs)),
     );
-    this.opened.catch(() => undefined);
+    this.opened.then(
+      () => (this.isOpen = true),
+      () => undefined,
+    );
   }
 
   /**
@@ -70,13 +76,17 @@ export class QmpClient {
     this.end('it was closed');
   }
 
-  private request(command: string, args: Readonly<Record<string, unknown>>): Promise<unknown> {
+  private request(
+    command: string,
+    args: Readonly<Record<string, unknown>>,
+    limitMs = this.requestMs,
+  ): Promise<unknown> {
     if (this.pending.size >= bounds.qmpPendingMaxRequests)
       return Promise.reject(
         new FalconError('QMP_FAILED', `${command}: ${this.pending.size} requests are waiting`),
       );
     const id = this.nextId++;
-    const answer = this.wait(id, command, this.requestMs);
+    const answer = this.wait(id, command, limitMs);
     if (this.ended === null)
       this.stream.write(`${JSON.stringify({ execute: command, arguments: args, id })}\n`);
     return answer;
@@ -85,10 +95,11 @@ export class QmpClient {
   private wait(id: number, command: string, limitMs: number): Promise<unknown> {
     if (this.ended !== null) return Promise.reject(this.ended);
     return new Promise((resolve, reject) => {
-      const timer = setTimeout(() => {
+      const expire = (): void => {
         this.pending.delete(id);
         reject(new FalconError('QMP_TIMEOUT', `${command}: nothing within ${limitMs} ms`));
-      }, limitMs);
+      };
+      const timer = limitMs === Infinity ? undefined : setTimeout(expire, limitMs);
       this.pending.set(id, { command, timer, resolve, reject });
     });
   }

@@ -3,6 +3,7 @@ import { isAbsolute } from 'node:path';
 
 import { z } from 'zod';
 
+import { defaultBounds } from '../lib/bounds.js';
 import { integer, interfaceName, list, milliseconds, text } from './fields.js';
 import { invalid } from './schema.js';
 import type { Parsed } from './schema.js';
@@ -62,6 +63,24 @@ export const guardSchema = z.strictObject({
   logSlowMs: milliseconds(10, 600 * second)
     .default(1000)
     .describe("The log's disk counts as slow if an fsync takes longer."),
+  hangMs: milliseconds(500, 3600 * second)
+    .optional()
+    .meta({
+      description: 'QEMU counts as hung if its main loop does not respond for this long.',
+      default: defaultBounds.qemuHangMs,
+    }),
+  volumeHangMs: milliseconds(500, 3600 * second)
+    .optional()
+    .meta({
+      description:
+        'A volume with the log or a disk image counts as failed if one small write takes this long.',
+      default: defaultBounds.volumeHangMs,
+    }),
+  lanProbe: z.boolean().optional().meta({
+    description:
+      "Test each member's link to the VM's LAN. The probe uses one MAC address per member and NIC; turn it off if switch ports allow no others.",
+    default: true,
+  }),
   silentMs: milliseconds(100, 3600 * second)
     .default(5000)
     .describe('A service counts as hung if it owes a response for this long and responds to no client.'),

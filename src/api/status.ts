@@ -389,7 +389,19 @@ export interface ReplicaStatus {
   /** null: this replica is not the primary. Absent: it speaks protocol 10 or older. */
   readonly protection?: Verdict<string> | null;
   /** As this replica has it from the log. `lastHalt` is null if this process has seen no halt. Absent as `protection` is. */
-  readonly power?: { readonly desired: DesiredState; readonly lastHalt: HaltCause | null };
+  readonly power?: {
+    readonly desired: DesiredState;
+    readonly lastHalt: HaltCause | null;
+    /** The guest has halted, and this primary is still sending its last disk writes to the backups. */
+    readonly syncing?: true;
+  };
+  /** Failure detection as it has adapted. Absent: the replica runs an older release. */
+  readonly detection?: {
+    readonly leaseMs: number;
+    readonly configuredLeaseMs: number;
+    /** Unplanned elections that this replica has seen in the last 15 minutes. */
+    readonly recentElections: number;
+  };
   readonly durability: 'disk' | 'memory';
   readonly fabric: string;
   readonly link: LinkStatus;

@@ -33,7 +33,7 @@ export const timeoutSettings = {
     bound: 'guestReportMs',
     min: 100,
     max: 2 * second,
-    extends: ['mailSilenceMs', 'replicaSilentMs', 'lanSilentMs', 'guardGraceMs'],
+    extends: ['mailSilenceMs', 'replicaSilentMs', 'lanSilentMs', 'linkSilentMs', 'guardGraceMs'],
     description:
       "Interval of the members' state reports. A member that is silent for five intervals no longer counts as protection.",
   },
@@ -54,7 +54,8 @@ export const timeoutSettings = {
     bound: 'qmpRequestMs',
     min: second,
     max: 10 * minute,
-    description: 'Limit for one QMP request.',
+    description:
+      'A QEMU that does not respond for this long is restarted, unless it has the last in-sync guest.',
   },
   firstBootMs: {
     bound: 'firstBootWaitMs',

@@ -37,10 +37,19 @@ export function onTick(s: State): void {
 function noticeOwnPause(s: State): void {
   const pausedMs = s.now - s.lastTickAt;
   s.lastTickAt = s.now;
-  if (pausedMs <= s.options.electionTimeoutMinMs) return;
+  if (pausedMs <= s.options.electionTimeoutMinMs) return excuseShortPause(s, pausedMs);
   trace(s, `no tick for ${Math.round(pausedMs)} ms`);
   if (s.role === 'primary') s.leaseGraceFrom = s.now - s.options.leaseMs;
   else armElection(s, s.now);
+}
+
+/** A pause too short to miss a whole timeout can still be most of one. Once per silence, so that slow ticks delay no election for long. */
+function excuseShortPause(s: State, pausedMs: Milliseconds): void {
+  const paused = pausedMs > s.options.electionTimeoutMinMs / 2;
+  if (!paused || s.role === 'primary' || s.hintedAt !== null || s.election.deadline === null) return;
+  if (s.heardAt === null || s.excusedAt > s.heardAt) return;
+  s.excusedAt = s.now;
+  s.election.armAt(s.election.deadline + pausedMs);
 }
 
 /** Rule "quorum check": a primary that reaches no majority for an election timeout steps down (its gate is closed long since). */

@@ -133,6 +133,8 @@ export class State {
   /** When to tell the primary again that this replica waits for `follow`. */
   joinRetryAt: Milliseconds = 0;
   readonly election = new Timeout('election');
+  /** When that was last put off because this process had stood still. */
+  excusedAt: Milliseconds = -Infinity;
   /** The primary that this replica last gave up; it does not count among those who could stand. */
   suspect: NodeId | null = null;
   /** When something hinted that the primary has ended. For a lease from then on, its silence is noticed as soon as the lease rule allows. */

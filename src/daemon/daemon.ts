@@ -13,6 +13,7 @@ import { openHardState } from '../adapters/hard-state.js';
 import { takeLock } from '../adapters/lock.js';
 import { convertEvent, NativePlane } from '../adapters/native-plane.js';
 import { loadNative, openReplica } from '../adapters/native.js';
+import { HostVolumes } from '../adapters/volume-probe.js';
 import { eventsFrom } from '../api/events.js';
 import type { EventRecord } from '../api/events.js';
 import { claimCluster } from '../api/claim.js';
@@ -25,6 +26,7 @@ import { placementOf } from '../api/placement-config.js';
 import { startAdminServer } from '../api/server.js';
 import type { AdminHandlers, AdminServer } from '../api/server.js';
 import { seatsOf } from '../consensus/membership.js';
+import { longestWaits } from '../consensus/patience.js';
 import { forces, safetyAtStart, safetyOf, waitedFor } from '../consensus/safety.js';
 import { ReplicaEngine } from '../engine/replica.js';
 import type { TransferFiles } from '../engine/types.js';
@@ -138,7 +140,7 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
     nativeOptions(cluster, node, { self, promisedView: store.state.view, safety }),
   );
   const recovered = replica.recovered();
-  logger.info({ ...recovered, table: undefined }, 'log recovered');
+  logger.info({ ...recovered, table: undefined, setEntries: undefined }, 'log recovered');
   const identity = logIdentity(paths.directory, paths.wal, store.state.view > 0);
   if (!identity.same)
     logger.error('LOG_DAMAGED: the log is not the one this node wrote; rejoins by fetching from peers');
@@ -165,6 +167,11 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
     ? new DiskNoteFile(paths.directory, diskPlaces(shaped, node), (text) => logger.warn(text))
     : null;
   const { guest, machine, hardware, qemu = null, cpu = null } = makeGuest(shaped, node, replica);
+  const volumes = new HostVolumes({
+    logDirectories: [paths.directory, paths.wal],
+    segmentBytes: config.log.segmentBytes,
+    disks: guest?.disks ?? [],
+  });
   const plane = new NativePlane(replica, () => {
     if (!forces(engine.safety.state)) forced.writes();
   });
@@ -207,6 +214,7 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
       safety,
       hardState,
       tail: { last: { view: recovered.lastView, op: recovered.lastOp }, commitOp: 0, table: recovered.table },
+      setEntries: recovered.setEntries,
       transfer: {
         core: transferOptions(self),
         machine,
@@ -243,6 +251,7 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
       cpuMismatch: (peer) => cpus.mismatch(peer),
       guest,
       disks,
+      volumes,
       reader: manager,
       clock: { now: () => native.monotonicNs() / nsPerMs },
       reconnect: (peer, why) => {
@@ -339,7 +348,7 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
     if (config.vm.kind === 'qemu')
       consoles = await startConsoleServer(paths.consoleSocket, consoleGuest(engine.vm, qemu));
     replica.start((events) => engine.onPlaneEvents(events.map(convertEvent)));
-    const { leaseMs, driftMarginMs } = waitedFor(safety);
+    const { leaseMs, driftMarginMs } = longestWaits(waitedFor(safety), bounds.leaseCeilingMs);
     await outliveLease(memory, leaseMs + driftMarginMs);
     await cpus.probe();
     bootstrap = await Bootstrap.start({
@@ -410,6 +419,7 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
     () => engine.leave(),
     endTicks,
     endWatch,
+    () => volumes.close(),
     endSigns,
     () => sleep(bounds.farewellMs),
     () => bootstrap?.close(),

@@ -12,7 +12,7 @@ export type EngineSettings = Omit<
 >;
 
 export function engineSettings(config: ClusterConfig, node: Pick<NodeConfig, 'vm'>): EngineSettings {
-  const { vm, output } = config;
+  const { vm, output, guard } = config;
   return {
     boot: {
       mode: config.firstBoot,
@@ -24,6 +24,23 @@ export function engineSettings(config: ClusterConfig, node: Pick<NodeConfig, 'vm
       againMinMs: bounds.bootAgainMinMs,
       againMaxMs: bounds.bootAgainMaxMs,
     },
+    patience: {
+      ceilingMs: bounds.leaseCeilingMs,
+      falseAlarmMs: bounds.falseAlarmMs,
+      calmMs: bounds.leaseCalmMs,
+    },
+    readiness: {
+      pingMs: bounds.qemuPingMs,
+      hangMs: guard.hangMs ?? bounds.qemuHangMs,
+      restartMs: bounds.qmpRequestMs,
+      volumeProbeMs: bounds.volumeProbeMs,
+      volumeHangMs: guard.volumeHangMs ?? bounds.volumeHangMs,
+      linkSilentMs: bounds.linkSilentMs,
+      probesLan: vm.kind === 'qemu' && node.vm && (guard.lanProbe ?? true),
+    },
+    lastSync: { bootMs: bounds.lastSyncMs, offMs: bounds.lastSyncOffMs },
+    setRenewalEntries: bounds.setRenewalEntries,
+    holdsAllOutput: [output, ...output.ports].every(({ release }) => release !== 'immediate'),
     canRunGuest: node.vm,
     reportIntervalMs: bounds.guestReportMs,
     mailSilenceMs: bounds.mailSilenceMs,

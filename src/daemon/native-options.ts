@@ -1,5 +1,6 @@
 /** The configuration, as the data plane of one replica takes it. */
 import { randomInt } from 'node:crypto';
+import { networkInterfaces } from 'node:os';
 
 import type { NativePlaneOptions, NativeReplicaOptions } from '../adapters/native.js';
 import { verbsOptions } from '../adapters/verbs-options.js';
@@ -52,6 +53,11 @@ export function planeOptions(
     leaseNs: leaseMs * nsPerMs,
     deciderStallNs: config.timing.stallMs * nsPerMs,
     keepUnproposed: config.lan === 'flood',
+    lanProbe: {
+      clusterId: parseInt(config.cluster.slice(-8), 16),
+      intervalNs: bounds.lanProbeMs * nsPerMs,
+      hostAddresses: [],
+    },
     hashSeed: randomInt(1, 2 ** 48 - 1),
     ...(vm.kind === 'qemu'
       ? { watchedPort: vm.port, flowsMax: vm.connectionsMax, vmAddresses: addressesOf(vm) }
@@ -80,8 +86,10 @@ export function nativeOptions(cluster: Cluster, node: NodeConfig, start: PlaneSt
   const { config, directory } = cluster;
   const { log, vm, poll } = config;
   const paths = nodePaths(directory, node.name);
+  const plane = planeOptions(config, start);
   return {
-    ...planeOptions(config, start),
+    ...plane,
+    lanProbe: { ...plane.lanProbe!, hostAddresses: hostAddresses() },
     cluster: config.cluster,
     walDirectory: paths.wal,
     walSalt: randomInt(1, 2 ** 32),
@@ -117,6 +125,13 @@ function streamOptions(config: ClusterConfig): Partial<NativeReplicaOptions> {
     streamStuckNs: bounds.transferFailingMs * nsPerMs,
     stagedPages: (stagingMiBOf(config.vm) * mebibyte) / bounds.guestPageBytes,
   };
+}
+
+function hostAddresses(): Uint8Array[] {
+  return Object.values(networkInterfaces())
+    .flatMap((addresses) => addresses ?? [])
+    .filter(({ family }) => family === 'IPv4')
+    .map(({ address }) => addressBytes(address));
 }
 
 function macBytes(mac: string): Uint8Array {

@@ -6,8 +6,10 @@
 import { join } from 'node:path';
 
 import type { Place } from '../adapters/hello.js';
+import { longestWaits } from '../consensus/patience.js';
 import { decodeSafetyState, encodeSafetyState, waitedFor } from '../consensus/safety.js';
 import type { Durability, SafetyState } from '../consensus/safety.js';
+import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import { readRecord, replaceFile } from '../lib/forced-file.js';
 import { compareVersions, firstVersion, isMembership } from '../wire/membership.js';
@@ -79,7 +81,7 @@ export class Memory {
 
   /** Returns when it is on disk. */
   keepSafety(safety: SafetyState): void {
-    const { leaseMs, driftMarginMs } = waitedFor(safety);
+    const { leaseMs, driftMarginMs } = longestWaits(waitedFor(safety), bounds.leaseCeilingMs);
     const boundMs = Math.max(this.state.boundMs, leaseMs + driftMarginMs);
     const { nodes, places, membership } = this.state;
     this.write({

@@ -113,7 +113,7 @@ export async function sync(
   const nodes = nodesById(cluster.config);
   const node = backup(cluster, engine, params);
   const reason = engine.vm.verdict()?.members.find((member) => member.node === node)?.reason;
-  if (reason !== undefined) throw new FalconError(reason.code, reason.detail);
+  if (reason?.code === 'CPU_MISMATCH') throw new FalconError(reason.code, reason.detail);
   const record = params.whole ? await copyFor('mended', engine, node) : lasting(await engine.sync(node));
   if (!record.ok) throw givenUp('SYNC_ABANDONED', record.why);
   return syncRecord(record, (index) => nodes[index]?.name ?? String(index));

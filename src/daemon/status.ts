@@ -22,6 +22,7 @@ import type {
   TakeoverStatus,
   VerifyResult,
 } from '../api/status.js';
+import { waitedFor } from '../consensus/safety.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import type { StateTransfer } from '../engine/state-transfer.js';
 import type { Takeover } from '../engine/takeover-clock.js';
@@ -108,7 +109,16 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
         node: nodes[member.node]?.name ?? String(member.node),
       })),
     },
-    power: { desired: engine.vm.power.desired(engine.core.status.view), lastHalt: engine.vm.power.lastHalt },
+    power: {
+      desired: engine.vm.power.desired(engine.core.status.view),
+      lastHalt: engine.vm.power.lastHalt,
+      ...(engine.vm.lastSync?.running === true && { syncing: true }),
+    },
+    detection: {
+      leaseMs: engine.detection.waits.leaseMs,
+      configuredLeaseMs: waitedFor(engine.safety.state).leaseMs,
+      recentElections: engine.detection.recentElections,
+    },
     ...(sources.cpu === null ? {} : { cpu: sources.cpu }),
     hardware: sources.hardware && {
       ...sources.hardware,

@@ -6,6 +6,7 @@ import { hasMember } from '../guest/in-sync.js';
 import { bounds } from '../lib/bounds.js';
 import type { PlaneProgress } from '../ports/data-plane.js';
 import type { PeerFacts } from '../transfer/types.js';
+import type { HostReport } from '../wire/engine-mail.js';
 import type { Survey } from './roster.js';
 import type { StateTransfer } from './state-transfer.js';
 import type { EngineOptions, EnginePorts } from './types.js';
@@ -18,6 +19,8 @@ export class BackupKinds {
   private readonly policy: BackupModePolicy;
   private readonly ports: KindsPorts;
   private askAt: Milliseconds = 0;
+  /** Of the last primary, which may be this replica. Backups that merely run are no such choice. */
+  private primaryChoseActive = false;
 
   constructor({ backups = 'active', backupPolicy = defaultBackupPolicy }: EngineOptions, ports: KindsPorts) {
     this.policy = new BackupModePolicy(backups, backupPolicy);
@@ -28,11 +31,19 @@ export class BackupKinds {
     return this.policy.current;
   }
 
+  get choseActive(): boolean {
+    return this.primaryChoseActive;
+  }
+
+  /** The primary that this replica follows has reported. */
+  follow({ choseActive }: HostReport): void {
+    this.primaryChoseActive = choseActive;
+  }
+
   /** This replica has become the primary. */
   lead({ members }: Survey): void {
-    const guests = members.flatMap(({ report }) => (report?.phase === 'running' ? [report] : []));
-    const passive = guests.some(({ conditions }) => conditions.includes('passive'));
-    this.policy.lead(guests.length === 0 ? null : passive ? 'passive' : 'active');
+    const runs = members.some(({ report }) => report?.phase === 'running');
+    this.policy.lead(!runs ? null : this.primaryChoseActive ? 'active' : 'passive');
   }
 
   /** A reserved member is being backed up, and QEMU's snapshot would not see what the stream writes. */
@@ -52,6 +63,7 @@ export class BackupKinds {
       unsettled: joins || this.toSwitch(peers) !== undefined,
       obstacle: obstacleOf(progress, peers),
     });
+    this.primaryChoseActive = this.policy.choseActive;
     const { mode, reason } = this.mode;
     if (mode !== before) this.ports.log('info', `backups become ${mode}`, { reason });
   }
@@ -72,8 +84,8 @@ export class BackupKinds {
   }
 
   private toSwitch(peers: readonly PeerFacts[]): NodeId | undefined {
-    const usable = ({ node, reachable, whole, reserved }: PeerFacts): boolean =>
-      reachable && whole && !reserved && !this.ports.transfer.isFailing(node);
+    const usable = ({ node, reachable, whole, reserved, blocked }: PeerFacts): boolean =>
+      reachable && whole && !reserved && blocked !== true && !this.ports.transfer.isFailing(node);
     return peers.find((peer) => usable(peer) && (peer.passive ?? false) !== this.wantsPassive(peer))?.node;
   }
 }

@@ -1,19 +1,26 @@
 /** The primary's care for its backups: it feeds state transfer and the release policy, and computes the verdict from both. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { planBackups } from '../guest/backup-plan.js';
+import type { Availability } from '../guest/backup-plan.js';
+import { hasMember, maskOf } from '../guest/in-sync.js';
 import { backupsWanted, throughout } from '../guest/member-changes.js';
 import type { Transition } from '../guest/member-changes.js';
 import { protection } from '../guest/protection.js';
 import type { RankedMember } from '../guest/rank.js';
+import { impairmentOf, impairments } from '../guest/readiness.js';
 import type { DesiredState, Verdict } from '../guest/verdict.js';
 import type { PlaneProgress } from '../ports/data-plane.js';
 import type { PeerFacts } from '../transfer/types.js';
-import { noGuest, verdictProtocol } from '../wire/engine-mail.js';
+import { noGuest, readinessProtocol, verdictProtocol } from '../wire/engine-mail.js';
+import type { GuestReport } from '../wire/engine-mail.js';
+import type { Op } from '../wire/viewstamp.js';
 import type { View } from '../wire/viewstamp.js';
 import { BackupKinds } from './backup-kinds.js';
 import type { LeadingFacts } from './boots.js';
+import type { DiskRecord } from './disk-record.js';
 import { makeRelease } from './make-release.js';
 import type { Peers } from './peers.js';
+import type { Readiness } from './readiness.js';
 import type { ReleasePolicy } from './release.js';
 import { isHere, successors } from './roster.js';
 import type { Roster, Survey } from './roster.js';
@@ -24,6 +31,10 @@ export interface BackupsPorts extends Pick<EnginePorts, 'plane' | 'log' | 'speak
   readonly roster: Roster;
   readonly peers: Peers;
   readonly transfer: StateTransfer;
+  readonly readiness: Readiness;
+  readonly disks: DiskRecord | null;
+  /** `durability: disk` is in force, and not about to change. */
+  isDurable(): boolean;
 }
 
 export interface BackupsFacts {
@@ -42,6 +53,8 @@ export class Backups {
   /** null: output leaves as the guest gives it. */
   readonly release: ReleasePolicy | null;
   readonly kinds: BackupKinds;
+  /** As bits: the members that followed this primary at the last tick. */
+  private following = 0;
   private readonly options: EngineOptions;
   private readonly ports: BackupsPorts;
 
@@ -50,6 +63,7 @@ export class Backups {
     this.ports = ports;
     this.kinds = new BackupKinds(options, ports);
     this.release = makeRelease(options.release, options.core, ports.roster.inSync, ports);
+    if (this.release !== null) this.release.entries.areBootable = (members) => this.areBootable(members);
   }
 
   tick({ now, view, primary, leads, holdsBack, progress, survey }: BackupsFacts): void {
@@ -60,19 +74,19 @@ export class Backups {
     if (leads) this.kinds.measure(now, progress, peers);
     transfer.tick({ view, primary, leads, holdsBack, peers });
     if (this.release === null) return;
-    const backups = peers.map((peer, at) => {
-      const { phase, conditions } = hosts[at]!.report ?? noGuest;
-      const facts = { ...peer, ready: peer.ready || phase === 'applying' };
-      const availability = conditions.includes('disk-stalled') ? 'failed' : transfer.availability(facts);
-      return { node: peer.node, availability };
-    });
+    const backups = peers.map((peer, at) => ({
+      node: peer.node,
+      availability: this.availability(peer, hosts[at]!.report ?? noGuest, progress),
+    }));
     const inSync = roster.inSync.current?.members ?? [];
     const plan = planBackups({
       wanted: backupsWanted(core.members.length),
-      whenUnprotected,
+      // Before input is admitted no client waits, and serving alone would end the claim of the heirs.
+      whenUnprotected: survey.own.report!.admittedBootOp === 0 ? 'hold' : whenUnprotected,
       inSync,
       backups,
     });
+    if (leads) this.renewHeirs(progress);
     const lively = this.ports.peers.lively(now, core.electionTimeoutMinMs);
     this.release.tick({ now, view, leads, progress, peers, lively, plan, sessions: transfer.sessions });
     if (leads && progress.gate === 'open') this.kinds.tend(now, progress, peers);
@@ -90,11 +104,48 @@ export class Backups {
       targets: new Map(sessions.map(({ peer, staged }) => [peer, staged ? 'staged' : 'in-place'])),
       // A primary without a guest has none to compare with.
       cpuMismatch: (node) => (survey.own.report?.phase === 'running' ? this.cpuMismatch(node) : null),
+      cut: this.ports.readiness.cut,
       proposed: this.release?.entries.pending?.filter(stays) ?? null,
       outage: outageOf(facts, desired),
       whenUnprotected: this.options.whenUnprotected ?? 'serve',
     });
     return transition === null ? verdict : throughout(verdict, survey.own.node, transition);
+  }
+
+  /** As far as this primary and its whole in-sync set have the committed log on disk. */
+  sharedOp({ commitOp, acked }: PlaneProgress): Op {
+    const { inSync } = this.ports.roster;
+    const members = inSync.synchronised ? (inSync.current?.members ?? []) : [];
+    const backups = members.filter((node) => node !== this.options.core.self);
+    return Math.min(commitOp, ...backups.map((node) => acked[node] ?? 0));
+  }
+
+  private availability(peer: PeerFacts, report: GuestReport, { stream }: PlaneProgress): Availability {
+    const { phase, conditions, faults } = report;
+    // A passive backup takes checkpoints without its QEMU.
+    const streams = conditions.includes('passive') && hasMember(stream.fed, peer.node);
+    const blocked = impairmentOf({ faults: faults.filter((one) => one !== 'QEMU_HUNG' || !streams) });
+    if (conditions.includes('disk-stalled') || blocked === impairments.blocked) return 'failed';
+    const usual = this.ports.transfer.availability({ ...peer, ready: peer.ready || phase === 'applying' });
+    const unready = faults.length > 0 || this.ports.readiness.cut.includes(peer.node);
+    return usual === 'available' && unready ? 'reserved' : usual;
+  }
+
+  /** An older passive backup acknowledges checkpoints before they are on its disks. */
+  private areBootable(members: readonly NodeId[]): boolean {
+    const { holdsAllOutput, core } = this.options;
+    if (this.ports.disks === null || !holdsAllOutput || !this.ports.isDurable() || members.length < 2)
+      return false;
+    return members.every((node) => node === core.self || this.ports.speaks(node) >= readinessProtocol);
+  }
+
+  /** The entry is repeated for a member whose log may have begun anew behind it, and before it holds back much of the log. */
+  private renewHeirs({ commitOp, acked }: PlaneProgress): void {
+    const before = this.following;
+    this.following = maskOf([...acked.keys()].filter((node) => acked[node] !== null));
+    const { op, members } = this.ports.roster.heirs.current;
+    const due = (this.following & ~before) !== 0 || commitOp - op > this.options.setRenewalEntries;
+    if (due && members.length > 0) this.release?.entries.isAway();
   }
 
   private cpuMismatch(node: NodeId): string | null {
@@ -125,6 +176,7 @@ export class Backups {
         !conditions.includes('stale'),
       reserved: conditions.includes('reserved'),
       passive: conditions.includes('passive'),
+      blocked: report !== null && impairmentOf(report) === impairments.blocked,
       anyLane: this.ports.speaks(node) >= verdictProtocol,
     };
   }
@@ -132,10 +184,11 @@ export class Backups {
 
 function outageOf({ now, progress, survey }: LeadingFacts, desired: DesiredState): Verdict<NodeId>['outage'] {
   const { type } = survey.succession;
-  const { phase, admittedBootOp } = survey.own.report!;
+  const { phase, admittedBootOp, faults } = survey.own.report!;
   if (type === 'boot' || type === 'wait')
     return desired !== 'running' ? 'stopped' : type === 'boot' ? 'booting' : 'waiting';
   if (phase === 'booting' || (isHere(survey) && admittedBootOp === 0)) return 'booting';
+  if (isHere(survey) && faults.includes('QEMU_HUNG')) return 'stalled';
   return phase === 'running' && progress.gate === 'open' && (progress.leaseEndsAt ?? 0) > now
     ? null
     : 'failover';

@@ -3,7 +3,7 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { compareTerms, learnNote } from '../guest/disk-origin.js';
 import { majorityOf } from '../guest/protection.js';
 import { bounds } from '../lib/bounds.js';
-import type { DiskPlace } from '../lib/disks.js';
+import type { DiskContent, DiskPlace } from '../lib/disks.js';
 import { messageOf } from '../lib/errors.js';
 import type { CheckpointFiles, DiskNote, DiskNotes, LastWritten } from '../ports/disk-notes.js';
 import type { DiskHistory } from '../wire/disk-history.js';
@@ -31,6 +31,9 @@ export class DiskRecord {
   /** Ahead of the stored note in `servedOp` only, which moves too fast to be written each time. */
   private current: DiskNote;
   private refreshAt: Milliseconds = 0;
+  /** The disks have been in sync since this process started. */
+  private synced = false;
+  private applying = false;
   private beaten = { at: -Infinity, op: 0 };
 
   constructor(options: DiskRecordOptions, notes: DiskNotes, peers: Peers, tell: () => void, log: Log) {
@@ -47,6 +50,11 @@ export class DiskRecord {
     return this.current;
   }
 
+  /** As other members are to take it: nobody boots from disks that are being written. */
+  get content(): DiskContent {
+    return this.applying ? 'partial' : this.note.content;
+  }
+
   get files(): CheckpointFiles {
     return this.notes.files;
   }
@@ -55,10 +63,11 @@ export class DiskRecord {
   hears(report: GuestReport): void {
     const { self, recoveredOp } = this.options;
     const before = this.current;
-    const note = learnNote(before, report, self, recoveredOp);
+    const note = learnNote(before, report, self, recoveredOp, this.synced);
     if (note === before) return;
     if (note.content !== before.content) this.warnOutdated();
-    if (compareTerms(note, before) === 0 && note.server !== self) this.current = note;
+    const progress = compareTerms(note, before) === 0 && note.behind === before.behind;
+    if (progress && note.server !== self) this.current = note;
     else this.write(note);
   }
 
@@ -66,7 +75,8 @@ export class DiskRecord {
   claim(view: View): void {
     if (this.servesIn(view) || this.note.servedView > view) return;
     const served = { ...this.nextOf(view), server: this.options.self, chosen: false };
-    this.write({ ...served, content: 'whole', levelAt: this.notes.now() });
+    this.synced = true;
+    this.write({ ...served, content: 'whole', levelAt: this.notes.now(), behind: false });
   }
 
   /** This member's storage would prove after a crash that it has served up to `op`: its log is on disk so far. */
@@ -105,13 +115,29 @@ export class DiskRecord {
 
   /** What is on the disks here is replaced piece by piece. False: that could not be noted, so it must not be. */
   spoil(): boolean {
-    return this.note.content === 'partial' || this.write({ content: 'partial' });
+    const noted = this.note.content === 'partial' || this.write({ content: 'partial' });
+    if (noted) this.applying = false;
+    return noted;
+  }
+
+  /** Staged pages are about to be put in place. `atomic`: a power cut cannot tear the disks. False: as `spoil`. */
+  beginApply(atomic: boolean): boolean {
+    this.applying = atomic;
+    return atomic || this.spoil();
+  }
+
+  /** Without effect unless an atomic apply is under way. One that was aborted may have left anything. */
+  endApply(complete: boolean): void {
+    if (complete) this.applying = false;
+    else if (this.applying) this.spoil();
   }
 
   /** They are a copy of the primary's, and on disk. `anew`: not only what was known to have changed was looked at. */
   level(anew = false): void {
     const now = this.notes.now();
-    this.write({ content: 'whole', levelAt: now, ...(anew ? { equalAt: now } : {}) });
+    this.synced = true;
+    this.applying = false;
+    this.write({ content: 'whole', levelAt: now, behind: false, ...(anew ? { equalAt: now } : {}) });
   }
 
   /** All of them were compared with another member's, and are equal. */
@@ -121,7 +147,7 @@ export class DiskRecord {
 
   /**
    * Rewrites the note now and then: an image that has changed much later than its note was replaced from outside.
-   * `inSync`: the guest here knows what clients know. `commitOp`: of `view`.
+   * `inSync`: the guest here knows what clients know. `commitOp`: as far as the in-sync set of `view` has the log.
    */
   refresh(now: Milliseconds, inSync: boolean, view: View, commitOp: Op): void {
     // During an initial sync an fsync here could take long enough to cost the primary its lease.
@@ -149,7 +175,7 @@ export class DiskRecord {
     }
   }
 
-  private servesIn(view: View): boolean {
+  servesIn(view: View): boolean {
     const { servedView, server, chosen } = this.note;
     return servedView === view && server === this.options.self && !chosen;
   }

@@ -173,7 +173,8 @@ export class Guard {
     const { askedSince, refusesSince, heldSince } = progress;
     const since = Math.min(askedSince ?? Infinity, refusesSince ?? Infinity);
     this.owes = since !== Infinity;
-    const silent = whole && now - since >= this.options.silentMs;
+    // A passive guest is paused. What it owes is its primary's debt, as of the last checkpoint.
+    const silent = whole && !this.ports.keeper.has('passive') && now - since >= this.options.silentMs;
     // What it has said may wait for a copy, which then cannot wait for it. After that, what the guard decides counts. A service may owe no answer.
     const patienceMs = Math.min(this.options.silentMs, bounds.guestMuteMaxMs);
     const mute = now - since >= this.options.muteMs && now - since < patienceMs;

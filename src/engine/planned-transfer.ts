@@ -43,7 +43,7 @@ export class PlannedTransfer {
     const targets = others.filter(
       ({ node, report }) =>
         (plan.to ?? node) === node &&
-        report !== null &&
+        report?.faults.length === 0 &&
         (report.phase === 'running' || phaseOf(node) !== undefined),
     );
     const ready = targets.some(({ node, rank }) => rank === 'eligible' && phaseOf(node) === undefined);

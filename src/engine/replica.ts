@@ -7,6 +7,7 @@
  * has no clock, no timer and no file of its own: all comes through ports, so that the simulator runs the very same code.
  */
 import { Core } from '../consensus/core.js';
+import { longestWaits } from '../consensus/patience.js';
 import { waitedFor } from '../consensus/safety.js';
 import type { Effect, Event, NodeId, Role } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
@@ -21,6 +22,7 @@ import { hasChanged, membershipProtocol } from '../wire/membership.js';
 import { decodeMessage } from '../wire/messages.js';
 import { ElectionWatch } from './activity.js';
 import { Connections } from './connections.js';
+import { Detection } from './detection.js';
 import { Effects } from './effects.js';
 import { Handover } from './handover.js';
 import type { TransferOutcome } from './handover.js';
@@ -38,6 +40,7 @@ export class ReplicaEngine {
   readonly vm: ReplicatedVm;
   readonly takeovers = new TakeoverClock();
   readonly safety: SafetyChange;
+  readonly detection: Detection;
   readonly membership: SharedMembership;
   private readonly effects: Effects;
   role: Role = 'backup';
@@ -56,7 +59,9 @@ export class ReplicaEngine {
 
   constructor(given: EngineOptions, ports: EnginePorts) {
     this.ports = ports;
-    this.core = new Core(given.core, given.hardState, ports.clock.now(), given.tail);
+    // It may have acknowledged any stretch before it restarted, so it votes only after the longest.
+    const cautious = { ...given.core, ...longestWaits(given.core, given.patience.ceilingMs) };
+    this.core = new Core(cautious, given.hardState, ports.clock.now(), given.tail);
     this.elections = new ElectionWatch(given.core.self, ports.clock.now());
     const shared = {
       ...ports,
@@ -71,10 +76,18 @@ export class ReplicaEngine {
     });
     const options = { ...given, core: this.membership.follow(given.core) };
     this.options = options;
+    this.detection = new Detection(given.patience, {
+      ...shared,
+      peers: this.peers,
+      configured: () => waitedFor(this.safety.state),
+    });
     this.vm = new ReplicatedVm(options, {
       ...shared,
       membership: this.membership,
-      leaseMs: () => waitedFor(this.safety.state).leaseMs,
+      leaseMs: () => this.detection.waits.leaseMs,
+      detection: this.detection,
+      isDurable: () =>
+        [this.safety.state.inForce, this.safety.state.next].every((one) => one?.durability !== 'memory'),
       guest: options.canRunGuest ? ports.guest : null,
       peers: this.peers,
       now: () => ports.clock.now(),
@@ -86,6 +99,7 @@ export class ReplicaEngine {
     });
     this.safety = new SafetyChange(options, {
       ...shared,
+      retimed: () => this.detection.apply(),
       connected: () => this.peers.connected,
       reaches: (peer) => this.peers.reaches(peer),
       view: () => this.core.status.view,
@@ -103,6 +117,7 @@ export class ReplicaEngine {
       passedOver: () => ports.reader?.passedOver(),
       role: (effect) => this.setRole(effect),
     });
+    this.detection.apply();
   }
 
   peerState(peer: NodeId): 'up' | 'down' | 'lost' {
@@ -201,6 +216,7 @@ export class ReplicaEngine {
     this.ports.plane.tick();
     const progress = this.ports.plane.progress();
     this.observe(progress, now);
+    this.detection.tick(now, progress);
     this.connections.tick(now, progress);
     const leads = progress.role === 'leading' ? this.leadingView : null;
     this.safety.tick(now, leads, progress.forced);
@@ -215,7 +231,7 @@ export class ReplicaEngine {
   /** Asks for a leadership transfer and waits for its outcome. */
   transfer(to: NodeId | null): Promise<TransferOutcome> {
     const now = this.ports.clock.now();
-    const refused = to === null ? null : this.vm.serving.refuses(to, now);
+    const refused = to === null ? null : this.vm.serving.refuses(to, now, this.vm.roster.survey());
     if (refused !== null) return Promise.resolve(refused);
     return this.handover.ask(to, () => this.step({ type: 'transfer', now, to }));
   }
@@ -247,6 +263,7 @@ export class ReplicaEngine {
     const { heard } = progress;
     if (heard !== null && heard.at !== this.heardAt) {
       this.heardAt = heard.at;
+      this.detection.heard(heard.at, heard.stretch);
       this.takeovers.heard(heard.at);
       this.elections.heartbeat(heard.from, heard.at);
       this.step({ type: 'heard', now, view: heard.view, from: heard.from, at: heard.at });
@@ -259,6 +276,9 @@ export class ReplicaEngine {
     if (event.type !== 'mail') this.vm.pace.wake(now);
     switch (event.type) {
       case 'promised':
+        this.detection.heard(event.heartbeatAckedAt, event.stretch);
+        this.vm.roster.heirs.committed(event.tail.commitOp);
+        return this.step({ ...event, now });
       case 'following':
       case 'input-held':
       case 'surrendered':
@@ -304,6 +324,7 @@ export class ReplicaEngine {
       case 'guest-detached':
         return this.vm.guest.onDetached();
       default:
+        this.vm.lastSync?.onPlaneEvent(event);
         return this.vm.transfer.onPlaneEvent(event);
     }
   }
@@ -325,9 +346,11 @@ export class ReplicaEngine {
     if (bytes[0] === mailTags.guard) return this.vm.guard.onMail(now, from, bytes);
     if (bytes[0] === mailTags.record) return this.vm.record.onMail(from, bytes);
     if (bytes[0] === mailTags.anchor) return this.vm.stream.onMail(from, bytes);
+    if (bytes[0] === mailTags.lastSync) return this.vm.lastSync?.onMail(from, bytes);
     if (bytes[0] === mailTags.placement) return this.ports.placementMail?.(from, bytes);
     const report = decodeGuestReport(bytes);
     if (report === null) return this.ports.log('warn', 'malformed mail', { from });
+    this.detection.onReport(report, this.core.status.view);
     this.vm.onReport(from, report);
   }
 
@@ -357,6 +380,7 @@ export class ReplicaEngine {
     this.role = role;
     this.primary = primary;
     const activity = this.elections.roleChanged(this.ports.clock.now(), role, view, reason);
+    if (activity !== null) this.detection.observe(activity, view, this.core.status.transfer !== null);
     if (activity !== null) this.ports.activity?.(activity);
     this.vm.outputs.setPrimary(view, role === 'primary' ? this.options.core.self : primary);
   }

@@ -11,12 +11,13 @@ import type { Verdict } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
 import { entryKinds } from '../ports/data-plane.js';
 import type { PlaneEvent, PlaneProgress } from '../ports/data-plane.js';
-import { encodeGuestReport, verdictProtocol } from '../wire/engine-mail.js';
-import type { GuestPhase, GuestReport } from '../wire/engine-mail.js';
+import { verdictProtocol } from '../wire/engine-mail.js';
+import type { GuestPhase, GuestReport, HostReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import { Backups } from './backups.js';
 import { Boots } from './boots.js';
 import type { LeadingFacts } from './boots.js';
+import type { Detection } from './detection.js';
 import { DiskGrowth } from './disk-growth.js';
 import { DiskRecord } from './disk-record.js';
 import { Guard } from './guard.js';
@@ -25,11 +26,14 @@ import { GuestNews } from './guest-news.js';
 import { GuestQueue } from './guest-queue.js';
 import { IdlePace } from './idle-pace.js';
 import { InputBarrier } from './input-barrier.js';
+import { LastSync } from './last-sync.js';
 import { MemberChanges } from './member-changes.js';
 import { OutputChecks } from './outputs.js';
 import type { Peers } from './peers.js';
 import { PlannedTransfer } from './planned-transfer.js';
 import { Power } from './power.js';
+import { Readiness } from './readiness.js';
+import { Reporter } from './reporter.js';
 import { isHere, Roster, successors } from './roster.js';
 import type { Survey } from './roster.js';
 import { Serving } from './serving.js';
@@ -43,7 +47,9 @@ import type { EngineOptions, EnginePorts } from './types.js';
 export interface VmPorts extends EnginePorts {
   readonly peers: Peers;
   readonly membership: SharedMembership;
+  readonly detection: Detection;
   leaseMs(): Milliseconds;
+  isDurable(): boolean;
   now(): Milliseconds;
   stopped(): boolean;
   consensus(): CoreStatus;
@@ -73,6 +79,10 @@ export class ReplicatedVm {
   readonly guard: Guard;
   readonly outputs: OutputChecks;
   readonly pace: IdlePace;
+  /** null: there are no disks here. */
+  readonly lastSync: LastSync | null;
+  private readonly readiness: Readiness;
+  private readonly reporter: Reporter;
   private readonly barrier: InputBarrier;
   private readonly options: EngineOptions;
   private readonly ports: VmPorts;
@@ -85,7 +95,6 @@ export class ReplicatedVm {
   private viewStartOp: Op = 0;
   /** The last other primary with a guest in sync, since the guest here last served or booted. */
   private predecessor: NodeId | null = null;
-  private reported = { at: -Infinity, digest: '' };
 
   constructor(options: EngineOptions, ports: VmPorts) {
     this.options = options;
@@ -101,7 +110,8 @@ export class ReplicatedVm {
       },
     };
     const log: EnginePorts['log'] = (...line) => ports.log(...line);
-    const disks = ports.disks && new DiskRecord(noted, ports.disks, ports.peers, () => this.report(), log);
+    const disks =
+      ports.disks && new DiskRecord(noted, ports.disks, ports.peers, () => this.reporter.report(), log);
     const stuck = (reason: string): void => {
       if (keeper.runs) keeper.send({ type: 'crashed', reason });
     };
@@ -111,8 +121,20 @@ export class ReplicatedVm {
       () => ports.membership.current.members.filter(({ witness }) => !witness).length > 1,
     );
     const keeper = this.makeKeeper(queue, settleMs);
-    const roster = new Roster(options, { ...ports, keeper, disks });
-    const parts = { ...ports, keeper, queue, disks, roster };
+    const readiness = new Readiness(self, options.readiness, {
+      ...ports,
+      keeper,
+      isPaused: () => this.transfer.pauses,
+    });
+    const host = (): Omit<HostReport, 'reaches'> => ({
+      ...readiness.report,
+      ...ports.detection.report,
+      choseActive: this.backups.kinds.choseActive,
+    });
+    const roster = new Roster(options, { ...ports, keeper, disks, host });
+    const parts = { ...ports, keeper, queue, disks, roster, readiness };
+    this.readiness = readiness;
+    this.reporter = new Reporter(options.reportIntervalMs, { ...parts, viewStartOp: () => this.viewStartOp });
     this.guest = keeper;
     this.queue = queue;
     this.disks = disks;
@@ -126,6 +148,7 @@ export class ReplicatedVm {
     this.transfer = new StateTransfer(options.transfer, {
       ...parts,
       wantsPassive: (peer) => this.backups.kinds.wantsPassive(peer),
+      syncsDisks: () => this.lastSync?.target.active === true,
       captures: (capture) => this.backups.release?.captures(capture),
       whole: (record) => {
         this.forgetGuestOf(record.peer);
@@ -133,6 +156,7 @@ export class ReplicatedVm {
       },
     });
     this.backups = new Backups(options, { ...parts, transfer: this.transfer });
+    this.lastSync = this.makeLastSync();
     this.stream = new StreamDisks(parts);
     this.growth = new DiskGrowth({ ...parts, transfer: this.transfer });
     this.planned = new PlannedTransfer(this.transfer);
@@ -208,9 +232,7 @@ export class ReplicatedVm {
   /** The replica stops. It tells the others that its guest is gone, so that no boot waits for it. */
   leave(): void {
     this.guest.send({ type: 'dropped' });
-    // Only a later entry can give a guest to its next process, and this one votes no more.
-    const { commitOp, framesHeard } = this.ports.plane.progress();
-    this.send({ ...this.roster.report(commitOp, framesHeard), recovering: true });
+    this.reporter.farewell();
   }
 
   /** The guest here has taken input from its console. See `InputBarrier.request`. */
@@ -220,7 +242,7 @@ export class ReplicatedVm {
   }
 
   reportSoon(): void {
-    this.reported = { at: -Infinity, digest: '' };
+    this.reporter.soon();
   }
 
   onLeading(view: View, startOp: Op): void {
@@ -241,6 +263,7 @@ export class ReplicatedVm {
     this.roster.hears(from, report);
     this.guest.send({ type: 'admitted', bootOp: report.admittedBootOp });
     this.serving.lan.heard(from, report.heard, now);
+    if (from === this.ports.consensus().primary) this.backups.kinds.follow(report);
   }
 
   /** The peer's connection has ended or begun: nothing is known of its guest. */
@@ -253,10 +276,10 @@ export class ReplicatedVm {
   onEntry(event: Extract<PlaneEvent, { type: 'control' }>): void {
     const { kind, op, view, payload } = event;
     const { self } = this.options.core;
-    const { inSync, holders } = this.roster;
+    const { inSync } = this.roster;
     const consensus = this.ports.consensus();
     const leads = consensus.role === 'primary' && this.led.view === view;
-    holders.told(event, leads ? self : consensus.view === view ? consensus.primary : null);
+    this.roster.told(event, leads ? self : consensus.view === view ? consensus.primary : null);
     switch (kind) {
       case entryKinds.viewStart:
         this.viewStartOp = op;
@@ -272,6 +295,7 @@ export class ReplicatedVm {
         const halt = this.record.onEntry(payload)?.halt;
         if (halt === undefined) return;
         this.disks?.noteServed(view, op);
+        if (leads) this.lastSync?.halted(view, op);
         return this.power.halted(op, halt, view, leads);
       }
       default:
@@ -290,8 +314,8 @@ export class ReplicatedVm {
   tick(now: Milliseconds, progress: PlaneProgress): void {
     const { guest, transfer } = this;
     this.barrier.tick();
-    if (transfer.inSession) this.pace.wake(now);
-    if (!this.pace.isDue(now, progress, this.isReportDue(now))) return;
+    if (transfer.inSession || this.lastSync?.running === true) this.pace.wake(now);
+    if (!this.pace.isDue(now, progress, this.reporter.isDue(now))) return;
     guest.set('diverged', this.outputs.ledger.doubtful);
     guest.set(
       'lagging',
@@ -301,9 +325,16 @@ export class ReplicatedVm {
     this.growth.tick(now, this.record.current);
     const { survey, leading, speaks } = this.decide(progress);
     this.tendBackups(progress, survey, speaks);
+    this.readiness.tick(now, progress, survey);
+    this.lastSync?.tick(leading, leading !== null && this.power.desired(leading.view) === 'running');
     if (transfer.openingMs(now) > this.options.reportIntervalMs) this.cutOffSilent();
     guest.send({ type: 'tick', leads: leading !== null && isHere(survey) });
-    this.disks?.refresh(now, survey.own.rank === 'eligible', leading?.view ?? -1, progress.commitOp);
+    this.disks?.refresh(
+      now,
+      survey.own.rank === 'eligible',
+      leading?.view ?? -1,
+      this.backups.sharedOp(progress),
+    );
     this.disks?.beat(
       now,
       this.options.reportIntervalMs,
@@ -324,11 +355,7 @@ export class ReplicatedVm {
     const { primary } = this.ports.consensus();
     if (successors(survey).some(({ node }) => node === primary)) this.predecessor = primary;
     this.announceProtection(now, leading, primary);
-    if (this.isReportDue(now)) this.report();
-  }
-
-  private isReportDue(now: Milliseconds): boolean {
-    return now >= this.reported.at + this.options.reportIntervalMs || this.digest !== this.reported.digest;
+    if (this.reporter.isDue(now)) this.reporter.report();
   }
 
   private decide(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null; speaks: boolean } {
@@ -372,9 +399,20 @@ export class ReplicatedVm {
     );
   }
 
+  private makeLastSync(): LastSync | null {
+    const { ports, disks, roster, queue } = this;
+    if (disks === null || ports.guest === null || queue.generations === null) return null;
+    return new LastSync(this.options, queue.generations, {
+      ...{ ...ports, guest: ports.guest, keeper: this.guest, disks, roster },
+      primary: () => ports.consensus().primary,
+      isBusy: () => this.transfer.active,
+    });
+  }
+
   private onBoot(op: Op, payload: Uint8Array, leads: boolean): void {
     this.boots.booted(payload, leads, this.ports.now());
     this.roster.inSync.booted();
+    this.lastSync?.target.abort();
     if (leads) this.predecessor = null;
     const outdated = this.transfer.target.bootHeard(op);
     // With `clone` the primary's guest alone boots, and the others get checkpoints of it.
@@ -388,7 +426,7 @@ export class ReplicatedVm {
     if (phase !== 'running' && phase !== 'receiving' && phase !== 'applying') this.transfer.onGuestEnded();
     if (phase !== 'running') this.serving.guestLost();
     this.forgetGuestOf(this.options.core.self);
-    this.report();
+    this.reporter.report();
   }
 
   /** The member has another guest, or none. What the one before heard and said counts no more. */
@@ -418,12 +456,13 @@ export class ReplicatedVm {
   /** What only a primary does. Returns whether its guest is the VM, and a majority knows whose disks those are. */
   private lead(facts: LeadingFacts): boolean {
     const { view, committed, progress, survey } = facts;
-    this.boots.decide(facts, this.power.desired(view) === 'running');
+    this.boots.decide(facts, this.power.desired(view) === 'running' && this.lastSync?.running !== true);
     const here = committed && isHere(survey);
     if (here && (this.serving.waits || this.guest.state.phase === 'halted')) this.disks?.claim(view);
     const speaks = here && (this.disks?.isKnown(view) ?? true);
     if (speaks) this.serving.openGate();
-    if (speaks && progress.forced) this.disks?.served(view, Math.min(progress.commitOp, progress.durableOp));
+    if (speaks && progress.forced)
+      this.disks?.served(view, Math.min(this.backups.sharedOp(progress), progress.durableOp));
     this.power.decide(facts, speaks);
     return speaks;
   }
@@ -438,24 +477,5 @@ export class ReplicatedVm {
     const follows = primary !== null && this.roster.isHeard(primary);
     const event = this.watch.look(now, follows ? 'follows' : this.verdictOf(leading));
     if (event !== null) this.ports.announce(event);
-  }
-
-  /** What of a report others should hear at once. */
-  private get digest(): string {
-    const { conditions, admittedBootOp } = this.guest.summary;
-    const urgent = conditions.filter((one) => one !== 'lagging');
-    return `${this.viewStartOp} ${admittedBootOp} ${urgent.join()}`;
-  }
-
-  private report(): void {
-    if (this.ports.stopped()) return;
-    this.reported = { at: this.ports.now(), digest: this.digest };
-    const { commitOp, framesHeard } = this.ports.plane.progress();
-    this.send(this.roster.report(this.roster.holders.asOf(commitOp), framesHeard));
-  }
-
-  private send(report: GuestReport): void {
-    for (const peer of this.ports.peers.connected)
-      this.ports.plane.sendMail(peer, encodeGuestReport(report, this.ports.speaks(peer)));
   }
 }

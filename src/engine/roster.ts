@@ -3,26 +3,30 @@ import type { CoreStatus } from '../consensus/core.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { diskOrigin } from '../guest/disk-origin.js';
 import type { DiskOrigin } from '../guest/disk-origin.js';
+import { Heirs } from '../guest/heirs.js';
+import type { LoggedEntry } from '../guest/heirs.js';
 import { Holders } from '../guest/holders.js';
-import { InSyncSet } from '../guest/in-sync.js';
+import { hasMember, InSyncSet, maskOf } from '../guest/in-sync.js';
 import { failoverRank } from '../guest/rank.js';
 import type { RankedMember } from '../guest/rank.js';
 import { decideSuccession } from '../guest/succession.js';
 import type { Succession } from '../guest/succession.js';
 import { bounds } from '../lib/bounds.js';
+import type { EntryKind } from '../ports/data-plane.js';
 import { noGuest } from '../wire/engine-mail.js';
-import type { GuestReport } from '../wire/engine-mail.js';
+import type { GuestReport, HostReport } from '../wire/engine-mail.js';
 import type { Op } from '../wire/viewstamp.js';
 import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { Peers } from './peers.js';
-import type { EngineOptions } from './types.js';
+import type { EngineOptions, EnginePorts } from './types.js';
 
-export interface RosterPorts {
+export interface RosterPorts extends Pick<EnginePorts, 'plane'> {
   readonly keeper: GuestKeeper;
   readonly peers: Peers;
   readonly disks: DiskRecord | null;
   now(): Milliseconds;
+  host(): Omit<HostReport, 'reaches'>;
   consensus(): Pick<CoreStatus, 'view' | 'recovering' | 'apart'>;
 }
 
@@ -39,6 +43,8 @@ export interface Survey {
 export class Roster {
   readonly holders: Holders;
   readonly inSync: InSyncSet;
+  readonly heirs: Heirs;
+  private readonly startedAt: Milliseconds;
   private readonly options: EngineOptions;
   private readonly ports: RosterPorts;
 
@@ -50,12 +56,25 @@ export class Roster {
     this.holders = new Holders(others, options.tail.last.op);
     if (options.reshaped === true) this.holders.halted(options.tail.last.op);
     this.inSync = new InSyncSet(options.release !== 'immediate', options.tail.last.op);
+    this.heirs = new Heirs(options.setEntries ?? []);
+    this.startedAt = ports.now();
+    this.keepHeirs();
   }
 
   /** The log goes on behind `agreeOp`, or begins anew behind it. */
   follows(agreeOp: Op, anew: boolean): void {
     if (anew) this.inSync.passedOver(agreeOp);
     this.holders.follows(agreeOp, anew);
+    this.heirs.follows(agreeOp, anew);
+    this.keepHeirs();
+  }
+
+  /** An entry has come through the log. `proposer`: who led its view; null: not known. */
+  told(entry: LoggedEntry & { readonly kind: EntryKind }, proposer: NodeId | null): void {
+    const before = this.heirs.neededOp;
+    this.holders.told(entry, proposer);
+    this.heirs.told(entry);
+    if (this.heirs.neededOp !== before) this.keepHeirs();
   }
 
   hears(member: NodeId, report: GuestReport): void {
@@ -64,8 +83,14 @@ export class Roster {
     this.ports.disks?.hears(report);
   }
 
-  /** An open connection proves nothing: a host that loses power does not close it. */
+  /** Its link works in both directions. */
   isHeard(peer: NodeId): boolean {
+    const { reaches } = this.ports.peers.report(peer);
+    return this.receivesFrom(peer) && (reaches === null || hasMember(reaches, this.options.core.self));
+  }
+
+  /** An open connection proves nothing: a host that loses power does not close it. */
+  receivesFrom(peer: NodeId): boolean {
     return this.ports.peers.isHeard(
       peer,
       this.ports.now() - bounds.silentReports * this.options.reportIntervalMs,
@@ -92,8 +117,11 @@ export class Roster {
       servedOp,
       server,
       chosen,
-      disks: note?.content ?? 'empty',
+      disks: this.ports.disks?.content ?? 'empty',
       levelAt,
+      behind: note?.behind ?? false,
+      reaches: maskOf([...this.ports.peers.connected].filter((peer) => this.receivesFrom(peer))),
+      ...this.ports.host(),
     };
   }
 
@@ -101,6 +129,7 @@ export class Roster {
     const { keeper, peers, disks } = this.ports;
     const { self, witnesses, members: voters } = this.options.core;
     const consensus = this.ports.consensus();
+    const overdueAt = this.ports.now() - this.options.boot.rebootWaitMs;
     const reportOf = (node: NodeId): GuestReport | null => {
       if (node === self) return this.report(0, 0, consensus);
       return this.isHeard(node) ? (peers.reports.get(node) ?? null) : null;
@@ -114,10 +143,11 @@ export class Roster {
         set: this.inSync.membership(node),
         mayHoldSince: witnesses.includes(node) ? 0 : this.holders.mayHoldSince(node),
         apart: consensus.apart.includes(node),
+        overdue: node !== self && (peers.heardAt(node) ?? this.startedAt) < overdueAt,
       };
       return Object.assign(facts, { rank: failoverRank(facts, keeper.history.endedOp) });
     });
-    const origin = disks === null ? null : diskOrigin(self, consensus.view, members);
+    const origin = disks === null ? null : diskOrigin(self, consensus.view, members, this.heirs.current);
     const expendable = this.options.boot.expendable === true;
     return {
       members,
@@ -126,6 +156,10 @@ export class Roster {
       origin,
       succession: decideSuccession({ self, own: keeper.state, members, origin, expendable }),
     };
+  }
+
+  private keepHeirs(): void {
+    if (this.ports.disks !== null) this.ports.plane.keepLogFrom(this.heirs.neededOp);
   }
 }
 

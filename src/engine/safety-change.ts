@@ -15,10 +15,9 @@ import {
   ledBy,
   sameSafety,
   versionFor,
-  waitedFor,
 } from '../consensus/safety.js';
 import type { Safety, SafetyEntry, SafetyState } from '../consensus/safety.js';
-import type { Event, Milliseconds, NodeId } from '../consensus/types.js';
+import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
 import { entryKinds } from '../ports/data-plane.js';
@@ -31,7 +30,8 @@ export interface SafetyPorts extends Pick<
   EnginePorts,
   'plane' | 'clock' | 'log' | 'keepSafety' | 'logIsForced' | 'speaks'
 > {
-  step(event: Event): void;
+  /** The times to wait for have changed. */
+  retimed(): void;
   connected(): Iterable<NodeId>;
   reaches(peer: NodeId): boolean;
   view(): View;
@@ -155,7 +155,7 @@ export class SafetyChange {
       this.ports.plane.setForce(!forced);
       this.isForcing = !forced;
     }
-    this.ports.step({ type: 'timing', now, timing: waitedFor(state) });
+    this.ports.retimed();
     this.since = now;
     this.nextAt = 0;
     // In the order of the commands: whoever hears of it finds it done.

@@ -3,6 +3,7 @@
  * when the VM's network reaches another member and not this one.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { unreadyTexts } from '../guest/readiness.js';
 import type { DataPlane, PlaneProgress } from '../ports/data-plane.js';
 import type { TransferOutcome } from './handover.js';
 import { LanWatch } from './lan-watch.js';
@@ -55,7 +56,12 @@ export class Serving {
   }
 
   /** Why leadership is not handed to this member; null: nothing speaks against it here. */
-  refuses(to: NodeId, now: Milliseconds): TransferOutcome | null {
+  refuses(to: NodeId, now: Milliseconds, { others }: Survey): TransferOutcome | null {
+    const fault = others.find(({ node }) => node === to)?.report?.faults[0];
+    if (fault !== undefined) {
+      const reason = `${fault}: replica ${to} is not ready: ${unreadyTexts[fault]}`;
+      return { ok: false, to, reason, code: 'TRANSFER_REFUSED' };
+    }
     if (this.lan.hearingInstead(to, now).length === 0) return null;
     const reason = "LAN_SILENT: the VM's network does not reach it";
     return { ok: false, to, reason, code: 'TRANSFER_REFUSED' };

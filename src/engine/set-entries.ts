@@ -12,6 +12,8 @@ export class SetEntries {
   private readonly set: InSyncSet;
   private readonly plane: DataPlane;
   private readonly log: EnginePorts['log'];
+  /** Whether the disks of these members could boot (src/guest/heirs.ts). */
+  areBootable: (members: readonly NodeId[]) => boolean = () => false;
   private view: View = 0;
   private count = 0;
   private proposed: { readonly members: readonly NodeId[]; readonly at: Milliseconds } | null = null;
@@ -56,13 +58,19 @@ export class SetEntries {
   become(members: readonly NodeId[], now: Milliseconds): boolean {
     if (this.areSettled) {
       this.proposed = null;
-      if (this.has(members) && this.set.current!.count !== this.staleCount) return true;
+      const { count, bootable = false } = this.set.current!;
+      if (this.has(members) && count !== this.staleCount && bootable === this.areBootable(members))
+        return true;
     }
     if (this.proposed !== null && now - this.proposed.at < bounds.releaseRetryMs) return false;
     // What was proposed and has not come may still come: it is repeated, not replaced.
     const next = this.proposed?.members ?? members;
     this.proposed = { members: next, at: now };
-    const payload = encodeInSync({ members: next, count: ++this.count });
+    const payload = encodeInSync({
+      members: next,
+      count: ++this.count,
+      ...(this.areBootable(next) && { bootable: true }),
+    });
     const before = this.set.current?.members.length ?? 1;
     this.log(next.length === 1 || before === 1 ? 'info' : 'debug', 'the in-sync set changes', {
       members: next,

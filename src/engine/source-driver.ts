@@ -19,6 +19,10 @@ import type { Answer, StateTransferOptions } from './types.js';
 /** Random bytes in the id of a branch of disk generations. */
 const branchIdBytes = 6;
 
+export function branchIdOf(random: Uint8Array): number {
+  return Buffer.from(random).readUIntLE(0, branchIdBytes);
+}
+
 export class SourceDriver {
   readonly core: TransferSource;
   /** Newest last. */
@@ -179,7 +183,7 @@ export class SourceDriver {
     const { generations } = this.ports.queue;
     const common = this.core.running.find((one) => one.session === session)?.generation ?? null;
     if (generations !== null && common !== null) {
-      generations.advance(Buffer.from(this.options.key()).readUIntLE(0, branchIdBytes));
+      generations.advance(branchIdOf(this.options.key()));
       this.ports.disks?.files.attach(this.options.files.state, generations.export(common));
     }
     return { type: 'saved' };

@@ -47,7 +47,7 @@ export class StateTransfer {
     this.target = new TargetDriver(
       options,
       context,
-      () => this.exclusive !== null || this.passive.activating,
+      () => this.exclusive !== null || this.passive.activating || ports.syncsDisks(),
     );
     this.verification = new Verification(options, ports.queue, {
       ...context,
@@ -154,7 +154,7 @@ export class StateTransfer {
     const follows = primary !== null && primary !== this.options.core.self;
     const mute = keeper.has('quiet') || facts.holdsBack;
     this.verification.tick({ view, primary, able, whole, peers });
-    this.source.step({ type: 'tick', now, view, peers, able, mute, suspected, follows });
+    this.source.step({ type: 'tick', now, view, peers, able, runs: whole, mute, suspected, follows });
     this.target.step({ type: 'tick', now, view, primary });
     const work = this.exclusive;
     if (typeof work !== 'function' || this.inSession) return;
@@ -175,6 +175,7 @@ export class StateTransfer {
     this.verification.onMail(from, message);
     this.source.step({ type: 'mail', now, from, message });
     this.target.step({ type: 'mail', now, from, message });
+    if (this.receiving !== null) this.source.abortAll('this replica is being resynced itself');
   }
 
   onPeerDown(peer: NodeId): void {
@@ -197,6 +198,14 @@ export class StateTransfer {
     this.verification.onPlaneEvent(event);
     this.source.onPlaneEvent(event);
     this.target.onPlaneEvent(event);
+  }
+
+  /** A session has paused the guest here, or is about to. */
+  get pauses(): boolean {
+    const paused = this.sessions.some(({ phase }) =>
+      ['pausing', 'final', 'sending', 'resuming'].includes(phase),
+    );
+    return paused || this.receiving !== null || this.verification.active;
   }
 
   get inSession(): boolean {

@@ -22,7 +22,7 @@ export class TargetDriver {
   /** The guest had run before the session: its rings hold frames of another life. */
   private kept = false;
   /** The checkpoint that arrived last. */
-  private arrived: { readonly op: Op; readonly bootOp: Op } = { op: 0, bootOp: 0 };
+  private arrived = { op: 0, bootOp: 0, atomic: false };
   /** The last round, of guests that both stand still, comes right behind its vm-sync. */
   private progressAt: Milliseconds = Infinity;
   /** The newest vm-sync, and when it came: about then its source has paused. */
@@ -86,6 +86,7 @@ export class TargetDriver {
         this.arrived = event;
         return this.step({ type: 'arrived', now, session, op: event.op });
       case 'transfer-applied':
+        disks?.endApply(true);
         return this.step({ type: 'applied', now, session });
       case 'transfer-installed':
         return this.guestDo(session, (guest, status) => this.resume(guest, status));
@@ -126,7 +127,10 @@ export class TargetDriver {
         return keeper.send({ type: 'overwritten' });
       case 'apply':
         keeper.send({ type: 'checkpoint-arrived' });
-        if (disks?.spoil() === false) return this.abort('DISK_FAILED the resync cannot be recorded');
+        if (disks?.beginApply(this.arrived.atomic) === false)
+          return this.abort('DISK_FAILED the resync cannot be recorded');
+        // Until the checkpoint is loaded, the disks are of no generation that is known here.
+        queue.generations?.forget();
         return plane.transferApply(effect.session);
       case 'load':
         return this.guestDo(effect.session, (guest, status) => this.load(guest, status));
@@ -136,6 +140,7 @@ export class TargetDriver {
         if (keeper.runs && !keeper.has('passive')) queue.enqueue((guest) => queue.resume(guest));
         return;
       case 'discard':
+        disks?.endApply(false);
         return keeper.send({ type: 'dropped' });
       case 'trace':
         return this.ports.log('info', effect.text);

@@ -1,9 +1,11 @@
 /** What the engine of a replica, and its part that carries out state transfers, are made with. */
+import type { PatienceOptions } from '../consensus/patience.js';
 import type { SafetyState } from '../consensus/safety.js';
 import type { CoreOptions, HardState, Milliseconds, NodeId } from '../consensus/types.js';
 import type { Announcement } from '../guest/announcements.js';
 import type { BackupPolicyOptions } from '../guest/backup-mode.js';
 import type { BootPolicyOptions } from '../guest/boot-policy.js';
+import type { LoggedEntry } from '../guest/heirs.js';
 import type { ClusterRecord } from '../guest/record.js';
 import type { Shape } from '../guest/shape.js';
 import type { BackupSetting, ReleaseMode } from '../lib/release-mode.js';
@@ -13,6 +15,7 @@ import type { DataPlane, PlaneEvent } from '../ports/data-plane.js';
 import type { DiskNotes } from '../ports/disk-notes.js';
 import type { GuestRunner } from '../ports/guest.js';
 import type { HardStateStore } from '../ports/hard-state-store.js';
+import type { VolumeProbes } from '../ports/volumes.js';
 import type { PeerFacts, TransferOptions, TransferRecord } from '../transfer/types.js';
 import type { Membership } from '../wire/membership.js';
 import type { LogTail } from '../wire/view-table.js';
@@ -23,6 +26,7 @@ import type { EngineGuardOptions, Verdict } from './guard.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
 import type { LanWatchOptions } from './lan-watch.js';
+import type { ReadinessOptions } from './readiness.js';
 import type { Capture } from './release.js';
 
 export interface EngineOptions {
@@ -34,6 +38,15 @@ export interface EngineOptions {
   readonly hardState: HardState;
   /** The log as the scan at start found it. The data plane starts with hardState.view promised. */
   readonly tail: LogTail;
+  /** The last in-sync and vm-boot entries of that log. Absent: it has none. */
+  readonly setEntries?: readonly LoggedEntry[];
+  readonly patience: PatienceOptions;
+  readonly readiness: ReadinessOptions;
+  readonly lastSync: { readonly bootMs: Milliseconds; readonly offMs: Milliseconds };
+  /** As `bounds.setRenewalEntries`. */
+  readonly setRenewalEntries: number;
+  /** All output waits for the in-sync set: no port has `release: immediate`. */
+  readonly holdsAllOutput: boolean;
   readonly boot: BootPolicyOptions;
   readonly transfer: StateTransferOptions;
   /** This member runs a guest. */
@@ -96,6 +109,8 @@ export interface EnginePorts {
   readonly guest: GuestRunner | null;
   /** null: the VM has no disks. */
   readonly disks: DiskNotes | null;
+  /** Absent: they are not probed. */
+  readonly volumes?: VolumeProbes;
   readonly clock: Clock;
   readonly reader?: LogReader | null;
   /** Asks the bootstrap to make the connection to a peer anew. */
@@ -154,6 +169,8 @@ export interface StateTransferPorts extends Pick<EnginePorts, 'activity'> {
   cutOff(peer: NodeId, why: string): void;
   /** What a session that begins now makes of the peer. */
   wantsPassive(peer: PeerFacts): boolean;
+  /** The last sync of the disks has the data plane's first lane. */
+  syncsDisks(): boolean;
   captures(capture: Capture): void;
   /** A member has become a copy of this replica's guest. */
   whole(record: TransferRecord): void;

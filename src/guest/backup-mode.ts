@@ -35,7 +35,7 @@ export type BackupObstacle =
   /** A member runs a release without passive backups. */
   | 'older-member';
 
-/** `initial`: nothing is measured yet. `inherited`: they were so under the previous primary. */
+/** `initial`: nothing is measured yet. `inherited`: the previous primary had chosen so. */
 type CommonReason = 'configured' | 'cheaper' | 'initial' | 'inherited';
 
 export type BackupMode =
@@ -91,7 +91,13 @@ export class BackupModePolicy {
     return barred ? { mode: 'active', reason: this.obstacle! } : this.chosen;
   }
 
-  /** This replica has become the primary. `before`: what backups were; null: no guest runs. */
+  /** Active backups have proved cheaper, here or under an earlier primary. */
+  get choseActive(): boolean {
+    const { mode, reason } = this.chosen;
+    return mode === 'active' && (reason === 'cheaper' || reason === 'inherited');
+  }
+
+  /** This replica has become the primary. `before`: what the previous one had chosen; null: no guest runs. */
   lead(before: BackupMode['mode'] | null): void {
     if (this.setting === 'auto' && before !== null) this.choose({ mode: before, reason: 'inherited' });
   }

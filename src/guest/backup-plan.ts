@@ -7,7 +7,7 @@ import type { NodeId } from '../consensus/types.js';
 export type Availability =
   /** It takes a checkpoint at the cost of what has changed. */
   | 'available'
-  /** It could, at the expense of other work: a backup, a verification, a planned stop. */
+  /** It could, at the expense of other work: a backup, a verification, a planned stop. Or it is not ready to serve. */
   | 'reserved'
   /** Its whole disks are being compared, which no client can wait for. */
   | 'resyncing'

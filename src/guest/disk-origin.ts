@@ -1,16 +1,20 @@
 /**
- * Whose disks a cold boot starts from. What clients were told last is on the disks of the member that served last.
+ * Whose disks a cold boot starts from. What clients were told last is on the disks of the member that served last, and
+ * on those of its heirs (heirs.ts).
  *
  * A primary serves only after a majority has noted it as the server of its view, so any later majority finds the
  * newest such note. While it serves, the note also follows its durable log position. The server is always the first to
  * know a note that names it. If it learns a newer one from others, its storage has been put back in time.
+ * That position is one that the whole in-sync set had reached, so an heir whose log ends earlier was put back too.
  */
 import type { NodeId } from '../consensus/types.js';
 import type { DiskNote } from '../ports/disk-notes.js';
 import type { GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
+import type { HeirSet } from './heirs.js';
 import { majorityOf } from './protection.js';
 import type { MemberFacts } from './rank.js';
+import { impairmentOf } from './readiness.js';
 
 export interface DiskOrigin {
   /** null: no disks are proven to be the newest. */
@@ -34,8 +38,17 @@ function isNewer(one: Served, than: Served): boolean {
   return one.servedOp > than.servedOp;
 }
 
-/** The note of `self` after a peer's report. `recoveredOp`: where its log ended when it started. */
-export function learnNote(note: DiskNote, report: GuestReport, self: NodeId, recoveredOp: Op): DiskNote {
+/**
+ * The note of `self` after a peer's report. `recoveredOp`: where its log ended when it started. `synced`: its disks have
+ * been in sync since.
+ */
+export function learnNote(
+  note: DiskNote,
+  report: GuestReport,
+  self: NodeId,
+  recoveredOp: Op,
+  synced = false,
+): DiskNote {
   if (!isNewer(report, note)) return note;
   const { servedView, count, server, chosen } = report;
   const servedOp = report.servedOp ?? 0;
@@ -49,6 +62,7 @@ export function learnNote(note: DiskNote, report: GuestReport, self: NodeId, rec
     server,
     chosen,
     content: outdated ? 'outdated' : note.content,
+    ...(!synced && servedOp > recoveredOp && note.content === 'whole' && { behind: true }),
   };
 }
 
@@ -56,7 +70,8 @@ export function learnNote(note: DiskNote, report: GuestReport, self: NodeId, rec
 export function diskOrigin(
   self: NodeId,
   view: View,
-  members: readonly Pick<MemberFacts, 'node' | 'witness' | 'report'>[],
+  members: readonly Pick<MemberFacts, 'node' | 'witness' | 'report' | 'overdue'>[],
+  heirs: HeirSet,
 ): DiskOrigin {
   const heard = new Map<NodeId, GuestReport>();
   for (const { node, report } of members) if (report?.view === view) heard.set(node, report);
@@ -71,12 +86,47 @@ export function diskOrigin(
     // The only host's disks overwrite no others: whoever has replaced them has chosen.
     const usable = server?.disks === 'whole' || (server?.disks === 'outdated' && hosts.length === 1);
     const proven = usable && !notes.some((note) => isNewer(note, server));
+    const overdue = members.every(({ node, overdue }) => node !== last.server || overdue);
+    const heir = last.chosen ? null : bestHeir(self, heirs, heard, last);
+    if (heir !== null && yields(server, overdue, heard.get(heir)!, heirs)) return from(heir);
     return proven ? from(last.server) : waitFor([last.server]);
   }
   // The VM has never served. With an image on several hosts only an operator knows which is right.
   const [first, ...more] = hosts.filter((node) => heard.get(node)?.disks === 'whole');
   if (first !== undefined) return more.length === 0 ? from(first) : waitFor([first, ...more]);
   return missing.length > 0 || !hosts.includes(self) ? waitFor(missing) : from(self);
+}
+
+/** The one that is fittest to run the VM; of equals, `self`. `last`: the newest note. */
+function bestHeir(
+  self: NodeId,
+  { members }: HeirSet,
+  heard: ReadonlyMap<NodeId, GuestReport>,
+  last: GuestReport,
+): NodeId | null {
+  const isProven = (node: NodeId): boolean => {
+    const report = heard.get(node);
+    // Only with the newest note does it know whether it is behind.
+    return report?.disks === 'whole' && report.levelAt > 0 && !report.behind && !isNewer(last, report);
+  };
+  const impairment = (node: NodeId): number => impairmentOf(heard.get(node)!);
+  const candidates = members.filter((node) => node !== last.server && isProven(node));
+  const order = (a: NodeId, b: NodeId): number =>
+    impairment(a) - impairment(b) || Number(b === self) - Number(a === self);
+  return candidates.sort(order)[0] ?? null;
+}
+
+/** Whether an heir boots in the server's place. `server`: its report, if it is heard. */
+function yields(
+  server: GuestReport | undefined,
+  overdue: boolean,
+  heir: GuestReport,
+  heirs: HeirSet,
+): boolean {
+  if (server === undefined) return overdue;
+  if (server.disks === 'whole') return impairmentOf(heir) < impairmentOf(server);
+  // An image that was replaced while the VM was off is what an operator may want to boot.
+  return !(server.disks === 'outdated' && heirs.halted);
 }
 
 function from(member: NodeId): DiskOrigin {

@@ -13,22 +13,27 @@ import type { Op, View } from '../wire/viewstamp.js';
 export interface InSyncEntry {
   readonly members: readonly NodeId[];
   readonly count: number;
+  /** The disks of each member hold every flushed write that is acknowledged while this is the set (heirs.ts). */
+  readonly bootable?: true;
 }
 
 const entryBytes = 8;
+/** In the count, which older members compare for equality only. */
+const bootableBit = 2 ** 30;
 
-export function encodeInSync({ members, count }: InSyncEntry): Uint8Array {
+export function encodeInSync({ members, count, bootable }: InSyncEntry): Uint8Array {
   const bytes = new DataView(new ArrayBuffer(entryBytes));
   bytes.setUint32(0, maskOf(members), true);
-  bytes.setUint32(4, count, true);
+  bytes.setUint32(4, bootable === true ? count + bootableBit : count, true);
   return new Uint8Array(bytes.buffer);
 }
 
 export function decodeInSync(payload: Uint8Array): InSyncEntry | null {
   if (payload.length !== entryBytes) return null;
   const bytes = new DataView(payload.buffer, payload.byteOffset, payload.byteLength);
-  const mask = bytes.getUint32(0, true);
-  return { members: membersOf(mask), count: bytes.getUint32(4, true) };
+  const [members, count] = [membersOf(bytes.getUint32(0, true)), bytes.getUint32(4, true)];
+  if (count < bootableBit || count === countOnWord) return { members, count };
+  return { members, count: count - bootableBit, bootable: true };
 }
 
 export function maskOf(members: Iterable<NodeId>): number {
@@ -45,6 +50,9 @@ function membersOf(mask: number): NodeId[] {
 
 /** An entry with this number was made by an operator's word. */
 export const countOnWord = 2 ** 32 - 1;
+
+/** An entry with this number follows the last sync of the disks, when no guest runs. */
+export const countAfterHalt = 0;
 
 export type SetMembership = 'in' | 'out' | 'unknown';
 

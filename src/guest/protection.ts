@@ -1,11 +1,12 @@
 /**
  * Computes the verdict (verdict.ts). After any n hosts have died, a majority must still vote and one in-sync guest
- * must be left, so n is the smaller of the spare votes and the in-sync backups.
+ * must be left, so n is the smaller of the spare votes and the spare in-sync guests. Only members that are ready count.
  */
 import type { NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import type { GuestCondition } from '../wire/engine-mail.js';
 import type { RankedMember } from './rank.js';
+import { unreadyTexts } from './readiness.js';
 import type { MemberStanding, MemberVerdict, Verdict } from './verdict.js';
 
 export interface ProtectionFacts {
@@ -17,6 +18,8 @@ export interface ProtectionFacts {
   readonly targets: ReadonlyMap<NodeId, 'staged' | 'in-place'>;
   /** Why a member's host cannot continue the primary's guest; null: it can. */
   readonly cpuMismatch?: (node: NodeId) => string | null;
+  /** Members that others do not receive from (readiness.ts). */
+  readonly cut?: readonly NodeId[];
   /** An in-sync set that is proposed, and may be committed at any moment; null: none is. */
   readonly proposed: readonly NodeId[] | null;
   /** Why the primary's guest does not serve, apart from `whenUnprotected`. */
@@ -40,14 +43,22 @@ export function protection(facts: ProtectionFacts): Verdict<NodeId> {
   }));
   const backups = all.filter(({ node, standing }) => node !== self && standing === 'in-sync').length;
   const spareVotes = all.filter(({ votes }) => votes).length - majority;
-  const held = facts.whenUnprotected === 'hold' && backups === 0;
+  const unready = all.filter(({ reason }) => reason !== undefined && reason.code !== 'CPU_MISMATCH');
+  const readyVotes = spareVotes - unready.filter(({ votes }) => votes).length;
+  const spareGuests = backups - unready.filter(({ node }) => node === self).length;
+  const held =
+    facts.whenUnprotected === 'hold' &&
+    !facts.members.some((one) => one.node !== self && holdsState(one, facts));
   const outage = facts.outage ?? (held ? 'held' : null);
-  const promised = Math.min(spareVotes, backups, proposed === null ? Infinity : proposed.length - 1);
+  const promised = Math.min(readyVotes, spareGuests, proposed === null ? Infinity : proposed.length - 1);
   const tolerated = outage === null ? Math.max(0, promised) : 0;
   const hosts = facts.members.filter(({ witness }) => !witness).length;
   const designed = Math.min(all.length - majority, Math.max(0, hosts - 1));
   assert(tolerated <= designed, 'a VM tolerates no more failures than its members allow');
-  const members = all.map((member) => ({ ...member, neededFor: neededFor(member, all, spareVotes) }));
+  const members = all.map((member, at) => ({
+    ...member,
+    neededFor: neededFor(member, all, spareVotes, holdsState(facts.members[at]!, facts)),
+  }));
   return { serving: outage === null, tolerated, designed, outage, members };
 }
 
@@ -57,9 +68,18 @@ function follows(node: NodeId, { self, following }: ProtectionFacts): boolean {
 
 function judge(member: RankedMember, facts: ProtectionFacts): Pick<Member, 'standing' | 'reason'> {
   const standing = standingOf(member, facts);
-  const detail = standing === 'unreachable' ? null : (facts.cpuMismatch?.(member.node) ?? null);
+  if (standing === 'unreachable') return { standing };
+  const code =
+    member.report?.faults[0] ?? (facts.cut?.includes(member.node) === true ? 'PEER_LINK_DOWN' : null);
+  if (code !== null) return { standing: 'faulty', reason: { code, detail: unreadyTexts[code] } };
+  const detail = facts.cpuMismatch?.(member.node) ?? null;
   if (detail === null) return { standing };
   return { standing: 'incompatible', reason: { code: 'CPU_MISMATCH', detail } };
+}
+
+/** It is in sync, whether or not it is ready. */
+function holdsState(member: RankedMember, facts: ProtectionFacts): boolean {
+  return standingOf(member, facts) === 'in-sync' && (facts.cpuMismatch?.(member.node) ?? null) === null;
 }
 
 function standingOf(
@@ -75,7 +95,8 @@ function standingOf(
   if (phase === 'applying') return 'out-of-sync';
   if (phase === 'booting' || phase === 'receiving') return 'syncing';
   if (phase !== 'running' || rank === 'none') return 'no-guest';
-  const inSync = rank === 'eligible' && target !== 'in-place' && !conditions.includes('diverged');
+  const inSet = rank === 'eligible' || rank === 'last-resort';
+  const inSync = inSet && target !== 'in-place' && !conditions.includes('diverged');
   return inSync ? 'in-sync' : 'out-of-sync';
 }
 
@@ -85,11 +106,13 @@ function neededFor(
   member: Member,
   all: readonly Member[],
   spareVotes: number,
+  hasState: boolean,
 ): MemberVerdict<NodeId>['neededFor'] {
   if (member.votes && spareVotes <= 0) return 'quorum';
-  if (member.standing !== 'in-sync') return null;
+  if (!hasState) return null;
   const others = all.filter((other) => other !== member).map(({ standing }) => standing);
   const inSync = others.filter((standing) => standing === 'in-sync').length;
   if (inSync === 0) return 'state';
+  if (member.standing !== 'in-sync') return null;
   return inSync === 1 && (others.includes('out-of-sync') || others.includes('syncing')) ? 'protection' : null;
 }

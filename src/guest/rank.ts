@@ -3,11 +3,12 @@ import type { NodeId } from '../consensus/types.js';
 import type { GuestReport } from '../wire/engine-mail.js';
 import type { Op } from '../wire/viewstamp.js';
 import type { SetMembership } from './in-sync.js';
+import { impairmentOf, impairments } from './readiness.js';
 
 export type Rank =
   /** In sync and running. */
   | 'eligible'
-  /** In sync, but unresponsive, halted, or passive on disks that hang. It takes over when no member is eligible; nothing is lost by that. */
+  /** In sync, but not ready, unresponsive, halted, or passive on disks that hang. It takes over when no member is eligible; nothing is lost by that. */
   | 'last-resort'
   /** It is between states, and will soon have another rank without anybody's help. */
   | 'pending'
@@ -26,6 +27,8 @@ export interface MemberFacts {
   readonly set: SetMembership;
   /** The newest entry by which it may have got a guest that it has not disowned since (holders.ts); 0: none. */
   readonly mayHoldSince: Op;
+  /** It has been silent for so long that a VM with disks boots without it. */
+  readonly overdue: boolean;
   /** This primary cannot continue its log, so it cannot lead either. */
   readonly apart: boolean;
 }
@@ -42,10 +45,17 @@ export function failoverRank({ report, set, mayHoldSince, apart }: MemberFacts, 
   if (phase === 'receiving' || phase === 'applying') return 'pending';
   if (phase === 'absent' || phase === 'quarantined' || Math.max(bootOp, syncOp) < endedOp) return unproven;
   if (phase === 'booting') return 'pending';
-  const stuck = conditions.includes('passive') && conditions.includes('disk-stalled');
   if (set === 'in' && !conditions.includes('stale'))
-    return phase === 'halted' || stuck || conditions.includes('unresponsive') ? 'last-resort' : 'eligible';
+    return handicapOf(report) > impairments.none ? 'last-resort' : 'eligible';
   if (phase === 'halted') return 'pending';
   // A checkpoint may have reached it since it reported.
   return set !== 'out' && asOf < mayHoldSince ? 'unknown' : 'stale';
+}
+
+/** Of two members that are a last resort, the one with less of it serves. */
+export function handicapOf(report: GuestReport): number {
+  const { phase, conditions } = report;
+  const stuck = conditions.includes('passive') && conditions.includes('disk-stalled');
+  const blocked = phase === 'halted' || stuck || conditions.includes('unresponsive');
+  return blocked ? impairments.blocked : impairmentOf(report);
 }

@@ -3,13 +3,15 @@
  *
  *   1. A guest of the in-sync set serves.
  *   2. While a silent member may have such a guest, the VM waits for it.
- *   3. With none left, a VM with disks boots from the disks that served last, or waits for them.
+ *   3. With none left, a VM with disks boots from disks that hold every acknowledged write (disk-origin.ts), or waits
+ *      for them. Such disks also end the wait of rule 2 after a while.
  *   4. A VM without disks boots empty only when no guest at all is left. A stale one is for an operator to judge.
  */
 import type { NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import type { DiskOrigin } from './disk-origin.js';
 import type { Rank, RankedMember } from './rank.js';
+import { handicapOf } from './rank.js';
 import type { GuestState } from './state.js';
 
 export interface SuccessionFacts {
@@ -38,16 +40,23 @@ export function decideSuccession(facts: SuccessionFacts): Succession {
   // A reset or power-off of the primary's guest is the VM's, and no reason to fail over.
   if (own.phase === 'halted' && own.as === 'primary' && lastResort.includes(self))
     return { type: 'guest', node: self };
-  const best = eligible.length > 0 ? eligible : lastResort;
+  const best = eligible.length > 0 ? eligible : leastHandicapped(members, lastResort);
   if (best.length > 0) return { type: 'guest', node: best.includes(self) ? self : best[0]! };
   if (ranked('pending').length > 0) return { type: 'pending' };
   if (facts.expendable) return { type: 'boot', node: self };
   return facts.origin === null ? withoutDisks(self, members) : fromDisks(facts.origin, members);
 }
 
+function leastHandicapped(members: readonly RankedMember[], nodes: readonly NodeId[]): NodeId[] {
+  const among = members.filter(({ node }) => nodes.includes(node));
+  const least = Math.min(...among.map(({ report }) => handicapOf(report!)));
+  return nodesOf(among.filter(({ report }) => handicapOf(report!) === least));
+}
+
 function fromDisks(origin: DiskOrigin, members: readonly RankedMember[]): Succession {
   assert(origin.member === null || origin.awaited.length === 0, 'disks that are proven wait for nobody');
-  const mayBeInSync = ({ rank, set }: RankedMember): boolean => rank === 'unknown' && set !== 'out';
+  const mayBeInSync = ({ rank, set, overdue }: RankedMember): boolean =>
+    rank === 'unknown' && set !== 'out' && !(overdue && origin.member !== null);
   const awaited = members.filter(
     (member) => (mayBeInSync(member) && !origin.chosen) || origin.awaited.includes(member.node),
   );

@@ -2,6 +2,7 @@
  * The protection verdict: whether the VM serves, and how many host failures it tolerates. The primary computes it
  * (protection.ts) and publishes it in its status. Everything else reads it there.
  */
+import type { UnreadyCode } from './readiness.js';
 
 /** The power state that the cluster is to keep the VM in. */
 export const desiredStates = [
@@ -24,7 +25,7 @@ export type MemberStanding =
   | 'out-of-sync'
   /** Boots, or receives its initial sync. */
   | 'syncing'
-  /** Its guest is frozen, unresponsive, or stalled on a disk error. */
+  /** It is not ready (see `reason`), or its guest is frozen, unresponsive, or stalled on a disk error. */
   | 'faulty'
   /** Its host's CPU cannot continue the primary's guest. It only votes and stores the log. */
   | 'incompatible'
@@ -35,8 +36,8 @@ export type MemberStanding =
 export interface MemberVerdict<Name> {
   readonly node: Name;
   readonly standing: MemberStanding;
-  /** Why it is `incompatible`. */
-  readonly reason?: { readonly code: 'CPU_MISMATCH'; readonly detail: string };
+  /** Why it is `incompatible`, or not ready. */
+  readonly reason?: { readonly code: 'CPU_MISMATCH' | UnreadyCode; readonly detail: string };
   /** It follows the log, and could vote in an election now. */
   readonly votes: boolean;
   /**
@@ -54,8 +55,8 @@ export interface Verdict<Name> {
   readonly tolerated: number;
   /** What `tolerated` is when all members are healthy. */
   readonly designed: number;
-  /** Why the VM does not serve; null: it does. `held`: by `output.whenUnprotected: hold`. */
-  readonly outage: 'stopped' | 'booting' | 'waiting' | 'failover' | 'held' | null;
+  /** Why the VM does not serve; null: it does. `held`: by `output.whenUnprotected: hold`. `stalled`: the primary's QEMU hangs. */
+  readonly outage: 'stopped' | 'booting' | 'waiting' | 'failover' | 'held' | 'stalled' | null;
   /** Every member in the order of the configuration, the primary included. */
   readonly members: readonly MemberVerdict<Name>[];
 }

@@ -157,7 +157,7 @@ export const defaultBounds = {
   /** How long a guest that starts waits for room for its memory, and how often it looks. */
   guestMemoryWaitMs: 2_000,
   guestMemoryRetryMs: 100,
-  /** How long input waits for members that have not reported: they may have a guest, too. */
+  /** How long input, and a boot from the disks, wait for a silent member: it may have a guest, or newer disks. */
   rebootWaitMs: 10_000,
   /** Between two boots when guests end soon after each: doubles from the first to the second. */
   bootAgainMinMs: 2_000,
@@ -185,6 +185,32 @@ export const defaultBounds = {
   safetyToldMs: 2_000,
   /** How long a planned transfer that its primary has given up waits to see who leads then. */
   handoverOutcomeMs: 10_000,
+
+  // readiness, and adaptive failure detection
+  qemuPingMs: 500,
+  /** The defaults of `guard.hangMs` and `guard.volumeHangMs`. */
+  qemuHangMs: 3_000,
+  volumeHangMs: 7_000,
+  volumeProbeMs: 2_000,
+  /** A volume with images counts as full below this: a checkpoint needs room for its journal. */
+  imageReserveBytes: 8 * 1024 * 1024,
+  lanProbeMs: 250,
+  /** Beacons, or a member's reports, that are missing for so long tell of a dead link. */
+  linkSilentMs: 2_000,
+  /** The lease is stretched up to this; a long `timing.leaseMs` further (consensus/patience.ts). */
+  leaseCeilingMs: 640,
+  /** A deposed primary that is back within so long was a false alarm. */
+  falseAlarmMs: 3_000,
+  /** A stretched lease is halved after so long without a close call. */
+  leaseCalmMs: 300_000,
+  /** `falcon health` reports so many unplanned elections within so long. */
+  electionsRepeated: 3,
+  electionsWindowMs: 900_000,
+  /** The last sync of the disks may take so long before a boot, and so long when the VM stays off. */
+  lastSyncMs: 10_000,
+  lastSyncOffMs: 120_000,
+  /** The in-sync entry is repeated after so many entries, so that the log before it can be released. */
+  setRenewalEntries: 16 * 1024,
 
   // the guard
   /** What a guest has is told to the others so often while it lasts, and so long they have to say the same. */

@@ -75,6 +75,16 @@ const consensus: readonly Metric[] = [
   counter('falcon_elections_won_total', 'Elections that this replica won, by cause.', ({ totals }) =>
     byLabel('cause', totals.elections),
   ),
+  gauge(
+    'falcon_lease_seconds',
+    'The lease, as failure detection has adapted it.',
+    ({ status }) => status.detection && status.detection.leaseMs / 1000,
+  ),
+  gauge(
+    'falcon_lease_configured_seconds',
+    'The lease of `timing.leaseMs`.',
+    ({ status }) => status.detection && status.detection.configuredLeaseMs / 1000,
+  ),
   counter(
     'falcon_failovers_total',
     'Failovers to this replica, planned ones included.',

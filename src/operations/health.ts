@@ -9,6 +9,7 @@ import { majorityOf } from '../guest/protection.js';
 import type { MemberVerdict, Verdict } from '../guest/verdict.js';
 import { hasMachines } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
+import { bounds } from '../lib/bounds.js';
 import { oneLine } from '../lib/one-line.js';
 import { falconCommand } from '../lib/shell.js';
 import { answered, endLines, primaryOf } from './replicas.js';
@@ -59,10 +60,14 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[]): Healt
     return withoutPrimary(place, rows, newest);
   const verdict = verdictOf(primary);
   const what = place.config.vm.kind === 'none' ? 'the service' : 'the VM';
+  const reason = verdict.outage === null ? protectionText(what, verdict) : outageText(what, primary, verdict);
+  const elections = electionsText(rows, primary);
   return {
     state: healthStateOf(verdict),
-    reason: verdict.outage === null ? protectionText(what, verdict) : outageText(what, primary, verdict),
-    remedy: remedyOf(place, rows, primary),
+    reason: elections === null ? reason : `${reason}; ${elections}`,
+    remedy:
+      remedyOf(place, rows, primary) ??
+      (elections === null ? null : falconCommand('events', place.directory)),
   };
 }
 
@@ -95,6 +100,15 @@ function protectionText(what: string, verdict: Verdict<string>): string {
   return `${tolerates}${tolerated < designed ? ` instead of ${designed}` : ''}${because(concerns(verdict))}`;
 }
 
+/** null: there were few. A member that has restarted knows of fewer than the others. */
+function electionsText(rows: readonly StatusRow[], { detection }: ReplicaStatus): string | null {
+  const count = Math.max(...answered(rows).map((row) => row.detection?.recentElections ?? 0));
+  if (count < bounds.electionsRepeated) return null;
+  const slowed = detection !== undefined && detection.leaseMs > detection.configuredLeaseMs;
+  const lease = slowed ? `, so the lease is now ${detection.leaseMs} ms` : '';
+  return `${count} unplanned elections in ${bounds.electionsWindowMs / 60_000} minutes${lease}`;
+}
+
 function outageText(what: string, primary: ReplicaStatus, { outage, members }: Verdict<string>): string {
   if (outage === 'stopped')
     return `${what} ${primary.power?.desired === 'down' ? 'was shut down by falcon down' : 'powered itself off'}`;
@@ -102,6 +116,7 @@ function outageText(what: string, primary: ReplicaStatus, { outage, members }: V
     return `output is held until a backup is in sync (output.whenUnprotected)${because(members)}`;
   if (outage === 'booting') return `${what} is starting${because(members)}`;
   if (outage === 'failover') return `a failover is in progress${because(members)}`;
+  if (outage === 'stalled') return `${what} hangs, and no backup can take its place${because(members)}`;
   const names = awaited(primary);
   if (names.length === 0) return `${what} waits for a member with the newest state${because(members)}`;
   return `${what} waits for the newest state, last known on ${names.join(' and ')}`;
@@ -136,6 +151,9 @@ function repair(place: ClusterPlace, rows: readonly StatusRow[], members: readon
   const more = down.length > 1 ? ['--no-wait'] : [];
   if (down.length > 0) return down.map((node) => command('up', '--node', node, ...more)).join(' && ');
   if (first('unreachable', 'incompatible') !== undefined) return command('doctor');
+  const unready = members.find(({ standing, reason }) => standing === 'faulty' && reason !== undefined);
+  // It checks a host's volumes and links. A hung QEMU is replaced without an operator, or is the last one.
+  if (unready !== undefined && unready.reason?.code !== 'QEMU_HUNG') return command('doctor');
   const faulty = first('faulty', 'no-guest');
   if (faulty !== undefined) return command('events', '--node', faulty);
   if (first('syncing') !== undefined) return watch(place);

@@ -48,12 +48,28 @@ export async function shutDownGuest(place: OpenCluster, graceMs: number, output:
   const rows = await fetchAll(place);
   if (answered(rows).length === 0) return;
   const primary = primaryOf(rows);
-  if (primary !== null && verdictOf(primary).outage === 'stopped') return;
+  if (primary !== null && verdictOf(primary).outage === 'stopped') return untilSynced(place, output);
   const hasGuest = answered(rows).some(({ guest }) => guest.state !== 'none' && guest.state !== 'lost');
   if (primary === null && !hasGuest && isPoweredOff(rows)) return;
   const cut = await untilOff(place, graceMs, output).catch((error: unknown) => asFalconError(error).message);
   if (cut === null) output.out('the guest has shut down');
   else output.out(`cut the VM's power: ${cut}`);
+  await untilSynced(place, output);
+}
+
+/** The primary bounds the last sync itself. After it, any backup can boot with all that the guest wrote. */
+async function untilSynced(place: OpenCluster, output: Output): Promise<void> {
+  const sayAt = monotonicMs() + bounds.progressMs;
+  let said = false;
+  const done = async (): Promise<boolean> => {
+    if (primaryOf(await fetchAll(place))?.power?.syncing !== true) return true;
+    if (!said && monotonicMs() >= sayAt) {
+      said = true;
+      output.say("sending the guest's last disk writes to the backups");
+    }
+    return false;
+  };
+  await waitUntil(done, { timeoutMs: bounds.lastSyncOffMs, everyMs: bounds.pollMs });
 }
 
 /** Returns why the power is cut; null: the guest shut down. */

@@ -130,7 +130,7 @@ function failIfRefused({ node, peers }: ReplicaStatus): void {
 /** Errors: CPU_MISMATCH: the replica will never be in sync. */
 function failIfIncompatible(node: string, primary: ReplicaStatus | null): void {
   const reason = primary === null ? undefined : memberIn(verdictOf(primary), node).reason;
-  if (reason !== undefined) throw new FalconError(reason.code, reason.detail);
+  if (reason?.code === 'CPU_MISMATCH') throw new FalconError(reason.code, reason.detail);
 }
 
 /** Errors: START_FAILED if a daemon on this machine has ended. On a machine of its own it is started anew. */

@@ -19,6 +19,8 @@ export interface DiskNote {
   readonly levelAt: number;
   /** The same: when all that they hold was last made, or found, equal to another member's; 0: never. */
   readonly equalAt: number;
+  /** The in-sync set has served beyond this member's log since its disks were last in sync. Absent: it has not. */
+  readonly behind?: boolean;
 }
 
 /** The extents of 1 MiB that changed last on a disk, as far as checkpoints have shown. */
@@ -45,6 +47,8 @@ export interface CheckpointFiles {
   dirtyExtents(path: string, ramBytes: number, diskBytes: number): number[];
   /** Appends the history to a file of `saveState`. */
   attach(path: string, history: DiskHistory): void;
+  /** The same without a state of devices before it. */
+  create(path: string, history: DiskHistory): void;
   /** Takes it off again. */
   detach(path: string): DiskHistory;
 }

@@ -18,8 +18,8 @@ export interface GuestCallbacks {
 
 /**
  * What state transfer needs of a guest. Calls are carried out in the order in which they are made, and may be made before
- * the one before has been answered. Every call fails with GUEST_WRONG_STATE if no guest runs, with QMP_TIMEOUT or
- * QMP_FAILED if QEMU does not answer or refuses for a reason of its own.
+ * the one before has been answered. Every call fails with GUEST_WRONG_STATE if no guest runs, with QMP_FAILED
+ * if QEMU ends or refuses for a reason of its own. A QEMU that hangs is waited for, until `stop` ends it.
  */
 export interface GuestMemory {
   /**
@@ -75,6 +75,8 @@ export interface GuestRunner extends GuestMemory {
   start(callbacks: GuestCallbacks, logDirty?: boolean): Promise<void>;
   /** Like `pause`, and also for a guest that has halted: it writes nothing more before `stop`. */
   quiesce(): Promise<void>;
+  /** Resolves when the hypervisor's main loop has responded, or at once if there is none to ask. It never fails. */
+  ping(): Promise<void>;
   /** Asks the guest to shut down. `onHalt` tells when it has. */
   powerButton(): Promise<void>;
   /** The vCPUs sleep for so many percent of the time, at most 99. */

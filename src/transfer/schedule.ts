@@ -89,7 +89,13 @@ export class Schedule {
   }
 
   private isDue(peer: PeerFacts, now: Milliseconds): boolean {
-    if (!peer.reachable || peer.booting || (this.backOff.get(peer.node)?.until ?? 0) > now) return false;
+    if (
+      !peer.reachable ||
+      peer.booting ||
+      peer.blocked === true ||
+      (this.backOff.get(peer.node)?.until ?? 0) > now
+    )
+      return false;
     const reason = this.requests.get(peer.node);
     if (peer.reserved) return reason !== undefined && isAwaited(reason);
     if (!peer.whole) return true;

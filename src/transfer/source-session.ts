@@ -31,6 +31,8 @@ export interface Session {
   sendAt: Milliseconds;
   /** When the vm-sync is proposed. */
   proposeAt: Milliseconds;
+  /** Since when an initial sync continues without a primary here that its target follows; null: there is one. */
+  unledSince: Milliseconds | null;
   based: boolean;
   accepted: boolean;
   /** The newest generation of the disks that both have; 0: none; null: the peer or the VM has no generations. */
@@ -81,6 +83,7 @@ export function newSession(
     phase: 'opening',
     offer: null,
     proposeAt: 0,
+    unledSince: null,
     based: false,
     accepted: false,
     lane,

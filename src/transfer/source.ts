@@ -66,6 +66,7 @@ export class TransferSource {
   private view: View = 0;
   private count = 0;
   private able = false;
+  private runs = false;
   private mute = false;
   private suspected = false;
   private peers: readonly PeerFacts[] = [];
@@ -132,6 +133,7 @@ export class TransferSource {
   private tick(event: Extract<SourceEvent, { type: 'tick' }>): void {
     const { now, view, able, mute = false, peers } = event;
     this.peers = peers;
+    this.runs = event.runs ?? false;
     this.mute = mute;
     this.suspected = event.suspected ?? false;
     if (view !== this.view) {
@@ -170,6 +172,7 @@ export class TransferSource {
 
   private watch(s: Session, now: Milliseconds): void {
     const peer = this.peers.find((facts) => facts.node === s.peer);
+    if (this.outlastsElection(s, now, this.able && peer?.reachable === true)) return;
     // Every long request is suspected for a moment. Long work waits that out; a checkpoint frees its target.
     const waits = longWork.includes(s.reason) && mayYield.includes(s.phase);
     const barred = !this.able || (this.suspected && !waits);
@@ -185,8 +188,23 @@ export class TransferSource {
     this.propose(s, now);
   }
 
+  /** Only the vm-sync needs leadership. So an initial sync keeps copying for a while without it, and loses nothing to an election. */
+  private outlastsElection(s: Session, now: Milliseconds, led: boolean): boolean {
+    const copies = s.reason === 'fill' && (s.phase === 'copying' || s.phase === 'settling');
+    if (!led) {
+      s.unledSince ??= now;
+      return copies && this.runs && now - s.unledSince < this.options.failingMs;
+    }
+    if (s.unledSince !== null && s.phase === 'settling') {
+      s.phase = 'copying';
+      this.out.push({ type: 'collect', session: s.id });
+    }
+    s.unledSince = null;
+    return false;
+  }
+
   private propose(s: Session, now: Milliseconds): void {
-    if (s.phase !== 'settling' || now < s.proposeAt || this.suspected) return;
+    if (s.phase !== 'settling' || s.unledSince !== null || now < s.proposeAt || this.suspected) return;
     s.phase = 'syncing';
     this.out.push({ type: 'propose', session: s.id, peer: s.peer });
   }

@@ -36,6 +36,8 @@ interface Session {
   readonly stream: StreamOffer | undefined;
   based: boolean;
   deadline: Milliseconds;
+  /** When its source was last known to be the primary. */
+  ledAt: Milliseconds;
   accept: Extract<TransferMessage, { type: 'accept' }> | null;
   /** The vm-sync as of which the guest becomes a copy. */
   op: Op;
@@ -109,7 +111,10 @@ export class TransferTarget {
     this.primary = primary;
     const s = this.session;
     if (s === null || hasAll(s)) return;
-    if (primary !== s.peer) return this.lose(s, 'the source is no longer primary');
+    if (primary === s.peer) s.ledAt = now;
+    // An initial sync has no guest to hold up, and its source may lead again. Another primary's offer ends the wait.
+    const waits = s.phase === 'filling' && !s.intact && now - s.ledAt < this.options.failingMs;
+    if (primary !== s.peer && !waits) return this.lose(s, 'the source is no longer primary');
     if (now >= s.deadline) this.lose(s, `nothing happened while ${s.phase}`);
   }
 
@@ -159,6 +164,7 @@ export class TransferTarget {
       stream: offer.stream,
       repairs: offer.repairs === true,
       offeredAt: now,
+      ledAt: now,
       based: false,
       deadline: now + this.options.offerWaitMs,
       accept: null,

@@ -141,6 +141,8 @@ export interface PeerFacts {
   readonly reserved: boolean;
   /** Its guest is paused at a checkpoint of the stream. */
   readonly passive?: boolean;
+  /** Its QEMU or a volume hangs, so no session begins. */
+  readonly blocked?: boolean;
   /** Its protocol has concurrent sessions. */
   readonly anyLane: boolean;
 }
@@ -152,6 +154,8 @@ export type SourceEvent =
       readonly now: Milliseconds;
       readonly view: View;
       readonly able: boolean;
+      /** Its guest runs, and no session is replacing it, whoever leads. */
+      readonly runs?: boolean;
       readonly mute?: boolean;
       /** The guard is judging the guest: no state of it is captured meanwhile. */
       readonly suspected?: boolean;

@@ -18,10 +18,25 @@ export const mailTags = {
   anchor: 8,
   membership: 9,
   placement: 10,
+  lastSync: 11,
 } as const;
 
 /** The protocol that added phases and conditions, the cluster record, disk generations, concurrent sessions and passive backups. */
 export const verdictProtocol = 11;
+
+/** The protocol that added readiness, stretched leases, durable checkpoints and the last sync of the disks. */
+export const readinessProtocol = 12;
+
+/** What keeps a member from being ready, as it finds out itself. Their order is part of the protocol. */
+export const memberFaults = [
+  'QEMU_HUNG',
+  'LOG_VOLUME_FAILED',
+  'IMAGE_VOLUME_FAILED',
+  'LAN_LINK_DOWN',
+  'IMAGE_VOLUME_FULL',
+  'LOG_VOLUME_FULL',
+] as const;
+export type MemberFault = (typeof memberFaults)[number];
 
 /** The tags of src/guest/state.ts. Their order is part of the protocol. */
 export const guestPhases = [
@@ -60,7 +75,32 @@ export const guestConditions = [
 ] as const;
 export type GuestCondition = (typeof guestConditions)[number];
 
-export interface GuestReport {
+/** The part of a report that is about the member's host. An older protocol has none of it. */
+export interface HostReport {
+  /** The worst first. */
+  readonly faults: readonly MemberFault[];
+  /** As bits: the members that it receives from; null: it does not say. */
+  readonly reaches: number | null;
+  /** As bits: the members whose LAN beacons it misses; null: it takes no part in the LAN probe. */
+  readonly missesBeacons: number | null;
+  /** The factor by which it asks for the lease to be stretched, after a false alarm. */
+  readonly wantsStretch: number;
+  /** The last view that it won because a primary was lost; 0: none. */
+  readonly electedView: number;
+  /** With `vm.backups: auto`: active backups have proved cheaper. */
+  readonly choseActive: boolean;
+}
+
+export const noHostReport: HostReport = {
+  faults: [],
+  reaches: null,
+  missesBeacons: null,
+  wantsStretch: 1,
+  electedView: 0,
+  choseActive: false,
+};
+
+export interface GuestReport extends HostReport {
   readonly phase: GuestPhase;
   readonly conditions: readonly GuestCondition[];
   /** Op of the vm-boot entry that the guest was started by; 0: no guest. */
@@ -88,6 +128,7 @@ export interface GuestReport {
   readonly chosen: boolean;
   readonly disks: DiskContent;
   readonly levelAt: number;
+  readonly behind: boolean;
 }
 
 export const noGuest: GuestReport = {
@@ -108,14 +149,18 @@ export const noGuest: GuestReport = {
   chosen: false,
   disks: 'empty',
   levelAt: 0,
+  behind: false,
+  ...noHostReport,
 };
 
 const reportBytesMax = 160;
 /** Fields of a report before `verdictProtocol`, whose members refuse any other number. */
 const baseFields = 17;
+/** Fields that `verdictProtocol` added. Its members ignore what follows them. */
+const verdictFields = 4;
 
 /** `protocol`: the newest that the receiver speaks. */
-export function encodeGuestReport(report: GuestReport, protocol: number = verdictProtocol): Uint8Array {
+export function encodeGuestReport(report: GuestReport, protocol: number = readinessProtocol): Uint8Array {
   const { phase, conditions } = report;
   const extended = protocol >= verdictProtocol;
   const fields = [
@@ -137,8 +182,12 @@ export function encodeGuestReport(report: GuestReport, protocol: number = verdic
     report.count,
     conditions.includes('disk-stalled'),
   ];
-  const mask = conditions.reduce((bits, one) => bits | (1 << guestConditions.indexOf(one)), 0);
+  const mask = bitsOf(conditions, guestConditions);
   if (extended) fields.push(guestPhases.indexOf(phase), mask, report.recovering, report.servedOp ?? 0);
+  if (protocol >= readinessProtocol) {
+    fields.push(bitsOf(report.faults, memberFaults), report.reaches ?? -1, report.missesBeacons ?? -1);
+    fields.push(report.wantsStretch, report.electedView, report.choseActive, report.behind);
+  }
   return Uint8Array.from([mailTags.engine, ...pack(fields)]);
 }
 
@@ -157,8 +206,34 @@ export function decodeGuestReport(bytes: Uint8Array): GuestReport | null {
   const [index, mask, recovering, servedOp] = value.slice(baseFields) as unknown[];
   const phase = isOp(index) ? guestPhases[index] : undefined;
   if (phase === undefined || !isOp(mask) || typeof recovering !== 'boolean' || !isOp(servedOp)) return null;
-  const conditions = guestConditions.filter((_one, bit) => ((mask >>> bit) & 1) === 1);
-  return { ...report, phase, conditions, recovering, servedOp };
+  const extended = { ...report, phase, conditions: namesOf(mask, guestConditions), recovering, servedOp };
+  const rest = value.slice(baseFields + verdictFields);
+  return rest.length === 0 ? extended : withHost(extended, rest);
+}
+
+function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport | null {
+  const [faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind] = fields;
+  if (!isOp(faults) || !isOp(wantsStretch) || !isOp(electedView)) return null;
+  if (![reaches, missesBeacons].every((mask) => mask === -1 || isOp(mask))) return null;
+  if (typeof choseActive !== 'boolean' || typeof behind !== 'boolean') return null;
+  return {
+    ...report,
+    faults: namesOf(faults, memberFaults),
+    reaches: isOp(reaches) ? reaches : null,
+    missesBeacons: isOp(missesBeacons) ? missesBeacons : null,
+    wantsStretch,
+    electedView,
+    choseActive,
+    behind,
+  };
+}
+
+function bitsOf<Name>(names: readonly Name[], all: readonly Name[]): number {
+  return names.reduce((bits, one) => bits | (1 << all.indexOf(one)), 0);
+}
+
+function namesOf<Name>(bits: number, all: readonly Name[]): Name[] {
+  return all.filter((_one, bit) => ((bits >>> bit) & 1) === 1);
 }
 
 function decodeBase(fields: readonly unknown[]): GuestReport | null {
@@ -193,6 +268,8 @@ function decodeBase(fields: readonly unknown[]): GuestReport | null {
     chosen: chosen === true,
     disks,
     levelAt,
+    behind: false,
+    ...noHostReport,
   };
 }
 

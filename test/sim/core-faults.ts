@@ -70,7 +70,7 @@ export const coreFaults: readonly CoreFault[] = [
     right: "node !== self && standing === 'in-sync'",
     wrong: "node !== self && standing !== 'unreachable'",
     episode: { mishap: 'backups crash', deaths: 'none' },
-    finds: outage,
+    finds: /P10: the VM was booted on \d, and lost its connections/,
   },
   {
     name: 'the verdict counts the votes of dead hosts',

@@ -24,7 +24,7 @@ import type { TransferRecord } from '../../src/transfer/types.js';
 import type { VerifyRecord } from '../../src/transfer/verify-types.js';
 import type { HostStorage } from './host-storage.js';
 import { keepMembership } from './members.js';
-import { backupPolicy, bootTimes, guard, watchfulGuard } from './settings.js';
+import { backupPolicy, bootTimes, guard, scaled, watchfulGuard } from './settings.js';
 import type { SimNode, World } from './world.js';
 
 const nsPerMs = 1e6;
@@ -69,6 +69,8 @@ export function makeEngine(
         commitOp: 0,
         table: recovered.table,
       },
+      setEntries: recovered.setEntries,
+      ...scaled(settings),
       boot: { ...settings.boot, ...bootTimes },
       transfer: {
         core: {
@@ -134,6 +136,10 @@ export function makeEngine(
         if (decision === 'boot') world.bootsAnew();
       },
       guest: node.guest,
+      volumes: {
+        log: () => world.probeVolume(node, 'logVolume'),
+        images: () => world.probeVolume(node, 'imageVolume'),
+      },
       disks: node.storage && openNotes(world, node, node.storage),
       clock: { now: () => world.localNs(node) / nsPerMs },
       reconnect: (peer) => {
@@ -190,6 +196,10 @@ export function isPrimary(node: SimNode): boolean {
 /** null: the member is not the primary. */
 export function verdictOf(node: SimNode): Verdict<NodeId> | null {
   return node.engine?.vm.verdict() ?? null;
+}
+
+export function syncsDisks(node: SimNode): boolean {
+  return node.engine?.vm.lastSync?.running === true;
 }
 
 export function guestRuns(node: SimNode): boolean {

@@ -71,6 +71,7 @@ export class SimGuest implements GuestRunner {
   private readonly world: GuestWorld;
   private readonly random: Random;
   private readonly deeds: Deed[] = [];
+  private readonly pings: (() => void)[] = [];
   private readyAtNs: number | null = null;
   private onReady: (() => void) | null = null;
   private onExit: ((reason: string) => void) | null = null;
@@ -97,6 +98,7 @@ export class SimGuest implements GuestRunner {
   step(): void {
     const { nowNs } = this.world;
     const { hypervisorHangs, imageVolume } = this.world.faults();
+    if (!hypervisorHangs || this.ramPath === null) for (const answer of this.pings.splice(0)) answer();
     // Nearly every command waits for the disks.
     if (hypervisorHangs || imageVolume === 'hung') return;
     if (imageVolume === 'full' && this.running && nowNs >= this.diskRetryAtNs) {
@@ -167,6 +169,10 @@ export class SimGuest implements GuestRunner {
       }
       return { zeroed: true };
     });
+  }
+
+  ping(): Promise<void> {
+    return new Promise((resolve) => this.pings.push(resolve));
   }
 
   quiesce(): Promise<void> {

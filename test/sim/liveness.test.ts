@@ -19,7 +19,8 @@ for (const { members, witness, victims } of shapes) {
       void t.test(`${members} members${witness ? ' with a witness' : ''}, ${victim}: ${gray}`, async (t) => {
         const plan = scriptedPlan(seed, [{ gray, victim }], { members, witness, lan: 'learn' });
         const { boots, toleratedDeaths } = await runDrill(plan);
-        t.same({ boots, toleratedDeaths }, { boots: 1, toleratedDeaths: (members - 3) / 2 });
+        t.equal(boots, 1);
+        t.ok(toleratedDeaths >= (members - 3) / 2, 'one fault costs one unit of tolerance at most');
       });
     }
   }

@@ -110,7 +110,10 @@ export async function down(drill: Drill): Promise<void> {
 /** Returns the primary that reports the VM as stopped. */
 export async function untilOff(drill: Drill): Promise<SimNode> {
   const primary = (): SimNode | undefined =>
-    drill.alive.find((node) => engine.isPrimary(node) && engine.verdictOf(node)?.outage === 'stopped');
+    drill.alive.find(
+      (node) =>
+        engine.isPrimary(node) && engine.verdictOf(node)?.outage === 'stopped' && !engine.syncsDisks(node),
+    );
   await drill.until('the VM is not off', () => primary() !== undefined);
   return primary()!;
 }

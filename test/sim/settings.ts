@@ -5,6 +5,7 @@ import { defaultTiming, parseConfig } from '../../src/api/config.js';
 import type { ClusterConfig } from '../../src/api/config.js';
 import { machineOptions } from '../../src/cli/new-cluster.js';
 import type { Timing } from '../../src/consensus/safety.js';
+import type { EngineSettings } from '../../src/daemon/engine-settings.js';
 import { termsOf } from '../../src/daemon/terms.js';
 import type { SimNode, WorldOptions } from './world.js';
 
@@ -39,6 +40,20 @@ export const bootTimes = {
 
 /** The daemon's intervals are so many times the simulator's. */
 export const timeScale = 5;
+
+export function scaled({ readiness, patience, lastSync }: EngineSettings): Partial<EngineSettings> {
+  const shorter = <Times extends object>(times: Times): Times =>
+    Object.fromEntries(
+      Object.entries(times).map(([key, value]) => [key, key.endsWith('Ms') ? value / timeScale : value]),
+    ) as Times;
+  return {
+    readiness: shorter(readiness),
+    lastSync: shorter(lastSync),
+    // The lease is not scaled. Every start waits for this ceiling, which is enough for the stalls of `limits`.
+    patience: { ...shorter(patience), ceilingMs: 4 * defaultTiming.leaseMs },
+    setRenewalEntries: 256,
+  };
+}
 
 /** What the manual promises with default settings, in the simulator's time. */
 export const limits = {

@@ -10,7 +10,8 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 
-import { convertEvent, progressBuffer, readProgress } from '../../src/adapters/native-plane.js';
+import { convertEvent } from '../../src/adapters/native-plane.js';
+import { progressBuffer, readProgress } from '../../src/adapters/plane-progress.js';
 import { defaultTiming } from '../../src/api/config.js';
 import type { ClusterConfig, TimingConfig } from '../../src/api/config.js';
 import type { HardState, NodeId } from '../../src/consensus/types.js';
@@ -22,6 +23,7 @@ import type { ReplicaEngine } from '../../src/engine/replica.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
 import type { PlaneEvent, PlaneProgress } from '../../src/ports/data-plane.js';
+import type { VolumeState } from '../../src/ports/volumes.js';
 import { loadTestAddon } from '../support/test-addon.js';
 import { bootOpOf, guestRuns, isPassive, makeEngine, sessionsOf } from './engine.js';
 import { exchangeByte } from './flipped.js';
@@ -34,7 +36,7 @@ import { HostStorage } from './host-storage.js';
 import { firstSeat, shakeHands } from './members.js';
 import type { Seat } from './members.js';
 import type { NativeSimulation } from './native-simulation.js';
-import { agree, configOf, stagedPages, stream } from './settings.js';
+import { agree, configOf, stagedPages, stream, timeScale } from './settings.js';
 
 export const stepNs = 500_000;
 const nsPerMs = 1e6;
@@ -244,6 +246,7 @@ export class World {
       ringBytes: 1 << 13,
       inflightEntries: 512,
       deciderStallNs: 250 * nsPerMs,
+      lanProbe: { ...shipped.lanProbe!, intervalNs: shipped.lanProbe!.intervalNs / timeScale },
       hashSeed: 1 + this.options.seed,
       ...(shipped.streamRingBytes !== undefined && stream),
       stagedPages,
@@ -313,7 +316,16 @@ export class World {
     this.log(`faults of ${node.id}: ${JSON.stringify(change)}`);
     if (node.faults.imageVolume !== null) this.sim.hangGuest(node.id, false);
     node.faults = { ...node.faults, ...change };
+    for (const retry of this.hungProbes.splice(0)) retry();
     this.sim.setFaults(node.id, { ...node.faults, logFull: node.faults.logVolume === 'full' });
+  }
+
+  private readonly hungProbes: (() => void)[] = [];
+
+  async probeVolume(node: SimNode, volume: 'logVolume' | 'imageVolume'): Promise<VolumeState> {
+    while (node.faults[volume] === 'hung')
+      await new Promise<void>((resolve) => this.hungProbes.push(resolve));
+    return node.faults[volume] === 'full' ? 'full' : 'ok';
   }
 
   /** The daemon writes a file in its directory, and waits for that. `allocates`: not in place. */

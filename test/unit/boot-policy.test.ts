@@ -4,7 +4,12 @@ import t from 'tap';
 import { BootRests, decideBoot } from '../../src/guest/boot-policy.js';
 import type { BootFacts, BootPolicyOptions } from '../../src/guest/boot-policy.js';
 import { Random } from '../../src/lib/random.js';
-import { decodeGuestReport, encodeGuestReport, noGuest as none } from '../../src/wire/engine-mail.js';
+import {
+  decodeGuestReport,
+  encodeGuestReport,
+  noGuest,
+  noGuest as none,
+} from '../../src/wire/engine-mail.js';
 import type { GuestReport } from '../../src/wire/engine-mail.js';
 
 const options: BootPolicyOptions = {
@@ -96,8 +101,24 @@ void t.test('what members tell of their guests', (t) => {
     levelAt: 2 ** 41,
   } as const;
   const conditions = ['stale', 'disk-stalled', 'reserved'] as const;
-  const report = { ...ops, ...noted, phase: 'running', conditions, recovering: true, inSync: 5 } as const;
-  const older = { ...report, conditions: ['stale', 'disk-stalled'], recovering: false, servedOp: null };
+  const plain = {
+    ...noGuest,
+    ...ops,
+    ...noted,
+    phase: 'running',
+    conditions,
+    recovering: true,
+    inSync: 5,
+  } as const;
+  const host = {
+    faults: ['QEMU_HUNG', 'LOG_VOLUME_FULL'],
+    reaches: 5,
+    missesBeacons: 0,
+    wantsStretch: 4,
+  } as const;
+  const report = { ...plain, ...host, electedView: 7, choseActive: true, behind: true };
+  t.same(decodeGuestReport(encodeGuestReport(report, 11)), plain, 'protocol 11');
+  const older = { ...plain, conditions: ['stale', 'disk-stalled'], recovering: false, servedOp: null };
   t.same(decodeGuestReport(encodeGuestReport({ ...report, disks: 'outdated' }, 10)), older, 'protocol 10');
   t.same(decodeGuestReport(encodeGuestReport(report)), report);
   t.equal(decodeGuestReport(encodeGuestReport({ ...report, asOf: -1 })), null);

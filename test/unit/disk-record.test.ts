@@ -84,9 +84,10 @@ class Members {
     const facts = [...this.views.keys()].map((node) => ({
       node,
       witness: this.witnesses.includes(node),
+      overdue: false,
       report: node === self ? { ...this.report(self), view } : (this.peers[self]!.reports.get(node) ?? null),
     }));
-    const { member, awaited } = diskOrigin(self, view, facts);
+    const { member, awaited } = diskOrigin(self, view, facts, { op: 0, members: [], halted: false });
     return { member, awaited };
   }
 

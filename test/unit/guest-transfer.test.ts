@@ -6,6 +6,7 @@ import t from 'tap';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 
 import { unguarded } from '../../src/engine/guard.js';
+import { unprobed } from '../../src/engine/readiness.js';
 import { ReplicaEngine } from '../../src/engine/replica.js';
 import { bootModes } from '../../src/guest/boot-policy.js';
 import { entryKinds } from '../../src/ports/data-plane.js';
@@ -36,6 +37,7 @@ class Bench {
   constructor(mode: keyof typeof bootModes) {
     const progress: PlaneProgress = {
       role: 'following',
+      lan: { beaconAt: [], answeredAt: 0, inputWaits: false },
       promisedView: view,
       lastOp: 0,
       durableOp: 0,
@@ -140,6 +142,11 @@ class Bench {
         outputs: { waitMs: 1, primaryDiverged: 'heal-backups' },
         release: 'immediate',
         guard: unguarded,
+        patience: { ceilingMs: 0, falseAlarmMs: 0, calmMs: 0 },
+        readiness: unprobed,
+        lastSync: { bootMs: 0, offMs: 0 },
+        setRenewalEntries: Infinity,
+        holdsAllOutput: false,
         lan: { deafMs: 1000, framesMin: 3 },
       },
       {
@@ -210,7 +217,7 @@ class Bench {
       });
     mail({ type: 'new-view', view });
     const tail = { last: { view: 1, op: 60 }, commitOp: 60, table: [{ view: 1, firstOp: 1 }] };
-    this.events({ type: 'promised', view, tail, heartbeatAckedAt: null });
+    this.events({ type: 'promised', view, tail, heartbeatAckedAt: null, stretch: 1 });
     mail({
       type: 'follow',
       view,
@@ -233,7 +240,7 @@ class Bench {
   async load(session: number): Promise<void> {
     await this.settle();
     this.events({ type: 'transfer-opened', session, inbox: none, ram: none, beside: false });
-    this.events({ type: 'transfer-arrived', session, op: 50, bootOp: 10 });
+    this.events({ type: 'transfer-arrived', session, op: 50, bootOp: 10, atomic: false });
     this.events({ type: 'transfer-applied', session });
     await this.settle();
   }

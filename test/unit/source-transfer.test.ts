@@ -77,6 +77,7 @@ class Bench {
         speaks: () => 10,
         cutOff: () => this.told.push('cut off'),
         wantsPassive: () => false,
+        syncsDisks: () => false,
         captures: () => undefined,
         whole: () => undefined,
         now: () => this.now,

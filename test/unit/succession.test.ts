@@ -29,6 +29,7 @@ function ranked(members: Member[]) {
       set: 'in',
       mayHoldSince: 5,
       apart: false,
+      overdue: false,
       ...member,
     };
     return { ...facts, rank: failoverRank(facts, 2) };

@@ -1,0 +1,94 @@
+/** Starts the QEMU process of a guest, with the descriptors that it inherits. */
+import { spawn } from 'node:child_process';
+import type { ChildProcess } from 'node:child_process';
+import { closeSync, openSync, writeFileSync } from 'node:fs';
+import { Duplex } from 'node:stream';
+import { FalconError } from '../lib/errors.js';
+import { GuestCore } from './guest-core.js';
+import { qemuArguments } from './qemu-arguments.js';
+import type { QemuMachine } from './qemu-arguments.js';
+import { keepLog } from './qemu-console.js';
+import { escaped } from './qemu-devices.js';
+import { SharedFiles } from './shared-file.js';
+
+export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | 'console'> {
+  /** Of its network cards, in their order. */
+  readonly tapFds: readonly number[];
+  /** Virtio NICs offer checksum and TCP segmentation offloads. */
+  readonly offloads?: boolean;
+  /** A guest that is not asked counts as started so long after its start. */
+  readonly readyAfterMs: number;
+  readonly vmSocket: string;
+  readonly readyTimeoutMs: number;
+  /** The logs of QEMU and of the guest's console go here. */
+  readonly directory: string;
+  /** On a memory file system: the guest's memory is a file here, whose name begins with `ramName`. */
+  readonly ramDirectory: string;
+  readonly ramName: string;
+  /** Awaited before each start of QEMU. */
+  readonly prepareFiles?: () => Promise<void>;
+}
+
+/** What the descriptors of the child are. */
+export const childFd = { console: 3, monitor: 4, dirty: 5, state: 6, core: 7, screen: 8, taps: 9 } as const;
+
+export interface QemuFiles {
+  readonly ramPath: string;
+  readonly shared: SharedFiles;
+  readonly core: GuestCore;
+  readonly logPath: string;
+}
+
+export function spawnQemu(
+  options: QemuOptions,
+  { ramPath, shared, core, logPath }: QemuFiles,
+  more: readonly string[],
+): ChildProcess {
+  const args = qemuArguments({
+    ...options,
+
+    ramPath,
+    netdevs: options.tapFds.map((_fd, card) => {
+      const socket = card === 0 ? options.vmSocket : `${options.vmSocket}.${card}`;
+      const { offloads = false, hardware } = options;
+      const offloaded = offloads && hardware?.nicModels[card] !== 'e1000e';
+      return `fd=${childFd.taps + card},falcon=${escaped(socket)}${offloaded ? ',falcon-offloads=on' : ''}`;
+    }),
+    console: `socket,fd=${childFd.console}`,
+  });
+  const monitor = ['-chardev', `socket,id=monitor,fd=${childFd.monitor}`];
+  const control = ['-mon', 'chardev=monitor,mode=control'];
+  const command = [options.binary, ...args, ...monitor, ...control, ...more];
+  writeFileSync(logPath, '', { mode: 0o600 });
+  const log = openSync(logPath, 'a', 0o600);
+  try {
+    const child = spawn('setpriv', ['--no-new-privs', '--', ...command], {
+      stdio: [
+        'ignore',
+        'pipe',
+        'pipe',
+        'pipe',
+        'pipe',
+        shared.dirty.fd,
+        shared.state.fd,
+        core.fd,
+        shared.screen.fd,
+        ...options.tapFds,
+      ],
+      // Signals to the daemon's process group are for the daemon: SIGHUP, which opens its log anew, would end QEMU.
+      detached: true,
+    });
+    keepLog([child.stdout, child.stderr], log);
+    return child;
+  } catch (error) {
+    closeSync(log);
+    throw error;
+  }
+}
+
+export function streamOf(child: ChildProcess, fd: number): Duplex {
+  const stream = child.stdio[fd];
+  if (!(stream instanceof Duplex))
+    throw new FalconError('INTERNAL', `descriptor ${fd} is no pair of sockets`);
+  return stream;
+}

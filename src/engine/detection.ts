@@ -1,0 +1,98 @@
+/** Joins adaptive failure detection (src/consensus/patience.ts) to the core and the data plane, and counts unplanned elections. */
+import { highestStretch, Patience, stretched } from '../consensus/patience.js';
+import type { PatienceOptions, Waits } from '../consensus/patience.js';
+import type { Event, Milliseconds } from '../consensus/types.js';
+import { bounds } from '../lib/bounds.js';
+import type { PlaneProgress } from '../ports/data-plane.js';
+import type { HostReport } from '../wire/engine-mail.js';
+import type { View } from '../wire/viewstamp.js';
+import type { Activity } from './activity.js';
+import type { Peers } from './peers.js';
+import type { EnginePorts } from './types.js';
+
+export interface DetectionPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'log'> {
+  readonly peers: Peers;
+  /** As the safety settings have them. */
+  configured(): Waits;
+  step(event: Event): void;
+}
+
+export class Detection {
+  private readonly options: PatienceOptions;
+  private readonly ports: DetectionPorts;
+  private readonly patience: Patience;
+  private heardAt: Milliseconds = -Infinity;
+  private electedView: View = 0;
+  /** When this replica learnt of each unplanned election. */
+  private readonly elections = new Map<View, Milliseconds>();
+  private newestElection: View = 0;
+
+  constructor(options: PatienceOptions, ports: DetectionPorts) {
+    this.options = options;
+    this.ports = ports;
+    this.patience = new Patience(options);
+  }
+
+  get waits(): Waits {
+    return stretched(this.ports.configured(), this.patience.stretch);
+  }
+
+  get report(): Pick<HostReport, 'wantsStretch' | 'electedView'> {
+    return { wantsStretch: this.patience.wanted(this.ports.clock.now()), electedView: this.electedView };
+  }
+
+  /** Unplanned ones, within `electionsWindowMs`. */
+  get recentElections(): number {
+    const since = this.ports.clock.now() - bounds.electionsWindowMs;
+    return [...this.elections.values()].filter((at) => at > since).length;
+  }
+
+  /** Before the core learns of a heartbeat that the data plane acknowledged `at`. */
+  heard(at: Milliseconds | null, stretch: number): void {
+    if (at === null || at <= this.heardAt) return;
+    this.heardAt = at;
+    const before = this.patience.stretch;
+    this.patience.follow(stretch);
+    if (stretch !== before) this.apply();
+  }
+
+  /** `planned`: a leadership transfer was under way. */
+  observe(activity: Activity, view: View, planned: boolean): void {
+    if (activity.type === 'stepped-down' && !planned) this.patience.deposed(this.ports.clock.now());
+    if (activity.type !== 'elected' || !['timeout', 'regained'].includes(activity.cause.type)) return;
+    this.electedView = view;
+    this.count(view);
+  }
+
+  /** A member reports the last unplanned election that it has won. One from before the current view may be long ago. */
+  onReport({ electedView }: HostReport, view: View): void {
+    if (electedView >= view) this.count(electedView);
+  }
+
+  tick(now: Milliseconds, { role, leaseEndsAt }: PlaneProgress): void {
+    if (role !== 'leading') return;
+    const before = this.patience.stretch;
+    let wanted = 1;
+    for (const { wantsStretch } of this.ports.peers.reports.values()) wanted = Math.max(wanted, wantsStretch);
+    this.patience.lead({ now, leaseMs: this.ports.configured().leaseMs, leaseEndsAt, wanted });
+    if (this.patience.stretch === before) return;
+    this.apply();
+    this.ports.log('info', 'failure detection adapts', { leaseMs: this.waits.leaseMs });
+  }
+
+  /** Also when the configured times have changed. */
+  apply(): void {
+    const highest = highestStretch(this.ports.configured().leaseMs, this.options.ceilingMs);
+    this.ports.plane.setStretch(Math.min(this.patience.stretch, highest));
+    this.ports.step({ type: 'timing', now: this.ports.clock.now(), timing: this.waits });
+  }
+
+  private count(view: View): void {
+    if (view <= this.newestElection) return;
+    this.newestElection = view;
+    const now = this.ports.clock.now();
+    for (const [old, at] of this.elections)
+      if (now - at > bounds.electionsWindowMs) this.elections.delete(old);
+    this.elections.set(view, now);
+  }
+}

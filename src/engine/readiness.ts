@@ -1,0 +1,183 @@
+/**
+ * Proves continuously that this member could serve: its QEMU responds, its volumes take writes, and its link to the VM's
+ * LAN works. What follows from a fault is decided in src/guest. Only a QEMU that stays hung is ended here.
+ */
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { hasMember, maskOf } from '../guest/in-sync.js';
+import { LanLink } from '../guest/lan-link.js';
+import type { RankedMember } from '../guest/rank.js';
+import { cutMembers, deadLinks, unreadyTexts } from '../guest/readiness.js';
+import type { DeadLink } from '../guest/readiness.js';
+import type { PlaneProgress } from '../ports/data-plane.js';
+import type { VolumeState } from '../ports/volumes.js';
+import { memberFaults } from '../wire/engine-mail.js';
+import type { HostReport, MemberFault } from '../wire/engine-mail.js';
+import type { GuestKeeper } from './guest-keeper.js';
+import { RepeatedProbe } from './repeated-probe.js';
+import { successors } from './roster.js';
+import type { Survey } from './roster.js';
+import type { EnginePorts } from './types.js';
+
+export interface ReadinessOptions {
+  readonly pingMs: Milliseconds;
+  readonly hangMs: Milliseconds;
+  /** A QEMU that hangs for so long is ended, if nothing is lost by that. */
+  readonly restartMs: Milliseconds;
+  readonly volumeProbeMs: Milliseconds;
+  readonly volumeHangMs: Milliseconds;
+  readonly linkSilentMs: Milliseconds;
+  readonly probesLan: boolean;
+}
+
+/** For replicas that are taken to be ready. */
+export const unprobed: ReadinessOptions = {
+  pingMs: Infinity,
+  hangMs: Infinity,
+  restartMs: Infinity,
+  volumeProbeMs: Infinity,
+  volumeHangMs: Infinity,
+  linkSilentMs: Infinity,
+  probesLan: false,
+};
+
+export interface ReadinessPorts extends Pick<EnginePorts, 'plane' | 'guest' | 'volumes' | 'log'> {
+  readonly keeper: GuestKeeper;
+  /** A session keeps QEMU from reading its taps. */
+  isPaused(): boolean;
+}
+
+/** So many entries within `linkSilentMs` are clients' frames. */
+const loadedEntries = 200;
+
+export class Readiness {
+  report: Pick<HostReport, 'faults' | 'missesBeacons'>;
+  /** Members that other members have not received from for a while. */
+  cut: readonly NodeId[] = [];
+  private readonly options: ReadinessOptions;
+  private readonly ports: ReadinessPorts;
+  private readonly self: NodeId;
+  private readonly qemu: RepeatedProbe<void>;
+  private readonly logVolume: RepeatedProbe<VolumeState>;
+  private readonly imageVolumes: RepeatedProbe<VolumeState>;
+  private lan: LanLink;
+  private probed = { members: 0, asks: false };
+  private load = { at: 0, commitOp: 0, loaded: false };
+  private deadMs = new Map<string, Milliseconds>();
+  private tickedAt: Milliseconds | null = null;
+  private ending = false;
+
+  constructor(self: NodeId, options: ReadinessOptions, ports: ReadinessPorts) {
+    const { guest, volumes } = ports;
+    this.self = self;
+    this.options = options;
+    this.ports = ports;
+    this.report = { faults: [], missesBeacons: options.probesLan ? 0 : null };
+    this.qemu = new RepeatedProbe(options.pingMs, () => guest?.ping());
+    this.logVolume = new RepeatedProbe(options.volumeProbeMs, () => volumes?.log());
+    this.imageVolumes = new RepeatedProbe(options.volumeProbeMs, () => volumes?.images());
+    this.lan = new LanLink(self, options.linkSilentMs);
+  }
+
+  tick(now: Milliseconds, progress: PlaneProgress, survey: Survey): void {
+    // A pause of this process is nobody else's silence.
+    const elapsedMs = Math.min(now - (this.tickedAt ?? now), this.options.pingMs);
+    this.tickedAt = now;
+    for (const probe of [this.qemu, this.logVolume, this.imageVolumes]) probe.tick(now, elapsedMs);
+    if (this.options.probesLan) this.probeLan(now, elapsedMs, progress, survey);
+    this.watchLinks(elapsedMs, survey);
+
+    const faults = this.faults();
+    this.logChanges(faults);
+
+    this.report = { faults, missesBeacons: this.options.probesLan ? this.lan.misses : null };
+    this.endWhatIsStuck(survey);
+  }
+
+  private faults(): MemberFault[] {
+    const { hangMs, volumeHangMs } = this.options;
+    const [log, images] = [this.logVolume, this.imageVolumes].map(({ silentMs, result }) =>
+      silentMs >= volumeHangMs ? 'failed' : result,
+    );
+    const holds: Record<MemberFault, boolean> = {
+      // QEMU waits for its disks, so the volume is the cause to name.
+      QEMU_HUNG: this.qemu.silentMs >= hangMs && images !== 'failed',
+      LOG_VOLUME_FAILED: log === 'failed',
+      IMAGE_VOLUME_FAILED: images === 'failed',
+      LAN_LINK_DOWN: this.lan.isDown,
+      IMAGE_VOLUME_FULL: images === 'full',
+      LOG_VOLUME_FULL: log === 'full',
+    };
+    return memberFaults.filter((fault) => holds[fault]);
+  }
+
+  private logChanges(faults: readonly MemberFault[]): void {
+    const before = this.report.faults;
+    for (const fault of faults.filter((one) => !before.includes(one)))
+      this.ports.log('warn', `${fault}: this member is not ready: ${unreadyTexts[fault]}`);
+    if (faults.length === 0 && before.length > 0) this.ports.log('info', 'this member is ready again');
+  }
+
+  private probeLan(
+    now: Milliseconds,
+    elapsedMs: Milliseconds,
+    progress: PlaneProgress,
+    { others }: Survey,
+  ): void {
+    const { keeper, plane } = this.ports;
+    const { pingMs, linkSilentMs } = this.options;
+    const peers = others.flatMap(({ node, report }) => {
+      if (report === null || report.missesBeacons === null) return [];
+      const misses = report.phase === 'running' ? report.missesBeacons : null;
+      return [{ node, beaconAt: progress.lan.beaconAt[node] ?? 0, misses }];
+    });
+    const qemuReads = this.qemu.silentMs < pingMs && !this.ports.isPaused() && !keeper.has('disk-stalled');
+    const listens = keeper.runs && !progress.lan.inputWaits && (keeper.has('passive') || qemuReads);
+    if (now - this.load.at >= linkSilentMs) {
+      const loaded = progress.role === 'leading' && progress.commitOp - this.load.commitOp >= loadedEntries;
+      this.load = { at: now, commitOp: progress.commitOp, loaded };
+    }
+    // Without a guest nothing reads the taps, so nothing could clear an old finding.
+    if (keeper.state.phase === 'absent') this.lan = new LanLink(this.self, linkSilentMs);
+    const { answeredAt } = progress.lan;
+    this.lan.step({ listenedMs: listens ? elapsedMs : 0, peers, answeredAt, loaded: this.load.loaded });
+
+    const next = { members: maskOf(peers.map(({ node }) => node)), asks: this.lan.inDoubt };
+    if (next.members !== this.probed.members || next.asks !== this.probed.asks)
+      plane.probeLan(next.members, next.asks);
+    this.probed = next;
+  }
+
+  private watchLinks(elapsedMs: Milliseconds, { others }: Survey): void {
+    const links = deadLinks(
+      new Map(others.flatMap(({ node, report }) => (report === null ? [] : [[node, report]]))),
+    );
+    const deadMs = (link: DeadLink): Milliseconds => this.deadMs.get(link.join()) ?? 0;
+    this.deadMs = new Map(links.map((link) => [link.join(), deadMs(link) + elapsedMs]));
+    this.cut = cutMembers(links.filter((link) => deadMs(link) >= this.options.linkSilentMs));
+  }
+
+  /** A timeout alone never costs the last in-sync guest: that one is waited for, however long. */
+  private endWhatIsStuck(survey: Survey): void {
+    const { keeper, guest, log } = this.ports;
+    const { faults } = this.report;
+    const { phase } = keeper.state;
+    const bootsElsewhere = (survey.origin?.member ?? this.self) !== this.self;
+    if (phase === 'booting' && faults.includes('IMAGE_VOLUME_FAILED') && bootsElsewhere)
+      keeper.send({ type: 'dropped' });
+
+    const hung = faults.includes('QEMU_HUNG') && this.qemu.silentMs >= this.options.restartMs;
+    const worthless = phase === 'absent' || phase === 'booting' || phase === 'receiving';
+    // Entries wait behind input for a hung guest, so the other member may know a newer set.
+    const knowsItself = ({ node, report }: RankedMember): boolean =>
+      report!.inSync === 0 || hasMember(Math.max(report!.inSync, 0), node);
+    const replaceable = phase !== 'quarantined' && successors(survey).some(knowsItself);
+    if (!hung || this.ending || !(worthless || replaceable)) return;
+    log('error', 'QEMU_HUNG: the process is ended');
+    keeper.send(
+      worthless ? { type: 'dropped' } : { type: 'crashed', reason: 'QEMU_LOST it did not respond' },
+    );
+    // Past the guest's queue, which waits for this very process.
+    this.ending = true;
+    void guest?.stop().finally(() => (this.ending = false));
+  }
+}

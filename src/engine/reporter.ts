@@ -1,0 +1,64 @@
+/** Sends this replica's report to the other members: at intervals, and at once when something changes that they act on. */
+import type { Milliseconds } from '../consensus/types.js';
+import { encodeGuestReport } from '../wire/engine-mail.js';
+import type { GuestReport } from '../wire/engine-mail.js';
+import type { Op } from '../wire/viewstamp.js';
+import type { GuestKeeper } from './guest-keeper.js';
+import type { Peers } from './peers.js';
+import type { Roster } from './roster.js';
+import type { EnginePorts } from './types.js';
+
+export interface ReporterPorts extends Pick<EnginePorts, 'plane' | 'speaks'> {
+  readonly keeper: GuestKeeper;
+  readonly roster: Roster;
+  readonly peers: Peers;
+  now(): Milliseconds;
+  stopped(): boolean;
+  /** The newest view-start that has come through the log. */
+  viewStartOp(): Op;
+}
+
+export class Reporter {
+  private readonly intervalMs: Milliseconds;
+  private readonly ports: ReporterPorts;
+  private reported = { at: -Infinity, digest: '' };
+
+  constructor(intervalMs: Milliseconds, ports: ReporterPorts) {
+    this.intervalMs = intervalMs;
+    this.ports = ports;
+  }
+
+  isDue(now: Milliseconds): boolean {
+    return now >= this.reported.at + this.intervalMs || this.digest !== this.reported.digest;
+  }
+
+  soon(): void {
+    this.reported = { at: -Infinity, digest: '' };
+  }
+
+  report(): void {
+    const { plane, roster } = this.ports;
+    if (this.ports.stopped()) return;
+    this.reported = { at: this.ports.now(), digest: this.digest };
+    const { commitOp, framesHeard } = plane.progress();
+    this.send(roster.report(roster.holders.asOf(commitOp), framesHeard));
+  }
+
+  /** Only a later entry can give a guest to this replica's next process, and this one votes no more. */
+  farewell(): void {
+    const { commitOp, framesHeard } = this.ports.plane.progress();
+    this.send({ ...this.ports.roster.report(commitOp, framesHeard), recovering: true });
+  }
+
+  private get digest(): string {
+    const { conditions, admittedBootOp } = this.ports.keeper.summary;
+    const urgent = conditions.filter((one) => one !== 'lagging');
+    return `${this.ports.viewStartOp()} ${admittedBootOp} ${urgent.join()}`;
+  }
+
+  private send(report: GuestReport): void {
+    const { peers, plane } = this.ports;
+    for (const peer of peers.connected)
+      plane.sendMail(peer, encodeGuestReport(report, this.ports.speaks(peer)));
+  }
+}
