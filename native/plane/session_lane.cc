@@ -42,7 +42,8 @@ void SessionLane::Rest(SessionId session) {
 void SessionLane::EndRest(SessionId session) {
   if (rested_ != session) return;
   rested_ = 0;
-  port_->GoOn();
+  // A guest that was outrun rests no more, and delivery may stand at the vm-sync by now.
+  if (port_->resting()) port_->GoOn();
 }
 
 // A guest that is kept misses what the log has no room to keep for it.

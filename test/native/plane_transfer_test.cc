@@ -168,6 +168,43 @@ TEST(InputWaitsBeforeItOutrunsAPausedBackup) {
   CHECK(primary.last_op() > held_at);
 }
 
+TEST(AnOutrunTargetStillStandsAtItsVmSync) {
+  constexpr size_t kRam = 1 << 20;
+  const Folder folder;
+  for (const char* ram : {"/ram0", "/ram1"})
+    REQUIRE(WriteFile(folder.path() + ram, std::vector<std::byte>(kRam)).ok());
+  Pair pair(64 << 10, 3, true);
+  REQUIRE(pair.Lead());
+  DataPlane& primary = *pair.member[0].plane;
+  REQUIRE(primary.Propose(EntryKind::kVmBoot, std::vector<std::byte>(8)));
+  pair.Settle();
+  for (auto& m : pair.member) m.plane->SetGuest(GuestMode::kRunning, primary.last_op());
+  TransferOptions options = SessionOf(kRam);
+  options.beside_path = folder.path() + "/beside";
+  SessionLane& target = pair.member[1].plane->sessions().Of(5);
+  target.Rest(5);
+  REQUIRE(OpenBoth(pair, folder.path(), &options));
+
+  for (int i = 0; i < 4000 && pair.Count(1, PlaneEvent::Kind::kTransferOutrun) == 0; ++i) {
+    REQUIRE(primary.Propose(EntryKind::kNoop, {}));
+    pair.Settle();
+  }
+  REQUIRE(pair.Count(1, PlaneEvent::Kind::kTransferOutrun) == 1);
+  primary.sessions().Of(5).Sync(5);
+  const Op sync = primary.last_op();
+  REQUIRE(pair.Until(1, PlaneEvent::Kind::kTransferHeld));
+  REQUIRE(primary.Propose(EntryKind::kNoop, {}));
+  target.Apply(5);
+  pair.Settle();
+
+  PlaneSnapshot snapshot;
+  pair.member[1].plane->FillSnapshot(&snapshot);
+  CHECK(snapshot.commit_op > sync);
+  CHECK(snapshot.delivered_op == sync);
+  for (auto& m : pair.member) m.plane->sessions().Of(5).Close(5);
+  pair.Settle();
+}
+
 // In one view the gate opens for one guest after the other, and never for none.
 TEST(TheGateIsClosedWhileThereIsNoGuest) {
   Pair pair(8 << 10, 3, true);
