@@ -100,6 +100,7 @@ class SimTcp {
       Emit(kTcpSyn | kTcpAck, 0, 0, now);
     } else if (state_ == State::kOpen) {
       if (acked_ < sent_) {
+        recover_ = sent_;
         SendFrom(acked_, now);  // the first segment not acknowledged, as it was or larger
       } else if (acked_ < Total()) {
         EmitProbe(now);
@@ -121,7 +122,7 @@ class SimTcp {
     VisitText(archive, in_);
     archive.Number(fin_);
     archive.Number(peer_fin_);
-    for (size_t* place : {&acked_, &sent_, &edge_, &read_, &forgotten_, &fin_place_})
+    for (size_t* place : {&acked_, &sent_, &recover_, &edge_, &read_, &forgotten_, &fin_place_})
       archive.Number(*place);
     archive.Due(timer_);
     archive.Number(back_off_);
@@ -272,12 +273,15 @@ class SimTcp {
       return;
     }
     if (ack >= static_cast<int32_t>(acked_)) {
-      if (ack > static_cast<int32_t>(acked_)) {
+      const bool advances = ack > static_cast<int32_t>(acked_);
+      if (advances) {
         acked_ = static_cast<size_t>(ack);
         back_off_ = 0;
         timer_ = 0;
       }
       edge_ = std::max(edge_, acked_ + (static_cast<size_t>(p.window) << peer_scale_));
+      // A lost window costs one timeout, not one for each of its segments.
+      if (advances && acked_ < recover_) SendFrom(acked_, now);
     }
     TakePayload(frame, p, now);
     Push(now);
@@ -317,6 +321,7 @@ class SimTcp {
   std::string out_, in_;
   bool fin_ = false, peer_fin_ = false;
   size_t acked_ = 0, sent_ = 0, edge_ = 0, read_ = 0, forgotten_ = 0;
+  size_t recover_ = 0;  // what had been sent at the last timeout
   size_t fin_place_ = SIZE_MAX;
   std::map<size_t, std::string> early_;
   Nanoseconds timer_ = 0;
