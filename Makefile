@@ -97,7 +97,7 @@ demo-fleet: program images ## five hosts with BMCs, three VMs; hosts die one aft
 demo-rdma: program images ## a KVM guest with a disk over RDMA loses its primary: RDMA= GUESTS= RELEASE= SLOW= JSON=1 LOGS=
 	@cluster/demo/run rdma
 
-chaos: program images ## admin commands, reboots and host deaths under PostgreSQL clients: SECONDS= SEED= VM=small BACKUPS= LOGS= JSON=1
+chaos: program images ## admin commands, host deaths, gray faults and hogs under PostgreSQL clients: SECONDS= SEED= VM=small BACKUPS= WITNESS=1 LOGS= JSON=1
 	@cluster/chaos/run
 
 sim: build ## simulate whole clusters: SEEDS=1000 or SEED=17

@@ -8,6 +8,7 @@ import { answered } from '../../src/operations/replicas.js';
 import { exitCodes } from '../../src/lib/errors.js';
 import { backup } from './backup.js';
 import type { Cluster } from './cluster.js';
+import { faultActions } from './faults.js';
 import { limits } from './limits.js';
 import { changeMemory, downAndUp, poweroff, reboot, restartByCommand } from './power.js';
 import type { Step } from './step.js';
@@ -21,6 +22,8 @@ export interface Action {
   readonly lowersTolerance?: true;
   /** It is also run while one member is stopped or dead. */
   readonly worksDegraded?: true;
+  /** Each host needs file systems of its own. */
+  readonly needsVolumes?: true;
   perform(step: Step): Promise<unknown>;
 }
 
@@ -72,15 +75,19 @@ async function stopMember({ cluster, someMember }: Step): Promise<void> {
   cluster.absent = someMember;
 }
 
-async function replaceMember({ cluster, someMember }: Step): Promise<void> {
-  await cluster.falcon('member replace --stop', ['--node', someMember]);
-  await cluster.falcon('up --node', [someMember]);
-}
-
+/** Adds a member, and removes one of the same kind. */
 async function exchangeMember({ cluster, clients, someMember }: Step): Promise<void> {
   await cluster.falcon('member add');
   await clients.progress();
   await cluster.falcon('member remove', ['--node', someMember]);
+}
+
+/** A witness takes the place of a member with a guest, or gives it back. */
+async function toggleWitness({ cluster, clients, someMember }: Step): Promise<void> {
+  const { witness } = cluster;
+  await cluster.falcon(witness === null ? 'member add --witness' : 'member add');
+  await clients.progress();
+  await cluster.falcon('member remove', ['--node', witness ?? someMember]);
 }
 
 async function report(cluster: Cluster, node: string, severity: string): Promise<void> {
@@ -95,7 +102,7 @@ async function reportRecoverable({ cluster, primary }: Step): Promise<void> {
 
 async function reportFatal({ cluster, clients, run, scratch, someMember }: Step): Promise<void> {
   const member = ['--node', someMember];
-  run.checker.faultReported();
+  run.checker.faultBegan('fatal hardware event');
   await report(cluster, someMember, 'fatal');
   await run.until(`the guest of ${someMember} to freeze`, async () =>
     answered(await cluster.statuses()).some(
@@ -152,8 +159,13 @@ export const actions: readonly Action[] = [
     perform: ({ cluster, someMember }) => cluster.falcon('restart --node', [someMember]),
   },
   { name: 'down-node', lowersTolerance: true, perform: stopMember },
-  { name: 'member-replace', lowersTolerance: true, perform: replaceMember },
+  {
+    name: 'member-replace',
+    lowersTolerance: true,
+    perform: ({ cluster, someMember }) => cluster.replace(someMember),
+  },
   { name: 'member-add-remove', lowersTolerance: true, perform: exchangeMember },
+  { name: 'witness', lowersTolerance: true, perform: toggleWitness },
   { name: 'report-recoverable', lowersTolerance: true, perform: reportRecoverable },
   { name: 'report-fatal', lowersTolerance: true, perform: reportFatal },
   rebootAction,
@@ -162,4 +174,5 @@ export const actions: readonly Action[] = [
   { name: 'poweroff', lowersTolerance: true, perform: poweroff },
   { name: 'down', lowersTolerance: true, perform: (step) => downAndUp(step, 'down') },
   { name: 'down-force', lowersTolerance: true, perform: (step) => downAndUp(step, 'down --force') },
+  ...faultActions,
 ];

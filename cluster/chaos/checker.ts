@@ -31,6 +31,9 @@ export class Checker {
     longestStallMs: 0,
     aloneMs: 0,
   };
+  /** The clients' longest wait for a write, by the fault that came last. Reboots are excluded. */
+  readonly longestWaitMs: Record<string, number> = {};
+  private cause = 'commands';
   /** When each id was acknowledged. */
   private readonly writes = { row: new Map<string, number>(), file: new Map<string, number>() };
   private readonly bootIds: string[] = [];
@@ -51,7 +54,9 @@ export class Checker {
   acknowledged(kind: WriteKind, id: string, sentMs: number, nowMs: number): void {
     if (this.writes[kind].has(id)) this.violations.push(`${id} was acknowledged twice`);
     else this.writes[kind].set(id, nowMs);
-    if (!this.shuttingDown) this.counts.longestStallMs = Math.max(this.counts.longestStallMs, nowMs - sentMs);
+    if (this.shuttingDown) return;
+    this.counts.longestStallMs = Math.max(this.counts.longestStallMs, nowMs - sentMs);
+    this.longestWaitMs[this.cause] = Math.max(this.longestWaitMs[this.cause] ?? 0, nowMs - sentMs);
   }
 
   /** `found` must hold every write that was acknowledged before the read or the backup began. */
@@ -89,17 +94,27 @@ export class Checker {
   }
 
   /** `backups`: the kind of each in-sync backup just before. */
-  hostDied(role: 'primary' | 'backup', nowMs: number, backups: readonly ('active' | 'passive')[]): void {
+  hostDied(
+    role: 'primary' | 'backup' | 'witness',
+    nowMs: number,
+    backups: readonly ('active' | 'passive')[],
+  ): void {
     this.counts.hostDeaths++;
     if (role === 'primary') this.counts.primaryDeaths++;
     if (backups.includes('passive')) this.counts.deathsWithPassive++;
     if (backups.includes('active')) this.counts.deathsWithActive++;
     this.lastDeathMs = nowMs;
+    this.faultBegan(`host death, ${role}`);
+  }
+
+  /** Waits count for this kind of fault until the next one, or until `commandsBegan`. */
+  faultBegan(kind: string): void {
+    this.cause = kind;
     this.recovering = true;
   }
 
-  faultReported(): void {
-    this.recovering = true;
+  commandsBegan(): void {
+    this.cause = 'commands';
   }
 
   recovered(): void {

@@ -1,7 +1,7 @@
 /** The cluster under test: its CLI, its status, and the links and processes of its hosts. */
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 
-import { loadConfig } from '../../src/api/cluster.js';
+import { loadConfig, nodePaths } from '../../src/api/cluster.js';
 import { findDaemon } from '../../src/api/lifecycle.js';
 import type { ClusterPlace } from '../../src/api/lifecycle.js';
 import type { ReplicaStatus, StatusRow } from '../../src/api/status.js';
@@ -11,6 +11,7 @@ import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { seconds } from '../demo/stage.js';
+import { isVolume, mountVolume } from '../faults/volumes.js';
 import { execute, outputOf } from './programs.js';
 import type { Argv } from './programs.js';
 import { StepAborted } from './run-state.js';
@@ -24,10 +25,26 @@ export class Cluster {
   /** The member that the operator has stopped or killed. */
   absent: string | null = null;
   private readonly run: RunState;
+  private readonly ownVolumes: boolean;
 
-  constructor(directory: string, run: RunState) {
+  /** `ownVolumes`: each host gets a file system for its log and one for its images. */
+  constructor(directory: string, run: RunState, ownVolumes: boolean) {
     this.directory = directory;
     this.run = run;
+    this.ownVolumes = ownVolumes;
+  }
+
+  get id(): string {
+    return this.place.config.cluster.slice(-8);
+  }
+
+  get witness(): string | null {
+    return this.place.config.nodes.find(({ vm }) => !vm)?.name ?? null;
+  }
+
+  /** The present members that run a guest. */
+  get guests(): string[] {
+    return this.present.filter((name) => name !== this.witness);
   }
 
   get place(): ClusterPlace {
@@ -73,18 +90,46 @@ export class Cluster {
     });
   }
 
-  /** Waits until the VM serves, a backup is in sync, and every present member votes and runs a guest. */
+  tolerant(): Promise<ReplicaStatus> {
+    return this.primaryWith(
+      'a failure to be tolerated',
+      ({ protection }) => (protection?.tolerated ?? 0) >= 1,
+    );
+  }
+
+  /** Waits until the VM serves, a backup is in sync if one is present, and every present member votes and is ready. */
   async settled(): Promise<ReplicaStatus> {
     const primary = await this.primaryWith('all present members to be ready', ({ protection }) => {
       if (!protection?.serving) return false;
       const members = protection.members.filter(({ node }) => node !== this.absent);
       return (
-        members.every(({ votes, standing }) => votes && ['in-sync', 'out-of-sync'].includes(standing)) &&
-        members.filter(({ standing }) => standing === 'in-sync').length >= 2
+        members.every(
+          ({ votes, standing }) => votes && ['in-sync', 'out-of-sync', 'witness'].includes(standing),
+        ) &&
+        members.filter(({ standing }) => standing === 'in-sync').length >= Math.min(2, this.guests.length)
       );
     });
     this.run.checker.recovered();
     return primary;
+  }
+
+  hasVolumes(node: string): boolean {
+    return isVolume(nodePaths(this.directory, node).wal);
+  }
+
+  /** For a member that has not run yet. */
+  provideVolumes(node: string): void {
+    if (!this.ownVolumes) return;
+    const { wal, disks } = nodePaths(this.directory, node);
+    for (const path of node === this.witness ? [wal] : [wal, disks])
+      mountVolume(path, dirname(this.directory));
+  }
+
+  /** An empty host takes the place of a running member. */
+  async replace(node: string): Promise<void> {
+    await this.falcon('member replace --stop', ['--node', node]);
+    this.provideVolumes(node);
+    await this.falcon('up --node', [node]);
   }
 
   /** Cuts the links first, so that no FIN or RST tells the other hosts. */
@@ -102,10 +147,6 @@ export class Cluster {
   /** Cleans up, also after a violation or a signal. */
   async destroy(): Promise<void> {
     await outputOf(this.commandLine('down --force', []));
-  }
-
-  private get id(): string {
-    return this.place.config.cluster.slice(-8);
   }
 
   private commandLine(name: string, args: readonly string[]): Argv {

@@ -7,6 +7,9 @@ export const limits = {
   recoveryMs: 240_000,
   /** One attempt to reach a guest that may be rebooting. */
   probeMs: 20_000,
+  /** A gray fault lasts up to this much longer once it is detected. */
+  faultLingersMs: 5000,
+  hogMs: 20_000,
   pollMs: 100,
   retryMs: 500,
   outputBytes: 256 * 1024 * 1024,

@@ -3,8 +3,11 @@ import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
+import { writeConfig } from '../../src/api/cluster.js';
+import type { ClusterPlace } from '../../src/api/lifecycle.js';
 import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../../src/lib/errors.js';
 import { monotonicMs } from '../../src/lib/time.js';
+import { unmountVolumes, whyNoVolumes } from '../faults/volumes.js';
 import { Clients } from './clients.js';
 import { Cluster } from './cluster.js';
 import { monitor } from './monitor.js';
@@ -45,15 +48,24 @@ async function exercise(bed: Testbed, options: Options): Promise<void> {
   run.announce(`the logs are in ${logs}`);
 }
 
+function makeWitness({ directory, config }: ClusterPlace): void {
+  const nodes = config.nodes.map((node, index) => (index === 2 ? { ...node, vm: false } : node));
+  writeConfig(directory, { ...config, nodes });
+}
+
 async function main(options: Options): Promise<number> {
   const { guest, backups } = options;
+  const ownVolumes = options.actions.some(({ needsVolumes }) => needsVolumes);
+  const obstacle = ownVolumes ? whyNoVolumes() : null;
+  if (obstacle !== null)
+    throw new FalconError('USAGE', `${obstacle}: choose ACTIONS without those on volumes`);
   const image = guest.build();
   const startedMs = monotonicMs();
   const run = new RunState();
   const directory = realpathSync(mkdtempSync(join(tmpdir(), 'falcon-chaos-')));
   run.announce(`VM=${guest.name} BACKUPS=${backups} SEED=${options.seed} SECONDS=${options.seconds}`);
   await judged(run, async () => {
-    const cluster = new Cluster(join(directory, 'c'), run);
+    const cluster = new Cluster(join(directory, 'c'), run, ownVolumes);
     await cluster.falcon(guest.createdBy, [
       ...image,
       '--fabric',
@@ -63,9 +75,12 @@ async function main(options: Options): Promise<number> {
       '--backups',
       backups,
     ]);
+    if (options.witness) makeWitness(cluster.place);
+    for (const node of cluster.present) cluster.provideVolumes(node);
     const clients = new Clients(cluster, guest.workloads, run);
     await exercise({ run, cluster, clients, guest, scratch: join(directory, 'scratch') }, options);
   });
+  unmountVolumes(directory);
   rmSync(directory, { recursive: true, force: true });
   run.interrupt.dispose();
   const report = reportOf(run.checker, options, monotonicMs() - startedMs);

@@ -75,7 +75,8 @@ async function carryOut(bed: Testbed, plan: Plan, random: Random): Promise<void>
   const { action, death } = plan;
   const { cluster, clients, run } = bed;
   const bootId = run.checker.bootId;
-  if (death === null || action.lowersTolerance) {
+  // Beside a witness there is one backup, which most commands work on.
+  if (death === null || action.lowersTolerance || cluster.witness !== null) {
     await perform(bed, action, random);
     if (cluster.absent !== null) await sitOutAbsence(bed, plan.meanwhile, false, random);
     if (death !== null) {
@@ -97,9 +98,10 @@ async function beginStep(bed: Testbed, action: Action, random: Random): Promise<
   await rm(bed.scratch, { recursive: true, force: true });
   await mkdir(bed.scratch, { mode: 0o700 });
   const primary = await bed.cluster.settled();
-  const { present, absent } = bed.cluster;
+  const { guests, absent } = bed.cluster;
+  bed.run.checker.commandsBegan();
   bed.run.announce(absent === null ? action.name : `${action.name}, without ${absent}`);
-  const someBackup = random.pick(present.filter((node) => node !== primary.node));
+  const someBackup = random.pick(guests.filter((node) => node !== primary.node));
   const someMember = random.pick([primary.node, someBackup]);
   return { ...bed, random: random.fork(), primary, someBackup, someMember };
 }
@@ -128,18 +130,16 @@ async function performUnderDeath(
 }
 
 async function killHost({ cluster, run }: Testbed, { role }: Death, random: Random): Promise<void> {
-  const primary = await cluster.primaryWith(
-    'a failure to be tolerated',
-    ({ protection }) => (protection?.tolerated ?? 0) >= 1,
-  );
+  const primary = await cluster.tolerant();
   const backups = cluster.present.filter((node) => node !== primary.node);
   const victim = role === 'primary' ? primary.node : random.pick(backups);
   const inSync = primary.release.inSync ?? [];
   const kinds = backups
     .filter((node) => inSync.includes(node))
     .map((node) => (primary.backups?.passive.includes(node) ? 'passive' : 'active'));
-  run.announce(`  ${victim} (${role}) dies; in sync: ${inSync.join(' ')}; backups: ${kinds.join(' ')}`);
-  run.checker.hostDied(role, monotonicMs(), kinds);
+  const struck = victim === cluster.witness ? 'witness' : role;
+  run.announce(`  ${victim} (${struck}) dies; in sync: ${inSync.join(' ')}; backups: ${kinds.join(' ')}`);
+  run.checker.hostDied(struck, monotonicMs(), kinds);
   await cluster.killHost(victim);
 }
 
@@ -154,8 +154,11 @@ async function sitOutAbsence(
   const node = cluster.absent;
   assert(node !== null, 'a member is absent');
   await clients.progress();
-  if (meanwhile !== null) await perform(bed, meanwhile, random);
-  if (replace) await cluster.falcon('member replace', ['--node', node]);
+  if (meanwhile !== null && cluster.guests.length > 1) await perform(bed, meanwhile, random);
+  if (replace) {
+    await cluster.falcon('member replace', ['--node', node]);
+    cluster.provideVolumes(node);
+  }
   await cluster.reconnectHost(node);
   await cluster.falcon('up --node', [node]);
   cluster.absent = null;

@@ -14,6 +14,8 @@ export interface Options {
   readonly seed: number;
   readonly guest: Guest;
   readonly backups: BackupSetting;
+  /** The third host begins as a witness. */
+  readonly witness: boolean;
   readonly actions: readonly Action[];
   readonly logs: string | null;
   readonly json: boolean;
@@ -22,12 +24,14 @@ export interface Options {
 export const help = `usage: make chaos [NAME=VALUE]...
 
 Runs a VM on three hosts (network namespaces) while clients write to it, a random operator runs admin commands,
-and hosts die silently. Stops at the first violation, keeps the logs, and prints the seed and the timeline.
+and hosts die silently, hang, fill up, lose one direction of a link or get busy. Stops at the first violation, keeps
+the logs, and prints the seed and the timeline. The actions on volumes need loop devices.
 
   SECONDS=N     no step starts later than this; CHAOS_SECONDS without make  [300]
   SEED=N        decides the order of steps, their targets and their delays  [random]
   VM=debian     installed Debian with PostgreSQL; or small: Redis           [debian]
   BACKUPS=auto  vm.backups: active, passive or auto                         [auto]
+  WITNESS=1     begin with two guests and a witness
   ACTIONS=A,B   only these actions                                          [all]
   LOGS=DIR      keep the logs there, also after a good run
   JSON=1        the last line is one JSON object
@@ -46,6 +50,7 @@ export function parseOptions(env: NodeJS.ProcessEnv): Options {
     seed: integer('SEED', env['SEED'] || String(randomInt(2 ** 32)), 2 ** 32 - 1),
     guest: named('VM', env['VM'] || 'debian', guests),
     backups: named('BACKUPS', env['BACKUPS'] || 'auto', settings).name,
+    witness: integer('WITNESS', env['WITNESS'] || '0', 1) === 1,
     actions: names ? names.split(',').map((name) => named('ACTIONS', name, actions)) : actions,
     logs: env['LOGS'] || null,
     json: integer('JSON', env['JSON'] || '0', 1) === 1,

@@ -51,7 +51,7 @@ export async function downAndUp(step: Step, command: 'down' | 'down --force'): P
 }
 
 /** The kernel's last words prove that the guest obeyed the power button. */
-function poweroffCount({ directory, present }: Cluster): number {
-  const consoles = present.map((node) => join(nodePaths(directory, node).directory, 'console.log'));
+function poweroffCount({ directory, guests }: Cluster): number {
+  const consoles = guests.map((node) => join(nodePaths(directory, node).directory, 'console.log'));
   return consoles.flatMap((path) => readFileSync(path, 'latin1').match(/reboot: Power down/g) ?? []).length;
 }

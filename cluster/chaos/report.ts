@@ -16,6 +16,7 @@ export interface Report extends Readonly<Checker['counts']> {
   readonly rows: number;
   readonly files: number;
   readonly commands: Readonly<Record<string, number>>;
+  readonly longestWaitMs: Readonly<Record<string, number>>;
   readonly violations: readonly string[];
 }
 
@@ -30,6 +31,7 @@ export function reportOf(checker: Checker, options: Options, durationMs: number)
     files: checker.writeCount('file'),
     ...checker.counts,
     commands: checker.commands,
+    longestWaitMs: checker.longestWaitMs,
     violations: checker.violations,
   };
 }
@@ -47,6 +49,9 @@ export function reportLines(report: Report): string[] {
     `guest reboots        ${report.reboots}`,
     `commands             ${commands.sort().join(', ')}`,
     `longest stall        ${seconds(report.longestStallMs)} s, reboots excluded`,
+    ...Object.entries(report.longestWaitMs)
+      .map(([kind, waitMs]) => `  ${kind.padEnd(30)} ${seconds(waitMs)} s`)
+      .sort(),
     `primary alone        ${seconds(report.aloneMs)} s in the in-sync set without a failure`,
     ...report.violations.map((violation) => `VIOLATION            ${violation}`),
     `result               ${report.ok ? 'ok' : 'FAILED'}`,

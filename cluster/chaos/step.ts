@@ -19,7 +19,7 @@ export interface Step extends Testbed {
   readonly random: Random;
   /** At the start of the step. */
   readonly primary: ReplicaStatus;
-  /** A random present backup, and a random present member. */
+  /** A random present backup, and a random present member. Neither is a witness. */
   readonly someBackup: string;
   readonly someMember: string;
 }

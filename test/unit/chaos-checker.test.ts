@@ -91,3 +91,20 @@ void t.test('deaths are counted by the kinds of backup that they met', async (t)
   checker.hostDied('backup', 1, ['active', 'passive']);
   t.match(checker.counts, { hostDeaths: 2, deathsWithPassive: 2, deathsWithActive: 1 });
 });
+
+void t.test('a wait counts for the fault that came last', async (t) => {
+  const checker = running();
+  checker.acknowledged('row', 'a', 0, 20);
+  checker.faultBegan('qemu-hang, primary');
+  checker.acknowledged('row', 'b', 20, 3020);
+  checker.acknowledged('row', 'c', 3020, 3030);
+  checker.hostDied('witness', 3100, []);
+  checker.acknowledged('row', 'd', 3100, 3140);
+  checker.commandsBegan();
+  checker.acknowledged('row', 'e', 3200, 3230);
+  t.strictSame(checker.longestWaitMs, {
+    commands: 30,
+    'qemu-hang, primary': 3000,
+    'host death, witness': 40,
+  });
+});

@@ -1,0 +1,40 @@
+/** Faults that leave a host of a cluster on this machine alive. Each function injects one, and returns its repair. */
+import { execFileSync } from 'node:child_process';
+
+import { signal } from '../../src/lib/processes.js';
+
+export type Repair = () => void;
+
+export function hang(...pids: readonly number[]): Repair {
+  for (const pid of pids) signal(pid, 'SIGSTOP');
+  return () => pids.forEach((pid) => signal(pid, 'SIGCONT'));
+}
+
+/** The switches of cluster/hosts/net, and a host's end of the cable to each. */
+const hostPorts = { lan0: 'up0', rep0: 'st0' } as const;
+
+export interface Cable {
+  /** The last eight characters of the cluster's name. */
+  readonly clusterId: string;
+  readonly node: string;
+  readonly network: keyof typeof hostPorts;
+}
+
+/** Drops all frames of one direction, as the host sees it. The carrier stays. */
+export function cutOneWay(cable: Cable, direction: 'out' | 'in'): Repair {
+  const { clusterId, node, network } = cable;
+  const netns = `falcon-${clusterId}-${direction === 'out' ? node : 'lan'}`;
+  const port = direction === 'out' ? hostPorts[network] : switchPort(cable);
+  const qdisc = (verb: string, ...args: string[]): void =>
+    void execFileSync('tc', ['-n', netns, 'qdisc', verb, 'dev', port, 'root', ...args]);
+  qdisc('add', 'pfifo', 'limit', '0');
+  return () => qdisc('delete');
+}
+
+function switchPort({ clusterId, node, network }: Cable): string {
+  const listed = execFileSync('ip', ['-j', '-n', `falcon-${clusterId}-lan`, 'link'], { encoding: 'utf8' });
+  const links = JSON.parse(listed) as { ifname: string; ifalias?: string }[];
+  const port = links.find(({ ifalias }) => ifalias?.startsWith(`${node}:${network}:`));
+  if (port === undefined) throw new Error(`${node} has no cable to ${network}`);
+  return port.ifname;
+}
