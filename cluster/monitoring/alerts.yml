@@ -71,6 +71,16 @@ groups:
           summary: '{{ $labels.vm }} has had more than 3 unplanned elections in 15 minutes.'
           remedy: falcon events /var/lib/falcon/{{ $labels.vm }} --since 30m
 
+      # After a false alarm the lease grows, and later elections are rarer. The cause remains.
+      - alert: FalconDetectionSlowed
+        expr: max by (vm) (falcon_lease_seconds / falcon_lease_configured_seconds) > 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Stalls of its hosts have kept failure detection of {{ $labels.vm }} slow for 30 minutes.'
+          remedy: falcon doctor /var/lib/falcon/{{ $labels.vm }}
+
       # A periodic checkpoint yields to one that output waits for. That is no fault.
       - alert: FalconResyncFailing
         expr: sum by (vm) (increase(falcon_resyncs_total{result="aborted", reason!="periodic"}[15m])) > 10

@@ -121,6 +121,29 @@ tests:
               summary: 'h2 of db is not eligible for failover.'
               remedy: falcon status /var/lib/falcon/db
 
+  - name: a lease that stays long is reported
+    interval: 1m
+    input_series:
+      - series: 'falcon_lease_seconds{vm="db",replica="h1"}'
+        values: 0.32x40
+      - series: 'falcon_lease_seconds{vm="web",replica="h1"}'
+        values: 0.32x10 0.04x30
+      - series: 'falcon_lease_configured_seconds{vm="db",replica="h1"}'
+        values: 0.04x40
+      - series: 'falcon_lease_configured_seconds{vm="web",replica="h1"}'
+        values: 0.04x40
+    alert_rule_test:
+      - alertname: FalconDetectionSlowed
+        eval_time: 29m
+        exp_alerts: []
+      - alertname: FalconDetectionSlowed
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { vm: db, severity: warning }
+            exp_annotations:
+              summary: 'Stalls of its hosts have kept failure detection of db slow for 30 minutes.'
+              remedy: falcon doctor /var/lib/falcon/db
+
   - name: only unplanned elections and real failures of resyncs count
     interval: 15s
     input_series:
