@@ -152,7 +152,7 @@ function repair(place: ClusterPlace, rows: readonly StatusRow[], members: readon
   if (down.length > 0) return down.map((node) => command('up', '--node', node, ...more)).join(' && ');
   if (first('unreachable', 'incompatible') !== undefined) return command('doctor');
   const unready = members.find(({ standing, reason }) => standing === 'faulty' && reason !== undefined);
-  // It checks a host's volumes and links. A hung QEMU is replaced without an operator, or is the last one.
+  // It says what to repair. A hung QEMU is replaced without an operator, or is the last one.
   if (unready !== undefined && unready.reason?.code !== 'QEMU_HUNG') return command('doctor');
   const faulty = first('faulty', 'no-guest');
   if (faulty !== undefined) return command('events', '--node', faulty);

@@ -9,6 +9,8 @@ import { CpuFindings } from '../../operations/cpu-findings.js';
 import { compareHosts, findingsOf } from '../../operations/host-findings.js';
 import type { Finding } from '../../operations/host-findings.js';
 import { rdmaFindings } from '../../operations/rdma-findings.js';
+import { readinessFindings } from '../../operations/readiness-findings.js';
+import { fetchAll } from '../../operations/replicas.js';
 import type { Command, Output } from '../command.js';
 
 export const doctor: Command = {
@@ -33,7 +35,8 @@ export const doctor: Command = {
     const findings = findingsOf(hostFacts(directory), cluster?.config ?? null);
     if (cluster !== null)
       findings.push(...(await new CpuFindings(cluster.config.vm).of(thisCpuHost.name, thisCpuHost)));
-    if (cluster !== null) findings.push(...(await rdmaFindings(cluster)));
+    if (cluster !== null)
+      findings.push(...(await rdmaFindings(cluster)), ...readinessFindings(await fetchAll(cluster)));
     if (options.flag('json')) output.out(JSON.stringify(findings));
     else for (const line of findingLines(findings)) output.out(line);
     return exitOf(findings);
@@ -70,7 +73,10 @@ async function examineMachines(cluster: OpenCluster, json: boolean, output: Outp
   // Under "all", or under the only host that answers.
   const shared = reached.length > 1 ? reports.at(-1) : reached[0];
   const names = reached.map(({ node }) => node);
-  shared?.findings.push(...(await rdmaFindings(cluster, names)));
+  shared?.findings.push(
+    ...(await rdmaFindings(cluster, names)),
+    ...readinessFindings(await fetchAll(cluster)),
+  );
   if (json) output.out(JSON.stringify(reports));
   else
     for (const { node, findings } of reports) {

@@ -1,0 +1,25 @@
+/** The findings of `falcon doctor` on running members that the primary does not count on. */
+import { verdictOf } from '../api/protection.js';
+import type { StatusRow } from '../api/status.js';
+import type { UnreadyCode } from '../guest/readiness.js';
+import type { Finding } from './host-findings.js';
+import { primaryOf } from './replicas.js';
+
+const remedies: Readonly<Record<UnreadyCode, string>> = {
+  QEMU_HUNG: 'Falcon restarts it once another member is in sync; see falcon events',
+  LOG_VOLUME_FAILED: "check the device and the mount of its node directory, and the host's kernel log",
+  IMAGE_VOLUME_FAILED: "check the device and the mount of its disk images, and the host's kernel log",
+  LAN_LINK_DOWN: "check the host's bridge, its NIC and the switch port on the VM's LAN",
+  IMAGE_VOLUME_FULL: 'free space on the file system of its disk images',
+  LOG_VOLUME_FULL: 'free space on the file system of its node directory',
+  PEER_LINK_DOWN: "check the host's NIC, switch port and firewall on the replication network",
+};
+
+export function readinessFindings(rows: readonly StatusRow[]): Finding[] {
+  const primary = primaryOf(rows);
+  return (primary === null ? [] : verdictOf(primary).members).flatMap(({ node, reason }): Finding[] => {
+    if (reason === undefined || reason.code === 'CPU_MISMATCH') return [];
+    const found = `${node} is not ready: ${reason.detail}`;
+    return [{ what: 'readiness', state: 'warning', found, remedy: remedies[reason.code] }];
+  });
+}
