@@ -10,10 +10,11 @@ unexport SECONDS
 chaos: export CHAOS_SECONDS := $(value SECONDS)
 fuzz: export FUZZ_SECONDS := $(value SECONDS)
 test-long: export RESUME_DIRECTORY := $(value RESUME)
+test-long: export LONG_AREA := $(value AREA)
 export FALCON_CACHE ?= $(HOME)/.cache/falcon
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build program benches images deb check format reference test test-long test-softroce softroce sanitize fuzz demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer clean
+.PHONY: help setup build program benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -50,18 +51,27 @@ reference: ## regenerate docs/reference from the source
 	@cluster/build/typescript
 	@node dist/cluster/reference/generate.js
 
+test-fast: build ## the tests that need no guest and no linter, in minutes
+	@cluster/setup test/packages
+	@cluster/build/run-tests native sim/drills sim/first-seeds golden unit scenario tidy
+
 test: check images ## run all tests but the long ones: TYPES="unit golden" for some of them
 	@if [[ -z '$(TYPES)' || ' $(TYPES) ' == *' qemu '* || ' $(TYPES) ' == *' unit '* ]]; then cluster/setup test/packages; fi
 	@if [[ -z '$(TYPES)' || ' $(TYPES) ' == *' softroce '* ]]; then cluster/setup cluster/softroce/test-packages || echo 'softroce: not all packages; its tests are skipped' >&2; fi
 	@if [[ ' $(TYPES) ' == *' kvm '* ]]; then cluster/setup test/packages cluster/softroce/test-packages; fi
 	@cluster/build/run-tests $(TYPES)
 
-test-long: check images ## run what takes long and seldom finds anything, and the tests of QEMU with 10.0; hours. RESUME=folder that keeps the results
+test-long: check images ## run what takes hours: AREA=disks|lifecycle|members|hosts|packaging|demos|qemu, RESUME=folder that keeps the results
+	@[[ -z $$LONG_AREA || $$LONG_AREA == qemu || -d test/long/$$LONG_AREA ]] || { echo "falcon: USAGE: wrong usage: AREA is qemu or one of:" $$(ls test/long) >&2; exit 2; }
 	@cluster/setup test/packages cluster/softroce/test-packages
-	@test/machines/root "$$(cluster/package/build)" >/dev/null
-	@cluster/build/run-tests $${RESUME_DIRECTORY:+--resume "$$RESUME_DIRECTORY"} long
-	@cluster/qemu/build --series 10.0 >/dev/null
-	@FALCON_QEMU_SERIES=10.0 cluster/build/run-tests $${RESUME_DIRECTORY:+--resume "$$RESUME_DIRECTORY"} qemu kvm
+	@if [[ $$LONG_AREA != qemu ]]; then \
+	  test/machines/root "$$(cluster/package/build)" >/dev/null; \
+	  cluster/build/run-tests $${RESUME_DIRECTORY:+--resume "$$RESUME_DIRECTORY"} "long$${LONG_AREA:+/$$LONG_AREA}"; \
+	fi
+	@if [[ $${LONG_AREA:-qemu} == qemu ]]; then \
+	  cluster/qemu/build --series 10.0 >/dev/null; \
+	  FALCON_QEMU_SERIES=10.0 cluster/build/run-tests $${RESUME_DIRECTORY:+--resume "$$RESUME_DIRECTORY"} qemu kvm; \
+	fi
 
 test-softroce: build ## run only the tests on soft-RoCE, and skip none
 	@cluster/setup cluster/softroce/test-packages

@@ -1,4 +1,4 @@
-/** The demo, as its users run it. Other hosts, networks and services: test/long/demos. */
+/** The demo, as its users run it. Other hosts, networks and services: test/long/demos/demos. */
 import { spawn } from 'node:child_process';
 
 import t from 'tap';

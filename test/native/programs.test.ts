@@ -4,6 +4,7 @@
  */
 import { spawn } from 'node:child_process';
 import { readdirSync } from 'node:fs';
+import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import t from 'tap';
 
@@ -72,8 +73,9 @@ void t.test('a program that breaks off is a failure', (t) => {
 
 const programs = readdirSync(directory).filter((name) => name.endsWith('_test'));
 t.ok(programs.length > 0, `${directory} holds test programs`);
+t.jobs = availableParallelism();
 for (const name of programs.sort()) {
-  await t.test(name, { timeout: runMs + 10_000 }, async (t) => {
+  void t.test(name, { timeout: runMs + 10_000 }, async (t) => {
     const run = await runProgram(join(directory, name));
     for (const one of run.cases) {
       if (one.ok && one.skipped !== '') {

@@ -1,4 +1,4 @@
-// The checkpoint stream of an emulated Linux guest. test/long/kvm-stream.test.ts does the same under KVM.
+// The checkpoint stream of an emulated Linux guest. test/long/hosts/kvm-stream.test.ts does the same under KVM.
 import t from 'tap';
 
 import { testStream, timeoutMs } from '../kvm/run-stream.js';

@@ -1,43 +1,8 @@
-/** Every operation and every mishap once, on a VM with a disk. `make sim` combines them at random. */
+/** The scripted drills with the defaults of a new cluster. */
 import t from 'tap';
 
-import { mishapNames, operationNames, runDrill, scriptedPlan } from './drill-run.js';
-import type { Episode } from './drill-run.js';
+import { testDrills } from './scripted-drills.js';
 
 t.setTimeout(300_000);
 
-for (const backups of [undefined, 'active'] as const) {
-  const kind = backups ?? 'default';
-  for (const [seed, operation] of operationNames.entries()) {
-    void t.test(
-      `${kind} backups: ${operation} keeps the VM protected, and survives a host's death`,
-      async (t) => {
-        const episodes: Episode[] = [
-          { operation, deaths: 'none' },
-          { operation, deaths: 'tolerated' },
-        ];
-        const { records, toleratedDeaths, boots } = await runDrill(scriptedPlan(seed, episodes, { backups }));
-        t.ok(records > 0, `${records} records were acknowledged and kept`);
-        t.same({ toleratedDeaths, boots }, { toleratedDeaths: 1, boots: 1 });
-      },
-    );
-  }
-
-  for (const [seed, mishap] of mishapNames.entries()) {
-    void t.test(`${kind} backups: ${mishap}: no acknowledged record is lost`, async (t) => {
-      const { records } = await runDrill(scriptedPlan(seed, [{ mishap, deaths: 'none' }], { backups }));
-      t.ok(records > 0, `${records} records were acknowledged and kept`);
-    });
-  }
-}
-
-// A backup stores the primary's progress with each checkpoint. A deterministic service needs none, which leaves the pulse.
-void t.test('a rollback of the primary is noticed without checkpoints', async (t) => {
-  for (const seed of [1, 2, 3]) {
-    const plan = scriptedPlan(seed, [{ mishap: 'primary is rolled back after a crash', deaths: 'none' }], {
-      backups: 'active',
-    });
-    const { records } = await runDrill({ ...plan, drawnShare: 0 });
-    t.ok(records > 0, `${records} records were acknowledged and kept`);
-  }
-});
+testDrills();

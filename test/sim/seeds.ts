@@ -6,7 +6,9 @@ import { addUp, noResult, runSeed, SeedFailure } from './run.js';
 const traceLines = 60;
 const seedsATest = 10;
 
-export async function testSeeds(first: number, count: number): Promise<void> {
+type Total = ReturnType<typeof noResult>;
+
+export async function testSeeds(first: number, count: number): Promise<Total> {
   const total = noResult();
   for (let from = first; from < first + count; from += seedsATest) {
     const until = Math.min(from + seedsATest, first + count);
@@ -23,6 +25,11 @@ export async function testSeeds(first: number, count: number): Promise<void> {
       t.pass('each serves again after its faults');
     });
   }
+  return total;
+}
+
+/** So many seeds must have met every kind of event often. */
+export function expectCoverage(total: Total, count: number): void {
   const { commits, copies, syncsBased, restored, rebases, replaced, compared, flips, ends } = total;
   const { cutsWhileFilling, lastCopies, timings, frozen } = total;
   t.ok(copies > count, `${copies} copies of guests were what their source was`);

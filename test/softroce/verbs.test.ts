@@ -1,4 +1,4 @@
-/** The verbs fabric on real queue pairs. The long races are in test/long/verbs-races. */
+/** The verbs fabric on real queue pairs. The long races are in test/long/members/verbs-races. */
 import { program, testInBed } from './programs.js';
 
 await testInBed([

@@ -1,6 +1,6 @@
-/** cluster/build/run-test --resume, on test files that count their runs. */
+/** cluster/build/run-test --resume and --if-changed, on test files that count their runs. */
 import { spawnSync } from 'node:child_process';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t from 'tap';
@@ -36,5 +36,33 @@ t.test('a resumed run repeats every file but those that passed whole', (t) => {
 
 t.test('without --resume a file always runs', (t) => {
   t.match(runTwice(t, 'ok 1'), { status: 0, runs: 2 });
+  t.end();
+});
+
+t.test('--if-changed skips a file, visibly, until something that it imports changes', (t) => {
+  const cwd = temporaryDirectory(t);
+  mkdirSync(join(cwd, 'lib'));
+  writeFileSync(
+    join(cwd, 'a.test.js'),
+    "require('fs').appendFileSync('runs', '.'); require('./lib/point.js');",
+  );
+  const run = (point: string) => {
+    writeFileSync(join(cwd, 'lib/point.js'), `console.log(${JSON.stringify(`${point}\n1..1`)});`);
+    const { stdout } = spawnSync(
+      join(repositoryRoot, 'cluster/build/run-test'),
+      ['--if-changed', 'a.test.js', '.'],
+      {
+        cwd,
+        encoding: 'utf8',
+        env: { ...process.env, FALCON_CACHE: cwd },
+      },
+    );
+    const [runs, tap] = ['runs', 'a.tap'].map((name) => readFileSync(join(cwd, name), 'utf8'));
+    return { stdout, tap, runs: runs?.length };
+  };
+  t.match(run('ok 1'), { runs: 1, stdout: /^ok/ });
+  t.match(run('ok 1'), { runs: 1, stdout: /^skip .* same inputs/, tap: /^ok - a # SKIP/ });
+  t.match(run('ok 1 # SKIP no KVM'), { runs: 2 });
+  t.match(run('ok 1 # SKIP no KVM'), { runs: 3 });
   t.end();
 });

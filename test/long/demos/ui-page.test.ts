@@ -1,0 +1,129 @@
+/** The live page in headless Chromium, over the real server and data that the test sets. */
+import t from 'tap';
+
+import { FalconError } from '../../../src/lib/errors.js';
+import { waitUntil } from '../../../src/lib/time.js';
+import { openPage, startBrowser, stateShown } from '../../support/browser.js';
+import { FakeVm, serveFakes } from '../../support/ui.js';
+import type { UiServer } from '../../../src/ui/server.js';
+
+t.setTimeout(300_000);
+const limit = { timeout: 120_000 };
+const browser = await startBrowser(t);
+const addressOf = ({ origin, token }: UiServer): string => `${origin}/#token=${token}`;
+const markup = '<img id="planted" src="/icon.svg"><b>bold</b>';
+
+t.test('without the token nothing is shown, and the token leaves the address', limit, async (t) => {
+  const server = await serveFakes(t, [new FakeVm('db')], false);
+  const { page, faults } = await openPage(t, browser, `${server.origin}/`);
+  await page.getByText('TOKEN_WRONG').waitFor();
+  t.notMatch(await page.locator('body').innerText(), /db|PROTECTED/);
+  await page.goto(addressOf(server));
+  await stateShown(page, 'PROTECTED');
+  t.equal(page.url(), `${server.origin}/`);
+  await page.reload();
+  t.match(await stateShown(page, 'PROTECTED'), 'tolerates 1 host failure');
+  t.same(faults, []);
+});
+
+t.test('names, events and guest output are text', limit, async (t) => {
+  const vm = new FakeVm('db');
+  vm.current = {
+    ...{ ...vm.current, name: markup, directory: markup },
+    health: { state: 'DOWN', reason: markup, remedy: markup },
+    hosts: [
+      {
+        name: markup,
+        address: markup,
+        standing: markup,
+        replica: null,
+        error: { code: markup, message: markup },
+      },
+    ],
+  };
+  vm.events = [
+    {
+      at: markup,
+      node: markup,
+      source: markup,
+      event: markup,
+      severity: markup,
+      detail: markup,
+      reason: markup,
+      durationMs: 1,
+    },
+  ];
+  const { page, faults } = await openPage(t, browser, addressOf(await serveFakes(t, [vm], true)));
+  await page.getByRole('button', { name: 'Open console' }).click();
+  const queries = [
+    '[c',
+    '[>c',
+    '[5n',
+    '[6n',
+    '[?6n',
+    '[4$p',
+    '[?1$p',
+    '[?1004h',
+    '[18t',
+    '[21t',
+    'P$qm\x1b\\',
+    ']4;1;?\x07',
+    ']11;?\x07',
+  ];
+  vm.serial.push(`${queries.map((query) => `\x1b${query}`).join('')}\x1b]0;planted\x07`);
+  vm.serial.push(`\x1b]8;;http://example.invalid/\x07link\x1b]8;;\x07 ${markup}\r\n`);
+  for (const id of ['vms', 'title', 'health', 'hosts', 'timeline', 'terminal'])
+    await page.locator(`#${id}`).getByText(markup).first().waitFor();
+  t.equal(await page.locator('#planted, b, #terminal [class*=underline]').count(), 0);
+  t.equal(await page.title(), `${markup} · Falcon`);
+  await page.keyboard.type('ls');
+  await page.keyboard.insertText('ü');
+  await page.keyboard.press('Enter');
+  await waitUntil(() => vm.typed.endsWith('\r'), { timeoutMs: 60_000, everyMs: 20 });
+  t.equal(vm.typed, 'lsü\r', 'only what the operator typed reaches the guest');
+  t.same(faults, []);
+});
+
+t.test('a read-only page offers no write', limit, async (t) => {
+  const vm = new FakeVm('db');
+  const { page } = await openPage(t, browser, addressOf(await serveFakes(t, [vm], false)));
+  const methods = new Set<string>();
+  page.on('request', (request) => methods.add(request.method()));
+  t.ok(await page.getByRole('article', { name: 'h2' }).getByRole('button').isDisabled());
+  await page.getByRole('button', { name: 'Open console' }).click();
+  await page.getByText('attached to h1 · read-only').waitFor();
+  await page.keyboard.type('reboot\n');
+  vm.serial.push('still here');
+  await page.getByText('still here').waitFor();
+  t.same([...methods], ['GET']);
+});
+
+t.test('a transfer asks first, goes to the VM that is shown, and reports a refusal', limit, async (t) => {
+  const [db, web] = [new FakeVm('db'), new FakeVm('web')];
+  const { page } = await openPage(t, browser, addressOf(await serveFakes(t, [db, web], true)));
+  await page.getByRole('link', { name: 'web' }).click();
+  await page.getByRole('heading', { name: 'web', exact: true }).waitFor();
+  const transfer = async (host: string, choice: string): Promise<void> => {
+    await page.getByRole('article', { name: host }).getByRole('button').click();
+    await page.getByRole('dialog').getByRole('button', { name: choice }).click();
+  };
+  await transfer('h2', 'Cancel');
+  await transfer('h3', 'Transfer leadership');
+  await page.getByText('h1 transferred leadership to h3').waitFor();
+  t.same([db.transfers, web.transfers], [[], ['h3']]);
+  web.failure = new FalconError('TRANSFER_REFUSED', 'h2 is out of sync');
+  await transfer('h2', 'Transfer leadership');
+  await page.getByText(/TRANSFER_REFUSED.*h2 is out of sync/).waitFor();
+});
+
+t.test('a page that loses its server shows nothing as fine', limit, async (t) => {
+  const server = await serveFakes(t, [new FakeVm('db'), new FakeVm('web')], true);
+  const { page } = await openPage(t, browser, addressOf(server));
+  await page.getByText('4 ms mean of 10 frames').waitFor();
+  await server.close();
+  t.match(await stateShown(page, 'UNKNOWN'), 'falcon ui does not respond');
+  await page.getByText('4 ms mean of 10 frames').waitFor({ state: 'detached' });
+  await page.getByText('Incomplete: falcon ui does not respond').waitFor();
+  t.notMatch(await page.locator('body').innerText(), /PROTECTED|in sync|primary/);
+  t.equal(await page.locator('[data-tone=good]').count(), 0);
+});

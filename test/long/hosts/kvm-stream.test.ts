@@ -1,0 +1,12 @@
+// The checkpoint stream of a Linux guest under KVM.
+import t from 'tap';
+
+import { testStream, timeoutMs } from '../../kvm/run-stream.js';
+
+t.setTimeout(2 * timeoutMs);
+
+for (const source of ['kvm-clock', 'tsc']) {
+  void t.test(`a mirror made of checkpoints runs on, with ${source}`, { timeout: timeoutMs }, (t) =>
+    testStream(t, { accelerator: 'kvm', checkpoints: 40, source }),
+  );
+}

@@ -1,0 +1,50 @@
+/** `vm.backups: auto`, the default, follows the service, and the VM is protected at every moment of a switch. */
+import t from 'tap';
+
+import { waitUntil } from '../../../src/lib/time.js';
+import { LiveCluster } from '../../support/live-cluster.js';
+import { whyNoNamespaces } from '../../support/network.js';
+import { redisCli, withPassive } from '../../support/passive.js';
+import { expectNothingLost } from '../../support/serving.js';
+
+t.setTimeout(400_000);
+
+void t.test('backups become active, and passive again', { skip: whyNoNamespaces() ?? false }, async (t) => {
+  const cluster = await LiveCluster.init(t);
+  t.match(await cluster.up(), { status: 0 });
+  t.match((await withPassive(cluster, 2)).backups, { setting: 'auto', mode: 'passive' });
+  const tolerated = new Set<number | undefined>();
+  const becomes = (passive: number): Promise<boolean> =>
+    waitUntil(
+      async () => {
+        const { backups, protection } = await cluster.primary();
+        tolerated.add(protection?.tolerated);
+        return backups?.passive.length === passive;
+      },
+      { timeoutMs: 150_000, everyMs: 20 },
+    );
+
+  const client = await cluster.client(72, 1);
+  t.teardown(() => client.stop());
+  await client.say('write', 40_000);
+  t.ok(await becomes(0), 'for responses that are equal');
+  const asked = redisCli(cluster, '-r', '500', 'TIME');
+  t.ok(await becomes(2), 'for responses that differ');
+  await asked;
+  t.same([...tolerated], [1]);
+  await expectNothingLost(t, client);
+});
+
+void t.test('synchronised output uses the stream', { skip: whyNoNamespaces() ?? false }, async (t) => {
+  const cluster = await LiveCluster.init(t, '--release', 'synchronised', '--nodes', '5');
+  t.match(await cluster.up(), { status: 0 });
+  const client = await cluster.client(73);
+  t.teardown(() => client.stop());
+  await client.say('write', 40_000);
+  const old = await withPassive(cluster, 4);
+  for (const replica of [await cluster.replica(old.backups!.passive[0]!), old])
+    cluster.signalHost(replica, 'SIGKILL');
+  await cluster.primary(old.view);
+  await withPassive(cluster, 2);
+  await expectNothingLost(t, client);
+});

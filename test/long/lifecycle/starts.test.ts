@@ -1,0 +1,46 @@
+/** `falcon up` with guests: after all hosts were killed, with a QEMU that fails, and interrupted. */
+import t from 'tap';
+
+import { runsWith, signal } from '../../../src/lib/processes.js';
+import { sleep, waitUntil } from '../../../src/lib/time.js';
+import { LiveCluster } from '../../support/live-cluster.js';
+import { whyNoNamespaces } from '../../support/network.js';
+import { served } from '../../support/serving.js';
+
+const cannot = whyNoNamespaces();
+const skip = cannot === null ? {} : { skip: cannot };
+const answerMs = 40_000;
+
+t.test('a cluster that was killed as a whole starts again', skip, async (t) => {
+  const cluster = await LiveCluster.init(t, '--nodes', '3', '--name', 'again');
+  t.match(await cluster.up(), { status: 0 });
+  for (const replica of await cluster.replicas()) cluster.signalHost(replica, 'SIGKILL');
+  t.match(await cluster.up(), { status: 0 });
+  const client = await cluster.client(12);
+  t.teardown(() => client.stop());
+  const before = await client.say('write', answerMs);
+  await sleep(500);
+  const { after } = await served(client, before);
+  t.ok(after.acked > before.acked, `${after.acked} writes acknowledged`);
+  t.match(await cluster.down(), { status: 0 });
+  t.same(cluster.leftovers(), []);
+});
+
+t.test('a start that fails, and one that is interrupted, leave nothing', skip, async (t) => {
+  const wrong = await LiveCluster.init(t, '--nodes', '3', '--name', 'wrong', '--qemu', '/bin/false');
+  t.match(await wrong.up(), { status: 1, err: /QEMU_LOST|QEMU_FAILED|START_FAILED/ });
+  t.same(wrong.leftovers(), []);
+
+  const cluster = await LiveCluster.init(t, '--nodes', '3', '--name', 'broken');
+  const started = cluster.up();
+  t.ok(
+    await waitUntil(() => cluster.processes().some((pid) => runsWith(pid, ['-display'])), {
+      timeoutMs: 60_000,
+      everyMs: 20,
+    }),
+    'guests are starting',
+  );
+  for (const pid of cluster.processes()) if (runsWith(pid, ['up', cluster.directory])) signal(pid, 'SIGINT');
+  t.match(await started, { status: 130 });
+  t.same(cluster.leftovers(), []);
+});

@@ -1,3 +1,0 @@
-import { testSeeds } from '../sim/seeds.js';
-
-await testSeeds(101, 400);

@@ -1,0 +1,3 @@
+import { testSeeds } from './seeds.js';
+
+await testSeeds(1, 20);
