@@ -81,15 +81,17 @@ const shutDown =
   'open my $d, "<", shift or die $!; my $flags = pack "L", 2; ioctl $d, 0x8004587D, $flags or die $!';
 
 /**
- * Whatever is only in the page cache is lost, as in a power cut. The repair mounts `image` again; the processes that used
- * the volume must have ended by then.
+ * Whatever is only in the page cache is lost, as in a power cut. The volume is unmounted; the repair mounts what is left.
+ * No process may run that uses it.
  */
 export function cutVolumePower(path: string, image: string): Repair {
   execFileSync('perl', ['-e', shutDown, ownVolume(path)]);
-  return () => {
-    execFileSync('umount', [path]);
-    mountImage(image, path);
-  };
+  // Another mount namespace may keep the old file system, and with it the loop device of its image.
+  const left = `${image}.left`;
+  execFileSync('cp', ['--sparse=always', image, left]);
+  execFileSync('umount', ['--lazy', path]);
+  rmSync(image);
+  return () => mountImage(left, path);
 }
 
 /** Keeps a fault off the machine's own file systems. */

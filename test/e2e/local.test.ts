@@ -135,3 +135,31 @@ t.test('a node that has lost its vote file does not start', async (t) => {
   t.match(lost, { status: 1, err: /HARD_STATE_LOST/ });
   t.same(cluster.leftovers(), [], 'a failed start leaves nothing');
 });
+
+t.test('over TCP: transfer, death, return', async (t) => {
+  const cluster = await LiveCluster.init(
+    t,
+    '--nodes',
+    '3',
+    '--vm',
+    'none',
+    '--hosts',
+    'local',
+    '--fabric',
+    'tcp',
+  );
+  t.match(await cluster.up(), { status: 0 });
+  const first = await cluster.primary();
+  t.match(await falcon('transfer-leader', cluster.directory), { status: 0 });
+  const second = await cluster.primary(first.view);
+  t.not(second.node, first.node);
+  signal(second.pid, 'SIGKILL');
+  const third = await cluster.primary(second.view);
+  t.match(await cluster.launch(second.node), { status: 0 });
+  t.ok(
+    await cluster.becomes(second.node, (one) => one.view === third.view && one.commitOp >= third.commitOp),
+    'who comes back follows',
+  );
+  t.match(await cluster.down(), { status: 0 });
+  t.same(cluster.leftovers(), []);
+});

@@ -209,7 +209,8 @@ export class LiveCluster {
     ];
   }
 
-  private clear(): void {
+  /** Ends whatever still runs. */
+  clear(): void {
     for (const pid of this.processes()) signal(pid, 'SIGCONT');
     run(process.execPath, cli, 'down', this.directory, '--force');
     for (const pid of this.processes()) signal(pid, 'SIGKILL');

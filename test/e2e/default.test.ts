@@ -1,0 +1,42 @@
+/** One life of a VM with a disk, on the defaults of real hosts. */
+import t from 'tap';
+
+import { whyNoVolumes } from '../../cluster/faults/volumes.js';
+import { whyNoNamespaces } from '../support/network.js';
+import { Bed, down } from '../support/steps/bed.js';
+import { lastCopy, powerCut, reboot, volumeFills } from '../support/steps/disks.js';
+import { qemuDies, qemuHangs } from '../support/steps/failover.js';
+import {
+  backupHangs,
+  dailyOperations,
+  drawsSurvive,
+  streamCommits,
+  writeBurst,
+} from '../support/steps/passive.js';
+
+const timeout = 1_200_000;
+t.setTimeout(timeout);
+
+void t.test(
+  'default settings',
+  { skip: whyNoNamespaces() ?? whyNoVolumes() ?? false, timeout },
+  async (t) => {
+    const bed = await Bed.start(t, ['--fabric', 'tcp', '--lan', 'learn', '--disk', '256M'], {
+      volumes: true,
+    });
+    await bed.run(t, {
+      'output is committed by the stream, without sessions': streamCommits,
+      'every non-deterministic response survives the primary': drawsSurvive,
+      'a backup that hangs leaves the in-sync set, and returns': backupHangs,
+      'a burst of writes larger than the staging memory': writeBurst,
+      'daily operations': dailyOperations,
+      "the primary's QEMU dies": qemuDies,
+      "the primary's QEMU hangs": qemuHangs,
+      "the primary's disk fills up": volumeFills,
+      'a primary that served alone is waited for': lastCopy,
+      'the guest reboots': reboot,
+      "a power cut destroys the primary's disk": powerCut,
+      'nothing is lost, and down leaves nothing': down,
+    });
+  },
+);

@@ -1,0 +1,109 @@
+/** A real cluster with a client that writes over one connection. Steps take it, so that they share one boot. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+
+import type { Test } from 'tap';
+
+import type { RemoteClient } from '../../../cluster/demo/remote-client.js';
+import { mountVolume, unmountVolumes } from '../../../cluster/faults/volumes.js';
+import type { ReplicaStatus } from '../../../src/api/status.js';
+import { waitUntil } from '../../../src/lib/time.js';
+import { falcon, LiveCluster } from '../live-cluster.js';
+import { expectNothingLost, expectServed } from '../serving.js';
+
+export const answerMs = 40_000;
+export const fillMs = 60_000;
+
+export type Step = (t: Test, bed: Bed) => Promise<void>;
+
+export class Bed {
+  readonly cluster: LiveCluster;
+  /** Of the hosts that have a file system of their own. */
+  readonly images = new Map<string, string>();
+  private writer: RemoteClient | null = null;
+  private connections = 0;
+
+  private constructor(cluster: LiveCluster) {
+    this.cluster = cluster;
+  }
+
+  /** `args`: of `falcon init`. */
+  static async start(t: Test, args: string[], { volumes = false } = {}): Promise<Bed> {
+    const bed = new Bed(await LiveCluster.init(t, ...args));
+    const { cluster } = bed;
+    if (volumes) {
+      const store = mkdtempSync(join(tmpdir(), 'falcon-volumes-'));
+      t.teardown(() => {
+        cluster.clear();
+        unmountVolumes(dirname(cluster.directory));
+        rmSync(store, { recursive: true });
+      });
+      for (const { name } of cluster.place.config.nodes)
+        bed.images.set(name, mountVolume(join(cluster.directory, name), store));
+    }
+    t.teardown(() => bed.writer?.stop());
+    t.match(await cluster.up(), { status: 0 });
+    await bed.connect();
+    return bed;
+  }
+
+  get client(): RemoteClient {
+    if (this.writer === null) throw new Error('no client is connected');
+    return this.writer;
+  }
+
+  /** A step that fails leaves a cluster of which the later ones could tell nothing. */
+  async run(t: Test, steps: Record<string, Step>): Promise<void> {
+    for (const [name, step] of Object.entries(steps)) {
+      await t.test(name, { timeout: 300_000 }, (t) => step(t, this));
+      if (!t.passing()) return;
+    }
+  }
+
+  async connect(): Promise<void> {
+    this.writer = await this.cluster.client(++this.connections);
+    await this.writer.say('write', answerMs);
+  }
+
+  /** Before the guest ends: the client reads everything back, and leaves. */
+  async disconnect(t: Test): Promise<void> {
+    await expectNothingLost(t, this.client);
+    await this.client.stop();
+    this.writer = null;
+  }
+
+  async expectServed(t: Test): Promise<void> {
+    await expectServed(t, this.client);
+  }
+
+  /** The primary, once every member has a guest and a failure is tolerated. */
+  async protected(): Promise<ReplicaStatus> {
+    let primary = await this.cluster.primary(0, fillMs);
+    const holds = async (): Promise<boolean> => {
+      primary = await this.cluster.primary(0, fillMs);
+      const { tolerated = 0, members = [] } = primary.protection ?? {};
+      return tolerated > 0 && members.every(({ standing }) => ['in-sync', 'out-of-sync'].includes(standing));
+    };
+    if (await waitUntil(holds, { timeoutMs: fillMs, everyMs: 100 })) return primary;
+    throw new Error(`not protected: ${JSON.stringify(primary.protection)}`);
+  }
+
+  async backupsOf(primary: ReplicaStatus): Promise<ReplicaStatus[]> {
+    return (await this.cluster.replicas()).filter(({ node }) => node !== primary.node);
+  }
+
+  async expectHealth(t: Test, wanted: RegExp): Promise<void> {
+    let line = '';
+    const says = async (): Promise<boolean> =>
+      wanted.test((line = (await falcon('health', this.cluster.directory)).out));
+    await waitUntil(says, { timeoutMs: answerMs, everyMs: 200 });
+    t.match(line, wanted);
+  }
+}
+
+export const down: Step = async (t, bed) => {
+  await bed.disconnect(t);
+  t.match(await bed.cluster.down(), { status: 0 });
+  t.same(bed.cluster.leftovers(), []);
+};

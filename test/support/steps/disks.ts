@@ -1,0 +1,145 @@
+/** Steps for a VM with a disk whose hosts have file systems of their own. No acknowledged write may be lost. */
+import { rmSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { Session } from '../../../cluster/chaos/programs.js';
+import { hang } from '../../../cluster/faults/gray-faults.js';
+import { cutVolumePower, fillVolume } from '../../../cluster/faults/volumes.js';
+import { bounds } from '../../../src/lib/bounds.js';
+import { sleep, waitUntil } from '../../../src/lib/time.js';
+import { falcon } from '../live-cluster.js';
+import type { LiveCluster } from '../live-cluster.js';
+import { redisCli } from '../passive.js';
+import { answerMs, fillMs } from './bed.js';
+import type { Step } from './bed.js';
+import { draw } from './passive.js';
+
+const stored = async (cluster: LiveCluster): Promise<string[]> =>
+  (await redisCli(cluster, 'LRANGE', 'drawn', '0', '-1')).split('\n');
+
+const runId = async (cluster: LiveCluster): Promise<string | undefined> =>
+  /run_id:(\w+)/.exec(await redisCli(cluster, 'INFO', 'server'))?.[1];
+
+/** Redis refuses commands while it loads its file. */
+async function awaitRedis(cluster: LiveCluster): Promise<void> {
+  await cluster.primary(0, 2 * fillMs);
+  const answers = async (): Promise<boolean> =>
+    (await redisCli(cluster, 'PING').catch(() => '')) === 'PONG\n';
+  if (!(await waitUntil(answers, { timeoutMs: answerMs, everyMs: 200 })))
+    throw new Error('Redis does not answer');
+}
+
+export const volumeFills: Step = async (t, bed) => {
+  const { cluster } = bed;
+  const { node, view } = await bed.protected();
+  const repair = fillVolume(join(cluster.directory, node));
+  t.not((await cluster.primary(view)).node, node, 'the primary hands over');
+  await bed.expectServed(t);
+  await bed.expectHealth(
+    t,
+    new RegExp(`^UNPROTECTED: ${node} is faulty \\(\\w+_VOLUME_FULL.*Run: falcon doctor`),
+  );
+  t.match(
+    (await falcon('doctor', cluster.directory)).out,
+    new RegExp(`${node} is not ready.*\\n *free space`),
+  );
+  t.not(
+    (await falcon('transfer-leader', cluster.directory, '--to', node)).status,
+    0,
+    'it is given no leadership',
+  );
+  repair();
+  await bed.protected();
+  await bed.expectServed(t);
+};
+
+export const reboot: Step = async (t, bed) => {
+  const { cluster } = bed;
+  await bed.protected();
+  await bed.disconnect(t);
+  const [before, id] = [await stored(cluster), await runId(cluster)];
+  t.match(await falcon('reboot', cluster.directory), { status: 0 });
+  await awaitRedis(cluster);
+  t.not(await runId(cluster), id, 'the guest has booted');
+  t.same(await stored(cluster), before);
+  await bed.connect();
+  await bed.expectServed(t);
+};
+
+/** The primary serves alone and is then cut off, while both other hosts restart. */
+export const lastCopy: Step = async (t, bed) => {
+  const { cluster } = bed;
+  const holder = await bed.protected();
+  const others = await bed.backupsOf(holder);
+  hang(...others.map(({ guest }) => guest.pid!));
+  t.ok(
+    await cluster.becomes(holder.node, ({ release }) => release.inSync?.length === 1),
+    'it is alone in sync',
+  );
+  await bed.expectServed(t);
+  await bed.client.say('rest', answerMs);
+  t.equal(cluster.net('partition', holder.node).status, 0);
+  for (const other of others) cluster.signalHost(other, 'SIGKILL');
+  await waitUntil(async () => (await cluster.replicas()).length === 1, { timeoutMs: answerMs, everyMs: 50 });
+  for (const { node } of others) t.match(await cluster.launch(node), { status: 0 });
+  await sleep(bounds.rebootWaitMs + 3000);
+  for (const { node, guest } of await bed.backupsOf(holder))
+    t.equal(guest.state, 'none', `${node} does not boot`);
+  await bed.expectHealth(t, new RegExp(`waits for the newest state, last known on ${holder.node}`));
+  t.equal(cluster.net('heal', holder.node).status, 0);
+  t.equal((await cluster.primary(holder.view, fillMs)).node, holder.node);
+  await bed.client.say('write', answerMs);
+  await bed.expectServed(t);
+};
+
+/** All hosts lose their page caches in the middle of writes, and the primary's disk is destroyed. */
+export const powerCut: Step = async (t, bed) => {
+  const { cluster } = bed;
+  await bed.disconnect(t);
+  const primary = await bed.protected();
+  const hosts = await cluster.replicas();
+  const { vm, cluster: name } = cluster.place.config;
+  const session = new Session([
+    'ip',
+    'netns',
+    'exec',
+    `falcon-${name.slice(-8)}-client`,
+    'redis-cli',
+    '-h',
+    vm.address,
+  ]);
+  const acknowledged: string[] = [];
+  const writing = (async (): Promise<void> => {
+    for (;;) acknowledged.push(await session.request(`EVAL "${draw}" 0`));
+  })().catch(() => undefined);
+  t.ok(await waitUntil(() => acknowledged.length >= 100, { timeoutMs: answerMs, everyMs: 5 }));
+
+  for (const host of hosts) cluster.signalHost(host, 'SIGSTOP');
+  const powerOn = new Map(
+    [...bed.images].map(([node, image]) => [node, cutVolumePower(join(cluster.directory, node), image)]),
+  );
+  await session.close();
+  await writing;
+  for (const host of hosts) cluster.signalHost(host, 'SIGKILL');
+  t.ok(await waitUntil(() => cluster.processes().length === 0, { timeoutMs: answerMs, everyMs: 50 }));
+  rmSync(join(cluster.directory, primary.node), { recursive: true });
+  powerOn.delete(primary.node);
+
+  for (const [node, repair] of powerOn) {
+    repair();
+    t.match(await cluster.launch(node), { status: 0 });
+  }
+  await awaitRedis(cluster);
+  const found = new Set(await stored(cluster));
+  t.same(
+    acknowledged.filter((id) => !found.has(id)),
+    [],
+    `all ${acknowledged.length} acknowledged writes are there`,
+  );
+
+  t.match(await falcon('member', 'replace', cluster.directory, '--node', primary.node), { status: 0 });
+  t.match(await cluster.up('--node', primary.node), { status: 0 });
+  await bed.protected();
+  await bed.connect();
+  await bed.expectServed(t);
+};

@@ -1,0 +1,74 @@
+/** Steps for a VM with a disk and two passive backups. */
+import { join } from 'node:path';
+
+import { waitUntil } from '../../../src/lib/time.js';
+import { falcon } from '../live-cluster.js';
+import { run } from '../network.js';
+import { redisCli, withPassive } from '../passive.js';
+import { expectServed } from '../serving.js';
+import { answerMs } from './bed.js';
+import type { Step } from './bed.js';
+
+/** Appends the guest's time to a list, and returns it: no other guest would say the same. */
+export const draw =
+  "local t = redis.call('TIME'); redis.call('RPUSH', 'drawn', t[1] .. t[2]); return t[1] .. t[2]";
+
+export const streamCommits: Step = async (t, { cluster }) => {
+  const before = await withPassive(cluster, 2);
+  await redisCli(cluster, '-r', '100', 'TIME');
+  const after = await withPassive(cluster, 2);
+  t.ok(after.backups!.stream.epochs >= before.backups!.stream.epochs + 100);
+  t.equal(after.sync.last.length, before.sync.last.length);
+  t.match((await falcon('status', cluster.directory)).out, /backups are passive/);
+};
+
+export const drawsSurvive: Step = async (t, { cluster, client }) => {
+  const old = await withPassive(cluster, 2);
+  const told = redisCli(cluster, '-r', '400', 'EVAL', draw, '0');
+  const begun = async (): Promise<boolean> => Number(await redisCli(cluster, 'LLEN', 'drawn')) > 50;
+  t.ok(await waitUntil(begun, { timeoutMs: answerMs, everyMs: 10 }));
+  cluster.signalHost(old, 'SIGKILL');
+  await cluster.primary(old.view);
+  t.equal(await told, await redisCli(cluster, 'LRANGE', 'drawn', '0', '-1'));
+  t.match(
+    (await withPassive(cluster, 1)).sync.last.at(-1),
+    { ok: true, based: true },
+    'the other backup resyncs only what changed',
+  );
+  t.match(await cluster.up('--node', old.node), { status: 0 });
+  await expectServed(t, client);
+};
+
+export const backupHangs: Step = async (t, { cluster, client }) => {
+  const primary = await withPassive(cluster, 2);
+  const slow = await cluster.replica(primary.backups!.passive[0]!);
+  cluster.signalHost(slow, 'SIGSTOP');
+  await expectServed(t, client);
+  cluster.signalHost(slow, 'SIGCONT');
+  t.match((await withPassive(cluster, 2)).protection, { tolerated: 1 });
+};
+
+export const writeBurst: Step = async (t, { cluster }) => {
+  t.equal(await redisCli(cluster, 'SETRANGE', 'large', String(40 * 2 ** 20), 'x'), `${40 * 2 ** 20 + 1}\n`);
+  await redisCli(cluster, 'BITOP', 'NOT', 'large', 'large');
+  t.match(await falcon('transfer-leader', cluster.directory), { status: 0 });
+  t.equal(Number(await redisCli(cluster, 'BITCOUNT', 'large')), 8 * 40 * 2 ** 20 + 4);
+  await redisCli(cluster, 'DEL', 'large');
+};
+
+export const dailyOperations: Step = async (t, { cluster }) => {
+  const image = join(cluster.directory, 'image');
+  for (const command of [
+    ['backup', cluster.directory, '--to', image, '--format', 'raw'],
+    ['verify', cluster.directory],
+    ['disk', 'resize', cluster.directory, '--size', '320M'],
+    ['verify', cluster.directory, '--disks'],
+  ]) {
+    await withPassive(cluster, 2);
+    const ran = await falcon(...command);
+    t.equal(ran.status, 0, command.join(' '), ran);
+    t.notMatch(ran.out, /damaged|repaired/);
+  }
+  // 1: the journal was replayed.
+  t.ok([0, 1].includes(run('e2fsck', '-p', image).status ?? -1));
+};
