@@ -3,6 +3,8 @@ import { execFileSync } from 'node:child_process';
 import t from 'tap';
 
 import type { StatusRow } from '../../src/api/status.js';
+import { unreadyTexts } from '../../src/guest/readiness.js';
+import type { UnreadyCode } from '../../src/guest/readiness.js';
 import type { Host } from '../../src/hosts/host.js';
 import { falconCommand } from '../../src/lib/shell.js';
 import { checkHealth, healthLine, healthOf } from '../../src/operations/health.js';
@@ -49,6 +51,60 @@ t.test('only a replica that does not run is to be started', (t) => {
   t.match(line(away, { h3: 'DAEMON_TIMEOUT' }), /Run: falcon doctor \/db$/);
   t.match(line(away), /Run: falcon doctor \/db$/);
   t.equal(line({}, { h3: 'HOST_UNREACHABLE' }), 'PROTECTED: the VM tolerates 1 host failure');
+  t.end();
+});
+
+/** `node` is not ready. */
+function unreadyLine(node: string, code: UnreadyCode, situation: Situation = {}): string {
+  const reason = { code, detail: unreadyTexts[code] };
+  const rows = rowsOf({ tolerated: 0, standings: { [node]: 'faulty' }, ...situation }).map((row) => {
+    if (row.protection == null) return row;
+    const members = row.protection.members.map((one) => (one.node === node ? { ...one, reason } : one));
+    return { ...row, protection: { ...row.protection, members } };
+  });
+  return healthLine(healthOf(place, rows));
+}
+
+t.test('a member that is not ready is named, with what it lacks and a remedy', (t) => {
+  t.equal(
+    unreadyLine('h3', 'LOG_VOLUME_FULL'),
+    'UNPROTECTED: h3 is faulty (LOG_VOLUME_FULL: the volume of its log is full). Run: falcon doctor /db',
+  );
+  for (const code of Object.keys(unreadyTexts) as UnreadyCode[]) {
+    const remedy = code === 'QEMU_HUNG' ? 'events /db --node h2' : 'doctor /db';
+    t.match(unreadyLine('h2', code), new RegExp(`h2 is faulty \\(${code}: .+\\)\\. Run: falcon ${remedy}$`));
+  }
+  t.equal(
+    unreadyLine('h1', 'QEMU_HUNG', { outage: 'stalled' }),
+    'DOWN: the VM hangs, and no backup can take its place; h1 is faulty (QEMU_HUNG: its QEMU does not respond). ' +
+      'Run: falcon events /db --node h1',
+  );
+  t.end();
+});
+
+t.test('repeated elections are reported, with the lease that they have led to', (t) => {
+  /** `counts`: as each member has seen them; one without runs an older release. */
+  const after = (counts: readonly number[], leaseMs: number, situation: Situation = {}): string => {
+    const rows = rowsOf(situation).map((row, i) => {
+      const recentElections = counts[i];
+      if (recentElections === undefined) return row;
+      return { ...row, detection: { leaseMs, configuredLeaseMs: 80, recentElections } };
+    });
+    return healthLine(healthOf(place, rows));
+  };
+  const healthy = 'PROTECTED: the VM tolerates 1 host failure';
+  t.equal(after([2, 2, 2], 320), healthy);
+  t.equal(after([3, 3, 3], 80), `${healthy}; 3 unplanned elections in 15 minutes. Run: falcon events /db`);
+  t.equal(
+    after([0, 4], 320),
+    `${healthy}; 4 unplanned elections in 15 minutes, so the lease is now 320 ms. Run: falcon events /db`,
+    'also if the primary has restarted since',
+  );
+  t.equal(
+    after([3, 3, 3], 80, alone),
+    'UNPROTECTED: h2 and h3 are out of sync; 3 unplanned elections in 15 minutes. Run: falcon sync /db --node h2',
+    'the remedy of a fault comes first',
+  );
   t.end();
 });
 
