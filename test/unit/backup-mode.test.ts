@@ -87,10 +87,23 @@ void t.test('the wait for a joining backup is no cost of a mode', async (t) => {
   t.same(withActiveBackups().run(5000, random, { unsettled: true }), []);
 });
 
-void t.test('a new primary continues with the kind of backups that it finds', async (t) => {
+void t.test('a new primary continues with the kind of backups that was chosen', async (t) => {
   const { policy } = new Service();
   policy.lead('active');
   t.same(policy.current, { mode: 'active', reason: 'inherited' });
+});
+
+void t.test('active backups count as chosen only after a trial that they have passed', async (t) => {
+  const service = new Service();
+  t.equal(service.policy.choseActive, false);
+  service.run(trialMinMs + windowMs, deterministic);
+  t.same(service.policy.current, { mode: 'active', reason: 'trial' });
+  t.equal(service.policy.choseActive, false);
+  service.run(trialMinMs, deterministic);
+  t.equal(service.policy.choseActive, true);
+  service.run(1000, random);
+  t.equal(service.policy.choseActive, false, 'and only while they are cheaper');
+  t.equal(new Service('active').policy.choseActive, false);
 });
 
 void t.test('a configured kind holds, except during a rolling upgrade', async (t) => {
