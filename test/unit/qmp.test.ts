@@ -5,6 +5,7 @@ import type { Socket } from 'node:net';
 import { join } from 'node:path';
 
 import t from 'tap';
+import type { Test as TapTest } from 'tap';
 
 import { QmpClient } from '../../src/adapters/qmp.js';
 import type { QmpOptions } from '../../src/adapters/qmp.js';
@@ -140,6 +141,41 @@ t.test('a late answer is dropped, and the next request is served', async (t) => 
   const next = monitor.client.execute('quick');
   monitor.say({ return: 'in time', id: (await monitor.next()).id });
   t.equal(await next, 'in time');
+});
+
+/** Returns a function that fires every timer that was set since, whatever its delay. */
+function captureTimers(t: TapTest): () => void {
+  const calls = t.capture(globalThis, 'setTimeout', setTimeout);
+  return () => {
+    for (const { args } of calls()) (args[0] as () => void)();
+  };
+}
+
+t.test('without a time limit a request waits for a slow QEMU, until the connection ends', async (t) => {
+  const monitor = await Monitor.make(t, { requestMs: Infinity });
+  const fireTimers = captureTimers(t);
+  const slow = monitor.client.execute('slow');
+  const never = refusal(monitor.client.execute('never'));
+  t.equal(monitor.client.isOpen, false);
+  await monitor.greet();
+  const { id } = await monitor.next();
+  t.equal(monitor.client.isOpen, true);
+  fireTimers();
+  monitor.say({ return: 'at last', id });
+  t.equal(await slow, 'at last');
+  monitor.end();
+  t.match(await never, /^QMP_FAILED never: /);
+});
+
+t.test('the negotiation has a time limit even if requests have none', async (t) => {
+  const monitor = await Monitor.make(t, { requestMs: Infinity });
+  const fireTimers = captureTimers(t);
+  const said = refusal(monitor.client.execute('do'));
+  monitor.say({ QMP: { version: {}, capabilities: [] } });
+  await monitor.next();
+  fireTimers();
+  t.equal(await said, `QMP_TIMEOUT qmp_capabilities: nothing within ${bounds.qmpRequestMs} ms`);
+  t.equal(monitor.client.isOpen, false);
 });
 
 t.test('a monitor that does not greet', async (t) => {
