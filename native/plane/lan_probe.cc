@@ -20,7 +20,18 @@ constexpr size_t kArpTargetAddress = 24;
 constexpr size_t kArpBytes = 28;
 constexpr std::array<uint8_t, kArpSenderMac> kArpRequest = {0, 1, 8, 0, 6, 4, 0, 1};
 
+// Switches that inspect ARP disable a port at about 15 packets a second.
+constexpr size_t kAskedAtOnce = 2;
+// A beacon lists its sender's neighbours, each a MAC and an IPv4 address. A member that has just
+// started may see no ARP packet for hours.
+constexpr size_t kListedBytes = kMacBytes + sizeof(uint32_t);
+
 size_t TypeAt(size_t card) { return kMacsBytes + (card == 0 ? 0 : kCardTagBytes); }
+
+bool IsOtherHost(const Mac& mac, uint32_t address, const LanProbeOptions& options) {
+  const bool multicast = (mac[0] & 1U) != 0;
+  return address != 0 && !multicast && std::ranges::count(options.host_addresses, address) == 0;
+}
 
 }  // namespace
 
@@ -53,14 +64,25 @@ LanProbe::Bytes LanProbe::Header(const Mac& to, size_t card, uint16_t type) cons
 }
 
 void LanProbe::Send(Nanoseconds now) {
+  static_assert(kEthernetHeaderBytes + kNeighboursKept * kListedBytes <= kFrameBytes);
   next_at_ = now + options_.interval;
   for (size_t card = 0; card < cards_.size(); ++card) {
+    const std::vector<Neighbour>& neighbours = cards_[card].neighbours;
     for (size_t member = 0; member < kMaxMembers; ++member) {
-      if ((members_ >> member & 1U) != 0)
-        Write(Header(MacOf(member, card), card, kEtherBeacon), card);
+      if ((members_ >> member & 1U) == 0) continue;
+      Bytes beacon = Header(MacOf(member, card), card, kEtherBeacon);
+      size_t at = kEthernetHeaderBytes;
+      for (const Neighbour& neighbour : neighbours) {
+        std::memcpy(&beacon[at], neighbour.mac.data(), kMacBytes);
+        std::memcpy(&beacon[at + kMacBytes], &neighbour.address, sizeof neighbour.address);
+        at += kListedBytes;
+      }
+      Write(beacon, card);
     }
     if (!asks_) continue;
-    for (const Neighbour& neighbour : cards_[card].neighbours) Ask(neighbour, card);
+    const size_t first = static_cast<size_t>(now / options_.interval) * kAskedAtOnce;
+    for (size_t i = 0; i < std::min(kAskedAtOnce, neighbours.size()); ++i)
+      Ask(neighbours[(first + i) % neighbours.size()], card);
   }
 }
 
@@ -92,8 +114,18 @@ bool LanProbe::Take(Frame frame, Nanoseconds now) {
   if (std::memcmp(frame.data(), own.data(), kMacBytes) != 0) return true;
   const uint16_t type = Load16(frame, TypeAt(card));
   const size_t sender = static_cast<size_t>(frame[kMacsBytes - 1]) % kMaxMembers;
-  if (type == kEtherBeacon) cards_[card].heard_at[sender] = now;
   if (type == kEtherArp) cards_[card].answered_at = now;
+  if (type != kEtherBeacon) return true;
+  cards_[card].heard_at[sender] = now;
+  std::vector<Neighbour>& known = cards_[card].neighbours;
+  for (size_t at = TypeAt(card) + sizeof type;
+       at + kListedBytes <= frame.size() && known.size() < kNeighboursKept; at += kListedBytes) {
+    Neighbour listed{};
+    std::memcpy(listed.mac.data(), &frame[at], kMacBytes);
+    std::memcpy(&listed.address, &frame[at + kMacBytes], sizeof listed.address);
+    const bool is_new = std::ranges::count(known, listed.address, &Neighbour::address) == 0;
+    if (is_new && IsOtherHost(listed.mac, listed.address, options_)) known.push_back(listed);
+  }
   return true;
 }
 
@@ -105,9 +137,7 @@ void LanProbe::Learn(Frame frame) {
   Neighbour sender{};
   std::memcpy(sender.mac.data(), &frame[arp_at + kArpSenderMac], kMacBytes);
   std::memcpy(&sender.address, &frame[arp_at + kArpSenderAddress], sizeof sender.address);
-  const bool local = std::ranges::count(options_.host_addresses, sender.address) > 0;
-  const bool multicast = (sender.mac[0] & 1U) != 0;
-  if (sender.address == 0 || local || multicast || vm_macs_.Has(sender.mac)) return;
+  if (!IsOtherHost(sender.mac, sender.address, options_) || vm_macs_.Has(sender.mac)) return;
   std::vector<Neighbour>& known = cards_[card].neighbours;
   std::erase_if(known, [&](const Neighbour& one) { return one.address == sender.address; });
   if (known.size() == kNeighboursKept) known.erase(known.begin());

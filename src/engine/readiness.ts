@@ -50,7 +50,7 @@ export interface ReadinessPorts extends Pick<EnginePorts, 'plane' | 'guest' | 'v
 const loadedEntries = 200;
 
 export class Readiness {
-  report: Pick<HostReport, 'faults' | 'missesBeacons'>;
+  report: Pick<HostReport, 'faults' | 'missesBeacons' | 'lanProven'>;
   /** Members that other members have not received from for a while. */
   cut: readonly NodeId[] = [];
   private readonly options: ReadinessOptions;
@@ -71,7 +71,7 @@ export class Readiness {
     this.self = self;
     this.options = options;
     this.ports = ports;
-    this.report = { faults: [], missesBeacons: options.probesLan ? 0 : null };
+    this.report = { faults: [], missesBeacons: options.probesLan ? 0 : null, lanProven: false };
     this.qemu = new RepeatedProbe(options.pingMs, () => guest?.ping());
     this.logVolume = new RepeatedProbe(options.volumeProbeMs, () => volumes?.log());
     this.imageVolumes = new RepeatedProbe(options.volumeProbeMs, () => volumes?.images());
@@ -89,7 +89,8 @@ export class Readiness {
     const faults = this.faults();
     this.logChanges(faults);
 
-    this.report = { faults, missesBeacons: this.options.probesLan ? this.lan.misses : null };
+    const missesBeacons = this.options.probesLan ? this.lan.misses : null;
+    this.report = { faults, missesBeacons, lanProven: this.lan.proven };
     this.endWhatIsStuck(survey);
   }
 
@@ -128,18 +129,25 @@ export class Readiness {
     const peers = others.flatMap(({ node, report }) => {
       if (report === null || report.missesBeacons === null) return [];
       const misses = report.phase === 'running' ? report.missesBeacons : null;
-      return [{ node, beaconAt: progress.lan.beaconAt[node] ?? 0, misses }];
+      return [{ node, beaconAt: progress.lan.beaconAt[node] ?? 0, misses, proven: report.lanProven }];
     });
     const qemuReads = this.qemu.silentMs < pingMs && !this.ports.isPaused() && !keeper.has('disk-stalled');
     const listens = keeper.runs && !progress.lan.inputWaits && (keeper.has('passive') || qemuReads);
+    const leads = progress.role === 'leading';
     if (now - this.load.at >= linkSilentMs) {
-      const loaded = progress.role === 'leading' && progress.commitOp - this.load.commitOp >= loadedEntries;
+      const loaded = leads && progress.commitOp - this.load.commitOp >= loadedEntries;
       this.load = { at: now, commitOp: progress.commitOp, loaded };
     }
     // Without a guest nothing reads the taps, so nothing could clear an old finding.
     if (keeper.state.phase === 'absent') this.lan = new LanLink(this.self, linkSilentMs);
     const { answeredAt } = progress.lan;
-    this.lan.step({ listenedMs: listens ? elapsedMs : 0, peers, answeredAt, loaded: this.load.loaded });
+    this.lan.step({
+      listenedMs: listens ? elapsedMs : 0,
+      peers,
+      answeredAt,
+      loaded: this.load.loaded,
+      leads,
+    });
 
     const next = { members: maskOf(peers.map(({ node }) => node)), asks: this.lan.inDoubt };
     if (next.members !== this.probed.members || next.asks !== this.probed.asks)

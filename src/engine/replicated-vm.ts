@@ -134,7 +134,11 @@ export class ReplicatedVm {
     const roster = new Roster(options, { ...ports, keeper, disks, host });
     const parts = { ...ports, keeper, queue, disks, roster, readiness };
     this.readiness = readiness;
-    this.reporter = new Reporter(options.reportIntervalMs, { ...parts, viewStartOp: () => this.viewStartOp });
+    this.reporter = new Reporter(options.reportIntervalMs, {
+      ...parts,
+      viewStartOp: () => this.viewStartOp,
+      faults: () => this.readiness.report.faults,
+    });
     this.guest = keeper;
     this.queue = queue;
     this.disks = disks;

@@ -14,6 +14,7 @@ export interface ReporterPorts extends Pick<EnginePorts, 'plane' | 'speaks'> {
   readonly peers: Peers;
   now(): Milliseconds;
   stopped(): boolean;
+  faults(): GuestReport['faults'];
   /** The newest view-start that has come through the log. */
   viewStartOp(): Op;
 }
@@ -53,7 +54,7 @@ export class Reporter {
   private get digest(): string {
     const { conditions, admittedBootOp } = this.ports.keeper.summary;
     const urgent = conditions.filter((one) => one !== 'lagging');
-    return `${this.ports.viewStartOp()} ${admittedBootOp} ${urgent.join()}`;
+    return `${this.ports.viewStartOp()} ${admittedBootOp} ${urgent.join()} ${this.ports.faults().join()}`;
   }
 
   private send(report: GuestReport): void {

@@ -1,8 +1,9 @@
 /**
  * Whether this member's link to the VM's LAN works in both directions, judged by the probe of native/plane/lan_probe.h.
  *
- * The link is in doubt if no peer's beacons arrive, or if every peer that listens misses this member's. With a single peer
- * that may as well be the peer's fault, so a neighbour's ARP reply clears the doubt. Silence counts only while the taps are read.
+ * The link is in doubt if no peer's beacons arrive, or if every peer that listens misses this member's. Unless two peers
+ * hear each other, that may as well be theirs or the network's fault, so a neighbour's ARP reply clears the doubt.
+ * Silence counts only while the taps are read, and only on a LAN that has carried a probe of some member before.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { hasMember, maskOf } from './in-sync.js';
@@ -13,6 +14,8 @@ export interface LanPeer {
   readonly beaconAt: Milliseconds;
   /** As bits, the members whose beacons it misses; null: it has no guest to read its taps. */
   readonly misses: number | null;
+  /** As `LanLink.proven`. */
+  readonly proven: boolean;
 }
 
 export interface LanFacts {
@@ -23,12 +26,16 @@ export interface LanFacts {
   readonly answeredAt: Milliseconds;
   /** Clients' frames arrive, so beacons that do not were dropped for load. */
   readonly loaded: boolean;
+  readonly leads: boolean;
 }
 
 export class LanLink {
   /** As bits: the members whose beacons are missing. */
   misses = 0;
   inDoubt = false;
+  isDown = false;
+  /** The LAN has carried a beacon or an ARP reply to some member. One that filters them tells nothing by silence. */
+  proven = false;
   private readonly self: NodeId;
   private readonly silentMs: Milliseconds;
   private silences = new Map<NodeId, { readonly beaconAt: Milliseconds; readonly ms: Milliseconds }>();
@@ -40,11 +47,7 @@ export class LanLink {
     this.silentMs = silentMs;
   }
 
-  get isDown(): boolean {
-    return this.unansweredMs >= this.silentMs / 2;
-  }
-
-  step({ listenedMs, peers, answeredAt, loaded }: LanFacts): void {
+  step({ listenedMs, peers, answeredAt, loaded, leads }: LanFacts): void {
     this.silences = new Map(
       peers.map(({ node, beaconAt }) => {
         const before = this.silences.get(node);
@@ -59,8 +62,21 @@ export class LanLink {
     const unheard = listeners.length > 0 && listeners.every(({ misses }) => hasMember(misses!, this.self));
     this.inDoubt = deaf || unheard;
 
-    const answered = answeredAt !== this.answeredAt;
+    const beaconsCame = peers.some(({ beaconAt }) => beaconAt > 0);
+    this.proven ||= beaconsCame || answeredAt > 0 || peers.some(({ proven }) => proven);
+
+    // The neighbour that replies may be another VM of this host.
+    const alone = hearEachOther(listeners) && (beaconsCame || unheard);
+    const answered = answeredAt !== this.answeredAt && !alone;
     this.answeredAt = answeredAt;
     this.unansweredMs = this.inDoubt && !answered ? this.unansweredMs + listenedMs : 0;
+    // Where both ends find a fault, the backup's must be known first, or the primary would hand over to it.
+    const limitMs = leads && !alone ? this.silentMs : this.silentMs / 2;
+    this.isDown = this.proven && this.unansweredMs >= (this.isDown ? 1 : limitMs);
   }
+}
+
+function hearEachOther(listeners: readonly LanPeer[]): boolean {
+  const all = maskOf(listeners.map(({ node }) => node));
+  return listeners.length >= 2 && listeners.every(({ misses }) => (misses! & all) === 0);
 }

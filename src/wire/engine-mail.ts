@@ -83,6 +83,8 @@ export interface HostReport {
   readonly reaches: number | null;
   /** As bits: the members whose LAN beacons it misses; null: it takes no part in the LAN probe. */
   readonly missesBeacons: number | null;
+  /** It knows that the VM's LAN carries the probe. */
+  readonly lanProven: boolean;
   /** The factor by which it asks for the lease to be stretched, after a false alarm. */
   readonly wantsStretch: number;
   /** The last view that it won because a primary was lost; 0: none. */
@@ -95,6 +97,7 @@ export const noHostReport: HostReport = {
   faults: [],
   reaches: null,
   missesBeacons: null,
+  lanProven: false,
   wantsStretch: 1,
   electedView: 0,
   choseActive: false,
@@ -186,7 +189,7 @@ export function encodeGuestReport(report: GuestReport, protocol: number = readin
   if (extended) fields.push(guestPhases.indexOf(phase), mask, report.recovering, report.servedOp ?? 0);
   if (protocol >= readinessProtocol) {
     fields.push(bitsOf(report.faults, memberFaults), report.reaches ?? -1, report.missesBeacons ?? -1);
-    fields.push(report.wantsStretch, report.electedView, report.choseActive, report.behind);
+    fields.push(report.wantsStretch, report.electedView, report.choseActive, report.behind, report.lanProven);
   }
   return Uint8Array.from([mailTags.engine, ...pack(fields)]);
 }
@@ -212,12 +215,14 @@ export function decodeGuestReport(bytes: Uint8Array): GuestReport | null {
 }
 
 function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport | null {
-  const [faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind] = fields;
+  const [faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind, lanProven] = fields;
   if (!isOp(faults) || !isOp(wantsStretch) || !isOp(electedView)) return null;
   if (![reaches, missesBeacons].every((mask) => mask === -1 || isOp(mask))) return null;
-  if (typeof choseActive !== 'boolean' || typeof behind !== 'boolean') return null;
+  if (typeof choseActive !== 'boolean' || typeof behind !== 'boolean' || typeof lanProven !== 'boolean')
+    return null;
   return {
     ...report,
+    lanProven,
     faults: namesOf(faults, memberFaults),
     reaches: isOp(reaches) ? reaches : null,
     missesBeacons: isOp(missesBeacons) ? missesBeacons : null,

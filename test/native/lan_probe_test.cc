@@ -2,6 +2,7 @@
 #include "plane/lan_probe.h"
 
 #include <cstring>
+#include <set>
 #include <utility>
 
 #include "check.h"
@@ -91,6 +92,32 @@ TEST(only_other_hosts_are_asked) {
   std::memcpy(reply.data(), &question[6], 6);
   CHECK(member.seen().answered_at == 0);
   CHECK(member.probe.Take(reply, 9) && member.seen().answered_at == 9);
+}
+
+TEST(a_beacon_passes_neighbours_on) {
+  Member old_hand(0);
+  Member newcomer(1);
+  CHECK(!old_hand.probe.Take(ArpFrom(kNeighbourMac, 3), 1));
+  const Bytes beacon = old_hand.Send(1U << 1, false).at(0);
+  CHECK(newcomer.probe.Take(beacon, 2) && newcomer.probe.Take(beacon, 3));
+  const std::vector<Bytes> sent = newcomer.Send(1U << 0, true);
+  REQUIRE(sent.size() == 2);
+  CHECK(std::memcmp(sent[1].data(), kNeighbourMac.data(), kNeighbourMac.size()) == 0);
+  CHECK(sent[1][38] == std::byte{3});
+}
+
+TEST(two_neighbours_are_asked_at_a_time) {
+  Member member(0);
+  for (uint32_t address = 1; address <= 4; ++address)
+    CHECK(!member.probe.Take(ArpFrom(kNeighbourMac, address), 1));
+  member.probe.Set(1U << 1, true);
+  member.probe.Poll(kSecond);
+  CHECK(member.sent.size() == 3);
+  member.probe.Poll(kSecond + LanProbeOptions().interval);
+  REQUIRE(member.sent.size() == 6);
+  std::set<std::byte> asked;
+  for (const size_t at : {1U, 2U, 4U, 5U}) asked.insert(member.sent[at][38]);
+  CHECK(asked.size() == 4);
 }
 
 TEST(a_frame_that_is_cut_short_is_passed_on) {

@@ -23,8 +23,8 @@ const report: GuestReport = {
 const fieldsOf = (one: GuestReport, protocol: number): unknown[] =>
   unpack(encodeGuestReport(one, protocol).subarray(1)) as unknown[];
 const older = fieldsOf(report, 11);
-/** Faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind. */
-const host: readonly unknown[] = [0b1001, 0b101, -1, 4, 7, true, false];
+/** Faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind, lanProven. */
+const host: readonly unknown[] = [0b1001, 0b101, -1, 4, 7, true, false, false];
 const decodeWith = (fields: readonly unknown[]): GuestReport | null =>
   decodeGuestReport(Uint8Array.of(mailTags.engine, ...pack([...older, ...fields])));
 

@@ -11,6 +11,7 @@ const longMs = 10 * silentMs;
 interface Peer {
   readonly silent?: boolean;
   readonly misses?: number | null;
+  readonly proven?: boolean;
 }
 
 const healthy: Peer = {};
@@ -25,15 +26,25 @@ class Lan {
   private readonly beaconAt: number[] = [];
 
   /** `peers`: members 1 and up. `arp`: a neighbour replies. `reads`: the taps are read. */
-  run(ms: number, peers: readonly Peer[], { arp = false, reads = true, loaded = false } = {}): LanLink {
+  run(
+    ms: number,
+    peers: readonly Peer[],
+    { arp = false, reads = true, loaded = false, leads = false } = {},
+  ): LanLink {
     for (let passed = 0; passed < ms; passed += stepMs) {
       this.now += stepMs;
       if (arp) this.answeredAt = this.now;
-      const facts = peers.map(({ silent = false, misses = 0 }, i) => {
+      const facts = peers.map(({ silent = false, misses = 0, proven = true }, i) => {
         if (!silent) this.beaconAt[i] = this.now;
-        return { node: i + 1, beaconAt: this.beaconAt[i] ?? 0, misses };
+        return { node: i + 1, beaconAt: this.beaconAt[i] ?? 0, misses, proven };
       });
-      this.link.step({ listenedMs: reads ? stepMs : 0, peers: facts, answeredAt: this.answeredAt, loaded });
+      this.link.step({
+        listenedMs: reads ? stepMs : 0,
+        peers: facts,
+        answeredAt: this.answeredAt,
+        loaded,
+        leads,
+      });
     }
     return this.link;
   }
@@ -88,4 +99,32 @@ void t.test('silence is no evidence while the taps are unread or overloaded', as
   paused.run(longMs, [silent, silent], { reads: false });
   t.same(stateOf(paused.run(stepMs, [silent, silent])), up);
   t.same(stateOf(new Lan().run(longMs, [silent, silent], { loaded: true })), up);
+});
+
+void t.test(
+  'a reply from a VM on the same bridge does not outweigh two peers that hear each other',
+  async (t) => {
+    t.equal(new Lan().run(longMs, [missesUs, missesUs], { arp: true }).isDown, true);
+    const missesAll: Peer = { silent: true, misses: maskOf([0, 1, 2]) };
+    t.equal(
+      new Lan().run(longMs, [missesAll, missesAll], { arp: true }).isDown,
+      false,
+      'beacons are filtered',
+    );
+  },
+);
+
+void t.test('a LAN that has never carried a probe proves no fault', async (t) => {
+  const filtered: Peer = { silent: true, misses: maskOf([0]), proven: false };
+  const lan = new Lan();
+  t.equal(lan.run(longMs, [filtered]).isDown, false);
+  t.equal(lan.run(silentMs, [{ ...filtered, proven: true }]).isDown, true, 'until it has for the peer');
+});
+
+void t.test('of two members that cannot tell, the backup finds its link down first', async (t) => {
+  const [backup, primary] = [new Lan(), new Lan()];
+  t.equal(backup.run(silentMs / 2, [missesUs]).isDown, true);
+  t.equal(primary.run(silentMs - stepMs, [missesUs], { leads: true }).isDown, false);
+  t.equal(primary.run(stepMs, [missesUs], { leads: true }).isDown, true);
+  t.equal(backup.run(stepMs, [missesUs], { leads: true }).isDown, true, 'an election does not clear it');
 });
