@@ -165,6 +165,7 @@ class DiskTarget {
 
  private:
   Status Work(InboxKind kind, std::span<const std::byte> question);
+  [[nodiscard]] size_t StagedPages() const;
   Status PutInPlace();
   Status PutThroughJournal();
   Status ListWindows(DiskAdds adds);
@@ -178,6 +179,7 @@ class DiskTarget {
   std::vector<DiskImage> images_;
   std::vector<DiskStage> disks_;
   std::string journal_path_;
+  bool journal_fits_ = true;
   std::vector<PageSet> changed_;
   std::vector<PageSet> in_use_;  // when it was asked for last
   bool since_ = false;

@@ -1,5 +1,8 @@
 // The side whose disks become copies.
+#include <unistd.h>
+
 #include <cstring>
+#include <filesystem>
 #include <utility>
 
 #include "pages/packed_pages.h"
@@ -14,6 +17,14 @@ namespace {
 constexpr size_t kUnforcedMax = 64 << 20;
 // A record of the journal is built in memory.
 constexpr size_t kJournaledPagesMax = (256 << 20) / kPageBytes;
+
+// A sparse image may grow by as much as the record takes.
+bool JournalFits(const std::string& path, size_t pages) {
+  if (path.empty() || pages > kJournaledPagesMax) return false;
+  std::error_code error;
+  const auto room = std::filesystem::space(std::filesystem::path(path).parent_path(), error);
+  return !error && room.available >= 2 * (pages + 1) * (kPageBytes + sizeof(uint64_t));
+}
 
 }  // namespace
 
@@ -64,11 +75,14 @@ Status DiskTarget::Apply(bool* done) {
   return *done ? failure_ : Ok();
 }
 
-bool DiskTarget::IsAtomic() const {
+size_t DiskTarget::StagedPages() const {
   size_t pages = 0;
   for (const DiskStage& disk : disks_) pages += disk.staged_pages();
-  return !journal_path_.empty() && pages <= kJournaledPagesMax &&
-         std::ranges::all_of(disks_, &DiskStage::stages);
+  return pages;
+}
+
+bool DiskTarget::IsAtomic() const {
+  return !journal_path_.empty() && journal_fits_ && std::ranges::all_of(disks_, &DiskStage::stages);
 }
 
 // Aside.
@@ -85,7 +99,10 @@ Status DiskTarget::PutThroughJournal() {
   DiskJournal journal;
   if (Status s = journal.Open(journal_path_, images); !s.ok()) return s;
   if (Status s = journal.Commit(batch); !s.ok()) return s;
-  return journal.Close();
+  if (Status s = journal.Close(); !s.ok()) return s;
+  // The record is invalid by now; this only gives its room back.
+  unlink(journal_path_.c_str());
+  return Ok();
 }
 
 // Aside.
@@ -216,6 +233,7 @@ Status DiskTarget::TakePages(const DiskRecord& record, std::span<const std::byte
     if (Status s = disk.Write(record.window * kWindowPages + run.first, from); !s.ok()) return s;
     unforced_ += from.size();
   }
+  journal_fits_ = JournalFits(journal_path_, StagedPages());
   // The rest is forced when a guest waits for it.
   if (unforced_ < kUnforcedMax || still_) return Ok();
   unforced_ = 0;

@@ -202,6 +202,22 @@ TEST(a_disk_that_is_kept_changes_when_all_is_there) {
   CHECK(pair.Equal());
 }
 
+TEST(staged_pages_go_through_the_journal_only_if_it_has_room) {
+  for (const bool room : {true, false}) {
+    Pair pair;
+    pair.Write(pair.sources, 0, 10, 77);
+    REQUIRE(pair.Open(true).ok());
+    // procfs has no free blocks.
+    const std::string journal = (room ? pair.directory : "/proc") + "/journal";
+    pair.target->UseJournal(journal);
+    REQUIRE(pair.Sweep().ok());
+    CHECK(pair.target->IsAtomic() == room);
+    pair.Apply();
+    CHECK(pair.Equal());
+    CHECK(access(journal.c_str(), F_OK) != 0);
+  }
+}
+
 TEST(a_disk_that_cannot_be_read_ends_the_sweep) {
   Pair pair;
   pair.Write(pair.sources, 0, kWindowPages + 1, 1);
