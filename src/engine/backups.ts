@@ -157,8 +157,8 @@ export class Backups {
     const { phase, conditions, syncOp } = report ?? noGuest;
     const ready = phase === 'running';
     // With `immediate` output there is no set to leave first, so any but the last backup may be overwritten.
-    const needed =
-      this.release !== null || (successors(survey).length === 1 && !conditions.includes('diverged'));
+    const spare = successors(survey).some((other) => other.node !== node);
+    const needed = this.release !== null || (!spare && !conditions.includes('diverged'));
     const joins = this.release?.entries.pending?.includes(node) === true;
     return {
       node,
