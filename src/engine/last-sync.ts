@@ -191,11 +191,12 @@ export class LastSync {
 
   private propose(run: Run, now: Milliseconds): void {
     this.close('it takes too long');
-    if (run.synced.length === 0) return this.finish();
+    const { members: heirs } = this.ports.roster.heirs.current;
+    // Even if nobody was synced, the entry tells the heirs that the VM is off.
+    if (run.synced.length === 0 && heirs.length === 0) return this.finish();
     const { self, members: voters } = this.options.core;
     // Heirs that lack the last writes still have all that was acknowledged. They stay if there are too few without them.
-    const others =
-      run.synced.length >= backupsWanted(voters.length) ? [] : this.ports.roster.heirs.current.members;
+    const others = run.synced.length >= Math.max(1, backupsWanted(voters.length)) ? [] : heirs;
     const members = [self, ...run.synced, ...others];
     run.proposedAt = now;
     this.ports.log('info', 'the last sync of the disks is done', { members: [self, ...run.synced] });
