@@ -44,7 +44,9 @@ export class Roster {
   readonly holders: Holders;
   readonly inSync: InSyncSet;
   readonly heirs: Heirs;
-  private readonly startedAt: Milliseconds;
+  /** When each member last had a report that counts, and since when this process has looked without a pause. */
+  private readonly countedAt = new Map<NodeId, Milliseconds>();
+  private watch: { since: Milliseconds; at: Milliseconds };
   private readonly options: EngineOptions;
   private readonly ports: RosterPorts;
 
@@ -57,7 +59,7 @@ export class Roster {
     if (options.reshaped === true) this.holders.halted(options.tail.last.op);
     this.inSync = new InSyncSet(options.release !== 'immediate', options.tail.last.op);
     this.heirs = new Heirs(options.setEntries ?? []);
-    this.startedAt = ports.now();
+    this.watch = { since: ports.now(), at: ports.now() };
     this.keepHeirs();
   }
 
@@ -129,21 +131,26 @@ export class Roster {
     const { keeper, peers, disks } = this.ports;
     const { self, witnesses, members: voters } = this.options.core;
     const consensus = this.ports.consensus();
-    const overdueAt = this.ports.now() - this.options.boot.rebootWaitMs;
+    const now = this.ports.now();
+    const { rebootWaitMs } = this.options.boot;
+    if (now - this.watch.at > rebootWaitMs / 2) this.watch.since = now;
+    this.watch.at = now;
     const reportOf = (node: NodeId): GuestReport | null => {
       if (node === self) return this.report(0, 0, consensus);
       return this.isHeard(node) ? (peers.reports.get(node) ?? null) : null;
     };
     // Nothing relies on a learner, so only the learner itself surveys it.
     const members = (voters.includes(self) ? voters : [...voters, self]).map((node): RankedMember => {
+      const report = reportOf(node);
+      if (report !== null) this.countedAt.set(node, now);
       const facts = {
         node,
         witness: witnesses.includes(node),
-        report: reportOf(node),
+        report,
         set: this.inSync.membership(node),
         mayHoldSince: witnesses.includes(node) ? 0 : this.holders.mayHoldSince(node),
         apart: consensus.apart.includes(node),
-        overdue: node !== self && (peers.heardAt(node) ?? this.startedAt) < overdueAt,
+        overdue: now - Math.max(this.countedAt.get(node) ?? 0, this.watch.since) > rebootWaitMs,
       };
       return Object.assign(facts, { rank: failoverRank(facts, keeper.history.endedOp) });
     });
