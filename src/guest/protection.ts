@@ -4,7 +4,7 @@
  */
 import type { NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
-import type { GuestCondition } from '../wire/engine-mail.js';
+import type { GuestCondition, MemberFault } from '../wire/engine-mail.js';
 import type { RankedMember } from './rank.js';
 import { unreadyTexts } from './readiness.js';
 import type { MemberStanding, MemberVerdict, Verdict } from './verdict.js';
@@ -27,6 +27,7 @@ export interface ProtectionFacts {
   readonly whenUnprotected: 'serve' | 'hold';
 }
 
+const logFaults: readonly MemberFault[] = ['LOG_VOLUME_FAILED', 'LOG_VOLUME_FULL'];
 const faults: readonly GuestCondition[] = ['unresponsive', 'disk-stalled'];
 
 export function majorityOf(members: number): number {
@@ -39,7 +40,7 @@ export function protection(facts: ProtectionFacts): Verdict<NodeId> {
   const all = facts.members.map((member) => ({
     node: member.node,
     ...judge(member, facts),
-    votes: member.report?.recovering === false && follows(member.node, facts),
+    votes: canVote(member) && follows(member.node, facts),
   }));
   const backups = all.filter(({ node, standing }) => node !== self && standing === 'in-sync').length;
   const spareVotes = all.filter(({ votes }) => votes).length - majority;
@@ -60,6 +61,10 @@ export function protection(facts: ProtectionFacts): Verdict<NodeId> {
     neededFor: neededFor(member, all, spareVotes, holdsState(facts.members[at]!, facts)),
   }));
   return { serving: outage === null, tolerated, designed, outage, members };
+}
+
+function canVote({ report }: RankedMember): boolean {
+  return report?.recovering === false && !report.faults.some((fault) => logFaults.includes(fault));
 }
 
 function follows(node: NodeId, { self, following }: ProtectionFacts): boolean {

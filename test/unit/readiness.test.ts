@@ -109,6 +109,11 @@ void t.test('a witness that cannot store a vote is no voter', async (t) => {
   const three = verdict([ready, ready, fullWitness]);
   t.equal(three.tolerated, 0);
   t.match(three.members[2], { standing: 'faulty', reason: { code: 'LOG_VOLUME_FULL' } });
+  t.same(
+    three.members.map(({ neededFor }) => neededFor),
+    ['quorum', 'quorum', null],
+    'so neither host may stop',
+  );
   t.equal(tolerated(ready, ready, ready, witness(), witness()), 2);
   t.equal(tolerated(ready, ready, ready, witness(), fullWitness), 1);
   t.equal(tolerated(ready, ready, ready, fullWitness, fullWitness), 0);
