@@ -1,5 +1,15 @@
 /** Small files that are on disk when the call returns, and records that are kept in them. */
-import { closeSync, fsyncSync, openSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
+import {
+  closeSync,
+  existsSync,
+  fsyncSync,
+  openSync,
+  readFileSync,
+  renameSync,
+  statSync,
+  unlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { open } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
@@ -22,8 +32,13 @@ export function writeForced(path: string, text: string | Uint8Array, flags: 'w' 
  */
 export function replaceFile(path: string, text: string | Uint8Array): void {
   const unfinished = `${path}.new-${process.pid}`;
-  writeForced(unfinished, text, 'w');
-  renameSync(unfinished, path);
+  try {
+    writeForced(unfinished, text, 'w');
+    renameSync(unfinished, path);
+  } catch (error) {
+    if (existsSync(unfinished)) unlinkSync(unfinished);
+    throw error;
+  }
   const directory = openSync(dirname(path), 'r');
   try {
     fsyncSync(directory);

@@ -61,6 +61,7 @@ void t.test(
     t.throws(() => replaceSector(at('long'), 'short'), full, 'the end of the old line would remain');
     t.throws(() => replaceSector(at('new'), 'first'), full);
     t.same([text('note'), text('long')], ['second', long]);
+    t.same(readdirSync(directory).sort(), ['filler', 'long', 'note'], 'no unfinished file stays');
 
     rmSync(at('filler'));
     replaceSector(at('note'), long);
