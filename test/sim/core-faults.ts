@@ -37,7 +37,7 @@ export const coreFaults: readonly CoreFault[] = [
     module: 'disk-origin',
     right: 'waitFor([last.server])',
     wrong: '{ member: self, awaited: [], chosen: true }',
-    episode: { mishap: 'last disk stays away', deaths: 'none' },
+    episode: { mishap: 'only disk stays away', deaths: 'none' },
     finds: rollback,
   },
   {
@@ -119,5 +119,29 @@ export const coreFaults: readonly CoreFault[] = [
     wrong: 'true',
     episode: { mishap: 'poweroff', deaths: 'none' },
     finds: /runs again without an operator/,
+  },
+  {
+    name: 'a primary that is not ready keeps its place',
+    module: 'rank',
+    right: 'handicapOf(report) > impairments.none',
+    wrong: 'false',
+    episode: { gray: 'LAN link does not transmit', victim: 'primary' },
+    finds: /P13: .* the primary is not replaced/,
+  },
+  {
+    name: "the verdict ignores a member's faults",
+    module: 'protection',
+    right: 'member.report?.faults[0]',
+    wrong: 'undefined',
+    episode: { gray: 'LAN link is down', victim: 'backup' },
+    finds: /P12: .* the verdict does not name it/,
+  },
+  {
+    name: 'only the disk that served last may boot',
+    module: 'heirs',
+    right: 'entry?.bootable === true',
+    wrong: 'false',
+    episode: { mishap: 'host is lost after a clean stop', deaths: 'none' },
+    finds: /P12/,
   },
 ];
