@@ -6,6 +6,7 @@ import { pack, unpack } from 'msgpackr';
 import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
 import { FalconError } from '../lib/errors.js';
+import { replaceFile } from '../lib/forced-file.js';
 import type { CheckpointFiles } from '../ports/disk-notes.js';
 import { isDiskHistory } from '../wire/disk-history.js';
 
@@ -33,9 +34,14 @@ export const checkpointFiles: CheckpointFiles = {
     appendFileSync(path, Buffer.concat([body, length]));
   },
 
-  create(path, history) {
-    writeFileSync(path, '', { mode: 0o600 });
+  create(path, history, firmware) {
+    writeFileSync(path, firmware === undefined ? '' : readFileSync(firmware), { mode: 0o600 });
     this.attach(path, history);
+  },
+
+  installFirmware(path, firmware) {
+    const variables = readFileSync(path);
+    if (variables.length > 0) replaceFile(firmware, variables);
   },
 
   detach(path) {

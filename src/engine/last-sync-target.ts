@@ -150,13 +150,17 @@ export class LastSyncTarget {
 
   private adopt(): boolean {
     const { disks, log } = this.ports;
+    const { state, firmware } = this.options.files;
+    let complete = true;
     try {
-      this.generations.adopt(disks.files.detach(this.options.files.state));
+      this.generations.adopt(disks.files.detach(state));
+      if (firmware !== undefined) disks.files.installFirmware(state, firmware);
     } catch (error) {
-      log('info', `the next resync compares the whole disks: ${messageOf(error)}`);
+      log('warn', `SYNC_ABANDONED: the last sync has brought only the disks: ${messageOf(error)}`);
+      complete = false;
     }
     disks.level();
-    return disks.content === 'whole';
+    return complete && disks.content === 'whole';
   }
 
   private end({ id, peer }: Session, ok: boolean): void {

@@ -166,9 +166,9 @@ export class LastSync {
   }
 
   private sendHistory({ id, generation }: Session): void {
-    const { state } = this.options.transfer.files;
+    const { state, firmware } = this.options.transfer.files;
     try {
-      this.ports.disks.files.create(state, this.generations.export(generation));
+      this.ports.disks.files.create(state, this.generations.export(generation), firmware);
     } catch (error) {
       return this.close(messageOf(error));
     }

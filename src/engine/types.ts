@@ -134,6 +134,8 @@ export interface TransferFiles {
   /** With a digit behind it: one may still be read while the next is written. */
   readonly dirty: string;
   readonly state: string;
+  /** The VM's UEFI variables, if it has some. A checkpoint has them in its device state; the last sync reads and writes this. */
+  readonly firmware?: string;
 }
 
 export interface StateTransferOptions {

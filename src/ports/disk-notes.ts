@@ -47,8 +47,10 @@ export interface CheckpointFiles {
   dirtyExtents(path: string, ramBytes: number, diskBytes: number): number[];
   /** Appends the history to a file of `saveState`. */
   attach(path: string, history: DiskHistory): void;
-  /** The same without a state of devices before it. */
-  create(path: string, history: DiskHistory): void;
+  /** The same behind a copy of the file `firmware`, or behind nothing. */
+  create(path: string, history: DiskHistory, firmware?: string): void;
+  /** What `detach` has left of such a file replaces `firmware`, durably. */
+  installFirmware(path: string, firmware: string): void;
   /** Takes it off again. */
   detach(path: string): DiskHistory;
 }
