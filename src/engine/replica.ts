@@ -238,8 +238,12 @@ export class ReplicaEngine {
 
   /** An operator's transfer. A target that is out of sync, or in the middle of a checkpoint, is brought in sync first. */
   plannedTransfer(to: NodeId | null): Promise<TransferOutcome> {
-    this.vm.pace.wake(this.ports.clock.now());
-    return this.vm.planned.ask(to, () => this.transfer(to));
+    const { pace, planned, readiness, roster, serving } = this.vm;
+    const now = this.ports.clock.now();
+    pace.wake(now);
+    // Only a primary that must leave takes a member with a dead link to another: it may be the only successor.
+    const refused = to === null ? null : serving.refuses(to, now, roster.survey(), readiness.cut);
+    return refused === null ? planned.ask(to, () => this.transfer(to)) : Promise.resolve(refused);
   }
 
   /** Makes `peer` a copy of this guest, and waits for the session's end; null: leadership was lost before. */

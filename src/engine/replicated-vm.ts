@@ -81,7 +81,7 @@ export class ReplicatedVm {
   readonly pace: IdlePace;
   /** null: there are no disks here. */
   readonly lastSync: LastSync | null;
-  private readonly readiness: Readiness;
+  readonly readiness: Readiness;
   private readonly reporter: Reporter;
   private readonly barrier: InputBarrier;
   private readonly options: EngineOptions;

@@ -55,9 +55,15 @@ export class Serving {
     this.gateView = 0;
   }
 
-  /** Why leadership is not handed to this member; null: nothing speaks against it here. */
-  refuses(to: NodeId, now: Milliseconds, { others }: Survey): TransferOutcome | null {
-    const fault = others.find(({ node }) => node === to)?.report?.faults[0];
+  /** Why leadership is not handed to this member; null: nothing speaks against it here. `cut`: as in Readiness. */
+  refuses(
+    to: NodeId,
+    now: Milliseconds,
+    { others }: Survey,
+    cut: readonly NodeId[] = [],
+  ): TransferOutcome | null {
+    const own = others.find(({ node }) => node === to)?.report?.faults[0];
+    const fault = own ?? (cut.includes(to) ? 'PEER_LINK_DOWN' : undefined);
     if (fault !== undefined) {
       const reason = `${fault}: replica ${to} is not ready: ${unreadyTexts[fault]}`;
       return { ok: false, to, reason, code: 'TRANSFER_REFUSED' };

@@ -4,6 +4,7 @@
  * P13: a fault of one host does not keep the VM from serving. P12: with that fault still there, as many further hosts
  * may fail as the primary reports, and clients are served again without an operator.
  */
+import type { TransferOutcome } from '../../src/engine/handover.js';
 import { assert } from '../../src/lib/assert.js';
 import type { Drill } from './drill.js';
 import * as engine from './engine.js';
@@ -119,6 +120,12 @@ export async function backupsLoseEachOther(drill: Drill): Promise<void> {
   drill.fault();
   for (const to of others) drill.world.cut(from!.id, to.id, true);
   await drill.pass(limits.namedMs);
+  for (const node of drill.alive.filter((one) => one !== primary && isNamed(drill, one))) {
+    let outcome: TransferOutcome | undefined;
+    void drill.judge.server?.engine?.plannedTransfer(node.id).then((one) => (outcome = one));
+    await drill.until('a transfer has no outcome', () => outcome !== undefined);
+    assert(outcome?.ok === false, `P12: leadership is transferred to ${node.id}, which is not ready`);
+  }
   await spendTolerance(drill, [from!]);
   mend(drill);
 }
