@@ -8,6 +8,7 @@ import { KeyClient, keyName, valueOf } from '../../cluster/demo/key-client.js';
 import { demoOptions } from '../../cluster/demo/options.js';
 import { makeReport } from '../../cluster/demo/report.js';
 import { encodeCommand, ReplyParser } from '../../cluster/demo/resp.js';
+import { waitUntil } from '../../src/lib/time.js';
 
 const seed = 5;
 type Tap = { teardown(handler: () => void): void };
@@ -54,10 +55,19 @@ const writeFor = async (client: KeyClient, milliseconds: number): Promise<void> 
   await client.rest();
 };
 
+const writeSome = async (client: KeyClient): Promise<void> => {
+  client.write();
+  await waitUntil(() => client.tally().acked > 20 || !client.tally().alive, {
+    timeoutMs: 30_000,
+    everyMs: 5,
+  });
+  await client.rest();
+};
+
 for (const depth of [1, 8]) {
   t.test(`an honest server, ${depth} in flight`, async (t) => {
     const client = await serve(t, honest, depth);
-    await writeFor(client, 50);
+    await writeSome(client);
     await client.verify();
     const tally = client.tally();
     t.match(tally, { wrong: 0, lost: 0, alive: true, trouble: [] });
@@ -72,7 +82,7 @@ t.test('a lost key', async (t) => {
     store.delete(keyName(3));
     return reply;
   });
-  await writeFor(client, 50);
+  await writeSome(client);
   await client.verify();
   t.ok(client.tally().lost >= 1);
   t.match(client.tally(), { wrong: 0, alive: true });
@@ -85,7 +95,7 @@ t.test('a changed value, a refused write', async (t) => {
     store.set(keyName(3), valueOf(seed + 1, 3));
     return reply;
   });
-  await writeFor(client, 50);
+  await writeSome(client);
   await client.verify();
   t.ok(client.tally().wrong >= 2);
   t.match(client.tally().trouble.join('\n'), /OOM/);
@@ -106,7 +116,7 @@ t.test('a connection that ends, or falls silent', async (t) => {
     if (++count > 10) socket.resetAndDestroy();
     return count > 10 ? null : honest(words, socket, store);
   });
-  await writeFor(closing, 50);
+  await writeSome(closing);
   await closing.verify();
   t.match(closing.tally(), { alive: false, lost: 0 });
   const silent = await serve(t, () => null, 1, 150);
