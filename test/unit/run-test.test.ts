@@ -62,7 +62,7 @@ t.test('--if-changed skips a file, visibly, until something that it imports chan
   };
   t.match(run('ok 1'), { runs: 1, stdout: /^ok/ });
   t.match(run('ok 1'), { runs: 1, stdout: /^skip .* same inputs/, tap: /^ok - a # SKIP/ });
-  t.match(run('ok 1 # SKIP no KVM'), { runs: 2 });
-  t.match(run('ok 1 # SKIP no KVM'), { runs: 3 });
+  t.match(run('ok 1 - a # SKIP no KVM'), { runs: 2 });
+  t.match(run('ok 1 - a # SKIP no KVM'), { runs: 3 });
   t.end();
 });
