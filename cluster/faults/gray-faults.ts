@@ -22,13 +22,22 @@ export interface Cable {
 
 /** Drops all frames of one direction, as the host sees it. The carrier stays. */
 export function cutOneWay(cable: Cable, direction: 'out' | 'in'): Repair {
+  return addQdisc(cable, direction, ['pfifo', 'limit', '0']);
+}
+
+/** Limits what the host receives. `rate`: as tc takes it. */
+export function slowDown(cable: Cable, rate: string): Repair {
+  return addQdisc(cable, 'in', ['tbf', 'rate', rate, 'burst', '128k', 'latency', '10ms']);
+}
+
+function addQdisc(cable: Cable, direction: 'out' | 'in', qdisc: readonly string[]): Repair {
   const { clusterId, node, network } = cable;
   const netns = `falcon-${clusterId}-${direction === 'out' ? node : 'lan'}`;
   const port = direction === 'out' ? hostPorts[network] : switchPort(cable);
-  const qdisc = (verb: string, ...args: string[]): void =>
+  const tc = (verb: string, ...args: string[]): void =>
     void execFileSync('tc', ['-n', netns, 'qdisc', verb, 'dev', port, 'root', ...args]);
-  qdisc('add', 'pfifo', 'limit', '0');
-  return () => qdisc('delete');
+  tc('add', ...qdisc);
+  return () => tc('delete');
 }
 
 function switchPort({ clusterId, node, network }: Cable): string {

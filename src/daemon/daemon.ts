@@ -216,9 +216,9 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
       tail: { last: { view: recovered.lastView, op: recovered.lastOp }, commitOp: 0, table: recovered.table },
       setEntries: recovered.setEntries,
       transfer: {
-        core: transferOptions(self),
+        core: transferOptions(self, config.fabric),
         machine,
-        files: sessionFiles(config, node),
+        files: sessionFiles(config, node, paths.uefi),
         key: () => randomBytes(sessionKeyBytes),
         recordsMax: bounds.transferRecordsMax,
       },
@@ -464,11 +464,12 @@ async function outliveLease(memory: Memory, boundMs: number): Promise<void> {
 }
 
 /** In shared memory: they live for one session, and a disk would make guests wait. */
-function sessionFiles(config: ClusterConfig, node: NodeConfig): TransferFiles {
+function sessionFiles(config: ClusterConfig, node: NodeConfig, uefi: string): TransferFiles {
   const file = (kind: string): string => join(shmDirectory(config.cluster), `${node.name}.${kind}`);
   // A daemon that was killed has left them, as large as a guest.
   for (const large of ['inbox', 'inbox1', 'inbox2', 'beside']) rmSync(file(large), { force: true });
-  return { inbox: file('inbox'), beside: file('beside'), dirty: file('dirty'), state: file('state') };
+  const files = { inbox: file('inbox'), beside: file('beside'), dirty: file('dirty'), state: file('state') };
+  return config.vm.kind === 'qemu' && config.vm.firmware === 'uefi' ? { ...files, firmware: uefi } : files;
 }
 
 /** "CODE detail", as the data plane and the engine say why a replica must stop. */

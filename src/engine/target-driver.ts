@@ -148,15 +148,21 @@ export class TargetDriver {
   }
 
   /** The guest that runs is paused, or an empty one is made. */
-  private prepare({ session, peer, keep, baseOp }: Extract<TargetEffect, { type: 'prepare' }>): void {
+  private prepare({
+    session,
+    peer,
+    keep,
+    continues,
+    baseOp,
+  }: Extract<TargetEffect, { type: 'prepare' }>): void {
     const { keeper, plane, queue, disks } = this.ports;
     this.kept = keep;
     this.progressAt = Infinity;
     if (keep) plane.transferRest(session);
-    else keeper.send({ type: 'overwritten' });
+    else if (!continues) keeper.send({ type: 'overwritten' });
     this.guestDo(session, async (guest, { lineage, stream }) => {
       if (keep) await Promise.all([guest.pause(), queue.tracking ? queue.collect(guest, session) : null]);
-      else await queue.prepare(guest, keeper.callbacks(0));
+      else if (!continues) await queue.prepare(guest, keeper.callbacks(0));
       await queue.stream.quiesce();
       const epoch = keep ? commonGeneration(plane.progress().stream.lineage, stream?.epochs ?? []) : 0;
       if (epoch > 0) queue.rebase(peer, epoch);

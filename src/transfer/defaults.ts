@@ -3,9 +3,11 @@ import { bounds } from '../lib/bounds.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { TransferOptions } from './types.js';
 
-export function transferOptions(self: NodeId): TransferOptions {
+export function transferOptions(self: NodeId, fabric?: 'shm' | 'tcp' | 'verbs'): TransferOptions {
   return {
     self,
+    // See Fabric::Conceal.
+    closesAtOnce: fabric === 'tcp',
     offerRetryMs: bounds.transferOfferRetryMs,
     offerWaitMs: bounds.transferOfferWaitMs,
     progressWaitMs: bounds.transferProgressWaitMs,

@@ -7,7 +7,8 @@
  * A guest that was here stays what it was until everything that makes it a copy has arrived: a session that is given up
  * before lets it go on. Where there is no room to keep what comes, or no guest was here, what is filled is no copy of
  * anything until the state is loaded, and a session that is given up discards it: memory that a late source may still write
- * to belongs to nobody.
+ * to belongs to nobody. Where no source can write late, an initial sync is `interrupted` for a while instead, and the next
+ * source sends only the pages that differ.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { Branch } from '../wire/disk-history.js';
@@ -16,7 +17,7 @@ import type { SessionId, StreamOffer, TransferMessage } from '../wire/transfer-m
 import { memoryDeadline } from './defaults.js';
 import type { TargetEffect, TargetEvent, TransferOptions } from './types.js';
 
-type Phase = 'preparing' | 'opening' | 'filling' | 'applying' | 'loading';
+type Phase = 'preparing' | 'opening' | 'filling' | 'interrupted' | 'applying' | 'loading';
 
 interface Session {
   readonly id: SessionId;
@@ -29,6 +30,8 @@ interface Session {
   intact: boolean;
   /** ... and is to stay so unless it becomes a copy. */
   readonly precious: boolean;
+  /** No guest was here. */
+  readonly initial: boolean;
   readonly lineage: readonly Branch[] | undefined;
   generation: number | undefined;
   epoch: number | undefined;
@@ -99,7 +102,8 @@ export class TransferTarget {
     const s = this.session;
     if (s === null) return;
     if (event.type === 'peer-down') {
-      if (event.peer === s.peer && !hasAll(s)) this.lose(s, 'the connection to the source broke');
+      if (event.peer === s.peer && !hasAll(s))
+        this.interrupt(s, event.now, 'the connection to the source broke');
       return;
     }
     if (event.session === s.id) this.progress(s, event);
@@ -111,6 +115,10 @@ export class TransferTarget {
     this.primary = primary;
     const s = this.session;
     if (s === null || hasAll(s)) return;
+    if (s.phase === 'interrupted') {
+      if (now >= s.deadline) this.lose(s, 'no source continues the initial sync');
+      return;
+    }
     if (primary === s.peer) s.ledAt = now;
     // An initial sync has no guest to hold up, and its source may lead again. Another primary's offer ends the wait.
     const waits = s.phase === 'filling' && !s.intact && now - s.ledAt < this.options.failingMs;
@@ -122,7 +130,8 @@ export class TransferTarget {
     const s = this.session;
     if (s !== null && message.session === s.id && from === s.peer) {
       if (message.type === 'offer') this.onRepetition(s, now);
-      if (message.type === 'abandon' && !hasAll(s)) this.lose(s, `the source aborted it: ${message.reason}`);
+      if (message.type === 'abandon' && !hasAll(s))
+        this.interrupt(s, now, `the source aborted it: ${message.reason}`);
       return;
     }
     if (message.type === 'offer') this.onOffer(now, from, message);
@@ -142,8 +151,9 @@ export class TransferTarget {
     if (machine !== offer.machine)
       return refuse(`the machines differ: ${offer.machine}, and ${machine} here`);
     if (this.setting.ramBytes() !== offer.ramBytes) return refuse('the sizes of memory differ');
-    if (this.session !== null) this.lose(this.session, 'another session begins');
-    const guest = this.setting.guest(from);
+    if (this.session !== null) this.interrupt(this.session, now, 'another session begins');
+    const continues = this.session !== null;
+    const guest = continues ? 'none' : this.setting.guest(from);
     // It is waited for: the offer is repeated.
     if (guest === 'busy') return;
     if (guest === 'frozen') return refuse('its guest is frozen until it is discarded');
@@ -158,6 +168,7 @@ export class TransferTarget {
       phase: 'preparing',
       intact: keep,
       precious: offer.keep,
+      initial: !keep,
       lineage: offer.lineage,
       generation: undefined,
       epoch: undefined,
@@ -170,12 +181,12 @@ export class TransferTarget {
       accept: null,
       op: 0,
     };
-    this.out.push({ type: 'prepare', session, peer: from, keep, baseOp: offer.baseOp });
+    this.out.push({ type: 'prepare', session, peer: from, keep, continues, baseOp: offer.baseOp });
   }
 
   /** The source has not had the answer yet. */
   private onRepetition(s: Session, now: Milliseconds): void {
-    if (s.accept === null) return;
+    if (s.accept === null || s.phase === 'interrupted') return;
     if (s.phase === 'opening') {
       if (now - s.offeredAt < this.options.offerRetryMs / 2) return;
       this.overwrite(s);
@@ -249,6 +260,18 @@ export class TransferTarget {
 
   private advance(s: Session, now: Milliseconds): void {
     s.deadline = memoryDeadline(this.options, now, this.setting.ramBytes());
+  }
+
+  private interrupt(s: Session, now: Milliseconds, reason: string): void {
+    if (s.phase === 'interrupted') return;
+    if (!this.options.closesAtOnce || !s.initial || s.phase !== 'filling') return this.lose(s, reason);
+    s.phase = 'interrupted';
+    s.deadline = now + this.options.failingMs;
+    this.out.push(
+      { type: 'close', session: s.id },
+      { type: 'send', to: s.peer, message: { type: 'abandon', session: s.id, reason } },
+      { type: 'trace', text: reason },
+    );
   }
 
   private lose(s: Session, reason: string): void {

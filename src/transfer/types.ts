@@ -40,6 +40,8 @@ export interface TransferOptions {
   readonly sliceMiB: number;
   /** A target whose sessions fail, or that does not answer, for so long has failed. */
   readonly failingMs: Milliseconds;
+  /** No write of a source arrives once its session is closed, so the next source may continue in the same memory. */
+  readonly closesAtOnce: boolean;
 }
 
 /** Why a session is begun. */
@@ -337,6 +339,8 @@ export type TargetEffect =
       readonly session: SessionId;
       readonly peer: NodeId;
       readonly keep: boolean;
+      /** The guest that an interrupted session began to fill is still there. */
+      readonly continues: boolean;
       readonly baseOp: Op;
     }
   /** Native: open the guest's memory and an inbox to the source. Answered by `opened`. */

@@ -5,7 +5,7 @@ import { whyNoVolumes } from '../../cluster/faults/volumes.js';
 import { whyNoNamespaces } from '../support/network.js';
 import { Bed, down } from '../support/steps/bed.js';
 import { lastCopy, powerCut, reboot, volumeFills } from '../support/steps/disks.js';
-import { qemuDies, qemuHangs } from '../support/steps/failover.js';
+import { initialSyncContinues, qemuDies, qemuHangs } from '../support/steps/failover.js';
 import {
   backupHangs,
   dailyOperations,
@@ -32,6 +32,7 @@ void t.test(
       'daily operations': dailyOperations,
       "the primary's QEMU dies": qemuDies,
       "the primary's QEMU hangs": qemuHangs,
+      'an initial sync continues under another primary': initialSyncContinues,
       "the primary's disk fills up": volumeFills,
       'a primary that served alone is waited for': lastCopy,
       'the guest reboots': reboot,

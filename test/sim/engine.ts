@@ -74,7 +74,8 @@ export function makeEngine(
       boot: { ...settings.boot, ...bootTimes },
       transfer: {
         core: {
-          ...transferOptions(id),
+          // The simulated fabric closes a region at once, as `tcp` does.
+          ...transferOptions(id, 'tcp'),
           offerRetryMs: 10,
           offerWaitMs: waitMs,
           progressWaitMs: waitMs,

@@ -138,9 +138,9 @@ class Target {
   readonly core: TransferTarget;
   private now = 0;
 
-  constructor(guest: 'none' | 'live') {
+  constructor(guest: 'none' | 'live', fabric?: 'tcp') {
     const setting = { machine: () => 'pc', ramBytes: () => 4096, guest: () => guest };
-    this.core = new TransferTarget(transferOptions(1), setting);
+    this.core = new TransferTarget(transferOptions(1, fabric), setting);
     this.tick(0, 1, 0);
     this.offer(1, 0);
     this.step({ type: 'prepared', now: 0, session, based: false });
@@ -155,6 +155,10 @@ class Target {
     const offer = { machine: 'pc', ramBytes: 4096, baseOp: 0, keep: false, key: none, inbox: none };
     const message = { type: 'offer', session: sessionId(view, 1), view, ...offer } as const;
     return this.step({ type: 'mail', now: this.now, from, message });
+  }
+
+  peerDown(): string[] {
+    return this.step({ type: 'peer-down', now: this.now, peer: 0 });
   }
 
   arrived(): string[] {
@@ -194,4 +198,19 @@ void t.test("the offer of another primary ends the target's wait", async (t) => 
 
 void t.test('a target with an intact guest resumes it at once, for the failover', async (t) => {
   t.same(new Target('live').tick(10, 2, null), ['close', 'restore', 'send']);
+});
+
+void t.test('over tcp another source continues in the same guest, if it comes soon', async (t) => {
+  const offered = new Target('none', 'tcp');
+  offered.tick(10, 2, 2);
+  t.same(offered.offer(2, 2), ['close', 'send', 'prepare']);
+
+  const orphan = new Target('none', 'tcp');
+  t.same(orphan.peerDown(), ['close', 'send']);
+  t.same(orphan.offer(1, 0), [], 'the closed session is not accepted again');
+  t.same(orphan.arrived(), []);
+  t.same(orphan.tick(failingMs - 1, 2, null), []);
+  t.same(orphan.tick(1, 2, null), ['close', 'discard', 'send']);
+
+  t.same(new Target('live', 'tcp').peerDown(), ['close', 'restore', 'send']);
 });

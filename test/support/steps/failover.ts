@@ -2,8 +2,8 @@
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { hang } from '../../../cluster/faults/gray-faults.js';
-import type { SyncRecord } from '../../../src/api/status.js';
+import { hang, slowDown } from '../../../cluster/faults/gray-faults.js';
+import type { ReplicaStatus, SyncRecord } from '../../../src/api/status.js';
 import { signal } from '../../../src/lib/processes.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { falcon } from '../live-cluster.js';
@@ -102,6 +102,37 @@ export const resyncOnRequest: Step = async (t, bed) => {
   const { node } = await bed.cluster.primary();
   t.match(await falcon('sync', directory, '--node', node), { status: 8, err: /SYNC_REFUSED/ });
   t.match(await falcon('sync', directory, '--node', 'h9'), { status: 2, err: /USAGE/ });
+  await bed.expectServed(t);
+};
+
+/** The link to a restarted member is slow, and its source dies half way. Needs `tcp`, and a third member in sync. */
+export const initialSyncContinues: Step = async (t, bed) => {
+  const { cluster } = bed;
+  const source = await bed.protected();
+  const [target] = await bed.backupsOf(source);
+  const { node } = target!;
+  await cluster.kill(target!);
+  const repair = slowDown(
+    { clusterId: cluster.place.config.cluster.slice(-8), node, network: 'rep0' },
+    '60mbit',
+  );
+  t.match(await cluster.launch(node), { status: 0 });
+  t.ok(await cluster.becomes(source.node, ({ sync }) => (sync.active?.sent ?? 0) > 0, 2 * fillMs));
+  cluster.signalHost(source, 'SIGKILL');
+  repair();
+  const next = await cluster.primary(source.view);
+  const filled = ({ sync }: ReplicaStatus): SyncRecord | undefined =>
+    sync.last.findLast(({ target, ok, reason }) => target === node && ok && reason === 'fill');
+  t.ok(
+    await cluster.becomes(
+      next.node,
+      (one) => filled(one) !== undefined && one.release.inSync?.length === 2,
+      fillMs,
+    ),
+  );
+  const { equal, sent } = filled(await cluster.replica(next.node))!;
+  t.ok(equal > 2 * sent, `${equal} pages were there, and ${sent} were sent`);
+  t.match(await cluster.up('--node', source.node), { status: 0 });
   await bed.expectServed(t);
 };
 
