@@ -9,6 +9,7 @@ import { readText } from '../lib/forced-file.js';
 import { bootDirectory, nodePaths } from './cluster.js';
 import type { ClusterConfig } from './config.js';
 import type { ClusterPlace } from './lifecycle.js';
+import { requireSameRole } from './peer-config.js';
 
 export const allowedPathsFile = process.env['FALCON_ALLOWED_PATHS'] ?? '/etc/falcon/allowed-paths';
 
@@ -54,6 +55,7 @@ export class AllowedPaths {
 
   /** What `before` has in the same field stays allowed: the host's own operator has put it there. Errors: HOST_RESTRICTED. */
   requireConfig(place: ClusterPlace, before: ClusterConfig | null): void {
+    if (before !== null) requireSameRole(before, place.config);
     const kept = before === null ? [] : pathsOf(before);
     for (const named of pathsOf(place.config)) {
       const same = (one: Named): boolean => one.field === named.field && one.path === named.path;

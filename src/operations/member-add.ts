@@ -20,7 +20,7 @@ import { repositoryRoot } from '../lib/root.js';
 import { requireCpu } from './cpu-choice.js';
 import { findReplacement, nodeNames } from './machines.js';
 import { changeMembers, noteMembership, putAside, runningPrimary, sayProtection } from './membership.js';
-import { findAll, sayMoved } from './moved.js';
+import { findAll, learnConfig, sayMoved } from './moved.js';
 import type { Output } from './output.js';
 import { waitForReplica } from './waiting.js';
 
@@ -45,8 +45,7 @@ export async function addMember(
   const looked = await findAll(openCluster(directory));
   sayMoved(looked, output);
   const primary = runningPrimary(looked.place, looked.rows);
-  // Disks that have grown, and changed settings, may be known there alone.
-  const known = await looked.place.host(primary.node).config();
+  const known = await learnConfig(looked.place, primary.node, output);
   const node = resumed(known, params) ?? (await newNode(looked.place, known, primary, params));
   interrupt.check();
   const membership = await changeMembers(looked.place, 'member-add', { node }, output);

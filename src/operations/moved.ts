@@ -1,7 +1,9 @@
 /** Replicas that live on other machines than a cluster directory says: a fleet moves them, and other operators do. */
 import { writeConfig } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
+import type { ClusterConfig } from '../api/config.js';
 import { membershipOf, withMembership } from '../api/membership.js';
+import { adoptFromPeer } from '../api/peer-config.js';
 import type { StatusRow } from '../api/status.js';
 import { hasMachines, openCluster, withHosts } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
@@ -23,6 +25,16 @@ export function sayMoved({ place, moved }: Looked, output: Output): void {
     return output.say(`warning: ${code}: ${message}; using the last good configuration`);
   }
   for (const name of moved) output.say(`${name} has moved to another host; ${place.directory} was updated`);
+}
+
+/** The configuration with what only `node` may know yet, such as disks that have grown. Errors: those of adoptFromPeer. */
+export async function learnConfig(place: OpenCluster, node: string, output: Output): Promise<ClusterConfig> {
+  const { config, ignored } = adoptFromPeer(place.config, await place.host(node).config());
+  if (ignored.length > 0)
+    output.say(
+      `warning: ${node} differs in ${ignored.join(', ')}; the values of ${place.directory} are kept`,
+    );
+  return config;
 }
 
 /** For commands that would do the wrong thing to a host that a member has left. */

@@ -13,11 +13,12 @@ import { openCluster } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
+import { falconCommand } from '../lib/shell.js';
 import { monotonicMs, sleep } from '../lib/time.js';
 import { requireCpu } from './cpu-choice.js';
 import { stopReplica } from './leaving.js';
 import { findReplacement } from './machines.js';
-import { findAll, sayMoved } from './moved.js';
+import { findAll, learnConfig, sayMoved } from './moved.js';
 import type { Output } from './output.js';
 import { commitReplacement, tellBackups } from './replacement.js';
 import type { Survivors } from './replacement.js';
@@ -47,8 +48,7 @@ export async function replaceMember(directory: string, params: ReplaceParams, ou
   if (!moves && answered(rows).some((row) => row.node === name))
     throw new FalconError('ALREADY_RUNNING', `${name} still responds; stop it, or pass --stop`);
   const primary = whoServes(rows);
-  // Disks that have grown, and earlier replacements, may be known there alone.
-  const known = await place.host(primary.node).config();
+  const known = await learnConfig(place, primary.node, output);
   const before = nodeNamed(known, name);
   const host = params.host ?? before.ssh;
   const machine = host === null ? null : await findReplacement(known.cluster, before, host);
@@ -84,7 +84,9 @@ export async function replaceMember(directory: string, params: ReplaceParams, ou
   const renewed = [nodeNamed(config, name)];
   await deliver({ directory: place.directory, config }, renewed);
   await handOver({ directory: place.directory, config }, renewed);
-  output.out(`${name} is incarnation ${now.incarnation}: falcon up ${directory} --node ${name} starts it`);
+  output.out(
+    `${name} is incarnation ${now.incarnation}: ${falconCommand('up', directory, '--node', name)} starts it`,
+  );
   if (!params.start) return;
   await openCluster(place.directory).host(name).start();
   output.out(`${name} is starting`);

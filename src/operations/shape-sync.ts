@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { notedDiskNames } from '../adapters/disk-files.js';
+import { requireAllowedChange } from '../api/allowed-paths.js';
 import { loadConfig, nodePaths, writeConfig } from '../api/cluster.js';
 import type { ClusterConfig } from '../api/config.js';
 import { pinnedHardware } from '../api/hardware-config.js';
@@ -12,6 +13,7 @@ import { shapeOf, withShape } from '../api/vm-shape.js';
 import { hasMachines } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { hostedClusters } from '../hosts/unit.js';
+import { asFalconError } from '../lib/errors.js';
 
 /** The replicas apply a change to their own files only. Returns whether the directory had a shape that they have replaced. */
 export async function followShape(place: OpenCluster, { node, shape }: ReplicaStatus): Promise<boolean> {
@@ -23,7 +25,15 @@ export async function followShape(place: OpenCluster, { node, shape }: ReplicaSt
     .catch(() => null);
   if (there === null || shapeOf(there).id !== shape.id) return false;
   const directory = join(hostedClusters, config.cluster);
-  writeConfig(place.directory, withShape({ directory, config }, shapeOf(there)));
+  const next = withShape({ directory, config }, shapeOf(there));
+  try {
+    requireAllowedChange({ directory, config }, next);
+  } catch (error) {
+    // The replica of this machine has refused the same change, and reports that.
+    if (asFalconError(error).code === 'HOST_RESTRICTED') return false;
+    throw error;
+  }
+  writeConfig(place.directory, next);
   return true;
 }
 

@@ -1,0 +1,183 @@
+/** No configuration from another host gives this one a program, a path or a role. */
+import t from 'tap';
+import { z } from 'zod';
+
+import { AllowedPaths } from '../../src/api/allowed-paths.js';
+import { checkDescription } from '../../src/api/backup-manifest.js';
+import { hostFields, vmFields } from '../../src/api/config-owners.js';
+import { configSchema, parseConfig } from '../../src/api/config.js';
+import type { ClusterConfig } from '../../src/api/config.js';
+import { membershipOf, withMembership } from '../../src/api/membership.js';
+import { adoptFromPeer } from '../../src/api/peer-config.js';
+import { shapeOf, withShape } from '../../src/api/vm-shape.js';
+import { Random } from '../../src/lib/random.js';
+
+interface Schema {
+  readonly type?: string;
+  readonly anyOf?: Schema[];
+  readonly oneOf?: Schema[];
+  readonly items?: Schema;
+  readonly properties?: Record<string, Schema>;
+}
+
+function fieldsOf(schema: Schema, path = ''): string[] {
+  const variants = (schema.anyOf ?? schema.oneOf)?.filter(({ type }) => type !== 'null');
+  if (variants !== undefined) return variants.flatMap((variant) => fieldsOf(variant, path));
+  if (schema.items?.properties !== undefined) return fieldsOf(schema.items, `${path}[]`);
+  if (schema.properties === undefined) return [path];
+  return Object.entries(schema.properties).flatMap(([key, one]) =>
+    fieldsOf(one, path ? `${path}.${key}` : key),
+  );
+}
+
+const ofVm = Object.entries(vmFields).flatMap(([section, keys]) =>
+  keys.map((key) => (section ? `${section}.${key}` : key)),
+);
+const fields = [...hostFields, ...ofVm];
+
+void t.test('every field has one owner', async (t) => {
+  const schema = z.toJSONSchema(configSchema, { io: 'input', unrepresentable: 'any' }) as Schema;
+  t.same(fields.toSorted(), [...new Set(fieldsOf(schema))].sort());
+});
+
+const directory = '/var/lib/falcon/shop-0a1b2c3d';
+const nodes = [1, 2, 3].map((n) => ({ name: `h${n}`, address: `10.0.0.${n}`, ssh: `root@h${n}` }));
+const common = { version: 1, cluster: 'shop-0a1b2c3d', fabric: 'tcp', nodes };
+const owns = [
+  parseConfig({ ...common, vm: { kind: 'qemu', disks: [{ name: 'disk0', sizeMiB: 64 }] } }),
+  parseConfig({ ...common, vm: { kind: 'none' } }),
+  parseConfig({ ...common, vm: { kind: 'none' }, fleet: true }),
+];
+
+const intruder = '/intruder/file';
+const values = [
+  intruder,
+  [intruder],
+  true,
+  false,
+  100,
+  1000,
+  7,
+  'qemu',
+  'none',
+  'tcp',
+  'other-0a1b2c3d',
+  'memory',
+];
+
+type Tree = Record<string, unknown>;
+
+/** null: that is no valid configuration. */
+function changed(config: ClusterConfig, field: string, value: unknown): ClusterConfig | null {
+  const copy = structuredClone(config) as unknown as Tree;
+  const keys = field.replaceAll('[]', '.0').split('.');
+  const section = keys.slice(0, -1).reduce((tree, key) => (tree[key] ??= {}) as Tree, copy);
+  section[keys.at(-1)!] = value;
+  if (field === 'vm.kind') copy['vm'] = { kind: value };
+  try {
+    return parseConfig(copy);
+  } catch {
+    return null;
+  }
+}
+
+/** Stated apart from the product's list. */
+function powersOf({ cluster, fleet, vm, guard, nodes }: ClusterConfig): unknown {
+  const files = vm.kind === 'qemu' ? [vm.qemu, vm.kernel, vm.initrd] : [];
+  return [
+    cluster,
+    fleet,
+    vm.kind,
+    files,
+    guard.notify,
+    guard.service.command,
+    nodes.flatMap(({ disks }) => disks),
+  ];
+}
+
+const nothingAllowed = new AllowedPaths([]);
+const allowed = (own: ClusterConfig, config: ClusterConfig): ClusterConfig => {
+  nothingAllowed.requireConfig({ directory, config }, own);
+  return config;
+};
+
+/** What is stored if `peer` arrives that way. They may refuse it instead. */
+const ways: Record<string, (own: ClusterConfig, peer: ClusterConfig) => ClusterConfig> = {
+  'member add and replace': (own, peer) => adoptFromPeer(own, peer).config,
+  'the restricted key': allowed,
+  'a membership in the log': (own, peer) => {
+    const members = membershipOf(peer).members.map((member, at) => ({
+      ...{ ...member, incarnation: 9 },
+      host: { ...member.host, disks: peer.nodes[at]!.disks },
+    }));
+    return withMembership(own, { ...membershipOf(peer), view: 9, members });
+  },
+  'a shape in the log': (own, peer) => allowed(own, withShape({ directory, config: own }, shapeOf(peer))),
+};
+
+function expectHarmless(own: ClusterConfig, peer: ClusterConfig, what: string): string[] {
+  return Object.entries(ways).flatMap(([way, store]) => {
+    let stored: ClusterConfig;
+    try {
+      stored = store(own, peer);
+    } catch (error) {
+      const { code } = error as { code?: string };
+      if (['HOST_RESTRICTED', 'CONFIG_INVALID', 'CHANGE_REFUSED'].includes(code ?? '')) return [];
+      throw error;
+    }
+    return JSON.stringify(powersOf(stored)) === JSON.stringify(powersOf(own)) ? [] : [`${what} by ${way}`];
+  });
+}
+
+const changes = owns.flatMap((own) =>
+  fields.flatMap((field) =>
+    values.flatMap((value) => {
+      const peer = changed(own, field, value);
+      return peer === null || JSON.stringify(peer) === JSON.stringify(own)
+        ? []
+        : [{ own, peer, field, value }];
+    }),
+  ),
+);
+
+void t.test('each change alone is harmless or refused', async (t) => {
+  t.same(
+    changes.flatMap(({ own, peer, field }) => expectHarmless(own, peer, field)),
+    [],
+  );
+  const untried = hostFields.filter((field) => !changes.some((change) => change.field === field));
+  t.same(untried, ['version'], 'which has one valid value');
+});
+
+void t.test('so are several at once', async (t) => {
+  const random = new Random(52);
+  const faults: string[] = [];
+  for (let round = 0; round < 300; round++) {
+    const own = random.pick(owns);
+    const picked = Array.from({ length: 8 }, () => random.pick(changes));
+    const peer = picked.reduce((config, { field, value }) => changed(config, field, value) ?? config, own);
+    faults.push(...expectHarmless(own, peer, `round ${round}`));
+  }
+  t.same(faults, []);
+});
+
+void t.test("the VM's fields are taken over, and the others are named", async (t) => {
+  const [own] = owns as [ClusterConfig];
+  const grown = changed(changed(own, 'vm.disks[].sizeMiB', 100)!, 'guard.notify', [intruder])!;
+  const { config, ignored } = adoptFromPeer(own, grown);
+  t.match(config, { vm: { disks: [{ sizeMiB: 100 }] }, guard: { notify: null } });
+  t.same(ignored, ['guard.notify']);
+});
+
+void t.test('a backup names no file of a host', async (t) => {
+  const vm = { kind: 'qemu', qemu: intruder, kernel: intruder, initrd: intruder };
+  const when = { node: 'h1', createdAt: new Date().toISOString(), nodes: 3, kernelAppend: null };
+  const described = checkDescription({
+    ...when,
+    cluster: common.cluster,
+    durability: 'disk',
+    output: {},
+    vm,
+  });
+  t.notMatch(JSON.stringify(described), intruder);
+});
