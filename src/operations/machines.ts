@@ -76,7 +76,7 @@ function checkBridges({ ssh, survey: { bridges } }: Surveyed, wanted: readonly s
  */
 export async function findReplacement(
   cluster: string,
-  { port, bridges }: NodeConfig,
+  { port, bridges, ssh: sshBefore, address: addressBefore }: NodeConfig,
   host: string,
 ): Promise<{ readonly ssh: string; readonly address: string; readonly port: number }> {
   const found = await survey(host);
@@ -89,7 +89,9 @@ export async function findReplacement(
     );
   let free = port;
   while (there.ports.includes(free)) free++;
-  return { ssh, address: addressOf(found), port: free };
+  // The address at which ssh reaches a reinstalled host need not be on the replication network.
+  const address = ssh === sshBefore ? (found.address ?? addressBefore) : addressOf(found);
+  return { ssh, address, port: free };
 }
 
 function addressOf({ ssh, address, survey: { address: reached } }: Surveyed): string {
