@@ -42,6 +42,7 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
     'Nothing was removed. Remove the obstacle that the detail names, and run `falcon destroy` again.',
   DISKS_DIFFER:
     'Make the replica that you trust the primary with `falcon transfer-leader`, then run `falcon sync --whole` for each other one.',
+  STORAGE_FAILED: "Check the volume's free space, its mount and the host's kernel log.",
   DISK_FAILED:
     "Check the [disk's](../concepts/disks.md) path, size, free space and I/O errors on the host that reports it.",
   FABRIC_BOUNDS: retried,

@@ -11,6 +11,7 @@ import { bounds } from '../lib/bounds.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import { whyNotPrivate } from '../lib/private.js';
 import { findProcesses, hasWords, keepTail, readPidFile, runsWith, signal } from '../lib/processes.js';
+import { falconCommand } from '../lib/shell.js';
 import { waitUntil } from '../lib/time.js';
 import { refuseElsewhere } from './claim.js';
 import { callDaemon, someoneListens } from './client.js';
@@ -73,7 +74,7 @@ function othersDown(place: ClusterPlace, nodes: readonly NodeConfig[]): string {
   const down = nodes.filter(({ name }) => findDaemon(place.directory, name) === null);
   if (down.length === 0) return '';
   const names = down.map(({ name }) => name);
-  const commands = names.map((name) => `falcon up ${place.directory} --node ${name}`);
+  const commands = names.map((name) => falconCommand('up', place.directory, '--node', name));
   return `; ${names.join(' and ')} not: ${commands.join(', then ')}`;
 }
 

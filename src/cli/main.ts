@@ -3,14 +3,16 @@
 import { obeyEnvironment } from '../hosts/token.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../lib/errors.js';
 import { version } from '../lib/formats.js';
+import { escapeControls } from '../lib/one-line.js';
 import { rememberVm, resolveVm } from '../operations/known-vms.js';
 import { commandHelp, helpRequested, overview, parseCommandLine } from './command.js';
 import type { Output } from './command.js';
 import { commandNames, loadCommand, loadGroups } from './commands.js';
 
+// Lines hold text from files, guests and other hosts.
 const output: Output = {
-  out: (line) => process.stdout.write(`${line}\n`),
-  say: (line) => process.stderr.write(`${line}\n`),
+  out: (line) => process.stdout.write(`${escapeControls(line)}\n`),
+  say: (line) => process.stderr.write(`${escapeControls(line)}\n`),
 };
 
 async function main(given: readonly string[]): Promise<number> {

@@ -7,6 +7,7 @@
  */
 import type { Milliseconds } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
+import { falconCommand } from '../lib/shell.js';
 import { nextState, troubledStates } from './host-states.js';
 import type { HostEvent, HostState } from './host-states.js';
 import type { FleetState } from './state.js';
@@ -181,7 +182,7 @@ export class HostPolicy {
       near.length * state.setting('kvm.ha.accepted.problematic.hosts.ratio', host),
     );
     if (troubled > accepted) {
-      const wayOut = `; if ${silent[0]} is off for good: falcon host maintain ${silent[0]}`;
+      const wayOut = `; if ${silent[0]} is off for good: ${falconCommand('host maintain', silent[0]!)}`;
       return `${troubled} of ${near.length} hosts of ${host.cluster} are failing at once: the network is suspected, so no host is reset or fenced${silent.length === 0 ? '' : wayOut}`;
     }
     for (const { name, members, home } of state.vms) {

@@ -1,4 +1,5 @@
 /** What operators ask for: carried out, or refused with the reason, in the same way by every member of the manager. */
+import { falconCommand } from '../lib/shell.js';
 import { scopeKinds } from './types.js';
 import { isSettingName, refusesValue } from './settings.js';
 import { keyOf } from './state.js';
@@ -17,7 +18,7 @@ export function carryOut(state: FleetState, order: Order): Refusal {
         (vm) => vm.action?.to === name || vm.members.some(({ host }) => host === name),
       );
       if (user !== undefined)
-        return `${user.name} has a replica there; falcon host maintain ${name} moves it away`;
+        return `${user.name} has a replica there; ${falconCommand('host maintain', name)} moves it away`;
       delete data.hosts[name];
       forget(state, { kind: 'host', name });
       state.note('host', name, 'is no longer in the fleet');

@@ -9,6 +9,7 @@ import type { ClusterPlace } from '../api/lifecycle.js';
 import type { ReplicaStatus } from '../api/status.js';
 import { useTimeouts } from '../api/timeouts.js';
 import { FalconError } from '../lib/errors.js';
+import { escapeControls } from '../lib/one-line.js';
 import type { Host } from './host.js';
 import { isHere, LocalHost } from './local-host.js';
 import { RemoteHost } from './remote-host.js';
@@ -20,7 +21,7 @@ export interface OpenCluster extends ClusterPlace {
   readonly host: (node: string) => Host;
 }
 
-const say = (line: string): void => void process.stderr.write(`${line}\n`);
+const say = (line: string): void => void process.stderr.write(`${escapeControls(line)}\n`);
 
 /** Errors: those of openPlace. */
 export function openCluster(directory: string): OpenCluster {

@@ -6,10 +6,11 @@ import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { identifyFile } from '../lib/file-kinds.js';
 import type { FileKind, ImageFormat } from '../lib/file-kinds.js';
+import { quoted } from '../lib/shell.js';
 import type { ImportContext } from './context.js';
 import { readOvf } from './ovf.js';
 import { imageInfo, namedFiles } from './qemu-image.js';
-import { refuse, shellWord } from './refusal.js';
+import { refuse } from './refusal.js';
 import { vmOfImages } from './source-vm.js';
 import type { DiskFile, SourceVm } from './source-vm.js';
 import { decompress, extract } from './unpack.js';
@@ -98,7 +99,7 @@ async function unwrap(file: DiskFile, context: ImportContext, layers: number): P
 
 function notADisk(found: FileKind, { label }: NamedFile): string {
   if (found.kind === 'other') return `not a disk image: it is ${found.what}`;
-  if (found.kind === 'domain') return `a libvirt domain; import it with --libvirt ${shellWord(label)}`;
+  if (found.kind === 'domain') return `a libvirt domain; import it with --libvirt ${quoted(label)}`;
   return `an ISO image; install from it with falcon create DIR --iso FILE, or pass --format raw if it is a disk`;
 }
 

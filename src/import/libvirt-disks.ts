@@ -4,6 +4,7 @@ import { resolve } from 'node:path';
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import { imageFormats } from '../lib/file-kinds.js';
+import { quoted } from '../lib/shell.js';
 import type { Differences } from './differences.js';
 import { refuse } from './refusal.js';
 import type { DiskFile, SourceCdrom, SourceDisk, SourceVm } from './source-vm.js';
@@ -70,7 +71,7 @@ export function readStorage(
 
 /** Errors: IMAGE_UNUSABLE for the boot disk. */
 function dropDisk({ target }: Drive, reason: string, boots: boolean, differences: Differences): void {
-  const remedy = `copy it to a file and pass --disk-file ${target}=FILE`;
+  const remedy = `copy it to a file and pass --disk-file ${quoted(`${target}=FILE`)}`;
   if (boots) refuse(`the boot disk ${target} ${reason}; ${remedy}`);
   differences.dropped(`disk ${target} and its data: it ${reason}; to keep it, ${remedy}`);
 }

@@ -5,6 +5,7 @@
  * wording lives here and nowhere else. What went wrong in particular (a path, a peer, errno's text) is the
  * `detail` that comes with the code.
  */
+import { oneLine } from './one-line.js';
 
 export type Severity =
   /** Something is wrong, and the work goes on. */
@@ -164,6 +165,7 @@ export const errorTable = {
   GUEST_MEMORY: { severity: 'error', exit: x.failure, text: 'the memory of the guest cannot be used' },
   PAGE_SET: { severity: 'error', exit: x.failure, text: 'a set of pages is not valid' },
   IMAGE_UNUSABLE: { severity: 'error', exit: x.failure, text: 'the image cannot be imported' },
+  STORAGE_FAILED: { severity: 'error', exit: x.storage, text: 'a volume fails or is full' },
   DISK_FAILED: { severity: 'error', exit: x.storage, text: 'a disk of the VM cannot be used' },
   CPU_UNSUPPORTED: { severity: 'error', exit: x.configuration, text: "a host does not support the VM's CPU" },
   CPU_MISMATCH: { severity: 'error', exit: x.refused, text: "the hosts' CPUs are incompatible" },
@@ -262,7 +264,7 @@ export class FalconError extends Error {
 
   constructor(code: ErrorCode, detail = '', options: FalconErrorOptions = {}) {
     const parts = [errorTable[code].text, options.path ?? '', detail].filter((part) => part !== '');
-    super(oneLine(parts.join(': ')), options.cause === undefined ? undefined : { cause: options.cause });
+    super(singleLine(parts.join(': ')), options.cause === undefined ? undefined : { cause: options.cause });
     this.name = 'FalconError';
     this.code = code;
     this.detail = detail;
@@ -280,10 +282,13 @@ export class FalconError extends Error {
   }
 }
 
-/** Any thrown value as a FalconError: what is none of ours becomes INTERNAL. */
+const storageErrnos = ['EIO', 'ENOSPC', 'EDQUOT', 'EROFS'];
+
+/** Any thrown value as a FalconError: what is none of ours becomes STORAGE_FAILED or INTERNAL. */
 export function asFalconError(error: unknown): FalconError {
   if (error instanceof FalconError) return error;
-  return new FalconError('INTERNAL', messageOf(error), { cause: error });
+  const code = storageErrnos.includes(errnoOf(error) ?? '') ? 'STORAGE_FAILED' : 'INTERNAL';
+  return new FalconError(code, messageOf(error), { cause: error });
 }
 
 /** `error` with its `node` set, unless it names one already. */
@@ -320,6 +325,6 @@ function withoutPrefix(text: string, prefix: string): string {
   return text.startsWith(prefix) ? text.slice(prefix.length) : text;
 }
 
-function oneLine(text: string): string {
-  return text.replaceAll(/\s*[\r\n]+\s*/g, ' ').trim();
+function singleLine(text: string): string {
+  return oneLine(text.replaceAll(/\s*[\r\n]+\s*/g, ' ')).trim();
 }

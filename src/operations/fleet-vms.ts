@@ -14,6 +14,7 @@ import { hostedClusters } from '../hosts/unit.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuSpec } from '../lib/cpu.js';
 import { asFalconError, exitCodes, FalconError } from '../lib/errors.js';
+import { falconCommand } from '../lib/shell.js';
 import { waitUntil } from '../lib/time.js';
 import { createCluster } from './create.js';
 import type { ClusterSpec } from './create.js';
@@ -101,7 +102,7 @@ export async function addVm(
     return await take(await findVm(place, hosts), place);
   } catch (error) {
     output.say(
-      `${name} runs, and the fleet does not manage it; falcon vm add ${name} --from ${directory} tries again`,
+      `${name} runs, and the fleet does not manage it; ${falconCommand('vm add', name, '--from', directory)} tries again`,
     );
     throw error;
   }
@@ -183,7 +184,7 @@ async function makeVm(
   } finally {
     if (code !== exitCodes.ok)
       output.say(
-        `${name} is made in ${directory}, and does not serve yet (falcon status ${directory}). Then: falcon up ${directory}, falcon vm add ${name} --from ${directory}`,
+        `${name} is made in ${directory}, and does not serve yet (${falconCommand('status', directory)}). Then: ${falconCommand('up', directory)}, ${falconCommand('vm add', name, '--from', directory)}`,
       );
   }
 }

@@ -51,7 +51,8 @@ void t.test('every code in the sources is in the table', (t) => {
 });
 
 void t.test('every code in the table is used somewhere', (t) => {
-  const all = users.map((path) => readFileSync(path, 'utf8')).join('\n');
+  const belowTable = readFileSync(table, 'utf8').split('export class FalconError')[1];
+  const all = [belowTable, ...users.map((path) => readFileSync(path, 'utf8'))].join('\n');
   for (const code of Object.keys(errorTable)) t.ok(new RegExp(`\\b${code}\\b`).test(all), code);
   t.end();
 });
@@ -80,6 +81,9 @@ void t.test('an error is one line', (t) => {
   t.equal(formatError(new Error('a\nb')), 'falcon: INTERNAL: internal error: a b');
   t.equal(formatError('text', 'falcond'), 'falcond: INTERNAL: internal error: text');
   t.equal(asFalconError(error), error);
+  t.equal(formatError(new Error('a\x1b[2Jb')), 'falcon: INTERNAL: internal error: a [2Jb');
+  const failing = Object.assign(new Error("EIO: i/o error, open '/srv/h1/lock'"), { code: 'EIO' });
+  t.match(formatError(failing), /^falcon: STORAGE_FAILED: .*\/srv\/h1\/lock/);
   t.equal(
     remoteError('WAL_FAILED', 'the log could not be written: disk 1').message,
     'the log could not be written: disk 1',
@@ -90,5 +94,13 @@ void t.test('an error is one line', (t) => {
     ['INTERNAL', 'NONSENSE: x'],
   );
   t.equal(isErrorCode('toString'), false);
+  t.end();
+});
+
+void t.test('a command in a message gets its arguments from falconCommand', (t) => {
+  const spliced = sourceFiles(['src']).filter((path) =>
+    /falcon [a-z][a-z -]* \$\{/.test(readFileSync(path, 'utf8')),
+  );
+  t.same(spliced, []);
   t.end();
 });

@@ -1,4 +1,5 @@
 import { exitCodes } from '../../lib/errors.js';
+import { falconCommand, quoted } from '../../lib/shell.js';
 import { createFleet } from '../../operations/create-fleet.js';
 import type { Command } from '../command.js';
 import { clusterOptions, clusterSpecOf } from '../new-cluster.js';
@@ -26,7 +27,9 @@ export const fleetInit: Command = {
   },
   async run(directory, options, output) {
     await createFleet(directory, clusterSpecOf(options), output);
-    output.out(`falcon up ${directory} starts it; with FALCON_FLEET=${directory} later commands find it`);
+    output.out(
+      `${falconCommand('up', directory)} starts it; with FALCON_FLEET=${quoted(directory)} later commands find it`,
+    );
     return exitCodes.ok;
   },
 };

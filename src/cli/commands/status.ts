@@ -41,7 +41,10 @@ async function watch(place: OpenCluster, options: Options, output: Output): Prom
   try {
     while (interrupt.signal === null) {
       const rows = await fetchAll(place);
-      if (!options.flag('json')) output.out(`${clear}${new Date().toISOString()}`);
+      if (!options.flag('json')) {
+        process.stdout.write(clear);
+        output.out(new Date().toISOString());
+      }
       await print(place, rows, options, output);
       await interrupt.pause(bounds.statusWatchMs);
     }
