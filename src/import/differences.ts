@@ -1,14 +1,20 @@
 /** How the imported VM differs from its source. Every step adds to one list, which the operator sees at the end. */
 import { printable } from './refusal.js';
 
-const kinds = ['changed', 'dropped', 'warning'] as const;
+const kinds = ['read', 'changed', 'dropped', 'warning'] as const;
 
 export class Differences {
   private readonly found: Record<(typeof kinds)[number], Map<string, number>> = {
+    read: new Map(),
     changed: new Map(),
     dropped: new Map(),
     warning: new Map(),
   };
+
+  /** Its content goes into the VM. A domain or an image may have named it, and not the operator. */
+  read(file: string): void {
+    this.found.read.set(file, 1);
+  }
 
   /** The VM has something else in its place. */
   changed(what: string): void {

@@ -4,6 +4,7 @@ import { statSync } from 'node:fs';
 import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
 import { imageFormats } from '../lib/file-kinds.js';
+import { quoted } from '../lib/shell.js';
 import type { ImportContext } from './context.js';
 import { identify, plainImage, realPath } from './inputs.js';
 import type { PlainImage } from './inputs.js';
@@ -11,7 +12,7 @@ import { layoutBytes, loaderArchitectures, readLayout } from './partitions.js';
 import type { DiskLayout } from './partitions.js';
 import { checkLength, checkMetadata, imageInfo, namedFiles, readExtent } from './qemu-image.js';
 import type { ImageFile, ImageInfo } from './qemu-image.js';
-import { refuse, shellWord } from './refusal.js';
+import { refuse } from './refusal.js';
 import type { DiskFile } from './source-vm.js';
 
 export interface CheckedImage extends ImageFile {
@@ -33,7 +34,11 @@ const espScanBytes = 32 * mebibyte;
 export async function checkImage(file: DiskFile, context: ImportContext): Promise<CheckedImage> {
   // The checks open backing files, so the chain is known to be the operator's first.
   const chain = await readChain(await plainImage(file, context), context);
-  for (const layer of chain) await checkLayer(layer, context);
+  for (const layer of chain) {
+    await checkLayer(layer, context);
+    for (const name of [layer.image.label, ...namedFiles(layer.image, layer.info)])
+      context.differences.read(name);
+  }
   const { image, info } = chain[0]!;
   const { bytes, snapshots } = info;
   if (bytes === 0) refuse(`${image.label} holds a disk of 0 bytes`);
@@ -81,7 +86,7 @@ async function readChain(top: PlainImage, { progress }: ImportContext): Promise<
     const foreign = namedFiles(image, info).find((path) => !supplied.has(realPath(path)));
     if (foreign !== undefined) {
       const role = foreign === info.backing?.path ? 'has the backing file' : 'keeps its data in';
-      const merge = `qemu-img convert -O qcow2 ${shellWord(top.label)} merged.qcow2`;
+      const merge = `qemu-img convert -O qcow2 ${quoted(top.label)} merged.qcow2`;
       refuse(
         `${image.label} ${role} ${foreign}, which you did not name. If you trust it, add it as a further IMAGE, or merge them: ${merge}`,
       );

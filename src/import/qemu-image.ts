@@ -1,6 +1,6 @@
 /** Reads disk images with qemu-img. The format is always given, so qemu-img never guesses it. */
 import { statSync } from 'node:fs';
-import { readFile, rm, truncate } from 'node:fs/promises';
+import { readFile, rm, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
 import { z } from 'zod';
@@ -157,6 +157,8 @@ export async function convertImage(
   progress: Progress,
 ): Promise<void> {
   let percent = 0;
+  // qemu-img would create it readable by all, and keeps the mode of a file that exists.
+  await writeFile(target.path, '', { mode: 0o600 });
   const args = ['convert', '-p', '-t', 'writeback', '-O', 'raw', nameOf(image), target.path];
   const status = (): string => `copying ${image.label}: ${percent} %`;
   const result = await streamTool({ program: 'qemu-img', args, status }, progress, (chunk) => {

@@ -15,7 +15,8 @@ import { refuse } from '../import/refusal.js';
 import { Scratch } from '../import/scratch.js';
 import type { NamedFile } from '../import/unpack.js';
 import { Interrupt } from '../lib/interrupt.js';
-import { describeCluster, makeCluster, refuseUsed } from './create.js';
+import { requirePrivate } from '../lib/private.js';
+import { describeCluster, makeCluster, refuseUsed, withoutLinks } from './create.js';
 import type { ClusterSpec } from './create.js';
 import type { Output } from './output.js';
 
@@ -46,6 +47,8 @@ export async function makeVm(
 ): Promise<ClusterConfig> {
   // Before the unpacking, which may take long.
   refuseUsed(directory);
+  // Files are unpacked beside it.
+  requirePrivate(withoutLinks(directory));
   const interrupt = new Interrupt();
   const progress = new Progress(output.say, interrupt);
   const context = { progress, scratch: new Scratch(directory), differences: new Differences() };
@@ -68,7 +71,8 @@ export async function makeVm(
 }
 
 /** Errors: IMAGE_UNUSABLE, INTERRUPTED. */
-export async function mediumOf(file: NamedFile, { progress }: ImportContext): Promise<Medium> {
+export async function mediumOf(file: NamedFile, { progress, differences }: ImportContext): Promise<Medium> {
+  differences.read(file.label);
   return { path: file.path, label: file.label, digest: await digestOf(file, 'sha256', progress) };
 }
 

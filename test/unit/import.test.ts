@@ -1,6 +1,6 @@
 /** Images and libvirt domains become the disks and the hardware of a new cluster. */
 import { createHash } from 'node:crypto';
-import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { chmodSync, existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
@@ -45,6 +45,7 @@ t.test('several images', async (t) => {
   });
   const disk = join(plain, 'h1/disks/disk0.raw');
   t.equal(statSync(disk).size, 6 * mebibyte);
+  t.equal(statSync(disk).mode & 0o777, 0o600);
   t.ok(readFileSync(disk).subarray(0, content.length).equals(content));
   t.notOk(existsSync(join(plain, 'h2/disks')), 'the others get theirs later');
   t.match(await importTo(join(place, 'one'), image, '--address', '192.0.2.7'), {
@@ -109,6 +110,11 @@ t.test('a domain keeps its hardware, and what Falcon lacks is replaced and liste
     /<sound>/,
   ];
   for (const line of [...listed, /nested is read as raw/]) t.match(out, line);
+  t.same(
+    out.match(/(?<=^read: ).*/gm)?.sort(),
+    ['iso', 'nested', 'system', 'vars'].map((name) => join(place, name)),
+    'every file that the domain names is listed',
+  );
 });
 
 t.test('a refusal leaves nothing', async (t) => {
@@ -123,4 +129,19 @@ t.test('a refusal leaves nothing', async (t) => {
   t.match(await importTo(directory, join(place, 'none')), { status: 1, err: /IMAGE_UNUSABLE/ });
   t.match(await importTo(directory), { status: 2, err: /either IMAGE or --libvirt/ });
   t.same(readdirSync(place).sort(), ['large', 'page.gz']);
+});
+
+t.test('text from a foreign file reaches neither the terminal nor a shell', async (t) => {
+  const place = temporaryDirectory(t);
+  const disk = `<disk type='network'><source protocol='rbd'/><target dev='a;echo hi\u009b2J'/></disk>`;
+  writeFileSync(join(place, 'd.xml'), `<domain><memory>65536</memory><devices>${disk}</devices></domain>`);
+  const { err } = await importTo(join(place, 'c'), '--libvirt', join(place, 'd.xml'));
+  t.match(err, "--disk-file 'a;echo hi 2J=FILE'");
+  t.notMatch(err.trimEnd(), /\p{Cc}/u);
+});
+
+t.test('nothing is unpacked where others may write', async (t) => {
+  const place = temporaryDirectory(t);
+  chmodSync(place, 0o777);
+  t.match(await importTo(join(place, 'c'), join(place, 'none')), { err: /NOT_PRIVATE/ });
 });
