@@ -6,14 +6,16 @@ import {
   mkdtempSync,
   readdirSync,
   renameSync,
+  realpathSync,
   rmSync,
   writeFileSync,
 } from 'node:fs';
 import { open } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 
 import { errnoOf, FalconError } from '../lib/errors.js';
 import { forceFile } from '../lib/forced-file.js';
+import { requirePrivate } from '../lib/private.js';
 import { takeLock } from './lock.js';
 import type { Lock } from './lock.js';
 
@@ -32,11 +34,13 @@ export class BackupStaging {
   private readonly directory: string;
   private readonly lock: Lock | null;
 
-  /** `targets` are in one directory. Errors: those of the file system. */
+  /** `targets` are in one directory. Errors: NOT_PRIVATE, those of the file system. */
   constructor(targets: readonly string[]) {
-    const parent = dirname(targets[0]!);
+    const parent = realpathSync(dirname(targets[0]!));
+    // Whoever could rename the folder could make root write through a link.
+    requirePrivate(join(parent, prefix));
     removeAbandoned(parent);
-    this.targets = targets;
+    this.targets = targets.map((target) => join(parent, basename(target)));
     this.directory = mkdtempSync(join(parent, prefix));
     this.lock = tryLock(this.directory);
     this.images = targets.map((_target, index) => imageIn(this.directory, index));

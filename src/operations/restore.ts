@@ -13,6 +13,7 @@ import type { ClusterPlace } from '../api/lifecycle.js';
 import { hostedClusters } from '../hosts/unit.js';
 import { Progress } from '../import/progress.js';
 import { convertImage, imageInfo, namedFiles } from '../import/qemu-image.js';
+import { mebibyte } from '../lib/disks.js';
 import { FalconError } from '../lib/errors.js';
 import { forceFile, writeForced } from '../lib/forced-file.js';
 import { Interrupt } from '../lib/interrupt.js';
@@ -44,9 +45,12 @@ export interface RestoreParams {
 export async function verifyBackup(file: string, output: Output): Promise<BackupManifest> {
   const manifest = readManifest(firstImage(file));
   const interrupt = new Interrupt();
-  await verifyFiles(firstImage(file), manifest, byteProgress('verifying: ', interrupt, output)).finally(() =>
-    interrupt.dispose(),
-  );
+  try {
+    await verifyFiles(firstImage(file), manifest, byteProgress('verifying: ', interrupt, output));
+    await checkDisks(firstImage(file), manifest, new Progress(output.say, interrupt));
+  } finally {
+    interrupt.dispose();
+  }
   const { cluster, createdAt, files } = manifest;
   output.out(`the backup of ${cluster} from ${createdAt} is intact (${files.length + 1} files)`);
   return manifest;
@@ -134,21 +138,28 @@ async function restorePart(job: Job, part: BackupPart, path: string): Promise<vo
   job.interrupt.check();
 }
 
-/** The format is never guessed: a guest decides what its raw disk looks like. */
+/** The format is never guessed: a guest decides what its raw disk looks like. Errors: BACKUP_INVALID, IMAGE_UNUSABLE. */
+async function checkDisks(file: string, { vm, format }: BackupManifest, progress: Progress): Promise<void> {
+  for (const part of partsOf(vm)) {
+    if (part.role !== 'disk') continue;
+    const path = `${file}${part.suffix}`;
+    const image = { path, label: path, format };
+    const info = await imageInfo(image, progress);
+    const bytes = vm.disks[part.index]!.sizeMiB * mebibyte;
+    if (info.bytes !== bytes || namedFiles(image, info).length > 0)
+      throw new FalconError('BACKUP_INVALID', `${path} is not a self-contained image of ${bytes} bytes`);
+  }
+}
+
 async function restoreDisk(
   { place, manifest, interrupt, output }: Job,
   index: number,
   path: string,
 ): Promise<void> {
   const target = diskPlaces(place, place.config.nodes[0]!)[index]!;
-  const image = { path, label: path, format: manifest.format };
   const progress = new Progress(output.say, interrupt);
-  const info = await imageInfo(image, progress);
-  if (info.bytes !== target.bytes || namedFiles(image, info).length > 0)
-    throw new FalconError('BACKUP_INVALID', `${path} is not a self-contained image of ${target.bytes} bytes`);
   mkdirSync(dirname(target.path), { recursive: true, mode: 0o700 });
-  await convertImage(image, target, progress);
-  chmodSync(target.path, 0o600);
+  await convertImage({ path, label: path, format: manifest.format }, target, progress);
 }
 
 async function restoreBootFile(

@@ -2,6 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
 import {
+  chmodSync,
   existsSync,
   readdirSync,
   readFileSync,
@@ -13,12 +14,13 @@ import {
 import { join } from 'node:path';
 import t from 'tap';
 
-import { checkDescription, partsOf } from '../../src/api/backup-manifest.js';
+import { BackupStaging } from '../../src/adapters/backup-staging.js';
+import { checkDescription, formatManifest, partsOf } from '../../src/api/backup-manifest.js';
 import type { ImageFormat } from '../../src/api/backup-manifest.js';
 import { loadConfig } from '../../src/api/cluster.js';
 import type { QemuVmConfig } from '../../src/api/vm-config.js';
 import { mebibyte } from '../../src/lib/disks.js';
-import { freeTargets, writeManifest } from '../../src/operations/backup-files.js';
+import { freeTargets, readManifest, writeManifest } from '../../src/operations/backup-files.js';
 import { restoreVm, verifyBackup } from '../../src/operations/restore.js';
 import type { RestoreParams } from '../../src/operations/restore.js';
 import { temporaryDirectory } from '../support/directory.js';
@@ -143,6 +145,33 @@ t.test('damage is named, and nothing is made', async (t) => {
     t.match(said, expected);
     t.notOk(existsSync(join(base, 'c')));
   }
+});
+
+t.test('a check refuses what a restore would', async (t) => {
+  const base = temporaryDirectory(t);
+  const { file } = await makeBackup(base, 'qcow2', {});
+  const manifest = readManifest(file);
+  execFileSync('qemu-img', ['rebase', '-u', '-b', `${file}.1`, '-F', 'qcow2', file]);
+  const bytes = readFileSync(file);
+  const files = manifest.files.with(0, { suffix: '', bytes: bytes.length, sha256: sha256(bytes) });
+  writeFileSync(`${file}.manifest.json`, formatManifest({ ...manifest, files }));
+  t.match(await refusal(verifyBackup(file, quiet)), /^BACKUP_INVALID.* not a self-contained image/);
+  t.match(await refusal(restore(join(base, 'c'), file)), /^BACKUP_INVALID.* not a self-contained image/);
+});
+
+t.test('no backup is staged where others could swap its folder', async (t) => {
+  const base = temporaryDirectory(t);
+  chmodSync(base, 0o777);
+  t.equal(
+    codeOf(() => new BackupStaging([join(base, 'backup')])),
+    'NOT_PRIVATE',
+  );
+  chmodSync(base, 0o1777);
+  t.equal(
+    codeOf(() => new BackupStaging([join(base, 'backup')]).close()),
+    'OK',
+    'the sticky bit prevents that',
+  );
 });
 
 t.test('a backup may be renamed', async (t) => {
