@@ -9,6 +9,18 @@ import { bootDirectory, diskPlaces, mediaDirectory } from '../api/cluster.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 
+/** What replicas of any release make in their directory. */
+const replicaFiles = [
+  'wal|disks|lock|backup\\.lock|backup-undo|permitted-boot|reshaped|clean-stop|log-mark|disk-pulse',
+  'hard-state[\\w.-]*|fleet-events[\\w.-]*|uefi-variables\\.fd',
+  '(disks|disk-identity|remembered|cluster-record)\\.json',
+  '(admin|vm|qmp|ready|vnc|tty)\\.sock',
+  '(falcond|qemu)\\.pid|(falcond|qemu|console)\\.log|events\\.jsonl',
+  'core\\.unused|core-\\d{8}T\\d{6}|\\.falcon-[\\w-]+',
+];
+/** Also rotated, or not yet renamed into place. */
+const ofReplica = new RegExp(`^(${replicaFiles.join('|')})(\\.\\d+|\\.new(-\\d+)?)?$`);
+
 /** Returns the paths that stay. The replicas have been stopped. Errors: DESTROY_FAILED. */
 export function removeClusterFiles(place: ClusterPlace): string[] {
   const { directory, config } = place;
@@ -92,7 +104,12 @@ class Removal {
     const parent = dirname(path);
     if (this.spared.has(path)) return true;
     if (parent === mediaDirectory(this.directory)) return !/^([0-9a-f]{64}|partial-.*)$/.test(basename(path));
+    if (this.depth(path) === 2 && this.isNodeFolder(parent)) return !ofReplica.test(basename(path));
     return basename(parent) === 'disks' && this.depth(path) === 3 && !this.images.has(basename(path));
+  }
+
+  private isNodeFolder(folder: string): boolean {
+    return ![mediaDirectory(this.directory), bootDirectory(this.directory)].includes(folder);
   }
 
   /** A node's directory, its log and its disks may each have a file system of their own. */

@@ -97,6 +97,7 @@ t.test("removal keeps a user's files wherever they are", async (t) => {
   const mine = [
     ...['c/h1/mine.img', 'outside.img', 'c/h1/wal/deep.img', 'c/h2/vmlinux', 'c/h3/linked.img'],
     ...['c/backup.qcow2', 'c/h3/disks/earlier.raw', 'c/media/install.iso', 'elsewhere/segment'],
+    ...['c/h1/notes', 'c/h2/scripts/start'],
   ];
   const falcons = [
     ...[
@@ -104,6 +105,9 @@ t.test("removal keeps a user's files wherever they are", async (t) => {
       'launch.lock',
       'h1/hard-state',
       'h1/wal/1',
+      'h1/falcond.log.1',
+      'h1/disks.json.new-12',
+      'h1/core-20260101T120000',
       'h2/disks/a.raw',
       'h3/disks/b.raw',
       'h3/disks/b.copy',
