@@ -1,16 +1,20 @@
 /** SSH keys and user data for cloud-init. cloud-init ignores bad ones in silence, so they are checked here. */
 import { existsSync } from 'node:fs';
+import { gunzipSync } from 'node:zlib';
 
 import { bounds } from '../lib/bounds.js';
-import { FalconError } from '../lib/errors.js';
+import { FalconError, messageOf } from '../lib/errors.js';
 import { decodeText, readSmallFile } from './document.js';
 
 /** The type and the key, after any options of an authorized_keys line. */
 const publicKey = /(?:^|\s)((?:ssh|ecdsa|sk)-[\w@.-]+) +([A-Za-z0-9+/]+={0,2})(?:\s|$)/;
 
-/** How the kinds of user data begin. */
-const userDataHeader =
-  /^(#cloud-config|#!|#include|#cloud-boothook|#part-handler|## *template: *jinja|content-type:|mime-version:)/i;
+/** How the kinds of user data begin, but for MIME. */
+const userDataHeader = /^\s*(#cloud-config|#!|#include|#cloud-boothook|#part-handler|## template: jinja)/i;
+
+/** cloud-init looks for the header of a MIME message in so many bytes. */
+const mimeScanBytes = 4096;
+const unpackedMaxBytes = 64 * 1024 * 1024;
 
 /** `given`: a public key, or a file with one on each line. Errors: USAGE. */
 export function readSshKeys(given: string): string[] {
@@ -34,13 +38,23 @@ export function readSshKeys(given: string): string[] {
 /** Text becomes UTF-8 with Unix line ends; gzip stays as it is. Errors: USAGE. */
 export function readUserData(path: string): Buffer {
   const bytes = readInput('--user-data', path);
-  if (bytes[0] === 0x1f && bytes[1] === 0x8b) return bytes;
-  const text = decodeText(bytes).replaceAll('\r\n', '\n').trimStart();
-  if (userDataHeader.test(text)) return Buffer.from(text);
+  const isGzip = bytes[0] === 0x1f && bytes[1] === 0x8b;
+  const data = isGzip ? bytes : Buffer.from(decodeText(bytes).replaceAll('\r\n', '\n').trimStart());
+  const seen = isGzip ? unpack(bytes, path) : data;
+  const isMime = /mime-version:/i.test(seen.toString('latin1', 0, mimeScanBytes));
+  if (isMime || userDataHeader.test(seen.toString())) return data;
   throw new FalconError(
     'USAGE',
-    `cloud-init would ignore --user-data ${path}: its first line must be #cloud-config, or #! for a script`,
+    `cloud-init would ignore --user-data ${path}: its first line must be #cloud-config, or #! for a script; a MIME message needs MIME-Version:`,
   );
+}
+
+function unpack(gzip: Buffer, path: string): Buffer {
+  try {
+    return gunzipSync(gzip, { maxOutputLength: unpackedMaxBytes });
+  } catch (error) {
+    throw new FalconError('USAGE', `--user-data ${path} cannot be unpacked: ${messageOf(error)}`);
+  }
 }
 
 function readInput(option: string, path: string): Buffer {

@@ -1,6 +1,7 @@
 /** `falcon create`: the disks and the seed of a cloud image, and the drive of an installer. */
 import { existsSync, readFileSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { gzipSync } from 'node:zlib';
 import t from 'tap';
 import type { Test } from 'tap';
 
@@ -87,6 +88,19 @@ t.test('what would lock the operator out is refused', async (t) => {
   };
   const wishes = (more: Partial<CloudInitWishes>): CloudInitWishes => ({ ...plain, sshKeys: [key], ...more });
   writeFileSync(join(place, 'headless'), 'packages: [nginx]\n');
+  const ignored = {
+    spacing: '##template:jinja\n#cloud-config\n',
+    mime: 'Content-Type: text/cloud-config\n\nhostname: a\n',
+    gzip: gzipSync('hostname: a\n'),
+  };
+  for (const [name, data] of Object.entries(ignored)) {
+    writeFileSync(join(place, name), data);
+    t.throws(() => cloudInitOf(wishes({ userData: join(place, name) })), /cloud-init would ignore/, name);
+  }
+  for (const data of [gzipSync('#!/bin/sh\n'), 'Content-Type: text/cloud-config\nMIME-Version: 1.0\n\n{}']) {
+    writeFileSync(join(place, 'read'), data);
+    t.doesNotThrow(() => cloudInitOf(wishes({ userData: join(place, 'read') })));
+  }
   const refused: readonly (readonly [Partial<CloudInitWishes>, RegExp])[] = [
     [{ sshKeys: [] }, /no password/],
     [{ sshKeys: [join(place, 'id')] }, /is a private key/],
