@@ -51,7 +51,15 @@ export function runLong(
   });
 }
 
-export const falcon = (...args: string[]): Promise<Ran> => runLong(process.execPath, [cli, ...args]);
+/** An assertion on the status shows no more than that, so the error goes to this file's log, which is printed if it fails. */
+export async function falcon(...args: string[]): Promise<Ran> {
+  const ran = await runLong(process.execPath, [cli, ...args]);
+  if (ran.status !== 0)
+    process.stderr.write(
+      `falcon ${args.join(' ')}: exit ${ran.status}: ${ran.err.trim().split('\n').at(-1)}\n`,
+    );
+  return ran;
+}
 
 export class LiveCluster {
   private at: ClusterPlace;
