@@ -4,12 +4,12 @@ import type { ChildProcess } from 'node:child_process';
 import { closeSync, openSync, writeFileSync } from 'node:fs';
 import { Duplex } from 'node:stream';
 import { FalconError } from '../lib/errors.js';
-import { GuestCore } from './guest-core.js';
+import type { GuestCore } from './guest-core.js';
 import { qemuArguments } from './qemu-arguments.js';
 import type { QemuMachine } from './qemu-arguments.js';
 import { keepLog } from './qemu-console.js';
 import { escaped } from './qemu-devices.js';
-import { SharedFiles } from './shared-file.js';
+import type { SharedFiles } from './shared-file.js';
 
 export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | 'console'> {
   /** Of its network cards, in their order. */

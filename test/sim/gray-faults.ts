@@ -18,7 +18,7 @@ interface GrayFault {
   readonly anyMember?: true;
   /** Within so long another member leads, if it strikes the primary. */
   readonly replacedMs: number;
-  strike(drill: Drill, node: SimNode): void;
+  readonly strike: (drill: Drill, node: SimNode) => void;
 }
 
 function fault(change: Partial<HostFaults>, replacedMs: number = limits.hungPrimaryMs): GrayFault {
