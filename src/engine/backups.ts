@@ -13,8 +13,7 @@ import type { PlaneProgress } from '../ports/data-plane.js';
 import type { PeerFacts } from '../transfer/types.js';
 import { noGuest, readinessProtocol, verdictProtocol } from '../wire/engine-mail.js';
 import type { GuestReport } from '../wire/engine-mail.js';
-import type { Op } from '../wire/viewstamp.js';
-import type { View } from '../wire/viewstamp.js';
+import type { Op, View } from '../wire/viewstamp.js';
 import { BackupKinds } from './backup-kinds.js';
 import type { LeadingFacts } from './boots.js';
 import type { DiskRecord } from './disk-record.js';
@@ -72,7 +71,9 @@ export class Backups {
     const hosts = survey.others.filter(({ witness }) => !witness);
     const peers = hosts.map((member) => this.factsOf(member, survey, progress));
     if (leads) this.kinds.measure(now, progress, peers);
-    transfer.tick({ view, primary, leads, holdsBack, peers });
+    const source = survey.members.find(({ node }) => node === primary)?.report;
+    const sourceless = source != null && source.phase !== 'running';
+    transfer.tick({ view, primary, leads, sourceless, holdsBack, peers });
     if (this.release === null) return;
     const backups = peers.map((peer, at) => ({
       node: peer.node,

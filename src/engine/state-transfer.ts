@@ -155,7 +155,7 @@ export class StateTransfer {
     const mute = keeper.has('quiet') || facts.holdsBack;
     this.verification.tick({ view, primary, able, whole, peers });
     this.source.step({ type: 'tick', now, view, peers, able, runs: whole, mute, suspected, follows });
-    this.target.step({ type: 'tick', now, view, primary });
+    this.target.step({ type: 'tick', now, view, primary, sourceless: facts.sourceless ?? false });
     const work = this.exclusive;
     if (typeof work !== 'function' || this.inSession) return;
     // The work resumes the guest, which must have loaded its checkpoint by then, or be stopped.

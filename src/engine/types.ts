@@ -155,6 +155,8 @@ export interface TransferFacts {
   readonly primary: NodeId | null;
   /** This replica leads `view`, and its first entry is committed. */
   readonly leads: boolean;
+  /** The primary is known to have no running guest. */
+  readonly sourceless?: boolean;
   /** No further checkpoint is to begin. */
   readonly holdsBack: boolean;
   readonly peers: readonly PeerFacts[];

@@ -110,18 +110,19 @@ export class TransferTarget {
   }
 
   private tick(event: Extract<TargetEvent, { type: 'tick' }>): void {
-    const { now, view, primary } = event;
+    const { now, view, primary, sourceless = false } = event;
     this.view = view;
     this.primary = primary;
     const s = this.session;
     if (s === null || hasAll(s)) return;
     if (s.phase === 'interrupted') {
-      if (now >= s.deadline) this.lose(s, 'no source continues the initial sync');
+      // While it waits this member is `pending`, which holds up a boot.
+      if (sourceless || now >= s.deadline) this.lose(s, 'no source continues the initial sync');
       return;
     }
     if (primary === s.peer) s.ledAt = now;
     // An initial sync has no guest to hold up, and its source may lead again. Another primary's offer ends the wait.
-    const waits = s.phase === 'filling' && !s.intact && now - s.ledAt < this.options.failingMs;
+    const waits = s.phase === 'filling' && !s.intact && !sourceless && now - s.ledAt < this.options.failingMs;
     if (primary !== s.peer && !waits) return this.lose(s, 'the source is no longer primary');
     if (now >= s.deadline) this.lose(s, `nothing happened while ${s.phase}`);
   }

@@ -289,6 +289,8 @@ export type TargetEvent =
       readonly now: Milliseconds;
       readonly view: View;
       readonly primary: NodeId | null;
+      /** That primary has no running guest, so it will not continue an initial sync. */
+      readonly sourceless?: boolean;
     }
   | {
       readonly type: 'mail';

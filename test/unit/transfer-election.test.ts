@@ -147,8 +147,8 @@ class Target {
     this.step({ type: 'opened', now: 0, session, inbox: none, ram: none, beside: guest === 'live' });
   }
 
-  tick(ms: number, view: number, primary: number | null): string[] {
-    return this.step({ type: 'tick', now: (this.now += ms), view, primary });
+  tick(ms: number, view: number, primary: number | null, sourceless = false): string[] {
+    return this.step({ type: 'tick', now: (this.now += ms), view, primary, sourceless });
   }
 
   offer(view: number, from: number): string[] {
@@ -213,4 +213,11 @@ void t.test('over tcp another source continues in the same guest, if it comes so
   t.same(orphan.tick(1, 2, null), ['close', 'discard', 'send']);
 
   t.same(new Target('live', 'tcp').peerDown(), ['close', 'restore', 'send']);
+});
+
+void t.test('a half-filled guest does not wait for a primary that has none', async (t) => {
+  const orphan = new Target('none', 'tcp');
+  orphan.peerDown();
+  t.same(orphan.tick(10, 2, 2, true), ['close', 'discard', 'send']);
+  t.same(new Target('none', 'tcp').tick(10, 2, 2, true), ['close', 'discard', 'send']);
 });
