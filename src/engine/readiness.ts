@@ -63,6 +63,7 @@ export class Readiness {
   private probed = { members: 0, asks: false };
   private load = { at: 0, commitOp: 0, loaded: false };
   private deadMs = new Map<string, Milliseconds>();
+  private unreadMs: Milliseconds = 0;
   private tickedAt: Milliseconds | null = null;
   private ending = false;
 
@@ -140,9 +141,12 @@ export class Readiness {
     }
     // Without a guest nothing reads the taps, so nothing could clear an old finding.
     if (keeper.state.phase === 'absent') this.lan = new LanLink(this.self, linkSilentMs);
+    // The taps queue what arrives in a short pause. Under load a guest is paused for most of the time.
+    const listenedMs = listens ? elapsedMs + (this.unreadMs <= pingMs / 2 ? this.unreadMs : 0) : 0;
+    this.unreadMs = listens ? 0 : this.unreadMs + elapsedMs;
     const { answeredAt } = progress.lan;
     this.lan.step({
-      listenedMs: listens ? elapsedMs : 0,
+      listenedMs,
       peers,
       answeredAt,
       loaded: this.load.loaded,
