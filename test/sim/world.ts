@@ -422,9 +422,11 @@ export class World {
     if (sessionsOf(node)?.verification.active === true) this.captureOfTwo(op, node, image);
     if (sessionsOf(node)?.sending == null) return;
     this.captures.set(op, { node: node.id, image, ...this.sim.service(node.id) });
+    // A target whose volume hangs loads its checkpoint many checkpoints later.
+    const awaited = this.nodes.map((one) => sessionsOf(one)?.target['arrived'].op);
     for (const old of this.captures.keys()) {
       if (this.captures.size <= capturesMax) break;
-      this.captures.delete(old);
+      if (!awaited.includes(old)) this.captures.delete(old);
     }
   }
 

@@ -1,0 +1,19 @@
+/** Seeds that have found a fault, and are beyond those that every run plays. */
+import t from 'tap';
+
+import { randomPlan, runDrill } from './drill-run.js';
+import { runSeed } from './run.js';
+
+t.setTimeout(300_000);
+
+for (const seed of [976, 996])
+  void t.test(`an interrupted initial sync holds up no boot, seed ${seed}`, (t) => t.resolves(runSeed(seed)));
+
+for (const seed of [1665, 1853])
+  void t.test(`a checkpoint is loaded long after it arrived, seed ${seed}`, (t) =>
+    t.resolves(runDrill(randomPlan(seed))),
+  );
+
+void t.test('a dead LAN link is named while resyncs follow each other', (t) =>
+  t.resolves(runDrill(randomPlan(1849))),
+);
