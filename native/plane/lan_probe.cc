@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "vm/arp.h"
 #include "vm/packet.h"
 
 namespace falcon {
@@ -13,12 +14,7 @@ constexpr uint8_t kFirstByte = 0x06;
 constexpr size_t kPrefixBytes = 5;
 constexpr size_t kMacBytes = 6;
 
-// Offsets in an ARP packet for Ethernet and IPv4.
-constexpr size_t kArpSenderMac = 8;
-constexpr size_t kArpSenderAddress = 14;
-constexpr size_t kArpTargetAddress = 24;
-constexpr size_t kArpBytes = 28;
-constexpr std::array<uint8_t, kArpSenderMac> kArpRequest = {0, 1, 8, 0, 6, 4, 0, 1};
+constexpr std::array<uint8_t, kArpSenderMacAt> kArpRequest = {0, 1, 8, 0, 6, 4, 0, 1};
 
 // Switches that inspect ARP disable a port at about 15 packets a second.
 constexpr size_t kAskedAtOnce = 2;
@@ -91,8 +87,8 @@ void LanProbe::Ask(const Neighbour& neighbour, size_t card) {
   Bytes frame = Header(neighbour.mac, card, kEtherArp);
   std::byte* arp = &frame[kEthernetHeaderBytes];
   std::memcpy(arp, kArpRequest.data(), kArpRequest.size());
-  std::memcpy(arp + kArpSenderMac, MacOf(self_, card).data(), kMacBytes);
-  std::memcpy(arp + kArpTargetAddress, &neighbour.address, sizeof neighbour.address);
+  std::memcpy(arp + kArpSenderMacAt, MacOf(self_, card).data(), kMacBytes);
+  std::memcpy(arp + kArpTargetAt, &neighbour.address, sizeof neighbour.address);
   Write(frame, card);
 }
 
@@ -135,8 +131,8 @@ void LanProbe::Learn(Frame frame) {
   if (card >= cards_.size() || frame.size() < arp_at + kArpBytes) return;
   if (Load16(frame, TypeAt(card)) != kEtherArp) return;
   Neighbour sender{};
-  std::memcpy(sender.mac.data(), &frame[arp_at + kArpSenderMac], kMacBytes);
-  std::memcpy(&sender.address, &frame[arp_at + kArpSenderAddress], sizeof sender.address);
+  std::memcpy(sender.mac.data(), &frame[arp_at + kArpSenderMacAt], kMacBytes);
+  std::memcpy(&sender.address, &frame[arp_at + kArpSenderAt], sizeof sender.address);
   if (!IsOtherHost(sender.mac, sender.address, options_) || vm_macs_.Has(sender.mac)) return;
   std::vector<Neighbour>& known = cards_[card].neighbours;
   std::erase_if(known, [&](const Neighbour& one) { return one.address == sender.address; });

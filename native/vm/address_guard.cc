@@ -4,13 +4,12 @@
 #include <cstring>
 #include <utility>
 
+#include "vm/arp.h"
+
 namespace falcon {
 namespace {
 
 constexpr size_t kSourceMacAt = 6;
-constexpr size_t kArpBytes = 28;
-constexpr size_t kArpSenderMacAt = 8;
-constexpr size_t kArpSenderAt = 14;
 constexpr uint8_t kRouterAdvertisement = 134;
 constexpr uint8_t kNeighbourAdvertisement = 136;
 constexpr uint8_t kRedirect = 137;

@@ -6,11 +6,11 @@
 #include <tuple>
 
 #include "os/hash.h"
+#include "vm/arp.h"
 
 namespace falcon {
 namespace {
 
-constexpr size_t kArpBytes = 28;
 constexpr size_t kSourceMacAt = 6;
 constexpr uint8_t kSolicitation = 135, kAdvertisement = 136;
 constexpr uint8_t kSourceOption = 1, kTargetOption = 2;
