@@ -1,5 +1,5 @@
 /** How the imported VM differs from its source. Every step adds to one list, which the operator sees at the end. */
-import { printable } from './refusal.js';
+import { oneLine } from '../lib/one-line.js';
 
 const kinds = ['read', 'changed', 'dropped', 'warning'] as const;
 
@@ -34,7 +34,7 @@ export class Differences {
   lines(): string[] {
     return kinds.flatMap((kind) =>
       [...this.found[kind]].map(
-        ([what, count]) => `${kind}: ${printable(what)}${count > 1 ? ` (${count} times)` : ''}`,
+        ([what, count]) => `${kind}: ${oneLine(what)}${count > 1 ? ` (${count} times)` : ''}`,
       ),
     );
   }
