@@ -79,11 +79,11 @@ export class Placement {
     const verdict = vm.verdict();
     if (verdict === null) return null;
     const now = this.ports.now();
+    const survey = vm.roster.survey();
     const candidates = verdict.members.flatMap(({ node, standing, votes }): Candidate[] => {
       const offer = this.offers.get(node);
       if (offer === undefined || now - offer.at > bounds.placementOfferMs || !votes) return [];
-      const troubled =
-        vm.guard.hadTrouble(node, now) || vm.serving.refuses(node, now, vm.roster.survey()) !== null;
+      const troubled = vm.guard.hadTrouble(node, now) || vm.serving.refuses(node, now, survey) !== null;
       if (troubled || !healthy.includes(standing)) return [];
       if (peers.report(node).conditions.some((one) => unfit.includes(one))) return [];
       return [
