@@ -1,9 +1,8 @@
 /** The source of an initial sync dies, or hands over. The next primary continues in the same guest, and the checkers compare it. */
 import t from 'tap';
 
-import { calmWorld, stepsPerMs } from './calm-world.js';
+import { calmWorld, underRequests } from './calm-world.js';
 import { guestRuns, sessionsOf } from './engine.js';
-import { requestFrame } from './run.js';
 import type { SimNode } from './world.js';
 
 const patienceMs = 6000;
@@ -13,19 +12,7 @@ for (const ending of ['dies', 'hands over'] as const) {
   for (let seed = 1; seed <= 5; seed++) {
     void t.test(`its source ${ending}, seed ${seed}`, async (t) => {
       const { world, checkers } = calmWorld(t, seed);
-      let requests = 0;
-      const until = async (reached: () => boolean): Promise<boolean> => {
-        for (let step = 0; step < patienceMs * stepsPerMs && !reached(); step++) {
-          await world.step();
-          checkers.check();
-          if (step % (5 * stepsPerMs) !== 0) continue;
-          const frame = requestFrame(++requests, 100);
-          for (const node of world.nodes) if (node.alive) world.sim.inject(node.id, frame);
-        }
-        return reached();
-      };
-      const serving = (): SimNode | undefined =>
-        world.nodes.find((node) => node.alive && world.sim.mayRelease(node.id, world.localNs(node)));
+      const { until, serving } = underRequests(world, checkers, patienceMs);
       t.ok(
         await until(() => world.nodes.every(guestRuns) && serving() !== undefined && checkers.outputs > 20),
       );

@@ -4,9 +4,8 @@
  */
 import t from 'tap';
 
-import { calmWorld, stepsPerMs } from './calm-world.js';
+import { calmWorld, underRequests } from './calm-world.js';
 import { bootOpOf, guestRuns, sessionsOf } from './engine.js';
-import { requestFrame } from './run.js';
 import type { SimNode } from './world.js';
 
 const seeds = 30;
@@ -17,19 +16,7 @@ void t.test('a guest outlives the source that was to fill it', async (t) => {
   const phases = new Map<string, number>();
   for (let seed = 1; seed <= seeds; seed++) {
     const { world, checkers } = calmWorld(t, seed);
-    let requests = 0;
-    const until = async (reached: () => boolean): Promise<boolean> => {
-      for (let step = 0; step < patienceMs * stepsPerMs && !reached(); step++) {
-        await world.step();
-        checkers.check();
-        if (step % (5 * stepsPerMs) !== 0) continue;
-        const frame = requestFrame(++requests, 100);
-        for (const node of world.nodes) if (node.alive) world.sim.inject(node.id, frame);
-      }
-      return reached();
-    };
-    const serving = (): SimNode | undefined =>
-      world.nodes.find((node) => node.alive && world.sim.mayRelease(node.id, world.localNs(node)));
+    const { until, serving } = underRequests(world, checkers, patienceMs);
     const whole = (): boolean => world.nodes.every(guestRuns);
     t.ok(
       await until(() => whole() && serving() !== undefined && checkers.outputs > 20),

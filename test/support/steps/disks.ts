@@ -3,6 +3,7 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { Session } from '../../../cluster/chaos/programs.js';
+import { reach } from '../../../cluster/demo/stage.js';
 import { hang } from '../../../cluster/faults/gray-faults.js';
 import { cutVolumePower, fillVolume } from '../../../cluster/faults/volumes.js';
 import { bounds } from '../../../src/lib/bounds.js';
@@ -98,16 +99,8 @@ export const powerCut: Step = async (t, bed) => {
   await bed.disconnect(t);
   const primary = await bed.protected();
   const hosts = await cluster.replicas();
-  const { vm, cluster: name } = cluster.place.config;
-  const session = new Session([
-    'ip',
-    'netns',
-    'exec',
-    `falcon-${name.slice(-8)}-client`,
-    'redis-cli',
-    '-h',
-    vm.address,
-  ]);
+  const { netns, host: address } = reach(cluster.place);
+  const session = new Session(['ip', 'netns', 'exec', netns, 'redis-cli', '-h', address]);
   const acknowledged: string[] = [];
   const writing = (async (): Promise<void> => {
     for (;;) acknowledged.push(await session.request(`EVAL "${draw}" 0`));
