@@ -109,7 +109,10 @@ t.test('packed images are unpacked, and refused when they are cut or damaged', a
      tar cf a.tar README 'ä [1].qcow2'; tar cSzf a.tgz sub; zip -q 'a[1].zip' README 'ä [1].qcow2'; zip -qr b.zip sub`,
   );
   await givesTheDisk(t, folder, 'latest');
-  t.match((await take(folder, ['a.tar'])).notes, [/^dropped: README in .*not a disk image/]);
+  t.match((await take(folder, ['a.tar'])).notes, [
+    /^read: ä \[1\]\.qcow2 in /,
+    /^dropped: README in .*not a disk image/,
+  ]);
   for (const name of ['a.gz', 'a.xz', 'a.zst', 'a.bz2', 'a.tar', 'a.tgz', 'a[1].zip', 'b.zip']) {
     await givesTheDisk(t, folder, name);
     const path = join(folder, name);
