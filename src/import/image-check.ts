@@ -36,6 +36,7 @@ export async function checkImage(file: DiskFile, context: ImportContext): Promis
   const chain = await readChain(await plainImage(file, context), context);
   for (const layer of chain) {
     await checkLayer(layer, context);
+    if (file.isBlank) continue;
     for (const name of [layer.image.label, ...namedFiles(layer.image, layer.info)])
       context.differences.read(name);
   }

@@ -204,7 +204,7 @@ function blankDisk(disk: XmlElement, folder: string): DiskFile {
   } catch (error) {
     refuse(`${label} cannot be created with ${bytes} bytes`, error);
   }
-  return { path, label, format: 'raw', companions: [] };
+  return { path, label, format: 'raw', companions: [], isBlank: true };
 }
 
 function memoryBytes(item: XmlElement): number {

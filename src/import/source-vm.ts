@@ -7,6 +7,8 @@ export interface DiskFile extends NamedFile {
   readonly format: ImageFormat | null;
   /** Other files that the operator has supplied with it. Only these may be its backing files and extents. */
   readonly companions: readonly string[];
+  /** The import made it, for a disk that has no file. */
+  readonly isBlank?: true;
 }
 
 export interface SourceDisk {

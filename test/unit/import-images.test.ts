@@ -260,7 +260,12 @@ t.test(
       t.match(vm, { cpus: 4, memoryMiB: 3072, firmware: 'uefi', disks: [{ bus: 'lsilogic SCSI' }] });
       t.match(vm.nics, [{ mac: '00:50:56:aa:bb:cc', model: 'vmxnet3' }]);
       t.ok(disks[0]!.equals(disk) && disks[1]!.equals(Buffer.alloc(2 * mebibyte)));
-      t.same(notes, ['dropped: Sound card', 'warning: of 2 deployment options, l was taken']);
+      const source = name === 'w.ova' ? `w.ovf in ${join(folder, name)}` : join(folder, name);
+      t.same(notes, [
+        `read: my system.vmdk.gz of ${source}`,
+        'dropped: Sound card',
+        'warning: of 2 deployment options, l was taken',
+      ]);
     }
     pack(descriptor, "sed '2s/= ..../= 0000/'");
     t.match(await refusal(take(folder, ['w.ova'])), /my system.vmdk.gz of .* SHA256 checksum differs/);
