@@ -25,7 +25,7 @@ import { isCopy } from '../fleet/vm-policy.js';
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
-import { limited } from '../lib/time.js';
+import { limited, waitUntil } from '../lib/time.js';
 import type { View } from '../wire/viewstamp.js';
 import { FleetLog, packEntry, packSnapshot } from './fleet-log.js';
 import type { LogEntry } from './fleet-log.js';
@@ -52,6 +52,8 @@ export interface ManagerPorts {
 
 /** Of what somebody else has said, in the log and in the story. */
 const detailMaxChars = 300;
+
+const recheckPollMs = 20;
 
 interface Waiting {
   readonly answer: Promise<Refusal>;
@@ -86,6 +88,8 @@ export class Manager {
   private readonly orders = new Map<string, Waiting>();
   /** When hosts and VMs were looked at last. */
   private readonly lookedAt = new Map<string, Milliseconds>();
+  /** When each host's last successful health check began. */
+  private readonly answeredAt = new Map<string, Milliseconds>();
   /** What this member has begun, also before it led anew. */
   private readonly begun = new Set<string>();
   private readonly power = new PowerActions();
@@ -162,6 +166,7 @@ export class Manager {
     this.proposed = null;
     this.told.clear();
     this.lookedAt.clear();
+    this.answeredAt.clear();
     this.view = view;
     this.timeAt = this.ports.now();
     if (view === null) return;
@@ -255,13 +260,16 @@ export class Manager {
   private async askHost(fleet: Fleet, host: HostRecord, signal: AbortSignal): Promise<boolean> {
     const timeoutMs = fleet.state.period('kvm.ha.health.check.timeout', host);
     const limit = limited(signal, timeoutMs);
+    const askedAt = this.ports.now();
     const found = await inTime(this.ports.hosts[host.provider].health(host, limit), limit).then(
       (boot) => ({ passed: true, detail: '', boot }),
       (error: unknown) => ({ passed: false, detail: messageOf(error), boot: null }),
     );
     if (!signal.aborted) this.find({ type: 'health', host: host.name, ...found });
-    if (found.passed) this.power.onHealthy(host.name);
-    return found.passed;
+    if (!found.passed) return false;
+    this.answeredAt.set(host.name, askedAt);
+    this.power.onHealthy(host.name);
+    return true;
   }
 
   /** `calmMs`: how often if nothing bad is known of it. */
@@ -378,6 +386,7 @@ export class Manager {
     host: HostRecord,
     signal: AbortSignal,
   ): Promise<Seen & { readonly spares: boolean }> {
+    await this.recheckNeighbours(fleet, host, signal);
     const [answers, seen] = await Promise.all([
       this.askHost(fleet, host, signal),
       this.askNeighbours(fleet, host, signal),
@@ -390,6 +399,18 @@ export class Manager {
     const spared = fleet.spares(host);
     if (spared !== null) return { activity: 'unknown', detail: spared, spares: true };
     return { ...seen, spares: false };
+  }
+
+  /** Neighbours may have failed at the same time as `host`, unnoticed. Waits until each has answered again or is logged as failed. */
+  private async recheckNeighbours(fleet: Fleet, host: HostRecord, signal: AbortSignal): Promise<void> {
+    const since = this.ports.now();
+    for (const { name } of fleet.state.neighbours(host)) this.lookedAt.delete(`health ${name}`);
+    const isKnown = ({ name, healthy }: HostRecord): boolean =>
+      healthy !== true || (this.answeredAt.get(name) ?? -Infinity) >= since;
+    await waitUntil(() => signal.aborted || fleet.state.neighbours(host).every(isKnown), {
+      timeoutMs: Infinity,
+      everyMs: recheckPollMs,
+    });
   }
 
   /** One that sees it at work is enough. Who cannot tell does not count. */

@@ -389,3 +389,18 @@ t.test('the provider that docs/internals/fleet.md shows does what is said there'
   await new Promise((resolve) => server.close(resolve));
   await t.rejects(answeringHosts.health(host, signal), { code: 'ECONNREFUSED' });
 });
+
+t.test('hosts that failed together are spared, although only one check has come round', async (t) => {
+  const world = new World(t);
+  const silent = ['h1', 'h2', 'h3'];
+  await world.hosts(...silent, 'h4', 'h5');
+  for (const name of silent) await world.becomes(name, 'Available');
+  for (const name of ['h2', 'h3']) {
+    const scope = { kind: 'host', name } as const;
+    await world.order({ type: 'set', scope, name: 'kvm.ha.health.check.interval', value: 3600 });
+  }
+  for (const name of silent) changeSimulated(world.script(name), { health: 'silent' });
+  const isDecided = (): boolean => /the network is suspected|-> Fenced/.test(world.story('h1'));
+  t.ok(await waitUntil(isDecided, { timeoutMs: 30_000, everyMs: 10 }), world.story('h1'));
+  t.same(readSimulated(world.script('h1')).orders, []);
+});
