@@ -438,6 +438,8 @@ export const defaultBounds = {
   pollMs: 50,
   statusWatchMs: 1_000,
   progressMs: 2_000,
+  /** A command that needs the primary waits this long for an election to end. */
+  electionWaitMs: 5_000,
   /** Removing large disk images takes a file system long. */
   hostRemoveMs: 600_000,
   hostScriptMs: 60_000,

@@ -35,7 +35,7 @@ import {
 } from './backup-source.js';
 import type { Output } from './output.js';
 import { byteProgress } from './progress.js';
-import { answered, fetchAll, refuseSilence } from './replicas.js';
+import { answered, fetchElected, refuseSilence } from './replicas.js';
 
 export interface BackupParams {
   /** Absolute path of the first image; or a stream for the machine that downloads the backup. */
@@ -54,7 +54,7 @@ export async function backUp(directory: string, params: BackupParams, output: Ou
   const { node: name, sync } = params;
   const place = openCluster(directory);
   if (name !== null) nodeNamed(place.config, name);
-  const rows = await fetchAll(place);
+  const rows = await fetchElected(place);
   refuseSilence(place, rows);
   const { vm } = place.config;
   if (vm.kind !== 'qemu' || vm.disks.length === 0)
@@ -68,7 +68,7 @@ export async function backUp(directory: string, params: BackupParams, output: Ou
   } catch (error) {
     if (name !== null || !(error instanceof SourceLostError)) throw error;
     output.say(`${error.detail}; starting over from the primary`);
-    const next = runningPrimary(await fetchAll(place));
+    const next = runningPrimary(await fetchElected(place));
     return backUpFrom(job, next, next);
   }
 }

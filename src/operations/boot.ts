@@ -4,7 +4,7 @@ import type { AwaitedMember, ReplicaStatus, StatusRow } from '../api/status.js';
 import { openCluster } from '../hosts/open-cluster.js';
 import { FalconError } from '../lib/errors.js';
 import type { Output } from './output.js';
-import { answered, fetchAll, primaryOf, refuseSilence } from './replicas.js';
+import { answered, fetchElected, primaryOf, refuseSilence } from './replicas.js';
 import { awaitedLine } from './wait-reasons.js';
 
 export interface BootParams {
@@ -29,7 +29,7 @@ export async function forceBoot(
       'USAGE',
       '--from discards the state of all other replicas: it cannot be used with --node',
     );
-  const rows = await fetchAll(place);
+  const rows = await fetchElected(place);
   refuseSilence(place, rows);
   const primary = primaryOf(rows);
   const [leader, awaited] = awaitedBy(primary);

@@ -12,7 +12,7 @@ import type { ErrorCode } from '../lib/errors.js';
 import { monotonicMs, sleep } from '../lib/time.js';
 import { SerialRelay, VncRelay } from './console-relay.js';
 import type { Output } from './output.js';
-import { fetchAll, primaryOf, refuseSilence } from './replicas.js';
+import { fetchAll, fetchElected, primaryOf, refuseSilence } from './replicas.js';
 
 export type ConsoleKind = 'serial' | 'vnc';
 
@@ -89,7 +89,7 @@ function requireVm({ config }: OpenCluster): void {
 }
 
 async function findPrimary(place: OpenCluster): Promise<{ readonly node: string; readonly view: number }> {
-  const rows = await fetchAll(place);
+  const rows = await fetchElected(place);
   refuseSilence(place, rows);
   const primary = primaryOf(rows);
   if (primary === null) throw new FalconError('GUEST_WRONG_STATE', 'there is no primary; see falcon status');

@@ -22,6 +22,7 @@ import { findReplacement, nodeNames } from './machines.js';
 import { changeMembers, noteMembership, putAside, runningPrimary, sayProtection } from './membership.js';
 import { findAll, learnConfig, sayMoved } from './moved.js';
 import type { Output } from './output.js';
+import { fetchElected } from './replicas.js';
 import { waitForReplica } from './waiting.js';
 
 export interface AddParams {
@@ -44,7 +45,7 @@ export async function addMember(
 ): Promise<number> {
   const looked = await findAll(openCluster(directory));
   sayMoved(looked, output);
-  const primary = runningPrimary(looked.place, looked.rows);
+  const primary = runningPrimary(looked.place, await fetchElected(looked.place));
   const known = await learnConfig(looked.place, primary.node, output);
   const node = resumed(known, params) ?? (await newNode(looked.place, known, primary, params));
   interrupt.check();

@@ -12,7 +12,7 @@ import { FalconError } from '../lib/errors.js';
 import { changeMembers, currentPrimary, noteMembership, retireHost, sayProtection } from './membership.js';
 import { findAll, sayMoved } from './moved.js';
 import type { Output } from './output.js';
-import { answered, fetchAll } from './replicas.js';
+import { answered, fetchAll, fetchElected } from './replicas.js';
 import { whileReserved } from './reservation.js';
 
 /** May be run again after an interruption. Errors: USAGE, CHANGE_REFUSED, TRANSFER_REFUSED, DAEMON_UNREACHABLE. */
@@ -25,7 +25,7 @@ export async function removeMember(directory: string, name: string, output: Outp
     throw new FalconError('CHANGE_REFUSED', `${name} is the only member that can run the VM`);
   if (node.ssh !== null && isHere(node) && place.directory === join(hostedClusters, place.config.cluster))
     throw new FalconError('USAGE', `${place.directory} belongs to ${name}: run this on another machine`);
-  if (currentPrimary(place, rows).node === name) {
+  if (currentPrimary(place, await fetchElected(place)).node === name) {
     await place.host(name).ask('transfer-leader', { to: null }, { timeoutMs: bounds.adminTransferMs });
     output.out(`${name} has transferred leadership`);
   }

@@ -16,10 +16,9 @@ import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { renameAside } from '../lib/rename-aside.js';
 import { repositoryRoot } from '../lib/root.js';
-import { waitUntil } from '../lib/time.js';
 import { healthLine, healthOf } from './health.js';
 import type { Output } from './output.js';
-import { fetchAll, primaryOf, refuseSilence } from './replicas.js';
+import { fetchElected, primaryOf, refuseSilence } from './replicas.js';
 
 const primariesMax = 3;
 
@@ -49,9 +48,7 @@ export async function changeMembers(
   output: Output,
 ): Promise<Membership> {
   for (let asked = 1; ; asked++) {
-    const elected = async (): Promise<boolean> => primaryOf(await fetchAll(place)) !== null;
-    await waitUntil(elected, { timeoutMs: bounds.progressMs, everyMs: bounds.pollMs });
-    const { node } = currentPrimary(place, await fetchAll(place));
+    const { node } = currentPrimary(place, await fetchElected(place));
     try {
       const timeoutMs = bounds.recordChangeMs + bounds.adminSlowMs;
       return await place.host(node).ask(method, params, { timeoutMs });

@@ -10,7 +10,7 @@ import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import { openWhereItIs } from './moved.js';
 import type { Output } from './output.js';
-import { fetchAll, primaryOf, refuseSilence } from './replicas.js';
+import { fetchElected, primaryOf, refuseSilence } from './replicas.js';
 import { restartReplicas } from './restart.js';
 import { pinSlots } from './shape-sync.js';
 
@@ -96,7 +96,7 @@ async function changeSafety(
   { timing, durability }: ClusterConfig,
   output: Output,
 ): Promise<void> {
-  const rows = await fetchAll(cluster);
+  const rows = await fetchElected(cluster);
   refuseSilence(cluster, rows);
   const primary = primaryOf(rows);
   if (primary === null) throw new FalconError('CHANGE_REFUSED', 'there is no primary now');

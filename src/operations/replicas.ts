@@ -47,6 +47,22 @@ export async function fetchAll(
   return nodes.map(({ name }) => rows.get(name)!);
 }
 
+/** As fetchAll, for a command that needs the primary: it waits out an election, unless no majority runs. */
+export async function fetchElected(cluster: OpenCluster, except: string | null = null): Promise<StatusRow[]> {
+  let rows: StatusRow[] = [];
+  const isSettled = async (): Promise<boolean> => {
+    rows = await fetchAll(cluster, except);
+    if (primaryOf(rows) !== null) return true;
+    const running = answered(rows).flatMap(({ node, peers }) => [
+      node,
+      ...peers.filter(isHeard).map(({ name }) => name),
+    ]);
+    return 2 * new Set(running).size <= cluster.config.nodes.length;
+  };
+  await waitUntil(isSettled, { timeoutMs: bounds.electionWaitMs, everyMs: bounds.pollMs });
+  return rows;
+}
+
 async function fetchOne(cluster: OpenCluster, name: string, signal: AbortSignal): Promise<StatusRow> {
   try {
     return await statusOf(cluster, name, { signal });
@@ -104,7 +120,7 @@ export async function primaryOver(
   node: string | null,
   refused: 'SYNC_REFUSED' | 'VERIFY_REFUSED',
 ): Promise<ReplicaStatus> {
-  const rows = await fetchAll(place);
+  const rows = await fetchElected(place);
   refuseSilence(place, rows);
   const primary = primaryOf(rows);
   if (primary === null) throw new FalconError(refused, 'there is no primary now');

@@ -5,7 +5,7 @@ import type { ReplicaStatus, StatusRow } from '../api/status.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import { openWhereItIs } from './moved.js';
-import { answered, fetchAll, primaryOf, refuseSilence } from './replicas.js';
+import { answered, fetchElected, primaryOf, refuseSilence } from './replicas.js';
 
 export interface ResizeParams {
   /** null: the VM's only disk. */
@@ -34,7 +34,7 @@ export async function resizeDisk(
       'USAGE',
       `--disk must be one of: ${names.join(', ') || 'none, the VM has no disks'}`,
     );
-  const rows = await fetchAll(place);
+  const rows = await fetchElected(place);
   refuseSilence(place, rows);
   const primary = committer(rows);
   const absent = rows.filter((row) => 'error' in row).map(({ node }) => node);

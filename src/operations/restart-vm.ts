@@ -6,7 +6,7 @@ import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
 import { monotonicMs, sleep } from '../lib/time.js';
 import type { Output } from './output.js';
-import { fetchAll, primaryOf, refuseSilence } from './replicas.js';
+import { fetchAll, fetchElected, primaryOf, refuseSilence } from './replicas.js';
 import { request, transient } from './vm-power.js';
 
 type RestartParams = AdminInput<'restart-vm'>;
@@ -42,7 +42,7 @@ export async function restartVm(place: OpenCluster, order: RestartOrder, output:
 
 async function currentBoot(place: OpenCluster, how: RestartOrder['how']): Promise<number> {
   if (place.config.vm.kind !== 'qemu') throw new FalconError('USAGE', 'this cluster has no VM');
-  const rows = await fetchAll(place);
+  const rows = await fetchElected(place);
   refuseSilence(place, rows);
   const primary = primaryOf(rows);
   if (primary === null) throw new FalconError('GUEST_WRONG_STATE', 'there is no primary; see falcon status');

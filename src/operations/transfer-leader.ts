@@ -3,7 +3,7 @@ import { nodeNamed } from '../api/cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
-import { fetchAll, primaryOf, refuseSilence } from './replicas.js';
+import { fetchElected, primaryOf, refuseSilence } from './replicas.js';
 
 export interface Transfer {
   /** The primary at the start. */
@@ -29,7 +29,7 @@ export async function transferLeadership(
 }
 
 async function findPrimary(place: OpenCluster): Promise<string> {
-  const rows = await fetchAll(place);
+  const rows = await fetchElected(place);
   refuseSilence(place, rows);
   const primary = primaryOf(rows);
   if (primary === null) throw new FalconError('TRANSFER_REFUSED', 'there is no primary now');

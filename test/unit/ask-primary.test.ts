@@ -1,7 +1,7 @@
 import t from 'tap';
 
 import type { CallOptions } from '../../src/api/client.js';
-import { askPrimary, fetchAll } from '../../src/operations/replicas.js';
+import { askPrimary, fetchAll, primaryOver } from '../../src/operations/replicas.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../src/lib/errors.js';
 
@@ -40,6 +40,34 @@ t.test('a primary that stops to lead is followed by the next one', async (t) => 
     { code: 'SYNC_REFUSED' },
     'the host that was to be a copy leads itself',
   );
+});
+
+t.test('a command that arrives during an election waits for its winner', async (t) => {
+  let asked = 0;
+  const hosts = place(
+    () => (++asked > 9 ? 'h1' : 'nobody'),
+    () => Promise.resolve('copied'),
+  );
+  const ask = (host: string): Promise<unknown> => hosts.host(host).ask('sync');
+  t.same(await askPrimary(hosts, 'h3', 'SYNC_REFUSED', ask, () => undefined), {
+    primary: 'h1',
+    result: 'copied',
+  });
+});
+
+t.test('without a majority it is refused at once', async (t) => {
+  let asked = 0;
+  const status = (node: string): Promise<unknown> => {
+    if (node !== 'h1') return Promise.reject(new FalconError('HOST_UNREACHABLE', node));
+    asked++;
+    return Promise.resolve({ node, role: 'candidate', view: 1, peers: [] });
+  };
+  const hosts = {
+    config: { nodes: ['h1', 'h2', 'h3'].map((name) => ({ name })) },
+    host: (name: string) => ({ ask: () => status(name) }),
+  } as unknown as OpenCluster;
+  await t.rejects(primaryOver(hosts, 'h3', 'SYNC_REFUSED'), { code: 'SYNC_REFUSED', message: /no primary/ });
+  t.equal(asked, 1);
 });
 
 t.test('other errors are told at once', async (t) => {

@@ -95,7 +95,7 @@ export const resyncOnRequest: Step = async (t, bed) => {
   const { directory } = bed.cluster;
   const [backup] = await bed.backupsOf(await bed.protected());
   const ran = await falcon('sync', directory, '--node', backup!.node, '--json');
-  t.match(ran, { status: 0 });
+  t.match(ran, { status: 0 }, ran.err);
   const record = JSON.parse(ran.out) as SyncRecord;
   t.match(record, { target: backup!.node, reason: 'asked', ok: true });
   t.equal(record.equal + record.sent + record.found, record.pages);
