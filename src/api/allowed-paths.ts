@@ -13,7 +13,7 @@ import { requireSameRole } from './peer-config.js';
 
 export const allowedPathsFile = process.env['FALCON_ALLOWED_PATHS'] ?? '/etc/falcon/allowed-paths';
 
-interface Named {
+export interface Named {
   /** Like `guard.notify[0]`. */
   readonly field: string;
   readonly path: string;
@@ -56,18 +56,37 @@ export class AllowedPaths {
   /** What `before` has in the same field stays allowed: the host's own operator has put it there. Errors: HOST_RESTRICTED. */
   requireConfig(place: ClusterPlace, before: ClusterConfig | null): void {
     if (before !== null) requireSameRole(before, place.config);
-    const kept = before === null ? [] : pathsOf(before);
-    for (const named of pathsOf(place.config)) {
-      const same = (one: Named): boolean => one.field === named.field && one.path === named.path;
-      const isKept = kept.some(same) && useOf(place.config, named) === useOf(before, named);
-      if (!isKept && !isOwn(place, named)) this.require(named);
-    }
+    for (const named of newPaths(place, before)) this.require(named);
   }
 }
 
-/** For a change that another member has put into the log. Errors: HOST_RESTRICTED, CONFIG_UNREADABLE. */
-export function requireAllowedChange({ directory, config }: ClusterPlace, next: ClusterConfig): void {
-  AllowedPaths.read()?.requireConfig({ directory, config: next }, config);
+/** The paths outside the cluster's directory that `next` adds. */
+export function addedPaths({ directory, config }: ClusterPlace, next: ClusterConfig): Named[] {
+  return newPaths({ directory, config: next }, config);
+}
+
+/**
+ * For a change of the VM's shape. On a host without a list, `isVouchedFor` decides on each path. Errors: HOST_RESTRICTED,
+ * CONFIG_UNREADABLE.
+ */
+export function requireAllowedChange(
+  place: ClusterPlace,
+  next: ClusterConfig,
+  isVouchedFor: (named: Named) => boolean,
+): void {
+  const list = AllowedPaths.read();
+  requireSameRole(place.config, next);
+  for (const named of addedPaths(place, next))
+    if (list !== null || !isVouchedFor(named)) (list ?? new AllowedPaths([])).require(named);
+}
+
+function newPaths(place: ClusterPlace, before: ClusterConfig | null): Named[] {
+  const kept = before === null ? [] : pathsOf(before);
+  return pathsOf(place.config).filter((named) => {
+    const same = (one: Named): boolean => one.field === named.field && one.path === named.path;
+    const isKept = kept.some(same) && useOf(place.config, named) === useOf(before, named);
+    return !isKept && !isOwn(place, named);
+  });
 }
 
 /** Every absolute path, so that a field that is added later is limited too. */

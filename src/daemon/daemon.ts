@@ -330,7 +330,8 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
         return {};
       },
       'grow-disk': (params) => growDisk({ cluster, running, node, engine, qemu }, params),
-      reshape: (params) => reshape({ ...cluster, config: running.current }, node.name, engine, params),
+      reshape: (params) =>
+        reshape({ ...cluster, config: running.current }, node.name, engine, shapes.paths, params),
       events: ({ from }) => eventsFrom(journal.read(), from),
       report: (params) => {
         report(engine, params, now());

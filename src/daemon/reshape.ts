@@ -7,6 +7,7 @@ import { needsOf } from '../api/shape-needs.js';
 import { qemuVmOf, shapeOf, withShape } from '../api/vm-shape.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import { FalconError } from '../lib/errors.js';
+import type { CheckedPaths } from './checked-paths.js';
 import { demandDone } from './cluster-record.js';
 
 /** `place`: with the running configuration. Errors: CHANGE_REFUSED, CONFIG_INVALID, NOT_PRIMARY, LEADERSHIP_LOST. */
@@ -14,11 +15,13 @@ export async function reshape(
   place: ClusterPlace,
   node: string,
   engine: ReplicaEngine,
+  paths: CheckedPaths,
   params: AdminParams<'reshape'>,
 ): Promise<object> {
   const { shape } = params;
   const next = withShape(place, shape);
-  requireAllowedChange(place, next);
+  // The request comes from this host's root, or through the restricted key, which needs a list.
+  requireAllowedChange(place, next, () => true);
   const keepsDisks = qemuVmOf(place.config).disks.every(
     (disk, i) => qemuVmOf(next).disks[i]?.name === disk.name,
   );
@@ -27,6 +30,7 @@ export async function reshape(
   // Here, because the unit's sandbox decides which paths the replica can open.
   if (params.step === 'check') {
     requireNeeds(node, needsOf(place, node, shape, true));
+    paths.add(shape);
     return {};
   }
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');

@@ -2,7 +2,6 @@
 import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { requireAllowedChange } from '../api/allowed-paths.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../api/vm-shape.js';
 import type { ShapeStatus } from '../api/vm-shape.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
@@ -11,6 +10,7 @@ import { followsOrder, judgeOffer } from '../guest/shape.js';
 import type { Shape, ShapeOffer, ShapeOrder } from '../guest/shape.js';
 import { messageOf } from '../lib/errors.js';
 import { replaceFile } from '../lib/forced-file.js';
+import { CheckedPaths } from './checked-paths.js';
 import type { RunningConfig } from './running-config.js';
 
 export interface ShapePorts {
@@ -26,6 +26,7 @@ export class ShapeFollower {
   readonly own: Shape | undefined;
   /** The process before this one stopped for a change of the shape. */
   readonly reshaped: boolean;
+  readonly paths: CheckedPaths;
   private readonly place: ClusterPlace;
   private readonly marker: string;
   private readonly ports: ShapePorts;
@@ -38,6 +39,7 @@ export class ShapeFollower {
     this.ports = ports;
     this.known = known;
     this.own = place.config.vm.kind === 'qemu' ? shapeOf(place.config) : undefined;
+    this.paths = new CheckedPaths(place, node, known?.next ?? null);
     this.marker = join(place.directory, node, 'reshaped');
     this.reshaped = existsSync(this.marker) && statSync(this.marker).size > 0;
     // Durably, before the log grows: it must not speak for entries of the new shape.
@@ -91,7 +93,7 @@ export class ShapeFollower {
 
   private changeTo(shape: Shape): void {
     const { running, engine, stop, log } = this.ports;
-    requireAllowedChange(this.place, withShape(this.place, shape));
+    this.paths.require(shape);
     engine().vm.shape.retire();
     running.change((config) => withShape({ directory: this.place.directory, config }, shape));
     replaceFile(this.marker, `${shape.id}\n`);

@@ -1,6 +1,7 @@
 /** Changing the VM's memory, vCPUs, disks and NICs for its next boot (src/guest/shape.ts). */
 import { join } from 'node:path';
 
+import { addedPaths, allowedPathsFile } from '../api/allowed-paths.js';
 import { writeConfig } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
 import type { ClusterConfig } from '../api/config.js';
@@ -17,7 +18,7 @@ import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import { openWhereItIs } from './moved.js';
 import type { Output } from './output.js';
-import { answered, fetchAll, primaryOf } from './replicas.js';
+import { answered, fetchElected, primaryOf } from './replicas.js';
 import type { ShapeEdit } from './shape-edits.js';
 
 /**
@@ -27,7 +28,7 @@ import type { ShapeEdit } from './shape-edits.js';
 export async function reshapeVm(directory: string, edit: ShapeEdit | null, output: Output): Promise<void> {
   const cluster = await openWhereItIs(directory, output);
   qemuVmOf(cluster.config);
-  const rows = await fetchAll(cluster);
+  const rows = await fetchElected(cluster);
   if (answered(rows).length > 0) await throughLog(cluster, rows, edit, output);
   else await whileDown(cluster, edit, output);
 }
@@ -75,8 +76,11 @@ async function throughLog(
   const changes = describeChanges(qemuVmOf(config), shape);
   output.out(changes.length === 0 ? 'no change is pending' : `at the next boot: ${changes.join(', ')}`);
   if (changes.length === 0) return;
+  const place = onReplicas(cluster, config);
+  const paths = new Set(addedPaths(place, withShape(place, shape)).map(({ path }) => path));
+  const proviso = paths.size === 0 ? '' : `, if its ${allowedPathsFile} lists ${[...paths].join(', ')}`;
   for (const node of absent)
-    output.out(`${node} is unreachable and was not checked; it follows when it returns`);
+    output.out(`${node} is unreachable and was not checked; it follows when it returns${proviso}`);
 }
 
 /** There is no log to write to, so every host must take the change. */

@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { notedDiskNames } from '../adapters/disk-files.js';
-import { requireAllowedChange } from '../api/allowed-paths.js';
+import { addedPaths, requireAllowedChange } from '../api/allowed-paths.js';
 import { loadConfig, nodePaths, writeConfig } from '../api/cluster.js';
 import type { ClusterConfig } from '../api/config.js';
 import { pinnedHardware } from '../api/hardware-config.js';
@@ -26,15 +26,30 @@ export async function followShape(place: OpenCluster, { node, shape }: ReplicaSt
   if (there === null || shapeOf(there).id !== shape.id) return false;
   const directory = join(hostedClusters, config.cluster);
   const next = withShape({ directory, config }, shapeOf(there));
+  const confirmed =
+    addedPaths({ directory, config }, next).length === 0 ? [] : await confirmedDisks(place, next);
   try {
-    requireAllowedChange({ directory, config }, next);
+    requireAllowedChange({ directory, config }, next, ({ field }) => confirmed.includes(field));
   } catch (error) {
-    // The replica of this machine has refused the same change, and reports that.
+    // The replica that has refused the same change reports that.
     if (asFalconError(error).code === 'HOST_RESTRICTED') return false;
     throw error;
   }
   writeConfig(place.directory, next);
   return true;
+}
+
+/** The fields of `next` whose path the host that it is for has itself. No member speaks for another's disks. */
+async function confirmedDisks(place: OpenCluster, next: ClusterConfig): Promise<string[]> {
+  const fields = next.nodes.map(async ({ name, disks }, at) => {
+    const there = await place
+      .host(name)
+      .config()
+      .catch(() => null);
+    const own = there?.nodes.find((node) => node.name === name)?.disks ?? [];
+    return disks.flatMap((path, index) => (path === own[index] ? [`nodes[${at}].disks[${index}]`] : []));
+  });
+  return (await Promise.all(fields)).flat();
 }
 
 /**

@@ -1,16 +1,27 @@
 /** No configuration from another host gives this one a program, a path or a role. */
+import { rmSync } from 'node:fs';
+import { join } from 'node:path';
 import t from 'tap';
 import { z } from 'zod';
 
 import { AllowedPaths } from '../../src/api/allowed-paths.js';
 import { checkDescription } from '../../src/api/backup-manifest.js';
+import { loadConfig, writeConfig } from '../../src/api/cluster.js';
 import { hostFields, vmFields } from '../../src/api/config-owners.js';
 import { configSchema, parseConfig } from '../../src/api/config.js';
 import type { ClusterConfig } from '../../src/api/config.js';
 import { membershipOf, withMembership } from '../../src/api/membership.js';
 import { adoptFromPeer } from '../../src/api/peer-config.js';
 import { shapeOf, withShape } from '../../src/api/vm-shape.js';
+import { CheckedPaths } from '../../src/daemon/checked-paths.js';
+import type { Shape } from '../../src/guest/shape.js';
+import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { Random } from '../../src/lib/random.js';
+import { findAll } from '../../src/operations/moved.js';
+import { answered, fetchAll } from '../../src/operations/replicas.js';
+import { addDisk } from '../../src/operations/shape-edits.js';
+import { followShape } from '../../src/operations/shape-sync.js';
+import { temporaryDirectory } from '../support/directory.js';
 
 interface Schema {
   readonly type?: string;
@@ -101,8 +112,38 @@ const allowed = (own: ClusterConfig, config: ClusterConfig): ClusterConfig => {
   return config;
 };
 
+// A command opens the directory again after it has followed a change. Its hosts do not exist.
+process.env['FALCON_SSH'] = 'false';
+const scratch = temporaryDirectory(t);
+
+/** Of a replica that has never run. */
+function checkedPathsOf(config: ClusterConfig, pending: Shape | null = null): CheckedPaths {
+  rmSync(join(scratch, 'checked-paths.json'), { force: true });
+  return new CheckedPaths({ directory: scratch, config }, '.', pending);
+}
+
+/** The operator's directory, with hosts that answer as if the log had brought the shape of `latest`. */
+function operatorOf(
+  config: ClusterConfig,
+  configOf: (host: string) => ClusterConfig,
+  latest: ClusterConfig,
+): OpenCluster {
+  writeConfig(scratch, config);
+  const isVm = config.vm.kind === 'qemu' && latest.vm.kind === 'qemu';
+  const shape = isVm ? { id: shapeOf(latest).id, earlier: [shapeOf(config).id] } : undefined;
+  let asked = 0;
+  const host = (node: string): unknown => ({
+    ask: async () => ({ node, role: node === 'h1' ? 'primary' : 'backup', view: ++asked, peers: [], shape }),
+    config: async () => configOf(node),
+  });
+  return { directory: scratch, config, host } as unknown as OpenCluster;
+}
+
 /** What is stored if `peer` arrives that way. They may refuse it instead. */
-const ways: Record<string, (own: ClusterConfig, peer: ClusterConfig) => ClusterConfig> = {
+const ways: Record<
+  string,
+  (own: ClusterConfig, peer: ClusterConfig) => ClusterConfig | Promise<ClusterConfig>
+> = {
   'member add and replace': (own, peer) => adoptFromPeer(own, peer).config,
   'the restricted key': allowed,
   'a membership in the log': (own, peer) => {
@@ -113,20 +154,35 @@ const ways: Record<string, (own: ClusterConfig, peer: ClusterConfig) => ClusterC
     return withMembership(own, { ...membershipOf(peer), view: 9, members });
   },
   'a shape in the log': (own, peer) => allowed(own, withShape({ directory, config: own }, shapeOf(peer))),
+  'a shape in the log, without a list of paths': (own, peer) => {
+    checkedPathsOf(own).require(shapeOf(peer));
+    return withShape({ directory, config: own }, shapeOf(peer));
+  },
+  'moved, and a reload after it': async (own, peer) => {
+    // h1 is the intruder, and leads.
+    const place = operatorOf(own, (name) => (name === 'h1' ? peer : own), peer);
+    await findAll(place);
+    const stored = loadConfig(place.directory);
+    // It may name disks for itself.
+    return {
+      ...stored,
+      nodes: stored.nodes.map((node) => (node.name === 'h1' ? { ...node, disks: [] } : node)),
+    };
+  },
 };
 
-function expectHarmless(own: ClusterConfig, peer: ClusterConfig, what: string): string[] {
-  return Object.entries(ways).flatMap(([way, store]) => {
-    let stored: ClusterConfig;
+async function harmOf(own: ClusterConfig, peer: ClusterConfig, what: string): Promise<string[]> {
+  const harm: string[] = [];
+  for (const [way, store] of Object.entries(ways)) {
     try {
-      stored = store(own, peer);
+      const stored = await store(own, peer);
+      if (JSON.stringify(powersOf(stored)) !== JSON.stringify(powersOf(own))) harm.push(`${what} by ${way}`);
     } catch (error) {
       const { code } = error as { code?: string };
-      if (['HOST_RESTRICTED', 'CONFIG_INVALID', 'CHANGE_REFUSED'].includes(code ?? '')) return [];
-      throw error;
+      if (!['HOST_RESTRICTED', 'CONFIG_INVALID', 'CHANGE_REFUSED'].includes(code ?? '')) throw error;
     }
-    return JSON.stringify(powersOf(stored)) === JSON.stringify(powersOf(own)) ? [] : [`${what} by ${way}`];
-  });
+  }
+  return harm;
 }
 
 const changes = owns.flatMap((own) =>
@@ -141,10 +197,9 @@ const changes = owns.flatMap((own) =>
 );
 
 void t.test('each change alone is harmless or refused', async (t) => {
-  t.same(
-    changes.flatMap(({ own, peer, field }) => expectHarmless(own, peer, field)),
-    [],
-  );
+  const harm: string[] = [];
+  for (const { own, peer, field } of changes) harm.push(...(await harmOf(own, peer, field)));
+  t.same(harm, []);
   const untried = hostFields.filter((field) => !changes.some((change) => change.field === field));
   t.same(untried, ['version'], 'which has one valid value');
 });
@@ -156,9 +211,32 @@ void t.test('so are several at once', async (t) => {
     const own = random.pick(owns);
     const picked = Array.from({ length: 8 }, () => random.pick(changes));
     const peer = picked.reduce((config, { field, value }) => changed(config, field, value) ?? config, own);
-    faults.push(...expectHarmless(own, peer, `round ${round}`));
+    faults.push(...(await harmOf(own, peer, `round ${round}`)));
   }
   t.same(faults, []);
+});
+
+void t.test('a disk that is added gets no path that its host has not seen from an operator', async (t) => {
+  const [own] = owns as [ClusterConfig];
+  const paths = new Map(nodes.map(({ name }) => [name, intruder]));
+  const peer = addDisk({ sizeMiB: 64, name: 'data', bus: 'virtio-blk', paths })({ directory, config: own });
+  t.same(
+    await harmOf(own, peer, 'a new disk').then((harm) => harm.filter((one) => /shape|moved/.test(one))),
+    [],
+  );
+
+  const shape = shapeOf(
+    addDisk({ sizeMiB: 64, name: 'data', bus: 'virtio-blk', paths })({ directory: scratch, config: own }),
+  );
+  const checked = checkedPathsOf(own);
+  t.throws(() => checked.require(shape), { code: 'HOST_RESTRICTED' });
+  checked.add(shape);
+  t.doesNotThrow(() => checked.require(shape), 'the command has checked it here');
+  t.doesNotThrow(() => checkedPathsOf(own, shape).require(shape), 'it was pending before the upgrade');
+
+  const place = operatorOf(own, () => peer, peer);
+  t.ok(await followShape(place, answered(await fetchAll(place))[0]!), 'each host confirms its own path');
+  t.equal(loadConfig(scratch).nodes[1]?.disks[1], intruder);
 });
 
 void t.test("the VM's fields are taken over, and the others are named", async (t) => {
