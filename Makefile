@@ -89,8 +89,9 @@ softroce: ## run CMD='...' on a machine with RDMA devices (soft-RoCE): OUT=folde
 	@cluster/setup cluster/softroce/test-packages
 	@cluster/softroce/run $(if $(OUT),--out '$(OUT)') $(if $(SOFTROCE_COMMAND),-- "$$SOFTROCE_COMMAND",--help)
 
-deb: program images ## build the Debian package for hosts: prints its path. QEMU's source is put beside it
-	@deb=$$(cluster/package/build); source=$$(cluster/package/source "$$deb"); echo "distribute it with $$source" >&2; echo "$$deb"
+deb: program ## build the Debian package for hosts, with Debian's newest QEMU: prints its path. QEMU's source is put beside it
+	@qemu=$$(cluster/qemu/build --newest); deb=$$(cluster/package/build --qemu "$$qemu"); \
+	  source=$$(cluster/package/source "$$deb"); echo "distribute it with $$source" >&2; echo "$$deb"
 
 demo: program images ## kill the primary under a client: SEED= IDLE= KILLS= HOSTS= JSON=1
 	@cluster/demo/run

@@ -1,6 +1,7 @@
-/** What the script that builds QEMU does on a machine that has nothing yet. */
+/** What the script that builds QEMU does without a build, and with one that Debian has replaced. */
 import { spawnSync } from 'node:child_process';
-import { writeFileSync } from 'node:fs';
+import type { SpawnSyncReturns } from 'node:child_process';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t from 'tap';
@@ -44,5 +45,42 @@ t.test('without a cache it begins to build, and says why it cannot', (t) => {
   });
   t.equal(ran.status, 1);
   t.match(ran.stderr, /^falcon: START_FAILED: qemu: /m);
+  t.end();
+});
+
+t.test('--newest never settles for a build that Debian has replaced', (t) => {
+  const directory = temporaryDirectory(t);
+  const built = '7.2+dfsg-7+deb12u9';
+  const key = spawnSync(build, ['--print-key', '--series', '7.2'], { encoding: 'utf8' }).stdout.trim();
+  const folder = join(directory, `qemu-${key}-${built}`);
+  mkdirSync(folder);
+  writeFileSync(join(folder, 'source-version'), `${built}\n`);
+  const program = (path: string, body: string): void =>
+    writeFileSync(path, `#!/bin/sh\n${body}\n`, { mode: 0o755 });
+  program(join(folder, 'qemu-system-x86_64'), '');
+  // The mirror lists a source that cannot be fetched, so each rebuild fails.
+  program(
+    join(directory, 'apt-get'),
+    `case "$*" in
+       *update) test -n "$SOURCE" ;;
+       *--print-uris*) echo "'http://mirror.invalid/q' qemu_$SOURCE.dsc 1 SHA256:0" ;;
+       *) exit 1 ;;
+     esac`,
+  );
+  program(join(directory, 'apt-cache'), 'echo "  Candidate: 1:$CANDIDATE"');
+  const run = (SOURCE: string, CANDIDATE: string, ...words: string[]): SpawnSyncReturns<string> => {
+    const PATH = `${directory}:${process.env['PATH'] ?? ''}`;
+    const env = { ...process.env, PATH, FALCON_CACHE: directory, SOURCE, CANDIDATE };
+    return spawnSync(build, ['--series', '7.2', ...words], { encoding: 'utf8', env });
+  };
+  const newer = '7.2+dfsg-7+deb12u10';
+  const usable = { status: 0, stdout: `${folder}/qemu-system-x86_64\n` };
+  const refused = (stderr: RegExp): object => ({ status: 1, stdout: /^$/, stderr });
+
+  t.match(run(newer, newer), usable, 'a developer goes on with the old build');
+  t.match(run(built, `${built}+b1`, '--newest'), usable, 'Debian has nothing newer');
+  t.match(run(newer, built, '--newest'), refused(/may lack security fixes/), "apt's own lists are old");
+  t.match(run('', built, '--newest'), refused(/fetching the source lists failed/), 'a mirror is down');
+  t.match(run(built, newer, '--newest'), refused(/no source for it yet/), 'the source mirror lags');
   t.end();
 });

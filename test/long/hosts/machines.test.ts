@@ -284,7 +284,7 @@ t.test('a VM on three machines', skip, async (t) => {
     const [protocol, storage] = [formats.protocol.newest, formats.storage.newest];
     const versions = (): string[] => rows().map(({ version }) => version);
     const installed = versions();
-    t.match(installed, Array(3).fill(/^0\.1\.0\+\d{14}$/), 'which build it is');
+    t.match(installed, Array(3).fill(/^0\.1\.0\+\d{14}\+qemu\d/), 'which build it is');
     // It speaks with nobody who runs now, and so it must not end a replica that does.
     install(
       'h1',
