@@ -16,12 +16,14 @@ import {
 import { release } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 
+import type { ClusterConfig } from '../api/config.js';
 import { version } from '../lib/formats.js';
 import { says } from '../lib/processes.js';
 import { monotonicMs } from '../lib/time.js';
 import { hasKvm } from './accelerator.js';
 import { forwards, verdictsOf } from './firewall.js';
 import type { Verdicts } from './firewall.js';
+import { installedQemuVersion, newerQemuVersion } from './qemu-version.js';
 
 export interface RdmaPort {
   readonly device: string;
@@ -63,6 +65,10 @@ export interface HostFacts {
   /** Size of a packet in bytes, by the name of the bridge. */
   readonly bridges: Readonly<Record<string, number>>;
   readonly version: string;
+  /** Versions of Debian's QEMU source. `newer` is from this host's apt lists. null: unknown. Older releases omit it. */
+  readonly qemu?: { readonly installed: string; readonly newer: string | null } | null;
+  /** Older releases omit it. */
+  readonly numa?: { readonly nodes: number; readonly balancing: boolean };
   /** Since 1970, when the host looked. */
   readonly timeMs: number;
 }
@@ -72,9 +78,10 @@ const forces = 50;
 const forcedBytes = 4096;
 
 /** `wanted`: on the disk that is measured, where there may be nothing yet; a file is written there for a moment. */
-export function hostFacts(wanted: string): HostFacts {
+export function hostFacts(wanted: string, vm: ClusterConfig['vm'] | null = null): HostFacts {
   const directory = existingPart(resolve(wanted));
   const rules = firewallRules();
+  const installed = installedQemuVersion(vm);
   return {
     kernel: release(),
     node: process.versions.node,
@@ -96,6 +103,8 @@ export function hostFacts(wanted: string): HostFacts {
     rdmaPorts: rdmaPorts(),
     bridges: bridges(),
     version,
+    qemu: installed === null ? null : { installed, newer: newerQemuVersion(installed) },
+    numa: { nodes: numaNodes(), balancing: (word('/proc/sys/kernel/numa_balancing') ?? '0') !== '0' },
     timeMs: Date.now(),
   };
 }
@@ -115,6 +124,11 @@ function word(path: string): string | null {
   } catch {
     return null;
   }
+}
+
+function numaNodes(): number {
+  const nodes = '/sys/devices/system/node';
+  return existsSync(nodes) ? readdirSync(nodes).filter((name) => /^node\d+$/.test(name)).length : 1;
 }
 
 function memlock(): number | null {

@@ -22,6 +22,7 @@ import { keepLog, QemuConsole } from './qemu-console.js';
 import { isLimited } from './qemu-devices.js';
 import { dispatchEvent } from './qemu-events.js';
 import { childFd, spawnQemu, streamOf } from './qemu-process.js';
+import { qemuVersionOf } from './qemu-version.js';
 import type { QemuOptions } from './qemu-process.js';
 import { QmpClient } from './qmp.js';
 import { SharedFiles } from './shared-file.js';
@@ -49,6 +50,7 @@ interface Machine {
 }
 
 export class QemuGuest implements GuestRunner {
+  qemuVersion: string | null;
   private readonly options: QemuOptions;
   private places: readonly DiskPlace[];
   private machine: Machine | null = null;
@@ -60,6 +62,7 @@ export class QemuGuest implements GuestRunner {
   constructor(options: QemuOptions) {
     this.options = options;
     this.places = options.disks;
+    this.qemuVersion = qemuVersionOf(options.binary);
     for (const path of [options.binary, options.kernel, options.initrd]) {
       if (path !== null && !existsSync(path)) throw new FalconError('QEMU_FAILED', `no ${path}`);
     }
@@ -182,6 +185,8 @@ export class QemuGuest implements GuestRunner {
         callbacks.onReady();
       });
       const halts = callbacks.onHalt === undefined ? [] : ['-no-shutdown'];
+      // A package upgrade replaces the binary under a running daemon.
+      this.qemuVersion = qemuVersionOf(this.options.binary);
       child = spawnQemu(
         { ...this.options, disks: this.places },
         { ramPath, shared, core, logPath: this.logPath },

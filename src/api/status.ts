@@ -342,6 +342,8 @@ export interface ReplicaStatus {
   readonly pid: number;
   readonly uptimeMs: number;
   readonly version: string;
+  /** Debian's source version of the QEMU that runs the guest; null on a witness, or if unknown. Older releases omit it. */
+  readonly qemuVersion?: string | null;
   /** What this daemon speaks and writes. */
   readonly formats: Formats;
   /** The version of the protocol in which this cluster writes: the newest that all members know. */

@@ -79,6 +79,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     pid: process.pid,
     uptimeMs: Math.round(performance.now() - sources.startedAt),
     version,
+    qemuVersion: guest?.qemuVersion ?? null,
     formats: { ...formats, protocol: spokenFrom(engine.protocolNeeded) },
     spoken: sources.spoken,
     cluster: config.cluster,

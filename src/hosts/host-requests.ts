@@ -126,7 +126,7 @@ export const hostRequests = {
   installed: {
     description: 'Report the installed release.',
     params: ofReplica,
-    result: returns<Build>('`{version, formats}`'),
+    result: returns<Build>('`{version, formats, qemuVersion}`'),
     refusal,
   },
   survey: {

@@ -20,6 +20,8 @@ export interface DaemonFate {
 export interface Build {
   readonly version: string;
   readonly formats: Formats;
+  /** As in the replica's status. */
+  readonly qemuVersion?: string | null;
 }
 
 export interface Host {

@@ -13,6 +13,7 @@ import { requireStorage } from '../adapters/disk-files.js';
 import { DiskPulse } from '../adapters/disk-pulse.js';
 import { guestUser } from '../adapters/guest-user.js';
 import { hostFacts } from '../adapters/host-facts.js';
+import { installedQemuVersion } from '../adapters/qemu-version.js';
 import type { HostFacts } from '../adapters/host-facts.js';
 import { requireNeeds } from '../adapters/shape-needs.js';
 import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
@@ -174,7 +175,7 @@ export class LocalHost implements Host {
   }
 
   facts(): Promise<HostFacts> {
-    return Promise.resolve(hostFacts(this.place.directory));
+    return Promise.resolve(hostFacts(this.place.directory, this.place.config.vm));
   }
 
   probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null> {
@@ -197,7 +198,8 @@ export class LocalHost implements Host {
   }
 
   installed(): Promise<Build> {
-    return Promise.resolve({ version, formats });
+    const qemuVersion = this.node.vm ? installedQemuVersion(this.place.config.vm) : null;
+    return Promise.resolve({ version, formats, qemuVersion });
   }
 
   private get adminSocket(): string {

@@ -40,6 +40,8 @@ export function findingsOf(
       ? ['good', 'root']
       : ['bad', 'not root', 'run it as root: taps and namespaces are made'],
     KVM: kvm(facts, config),
+    ...(facts.qemu == null ? {} : { QEMU: qemu(facts.qemu) }),
+    ...(facts.numa === undefined ? {} : { NUMA: numa(facts.numa) }),
     taps: facts.tun ? ['good', '/dev/net/tun'] : ['bad', 'no /dev/net/tun', 'modprobe tun'],
     realtime: facts.realtime
       ? ['good', 'permitted']
@@ -78,6 +80,26 @@ function kvm({ kvm: there }: HostFacts, config: ClusterConfig | null): Judged {
   const vm = config?.vm.kind === 'qemu' ? config.vm : null;
   if (vm?.accelerator === 'kvm') return ['bad', 'no /dev/kvm', `${remedy}: vm.accelerator is kvm`];
   return ['warning', 'no /dev/kvm', `${remedy}; guests are emulated without`];
+}
+
+function qemu({ installed, newer }: NonNullable<HostFacts['qemu']>): Judged {
+  const found = `built from Debian's ${installed}`;
+  if (newer === null) return ['good', found];
+  return [
+    'warning',
+    `${found}; Debian has ${newer}`,
+    'build and install a new package: docs/operating/qemu-updates.md',
+  ];
+}
+
+function numa({ nodes, balancing }: NonNullable<HostFacts['numa']>): Judged {
+  if (nodes <= 1) return ['good', 'one node'];
+  if (!balancing) return ['good', `${nodes} nodes, automatic balancing is off`];
+  return [
+    'warning',
+    `${nodes} nodes, automatic balancing is on`,
+    "sysctl -w kernel.numa_balancing=0: it skips the guest's RAM, but delays the daemon and makes video memory count as dirty",
+  ];
 }
 
 /** Disks have holes, and grow up to their size as the guest writes. */

@@ -13,7 +13,7 @@ import { openWhereItIs } from './moved.js';
 import type { Output } from './output.js';
 import { answered, fetchAll, primaryOf, refuseSilence } from './replicas.js';
 import { faultsText } from './survival.js';
-import { refuseStranger } from './versions.js';
+import { isOutdated, refuseStranger } from './versions.js';
 import { waitForReplica } from './waiting.js';
 
 const unready: readonly MemberStanding[] = ['syncing', 'no-guest', 'faulty'];
@@ -21,7 +21,7 @@ const unready: readonly MemberStanding[] = ['syncing', 'no-guest', 'faulty'];
 export interface RestartParams {
   /** Restart this replica alone. */
   readonly node: string | null;
-  /** Skip replicas that run the version that their host has installed. */
+  /** Skip replicas that run the Falcon and the QEMU that their host has installed. */
   readonly outdated: boolean;
 }
 
@@ -39,7 +39,7 @@ export async function restartCluster(
   if (running.length === 0) throw new FalconError('DAEMON_UNREACHABLE', `${only} does not answer`);
   const builds = new Map<string, Build>();
   for (const { node } of running) builds.set(node, await cluster.host(node).installed());
-  const due = running.filter(({ node, version }) => !outdated || builds.get(node)?.version !== version);
+  const due = running.filter((replica) => !outdated || isOutdated(replica, builds.get(replica.node)!));
   for (const replica of due) refuseStranger(replica, builds.get(replica.node)!, answered(rows), builds);
   if (due.length === 0) output.out('all replicas run what is installed');
   await restartReplicas(

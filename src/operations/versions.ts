@@ -7,6 +7,13 @@ import { common, includes, rangeText } from '../lib/formats.js';
 
 const wayOut = '. Install a release in between on all hosts, and restart them with that first';
 
+/** Whether a restart would give the replica another Falcon or another QEMU. */
+export function isOutdated(running: Omit<Build, 'formats'>, installed: Omit<Build, 'formats'>): boolean {
+  return (
+    running.version !== installed.version || (running.qemuVersion ?? null) !== (installed.qemuVersion ?? null)
+  );
+}
+
 /**
  * The new daemon has to get on with those that run now, with what will run after them, and with what its own host has on disk.
  * `build`: from which `node` is to be started. Errors: VERSION_MISMATCH.

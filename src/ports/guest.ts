@@ -97,4 +97,6 @@ export interface GuestRunner extends GuestMemory {
    */
   dump(paged: boolean, limitMs: number): Promise<string>;
   readonly pid: number | null;
+  /** Debian's source version of the QEMU that was started last; null if unknown. */
+  readonly qemuVersion?: string | null;
 }

@@ -40,6 +40,11 @@ t.test('what is missing, and how much that matters', (t) => {
   t.same(troubles({ clockDriftPpm: 700 }), ['warning clock']);
   t.same(troubles({ kernel: '5.10.0-28-amd64' }), ['warning kernel']);
   t.same(troubles({ kernel: '6.12.5' }), []);
+  t.same(troubles({ qemu: { installed: '7.2-1', newer: null } }), []);
+  t.same(troubles({ qemu: { installed: '7.2-1', newer: '7.2-2' } }), ['warning QEMU']);
+  t.same(troubles({ numa: { nodes: 1, balancing: true } }), []);
+  t.same(troubles({ numa: { nodes: 2, balancing: false } }), []);
+  t.same(troubles({ numa: { nodes: 2, balancing: true } }), ['warning NUMA']);
   t.same(troubles({ bridgeFiltered: true, forwarding: 'dropped' }), ['bad bridge firewall']);
   t.same(troubles({ bridgeFiltered: true, forwarding: 'accepted' }), []);
   t.same(troubles({ bridgeFiltered: true, forwarding: null }), ['warning bridge firewall']);
@@ -114,6 +119,6 @@ t.test('this host', (t) => {
   t.ok(facts.forcesMs.length > 0 && facts.forcesMs.every((ms) => ms >= 0));
   t.match(facts.kernel, /^\d+\./);
   t.ok(facts.shmFreeBytes > 0 && facts.diskFreeBytes > 0);
-  t.equal(findingsOf(facts, null).length, 13);
+  t.equal(findingsOf({ ...facts, qemu: null }, null).length, 14);
   t.end();
 });

@@ -32,7 +32,7 @@ export const doctor: Command = {
     const cluster = clusterIn(directory);
     if (cluster !== null && hasMachines(cluster))
       return examineMachines(cluster, options.flag('json'), output);
-    const findings = findingsOf(hostFacts(directory), cluster?.config ?? null);
+    const findings = findingsOf(hostFacts(directory, cluster?.config.vm ?? null), cluster?.config ?? null);
     if (cluster !== null)
       findings.push(...(await new CpuFindings(cluster.config.vm).of(thisCpuHost.name, thisCpuHost)));
     if (cluster !== null)

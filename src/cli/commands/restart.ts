@@ -11,7 +11,7 @@ export const restart: Command = {
     'refused before anything stops.',
   options: {
     node: { type: 'string', value: 'NODE', help: 'this replica alone' },
-    outdated: { type: 'boolean', help: 'only replicas that do not run the installed version' },
+    outdated: { type: 'boolean', help: 'only replicas that do not run the installed Falcon and QEMU' },
   },
   async run(directory, options, output) {
     await restartCluster(

@@ -1,0 +1,36 @@
+/** The version of Debian's source package from which a QEMU was built, and whether Debian has a newer one. */
+import { readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+
+import type { ClusterConfig } from '../api/config.js';
+import { says } from '../lib/processes.js';
+import { repositoryRoot } from '../lib/root.js';
+
+/** Without the epoch, as in `7.2+dfsg-7+deb12u18`. null: cluster/qemu/build did not make this binary. */
+export function qemuVersionOf(binary: string): string | null {
+  try {
+    return readFileSync(join(dirname(binary), 'source-version'), 'utf8').trim();
+  } catch {
+    return null;
+  }
+}
+
+/** Of the QEMU that a daemon started now would use. Builds nothing. */
+export function installedQemuVersion(vm: ClusterConfig['vm'] | null): string | null {
+  if (vm !== null && vm.kind !== 'qemu') return null;
+  const binary = vm?.qemu ?? says(join(repositoryRoot, 'cluster/qemu/build'), '--find');
+  return binary === null || binary === '' ? null : qemuVersionOf(binary);
+}
+
+/** The newer version of the same series in this host's apt lists, or null. */
+export function newerQemuVersion(installed: string): string | null {
+  const shown = says('apt-cache', 'show', '--no-all-versions', 'qemu-system-x86') ?? '';
+  // +bN marks a rebuild of the same source.
+  const known = /^Version: (?:\d+:)?(\S+?)(?:\+b\d+)?$/m.exec(shown)?.[1];
+  if (known === undefined || seriesOf(known) !== seriesOf(installed)) return null;
+  return says('dpkg', '--compare-versions', known, 'gt', installed) === null ? null : known;
+}
+
+function seriesOf(version: string): string | undefined {
+  return /^\d+\.\d+/.exec(version)?.[0];
+}
