@@ -7,6 +7,7 @@
  */
 import type { ChildProcess } from 'node:child_process';
 import { closeSync, existsSync, openSync, statSync } from 'node:fs';
+import type { FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
 
 import { bounds } from '../lib/bounds.js';
@@ -26,7 +27,15 @@ import { qemuVersionOf } from './qemu-version.js';
 import type { QemuOptions } from './qemu-process.js';
 import { QmpClient } from './qmp.js';
 import { SharedFiles } from './shared-file.js';
-import { clearRamFile, makeRamFile, removeRamFile, removeRamFiles, reserveRamFile } from './ram-file.js';
+import {
+  clearRamFile,
+  holdRamFile,
+  inheritRam,
+  makeRamFile,
+  removeRamFile,
+  removeRamFiles,
+  reserveRamFile,
+} from './ram-file.js';
 
 export type { QemuOptions };
 
@@ -129,28 +138,39 @@ export class QemuGuest implements GuestRunner {
     });
   }
 
-  prepare(callbacks: GuestCallbacks): Promise<void> {
+  prepare(callbacks: GuestCallbacks, inherits = false): Promise<void> {
     return this.afterLast(async () => {
-      const machine = await this.launch(callbacks, ['-S']);
+      const old =
+        inherits && this.ramPath !== null ? await holdRamFile(this.ramPath).catch(() => null) : null;
       try {
-        const info = (await machine.qmp.execute('query-falcon')) as { attached?: unknown; status?: unknown };
-        if (info.attached !== true || info.status !== 'prelaunch')
-          throw new FalconError(
-            'QEMU_FAILED',
-            `it is ${String(info.status)}, attached: ${String(info.attached)}`,
-          );
-        // QEMU has put the kernel there for a guest that boots. No processor and no device has been started.
-        await clearRamFile(machine.ramPath);
-        await reserveRamFile(machine.ramPath);
-        if (this.machine !== machine) throw new FalconError('QEMU_FAILED', 'it was stopped');
-      } catch (error) {
-        // Another machine can only come behind this. What has ended by itself is still being removed.
-        await this.end();
-        const why = machine.ended ?? asFalconError(error).detail;
-        throw new FalconError('QEMU_FAILED', `${why}; see ${this.logPath}`, { cause: error });
+        await this.emptyMachine(await this.launch(callbacks, ['-S']), old);
+      } finally {
+        await old?.close();
       }
-      machine.announced = true;
     });
+  }
+
+  /** `old`: the memory that it inherits. */
+  private async emptyMachine(machine: Machine, old: FileHandle | null): Promise<void> {
+    try {
+      const info = (await machine.qmp.execute('query-falcon')) as { attached?: unknown; status?: unknown };
+      if (info.attached !== true || info.status !== 'prelaunch')
+        throw new FalconError(
+          'QEMU_FAILED',
+          `it is ${String(info.status)}, attached: ${String(info.attached)}`,
+        );
+      // QEMU has put the kernel there for a guest that boots. No processor and no device has been started.
+      await clearRamFile(machine.ramPath);
+      if (old !== null) await inheritRam(machine.ramPath, old, this.ramBytes);
+      await reserveRamFile(machine.ramPath);
+      if (this.machine !== machine) throw new FalconError('QEMU_FAILED', 'it was stopped');
+    } catch (error) {
+      // Another machine can only come behind this. What has ended by itself is still being removed.
+      await this.end();
+      const why = machine.ended ?? asFalconError(error).detail;
+      throw new FalconError('QEMU_FAILED', `${why}; see ${this.logPath}`, { cause: error });
+    }
+    machine.announced = true;
   }
 
   private afterLast(begin: () => Promise<void>): Promise<void> {

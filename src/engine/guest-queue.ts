@@ -110,10 +110,10 @@ export class GuestQueue {
     await guest.start(callbacks, this.logging);
   }
 
-  async prepare(guest: GuestRunner, callbacks: GuestCallbacks): Promise<void> {
+  async prepare(guest: GuestRunner, callbacks: GuestCallbacks, inherits = false): Promise<void> {
     this.forgetBases();
     await this.closeLog(guest);
-    await guest.prepare(callbacks);
+    await guest.prepare(callbacks, inherits);
   }
 
   async stop(guest: GuestRunner): Promise<void> {

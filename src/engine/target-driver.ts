@@ -162,7 +162,8 @@ export class TargetDriver {
     else if (!continues) keeper.send({ type: 'overwritten' });
     this.guestDo(session, async (guest, { lineage, stream }) => {
       if (keep) await Promise.all([guest.pause(), queue.tracking ? queue.collect(guest, session) : null]);
-      else if (!continues) await queue.prepare(guest, keeper.callbacks(0));
+      else if (!continues || !this.options.core.closesAtOnce)
+        await queue.prepare(guest, keeper.callbacks(0), continues);
       await queue.stream.quiesce();
       const epoch = keep ? commonGeneration(plane.progress().stream.lineage, stream?.epochs ?? []) : 0;
       if (epoch > 0) queue.rebase(peer, epoch);

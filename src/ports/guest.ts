@@ -27,9 +27,10 @@ export interface GuestMemory {
    * attached to the rings. It waits for its memory to be filled through `ramPath`, for `loadState` and for `resume`.
    * Resolves when it can be filled. A guest that was ready when its state was saved is ready once it is loaded:
    * `onReady` is called only if the service says so afterwards, and nothing here waits for it. `onExit` is called for
-   * ends after `prepare` has resolved; before, it rejects with QEMU_FAILED.
+   * ends after `prepare` has resolved; before, it rejects with QEMU_FAILED. `inherits`: the new memory starts as a copy of
+   * the present one, if there is room for both.
    */
-  prepare(callbacks: GuestCallbacks): Promise<void>;
+  prepare(callbacks: GuestCallbacks, inherits?: boolean): Promise<void>;
   /** Returns when the guest stands: no instruction runs, no device writes memory. */
   pause(): Promise<void>;
   /**

@@ -6,9 +6,9 @@
  *
  * A guest that was here stays what it was until everything that makes it a copy has arrived: a session that is given up
  * before lets it go on. Where there is no room to keep what comes, or no guest was here, what is filled is no copy of
- * anything until the state is loaded, and a session that is given up discards it: memory that a late source may still write
- * to belongs to nobody. Where no source can write late, an initial sync is `interrupted` for a while instead, and the next
- * source sends only the pages that differ.
+ * anything until the state is loaded, and a session that is given up discards it. An initial sync is `interrupted` for a while
+ * first, and the next source sends only the pages that differ. Memory that a late source may still write to belongs to nobody,
+ * so on such a fabric the next session fills a copy of it.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { Branch } from '../wire/disk-history.js';
@@ -265,7 +265,7 @@ export class TransferTarget {
 
   private interrupt(s: Session, now: Milliseconds, reason: string): void {
     if (s.phase === 'interrupted') return;
-    if (!this.options.closesAtOnce || !s.initial || s.phase !== 'filling') return this.lose(s, reason);
+    if (!s.initial || s.phase !== 'filling') return this.lose(s, reason);
     s.phase = 'interrupted';
     s.deadline = now + this.options.failingMs;
     this.out.push(

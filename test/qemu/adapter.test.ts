@@ -1,6 +1,6 @@
 // The adapter that falcond uses: real QEMUs on real rings, one that boots and one that is filled from it.
 import { execFileSync } from 'node:child_process';
-import { readFileSync, statSync } from 'node:fs';
+import { closeSync, openSync, readFileSync, statSync, writeSync } from 'node:fs';
 
 import t from 'tap';
 
@@ -107,6 +107,25 @@ function rightsOf(pid: number): Record<string, string[]> {
   ]);
   return Object.fromEntries(entries);
 }
+
+void t.test('a guest inherits half-filled memory, but no late write to it', { skip }, async (t) => {
+  const host = new Host(t);
+  await host.guest.prepare(host);
+  const last = host.guest.ramBytes - 4;
+  const source = openSync(host.ram, 'r+');
+  t.teardown(() => closeSync(source));
+  for (const at of [4096, last]) writeSync(source, 'sent', at);
+  const textAt = (at: number): string => readFileSync(host.ram).toString('latin1', at, at + 4);
+
+  await host.guest.prepare(host, true);
+  writeSync(source, 'late', 4096);
+  t.same([textAt(4096), textAt(last), textAt(8192)], ['sent', 'sent', '\0\0\0\0']);
+  t.equal(statSync(host.ram).size, host.guest.ramBytes + bounds.ramTrailerBytes);
+  t.equal(host.memories().length, 1);
+
+  await host.guest.prepare(host);
+  t.equal(textAt(4096), '\0\0\0\0', 'only when asked');
+});
 
 void t.test('a QEMU that ends before it can be filled', { skip }, async (t) => {
   const host = new Host(t);

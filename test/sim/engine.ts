@@ -75,7 +75,7 @@ export function makeEngine(
       transfer: {
         core: {
           // The simulated fabric closes a region at once, as `tcp` does.
-          ...transferOptions(id, 'tcp'),
+          ...transferOptions(id, id === 2 ? 'verbs' : 'tcp'),
           offerRetryMs: 10,
           offerWaitMs: waitMs,
           progressWaitMs: waitMs,

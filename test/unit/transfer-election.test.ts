@@ -138,9 +138,9 @@ class Target {
   readonly core: TransferTarget;
   private now = 0;
 
-  constructor(guest: 'none' | 'live', fabric?: 'tcp') {
+  constructor(guest: 'none' | 'live') {
     const setting = { machine: () => 'pc', ramBytes: () => 4096, guest: () => guest };
-    this.core = new TransferTarget(transferOptions(1, fabric), setting);
+    this.core = new TransferTarget(transferOptions(1), setting);
     this.tick(0, 1, 0);
     this.offer(1, 0);
     this.step({ type: 'prepared', now: 0, session, based: false });
@@ -192,7 +192,7 @@ void t.test('the target discards it when its source has not led for too long', a
 void t.test("the offer of another primary ends the target's wait", async (t) => {
   const target = new Target('none');
   target.tick(10, 2, 2);
-  t.same(target.offer(2, 2), ['close', 'discard', 'send', 'prepare']);
+  t.same(target.offer(2, 2), ['close', 'send', 'prepare']);
   t.match(target.core.status, { peer: 2, session: sessionId(2, 1) });
 });
 
@@ -200,24 +200,20 @@ void t.test('a target with an intact guest resumes it at once, for the failover'
   t.same(new Target('live').tick(10, 2, null), ['close', 'restore', 'send']);
 });
 
-void t.test('over tcp another source continues in the same guest, if it comes soon', async (t) => {
-  const offered = new Target('none', 'tcp');
-  offered.tick(10, 2, 2);
-  t.same(offered.offer(2, 2), ['close', 'send', 'prepare']);
-
-  const orphan = new Target('none', 'tcp');
+void t.test('another source continues with what has arrived, if it comes soon', async (t) => {
+  const orphan = new Target('none');
   t.same(orphan.peerDown(), ['close', 'send']);
   t.same(orphan.offer(1, 0), [], 'the closed session is not accepted again');
   t.same(orphan.arrived(), []);
   t.same(orphan.tick(failingMs - 1, 2, null), []);
   t.same(orphan.tick(1, 2, null), ['close', 'discard', 'send']);
 
-  t.same(new Target('live', 'tcp').peerDown(), ['close', 'restore', 'send']);
+  t.same(new Target('live').peerDown(), ['close', 'restore', 'send']);
 });
 
 void t.test('a half-filled guest does not wait for a primary that has none', async (t) => {
-  const orphan = new Target('none', 'tcp');
+  const orphan = new Target('none');
   orphan.peerDown();
   t.same(orphan.tick(10, 2, 2, true), ['close', 'discard', 'send']);
-  t.same(new Target('none', 'tcp').tick(10, 2, 2, true), ['close', 'discard', 'send']);
+  t.same(new Target('none').tick(10, 2, 2, true), ['close', 'discard', 'send']);
 });
