@@ -13,6 +13,7 @@
 #include "addon/rdma_probe.h"
 #include "addon/replica.h"
 #include "os/clock.h"
+#include "os/numa.h"
 #include "os/realtime.h"
 
 namespace falcon::addon {
@@ -46,6 +47,12 @@ Napi::Value Redirect(const Napi::CallbackInfo& info) {
   return Napi::Number::New(info.Env(), ::dup2(from, to) == to ? 0 : errno);
 }
 
+// exemptFromNumaBalancing(fd, bytes)
+void ExemptFile(const Napi::CallbackInfo& info) {
+  ExemptFromNumaBalancing(info[0].As<Napi::Number>().Int32Value(),
+                          static_cast<size_t>(info[1].As<Napi::Number>().Int64Value()));
+}
+
 // A copy of the guest needs some hundred KiB for a moment, again and again, while the guest stands
 // still. To touch memory that the kernel has just given takes a hundred times as long as to write
 // to it, so what is freed is kept, up to these sizes.
@@ -70,6 +77,8 @@ Napi::Object Init(Napi::Env env, Napi::Object exports) {
   exports.Set("lockFile", Napi::Function::New(env, LockFile, "lockFile"));
   exports.Set("makeRealtime", Napi::Function::New(env, Realtime, "makeRealtime"));
   exports.Set("redirect", Napi::Function::New(env, Redirect, "redirect"));
+  exports.Set("exemptFromNumaBalancing",
+              Napi::Function::New(env, ExemptFile, "exemptFromNumaBalancing"));
   exports.Set("monotonicNs", Napi::Function::New(env, Now, "monotonicNs"));
   return exports;
 }

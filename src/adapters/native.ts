@@ -253,6 +253,8 @@ export interface NativeAddon {
   readonly monotonicNs: () => number;
   /** For the calling thread; false: not permitted. */
   readonly makeRealtime: () => boolean;
+  /** For a tmpfs file, in all processes that map it. native/os/numa.h has the reason. */
+  readonly exemptFromNumaBalancing: (fd: number, bytes: number) => void;
   /** Locks an open file for this process alone until it is closed: 0, or the number of the system's error. */
   readonly lockFile: (fd: number) => number;
   /** What is written to the descriptor `to` goes to the open file `from`: 0, or the number of the system's error. */

@@ -5,11 +5,13 @@
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { closeSync, ftruncateSync, mkdirSync, openSync, readdirSync, statfsSync } from 'node:fs';
-import { open, rm, stat, truncate } from 'node:fs/promises';
+import { open, rm, stat, statfs, truncate } from 'node:fs/promises';
+import type { FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
 
 import { bounds } from '../lib/bounds.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
+import { loadNative } from './native.js';
 
 export interface RamFileOptions {
   /** On a memory file system. */
@@ -19,6 +21,7 @@ export interface RamFileOptions {
   readonly bytes: number;
 }
 
+const copyBytes = 64 * 1024;
 const suffix = /^-[0-9a-f]{16}\.ram$/;
 
 /** Makes a new sparse file of `bytes` and a trailer. Errors: QEMU_FAILED. */
@@ -36,6 +39,7 @@ export function makeRamFile({ directory, name, bytes }: RamFileOptions): string 
     const file = openSync(path, 'wx+', 0o600);
     try {
       ftruncateSync(file, size);
+      loadNative().exemptFromNumaBalancing(file, size);
     } finally {
       closeSync(file);
     }
@@ -68,9 +72,36 @@ export async function reserveRamFile(path: string): Promise<void> {
 
 /** By the descriptor: a file that is removed meanwhile is not made anew. */
 function allocate(fd: number, bytes: number): Promise<void> {
+  return runOn([fd], 'fallocate', ['--length', String(bytes), '/proc/self/fd/3']);
+}
+
+/** Keeps a guest's memory beyond its file's removal, for `inheritRam`. null: there is no room for a second one. */
+export async function holdRamFile(path: string): Promise<FileHandle | null> {
+  const [{ size }, { bavail, bsize }] = await Promise.all([stat(path), statfs(path)]);
+  return bavail * bsize < size ? null : open(path, 'r');
+}
+
+/** Copies the first `bytes` of `old`, whole MiB, into an empty file. Zeros stay holes. */
+export async function inheritRam(path: string, old: FileHandle, bytes: number): Promise<void> {
+  const file = await open(path, 'r+');
+  try {
+    const ends = ['if=/proc/self/fd/3', 'of=/proc/self/fd/4'];
+    await runOn([old.fd, file.fd], 'dd', [
+      ...ends,
+      `bs=${copyBytes}`,
+      `count=${bytes / copyBytes}`,
+      'conv=sparse,notrunc',
+    ]);
+  } finally {
+    await file.close();
+  }
+}
+
+/** The program has `fds` from descriptor 3 on. */
+function runOn(fds: readonly number[], program: string, args: readonly string[]): Promise<void> {
   return new Promise((resolve, reject) => {
-    const child = spawn('fallocate', ['--length', String(bytes), '/proc/self/fd/3'], {
-      stdio: ['ignore', 'ignore', 'pipe', fd],
+    const child = spawn(program, args, {
+      stdio: ['ignore', 'ignore', 'pipe', ...fds],
       env: { ...process.env, LC_ALL: 'C' },
     });
     let said = '';
@@ -78,7 +109,7 @@ function allocate(fd: number, bytes: number): Promise<void> {
     child.once('error', reject);
     child.once('close', (code, signal) => {
       if (code === 0) resolve();
-      else reject(new Error(said.trim() === '' ? `fallocate ended with ${code ?? signal}` : said.trim()));
+      else reject(new Error(said.trim() === '' ? `${program} ended with ${code ?? signal}` : said.trim()));
     });
   });
 }

@@ -29,12 +29,24 @@ export interface ProbeOptions {
   readonly disks?: readonly DiskPlace[];
   /** Options of the NIC's tap, which QEMU makes in a network namespace of its own. */
   readonly tap?: string;
+  readonly binary?: string | undefined;
+  /** Boots instead of Linux. */
+  readonly kernel?: string;
+  /** A file of RAM_BYTES and a trailer, instead of the one that falcond would make. */
+  readonly ramPath?: string;
+}
+
+/** The binaries of a pair whose QEMUs differ. */
+export interface PairQemu {
+  readonly primary: string;
+  readonly backup: string;
 }
 
 let guests = 0;
 
 export class ProbeGuest {
   readonly qmp: QmpClient;
+  readonly pid: number;
   readonly ramPath: string;
   readonly statePath: string;
   readonly kill: () => void;
@@ -42,17 +54,23 @@ export class ProbeGuest {
   private readonly port: Promise<Lines>;
 
   /** The guest is paused before its first instruction. Its console goes to standard error. */
-  constructor(t: Test, initrd: string, { accelerator = 'kvm', disks = [], tap }: ProbeOptions = {}) {
+  constructor(t: Test, initrd: string, options: ProbeOptions = {}) {
+    const {
+      accelerator = 'kvm',
+      disks = [],
+      tap,
+      binary = qemuBinary(),
+      kernel = guestImage().kernel,
+    } = options;
     const directory = temporaryDirectory(t);
     const name = `${PREFIX}${process.pid}-probe${guests++}`;
-    this.ramPath = makeRamFile({ directory: '/dev/shm', name, bytes: RAM_BYTES });
+    this.ramPath = options.ramPath ?? makeRamFile({ directory: '/dev/shm', name, bytes: RAM_BYTES });
     this.statePath = join(directory, 'state');
     this.dirtyPath = join(directory, 'dirty');
     const readySocket = join(directory, 'probe.sock');
     const server = createServer().listen(readySocket);
     this.port = once(server, 'connection').then(([socket]) => new Lines(socket as Socket, socket as Socket));
 
-    const binary = qemuBinary();
     const args = qemuArguments({
       ...oneEmulated,
       ...guestImage(),
@@ -60,6 +78,7 @@ export class ProbeGuest {
       cpuModel: accelerator === 'kvm' ? 'Nehalem,tsc-deadline=on' : null,
       cpus: 2,
       binary,
+      kernel,
       initrd,
       memoryMiB: MEMORY_MIB,
       disks,
@@ -77,6 +96,7 @@ export class ProbeGuest {
     const command = tap === undefined ? [binary, ...args, ...NIC] : ['unshare', '--net', binary, ...args];
     const [setpriv, ...words] = [...DIES_WITH_US, ...command, ...MONITOR, '-S'];
     const child = spawn(setpriv, words, { stdio: ['ignore', 'pipe', 'inherit', 'pipe'] });
+    this.pid = child.pid!;
     child.stdout?.pipe(process.stderr);
     this.qmp = new QmpClient(child.stdio[3] as Duplex);
     this.kill = () => void child.kill('SIGKILL');

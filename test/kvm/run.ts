@@ -30,8 +30,9 @@ export function buildInitrd(directory: string, image = guestImage()): string {
   return initrd;
 }
 
-function buildUnrunnable(cwd: string): string {
-  execFileSync('as', ['--32', '-o', 'kernel.o', join(sources, 'unrunnable.S')], { cwd });
+/** Assembles a Multiboot kernel of this folder. */
+export function buildKernel(cwd: string, source: string): string {
+  execFileSync('as', ['--32', '-o', 'kernel.o', join(sources, source)], { cwd });
   execFileSync('ld', ['-m', 'elf_i386', '-n', '-Ttext=0x100000', '-o', 'kernel', 'kernel.o'], { cwd });
   return join(cwd, 'kernel');
 }
@@ -92,15 +93,16 @@ function judgeStops(t: Test, stops: StopsReport): void {
 
 export async function testUnderKvm(
   t: Test,
-  options: Pick<Plan, 'checkpoints' | 'source'> & KvmOptions,
+  options: Pick<Plan, 'checkpoints' | 'source' | 'qemu'> & KvmOptions,
 ): Promise<Report> {
-  const { checkpoints, source } = options;
+  const { checkpoints, source, qemu } = options;
   const directory = temporaryDirectory(t);
   const plan: Plan = {
     checkpoints,
     source,
+    qemu,
     initrd: buildInitrd(directory),
-    unrunnable: buildUnrunnable(directory),
+    unrunnable: buildKernel(directory, 'unrunnable.S'),
   };
   const program = join(repositoryRoot, 'dist/test/kvm/measure.js');
   const ran = await runWithKvm([process.execPath, program, JSON.stringify(plan)], { slow: SLOW, ...options });

@@ -12,6 +12,8 @@ export interface KvmOptions extends RunOptions {
   readonly slow?: number;
   /** Turns nested paging off, which takes the bed on every host. */
   readonly shadowPaging?: boolean;
+  /** Two NUMA nodes, which takes the bed on every host. */
+  readonly numa?: boolean;
   readonly env?: Readonly<Record<string, string>>;
   /** A directory for results, which the program finds as $SOFTROCE_OUT. */
   readonly out?: string;
@@ -37,13 +39,14 @@ export async function runWithKvm(command: readonly string[], options: KvmOptions
   const variables = Object.entries(env).map(([name, value]) => `${name}=${value}`);
 
   onHost ??= hostKvmWorks({ binary, kernel, initrd });
-  if ((await onHost) && options.shadowPaging !== true) {
+  if ((await onHost) && options.shadowPaging !== true && options.numa !== true) {
     if (out !== undefined) variables.push(`SOFTROCE_OUT=${out}`);
     return runProgram('env', [...variables, ...command], options);
   }
   const bed = ['--kvm', '--devices', '1', '--slow', String(slow)];
   bed.push('--limit', String(Math.ceil(timeoutMs / 1000)));
   if (options.shadowPaging === true) bed.push('--shadow-paging');
+  if (options.numa === true) bed.push('--numa');
   if (out !== undefined) bed.push('--out', out);
   return runBed([...bed, '--', 'env', ...variables, ...command], {
     ...options,
