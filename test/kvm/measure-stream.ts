@@ -11,7 +11,7 @@ import { PAGE_BYTES } from '../qemu/tiny.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { allowing, type Interval, Observer, selectSource, STEP_MS } from './measure-clock.js';
 import { hostMs } from './pair.js';
-import { ProbeGuest, RAM_BYTES } from './probe-guest.js';
+import { type PairQemu, ProbeGuest, RAM_BYTES } from './probe-guest.js';
 import { step } from './progress.js';
 
 const CAPACITY_PAGES = 16384;
@@ -27,6 +27,7 @@ export interface StreamPlan {
   readonly checkpoints: number;
   /** The guest's clock source; null: the one that it has chosen. */
   readonly source: string | null;
+  readonly qemu?: PairQemu;
 }
 
 export interface StreamReport {
@@ -50,7 +51,11 @@ interface Replica {
   readonly files: readonly { readonly path: string; readonly bytes: number; readonly first: number }[];
 }
 
-async function startReplica(t: Test, { accelerator, initrd, peer }: StreamPlan): Promise<Replica> {
+async function startReplica(
+  t: Test,
+  { accelerator, initrd, peer }: StreamPlan,
+  binary?: string,
+): Promise<Replica> {
   const directory = temporaryDirectory(t);
   const disks = BUSES.map((bus, i) => ({
     name: `disk${i}`,
@@ -62,7 +67,7 @@ async function startReplica(t: Test, { accelerator, initrd, peer }: StreamPlan):
   }));
   for (const { path, bytes } of disks) writeFileSync(path, Buffer.alloc(bytes));
   const stream = await Stream.start(t, peer, CAPACITY_PAGES);
-  const guest = new ProbeGuest(t, initrd, { accelerator, disks, tap: stream.tap });
+  const guest = new ProbeGuest(t, initrd, { accelerator, binary, disks, tap: stream.tap });
   return { guest, stream, files: [{ path: guest.ramPath, bytes: RAM_BYTES, first: 0 }, ...disks] };
 }
 
@@ -164,7 +169,8 @@ async function runEpochs({ guest, stream }: Replica, mirror: Mirror, count: numb
 }
 
 export async function measureStream(t: Test, plan: StreamPlan): Promise<StreamReport> {
-  const [primary, backup] = [await startReplica(t, plan), await startReplica(t, plan)];
+  const primary = await startReplica(t, plan, plan.qemu?.primary);
+  const backup = await startReplica(t, plan, plan.qemu?.backup);
   const { guest, stream } = primary;
   const mirror = new Mirror(primary, backup);
   const observer = new Observer();

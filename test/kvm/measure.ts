@@ -3,6 +3,7 @@ import { type ClockSteps, type Failover, measureFailover, measureSteps } from '.
 import { measureMemory, type MemoryReport } from './measure-memory.js';
 import { measureStops, type StopsReport } from './measure-stops.js';
 import { Pair } from './pair.js';
+import type { PairQemu } from './probe-guest.js';
 import { step } from './progress.js';
 
 export interface Plan {
@@ -11,6 +12,7 @@ export interface Plan {
   /** Before the failover, and the guest's clock source during them. */
   readonly checkpoints: number;
   readonly source: 'kvm-clock' | 'tsc';
+  readonly qemu?: PairQemu | undefined;
 }
 
 export interface Report {
@@ -26,7 +28,7 @@ const scope = { teardown: (handler: (typeof teardowns)[number]) => void teardown
 
 try {
   const stops = await step('stops', () => measureStops(scope, plan.unrunnable));
-  const pair = new Pair(scope, plan.initrd);
+  const pair = new Pair(scope, plan.initrd, plan.qemu);
   await step('boot', () => pair.start());
   const report: Report = {
     stops,

@@ -1,7 +1,7 @@
 // A primary and a backup under KVM. Checkpoints use the commands that falcond uses, in its order.
 import type { Test } from '../qemu/host.js';
 import { copyPages, differingPages } from '../qemu/pages.js';
-import { ProbeGuest, RAM_BYTES } from './probe-guest.js';
+import { type PairQemu, ProbeGuest, RAM_BYTES } from './probe-guest.js';
 
 /** The clock that `falcon-advance-clock` goes by. */
 export function hostMs(): number {
@@ -20,9 +20,9 @@ export class Pair {
   readonly primary: ProbeGuest;
   readonly backup: ProbeGuest;
 
-  constructor(t: Test, initrd: string) {
-    this.primary = new ProbeGuest(t, initrd);
-    this.backup = new ProbeGuest(t, initrd);
+  constructor(t: Test, initrd: string, qemu?: PairQemu) {
+    this.primary = new ProbeGuest(t, initrd, { binary: qemu?.primary });
+    this.backup = new ProbeGuest(t, initrd, { binary: qemu?.backup });
   }
 
   /** Boots the primary and makes the initial sync. */
