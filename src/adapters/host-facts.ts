@@ -104,7 +104,7 @@ export function hostFacts(wanted: string, vm: ClusterConfig['vm'] | null = null)
     bridges: bridges(),
     version,
     qemu: installed === null ? null : { installed, newer: newerQemuVersion(installed) },
-    numa: { nodes: numaNodes(), balancing: (word('/proc/sys/kernel/numa_balancing') ?? '0') !== '0' },
+    numa: numaFacts(),
     timeMs: Date.now(),
   };
 }
@@ -126,9 +126,10 @@ function word(path: string): string | null {
   }
 }
 
-function numaNodes(): number {
-  const nodes = '/sys/devices/system/node';
-  return existsSync(nodes) ? readdirSync(nodes).filter((name) => /^node\d+$/.test(name)).length : 1;
+export function numaFacts(): NonNullable<HostFacts['numa']> {
+  const folder = '/sys/devices/system/node';
+  const nodes = existsSync(folder) ? readdirSync(folder).filter((name) => /^node\d+$/.test(name)).length : 1;
+  return { nodes, balancing: (word('/proc/sys/kernel/numa_balancing') ?? '0') !== '0' };
 }
 
 function memlock(): number | null {

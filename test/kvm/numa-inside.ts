@@ -11,10 +11,9 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 
-import { hostFacts } from '../../src/adapters/host-facts.js';
+import { numaFacts } from '../../src/adapters/host-facts.js';
+import type { HostFacts } from '../../src/adapters/host-facts.js';
 import { bounds } from '../../src/lib/bounds.js';
-import { findingsOf } from '../../src/operations/host-findings.js';
-import type { Finding } from '../../src/operations/host-findings.js';
 import { until } from '../qemu/lines.js';
 import { ProbeGuest, RAM_BYTES } from './probe-guest.js';
 import { step } from './progress.js';
@@ -30,7 +29,7 @@ export interface NumaResults {
   readonly ramfs: Reading;
   readonly tmpfs: Reading;
   readonly falcon: Reading;
-  readonly finding: Finding | undefined;
+  readonly numa: HostFacts['numa'];
 }
 
 /** As in reader.S. */
@@ -92,13 +91,10 @@ for (const name of ['scan_delay_ms', 'scan_period_min_ms', 'scan_period_max_ms']
   writeFileSync(`/sys/kernel/debug/sched/numa_balancing/${name}`, '200');
 writeFileSync('/sys/kernel/debug/sched/numa_balancing/scan_size_mb', '2048');
 
-// With a QEMU to report on, doctor would read apt's lists, which takes minutes here.
-process.env['FALCON_CACHE'] = mkdtempSync('/tmp/numa-');
-
 const results: NumaResults = {
   ramfs: await step('ramfs', () => readDuringScans({ ramPath: plainFileOn('ramfs') })),
   tmpfs: await step('tmpfs', () => readDuringScans({ ramPath: plainFileOn('tmpfs') })),
   falcon: await step('falcon', () => readDuringScans({})),
-  finding: findingsOf(hostFacts('/tmp'), null).find(({ what }) => what === 'NUMA'),
+  numa: numaFacts(),
 };
 process.stdout.write(`${JSON.stringify(results)}\n`);

@@ -18,7 +18,7 @@ const { stdout, stderr } = await runWithKvm([process.execPath, inside, kernel], 
 const line = stdout.split('\n').find((one) => one.startsWith('{'));
 if (line === undefined) throw new Error(`no results: ${stdout}${stderr}`);
 t.comment(stderr.match(/^measure: .*/gm)?.join('\n'));
-const { ramfs, tmpfs, falcon, finding } = JSON.parse(line) as NumaResults;
+const { ramfs, tmpfs, falcon, numa } = JSON.parse(line) as NumaResults;
 
 t.strictSame(
   ramfs,
@@ -28,8 +28,4 @@ t.strictSame(
 // Linux scans a tmpfs file without a policy only since its commit d230991493b5.
 t.comment(`in a tmpfs file without a policy, ${tmpfs.dirty} of 4096 pages become dirty on this kernel`);
 t.strictSame(falcon, { dirty: 0, policy: 'local' }, "in a guest's RAM file nothing does");
-t.match(
-  finding,
-  { state: 'warning', found: '2 nodes, automatic balancing is on' },
-  'doctor reports the rest',
-);
+t.strictSame(numa, { nodes: 2, balancing: true }, 'doctor sees such a host');
