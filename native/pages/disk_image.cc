@@ -8,6 +8,7 @@
 #include <cerrno>
 #include <cstring>
 #include <utility>
+#include <vector>
 
 #include "os/check.h"
 
@@ -73,6 +74,12 @@ Status DiskImage::UsedPages(PageSet* used) const {
   return Ok();
 }
 
+size_t DiskImage::NextUsed(size_t page) const {
+  const off_t data = lseek(fd_.get(), static_cast<off_t>(page * kPageBytes), SEEK_DATA);
+  if (data < 0) return errno == ENXIO ? pages_ : page;
+  return std::min(pages_, static_cast<size_t>(data) / kPageBytes);
+}
+
 void DiskImage::Forget(size_t page, size_t count) const {
   (void)posix_fadvise(fd_.get(), static_cast<off_t>(page * kPageBytes),
                       static_cast<off_t>(count * kPageBytes), POSIX_FADV_DONTNEED);
@@ -99,6 +106,25 @@ Status DiskImage::Write(size_t page, std::span<const std::byte> from) {
     at += bytes;
     if (bytes == kHoleBytes && IsZero(piece) && MakeHole(place, bytes)) continue;
     if (Status s = WriteBytes(place, piece); !s.ok()) return s;
+  }
+  return Ok();
+}
+
+Status DiskImage::Zero(PageRun run) {
+  FALCON_CHECK(run.first <= pages_ && run.count <= pages_ - run.first);
+  const size_t end = (run.first + run.count) * kPageBytes;
+  size_t at = run.first * kPageBytes;
+  // A block device takes both modes too, and reads as zeros afterwards.
+  for (const int mode : {FALLOC_FL_PUNCH_HOLE, FALLOC_FL_ZERO_RANGE}) {
+    if (fallocate(fd_.get(), mode | FALLOC_FL_KEEP_SIZE, static_cast<off_t>(at),
+                  static_cast<off_t>(end - at)) == 0)
+      return Ok();
+  }
+  const std::vector<std::byte> zeros(kHoleBytes);
+  for (; at < end; at += zeros.size()) {
+    if (Status s = WriteBytes(at, std::span(zeros).first(std::min(zeros.size(), end - at)));
+        !s.ok())
+      return s;
   }
   return Ok();
 }

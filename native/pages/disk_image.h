@@ -32,12 +32,16 @@ class DiskImage {
   // The pages that are no holes of the file; of a block device all. The others are zero. Errors:
   // DISK_FAILED.
   Status UsedPages(PageSet* used) const;
+  // The first page from `page` on that may be no hole; pages() if there is none.
+  [[nodiscard]] size_t NextUsed(size_t page) const;
   // What the host's page cache has of them is read from the disk again, if it was not changed.
   void Forget(size_t page, size_t count) const;
   // As many pages as there is room for. Errors: DISK_FAILED.
   Status Read(size_t page, std::span<std::byte> into) const;
   // Long runs of zeros become holes.
   Status Write(size_t page, std::span<const std::byte> from);
+  // As a hole, where the file system or the device can. Errors: DISK_FAILED.
+  Status Zero(PageRun run);
   // What was written survives a loss of power. Errors: DISK_FAILED.
   Status Force();
 

@@ -15,11 +15,14 @@
 namespace falcon {
 namespace {
 
-constexpr uint64_t kMagic = 0x314a4c46;  // "FLJ1"
+constexpr uint64_t kMagic = 0x314a4c46;            // "FLJ1"
+constexpr uint64_t kMagicWithRanges = 0x324a4c46;  // "FLJ2"
 constexpr size_t kRunBytes = 256 * kPageBytes;
 // Between two fsyncs: at most so many bytes, and so many seeks.
 constexpr size_t kSyncBytes = size_t{16} << 20;
 constexpr size_t kSyncRuns = 256;
+// Freeing blocks is slow on some file systems, so it counts as progress in such steps.
+constexpr size_t kZeroPages = (size_t{64} << 20) / kPageBytes;
 
 // `order`: positions in the batch, by ascending page. `first`: the number of the image's page 0.
 Status WriteRuns(const DiskBatch& batch, std::span<const size_t> order, size_t first,
@@ -56,12 +59,13 @@ Status DiskJournal::Open(const std::string& path, const std::vector<Disk>& disks
 }
 
 Status DiskJournal::Commit(const DiskBatch& batch) {
-  if (!status_.ok() || batch.pages.empty()) return status_;
+  if (!status_.ok() || (batch.pages.empty() && batch.zeroed.empty())) return status_;
   FALCON_CHECK(fd_.valid() && batch.contents.size() == batch.pages.size() * kPageBytes);
   status_ = WriteRecord(batch);
   if (!status_.ok()) return status_;
   ++records_;
-  status_ = WriteImages(batch);
+  status_ = ZeroImages(batch);
+  if (status_.ok()) status_ = WriteImages(batch);
   if (status_.ok()) status_ = InvalidateRecord();
   return status_;
 }
@@ -98,20 +102,44 @@ Status DiskJournal::CreateFile() {
 }
 
 Status DiskJournal::WriteRecord(const DiskBatch& batch) {
-  if (std::ranges::max(batch.pages) >= pages_)
+  const auto is_beyond = [this](uint64_t page) { return page >= pages_; };
+  const auto last_of = [](PageRun range) { return range.first + range.count - 1; };
+  if (std::ranges::any_of(batch.pages, is_beyond) ||
+      std::ranges::any_of(batch.zeroed, is_beyond, last_of))
     return {"DISK_FAILED", "a checkpoint has a page beyond the end of the disks"};
   std::vector<uint64_t> words{0, images_.size() | batch.pages.size() << 32};
   for (const DiskImage& image : images_) words.push_back(image.pages());
   words.insert(words.end(), batch.pages.begin(), batch.pages.end());
+  if (!batch.zeroed.empty()) words.push_back(batch.zeroed.size());
+  for (const PageRun range : batch.zeroed) words.insert(words.end(), {range.first, range.count});
   const auto head = std::as_bytes(std::span(words));
   const uint64_t checksum = Crc32c(batch.contents, Crc32c(head.subspan(sizeof(uint64_t))));
-  words[0] = kMagic | checksum << 32;
+  words[0] = (batch.zeroed.empty() ? kMagic : kMagicWithRanges) | checksum << 32;
   if (Status s = Write(0, head); !s.ok()) return s;
   for (size_t at = 0; at < batch.contents.size(); at += kSyncBytes) {
     const auto part =
         std::span(batch.contents).subspan(at, std::min(kSyncBytes, batch.contents.size() - at));
     if (Status s = Write(head.size() + at, part); !s.ok()) return s;
     if (Status s = Sync(); !s.ok()) return s;
+  }
+  return batch.contents.empty() ? Sync() : Ok();
+}
+
+Status DiskJournal::ZeroImages(const DiskBatch& batch) {
+  size_t first = 0;
+  for (DiskImage& image : images_) {
+    bool changed = false;
+    for (const PageRun range : batch.zeroed) {
+      const size_t end = std::min(range.first + range.count, first + image.pages());
+      for (size_t page = std::max(range.first, first); page < end; page += kZeroPages) {
+        const PageRun step{page - first, std::min(kZeroPages, end - page)};
+        if (Status s = image.Zero(step); !s.ok()) return s;
+        changed = true;
+        ++syncs_;
+      }
+    }
+    if (Status s = changed ? image.Force() : Ok(); !s.ok()) return s;
+    first += image.pages();
   }
   return Ok();
 }

@@ -7,6 +7,8 @@
 // The record, little-endian (test/golden/disk-journal.hex):
 //   u32 magic, u32 CRC32C of all that follows, u32 disks, u32 pages,
 //   u64[disks] their sizes in pages, u64[pages] page numbers, the contents of the pages.
+// A batch with zero ranges has the magic FLJ2, and behind its page numbers:
+//   u64 ranges, (u64 first page, u64 count)[ranges].
 //
 // Calls wait for the disk: not for the reactor thread.
 #pragma once
@@ -28,6 +30,7 @@ struct DiskBatch {
   // Numbered through all disks in their order. Unsorted, none twice.
   std::vector<uint64_t> pages;
   std::vector<std::byte> contents;
+  std::vector<PageRun> zeroed;  // before the pages are written
 };
 
 class DiskJournal {
@@ -52,6 +55,7 @@ class DiskJournal {
   Status OpenImages(const std::vector<Disk>& disks);
   Status CreateFile();
   Status WriteRecord(const DiskBatch& batch);
+  Status ZeroImages(const DiskBatch& batch);
   Status WriteImages(const DiskBatch& batch);
   Status InvalidateRecord();
   Status Write(size_t at, std::span<const std::byte> bytes);

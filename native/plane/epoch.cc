@@ -64,6 +64,10 @@ void PageEncoder::AppendWhole(uint64_t page, const std::byte* content,
   out->insert(out->end(), content, content + kPageBytes);
 }
 
+void PageEncoder::AppendRange(PageRun range, std::vector<std::byte>* out) {
+  AppendHeader({range.first | FALCON_CHECKPOINT_ZERO_RANGE, range.count}, out);
+}
+
 void PageEncoder::AppendChanges(uint64_t page, const std::byte* content,
                                 std::vector<std::byte>* out) {
   const size_t slot = page % cached_.size();
@@ -89,6 +93,7 @@ void PageChange::ApplyTo(std::byte* content) const {
 Status ParseEpoch(std::span<const std::byte> bytes, const GuestShape& shape, ParsedEpoch* epoch) {
   EpochHeader& header = epoch->header;
   epoch->changes.clear();
+  epoch->zeroed.clear();
   if (bytes.size() < sizeof header) return {"SYNC_PEER", "an epoch has no header"};
   std::memcpy(&header, bytes.data(), sizeof header);
   auto rest = bytes.subspan(sizeof header);
@@ -101,6 +106,13 @@ Status ParseEpoch(std::span<const std::byte> bytes, const GuestShape& shape, Par
     if (rest.size() < sizeof page) return {"SYNC_PEER", "an epoch is truncated"};
     std::memcpy(&page, rest.data(), sizeof page);
     rest = rest.subspan(sizeof page);
+    if (GuestShape::IsRange(page.page)) {
+      const PageRun range = GuestShape::RangeOf(page.page, page.mask);
+      if (!shape.MayFollow(epoch->zeroed, range))
+        return {"SYNC_PEER", "an epoch has a range outside the disks, or out of order"};
+      epoch->zeroed.push_back(range);
+      continue;
+    }
     const size_t size = static_cast<size_t>(std::popcount(page.mask)) * kBlockSize;
     if (size > rest.size()) return {"SYNC_PEER", "an epoch is truncated"};
     if (!shape.Has(page.page, header.device_bytes))

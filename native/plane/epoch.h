@@ -1,9 +1,11 @@
 // One epoch of the checkpoint stream, as it travels:
 //
-//   epoch = EpochHeader, the port's state (port_state.h), page*
+//   epoch = EpochHeader, the port's state (port_state.h), (page | range)*
 //   page  = number (u64), mask (u64), the 64-byte blocks that the mask names
+//   range = first page with FALCON_CHECKPOINT_ZERO_RANGE (u64), count (u64)
 //
-// Pages are numbered as in vm/checkpoint_layout.h. Disk pages are always whole.
+// Pages are numbered as in vm/checkpoint_layout.h. Disk pages are always whole. A range is zeros on
+// the disks; ranges ascend and do not overlap.
 #pragma once
 
 #include <cstdint>
@@ -47,6 +49,17 @@ struct GuestShape {
     if (!IsDevice(page)) return page < pages;
     return DeviceIndex(page) < (device_bytes + kPageBytes - 1) / kPageBytes;
   }
+  [[nodiscard]] static bool IsRange(uint64_t page) {
+    return (page & FALCON_CHECKPOINT_ZERO_RANGE) != 0;
+  }
+  [[nodiscard]] static PageRun RangeOf(uint64_t page, uint64_t count) {
+    return {page & ~FALCON_CHECKPOINT_ZERO_RANGE, count};
+  }
+  // Whether it lies on the disks, and behind the ranges before it.
+  [[nodiscard]] bool MayFollow(std::span<const PageRun> before, PageRun range) const {
+    return IsDisk(range.first) && range.count > 0 && range.count <= pages - range.first &&
+           (before.empty() || before.back().first + before.back().count <= range.first);
+  }
   bool operator==(const GuestShape&) const = default;
 };
 
@@ -61,6 +74,7 @@ class PageEncoder {
   // Appends nothing for a page that has not changed.
   void AppendChanges(uint64_t page, const std::byte* content, std::vector<std::byte>* out);
   static void AppendWhole(uint64_t page, const std::byte* content, std::vector<std::byte>* out);
+  static void AppendRange(PageRun range, std::vector<std::byte>* out);
 
  private:
   std::vector<uint64_t> cached_;  // the page in each slot
@@ -80,6 +94,7 @@ struct ParsedEpoch {
   EpochHeader header{};
   std::span<const std::byte> port_state;
   std::vector<PageChange> changes;
+  std::vector<PageRun> zeroed;  // before the changes
 };
 
 // Checks all of it, so that applying cannot fail half way. Errors: SYNC_PEER.

@@ -29,17 +29,24 @@ size_t EpochHistory::StampOf(uint64_t page) const {
   return page < ram ? page : ram + (page - ram) / kDiskStampPages;
 }
 
-void EpochHistory::Written(uint64_t page, uint64_t epoch) {
-  if (page >= shape_.pages) return;
-  if (stamps_ != nullptr) stamps()[StampOf(page)] = epoch;
+void EpochHistory::Stamp(PageRun run, uint64_t epoch) {
+  std::fill(stamps() + StampOf(run.first), stamps() + StampOf(run.first + run.count - 1) + 1,
+            epoch);
+}
+
+void EpochHistory::Written(PageRun run, uint64_t epoch) {
+  if (run.first >= shape_.pages) return;
+  if (stamps_ != nullptr) Stamp(run, epoch);
   if (!unreported_.has_value()) unreported_.emplace(shape_.pages);
-  unreported_->Set(page);
-  if (!shape_.IsDisk(page)) return;
-  const size_t extent = (page - shape_.ram_pages) / kExtentPages;
-  if (reported_[extent]) return;
-  reported_[extent] = true;
-  disks_written_ = true;
-  new_extents_.push_back(static_cast<uint32_t>(extent));
+  unreported_->SetRun(run);
+  if (!shape_.IsDisk(run.first)) return;
+  const size_t first = run.first - shape_.ram_pages;
+  for (size_t extent = first / kExtentPages; extent * kExtentPages < first + run.count; ++extent) {
+    if (reported_[extent]) continue;
+    reported_[extent] = true;
+    disks_written_ = true;
+    new_extents_.push_back(static_cast<uint32_t>(extent));
+  }
 }
 
 void EpochHistory::ReportExtents() {
@@ -64,8 +71,9 @@ void EpochHistory::Collected(const PageSet& pages) {
   ForgetExtents();
   if (stamps_ == nullptr) return;
   if (pages.pages() != shape_.pages) return Forget();
-  for (size_t page = pages.Next(0); page < pages.pages(); page = pages.Next(page + 1))
-    stamps()[StampOf(page)] = last() + 1;
+  for (PageRun run = pages.NextRun(0, pages.pages()); run.count > 0;
+       run = pages.NextRun(run.first + run.count, pages.pages()))
+    Stamp(run, last() + 1);
 }
 
 std::optional<PageSet> EpochHistory::TakeUnreported() {

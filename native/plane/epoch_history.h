@@ -25,7 +25,9 @@ class EpochHistory {
   void Forget();
 
   // `epoch` is later than last(). Device pages are ignored.
-  void Written(uint64_t page, uint64_t epoch);
+  void Written(uint64_t page, uint64_t epoch) { Written(PageRun{page, 1}, epoch); }
+  // A longer run lies on the disks.
+  void Written(PageRun run, uint64_t epoch);
   // After Written: emits the disk extents that are new.
   void ReportExtents();
   // After ReportExtents: the guest here has had this epoch.
@@ -53,6 +55,7 @@ class EpochHistory {
 
   [[nodiscard]] size_t StampOf(uint64_t page) const;
   [[nodiscard]] uint64_t* stamps() const { return reinterpret_cast<uint64_t*>(stamps_->data()); }
+  void Stamp(PageRun run, uint64_t epoch);
   void ForgetExtents();
 
   PlaneEvents* events_;

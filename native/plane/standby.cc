@@ -114,7 +114,8 @@ Status Standby::Accept(Nanoseconds now) {
   epoch_at_ = receiving_since_;
   accepted_ = header.number;
   const auto on_disk = [this](const PageChange& change) { return shape_.IsDisk(change.page); };
-  if (std::ranges::any_of(epoch_.changes, on_disk)) disks_.Expect(accepted_);
+  if (!epoch_.zeroed.empty() || std::ranges::any_of(epoch_.changes, on_disk))
+    disks_.Expect(accepted_);
   ack_.consumed = ring_.consumed();
   applying_ = true;
   applied_ = 0;
@@ -123,6 +124,13 @@ Status Standby::Accept(Nanoseconds now) {
 
 void Standby::Apply(Nanoseconds now) {
   EpochHistory& history = *parts_.history;
+  // Only in the first round, which takes them.
+  std::vector<PageRun> zeroed = std::exchange(epoch_.zeroed, {});
+  for (PageRun& range : zeroed) {
+    history.Written(range, epoch_.header.number);
+    range.first -= shape_.ram_pages;
+  }
+  if (!zeroed.empty()) disks_.Zero(zeroed, now);
   const size_t until = std::min(applied_ + kPagesPerRound, epoch_.changes.size());
   for (; applied_ < until; ++applied_) {
     const PageChange& change = epoch_.changes[applied_];

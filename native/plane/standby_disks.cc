@@ -1,5 +1,7 @@
 #include "plane/standby_disks.h"
 
+#include <algorithm>
+#include <cstring>
 #include <utility>
 
 namespace falcon {
@@ -28,12 +30,26 @@ void StandbyDisks::Expect(uint64_t epoch) {
 
 uint64_t StandbyDisks::first_volatile() const { return writing_ != 0 ? writing_ : gathering_; }
 
-std::byte* StandbyDisks::Place(uint64_t page, Nanoseconds now) {
-  if (batch_ == nullptr) {
-    batch_ = std::make_shared<DiskBatch>();
-    batch_->contents.reserve(4 * batch_pages_ * kPageBytes);
-    batch_since_ = now;
+void StandbyDisks::BeginBatch(Nanoseconds now) {
+  if (batch_ != nullptr) return;
+  batch_ = std::make_shared<DiskBatch>();
+  batch_->contents.reserve(4 * batch_pages_ * kPageBytes);
+  batch_since_ = now;
+}
+
+// A batch writes its pages last, so those of earlier epochs must not bring old data back.
+void StandbyDisks::Zero(std::span<const PageRun> ranges, Nanoseconds now) {
+  BeginBatch(now);
+  for (const auto& [page, place] : places_) {
+    const auto behind = std::ranges::upper_bound(ranges, page, {}, &PageRun::first);
+    if (behind != ranges.begin() && page - (behind - 1)->first < (behind - 1)->count)
+      std::memset(batch_->contents.data() + place * kPageBytes, 0, kPageBytes);
   }
+  batch_->zeroed.insert(batch_->zeroed.end(), ranges.begin(), ranges.end());
+}
+
+std::byte* StandbyDisks::Place(uint64_t page, Nanoseconds now) {
+  BeginBatch(now);
   const auto [place, added] = places_.try_emplace(page, batch_->pages.size());
   if (added) {
     batch_->pages.push_back(page);

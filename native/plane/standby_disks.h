@@ -21,6 +21,8 @@ class StandbyDisks {
   void Expect(uint64_t epoch);
   // Where the content of a page goes, counted through all disks. Valid until the next call.
   [[nodiscard]] std::byte* Place(uint64_t page, Nanoseconds now);
+  // Ascending ranges, counted likewise.
+  void Zero(std::span<const PageRun> ranges, Nanoseconds now);
   // Only between two epochs. With `closing` all is written, and the images are left to others.
   // Errors: DISK_FAILED, once; nothing is written after it.
   // With `urgent` a batch is written as soon as the one before is.
@@ -30,7 +32,9 @@ class StandbyDisks {
   [[nodiscard]] uint64_t first_volatile() const;
 
   // The next epoch has to wait.
-  [[nodiscard]] bool full() const { return places_.size() >= batch_pages_; }
+  [[nodiscard]] bool full() const {
+    return batch_ != nullptr && batch_->pages.size() + batch_->zeroed.size() >= batch_pages_;
+  }
   [[nodiscard]] bool closed() const { return closed_; }
   // As of the last Poll: DiskJournal::syncs, and for how long the next has been outstanding.
   [[nodiscard]] uint64_t syncs() const { return syncs_; }
@@ -42,6 +46,8 @@ class StandbyDisks {
     DiskJournal journal;
     Status status;
   };
+
+  void BeginBatch(Nanoseconds now);
 
   Aside* aside_;
   size_t batch_pages_;

@@ -30,9 +30,12 @@ struct StreamAck {
   uint64_t ended = 0;     // 1: it takes no more
   uint64_t syncs = 0;     // grows while it waits for disks that are slow, and not hung
   uint64_t mark = 0;
+  // Equals `mark` if it takes zero ranges. Members of protocol 11 do not write it.
+  uint64_t takes_ranges = 0;
 
   bool operator==(const StreamAck&) const = default;
 };
+static_assert(sizeof(StreamAck) <= kWordsStride);
 
 class StreamLayout {
  public:

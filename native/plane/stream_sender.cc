@@ -22,15 +22,31 @@ constexpr size_t kEpochsInFlight = 2;
 constexpr size_t kPagesPerRound = 512;
 constexpr size_t kCachedPagesMost = 8192;
 
-Status StatusOf(const Checkpoint& checkpoint, const GuestShape& shape) {
+Status StatusOf(const Checkpoint& checkpoint, size_t ranges, const GuestShape& shape) {
   if (checkpoint.status == FALCON_CHECKPOINT_TOO_LARGE)
     return {"SYNC_MEMORY", "a checkpoint is larger than the staging memory"};
   if (checkpoint.status != FALCON_CHECKPOINT_TAKEN)
     return {"GUEST_WRONG_STATE", "QEMU cannot take a checkpoint"};
   const auto inside = [&](uint64_t page) { return shape.Has(page, checkpoint.device_bytes); };
-  if (checkpoint.device_bytes > kDeviceBytesMax || !std::ranges::all_of(checkpoint.pages, inside))
+  const auto flagged = std::ranges::count_if(checkpoint.pages, GuestShape::IsRange);
+  const auto pages = std::ranges::count_if(checkpoint.pages, inside);
+  if (checkpoint.device_bytes > kDeviceBytesMax || std::cmp_not_equal(flagged, ranges) ||
+      std::cmp_not_equal(flagged + pages, checkpoint.pages.size()))
     return {"VM_LINK", "a checkpoint has a page outside the guest"};
   return Ok();
+}
+
+// Those that are valid.
+std::vector<PageRun> RangesOf(const Checkpoint& checkpoint, const GuestShape& shape) {
+  std::vector<PageRun> ranges;
+  for (size_t i = 0; i < checkpoint.pages.size(); ++i) {
+    if (!GuestShape::IsRange(checkpoint.pages[i])) continue;
+    uint64_t count = 0;
+    std::memcpy(&count, checkpoint.contents + i * kPageBytes, sizeof count);
+    const PageRun range = GuestShape::RangeOf(checkpoint.pages[i], count);
+    if (shape.MayFollow(ranges, range)) ranges.push_back(range);
+  }
+  return ranges;
 }
 
 }  // namespace
@@ -91,6 +107,8 @@ int StreamSender::TakeAnswer(Nanoseconds now) {
   }
   EpochHistory& history = *parts_.history;
   for (const uint64_t page : taken_.pages) history.Written(page, history.last() + 1);
+  zeroed_ = RangesOf(taken_, history.shape());
+  for (const PageRun range : zeroed_) history.Written(range, history.last() + 1);
   history.ReportExtents();
   totals_.pages += taken_.pages.size();
   if (!streaming()) return 1;
@@ -101,7 +119,7 @@ int StreamSender::TakeAnswer(Nanoseconds now) {
 Status StreamSender::BeginEpoch(Nanoseconds now) {
   EpochHistory& history = *parts_.history;
   GuestPort& port = *parts_.port;
-  if (Status s = StatusOf(taken_, history.shape()); !s.ok()) return s;
+  if (Status s = StatusOf(taken_, zeroed_.size(), history.shape()); !s.ok()) return s;
   const bool whole = std::exchange(newcomer_, false);
   if (whole) encoder_->Forget();
   encoding_ = std::make_shared<Epoch>();
@@ -121,6 +139,7 @@ Status StreamSender::BeginEpoch(Nanoseconds now) {
              .anchor = anchor ? 1U : 0U};
   history.Complete(header_);
   bytes.reserve(bytes.size() + taken_.pages.size() * PageEncoder::kPageBytesMax);
+  for (const PageRun range : zeroed_) PageEncoder::AppendRange(range, &bytes);
   encoding_->number = header_.number;
   encoding_->covered = covered_ = port.last_output();
   encoded_pages_ = 0;
@@ -140,7 +159,7 @@ void StreamSender::Encode(Nanoseconds now) {
     const std::byte* content = taken_.contents + encoded_pages_ * kPageBytes;
     if (parts_.history->shape().IsDisk(page)) {
       PageEncoder::AppendWhole(page, content, &bytes);
-    } else {
+    } else if (!GuestShape::IsRange(page)) {
       encoder_->AppendChanges(page, content, &bytes);
     }
   }
@@ -202,6 +221,8 @@ void StreamSender::RequestIfDue(Nanoseconds now) {
   if (output_since_ == 0 && !BoundReached(now)) return;
   const Nanoseconds waited = output_since_ == 0 ? 0 : now - output_since_;
   const Nanoseconds wait = channel().under_pressure() ? 0 : OutputWait() - waited;
+  channel().AllowZeroRanges(std::ranges::all_of(
+      feeds_, [](const StreamFeed& feed) { return !feed.joined() || feed.takes_ranges(); }));
   channel().Request(std::max<Nanoseconds>(wait, 0), newcomer_);
 }
 

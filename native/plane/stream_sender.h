@@ -45,6 +45,7 @@ class StreamSender {
   bool newcomer_ = false;  // the next epoch builds on no earlier one
 
   Checkpoint taken_;
+  std::vector<PageRun> zeroed_;  // its ranges
   std::unique_ptr<PageEncoder> encoder_;
   std::shared_ptr<Epoch> encoding_;
   EpochHeader header_{};

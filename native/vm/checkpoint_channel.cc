@@ -36,6 +36,10 @@ void CheckpointChannel::SetStream(uint64_t stream) {
   RingDoorbell(rings_->to_guest_fd());
 }
 
+void CheckpointChannel::AllowZeroRanges(bool allowed) {
+  Store(rings_->checkpoint()->zero_ranges, allowed ? 1 : 0);
+}
+
 void CheckpointChannel::Request(Nanoseconds wait, bool all_devices) {
   FALCON_CHECK(!outstanding_);
   FalconCheckpoint& shared = *rings_->checkpoint();

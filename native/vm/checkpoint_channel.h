@@ -14,7 +14,7 @@ struct Checkpoint {
   uint32_t status = FALCON_CHECKPOINT_FAILED;
   uint64_t device_bytes = 0;
   Nanoseconds pause = 0;
-  std::vector<uint64_t> pages;
+  std::vector<uint64_t> pages;                        // with the flags of the layout
   const std::byte* contents = nullptr;                // valid until the next request
   std::vector<uint64_t> deliver_heads, egress_tails;  // of each NIC
 };
@@ -28,6 +28,7 @@ class CheckpointChannel {
   [[nodiscard]] size_t capacity() const { return rings_ == nullptr ? 0 : rings_->staged_pages(); }
   [[nodiscard]] bool under_pressure() const;
   void SetStream(uint64_t stream);
+  void AllowZeroRanges(bool allowed);
 
   void Request(Nanoseconds wait, bool all_devices);
   [[nodiscard]] bool outstanding() const { return outstanding_; }

@@ -28,6 +28,8 @@
 #define FALCON_CHECKPOINT_PAGE_BYTES 4096u
 /* In a page number: it counts pages of the file that falcon-save-state would have written. */
 #define FALCON_CHECKPOINT_DEVICE_PAGE (1ULL << 63)
+/* In a page number: from this page on a disk is zero. The content starts with the count (u64). */
+#define FALCON_CHECKPOINT_ZERO_RANGE (1ULL << 62)
 
 /* Only FALCON_CHECKPOINT_TAKEN consumes the dirty log. */
 enum {
@@ -53,7 +55,8 @@ typedef struct FalconCheckpoint {
   uint64_t requested;
   uint32_t wait_us;     /* the checkpoint is taken when the guest is idle, or after this time */
   uint32_t all_devices; /* 0: only the device pages that differ from the last checkpoint taken */
-  uint64_t pad1[5];
+  uint64_t zero_ranges; /* 1: dirty holes of a disk may be reported as ranges */
+  uint64_t pad1[4];
 
   /* written by QEMU */
   uint64_t completed;

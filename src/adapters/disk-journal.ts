@@ -1,4 +1,5 @@
 /** Recovery from the redo journal of a passive backup's disks. native/pages/disk_journal.h writes it and defines its layout. */
+import { spawnSync } from 'node:child_process';
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
 import { dirname } from 'node:path';
 
@@ -7,17 +8,18 @@ import { FalconError, messageOf } from '../lib/errors.js';
 import { crc32c } from '../wire/crc32c.js';
 
 const magic = 0x314a4c46;
+const magicWithRanges = 0x324a4c46;
+const zerosBytes = 1024 * 1024;
 const checkedFrom = 8;
 const headerBytes = 16;
 const wordBytes = 8;
 const pageBytes = 4096;
 
-export interface PageWrite {
-  readonly offset: number;
-  readonly content: Uint8Array;
-}
+export type PageWrite = { readonly offset: number } & (
+  { readonly content: Uint8Array } | { readonly zeros: number }
+);
 
-/** The writes of one batch, for each disk that the VM had then. */
+/** The writes of one batch in their order, for each disk that the VM had then. */
 export type JournalRecord = readonly (readonly PageWrite[])[];
 
 /** null: no complete record, so the images are not torn. Errors: DISK_FAILED. */
@@ -29,13 +31,29 @@ export function readJournal(firstDisk: DiskPlace): JournalRecord | null {
 /** Idempotent, and durable when it returns. Errors: DISK_FAILED. */
 export function replayWrites(disk: DiskPlace, writes: readonly PageWrite[], beforeWrite: () => void): void {
   withFile(disk.path, 'r+', (file) => {
-    for (const { offset, content } of writes) {
+    for (const write of writes) {
       beforeWrite();
-      if (writeSync(file, content, 0, pageBytes, offset) !== pageBytes)
-        throw new FalconError('DISK_FAILED', `short write at byte ${offset}`);
+      if ('content' in write) writeWhole(file, write.content, write.offset);
+      else zero(file, write.offset, write.zeros, beforeWrite);
     }
     fsyncSync(file);
   });
+}
+
+function writeWhole(file: number, bytes: Uint8Array, offset: number): void {
+  if (writeSync(file, bytes, 0, bytes.length, offset) !== bytes.length)
+    throw new FalconError('DISK_FAILED', `short write at byte ${offset}`);
+}
+
+/** As a hole, where the file system can. */
+function zero(file: number, offset: number, bytes: number, beforeWrite: () => void): void {
+  const words = ['--punch-hole', '--offset', String(offset), '--length', String(bytes), '/proc/self/fd/3'];
+  if (spawnSync('fallocate', words, { stdio: ['ignore', 'ignore', 'ignore', file] }).status === 0) return;
+  const zeros = Buffer.alloc(zerosBytes);
+  for (let done = 0; done < bytes; done += zerosBytes) {
+    beforeWrite();
+    writeWhole(file, zeros.subarray(0, bytes - done), offset + done);
+  }
 }
 
 /** Durable when it returns. Any of the disks may once have been the first. Errors: DISK_FAILED. */
@@ -53,13 +71,24 @@ function journalOf({ beside }: DiskPlace): string {
 }
 
 function decode(bytes: Buffer): JournalRecord | null {
-  if (bytes.length < headerBytes || bytes.readUInt32LE(0) !== magic) return null;
+  if (bytes.length < headerBytes || ![magic, magicWithRanges].includes(bytes.readUInt32LE(0))) return null;
   const [disks, pages] = [bytes.readUInt32LE(8), bytes.readUInt32LE(12)];
-  const contentsAt = headerBytes + (disks + pages) * wordBytes;
+  const word = (index: number): number => Number(bytes.readBigUInt64LE(headerBytes + index * wordBytes));
+  const hasRanges = bytes.readUInt32LE(0) === magicWithRanges;
+  const rangesAt = disks + pages + Number(hasRanges);
+  if (headerBytes + rangesAt * wordBytes > bytes.length) return null;
+  const ranges = hasRanges ? word(rangesAt - 1) : 0;
+  const contentsAt = headerBytes + (rangesAt + 2 * ranges) * wordBytes;
   const end = contentsAt + pages * pageBytes;
   if (end > bytes.length || crc32c(bytes.subarray(checkedFrom, end)) !== bytes.readUInt32LE(4)) return null;
-  const word = (index: number): number => Number(bytes.readBigUInt64LE(headerBytes + index * wordBytes));
   const record = Array.from({ length: disks }, (): PageWrite[] => []);
+  for (let index = 0; index < ranges; index++) {
+    const [first, count] = [word(rangesAt + 2 * index), word(rangesAt + 2 * index + 1)];
+    for (let disk = 0, base = 0; disk < disks; base += word(disk++)) {
+      const [from, to] = [Math.max(first - base, 0), Math.min(first + count - base, word(disk))];
+      if (from < to) record[disk]!.push({ offset: from * pageBytes, zeros: (to - from) * pageBytes });
+    }
+  }
   for (let index = 0; index < pages; index++) {
     let page = word(disks + index);
     let disk = 0;

@@ -5,11 +5,13 @@
 
 #include <sys/syscall.h>
 
+#include <cstring>
 #include <filesystem>
 #include <fstream>
 #include <sstream>
 
 #include "check.h"
+#include "plane/standby_disks.h"
 
 namespace {
 
@@ -37,17 +39,22 @@ std::string Content(const std::string& path) {
 }
 
 DiskBatch GoldenBatch() {
-  DiskBatch batch{{256, 3, 255, 2}, {}};
+  DiskBatch batch{{256, 3, 255, 2}, {}, {}};
   for (uint8_t fill = 1; fill <= 4; ++fill)
     batch.contents.resize(fill * kPageBytes, std::byte{fill});
   return batch;
 }
 
-std::string GoldenRecord() {
-  const std::string text = Content("test/golden/disk-journal.hex");
+std::string GoldenHead(const std::string& name) {
+  const std::string text = Content("test/golden/" + name);
   std::string record;
   for (size_t at = text.find('\n') + 1; at + 1 < text.size(); at += 2)
     record += static_cast<char>(std::stoi(text.substr(at, 2), nullptr, 16));
+  return record;
+}
+
+std::string GoldenRecord() {
+  std::string record = GoldenHead("disk-journal.hex");
   for (char fill = 1; fill <= 4; ++fill) record.append(kPageBytes, fill);
   return record;
 }
@@ -108,6 +115,39 @@ TEST(each_step_is_durable_before_the_next_begins) {
   CHECK(calls == kCommitCalls);
   CHECK(host.images() == ImagesAfter());
   CHECK(!host.has_record());
+}
+
+TEST(a_range_is_durable_in_the_record_before_it_is_zeroed) {
+  const DiskBatch batch{{255}, std::vector(kPageBytes, std::byte{9}), {{250, 10}}};
+  for (const bool cut : {true, false}) {
+    Host host;
+    REQUIRE(host.Open().ok() && host.journal.Commit(GoldenBatch()).ok());
+    failing_call = cut ? calls.size() + kRecordCalls : 0;
+    CHECK(host.journal.Commit(batch).ok() != cut);
+    std::string images = ImagesAfter();
+    if (!cut)
+      images.replace(255 * kPageBytes, 2 * kPageBytes,
+                     std::string(kPageBytes, 9) + std::string(kPageBytes, 0));
+    CHECK(host.images() == images);
+    const std::string record = GoldenHead("disk-journal-ranges.hex") + std::string(kPageBytes, 9);
+    CHECK(Content(host.root + "/journal").starts_with(record) == cut);
+  }
+}
+
+TEST(epochs_of_one_batch_take_effect_in_their_order) {
+  Host host;
+  falcon::Aside aside{false};
+  falcon::TransferOptions session;
+  session.disks = {{host.root + "/a", "", kDiskBytes}, {host.root + "/b", "", kDiskBytes}};
+  session.journal_path = host.root + "/journal";
+  falcon::StandbyDisks disks(session, 100, &aside);
+  for (const uint64_t page : {9, 10, 11, 12}) std::memset(disks.Place(page, 1), 1, kPageBytes);
+  disks.Zero(std::vector<falcon::PageRun>{{10, 2}}, 1);
+  std::memset(disks.Place(11, 1), 2, kPageBytes);
+  while (!disks.closed()) REQUIRE(disks.Poll(true, true, 1).ok());
+  const std::string images = host.images();
+  const auto at = [&](size_t page) { return images[page * kPageBytes]; };
+  CHECK(at(9) == 1 && at(10) == 0 && at(11) == 2 && at(12) == 1);
 }
 
 TEST(a_failure_at_any_step_leaves_a_batch_boundary_or_the_record) {

@@ -56,6 +56,31 @@ TEST(a_backup_that_applies_every_epoch_equals_the_source) {
   }
 }
 
+TEST(ranges_lie_on_the_disks_and_ascend) {
+  const auto parses = [](std::initializer_list<falcon::PageRun> ranges) {
+    Bytes bytes(sizeof(EpochHeader));
+    for (const falcon::PageRun range : ranges) PageEncoder::AppendRange(range, &bytes);
+    ParsedEpoch parsed;
+    return Parses(&bytes, &parsed) && parsed.zeroed.size() == ranges.size();
+  };
+  CHECK(parses({{64, 100}, {164, 924}}));
+  CHECK(!parses({{63, 2}}) && !parses({{64, 1025}}) && !parses({{64, 0}}));
+  CHECK(!parses({{64, SIZE_MAX}}) && !parses({{100, 10}, {109, 1}}));
+}
+
+TEST(the_history_has_all_of_a_range) {
+  falcon::PlaneEvents events;
+  EpochHistory history(&events);
+  history.Begin(kShape);
+  history.Complete(HeaderOf(1, 1));
+  history.Written(falcon::PageRun{64 + 255, 258}, 2);
+  history.ReportExtents();
+  history.Complete(HeaderOf(1, 2));
+  CHECK(events.queue().front().bytes.size() == 3 * sizeof(uint32_t));
+  CHECK(history.unreported_pages() == 258);
+  CHECK(history.ChangedSince(1).value_or(PageSet()).Count() == size_t{6} * 64);
+}
+
 TEST(a_cached_page_costs_the_blocks_that_changed) {
   PageEncoder encoder(4);
   Bytes page(kPageBytes);

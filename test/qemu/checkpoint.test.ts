@@ -39,9 +39,13 @@ async function start(t: Test, options: TinyOptions = {}): Promise<Rig> {
   const image = join(temporaryDirectory(t), 'disk');
   writeFileSync(image, '');
   truncateSync(image, DISK_BYTES);
-  const file = { driver: 'blkdebug', image: { driver: 'file', filename: image } };
+  const file = {
+    driver: 'blkdebug',
+    discard: 'unmap',
+    image: { driver: 'file', discard: 'unmap', filename: image },
+  };
   const more = [
-    ...['-blockdev', JSON.stringify({ driver: 'raw', 'node-name': 'disk', file })],
+    ...['-blockdev', JSON.stringify({ driver: 'raw', 'node-name': 'disk', discard: 'unmap', file })],
     ...['-device', 'virtio-blk-pci,id=blk,drive=disk', ...(options.more ?? [])],
   ];
   const stream = await Stream.start(t, peer, CAPACITY);
@@ -161,6 +165,36 @@ for (const accelerator of ['tcg,thread=multi', 'tcg,thread=single', 'kvm'] as co
     t.same(await once(tiny.process, 'exit'), [0, null], 'a stalled QEMU can exit');
   });
 }
+
+void t.test('discards and zero writes are ranges, if falcond allows that', { skip }, async (t) => {
+  const { tiny, stream } = await start(t);
+  const diskPages = DISK_BYTES / PAGE_BYTES;
+  await writeDisk(tiny, 10);
+  await diskIo(tiny, `discard 0 ${DISK_BYTES}`);
+  t.equal((await stream.take()).status, 'too large');
+
+  stream.set('zeroRanges', 1);
+  await writeDisk(tiny, 100);
+  const taken = await stream.take();
+  t.same(taken.ranges, [
+    [DISK_PAGE, 100],
+    [DISK_PAGE + 164, diskPages - 164],
+  ]);
+  t.same(
+    others(taken),
+    Array.from({ length: 64 }, (_, i) => DISK_PAGE + 100 + i),
+    'data goes in steps of 64 pages',
+  );
+  t.same(
+    [100, 101].map((page) => taken.pages.get(DISK_PAGE + page)?.[0]),
+    [7, 0],
+  );
+
+  await diskIo(tiny, `write -z -u ${64 * PAGE_BYTES} ${128 * PAGE_BYTES}`);
+  const next = await stream.take();
+  t.same([next.ranges, others(next)], [[[DISK_PAGE + 64, 128]], []]);
+  t.same((await stream.take()).ranges, [], 'a range is reported once');
+});
 
 void t.test('a request that is refused consumes nothing', { skip }, async (t) => {
   const { tiny, stream, image } = await start(t);

@@ -12,6 +12,7 @@ import { PAGE_BYTES } from './tiny.js';
 const TOTAL_BYTES_AT = 16;
 const CHECKPOINT_AT = 1024;
 const DEVICE_PAGE = 1n << 63n;
+const ZERO_RANGE = 1n << 62n;
 const ANSWER_MS = 60_000;
 /** A request that waits so long is answered only if the guest is idle, stalled or stopped. */
 export const FOREVER_US = 3_600_000_000;
@@ -25,6 +26,7 @@ const fields = {
   requested: [72, 8],
   waitUs: [80, 4],
   allDevices: [84, 4],
+  zeroRanges: [88, 8],
   completed: [128, 8],
   version: [136, 4],
   status: [140, 4],
@@ -44,6 +46,7 @@ export interface Checkpoint {
   /** Of RAM and disks, by number. */
   readonly pages: ReadonlyMap<number, Buffer>;
   readonly devicePages: number;
+  readonly ranges: readonly (readonly [first: number, count: number])[];
 }
 
 interface Request {
@@ -124,6 +127,7 @@ export class Stream {
     const numbers = this.read(this.get('numbersOffset'), count * 8);
     const contents = this.read(this.get('pagesOffset'), count * PAGE_BYTES);
     const pages = new Map<number, Buffer>();
+    const ranges: [number, number][] = [];
     const seen = new Set<bigint>();
     this.devices = Buffer.concat([this.devices], this.get('deviceBytes'));
     for (let i = 0; i < count; i++) {
@@ -131,10 +135,17 @@ export class Stream {
       const page = contents.subarray(i * PAGE_BYTES, (i + 1) * PAGE_BYTES);
       if (seen.has(number)) throw new Error(`page ${number} is staged twice`);
       seen.add(number);
-      if (number < DEVICE_PAGE) pages.set(Number(number), page);
+      if (number < ZERO_RANGE) pages.set(Number(number), page);
+      else if (number < DEVICE_PAGE)
+        ranges.push([Number(number - ZERO_RANGE), Number(page.readBigUInt64LE())]);
       else page.copy(this.devices, Number(number - DEVICE_PAGE) * PAGE_BYTES);
     }
-    return { status: statuses[this.get('status')], pages, devicePages: count - pages.size };
+    return {
+      status: statuses[this.get('status')],
+      pages,
+      ranges,
+      devicePages: count - pages.size - ranges.length,
+    };
   }
 
   async take(request: Request = {}): Promise<Checkpoint> {

@@ -89,6 +89,21 @@ for (const [name, bytes] of Object.entries(incomplete)) {
   });
 }
 
+void t.test('zero ranges are replayed before the pages, across disks', async (t) => {
+  const text = fs.readFileSync(join(repositoryRoot, 'test/golden/disk-journal-ranges.hex'), 'utf8');
+  const ranges = Buffer.concat([Buffer.from(text.split('\n')[1]!, 'hex'), Buffer.alloc(pageBytes, 9)]);
+  const cut = cutHost(t, ranges.subarray(0, 44), 4);
+  t.same([cut.start().note.content, cut.holds(4)], ['whole', true], 'not from a record that is cut');
+
+  const host = cutHost(t, ranges, 4);
+  t.equal(host.start().note.content, 'whole');
+  const images = Buffer.concat(['a', 'b'].map((name) => fs.readFileSync(host.file(name))));
+  t.same(
+    [2, 3, 255, 256].map((page) => images[page * pageBytes]),
+    [4, 2, 9, 0],
+  );
+});
+
 for (let written = 0; written <= pages.length; written++) {
   void t.test(`a batch that was cut after ${written} pages is completed`, async (t) => {
     const host = cutHost(t, Buffer.concat([record, Buffer.from('the rest of a longer record')]), written);

@@ -67,10 +67,15 @@ static void end_pressure(void)
     falcon_vcpus_release(FALCON_HOLD_PRESSURE);
 }
 
+static uint64_t gather(void)
+{
+    return falcon_epoch_gather(qatomic_read(&stream.shared->zero_ranges));
+}
+
 static void look_for_pressure(void)
 {
     uint64_t capacity = stream.conn->staging.capacity;
-    uint64_t pages = falcon_epoch_gather();
+    uint64_t pages = gather();
 
     if (pages >= capacity / STALL_DIVISOR) {
         stream.stalled = true;
@@ -180,7 +185,7 @@ static int64_t save_devices(Error **errp)
 static uint32_t stage(Error **errp)
 {
     const FalconStaging *staging = &stream.conn->staging;
-    uint64_t pages = falcon_epoch_gather();
+    uint64_t pages = gather();
     int64_t device_pages = save_devices(errp);
 
     if (device_pages < 0) {

@@ -53,8 +53,11 @@ void falcon_vcpus_watch(bool enable);
 void falcon_epoch_forget(void);
 void falcon_epoch_add(const uint64_t *bitmap, size_t words);
 
-/* Add what the dirty log has, without consuming it.  Returns the total. */
-uint64_t falcon_epoch_gather(void);
+/*
+ * Add what the dirty log has, without consuming it.  Returns how many pages of
+ * the staging area that takes.  With @zero_ranges a hole of a disk takes one.
+ */
+uint64_t falcon_epoch_gather(bool zero_ranges);
 
 /* Copy the gathered pages.  Returns false if a disk cannot be read. */
 bool falcon_epoch_stage(uint64_t *numbers, uint8_t *pages);
@@ -64,7 +67,14 @@ void falcon_epoch_end(size_t hot_max);
 
 /* falcon-disk.c; @base is the number of the first disk's first page */
 
+typedef struct FalconRange {
+    uint64_t first;
+    uint64_t count;
+} FalconRange;
+
 void falcon_disks_gather(HBitmap *pages, uint64_t base);
+/* Append the long runs of @pages that are holes to @holes, in their order. */
+void falcon_disks_find_holes(const HBitmap *pages, uint64_t base, GArray *holes);
 bool falcon_disks_read(const uint64_t *numbers, size_t count, uint64_t base,
                        uint8_t *pages);
 void falcon_disks_clean(void);

@@ -21,7 +21,7 @@
 #include "block/dirty-bitmap.h"
 #include "net/falcon-compat.h"
 #include "qapi/error.h"
-#include "qemu/bitops.h"
+#include "qemu/bitmap.h"
 #include "qemu/main-loop.h"
 #include "qemu/notify.h"
 #include "system/runstate.h"
@@ -32,12 +32,17 @@
 
 #define PAGE_BYTES 4096
 #define WORD_BYTES (64 * PAGE_BYTES)
+/* A shorter hole is not worth a system call. */
+#define HOLE_PAGES 64
 
 typedef struct Disk {
     BlockDriverState *bs;
     BdrvDirtyBitmap *log;
     size_t words;
 } Disk;
+
+/* The report has the layout of QEMU's bitmaps only on such a host. */
+QEMU_BUILD_BUG_ON(HOST_BIG_ENDIAN || HOST_LONG_BITS != 64);
 
 static GArray *disks;
 static bool written_outside;
@@ -133,11 +138,9 @@ static uint64_t take_disk(const Disk *disk, uint64_t *bitmap)
 
     while (from < end && bdrv_dirty_bitmap_next_dirty_area(disk->log, from, end,
                                                            end, &from, &bytes)) {
-        size_t page = from / PAGE_BYTES;
-
-        for (; (int64_t)page * PAGE_BYTES < from + bytes; page++, pages++) {
-            bitmap[page / 64] |= cpu_to_le64(BIT_ULL(page % 64));
-        }
+        bitmap_set((unsigned long *)bitmap, from / PAGE_BYTES,
+                   bytes / PAGE_BYTES);
+        pages += bytes / PAGE_BYTES;
         from += bytes;
     }
     bdrv_clear_dirty_bitmap(disk->log, NULL);
@@ -216,7 +219,7 @@ void falcon_disks_clean(void)
 }
 
 /* Past the block layer, which would use a thread and poll the event loop. */
-static bool read_image(const Disk *disk, uint8_t *to, size_t bytes, off_t at)
+static int image_fd(const Disk *disk)
 {
     BlockDriverState *bs = disk->bs;
 
@@ -224,7 +227,51 @@ static bool read_image(const Disk *disk, uint8_t *to, size_t bytes, off_t at)
            (bs->drv->is_filter || !strcmp(bs->drv->format_name, "raw"))) {
         bs = bs->file->bs;
     }
-    return TEMP_FAILURE_RETRY(pread(bdrv_posix_fd(bs), to, bytes, at)) == bytes;
+    return bdrv_posix_fd(bs);
+}
+
+static bool read_image(const Disk *disk, uint8_t *to, size_t bytes, off_t at)
+{
+    return TEMP_FAILURE_RETRY(pread(image_fd(disk), to, bytes, at)) == bytes;
+}
+
+/*
+ * Among the pages from @page to @end.  SEEK_HOLE would walk all the data up to
+ * the next hole, so data is sampled instead.  A block device has no holes.
+ */
+static void find_holes(const Disk *disk, uint64_t base, uint64_t page,
+                       uint64_t end, GArray *holes)
+{
+    while (page + HOLE_PAGES <= end) {
+        off_t data = lseek(image_fd(disk), (page - base) * PAGE_BYTES, SEEK_DATA);
+        FalconRange hole = { .first = page };
+
+        if (data < 0 && errno != ENXIO) {
+            return;
+        }
+        hole.count = (data < 0 ? end : MIN(end, base + data / PAGE_BYTES)) - page;
+        if (hole.count >= HOLE_PAGES) {
+            g_array_append_val(holes, hole);
+        }
+        page += MAX(hole.count, HOLE_PAGES);
+    }
+}
+
+void falcon_disks_find_holes(const HBitmap *pages, uint64_t base, GArray *holes)
+{
+    guint i;
+
+    for (i = 0; disks && i < disks->len; i++) {
+        const Disk *disk = &g_array_index(disks, Disk, i);
+        int64_t end = base + disk->words * 64;
+        int64_t first = base, count = 0;
+
+        while (hbitmap_next_dirty_area(pages, first + count, end, INT64_MAX,
+                                       &first, &count)) {
+            find_holes(disk, base, first, first + count, holes);
+        }
+        base = end;
+    }
 }
 
 bool falcon_disks_read(const uint64_t *numbers, size_t count, uint64_t base,

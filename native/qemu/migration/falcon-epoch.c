@@ -34,6 +34,8 @@ static struct {
     RAMBlock *ram;
     uint64_t ram_pages;
     HBitmap *pages;
+    /* Those of the pages that go as ranges: FalconRange, in ascending order. */
+    GArray *holes;
     /* A private copy of the staged numbers, in ascending order. */
     uint64_t *staged;
     size_t staged_count;
@@ -47,6 +49,9 @@ void falcon_epoch_forget(void)
 
 static void prepare(void)
 {
+    if (!epoch.holes) {
+        epoch.holes = g_array_new(false, false, sizeof(FalconRange));
+    }
     if (!epoch.pages) {
         epoch.ram = falcon_main_ram(&error_abort);
         epoch.ram_pages = epoch.ram->used_length >> TARGET_PAGE_BITS;
@@ -107,27 +112,65 @@ static void gather_ram(void)
     }
 }
 
-uint64_t falcon_epoch_gather(void)
+static const FalconRange *hole_at(size_t index)
+{
+    return &g_array_index(epoch.holes, FalconRange, index);
+}
+
+static uint64_t count_outside_holes(void)
+{
+    uint64_t count = hbitmap_count(epoch.pages);
+    size_t i;
+
+    for (i = 0; i < epoch.holes->len; i++) {
+        count -= hole_at(i)->count;
+    }
+    return count;
+}
+
+uint64_t falcon_epoch_gather(bool zero_ranges)
 {
     prepare();
     falcon_dirty_log_sync();
     gather_ram();
     falcon_disks_gather(epoch.pages, epoch.ram_pages);
-    return hbitmap_count(epoch.pages);
+    g_array_set_size(epoch.holes, 0);
+    if (zero_ranges) {
+        falcon_disks_find_holes(epoch.pages, epoch.ram_pages, epoch.holes);
+    }
+    return count_outside_holes() + epoch.holes->len;
 }
 
 static void list_pages(void)
 {
     HBitmapIter iter;
-    size_t i;
+    size_t hole = 0;
+    size_t i = 0;
 
-    epoch.staged_count = hbitmap_count(epoch.pages);
+    epoch.staged_count = count_outside_holes();
     epoch.staged = g_renew(uint64_t, epoch.staged, epoch.staged_count + 1);
     epoch.staged_ram = 0;
     hbitmap_iter_init(&iter, epoch.pages, 0);
-    for (i = 0; i < epoch.staged_count; i++) {
-        epoch.staged[i] = hbitmap_iter_next(&iter);
-        epoch.staged_ram += epoch.staged[i] < epoch.ram_pages;
+    while (i < epoch.staged_count) {
+        uint64_t page = hbitmap_iter_next(&iter);
+
+        if (hole < epoch.holes->len && page == hole_at(hole)->first) {
+            /* A page is still to come, so the hole ends inside the bitmap. */
+            hbitmap_iter_init(&iter, epoch.pages, page + hole_at(hole++)->count);
+            continue;
+        }
+        epoch.staged[i++] = page;
+        epoch.staged_ram += page < epoch.ram_pages;
+    }
+}
+
+static void stage_holes(uint64_t *numbers, uint8_t *pages)
+{
+    size_t i;
+
+    for (i = 0; i < epoch.holes->len; i++) {
+        numbers[i] = hole_at(i)->first | FALCON_CHECKPOINT_ZERO_RANGE;
+        stq_le_p(pages + i * TARGET_PAGE_SIZE, hole_at(i)->count);
     }
 }
 
@@ -154,6 +197,8 @@ bool falcon_epoch_stage(uint64_t *numbers, uint8_t *pages)
 
     list_pages();
     memcpy(numbers, epoch.staged, epoch.staged_count * sizeof(*numbers));
+    stage_holes(numbers + epoch.staged_count,
+                pages + epoch.staged_count * TARGET_PAGE_SIZE);
     for (i = 0; i < epoch.staged_ram; i++, pages += TARGET_PAGE_SIZE) {
         copy_page(pages, staged_source(i),
                   staged_source(MIN(i + 1, epoch.staged_ram - 1)));
@@ -178,6 +223,9 @@ void falcon_epoch_end(size_t hot_max)
             hbitmap_reset(epoch.pages, ROUND_DOWN(page, BITS_PER_LONG),
                           BITS_PER_LONG);
         }
+    }
+    for (i = 0; i < epoch.holes->len; i++) {
+        hbitmap_reset(epoch.pages, hole_at(i)->first, hole_at(i)->count);
     }
     falcon_disks_clean();
     if (kvm_enabled()) {
