@@ -10,6 +10,35 @@
 #include "plane/transfer_parts.h"
 
 namespace falcon {
+namespace {
+
+// Fewer holes are compared: asking for the target's makes it walk its images.
+constexpr size_t kHolesWorthAsking = 16;
+
+std::vector<PageSet> NoWindows(const std::vector<DiskPlace>& places) {
+  std::vector<PageSet> none;
+  none.reserve(places.size());
+  for (const DiskPlace& place : places) none.emplace_back(Windows(place.bytes / kPageBytes));
+  return none;
+}
+
+size_t CountOf(const std::vector<PageSet>& disks) {
+  size_t count = 0;
+  for (const PageSet& windows : disks) count += windows.Count();
+  return count;
+}
+
+Status LoadWindows(std::span<const std::byte> answer, std::vector<PageSet>* disks) {
+  for (PageSet& windows : *disks) {
+    const size_t bytes = windows.SavedBytes();
+    if (answer.size() < bytes || !windows.Load(answer.first(bytes)).ok())
+      return {"SYNC_PEER", "the list of changed parts of disks is malformed"};
+    answer = answer.subspan(bytes);
+  }
+  return Ok();
+}
+
+}  // namespace
 
 size_t DiskAnswerBytes(const std::vector<DiskPlace>& places) {
   size_t windows = 0;
@@ -29,7 +58,8 @@ DiskSource::DiskSource(const DiskSession& session, std::vector<DiskPlace> places
     : session_(session),
       places_(std::move(places)),
       hasher_(session.key),
-      pending_(NoPages(places_)) {}
+      pending_(NoPages(places_)),
+      sent_(NoWindows(places_)) {}
 
 Status DiskSource::Open() { return OpenImages(places_, &disks_); }
 
@@ -61,8 +91,7 @@ void DiskSource::Begin(RoundPages which, const TransferBase* since, size_t first
   still_ = still;
   figures_ = {};
   disk_ = window_ = 0;
-  windows_.clear();
-  for (const PageSet& disk : pages_) windows_.emplace_back(Windows(disk.pages()));
+  windows_ = holes_ = NoWindows(places_);
   // Even if there is nothing to look for: what was written last may not have left yet.
   step_ = Phase::kUsed;
   aside_does_ = session_.aside->Do([this, all] { failure_ = all ? FindUsed() : Ok(); }, !all);
@@ -78,8 +107,9 @@ Status DiskSource::FindUsed() {
   return Ok();
 }
 
-void DiskSource::Ask(InboxKind kind, std::span<const std::byte> content, Phase next) {
-  const DiskRecord record{disk_, window_, static_cast<uint32_t>(adds_), still_ ? 1U : 0U};
+void DiskSource::Ask(InboxKind kind, std::span<const std::byte> content, Phase next,
+                     DiskAdds adds) {
+  const DiskRecord record{disk_, window_, static_cast<uint32_t>(adds), still_ ? 1U : 0U};
   const auto head = std::as_bytes(std::span(&record, 1));
   std::vector<std::byte> question = session_.writer->TakeBuffer();
   question.assign(head.begin(), head.end());
@@ -88,18 +118,62 @@ void DiskSource::Ask(InboxKind kind, std::span<const std::byte> content, Phase n
   step_ = next;
 }
 
-void DiskSource::AskForChanges() {
+void DiskSource::AskForWindows(DiskAdds adds, Phase next) {
   window_ = kWhichWindows;
-  Ask(InboxKind::kDiskAsk, {}, Phase::kChanges);
+  Ask(InboxKind::kDiskAsk, {}, next, adds);
+}
+
+// Both sides' changes are known. A discard counts as one, however little of its range had data.
+void DiskSource::BeginWindows() {
+  for (size_t disk = 0; disk < pages_.size(); ++disk) windows_[disk].Unite(WindowsOf(pages_[disk]));
+  if (!compares_ && CountOf(windows_) >= kHolesWorthAsking) {
+    step_ = Phase::kHoles;
+    aside_does_ = session_.aside->Do([this] { FindHoles(); });
+    return;
+  }
+  size_t from = compares_ ? from_ : 0;
+  for (; disk_ < pages_.size() && from >= Windows(pages_[disk_].pages()); ++disk_)
+    from -= Windows(pages_[disk_].pages());
+  window_ = static_cast<uint32_t>(from);
+  NextWindow();
+}
+
+// Aside. What the guest writes into a hole meanwhile is noted for the next sweep.
+void DiskSource::FindHoles() {
+  for (size_t disk = 0; disk < disks_.size(); ++disk) {
+    const DiskImage& image = disks_[disk];
+    size_t used = 0;
+    for (size_t window = windows_[disk].Next(0); window < windows_[disk].pages();
+         window = windows_[disk].Next(window + 1)) {
+      const size_t first = window * kWindowPages;
+      if (used <= first) used = image.NextUsed(first);
+      if (used >= std::min(first + kWindowPages, image.pages())) holes_[disk].Set(window);
+    }
+    holes_[disk].Subtract(sent_[disk]);
+  }
+}
+
+void DiskSource::AfterHoles() {
+  if (CountOf(holes_) >= kHolesWorthAsking)
+    return AskForWindows(DiskAdds::kUsed, Phase::kTheirUsed);
+  window_ = 0;
+  NextWindow();
+}
+
+Status DiskSource::SkipHoles(std::span<const std::byte> answer) {
+  std::vector<PageSet> used = NoWindows(places_);
+  if (Status s = LoadWindows(answer, &used); !s.ok()) return s;
+  for (size_t disk = 0; disk < holes_.size(); ++disk) {
+    holes_[disk].Subtract(used[disk]);
+    windows_[disk].Subtract(holes_[disk]);
+  }
+  return Ok();
 }
 
 // Asks for the next window in which either side has changed something.
 void DiskSource::NextWindow() {
   for (; disk_ < pages_.size(); ++disk_, window_ = 0) {
-    const PageSet& pages = pages_[disk_];
-    const size_t page = pages.Next(size_t{window_} * kWindowPages);
-    size_t next = windows_[disk_].Next(window_);
-    if (page < pages.pages()) next = std::min(next, page / kWindowPages);
+    const size_t next = windows_[disk_].Next(window_);
     if (next >= windows_[disk_].pages()) continue;
     window_ = static_cast<uint32_t>(next);
     if (compares_ && compared_++ == kComparedMost) {
@@ -109,7 +183,7 @@ void DiskSource::NextWindow() {
     }
     std::vector<std::byte> set;
     AppendSet(&set, InWindow(pages_[disk_], window_));
-    return Ask(InboxKind::kDiskAsk, set, Phase::kDigests);
+    return Ask(InboxKind::kDiskAsk, set, Phase::kDigests, adds_);
   }
   adds_ = DiskAdds::kNothing;
   step_ = Phase::kIdle;
@@ -135,7 +209,8 @@ Status DiskSource::Step(size_t max_bytes, int* done) {
   }
   // The buffer of a question is needed for the next.
   if (!session_.writer->idle()) return Ok();
-  if (step_ == Phase::kUsed || step_ == Phase::kCompare || step_ == Phase::kForce) {
+  if (step_ == Phase::kUsed || step_ == Phase::kHoles || step_ == Phase::kCompare ||
+      step_ == Phase::kForce) {
     if (!aside_does_.done()) return Ok();
     ++*done;
     if (!failure_.ok()) return failure_;
@@ -144,11 +219,16 @@ Status DiskSource::Step(size_t max_bytes, int* done) {
       return Ok();
     }
     if (step_ == Phase::kUsed && adds_ != DiskAdds::kNothing) {
-      AskForChanges();
-    } else if (step_ == Phase::kCompare && !packed_.empty()) {
-      Ask(InboxKind::kDiskPages, packed_, Phase::kWritten);
+      AskForWindows(adds_, Phase::kChanges);
+    } else if (step_ == Phase::kUsed) {
+      BeginWindows();
+    } else if (step_ == Phase::kHoles) {
+      AfterHoles();
+    } else if (!packed_.empty()) {
+      sent_[disk_].Set(window_);
+      Ask(InboxKind::kDiskPages, packed_, Phase::kWritten, adds_);
     } else {
-      if (step_ == Phase::kCompare) ++window_;
+      ++window_;
       NextWindow();
     }
     return running() ? session_.writer->Step(max_bytes, done) : Ok();
@@ -165,15 +245,16 @@ Status DiskSource::Step(size_t max_bytes, int* done) {
     return Ok();
   }
   if (step_ == Phase::kChanges) {
-    if (Status s = TakeChanges(*answer); !s.ok()) return s;
-    size_t from = compares_ ? from_ : 0;
-    for (; disk_ < pages_.size() && from >= Windows(pages_[disk_].pages()); ++disk_)
-      from -= Windows(pages_[disk_].pages());
-    window_ = static_cast<uint32_t>(from);
+    if (Status s = LoadWindows(*answer, &windows_); !s.ok()) return s;
+    BeginWindows();
+  } else if (step_ == Phase::kTheirUsed) {
+    if (Status s = SkipHoles(*answer); !s.ok()) return s;
+    window_ = 0;
+    NextWindow();
   } else {
     ++window_;
+    NextWindow();
   }
-  NextWindow();
   return running() ? session_.writer->Step(max_bytes, done) : Ok();
 }
 
@@ -192,16 +273,6 @@ void DiskSource::AddFigures(RoundFigures* figures) const {
   figures->equal += figures_.equal;
   figures->sent += figures_.sent;
   figures->bytes += figures_.bytes;
-}
-
-Status DiskSource::TakeChanges(std::span<const std::byte> answer) {
-  for (PageSet& windows : windows_) {
-    const size_t bytes = windows.SavedBytes();
-    if (answer.size() < bytes || !windows.Load(answer.first(bytes)).ok())
-      return {"SYNC_PEER", "the list of changed parts of disks is malformed"};
-    answer = answer.subspan(bytes);
-  }
-  return Ok();
 }
 
 // Aside. The target may have added pages that it has changed itself.

@@ -2,9 +2,9 @@
 // and those that differ go over, compressed.
 //
 // The source asks, the target answers; neither looks at a window in which neither has changed
-// anything. What waits for a disk is done aside. One sweep over all disks is a part of each round
-// of a state transfer: sweeps repeat while the source's guest runs, and the last is made with both
-// guests standing still.
+// anything, or that is a hole on both sides. What waits for a disk is done aside. One sweep over
+// all disks is a part of each round of a state transfer: sweeps repeat while the source's guest
+// runs, and the last is made with both guests standing still.
 #pragma once
 
 #include <array>
@@ -101,14 +101,27 @@ class DiskSource {
   [[nodiscard]] std::array<uint64_t, kTransferNumbers> differing() const;
 
  private:
-  enum class Phase : uint8_t { kIdle, kUsed, kChanges, kDigests, kCompare, kWritten, kForce };
+  enum class Phase : uint8_t {
+    kIdle,
+    kUsed,
+    kChanges,
+    kHoles,
+    kTheirUsed,
+    kDigests,
+    kCompare,
+    kWritten,
+    kForce
+  };
 
-  void Ask(InboxKind kind, std::span<const std::byte> content, Phase next);
-  void AskForChanges();
+  void Ask(InboxKind kind, std::span<const std::byte> content, Phase next, DiskAdds adds);
+  void AskForWindows(DiskAdds adds, Phase next);
+  void BeginWindows();
+  void FindHoles();
+  void AfterHoles();
+  Status SkipHoles(std::span<const std::byte> answer);
   void NextWindow();
   Status FindUsed();
   Status ForceAll();
-  Status TakeChanges(std::span<const std::byte> answer);
   Status Compare(std::span<const std::byte> answer);
 
   DiskSession session_;
@@ -124,7 +137,9 @@ class DiskSource {
   std::vector<PageSet> differing_;  // none: nothing was compared
   std::vector<PageSet> pending_;    // for the next sweep
   std::vector<PageSet> pages_;      // of the sweep that runs
-  std::vector<PageSet> windows_;    // in which the target has changed something
+  std::vector<PageSet> windows_;    // in which either side has changed something
+  std::vector<PageSet> holes_;      // those of them that are holes here
+  std::vector<PageSet> sent_;       // windows that the target may have staged pages of
   uint32_t disk_ = 0;
   uint32_t window_ = 0;  // that is looked at
   size_t from_ = 0, next_ = 0;

@@ -171,13 +171,8 @@ Status DiskTarget::ListWindows(DiskAdds adds) {
   for (size_t disk = 0; disk < images_.size() && adds == DiskAdds::kUsed; ++disk) {
     if (Status s = images_[disk].UsedPages(&in_use_[disk]); !s.ok()) return s;
   }
-  for (const PageSet& pages : adds == DiskAdds::kUsed ? in_use_ : changed_) {
-    PageSet windows(Windows(pages.pages()));
-    for (size_t page = pages.Next(0); page < pages.pages();
-         page = pages.Next((page / kWindowPages + 1) * kWindowPages))
-      windows.Set(page / kWindowPages);
-    AppendSet(&answer_, windows);
-  }
+  for (const PageSet& pages : adds == DiskAdds::kUsed ? in_use_ : changed_)
+    AppendSet(&answer_, WindowsOf(pages));
   return Ok();
 }
 

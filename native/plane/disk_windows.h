@@ -18,6 +18,14 @@ inline constexpr size_t kSetBytes = kWindowPages / 8;
 
 inline size_t Windows(size_t pages) { return (pages + kWindowPages - 1) / kWindowPages; }
 
+inline PageSet WindowsOf(const PageSet& pages) {
+  PageSet windows(Windows(pages.pages()));
+  for (size_t page = pages.Next(0); page < pages.pages();
+       page = pages.Next((page / kWindowPages + 1) * kWindowPages))
+    windows.Set(page / kWindowPages);
+  return windows;
+}
+
 // What of a disk's set is in a window, as pages of the window.
 inline PageSet InWindow(const PageSet& pages, size_t window) {
   PageSet found(kWindowPages);

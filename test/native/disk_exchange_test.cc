@@ -29,15 +29,15 @@ constexpr size_t kRamPages = 128;
 const std::vector<size_t> kDiskPages = {3 * kWindowPages + 64, 64};
 
 struct Pair {
-  Pair() {
+  explicit Pair(std::vector<size_t> sizes = kDiskPages) : disk_pages(std::move(sizes)) {
     char name[] = "/dev/shm/falcon-disks-XXXXXX";
     CHECK(mkdtemp(name) != nullptr);
     directory = name;
     for (const char* side : {"source", "target"}) {
-      for (size_t disk = 0; disk < kDiskPages.size(); ++disk) {
+      for (size_t disk = 0; disk < disk_pages.size(); ++disk) {
         const std::string path = Path(side, disk);
         const int fd = open(path.c_str(), O_RDWR | O_CREAT, 0600);
-        CHECK(fd >= 0 && ftruncate(fd, static_cast<off_t>(kDiskPages[disk] * kPageBytes)) == 0);
+        CHECK(fd >= 0 && ftruncate(fd, static_cast<off_t>(disk_pages[disk] * kPageBytes)) == 0);
         close(fd);
         CHECK(DiskImage::Open(path, &(side[0] == 's' ? sources : targets)[disk]).ok());
         used.push_back(path);
@@ -63,7 +63,7 @@ struct Pair {
       const auto peer = static_cast<falcon::PeerId>(1 - member);
       writers[member] = std::make_unique<falcon::InboxWriter>(fabrics[member].get(), peer, 1);
     }
-    for (const size_t pages : kDiskPages) {
+    for (const size_t pages : disk_pages) {
       changed.emplace_back(pages);
       target_changed.emplace_back(pages);
     }
@@ -89,8 +89,8 @@ struct Pair {
   }
 
   [[nodiscard]] bool Equal() const {
-    for (size_t disk = 0; disk < kDiskPages.size(); ++disk) {
-      std::vector<std::byte> ours(kDiskPages[disk] * kPageBytes), theirs(ours.size());
+    for (size_t disk = 0; disk < disk_pages.size(); ++disk) {
+      std::vector<std::byte> ours(disk_pages[disk] * kPageBytes), theirs(ours.size());
       CHECK(sources[disk].Read(0, ours).ok() && targets[disk].Read(0, theirs).ok());
       if (ours != theirs) return false;
     }
@@ -99,15 +99,15 @@ struct Pair {
 
   [[nodiscard]] std::vector<falcon::DiskPlace> Places(const std::string& side, bool keep) const {
     std::vector<falcon::DiskPlace> places;
-    for (size_t disk = 0; disk < kDiskPages.size(); ++disk)
+    for (size_t disk = 0; disk < disk_pages.size(); ++disk)
       places.push_back(
-          {Path(side, disk), keep ? Path("beside", disk) : "", kDiskPages[disk] * kPageBytes});
+          {Path(side, disk), keep ? Path("beside", disk) : "", disk_pages[disk] * kPageBytes});
     return places;
   }
 
   // As QEMU tells of them: behind `kRamPages` of memory.
-  static PageSet Guest(const std::vector<PageSet>& disks) {
-    PageSet guest(kRamPages + kDiskPages[0] + kDiskPages[1]);
+  [[nodiscard]] PageSet Guest(const std::vector<PageSet>& disks) const {
+    PageSet guest(kRamPages + disk_pages[0] + disk_pages[1]);
     size_t first = kRamPages;
     for (const PageSet& disk : disks) {
       for (size_t page = disk.Next(0); page < disk.pages(); page = disk.Next(page + 1))
@@ -151,9 +151,10 @@ struct Pair {
     for (bool done = false; !done;) CHECK(target->Apply(&done).ok());
   }
 
+  std::vector<size_t> disk_pages;
   std::string directory;
   std::vector<std::string> used;
-  std::vector<DiskImage> sources{kDiskPages.size()}, targets{kDiskPages.size()};
+  std::vector<DiskImage> sources{disk_pages.size()}, targets{disk_pages.size()};
   std::vector<PageSet> changed, target_changed;
   falcon::SimNetwork network{{.lazy_completions = true}};
   std::unique_ptr<falcon::Fabric> fabrics[2];
@@ -200,6 +201,22 @@ TEST(a_disk_that_is_kept_changes_when_all_is_there) {
   CHECK(!pair.Equal());
   pair.Apply();
   CHECK(pair.Equal());
+}
+
+TEST(holes_on_both_sides_are_not_compared) {
+  for (const bool keep : {false, true}) {
+    Pair pair({40 * kWindowPages, 64});
+    pair.Write(pair.sources, 0, 3 * kWindowPages, 1);
+    pair.Write(pair.targets, 0, 20 * kWindowPages, 2);
+    pair.target_changed[0] = PageSet(40 * kWindowPages);
+    pair.changed[0].SetAll();
+    REQUIRE(pair.Open(keep).ok() && pair.Sweep().ok());
+    CHECK(pair.Figures().pages == 2 * kWindowPages && pair.Figures().sent == 2);
+    // What has been staged is no data of the target's image yet, and must be zeroed too.
+    REQUIRE(pair.sources[0].Zero({0, 40 * kWindowPages}).ok() && pair.Sweep().ok());
+    pair.Apply();
+    CHECK(pair.Equal());
+  }
 }
 
 TEST(staged_pages_go_through_the_journal_only_if_it_has_room) {
