@@ -85,6 +85,9 @@ Napi::Object FlowObject(Napi::Env env, const FlowCounters& f) {
   Put(o, "flowsOpened", f.flows_opened);
   Put(o, "flowsClosed", f.flows_closed);
   Put(o, "evictedHalfOpen", f.evicted_half_open);
+  Put(o, "passed", f.passed);
+  Put(o, "stations", f.stations);
+  Put(o, "stationsEvicted", f.stations_evicted);
   Put(o, "refusedFull", f.refused_full);
   Put(o, "maxFlows", f.max_flows);
   Put(o, "maxHalfOpen", f.max_half_open);
@@ -220,6 +223,11 @@ PlaneOptions ReadPlaneOptions(const Napi::Object& from) {
       o.release_of_ports.emplace_back(static_cast<uint16_t>(at(i)),
                                       static_cast<ReleaseMode>(at(i + 1)));
   }
+  for (const auto& [port, release] : o.release_of_ports) {
+    if (release == ReleaseMode::kImmediate) o.flows.immediate_ports.push_back(port);
+  }
+  o.flows.passes_all = from.Has("passesAll") && Flag(from, "passesAll");
+  o.flows.lan_floods = o.keep_unproposed;
   if (from.Has("watchedPort"))
     o.flows.watched_port = static_cast<uint16_t>(Number(from, "watchedPort"));
   if (from.Has("flowsMax")) {
@@ -247,6 +255,11 @@ PlaneOptions ReadPlaneOptions(const Napi::Object& from) {
       o.announced.push_back(ReadIpv4(card.Get("address")));
       if (o.announced.back() == 0) o.flows.any_address.push_back(i + 1);
     }
+  }
+  o.flows.own_addresses = o.flows.vm_addresses;
+  for (const uint32_t& address : o.announced) {
+    if (address != 0)
+      o.flows.own_addresses.push_back(Ipv4Address(std::as_bytes(std::span(&address, 1)).data()));
   }
   return o;
 }

@@ -1,7 +1,6 @@
 // What this replica's guest says, on its way to the network.
 #include <algorithm>
 #include <cstring>
-#include <limits>
 
 #include "plane/guest_port.h"
 #include "vm/frame_content.h"
@@ -14,8 +13,6 @@ constexpr int kMarksPerRound = 1024;
 // A frame of no connection that others have not said after so long they will not say.
 constexpr Nanoseconds kUnlikely = 50 * kMillisecond;
 constexpr Nanoseconds kCheckInterval = 10 * kMillisecond;
-constexpr Nanoseconds kAnnounceFirst = 50 * kMillisecond;
-constexpr uint64_t kComeEnough = 8;
 
 }  // namespace
 
@@ -222,7 +219,7 @@ void GuestPort::Write(Frame frame) {
 // What of the outputs is to be compared, and what comparing has shown, for the deciding thread.
 void GuestPort::PollOutputs(Nanoseconds now) {
   if (rings_ == nullptr || events_->full()) return;
-  AnnounceAgain(now);
+  Announce(now);
   if (flows_->HasVerdicts())
     flows_->TakeVerdicts(&events_->Emit(PlaneEvent::Kind::kVerdicts).bytes);
   // Guests that say something else until they are copies are not compared.
@@ -241,47 +238,9 @@ void GuestPort::PollOutputs(Nanoseconds now) {
   event.bytes.insert(event.bytes.end(), check_tails_.begin(), check_tails_.end());
 }
 
-// A switch that has not heard it, or a firewall that was slow to open, sends what is for the VM to
-// where it was. Frames that arrive show that the network knows.
-void GuestPort::AnnounceAgain(Nanoseconds now) {
-  if (!gate_->open() || now < next_announcement_) return;
-  if (frames_come_ - come_at_opening_ >= kComeEnough) {
-    next_announcement_ = std::numeric_limits<Nanoseconds>::max();
-    return;
-  }
-  Announce();
-  next_announcement_ = now + std::min(kAnnounceFirst << std::min(announced_++, 16u), kSecond);
-}
-
-// Moves the switches' entries for the guest's addresses to this host: RARP as QEMU's announce-self
-// sends it, and a gratuitous ARP when the guest's address is known.
-void GuestPort::Announce() {
-  for (size_t card = 0; card < options_.announced.size(); ++card) AnnounceCard(card);
-}
-
-void GuestPort::AnnounceCard(size_t card) {
-  std::byte frame[60] = {};
-  std::byte tagged[sizeof frame + kCardTagBytes];
-  const auto put = [&frame](size_t at, const void* data, size_t bytes) {
-    std::memcpy(frame + at, data, bytes);
-  };
-  const auto say = [&] { ToWireAtOnce(card == 0 ? Frame(frame) : TagFrame(frame, card, tagged)); };
-  const auto* mac = card == 0 ? options_.flows.vm_mac : options_.flows.more_macs[card - 1].data();
-  const uint32_t address = options_.announced[card];
-  std::memset(frame, 0xFF, 6);
-  put(6, mac, 6);
-  const uint8_t rarp[10] = {0x80, 0x35, 0, 1, 8, 0, 6, 4, 0, 3};
-  put(12, rarp, sizeof rarp);
-  put(22, mac, 6);
-  put(32, mac, 6);
-  say();
-  if (address == 0) return;
-  const uint8_t arp[10] = {0x08, 0x06, 0, 1, 8, 0, 6, 4, 0, 1};
-  put(12, arp, sizeof arp);
-  put(28, &address, 4);
-  std::memset(frame + 32, 0, 6);
-  put(38, &address, 4);
-  say();
+void GuestPort::Announce(Nanoseconds now) {
+  if (!gate_->open()) return;
+  for (const auto& frame : announcer_.Poll(flows_->stations(), now)) ToWireAtOnce(frame);
 }
 
 }  // namespace falcon

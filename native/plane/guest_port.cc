@@ -117,13 +117,7 @@ int GuestPort::PollIngress(Nanoseconds now) {
     NoteLogged(now);
     if (passive()) frames += PollTaps(now);
   }
-  // Ends of connections that only the flow table here knows to be over.
-  while (leading && admit_input_ && running() && !input_held_ && replication_->CanPropose()) {
-    const size_t length = flows_->TakeProposal(normalised_);
-    if (length == 0 ||
-        !replication_->AppendOwn(EntryKind::kFrame, Frame(normalised_.data(), length)))
-      break;
-  }
+  if (leading && admit_input_ && running() && !input_held_) ProposeOwn();
   for (; frames < kFramesPerRound; ++frames) {
     if (leading && guest_ != GuestMode::kNone &&
         (input_held_ || replays() || backup_full_ || pace_.InputWaits() ||
@@ -150,11 +144,26 @@ int GuestPort::PollIngress(Nanoseconds now) {
   return frames;
 }
 
+void GuestPort::ProposeOwn() {
+  // Ends of connections that only the flow table here knows to be over.
+  while (replication_->CanPropose()) {
+    const size_t length = flows_->TakeProposal(normalised_);
+    if (length == 0 ||
+        !replication_->AppendOwn(EntryKind::kFrame, Frame(normalised_.data(), length)))
+      break;
+  }
+  auto& queries = announcer_.queries();
+  while (!queries.empty() && replication_->CanPropose() &&
+         replication_->AppendOwn(EntryKind::kFrame, queries.front()))
+    queries.pop_front();
+}
+
 bool GuestPort::TakeIngress(Frame frame, Nanoseconds now) {
   if (lan_.Take(frame, now)) return true;
   const bool leading = replication_->leading();
   if (IsHeard(frame)) ++frames_heard_;
-  if (frame.size() > 6 && std::memcmp(frame.data(), macs_.Of(frame).data(), 6) == 0) ++frames_come_;
+  if (frame.size() > 6 && std::memcmp(frame.data(), macs_.Of(frame).data(), 6) == 0)
+    announcer_.Reached();
   size_t length = 0;
   const bool wanted =
       guest_ != GuestMode::kNone &&
@@ -265,6 +274,8 @@ void GuestPort::ProposeUnproposed(Nanoseconds now) {
 
 // What a backup kept was judged by a backup; now it is judged as a primary judges. False: no room.
 bool GuestPort::ProposePooled(Frame frame, Nanoseconds now) {
+  // This tap has also seen what the old primary's guest sent.
+  if (flows_->stations().HasSource(frame)) return true;
   size_t length = 0;
   if (flows_->Admit(frame, normalised_, &length, now) != Admission::kPropose) return true;
   if (!ProposeAdmitted(Frame(normalised_.data(), length))) return false;
@@ -392,10 +403,8 @@ bool GuestPort::CaughtUp() const {
 }
 
 void GuestPort::TakeOver(Nanoseconds now) {
-  announced_ = 0;
-  come_at_opening_ = frames_come_;
-  next_announcement_ = now;
-  AnnounceAgain(now);
+  announcer_.Begin(now);
+  Announce(now);
   flows_->TakeOver(now);
 }
 

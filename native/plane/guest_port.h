@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "os/process_use.h"
+#include "plane/announcer.h"
 #include "plane/comparison.h"
 #include "plane/gate.h"
 #include "plane/habits.h"
@@ -168,6 +169,8 @@ class GuestPort final : private FlowSink {
   [[nodiscard]] uint64_t CoveredBy(const Relied& one) const;
   // The flows lack a part of the log, so they cannot judge new input.
   [[nodiscard]] bool replays() const { return passive() || delivered_op_ < replays_until_; }
+  // Frames that do not come from the network.
+  void ProposeOwn();
   void NoteLogged(Nanoseconds now);
   void ProposeUnproposed(Nanoseconds now);
   bool ProposePooled(Frame frame, Nanoseconds now);
@@ -198,10 +201,7 @@ class GuestPort final : private FlowSink {
     return held_ != nullptr && held_->IsFull() && held_op_ == 0;
   }
   void Write(Frame frame);
-  void Announce();
-  void AnnounceCard(size_t card);
-  // Again, until traffic shows that it worked.
-  void AnnounceAgain(Nanoseconds now);
+  void Announce(Nanoseconds now);
   [[nodiscard]] Nanoseconds NextBatchAt() const {
     const bool batches = replication_->leading() && replication_->forces();
     return batches ? batch_.NextAt(replication_->commit_op()) : 0;
@@ -280,17 +280,13 @@ class GuestPort final : private FlowSink {
   bool batch_waited_ = false;  // at ArmWake, so the ingress doorbell is off
   Pace pace_;
   Nanoseconds next_pace_look_ = 0;
-  // Announcements since the gate opened, when the next one is due, and how many frames for the VM
-  // had come by then.
-  uint32_t announced_ = 0;
-  Nanoseconds next_announcement_ = 0;
-  uint64_t come_at_opening_ = 0;
+  Announcer announcer_{options_};
 
   Nanoseconds next_check_ = 0;
   std::vector<std::byte> check_payload_, check_tails_;
 
   uint64_t frames_in_ = 0, frames_out_ = 0, frames_gated_ = 0, wire_errors_ = 0, pool_proposed_ = 0;
-  uint64_t frames_heard_ = 0, frames_come_ = 0, datagrams_dropped_ = 0;
+  uint64_t frames_heard_ = 0, datagrams_dropped_ = 0;
 };
 
 }  // namespace falcon

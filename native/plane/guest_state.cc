@@ -44,7 +44,8 @@ void GuestPort::CaptureState(std::vector<std::byte>* state, Nanoseconds now) {
   if (!deliver_.CopyWaiting(&frames))
     return events_->Fail({"VM_LINK", "the deliver ring is corrupt"});
   if (builtin_ != nullptr) builtin_->Save(&builtin);
-  PortState{OwesMs(now), flows, frames, builtin}.AppendTo(state);
+  PortState{OwesMs(now), flows, frames, builtin_ != nullptr ? builtin : flows_->stations().bytes()}
+      .AppendTo(state);
 }
 
 uint32_t GuestPort::OwesMs(Nanoseconds now) const {
@@ -103,6 +104,7 @@ Status GuestPort::Load(const PortState& state, Nanoseconds now) {
     if (!deliver_.Push(TakeFrame(&frames))) return {"SYNC_PEER", "a frame does not fit"};
   }
   deliver_.Ring();
+  if (builtin_ == nullptr) flows_->stations().Load(state.builtin);
   if (builtin_ != nullptr && !builtin_->Load(state.builtin))
     return {"SYNC_PEER", "not the state of the built-in service"};
   guest_ = GuestMode::kRunning;

@@ -28,7 +28,8 @@ Status GuestPort::CaptureEpoch(const Checkpoint& checkpoint, bool whole,
     return {"VM_LINK", "the frames that waited at a checkpoint are overwritten"};
   flows_->SaveChanges(&flows, whole, now);
   if (builtin_ != nullptr) builtin_->SaveAtCheckpoint(&builtin);
-  PortState{OwesMs(now), flows, frames, builtin}.AppendTo(state);
+  PortState{OwesMs(now), flows, frames, builtin_ != nullptr ? builtin : flows_->stations().bytes()}
+      .AppendTo(state);
   return Ok();
 }
 

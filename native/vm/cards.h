@@ -33,6 +33,8 @@ class CardMacs {
 
   // Of the card that the frame belongs to.
   [[nodiscard]] const Mac& Of(Frame frame) const;
+  [[nodiscard]] const Mac& OfCard(size_t card) const { return macs_[card]; }
+  [[nodiscard]] size_t count() const { return macs_.size(); }
   [[nodiscard]] bool Has(const Mac& mac) const;
 
  private:

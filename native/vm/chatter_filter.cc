@@ -4,6 +4,8 @@
 #include <array>
 #include <cstring>
 
+#include "vm/multicast.h"
+
 namespace falcon {
 namespace {
 
@@ -29,17 +31,10 @@ bool IsForSwitches(Frame frame, const Packet& packet) {
 // Router solicitations, and the multicast membership reports of other hosts. Queries are not among
 // them: a snooping switch stops forwarding to a guest that does not answer.
 bool IsForRouters(Frame frame, const Packet& packet) {
-  constexpr uint8_t kMldReport = 131, kMldDone = 132, kRouterSolicitation = 133, kMld2Report = 143;
-  constexpr uint8_t kProtocolIgmp = 2, kIgmpQuery = 0x11;
-  if (packet.kind == PacketKind::kIcmp6 && packet.payload_at < packet.end) {
-    const uint8_t type = Load8(frame, packet.payload_at);
-    return type == kMldReport || type == kMldDone || type == kMld2Report ||
-           type == kRouterSolicitation;
-  }
-  const size_t at = packet.link_bytes;
-  if (packet.version != 4 || Load8(frame, at + 9) != kProtocolIgmp) return false;
-  const size_t type_at = at + size_t{4} * (Load8(frame, at) & 15u);
-  return type_at < frame.size() && Load8(frame, type_at) != kIgmpQuery;
+  constexpr uint8_t kRouterSolicitation = 133;
+  return IsGroupReport(frame, packet) ||
+         (packet.kind == PacketKind::kIcmp6 && packet.payload_at < packet.end &&
+          Load8(frame, packet.payload_at) == kRouterSolicitation);
 }
 
 }  // namespace

@@ -14,6 +14,7 @@ class ChatterFilter {
  public:
   ChatterFilter(const FlowOptions& options, const CardMacs& macs, const AddressGuard* guard);
 
+  [[nodiscard]] bool may_bridge() const { return may_bridge_; }
   // For a frame to a group address.
   [[nodiscard]] bool Drops(Frame frame, const Packet& packet) const;
   // A frame of the log has been given to the guest.

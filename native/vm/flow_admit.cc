@@ -1,10 +1,10 @@
 // What of the network's traffic may be proposed.
 //
-// The result for a frame that is proposed depends on its bytes alone, so that a backup's pool of
-// unproposed frames and the log can be compared. Whether a segment may be proposed at all is the
-// primary's judgement: it keeps out of the log what would make replicas disagree (segments of
-// earlier connections on the same ports, forged acknowledgements, data beyond any window) and TCP
-// repeats what was kept out wrongly.
+// The result for a frame that is proposed depends on its bytes alone, unless the table is full, so
+// that a backup's pool of unproposed frames and the log can be compared. Whether a segment may be
+// proposed at all is the primary's judgement: it keeps out of the log what would make replicas
+// disagree (segments of earlier connections on the same ports, forged acknowledgements, data beyond
+// any window) and TCP repeats what was kept out wrongly.
 #include "vm/flow_engine.h"
 
 namespace falcon {
@@ -25,10 +25,11 @@ Admission FlowEngine::Admit(Frame frame, std::span<std::byte> normalised, size_t
     return Refuse(true);
   }
   const bool unicast = (Load8(frame, 0) & 1) == 0;
-  if (unicast && !IsForVm(frame)) return Refuse(false);
+  const bool own = IsForVm(frame);
+  if (unicast && !own && !IsForStation(frame)) return Refuse(false);
   if (std::memcmp(frame.data() + 6, macs_.Of(frame).data(), sizeof(Mac)) == 0) return Refuse(false);
   Packet packet = ParseFrame(frame);
-  if (packet.kind == PacketKind::kOther && packet.version != 0 && unicast) {
+  if (packet.kind == PacketKind::kOther && packet.version != 0 && own) {
     const Admission gathered = Gather(&frame, &packet, now);
     if (gathered != Admission::kPropose) return gathered;
     if (normalised.size() < frame.size()) return Refuse(false);
@@ -41,20 +42,9 @@ Admission FlowEngine::Admit(Frame frame, std::span<std::byte> normalised, size_t
     // A frame that no guest would take must not define a flow.
     if (!TcpChecksumsAreRight(frame, packet)) return Refuse(true);
     if (packet.Has(kTcpSyn) && (packet.Has(kTcpRst) || packet.Has(kTcpFin))) return Refuse(true);
-    if (unicast && role_ == FlowRole::kBackup &&
-        OpensOverLive(packet, index_.Find(KeyOfClient(packet)))) {
-      return Refuse(false);  // a primary would challenge it first
-    }
-    if (unicast && role_ == FlowRole::kPrimary && !MayPropose(frame, packet, now)) {
-      ++counters_.frames_refused;
-      return Admission::kHold;
-    }
-    if (packet.Has(kTcpSyn) && !packet.Has(kTcpAck)) {
-      if (CleanSynOptions(normalised.subspan(packet.OptionsAt(), packet.OptionBytes()))) {
-        FillTcpChecksums(normalised, packet);
-      }
-      // Only Fast Open carries data here, and a guest without the cookie repeats nothing of it.
-      if (packet.PayloadBytes() > 0) bytes = DropTcpPayload(normalised.first(bytes), &packet);
+    if (own) {
+      const Admission admission = AdmitSegment(frame, &packet, normalised, &bytes, now);
+      if (admission != Admission::kPropose) return admission;
     }
   }
   if (packet.kind == PacketKind::kTcp) {
@@ -66,6 +56,35 @@ Admission FlowEngine::Admit(Frame frame, std::span<std::byte> normalised, size_t
   }
   ++counters_.frames_admitted;
   *length = bytes;
+  return Admission::kPropose;
+}
+
+// A bridge in the guest must see frames for machines that it has not heard from yet. Where the LAN
+// floods, those would be the traffic of all its machines, replication included.
+bool FlowEngine::IsForStation(Frame frame) const {
+  return stations_.HasDestination(frame) || (chatter_.may_bridge() && !options_.lan_floods);
+}
+
+Admission FlowEngine::AdmitSegment(Frame frame, Packet* packet, std::span<std::byte> normalised,
+                                   size_t* length, Nanoseconds now) {
+  const bool can_be_marked = packet->end + kPassMarkBytes <= normalised.size();
+  if (can_be_marked && DecideToPass(frame, *packet, now)) {
+    *length = AddPassMark(normalised, *packet);
+    return Admission::kPropose;
+  }
+  if (role_ == FlowRole::kBackup && OpensOverLive(*packet, index_.Find(KeyOfClient(*packet))))
+    return Refuse(false);  // a primary would challenge it first
+  if (role_ == FlowRole::kPrimary && !MayPropose(frame, *packet, now)) {
+    ++counters_.frames_refused;
+    return Admission::kHold;
+  }
+  if (HasPassMark(frame, *packet)) *length = packet->end;  // it is not the sender's to set
+  if (packet->Has(kTcpSyn) && !packet->Has(kTcpAck)) {
+    if (CleanSynOptions(normalised.subspan(packet->OptionsAt(), packet->OptionBytes())))
+      FillTcpChecksums(normalised, *packet);
+    // Only Fast Open carries data here, and a guest without the cookie repeats nothing of it.
+    if (packet->PayloadBytes() > 0) *length = DropTcpPayload(normalised.first(*length), packet);
+  }
   return Admission::kPropose;
 }
 

@@ -19,13 +19,15 @@ bool FlowEngine::Deliver(Frame frame, Nanoseconds now) {
   }
   ++counters_.frames_delivered;
   neighbours_.Learn(frame, packet);
+  stations_.Received(frame, packet);
   if (packet.kind == PacketKind::kTcp && IsForVm(frame)) {
+    if (HasPassMark(frame, packet) && MayPass(packet.destination_port))
+      return DeliverPassed(frame.first(packet.end), packet, flow), true;
     if ((packet.flags & (kTcpSyn | kTcpAck | kTcpRst | kTcpFin)) == kTcpSyn) {
       return DeliverSyn(frame, packet, flow, now), true;
     }
     if (flow != nullptr) return DeliverSegment(frame, packet, flow, now), true;
-    if (!SegmentsToGuest(frame, packet, nullptr)) ++counters_.dropped_to_guest;
-    return true;
+    return DeliverPassed(frame, packet, nullptr), true;
   }
   if (!ToGuest(TranslateErrorToGuest(frame, packet))) {
     ++counters_.dropped_to_guest;

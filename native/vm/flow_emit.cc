@@ -9,6 +9,7 @@ void FlowEngine::FromGuest(Frame frame, Nanoseconds now) {
   admission_.guest_spoke_at = now;
   const Packet packet = ParseFrame(frame);
   if (!guard_.Allows(frame, packet)) return void(++counters_.forged);
+  stations_.Sent(frame, packet);
   if (!GatherFromGuest(frame, packet, now)) TakeFromGuest(frame, packet, now);
 }
 
@@ -17,10 +18,10 @@ void FlowEngine::TakeFromGuest(Frame frame, const Packet& packet, Nanoseconds no
   if (flow == nullptr) {
     if (role_ == FlowRole::kBackup) AnswerNeighbourQuestion(frame, packet);
     CountDatagram(frame, packet);
-    // What was received on a connection that the guest has opened is in the log.
-    const bool bare_ack =
-        packet.kind == PacketKind::kTcp && packet.SeqLength() == 0 && !packet.Has(kTcpRst);
-    return ToWire(TranslateErrorToWire(frame, packet), bare_ack || IsNeighbourTalk(frame, packet));
+    if (packet.kind == PacketKind::kTcp) NotePassed(packet);
+    // An acknowledgement waits too: without a flow, nobody repeats input that a backup's guest
+    // drops.
+    return ToWire(TranslateErrorToWire(frame, packet), IsNeighbourTalk(frame, packet));
   }
   if (!TcpChecksumsAreRight(frame, packet)) {
     // Nobody will take it. Nothing is learnt from it, above all no byte to be sent again in a frame
@@ -61,6 +62,11 @@ void FlowEngine::CountDatagram(Frame frame, const Packet& packet) {
 void FlowEngine::EmitSynAck(Frame frame, const Packet& packet, Flow* flow, Nanoseconds now) {
   const bool established = flow->guest_iss_known && flow->guest_next != flow->guest_iss + 1;
   const bool another = !flow->guest_iss_known || packet.seq != flow->guest_iss;
+  const auto options = frame.subspan(packet.OptionsAt(), packet.OptionBytes());
+  if (!flow->guest_iss_known && MayPass(packet.source_port) && !AreClean(options)) {
+    Remove(flow);  // it answers an earlier copy of the SYN, which has passed with all its options
+    return ToWire(frame);
+  }
   if (packet.ack != flow->client_iss + 1 || (another && established)) return ToWire(frame, true);
   if (another) {
     // A guest under a flood may forget a SYN and answer its repetition with another number.
@@ -70,7 +76,7 @@ void FlowEngine::EmitSynAck(Frame frame, const Packet& packet, Flow* flow, Nanos
     if (IsWatched(*flow)) counters_.refuses_since = 0;
     flow->guest_iss = packet.seq;
     flow->guest_next = packet.seq + 1;
-    flow->guest_options = ReadSynOptions(frame.subspan(packet.OptionsAt(), packet.OptionBytes()));
+    flow->guest_options = ReadSynOptions(options);
     flow->handshake.Set(frame);
     flow->syn_offer_at = flow->hold_until = 0;
     flow->guest_reset_at = 0;

@@ -6,6 +6,7 @@
 //   flow_answers.cc  which answers the network had heard when an input was taken
 //   flow_wrapped.cc  segments in fragments, and quoted by ICMP errors, in both directions
 //   flow_timer.cc    what time and changes of role bring: re-offers, holds that end, expiry
+//   flow_pass.cc     connections that pass without a flow
 //   flow_room.cc     who makes room in a full table, and connections that nobody has any more
 //   flow_table.cc    opening and ending flows; what the others share
 // FlowSaver, FlowDeltaWriter and FlowLoader copy its state to another replica.
@@ -29,9 +30,15 @@
 #include "vm/output_book.h"
 #include "vm/pending_syns.h"
 #include "vm/slot_line.h"
+#include "vm/stations.h"
 #include "vm/syn_cookies.h"
 
 namespace falcon {
+
+// Behind a segment in the log: its connection has no flow. AddPassMark returns the frame's length.
+inline constexpr size_t kPassMarkBytes = 8;
+[[nodiscard]] bool HasPassMark(Frame frame, const Packet& packet);
+[[nodiscard]] size_t AddPassMark(std::span<std::byte> frame, const Packet& packet);
 
 class FlowEngine final : public FlowTable {
  public:
@@ -44,6 +51,7 @@ class FlowEngine final : public FlowTable {
   void FromGuest(Frame frame, Nanoseconds now) override;
   Nanoseconds Tick(Nanoseconds now) override;
   void GuestWritable(Nanoseconds now) override;
+  [[nodiscard]] Stations& stations() override { return stations_; }
   void Left(Frame frame) override;
   [[nodiscard]] OutputPlace PlaceOf(Frame frame) override;
   [[nodiscard]] bool IsOver(const OutputPlace& place) override;
@@ -111,6 +119,11 @@ class FlowEngine final : public FlowTable {
 
   // ---- flow_admit.cc
   [[nodiscard]] Admission Refuse(bool malformed);
+  // A unicast frame for another MAC address than its NIC's.
+  [[nodiscard]] bool IsForStation(Frame frame) const;
+  // A segment for its NIC's address, which `normalised` has a copy of.
+  [[nodiscard]] Admission AdmitSegment(Frame frame, Packet* packet, std::span<std::byte> normalised,
+                                       size_t* length, Nanoseconds now);
   // A SYN of another connection than the live one on its ports.
   [[nodiscard]] bool OpensOverLive(const Packet& packet, const Flow* flow) const;
   [[nodiscard]] bool MayPropose(Frame frame, const Packet& packet, Nanoseconds now);
@@ -191,6 +204,17 @@ class FlowEngine final : public FlowTable {
   // comes back as it is.
   [[nodiscard]] Frame TranslateErrorToGuest(Frame frame, const Packet& packet);
   [[nodiscard]] Frame TranslateErrorToWire(Frame frame, const Packet& packet);
+
+  // ---- flow_pass.cc
+  [[nodiscard]] bool MayPass(uint16_t vm_port) const;
+  [[nodiscard]] bool MayBeOwn(const Address& address) const;
+  [[nodiscard]] bool IsFull(Nanoseconds now);
+  // Whether this segment is to be marked. It drops a flow that turns out to be in the way.
+  [[nodiscard]] bool DecideToPass(Frame frame, const Packet& packet, Nanoseconds now);
+  // A segment that is marked, or has no flow.
+  void DeliverPassed(Frame frame, const Packet& packet, Flow* flow);
+  // A segment of the guest that has no flow.
+  void NotePassed(const Packet& packet);
 
   // ---- flow_room.cc
   // The client has finished its handshake. False: there is no room, and it has been told.
@@ -294,6 +318,8 @@ class FlowEngine final : public FlowTable {
   CardMacs macs_;
   AddressGuard guard_;
   ChatterFilter chatter_{options_, macs_, &guard_};
+  Stations stations_{macs_};
+  bool forwards_ = false;  // the guest has passed a client's SYN on
   FlowIndex index_;
   PendingSyns pending_;
   Neighbours neighbours_;

@@ -159,6 +159,7 @@ void FlowEngine::Reset() {
   admission_.full_until = 0;
   neighbours_.Clear();
   chatter_.Clear();
+  stations_.Clear();
   book_.Clear();
   blocked_.Clear();
   moved_.Clear();
@@ -171,6 +172,8 @@ FlowCounters FlowEngine::counters() const {
   FlowCounters counters = counters_;
   counters.flows = index_.size();
   counters.half_open = index_.count(FlowIndex::kHalfOpen);
+  counters.stations = stations_.all().size();
+  counters.stations_evicted = stations_.evicted();
   counters.max_flows = options_.max_flows;
   counters.max_half_open = options_.max_half_open;
   counters.fragments_lost = fragments_.lost() + guest_fragments_.lost();

@@ -36,6 +36,9 @@ struct FlowOptions {
   std::vector<std::array<uint8_t, 6>> more_macs;      // of the cards behind the first
   std::vector<std::array<uint8_t, 16>> vm_addresses;  // all that the guest may use; none: any
   std::vector<size_t> any_address;                    // cards by which it may use any
+  // The addresses that the configuration gives the guest. Connections to others get no flow.
+  std::vector<std::array<uint8_t, 16>> own_addresses;
+  bool lan_floods = false;  // the tap also shows unicast frames for other machines
   size_t max_flows = 4096;
   size_t max_half_open = 1024;
   size_t max_neighbours = 256;
@@ -61,6 +64,10 @@ struct FlowOptions {
   bool synchronised = false;
   // With `synchronised`: or when others have said the same (OutputMark).
   bool compared = false;
+  // With `synchronised`: the ports whose output does not wait. Their connections need flows.
+  std::vector<uint16_t> immediate_ports;
+  // With `synchronised`: no other connection gets a flow, since backups are passive.
+  bool passes_all = false;
   // More than one copy is relied on: what one of them holds another may lack.
   bool many_copies = false;
   uint64_t hash_seed =
@@ -103,6 +110,7 @@ class FlowSink {
 };
 
 struct OutputApplication;
+class Stations;
 
 enum class FlowRole : uint8_t { kBackup, kPrimary };
 
@@ -149,6 +157,8 @@ struct FlowCounters {
   uint64_t flows = 0, half_open = 0, flows_opened = 0, flows_closed = 0, evicted_half_open = 0,
            refused_full = 0;
   uint64_t max_flows = 0, max_half_open = 0;
+  uint64_t passed = 0;  // SYNs that got no flow
+  uint64_t stations = 0, stations_evicted = 0;
   uint64_t evicted_idle = 0;       // open connections that made room in a full table
   uint64_t evicted_crowd = 0;      // those of a host with many, for a host with few
   uint64_t cookies_sent = 0;       // for SYNs that found no room beside younger ones
@@ -206,6 +216,9 @@ class FlowTable {
   virtual Nanoseconds Tick(Nanoseconds now) = 0;
   // The sink can take frames again after ToGuest returned false.
   virtual void GuestWritable(Nanoseconds now) = 0;
+
+  // Learned from this guest's frames. Reset and Load clear them, and Save leaves them out.
+  [[nodiscard]] virtual Stations& stations() = 0;
 
   // With `synchronised`: a frame of this guest has left.
   virtual void Left(Frame frame) = 0;

@@ -50,7 +50,8 @@ bool FlowEngine::GatherFromGuest(Frame frame, const Packet& packet, Nanoseconds 
 }
 
 bool FlowEngine::SegmentsToGuest(Frame frame, const Packet& packet, const Flow* flow) {
-  if (packet.end - packet.link_bytes <= kEthernetPacketBytes || packet.Has(kTcpSyn))
+  if (packet.end - packet.link_bytes <= kEthernetPacketBytes || packet.Has(kTcpSyn) ||
+      IsSigned(frame.subspan(packet.OptionsAt(), packet.OptionBytes())))
     return ToGuest(frame);
   const size_t ordinary = kEthernetPacketBytes - (packet.payload_at - packet.link_bytes);
   const size_t announced = flow != nullptr && flow->guest_iss_known

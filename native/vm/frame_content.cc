@@ -43,7 +43,13 @@ uint64_t ContentOf(Frame frame) {
     talk.protocol = kProtocolTcp;
     talk.position = packet.seq;
     talk.flags = packet.flags & (kTcpSyn | kTcpFin | kTcpRst);
-    return ContentOfTalk(talk, frame.subspan(packet.payload_at, packet.PayloadBytes()));
+    // The sender forgets what is acknowledged, so another guest must have received as much.
+    const struct {
+      Talk talk;
+      Seq ack;
+    } segment{talk, packet.Has(kTcpAck) ? packet.ack : 0};
+    const auto payload = frame.subspan(packet.payload_at, packet.PayloadBytes());
+    return Named(HashOutput(std::as_bytes(std::span(&segment, 1)), payload));
   }
   const size_t at = packet.link_bytes;
   if (packet.version == 4 && frame.size() >= at + kIpv4HeaderBytes) {

@@ -1,5 +1,5 @@
 // What a frame of a guest tells, as one number: the same for guests that say the same, whatever
-// else their stacks put into it (identifiers of packets, acknowledgements, windows, time stamps).
+// else their stacks put into it (identifiers of packets, windows, time stamps).
 #pragma once
 
 #include <cstdint>

@@ -1,11 +1,13 @@
 #include "vm/tcp_options.h"
 
 #include <algorithm>
+#include <array>
 
 namespace falcon {
 namespace {
 
 constexpr uint8_t kEnd = 0, kNop = 1, kMss = 2, kScale = 3, kSackPermitted = 4, kSack = 5;
+constexpr uint8_t kMd5 = 19, kAuthentication = 29;
 constexpr size_t kSackBlockBytes = 8;
 
 // The length of the option at `at`, or 0 if it is broken and nothing behind it can be believed.
@@ -54,6 +56,23 @@ SynOptions ReadSynOptions(std::span<const std::byte> options) {
     at += length;
   }
   return read;
+}
+
+bool IsSigned(std::span<const std::byte> options) {
+  for (size_t at = 0; at < options.size();) {
+    const uint8_t kind = Load8(options, at);
+    const size_t length = OptionLength(options, at);
+    if (kind == kEnd || length == 0) break;
+    if (kind == kMd5 || kind == kAuthentication) return true;
+    at += length;
+  }
+  return false;
+}
+
+bool AreClean(std::span<const std::byte> options) {
+  std::array<std::byte, kMaxTcpOptionBytes> copy{};
+  std::ranges::copy(options, copy.begin());
+  return !CleanSynOptions(std::span(copy).first(options.size()));
 }
 
 bool CleanSynOptions(std::span<std::byte> options) {

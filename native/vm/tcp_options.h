@@ -22,6 +22,11 @@ struct SynOptions {
 
 [[nodiscard]] SynOptions ReadSynOptions(std::span<const std::byte> options);
 
+// Whether a segment has a signature (TCP-MD5, TCP-AO), which any change of it breaks.
+[[nodiscard]] bool IsSigned(std::span<const std::byte> options);
+// Whether CleanSynOptions would change nothing.
+[[nodiscard]] bool AreClean(std::span<const std::byte> options);
+
 // Overwrites with no-operations every option of a SYN that carries state of one stack or that this
 // project does not know to be safe: only MSS, window scale and SACK-permitted stay. Returns true if
 // anything changed.

@@ -100,6 +100,8 @@ export interface NativePlaneOptions {
   readonly hashSeed: number;
   /** Open connections, and a quarter as many that are being opened; 4096 if it is not said. */
   readonly flowsMax?: number;
+  /** No connection gets a flow, unless its port has `immediate` output. */
+  readonly passesAll?: boolean;
   /** Of the guest's service whose silence is noticed; none if it is not said. */
   readonly watchedPort?: number;
   readonly outputQueueBytes: number;

@@ -60,7 +60,12 @@ export function planeOptions(
     },
     hashSeed: randomInt(1, 2 ** 48 - 1),
     ...(vm.kind === 'qemu'
-      ? { watchedPort: vm.port, flowsMax: vm.connectionsMax, vmAddresses: addressesOf(vm) }
+      ? {
+          watchedPort: vm.port,
+          flowsMax: vm.connectionsMax,
+          passesAll: vm.backups === 'passive',
+          vmAddresses: addressesOf(vm),
+        }
       : {}),
     synchronised: config.output.release !== 'immediate',
     compared: releasePolicyOf(config) === 'compared',

@@ -12,6 +12,7 @@
 #include "flow_follower.h"
 #include "flow_fuzz_frames.h"
 #include "os/crc32c.h"
+#include "vm/stations.h"
 
 namespace falcon::test {
 namespace {
@@ -139,6 +140,7 @@ TEST(a_copy_does_what_the_original_does) {
     const Bytes state = original.Save();
     copy.sink.said.clear();
     REQUIRE(copy.table->Load(state, copy.now).ok());
+    copy.table->stations().Load(original.table->stations().bytes());
     CHECK(copy.sink.said.empty());
     const FlowCounters a = original.table->counters(), b = copy.table->counters();
     CHECK(a.flows == b.flows && a.half_open == b.half_open);

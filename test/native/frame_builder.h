@@ -18,6 +18,7 @@ struct RecordingSink : FlowSink {
   bool guest_full = false;
   bool expect_right_checksums = true;
   std::vector<Bytes> guest, wire;
+  size_t at_once = 0;  // of `wire`, those that did not wait
   Nanoseconds busy = 0;
 
   [[nodiscard]] Nanoseconds GuestBusy() override { return busy; }
@@ -27,6 +28,10 @@ struct RecordingSink : FlowSink {
     return true;
   }
   void ToWire(Frame frame) override { Record(frame, &wire); }
+  void ToWireAtOnce(Frame frame) override {
+    ++at_once;
+    ToWire(frame);
+  }
   void Record(Frame frame, std::vector<Bytes>* into) {
     const Packet packet = ParseFrame(frame);
     if (packet.kind == PacketKind::kTcp && expect_right_checksums)
@@ -36,6 +41,7 @@ struct RecordingSink : FlowSink {
   void Clear() {
     guest.clear();
     wire.clear();
+    at_once = 0;
   }
 };
 
