@@ -17,6 +17,18 @@ export const fillMs = 60_000;
 
 export type Step = (t: Test, bed: Bed) => Promise<void>;
 
+/** The primary, once every member has a guest and a failure is tolerated. */
+export async function withProtection(cluster: LiveCluster): Promise<ReplicaStatus> {
+  let primary = await cluster.primary(0, fillMs);
+  const holds = async (): Promise<boolean> => {
+    primary = await cluster.primary(0, fillMs);
+    const { tolerated = 0, members = [] } = primary.protection ?? {};
+    return tolerated > 0 && members.every(({ standing }) => ['in-sync', 'out-of-sync'].includes(standing));
+  };
+  if (await waitUntil(holds, { timeoutMs: fillMs, everyMs: 100 })) return primary;
+  throw new Error(`not protected: ${JSON.stringify(primary.protection)}`);
+}
+
 export class Bed {
   readonly cluster: LiveCluster;
   /** Of the hosts that have a file system of their own. */
@@ -77,16 +89,8 @@ export class Bed {
     await expectServed(t, this.client);
   }
 
-  /** The primary, once every member has a guest and a failure is tolerated. */
-  async protected(): Promise<ReplicaStatus> {
-    let primary = await this.cluster.primary(0, fillMs);
-    const holds = async (): Promise<boolean> => {
-      primary = await this.cluster.primary(0, fillMs);
-      const { tolerated = 0, members = [] } = primary.protection ?? {};
-      return tolerated > 0 && members.every(({ standing }) => ['in-sync', 'out-of-sync'].includes(standing));
-    };
-    if (await waitUntil(holds, { timeoutMs: fillMs, everyMs: 100 })) return primary;
-    throw new Error(`not protected: ${JSON.stringify(primary.protection)}`);
+  protected(): Promise<ReplicaStatus> {
+    return withProtection(this.cluster);
   }
 
   async backupsOf(primary: ReplicaStatus): Promise<ReplicaStatus[]> {

@@ -1,0 +1,147 @@
+/** What a guest does on a network and on its disk. Each scenario must give the same results under plain QEMU and across failovers. */
+import { join } from 'node:path';
+
+import type { Test } from 'tap';
+
+import { repositoryRoot } from '../../../src/lib/root.js';
+import { waitUntil } from '../../../src/lib/time.js';
+import { falcon } from '../live-cluster.js';
+import { withProtection } from '../steps/bed.js';
+import { clientAddress, connectionsMax, guestAddress } from './site.js';
+import type { Site } from './site.js';
+
+/** Begins its traffic, and returns what checks it after the failovers. */
+type Scenario = (t: Test, site: Site) => Promise<(t: Test) => Promise<void>>;
+
+const here = 'test/support/network-suite';
+const node = (name: string): [string, string] => [
+  process.execPath,
+  join(repositoryRoot, 'dist', here, `${name}.js`),
+];
+const soon = (holds: () => Promise<boolean>): Promise<boolean> =>
+  waitUntil(holds, { timeoutMs: 60_000, everyMs: 200 });
+const pings = (site: Site, address: string): Promise<boolean> =>
+  site.run('client', 'busybox', 'ping', '-c', '1', '-W', '2', address).then(
+    () => true,
+    () => false,
+  );
+
+const download: Scenario = async (t, site) => {
+  const server = site.session('client', ...node('download-server'));
+  const goesOn = async (): Promise<boolean> => {
+    const before = Number(await server.request('sent'));
+    return soon(async () => Number(await server.request('sent')) > before + 2 ** 20);
+  };
+  await server.request('sent');
+  await site.guest(
+    `(wget -q -O - http://${clientAddress}:8000/ | sha256sum >/tmp/sum) </dev/null >/dev/null 2>&1 &`,
+  );
+  t.ok(await goesOn());
+  return async (t) => {
+    t.ok(await goesOn(), 'it goes on');
+    const sum = await server.request('end');
+    t.ok(await soon(async () => (await site.guest('cat /tmp/sum')) !== ''), 'it ends');
+    t.equal(await site.guest('cat /tmp/sum'), `${sum}  -`);
+  };
+};
+
+const manyConnections: Scenario = async (t, site) => {
+  const count = String(4 * connectionsMax);
+  const clients = site.session('client', ...node('many-clients'), guestAddress, count);
+  t.equal(await clients.request(''), count);
+  return async (t) => void t.equal(await clients.request(''), count);
+};
+
+const signedDirectReturn: Scenario = async (t, site) => {
+  const [real, virtual] = ['10.77.1.50', '10.99.0.2'];
+  const echo = ['python3', join(repositoryRoot, here, 'signed-echo.py')] as const;
+  await site.addNeighbour('server', real);
+  await site.run('server', 'ip', 'addr', 'add', `${virtual}/32`, 'dev', 'lo');
+  await site.run('client', 'ip', 'route', 'add', virtual, 'via', guestAddress);
+  await site.guest(
+    `cd /proc/sys/net/ipv4; echo 1 >ip_forward; for one in all eth0; do echo 0 >conf/$one/send_redirects; done
+     ip route add ${virtual} via ${real}`,
+  );
+  await site.session('server', ...echo, 'server', virtual, clientAddress).request('listening');
+  const client = site.session('client', ...echo, 'client', virtual);
+  t.equal(await client.request('before'), 'before');
+  return async (t) => void t.equal(await client.request('after'), 'after');
+};
+
+const secondMac: Scenario = async (t, site) => {
+  const [mac, address] = ['00:00:5e:00:01:07', '10.77.2.20'];
+  await site.guest(
+    `echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore; echo 1 >/proc/sys/net/ipv6/conf/default/disable_ipv6
+     ip link add link eth0 name second type macvlan && ip link set second address ${mac} &&
+     ip addr add ${address}/24 dev second && ip link set second up`,
+  );
+  await site.run('client', 'ip', 'addr', 'add', '10.77.2.100/24', 'dev', 'cl0');
+  t.ok(await soon(() => pings(site, address)));
+  // From here on no ARP request makes the guest speak from that address.
+  await site.run(
+    'client',
+    'ip',
+    'neigh',
+    'replace',
+    address,
+    'lladdr',
+    mac,
+    'dev',
+    'cl0',
+    'nud',
+    'permanent',
+  );
+  return async (t) => {
+    t.match(await site.run('lan', 'bridge', 'fdb', 'show', 'br', 'lan0'), `${mac} dev ${await site.port()} `);
+    t.ok(await soon(() => pings(site, address)));
+  };
+};
+
+const multicastGroup: Scenario = async (t, site) => {
+  const isJoined = async (): Promise<boolean> =>
+    (await site.run('lan', 'bridge', 'mdb', 'show')).includes(
+      `port ${await site.port()} grp ff02::1:ff00:77 `,
+    );
+  // Joins the address's solicited-node group. The switch has no querier, so nobody else asks for it again.
+  await site.guest('ip addr add fd00:77::77/64 dev eth0');
+  t.ok(await soon(isJoined));
+  return async (t) => void t.ok(await soon(isJoined));
+};
+
+const trim: Scenario = async (t, site) => {
+  const file = '/var/lib/service/file';
+  await site.guest(`dd if=/dev/urandom of=${file} bs=1M count=4 conv=fsync 2>&1; sync; rm ${file}; sync`);
+  t.match(await site.guest('fstrim -v /var/lib/service'), / \d{11} bytes/);
+  await site.guest(`seq 100000 >${file}; sync`);
+  if (!site.isPlain) {
+    await withProtection(site.cluster);
+    const { status, out } = await falcon('verify', site.cluster.directory, '--disks');
+    t.equal(status, 0);
+    t.notMatch(out, /damaged|repaired/);
+  }
+  return async (t) => {
+    t.equal(await site.guest(`echo 3 >/proc/sys/vm/drop_caches; seq 100000 | cmp - ${file}; echo $?`), '0');
+  };
+};
+
+const scenarios: Record<string, Scenario> = {
+  'fstrim of a nearly empty disk': trim,
+  'a second MAC address': secondMac,
+  'a multicast group behind a snooping switch': multicastGroup,
+  'TCP-MD5 through the guest, with direct return': signedDirectReturn,
+  'more connections than the flow table holds': manyConnections,
+  'a download that the guest has opened, and reads slowly': download,
+};
+
+export async function runScenarios(t: Test, site: Site, failovers: number): Promise<void> {
+  const checks: [string, (t: Test) => Promise<void>][] = [];
+  for (const [name, begin] of Object.entries(scenarios))
+    await t.test(
+      `${name}: begins`,
+      { timeout: 300_000 },
+      async (t) => void checks.push([name, await begin(t, site)]),
+    );
+  for (let i = 0; i < failovers; i++) await site.failOver();
+  for (const [name, check] of checks.reverse())
+    await t.test(`${name}: afterwards`, { timeout: 300_000 }, check);
+}
