@@ -162,7 +162,7 @@ const qemuVmSchema = z.strictObject({
   connectionsMax: integer({ min: 64, max: 16 * KiB, unit: 'connections' })
     .default(4096)
     .describe(
-      'Open TCP [connections](../concepts/connections.md); beyond that the longest idle one is evicted. Above 4096, this times `output.queueBytes` must not exceed 16 MiB.',
+      'TCP [connections](../concepts/connections.md) that are translated for active backups. Further ones pass unchanged; with `immediate` output they evict the longest idle one. Above 4096, this times `output.queueBytes` must not exceed 16 MiB.',
     ),
   panicDevice: z
     .boolean()
