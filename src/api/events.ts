@@ -5,7 +5,8 @@ import type { Decision, Scope, Severity } from '../guard/types.js';
 export type ClusterEvent = 'failover' | 'boot' | 'halt' | 'unprotected' | 'degraded' | 'protected';
 
 /** What a replica did, or was asked to do. These are journaled, and do not run `guard.notify`. */
-export type ReplicaEvent = 'start' | 'stop' | 'election' | 'step-down' | 'resync' | 'transfer' | 'request';
+export type ReplicaEvent =
+  'start' | 'stop' | 'election' | 'step-down' | 'resync' | 'transfer' | 'request' | 'limit';
 
 export interface EventRecord {
   /** ISO 8601, for people to read. */

@@ -71,6 +71,7 @@ import {
 } from './requests.js';
 import { Journal } from './journal.js';
 import { latenciesOf } from './latencies.js';
+import { LimitWatch } from './limit-watch.js';
 import { Placement } from './placement.js';
 import { logRdmaLink } from './rdma-link.js';
 import { Recorder } from './recorder.js';
@@ -398,6 +399,11 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
     throw error;
   }
   const endTicks = startTicks(engine);
+  const endLimits = new LimitWatch({
+    counters: () => plane.counters(),
+    isPrimary: () => engine.role === 'primary',
+    record: (entry) => recorder.record(entry),
+  }).start(now);
   manager?.start(engine, plane, now);
   placement?.start();
   const endWatch = startWatch(config, node, {
@@ -419,6 +425,7 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
     () => consoles?.close(),
     () => engine.leave(),
     endTicks,
+    endLimits,
     endWatch,
     () => volumes.close(),
     endSigns,

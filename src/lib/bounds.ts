@@ -440,6 +440,9 @@ export const defaultBounds = {
   progressMs: 2_000,
   /** A command that needs the primary waits this long for an election to end. */
   electionWaitMs: 5_000,
+  /** How often a replica looks for limits that its guest has met, and how seldom it repeats the event for one. */
+  limitLookMs: 5_000,
+  limitQuietMs: 600_000,
   /** Removing large disk images takes a file system long. */
   hostRemoveMs: 600_000,
   hostScriptMs: 60_000,
