@@ -227,6 +227,8 @@ PlaneOptions ReadPlaneOptions(const Napi::Object& from) {
     if (release == ReleaseMode::kImmediate) o.flows.immediate_ports.push_back(port);
   }
   o.flows.passes_all = from.Has("passesAll") && Flag(from, "passesAll");
+  if (from.Has("mtu"))
+    o.flows.mtu = std::max(o.flows.mtu, static_cast<size_t>(Number(from, "mtu")));
   o.flows.lan_floods = o.keep_unproposed;
   if (from.Has("watchedPort"))
     o.flows.watched_port = static_cast<uint16_t>(Number(from, "watchedPort"));

@@ -7,6 +7,7 @@
 
 #include "os/check.h"
 #include "vm/cards.h"
+#include "vm/pass_mark.h"
 
 namespace falcon {
 namespace {
@@ -94,6 +95,7 @@ void GuestPort::Lead(Nanoseconds now) {
   flows_->SetRole(FlowRole::kPrimary);
   if (comparison_ != nullptr) comparison_->Lead();
   pace_.Begin(replication_->last_op(), now);
+  hears_predecessor_ = true;
   ProposeUnproposed(now);
 }
 
@@ -127,7 +129,10 @@ int GuestPort::PollIngress(Nanoseconds now) {
     }
     if (now < NextBatchAt()) break;
     const Frame frame = ingress_.Front();
-    if (frame.empty()) break;
+    if (frame.empty()) {
+      hears_predecessor_ = false;
+      break;
+    }
     if (!TakeIngress(frame, now)) {
       ingress_blocked_ = true;  // no room: the tap waits
       break;
@@ -166,7 +171,7 @@ bool GuestPort::TakeIngress(Frame frame, Nanoseconds now) {
     announcer_.Reached();
   size_t length = 0;
   const bool wanted =
-      guest_ != GuestMode::kNone &&
+      guest_ != GuestMode::kNone && !(hears_predecessor_ && IsOfGuest(frame)) &&
       (leading ? admit_input_ && guest_ == GuestMode::kRunning : options_.keep_unproposed);
   if (wanted && flows_->Admit(frame, normalised_, &length, now) == Admission::kPropose) {
     const Frame normalised(normalised_.data(), length);
@@ -244,8 +249,19 @@ void GuestPort::NoteLogged(Nanoseconds now) {
     const auto entry = log.Entry(++noted_op_);
     const EntryHeader header = ReadEntryHeader(entry);
     if (header.kind != EntryKind::kFrame || !options_.keep_unproposed) continue;
-    pool_->Logged(entry.subspan(kEntryHeaderBytes, header.payload_length), now);
+    NoteLoggedFrame(entry.subspan(kEntryHeaderBytes, header.payload_length), now);
   }
+}
+
+// A backup pools a SYN without the mark if only the primary's full table made it pass. Proposed
+// again, it would open a flow on the established connection.
+void GuestPort::NoteLoggedFrame(Frame frame, Nanoseconds now) {
+  pool_->Logged(frame, now);
+  const Packet packet = ParseFrame(frame);
+  if (packet.kind != PacketKind::kTcp || !packet.Has(kTcpSyn) || !HasPassMark(frame, packet))
+    return;
+  std::memcpy(normalised_.data(), frame.data(), packet.end);
+  pool_->Logged(Frame(normalised_).first(CleanSyn(normalised_, packet)), now);
 }
 
 // The frames that the network sent to the dead primary, which this replica's tap has seen and the
@@ -274,8 +290,7 @@ void GuestPort::ProposeUnproposed(Nanoseconds now) {
 
 // What a backup kept was judged by a backup; now it is judged as a primary judges. False: no room.
 bool GuestPort::ProposePooled(Frame frame, Nanoseconds now) {
-  // This tap has also seen what the old primary's guest sent.
-  if (flows_->stations().HasSource(frame)) return true;
+  if (IsOfGuest(frame)) return true;
   size_t length = 0;
   if (flows_->Admit(frame, normalised_, &length, now) != Admission::kPropose) return true;
   if (!ProposeAdmitted(Frame(normalised_.data(), length))) return false;

@@ -172,6 +172,11 @@ class GuestPort final : private FlowSink {
   // Frames that do not come from the network.
   void ProposeOwn();
   void NoteLogged(Nanoseconds now);
+  void NoteLoggedFrame(Frame frame, Nanoseconds now);
+  // A backup's tap also sees what the primary's guest sends.
+  [[nodiscard]] bool IsOfGuest(Frame frame) const {
+    return frame.size() >= kEthernetHeaderBytes && flows_->stations().HasSource(frame);
+  }
   void ProposeUnproposed(Nanoseconds now);
   bool ProposePooled(Frame frame, Nanoseconds now);
   // Proposes a frame that Admit let in, and what has to stand in the log before it. False: no room.
@@ -245,6 +250,7 @@ class GuestPort final : private FlowSink {
   Op boot_op_ = 0;  // newest vm-boot that was delivered
   bool admit_input_ = false;
   bool input_held_ = false;
+  bool hears_predecessor_ = false;  // the tap has not been empty since this replica leads
 
   Op recovered_op_ = 0;  // entries up to here are from before this replica's start
   Op delivered_op_ = 0;

@@ -42,8 +42,8 @@ Admission FlowEngine::Admit(Frame frame, std::span<std::byte> normalised, size_t
     // A frame that no guest would take must not define a flow.
     if (!TcpChecksumsAreRight(frame, packet)) return Refuse(true);
     if (packet.Has(kTcpSyn) && (packet.Has(kTcpRst) || packet.Has(kTcpFin))) return Refuse(true);
-    if (own) {
-      const Admission admission = AdmitSegment(frame, &packet, normalised, &bytes, now);
+    if (ConcernsFlows(frame, packet)) {
+      const Admission admission = AdmitSegment(frame, packet, normalised, &bytes, now);
       if (admission != Admission::kPropose) return admission;
     }
   }
@@ -65,26 +65,22 @@ bool FlowEngine::IsForStation(Frame frame) const {
   return stations_.HasDestination(frame) || (chatter_.may_bridge() && !options_.lan_floods);
 }
 
-Admission FlowEngine::AdmitSegment(Frame frame, Packet* packet, std::span<std::byte> normalised,
-                                   size_t* length, Nanoseconds now) {
-  const bool can_be_marked = packet->end + kPassMarkBytes <= normalised.size();
-  if (can_be_marked && DecideToPass(frame, *packet, now)) {
-    *length = AddPassMark(normalised, *packet);
+Admission FlowEngine::AdmitSegment(Frame frame, const Packet& packet,
+                                   std::span<std::byte> normalised, size_t* length,
+                                   Nanoseconds now) {
+  const bool can_be_marked = packet.end + kPassMarkBytes <= normalised.size();
+  if (can_be_marked && DecideToPass(frame, packet, now)) {
+    *length = AddPassMark(normalised, packet);
     return Admission::kPropose;
   }
-  if (role_ == FlowRole::kBackup && OpensOverLive(*packet, index_.Find(KeyOfClient(*packet))))
+  if (role_ == FlowRole::kBackup && OpensOverLive(packet, index_.Find(KeyOfClient(packet))))
     return Refuse(false);  // a primary would challenge it first
-  if (role_ == FlowRole::kPrimary && !MayPropose(frame, *packet, now)) {
+  if (role_ == FlowRole::kPrimary && !MayPropose(frame, packet, now)) {
     ++counters_.frames_refused;
     return Admission::kHold;
   }
-  if (HasPassMark(frame, *packet)) *length = packet->end;  // it is not the sender's to set
-  if (packet->Has(kTcpSyn) && !packet->Has(kTcpAck)) {
-    if (CleanSynOptions(normalised.subspan(packet->OptionsAt(), packet->OptionBytes())))
-      FillTcpChecksums(normalised, *packet);
-    // Only Fast Open carries data here, and a guest without the cookie repeats nothing of it.
-    if (packet->PayloadBytes() > 0) *length = DropTcpPayload(normalised.first(*length), packet);
-  }
+  if (HasPassMark(frame, packet)) *length = packet.end;  // it is not the sender's to set
+  if (packet.Has(kTcpSyn) && !packet.Has(kTcpAck)) *length = CleanSyn(normalised, packet);
   return Admission::kPropose;
 }
 

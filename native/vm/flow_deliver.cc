@@ -12,17 +12,17 @@ bool FlowEngine::Deliver(Frame frame, Nanoseconds now) {
     return true;
   }
   const Packet packet = ParseFrame(frame);
+  const bool concerns_flows = ConcernsFlows(frame, packet);
   Flow* flow = nullptr;
-  if (packet.kind == PacketKind::kTcp && IsForVm(frame)) {
+  if (concerns_flows) {
     flow = index_.Find(KeyOfClient(packet));
     if (flow != nullptr && LacksRoom(packet, *flow, now)) return false;
   }
   ++counters_.frames_delivered;
   neighbours_.Learn(frame, packet);
   stations_.Received(frame, packet);
-  if (packet.kind == PacketKind::kTcp && IsForVm(frame)) {
-    if (HasPassMark(frame, packet) && MayPass(packet.destination_port))
-      return DeliverPassed(frame.first(packet.end), packet, flow), true;
+  if (concerns_flows) {
+    if (IsPassed(frame, packet)) return DeliverPassed(frame.first(packet.end), packet, flow), true;
     if ((packet.flags & (kTcpSyn | kTcpAck | kTcpRst | kTcpFin)) == kTcpSyn) {
       return DeliverSyn(frame, packet, flow, now), true;
     }
@@ -58,6 +58,14 @@ void FlowEngine::TakeCheck(uint64_t op, std::span<const std::byte> payload, Nano
   book_.Take(op, payload, now, [this](const FlowKey& key) { return index_.Find(key); });
 }
 
+void FlowEngine::Replace(Flow* flow) {
+  const bool lost_input =
+      !flow->diverged() && flow->defined && flow->input.acked() != flow->input.next();
+  if (lost_input && !flow->client_reset && role_ == FlowRole::kBackup) ++counters_.diverged;
+  RetireGuestSide(flow);
+  Remove(flow);
+}
+
 void FlowEngine::DeliverSyn(Frame frame, const Packet& packet, Flow* flow, Nanoseconds now) {
   const FlowKey key = KeyOfClient(packet);
   pending_.Delivered(index_.Hash(key), packet.seq);
@@ -72,13 +80,7 @@ void FlowEngine::DeliverSyn(Frame frame, const Packet& packet, Flow* flow, Nanos
     if (!ToGuest(frame)) ++counters_.dropped_to_guest;
     return;
   }
-  if (flow != nullptr) {
-    const bool lost_input =
-        !flow->diverged() && flow->defined && flow->input.acked() != flow->input.next();
-    if (lost_input && !flow->client_reset && role_ == FlowRole::kBackup) ++counters_.diverged;
-    RetireGuestSide(flow);
-    Remove(flow);
-  }
+  if (flow != nullptr) Replace(flow);
   flow = Open(key, now);
   if (flow == nullptr) {
     ++counters_.refused_full;

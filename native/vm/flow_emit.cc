@@ -63,7 +63,8 @@ void FlowEngine::EmitSynAck(Frame frame, const Packet& packet, Flow* flow, Nanos
   const bool established = flow->guest_iss_known && flow->guest_next != flow->guest_iss + 1;
   const bool another = !flow->guest_iss_known || packet.seq != flow->guest_iss;
   const auto options = frame.subspan(packet.OptionsAt(), packet.OptionBytes());
-  if (!flow->guest_iss_known && MayPass(packet.source_port) && !AreClean(options)) {
+  if (role_ == FlowRole::kPrimary && !flow->guest_iss_known && MayPass(packet.source_port) &&
+      !AreClean(options)) {
     Remove(flow);  // it answers an earlier copy of the SYN, which has passed with all its options
     return ToWire(frame);
   }

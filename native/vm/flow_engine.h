@@ -28,17 +28,14 @@
 #include "vm/fragments.h"
 #include "vm/neighbours.h"
 #include "vm/output_book.h"
+#include "vm/pass_mark.h"
 #include "vm/pending_syns.h"
+#include "vm/recent_segments.h"
 #include "vm/slot_line.h"
 #include "vm/stations.h"
 #include "vm/syn_cookies.h"
 
 namespace falcon {
-
-// Behind a segment in the log: its connection has no flow. AddPassMark returns the frame's length.
-inline constexpr size_t kPassMarkBytes = 8;
-[[nodiscard]] bool HasPassMark(Frame frame, const Packet& packet);
-[[nodiscard]] size_t AddPassMark(std::span<std::byte> frame, const Packet& packet);
 
 class FlowEngine final : public FlowTable {
  public:
@@ -121,9 +118,10 @@ class FlowEngine final : public FlowTable {
   [[nodiscard]] Admission Refuse(bool malformed);
   // A unicast frame for another MAC address than its NIC's.
   [[nodiscard]] bool IsForStation(Frame frame) const;
-  // A segment for its NIC's address, which `normalised` has a copy of.
-  [[nodiscard]] Admission AdmitSegment(Frame frame, Packet* packet, std::span<std::byte> normalised,
-                                       size_t* length, Nanoseconds now);
+  // A segment that concerns flows, which `normalised` has a copy of.
+  [[nodiscard]] Admission AdmitSegment(Frame frame, const Packet& packet,
+                                       std::span<std::byte> normalised, size_t* length,
+                                       Nanoseconds now);
   // A SYN of another connection than the live one on its ports.
   [[nodiscard]] bool OpensOverLive(const Packet& packet, const Flow* flow) const;
   [[nodiscard]] bool MayPropose(Frame frame, const Packet& packet, Nanoseconds now);
@@ -137,6 +135,8 @@ class FlowEngine final : public FlowTable {
 
   // ---- flow_deliver.cc
   void DeliverSyn(Frame frame, const Packet& packet, Flow* flow, Nanoseconds now);
+  // A new connection begins on its ports.
+  void Replace(Flow* flow);
   // What there is to keep of a segment does not fit, and may soon.
   [[nodiscard]] bool LacksRoom(const Packet& packet, const Flow& flow, Nanoseconds now);
   void DeliverSegment(Frame frame, const Packet& packet, Flow* flow, Nanoseconds now);
@@ -211,6 +211,7 @@ class FlowEngine final : public FlowTable {
   [[nodiscard]] bool IsFull(Nanoseconds now);
   // Whether this segment is to be marked. It drops a flow that turns out to be in the way.
   [[nodiscard]] bool DecideToPass(Frame frame, const Packet& packet, Nanoseconds now);
+  [[nodiscard]] bool IsPassed(Frame frame, const Packet& packet) const;
   // A segment that is marked, or has no flow.
   void DeliverPassed(Frame frame, const Packet& packet, Flow* flow);
   // A segment of the guest that has no flow.
@@ -308,6 +309,8 @@ class FlowEngine final : public FlowTable {
   [[nodiscard]] bool PlausibleAck(const Flow& flow, Seq ack) const;
   [[nodiscard]] bool InPlace(const Flow& flow, Seq seq) const;
   [[nodiscard]] bool IsForVm(Frame frame) const;
+  // Only a segment for the NIC's own MAC address opens a flow. Its client may move to another one.
+  [[nodiscard]] bool ConcernsFlows(Frame frame, const Packet& packet);
 
   FlowOptions options_;
   FlowSink* sink_;
@@ -320,6 +323,7 @@ class FlowEngine final : public FlowTable {
   ChatterFilter chatter_{options_, macs_, &guard_};
   Stations stations_{macs_};
   bool forwards_ = false;  // the guest has passed a client's SYN on
+  RecentSegments passed_syns_{options_.hash_seed}, passed_requests_{options_.hash_seed};
   FlowIndex index_;
   PendingSyns pending_;
   Neighbours neighbours_;

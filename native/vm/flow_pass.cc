@@ -4,29 +4,12 @@
 // waits for the backups, a connection can do without: its segments pass unchanged, and everything
 // that the guest sends on it waits until the backups have sent the same or hold a checkpoint.
 //
-// The primary decides, and marks the segment in the log so that all replicas agree. The mark is
-// Ethernet padding. A release that does not know it opens a flow, which the next checkpoint drops.
+// The primary decides, and marks the segment in the log so that all replicas agree.
 #include <algorithm>
-#include <cstring>
 
 #include "vm/flow_engine.h"
 
 namespace falcon {
-namespace {
-
-constexpr std::array<uint8_t, kPassMarkBytes> kPassMark = {0xFA, 0x1C, 'p', 'a', 's', 's', 0, 1};
-
-}  // namespace
-
-bool HasPassMark(Frame frame, const Packet& packet) {
-  return frame.size() == packet.end + kPassMark.size() &&
-         std::memcmp(frame.data() + packet.end, kPassMark.data(), kPassMark.size()) == 0;
-}
-
-size_t AddPassMark(std::span<std::byte> frame, const Packet& packet) {
-  std::memcpy(frame.data() + packet.end, kPassMark.data(), kPassMark.size());
-  return packet.end + kPassMark.size();
-}
 
 bool FlowEngine::MayPass(uint16_t vm_port) const {
   return options_.synchronised &&
@@ -60,27 +43,45 @@ bool FlowEngine::DecideToPass(Frame frame, const Packet& packet, Nanoseconds now
                                     CardOf(frame) == CardOf(flow->to_guest.view()) &&
                                     !CookieOf(packet, now).has_value();
     // At once, so that no SYN-ACK leaves early for a flow that the log is about to drop.
-    if (answered_elsewhere) Remove(flow);
-    return answered_elsewhere;
+    if (!answered_elsewhere) return false;
+    passed_syns_.Add(key, flow->client_iss);
+    Remove(flow);
+    return true;
   }
   const bool has_flow = flow != nullptr && flow->client_iss == packet.seq;
   if (packet.Has(kTcpAck) || has_flow || OpensOverLive(packet, flow) ||
       pending_.Has(index_.Hash(key), now))
     return false;
-  return options_.passes_all || IsSigned(frame.subspan(packet.OptionsAt(), packet.OptionBytes())) ||
-         !MayBeOwn(packet.destination) || (primary && IsFull(now));
+  const bool passes = options_.passes_all || passed_syns_.Has(key, packet.seq) ||
+                      IsSigned(frame.subspan(packet.OptionsAt(), packet.OptionBytes())) ||
+                      !MayBeOwn(packet.destination) || (primary && IsFull(now));
+  // A guest that has answered it would answer a repetition with options that no flow can have.
+  if (passes && primary) passed_syns_.Add(key, packet.seq);
+  return passes;
+}
+
+// A repeated SYN may be in the log before the segment that drops its flow.
+bool FlowEngine::IsPassed(Frame frame, const Packet& packet) const {
+  if (!MayPass(packet.destination_port)) return false;
+  return HasPassMark(frame, packet) || (role_ == FlowRole::kPrimary && packet.Has(kTcpSyn) &&
+                                        passed_syns_.Has(KeyOfClient(packet), packet.seq));
 }
 
 void FlowEngine::DeliverPassed(Frame frame, const Packet& packet, Flow* flow) {
-  if (flow != nullptr) {
-    if (packet.Has(kTcpSyn)) RetireGuestSide(flow);
+  const bool opens = packet.Has(kTcpSyn) && !packet.Has(kTcpAck);
+  if (flow != nullptr && opens && flow->client_iss != packet.seq) {
+    Replace(flow);
+  } else if (flow != nullptr) {
     Remove(flow);
   }
-  const bool opens = packet.Has(kTcpSyn) && !packet.Has(kTcpAck);
   if (opens) ++counters_.passed;
   if (packet.destination_port == options_.watched_port && MayPass(packet.destination_port)) {
     if (opens && counters_.refuses_since == 0) counters_.refuses_since = now_;
-    if (packet.PayloadBytes() > 0 && counters_.asked_since == 0) counters_.asked_since = now_;
+    // A request that comes again has been answered already, or is still owed.
+    if (packet.PayloadBytes() > 0 && !passed_requests_.Has(KeyOfClient(packet), packet.seq)) {
+      passed_requests_.Add(KeyOfClient(packet), packet.seq);
+      if (counters_.asked_since == 0) counters_.asked_since = now_;
+    }
   }
   if (!SegmentsToGuest(frame, packet, nullptr)) ++counters_.dropped_to_guest;
 }
@@ -99,7 +100,7 @@ void FlowEngine::NotePassed(const Packet& packet) {
       packet.destination_port != options_.watched_port)
     return;
   if (packet.Has(kTcpSyn)) counters_.refuses_since = 0;
-  if (packet.PayloadBytes() > 0 || packet.Has(kTcpRst)) counters_.asked_since = 0;
+  if (packet.PayloadBytes() > 0 || packet.Has(kTcpRst | kTcpFin)) counters_.asked_since = 0;
 }
 
 }  // namespace falcon

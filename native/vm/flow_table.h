@@ -38,6 +38,7 @@ struct FlowOptions {
   std::vector<size_t> any_address;                    // cards by which it may use any
   // The addresses that the configuration gives the guest. Connections to others get no flow.
   std::vector<std::array<uint8_t, 16>> own_addresses;
+  size_t mtu = 1500;
   bool lan_floods = false;  // the tap also shows unicast frames for other machines
   size_t max_flows = 4096;
   size_t max_half_open = 1024;

@@ -50,7 +50,8 @@ bool FlowEngine::GatherFromGuest(Frame frame, const Packet& packet, Nanoseconds 
 }
 
 bool FlowEngine::SegmentsToGuest(Frame frame, const Packet& packet, const Flow* flow) {
-  if (packet.end - packet.link_bytes <= kEthernetPacketBytes || packet.Has(kTcpSyn) ||
+  const size_t uncut = flow == nullptr ? options_.mtu : kEthernetPacketBytes;
+  if (packet.end - packet.link_bytes <= uncut || packet.Has(kTcpSyn) ||
       IsSigned(frame.subspan(packet.OptionsAt(), packet.OptionBytes())))
     return ToGuest(frame);
   const size_t ordinary = kEthernetPacketBytes - (packet.payload_at - packet.link_bytes);

@@ -1,7 +1,7 @@
 // Connections that pass without a flow, where output waits for the backups.
 #include "flow_fixture.h"
-#include "vm/flow_engine.h"
 #include "vm/frame_content.h"
+#include "vm/pass_mark.h"
 
 namespace falcon::test {
 namespace {
@@ -110,6 +110,50 @@ TEST(a_flood_of_syns_costs_no_client_its_options) {
   CHECK(pair.Passes() && pair.primary.table->counters().cookies_sent == 0);
 }
 
+TEST(a_syn_that_passed_a_full_table_passes_again_and_is_known_to_the_pool) {
+  FlowOptions options = Covered();
+  options.max_flows = 1;
+  Pair pair(options);
+  Replica& primary = pair.primary;
+  REQUIRE(pair.Syn());
+  primary.SynAck();
+  REQUIRE(pair.Log(primary.Client(1, 7001, kTcpAck)));
+  const Bytes reset = primary.Client(1, 0, kTcpRst);
+  ++primary.port;
+  Bytes syn = primary.Client(0, 0, kTcpSyn, {}, 64000, kWithTimestamps);
+  syn.resize(syn.size() + 2);
+  Bytes logged;
+  Bytes pooled;
+  REQUIRE(primary.Admit(syn, &logged) == Admission::kPropose);
+  REQUIRE(pair.backup.Admit(syn, &pooled) == Admission::kPropose);
+  CHECK(HasPassMark(logged, ParseFrame(logged)));
+  logged.resize(CleanSyn(logged, ParseFrame(logged)));
+  CHECK(logged == pooled);
+  CHECK(pair.Log(reset) && pair.Passes());
+}
+
+TEST(a_flow_follows_its_client_to_another_mac_address_of_the_guest) {
+  Pair pair(Covered());
+  Replica& primary = pair.primary;
+  REQUIRE(pair.Syn());
+  primary.SynAck();
+  pair.backup.SynAck();
+  REQUIRE(pair.Log(primary.Client(1, 7001, kTcpAck)));
+  Bytes ack = primary.Guest(1, 1, kTcpAck);
+  Bytes data = primary.Client(1, 7001, kTcpAck, "data");
+  ack[11] = data[5] = std::byte{77};
+  primary.FromGuest(ack);
+  CHECK(pair.Log(data) && Last(pair.backup.sink.guest).ack == 9001);
+}
+
+TEST(a_jumbo_segment_passes_whole) {
+  FlowOptions options = Covered();
+  options.mtu = 9000;
+  Pair pair(options);
+  const Bytes data = pair.primary.Client(1, 555, kTcpAck, std::string(8000, 'x'));
+  CHECK(pair.Log(data) && pair.Received(data));
+}
+
 TEST(a_port_with_immediate_output_keeps_its_flows) {
   FlowOptions options = Covered();
   options.passes_all = true;
@@ -166,6 +210,7 @@ TEST(a_silent_service_is_noticed_without_flows) {
   CHECK(primary.table->counters().refuses_since == 0);
   CHECK(primary.table->counters().asked_since == kStart);
   primary.FromGuest(primary.Guest(1, 5, kTcpAck, "PONG"));
+  REQUIRE(pair.Log(primary.Client(1, 7001, kTcpAck, "PING")));  // again
   CHECK(primary.table->counters().asked_since == 0);
 }
 
