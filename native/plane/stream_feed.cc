@@ -16,10 +16,10 @@ void StreamFeed::Join(Op since, uint64_t first) {
   ReleaseSources();
   const PeerLink& link = parts_.replication->peer(to_.peer);
   const PlaneOptions& options = *parts_.options;
+  if (to_.generation != link.generation) takes_ranges_.reset();
   to_.generation = link.generation;
   since_ = since;
   first_ = first;
-  took_ranges_ = false;
   ring_.Reset(link.connection, since, options.stream_ring_bytes,
               {0, StreamLayout(options).RingAt(options.self)});
 }
@@ -56,7 +56,7 @@ Status StreamFeed::Poll(Nanoseconds now, int* done) {
 
 void StreamFeed::Acknowledge(const StreamAck& ack, Nanoseconds now) {
   seen_ = ack;
-  took_ranges_ = took_ranges_ || ack.takes_ranges == ack.mark;
+  takes_ranges_ = takes_ranges_.value_or(false) || ack.takes_ranges == ack.mark;
   moved_at_ = now;
   ring_.SetConsumed(ack.consumed);
   for (; posting_ > 0 && backlog_.front()->number <= ack.epoch; --posting_) {

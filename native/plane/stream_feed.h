@@ -35,8 +35,9 @@ class StreamFeed {
   [[nodiscard]] bool joined() const { return since_ != 0; }
   [[nodiscard]] size_t backlog_epochs() const { return backlog_.size(); }
   [[nodiscard]] size_t backlog_bytes() const { return backlog_bytes_; }
-  // Until its first acknowledgement it is taken to. If it does not, it refuses such an epoch.
-  [[nodiscard]] bool takes_ranges() const { return seen_.since != since_ || took_ranges_; }
+  // Assumed until its first acknowledgement on this connection. If wrongly, it refuses an epoch
+  // once.
+  [[nodiscard]] bool takes_ranges() const { return takes_ranges_.value_or(true); }
   // Something waits for room in the fabric, which rings no doorbell.
   [[nodiscard]] bool blocked() const { return posting_ < backlog_.size() && ring_.Space() > 0; }
   // For how long it has lacked an epoch that f others hold.
@@ -62,7 +63,7 @@ class StreamFeed {
   size_t posting_ = 0, posted_bytes_ = 0;  // which of them is being posted, and how far
   std::deque<Leaving> leaving_;            // the fabric may still read these
   StreamAck seen_;
-  bool took_ranges_ = false;
+  std::optional<bool> takes_ranges_;
   Nanoseconds moved_at_ = 0;
 };
 

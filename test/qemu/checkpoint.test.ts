@@ -178,17 +178,10 @@ void t.test('discards and zero writes are ranges, if falcond allows that', { ski
   const taken = await stream.take();
   t.same(taken.ranges, [
     [DISK_PAGE, 100],
-    [DISK_PAGE + 164, diskPages - 164],
+    [DISK_PAGE + 101, diskPages - 101],
   ]);
-  t.same(
-    others(taken),
-    Array.from({ length: 64 }, (_, i) => DISK_PAGE + 100 + i),
-    'data goes in steps of 64 pages',
-  );
-  t.same(
-    [100, 101].map((page) => taken.pages.get(DISK_PAGE + page)?.[0]),
-    [7, 0],
-  );
+  t.same(others(taken), [DISK_PAGE + 100]);
+  t.equal(taken.pages.get(DISK_PAGE + 100)?.[0], 7);
 
   await diskIo(tiny, `write -z -u ${64 * PAGE_BYTES} ${128 * PAGE_BYTES}`);
   const next = await stream.take();

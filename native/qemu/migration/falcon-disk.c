@@ -237,11 +237,14 @@ static bool read_image(const Disk *disk, uint8_t *to, size_t bytes, off_t at)
 
 /*
  * Among the pages from @page to @end.  SEEK_HOLE would walk all the data up to
- * the next hole, so data is sampled instead.  A block device has no holes.
+ * the next hole, so data is sampled instead, in steps that grow with its
+ * length.  A block device has no holes.
  */
 static void find_holes(const Disk *disk, uint64_t base, uint64_t page,
                        uint64_t end, GArray *holes)
 {
+    uint64_t step = 1;
+
     while (page + HOLE_PAGES <= end) {
         off_t data = lseek(image_fd(disk), (page - base) * PAGE_BYTES, SEEK_DATA);
         FalconRange hole = { .first = page };
@@ -253,7 +256,8 @@ static void find_holes(const Disk *disk, uint64_t base, uint64_t page,
         if (hole.count >= HOLE_PAGES) {
             g_array_append_val(holes, hole);
         }
-        page += MAX(hole.count, HOLE_PAGES);
+        page += MAX(hole.count, step);
+        step = hole.count >= HOLE_PAGES ? 1 : MIN(2 * step, HOLE_PAGES);
     }
 }
 
