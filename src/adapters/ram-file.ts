@@ -22,6 +22,8 @@ export interface RamFileOptions {
 }
 
 const copyBytes = 64 * 1024;
+/** Well within the time that a source waits for its offer to be accepted. */
+const copySeconds = 10;
 const suffix = /^-[0-9a-f]{16}\.ram$/;
 
 /** Makes a new sparse file of `bytes` and a trailer. Errors: QEMU_FAILED. */
@@ -81,17 +83,13 @@ export async function holdRamFile(path: string): Promise<FileHandle | null> {
   return bavail * bsize < size ? null : open(path, 'r');
 }
 
-/** Copies the first `bytes` of `old`, whole MiB, into an empty file. Zeros stay holes. */
+/** Copies the first `bytes` of `old`, whole MiB, into an empty file. Zeros stay holes. What it has no time or room for is sent again. */
 export async function inheritRam(path: string, old: FileHandle, bytes: number): Promise<void> {
   const file = await open(path, 'r+');
   try {
     const ends = ['if=/proc/self/fd/3', 'of=/proc/self/fd/4'];
-    await runOn([old.fd, file.fd], 'dd', [
-      ...ends,
-      `bs=${copyBytes}`,
-      `count=${bytes / copyBytes}`,
-      'conv=sparse,notrunc',
-    ]);
+    const copy = ['dd', ...ends, `bs=${copyBytes}`, `count=${bytes / copyBytes}`, 'conv=sparse,notrunc'];
+    await runOn([old.fd, file.fd], 'timeout', [String(copySeconds), ...copy]).catch(() => undefined);
   } finally {
     await file.close();
   }
