@@ -25,11 +25,10 @@ Admission FlowEngine::Admit(Frame frame, std::span<std::byte> normalised, size_t
     return Refuse(true);
   }
   const bool unicast = (Load8(frame, 0) & 1) == 0;
-  const bool own = IsForVm(frame);
-  if (unicast && !own && !IsForStation(frame)) return Refuse(false);
+  if (unicast && !IsForVm(frame) && !IsForStation(frame)) return Refuse(false);
   if (std::memcmp(frame.data() + 6, macs_.Of(frame).data(), sizeof(Mac)) == 0) return Refuse(false);
   Packet packet = ParseFrame(frame);
-  if (packet.kind == PacketKind::kOther && packet.version != 0 && own) {
+  if (packet.kind == PacketKind::kOther && packet.version != 0 && unicast) {
     const Admission gathered = Gather(&frame, &packet, now);
     if (gathered != Admission::kPropose) return gathered;
     if (normalised.size() < frame.size()) return Refuse(false);
@@ -42,7 +41,7 @@ Admission FlowEngine::Admit(Frame frame, std::span<std::byte> normalised, size_t
     // A frame that no guest would take must not define a flow.
     if (!TcpChecksumsAreRight(frame, packet)) return Refuse(true);
     if (packet.Has(kTcpSyn) && (packet.Has(kTcpRst) || packet.Has(kTcpFin))) return Refuse(true);
-    if (ConcernsFlows(frame, packet)) {
+    if (unicast) {
       const Admission admission = AdmitSegment(frame, packet, normalised, &bytes, now);
       if (admission != Admission::kPropose) return admission;
     }
@@ -153,7 +152,7 @@ Frame FlowEngine::LinkBack(Frame frame, const Packet& packet,
                            std::array<std::byte, kMaxLinkBytes>* link) const {
   std::memcpy(link->data(), frame.data(), packet.link_bytes);
   std::memcpy(link->data(), frame.data() + 6, 6);
-  std::memcpy(link->data() + 6, macs_.Of(frame).data(), 6);
+  std::memcpy(link->data() + 6, frame.data(), 6);
   return Frame(*link).first(packet.link_bytes);
 }
 

@@ -12,16 +12,16 @@ bool FlowEngine::Deliver(Frame frame, Nanoseconds now) {
     return true;
   }
   const Packet packet = ParseFrame(frame);
-  const bool concerns_flows = ConcernsFlows(frame, packet);
+  const bool is_segment = packet.kind == PacketKind::kTcp && (Load8(frame, 0) & 1) == 0;
   Flow* flow = nullptr;
-  if (concerns_flows) {
+  if (is_segment) {
     flow = index_.Find(KeyOfClient(packet));
     if (flow != nullptr && LacksRoom(packet, *flow, now)) return false;
   }
   ++counters_.frames_delivered;
   neighbours_.Learn(frame, packet);
   stations_.Received(frame, packet);
-  if (concerns_flows) {
+  if (is_segment) {
     if (IsPassed(frame, packet)) return DeliverPassed(frame.first(packet.end), packet, flow), true;
     if ((packet.flags & (kTcpSyn | kTcpAck | kTcpRst | kTcpFin)) == kTcpSyn) {
       return DeliverSyn(frame, packet, flow, now), true;

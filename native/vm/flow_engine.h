@@ -118,7 +118,7 @@ class FlowEngine final : public FlowTable {
   [[nodiscard]] Admission Refuse(bool malformed);
   // A unicast frame for another MAC address than its NIC's.
   [[nodiscard]] bool IsForStation(Frame frame) const;
-  // A segment that concerns flows, which `normalised` has a copy of.
+  // A unicast segment, which `normalised` has a copy of.
   [[nodiscard]] Admission AdmitSegment(Frame frame, const Packet& packet,
                                        std::span<std::byte> normalised, size_t* length,
                                        Nanoseconds now);
@@ -309,8 +309,6 @@ class FlowEngine final : public FlowTable {
   [[nodiscard]] bool PlausibleAck(const Flow& flow, Seq ack) const;
   [[nodiscard]] bool InPlace(const Flow& flow, Seq seq) const;
   [[nodiscard]] bool IsForVm(Frame frame) const;
-  // Only a segment for the NIC's own MAC address opens a flow. Its client may move to another one.
-  [[nodiscard]] bool ConcernsFlows(Frame frame, const Packet& packet);
 
   FlowOptions options_;
   FlowSink* sink_;

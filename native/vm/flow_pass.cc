@@ -54,7 +54,7 @@ bool FlowEngine::DecideToPass(Frame frame, const Packet& packet, Nanoseconds now
     return false;
   const bool passes = options_.passes_all || passed_syns_.Has(key, packet.seq) ||
                       IsSigned(frame.subspan(packet.OptionsAt(), packet.OptionBytes())) ||
-                      !MayBeOwn(packet.destination) || (primary && IsFull(now));
+                      !IsForVm(frame) || !MayBeOwn(packet.destination) || (primary && IsFull(now));
   // A guest that has answered it would answer a repetition with options that no flow can have.
   if (passes && primary) passed_syns_.Add(key, packet.seq);
   return passes;

@@ -41,13 +41,6 @@ bool FlowEngine::IsForVm(Frame frame) const {
          std::memcmp(frame.data(), macs_.Of(frame).data(), sizeof(Mac)) == 0;
 }
 
-bool FlowEngine::ConcernsFlows(Frame frame, const Packet& packet) {
-  if (packet.kind != PacketKind::kTcp) return false;
-  const bool unicast = (Load8(frame, 0) & 1) == 0;
-  return IsForVm(frame) ||
-         (unicast && (HasPassMark(frame, packet) || index_.Find(KeyOfClient(packet)) != nullptr));
-}
-
 bool FlowEngine::ToGuest(Frame frame) {
   if (!sink_->ToGuest(frame)) return false;
   ++counters_.frames_to_guest;

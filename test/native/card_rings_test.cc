@@ -167,6 +167,7 @@ TEST(a_guest_that_takes_nothing_ends_every_wait) {
 TEST(a_connection_stays_on_its_card) {
   FlowOptions options;
   options.more_macs = {kSecondMac};
+  options.lan_floods = true;
   Replica replica(70000, FlowRole::kPrimary, options);
   const auto by_second = [](Bytes frame, size_t own_mac_at) {
     std::memcpy(frame.data() + own_mac_at, kSecondMac.data(), 6);

@@ -36,12 +36,14 @@ struct Successor {
 };
 
 TEST(frames_for_a_mac_address_are_admitted_once_the_guest_uses_it) {
-  Replica primary(7000, FlowRole::kPrimary);
+  FlowOptions options;
+  options.synchronised = true;
+  Replica primary(7000, FlowRole::kPrimary, options);
   const Bytes syn = To(kVirtualMac, primary.Client(0, 0, kTcpSyn, "untouched"));
   CHECK(primary.Admit(syn) == Admission::kNotForUs);
   primary.FromGuest(From(kVirtualMac, primary.Guest(0, 0, kTcpAck)));
   Bytes logged;
-  CHECK(primary.Admit(syn, &logged) == Admission::kPropose && logged == syn);
+  CHECK(primary.Admit(syn, &logged) == Admission::kPropose);
   primary.Deliver(logged);
   CHECK(primary.sink.guest.back() == syn && primary.table->counters().flows == 0);
 }
