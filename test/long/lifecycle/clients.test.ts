@@ -36,7 +36,6 @@ async function killPrimary(t: Test, cluster: LiveCluster): Promise<ReplicaStatus
 
 t.test('over IPv6', skip, async (t) => {
   const append = 'ipv6.disable=0 falcon.ip6=fd00:77::10/64';
-  // A passive backup has no table in which a connection could make room.
   const options = ['--nodes', '3', '--name', 'six', '--backups', 'active', '--append', append];
   const cluster = await LiveCluster.init(t, ...options);
   cluster.configure(({ vm }) => ({ vm: { ...vm, connectionsMax } }));
@@ -50,11 +49,11 @@ t.test('over IPv6', skip, async (t) => {
   t.teardown(() => client.stop());
   await client.say('write', answerMs);
   await expectServed(t, client);
-  await t.test('the longest idle connection makes room on all replicas', async (t) => {
+  await t.test('a connection beyond the table is served, and ends no idle one', async (t) => {
     const crowd = ['fd00:77::10', '6379', String(connectionsMax - 1), '11000'];
-    t.same(await cluster.load('crowd.js', crowd), { ended: 1, answer: '+PONG' });
+    t.same(await cluster.load('crowd.js', crowd), { ended: 0, answer: '+PONG' });
     for (const { node, counters } of await cluster.replicas()) {
-      t.ok((counters['flows.flowsClosed'] ?? 0) > 0, `${node} has heard of it`);
+      t.equal(counters['flows.evictedIdle'], 0, node);
       t.equal(counters['flows.diverged'], 0);
     }
   });
