@@ -28,6 +28,8 @@ export interface AdminServer {
 export interface AdminServerOptions {
   /** For tests: how long a client may take over a line or an answer. */
   readonly slowMs?: number;
+  /** How long a connection may have no request under way. */
+  readonly idleMs?: number;
 }
 
 /**
@@ -43,7 +45,11 @@ export async function startAdminServer(
   await removeStaleSocket(path);
   const connections = new Set<Connection>();
   const server = createServer((socket) =>
-    accept(socket, connections, handlers, options.slowMs ?? bounds.adminSlowMs),
+    accept(socket, connections, handlers, {
+      slowMs: bounds.adminSlowMs,
+      idleMs: bounds.adminIdleMs,
+      ...options,
+    }),
   );
   await listen(server, path);
   chmodSync(path, 0o600);
@@ -96,7 +102,12 @@ function removeIfThere(path: string): void {
   }
 }
 
-function accept(socket: Socket, connections: Set<Connection>, handlers: AdminHandlers, slowMs: number): void {
+function accept(
+  socket: Socket,
+  connections: Set<Connection>,
+  handlers: AdminHandlers,
+  { slowMs, idleMs }: Required<AdminServerOptions>,
+): void {
   const connection = new Connection(socket, handlers, slowMs);
   if (connections.size >= bounds.adminConnectionsMax) {
     connection.refuse(new FalconError('ADMIN_BUSY', `${bounds.adminConnectionsMax} connections are open`));
@@ -104,7 +115,7 @@ function accept(socket: Socket, connections: Set<Connection>, handlers: AdminHan
   }
   connections.add(connection);
   socket.once('close', () => connections.delete(connection));
-  connection.start();
+  connection.start(idleMs);
 }
 
 /** One client: requests are answered one after the other, and reading stops while one is being answered. */
@@ -125,10 +136,12 @@ class Connection {
     socket.on('error', () => undefined);
   }
 
-  start(): void {
-    this.socket.setTimeout(bounds.adminIdleMs, () =>
-      this.refuse(new FalconError('REQUEST_SLOW', 'the connection was idle')),
-    );
+  start(idleMs: number): void {
+    this.socket.setTimeout(idleMs).on('timeout', () => {
+      // A resync may take hours. Its answer starts the timer again.
+      if (!this.answering && this.socket.writable)
+        this.refuse(new FalconError('REQUEST_SLOW', 'the connection was idle'));
+    });
     this.socket.on('data', (chunk) => this.onData(chunk));
     this.socket.once('close', () => this.stopTimer());
   }

@@ -24,10 +24,14 @@ const handlers: AdminHandlers = {
   'transfer-leader': () => Promise.reject(new FalconError('TRANSFER_REFUSED', 'not today')),
 };
 
-async function serve(t: Tap, options: { slowMs?: number; handlers?: AdminHandlers } = {}): Promise<string> {
+async function serve(
+  t: Tap,
+  options: { slowMs?: number; idleMs?: number; handlers?: AdminHandlers } = {},
+): Promise<string> {
   const path = join(temporaryDirectory(t), 'admin.sock');
   const server = await startAdminServer(path, options.handlers ?? handlers, {
     slowMs: options.slowMs ?? 1000,
+    idleMs: options.idleMs ?? bounds.adminIdleMs,
   });
   t.teardown(() => server.close());
   return path;
@@ -102,6 +106,12 @@ void t.test('a line that never ends is refused', async (t) => {
 void t.test('a client that does not finish its line is refused', async (t) => {
   const path = await serve(t, { slowMs: 100 });
   t.match(await talk(path, '{"id":1,'), 'REQUEST_SLOW');
+});
+
+void t.test('a client is not idle while it waits for an answer', async (t) => {
+  const status = (): never => sleep(900).then(() => 'late') as never;
+  const path = await serve(t, { idleMs: 300, handlers: { status } });
+  t.match(await talk(path, '{"id":1,"method":"status"}\n'), /^.*"result":"late".*\n.*REQUEST_SLOW.*idle/);
 });
 
 void t.test('a client that does not take its answers is dropped', async (t) => {
