@@ -16,7 +16,6 @@ import {
 import { release } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 
-import type { ClusterConfig } from '../api/config.js';
 import { version } from '../lib/formats.js';
 import { says } from '../lib/processes.js';
 import { monotonicMs } from '../lib/time.js';
@@ -24,6 +23,7 @@ import { hasKvm } from './accelerator.js';
 import { forwards, verdictsOf } from './firewall.js';
 import type { Verdicts } from './firewall.js';
 import { installedQemuVersion, newerQemuVersion } from './qemu-version.js';
+import type { ConfiguredVm } from './qemu-version.js';
 
 export interface RdmaPort {
   readonly device: string;
@@ -78,7 +78,7 @@ const forces = 50;
 const forcedBytes = 4096;
 
 /** `wanted`: on the disk that is measured, where there may be nothing yet; a file is written there for a moment. */
-export function hostFacts(wanted: string, vm: ClusterConfig['vm'] | null = null): HostFacts {
+export function hostFacts(wanted: string, vm: ConfiguredVm | null = null): HostFacts {
   const directory = existingPart(resolve(wanted));
   const rules = firewallRules();
   const installed = installedQemuVersion(vm);

@@ -2,9 +2,14 @@
 import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import type { ClusterConfig } from '../api/config.js';
 import { says } from '../lib/processes.js';
 import { repositoryRoot } from '../lib/root.js';
+
+/** `qemu`: the binary; null or absent: Falcon's own. */
+export interface ConfiguredVm {
+  readonly kind: 'qemu' | 'none';
+  readonly qemu?: string | null;
+}
 
 /** Without the epoch, as in `7.2+dfsg-7+deb12u18`. null: cluster/qemu/build did not make this binary. */
 export function qemuVersionOf(binary: string): string | null {
@@ -16,7 +21,7 @@ export function qemuVersionOf(binary: string): string | null {
 }
 
 /** Of the QEMU that a daemon started now would use. Builds nothing. */
-export function installedQemuVersion(vm: ClusterConfig['vm'] | null): string | null {
+export function installedQemuVersion(vm: ConfiguredVm | null): string | null {
   if (vm !== null && vm.kind !== 'qemu') return null;
   const binary = vm?.qemu ?? says(join(repositoryRoot, 'cluster/qemu/build'), '--find');
   return binary === null || binary === '' ? null : qemuVersionOf(binary);

@@ -7,7 +7,7 @@ import { createInterface } from 'node:readline';
 const [host, count] = process.argv.slice(2);
 const sockets: Socket[] = [];
 for (let i = 0; i < Number(count); i++) {
-  sockets.push(connect(6379, host!).on('error', () => undefined));
+  sockets.push(connect(6379, host).on('error', () => undefined));
   await once(sockets[i]!, 'connect');
 }
 
