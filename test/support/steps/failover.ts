@@ -8,6 +8,7 @@ import { signal } from '../../../src/lib/processes.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { falcon } from '../live-cluster.js';
 import type { LiveCluster } from '../live-cluster.js';
+import type { Ran } from '../network.js';
 import { fillMs } from './bed.js';
 import type { Step } from './bed.js';
 
@@ -93,11 +94,18 @@ export const partition: Step = async (t, bed) => {
 
 export const resyncOnRequest: Step = async (t, bed) => {
   const { directory } = bed.cluster;
-  const [backup] = await bed.backupsOf(await bed.protected());
-  const ran = await falcon('sync', directory, '--node', backup!.node, '--json');
+  const syncBackup = async (): Promise<{ ran: Ran; target: string }> => {
+    const primary = await bed.protected();
+    const target = (await bed.backupsOf(primary))[0]!.node;
+    const ran = await falcon('sync', directory, '--node', target, '--json');
+    // A stall of the host can get that very backup elected, and a primary is rightly refused.
+    const isElected = ran.status !== 0 && (await bed.cluster.primary()).node === target;
+    return isElected ? syncBackup() : { ran, target };
+  };
+  const { ran, target } = await syncBackup();
   t.match(ran, { status: 0 }, ran.err);
   const record = JSON.parse(ran.out) as SyncRecord;
-  t.match(record, { target: backup!.node, reason: 'asked', ok: true });
+  t.match(record, { target, reason: 'asked', ok: true });
   t.equal(record.equal + record.sent + record.found, record.pages);
   const { node } = await bed.cluster.primary();
   t.match(await falcon('sync', directory, '--node', node), { status: 8, err: /SYNC_REFUSED/ });
