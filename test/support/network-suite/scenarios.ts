@@ -97,6 +97,21 @@ const secondMac: Scenario = async (t, site) => {
   };
 };
 
+const vlan: Scenario = async (t, site) => {
+  // By a raw socket, since the host's kernel may lack 802.1Q.
+  const frame = 'ffffffffffff0200000000aa8100000a88b5'.padEnd(128, '0');
+  const send = `from socket import *; socket(AF_PACKET, SOCK_RAW).sendto(bytes.fromhex('${frame}'), ('cl0', 0))`;
+  const received = (): Promise<string> => site.guest('cat /sys/class/net/ten/statistics/rx_packets');
+  const arrives = async (): Promise<boolean> => {
+    const before = await received();
+    await site.run('client', 'python3', '-c', send);
+    return (await received()) !== before;
+  };
+  await site.guest('ip link add link eth0 name ten type vlan id 10 && ip link set ten up');
+  t.ok(await soon(arrives));
+  return async (t) => void t.ok(await soon(arrives));
+};
+
 const multicastGroup: Scenario = async (t, site) => {
   const isJoined = async (): Promise<boolean> =>
     (await site.run('lan', 'bridge', 'mdb', 'show')).includes(
@@ -127,6 +142,7 @@ const trim: Scenario = async (t, site) => {
 const scenarios: Record<string, Scenario> = {
   'fstrim of a nearly empty disk': trim,
   'a second MAC address': secondMac,
+  'tagged frames for a VLAN interface': vlan,
   'a multicast group behind a snooping switch': multicastGroup,
   'TCP-MD5 through the guest, with direct return': signedDirectReturn,
   'more connections than the flow table holds': manyConnections,

@@ -26,7 +26,7 @@ const diskBytes = 16 * 2 ** 30;
 const append = 'ipv6.disable=0 falcon.ip6=fd00:77::10/64';
 const bootMs = 120_000;
 const image = (): ReturnType<typeof guestImage> =>
-  guestImage('--service', 'ssh-redis', '--disk', '--modules', 'macvlan');
+  guestImage('--service', 'ssh-redis', '--disk', '--modules', 'macvlan 8021q');
 
 export class Site {
   readonly t: Test;
