@@ -48,10 +48,10 @@ export async function fetchAll(
 }
 
 /** As fetchAll, for a command that needs the primary: it waits out an election, unless no majority runs. */
-export async function fetchElected(cluster: OpenCluster, except: string | null = null): Promise<StatusRow[]> {
+export async function fetchElected(cluster: OpenCluster): Promise<StatusRow[]> {
   let rows: StatusRow[] = [];
   const isSettled = async (): Promise<boolean> => {
-    rows = await fetchAll(cluster, except);
+    rows = await fetchAll(cluster);
     if (primaryOf(rows) !== null) return true;
     const running = answered(rows).flatMap(({ node, peers }) => [
       node,
