@@ -69,14 +69,14 @@ async function throughLog(
   const host = cluster.host(primary.node);
   const config = parseConfig(await host.ask('config'));
   const pending = primary.shape.pending?.shape ?? null;
-  const shape = edit === null ? shapeOf(config) : edited(onReplicas(cluster, config), pending, edit);
+  const place = onReplicas(cluster, config);
+  const shape = edit === null ? shapeOf(config) : edited(place, pending, edit);
   for (const { node } of answered(rows)) await cluster.host(node).checkShape(shape);
   const commit = { step: 'commit', shape, base: pending?.id ?? primary.shape.id } as const;
   await host.ask('reshape', commit, { timeoutMs: bounds.adminSyncMs });
   const changes = describeChanges(qemuVmOf(config), shape);
   output.out(changes.length === 0 ? 'no change is pending' : `at the next boot: ${changes.join(', ')}`);
   if (changes.length === 0) return;
-  const place = onReplicas(cluster, config);
   const paths = new Set(addedPaths(place, withShape(place, shape)).map(({ path }) => path));
   const proviso = paths.size === 0 ? '' : `, if its ${allowedPathsFile} lists ${[...paths].join(', ')}`;
   for (const node of absent)
