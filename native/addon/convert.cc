@@ -184,6 +184,11 @@ bool Throw(Napi::Env env, const Status& status) {
   return true;
 }
 
+StagingSize ReadStagingSize(const Napi::Object& from) {
+  return {static_cast<size_t>(Number(from, "stagedPages")),
+          static_cast<size_t>(Number(from, "overshootPages"))};
+}
+
 PlaneOptions ReadPlaneOptions(const Napi::Object& from) {
   PlaneOptions o;
   o.self = static_cast<PeerId>(Number(from, "self"));

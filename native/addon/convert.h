@@ -22,6 +22,7 @@ namespace falcon::addon {
 bool Throw(Napi::Env env, const Status& status);
 
 [[nodiscard]] PlaneOptions ReadPlaneOptions(const Napi::Object& from);
+[[nodiscard]] StagingSize ReadStagingSize(const Napi::Object& from);
 // `value`: an object, or anything else where the fabric is another one.
 [[nodiscard]] VerbsOptions ReadVerbsOptions(const Napi::Value& value);
 [[nodiscard]] Napi::Object LinkObject(Napi::Env env, const VerbsLink& link);

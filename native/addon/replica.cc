@@ -26,7 +26,7 @@ ReactorOptions ReadOptions(const Napi::Object& from) {
   o.builtin = Flag(from, "builtin");
   o.vm_socket = Text(from, "vmSocket");
   o.mtu = static_cast<int>(Number(from, "mtu"));
-  if (from.Has("stagedPages")) o.staged_pages = static_cast<size_t>(Number(from, "stagedPages"));
+  if (from.Has("stagedPages")) o.staging = ReadStagingSize(from);
   const auto taps = from.Get("taps").As<Napi::Array>();
   for (uint32_t i = 0; i < taps.Length(); ++i) o.taps.push_back(taps.Get(i).ToString().Utf8Value());
   o.busy = Flag(from, "busy");

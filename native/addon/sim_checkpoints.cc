@@ -38,8 +38,8 @@ SimCheckpoints::Pages SimCheckpoints::WithCollected(Pages dirty) {
 }
 
 bool SimCheckpoints::Throttle(size_t dirty_pages) {
-  shared_->pressure = streaming() && dirty_pages >= shared_->capacity / 8 ? 1 : 0;
-  return streaming() && dirty_pages >= shared_->capacity / 2;
+  shared_->pressure = streaming() && dirty_pages >= shared_->budget / 8 ? 1 : 0;
+  return streaming() && dirty_pages >= shared_->budget / 2;
 }
 
 bool SimCheckpoints::IsDue(Nanoseconds now) {

@@ -113,8 +113,8 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
     return info.Env().Null();
   if (Flag(from, "vm")) {
     node.rings = std::make_unique<VmRings>();
-    const auto staged = static_cast<size_t>(Number(from, "stagedPages"));
-    if (Throw(info.Env(), node.rings->Make(kSimRingBytes, 1, staged))) return info.Env().Null();
+    if (Throw(info.Env(), node.rings->Make(kSimRingBytes, 1, ReadStagingSize(from))))
+      return info.Env().Null();
     node.guest.service().Attach(node.rings.get());
     node.tap.Attach(*node.rings, FALCON_RING_INGRESS, node.rings->to_falcond_fd());
   }

@@ -109,8 +109,7 @@ Status Reactor::OpenCards() {
   }
   if (!options_.vm) return Ok();
   const size_t cards = std::max<size_t>(options_.taps.size(), 1);
-  if (Status s = rings_.Make(options_.vm_ring_bytes, cards, options_.staged_pages); !s.ok())
-    return s;
+  if (Status s = rings_.Make(options_.vm_ring_bytes, cards, options_.staging); !s.ok()) return s;
   if (options_.builtin) return Ok();
   for (VmRings* card = rings_.next(); card != nullptr; card = card->next()) {
     const auto& link = more_links_.emplace_back(std::make_unique<VmLink>());

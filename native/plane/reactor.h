@@ -44,8 +44,8 @@ struct ReactorOptions {
   std::vector<std::string> taps;
   int mtu = 0;  // what the taps carry at least
   uint64_t vm_ring_bytes = 1 << 20;
-  size_t staged_pages = 0;  // of one checkpoint of the stream; 0: QEMU takes none
-  bool busy = false;        // never sleep
+  StagingSize staging;
+  bool busy = false;  // never sleep
   Nanoseconds spin = 10 * kMicrosecond;
   bool realtime = false;  // the reactor's thread; the log's has an option of its own
 };

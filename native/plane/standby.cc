@@ -25,7 +25,7 @@ Standby::Standby(const StreamParts& parts, const TransferOptions& session, Op si
       shape_{session.ram_bytes / kPageBytes, session.pages()},
       state_path_(session.state_path),
       memory_(std::move(memory)),
-      disks_(session, parts.port->checkpoints().capacity() / 4 + 1, aside) {
+      disks_(session, parts.port->checkpoints().size().budget / 4 + 1, aside) {
   const PlaneOptions& options = *parts.options;
   ack_.since = since;
   ring_.Reset(parts.replication->peer(session.peer).connection, since,
@@ -87,7 +87,7 @@ bool Standby::HasWholeEpoch() const {
 
 Status Standby::Receive(Nanoseconds now, int* done) {
   const size_t most = sizeof(EpochHeader) + kPortStateBytesMax +
-                      parts_.port->checkpoints().capacity() * PageEncoder::kPageBytesMax;
+                      parts_.port->checkpoints().size().capacity() * PageEncoder::kPageBytesMax;
   for (int i = 0; i < kRecordsPerRound && !HasWholeEpoch() && ring_.NextInto(&record_); ++i) {
     if (received_.empty()) receiving_since_ = now;
     received_.insert(received_.end(), record_.begin(), record_.end());
@@ -147,6 +147,8 @@ void Standby::Apply(Nanoseconds now) {
   history.ReportExtents();
   history.Complete(epoch_.header);
   received_.clear();
+  if (received_.capacity() > parts_.port->checkpoints().size().budget * kPageBytes)
+    received_.shrink_to_fit();
   applying_ = false;
 }
 

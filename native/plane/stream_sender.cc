@@ -73,7 +73,7 @@ void StreamSender::Join(PeerId peer, const GuestShape& shape, Nanoseconds now) {
   }
   if (encoder_ == nullptr)
     encoder_ = std::make_unique<PageEncoder>(
-        std::clamp<size_t>(channel().capacity() / 2, 1, kCachedPagesMost));
+        std::clamp<size_t>(channel().size().budget / 2, 1, kCachedPagesMost));
   newcomer_ = true;
   feeds_[peer].Join(port.held_op(), parts_.history->last() + 1);
 }
@@ -153,7 +153,8 @@ Status StreamSender::BeginEpoch(Nanoseconds now) {
 
 void StreamSender::Encode(Nanoseconds now) {
   std::vector<std::byte>& bytes = encoding_->bytes;
-  const size_t until = std::min(encoded_pages_ + kPagesPerRound, taken_.pages.size());
+  const size_t first = encoded_pages_;
+  const size_t until = std::min(first + kPagesPerRound, taken_.pages.size());
   for (; encoded_pages_ < until; ++encoded_pages_) {
     const uint64_t page = taken_.pages[encoded_pages_];
     const std::byte* content = taken_.contents + encoded_pages_ * kPageBytes;
@@ -163,6 +164,7 @@ void StreamSender::Encode(Nanoseconds now) {
       encoder_->AppendChanges(page, content, &bytes);
     }
   }
+  channel().FreeOvershoot(first, until);
   if (encoded_pages_ < taken_.pages.size()) return;
   header_.bytes = bytes.size();
   std::memcpy(bytes.data(), &header_, sizeof header_);
@@ -171,7 +173,7 @@ void StreamSender::Encode(Nanoseconds now) {
   totals_.bytes += bytes.size();
   const std::shared_ptr<Epoch> epoch = std::exchange(encoding_, nullptr);
   for (StreamFeed& feed : feeds_) {
-    if (feed.backlog_bytes() > staging_bytes())
+    if (feed.backlog_bytes() > staging_bytes() && feed.backlog_epochs() > kEpochsInFlight)
       Drop(feed.peer(), {"SYNC_MEMORY", "it is too far behind the stream"});
     feed.Push(epoch, now);
   }

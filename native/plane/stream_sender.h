@@ -35,7 +35,7 @@ class StreamSender {
   [[nodiscard]] bool HasRoom() const;
   [[nodiscard]] bool BoundReached(Nanoseconds now) const;
   [[nodiscard]] Nanoseconds OutputWait() const;
-  [[nodiscard]] size_t staging_bytes() const { return channel().capacity() * kPageBytes; }
+  [[nodiscard]] size_t staging_bytes() const { return channel().size().budget * kPageBytes; }
   [[nodiscard]] CheckpointChannel& channel() const { return parts_.port->checkpoints(); }
 
   StreamParts parts_;

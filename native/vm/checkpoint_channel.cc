@@ -1,5 +1,7 @@
 #include "vm/checkpoint_channel.h"
 
+#include <sys/mman.h>
+
 #include <algorithm>
 #include <atomic>
 
@@ -26,7 +28,7 @@ void CheckpointChannel::Attach(const VmRings* rings) {
 }
 
 bool CheckpointChannel::supported() const {
-  return capacity() > 0 && Load(rings_->checkpoint()->version) == FALCON_CHECKPOINT_VERSION;
+  return size().budget > 0 && Load(rings_->checkpoint()->version) == FALCON_CHECKPOINT_VERSION;
 }
 
 bool CheckpointChannel::under_pressure() const { return Load(rings_->checkpoint()->pressure) != 0; }
@@ -61,7 +63,7 @@ void CheckpointChannel::Take(Checkpoint* checkpoint) {
   checkpoint->status = Load(shared.status);
   checkpoint->pages.clear();
   if (checkpoint->status != FALCON_CHECKPOINT_TAKEN) return;
-  if (pages > capacity()) {
+  if (pages > size().capacity()) {
     checkpoint->status = FALCON_CHECKPOINT_FAILED;
     return;
   }
@@ -75,6 +77,13 @@ void CheckpointChannel::Take(Checkpoint* checkpoint) {
     checkpoint->deliver_heads.push_back(Load(card->checkpoint()->deliver_head));
     checkpoint->egress_tails.push_back(Load(card->checkpoint()->egress_tail));
   }
+}
+
+void CheckpointChannel::FreeOvershoot(size_t first, size_t end) {
+  constexpr size_t kPage = FALCON_CHECKPOINT_PAGE_BYTES;
+  first = std::max(first, size().budget);
+  if (first >= end) return;
+  madvise(rings_->staged_contents() + first * kPage, (end - first) * kPage, MADV_REMOVE);
 }
 
 }  // namespace falcon

@@ -25,7 +25,9 @@ class CheckpointChannel {
   void Attach(const VmRings* rings);
 
   [[nodiscard]] bool supported() const;
-  [[nodiscard]] size_t capacity() const { return rings_ == nullptr ? 0 : rings_->staged_pages(); }
+  [[nodiscard]] StagingSize size() const {
+    return rings_ == nullptr ? StagingSize{} : rings_->staging();
+  }
   [[nodiscard]] bool under_pressure() const;
   void SetStream(uint64_t stream);
   void AllowZeroRanges(bool allowed);
@@ -36,6 +38,8 @@ class CheckpointChannel {
   [[nodiscard]] bool Answered() const;
   // Only when Answered.
   void Take(Checkpoint* checkpoint);
+  // Frees the staged pages from `first` to `end` that lie beyond the budget.
+  void FreeOvershoot(size_t first, size_t end);
 
  private:
   const VmRings* rings_ = nullptr;

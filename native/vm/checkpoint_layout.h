@@ -44,7 +44,8 @@ typedef struct FalconCheckpoint {
   uint64_t capacity;       /* pages */
   uint64_t numbers_offset; /* uint64_t[capacity], in any order, none twice */
   uint64_t pages_offset;   /* their contents, in the same order */
-  uint64_t pad0[5];
+  uint64_t budget;         /* pages that a checkpoint should not exceed; 0: `capacity` */
+  uint64_t pad0[4];
 
   /* written by falcond */
   /*
@@ -68,8 +69,9 @@ typedef struct FalconCheckpoint {
   uint64_t deliver_head; /* of this NIC's rings, during the pause */
   uint64_t egress_tail;
   /*
-   * 1, with a ring: an eighth of `capacity` is dirty. From a half on QEMU stalls the vCPUs. Both
-   * end when a checkpoint is taken or the stream ends.
+   * 1, with a ring: an eighth of `budget` is dirty. From a half on QEMU stalls the vCPUs. Both end
+   * when a checkpoint is taken or the stream ends. The rest of `capacity` takes what the guest
+   * dirties before QEMU notices, and the disk requests that it has queued by then.
    */
   uint64_t pressure;
 } FalconCheckpoint;

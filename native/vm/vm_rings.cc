@@ -220,8 +220,8 @@ VmRings::~VmRings() {
   if (shm_ != nullptr) munmap(shm_, total_bytes_);
 }
 
-Status VmRings::Make(uint64_t ring_bytes, size_t cards, size_t staged_pages) {
-  staged_pages_ = staged_pages;
+Status VmRings::Make(uint64_t ring_bytes, size_t cards, StagingSize staging) {
+  staging_ = staging;
   if (Status s = MakeOne(ring_bytes); !s.ok()) return s;
   for (VmRings* last = this; --cards > 0; last = last->next()) {
     last->next_ = std::make_unique<VmRings>();
@@ -238,8 +238,9 @@ Status VmRings::MakeOne(uint64_t ring_bytes) {
   ring_bytes_ = ring_bytes;
   constexpr uint64_t kPage = FALCON_CHECKPOINT_PAGE_BYTES;
   numbers_offset_ = FALCON_CONTROL_BYTES + FALCON_RING_COUNT * ring_bytes;
-  pages_offset_ = numbers_offset_ + (staged_pages_ * sizeof(uint64_t) + kPage - 1) / kPage * kPage;
-  total_bytes_ = pages_offset_ + staged_pages_ * kPage;
+  const size_t pages = staging_.capacity();
+  pages_offset_ = numbers_offset_ + (pages * sizeof(uint64_t) + kPage - 1) / kPage * kPage;
+  total_bytes_ = pages_offset_ + pages * kPage;
   static_assert(sizeof(FalconShm) <= FALCON_CHECKPOINT_AT);
   static_assert(FALCON_CHECKPOINT_AT + sizeof(FalconCheckpoint) <= FALCON_CONTROL_BYTES);
   memory_fd_.Reset(memfd_create("falcon-vm-rings", MFD_CLOEXEC | MFD_ALLOW_SEALING));
@@ -271,7 +272,8 @@ void VmRings::Reset() {
     shm_->ring[i].offset = static_cast<uint64_t>(bytes_of(i).data() - At<std::byte>(0));
     shm_->ring[i].capacity = ring_bytes_;
   }
-  checkpoint()->capacity = staged_pages_;
+  checkpoint()->capacity = staging_.capacity();
+  checkpoint()->budget = staging_.budget;
   checkpoint()->numbers_offset = numbers_offset_;
   checkpoint()->pages_offset = pages_offset_;
   DrainDoorbell(to_falcond_.get());

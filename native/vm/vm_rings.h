@@ -87,6 +87,14 @@ class RingConsumer {
   bool corrupt_ = false;
 };
 
+// Of one checkpoint of the stream, in pages.
+struct StagingSize {
+  size_t budget = 0;     // QEMU stalls the guest to stay below it; 0: it takes no checkpoints
+  size_t overshoot = 0;  // has memory only while a checkpoint needs it
+
+  [[nodiscard]] size_t capacity() const { return budget + overshoot; }
+};
+
 // The memory and the two doorbells of each of the guest's network cards, owned by falcond.
 class VmRings {
  public:
@@ -95,9 +103,8 @@ class VmRings {
   VmRings& operator=(const VmRings&) = delete;
   ~VmRings();
 
-  // `ring_bytes`: capacity of each ring, a power of two. `staged_pages`: of a checkpoint. Errors:
-  // VM_LINK.
-  Status Make(uint64_t ring_bytes, size_t cards = 1, size_t staged_pages = 0);
+  // `ring_bytes`: capacity of each ring, a power of two. Errors: VM_LINK.
+  Status Make(uint64_t ring_bytes, size_t cards = 1, StagingSize staging = {});
   // Empties the rings of all cards for a new guest. Only while no guest is attached.
   void Reset();
   // Empties deliver and egress under a guest that stands still and will look at them anew.
@@ -116,7 +123,7 @@ class VmRings {
   [[nodiscard]] FalconCheckpoint* checkpoint() const {
     return At<FalconCheckpoint>(FALCON_CHECKPOINT_AT);
   }
-  [[nodiscard]] size_t staged_pages() const { return staged_pages_; }
+  [[nodiscard]] StagingSize staging() const { return staging_; }
   [[nodiscard]] uint64_t* staged_numbers() const { return At<uint64_t>(numbers_offset_); }
   [[nodiscard]] std::byte* staged_contents() const { return At<std::byte>(pages_offset_); }
   [[nodiscard]] uint64_t total_bytes() const { return total_bytes_; }
@@ -134,7 +141,7 @@ class VmRings {
   FalconShm* shm_ = nullptr;
   uint64_t total_bytes_ = 0;
   uint64_t ring_bytes_ = 0;
-  size_t staged_pages_ = 0;
+  StagingSize staging_;
   uint64_t numbers_offset_ = 0, pages_offset_ = 0;
   UniqueFd memory_fd_;
   UniqueFd to_falcond_;

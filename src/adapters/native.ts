@@ -184,6 +184,7 @@ export interface NativeReplicaOptions extends NativePlaneOptions {
   readonly mtu: number;
   /** The most that one checkpoint carries. */
   readonly stagedPages?: number;
+  readonly overshootPages?: number;
   readonly busy: boolean;
   readonly spinNs: number;
   /** Threads of the data path run with realtime priority, if that is permitted. */

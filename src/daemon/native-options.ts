@@ -129,6 +129,7 @@ function streamOptions(config: ClusterConfig): Partial<NativeReplicaOptions> {
     streamLateNs: bounds.streamLateMs * nsPerMs,
     streamStuckNs: bounds.transferFailingMs * nsPerMs,
     stagedPages: (stagingMiBOf(config.vm) * mebibyte) / bounds.guestPageBytes,
+    overshootPages: (bounds.stagingOvershootMiB * mebibyte) / bounds.guestPageBytes,
   };
 }
 

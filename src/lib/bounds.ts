@@ -276,6 +276,8 @@ export const defaultBounds = {
   stagingParts: 16,
   stagingMinMiB: 16,
   stagingMaxMiB: 256,
+  /** Beyond that, for the disk requests that a stalled guest has queued, and what it dirtied unnoticed. */
+  stagingOvershootMiB: 1024,
 
   // state transfer
   transferOfferRetryMs: 100,

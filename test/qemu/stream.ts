@@ -22,6 +22,7 @@ const fields = {
   capacity: [0, 8],
   numbersOffset: [8, 8],
   pagesOffset: [16, 8],
+  budget: [24, 8],
   stream: [64, 8],
   requested: [72, 8],
   waitUs: [80, 4],

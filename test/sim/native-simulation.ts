@@ -63,6 +63,7 @@ export interface NativeSimulation {
       retainBytes: number;
       batchBytes: number;
       stagedPages: number;
+      overshootPages: number;
       vm: boolean;
     },
   ): NativeRecovered;

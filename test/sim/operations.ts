@@ -4,7 +4,7 @@ import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import type { Drill } from './drill.js';
 import * as engine from './engine.js';
-import { otherTimes, stagedPages, watchfulGuard } from './settings.js';
+import { otherTimes, overshootPages, stagedPages, watchfulGuard } from './settings.js';
 import type { SimNode } from './world.js';
 
 const triesMax = 20;
@@ -153,9 +153,9 @@ async function slowBackups(drill: Drill): Promise<void> {
   await drill.pass(ms);
 }
 
-/** The first burst stalls a guest that is streamed, and the second is too large for a checkpoint. */
+/** The first burst stalls a guest that is streamed, the second exceeds the budget, and the third is too large for a checkpoint. */
 async function writeBursts(drill: Drill): Promise<void> {
-  for (const pages of [stagedPages / 2, stagedPages]) {
+  for (const pages of [stagedPages / 2, stagedPages, stagedPages + overshootPages]) {
     await drill.until('the guest does not run', () => drill.judge.server?.guest?.running === true);
     drill.world.sim.writeBurst(drill.judge.server!.id, pages);
     await drill.served();

@@ -83,8 +83,9 @@ export const watchfulGuard = { ...guard, silentMs: 400, muteMs: 100, provenMs: 4
 
 /** The ring is so small that most epochs arrive in pieces. */
 export const stream = { streamRingBytes: 8 << 10, streamStuckNs: 1e9, streamAnchorNs: 50e6 } as const;
-/** Less than any guest's memory with its devices. */
-export const stagedPages = 64;
+/** Together less than any guest's memory with its devices. */
+export const stagedPages = 48;
+export const overshootPages = 16;
 /** Active backups look costly and are tried again soon, so `auto` keeps switching. */
 export const backupPolicy = {
   initial: 'active',

@@ -36,7 +36,7 @@ import { HostStorage } from './host-storage.js';
 import { firstSeat, shakeHands } from './members.js';
 import type { Seat } from './members.js';
 import type { NativeSimulation } from './native-simulation.js';
-import { agree, configOf, stagedPages, stream, timeScale } from './settings.js';
+import { agree, configOf, overshootPages, stagedPages, stream, timeScale } from './settings.js';
 
 export const stepNs = 500_000;
 const nsPerMs = 1e6;
@@ -250,6 +250,7 @@ export class World {
       hashSeed: 1 + this.options.seed,
       ...(shipped.streamRingBytes !== undefined && stream),
       stagedPages,
+      overshootPages,
       ...(this.options.shortLogs ? shortLog : longLog),
       vm: this.runsGuest(node.id),
     });

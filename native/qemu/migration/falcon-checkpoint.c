@@ -32,7 +32,7 @@
 #define KVM_IDLE_POLL_MIN_NS (50 * SCALE_US)
 #define KVM_IDLE_POLL_MAX_NS SCALE_MS
 
-/* Shares of the capacity.  Hot pages alone must not cause pressure. */
+/* Shares of the budget.  Hot pages alone must not cause pressure. */
 #define STALL_DIVISOR 2
 #define PRESSURE_DIVISOR 8
 #define HOT_DIVISOR 16
@@ -74,16 +74,16 @@ static uint64_t gather(void)
 
 static void look_for_pressure(void)
 {
-    uint64_t capacity = stream.conn->staging.capacity;
+    uint64_t budget = stream.conn->staging.budget;
     uint64_t pages = gather();
 
-    if (pages >= capacity / STALL_DIVISOR) {
+    if (pages >= budget / STALL_DIVISOR) {
         stream.stalled = true;
         falcon_vcpus_hold(FALCON_HOLD_PRESSURE);
         /* A request that waits is due now. */
         qemu_notify_event();
     }
-    if (pages >= capacity / PRESSURE_DIVISOR && !stream.pressure) {
+    if (pages >= budget / PRESSURE_DIVISOR && !stream.pressure) {
         stream.pressure = true;
         qatomic_store_release(&stream.shared->pressure, 1);
         falcon_ring_for_checkpoint();
@@ -207,7 +207,7 @@ static uint32_t stage(Error **errp)
         staging->pages + pages * FALCON_CHECKPOINT_PAGE_BYTES);
     stream.shared->pages = pages + device_pages;
     falcon_publish_ring_positions();
-    falcon_epoch_end(staging->capacity / HOT_DIVISOR);
+    falcon_epoch_end(staging->budget / HOT_DIVISOR);
     end_pressure();
     return FALCON_CHECKPOINT_TAKEN;
 }

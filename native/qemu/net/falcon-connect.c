@@ -362,6 +362,7 @@ static int check_staging(FalconConnection *conn, const char *path, Error **errp)
 
     conn->checkpoint = shared;
     conn->staging.capacity = capacity;
+    conn->staging.budget = MIN_NON_ZERO(qatomic_read(&shared->budget), capacity);
     if (!capacity) {
         return 0;
     }

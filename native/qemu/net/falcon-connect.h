@@ -15,6 +15,7 @@
 /* Where checkpoints go. */
 typedef struct FalconStaging {
     uint64_t capacity;          /* pages; 0 if this port has no such area */
+    uint64_t budget;
     uint64_t *numbers;
     uint8_t *pages;
 } FalconStaging;

@@ -28,7 +28,7 @@ enum class Step : uint8_t {
 // Emptied for each input, since mapping it takes longer than an input.
 VmRings& EmptyRings() {
   static VmRings rings;
-  if (rings.shm() == nullptr) FALCON_CHECK(rings.Make(kRingBytes, 1, kStagedPages).ok());
+  if (rings.shm() == nullptr) FALCON_CHECK(rings.Make(kRingBytes, 1, {kStagedPages}).ok());
   std::memset(rings.shm(), 0, rings.total_bytes());
   rings.Reset();
   return rings;
