@@ -148,9 +148,12 @@ function bootOption({ hardware, disks }: Devices, name: string): string {
  */
 function diskArguments(devices: Devices, place: DiskPlace, index: number): string[] {
   const { name, path, bytes, bus, serial = name } = place;
-  const driver = statSync(path).isBlockDevice() ? 'host_device' : 'file';
+  const isDevice = statSync(path).isBlockDevice();
+  const driver = isDevice ? 'host_device' : 'file';
+  // What a device returns after a discard is undefined, so a checkpoint would have to read the whole range.
+  const discard = isDevice ? 'ignore' : 'unmap';
   const node = {
-    ...{ driver: 'raw', 'node-name': name, discard: 'unmap', file: { driver, filename: path } },
+    ...{ driver: 'raw', 'node-name': name, discard, file: { driver, filename: path } },
     ...(isLimited(place) ? { size: bytes } : {}),
   };
   const drive = `drive=${name},serial=${escaped(serial)},werror=stop,rerror=stop,write-cache=on${bootOption(devices, name)}`;

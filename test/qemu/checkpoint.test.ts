@@ -1,4 +1,5 @@
 // QEMU's side of native/vm/checkpoint_layout.h, with a guest that writes only the pages that it is told to.
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -7,6 +8,7 @@ import t, { type Test } from 'tap';
 
 import { mebibyte } from '../../src/lib/disks.js';
 import { temporaryDirectory } from '../support/directory.js';
+import { run } from '../support/network.js';
 import { buildPeer, cannotRun, makeLab, qemuBinary, RING_BYTES } from './lab.js';
 import { pause, until } from './lines.js';
 import { parseState } from './state-file.js';
@@ -35,20 +37,25 @@ function attach(t: Test, stream: Stream, options: TinyOptions = {}): Tiny {
 }
 
 /** The guest runs and writes page 16; the stream has had its first checkpoint. */
-async function start(t: Test, options: TinyOptions = {}): Promise<Rig> {
+async function start(t: Test, options: TinyOptions = {}, { budget = 0, device = false } = {}): Promise<Rig> {
   const image = join(temporaryDirectory(t), 'disk');
   writeFileSync(image, '');
   truncateSync(image, DISK_BYTES);
+  const filename = device
+    ? execFileSync('losetup', ['--show', '-f', image], { encoding: 'utf8' }).trim()
+    : image;
+  if (device) t.teardown(() => void execFileSync('losetup', ['-d', filename]));
   const file = {
     driver: 'blkdebug',
     discard: 'unmap',
-    image: { driver: 'file', discard: 'unmap', filename: image },
+    image: { driver: device ? 'host_device' : 'file', discard: 'unmap', filename },
   };
   const more = [
     ...['-blockdev', JSON.stringify({ driver: 'raw', 'node-name': 'disk', discard: 'unmap', file })],
     ...['-device', 'virtio-blk-pci,id=blk,drive=disk', ...(options.more ?? [])],
   ];
   const stream = await Stream.start(t, peer, CAPACITY);
+  stream.set('budget', budget);
   const tiny = attach(t, stream, { ...options, more });
   tiny.writePages([16]);
   await tiny.qmp.execute('falcon-dirty-start', { disks: ['disk'] });
@@ -187,6 +194,36 @@ void t.test('discards and zero writes are ranges, if falcond allows that', { ski
   const next = await stream.take();
   t.same([next.ranges, others(next)], [[[DISK_PAGE + 64, 128]], []]);
   t.same((await stream.take()).ranges, [], 'a range is reported once');
+});
+
+const noLoop = run('losetup', '-f').status === 0 ? false : 'there are no loop devices';
+void t.test('zero writes to a block device are ranges too', { skip: skip || noLoop }, async (t) => {
+  const { tiny, stream } = await start(t, {}, { device: true });
+  stream.set('zeroRanges', 1);
+  await writeDisk(tiny, 70);
+  await diskIo(tiny, `write -z 0 ${DISK_BYTES}`);
+  await writeDisk(tiny, 200);
+  const taken = await stream.take();
+  t.equal(taken.status, 'taken');
+  const zeroed = taken.ranges.reduce((sum, [, count]) => sum + count, 0);
+  t.equal(zeroed + others(taken).length, DISK_BYTES / PAGE_BYTES, 'each page is reported');
+  t.same(
+    [70, 200].map((page) => taken.pages.get(DISK_PAGE + page)?.[0]),
+    [0, 7],
+    'what got data is read',
+  );
+
+  await writeDisk(tiny, 512, 128);
+  t.same((await stream.take()).ranges, [], 'a range is forgotten once it is reported');
+});
+
+void t.test('the guest is stalled by the budget, and a checkpoint may exceed it', { skip }, async (t) => {
+  const budget = CAPACITY / 4;
+  const { tiny, stream } = await start(t, {}, { budget });
+  await writeDisk(tiny, 0, budget + 1);
+  await until('the guest is stalled', () => standsStill(tiny));
+  t.equal(others(await stream.take()).length, budget + 1);
+  await t.resolves(tiny.rounds(16));
 });
 
 void t.test('a request that is refused consumes nothing', { skip }, async (t) => {

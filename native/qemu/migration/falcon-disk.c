@@ -39,6 +39,13 @@ typedef struct Disk {
     BlockDriverState *bs;
     BdrvDirtyBitmap *log;
     size_t words;
+    /*
+     * One bit for each word of pages, since the last checkpoint.  Overlapping
+     * requests may end in another order than they took effect, so a word that
+     * got data never counts as zeroed.
+     */
+    HBitmap *got_data;
+    HBitmap *zeroed;
 } Disk;
 
 /* The report has the layout of QEMU's bitmaps only on such a host. */
@@ -56,6 +63,8 @@ void falcon_disks_stop(void)
 
         bdrv_release_dirty_bitmap(disk->log);
         bdrv_unref(disk->bs);
+        hbitmap_free(disk->got_data);
+        hbitmap_free(disk->zeroed);
     }
     g_clear_pointer(&disks, g_array_unref);
 }
@@ -81,6 +90,8 @@ static bool start_disk(const char *name, Disk *disk, Error **errp)
         return false;
     }
     bdrv_ref(disk->bs);
+    disk->got_data = hbitmap_alloc(disk->words, 0);
+    disk->zeroed = hbitmap_alloc(disk->words, 0);
     return true;
 }
 
@@ -204,6 +215,50 @@ void falcon_disks_gather(HBitmap *pages, uint64_t base)
     }
 }
 
+/* Reset in @bits what @mask has between @first and @end. */
+static void reset_masked(HBitmap *bits, const HBitmap *mask, int64_t first,
+                         int64_t end)
+{
+    int64_t count = 0;
+
+    while (hbitmap_next_dirty_area(mask, first + count, end, INT64_MAX,
+                                   &first, &count)) {
+        hbitmap_reset(bits, first, count);
+    }
+}
+
+static void note_write(const Disk *disk, int64_t from, int64_t to, bool zeroes)
+{
+    int64_t first = zeroes ? DIV_ROUND_UP(from, WORD_BYTES) : from / WORD_BYTES;
+    int64_t end = zeroes ? to / WORD_BYTES : DIV_ROUND_UP(to, WORD_BYTES);
+
+    end = MIN(end, (int64_t)disk->words);
+    if (first < end) {
+        hbitmap_set(zeroes ? disk->zeroed : disk->got_data, first, end - first);
+        reset_masked(disk->zeroed, disk->got_data, first, end);
+    }
+}
+
+void falcon_disk_written(BlockDriverState *bs, int64_t offset, int64_t bytes,
+                         bool zeroes)
+{
+    guint i;
+
+    for (i = 0; disks && i < disks->len; i++) {
+        const Disk *disk = &g_array_index(disks, Disk, i);
+
+        if (disk->bs == bs) {
+            note_write(disk, offset, offset + bytes, zeroes);
+        }
+    }
+}
+
+static void forget_writes(const Disk *disk)
+{
+    reset_masked(disk->zeroed, disk->zeroed, 0, disk->words);
+    reset_masked(disk->got_data, disk->got_data, 0, disk->words);
+}
+
 void falcon_disks_clean(void)
 {
     guint i;
@@ -215,6 +270,7 @@ void falcon_disks_clean(void)
         while (next_dirty(disk, &from, &bytes)) {
             bdrv_reset_dirty_bitmap(disk->log, from, bytes);
         }
+        forget_writes(disk);
     }
 }
 
@@ -236,9 +292,30 @@ static bool read_image(const Disk *disk, uint8_t *to, size_t bytes, off_t at)
 }
 
 /*
+ * How many pages from @page on are known to be zero, @most at most.  A block
+ * device has no holes, so there only the guest's zero writes count.
+ */
+static uint64_t count_zero(const Disk *disk, uint64_t page, uint64_t most)
+{
+    off_t data;
+
+    if (hbitmap_get(disk->zeroed, page / 64)) {
+        int64_t word = hbitmap_next_zero(disk->zeroed, page / 64,
+                                         disk->words - page / 64);
+
+        return MIN(most, (word < 0 ? disk->words : word) * 64 - page);
+    }
+    data = lseek(image_fd(disk), page * PAGE_BYTES, SEEK_DATA);
+    if (data < 0) {
+        return errno == ENXIO ? most : 0;
+    }
+    return MIN(most, data / PAGE_BYTES - page);
+}
+
+/*
  * Among the pages from @page to @end.  SEEK_HOLE would walk all the data up to
  * the next hole, so data is sampled instead, in steps that grow with its
- * length.  A block device has no holes.
+ * length.
  */
 static void find_holes(const Disk *disk, uint64_t base, uint64_t page,
                        uint64_t end, GArray *holes)
@@ -246,13 +323,11 @@ static void find_holes(const Disk *disk, uint64_t base, uint64_t page,
     uint64_t step = 1;
 
     while (page + HOLE_PAGES <= end) {
-        off_t data = lseek(image_fd(disk), (page - base) * PAGE_BYTES, SEEK_DATA);
-        FalconRange hole = { .first = page };
+        FalconRange hole = {
+            .first = page,
+            .count = count_zero(disk, page - base, end - page),
+        };
 
-        if (data < 0 && errno != ENXIO) {
-            return;
-        }
-        hole.count = (data < 0 ? end : MIN(end, base + data / PAGE_BYTES)) - page;
         if (hole.count >= HOLE_PAGES) {
             g_array_append_val(holes, hole);
         }
@@ -313,7 +388,12 @@ bool falcon_disks_read(const uint64_t *numbers, size_t count, uint64_t base,
 
 void falcon_disks_loaded(void)
 {
+    guint i;
+
     written_outside = true;
+    for (i = 0; disks && i < disks->len; i++) {
+        forget_writes(&g_array_index(disks, Disk, i));
+    }
 }
 
 /* QEMU skips the fsync of a node that it has not written since the last. */

@@ -44,6 +44,10 @@ bool falcon_is_dormant(void);
 
 void falcon_before_guest_flush(void);
 
+/* A write to a node has ended.  @zeroes: it was a successful zero write. */
+void falcon_disk_written(struct BlockDriverState *bs, int64_t offset,
+                         int64_t bytes, bool zeroes);
+
 /*
  * Save or load all @count elements of @field, which lie @stride bytes apart.
  * Return false, with nothing done, unless they consist of plain integers.
