@@ -43,17 +43,6 @@ Bytes Announcement(const Mac& mac, uint32_t address) {
   return frame;
 }
 
-// Puts an untagged frame on the station's NIC and VLAN.
-Bytes Tagged(Bytes frame, const Station& station) {
-  const uint32_t card = station.card == 0 ? 0 : uint32_t{kEtherCard} << 16 | station.card;
-  for (const uint32_t tag : {station.tags[1], station.tags[0], card}) {
-    if (tag == 0) continue;
-    frame.insert(frame.begin() + kMacsBytes, sizeof tag, std::byte{0});
-    Store32(frame, kMacsBytes, tag);
-  }
-  return frame;
-}
-
 }  // namespace
 
 Announcer::Announcer(const PlaneOptions& options) : options_(&options) {}

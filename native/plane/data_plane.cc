@@ -169,7 +169,7 @@ int DataPlane::PollOnce(Nanoseconds now) {
   sessions_.LetLeave();
   if (leading()) PollGate(now);
   port_.PollOutputs(now);
-  port_.lan().Poll(now);
+  port_.PollLan(now);
   replication_.SetEvictionFloor(port_.needed_op(), port_.paced_op());
   replication_.PostWords();
   if (quiet) done += fabric_->Poll();

@@ -93,6 +93,9 @@ class GuestPort final : private FlowSink {
   int PollDelivery(Nanoseconds now);
   int PollEgress(Nanoseconds now);
   void PollOutputs(Nanoseconds now);
+  void PollLan(Nanoseconds now) {
+    if (flows_ != nullptr) lan_.Poll(flows_->stations().all(), now);
+  }
   [[nodiscard]] bool HasNews() const {
     return rings_ != nullptr && (ingress_.HasData() || (!egress_waits() && egress_.HasData()));
   }

@@ -52,17 +52,21 @@ Mac LanProbe::MacOf(size_t member, size_t card) const {
 }
 
 LanProbe::Bytes LanProbe::Header(const Mac& to, size_t card, uint16_t type) const {
-  Bytes frame{};
+  Bytes frame(kFrameBytes);
   std::memcpy(frame.data(), to.data(), kMacBytes);
   std::memcpy(&frame[kMacBytes], MacOf(self_, card).data(), kMacBytes);
   Store16(frame, kMacsBytes, type);
   return frame;
 }
 
-void LanProbe::Send(Nanoseconds now) {
+void LanProbe::Send(std::span<const Station> stations, Nanoseconds now) {
   static_assert(kEthernetHeaderBytes + kNeighboursKept * kListedBytes <= kFrameBytes);
   next_at_ = now + options_.interval;
   for (size_t card = 0; card < cards_.size(); ++card) {
+    const auto tagged = std::ranges::find_if(
+        stations, [card](const Station& one) { return one.card == card && one.tags[0] != 0; });
+    Station& vlan = cards_[card].vlan;
+    if (tagged != stations.end()) vlan = *tagged;
     const std::vector<Neighbour>& neighbours = cards_[card].neighbours;
     for (size_t member = 0; member < kMaxMembers; ++member) {
       if ((members_ >> member & 1U) == 0) continue;
@@ -74,6 +78,7 @@ void LanProbe::Send(Nanoseconds now) {
         at += kListedBytes;
       }
       Write(beacon, card);
+      if (vlan.tags[0] != 0) wire_->Write(Tagged(beacon, vlan));
     }
     if (!asks_) continue;
     const size_t first = static_cast<size_t>(now / options_.interval) * kAskedAtOnce;
@@ -94,8 +99,7 @@ void LanProbe::Ask(const Neighbour& neighbour, size_t card) {
 
 // A frame that cannot be written is missed by its receiver, which is the result.
 void LanProbe::Write(const Bytes& frame, size_t card) {
-  std::array<std::byte, kFrameBytes + kCardTagBytes> tagged{};
-  wire_->Write(card == 0 ? Frame(frame) : TagFrame(frame, card, tagged));
+  wire_->Write(Tagged(frame, {.card = static_cast<uint16_t>(card)}));
 }
 
 bool LanProbe::Take(Frame frame, Nanoseconds now) {
@@ -108,13 +112,15 @@ bool LanProbe::Take(Frame frame, Nanoseconds now) {
   }
   // A bridge that floods also shows what is meant for other members.
   if (std::memcmp(frame.data(), own.data(), kMacBytes) != 0) return true;
-  const uint16_t type = Load16(frame, TypeAt(card));
+  const Packet packet = ParseFrame(frame);
+  if (packet.kind == PacketKind::kMalformed) return true;
   const size_t sender = static_cast<size_t>(frame[kMacsBytes - 1]) % kMaxMembers;
-  if (type == kEtherArp) cards_[card].answered_at = now;
-  if (type != kEtherBeacon) return true;
+  if (packet.ether_type == kEtherArp) cards_[card].answered_at = now;
+  if (packet.ether_type != kEtherBeacon) return true;
   cards_[card].heard_at[sender] = now;
+  if (const Station from = SenderOf(frame, packet); from.tags[0] != 0) cards_[card].vlan = from;
   std::vector<Neighbour>& known = cards_[card].neighbours;
-  for (size_t at = TypeAt(card) + sizeof type;
+  for (size_t at = packet.link_bytes;
        at + kListedBytes <= frame.size() && known.size() < kNeighboursKept; at += kListedBytes) {
     Neighbour listed{};
     std::memcpy(listed.mac.data(), &frame[at], kMacBytes);

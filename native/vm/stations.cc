@@ -20,6 +20,18 @@ Station StationAt(Frame frame, size_t mac_at) {
   return station;
 }
 
+}  // namespace
+
+std::vector<std::byte> Tagged(std::vector<std::byte> frame, const Station& station) {
+  const uint32_t card = station.card == 0 ? 0 : uint32_t{kEtherCard} << 16 | station.card;
+  for (const uint32_t tag : {station.tags[1], station.tags[0], card}) {
+    if (tag == 0) continue;
+    frame.insert(frame.begin() + kMacsBytes, sizeof tag, std::byte{0});
+    Store32(frame, kMacsBytes, tag);
+  }
+  return frame;
+}
+
 Station SenderOf(Frame frame, const Packet& packet) {
   Station station = StationAt(frame, sizeof(Mac));
   size_t at = kMacsBytes + (station.card == 0 ? 0 : kCardTagBytes);
@@ -29,8 +41,6 @@ Station SenderOf(Frame frame, const Packet& packet) {
   }
   return station;
 }
-
-}  // namespace
 
 Stations::Stations(CardMacs macs) : macs_(std::move(macs)) {
   stations_.reserve(kMax);

@@ -23,6 +23,11 @@ struct Station {
 };
 static_assert(sizeof(Station) == 20);
 
+// Puts an untagged frame on the station's NIC and VLAN.
+[[nodiscard]] std::vector<std::byte> Tagged(std::vector<std::byte> frame, const Station& station);
+// The source of a frame that is not malformed.
+[[nodiscard]] Station SenderOf(Frame frame, const Packet& packet);
+
 class Stations {
  public:
   static constexpr size_t kMax = 1024;

@@ -35,7 +35,7 @@ struct Member final : WireSink {
   }
   std::vector<Bytes> Send(uint32_t members, bool asks) {
     probe.Set(members, asks);
-    probe.Poll(kSecond);
+    probe.Poll(stations, kSecond);
     return std::exchange(sent, {});
   }
   [[nodiscard]] LanSnapshot seen() const {
@@ -45,6 +45,7 @@ struct Member final : WireSink {
   }
   LanProbe probe;
   std::vector<Bytes> sent;
+  std::vector<Station> stations;
 };
 
 Bytes ArpFrom(const Mac& mac, uint32_t address) {
@@ -75,6 +76,19 @@ TEST(a_member_is_heard_when_all_of_its_nics_are) {
   REQUIRE(beacons.size() == 2);
   CHECK(receiver.probe.Take(beacons[0], 8) && receiver.seen().heard_at[1] == 0);
   CHECK(receiver.probe.Take(beacons[1], 9) && receiver.seen().heard_at[1] == 8);
+}
+
+TEST(beacons_cross_a_trunk_that_drops_untagged_frames) {
+  constexpr uint32_t kVlan10 = 0x8100000A;
+  Member primary(1);
+  Member backup(0);
+  primary.stations = {{.mac = kVmMac}, {.mac = kVmMac, .tags = {kVlan10}}};
+  const std::vector<Bytes> beacons = primary.Send(1, false);
+  REQUIRE(beacons.size() == 2 && Load32(beacons[1], kMacsBytes) == kVlan10);
+  CHECK(backup.probe.Take(beacons[1], 9) && backup.seen().heard_at[1] == 9);
+  const std::vector<Bytes> replies = backup.Send(1U << 1, false);
+  REQUIRE(replies.size() == 2 && Load32(replies[1], kMacsBytes) == kVlan10);
+  CHECK(primary.probe.Take(replies[1], 9) && primary.seen().heard_at[0] == 9);
 }
 
 TEST(only_other_hosts_are_asked) {
@@ -111,9 +125,9 @@ TEST(two_neighbours_are_asked_at_a_time) {
   for (uint32_t address = 1; address <= 4; ++address)
     CHECK(!member.probe.Take(ArpFrom(kNeighbourMac, address), 1));
   member.probe.Set(1U << 1, true);
-  member.probe.Poll(kSecond);
+  member.probe.Poll({}, kSecond);
   CHECK(member.sent.size() == 3);
-  member.probe.Poll(kSecond + LanProbeOptions().interval);
+  member.probe.Poll({}, kSecond + LanProbeOptions().interval);
   REQUIRE(member.sent.size() == 6);
   std::set<std::byte> asked;
   for (const size_t at : {1U, 2U, 4U, 5U}) asked.insert(member.sent[at][38]);
