@@ -196,7 +196,9 @@ void GuestPort::LookAtPace(Nanoseconds now) {
   }
   for (PeerId member = 0; member < replication_->members(); ++member) {
     const bool own = member == options_.self;
-    pace_.Look(member, own ? delivered_op_ : replication_->DeliveredBy(member, now), own, now);
+    const bool spare = !own && !relied_.empty() && !ReliesOn(member);
+    pace_.Look(member, own ? delivered_op_ : replication_->DeliveredBy(member, now), own, now,
+               spare);
   }
   pace_.Judge();
   // A paused backup loses its guest when half of its log waits for it. Load must not cost that.

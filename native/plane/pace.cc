@@ -34,7 +34,7 @@ Nanoseconds Pace::WaitBehind(Op delivered, Nanoseconds now) const {
   return low == count_ ? 0 : now - samples_[(first_ + low) % kSamples].at;
 }
 
-void Pace::Look(PeerId member, std::optional<Op> delivered, bool own, Nanoseconds now) {
+void Pace::Look(PeerId member, std::optional<Op> delivered, bool own, Nanoseconds now, bool spare) {
   Member& one = members_[member];
   if (!delivered.has_value()) {
     one = {};
@@ -43,7 +43,7 @@ void Pace::Look(PeerId member, std::optional<Op> delivered, bool own, Nanosecond
   const Nanoseconds wait = WaitBehind(*delivered, now);
   one.heard = true;
   if (own || wait <= kLevel) one.excused = false;
-  if (!one.excused && wait > (own ? kDatagramWait : kDatagramWaitOthers))
+  if (!spare && !one.excused && wait > (own ? kDatagramWait : kDatagramWaitOthers))
     found_datagrams_wait_ = true;
   if (wait <= kInputWait || one.excused) {
     one.holds_since = 0;
@@ -52,7 +52,7 @@ void Pace::Look(PeerId member, std::optional<Op> delivered, bool own, Nanosecond
   if (one.holds_since == 0) one.holds_since = now;
   // For its own guest a primary waits as long as it takes: nobody else answers.
   one.excused = !own && now - one.holds_since > kPatience;
-  found_input_waits_ = found_input_waits_ || !one.excused;
+  found_input_waits_ = found_input_waits_ || (!spare && !one.excused);
 }
 
 void Pace::Judge() {

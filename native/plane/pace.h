@@ -35,8 +35,9 @@ class Pace {
   // The log ends there now.
   void Proposed(Op last, Nanoseconds now);
   // Where a member's guest stands; nothing: it is not heard of, and nobody waits for it. Of all
-  // members in turn, then Judge.
-  void Look(PeerId member, std::optional<Op> delivered, bool own, Nanoseconds now);
+  // members in turn, then Judge. A `spare` member holds no input back.
+  void Look(PeerId member, std::optional<Op> delivered, bool own, Nanoseconds now,
+            bool spare = false);
   void Judge();
 
   [[nodiscard]] bool DatagramsWait() const { return datagrams_wait_; }

@@ -158,8 +158,9 @@ export class Backups {
     const { phase, conditions, syncOp } = report ?? noGuest;
     const ready = phase === 'running';
     // With `immediate` output there is no set to leave first, so any but the last backup may be overwritten.
-    const spare = successors(survey).some((other) => other.node !== node);
-    const needed = this.release !== null || (!spare && !conditions.includes('diverged'));
+    const others = successors(survey).filter((other) => other.node !== node);
+    const needed = this.release !== null || (others.length === 0 && !conditions.includes('diverged'));
+    const staying = others.filter((other) => other.report?.conditions.includes('reserved') === false);
     const joins = this.release?.entries.pending?.includes(node) === true;
     return {
       node,
@@ -175,6 +176,7 @@ export class Backups {
         (ready || phase === 'applying') &&
         (member.set === 'in' || joins) &&
         !conditions.includes('stale'),
+      spare: rank !== 'eligible' && staying.length >= backupsWanted(this.options.core.members.length),
       reserved: conditions.includes('reserved'),
       passive: conditions.includes('passive'),
       blocked: report !== null && impairmentOf(report) === impairments.blocked,

@@ -14,6 +14,7 @@ import { backupsWanted } from '../guest/member-changes.js';
 import { bounds } from '../lib/bounds.js';
 import { HealPace } from '../output/heal-pace.js';
 import type { Relied } from '../ports/data-plane.js';
+import { isAwaited } from '../transfer/schedule.js';
 import type { PeerFacts } from '../transfer/types.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { Op, View } from '../wire/viewstamp.js';
@@ -63,6 +64,8 @@ export class ComparedRelease implements ReleasePolicy {
   private alone = false;
   /** Members that a captured state is on its way to. */
   private readonly joining = new Map<NodeId, Joining>();
+  /** The same, but output no longer waits: they catch up by the stream. */
+  private readonly trailing = new Map<NodeId, SessionId>();
   private readonly returns = new StreamReturns();
   private told = '';
   private rule = 0;
@@ -77,7 +80,7 @@ export class ComparedRelease implements ReleasePolicy {
     this.set = set;
     this.ports = ports;
     this.entries = new SetEntries(set, ports);
-    this.requests = new CopyRequests((peer) => ports.sync(peer, 'asked'));
+    this.requests = new CopyRequests((peer, reason) => ports.sync(peer, reason));
   }
 
   captures({ session, peer, op, passive = false }: Capture): void {
@@ -94,6 +97,8 @@ export class ComparedRelease implements ReleasePolicy {
   copied({ peer, session, op }: Capture, until: number): void {
     this.requests.copied(peer);
     this.copiedAt.set(peer, this.now);
+    if (this.trailing.get(peer) === session) this.returns.left({ peer, since: op }, this.now);
+    this.trailing.delete(peer);
     const joining = this.joining.get(peer);
     if (joining?.session !== session) return;
     this.joining.delete(peer);
@@ -129,6 +134,7 @@ export class ComparedRelease implements ReleasePolicy {
     // Where no other guest can be reached, there is no copy to wait for.
     const patienceMs = guests.length === 0 ? bounds.comparedLateMs : bounds.releaseAloneMs;
     const waitsLong = progress.heldSince !== null && now - progress.heldSince > patienceMs;
+    if (good.length >= needed) this.leaveSparesBehind(facts);
     if (waitsLong) this.dropJoining(good, needed, facts);
     const makesDo = (waitsLong || this.alone) && this.joining.size === 0 && good.length >= plan.least;
     if (good.length >= needed || makesDo) this.relyOn(good);
@@ -151,6 +157,16 @@ export class ComparedRelease implements ReleasePolicy {
     return returned.map(({ peer }) => peer);
   }
 
+  private leaveSparesBehind({ now, progress, sessions }: ReleaseFacts): void {
+    if (now - (progress.heldSince ?? now) <= bounds.streamLateMs) return;
+    for (const { peer, session, reason } of sessions) {
+      if (isAwaited(reason) || this.joining.get(peer)?.passive !== true || this.relied.includes(peer))
+        continue;
+      this.joining.delete(peer);
+      this.trailing.set(peer, session);
+    }
+  }
+
   /** Output stops waiting for checkpoints that it can do without, or whose member has failed. Those members lack what leaves then. */
   private dropJoining(good: readonly NodeId[], needed: number, { plan }: ReleaseFacts): void {
     const enough = good.filter((node) => !this.joining.has(node)).length >= needed;
@@ -167,6 +183,7 @@ export class ComparedRelease implements ReleasePolicy {
     this.relied = [];
     this.alone = false;
     this.joining.clear();
+    this.trailing.clear();
     this.returns.forget(null);
     this.told = '';
     this.fresh = true;
@@ -284,6 +301,6 @@ export class ComparedRelease implements ReleasePolicy {
             .filter((peer) => !reserved(peer));
     // The newest copy needs the least.
     const copiedAt = (peer: NodeId): number => this.copiedAt.get(peer) ?? 0;
-    this.requests.ask(wanted, now, (a, b) => copiedAt(b) - copiedAt(a));
+    this.requests.ask(wanted, now, (a, b) => copiedAt(b) - copiedAt(a), lacking > 0 ? 'asked' : 'turn');
   }
 }

@@ -3,12 +3,12 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 
 export class CopyRequests {
-  private readonly sync: (peer: NodeId) => void;
+  private readonly sync: (peer: NodeId, reason: 'asked' | 'turn') => void;
   private askedAt: Milliseconds = -Infinity;
   /** How often each member was asked for and has not become a copy. */
   private readonly inVain = new Map<NodeId, number>();
 
-  constructor(sync: (peer: NodeId) => void) {
+  constructor(sync: (peer: NodeId, reason: 'asked' | 'turn') => void) {
     this.sync = sync;
   }
 
@@ -27,12 +27,17 @@ export class CopyRequests {
   }
 
   /** `order`: as for sort, among those who were asked in vain as often. */
-  ask(candidates: readonly NodeId[], now: Milliseconds, order: (a: NodeId, b: NodeId) => number): void {
+  ask(
+    candidates: readonly NodeId[],
+    now: Milliseconds,
+    order: (a: NodeId, b: NodeId) => number,
+    reason: 'asked' | 'turn' = 'asked',
+  ): void {
     const inVain = (peer: NodeId): number => this.inVain.get(peer) ?? 0;
     const [next] = [...candidates].sort((a, b) => inVain(a) - inVain(b) || order(a, b));
     if (next === undefined) return;
     this.askedAt = now;
     this.inVain.set(next, inVain(next) + 1);
-    this.sync(next);
+    this.sync(next, reason);
   }
 }

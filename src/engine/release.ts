@@ -100,7 +100,7 @@ export class Release implements ReleasePolicy {
     this.set = set;
     this.ports = ports;
     this.entries = new SetEntries(set, ports);
-    this.requests = new CopyRequests((peer) => ports.sync(peer, 'asked'));
+    this.requests = new CopyRequests((peer, reason) => ports.sync(peer, reason));
   }
 
   captures({ session, peer }: Capture): void {

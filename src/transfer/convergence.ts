@@ -6,6 +6,7 @@ import type { TransferOptions } from './types.js';
 const throttleSteps = [50, 75, 88, 94, 97, 99] as const;
 /** The last round is planned for this share of the longest pause. */
 const pauseShare = 1 / 4;
+const sparePauseShare = 1 / 10;
 
 export interface Rounds {
   readonly rounds: number;
@@ -15,6 +16,15 @@ export interface Rounds {
   /** Dirtied since it began. */
   readonly pendingPages: number;
   readonly throttle: number;
+}
+
+function lastRoundMs({ roundPages, roundMs, pendingPages }: Rounds): Milliseconds {
+  return (roundMs * pendingPages) / Math.max(1, roundPages);
+}
+
+/** As `nextRound`, for a backup that the VM can do without: no throttle, and only a short pause. */
+export function nextSpareRound(last: Rounds, { pauseMaxMs }: TransferOptions): 0 | null {
+  return lastRoundMs(last) <= pauseMaxMs * sparePauseShare ? null : 0;
 }
 
 /** The throttle for a further round; null: pause the guest for the last one. */
@@ -27,7 +37,7 @@ export function nextRound(
   const shrinks = pendingPages * 10 <= roundPages * 8;
   if (shrinks && rounds < roundsMax) return throttle;
   const budgetMs = pauseMaxMs * pauseShare;
-  if ((roundMs * pendingPages) / Math.max(1, roundPages) <= budgetMs) return null;
+  if (lastRoundMs(last) <= budgetMs) return null;
   // A short round says little about the speed of the link.
   if (roundMs <= budgetMs && rounds < roundsMax) return throttle;
   return throttleSteps.find((step) => step > throttle) ?? (shrinks ? throttle : null);

@@ -14,7 +14,7 @@ import type { Op, View } from '../wire/viewstamp.js';
 import { firstVerification, sessionId } from '../wire/transfer-messages.js';
 import type { StreamOffer, TransferMessage } from '../wire/transfer-messages.js';
 import type { Branch } from '../wire/disk-history.js';
-import { nextRound } from './convergence.js';
+import { nextRound, nextSpareRound } from './convergence.js';
 import { memoryDeadline } from './defaults.js';
 import { RepairSlices } from './repair-slices.js';
 import { freeLanes, isAwaited, Schedule } from './schedule.js';
@@ -339,11 +339,16 @@ export class TransferSource {
     if (s.reason === 'checked' && s.rounds > 0 && this.check(s, now)) return;
     const { settledPages } = this.options;
     // What has changed since the last copy is little: both guests may as well stand still for it.
-    const hurry = s.based && (s.reason === 'asked' || s.reason === 'turn');
+    const spare =
+      !isAwaited(s.reason) && this.peers.some(({ node, spare }) => node === s.peer && spare === true);
+    const hurry = !spare && s.based && (s.reason === 'asked' || s.reason === 'turn');
     const brief = hurry && this.setting.changedSince(s.peer) <= 2 * settledPages;
     if (s.rounds === 0 && !brief) return this.round(s, s.based ? 'since-base' : 'resident', false);
-    const throttle = nextRound(s, this.options);
+    const throttle = (spare ? nextSpareRound : nextRound)(s, this.options);
     if (throttle !== null) {
+      // An initial sync would have to start over.
+      if (spare && s.reason !== 'fill' && s.rounds >= 2 * this.options.roundsMax)
+        return this.lose(s, now, 'its link is too slow for what the guest writes');
       this.throttle(s, throttle);
       return this.round(s, 'pending', false);
     }

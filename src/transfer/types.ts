@@ -52,7 +52,7 @@ export type TransferReason =
   | 'diverged'
   /** An operator asked, or output waits for it. */
   | 'asked'
-  /** It has not been made a copy for a while. Whoever is asked for comes first. */
+  /** Nobody waits for it: a spare backup returns, or a backup changes its kind. `asked` comes first. */
   | 'turn'
   /** An operator wants its disks compared with the source's. It becomes a copy if they are sound. */
   | 'checked'
@@ -139,6 +139,8 @@ export interface PeerFacts {
   readonly syncOp: Op;
   /** Protection rests on its guest, which must not be overwritten in place. */
   readonly precious: boolean;
+  /** It is out of sync, and the VM is fully protected without it. */
+  readonly spare?: boolean;
   /** It gets only sessions that somebody waits for. */
   readonly reserved: boolean;
   /** Its guest is paused at a checkpoint of the stream. */

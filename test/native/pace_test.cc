@@ -22,13 +22,14 @@ struct Stream {
       pace.Look(kSelf, last - std::min(last, own_lag), true, now);
       pace.Look(kBackup,
                 backup_lag ? std::optional(last - std::min(last, *backup_lag)) : std::nullopt,
-                false, now);
+                false, now, spare);
       pace.Judge();
     }
   }
   Nanoseconds now = kSecond;
   Pace pace;
   Op last = 0;
+  bool spare = false;
 };
 
 TEST(guests_that_keep_up_hold_nobody) {
@@ -57,6 +58,13 @@ TEST(a_backup_holds_all_others_only_for_a_while) {
   CHECK(s.pace.excused(kBackup));
   s.Run(kSecond, 0, 20);
   CHECK(!s.pace.excused(kBackup));
+}
+
+TEST(a_spare_backup_holds_nobody) {
+  Stream s;
+  s.spare = true;
+  s.Run(2 * kSecond, 0, 1500);
+  CHECK(!s.pace.InputWaits() && !s.pace.DatagramsWait());
 }
 
 TEST(who_comes_back_is_waited_for_only_when_it_is_level) {

@@ -92,8 +92,8 @@ class Primary {
     return this.done.splice(0);
   }
 
-  begins(peer: number, op: number): void {
-    this.sending = { session: op, peer, reason: 'asked' };
+  begins(peer: number, op: number, reason: 'asked' | 'turn' = 'asked'): void {
+    this.sending = { session: op, peer, reason };
     this.release.captures({ session: op, peer, op, passive: this.passive });
   }
 
@@ -302,4 +302,19 @@ void t.test('a backup whose stream has ended needs a session', async (t) => {
   const primary = withLateBackup();
   primary.stream.fed = 0b010;
   t.same(primary.tick(bounds.releaseRetryMs), ['sync 2']);
+});
+
+void t.test('output does not wait for a spare backup that is slow to join the stream', async (t) => {
+  const primary = withLateBackup();
+  primary.begins(2, 30, 'turn');
+  primary.heldSince = primary.now;
+  t.same(primary.tick(), ['by 1 since 10 after 1, 2 since 30 after null']);
+  t.same(primary.tick(bounds.streamLateMs), ['by 1 since 10 after 1']);
+  primary.heldSince = null;
+  primary.stream.late = 0;
+  primary.ends(2, 30, 5);
+  t.same(primary.tick(), [], 'it is not in sync by that');
+  t.same(primary.tick(bounds.streamReturnMs), ['by 1 since 10 after 1, 2 since 30 after 0']);
+  primary.stream.current = 0b110;
+  t.same(primary.tick(), ['propose 0,1,2']);
 });

@@ -1,7 +1,7 @@
 /** A resync against a model of a guest that dirties pages, and of a link that carries them. */
 import t from 'tap';
 
-import { nextRound } from '../../src/transfer/convergence.js';
+import { nextRound, nextSpareRound } from '../../src/transfer/convergence.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 
 const options = transferOptions(0);
@@ -26,4 +26,11 @@ void t.test('a guest is throttled only if the link cannot follow it, and until t
     t.ok(pauseMs <= options.pauseMaxMs / 4);
   }
   t.equal(resync(1000 * linkPagesPerMs).throttle, 99, 'the rounds end even when nothing helps');
+});
+
+void t.test('for a spare backup the guest is not throttled, and pauses only briefly', async (t) => {
+  const last = { rounds: 20, roundPages: 200, pendingPages: 200, throttle: 0 };
+  t.equal(nextRound({ ...last, roundMs: 800 }, options), null, 'a backup that is needed gets the pause');
+  t.equal(nextSpareRound({ ...last, roundMs: 800 }, options), 0);
+  t.equal(nextSpareRound({ ...last, roundMs: 800, pendingPages: 20 }, options), null);
 });
