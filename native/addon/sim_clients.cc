@@ -13,6 +13,7 @@ constexpr size_t kFragmentBytes = 536;
 constexpr uint32_t kTransferBytes = 60'000;
 // More than any buffer on the way holds.
 constexpr uint32_t kLargeBytes = 700'000;
+constexpr uint32_t kEchoBytes = 200'000;
 
 }  // namespace
 
@@ -25,11 +26,23 @@ SimClients::SimClients(uint64_t seed, size_t count, Nanoseconds now, bool draws)
   }
 }
 
+void SimClients::AddEchoClients(Nanoseconds now) {
+  for (const Kind kind : {Kind::kEchoed, Kind::kForwarded}) {
+    Client* client = clients_.emplace_back(std::make_unique<Client>()).get();
+    client->kind = kind;
+    Open(client, now);
+  }
+}
+
 void SimClients::Open(Client* client, Nanoseconds now) {
   client->tcp = std::make_unique<sim::SimTcp>(false, static_cast<Seq>(random_()), kClientBuffer,
                                               uint16_t{1460}, uint8_t{2});
   client->tcp->client_port = next_port_++;
   client->tcp->forgets = true;
+  if (client->kind == Kind::kForwarded) {
+    client->tcp->vm_host = SimEcho::kHost;
+    client->tcp->vm_port = SimEcho::kPort;
+  }
   client->tcp->send = [this, narrow = client->narrow](const sim::Bytes& frame) {
     Send(frame, narrow, now_);
   };
@@ -52,19 +65,18 @@ void SimClients::Hear(Frame frame, Nanoseconds now) {
 void SimClients::Step(Nanoseconds now, bool ask) {
   now_ = now;
   const auto take = [now](std::deque<Flight>* flights, const auto& to) {
-    std::deque<Flight> later;
-    for (Flight& one : *flights) {
+    for (Flight& one : std::exchange(*flights, {})) {
       if (one.arrives > now) {
-        later.push_back(std::move(one));
+        flights->push_back(std::move(one));
       } else {
         to(std::move(one.frame));
       }
     }
-    *flights = std::move(later);
   };
   take(&down_, [this, now](const sim::Bytes& frame) {
     const Packet packet = ParseFrame(frame);
     if (packet.kind != PacketKind::kTcp) return;
+    if (packet.destination_port == SimEcho::kPort) return echo_.Take(frame, now);
     for (const auto& client : clients_) {
       if (client->tcp->client_port == packet.destination_port) client->tcp->Take(frame, now);
     }
@@ -72,6 +84,7 @@ void SimClients::Step(Nanoseconds now, bool ask) {
       if (tcp->client_port == packet.destination_port) tcp->Take(frame, now);
     }
   });
+  echo_.Step(now);
   for (const auto& client : clients_) Turn(client.get(), now, ask);
   for (const auto& tcp : ending_) tcp->Tick(now);
   std::erase_if(ending_, [](const auto& tcp) {
@@ -91,13 +104,25 @@ void SimClients::Turn(Client* client, Nanoseconds now, bool ask) {
   }
   if (client->asked != 0) TakeReply(client, now);
   if (client->asked != 0 || !ask || !client->tcp->open() || !Chance(4)) return;
-  if (Chance(60)) {
+  if (Chance(client->kind == Kind::kForwarded ? 3 : 60)) {
     // It is through; or its machine is gone, and nobody ever hears of it again.
     client->tcp->Finish(now);
     if (!Chance(4)) ending_.push_back(std::move(client->tcp));
     return Open(client, now);
   }
-  Ask(client, now);
+  if (client->kind == Kind::kRegisters) return Ask(client, now);
+  AskForEcho(client, now);
+}
+
+void SimClients::AskForEcho(Client* client, Nanoseconds now) {
+  client->operation = {0, 0, false, now, 0};
+  client->number = 1 + static_cast<uint32_t>(Below(kEchoBytes));
+  client->got = 0;
+  const std::string bytes = Pattern(0, client->number);
+  client->checksum = AddToChecksum(0, bytes);
+  // An echo of the pattern is what a download would be.
+  client->asked = client->kind == Kind::kEchoed ? 'E' : 'D';
+  client->tcp->Write(client->asked == 'E' ? Message('E', 0, client->number) : bytes, now);
 }
 
 void SimClients::Ask(Client* client, Nanoseconds now) {
@@ -115,8 +140,7 @@ void SimClients::Ask(Client* client, Nanoseconds now) {
   }
   std::string text = Message(client->asked, key, client->number);
   if (client->asked == 'U') {
-    std::string bytes(client->number, '\0');
-    for (uint32_t i = 0; i < client->number; ++i) bytes[i] = PatternByte(key, i);
+    const std::string bytes = Pattern(key, client->number);
     client->checksum = AddToChecksum(0, bytes);
     text += bytes;
   }
@@ -134,6 +158,7 @@ void SimClients::TakeReply(Client* client, Nanoseconds now) {
     }
     if (client->got < client->number) return;
     transferred_ += client->got;
+    if (client->kind == Kind::kForwarded) forwarded_ += client->got;
     client->asked = 0;
     return;
   }
@@ -146,8 +171,9 @@ void SimClients::TakeReply(Client* client, Nanoseconds now) {
       !std::ranges::all_of(digits, [](char c) { return c >= '0' && c <= '9'; }))
     return Trouble(*client, "wrong answer to " + std::string{asked});
   const auto number = static_cast<uint32_t>(std::stoul(digits));
-  if (asked == 'U') {
+  if (asked == 'U' || asked == 'E') {
     transferred_ += client->number;
+    if (asked == 'E') echoed_ += client->number;
     if (number != ChecksumNumber(client->checksum)) Trouble(*client, "its upload came damaged");
     return;
   }

@@ -13,6 +13,7 @@
 #include <string>
 #include <vector>
 
+#include "addon/sim_echo.h"
 #include "addon/sim_service.h"
 #include "addon/sim_tcp.h"
 
@@ -30,6 +31,9 @@ class SimClients {
 
   // `draws`: they also ask for numbers that the guest draws, as no two guests do alike.
   SimClients(uint64_t seed, size_t count, Nanoseconds now, bool draws);
+  // Two more: one has the guest connect to the echo server, and one connects to it through the
+  // guest.
+  void AddEchoClients(Nanoseconds now);
 
   // A frame that a gate has let out.
   void Hear(Frame frame, Nanoseconds now);
@@ -43,11 +47,16 @@ class SimClients {
   [[nodiscard]] const std::vector<std::string>& troubles() const { return troubles_; }
   // Bytes that were sent or fetched in one piece.
   [[nodiscard]] uint64_t transferred() const { return transferred_; }
+  // Of those, on connections that the guest has opened, and that it has forwarded.
+  [[nodiscard]] uint64_t echoed() const { return echoed_; }
+  [[nodiscard]] uint64_t forwarded() const { return forwarded_; }
   [[nodiscard]] uint64_t connections() const { return next_port_ - kFirstPort; }
 
  private:
   static constexpr uint16_t kFirstPort = 40000;
+  enum class Kind : uint8_t { kRegisters, kEchoed, kForwarded };
   struct Client {
+    Kind kind = Kind::kRegisters;
     std::unique_ptr<sim::SimTcp> tcp;
     std::string reply;
     bool narrow = false;  // its frames come in fragments
@@ -65,6 +74,7 @@ class SimClients {
   void Send(const sim::Bytes& frame, bool narrow, Nanoseconds now);
   void Turn(Client* client, Nanoseconds now, bool ask);
   void Ask(Client* client, Nanoseconds now);
+  void AskForEcho(Client* client, Nanoseconds now);
   void TakeReply(Client* client, Nanoseconds now);
   void Trouble(const Client& client, const std::string& what);
   uint64_t Below(uint64_t bound) { return random_() % bound; }
@@ -82,7 +92,9 @@ class SimClients {
   std::vector<Operation> history_;
   std::vector<std::string> troubles_;
   uint32_t written_ = 0;
-  uint64_t transferred_ = 0;
+  uint64_t transferred_ = 0, echoed_ = 0, forwarded_ = 0;
+  SimEcho echo_{[this](const sim::Bytes& frame) { Send(frame, false, now_); },
+                [this](const sim::Bytes& frame) { Hear(frame, now_); }};
   uint16_t next_port_ = kFirstPort, packets_ = 0;
 };
 

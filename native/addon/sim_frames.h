@@ -15,6 +15,7 @@ using Bytes = std::vector<std::byte>;
 
 inline constexpr Mac kVmMac = {0x52, 0x54, 0, 0, 0, 1};
 inline constexpr Mac kClientMac = {2, 0, 0, 0, 0, 0x0A};
+inline constexpr uint8_t kVmHost = 1;
 
 inline Bytes FromHex(const std::string& hex) {
   Bytes bytes;
@@ -38,6 +39,7 @@ struct Say {
   uint16_t client_port = 40000;
   uint16_t vm_port = 6379;
   uint8_t client_host = 2;
+  uint8_t vm_host = kVmHost;
   Seq seq = 0, ack = 0;
   uint8_t flags = 0;
   uint16_t window = 64000;
@@ -65,7 +67,8 @@ inline Bytes Make(const Say& say) {
   Store16(link, link.size() - 2, say.v6 ? kEtherIpv6 : kEtherIpv4);
   TcpSegment segment;
   segment.link = link;
-  const Address client = HostAddress(say.v6, say.client_host), vm = HostAddress(say.v6, 1);
+  const Address client = HostAddress(say.v6, say.client_host),
+                vm = HostAddress(say.v6, say.vm_host);
   segment.source = say.from_guest ? vm : client;
   segment.destination = say.from_guest ? client : vm;
   segment.source_port = say.from_guest ? say.vm_port : say.client_port;

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <vector>
 
+#include "addon/sim_echo.h"
 #include "os/crc32c.h"
 #include "vm/state_archive.h"
 
@@ -15,6 +16,7 @@ constexpr uint64_t kMaxLag = 25;
 constexpr uint32_t kDrawnFrom = 100'000;
 // Of a long answer, at a time.
 constexpr uint32_t kPieceBytes = 20'000;
+constexpr uint16_t kFirstOwnPort = 10'000;
 
 }  // namespace
 
@@ -23,15 +25,32 @@ char PatternByte(int key, size_t at) {
   return static_cast<char>(mixed >> 24);
 }
 
+std::string Pattern(int key, size_t bytes) {
+  std::string pattern(bytes, '\0');
+  for (size_t at = 0; at < bytes; ++at) pattern[at] = PatternByte(key, at);
+  return pattern;
+}
+
 uint32_t AddToChecksum(uint32_t sum, const std::string& bytes) {
   return Crc32c(std::as_bytes(std::span(bytes)), sum);
 }
 
 SimService::Connection::Connection(Seq iss, uint16_t port, SimService* service)
-    : tcp(true, iss, kBufferBytes, 1460, uint8_t{2}) {
+    : tcp(true, iss, kBufferBytes, 1460, uint8_t{2}), owner(service) {
   tcp.client_port = port;
   tcp.forgets = true;
   tcp.send = [service](const sim::Bytes& frame) { service->Say(frame); };
+}
+
+void SimService::Connection::MakeEcho(Seq iss, uint16_t port) {
+  echo = std::make_unique<sim::SimTcp>(true, iss, kBufferBytes, uint16_t{1460}, uint8_t{2});
+  echo->client_port = SimEcho::kPort;
+  echo->vm_port = port;
+  echo->forgets = true;
+  echo->send = [service = owner](const sim::Bytes& frame) {
+    service->Say(frame);
+    if (service->tap_) service->tap_(frame);
+  };
 }
 
 template <typename Archive>
@@ -41,12 +60,18 @@ void SimService::Connection::VisitState(Archive& archive) {
   for (uint32_t* number : {&upload_left, &checksum, &download_at, &download_left, &blocked_until})
     archive.Number(*number);
   archive.Number(key);
+  uint16_t port = echo != nullptr ? echo->vm_port : 0;
+  archive.Number(port);
+  if (port == 0) return;
+  if (echo == nullptr) MakeEcho(0, port);
+  echo->VisitState(archive);
 }
 
 void SimService::Begin(uint64_t seed) {
   random_.seed(seed);
   connections_.clear();
   registers_ = {};
+  echoes_ = 0;
   lag_ = 1;
   hung_ = false;
 }
@@ -55,6 +80,7 @@ void SimService::Save(std::vector<std::byte>* state) const {
   BuiltinService::Save(state);
   StateWriter out(state, now_);
   for (const uint32_t value : registers_) out.Number(value);
+  out.Number(echoes_);
   out.Number(static_cast<uint32_t>(connections_.size()));
   for (const auto& [port, connection] : connections_) {
     out.Number(port);
@@ -66,6 +92,7 @@ bool SimService::Load(std::span<const std::byte> state) {
   if (state.size() < kFactsBytes || !BuiltinService::Load(state.first(kFactsBytes))) return false;
   StateReader in(state.subspan(kFactsBytes), now_);
   for (uint32_t& value : registers_) in.Number(value);
+  in.Number(echoes_);
   connections_.clear();
   hung_ = false;
   uint32_t connections = 0;
@@ -86,6 +113,7 @@ int SimService::Step(Nanoseconds now) {
   std::vector<Connection*> waiting;
   for (auto& [port, connection] : connections_) {
     connection->tcp.Tick(now);
+    if (connection->echo != nullptr) connection->echo->Tick(now);
     if (hung_) continue;
     Unblock(connection.get());
     if (connection->HasWork()) waiting.push_back(connection.get());
@@ -103,6 +131,14 @@ int SimService::Step(Nanoseconds now) {
 bool SimService::Answer(std::span<const std::byte> frame) {
   const Packet packet = ParseFrame(frame);
   if (packet.kind != PacketKind::kTcp) return BuiltinService::Answer(frame);
+  if (packet.destination == sim::HostAddress(false, SimEcho::kHost)) {
+    Forward(frame);
+    return true;
+  }
+  if (packet.source_port == SimEcho::kPort) {
+    TakeEcho(frame, packet);
+    return true;
+  }
   auto& connection = connections_[packet.source_port];
   if (connection == nullptr) {
     if (!packet.Has(kTcpSyn)) {
@@ -117,11 +153,26 @@ bool SimService::Answer(std::span<const std::byte> frame) {
   return true;
 }
 
+void SimService::Forward(std::span<const std::byte> frame) {
+  sim::Bytes forwarded(frame.begin(), frame.end());
+  std::rotate(forwarded.begin(), forwarded.begin() + sizeof(Mac), forwarded.begin() + kMacsBytes);
+  Say(forwarded);
+}
+
+void SimService::TakeEcho(std::span<const std::byte> frame, const Packet& packet) {
+  for (const auto& [port, connection] : connections_) {
+    if (connection->echo != nullptr && connection->echo->vm_port == packet.destination_port)
+      return connection->echo->Take({frame.begin(), frame.end()}, now_);
+  }
+  Refuse(packet);
+}
+
 // Nobody here has that connection.
 void SimService::Refuse(const Packet& packet) {
   sim::Say say;
   say.from_guest = true;
   say.client_port = packet.source_port;
+  say.vm_port = packet.destination_port;
   say.seq = packet.ack;
   say.flags = kTcpRst;
   Say(sim::Make(say));
@@ -137,10 +188,13 @@ void SimService::Serve(Connection* c) {
     return c->tcp.Write(piece, now_);
   }
   if (c->upload_left > 0) {
-    const std::string bytes = c->tcp.Read(c->upload_left, now_);
+    const std::string bytes =
+        c->echo != nullptr ? c->echo->Read(kPieceBytes, now_) : c->tcp.Read(c->upload_left, now_);
     c->checksum = AddToChecksum(c->checksum, bytes);
     c->upload_left -= static_cast<uint32_t>(bytes.size());
-    if (c->upload_left == 0) c->tcp.Write(Message('V', c->key, ChecksumNumber(c->checksum)), now_);
+    if (c->upload_left > 0) return;
+    c->echo.reset();
+    c->tcp.Write(Message('V', c->key, ChecksumNumber(c->checksum)), now_);
     return;
   }
   c->request += c->tcp.Read(kMessageBytes - c->request.size(), now_);
@@ -179,6 +233,11 @@ void SimService::TakeRequest(Connection* c) {
       [[fallthrough]];
     case 'G':
       return c->tcp.Write(Message('V', c->key, disk_.Read(number)), now_);
+    case 'E':
+      c->MakeEcho(static_cast<Seq>(random_()), static_cast<uint16_t>(kFirstOwnPort + echoes_++));
+      c->echo->Connect(now_);
+      c->echo->Write(Pattern(c->key, number), now_);
+      [[fallthrough]];
     case 'U':
       c->upload_left = number;
       c->checksum = 0;

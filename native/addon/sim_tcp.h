@@ -38,6 +38,8 @@ class SimTcp {
 
   bool v6 = false;
   uint16_t client_port = 40000;
+  uint16_t vm_port = Say{}.vm_port;
+  uint8_t vm_host = kVmHost;
   // What has been read is not kept: for endpoints whose state is copied. received() is empty then.
   bool forgets = false;
   // Where this endpoint's frames go.
@@ -147,11 +149,16 @@ class SimTcp {
   }
   void ArmTimer(Nanoseconds now) { timer_ = now + (200 * kMillisecond << back_off_); }
 
+  [[nodiscard]] Say Addressed() const {
+    return {.from_guest = is_guest_,
+            .v6 = v6,
+            .client_port = client_port,
+            .vm_port = vm_port,
+            .vm_host = vm_host};
+  }
+
   void Emit(uint8_t flags, size_t at, size_t count, Nanoseconds) {
-    Say say;
-    say.from_guest = is_guest_;
-    say.v6 = v6;
-    say.client_port = client_port;
+    Say say = Addressed();
     say.seq = (flags & kTcpSyn) != 0 ? iss_ : iss_ + 1 + static_cast<Seq>(at);
     say.flags = flags;
     if ((flags & kTcpAck) != 0)
@@ -183,10 +190,7 @@ class SimTcp {
 
   // An acknowledgement where nobody expects it: the peer answers with its own.
   void EmitProbe(Nanoseconds) {
-    Say say;
-    say.from_guest = is_guest_;
-    say.v6 = v6;
-    say.client_port = client_port;
+    Say say = Addressed();
     say.seq = iss_ + static_cast<Seq>(acked_);
     say.ack = irs_ + 1 + static_cast<Seq>(Arrived()) + (peer_fin_ ? 1 : 0);
     say.flags = kTcpAck;

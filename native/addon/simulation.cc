@@ -65,6 +65,7 @@ Napi::Function Simulation::Define(Napi::Env env) {
                       InstanceMethod("writeBurst", &Simulation::WriteBurst),
                       InstanceMethod("entries", &Simulation::Entries),
                       InstanceMethod("setFaults", &Simulation::SetFaults),
+                      InstanceMethod("leakAcks", &Simulation::LeakAcks),
                       InstanceMethod("pending", &Simulation::Pending),
                       InstanceMethod("deliver", &Simulation::Deliver),
                       InstanceMethod("cut", &Simulation::Cut),
@@ -264,6 +265,8 @@ Napi::Value Simulation::OpenClients(const Napi::CallbackInfo& info) {
   clients_ = std::make_unique<SimClients>(
       info[1].ToNumber().Uint32Value(), info[0].ToNumber().Uint32Value(),
       static_cast<Nanoseconds>(info[2].ToNumber().DoubleValue()), info[3].ToBoolean().Value());
+  if (info[4].ToBoolean().Value())
+    clients_->AddEchoClients(static_cast<Nanoseconds>(info[2].ToNumber().DoubleValue()));
   return info.Env().Undefined();
 }
 
@@ -289,6 +292,8 @@ Napi::Value Simulation::StepClients(const Napi::CallbackInfo& info) {
   known.Set("waiting", texts(clients_->Waiting(now)));
   known.Set("troubles", texts(clients_->troubles()));
   known.Set("transferred", static_cast<double>(clients_->transferred()));
+  known.Set("echoed", static_cast<double>(clients_->echoed()));
+  known.Set("forwarded", static_cast<double>(clients_->forwarded()));
   known.Set("connections", static_cast<double>(clients_->connections()));
   return known;
 }

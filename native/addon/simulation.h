@@ -122,6 +122,7 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
   Napi::Value WriteBurst(const Napi::CallbackInfo& info);
   // Gray faults: (node, faults), as test/sim/native-simulation.ts describes them.
   Napi::Value SetFaults(const Napi::CallbackInfo& info);
+  Napi::Value LeakAcks(const Napi::CallbackInfo& info);  // a planted fault, on all nodes
   // The network: (from, to, ...)
   Napi::Value Pending(const Napi::CallbackInfo& info);
   Napi::Value Deliver(const Napi::CallbackInfo& info);  // (chance, tearChance), on all channels

@@ -15,4 +15,13 @@ Napi::Value Simulation::SetFaults(const Napi::CallbackInfo& info) {
   return info.Env().Undefined();
 }
 
+Napi::Value Simulation::LeakAcks(const Napi::CallbackInfo& info) {
+  for (Node& node : nodes_) {
+    node.guest.service().Tap([&node](const sim::Bytes& frame) {
+      if (ParseFrame(frame).SeqLength() == 0 && node.plane->MayRelease()) node.wire.Write(frame);
+    });
+  }
+  return info.Env().Undefined();
+}
+
 }  // namespace falcon::addon

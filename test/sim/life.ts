@@ -13,22 +13,34 @@ import type { SimNode, World, WorldOptions } from './world.js';
 const clients = 6;
 
 export class Life {
-  private readonly world: World;
+  readonly world: World;
   readonly checkers: Checkers;
   private readonly random: Random;
   private requests = 0;
   private opened = false;
-  seen: SimClients = { waiting: [], troubles: [], transferred: 0, connections: 0 };
+  seen: SimClients = { waiting: [], troubles: [], transferred: 0, echoed: 0, forwarded: 0, connections: 0 };
 
-  constructor(t: Test, seed: number, release: WorldOptions['release'], backups?: WorldOptions['backups']) {
-    ({ world: this.world, checkers: this.checkers } = calmWorld(t, seed, release, 'disk', backups));
+  constructor(
+    t: Test,
+    seed: number,
+    release: WorldOptions['release'],
+    backups?: WorldOptions['backups'],
+    routes = false,
+  ) {
+    ({ world: this.world, checkers: this.checkers } = calmWorld(t, seed, release, 'disk', backups, routes));
     this.random = new Random(seed);
   }
 
   open(): void {
     // No two guests draw the same numbers: with immediate output what one has drawn does not survive it.
     const draws = this.world.options.release !== 'immediate';
-    this.world.sim.openClients(clients, this.random.uint32(), this.world.nowNs, draws);
+    this.world.sim.openClients(
+      clients,
+      this.random.uint32(),
+      this.world.nowNs,
+      draws,
+      this.world.options.routes === true,
+    );
     this.opened = true;
   }
 
@@ -82,11 +94,15 @@ export class Life {
         node.guest?.endByItself();
         return;
       default:
-        world.kill(node, random.chance(0.5));
-        await this.pass(forMs);
-        this.checkers.restarted(node);
-        world.start(node);
+        await this.restart(node, forMs);
     }
+  }
+
+  async restart(node: SimNode, deadMs: number): Promise<void> {
+    this.world.kill(node, this.random.chance(0.5));
+    await this.pass(deadMs);
+    this.checkers.restarted(node);
+    this.world.start(node);
   }
 
   operations(): Operation[] {

@@ -25,6 +25,9 @@ export interface SimClients {
   readonly troubles: readonly string[];
   /** Bytes of uploads and downloads that have ended. */
   readonly transferred: number;
+  /** Of those, on connections that the guest has opened, and that it has forwarded. */
+  readonly echoed: number;
+  readonly forwarded: number;
   /** That were opened so far. */
   readonly connections: number;
 }
@@ -84,8 +87,13 @@ export interface NativeSimulation {
   expectVm(node: number): void;
   inject(node: number, frame: Uint8Array): boolean;
   outputs(node: number): SimOutput[];
-  /** Clients of the guests' registers, each with a TCP connection. `draws`: some answers are random numbers of the guest's. */
-  openClients(count: number, seed: number, nowNs: number, draws: boolean): void;
+  /**
+   * Clients of the guests' registers, each with a TCP connection. `draws`: some answers are random numbers of the guest's.
+   * `echoes`: also connections to an outside server, which the guest opens or forwards.
+   */
+  openClients(count: number, seed: number, nowNs: number, draws: boolean, echoes: boolean): void;
+  /** A planted fault: on connections that the guest opens, segments without data leave at once. */
+  leakAcks(): void;
   /** What gates have let out reaches them, and what they say, the taps. `ask`: they begin something new now and then. */
   stepClients(nowNs: number, ask: boolean): SimClients;
   /** On registers; each value was written once, 0 never. */

@@ -27,7 +27,12 @@ export function configOf(options: WorldOptions, clone: boolean): ClusterConfig {
     output: { release, whenUnprotected },
     vm: {
       ...{ kind: 'qemu', mac: '52:54:00:00:00:01', address: '10.9.0.1', port: servicePort },
-      ...{ backups, onPoweroff, connectionsMax: 1024 },
+      ...{
+        backups,
+        onPoweroff,
+        connectionsMax: 1024,
+        ...(options.routes === true && { moreAddresses: null }),
+      },
     },
   });
 }

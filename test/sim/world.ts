@@ -70,6 +70,8 @@ export interface WorldOptions {
   readonly lan?: ClusterConfig['lan'];
   /** The VM has a disk, and the guard watches its service's port. */
   readonly disk?: boolean;
+  /** The guest may send from any address. */
+  readonly routes?: boolean;
   readonly onPoweroff?: EngineOptions['onPoweroff'];
   readonly whenUnprotected?: EngineOptions['whenUnprotected'];
 }
