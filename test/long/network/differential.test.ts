@@ -1,8 +1,10 @@
 /** The same scenarios on plain QEMU, and on Falcon with passive and with active backups. */
 import t from 'tap';
 
-import { runScenarios } from '../../support/network-suite/scenarios.js';
-import { Site } from '../../support/network-suite/site.js';
+import { containers, prepare, programs, transfers } from '../../support/network-suite/programs.js';
+import { runScenarios } from '../../support/network-suite/scenario.js';
+import { basics } from '../../support/network-suite/scenarios.js';
+import { connectionsMax, Site } from '../../support/network-suite/site.js';
 import { whyNoNamespaces } from '../../support/network.js';
 
 const timeout = 900_000;
@@ -10,6 +12,11 @@ t.setTimeout(3 * timeout);
 
 for (const kind of ['plain', 'passive', 'active'] as const) {
   void t.test(kind, { skip: whyNoNamespaces() ?? false, timeout }, async (t) => {
-    await runScenarios(t, await Site.start(t, kind), 2);
+    const site = await Site.start(t, { kind, image: 'router', vm: { connectionsMax } });
+    await runScenarios(t, site, basics);
+    await prepare(site);
+    await runScenarios(t, site, programs);
+    await runScenarios(t, site, transfers);
+    await runScenarios(t, site, { "a bridge with containers' MAC addresses": containers });
   });
 }

@@ -1,25 +1,14 @@
-/** What a guest does on a network and on its disk. Each scenario must give the same results under plain QEMU and across failovers. */
+/** What the small guest of `make test` does on a network and on its disk. */
 import { join } from 'node:path';
 
-import type { Test } from 'tap';
-
 import { repositoryRoot } from '../../../src/lib/root.js';
-import { waitUntil } from '../../../src/lib/time.js';
 import { falcon } from '../live-cluster.js';
 import { withProtection } from '../steps/bed.js';
+import { here, inBackground, moves, program, soon } from './scenario.js';
+import type { Scenario } from './scenario.js';
 import { clientAddress, connectionsMax, guestAddress } from './site.js';
 import type { Site } from './site.js';
 
-/** Begins its traffic, and returns what checks it after the failovers. */
-type Scenario = (t: Test, site: Site) => Promise<(t: Test) => Promise<void>>;
-
-const here = 'test/support/network-suite';
-const node = (name: string): [string, string] => [
-  process.execPath,
-  join(repositoryRoot, 'dist', here, `${name}.js`),
-];
-const soon = (holds: () => Promise<boolean>): Promise<boolean> =>
-  waitUntil(holds, { timeoutMs: 60_000, everyMs: 200 });
 const pings = (site: Site, address: string): Promise<boolean> =>
   site.run('client', 'busybox', 'ping', '-c', '1', '-W', '2', address).then(
     () => true,
@@ -27,18 +16,12 @@ const pings = (site: Site, address: string): Promise<boolean> =>
   );
 
 const download: Scenario = async (t, site) => {
-  const server = site.session('client', ...node('download-server'));
-  const goesOn = async (): Promise<boolean> => {
-    const before = Number(await server.request('sent'));
-    return soon(async () => Number(await server.request('sent')) > before + 2 ** 20);
-  };
-  await server.request('sent');
-  await site.guest(
-    `(wget -q -O - http://${clientAddress}:8000/ | sha256sum >/tmp/sum) </dev/null >/dev/null 2>&1 &`,
-  );
-  t.ok(await goesOn());
+  const server = site.session('client', ...program('bulk'), 'send', '8000');
+  await server.request('');
+  await site.guest(inBackground(`wget -q -O - http://${clientAddress}:8000/ | sha256sum >/tmp/sum`));
+  t.ok(await moves(server));
   return async (t) => {
-    t.ok(await goesOn(), 'it goes on');
+    t.ok(await moves(server), 'it goes on');
     const sum = await server.request('end');
     t.ok(await soon(async () => (await site.guest('cat /tmp/sum')) !== ''), 'it ends');
     t.equal(await site.guest('cat /tmp/sum'), `${sum}  -`);
@@ -47,7 +30,7 @@ const download: Scenario = async (t, site) => {
 
 const manyConnections: Scenario = async (t, site) => {
   const count = String(4 * connectionsMax);
-  const clients = site.session('client', ...node('many-clients'), guestAddress, count);
+  const clients = site.session('client', ...program('many-clients'), guestAddress, '6379', count);
   t.equal(await clients.request(''), count);
   return async (t) => void t.equal(await clients.request(''), count);
 };
@@ -92,8 +75,9 @@ const secondMac: Scenario = async (t, site) => {
     'permanent',
   );
   return async (t) => {
-    t.match(await site.run('lan', 'bridge', 'fdb', 'show', 'br', 'lan0'), `${mac} dev ${await site.port()} `);
+    t.ok(await site.isBehindGuestPort(mac));
     t.ok(await soon(() => pings(site, address)));
+    await site.guest('ip link delete second');
   };
 };
 
@@ -139,7 +123,7 @@ const trim: Scenario = async (t, site) => {
   };
 };
 
-const scenarios: Record<string, Scenario> = {
+export const basics: Record<string, Scenario> = {
   'fstrim of a nearly empty disk': trim,
   'a second MAC address': secondMac,
   'tagged frames for a VLAN interface': vlan,
@@ -148,16 +132,3 @@ const scenarios: Record<string, Scenario> = {
   'more connections than the flow table holds': manyConnections,
   'a download that the guest has opened, and reads slowly': download,
 };
-
-export async function runScenarios(t: Test, site: Site, failovers: number): Promise<void> {
-  const checks: [string, (t: Test) => Promise<void>][] = [];
-  for (const [name, begin] of Object.entries(scenarios))
-    await t.test(
-      `${name}: begins`,
-      { timeout: 300_000 },
-      async (t) => void checks.push([name, await begin(t, site)]),
-    );
-  for (let i = 0; i < failovers; i++) await site.failOver();
-  for (const [name, check] of checks.reverse())
-    await t.test(`${name}: afterwards`, { timeout: 300_000 }, check);
-}

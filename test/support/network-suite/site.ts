@@ -4,62 +4,99 @@ import { truncateSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 
-import type { Test } from 'tap';
-
 import { outputOf, Session } from '../../../cluster/chaos/programs.js';
 import type { Argv } from '../../../cluster/chaos/programs.js';
 import { ssh } from '../../../cluster/chaos/workloads.js';
 import { oneEmulated, qemuArguments } from '../../../src/adapters/qemu-arguments.js';
+import type { ReplicaStatus } from '../../../src/api/status.js';
 import { qemuVmOf } from '../../../src/api/vm-shape.js';
+import { assert } from '../../../src/lib/assert.js';
+import type { DiskPlace } from '../../../src/lib/disks.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { qemuBinary } from '../../qemu/lab.js';
 import { guestImage } from '../../qemu/redis-guest.js';
+import type { GuestImage } from '../../qemu/redis-guest.js';
 import { LiveCluster } from '../live-cluster.js';
 import { withProtection } from '../steps/bed.js';
 
 export const guestAddress = '10.77.1.10';
+export const peerAddress = '10.77.1.60';
 export const clientAddress = '10.77.1.100';
 /** The least that the configuration takes. */
 export const connectionsMax = 64;
 
-const diskBytes = 16 * 2 ** 30;
 const append = 'ipv6.disable=0 falcon.ip6=fd00:77::10/64';
 const bootMs = 120_000;
-const image = (): ReturnType<typeof guestImage> =>
-  guestImage('--service', 'ssh-redis', '--disk', '--modules', 'macvlan 8021q');
+const routerModules = [
+  ...['macvlan', '8021q', 'bridge', 'veth', 'wireguard', 'ip_vs_rr', 'nft_chain_nat', 'nft_nat', 'nft_masq'],
+  ...[
+    'xfrm_user',
+    'esp4',
+    'sha512_generic',
+    'jitterentropy_rng',
+    'drbg',
+    'seqiv',
+    'ctr',
+    'gcm',
+    'ghash_generic',
+  ],
+];
+const images = {
+  small: ['--service', 'ssh-redis', '--disk', '--modules', 'macvlan 8021q'],
+  router: ['--service', 'router', '--disk', '--modules', routerModules.join(' ')],
+} as const;
+
+export interface SiteOptions {
+  readonly kind: 'plain' | 'auto' | 'passive' | 'active';
+  readonly image?: keyof typeof images;
+  readonly diskGiB?: number;
+  /** Fields of the configuration's `vm`. */
+  readonly vm?: object;
+}
+
+interface Owner {
+  teardown(handler: () => unknown): void;
+}
+
+interface PlainVm {
+  readonly place: string;
+  readonly tap: string;
+  readonly mac: string;
+  readonly address: string;
+  readonly append: string;
+  readonly disks: DiskPlace[];
+}
 
 export class Site {
-  readonly t: Test;
   readonly cluster: LiveCluster;
   /** Without a daemon. */
   readonly isPlain: boolean;
+  private readonly t: Owner;
+  private readonly image: GuestImage;
 
-  private constructor(t: Test, cluster: LiveCluster, isPlain: boolean) {
+  private constructor(t: Owner, cluster: LiveCluster, image: GuestImage, isPlain: boolean) {
     this.t = t;
     this.cluster = cluster;
+    this.image = image;
     this.isPlain = isPlain;
   }
 
-  /** The defaults of real hosts and of an imported VM, except for the size of the flow table. */
-  static async start(t: Test, kind: 'plain' | 'auto' | 'passive' | 'active'): Promise<Site> {
-    const { kernel, initrd } = image();
+  /** With the defaults of real hosts and of an imported VM. */
+  static async start(t: Owner, { kind, image = 'small', diskGiB = 16, vm = {} }: SiteOptions): Promise<Site> {
+    const files = guestImage(...images[image]);
     const cluster = await LiveCluster.init(
       t,
-      ...['--fabric', 'tcp', '--lan', 'learn', '--disk', `${diskBytes / 2 ** 30}G`],
-      ...['--kernel', kernel, '--initrd', initrd, '--append', append],
+      ...['--fabric', 'tcp', '--lan', 'learn', '--disk', `${diskGiB}G`],
+      ...['--kernel', files.kernel, '--initrd', files.initrd, '--append', append],
       ...(kind === 'plain' ? [] : ['--backups', kind]),
     );
-    cluster.configure(({ vm }) => ({ vm: { ...vm, moreAddresses: null, connectionsMax } }));
-    const site = new Site(t, cluster, kind === 'plain');
-    t.match(kind === 'plain' ? cluster.net('up') : await cluster.up(), { status: 0 });
+    cluster.configure((config) => ({ vm: { ...config.vm, moreAddresses: null, ...vm } }));
+    const site = new Site(t, cluster, files, kind === 'plain');
+    const started = site.isPlain ? cluster.net('up') : await cluster.up();
+    assert(started.status === 0, started.err);
     await site.run('lan', 'ip', 'link', 'set', 'lan0', 'type', 'bridge', 'mcast_snooping', '1');
-    if (kind === 'plain') site.startPlainQemu();
-    const answers = (): Promise<boolean> =>
-      site.guest('busybox --install -s /bin').then(
-        () => true,
-        () => false,
-      );
-    t.ok(await waitUntil(answers, { timeoutMs: bootMs, everyMs: 500 }), 'the guest answers');
+    if (site.isPlain) site.startPlainGuest(diskGiB * 2 ** 30);
+    await site.waitForSsh(guestAddress);
     return site;
   }
 
@@ -81,6 +118,24 @@ export class Site {
 
   guest(line: string): Promise<string> {
     return this.run('client', ...ssh(guestAddress, line));
+  }
+
+  peer(line: string): Promise<string> {
+    return this.run('client', ...ssh(peerAddress, line));
+  }
+
+  /** A second guest of the same image, under plain QEMU. */
+  async startPeer(): Promise<void> {
+    await this.run('lan', 'sh', '-c', 'ip tuntap add peer0 mode tap && ip link set peer0 master lan0 up');
+    this.startQemu({
+      place: 'lan',
+      tap: 'peer0',
+      mac: '52:54:00:00:00:60',
+      address: peerAddress,
+      append: '',
+      disks: [],
+    });
+    await this.waitForSsh(peerAddress);
   }
 
   /** One more machine on the LAN. */
@@ -121,6 +176,17 @@ export class Site {
     return links.find(({ ifalias }) => ifalias?.startsWith(`${node}:lan0:`))!.ifname;
   }
 
+  async isBehindGuestPort(mac: string): Promise<boolean> {
+    const entries = await this.run('lan', 'bridge', 'fdb', 'show', 'br', 'lan0');
+    return entries.includes(`${mac} dev ${await this.port()} `);
+  }
+
+  /** Limits what a host receives from the other replicas. */
+  async slowDown({ index }: ReplicaStatus, rate: string): Promise<void> {
+    const shape = ['tbf', 'rate', rate, 'burst', '32k', 'latency', '20ms'];
+    await this.run('lan', 'tc', 'qdisc', 'add', 'dev', `rep${index + 1}`, 'root', ...shape);
+  }
+
   /** The primary's host dies, and returns. */
   async failOver(): Promise<void> {
     if (this.isPlain) return;
@@ -128,27 +194,50 @@ export class Site {
     const old = await withProtection(cluster);
     cluster.signalHost(old, 'SIGKILL');
     await cluster.primary(old.view);
-    this.t.match(await cluster.up('--node', old.node), { status: 0 });
+    const started = await cluster.up('--node', old.node);
+    assert(started.status === 0, started.err);
   }
 
-  private startPlainQemu(): void {
+  private async waitForSsh(address: string): Promise<void> {
+    const answers = (): Promise<boolean> =>
+      this.run('client', ...ssh(address, 'busybox --install -s /bin')).then(
+        () => true,
+        () => false,
+      );
+    assert(await waitUntil(answers, { timeoutMs: bootMs, everyMs: 500 }), `${address} does not answer`);
+  }
+
+  private startPlainGuest(bytes: number): void {
     const { directory, config } = this.cluster.place;
-    const vm = qemuVmOf(config);
-    const [path, readySocket] = [join(directory, 'plain.raw'), join(directory, 'ready.sock')];
+    const { tap, mac } = qemuVmOf(config);
+    const path = join(directory, 'plain.raw');
     writeFileSync(path, '');
-    truncateSync(path, diskBytes);
+    truncateSync(path, bytes);
+    const disks: DiskPlace[] = [{ name: 'disk0', path, beside: '', bytes, bus: 'virtio-blk' }];
+    this.startQemu({ place: 'h1', tap, mac, address: guestAddress, append, disks });
+  }
+
+  private startQemu({ place, tap, mac, address, append, disks }: PlainVm): void {
+    const { directory, config } = this.cluster.place;
+    const { memoryMiB, mtu } = qemuVmOf(config);
+    const readySocket = join(directory, `${tap}-ready.sock`);
     const server = createServer((socket) => socket.on('error', () => undefined).resume()).listen(readySocket);
-    const files = image();
     const binary = qemuBinary();
     const args = qemuArguments({
-      ...{ ...oneEmulated, ...files, binary, append: `${files.append} ${append}`, memoryMiB: vm.memoryMiB },
-      disks: [{ name: 'disk0', path, beside: '', bytes: diskBytes, bus: 'virtio-blk' }],
-      ...{ macs: [vm.mac], mtu: vm.mtu, address: `${guestAddress}/24` },
-      netdevs: [`ifname=${vm.tap},script=no,downscript=no,vhost=off`],
-      ...{ ready: 'service', readySocket, qmpSocket: join(directory, 'qmp.sock') },
+      ...{
+        ...oneEmulated,
+        ...this.image,
+        binary,
+        append: `${this.image.append} ${append}`,
+        memoryMiB,
+        disks,
+      },
+      ...{ macs: [mac], mtu, address: `${address}/24` },
+      netdevs: [`ifname=${tap},script=no,downscript=no,vhost=off`],
+      ...{ ready: 'service', readySocket, qmpSocket: join(directory, `${tap}-qmp.sock`) },
       ...{ user: null, ramPath: null, console: 'null' },
     });
-    const qemu = spawn('ip', ['netns', 'exec', this.namespace('h1'), binary, ...args], { stdio: 'ignore' });
+    const qemu = spawn('ip', ['netns', 'exec', this.namespace(place), binary, ...args], { stdio: 'ignore' });
     this.t.teardown(() => {
       qemu.kill('SIGKILL');
       server.close();
