@@ -200,15 +200,16 @@ const noLoop = run('losetup', '-f').status === 0 ? false : 'there are no loop de
 void t.test('zero writes to a block device are ranges too', { skip: skip || noLoop }, async (t) => {
   const { tiny, stream } = await start(t, {}, { device: true });
   stream.set('zeroRanges', 1);
-  await writeDisk(tiny, 70);
+  // Holes are found by sampling, so the pages just behind data are read too.
+  await writeDisk(tiny, 10);
   await diskIo(tiny, `write -z 0 ${DISK_BYTES}`);
-  await writeDisk(tiny, 200);
+  await writeDisk(tiny, 70);
   const taken = await stream.take();
   t.equal(taken.status, 'taken');
   const zeroed = taken.ranges.reduce((sum, [, count]) => sum + count, 0);
   t.equal(zeroed + others(taken).length, DISK_BYTES / PAGE_BYTES, 'each page is reported');
   t.same(
-    [70, 200].map((page) => taken.pages.get(DISK_PAGE + page)?.[0]),
+    [10, 70].map((page) => taken.pages.get(DISK_PAGE + page)?.[0]),
     [0, 7],
     'what got data is read',
   );
