@@ -14,6 +14,7 @@ constexpr size_t kBufferBytes = 60'000;
 constexpr uint64_t kMaxLag = 25;
 // No client writes so much itself.
 constexpr uint32_t kDrawnFrom = 100'000;
+constexpr uint32_t kDrawnRange = 1000;
 // Of a long answer, at a time.
 constexpr uint32_t kPieceBytes = 20'000;
 constexpr uint16_t kFirstOwnPort = 10'000;
@@ -71,7 +72,7 @@ void SimService::Begin(uint64_t seed) {
   random_.seed(seed);
   connections_.clear();
   registers_ = {};
-  echoes_ = 0;
+  echoes_ = draws_ = 0;
   lag_ = 1;
   hung_ = false;
 }
@@ -81,6 +82,7 @@ void SimService::Save(std::vector<std::byte>* state) const {
   StateWriter out(state, now_);
   for (const uint32_t value : registers_) out.Number(value);
   out.Number(echoes_);
+  out.Number(draws_);
   out.Number(static_cast<uint32_t>(connections_.size()));
   for (const auto& [port, connection] : connections_) {
     out.Number(port);
@@ -93,6 +95,7 @@ bool SimService::Load(std::span<const std::byte> state) {
   StateReader in(state.subspan(kFactsBytes), now_);
   for (uint32_t& value : registers_) in.Number(value);
   in.Number(echoes_);
+  in.Number(draws_);
   connections_.clear();
   hung_ = false;
   uint32_t connections = 0;
@@ -207,7 +210,9 @@ void SimService::Unblock(Connection* c) {
 }
 
 uint32_t SimService::Draw() {
-  return kDrawnFrom + static_cast<uint32_t>(Below(1'000'000 - kDrawnFrom));
+  // The check for linearizability needs values that are written once. The count keeps them apart.
+  const uint32_t range = kDrawnFrom + draws_++ * kDrawnRange % (1'000'000 - kDrawnFrom);
+  return range + static_cast<uint32_t>(Below(kDrawnRange));
 }
 
 void SimService::TakeRequest(Connection* c) {

@@ -104,6 +104,7 @@ class SimService final : public BuiltinService {
   std::map<uint16_t, std::unique_ptr<Connection>> connections_;  // by the client's port
   std::array<uint32_t, 10> registers_{};
   uint16_t echoes_ = 0;  // connections that it has opened
+  uint16_t draws_ = 0;
   std::function<void(const sim::Bytes&)> tap_;
   std::vector<std::byte> at_checkpoint_;
 };
