@@ -210,6 +210,12 @@ class SimTcp {
     return end;
   }
 
+  // A lost window costs one timeout and one round trip, not one for each of its segments.
+  void Recover(Nanoseconds now) {
+    const size_t end = std::exchange(recover_, 0);
+    for (size_t at = acked_; at < end && at < edge_;) at = SendFrom(at, now);
+  }
+
   void Push(Nanoseconds now) {
     if (state_ != State::kOpen) return;
     while (sent_ < Total()) {
@@ -284,8 +290,7 @@ class SimTcp {
         timer_ = 0;
       }
       edge_ = std::max(edge_, acked_ + (static_cast<size_t>(p.window) << peer_scale_));
-      // A lost window costs one timeout, not one for each of its segments.
-      if (advances && acked_ < recover_) SendFrom(acked_, now);
+      if (advances) Recover(now);
     }
     TakePayload(frame, p, now);
     Push(now);
