@@ -13,6 +13,10 @@
 namespace falcon {
 namespace {
 
+// Heartbeats wait behind what the kernel has not sent yet. By default that is megabytes, which is
+// seconds on a slow link.
+constexpr int kUnsentBytes = 128 << 10;
+
 Status Failed(const std::string& what) { return {"FABRIC_CONNECT", ErrnoText(what, errno)}; }
 
 bool Set(int fd, int level, int option, int value) {
@@ -32,6 +36,7 @@ bool Tune(int fd, const TcpTuning& tuning) {
   const int dead_ms = static_cast<int>(tuning.dead_after / kMillisecond);
   const int dead_seconds = std::max(2, dead_ms / 1000);
   return Set(fd, IPPROTO_TCP, TCP_NODELAY, 1) && Set(fd, SOL_SOCKET, SO_KEEPALIVE, 1) &&
+         Set(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, kUnsentBytes) &&
          Set(fd, IPPROTO_TCP, TCP_KEEPIDLE, dead_seconds / 2) &&
          Set(fd, IPPROTO_TCP, TCP_KEEPINTVL, 1) &&
          Set(fd, IPPROTO_TCP, TCP_KEEPCNT, dead_seconds - dead_seconds / 2) &&

@@ -99,6 +99,11 @@ void InboxWriter::Start(uint64_t session, InboxKind kind, uint32_t round,
 }
 
 Status InboxWriter::Step(size_t max_bytes, int* done) {
+  // One batch is outstanding at a time, because heartbeats wait behind it.
+  if (at_ < payload_.size() && fabric_->Completed(peer_) < ticket_) {
+    fabric_->RequestCompletion(peer_);
+    return Ok();
+  }
   size_t posted = 0;
   while (at_ < payload_.size() && posted < max_bytes) {
     const auto piece = std::span<const std::byte>(payload_).subspan(
@@ -108,6 +113,7 @@ Status InboxWriter::Step(size_t max_bytes, int* done) {
     header_.checksum = Crc32c(piece, header_.checksum);
     at_ += piece.size();
     posted += piece.size();
+    ticket_ = fabric_->Posted(peer_);
     ++*done;
   }
   if (at_ < payload_.size() || header_posted_) return Ok();

@@ -216,6 +216,14 @@ class Source final : public TransferSource {
     return true;
   }
 
+  // A round may take any time as long as its pages keep leaving.
+  void ReportProgress(Nanoseconds now, std::vector<TransferNews>* news) {
+    if (now - std::max(began_, reported_at_) < kSecond) return;
+    reported_at_ = now;
+    news->push_back({TransferNews::Kind::kProgress, {}, {}});
+    if (disks_ != nullptr) news->back().numbers = disks_->progress();
+  }
+
   Status Advance(Nanoseconds now, std::vector<TransferNews>* news, int* done) {
     const size_t most = final_ ? kStillBytes : kRunningBytes;
     const size_t pages_per_poll = final_ ? kStillPages : kRunningPages;
@@ -238,7 +246,9 @@ class Source final : public TransferSource {
     }
     if (!StartOutgoing()) return Ok();
     if (!writer_.posted()) {
+      const int before = *done;
       if (Status s = writer_.Step(most, done); !s.ok()) return s;
+      if (*done > before) ReportProgress(now, news);
     }
     if (step_ == Step::kAsk) {
       ReadAnswer(now);
@@ -269,7 +279,10 @@ class Source final : public TransferSource {
     if (step_ == Step::kMove) {
       size_t posted = 0;
       if (Status s = mover_->Step(most, &posted); !s.ok()) return s;
-      if (posted > 0) ++*done;
+      if (posted > 0) {
+        ++*done;
+        ReportProgress(now, news);
+      }
       figures_.bytes = packed_bytes_ + mover_->progress().bytes;
       if (mover_->progress().posted == mover_->progress().pages) step_ = Step::kMark;
     }
@@ -423,7 +436,11 @@ class Source final : public TransferSource {
     figures_.partial = refinement_.parts().size();
     moving_since_ = now;
     packed_bytes_ = figures_.bytes;
-    mover_ = std::make_unique<PageMover>(fabric_, options_.peer, kRamRegion, memory_.ram(), whole);
+    PageMoverOptions window;
+    // Heartbeats wait behind what is outstanding.
+    if (!final_) window.outstanding_bytes = 2 * kRunningBytes;
+    mover_ = std::make_unique<PageMover>(fabric_, options_.peer, kRamRegion, memory_.ram(), whole,
+                                         window);
     written_.Unite(whole);
     for (const PagePart& part : refinement_.parts()) written_.Set(part.page);
     mover_->AddParts(std::move(refinement_.parts()));
@@ -456,6 +473,7 @@ class Source final : public TransferSource {
   Step step_ = Step::kIdle;
   uint32_t round_ = 0;
   uint32_t rounds_ = 0;
+  Nanoseconds reported_at_ = 0;
   bool final_ = false;
   PageSet pending_;
   PageSet looked_at_;

@@ -250,8 +250,7 @@ export class TransferSource {
         return;
       case 'progress':
         s.disks = event;
-        if (s.phase === 'copying') this.advance(s, now);
-        return;
+        return this.onProgress(s, now);
       case 'held':
         if (s.phase !== 'syncing') return;
         s.phase = 'pausing';
@@ -322,6 +321,15 @@ export class TransferSource {
     const stream = peer && this.setting.streamFor?.(peer);
     if (stream !== undefined)
       s.offer = { ...s.offer, stream: all || s.slice === 1 ? { ...stream, epochs: [] } : stream };
+    this.out.push({ type: 'send', to: s.peer, message: s.offer });
+  }
+
+  /** The target does not see pages arrive in its memory. A repeated offer tells it that they still do. */
+  private onProgress(s: Session, now: Milliseconds): void {
+    if (s.phase !== 'copying') return;
+    this.advance(s, now);
+    if (s.offer === null || now < s.sendAt + this.options.progressWaitMs / 4) return;
+    s.sendAt = now;
     this.out.push({ type: 'send', to: s.peer, message: s.offer });
   }
 

@@ -193,6 +193,7 @@ export class TransferTarget {
       this.overwrite(s);
       s.phase = 'filling';
     }
+    if (s.phase === 'filling') this.advance(s, now);
     this.out.push({ type: 'send', to: s.peer, message: s.accept });
   }
 

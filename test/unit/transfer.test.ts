@@ -7,6 +7,7 @@ import t from 'tap';
 
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
+import { noDisks } from '../../src/transfer/source-session.js';
 import { damaged } from '../../src/transfer/source.js';
 import type { TransferSource } from '../../src/transfer/source.js';
 import { TransferTarget } from '../../src/transfer/target.js';
@@ -566,6 +567,28 @@ void t.test('a round of a large guest may take longer than any other step', (t) 
   t.equal(target.status?.phase, 'filling', 'the target waits for the pages');
   look(10 * 60_000);
   t.equal(target.status, null, 'but not for ever');
+  t.end();
+});
+
+void t.test('a round over a slow link lasts as long as its pages keep leaving', (t) => {
+  const { source, session, out, tick } = copying(4096);
+  const setting = { machine: () => 'pc', ramBytes: () => 4096, guest: () => 'none' as const };
+  const target = new TransferTarget(transferOptions(1), setting);
+  const deliver = (now: number): void => {
+    target.step({ type: 'tick', now, view: 1, primary: 0 }, []);
+    for (const effect of out.splice(0))
+      if (effect.type === 'send') target.step({ type: 'mail', now, from: 0, message: effect.message }, []);
+  };
+  deliver(5);
+  target.step({ type: 'prepared', now: 6, session, based: false }, []);
+  target.step({ type: 'opened', now: 7, session, inbox: none, ram: none, beside: true }, []);
+  for (let now = 1000; now < 10 * 60_000; now += 1000) {
+    source.step({ type: 'progress', now, session, ...noDisks }, out);
+    tick(now);
+    deliver(now);
+  }
+  t.equal(source.running[0]?.phase, 'copying');
+  t.equal(target.status?.phase, 'filling');
   t.end();
 });
 
