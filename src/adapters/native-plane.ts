@@ -142,9 +142,9 @@ export class NativePlane implements DataPlane {
       ...o.disks.flatMap(({ path, beside, bytes }) => [text(path), text(beside), bytes]),
     );
   }
-  releaseOutput(view: number, until: number | null, rule = 0, relied: readonly Relied[] = []): void {
+  releaseOutput(view: number, rule: number, alone: boolean, relied: readonly Relied[]): void {
     const members = relied.flatMap(({ peer, since, covered }) => [peer, since, covered ?? -1]);
-    this.command('releaseOutput', view, until ?? -1, rule, ...members);
+    this.command('releaseOutput', view, alone ? -1 : 0, rule, ...members);
   }
   transferRest(session: number): void {
     this.command('transferRest', session);

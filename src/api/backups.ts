@@ -1,8 +1,8 @@
 /** What `vm.backups` means for the rest of a configuration, and how status reports it. */
-import type { BackupMode } from '../guest/backup-mode.js';
+import type { BackupMode } from '../backups/mode.js';
 import { bounds } from '../lib/bounds.js';
 import { policyOf } from '../lib/release-mode.js';
-import type { BackupSetting, ReleaseMode } from '../lib/release-mode.js';
+import type { BackupSetting } from '../lib/release-mode.js';
 import type { StreamTotals } from '../lib/stream-totals.js';
 import type { ClusterConfig } from './config.js';
 import type { QemuVmConfig } from './vm-config.js';
@@ -21,12 +21,12 @@ export function backupsOf({ vm, output }: ClusterConfig): BackupSetting {
   return ({ immediate: 'active', compared: 'auto', synchronised: 'passive' } as const)[policyOf(output)];
 }
 
-/** The stream releases output through the comparing policy, even where no port is compared. */
-export function releasePolicyOf(config: ClusterConfig): ReleaseMode {
-  return backupsOf(config) === 'active' ? policyOf(config.output) : 'compared';
+/** Whether members have rings for the checkpoint stream. They must agree on it, also with those of earlier releases. */
+export function hasStream(config: ClusterConfig): boolean {
+  return backupsOf(config) !== 'active' || policyOf(config.output) === 'compared';
 }
 
-/** The most that one checkpoint can carry. */
+/** The budget of one checkpoint. */
 export function stagingMiBOf({ memoryMiB }: Pick<QemuVmConfig, 'memoryMiB'>): number {
   const share = Math.floor(memoryMiB / bounds.stagingParts);
   return Math.min(Math.max(share, bounds.stagingMinMiB), bounds.stagingMaxMiB);

@@ -74,7 +74,7 @@ export const timeoutSettings = {
     bound: 'comparedLateMs',
     min: 100,
     max: 5 * second,
-    extends: ['releaseAloneMs', 'releaseYieldMs', 'guestMuteMs', 'streamLateMs'],
+    extends: ['releaseAloneMs', 'guestMuteMs', 'streamLateMs'],
     description:
       "How long `compared` output waits for a backup's guest before a checkpoint is taken instead. Raising it also lengthens the wait for a failed backup, and for a late passive one.",
   },

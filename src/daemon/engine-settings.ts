@@ -1,5 +1,5 @@
 /** The configuration, as the engine of one replica takes it. The simulator builds its engines with this too. */
-import { backupsOf, releasePolicyOf } from '../api/backups.js';
+import { backupsOf } from '../api/backups.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import type { EngineOptions } from '../engine/types.js';
 import { bounds } from '../lib/bounds.js';
@@ -45,7 +45,7 @@ export function engineSettings(config: ClusterConfig, node: Pick<NodeConfig, 'vm
     reportIntervalMs: bounds.guestReportMs,
     mailSilenceMs: bounds.mailSilenceMs,
     outputs: { waitMs: output.waitMs, primaryDiverged: output.primaryDiverged },
-    release: releasePolicyOf(config),
+    release: output.release,
     backups: backupsOf(config),
     lan: { deafMs: bounds.lanSilentMs, framesMin: bounds.lanFramesMin },
     guard: guardOptions(config),

@@ -12,7 +12,7 @@ import { bounds } from '../lib/bounds.js';
 import { Exporter } from '../metrics/exporter.js';
 import type { ActivityTotals, FleetCounts, MetricsSample, SessionTotals } from '../metrics/sample.js';
 import { pageBytes } from '../transfer/device-state.js';
-import type { TransferReason } from '../transfer/types.js';
+import type { TransferReason } from '../backups/types.js';
 import type { FleetMember } from './fleet.js';
 import { replicaStatus } from './status.js';
 import type { StatusSources } from './status.js';

@@ -4,7 +4,7 @@ import { networkInterfaces } from 'node:os';
 
 import type { NativePlaneOptions, NativeReplicaOptions } from '../adapters/native.js';
 import { verbsOptions } from '../adapters/verbs-options.js';
-import { releasePolicyOf, stagingMiBOf } from '../api/backups.js';
+import { hasStream, stagingMiBOf } from '../api/backups.js';
 import { nodePaths, shmDirectory } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
@@ -68,7 +68,7 @@ export function planeOptions(
         }
       : {}),
     synchronised: config.output.release !== 'immediate',
-    compared: releasePolicyOf(config) === 'compared',
+    compared: config.output.release !== 'immediate',
     ...streamOptions(config),
     release: releaseModes.indexOf(config.output.release),
     releaseOfPorts: config.output.ports.flatMap(({ port, release }) => [port, releaseModes.indexOf(release)]),
@@ -123,7 +123,7 @@ export function nativeOptions(cluster: Cluster, node: NodeConfig, start: PlaneSt
 
 /** Also with `vm.backups: active`, so that members can change that setting one at a time. */
 function streamOptions(config: ClusterConfig): Partial<NativeReplicaOptions> {
-  if (config.vm.kind !== 'qemu' || releasePolicyOf(config) !== 'compared') return {};
+  if (config.vm.kind !== 'qemu' || !hasStream(config)) return {};
   return {
     streamRingBytes: bounds.streamRingBytes,
     streamLateNs: bounds.streamLateMs * nsPerMs,

@@ -6,7 +6,8 @@ import { bounds } from '../lib/bounds.js';
 import type { FalconError } from '../lib/errors.js';
 import { version } from '../lib/formats.js';
 import { formatBytes } from '../lib/units.js';
-import type { TransferReason, TransferRecord } from '../transfer/types.js';
+import type { TransferReason } from '../backups/types.js';
+import type { TransferRecord } from '../transfer/types.js';
 import { MemberNames } from './member-names.js';
 
 export interface RecorderPorts {

@@ -146,11 +146,9 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     release: releaseStatus(sources, counters, progress.heldSince, now),
     ...(verdict !== null && verdict.designed > 0 && backupsStatus(sources)),
     outputs: plane.outputs(),
-    healsWaiting: [...engine.vm.outputs.pace.waiting.values()].map(({ member, at, reason }) => ({
-      node: nodes[member]?.name ?? String(member),
-      inMs: Math.max(0, Math.round(at - now)),
-      why: reason,
-    })),
+    healsWaiting: engine.vm.outputs
+      .waiting(now)
+      .map(({ member, inMs, why }) => ({ node: nodes[member]?.name ?? String(member), inMs, why })),
     counters,
     ...(takeover === null ? {} : { lastTakeover: takeoverStatus(takeover, now) }),
   };

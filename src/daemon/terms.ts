@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 
 import { either, span } from '../adapters/hello.js';
 import type { Terms } from '../adapters/hello.js';
-import { releasePolicyOf } from '../api/backups.js';
+import { hasStream } from '../api/backups.js';
 import type { ClusterConfig } from '../api/config.js';
 import { timeoutOf } from '../api/timeouts.js';
 import { cardsOf } from '../api/vm-config.js';
@@ -58,7 +58,7 @@ export function termsOf(
       vm.kind === 'none' || vm.moreAddresses === null ? 'any' : vm.moreAddresses.join(' ') || 'none',
     'tcp.encrypt': String(config.tcp.encrypt),
     'output.release': output.release,
-    ...(releasePolicyOf(config) === policyOf(output) ? {} : { 'vm.backups': 'passive' }),
+    ...(hasStream(config) && policyOf(output) !== 'compared' ? { 'vm.backups': 'passive' } : {}),
     'output.ports': output.ports.map(({ port, release }) => `${port}: ${release}`).join(', ') || 'none',
     'output.queueBytes': String(output.queueBytes),
     'output.masks': masksOf(output.masks),

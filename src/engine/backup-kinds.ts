@@ -1,11 +1,11 @@
-/** Makes each backup active or passive, as the policy wants (src/guest/backup-mode.ts). A switch is one session. */
+/** Makes each backup active or passive, as the policy wants (src/backups/mode.ts). A switch is one session. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { BackupModePolicy, defaultBackupPolicy } from '../guest/backup-mode.js';
-import type { BackupMode, BackupObstacle } from '../guest/backup-mode.js';
+import { BackupModePolicy, defaultBackupPolicy } from '../backups/mode.js';
+import type { BackupMode, BackupObstacle } from '../backups/mode.js';
 import { hasMember } from '../guest/in-sync.js';
 import { bounds } from '../lib/bounds.js';
 import type { PlaneProgress } from '../ports/data-plane.js';
-import type { PeerFacts } from '../transfer/types.js';
+import type { PeerFacts } from '../backups/types.js';
 import type { HostReport } from '../wire/engine-mail.js';
 import type { Survey } from './roster.js';
 import type { StateTransfer } from './state-transfer.js';

@@ -1,26 +1,26 @@
-/** The primary's care for its backups: it feeds state transfer and the release policy, and computes the verdict from both. */
+/** The primary's care for its backups: it feeds state transfer and src/backups, and computes the verdict from both. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { planBackups } from '../guest/backup-plan.js';
-import type { Availability } from '../guest/backup-plan.js';
-import { hasMember, maskOf } from '../guest/in-sync.js';
+import { BackupsCore } from '../backups/core.js';
+import { planBackups } from '../backups/plan.js';
+import type { Availability } from '../backups/plan.js';
+import { encodeInSync, hasMember, maskOf } from '../guest/in-sync.js';
 import { backupsWanted, throughout } from '../guest/member-changes.js';
 import type { Transition } from '../guest/member-changes.js';
 import { protection } from '../guest/protection.js';
 import type { RankedMember } from '../guest/rank.js';
 import { impairmentOf, impairments } from '../guest/readiness.js';
 import type { DesiredState, Verdict } from '../guest/verdict.js';
+import { entryKinds } from '../ports/data-plane.js';
 import type { PlaneProgress } from '../ports/data-plane.js';
-import type { PeerFacts } from '../transfer/types.js';
+import type { BackupsEffect, BackupsEvent, PeerFacts } from '../backups/types.js';
 import { noGuest, readinessProtocol, verdictProtocol } from '../wire/engine-mail.js';
 import type { GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import { BackupKinds } from './backup-kinds.js';
 import type { LeadingFacts } from './boots.js';
 import type { DiskRecord } from './disk-record.js';
-import { makeRelease } from './make-release.js';
 import type { Peers } from './peers.js';
 import type { Readiness } from './readiness.js';
-import type { ReleasePolicy } from './release.js';
 import { isHere, successors } from './roster.js';
 import type { Roster, Survey } from './roster.js';
 import type { StateTransfer } from './state-transfer.js';
@@ -34,9 +34,10 @@ export interface BackupsPorts extends Pick<EnginePorts, 'plane' | 'log' | 'speak
   readonly disks: DiskRecord | null;
   /** `durability: disk` is in force, and not about to change. */
   isDurable(): boolean;
+  now(): Milliseconds;
 }
 
-export interface BackupsFacts {
+interface TickFacts {
   readonly now: Milliseconds;
   readonly view: View;
   readonly primary: NodeId | null;
@@ -49,9 +50,9 @@ export interface BackupsFacts {
 }
 
 export class Backups {
-  /** null: output leaves as the guest gives it. */
-  readonly release: ReleasePolicy | null;
   readonly kinds: BackupKinds;
+  /** null: output leaves as the guest gives it. */
+  private readonly core: BackupsCore | null;
   /** As bits: the members that followed this primary at the last tick. */
   private following = 0;
   private readonly options: EngineOptions;
@@ -61,11 +62,16 @@ export class Backups {
     this.options = options;
     this.ports = ports;
     this.kinds = new BackupKinds(options, ports);
-    this.release = makeRelease(options.release, options.core, ports.roster.inSync, ports);
-    if (this.release !== null) this.release.entries.areBootable = (members) => this.areBootable(members);
+    this.core = options.release === 'immediate' ? null : new BackupsCore(options.core.self);
   }
 
-  tick({ now, view, primary, leads, holdsBack, progress, survey }: BackupsFacts): void {
+  step(event: BackupsEvent): void {
+    const effects: BackupsEffect[] = [];
+    this.core?.step(event, effects);
+    for (const effect of effects) this.carryOut(effect);
+  }
+
+  tick({ now, view, primary, leads, holdsBack, progress, survey }: TickFacts): void {
     const { transfer, roster } = this.ports;
     const { core, whenUnprotected = 'serve' } = this.options;
     const hosts = survey.others.filter(({ witness }) => !witness);
@@ -74,22 +80,24 @@ export class Backups {
     const source = survey.members.find(({ node }) => node === primary)?.report;
     const sourceless = source != null && source.phase !== 'running';
     transfer.tick({ view, primary, leads, sourceless, holdsBack, peers });
-    if (this.release === null) return;
+    if (this.core === null) return;
     const backups = peers.map((peer, at) => ({
       node: peer.node,
       availability: this.availability(peer, hosts[at]!.report ?? noGuest, progress),
     }));
-    const inSync = roster.inSync.current?.members ?? [];
+    const committed = roster.inSync.current;
+    const wanted = backupsWanted(core.members.length);
     const plan = planBackups({
-      wanted: backupsWanted(core.members.length),
+      wanted,
       // Before input is admitted no client waits, and serving alone would end the claim of the heirs.
       whenUnprotected: survey.own.report!.admittedBootOp === 0 ? 'hold' : whenUnprotected,
-      inSync,
+      inSync: committed?.members ?? [],
       backups,
     });
     if (leads) this.renewHeirs(progress);
     const lively = this.ports.peers.lively(now, core.electionTimeoutMinMs);
-    this.release.tick({ now, view, leads, progress, peers, lively, plan, sessions: transfer.sessions });
+    const facts = { now, view, leads, wanted, committed, progress, peers, lively, plan };
+    this.step({ type: 'tick', ...facts, durable: this.durable(peers), sessions: transfer.sessions });
     if (leads && progress.gate === 'open') this.kinds.tend(now, progress, peers);
   }
 
@@ -106,7 +114,7 @@ export class Backups {
       // A primary without a guest has none to compare with.
       cpuMismatch: (node) => (survey.own.report?.phase === 'running' ? this.cpuMismatch(node) : null),
       cut: this.ports.readiness.cut,
-      proposed: this.release?.entries.pending?.filter(stays) ?? null,
+      proposed: this.proposed?.filter(stays) ?? null,
       outage: outageOf(facts, desired),
       whenUnprotected: this.options.whenUnprotected ?? 'serve',
     });
@@ -121,6 +129,33 @@ export class Backups {
     return Math.min(commitOp, ...backups.map((node) => acked[node] ?? 0));
   }
 
+  private get proposed(): readonly NodeId[] | null {
+    return this.core?.pending(this.ports.roster.inSync.current) ?? null;
+  }
+
+  private carryOut(effect: BackupsEffect): void {
+    const { plane, transfer, roster, log } = this.ports;
+    switch (effect.type) {
+      case 'rule':
+        return plane.releaseOutput(effect.view, effect.number, effect.alone, effect.relied);
+      case 'propose': {
+        const { members } = effect.entry;
+        const alone = members.length === 1 || (roster.inSync.current?.members.length ?? 1) === 1;
+        log(alone ? 'info' : 'debug', 'the in-sync set changes', { members });
+        return plane.propose(entryKinds.inSync, encodeInSync(effect.entry));
+      }
+      case 'resync': {
+        const peer = transfer.queue.choose(effect.candidates, effect.cause, this.ports.now());
+        return peer === null ? undefined : transfer.ask(peer, effect.cause);
+      }
+      case 'lagging':
+        return log('info', 'output does not wait for this member now', {
+          peer: effect.peer,
+          why: effect.why,
+        });
+    }
+  }
+
   private availability(peer: PeerFacts, report: GuestReport, { stream }: PlaneProgress): Availability {
     const { phase, conditions, faults } = report;
     // A passive backup takes checkpoints without its QEMU.
@@ -133,11 +168,13 @@ export class Backups {
   }
 
   /** An older passive backup acknowledges checkpoints before they are on its disks. */
-  private areBootable(members: readonly NodeId[]): boolean {
+  private durable(peers: readonly PeerFacts[]): NodeId[] {
     const { holdsAllOutput, core } = this.options;
-    if (this.ports.disks === null || !holdsAllOutput || !this.ports.isDurable() || members.length < 2)
-      return false;
-    return members.every((node) => node === core.self || this.ports.speaks(node) >= readinessProtocol);
+    if (this.ports.disks === null || !holdsAllOutput || !this.ports.isDurable()) return [];
+    return [
+      core.self,
+      ...peers.map(({ node }) => node).filter((node) => this.ports.speaks(node) >= readinessProtocol),
+    ];
   }
 
   /** The entry is repeated for a member whose log may have begun anew behind it, and before it holds back much of the log. */
@@ -146,7 +183,7 @@ export class Backups {
     this.following = maskOf([...acked.keys()].filter((node) => acked[node] !== null));
     const { op, members } = this.ports.roster.heirs.current;
     const due = (this.following & ~before) !== 0 || commitOp - op > this.options.setRenewalEntries;
-    if (due && members.length > 0) this.release?.entries.isAway();
+    if (due && members.length > 0) this.step({ type: 'renew', committed: this.ports.roster.inSync.current });
   }
 
   private cpuMismatch(node: NodeId): string | null {
@@ -159,9 +196,9 @@ export class Backups {
     const ready = phase === 'running';
     // With `immediate` output there is no set to leave first, so any but the last backup may be overwritten.
     const others = successors(survey).filter((other) => other.node !== node);
-    const needed = this.release !== null || (others.length === 0 && !conditions.includes('diverged'));
+    const needed = this.core !== null || (others.length === 0 && !conditions.includes('diverged'));
     const staying = others.filter((other) => other.report?.conditions.includes('reserved') === false);
-    const joins = this.release?.entries.pending?.includes(node) === true;
+    const joins = this.proposed?.includes(node) === true;
     return {
       node,
       // An incompatible member gets no checkpoint, and output does not rely on it.

@@ -1,5 +1,5 @@
 /** Joins the core of output checking to the data plane and to the other replicas. */
-import { HealPace } from '../output/heal-pace.js';
+import type { ResyncQueue } from '../backups/resync-queue.js';
 import { OutputLedger } from '../output/ledger.js';
 import type { LedgerEffect, LedgerEvent, LedgerOptions } from '../output/types.js';
 import type { NodeId } from '../consensus/types.js';
@@ -15,20 +15,19 @@ export interface OutputPorts {
   readonly clock: Clock;
   log(level: 'debug' | 'info' | 'warn' | 'error', text: string, fields?: Record<string, unknown>): void;
   fail(why: string): void;
-  /** A state transfer would make this member's guest right. */
-  heal(member: NodeId, reason: string): void;
+  resyncs(): ResyncQueue;
   /** Returns whether the member leads now. */
   transferTo(member: NodeId): Promise<boolean>;
 }
 
 export class OutputChecks {
   readonly ledger: OutputLedger;
-  readonly pace = new HealPace();
   /** Heals that were asked for, newest last. */
   healsWanted = 0;
   private readonly self: NodeId;
   private readonly ports: OutputPorts;
-  private view = 0;
+  /** Why each member has diverged last. */
+  private readonly differences = new Map<NodeId, string>();
 
   constructor(options: LedgerOptions, ports: OutputPorts) {
     this.ledger = new OutputLedger(options);
@@ -55,23 +54,27 @@ export class OutputChecks {
   }
 
   setPrimary(view: number, primary: NodeId | null): void {
-    if (view !== this.view) this.pace.forget();
-    this.view = view;
     this.step({ type: 'primary', now: this.ports.clock.now(), view, primary });
   }
 
   /** The member's guest is a copy of the primary's, or was started anew. */
   healed(member: NodeId): void {
-    this.pace.healed(member, this.ports.clock.now());
+    this.ports.resyncs().cancel(member, 'diverged');
     this.step({ type: 'healed', member });
   }
 
   /** `speaks`: this replica has a whole guest; `others`: members that have one. */
   tick(speaks: boolean, others: readonly NodeId[]): void {
     this.step({ type: 'guests', members: speaks ? [this.self, ...others] : others });
-    const now = this.ports.clock.now();
-    this.step({ type: 'tick', now });
-    for (const { member, reason } of this.pace.due(now)) this.ports.heal(member, reason);
+    this.step({ type: 'tick', now: this.ports.clock.now() });
+  }
+
+  /** Members that have diverged, and whose resync is not due yet. */
+  waiting(now: number): { member: NodeId; inMs: number; why: string }[] {
+    const queue = this.ports.resyncs();
+    return [...this.differences]
+      .map(([member, why]) => ({ member, why, inMs: Math.round(queue.divergedDueAt(member) - now) }))
+      .filter(({ member, inMs }) => queue.requests.get(member) === 'diverged' && inMs > 0);
   }
 
   private step(event: LedgerEvent): void {
@@ -102,7 +105,8 @@ export class OutputChecks {
           peer: effect.member,
           why: effect.reason,
         });
-        return this.pace.ask(effect.member, effect.reason, this.ports.clock.now());
+        this.differences.set(effect.member, effect.reason);
+        return this.ports.resyncs().request(effect.member, 'diverged');
       case 'primary-diverged':
         this.ports.log(
           'error',
@@ -113,7 +117,7 @@ export class OutputChecks {
         );
         if (effect.transferTo === null) return;
         // Whoever was to be made a copy of this guest may know better.
-        this.pace.forget();
+        for (const member of this.differences.keys()) this.ports.resyncs().cancel(member, 'diverged');
         void this.transferTo(effect.transferTo);
         return;
       case 'divergence': {

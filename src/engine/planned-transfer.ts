@@ -54,7 +54,8 @@ export class PlannedTransfer {
     }
     if (targets.some(({ node }) => phaseOf(node) === 'confirming')) plan.loadsAt = now;
     if (now - plan.loadsAt < bounds.comparedLateMs) return true;
-    if (targets.every(({ node }) => !transfer.requested.has(node))) transfer.ask(targets[0]!.node, 'asked');
+    if (targets.every(({ node }) => !transfer.queue.requests.has(node)))
+      transfer.ask(targets[0]!.node, 'asked');
     return false;
   }
 }

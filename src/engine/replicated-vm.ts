@@ -5,7 +5,7 @@
 import type { CoreStatus } from '../consensus/core.js';
 import type { Event, Milliseconds, NodeId } from '../consensus/types.js';
 import { ProtectionWatch } from '../guest/announcements.js';
-import type { BackupMode } from '../guest/backup-mode.js';
+import type { BackupMode } from '../backups/mode.js';
 import { bootModes } from '../guest/boot-policy.js';
 import type { Verdict } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
@@ -153,10 +153,10 @@ export class ReplicatedVm {
       ...parts,
       wantsPassive: (peer) => this.backups.kinds.wantsPassive(peer),
       syncsDisks: () => this.lastSync?.target.active === true,
-      captures: (capture) => this.backups.release?.captures(capture),
+      captures: (capture) => this.backups.step({ type: 'captured', ...capture }),
       whole: (record) => {
         this.forgetGuestOf(record.peer);
-        this.backups.release?.copied(record, record.covered);
+        this.backups.step({ ...record, type: 'loaded' });
       },
     });
     this.backups = new Backups(options, { ...parts, transfer: this.transfer });
@@ -167,8 +167,10 @@ export class ReplicatedVm {
     const handOver = (to: NodeId): void => void ports.transferTo(to);
     this.serving = new Serving(self, options.lan, { ...ports, handOver });
     this.guard = new Guard(options.guard, self, { ...parts, boots: this.boots, leave: handOver });
-    const heal = (member: NodeId): void => this.transfer.ask(member, 'diverged');
-    this.outputs = new OutputChecks({ ...options.outputs, self }, { ...ports, heal });
+    this.outputs = new OutputChecks(
+      { ...options.outputs, self },
+      { ...ports, resyncs: () => this.transfer.queue },
+    );
     this.news = new GuestNews((event) => ports.step(event));
     this.watch = new ProtectionWatch(settleMs);
     this.pace = new IdlePace(options.reportIntervalMs);

@@ -3,12 +3,14 @@
  * their drivers turn each effect into one call, and what takes time comes back as an event with the session's number.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
-import type { Availability } from '../guest/backup-plan.js';
+import type { ResyncQueue } from '../backups/resync-queue.js';
+import type { Availability } from '../backups/plan.js';
 import type { TransferPlaneEvent } from '../ports/data-plane.js';
 import type { GuestRunner } from '../ports/guest.js';
 import type { SourceStatus } from '../transfer/source-session.js';
 import type { TargetStatus } from '../transfer/target.js';
-import type { PeerFacts, TransferReason, TransferRecord } from '../transfer/types.js';
+import type { Cause, PeerFacts, TransferReason } from '../backups/types.js';
+import type { TransferRecord } from '../transfer/types.js';
 import { mailTags } from '../wire/engine-mail.js';
 import { decodeTransfer, encodeTransfer } from '../wire/transfer-messages.js';
 import { PassiveGuest } from './passive-guest.js';
@@ -78,8 +80,8 @@ export class StateTransfer {
     return this.inSession || this.ports.queue.busy;
   }
 
-  get requested(): ReadonlyMap<NodeId, TransferReason> {
-    return this.source.core.requested;
+  get queue(): ResyncQueue {
+    return this.source.core.queue;
   }
 
   stop(): void {
@@ -89,7 +91,7 @@ export class StateTransfer {
   }
 
   /** Asks for a session with the member. One that runs already may do. */
-  ask(peer: NodeId, reason: TransferReason, from = 0): void {
+  ask(peer: NodeId, reason: Cause, from = 0): void {
     this.source.step({ type: 'request', now: this.ports.now(), peer, reason, from });
   }
 

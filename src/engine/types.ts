@@ -3,7 +3,7 @@ import type { PatienceOptions } from '../consensus/patience.js';
 import type { SafetyState } from '../consensus/safety.js';
 import type { CoreOptions, HardState, Milliseconds, NodeId } from '../consensus/types.js';
 import type { Announcement } from '../guest/announcements.js';
-import type { BackupPolicyOptions } from '../guest/backup-mode.js';
+import type { BackupPolicyOptions } from '../backups/mode.js';
 import type { BootPolicyOptions } from '../guest/boot-policy.js';
 import type { LoggedEntry } from '../guest/heirs.js';
 import type { ClusterRecord } from '../guest/record.js';
@@ -16,7 +16,8 @@ import type { DiskNotes } from '../ports/disk-notes.js';
 import type { GuestRunner } from '../ports/guest.js';
 import type { HardStateStore } from '../ports/hard-state-store.js';
 import type { VolumeProbes } from '../ports/volumes.js';
-import type { PeerFacts, TransferOptions, TransferRecord } from '../transfer/types.js';
+import type { Capture, PeerFacts } from '../backups/types.js';
+import type { TransferOptions, TransferRecord } from '../transfer/types.js';
 import type { Membership } from '../wire/membership.js';
 import type { LogTail } from '../wire/view-table.js';
 import type { View } from '../wire/viewstamp.js';
@@ -27,7 +28,6 @@ import type { GuestKeeper } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
 import type { LanWatchOptions } from './lan-watch.js';
 import type { ReadinessOptions } from './readiness.js';
-import type { Capture } from './release.js';
 
 export interface EngineOptions {
   /** Its times are those that `safety` has one wait for. In the engine's parts its members follow the membership: read them at each use. */
@@ -56,7 +56,7 @@ export interface EngineOptions {
   readonly mailSilenceMs: number;
   readonly outputs: Omit<LedgerOptions, 'self'>;
   readonly release: ReleaseMode;
-  /** Absent: `active`. The others need `release: compared`. */
+  /** Absent: `active`. The others need output that waits. */
   readonly backups?: BackupSetting | undefined;
   readonly backupPolicy?: BackupPolicyOptions | undefined;
   readonly lan: LanWatchOptions;

@@ -9,7 +9,7 @@ import { tenths } from '../lib/units.js';
 import type { TransferPlaneEvent } from '../ports/data-plane.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { compareDeviceStates } from '../transfer/device-state.js';
-import type { PeerFacts } from '../transfer/types.js';
+import type { PeerFacts } from '../backups/types.js';
 import { VerifySource } from '../transfer/verify-source.js';
 import type { VerifyStatus } from '../transfer/verify-source.js';
 import { VerifyTarget } from '../transfer/verify-target.js';

@@ -29,7 +29,6 @@ export function checkRelations(bounds: Bounds): void {
   assert(bounds.inflightEntriesMax < bounds.logEntriesMax, 'what is in flight fits the log in memory');
   assert(bounds.transferOfferRetryMs < bounds.transferOfferWaitMs);
   assert(5 * bounds.transferProgressWaitMs + bounds.transferPauseMaxMs < bounds.adminVerifyMs);
-  assert(2 * bounds.releaseYieldMs < bounds.releaseAloneMs, 'there is time for the copy that is waited for');
   assert(bounds.transferBackOffMinMs <= bounds.transferBackOffMaxMs);
   assert(bounds.outputDivergencesKept % 2 === 0);
   assert(bounds.outputReportMs < bounds.outputReportRetryMs);

@@ -170,10 +170,6 @@ export const defaultBounds = {
   /** How long output waits for another backup after the failure of the last one in sync, and between two tries. */
   releaseAloneMs: 1_000,
   releaseRetryMs: 100,
-  /** So often, at most, a member whose copy is older than what has left is made one in its turn. */
-  releaseTurnMs: 1_000,
-  /** Output that waits so long for a copy that is made in its turn gets one that it was waiting for. */
-  releaseYieldMs: 400,
   /** With `compared` output: how long a member may take to say what the primary's guest has said. */
   comparedLateMs: 300,
   /** The same for one whose connection is gone. */

@@ -6,7 +6,7 @@ export type ReleaseMode = (typeof releaseModes)[number];
 export const backupSettings = ['active', 'passive', 'auto'] as const;
 export type BackupSetting = (typeof backupSettings)[number];
 
-/** How a primary decides (src/engine/make-release.ts): where any port is compared, by comparing. */
+/** `compared` wherever any port is. */
 export function policyOf(output: {
   readonly release: ReleaseMode;
   readonly ports: readonly { readonly release: ReleaseMode }[];

@@ -29,7 +29,7 @@ export type EntryKind = (typeof entryKinds)[keyof typeof entryKinds];
 /** No guest here; a guest that is booting (delivery waits); a guest that takes input. */
 export type GuestMode = 'none' | 'booting' | 'running';
 
-/** A member that output relies on (`compared`). */
+/** A member that output relies on. */
 export interface Relied {
   readonly peer: NodeId;
   /** The entry as of which its guest is what it is: its vm-sync. */
@@ -65,11 +65,8 @@ export interface DataPlane extends StreamCommands {
   setForce(force: boolean): void;
   /** From now on ids are below `members`, and commits and leases take a majority of `voters` (bits). */
   setMembers(members: number, voters: number): void;
-  /**
-   * With `synchronised` and `compared` output: what has a number up to this may leave; null: everything, as it comes. With
-   * `compared`, also what all of `relied` have said or been given. `rule`: which of these calls PlaneProgress goes by.
-   */
-  releaseOutput(view: View, until: number | null, rule?: number, relied?: readonly Relied[]): void;
+  /** Output leaves at once if `alone`, and otherwise when all of `relied` cover it. PlaneProgress names the last `rule`. */
+  releaseOutput(view: View, rule: number, alone: boolean, relied: readonly Relied[]): void;
   /** Whether frames from the network are proposed when this replica leads. */
   admitInput(admit: boolean): void;
   /** `bootOp`: the newest vm-boot entry that this is said with knowledge of; an older one changes nothing while a guest boots. */

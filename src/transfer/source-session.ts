@@ -3,7 +3,8 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { RoundFigures } from '../ports/data-plane.js';
 import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
 import type { Op } from '../wire/viewstamp.js';
-import type { DiskDamage, DiskProgress, PauseParts, TransferReason, TransferRecord } from './types.js';
+import type { TransferReason } from '../backups/types.js';
+import type { DiskDamage, DiskProgress, PauseParts, TransferRecord } from './types.js';
 
 export type Phase =
   | 'opening'

@@ -17,19 +17,12 @@ import type { Branch } from '../wire/disk-history.js';
 import { nextRound, nextSpareRound } from './convergence.js';
 import { memoryDeadline } from './defaults.js';
 import { RepairSlices } from './repair-slices.js';
-import { freeLanes, isAwaited, Schedule } from './schedule.js';
-import type { Slot } from './schedule.js';
+import { freeLanes, isUrgent, reasonOf, ResyncQueue } from '../backups/resync-queue.js';
+import type { Slot } from '../backups/resync-queue.js';
 import { newSession, noDisks, recordOf, statusOf, sum } from './source-session.js';
 import type { Phase, Session, SourceStatus } from './source-session.js';
-import type {
-  PauseParts,
-  PeerFacts,
-  SourceEffect,
-  SourceEvent,
-  TransferOptions,
-  TransferReason,
-  TransferRecord,
-} from './types.js';
+import type { PeerFacts, TransferReason } from '../backups/types.js';
+import type { PauseParts, SourceEffect, SourceEvent, TransferOptions, TransferRecord } from './types.js';
 
 /** While a session that is made in its member's turn gives way to one that is asked for. */
 const mayYield: readonly Phase[] = ['opening', 'offering', 'copying', 'settling'];
@@ -59,10 +52,11 @@ export const damaged = 'its disks differ where the guest has not written';
 export const unknown = 'it is not known what has changed since its last resync';
 
 export class TransferSource {
+  /** Of this view. */
+  queue: ResyncQueue;
   private readonly options: TransferOptions;
   private readonly setting: SourceSetting;
   private sessions: readonly Session[] = [];
-  private schedule: Schedule;
   private view: View = 0;
   private count = 0;
   private able = false;
@@ -80,7 +74,7 @@ export class TransferSource {
   constructor(options: TransferOptions, setting: SourceSetting) {
     this.options = options;
     this.setting = setting;
-    this.schedule = new Schedule(options);
+    this.queue = new ResyncQueue(options);
   }
 
   /** The oldest first. */
@@ -90,7 +84,7 @@ export class TransferSource {
 
   /** Members that a request waits for. */
   get requested(): ReadonlyMap<NodeId, TransferReason> {
-    return this.schedule.requests;
+    return this.queue.requests;
   }
 
   /** Waiting for a checkpoint of this member is of no use: they fail, or its QEMU or its disk hangs. */
@@ -99,7 +93,7 @@ export class TransferSource {
     const s = this.sessions.find((one) => one.peer === peer);
     if (s?.phase === 'offering' && now - s.startedAt > failingMs) return true;
     if (s?.phase === 'confirming') return now - s.stepAt > failingMs + s.figures.bytes / slowestBytesPerMs;
-    return this.schedule.keepsFailing(peer);
+    return this.queue.keepsFailing(peer);
   }
 
   step(event: SourceEvent, out: SourceEffect[]): void {
@@ -115,11 +109,12 @@ export class TransferSource {
     }
   }
 
-  private request({ peer, reason, from = 0, now }: Extract<SourceEvent, { type: 'request' }>): void {
+  private request({ peer, reason: cause, from = 0, now }: Extract<SourceEvent, { type: 'request' }>): void {
+    const reason = reasonOf(cause);
     if (reason === 'checked') this.compareFrom.set(peer, from);
     if (reason === 'mended') this.slices.begin(peer, from);
-    this.schedule.request(peer, reason);
-    if (!isAwaited(reason)) return;
+    this.queue.request(peer, cause);
+    if (!isUrgent(reason)) return;
     const facts = this.peers.find(({ node }) => node === peer);
     const hasLane = facts !== undefined && freeLanes(facts, this.slots).length > 0;
     const s = this.sessions.find((one) => one.reason === 'turn');
@@ -139,7 +134,7 @@ export class TransferSource {
     if (view !== this.view) {
       this.view = view;
       this.count = 0;
-      this.schedule = new Schedule(this.options);
+      this.queue = new ResyncQueue(this.options);
     }
     this.able = able;
     // This host becomes a copy of the one that leads.
@@ -159,7 +154,7 @@ export class TransferSource {
     if (this.suspected || this.count + 1 >= firstVerification) return;
     // What hangs would take a guest that answers with it.
     const peers = this.peers.filter((peer) => !(this.mute && peer.ready));
-    const slot = this.schedule.next(now, peers, this.slots);
+    const slot = this.queue.next(now, peers, this.slots);
     if (slot === null) return;
     const deadline = memoryDeadline(this.options, now, this.setting.ramBytes());
     const s = newSession(sessionId(this.view, ++this.count), slot, this.setting.key(), now, deadline);
@@ -348,7 +343,7 @@ export class TransferSource {
     const { settledPages } = this.options;
     // What has changed since the last copy is little: both guests may as well stand still for it.
     const spare =
-      !isAwaited(s.reason) && this.peers.some(({ node, spare }) => node === s.peer && spare === true);
+      !isUrgent(s.reason) && this.peers.some(({ node, spare }) => node === s.peer && spare === true);
     const hurry = !spare && s.based && (s.reason === 'asked' || s.reason === 'turn');
     const brief = hurry && this.setting.changedSince(s.peer) <= 2 * settledPages;
     if (s.rounds === 0 && !brief) return this.round(s, s.based ? 'since-base' : 'resident', false);
@@ -438,10 +433,10 @@ export class TransferSource {
     const reason = why;
     if (s.offer !== null)
       this.out.push({ type: 'send', to: s.peer, message: { type: 'abandon', session: s.id, reason } });
-    this.schedule.failed(s, now);
+    this.queue.failed(s, now);
     // A slice outlasts a suspicion. After any other failure it would stand in the way of the checkpoints that output waits for.
     const continues = s.slice > 0 && this.able && why === sourceNoMore;
-    if (s.slice > 0 && !continues) this.schedule.requests.delete(s.peer);
+    if (s.slice > 0 && !continues) this.queue.cancel(s.peer, 'mended');
     this.end(s, { ...recordOf(s, now, why), ...(continues && { continues }) });
   }
 
@@ -449,8 +444,8 @@ export class TransferSource {
     this.out.push({ type: 'close', session: s.id });
     const own = recordOf(s, now, why);
     const record = s.slice === 0 ? own : this.slices.finished(own, s.slice);
-    this.schedule.succeeded(s, now);
-    if (record.continues === true) this.schedule.request(s.peer, 'mended');
+    this.queue.succeeded(s, now);
+    if (record.continues === true) this.queue.request(s.peer, 'mended');
     else if (s.reason === 'mended') this.differing.delete(s.peer);
     this.end(s, record);
   }

@@ -5,12 +5,14 @@
  * order in which they were appended, and those that take time are answered by an event that carries the session's
  * number. An answer of an earlier session changes nothing.
  */
+import type { QueueOptions } from '../backups/resync-queue.js';
+import type { Cause, PeerFacts, TransferReason } from '../backups/types.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { RoundFigures, RoundPages } from '../ports/data-plane.js';
 import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
 import type { Op, View } from '../wire/viewstamp.js';
 
-export interface TransferOptions {
+export interface TransferOptions extends QueueOptions {
   readonly self: NodeId;
   /** How often an offer is repeated, and how long a target may take to make its guest ready to be filled. */
   readonly offerRetryMs: Milliseconds;
@@ -23,11 +25,6 @@ export interface TransferOptions {
   readonly pauseMaxMs: Milliseconds;
   /** From the last byte sent until the target must be whole. */
   readonly confirmWaitMs: Milliseconds;
-  /** After a session that failed. Doubles up to the second. */
-  readonly backOffMinMs: Milliseconds;
-  readonly backOffMaxMs: Milliseconds;
-  /** Between two sessions for one member that diverges again and again. */
-  readonly healEveryMs: Milliseconds;
   /** Copying while the guest runs ends when so few pages are left, or after so many rounds. */
   readonly settledPages: number;
   /**
@@ -38,26 +35,9 @@ export interface TransferOptions {
   readonly roundsMax: number;
   /** See repair-slices.ts. */
   readonly sliceMiB: number;
-  /** A target whose sessions fail, or that does not answer, for so long has failed. */
-  readonly failingMs: Milliseconds;
   /** No write of a source arrives once its session is closed, so the next source may continue in the same memory. */
   readonly closesAtOnce: boolean;
 }
-
-/** Why a session is begun. */
-export type TransferReason =
-  /** The target has no guest. */
-  | 'fill'
-  /** Its guest says something else than the primary's. */
-  | 'diverged'
-  /** An operator asked, or output waits for it. */
-  | 'asked'
-  /** Nobody waits for it: a spare backup returns, or a backup changes its kind. `asked` comes first. */
-  | 'turn'
-  /** An operator wants its disks compared with the source's. It becomes a copy if they are sound. */
-  | 'checked'
-  /** An operator takes the source's memory and disks for right, whatever is known to have changed. */
-  | 'mended';
 
 /** Pages of disks that differ though nobody has written to them since they were equal. */
 export interface DiskDamage {
@@ -125,32 +105,6 @@ export interface PauseParts {
   readonly resumeMs: Milliseconds;
 }
 
-/** A peer as the source sees it. */
-export interface PeerFacts {
-  readonly node: NodeId;
-  /** It can run the guest, its connection is up, and its log follows this view. */
-  readonly reachable: boolean;
-  /** It has a guest, and that is a copy that knows what clients know. */
-  readonly ready: boolean;
-  readonly whole: boolean;
-  /** It boots a guest of its own: wait for that. */
-  readonly booting: boolean;
-  /** The vm-sync by which its guest became what it is; 0: none. */
-  readonly syncOp: Op;
-  /** Protection rests on its guest, which must not be overwritten in place. */
-  readonly precious: boolean;
-  /** It is out of sync, and the VM is fully protected without it. */
-  readonly spare?: boolean;
-  /** It gets only sessions that somebody waits for. */
-  readonly reserved: boolean;
-  /** Its guest is paused at a checkpoint of the stream. */
-  readonly passive?: boolean;
-  /** Its QEMU or a volume hangs, so no session begins. */
-  readonly blocked?: boolean;
-  /** Its protocol has concurrent sessions. */
-  readonly anyLane: boolean;
-}
-
 export type SourceEvent =
   /** `able`: this replica leads `view`, and its guest runs. `mute`: that may hang. `follows`: another one leads. */
   | {
@@ -170,7 +124,7 @@ export type SourceEvent =
       readonly type: 'request';
       readonly now: Milliseconds;
       readonly peer: NodeId;
-      readonly reason: TransferReason;
+      readonly reason: Cause;
       /** Of `checked`: `next` of the damage that the session before has told; 0 if it is not said. Of `mended`: the number of slices. */
       readonly from?: number;
     }

@@ -15,7 +15,8 @@ import { firstVerification, sessionId, sessionsPerView } from '../wire/transfer-
 import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
 import { memoryDeadline } from './defaults.js';
 import { sourceNoMore } from './source.js';
-import type { PeerFacts, TransferOptions } from './types.js';
+import type { PeerFacts } from '../backups/types.js';
+import type { TransferOptions } from './types.js';
 import type { VerifyFindings, VerifySourceEffect, VerifySourceEvent } from './verify-types.js';
 
 type Phase = 'opening' | 'offering' | 'syncing' | 'pausing' | 'taking' | 'resuming' | 'comparing';

@@ -8,7 +8,7 @@ import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
 import type { VerifyReport } from '../wire/verify-report.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import type { DeviceComparison } from './device-state.js';
-import type { PeerFacts } from './types.js';
+import type { PeerFacts } from '../backups/types.js';
 
 /** What comparing has shown. */
 export interface VerifyFindings extends Omit<VerifyReport, 'devices' | 'targetStoodNs'> {

@@ -82,7 +82,7 @@ export const coreFaults: readonly CoreFault[] = [
   },
   {
     name: 'output does not wait for a slow backup',
-    module: 'backup-plan',
+    module: 'plan',
     right: 'backups.filter(({ availability }) => kinds.includes(availability))',
     wrong: '[]',
     episode: { operation: 'slow backups', deaths: 'none' },

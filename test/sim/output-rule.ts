@@ -3,7 +3,7 @@
  * wire, and by what guests held when they were copied, or with `compared` have taken since. Whoever may take over has the state that
  * clients have been told of.
  */
-import { releasePolicyOf } from '../../src/api/backups.js';
+import { hasStream } from '../../src/api/backups.js';
 import { assert } from '../../src/lib/assert.js';
 import { entryKinds } from '../../src/ports/data-plane.js';
 import { guestRuns } from './engine.js';
@@ -76,7 +76,7 @@ export class OutputRule {
 
   /** A copy goes on by itself, and what it says counts. That it has taken the same frames is checked elsewhere. */
   private follows({ id, alive, seen }: SimNode): void {
-    if (releasePolicyOf(this.world.config) !== 'compared' || !alive) return;
+    if (!hasStream(this.world.config) || !alive) return;
     const copied = this.copiedAt[id] ?? null;
     if (copied !== null) this.copiedAt[id] = Math.max(copied, seen.frames);
   }

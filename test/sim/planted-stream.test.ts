@@ -48,9 +48,9 @@ const faults: readonly Fault[] = [
         NativePlane.prototype,
         'releaseOutput',
         (release) =>
-          function (this: NativePlane, view, until, rule, relied = []) {
+          function (this: NativePlane, view, rule, alone, relied) {
             const acknowledged = relied.map((one) => ({ ...one, covered: Number.MAX_SAFE_INTEGER }));
-            release.call(this, view, until, rule, acknowledged);
+            release.call(this, view, rule, alone, acknowledged);
           },
       ),
   },

@@ -3,9 +3,8 @@ import t from 'tap';
 import type { Test } from 'tap';
 
 import { InSyncSet } from '../../src/guest/in-sync.js';
-import { ComparedRelease } from '../../src/engine/compared.js';
-import { Release } from '../../src/engine/release.js';
-import { SetEntries } from '../../src/engine/set-entries.js';
+import { BackupsCore } from '../../src/backups/core.js';
+import { SetEntries } from '../../src/backups/set-entries.js';
 import { messageOf } from '../../src/lib/errors.js';
 import type { ReleaseMode } from '../../src/lib/release-mode.js';
 import { exchange } from './exchange.js';
@@ -60,12 +59,13 @@ const faults: readonly Fault[] = [
     finds: /^a copy counted before it was one/,
     plant: () =>
       exchange(
-        Release.prototype,
-        'tick',
-        (tick) =>
-          function (this: Release, facts) {
-            for (const session of facts.sessions) this.copied({ ...session, op: 0 }, Number.MAX_SAFE_INTEGER);
-            tick.call(this, facts);
+        BackupsCore.prototype,
+        'step',
+        (step) =>
+          function (this: BackupsCore, event, effects) {
+            step.call(this, event, effects);
+            if (event.type === 'captured')
+              step.call(this, { ...event, type: 'loaded', covered: Number.MAX_SAFE_INTEGER }, effects);
           },
       ),
     modes: ['synchronised'],
@@ -75,11 +75,15 @@ const faults: readonly Fault[] = [
     finds: /^a copy counted before it was one/,
     plant: () =>
       exchange(
-        ComparedRelease.prototype,
-        'copied',
-        (copied) =>
-          function (this: ComparedRelease, capture) {
-            copied.call(this, capture, Number.MAX_SAFE_INTEGER);
+        BackupsCore.prototype,
+        'step',
+        (step) =>
+          function (this: BackupsCore, event, effects) {
+            step.call(
+              this,
+              event.type === 'loaded' ? { ...event, covered: Number.MAX_SAFE_INTEGER } : event,
+              effects,
+            );
           },
       ),
     modes: ['compared'],

@@ -13,13 +13,14 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   ports: ['lib', 'wire'],
   consensus: ['lib', 'wire', 'ports'],
   output: ['lib', 'wire', 'ports'],
-  transfer: ['lib', 'wire', 'ports'],
+  backups: ['lib', 'wire', 'ports', 'guest'],
+  transfer: ['lib', 'wire', 'ports', 'backups'],
   guard: ['lib', 'wire', 'ports'],
   guest: ['lib', 'wire', 'ports'],
-  engine: ['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'guest'],
+  engine: ['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'guest', 'backups'],
   adapters: ['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'guest'],
   fleet: ['lib', 'wire', 'ports'],
-  api: ['lib', 'wire', 'guard', 'guest', 'fleet'],
+  api: ['lib', 'wire', 'guard', 'guest', 'backups', 'fleet'],
   hosts: ['lib', 'api', 'adapters', 'fleet'],
   manager: ['lib', 'wire', 'fleet', 'api', 'hosts', 'guest'],
   metrics: ['lib', 'api', 'fleet', 'guest'],
@@ -29,12 +30,12 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   cli: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'manager', 'guest', 'operations', 'ui'],
   daemon: [
     ...['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'engine', 'adapters', 'api'],
-    ...['fleet', 'manager', 'guest', 'metrics'],
+    ...['fleet', 'manager', 'guest', 'backups', 'metrics'],
   ],
 };
 
 /** Cores: no clock, no randomness, no input or output, no promises. */
-const pure = ['consensus', 'output', 'transfer', 'guard', 'guest', 'fleet'];
+const pure = ['consensus', 'backups', 'output', 'transfer', 'guard', 'guest', 'fleet'];
 const impure: readonly (readonly [pattern: RegExp, what: string])[] = [
   [/\bfrom '(node:(?!assert\b)[^']+|[a-z@][^'.]*)'/, 'imports what is not its own'],
   [/\bDate\b(?!\w)/, 'reads a clock'],
@@ -74,7 +75,7 @@ function layerOf(path: string): string | null {
 
 /** Types that the seams speak in; they are gone when the program runs. */
 const vocabulary = 'src/consensus/types.ts';
-const speaksIt = ['ports', 'output', 'transfer', 'guard', 'guest', 'fleet', 'manager'];
+const speaksIt = ['ports', 'backups', 'output', 'transfer', 'guard', 'guest', 'fleet', 'manager'];
 
 /** `falcon-host` is a program like the CLI, and calls operations too. */
 const hostProgram = join(repositoryRoot, 'src/hosts/main.ts');

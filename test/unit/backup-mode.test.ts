@@ -1,8 +1,8 @@
 /** When `vm.backups: auto` makes backups passive, and active again. */
 import t from 'tap';
 
-import { BackupModePolicy, defaultBackupPolicy } from '../../src/guest/backup-mode.js';
-import type { CostSample } from '../../src/guest/backup-mode.js';
+import { BackupModePolicy, defaultBackupPolicy } from '../../src/backups/mode.js';
+import type { CostSample } from '../../src/backups/mode.js';
 import type { BackupSetting } from '../../src/lib/release-mode.js';
 
 const { windowMs, trialMinMs } = defaultBackupPolicy;

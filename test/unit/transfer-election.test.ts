@@ -3,13 +3,8 @@ import t from 'tap';
 
 import { transferOptions } from '../../src/transfer/defaults.js';
 import { TransferTarget } from '../../src/transfer/target.js';
-import type {
-  PeerFacts,
-  SourceEffect,
-  SourceEvent,
-  TargetEffect,
-  TargetEvent,
-} from '../../src/transfer/types.js';
+import type { PeerFacts } from '../../src/backups/types.js';
+import type { SourceEffect, SourceEvent, TargetEffect, TargetEvent } from '../../src/transfer/types.js';
 import { sessionId } from '../../src/wire/transfer-messages.js';
 import { plainPeer } from '../support/peer-facts.js';
 import { sourceWith } from '../support/transfer-source.js';

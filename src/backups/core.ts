@@ -1,0 +1,249 @@
+/**
+ * A primary's backups, as a pure core: which of them the in-sync set names, what output waits for, and who needs a resync.
+ *
+ * backup.ts has the states of one backup, commit.ts the rules, set-entries.ts the log entries, and resync-queue.ts starts
+ * the resyncs. The rule for output widens before a set is proposed, and narrows only when one is committed.
+ */
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { hasMember } from '../guest/in-sync.js';
+import { assert } from '../lib/assert.js';
+import { bounds } from '../lib/bounds.js';
+import type { Op, View } from '../wire/viewstamp.js';
+import { assertTransition, incomingOf, isAwaited, isMember } from './backup.js';
+import type { Backup, Incoming, Member, Transition } from './backup.js';
+import {
+  candidatesOf,
+  hasWaitedLong,
+  heldMs,
+  isSameRule,
+  isStreamed,
+  maySettle,
+  neededOf,
+  ruleOf,
+  whyLagging,
+} from './commit.js';
+import { isUrgent } from './resync-queue.js';
+import { SetEntries } from './set-entries.js';
+import type { BackupsEffect, BackupsEvent, BackupsFacts, Capture, CommittedSet, Rule } from './types.js';
+
+const out: Backup = { state: 'out' };
+
+export class BackupsCore {
+  /** Sees each transition. */
+  trace: (transition: Transition, peer: NodeId, to: Backup) => void = () => undefined;
+  private readonly self: NodeId;
+  private readonly entries = new SetEntries();
+  private readonly backups = new Map<NodeId, Backup>();
+  private readonly reachableAt = new Map<NodeId, Milliseconds>();
+  /** The view in which this replica serves; null: it does not. */
+  private view: View | null = null;
+  /** As `ruleOf` takes it. */
+  private named: readonly NodeId[] | null = null;
+  private rule: Rule | null = null;
+  private ruleNumber = 0;
+  private now: Milliseconds = 0;
+  private effects: BackupsEffect[] = [];
+
+  constructor(self: NodeId) {
+    this.self = self;
+  }
+
+  /** The in-sync set that may be committed at any moment; null: none. */
+  pending(committed: CommittedSet | null): readonly NodeId[] | null {
+    return this.entries.pending(committed);
+  }
+
+  step(event: BackupsEvent, effects: BackupsEffect[]): void {
+    this.effects = effects;
+    if (event.type === 'tick') this.tick(event);
+    else if (event.type === 'captured') this.captured(event);
+    else if (event.type === 'loaded') this.loaded(event);
+    else this.entries.renew(event.committed);
+    this.publishRule();
+  }
+
+  private of(peer: NodeId): Backup {
+    return this.backups.get(peer) ?? out;
+  }
+
+  private move(transition: Transition, peer: NodeId, to: Backup): void {
+    assert(peer !== this.self, 'a primary is not its own backup');
+    assertTransition(transition, this.of(peer), to);
+    this.backups.set(peer, to);
+    this.trace(transition, peer, to);
+  }
+
+  private publishRule(): void {
+    if (this.view === null) return;
+    const rule = ruleOf(this.backups, this.named);
+    if (this.rule !== null && isSameRule(rule, this.rule)) return;
+    this.rule = rule;
+    this.effects.push({ type: 'rule', view: this.view, number: ++this.ruleNumber, ...rule });
+  }
+
+  private captured({ session, peer, op, passive }: Capture): void {
+    const backup = this.of(peer);
+    // Earlier output waits for this state only if it may come to rely on this backup.
+    const covered = isMember(backup) ? backup.loaded.covered : this.named === null ? 0 : null;
+    const incoming = { session, since: op, covered, passive };
+    if (!isMember(backup)) return this.move('capture', peer, { state: 'joining', incoming, awaited: true });
+    const kind = backup.loaded.kind === 'active' ? 'active' : 'replaced';
+    this.move('capture', peer, { ...backup, loaded: { ...backup.loaded, kind }, incoming });
+  }
+
+  private loaded({ session, peer, covered }: Extract<BackupsEvent, { type: 'loaded' }>): void {
+    const backup = this.of(peer);
+    const incoming = incomingOf(backup);
+    if (incoming?.session !== session) return;
+    const { since, passive } = incoming;
+    this.move('load', peer, isAwaited(backup) ? this.inSync(since, covered, passive) : this.returning(since));
+  }
+
+  private inSync(since: Op, covered: number, passive: boolean): Member {
+    const kind = passive ? 'passive' : 'active';
+    return { state: 'in-sync', loaded: { since, covered, kind, at: this.now }, incoming: null };
+  }
+
+  private returning(since: Op): Backup {
+    return { state: 'returning', since, dueAt: this.now + bounds.streamReturnMs, awaited: false };
+  }
+
+  private peersIn(state: Backup['state']): NodeId[] {
+    return [...this.backups].filter(([, backup]) => backup.state === state).map(([peer]) => peer);
+  }
+
+  private tick(facts: BackupsFacts): void {
+    const tickedAt = this.now;
+    this.now = facts.now;
+    this.noteReachable(tickedAt, facts);
+    const serves = facts.leads && facts.progress.gate === 'open';
+    if (!serves || facts.view !== this.view) this.begin(serves, facts);
+    if (!serves) return;
+    for (const [peer, backup] of this.backups) {
+      const session = incomingOf(backup)?.session;
+      if (session !== undefined && !facts.sessions.some((one) => one.session === session)) this.abort(peer);
+    }
+    for (const [peer, backup] of this.backups) if (isMember(backup)) this.judge(peer, backup, facts);
+    this.tendReturning(facts);
+    this.limitWaiting(facts);
+    this.settle(facts);
+    this.publishRule();
+    this.askForResync(facts);
+  }
+
+  /** The members of the last set cover all that has left, as this guest does. One that has handed over will follow in a moment. */
+  private begin(serves: boolean, { view, committed, peers, lively }: BackupsFacts): void {
+    this.view = serves ? view : null;
+    this.entries.begin(view);
+    this.backups.clear();
+    this.named = null;
+    this.rule = null;
+    if (!serves || committed?.members.includes(this.self) !== true) return;
+    for (const { node, reachable, whole, syncOp, passive = false } of peers) {
+      const runs = (reachable || lively.includes(node)) && whole && syncOp > 0 && !passive;
+      if (runs && committed.members.includes(node)) this.move('inherit', node, this.inSync(syncOp, 0, false));
+    }
+  }
+
+  /** A member that was away may have missed the set's entry. */
+  private noteReachable(tickedAt: Milliseconds, { now, peers, committed }: BackupsFacts): void {
+    for (const { node, reachable } of peers) {
+      const wasAway = (this.reachableAt.get(node) ?? -Infinity) < tickedAt;
+      if (reachable && wasAway && committed?.members.includes(node) === true) this.entries.renew(committed);
+      if (reachable) this.reachableAt.set(node, now);
+    }
+  }
+
+  private abort(peer: NodeId): void {
+    const backup = this.of(peer);
+    this.move('abort', peer, isMember(backup) ? { ...backup, incoming: null } : out);
+  }
+
+  private judge(peer: NodeId, member: Member, facts: BackupsFacts): void {
+    const current = facts.progress.heldRule === this.ruleNumber;
+    const why = whyLagging(peer, member, { current, reachableAt: this.reachableAt.get(peer) ?? 0 }, facts);
+    if (why === null && member.state === 'leaving')
+      this.move('recover', peer, { ...member, state: 'in-sync' });
+    if (why === null || member.state === 'leaving') return;
+    this.move('lag', peer, { ...member, state: 'leaving' });
+    this.effects.push({ type: 'lagging', peer, why });
+  }
+
+  /** Output first waits for such a backup again. It is in sync once it holds all that has left. */
+  private tendReturning(facts: BackupsFacts): void {
+    const { stream, heldRule } = facts.progress;
+    const urgent = this.peersIn('in-sync').length < neededOf(facts);
+    for (const [peer, backup] of this.backups) {
+      if (backup.state !== 'returning') continue;
+      if (!hasMember(stream.fed, peer)) this.abort(peer);
+      else if (!candidatesOf(facts).includes(peer) || (hasMember(stream.late, peer) && !urgent))
+        this.move('defer', peer, this.returning(backup.since));
+      else if (backup.awaited && heldRule === this.ruleNumber && hasMember(stream.current, peer))
+        this.move('rejoin', peer, this.inSync(backup.since, 0, true));
+      else if (!backup.awaited && (urgent || facts.now >= backup.dueAt))
+        this.move('expect', peer, { ...backup, awaited: true });
+    }
+  }
+
+  /** Output stops waiting for a resync that it can do without, or whose target has failed. */
+  private limitWaiting(facts: BackupsFacts): void {
+    const inSync = this.peersIn('in-sync');
+    const idle = inSync.filter((peer) => incomingOf(this.of(peer)) === null);
+    const isSpare = ({ session, passive }: Incoming): boolean =>
+      passive &&
+      inSync.length >= neededOf(facts) &&
+      facts.sessions.some((one) => one.session === session && !isUrgent(one.reason));
+    for (const [peer, backup] of this.backups) {
+      if (incomingOf(backup) === null || !isAwaited(backup)) continue;
+      if (backup.state === 'joining' && isSpare(backup.incoming) && heldMs(facts) > bounds.streamLateMs)
+        this.move('defer', peer, { ...backup, awaited: false });
+      else if (hasWaitedLong(facts) && (idle.length >= neededOf(facts) || !facts.plan.healthy.includes(peer)))
+        this.abort(peer);
+    }
+  }
+
+  /** Proposes the backups that are in sync as the set. Once that is committed, output stops waiting for those that are leaving. */
+  private settle(facts: BackupsFacts): void {
+    const inSync = this.peersIn('in-sync');
+    const wasAlone = this.named?.length === 0 && ![...this.backups.values()].some(isMember);
+    if (!maySettle(inSync.length, this.backups, wasAlone, facts)) return;
+    assert(inSync.length >= facts.plan.least, 'only failures make the in-sync set smaller');
+    if (this.named !== null) this.named = [...new Set([...this.named, ...inSync])];
+    this.publishRule();
+    if (!this.entries.become([this.self, ...inSync], facts, this.effects)) return;
+    this.named = inSync;
+    for (const [peer, backup] of this.backups) if (backup.state === 'leaving') this.exclude(peer, backup);
+  }
+
+  private exclude(peer: NodeId, { loaded, incoming }: Member): void {
+    if (incoming !== null) this.move('exclude', peer, { state: 'joining', incoming, awaited: true });
+    else this.move('exclude', peer, loaded.kind === 'passive' ? this.returning(loaded.since) : out);
+  }
+
+  private askForResync(facts: BackupsFacts): void {
+    const { now, sessions, peers, committed } = facts;
+    const inSync = this.peersIn('in-sync');
+    const others = candidatesOf(facts).filter((peer) => !inSync.includes(peer));
+    const unstreamed = others.filter((peer) => !isStreamed(peer, this.of(peer), facts));
+    // A session that nobody waits for can become one that output waits for.
+    const idle = unstreamed.filter(
+      (peer) => !sessions.some((one) => one.peer === peer && one.reason !== 'turn'),
+    );
+    const ask = (cause: 'output' | 'spare', candidates: readonly NodeId[]): void => {
+      if (candidates.length > 0) this.effects.push({ type: 'resync', cause, candidates });
+    };
+    if (inSync.length + others.length - unstreamed.length >= neededOf(facts)) {
+      const isReserved = (peer: NodeId): boolean =>
+        peers.some(({ node, reserved }) => node === peer && reserved);
+      return ask('spare', sessions.length > 0 ? [] : idle.filter((peer) => !isReserved(peer)));
+    }
+    // Beside a resync that takes long another backup is tried. A member of the set waits for none outside of it.
+    const recent = sessions.filter(
+      ({ reason, startedAt }) =>
+        (reason === 'asked' || reason === 'turn') && now - startedAt < bounds.releaseAloneMs,
+    );
+    const isNamed = (peer: NodeId): boolean => committed?.members.includes(peer) ?? true;
+    if (!recent.some(({ peer }) => isNamed(peer)))
+      ask('output', recent.length > 0 ? idle.filter(isNamed) : idle);
+  }
+}

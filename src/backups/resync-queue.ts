@@ -1,0 +1,177 @@
+/**
+ * Which member gets a resync next, and on which lane of the data plane. No resync starts anywhere else. Those of different
+ * members run side by side, so one that output waits for never queues behind an initial sync or a verification.
+ */
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { bounds } from '../lib/bounds.js';
+import type { Cause, PeerFacts, TransferReason } from './types.js';
+
+export interface QueueOptions {
+  /** After a resync that failed. It doubles up to the second. */
+  readonly backOffMinMs: Milliseconds;
+  readonly backOffMaxMs: Milliseconds;
+  /** At least so long after its last resync, a diverged member gets the next. */
+  readonly healEveryMs: Milliseconds;
+  /** A target whose sessions fail, or that does not answer, for so long has failed. */
+  readonly failingMs: Milliseconds;
+}
+
+/** As kLanes in native/plane/transfer.h. Verifications, and peers of an older protocol, use the first only. */
+export const lanes = [0, 1, 2] as const;
+
+/** A request replaces one of the same weight or less: that session makes a checkpoint too. */
+const weights: Readonly<Record<TransferReason, number>> = {
+  turn: 0,
+  fill: 1,
+  diverged: 1,
+  asked: 1,
+  checked: 2,
+  mended: 3,
+};
+
+export interface Slot {
+  readonly peer: NodeId;
+  readonly lane: number;
+  readonly reason: TransferReason;
+}
+
+/** A client or an operator waits for it. */
+export function isUrgent(reason: TransferReason): boolean {
+  return reason === 'asked' || reason === 'checked' || reason === 'mended';
+}
+
+export function reasonOf(cause: Cause): TransferReason {
+  return cause === 'output' ? 'asked' : cause === 'spare' ? 'turn' : cause;
+}
+
+export function freeLanes({ anyLane }: PeerFacts, running: readonly Slot[]): number[] {
+  return lanes.filter((lane) => (anyLane || lane === 0) && !running.some((one) => one.lane === lane));
+}
+
+class Target {
+  request: TransferReason | null = null;
+  /** Since its last resync: how often it was asked for because it was out of sync. */
+  asks = 0;
+  begunAt: Milliseconds = 0;
+  syncedAt: Milliseconds = -Infinity;
+  /**
+   * After a failure, no resync begins before `until`. After a success it holds back only those that nobody waits for: each pauses
+   * the guest, and a client may be able to make guests diverge again at once.
+   */
+  backOff = { failed: false, until: 0, ms: 0 };
+  /** When the first and the last of a row of resyncs failed. */
+  failures: { readonly first: Milliseconds; readonly last: Milliseconds } | null = null;
+}
+
+export class ResyncQueue {
+  private readonly options: QueueOptions;
+  private readonly targets = new Map<NodeId, Target>();
+  private chosenAt: Milliseconds = -Infinity;
+
+  constructor(options: QueueOptions) {
+    this.options = options;
+  }
+
+  get requests(): Map<NodeId, TransferReason> {
+    return new Map(
+      [...this.targets].flatMap(([peer, { request }]) => (request === null ? [] : [[peer, request]])),
+    );
+  }
+
+  request(peer: NodeId, cause: Cause): void {
+    const target = this.of(peer);
+    const reason = reasonOf(cause);
+    if (weights[reason] >= weights[target.request ?? 'turn']) target.request = reason;
+    if (cause === 'output' || cause === 'spare' || cause === 'diverged') target.asks++;
+    if (isUrgent(reason) && target.backOff.failed) target.backOff = { failed: false, until: 0, ms: 0 };
+  }
+
+  /** Withdraws the member's request, if it has this reason. */
+  cancel(peer: NodeId, reason: TransferReason): void {
+    if (this.of(peer).request === reason) this.of(peer).request = null;
+  }
+
+  /** Whom to request; null: nobody yet. A member that was asked in vain lets another go first, and the newest state needs the least. */
+  choose(candidates: readonly NodeId[], cause: 'output' | 'spare', now: Milliseconds): NodeId | null {
+    if (now - this.chosenAt < bounds.releaseRetryMs) return null;
+    const due = candidates.filter((peer) => cause === 'output' || this.of(peer).backOff.until <= now);
+    const isNewer = (a: NodeId, b: NodeId): number => Number(this.of(a).syncedAt > this.of(b).syncedAt);
+    const [next = null] = due.sort(
+      (a, b) => this.of(a).asks - this.of(b).asks || isNewer(b, a) - isNewer(a, b),
+    );
+    if (next !== null) this.chosenAt = now;
+    return next;
+  }
+
+  /** When a member that has diverged gets its resync. */
+  divergedDueAt(peer: NodeId): Milliseconds {
+    const { backOff, syncedAt } = this.of(peer);
+    return Math.max(backOff.until, syncedAt + this.options.healEveryMs);
+  }
+
+  /** Picks the session to begin now beside those that are `running`; null: none. */
+  next(now: Milliseconds, peers: readonly PeerFacts[], running: readonly Slot[]): Slot | null {
+    const due = peers.filter(
+      (peer) => this.isDue(peer, now) && !running.some((one) => one.peer === peer.node),
+    );
+    // In turn: one that is asked for all the time does not keep others from their initial sync.
+    const begunAt = ({ node }: PeerFacts): number => this.of(node).begunAt;
+    const last = ({ node }: PeerFacts): number => Number(this.of(node).request === 'turn');
+    for (const peer of due.sort((a, b) => last(a) - last(b) || begunAt(a) - begunAt(b))) {
+      const target = this.of(peer.node);
+      const reason = target.request ?? 'fill';
+      // Two initial syncs would share the link, and the VM would wait twice as long for its first backup.
+      if (!isUrgent(reason) && running.some((one) => !isUrgent(one.reason))) continue;
+      const free = freeLanes(peer, running);
+      const lane = reason === 'asked' ? free[0] : free.at(-1);
+      if (lane === undefined) continue;
+      target.begunAt = now;
+      return { peer: peer.node, lane, reason };
+    }
+    return null;
+  }
+
+  succeeded({ peer, reason }: Slot, now: Milliseconds): void {
+    const target = this.of(peer);
+    if (weights[target.request ?? 'turn'] <= Math.max(weights[reason], weights.asked)) target.request = null;
+    const again = target.asks > 0 && now - target.syncedAt < bounds.outputHealCalmMs;
+    const ms = again ? doubled(target.backOff.ms, bounds.outputHealWaitMinMs, bounds.outputHealWaitMaxMs) : 0;
+    target.backOff = { failed: false, until: now + ms, ms };
+    target.syncedAt = now;
+    target.asks = 0;
+    target.failures = null;
+    this.chosenAt = -Infinity;
+  }
+
+  failed({ peer, reason }: Slot, now: Milliseconds): void {
+    const target = this.of(peer);
+    if (reason === 'turn' || reason === 'checked') this.cancel(peer, reason);
+    else target.failures = { first: target.failures?.first ?? now, last: now };
+    const { backOffMinMs, backOffMaxMs } = this.options;
+    const ms = doubled(target.backOff.failed ? target.backOff.ms : 0, backOffMinMs, backOffMaxMs);
+    target.backOff = { failed: true, until: now + ms, ms };
+  }
+
+  keepsFailing(peer: NodeId): boolean {
+    const { failures } = this.of(peer);
+    return failures !== null && failures.last - failures.first >= this.options.failingMs;
+  }
+
+  private of(peer: NodeId): Target {
+    if (!this.targets.has(peer)) this.targets.set(peer, new Target());
+    return this.targets.get(peer)!;
+  }
+
+  private isDue(peer: PeerFacts, now: Milliseconds): boolean {
+    const { request, backOff } = this.of(peer.node);
+    if (!peer.reachable || peer.booting || peer.blocked === true || (backOff.failed && backOff.until > now))
+      return false;
+    if (peer.reserved) return request !== null && isUrgent(request);
+    if (!peer.whole) return true;
+    return request !== null && (request !== 'diverged' || this.divergedDueAt(peer.node) <= now);
+  }
+}
+
+function doubled(ms: Milliseconds, least: Milliseconds, most: Milliseconds): Milliseconds {
+  return Math.min(Math.max(2 * ms, least), most);
+}

@@ -1,0 +1,112 @@
+/** The events and effects of the backups' core (core.ts), and the facts that it decides by. */
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import type { InSyncEntry } from '../guest/in-sync.js';
+import type { PlaneProgress, Relied } from '../ports/data-plane.js';
+import type { SessionId } from '../wire/transfer-messages.js';
+import type { Op, View } from '../wire/viewstamp.js';
+import type { BackupPlan } from './plan.js';
+
+/** Why a session is begun. */
+export type TransferReason =
+  /** The target has no guest. */
+  | 'fill'
+  /** Its guest says something else than the primary's. */
+  | 'diverged'
+  /** An operator asked, or output waits for it. */
+  | 'asked'
+  /** Nobody waits for it: a spare backup returns, or a backup changes its kind. `asked` comes first. */
+  | 'turn'
+  /** An operator wants its disks compared with the source's. It becomes a copy if they are sound. */
+  | 'checked'
+  /** An operator takes the source's memory and disks for right, whatever is known to have changed. */
+  | 'mended';
+
+/** `output` waits for the resync, which is reported as `asked`. Nobody waits for that of a `spare` backup: it is a `turn`. */
+export type Cause = TransferReason | 'output' | 'spare';
+
+/** A peer as the source sees it. */
+export interface PeerFacts {
+  readonly node: NodeId;
+  /** It can run the guest, its connection is up, and its log follows this view. */
+  readonly reachable: boolean;
+  /** It has a guest, and that is a copy that knows what clients know. */
+  readonly ready: boolean;
+  readonly whole: boolean;
+  /** It boots a guest of its own: wait for that. */
+  readonly booting: boolean;
+  /** The vm-sync by which its guest became what it is; 0: none. */
+  readonly syncOp: Op;
+  /** Protection rests on its guest, which must not be overwritten in place. */
+  readonly precious: boolean;
+  /** It is out of sync, and the VM is fully protected without it. */
+  readonly spare?: boolean;
+  /** It gets only sessions that somebody waits for. */
+  readonly reserved: boolean;
+  /** Its guest is paused at a checkpoint of the stream. */
+  readonly passive?: boolean;
+  /** Its QEMU or a volume hangs, so no session begins. */
+  readonly blocked?: boolean;
+  /** Its protocol has concurrent sessions. */
+  readonly anyLane: boolean;
+}
+
+export type CommittedSet = InSyncEntry & { readonly view: View };
+
+export interface BackupsFacts {
+  readonly now: Milliseconds;
+  readonly view: View;
+  /** This replica leads `view`, and its guest is the VM. */
+  readonly leads: boolean;
+  /** f, of 2f+1 members. */
+  readonly wanted: number;
+  /** The last in-sync entry that has come through the log; null: none since the VM booted. */
+  readonly committed: CommittedSet | null;
+  /** Members whose disks hold every flushed write that they acknowledge. */
+  readonly durable: readonly NodeId[];
+  readonly progress: Pick<
+    PlaneProgress,
+    'gate' | 'heldSince' | 'heldRule' | 'heldUnsaid' | 'heldDiffering' | 'stream'
+  >;
+  readonly peers: readonly PeerFacts[];
+  /** Members that were heard from within the election timeout. */
+  readonly lively: readonly NodeId[];
+  readonly plan: BackupPlan;
+  /** The resyncs that run. */
+  readonly sessions: readonly {
+    readonly session: SessionId;
+    readonly peer: NodeId;
+    readonly reason: TransferReason;
+    readonly startedAt: Milliseconds;
+  }[];
+}
+
+/** The primary's guest is paused behind the vm-sync `op`, and its state is about to go to a peer. */
+export interface Capture {
+  readonly session: SessionId;
+  readonly peer: NodeId;
+  readonly op: Op;
+  /** The peer joins the checkpoint stream with it. */
+  readonly passive: boolean;
+}
+
+export type BackupsEvent =
+  | ({ readonly type: 'tick' } & BackupsFacts)
+  | ({ readonly type: 'captured' } & Capture)
+  /** The peer has loaded that state, which covers output up to the number `covered`. */
+  | { readonly type: 'loaded'; readonly session: SessionId; readonly peer: NodeId; readonly covered: number }
+  /** The committed set must appear in the log again. */
+  | { readonly type: 'renew'; readonly committed: CommittedSet | null };
+
+/** Output leaves at once if `alone`, and otherwise when all of `relied` cover it. With none of them nothing leaves. */
+export interface Rule {
+  readonly alone: boolean;
+  readonly relied: readonly Relied[];
+}
+
+/** They must be carried out in order: a rule is widened before the entry that needs it is proposed. */
+export type BackupsEffect =
+  | ({ readonly type: 'rule'; readonly view: View; readonly number: number } & Rule)
+  | { readonly type: 'propose'; readonly entry: InSyncEntry }
+  /** Of one of them. */
+  | { readonly type: 'resync'; readonly cause: 'output' | 'spare'; readonly candidates: readonly NodeId[] }
+  | { readonly type: 'lagging'; readonly peer: NodeId; readonly why: string };
