@@ -62,7 +62,9 @@ bool DispatchCommand(const std::string& name, const std::vector<Napi::Value>& ar
       relied.push_back({static_cast<PeerId>(number(i)), number(i + 1),
                         covered < 0 ? Relied::kAtCapture : static_cast<uint64_t>(covered)});
     }
-    return deliver([a, last, c, relied](DataPlane& p) { p.ReleaseOutput(a, last, c, relied); }),
+    return deliver([a, last, c, relied](DataPlane& p) {
+             p.ReleaseOutput(a, {c, last != 0, relied});
+           }),
            true;
   }
   if (name == "admitInput") return deliver([a](DataPlane& p) { p.AdmitInput(a != 0); }), true;

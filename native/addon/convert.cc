@@ -216,10 +216,7 @@ PlaneOptions ReadPlaneOptions(const Napi::Object& from) {
   o.keep_unproposed = Flag(from, "keepUnproposed");
   o.flows.hash_seed = static_cast<uint64_t>(Number(from, "hashSeed"));
   o.pool.hash_seed = o.flows.hash_seed;
-  o.flows.synchronised = Flag(from, "synchronised");
-  o.flows.compared = Flag(from, "compared");
-  // What one that is relied on has, another may have to say yet.
-  o.flows.many_copies = o.members > 3 || o.flows.compared;
+  o.flows.synchronised = o.flows.compared = Flag(from, "synchronised");
   if (from.Has("release")) o.release = static_cast<ReleaseMode>(Number(from, "release"));
   if (from.Has("releaseOfPorts")) {
     const auto ports = from.Get("releaseOfPorts").As<Napi::Array>();

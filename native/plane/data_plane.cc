@@ -71,18 +71,12 @@ void DataPlane::Reclaim(View view) {
   if (LeadsIn(view) && gate_.surrendered()) gate_.Reclaim();
 }
 
-void DataPlane::SetMembers(size_t members, uint32_t voters) {
-  replication_.SetMembers(members, voters);
-  if (members > 3) port_.ExpectManyCopies();
-}
-
 void DataPlane::OpenGate(View view) {
   if (LeadsIn(view)) gate_.Arm();
 }
 
-void DataPlane::ReleaseOutput(View view, uint64_t until, uint64_t rule,
-                              std::vector<Relied> relied) {
-  if (LeadsIn(view)) port_.ReleaseOutput(until, rule, std::move(relied));
+void DataPlane::ReleaseOutput(View view, OutputRule rule) {
+  if (LeadsIn(view) && port_.commit() != nullptr) port_.commit()->SetRule(std::move(rule));
 }
 
 void DataPlane::SetGuest(GuestMode mode, Op boot_op) {

@@ -66,10 +66,8 @@ class DataPlane final {
   // The log on disk keeps this entry and all later ones; 0: none in particular.
   void KeepLogFrom(Op op) { kept_op_ = op == 0 ? UINT64_MAX : op - 1; }
   void SetForce(bool force) { replication_.SetForce(force); }
-  void SetMembers(size_t members, uint32_t voters);
-  // With flows.synchronised: output up to this number may leave, and with flows.compared what all
-  // of these have. `rule`: the number of this call, which snapshots go by.
-  void ReleaseOutput(View view, uint64_t until, uint64_t rule = 0, std::vector<Relied> relied = {});
+  void SetMembers(size_t members, uint32_t voters) { replication_.SetMembers(members, voters); }
+  void ReleaseOutput(View view, OutputRule rule);
   void AdmitInput(bool admit) { port_.AdmitInput(admit); }
   bool SendMail(PeerId peer, std::span<const std::byte> message) {
     return replication_.SendMail(peer, message);

@@ -44,15 +44,12 @@ GuestPort::GuestPort(const PlaneOptions& options, Clock* clock, Replication* rep
   normalised_.resize(FALCON_FRAME_MAX_BYTES);
   flows_ = MakeFlowTable(options.flows, this);
   pool_ = MakeIngressPool(options.pool);
-  if (options.flows.synchronised) held_ = std::make_unique<HeldOutput>(options.held_bytes);
-  if (options.flows.compared)
-    comparison_ =
-        std::make_unique<Comparison>(options.members + options.spare_members, flows_->slots());
+  if (options.flows.synchronised) {
+    commit_ = std::make_unique<OutputCommit>(
+        OutputCommit::Parts{&options_, clock, replication, gate, flows_.get(), events,
+                            [this](Frame frame) { Write(frame); }});
+  }
   AttachRings();
-}
-
-void GuestPort::ExpectManyCopies() {
-  if (flows_ != nullptr) flows_->ExpectManyCopies();
 }
 
 void GuestPort::AttachRings() {
@@ -61,7 +58,7 @@ void GuestPort::AttachRings() {
   egress_.Attach(*rings_, FALCON_RING_EGRESS);
   checkpoints_.Attach(rings_);
   // What the guest before said last is none of the next one's.
-  if (held_ != nullptr) held_->Clear();
+  if (commit_ != nullptr) commit_->GuestEnds();
 }
 
 void GuestPort::SetGuest(GuestMode mode, Op boot_op) {
@@ -73,7 +70,7 @@ void GuestPort::SetGuest(GuestMode mode, Op boot_op) {
   if (mode == GuestMode::kRunning && guest_ != mode) SpeaksSince(boot_op);
   guest_ = mode;
   next_flow_tick_ = 0;
-  if (held_ != nullptr && mode != GuestMode::kRunning) held_->Clear();
+  if (commit_ != nullptr && mode != GuestMode::kRunning) commit_->GuestEnds();
 }
 
 void GuestPort::LogCut(Op last) {
@@ -93,7 +90,7 @@ void GuestPort::LogBegunAnew(Op base) {
 void GuestPort::Lead(Nanoseconds now) {
   if (flows_ == nullptr) return;
   flows_->SetRole(FlowRole::kPrimary);
-  if (comparison_ != nullptr) comparison_->Lead();
+  if (commit_ != nullptr) commit_->Lead();
   pace_.Begin(replication_->last_op(), now);
   hears_predecessor_ = true;
   ProposeUnproposed(now);
@@ -101,8 +98,7 @@ void GuestPort::Lead(Nanoseconds now) {
 
 void GuestPort::StopLeading() {
   input_held_ = false;
-  relied_.clear();
-  if (held_ != nullptr) held_->Clear();
+  if (commit_ != nullptr) commit_->StopLeading();
   if (flows_ != nullptr) flows_->SetRole(FlowRole::kBackup);
 }
 
@@ -196,7 +192,7 @@ void GuestPort::LookAtPace(Nanoseconds now) {
   }
   for (PeerId member = 0; member < replication_->members(); ++member) {
     const bool own = member == options_.self;
-    const bool spare = !own && !relied_.empty() && !ReliesOn(member);
+    const bool spare = !own && commit_ != nullptr && commit_->IsSpare(member);
     pace_.Look(member, own ? delivered_op_ : replication_->DeliveredBy(member, now), own, now,
                spare);
   }
@@ -328,7 +324,7 @@ int GuestPort::PollDelivery(Nanoseconds now) {
       break;
     }
   }
-  look_at_held_ = look_at_held_ || taken > 0;  // a client may have reset its connection
+  if (commit_ != nullptr && taken > 0) commit_->InputDelivered();
   catches_up_ = catches_up_ && delivered_op_ < replication_->commit_op();
   if (guest_ == GuestMode::kRunning && held_op_ == 0 && now >= next_flow_tick_)
     next_flow_tick_ = flows_->Tick(now);
@@ -470,14 +466,7 @@ void GuestPort::FillSnapshot(PlaneSnapshot* s) const {
     s->late_guests += pace_.excused(member) ? 1 : 0;
   if (flows_ == nullptr) return;
   s->behind = flows_->behind();
-  if (held_ != nullptr) {
-    s->held_since = held_->since();
-    s->held_waited = held_->waited();
-    s->held_bytes = held_->bytes();
-    s->held_dropped = held_->dropped();
-    std::ranges::copy(held_->waits(), s->held_waits.begin());
-    if (comparison_ != nullptr) WhoIsAwaited(s);
-  }
+  if (commit_ != nullptr) commit_->FillSnapshot(s);
   s->flows = flows_->counters();
   const auto outputs = flows_->Applications();
   s->outputs.assign(outputs.begin(), outputs.end());

@@ -11,11 +11,10 @@
 
 #include "os/process_use.h"
 #include "plane/announcer.h"
-#include "plane/comparison.h"
 #include "plane/gate.h"
-#include "plane/habits.h"
 #include "plane/input_batch.h"
 #include "plane/lan_probe.h"
+#include "plane/output_commit.h"
 #include "plane/pace.h"
 #include "plane/plane_events.h"
 #include "plane/plane_types.h"
@@ -74,16 +73,12 @@ class GuestPort final : private FlowSink {
   // Its gate has just opened: the network hears of it, and clients get what they may lack.
   void TakeOver(Nanoseconds now);
   void AdmitInput(bool admit) { admit_input_ = admit; }
-  void ExpectManyCopies();
   void HoldInput(bool hold) { input_held_ = hold; }
   // The guest has taken all input up to the start of this view.
   [[nodiscard]] bool CaughtUp() const;
 
-  // With flows.synchronised: output up to this number may leave, and with flows.compared what all
-  // of these have.
-  void ReleaseOutput(uint64_t until, uint64_t rule, std::vector<Relied> relied);
-  // The number of the last output that the captured state covers. What comes later waits.
-  [[nodiscard]] uint64_t covered_output() const { return covered_output_; }
+  // Null: output leaves as it comes, or there is no guest.
+  [[nodiscard]] OutputCommit* commit() const { return commit_.get(); }
 
   // Frames for the VM that this replica's tap has shown: what all taps should hear alike.
   [[nodiscard]] uint64_t frames_heard() const { return frames_heard_; }
@@ -129,15 +124,10 @@ class GuestPort final : private FlowSink {
 
   // ---- the checkpoint stream, on a primary (guest_stream.cc)
   [[nodiscard]] CheckpointChannel& checkpoints() { return checkpoints_; }
-  // Appends the port's state as of the checkpoint, which then covers all up to last_output().
+  // Appends the port's state as of the checkpoint, which then covers all output so far.
   // `whole`: not as changes. Errors: VM_LINK.
   Status CaptureEpoch(const Checkpoint& checkpoint, bool whole, std::vector<std::byte>* state,
                       Nanoseconds now);
-  [[nodiscard]] uint64_t last_output() const { return held_->last(); }
-  // The peer that joined at `since` holds an epoch that covers output up to there.
-  void Streamed(PeerId peer, Op since, uint64_t covered);
-  [[nodiscard]] bool ReliesOn(PeerId peer) const;
-  [[nodiscard]] bool HoldsAllReleased(PeerId peer) const;
 
   // ---- a passive guest (guest_stream.cc). Errors: SYNC_PEER, FLOW_STATE.
   [[nodiscard]] bool passive() const { return guest_ == GuestMode::kPassive; }
@@ -157,7 +147,9 @@ class GuestPort final : private FlowSink {
   bool ToGuest(Frame frame) override { return deliver_.Push(frame); }
   void ToWire(Frame frame) override;
   void ToWireAtOnce(Frame frame) override;
-  void Said(const OutputMark& mark, uint32_t slot, uint16_t port) override;
+  void Said(const OutputMark& mark, uint32_t slot, uint16_t port) override {
+    commit_->Marked(mark, slot, port);
+  }
   [[nodiscard]] Nanoseconds GuestBusy() override {
     return builtin_ != nullptr ? builtin_->Busy() : use_.Busy();
   }
@@ -169,7 +161,6 @@ class GuestPort final : private FlowSink {
   Status Load(const PortState& state, Nanoseconds now);
   [[nodiscard]] uint32_t OwesMs(Nanoseconds now) const;
   void Owes(const PortState& state, Nanoseconds now);
-  [[nodiscard]] uint64_t CoveredBy(const Relied& one) const;
   // The flows lack a part of the log, so they cannot judge new input.
   [[nodiscard]] bool replays() const { return passive() || delivered_op_ < replays_until_; }
   // Frames that do not come from the network.
@@ -190,23 +181,13 @@ class GuestPort final : private FlowSink {
   bool DeliverFrame(std::span<const std::byte> frame, Nanoseconds now);
   void DeliverControl(const EntryHeader& header, std::span<const std::byte> payload,
                       Nanoseconds now);
-  int LetGo(Nanoseconds now);
-  [[nodiscard]] bool MayLeave(uint64_t number, const OutputPlace& place) const;
-  // Whoever is relied on and has neither said what waits longest nor been given it, as bits; and
-  // who will not say it.
-  void WhoIsAwaited(PlaneSnapshot* snapshot) const;
-  // What other guests have said, and for them, what this one has.
-  int PollMarks();
-  [[nodiscard]] ReleaseMode ReleaseOf(uint16_t port) const;
-  // The frame cannot have been said by another guest: it needs a copy, soon.
-  void NoteUnlike();
-  // Where a frame of this guest is told of by marks.
-  [[nodiscard]] OutputPlace PlaceOf(Frame frame);
   // Another guest speaks here since this entry.
-  void SpeaksSince(Op op);
+  void SpeaksSince(Op op) {
+    if (commit_ != nullptr) commit_->GuestBegins(op);
+  }
   // So much output waits that the guest has to: its queue fills.
   [[nodiscard]] bool egress_waits() const {
-    return held_ != nullptr && held_->IsFull() && held_op_ == 0;
+    return commit_ != nullptr && commit_->full() && held_op_ == 0;
   }
   void Write(Frame frame);
   void Announce(Nanoseconds now);
@@ -230,18 +211,7 @@ class GuestPort final : private FlowSink {
 
   std::unique_ptr<FlowTable> flows_;
   std::unique_ptr<IngressPool> pool_;
-  std::unique_ptr<HeldOutput> held_;  // null: output leaves as it comes
-  uint64_t covered_output_ = 0;
-  bool look_at_held_ = false;               // something may leave that could not before
-  std::unique_ptr<Comparison> comparison_;  // null: outputs leave without
-  Habits habits_;
-  std::vector<Relied> relied_;
-  uint64_t rule_ = 0;    // the number of the last ReleaseOutput
-  uint64_t unlike_ = 0;  // the last frame that no other guest can have said
-  uint64_t told_unlike_rule_ = UINT64_MAX;
-  uint32_t told_differing_ = 0;
-  Op speaks_since_ = 0;
-  uint64_t told_listener_ = 0;  // who has been told what this guest had said before
+  std::unique_ptr<OutputCommit> commit_;
   CardMacs macs_;
   LanProbe lan_;
   CardConsumer ingress_;
@@ -273,8 +243,6 @@ class GuestPort final : private FlowSink {
   Nanoseconds next_flow_tick_ = 0;
 
   CheckpointChannel checkpoints_;
-  std::array<Relied, kMaxMembers> streamed_{};
-  uint64_t newest_left_ = 0;  // of the output that has waited
   struct Kept {
     Op op = 0;
     std::vector<std::byte> state;

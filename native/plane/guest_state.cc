@@ -36,9 +36,7 @@ void GuestPort::Outrun() {
 void GuestPort::CaptureState(std::vector<std::byte>* state, Nanoseconds now) {
   while (PollEgress(now) > 0) {
   }
-  if (held_ != nullptr) covered_output_ = held_->Hold();
-  if (comparison_ != nullptr) comparison_->Captured(held_op_);
-  for (Relied& one : relied_) one.covered = std::min(one.covered, covered_output_);
+  if (commit_ != nullptr) commit_->Captured(held_op_);
   std::vector<std::byte> flows, frames, builtin;
   flows_->Save(&flows, now);
   if (!deliver_.CopyWaiting(&frames))

@@ -33,25 +33,6 @@ Status GuestPort::CaptureEpoch(const Checkpoint& checkpoint, bool whole,
   return Ok();
 }
 
-void GuestPort::Streamed(PeerId peer, Op since, uint64_t covered) {
-  streamed_[peer] = {peer, since, covered};
-  look_at_held_ = true;
-}
-
-uint64_t GuestPort::CoveredBy(const Relied& one) const {
-  const Relied& streamed = streamed_[one.peer];
-  return streamed.since == one.since ? std::max(one.covered, streamed.covered) : one.covered;
-}
-
-bool GuestPort::ReliesOn(PeerId peer) const {
-  return std::ranges::find(relied_, peer, &Relied::peer) != relied_.end();
-}
-
-bool GuestPort::HoldsAllReleased(PeerId peer) const {
-  const auto one = std::ranges::find(relied_, peer, &Relied::peer);
-  return one != relied_.end() && CoveredBy(*one) >= std::max(held_->until(), newest_left_);
-}
-
 Status GuestPort::KeepState(std::span<const std::byte> state, Op boot_op, Nanoseconds now) {
   PortState parsed;
   if (Status s = parsed.Parse(state); !s.ok()) return s;

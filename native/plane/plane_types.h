@@ -77,13 +77,20 @@ enum class GuestMode : uint8_t {
   kPassive,  // it is paused at a checkpoint, and the frames since are kept for it
 };
 
-// With flows.compared: a member that output relies on. It has said what its guest's marks tell, and
+// A member that output relies on. It has said what its guest's marks tell, and
 // has been given all output up to a number with the state of another guest.
 struct Relied {
   static constexpr uint64_t kAtCapture = UINT64_MAX;  // as much as the next captured state covers
   PeerId peer = 0;
   Op since = 0;  // the entry as of which its guest is what it is
   uint64_t covered = 0;
+};
+
+// Output leaves at once if `alone`, and otherwise when all of `relied` cover it.
+struct OutputRule {
+  uint64_t number = 0;
+  bool alone = false;
+  std::vector<Relied> relied;
 };
 
 struct PlaneEvent {
@@ -106,7 +113,7 @@ struct PlaneEvent {
     kCheckDue,      // leader: bytes = length of the payload (4 bytes), payload of an output-check,
                     // what was said before each of its positions
     kVerdicts,      // bytes = VerdictRecords (vm/output_check.h)
-    kOutputWaits,   // leader: nothing waited before (held_output.h)
+    kOutputWaits,   // leader: a backup will not match it (output_commit.h)
     // State transfer; op = session.
     kTransferOpened,     // bytes = length of the first grant (u16), inbox grant, memory grant;
                          // numbers[0] = 1: the guest stays what it is until kTransferArrived
@@ -213,7 +220,7 @@ struct PlaneSnapshot {
   // Members as bits, of those that are relied on: the oldest that waits lacks them; they have said
   // something else, or cannot have said the same.
   uint32_t held_unsaid = 0, held_differing = 0;
-  uint64_t held_rule = 0;  // the last DataPlane::ReleaseOutput, which these two go by
+  uint64_t held_rule = 0;  // the last OutputRule, which these two go by
   std::array<uint64_t, HeldOutput::kWaits> held_waits{};
   Nanoseconds held_waited = 0;
   CommitTimes commit_times;

@@ -346,8 +346,8 @@ int SessionLane::Poll(Nanoseconds now) {
         Emit(PlaneEvent::Kind::kTransferDiffering, session).numbers = news.numbers;
         break;
       case TransferNews::Kind::kSent:
-        Emit(PlaneEvent::Kind::kTransferSent, session).numbers = {news.numbers[0],
-                                                                  port_->covered_output()};
+        Emit(PlaneEvent::Kind::kTransferSent, session).numbers = {
+            news.numbers[0], port_->commit() == nullptr ? 0 : port_->commit()->captured()};
         break;
       case TransferNews::Kind::kProgress:
         Emit(PlaneEvent::Kind::kTransferProgress, session).numbers = news.numbers;

@@ -65,7 +65,7 @@ void StreamSender::Join(PeerId peer, const GuestShape& shape, Nanoseconds now) {
   if (!streaming()) {
     branch_ = op_ = port.held_op();
     view_ = parts_.replication->view();
-    covered_ = port.last_output();
+    covered_ = port.commit()->last();
     taken_at_ = anchored_at_ = now;
     output_since_ = 0;
     parts_.history->Begin(shape);
@@ -141,7 +141,7 @@ Status StreamSender::BeginEpoch(Nanoseconds now) {
   bytes.reserve(bytes.size() + taken_.pages.size() * PageEncoder::kPageBytesMax);
   for (const PageRun range : zeroed_) PageEncoder::AppendRange(range, &bytes);
   encoding_->number = header_.number;
-  encoding_->covered = covered_ = port.last_output();
+  encoding_->covered = covered_ = port.commit()->last();
   encoded_pages_ = 0;
   taken_at_ = now;
   output_since_ = 0;
@@ -198,7 +198,7 @@ bool StreamSender::HasRoom() const {
   for (const StreamFeed& feed : feeds_) {
     if (!feed.joined()) continue;
     const bool full = feed.backlog_bytes() > staging_bytes() / 2;
-    if (full && parts_.port->ReliesOn(feed.peer())) return false;
+    if (full && parts_.port->commit()->ReliesOn(feed.peer())) return false;
     wanted = wanted || (!full && feed.backlog_epochs() < kEpochsInFlight);
   }
   return wanted;
@@ -217,7 +217,7 @@ Nanoseconds StreamSender::OutputWait() const {
 void StreamSender::RequestIfDue(Nanoseconds now) {
   const GuestPort& port = *parts_.port;
   if (!streaming()) return;
-  if (output_since_ == 0 && port.last_output() > covered_) output_since_ = now;
+  if (output_since_ == 0 && port.commit()->last() > covered_) output_since_ = now;
   if (channel().outstanding() || encoding_ != nullptr || now < retry_at_) return;
   if (port.held_op() != 0 || parts_.events->full() || !HasRoom()) return;
   if (output_since_ == 0 && !BoundReached(now)) return;
@@ -241,7 +241,7 @@ void StreamSender::FillSnapshot(StreamSnapshot* snapshot, Nanoseconds now) const
     const uint32_t bit = 1U << feed.peer();
     snapshot->fed |= bit;
     if (feed.Lag(now) > parts_.options->stream_late) snapshot->late |= bit;
-    if (parts_.port->HoldsAllReleased(feed.peer())) snapshot->current |= bit;
+    if (parts_.port->commit()->HoldsAllReleased(feed.peer())) snapshot->current |= bit;
   }
 }
 

@@ -65,7 +65,6 @@ class FlowEngine final : public FlowTable {
   void Foresee(Frame frame) override;
   bool HasAnswered(Nanoseconds now) override;
   [[nodiscard]] bool behind() const override { return behind_; }
-  void ExpectManyCopies() override { options_.many_copies = true; }
   bool CollectChecks(uint16_t self, Nanoseconds now, std::vector<std::byte>* payload,
                      std::vector<std::byte>* tails) override {
     return book_.Collect(self, now, payload, tails);

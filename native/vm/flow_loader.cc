@@ -87,8 +87,7 @@ const char* FlowLoader::ReadFlow(StateReader& in, StateNeeds* needs, bool apply)
   // What the source's guest had said by then leaves when this one is a copy, and when others are,
   // if they are relied on too.
   if (state_.options.synchronised && read.ready())
-    read.released =
-        state_.options.many_copies ? SeqMax(read.released, read.client_ack) : read.Said();
+    read.released = SeqMax(read.released, read.client_ack);
   Flow* flow = apply ? state_.index.Restore(slot, read) : nullptr;
 
   constexpr uint32_t kMaxSkip = BlockPool::kBlockBytes - 1;

@@ -69,8 +69,6 @@ struct FlowOptions {
   std::vector<uint16_t> immediate_ports;
   // With `synchronised`: no other connection gets a flow, since backups are passive.
   bool passes_all = false;
-  // More than one copy is relied on: what one of them holds another may lack.
-  bool many_copies = false;
   uint64_t hash_seed =
       0;  // random per process, so that nobody can aim at a bucket; decides nothing else
 };
@@ -268,8 +266,6 @@ class FlowTable {
   // it may have taken inputs in an order that contradicts what clients know. Until it is a copy
   // again.
   [[nodiscard]] virtual bool behind() const = 0;
-  // Sets FlowOptions::many_copies: the cluster has grown.
-  virtual void ExpectManyCopies() = 0;
 
   // ---- comparing outputs (vm/output_check.h)
   // On the primary: appends the payload of a check of what is due, and what was said before each of

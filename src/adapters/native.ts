@@ -49,7 +49,6 @@ export interface NativeMask {
 /** For replicas whose output nobody compares. */
 export const uncomparedOutput = {
   synchronised: false,
-  compared: false,
   outputQueueBytes: 4096,
   outputCompareEvery: 16,
   outputCheckNs: 1e9,
@@ -84,9 +83,7 @@ export interface NativePlaneOptions {
   };
   /** Output waits until another guest has the state that it tells of. */
   readonly synchronised: boolean;
-  /** With `synchronised`: or until others have said the same. */
-  readonly compared: boolean;
-  /** By number (src/lib/release-mode.ts): for all ports, and ports with others, each followed by its own. As `compared` says if it is not said. */
+  /** By number (src/lib/release-mode.ts): for all ports, and ports with others, each followed by its own. */
   readonly release?: number;
   readonly releaseOfPorts?: readonly number[];
   /** How often the log on disk is looked at for what may go; a second if it is not said. */

@@ -68,7 +68,6 @@ export function planeOptions(
         }
       : {}),
     synchronised: config.output.release !== 'immediate',
-    compared: config.output.release !== 'immediate',
     ...streamOptions(config),
     release: releaseModes.indexOf(config.output.release),
     releaseOfPorts: config.output.ports.flatMap(({ port, release }) => [port, releaseModes.indexOf(release)]),

@@ -81,7 +81,6 @@ export class Host implements GuestCallbacks {
       outputWaitNs: 1e9,
       outputMasks: [],
       synchronised: false,
-      compared: false,
     });
     this.replica.start(() => undefined);
     this.guest = new QemuGuest({

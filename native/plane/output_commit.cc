@@ -1,0 +1,204 @@
+#include "plane/output_commit.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "os/check.h"
+#include "vm/frame_content.h"
+
+namespace falcon {
+namespace {
+
+constexpr int kFramesPerRound = 128;
+constexpr int kMarksPerRound = 1024;
+// A frame without a flow that other guests have not produced after so long, they will not produce.
+// A guest that asks somebody outside picks its own ports and numbers for that.
+constexpr Nanoseconds kUnlikely = 50 * kMillisecond;
+
+}  // namespace
+
+OutputCommit::OutputCommit(Parts parts)
+    : parts_(std::move(parts)),
+      held_(parts_.options->held_bytes),
+      comparison_(parts_.options->members + parts_.options->spare_members, parts_.flows->slots()) {}
+
+void OutputCommit::SetRule(OutputRule rule) {
+  FALCON_CHECK(!rule.alone || rule.relied.empty());
+  if (rule.alone) {
+    held_.Release(HeldOutput::kAll);
+  } else {
+    held_.Hold();
+  }
+  // A rule may repeat a capture that has been made.
+  for (Relied& one : rule.relied) {
+    const Relied* before = Find(one.peer);
+    if (one.covered == Relied::kAtCapture && before != nullptr && before->since == one.since)
+      one.covered = before->covered;
+  }
+  rule_ = std::move(rule);
+  may_release_ = true;
+}
+
+void OutputCommit::Streamed(PeerId peer, Op since, uint64_t covered) {
+  FALCON_CHECK(covered <= held_.last());
+  streamed_[peer] = {peer, since, covered};
+  may_release_ = true;
+}
+
+void OutputCommit::Captured(Op op) {
+  captured_ = held_.Hold();
+  comparison_.Captured(op);
+  for (Relied& one : rule_.relied) one.covered = std::min(one.covered, captured_);
+}
+
+const Relied* OutputCommit::Find(PeerId peer) const {
+  const auto one = std::ranges::find(rule_.relied, peer, &Relied::peer);
+  return one == rule_.relied.end() ? nullptr : &*one;
+}
+
+uint64_t OutputCommit::CoveredBy(const Relied& one) const {
+  const Relied& streamed = streamed_[one.peer];
+  return streamed.since == one.since ? std::max(one.covered, streamed.covered) : one.covered;
+}
+
+bool OutputCommit::HoldsAllReleased(PeerId peer) const {
+  const Relied* one = Find(peer);
+  return one != nullptr && CoveredBy(*one) >= std::max(held_.until(), newest_released_);
+}
+
+bool OutputCommit::IsCovered(uint64_t number, const OutputPlace& place) const {
+  if (number <= held_.until() || (place.flow != 0 && parts_.flows->IsOver(place))) return true;
+  return !rule_.relied.empty() && std::ranges::all_of(rule_.relied, [&](const Relied& one) {
+    return number <= CoveredBy(one) || comparison_.HasSaid(one.peer, one.since, place);
+  });
+}
+
+void OutputCommit::Transmit(uint64_t number, const OutputPlace& place, Frame frame) {
+  FALCON_CHECK(parts_.replication->leading() && IsCovered(number, place));
+  newest_released_ = std::max(newest_released_, number);
+  parts_.transmit(frame);
+}
+
+int OutputCommit::Release(Nanoseconds now) {
+  int frames = 0;
+  HeldOutput::Waiting one;
+  for (uint64_t at = held_.first(); may_release_ && held_.Next(&at, &one);) {
+    if (!IsCovered(one.number, one.place)) continue;
+    if (frames == kFramesPerRound || !parts_.gate->MayRelease(parts_.clock->Now())) return frames;
+    Transmit(one.number, one.place, one.frame);
+    held_.Remove(one.position, now);
+    ++frames;
+  }
+  may_release_ = false;
+  return frames;
+}
+
+void OutputCommit::GuestBegins(Op since) {
+  since_ = since;
+  listener_ = 0;
+  comparison_.BeginAnew();
+}
+
+void OutputCommit::StopLeading() {
+  rule_.relied.clear();
+  held_.Clear();
+}
+
+ReleaseMode OutputCommit::ModeOf(uint16_t port) const {
+  for (const auto& [of, release] : parts_.options->release_of_ports) {
+    if (of == port) return release;
+  }
+  return parts_.options->release;
+}
+
+bool OutputCommit::Take(Frame frame) {
+  const Nanoseconds now = parts_.clock->Now();
+  const OutputPlace place = PlaceOf(frame);
+  if (!parts_.replication->leading() || !parts_.gate->MayRelease(now)) return false;
+  if (held_.Take(frame, now, place)) {
+    Transmit(held_.last(), place, frame);
+  } else {
+    may_release_ = true;
+  }
+  return true;
+}
+
+OutputPlace OutputCommit::PlaceOf(Frame frame) {
+  const PlaneOptions& options = *parts_.options;
+  const ReleaseMode mode =
+      options.release_of_ports.empty() ? options.release : ModeOf(PortOf(frame));
+  if (mode == ReleaseMode::kSynchronised) {
+    ExpectDifference();
+    return comparison_.OwnFrame(0);
+  }
+  const OutputPlace place = parts_.flows->PlaceOf(frame);
+  if (place.flow != 0) {
+    const uint64_t kind = Habits::KindOf(place.flow, place.place, place.port);
+    if (habits_.WillDiffer(kind, parts_.clock->Now())) ExpectDifference();
+    return place;
+  }
+  const uint64_t content = ContentOf(frame);
+  if (content == 0) {
+    ExpectDifference();
+  } else {
+    parts_.replication->SendMark(since_, {0, content, 0});
+  }
+  return comparison_.OwnFrame(content);
+}
+
+void OutputCommit::ExpectDifference() {
+  if (!parts_.replication->leading() || !parts_.gate->open()) return;
+  last_unmatchable_ = held_.last() + 1;
+  if (held_.until() != HeldOutput::kAll &&
+      std::exchange(reported_rule_, rule_.number) != rule_.number)
+    parts_.events->Emit(PlaneEvent::Kind::kOutputWaits);
+}
+
+void OutputCommit::Marked(const OutputMark& mark, uint32_t slot, uint16_t port) {
+  if (ModeOf(port) != ReleaseMode::kCompared) return;
+  comparison_.Own(mark, slot, Habits::KindOf(mark.flow, mark.place, port));
+  parts_.replication->SendMark(since_, mark);
+}
+
+int OutputCommit::PollMarks(bool running) {
+  Replication& replication = *parts_.replication;
+  // A new primary, or a new connection, has none of the earlier marks.
+  if (running && std::exchange(listener_, replication.listener()) != replication.listener())
+    parts_.flows->RepeatMarks();
+  PeerId from = 0;
+  MarkRecord record{};
+  int taken = 0;
+  for (; taken < kMarksPerRound && replication.NextMark(&from, &record); ++taken)
+    comparison_.Theirs(from, record.since, record.mark);
+  if (taken == 0) return 0;
+  may_release_ = true;
+  if (const uint64_t kind = comparison_.TakeDifference(); kind != 0)
+    habits_.Differed(kind, parts_.clock->Now());
+  const uint32_t before = std::exchange(reported_differing_, comparison_.differing());
+  if ((reported_differing_ & ~before) != 0 && replication.leading())
+    parts_.events->Emit(PlaneEvent::Kind::kOutputWaits);
+  return 1;
+}
+
+void OutputCommit::FillSnapshot(PlaneSnapshot* s) const {
+  s->held_since = held_.since();
+  s->held_waited = held_.waited();
+  s->held_bytes = held_.bytes();
+  s->held_dropped = held_.dropped();
+  std::ranges::copy(held_.waits(), s->held_waits.begin());
+  s->held_rule = rule_.number;
+  uint64_t at = held_.first();
+  HeldOutput::Waiting oldest{};
+  const bool waits = held_.Next(&at, &oldest);
+  const bool unlikely = oldest.place.flow == 0 && parts_.clock->Now() - held_.since() > kUnlikely;
+  for (const Relied& one : rule_.relied) {
+    const bool lacks = waits && oldest.number > one.covered &&
+                       !comparison_.HasSaid(one.peer, one.since, oldest.place);
+    const bool unmatchable = lacks && last_unmatchable_ > std::max(one.covered, held_.until());
+    const uint32_t bit = 1U << one.peer;
+    if (lacks) (unlikely ? s->held_differing : s->held_unsaid) |= bit;
+    if (unmatchable || comparison_.Differs(one.peer, one.since)) s->held_differing |= bit;
+  }
+}
+
+}  // namespace falcon

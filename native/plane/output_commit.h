@@ -1,0 +1,98 @@
+// Output commit on the data plane, with `output.release: compared` or `synchronised`.
+//
+// A frame of the primary's guest leaves when every backup of the rule covers it: that backup's
+// guest has produced the same bytes, or it holds a checkpoint that was taken after the frame.
+// src/backups/commit.ts makes the rule. A backup uses this only to send its marks.
+#pragma once
+
+#include <array>
+#include <functional>
+#include <vector>
+
+#include "plane/comparison.h"
+#include "plane/gate.h"
+#include "plane/habits.h"
+#include "plane/plane_events.h"
+#include "plane/plane_types.h"
+#include "plane/replication.h"
+
+namespace falcon {
+
+class OutputCommit {
+ public:
+  // All of it outlives the OutputCommit.
+  struct Parts {
+    const PlaneOptions* options;
+    Clock* clock;
+    Replication* replication;
+    const Gate* gate;
+    FlowTable* flows;
+    PlaneEvents* events;
+    std::function<void(Frame)> transmit;
+  };
+  explicit OutputCommit(Parts parts);
+
+  // ---- the rule
+  void SetRule(OutputRule rule);
+  // The peer that joined the stream at `since` holds an epoch that covers output up to there.
+  void Streamed(PeerId peer, Op since, uint64_t covered);
+  // A state is captured behind the vm-sync `op`. It covers all output so far; later output waits.
+  void Captured(Op op);
+  [[nodiscard]] uint64_t captured() const { return captured_; }
+  [[nodiscard]] bool ReliesOn(PeerId peer) const { return Find(peer) != nullptr; }
+  // Output waits for backups, and not for this one.
+  [[nodiscard]] bool IsSpare(PeerId peer) const { return !rule_.relied.empty() && !ReliesOn(peer); }
+  [[nodiscard]] bool HoldsAllReleased(PeerId peer) const;
+
+  // ---- this replica's guest
+  // Its state dates from this entry on.
+  void GuestBegins(Op since);
+  // What is held never leaves.
+  void GuestEnds() { held_.Clear(); }
+  void Lead() { comparison_.Lead(); }
+  void StopLeading();
+  [[nodiscard]] ReleaseMode ModeOf(uint16_t port) const;
+  // False: the gate has dropped it.
+  [[nodiscard]] bool Take(Frame frame);
+  void Marked(const OutputMark& mark, uint32_t slot, uint16_t port);
+  // A client may have reset a connection, whose output then need not wait.
+  void InputDelivered() { may_release_ = true; }
+  // The number of the last frame that was taken.
+  [[nodiscard]] uint64_t last() const { return held_.last(); }
+  // The guest has to wait.
+  [[nodiscard]] bool full() const { return held_.IsFull(); }
+
+  // Each returns how much was done.
+  int PollMarks(bool running);
+  int Release(Nanoseconds now);
+  void FillSnapshot(PlaneSnapshot* snapshot) const;
+
+ private:
+  [[nodiscard]] const Relied* Find(PeerId peer) const;
+  [[nodiscard]] uint64_t CoveredBy(const Relied& one) const;
+  [[nodiscard]] bool IsCovered(uint64_t number, const OutputPlace& place) const;
+  // The only way out.
+  void Transmit(uint64_t number, const OutputPlace& place, Frame frame);
+  // Where marks tell of this frame.
+  [[nodiscard]] OutputPlace PlaceOf(Frame frame);
+  // No other guest will produce the next frame, so it needs a checkpoint soon.
+  void ExpectDifference();
+
+  Parts parts_;
+  HeldOutput held_;
+  Comparison comparison_;
+  Habits habits_;
+  OutputRule rule_;
+  std::array<Relied, kMaxMembers> streamed_{};
+  Op since_ = 0;
+  uint64_t captured_ = 0;
+  uint64_t newest_released_ = 0;
+  uint64_t last_unmatchable_ = 0;
+  bool may_release_ = false;  // a frame may have become covered
+  // So that each is reported once.
+  uint64_t reported_rule_ = UINT64_MAX;
+  uint32_t reported_differing_ = 0;
+  uint64_t listener_ = 0;  // who has received this guest's earlier marks
+};
+
+}  // namespace falcon
