@@ -107,12 +107,9 @@ void Replica::Deliver(Napi::Env env, Napi::Function callback) {
 }
 
 Napi::Value Replica::Command(const Napi::CallbackInfo& info) {
-  if (reactor_ == nullptr) return Napi::Boolean::New(info.Env(), false);
-  std::vector<Napi::Value> args;
-  for (size_t i = 1; i < info.Length(); ++i) args.push_back(info[i]);
-  const bool known = DispatchCommand(info[0].As<Napi::String>().Utf8Value(), args,
-                                     [this](auto command) { reactor_->Post(std::move(command)); });
-  return Napi::Boolean::New(info.Env(), known);
+  addon::Command command = ReadCommand(info[0], info[1]);
+  if (command != nullptr && reactor_ != nullptr) reactor_->Post(std::move(command));
+  return Napi::Boolean::New(info.Env(), reactor_ != nullptr);
 }
 
 // connect(peer, connection: Uint8Array of 8 bytes, descriptor: Uint8Array)

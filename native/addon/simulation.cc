@@ -175,13 +175,9 @@ Napi::Value Simulation::Events(const Napi::CallbackInfo& info) {
 
 Napi::Value Simulation::Command(const Napi::CallbackInfo& info) {
   Node& node = At(info);
-  std::vector<Napi::Value> args;
-  for (size_t i = 2; i < info.Length(); ++i) args.push_back(info[i]);
-  const bool known =
-      DispatchCommand(info[1].As<Napi::String>().Utf8Value(), args, [&node](auto command) {
-        if (node.plane != nullptr) command(*node.plane);
-      });
-  return Napi::Boolean::New(info.Env(), known);
+  const addon::Command command = ReadCommand(info[1], info[2]);
+  if (command != nullptr && node.plane != nullptr) command(*node.plane);
+  return Napi::Boolean::New(info.Env(), true);
 }
 
 Napi::Value Simulation::Connect(const Napi::CallbackInfo& info) {

@@ -78,7 +78,7 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
   Napi::Value RestoreLog(const Napi::CallbackInfo& info);
   Napi::Value Poll(const Napi::CallbackInfo& info);     // (node, nowNs, stepWal) -> events waiting
   Napi::Value Events(const Napi::CallbackInfo& info);   // (node) -> events
-  Napi::Value Command(const Napi::CallbackInfo& info);  // (node, name, ...args)
+  Napi::Value Command(const Napi::CallbackInfo& info);  // (node, name, fields)
   Napi::Value Connect(const Napi::CallbackInfo& info);  // (node, peer, connection, descriptor)
   Napi::Value Descriptor(const Napi::CallbackInfo& info);
   Napi::Value Tick(const Napi::CallbackInfo& info);  // (node, nowNs)

@@ -22,9 +22,53 @@ const nsPerMs = 1e6;
 const guestModes = { none: 0, booting: 1, running: 2 } as const;
 const roundPages: Record<RoundPages, number> = { resident: 0, 'since-base': 1, pending: 2, disks: 3 };
 
+type OfView = Record<
+  'promise' | 'lead' | 'resign' | 'holdInput' | 'releaseInput' | 'surrender' | 'reclaim' | 'openGate',
+  Numbers<'view'>
+>;
+type OfSession = Record<
+  `transfer${'Rest' | 'Sync' | 'Look' | 'Settle' | 'Release' | 'Rings' | 'Apply' | 'Close'}`,
+  Session
+>;
+type Numbers<Name extends string> = Readonly<Record<Name, number>>;
+type Session = Numbers<'session'>;
+
+/** As native/addon/commands.cc reads them. */
+export interface PlaneCommands extends OfView, OfSession {
+  follow: Numbers<'view' | 'peer' | 'agreeOp' | 'baseOp' | 'baseView' | 'baseChecksum'>;
+  feed: Numbers<'peer' | 'view' | 'agreeOp'>;
+  setTimes: Numbers<'heartbeatNs' | 'leaseNs'>;
+  setStretch: Numbers<'stretch'>;
+  keepLogFrom: Numbers<'op'>;
+  probeLan: { members: number; asks: boolean };
+  setForce: { force: boolean };
+  setMembers: Numbers<'members' | 'voters'>;
+  /** `covered` is -1 for null. */
+  releaseOutput: { view: number; rule: number; alone: boolean; relied: Numbers<keyof Relied>[] };
+  admitInput: { admit: boolean };
+  setGuest: Numbers<'mode' | 'bootOp'>;
+  disconnect: Numbers<'peer'>;
+  sendMail: { peer: number; message: Uint8Array };
+  propose: { kind: EntryKind; payload: Uint8Array };
+  transferOpen: Required<TransferOpen>;
+  transferAttach: Session & { inbox: Uint8Array; ram: Uint8Array };
+  transferLimitDisks: Session & { changes: Uint8Array };
+  transferCollected: Session & { file: string };
+  transferRound: Session & Numbers<'round' | 'pages' | 'from'> & { final: boolean };
+  transferSend: Session & { file: string; passive: boolean };
+  transferTake: Session & { file: string };
+  transferInstall: Session & { passive: boolean };
+  transferForget: Numbers<'peer'>;
+  transferRebase: Numbers<'peer' | 'epoch'>;
+  streamDrop: Numbers<'peer'>;
+  streamSettle: { withDevices: boolean };
+  streamActivate: object;
+}
+
 /** What a data plane is reached through: a real replica, or one in a simulated world. */
 export interface NativeTarget {
-  command(name: string, ...args: (number | Uint8Array)[]): boolean;
+  /** False: it is closed. */
+  command<Name extends keyof PlaneCommands>(name: Name, fields: PlaneCommands[Name]): boolean;
   connect(peer: number, connection: Uint8Array, descriptor: Uint8Array): void;
   tick(): void;
   progress(into: Float64Array): void;
@@ -44,168 +88,152 @@ export class NativePlane implements DataPlane {
     this.beforeEntries = beforeEntries;
   }
 
-  private command(name: string, ...args: (number | Uint8Array)[]): void {
-    assert(this.target.command(name, ...args), `the addon knows ${name}`);
+  private command<Name extends keyof PlaneCommands>(name: Name, fields: PlaneCommands[Name]): void {
+    assert(this.target.command(name, fields), `the data plane is open for ${name}`);
   }
 
   connect(peer: NodeId, connection: Uint8Array, descriptor: Uint8Array): void {
     this.target.connect(peer, connection, descriptor);
   }
   disconnect(peer: NodeId): void {
-    this.command('disconnect', peer);
+    this.command('disconnect', { peer });
   }
   promise(view: number): void {
-    this.command('promise', view);
+    this.command('promise', { view });
   }
   lead(view: number): void {
     this.beforeEntries();
-    this.command('lead', view);
+    this.command('lead', { view });
   }
   follow(view: number, primary: NodeId, agreeOp: number, base: LogBase | null): void {
     this.beforeEntries();
-    const { op, view: baseView, checksum } = base ?? noBase;
-    this.command('follow', view, primary, agreeOp, op, baseView, checksum);
+    const { op: baseOp, view: baseView, checksum: baseChecksum } = base ?? noBase;
+    this.command('follow', { view, peer: primary, agreeOp, baseOp, baseView, baseChecksum });
   }
   feed(peer: NodeId, view: number, agreeOp: number): void {
-    this.command('feed', peer, view, agreeOp);
+    this.command('feed', { peer, view, agreeOp });
   }
   resign(view: number): void {
-    this.command('resign', view);
+    this.command('resign', { view });
   }
   holdInput(view: number): void {
-    this.command('holdInput', view);
+    this.command('holdInput', { view });
   }
   releaseInput(view: number): void {
-    this.command('releaseInput', view);
+    this.command('releaseInput', { view });
   }
   surrender(view: number): void {
-    this.command('surrender', view);
+    this.command('surrender', { view });
   }
   reclaim(view: number): void {
-    this.command('reclaim', view);
+    this.command('reclaim', { view });
   }
   openGate(view: number): void {
-    this.command('openGate', view);
+    this.command('openGate', { view });
   }
   setTimes(heartbeatMs: number, leaseMs: number): void {
-    this.command('setTimes', heartbeatMs * nsPerMs, leaseMs * nsPerMs);
+    this.command('setTimes', { heartbeatNs: heartbeatMs * nsPerMs, leaseNs: leaseMs * nsPerMs });
   }
   setStretch(stretch: number): void {
-    this.command('setStretch', stretch);
+    this.command('setStretch', { stretch });
   }
   keepLogFrom(op: number): void {
-    this.command('keepLogFrom', op);
+    this.command('keepLogFrom', { op });
   }
   probeLan(members: number, asks: boolean): void {
-    this.command('probeLan', members, Number(asks));
+    this.command('probeLan', { members, asks });
   }
   setMembers(members: number, voters: number): void {
-    this.command('setMembers', members, voters);
+    this.command('setMembers', { members, voters });
   }
 
   setForce(force: boolean): void {
-    this.command('setForce', force ? 1 : 0);
+    this.command('setForce', { force });
   }
   admitInput(admit: boolean): void {
-    this.command('admitInput', admit ? 1 : 0);
+    this.command('admitInput', { admit });
   }
   setGuest(mode: GuestMode, bootOp: number): void {
-    this.command('setGuest', guestModes[mode], bootOp);
+    this.command('setGuest', { mode: guestModes[mode], bootOp });
   }
   expectGuest(): void {
     this.target.expectVm();
   }
   sendMail(peer: NodeId, message: Uint8Array): void {
-    this.command('sendMail', peer, message);
+    this.command('sendMail', { peer, message });
   }
   propose(kind: EntryKind, payload: Uint8Array): void {
-    this.command('propose', kind, payload);
+    this.command('propose', { kind, payload });
   }
 
   transferOpen(o: TransferOpen): void {
-    const text = (value: string): Uint8Array => Buffer.from(value);
-    const numbers = [o.session, o.peer, o.role === 'source' ? 1 : 0, o.based ? 1 : 0, o.ramBytes];
-    this.command(
-      'transferOpen',
-      ...numbers,
-      o.key,
-      text(o.ram),
-      text(o.inbox),
-      text(o.state),
-      o.grant,
-      o.verify ? 1 : 0,
-      text(o.beside),
-      o.lane ?? 0,
-      o.mustStage === true ? 1 : 0,
-      o.diskChanges ?? new Uint8Array(),
-      text(o.journal ?? ''),
-      ...o.disks.flatMap(({ path, beside, bytes }) => [text(path), text(beside), bytes]),
-    );
+    const { lane = 0, mustStage = false, diskChanges = new Uint8Array(), journal = '' } = o;
+    this.command('transferOpen', { ...o, lane, mustStage, diskChanges, journal });
   }
-  releaseOutput(view: number, rule: number, alone: boolean, relied: readonly Relied[]): void {
-    const members = relied.flatMap(({ peer, since, covered }) => [peer, since, covered ?? -1]);
-    this.command('releaseOutput', view, alone ? -1 : 0, rule, ...members);
+  releaseOutput(view: number, rule: number, alone: boolean, members: readonly Relied[]): void {
+    const relied = members.map((one) => ({ ...one, covered: one.covered ?? -1 }));
+    this.command('releaseOutput', { view, rule, alone, relied });
   }
   transferRest(session: number): void {
-    this.command('transferRest', session);
+    this.command('transferRest', { session });
   }
   transferAttach(session: number, inbox: Uint8Array, ram: Uint8Array): void {
-    this.command('transferAttach', session, inbox, ram);
+    this.command('transferAttach', { session, inbox, ram });
   }
   transferLimitDisks(session: number, changes: Uint8Array): void {
-    this.command('transferLimitDisks', session, changes);
+    this.command('transferLimitDisks', { session, changes });
   }
   transferCollected(session: number, file: string): void {
-    this.command('transferCollected', session, Buffer.from(file));
+    this.command('transferCollected', { session, file });
   }
   transferRound(session: number, round: number, pages: RoundPages, final: boolean, from = 0): void {
-    this.command('transferRound', session, round, roundPages[pages], final ? 1 : 0, from);
+    this.command('transferRound', { session, round, pages: roundPages[pages], final, from });
   }
   transferSync(session: number): void {
-    this.command('transferSync', session);
+    this.command('transferSync', { session });
   }
   transferSend(session: number, file: string, passive: boolean): void {
-    this.command('transferSend', session, Buffer.from(file), Number(passive));
+    this.command('transferSend', { session, file, passive });
   }
   transferLook(session: number): void {
-    this.command('transferLook', session);
+    this.command('transferLook', { session });
   }
   transferTake(session: number, file: string): void {
-    this.command('transferTake', session, Buffer.from(file));
+    this.command('transferTake', { session, file });
   }
   transferSettle(session: number): void {
-    this.command('transferSettle', session);
+    this.command('transferSettle', { session });
   }
   transferRelease(session: number): void {
-    this.command('transferRelease', session);
+    this.command('transferRelease', { session });
   }
   transferRings(session: number): void {
-    this.command('transferRings', session);
+    this.command('transferRings', { session });
   }
   transferApply(session: number): void {
-    this.command('transferApply', session);
+    this.command('transferApply', { session });
   }
   transferInstall(session: number, passive: boolean): void {
-    this.command('transferInstall', session, Number(passive));
+    this.command('transferInstall', { session, passive });
   }
   transferClose(session: number): void {
-    this.command('transferClose', session);
+    this.command('transferClose', { session });
   }
   transferForget(peer: NodeId | null): void {
-    this.command('transferForget', peer ?? progressMembers);
+    this.command('transferForget', { peer: peer ?? progressMembers });
   }
   transferRebase(peer: NodeId, epoch: number): void {
-    this.command('transferRebase', peer, epoch);
+    this.command('transferRebase', { peer, epoch });
   }
 
   streamDrop(peer: NodeId): void {
-    this.command('streamDrop', peer);
+    this.command('streamDrop', { peer });
   }
   streamSettle(withDevices: boolean): void {
-    this.command('streamSettle', Number(withDevices));
+    this.command('streamSettle', { withDevices });
   }
   streamActivate(): void {
-    this.command('streamActivate');
+    this.command('streamActivate', {});
   }
 
   tick(): void {

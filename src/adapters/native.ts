@@ -206,7 +206,7 @@ export interface NativeRecovered {
 
 export interface NativeReplica {
   start(onEvents: (events: NativeEvent[]) => void): void;
-  command(name: string, ...args: (number | Uint8Array)[]): boolean;
+  command(name: string, fields: object): boolean;
   connect(peer: number, connection: Uint8Array, descriptor: Uint8Array): void;
   tick(): void;
   /** Fills `into`: see plane-progress.ts for the order. */

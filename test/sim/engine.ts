@@ -38,7 +38,7 @@ export function makeEngine(
   const { sim } = world;
   const { id } = node;
   const plane = new NativePlane({
-    command: (name, ...args) => sim.command(id, name, ...args),
+    command: (name, fields) => sim.command(id, name, fields),
     connect: (peer, connection, descriptor) => sim.connect(id, peer, connection, descriptor),
     tick: () => sim.tick(id, world.localNs(node)),
     progress: (into) => sim.progress(id, into),

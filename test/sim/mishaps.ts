@@ -86,7 +86,7 @@ async function backupFallsBehind(drill: Drill): Promise<void> {
   drill.fault();
   drill.ledger.drawnShare = 1;
   guest?.delayCommands(2 * detectionMs);
-  drill.world.sim.command(primary.id, 'streamDrop', id);
+  drill.world.sim.command(primary.id, 'streamDrop', { peer: id });
   await drill.served();
   await drill.until('protection does not return', () => drill.tolerated > 0);
   drill.killSilently(drill.judge.server!);

@@ -77,7 +77,7 @@ export interface NativeSimulation {
   /** Returns how many events wait. */
   poll(node: number, nowNs: number, stepWal: boolean): number;
   events(node: number): NativeEvent[];
-  command(node: number, name: string, ...args: (number | Uint8Array)[]): boolean;
+  command(node: number, name: string, fields: object): boolean;
   connect(node: number, peer: number, connection: Uint8Array, descriptor: Uint8Array): void;
   descriptor(node: number): Uint8Array;
   tick(node: number, nowNs: number): void;
