@@ -106,13 +106,15 @@ if(FALCON_SANITIZE STREQUAL thread)
   # These have one thread.
   list(FILTER test_sources EXCLUDE REGEX "/(flow_[a-z]+|codec_properties|sharing_model|wal_damage)_test\\.cc$")
 endif()
+add_library(test_main STATIC test/native/check.cc)
+target_compile_options(test_main PRIVATE -O0 -g0)
 foreach(source ${test_sources})
   get_filename_component(name ${source} NAME_WE)
   add_executable(${name} ${source})
   target_include_directories(${name} PRIVATE test/native)
   # What they test is optimised; they themselves need not be, and compile twice as fast.
   target_compile_options(${name} PRIVATE -Wall -Wextra -Werror -O1 -g1)
-  target_link_libraries(${name} PRIVATE falcon_plain)
+  target_link_libraries(${name} PRIVATE falcon_plain test_main)
 endforeach()
 
 # The fuzz targets run under libFuzzer (cluster/build/fuzz), and with seeded mutations as a test.

@@ -60,7 +60,9 @@ TEST(a_guest_speaks_for_itself_alone) {
   Bytes other_mac = right, other_address = right;
   other_mac[11] = std::byte{9};
   other_address[29] = std::byte{9};
-  CHECK(Heard(own, right) == 1 && Heard(own, other_mac) == 0 && Heard(own, other_address) == 0);
+  CHECK(Heard(own, right) == 1);
+  CHECK(Heard(own, other_mac) == 0);
+  CHECK(Heard(own, other_address) == 0);
   CHECK(Heard(own, Announcement(kVmMac, kVmMac, 1)) == 1);
   CHECK(Heard(own, Announcement(kVmMac, kVmMac, 0)) == 1);  // asks whether an address is free
   CHECK(Heard(own, Announcement(kVmMac, kVmMac, 2)) == 0);
@@ -85,14 +87,17 @@ TEST(ipv6_counts_if_an_address_of_it_is_given) {
   const FlowOptions v4 = With({HostAddress(false, 1)});
   const FlowOptions own = With({HostAddress(false, 1), HostAddress(true, 1)});
   const FlowOptions other = With({HostAddress(false, 1), HostAddress(true, 3)});
-  CHECK(Heard(v4, segment) == 1 && Heard(own, segment) == 1 && Heard(other, segment) == 0);
+  CHECK(Heard(v4, segment) == 1);
+  CHECK(Heard(own, segment) == 1);
+  CHECK(Heard(other, segment) == 0);
   CHECK(Heard(v4, Advertisement(2)) == 1);
-  CHECK(Heard(own, Advertisement(1)) == 1 && Heard(own, Advertisement(2)) == 0);
+  CHECK(Heard(own, Advertisement(1)) == 1);
+  CHECK(Heard(own, Advertisement(2)) == 0);
   Bytes router = Advertisement(1), gateway = Advertisement(1);
   router[58] |= std::byte{0x80};
   gateway[54] = std::byte{134};
   for (const FlowOptions& options : {v4, own})
-    CHECK(Heard(options, router) == 0 && Heard(options, gateway) == 0);
+    CHECK((Heard(options, router) == 0 && Heard(options, gateway) == 0));
 }
 
 }  // namespace

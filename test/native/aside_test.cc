@@ -55,10 +55,12 @@ TEST(who_gives_work_does_not_wait_for_it) {
     Aside aside(true);
     const AsideTicket first = aside.Do([&] { go.wait(false); });
     const AsideTicket second = aside.Do([] {});
-    CHECK(!first.done() && !second.done());
+    CHECK(!first.done());
+    CHECK(!second.done());
     go.store(true);
     go.notify_all();
-    CHECK(Wait(second) && first.done());
+    CHECK(Wait(second));
+    CHECK(first.done());
   }
 }
 

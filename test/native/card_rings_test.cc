@@ -94,14 +94,19 @@ TEST(frames_keep_to_their_card) {
   const std::vector<Bytes> want = {Plain(1), Tagged(Plain(11), 1), Plain(2), Tagged(Plain(12), 1)};
   CHECK(got == want);
   for (const Bytes& frame : got) CHECK(guest.deliver.Push(frame));
-  CHECK(guest.Take(0) == Plain(1) && guest.Take(0) == Plain(2) && guest.Take(0).empty());
-  CHECK(guest.Take(1) == Plain(11) && guest.Take(1) == Plain(12) && guest.Take(1).empty());
+  CHECK(guest.Take(0) == Plain(1));
+  CHECK(guest.Take(0) == Plain(2));
+  CHECK(guest.Take(0).empty());
+  CHECK(guest.Take(1) == Plain(11));
+  CHECK(guest.Take(1) == Plain(12));
+  CHECK(guest.Take(1).empty());
   CHECK(!guest.deliver.Push(Tagged(Plain(1), 2)));  // there is no third one
 }
 
 TEST(a_network_cannot_say_which_card_it_is) {
   Guest guest;
-  CHECK(guest.taps[0].Push(Tagged(Plain(1), 1)) && guest.taps[1].Push(Tagged(Plain(2), 0)));
+  CHECK(guest.taps[0].Push(Tagged(Plain(1), 1)));
+  CHECK(guest.taps[1].Push(Tagged(Plain(2), 0)));
   CHECK(guest.taps[1].Push(Plain(3, FALCON_FRAME_MAX_BYTES)));  // has no room for the tag
   CHECK(guest.taps[1].Push(Plain(4)));
   CHECK(Copied(guest.ingress.Front()) == Tagged(Plain(4), 1));
@@ -128,8 +133,10 @@ TEST(a_card_that_is_switched_off_keeps_nobody_waiting) {
   Nanoseconds now = kStart;
   guest.deliver.Look(now);
   int given = 0;
-  while (!guest.deliver.IsFull()) CHECK(guest.deliver.Push(Tagged(Plain(1), 1)) && ++given < 1000);
-  CHECK(!guest.deliver.Empty() && guest.deliver.Push(Plain(2)));
+  while (!guest.deliver.IsFull())
+    CHECK((guest.deliver.Push(Tagged(Plain(1), 1)) && ++given < 1000));
+  CHECK(!guest.deliver.Empty());
+  CHECK(guest.deliver.Push(Plain(2)));
   CHECK(guest.deliver.NextLook(now) <= now + CardProducer::kDeaf);
   now += CardProducer::kDeaf - 1;
   CHECK(guest.Take(0) == Plain(2));
@@ -137,12 +144,15 @@ TEST(a_card_that_is_switched_off_keeps_nobody_waiting) {
   CHECK(guest.deliver.IsFull());
   now += 1;
   guest.deliver.Look(now);
-  CHECK(!guest.deliver.IsFull() && guest.deliver.Empty());
-  CHECK(!guest.deliver.Push(Tagged(Plain(1), 1)) && guest.deliver.Push(Plain(2)));
+  CHECK(!guest.deliver.IsFull());
+  CHECK(guest.deliver.Empty());
+  CHECK(!guest.deliver.Push(Tagged(Plain(1), 1)));
+  CHECK(guest.deliver.Push(Plain(2)));
   // It is switched on again.
   CHECK(!guest.Take(1).empty());
   guest.deliver.Look(now);
-  CHECK(!guest.deliver.Empty() && guest.deliver.Push(Tagged(Plain(1), 1)));
+  CHECK(!guest.deliver.Empty());
+  CHECK(guest.deliver.Push(Tagged(Plain(1), 1)));
 }
 
 TEST(a_guest_that_takes_nothing_ends_every_wait) {
@@ -157,9 +167,11 @@ TEST(a_guest_that_takes_nothing_ends_every_wait) {
     CHECK(!deliver.Empty());
     // A failover ends. No frame is dropped yet: the guest may only stand still.
     deliver.Look(kStart + CardProducer::kDeaf);
-    CHECK(deliver.Empty() && deliver.IsFull());
+    CHECK(deliver.Empty());
+    CHECK(deliver.IsFull());
     deliver.Look(kStart + CardProducer::kDeafAlone);
-    CHECK(!deliver.IsFull() && !deliver.Push(Plain(1)));
+    CHECK(!deliver.IsFull());
+    CHECK(!deliver.Push(Plain(1)));
   }
 }
 
@@ -189,7 +201,8 @@ TEST(a_connection_stays_on_its_card) {
   replica.table->TakeOver(replica.now);
   CHECK(replica.sink.wire.size() == 1);
   const Bytes& again = replica.sink.wire[0];
-  CHECK(CardOf(again) == 1 && std::memcmp(again.data() + 6, kSecondMac.data(), 6) == 0);
+  CHECK(CardOf(again) == 1);
+  CHECK(std::memcmp(again.data() + 6, kSecondMac.data(), 6) == 0);
   CHECK(ParseFrame(again).PayloadBytes() == 5);
   // Who says the same on the first network has no part in it, and learns nothing.
   replica.sink.Clear();

@@ -1,12 +1,18 @@
-// A small harness for native tests: each test program prints TAP, which the test runner reads.
+// Native tests: doctest's assertions, which print the values that they compare, in programs that
+// print TAP for the test runner.
 //
-//   TEST(name) { CHECK(a == b); }    int main(int argc, char** argv) { return
-//   falcon::test::Main(argc, argv); }
+//   TEST(name) { CHECK(a == b); }
+//   int main(int argc, char** argv) { return falcon::test::Main(argc, argv); }
 #pragma once
+
+#define DOCTEST_CONFIG_SUPER_FAST_ASSERTS
+#define DOCTEST_CONFIG_NO_SHORT_MACRO_NAMES
+#include <doctest/doctest.h>
 
 #include <cstdio>
 #include <cstring>
 #include <functional>
+#include <ostream>
 #include <string>
 #include <vector>
 
@@ -51,26 +57,8 @@ inline void Fail(const char* file, int line, const std::string& text) {
   std::fflush(stdout);
 }
 
-// Runs all cases, or those whose name contains argv[1].
-inline int Main(int argc, char** argv) {
-  int number = 0;
-  int failed = 0;
-  std::printf("TAP version 14\n");
-  for (const Case& c : Cases()) {
-    if (argc > 1 && std::strstr(c.name, argv[1]) == nullptr) continue;
-    Failures() = 0;
-    SkipReason().clear();
-    c.run();
-    ++number;
-    const bool ok = Failures() == 0;
-    if (!ok) ++failed;
-    std::printf("%s %d - %s%s%s\n", ok ? "ok" : "not ok", number, c.name,
-                SkipReason().empty() ? "" : " # SKIP ", SkipReason().c_str());
-    std::fflush(stdout);
-  }
-  std::printf("1..%d\n", number);
-  return failed == 0 ? 0 : 1;
-}
+// Runs all cases, or those whose name contains argv[1]. It fails if there is none.
+int Main(int argc, char** argv);
 
 }  // namespace falcon::test
 
@@ -79,16 +67,13 @@ inline int Main(int argc, char** argv) {
   static const ::falcon::test::Registrar registrar_##name(#name, name); \
   static void name()
 
-#define CHECK(expression)                                                     \
-  do {                                                                        \
-    if (!(expression)) ::falcon::test::Fail(__FILE__, __LINE__, #expression); \
-  } while (0)
+// doctest cannot take `a && b` or `a || b` apart: make two checks, or add parentheses.
+#define CHECK(...) DOCTEST_CHECK(__VA_ARGS__)
 
 // Ends the running case at once.
-#define REQUIRE(expression)                                  \
-  do {                                                       \
-    if (!(expression)) {                                     \
-      ::falcon::test::Fail(__FILE__, __LINE__, #expression); \
-      return;                                                \
-    }                                                        \
+#define REQUIRE(...)                                           \
+  do {                                                         \
+    const int failures_before = ::falcon::test::Failures();    \
+    DOCTEST_CHECK(__VA_ARGS__);                                \
+    if (::falcon::test::Failures() != failures_before) return; \
   } while (0)

@@ -19,7 +19,9 @@ TEST(one_entry_is_timed_at_a_time) {
   CHECK(EntriesUntilSample(timer) == 17);
   timer.Start(17, 0);
   CHECK(EntriesUntilSample(timer) == 1000);
-  CHECK(!timer.IsCommittedBy(16) && timer.IsCommittedBy(17) && timer.IsCommittedBy(18));
+  CHECK(!timer.IsCommittedBy(16));
+  CHECK(timer.IsCommittedBy(17));
+  CHECK(timer.IsCommittedBy(18));
   timer.Stop(1);
   CHECK(!timer.IsCommittedBy(18));
   CHECK(EntriesUntilSample(timer) == 17);
@@ -32,7 +34,11 @@ TEST(buckets_are_powers_of_two_microseconds) {
     timer.Stop(kSecond + took);
   }
   const auto& [counts, sum] = timer.times();
-  CHECK(counts[0] == 1 && counts[1] == 1 && counts[2] == 0 && counts[3] == 1 && counts.back() == 1);
+  CHECK(counts[0] == 1);
+  CHECK(counts[1] == 1);
+  CHECK(counts[2] == 0);
+  CHECK(counts[3] == 1);
+  CHECK(counts.back() == 1);
   CHECK(sum == 60 * kSecond + 5999);
 }
 

@@ -24,8 +24,10 @@ TEST(whoever_comes_first) {
   comparison.Own(At(100), kSlot);
   CHECK(!comparison.HasSaid(1, kSince, Place(100)));
   comparison.Theirs(1, kSince, At(100));
-  CHECK(comparison.HasSaid(1, kSince, Place(100)) && comparison.HasSaid(1, kSince, Place(40)));
-  CHECK(!comparison.HasSaid(1, kSince, Place(101)) && !comparison.HasSaid(2, kSince, Place(100)));
+  CHECK(comparison.HasSaid(1, kSince, Place(100)));
+  CHECK(comparison.HasSaid(1, kSince, Place(40)));
+  CHECK(!comparison.HasSaid(1, kSince, Place(101)));
+  CHECK(!comparison.HasSaid(2, kSince, Place(100)));
   comparison.Theirs(1, kSince, At(200));
   CHECK(!comparison.HasSaid(1, kSince, Place(200)));
   comparison.Own(At(200), kSlot);
@@ -49,7 +51,8 @@ TEST(many_connections_do_not_get_in_each_others_way) {
       missed += comparison.HasSaid(1, kSince, {slot, 80, slot + 1, place}) ? 0 : 1;
     }
   }
-  CHECK(said == 5 * kFlows && missed == 0);
+  CHECK(said == 5 * kFlows);
+  CHECK(missed == 0);
 }
 
 TEST(what_differs_is_told_until_it_is_another_guest) {
@@ -59,14 +62,16 @@ TEST(what_differs_is_told_until_it_is_another_guest) {
   ++other.hash;
   comparison.Theirs(1, kSince, other);
   CHECK(!comparison.HasSaid(1, kSince, Place(100)));
-  CHECK(comparison.Differs(1, kSince) && comparison.differing() == 2);
-  CHECK(!comparison.Differs(1, kSince + 1) && !comparison.Differs(2, kSince));
+  CHECK(comparison.Differs(1, kSince));
+  CHECK(comparison.differing() == 2);
+  CHECK(!comparison.Differs(1, kSince + 1));
+  CHECK(!comparison.Differs(2, kSince));
   // A copy speaks, and what the guest before it said counts no more, whenever it comes.
   comparison.Theirs(1, kSince + 1, At(120));
   CHECK(comparison.differing() == 0);
   comparison.Theirs(1, kSince, At(100));
-  CHECK(!comparison.HasSaid(1, kSince, Place(100)) &&
-        !comparison.HasSaid(1, kSince + 1, Place(100)));
+  CHECK(!comparison.HasSaid(1, kSince, Place(100)));
+  CHECK(!comparison.HasSaid(1, kSince + 1, Place(100)));
   comparison.Own(At(120), kSlot);
   CHECK(comparison.HasSaid(1, kSince + 1, Place(120)));
 }
@@ -83,12 +88,15 @@ TEST(frames_of_no_connection_count_once_each) {
   const auto heard = [](uint64_t content) { return OutputMark{0, content, 0}; };
   comparison.Theirs(1, kSince, heard(55));
   const OutputPlace first = comparison.OwnFrame(55), second = comparison.OwnFrame(55);
-  CHECK(comparison.HasSaid(1, kSince, first) && !comparison.HasSaid(1, kSince, second));
+  CHECK(comparison.HasSaid(1, kSince, first));
+  CHECK(!comparison.HasSaid(1, kSince, second));
   comparison.Theirs(1, kSince, heard(55));
-  CHECK(comparison.HasSaid(1, kSince, second) && !comparison.HasSaid(2, kSince, first));
+  CHECK(comparison.HasSaid(1, kSince, second));
+  CHECK(!comparison.HasSaid(2, kSince, first));
   const OutputPlace unlike = comparison.OwnFrame(0);
   for (int i = 0; i < 5000; ++i) static_cast<void>(comparison.OwnFrame(100 + i));
-  CHECK(!comparison.HasSaid(1, kSince, unlike) && !comparison.HasSaid(1, kSince, first));
+  CHECK(!comparison.HasSaid(1, kSince, unlike));
+  CHECK(!comparison.HasSaid(1, kSince, first));
 }
 
 TEST(frames_that_a_copy_has_count_no_more) {
@@ -112,7 +120,8 @@ TEST(what_differs_again_is_expected_to) {
   habits.Differed(kind, now);
   CHECK(!habits.WillDiffer(kind, now));
   habits.Differed(kind, now += falcon::kSecond);
-  CHECK(habits.WillDiffer(kind, now) && !habits.WillDiffer(kind, now + falcon::kSecond));
+  CHECK(habits.WillDiffer(kind, now));
+  CHECK(!habits.WillDiffer(kind, now + falcon::kSecond));
   habits.Differed(kind, now += 2 * falcon::kSecond);
   CHECK(habits.WillDiffer(kind, now + falcon::kSecond));
   CHECK(!habits.WillDiffer(falcon::Habits::KindOf(kFlow + 1, 100'000, 80), now));
@@ -152,7 +161,8 @@ TEST(one_difference_is_reported_once) {
   CHECK(differ(1, kSince, 100) == kFlow);
   CHECK(differ(2, kSince, 100) == 0);
   CHECK(differ(1, kSince, 200) == 0);
-  CHECK(comparison.Differs(1, kSince) && comparison.Differs(2, kSince));
+  CHECK(comparison.Differs(1, kSince));
+  CHECK(comparison.Differs(2, kSince));
   CHECK(differ(1, kSince + 1, 300) == kFlow);
 }
 

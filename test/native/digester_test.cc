@@ -104,7 +104,8 @@ TEST(the_key_goes_in) {
     seen.insert(PageHasher(key).Page(page.data()));
     seen_blocks.insert(PageHasher(key).Blocks(page.data())[7]);
   }
-  CHECK(seen.size() == key.size() && seen_blocks.size() == key.size());
+  CHECK(seen.size() == key.size());
+  CHECK(seen_blocks.size() == key.size());
   CHECK(falcon::MakeDigestKey() != falcon::MakeDigestKey());
 }
 
@@ -115,8 +116,8 @@ TEST(a_flipped_bit_changes_the_digest_of_its_block_only) {
   CHECK(falcon::DifferingBlocks(before, before) == 0);
   for (size_t bit = 0; bit < kPageBytes * 8; bit += 5) {
     page[bit / 8] ^= static_cast<std::byte>(1 << bit % 8);
-    CHECK(falcon::DifferingBlocks(hasher.Blocks(page.data()), before) ==
-          uint64_t{1} << bit / 8 / falcon::kBlockBytes);
+    CHECK((falcon::DifferingBlocks(hasher.Blocks(page.data()), before) ==
+           uint64_t{1} << bit / 8 / falcon::kBlockBytes));
     page[bit / 8] ^= static_cast<std::byte>(1 << bit % 8);
   }
   Bytes zero(kPageBytes);
@@ -143,7 +144,8 @@ TEST(a_digest_is_what_it_was) {
   std::printf("# %s\n", text.c_str());
   CHECK(text == "f5b1ff618ca03bb8cf54d43d63015486");
   const falcon::BlockDigests blocks = hasher.Blocks(page.data());
-  CHECK(blocks.front() == 0x233ff5166d90aacf && blocks.back() == 0xbbd0be5d26d77c02);
+  CHECK(blocks.front() == 0x233ff5166d90aacf);
+  CHECK(blocks.back() == 0xbbd0be5d26d77c02);
 }
 
 TEST(the_workers_do_what_a_plain_loop_does) {
@@ -163,7 +165,8 @@ TEST(the_workers_do_what_a_plain_loop_does) {
     if (round % 2 == 0) job.resident = &resident;
     digester->Start(std::move(job));
     CHECK(Await(digester.get()));
-    CHECK(!digester->running() && digester->progress() == set.Count());
+    CHECK(!digester->running());
+    CHECK(digester->progress() == set.Count());
     size_t rank = 0;
     for (size_t page = set.Next(0); page < pages; page = set.Next(page + 1), ++rank) {
       const bool hole = round % 2 == 0 && !resident.Test(page);
@@ -247,9 +250,12 @@ TEST(arrays_that_do_not_fit_are_refused) {
                                               std::span(digests).first(theirs), &differing)
                            .code());
   };
-  CHECK(compare(99, 100, 100) == "PAGE_SET" && compare(101, 100, 100) == "PAGE_SET");
-  CHECK(compare(100, 99, 100) == "PAGE_SET" && compare(100, 99, 99) == "PAGE_SET");
-  CHECK(compare(100, 100, 100) == "OK" && differing.Empty());
+  CHECK(compare(99, 100, 100) == "PAGE_SET");
+  CHECK(compare(101, 100, 100) == "PAGE_SET");
+  CHECK(compare(100, 99, 100) == "PAGE_SET");
+  CHECK(compare(100, 99, 99) == "PAGE_SET");
+  CHECK(compare(100, 100, 100) == "OK");
+  CHECK(differing.Empty());
 }
 
 TEST(nothing_to_do_is_done_at_once) {
@@ -260,7 +266,8 @@ TEST(nothing_to_do_is_done_at_once) {
     digester->Start(Job(memory, PageSet(pages), {}, &digests));
     CHECK(Await(digester.get()));
   }
-  CHECK(!digester->Finished() && !AwaitEvent(*digester, 0));
+  CHECK(!digester->Finished());
+  CHECK(!AwaitEvent(*digester, 0));
   digester->Cancel();
   CHECK(digester->TryCancel());
 }
@@ -325,7 +332,9 @@ TEST(without_threads_a_job_is_done_when_it_is_started) {
   const auto digester = Make(0);
   CHECK(digester->threads() == 0);
   digester->Start(Job(memory, set, {}, &inline_digests));
-  CHECK(digester->running() && digester->Finished() && !digester->running());
+  CHECK(digester->running());
+  CHECK(digester->Finished());
+  CHECK(!digester->running());
   digester->Start(Job(memory, PageSet(3000), {}, &digests));
   CHECK(digester->Finished());
   digester->Start(Job(memory, set, {}, &digests));
@@ -339,7 +348,8 @@ TEST(without_threads_a_job_is_done_when_it_is_started) {
 
 TEST(the_workers_are_named_and_ordinary) {
   const auto digester = Make(falcon::DigesterOptions::kAuto);
-  CHECK(digester->threads() >= 1 && digester->threads() <= 2);
+  CHECK(digester->threads() >= 1);
+  CHECK(digester->threads() <= 2);
   usleep(50000);
   size_t found = 0;
   DIR* tasks = opendir("/proc/self/task");
@@ -356,7 +366,8 @@ TEST(the_workers_are_named_and_ordinary) {
   closedir(tasks);
   CHECK(found == digester->threads());
   std::unique_ptr<Digester> none;
-  CHECK(!Digester::Make({-2}, &none).ok() && !Digester::Make({17}, &none).ok());
+  CHECK(!Digester::Make({-2}, &none).ok());
+  CHECK(!Digester::Make({17}, &none).ok());
 }
 
 }  // namespace

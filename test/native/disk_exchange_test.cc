@@ -37,7 +37,8 @@ struct Pair {
       for (size_t disk = 0; disk < disk_pages.size(); ++disk) {
         const std::string path = Path(side, disk);
         const int fd = open(path.c_str(), O_RDWR | O_CREAT, 0600);
-        CHECK(fd >= 0 && ftruncate(fd, static_cast<off_t>(disk_pages[disk] * kPageBytes)) == 0);
+        CHECK(fd >= 0);
+        CHECK(ftruncate(fd, static_cast<off_t>(disk_pages[disk] * kPageBytes)) == 0);
         close(fd);
         CHECK(DiskImage::Open(path, &(side[0] == 's' ? sources : targets)[disk]).ok());
         used.push_back(path);
@@ -58,7 +59,8 @@ struct Pair {
                          &grants[member])
                 .ok());
     }
-    CHECK(fabrics[0]->Attach(1, 1, grants[1]).ok() && fabrics[1]->Attach(0, 1, grants[0]).ok());
+    CHECK(fabrics[0]->Attach(1, 1, grants[1]).ok());
+    CHECK(fabrics[1]->Attach(0, 1, grants[0]).ok());
     for (falcon::PeerId member : {0, 1}) {
       const auto peer = static_cast<falcon::PeerId>(1 - member);
       writers[member] = std::make_unique<falcon::InboxWriter>(fabrics[member].get(), peer, 1);
@@ -91,7 +93,8 @@ struct Pair {
   [[nodiscard]] bool Equal() const {
     for (size_t disk = 0; disk < disk_pages.size(); ++disk) {
       std::vector<std::byte> ours(disk_pages[disk] * kPageBytes), theirs(ours.size());
-      CHECK(sources[disk].Read(0, ours).ok() && targets[disk].Read(0, theirs).ok());
+      CHECK(sources[disk].Read(0, ours).ok());
+      CHECK(targets[disk].Read(0, theirs).ok());
       if (ours != theirs) return false;
     }
     return true;
@@ -179,7 +182,8 @@ TEST(what_differs_goes_over_and_nothing_else) {
   REQUIRE(pair.Open(false).ok());
   REQUIRE(pair.Sweep().ok());
   CHECK(pair.Equal());
-  CHECK(pair.Figures().pages == 7 && pair.Figures().equal == 3);
+  CHECK(pair.Figures().pages == 7);
+  CHECK(pair.Figures().equal == 3);
 }
 
 TEST(a_disk_that_is_kept_changes_when_all_is_there) {
@@ -191,13 +195,15 @@ TEST(a_disk_that_is_kept_changes_when_all_is_there) {
   REQUIRE(pair.Open(true).ok());
   REQUIRE(pair.Sweep().ok());
   std::vector<std::byte> page(kPageBytes);
-  CHECK(pair.targets[0].Read(70, page).ok() && page[0] == std::byte{10});
+  CHECK(pair.targets[0].Read(70, page).ok());
+  CHECK(page[0] == std::byte{10});
   // The source's guest goes on meanwhile.
   for (PageSet& changed : pair.changed) changed = PageSet(changed.pages());
   pair.Write(pair.sources, 0, 10, 77);
   pair.Write(pair.sources, 1, 3, 78);
   REQUIRE(pair.Sweep().ok());
-  CHECK(pair.Figures().pages == 2 && pair.Figures().sent == 2);
+  CHECK(pair.Figures().pages == 2);
+  CHECK(pair.Figures().sent == 2);
   CHECK(!pair.Equal());
   pair.Apply();
   CHECK(pair.Equal());
@@ -210,10 +216,13 @@ TEST(holes_on_both_sides_are_not_compared) {
     pair.Write(pair.targets, 0, 20 * kWindowPages, 2);
     pair.target_changed[0] = PageSet(40 * kWindowPages);
     pair.changed[0].SetAll();
-    REQUIRE(pair.Open(keep).ok() && pair.Sweep().ok());
-    CHECK(pair.Figures().pages == 2 * kWindowPages && pair.Figures().sent == 2);
+    REQUIRE(pair.Open(keep).ok());
+    REQUIRE(pair.Sweep().ok());
+    CHECK(pair.Figures().pages == 2 * kWindowPages);
+    CHECK(pair.Figures().sent == 2);
     // What has been staged is no data of the target's image yet, and must be zeroed too.
-    REQUIRE(pair.sources[0].Zero({0, 40 * kWindowPages}).ok() && pair.Sweep().ok());
+    REQUIRE(pair.sources[0].Zero({0, 40 * kWindowPages}).ok());
+    REQUIRE(pair.Sweep().ok());
     pair.Apply();
     CHECK(pair.Equal());
   }
@@ -281,13 +290,18 @@ TEST(damage_is_found) {
   damage(pair.targets, 1, 33);  // where both had nothing
   damage(pair.sources, 0, 2 * kWindowPages + 1);
   REQUIRE(pair.Sweep(falcon::RoundPages::kDisks).ok());
-  CHECK(pair.Figures().sent == 0 && pair.Figures().equal == 39);
+  CHECK(pair.Figures().sent == 0);
+  CHECK(pair.Figures().equal == 39);
   // The source's guest has written meanwhile: that is no damage.
   pair.Write(pair.sources, 0, 2 * kWindowPages + 1, 5);
   REQUIRE(pair.Sweep().ok());
   const auto numbers = pair.source->differing();
-  CHECK(pair.source->compared() && numbers[0] == 2 && numbers[1] == 0 && numbers[2] == 100);
-  CHECK(numbers[3] == (uint64_t{1} << DiskSource::kDiskShift) + 33 && numbers[4] == 0);
+  CHECK(pair.source->compared());
+  CHECK(numbers[0] == 2);
+  CHECK(numbers[1] == 0);
+  CHECK(numbers[2] == 100);
+  CHECK(numbers[3] == (uint64_t{1} << DiskSource::kDiskShift) + 33);
+  CHECK(numbers[4] == 0);
   pair.Apply();
   CHECK(!pair.Equal());
 }
@@ -301,7 +315,8 @@ TEST(a_comparison_goes_on_where_it_has_ended) {
     CHECK(pair.targets[0].Write(page, std::vector<std::byte>(kPageBytes, std::byte{9})).ok());
   CHECK(pair.targets[1].Write(5, std::vector<std::byte>(kPageBytes, std::byte{9})).ok());
   REQUIRE(pair.Sweep(falcon::RoundPages::kDisks, 1).ok());
-  CHECK(pair.source->differing()[0] == 2 && pair.source->differing()[2] == 2 * kWindowPages + 1);
+  CHECK(pair.source->differing()[0] == 2);
+  CHECK(pair.source->differing()[2] == 2 * kWindowPages + 1);
   REQUIRE(pair.Sweep(falcon::RoundPages::kDisks, 4).ok());
   CHECK(pair.source->differing()[0] == 1);
 }

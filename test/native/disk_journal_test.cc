@@ -121,7 +121,8 @@ TEST(a_range_is_durable_in_the_record_before_it_is_zeroed) {
   const DiskBatch batch{{255}, std::vector(kPageBytes, std::byte{9}), {{250, 10}}};
   for (const bool cut : {true, false}) {
     Host host;
-    REQUIRE(host.Open().ok() && host.journal.Commit(GoldenBatch()).ok());
+    REQUIRE(host.Open().ok());
+    REQUIRE(host.journal.Commit(GoldenBatch()).ok());
     failing_call = cut ? calls.size() + kRecordCalls : 0;
     CHECK(host.journal.Commit(batch).ok() != cut);
     std::string images = ImagesAfter();
@@ -147,7 +148,10 @@ TEST(epochs_of_one_batch_take_effect_in_their_order) {
   while (!disks.closed()) REQUIRE(disks.Poll(true, true, 1).ok());
   const std::string images = host.images();
   const auto at = [&](size_t page) { return images[page * kPageBytes]; };
-  CHECK(at(9) == 1 && at(10) == 0 && at(11) == 2 && at(12) == 1);
+  CHECK(at(9) == 1);
+  CHECK(at(10) == 0);
+  CHECK(at(11) == 2);
+  CHECK(at(12) == 1);
 }
 
 TEST(a_failure_at_any_step_leaves_a_batch_boundary_or_the_record) {

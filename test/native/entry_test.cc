@@ -92,10 +92,13 @@ TEST(WhatIsWrittenIsReadBack) {
     const Bytes entry = Write(golden, previous);
     CHECK(EntryIsWhole(entry));
     const EntryHeader header = ReadEntryHeader(entry);
-    CHECK(header.view == golden.view && header.op == golden.op &&
-          header.commit_op == golden.commit_op);
-    CHECK(header.kind == golden.kind && header.previous == previous);
-    CHECK(header.payload_length == golden.payload_bytes && entry.size() % 8 == 0);
+    CHECK(header.view == golden.view);
+    CHECK(header.op == golden.op);
+    CHECK(header.commit_op == golden.commit_op);
+    CHECK(header.kind == golden.kind);
+    CHECK(header.previous == previous);
+    CHECK(header.payload_length == golden.payload_bytes);
+    CHECK(entry.size() % 8 == 0);
     const Bytes payload = Payload(golden.payload_bytes);
     CHECK(std::ranges::equal(std::span(entry).subspan(kEntryHeaderBytes, payload.size()), payload));
     for (size_t at = kEntryHeaderBytes + payload.size(); at < entry.size(); ++at)
@@ -133,7 +136,8 @@ TEST(RightChecksumIsNotEnough) {
   CHECK(!EntryIsWhole(with(0, 1, 1)));
   CHECK(!EntryIsWhole(with(1, 0, 1)));
   CHECK(!EntryIsWhole(with(1, 1, 0)));
-  CHECK(EntryIsWhole(with(1, 1, 10)) && !EntryIsWhole(with(1, 1, 11)));
+  CHECK(EntryIsWhole(with(1, 1, 10)));
+  CHECK(!EntryIsWhole(with(1, 1, 11)));
 }
 
 Bytes Chain(size_t entries, Op from, uint32_t* last) {
@@ -153,8 +157,10 @@ TEST(EntriesBackToBackAreKnownByTheLast) {
   uint32_t last = before;
   Bytes chain = Chain(4, 5, &last);  // in the same places
   REQUIRE(chain.size() == older.size());
-  CHECK(EntriesAreWhole(older, before) && EntriesAreWhole(chain, last));
-  CHECK(!EntriesAreWhole(chain, before) && !EntriesAreWhole({}, 0));
+  CHECK(EntriesAreWhole(older, before));
+  CHECK(EntriesAreWhole(chain, last));
+  CHECK(!EntriesAreWhole(chain, before));
+  CHECK(!EntriesAreWhole({}, 0));
   for (size_t bit = 0; bit < chain.size() * 8; ++bit) {  // padding included
     chain[bit / 8] ^= static_cast<std::byte>(1u << (bit % 8));
     CHECK(!EntriesAreWhole(chain, last));

@@ -64,8 +64,11 @@ TEST(ranges_lie_on_the_disks_and_ascend) {
     return Parses(&bytes, &parsed) && parsed.zeroed.size() == ranges.size();
   };
   CHECK(parses({{64, 100}, {164, 924}}));
-  CHECK(!parses({{63, 2}}) && !parses({{64, 1025}}) && !parses({{64, 0}}));
-  CHECK(!parses({{64, SIZE_MAX}}) && !parses({{100, 10}, {109, 1}}));
+  CHECK(!parses({{63, 2}}));
+  CHECK(!parses({{64, 1025}}));
+  CHECK(!parses({{64, 0}}));
+  CHECK(!parses({{64, SIZE_MAX}}));
+  CHECK(!parses({{100, 10}, {109, 1}}));
 }
 
 TEST(the_history_has_all_of_a_range) {
@@ -106,9 +109,12 @@ TEST(an_epoch_that_is_cut_or_reaches_outside_the_guest_is_refused) {
     ParsedEpoch parsed;
     return Parses(&bytes, &parsed);
   };
-  CHECK(parses(kShape.pages - 1, 0) && parses(FALCON_CHECKPOINT_DEVICE_PAGE, 0));
-  CHECK(!parses(kShape.pages, 0) && !parses(FALCON_CHECKPOINT_DEVICE_PAGE | 1, 0));
-  CHECK(!parses(0, 1) && !parses(0, kPageBytes + 1));
+  CHECK(parses(kShape.pages - 1, 0));
+  CHECK(parses(FALCON_CHECKPOINT_DEVICE_PAGE, 0));
+  CHECK(!parses(kShape.pages, 0));
+  CHECK(!parses(FALCON_CHECKPOINT_DEVICE_PAGE | 1, 0));
+  CHECK(!parses(0, 1));
+  CHECK(!parses(0, kPageBytes + 1));
 }
 
 TEST(changes_are_known_since_each_epoch_of_the_lineage) {
@@ -129,8 +135,10 @@ TEST(changes_are_known_since_each_epoch_of_the_lineage) {
   history.Begin(kShape);
   history.Written(21, 8);
   history.Complete(HeaderOf(200, 8));
-  CHECK(changed(5) == 4 && changed(7) == 2);
-  CHECK(!history.ChangedSince(4).has_value() && !history.ChangedSince(9).has_value());
+  CHECK(changed(5) == 4);
+  CHECK(changed(7) == 2);
+  CHECK(!history.ChangedSince(4).has_value());
+  CHECK(!history.ChangedSince(9).has_value());
   history.Forget();
   CHECK(!history.ChangedSince(7).has_value());
 }

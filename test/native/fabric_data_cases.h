@@ -15,7 +15,8 @@ inline void WritesAndReadsReachTheRightRegion(FabricBed& bed) {
   CHECK(bed.at(1).region(0).size() == kRegion0Bytes);
   CHECK(bed.at(1).region(1).size() == kRegion1Bytes);
   CHECK(bed.at(1).region(2).empty());
-  CHECK(IsZero(bed.at(1).region(0)) && IsZero(bed.at(1).region(1)));
+  CHECK(IsZero(bed.at(1).region(0)));
+  CHECK(IsZero(bed.at(1).region(1)));
   CHECK(reinterpret_cast<uintptr_t>(bed.at(1).region(0).data()) % 8 == 0);
   const Bytes data = Pattern(1, 333);
   const Bytes other = Pattern(2, 77);
@@ -24,7 +25,8 @@ inline void WritesAndReadsReachTheRightRegion(FabricBed& bed) {
   bed.Drive();
   CHECK(Holds(bed.at(1), 0, 101, data));
   CHECK(Holds(bed.at(1), 1, 16, other));
-  CHECK(IsZero(bed.at(1).region(0).first(101)) && IsZero(bed.at(1).region(0).subspan(101 + 333)));
+  CHECK(IsZero(bed.at(1).region(0).first(101)));
+  CHECK(IsZero(bed.at(1).region(0).subspan(101 + 333)));
   CHECK(IsZero(bed.at(0).region(0)));
   Bytes back(333);
   CHECK(bed.at(0).Read(1, {0, 101}, back).ok());
@@ -216,9 +218,12 @@ inline void PeersDoNotDisturbEachOther(FabricBed& bed) {
     CHECK(Holds(bed.at(2), 0, round * 3000, sources[3]));
     CHECK(Holds(bed.at(1), 1, round * 3000, sources[4]));
   }
-  CHECK(bed.at(0).Posted(1) == 8 && bed.at(0).Posted(2) == 8 && bed.at(2).Posted(1) == 8);
+  CHECK(bed.at(0).Posted(1) == 8);
+  CHECK(bed.at(0).Posted(2) == 8);
+  CHECK(bed.at(2).Posted(1) == 8);
   bed.at(0).Disconnect(1);
-  CHECK(bed.at(0).State(1) == PeerState::kDown && bed.at(0).State(2) == PeerState::kUp);
+  CHECK(bed.at(0).State(1) == PeerState::kDown);
+  CHECK(bed.at(0).State(2) == PeerState::kUp);
   CHECK(WriteOne(bed.at(0), 2, {0, 0}, sources[5]).ok());
   bed.Drive();
   CHECK(Holds(bed.at(2), 0, 0, sources[5]));
@@ -227,7 +232,8 @@ inline void PeersDoNotDisturbEachOther(FabricBed& bed) {
 inline void OperationsAreCounted(FabricBed& bed) {
   bed.StartAll(2);
   Fabric& fabric = bed.at(0);
-  CHECK(fabric.Posted(1) == 0 && fabric.Completed(1) == 0);
+  CHECK(fabric.Posted(1) == 0);
+  CHECK(fabric.Completed(1) == 0);
   const Bytes data = Pattern(20, 40);
   Bytes back(40);
   for (uint64_t i = 1; i <= 50; ++i) {
@@ -240,12 +246,14 @@ inline void OperationsAreCounted(FabricBed& bed) {
   bed.Drive();
   fabric.Poll();
   CHECK(fabric.Completed(1) == 100);
-  CHECK(fabric.counters().writes == 50 && fabric.counters().reads == 50);
+  CHECK(fabric.counters().writes == 50);
+  CHECK(fabric.counters().reads == 50);
   CHECK(fabric.counters().written_bytes == 50 * 40);
   CHECK(back == data);
   CHECK(fabric.Poll() == 0);
   CHECK(bed.Connect(0, 1).ok());  // both counts belong to the connection, the totals do not
-  CHECK(fabric.Posted(1) == 0 && fabric.Completed(1) == 0);
+  CHECK(fabric.Posted(1) == 0);
+  CHECK(fabric.Completed(1) == 0);
   CHECK(fabric.counters().writes == 50);
 }
 

@@ -32,7 +32,8 @@ class LentMemory {
       path_ = bed.LendingDirectory() + "/ram-" + std::to_string(++number);
       fd = open(path_.c_str(), O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     }
-    CHECK(fd >= 0 && ftruncate(fd, static_cast<off_t>(bytes)) == 0);
+    CHECK(fd >= 0);
+    CHECK(ftruncate(fd, static_cast<off_t>(bytes)) == 0);
     void* at = mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     CHECK(at != MAP_FAILED);
     base_ = static_cast<std::byte*>(at);
@@ -80,7 +81,7 @@ inline bool WritesUntilBroken(FabricBed& bed, Span data) {
   while (MonotonicNow() < give_up) {
     const Status status = WriteOne(bed.at(0), 1, {kLent, 0}, data);
     if (Is(status, "FABRIC_DOWN")) return bed.at(0).State(1) == PeerState::kBroken;
-    CHECK(status.ok() || Is(status, "FABRIC_BUSY"));
+    CHECK((status.ok() || Is(status, "FABRIC_BUSY")));
     bed.Drive();
   }
   return false;
@@ -99,7 +100,8 @@ inline void ExposedMemoryIsWrittenAndRead(FabricBed& bed) {
   const Span cut[] = {Span(first).first(1001), Span(first).subspan(1001)};
   CHECK(bed.at(0).Write(1, {kLent, 8192}, cut).ok());
   bed.Drive();
-  CHECK(memory.Holds(0, first) && memory.Holds(8192, first));
+  CHECK(memory.Holds(0, first));
+  CHECK(memory.Holds(8192, first));
   CHECK(memory.Holds(kLentBytes - last.size(), last));
   CHECK(IsZero(memory.bytes().subspan(4096, 4096)));
   Bytes back(5000);
@@ -107,10 +109,12 @@ inline void ExposedMemoryIsWrittenAndRead(FabricBed& bed) {
   bed.Drive();
   CHECK(std::equal(back.begin(), back.end(), last.end() - 5000));
   // The other regions, and the other direction, are what they were.
-  CHECK(WriteOne(bed.at(0), 1, {0, 64}, first).ok() && WriteOne(bed.at(1), 0, {1, 8}, first).ok());
+  CHECK(WriteOne(bed.at(0), 1, {0, 64}, first).ok());
+  CHECK(WriteOne(bed.at(1), 0, {1, 8}, first).ok());
   CHECK(Is(WriteOne(bed.at(1), 0, {kLent, 0}, first), "FABRIC_BOUNDS"));
   bed.Drive();
-  CHECK(Holds(bed.at(1), 0, 64, first) && Holds(bed.at(0), 1, 8, first));
+  CHECK(Holds(bed.at(1), 0, 64, first));
+  CHECK(Holds(bed.at(0), 1, 8, first));
   bed.at(0).Detach(1, kLent);
   bed.at(0).Detach(1, kLent);
   CHECK(Is(WriteOne(bed.at(0), 1, {kLent, 0}, last), "FABRIC_BOUNDS"));
@@ -118,7 +122,8 @@ inline void ExposedMemoryIsWrittenAndRead(FabricBed& bed) {
   bed.at(1).Conceal(kLent);
   bed.Drive();
   CHECK(memory.Holds(0, first));
-  CHECK(bed.at(0).State(1) == PeerState::kUp && bed.at(1).State(0) == PeerState::kUp);
+  CHECK(bed.at(0).State(1) == PeerState::kUp);
+  CHECK(bed.at(1).State(0) == PeerState::kUp);
 }
 
 inline void ExposedMemoryHasBounds(FabricBed& bed) {
@@ -148,8 +153,10 @@ inline void ExposuresAreChecked(FabricBed& bed) {
   const auto refused = [&](RegionId region, const ExposedMemory& lent) {
     return Is(owner.Expose(region, 0, lent, &grant), "FABRIC_REGION");
   };
-  CHECK(refused(0, memory.exposed()) && refused(1, memory.exposed()));
-  CHECK(refused(kMaxRegions, memory.exposed()) && refused(255, memory.exposed()));
+  CHECK(refused(0, memory.exposed()));
+  CHECK(refused(1, memory.exposed()));
+  CHECK(refused(kMaxRegions, memory.exposed()));
+  CHECK(refused(255, memory.exposed()));
   CHECK(refused(kLent, {{}, memory.exposed().path}));
   CHECK(Is(owner.Expose(kLent, 5, memory.exposed(), &grant), "FABRIC_DOWN"));
   CHECK(grant == "untouched");
@@ -189,8 +196,10 @@ inline void BadGrantsAreRefused(FabricBed& bed) {
     return Is(bed.at(0).Attach(1, kLent, grant), "FABRIC_GRANT");
   };
   for (size_t length = 0; length < good.size(); ++length) CHECK(refused(good.substr(0, length)));
-  CHECK(refused(good + "x") && refused(good + good));
-  CHECK(refused(std::string(kMaxGrantBytes + 1, 'a')) && refused(std::string(1 << 20, '\0')));
+  CHECK(refused(good + "x"));
+  CHECK(refused(good + good));
+  CHECK(refused(std::string(kMaxGrantBytes + 1, 'a')));
+  CHECK(refused(std::string(1 << 20, '\0')));
   for (size_t bit = 0; bit < good.size() * 8; ++bit) {
     std::string flipped = good;
     flipped[bit / 8] = static_cast<char>(flipped[bit / 8] ^ (1 << (bit % 8)));
@@ -220,10 +229,13 @@ inline void ConcealedMemoryIsLeftAlone(FabricBed& bed) {
   bed.Drive();
   bed.at(1).Conceal(kLent);
   CHECK(WritesUntilBroken(bed, late));
-  CHECK(memory.Holds(0, data) && IsZero(memory.bytes().subspan(data.size())));
-  CHECK(WriteOne(bed.at(2), 1, {0, 0}, data).ok() && WriteOne(bed.at(0), 2, {0, 0}, data).ok());
+  CHECK(memory.Holds(0, data));
+  CHECK(IsZero(memory.bytes().subspan(data.size())));
+  CHECK(WriteOne(bed.at(2), 1, {0, 0}, data).ok());
+  CHECK(WriteOne(bed.at(0), 2, {0, 0}, data).ok());
   bed.Drive();
-  CHECK(Holds(bed.at(1), 0, 0, data) && Holds(bed.at(2), 0, 0, data));
+  CHECK(Holds(bed.at(1), 0, 0, data));
+  CHECK(Holds(bed.at(2), 0, 0, data));
   CHECK(bed.Connect(0, 1).ok());
   bed.Drive();
   CHECK(Is(WriteOne(bed.at(0), 1, {kLent, 0}, late), "FABRIC_BOUNDS"));
@@ -257,7 +269,8 @@ inline void WhatIsOnItsWayToConcealedMemoryIsDropped(FabricBed& bed) {
     bed.at(1).Conceal(kLent);
     CHECK(bed.Connect(0, 1).ok());
     bed.Drive();
-    CHECK(memory.Copy() == before && IsZero(next.bytes()));
+    CHECK(memory.Copy() == before);
+    CHECK(IsZero(next.bytes()));
   }
 }
 
@@ -272,11 +285,12 @@ inline void AnEarlierGrantOpensNothing(FabricBed& bed) {
   REQUIRE(bed.at(1).Expose(kLent, 0, second.exposed(), &grant).ok());
   CHECK(grant != old_grant);
   const Status attached = bed.at(0).Attach(1, kLent, old_grant);
-  CHECK(attached.ok() || Is(attached, "FABRIC_GRANT"));
+  CHECK((attached.ok() || Is(attached, "FABRIC_GRANT")));
   const Bytes data = Pattern(98, 512);
   if (attached.ok()) CHECK(WritesUntilBroken(bed, data));
   bed.Drive();
-  CHECK(IsZero(first.bytes()) && IsZero(second.bytes()));
+  CHECK(IsZero(first.bytes()));
+  CHECK(IsZero(second.bytes()));
   if (attached.ok()) {
     bed.at(1).Conceal(kLent);
     CHECK(bed.Connect(0, 1).ok());
@@ -287,7 +301,8 @@ inline void AnEarlierGrantOpensNothing(FabricBed& bed) {
   }
   CHECK(WriteOne(bed.at(0), 1, {kLent, 0}, data).ok());
   bed.Drive();
-  CHECK(IsZero(first.bytes()) && second.Holds(0, data));
+  CHECK(IsZero(first.bytes()));
+  CHECK(second.Holds(0, data));
   bed.at(1).Conceal(kLent);
 }
 
@@ -300,7 +315,7 @@ inline void TheEndOfAConnectionConceals(FabricBed& bed) {
     if (by_owner) {
       bed.at(1).Disconnect(0);
       const Status status = WriteOne(bed.at(0), 1, {kLent, 0}, data);
-      CHECK(status.ok() || Is(status, "FABRIC_DOWN"));
+      CHECK((status.ok() || Is(status, "FABRIC_DOWN")));
     } else {
       bed.at(0).Disconnect(1);
       CHECK(Is(WriteOne(bed.at(0), 1, {kLent, 0}, data), "FABRIC_DOWN"));
@@ -370,7 +385,8 @@ inline void ExposedMemoryKeepsTheOrder(FabricBed& bed) {
   bed.Drive();
   done = true;
   if (watcher.joinable()) watcher.join();
-  CHECK(wrong == 0 && looks > 0);
+  CHECK(wrong == 0);
+  CHECK(looks > 0);
   CHECK(LoadSharedWord(memory.bytes().data() + kRuns * kRunBytes) == rounds);
   bed.at(1).Conceal(kLent);
 }
@@ -401,13 +417,14 @@ inline void AMoverMovesPages(FabricBed& bed) {
       CHECK(mover.Step(96 << 10, &posted).ok());
       if (posted == 0) bed.Drive();
     }
-    CHECK(mover.Done() && mover.progress().completed == pages.Count());
+    CHECK(mover.Done());
+    CHECK(mover.progress().completed == pages.Count());
     bed.Drive();
     for (size_t page = 0; page < kPages; ++page) {
       const auto bytes = std::span(memory.bytes()).subspan(page * kPageBytes, kPageBytes);
-      CHECK(pages.Test(page) ? memory.Holds(page * kPageBytes,
-                                            Span(pattern).subspan(page * kPageBytes, kPageBytes))
-                             : IsZero(bytes));
+      CHECK((pages.Test(page) ? memory.Holds(page * kPageBytes,
+                                             Span(pattern).subspan(page * kPageBytes, kPageBytes))
+                              : IsZero(bytes)));
     }
     bed.at(0).RemoveSource(source.bytes());
     bed.at(0).Detach(1, kLent);

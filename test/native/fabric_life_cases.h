@@ -36,14 +36,15 @@ inline void AWriterMayDieInTheMiddle(FabricBed& bed) {
   // Writing to the dead does no harm, whatever it is answered; the living still talk.
   for (int i = 0; i < 50; ++i) {
     const Status status = WriteOne(bed.at(0), 1, {0, 0}, first);
-    CHECK(status.ok() || Is(status, "FABRIC_DOWN") || Is(status, "FABRIC_BUSY"));
+    CHECK((status.ok() || Is(status, "FABRIC_DOWN") || Is(status, "FABRIC_BUSY")));
     bed.at(0).Ring(1);
   }
   bed.Drive();
   CHECK(WriteOne(bed.at(2), 0, {1, 0}, second).ok());
   CHECK(WriteOne(bed.at(0), 2, {1, 0}, first).ok());
   bed.Drive();
-  CHECK(Holds(bed.at(0), 1, 0, second) && Holds(bed.at(2), 1, 0, first));
+  CHECK(Holds(bed.at(0), 1, 0, second));
+  CHECK(Holds(bed.at(2), 1, 0, first));
   bed.at(0).Disconnect(1);
   CHECK(bed.at(0).State(1) == PeerState::kDown);
 }
@@ -60,14 +61,14 @@ inline void LateWritesDoNotReachANewIncarnation(FabricBed& bed) {
   CHECK(bed.at(1).Descriptor() != old_descriptor);
   // Through the connection that still points at the old incarnation.
   const Status status = WriteOne(bed.at(0), 1, {0, 1024}, late);
-  CHECK(status.ok() || Is(status, "FABRIC_DOWN"));
+  CHECK((status.ok() || Is(status, "FABRIC_DOWN")));
   bed.Drive();
   bed.DeliverLate(0, 1);
   CHECK(IsZero(bed.at(1).region(0)));
   if (bed.knows_the_dead()) {
     // Refused at once, or as soon as the peer that is there now has said so.
     const Status stale = bed.at(0).Connect(1, 1000, old_descriptor);
-    CHECK(stale.ok() || Is(stale, "FABRIC_CONNECT"));
+    CHECK((stale.ok() || Is(stale, "FABRIC_CONNECT")));
     bed.Drive();
     CHECK(bed.at(0).State(1) == (stale.ok() ? PeerState::kBroken : PeerState::kDown));
     CHECK(Is(WriteOne(bed.at(0), 1, {0, 0}, fresh), "FABRIC_DOWN"));
@@ -77,7 +78,8 @@ inline void LateWritesDoNotReachANewIncarnation(FabricBed& bed) {
   CHECK(WriteOne(bed.at(0), 1, {0, 0}, fresh).ok());
   CHECK(WriteOne(bed.at(1), 0, {1, 0}, fresh).ok());
   bed.Drive();
-  CHECK(Holds(bed.at(1), 0, 0, fresh) && Holds(bed.at(0), 1, 0, fresh));
+  CHECK(Holds(bed.at(1), 0, 0, fresh));
+  CHECK(Holds(bed.at(0), 1, 0, fresh));
   CHECK(IsZero(bed.at(1).region(0).subspan(512)));
 }
 
@@ -157,8 +159,10 @@ inline void NothingLeaksOverManyConnections(FabricBed& bed) {
       default:
         bed.Close(1);
         bed.Start(1);
-        CHECK(bed.Connect(1, 0).ok() && bed.Connect(1, 2).ok());
-        CHECK(bed.Connect(0, 1).ok() && bed.Connect(2, 1).ok());
+        CHECK(bed.Connect(1, 0).ok());
+        CHECK(bed.Connect(1, 2).ok());
+        CHECK(bed.Connect(0, 1).ok());
+        CHECK(bed.Connect(2, 1).ok());
     }
     CHECK(WriteOne(bed.at(0), 1, {0, 0}, data).ok());
     bed.Drive();

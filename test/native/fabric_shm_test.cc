@@ -176,7 +176,8 @@ TEST(writers_in_other_processes_are_killed_in_the_middle) {
     const uint64_t enough = 1000 + 37 * static_cast<uint64_t>(round);
     while (Word(*fabric, 0, 16384 + kAfterAt) < enough ||
            Word(*fabric, 0, 32768 + kAfterAt) < enough) {
-      CHECK(BlockIsInOrder(*fabric, 1) && BlockIsInOrder(*fabric, 2));
+      CHECK(BlockIsInOrder(*fabric, 1));
+      CHECK(BlockIsInOrder(*fabric, 2));
       REQUIRE(falcon::MonotonicNow() < give_up);
     }
     for (auto& child : children) child->Kill();
@@ -225,9 +226,11 @@ TEST(a_writer_in_another_process_finishes_one_write_at_most) {
     Child child(
         [&](int from, int to) { return WriteLentBlocks(bed.LendingDirectory(), from, to); });
     REQUIRE(bed.at(0).Connect(1, 1, Hear(child.from())).ok());
-    REQUIRE(Tell(child.to(), bed.at(0).Descriptor()) && Hear(child.from()) == "connected");
+    REQUIRE(Tell(child.to(), bed.at(0).Descriptor()));
+    REQUIRE(Hear(child.from()) == "connected");
     std::string grant;
-    REQUIRE(bed.at(0).Expose(kLent, 1, memory.exposed(), &grant).ok() && Tell(child.to(), grant));
+    REQUIRE(bed.at(0).Expose(kLent, 1, memory.exposed(), &grant).ok());
+    REQUIRE(Tell(child.to(), grant));
     const falcon::Nanoseconds give_up = falcon::MonotonicNow() + kPatience;
     const auto word = [&memory](size_t at) {
       return falcon::LoadSharedWord(memory.bytes().data() + at);
@@ -246,7 +249,8 @@ TEST(a_writer_in_another_process_finishes_one_write_at_most) {
       kill(child.pid(), SIGCONT);
     }
     CHECK(child.Wait() == 0);
-    CHECK(word(kBlockBytes - 8) <= seen + 1 && word(0) == word(kBlockBytes - 8));
+    CHECK(word(kBlockBytes - 8) <= seen + 1);
+    CHECK(word(0) == word(kBlockBytes - 8));
     CHECK(IsZero(memory.bytes().subspan(kBlockBytes)));
   }
 }
@@ -267,19 +271,31 @@ TEST(only_private_files_of_the_directory_are_lent) {
   CHECK(truncate(outside.c_str(), falcon::test::conformance::kLentBytes) == 0);
   CHECK(symlink(outside.c_str(), (inside + "link").c_str()) == 0);
   CHECK(mkfifo((inside + "fifo").c_str(), 0600) == 0);
-  CHECK(refused("") && refused(outside) && refused(inside) && refused(inside + "missing"));
+  CHECK(refused(""));
+  CHECK(refused(outside));
+  CHECK(refused(inside));
+  CHECK(refused(inside + "missing"));
   CHECK(refused(inside + "../" + outside.substr(outside.rfind('/', outside.size() - 5) + 1)));
-  CHECK(refused(inside + "link") && refused(inside + "fifo") && refused(inside + "."));
-  CHECK(chmod(path.c_str(), 0644) == 0 && refused(path));
-  CHECK(chmod(path.c_str(), 0600) == 0 && truncate(path.c_str(), 4096) == 0 && refused(path));
+  CHECK(refused(inside + "link"));
+  CHECK(refused(inside + "fifo"));
+  CHECK(refused(inside + "."));
+  CHECK(chmod(path.c_str(), 0644) == 0);
+  CHECK(refused(path));
+  CHECK(chmod(path.c_str(), 0600) == 0);
+  CHECK(truncate(path.c_str(), 4096) == 0);
+  CHECK(refused(path));
   CHECK(truncate(path.c_str(), falcon::test::conformance::kLentBytes) == 0);
   // The writer looks for itself.
   REQUIRE(bed.at(1).Expose(kLent, 0, memory.exposed(), &grant).ok());
   const auto no_way_in = [&] { return Is(bed.at(0).Attach(1, kLent, grant), "FABRIC_GRANT"); };
-  CHECK(truncate(path.c_str(), 4096) == 0 && no_way_in());
-  CHECK(chmod(path.c_str(), 0666) == 0 && no_way_in());
-  CHECK(unlink(path.c_str()) == 0 && no_way_in());
-  CHECK(symlink(outside.c_str(), path.c_str()) == 0 && no_way_in());
+  CHECK(truncate(path.c_str(), 4096) == 0);
+  CHECK(no_way_in());
+  CHECK(chmod(path.c_str(), 0666) == 0);
+  CHECK(no_way_in());
+  CHECK(unlink(path.c_str()) == 0);
+  CHECK(no_way_in());
+  CHECK(symlink(outside.c_str(), path.c_str()) == 0);
+  CHECK(no_way_in());
   falcon::Grant made;
   REQUIRE(falcon::ParseGrant(grant, {"shm", 1, 0, kLent, 1}, &made).ok());
   for (const char* name : {"..", ".", "a/b", "/etc/passwd", "-", "", "a\nb"}) {
@@ -357,14 +373,16 @@ TEST(a_peer_that_dies_while_it_rings_silences_nobody_else) {
   const TestDirectory directory;
   const std::unique_ptr<Fabric> sleeper = MakeMember(directory.path(), 0);
   const std::unique_ptr<Fabric> other = MakeMember(directory.path(), 2);
-  REQUIRE(sleeper != nullptr && other != nullptr);
+  REQUIRE(sleeper != nullptr);
+  REQUIRE(other != nullptr);
   REQUIRE(other->Connect(0, 1, sleeper->Descriptor()).ok());
   sleeper->ArmWake();
   Child child([&](int from, int to) { return DieWhileRinging(directory, from, to); });
   REQUIRE(!Hear(child.from()).empty());
   REQUIRE(Tell(child.to(), sleeper->Descriptor()));
   CHECK(child.Wait() == -1);
-  CHECK(Word(*sleeper, 0, 0) == 1 && !WakeReadable(*sleeper));
+  CHECK(Word(*sleeper, 0, 0) == 1);
+  CHECK(!WakeReadable(*sleeper));
   const uint64_t word = 2;
   CHECK(WriteOne(*other, 0, {0, 8}, WordBytes(word)).ok());
   other->Ring(0);
@@ -417,7 +435,8 @@ TEST(a_member_has_one_owner) {
   REQUIRE(!descriptor.empty());
   std::unique_ptr<Fabric> fabric;
   CHECK(Is(MakeShmFabric({directory.path(), "member3", 3}, &fabric), "SHM_BUSY"));
-  CHECK(fabric == nullptr && directory.Files().size() == 4);
+  CHECK(fabric == nullptr);
+  CHECK(directory.Files().size() == 4);
   const std::unique_ptr<Fabric> reader = MakeMember(directory.path(), 0);
   REQUIRE(reader != nullptr);
   CHECK(reader->Connect(3, 1, descriptor).ok());
@@ -482,7 +501,9 @@ TEST(descriptors_lead_nowhere_else) {
   const std::unique_ptr<Fabric> fabric = MakeMember(directory.path(), 0);
   const std::unique_ptr<Fabric> peer = MakeMember(directory.path(), 1);
   const std::unique_ptr<Fabric> stranger = MakeMember(outside.path(), 1);
-  REQUIRE(fabric != nullptr && peer != nullptr && stranger != nullptr);
+  REQUIRE(fabric != nullptr);
+  REQUIRE(peer != nullptr);
+  REQUIRE(stranger != nullptr);
   const std::string good = peer->Descriptor();
   const auto refused = [&](const std::string& text) {
     return Is(fabric->Connect(1, 1, text), "FABRIC_CONNECT") &&
@@ -553,7 +574,8 @@ TEST(cost_of_a_small_write) {
   const TestDirectory directory;
   const std::unique_ptr<Fabric> a = MakeMember(directory.path(), 0);
   const std::unique_ptr<Fabric> b = MakeMember(directory.path(), 1);
-  REQUIRE(a != nullptr && b != nullptr);
+  REQUIRE(a != nullptr);
+  REQUIRE(b != nullptr);
   REQUIRE(a->Connect(1, 1, b->Descriptor()).ok());
   const Bytes data = Pattern(1, 128);
   for (const size_t bytes : {8u, 64u, 128u}) {

@@ -70,13 +70,15 @@ TEST(nothing_moves_by_itself) {
   const Bytes data = Pattern(1, 64);
   CHECK(!bed.network.DeliverNext(0, 1));
   CHECK(WriteOne(bed.at(0), 1, {0, 0}, data).ok());
-  for (int i = 0; i < 10; ++i) CHECK(bed.at(0).Poll() == 0 && bed.at(1).Poll() == 0);
+  for (int i = 0; i < 10; ++i) CHECK((bed.at(0).Poll() == 0 && bed.at(1).Poll() == 0));
   CHECK(IsZero(bed.at(1).region(0)));
-  CHECK(bed.network.Pending(0, 1) == 1 && bed.network.NextBytes(0, 1) == 64);
+  CHECK(bed.network.Pending(0, 1) == 1);
+  CHECK(bed.network.NextBytes(0, 1) == 64);
   CHECK(bed.network.DeliverNext(0, 1));
   CHECK(Holds(bed.at(1), 0, 0, data));
   CHECK(bed.at(0).Poll() == 1);
-  CHECK(bed.network.Pending(0, 1) == 0 && bed.network.NextBytes(0, 1) == 0);
+  CHECK(bed.network.Pending(0, 1) == 0);
+  CHECK(bed.network.NextBytes(0, 1) == 0);
 }
 
 TEST(a_write_tears_where_the_test_says) {
@@ -89,7 +91,8 @@ TEST(a_write_tears_where_the_test_says) {
     CHECK(bed.network.DeliverPart(0, 1, cut, Tear::kBytes) == cut);
     CHECK(Holds(bed.at(1), 0, 3, Span(data).first(cut)));
     CHECK(IsZero(bed.at(1).region(0).subspan(3 + cut)));
-    CHECK(bed.at(0).Completed(1) == 0 && bed.network.NextBytes(0, 1) == data.size() - cut);
+    CHECK(bed.at(0).Completed(1) == 0);
+    CHECK(bed.network.NextBytes(0, 1) == data.size() - cut);
     CHECK(bed.network.DeliverNext(0, 1));
     CHECK(Holds(bed.at(1), 0, 3, data));
     CHECK(bed.at(0).Completed(1) == 1);
@@ -109,12 +112,14 @@ TEST(regions_overtake_each_other_but_completions_do_not) {
   CHECK(WriteOne(bed.at(0), 1, {1, 32}, c).ok());
   CHECK(bed.network.PendingOfRegion(0, 1, 1) == 2);
   CHECK(bed.network.DeliverNextOfRegion(0, 1, 1));
-  CHECK(Holds(bed.at(1), 1, 0, b) && IsZero(bed.at(1).region(0)));
+  CHECK(Holds(bed.at(1), 1, 0, b));
+  CHECK(IsZero(bed.at(1).region(0)));
   CHECK(IsZero(bed.at(1).region(1).subspan(32)));
   CHECK(bed.at(0).Completed(1) == 0);
   CHECK(bed.network.Pending(0, 1) == 2);
   CHECK(bed.network.DeliverNext(0, 1));
-  CHECK(Holds(bed.at(1), 0, 0, a) && bed.at(0).Completed(1) == 2);
+  CHECK(Holds(bed.at(1), 0, 0, a));
+  CHECK(bed.at(0).Completed(1) == 2);
   CHECK(!bed.network.DeliverNextOfRegion(0, 1, 0));
   CHECK(bed.network.DeliverNextOfRegion(0, 1, 1));
   CHECK(bed.at(0).Completed(1) == 3);
@@ -140,13 +145,16 @@ TEST(a_cut_is_one_way_and_keeps_what_was_posted) {
   bed.StartAll(2);
   const Bytes data = Pattern(8, 32);
   bed.network.Cut(0, 1, true);
-  CHECK(bed.network.IsCut(0, 1) && !bed.network.IsCut(1, 0));
+  CHECK(bed.network.IsCut(0, 1));
+  CHECK(!bed.network.IsCut(1, 0));
   CHECK(WriteOne(bed.at(0), 1, {0, 0}, data).ok());
   CHECK(WriteOne(bed.at(1), 0, {0, 0}, data).ok());
-  CHECK(!bed.network.DeliverNext(0, 1) && bed.network.DeliverPart(0, 1, 8) == 0);
+  CHECK(!bed.network.DeliverNext(0, 1));
+  CHECK(bed.network.DeliverPart(0, 1, 8) == 0);
   CHECK(!bed.network.DeliverNextOfRegion(0, 1, 0));
   CHECK(bed.network.DeliverEverything() == 1);
-  CHECK(Holds(bed.at(0), 0, 0, data) && IsZero(bed.at(1).region(0)));
+  CHECK(Holds(bed.at(0), 0, 0, data));
+  CHECK(IsZero(bed.at(1).region(0)));
   CHECK(bed.at(0).State(1) == PeerState::kUp);
   bed.network.Cut(0, 1, false);
   CHECK(bed.network.DeliverNext(0, 1));
@@ -159,14 +167,16 @@ TEST(a_lossy_wire_and_a_broken_connection_differ_in_what_the_sender_knows) {
   const Bytes data = Pattern(9, 32);
   CHECK(WriteOne(bed.at(0), 1, {0, 0}, data).ok());
   bed.network.DropAll(0, 1);
-  CHECK(bed.network.Pending(0, 1) == 0 && !bed.network.DeliverNext(0, 1));
+  CHECK(bed.network.Pending(0, 1) == 0);
+  CHECK(!bed.network.DeliverNext(0, 1));
   CHECK(bed.at(0).State(1) == PeerState::kUp);
   size_t posted = 1;
   while (WriteOne(bed.at(0), 1, {0, 0}, data).ok()) ++posted;
   CHECK(posted == bed.network.options().queue_bound);
   CHECK(Is(WriteOne(bed.at(0), 1, {0, 0}, data), "FABRIC_BUSY"));
   bed.Drive();
-  CHECK(IsZero(bed.at(1).region(0)) && bed.at(0).Completed(1) == 0);
+  CHECK(IsZero(bed.at(1).region(0)));
+  CHECK(bed.at(0).Completed(1) == 0);
   bed.network.Break(0, 1);
   CHECK(bed.at(0).State(1) == PeerState::kBroken);
   CHECK(Is(WriteOne(bed.at(0), 1, {0, 0}, data), "FABRIC_DOWN"));
@@ -188,7 +198,8 @@ TEST(late_writes_of_a_replaced_connection_land_in_the_same_memory) {
   CHECK(bed.network.DeliverPart(0, 1, 8) == 8);
   CHECK(bed.network.KeepStale(0, 1) == 1);
   CHECK(bed.Connect(0, 1).ok());
-  CHECK(bed.network.Pending(0, 1) == 0 && bed.network.StalePending(0, 1) == 1);
+  CHECK(bed.network.Pending(0, 1) == 0);
+  CHECK(bed.network.StalePending(0, 1) == 1);
   old_bytes.assign(32, std::byte{0});  // packets on the wire do not change any more
   CHECK(WriteOne(bed.at(0), 1, {0, 0}, fresh).ok());
   bed.Drive();
@@ -209,7 +220,8 @@ TEST(a_crash_takes_the_memory_and_what_was_not_sent) {
     CHECK(WriteOne(bed.at(1), 0, {0, 0}, data).ok());
     CHECK(WriteOne(bed.at(0), 1, {0, 0}, data).ok());
     bed.network.Crash(1, keep_wire);
-    CHECK(bed.network.Pending(1, 0) == 0 && bed.network.Pending(0, 1) == 0);
+    CHECK(bed.network.Pending(1, 0) == 0);
+    CHECK(bed.network.Pending(0, 1) == 0);
     CHECK(bed.network.StalePending(1, 0) == (keep_wire ? 1 : 0));
     CHECK(Is(WriteOne(bed.at(1), 0, {0, 0}, data), "FABRIC_DOWN"));
     CHECK(bed.at(1).State(0) == PeerState::kDown);
@@ -221,7 +233,8 @@ TEST(a_crash_takes_the_memory_and_what_was_not_sent) {
     CHECK(IsZero(bed.at(1).region(0)));
     CHECK(bed.network.DeliverStale(1, 0) == keep_wire);
     CHECK(keep_wire == Holds(bed.at(0), 0, 0, data));
-    CHECK(bed.Connect(0, 1).ok() && bed.Connect(1, 0).ok());
+    CHECK(bed.Connect(0, 1).ok());
+    CHECK(bed.Connect(1, 0).ok());
     CHECK(WriteOne(bed.at(0), 1, {0, 0}, data).ok());
     bed.Drive();
     CHECK(Holds(bed.at(1), 0, 0, data));

@@ -72,18 +72,21 @@ using falcon::test::tcp::WasClosed;
 TEST(a_connection_is_up_when_both_sides_know_its_number) {
   const auto a = MakeMember(0);
   const auto b = MakeMember(1);
-  REQUIRE(a != nullptr && b != nullptr);
+  REQUIRE(a != nullptr);
+  REQUIRE(b != nullptr);
   CHECK(a->Connect(1, 5, b->Descriptor()).ok());
   CHECK(a->State(1) == PeerState::kDown);
   const uint64_t word = 77;
   CHECK(WriteOne(*a, 1, {0, 8}, WordBytes(word)).ok());  // waits for the peer to know
   CHECK(!PollUntil(
       {a.get(), b.get()}, [&] { return a->State(1) != PeerState::kDown; }, 100 * kMillisecond));
-  CHECK(a->Completed(1) == 0 && Word(*b, 0, 8) == 0);
+  CHECK(a->Completed(1) == 0);
+  CHECK(Word(*b, 0, 8) == 0);
   CHECK(b->Connect(0, 5, a->Descriptor()).ok());
   CHECK(PollUntil({a.get(), b.get()}, [&] { return Word(*b, 0, 8) == 77; }));
   CHECK(PollUntil({a.get(), b.get()}, [&] { return b->State(0) == PeerState::kUp; }));
-  CHECK(a->State(1) == PeerState::kUp && a->Completed(1) == 1);
+  CHECK(a->State(1) == PeerState::kUp);
+  CHECK(a->Completed(1) == 1);
 }
 
 TEST(a_wrong_connection_number_is_refused) {
@@ -91,22 +94,27 @@ TEST(a_wrong_connection_number_is_refused) {
   options.greet_within = 200 * kMillisecond;
   const auto a = MakeMember(0, options);
   const auto b = MakeMember(1, options);
-  REQUIRE(a != nullptr && b != nullptr);
+  REQUIRE(a != nullptr);
+  REQUIRE(b != nullptr);
   const uint64_t word = 77;
-  CHECK(a->Connect(1, 5, b->Descriptor()).ok() && b->Connect(0, 6, a->Descriptor()).ok());
+  CHECK(a->Connect(1, 5, b->Descriptor()).ok());
+  CHECK(b->Connect(0, 6, a->Descriptor()).ok());
   CHECK(WriteOne(*a, 1, {0, 0}, WordBytes(word)).ok());
   CHECK(PollUntil({a.get(), b.get()}, [&] {
     return a->State(1) == PeerState::kBroken && b->State(0) == PeerState::kBroken;
   }));
   CHECK(Is(WriteOne(*a, 1, {0, 0}, WordBytes(word)), "FABRIC_DOWN"));
-  CHECK(IsZero(b->region(0)) && a->counters().errors > 0);
+  CHECK(IsZero(b->region(0)));
+  CHECK(a->counters().errors > 0);
   // One that was dropped is refused at once.
-  REQUIRE(ConnectBoth(*a, 0, *b, 1, 7) && ConnectBoth(*a, 0, *b, 1, 8));
+  REQUIRE(ConnectBoth(*a, 0, *b, 1, 7));
+  REQUIRE(ConnectBoth(*a, 0, *b, 1, 8));
   UniqueFd late = DialByHand(*b);
   Say(late.get(), HelloTo(*b, 0, 7));
   CHECK(PollUntil(
       {a.get(), b.get()}, [&] { return WasClosed(late.get()); }, 150 * kMillisecond));
-  CHECK(a->State(1) == PeerState::kUp && b->State(0) == PeerState::kUp);
+  CHECK(a->State(1) == PeerState::kUp);
+  CHECK(b->State(0) == PeerState::kUp);
   CHECK(IsZero(b->region(0)));
 }
 
@@ -115,7 +123,8 @@ TEST(a_peer_that_never_answers_is_broken_in_time) {
   options.greet_within = 200 * kMillisecond;
   const auto a = MakeMember(0, options);
   const auto b = MakeMember(1, options);  // which nobody polls
-  REQUIRE(a != nullptr && b != nullptr);
+  REQUIRE(a != nullptr);
+  REQUIRE(b != nullptr);
   const Nanoseconds start = MonotonicNow();
   CHECK(a->Connect(1, 1, b->Descriptor()).ok());
   CHECK(PollUntil({a.get()}, [&] { return a->State(1) == PeerState::kBroken; }));
@@ -134,7 +143,8 @@ TEST(addresses_are_checked) {
   options.advertise = "127.0.0.1";
   const auto a = MakeMember(0, options);
   const auto b = MakeMember(1);
-  REQUIRE(a != nullptr && b != nullptr);
+  REQUIRE(a != nullptr);
+  REQUIRE(b != nullptr);
   CHECK(ConnectBoth(*a, 0, *b, 1, 1));
   TcpMember member;
   CHECK(TcpMember::Parse(b->Descriptor(), &member).ok());
@@ -149,7 +159,9 @@ TEST(strangers_are_refused_and_bounded) {
   options.greet_within = 300 * kMillisecond;
   const auto a = MakeMember(0, options);
   const auto b = MakeMember(1, options);
-  REQUIRE(a != nullptr && b != nullptr && ConnectBoth(*a, 0, *b, 1, 3));
+  REQUIRE(a != nullptr);
+  REQUIRE(b != nullptr);
+  REQUIRE(ConnectBoth(*a, 0, *b, 1, 3));
   const size_t descriptors = OpenDescriptors();
   uint64_t word = 0;
   const auto still_works = [&] {
@@ -182,7 +194,8 @@ TEST(strangers_are_refused_and_bounded) {
   }
   CHECK(still_works());
   const auto c = MakeMember(2, options);
-  CHECK(c != nullptr && ConnectBoth(*c, 2, *b, 1, 9));  // a peer still finds room
+  CHECK(c != nullptr);
+  CHECK(ConnectBoth(*c, 2, *b, 1, 9));  // a peer still finds room
   CHECK(PollUntil(
       {b.get()},
       [&] {
@@ -191,7 +204,8 @@ TEST(strangers_are_refused_and_bounded) {
       },
       2 * kSecond));
   CHECK(still_works());
-  CHECK(a->State(1) == PeerState::kUp && b->State(0) == PeerState::kUp);
+  CHECK(a->State(1) == PeerState::kUp);
+  CHECK(b->State(0) == PeerState::kUp);
   CHECK(b->counters().errors >= 160);
 }
 
@@ -264,7 +278,8 @@ TEST(wrong_frames_break_the_connection_and_touch_nothing) {
     }
     peer.hand.Send(peer.Seal(frame, ~uint64_t{0}));
     CHECK(peer.Breaks());
-    CHECK(IsZero(peer.fabric->region(0)) && IsZero(peer.fabric->region(1)));
+    CHECK(IsZero(peer.fabric->region(0)));
+    CHECK(IsZero(peer.fabric->region(1)));
   }
 }
 
@@ -273,7 +288,8 @@ TEST(wrong_frames_break_the_connection_and_touch_nothing) {
 TEST(who_heard_a_greeting_cannot_say_it_again) {
   const auto silent = MakeMember(0);
   const auto fabric = MakeMember(1);
-  REQUIRE(silent != nullptr && fabric != nullptr);
+  REQUIRE(silent != nullptr);
+  REQUIRE(fabric != nullptr);
   CHECK(fabric->Connect(0, 4, silent->Descriptor()).ok());
   Hand member;
   REQUIRE(member.Begin(*fabric, 0, 4));
@@ -313,7 +329,8 @@ TEST(records_that_are_changed_repeated_or_left_out_break_the_connection) {
       // A length that is too large is waited for: the next record shows the fraud.
       peer.hand.Send(one);
       for (int i = 0; i < 2000; ++i) peer.hand.Send(two);
-      CHECK(peer.Breaks() && Word(*peer.fabric, 0, 0) == 0);
+      CHECK(peer.Breaks());
+      CHECK(Word(*peer.fabric, 0, 0) == 0);
       continue;
     }
     if (at == wire_bytes) {
@@ -323,7 +340,8 @@ TEST(records_that_are_changed_repeated_or_left_out_break_the_connection) {
       peer.hand.Send(two);
       if (at > wire_bytes + 1) peer.hand.Send(one);
     }
-    CHECK(peer.Breaks() && Word(*peer.fabric, 0, 0) == (at == wire_bytes ? 1 : 0));
+    CHECK(peer.Breaks());
+    CHECK(Word(*peer.fabric, 0, 0) == (at == wire_bytes ? 1 : 0));
   }
 }
 
@@ -334,7 +352,8 @@ TEST(what_is_encrypted_cannot_be_read_on_the_way) {
     options.encrypt = encrypts;
     const auto silent = MakeMember(0, options);
     const auto fabric = MakeMember(1, options);
-    REQUIRE(silent != nullptr && fabric != nullptr);
+    REQUIRE(silent != nullptr);
+    REQUIRE(fabric != nullptr);
     TcpMember member;
     CHECK(TcpMember::Parse(fabric->Descriptor(), &member).ok());
     Hand hand;
@@ -354,7 +373,9 @@ TEST(what_is_encrypted_cannot_be_read_on_the_way) {
 TEST(many_reads_and_writes_at_once) {
   const auto a = MakeMember(0);
   const auto b = MakeMember(1);
-  REQUIRE(a != nullptr && b != nullptr && ConnectBoth(*a, 0, *b, 1, 1));
+  REQUIRE(a != nullptr);
+  REQUIRE(b != nullptr);
+  REQUIRE(ConnectBoth(*a, 0, *b, 1, 1));
   std::vector<uint64_t> written(kQueue / 2);
   std::vector<uint64_t> read(kQueue / 2);
   for (size_t i = 0; i < written.size(); ++i) {
@@ -364,7 +385,8 @@ TEST(many_reads_and_writes_at_once) {
   }
   CHECK(PollUntil({a.get(), b.get()}, [&] { return a->Completed(1) == a->Posted(1); }));
   for (size_t i = 0; i < read.size(); ++i) {
-    CHECK(read[i] >= written[i] && (i == 0 || read[i] >= read[i - 1]));
+    CHECK(read[i] >= written[i]);
+    CHECK((i == 0 || read[i] >= read[i - 1]));
   }
   const Bytes whole = Pattern(9, falcon::test::kRegion0Bytes);
   std::copy(whole.begin(), whole.end(), b->region(0).begin());
@@ -380,7 +402,9 @@ TEST(a_slow_peer_makes_the_queue_full_and_loses_nothing) {
   options.socket_buffer_bytes = 64 << 10;
   const auto a = MakeMember(0, options);
   const auto b = MakeMember(1, options);
-  REQUIRE(a != nullptr && b != nullptr && ConnectBoth(*a, 0, *b, 1, 1));
+  REQUIRE(a != nullptr);
+  REQUIRE(b != nullptr);
+  REQUIRE(ConnectBoth(*a, 0, *b, 1, 1));
   constexpr size_t kSlots = 64;
   constexpr size_t kSlotBytes = 4096;
   constexpr uint64_t kWrites = 3000;
@@ -393,14 +417,15 @@ TEST(a_slow_peer_makes_the_queue_full_and_loses_nothing) {
     std::fill(source.begin(), source.end(), static_cast<std::byte>(next));
     std::memcpy(source.data(), &next, 8);
     const Status status = WriteOne(*a, 1, {0, next % kSlots * kSlotBytes}, source);
-    CHECK(status.ok() || Is(status, "FABRIC_BUSY"));
+    CHECK((status.ok() || Is(status, "FABRIC_BUSY")));
     if (status.ok()) {
       ++next;
       a->Ring(1);
       continue;
     }
     ++refused;
-    CHECK(a->Posted(1) == next && next - a->Completed(1) == kQueue);
+    CHECK(a->Posted(1) == next);
+    CHECK(next - a->Completed(1) == kQueue);
     for (int i = 0; i < 200; ++i) a->Poll();  // to no avail, if the peer does not
     if (a->Completed(1) + kQueue == next) b->Poll();
   }
@@ -414,14 +439,17 @@ TEST(a_slow_peer_makes_the_queue_full_and_loses_nothing) {
     const Bytes rest(kSlotBytes - 8, static_cast<std::byte>(i));
     CHECK(Holds(*b, 0, i % kSlots * kSlotBytes + 8, rest));
   }
-  CHECK(a->State(1) == PeerState::kUp && b->State(0) == PeerState::kUp);
+  CHECK(a->State(1) == PeerState::kUp);
+  CHECK(b->State(0) == PeerState::kUp);
   std::printf("# refused %zu times\n", refused);
 }
 
 TEST(a_sleeper_still_sends_what_it_posted) {
   const auto a = MakeMember(0);
   const auto b = MakeMember(1);
-  REQUIRE(a != nullptr && b != nullptr && ConnectBoth(*a, 0, *b, 1, 1));
+  REQUIRE(a != nullptr);
+  REQUIRE(b != nullptr);
+  REQUIRE(ConnectBoth(*a, 0, *b, 1, 1));
   const Bytes data = Pattern(3, 64);
   const Span pieces[] = {Span(data).first(8), Span(data).subspan(8, 8), Span(data).subspan(16, 8),
                          Span(data).subspan(24)};
@@ -505,7 +533,8 @@ TEST(the_death_of_an_idle_peer_wakes_a_sleeper) {
     while (true) fabric->Poll();
   });
   const auto fabric = MakeMember(0);
-  REQUIRE(fabric != nullptr && fabric->Connect(1, 1, Hear(child.from())).ok());
+  REQUIRE(fabric != nullptr);
+  REQUIRE(fabric->Connect(1, 1, Hear(child.from())).ok());
   REQUIRE(Tell(child.to(), fabric->Descriptor()));
   REQUIRE(PollUntil({fabric.get()}, [&] { return fabric->State(1) == PeerState::kUp; }));
   for (Nanoseconds until = MonotonicNow() + 50 * kMillisecond; MonotonicNow() < until;)
@@ -531,7 +560,8 @@ TEST(a_peer_that_stops_is_broken_in_time) {
   options.socket_buffer_bytes = 64 << 10;
   options.dead_after = 2 * kSecond;
   const auto fabric = MakeMember(0, options);
-  REQUIRE(fabric != nullptr && fabric->Connect(1, 1, Hear(child.from())).ok());
+  REQUIRE(fabric != nullptr);
+  REQUIRE(fabric->Connect(1, 1, Hear(child.from())).ok());
   REQUIRE(Tell(child.to(), fabric->Descriptor()));
   REQUIRE(PollUntil({fabric.get()}, [&] { return fabric->State(1) == PeerState::kUp; }));
   kill(child.pid(), SIGSTOP);
@@ -562,7 +592,9 @@ TEST(latency_beside_a_plain_stream) {
   {
     const auto a = MakeMember(0);
     const auto b = MakeMember(1);
-    REQUIRE(a != nullptr && b != nullptr && ConnectBoth(*a, 0, *b, 1, 1));
+    REQUIRE(a != nullptr);
+    REQUIRE(b != nullptr);
+    REQUIRE(ConnectBoth(*a, 0, *b, 1, 1));
     const auto play = [&](Fabric& own, PeerId peer, bool first) {
       std::array<uint64_t, 8> line{};
       for (uint64_t i = 1; i <= kRounds; ++i) {
@@ -630,7 +662,8 @@ TEST(latency_beside_a_plain_stream) {
 
 TEST(a_send_does_not_keep_its_sender_awake) {
   const auto sender = MakeMember(0), sleeper = MakeMember(1);
-  REQUIRE(sender != nullptr && sleeper != nullptr);
+  REQUIRE(sender != nullptr);
+  REQUIRE(sleeper != nullptr);
   REQUIRE(sender->Connect(1, 1, sleeper->Descriptor()).ok());
   REQUIRE(sleeper->Connect(0, 1, sender->Descriptor()).ok());
   REQUIRE(PollUntil({sender.get(), sleeper.get()}, [&] {
@@ -641,11 +674,13 @@ TEST(a_send_does_not_keep_its_sender_awake) {
   CHECK(WriteOne(*sender, 1, {0, 0}, WordBytes(word)).ok());
   sender->Ring(1);
   sender->ArmWake();
-  CHECK(sender->Poll() == 0 && sender->Completed(1) == 1);
+  CHECK(sender->Poll() == 0);
+  CHECK(sender->Completed(1) == 1);
   pollfd wait{sleeper->wake_fd(), POLLIN, 0};
   CHECK(poll(&wait, 1, 5000) == 1);
   sleeper->DisarmWake();
-  CHECK(sleeper->Poll() > 0 && Word(*sleeper, 0, 0) == word);
+  CHECK(sleeper->Poll() > 0);
+  CHECK(Word(*sleeper, 0, 0) == word);
   CHECK(sleeper->counters().wakes_received == 1);
 }
 

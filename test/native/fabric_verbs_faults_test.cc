@@ -112,12 +112,13 @@ void DeliversOrSaysSo(const char* what, Order order) {
         CHECK(Holds(bed.at(1), 0, i * kRecord, Pattern(lap * kRecords + i, kRecord)));
     }
   }
-  CHECK(delivered == 12 || order == Order::kLost);
+  CHECK((delivered == 12 || order == Order::kLost));
   std::printf("# %s: %.1f s, %d of %d laps delivered", what,
               static_cast<double>(MonotonicNow() - start) / 1e9, delivered, static_cast<int>(lap));
   for (const auto& [reason, times] : broken) std::printf("; %d times %s", times, reason.c_str());
   std::printf("\n");
-  CHECK(bed.at(0).State(2) == PeerState::kUp && bed.at(2).State(0) == PeerState::kUp);
+  CHECK(bed.at(0).State(2) == PeerState::kUp);
+  CHECK(bed.at(2).State(0) == PeerState::kUp);
   REQUIRE(bed.Connect(0, 1).ok());
   const bool healed = WriteRecords(bed, 999);
   if (!healed) std::printf("# then %s\n", bed.verbs(0).BrokenBecause(1).c_str());
@@ -145,7 +146,8 @@ TEST(a_cable_is_pulled) {
     CHECK(WriteOne(bed.at(0), 2, {0, 0}, data).ok());
     CHECK(bed.AwaitBroken(0, 1));
     std::printf("# %s\n", bed.verbs(0).BrokenBecause(1).c_str());
-    CHECK(bed.at(0).State(2) == PeerState::kUp && bed.at(2).State(0) == PeerState::kUp);
+    CHECK(bed.at(0).State(2) == PeerState::kUp);
+    CHECK(bed.at(2).State(0) == PeerState::kUp);
     CHECK(IsZero(bed.at(1).region(0)));
     bed.Drive();
     CHECK(Holds(bed.at(2), 0, 0, data));
@@ -158,7 +160,8 @@ TEST(a_cable_is_pulled) {
     bed.Drive();
     back = back && bed.at(0).State(1) == PeerState::kUp;
   }
-  CHECK(back && Holds(bed.at(1), 0, 0, data));
+  CHECK(back);
+  CHECK(Holds(bed.at(1), 0, 0, data));
   CHECK(WriteOne(bed.at(2), 1, {1, 0}, data).ok());
   bed.Drive();
   CHECK(Holds(bed.at(1), 1, 0, data));
@@ -221,7 +224,8 @@ TEST(a_killed_process_breaks_one_peer_and_leaves_nothing) {
     REQUIRE(ConnectTo(bed, child, 50 + round));
     const uint64_t last = Count(bed, 1, kSecond / 5);
     bed.Drive();
-    CHECK(bed.at(0).State(1) == PeerState::kUp && FirstWord(child) == std::to_string(last));
+    CHECK(bed.at(0).State(1) == PeerState::kUp);
+    CHECK(FirstWord(child) == std::to_string(last));
     static_cast<void>(Count(bed, last + 1, kSecond / 50));
     const Nanoseconds killed = MonotonicNow();
     child.Kill();
@@ -320,7 +324,7 @@ TEST(queues_are_never_over_posted) {
                                   ? bed.at(from).Read(to, {1, 0}, back)
                                   : WriteOne(bed.at(from), to, {0, 0}, i % 3 == 0 ? large : small);
         if (Is(status, "FABRIC_BUSY")) ++busy;
-        CHECK(status.ok() || Is(status, "FABRIC_BUSY"));
+        CHECK((status.ok() || Is(status, "FABRIC_BUSY")));
         bed.at(from).Ring(to);
       }
     }
@@ -334,12 +338,13 @@ TEST(queues_are_never_over_posted) {
     if (round % 3 == 0) bed.Drive();
     for (PeerId from = 0; from < 3; ++from) {
       for (PeerId to = 0; to < 3; ++to)
-        CHECK(from == to || bed.at(from).State(to) == PeerState::kUp);
+        CHECK((from == to || bed.at(from).State(to) == PeerState::kUp));
     }
   }
   bed.Drive();
   CHECK(busy > 1000);
-  CHECK(bed.at(0).counters().errors == 0 && bed.at(1).counters().errors == 0);
+  CHECK(bed.at(0).counters().errors == 0);
+  CHECK(bed.at(1).counters().errors == 0);
 }
 
 }  // namespace

@@ -180,14 +180,16 @@ TEST(a_connection_finds_a_moved_gid_without_any_event) {
   pair.bed.StartAll(2);
   const int before = pair.Maintain().gid_index;
   driver.hides_events = true;
-  CHECK(Shell("ip address delete 10.9.1.2/24 dev h2") && Shell(kAddAddress));
+  CHECK(Shell("ip address delete 10.9.1.2/24 dev h2"));
+  CHECK(Shell(kAddAddress));
   // The kernel updates the table in the background.
   bool moved = false;
   for (const Nanoseconds end = MonotonicNow() + kPatience; !moved && MonotonicNow() < end;) {
     moved = pair.bed.at(1).Prepare(0, pair.bed.at(0).Descriptor()).ok() &&
             pair.bed.Connect(0, 1).ok() && pair.bed.verbs(1).link().gid_index != before;
   }
-  CHECK(moved && pair.Delivers(1, 0));
+  CHECK(moved);
+  CHECK(pair.Delivers(1, 0));
   driver.hides_events = false;
 }
 
@@ -197,7 +199,8 @@ TEST(a_member_rejoins_after_ifdown_and_ifup) {
   pair.bed.StartAll(2);
   CHECK(Shell("ip address flush dev h2 && ip link set h2 down"));
   CHECK(pair.AwaitDown("port 1 of rxe2 is not active"));
-  CHECK(Shell("ip link set h2 up") && Shell(kAddAddress));
+  CHECK(Shell("ip link set h2 up"));
+  CHECK(Shell(kAddAddress));
   CHECK(pair.Recovers());
 }
 
@@ -214,14 +217,17 @@ TEST(a_removed_device_is_closed_and_used_again_when_it_returns) {
   auto removed = std::async(std::launch::async, Shell, kRemoveDevice);
   CHECK(pair.AwaitDown("no RDMA device is called rxe2"));
   CHECK(removed.get());
-  CHECK(fabric.State(0) == PeerState::kBroken && !pair.Delivers(1, 0));
+  CHECK(fabric.State(0) == PeerState::kBroken);
+  CHECK(!pair.Delivers(1, 0));
   fabric.ArmWake();
   fabric.DisarmWake();
   CHECK(Is(fabric.Prepare(0, pair.bed.at(0).Descriptor()), "FABRIC_CONNECT"));
-  CHECK(Shell(kAddDevice) && pair.AwaitDown(""));
+  CHECK(Shell(kAddDevice));
+  CHECK(pair.AwaitDown(""));
   CHECK(!pair.Delivers(0, 1));  // over the old connection
   CHECK(pair.Recovers());
-  CHECK(fabric.region(1).data() == region.data() && region[0] == std::byte{7});
+  CHECK(fabric.region(1).data() == region.data());
+  CHECK(region[0] == std::byte{7});
   const uint64_t staged = pair.bed.verbs(1).verbs_counters().staged;
   source.bytes()[0] = std::byte{9};
   CHECK(WriteOne(fabric, 0, {0, 0}, source.bytes()).ok());
@@ -245,7 +251,8 @@ TEST(a_device_that_appears_late_is_found_by_name_and_by_address) {
   CHECK(Shell(kAddDevice));
   CHECK(named.Recovers());
   CHECK(addressed.bed.at(1).Prepare(0, addressed.bed.at(0).Descriptor()).ok());
-  CHECK(addressed.Maintain().device == "rxe2" && addressed.Recovers());
+  CHECK(addressed.Maintain().device == "rxe2");
+  CHECK(addressed.Recovers());
 }
 
 TEST(packets_carry_the_traffic_class) {
@@ -262,7 +269,8 @@ TEST(packets_carry_the_traffic_class) {
   REQUIRE(bind(capture.get(), reinterpret_cast<sockaddr*>(&at), sizeof at) == 0);
   CHECK(pair.Delivers(1, 0));
   std::array<uint8_t, 2> ip_header{};
-  CHECK(read(capture.get(), ip_header.data(), ip_header.size()) == 2 && ip_header[1] == 106);
+  CHECK(read(capture.get(), ip_header.data(), ip_header.size()) == 2);
+  CHECK(ip_header[1] == 106);
 }
 
 TEST(the_partition_is_looked_up) {
@@ -280,16 +288,19 @@ TEST(a_fatal_event_revokes_access_and_memory_is_locked_again) {
   Pair pair;
   pair.bed.StartAll(2);
   ExposedMemory memory{page.bytes(), ""};
-  REQUIRE(pair.bed.at(1).LockMemory(&memory).ok() && pair.Expose(memory));
+  REQUIRE(pair.bed.at(1).LockMemory(&memory).ok());
+  REQUIRE(pair.Expose(memory));
   driver.reports_fatal = true;
   pair.Maintain();
   CHECK(pair.bed.at(1).State(0) == PeerState::kBroken);
   const Bytes data = Pattern(1, SharedPage::kBytes);
   CHECK(WriteOne(pair.bed.at(0), 1, {kExposed, 0}, data).ok());
-  CHECK(pair.bed.AwaitBroken(0, 1) && IsZero(page.bytes()));
+  CHECK(pair.bed.AwaitBroken(0, 1));
+  CHECK(IsZero(page.bytes()));
   CHECK(pair.Recovers());
   CHECK(!pair.Expose(memory));
-  REQUIRE(pair.bed.at(1).LockMemory(&memory).ok() && pair.Expose(memory));
+  REQUIRE(pair.bed.at(1).LockMemory(&memory).ok());
+  REQUIRE(pair.Expose(memory));
   CHECK(WriteOne(pair.bed.at(0), 1, {kExposed, 0}, data).ok());
   pair.bed.Drive();
   CHECK(std::ranges::equal(page.bytes(), data));
@@ -304,7 +315,8 @@ TEST(access_is_revoked_when_a_key_cannot_be_deregistered) {
   pair.bed.at(1).Conceal(kExposed);
   driver.refuses_deregister = false;
   CHECK(WriteOne(pair.bed.at(0), 1, {kExposed, 0}, Pattern(1, 64)).ok());
-  CHECK(pair.bed.AwaitBroken(0, 1) && IsZero(page.bytes()));
+  CHECK(pair.bed.AwaitBroken(0, 1));
+  CHECK(IsZero(page.bytes()));
   CHECK(pair.Recovers());
 }
 
@@ -317,7 +329,8 @@ TEST(access_is_revoked_when_a_queue_pair_cannot_be_stopped) {
     driver.refuses_destroy = refuses_destroy;
     pair.bed.at(1).Disconnect(0);
     driver.refuses_reset = driver.refuses_destroy = false;
-    CHECK(!pair.Delivers(0, 1) && IsZero(pair.bed.at(1).region(0)));
+    CHECK(!pair.Delivers(0, 1));
+    CHECK(IsZero(pair.bed.at(1).region(0)));
     CHECK(pair.Recovers());
   }
 }

@@ -45,7 +45,7 @@ TEST(sequence_numbers_belong_to_an_incarnation_and_a_direction) {
   for (uint64_t connection = 0; connection < 1000; ++connection) {
     for (const auto& [from, to] : {std::pair<PeerId, PeerId>{0, 1}, {1, 0}, {0, 2}, {7, 0}}) {
       CHECK(VerbsPsn(connection, from, to) == VerbsPsn(connection, from, to));
-      CHECK(VerbsPsn(connection, from, to) >> 24 == 0);
+      CHECK((VerbsPsn(connection, from, to) >> 24 == 0));
       seen.insert(VerbsPsn(connection, from, to));
     }
   }
@@ -74,7 +74,8 @@ TEST(ends_of_different_connections_do_not_talk) {
     CHECK(Is(WriteOne(bed.at(0), 1, {0, 0}, data), "FABRIC_DOWN"));
     late += ((VerbsPsn(ours, 0, 1) - VerbsPsn(ours + 1, 0, 1)) & 0x800000) != 0 ? 1 : 0;
   }
-  CHECK(late > 4 && late < 20);
+  CHECK(late > 4);
+  CHECK(late < 20);
   std::printf("# %d of 24 late; %s\n", late, bed.verbs(0).BrokenBecause(1).c_str());
   CHECK(bed.Connect(0, 1, 7).ok());
   CHECK(WriteOne(bed.at(0), 1, {0, 0}, data).ok());
@@ -102,11 +103,13 @@ TEST(a_queue_that_stands_still_breaks) {
   CHECK(bed.Connect(0, 1).ok());
   CHECK(WriteOne(bed.at(0), 1, {0, 0}, data).ok());
   bed.Drive();
-  CHECK(Holds(bed.at(1), 0, 0, data) && Holds(bed.at(2), 0, 0, data));
+  CHECK(Holds(bed.at(1), 0, 0, data));
+  CHECK(Holds(bed.at(2), 0, 0, data));
   const VerbsOptions usual;
   std::printf("# by default after %lld ms\n",
               static_cast<long long>(VerbsStallBound(usual) / 1'000'000));
-  CHECK(VerbsStallBound(usual) > falcon::kSecond && VerbsStallBound(usual) < 2 * falcon::kSecond);
+  CHECK(VerbsStallBound(usual) > falcon::kSecond);
+  CHECK(VerbsStallBound(usual) < 2 * falcon::kSecond);
 }
 
 // The old connection's packets are still being sent again when the other side is up anew.
@@ -126,7 +129,8 @@ TEST(a_stale_write_does_not_land_after_reconnection) {
     CHECK(bed.at(0).Connect(1, 1000 + round, descriptor).ok());
     CHECK(WriteOne(bed.at(0), 1, {1, 0}, fresh).ok());
     bed.Drive();
-    CHECK(Holds(bed.at(1), 1, 0, fresh) && IsZero(bed.at(1).region(0)));
+    CHECK(Holds(bed.at(1), 1, 0, fresh));
+    CHECK(IsZero(bed.at(1).region(0)));
     std::fill(bed.at(1).region(1).begin(), bed.at(1).region(1).end(), std::byte{0});
   }
 }
@@ -140,10 +144,12 @@ TEST(every_connection_has_a_new_queue_pair) {
   CHECK(bed.Connect(0, 1).ok());
   CHECK(bed.verbs(1).QueuePair(0) != before);
   bed.Settle(0, 1);
-  CHECK(WriteOne(bed.at(0), 1, {0, 64}, data).ok() && WriteOne(bed.at(1), 0, {0, 64}, data).ok());
+  CHECK(WriteOne(bed.at(0), 1, {0, 64}, data).ok());
+  CHECK(WriteOne(bed.at(1), 0, {0, 64}, data).ok());
   CHECK(WriteOne(bed.at(2), 1, {1, 64}, data).ok());
   bed.Drive();
-  CHECK(Holds(bed.at(1), 0, 64, data) && Holds(bed.at(0), 0, 64, data));
+  CHECK(Holds(bed.at(1), 0, 64, data));
+  CHECK(Holds(bed.at(0), 0, 64, data));
   CHECK(Holds(bed.at(1), 1, 64, data));
   CHECK(KernelObjects() == objects);
 }
@@ -155,7 +161,7 @@ TEST(a_queue_pair_killed_under_load_breaks_one_peer_and_comes_back) {
   for (int round = 0; round < 10; ++round) {
     for (int i = 0; i < 100 + 7 * round; ++i) {
       const Status status = WriteOne(bed.at(0), 1, {0, 0}, data);
-      CHECK(status.ok() || Is(status, "FABRIC_BUSY"));
+      CHECK((status.ok() || Is(status, "FABRIC_BUSY")));
       if (i % 3 == 0) bed.at(0).Poll();
     }
     const PeerId victim = round % 2 == 0 ? 0 : 1;
@@ -163,15 +169,19 @@ TEST(a_queue_pair_killed_under_load_breaks_one_peer_and_comes_back) {
     static_cast<void>(WriteOne(bed.at(0), 1, {0, 0}, data).ok());
     CHECK(bed.AwaitBroken(0, 1));
     CHECK(bed.at(0).Completed(1) <= bed.at(0).Posted(1));
-    CHECK(bed.at(0).State(2) == PeerState::kUp && bed.at(2).State(0) == PeerState::kUp);
+    CHECK(bed.at(0).State(2) == PeerState::kUp);
+    CHECK(bed.at(2).State(0) == PeerState::kUp);
     CHECK(WriteOne(bed.at(0), 2, {0, 0}, data).ok());
     CHECK(bed.Connect(0, 1).ok());
-    CHECK(bed.at(0).State(1) == PeerState::kUp && bed.at(0).Posted(1) == 0);
+    CHECK(bed.at(0).State(1) == PeerState::kUp);
+    CHECK(bed.at(0).Posted(1) == 0);
     CHECK(WriteOne(bed.at(0), 1, {1, 0}, data).ok());
     CHECK(WriteOne(bed.at(1), 0, {1, 0}, data).ok());
     bed.Drive();
-    CHECK(bed.at(0).State(1) == PeerState::kUp && bed.at(1).State(0) == PeerState::kUp);
-    CHECK(Holds(bed.at(1), 1, 0, data) && Holds(bed.at(2), 0, 0, data));
+    CHECK(bed.at(0).State(1) == PeerState::kUp);
+    CHECK(bed.at(1).State(0) == PeerState::kUp);
+    CHECK(Holds(bed.at(1), 1, 0, data));
+    CHECK(Holds(bed.at(2), 0, 0, data));
     std::fill(bed.at(1).region(1).begin(), bed.at(1).region(1).end(), std::byte{0});
   }
 }
@@ -295,7 +305,8 @@ TEST(registered_memory_is_sent_from_where_it_is) {
   bed.Drive();
   CHECK(Holds(bed.at(1), 0, 8, Span(pattern).subspan(12000, 4384)));
   CHECK(Holds(bed.at(1), 0, 8 + 4384, Span(pattern).first(5000)));
-  CHECK(Holds(bed.at(1), 0, 20000, other) && Holds(bed.at(1), 0, 21000, Span(pattern).first(3000)));
+  CHECK(Holds(bed.at(1), 0, 20000, other));
+  CHECK(Holds(bed.at(1), 0, 21000, Span(pattern).first(3000)));
   CHECK(Holds(bed.at(1), 0, 24000, Span(other).first(7)));
   CHECK(Holds(bed.at(1), 0, 24007, Span(other).first(9)));
 }
@@ -338,7 +349,8 @@ TEST(too_little_lockable_memory_is_explained) {
   }
   char text[1024] = {};
   int ended = 0;
-  CHECK(waitpid(child, &ended, 0) == child && ended == 0);
+  CHECK(waitpid(child, &ended, 0) == child);
+  CHECK(ended == 0);
   CHECK(read(up[0], text, sizeof text - 1) > 0);
   close(up[0]);
   close(up[1]);
@@ -364,7 +376,7 @@ TEST(devices_and_options_are_checked) {
   std::printf("# %s port %u, %s, GID %d %s, MTU %u, inline %u\n", link.device.c_str(), link.port,
               link.link_layer.c_str(), link.gid_index, link.gid.c_str(), link.mtu_bytes,
               link.inline_bytes);
-  CHECK(link.link_layer != "ethernet" || link.gid.find('.') != std::string::npos);
+  CHECK((link.link_layer != "ethernet" || link.gid.find('.') != std::string::npos));
 }
 
 // For cases that move much data and do not time a failure. On a busy host the emulated device

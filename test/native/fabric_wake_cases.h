@@ -195,7 +195,7 @@ inline void NoWakeIsLost(FabricBed& bed) {
   CHECK(sleepers.woken + sleepers.woken_early > races / 1000);
   CHECK(sleepers.never_slept > races / 1000);
   CHECK(sent <= races);
-  CHECK(sent > 0 || !bed.rings());
+  CHECK((sent > 0 || !bed.rings()));
   CHECK(received > 0);
 }
 
@@ -220,7 +220,8 @@ inline void NobodyIsRungWhoDoesNotSleep(FabricBed& bed) {
   CHECK(WriteOne(writer, 1, {0, 0}, WordBytes(word)).ok());
   writer.Ring(1);
   bed.Drive();
-  CHECK(!readable() && writer.counters().wakes_sent == 0);
+  CHECK(!readable());
+  CHECK(writer.counters().wakes_sent == 0);
   bed.Settle(0, 1);
   const uint64_t sent = writer.counters().wakes_sent;
   sleeper.ArmWake();
@@ -232,7 +233,8 @@ inline void NobodyIsRungWhoDoesNotSleep(FabricBed& bed) {
   writer.Ring(1);
   // A fabric that rings by itself is not driven here: driving would take what wakes it.
   if (bed.rings()) bed.Drive();
-  CHECK(becomes_readable() && writer.counters().wakes_sent == sent + one);
+  CHECK(becomes_readable());
+  CHECK(writer.counters().wakes_sent == sent + one);
   sleeper.DisarmWake();
   bed.Drive();
   CHECK(!readable());
@@ -242,7 +244,8 @@ inline void NobodyIsRungWhoDoesNotSleep(FabricBed& bed) {
   CHECK(WriteOne(writer, 1, {0, 0}, WordBytes(word)).ok());
   writer.Ring(1);
   bed.Drive();
-  CHECK(!readable() && writer.counters().wakes_sent == sent + one);
+  CHECK(!readable());
+  CHECK(writer.counters().wakes_sent == sent + one);
 }
 
 }  // namespace falcon::test::conformance

@@ -36,7 +36,8 @@ TEST(admit_looks_at_addresses_lengths_and_checksums) {
   CHECK(r.table->counters().malformed == 4);
   size_t length = 7;
   Bytes small(good.size() - 1);
-  CHECK(r.table->Admit(good, small, &length, r.now) == Admission::kNotForUs && length == 0);
+  CHECK(r.table->Admit(good, small, &length, r.now) == Admission::kNotForUs);
+  CHECK(length == 0);
 }
 
 TEST(admit_cleans_syns_and_drops_their_data) {
@@ -46,9 +47,12 @@ TEST(admit_cleans_syns_and_drops_their_data) {
   CHECK(r.Admit(r.Client(0, 0, kTcpSyn, "early data", 64000, options), &logged) ==
         Admission::kPropose);
   const Packet p = ParseFrame(logged);
-  CHECK(p.kind == PacketKind::kTcp && TcpChecksumsAreRight(logged, p) && p.PayloadBytes() == 0);
+  CHECK(p.kind == PacketKind::kTcp);
+  CHECK(TcpChecksumsAreRight(logged, p));
+  CHECK(p.PayloadBytes() == 0);
   Bytes again;
-  CHECK(r.Admit(logged, &again) == Admission::kPropose && again == logged);
+  CHECK(r.Admit(logged, &again) == Admission::kPropose);
+  CHECK(again == logged);
   Replica pool(2);  // a backup's pool must hold the same bytes
   Bytes pooled;
   pool.Admit(r.Client(0, 0, kTcpSyn, "early data", 64000, options), &pooled);
@@ -80,7 +84,8 @@ TEST(a_primary_that_took_over_takes_the_clients_word) {
   r.table->SetRole(FlowRole::kPrimary);
   r.table->TakeOver(r.now);
   REQUIRE(r.sink.wire.size() == 1);  // the half-open flow's SYN-ACK
-  CHECK(Last(r.sink.wire).flags == (kTcpSyn | kTcpAck) && Last(r.sink.wire).seq == 7000);
+  CHECK(Last(r.sink.wire).flags == (kTcpSyn | kTcpAck));
+  CHECK(Last(r.sink.wire).seq == 7000);
   CHECK(r.Admit(r.Client(1, 501, kTcpAck)) == Admission::kPropose);
   r.Deliver(r.Client(1, 501, kTcpAck));
   CHECK(Last(r.sink.guest).ack == 7001);
@@ -108,14 +113,18 @@ TEST(a_syn_on_a_live_flow_is_challenged_and_the_answering_reset_frees_the_ports)
   CHECK(r.Admit(syn) == Admission::kHold);
   REQUIRE(r.sink.wire.size() == 1);
   const Packet challenge = Last(r.sink.wire);
-  CHECK(challenge.flags == kTcpAck && challenge.seq == 7001 && challenge.ack == kClientIss + 1);
+  CHECK(challenge.flags == kTcpAck);
+  CHECK(challenge.seq == 7001);
+  CHECK(challenge.ack == kClientIss + 1);
   const Bytes reset = r.Client(1, 0, kTcpRst);
   CHECK(r.Admit(reset) == Admission::kPropose);
   r.Deliver(reset);
-  CHECK(Last(r.sink.guest).flags == kTcpRst && r.table->counters().flows_closed == 1);
+  CHECK(Last(r.sink.guest).flags == kTcpRst);
+  CHECK(r.table->counters().flows_closed == 1);
   CHECK(r.Admit(syn) == Admission::kPropose);
   r.Deliver(syn);
-  CHECK(r.sink.guest.back() == syn && r.table->counters().flows_opened == 2);
+  CHECK(r.sink.guest.back() == syn);
+  CHECK(r.table->counters().flows_opened == 2);
 }
 
 TEST(a_backup_keeps_no_syn_that_would_end_a_live_flow) {
@@ -151,16 +160,20 @@ TEST(malformed_option_lists_of_syns_are_cleaned_and_stay_syns) {
       Bytes logged, again, pooled;
       REQUIRE(r.Admit(syn, &logged) == Admission::kPropose);
       const Packet p = ParseFrame(logged);
-      CHECK(p.kind == PacketKind::kTcp && p.flags == kTcpSyn && TcpChecksumsAreRight(logged, p));
+      CHECK(p.kind == PacketKind::kTcp);
+      CHECK(p.flags == kTcpSyn);
+      CHECK(TcpChecksumsAreRight(logged, p));
       CHECK(logged.size() == syn.size());
       for (size_t at = p.OptionsAt(); at < p.payload_at;) {
         const uint8_t kind = Load8(logged, at);
-        CHECK(kind == 1 || kind == 2 || kind == 3 || kind == 4);
+        CHECK((kind == 1 || kind == 2 || kind == 3 || kind == 4));
         at += kind == 1 ? 1 : Load8(logged, at + 1);
         CHECK(at <= p.payload_at);
       }
-      CHECK(r.Admit(logged, &again) == Admission::kPropose && again == logged);
-      CHECK(backup.Admit(syn, &pooled) == Admission::kPropose && pooled == logged);
+      CHECK(r.Admit(logged, &again) == Admission::kPropose);
+      CHECK(again == logged);
+      CHECK(backup.Admit(syn, &pooled) == Admission::kPropose);
+      CHECK(pooled == logged);
     }
   }
 }
@@ -183,7 +196,7 @@ TEST(damaged_segments_are_refused_and_never_made_right) {
           // What is not TCP (any more) is nobody's here: the same bytes, or none. IPv6 has no
           // header checksum, so a few of its fields may change under a right TCP checksum.
           const Packet p = ParseFrame(bent);
-          CHECK(p.kind != PacketKind::kTcp || TcpChecksumsAreRight(bent, p));
+          CHECK((p.kind != PacketKind::kTcp || TcpChecksumsAreRight(bent, p)));
           if (p.kind != PacketKind::kTcp) CHECK(out == bent);
         }
       }

@@ -70,7 +70,8 @@ size_t AllocationsOf(int count, Turn turn) {
 TEST(the_count_counts) {
   const size_t none = AllocationsOf(100, [](int) {});
   const size_t each = AllocationsOf(100, [](int i) { Bytes(static_cast<size_t>(i) + 1); });
-  CHECK(none == 0 && each == 90);
+  CHECK(none == 0);
+  CHECK(each == 90);
 }
 
 TEST(a_served_connection_allocates_nothing_in_either_direction) {
@@ -93,8 +94,10 @@ TEST(a_served_connection_allocates_nothing_in_either_direction) {
       b.table->FromGuest(out[n], b.now);
       b.now = std::max(b.now + kMicrosecond, std::min(b.table->Tick(b.now), b.now + kMillisecond));
     });
-    CHECK(count == 0 && refused == 0);
-    CHECK(b.sink.guest >= kFrames && b.sink.wire >= kFrames);
+    CHECK(count == 0);
+    CHECK(refused == 0);
+    CHECK(b.sink.guest >= kFrames);
+    CHECK(b.sink.wire >= kFrames);
   }
 }
 
@@ -118,8 +121,11 @@ TEST(a_lagging_guest_with_a_full_ring_allocates_nothing) {
     b.table->Tick(b.now);
   });
   const FlowCounters c = b.table->counters();
-  CHECK(count == 0 && c.diverged == 0);
-  CHECK(c.held > 0 && c.reoffered > 0 && c.local_acks > 0);
+  CHECK(count == 0);
+  CHECK(c.diverged == 0);
+  CHECK(c.held > 0);
+  CHECK(c.reoffered > 0);
+  CHECK(c.local_acks > 0);
 }
 
 TEST(floods_divergence_and_take_over_allocate_nothing) {
@@ -158,7 +164,10 @@ TEST(floods_divergence_and_take_over_allocate_nothing) {
     }
   });
   const FlowCounters c = b.table->counters();
-  CHECK(count == 0 && c.diverged > 0 && c.evicted_half_open > 0 && c.neighbour_answers == kFrames);
+  CHECK(count == 0);
+  CHECK(c.diverged > 0);
+  CHECK(c.evicted_half_open > 0);
+  CHECK(c.neighbour_answers == kFrames);
 }
 
 TEST(fragments_and_errors_allocate_nothing) {
@@ -184,7 +193,9 @@ TEST(fragments_and_errors_allocate_nothing) {
     b.now += 10 * kMicrosecond;
   });
   const FlowCounters c = b.table->counters();
-  CHECK(count == 0 && c.reassembled >= kFrames / 2 && c.diverged == 0);
+  CHECK(count == 0);
+  CHECK(c.reassembled >= kFrames / 2);
+  CHECK(c.diverged == 0);
 }
 
 TEST(the_pool_of_unproposed_frames_allocates_nothing) {
@@ -200,7 +211,8 @@ TEST(the_pool_of_unproposed_frames_allocates_nothing) {
       pool->Drain(
           i, [](void*, Frame) { return true; }, nullptr);
   });
-  CHECK(count == 0 && pool->frames() > 0);
+  CHECK(count == 0);
+  CHECK(pool->frames() > 0);
 }
 
 }  // namespace

@@ -79,7 +79,8 @@ TEST(what_was_asked_behind_an_answer_waits_for_this_guests_answer) {
   two.Ask(40000, 1, 1, "DEL k");
   two.Answer(two.primary, 40000, 1, 6, ":1");
   two.Ask(40001, 1, 1, "SET k");
-  CHECK(two.log.size() == 3 && two.log[1].released);
+  CHECK(two.log.size() == 3);
+  CHECK(two.log[1].released);
   CHECK(two.taken == 1);  // the backup's guest has not answered yet
   two.Answer(two.backup, 40000, 1, 6, ":1");
   two.Pump();
@@ -97,7 +98,8 @@ TEST(a_client_alone_costs_nothing) {
   CHECK(two.log.size() == 5);
   two.Ask(40001, 1, 1, "SET k");
   CHECK(two.log.size() == 7);  // all five answers in one item
-  CHECK(two.log[5].released && two.log[5].bytes.size() == sizeof(ReleasedItem));
+  CHECK(two.log[5].released);
+  CHECK(two.log[5].bytes.size() == sizeof(ReleasedItem));
 }
 
 TEST(a_service_owes_answers_to_data_and_to_nothing_else) {
@@ -157,7 +159,8 @@ TEST(a_shorter_answer_is_an_answer) {
   two.backup.table->SetRole(FlowRole::kPrimary);
   two.backup.table->TakeOver(two.backup.now);
   REQUIRE(two.backup.sink.wire.size() == 1);
-  CHECK(Last(two.backup.sink.wire).seq == 7011 && PayloadText(two.backup.sink.wire[0]) == ":1");
+  CHECK(Last(two.backup.sink.wire).seq == 7011);
+  CHECK(PayloadText(two.backup.sink.wire[0]) == ":1");
 }
 
 // The backup's guest has said less than the primary's, lives, and its client has heard all.
@@ -179,14 +182,16 @@ TEST(a_guest_at_work_has_not_said_all) {
   CHECK(two.taken == 1);
   two.Answer(two.backup, 40000, 7, 6, " value");
   two.Pump();
-  CHECK(two.taken == 3 && two.backup.table->counters().answers_shorter == 0);
+  CHECK(two.taken == 3);
+  CHECK(two.backup.table->counters().answers_shorter == 0);
 }
 
 TEST(an_answer_that_goes_on_after_a_pause_is_not_shorter) {
   Two two;
   HalfAnswered(&two);
   two.Rest(500 * kMillisecond);
-  CHECK(two.taken == 3 && two.backup.table->counters().answers_shorter == 1);
+  CHECK(two.taken == 3);
+  CHECK(two.backup.table->counters().answers_shorter == 1);
   two.Answer(two.backup, 40000, 7, 6, " va");
   two.Answer(two.backup, 40000, 10, 6, "lue and more");
   CHECK(two.backup.table->counters().answers_shorter == 0);
@@ -242,10 +247,12 @@ TEST(a_guest_that_never_answers_is_behind) {
   two.Ask(40001, 1, 1, "SET k");
   two.backup.now += FlowOptions().output.wait - kMillisecond;
   two.Pump();
-  CHECK(two.taken == 1 && !two.backup.table->behind());
+  CHECK(two.taken == 1);
+  CHECK(!two.backup.table->behind());
   two.backup.now += 2 * kMillisecond;
   two.Pump();
-  CHECK(two.taken == 3 && two.backup.table->behind());
+  CHECK(two.taken == 3);
+  CHECK(two.backup.table->behind());
   // Until it is a copy of a guest that is not.
   std::vector<std::byte> state;
   two.primary.table->Save(&state, two.primary.now);
@@ -263,10 +270,12 @@ TEST(a_guest_that_stood_still_has_its_time_afterwards) {
   two.backup.now += stood;
   two.backup.table->Stood(stood, two.backup.now);
   two.Pump();
-  CHECK(two.taken == 1 && !two.backup.table->behind());
+  CHECK(two.taken == 1);
+  CHECK(!two.backup.table->behind());
   two.Answer(two.backup, 40000, 1, 6, ":1");
   two.Pump();
-  CHECK(two.taken == 3 && !two.backup.table->behind());
+  CHECK(two.taken == 3);
+  CHECK(!two.backup.table->behind());
 }
 
 TEST(a_view_begins_when_what_was_asked_is_answered) {
@@ -299,7 +308,8 @@ TEST(a_new_primary_says_what_its_guest_has_said) {
   REQUIRE(made.released.size() == 1);
   ReleasedItem item;
   std::memcpy(&item, made.released[0].data(), sizeof item);
-  CHECK(item.client_port == 40000 && item.position == 7003);
+  CHECK(item.client_port == 40000);
+  CHECK(item.position == 7003);
 }
 
 TEST(input_waits_for_room_rather_than_being_lost) {
@@ -311,7 +321,8 @@ TEST(input_waits_for_room_rather_than_being_lost) {
   Seq at = 1;
   for (; at < 200'000 && r.table->Deliver(r.Client(at, 7001, kTcpAck, text), r.now); at += 1000) {
   }
-  CHECK(at > 60'000 && at < 66'000);
+  CHECK(at > 60'000);
+  CHECK(at < 66'000);
   CHECK(r.table->counters().diverged == 0);
   r.FromGuest(r.Guest(1, 16'001, kTcpAck, {}, 4000));
   CHECK(r.table->Deliver(r.Client(at, 7001, kTcpAck, text), r.now));

@@ -11,19 +11,23 @@ TEST(input_past_the_bound_diverges_a_backup) {
   r.Open(500, 100);
   for (Seq i = 0; i < 8; ++i)
     r.Deliver(r.Client(1 + i * 1000, 501, kTcpAck, std::string(1000, 'a')));
-  CHECK(r.table->counters().diverged == 0 && r.table->counters().held_bytes == 8000);
+  CHECK(r.table->counters().diverged == 0);
+  CHECK(r.table->counters().held_bytes == 8000);
   r.DeliverAtLast(r.Client(8001, 501, kTcpAck, std::string(1000, 'a')));
-  CHECK(r.table->counters().diverged == 1 && r.table->counters().held_bytes == 0);
+  CHECK(r.table->counters().diverged == 1);
+  CHECK(r.table->counters().held_bytes == 0);
   Replica far(7000, FlowRole::kBackup, options);
   far.Open(500);
   far.Deliver(far.Client(5000, 501, kTcpAck, "far ahead"));  // no replica takes it
-  CHECK(far.table->counters().diverged == 0 && far.table->counters().held_bytes == 0);
+  CHECK(far.table->counters().diverged == 0);
+  CHECK(far.table->counters().held_bytes == 0);
 }
 
 TEST(a_logged_frame_that_no_ring_carries_is_dropped) {
   Replica r(5000);
   for (const size_t bytes : {size_t{0}, kMaxFrameBytes + 1}) r.Deliver(Bytes(bytes));
-  CHECK(r.sink.guest.empty() && r.table->counters().dropped_to_guest == 2);
+  CHECK(r.sink.guest.empty());
+  CHECK(r.table->counters().dropped_to_guest == 2);
 }
 
 TEST(storage_of_all_flows_together_is_bounded) {
@@ -37,8 +41,10 @@ TEST(storage_of_all_flows_together_is_bounded) {
     r.DeliverAtLast(r.Client(1, 501, kTcpAck, std::string(1000, 'a')));
     r.FromGuest(r.Guest(1, 1, kTcpAck, std::string(1000, 'b')));
   }
-  CHECK(r.table->counters().held_bytes == 16'000 && r.table->counters().diverged == 14);
-  CHECK(r.table->counters().retained_bytes == 2000 * 8 && r.table->counters().retain_dropped == 0);
+  CHECK(r.table->counters().held_bytes == 16'000);
+  CHECK(r.table->counters().diverged == 14);
+  CHECK(r.table->counters().retained_bytes == 2000 * 8);
+  CHECK(r.table->counters().retain_dropped == 0);
 }
 
 TEST(a_flood_of_half_open_flows_evicts_the_oldest) {
@@ -54,7 +60,8 @@ TEST(a_flood_of_half_open_flows_evicts_the_oldest) {
     CHECK(r.table->counters().half_open <= 16);
     r.now += kSecond;  // older ones have had their time
   }
-  CHECK(r.table->counters().evicted_half_open == 484 && r.table->counters().refused_full == 0);
+  CHECK(r.table->counters().evicted_half_open == 484);
+  CHECK(r.table->counters().refused_full == 0);
   // The guest is told of each that is forgotten.
   size_t resets = 0;
   for (const Bytes& frame : r.sink.guest) resets += ParseFrame(frame).flags == kTcpRst ? 1 : 0;
@@ -62,7 +69,8 @@ TEST(a_flood_of_half_open_flows_evicts_the_oldest) {
   r.Deliver(r.Client(1, 7001, kTcpAck, "alive"));
   CHECK(PayloadText(r.sink.guest.back()) == "alive");
   r.Wait(121 * kSecond);
-  CHECK(r.table->counters().half_open == 0 && r.table->counters().flows == 1);
+  CHECK(r.table->counters().half_open == 0);
+  CHECK(r.table->counters().flows == 1);
 }
 
 TEST(open_flows_stay_and_closed_ones_expire) {
@@ -84,7 +92,9 @@ TEST(reset_forgets_everything) {
   r.FromGuest(r.Guest(1, 1, kTcpAck, "abc"));
   r.table->Reset();
   const FlowCounters c = r.table->counters();
-  CHECK(c.flows == 0 && c.held_bytes == 0 && c.retained_bytes == 0);
+  CHECK(c.flows == 0);
+  CHECK(c.held_bytes == 0);
+  CHECK(c.retained_bytes == 0);
   CHECK(r.table->Tick(r.now) == r.now + kSecond);
   r.Open(900);
   CHECK(r.table->counters().flows == 1);
@@ -112,7 +122,8 @@ TEST(diverged_flows_do_not_keep_new_connections_out) {
     CHECK(r.Admit(syn) == Admission::kPropose);
     r.Open(7000);
   }
-  CHECK(r.table->counters().refused_full == 0 && r.table->counters().evicted_idle == 0);
+  CHECK(r.table->counters().refused_full == 0);
+  CHECK(r.table->counters().evicted_idle == 0);
   r.sink.Clear();
   r.Deliver(r.Client(1, 7001, kTcpAck, "alive"));
   CHECK(PayloadText(r.sink.guest.back()) == "alive");
@@ -126,7 +137,8 @@ TEST(a_backup_knows_every_half_open_flow_that_its_primary_knows) {
   for (uint16_t port = 1; port <= 1000; ++port) {
     const Bytes syn = Make({.client_port = port, .seq = port, .flags = kTcpSyn});
     for (Replica* r : {&primary, &backup}) r->Deliver(syn);
-    CHECK(primary.table->counters().half_open <= 24 && backup.table->counters().half_open <= 32);
+    CHECK(primary.table->counters().half_open <= 24);
+    CHECK(backup.table->counters().half_open <= 32);
     CHECK(backup.table->counters().half_open >= primary.table->counters().half_open);
   }
   primary.port = backup.port = 990;  // one of the flood is a client, and finishes
@@ -134,7 +146,8 @@ TEST(a_backup_knows_every_half_open_flow_that_its_primary_knows) {
   for (Replica* r : {&primary, &backup}) {
     r->SynAck();
     r->Deliver(r->Client(1, 7001, kTcpAck, "in time"));
-    CHECK(PayloadText(r->sink.guest.back()) == "in time" && Last(r->sink.guest).ack == r->iss + 1);
+    CHECK(PayloadText(r->sink.guest.back()) == "in time");
+    CHECK(Last(r->sink.guest).ack == r->iss + 1);
   }
 }
 

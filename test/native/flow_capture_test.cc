@@ -50,7 +50,10 @@ TEST(the_capture_holds_what_it_promises) {
     if (!p.Has(kTcpSyn) && SeqBefore(p.seq, farthest) && p.PayloadBytes() > 0) ++again;
     farthest = p.Has(kTcpSyn) ? p.seq : SeqMax(farthest, p.seq);
   }
-  CHECK(syns == 2 && sacks == 3 && ends == 4 && again == 1);
+  CHECK(syns == 2);
+  CHECK(sacks == 3);
+  CHECK(ends == 4);
+  CHECK(again == 1);
 }
 
 TEST(a_captured_connection_passes_a_primary_unchanged_and_a_backup_translated) {
@@ -80,9 +83,16 @@ TEST(a_captured_connection_passes_a_primary_unchanged_and_a_backup_translated) {
     }
     for (Replica* r : {&primary, &backup}) {
       const FlowCounters c = r->table->counters();
-      CHECK(c.flows_opened == 2 && c.flows_closed == 2 && c.flows == 1 && c.diverged == 0);
-      CHECK(c.held_bytes == 0 && c.retained_bytes == 0 && c.clamped_acks == 0 && c.local_acks == 0);
-      CHECK(c.frames_to_guest == c.frames_delivered && c.frames_to_wire == c.frames_from_guest);
+      CHECK(c.flows_opened == 2);
+      CHECK(c.flows_closed == 2);
+      CHECK(c.flows == 1);
+      CHECK(c.diverged == 0);
+      CHECK(c.held_bytes == 0);
+      CHECK(c.retained_bytes == 0);
+      CHECK(c.clamped_acks == 0);
+      CHECK(c.local_acks == 0);
+      CHECK(c.frames_to_guest == c.frames_delivered);
+      CHECK(c.frames_to_wire == c.frames_from_guest);
     }
   }
 }
@@ -133,7 +143,8 @@ TEST(a_captured_connection_reaches_a_guest_that_is_late) {
       read += guest.Read(100, now);
     }
     CHECK(read == "PING\r\nGET a\r\nSET b\r\n" + std::string(2000, 'b') + "QUIT\r\n");
-    CHECK(guest.peer_finished() && backup.table->counters().diverged == 0);
+    CHECK(guest.peer_finished());
+    CHECK(backup.table->counters().diverged == 0);
     // What it answers now has long been acknowledged: all of it comes back to it at once.
     guest.Write("+PONG\r\n$2500\r\n" + std::string(2500, 'a') + "\r\n+OK\r\n+OK\r\n", now);
     guest.Finish(now);
@@ -145,7 +156,10 @@ TEST(a_captured_connection_reaches_a_guest_that_is_late) {
     }
     CHECK(guest.all_acknowledged());
     const FlowCounters c = backup.table->counters();
-    CHECK(c.flows_closed == 1 && c.held_bytes == 0 && c.retained_bytes == 0 && c.clamped_acks == 0);
+    CHECK(c.flows_closed == 1);
+    CHECK(c.held_bytes == 0);
+    CHECK(c.retained_bytes == 0);
+    CHECK(c.clamped_acks == 0);
   }
 }
 

@@ -74,8 +74,10 @@ TEST(arp_for_others_is_logged_only_when_the_senders_mac_is_new) {
   Primary r(Guarded());
   CHECK(r.Admit(Arp(2, 77)) == Admission::kPropose);  // but the log has no room
   CHECK(r.Logged(Arp(2, 77)) == 1);
-  CHECK(r.Logged(Arp(2, 78)) == 0 && r.Logged(Arp(0, 77)) == 0);
-  CHECK(r.Logged(Arp(2, 77, 11)) == 1 && r.Logged(Arp(2, 77, 10)) == 1);
+  CHECK(r.Logged(Arp(2, 78)) == 0);
+  CHECK(r.Logged(Arp(0, 77)) == 0);
+  CHECK(r.Logged(Arp(2, 77, 11)) == 1);
+  CHECK(r.Logged(Arp(2, 77, 10)) == 1);
   CHECK(r.Logged(OnNic(1, Arp(2, 77))) == 1);
   Bytes state;
   r.table->Save(&state, r.now);
@@ -92,10 +94,14 @@ TEST(the_senders_of_a_full_subnet_are_remembered) {
 
 TEST(arp_that_may_concern_the_vm_is_always_logged) {
   Primary r(Guarded());
-  CHECK(r.Logged(Arp(2, 1)) == 3 && r.Logged(Arp(2, 5)) == 3 && r.Logged(Arp(0, 1)) == 3);
-  CHECK(r.Logged(Arp(2, 2)) == 3 && r.Logged(Arp(2, 77, 10, 2)) == 3);  // gratuitous
-  CHECK(r.Logged(Arp(1, 77)) == 3);                                     // an address conflict
-  CHECK(r.Logged(OnNic(1, Arp(2, 5))) == 3 && r.Logged(OnNic(2, Arp(2, 77))) == 3);
+  CHECK(r.Logged(Arp(2, 1)) == 3);
+  CHECK(r.Logged(Arp(2, 5)) == 3);
+  CHECK(r.Logged(Arp(0, 1)) == 3);
+  CHECK(r.Logged(Arp(2, 2)) == 3);
+  CHECK(r.Logged(Arp(2, 77, 10, 2)) == 3);  // gratuitous
+  CHECK(r.Logged(Arp(1, 77)) == 3);         // an address conflict
+  CHECK(r.Logged(OnNic(1, Arp(2, 5))) == 3);
+  CHECK(r.Logged(OnNic(2, Arp(2, 77))) == 3);
   CHECK(Primary(FlowOptions()).Logged(Arp(2, 77)) == 3);
 }
 
@@ -106,14 +112,15 @@ TEST(solicitations_are_dropped_only_for_addresses_that_the_guest_may_not_use) {
   options.vm_addresses.push_back(own);
   Primary r(options);
   CHECK(r.Logged(Icmp6(135, other)) == 0);
-  CHECK(r.Logged(Icmp6(135, own)) == 3 && r.Logged(Icmp6(135, {0xFE, 0x80, 1})) == 3);
+  CHECK(r.Logged(Icmp6(135, own)) == 3);
+  CHECK(r.Logged(Icmp6(135, {0xFE, 0x80, 1})) == 3);
   CHECK(r.Logged(Icmp6(136, other)) == 3);
 }
 
 TEST(frames_for_routers_are_dropped_unless_the_guest_may_be_one) {
   Primary r(Guarded());
   for (const Bytes& frame : {Icmp6(131), Icmp6(133), Icmp6(143), Ipv4Multicast(2, 0x22)})
-    CHECK(r.Logged(frame) == 0 && r.Logged(OnNic(2, frame)) == 3);
+    CHECK((r.Logged(frame) == 0 && r.Logged(OnNic(2, frame)) == 3));
   // MLD and IGMP queries, a router advertisement, UDP and VRRP.
   for (const Bytes& frame : {Icmp6(130), Ipv4Multicast(2, 0x11), Icmp6(134), Ipv4Multicast(17, 0),
                              Ipv4Multicast(112, 0)})
@@ -127,7 +134,9 @@ TEST(frames_for_switches_are_dropped_unless_the_guest_may_bridge_its_nics) {
   const Bytes eapol = Padded("0180c200000002000000000a888e");
   for (const FlowOptions& options : {Guarded(), FlowOptions()}) {
     Primary r(options);
-    CHECK(r.Logged(stp) == 0 && r.Logged(tagged_pvst) == 0 && r.Logged(lldp) == 0);
+    CHECK(r.Logged(stp) == 0);
+    CHECK(r.Logged(tagged_pvst) == 0);
+    CHECK(r.Logged(lldp) == 0);
     CHECK(r.Logged(eapol) == 3);
   }
   FlowOptions bridge = Guarded();

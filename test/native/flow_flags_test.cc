@@ -53,7 +53,8 @@ TEST(urgent_data_that_is_announced_ahead_stays_so) {
   Replica r(9000);
   r.Open(500, 10);
   r.Deliver(Urgent(r.Client(1, 501, kTcpAck, std::string(20, 'a')), 30));
-  CHECK(Last(r.sink.guest).Has(kTcpUrg) && Last(r.sink.guest).UrgentEnd() == kClientIss + 31);
+  CHECK(Last(r.sink.guest).Has(kTcpUrg));
+  CHECK(Last(r.sink.guest).UrgentEnd() == kClientIss + 31);
   r.Deliver(Urgent(r.Client(21, 501, kTcpAck, std::string(10, 'b')), 10));
   r.sink.Clear();
   r.FromGuest(r.Guest(1, 11, kTcpAck, {}, 100));
@@ -84,7 +85,8 @@ TEST(news_of_congestion_passes_both_ways) {
     Replica r(7000, role);
     const Bytes syn = r.Client(0, 0, kTcpSyn | kEce | kTcpCwr, {}, 64000, kSynOptions);
     Bytes admitted;
-    CHECK(r.Admit(syn, &admitted) == Admission::kPropose && admitted == syn);
+    CHECK(r.Admit(syn, &admitted) == Admission::kPropose);
+    CHECK(admitted == syn);
     r.Deliver(syn);
     CHECK(r.sink.guest.back() == syn);
     r.FromGuest(r.Guest(0, 1, kTcpSyn | kTcpAck | kEce, {}, 64000, kSynOptions));
@@ -93,9 +95,11 @@ TEST(news_of_congestion_passes_both_ways) {
     marked[15] = std::byte{3};
     FillIpv4Checksum(marked, 14);
     r.Deliver(marked);
-    CHECK(Last(r.sink.guest).flags == (kTcpAck | kEce) && r.sink.guest.back()[15] == std::byte{3});
+    CHECK(Last(r.sink.guest).flags == (kTcpAck | kEce));
+    CHECK(r.sink.guest.back()[15] == std::byte{3});
     r.FromGuest(r.Guest(1, 2, kTcpAck | kTcpCwr, "y"));
-    CHECK(Last(r.sink.wire).flags == (kTcpAck | kTcpCwr) && Last(r.sink.wire).seq == wire + 1);
+    CHECK(Last(r.sink.wire).flags == (kTcpAck | kTcpCwr));
+    CHECK(Last(r.sink.wire).seq == wire + 1);
   }
 }
 

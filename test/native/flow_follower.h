@@ -15,8 +15,8 @@ struct Follower {
     table.SaveChanges(&delta, all, now);
     CHECK(mirror.Apply(delta).ok());
     const Bytes state = Assembled();
-    CHECK(state.size() == saved.size() &&
-          std::memcmp(state.data(), saved.data(), saved.size()) == 0);
+    CHECK(state.size() == saved.size());
+    CHECK(std::memcmp(state.data(), saved.data(), saved.size()) == 0);
     return delta.size();
   }
   [[nodiscard]] Bytes Assembled() const {

@@ -47,7 +47,7 @@ struct JudgingSink : FlowSink {
     Judge(frame);
   }
   void Judge(Frame frame) const {
-    CHECK(frame.size() <= std::max(input.size(), kMaxMadeBytes) || IsFragment(input));
+    CHECK((frame.size() <= std::max(input.size(), kMaxMadeBytes) || IsFragment(input)));
     const Packet p = ParseFrame(frame);
     if (p.kind != PacketKind::kTcp || expect == Expect::kAnything) return;
     CHECK(PlainChecksumsAreRight(frame, p) == (expect == Expect::kRight));
@@ -78,7 +78,7 @@ struct Subject {
     Call(frame, Expect::kRight);
     size_t length = 0;
     const Admission admission = table->Admit(frame, room, &length, now);
-    CHECK(length <= frame.size() || IsFragment(frame));
+    CHECK((length <= frame.size() || IsFragment(frame)));
     CHECK((length > 0) == (admission == Admission::kPropose));
     if (admission == Admission::kKept) ++kept;
     out->assign(room.begin(), room.begin() + static_cast<ptrdiff_t>(length));
@@ -91,7 +91,10 @@ struct Subject {
     // Data there is no room for is taken when the wait is over; nothing else
     // may make anybody wait.
     const Packet p = ParseFrame(frame);
-    CHECK(p.PayloadBytes() > 0 && p.Has(kTcpAck) && !p.Has(kTcpRst) && !p.Has(kTcpSyn));
+    CHECK(p.PayloadBytes() > 0);
+    CHECK(p.Has(kTcpAck));
+    CHECK(!p.Has(kTcpRst));
+    CHECK(!p.Has(kTcpSyn));
     CHECK(table->Deliver(frame, now + FlowOptions().output.wait));
   }
   void FromGuest(const Bytes& frame, Nanoseconds now) {
@@ -108,7 +111,8 @@ struct Subject {
     Call({}, Expect::kRight);
     Nanoseconds next = now;
     for (int i = 0; next <= now && i < 100; ++i) next = table->Tick(now);
-    CHECK(next > now && next <= now + kSecond);
+    CHECK(next > now);
+    CHECK(next <= now + kSecond);
   }
   void GuestWritable(Nanoseconds now) {
     Call({}, Expect::kRight);
@@ -118,24 +122,36 @@ struct Subject {
     Call({}, Expect::kRight);
     table->Reset();
     const FlowCounters c = table->counters();
-    CHECK(c.flows == 0 && c.half_open == 0 && c.held_bytes == 0 && c.retained_bytes == 0);
+    CHECK(c.flows == 0);
+    CHECK(c.half_open == 0);
+    CHECK(c.held_bytes == 0);
+    CHECK(c.retained_bytes == 0);
   }
 
   // Counts against what was asked and what came out; bounds.
   void Check() {
     const FlowCounters c = table->counters();
     CHECK(c.frames_admitted + c.frames_refused + kept == admits);
-    CHECK(c.frames_delivered == delivers && c.frames_from_guest == from_guest);
-    CHECK(c.frames_to_guest == sink.guest && c.frames_to_wire == sink.wire);
+    CHECK(c.frames_delivered == delivers);
+    CHECK(c.frames_from_guest == from_guest);
+    CHECK(c.frames_to_guest == sink.guest);
+    CHECK(c.frames_to_wire == sink.wire);
     CHECK(c.flows <= options.max_flows + options.max_half_open + options.max_half_open / 4);
-    CHECK(c.half_open <= 2 * options.max_half_open && c.half_open <= c.flows);
-    CHECK(c.held_bytes <= options.hold_bytes && c.retained_bytes <= options.retain_bytes);
-    CHECK(c.flows_closed <= c.flows_opened && c.flows_opened - c.flows_closed <= c.flows);
-    CHECK(c.evicted_half_open <= c.flows_opened && c.diverged <= delivers);
+    CHECK(c.half_open <= 2 * options.max_half_open);
+    CHECK(c.half_open <= c.flows);
+    CHECK(c.held_bytes <= options.hold_bytes);
+    CHECK(c.retained_bytes <= options.retain_bytes);
+    CHECK(c.flows_closed <= c.flows_opened);
+    CHECK(c.flows_opened - c.flows_closed <= c.flows);
+    CHECK(c.evicted_half_open <= c.flows_opened);
+    CHECK(c.diverged <= delivers);
     CHECK(c.local_acks + c.neighbour_answers <= c.frames_to_guest);
-    CHECK(c.retained_resent <= c.frames_to_wire && c.malformed <= admits + from_guest);
-    CHECK(c.frames_refused >= last.frames_refused && c.diverged >= last.diverged);
-    CHECK(c.flows_closed >= last.flows_closed && c.dropped_to_guest >= last.dropped_to_guest);
+    CHECK(c.retained_resent <= c.frames_to_wire);
+    CHECK(c.malformed <= admits + from_guest);
+    CHECK(c.frames_refused >= last.frames_refused);
+    CHECK(c.diverged >= last.diverged);
+    CHECK(c.flows_closed >= last.flows_closed);
+    CHECK(c.dropped_to_guest >= last.dropped_to_guest);
     last = c;
   }
 
@@ -177,13 +193,14 @@ class Fuzz {
     }
     // The run was worth something: every way was gone.
     const FlowCounters &p = a_.last, &b = b_.last;
-    CHECK(rounds < kDefaultRounds || (p.local_acks > 0 && p.clamped_acks > 0 && p.held > 0));
-    CHECK(rounds < kDefaultRounds || (p.reoffered > 0 && p.retained_resent > 0 && b.diverged > 0));
-    CHECK(rounds < kDefaultRounds || (b.neighbour_answers > 0 && b.evicted_half_open > 0));
-    CHECK(rounds < kDefaultRounds ||
-          (b.cookies_sent > 0 && b.malformed > 0 && b.retain_dropped > 0));
-    CHECK(rounds < kDefaultRounds ||
-          (b.reassembled > 0 && b.fragments_lost > 0 && b.errors_translated > 0));
+    CHECK((rounds < kDefaultRounds || (p.local_acks > 0 && p.clamped_acks > 0 && p.held > 0)));
+    CHECK(
+        (rounds < kDefaultRounds || (p.reoffered > 0 && p.retained_resent > 0 && b.diverged > 0)));
+    CHECK((rounds < kDefaultRounds || (b.neighbour_answers > 0 && b.evicted_half_open > 0)));
+    CHECK((rounds < kDefaultRounds ||
+           (b.cookies_sent > 0 && b.malformed > 0 && b.retain_dropped > 0)));
+    CHECK((rounds < kDefaultRounds ||
+           (b.reassembled > 0 && b.fragments_lost > 0 && b.errors_translated > 0)));
   }
 
  private:
@@ -224,11 +241,13 @@ class Fuzz {
     if (kept) CHECK(pooled == proposed);
     const Packet q = ParseFrame(proposed);
     const bool whole = IsFragment(frame) && q.kind == PacketKind::kTcp;
-    CHECK((q.kind == p.kind || whole) && q.kind != PacketKind::kMalformed);
+    CHECK((q.kind == p.kind || whole));
+    CHECK(q.kind != PacketKind::kMalformed);
     if (whole) {
       CHECK(PlainChecksumsAreRight(proposed, q));
     } else if (q.kind == PacketKind::kTcp) {
-      CHECK(PlainChecksumsAreRight(frame, p) && PlainChecksumsAreRight(proposed, q));
+      CHECK(PlainChecksumsAreRight(frame, p));
+      CHECK(PlainChecksumsAreRight(proposed, q));
     } else {
       CHECK(proposed == frame);
     }
@@ -277,13 +296,15 @@ class Fuzz {
           return true;
         },
         &left);
-    CHECK(pool_->frames() == 0 && pool_->bytes() == 0);
+    CHECK(pool_->frames() == 0);
+    CHECK(pool_->bytes() == 0);
     for (const Bytes& frame : left) Log(frame);
   }
 
   void Check() {
     for (Subject* subject : {&a_, &b_, &rubbish_}) subject->Check();
-    CHECK(pool_->frames() <= kPool.max_frames && pool_->bytes() <= kPool.max_bytes);
+    CHECK(pool_->frames() <= kPool.max_frames);
+    CHECK(pool_->bytes() <= kPool.max_bytes);
   }
 
   Subject& Primary() { return first_leads_ ? a_ : b_; }

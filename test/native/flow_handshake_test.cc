@@ -32,16 +32,18 @@ TEST(delivery_waits_for_this_guests_syn_ack) {
   r.Deliver(r.Client(1, 501, kTcpAck));
   r.Deliver(r.Client(1, 501, kTcpAck, "hello "));
   r.Deliver(r.Client(7, 501, kTcpAck, "world"));
-  CHECK(r.sink.guest.size() == 1 && r.table->counters().held == 3);
+  CHECK(r.sink.guest.size() == 1);
+  CHECK(r.table->counters().held == 3);
   r.sink.Clear();
   r.Wait(500 * kMillisecond);
-  CHECK(r.sink.guest.size() >= 3 &&
-        r.sink.guest.size() <= 8);  // the SYN again, less and less often
+  CHECK(r.sink.guest.size() >= 3);
+  CHECK(r.sink.guest.size() <= 8);  // the SYN again, less and less often
   for (const Bytes& frame : r.sink.guest) CHECK(ParseFrame(frame).flags == kTcpSyn);
   r.sink.Clear();
   r.SynAck();
   REQUIRE(r.sink.guest.size() == 1);
-  CHECK(PayloadText(r.sink.guest[0]) == "hello world" && Last(r.sink.guest).ack == 7001);
+  CHECK(PayloadText(r.sink.guest[0]) == "hello world");
+  CHECK(Last(r.sink.guest).ack == 7001);
   CHECK(Last(r.sink.wire).seq == 500);
   CHECK(r.table->counters().diverged == 0);
 }
@@ -59,29 +61,34 @@ TEST(a_guest_that_never_answers_diverges_when_the_bound_passes) {
   r.Wait(2900 * kMillisecond);
   CHECK(r.table->counters().diverged == 0);
   r.Wait(200 * kMillisecond);
-  CHECK(r.table->counters().diverged == 1 && r.table->counters().held_bytes == 0);
+  CHECK(r.table->counters().diverged == 1);
+  CHECK(r.table->counters().held_bytes == 0);
   r.sink.Clear();
   r.Deliver(r.Client(2, 501, kTcpAck, "y"));
   r.Wait(kSecond);
-  CHECK(r.sink.guest.empty() && r.table->counters().dropped_to_guest == 1);
+  CHECK(r.sink.guest.empty());
+  CHECK(r.table->counters().dropped_to_guest == 1);
   r.table->SetRole(FlowRole::kPrimary);
   r.table->TakeOver(r.now);  // what cannot go on is said to be over
   REQUIRE(r.sink.wire.size() == 1);
-  CHECK(Last(r.sink.wire).Has(kTcpRst) && Last(r.sink.wire).seq == 501);
+  CHECK(Last(r.sink.wire).Has(kTcpRst));
+  CHECK(Last(r.sink.wire).seq == 501);
 }
 
 TEST(a_repeated_syn_reaches_the_guest_and_changes_nothing) {
   Replica r(7000);
   r.Syn();
   r.Syn();
-  CHECK(r.sink.guest.size() == 2 && r.table->counters().flows_opened == 1);
+  CHECK(r.sink.guest.size() == 2);
+  CHECK(r.table->counters().flows_opened == 1);
   r.SynAck();
   r.Syn();
   r.SynAck();
   r.Deliver(r.Client(1, 501, kTcpAck));
   r.Syn();
   r.FromGuest(r.Guest(1, 1, kTcpAck, "a"));
-  CHECK(Last(r.sink.wire).seq == 501 && r.table->counters().flows_opened == 1);
+  CHECK(Last(r.sink.wire).seq == 501);
+  CHECK(r.table->counters().flows_opened == 1);
 }
 
 TEST(a_lost_handshake_ack_is_made_again_when_the_guest_repeats_its_syn_ack) {
@@ -89,7 +96,8 @@ TEST(a_lost_handshake_ack_is_made_again_when_the_guest_repeats_its_syn_ack) {
   r.Open(500);
   r.SynAck();
   REQUIRE(r.sink.guest.size() == 1);
-  CHECK(Last(r.sink.guest).ack == 7001 && Last(r.sink.guest).seq == kClientIss + 1);
+  CHECK(Last(r.sink.guest).ack == 7001);
+  CHECK(Last(r.sink.guest).seq == kClientIss + 1);
 }
 
 TEST(port_reuse_replaces_a_closed_flow) {
@@ -98,7 +106,8 @@ TEST(port_reuse_replaces_a_closed_flow) {
   r.Deliver(r.Client(1, 501, kTcpAck | kTcpFin));
   r.FromGuest(r.Guest(1, 2, kTcpAck | kTcpFin));
   r.Deliver(r.Client(2, 502, kTcpAck));
-  CHECK(r.table->counters().flows_closed == 1 && r.table->counters().flows == 1);
+  CHECK(r.table->counters().flows_closed == 1);
+  CHECK(r.table->counters().flows == 1);
   r.sink.Clear();
   r.client_iss += 70000;
   r.iss = 90000;
@@ -109,7 +118,8 @@ TEST(port_reuse_replaces_a_closed_flow) {
   CHECK(Last(r.sink.guest).ack == 90001);
   r.FromGuest(r.Guest(1, 1, kTcpAck, "new"));
   CHECK(Last(r.sink.wire).seq == 60001);
-  CHECK(r.table->counters().flows == 1 && r.table->counters().diverged == 0);
+  CHECK(r.table->counters().flows == 1);
+  CHECK(r.table->counters().diverged == 0);
 }
 
 TEST(a_new_syn_over_a_live_flow_ends_the_old_one_in_the_guest) {
@@ -120,12 +130,13 @@ TEST(a_new_syn_over_a_live_flow_ends_the_old_one_in_the_guest) {
   r.client_iss += 70000;
   r.Syn();
   REQUIRE(r.sink.guest.size() == 3);
-  CHECK(ParseFrame(r.sink.guest[0]).flags == kTcpRst &&
-        ParseFrame(r.sink.guest[0]).seq == kClientIss + 1);
-  CHECK(ParseFrame(r.sink.guest[1]).flags == kTcpRst &&
-        ParseFrame(r.sink.guest[1]).seq == kClientIss + 17);
+  CHECK(ParseFrame(r.sink.guest[0]).flags == kTcpRst);
+  CHECK(ParseFrame(r.sink.guest[0]).seq == kClientIss + 1);
+  CHECK(ParseFrame(r.sink.guest[1]).flags == kTcpRst);
+  CHECK(ParseFrame(r.sink.guest[1]).seq == kClientIss + 17);
   CHECK(ParseFrame(r.sink.guest[2]).flags == kTcpSyn);
-  CHECK(r.table->counters().diverged == 1 && r.table->counters().held_bytes == 0);
+  CHECK(r.table->counters().diverged == 1);
+  CHECK(r.table->counters().held_bytes == 0);
 }
 
 TEST(a_flow_of_the_catch_up_is_helped_after_it) {
@@ -184,12 +195,14 @@ TEST(the_syn_is_offered_again_a_bounded_number_of_times) {
   r.Wait(50 * kSecond);  // nobody acknowledges
   CHECK(r.sink.guest.size() == 6);
   r.Wait(100 * kSecond);
-  CHECK(r.table->counters().flows == 0 && r.table->counters().diverged == 0);
+  CHECK(r.table->counters().flows == 0);
+  CHECK(r.table->counters().diverged == 0);
   Replica defined(7000, FlowRole::kBackup, Impatient());
   defined.Syn();
   defined.Deliver(defined.Client(1, 501, kTcpAck));
   defined.Wait(60 * kSecond);
-  CHECK(defined.sink.guest.size() >= 7 && defined.sink.guest.size() <= 10);
+  CHECK(defined.sink.guest.size() >= 7);
+  CHECK(defined.sink.guest.size() <= 10);
   CHECK(defined.table->counters().diverged == 1);
 }
 

@@ -14,7 +14,8 @@ TEST(acknowledgements_of_bytes_not_sent_yet_are_clamped_and_made_up_later) {
   // The primary's guest has answered ten bytes already, and the client goes on.
   r.Deliver(r.Client(4, 511, kTcpAck, "GET", 100));
   Packet p = Last(r.sink.guest);
-  CHECK(p.ack == 7001 && PayloadText(r.sink.guest.back()) == "GET");
+  CHECK(p.ack == 7001);
+  CHECK(PayloadText(r.sink.guest.back()) == "GET");
   CHECK(p.window ==
         100 + 3);  // ten bytes in units of four, rounded up: the right edge is the client's
   CHECK(r.table->counters().clamped_acks == 1);
@@ -22,14 +23,19 @@ TEST(acknowledgements_of_bytes_not_sent_yet_are_clamped_and_made_up_later) {
   r.FromGuest(r.Guest(1, 7, kTcpAck, "12345"));
   REQUIRE(r.sink.guest.size() == 1);
   p = Last(r.sink.guest);
-  CHECK(p.flags == kTcpAck && p.ack == 7006 && p.seq == kClientIss + 7 && p.PayloadBytes() == 0);
+  CHECK(p.flags == kTcpAck);
+  CHECK(p.ack == 7006);
+  CHECK(p.seq == kClientIss + 7);
+  CHECK(p.PayloadBytes() == 0);
   CHECK(p.window == 100 + 2);  // five bytes are still ahead
   CHECK(r.table->counters().retained_bytes == 0);
   r.FromGuest(r.Guest(6, 7, kTcpAck, "67890abc"));
-  CHECK(Last(r.sink.guest).ack == 7011 && r.table->counters().retained_bytes == 3);
+  CHECK(Last(r.sink.guest).ack == 7011);
+  CHECK(r.table->counters().retained_bytes == 3);
   CHECK(r.table->counters().local_acks == 2);
   r.FromGuest(r.Guest(1, 7, kTcpAck, "12345"));  // it missed the first of them
-  CHECK(Last(r.sink.guest).ack == 7011 && r.table->counters().local_acks == 3);
+  CHECK(Last(r.sink.guest).ack == 7011);
+  CHECK(r.table->counters().local_acks == 3);
 }
 
 TEST(a_clamped_fin_acknowledgement_is_made_up_later) {
@@ -38,7 +44,8 @@ TEST(a_clamped_fin_acknowledgement_is_made_up_later) {
   r.Deliver(r.Client(1, 502, kTcpAck | kTcpFin));
   CHECK(Last(r.sink.guest).ack == 7001);
   r.FromGuest(r.Guest(1, 2, kTcpAck | kTcpFin));
-  CHECK(Last(r.sink.guest).ack == 7002 && r.table->counters().flows_closed == 1);
+  CHECK(Last(r.sink.guest).ack == 7002);
+  CHECK(r.table->counters().flows_closed == 1);
 }
 
 TEST(input_beyond_the_guests_window_waits_for_it) {
@@ -47,14 +54,16 @@ TEST(input_beyond_the_guests_window_waits_for_it) {
   r.Deliver(r.Client(1, 501, kTcpAck, "0123456789"));
   CHECK(PayloadText(r.sink.guest.back()) == "0123456789");
   r.Deliver(r.Client(11, 501, kTcpAck, "abcdefgh"));
-  CHECK(r.table->counters().held == 1 && Last(r.sink.guest).PayloadBytes() == 0);
+  CHECK(r.table->counters().held == 1);
+  CHECK(Last(r.sink.guest).PayloadBytes() == 0);
   r.FromGuest(r.Guest(1, 11, kTcpAck, {}, 0));
   r.sink.Clear();
   r.FromGuest(r.Guest(1, 11, kTcpAck, {}, 1));  // four bytes of window
   REQUIRE(r.sink.guest.size() == 1);
   CHECK(PayloadText(r.sink.guest[0]) == "abcd");
   r.FromGuest(r.Guest(1, 15, kTcpAck, {}, 100));
-  CHECK(PayloadText(r.sink.guest.back()) == "efgh" && Last(r.sink.guest).seq == kClientIss + 15);
+  CHECK(PayloadText(r.sink.guest.back()) == "efgh");
+  CHECK(Last(r.sink.guest).seq == kClientIss + 15);
   r.FromGuest(r.Guest(1, 19, kTcpAck, {}, 100));
   CHECK(r.table->counters().held_bytes == 0);
 }
@@ -66,11 +75,13 @@ TEST(unacknowledged_input_is_offered_again_with_back_off) {
   r.sink.Clear();
   r.Wait(21 * kMillisecond);
   REQUIRE(r.sink.guest.size() == 1);
-  CHECK(PayloadText(r.sink.guest[0]) == "lost" && Last(r.sink.guest).seq == kClientIss + 1);
+  CHECK(PayloadText(r.sink.guest[0]) == "lost");
+  CHECK(Last(r.sink.guest).seq == kClientIss + 1);
   r.Wait(20 * kMillisecond);
   CHECK(r.sink.guest.size() == 1);
   r.Wait(10 * kSecond);
-  CHECK(r.sink.guest.size() >= 7 && r.sink.guest.size() <= 12);
+  CHECK(r.sink.guest.size() >= 7);
+  CHECK(r.sink.guest.size() <= 12);
   r.FromGuest(r.Guest(1, 5, kTcpAck));
   r.sink.Clear();
   r.Wait(20 * kSecond);
@@ -86,7 +97,8 @@ TEST(a_closed_window_is_probed_in_case_its_opening_got_lost) {
   r.sink.Clear();
   r.Wait(25 * kMillisecond);
   REQUIRE(r.sink.guest.size() == 1);
-  CHECK(Last(r.sink.guest).seq == kClientIss + 4 && Last(r.sink.guest).PayloadBytes() == 0);
+  CHECK(Last(r.sink.guest).seq == kClientIss + 4);
+  CHECK(Last(r.sink.guest).PayloadBytes() == 0);
   r.FromGuest(r.Guest(1, 5, kTcpAck, {}, 50));
   CHECK(PayloadText(r.sink.guest.back()) == "5678");
 }
@@ -108,7 +120,8 @@ TEST(a_full_ring_is_made_up_for_when_it_empties) {
   r.sink.Clear();
   r.table->GuestWritable(r.now);
   REQUIRE(r.sink.guest.size() == 1);
-  CHECK(PayloadText(r.sink.guest[0]) == "abcdef" && Last(r.sink.guest).Has(kTcpFin));
+  CHECK(PayloadText(r.sink.guest[0]) == "abcdef");
+  CHECK(Last(r.sink.guest).Has(kTcpFin));
   r.sink.guest_full = true;
   r.Deliver(
       FromHex("ffffffffffff02000000000a0806"
@@ -126,7 +139,8 @@ TEST(holes_are_filled_and_what_came_early_is_not_given_twice) {
         "def");  // the guest sorts; it may tell the primary's client of the hole
   r.Deliver(r.Client(1, 501, kTcpAck, "abc"));
   r.Deliver(r.Client(7, 501, kTcpAck, "ghi"));
-  CHECK(PayloadText(r.sink.guest.back()) == "ghi" && r.sink.guest.size() == 3);
+  CHECK(PayloadText(r.sink.guest.back()) == "ghi");
+  CHECK(r.sink.guest.size() == 3);
   r.sink.Clear();
   r.Wait(21 * kMillisecond);
   REQUIRE(!r.sink.guest.empty());
@@ -154,7 +168,9 @@ TEST(too_many_holes_are_refused_by_every_replica_alike) {
   for (Seq i = 0; i < 40; ++i) r.Deliver(r.Client(10 + i * 10, 501, kTcpAck, "x"));
   size_t given = 0;
   for (const Bytes& frame : r.sink.guest) given += ParseFrame(frame).PayloadBytes();
-  CHECK(given == 16 && r.table->counters().diverged == 0 && r.table->counters().held == 24);
+  CHECK(given == 16);
+  CHECK(r.table->counters().diverged == 0);
+  CHECK(r.table->counters().held == 24);
 }
 
 TEST(a_bare_acknowledgement_that_is_held_is_not_answered) {
@@ -182,10 +198,12 @@ TEST(on_a_primary_the_client_speaks_for_itself) {
   r.Wait(kSecond);
   CHECK(r.sink.guest.empty());          // the client repeats it
   r.FromGuest(r.Guest(0, 1, kTcpAck));  // a keep-alive
-  CHECK(r.sink.guest.empty() && r.sink.wire.size() == 1);
+  CHECK(r.sink.guest.empty());
+  CHECK(r.sink.wire.size() == 1);
   r.table->SetRole(FlowRole::kBackup);  // deposed: nobody repeats for it any more
   r.Wait(kSecond);
-  CHECK(!r.sink.guest.empty() && PayloadText(r.sink.guest[0]) == "abc");
+  CHECK(!r.sink.guest.empty());
+  CHECK(PayloadText(r.sink.guest[0]) == "abc");
 }
 
 TEST(what_is_offered_here_is_cut_as_the_guest_can_take_it) {
@@ -206,7 +224,8 @@ TEST(what_is_offered_here_is_cut_as_the_guest_can_take_it) {
         CHECK(ParseFrame(frame).PayloadBytes() <= most);
         given += ParseFrame(frame).PayloadBytes();
       }
-      CHECK(given == 9000 && r.sink.guest.size() == (9000 + most - 1) / most);
+      CHECK(given == 9000);
+      CHECK(r.sink.guest.size() == (9000 + most - 1) / most);
     }
   }
 }
@@ -266,7 +285,7 @@ class Liar {
           continue;  // acknowledged: nobody reads it again
         if (place >= given_.size())
           given_.resize(place + 1), primary_has_.resize(place + 1), backup_has_.resize(place + 1);
-        CHECK(given_[place] == 0 || given_[place] == text[i]);
+        CHECK((given_[place] == 0 || given_[place] == text[i]));
         given_[place] = text[i];
         if (!lost) has[place] = true;
       }

@@ -31,17 +31,20 @@ TEST(a_backups_guest_gets_its_neighbour_questions_answered) {
     r.FromGuest(Arp(1, kVmMac, 1, 77, true, unicast));
     REQUIRE(!r.sink.guest.empty());
     const Bytes& answer = r.sink.guest.back();
-    CHECK(std::memcmp(answer.data(), kVmMac.data(), 6) == 0 &&
-          std::memcmp(answer.data() + 6, gateway.data(), 6) == 0);
-    CHECK(Load16(answer, 20) == 2 && std::memcmp(answer.data() + 22, gateway.data(), 6) == 0);
-    CHECK(Load8(answer, 31) == 77 && Load8(answer, 41) == 1 &&
-          std::memcmp(answer.data() + 32, kVmMac.data(), 6) == 0);
+    CHECK(std::memcmp(answer.data(), kVmMac.data(), 6) == 0);
+    CHECK(std::memcmp(answer.data() + 6, gateway.data(), 6) == 0);
+    CHECK(Load16(answer, 20) == 2);
+    CHECK(std::memcmp(answer.data() + 22, gateway.data(), 6) == 0);
+    CHECK(Load8(answer, 31) == 77);
+    CHECK(Load8(answer, 41) == 1);
+    CHECK(std::memcmp(answer.data() + 32, kVmMac.data(), 6) == 0);
   }
   r.sink.Clear();
   r.Deliver(r.Client(1, 5, kTcpAck));  // a client that never asked, known from its frames
   r.sink.Clear();
   r.FromGuest(Arp(1, kVmMac, 1, 2, true));
-  CHECK(r.sink.guest.size() == 1 && r.table->counters().neighbour_answers == 3);
+  CHECK(r.sink.guest.size() == 1);
+  CHECK(r.table->counters().neighbour_answers == 3);
   // Its own address: announcement and duplicate address detection.
   r.Deliver(Arp(1, gateway, 1, 1, false));
   r.sink.Clear();
@@ -49,10 +52,12 @@ TEST(a_backups_guest_gets_its_neighbour_questions_answered) {
   Bytes probe = Arp(1, kVmMac, 0, 77, true);
   std::memset(probe.data() + 28, 0, 4);
   r.FromGuest(probe);
-  CHECK(r.sink.guest.empty() && r.sink.wire.size() == 2);
+  CHECK(r.sink.guest.empty());
+  CHECK(r.sink.wire.size() == 2);
   r.table->SetRole(FlowRole::kPrimary);
   r.FromGuest(Arp(1, kVmMac, 1, 77, true));
-  CHECK(r.sink.guest.empty() && r.sink.wire.size() == 3);
+  CHECK(r.sink.guest.empty());
+  CHECK(r.sink.wire.size() == 3);
 }
 
 TEST(made_up_source_addresses_do_not_push_out_what_arp_has_shown) {
@@ -104,10 +109,11 @@ TEST(neighbour_solicitations_are_answered_with_a_right_checksum) {
     REQUIRE(r.sink.guest.size() == 1);
     const Bytes& answer = r.sink.guest[0];
     REQUIRE(answer.size() == 86);
-    CHECK(std::memcmp(answer.data(), kVmMac.data(), 6) == 0 && Load8(answer, 54) == 136 &&
-          Load8(answer, 58) == 0x60);
-    CHECK(std::memcmp(answer.data() + 62, peer.data(), 16) == 0 &&
-          std::memcmp(answer.data() + 80, mac.data(), 6) == 0);
+    CHECK(std::memcmp(answer.data(), kVmMac.data(), 6) == 0);
+    CHECK(Load8(answer, 54) == 136);
+    CHECK(Load8(answer, 58) == 0x60);
+    CHECK(std::memcmp(answer.data() + 62, peer.data(), 16) == 0);
+    CHECK(std::memcmp(answer.data() + 80, mac.data(), 6) == 0);
     Bytes pseudo(answer.begin() + 22, answer.end());  // addresses and message
     pseudo.insert(pseudo.end(), {std::byte{0}, std::byte{32}, std::byte{0}, std::byte{58}});
     CHECK(FoldSum(SumBytes(pseudo)) == 0xFFFF);
@@ -150,9 +156,10 @@ TEST(the_table_of_neighbours_is_bounded_and_keeps_the_newest) {
     Bytes question = Arp(1, kVmMac, 1, 0, true);
     Store16(question, 40, static_cast<uint16_t>(i));
     r.FromGuest(question);
-    if (i == kClaims - 1) CHECK(!r.sink.guest.empty() && Load16(r.sink.guest.back(), 30) == i);
+    if (i == kClaims - 1) CHECK((!r.sink.guest.empty() && Load16(r.sink.guest.back(), 30) == i));
   }
-  CHECK(r.sink.guest.size() <= 64 && r.sink.guest.size() >= 32);
+  CHECK(r.sink.guest.size() <= 64);
+  CHECK(r.sink.guest.size() >= 32);
   CHECK(r.table->counters().neighbour_answers == r.sink.guest.size());
 }
 
@@ -169,8 +176,9 @@ TEST(neighbour_questions_with_a_vlan_tag_are_answered_with_it) {
   r.FromGuest(question);
   REQUIRE(r.sink.guest.size() == 1);
   const Bytes& answer = r.sink.guest[0];
-  CHECK(answer.size() == question.size() && Load32(answer, 12) == 0x81000007 &&
-        Load16(answer, 24) == 2);
+  CHECK(answer.size() == question.size());
+  CHECK(Load32(answer, 12) == 0x81000007);
+  CHECK(Load16(answer, 24) == 2);
 }
 
 TEST(cut_and_bent_neighbour_frames_teach_nothing) {
@@ -188,7 +196,7 @@ TEST(cut_and_bent_neighbour_frames_teach_nothing) {
       r.Deliver(cut);
       r.sink.Clear();
       r.FromGuest(v6 ? Discovery(135, kVmMac, vm, peer, 1, false) : Arp(1, kVmMac, 1, 77, true));
-      CHECK(r.sink.guest.empty() || length == 78);  // without an option it still counts
+      CHECK((r.sink.guest.empty() || length == 78));  // without an option it still counts
     }
   }
   Bytes routed = advertisement, endless = advertisement, code = advertisement;

@@ -57,7 +57,8 @@ struct Pair {
 TEST(an_acknowledgement_of_a_connection_that_the_guest_opened_waits) {
   Replica primary(7000, FlowRole::kPrimary, Covered());
   primary.FromGuest(primary.Guest(1, 5000, kTcpAck));
-  CHECK(primary.sink.wire.size() == 1 && primary.sink.at_once == 0);
+  CHECK(primary.sink.wire.size() == 1);
+  CHECK(primary.sink.at_once == 0);
   CHECK(ContentOf(primary.Guest(1, 5000, kTcpAck)) != ContentOf(primary.Guest(1, 4000, kTcpAck)));
   CHECK(ContentOf(primary.Guest(1, 5000, kTcpAck, "x")) !=
         ContentOf(primary.Guest(1, 4000, kTcpAck, "x")));
@@ -69,21 +70,25 @@ TEST(with_passive_backups_all_options_pass) {
   FlowOptions options = Covered();
   options.passes_all = true;
   Pair pair(options);
-  CHECK(pair.Passes() && pair.HasFlows(0));
+  CHECK(pair.Passes());
+  CHECK(pair.HasFlows(0));
 }
 
 TEST(a_signed_connection_passes_and_an_ordinary_one_gets_a_flow) {
   Pair pair(Covered());
-  CHECK(pair.Passes(kSigned) && pair.HasFlows(0));
+  CHECK(pair.Passes(kSigned));
+  CHECK(pair.HasFlows(0));
   ++pair.primary.port;
-  CHECK(!pair.Passes() && pair.HasFlows(1));
+  CHECK(!pair.Passes());
+  CHECK(pair.HasFlows(1));
 }
 
 TEST(a_connection_to_another_machine_passes) {
   FlowOptions options = Covered();
   options.own_addresses = {HostAddress(false, 5)};
   Pair pair(options);
-  CHECK(pair.Passes() && pair.HasFlows(0));
+  CHECK(pair.Passes());
+  CHECK(pair.HasFlows(0));
 }
 
 TEST(thirty_thousand_connections_are_served_and_none_is_reset) {
@@ -96,18 +101,21 @@ TEST(thirty_thousand_connections_are_served_and_none_is_reset) {
     REQUIRE(pair.Syn());
     primary.SynAck();
     REQUIRE(pair.Log(primary.Client(1, 7001, kTcpAck, "x")));
-    REQUIRE(primary.sink.wire.size() == 1 && !Last(primary.sink.wire).Has(kTcpRst));
+    REQUIRE(primary.sink.wire.size() == 1);
+    REQUIRE(!Last(primary.sink.wire).Has(kTcpRst));
     REQUIRE(Last(primary.sink.guest).PayloadBytes() == 1);
   }
   const FlowCounters counters = pair.primary.table->counters();
-  CHECK(pair.HasFlows(4096) && counters.passed == 30000 - 4096);
+  CHECK(pair.HasFlows(4096));
+  CHECK(counters.passed == 30000 - 4096);
   CHECK(counters.evicted_idle + counters.refused_full + counters.ends_proposed == 0);
 }
 
 TEST(a_flood_of_syns_costs_no_client_its_options) {
   Pair pair(Covered());
   for (pair.primary.port = 1; pair.primary.port < 2000; ++pair.primary.port) REQUIRE(pair.Syn());
-  CHECK(pair.Passes() && pair.primary.table->counters().cookies_sent == 0);
+  CHECK(pair.Passes());
+  CHECK(pair.primary.table->counters().cookies_sent == 0);
 }
 
 TEST(a_syn_that_passed_a_full_table_passes_again_and_is_known_to_the_pool) {
@@ -129,7 +137,8 @@ TEST(a_syn_that_passed_a_full_table_passes_again_and_is_known_to_the_pool) {
   CHECK(HasPassMark(logged, ParseFrame(logged)));
   logged.resize(CleanSyn(logged, ParseFrame(logged)));
   CHECK(logged == pooled);
-  CHECK(pair.Log(reset) && pair.Passes());
+  CHECK(pair.Log(reset));
+  CHECK(pair.Passes());
 }
 
 TEST(a_flow_follows_its_client_to_another_mac_address_of_the_guest) {
@@ -143,7 +152,8 @@ TEST(a_flow_follows_its_client_to_another_mac_address_of_the_guest) {
   Bytes data = primary.Client(1, 7001, kTcpAck, "data");
   ack[11] = data[5] = std::byte{77};
   primary.FromGuest(ack);
-  CHECK(pair.Log(data) && Last(pair.backup.sink.guest).ack == 9001);
+  CHECK(pair.Log(data));
+  CHECK(Last(pair.backup.sink.guest).ack == 9001);
 }
 
 TEST(a_jumbo_segment_passes_whole) {
@@ -151,7 +161,8 @@ TEST(a_jumbo_segment_passes_whole) {
   options.mtu = 9000;
   Pair pair(options);
   const Bytes data = pair.primary.Client(1, 555, kTcpAck, std::string(8000, 'x'));
-  CHECK(pair.Log(data) && pair.Received(data));
+  CHECK(pair.Log(data));
+  CHECK(pair.Received(data));
 }
 
 TEST(a_port_with_immediate_output_keeps_its_flows) {
@@ -159,7 +170,8 @@ TEST(a_port_with_immediate_output_keeps_its_flows) {
   options.passes_all = true;
   options.immediate_ports = {6379};
   Pair pair(options);
-  CHECK(pair.Syn(kSigned) && pair.HasFlows(1));
+  CHECK(pair.Syn(kSigned));
+  CHECK(pair.HasFlows(1));
 }
 
 TEST(a_client_cannot_set_the_mark) {
@@ -168,16 +180,20 @@ TEST(a_client_cannot_set_the_mark) {
   const Packet packet = ParseFrame(syn);
   syn.resize(syn.size() + kPassMarkBytes);
   CHECK(AddPassMark(syn, packet) == syn.size());
-  CHECK(pair.Log(syn) && pair.HasFlows(1));
+  CHECK(pair.Log(syn));
+  CHECK(pair.HasFlows(1));
 }
 
 TEST(a_flow_gives_way_when_the_guest_forwards_its_syn) {
   Pair pair(Covered());
-  REQUIRE(pair.Syn() && pair.HasFlows(1));
+  REQUIRE(pair.Syn());
+  REQUIRE(pair.HasFlows(1));
   for (Replica* one : {&pair.primary, &pair.backup}) one->FromGuest(Bytes(one->sink.guest.back()));
-  CHECK(pair.HasFlows(0) && pair.primary.table->counters().refuses_since == 0);
+  CHECK(pair.HasFlows(0));
+  CHECK(pair.primary.table->counters().refuses_since == 0);
   const Bytes data = pair.primary.Client(1, 555, kTcpAck, "data");
-  CHECK(pair.Log(data) && pair.Received(data));
+  CHECK(pair.Log(data));
+  CHECK(pair.Received(data));
   ++pair.primary.port;
   CHECK(pair.Passes());
 }
@@ -186,7 +202,9 @@ TEST(a_flow_gives_way_when_another_machine_has_answered) {
   Pair pair(Covered());
   REQUIRE(pair.Syn());
   const Bytes data = pair.primary.Client(1, 555, kTcpAck, "data");
-  CHECK(pair.Log(data) && pair.Received(data) && pair.HasFlows(0));
+  CHECK(pair.Log(data));
+  CHECK(pair.Received(data));
+  CHECK(pair.HasFlows(0));
 }
 
 TEST(a_flow_gives_way_to_the_answer_to_a_syn_that_passed) {
@@ -194,7 +212,8 @@ TEST(a_flow_gives_way_to_the_answer_to_a_syn_that_passed) {
   REQUIRE(pair.Syn());
   Replica& primary = pair.primary;
   primary.FromGuest(primary.Guest(0, 1, kTcpSyn | kTcpAck, {}, 64000, kWithTimestamps));
-  CHECK(primary.table->counters().flows == 0 && primary.sink.at_once == 0);
+  CHECK(primary.table->counters().flows == 0);
+  CHECK(primary.sink.at_once == 0);
 }
 
 TEST(a_silent_service_is_noticed_without_flows) {

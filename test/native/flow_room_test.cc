@@ -97,7 +97,9 @@ TEST(places_of_clients_that_vanished_are_freed_everywhere_when_the_guest_has_giv
   two.Wait(10 * 60 * kSecond, [&] {
     for (Replica* r : two.both) AnswerWithResets(r);
   });
-  CHECK(two.Flows(0) == 0 && two.Flows(1) == 0 && two.own == 8);
+  CHECK(two.Flows(0) == 0);
+  CHECK(two.Flows(1) == 0);
+  CHECK(two.own == 8);
   CHECK(two.backup.table->counters().diverged == 0);
 }
 
@@ -108,7 +110,9 @@ TEST(a_guest_that_no_longer_answers_for_a_connection_has_given_it_up) {
   two.Wait(kHour, [&] {  // it is there for others
     for (Replica* r : two.both) r->FromGuest(Make({.from_guest = true, .client_port = 77}));
   });
-  CHECK(two.Flows(0) == 0 && two.Flows(1) == 0 && two.own == 1);
+  CHECK(two.Flows(0) == 0);
+  CHECK(two.Flows(1) == 0);
+  CHECK(two.own == 1);
 }
 
 TEST(a_guest_that_stands_still_gives_nothing_up) {
@@ -116,7 +120,9 @@ TEST(a_guest_that_stands_still_gives_nothing_up) {
   two.Open(1);
   for (Replica* r : two.both) r->FromGuest(r->Guest(1, 1, kTcpAck, "wait"));
   two.Wait(24 * kHour);
-  CHECK(two.Flows(0) == 1 && two.Flows(1) == 1 && two.own == 0);
+  CHECK(two.Flows(0) == 1);
+  CHECK(two.Flows(1) == 1);
+  CHECK(two.own == 0);
 }
 
 TEST(half_closed_connections_stay_as_long_as_the_guest_has_them) {
@@ -143,12 +149,15 @@ TEST(a_connection_that_a_guest_resets_for_its_silence_ends_everywhere) {
   two.Wait(2 * kHour);
   two.primary.FromGuest(two.primary.Guest(1, 1, kTcpRst | kTcpAck));
   two.Wait(3 * 60 * kSecond);
-  CHECK(two.Flows(0) == 0 && two.Flows(1) == 0 && two.own == 1);
+  CHECK(two.Flows(0) == 0);
+  CHECK(two.Flows(1) == 0);
+  CHECK(two.own == 1);
   // The other way round, the backup must still know the connection when its client speaks.
   two.Open(2);
   two.backup.FromGuest(two.backup.Guest(1, 1, kTcpRst | kTcpAck));
   two.Wait(2 * kHour);
-  CHECK(two.Flows(0) == 1 && two.Flows(1) == 1);
+  CHECK(two.Flows(0) == 1);
+  CHECK(two.Flows(1) == 1);
   two.Log(two.primary.Client(1, 7001, kTcpAck, "hello"));
   CHECK(two.backup.table->counters().diverged == 1);
 }
@@ -179,7 +188,9 @@ TEST(in_a_full_table_the_longest_idle_makes_room_for_a_client_that_has_come) {
   two.backup.sink.Clear();
   CHECK(two.Connect(9));
   const Packet told = ParseFrame(two.primary.sink.wire[1]);  // behind the SYN-ACK
-  CHECK(told.Has(kTcpRst) && told.destination_port == 2 && told.seq == 7001);
+  CHECK(told.Has(kTcpRst));
+  CHECK(told.destination_port == 2);
+  CHECK(told.seq == 7001);
   for (Replica* r : two.both) {
     const bool ended = std::ranges::any_of(r->sink.guest, [](const Bytes& frame) {
       const Packet p = ParseFrame(frame);
@@ -187,7 +198,8 @@ TEST(in_a_full_table_the_longest_idle_makes_room_for_a_client_that_has_come) {
     });
     CHECK(ended);
   }
-  CHECK(two.own == 1 && two.primary.table->counters().evicted_idle == 1);
+  CHECK(two.own == 1);
+  CHECK(two.primary.table->counters().evicted_idle == 1);
   two.Log(two.primary.Client(1, 7001, kTcpAck, "welcome"));
   for (Replica* r : two.both) CHECK(PayloadText(r->sink.guest.back()) == "welcome");
   CHECK(two.backup.table->counters().diverged == 0);
@@ -206,7 +218,9 @@ TEST(an_end_that_the_log_had_no_room_for_is_proposed_again) {
   Bytes lost(kMaxFrameBytes);
   CHECK(two.primary.table->TakeProposal(lost) > 0);
   two.Wait(5 * 60 * kSecond);
-  CHECK(two.own == 1 && two.Flows(0) == 7 && two.Flows(1) == 7);
+  CHECK(two.own == 1);
+  CHECK(two.Flows(0) == 7);
+  CHECK(two.Flows(1) == 7);
 }
 
 TEST(a_backup_that_must_forget_an_open_connection_says_so) {
@@ -216,7 +230,10 @@ TEST(a_backup_that_must_forget_an_open_connection_says_so) {
     r.Open(7000);
   }
   const FlowCounters c = r.table->counters();
-  CHECK(c.flows == 18 && c.evicted_idle == 1 && c.diverged == 1 && c.refused_full == 0);
+  CHECK(c.flows == 18);
+  CHECK(c.evicted_idle == 1);
+  CHECK(c.diverged == 1);
+  CHECK(c.refused_full == 0);
 }
 
 TEST(in_a_table_full_of_busy_connections_newcomers_are_told_and_get_in_later) {
@@ -224,11 +241,14 @@ TEST(in_a_table_full_of_busy_connections_newcomers_are_told_and_get_in_later) {
   for (uint16_t port = 1; port <= 8; ++port) CHECK(two.Connect(port));
   two.primary.sink.Clear();
   CHECK(!two.Connect(9));  // it has finished its handshake before anybody looked
-  CHECK(Last(two.primary.sink.wire).flags == kTcpRst && Last(two.primary.sink.wire).seq == 7001);
+  CHECK(Last(two.primary.sink.wire).flags == kTcpRst);
+  CHECK(Last(two.primary.sink.wire).seq == 7001);
   CHECK(!two.Connect(10));
   const Packet told = Last(two.primary.sink.wire);
-  CHECK(told.flags == (kTcpRst | kTcpAck) && told.ack == kClientIss + 1);
-  CHECK(told.destination_port == 10 && two.primary.table->counters().refused_full == 2);
+  CHECK(told.flags == (kTcpRst | kTcpAck));
+  CHECK(told.ack == kClientIss + 1);
+  CHECK(told.destination_port == 10);
+  CHECK(two.primary.table->counters().refused_full == 2);
   two.Wait(11 * kSecond);
   CHECK(two.Connect(10));
 }
@@ -244,7 +264,8 @@ TEST(a_host_that_fills_the_table_makes_room_for_others) {
   });
   CHECK(!two.Connect(9));  // it has had its share
   for (Replica* r : two.both) r->host = 3;
-  CHECK(two.Connect(9) && two.primary.table->counters().evicted_crowd == 1);
+  CHECK(two.Connect(9));
+  CHECK(two.primary.table->counters().evicted_crowd == 1);
   CHECK(two.Flows(0) == two.Flows(1));
   for (Replica* r : two.both) r->host = 4;
   CHECK(two.Connect(9));
@@ -295,7 +316,8 @@ TEST(a_flood_of_syns_ends_no_connection_and_no_handshake) {
         r->sink.guest, [](const Bytes& frame) { return ParseFrame(frame).Has(kTcpRst); });
     CHECK(!reset);
   }
-  CHECK(two.primary.table->counters().cookies_sent == 1993 && two.own == 0);
+  CHECK(two.primary.table->counters().cookies_sent == 1993);
+  CHECK(two.own == 0);
   const Bytes ack = two.primary.Client(1, 7001, kTcpAck, "at last");
   CHECK(two.primary.Admit(ack) == Admission::kPropose);
   two.Settle();
@@ -322,7 +344,8 @@ TEST(a_crowd_of_clients_that_come_at_once_gets_in) {
   // Those that got a cookie prove their address at once; nobody loses a place for them.
   for (const Bytes& ack : acks) CHECK(two.primary.Admit(ack) == Admission::kHold);
   two.Settle();
-  CHECK(two.own == 2 && two.primary.table->counters().evicted_half_open == 0);
+  CHECK(two.own == 2);
+  CHECK(two.primary.table->counters().evicted_half_open == 0);
 }
 
 // Nothing is kept for a client until it has proved its address, and it gets in all the same.
@@ -340,7 +363,8 @@ TEST(a_new_client_gets_in_during_a_flood_and_survives_a_failover) {
           Admission::kHold);
     REQUIRE(two.primary.sink.wire.size() == 1);
     const Packet answer = Last(two.primary.sink.wire);
-    CHECK(answer.flags == (kTcpSyn | kTcpAck) && answer.ack == kClientIss + 1);
+    CHECK(answer.flags == (kTcpSyn | kTcpAck));
+    CHECK(answer.ack == kClientIss + 1);
     const Seq wire = answer.seq;
     // Forged or late acknowledgements open nothing.
     Bytes own(kMaxFrameBytes);
@@ -354,9 +378,13 @@ TEST(a_new_client_gets_in_during_a_flood_and_survives_a_failover) {
     for (Replica* r : two.both) {
       const Bytes syn = r->sink.guest.back();
       const Packet p = ParseFrame(syn);
-      CHECK(p.flags == kTcpSyn && p.seq == kClientIss && p.source_port == 9);
+      CHECK(p.flags == kTcpSyn);
+      CHECK(p.seq == kClientIss);
+      CHECK(p.source_port == 9);
       const SynOptions options = ReadSynOptions(Frame(syn).subspan(p.OptionsAt(), p.OptionBytes()));
-      CHECK(options.mss == 1460 && options.sack && options.scale == kNoScale);
+      CHECK(options.mss == 1460);
+      CHECK(options.sack);
+      CHECK(options.scale == kNoScale);
       r->FromGuest(r->Guest(0, 1, kTcpSyn | kTcpAck, {}, 64000, FromHex("020405b404020101")));
     }
     // The client hears the guest's SYN-ACK, which is not the one that it knows, and says so.
@@ -387,7 +415,8 @@ TEST(a_cookie_is_good_for_its_client_and_its_time) {
     const Seq cookie = cookies.Make(key, 77, {mss, mss > 1000}, now);
     const auto offer = cookies.Read(key, 77, cookie, now + SynCookies::kSlot);
     REQUIRE(offer.has_value());
-    CHECK(offer->sack == (mss > 1000) && offer->mss <= std::max<uint16_t>(mss, 536));
+    CHECK(offer->sack == (mss > 1000));
+    CHECK(offer->mss <= std::max<uint16_t>(mss, 536));
     CHECK(!cookies.Read(key, 77, cookie, now + 2 * SynCookies::kSlot).has_value());
     CHECK(!cookies.Read(key, 78, cookie, now).has_value());
     CHECK(!cookies.Read(wrong, 77, cookie, now).has_value());

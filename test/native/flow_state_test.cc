@@ -143,8 +143,10 @@ TEST(a_copy_does_what_the_original_does) {
     copy.table->stations().Load(original.table->stations().bytes());
     CHECK(copy.sink.said.empty());
     const FlowCounters a = original.table->counters(), b = copy.table->counters();
-    CHECK(a.flows == b.flows && a.half_open == b.half_open);
-    CHECK(a.held_bytes == b.held_bytes && a.retained_bytes == b.retained_bytes);
+    CHECK(a.flows == b.flows);
+    CHECK(a.half_open == b.half_open);
+    CHECK(a.held_bytes == b.held_bytes);
+    CHECK(a.retained_bytes == b.retained_bytes);
     CHECK(b.flows_opened - b.flows_closed <= b.flows);
 
     original.sink.said.clear();
@@ -165,7 +167,8 @@ TEST(a_copy_does_what_the_original_does) {
     // Byte for byte, but for the places of waiting SYNs, which follow the hash.
     if (seed % 3 == 0) CHECK(original.Save() == copy.Save());
   }
-  CHECK(said > rounds * 1000 && resent > rounds);
+  CHECK(said > rounds * 1000);
+  CHECK(resent > rounds);
 }
 
 TEST(a_damaged_state_changes_nothing) {
@@ -198,12 +201,13 @@ TEST(a_damaged_state_changes_nothing) {
       const Status status = target.table->Load(bent, target.now);
       if (!status.ok()) {
         ++refused;
-        CHECK(std::string(status.code()) == "FLOW_STATE" && !status.detail().empty());
+        CHECK(std::string(status.code()) == "FLOW_STATE");
+        CHECK(!status.detail().empty());
         CHECK(target.Save() == before);
         continue;
       }
       ++taken;
-      CHECK(fitted || bent == state);
+      CHECK((fitted || bent == state));
       // Whatever passed, the table lives with it.
       for (int turns = 0; turns < 100; ++turns) driver.Turn(other);
       const FlowCounters c = target.table->counters();
@@ -212,7 +216,8 @@ TEST(a_damaged_state_changes_nothing) {
     }
     if (Failures() > 0) return Fail(__FILE__, __LINE__, "FALCON_FUZZ_SEED=" + std::to_string(seed));
   }
-  CHECK(refused > rounds * 10 && taken > rounds * 5);
+  CHECK(refused > rounds * 10);
+  CHECK(taken > rounds * 5);
 }
 
 TEST(a_mirror_follows_every_step_and_pauses_and_loads) {
@@ -261,11 +266,13 @@ TEST(a_damaged_delta_changes_nothing) {
         continue;
       }
       ++refused;
-      CHECK(copy.Assembled() == before && copy.mirror.Apply(delta).ok());
+      CHECK(copy.Assembled() == before);
+      CHECK(copy.mirror.Apply(delta).ok());
     }
     REQUIRE(follower.mirror.Apply(delta).ok());
   }
-  CHECK(refused > 500 && taken > 100);
+  CHECK(refused > 500);
+  CHECK(taken > 100);
 }
 
 TEST(a_delta_out_of_sequence_is_refused) {
@@ -284,11 +291,13 @@ TEST(a_delta_out_of_sequence_is_refused) {
   CHECK(std::string(mirror.Apply(second).code()) == "FLOW_STATE");
   CHECK(follower.Assembled().empty());
   CHECK(mirror.Apply(first).ok());
-  CHECK(!mirror.Apply(third).ok() && !mirror.Apply(other_second).ok());
+  CHECK(!mirror.Apply(third).ok());
+  CHECK(!mirror.Apply(other_second).ok());
   CHECK(mirror.Apply(second).ok());
   CHECK(!mirror.Apply(second).ok());
   CHECK(mirror.Apply(third).ok());
-  CHECK(mirror.Apply(other_first).ok() && mirror.Apply(other_second).ok());
+  CHECK(mirror.Apply(other_first).ok());
+  CHECK(mirror.Apply(other_second).ok());
   follower.Follow(*b.table, b.now);
 }
 
@@ -325,7 +334,8 @@ std::vector<size_t> DeltaSizes(size_t max_flows, int idle, int lingering) {
 TEST(a_delta_does_not_grow_with_idle_connections_or_the_table) {
   const auto sizes = DeltaSizes(16, 1, 1);
   CHECK(sizes == DeltaSizes(4096, 1000, 1000));
-  CHECK(sizes[0] < 64 && sizes[2] < 800);
+  CHECK(sizes[0] < 64);
+  CHECK(sizes[2] < 800);
 }
 
 TEST(held_and_retained_bytes_are_sent_once) {
@@ -340,7 +350,8 @@ TEST(held_and_retained_bytes_are_sent_once) {
     r.FromGuest(r.Guest(1 + i * 1000, 1 + i * 500, kTcpAck, text));
     CHECK(follower.Follow(*r.table, r.now) < 4000);  // held, retained, and the output ring
   }
-  CHECK(r.table->counters().held_bytes > 50'000 && r.table->counters().retained_bytes > 50'000);
+  CHECK(r.table->counters().held_bytes > 50'000);
+  CHECK(r.table->counters().retained_bytes > 50'000);
 }
 
 // Two guests that count by numbers of their own.
@@ -365,7 +376,8 @@ TEST(facts_are_equal_where_guests_have_said_the_same) {
   }
   REQUIRE(facts(a).size() == 1);
   CHECK(equal());
-  CHECK(facts(a)[0].wire_iss == 500 && facts(a)[0].said == 506);
+  CHECK(facts(a)[0].wire_iss == 500);
+  CHECK(facts(a)[0].said == 506);
   a.FromGuest(a.Guest(6, 1, kTcpAck, "more"));
   CHECK(!equal());
   b.FromGuest(b.Guest(6, 1, kTcpAck, "more"));
@@ -373,7 +385,8 @@ TEST(facts_are_equal_where_guests_have_said_the_same) {
   a.Deliver(a.Client(1, 510, kTcpAck));
   CHECK(!equal());
   for (Replica* r : {&a, &b}) r->Deliver(r->Client(1, 510, kTcpRst | kTcpAck));
-  CHECK(facts(a).empty() && facts(b).empty());  // closed
+  CHECK(facts(a).empty());
+  CHECK(facts(b).empty());  // closed
 }
 
 TEST(every_prefix_is_refused) {
@@ -391,7 +404,8 @@ TEST(every_prefix_is_refused) {
     CHECK(!b.table->Load(part, b.now).ok());
   }
   CHECK(b.table->counters().flows == 0);
-  CHECK(b.table->Load(state, b.now).ok() && b.table->counters().flows == 1);
+  CHECK(b.table->Load(state, b.now).ok());
+  CHECK(b.table->counters().flows == 1);
 }
 
 TEST(tables_of_another_size_or_version_are_refused) {
@@ -423,11 +437,13 @@ TEST(the_copy_of_a_primary_can_take_over) {
   b.table->SetRole(FlowRole::kPrimary);
   b.table->TakeOver(b.now);
   REQUIRE(b.sink.wire.size() == 1);
-  CHECK(PayloadText(b.sink.wire[0]) == "answer" && ParseFrame(b.sink.wire[0]).seq == 7001);
+  CHECK(PayloadText(b.sink.wire[0]) == "answer");
+  CHECK(ParseFrame(b.sink.wire[0]).seq == 7001);
   b.iss = 7000;  // its guest is the other's
   b.Deliver(b.Client(9, 7007, kTcpAck | kTcpPsh, "next"));
   REQUIRE(b.sink.guest.size() == 1);
-  CHECK(ParseFrame(b.sink.guest[0]).ack == 7007 && PayloadText(b.sink.guest[0]) == "next");
+  CHECK(ParseFrame(b.sink.guest[0]).ack == 7007);
+  CHECK(PayloadText(b.sink.guest[0]) == "next");
 }
 
 }  // namespace

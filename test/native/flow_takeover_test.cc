@@ -18,16 +18,22 @@ TEST(retained_output_is_sent_at_once_at_take_over) {
   r.table->TakeOver(r.now);
   REQUIRE(r.sink.wire.size() == 2);
   const Packet first = ParseFrame(r.sink.wire[0]), second = ParseFrame(r.sink.wire[1]);
-  CHECK(first.seq == 601 && first.PayloadBytes() == 1460 && !first.Has(kTcpFin) &&
-        first.ack == kClientIss + 1);
-  CHECK(second.seq == 2061 && second.PayloadBytes() == 450 && second.Has(kTcpFin));
+  CHECK(first.seq == 601);
+  CHECK(first.PayloadBytes() == 1460);
+  CHECK(!first.Has(kTcpFin));
+  CHECK(first.ack == kClientIss + 1);
+  CHECK(second.seq == 2061);
+  CHECK(second.PayloadBytes() == 450);
+  CHECK(second.Has(kTcpFin));
   CHECK(PayloadText(r.sink.wire[0]) == std::string(900, 'a') + std::string(560, 'b'));
   CHECK(PayloadText(r.sink.wire[1]) == std::string(440, 'b') + std::string(10, 'c'));
-  CHECK(first.window == 16000 && r.table->counters().retained_resent == 2);
+  CHECK(first.window == 16000);
+  CHECK(r.table->counters().retained_resent == 2);
   r.Deliver(r.Client(1, 2512, kTcpAck));
   r.sink.Clear();
   r.table->TakeOver(r.now);
-  CHECK(r.sink.wire.empty() && r.table->counters().retained_bytes == 0);
+  CHECK(r.sink.wire.empty());
+  CHECK(r.table->counters().retained_bytes == 0);
 }
 
 TEST(a_fin_alone_is_sent_again_and_an_idle_flow_is_silent) {
@@ -39,7 +45,8 @@ TEST(a_fin_alone_is_sent_again_and_an_idle_flow_is_silent) {
   r.sink.Clear();
   r.table->TakeOver(r.now);
   REQUIRE(r.sink.wire.size() == 1);
-  CHECK(Last(r.sink.wire).Has(kTcpFin) && Last(r.sink.wire).seq == 501);
+  CHECK(Last(r.sink.wire).Has(kTcpFin));
+  CHECK(Last(r.sink.wire).seq == 501);
 }
 
 TEST(a_syn_ack_is_sent_again_unless_it_was_too_long_to_keep) {
@@ -60,7 +67,8 @@ TEST(output_beyond_the_bound_leaves_out_the_newest) {
   r.Open(500);
   for (Seq i = 0; i < 4; ++i)
     r.FromGuest(r.Guest(1 + i * 1000, 1, kTcpAck, std::string(1000, static_cast<char>('a' + i))));
-  CHECK(r.table->counters().retained_bytes == 2500 && r.table->counters().retain_dropped == 1500);
+  CHECK(r.table->counters().retained_bytes == 2500);
+  CHECK(r.table->counters().retain_dropped == 1500);
   r.Deliver(r.Client(1, 1501, kTcpAck));
   r.FromGuest(
       r.Guest(2001, 1, kTcpAck, std::string(1000, 'c')));  // the guest repeats what was left out

@@ -10,19 +10,23 @@ TEST(a_backups_flow_is_translated_both_ways) {
       Replica r(0xFFFFFFF0);
       r.v6 = v6;
       r.Syn();
-      CHECK(r.sink.guest.size() == 1 && Last(r.sink.guest).flags == kTcpSyn);
+      CHECK(r.sink.guest.size() == 1);
+      CHECK(Last(r.sink.guest).flags == kTcpSyn);
       r.SynAck();
       CHECK(Last(r.sink.wire).seq == 0xFFFFFFF0);  // the flow is not defined yet
       r.Deliver(r.Client(1, wire + 1, kTcpAck));
       CHECK(Last(r.sink.guest).ack == r.iss + 1);
       r.Deliver(r.Client(1, wire + 1, kTcpAck | kTcpPsh, "GET"));
-      CHECK(Last(r.sink.guest).ack == r.iss + 1 && PayloadText(r.sink.guest.back()) == "GET");
+      CHECK(Last(r.sink.guest).ack == r.iss + 1);
+      CHECK(PayloadText(r.sink.guest.back()) == "GET");
       r.FromGuest(r.Guest(1, 4, kTcpAck | kTcpPsh, "VALUE"));
-      CHECK(Last(r.sink.wire).seq == wire + 1 && Last(r.sink.wire).ack == kClientIss + 4);
+      CHECK(Last(r.sink.wire).seq == wire + 1);
+      CHECK(Last(r.sink.wire).ack == kClientIss + 4);
       CHECK(PayloadText(r.sink.wire.back()) == "VALUE");
       r.Deliver(r.Client(4, wire + 6, kTcpAck));
       CHECK(Last(r.sink.guest).ack == r.iss + 6);
-      CHECK(r.table->counters().clamped_acks == 0 && r.table->counters().retained_bytes == 0);
+      CHECK(r.table->counters().clamped_acks == 0);
+      CHECK(r.table->counters().retained_bytes == 0);
     }
   }
 }
@@ -42,7 +46,8 @@ TEST(sack_blocks_are_translated_and_news_of_unsent_bytes_is_dropped) {
   const Bytes& frame = r.sink.guest.back();
   const Packet p = ParseFrame(frame);
   CHECK(Load8(frame, p.OptionsAt() + 3) == 10);
-  CHECK(Load32(frame, p.OptionsAt() + 4) == 9011 && Load32(frame, p.OptionsAt() + 8) == 9021);
+  CHECK(Load32(frame, p.OptionsAt() + 4) == 9011);
+  CHECK(Load32(frame, p.OptionsAt() + 8) == 9021);
   CHECK(Load8(frame, p.OptionsAt() + 12) == 1);
 }
 
@@ -60,8 +65,9 @@ TEST(a_connection_across_the_wrap_of_both_sequence_spaces) {
     r.FromGuest(r.Guest(at, at + 100, kTcpAck, text));
     CHECK(Last(r.sink.wire).seq == 0xFFFFFFF8 + at);
   }
-  CHECK(given == sent && r.table->counters().retained_bytes == 100 &&
-        r.table->counters().held_bytes == 0);
+  CHECK(given == sent);
+  CHECK(r.table->counters().retained_bytes == 100);
+  CHECK(r.table->counters().held_bytes == 0);
 }
 
 TEST(the_window_on_the_wire_is_no_larger_than_what_replicas_can_hold) {
@@ -82,7 +88,8 @@ TEST(an_implausible_acknowledgement_in_the_log_moves_nothing) {
   r.Open(500);
   r.FromGuest(r.Guest(1, 1, kTcpAck, "12345"));
   r.Deliver(r.Client(1, 501 + 0x40000000, kTcpAck));
-  CHECK(r.table->counters().clamped_acks == 0 && r.table->counters().retained_bytes == 5);
+  CHECK(r.table->counters().clamped_acks == 0);
+  CHECK(r.table->counters().retained_bytes == 5);
   CHECK(Last(r.sink.guest).ack == 7001 + 0x40000000);  // the guest sees what it is
 }
 
@@ -97,7 +104,8 @@ TEST(what_is_not_of_a_flow_passes_as_it_is) {
   }
   const Bytes outgoing = r.Guest(0, 0, kTcpSyn, {}, 100, FromHex("0402080a0000000100000000"));
   r.FromGuest(outgoing);
-  CHECK(r.sink.wire.back() == outgoing && r.table->counters().flows == 0);
+  CHECK(r.sink.wire.back() == outgoing);
+  CHECK(r.table->counters().flows == 0);
   // A fragment of a known flow is not touched either.
   r.Open(500);
   r.Deliver(fragment);
@@ -115,11 +123,12 @@ TEST(each_side_may_wrap_alone) {
       const std::string question(100, static_cast<char>('a' + at / 100)),
           answer(100, static_cast<char>('A' + at / 100));
       r.Deliver(r.Client(at, wire + at, kTcpAck, question));
-      CHECK(PayloadText(r.sink.guest.back()) == question &&
-            Last(r.sink.guest).seq == r.client_iss + at);
+      CHECK(PayloadText(r.sink.guest.back()) == question);
+      CHECK(Last(r.sink.guest).seq == r.client_iss + at);
       CHECK(Last(r.sink.guest).ack == r.iss + at);
       r.FromGuest(r.Guest(at, at + 100, kTcpAck, answer));
-      CHECK(Last(r.sink.wire).seq == wire + at && Last(r.sink.wire).ack == r.client_iss + at + 100);
+      CHECK(Last(r.sink.wire).seq == wire + at);
+      CHECK(Last(r.sink.wire).ack == r.client_iss + at + 100);
     }
     // And with what is held, clamped, offered again and retained on both sides of the wrap.
     Replica late(who == 0 ? edge : 3'000'000'000);
@@ -127,21 +136,24 @@ TEST(each_side_may_wrap_alone) {
     late.Open(wire, 1000);
     for (Seq at = 1; at < 1500; at += 300)
       late.Deliver(late.Client(at, wire + 1200, kTcpAck, std::string(300, 'x')));
-    CHECK(late.table->counters().held == 2 && late.table->counters().clamped_acks == 3);
+    CHECK(late.table->counters().held == 2);
+    CHECK(late.table->counters().clamped_acks == 3);
     late.sink.Clear();
     late.FromGuest(late.Guest(1, 1501 - 600, kTcpAck, std::string(1400, 'y'), 2000 >> 2));
     std::string given;
     for (const Bytes& frame : late.sink.guest) given += PayloadText(frame);
-    CHECK(given == std::string(600, 'x') && Last(late.sink.guest).ack == late.iss + 1200);
-    CHECK(late.table->counters().retained_bytes == 201 && late.table->counters().held_bytes == 600);
+    CHECK(given == std::string(600, 'x'));
+    CHECK(Last(late.sink.guest).ack == late.iss + 1200);
+    CHECK(late.table->counters().retained_bytes == 201);
+    CHECK(late.table->counters().held_bytes == 600);
     late.FromGuest(late.Guest(1401, 1501, kTcpAck));
     CHECK(late.table->counters().held_bytes == 0);
     late.sink.Clear();
     late.table->SetRole(FlowRole::kPrimary);
     late.table->TakeOver(late.now);
     REQUIRE(late.sink.wire.size() == 1);
-    CHECK(Last(late.sink.wire).seq == wire + 1200 &&
-          PayloadText(late.sink.wire[0]) == std::string(201, 'y'));
+    CHECK(Last(late.sink.wire).seq == wire + 1200);
+    CHECK(PayloadText(late.sink.wire[0]) == std::string(201, 'y'));
   }
 }
 
@@ -155,15 +167,18 @@ TEST(a_tagged_flow_keeps_its_tag_in_all_that_is_made_here) {
     r.Wait(25 * kMillisecond);
     r.table->SetRole(FlowRole::kPrimary);
     r.table->TakeOver(r.now);
-    CHECK(r.sink.guest.size() >= 3 && r.sink.wire.size() == 2);
+    CHECK(r.sink.guest.size() >= 3);
+    CHECK(r.sink.wire.size() == 2);
     for (const auto* frames : {&r.sink.guest, &r.sink.wire}) {
       for (const Bytes& frame : *frames) {
         const Packet p = ParseFrame(frame);
-        CHECK(p.kind == PacketKind::kTcp && p.link_bytes == 14 + 4 * static_cast<size_t>(tags));
+        CHECK(p.kind == PacketKind::kTcp);
+        CHECK(p.link_bytes == 14 + 4 * static_cast<size_t>(tags));
         CHECK(Load16(frame, p.link_bytes - 4) == 7);
       }
     }
-    CHECK(PayloadText(r.sink.wire[1]) == "abcdef" && Last(r.sink.wire).seq == 511);
+    CHECK(PayloadText(r.sink.wire[1]) == "abcdef");
+    CHECK(Last(r.sink.wire).seq == 511);
   }
 }
 
@@ -206,10 +221,12 @@ TEST(datagrams_and_unknown_protocols_pass_both_ways_as_they_are) {
     for (const char* hex : rest) {
       const Bytes in = FromHex(to_vm + hex), out = FromHex(to_client + hex);
       Bytes admitted;
-      CHECK(r.Admit(in, &admitted) == Admission::kPropose && admitted == in);
+      CHECK(r.Admit(in, &admitted) == Admission::kPropose);
+      CHECK(admitted == in);
       r.Deliver(in);
       r.FromGuest(out);
-      CHECK(r.sink.guest.back() == in && r.sink.wire.back() == out);
+      CHECK(r.sink.guest.back() == in);
+      CHECK(r.sink.wire.back() == out);
     }
   }
 }
@@ -223,7 +240,8 @@ TEST(a_damaged_segment_of_the_guest_stays_damaged_and_is_not_kept) {
   r.FromGuest(damaged);
   REQUIRE(r.sink.wire.size() == 1);
   CHECK(!TcpChecksumsAreRight(r.sink.wire[0], ParseFrame(r.sink.wire[0])));
-  CHECK(r.table->counters().retained_bytes == 0 && r.table->counters().malformed == 1);
+  CHECK(r.table->counters().retained_bytes == 0);
+  CHECK(r.table->counters().malformed == 1);
   r.FromGuest(r.Guest(1, 1, kTcpAck, "0123456789"));  // it is sent again, whole
   r.sink.Clear();
   r.sink.expect_right_checksums = true;
@@ -240,9 +258,11 @@ TEST(malformed_options_of_segments_do_not_hurt_the_flow) {
     Replica r(7000);
     r.Open(500);
     r.Deliver(r.Client(1, 501, kTcpAck, "abc", 100, FromHex(list)));
-    CHECK(PayloadText(r.sink.guest.back()) == "abc" && Last(r.sink.guest).ack == 7001);
+    CHECK(PayloadText(r.sink.guest.back()) == "abc");
+    CHECK(Last(r.sink.guest).ack == 7001);
     r.FromGuest(r.Guest(1, 4, kTcpAck, "def", 100, FromHex(list)));
-    CHECK(PayloadText(r.sink.wire.back()) == "def" && Last(r.sink.wire).seq == 501);
+    CHECK(PayloadText(r.sink.wire.back()) == "def");
+    CHECK(Last(r.sink.wire).seq == 501);
   }
 }
 

@@ -44,8 +44,11 @@ TEST(a_fragmented_upload_reaches_every_guest) {
       }
     }
     const FlowCounters c = primary.table->counters();
-    CHECK(c.reassembled == 300 && c.fragments == 900 && c.fragments_lost == 0);
-    CHECK(backup.table->counters().diverged == 0 && backup.table->counters().held_bytes == 0);
+    CHECK(c.reassembled == 300);
+    CHECK(c.fragments == 900);
+    CHECK(c.fragments_lost == 0);
+    CHECK(backup.table->counters().diverged == 0);
+    CHECK(backup.table->counters().held_bytes == 0);
   }
 }
 
@@ -63,13 +66,15 @@ TEST(whatever_their_order_fragments_become_the_same_frame_on_every_tap) {
       std::ranges::shuffle(pieces, random);
       const auto seen = Proposed(&backup, pieces);
       REQUIRE(proposed.size() == 1);
-      CHECK(proposed == seen && TcpChecksumsAreRight(proposed[0], ParseFrame(proposed[0])));
+      CHECK(proposed == seen);
+      CHECK(TcpChecksumsAreRight(proposed[0], ParseFrame(proposed[0])));
       CHECK(PayloadText(proposed[0]) == PayloadText(whole));
       pool->Saw(seen[0], i);
       pool->Logged(proposed[0], i);
       CHECK(pool->frames() == 0);
       Bytes again;  // at take-over, what the pool still has is judged once more
-      CHECK(backup.Admit(seen[0], &again) == Admission::kPropose && again == seen[0]);
+      CHECK(backup.Admit(seen[0], &again) == Admission::kPropose);
+      CHECK(again == seen[0]);
     }
   }
 }
@@ -125,8 +130,8 @@ TEST(fragmented_syns_are_cleaned_and_damaged_segments_refused) {
   REQUIRE(proposed.size() == 1);
   Bytes plain;
   CHECK(r.Admit(r.Client(0, 0, kTcpSyn, {}, 64000, options), &plain) == Admission::kPropose);
-  CHECK(Frame(proposed[0]).subspan(34).size() == Frame(plain).subspan(34).size() &&
-        std::equal(plain.begin() + 34, plain.end(), proposed[0].begin() + 34));
+  CHECK(Frame(proposed[0]).subspan(34).size() == Frame(plain).subspan(34).size());
+  CHECK(std::equal(plain.begin() + 34, plain.end(), proposed[0].begin() + 34));
   auto damaged = InFragments(r.Client(1, 1, kTcpAck, Letters(100)), 64, 8);
   damaged[1].back() ^= std::byte{1};
   CHECK(Proposed(&r, damaged).empty());
@@ -138,7 +143,8 @@ TEST(datagrams_in_fragments_pass_as_they_are) {
     piece[14 + 9] = std::byte{17};
     FillIpv4Checksum(piece, 14);
     Bytes admitted;
-    CHECK(r.Admit(piece, &admitted) == Admission::kPropose && admitted == piece);
+    CHECK(r.Admit(piece, &admitted) == Admission::kPropose);
+    CHECK(admitted == piece);
     r.Deliver(piece);
     CHECK(r.sink.guest.back() == piece);
     r.FromGuest(piece);
@@ -167,9 +173,12 @@ TEST(a_segment_larger_than_the_guest_takes_comes_in_several) {
     Seq next = kClientIss + 1;
     for (const Bytes& frame : r.sink.guest) {
       const Packet p = ParseFrame(frame);
-      CHECK(frame.size() <= 1514 && p.seq == next && p.ack == 9001);
+      CHECK(frame.size() <= 1514);
+      CHECK(p.seq == next);
+      CHECK(p.ack == 9001);
       CHECK(p.Has(kTcpCwr) == (&frame == &r.sink.guest.front()));
-      CHECK(p.Has(kTcpFin) == (&frame == &r.sink.guest.back()) && p.Has(kTcpFin) == p.Has(kTcpPsh));
+      CHECK(p.Has(kTcpFin) == (&frame == &r.sink.guest.back()));
+      CHECK(p.Has(kTcpFin) == p.Has(kTcpPsh));
       CHECK(p.Has(kTcpUrg) == (text.size() < 2000));
       if (p.Has(kTcpUrg)) CHECK(p.UrgentEnd() == kClientIss + 2001);
       text += PayloadText(frame);
@@ -193,10 +202,13 @@ TEST(what_a_guest_sends_in_fragments_leaves_translated_in_several_segments) {
     }
     std::string text;
     for (const Bytes& frame : r.sink.wire) {
-      CHECK(ParseFrame(frame).seq == 501 + text.size() && frame.size() <= pieces[0].size());
+      CHECK(ParseFrame(frame).seq == 501 + text.size());
+      CHECK(frame.size() <= pieces[0].size());
       text += PayloadText(frame);
     }
-    CHECK(text == Letters(1000) && Last(r.sink.wire).Has(kTcpFin) && r.sink.wire.size() == 3);
+    CHECK(text == Letters(1000));
+    CHECK(Last(r.sink.wire).Has(kTcpFin));
+    CHECK(r.sink.wire.size() == 3);
   }
 }
 
@@ -260,11 +272,14 @@ TEST(errors_about_what_a_guest_has_sent_quote_its_own_numbers) {
             ErrorAbout(sent, bytes, static_cast<uint8_t>(type), static_cast<uint8_t>(code)), v6);
         REQUIRE(IcmpSum(error, v6) == 0xFFFF);
         Bytes admitted;
-        CHECK(r.Admit(error, &admitted) == Admission::kPropose && admitted == error);
+        CHECK(r.Admit(error, &admitted) == Admission::kPropose);
+        CHECK(admitted == error);
         r.Deliver(admitted);
         const Bytes& given = r.sink.guest.back();
-        CHECK(Load32(given, quoted + 4) == 9001 && IcmpSum(given, v6) == 0xFFFF);
-        CHECK(Load32(given, quoted) == Load32(error, quoted) && given.size() == error.size());
+        CHECK(Load32(given, quoted + 4) == 9001);
+        CHECK(IcmpSum(given, v6) == 0xFFFF);
+        CHECK(Load32(given, quoted) == Load32(error, quoted));
+        CHECK(given.size() == error.size());
       }
     }
     CHECK(r.table->counters().errors_translated == 9);
@@ -288,8 +303,8 @@ TEST(errors_about_what_a_client_has_sent_quote_its_own_numbers) {
     r.FromGuest(Summed(ErrorAbout(given, 60, v6 ? 1 : 3, 1), v6));
     const size_t quoted = v6 ? 54 + 8 + 40 : 34 + 8 + 20;
     CHECK(Load32(r.sink.wire.back(), quoted + 4) == kClientIss + 1);
-    CHECK(Load32(r.sink.wire.back(), quoted + 8) == 501 &&
-          IcmpSum(r.sink.wire.back(), v6) == 0xFFFF);
+    CHECK(Load32(r.sink.wire.back(), quoted + 8) == 501);
+    CHECK(IcmpSum(r.sink.wire.back(), v6) == 0xFFFF);
   }
 }
 

@@ -30,7 +30,8 @@ TEST(the_lease_counts_from_when_the_round_was_sent) {
   CHECK(!l.gate.Open(l.now));
   l.Round(10 * kMillisecond);
   CHECK(l.gate.lease_end() == l.now - 10 * kMillisecond + kOptions.lease);
-  CHECK(l.gate.Open(l.now) && l.gate.MayRelease(l.now));
+  CHECK(l.gate.Open(l.now));
+  CHECK(l.gate.MayRelease(l.now));
   CHECK(!l.gate.MayRelease(l.gate.lease_end()));
 }
 
@@ -40,7 +41,8 @@ TEST(a_lease_that_is_given_up_counts_for_nothing_again) {
   CHECK(l.gate.Open(l.now));
   const uint64_t before = l.gate.round();
   l.gate.Surrender();
-  CHECK(!l.gate.MayRelease(l.now) && !l.gate.Beat(l.now + kSecond, l.now + kSecond));
+  CHECK(!l.gate.MayRelease(l.now));
+  CHECK(!l.gate.Beat(l.now + kSecond, l.now + kSecond));
   l.gate.Reclaim();
   l.gate.Acknowledged(before);  // what peers acknowledged before the surrender
   CHECK(!l.gate.MayRelease(l.now));
@@ -56,7 +58,8 @@ TEST(a_lease_becomes_shorter_at_once_and_longer_by_the_next_round) {
   l.gate.SetTimes(kMillisecond, 4 * kMillisecond);
   CHECK(l.gate.lease_end() == sent + 4 * kMillisecond);
   CHECK(!l.gate.MayRelease(sent + 4 * kMillisecond));
-  CHECK(l.gate.Beat(l.now, l.now) && l.gate.next_heartbeat() == l.now + kMillisecond);
+  CHECK(l.gate.Beat(l.now, l.now));
+  CHECK(l.gate.next_heartbeat() == l.now + kMillisecond);
   l.gate.SetTimes(kMillisecond, kSecond);
   l.gate.Acknowledged(l.gate.round());  // by somebody who may wait by the times before
   CHECK(l.gate.lease_end() == sent + 4 * kMillisecond);
@@ -64,16 +67,19 @@ TEST(a_lease_becomes_shorter_at_once_and_longer_by_the_next_round) {
   CHECK(l.gate.lease_end() == l.now + kSecond);
   l.gate.Surrender();
   l.gate.SetTimes(kMillisecond, 2 * kSecond);
-  CHECK(l.gate.lease_end() == 0 && !l.gate.MayRelease(l.now));
+  CHECK(l.gate.lease_end() == 0);
+  CHECK(!l.gate.MayRelease(l.now));
 }
 
 TEST(a_stretched_lease_needs_peers_that_wait_as_long) {
   Leader l;
   l.gate.SetStretch(4);
   l.Round(0);
-  CHECK(l.gate.lease_end() == l.now + kOptions.lease && !l.gate.Level());
+  CHECK(l.gate.lease_end() == l.now + kOptions.lease);
+  CHECK(!l.gate.Level());
   l.gate.Acknowledged(l.gate.round(), 4);
-  CHECK(l.gate.lease_end() == l.now + 4 * kOptions.lease && l.gate.Level());
+  CHECK(l.gate.lease_end() == l.now + 4 * kOptions.lease);
+  CHECK(l.gate.Level());
   l.gate.SetStretch(2);
   CHECK(l.gate.lease_end() == l.now + 2 * kOptions.lease);
   // Its sender may have heard a round with the lower factor since.
@@ -96,11 +102,14 @@ TEST(a_gate_without_a_guest_is_armed_anew) {
   CHECK(l.gate.Open(l.now));
   l.gate.Shut();
   l.Round();
-  CHECK(!l.gate.MayRelease(l.now) && !l.gate.Open(l.now));
+  CHECK(!l.gate.MayRelease(l.now));
+  CHECK(!l.gate.Open(l.now));
   l.gate.Arm();
-  CHECK(l.gate.Open(l.now) && l.gate.MayRelease(l.now));
+  CHECK(l.gate.Open(l.now));
+  CHECK(l.gate.MayRelease(l.now));
   l.gate.Close();
-  CHECK(!l.gate.MayRelease(l.now) && l.gate.lease_end() == 0);
+  CHECK(!l.gate.MayRelease(l.now));
+  CHECK(l.gate.lease_end() == 0);
 }
 
 }  // namespace

@@ -65,10 +65,12 @@ TEST(a_guest_that_used_little_takes_little) {
   constexpr uint64_t kRam = 2ull << 30;
   GuestMemory memory;
   REQUIRE(GuestMemory::Create(file.path(), kRam, &memory).ok());
-  CHECK(memory.pages() == kRam / kPageBytes && file.Size() == kRam + kPageBytes);
+  CHECK(memory.pages() == kRam / kPageBytes);
+  CHECK(file.Size() == kRam + kPageBytes);
   CHECK(file.AllocatedBytes() == 0);
   PageSet resident;
-  CHECK(memory.ResidentPages(&resident).ok() && resident.Empty());
+  CHECK(memory.ResidentPages(&resident).ok());
+  CHECK(resident.Empty());
   CHECK(resident.pages() == memory.pages());
   // The first and the last page, neighbours, one that stays zero; and the trailer.
   PageSet touched(memory.pages());
@@ -80,7 +82,8 @@ TEST(a_guest_that_used_little_takes_little) {
   memory.ram()[300000 * kPageBytes + 99] = std::byte{0};
   memory.trailer()[0] = std::byte{9};
   CHECK(file.AllocatedBytes() == 6 * kPageBytes);
-  CHECK(memory.ResidentPages(&resident).ok() && resident == touched);
+  CHECK(memory.ResidentPages(&resident).ok());
+  CHECK(resident == touched);
   memory.DropZeroPages(&resident);
   touched.Clear(300000);
   CHECK(resident == touched);
@@ -114,7 +117,8 @@ TEST(what_was_written_is_found_again) {
     memory.ram()[page * kPageBytes + random.Below(kPageBytes)] = std::byte{1};
   }
   PageSet resident;
-  CHECK(memory.ResidentPages(&resident).ok() && resident == written);
+  CHECK(memory.ResidentPages(&resident).ok());
+  CHECK(resident == written);
   memory.DropZeroPages(&resident);
   CHECK(resident == written);
   GuestMemory again;
@@ -128,16 +132,20 @@ TEST(a_closed_memory_answers) {
   const TestFile file;
   GuestMemory memory;
   PageSet resident;
-  CHECK(!memory.ok() && Is(memory.ResidentPages(&resident), "GUEST_MEMORY"));
+  CHECK(!memory.ok());
+  CHECK(Is(memory.ResidentPages(&resident), "GUEST_MEMORY"));
   REQUIRE(GuestMemory::Create(file.path(), 1 << 20, &memory).ok());
   GuestMemory moved = std::move(memory);
-  CHECK(moved.ok() && !memory.ok());
+  CHECK(moved.ok());
+  CHECK(!memory.ok());
   CHECK(Is(memory.ResidentPages(&resident), "GUEST_MEMORY"));
   CHECK(moved.ResidentPages(&resident).ok());
   moved.Close();
   moved.Close();
-  CHECK(!moved.ok() && Is(moved.ResidentPages(&resident), "GUEST_MEMORY"));
-  CHECK(GuestMemory::Open(file.path(), 1 << 20, &moved).ok() && moved.ok());
+  CHECK(!moved.ok());
+  CHECK(Is(moved.ResidentPages(&resident), "GUEST_MEMORY"));
+  CHECK(GuestMemory::Open(file.path(), 1 << 20, &moved).ok());
+  CHECK(moved.ok());
 }
 
 TEST(a_file_of_another_makes_room_for_the_trailer) {
@@ -149,7 +157,8 @@ TEST(a_file_of_another_makes_room_for_the_trailer) {
   CHECK(file.Size() == (1 << 20) + kPageBytes);
   memory.trailer()[kPageBytes - 1] = std::byte{1};
   PageSet resident;
-  CHECK(memory.ResidentPages(&resident).ok() && resident.Empty());
+  CHECK(memory.ResidentPages(&resident).ok());
+  CHECK(resident.Empty());
 }
 
 TEST(wrong_files_are_refused_and_left) {
@@ -157,7 +166,7 @@ TEST(wrong_files_are_refused_and_left) {
   GuestMemory memory;
   const auto opens = [&](uint64_t bytes) {
     const Status status = GuestMemory::Open(file.path(), bytes, &memory);
-    CHECK(status.ok() || Is(status, "GUEST_MEMORY"));
+    CHECK((status.ok() || Is(status, "GUEST_MEMORY")));
     return status.ok();
   };
   CHECK(!opens(1 << 20));  // there is none
@@ -168,12 +177,18 @@ TEST(wrong_files_are_refused_and_left) {
   CHECK(GuestMemory::Create(file.path(), 1 << 20, &memory).ok());
   CHECK(Is(GuestMemory::Create(file.path(), 1 << 20, &memory), "GUEST_MEMORY"));
   CHECK(memory.ok());  // what was there is what it was
-  CHECK(!opens(1 << 21) && !opens((1 << 20) - 4096) && !opens(0));
-  CHECK(chmod(file.path().c_str(), 0644) == 0 && !opens(1 << 20));
-  CHECK(chmod(file.path().c_str(), 0600) == 0 && opens(1 << 20));
-  CHECK(unlink(file.path().c_str()) == 0 && symlink("/dev/zero", file.path().c_str()) == 0);
+  CHECK(!opens(1 << 21));
+  CHECK(!opens((1 << 20) - 4096));
+  CHECK(!opens(0));
+  CHECK(chmod(file.path().c_str(), 0644) == 0);
   CHECK(!opens(1 << 20));
-  CHECK(unlink(file.path().c_str()) == 0 && mkfifo(file.path().c_str(), 0600) == 0);
+  CHECK(chmod(file.path().c_str(), 0600) == 0);
+  CHECK(opens(1 << 20));
+  CHECK(unlink(file.path().c_str()) == 0);
+  CHECK(symlink("/dev/zero", file.path().c_str()) == 0);
+  CHECK(!opens(1 << 20));
+  CHECK(unlink(file.path().c_str()) == 0);
+  CHECK(mkfifo(file.path().c_str(), 0600) == 0);
   CHECK(!opens(1 << 20));
 }
 
@@ -205,9 +220,12 @@ TEST(reserved_room_is_no_data) {
   const auto reserved = blocks();
   CHECK(reserved * 512 >= static_cast<off_t>(memory.all().size()));
   PageSet resident;
-  CHECK(memory.ResidentPages(&resident).ok() && resident.Empty());
+  CHECK(memory.ResidentPages(&resident).ok());
+  CHECK(resident.Empty());
   memory.ram()[77 * kPageBytes] = std::byte{1};
-  CHECK(memory.ResidentPages(&resident).ok() && resident.Count() == 1 && resident.Test(77));
+  CHECK(memory.ResidentPages(&resident).ok());
+  CHECK(resident.Count() == 1);
+  CHECK(resident.Test(77));
   CHECK(blocks() == reserved);  // it was there already
   close(fd);
 }
@@ -222,14 +240,18 @@ TEST(holes_are_filled_where_it_was_asked) {
     wanted.SetRun(run);
   memory.FillHoles(wanted, [] { return true; });
   PageSet resident;
-  CHECK(memory.ResidentPages(&resident).ok() && resident == wanted);
+  CHECK(memory.ResidentPages(&resident).ok());
+  CHECK(resident == wanted);
   memory.DropZeroPages(&resident);
-  CHECK(resident.Count() == 1 && memory.ram()[78 * kPageBytes] == std::byte{1});
+  CHECK(resident.Count() == 1);
+  CHECK(memory.ram()[78 * kPageBytes] == std::byte{1});
   // Nobody waits for the end of what is not wanted any more.
   PageSet many(1024);
   many.SetRun({600, 300});
   memory.FillHoles(many, [] { return false; });
-  CHECK(memory.ResidentPages(&resident).ok() && resident.Test(600) && !resident.Test(899));
+  CHECK(memory.ResidentPages(&resident).ok());
+  CHECK(resident.Test(600));
+  CHECK(!resident.Test(899));
 }
 
 TEST(a_zero_page_is_told_from_any_other) {

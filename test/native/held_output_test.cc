@@ -33,23 +33,26 @@ TEST(frames_leave_in_their_order_up_to_what_is_covered) {
     if (random.Below(10) == 0) held.Release(until = std::max(until, held.last() - random.Below(3)));
     if (random.Below(50) == 0) until = std::min(until, held.Hold());
     for (Frame frame = held.Front(); !frame.empty(); frame = held.Front()) {
-      REQUIRE(!waiting.empty() && waiting.front().first <= until);
+      REQUIRE(!waiting.empty());
+      REQUIRE(waiting.front().first <= until);
       REQUIRE(Bytes(frame.begin(), frame.end()) == waiting.front().second);
       waiting.pop_front();
       held.Pop(now);
       ++left;
     }
-    REQUIRE(waiting.empty() || waiting.front().first > until);
+    REQUIRE((waiting.empty() || waiting.front().first > until));
     REQUIRE((held.since() == 0) == waiting.empty());
   }
-  CHECK(left > 10'000 && held.dropped() == 0);
+  CHECK(left > 10'000);
+  CHECK(held.dropped() == 0);
 }
 
 TEST(what_was_not_covered_is_heard_by_nobody_when_leadership_ends) {
   HeldOutput held(kRoom);
   CHECK(!held.Take(Made(10, 1), 1));
   held.Clear();
-  CHECK(held.since() == 0 && held.Front().empty());
+  CHECK(held.since() == 0);
+  CHECK(held.Front().empty());
   CHECK(!held.Take(Made(10, 2), 2));
   held.Release(1);
   CHECK(held.Front().empty());
@@ -57,7 +60,8 @@ TEST(what_was_not_covered_is_heard_by_nobody_when_leadership_ends) {
   CHECK(held.Front().size() == 10);
   held.Pop(3);
   CHECK(held.Take(Made(10, 3), 3));
-  CHECK(held.Hold() == 3 && !held.Take(Made(10, 4), 4));
+  CHECK(held.Hold() == 3);
+  CHECK(!held.Take(Made(10, 4), 4));
 }
 
 TEST(single_frames_leave_before_others_that_came_earlier) {
@@ -73,16 +77,19 @@ TEST(single_frames_leave_before_others_that_came_earlier) {
     HeldOutput::Waiting one;
     size_t seen = 0;
     for (uint64_t at = held.first(); held.Next(&at, &one); ++seen) {
-      REQUIRE(seen < waiting.size() && one.number == waiting[seen] &&
-              one.place.place == one.number);
+      REQUIRE(seen < waiting.size());
+      REQUIRE(one.number == waiting[seen]);
+      REQUIRE(one.place.place == one.number);
       REQUIRE(one.frame[0] == static_cast<std::byte>(one.number));
       if (random.Below(3) > 0) continue;
       held.Remove(one.position, now);
       waiting.erase(waiting.begin() + static_cast<ptrdiff_t>(seen--));
     }
-    REQUIRE(seen == waiting.size() && (held.since() == 0) == waiting.empty());
+    REQUIRE(seen == waiting.size());
+    REQUIRE((held.since() == 0) == waiting.empty());
   }
-  CHECK(held.last() > 50'000 && held.dropped() == 0);
+  CHECK(held.last() > 50'000);
+  CHECK(held.dropped() == 0);
 }
 
 TEST(waits_are_counted) {
@@ -104,7 +111,8 @@ TEST(a_buffer_without_room_drops_and_stays_whole) {
   held.Release(HeldOutput::kAll);
   uint64_t number = 0;
   for (Frame frame = held.Front(); !frame.empty(); frame = held.Front()) {
-    CHECK(frame.size() == 1500 && frame[0] == static_cast<std::byte>(++number));
+    CHECK(frame.size() == 1500);
+    CHECK(frame[0] == static_cast<std::byte>(++number));
     held.Pop(2);
   }
   CHECK(number + 1 == held.last());

@@ -36,9 +36,11 @@ TEST(what_the_log_has_is_struck_out_in_either_order) {
   pool->Logged(Text("b"), 4);
   pool->Logged(Text("d"), 5);  // before this tap shows it
   pool->Saw(Text("d"), 6);
-  CHECK(pool->frames() == 2 && pool->bytes() == 2);
+  CHECK(pool->frames() == 2);
+  CHECK(pool->bytes() == 2);
   CHECK((DrainAll(*pool, 7) == std::vector<std::string>{"a", "c"}));
-  CHECK(pool->frames() == 0 && pool->bytes() == 0);
+  CHECK(pool->frames() == 0);
+  CHECK(pool->bytes() == 0);
 }
 
 TEST(equal_frames_are_counted_not_merged) {
@@ -84,7 +86,9 @@ TEST(draining_can_stop_and_go_on) {
   CHECK((DrainAll(*pool, 1) == std::vector<std::string>{"2", "3"}));
   pool->Saw(Text("4"), 1);
   pool->Clear();
-  CHECK(pool->frames() == 0 && pool->bytes() == 0 && DrainAll(*pool, 1).empty());
+  CHECK(pool->frames() == 0);
+  CHECK(pool->bytes() == 0);
+  CHECK(DrainAll(*pool, 1).empty());
 }
 
 // Against a plain list, on random frames that are all the same age.
@@ -117,7 +121,8 @@ TEST(frames_come_out_whole_after_many_wraps) {
     const std::string text(1 + random() % 1800, static_cast<char>(i));
     pool->Saw(Text(text), i);
     if (random() % 3 == 0) pool->Logged(Text(text), i);
-    CHECK(pool->frames() <= 16 && pool->bytes() <= 5000);
+    CHECK(pool->frames() <= 16);
+    CHECK(pool->bytes() <= 5000);
     if (random() % 50 != 0) continue;
     for (const std::string& frame : DrainAll(*pool, i)) {
       CHECK(frame.find_first_not_of(frame[0]) == std::string::npos);

@@ -63,9 +63,12 @@ TEST(a_beacon_counts_for_its_receiver_alone) {
   Member stranger(2, 1, 6);
   const std::vector<Bytes> beacons = sender.Send(1U << 2, false);
   REQUIRE(beacons.size() == 1);
-  CHECK(receiver.probe.Take(beacons[0], 9) && receiver.seen().heard_at[1] == 9);
-  CHECK(bystander.probe.Take(beacons[0], 9) && bystander.seen().heard_at[1] == 0);
-  CHECK(!stranger.probe.Take(beacons[0], 9) && stranger.seen().heard_at[1] == 0);
+  CHECK(receiver.probe.Take(beacons[0], 9));
+  CHECK(receiver.seen().heard_at[1] == 9);
+  CHECK(bystander.probe.Take(beacons[0], 9));
+  CHECK(bystander.seen().heard_at[1] == 0);
+  CHECK(!stranger.probe.Take(beacons[0], 9));
+  CHECK(stranger.seen().heard_at[1] == 0);
   CHECK(sender.Send(0, true).empty());
 }
 
@@ -74,8 +77,10 @@ TEST(a_member_is_heard_when_all_of_its_nics_are) {
   Member receiver(0, 2);
   const std::vector<Bytes> beacons = sender.Send(1, false);
   REQUIRE(beacons.size() == 2);
-  CHECK(receiver.probe.Take(beacons[0], 8) && receiver.seen().heard_at[1] == 0);
-  CHECK(receiver.probe.Take(beacons[1], 9) && receiver.seen().heard_at[1] == 8);
+  CHECK(receiver.probe.Take(beacons[0], 8));
+  CHECK(receiver.seen().heard_at[1] == 0);
+  CHECK(receiver.probe.Take(beacons[1], 9));
+  CHECK(receiver.seen().heard_at[1] == 8);
 }
 
 TEST(beacons_cross_a_trunk_that_drops_untagged_frames) {
@@ -84,11 +89,15 @@ TEST(beacons_cross_a_trunk_that_drops_untagged_frames) {
   Member backup(0);
   primary.stations = {{.mac = kVmMac}, {.mac = kVmMac, .tags = {kVlan10}}};
   const std::vector<Bytes> beacons = primary.Send(1, false);
-  REQUIRE(beacons.size() == 2 && Load32(beacons[1], kMacsBytes) == kVlan10);
-  CHECK(backup.probe.Take(beacons[1], 9) && backup.seen().heard_at[1] == 9);
+  REQUIRE(beacons.size() == 2);
+  REQUIRE(Load32(beacons[1], kMacsBytes) == kVlan10);
+  CHECK(backup.probe.Take(beacons[1], 9));
+  CHECK(backup.seen().heard_at[1] == 9);
   const std::vector<Bytes> replies = backup.Send(1U << 1, false);
-  REQUIRE(replies.size() == 2 && Load32(replies[1], kMacsBytes) == kVlan10);
-  CHECK(primary.probe.Take(replies[1], 9) && primary.seen().heard_at[0] == 9);
+  REQUIRE(replies.size() == 2);
+  REQUIRE(Load32(replies[1], kMacsBytes) == kVlan10);
+  CHECK(primary.probe.Take(replies[1], 9));
+  CHECK(primary.seen().heard_at[0] == 9);
 }
 
 TEST(only_other_hosts_are_asked) {
@@ -101,11 +110,13 @@ TEST(only_other_hosts_are_asked) {
   REQUIRE(sent.size() == 2);
   const Bytes& question = sent[1];
   CHECK(std::memcmp(question.data(), kNeighbourMac.data(), kNeighbourMac.size()) == 0);
-  CHECK(question[28] == std::byte{0} && question[38] == std::byte{3});
+  CHECK(question[28] == std::byte{0});
+  CHECK(question[38] == std::byte{3});
   Bytes reply = ArpFrom(kNeighbourMac, 3);
   std::memcpy(reply.data(), &question[6], 6);
   CHECK(member.seen().answered_at == 0);
-  CHECK(member.probe.Take(reply, 9) && member.seen().answered_at == 9);
+  CHECK(member.probe.Take(reply, 9));
+  CHECK(member.seen().answered_at == 9);
 }
 
 TEST(a_beacon_passes_neighbours_on) {
@@ -113,7 +124,8 @@ TEST(a_beacon_passes_neighbours_on) {
   Member newcomer(1);
   CHECK(!old_hand.probe.Take(ArpFrom(kNeighbourMac, 3), 1));
   const Bytes beacon = old_hand.Send(1U << 1, false).at(0);
-  CHECK(newcomer.probe.Take(beacon, 2) && newcomer.probe.Take(beacon, 3));
+  CHECK(newcomer.probe.Take(beacon, 2));
+  CHECK(newcomer.probe.Take(beacon, 3));
   const std::vector<Bytes> sent = newcomer.Send(1U << 0, true);
   REQUIRE(sent.size() == 2);
   CHECK(std::memcmp(sent[1].data(), kNeighbourMac.data(), kNeighbourMac.size()) == 0);

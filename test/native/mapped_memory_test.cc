@@ -28,7 +28,8 @@ bool SurvivesWrite(std::ptrdiff_t bytes, std::ptrdiff_t at) {
     _exit(0);
   }
   int status = -1;
-  CHECK(child > 0 && waitpid(child, &status, 0) == child);
+  CHECK(child > 0);
+  CHECK(waitpid(child, &status, 0) == child);
   return status == 0;
 }
 

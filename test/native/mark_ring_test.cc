@@ -53,7 +53,8 @@ TEST(marks_come_in_their_order_over_many_laps) {
     bed.network.DeliverEverything();
     static_cast<void>(bed.a->Poll());
     for (; bed.reader.Next(&record); ++heard) {
-      REQUIRE(record.mark.flow == heard + 1 && record.mark.hash == 3 * (heard + 1));
+      REQUIRE(record.mark.flow == heard + 1);
+      REQUIRE(record.mark.hash == 3 * (heard + 1));
       REQUIRE(record.since == 5);
     }
     REQUIRE(heard == said);
@@ -74,7 +75,8 @@ TEST(a_reader_that_is_too_late_goes_on_with_what_is_there) {
     CHECK(record.mark.flow > last);
     last = record.mark.flow;
   }
-  CHECK(last == 3 * kMarkRecords + 5 && heard <= kMarkRecords);
+  CHECK(last == 3 * kMarkRecords + 5);
+  CHECK(heard <= kMarkRecords);
 }
 
 TEST(what_an_earlier_connection_said_is_not_heard) {
@@ -84,11 +86,13 @@ TEST(what_an_earlier_connection_said_is_not_heard) {
   bed.writer.Post(bed.a.get(), 1);
   bed.network.DeliverEverything();
   bed.Connect(kConnection + 1);
-  CHECK(!bed.reader.Next(&record) && !bed.reader.MayHaveNext());
+  CHECK(!bed.reader.Next(&record));
+  CHECK(!bed.reader.MayHaveNext());
   bed.Say(100);
   bed.writer.Post(bed.a.get(), 1);
   bed.network.DeliverEverything();
-  CHECK(bed.reader.Next(&record) && record.mark.flow == 100);
+  CHECK(bed.reader.Next(&record));
+  CHECK(record.mark.flow == 100);
   CHECK(!bed.reader.Next(&record));
 }
 

@@ -232,7 +232,7 @@ TEST(checks_that_no_primary_made_change_nothing) {
     for (uint64_t times = random() % 6; times > 0 && !bent.empty(); --times)
       bent[random() % bent.size()] = static_cast<std::byte>(random());
     for (const Found& found : two.Take(bent, 5 + static_cast<uint64_t>(round)))
-      CHECK(found.record.index < kMaxCheckItems && found.record.tail_bytes <= kTailBytes);
+      CHECK((found.record.index < kMaxCheckItems && found.record.tail_bytes <= kTailBytes));
     if (round % 100 == 0) two.b.Wait(kSecond);
     (void)two.Verdicts();
   }

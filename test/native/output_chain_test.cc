@@ -55,12 +55,16 @@ TEST(segmentation_retransmission_and_wrap_do_not_matter) {
   for (uint64_t seed = 1; seed <= 60; ++seed) {
     const std::string text = Words(1 + seed * 37, seed);
     Guest plain(5);
-    REQUIRE(plain.Say(0, text) && plain.Say(text.size(), "", true));
+    REQUIRE(plain.Say(0, text));
+    REQUIRE(plain.Say(text.size(), "", true));
     Guest other(static_cast<Seq>(0 - seed * 20));  // the numbers wrap on the way
     other.SayAll(text, seed);
-    CHECK(plain.chain.position() == text.size() && other.chain.position() == text.size());
-    CHECK(plain.chain.ended() && other.chain.ended());
-    CHECK(plain.At(text.size()).has_value() && plain.At(text.size()) == other.At(text.size()));
+    CHECK(plain.chain.position() == text.size());
+    CHECK(other.chain.position() == text.size());
+    CHECK(plain.chain.ended());
+    CHECK(other.chain.ended());
+    CHECK(plain.At(text.size()).has_value());
+    CHECK(plain.At(text.size()) == other.At(text.size()));
   }
 }
 
@@ -94,7 +98,8 @@ TEST(the_chain_is_that_of_its_definition) {
     std::memcpy(both.data() + 32, inner.data(), 32);
     hash = HashOutput(both);
   }
-  CHECK(guest.At(text.size()) == hash && guest.At(0) == OutputHash{});
+  CHECK(guest.At(text.size()) == hash);
+  CHECK(guest.At(0) == OutputHash{});
 }
 
 TEST(passed_positions_are_known_for_a_while) {
@@ -109,7 +114,8 @@ TEST(passed_positions_are_known_for_a_while) {
     CHECK(known == slow.At(at));
     (at % 64 == 0 ? milestones : partial)++;
   }
-  CHECK(partial >= 64 && milestones >= OutputChain::kMilestones);
+  CHECK(partial >= 64);
+  CHECK(milestones >= OutputChain::kMilestones);
   CHECK(!slow.At(text.size() + 1).has_value());
 }
 
@@ -125,9 +131,11 @@ TEST(a_gap_waits_for_its_bytes) {
 
 TEST(nothing_counts_behind_the_end) {
   Guest guest;
-  CHECK(guest.Say(0, "bye", true) && guest.chain.ended());
+  CHECK(guest.Say(0, "bye", true));
+  CHECK(guest.chain.ended());
   (void)guest.Say(3, "and more");
-  CHECK(guest.chain.position() == 3 && guest.chain.ended());
+  CHECK(guest.chain.position() == 3);
+  CHECK(guest.chain.ended());
   CHECK(guest.Tail(3, 10) == "bye");
 }
 

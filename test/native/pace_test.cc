@@ -35,13 +35,15 @@ struct Stream {
 TEST(guests_that_keep_up_hold_nobody) {
   Stream s;
   s.Run(3 * kSecond, 50, 200);
-  CHECK(!s.pace.DatagramsWait() && !s.pace.InputWaits());
+  CHECK(!s.pace.DatagramsWait());
+  CHECK(!s.pace.InputWaits());
 }
 
 TEST(datagrams_are_dropped_before_input_waits) {
   Stream s;
   s.Run(2 * kSecond, 200, 0);
-  CHECK(s.pace.DatagramsWait() && !s.pace.InputWaits());
+  CHECK(s.pace.DatagramsWait());
+  CHECK(!s.pace.InputWaits());
   s.Run(2 * kSecond, 1200, 0);
   CHECK(s.pace.InputWaits());
   s.Run(10 * kSecond, 1200, 0);
@@ -51,9 +53,12 @@ TEST(datagrams_are_dropped_before_input_waits) {
 TEST(a_backup_holds_all_others_only_for_a_while) {
   Stream s;
   s.Run(2 * kSecond, 0, 1500);
-  CHECK(s.pace.InputWaits() && !s.pace.excused(kBackup));
+  CHECK(s.pace.InputWaits());
+  CHECK(!s.pace.excused(kBackup));
   s.Run(2 * kSecond, 0, 1500);
-  CHECK(!s.pace.InputWaits() && !s.pace.DatagramsWait() && s.pace.excused(kBackup));
+  CHECK(!s.pace.InputWaits());
+  CHECK(!s.pace.DatagramsWait());
+  CHECK(s.pace.excused(kBackup));
   s.Run(kSecond, 0, 500);
   CHECK(s.pace.excused(kBackup));
   s.Run(kSecond, 0, 20);
@@ -64,14 +69,17 @@ TEST(a_spare_backup_holds_nobody) {
   Stream s;
   s.spare = true;
   s.Run(2 * kSecond, 0, 1500);
-  CHECK(!s.pace.InputWaits() && !s.pace.DatagramsWait());
+  CHECK(!s.pace.InputWaits());
+  CHECK(!s.pace.DatagramsWait());
 }
 
 TEST(who_comes_back_is_waited_for_only_when_it_is_level) {
   Stream s;
   s.Run(kSecond, 0, std::nullopt);
   s.Run(5 * kSecond, 0, 1500);
-  CHECK(!s.pace.InputWaits() && !s.pace.DatagramsWait() && s.pace.excused(kBackup));
+  CHECK(!s.pace.InputWaits());
+  CHECK(!s.pace.DatagramsWait());
+  CHECK(s.pace.excused(kBackup));
   s.Run(kMillisecond, 0, 0);
   s.Run(2 * kSecond, 0, 1500);
   CHECK(s.pace.InputWaits());

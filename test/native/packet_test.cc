@@ -20,10 +20,16 @@ TEST(parses_tcp_over_ipv4_ipv6_and_vlan_tags) {
       CHECK(p.kind == PacketKind::kTcp);
       CHECK(p.link_bytes == kEthernetHeaderBytes + kVlanTagBytes * static_cast<size_t>(tags));
       CHECK(p.version == (v6 ? 6 : 4));
-      CHECK(p.seq == 7 && p.ack == 9 && p.flags == kTcpAck && p.window == 11);
-      CHECK(p.source_port == 40000 && p.destination_port == 6379);
-      CHECK(p.source == HostAddress(v6, 2) && p.destination == HostAddress(v6, 1));
-      CHECK(p.OptionBytes() == 4 && PayloadText(frame) == "hello");
+      CHECK(p.seq == 7);
+      CHECK(p.ack == 9);
+      CHECK(p.flags == kTcpAck);
+      CHECK(p.window == 11);
+      CHECK(p.source_port == 40000);
+      CHECK(p.destination_port == 6379);
+      CHECK(p.source == HostAddress(v6, 2));
+      CHECK(p.destination == HostAddress(v6, 1));
+      CHECK(p.OptionBytes() == 4);
+      CHECK(PayloadText(frame) == "hello");
       CHECK(TcpChecksumsAreRight(frame, p));
     }
   }
@@ -39,8 +45,9 @@ TEST(every_cut_of_a_frame_is_refused_and_padding_is_not_payload) {
     Bytes padded = frame;
     padded.resize(frame.size() + 20, std::byte{0xEE});
     const Packet p = ParseFrame(padded);
-    CHECK(p.kind == PacketKind::kTcp && PayloadText(padded) == "abc" &&
-          TcpChecksumsAreRight(padded, p));
+    CHECK(p.kind == PacketKind::kTcp);
+    CHECK(PayloadText(padded) == "abc");
+    CHECK(TcpChecksumsAreRight(padded, p));
   }
 }
 
@@ -87,7 +94,7 @@ TEST(ipv6_extension_headers_are_walked_and_bounded) {
     Store16(frame, 14 + 4, static_cast<uint16_t>(frame.size() - 54));
     const Packet p = ParseFrame(frame);
     CHECK(p.kind == (headers <= 8 ? PacketKind::kTcp : PacketKind::kMalformed));
-    if (p.kind == PacketKind::kTcp) CHECK(p.seq == 5 && TcpChecksumsAreRight(frame, p));
+    if (p.kind == PacketKind::kTcp) CHECK((p.seq == 5 && TcpChecksumsAreRight(frame, p)));
   }
 }
 
@@ -160,7 +167,8 @@ TEST(syn_options_lose_what_is_of_one_stack) {
   CHECK(options == FromHex("020405b40402010101010101010101010103030a"));
   CHECK(!CleanSynOptions(options));  // once is enough
   const SynOptions read = ReadSynOptions(options);
-  CHECK(read.mss == 1460 && read.scale == 10);
+  CHECK(read.mss == 1460);
+  CHECK(read.scale == 10);
   Bytes fast_open = FromHex("020405b42210aabbccddeeff001122334455aabb");
   CHECK(CleanSynOptions(fast_open));
   CHECK(fast_open == FromHex("020405b401010101010101010101010101010101"));
@@ -171,7 +179,8 @@ TEST(syn_options_lose_what_is_of_one_stack) {
   CHECK(CleanSynOptions(zero));
   CHECK(zero == FromHex("01010101"));
   CHECK(ReadSynOptions(FromHex("0303ff01")).scale == kMaxScale);
-  CHECK(ReadSynOptions({}).mss == 536 && ReadSynOptions({}).scale == kNoScale);
+  CHECK(ReadSynOptions({}).mss == 536);
+  CHECK(ReadSynOptions({}).scale == kNoScale);
 }
 
 TEST(sack_blocks_move_across_the_wrap_and_those_beyond_the_limit_go) {

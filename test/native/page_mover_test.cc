@@ -126,7 +126,8 @@ bool MoveAll(PageMover* mover, Random* random, const std::function<void()>& driv
     const size_t most = random->Below(300 << 10);
     size_t posted = 0;
     if (!mover->Step(most, &posted).ok()) return false;
-    CHECK(posted <= most && posted % kPageBytes == 0);
+    CHECK(posted <= most);
+    CHECK(posted % kPageBytes == 0);
     CHECK(mover->progress().completed <= mover->progress().posted);
     drive();
   }
@@ -170,8 +171,10 @@ TEST(pages_arrive_and_nothing_else_changes) {
     }));
     CHECK(guests.Moved(pages));
     const falcon::PageProgress& progress = mover.progress();
-    CHECK(progress.pages == pages.Count() && progress.posted == progress.pages);
-    CHECK(progress.completed == progress.pages && pair.network.Pending(0, 1) == 0);
+    CHECK(progress.pages == pages.Count());
+    CHECK(progress.posted == progress.pages);
+    CHECK(progress.completed == progress.pages);
+    CHECK(pair.network.Pending(0, 1) == 0);
   }
 }
 
@@ -214,8 +217,11 @@ TEST(parts_of_pages_arrive_and_nothing_else_changes) {
         pair.network.DeliverPart(0, 1, random.Below(100000));
     }
     const falcon::PageProgress& progress = mover.progress();
-    CHECK(mover.Done() && progress.pages == count && progress.posted == count);
-    CHECK(progress.completed == count && progress.bytes == bytes);
+    CHECK(mover.Done());
+    CHECK(progress.pages == count);
+    CHECK(progress.posted == count);
+    CHECK(progress.completed == count);
+    CHECK(progress.bytes == bytes);
     CHECK(std::equal(expected.begin(), expected.end(), guests.target.ram().begin()));
   }
 }
@@ -229,13 +235,20 @@ TEST(neighbours_go_together) {
   pages.Set(99);
   PageMover mover = guests.Mover(pair.fabrics[0].get(), pages);
   size_t posted = 0;
-  CHECK(mover.Step(kPageBytes - 1, &posted).ok() && posted == 0);
-  CHECK(mover.Step(10 << 20, &posted).ok() && posted == 41 * kPageBytes);
-  CHECK(mover.progress().writes == 4 && pair.network.Pending(0, 1) == 4 && !mover.Done());
+  CHECK(mover.Step(kPageBytes - 1, &posted).ok());
+  CHECK(posted == 0);
+  CHECK(mover.Step(10 << 20, &posted).ok());
+  CHECK(posted == 41 * kPageBytes);
+  CHECK(mover.progress().writes == 4);
+  CHECK(pair.network.Pending(0, 1) == 4);
+  CHECK(!mover.Done());
   CHECK(pair.network.NextBytes(0, 1) == falcon::PageMoverOptions{}.write_bytes);
   pair.network.DeliverEverything();
-  CHECK(mover.Step(0, &posted).ok() && posted == 0 && mover.Done());
-  CHECK(mover.Step(10 << 20, &posted).ok() && posted == 0);
+  CHECK(mover.Step(0, &posted).ok());
+  CHECK(posted == 0);
+  CHECK(mover.Done());
+  CHECK(mover.Step(10 << 20, &posted).ok());
+  CHECK(posted == 0);
   CHECK(guests.Moved(pages));
 }
 
@@ -244,7 +257,8 @@ TEST(an_empty_set_is_done) {
   SimPair pair;
   REQUIRE(guests.Lend(*pair.fabrics[1], *pair.fabrics[0]));
   PageMover mover = guests.Mover(pair.fabrics[0].get(), PageSet(kPages));
-  CHECK(mover.Done() && guests.Moved(PageSet(kPages)));
+  CHECK(mover.Done());
+  CHECK(guests.Moved(PageSet(kPages)));
 }
 
 // The queue is shared with other traffic, which fills it.
@@ -264,10 +278,12 @@ TEST(a_full_queue_is_waited_for) {
     const auto bytes = std::as_bytes(std::span(&word, 1));
     while (falcon::test::conformance::WriteOne(*pair.fabrics[0], 1, {0, 0}, bytes).ok()) ++others;
     size_t posted = 1;
-    CHECK(mover.Step(1 << 20, &posted).ok() && posted == 0);
+    CHECK(mover.Step(1 << 20, &posted).ok());
+    CHECK(posted == 0);
     for (size_t i = random.Below(4); i > 0; --i) pair.network.DeliverNext(0, 1);
   }));
-  CHECK(guests.Moved(pages) && others > 0);
+  CHECK(guests.Moved(pages));
+  CHECK(others > 0);
 }
 
 // A page may change while it is sent; what is sent in the next round is what counts.
@@ -289,7 +305,8 @@ TEST(a_page_that_changes_is_sent_again) {
   }));
   PageMover second = guests.Mover(pair.fabrics[0].get(), dirty);
   CHECK(MoveAll(&second, &random, [&] { pair.network.DeliverAll(0, 1); }));
-  CHECK(!dirty.Empty() && guests.Moved(pages));
+  CHECK(!dirty.Empty());
+  CHECK(guests.Moved(pages));
 }
 
 TEST(a_broken_connection_ends_it_with_a_code) {
@@ -311,11 +328,13 @@ TEST(a_broken_connection_ends_it_with_a_code) {
       if (round % 4 == 2) pair.fabrics[0]->Disconnect(1);
       if (round % 4 == 3) pair.Connect(2);  // counts begin anew, and nothing is attached
     });
-    CHECK(!done && !mover.Done());
-    CHECK(Is(mover.failure(), "FABRIC_DOWN") ||
-          (round % 4 == 3 && Is(mover.failure(), "FABRIC_BOUNDS")));
+    CHECK(!done);
+    CHECK(!mover.Done());
+    CHECK((Is(mover.failure(), "FABRIC_DOWN") ||
+           (round % 4 == 3 && Is(mover.failure(), "FABRIC_BOUNDS"))));
     size_t posted = 1;
-    CHECK(!mover.Step(1 << 20, &posted).ok() && posted == 0);
+    CHECK(!mover.Step(1 << 20, &posted).ok());
+    CHECK(posted == 0);
     pair.network.DeliverEverything();
     CHECK(guests.OnlyTouched(pages));
     CHECK(mover.progress().completed < mover.progress().pages);
@@ -331,11 +350,13 @@ TEST(what_is_lost_is_never_done) {
   pages.SetRun({0, 40});
   PageMover mover = guests.Mover(pair.fabrics[0].get(), pages);
   size_t posted = 0;
-  CHECK(mover.Step(1 << 20, &posted).ok() && posted == 40 * kPageBytes);
+  CHECK(mover.Step(1 << 20, &posted).ok());
+  CHECK(posted == 40 * kPageBytes);
   pair.network.DeliverNext(0, 1);
   pair.network.DropAll(0, 1);
-  for (int i = 0; i < 100; ++i) CHECK(mover.Step(1 << 20, &posted).ok() && posted == 0);
-  CHECK(!mover.Done() && mover.progress().completed == 16);
+  for (int i = 0; i < 100; ++i) CHECK((mover.Step(1 << 20, &posted).ok() && posted == 0));
+  CHECK(!mover.Done());
+  CHECK(mover.progress().completed == 16);
   pair.network.Break(0, 1);
   CHECK(Is(mover.Step(1 << 20, &posted), "FABRIC_DOWN"));
 }
@@ -384,15 +405,19 @@ TEST(over_shm) {
     const PageSet pages = Draw(&random);
     PageMover mover = guests.Mover(fabrics[0].get(), pages);
     if (round % 2 == 0) {
-      CHECK(MoveAll(&mover, &random, [] {}) && guests.Moved(pages));
+      CHECK(MoveAll(&mover, &random, [] {}));
+      CHECK(guests.Moved(pages));
       continue;
     }
     size_t posted = 0;
     CHECK(mover.Step(20 * kPageBytes, &posted).ok());
     fabrics[1]->Conceal(kGuest);
     if (mover.Done()) continue;
-    CHECK(Is(mover.Step(1 << 20, &posted), "FABRIC_DOWN") && posted == 0 && !mover.Done());
-    CHECK(fabrics[0]->State(1) == PeerState::kBroken && guests.OnlyTouched(pages));
+    CHECK(Is(mover.Step(1 << 20, &posted), "FABRIC_DOWN"));
+    CHECK(posted == 0);
+    CHECK(!mover.Done());
+    CHECK(fabrics[0]->State(1) == PeerState::kBroken);
+    CHECK(guests.OnlyTouched(pages));
   }
 }
 
@@ -405,7 +430,9 @@ TEST(over_tcp) {
     const Guests guests;
     const auto writer = MakeMember(0);
     const auto owner = MakeMember(1);
-    REQUIRE(writer != nullptr && owner != nullptr && ConnectBoth(*writer, 0, *owner, 1, 1));
+    REQUIRE(writer != nullptr);
+    REQUIRE(owner != nullptr);
+    REQUIRE(ConnectBoth(*writer, 0, *owner, 1, 1));
     REQUIRE(guests.Lend(*owner, *writer));
     PageSet pages = Draw(&random);
     pages.SetRun({0, 300});
@@ -436,10 +463,10 @@ TEST(over_tcp) {
       then.assign(guests.target.all().begin(), guests.target.all().end());
     });
     // All may have been in the kernel before the owner said no; then the writer learns of it later.
-    CHECK(done || Is(mover.failure(), "FABRIC_DOWN"));
+    CHECK((done || Is(mover.failure(), "FABRIC_DOWN")));
     CHECK(PollUntil({writer.get(), owner.get()},
                     [&] { return writer->State(1) != PeerState::kUp || then.empty(); }));
-    CHECK(then.empty() || std::equal(then.begin(), then.end(), guests.target.all().begin()));
+    CHECK((then.empty() || std::equal(then.begin(), then.end(), guests.target.all().begin())));
     CHECK(guests.OnlyTouched(pages));
   }
 }

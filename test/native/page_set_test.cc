@@ -102,7 +102,8 @@ TEST(a_set_is_a_set) {
         }
     }
     CHECK(ToModel(set) == expected);
-    CHECK(set.Count() == expected.size() && set.Empty() == expected.empty());
+    CHECK(set.Count() == expected.size());
+    CHECK(set.Empty() == expected.empty());
     for (size_t page = 0; page < pages; ++page)
       CHECK(set.Test(page) == (expected.count(page) == 1));
     const size_t from = random.Below(pages + 2);
@@ -119,7 +120,8 @@ TEST(a_set_is_a_set) {
     set.Save(bytes);
     PageSet loaded(pages);
     loaded.SetAll();
-    CHECK(loaded.Load(bytes).ok() && loaded == set);
+    CHECK(loaded.Load(bytes).ok());
+    CHECK(loaded == set);
     if (falcon::test::Failures() > 0) {
       std::printf("# round %d\n", round);
       return;
@@ -130,14 +132,20 @@ TEST(a_set_is_a_set) {
 TEST(all_of_a_guest) {
   for (const size_t pages : {1u, 63u, 64u, 65u, 127u, 128u, 1000u}) {
     PageSet set(pages);
-    CHECK(set.Empty() && set.Next(0) == pages && set.NextRun(0, 5).count == 0);
+    CHECK(set.Empty());
+    CHECK(set.Next(0) == pages);
+    CHECK(set.NextRun(0, 5).count == 0);
     set.SetAll();
     CHECK(set.Count() == pages);
     CHECK(set.NextRun(0, pages + 1).count == pages);
-    CHECK(set.NextRun(pages - 1, 9).count == 1 && set.NextRun(pages, 9).count == 0);
+    CHECK(set.NextRun(pages - 1, 9).count == 1);
+    CHECK(set.NextRun(pages, 9).count == 0);
   }
   PageSet none(0);
-  CHECK(none.Empty() && none.Count() == 0 && none.Next(0) == 0 && none.SavedBytes() == 0);
+  CHECK(none.Empty());
+  CHECK(none.Count() == 0);
+  CHECK(none.Next(0) == 0);
+  CHECK(none.SavedBytes() == 0);
   CHECK(none.Load({}).ok());
 }
 
@@ -161,7 +169,8 @@ TEST(bytes_that_do_not_fit_are_refused) {
     return std::string(set.Load(what).code()) == "PAGE_SET" && set == before;
   };
   for (size_t length = 0; length < 24; ++length) CHECK(refused(std::span(bytes).first(length)));
-  CHECK(refused(std::vector<std::byte>(25)) && refused(std::vector<std::byte>(32)));
+  CHECK(refused(std::vector<std::byte>(25)));
+  CHECK(refused(std::vector<std::byte>(32)));
   for (size_t bit = 130; bit < 192; ++bit) {
     std::vector<std::byte> beyond(24);
     beyond[bit / 8] = static_cast<std::byte>(1 << bit % 8);
@@ -190,13 +199,16 @@ TEST(a_file_is_loaded_whole_or_not_at_all) {
   CHECK(refused(path));
   write_file(bytes.size());
   PageSet loaded(set.pages());
-  CHECK(loaded.LoadFile(path).ok() && loaded == set);
+  CHECK(loaded.LoadFile(path).ok());
+  CHECK(loaded == set);
   write_file(bytes.size() - 8);
   CHECK(refused(path));
   bytes.resize(bytes.size() + 1);
   write_file(bytes.size());
-  CHECK(refused(path) && refused(directory));
-  CHECK(unlink(path.c_str()) == 0 && symlink("/dev/zero", path.c_str()) == 0);
+  CHECK(refused(path));
+  CHECK(refused(directory));
+  CHECK(unlink(path.c_str()) == 0);
+  CHECK(symlink("/dev/zero", path.c_str()) == 0);
   CHECK(refused(path));
   unlink(path.c_str());
   rmdir(directory);

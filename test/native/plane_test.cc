@@ -290,7 +290,8 @@ TEST(ALogKeepsItsBeginningUntilWhatTakesTheOldEndsPlaceIsWritten) {
   options.segment_bytes = small.segment;
   options.batch_bytes = small.batch;
   REQUIRE(OpenWal(old.storage, options, &found, &reopened).ok());
-  CHECK(found.last_op == old.plane->last_op() && !found.damaged);
+  CHECK(found.last_op == old.plane->last_op());
+  CHECK(!found.damaged);
 }
 
 // A backup that promised its own view again is fed again, on a new connection: the old records
@@ -350,7 +351,9 @@ TEST(AFeedThatCannotBeReadSaysWhy) {
   pair.Settle();
   REQUIRE(pair.Count(0, PlaneEvent::Kind::kFeedLost) == 1);
   const PlaneEvent* lost = Find(pair, 0, PlaneEvent::Kind::kFeedLost);
-  CHECK(lost->peer == 1 && lost->view == 1 && lost->op == 2);
+  CHECK(lost->peer == 1);
+  CHECK(lost->view == 1);
+  CHECK(lost->op == 2);
   CHECK(TextOf(*lost).starts_with("WAL_READ "));
   PlaneSnapshot snapshot;
   pair.member[0].plane->FillSnapshot(&snapshot);
@@ -383,13 +386,17 @@ TEST(ALogThatBeginsAnewIsFedFromThere) {
   pair.member[0].plane->Feed(1, 1, 50);
   pair.member[1].plane->Follow(1, 0, 50, base);
   pair.Settle();
-  CHECK(pair.member[1].plane->last_op() == 101 && pair.member[1].wal->base() == base);
+  CHECK(pair.member[1].plane->last_op() == 101);
+  CHECK(pair.member[1].wal->base() == base);
   PlaneSnapshot snapshot;
   pair.member[1].plane->FillSnapshot(&snapshot);
-  CHECK(snapshot.base == base && snapshot.commit_op == 50 && snapshot.delivered_op == 50);
+  CHECK(snapshot.base == base);
+  CHECK(snapshot.commit_op == 50);
+  CHECK(snapshot.delivered_op == 50);
   CHECK(snapshot.durable_op == 101);
   std::vector<std::byte> kept;
-  CHECK(pair.member[1].wal->Read(51, 52, 0, &kept).ok() && ReadEntryHeader(kept).op == 51);
+  CHECK(pair.member[1].wal->Read(51, 52, 0, &kept).ok());
+  CHECK(ReadEntryHeader(kept).op == 51);
 
   for (auto& m : pair.member) m.plane->Promise(2);
   pair.Settle();
@@ -411,7 +418,10 @@ TEST(ALogThatBeginsAnewIsFedFromThere) {
   options.segment_bytes = 4 << 20;
   pair.member[1].wal->Step();
   REQUIRE(OpenWal(pair.member[1].storage, options, &found, &reopened).ok());
-  CHECK(found.base == base && found.first_op == 51 && found.last_op == 102 && !found.damaged);
+  CHECK(found.base == base);
+  CHECK(found.first_op == 51);
+  CHECK(found.last_op == 102);
+  CHECK(!found.damaged);
 }
 
 // A promise that comes while the disk still forgets the old log tells of the new one.
@@ -427,16 +437,21 @@ TEST(APromiseWaitsForALogThatBeginsAnew) {
   CHECK(pair.member[1].wal->base() == LogPosition{});
   PlaneSnapshot snapshot;
   pair.member[1].plane->FillSnapshot(&snapshot);
-  CHECK(snapshot.base == base && snapshot.commit_op == base.op);
+  CHECK(snapshot.base == base);
+  CHECK(snapshot.commit_op == base.op);
   pair.member[1].plane->Promise(2);
   pair.member[1].plane->PollOnce(pair.clock.now);
   CHECK(Find(pair, 1, PlaneEvent::Kind::kPromised) == nullptr);
   pair.Settle();
   const PlaneEvent* promised = Find(pair, 1, PlaneEvent::Kind::kPromised);
   REQUIRE(promised != nullptr);
-  CHECK(promised->op == base.op && promised->last_view == 1 && promised->commit_op == base.op);
-  CHECK(promised->table.size() == 1 && promised->table[0].first_op == base.op);
-  CHECK(pair.Count(1, PlaneEvent::Kind::kFollowing) == 0 && pair.member[1].wal->base() == base);
+  CHECK(promised->op == base.op);
+  CHECK(promised->last_view == 1);
+  CHECK(promised->commit_op == base.op);
+  CHECK(promised->table.size() == 1);
+  CHECK(promised->table[0].first_op == base.op);
+  CHECK(pair.Count(1, PlaneEvent::Kind::kFollowing) == 0);
+  CHECK(pair.member[1].wal->base() == base);
 }
 
 // A connection that came to nothing before it reached the plane counts like any other, so that both
@@ -446,7 +461,8 @@ TEST(AConnectionThatCameToNothingCounts) {
   pair.member[0].plane->NotConnected(1, {"FABRIC_CONNECT", "nobody answers"});
   const PlaneEvent* broken = Find(pair, 0, PlaneEvent::Kind::kStreamBroken);
   REQUIRE(broken != nullptr);
-  CHECK(broken->op == 2 && TextOf(*broken) == "FABRIC_CONNECT nobody answers");
+  CHECK(broken->op == 2);
+  CHECK(TextOf(*broken) == "FABRIC_CONNECT nobody answers");
   CHECK(!pair.member[0].plane->SendMail(1, payload));
   REQUIRE(pair.member[0].plane->Connect(1, 78, pair.member[1].fabric->Descriptor()).ok());
   REQUIRE(pair.member[1].plane->Connect(0, 78, pair.member[0].fabric->Descriptor()).ok());
@@ -468,11 +484,14 @@ TEST(OnlyVotersCountTowardsCommitsAndLeases) {
   // Member 1 follows as a learner, and member 2 is absent.
   primary.SetMembers(3, 0b101);
   REQUIRE(pair.Lead());
-  CHECK(snapshot().voters == 0b101 && snapshot().acked[1] == 1);
-  CHECK(snapshot().commit_op == 0 && snapshot().lease_end == 0);
+  CHECK(snapshot().voters == 0b101);
+  CHECK(snapshot().acked[1] == 1);
+  CHECK(snapshot().commit_op == 0);
+  CHECK(snapshot().lease_end == 0);
   primary.SetMembers(3, 0b111);
   pair.Settle();
-  CHECK(snapshot().commit_op == 1 && snapshot().lease_end > 0);
+  CHECK(snapshot().commit_op == 1);
+  CHECK(snapshot().lease_end > 0);
 }
 
 }  // namespace

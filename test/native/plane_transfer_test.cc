@@ -162,7 +162,8 @@ TEST(InputWaitsBeforeItOutrunsAPausedBackup) {
   }
   CHECK(pair.Count(1, PlaneEvent::Kind::kTransferOutrun) == 0);
   const Op held_at = primary.last_op();
-  CHECK(held_at > 100 && held_at < 400);
+  CHECK(held_at > 100);
+  CHECK(held_at < 400);
   for (auto& m : pair.member) m.plane->sessions().Of(5).Close(5);
   for (int i = 0; i < 10; ++i) pair.Settle();
   CHECK(primary.last_op() > held_at);
@@ -317,7 +318,8 @@ TEST(ThePollingThreadNeitherLocksNorUnlocksMemory) {
     for (auto& m : pair.member) m.fabric.reset();
   }
   // All that was locked was let go.
-  CHECK(memory.by_poller == 0 && memory.locked == 0);
+  CHECK(memory.by_poller == 0);
+  CHECK(memory.locked == 0);
   std::vector<std::byte> filled;
   REQUIRE(ReadFile(directory + "/ram1", kRam + kPageBytes, &filled).ok());
   REQUIRE(filled.size() > kRam);
@@ -389,14 +391,18 @@ TEST(ASourceWhoseGuestRunsTakesAQuarterOfTheTime) {
   const double longest = resting(2, 10 * kMillisecond, false);
   std::printf("# %.1f polls rest for each that moves, %.1f for one that takes long\n", rests,
               longest);
-  CHECK(rests >= 22 && longest >= 0 && longest <= 50);
-  CHECK(alone < 256 << 10 && most < 256 << 10);
+  CHECK(rests >= 22);
+  CHECK(longest >= 0);
+  CHECK(longest <= 50);
+  CHECK((alone < 256 << 10));
+  CHECK((most < 256 << 10));
   // Short steps are joined: each wake-up costs more than one of them.
   dirty();
   const double joined = resting(3, 10 * kMicrosecond, false);
   std::printf("# %.1f polls rest for each that joins steps, which moves %d KiB at most\n", joined,
               static_cast<int>(most >> 10));
-  CHECK(joined >= 15 && most >= 512 << 10);
+  CHECK(joined >= 15);
+  CHECK((most >= 512 << 10));
   dirty();
   CHECK(resting(4, kMillisecond / 5, true) == 0);
   for (PeerId i : {0, 1}) pair.member[i].plane->sessions().Of(5).Close(5);
@@ -424,7 +430,8 @@ TEST(ASourceThatWaitsLooksRarelyWhileItsGuestRuns) {
       ahead = std::max(ahead, source.NextDeadline(pair.clock.now) - pair.clock.now);
     }
     const Nanoseconds most = (final ? 100 : 500) * kMicrosecond;
-    CHECK(ahead <= most && ahead > most - 100 * kMicrosecond);
+    CHECK(ahead <= most);
+    CHECK(ahead > most - 100 * kMicrosecond);
     for (PeerId i : {0, 1}) pair.member[i].plane->sessions().Of(5).Close(5);
     pair.Settle();
   }

@@ -183,7 +183,8 @@ TEST(WhatAPeerHadInTheViewBeforeDoesNotCount) {
   CHECK(Acked(pair) == 5);
   PutAck(pair, {12, 0, 0}, kConnection, 2);
   pair.Poll(0);
-  CHECK(Acked(pair) == 12 && pair.member[0].plane->commit_op() == 12);
+  CHECK(Acked(pair) == 12);
+  CHECK(pair.member[0].plane->commit_op() == 12);
 }
 
 // The queue was full when it was due, and what it would have said holds no longer when it is not.
@@ -225,7 +226,8 @@ TEST(WordsThatAreReadLateTakeNothingBack) {
   pair.Poll(0);
   pair.network.DeliverAll(0, 1);
   pair.Poll(1);
-  REQUIRE(pair.network.Pending(1, 0) == 1 && pair.network.NextBytes(1, 0) == sizeof(PeerWords));
+  REQUIRE(pair.network.Pending(1, 0) == 1);
+  REQUIRE(pair.network.NextBytes(1, 0) == sizeof(PeerWords));
   REQUIRE(ProposeAndTake(pair));
   REQUIRE(pair.network.Pending(1, 0) == 2);
   pair.network.DeliverAll(1, 0);
@@ -253,7 +255,8 @@ TEST(NothingNewMakesNoRoundDueForSomeLooks) {
   REQUIRE(pair.AtRest());
   int looks = 1;
   while (!pair.Due(0) && looks < 10000) ++looks;
-  CHECK(looks > 10 && looks < 1000);
+  CHECK(looks > 10);
+  CHECK(looks < 1000);
   pair.Poll(0);
   CHECK(!pair.Due(0));
 }
@@ -274,7 +277,8 @@ TEST(WhatHasComeMakesARoundDue) {
   CHECK(pair.Due(1));  // an entry
   pair.member[1].plane->PollOnce(pair.clock.now);
   pair.network.DeliverAll(1, 0);  // nothing comes before the backup's fsync
-  CHECK(!pair.Due(0) && !pair.Due(1));
+  CHECK(!pair.Due(0));
+  CHECK(!pair.Due(1));
   pair.member[1].wal->Step();
   pair.member[1].plane->PollOnce(pair.clock.now);
   pair.network.DeliverAll(1, 0);

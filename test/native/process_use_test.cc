@@ -39,7 +39,8 @@ TEST(a_process_that_waits_uses_nothing_and_one_that_works_does) {
   }
   CHECK(use.Busy() == resting);
   char byte = 1;
-  REQUIRE(write(child.to(), &byte, 1) == 1 && read(child.from(), &byte, 1) == 1);
+  REQUIRE(write(child.to(), &byte, 1) == 1);
+  REQUIRE(read(child.from(), &byte, 1) == 1);
   CHECK(use.Busy() - resting > kMillisecond);
 }
 

@@ -89,7 +89,8 @@ TEST(a_peer_that_nobody_finds_does_not_hold_the_reactor) {
   const Nanoseconds waited = LongestWait(reactor, 10 * kSecond, told);
   const Nanoseconds took = MonotonicNow() - from;
   REQUIRE(!events.empty());
-  CHECK(events[0].kind == PlaneEvent::Kind::kStreamBroken && events[0].op == 1);
+  CHECK(events[0].kind == PlaneEvent::Kind::kStreamBroken);
+  CHECK(events[0].op == 1);
   CHECK(TextOf(events[0]).starts_with("FABRIC_CONNECT "));
   // The same on the reactor's thread, to know what is avoided.
   std::atomic<bool> ran{false};

@@ -114,7 +114,9 @@ struct SimBed {
 };
 
 TEST(record_sizes_and_starts) {
-  CHECK(RecordBytes(1) == 32 && RecordBytes(8) == 32 && RecordBytes(9) == 40);
+  CHECK(RecordBytes(1) == 32);
+  CHECK(RecordBytes(8) == 32);
+  CHECK(RecordBytes(9) == 40);
   CHECK(RecordStart(0, 128) == 0);
   CHECK(RecordStart(128, 128) == 128);  // nothing left is the same as all left
   CHECK(RecordStart(104, 128) == 104);  // exactly one header left
@@ -257,7 +259,8 @@ TEST(a_tagged_payload_is_the_readers_business) {
     Bytes copied;
     uint32_t seen = 0;
     REQUIRE(CopyNext(&bed.reader, &copied, &seen));
-    CHECK(copied == payload && seen == tag);
+    CHECK(copied == payload);
+    CHECK(seen == tag);
     const size_t first = at + kHeader < 256 ? at + kHeader : 0;
     bed.Ring()[first] ^= std::byte{1};
     REQUIRE(CopyNext(&bed.reader, &copied, &seen));
@@ -329,7 +332,8 @@ TEST(headers_are_not_reused_before_they_are_sent) {
 
 TEST(a_queue_that_fills_inside_a_wrapped_record_loses_nothing) {
   SimBed bed(160, {.queue_bound = 1, .capture_at_post = false});
-  REQUIRE(bed.Send(Payload(3, 40)) && !bed.Take().empty());
+  REQUIRE(bed.Send(Payload(3, 40)));
+  REQUIRE(!bed.Take().empty());
   bed.Credit();
   const uint64_t before = bed.writer.position();
   const Bytes payload = Payload(7, 100);
@@ -375,7 +379,7 @@ TEST(late_writes_of_an_old_connection_never_make_a_record) {
     const Bytes before(bed.Ring().begin(), bed.Ring().end());
     bed.network.DeliverStalePart(0, 1, late_bytes, Tear::kBytes);
     const bool same = std::equal(before.begin(), before.end(), bed.Ring().begin());
-    CHECK(same || late_bytes > 8);  // both begin with the same position
+    CHECK((same || late_bytes > 8));  // both begin with the same position
     // Either the new record is still whole, or nothing is there.
     Bytes got;
     if (bed.reader.NextInto(&got)) CHECK(got == fresh);
@@ -438,7 +442,8 @@ TEST(a_writer_thread_over_shared_memory) {
     std::unique_ptr<falcon::Fabric> a, b;
     REQUIRE(falcon::MakeShmFabric({directory, "a", 0}, &a).ok());
     REQUIRE(falcon::MakeShmFabric({directory, "b", 1}, &b).ok());
-    REQUIRE(a->AddRegion(0, 64).ok() && b->AddRegion(0, kRing).ok());
+    REQUIRE(a->AddRegion(0, 64).ok());
+    REQUIRE(b->AddRegion(0, kRing).ok());
     REQUIRE(a->Connect(1, kConnection, b->Descriptor()).ok());
     REQUIRE(b->Connect(0, kConnection, a->Descriptor()).ok());
     const falcon::Nanoseconds deadline = falcon::MonotonicNow() + 60 * falcon::kSecond;

@@ -100,7 +100,8 @@ struct Guests {
       if (round->whole().Test(page)) send(page * kPageBytes, kPageBytes);
     }
     for (const falcon::PagePart& part : round->parts()) {
-      CHECK(!round->whole().Test(part.page) && part.blocks != 0);
+      CHECK(!round->whole().Test(part.page));
+      CHECK(part.blocks != 0);
       for (size_t i = 0; i < kPageBlocks; ++i) {
         if ((part.blocks >> i & 1) != 0)
           send(part.page * kPageBytes + i * kBlockBytes, kBlockBytes);
@@ -140,7 +141,8 @@ TEST(a_swap_sends_nothing) {
                      PageOf(guests.target, other));
   }
   Refinement round;
-  CHECK(guests.Heal(&round, 1) == 0 && round.found() == 4);
+  CHECK(guests.Heal(&round, 1) == 0);
+  CHECK(round.found() == 4);
   CHECK(guests.source == guests.target);
 }
 
@@ -151,7 +153,8 @@ TEST(a_flipped_bit_sends_a_block) {
   PageOf(guests.target, 17)[4000] ^= std::byte{4};
   guests.looked_at.Set(17);
   Refinement round;
-  CHECK(guests.Heal(&round, 100) == kBlockBytes && round.found() == 0);
+  CHECK(guests.Heal(&round, 100) == kBlockBytes);
+  CHECK(round.found() == 0);
   CHECK(guests.source == guests.target);
 }
 
@@ -168,7 +171,8 @@ TEST(a_similar_page_is_taken_from_elsewhere) {
   guests.looked_at.Set(20);
   guests.looked_at.Set(30);
   Refinement round;
-  CHECK(guests.Heal(&round, 1) == 3 * kBlockBytes && round.parts().size() == 2);
+  CHECK(guests.Heal(&round, 1) == 3 * kBlockBytes);
+  CHECK(round.parts().size() == 2);
   CHECK(guests.source == guests.target);
 }
 
@@ -191,7 +195,8 @@ TEST(a_page_that_became_equal_is_not_sent) {
     REQUIRE(round.TakeAnswer(answer.answer()).ok());
   }
   REQUIRE(round.Step(guests.hasher, guests.source, 100));
-  CHECK(round.whole().Empty() && round.parts().empty());
+  CHECK(round.whole().Empty());
+  CHECK(round.parts().empty());
 }
 
 // A peer may send anything: nothing outside of the pages of this round is touched.
@@ -202,7 +207,8 @@ TEST(malformed_questions_and_answers_are_refused) {
   PageSet differing(kPages);
   REQUIRE(falcon::DifferingPages(guests.looked_at, own, guests.looked_at, theirs, &differing).ok());
   Refinement round({guests.looked_at, own, theirs}, differing);
-  REQUIRE(round.asks() && round.found() > 0);
+  REQUIRE(round.asks());
+  REQUIRE(round.found() > 0);
   REQUIRE(round.Prepare(guests.hasher, guests.source, kPages));
   const Bytes question = round.Question();
   RefinementAnswer answer;

@@ -353,7 +353,8 @@ TEST(what_clients_share_is_linearizable_through_changes_of_primary) {
   }
   std::printf("# %zu operations, %llu times a guest was waited for\n", operations,
               static_cast<unsigned long long>(awaited));
-  CHECK(operations > 100 * kSeeds && awaited > kSeeds);
+  CHECK(operations > 100 * kSeeds);
+  CHECK(awaited > kSeeds);
 }
 
 TEST(a_log_alone_does_not_keep_it_so) {

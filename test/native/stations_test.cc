@@ -45,7 +45,8 @@ TEST(frames_for_a_mac_address_are_admitted_once_the_guest_uses_it) {
   Bytes logged;
   CHECK(primary.Admit(syn, &logged) == Admission::kPropose);
   primary.Deliver(logged);
-  CHECK(primary.sink.guest.back() == syn && primary.table->counters().flows == 0);
+  CHECK(primary.sink.guest.back() == syn);
+  CHECK(primary.table->counters().flows == 0);
 }
 
 TEST(the_source_address_filter_keeps_other_mac_addresses_out) {
@@ -53,7 +54,8 @@ TEST(the_source_address_filter_keeps_other_mac_addresses_out) {
   options.vm_addresses = {HostAddress(false, 1)};
   Replica primary(7000, FlowRole::kPrimary, options);
   primary.FromGuest(From(kVirtualMac, primary.Guest(0, 0, kTcpAck)));
-  CHECK(primary.sink.wire.empty() && primary.table->stations().all().empty());
+  CHECK(primary.sink.wire.empty());
+  CHECK(primary.table->stations().all().empty());
 }
 
 TEST(a_bridge_gets_unknown_destinations_unless_the_lan_floods) {
@@ -83,7 +85,8 @@ TEST(each_address_is_announced_in_its_vlan_four_times) {
           frame.begin() + std::ssize(Frame(frame).first(ParseFrame(frame).link_bytes)));
     }
   }
-  CHECK(heads.size() == 8 && next.announcer.queries().empty());
+  CHECK(heads.size() == 8);
+  CHECK(next.announcer.queries().empty());
   CHECK(std::ranges::count(heads, FromHex("ffffffffffff00005e0001078035")) == 4);
   CHECK(std::ranges::count(heads, FromHex("ffffffffffff52540000000188a80007810000078035")) == 4);
 }
@@ -122,8 +125,10 @@ TEST(a_full_table_forgets_the_address_that_was_silent_longest) {
     primary.FromGuest(From(mac(0), frame));
   }
   const Stations& stations = primary.table->stations();
-  CHECK(stations.all().size() == Stations::kMax && stations.evicted() == 1);
-  CHECK(stations.HasDestination(To(mac(0), frame)) && !stations.HasDestination(To(mac(1), frame)));
+  CHECK(stations.all().size() == Stations::kMax);
+  CHECK(stations.evicted() == 1);
+  CHECK(stations.HasDestination(To(mac(0), frame)));
+  CHECK(!stations.HasDestination(To(mac(1), frame)));
 }
 
 TEST(stations_of_a_nic_that_the_vm_lacks_are_not_loaded) {

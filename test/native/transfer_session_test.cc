@@ -79,7 +79,8 @@ struct Session {
     if (has_disk) options.disks = {{Path("source.disk"), "", kDiskPages * kPageBytes}};
     source = falcon::MakeTransferSource(options, fabrics[0].get(), aside.get());
     std::string inbox, ram;
-    CHECK(source->Prepare().ok() && source->Open(&inbox, &ram).ok());
+    CHECK(source->Prepare().ok());
+    CHECK(source->Open(&inbox, &ram).ok());
     options.source = false;
     options.parts = parts[1];
     options.peer = 0;
@@ -93,7 +94,8 @@ struct Session {
     if (beside) options.beside_path = Path("target.beside");
     target =
         falcon::MakeTransferTarget(options, fabrics[1].get(), aside.get(), target_bases.Since(0));
-    CHECK(target->Prepare().ok() && target->Open(&inbox, &ram).ok());
+    CHECK(target->Prepare().ok());
+    CHECK(target->Open(&inbox, &ram).ok());
     CHECK(source->Attach(inbox, ram).ok());
   }
 
@@ -213,8 +215,10 @@ TEST(disks_are_copied_with_memory) {
   REQUIRE(session.Drive(TransferNews::Kind::kRound, kAlways));
   REQUIRE(session.Finish([] {}));
   CHECK(session.TargetHas(3, 1));
-  CHECK(session.TargetDiskHas(7) == 2 && session.TargetDiskHas(1500) == 3);
-  CHECK(session.TargetDiskHas(9) == 0 && session.TargetDiskHas(8) == 5);
+  CHECK(session.TargetDiskHas(7) == 2);
+  CHECK(session.TargetDiskHas(1500) == 3);
+  CHECK(session.TargetDiskHas(9) == 0);
+  CHECK(session.TargetDiskHas(8) == 5);
   session.target_bases.Begin(0, kPages + kDiskPages, session.target->resident());
   session.Close();
 
@@ -228,7 +232,8 @@ TEST(disks_are_copied_with_memory) {
   session.source->Round(1, falcon::RoundPages::kSinceBase, true, &session.bases);
   REQUIRE(session.Drive(TransferNews::Kind::kRound, kAlways));
   REQUIRE(session.Finish([&] { CHECK(session.TargetDiskHas(7) == 7); }));
-  CHECK(session.TargetDiskHas(1501) == 6 && session.TargetDiskHas(7) == 2);
+  CHECK(session.TargetDiskHas(1501) == 6);
+  CHECK(session.TargetDiskHas(7) == 2);
   CHECK(session.TargetDiskHas(1000) == 8);
 }
 
@@ -251,7 +256,8 @@ TEST(both_sides_are_patient_while_the_guest_runs) {
   Session session;
   Session::Write(session.source_ram, 3, 1);
   session.Open();
-  CHECK(session.source->patient() && session.target->patient());
+  CHECK(session.source->patient());
+  CHECK(session.target->patient());
   for (const bool still : {false, true}) {
     session.source->Round(still ? 2 : 1, falcon::RoundPages::kResident, still, &session.bases);
     REQUIRE(session.Drive(TransferNews::Kind::kRound, kAlways));
@@ -373,7 +379,8 @@ TEST(an_inbox_whose_file_has_gone_is_made_anew) {
   REQUIRE(inbox.Make(path, 100).ok());
   CHECK(inbox.exposed().memory.data() == before);
   unlink(path.c_str());
-  CHECK(inbox.Make(path, 100).ok() && access(path.c_str(), F_OK) == 0);
+  CHECK(inbox.Make(path, 100).ok());
+  CHECK(access(path.c_str(), F_OK) == 0);
 }
 
 // Its source may be inside a write, and go on with it much later.

@@ -93,7 +93,8 @@ struct Two {
     options.inbox_path = Path("inbox", 0);
     side[0].session = MakeVerifySession(options, side[0].fabric.get(), &aside);
     std::string inbox, ram;
-    CHECK(side[0].session->Prepare().ok() && side[0].session->Open(&inbox, &ram).ok());
+    CHECK(side[0].session->Prepare().ok());
+    CHECK(side[0].session->Open(&inbox, &ram).ok());
     CHECK(ram.empty());
     options.source = false;
     options.peer = 0;
@@ -102,9 +103,11 @@ struct Two {
     options.grant = inbox;
     std::string nothing;
     side[1].session = MakeVerifySession(options, side[1].fabric.get(), &aside);
-    CHECK(side[1].session->Prepare().ok() && side[1].session->Open(&nothing, &ram).ok());
+    CHECK(side[1].session->Prepare().ok());
+    CHECK(side[1].session->Open(&nothing, &ram).ok());
     // The target opens nothing of its own, its memory least of all.
-    CHECK(nothing.empty() && ram.empty());
+    CHECK(nothing.empty());
+    CHECK(ram.empty());
     CHECK(access(Path("inbox", 1).c_str(), F_OK) != 0);
   }
 
@@ -136,7 +139,8 @@ struct Two {
     CHECK(side[1].session->Take(there, Path("state", 1), side[1].facts).ok());
     Poll();
     // Nothing is said before the guest that it is about goes on.
-    CHECK(side[0].Told(TransferNews::Kind::kTaken) && side[1].Told(TransferNews::Kind::kTaken));
+    CHECK(side[0].Told(TransferNews::Kind::kTaken));
+    CHECK(side[1].Told(TransferNews::Kind::kTaken));
     CHECK(!side[1].Told(TransferNews::Kind::kSent));
     side[1].session->GoesOn(3 * kMillisecond);
     side[0].session->GoesOn(kMillisecond);
@@ -163,11 +167,15 @@ TEST(equal_guests_are_equal) {
   std::memset(two.side[1].ram.ram().data() + 20 * kPageBytes, 0, kPageBytes);
   const std::byte* rest = two.Compare();
   REQUIRE(rest != nullptr);
-  CHECK(two.report.pages == 8 && two.report.differing == 0 && two.report.listed == 0);
-  CHECK(two.report.flows == 2 && two.report.flows_differing == 0);
+  CHECK(two.report.pages == 8);
+  CHECK(two.report.differing == 0);
+  CHECK(two.report.listed == 0);
+  CHECK(two.report.flows == 2);
+  CHECK(two.report.flows_differing == 0);
   CHECK(two.report.service == 0);
   CHECK(two.report.stood_ns == 3 * kMillisecond);
-  CHECK(two.report.device_bytes[0] == 12 && two.report.device_bytes[1] == 12);
+  CHECK(two.report.device_bytes[0] == 12);
+  CHECK(two.report.device_bytes[1] == 12);
   CHECK(std::memcmp(rest, "devices of 0devices of 1", 24) == 0);
 }
 
@@ -178,7 +186,9 @@ TEST(one_byte_is_found_at_its_page) {
   REQUIRE(rest != nullptr);
   uint64_t page = 0;
   std::memcpy(&page, rest, sizeof page);
-  CHECK(two.report.pages == 8 && two.report.differing == 1 && two.report.listed == 1);
+  CHECK(two.report.pages == 8);
+  CHECK(two.report.differing == 1);
+  CHECK(two.report.listed == 1);
   CHECK(page == 5);
   CHECK(two.side[1].ram.ram()[5 * kPageBytes + 4095] == std::byte{8});
   CHECK(two.side[0].ram.ram()[5 * kPageBytes + 4095] == std::byte{7});
@@ -190,7 +200,8 @@ TEST(pages_that_one_side_alone_has_differ_and_the_first_are_listed) {
   std::memset(two.side[1].ram.ram().data() + 40 * kPageBytes, 1, kPageBytes);
   const std::byte* rest = two.Compare();
   REQUIRE(rest != nullptr);
-  CHECK(two.report.pages == 29 && two.report.differing == 21);
+  CHECK(two.report.pages == 29);
+  CHECK(two.report.differing == 21);
   REQUIRE(two.report.listed == kListedPagesMax);
   for (uint64_t i = 0; i < kListedPagesMax; ++i) {
     uint64_t page = 0;
@@ -213,11 +224,14 @@ TEST(what_changes_after_the_first_look_is_seen) {
   std::memset(two.side[1].ram.ram().data() + 30 * kPageBytes, 5, kPageBytes);
   const std::byte* rest = two.Compare();
   REQUIRE(rest != nullptr);
-  CHECK(two.report.pages == 9 && two.report.differing == 3);
+  CHECK(two.report.pages == 9);
+  CHECK(two.report.differing == 3);
   REQUIRE(two.report.listed == 3);
   uint64_t pages[3];
   std::memcpy(pages, rest, sizeof pages);
-  CHECK(pages[0] == 3 && pages[1] == 4 && pages[2] == 30);
+  CHECK(pages[0] == 3);
+  CHECK(pages[1] == 4);
+  CHECK(pages[2] == 30);
 }
 
 TEST(flows_service_and_waiting_frames) {
@@ -225,8 +239,10 @@ TEST(flows_service_and_waiting_frames) {
   two.side[0].facts = {{Flow(1, 30), Flow(2, 40), Flow(3, 50)}, 2, Bytes("one")};
   two.side[1].facts = {{Flow(1, 30), Flow(2, 41), Flow(4, 50)}, 0, Bytes("two")};
   REQUIRE(two.Compare() != nullptr);
-  CHECK(two.report.flows == 4 && two.report.flows_differing == 3);
-  CHECK(two.report.frames_waiting[0] == 2 && two.report.frames_waiting[1] == 0);
+  CHECK(two.report.flows == 4);
+  CHECK(two.report.flows_differing == 3);
+  CHECK(two.report.frames_waiting[0] == 2);
+  CHECK(two.report.frames_waiting[1] == 0);
   CHECK(two.report.service == 2);
 }
 
@@ -257,8 +273,8 @@ TEST(a_record_that_is_none_is_refused) {
     int done = 0;
     REQUIRE(writer.Step(1 << 20, &done).ok());
     two.Poll();
-    CHECK(two.side[0].Told(TransferNews::Kind::kFailed) ||
-          two.side[0].Told(TransferNews::Kind::kVerified));
+    CHECK((two.side[0].Told(TransferNews::Kind::kFailed) ||
+           two.side[0].Told(TransferNews::Kind::kVerified)));
   }
 }
 

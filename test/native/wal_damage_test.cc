@@ -56,7 +56,7 @@ TEST(EveryTruncationIsNoticed) {
       Fail(__FILE__, __LINE__, "not noticed: length " + std::to_string(length));
     CHECK(h.recovered.damaged_after_op == h.recovered.last_op);
     const size_t left = h.recovered.last_op;
-    CHECK(left == 8 || length < small.used + 8);  // an entry may end with zeros
+    CHECK((left == 8 || length < small.used + 8));  // an entry may end with zeros
     CHECK(h.Holds(h.Replay(left)));
   }
 }
@@ -82,7 +82,8 @@ TEST(EverySingleBitFlipIsNoticedOrHarmless) {
     ++whole;
     if (!h.Holds(h.log)) Fail(__FILE__, __LINE__, "shortened: bit " + std::to_string(bit));
   }
-  CHECK(whole > 1000 && damaged > 1000);
+  CHECK(whole > 1000);
+  CHECK(damaged > 1000);
 }
 
 TEST(ATornTailIsIgnoredAndNeverComesBack) {
@@ -95,7 +96,9 @@ TEST(ATornTailIsIgnoredAndNeverComesBack) {
     REQUIRE(h.Open().ok());
     CHECK(h.Append(3, 3000));
     h.storage.StopAfter(2);
-    CHECK(!h.Drain() && h.wal->failed() && h.wal->durable() == 0);
+    CHECK(!h.Drain());
+    CHECK(h.wal->failed());
+    CHECK(h.wal->durable() == 0);
     h.wal.reset();
     h.storage.LosePower();
     REQUIRE(h.Open().ok());
@@ -104,10 +107,12 @@ TEST(ATornTailIsIgnoredAndNeverComesBack) {
     REQUIRE(survived >= 6);
     h.TruncateHistory(static_cast<size_t>(survived));
     // Another entry with the same op: the torn one must never win over it.
-    CHECK(h.AppendAlone(4, 20) && h.AppendAlone(4, 20));
+    CHECK(h.AppendAlone(4, 20));
+    CHECK(h.AppendAlone(4, 20));
     for (int again = 0; again < 2; ++again) {
       REQUIRE(h.Open().ok());
-      CHECK(!h.recovered.damaged && h.recovered.torn_bytes == 0);
+      CHECK(!h.recovered.damaged);
+      CHECK(h.recovered.torn_bytes == 0);
       CHECK(h.Holds(h.log));
     }
   }
@@ -121,7 +126,8 @@ TEST(DamageKeepsItsBytesAndTheLogGoesOn) {
     h.storage.FlipBit(small.path,
                       (kSegmentHeaderBytes + static_cast<uint64_t>(place) * 512 + 60) * 8);
     REQUIRE(h.Open().ok());
-    CHECK(h.recovered.damaged && h.recovered.damaged_after_op == static_cast<Op>(place));
+    CHECK(h.recovered.damaged);
+    CHECK(h.recovered.damaged_after_op == static_cast<Op>(place));
     CHECK(!h.recovered.damage_detail.empty());
     REQUIRE(h.Open().ok());
     CHECK(h.recovered.damaged);  // said again until something is appended
@@ -136,16 +142,19 @@ TEST(DamageKeepsItsBytesAndTheLogGoesOn) {
     h.wal.reset();
     h.storage.FlipBit(LastSegment(h.storage), (kSegmentHeaderBytes + 60) * 8);
     REQUIRE(h.Open().ok());
-    CHECK(h.recovered.damaged && h.recovered.damaged_after_op == static_cast<Op>(place));
+    CHECK(h.recovered.damaged);
+    CHECK(h.recovered.damaged_after_op == static_cast<Op>(place));
     if (place < 2) continue;
     h.wal.reset();
     h.storage.FlipBit(small.path, (kSegmentHeaderBytes + 512 + 60) * 8);
     REQUIRE(h.Open().ok());
-    CHECK(h.recovered.damaged && h.recovered.damaged_after_op == 1);
+    CHECK(h.recovered.damaged);
+    CHECK(h.recovered.damaged_after_op == 1);
     h.TruncateHistory(1);
     CHECK(h.AppendAlone(12));
     REQUIRE(h.Open().ok());
-    CHECK(!h.recovered.damaged && h.Holds(h.log));
+    CHECK(!h.recovered.damaged);
+    CHECK(h.Holds(h.log));
   }
 }
 
@@ -156,10 +165,12 @@ TEST(AStrayFileIsNamedAndLosesNothing) {
     const std::string stray = "wal/" + SegmentName(number);
     REQUIRE(h.storage.Close(h.storage.Open(stray, true)) == 0);
     const Status status = h.Open();
-    CHECK(std::string(status.code()) == "WAL_OPEN" && status.detail().starts_with(stray));
+    CHECK(std::string(status.code()) == "WAL_OPEN");
+    CHECK(status.detail().starts_with(stray));
     h.storage.Delete(stray);
     REQUIRE(h.Open().ok());
-    CHECK(!h.recovered.damaged && h.Holds(h.log));
+    CHECK(!h.recovered.damaged);
+    CHECK(h.Holds(h.log));
   }
 }
 
@@ -180,12 +191,15 @@ TEST(AMissingSegmentIsDamage) {
   const Bytes kept = h.storage.Contents(paths[1]);
   h.storage.Delete(paths[1]);
   REQUIRE(h.Open().ok());
-  CHECK(h.recovered.damaged && h.recovered.last_op > 0 && h.recovered.last_op < 400);
+  CHECK(h.recovered.damaged);
+  CHECK(h.recovered.last_op > 0);
+  CHECK(h.recovered.last_op < 400);
   CHECK(h.Holds(h.Replay(h.recovered.last_op)));
   h.TruncateHistory(h.recovered.last_op);
   CHECK(h.AppendAlone(2));
   REQUIRE(h.Open().ok());
-  CHECK(!h.recovered.damaged && h.Holds(h.log));
+  CHECK(!h.recovered.damaged);
+  CHECK(h.Holds(h.log));
 }
 
 // Without its marks a log still knows: a batch that has a successor was forced.
@@ -215,11 +229,13 @@ TEST(AStartMarksWhatItForces) {
   }
   small.Restore();
   REQUIRE(h.Open().ok());
-  CHECK(h.recovered.last_op == 4 && h.wal->counters().forces == 1);
+  CHECK(h.recovered.last_op == 4);
+  CHECK(h.wal->counters().forces == 1);
   h.wal.reset();
   h.storage.FlipBit(small.path, (kSegmentHeaderBytes + 3 * 512 + 60) * 8);
   REQUIRE(h.Open().ok());
-  CHECK(h.recovered.damaged && h.recovered.damaged_after_op == 3);
+  CHECK(h.recovered.damaged);
+  CHECK(h.recovered.damaged_after_op == 3);
 }
 
 // A frame holds what looks like a later batch, and the batch with that frame is torn. Who does not
@@ -239,8 +255,9 @@ TEST(ABatchInsideAFrameIsNoBatch) {
     std::memcpy(image.data() + kSegmentHeaderBytes + 3 * kWalAlignment, &forged, sizeof forged);
     h.storage.SetContents(path, image);
     REQUIRE(h.Open().ok());
-    CHECK(h.recovered.damaged == knows_salt && h.recovered.last_op == 1);
-    CHECK(knows_salt || h.recovered.torn_bytes > 0);
+    CHECK(h.recovered.damaged == knows_salt);
+    CHECK(h.recovered.last_op == 1);
+    CHECK((knows_salt || h.recovered.torn_bytes > 0));
   }
 }
 

@@ -10,7 +10,8 @@ void Put(Harness* h, Op op, View view, EntryKind kind) {
   Bytes& entry = h->history.emplace_back(EntryBytes(payload.size()));
   WriteEntry(entry, view, op, 0, kind, h->log.checksum_at(op - 1), payload);
   h->log.Put(entry);
-  CHECK(h->wal->Append(entry) != 0 && h->Drain());
+  CHECK(h->wal->Append(entry) != 0);
+  CHECK(h->Drain());
 }
 
 std::vector<Op> Reopen(Harness* h) {
@@ -40,7 +41,8 @@ TEST(the_newest_are_kept) {
   CHECK(Reopen(&h).empty());
   for (Op op = 1; op <= 100; ++op) Put(&h, op, 1, EntryKind::kInSync);
   const std::vector<Op> ops = Reopen(&h);
-  CHECK(ops.size() == 64 && ops.back() == 100);
+  CHECK(ops.size() == 64);
+  CHECK(ops.back() == 100);
 }
 
 }  // namespace

@@ -28,9 +28,13 @@ TEST(QueueIsBoundedAndShowsOnlyWhatWasPublished) {
     CHECK(queue.Readable() == 4);
     for (size_t i = 0; i < 4; ++i) CHECK(queue.Peek(i) == round * 4 + static_cast<int>(i));
     queue.Pop(3);
-    CHECK(queue.Push(7) && queue.Push(8) && queue.Push(9) && !queue.Push(10));
+    CHECK(queue.Push(7));
+    CHECK(queue.Push(8));
+    CHECK(queue.Push(9));
+    CHECK(!queue.Push(10));
     queue.Publish();
-    CHECK(queue.Peek(1) == 7 && queue.Peek(3) == 9);
+    CHECK(queue.Peek(1) == 7);
+    CHECK(queue.Peek(3) == 9);
     queue.Pop(4);
   }
 }
@@ -38,10 +42,15 @@ TEST(QueueIsBoundedAndShowsOnlyWhatWasPublished) {
 TEST(EmptyLogOpensAndReopens) {
   Harness h;
   REQUIRE(h.Open().ok());
-  CHECK(h.recovered.last_op == 0 && h.recovered.first_op == 1 && !h.recovered.damaged);
-  CHECK(h.wal->Step() == 0 && h.wal->durable() == 0 && h.wal->wake_fd() == -1);
+  CHECK(h.recovered.last_op == 0);
+  CHECK(h.recovered.first_op == 1);
+  CHECK(!h.recovered.damaged);
+  CHECK(h.wal->Step() == 0);
+  CHECK(h.wal->durable() == 0);
+  CHECK(h.wal->wake_fd() == -1);
   Bytes none;
-  CHECK(h.wal->Read(1, 10, 1000, &none).ok() && none.empty());
+  CHECK(h.wal->Read(1, 10, 1000, &none).ok());
+  CHECK(none.empty());
   CHECK(Is(h.wal->Read(0, 10, 1000, &none), "WAL_RELEASED"));
   REQUIRE(h.Open().ok());
   CHECK(h.Holds({}));
@@ -55,8 +64,10 @@ TEST(WhatArrivesDuringAForceGoesOutTogether) {
   h.wal->Flush();
   CHECK(h.wal->Step() == 50);
   CHECK(h.wal->durable() == 50);
-  CHECK(h.wal->counters().batches == 1 && h.wal->counters().forces == 1);
-  CHECK(h.wal->counters().entries == 50 && h.wal->counters().bytes % kWalAlignment == 0);
+  CHECK(h.wal->counters().batches == 1);
+  CHECK(h.wal->counters().forces == 1);
+  CHECK(h.wal->counters().entries == 50);
+  CHECK(h.wal->counters().bytes % kWalAlignment == 0);
   REQUIRE(h.Open().ok());
   CHECK(h.Holds(h.log));
 }
@@ -65,7 +76,8 @@ TEST(BatchesAreBounded) {
   Harness h;
   REQUIRE(h.Open().ok());
   for (int i = 0; i < 5; ++i) CHECK(h.Append(1, kMaxPayloadBytes));
-  CHECK(h.Append(1, 3000) && h.Append(1, 3000));
+  CHECK(h.Append(1, 3000));
+  CHECK(h.Append(1, 3000));
   CHECK(h.Drain());
   CHECK(h.wal->counters().batches == 6);
   CHECK(h.wal->counters().segments == 5);
@@ -95,7 +107,8 @@ TEST(SegmentsRollAndReadCrossesThem) {
   Bytes one;
   CHECK(h.wal->Read(5, 400, 1, &one).ok());  // the first entry even if it is larger
   CHECK(one == *h.log.live()[4]);
-  CHECK(h.wal->Read(401, 500, 1000, &one).ok() && one.empty());
+  CHECK(h.wal->Read(401, 500, 1000, &one).ok());
+  CHECK(one.empty());
   REQUIRE(h.Open().ok());
   CHECK(h.Holds(h.log));
   CHECK(h.AppendAlone(9));
@@ -110,19 +123,25 @@ TEST(LaterEntryWinsAfterACut) {
   for (int i = 0; i < 5; ++i) CHECK(h.AppendAlone(3));
   // A primary of view 4 that never saw view 3 feeds its entries of view 2: lower than those they
   // replace.
-  CHECK(h.AppendAfter(20, 2, 50) && h.Append(4) && h.Drain());
+  CHECK(h.AppendAfter(20, 2, 50));
+  CHECK(h.Append(4));
+  CHECK(h.Drain());
   CHECK(h.wal->counters().batches == 26);
   CHECK(h.Reads(h.log, 1, 23));
   REQUIRE(h.Open().ok());
   CHECK(h.Holds(h.log));
   // Two cuts in one flush, the second one back to the start.
-  CHECK(h.Append(4) && h.AppendAfter(10, 5, 10) && h.Append(5) && h.AppendAfter(0, 6, 10) &&
-        h.Drain());
+  CHECK(h.Append(4));
+  CHECK(h.AppendAfter(10, 5, 10));
+  CHECK(h.Append(5));
+  CHECK(h.AppendAfter(0, 6, 10));
+  CHECK(h.Drain());
   CHECK(h.log.last_op() == 1);
   REQUIRE(h.Open().ok());
   CHECK(h.Holds(h.log));
   for (int i = 0; i < 300; ++i) CHECK(h.AppendAlone(7, 1000));
-  CHECK(h.AppendAfter(3, 8, 10) && h.Drain());  // a cut across segments
+  CHECK(h.AppendAfter(3, 8, 10));
+  CHECK(h.Drain());  // a cut across segments
   REQUIRE(h.Open().ok());
   CHECK(h.Holds(h.log));
 }
@@ -157,13 +176,15 @@ TEST(AFullDiskStopsTheLog) {
   REQUIRE(h.Open().ok());
   h.storage.SetCapacity(300 * 1024);
   while (h.AppendAlone(1, 2000)) continue;
-  CHECK(h.wal->failed() && Is(h.wal->failure(), "WAL_FULL"));
+  CHECK(h.wal->failed());
+  CHECK(Is(h.wal->failure(), "WAL_FULL"));
   const size_t durable = h.durable();
   CHECK(durable > 50);
   CHECK(!h.Append(1));
   CHECK(h.wal->Step() == 0);
   h.storage.SetCapacity(UINT64_MAX);
-  CHECK(!h.Drain() && h.durable() == durable);  // for ever
+  CHECK(!h.Drain());
+  CHECK(h.durable() == durable);  // for ever
   REQUIRE(h.Open().ok());
   CHECK(h.Holds(h.Replay(durable)));
 }
@@ -174,9 +195,12 @@ TEST(AFailedForceIsNeverRetriedAndNeverDurable) {
   for (int i = 0; i < 4; ++i) CHECK(h.AppendAlone(1));
   h.storage.FailForces(EIO);
   CHECK(!h.AppendAlone(1));
-  CHECK(h.wal->failed() && Is(h.wal->failure(), "WAL_FAILED") && h.wal->durable() == 4);
+  CHECK(h.wal->failed());
+  CHECK(Is(h.wal->failure(), "WAL_FAILED"));
+  CHECK(h.wal->durable() == 4);
   h.storage.FailForces(0);
-  CHECK(h.wal->Step() == 0 && h.wal->durable() == 4);
+  CHECK(h.wal->Step() == 0);
+  CHECK(h.wal->durable() == 4);
   CHECK(!h.Append(1));
   // The next start reads the entry out of the page cache. It is not on disk, and no force would
   // write it: the log must make it durable before it counts.
@@ -187,7 +211,8 @@ TEST(AFailedForceIsNeverRetriedAndNeverDurable) {
   h.wal.reset();
   h.storage.LosePower();
   REQUIRE(h.Open().ok());
-  CHECK(h.recovered.last_op == 5 && !h.recovered.damaged);
+  CHECK(h.recovered.last_op == 5);
+  CHECK(!h.recovered.damaged);
 }
 
 TEST(FailuresOfWriteAndRead) {
@@ -200,7 +225,8 @@ TEST(FailuresOfWriteAndRead) {
     else
       h.storage.FailWrites(EIO);
     CHECK(!h.AppendAlone(1));
-    CHECK(Is(h.wal->failure(), "WAL_FAILED") && h.wal->durable() == 1);
+    CHECK(Is(h.wal->failure(), "WAL_FAILED"));
+    CHECK(h.wal->durable() == 1);
   }
   Harness h;
   REQUIRE(h.Open().ok());
@@ -223,7 +249,8 @@ TEST(MemoryDurabilityNeverForces) {
   REQUIRE(h.Open().ok());
   h.storage.FailForces(EIO);
   for (int i = 0; i < 300; ++i) CHECK(h.AppendAlone(1, 900));
-  CHECK(h.wal->durable() == 300 && h.wal->counters().forces == 0);
+  CHECK(h.wal->durable() == 300);
+  CHECK(h.wal->counters().forces == 0);
   h.storage.KillProcess();
   h.wal.reset();
   REQUIRE(h.Open().ok());
@@ -236,7 +263,8 @@ TEST(ALogInMemoryIsForcedAsAWholeOnceForcingIsAskedFor) {
   Harness h(1, options);
   REQUIRE(h.Open().ok());
   for (int i = 0; i < 300; ++i) CHECK(h.AppendAlone(1, 900));
-  CHECK(h.wal->counters().segments > 1 && !h.wal->forces());
+  CHECK(h.wal->counters().segments > 1);
+  CHECK(!h.wal->forces());
   h.wal->SetForce(true);
   // A segment a step, and entries in between.
   for (int steps = 0; !h.wal->forces(); ++steps) {
@@ -248,7 +276,8 @@ TEST(ALogInMemoryIsForcedAsAWholeOnceForcingIsAskedFor) {
   h.wal.reset();
   h.options.force = true;
   REQUIRE(h.Open().ok());
-  CHECK(!h.recovered.damaged && h.Holds(h.log));
+  CHECK(!h.recovered.damaged);
+  CHECK(h.Holds(h.log));
 
   h.wal->SetForce(false);
   h.wal->SetForce(true);
@@ -256,7 +285,9 @@ TEST(ALogInMemoryIsForcedAsAWholeOnceForcingIsAskedFor) {
   h.wal->SetForce(false);
   h.wal->Step();
   const uint64_t forces = h.wal->counters().forces;
-  CHECK(h.AppendAlone(1, 900) && h.wal->counters().forces == forces && !h.wal->forces());
+  CHECK(h.AppendAlone(1, 900));
+  CHECK(h.wal->counters().forces == forces);
+  CHECK(!h.wal->forces());
 }
 
 TEST(ALogThatCannotBeForcedFailsWhenForcingIsAskedFor) {
@@ -267,7 +298,9 @@ TEST(ALogThatCannotBeForcedFailsWhenForcingIsAskedFor) {
   CHECK(h.AppendAlone(1, 900));
   h.storage.FailForces(EIO);
   h.wal->SetForce(true);
-  CHECK(h.wal->Step() == 0 && h.wal->failed() && !h.wal->forces());
+  CHECK(h.wal->Step() == 0);
+  CHECK(h.wal->failed());
+  CHECK(!h.wal->forces());
 }
 
 TEST(ReleaseRemovesWholeSegmentsAndKeepsTheRest) {
@@ -283,7 +316,8 @@ TEST(ReleaseRemovesWholeSegmentsAndKeepsTheRest) {
   CHECK(h.wal->counters().segments == before);
   h.wal->Release(900, 200);
   h.wal->Step();
-  CHECK(h.wal->counters().segments < before && h.Reads(h.log, 200, 1001));
+  CHECK(h.wal->counters().segments < before);
+  CHECK(h.Reads(h.log, 200, 1001));
   h.wal->Release(0, 900);  // what somebody needs is kept a while longer, and not for ever
   h.wal->Step();
   CHECK(h.wal->counters().segments == 5);
@@ -293,9 +327,11 @@ TEST(ReleaseRemovesWholeSegmentsAndKeepsTheRest) {
   Bytes into;
   CHECK(Is(h.wal->Read(1, 2, 1000, &into), "WAL_RELEASED"));
   REQUIRE(h.Open().ok());
-  CHECK(h.recovered.first_op > 500 && h.recovered.first_op <= 900);
+  CHECK(h.recovered.first_op > 500);
+  CHECK(h.recovered.first_op <= 900);
   CHECK(h.Holds(h.log));
-  CHECK(h.AppendAfter(h.recovered.first_op - 1, 8, 30) && h.Drain());  // cut to the very start
+  CHECK(h.AppendAfter(h.recovered.first_op - 1, 8, 30));
+  CHECK(h.Drain());  // cut to the very start
   REQUIRE(h.Open().ok());
   CHECK(h.Holds(h.log));
 }
@@ -312,7 +348,8 @@ TEST(EveryStoppingPointInARollAndARelease) {
       Harness h(stop, options);
       REQUIRE(h.Open().ok());
       for (int i = 0; i < 60; ++i) CHECK(h.AppendAlone(1, 2000));
-      CHECK(h.AppendAfter(40, 2, 10) && h.Drain());
+      CHECK(h.AppendAfter(40, 2, 10));
+      CHECK(h.Drain());
       h.storage.StopAfter(stop);
       h.wal->Release(40, 40);
       for (int i = 0; i < 30 && !h.wal->failed(); ++i) h.AppendAlone(3, 5000);
@@ -331,7 +368,8 @@ TEST(EveryStoppingPointInARollAndARelease) {
       h.TruncateHistory(static_cast<size_t>(survived));
       CHECK(h.AppendAlone(7));
       REQUIRE(h.Open().ok());
-      CHECK(!h.recovered.damaged && h.Holds(h.log));
+      CHECK(!h.recovered.damaged);
+      CHECK(h.Holds(h.log));
     }
   }
   CHECK(stops > 100);
@@ -382,9 +420,12 @@ TEST(ALogBeginsAnew) {
   REQUIRE(before > 2);
   const LogPosition base{1000, 7, 0xABCDEF01};
   const uint64_t sequence = h.wal->Rebase(base);
-  CHECK(sequence == 201 && h.wal->durable() == 200 && h.wal->base() == LogPosition{});
+  CHECK(sequence == 201);
+  CHECK(h.wal->durable() == 200);
+  CHECK(h.wal->base() == LogPosition{});
   Drain(h);
-  CHECK(h.wal->durable() == sequence && h.wal->base() == base);
+  CHECK(h.wal->durable() == sequence);
+  CHECK(h.wal->base() == base);
   Bytes into;
   CHECK(Is(h.wal->Read(200, 201, 1000, &into), "WAL_RELEASED"));
   CHECK(Is(h.wal->Read(1000, 1001, 1000, &into), "WAL_RELEASED"));
@@ -393,19 +434,23 @@ TEST(ALogBeginsAnew) {
 
   REQUIRE(h.Open().ok());
   Chain chain{base, {}};
-  CHECK(h.recovered.last_op == 1000 && h.recovered.last_view == 7);
-  CHECK(h.recovered.last_checksum == base.checksum && chain.IsIn(h, base, 0));
+  CHECK(h.recovered.last_op == 1000);
+  CHECK(h.recovered.last_view == 7);
+  CHECK(h.recovered.last_checksum == base.checksum);
+  CHECK(chain.IsIn(h, base, 0));
   for (int i = 0; i < 200; ++i) CHECK(chain.Append(h, 7 + static_cast<View>(i) / 100, 2000));
   Drain(h);
   REQUIRE(h.Open().ok());
-  CHECK(h.recovered.last_op == 1200 && chain.IsIn(h, base, 200));
+  CHECK(h.recovered.last_op == 1200);
+  CHECK(chain.IsIn(h, base, 200));
 
   // Cut to its very beginning, and begun anew once more.
   chain = {base, {}};
   CHECK(chain.Append(h, 9, 10));
   Drain(h);
   REQUIRE(h.Open().ok());
-  CHECK(chain.IsIn(h, base, 1) && h.recovered.last_op == 1001);
+  CHECK(chain.IsIn(h, base, 1));
+  CHECK(h.recovered.last_op == 1001);
   const LogPosition next{5000, 9, 5};
   CHECK(h.wal->Rebase(next) > 0);
   Drain(h);
@@ -447,7 +492,7 @@ TEST(EveryStoppingPointWhereALogBeginsAnew) {
       REQUIRE(h.Open().ok());
       CHECK(!h.recovered.damaged);
       const bool anew = h.recovered.first_op > 1;
-      CHECK(anew || durable < sequence);
+      CHECK((anew || durable < sequence));
       if (!anew) {
         ++old_logs;
         CHECK(h.Holds(h.log));
@@ -469,13 +514,17 @@ TEST(EveryStoppingPointWhereALogBeginsAnew) {
       const LogPosition released = h.wal->base();
       CHECK(released.op > base.op);
       REQUIRE(h.Open().ok());
-      CHECK(!h.recovered.damaged && h.recovered.last_op == chain.at.op);
+      CHECK(!h.recovered.damaged);
+      CHECK(h.recovered.last_op == chain.at.op);
       chain.entries.erase(chain.entries.begin(),
                           chain.entries.begin() + static_cast<ptrdiff_t>(released.op - base.op));
       CHECK(chain.IsIn(h, released, chain.at.op - released.op));
     }
   }
-  CHECK(stops > 60 && old_logs > 5 && new_logs > 60 && leftovers > 2);
+  CHECK(stops > 60);
+  CHECK(old_logs > 5);
+  CHECK(new_logs > 60);
+  CHECK(leftovers > 2);
 }
 
 // Nothing was written into the first one, so the second one's first batch has the same number.
@@ -495,13 +544,15 @@ TEST(ALogBeginsAnewTwiceWithoutAnEntryBetween) {
     CHECK(h.wal->Rebase(base) > 0);
     Drain(h);
     for (int i = 0; i < 10; ++i) h.wal->Step();  // what was there goes
-    CHECK(!h.wal->failed() && h.wal->counters().segments == 1);
+    CHECK(!h.wal->failed());
+    CHECK(h.wal->counters().segments == 1);
     Chain chain{base, {}};
     for (int i = 0; i < 5; ++i) CHECK(chain.Append(h, 8, 100));
     Drain(h);
     h.storage.LosePower();
     REQUIRE(h.Open().ok());
-    CHECK(!h.recovered.damaged && h.recovered.last_op == 2005);
+    CHECK(!h.recovered.damaged);
+    CHECK(h.recovered.last_op == 2005);
     CHECK(chain.IsIn(h, base, 5));
   }
 }
@@ -513,7 +564,9 @@ TEST(ALogThatCannotBeginAnewFails) {
   h.storage.SetCapacity(h.options.segment_bytes + 4096);
   CHECK(h.wal->Rebase({10, 1, 1}) == 2);
   Drain(h);
-  CHECK(h.wal->failed() && Is(h.wal->failure(), "WAL_FULL") && h.wal->durable() == 1);
+  CHECK(h.wal->failed());
+  CHECK(Is(h.wal->failure(), "WAL_FULL"));
+  CHECK(h.wal->durable() == 1);
   h.storage.SetCapacity(UINT64_MAX);
   REQUIRE(h.Open().ok());
   CHECK(h.Holds(h.log));
@@ -648,12 +701,16 @@ TEST(AThreadWritesToARealDisk) {
     }
     CHECK(slept > 0);
     wal->StopThread();
-    CHECK(!wal->failed() && wal->durable() == end - start);
+    CHECK(!wal->failed());
+    CHECK(wal->durable() == end - start);
     wal.reset();
     REQUIRE(OpenWal(*storage, options, &recovered, &wal).ok());
-    CHECK(recovered.last_op == end && !recovered.damaged && recovered.torn_bytes == 0);
+    CHECK(recovered.last_op == end);
+    CHECK(!recovered.damaged);
+    CHECK(recovered.torn_bytes == 0);
     Bytes first;
-    CHECK(wal->Read(end, end + 1, 1, &first).ok() && first == entries[end - 1]);
+    CHECK(wal->Read(end, end + 1, 1, &first).ok());
+    CHECK(first == entries[end - 1]);
   }
 }
 
@@ -671,7 +728,8 @@ TEST(StoppingTheThreadDrainsTheQueue) {
   h.wal->Flush();
   pollfd wake{.fd = h.wal->wake_fd(), .events = POLLIN, .revents = 0};
   CHECK(::poll(&wake, 1, 5000) == 1);  // a failure wakes the owner too
-  CHECK(h.wal->failed() && h.wal->durable() == 200);
+  CHECK(h.wal->failed());
+  CHECK(h.wal->durable() == 200);
   h.wal->StopThread();
 }
 

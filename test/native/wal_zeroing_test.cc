@@ -14,7 +14,8 @@ TEST(blocks_are_zeroed_ahead_of_small_batches_only) {
     WalOptions options = SmallOptions();
     options.segment_bytes = 1 << 20;
     Harness harness(1, options);
-    REQUIRE(harness.Open().ok() && harness.AppendAlone(1, payload_bytes));
+    REQUIRE(harness.Open().ok());
+    REQUIRE(harness.AppendAlone(1, payload_bytes));
     // Bits behind the place where the log will end show whether anything was written there.
     const std::string path = LastSegment(harness.storage);
     const uint64_t end = kSegmentHeaderBytes + 80 * harness.wal->counters().bytes;
@@ -37,7 +38,8 @@ TEST(a_power_loss_while_zeroing_loses_no_durable_entry) {
     harness.wal.reset();
     harness.storage.LosePower();
     REQUIRE(harness.Open().ok());
-    CHECK(!harness.recovered.damaged && harness.Matches(durable) >= 0);
+    CHECK(!harness.recovered.damaged);
+    CHECK(harness.Matches(durable) >= 0);
     for (const std::string& path : harness.storage.Paths())
       CHECK(harness.storage.Contents(path).size() == harness.options.segment_bytes);
   }
