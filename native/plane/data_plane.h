@@ -26,7 +26,7 @@
 #include "plane/guest_port.h"
 #include "plane/plane_events.h"
 #include "plane/plane_types.h"
-#include "plane/replication.h"
+#include "plane/replication/replication.h"
 #include "plane/sessions.h"
 #include "vm/vm_rings.h"
 

@@ -19,7 +19,7 @@
 #include "plane/plane_events.h"
 #include "plane/plane_types.h"
 #include "plane/port_state.h"
-#include "plane/replication.h"
+#include "plane/replication/replication.h"
 #include "vm/builtin_service.h"
 #include "vm/card_rings.h"
 #include "vm/checkpoint_channel.h"

@@ -14,7 +14,7 @@
 #include "plane/habits.h"
 #include "plane/plane_events.h"
 #include "plane/plane_types.h"
-#include "plane/replication.h"
+#include "plane/replication/replication.h"
 
 namespace falcon {
 

@@ -17,7 +17,7 @@
 #include "os/clock.h"
 #include "plane/guest_port.h"
 #include "plane/plane_events.h"
-#include "plane/replication.h"
+#include "plane/replication/replication.h"
 #include "plane/stream.h"
 #include "plane/transfer.h"
 #include "plane/verify.h"

@@ -9,7 +9,7 @@
 
 #include "plane/epoch_history.h"
 #include "plane/guest_port.h"
-#include "plane/replication.h"
+#include "plane/replication/replication.h"
 
 namespace falcon {
 

@@ -1,5 +1,5 @@
 // The sampled histogram of commit latency.
-#include "plane/commit_timer.h"
+#include "plane/replication/commit_timer.h"
 
 #include "check.h"
 

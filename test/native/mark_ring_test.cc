@@ -1,5 +1,5 @@
 // Marks of outputs on their way to the primary: in their order, whole, and late rather than wrong.
-#include "plane/mark_ring.h"
+#include "plane/replication/mark_ring.h"
 
 #include <atomic>
 #include <cstring>

@@ -7,7 +7,7 @@
 #include "fuzz/target.h"
 #include "log/record_ring.h"
 #include "os/crc32c.h"
-#include "plane/mark_ring.h"
+#include "plane/replication/mark_ring.h"
 #if __has_include(<infiniband/verbs.h>)
 #include "fabric/verbs_descriptor.h"
 #endif

@@ -16,9 +16,9 @@
 #include "log/memory_log.h"
 #include "log/wal.h"
 #include "os/clock.h"
-#include "plane/peer_link.h"
 #include "plane/plane_events.h"
 #include "plane/plane_types.h"
+#include "plane/replication/peer_link.h"
 
 namespace falcon {
 

@@ -7,8 +7,8 @@
 #include "fabric/shared_copy.h"
 #include "os/check.h"
 #include "os/crc32c.h"
-#include "plane/quorum.h"
-#include "plane/replication.h"
+#include "plane/replication/quorum.h"
+#include "plane/replication/replication.h"
 
 namespace falcon {
 namespace {

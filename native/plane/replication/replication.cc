@@ -1,5 +1,5 @@
 // From the primary's log to every other log, to disk, and back as acknowledgements.
-#include "plane/replication.h"
+#include "plane/replication/replication.h"
 
 #include <algorithm>
 #include <atomic>
@@ -8,7 +8,7 @@
 #include "fabric/shared_copy.h"
 #include "os/check.h"
 #include "os/crc32c.h"
-#include "plane/quorum.h"
+#include "plane/replication/quorum.h"
 
 namespace falcon {
 namespace {

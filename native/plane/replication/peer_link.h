@@ -12,7 +12,7 @@
 #include "log/record_ring.h"
 #include "os/clock.h"
 #include "os/hash.h"
-#include "plane/mark_ring.h"
+#include "plane/replication/mark_ring.h"
 
 namespace falcon {
 

@@ -5,7 +5,7 @@
 #include <limits>
 
 #include "os/check.h"
-#include "plane/replication.h"
+#include "plane/replication/replication.h"
 
 namespace falcon {
 

@@ -1,4 +1,4 @@
-#include "plane/mark_ring.h"
+#include "plane/replication/mark_ring.h"
 
 #include <algorithm>
 

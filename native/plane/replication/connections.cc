@@ -1,6 +1,6 @@
 // Connections to the other members, and mail over them.
 #include "os/check.h"
-#include "plane/replication.h"
+#include "plane/replication/replication.h"
 
 namespace falcon {
 
