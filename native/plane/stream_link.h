@@ -8,7 +8,7 @@
 #include <optional>
 
 #include "plane/epoch_history.h"
-#include "plane/guest_port.h"
+#include "plane/port/guest_port.h"
 #include "plane/replication/replication.h"
 
 namespace falcon {

@@ -1,5 +1,5 @@
 /**
- * Whether this member's link to the VM's LAN works in both directions, judged by the probe of native/plane/lan_probe.h.
+ * Whether this member's link to the VM's LAN works in both directions, judged by the probe of native/plane/port/lan_probe.h.
  *
  * The link is in doubt if no peer's beacons arrive, or if every peer that listens misses this member's. Unless two peers
  * hear each other, that may as well be theirs or the network's fault, so a neighbour's ARP reply clears the doubt.

@@ -1,5 +1,5 @@
 // Which input waits for more, and for how long.
-#include "plane/input_batch.h"
+#include "plane/port/input_batch.h"
 
 #include "frame_builder.h"
 

@@ -1,5 +1,5 @@
 // Beacons between members, and ARP probes to neighbours.
-#include "plane/lan_probe.h"
+#include "plane/port/lan_probe.h"
 
 #include <cstring>
 #include <set>

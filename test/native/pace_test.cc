@@ -1,5 +1,5 @@
 // How fast input is taken: as fast as the guests that count take it.
-#include "plane/pace.h"
+#include "plane/port/pace.h"
 
 #include "check.h"
 

@@ -2,7 +2,7 @@
 #include "vm/stations.h"
 
 #include "flow_fixture.h"
-#include "plane/announcer.h"
+#include "plane/port/announcer.h"
 #include "vm/multicast.h"
 
 namespace falcon::test {

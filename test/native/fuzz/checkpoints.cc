@@ -2,7 +2,7 @@
 #include "fuzz/table.h"
 #include "pages/packed_pages.h"
 #include "plane/epoch.h"
-#include "plane/port_state.h"
+#include "plane/port/port_state.h"
 #include "vm/flow_format.h"
 #include "vm/flow_mirror.h"
 

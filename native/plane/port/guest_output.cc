@@ -2,7 +2,7 @@
 #include <algorithm>
 #include <cstring>
 
-#include "plane/guest_port.h"
+#include "plane/port/guest_port.h"
 #include "vm/frame_content.h"
 
 namespace falcon {

@@ -1,4 +1,4 @@
-#include "plane/lan_probe.h"
+#include "plane/port/lan_probe.h"
 
 #include <algorithm>
 #include <cstring>

@@ -1,4 +1,4 @@
-#include "plane/announcer.h"
+#include "plane/port/announcer.h"
 
 #include <algorithm>
 #include <cstring>

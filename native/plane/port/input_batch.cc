@@ -1,4 +1,4 @@
-#include "plane/input_batch.h"
+#include "plane/port/input_batch.h"
 
 #include <algorithm>
 

@@ -1,5 +1,5 @@
 // Frames between the guest, the log and the wire.
-#include "plane/guest_port.h"
+#include "plane/port/guest_port.h"
 
 #include <algorithm>
 #include <cstring>

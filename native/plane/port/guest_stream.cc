@@ -3,7 +3,7 @@
 #include <algorithm>
 
 #include "os/check.h"
-#include "plane/guest_port.h"
+#include "plane/port/guest_port.h"
 
 namespace falcon {
 namespace {

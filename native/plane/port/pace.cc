@@ -1,4 +1,4 @@
-#include "plane/pace.h"
+#include "plane/port/pace.h"
 
 #include <algorithm>
 

@@ -4,7 +4,7 @@
 #include <cstring>
 
 #include "os/check.h"
-#include "plane/guest_port.h"
+#include "plane/port/guest_port.h"
 #include "plane/verify.h"
 
 namespace falcon {

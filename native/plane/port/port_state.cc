@@ -1,4 +1,4 @@
-#include "plane/port_state.h"
+#include "plane/port/port_state.h"
 
 #include <cstring>
 
