@@ -14,7 +14,7 @@
 #include "log/wal.h"
 #include "os/clock.h"
 #include "plane/gate.h"
-#include "plane/held_output.h"
+#include "plane/output/held_output.h"
 #include "plane/replication/commit_timer.h"
 #include "plane/transfer.h"
 #include "vm/flow_table.h"

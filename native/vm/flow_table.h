@@ -60,8 +60,8 @@ struct FlowOptions {
   Nanoseconds idle_at_least = 10 * kSecond;
   OutputOptions output;
   uint16_t watched_port = 0;  // of the service whose silence is noticed; 0: none
-  // What this guest says leaves only when another has its state (plane/held_output.h). Then nobody
-  // waits for answers of other guests, which may say something else until they have it.
+  // What this guest says leaves only when another has its state (plane/output/held_output.h). Then
+  // nobody waits for answers of other guests, which may say something else until they have it.
   bool synchronised = false;
   // With `synchronised`: or when others have said the same (OutputMark).
   bool compared = false;

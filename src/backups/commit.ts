@@ -2,7 +2,7 @@
  * Why output waits, with `output.release: compared` or `synchronised`.
  *
  * A frame leaves when every backup of the rule covers it: it has produced the same bytes, or holds a checkpoint that was taken
- * after the frame. The data plane applies that to each frame (native/plane/output_commit.h). So output waits because
+ * after the frame. The data plane applies that to each frame (native/plane/output/output_commit.h). So output waits because
  *
  *   1. this primary has not committed an in-sync set yet;
  *   2. a backup of the rule does not cover it yet (`ruleOf`);

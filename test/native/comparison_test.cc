@@ -1,10 +1,10 @@
 // Output leaves by what other guests have said: whoever was first, however segments were cut, and
 // nothing that was said otherwise, by an earlier guest, or on an earlier connection.
-#include "plane/comparison.h"
+#include "plane/output/comparison.h"
 
 #include "check.h"
 #include "os/random.h"
-#include "plane/habits.h"
+#include "plane/output/habits.h"
 
 namespace {
 

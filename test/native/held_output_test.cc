@@ -1,5 +1,5 @@
 // Output that waits leaves in its order, whole, and not before it may.
-#include "plane/held_output.h"
+#include "plane/output/held_output.h"
 
 #include <deque>
 #include <vector>

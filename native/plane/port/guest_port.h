@@ -11,7 +11,7 @@
 
 #include "os/process_use.h"
 #include "plane/gate.h"
-#include "plane/output_commit.h"
+#include "plane/output/output_commit.h"
 #include "plane/plane_events.h"
 #include "plane/plane_types.h"
 #include "plane/port/announcer.h"

@@ -14,7 +14,7 @@
 #include <vector>
 
 #include "fabric/fabric.h"
-#include "plane/mark_table.h"
+#include "plane/output/mark_table.h"
 #include "vm/flow_table.h"
 
 namespace falcon {

@@ -1,4 +1,4 @@
-#include "plane/comparison.h"
+#include "plane/output/comparison.h"
 
 #include <algorithm>
 

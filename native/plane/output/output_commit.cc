@@ -1,4 +1,4 @@
-#include "plane/output_commit.h"
+#include "plane/output/output_commit.h"
 
 #include <algorithm>
 #include <utility>

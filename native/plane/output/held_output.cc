@@ -1,4 +1,4 @@
-#include "plane/held_output.h"
+#include "plane/output/held_output.h"
 
 #include <algorithm>
 #include <bit>

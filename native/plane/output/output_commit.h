@@ -9,9 +9,9 @@
 #include <functional>
 #include <vector>
 
-#include "plane/comparison.h"
 #include "plane/gate.h"
-#include "plane/habits.h"
+#include "plane/output/comparison.h"
+#include "plane/output/habits.h"
 #include "plane/plane_events.h"
 #include "plane/plane_types.h"
 #include "plane/replication/replication.h"
