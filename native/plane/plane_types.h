@@ -16,7 +16,7 @@
 #include "plane/gate.h"
 #include "plane/output/held_output.h"
 #include "plane/replication/commit_timer.h"
-#include "plane/transfer.h"
+#include "plane/transfer/transfer.h"
 #include "vm/flow_table.h"
 #include "vm/ingress_pool.h"
 #include "vm/output_check.h"

@@ -19,8 +19,8 @@
 #include "plane/port/guest_port.h"
 #include "plane/replication/replication.h"
 #include "plane/stream.h"
-#include "plane/transfer.h"
-#include "plane/verify.h"
+#include "plane/transfer/transfer.h"
+#include "plane/transfer/verify.h"
 
 namespace falcon {
 

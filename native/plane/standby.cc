@@ -4,7 +4,7 @@
 #include <cstring>
 #include <utility>
 
-#include "plane/transfer_parts.h"
+#include "plane/transfer/transfer_parts.h"
 
 namespace falcon {
 namespace {

@@ -8,7 +8,7 @@
 
 #include "os/aside.h"
 #include "pages/disk_journal.h"
-#include "plane/transfer.h"
+#include "plane/transfer/transfer.h"
 
 namespace falcon {
 

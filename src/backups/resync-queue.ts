@@ -16,7 +16,7 @@ export interface QueueOptions {
   readonly failingMs: Milliseconds;
 }
 
-/** As kLanes in native/plane/transfer.h. Verifications, and peers of an older protocol, use the first only. */
+/** As kLanes in native/plane/transfer/transfer.h. Verifications, and peers of an older protocol, use the first only. */
 export const lanes = [0, 1, 2] as const;
 
 /** A request replaces one of the same weight or less: that session makes a checkpoint too. */

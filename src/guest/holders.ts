@@ -20,7 +20,7 @@ interface ControlEntry {
   readonly payload: Uint8Array;
 }
 
-/** A vm-sync names its session and its target (native/plane/transfer.h: VmSyncPayload). */
+/** A vm-sync names its session and its target (native/plane/transfer/transfer.h: VmSyncPayload). */
 const vmSyncBytes = 16;
 const vmSyncTargetAt = 9;
 

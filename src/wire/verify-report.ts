@@ -1,4 +1,4 @@
-/** What comparing two guests has shown, as the data plane tells it (native/plane/verify.h: VerifyReport). */
+/** What comparing two guests has shown, as the data plane tells it (native/plane/transfer/verify.h: VerifyReport). */
 import { assert } from '../lib/assert.js';
 
 export interface VerifyReport {

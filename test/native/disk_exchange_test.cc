@@ -1,5 +1,5 @@
 // Disks of two replicas are made equal, over the simulated network.
-#include "plane/disk_exchange.h"
+#include "plane/transfer/disk_exchange.h"
 
 #include <fcntl.h>
 #include <stdlib.h>

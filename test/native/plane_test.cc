@@ -14,7 +14,7 @@
 #include "log/sim_storage.h"
 #include "os/check.h"
 #include "plane/data_plane.h"
-#include "plane/transfer_parts.h"
+#include "plane/transfer/transfer_parts.h"
 #include "plane_pair.h"
 #include "vm/vm_rings.h"
 

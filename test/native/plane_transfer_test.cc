@@ -16,7 +16,7 @@
 #include "fabric/sim.h"
 #include "os/check.h"
 #include "plane/data_plane.h"
-#include "plane/transfer_parts.h"
+#include "plane/transfer/transfer_parts.h"
 #include "plane_pair.h"
 
 namespace {

@@ -1,6 +1,6 @@
 // What the target has at other places is copied there, and of the rest the blocks that differ are
 // sent: whatever the memories hold, the target's is the source's afterwards.
-#include "plane/refinement.h"
+#include "plane/transfer/refinement.h"
 
 #include <algorithm>
 #include <cstring>

@@ -13,8 +13,8 @@
 #include "os/clock.h"
 #include "pages/disk_image.h"
 #include "pages/guest_memory.h"
-#include "plane/transfer.h"
-#include "plane/transfer_parts.h"
+#include "plane/transfer/transfer.h"
+#include "plane/transfer/transfer_parts.h"
 
 namespace {
 

@@ -11,8 +11,8 @@
 #include "fabric/sim.h"
 #include "os/clock.h"
 #include "pages/guest_memory.h"
-#include "plane/transfer_parts.h"
-#include "plane/verify.h"
+#include "plane/transfer/transfer_parts.h"
+#include "plane/transfer/verify.h"
 
 namespace {
 

@@ -14,7 +14,7 @@ const boot = (op: number, mode: keyof typeof bootModes) => ({
   payload: Uint8Array.of(bootModes[mode], 0, 0, 0, 0, 0, 0, 0),
 });
 
-/** As native/plane/transfer.h lays it out. */
+/** As native/plane/transfer/transfer.h lays it out. */
 function sync(op: number, source: number, target: number, count = 1) {
   const payload = new Uint8Array(16);
   new DataView(payload.buffer).setBigUint64(0, BigInt(sessionId(3, count)), true);

@@ -5,7 +5,7 @@
 
 #include "os/check.h"
 #include "plane/port/guest_port.h"
-#include "plane/verify.h"
+#include "plane/transfer/verify.h"
 
 namespace falcon {
 

@@ -1,4 +1,4 @@
-#include "plane/disk_exchange.h"
+#include "plane/transfer/disk_exchange.h"
 
 #include <algorithm>
 #include <cstring>
@@ -6,8 +6,8 @@
 
 #include "os/check.h"
 #include "pages/packed_pages.h"
-#include "plane/disk_windows.h"
-#include "plane/transfer_parts.h"
+#include "plane/transfer/disk_windows.h"
+#include "plane/transfer/transfer_parts.h"
 
 namespace falcon {
 namespace {

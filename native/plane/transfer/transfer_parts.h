@@ -10,8 +10,8 @@
 #include "pages/digester.h"
 #include "pages/guest_memory.h"
 #include "pages/page_set.h"
-#include "plane/inbox.h"
-#include "plane/transfer.h"
+#include "plane/transfer/inbox.h"
+#include "plane/transfer/transfer.h"
 
 namespace falcon {
 

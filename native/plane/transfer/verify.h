@@ -12,7 +12,7 @@
 #include <string>
 #include <vector>
 
-#include "plane/transfer.h"
+#include "plane/transfer/transfer.h"
 #include "vm/flow_table.h"
 
 namespace falcon {

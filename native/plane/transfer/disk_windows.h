@@ -9,8 +9,8 @@
 #include "pages/digest.h"
 #include "pages/disk_image.h"
 #include "pages/page_set.h"
-#include "plane/disk_exchange.h"
-#include "plane/transfer.h"
+#include "plane/transfer/disk_exchange.h"
+#include "plane/transfer/transfer.h"
 
 namespace falcon {
 

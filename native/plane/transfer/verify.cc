@@ -1,11 +1,11 @@
-#include "plane/verify.h"
+#include "plane/transfer/verify.h"
 
 #include <algorithm>
 #include <cstring>
 #include <utility>
 
 #include "os/check.h"
-#include "plane/transfer_parts.h"
+#include "plane/transfer/transfer_parts.h"
 
 namespace falcon {
 namespace {

@@ -1,4 +1,4 @@
-#include "plane/standing.h"
+#include "plane/transfer/standing.h"
 
 #include <unistd.h>
 

@@ -12,7 +12,7 @@
 #include "pages/digester.h"
 #include "pages/guest_memory.h"
 #include "pages/page_set.h"
-#include "plane/inbox.h"
+#include "plane/transfer/inbox.h"
 
 namespace falcon {
 

@@ -1,4 +1,4 @@
-#include "plane/transfer_parts.h"
+#include "plane/transfer/transfer_parts.h"
 
 #include <fcntl.h>
 #include <sys/stat.h>
@@ -10,7 +10,7 @@
 #include "fabric/grant.h"
 #include "os/crc32c.h"
 #include "os/unique_fd.h"
-#include "plane/refinement.h"
+#include "plane/transfer/refinement.h"
 
 namespace falcon {
 

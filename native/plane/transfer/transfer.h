@@ -30,7 +30,7 @@
 #include "pages/digest.h"
 #include "pages/digester.h"
 #include "pages/page_set.h"
-#include "plane/standing.h"
+#include "plane/transfer/standing.h"
 
 namespace falcon {
 

@@ -7,9 +7,9 @@
 
 #include "pages/packed_pages.h"
 #include "pages/page_stage.h"
-#include "plane/disk_exchange.h"
-#include "plane/disk_windows.h"
-#include "plane/transfer_parts.h"
+#include "plane/transfer/disk_exchange.h"
+#include "plane/transfer/disk_windows.h"
+#include "plane/transfer/transfer_parts.h"
 
 namespace falcon {
 namespace {

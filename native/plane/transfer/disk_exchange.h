@@ -19,8 +19,8 @@
 #include "pages/disk_image.h"
 #include "pages/disk_stage.h"
 #include "pages/page_set.h"
-#include "plane/inbox.h"
-#include "plane/transfer.h"
+#include "plane/transfer/inbox.h"
+#include "plane/transfer/transfer.h"
 
 namespace falcon {
 

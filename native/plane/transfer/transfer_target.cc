@@ -4,9 +4,9 @@
 
 #include "os/check.h"
 #include "pages/packed_pages.h"
-#include "plane/disk_exchange.h"
-#include "plane/refinement.h"
-#include "plane/transfer_parts.h"
+#include "plane/transfer/disk_exchange.h"
+#include "plane/transfer/refinement.h"
+#include "plane/transfer/transfer_parts.h"
 
 namespace falcon {
 namespace {

@@ -1,4 +1,4 @@
-#include "plane/inbox.h"
+#include "plane/transfer/inbox.h"
 
 #include <fcntl.h>
 #include <sys/mman.h>

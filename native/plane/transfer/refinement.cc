@@ -1,4 +1,4 @@
-#include "plane/refinement.h"
+#include "plane/transfer/refinement.h"
 
 #include <algorithm>
 #include <bit>
