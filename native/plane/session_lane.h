@@ -18,7 +18,7 @@
 #include "plane/plane_events.h"
 #include "plane/port/guest_port.h"
 #include "plane/replication/replication.h"
-#include "plane/stream.h"
+#include "plane/stream/stream.h"
 #include "plane/transfer/transfer.h"
 #include "plane/transfer/verify.h"
 

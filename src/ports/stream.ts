@@ -1,4 +1,4 @@
-/** The data plane's checkpoint stream (native/plane/stream.h). Sessions make backups join it. */
+/** The data plane's checkpoint stream (native/plane/stream/stream.h). Sessions make backups join it. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { StreamTotals } from '../lib/stream-totals.js';
 import type { Branch } from '../wire/disk-history.js';

@@ -11,7 +11,7 @@
 #include <sstream>
 
 #include "check.h"
-#include "plane/standby_disks.h"
+#include "plane/stream/standby_disks.h"
 
 namespace {
 

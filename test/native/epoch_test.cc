@@ -1,12 +1,12 @@
 // The encoding of epochs against plain copies, and the history of what they wrote.
-#include "plane/epoch.h"
+#include "plane/stream/epoch.h"
 
 #include <cstring>
 #include <vector>
 
 #include "check.h"
 #include "os/random.h"
-#include "plane/epoch_history.h"
+#include "plane/stream/epoch_history.h"
 
 namespace {
 

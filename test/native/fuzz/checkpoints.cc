@@ -1,8 +1,8 @@
 // What a backup receives of a guest: epochs, packed pages, and the state of its connections.
 #include "fuzz/table.h"
 #include "pages/packed_pages.h"
-#include "plane/epoch.h"
 #include "plane/port/port_state.h"
+#include "plane/stream/epoch.h"
 #include "vm/flow_format.h"
 #include "vm/flow_mirror.h"
 

@@ -10,8 +10,8 @@
 #include <optional>
 #include <vector>
 
-#include "plane/epoch.h"
 #include "plane/plane_events.h"
+#include "plane/stream/epoch.h"
 
 namespace falcon {
 

@@ -1,4 +1,4 @@
-#include "plane/stream_sender.h"
+#include "plane/stream/stream_sender.h"
 
 #include <algorithm>
 #include <cstring>

@@ -1,4 +1,4 @@
-#include "plane/epoch.h"
+#include "plane/stream/epoch.h"
 
 #include <algorithm>
 #include <bit>

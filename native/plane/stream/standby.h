@@ -9,8 +9,8 @@
 
 #include "log/record_ring.h"
 #include "pages/guest_memory.h"
-#include "plane/standby_disks.h"
-#include "plane/stream_link.h"
+#include "plane/stream/standby_disks.h"
+#include "plane/stream/stream_link.h"
 
 namespace falcon {
 

@@ -7,9 +7,9 @@
 #include <cstdint>
 #include <optional>
 
-#include "plane/epoch_history.h"
 #include "plane/port/guest_port.h"
 #include "plane/replication/replication.h"
+#include "plane/stream/epoch_history.h"
 
 namespace falcon {
 

@@ -6,8 +6,8 @@
 #include <optional>
 #include <span>
 
-#include "plane/standby.h"
-#include "plane/stream_sender.h"
+#include "plane/stream/standby.h"
+#include "plane/stream/stream_sender.h"
 
 namespace falcon {
 

@@ -1,4 +1,4 @@
-#include "plane/standby_disks.h"
+#include "plane/stream/standby_disks.h"
 
 #include <algorithm>
 #include <cstring>

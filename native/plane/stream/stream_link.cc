@@ -1,4 +1,4 @@
-#include "plane/stream_link.h"
+#include "plane/stream/stream_link.h"
 
 #include "fabric/shared_copy.h"
 #include "os/hash.h"

@@ -5,7 +5,7 @@
 #include <memory>
 #include <vector>
 
-#include "plane/stream_feed.h"
+#include "plane/stream/stream_feed.h"
 #include "vm/checkpoint_channel.h"
 
 namespace falcon {

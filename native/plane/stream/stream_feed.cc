@@ -1,4 +1,4 @@
-#include "plane/stream_feed.h"
+#include "plane/stream/stream_feed.h"
 
 #include <algorithm>
 

@@ -1,4 +1,4 @@
-#include "plane/epoch_history.h"
+#include "plane/stream/epoch_history.h"
 
 #include <algorithm>
 #include <utility>

@@ -1,4 +1,4 @@
-#include "plane/stream.h"
+#include "plane/stream/stream.h"
 
 #include <algorithm>
 #include <utility>

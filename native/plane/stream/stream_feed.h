@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "log/record_ring.h"
-#include "plane/stream_link.h"
+#include "plane/stream/stream_link.h"
 
 namespace falcon {
 

@@ -1,4 +1,4 @@
-#include "plane/standby.h"
+#include "plane/stream/standby.h"
 
 #include <algorithm>
 #include <cstring>
