@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "vm/flow_table.h"
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace falcon::sim {
 

@@ -15,7 +15,7 @@
 #include "addon/sim_frames.h"
 #include "os/check.h"
 #include "os/clock.h"
-#include "vm/tcp_options.h"
+#include "vm/packet/tcp_options.h"
 
 namespace falcon::sim {
 

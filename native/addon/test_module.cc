@@ -10,7 +10,7 @@
 #include "addon/replica.h"
 #include "addon/simulation.h"
 #include "os/check.h"
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace falcon::addon {
 namespace {

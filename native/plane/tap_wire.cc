@@ -6,7 +6,7 @@
 #include <array>
 #include <cerrno>
 
-#include "vm/cards.h"
+#include "vm/packet/cards.h"
 #include "vm/ring_layout.h"
 
 namespace falcon {

@@ -1,4 +1,4 @@
-// The taps of the VM's NICs as one wire, on which frames carry their NIC (vm/cards.h).
+// The taps of the VM's NICs as one wire, on which frames carry their NIC (vm/packet/cards.h).
 #pragma once
 
 #include <vector>

@@ -4,7 +4,7 @@
 #include <cstring>
 #include <utility>
 
-#include "vm/arp.h"
+#include "vm/packet/arp.h"
 
 namespace falcon {
 namespace {

@@ -4,7 +4,7 @@
 #include <cstdint>
 #include <vector>
 
-#include "vm/cards.h"
+#include "vm/packet/cards.h"
 
 namespace falcon {
 

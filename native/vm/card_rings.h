@@ -1,5 +1,5 @@
 // The rings of all network cards of a guest as one ring for each direction, in which frames carry
-// their card (vm/cards.h).
+// their card (vm/packet/cards.h).
 #pragma once
 
 #include <cstdint>
@@ -7,8 +7,8 @@
 #include <vector>
 
 #include "os/clock.h"
-#include "vm/ack_run.h"
-#include "vm/cards.h"
+#include "vm/packet/ack_run.h"
+#include "vm/packet/cards.h"
 #include "vm/vm_rings.h"
 
 namespace falcon {

@@ -4,7 +4,7 @@
 #include <array>
 #include <cstring>
 
-#include "vm/multicast.h"
+#include "vm/packet/multicast.h"
 
 namespace falcon {
 namespace {

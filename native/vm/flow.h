@@ -12,8 +12,8 @@
 #include "vm/flow_table.h"
 #include "vm/input_stream.h"
 #include "vm/output_stream.h"
-#include "vm/packet.h"
-#include "vm/tcp_options.h"
+#include "vm/packet/packet.h"
+#include "vm/packet/tcp_options.h"
 
 namespace falcon {
 

@@ -9,7 +9,7 @@
 
 #include "os/clock.h"
 #include "os/hash.h"
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace falcon {
 

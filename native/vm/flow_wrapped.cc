@@ -2,7 +2,7 @@
 #include <algorithm>
 
 #include "vm/flow_engine.h"
-#include "vm/quote.h"
+#include "vm/packet/quote.h"
 
 namespace falcon {
 

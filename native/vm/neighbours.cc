@@ -6,7 +6,7 @@
 #include <tuple>
 
 #include "os/hash.h"
-#include "vm/arp.h"
+#include "vm/packet/arp.h"
 
 namespace falcon {
 namespace {

@@ -15,7 +15,7 @@
 #include <optional>
 #include <span>
 
-#include "vm/cards.h"
+#include "vm/packet/cards.h"
 #include "vm/tracked_array.h"
 
 namespace falcon {

@@ -15,7 +15,7 @@
 
 #include "vm/output_hash.h"
 #include "vm/output_mask.h"
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace falcon {
 

@@ -8,7 +8,7 @@
 #include <span>
 
 #include "vm/byte_store.h"
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 #include "vm/urgent_marks.h"
 
 namespace falcon {

@@ -5,7 +5,7 @@
 #include <tuple>
 #include <utility>
 
-#include "vm/multicast.h"
+#include "vm/packet/multicast.h"
 
 namespace falcon {
 namespace {

@@ -7,7 +7,7 @@
 #include <span>
 #include <vector>
 
-#include "vm/cards.h"
+#include "vm/packet/cards.h"
 
 namespace falcon {
 

@@ -9,7 +9,7 @@
 #include <cstddef>
 #include <cstdint>
 
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace falcon {
 

@@ -1,5 +1,5 @@
 // Which ACKs of a burst reach the guest.
-#include "vm/ack_run.h"
+#include "vm/packet/ack_run.h"
 
 #include "frame_builder.h"
 #include "vm/card_rings.h"

@@ -2,7 +2,7 @@
 // sequence numbers. What is expected is worked out plainly: fields replaced, checksums made afresh.
 #include "addon/sim_tcp.h"
 #include "flow_fixture.h"
-#include "vm/tcp_options.h"
+#include "vm/packet/tcp_options.h"
 
 namespace falcon::test {
 namespace {

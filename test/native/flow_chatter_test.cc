@@ -1,6 +1,6 @@
 // Which broadcast and multicast frames enter the log.
 #include "flow_fixture.h"
-#include "vm/cards.h"
+#include "vm/packet/cards.h"
 
 namespace falcon::test {
 namespace {

@@ -1,7 +1,7 @@
 // Connections that pass without a flow, where output waits for the backups.
 #include "flow_fixture.h"
-#include "vm/frame_content.h"
-#include "vm/pass_mark.h"
+#include "vm/packet/frame_content.h"
+#include "vm/packet/pass_mark.h"
 
 namespace falcon::test {
 namespace {

@@ -6,7 +6,7 @@
 #include "addon/sim_frames.h"
 #include "check.h"
 #include "vm/flow_table.h"
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace falcon::test {
 

@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "check.h"
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace {
 

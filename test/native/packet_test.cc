@@ -1,6 +1,6 @@
 // The parser and the checksums, on whole, cut and bent frames.
 #include "frame_builder.h"
-#include "vm/tcp_options.h"
+#include "vm/packet/tcp_options.h"
 
 namespace falcon::test {
 namespace {

@@ -3,7 +3,7 @@
 
 #include "flow_fixture.h"
 #include "plane/port/announcer.h"
-#include "vm/multicast.h"
+#include "vm/packet/multicast.h"
 
 namespace falcon::test {
 namespace {

@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "os/check.h"
-#include "vm/frame_content.h"
+#include "vm/packet/frame_content.h"
 
 namespace falcon {
 namespace {

@@ -6,8 +6,8 @@
 #include <map>
 #include <utility>
 
-#include "vm/arp.h"
-#include "vm/multicast.h"
+#include "vm/packet/arp.h"
+#include "vm/packet/multicast.h"
 
 namespace falcon {
 namespace {

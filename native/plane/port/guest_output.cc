@@ -3,7 +3,7 @@
 #include <cstring>
 
 #include "plane/port/guest_port.h"
-#include "vm/frame_content.h"
+#include "vm/packet/frame_content.h"
 
 namespace falcon {
 namespace {

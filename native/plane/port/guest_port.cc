@@ -6,8 +6,8 @@
 #include <limits>
 
 #include "os/check.h"
-#include "vm/cards.h"
-#include "vm/pass_mark.h"
+#include "vm/packet/cards.h"
+#include "vm/packet/pass_mark.h"
 
 namespace falcon {
 namespace {

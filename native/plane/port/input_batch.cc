@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace falcon {
 namespace {

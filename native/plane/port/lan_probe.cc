@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <cstring>
 
-#include "vm/arp.h"
-#include "vm/packet.h"
+#include "vm/packet/arp.h"
+#include "vm/packet/packet.h"
 
 namespace falcon {
 namespace {

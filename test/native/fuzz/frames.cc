@@ -3,9 +3,9 @@
 
 #include "flow_fuzz_frames.h"
 #include "fuzz/table.h"
-#include "vm/ack_run.h"
 #include "vm/flow_mirror.h"
 #include "vm/ingress_pool.h"
+#include "vm/packet/ack_run.h"
 
 namespace falcon::fuzz {
 namespace {

@@ -5,7 +5,7 @@
 
 #include "frame_builder.h"
 #include "fuzz/target.h"
-#include "vm/frame_content.h"
+#include "vm/packet/frame_content.h"
 
 namespace falcon::fuzz {
 

@@ -1,4 +1,4 @@
-#include "vm/cards.h"
+#include "vm/packet/cards.h"
 
 #include <algorithm>
 #include <cstring>

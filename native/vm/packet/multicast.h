@@ -3,7 +3,7 @@
 
 #include <vector>
 
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace falcon {
 

@@ -1,6 +1,6 @@
-#include "vm/pass_mark.h"
+#include "vm/packet/pass_mark.h"
 
-#include "vm/tcp_options.h"
+#include "vm/packet/tcp_options.h"
 
 namespace falcon {
 namespace {

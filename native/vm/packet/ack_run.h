@@ -9,7 +9,7 @@
 #include <cstddef>
 #include <utility>
 
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace falcon {
 

@@ -6,7 +6,7 @@
 #include <cstdint>
 #include <span>
 
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace falcon {
 

@@ -1,4 +1,4 @@
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 #include "os/check.h"
 

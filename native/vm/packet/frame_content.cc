@@ -1,9 +1,9 @@
-#include "vm/frame_content.h"
+#include "vm/packet/frame_content.h"
 
 #include <algorithm>
 
 #include "vm/output_hash.h"
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace falcon {
 namespace {

@@ -1,4 +1,4 @@
-#include "vm/quote.h"
+#include "vm/packet/quote.h"
 
 #include <algorithm>
 

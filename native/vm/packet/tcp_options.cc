@@ -1,4 +1,4 @@
-#include "vm/tcp_options.h"
+#include "vm/packet/tcp_options.h"
 
 #include <algorithm>
 #include <array>

@@ -12,7 +12,7 @@
 #include <span>
 #include <vector>
 
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace falcon {
 

@@ -1,4 +1,4 @@
-#include "vm/multicast.h"
+#include "vm/packet/multicast.h"
 
 #include <algorithm>
 #include <cstring>

@@ -1,4 +1,4 @@
-#include "vm/ack_run.h"
+#include "vm/packet/ack_run.h"
 
 #include <algorithm>
 

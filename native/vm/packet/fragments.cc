@@ -1,9 +1,9 @@
-#include "vm/fragments.h"
+#include "vm/packet/fragments.h"
 
 #include <algorithm>
 
 #include "os/check.h"
-#include "vm/cards.h"
+#include "vm/packet/cards.h"
 
 namespace falcon {
 namespace {

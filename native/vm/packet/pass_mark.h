@@ -2,7 +2,7 @@
 // Ethernet padding. A release that does not know it opens a flow, which the next checkpoint drops.
 #pragma once
 
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace falcon {
 

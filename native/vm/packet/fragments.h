@@ -16,7 +16,7 @@
 #include <vector>
 
 #include "os/clock.h"
-#include "vm/packet.h"
+#include "vm/packet/packet.h"
 
 namespace falcon {
 
