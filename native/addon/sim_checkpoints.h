@@ -1,4 +1,4 @@
-// QEMU's end of vm/checkpoint_layout.h, for a simulated guest.
+// QEMU's end of vm/rings/checkpoint_layout.h, for a simulated guest.
 #pragma once
 
 #include <cstdint>
@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "os/clock.h"
-#include "vm/vm_rings.h"
+#include "vm/rings/vm_rings.h"
 
 namespace falcon::addon {
 

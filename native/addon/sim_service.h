@@ -28,7 +28,7 @@
 
 #include "addon/sim_disk.h"
 #include "addon/sim_tcp.h"
-#include "vm/builtin_service.h"
+#include "vm/rings/builtin_service.h"
 
 namespace falcon::addon {
 

@@ -18,7 +18,7 @@
 #include "fabric/sim.h"
 #include "log/sim_storage.h"
 #include "plane/data_plane.h"
-#include "vm/vm_rings.h"
+#include "vm/rings/vm_rings.h"
 
 namespace falcon::addon {
 

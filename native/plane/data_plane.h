@@ -28,7 +28,7 @@
 #include "plane/port/guest_port.h"
 #include "plane/replication/replication.h"
 #include "plane/sessions.h"
-#include "vm/vm_rings.h"
+#include "vm/rings/vm_rings.h"
 
 namespace falcon {
 

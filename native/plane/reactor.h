@@ -22,8 +22,8 @@
 #include "plane/connector.h"
 #include "plane/data_plane.h"
 #include "plane/load.h"
-#include "vm/builtin_service.h"
-#include "vm/vm_link.h"
+#include "vm/rings/builtin_service.h"
+#include "vm/rings/vm_link.h"
 
 namespace falcon {
 

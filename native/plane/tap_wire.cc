@@ -7,7 +7,7 @@
 #include <cerrno>
 
 #include "vm/packet/cards.h"
-#include "vm/ring_layout.h"
+#include "vm/rings/ring_layout.h"
 
 namespace falcon {
 

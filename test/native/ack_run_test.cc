@@ -2,7 +2,7 @@
 #include "vm/packet/ack_run.h"
 
 #include "frame_builder.h"
-#include "vm/card_rings.h"
+#include "vm/rings/card_rings.h"
 
 namespace {
 

@@ -1,6 +1,6 @@
 // Several network cards in one log: frames keep to their card, and one that takes nothing keeps
 // nobody from what is theirs.
-#include "vm/card_rings.h"
+#include "vm/rings/card_rings.h"
 
 #include <unistd.h>
 

@@ -19,7 +19,7 @@
 #include <vector>
 
 #include "os/clock.h"
-#include "vm/builtin_service.h"
+#include "vm/rings/builtin_service.h"
 
 namespace {
 

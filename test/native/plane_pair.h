@@ -8,7 +8,7 @@
 #include "log/sim_storage.h"
 #include "os/clock.h"
 #include "plane/data_plane.h"
-#include "vm/vm_rings.h"
+#include "vm/rings/vm_rings.h"
 
 namespace falcon::test {
 

@@ -16,7 +16,7 @@
 #include "plane/data_plane.h"
 #include "plane/transfer/transfer_parts.h"
 #include "plane_pair.h"
-#include "vm/vm_rings.h"
+#include "vm/rings/vm_rings.h"
 
 namespace {
 

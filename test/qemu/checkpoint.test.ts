@@ -1,4 +1,4 @@
-// QEMU's side of native/vm/checkpoint_layout.h, with a guest that writes only the pages that it is told to.
+// QEMU's side of native/vm/rings/checkpoint_layout.h, with a guest that writes only the pages that it is told to.
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { truncateSync, writeFileSync } from 'node:fs';

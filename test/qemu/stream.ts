@@ -1,4 +1,4 @@
-// falcond's side of native/vm/checkpoint_layout.h. peer.c owns the memory and the doorbells; this opens its memory file.
+// falcond's side of native/vm/rings/checkpoint_layout.h. peer.c owns the memory and the doorbells; this opens its memory file.
 import { closeSync, fstatSync, ftruncateSync, openSync, readSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 

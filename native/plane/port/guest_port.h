@@ -20,12 +20,12 @@
 #include "plane/port/pace.h"
 #include "plane/port/port_state.h"
 #include "plane/replication/replication.h"
-#include "vm/builtin_service.h"
-#include "vm/card_rings.h"
-#include "vm/checkpoint_channel.h"
 #include "vm/flow_mirror.h"
 #include "vm/flow_table.h"
 #include "vm/ingress_pool.h"
+#include "vm/rings/builtin_service.h"
+#include "vm/rings/card_rings.h"
+#include "vm/rings/checkpoint_channel.h"
 
 namespace falcon {
 

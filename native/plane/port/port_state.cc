@@ -2,7 +2,7 @@
 
 #include <cstring>
 
-#include "vm/ring_layout.h"
+#include "vm/rings/ring_layout.h"
 
 namespace falcon {
 namespace {

@@ -4,8 +4,8 @@
 //   page  = number (u64), mask (u64), the 64-byte blocks that the mask names
 //   range = first page with FALCON_CHECKPOINT_ZERO_RANGE (u64), count (u64)
 //
-// Pages are numbered as in vm/checkpoint_layout.h. Disk pages are always whole. A range is zeros on
-// the disks; ranges ascend and do not overlap.
+// Pages are numbered as in vm/rings/checkpoint_layout.h. Disk pages are always whole. A range is
+// zeros on the disks; ranges ascend and do not overlap.
 #pragma once
 
 #include <cstdint>
@@ -16,7 +16,7 @@
 #include "os/mapped_memory.h"
 #include "os/status.h"
 #include "pages/page_set.h"
-#include "vm/checkpoint_layout.h"
+#include "vm/rings/checkpoint_layout.h"
 
 namespace falcon {
 

@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "plane/stream/stream_feed.h"
-#include "vm/checkpoint_channel.h"
+#include "vm/rings/checkpoint_channel.h"
 
 namespace falcon {
 

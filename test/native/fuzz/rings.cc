@@ -3,8 +3,8 @@
 #include <deque>
 
 #include "fuzz/target.h"
-#include "vm/checkpoint_channel.h"
-#include "vm/vm_rings.h"
+#include "vm/rings/checkpoint_channel.h"
+#include "vm/rings/vm_rings.h"
 
 namespace falcon::fuzz {
 namespace {

@@ -1,4 +1,4 @@
-#include "vm/builtin_service.h"
+#include "vm/rings/builtin_service.h"
 
 #include <algorithm>
 #include <cstring>

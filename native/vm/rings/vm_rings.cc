@@ -1,4 +1,4 @@
-#include "vm/vm_rings.h"
+#include "vm/rings/vm_rings.h"
 
 #include <fcntl.h>
 #include <sys/eventfd.h>

@@ -1,4 +1,4 @@
-#include "vm/vm_link.h"
+#include "vm/rings/vm_link.h"
 
 #include <sys/socket.h>
 #include <sys/stat.h>

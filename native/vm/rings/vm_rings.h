@@ -1,4 +1,5 @@
-// The rings between a falcond and its guest (vm/ring_layout.h), as both of their ends see them.
+// The rings between a falcond and its guest (vm/rings/ring_layout.h), as both of their ends see
+// them.
 //
 // falcond makes the memory and the doorbells; QEMU (or the built-in service) gets their
 // descriptors. The other side is not trusted to keep the layout: every length and position it wrote
@@ -14,8 +15,8 @@
 
 #include "os/status.h"
 #include "os/unique_fd.h"
-#include "vm/checkpoint_layout.h"
-#include "vm/ring_layout.h"
+#include "vm/rings/checkpoint_layout.h"
+#include "vm/rings/ring_layout.h"
 
 namespace falcon {
 

@@ -1,4 +1,4 @@
-#include "vm/checkpoint_channel.h"
+#include "vm/rings/checkpoint_channel.h"
 
 #include <sys/mman.h>
 

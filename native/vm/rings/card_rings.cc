@@ -1,4 +1,4 @@
-#include "vm/card_rings.h"
+#include "vm/rings/card_rings.h"
 
 #include <algorithm>
 #include <cstring>

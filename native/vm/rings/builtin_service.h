@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "os/clock.h"
-#include "vm/vm_rings.h"
+#include "vm/rings/vm_rings.h"
 
 namespace falcon {
 

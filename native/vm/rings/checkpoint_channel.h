@@ -1,12 +1,12 @@
-// falcond's end of vm/checkpoint_layout.h. QEMU is not trusted: what it writes is copied once, and
-// checked before use.
+// falcond's end of vm/rings/checkpoint_layout.h. QEMU is not trusted: what it writes is copied
+// once, and checked before use.
 #pragma once
 
 #include <cstdint>
 #include <vector>
 
 #include "os/clock.h"
-#include "vm/vm_rings.h"
+#include "vm/rings/vm_rings.h"
 
 namespace falcon {
 

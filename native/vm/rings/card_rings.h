@@ -9,7 +9,7 @@
 #include "os/clock.h"
 #include "vm/packet/ack_run.h"
 #include "vm/packet/cards.h"
-#include "vm/vm_rings.h"
+#include "vm/rings/vm_rings.h"
 
 namespace falcon {
 
