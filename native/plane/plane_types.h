@@ -18,7 +18,7 @@
 #include "plane/replication/commit_timer.h"
 #include "plane/transfer/transfer.h"
 #include "vm/flow_table.h"
-#include "vm/ingress_pool.h"
+#include "vm/lan/ingress_pool.h"
 #include "vm/output_check.h"
 
 namespace falcon {

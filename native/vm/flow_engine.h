@@ -16,15 +16,16 @@
 #include <span>
 #include <vector>
 
-#include "vm/address_guard.h"
 #include "vm/byte_store.h"
-#include "vm/chatter_filter.h"
 #include "vm/flow.h"
 #include "vm/flow_delta.h"
 #include "vm/flow_index.h"
 #include "vm/flow_state.h"
 #include "vm/flow_table.h"
-#include "vm/neighbours.h"
+#include "vm/lan/address_guard.h"
+#include "vm/lan/chatter_filter.h"
+#include "vm/lan/neighbours.h"
+#include "vm/lan/stations.h"
 #include "vm/output_book.h"
 #include "vm/packet/cards.h"
 #include "vm/packet/fragments.h"
@@ -32,7 +33,6 @@
 #include "vm/pending_syns.h"
 #include "vm/recent_segments.h"
 #include "vm/slot_line.h"
-#include "vm/stations.h"
 #include "vm/syn_cookies.h"
 
 namespace falcon {

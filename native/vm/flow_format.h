@@ -14,7 +14,7 @@
 #include "os/status.h"
 #include "vm/flow.h"
 #include "vm/flow_index.h"
-#include "vm/neighbours.h"
+#include "vm/lan/neighbours.h"
 #include "vm/pending_syns.h"
 #include "vm/state_archive.h"
 

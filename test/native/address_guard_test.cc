@@ -1,5 +1,5 @@
 // A guest that pretends to be others is not heard.
-#include "vm/address_guard.h"
+#include "vm/lan/address_guard.h"
 
 #include "flow_fixture.h"
 

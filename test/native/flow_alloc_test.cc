@@ -4,7 +4,7 @@
 #include <new>
 
 #include "flow_fixture.h"
-#include "vm/ingress_pool.h"
+#include "vm/lan/ingress_pool.h"
 
 namespace {
 size_t allocations = 0;

@@ -13,7 +13,7 @@
 #include "flow_fixture.h"
 #include "flow_follower.h"
 #include "flow_fuzz_frames.h"
-#include "vm/ingress_pool.h"
+#include "vm/lan/ingress_pool.h"
 
 namespace falcon::test {
 namespace {

@@ -12,7 +12,7 @@
 #include "flow_follower.h"
 #include "flow_fuzz_frames.h"
 #include "os/crc32c.h"
-#include "vm/stations.h"
+#include "vm/lan/stations.h"
 
 namespace falcon::test {
 namespace {

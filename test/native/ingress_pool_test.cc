@@ -1,5 +1,5 @@
 // The pool of frames that a backup has seen and the log has not.
-#include "vm/ingress_pool.h"
+#include "vm/lan/ingress_pool.h"
 
 #include <map>
 #include <random>

@@ -1,5 +1,5 @@
 // The guest's further MAC addresses, VLANs and groups: what is admitted, and what is announced.
-#include "vm/stations.h"
+#include "vm/lan/stations.h"
 
 #include "flow_fixture.h"
 #include "plane/port/announcer.h"

@@ -22,7 +22,7 @@
 #include "plane/replication/replication.h"
 #include "vm/flow_mirror.h"
 #include "vm/flow_table.h"
-#include "vm/ingress_pool.h"
+#include "vm/lan/ingress_pool.h"
 #include "vm/rings/builtin_service.h"
 #include "vm/rings/card_rings.h"
 #include "vm/rings/checkpoint_channel.h"

@@ -13,7 +13,7 @@
 #include <vector>
 
 #include "plane/plane_types.h"
-#include "vm/stations.h"
+#include "vm/lan/stations.h"
 
 namespace falcon {
 

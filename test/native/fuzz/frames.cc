@@ -4,7 +4,7 @@
 #include "flow_fuzz_frames.h"
 #include "fuzz/table.h"
 #include "vm/flow_mirror.h"
-#include "vm/ingress_pool.h"
+#include "vm/lan/ingress_pool.h"
 #include "vm/packet/ack_run.h"
 
 namespace falcon::fuzz {

@@ -1,4 +1,4 @@
-#include "vm/address_guard.h"
+#include "vm/lan/address_guard.h"
 
 #include <algorithm>
 #include <cstring>

@@ -1,4 +1,4 @@
-#include "vm/ingress_pool.h"
+#include "vm/lan/ingress_pool.h"
 
 #include <algorithm>
 #include <bit>

@@ -1,4 +1,4 @@
-#include "vm/stations.h"
+#include "vm/lan/stations.h"
 
 #include <algorithm>
 #include <cstring>

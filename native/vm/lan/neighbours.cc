@@ -1,4 +1,4 @@
-#include "vm/neighbours.h"
+#include "vm/lan/neighbours.h"
 
 #include <algorithm>
 #include <bit>

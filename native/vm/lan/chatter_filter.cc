@@ -1,4 +1,4 @@
-#include "vm/chatter_filter.h"
+#include "vm/lan/chatter_filter.h"
 
 #include <algorithm>
 #include <array>

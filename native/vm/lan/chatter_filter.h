@@ -5,8 +5,8 @@
 // sending anything. It drops a query only if the AddressGuard would drop the guest's answer.
 #pragma once
 
-#include "vm/address_guard.h"
-#include "vm/neighbours.h"
+#include "vm/lan/address_guard.h"
+#include "vm/lan/neighbours.h"
 
 namespace falcon {
 
