@@ -17,6 +17,7 @@
 #include <vector>
 
 #include "vm/byte_store.h"
+#include "vm/checks/output_book.h"
 #include "vm/flow.h"
 #include "vm/flow_delta.h"
 #include "vm/flow_index.h"
@@ -26,7 +27,6 @@
 #include "vm/lan/chatter_filter.h"
 #include "vm/lan/neighbours.h"
 #include "vm/lan/stations.h"
-#include "vm/output_book.h"
 #include "vm/packet/cards.h"
 #include "vm/packet/fragments.h"
 #include "vm/packet/pass_mark.h"

@@ -5,8 +5,8 @@
 #include <vector>
 
 #include "vm/byte_store.h"
+#include "vm/checks/output_book.h"
 #include "vm/flow_format.h"
-#include "vm/output_book.h"
 #include "vm/slot_line.h"
 #include "vm/syn_cookies.h"
 

@@ -16,13 +16,13 @@
 
 #include "os/clock.h"
 #include "os/status.h"
-#include "vm/output_mask.h"
+#include "vm/checks/output_mask.h"
 
 namespace falcon {
 
 using Frame = std::span<const std::byte>;
 
-// What of the guest's output is compared between replicas (vm/output_book.h).
+// What of the guest's output is compared between replicas (vm/checks/output_book.h).
 struct OutputOptions {
   size_t queue_bytes = 4096;
   uint32_t compare_every = 16;        // hashes of a flow between two checks
@@ -267,7 +267,7 @@ class FlowTable {
   // again.
   [[nodiscard]] virtual bool behind() const = 0;
 
-  // ---- comparing outputs (vm/output_check.h)
+  // ---- comparing outputs (vm/checks/output_check.h)
   // On the primary: appends the payload of a check of what is due, and what was said before each of
   // its positions (2 bytes of length, bytes). False: nothing is due.
   virtual bool CollectChecks(uint16_t self, Nanoseconds now, std::vector<std::byte>* payload,

@@ -13,7 +13,7 @@
 #include "addon/sim_tcp.h"
 #include "flow_follower.h"
 #include "frame_builder.h"
-#include "vm/output_check.h"
+#include "vm/checks/output_check.h"
 
 namespace falcon::test {
 namespace {

@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "vm/output_hash.h"
+#include "vm/checks/output_hash.h"
 #include "vm/packet/packet.h"
 
 namespace falcon {

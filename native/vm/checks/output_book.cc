@@ -1,4 +1,4 @@
-#include "vm/output_book.h"
+#include "vm/checks/output_book.h"
 
 #include <algorithm>
 

@@ -1,4 +1,4 @@
-#include "vm/output_mask.h"
+#include "vm/checks/output_mask.h"
 
 #include <algorithm>
 

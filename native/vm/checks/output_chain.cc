@@ -1,4 +1,4 @@
-#include "vm/output_chain.h"
+#include "vm/checks/output_chain.h"
 
 #include <algorithm>
 #include <cstring>

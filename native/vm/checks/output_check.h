@@ -6,8 +6,8 @@
 #include <cstdint>
 #include <vector>
 
+#include "vm/checks/output_hash.h"
 #include "vm/flow.h"
-#include "vm/output_hash.h"
 
 namespace falcon {
 

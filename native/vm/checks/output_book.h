@@ -16,9 +16,9 @@
 #include <vector>
 
 #include "os/clock.h"
-#include "vm/output_chain.h"
-#include "vm/output_check.h"
-#include "vm/output_mask.h"
+#include "vm/checks/output_chain.h"
+#include "vm/checks/output_check.h"
+#include "vm/checks/output_mask.h"
 #include "vm/slot_line.h"
 #include "vm/state_archive.h"
 
