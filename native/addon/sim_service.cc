@@ -5,7 +5,7 @@
 
 #include "addon/sim_echo.h"
 #include "os/crc32c.h"
-#include "vm/state_archive.h"
+#include "vm/flows/state/state_archive.h"
 
 namespace falcon::addon {
 namespace {

@@ -5,7 +5,7 @@
 
 #include "os/check.h"
 #include "vm/flow_engine.h"
-#include "vm/flow_loader.h"
+#include "vm/flows/state/flow_loader.h"
 
 namespace falcon {
 

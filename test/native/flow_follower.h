@@ -3,7 +3,7 @@
 #pragma once
 
 #include "frame_builder.h"
-#include "vm/flow_mirror.h"
+#include "vm/flows/state/flow_mirror.h"
 
 namespace falcon::test {
 

@@ -14,7 +14,7 @@ struct PortState {
   // For how long the guest has owed a response; 0: it owes none. A replica of it owes the same, so
   // both detect a hang at the same time.
   uint32_t owes_ms = 0;
-  std::span<const std::byte> flows;   // in an epoch: their changes (vm/flow_mirror.h)
+  std::span<const std::byte> flows;   // in an epoch: their changes (vm/flows/state/flow_mirror.h)
   std::span<const std::byte> frames;  // not yet taken by the guest, each behind its length (u32)
   // The state of the built-in service. A real guest has its stations here (vm/lan/stations.h),
   // which releases up to protocol 11 ignore.

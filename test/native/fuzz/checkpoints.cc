@@ -3,8 +3,8 @@
 #include "pages/packed_pages.h"
 #include "plane/port/port_state.h"
 #include "plane/stream/epoch.h"
-#include "vm/flow_format.h"
-#include "vm/flow_mirror.h"
+#include "vm/flows/state/flow_format.h"
+#include "vm/flows/state/flow_mirror.h"
 
 namespace falcon::fuzz {
 namespace {

@@ -3,7 +3,7 @@
 
 #include "flow_fuzz_frames.h"
 #include "fuzz/table.h"
-#include "vm/flow_mirror.h"
+#include "vm/flows/state/flow_mirror.h"
 #include "vm/lan/ingress_pool.h"
 #include "vm/packet/ack_run.h"
 

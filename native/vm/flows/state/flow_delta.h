@@ -9,8 +9,8 @@
 #include <unordered_map>
 #include <vector>
 
-#include "vm/flow_delta_format.h"
-#include "vm/flow_state.h"
+#include "vm/flows/state/flow_delta_format.h"
+#include "vm/flows/state/flow_state.h"
 
 namespace falcon {
 

@@ -4,7 +4,7 @@
 
 #include <span>
 
-#include "vm/flow_state.h"
+#include "vm/flows/state/flow_state.h"
 
 namespace falcon {
 

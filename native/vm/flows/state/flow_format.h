@@ -14,9 +14,9 @@
 #include "os/status.h"
 #include "vm/flow.h"
 #include "vm/flow_index.h"
+#include "vm/flows/state/state_archive.h"
 #include "vm/lan/neighbours.h"
 #include "vm/pending_syns.h"
-#include "vm/state_archive.h"
 
 namespace falcon {
 

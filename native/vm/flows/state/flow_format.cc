@@ -1,4 +1,4 @@
-#include "vm/flow_format.h"
+#include "vm/flows/state/flow_format.h"
 
 #include "os/crc32c.h"
 

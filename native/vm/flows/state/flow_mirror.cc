@@ -1,11 +1,11 @@
-#include "vm/flow_mirror.h"
+#include "vm/flows/state/flow_mirror.h"
 
 #include <algorithm>
 #include <array>
 #include <iterator>
 #include <utility>
 
-#include "vm/flow_state.h"
+#include "vm/flows/state/flow_state.h"
 
 namespace falcon {
 namespace {

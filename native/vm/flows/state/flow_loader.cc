@@ -1,4 +1,4 @@
-#include "vm/flow_loader.h"
+#include "vm/flows/state/flow_loader.h"
 
 #include <algorithm>
 #include <tuple>

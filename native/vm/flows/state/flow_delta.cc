@@ -1,4 +1,4 @@
-#include "vm/flow_delta.h"
+#include "vm/flows/state/flow_delta.h"
 
 #include <algorithm>
 #include <utility>

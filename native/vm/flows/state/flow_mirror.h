@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "os/status.h"
-#include "vm/flow_delta_format.h"
+#include "vm/flows/state/flow_delta_format.h"
 
 namespace falcon {
 

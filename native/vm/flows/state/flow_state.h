@@ -6,7 +6,7 @@
 
 #include "vm/byte_store.h"
 #include "vm/checks/output_book.h"
-#include "vm/flow_format.h"
+#include "vm/flows/state/flow_format.h"
 #include "vm/slot_line.h"
 #include "vm/syn_cookies.h"
 

@@ -1,4 +1,4 @@
-#include "vm/flow_state.h"
+#include "vm/flows/state/flow_state.h"
 
 #include <algorithm>
 

@@ -11,7 +11,7 @@
 
 #include <cstdint>
 
-#include "vm/flow_format.h"
+#include "vm/flows/state/flow_format.h"
 
 namespace falcon {
 
