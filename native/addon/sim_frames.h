@@ -6,7 +6,7 @@
 #include <string>
 #include <vector>
 
-#include "vm/flow_table.h"
+#include "vm/flows/flow_table.h"
 #include "vm/packet/packet.h"
 
 namespace falcon::sim {

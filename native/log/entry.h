@@ -33,7 +33,8 @@ enum class EntryKind : uint8_t {
   kVmSync = 5,
   kSafety = 6,  // what members rely on of each other (src/consensus/safety.ts)
   kNoop = 7,
-  kReleased = 8,  // how far output had left when the input behind it was taken (vm/flow_table.h)
+  kReleased =
+      8,  // how far output had left when the input behind it was taken (vm/flows/flow_table.h)
   kInSync = 9,    // whose guests may take over (src/engine/in-sync.ts)
   kCommand = 10,  // what a fleet is told (src/manager/fleet-log.ts)
 };

@@ -18,7 +18,7 @@
 #include "plane/replication/commit_timer.h"
 #include "plane/transfer/transfer.h"
 #include "vm/checks/output_check.h"
-#include "vm/flow_table.h"
+#include "vm/flows/flow_table.h"
 #include "vm/lan/ingress_pool.h"
 
 namespace falcon {
@@ -226,7 +226,7 @@ struct PlaneSnapshot {
   CommitTimes commit_times;
   StreamSnapshot stream;
   LanSnapshot lan;
-  bool behind = false;  // this guest was not waited for any longer (vm/flow_table.h)
+  bool behind = false;  // this guest was not waited for any longer (vm/flows/flow_table.h)
   // Of the built-in service, where that is the guest.
   uint64_t service_frames = 0;
   uint32_t service_digest = 0;

@@ -1,6 +1,6 @@
 // Who keeps a place in the table, who makes room, and what the others are told.
 #include "flow_fixture.h"
-#include "vm/syn_cookies.h"
+#include "vm/flows/syn_cookies.h"
 
 namespace falcon::test {
 namespace {

@@ -5,7 +5,7 @@
 
 #include "addon/sim_frames.h"
 #include "check.h"
-#include "vm/flow_table.h"
+#include "vm/flows/flow_table.h"
 #include "vm/packet/packet.h"
 
 namespace falcon::test {

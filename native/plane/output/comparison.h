@@ -1,7 +1,7 @@
 // Whether other guests have said what this one has: the primary's side of output.release
 // `compared`.
 //
-// Guests make marks of what they say (vm/flow_table.h: OutputMark). Marks of connections are
+// Guests make marks of what they say (vm/flows/flow_table.h: OutputMark). Marks of connections are
 // cumulative: who has made the same one has said the same up to there, however its segments were
 // cut. Other frames are known by their content, and each mark of one counts once. Either side may
 // be the first. All tables have a fixed size; what falls out of them has not been said, which costs
@@ -15,7 +15,7 @@
 
 #include "fabric/fabric.h"
 #include "plane/output/mark_table.h"
-#include "vm/flow_table.h"
+#include "vm/flows/flow_table.h"
 
 namespace falcon {
 

@@ -14,7 +14,7 @@
 
 #include "os/clock.h"
 #include "os/mapped_memory.h"
-#include "vm/flow_table.h"
+#include "vm/flows/flow_table.h"
 
 namespace falcon {
 

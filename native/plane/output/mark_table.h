@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "os/hash.h"
-#include "vm/flow_table.h"
+#include "vm/flows/flow_table.h"
 
 namespace falcon {
 

@@ -20,7 +20,7 @@
 #include "plane/port/pace.h"
 #include "plane/port/port_state.h"
 #include "plane/replication/replication.h"
-#include "vm/flow_table.h"
+#include "vm/flows/flow_table.h"
 #include "vm/flows/state/flow_mirror.h"
 #include "vm/lan/ingress_pool.h"
 #include "vm/rings/builtin_service.h"

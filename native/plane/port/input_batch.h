@@ -12,7 +12,7 @@
 
 #include "log/entry.h"
 #include "os/clock.h"
-#include "vm/flow_table.h"
+#include "vm/flows/flow_table.h"
 
 namespace falcon {
 

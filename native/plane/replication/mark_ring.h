@@ -1,5 +1,5 @@
-// Marks of outputs (vm/flow_table.h), written by a backup into its primary's memory as they are
-// made.
+// Marks of outputs (vm/flows/flow_table.h), written by a backup into its primary's memory as they
+// are made.
 //
 // Each place of the ring carries its number and a check of its own, so that several travel in one
 // write, and one that is torn is not there yet. The writer waits for nobody: a reader that is more
@@ -15,7 +15,7 @@
 #include "fabric/fabric.h"
 #include "fabric/shared_copy.h"
 #include "os/hash.h"
-#include "vm/flow_table.h"
+#include "vm/flows/flow_table.h"
 
 namespace falcon {
 

@@ -13,7 +13,7 @@
 #include <vector>
 
 #include "plane/transfer/transfer.h"
-#include "vm/flow_table.h"
+#include "vm/flows/flow_table.h"
 
 namespace falcon {
 

@@ -19,8 +19,8 @@
 #include "vm/checks/output_chain.h"
 #include "vm/checks/output_check.h"
 #include "vm/checks/output_mask.h"
+#include "vm/flows/slot_line.h"
 #include "vm/flows/state/state_archive.h"
-#include "vm/slot_line.h"
 
 namespace falcon {
 

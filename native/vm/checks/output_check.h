@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "vm/checks/output_hash.h"
-#include "vm/flow.h"
+#include "vm/flows/flow.h"
 
 namespace falcon {
 

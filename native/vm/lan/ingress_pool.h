@@ -10,7 +10,7 @@
 #include <span>
 
 #include "os/clock.h"
-#include "vm/flow_table.h"
+#include "vm/flows/flow_table.h"
 
 namespace falcon {
 

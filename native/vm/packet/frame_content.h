@@ -4,7 +4,7 @@
 
 #include <cstdint>
 
-#include "vm/flow_table.h"
+#include "vm/flows/flow_table.h"
 
 namespace falcon {
 

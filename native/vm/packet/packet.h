@@ -13,7 +13,7 @@
 #include <cstring>
 #include <span>
 
-#include "vm/flow_table.h"
+#include "vm/flows/flow_table.h"
 
 namespace falcon {
 

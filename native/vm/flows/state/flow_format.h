@@ -12,11 +12,11 @@
 #include <vector>
 
 #include "os/status.h"
-#include "vm/flow.h"
-#include "vm/flow_index.h"
+#include "vm/flows/flow.h"
+#include "vm/flows/flow_index.h"
+#include "vm/flows/pending_syns.h"
 #include "vm/flows/state/state_archive.h"
 #include "vm/lan/neighbours.h"
-#include "vm/pending_syns.h"
 
 namespace falcon {
 

@@ -4,11 +4,11 @@
 #include <array>
 #include <vector>
 
-#include "vm/byte_store.h"
 #include "vm/checks/output_book.h"
+#include "vm/flows/byte_store.h"
+#include "vm/flows/slot_line.h"
 #include "vm/flows/state/flow_format.h"
-#include "vm/slot_line.h"
-#include "vm/syn_cookies.h"
+#include "vm/flows/syn_cookies.h"
 
 namespace falcon {
 

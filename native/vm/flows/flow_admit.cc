@@ -5,7 +5,7 @@
 // proposed at all is the primary's judgement: it keeps out of the log what would make replicas
 // disagree (segments of earlier connections on the same ports, forged acknowledgements, data beyond
 // any window) and TCP repeats what was kept out wrongly.
-#include "vm/flow_engine.h"
+#include "vm/flows/flow_engine.h"
 
 namespace falcon {
 

@@ -7,9 +7,9 @@
 #include <span>
 #include <vector>
 
-#include "vm/flow.h"
-#include "vm/flow_sources.h"
-#include "vm/tracked_array.h"
+#include "vm/flows/flow.h"
+#include "vm/flows/flow_sources.h"
+#include "vm/flows/tracked_array.h"
 
 namespace falcon {
 

@@ -16,13 +16,17 @@
 #include <span>
 #include <vector>
 
-#include "vm/byte_store.h"
 #include "vm/checks/output_book.h"
-#include "vm/flow.h"
-#include "vm/flow_index.h"
-#include "vm/flow_table.h"
+#include "vm/flows/byte_store.h"
+#include "vm/flows/flow.h"
+#include "vm/flows/flow_index.h"
+#include "vm/flows/flow_table.h"
+#include "vm/flows/pending_syns.h"
+#include "vm/flows/recent_segments.h"
+#include "vm/flows/slot_line.h"
 #include "vm/flows/state/flow_delta.h"
 #include "vm/flows/state/flow_state.h"
+#include "vm/flows/syn_cookies.h"
 #include "vm/lan/address_guard.h"
 #include "vm/lan/chatter_filter.h"
 #include "vm/lan/neighbours.h"
@@ -30,10 +34,6 @@
 #include "vm/packet/cards.h"
 #include "vm/packet/fragments.h"
 #include "vm/packet/pass_mark.h"
-#include "vm/pending_syns.h"
-#include "vm/recent_segments.h"
-#include "vm/slot_line.h"
-#include "vm/syn_cookies.h"
 
 namespace falcon {
 

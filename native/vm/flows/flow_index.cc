@@ -1,4 +1,4 @@
-#include "vm/flow_index.h"
+#include "vm/flows/flow_index.h"
 
 #include <algorithm>
 #include <bit>

@@ -1,7 +1,7 @@
 // Segments in another wrapping: IP fragments, and the quotes of ICMP errors.
 #include <algorithm>
 
-#include "vm/flow_engine.h"
+#include "vm/flows/flow_engine.h"
 #include "vm/packet/quote.h"
 
 namespace falcon {

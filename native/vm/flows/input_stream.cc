@@ -1,4 +1,4 @@
-#include "vm/input_stream.h"
+#include "vm/flows/input_stream.h"
 
 #include <algorithm>
 #include <cstring>

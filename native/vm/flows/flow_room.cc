@@ -6,7 +6,7 @@
 // client would send it.
 #include <algorithm>
 
-#include "vm/flow_engine.h"
+#include "vm/flows/flow_engine.h"
 
 namespace falcon {
 

@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "os/hash.h"
-#include "vm/flow.h"
+#include "vm/flows/flow.h"
 
 namespace falcon {
 

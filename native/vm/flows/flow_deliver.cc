@@ -1,5 +1,5 @@
 // Frames of the log on their way to this replica's guest.
-#include "vm/flow_engine.h"
+#include "vm/flows/flow_engine.h"
 
 namespace falcon {
 

@@ -10,7 +10,7 @@
 #include <optional>
 
 #include "os/clock.h"
-#include "vm/flow.h"
+#include "vm/flows/flow.h"
 
 namespace falcon {
 

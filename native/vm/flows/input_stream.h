@@ -19,9 +19,9 @@
 #include <cstdint>
 #include <span>
 
-#include "vm/byte_store.h"
+#include "vm/flows/byte_store.h"
+#include "vm/flows/urgent_marks.h"
 #include "vm/packet/packet.h"
-#include "vm/urgent_marks.h"
 
 namespace falcon {
 

@@ -9,9 +9,9 @@
 
 #include "os/clock.h"
 #include "os/hash.h"
-#include "vm/flow_table.h"
-#include "vm/input_stream.h"
-#include "vm/output_stream.h"
+#include "vm/flows/flow_table.h"
+#include "vm/flows/input_stream.h"
+#include "vm/flows/output_stream.h"
 #include "vm/packet/packet.h"
 #include "vm/packet/tcp_options.h"
 

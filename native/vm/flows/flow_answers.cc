@@ -12,7 +12,7 @@
 // may still have been made in different orders; what shows that is found by comparing outputs.
 #include <algorithm>
 
-#include "vm/flow_engine.h"
+#include "vm/flows/flow_engine.h"
 
 namespace falcon {
 

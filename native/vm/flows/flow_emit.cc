@@ -1,5 +1,5 @@
 // Frames of this replica's guest on their way to the network.
-#include "vm/flow_engine.h"
+#include "vm/flows/flow_engine.h"
 
 namespace falcon {
 

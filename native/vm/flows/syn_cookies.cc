@@ -1,4 +1,4 @@
-#include "vm/syn_cookies.h"
+#include "vm/flows/syn_cookies.h"
 
 #include <sodium.h>
 

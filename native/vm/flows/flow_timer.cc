@@ -1,7 +1,7 @@
 // What time and changes of role bring.
 #include <algorithm>
 
-#include "vm/flow_engine.h"
+#include "vm/flows/flow_engine.h"
 
 namespace falcon {
 

@@ -7,7 +7,7 @@
 // The primary decides, and marks the segment in the log so that all replicas agree.
 #include <algorithm>
 
-#include "vm/flow_engine.h"
+#include "vm/flows/flow_engine.h"
 
 namespace falcon {
 

@@ -1,10 +1,10 @@
 // Opening and ending flows, and what the ways through the table share.
-#include "vm/flow_table.h"
+#include "vm/flows/flow_table.h"
 
 #include <algorithm>
 
 #include "os/check.h"
-#include "vm/flow_engine.h"
+#include "vm/flows/flow_engine.h"
 #include "vm/flows/state/flow_loader.h"
 
 namespace falcon {

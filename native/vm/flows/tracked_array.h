@@ -6,7 +6,7 @@
 #include <span>
 #include <vector>
 
-#include "vm/slot_line.h"
+#include "vm/flows/slot_line.h"
 
 namespace falcon {
 

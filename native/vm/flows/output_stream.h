@@ -7,9 +7,9 @@
 #include <cstddef>
 #include <span>
 
-#include "vm/byte_store.h"
+#include "vm/flows/byte_store.h"
+#include "vm/flows/urgent_marks.h"
 #include "vm/packet/packet.h"
-#include "vm/urgent_marks.h"
 
 namespace falcon {
 

@@ -10,8 +10,8 @@
 #include <span>
 
 #include "os/clock.h"
-#include "vm/flow.h"
-#include "vm/tracked_array.h"
+#include "vm/flows/flow.h"
+#include "vm/flows/tracked_array.h"
 
 namespace falcon {
 

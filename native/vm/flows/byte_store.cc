@@ -1,4 +1,4 @@
-#include "vm/byte_store.h"
+#include "vm/flows/byte_store.h"
 
 #include <algorithm>
 #include <cstring>
