@@ -45,7 +45,7 @@ check: build ## format, lint, types and layers, in seconds
 
 format: setup ## rewrite all sources in the project's format
 	@npx --no-install prettier --log-level warn --write .
-	@find native test/native -not -path 'native/qemu/*' \( -name '*.h' -o -name '*.cc' -o -name '*.c' \) -print0 | xargs -0 -r clang-format -i --style=file:native/.clang-format
+	@find native test/native test/sim/native -not -path 'native/qemu/*' \( -name '*.h' -o -name '*.cc' -o -name '*.c' \) -print0 | xargs -0 -r clang-format -i --style=file:native/.clang-format
 
 reference: ## regenerate docs/reference from the source
 	@cluster/build/typescript

@@ -15,6 +15,7 @@ const sources = [
   'package-lock.json',
   'native',
   'test/native',
+  'test/sim/native',
   'test/kvm',
   'test/qemu',
   'cluster/build',

@@ -1,7 +1,7 @@
 // Real connections through the tables of a primary and of backups whose guests have other initial
 // sequence numbers. What is expected is worked out plainly: fields replaced, checksums made afresh.
-#include "addon/sim_tcp.h"
 #include "flow_fixture.h"
+#include "sim/native/sim_tcp.h"
 #include "vm/packet/tcp_options.h"
 
 namespace falcon::test {

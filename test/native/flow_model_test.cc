@@ -10,9 +10,9 @@
 #include <cstdlib>
 #include <random>
 
-#include "addon/sim_tcp.h"
 #include "flow_follower.h"
 #include "frame_builder.h"
+#include "sim/native/sim_tcp.h"
 #include "vm/checks/output_check.h"
 
 namespace falcon::test {

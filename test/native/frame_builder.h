@@ -3,8 +3,8 @@
 
 #include <vector>
 
-#include "addon/sim_frames.h"
 #include "check.h"
+#include "sim/native/sim_frames.h"
 #include "vm/flows/flow_table.h"
 #include "vm/packet/packet.h"
 

@@ -13,9 +13,9 @@
 #include <map>
 #include <random>
 
-#include "addon/sim_service.h"
-#include "addon/sim_tcp.h"
 #include "frame_builder.h"
+#include "sim/native/sim_service.h"
+#include "sim/native/sim_tcp.h"
 
 namespace falcon::test {
 namespace {

@@ -1,5 +1,5 @@
 /**
- * The guest of a simulated replica, as the engine asks for it. What it does lives in native/addon/sim_guest.cc; here
+ * The guest of a simulated replica, as the engine asks for it. What it does lives in test/sim/native/sim_guest.cc; here
  * is its life: every call takes some of the world's time, and holds to what src/ports/guest.ts promises, errors
  * included. What checkers compare is written down beside it.
  */

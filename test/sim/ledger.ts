@@ -4,7 +4,7 @@ import type { Random } from '../../src/lib/random.js';
 import { firstDiskMiB, pagesOf, recordSlot, slotsAPage, valueAt } from './host-storage.js';
 import type { World } from './world.js';
 
-/** The verbs of native/addon/sim_service.h. */
+/** The verbs of test/sim/native/sim_service.h. */
 const verbs = { put: 'P', draw: 'N', get: 'G', block: 'B', unblock: 'W' } as const;
 const clientCount = 3;
 /** For an idle client, in each step. */

@@ -8,7 +8,7 @@ import { sameImage } from './guest.js';
 import type { SimGuestState } from './native-simulation.js';
 import type { Capture, SimNode, World } from './world.js';
 
-/** In native/addon/sim_guest.cc. */
+/** In test/sim/native/sim_guest.cc. */
 const stampOffset = 16;
 
 export class PassiveChecker {

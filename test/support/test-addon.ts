@@ -1,4 +1,4 @@
-/** falcon-test.node (native/addon/test_module.cc): the addon with the simulator and with input faults. */
+/** falcon-test.node (test/sim/native/test_module.cc): the addon with the simulator and with input faults. */
 import { loadAddon } from '../../src/adapters/native.js';
 import type { NativeAddon, NativeReplica, NativeReplicaOptions } from '../../src/adapters/native.js';
 

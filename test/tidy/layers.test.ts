@@ -121,17 +121,17 @@ void t.test('the cores are pure', (t) => {
 });
 
 void t.test('the native code keeps foreign headers in their places', (t) => {
-  const places: readonly (readonly [header: RegExp, place: string])[] = [
-    [/#include\s*[<"](napi|node_api|js_native_api)[^>"]*[>"]/, 'native/addon/'],
-    [/#include\s*[<"](infiniband|rdma)\/[^>"]*[>"]/, 'native/fabric/'],
+  const places: readonly (readonly [header: RegExp, places: RegExp])[] = [
+    [/#include\s*[<"](napi|node_api|js_native_api)[^>"]*[>"]/, /^(native\/addon|test\/sim\/native)\//],
+    [/#include\s*[<"](infiniband|rdma)\/[^>"]*[>"]/, /^native\/fabric\//],
   ];
-  for (const path of sourceFiles(['native', 'test/native'])) {
+  for (const path of sourceFiles(['native', 'test/native', 'test/sim/native'])) {
     if (!/\.(h|cc|c)$/.test(path)) continue;
     const text = readFileSync(path, 'utf8');
     for (const [header, place] of places) {
       const hit = header.exec(text);
-      if (hit !== null && !relative(repositoryRoot, path).startsWith(place))
-        t.fail(`${path}: ${hit[0]} belongs into ${place}`);
+      if (hit !== null && !place.test(relative(repositoryRoot, path)))
+        t.fail(`${path}: ${hit[0]} belongs into ${place.source}`);
     }
   }
   t.end();

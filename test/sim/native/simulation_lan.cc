@@ -3,7 +3,7 @@
 #include <cstring>
 #include <utility>
 
-#include "addon/simulation.h"
+#include "sim/native/simulation.h"
 
 namespace falcon::addon {
 namespace {

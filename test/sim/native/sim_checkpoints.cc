@@ -1,4 +1,4 @@
-#include "addon/sim_checkpoints.h"
+#include "sim/native/sim_checkpoints.h"
 
 #include <algorithm>
 #include <cstring>

@@ -1,4 +1,5 @@
-// TCP connections to a simulated guest whose requests the test writes itself (addon/sim_service.h).
+// TCP connections to a simulated guest whose requests the test writes itself
+// (test/sim/native/sim_service.h).
 #pragma once
 
 #include <cstdint>
@@ -7,7 +8,7 @@
 #include <string>
 #include <vector>
 
-#include "addon/sim_tcp.h"
+#include "sim/native/sim_tcp.h"
 
 namespace falcon::addon {
 

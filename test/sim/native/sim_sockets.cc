@@ -1,8 +1,8 @@
-#include "addon/sim_sockets.h"
+#include "sim/native/sim_sockets.h"
 
 #include <utility>
 
-#include "addon/sim_service.h"
+#include "sim/native/sim_service.h"
 
 namespace falcon::addon {
 namespace {

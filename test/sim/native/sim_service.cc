@@ -1,10 +1,10 @@
-#include "addon/sim_service.h"
+#include "sim/native/sim_service.h"
 
 #include <algorithm>
 #include <vector>
 
-#include "addon/sim_echo.h"
 #include "os/crc32c.h"
+#include "sim/native/sim_echo.h"
 #include "vm/flows/state/state_archive.h"
 
 namespace falcon::addon {

@@ -1,8 +1,8 @@
 // The part of Simulation that lets checkers watch guests and the checkpoint stream from outside.
 #include <cstring>
 
-#include "addon/simulation.h"
 #include "os/check.h"
+#include "sim/native/simulation.h"
 
 namespace falcon::addon {
 namespace {

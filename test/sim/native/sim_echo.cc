@@ -1,4 +1,4 @@
-#include "addon/sim_echo.h"
+#include "sim/native/sim_echo.h"
 
 namespace falcon::addon {
 namespace {

@@ -1,4 +1,4 @@
-#include "addon/sim_clients.h"
+#include "sim/native/sim_clients.h"
 
 #include <algorithm>
 #include <utility>

@@ -6,7 +6,8 @@
 //   R1000000   read it                         its value, V1000042
 //   U1060000   60000 bytes follow              their checksum, V1 and 6 digits
 //   D1060000   60000 bytes are to be sent      those bytes (PatternByte)
-//   E1060000   connect to the echo server (addon/sim_echo.h), send it 60000 bytes and read them
+//   E1060000   connect to the echo server (test/sim/native/sim_echo.h), send it 60000 bytes and
+//   read them
 //              back slowly                     their checksum, as for U
 //   B1000042   block until register 1 is at least 42   V1000042
 //   P1000042   put 42 in slot 42 of the disk, flush    V1000042
@@ -26,8 +27,8 @@
 #include <random>
 #include <string>
 
-#include "addon/sim_disk.h"
-#include "addon/sim_tcp.h"
+#include "sim/native/sim_disk.h"
+#include "sim/native/sim_tcp.h"
 #include "vm/rings/builtin_service.h"
 
 namespace falcon::addon {

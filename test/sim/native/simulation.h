@@ -12,12 +12,12 @@
 #include <string>
 #include <vector>
 
-#include "addon/sim_clients.h"
-#include "addon/sim_guest.h"
-#include "addon/sim_sockets.h"
 #include "fabric/sim.h"
 #include "log/sim_storage.h"
 #include "plane/data_plane.h"
+#include "sim/native/sim_clients.h"
+#include "sim/native/sim_guest.h"
+#include "sim/native/sim_sockets.h"
 #include "vm/rings/vm_rings.h"
 
 namespace falcon::addon {

@@ -8,7 +8,7 @@
 #include <memory>
 #include <utility>
 
-#include "addon/sim_tcp.h"
+#include "sim/native/sim_tcp.h"
 
 namespace falcon::addon {
 

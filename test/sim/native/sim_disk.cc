@@ -1,4 +1,4 @@
-#include "addon/sim_disk.h"
+#include "sim/native/sim_disk.h"
 
 #include <fcntl.h>
 #include <unistd.h>

@@ -1,6 +1,6 @@
-// Clients of a simulated guest's registers (addon/sim_service.h), each over a TCP connection of its
-// own: they share registers, send and fetch much at once, come in fragments, end connections and
-// open others, or vanish. They write down what they saw, and what nobody may see.
+// Clients of a simulated guest's registers (test/sim/native/sim_service.h), each over a TCP
+// connection of its own: they share registers, send and fetch much at once, come in fragments, end
+// connections and open others, or vanish. They write down what they saw, and what nobody may see.
 //
 // Two clients never write the same register at the same time: in which order guests take such
 // writes is not promised.
@@ -13,9 +13,9 @@
 #include <string>
 #include <vector>
 
-#include "addon/sim_echo.h"
-#include "addon/sim_service.h"
-#include "addon/sim_tcp.h"
+#include "sim/native/sim_echo.h"
+#include "sim/native/sim_service.h"
+#include "sim/native/sim_tcp.h"
 
 namespace falcon::addon {
 

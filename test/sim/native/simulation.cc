@@ -1,4 +1,4 @@
-#include "addon/simulation.h"
+#include "sim/native/simulation.h"
 
 #include "addon/commands.h"
 #include "addon/convert.h"

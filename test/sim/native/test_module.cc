@@ -8,8 +8,8 @@
 #include "addon/addon.h"
 #include "addon/convert.h"
 #include "addon/replica.h"
-#include "addon/simulation.h"
 #include "os/check.h"
+#include "sim/native/simulation.h"
 #include "vm/packet/packet.h"
 
 namespace falcon::addon {

@@ -12,9 +12,9 @@
 #include <utility>
 #include <vector>
 
-#include "addon/sim_frames.h"
 #include "os/check.h"
 #include "os/clock.h"
+#include "sim/native/sim_frames.h"
 #include "vm/packet/tcp_options.h"
 
 namespace falcon::sim {

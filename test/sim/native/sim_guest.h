@@ -9,11 +9,11 @@
 #include <string>
 #include <vector>
 
-#include "addon/sim_checkpoints.h"
-#include "addon/sim_service.h"
 #include "os/status.h"
 #include "pages/guest_memory.h"
 #include "pages/page_set.h"
+#include "sim/native/sim_checkpoints.h"
+#include "sim/native/sim_service.h"
 
 namespace falcon::addon {
 

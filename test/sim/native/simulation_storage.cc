@@ -1,7 +1,7 @@
 // The part of Simulation that handles guests' disks and snapshots of the log's storage.
 #include "addon/convert.h"
-#include "addon/simulation.h"
 #include "os/check.h"
+#include "sim/native/simulation.h"
 
 namespace falcon::addon {
 

@@ -1,6 +1,6 @@
 // The part of Simulation that makes a host fail without dying.
 #include "addon/convert.h"
-#include "addon/simulation.h"
+#include "sim/native/simulation.h"
 
 namespace falcon::addon {
 

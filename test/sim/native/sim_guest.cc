@@ -1,4 +1,4 @@
-#include "addon/sim_guest.h"
+#include "sim/native/sim_guest.h"
 
 #include <algorithm>
 #include <cstring>
