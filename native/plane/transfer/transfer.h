@@ -1,5 +1,5 @@
 // State transfer, as the data plane sees it: a session in which a source brings a
-// target to a full copy of its guest (DESIGN section 9).
+// target to a full copy of its guest.
 //
 // The source says which pages to look at, the target digests them and says which others it has
 // changed itself, the source compares and writes the pages that differ straight into the target's

@@ -13,8 +13,8 @@
 #include <optional>
 #include <span>
 
-#include "vm/checks/output_hash.h"
 #include "vm/checks/output_mask.h"
+#include "vm/packet/output_hash.h"
 #include "vm/packet/packet.h"
 
 namespace falcon {

@@ -6,8 +6,8 @@
 #include <cstdint>
 #include <vector>
 
-#include "vm/checks/output_hash.h"
 #include "vm/flows/flow.h"
+#include "vm/packet/output_hash.h"
 
 namespace falcon {
 

@@ -9,7 +9,7 @@
 
 #include "vm/flows/flow.h"
 #include "vm/flows/flow_sources.h"
-#include "vm/flows/tracked_array.h"
+#include "vm/tracked_array.h"
 
 namespace falcon {
 

@@ -11,7 +11,7 @@
 
 #include "os/clock.h"
 #include "vm/flows/flow.h"
-#include "vm/flows/tracked_array.h"
+#include "vm/tracked_array.h"
 
 namespace falcon {
 

@@ -5,6 +5,7 @@
 // sending anything. It drops a query only if the AddressGuard would drop the guest's answer.
 #pragma once
 
+#include "vm/flow_options.h"
 #include "vm/lan/address_guard.h"
 #include "vm/lan/neighbours.h"
 

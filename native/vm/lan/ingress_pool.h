@@ -1,7 +1,6 @@
-// Frames that a backup's tap has shown and the log has not (DESIGN section 7, "input that the dead
-// primary had not proposed"). Bounded in number, bytes and age. Each frame of the log strikes out
-// one equal frame of the pool; a frame of the log that this tap has not shown yet is remembered
-// (bounded, by hash) and strikes out its twin on arrival.
+// Frames that a backup's tap has shown and the log has not. Bounded in number, bytes and age. Each
+// frame of the log strikes out one equal frame of the pool; a frame of the log that this tap has
+// not shown yet is remembered (bounded, by hash) and strikes out its twin on arrival.
 #pragma once
 
 #include <cstddef>
@@ -10,7 +9,7 @@
 #include <span>
 
 #include "os/clock.h"
-#include "vm/flows/flow_table.h"
+#include "vm/packet/packet.h"
 
 namespace falcon {
 

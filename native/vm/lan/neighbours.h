@@ -15,8 +15,8 @@
 #include <optional>
 #include <span>
 
-#include "vm/flows/tracked_array.h"
 #include "vm/packet/cards.h"
+#include "vm/tracked_array.h"
 
 namespace falcon {
 

@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "vm/checks/output_hash.h"
+#include "vm/packet/output_hash.h"
 #include "vm/packet/packet.h"
 
 namespace falcon {

@@ -4,7 +4,7 @@
 
 #include <cstdint>
 
-#include "vm/flows/flow_table.h"
+#include "vm/packet/packet.h"
 
 namespace falcon {
 

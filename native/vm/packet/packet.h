@@ -13,9 +13,9 @@
 #include <cstring>
 #include <span>
 
-#include "vm/flows/flow_table.h"
-
 namespace falcon {
+
+using Frame = std::span<const std::byte>;
 
 inline constexpr size_t kEthernetHeaderBytes = 14;
 inline constexpr size_t kVlanTagBytes = 4;
