@@ -12,7 +12,7 @@ import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import { waitUntil } from '../lib/time.js';
 import type { GuestRunner } from '../ports/guest.js';
-import { sourceNoMore } from '../transfer/source.js';
+import { sourceNoMore } from '../transfer/session.js';
 import type { TransferRecord } from '../transfer/types.js';
 import { demandDone } from './cluster-record.js';
 import { MemberNames } from './member-names.js';

@@ -6,7 +6,7 @@ import type { Milliseconds } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
 import type { GuestRunner } from '../ports/guest.js';
-import type { StateTransferPorts } from './types.js';
+import type { StateTransferPorts } from './session-context.js';
 
 export class PassiveGuest {
   private readonly stateFile: string;

@@ -18,7 +18,8 @@ import { PauseTurns } from './pause-turns.js';
 import type { SessionContext } from './session-context.js';
 import { SourceDriver } from './source-driver.js';
 import { TargetDriver } from './target-driver.js';
-import type { StateTransferOptions, StateTransferPorts, TransferFacts } from './types.js';
+import type { StateTransferPorts } from './session-context.js';
+import type { StateTransferOptions, TransferFacts } from './types.js';
 import { Verification } from './verification.js';
 
 export class StateTransfer {

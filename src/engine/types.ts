@@ -16,16 +16,13 @@ import type { DiskNotes } from '../ports/disk-notes.js';
 import type { GuestRunner } from '../ports/guest.js';
 import type { HardStateStore } from '../ports/hard-state-store.js';
 import type { VolumeProbes } from '../ports/volumes.js';
-import type { Capture, PeerFacts } from '../backups/types.js';
-import type { TransferOptions, TransferRecord } from '../transfer/types.js';
+import type { PeerFacts } from '../backups/types.js';
+import type { TransferOptions } from '../transfer/types.js';
 import type { Membership } from '../wire/membership.js';
 import type { LogTail } from '../wire/view-table.js';
 import type { View } from '../wire/viewstamp.js';
 import type { Activity } from './activity.js';
-import type { DiskRecord } from './disk-record.js';
 import type { EngineGuardOptions, Verdict } from './guard.js';
-import type { GuestKeeper } from './guest-keeper.js';
-import type { GuestQueue } from './guest-queue.js';
 import type { LanWatchOptions } from './lan-watch.js';
 import type { ReadinessOptions } from './readiness.js';
 
@@ -160,26 +157,6 @@ export interface TransferFacts {
   /** No further checkpoint is to begin. */
   readonly holdsBack: boolean;
   readonly peers: readonly PeerFacts[];
-}
-
-export interface StateTransferPorts extends Pick<EnginePorts, 'activity'> {
-  readonly plane: DataPlane;
-  readonly guest: GuestRunner | null;
-  readonly keeper: GuestKeeper;
-  readonly queue: GuestQueue;
-  readonly disks: DiskRecord | null;
-  speaks(peer: NodeId): number;
-  /** The connection to a peer is dropped, and made anew: what was posted to it is read no more. */
-  cutOff(peer: NodeId, why: string): void;
-  /** What a session that begins now makes of the peer. */
-  wantsPassive(peer: PeerFacts): boolean;
-  /** The last sync of the disks has the data plane's first lane. */
-  syncsDisks(): boolean;
-  captures(capture: Capture): void;
-  /** A member has become a copy of this replica's guest. */
-  whole(record: TransferRecord): void;
-  now(): Milliseconds;
-  log(level: 'debug' | 'info' | 'warn' | 'error', text: string, fields?: Record<string, unknown>): void;
 }
 
 /** What is told of a deed, but for the time and the session. */

@@ -4,7 +4,6 @@
  * plane's first lane.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { messageOf } from '../lib/errors.js';
 import { tenths } from '../lib/units.js';
 import type { TransferPlaneEvent } from '../ports/data-plane.js';
 import type { GuestRunner } from '../ports/guest.js';
@@ -27,6 +26,7 @@ import type { VerifyReport } from '../wire/verify-report.js';
 import type { View } from '../wire/viewstamp.js';
 import type { GuestQueue } from './guest-queue.js';
 import type { SessionContext } from './session-context.js';
+import { withGuest } from './session-context.js';
 import type { StateTransferOptions } from './types.js';
 
 export interface VerificationPorts extends SessionContext {
@@ -155,17 +155,10 @@ export class Verification {
       case 'transfer-verified':
         if (this.source.status?.session !== session) return;
         return this.toSource({ type: 'verified', now, session, findings: findingsOf(event.report) });
-      case 'transfer-round':
-      case 'transfer-differing':
-      case 'transfer-progress':
-      case 'transfer-arrived':
-      case 'transfer-applied':
-      case 'transfer-outrun':
-      case 'transfer-installed':
-      case 'transfer-settled':
-        return;
       case 'transfer-failed':
         return this.toBoth({ type: 'failed', now, session, why: event.why });
+      default:
+        return;
     }
   }
 
@@ -250,14 +243,8 @@ export class Verification {
     type: 'collected' | 'paused' | 'saved' | 'resumed',
     work: (guest: GuestRunner) => Promise<void>,
   ): void {
-    this.told.enqueue(async (guest) => {
-      try {
-        await work(guest);
-        this.toBoth({ type, now: this.ports.now(), session });
-      } catch (error) {
-        this.toBoth({ type: 'failed', now: this.ports.now(), session, why: messageOf(error) });
-      }
-    });
+    const done = (guest: GuestRunner): Promise<{ type: typeof type }> => work(guest).then(() => ({ type }));
+    withGuest(this.told, done, (outcome) => this.toBoth({ ...outcome, now: this.ports.now(), session }));
   }
 
   private settle(outcome: VerifyOutcome): void {

@@ -2,8 +2,9 @@
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { RoundFigures } from '../ports/data-plane.js';
 import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
-import type { Op } from '../wire/viewstamp.js';
 import type { TransferReason } from '../backups/types.js';
+import { SourceSession } from './session.js';
+import type { Outcome } from './session.js';
 import type { DiskDamage, DiskProgress, PauseParts, TransferRecord } from './types.js';
 
 export type Phase =
@@ -18,97 +19,44 @@ export type Phase =
   | 'resuming'
   | 'confirming';
 
-export interface Session {
-  readonly id: SessionId;
-  readonly peer: NodeId;
-  readonly lane: number;
-  reason: TransferReason;
-  readonly key: Uint8Array;
-  readonly startedAt: Milliseconds;
-  phase: Phase;
-  /** When it is given up if nothing happens. */
-  deadline: Milliseconds;
-  offer: Extract<TransferMessage, { type: 'offer' }> | null;
-  sendAt: Milliseconds;
-  /** When the vm-sync is proposed. */
-  proposeAt: Milliseconds;
-  /** Since when an initial sync continues without a primary here that its target follows; null: there is one. */
-  unledSince: Milliseconds | null;
-  based: boolean;
-  accepted: boolean;
-  /** The newest generation of the disks that both have; 0: none; null: the peer or the VM has no generations. */
-  generation: number | null;
-  /** Of a repair (repair-slices.ts); 0: none. */
-  slice: number;
-  /** Percent that this session needs the guest to be throttled by. */
-  throttle: number;
-  /** How long the last round took. */
-  roundMs: Milliseconds;
-  rounds: number;
-  disks: DiskProgress;
-  /** Of disks that were compared (`checked`). */
-  damage: DiskDamage;
-  /** Pages of the round that runs, and changed since it was begun. */
-  roundPages: number;
-  pendingPages: number;
-  op: Op;
-  pausedAt: Milliseconds | null;
-  pauseMs: Milliseconds;
-  parts: PauseParts;
-  /** When the round, or the step of the pause, that runs was begun. */
-  stepAt: Milliseconds;
-  finalDone: boolean;
-  saved: boolean;
-  figures: RoundFigures;
-  finalFigures: RoundFigures;
-  stateBytes: number;
-  covered: number;
-}
-
 const nothing: RoundFigures = {
   ...{ pages: 0, equal: 0, sent: 0, partial: 0, found: 0, bytes: 0, overheadBytes: 0 },
   ...{ digestNs: 0, waitNs: 0, refineNs: 0, moveNs: 0 },
 };
 export const noDisks: DiskProgress = { passed: 0, all: 0 };
-const noPause: PauseParts = { stopMs: 0, collectMs: 0, roundMs: 0, saveMs: 0, sendMs: 0, resumeMs: 0 };
 
-export function newSession(
-  id: SessionId,
-  { peer, lane, reason }: Pick<Session, 'peer' | 'lane' | 'reason'>,
-  key: Uint8Array,
-  now: Milliseconds,
-  deadline: Milliseconds,
-): Session {
-  return {
-    ...{ id, peer, reason, key, deadline, startedAt: now, sendAt: now },
-    phase: 'opening',
-    offer: null,
-    proposeAt: 0,
-    unledSince: null,
-    based: false,
-    accepted: false,
-    lane,
-    generation: null,
-    slice: 0,
-    throttle: 0,
-    roundMs: 0,
-    rounds: 0,
-    disks: noDisks,
-    damage: { pages: 0, first: [], next: 0 },
-    roundPages: 0,
-    pendingPages: 0,
-    op: 0,
-    pausedAt: null,
-    pauseMs: 0,
-    parts: noPause,
-    stepAt: 0,
-    finalDone: false,
-    saved: false,
-    figures: nothing,
-    finalFigures: nothing,
-    stateBytes: 0,
-    covered: 0,
-  };
+export class Session extends SourceSession<Phase, Extract<TransferMessage, { type: 'offer' }>> {
+  lane = 0;
+  reason: TransferReason = 'fill';
+  /** When the vm-sync is proposed. */
+  proposeAt: Milliseconds = 0;
+  /** Since when an initial sync continues without a primary here that its target follows; null: there is one. */
+  unledSince: Milliseconds | null = null;
+  based = false;
+  /** The newest generation of the disks that both have; 0: none; null: the peer or the VM has no generations. */
+  generation: number | null = null;
+  /** Of a repair (repair-slices.ts); 0: none. */
+  slice = 0;
+  /** Percent that this session needs the guest to be throttled by. */
+  throttle = 0;
+  /** How long the last round took. */
+  roundMs: Milliseconds = 0;
+  rounds = 0;
+  disks = noDisks;
+  /** Of disks that were compared (`checked`). */
+  damage: DiskDamage = { pages: 0, first: [], next: 0 };
+  /** Pages of the round that runs, and changed since it was begun. */
+  roundPages = 0;
+  pendingPages = 0;
+  parts: PauseParts = { stopMs: 0, collectMs: 0, roundMs: 0, saveMs: 0, sendMs: 0, resumeMs: 0 };
+  /** When the round, or the step of the pause, that runs was begun. */
+  stepAt: Milliseconds = 0;
+  finalDone = false;
+  saved = false;
+  figures = nothing;
+  finalFigures = nothing;
+  stateBytes = 0;
+  covered = 0;
 }
 
 export function sum(a: RoundFigures, b: RoundFigures): RoundFigures {
@@ -171,27 +119,8 @@ export function statusOf(s: Session): SourceStatus {
   };
 }
 
-/** `why`: it was given up; null: it has succeeded. */
-export function recordOf(s: Session, now: Milliseconds, why: string | null): TransferRecord {
-  const pauseMs = s.pausedAt === null ? s.pauseMs : now - s.pausedAt;
-  return {
-    ...s.figures,
-    session: s.id,
-    peer: s.peer,
-    reason: s.reason,
-    ok: why === null,
-    why: why ?? '',
-    based: s.based,
-    op: s.op,
-    rounds: s.rounds,
-    finalPages: s.finalFigures.pages,
-    finalSent: s.finalFigures.sent,
-    stateBytes: s.stateBytes,
-    damage: s.damage,
-    covered: s.covered,
-    startedAt: s.startedAt,
-    durationMs: now - s.startedAt,
-    pauseMs,
-    pauseParts: s.parts,
-  };
+export function recordOf(s: Session, outcome: Outcome): TransferRecord {
+  const { reason, based, rounds, stateBytes, damage, covered } = s;
+  const last = { finalPages: s.finalFigures.pages, finalSent: s.finalFigures.sent, pauseParts: s.parts };
+  return { ...s.figures, ...outcome, ...last, reason, based, rounds, stateBytes, damage, covered };
 }

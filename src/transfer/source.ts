@@ -7,20 +7,21 @@
  * A session can be given up in every state. What was paused is resumed first; the target finds out by mail, by
  * the end of the connection or the view, or because nothing comes any more.
  */
-import { assert } from '../lib/assert.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { RoundFigures, RoundPages } from '../ports/data-plane.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import { firstVerification, sessionId } from '../wire/transfer-messages.js';
-import type { StreamOffer, TransferMessage } from '../wire/transfer-messages.js';
+import type { StreamOffer } from '../wire/transfer-messages.js';
 import type { Branch } from '../wire/disk-history.js';
 import { nextRound, nextSpareRound } from './convergence.js';
 import { memoryDeadline } from './defaults.js';
 import { RepairSlices } from './repair-slices.js';
 import { freeLanes, isUrgent, reasonOf, ResyncQueue } from '../backups/resync-queue.js';
 import type { Slot } from '../backups/resync-queue.js';
-import { newSession, noDisks, recordOf, statusOf, sum } from './source-session.js';
-import type { Phase, Session, SourceStatus } from './source-session.js';
+import { concerns, sourceNoMore } from './session.js';
+import type { Done, PeerEvent } from './session.js';
+import { noDisks, recordOf, Session, statusOf, sum } from './source-session.js';
+import type { Phase, SourceStatus } from './source-session.js';
 import type { PeerFacts, TransferReason } from '../backups/types.js';
 import type { PauseParts, SourceEffect, SourceEvent, TransferOptions, TransferRecord } from './types.js';
 
@@ -47,7 +48,6 @@ export interface SourceSetting {
 }
 
 /** Why a session is given up that has compared disks. */
-export const sourceNoMore = 'this replica is no longer the source';
 export const damaged = 'its disks differ where the guest has not written';
 export const unknown = 'it is not known what has changed since its last resync';
 
@@ -100,12 +100,9 @@ export class TransferSource {
     this.out = out;
     if (event.type === 'tick') return this.tick(event);
     if (event.type === 'request') return this.request(event);
-    for (const s of this.sessions) {
-      if (event.type === 'peer-down') {
-        if (event.peer === s.peer) this.lose(s, event.now, 'its connection broke');
-      } else if (event.type === 'mail') {
-        if (event.from === s.peer && event.message.session === s.id) this.mail(s, event.now, event.message);
-      } else if (event.session === s.id) this.progress(s, event);
+    for (const s of this.sessions.filter((one) => concerns(one, event))) {
+      if ('session' in event) this.progress(s, event);
+      else this.onPeer(s, event);
     }
   }
 
@@ -156,8 +153,9 @@ export class TransferSource {
     const peers = this.peers.filter((peer) => !(this.mute && peer.ready));
     const slot = this.queue.next(now, peers, this.slots);
     if (slot === null) return;
-    const deadline = memoryDeadline(this.options, now, this.setting.ramBytes());
-    const s = newSession(sessionId(this.view, ++this.count), slot, this.setting.key(), now, deadline);
+    const id = sessionId(this.view, ++this.count);
+    const s = Object.assign(new Session({ id, ...slot }, this.setting.key(), now, this.options), slot);
+    this.advance(s, now);
     this.sessions = [...this.sessions, s];
     if (s.reason === 'mended') s.slice = this.slices.next(s.peer);
     const brief = s.reason === 'asked' || s.reason === 'turn' || s.reason === 'checked' || s.slice > 0;
@@ -172,14 +170,12 @@ export class TransferSource {
     const waits = longWork.includes(s.reason) && mayYield.includes(s.phase);
     const barred = !this.able || (this.suspected && !waits);
     if (barred && s.phase !== 'confirming') return this.lose(s, now, sourceNoMore);
-    if (peer === undefined || !peer.reachable) return this.lose(s, now, 'the target is unreachable');
     // A passive target may have been activated from a later checkpoint.
-    if (s.phase === 'confirming' && peer.whole && peer.syncOp >= s.op) return this.finish(s, now, null);
-    if (now >= s.deadline) return this.lose(s, now, `nothing happened while ${s.phase}`);
-    if (s.phase === 'offering' && s.offer !== null && now >= s.sendAt) {
-      s.sendAt = now + this.options.offerRetryMs;
-      this.out.push({ type: 'send', to: s.peer, message: s.offer });
-    }
+    if (s.phase === 'confirming' && peer?.reachable && peer.whole && peer.syncOp >= s.op)
+      return this.finish(s, now);
+    const why = s.whyStuck(now, peer);
+    if (why !== null) return this.lose(s, now, why);
+    s.retryOffer(now, this.out);
     this.propose(s, now);
   }
 
@@ -204,10 +200,12 @@ export class TransferSource {
     this.out.push({ type: 'propose', session: s.id, peer: s.peer });
   }
 
-  private mail(s: Session, now: Milliseconds, message: TransferMessage): void {
-    if (message.type === 'refuse' || message.type === 'abandon')
-      return this.lose(s, now, `the target aborted it: ${message.reason}`);
-    if (message.type !== 'accept' || s.phase !== 'offering') return;
+  private onPeer(s: Session, event: PeerEvent): void {
+    const { now } = event;
+    const why = s.endedBy(event);
+    if (why !== null) return this.lose(s, now, why);
+    if (event.type !== 'mail' || event.message.type !== 'accept' || s.phase !== 'offering') return;
+    const { message } = event;
     const { based, generation = null } = message;
     const knowsChanges = based || (generation ?? 0) > 0;
     if (s.reason === 'checked' && !knowsChanges) return this.lose(s, now, unknown);
@@ -227,10 +225,7 @@ export class TransferSource {
     this.out.push({ type: 'collect', session: s.id });
   }
 
-  private progress(
-    s: Session,
-    event: Exclude<SourceEvent, { type: 'tick' | 'request' | 'mail' | 'peer-down' }>,
-  ): void {
+  private progress(s: Session, event: Extract<SourceEvent, Done<string>>): void {
     const { now } = event;
     switch (event.type) {
       case 'opened':
@@ -248,15 +243,10 @@ export class TransferSource {
         return this.onProgress(s, now);
       case 'held':
         if (s.phase !== 'syncing') return;
-        s.phase = 'pausing';
-        s.op = event.op;
-        s.pausedAt = now;
         s.stepAt = now;
-        s.deadline = now + this.options.pauseMaxMs;
         // A throttled vCPU sleeps even when paused, and the last collection would wait for it.
         this.throttle(s, 0);
-        this.out.push({ type: 'pause', session: s.id });
-        return;
+        return s.pause(event.op, now, this.out);
       case 'paused':
         if (s.phase !== 'pausing') return;
         s.phase = 'final';
@@ -279,8 +269,7 @@ export class TransferSource {
         if (s.phase !== 'resuming') return;
         s.phase = 'confirming';
         this.spent(s, 'resumeMs', now);
-        s.pauseMs = now - (s.pausedAt ?? now);
-        s.pausedAt = null;
+        s.resumed(now);
         // What has come is put in place, and forced to disks.
         s.deadline = memoryDeadline(this.options, now, this.setting.ramBytes() + s.figures.bytes);
         s.deadline += this.options.confirmWaitMs;
@@ -292,9 +281,7 @@ export class TransferSource {
 
   private onOpened(s: Session, now: Milliseconds, inbox: Uint8Array): void {
     if (s.phase !== 'opening') return;
-    s.phase = 'offering';
     s.deadline = now + this.options.offerWaitMs;
-    s.sendAt = now + this.options.offerRetryMs;
     // The dirty logs know what guests wrote. What made a guest part may have been something else, a failing
     // memory module say, so all of it is looked at.
     const all = s.reason === 'diverged' || (s.reason === 'mended' && s.slice === 0);
@@ -316,16 +303,14 @@ export class TransferSource {
     const stream = peer && this.setting.streamFor?.(peer);
     if (stream !== undefined)
       s.offer = { ...s.offer, stream: all || s.slice === 1 ? { ...stream, epochs: [] } : stream };
-    this.out.push({ type: 'send', to: s.peer, message: s.offer });
+    s.sendOffer(s.offer, now, this.out);
   }
 
   /** The target does not see pages arrive in its memory. A repeated offer tells it that they still do. */
   private onProgress(s: Session, now: Milliseconds): void {
     if (s.phase !== 'copying') return;
     this.advance(s, now);
-    if (s.offer === null || now < s.sendAt + this.options.progressWaitMs / 4) return;
-    s.sendAt = now;
-    this.out.push({ type: 'send', to: s.peer, message: s.offer });
+    s.repeatOffer(now, this.options.progressWaitMs / 4, this.out);
   }
 
   private onCollected(s: Session, now: Milliseconds, pages: number): void {
@@ -426,23 +411,16 @@ export class TransferSource {
   }
 
   private lose(s: Session, now: Milliseconds, why: string): void {
-    assert(why !== '', 'a session is given up for a reason');
-    // `close` lets delivery go on; the guest itself stands still only from `pausing` on.
-    if (s.pausedAt !== null) this.out.push({ type: 'resume', session: s.id });
-    this.out.push({ type: 'close', session: s.id });
-    const reason = why;
-    if (s.offer !== null)
-      this.out.push({ type: 'send', to: s.peer, message: { type: 'abandon', session: s.id, reason } });
+    const record = recordOf(s, s.close(why, now, this.out));
     this.queue.failed(s, now);
     // A slice outlasts a suspicion. After any other failure it would stand in the way of the checkpoints that output waits for.
     const continues = s.slice > 0 && this.able && why === sourceNoMore;
     if (s.slice > 0 && !continues) this.queue.cancel(s.peer, 'mended');
-    this.end(s, { ...recordOf(s, now, why), ...(continues && { continues }) });
+    this.end(s, { ...record, ...(continues && { continues }) });
   }
 
-  private finish(s: Session, now: Milliseconds, why: null): void {
-    this.out.push({ type: 'close', session: s.id });
-    const own = recordOf(s, now, why);
+  private finish(s: Session, now: Milliseconds): void {
+    const own = recordOf(s, s.close(null, now, this.out));
     const record = s.slice === 0 ? own : this.slices.finished(own, s.slice);
     this.queue.succeeded(s, now);
     if (record.continues === true) this.queue.request(s.peer, 'mended');

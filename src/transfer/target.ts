@@ -15,6 +15,7 @@ import type { Branch } from '../wire/disk-history.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import type { SessionId, StreamOffer, TransferMessage } from '../wire/transfer-messages.js';
 import { memoryDeadline } from './defaults.js';
+import { abandon, concerns, whyUnfit } from './session.js';
 import type { TargetEffect, TargetEvent, TransferOptions } from './types.js';
 
 type Phase = 'preparing' | 'opening' | 'filling' | 'interrupted' | 'applying' | 'loading';
@@ -100,13 +101,9 @@ export class TransferTarget {
     if (event.type === 'tick') return this.tick(event);
     if (event.type === 'mail') return this.mail(event.now, event.from, event.message);
     const s = this.session;
-    if (s === null) return;
-    if (event.type === 'peer-down') {
-      if (event.peer === s.peer && !hasAll(s))
-        this.interrupt(s, event.now, 'the connection to the source broke');
-      return;
-    }
-    if (event.session === s.id) this.progress(s, event);
+    if (s === null || !concerns(s, event)) return;
+    if (event.type !== 'peer-down') this.progress(s, event);
+    else if (!hasAll(s)) this.interrupt(s, event.now, 'the connection to the source broke');
   }
 
   private tick(event: Extract<TargetEvent, { type: 'tick' }>): void {
@@ -147,11 +144,8 @@ export class TransferTarget {
     const refuse = (reason: string): void => {
       this.out.push({ type: 'send', to: from, message: { type: 'refuse', session, reason } });
     };
-    const machine = this.setting.machine();
-    if (machine === null) return refuse('no guest runs here');
-    if (machine !== offer.machine)
-      return refuse(`the machines differ: ${offer.machine}, and ${machine} here`);
-    if (this.setting.ramBytes() !== offer.ramBytes) return refuse('the sizes of memory differ');
+    const unfit = whyUnfit(offer, this.setting.machine(), this.setting.ramBytes());
+    if (unfit !== null) return refuse(unfit);
     if (this.session !== null) this.interrupt(this.session, now, 'another session begins');
     const continues = this.session !== null;
     const guest = continues ? 'none' : this.setting.guest(from);
@@ -269,11 +263,7 @@ export class TransferTarget {
     if (!s.initial || s.phase !== 'filling') return this.lose(s, reason);
     s.phase = 'interrupted';
     s.deadline = now + this.options.failingMs;
-    this.out.push(
-      { type: 'close', session: s.id },
-      { type: 'send', to: s.peer, message: { type: 'abandon', session: s.id, reason } },
-      { type: 'trace', text: reason },
-    );
+    this.out.push({ type: 'close', session: s.id }, abandon(s, reason), { type: 'trace', text: reason });
   }
 
   private lose(s: Session, reason: string): void {
@@ -281,7 +271,7 @@ export class TransferTarget {
     this.out.push(
       { type: 'close', session: s.id },
       { type: s.intact ? 'restore' : 'discard', session: s.id },
-      { type: 'send', to: s.peer, message: { type: 'abandon', session: s.id, reason } },
+      abandon(s, reason),
       { type: 'trace', text: reason },
     );
   }

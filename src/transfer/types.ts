@@ -9,8 +9,9 @@ import type { QueueOptions } from '../backups/resync-queue.js';
 import type { Cause, PeerFacts, TransferReason } from '../backups/types.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { RoundFigures, RoundPages } from '../ports/data-plane.js';
-import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
+import type { SessionId } from '../wire/transfer-messages.js';
 import type { Op, View } from '../wire/viewstamp.js';
+import type { Done, Outcome, PeerEvent, Send } from './session.js';
 
 export interface TransferOptions extends QueueOptions {
   readonly self: NodeId;
@@ -61,19 +62,12 @@ export function damageOf(told: {
   return { pages, next, first: places };
 }
 
-/** What became of a session, kept for operators. */
-export interface TransferRecord extends RoundFigures {
-  readonly session: SessionId;
-  readonly peer: NodeId;
+export interface TransferRecord extends Outcome, RoundFigures {
   readonly reason: TransferReason;
-  readonly ok: boolean;
   /** It was one slice of a repair, and more follow. */
   readonly continues?: boolean;
-  /** Why it was given up; empty if it was not. */
-  readonly why: string;
   /** Both sides knew a common point. */
   readonly based: boolean;
-  readonly op: Op;
   readonly rounds: number;
   /** Of the last round, with both guests stopped. */
   readonly finalPages: number;
@@ -82,10 +76,6 @@ export interface TransferRecord extends RoundFigures {
   readonly damage: DiskDamage;
   /** With `synchronised` output: the number of the last that the state covers. */
   readonly covered: number;
-  readonly startedAt: Milliseconds;
-  readonly durationMs: Milliseconds;
-  /** How long the source's guest stood still. */
-  readonly pauseMs: Milliseconds;
   readonly pauseParts: PauseParts;
 }
 
@@ -128,62 +118,29 @@ export type SourceEvent =
       /** Of `checked`: `next` of the damage that the session before has told; 0 if it is not said. Of `mended`: the number of slices. */
       readonly from?: number;
     }
-  | {
-      readonly type: 'mail';
-      readonly now: Milliseconds;
-      readonly from: NodeId;
-      readonly message: TransferMessage;
-    }
-  /** The connection to the peer broke: what was posted on it is lost. */
-  | { readonly type: 'peer-down'; readonly now: Milliseconds; readonly peer: NodeId }
-  | {
-      readonly type: 'opened';
-      readonly now: Milliseconds;
-      readonly session: SessionId;
-      readonly inbox: Uint8Array;
-    }
-  | {
-      readonly type: 'collected';
-      readonly now: Milliseconds;
-      readonly session: SessionId;
-      readonly pages: number;
-    }
-  | {
-      readonly type: 'round-done';
-      readonly now: Milliseconds;
-      readonly session: SessionId;
-      readonly figures: RoundFigures;
-      /** Dirty pages that other sessions have collected meanwhile. */
-      readonly pending?: number;
-    }
-  | {
-      readonly type: 'differing';
-      readonly now: Milliseconds;
-      readonly session: SessionId;
-      readonly damage: DiskDamage;
-    }
-  | (DiskProgress & { readonly type: 'progress'; readonly now: Milliseconds; readonly session: SessionId })
+  | PeerEvent
+  | Done<'opened', { readonly inbox: Uint8Array }>
+  | Done<'collected', { readonly pages: number }>
+  | Done<
+      'round-done',
+      {
+        readonly figures: RoundFigures;
+        /** Dirty pages that other sessions have collected meanwhile. */
+        readonly pending?: number;
+      }
+    >
+  | Done<'differing', { readonly damage: DiskDamage }>
+  | Done<'progress', DiskProgress>
   /** Delivery stands behind the vm-sync entry. */
-  | { readonly type: 'held'; readonly now: Milliseconds; readonly session: SessionId; readonly op: Op }
-  | { readonly type: 'paused'; readonly now: Milliseconds; readonly session: SessionId }
-  | { readonly type: 'saved'; readonly now: Milliseconds; readonly session: SessionId }
-  | {
-      readonly type: 'sent';
-      readonly now: Milliseconds;
-      readonly session: SessionId;
-      readonly bytes: number;
-      readonly covered: number;
-    }
-  | { readonly type: 'resumed'; readonly now: Milliseconds; readonly session: SessionId }
-  | {
-      readonly type: 'failed';
-      readonly now: Milliseconds;
-      readonly session: SessionId;
-      readonly why: string;
-    };
+  | Done<'held', { readonly op: Op }>
+  | Done<'paused'>
+  | Done<'saved'>
+  | Done<'sent', { readonly bytes: number; readonly covered: number }>
+  | Done<'resumed'>
+  | Done<'failed', { readonly why: string }>;
 
 export type SourceEffect =
-  | { readonly type: 'send'; readonly to: NodeId; readonly message: TransferMessage }
+  | Send
   /** Native: memory for the target's answers. Answered by `opened`. */
   | {
       readonly type: 'open';
@@ -248,49 +205,38 @@ export type TargetEvent =
       /** That primary has no running guest, so it will not continue an initial sync. */
       readonly sourceless?: boolean;
     }
-  | {
-      readonly type: 'mail';
-      readonly now: Milliseconds;
-      readonly from: NodeId;
-      readonly message: TransferMessage;
-    }
-  | { readonly type: 'peer-down'; readonly now: Milliseconds; readonly peer: NodeId }
+  | PeerEvent
   /** The guest stands still, or a fresh one waits to be filled. */
-  | {
-      readonly type: 'prepared';
-      readonly now: Milliseconds;
-      readonly session: SessionId;
-      readonly based: boolean;
-      /** As in `accept`. */
-      readonly generation?: number;
-      readonly epoch?: number;
-    }
-  | {
-      readonly type: 'opened';
-      readonly now: Milliseconds;
-      readonly session: SessionId;
-      readonly inbox: Uint8Array;
-      readonly ram: Uint8Array;
-      /** What comes is kept beside the guest until all of it is there. */
-      readonly beside: boolean;
-    }
+  | Done<
+      'prepared',
+      {
+        readonly based: boolean;
+        /** As in `accept`. */
+        readonly generation?: number;
+        readonly epoch?: number;
+      }
+    >
+  | Done<
+      'opened',
+      {
+        readonly inbox: Uint8Array;
+        readonly ram: Uint8Array;
+        /** What comes is kept beside the guest until all of it is there. */
+        readonly beside: boolean;
+      }
+    >
   /** The guest that was kept has missed too much to go on. */
-  | { readonly type: 'outrun'; readonly now: Milliseconds; readonly session: SessionId }
+  | Done<'outrun'>
   /** Bytes of the session came in. */
-  | { readonly type: 'progress'; readonly now: Milliseconds; readonly session: SessionId }
+  | Done<'progress'>
   /** The whole state is here, and its vm-sync is committed. */
-  | { readonly type: 'arrived'; readonly now: Milliseconds; readonly session: SessionId; readonly op: Op }
-  | { readonly type: 'applied'; readonly now: Milliseconds; readonly session: SessionId }
-  | { readonly type: 'loaded'; readonly now: Milliseconds; readonly session: SessionId }
-  | {
-      readonly type: 'failed';
-      readonly now: Milliseconds;
-      readonly session: SessionId;
-      readonly why: string;
-    };
+  | Done<'arrived', { readonly op: Op }>
+  | Done<'applied'>
+  | Done<'loaded'>
+  | Done<'failed', { readonly why: string }>;
 
 export type TargetEffect =
-  | { readonly type: 'send'; readonly to: NodeId; readonly message: TransferMessage }
+  | Send
   /** Guest: stand still, or start one to be filled. Answered by `prepared`. */
   | {
       readonly type: 'prepare';

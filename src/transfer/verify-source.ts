@@ -10,33 +10,21 @@
  */
 import { assert } from '../lib/assert.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
-import type { Op, View } from '../wire/viewstamp.js';
+import type { View } from '../wire/viewstamp.js';
 import { firstVerification, sessionId, sessionsPerView } from '../wire/transfer-messages.js';
 import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
 import { memoryDeadline } from './defaults.js';
-import { sourceNoMore } from './source.js';
+import { concerns, sourceNoMore, SourceSession } from './session.js';
 import type { PeerFacts } from '../backups/types.js';
+import type { Done } from './session.js';
 import type { TransferOptions } from './types.js';
 import type { VerifyFindings, VerifySourceEffect, VerifySourceEvent } from './verify-types.js';
 
-type Phase = 'opening' | 'offering' | 'syncing' | 'pausing' | 'taking' | 'resuming' | 'comparing';
+type Phase = 'syncing' | 'taking' | 'resuming' | 'comparing';
 
-interface Session {
-  readonly id: SessionId;
-  readonly peer: NodeId;
-  readonly key: Uint8Array;
-  readonly view: View;
-  readonly startedAt: Milliseconds;
-  phase: Phase;
-  deadline: Milliseconds;
-  offer: Extract<TransferMessage, { type: 'verify' }> | null;
-  sendAt: Milliseconds;
-  looked: boolean;
-  accepted: boolean;
-  op: Op;
-  /** null: the guest runs. */
-  pausedAt: Milliseconds | null;
-  pauseMs: Milliseconds;
+class Session extends SourceSession<Phase, Extract<TransferMessage, { type: 'verify' }>> {
+  view: View = 0;
+  looked = false;
 }
 
 export interface VerifySourceSetting {
@@ -77,16 +65,12 @@ export class VerifySource {
     if (event.type === 'tick') return this.tick(event);
     if (event.type === 'request') return this.request(event.now, event.peer, event.transferring);
     const s = this.session;
-    if (s === null) return;
-    if (event.type === 'peer-down') {
-      if (event.peer === s.peer) this.end(s, event.now, 'its connection broke', null);
-      return;
-    }
-    if (event.type === 'mail') {
-      if (event.from === s.peer && event.message.session === s.id) this.mail(s, event.now, event.message);
-      return;
-    }
-    if (event.session === s.id) this.progress(s, event);
+    if (s === null || !concerns(s, event)) return;
+    if ('session' in event) return this.progress(s, event);
+    const why = s.endedBy(event);
+    if (why !== null) return this.end(s, event.now, why, null);
+    s.accepted ||= event.type === 'mail' && event.message.type === 'accept';
+    this.propose(s, event.now);
   }
 
   private request(now: Milliseconds, peer: NodeId, transferring: boolean): void {
@@ -95,22 +79,10 @@ export class VerifySource {
       this.out.push({ type: 'refuse', peer, why });
       return;
     }
-    this.session = {
-      id: sessionId(this.view, ++this.count),
-      peer,
-      key: this.setting.key(),
-      view: this.view,
-      startedAt: now,
-      phase: 'opening',
-      deadline: memoryDeadline(this.options, now, this.setting.ramBytes()),
-      offer: null,
-      sendAt: now,
-      looked: false,
-      accepted: false,
-      op: 0,
-      pausedAt: null,
-      pauseMs: 0,
-    };
+    const id = sessionId(this.view, ++this.count);
+    this.session = new Session({ id, peer }, this.setting.key(), now, this.options);
+    this.session.view = this.view;
+    this.session.deadline = memoryDeadline(this.options, now, this.setting.ramBytes());
     const { id: session, key } = this.session;
     this.out.push({ type: 'open', role: 'source', session, peer, key, grant: new Uint8Array() });
   }
@@ -134,21 +106,9 @@ export class VerifySource {
     if (s === null) return;
     const peer = peers.find(({ node }) => node === s.peer);
     if (!able || view !== s.view) return this.end(s, now, sourceNoMore, null);
-    if (peer === undefined || !peer.reachable) return this.end(s, now, 'the target is unreachable', null);
-    if (!peer.whole) return this.end(s, now, "the target's guest is no longer consistent", null);
-    if (now >= s.deadline) return this.end(s, now, `nothing happened while ${s.phase}`, null);
-    if (s.phase === 'offering' && s.offer !== null && now >= s.sendAt) {
-      s.sendAt = now + this.options.offerRetryMs;
-      this.out.push({ type: 'send', to: s.peer, message: s.offer });
-    }
-  }
-
-  private mail(s: Session, now: Milliseconds, message: TransferMessage): void {
-    if (message.type === 'refuse' || message.type === 'abandon')
-      return this.end(s, now, `the target aborted it: ${message.reason}`, null);
-    if (message.type !== 'accept') return;
-    s.accepted = true;
-    this.propose(s, now);
+    const why = s.whyStuck(now, peer) ?? (peer?.whole ? null : "the target's guest is no longer consistent");
+    if (why !== null) return this.end(s, now, why, null);
+    s.retryOffer(now, this.out);
   }
 
   /** Both have looked. */
@@ -159,10 +119,7 @@ export class VerifySource {
     this.out.push({ type: 'propose', session: s.id });
   }
 
-  private progress(
-    s: Session,
-    event: Exclude<VerifySourceEvent, { type: 'tick' | 'request' | 'mail' | 'peer-down' }>,
-  ): void {
+  private progress(s: Session, event: Extract<VerifySourceEvent, Done<string>>): void {
     const { now } = event;
     const session = s.id;
     switch (event.type) {
@@ -170,12 +127,7 @@ export class VerifySource {
         if (s.phase === 'opening') this.offer(s, now, event.inbox);
         return;
       case 'held':
-        if (s.phase !== 'syncing') return;
-        s.phase = 'pausing';
-        s.op = event.op;
-        s.pausedAt = now;
-        s.deadline = now + this.options.pauseMaxMs;
-        this.out.push({ type: 'pause', session });
+        if (s.phase === 'syncing') s.pause(event.op, now, this.out);
         return;
       case 'paused':
         if (s.phase === 'pausing') this.out.push({ type: 'collect', session });
@@ -201,8 +153,7 @@ export class VerifySource {
       case 'resumed':
         if (s.phase !== 'resuming') return;
         s.phase = 'comparing';
-        s.pauseMs = now - (s.pausedAt ?? now);
-        s.pausedAt = null;
+        s.resumed(now);
         s.deadline = now + this.options.progressWaitMs;
         return;
       case 'verified':
@@ -214,41 +165,20 @@ export class VerifySource {
   }
 
   private offer(s: Session, now: Milliseconds, inbox: Uint8Array): void {
-    s.phase = 'offering';
-    s.sendAt = now + this.options.offerRetryMs;
     const [machine, ramBytes] = [this.setting.machine(), this.setting.ramBytes()];
     s.deadline = memoryDeadline(this.options, now, ramBytes);
-    s.offer = { type: 'verify', session: s.id, view: s.view, machine, ramBytes, key: s.key, inbox };
-    this.out.push({ type: 'send', to: s.peer, message: s.offer });
+    s.sendOffer(
+      { type: 'verify', session: s.id, view: s.view, machine, ramBytes, key: s.key, inbox },
+      now,
+      this.out,
+    );
     this.out.push({ type: 'collect', session: s.id });
   }
 
   private end(s: Session, now: Milliseconds, why: string | null, findings: VerifyFindings | null): void {
     assert((why === null) === (findings !== null), 'a session has findings, or a reason for having none');
     this.session = null;
-    if (s.pausedAt !== null) this.out.push({ type: 'resume', session: s.id });
-    this.out.push({ type: 'close', session: s.id });
-    if (why !== null && s.offer !== null)
-      this.out.push({
-        type: 'send',
-        to: s.peer,
-        message: { type: 'abandon', session: s.id, reason: why },
-      });
-    this.out.push({
-      type: 'record',
-      record: {
-        session: s.id,
-        peer: s.peer,
-        reason: 'verify',
-        ok: why === null,
-        why: why ?? '',
-        view: s.view,
-        op: s.op,
-        findings,
-        startedAt: s.startedAt,
-        durationMs: now - s.startedAt,
-        pauseMs: s.pausedAt === null ? s.pauseMs : now - s.pausedAt,
-      },
-    });
+    const outcome = s.close(why, now, this.out);
+    this.out.push({ type: 'record', record: { ...outcome, reason: 'verify', view: s.view, findings } });
   }
 }

@@ -7,6 +7,7 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { View } from '../wire/viewstamp.js';
 import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
 import { memoryDeadline } from './defaults.js';
+import { abandon, concerns, whyUnfit } from './session.js';
 import type { TargetSetting } from './target.js';
 import type { TransferOptions } from './types.js';
 import type { VerifyStatus } from './verify-source.js';
@@ -55,12 +56,9 @@ export class VerifyTarget {
     if (event.type === 'tick') return this.tick(event);
     if (event.type === 'mail') return this.mail(event.now, event.from, event.message);
     const s = this.session;
-    if (s === null) return;
-    if (event.type === 'peer-down') {
-      if (event.peer === s.peer) this.lose(s, 'the connection to the source broke');
-      return;
-    }
-    if (event.session === s.id) this.progress(s, event);
+    if (s === null || !concerns(s, event)) return;
+    if (event.type === 'peer-down') this.lose(s, 'the connection to the source broke');
+    else this.progress(s, event);
   }
 
   private tick({ now, view, primary, whole }: Extract<VerifyTargetEvent, { type: 'tick' }>): void {
@@ -107,8 +105,7 @@ export class VerifyTarget {
 
   private whyNot(offer: Offer): string | null {
     if (!this.whole) return 'the guest here is not consistent';
-    if (this.setting.machine() !== offer.machine) return 'the machines differ';
-    return this.setting.ramBytes() === offer.ramBytes ? null : 'the sizes of memory differ';
+    return whyUnfit(offer, this.setting.machine(), this.setting.ramBytes());
   }
 
   private progress(
@@ -180,10 +177,9 @@ export class VerifyTarget {
   private lose(s: Session, reason: string): void {
     this.session = null;
     if (s.still) this.out.push({ type: 'resume', session: s.id });
-    this.out.push(
-      { type: 'close', session: s.id },
-      { type: 'send', to: s.peer, message: { type: 'abandon', session: s.id, reason } },
-      { type: 'trace', text: `VERIFY_ABANDONED: ${reason}` },
-    );
+    this.out.push({ type: 'close', session: s.id }, abandon(s, reason), {
+      type: 'trace',
+      text: `VERIFY_ABANDONED: ${reason}`,
+    });
   }
 }

@@ -4,11 +4,12 @@
  * happens both guests just go on.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
-import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
+import type { SessionId } from '../wire/transfer-messages.js';
 import type { VerifyReport } from '../wire/verify-report.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import type { DeviceComparison } from './device-state.js';
 import type { PeerFacts } from '../backups/types.js';
+import type { Done, Outcome, PeerEvent, Send } from './session.js';
 
 /** What comparing has shown. */
 export interface VerifyFindings extends Omit<VerifyReport, 'devices' | 'targetStoodNs'> {
@@ -17,50 +18,25 @@ export interface VerifyFindings extends Omit<VerifyReport, 'devices' | 'targetSt
   readonly targetPauseMs: Milliseconds;
 }
 
-/** What became of a session, kept for operators. */
-export interface VerifyRecord {
-  readonly session: SessionId;
-  readonly peer: NodeId;
+export interface VerifyRecord extends Outcome {
   readonly reason: 'verify';
-  readonly ok: boolean;
-  /** Why it was given up; empty if it was not. */
-  readonly why: string;
-  /** The viewstamp of the vm-sync behind which both guests stood; op 0: it did not come so far. */
+  /** Of the vm-sync. */
   readonly view: View;
-  readonly op: Op;
   /** null: it was given up. */
   readonly findings: VerifyFindings | null;
-  readonly startedAt: Milliseconds;
-  readonly durationMs: Milliseconds;
-  /** How long the source's guest stood still. */
-  readonly pauseMs: Milliseconds;
-}
-
-interface InSession {
-  readonly now: Milliseconds;
-  readonly session: SessionId;
 }
 
 /** Both sides do these, each for itself. */
 type Common =
   /** Delivery stands behind the vm-sync entry. */
-  | (InSession & { readonly type: 'held'; readonly op: Op })
-  | (InSession & { readonly type: 'paused' })
-  | (InSession & { readonly type: 'saved' })
-  | (InSession & { readonly type: 'collected' })
+  | Done<'held', { readonly op: Op }>
+  | Done<'paused'>
+  | Done<'saved'>
+  | Done<'collected'>
   /** The memory, or everything, of the guest has been looked at. */
-  | (InSession & { readonly type: 'taken' })
-  | (InSession & { readonly type: 'resumed' })
-  | (InSession & { readonly type: 'failed'; readonly why: string });
-
-type FromPeer =
-  | {
-      readonly type: 'mail';
-      readonly now: Milliseconds;
-      readonly from: NodeId;
-      readonly message: TransferMessage;
-    }
-  | { readonly type: 'peer-down'; readonly now: Milliseconds; readonly peer: NodeId };
+  | Done<'taken'>
+  | Done<'resumed'>
+  | Done<'failed', { readonly why: string }>;
 
 export type VerifySourceEvent =
   /** `able`: this replica leads `view`, and its guest runs. */
@@ -78,9 +54,9 @@ export type VerifySourceEvent =
       readonly peer: NodeId;
       readonly transferring: boolean;
     }
-  | FromPeer
-  | (InSession & { readonly type: 'opened'; readonly inbox: Uint8Array })
-  | (InSession & { readonly type: 'verified'; readonly findings: VerifyFindings })
+  | PeerEvent
+  | Done<'opened', { readonly inbox: Uint8Array }>
+  | Done<'verified', { readonly findings: VerifyFindings }>
   | Common;
 
 export type VerifyTargetEvent =
@@ -92,15 +68,15 @@ export type VerifyTargetEvent =
       /** The guest here is whole, and runs. */
       readonly whole: boolean;
     }
-  | FromPeer
-  | (InSession & { readonly type: 'opened' })
+  | PeerEvent
+  | Done<'opened'>
   /** The source has what was found. */
-  | (InSession & { readonly type: 'sent' })
+  | Done<'sent'>
   | Common;
 
 /** What both sides do; each is answered by the event that says it is done. */
 export type VerifyEffect =
-  | { readonly type: 'send'; readonly to: NodeId; readonly message: TransferMessage }
+  | Send
   /**
    * Native. Source: an inbox for the target; `grant` is empty. Target: what opens that inbox; nothing of its own is
    * opened to anybody. Answered by `opened`.

@@ -3,7 +3,7 @@ import t from 'tap';
 
 import { GuestQueue } from '../../src/engine/guest-queue.js';
 import { StateTransfer } from '../../src/engine/state-transfer.js';
-import type { StateTransferPorts } from '../../src/engine/types.js';
+import type { StateTransferPorts } from '../../src/engine/session-context.js';
 import type { DataPlane, RoundFigures } from '../../src/ports/data-plane.js';
 import type { GuestRunner } from '../../src/ports/guest.js';
 import { bounds } from '../../src/lib/bounds.js';
