@@ -18,7 +18,7 @@ import { callDaemon, someoneListens } from './client.js';
 import { nodePaths, openLastGood, shmDirectory } from './cluster.js';
 import type { ClusterConfig, NodeConfig } from './config.js';
 import { isRecord } from './schema.js';
-import { timeoutOf } from './timeouts.js';
+import { boundsOf, timeoutOf } from './timeouts.js';
 
 /** What stopping needs to know; a secret is not part of it. */
 export interface ClusterPlace {
@@ -189,10 +189,11 @@ export async function runHostScript(
   ...nodes: readonly string[]
 ): Promise<void> {
   const script = join(root, 'cluster/hosts/net');
+  const place = openLastGood(directory);
   const child = spawn(script, [verb, directory, ...nodes], {
     stdio: ['ignore', 'pipe', 'pipe'],
-    env: { ...process.env, FALCON_NET_CONFIG: JSON.stringify(openLastGood(directory).config) },
-    timeout: bounds.hostScriptMs,
+    env: { ...process.env, FALCON_NET_CONFIG: JSON.stringify(place.config) },
+    timeout: boundsOf(place).hostScriptMs,
   });
   const said = keepTail(child.stdout, child.stderr);
   const code = verb === 'down' || verb === 'remove' ? 'STOP_FAILED' : 'START_FAILED';

@@ -1,6 +1,7 @@
 /** What a replica tells about itself: the answer to `status` on the admin socket. */
 import type { DesiredState, HaltCause, Verdict } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
+import type { Bounds } from '../lib/bounds.js';
 import type { Vcpu } from '../lib/cpu.js';
 import type { DiskContent } from '../lib/disks.js';
 import type { Formats } from '../lib/formats.js';
@@ -443,8 +444,8 @@ export function isServing({
 }
 
 /** Its connections may take longer to end. */
-export function isHeard({ connected, silentMs }: Partial<PeerStatus>): boolean {
-  return connected === true && (silentMs ?? 0) < bounds.replicaSilentMs;
+export function isHeard({ connected, silentMs }: Partial<PeerStatus>, own: Bounds = bounds): boolean {
+  return connected === true && (silentMs ?? 0) < own.replicaSilentMs;
 }
 
 /** A row of `falcon status`: a replica's answer, or why there is none. */

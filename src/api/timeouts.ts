@@ -5,7 +5,7 @@
 import { z } from 'zod';
 
 import { defaultBounds, overrideBounds } from '../lib/bounds.js';
-import type { Duration, Durations } from '../lib/bounds.js';
+import type { Bounds, Duration, Durations } from '../lib/bounds.js';
 import { milliseconds } from './fields.js';
 import { invalid } from './schema.js';
 
@@ -181,8 +181,16 @@ export function checkTimeouts(
     invalid('timeouts.checkpointPauseMs', 'must not exceed timeouts.syncStallMs', pauseMs);
 }
 
-/** Puts a cluster's timeouts in force for the whole process. One that serves several clusters uses `timeoutOf`. */
-export function useTimeouts({ timeouts = {} }: WithTimeouts): void {
+/** For a daemon, whose process has one cluster. Any other program may open several, and uses `boundsOf`. */
+export function useTimeouts(config: WithTimeouts): void {
+  overrideBounds(overridesOf(config));
+}
+
+export function boundsOf({ config }: { readonly config: WithTimeouts }): Bounds {
+  return config.timeouts === undefined ? defaultBounds : { ...defaultBounds, ...overridesOf(config) };
+}
+
+function overridesOf({ timeouts = {} }: WithTimeouts): Partial<Durations> {
   const overrides: Partial<Durations> = {};
   for (const name of timeoutNames) {
     const value = timeouts[name];
@@ -194,5 +202,5 @@ export function useTimeouts({ timeouts = {} }: WithTimeouts): void {
       overrides[longer] = Math.max(scaled, overrides[longer] ?? defaultBounds[longer]);
     }
   }
-  overrideBounds(overrides);
+  return overrides;
 }

@@ -11,12 +11,13 @@ import { refuseStranger, refuseUnheard } from '../operations/versions.js';
 
 const [directory = '', node = '', version = '', formats = ''] = process.argv.slice(2);
 try {
-  const replicas = answered(await fetchAll(openCluster(directory)));
+  const place = openCluster(directory);
+  const replicas = answered(await fetchAll(place));
   const own = replicas.find((replica) => replica.node === node);
   const build = { version, formats: JSON.parse(formats) as Formats };
   if (own !== undefined) {
     refuseStranger(own, build, replicas, new Map([[node, build]]));
-    refuseUnheard(own, build, replicas);
+    refuseUnheard(place, own, build, replicas);
   }
 } catch (error) {
   const { code } = asFalconError(error);

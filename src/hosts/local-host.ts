@@ -30,7 +30,7 @@ import type { ConsoleConnection, ConsoleRequest } from '../api/console.js';
 import type { EventRecord } from '../api/events.js';
 import { needsOf, storedOrder } from '../api/shape-needs.js';
 import { tapsOf } from '../api/taps.js';
-import { timeoutOf } from '../api/timeouts.js';
+import { boundsOf, timeoutOf } from '../api/timeouts.js';
 import type { Shape, ShapeOrder } from '../api/vm-shape.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
@@ -71,14 +71,15 @@ export class LocalHost implements Host {
     params?: AdminInput<Method>,
     options: CallOptions = {},
   ): Promise<AdminResult<Method>> {
-    return callDaemon(this.adminSocket, method, params, options).catch((error: unknown) => {
+    const timeoutMs = options.timeoutMs ?? boundsOf(this.place).adminRequestMs;
+    return callDaemon(this.adminSocket, method, params, { ...options, timeoutMs }).catch((error: unknown) => {
       throw errorAt(this.node.name, error);
     });
   }
 
   console(request: ConsoleRequest): Promise<ConsoleConnection> {
     const socket = connect(nodePaths(this.place.directory, this.node.name).consoleSocket);
-    return requestConsole(socket, request, bounds.adminSlowMs);
+    return requestConsole(socket, request, boundsOf(this.place).adminSlowMs);
   }
 
   fate(): Promise<DaemonFate> {
@@ -135,7 +136,7 @@ export class LocalHost implements Host {
       return ended || (await answers());
     };
     const timeoutMs = timeoutOf(this.place.config, 'daemonStartMs');
-    const inTime = await waitUntil(settled, { timeoutMs, everyMs: bounds.pollMs });
+    const inTime = await waitUntil(settled, { timeoutMs, everyMs: boundsOf(this.place).pollMs });
     if (inTime && !ended) return;
     const why = unit.lastWords ?? (ended ? 'it has ended' : 'it does not answer');
     throw new FalconError('START_FAILED', `${this.node.name}: ${why}`);

@@ -6,6 +6,7 @@ import { givesSigns } from '../adapters/alive.js';
 import { fetchStatus } from '../api/client.js';
 import { nodePaths } from '../api/cluster.js';
 import { isHeard } from '../api/status.js';
+import { boundsOf } from '../api/timeouts.js';
 import type { Activity } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
 import { errnoOf } from '../lib/errors.js';
@@ -36,7 +37,9 @@ async function replicasOn(address: string): Promise<boolean[]> {
         const there = config.nodes.find((one) => one.address === address && one !== node);
         if (there === undefined) return [];
         const { peers } = await fetchStatus(nodePaths(directory, node.name).adminSocket);
-        return peers.filter((peer) => peer.name === there.name).map(isHeard);
+        return peers
+          .filter((peer) => peer.name === there.name)
+          .map((peer) => isHeard(peer, boundsOf({ config })));
       } catch {
         // A replica that does not run hears nobody, and is no witness.
         return [];

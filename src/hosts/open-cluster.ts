@@ -7,7 +7,7 @@ import { keepLastGood, nodeNamed, openLastGood, openPlace } from '../api/cluster
 import type { NodeConfig } from '../api/config.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
 import type { ReplicaStatus } from '../api/status.js';
-import { useTimeouts } from '../api/timeouts.js';
+import { boundsOf } from '../api/timeouts.js';
 import { FalconError } from '../lib/errors.js';
 import { escapeControls } from '../lib/one-line.js';
 import type { Host } from './host.js';
@@ -35,9 +35,7 @@ export function openDespiteTypo(directory: string): OpenCluster {
   return withHosts(place);
 }
 
-/** From here on the command runs with this cluster's timeouts. */
 export function withHosts(place: ClusterPlace): OpenCluster {
-  useTimeouts(place.config);
   const hosts = new Map<string, Host>();
   return {
     ...place,
@@ -49,7 +47,7 @@ export function withHosts(place: ClusterPlace): OpenCluster {
       const own = ssh === null ? place : ownPart(place, node);
       const host =
         own === null
-          ? new RemoteHost(new SshSession(ssh ?? ''), place.config.cluster, name)
+          ? new RemoteHost(new SshSession(ssh ?? ''), place.config.cluster, name, boundsOf(place))
           : new LocalHost(own, node, say);
       hosts.set(name, host);
       return host;

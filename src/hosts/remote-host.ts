@@ -9,6 +9,7 @@ import type { ConsoleConnection, ConsoleRequest } from '../api/console.js';
 import type { EventRecord } from '../api/events.js';
 import type { Shape, ShapeOrder } from '../api/vm-shape.js';
 import { bounds } from '../lib/bounds.js';
+import type { Bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import { asFalconError, errorAt, FalconError } from '../lib/errors.js';
 import { consoleThere } from './console-link.js';
@@ -20,10 +21,12 @@ import type { SshSession } from './ssh.js';
 
 export class RemoteHost implements Host {
   private readonly session: SshSession;
+  private readonly bounds: Bounds;
   private readonly replica: { readonly cluster: string; readonly node: string };
 
-  constructor(session: SshSession, cluster: string, node: string) {
+  constructor(session: SshSession, cluster: string, node: string, own: Bounds = bounds) {
     this.session = session;
+    this.bounds = own;
     this.replica = { cluster, node };
   }
 
@@ -32,14 +35,14 @@ export class RemoteHost implements Host {
     params?: AdminInput<Method>,
     options: CallOptions = {},
   ): Promise<AdminResult<Method>> {
-    const timeoutMs = options.timeoutMs ?? bounds.adminRequestMs;
+    const timeoutMs = options.timeoutMs ?? this.bounds.adminRequestMs;
     const forwarded = { ...this.replica, method, params: params ?? {}, timeoutMs };
     return (await this.request('ask', forwarded, timeoutMs, options.signal)) as AdminResult<Method>;
   }
 
   console(request: ConsoleRequest): Promise<ConsoleConnection> {
     const stream = consoleThere(this.session.destination, this.replica.cluster);
-    return requestConsole(stream, request, bounds.sshConnectMs + bounds.adminSlowMs);
+    return requestConsole(stream, request, bounds.sshConnectMs + this.bounds.adminSlowMs);
   }
 
   fate(): Promise<DaemonFate> {
@@ -51,20 +54,20 @@ export class RemoteHost implements Host {
   }
 
   start(): Promise<boolean> {
-    return this.request('start', this.replica, bounds.hostStartMs);
+    return this.request('start', this.replica, this.bounds.hostStartMs);
   }
 
   async restart(): Promise<void> {
-    await this.request('restart', this.replica, bounds.hostStartMs);
+    await this.request('restart', this.replica, this.bounds.hostStartMs);
   }
 
   stop(): Promise<boolean> {
-    return this.request('stop', this.replica, bounds.hostStopMs);
+    return this.request('stop', this.replica, this.bounds.hostStopMs);
   }
 
   async clearBackup(): Promise<boolean> {
     try {
-      return await this.request('clear-backup', this.replica, bounds.hostStopMs);
+      return await this.request('clear-backup', this.replica, this.bounds.hostStopMs);
     } catch (error) {
       // An older release has no snapshots to leave behind.
       if (asFalconError(error).code === 'METHOD_UNKNOWN') return true;
@@ -112,7 +115,7 @@ export class RemoteHost implements Host {
   private request<Method extends HostMethod>(
     method: Method,
     params: HostInput<Method>,
-    timeoutMs: number = bounds.adminSlowMs,
+    timeoutMs: number = this.bounds.adminSlowMs,
     signal?: AbortSignal,
   ): Promise<HostResult<Method>> {
     return this.session.request(method, params, timeoutMs, signal).catch((error: unknown) => {

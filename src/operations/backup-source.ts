@@ -1,9 +1,9 @@
 /** Which replica a backup reads, and how its disks come to hold every write that the guest has flushed. */
 import { hasReadyGuest, isLegacy, isRunning, memberIn, verdictOf } from '../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
+import { boundsOf } from '../api/timeouts.js';
 import { statusOf } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import { waitUntil } from '../lib/time.js';
 import { answered, primaryOf } from './replicas.js';
@@ -65,7 +65,7 @@ export async function whileCurrent<T>(
   if (primary === null) return whileReserved(place, source, read);
   const { node } = source;
   const sync = (): Promise<unknown> =>
-    place.host(primary.node).ask('sync', { node }, { timeoutMs: bounds.adminSyncMs });
+    place.host(primary.node).ask('sync', { node }, { timeoutMs: boundsOf(place).adminSyncMs });
   if (isLegacy(primary) || isLegacy(source)) {
     // The first answer may be for a checkpoint that was under way, and a reserved member takes none.
     await sync();
@@ -75,7 +75,12 @@ export async function whileCurrent<T>(
   return whileReserved(place, source, async () => {
     const relieved = async (): Promise<boolean> =>
       memberIn(verdictOf(await statusOf(place, primary.node)), node).neededFor !== 'protection';
-    if (!(await waitUntil(relieved, { timeoutMs: bounds.adminSyncMs, everyMs: bounds.pollMs })))
+    if (
+      !(await waitUntil(relieved, {
+        timeoutMs: boundsOf(place).adminSyncMs,
+        everyMs: boundsOf(place).pollMs,
+      }))
+    )
       throw new SourceLostError(`${node} is needed to protect the VM; try without --node`);
     await sync();
     return read();
@@ -85,7 +90,7 @@ export async function whileCurrent<T>(
 /** Its status once no checkpoint is on its way to it. Errors: SourceLostError. */
 export async function settledStatus(place: OpenCluster, node: string): Promise<ReplicaStatus> {
   const settled = async (): Promise<boolean> => !receives(await statusOf(place, node));
-  await waitUntil(settled, { timeoutMs: bounds.adminSlowMs, everyMs: bounds.pollMs });
+  await waitUntil(settled, { timeoutMs: boundsOf(place).adminSlowMs, everyMs: boundsOf(place).pollMs });
   const status = await statusOf(place, node);
   requireUntouched(status, status);
   return status;

@@ -4,6 +4,7 @@ import { setTimeout as setTimeoutPromise } from 'node:timers/promises';
 
 import { nodeNamed } from '../api/cluster.js';
 import type { ConsoleConnection } from '../api/console.js';
+import { boundsOf } from '../api/timeouts.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { ByteReader } from '../lib/byte-reader.js';
@@ -104,7 +105,7 @@ async function attach(place: OpenCluster, kind: ConsoleKind, seenBootOp?: number
 /** Outlasts a failover or a reboot. */
 async function attachSoon(place: OpenCluster, kind: ConsoleKind): Promise<Attachment> {
   requireVm(place);
-  for (const end = monotonicMs() + bounds.consoleAttachMs; ; await sleep(bounds.pollMs)) {
+  for (const end = monotonicMs() + bounds.consoleAttachMs; ; await sleep(boundsOf(place).pollMs)) {
     try {
       return await attach(place, kind);
     } catch (error) {
@@ -123,7 +124,7 @@ async function reattach(
 ): Promise<Attachment | null> {
   const hasLeft = (): boolean => left.aborted;
   for (
-    let waitMs: number = bounds.pollMs;
+    let waitMs: number = boundsOf(place).pollMs;
     !hasLeft();
     waitMs = Math.min(1.25 * waitMs, bounds.statusWatchMs)
   ) {
@@ -147,7 +148,7 @@ export async function takeScreenshot(place: OpenCluster, node: string | null = n
   requireVm(place);
   const name = node === null ? (await findPrimary(place)).node : nodeNamed(place.config, node).name;
   const { stream, bytes = 0 } = await place.host(name).console({ method: 'screenshot', params: {} });
-  const timer = setTimeout(() => stream.destroy(), bounds.adminTransferMs);
+  const timer = setTimeout(() => stream.destroy(), boundsOf(place).adminTransferMs);
   try {
     return await new ByteReader(stream).read(bytes);
   } finally {

@@ -2,6 +2,7 @@
 import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
 import { verdictOf } from '../api/protection.js';
 import type { DiskCheckResult } from '../api/status.js';
+import { boundsOf } from '../api/timeouts.js';
 import { statusOf } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
@@ -123,7 +124,7 @@ async function newPrimary(place: OpenCluster, before: string): Promise<string> {
     found = primary !== null && primary.node !== before && verdictOf(primary).serving ? primary.node : null;
     return found !== null;
   };
-  await waitUntil(serves, { timeoutMs: bounds.adminTransferMs, everyMs: bounds.pollMs });
+  await waitUntil(serves, { timeoutMs: boundsOf(place).adminTransferMs, everyMs: boundsOf(place).pollMs });
   if (found === null) throw new FalconError('TRANSFER_ABANDONED', `no replica has succeeded ${before}`);
   return found;
 }

@@ -3,6 +3,7 @@ import { sharedStorage } from '../adapters/alive.js';
 import { logSchema } from '../api/cluster-config.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import type { FleetHost, FleetVm } from '../api/fleet.js';
+import { boundsOf } from '../api/timeouts.js';
 import type { Demand } from '../fleet/room.js';
 import type { VmPlace, VmSpec } from '../fleet/types.js';
 import { cpuHostAt } from '../hosts/cpu-host.js';
@@ -66,7 +67,7 @@ export async function addVm(
     // Of a host that was added a moment ago nobody knows yet whether it is well.
     const isAsked = async (): Promise<boolean> =>
       (await fleetStatus(fleet)).hosts.every(({ healthy }) => healthy !== null);
-    await waitUntil(isAsked, { timeoutMs: bounds.adminTransferMs, everyMs: bounds.pollMs });
+    await waitUntil(isAsked, { timeoutMs: boundsOf(fleet).adminTransferMs, everyMs: boundsOf(fleet).pollMs });
     return (await askManager(fleet, 'fleet', {
       place: { ...counted(demand), spread, replicas, except },
     })) as readonly string[];
@@ -129,9 +130,9 @@ export async function removeVm(fleet: OpenCluster, name: string): Promise<void> 
   const host = hosts.find((one) => one.name === vm?.members[0]?.host);
   const alone = vm?.members.length === 1 && host?.provider === 'kvm' ? new SshSession(host.reach) : null;
   // Its host has to hear that it starts the VM by itself again: better to fail before anything has changed.
-  await alone?.request('clusters', {}, bounds.adminSlowMs);
+  await alone?.request('clusters', {}, boundsOf(fleet).adminSlowMs);
   await orderFleet(fleet, { type: 'remove-vm', vm: name });
-  await alone?.request('permit', { cluster: vm!.cluster, always: true }, bounds.adminSlowMs);
+  await alone?.request('permit', { cluster: vm!.cluster, always: true }, boundsOf(fleet).adminSlowMs);
 }
 
 /** Errors: those of the order. */

@@ -3,9 +3,9 @@ import { randomUUID } from 'node:crypto';
 
 import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
 import type { FleetStatus } from '../api/fleet.js';
+import { boundsOf } from '../api/timeouts.js';
 import type { Order } from '../fleet/types.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
 import { monotonicMs, sleep } from '../lib/time.js';
 import { fetchAll, primaryOf, refuseSilence } from './replicas.js';
@@ -15,9 +15,9 @@ export async function askManager<Method extends AdminMethod>(
   fleet: OpenCluster,
   method: Method,
   params?: AdminInput<Method>,
-  timeoutMs: number = bounds.adminSlowMs,
+  timeoutMs: number = boundsOf(fleet).adminSlowMs,
 ): Promise<AdminResult<Method>> {
-  const until = monotonicMs() + bounds.adminTransferMs;
+  const until = monotonicMs() + boundsOf(fleet).adminTransferMs;
   for (;;) {
     const rows = await fetchAll(fleet);
     refuseSilence(fleet, rows);
@@ -32,7 +32,7 @@ export async function askManager<Method extends AdminMethod>(
       );
       if (!passes || monotonicMs() >= until) throw error;
     }
-    await sleep(bounds.pollMs);
+    await sleep(boundsOf(fleet).pollMs);
   }
 }
 

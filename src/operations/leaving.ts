@@ -3,6 +3,7 @@ import { refuseElsewhere } from '../api/claim.js';
 import type { NodeConfig } from '../api/config.js';
 import { isLegacy, memberIn, verdictOf } from '../api/protection.js';
 import type { ReplicaStatus } from '../api/status.js';
+import { boundsOf } from '../api/timeouts.js';
 import type { Verdict } from '../guest/verdict.js';
 import { hasMachines } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
@@ -59,16 +60,18 @@ async function handOver(place: OpenCluster, primary: ReplicaStatus, output: Outp
   const verdict = verdictOf(primary);
   if (memberIn(verdict, node).neededFor === 'quorum') throw refusal(node, 'quorum', verdict);
   // A primary of protocol 10 refuses while its backup is in a checkpoint.
-  const until = monotonicMs() + (isLegacy(primary) ? bounds.adminSlowMs : 0);
+  const until = monotonicMs() + (isLegacy(primary) ? boundsOf(place).adminSlowMs : 0);
   for (;;) {
     try {
-      await place.host(node).ask('transfer-leader', { to: null }, { timeoutMs: bounds.adminTransferMs });
+      await place
+        .host(node)
+        .ask('transfer-leader', { to: null }, { timeoutMs: boundsOf(place).adminTransferMs });
       break;
     } catch (error) {
       if (asFalconError(error).code !== 'TRANSFER_REFUSED') throw error;
       if (verdict.outage === 'stopped') return false;
       if (monotonicMs() >= until) throw error;
-      await sleep(bounds.pollMs);
+      await sleep(boundsOf(place).pollMs);
     }
   }
   output.out(`${node} has transferred leadership`);
@@ -100,7 +103,7 @@ async function untilUnneeded(
       output.say(`waiting to stop ${node}: ${obstacles[obstacle].text}`);
       nextReport = now + bounds.progressMs;
     }
-    await sleep(bounds.pollMs);
+    await sleep(boundsOf(place).pollMs);
   }
 }
 

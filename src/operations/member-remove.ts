@@ -4,10 +4,10 @@ import { join } from 'node:path';
 import { nodeNamed } from '../api/cluster.js';
 import { formerNodes } from '../api/membership.js';
 import type { Membership } from '../api/membership.js';
+import { boundsOf } from '../api/timeouts.js';
 import { isHere } from '../hosts/local-host.js';
 import { openCluster } from '../hosts/open-cluster.js';
 import { hostedClusters } from '../hosts/unit.js';
-import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import { changeMembers, currentPrimary, noteMembership, retireHost, sayProtection } from './membership.js';
 import { findAll, sayMoved } from './moved.js';
@@ -26,7 +26,9 @@ export async function removeMember(directory: string, name: string, output: Outp
   if (node.ssh !== null && isHere(node) && place.directory === join(hostedClusters, place.config.cluster))
     throw new FalconError('USAGE', `${place.directory} belongs to ${name}: run this on another machine`);
   if (currentPrimary(place, await fetchElected(place)).node === name) {
-    await place.host(name).ask('transfer-leader', { to: null }, { timeoutMs: bounds.adminTransferMs });
+    await place
+      .host(name)
+      .ask('transfer-leader', { to: null }, { timeoutMs: boundsOf(place).adminTransferMs });
     output.out(`${name} has transferred leadership`);
   }
   const ask = (): Promise<Membership> => changeMembers(place, 'member-remove', { node: name }, output);

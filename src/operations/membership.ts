@@ -10,6 +10,7 @@ import { withMembership } from '../api/membership.js';
 import type { Membership } from '../api/membership.js';
 import { isRunning, verdictOf } from '../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
+import { boundsOf } from '../api/timeouts.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { SshSession } from '../hosts/ssh.js';
 import { bounds } from '../lib/bounds.js';
@@ -50,7 +51,7 @@ export async function changeMembers(
   for (let asked = 1; ; asked++) {
     const { node } = currentPrimary(place, await fetchElected(place));
     try {
-      const timeoutMs = bounds.recordChangeMs + bounds.adminSlowMs;
+      const timeoutMs = bounds.recordChangeMs + boundsOf(place).adminSlowMs;
       return await place.host(node).ask(method, params, { timeoutMs });
     } catch (error) {
       const { code } = asFalconError(error);
@@ -81,7 +82,7 @@ export async function retireHost(place: ClusterPlace, node: NodeConfig, output: 
   try {
     if (node.ssh !== null) {
       const params = { cluster: config.cluster, config };
-      const aside = await new SshSession(node.ssh).request('leave', params, bounds.hostStopMs);
+      const aside = await new SshSession(node.ssh).request('leave', params, boundsOf(place).hostStopMs);
       if (aside !== null) output.out(`${node.name} is stopped; its data is kept in ${aside} on ${node.ssh}`);
       return;
     }

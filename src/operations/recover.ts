@@ -4,6 +4,7 @@ import type { ClusterConfig } from '../api/config.js';
 import { formerNodes, whyFixedSize } from '../api/membership.js';
 import type { SurvivorState } from '../api/membership.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
+import { boundsOf } from '../api/timeouts.js';
 import { majorityOf } from '../guest/protection.js';
 import { openCluster, statusOf } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
@@ -44,7 +45,7 @@ export async function recoverCluster(
     for (const line of lossLines(place.config, await statusOf(place, from), state, rows)) output.out(line);
     await params.confirm();
   }
-  const timeoutMs = bounds.recoverMs + bounds.adminSlowMs;
+  const timeoutMs = bounds.recoverMs + boundsOf(place).adminSlowMs;
   const membership = await place.host(from).ask('recover', {}, { timeoutMs });
   noteMembership(place.directory, membership);
   const after = openCluster(directory);

@@ -4,9 +4,9 @@ import { changesOf } from '../api/config-changes.js';
 import type { Change } from '../api/config-changes.js';
 import { parseConfig } from '../api/config.js';
 import type { ClusterConfig } from '../api/config.js';
+import { boundsOf } from '../api/timeouts.js';
 import { hasMachines } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import { openWhereItIs } from './moved.js';
 import type { Output } from './output.js';
@@ -103,7 +103,7 @@ async function changeSafety(
   output.out('all members apply the safety settings');
   await cluster
     .host(primary.node)
-    .ask('change-safety', { ...timing, durability }, { timeoutMs: 2 * bounds.adminTransferMs });
+    .ask('change-safety', { ...timing, durability }, { timeoutMs: 2 * boundsOf(cluster).adminTransferMs });
 }
 
 /** Replicas on this machine read DIR itself. */

@@ -7,11 +7,11 @@ import { nodeNamed, nodePaths, replacedConfig, writeConfig } from '../api/cluste
 import { findDaemon } from '../api/lifecycle.js';
 import { isRunning, memberIn, verdictOf } from '../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
+import { boundsOf } from '../api/timeouts.js';
 import { cpuHostAt } from '../hosts/cpu-host.js';
 import { deliver, handOver } from '../hosts/delivery.js';
 import { openCluster } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { falconCommand } from '../lib/shell.js';
 import { monotonicMs, sleep } from '../lib/time.js';
@@ -66,7 +66,7 @@ export async function replaceMember(directory: string, params: ReplaceParams, ou
   const ended = moves && (await endFirst(place, name, output));
   let survivors: Survivors;
   try {
-    survivors = await othersServe(place, name, ended ? bounds.adminSlowMs : 0);
+    survivors = await othersServe(place, name, ended ? boundsOf(place).adminSlowMs : 0);
     // First the others: from here on the old host is not let in. The primary refuses if it hears that one.
     await commitReplacement(place, survivors, { node: name, ...now });
   } catch (error) {
@@ -117,7 +117,7 @@ async function othersServe(place: OpenCluster, name: string, patienceMs: number)
       return { primary, backups: answered(rows).filter((row) => row !== primary) };
     } catch (error) {
       if (monotonicMs() >= until) throw error;
-      await sleep(bounds.pollMs);
+      await sleep(boundsOf(place).pollMs);
     }
   }
 }

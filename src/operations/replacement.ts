@@ -3,9 +3,9 @@ import { nodeNamed } from '../api/cluster.js';
 import type { NewPlace } from '../api/cluster.js';
 import { isLegacy } from '../api/protection.js';
 import type { ReplicaStatus } from '../api/status.js';
+import { boundsOf } from '../api/timeouts.js';
 import { statusOf } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { waitUntil } from '../lib/time.js';
 import type { Output } from './output.js';
@@ -30,7 +30,9 @@ export async function commitReplacement(
   if (isLegacy(primary)) return tellLegacyPrimary(place, survivors, member);
   const alsoTells = backups.filter(isLegacy).map(({ node }) => node);
   const ask = (): Promise<unknown> =>
-    place.host(primary.node).ask('member', { ...member, alsoTells }, { timeoutMs: bounds.adminTransferMs });
+    place
+      .host(primary.node)
+      .ask('member', { ...member, alsoTells }, { timeoutMs: boundsOf(place).adminTransferMs });
   try {
     await ask();
   } catch (error) {
@@ -50,7 +52,7 @@ export async function tellBackups(
 ): Promise<void> {
   for (const backup of backups) {
     try {
-      await place.host(backup.node).ask('member', member, { timeoutMs: bounds.adminTransferMs });
+      await place.host(backup.node).ask('member', member, { timeoutMs: boundsOf(place).adminTransferMs });
     } catch (error) {
       if (isLegacy(primary) || isLegacy(backup)) throw error;
       output.say(`${backup.node} will learn of the replacement from the log: ${messageOf(error)}`);
@@ -70,7 +72,10 @@ async function tellLegacyPrimary(
     const { peers } = await statusOf(place, primary.node);
     return !peers.some(({ name, connected }) => name === member.node && connected);
   };
-  await waitUntil(disconnected, { timeoutMs: bounds.adminTransferMs, everyMs: bounds.pollMs });
+  await waitUntil(disconnected, {
+    timeoutMs: boundsOf(place).adminTransferMs,
+    everyMs: boundsOf(place).pollMs,
+  });
   const host = place.host(primary.node);
   try {
     await host.ask('member', member);

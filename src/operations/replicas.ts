@@ -3,6 +3,7 @@ import { refuseElsewhere } from '../api/claim.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
 import { isHeard, isServing } from '../api/status.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
+import { boundsOf } from '../api/timeouts.js';
 import { hasMachines, statusOf } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
@@ -34,12 +35,12 @@ export async function fetchAll(
       // One that waits for a copy of the VM may not be the one to say that the copy is gone.
       if ('error' in row || !(isServing(row) || row.protection?.outage === 'stopped')) return;
       for (const peer of row.peers) {
-        if (isHeard(peer) || rows.has(peer.name)) continue;
+        if (isHeard(peer, boundsOf(cluster)) || rows.has(peer.name)) continue;
         const missed = new FalconError(
           'HOST_UNREACHABLE',
           `${peer.name} does not answer, and is unreachable from ${name}`,
         );
-        timers.push(setTimeout(() => limits.get(peer.name)?.abort(missed), bounds.missedHostMs));
+        timers.push(setTimeout(() => limits.get(peer.name)?.abort(missed), boundsOf(cluster).missedHostMs));
       }
     }),
   );
@@ -55,11 +56,11 @@ export async function fetchElected(cluster: OpenCluster): Promise<StatusRow[]> {
     if (primaryOf(rows) !== null) return true;
     const running = answered(rows).flatMap(({ node, peers }) => [
       node,
-      ...peers.filter(isHeard).map(({ name }) => name),
+      ...peers.filter((peer) => isHeard(peer, boundsOf(cluster))).map(({ name }) => name),
     ]);
     return 2 * new Set(running).size <= cluster.config.nodes.length;
   };
-  await waitUntil(isSettled, { timeoutMs: bounds.electionWaitMs, everyMs: bounds.pollMs });
+  await waitUntil(isSettled, { timeoutMs: bounds.electionWaitMs, everyMs: boundsOf(cluster).pollMs });
   return rows;
 }
 
@@ -153,7 +154,7 @@ export async function askPrimary<Result>(
         const next = primaryOf(await fetchAll(place));
         return next !== null && next.node !== primary;
       };
-      await waitUntil(another, { timeoutMs: bounds.progressMs, everyMs: bounds.pollMs });
+      await waitUntil(another, { timeoutMs: bounds.progressMs, everyMs: boundsOf(place).pollMs });
     }
   }
 }

@@ -8,6 +8,7 @@ import type { ClusterConfig } from '../api/config.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
 import { memberIn, verdictOf, verdictProtocol } from '../api/protection.js';
 import type { StatusRow } from '../api/status.js';
+import { boundsOf } from '../api/timeouts.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../api/vm-shape.js';
 import { isLaterOrder, pendingShape } from '../guest/shape.js';
 import type { Shape, ShapeOrder } from '../guest/shape.js';
@@ -73,7 +74,7 @@ async function throughLog(
   const shape = edit === null ? shapeOf(config) : edited(place, pending, edit);
   for (const { node } of answered(rows)) await cluster.host(node).checkShape(shape);
   const commit = { step: 'commit', shape, base: pending?.id ?? primary.shape.id } as const;
-  await host.ask('reshape', commit, { timeoutMs: bounds.adminSyncMs });
+  await host.ask('reshape', commit, { timeoutMs: boundsOf(place).adminSyncMs });
   const changes = describeChanges(qemuVmOf(config), shape);
   output.out(changes.length === 0 ? 'no change is pending' : `at the next boot: ${changes.join(', ')}`);
   if (changes.length === 0) return;

@@ -2,7 +2,7 @@
 import type { AdminParams } from '../api/admin-requests.js';
 import { isLegacy, memberIn, verdictOf, verdictProtocol } from '../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
-import { bounds } from '../lib/bounds.js';
+import { boundsOf } from '../api/timeouts.js';
 import { FalconError } from '../lib/errors.js';
 import { openWhereItIs } from './moved.js';
 import { answered, fetchElected, primaryOf, refuseSilence } from './replicas.js';
@@ -49,7 +49,7 @@ export async function resizeDisk(
   // Whoever leads comes last: what its guest writes there, the others' can write by then.
   const nodes = answered(rows).sort((a, b) => Number(a.role === 'primary') - Number(b.role === 'primary'));
   const ask = (node: string, step: AdminParams<'grow-disk'>['step']): Promise<unknown> =>
-    place.host(node).ask('grow-disk', { disk, sizeMiB, step }, { timeoutMs: bounds.adminSyncMs });
+    place.host(node).ask('grow-disk', { disk, sizeMiB, step }, { timeoutMs: boundsOf(place).adminSyncMs });
   for (const { node } of nodes) {
     // QEMU cannot resize a disk under a backup's snapshot.
     if (!(await place.host(node).clearBackup()))

@@ -1,6 +1,7 @@
 /** Rebooting and resetting the VM, through whichever member is primary. */
 import type { AdminInput } from '../api/admin-requests.js';
 import { verdictOf } from '../api/protection.js';
+import { boundsOf } from '../api/timeouts.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
@@ -31,7 +32,7 @@ export async function restartVm(place: OpenCluster, order: RestartOrder, output:
       output.say(`waiting for the VM to ${how}, at most ${Math.ceil((end - now) / 1000)} s`);
       reportAt = now + bounds.progressMs;
     }
-    await sleep(bounds.pollMs);
+    await sleep(boundsOf(place).pollMs);
   }
   const advice =
     how === 'reboot'

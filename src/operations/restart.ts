@@ -1,6 +1,7 @@
 /** Rolling restart: one replica after the other, while the VM serves. */
 import { nodeNamed } from '../api/cluster.js';
 import { verdictOf } from '../api/protection.js';
+import { boundsOf } from '../api/timeouts.js';
 import type { MemberStanding } from '../guest/verdict.js';
 import type { Build } from '../hosts/host.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
@@ -72,7 +73,11 @@ export async function restartReplicas(
 
 /** Members that are still syncing finish first, so that they can protect the VM while this one is away. Errors: STOP_REFUSED. */
 async function untilOthersAreWhole(cluster: OpenCluster, node: string, interrupt: Interrupt): Promise<void> {
-  for (const end = monotonicMs() + bounds.adminSyncMs; ; await interrupt.pause(bounds.statusWatchMs)) {
+  for (
+    const end = monotonicMs() + boundsOf(cluster).adminSyncMs;
+    ;
+    await interrupt.pause(bounds.statusWatchMs)
+  ) {
     interrupt.check();
     const primary = primaryOf(await fetchAll(cluster));
     if (primary === null) return;
@@ -99,5 +104,5 @@ async function restartOne(
   const { text, code } = await waitForReplica(cluster, nodeNamed(cluster.config, node), interrupt, output);
   if (code !== exitCodes.ok) throw new FalconError('START_FAILED', text);
   output.out(text);
-  await interrupt.pause(bounds.pollMs);
+  await interrupt.pause(boundsOf(cluster).pollMs);
 }

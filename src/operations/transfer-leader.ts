@@ -1,7 +1,7 @@
 /** Planned change of the primary. */
 import { nodeNamed } from '../api/cluster.js';
+import { boundsOf } from '../api/timeouts.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import { fetchElected, primaryOf, refuseSilence } from './replicas.js';
 
@@ -24,7 +24,7 @@ export async function transferLeadership(
   if (to !== null) nodeNamed(place.config, to);
   const from = primary ?? (await findPrimary(place));
   if (from === to) return { from, transferred: false };
-  await place.host(from).ask('transfer-leader', { to }, { timeoutMs: bounds.adminTransferMs });
+  await place.host(from).ask('transfer-leader', { to }, { timeoutMs: boundsOf(place).adminTransferMs });
   return { from, transferred: true };
 }
 

@@ -2,6 +2,7 @@
 import { nodeNamed } from '../api/cluster.js';
 import { hasReadyGuest, verdictOf } from '../api/protection.js';
 import type { ReplicaStatus, VerifyResult } from '../api/status.js';
+import { boundsOf } from '../api/timeouts.js';
 import { openCluster } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
@@ -29,7 +30,7 @@ export async function verifyGuests(
   for (const target of targets) {
     const waiting = setTimeout(() => output.say(`waiting for ${target} ...`), bounds.progressMs);
     try {
-      const timeoutMs = bounds.adminVerifyMs;
+      const timeoutMs = boundsOf(place).adminVerifyMs;
       const ask = (host: string): Promise<VerifyResult> =>
         place.host(host).ask('verify', { node: target }, { timeoutMs });
       const { result } = await askPrimary(place, target, 'VERIFY_REFUSED', ask, output.say);

@@ -1,6 +1,8 @@
 /** Which builds of Falcon get on with each other. */
+import type { ClusterPlace } from '../api/lifecycle.js';
 import { isHeard } from '../api/status.js';
 import type { ReplicaStatus } from '../api/status.js';
+import { boundsOf } from '../api/timeouts.js';
 import type { Build } from '../hosts/host.js';
 import { FalconError } from '../lib/errors.js';
 import { common, includes, rangeText } from '../lib/formats.js';
@@ -50,11 +52,14 @@ export function refuseStranger(
 
 /** The same for members that could not be asked: hosts need not reach each other by ssh. All know the version in which the cluster writes. Errors: VERSION_MISMATCH. */
 export function refuseUnheard(
+  place: ClusterPlace,
   { node, peers, spoken }: ReplicaStatus,
   { version, formats: { protocol } }: Build,
   asked: readonly ReplicaStatus[],
 ): void {
-  const unasked = peers.some((peer) => isHeard(peer) && !asked.some((one) => one.node === peer.name));
+  const unasked = peers.some(
+    (peer) => isHeard(peer, boundsOf(place)) && !asked.some((one) => one.node === peer.name),
+  );
   if (!unasked || includes(protocol, spoken)) return;
   throw new FalconError(
     'VERSION_MISMATCH',

@@ -2,6 +2,7 @@
 import type { AdminInput } from '../api/admin-requests.js';
 import { isLegacy, verdictOf } from '../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
+import { boundsOf } from '../api/timeouts.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
@@ -38,7 +39,7 @@ export async function powerOn(place: OpenCluster, interrupt: Interrupt): Promise
     const primary = primaryOf(rows);
     return primary !== null && (await request(place, primary, { desired: 'running' }));
   };
-  if (!(await waitUntil(done, { timeoutMs: bounds.primaryWaitMs, everyMs: bounds.pollMs })))
+  if (!(await waitUntil(done, { timeoutMs: boundsOf(place).primaryWaitMs, everyMs: boundsOf(place).pollMs })))
     throw new FalconError('START_FAILED', 'the VM is stopped, and there is no primary to power it on');
 }
 
@@ -69,7 +70,7 @@ async function untilSynced(place: OpenCluster, output: Output): Promise<void> {
     }
     return false;
   };
-  await waitUntil(done, { timeoutMs: bounds.lastSyncOffMs, everyMs: bounds.pollMs });
+  await waitUntil(done, { timeoutMs: bounds.lastSyncOffMs, everyMs: boundsOf(place).pollMs });
 }
 
 /** Returns why the power is cut; null: the guest shut down. */
@@ -86,7 +87,7 @@ async function untilOff(place: OpenCluster, graceMs: number, output: Output): Pr
     if (outage === 'stopped') return primary.power?.lastHalt === 'cut' ? late : null;
     if (outage === 'waiting') return 'no in-sync guest is reachable to shut down';
     const now = monotonicMs();
-    if (now >= cutAt + bounds.shutdownWaitMs) return late;
+    if (now >= cutAt + boundsOf(place).shutdownWaitMs) return late;
     const leftMs = Math.max(0, Math.ceil(cutAt - now));
     if (askedView !== primary.view && (await request(place, primary, { desired: 'down', graceMs: leftMs })))
       askedView = primary.view;
@@ -95,7 +96,7 @@ async function untilOff(place: OpenCluster, graceMs: number, output: Output): Pr
       output.say(leftMs > 0 ? wait : "cutting the VM's power");
       nextReport = now + bounds.progressMs;
     }
-    await sleep(bounds.pollMs);
+    await sleep(boundsOf(place).pollMs);
   }
 }
 
@@ -105,7 +106,7 @@ async function findPrimary(place: OpenCluster): Promise<ReplicaStatus | null> {
   for (;;) {
     const primary = primaryOf(await fetchAll(place));
     if (primary !== null || monotonicMs() >= end) return primary;
-    await sleep(bounds.pollMs);
+    await sleep(boundsOf(place).pollMs);
   }
 }
 
@@ -116,7 +117,7 @@ export async function request(
   params: AdminInput<'power'>,
 ): Promise<boolean> {
   try {
-    await place.host(node).ask('power', params, { timeoutMs: bounds.adminSlowMs });
+    await place.host(node).ask('power', params, { timeoutMs: boundsOf(place).adminSlowMs });
     return true;
   } catch (error) {
     if (transient.includes(asFalconError(error).code)) return false;

@@ -2,6 +2,7 @@
 import type { NodeConfig } from '../api/config.js';
 import { hasReadyGuest, memberIn, verdictOf } from '../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
+import { boundsOf } from '../api/timeouts.js';
 import { hasMachines } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
@@ -31,7 +32,8 @@ export async function waitForService(
   output: Output,
 ): Promise<Waited> {
   const { vm } = place.config;
-  const limitMs = bounds.primaryWaitMs + (vm.kind === 'qemu' ? vm.readyTimeoutMs + vm.quorumReadyWaitMs : 0);
+  const limitMs =
+    boundsOf(place).primaryWaitMs + (vm.kind === 'qemu' ? vm.readyTimeoutMs + vm.quorumReadyWaitMs : 0);
   const end = monotonicMs() + limitMs;
   let nextReport = monotonicMs() + bounds.progressMs;
   for (;;) {
@@ -62,7 +64,7 @@ export async function waitForService(
       output.say(`waiting: ${state}`);
       nextReport = now + bounds.progressMs;
     }
-    await interrupt.pause(bounds.pollMs);
+    await interrupt.pause(boundsOf(place).pollMs);
   }
 }
 
@@ -73,7 +75,7 @@ export async function waitForReplica(
   interrupt: Interrupt,
   output: Output,
 ): Promise<Waited> {
-  const limitMs = bounds.primaryWaitMs + bounds.adminSyncMs;
+  const limitMs = boundsOf(place).primaryWaitMs + boundsOf(place).adminSyncMs;
   const end = monotonicMs() + limitMs;
   let nextReport = monotonicMs() + bounds.progressMs;
   for (;;) {
@@ -105,7 +107,7 @@ export async function waitForReplica(
       output.say(`waiting: ${state}`);
       nextReport = now + bounds.progressMs;
     }
-    await interrupt.pause(bounds.pollMs);
+    await interrupt.pause(boundsOf(place).pollMs);
   }
 }
 

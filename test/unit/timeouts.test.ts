@@ -9,8 +9,9 @@ import { loadConfig, nodePaths, writeConfig } from '../../src/api/cluster.js';
 import { changesOf } from '../../src/api/config-changes.js';
 import { parseConfig } from '../../src/api/config.js';
 import type { ClusterConfig } from '../../src/api/config.js';
-import { timeoutNames, timeoutOf, timeoutSettings, useTimeouts } from '../../src/api/timeouts.js';
+import { boundsOf, timeoutNames, timeoutOf, timeoutSettings, useTimeouts } from '../../src/api/timeouts.js';
 import { termsOf } from '../../src/daemon/terms.js';
+import { withHosts } from '../../src/hosts/open-cluster.js';
 import { bounds, defaultBounds } from '../../src/lib/bounds.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { temporaryDirectory } from '../support/directory.js';
@@ -57,6 +58,16 @@ void t.test('enclosing limits grow, never shrink, and do not carry over to the n
   useTimeouts(configWith());
   t.strictSame(bounds, defaultBounds);
   t.end();
+});
+
+void t.test("opening one cluster does not change another's timeouts", async (t) => {
+  const slow = withHosts({ directory: '/slow', config: configWith({ adminRequestMs: 20_000 }) });
+  const quick = withHosts({ directory: '/quick', config: configWith({ adminRequestMs: 100 }) });
+  t.same(
+    [slow, quick].map((one) => boundsOf(one).adminRequestMs),
+    [20_000, 100],
+  );
+  t.strictSame(bounds, defaultBounds);
 });
 
 void t.test('no accepted pair of extreme values breaks a relation between bounds', (t) => {
