@@ -8,7 +8,7 @@ import { join } from 'node:path';
 
 import { errnoOf, FalconError } from '../lib/errors.js';
 import { makePrivate } from '../lib/private.js';
-import { findProcesses } from '../lib/processes.js';
+import { findProcesses, hasOpen } from '../lib/processes.js';
 import { shmDirectory } from './cluster.js';
 
 interface Claimant {
@@ -45,7 +45,13 @@ function ownerOf(cluster: string): string | null {
 
 /** Whether a daemon of that directory lives, or is being started. A directory that has moved leaves neither. */
 function runsFrom(directory: string): boolean {
-  const isOf = (arg: string, before = ''): boolean =>
-    arg === directory && (before === '--dir' || before.endsWith('/launch.js'));
-  return findProcesses('node', (args) => args.some((arg, i) => isOf(arg, args[i - 1]))).length > 0;
+  const isDaemon = (args: readonly string[]): boolean =>
+    args.some((arg, i) => arg === directory && args[i - 1] === '--dir');
+  const isLauncher = (pid: number): boolean => hasOpen(pid, launchLock(directory));
+  return findProcesses('node', isDaemon).length > 0 || findProcesses('node', () => true).some(isLauncher);
+}
+
+/** Held while daemons are started. */
+export function launchLock(directory: string): string {
+  return join(directory, 'launch.lock');
 }

@@ -7,7 +7,7 @@ import { clusterName } from '../api/fields.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
 import { parse } from '../api/schema.js';
 import { FalconError } from '../lib/errors.js';
-import { isHere } from './local-host.js';
+import { isHere } from './launch.js';
 import { hostedClusters } from './unit.js';
 
 /** Errors: CONFIG_INVALID if it is no name of a cluster. */

@@ -1,9 +1,6 @@
 /** The machine on which this process runs, as that of one replica. */
-import { spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { connect } from 'node:net';
-import { networkInterfaces } from 'node:os';
-import { join } from 'node:path';
 
 import type { BackupSource } from '../adapters/backup-snapshot.js';
 import { joinBridges, leaveBridges } from '../adapters/bridge.js';
@@ -34,24 +31,17 @@ import { boundsOf, timeoutOf } from '../api/timeouts.js';
 import type { Shape, ShapeOrder } from '../api/vm-shape.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
-import { errorAt, FalconError, messageOf } from '../lib/errors.js';
+import { asFalconError, errorAt, FalconError, formatError } from '../lib/errors.js';
 import { formats, version } from '../lib/formats.js';
 import { readJournal } from '../lib/journal-file.js';
-import { keepTail } from '../lib/processes.js';
-import { repositoryRoot } from '../lib/root.js';
-import { waitUntil } from '../lib/time.js';
+import { sleep, waitUntil } from '../lib/time.js';
 import type { Build, DaemonFate, Host } from './host.js';
+import { launch } from './launch.js';
 import { Permit } from './permit.js';
 import { runRdmaProbeStep } from './rdma-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import { removeClusterFiles } from './removal.js';
 import { ReplicaUnit } from './unit.js';
-
-/** Whether this machine has the node's address. One that no other machine reaches by ssh is looked for here in any case. */
-export function isHere({ ssh, address }: NodeConfig): boolean {
-  if (ssh === null) return true;
-  return Object.values(networkInterfaces()).some((found) => found?.some((one) => one.address === address));
-}
 
 export class LocalHost implements Host {
   private readonly place: ClusterPlace;
@@ -98,7 +88,7 @@ export class LocalHost implements Host {
     this.requireStartable();
     if ((await this.fate()).running) return false;
     if (this.unit === null) {
-      await launch(this.place.directory, this.node.name);
+      await this.launch();
       return true;
     }
     checkStorage(this.place, this.node);
@@ -112,10 +102,26 @@ export class LocalHost implements Host {
     refuseElsewhere(this.place);
     if (this.unit === null) {
       await stopDaemons(this.place, [this.node], this.say);
-      return launch(this.place.directory, this.node.name);
+      return this.launch();
     }
     this.unit.restart();
     await this.untilItAnswers(this.unit);
+  }
+
+  /** A signal ends this process as it would at any other time, and the daemon goes on. Errors: START_FAILED. */
+  private async launch(): Promise<void> {
+    const ignore = (): void => undefined;
+    try {
+      await launch(
+        this.place.directory,
+        this.node.name,
+        { check: ignore, pause: sleep },
+        { out: ignore, say: ignore },
+      );
+    } catch (error) {
+      if (asFalconError(error).code === 'START_FAILED') throw error;
+      throw new FalconError('START_FAILED', formatError(error), { cause: error });
+    }
   }
 
   private requireStartable(): void {
@@ -226,12 +232,7 @@ export async function prepareHost(place: ClusterPlace, node: NodeConfig, say: Sa
   checkStorage(place, node);
   await refuseSecondStart(place, [node]);
   await stopDaemons(place, [node], say);
-  joinTaps(place.config, node);
-}
-
-/** Nothing where the configuration names no bridges. Errors: TAP_OPEN. */
-export function joinTaps(config: ClusterConfig, node: NodeConfig): void {
-  joinBridges(tapsOf(config, node));
+  joinBridges(tapsOf(place.config, node));
 }
 
 /** Removes what a replica leaves outside its directory. */
@@ -247,28 +248,4 @@ export async function tidyHost(place: ClusterPlace, node: NodeConfig, say: Say):
 function addedTaps({ cluster }: ClusterConfig, { bridges }: NodeConfig): string[] {
   const names = Array.from({ length: bounds.guestCardsMax }, (_, i) => `vm${cluster.slice(-8)}-${i + 1}`);
   return bridges.length === 0 ? [] : names.filter((name) => existsSync(`/sys/class/net/${name}`));
-}
-
-/** Where no systemd runs it. Errors: START_FAILED with what the launch script said. */
-function launch(directory: string, node: string): Promise<void> {
-  const script = join(repositoryRoot, 'cluster/launch');
-  if (!existsSync(script)) throw new FalconError('START_FAILED', `no ${script}`);
-  const child = spawn(script, [directory, '--only', node], { stdio: ['ignore', 'ignore', 'pipe'] });
-  const said = keepTail(child.stderr);
-  return new Promise((resolve, reject) => {
-    child.once('error', (error) =>
-      reject(new FalconError('START_FAILED', messageOf(error), { cause: error })),
-    );
-    // Not `close`: the daemon that it started has its standard error still.
-    child.once('exit', (code) => {
-      const line =
-        said()
-          .trim()
-          .split('\n')
-          .at(-1)
-          ?.replace(/^falcon: START_FAILED: [^:]*: /, '') ?? '';
-      if (code === 0) resolve();
-      else reject(new FalconError('START_FAILED', line || `cluster/launch ended with ${code}`));
-    });
-  });
 }

@@ -5,7 +5,7 @@
  * known by what it was started with, and nothing is signalled that does not match.
  */
 import { execFileSync } from 'node:child_process';
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import type { Readable } from 'node:stream';
 
 import { bounds } from './bounds.js';
@@ -54,6 +54,21 @@ export function findProcesses(
     if (base.startsWith(program) && matches(args)) found.push(Number(name));
   }
   return found;
+}
+
+export function hasOpen(pid: number, path: string): boolean {
+  const isIt = (fd: string): boolean => {
+    try {
+      return readlinkSync(`/proc/${pid}/fd/${fd}`) === path;
+    } catch {
+      return false;
+    }
+  };
+  try {
+    return readdirSync(`/proc/${pid}/fd`).some(isIt);
+  } catch {
+    return false;
+  }
 }
 
 /** Sends a signal; false if the process is gone. */

@@ -6,7 +6,7 @@ import { refuseElsewhere } from '../api/claim.js';
 import { nodeNamed } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import { stopCluster } from '../api/lifecycle.js';
-import { isHere } from '../hosts/local-host.js';
+import { isHere } from '../hosts/launch.js';
 import { hasMachines } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { removeClusterFiles, userDisks } from '../hosts/removal.js';

@@ -5,7 +5,7 @@ import { nodeNamed } from '../api/cluster.js';
 import { formerNodes } from '../api/membership.js';
 import type { Membership } from '../api/membership.js';
 import { boundsOf } from '../api/timeouts.js';
-import { isHere } from '../hosts/local-host.js';
+import { isHere } from '../hosts/launch.js';
 import { openCluster } from '../hosts/open-cluster.js';
 import { hostedClusters } from '../hosts/unit.js';
 import { FalconError } from '../lib/errors.js';

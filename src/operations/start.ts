@@ -1,18 +1,16 @@
 /** Starting all replicas of a cluster, or one. */
-import { spawn } from 'node:child_process';
-import { join } from 'node:path';
 
 import { keepLastGood, loadCluster, nodeNamed } from '../api/cluster.js';
 import { changesOf } from '../api/config-changes.js';
 import type { NodeConfig } from '../api/config.js';
-import { findDaemon, refuseSecondStart, stopCluster, stopDaemons } from '../api/lifecycle.js';
+import { findDaemon, refuseSecondStart } from '../api/lifecycle.js';
 import { keepAddressesUnfiltered } from '../api/old-config.js';
+import { launch, takeBack } from '../hosts/launch.js';
 import { hasMachines, withHosts } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../lib/errors.js';
 import { Interrupt } from '../lib/interrupt.js';
-import { repositoryRoot } from '../lib/root.js';
 import { healthLine, healthOf } from './health.js';
 import type { Output } from './output.js';
 import { reachLines } from './reach.js';
@@ -58,12 +56,7 @@ export async function startCluster(
     );
   const interrupt = new Interrupt();
   try {
-    const launched = await launch(started, interrupt);
-    if (launched !== exitCodes.ok) {
-      // The launch script has said what was wrong, and has cleaned up, unless the signal met it at its very end.
-      if (interrupt.signal !== null) await takeBack(started, output);
-      return launched;
-    }
+    await launch(place.directory, name, interrupt, output);
     return await serve(started, noWait, foreground, interrupt, output);
   } finally {
     interrupt.dispose();
@@ -118,12 +111,6 @@ function nodesOf({ place, node }: Started): readonly NodeConfig[] {
   return node === null ? place.config.nodes : [node];
 }
 
-function takeBack(started: Started, output: Output): Promise<void> {
-  const { place, node } = started;
-  if (node === null) return stopCluster(repositoryRoot, place, output.say);
-  return stopDaemons(place, [node], output.say);
-}
-
 async function serve(
   started: Started,
   noWait: boolean,
@@ -136,11 +123,11 @@ async function serve(
     if (!foreground) return code;
     await stay(started, interrupt, output);
   } catch (error) {
-    await takeBack(started, output);
+    await takeBack(started.place, nodesOf(started), output.say);
     throw error;
   }
   if (started.node === null) await shutDownGuest(started.place, bounds.guestShutdownMs, output);
-  await takeBack(started, output);
+  await takeBack(started.place, nodesOf(started), output.say);
   output.out('stopped');
   return exitCodes.ok;
 }
@@ -169,31 +156,6 @@ async function tellService(
     ])
       output.out(line);
   return waited.code;
-}
-
-/** Runs the launch script to its end; returns its exit code. A signal is passed on, and it cleans up. */
-async function launch({ place, node }: Started, interrupt: Interrupt): Promise<number> {
-  const only = node === null ? [] : ['--only', node.name];
-  const child = spawn(join(repositoryRoot, 'cluster/launch'), [place.directory, ...only], {
-    stdio: ['ignore', 'inherit', 'inherit'],
-  });
-  const ended = new Promise<number>((resolve, reject) => {
-    child.once('error', (error) =>
-      reject(new FalconError('START_FAILED', `cluster/launch: ${error.message}`, { cause: error })),
-    );
-    child.once('close', (code, by) =>
-      resolve(code ?? (by === null ? exitCodes.failure : exitCodes.interrupted)),
-    );
-  });
-  let passedOn = false;
-  for (;;) {
-    const code = await Promise.race([ended, interrupt.pause(bounds.progressMs)]);
-    if (typeof code === 'number') return code;
-    if (interrupt.signal === null) continue;
-    if (!passedOn) child.kill('SIGTERM');
-    passedOn = true;
-    return ended;
-  }
 }
 
 /** Until a signal, or until no daemon is left. */

@@ -2,13 +2,13 @@
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdirSync, renameSync, rmSync } from 'node:fs';
+import { closeSync, existsSync, mkdirSync, openSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { randomBytes } from 'node:crypto';
 
 import t from 'tap';
 
-import { claimCluster, refuseElsewhere } from '../../src/api/claim.js';
+import { claimCluster, launchLock, refuseElsewhere } from '../../src/api/claim.js';
 import { nodePaths, shmDirectory } from '../../src/api/cluster.js';
 import { parseConfig } from '../../src/api/config.js';
 import { stopCluster, stopDaemons } from '../../src/api/lifecycle.js';
@@ -94,6 +94,17 @@ t.test('a copy of the directory touches nothing of the cluster that runs', async
     codeOf(() => refuseElsewhere(place)),
     'OK',
   );
+});
+
+t.test('a cluster that is being started is claimed before its daemons run', (t) => {
+  const place = cluster(t);
+  const copy = { ...place, directory: `${place.directory}-copy` };
+  claimCluster(place);
+  const lock = openSync(launchLock(place.directory), 'w');
+  t.throws(() => claimCluster(copy), { code: 'CLUSTER_ELSEWHERE' });
+  closeSync(lock);
+  t.doesNotThrow(() => claimCluster(copy));
+  t.end();
 });
 
 t.test('a directory that was moved after a crash takes over what it left', async (t) => {

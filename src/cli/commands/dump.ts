@@ -3,7 +3,7 @@ import { copyFile } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 
 import { nodeNamed } from '../../api/cluster.js';
-import { isHere } from '../../hosts/local-host.js';
+import { isHere } from '../../hosts/launch.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { runThere } from '../../hosts/ssh.js';
 import { hostedClusters } from '../../hosts/unit.js';

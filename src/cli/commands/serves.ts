@@ -3,7 +3,7 @@ import { hostname } from 'node:os';
 import { nodeNamed } from '../../api/cluster.js';
 import type { ClusterConfig } from '../../api/config.js';
 import { verdictOf } from '../../api/protection.js';
-import { isHere } from '../../hosts/local-host.js';
+import { isHere } from '../../hosts/launch.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { asFalconError, exitCodes, FalconError } from '../../lib/errors.js';

@@ -1,0 +1,203 @@
+/**
+ * Starts daemons on this machine where systemd does not: detached, each in a session of its own, and in the network namespaces
+ * that the configuration names. A start that fails is taken back.
+ */
+import { spawn } from 'node:child_process';
+import type { ChildProcess } from 'node:child_process';
+import { closeSync, fstatSync, mkdirSync, openSync, renameSync, statSync, writeSync } from 'node:fs';
+import { networkInterfaces } from 'node:os';
+import { join, resolve } from 'node:path';
+
+import { joinBridges } from '../adapters/bridge.js';
+import { guestFiles } from '../adapters/guest-files.js';
+import { takeLock } from '../adapters/lock.js';
+import type { Lock } from '../adapters/lock.js';
+import { claimCluster, launchLock } from '../api/claim.js';
+import { fetchStatus } from '../api/client.js';
+import { loadCluster, nodeNamed, nodePaths } from '../api/cluster.js';
+import type { ClusterConfig, NodeConfig } from '../api/config.js';
+import { explainingLine, startRecord } from '../api/last-words.js';
+import {
+  daemonCommand,
+  refuseSecondStart,
+  runHostScript,
+  stopCluster,
+  stopDaemons,
+  usesNamespaces,
+} from '../api/lifecycle.js';
+import type { ClusterPlace, Say } from '../api/lifecycle.js';
+import { tapsOf } from '../api/taps.js';
+import { boundsOf } from '../api/timeouts.js';
+import { bounds } from '../lib/bounds.js';
+import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
+import type { Interrupt } from '../lib/interrupt.js';
+import { repositoryRoot } from '../lib/root.js';
+import { monotonicMs } from '../lib/time.js';
+
+type Waiter = Pick<Interrupt, 'check' | 'pause'>;
+
+export interface Launched {
+  readonly node: NodeConfig;
+  readonly child: ChildProcess;
+  readonly log: string;
+  /** Where this run's part of the log starts. */
+  readonly logStart: number;
+  /** Why the daemon is no more; null while it runs. */
+  ended: string | null;
+}
+
+/** Whether this machine has the node's address. One that no other machine reaches by ssh is looked for here in any case. */
+export function isHere({ ssh, address }: NodeConfig): boolean {
+  if (ssh === null) return true;
+  return Object.values(networkInterfaces()).some((found) => found?.some((one) => one.address === address));
+}
+
+/** Returns when all answer. `only`: that node alone. Errors: HOST_WRONG, ALREADY_RUNNING, START_FAILED, INTERRUPTED. */
+export async function launch(
+  directory: string,
+  only: string | null,
+  interrupt: Waiter,
+  { out, say }: { readonly out: Say; readonly say: Say },
+): Promise<Launched[]> {
+  const place = loadCluster(directory);
+  const nodes = only === null ? place.config.nodes : [nodeNamed(place.config, only)];
+  const away = nodes.find((node) => !isHere(node));
+  if (away !== undefined)
+    throw new FalconError(
+      'HOST_WRONG',
+      `${away.name} has the address ${away.address}, and this host has not`,
+    );
+  const lock = await waitForLock(place, interrupt);
+  try {
+    await refuseSecondStart(place, nodes);
+    // Here and not by each daemon, which has to answer soon.
+    const { vm } = place.config;
+    if (vm.kind === 'qemu' && nodes.some((node) => node.vm)) guestFiles(vm, true);
+    const launched = await start(place, nodes, interrupt, say);
+    for (const { node, child } of launched) {
+      out(`${node.name}: process ${child.pid ?? 0}`);
+      child.unref();
+    }
+    return launched;
+  } finally {
+    lock.release();
+  }
+}
+
+/** Two replicas may be brought back at the same time: one is started after the other. */
+async function waitForLock(place: ClusterPlace, interrupt: Waiter): Promise<Lock> {
+  const { launchLockWaitMs, pollMs } = boundsOf(place);
+  const path = launchLock(place.directory);
+  for (const end = monotonicMs() + launchLockWaitMs; ; await interrupt.pause(pollMs)) {
+    interrupt.check();
+    const lock = takeLock(path);
+    if (lock !== null) return lock;
+    if (monotonicMs() >= end)
+      throw new FalconError('ALREADY_RUNNING', `another start holds ${path} since ${launchLockWaitMs} ms`);
+  }
+}
+
+async function start(
+  place: ClusterPlace,
+  nodes: readonly NodeConfig[],
+  interrupt: Waiter,
+  say: Say,
+): Promise<Launched[]> {
+  try {
+    // What an unclean stop has left: sockets, pid files, shared memory, a QEMU without its falcond.
+    await stopDaemons(place, nodes, say);
+    claimCluster(place);
+    if (needsHosts(place.config, nodes)) await runHostScript(repositoryRoot, 'up', place.directory);
+    for (const node of nodes) joinBridges(tapsOf(place.config, node));
+    interrupt.check();
+    const launched = nodes.map((node) => spawnDaemon(place.directory, node));
+    await waitForAnswers(place, launched, interrupt);
+    return launched;
+  } catch (error) {
+    await takeBack(place, nodes, say);
+    throw error;
+  }
+}
+
+function needsHosts(config: ClusterConfig, nodes: readonly NodeConfig[]): boolean {
+  if (nodes.length === config.nodes.length) return usesNamespaces(config);
+  return nodes.some(
+    ({ netns }) => netns !== null && statSync(`/run/netns/${netns}`, { throwIfNoEntry: false }) === undefined,
+  );
+}
+
+/** Stops what was launched. One node alone leaves the namespaces and the shared memory to the others. */
+export async function takeBack(place: ClusterPlace, nodes: readonly NodeConfig[], say: Say): Promise<void> {
+  if (nodes.length === place.config.nodes.length) await stopCluster(repositoryRoot, place, say);
+  else await stopDaemons(place, nodes, say);
+}
+
+function spawnDaemon(directory: string, node: NodeConfig): Launched {
+  const paths = nodePaths(directory, node.name);
+  mkdirSync(paths.directory, { recursive: true, mode: 0o700 });
+  rotate(paths.log);
+  const program = resolve(process.env['FALCON_DAEMON'] ?? join(repositoryRoot, 'dist/src/daemon/main.js'));
+  const daemon = daemonCommand(program, directory, node.name);
+  const [file = '', ...args] = node.netns === null ? daemon : ['ip', 'netns', 'exec', node.netns, ...daemon];
+  const log = openSync(paths.log, 'a', 0o600);
+  const record = { level: 30, time: Date.now(), node: node.name, msg: startRecord };
+  writeSync(log, `${JSON.stringify(record)}\n`);
+  const logStart = fstatSync(log).size;
+  try {
+    const child = spawn(file, args, { stdio: ['ignore', log, log], detached: true, cwd: directory });
+    const started: Launched = { node, child, log: paths.log, logStart, ended: null };
+    child.once('error', (error) => (started.ended = messageOf(error)));
+    child.once('exit', (code, by) => (started.ended = `ended with ${code ?? by}`));
+    return started;
+  } finally {
+    closeSync(log);
+  }
+}
+
+/** One old log is kept, so that restarts do not fill the disk. */
+function rotate(log: string): void {
+  try {
+    if (statSync(log).size > bounds.daemonLogMaxBytes) renameSync(log, `${log}.1`);
+  } catch (error) {
+    if (errnoOf(error) !== 'ENOENT') throw error;
+  }
+}
+
+/** Until every daemon answers. Errors: START_FAILED, INTERRUPTED. */
+async function waitForAnswers(
+  place: ClusterPlace,
+  started: readonly Launched[],
+  interrupt: Waiter,
+): Promise<void> {
+  const { daemonStartMs, pollMs } = boundsOf(place);
+  const end = monotonicMs() + daemonStartMs;
+  let waiting = started;
+  for (;;) {
+    interrupt.check();
+    const dead = started.find(({ ended }) => ended !== null);
+    if (dead !== undefined) throw new FalconError('START_FAILED', endOf(dead));
+    const answers = await Promise.all(waiting.map(({ node }) => answersNow(place, node)));
+    waiting = waiting.filter((_, i) => answers[i] !== true);
+    const first = waiting[0];
+    if (first === undefined) return;
+    if (monotonicMs() >= end)
+      throw new FalconError('START_FAILED', `${first.node.name} does not answer after ${daemonStartMs} ms`);
+    await interrupt.pause(pollMs);
+  }
+}
+
+async function answersNow(place: ClusterPlace, node: NodeConfig): Promise<boolean> {
+  try {
+    await fetchStatus(nodePaths(place.directory, node.name).adminSocket, {
+      timeoutMs: boundsOf(place).adminRequestMs,
+    });
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+export function endOf(started: Launched): string {
+  const line = explainingLine(started.log, started.logStart) ?? started.ended ?? 'ended';
+  return `${started.node.name}: ${line}`;
+}
