@@ -1,0 +1,73 @@
+/** The step of a daemon's start in which it meets the other members. */
+import { Bootstrap } from '../adapters/bootstrap.js';
+import { longestWaits } from '../consensus/patience.js';
+import { waitedFor } from '../consensus/safety.js';
+import { bounds } from '../lib/bounds.js';
+import { spokenFrom } from '../lib/formats.js';
+import { sleep } from '../lib/time.js';
+import type { Parts } from './parts.js';
+import type { Memory } from './remembered.js';
+import { termsOf } from './terms.js';
+
+export async function joinPeers({
+  stored,
+  members,
+  engine,
+  cpus,
+  shapes,
+  log,
+  logger,
+}: Parts): Promise<Bootstrap> {
+  const { config, cluster, memory, safety } = stored;
+  const { leaseMs, driftMarginMs } = longestWaits(waitedFor(safety), bounds.leaseCeilingMs);
+  await outliveLease(memory, leaseMs + driftMarginMs);
+  await cpus.probe();
+  return Bootstrap.start({
+    cluster: config.cluster,
+    secret: cluster.secret,
+    self: members.self,
+    members: members.all,
+    membership: {
+      own: () => members.offered,
+      met: (theirs) => members.met(theirs, engine.membership),
+      excluded: () => members.excluded,
+    },
+    fabric: config.fabric,
+    terms: () => termsOf(cluster.config, engine.safety.state),
+    cpus,
+    shapes,
+    versions: () => spokenFrom(engine.protocolNeeded),
+    descriptor: () => log.replica.descriptor(),
+    remember: (member) => members.remember(member),
+    onPeerUp: (peer, connection, descriptor) => {
+      logger.info({ peer: members.names[peer] }, 'peer connected');
+      engine.onPeerUp(peer, connection, descriptor);
+    },
+    onPeerBack: (peer) => {
+      logger.info({ peer: members.names[peer] }, 'peer met again, its connection is the same');
+      engine.onPeerBack(peer);
+    },
+    onPeerDown: (peer) => {
+      logger.info({ peer: members.names[peer] }, 'bootstrap connection ended');
+      engine.onPeerDown(peer);
+    },
+    onPeerReplaced: (peer) => {
+      logger.info({ peer: members.names[peer] }, 'the peer is being replaced by another host');
+      engine.onPeerReplaced(peer);
+    },
+    onRefused: (code, text) => logger.warn(`${code}: ${text}`),
+    onMemberRefused: (peer, code, text) => engine.onPeerRefused(peer, code, text),
+  });
+}
+
+/**
+ * A replica that has restarted does not vote for a lease, of its own length. The run before may have promised a longer one: nobody is
+ * met before that has passed.
+ */
+async function outliveLease(memory: Memory, boundMs: number): Promise<void> {
+  const before = memory.boundMs;
+  memory.bind(Math.max(before, boundMs));
+  if (before <= boundMs) return;
+  await sleep(before);
+  memory.bind(boundMs);
+}

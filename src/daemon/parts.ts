@@ -1,0 +1,262 @@
+/** What a daemon is made of: the engine, and the ports of a real replica around it. */
+import { randomBytes, randomInt } from 'node:crypto';
+import { rmSync } from 'node:fs';
+import { join } from 'node:path';
+
+import type { Logger } from 'pino';
+
+import { noRefusals } from '../adapters/bootstrap.js';
+import type { Bootstrap } from '../adapters/bootstrap.js';
+import { DiskNoteFile } from '../adapters/disk-files.js';
+import { NativePlane } from '../adapters/native-plane.js';
+import { loadNative } from '../adapters/native.js';
+import { HostVolumes } from '../adapters/volume-probe.js';
+import type { EventRecord } from '../api/events.js';
+import { diskPlaces, shmDirectory } from '../api/cluster.js';
+import type { Cluster } from '../api/cluster.js';
+import type { ClusterConfig, NodeConfig } from '../api/config.js';
+import { membershipOf } from '../api/membership.js';
+import { placementOf } from '../api/placement-config.js';
+import { seatsOf } from '../consensus/membership.js';
+import { forces, waitedFor } from '../consensus/safety.js';
+import type { SafetyState } from '../consensus/safety.js';
+import type { NodeId } from '../consensus/types.js';
+import { ReplicaEngine } from '../engine/replica.js';
+import type { EngineOptions, EnginePorts, TransferFiles } from '../engine/types.js';
+import { bounds } from '../lib/bounds.js';
+import { messageOf, remoteError } from '../lib/errors.js';
+import type { FalconError } from '../lib/errors.js';
+import { formats } from '../lib/formats.js';
+import { Random } from '../lib/random.js';
+import { transferOptions } from '../transfer/defaults.js';
+import { sessionKeyBytes } from '../wire/transfer-messages.js';
+import { clusterEvent } from './cluster-events.js';
+import { engineSettings } from './engine-settings.js';
+import { FleetMember } from './fleet.js';
+import { makeGuest } from './guest.js';
+import type { NodeGuest } from './guest.js';
+import { MemberCpus } from './member-cpus.js';
+import { MemberNames } from './member-names.js';
+import { Members } from './members.js';
+import { Tally } from './metrics.js';
+import { nsPerMs } from './native-options.js';
+import { withSafety } from './requests.js';
+import { Journal } from './journal.js';
+import { Placement } from './placement.js';
+import { logRdmaLink } from './rdma-link.js';
+import { Recorder } from './recorder.js';
+import { ShapeFollower } from './shape-follower.js';
+import type { StatusSources } from './status.js';
+import { recoverLog } from './storage.js';
+import type { RecoveredLog, Stored } from './storage.js';
+import { eventOf, notify } from './watch.js';
+
+export class Parts {
+  readonly stored: Stored;
+  readonly logger: Logger;
+  readonly end: (error: FalconError | null) => void;
+  readonly members: Members;
+  readonly names: MemberNames;
+  readonly log: RecoveredLog;
+  /** The cluster, with the VM's shape as of the start. */
+  readonly shaped: Cluster;
+  readonly shapes: ShapeFollower;
+  readonly disks: DiskNoteFile | null;
+  readonly vm: NodeGuest;
+  readonly volumes: HostVolumes;
+  readonly plane: NativePlane;
+  readonly journal: Journal<EventRecord>;
+  readonly recorder: Recorder;
+  readonly cpus: MemberCpus;
+  readonly manager: FleetMember | null;
+  readonly engine: ReplicaEngine;
+  readonly placement: Placement | null;
+  readonly tally = new Tally();
+  /** null until the peers are joined. */
+  bootstrap: Bootstrap | null = null;
+  private readonly startedAt = performance.now();
+  private readonly random = new Random(randomInt(2 ** 47));
+  private readonly native = loadNative();
+
+  readonly now = (): number => this.native.monotonicNs() / nsPerMs;
+  readonly speaks = (peer: NodeId): number => this.bootstrap?.versionOf(peer) ?? formats.protocol.oldest;
+  private readonly spoken = (): number => this.bootstrap?.spoken ?? formats.protocol.oldest;
+  private readonly warn = (text: string): void => this.logger.warn(text);
+
+  constructor(stored: Stored, logger: Logger, end: Parts['end']) {
+    const { node, paths, config, cluster, running, memory } = stored;
+    const { now, warn, spoken } = this;
+    this.stored = stored;
+    this.logger = logger;
+    this.end = end;
+    this.members = new Members(node, {
+      ...{ running, memory, end, warn },
+      bootstrap: () => this.bootstrap,
+      record: () => this.engine.vm.record.current,
+    });
+    const { names } = this.members;
+    this.log = recoverLog(stored, this.members.self.index, logger);
+    const { replica, forced } = this.log;
+    this.shaped = { ...cluster, config: running.current };
+    this.shapes = new ShapeFollower(this.shaped, node.name, stored.record.shape, {
+      ...{ running, engine: () => this.engine, stop: () => end(null) },
+      log: (level, text) => logger[level](text),
+    });
+    const hasDisks = config.vm.kind === 'qemu' && config.vm.disks.length > 0;
+    this.disks = hasDisks ? new DiskNoteFile(paths.directory, diskPlaces(this.shaped, node), warn) : null;
+    this.vm = makeGuest(this.shaped, node, replica);
+    this.volumes = new HostVolumes({
+      logDirectories: [paths.directory, paths.wal],
+      segmentBytes: config.log.segmentBytes,
+      disks: this.vm.guest?.disks ?? [],
+    });
+    this.plane = new NativePlane(replica, () => {
+      if (!forces(this.engine.safety.state)) forced.writes();
+    });
+    logRdmaLink(replica, logger);
+    this.names = new MemberNames(names);
+    this.journal = new Journal(paths.events);
+    this.recorder = new Recorder({
+      ...{ node: node.name, names, now },
+      view: () => this.engine.core.status.view,
+      write: (event) => this.journal.write(event),
+    });
+    this.cpus = new MemberCpus(this.vm.cpu ?? null, names, {
+      warn,
+      recovered: () => names.forEach((_name, peer) => this.bootstrap?.reset(peer)),
+    });
+    this.manager = config.fleet ? new FleetMember(cluster, node, { replica, logger, spoken }) : null;
+    this.engine = new ReplicaEngine(this.engineOptions(), this.enginePorts());
+    this.placement = this.makePlacement();
+  }
+
+  readonly sources = (): StatusSources => ({
+    cluster: this.stored.cluster,
+    node: this.stored.node,
+    self: this.members.self.index,
+    engine: this.engine,
+    plane: this.plane,
+    link: this.log.replica.link(),
+    guest: this.vm.guest,
+    hardware: this.vm.hardware,
+    cpu: this.cpus.guest,
+    disks: this.disks,
+    startedAt: this.startedAt,
+    spoken: this.spoken(),
+    refused: this.bootstrap?.refused ?? noRefusals,
+    refusals: this.bootstrap?.refusals ?? new Map(),
+    members: this.members.all,
+  });
+
+  private engineOptions(): EngineOptions {
+    const { node, paths, config, safety, record } = this.stored;
+    const { hardState, recovered } = this.log;
+    const { random, shapes } = this;
+    const { machine } = this.vm;
+    const membership = membershipOf(config);
+    const self = this.members.self.index;
+    return {
+      core: {
+        self,
+        ...seatsOf(membership),
+        ...waitedFor(safety),
+        retryMs: config.timing.retryMs,
+        random: () => random.float(),
+      },
+      membership,
+      safety,
+      hardState,
+      tail: { last: { view: recovered.lastView, op: recovered.lastOp }, commitOp: 0, table: recovered.table },
+      setEntries: recovered.setEntries,
+      transfer: {
+        core: transferOptions(self, config.fabric),
+        machine,
+        files: sessionFiles(config, node, paths.uefi),
+        key: () => randomBytes(sessionKeyBytes),
+        recordsMax: bounds.transferRecordsMax,
+      },
+      ...engineSettings(config, node),
+      record,
+      shape: shapes.own,
+      reshaped: shapes.reshaped,
+    };
+  }
+
+  private enginePorts(): EnginePorts {
+    const { node, running, recordFile } = this.stored;
+    const { store, forced } = this.log;
+    const { members, names, plane, disks, volumes, logger, speaks, now, warn } = this;
+    const view = (): number => this.engine.core.status.view;
+    return {
+      ...{ plane, store, speaks, disks, volumes, guest: this.vm.guest, reader: this.manager, clock: { now } },
+      keepSafety: (state) => this.keepSafety(state),
+      logIsForced: () => forced.isForced(),
+      keepRecord: (next) => {
+        this.shapes.learn(next.shape);
+        recordFile.keep(next, { running, replaced: members.replaced.bind(members), warn });
+      },
+      keepMembership: (next) => members.keep(next),
+      cpuMismatch: (peer) => this.cpus.mismatch(peer),
+      reconnect: (peer, why) => {
+        logger.debug({ peer, why }, 'reconnects');
+        this.bootstrap?.reset(peer);
+      },
+      fail: (why) => this.end(failure(names.in(why))),
+      decided: (verdict) => this.publish(eventOf(verdict, node.name, view())),
+      announce: (event) => this.publish(clusterEvent(event, members.names, members.self.index, view())),
+      activity: (activity) => [this.recorder, this.tally].forEach((one) => one.observe(activity)),
+      placementMail: (from, bytes) => this.placement?.onMail(from, bytes),
+      log: (level, text, fields) => logger[level](names.inFields(fields ?? {}), names.in(text)),
+    };
+  }
+
+  private keepSafety(state: SafetyState): void {
+    // Before the first entry that is not forced.
+    if (!forces(state)) this.log.forced.writes();
+    try {
+      if (state.next === null) this.stored.running.change((before) => withSafety(before, state.inForce));
+    } catch (error) {
+      // What is remembered fits the settings before and behind the change: the next start learns which are in force.
+      return this.warn(`falcon.json keeps the settings that it has: ${messageOf(error)}`);
+    }
+    this.stored.memory.keepSafety(state);
+  }
+
+  private publish(event: EventRecord): void {
+    if (event.decision === 'failover') this.tally.failedOver();
+    this.journal.write(this.recorder.explainFailover(event, this.engine.takeovers.last));
+    notify(this.stored.config, event, this.warn);
+  }
+
+  private makePlacement(): Placement | null {
+    const { engine, plane, recorder, speaks, now, random } = this;
+    const policy = placementOf(this.stored.config);
+    const ports = {
+      engine,
+      plane,
+      recorder,
+      names: this.members.names,
+      guest: this.vm.guest,
+      speaks,
+      now,
+      random,
+    };
+    return policy && new Placement(policy, this.stored.node.priority ?? 0, ports);
+  }
+}
+
+/** In shared memory: they live for one session, and a disk would make guests wait. */
+function sessionFiles(config: ClusterConfig, node: NodeConfig, uefi: string): TransferFiles {
+  const file = (kind: string): string => join(shmDirectory(config.cluster), `${node.name}.${kind}`);
+  // A daemon that was killed has left them, as large as a guest.
+  for (const large of ['inbox', 'inbox1', 'inbox2', 'beside']) rmSync(file(large), { force: true });
+  const files = { inbox: file('inbox'), beside: file('beside'), dirty: file('dirty'), state: file('state') };
+  return config.vm.kind === 'qemu' && config.vm.firmware === 'uefi' ? { ...files, firmware: uefi } : files;
+}
+
+/** "CODE detail", as the data plane and the engine say why a replica must stop. */
+function failure(why: string): FalconError {
+  const space = why.indexOf(' ');
+  const [code, detail] = space < 0 ? [why, ''] : [why.slice(0, space), why.slice(space + 1)];
+  return remoteError(code, detail);
+}
