@@ -64,12 +64,12 @@ const ns = 1e6;
 /** 4 s: an emulated machine on a busy host stands still for longer than the default allows, and that says nothing of speed. */
 const verbsTimeout = 18;
 
-function startMember(index: number, place: Place, c: LoadCase, broken: (why: string) => void): Member {
+function makeReplica(index: number, place: Place, c: LoadCase): NativeReplica {
   const poll = c.polls[index] ?? 'busy';
-  const { Replica, monotonicNs } = loadNative();
+  const { Replica } = loadNative();
   const walDirectory = join(place.directory, `wal-${index}`);
   mkdirSync(walDirectory, { recursive: true });
-  const native = new Replica({
+  return new Replica({
     self: index,
     promisedView: 0,
     members,
@@ -113,6 +113,11 @@ function startMember(index: number, place: Place, c: LoadCase, broken: (why: str
     spinNs: poll === 'busy' ? 0 : poll,
     realtime: false,
   });
+}
+
+function startMember(index: number, place: Place, c: LoadCase, broken: (why: string) => void): Member {
+  const { monotonicNs } = loadNative();
+  const native = makeReplica(index, place, c);
   const random = new Random(index + 1);
   const times = {
     // Only the first stands: the others would wait for minutes.

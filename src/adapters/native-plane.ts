@@ -311,6 +311,36 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
       return { type: 'feed-lost', peer, view, generation: op, ...codeAndWhy(text()) };
     case 'failed':
       return { type: 'failed', why: text() };
+    case 'epoch-wrote':
+      return { type: event.type, extents: [...new Uint32Array(Uint8Array.from(event.bytes ?? []).buffer)] };
+    case 'epoch-anchor':
+      return { type: event.type, branch: event.numbers?.[0] ?? 0, epoch: event.numbers?.[1] ?? 0 };
+    case 'epoch-feed-ended':
+      return { type: event.type, peer, why: text() };
+    case 'epoch-lost':
+      return { type: event.type, why: text() };
+    case 'epoch-settled':
+      return { type: event.type, op, at: timeOf(event.atNs), failure: text() || null };
+    case 'check-due':
+      return { type: 'check-due', view, bytes: event.bytes ?? new Uint8Array() };
+    case 'verdicts':
+      return { type: 'verdicts', bytes: event.bytes ?? new Uint8Array() };
+    case 'output-waits':
+      return { type: 'output-waits' };
+    case 'vm-attached':
+      return { type: 'guest-attached' };
+    case 'vm-detached':
+      return { type: 'guest-detached' };
+    case 'vm-refused':
+      return { type: 'guest-refused' };
+    default:
+      return convertTransferEvent(event, text);
+  }
+}
+
+function convertTransferEvent(event: NativeEvent, text: () => string): PlaneEvent {
+  const { op } = event;
+  switch (event.type) {
     case 'transfer-opened': {
       // The target's memory stands behind the inbox: two grants, the first with its length in front.
       const bytes = event.bytes ?? new Uint8Array();
@@ -372,28 +402,6 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
       };
     case 'transfer-failed':
       return { type: 'transfer-failed', session: op, code: /^[A-Z_]*/.exec(text())![0], why: text() };
-    case 'epoch-wrote':
-      return { type: event.type, extents: [...new Uint32Array(Uint8Array.from(event.bytes ?? []).buffer)] };
-    case 'epoch-anchor':
-      return { type: event.type, branch: event.numbers?.[0] ?? 0, epoch: event.numbers?.[1] ?? 0 };
-    case 'epoch-feed-ended':
-      return { type: event.type, peer, why: text() };
-    case 'epoch-lost':
-      return { type: event.type, why: text() };
-    case 'epoch-settled':
-      return { type: event.type, op, at: timeOf(event.atNs), failure: text() || null };
-    case 'check-due':
-      return { type: 'check-due', view, bytes: event.bytes ?? new Uint8Array() };
-    case 'verdicts':
-      return { type: 'verdicts', bytes: event.bytes ?? new Uint8Array() };
-    case 'output-waits':
-      return { type: 'output-waits' };
-    case 'vm-attached':
-      return { type: 'guest-attached' };
-    case 'vm-detached':
-      return { type: 'guest-detached' };
-    case 'vm-refused':
-      return { type: 'guest-refused' };
     default:
       throw new Error(`unknown event of the addon: ${event.type}`);
   }

@@ -2,16 +2,12 @@
 import { readFileSync } from 'node:fs';
 import { relative } from 'node:path';
 import t from 'tap';
+import ts from 'typescript';
 
 import { repositoryRoot } from '../../src/lib/root.js';
 import { sourceFiles } from '../support/sources.js';
 
-const fileMaxLines = 500;
-/** QEMU's own way: a device is a file. */
-const qemuFileMaxLines = 600;
-/** A test may list many cases of one idea. */
-const testMaxLines = 700;
-const code = /\.(ts|js|cc|h|c|py|sh)$/;
+const functionMaxLines = 100;
 
 /** Put together here, so that this file does not find itself. */
 const word = (...parts: string[]): RegExp => new RegExp(`\\b${parts.join('')}\\b`);
@@ -54,17 +50,37 @@ function expectNone(
 
 const files = sourceFiles(['src', 'native', 'test', 'cluster', 'bench']);
 
-void t.test('a file is one idea', (t) => {
-  for (const path of files.filter((file) => code.test(file))) {
-    const lines = readFileSync(path, 'utf8').split('\n').length;
-    const name = relative(repositoryRoot, path);
-    const most = name.startsWith('test/')
-      ? testMaxLines
-      : name.startsWith('native/qemu/')
-        ? qemuFileMaxLines
-        : fileMaxLines;
-    if (lines > most) t.fail(`${relative(repositoryRoot, path)} has ${lines} lines, ${most} at most`);
-  }
+/** The text of each function. In C and C++ it is found by the layout that the formatters give it. */
+function functionsOf(path: string, text: string): string[] {
+  const native =
+    /^( *)(?!namespace|class|struct|enum|extern)\w[^;{}]*\)[^;{}()]*\{\n(?:(?:\1 .*|#.*|)\n)*?\1\}/gm;
+  if (!path.endsWith('.ts')) return text.match(native) ?? [];
+  const found: string[] = [];
+  const visit = (node: ts.Node): void => {
+    if (ts.isFunctionLike(node)) found.push(node.getText());
+    ts.forEachChild(node, visit);
+  };
+  visit(ts.createSourceFile(path, text, ts.ScriptTarget.Latest, true));
+  return found;
+}
+
+void t.test('a function is one idea', (t) => {
+  const tooLong = (path: string, text: string): string[] =>
+    functionsOf(path, text)
+      .map((one) => one.split('\n'))
+      .filter((lines) => lines.length > functionMaxLines)
+      .map((lines) => `${relative(repositoryRoot, path)}: ${lines.length} lines in ${lines[0]}`);
+  const sources = sourceFiles(['src', 'native', 'cluster', 'bench']).filter((path) =>
+    /\.(ts|cc|h|c)$/.test(path),
+  );
+  t.same(
+    sources.flatMap((path) => tooLong(path, readFileSync(path, 'utf8'))),
+    [],
+  );
+  const body = `{\n${'  f();\n'.repeat(functionMaxLines)}}`;
+  t.equal(tooLong('a.ts', `const f = () => ${body}`).length, 1);
+  t.equal(tooLong('a.cc', `void F() ${body}`).length, 1);
+  t.equal(tooLong('a.c', `static void f(void)\n${body}`).length, 1);
   t.end();
 });
 
