@@ -11,7 +11,7 @@ chaos: export CHAOS_SECONDS := $(value SECONDS)
 fuzz: export FUZZ_SECONDS := $(value SECONDS)
 test-long: export RESUME_DIRECTORY := $(value RESUME)
 test-long: export LONG_AREA := $(value AREA)
-export FALCON_CACHE ?= $(HOME)/.cache/falcon
+export FALCON_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/falcon
 
 .DEFAULT_GOAL := help
 .PHONY: help setup build program benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer clean
