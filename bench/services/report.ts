@@ -1,5 +1,5 @@
 /** The results as tables and as JSON. */
-import { aligned } from '../../src/cli/status-printer.js';
+import { aligned } from '../../src/cli/columns.js';
 import { roles, threads } from './cpu.js';
 import type { Run } from './measure.js';
 import { describe, medianOf, summarize } from './results.js';

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 import type { FleetEvent, FleetHost, FleetVm } from '../../src/api/fleet.js';
-import { aligned } from '../../src/cli/status-printer.js';
+import { aligned } from '../../src/cli/columns.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';

@@ -8,7 +8,7 @@ import type { EventRecord } from '../../src/api/events.js';
 import type { ClusterPlace } from '../../src/api/lifecycle.js';
 import type { ReplicaStatus } from '../../src/api/status.js';
 import { answered, fetchAll } from '../../src/operations/replicas.js';
-import { aligned } from '../../src/cli/status-printer.js';
+import { aligned } from '../../src/cli/columns.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { sharedClockMs } from './key-client.js';
 import type { Tally } from './key-client.js';

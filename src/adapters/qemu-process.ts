@@ -4,7 +4,7 @@ import type { ChildProcess } from 'node:child_process';
 import { closeSync, openSync, writeFileSync } from 'node:fs';
 import { Duplex } from 'node:stream';
 import { FalconError } from '../lib/errors.js';
-import type { GuestCore } from './guest-core.js';
+import type { CoreDump } from './core-dump.js';
 import { qemuArguments } from './qemu-arguments.js';
 import type { QemuMachine } from './qemu-arguments.js';
 import { keepLog } from './qemu-console.js';
@@ -35,7 +35,7 @@ export const childFd = { console: 3, monitor: 4, dirty: 5, state: 6, core: 7, sc
 export interface QemuFiles {
   readonly ramPath: string;
   readonly shared: SharedFiles;
-  readonly core: GuestCore;
+  readonly core: CoreDump;
   readonly logPath: string;
 }
 

@@ -18,7 +18,7 @@ import type { GuestCallbacks, GuestRunner } from '../ports/guest.js';
 import { growImage } from './disk-files.js';
 import { listenToGuest } from './guest-channel.js';
 import type { GuestChannel } from './guest-channel.js';
-import { GuestCore } from './guest-core.js';
+import { CoreDump } from './core-dump.js';
 import { keepLog, QemuConsole } from './qemu-console.js';
 import { isLimited } from './qemu-devices.js';
 import { dispatchEvent } from './qemu-events.js';
@@ -46,7 +46,7 @@ interface Machine {
   readonly qmp: QmpClient;
   readonly ramPath: string;
   readonly shared: SharedFiles;
-  readonly core: GuestCore;
+  readonly core: CoreDump;
   readonly readiness: GuestChannel;
   readonly console: QemuConsole;
   /** Disks whose places are larger. */
@@ -193,12 +193,12 @@ export class QemuGuest implements GuestRunner {
     let readiness: GuestChannel | null = null;
     let child: ChildProcess;
     let shared: SharedFiles | null = null;
-    let core: GuestCore | null = null;
+    let core: CoreDump | null = null;
     let console: number | null = null;
     try {
       console = openSync(join(directory, 'console.log'), 'a', 0o600);
       shared = new SharedFiles(this.options.ramDirectory, this.options.user);
-      core = new GuestCore(directory, this.options.user);
+      core = new CoreDump(directory, this.options.user);
       readiness = await listenToGuest(readySocket, this.options.ready === 'agent', () => {
         if (machine.readyTimer !== null) clearTimeout(machine.readyTimer);
         machine.readyTimer = null;

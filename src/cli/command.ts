@@ -3,6 +3,7 @@ import { parseArgs } from 'node:util';
 
 import { exitCodeTable, FalconError, messageOf } from '../lib/errors.js';
 import type { Output } from '../operations/output.js';
+import { aligned } from './columns.js';
 
 export type { Output };
 
@@ -197,6 +198,5 @@ function firstSentence(message: string): string {
 
 /** Two aligned columns. */
 function columns(rows: readonly (readonly [left: string, right: string])[]): string[] {
-  const width = Math.max(...rows.map(([left]) => left.length));
-  return rows.map(([left, right]) => `  ${left.padEnd(width)}  ${right}`);
+  return aligned(rows.map((row) => ['', ...row]));
 }

@@ -1,6 +1,7 @@
 /** What `falcon divergence` prints. */
 import type { DivergenceReport, DivergenceStatus } from '../api/status.js';
-import { aligned, outputTable } from './status-printer.js';
+import { aligned } from './columns.js';
+import { outputTable } from './status-printer.js';
 
 export type DivergenceRow =
   | DivergenceReport

@@ -2,6 +2,7 @@
 import type { EventRecord } from '../api/events.js';
 import { oneLine } from '../lib/one-line.js';
 import { formatDuration } from '../lib/units.js';
+import { aligned } from './columns.js';
 
 /** The heading, then a line for each event. `nodes`: all whose events may follow. */
 export function eventTable(events: readonly EventRecord[], nodes: readonly string[]): string[] {
@@ -10,8 +11,8 @@ export function eventTable(events: readonly EventRecord[], nodes: readonly strin
     const { at, node, source, decision, detail, reason } = event;
     return [at, node, source, decision, durationCell(event), `${detail}: ${reason}`];
   });
-  return [['TIME', 'NODE', 'SOURCE', 'EVENT', 'DURATION', 'DETAIL'], ...rows].map((row) =>
-    oneLine(row.map((cell, i) => cell.padEnd(widths[i] ?? 0)).join('  ')),
+  return aligned([['TIME', 'NODE', 'SOURCE', 'EVENT', 'DURATION', 'DETAIL'], ...rows], widths).map((line) =>
+    oneLine(line),
   );
 }
 

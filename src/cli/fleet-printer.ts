@@ -1,7 +1,7 @@
 /** The fleet as tables for people. */
 import type { FleetEvent, FleetHost, FleetVm } from '../api/fleet.js';
 import { formatDuration } from '../lib/units.js';
-import { aligned } from './status-printer.js';
+import { aligned } from './columns.js';
 
 export function hostTable(hosts: readonly FleetHost[]): string[] {
   return aligned([

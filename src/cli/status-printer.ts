@@ -18,6 +18,7 @@ import { answered, endLines, primaryOf } from '../operations/replicas.js';
 import { serves } from '../operations/survival.js';
 import { bootWaitLines, diskProgressText } from '../operations/wait-reasons.js';
 import { backupsLines } from './backups-printer.js';
+import { aligned } from './columns.js';
 import { verifyLine } from './verify-printer.js';
 
 const columns: readonly (readonly [title: string, cell: (status: ReplicaStatus) => string])[] = [
@@ -55,16 +56,6 @@ export function statusTable({ config, directory }: ClusterPlace, rows: readonly 
     ...syncLines(rows),
     ...outputLines(rows),
   ];
-}
-
-export function aligned(cells: readonly (readonly string[])[]): string[] {
-  const widths = (cells[0] ?? []).map((_, i) => Math.max(...cells.map((row) => (row[i] ?? '').length)));
-  return cells.map((row) =>
-    row
-      .map((cell, i) => cell.padEnd(widths[i] ?? 0))
-      .join('  ')
-      .trimEnd(),
-  );
 }
 
 function headLines(config: ClusterConfig, rows: readonly StatusRow[]): string[] {

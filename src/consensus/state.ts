@@ -277,10 +277,6 @@ export function send(s: State, to: NodeId, message: Message): void {
   s.out.push({ type: 'send', to, message });
 }
 
-export function sendToPeers(s: State, message: Message): void {
-  for (const to of s.peerIds) send(s, to, message);
-}
-
 export function trace(s: State, text: string): void {
   s.out.push({ type: 'trace', text });
 }

@@ -13,7 +13,7 @@ import type { ErrorCode } from '../lib/errors.js';
 import { monotonicMs, sleep } from '../lib/time.js';
 import { SerialRelay, VncRelay } from './console-relay.js';
 import type { Output } from './output.js';
-import { fetchAll, fetchElected, primaryOf, refuseSilence } from './replicas.js';
+import { fetchAll, primaryOf, requirePrimary } from './replicas.js';
 
 export type ConsoleKind = 'serial' | 'vnc';
 
@@ -89,12 +89,8 @@ function requireVm({ config }: OpenCluster): void {
   if (config.vm.kind !== 'qemu') throw new FalconError('USAGE', 'this cluster has no VM');
 }
 
-async function findPrimary(place: OpenCluster): Promise<{ readonly node: string; readonly view: number }> {
-  const rows = await fetchElected(place);
-  refuseSilence(place, rows);
-  const primary = primaryOf(rows);
-  if (primary === null) throw new FalconError('GUEST_WRONG_STATE', 'there is no primary; see falcon status');
-  return primary;
+function findPrimary(place: OpenCluster): Promise<{ readonly node: string; readonly view: number }> {
+  return requirePrimary(place, 'GUEST_WRONG_STATE', 'there is no primary; see falcon status');
 }
 
 async function attach(place: OpenCluster, kind: ConsoleKind, seenBootOp?: number): Promise<Attachment> {

@@ -1,7 +1,6 @@
 /** Progress of a long step, now and then. */
-import { bounds } from '../lib/bounds.js';
+import { Progress } from '../import/progress.js';
 import type { Interrupt } from '../lib/interrupt.js';
-import { monotonicMs } from '../lib/time.js';
 import { formatBytes } from '../lib/units.js';
 import type { Output } from './output.js';
 
@@ -11,11 +10,11 @@ export function byteProgress(
   interrupt: Interrupt,
   output: Output,
 ): (bytes: number, ofBytes?: number) => void {
-  let next = monotonicMs() + bounds.progressMs;
+  const progress = new Progress(output.say, interrupt);
   return (bytes, ofBytes) => {
     interrupt.check();
-    if (monotonicMs() < next) return;
-    next = monotonicMs() + bounds.progressMs;
-    output.say(`${step}${formatBytes(bytes)}${ofBytes === undefined ? '' : ` of ${formatBytes(ofBytes)}`}`);
+    progress.report(
+      `${step}${formatBytes(bytes)}${ofBytes === undefined ? '' : ` of ${formatBytes(ofBytes)}`}`,
+    );
   };
 }

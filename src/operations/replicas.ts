@@ -8,6 +8,7 @@ import { hasMachines, statusOf } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError, remoteError } from '../lib/errors.js';
+import type { ErrorCode } from '../lib/errors.js';
 import { waitUntil } from '../lib/time.js';
 
 /**
@@ -157,4 +158,17 @@ export async function askPrimary<Result>(
       await waitUntil(another, { timeoutMs: bounds.progressMs, everyMs: boundsOf(place).pollMs });
     }
   }
+}
+
+/** Waits for an election to end. Errors: `code` with `detail` if there is no primary then. */
+export async function requirePrimary(
+  place: OpenCluster,
+  code: ErrorCode,
+  detail: string,
+): Promise<ReplicaStatus> {
+  const rows = await fetchElected(place);
+  refuseSilence(place, rows);
+  const primary = primaryOf(rows);
+  if (primary === null) throw new FalconError(code, detail);
+  return primary;
 }

@@ -2,8 +2,7 @@
 import { nodeNamed } from '../api/cluster.js';
 import { boundsOf } from '../api/timeouts.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
-import { FalconError } from '../lib/errors.js';
-import { fetchElected, primaryOf, refuseSilence } from './replicas.js';
+import { requirePrimary } from './replicas.js';
 
 export interface Transfer {
   /** The primary at the start. */
@@ -22,16 +21,8 @@ export async function transferLeadership(
   primary: string | null = null,
 ): Promise<Transfer> {
   if (to !== null) nodeNamed(place.config, to);
-  const from = primary ?? (await findPrimary(place));
+  const from = primary ?? (await requirePrimary(place, 'TRANSFER_REFUSED', 'there is no primary now')).node;
   if (from === to) return { from, transferred: false };
   await place.host(from).ask('transfer-leader', { to }, { timeoutMs: boundsOf(place).adminTransferMs });
   return { from, transferred: true };
-}
-
-async function findPrimary(place: OpenCluster): Promise<string> {
-  const rows = await fetchElected(place);
-  refuseSilence(place, rows);
-  const primary = primaryOf(rows);
-  if (primary === null) throw new FalconError('TRANSFER_REFUSED', 'there is no primary now');
-  return primary.node;
 }

@@ -80,7 +80,7 @@ async function untilOff(place: OpenCluster, graceMs: number, output: Output): Pr
   let nextReport = monotonicMs() + bounds.progressMs;
   let askedView: number | null = null;
   for (;;) {
-    const primary = await findPrimary(place);
+    const primary = await awaitPrimary(place);
     if (primary === null) return 'no primary is reachable to shut the guest down';
     if (isLegacy(primary)) return `${primary.node} runs an older release, which cannot shut the guest down`;
     const { outage } = verdictOf(primary);
@@ -101,7 +101,7 @@ async function untilOff(place: OpenCluster, graceMs: number, output: Output): Pr
 }
 
 /** Waits for as long as an election takes. */
-async function findPrimary(place: OpenCluster): Promise<ReplicaStatus | null> {
+async function awaitPrimary(place: OpenCluster): Promise<ReplicaStatus | null> {
   const end = monotonicMs() + bounds.statusWatchMs + 2 * place.config.timing.electionTimeoutMaxMs;
   for (;;) {
     const primary = primaryOf(await fetchAll(place));

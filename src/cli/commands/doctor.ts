@@ -11,6 +11,7 @@ import type { Finding } from '../../operations/host-findings.js';
 import { rdmaFindings } from '../../operations/rdma-findings.js';
 import { readinessFindings } from '../../operations/readiness-findings.js';
 import { fetchAll } from '../../operations/replicas.js';
+import { aligned } from '../columns.js';
 import type { Command, Output } from '../command.js';
 
 export const doctor: Command = {
@@ -87,11 +88,11 @@ async function examineMachines(cluster: OpenCluster, json: boolean, output: Outp
 }
 
 function findingLines(findings: readonly Finding[]): string[] {
-  const width = Math.max(...findings.map(({ what }) => what.length));
-  return findings.flatMap(({ what, state, found, remedy }) => [
-    `${{ good: 'ok  ', warning: 'warn', bad: 'BAD ' }[state]}  ${what.padEnd(width)}  ${found}`,
-    ...(state === 'good' ? [] : [`      ${' '.repeat(width)}  ${remedy}`]),
+  const rows = findings.flatMap(({ what, state, found, remedy }) => [
+    [{ good: 'ok  ', warning: 'warn', bad: 'BAD ' }[state], what, found],
+    ...(state === 'good' ? [] : [['', '', remedy]]),
   ]);
+  return aligned(rows);
 }
 
 function exitOf(findings: readonly Finding[]): number {

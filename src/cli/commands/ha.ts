@@ -4,7 +4,7 @@ import { exitCodes, FalconError } from '../../lib/errors.js';
 import { fleetStatus, orderFleet } from '../../operations/fleet.js';
 import type { Command, Options, Output } from '../command.js';
 import { fleetOption, openFleet, scopeOf, scopeOptions } from '../fleet.js';
-import { aligned } from '../status-printer.js';
+import { aligned } from '../columns.js';
 
 const about =
   'With host HA, a failed host is reset through its BMC, and powered off if that does not help. It applies\n' +

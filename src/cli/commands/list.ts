@@ -2,7 +2,7 @@ import { exitCodes } from '../../lib/errors.js';
 import { listVms } from '../../operations/list.js';
 import type { ListedVm } from '../../operations/list.js';
 import type { Command } from '../command.js';
-import { aligned } from '../status-printer.js';
+import { aligned } from '../columns.js';
 
 const columns: readonly (readonly [title: string, cell: (vm: ListedVm) => string])[] = [
   ['NAME', ({ name }) => name],

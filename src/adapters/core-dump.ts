@@ -26,7 +26,7 @@ export interface CoreOptions {
   readonly limitMs: number;
 }
 
-export class GuestCore {
+export class CoreDump {
   readonly fd: number;
   private readonly directory: string;
   private path: string;
