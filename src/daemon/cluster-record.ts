@@ -9,7 +9,7 @@ import { emptyRecord, isRecordEntry } from '../guest/record.js';
 import type { ClusterRecord } from '../guest/record.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { readRecord, replaceFile } from '../lib/forced-file.js';
-import type { ChangeOutcome } from '../engine/shared-record.js';
+import type { ChangeOutcome } from '../engine/members/shared-record.js';
 import type { RunningConfig } from './running-config.js';
 
 export interface RecordFilePorts {

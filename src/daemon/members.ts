@@ -4,7 +4,7 @@ import type { Cluster } from '../api/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import type { FormerNode } from '../api/membership-config.js';
 import { idOf, membershipOf, nodesById, withMembership } from '../api/membership.js';
-import type { SharedMembership } from '../engine/shared-membership.js';
+import type { SharedMembership } from '../engine/members/shared-membership.js';
 import type { ClusterRecord } from '../guest/record.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import type { Membership } from '../wire/membership.js';

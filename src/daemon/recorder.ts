@@ -1,7 +1,7 @@
 /** Journals what this replica does: its start and stop, elections, resyncs and operators' requests. */
 import type { EventRecord, ReplicaEvent } from '../api/events.js';
 import type { Activity, ElectionCause } from '../engine/activity.js';
-import type { Takeover } from '../engine/takeover-clock.js';
+import type { Takeover } from '../engine/members/takeover-clock.js';
 import { bounds } from '../lib/bounds.js';
 import type { FalconError } from '../lib/errors.js';
 import { version } from '../lib/formats.js';

@@ -25,7 +25,7 @@ import type {
 import { waitedFor } from '../consensus/safety.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import type { StateTransfer } from '../engine/state-transfer.js';
-import type { Takeover } from '../engine/takeover-clock.js';
+import type { Takeover } from '../engine/members/takeover-clock.js';
 import type { GuestState } from '../guest/state.js';
 import type { Vcpu } from '../lib/cpu.js';
 import type { DataPlane } from '../ports/data-plane.js';

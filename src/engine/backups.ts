@@ -19,7 +19,7 @@ import type { Op, View } from '../wire/viewstamp.js';
 import { BackupKinds } from './backup-kinds.js';
 import type { LeadingFacts } from './boots.js';
 import type { DiskRecord } from './disk-record.js';
-import type { Peers } from './peers.js';
+import type { Peers } from './members/peers.js';
 import type { Readiness } from './readiness.js';
 import { isHere, successors } from './roster.js';
 import type { Roster, Survey } from './roster.js';

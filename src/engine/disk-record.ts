@@ -9,7 +9,7 @@ import type { CheckpointFiles, DiskNote, DiskNotes, LastWritten } from '../ports
 import type { DiskHistory } from '../wire/disk-history.js';
 import type { GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
-import type { Peers } from './peers.js';
+import type { Peers } from './members/peers.js';
 import type { EnginePorts } from './types.js';
 
 export interface DiskRecordOptions {

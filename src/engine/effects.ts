@@ -3,7 +3,7 @@ import type { Effect, HardState, Message, NodeId } from '../consensus/types.js';
 import { mailTags } from '../wire/engine-mail.js';
 import { encodeMessage } from '../wire/messages.js';
 import type { GuestKeeper } from './guest-keeper.js';
-import type { Handover } from './handover.js';
+import type { Handover } from './members/handover.js';
 import { command } from './plane-commands.js';
 import type { Roster } from './roster.js';
 import type { EnginePorts } from './types.js';

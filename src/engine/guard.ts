@@ -12,7 +12,7 @@ import { mailTags } from '../wire/engine-mail.js';
 import type { GuestCondition } from '../wire/engine-mail.js';
 import type { Boots } from './boots.js';
 import type { GuestKeeper } from './guest-keeper.js';
-import type { Peers } from './peers.js';
+import type { Peers } from './members/peers.js';
 import { successors } from './roster.js';
 import type { Survey } from './roster.js';
 import type { EnginePorts } from './types.js';

@@ -24,10 +24,10 @@ import type { Membership } from '../wire/membership.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import type { LeadingFacts } from './boots.js';
 import type { DiskRecord } from './disk-record.js';
-import type { Peers } from './peers.js';
+import type { Peers } from './members/peers.js';
 import type { Roster } from './roster.js';
-import type { SharedMembership } from './shared-membership.js';
-import type { ChangeOutcome, SharedRecord } from './shared-record.js';
+import type { SharedMembership } from './members/shared-membership.js';
+import type { ChangeOutcome, SharedRecord } from './members/shared-record.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
 /** `refused`: the change was not proposed. */

@@ -10,7 +10,7 @@ import type { Boots, LeadingFacts } from './boots.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
 import type { Roster } from './roster.js';
-import type { ChangeOutcome, SharedRecord } from './shared-record.js';
+import type { ChangeOutcome, SharedRecord } from './members/shared-record.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
 export interface PowerPorts extends Pick<EnginePorts, 'announce' | 'speaks'> {

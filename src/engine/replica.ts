@@ -22,18 +22,18 @@ import { decodeGuestReport, mailTags } from '../wire/engine-mail.js';
 import { hasChanged, membershipProtocol } from '../wire/membership.js';
 import { decodeMessage } from '../wire/messages.js';
 import { ElectionWatch } from './activity.js';
-import { Connections } from './connections.js';
-import { Detection } from './detection.js';
+import { Connections } from './members/connections.js';
+import { Detection } from './members/detection.js';
 import { Effects } from './effects.js';
-import { Handover } from './handover.js';
-import type { TransferOutcome } from './handover.js';
-import { Peers } from './peers.js';
-import type { PeerTrouble } from './peers.js';
+import { Handover } from './members/handover.js';
+import type { TransferOutcome } from './members/handover.js';
+import { Peers } from './members/peers.js';
+import type { PeerTrouble } from './members/peers.js';
 import { progressEvent } from './plane-commands.js';
 import { ReplicatedVm } from './replicated-vm.js';
-import { TakeoverClock } from './takeover-clock.js';
-import { SafetyChange } from './safety-change.js';
-import { SharedMembership } from './shared-membership.js';
+import { TakeoverClock } from './members/takeover-clock.js';
+import { SafetyChange } from './members/safety-change.js';
+import { SharedMembership } from './members/shared-membership.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
 export class ReplicaEngine {

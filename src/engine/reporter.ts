@@ -4,7 +4,7 @@ import { encodeGuestReport } from '../wire/engine-mail.js';
 import type { GuestReport } from '../wire/engine-mail.js';
 import type { Op } from '../wire/viewstamp.js';
 import type { GuestKeeper } from './guest-keeper.js';
-import type { Peers } from './peers.js';
+import type { Peers } from './members/peers.js';
 import type { Roster } from './roster.js';
 import type { EnginePorts } from './types.js';
 

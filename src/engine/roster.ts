@@ -18,7 +18,7 @@ import type { GuestReport, HostReport } from '../wire/engine-mail.js';
 import type { Op } from '../wire/viewstamp.js';
 import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
-import type { Peers } from './peers.js';
+import type { Peers } from './members/peers.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
 export interface RosterPorts extends Pick<EnginePorts, 'plane'> {

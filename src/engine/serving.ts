@@ -5,7 +5,7 @@
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { unreadyTexts } from '../guest/readiness.js';
 import type { DataPlane, PlaneProgress } from '../ports/data-plane.js';
-import type { TransferOutcome } from './handover.js';
+import type { TransferOutcome } from './members/handover.js';
 import { LanWatch } from './lan-watch.js';
 import type { LanWatchOptions } from './lan-watch.js';
 import { successors } from './roster.js';

@@ -2,7 +2,7 @@
 import { orderBeforeBoot, orderOf, pendingShape } from '../guest/shape.js';
 import type { OrderBody, Shape, ShapeOrder } from '../guest/shape.js';
 import type { View } from '../wire/viewstamp.js';
-import type { ChangeOutcome, SharedRecord } from './shared-record.js';
+import type { ChangeOutcome, SharedRecord } from './members/shared-record.js';
 
 export class ShapeChange {
   /** What this process runs with; null: the VM has no virtual hardware. */

@@ -10,7 +10,7 @@ import type { Anchor } from '../wire/anchor-mail.js';
 import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
-import type { Peers } from './peers.js';
+import type { Peers } from './members/peers.js';
 import type { EnginePorts } from './types.js';
 
 export interface StreamDisksPorts extends Pick<EnginePorts, 'plane' | 'log'> {

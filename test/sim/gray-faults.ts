@@ -4,7 +4,7 @@
  * P13: a fault of one host does not keep the VM from serving. P12: with that fault still there, as many further hosts
  * may fail as the primary reports, and clients are served again without an operator.
  */
-import type { TransferOutcome } from '../../src/engine/handover.js';
+import type { TransferOutcome } from '../../src/engine/members/handover.js';
 import { assert } from '../../src/lib/assert.js';
 import type { Drill } from './drill.js';
 import * as engine from './engine.js';

@@ -2,7 +2,7 @@
 import { memberNamed } from '../../src/consensus/membership.js';
 import type { MemberChange } from '../../src/consensus/membership.js';
 import { advanceRecovery } from '../../src/engine/recovery.js';
-import { SharedMembership } from '../../src/engine/shared-membership.js';
+import { SharedMembership } from '../../src/engine/members/shared-membership.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
 import { compareVersions } from '../../src/wire/membership.js';

@@ -2,7 +2,7 @@
 import t from 'tap';
 
 import { DiskRecord } from '../../src/engine/disk-record.js';
-import { Peers } from '../../src/engine/peers.js';
+import { Peers } from '../../src/engine/members/peers.js';
 import type { DiskContent } from '../../src/lib/disks.js';
 import type { DiskNote, DiskNotes } from '../../src/ports/disk-notes.js';
 import { noGuest } from '../../src/wire/engine-mail.js';

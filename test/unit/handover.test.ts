@@ -1,8 +1,8 @@
 /** What an operator hears of a planned transfer is what happened. */
 import t from 'tap';
 
-import { Handover } from '../../src/engine/handover.js';
-import type { TransferOutcome } from '../../src/engine/handover.js';
+import { Handover } from '../../src/engine/members/handover.js';
+import type { TransferOutcome } from '../../src/engine/members/handover.js';
 
 const self = 0;
 const target = 2;

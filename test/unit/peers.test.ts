@@ -1,7 +1,7 @@
 /** A mailbox that has fallen silent is told from a peer that is gone, and from a process that stood still itself. */
 import t from 'tap';
 
-import { Peers } from '../../src/engine/peers.js';
+import { Peers } from '../../src/engine/members/peers.js';
 
 const silenceMs = 1000;
 const tickMs = 5;

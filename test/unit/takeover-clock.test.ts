@@ -1,7 +1,7 @@
 /** The parts of a take-over add up to the whole, whichever of its moments were seen. */
 import t from 'tap';
 
-import { TakeoverClock } from '../../src/engine/takeover-clock.js';
+import { TakeoverClock } from '../../src/engine/members/takeover-clock.js';
 
 void t.test('a whole take-over', (t) => {
   const clock = new TakeoverClock();

@@ -1,14 +1,14 @@
 /** Joins adaptive failure detection (src/consensus/patience.ts) to the core and the data plane, and counts unplanned elections. */
-import { highestStretch, Patience, stretched } from '../consensus/patience.js';
-import type { PatienceOptions, Waits } from '../consensus/patience.js';
-import type { Event, Milliseconds } from '../consensus/types.js';
-import { bounds } from '../lib/bounds.js';
-import type { PlaneProgress } from '../ports/data-plane.js';
-import type { HostReport } from '../wire/engine-mail.js';
-import type { View } from '../wire/viewstamp.js';
-import type { Activity } from './activity.js';
+import { highestStretch, Patience, stretched } from '../../consensus/patience.js';
+import type { PatienceOptions, Waits } from '../../consensus/patience.js';
+import type { Event, Milliseconds } from '../../consensus/types.js';
+import { bounds } from '../../lib/bounds.js';
+import type { PlaneProgress } from '../../ports/data-plane.js';
+import type { HostReport } from '../../wire/engine-mail.js';
+import type { View } from '../../wire/viewstamp.js';
+import type { Activity } from '../activity.js';
 import type { Peers } from './peers.js';
-import type { EnginePorts } from './types.js';
+import type { EnginePorts } from '../types.js';
 
 export interface DetectionPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'log'> {
   readonly peers: Peers;

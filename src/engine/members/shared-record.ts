@@ -6,19 +6,19 @@
  */
 import { pack } from 'msgpackr';
 
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { majorityOf } from '../guest/protection.js';
-import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../guest/record.js';
-import type { ClusterRecord, MemberHost, RecordEntry } from '../guest/record.js';
-import type { ShapeOrder } from '../guest/shape.js';
-import { bounds } from '../lib/bounds.js';
-import { messageOf } from '../lib/errors.js';
-import { entryKinds } from '../ports/data-plane.js';
-import { mailTags, verdictProtocol } from '../wire/engine-mail.js';
-import { unpacked } from '../wire/unpacked.js';
-import type { View } from '../wire/viewstamp.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { majorityOf } from '../../guest/protection.js';
+import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../guest/record.js';
+import type { ClusterRecord, MemberHost, RecordEntry } from '../../guest/record.js';
+import type { ShapeOrder } from '../../guest/shape.js';
+import { bounds } from '../../lib/bounds.js';
+import { messageOf } from '../../lib/errors.js';
+import { entryKinds } from '../../ports/data-plane.js';
+import { mailTags, verdictProtocol } from '../../wire/engine-mail.js';
+import { unpacked } from '../../wire/unpacked.js';
+import type { View } from '../../wire/viewstamp.js';
 import type { Peers } from './peers.js';
-import type { EngineOptions, EnginePorts } from './types.js';
+import type { EngineOptions, EnginePorts } from '../types.js';
 
 /** `busy`: another change is under way. After `timeout` or `deposed` the change may still take effect. */
 export type ChangeOutcome = 'done' | 'busy' | 'timeout' | 'deposed';

@@ -5,10 +5,10 @@
  * signs of its life. Whoever shows none counts as gone, but its connection stays as it is: a peer that speaks again goes on where
  * it was. A connection is given up only when it broke, when nothing gets through, or when another one is to be made.
  */
-import type { Event, NodeId } from '../consensus/types.js';
-import type { PlaneEvent, PlaneProgress } from '../ports/data-plane.js';
+import type { Event, NodeId } from '../../consensus/types.js';
+import type { PlaneEvent, PlaneProgress } from '../../ports/data-plane.js';
 import type { Peers, PeerTrouble } from './peers.js';
-import type { EnginePorts } from './types.js';
+import type { EnginePorts } from '../types.js';
 
 /** Reports that a peer owes before its silence means something. */
 const missedReports = 3;

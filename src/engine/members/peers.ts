@@ -1,9 +1,9 @@
 /** What an engine knows of the other members beside consensus: connections, what broke them, and their guests. */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import type { PlaneProgress } from '../ports/data-plane.js';
-import { noGuest } from '../wire/engine-mail.js';
-import type { GuestReport } from '../wire/engine-mail.js';
-import type { Op } from '../wire/viewstamp.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import type { PlaneProgress } from '../../ports/data-plane.js';
+import { noGuest } from '../../wire/engine-mail.js';
+import type { GuestReport } from '../../wire/engine-mail.js';
+import type { Op } from '../../wire/viewstamp.js';
 
 /** Why a peer's connection, or its feed, came to an end. */
 export interface PeerTrouble {

@@ -1,6 +1,6 @@
 /** A leadership transfer that an operator has asked for, and waits for. */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import type { View } from '../wire/viewstamp.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import type { View } from '../../wire/viewstamp.js';
 
 export interface TransferOutcome {
   readonly ok: boolean;

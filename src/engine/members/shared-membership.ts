@@ -6,20 +6,20 @@
  */
 import { pack } from 'msgpackr';
 
-import { adopts, recovered, seatsOf } from '../consensus/membership.js';
-import type { Stored } from '../consensus/membership.js';
-import type { CoreOptions, Event, Milliseconds, NodeId, Seats } from '../consensus/types.js';
-import { maskOf } from '../guest/in-sync.js';
-import { messageOf } from '../lib/errors.js';
-import { entryKinds } from '../ports/data-plane.js';
-import { areCounts } from '../wire/disk-history.js';
-import { mailTags } from '../wire/engine-mail.js';
-import { compareVersions, firstVersion, hasChanged, isMembership } from '../wire/membership.js';
-import type { Member, Membership } from '../wire/membership.js';
-import { unpacked } from '../wire/unpacked.js';
-import type { View } from '../wire/viewstamp.js';
+import { adopts, recovered, seatsOf } from '../../consensus/membership.js';
+import type { Stored } from '../../consensus/membership.js';
+import type { CoreOptions, Event, Milliseconds, NodeId, Seats } from '../../consensus/types.js';
+import { maskOf } from '../../guest/in-sync.js';
+import { messageOf } from '../../lib/errors.js';
+import { entryKinds } from '../../ports/data-plane.js';
+import { areCounts } from '../../wire/disk-history.js';
+import { mailTags } from '../../wire/engine-mail.js';
+import { compareVersions, firstVersion, hasChanged, isMembership } from '../../wire/membership.js';
+import type { Member, Membership } from '../../wire/membership.js';
+import { unpacked } from '../../wire/unpacked.js';
+import type { View } from '../../wire/viewstamp.js';
 import type { Peers } from './peers.js';
-import type { EngineOptions, EnginePorts } from './types.js';
+import type { EngineOptions, EnginePorts } from '../types.js';
 
 export interface MembershipPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'log' | 'keepMembership'> {
   readonly peers: Peers;

@@ -15,16 +15,16 @@ import {
   ledBy,
   sameSafety,
   versionFor,
-} from '../consensus/safety.js';
-import type { Safety, SafetyEntry, SafetyState } from '../consensus/safety.js';
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { bounds } from '../lib/bounds.js';
-import { messageOf } from '../lib/errors.js';
-import { entryKinds } from '../ports/data-plane.js';
-import { mailTags } from '../wire/engine-mail.js';
-import { unpacked } from '../wire/unpacked.js';
-import type { View } from '../wire/viewstamp.js';
-import type { EngineOptions, EnginePorts } from './types.js';
+} from '../../consensus/safety.js';
+import type { Safety, SafetyEntry, SafetyState } from '../../consensus/safety.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { bounds } from '../../lib/bounds.js';
+import { messageOf } from '../../lib/errors.js';
+import { entryKinds } from '../../ports/data-plane.js';
+import { mailTags } from '../../wire/engine-mail.js';
+import { unpacked } from '../../wire/unpacked.js';
+import type { View } from '../../wire/viewstamp.js';
+import type { EngineOptions, EnginePorts } from '../types.js';
 
 export interface SafetyPorts extends Pick<
   EnginePorts,
