@@ -10,7 +10,7 @@ import type { AdminParams } from '../api/admin-requests.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import type { EventRecord } from '../api/events.js';
 import { cardsOf } from '../api/vm-config.js';
-import type { EngineGuardOptions, Verdict } from '../engine/guard.js';
+import type { EngineGuardOptions, Verdict } from '../engine/vm/guard.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import type { Observation } from '../guard/types.js';
 import { bounds } from '../lib/bounds.js';

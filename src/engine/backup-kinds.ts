@@ -7,7 +7,7 @@ import { bounds } from '../lib/bounds.js';
 import type { PlaneProgress } from '../ports/data-plane.js';
 import type { PeerFacts } from '../backups/types.js';
 import type { HostReport } from '../wire/engine-mail.js';
-import type { Survey } from './roster.js';
+import type { Survey } from './vm/roster.js';
 import type { StateTransfer } from './state-transfer.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 

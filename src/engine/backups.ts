@@ -17,12 +17,12 @@ import { noGuest, readinessProtocol, verdictProtocol } from '../wire/engine-mail
 import type { GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import { BackupKinds } from './backup-kinds.js';
-import type { LeadingFacts } from './boots.js';
-import type { DiskRecord } from './disk-record.js';
+import type { LeadingFacts } from './vm/boots.js';
+import type { DiskRecord } from './vm/disk-record.js';
 import type { Peers } from './members/peers.js';
-import type { Readiness } from './readiness.js';
-import { isHere, successors } from './roster.js';
-import type { Roster, Survey } from './roster.js';
+import type { Readiness } from './vm/readiness.js';
+import { isHere, successors } from './vm/roster.js';
+import type { Roster, Survey } from './vm/roster.js';
 import type { StateTransfer } from './state-transfer.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 

@@ -4,7 +4,7 @@ import type { ClusterRecord } from '../guest/record.js';
 import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
 import { messageOf } from '../lib/errors.js';
-import type { GuestQueue } from './guest-queue.js';
+import type { GuestQueue } from './vm/guest-queue.js';
 import type { StateTransfer } from './state-transfer.js';
 import type { EnginePorts } from './types.js';
 

@@ -2,10 +2,10 @@
 import type { Effect, HardState, Message, NodeId } from '../consensus/types.js';
 import { mailTags } from '../wire/engine-mail.js';
 import { encodeMessage } from '../wire/messages.js';
-import type { GuestKeeper } from './guest-keeper.js';
+import type { GuestKeeper } from './vm/guest-keeper.js';
 import type { Handover } from './members/handover.js';
 import { command } from './plane-commands.js';
-import type { Roster } from './roster.js';
+import type { Roster } from './vm/roster.js';
 import type { EnginePorts } from './types.js';
 
 export interface EffectsPorts extends Pick<EnginePorts, 'plane' | 'store' | 'clock' | 'log' | 'fail'> {

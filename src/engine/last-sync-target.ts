@@ -9,9 +9,9 @@ import type { GuestRunner } from '../ports/guest.js';
 import { encodeLastSync } from '../wire/last-sync-mail.js';
 import type { LastSyncMail } from '../wire/last-sync-mail.js';
 import type { SessionId } from '../wire/transfer-messages.js';
-import type { DiskRecord } from './disk-record.js';
-import type { GuestKeeper } from './guest-keeper.js';
-import type { Roster } from './roster.js';
+import type { DiskRecord } from './vm/disk-record.js';
+import type { GuestKeeper } from './vm/guest-keeper.js';
+import type { Roster } from './vm/roster.js';
 import type { EnginePorts, StateTransferOptions } from './types.js';
 
 export interface LastSyncPorts extends Pick<EnginePorts, 'plane' | 'log' | 'speaks'> {

@@ -20,7 +20,7 @@ import type { LastSyncMail } from '../wire/last-sync-mail.js';
 import { sessionId, sessionsPerView } from '../wire/transfer-messages.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { Op, View } from '../wire/viewstamp.js';
-import type { LeadingFacts } from './boots.js';
+import type { LeadingFacts } from './vm/boots.js';
 import { disksOnly, LastSyncTarget, sizesOf } from './last-sync-target.js';
 import type { LastSyncPorts } from './last-sync-target.js';
 import { branchIdOf } from './source-driver.js';

@@ -5,7 +5,7 @@
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 import type { TransferOutcome } from './members/handover.js';
-import type { Survey } from './roster.js';
+import type { Survey } from './vm/roster.js';
 import type { StateTransfer } from './state-transfer.js';
 
 interface Plan {

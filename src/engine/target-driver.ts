@@ -10,7 +10,7 @@ import type { TargetEffect, TargetEvent } from '../transfer/types.js';
 import { verdictProtocol } from '../wire/engine-mail.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { Op } from '../wire/viewstamp.js';
-import { machineOf } from './guest-queue.js';
+import { machineOf } from './vm/guest-queue.js';
 import { withGuest } from './session-context.js';
 import type { SessionContext } from './session-context.js';
 import type { Answer, StateTransferOptions } from './types.js';

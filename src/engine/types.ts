@@ -22,9 +22,9 @@ import type { Membership } from '../wire/membership.js';
 import type { LogTail } from '../wire/view-table.js';
 import type { View } from '../wire/viewstamp.js';
 import type { Activity } from './activity.js';
-import type { EngineGuardOptions, Verdict } from './guard.js';
-import type { LanWatchOptions } from './lan-watch.js';
-import type { ReadinessOptions } from './readiness.js';
+import type { EngineGuardOptions, Verdict } from './vm/guard.js';
+import type { LanWatchOptions } from './vm/lan-watch.js';
+import type { ReadinessOptions } from './vm/readiness.js';
 
 export interface EngineOptions {
   /** Its times are those that `safety` has one wait for. In the engine's parts its members follow the membership: read them at each use. */

@@ -24,7 +24,7 @@ import type {
 import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
 import type { VerifyReport } from '../wire/verify-report.js';
 import type { View } from '../wire/viewstamp.js';
-import type { GuestQueue } from './guest-queue.js';
+import type { GuestQueue } from './vm/guest-queue.js';
 import type { SessionContext } from './session-context.js';
 import { withGuest } from './session-context.js';
 import type { StateTransferOptions } from './types.js';

@@ -2,7 +2,7 @@
 import { memberNamed, seatsOf } from '../../src/consensus/membership.js';
 import type { MemberChange } from '../../src/consensus/membership.js';
 import { quorumSize } from '../../src/consensus/quorum.js';
-import type { MemberOutcome } from '../../src/engine/member-changes.js';
+import type { MemberOutcome } from '../../src/engine/vm/member-changes.js';
 import { assert } from '../../src/lib/assert.js';
 import { compareVersions, firstVersion } from '../../src/wire/membership.js';
 import type { Member, Membership } from '../../src/wire/membership.js';

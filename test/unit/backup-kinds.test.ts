@@ -3,7 +3,7 @@ import t from 'tap';
 
 import { BackupKinds } from '../../src/engine/backup-kinds.js';
 import type { KindsPorts } from '../../src/engine/backup-kinds.js';
-import type { Survey } from '../../src/engine/roster.js';
+import type { Survey } from '../../src/engine/vm/roster.js';
 import type { EngineOptions } from '../../src/engine/types.js';
 import type { BackupSetting } from '../../src/lib/release-mode.js';
 import type { PlaneProgress } from '../../src/ports/data-plane.js';

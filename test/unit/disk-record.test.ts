@@ -1,7 +1,7 @@
 /** Whose disks a VM boots from when all hosts were lost. */
 import t from 'tap';
 
-import { DiskRecord } from '../../src/engine/disk-record.js';
+import { DiskRecord } from '../../src/engine/vm/disk-record.js';
 import { Peers } from '../../src/engine/members/peers.js';
 import type { DiskContent } from '../../src/lib/disks.js';
 import type { DiskNote, DiskNotes } from '../../src/ports/disk-notes.js';

@@ -1,8 +1,8 @@
 /** The life of one guest: what the log, the hypervisor and the guard make of it. */
 import t from 'tap';
 
-import { GuestKeeper } from '../../src/engine/guest-keeper.js';
-import { GuestQueue } from '../../src/engine/guest-queue.js';
+import { GuestKeeper } from '../../src/engine/vm/guest-keeper.js';
+import { GuestQueue } from '../../src/engine/vm/guest-queue.js';
 import type { GuestEvent } from '../../src/guest/types.js';
 import type { DataPlane } from '../../src/ports/data-plane.js';
 

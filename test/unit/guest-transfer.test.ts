@@ -5,8 +5,8 @@
 import t from 'tap';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 
-import { unguarded } from '../../src/engine/guard.js';
-import { unprobed } from '../../src/engine/readiness.js';
+import { unguarded } from '../../src/engine/vm/guard.js';
+import { unprobed } from '../../src/engine/vm/readiness.js';
 import { ReplicaEngine } from '../../src/engine/replica.js';
 import { bootModes } from '../../src/guest/boot-policy.js';
 import { entryKinds } from '../../src/ports/data-plane.js';

@@ -1,7 +1,7 @@
 /** Whose tap hears the VM's network. */
 import t from 'tap';
 
-import { LanWatch } from '../../src/engine/lan-watch.js';
+import { LanWatch } from '../../src/engine/vm/lan-watch.js';
 
 t.test('a tap that is silent while others hear something', (t) => {
   const watch = new LanWatch({ deafMs: 1000, framesMin: 3 });

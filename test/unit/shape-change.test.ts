@@ -3,7 +3,7 @@ import { pack } from 'msgpackr';
 import t from 'tap';
 
 import type { Peers } from '../../src/engine/members/peers.js';
-import { ShapeChange } from '../../src/engine/shape-change.js';
+import { ShapeChange } from '../../src/engine/vm/shape-change.js';
 import { SharedRecord } from '../../src/engine/members/shared-record.js';
 import type { EngineOptions } from '../../src/engine/types.js';
 import type { DataPlane } from '../../src/ports/data-plane.js';

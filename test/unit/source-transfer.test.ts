@@ -1,7 +1,7 @@
 /** The source of a state transfer as it is carried out: what the guest is told waits for what the data plane does. */
 import t from 'tap';
 
-import { GuestQueue } from '../../src/engine/guest-queue.js';
+import { GuestQueue } from '../../src/engine/vm/guest-queue.js';
 import { StateTransfer } from '../../src/engine/state-transfer.js';
 import type { StateTransferPorts } from '../../src/engine/session-context.js';
 import type { DataPlane, RoundFigures } from '../../src/ports/data-plane.js';

@@ -10,7 +10,7 @@ import t from 'tap';
 import { callDaemon, fetchStatus } from '../../../src/api/client.js';
 import { nodePaths, shmDirectory } from '../../../src/api/cluster.js';
 import type { ReplicaStatus, SyncRecord } from '../../../src/api/status.js';
-import { dirtyFiles } from '../../../src/engine/guest-queue.js';
+import { dirtyFiles } from '../../../src/engine/vm/guest-queue.js';
 import { messageOf } from '../../../src/lib/errors.js';
 import { monotonicMs, sleep, waitUntil } from '../../../src/lib/time.js';
 import { LiveCluster, falcon } from '../../support/live-cluster.js';

@@ -2,15 +2,15 @@
  * Whether a primary may be heard, and whether it is: its gate opens when no other guest can know more than its own, and it hands over
  * when the VM's network reaches another member and not this one.
  */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { unreadyTexts } from '../guest/readiness.js';
-import type { DataPlane, PlaneProgress } from '../ports/data-plane.js';
-import type { TransferOutcome } from './members/handover.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { unreadyTexts } from '../../guest/readiness.js';
+import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
+import type { TransferOutcome } from '../members/handover.js';
 import { LanWatch } from './lan-watch.js';
 import type { LanWatchOptions } from './lan-watch.js';
 import { successors } from './roster.js';
 import type { Survey } from './roster.js';
-import type { EnginePorts } from './types.js';
+import type { EnginePorts } from '../types.js';
 
 export interface ServingPorts {
   readonly plane: DataPlane;

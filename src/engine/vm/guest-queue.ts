@@ -3,16 +3,16 @@
  * before the stop that is under way. Every collection of its dirty log passes through here, so that no write is missed
  * from the start of a hypervisor process to its end.
  */
-import type { NodeId } from '../consensus/types.js';
-import { DiskGenerations } from '../guest/generations.js';
-import { mebibyte } from '../lib/disks.js';
-import { messageOf } from '../lib/errors.js';
-import type { GuestCallbacks, GuestRunner } from '../ports/guest.js';
-import { lanes } from '../backups/resync-queue.js';
-import type { SessionId } from '../wire/transfer-messages.js';
-import type { Op } from '../wire/viewstamp.js';
+import type { NodeId } from '../../consensus/types.js';
+import { DiskGenerations } from '../../guest/generations.js';
+import { mebibyte } from '../../lib/disks.js';
+import { messageOf } from '../../lib/errors.js';
+import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
+import { lanes } from '../../backups/resync-queue.js';
+import type { SessionId } from '../../wire/transfer-messages.js';
+import type { Op } from '../../wire/viewstamp.js';
 import { StreamCalls } from './stream-calls.js';
-import type { EnginePorts } from './types.js';
+import type { EnginePorts } from '../types.js';
 
 /** The answers of a guest that is made to stand still, in the order in which they come. */
 export interface Freeze {

@@ -1,8 +1,8 @@
 /** Commits changes of the VM's shape on a primary. The rules are in src/guest/shape.ts. */
-import { orderBeforeBoot, orderOf, pendingShape } from '../guest/shape.js';
-import type { OrderBody, Shape, ShapeOrder } from '../guest/shape.js';
-import type { View } from '../wire/viewstamp.js';
-import type { ChangeOutcome, SharedRecord } from './members/shared-record.js';
+import { orderBeforeBoot, orderOf, pendingShape } from '../../guest/shape.js';
+import type { OrderBody, Shape, ShapeOrder } from '../../guest/shape.js';
+import type { View } from '../../wire/viewstamp.js';
+import type { ChangeOutcome, SharedRecord } from '../members/shared-record.js';
 
 export class ShapeChange {
   /** What this process runs with; null: the VM has no virtual hardware. */

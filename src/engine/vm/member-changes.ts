@@ -10,25 +10,25 @@ import {
   refusalOf,
   restated,
   seatsOf,
-} from '../consensus/membership.js';
-import type { MemberChange } from '../consensus/membership.js';
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { maskOf } from '../guest/in-sync.js';
-import { removalObstacle } from '../guest/member-changes.js';
-import type { Transition } from '../guest/member-changes.js';
-import type { Verdict } from '../guest/verdict.js';
-import { bounds } from '../lib/bounds.js';
-import type { PlaneProgress } from '../ports/data-plane.js';
-import { compareVersions, hasChanged, membershipProtocol } from '../wire/membership.js';
-import type { Membership } from '../wire/membership.js';
-import type { Op, View } from '../wire/viewstamp.js';
+} from '../../consensus/membership.js';
+import type { MemberChange } from '../../consensus/membership.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { maskOf } from '../../guest/in-sync.js';
+import { removalObstacle } from '../../guest/member-changes.js';
+import type { Transition } from '../../guest/member-changes.js';
+import type { Verdict } from '../../guest/verdict.js';
+import { bounds } from '../../lib/bounds.js';
+import type { PlaneProgress } from '../../ports/data-plane.js';
+import { compareVersions, hasChanged, membershipProtocol } from '../../wire/membership.js';
+import type { Membership } from '../../wire/membership.js';
+import type { Op, View } from '../../wire/viewstamp.js';
 import type { LeadingFacts } from './boots.js';
 import type { DiskRecord } from './disk-record.js';
-import type { Peers } from './members/peers.js';
+import type { Peers } from '../members/peers.js';
 import type { Roster } from './roster.js';
-import type { SharedMembership } from './members/shared-membership.js';
-import type { ChangeOutcome, SharedRecord } from './members/shared-record.js';
-import type { EngineOptions, EnginePorts } from './types.js';
+import type { SharedMembership } from '../members/shared-membership.js';
+import type { ChangeOutcome, SharedRecord } from '../members/shared-record.js';
+import type { EngineOptions, EnginePorts } from '../types.js';
 
 /** `refused`: the change was not proposed. */
 export type MemberOutcome = ChangeOutcome | { readonly refused: string };

@@ -1,7 +1,7 @@
 /** Tells the consensus core the members' ranks in its own terms: who may lead, and who lets others stand first. */
-import type { Event, Milliseconds, NodeId } from '../consensus/types.js';
-import type { RankedMember } from '../guest/rank.js';
-import type { GuestCondition } from '../wire/engine-mail.js';
+import type { Event, Milliseconds, NodeId } from '../../consensus/types.js';
+import type { RankedMember } from '../../guest/rank.js';
+import type { GuestCondition } from '../../wire/engine-mail.js';
 import { isHere, successors } from './roster.js';
 import type { Survey } from './roster.js';
 

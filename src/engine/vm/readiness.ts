@@ -2,21 +2,21 @@
  * Proves continuously that this member could serve: its QEMU responds, its volumes take writes, and its link to the VM's
  * LAN works. What follows from a fault is decided in src/guest. Only a QEMU that stays hung is ended here.
  */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { hasMember, maskOf } from '../guest/in-sync.js';
-import { LanLink } from '../guest/lan-link.js';
-import type { RankedMember } from '../guest/rank.js';
-import { cutMembers, deadLinks, unreadyTexts } from '../guest/readiness.js';
-import type { DeadLink } from '../guest/readiness.js';
-import type { PlaneProgress } from '../ports/data-plane.js';
-import type { VolumeState } from '../ports/volumes.js';
-import { memberFaults } from '../wire/engine-mail.js';
-import type { HostReport, MemberFault } from '../wire/engine-mail.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { hasMember, maskOf } from '../../guest/in-sync.js';
+import { LanLink } from '../../guest/lan-link.js';
+import type { RankedMember } from '../../guest/rank.js';
+import { cutMembers, deadLinks, unreadyTexts } from '../../guest/readiness.js';
+import type { DeadLink } from '../../guest/readiness.js';
+import type { PlaneProgress } from '../../ports/data-plane.js';
+import type { VolumeState } from '../../ports/volumes.js';
+import { memberFaults } from '../../wire/engine-mail.js';
+import type { HostReport, MemberFault } from '../../wire/engine-mail.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import { RepeatedProbe } from './repeated-probe.js';
 import { successors } from './roster.js';
 import type { Survey } from './roster.js';
-import type { EnginePorts } from './types.js';
+import type { EnginePorts } from '../types.js';
 
 export interface ReadinessOptions {
   readonly pingMs: Milliseconds;

@@ -1,16 +1,16 @@
 /** Joins the guest core (src/guest/core.ts) to the hypervisor and the data plane. The guest's state is the core's alone. */
-import type { Milliseconds } from '../consensus/types.js';
-import { GuestCore } from '../guest/core.js';
-import type { GuestSummary, VmHistory } from '../guest/core.js';
-import type { GuestState, Quarantined } from '../guest/state.js';
-import type { GuestEffect, GuestEvent, GuestOptions } from '../guest/types.js';
-import { bounds } from '../lib/bounds.js';
-import { messageOf } from '../lib/errors.js';
-import type { GuestCallbacks, GuestRunner } from '../ports/guest.js';
-import type { GuestCondition, GuestPhase } from '../wire/engine-mail.js';
-import type { Op } from '../wire/viewstamp.js';
+import type { Milliseconds } from '../../consensus/types.js';
+import { GuestCore } from '../../guest/core.js';
+import type { GuestSummary, VmHistory } from '../../guest/core.js';
+import type { GuestState, Quarantined } from '../../guest/state.js';
+import type { GuestEffect, GuestEvent, GuestOptions } from '../../guest/types.js';
+import { bounds } from '../../lib/bounds.js';
+import { messageOf } from '../../lib/errors.js';
+import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
+import type { GuestCondition, GuestPhase } from '../../wire/engine-mail.js';
+import type { Op } from '../../wire/viewstamp.js';
 import type { GuestQueue } from './guest-queue.js';
-import type { EnginePorts } from './types.js';
+import type { EnginePorts } from '../types.js';
 
 export interface GuestPorts extends Pick<EnginePorts, 'plane' | 'log' | 'fail'> {
   readonly queue: GuestQueue;

@@ -1,16 +1,16 @@
 /** Keeps this member's note on the VM's disks: who served last, and what the disks here hold. The rules are in src/guest/disk-origin.ts. */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { compareTerms, learnNote } from '../guest/disk-origin.js';
-import { majorityOf } from '../guest/protection.js';
-import { bounds } from '../lib/bounds.js';
-import type { DiskContent, DiskPlace } from '../lib/disks.js';
-import { messageOf } from '../lib/errors.js';
-import type { CheckpointFiles, DiskNote, DiskNotes, LastWritten } from '../ports/disk-notes.js';
-import type { DiskHistory } from '../wire/disk-history.js';
-import type { GuestReport } from '../wire/engine-mail.js';
-import type { Op, View } from '../wire/viewstamp.js';
-import type { Peers } from './members/peers.js';
-import type { EnginePorts } from './types.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { compareTerms, learnNote } from '../../guest/disk-origin.js';
+import { majorityOf } from '../../guest/protection.js';
+import { bounds } from '../../lib/bounds.js';
+import type { DiskContent, DiskPlace } from '../../lib/disks.js';
+import { messageOf } from '../../lib/errors.js';
+import type { CheckpointFiles, DiskNote, DiskNotes, LastWritten } from '../../ports/disk-notes.js';
+import type { DiskHistory } from '../../wire/disk-history.js';
+import type { GuestReport } from '../../wire/engine-mail.js';
+import type { Op, View } from '../../wire/viewstamp.js';
+import type { Peers } from '../members/peers.js';
+import type { EnginePorts } from '../types.js';
 
 export interface DiskRecordOptions {
   readonly self: NodeId;

@@ -2,20 +2,20 @@
  * Carries out what the guard decides (src/guard/policy.ts): observations come in from the host, the guest and probes; each decision
  * is told to whoever keeps the journal.
  */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { GuardPolicy } from '../guard/policy.js';
-import { plights } from '../guard/types.js';
-import type { GuardEffect, GuardEvent, GuardOptions, Observation, Plight } from '../guard/types.js';
-import { bounds } from '../lib/bounds.js';
-import type { DataPlane, PlaneProgress } from '../ports/data-plane.js';
-import { mailTags } from '../wire/engine-mail.js';
-import type { GuestCondition } from '../wire/engine-mail.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { GuardPolicy } from '../../guard/policy.js';
+import { plights } from '../../guard/types.js';
+import type { GuardEffect, GuardEvent, GuardOptions, Observation, Plight } from '../../guard/types.js';
+import { bounds } from '../../lib/bounds.js';
+import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
+import { mailTags } from '../../wire/engine-mail.js';
+import type { GuestCondition } from '../../wire/engine-mail.js';
 import type { Boots } from './boots.js';
 import type { GuestKeeper } from './guest-keeper.js';
-import type { Peers } from './members/peers.js';
+import type { Peers } from '../members/peers.js';
 import { successors } from './roster.js';
 import type { Survey } from './roster.js';
-import type { EnginePorts } from './types.js';
+import type { EnginePorts } from '../types.js';
 
 export interface EngineGuardOptions extends Omit<GuardOptions, 'self'> {
   /** A service that owes an answer for so long hangs. */

@@ -1,6 +1,6 @@
 /** The stream's commands that are answered, as promises. They are made from the guest's queue, one at a time. */
-import { assert } from '../lib/assert.js';
-import type { EpochSettled, StreamCommands } from '../ports/stream.js';
+import { assert } from '../../lib/assert.js';
+import type { EpochSettled, StreamCommands } from '../../ports/stream.js';
 
 export class StreamCalls {
   private readonly plane: StreamCommands;

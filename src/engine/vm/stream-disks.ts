@@ -2,16 +2,16 @@
  * Keeps the disk generations (src/guest/generations.ts) in step with the checkpoint stream. Every few seconds an epoch
  * is an anchor. The primary makes it a generation, and tells its number to the passive backups.
  */
-import type { NodeId } from '../consensus/types.js';
-import { hasMember } from '../guest/in-sync.js';
-import type { StreamEvent } from '../ports/stream.js';
-import { decodeAnchor, encodeAnchor } from '../wire/anchor-mail.js';
-import type { Anchor } from '../wire/anchor-mail.js';
+import type { NodeId } from '../../consensus/types.js';
+import { hasMember } from '../../guest/in-sync.js';
+import type { StreamEvent } from '../../ports/stream.js';
+import { decodeAnchor, encodeAnchor } from '../../wire/anchor-mail.js';
+import type { Anchor } from '../../wire/anchor-mail.js';
 import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
-import type { Peers } from './members/peers.js';
-import type { EnginePorts } from './types.js';
+import type { Peers } from '../members/peers.js';
+import type { EnginePorts } from '../types.js';
 
 export interface StreamDisksPorts extends Pick<EnginePorts, 'plane' | 'log'> {
   readonly keeper: GuestKeeper;

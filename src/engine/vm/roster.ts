@@ -1,25 +1,25 @@
 /** Gathers what this replica knows of every member, itself included, and has src/guest rank them. It decides nothing. */
-import type { CoreStatus } from '../consensus/core.js';
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { diskOrigin } from '../guest/disk-origin.js';
-import type { DiskOrigin } from '../guest/disk-origin.js';
-import { Heirs } from '../guest/heirs.js';
-import type { LoggedEntry } from '../guest/heirs.js';
-import { Holders } from '../guest/holders.js';
-import { hasMember, InSyncSet, maskOf } from '../guest/in-sync.js';
-import { failoverRank } from '../guest/rank.js';
-import type { RankedMember } from '../guest/rank.js';
-import { decideSuccession } from '../guest/succession.js';
-import type { Succession } from '../guest/succession.js';
-import { bounds } from '../lib/bounds.js';
-import type { EntryKind } from '../ports/data-plane.js';
-import { noGuest } from '../wire/engine-mail.js';
-import type { GuestReport, HostReport } from '../wire/engine-mail.js';
-import type { Op } from '../wire/viewstamp.js';
+import type { CoreStatus } from '../../consensus/core.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { diskOrigin } from '../../guest/disk-origin.js';
+import type { DiskOrigin } from '../../guest/disk-origin.js';
+import { Heirs } from '../../guest/heirs.js';
+import type { LoggedEntry } from '../../guest/heirs.js';
+import { Holders } from '../../guest/holders.js';
+import { hasMember, InSyncSet, maskOf } from '../../guest/in-sync.js';
+import { failoverRank } from '../../guest/rank.js';
+import type { RankedMember } from '../../guest/rank.js';
+import { decideSuccession } from '../../guest/succession.js';
+import type { Succession } from '../../guest/succession.js';
+import { bounds } from '../../lib/bounds.js';
+import type { EntryKind } from '../../ports/data-plane.js';
+import { noGuest } from '../../wire/engine-mail.js';
+import type { GuestReport, HostReport } from '../../wire/engine-mail.js';
+import type { Op } from '../../wire/viewstamp.js';
 import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
-import type { Peers } from './members/peers.js';
-import type { EngineOptions, EnginePorts } from './types.js';
+import type { Peers } from '../members/peers.js';
+import type { EngineOptions, EnginePorts } from '../types.js';
 
 export interface RosterPorts extends Pick<EnginePorts, 'plane'> {
   readonly keeper: GuestKeeper;

@@ -1,12 +1,12 @@
 /** Sends this replica's report to the other members: at intervals, and at once when something changes that they act on. */
-import type { Milliseconds } from '../consensus/types.js';
-import { encodeGuestReport } from '../wire/engine-mail.js';
-import type { GuestReport } from '../wire/engine-mail.js';
-import type { Op } from '../wire/viewstamp.js';
+import type { Milliseconds } from '../../consensus/types.js';
+import { encodeGuestReport } from '../../wire/engine-mail.js';
+import type { GuestReport } from '../../wire/engine-mail.js';
+import type { Op } from '../../wire/viewstamp.js';
 import type { GuestKeeper } from './guest-keeper.js';
-import type { Peers } from './members/peers.js';
+import type { Peers } from '../members/peers.js';
 import type { Roster } from './roster.js';
-import type { EnginePorts } from './types.js';
+import type { EnginePorts } from '../types.js';
 
 export interface ReporterPorts extends Pick<EnginePorts, 'plane' | 'speaks'> {
   readonly keeper: GuestKeeper;

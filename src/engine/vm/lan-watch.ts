@@ -5,7 +5,7 @@
  * whose tap is silent while another's is not serves nobody, however well the replicas hear each other: a cable, or a firewall,
  * is between it and the clients.
  */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
 
 export interface LanWatchOptions {
   /** So long a tap must have been silent while others heard something. */

@@ -1,17 +1,17 @@
 /** Resets, power-offs and shutdowns. The primary turns each into a halt entry, which ends the guests of all members. */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { desiredIn } from '../guest/record.js';
-import type { PowerOrder } from '../guest/record.js';
-import type { DesiredState, HaltCause } from '../guest/verdict.js';
-import { bounds } from '../lib/bounds.js';
-import { verdictProtocol } from '../wire/engine-mail.js';
-import type { Op, View } from '../wire/viewstamp.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { desiredIn } from '../../guest/record.js';
+import type { PowerOrder } from '../../guest/record.js';
+import type { DesiredState, HaltCause } from '../../guest/verdict.js';
+import { bounds } from '../../lib/bounds.js';
+import { verdictProtocol } from '../../wire/engine-mail.js';
+import type { Op, View } from '../../wire/viewstamp.js';
 import type { Boots, LeadingFacts } from './boots.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
 import type { Roster } from './roster.js';
-import type { ChangeOutcome, SharedRecord } from './members/shared-record.js';
-import type { EngineOptions, EnginePorts } from './types.js';
+import type { ChangeOutcome, SharedRecord } from '../members/shared-record.js';
+import type { EngineOptions, EnginePorts } from '../types.js';
 
 export interface PowerPorts extends Pick<EnginePorts, 'announce' | 'speaks'> {
   readonly keeper: GuestKeeper;

@@ -1,5 +1,5 @@
 /** A question that is asked at intervals, one at a time, and for how long its answer has been outstanding. */
-import type { Milliseconds } from '../consensus/types.js';
+import type { Milliseconds } from '../../consensus/types.js';
 
 export class RepeatedProbe<Result> {
   /** Of the last answer. */

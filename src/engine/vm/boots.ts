@@ -1,17 +1,17 @@
 /** Carries out the succession (src/guest/succession.ts) on a primary: it proposes cold boots, admits input, and takes an operator's word. */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { bootModes, BootRests, decideBoot } from '../guest/boot-policy.js';
-import { keepsHeirsAt } from '../guest/heirs.js';
-import { countOnWord, encodeInSync } from '../guest/in-sync.js';
-import type { Succession } from '../guest/succession.js';
-import { entryKinds } from '../ports/data-plane.js';
-import type { PlaneProgress } from '../ports/data-plane.js';
-import type { View } from '../wire/viewstamp.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { bootModes, BootRests, decideBoot } from '../../guest/boot-policy.js';
+import { keepsHeirsAt } from '../../guest/heirs.js';
+import { countOnWord, encodeInSync } from '../../guest/in-sync.js';
+import type { Succession } from '../../guest/succession.js';
+import { entryKinds } from '../../ports/data-plane.js';
+import type { PlaneProgress } from '../../ports/data-plane.js';
+import type { View } from '../../wire/viewstamp.js';
 import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { Roster, Survey } from './roster.js';
 import type { ShapeChange } from './shape-change.js';
-import type { BootWait, EngineOptions, EnginePorts } from './types.js';
+import type { BootWait, EngineOptions, EnginePorts } from '../types.js';
 
 /** In the second byte of a vm-boot: an operator has given up the copies that may still have been there. */
 const onWord = 1;
