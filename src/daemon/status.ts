@@ -24,7 +24,7 @@ import type {
 } from '../api/status.js';
 import { waitedFor } from '../consensus/safety.js';
 import type { ReplicaEngine } from '../engine/replica.js';
-import type { StateTransfer } from '../engine/state-transfer.js';
+import type { StateTransfer } from '../engine/sessions/state-transfer.js';
 import type { Takeover } from '../engine/members/takeover-clock.js';
 import type { GuestState } from '../guest/state.js';
 import type { Vcpu } from '../lib/cpu.js';
@@ -35,7 +35,7 @@ import { formats, spokenFrom, version } from '../lib/formats.js';
 import { mebibyte } from '../lib/disks.js';
 import { pageBytes } from '../transfer/device-state.js';
 import type { SourceStatus } from '../transfer/source-session.js';
-import type { Verification } from '../engine/verification.js';
+import type { Verification } from '../engine/sessions/verification.js';
 import type { TransferRecord } from '../transfer/types.js';
 import type { VerifyRecord } from '../transfer/verify-types.js';
 import { resyncRate } from './resync-rate.js';

@@ -8,7 +8,7 @@ import type { PlaneProgress } from '../ports/data-plane.js';
 import type { PeerFacts } from '../backups/types.js';
 import type { HostReport } from '../wire/engine-mail.js';
 import type { Survey } from './vm/roster.js';
-import type { StateTransfer } from './state-transfer.js';
+import type { StateTransfer } from './sessions/state-transfer.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
 export interface KindsPorts extends Pick<EnginePorts, 'plane' | 'log'> {

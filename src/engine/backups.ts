@@ -23,7 +23,7 @@ import type { Peers } from './members/peers.js';
 import type { Readiness } from './vm/readiness.js';
 import { isHere, successors } from './vm/roster.js';
 import type { Roster, Survey } from './vm/roster.js';
-import type { StateTransfer } from './state-transfer.js';
+import type { StateTransfer } from './sessions/state-transfer.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
 export interface BackupsPorts extends Pick<EnginePorts, 'plane' | 'log' | 'speaks' | 'cpuMismatch'> {

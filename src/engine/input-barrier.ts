@@ -6,7 +6,7 @@
  */
 import type { NodeId } from '../consensus/types.js';
 import type { Verdict } from '../guest/verdict.js';
-import type { StateTransfer } from './state-transfer.js';
+import type { StateTransfer } from './sessions/state-transfer.js';
 
 export interface BarrierPorts {
   readonly transfer: Pick<StateTransfer, 'request'>;

@@ -6,7 +6,7 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 import type { TransferOutcome } from './members/handover.js';
 import type { Survey } from './vm/roster.js';
-import type { StateTransfer } from './state-transfer.js';
+import type { StateTransfer } from './sessions/state-transfer.js';
 
 interface Plan {
   readonly to: NodeId | null;

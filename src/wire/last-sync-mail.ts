@@ -1,4 +1,4 @@
-/** What a primary and a backup say to each other during the last sync of the disks (src/engine/last-sync.ts). */
+/** What a primary and a backup say to each other during the last sync of the disks (src/engine/sessions/last-sync.ts). */
 import { pack } from 'msgpackr';
 
 import { areCounts, areTriples } from './disk-history.js';

@@ -12,7 +12,7 @@ import type { SafetyState, Timing } from '../../src/consensus/safety.js';
 import type { NodeId } from '../../src/consensus/types.js';
 import { engineSettings } from '../../src/daemon/engine-settings.js';
 import { ReplicaEngine } from '../../src/engine/replica.js';
-import type { StateTransfer } from '../../src/engine/state-transfer.js';
+import type { StateTransfer } from '../../src/engine/sessions/state-transfer.js';
 import type { ClusterRecord } from '../../src/guest/record.js';
 import type { Verdict } from '../../src/guest/verdict.js';
 import { assert } from '../../src/lib/assert.js';

@@ -2,8 +2,8 @@
 import t from 'tap';
 
 import { GuestQueue } from '../../src/engine/vm/guest-queue.js';
-import { StateTransfer } from '../../src/engine/state-transfer.js';
-import type { StateTransferPorts } from '../../src/engine/session-context.js';
+import { StateTransfer } from '../../src/engine/sessions/state-transfer.js';
+import type { StateTransferPorts } from '../../src/engine/sessions/session-context.js';
 import type { DataPlane, RoundFigures } from '../../src/ports/data-plane.js';
 import type { GuestRunner } from '../../src/ports/guest.js';
 import { bounds } from '../../src/lib/bounds.js';

@@ -1,19 +1,19 @@
 /** Carries out what the target of a state transfer decides (src/transfer/target.ts). */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { commonGeneration } from '../guest/generations.js';
-import { bounds } from '../lib/bounds.js';
-import type { TransferPlaneEvent } from '../ports/data-plane.js';
-import type { GuestRunner } from '../ports/guest.js';
-import { TransferTarget } from '../transfer/target.js';
-import type { TargetSetting, TargetStatus } from '../transfer/target.js';
-import type { TargetEffect, TargetEvent } from '../transfer/types.js';
-import { verdictProtocol } from '../wire/engine-mail.js';
-import type { SessionId } from '../wire/transfer-messages.js';
-import type { Op } from '../wire/viewstamp.js';
-import { machineOf } from './vm/guest-queue.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { commonGeneration } from '../../guest/generations.js';
+import { bounds } from '../../lib/bounds.js';
+import type { TransferPlaneEvent } from '../../ports/data-plane.js';
+import type { GuestRunner } from '../../ports/guest.js';
+import { TransferTarget } from '../../transfer/target.js';
+import type { TargetSetting, TargetStatus } from '../../transfer/target.js';
+import type { TargetEffect, TargetEvent } from '../../transfer/types.js';
+import { verdictProtocol } from '../../wire/engine-mail.js';
+import type { SessionId } from '../../wire/transfer-messages.js';
+import type { Op } from '../../wire/viewstamp.js';
+import { machineOf } from '../vm/guest-queue.js';
 import { withGuest } from './session-context.js';
 import type { SessionContext } from './session-context.js';
-import type { Answer, StateTransferOptions } from './types.js';
+import type { Answer, StateTransferOptions } from '../types.js';
 
 export class TargetDriver {
   readonly core: TransferTarget;

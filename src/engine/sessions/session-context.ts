@@ -1,17 +1,17 @@
 /** What the drivers of all sessions on one replica share. */
-import type { Capture, PeerFacts } from '../backups/types.js';
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { messageOf } from '../lib/errors.js';
-import type { DataPlane } from '../ports/data-plane.js';
-import type { GuestRunner } from '../ports/guest.js';
-import type { TransferRecord } from '../transfer/types.js';
-import type { TransferMessage } from '../wire/transfer-messages.js';
-import type { DiskRecord } from './vm/disk-record.js';
-import type { GuestKeeper } from './vm/guest-keeper.js';
-import type { GuestQueue } from './vm/guest-queue.js';
+import type { Capture, PeerFacts } from '../../backups/types.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { messageOf } from '../../lib/errors.js';
+import type { DataPlane } from '../../ports/data-plane.js';
+import type { GuestRunner } from '../../ports/guest.js';
+import type { TransferRecord } from '../../transfer/types.js';
+import type { TransferMessage } from '../../wire/transfer-messages.js';
+import type { DiskRecord } from '../vm/disk-record.js';
+import type { GuestKeeper } from '../vm/guest-keeper.js';
+import type { GuestQueue } from '../vm/guest-queue.js';
 import type { PassiveGuest } from './passive-guest.js';
 import type { PauseTurns } from './pause-turns.js';
-import type { EnginePorts } from './types.js';
+import type { EnginePorts } from '../types.js';
 
 export interface StateTransferPorts extends Pick<EnginePorts, 'activity'> {
   readonly plane: DataPlane;

@@ -3,15 +3,15 @@
  * the guest and mail. It uses what state transfer has: the queue of what the guest is told, the files, and the data
  * plane's first lane.
  */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { tenths } from '../lib/units.js';
-import type { TransferPlaneEvent } from '../ports/data-plane.js';
-import type { GuestRunner } from '../ports/guest.js';
-import { compareDeviceStates } from '../transfer/device-state.js';
-import type { PeerFacts } from '../backups/types.js';
-import { VerifySource } from '../transfer/verify-source.js';
-import type { VerifyStatus } from '../transfer/verify-source.js';
-import { VerifyTarget } from '../transfer/verify-target.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { tenths } from '../../lib/units.js';
+import type { TransferPlaneEvent } from '../../ports/data-plane.js';
+import type { GuestRunner } from '../../ports/guest.js';
+import { compareDeviceStates } from '../../transfer/device-state.js';
+import type { PeerFacts } from '../../backups/types.js';
+import { VerifySource } from '../../transfer/verify-source.js';
+import type { VerifyStatus } from '../../transfer/verify-source.js';
+import { VerifyTarget } from '../../transfer/verify-target.js';
 import type {
   VerifyEffect,
   VerifyFindings,
@@ -20,14 +20,14 @@ import type {
   VerifySourceEvent,
   VerifyTargetEffect,
   VerifyTargetEvent,
-} from '../transfer/verify-types.js';
-import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
-import type { VerifyReport } from '../wire/verify-report.js';
-import type { View } from '../wire/viewstamp.js';
-import type { GuestQueue } from './vm/guest-queue.js';
+} from '../../transfer/verify-types.js';
+import type { SessionId, TransferMessage } from '../../wire/transfer-messages.js';
+import type { VerifyReport } from '../../wire/verify-report.js';
+import type { View } from '../../wire/viewstamp.js';
+import type { GuestQueue } from '../vm/guest-queue.js';
 import type { SessionContext } from './session-context.js';
 import { withGuest } from './session-context.js';
-import type { StateTransferOptions } from './types.js';
+import type { StateTransferOptions } from '../types.js';
 
 export interface VerificationPorts extends SessionContext {
   /** A state transfer has the first lane, or this peer. */

@@ -5,26 +5,26 @@
  *
  * No guest runs, so a session is one round over the disks. It has a time limit, since a reboot waits for it.
  */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import type { DiskGenerations } from '../guest/generations.js';
-import { countAfterHalt, encodeInSync } from '../guest/in-sync.js';
-import { backupsWanted } from '../guest/member-changes.js';
-import type { RankedMember } from '../guest/rank.js';
-import { impairmentOf, impairments } from '../guest/readiness.js';
-import { messageOf } from '../lib/errors.js';
-import { entryKinds } from '../ports/data-plane.js';
-import type { TransferPlaneEvent } from '../ports/data-plane.js';
-import { readinessProtocol } from '../wire/engine-mail.js';
-import { decodeLastSync, encodeLastSync } from '../wire/last-sync-mail.js';
-import type { LastSyncMail } from '../wire/last-sync-mail.js';
-import { sessionId, sessionsPerView } from '../wire/transfer-messages.js';
-import type { SessionId } from '../wire/transfer-messages.js';
-import type { Op, View } from '../wire/viewstamp.js';
-import type { LeadingFacts } from './vm/boots.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import type { DiskGenerations } from '../../guest/generations.js';
+import { countAfterHalt, encodeInSync } from '../../guest/in-sync.js';
+import { backupsWanted } from '../../guest/member-changes.js';
+import type { RankedMember } from '../../guest/rank.js';
+import { impairmentOf, impairments } from '../../guest/readiness.js';
+import { messageOf } from '../../lib/errors.js';
+import { entryKinds } from '../../ports/data-plane.js';
+import type { TransferPlaneEvent } from '../../ports/data-plane.js';
+import { readinessProtocol } from '../../wire/engine-mail.js';
+import { decodeLastSync, encodeLastSync } from '../../wire/last-sync-mail.js';
+import type { LastSyncMail } from '../../wire/last-sync-mail.js';
+import { sessionId, sessionsPerView } from '../../wire/transfer-messages.js';
+import type { SessionId } from '../../wire/transfer-messages.js';
+import type { Op, View } from '../../wire/viewstamp.js';
+import type { LeadingFacts } from '../vm/boots.js';
 import { disksOnly, LastSyncTarget, sizesOf } from './last-sync-target.js';
 import type { LastSyncPorts } from './last-sync-target.js';
 import { branchIdOf } from './source-driver.js';
-import type { EngineOptions } from './types.js';
+import type { EngineOptions } from '../types.js';
 
 interface Run {
   readonly view: View;

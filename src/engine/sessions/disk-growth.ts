@@ -1,12 +1,12 @@
 /** Makes this member's disks as large as the cluster record says, also when it learns of that after a restart. */
-import type { Milliseconds } from '../consensus/types.js';
-import type { ClusterRecord } from '../guest/record.js';
-import { bounds } from '../lib/bounds.js';
-import { mebibyte } from '../lib/disks.js';
-import { messageOf } from '../lib/errors.js';
-import type { GuestQueue } from './vm/guest-queue.js';
+import type { Milliseconds } from '../../consensus/types.js';
+import type { ClusterRecord } from '../../guest/record.js';
+import { bounds } from '../../lib/bounds.js';
+import { mebibyte } from '../../lib/disks.js';
+import { messageOf } from '../../lib/errors.js';
+import type { GuestQueue } from '../vm/guest-queue.js';
 import type { StateTransfer } from './state-transfer.js';
-import type { EnginePorts } from './types.js';
+import type { EnginePorts } from '../types.js';
 
 export interface GrowthPorts extends Pick<EnginePorts, 'guest' | 'log' | 'clock'> {
   readonly queue: GuestQueue;

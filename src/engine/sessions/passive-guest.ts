@@ -2,10 +2,10 @@
  * Activates this replica's passive guest. That is always safe, and needs no other member: the guest continues from its
  * last checkpoint, which covers all that it was relied on for.
  */
-import type { Milliseconds } from '../consensus/types.js';
-import { bounds } from '../lib/bounds.js';
-import { messageOf } from '../lib/errors.js';
-import type { GuestRunner } from '../ports/guest.js';
+import type { Milliseconds } from '../../consensus/types.js';
+import { bounds } from '../../lib/bounds.js';
+import { messageOf } from '../../lib/errors.js';
+import type { GuestRunner } from '../../ports/guest.js';
 import type { StateTransferPorts } from './session-context.js';
 
 export class PassiveGuest {

@@ -1,18 +1,18 @@
 /** A backup's side of the last sync of the disks (last-sync.ts). What comes is staged, so an abort changes nothing. */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { commonGeneration } from '../guest/generations.js';
-import type { DiskGenerations } from '../guest/generations.js';
-import { mebibyte } from '../lib/disks.js';
-import { messageOf } from '../lib/errors.js';
-import type { TransferOpen, TransferPlaneEvent } from '../ports/data-plane.js';
-import type { GuestRunner } from '../ports/guest.js';
-import { encodeLastSync } from '../wire/last-sync-mail.js';
-import type { LastSyncMail } from '../wire/last-sync-mail.js';
-import type { SessionId } from '../wire/transfer-messages.js';
-import type { DiskRecord } from './vm/disk-record.js';
-import type { GuestKeeper } from './vm/guest-keeper.js';
-import type { Roster } from './vm/roster.js';
-import type { EnginePorts, StateTransferOptions } from './types.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { commonGeneration } from '../../guest/generations.js';
+import type { DiskGenerations } from '../../guest/generations.js';
+import { mebibyte } from '../../lib/disks.js';
+import { messageOf } from '../../lib/errors.js';
+import type { TransferOpen, TransferPlaneEvent } from '../../ports/data-plane.js';
+import type { GuestRunner } from '../../ports/guest.js';
+import { encodeLastSync } from '../../wire/last-sync-mail.js';
+import type { LastSyncMail } from '../../wire/last-sync-mail.js';
+import type { SessionId } from '../../wire/transfer-messages.js';
+import type { DiskRecord } from '../vm/disk-record.js';
+import type { GuestKeeper } from '../vm/guest-keeper.js';
+import type { Roster } from '../vm/roster.js';
+import type { EnginePorts, StateTransferOptions } from '../types.js';
 
 export interface LastSyncPorts extends Pick<EnginePorts, 'plane' | 'log' | 'speaks'> {
   readonly guest: GuestRunner;

@@ -1,5 +1,5 @@
 /** Sessions run side by side, and take turns for the part from their vm-sync until the guest has resumed. */
-import type { SessionId } from '../wire/transfer-messages.js';
+import type { SessionId } from '../../wire/transfer-messages.js';
 
 export class PauseTurns {
   private readonly begin: (session: SessionId) => void;

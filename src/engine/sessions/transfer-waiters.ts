@@ -1,7 +1,7 @@
 /** Those who have asked for a member to be made a copy, and wait for what becomes of it. */
-import type { NodeId } from '../consensus/types.js';
-import type { TransferRecord } from '../transfer/types.js';
-import type { EnginePorts } from './types.js';
+import type { NodeId } from '../../consensus/types.js';
+import type { TransferRecord } from '../../transfer/types.js';
+import type { EnginePorts } from '../types.js';
 
 interface Waiter {
   readonly peer: NodeId;

@@ -2,24 +2,24 @@
  * All sessions of one replica: as their source, as a target, and verifications. The pure cores (src/transfer) decide;
  * their drivers turn each effect into one call, and what takes time comes back as an event with the session's number.
  */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import type { ResyncQueue } from '../backups/resync-queue.js';
-import type { Availability } from '../backups/plan.js';
-import type { TransferPlaneEvent } from '../ports/data-plane.js';
-import type { GuestRunner } from '../ports/guest.js';
-import type { SourceStatus } from '../transfer/source-session.js';
-import type { TargetStatus } from '../transfer/target.js';
-import type { Cause, PeerFacts, TransferReason } from '../backups/types.js';
-import type { TransferRecord } from '../transfer/types.js';
-import { mailTags } from '../wire/engine-mail.js';
-import { decodeTransfer, encodeTransfer } from '../wire/transfer-messages.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import type { ResyncQueue } from '../../backups/resync-queue.js';
+import type { Availability } from '../../backups/plan.js';
+import type { TransferPlaneEvent } from '../../ports/data-plane.js';
+import type { GuestRunner } from '../../ports/guest.js';
+import type { SourceStatus } from '../../transfer/source-session.js';
+import type { TargetStatus } from '../../transfer/target.js';
+import type { Cause, PeerFacts, TransferReason } from '../../backups/types.js';
+import type { TransferRecord } from '../../transfer/types.js';
+import { mailTags } from '../../wire/engine-mail.js';
+import { decodeTransfer, encodeTransfer } from '../../wire/transfer-messages.js';
 import { PassiveGuest } from './passive-guest.js';
 import { PauseTurns } from './pause-turns.js';
 import type { SessionContext } from './session-context.js';
 import { SourceDriver } from './source-driver.js';
 import { TargetDriver } from './target-driver.js';
 import type { StateTransferPorts } from './session-context.js';
-import type { StateTransferOptions, TransferFacts } from './types.js';
+import type { StateTransferOptions, TransferFacts } from '../types.js';
 import { Verification } from './verification.js';
 
 export class StateTransfer {

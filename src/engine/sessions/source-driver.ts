@@ -1,20 +1,20 @@
 /** Carries out what the source of state transfers decides (src/transfer/source.ts). */
-import type { NodeId } from '../consensus/types.js';
-import { assert } from '../lib/assert.js';
-import type { TransferPlaneEvent } from '../ports/data-plane.js';
-import type { GuestRunner } from '../ports/guest.js';
-import { extentsOfSlice } from '../transfer/repair-slices.js';
-import { TransferSource } from '../transfer/source.js';
-import { damageOf } from '../transfer/types.js';
-import type { SourceEffect, SourceEvent, TransferRecord } from '../transfer/types.js';
-import { verdictProtocol } from '../wire/engine-mail.js';
-import type { SessionId } from '../wire/transfer-messages.js';
-import { machineOf } from './vm/guest-queue.js';
-import type { Freeze } from './vm/guest-queue.js';
+import type { NodeId } from '../../consensus/types.js';
+import { assert } from '../../lib/assert.js';
+import type { TransferPlaneEvent } from '../../ports/data-plane.js';
+import type { GuestRunner } from '../../ports/guest.js';
+import { extentsOfSlice } from '../../transfer/repair-slices.js';
+import { TransferSource } from '../../transfer/source.js';
+import { damageOf } from '../../transfer/types.js';
+import type { SourceEffect, SourceEvent, TransferRecord } from '../../transfer/types.js';
+import { verdictProtocol } from '../../wire/engine-mail.js';
+import type { SessionId } from '../../wire/transfer-messages.js';
+import { machineOf } from '../vm/guest-queue.js';
+import type { Freeze } from '../vm/guest-queue.js';
 import { withGuest } from './session-context.js';
 import type { SessionContext } from './session-context.js';
 import { logTransfer, TransferWaiters } from './transfer-waiters.js';
-import type { Answer, StateTransferOptions } from './types.js';
+import type { Answer, StateTransferOptions } from '../types.js';
 
 /** Random bytes in the id of a branch of disk generations. */
 const branchIdBytes = 6;
