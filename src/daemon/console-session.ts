@@ -1,7 +1,7 @@
 /**
  * One client of the serial port or the display.
  *
- * Output is held until all input before it is replicated (src/engine/input-barrier.ts), so a failover never undoes input whose
+ * Output is held until all input before it is replicated (src/engine/backups/input-barrier.ts), so a failover never undoes input whose
  * effect somebody has seen. The session ends when the guest here stops being the VM; the client then finds the next one.
  */
 import type { Socket } from 'node:net';

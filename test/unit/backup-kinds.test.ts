@@ -1,8 +1,8 @@
 /** With `vm.backups: auto`, a new primary inherits active backups only if its predecessor had chosen them. */
 import t from 'tap';
 
-import { BackupKinds } from '../../src/engine/backup-kinds.js';
-import type { KindsPorts } from '../../src/engine/backup-kinds.js';
+import { BackupKinds } from '../../src/engine/backups/backup-kinds.js';
+import type { KindsPorts } from '../../src/engine/backups/backup-kinds.js';
 import type { Survey } from '../../src/engine/vm/roster.js';
 import type { EngineOptions } from '../../src/engine/types.js';
 import type { BackupSetting } from '../../src/lib/release-mode.js';

@@ -11,7 +11,7 @@ import type { QemuConsole } from '../../src/adapters/qemu-console.js';
 import { requestConsole } from '../../src/api/console.js';
 import type { ConsoleRequest } from '../../src/api/console.js';
 import { startConsoleServer } from '../../src/daemon/console-server.js';
-import { InputBarrier } from '../../src/engine/input-barrier.js';
+import { InputBarrier } from '../../src/engine/backups/input-barrier.js';
 import type { MemberStanding } from '../../src/guest/verdict.js';
 import { ByteReader } from '../../src/lib/byte-reader.js';
 import * as rfb from '../../src/lib/rfb.js';

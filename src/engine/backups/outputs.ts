@@ -1,14 +1,14 @@
 /** Joins the core of output checking to the data plane and to the other replicas. */
-import type { ResyncQueue } from '../backups/resync-queue.js';
-import { OutputLedger } from '../output/ledger.js';
-import type { LedgerEffect, LedgerEvent, LedgerOptions } from '../output/types.js';
-import type { NodeId } from '../consensus/types.js';
-import { messageOf } from '../lib/errors.js';
-import type { Clock } from '../ports/clock.js';
-import { entryKinds } from '../ports/data-plane.js';
-import type { DataPlane } from '../ports/data-plane.js';
-import { decodeDue, decodeVerdicts } from '../wire/output-check.js';
-import { decodeOutputMail, encodeOutputMail } from '../wire/output-mail.js';
+import type { ResyncQueue } from '../../backups/resync-queue.js';
+import { OutputLedger } from '../../output/ledger.js';
+import type { LedgerEffect, LedgerEvent, LedgerOptions } from '../../output/types.js';
+import type { NodeId } from '../../consensus/types.js';
+import { messageOf } from '../../lib/errors.js';
+import type { Clock } from '../../ports/clock.js';
+import { entryKinds } from '../../ports/data-plane.js';
+import type { DataPlane } from '../../ports/data-plane.js';
+import { decodeDue, decodeVerdicts } from '../../wire/output-check.js';
+import { decodeOutputMail, encodeOutputMail } from '../../wire/output-mail.js';
 
 export interface OutputPorts {
   readonly plane: DataPlane;

@@ -2,11 +2,11 @@
  * Prepares an operator's leadership transfer. Under a non-deterministic service a backup is out of sync, or in the middle
  * of a checkpoint, most of the time. So the target gets a checkpoint, and no other begins until it has taken over.
  */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { bounds } from '../lib/bounds.js';
-import type { TransferOutcome } from './members/handover.js';
-import type { Survey } from './vm/roster.js';
-import type { StateTransfer } from './sessions/state-transfer.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { bounds } from '../../lib/bounds.js';
+import type { TransferOutcome } from '../members/handover.js';
+import type { Survey } from '../vm/roster.js';
+import type { StateTransfer } from '../sessions/state-transfer.js';
 
 interface Plan {
   readonly to: NodeId | null;

@@ -1,15 +1,15 @@
 /** Makes each backup active or passive, as the policy wants (src/backups/mode.ts). A switch is one session. */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
-import { BackupModePolicy, defaultBackupPolicy } from '../backups/mode.js';
-import type { BackupMode, BackupObstacle } from '../backups/mode.js';
-import { hasMember } from '../guest/in-sync.js';
-import { bounds } from '../lib/bounds.js';
-import type { PlaneProgress } from '../ports/data-plane.js';
-import type { PeerFacts } from '../backups/types.js';
-import type { HostReport } from '../wire/engine-mail.js';
-import type { Survey } from './vm/roster.js';
-import type { StateTransfer } from './sessions/state-transfer.js';
-import type { EngineOptions, EnginePorts } from './types.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { BackupModePolicy, defaultBackupPolicy } from '../../backups/mode.js';
+import type { BackupMode, BackupObstacle } from '../../backups/mode.js';
+import { hasMember } from '../../guest/in-sync.js';
+import { bounds } from '../../lib/bounds.js';
+import type { PlaneProgress } from '../../ports/data-plane.js';
+import type { PeerFacts } from '../../backups/types.js';
+import type { HostReport } from '../../wire/engine-mail.js';
+import type { Survey } from '../vm/roster.js';
+import type { StateTransfer } from '../sessions/state-transfer.js';
+import type { EngineOptions, EnginePorts } from '../types.js';
 
 export interface KindsPorts extends Pick<EnginePorts, 'plane' | 'log'> {
   readonly transfer: StateTransfer;

@@ -4,9 +4,9 @@
  * After input, each backup is resynced by a session that begins later. The console shows what followed the input only when no backup
  * that is in sync, or could be without another session, still lacks it. This holds for active and passive backups and in every output mode.
  */
-import type { NodeId } from '../consensus/types.js';
-import type { Verdict } from '../guest/verdict.js';
-import type { StateTransfer } from './sessions/state-transfer.js';
+import type { NodeId } from '../../consensus/types.js';
+import type { Verdict } from '../../guest/verdict.js';
+import type { StateTransfer } from '../sessions/state-transfer.js';
 
 export interface BarrierPorts {
   readonly transfer: Pick<StateTransfer, 'request'>;
