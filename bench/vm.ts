@@ -15,7 +15,7 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
-import { oneEmulated, qemuArguments } from '../src/adapters/qemu-arguments.js';
+import { oneEmulated, qemuArguments } from '../src/adapters/qemu/qemu-arguments.js';
 import { loadConfig } from '../src/api/cluster.js';
 import { Interrupt } from '../src/lib/interrupt.js';
 import { repositoryRoot } from '../src/lib/root.js';

@@ -5,7 +5,7 @@ import { createServer } from 'node:net';
 import { basename, join } from 'node:path';
 
 import { outputOf } from '../../cluster/chaos/programs.js';
-import { oneEmulated, qemuArguments } from '../../src/adapters/qemu-arguments.js';
+import { oneEmulated, qemuArguments } from '../../src/adapters/qemu/qemu-arguments.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 import { address, clientAddress, limits } from './constants.js';
 import type { HostProcess } from './cpu.js';

@@ -4,7 +4,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { fileURLToPath } from 'node:url';
 
-import { QmpClient } from '../../src/adapters/qmp.js';
+import { QmpClient } from '../../src/adapters/qemu/qmp.js';
 import { nodePaths } from '../../src/api/cluster.js';
 import type { ClusterPlace } from '../../src/api/lifecycle.js';
 import type { ReplicaStatus } from '../../src/api/status.js';

@@ -1,7 +1,7 @@
 /** Decides whether KVM guests run on this host or in the test bed. */
-import { hasKvm, whyItDoesNotBoot } from '../../src/adapters/accelerator.js';
-import type { KernelFiles } from '../../src/adapters/guest-files.js';
-import { oneEmulated } from '../../src/adapters/qemu-arguments.js';
+import { hasKvm, whyItDoesNotBoot } from '../../src/adapters/qemu/accelerator.js';
+import type { KernelFiles } from '../../src/adapters/qemu/guest-files.js';
+import { oneEmulated } from '../../src/adapters/qemu/qemu-arguments.js';
 import { FalconError } from '../../src/lib/errors.js';
 
 /**

@@ -5,7 +5,7 @@
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import { waitUntil } from '../lib/time.js';
-import type { QmpClient } from './qmp.js';
+import type { QmpClient } from './qemu/qmp.js';
 
 /** The unit in which the filter copies. */
 export const clusterBytes = 64 * 1024;

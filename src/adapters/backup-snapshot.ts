@@ -22,7 +22,7 @@ import {
 } from './backup-filter.js';
 import type { GuestDisk } from './backup-filter.js';
 import { BackupTool } from './backup-tool.js';
-import { QmpClient } from './qmp.js';
+import { QmpClient } from './qemu/qmp.js';
 
 export interface BackupSource {
   /** The replica's directory. */

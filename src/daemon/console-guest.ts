@@ -1,5 +1,5 @@
 /** Joins the console server to the engine and to QEMU. */
-import type { QemuGuest } from '../adapters/qemu.js';
+import type { QemuGuest } from '../adapters/qemu/qemu.js';
 import type { ReplicatedVm } from '../engine/replicated-vm.js';
 import type { ConsoleGuest } from './console-server.js';
 

@@ -4,7 +4,7 @@ import { chmodSync, rmSync } from 'node:fs';
 import { createServer } from 'node:net';
 import type { Socket } from 'node:net';
 
-import type { QemuConsole } from '../adapters/qemu-console.js';
+import type { QemuConsole } from '../adapters/qemu/qemu-console.js';
 import { parseConsoleRequest } from '../api/console.js';
 import type { ConsoleReply } from '../api/console.js';
 import { errorReply, formatLine } from '../api/protocol.js';

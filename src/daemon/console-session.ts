@@ -6,7 +6,7 @@
  */
 import type { Socket } from 'node:net';
 
-import type { QemuConsole } from '../adapters/qemu-console.js';
+import type { QemuConsole } from '../adapters/qemu/qemu-console.js';
 import { bounds } from '../lib/bounds.js';
 import { ByteReader } from '../lib/byte-reader.js';
 import { FalconError } from '../lib/errors.js';

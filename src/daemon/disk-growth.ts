@@ -1,6 +1,6 @@
 /** A disk of the VM grows while the VM runs: each member checks that it has room, then the new size goes through the log. */
 import { checkRoom } from '../adapters/disk-files.js';
-import type { QemuGuest } from '../adapters/qemu.js';
+import type { QemuGuest } from '../adapters/qemu/qemu.js';
 import type { AdminParams, AdminResult } from '../api/admin-requests.js';
 import { diskPlaces, loadConfig } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';

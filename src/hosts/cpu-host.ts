@@ -1,5 +1,5 @@
 /** CPU probes on this machine or on another one. A null answer comes from a release that has no probes. */
-import { probeCpu, probeOffer } from '../adapters/cpu-probe.js';
+import { probeCpu, probeOffer } from '../adapters/qemu/cpu-probe.js';
 import { bounds } from '../lib/bounds.js';
 import type { CpuOffer } from '../lib/cpu-models.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';

@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { MediaCheck } from '../adapters/media.js';
+import { MediaCheck } from '../adapters/qemu/media.js';
 import { bootDirectory, mediaDirectory, nodePaths } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import type { ClusterPlace } from '../api/lifecycle.js';

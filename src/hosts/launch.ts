@@ -9,7 +9,7 @@ import { networkInterfaces } from 'node:os';
 import { join, resolve } from 'node:path';
 
 import { joinBridges } from '../adapters/bridge.js';
-import { guestFiles } from '../adapters/guest-files.js';
+import { guestFiles } from '../adapters/qemu/guest-files.js';
 import { takeLock } from '../adapters/lock.js';
 import type { Lock } from '../adapters/lock.js';
 import { claimCluster, launchLock } from '../api/claim.js';

@@ -4,13 +4,13 @@ import { connect } from 'node:net';
 
 import type { BackupSource } from '../adapters/backup-snapshot.js';
 import { joinBridges, leaveBridges } from '../adapters/bridge.js';
-import { probeCpu } from '../adapters/cpu-probe.js';
+import { probeCpu } from '../adapters/qemu/cpu-probe.js';
 import { clearBackup } from '../adapters/disk-backup.js';
 import { requireStorage } from '../adapters/disk-files.js';
 import { DiskPulse } from '../adapters/disk-pulse.js';
-import { guestUser } from '../adapters/guest-user.js';
+import { guestUser } from '../adapters/qemu/guest-user.js';
 import { hostFacts } from '../adapters/host-facts.js';
-import { installedQemuVersion } from '../adapters/qemu-version.js';
+import { installedQemuVersion } from '../adapters/qemu/qemu-version.js';
 import type { HostFacts } from '../adapters/host-facts.js';
 import { requireNeeds } from '../adapters/shape-needs.js';
 import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';

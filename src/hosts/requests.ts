@@ -4,14 +4,14 @@ import { existsSync, mkdtempSync, readdirSync, renameSync, rmSync, statfsSync } 
 import { availableParallelism, totalmem } from 'node:os';
 import { basename, join } from 'node:path';
 
-import { hasKvm, whyItDoesNotBoot } from '../adapters/accelerator.js';
+import { hasKvm, whyItDoesNotBoot } from '../adapters/qemu/accelerator.js';
 import { holderOf } from '../adapters/address-probe.js';
 import { bridgesHere } from '../adapters/bridge.js';
-import { probeCpu, probeOffer } from '../adapters/cpu-probe.js';
+import { probeCpu, probeOffer } from '../adapters/qemu/cpu-probe.js';
 import { sizeOf } from '../adapters/disk-files.js';
-import { kernelFiles } from '../adapters/guest-files.js';
+import { kernelFiles } from '../adapters/qemu/guest-files.js';
 import { freeBytes, usedBytes } from '../adapters/host-facts.js';
-import { oneEmulated } from '../adapters/qemu-arguments.js';
+import { oneEmulated } from '../adapters/qemu/qemu-arguments.js';
 import { adminRequests } from '../api/admin-requests.js';
 import type { AdminInput, AdminMethod } from '../api/admin-requests.js';
 import { diskPlaces, nodeNamed, openLastGood, writeConfig } from '../api/cluster.js';

@@ -4,8 +4,8 @@ import { dirname, join } from 'node:path';
 
 import type { Attachment } from '../adapters/backup-send.js';
 import { refuseExisting } from '../adapters/backup-staging.js';
-import { kernelFiles } from '../adapters/guest-files.js';
-import { sha256Of } from '../adapters/media.js';
+import { kernelFiles } from '../adapters/qemu/guest-files.js';
+import { sha256Of } from '../adapters/qemu/media.js';
 import {
   formatManifest,
   manifestSuffix,

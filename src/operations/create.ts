@@ -3,9 +3,9 @@ import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, realpathSync, rmSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 
-import { hasKvm, whyItDoesNotBoot } from '../adapters/accelerator.js';
+import { hasKvm, whyItDoesNotBoot } from '../adapters/qemu/accelerator.js';
 import { realFileSystem } from '../adapters/file-system.js';
-import { kernelFiles } from '../adapters/guest-files.js';
+import { kernelFiles } from '../adapters/qemu/guest-files.js';
 import { createHardState } from '../adapters/hard-state.js';
 import { bootDirectory, loadCluster, nodePaths, openPlace } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';

@@ -1,7 +1,7 @@
 /** Maps the devices of an imported VM onto those that Falcon has, and notes each difference. */
 import { randomBytes } from 'node:crypto';
 
-import { machineTypeOf } from '../adapters/qemu-arguments.js';
+import { machineTypeOf } from '../adapters/qemu/qemu-arguments.js';
 import { newHardware } from '../api/hardware-config.js';
 import type { DiskConfig } from '../api/vm-config.js';
 import type { Differences } from '../import/differences.js';

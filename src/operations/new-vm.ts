@@ -2,7 +2,7 @@
 import { mkdirSync } from 'node:fs';
 import { dirname } from 'node:path';
 
-import { addMedia } from '../adapters/media.js';
+import { addMedia } from '../adapters/qemu/media.js';
 import { diskPlaces, mediaDirectory } from '../api/cluster.js';
 import type { ClusterConfig } from '../api/config.js';
 import type { ImportContext } from '../import/context.js';

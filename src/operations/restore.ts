@@ -2,7 +2,7 @@
 import { copyFileSync, chmodSync, mkdirSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 
-import { addMedia } from '../adapters/media.js';
+import { addMedia } from '../adapters/qemu/media.js';
 import { manifestSuffix, partsOf } from '../api/backup-manifest.js';
 import type { BackupManifest, BackupPart } from '../api/backup-manifest.js';
 import { bootDirectory, diskPlaces, mediaDirectory, openPlace } from '../api/cluster.js';

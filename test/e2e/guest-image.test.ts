@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { RemoteClient } from '../../cluster/demo/remote-client.js';
-import { oneEmulated, qemuArguments } from '../../src/adapters/qemu-arguments.js';
+import { oneEmulated, qemuArguments } from '../../src/adapters/qemu/qemu-arguments.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { run, testLan, whyNoNamespaces } from '../support/network.js';

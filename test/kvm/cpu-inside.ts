@@ -2,8 +2,8 @@
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { probeCpu } from '../../src/adapters/cpu-probe.js';
-import { KvmGuest } from '../../src/adapters/kvm-guest.js';
+import { probeCpu } from '../../src/adapters/qemu/cpu-probe.js';
+import { KvmGuest } from '../../src/adapters/qemu/kvm-guest.js';
 import { bestOf } from '../../src/operations/cpu-choice.js';
 import { thisCpuHost } from '../../src/hosts/cpu-host.js';
 import { isVcpu } from '../../src/lib/cpu.js';

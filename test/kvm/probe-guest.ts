@@ -6,9 +6,9 @@ import { createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 import type { Duplex } from 'node:stream';
 
-import { oneEmulated, qemuArguments } from '../../src/adapters/qemu-arguments.js';
-import { QmpClient } from '../../src/adapters/qmp.js';
-import { makeRamFile } from '../../src/adapters/ram-file.js';
+import { oneEmulated, qemuArguments } from '../../src/adapters/qemu/qemu-arguments.js';
+import { QmpClient } from '../../src/adapters/qemu/qmp.js';
+import { makeRamFile } from '../../src/adapters/qemu/ram-file.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 import type { Test } from '../qemu/host.js';
 import { qemuBinary } from '../qemu/lab.js';

@@ -4,8 +4,8 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { hasKvm, whyItDoesNotBoot } from '../../src/adapters/accelerator.js';
-import { oneEmulated } from '../../src/adapters/qemu-arguments.js';
+import { hasKvm, whyItDoesNotBoot } from '../../src/adapters/qemu/accelerator.js';
+import { oneEmulated } from '../../src/adapters/qemu/qemu-arguments.js';
 import { guestImage } from './redis-guest.js';
 import { qemuBinary } from './lab.js';
 

@@ -4,7 +4,7 @@ import { closeSync, openSync, readFileSync, statSync, writeSync } from 'node:fs'
 
 import t from 'tap';
 
-import { guestUser } from '../../src/adapters/guest-user.js';
+import { guestUser } from '../../src/adapters/qemu/guest-user.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { refusal } from '../support/refusal.js';
 import { Host, READY_MS } from './host.js';

@@ -4,9 +4,9 @@ import { mkdirSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { loadNative } from '../../src/adapters/native.js';
-import { guestUser } from '../../src/adapters/guest-user.js';
-import { oneEmulated } from '../../src/adapters/qemu-arguments.js';
-import { QemuGuest, type QemuOptions } from '../../src/adapters/qemu.js';
+import { guestUser } from '../../src/adapters/qemu/guest-user.js';
+import { oneEmulated } from '../../src/adapters/qemu/qemu-arguments.js';
+import { QemuGuest, type QemuOptions } from '../../src/adapters/qemu/qemu.js';
 import { bounds } from '../../src/lib/bounds.js';
 import type { GuestCallbacks } from '../../src/ports/guest.js';
 import { temporaryDirectory } from '../support/directory.js';

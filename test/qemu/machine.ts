@@ -3,7 +3,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { connect, type Socket } from 'node:net';
 import { dirname } from 'node:path';
 
-import { machineType } from '../../src/adapters/qemu-arguments.js';
+import { machineType } from '../../src/adapters/qemu/qemu-arguments.js';
 import { Lines, until } from './lines.js';
 import { DIES_WITH_US } from './remains.js';
 

@@ -6,9 +6,9 @@ import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { Duplex } from 'node:stream';
 
-import { oneEmulated, qemuArguments } from '../../src/adapters/qemu-arguments.js';
-import { QmpClient } from '../../src/adapters/qmp.js';
-import { makeRamFile } from '../../src/adapters/ram-file.js';
+import { oneEmulated, qemuArguments } from '../../src/adapters/qemu/qemu-arguments.js';
+import { QmpClient } from '../../src/adapters/qemu/qmp.js';
+import { makeRamFile } from '../../src/adapters/qemu/ram-file.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { testLan, type TestLan } from '../support/network.js';
 import { qemuBinary } from './lab.js';

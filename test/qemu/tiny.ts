@@ -4,9 +4,9 @@ import { closeSync, openSync, readFileSync, readSync, rmSync, writeSync } from '
 import { dirname, join } from 'node:path';
 import { Duplex } from 'node:stream';
 
-import { machineType } from '../../src/adapters/qemu-arguments.js';
-import { QmpClient } from '../../src/adapters/qmp.js';
-import { makeRamFile } from '../../src/adapters/ram-file.js';
+import { machineType } from '../../src/adapters/qemu/qemu-arguments.js';
+import { QmpClient } from '../../src/adapters/qemu/qmp.js';
+import { makeRamFile } from '../../src/adapters/qemu/ram-file.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { qemuBinary } from './lab.js';
 import { until } from './lines.js';

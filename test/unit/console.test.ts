@@ -7,7 +7,7 @@ import { setImmediate as turn } from 'node:timers/promises';
 
 import t, { type Test } from 'tap';
 
-import type { QemuConsole } from '../../src/adapters/qemu-console.js';
+import type { QemuConsole } from '../../src/adapters/qemu/qemu-console.js';
 import { requestConsole } from '../../src/api/console.js';
 import type { ConsoleRequest } from '../../src/api/console.js';
 import { startConsoleServer } from '../../src/daemon/console-server.js';

@@ -2,7 +2,7 @@
 import { pack, unpack } from 'msgpackr';
 import t from 'tap';
 
-import { whyItEnded } from '../../src/adapters/accelerator.js';
+import { whyItEnded } from '../../src/adapters/qemu/accelerator.js';
 import { encodeHello, nonceBytes, parseHello } from '../../src/adapters/hello.js';
 import { parse } from '../../src/api/schema.js';
 import { vmSchema } from '../../src/api/vm-config.js';

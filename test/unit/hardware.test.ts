@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { firstDifference } from '../../src/adapters/hello.js';
-import { addMedia, MediaCheck } from '../../src/adapters/media.js';
-import { oneEmulated, qemuArguments } from '../../src/adapters/qemu-arguments.js';
+import { addMedia, MediaCheck } from '../../src/adapters/qemu/media.js';
+import { oneEmulated, qemuArguments } from '../../src/adapters/qemu/qemu-arguments.js';
 import { parseConfig } from '../../src/api/config.js';
 import type { ClusterConfig } from '../../src/api/config.js';
 import { newHardware, pinnedHardware } from '../../src/api/hardware-config.js';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { oneEmulated, qemuArguments } from '../../src/adapters/qemu-arguments.js';
+import { oneEmulated, qemuArguments } from '../../src/adapters/qemu/qemu-arguments.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 t.test('UEFI is the build that a VM has variables of', (t) => {

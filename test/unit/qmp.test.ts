@@ -7,8 +7,8 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test as TapTest } from 'tap';
 
-import { QmpClient } from '../../src/adapters/qmp.js';
-import type { QmpOptions } from '../../src/adapters/qmp.js';
+import { QmpClient } from '../../src/adapters/qemu/qmp.js';
+import type { QmpOptions } from '../../src/adapters/qemu/qmp.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { refusal } from '../support/refusal.js';

@@ -9,7 +9,7 @@ import {
   removeRamFile,
   removeRamFiles,
   reserveRamFile,
-} from '../../src/adapters/ram-file.js';
+} from '../../src/adapters/qemu/ram-file.js';
 
 const bytes = 8 * 2 ** 20;
 const tebibyte = 2 ** 40;

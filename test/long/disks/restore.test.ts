@@ -3,7 +3,7 @@ import { existsSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:f
 import { join } from 'node:path';
 import t from 'tap';
 
-import { binaryOf } from '../../../src/adapters/guest-files.js';
+import { binaryOf } from '../../../src/adapters/qemu/guest-files.js';
 import { loadConfig } from '../../../src/api/cluster.js';
 import { bootsOn, writeBootCounter } from '../../support/boot-counter.js';
 import { temporaryDirectory } from '../../support/directory.js';

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 
 import t, { type Test } from 'tap';
 
-import { addMedia } from '../../../src/adapters/media.js';
+import { addMedia } from '../../../src/adapters/qemu/media.js';
 import { clientNamespace, mediaDirectory, nodePaths } from '../../../src/api/cluster.js';
 import { newHardware } from '../../../src/api/hardware-config.js';
 import type { Hardware } from '../../../src/lib/hardware.js';

@@ -3,7 +3,7 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { QmpClient } from '../../../src/adapters/qmp.js';
+import { QmpClient } from '../../../src/adapters/qemu/qmp.js';
 import { nodePaths } from '../../../src/api/cluster.js';
 import type { ReplicaStatus } from '../../../src/api/status.js';
 import { waitUntil } from '../../../src/lib/time.js';

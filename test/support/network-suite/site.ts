@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { outputOf, Session } from '../../../cluster/chaos/programs.js';
 import type { Argv } from '../../../cluster/chaos/programs.js';
 import { ssh } from '../../../cluster/chaos/workloads.js';
-import { oneEmulated, qemuArguments } from '../../../src/adapters/qemu-arguments.js';
+import { oneEmulated, qemuArguments } from '../../../src/adapters/qemu/qemu-arguments.js';
 import type { ReplicaStatus } from '../../../src/api/status.js';
 import { qemuVmOf } from '../../../src/api/vm-shape.js';
 import { assert } from '../../../src/lib/assert.js';

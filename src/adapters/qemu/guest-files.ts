@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 
-import { repositoryRoot } from '../lib/root.js';
+import { repositoryRoot } from '../../lib/root.js';
 
 export interface GuestFiles {
   readonly binary: string;

@@ -5,8 +5,8 @@
 import { spawn } from 'node:child_process';
 import { accessSync, constants } from 'node:fs';
 
-import { bounds } from '../lib/bounds.js';
-import { messageOf } from '../lib/errors.js';
+import { bounds } from '../../lib/bounds.js';
+import { messageOf } from '../../lib/errors.js';
 import type { KernelFiles } from './guest-files.js';
 import { firmwareArguments, processorArguments, sandbox } from './qemu-arguments.js';
 import type { Processors } from './qemu-arguments.js';

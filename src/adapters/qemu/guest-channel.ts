@@ -3,8 +3,8 @@ import { rmSync } from 'node:fs';
 import { createServer } from 'node:net';
 import type { Socket } from 'node:net';
 
-import { bounds } from '../lib/bounds.js';
-import { monotonicMs } from '../lib/time.js';
+import { bounds } from '../../lib/bounds.js';
+import { monotonicMs } from '../../lib/time.js';
 
 export interface GuestChannel {
   /** Through the agent. Without one it does nothing. */

@@ -1,5 +1,5 @@
 /** Translates QEMU's events into the callbacks of a guest. */
-import type { GuestCallbacks } from '../ports/guest.js';
+import type { GuestCallbacks } from '../../ports/guest.js';
 
 /** Events that the runner has to follow up. */
 export interface StopHandlers {

@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { closeSync, openSync, writeFileSync } from 'node:fs';
 import { Duplex } from 'node:stream';
-import { FalconError } from '../lib/errors.js';
+import { FalconError } from '../../lib/errors.js';
 import type { CoreDump } from './core-dump.js';
 import { qemuArguments } from './qemu-arguments.js';
 import type { QemuMachine } from './qemu-arguments.js';

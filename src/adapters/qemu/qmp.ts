@@ -4,8 +4,8 @@
  */
 import type { Duplex } from 'node:stream';
 
-import { bounds } from '../lib/bounds.js';
-import { FalconError, isErrorCode, messageOf } from '../lib/errors.js';
+import { bounds } from '../../lib/bounds.js';
+import { FalconError, isErrorCode, messageOf } from '../../lib/errors.js';
 
 export interface QmpOptions {
   readonly greetingMs?: number;

@@ -2,7 +2,7 @@
 import { existsSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import type { Hardware } from '../lib/hardware.js';
+import type { Hardware } from '../../lib/hardware.js';
 import {
   displayArguments,
   driveArguments,

@@ -9,9 +9,9 @@ import { open, rm, stat, statfs, truncate } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
 
-import { bounds } from '../lib/bounds.js';
-import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
-import { loadNative } from './native.js';
+import { bounds } from '../../lib/bounds.js';
+import { errnoOf, FalconError, messageOf } from '../../lib/errors.js';
+import { loadNative } from '../native.js';
 
 export interface RamFileOptions {
   /** On a memory file system. */

@@ -2,12 +2,12 @@
 import { spawn } from 'node:child_process';
 import type { Duplex } from 'node:stream';
 
-import { bounds } from '../lib/bounds.js';
-import { modelName } from '../lib/cpu-models.js';
-import type { CpuOffer } from '../lib/cpu-models.js';
-import type { CpuReport, CpuSpec } from '../lib/cpu.js';
-import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
-import { keepTail } from '../lib/processes.js';
+import { bounds } from '../../lib/bounds.js';
+import { modelName } from '../../lib/cpu-models.js';
+import type { CpuOffer } from '../../lib/cpu-models.js';
+import type { CpuReport, CpuSpec } from '../../lib/cpu.js';
+import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
+import { keepTail } from '../../lib/processes.js';
 import { binaryOf } from './guest-files.js';
 import { firmwareArguments, machineType, modelOf, sandbox } from './qemu-arguments.js';
 import { QmpClient } from './qmp.js';

@@ -5,9 +5,9 @@
 import { closeSync, fchownSync, openSync, readdirSync, renameSync, rmSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { bounds } from '../lib/bounds.js';
-import { FalconError } from '../lib/errors.js';
-import { monotonicMs, sleep } from '../lib/time.js';
+import { bounds } from '../../lib/bounds.js';
+import { FalconError } from '../../lib/errors.js';
+import { monotonicMs, sleep } from '../../lib/time.js';
 import type { QmpClient } from './qmp.js';
 
 const unused = 'core.unused';

@@ -2,8 +2,8 @@
 import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import { says } from '../lib/processes.js';
-import { repositoryRoot } from '../lib/root.js';
+import { says } from '../../lib/processes.js';
+import { repositoryRoot } from '../../lib/root.js';
 
 /** `qemu`: the binary; null or absent: Falcon's own. */
 export interface ConfiguredVm {

@@ -9,7 +9,7 @@ import { constants, createReadStream } from 'node:fs';
 import { chmod, copyFile, mkdir, open, rename, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 
-import { FalconError, messageOf } from '../lib/errors.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
 
 /** Copies `source` into `directory` and returns its SHA-256. Errors: MEDIA_INVALID. */
 export async function addMedia(directory: string, source: string): Promise<string> {

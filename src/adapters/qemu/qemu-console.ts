@@ -4,10 +4,10 @@ import { connect } from 'node:net';
 import type { Socket } from 'node:net';
 import type { Readable } from 'node:stream';
 
-import { bounds } from '../lib/bounds.js';
-import { FalconError } from '../lib/errors.js';
-import { BoundedLog } from '../lib/log-file.js';
-import { greetServer } from '../lib/rfb.js';
+import { bounds } from '../../lib/bounds.js';
+import { FalconError } from '../../lib/errors.js';
+import { BoundedLog } from '../../lib/log-file.js';
+import { greetServer } from '../../lib/rfb.js';
 import type { QmpClient } from './qmp.js';
 import type { SharedFile } from './shared-file.js';
 

@@ -6,7 +6,7 @@ import { randomBytes } from 'node:crypto';
 import { closeSync, fchownSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { FalconError, messageOf } from '../lib/errors.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
 
 export class SharedFile {
   readonly fd: number;

@@ -10,12 +10,12 @@ import { closeSync, existsSync, openSync, statSync } from 'node:fs';
 import type { FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
 
-import { bounds } from '../lib/bounds.js';
-import type { DiskPlace } from '../lib/disks.js';
-import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
-import { monotonicMs, sleep } from '../lib/time.js';
-import type { GuestCallbacks, GuestRunner } from '../ports/guest.js';
-import { growImage } from './disk-files.js';
+import { bounds } from '../../lib/bounds.js';
+import type { DiskPlace } from '../../lib/disks.js';
+import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
+import { monotonicMs, sleep } from '../../lib/time.js';
+import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
+import { growImage } from '../disk-files.js';
 import { listenToGuest } from './guest-channel.js';
 import type { GuestChannel } from './guest-channel.js';
 import { CoreDump } from './core-dump.js';
