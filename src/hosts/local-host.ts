@@ -2,10 +2,10 @@
 import { existsSync } from 'node:fs';
 import { connect } from 'node:net';
 
-import type { BackupSource } from '../adapters/backup-snapshot.js';
+import type { BackupSource } from '../adapters/snapshot/backup-snapshot.js';
 import { joinBridges, leaveBridges } from '../adapters/bridge.js';
 import { probeCpu } from '../adapters/qemu/cpu-probe.js';
-import { clearBackup } from '../adapters/disk-backup.js';
+import { clearBackup } from '../adapters/snapshot/disk-backup.js';
 import { requireStorage } from '../adapters/disk-files.js';
 import { DiskPulse } from '../adapters/disk-pulse.js';
 import { guestUser } from '../adapters/qemu/guest-user.js';

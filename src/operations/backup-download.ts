@@ -1,10 +1,10 @@
 /** Brings a backup from a replica's host to this machine, over ssh. */
 import { renameSync, rmSync, writeFileSync } from 'node:fs';
 
-import { BackupStaging } from '../adapters/backup-staging.js';
-import { receiveBackup } from '../adapters/backup-stream.js';
-import { BackupTool } from '../adapters/backup-tool.js';
-import { asBackupError } from '../adapters/disk-backup.js';
+import { BackupStaging } from '../adapters/snapshot/backup-staging.js';
+import { receiveBackup } from '../adapters/snapshot/backup-stream.js';
+import { BackupTool } from '../adapters/snapshot/backup-tool.js';
+import { asBackupError } from '../adapters/snapshot/disk-backup.js';
 import { checkDescription, partsOf } from '../api/backup-manifest.js';
 import type { BackupDescription, ImageFormat } from '../api/backup-manifest.js';
 import { endOfSsh, startSsh } from '../hosts/ssh.js';

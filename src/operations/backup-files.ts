@@ -2,8 +2,8 @@
 import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import type { Attachment } from '../adapters/backup-send.js';
-import { refuseExisting } from '../adapters/backup-staging.js';
+import type { Attachment } from '../adapters/snapshot/backup-send.js';
+import { refuseExisting } from '../adapters/snapshot/backup-staging.js';
 import { kernelFiles } from '../adapters/qemu/guest-files.js';
 import { sha256Of } from '../adapters/qemu/media.js';
 import {

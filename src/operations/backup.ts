@@ -4,10 +4,10 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Writable } from 'node:stream';
 
-import { sendBackup } from '../adapters/backup-send.js';
-import type { BackupSource } from '../adapters/backup-snapshot.js';
-import { refuseExisting } from '../adapters/backup-staging.js';
-import { backUpDisks, lockBackup } from '../adapters/disk-backup.js';
+import { sendBackup } from '../adapters/snapshot/backup-send.js';
+import type { BackupSource } from '../adapters/snapshot/backup-snapshot.js';
+import { refuseExisting } from '../adapters/snapshot/backup-staging.js';
+import { backUpDisks, lockBackup } from '../adapters/snapshot/disk-backup.js';
 import type { ImageFormat } from '../api/backup-manifest.js';
 import { nodeNamed, openPlace } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';

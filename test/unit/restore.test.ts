@@ -14,7 +14,7 @@ import {
 import { join } from 'node:path';
 import t from 'tap';
 
-import { BackupStaging } from '../../src/adapters/backup-staging.js';
+import { BackupStaging } from '../../src/adapters/snapshot/backup-staging.js';
 import { checkDescription, formatManifest, partsOf } from '../../src/api/backup-manifest.js';
 import type { ImageFormat } from '../../src/api/backup-manifest.js';
 import { loadConfig } from '../../src/api/cluster.js';

@@ -6,11 +6,11 @@ import { chmodSync, chownSync, existsSync, mkdirSync, mkdtempSync, rmSync, statf
 import { connect } from 'node:net';
 import { join } from 'node:path';
 
-import { bounds } from '../lib/bounds.js';
-import { mebibyte } from '../lib/disks.js';
-import type { DiskPlace } from '../lib/disks.js';
-import { FalconError } from '../lib/errors.js';
-import { waitUntil } from '../lib/time.js';
+import { bounds } from '../../lib/bounds.js';
+import { mebibyte } from '../../lib/disks.js';
+import type { DiskPlace } from '../../lib/disks.js';
+import { FalconError } from '../../lib/errors.js';
+import { waitUntil } from '../../lib/time.js';
 import {
   addFilter,
   attachFilter,
@@ -22,7 +22,7 @@ import {
 } from './backup-filter.js';
 import type { GuestDisk } from './backup-filter.js';
 import { BackupTool } from './backup-tool.js';
-import { QmpClient } from './qemu/qmp.js';
+import { QmpClient } from '../qemu/qmp.js';
 
 export interface BackupSource {
   /** The replica's directory. */

@@ -2,9 +2,9 @@
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 
-import { FalconError, messageOf } from '../lib/errors.js';
-import { keepTail } from '../lib/processes.js';
-import { sleep } from '../lib/time.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
+import { keepTail } from '../../lib/processes.js';
+import { sleep } from '../../lib/time.js';
 
 export const watchEveryMs = 100;
 

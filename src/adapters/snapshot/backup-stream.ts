@@ -9,8 +9,8 @@ import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import type { Writable } from 'node:stream';
 
-import { mebibyte } from '../lib/disks.js';
-import { FalconError } from '../lib/errors.js';
+import { mebibyte } from '../../lib/disks.js';
+import { FalconError } from '../../lib/errors.js';
 
 const marker = Buffer.from('\nfalcon-backup-stream 1\n');
 const greetingMaxBytes = 64 * 1024;

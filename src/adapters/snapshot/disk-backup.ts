@@ -7,13 +7,13 @@
 import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { FalconError, messageOf } from '../lib/errors.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
 import { BackupSnapshot, undoDirectory } from './backup-snapshot.js';
 import type { BackupSource } from './backup-snapshot.js';
 import { BackupStaging } from './backup-staging.js';
 import { BackupTool } from './backup-tool.js';
-import { takeLock } from './lock.js';
-import type { Lock } from './lock.js';
+import { takeLock } from '../lock.js';
+import type { Lock } from '../lock.js';
 
 export interface BackupOptions {
   /** An image for each disk, then any further files, to be made; all in one directory. */

@@ -13,11 +13,11 @@ import {
 import { open } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 
-import { errnoOf, FalconError } from '../lib/errors.js';
-import { forceFile } from '../lib/forced-file.js';
-import { requirePrivate } from '../lib/private.js';
-import { takeLock } from './lock.js';
-import type { Lock } from './lock.js';
+import { errnoOf, FalconError } from '../../lib/errors.js';
+import { forceFile } from '../../lib/forced-file.js';
+import { requirePrivate } from '../../lib/private.js';
+import { takeLock } from '../lock.js';
+import type { Lock } from '../lock.js';
 
 const prefix = '.falcon-partial-';
 

@@ -10,7 +10,7 @@ import { BackupSnapshot, mapImage } from './backup-snapshot.js';
 import type { BackupSource } from './backup-snapshot.js';
 import { BackupSender } from './backup-stream.js';
 import { watchEveryMs } from './backup-tool.js';
-import { sleep } from '../lib/time.js';
+import { sleep } from '../../lib/time.js';
 
 /** A file beside the disks: its path, or its contents. */
 export type Attachment = string | Buffer;

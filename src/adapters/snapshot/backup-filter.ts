@@ -2,10 +2,10 @@
  * QEMU's copy-before-write filter between a guest and its disk: it sends each cluster to an NBD server before the guest first
  * overwrites it. If that fails, the guest's write succeeds all the same (`break-snapshot`).
  */
-import { bounds } from '../lib/bounds.js';
-import { FalconError } from '../lib/errors.js';
-import { waitUntil } from '../lib/time.js';
-import type { QmpClient } from './qemu/qmp.js';
+import { bounds } from '../../lib/bounds.js';
+import { FalconError } from '../../lib/errors.js';
+import { waitUntil } from '../../lib/time.js';
+import type { QmpClient } from '../qemu/qmp.js';
 
 /** The unit in which the filter copies. */
 export const clusterBytes = 64 * 1024;
