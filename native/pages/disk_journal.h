@@ -2,7 +2,7 @@
 //
 // A batch goes to a redo record first, and then to the images. Replaying the record is harmless
 // until somebody else writes the images, who is safe from it after a successful Close. A failed
-// call may leave it valid. src/adapters/disk-journal.ts replays or removes it.
+// call may leave it valid. src/adapters/disks/disk-journal.ts replays or removes it.
 //
 // The record, little-endian (test/golden/disk-journal.hex):
 //   u32 magic, u32 CRC32C of all that follows, u32 disks, u32 pages,

@@ -7,8 +7,8 @@ import { mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { bridgesHere } from './bridge.js';
-import { beginsEmpty, sizeOf } from './disk-files.js';
-import { whyNotCreated } from './missing-image.js';
+import { beginsEmpty, sizeOf } from './disks/disk-files.js';
+import { whyNotCreated } from './disks/missing-image.js';
 
 export interface ShapeNeeds {
   /** Where guests have their memory. */

@@ -1,5 +1,5 @@
 /** A disk of the VM grows while the VM runs: each member checks that it has room, then the new size goes through the log. */
-import { checkRoom } from '../adapters/disk-files.js';
+import { checkRoom } from '../adapters/disks/disk-files.js';
 import type { QemuGuest } from '../adapters/qemu/qemu.js';
 import type { AdminParams, AdminResult } from '../api/admin-requests.js';
 import { diskPlaces, loadConfig } from '../api/cluster.js';

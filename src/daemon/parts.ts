@@ -7,10 +7,10 @@ import type { Logger } from 'pino';
 
 import { noRefusals } from '../adapters/bootstrap.js';
 import type { Bootstrap } from '../adapters/bootstrap.js';
-import { DiskNoteFile } from '../adapters/disk-files.js';
+import { DiskNoteFile } from '../adapters/disks/disk-files.js';
 import { NativePlane } from '../adapters/native-plane.js';
 import { loadNative } from '../adapters/native.js';
-import { HostVolumes } from '../adapters/volume-probe.js';
+import { HostVolumes } from '../adapters/disks/volume-probe.js';
 import type { EventRecord } from '../api/events.js';
 import { diskPlaces, shmDirectory } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';

@@ -8,7 +8,7 @@ import { hasKvm, whyItDoesNotBoot } from '../adapters/qemu/accelerator.js';
 import { holderOf } from '../adapters/address-probe.js';
 import { bridgesHere } from '../adapters/bridge.js';
 import { probeCpu, probeOffer } from '../adapters/qemu/cpu-probe.js';
-import { sizeOf } from '../adapters/disk-files.js';
+import { sizeOf } from '../adapters/disks/disk-files.js';
 import { kernelFiles } from '../adapters/qemu/guest-files.js';
 import { freeBytes, usedBytes } from '../adapters/host-facts.js';
 import { oneEmulated } from '../adapters/qemu/qemu-arguments.js';

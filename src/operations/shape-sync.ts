@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { notedDiskNames } from '../adapters/disk-files.js';
+import { notedDiskNames } from '../adapters/disks/disk-files.js';
 import { addedPaths, requireAllowedChange } from '../api/allowed-paths.js';
 import { loadConfig, nodePaths, writeConfig } from '../api/cluster.js';
 import type { ClusterConfig } from '../api/config.js';

@@ -2,8 +2,8 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { DiskNoteFile } from '../../src/adapters/disk-files.js';
-import { pulseText } from '../../src/adapters/disk-pulse.js';
+import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
+import { pulseText } from '../../src/adapters/disks/disk-pulse.js';
 import { NativePlane } from '../../src/adapters/native-plane.js';
 import type { NativeRecovered } from '../../src/adapters/native.js';
 import { memberNamed, seatsOf } from '../../src/consensus/membership.js';

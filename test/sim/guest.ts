@@ -5,7 +5,7 @@
  */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 
-import { growImage } from '../../src/adapters/disk-files.js';
+import { growImage } from '../../src/adapters/disks/disk-files.js';
 import { bounds } from '../../src/lib/bounds.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 import { FalconError } from '../../src/lib/errors.js';

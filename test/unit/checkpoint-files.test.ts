@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { checkpointFiles } from '../../src/adapters/checkpoint-files.js';
+import { checkpointFiles } from '../../src/adapters/disks/checkpoint-files.js';
 import { DiskGenerations } from '../../src/guest/generations.js';
 import { temporaryDirectory } from '../support/directory.js';
 

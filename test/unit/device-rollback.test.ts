@@ -6,8 +6,8 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { DiskNoteFile } from '../../src/adapters/disk-files.js';
-import { DiskIdentity } from '../../src/adapters/disk-identity.js';
+import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
+import { DiskIdentity } from '../../src/adapters/disks/disk-identity.js';
 import { DiskGenerations } from '../../src/guest/generations.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import type { DiskPlace } from '../../src/lib/disks.js';

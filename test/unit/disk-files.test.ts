@@ -13,8 +13,8 @@ import {
 import { join } from 'node:path';
 import t from 'tap';
 
-import { DiskNoteFile } from '../../src/adapters/disk-files.js';
-import { whyNotCreated } from '../../src/adapters/missing-image.js';
+import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
+import { whyNotCreated } from '../../src/adapters/disks/missing-image.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { codeOf } from '../support/error-code.js';

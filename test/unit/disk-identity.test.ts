@@ -15,8 +15,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { DiskNoteFile } from '../../src/adapters/disk-files.js';
-import { DiskPulse } from '../../src/adapters/disk-pulse.js';
+import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
+import { DiskPulse } from '../../src/adapters/disks/disk-pulse.js';
 
 const history = { sizes: [2], lineage: [[7, 1, 3]], since: 0, runs: [[1, 1, 3]] } as const;
 

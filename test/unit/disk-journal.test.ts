@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { DiskNoteFile } from '../../src/adapters/disk-files.js';
+import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 

@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { HostVolumes } from '../../src/adapters/volume-probe.js';
-import type { Volumes } from '../../src/adapters/volume-probe.js';
+import { HostVolumes } from '../../src/adapters/disks/volume-probe.js';
+import type { Volumes } from '../../src/adapters/disks/volume-probe.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import type { DiskPlace } from '../../src/lib/disks.js';

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import type { DiskPlace } from '../../lib/disks.js';
 import { isBehindRootPort, rootPortSlot, slotsOf } from '../../lib/hardware.js';
 import type { Cdrom, Hardware } from '../../lib/hardware.js';
-import { sizeOf } from '../disk-files.js';
+import { sizeOf } from '../disks/disk-files.js';
 
 export interface Devices {
   /** Absent: QEMU assigns PCI slots in the order of the arguments, which therefore must not change. */

@@ -15,7 +15,7 @@ import type { DiskPlace } from '../../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
-import { growImage } from '../disk-files.js';
+import { growImage } from '../disks/disk-files.js';
 import { listenToGuest } from './guest-channel.js';
 import type { GuestChannel } from './guest-channel.js';
 import { CoreDump } from './core-dump.js';

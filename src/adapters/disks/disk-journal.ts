@@ -3,9 +3,9 @@ import { spawnSync } from 'node:child_process';
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
 import { dirname } from 'node:path';
 
-import type { DiskPlace } from '../lib/disks.js';
-import { FalconError, messageOf } from '../lib/errors.js';
-import { crc32c } from '../wire/crc32c.js';
+import type { DiskPlace } from '../../lib/disks.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
+import { crc32c } from '../../wire/crc32c.js';
 
 const magic = 0x314a4c46;
 const magicWithRanges = 0x324a4c46;

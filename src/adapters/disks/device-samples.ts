@@ -10,8 +10,8 @@ import { readSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 
-import { bounds } from '../lib/bounds.js';
-import { mebibyte } from '../lib/disks.js';
+import { bounds } from '../../lib/bounds.js';
+import { mebibyte } from '../../lib/disks.js';
 
 export type Sample = readonly [offset: number, digest: string];
 

@@ -5,10 +5,10 @@ import { open, statfs, unlink } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 
-import { bounds } from '../lib/bounds.js';
-import type { DiskPlace } from '../lib/disks.js';
-import { errnoOf } from '../lib/errors.js';
-import type { VolumeProbes, VolumeState } from '../ports/volumes.js';
+import { bounds } from '../../lib/bounds.js';
+import type { DiskPlace } from '../../lib/disks.js';
+import { errnoOf } from '../../lib/errors.js';
+import type { VolumeProbes, VolumeState } from '../../ports/volumes.js';
 
 declare const WebAssembly: { Memory: new (size: { initial: number }) => { buffer: ArrayBuffer } };
 

@@ -14,17 +14,17 @@ import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 
-import { bounds } from '../lib/bounds.js';
-import { mebibyte } from '../lib/disks.js';
-import type { DiskPlace } from '../lib/disks.js';
-import { FalconError, messageOf } from '../lib/errors.js';
-import { forceFile, readRecord, replaceFile } from '../lib/forced-file.js';
-import type { DiskNote, LastWritten } from '../ports/disk-notes.js';
-import { isDiskHistory } from '../wire/disk-history.js';
-import type { DiskHistory } from '../wire/disk-history.js';
+import { bounds } from '../../lib/bounds.js';
+import { mebibyte } from '../../lib/disks.js';
+import type { DiskPlace } from '../../lib/disks.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
+import { forceFile, readRecord, replaceFile } from '../../lib/forced-file.js';
+import type { DiskNote, LastWritten } from '../../ports/disk-notes.js';
+import { isDiskHistory } from '../../wire/disk-history.js';
+import type { DiskHistory } from '../../wire/disk-history.js';
 import { areSamples, DeviceSampler, holdsSample, lacksNewest } from './device-samples.js';
 import type { Sample } from './device-samples.js';
-import { deviceNumber } from './host-devices.js';
+import { deviceNumber } from '../host-devices.js';
 
 interface Image {
   readonly name: string;

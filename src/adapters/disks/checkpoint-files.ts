@@ -3,12 +3,12 @@ import { appendFileSync, readFileSync, truncateSync, writeFileSync } from 'node:
 
 import { pack, unpack } from 'msgpackr';
 
-import { bounds } from '../lib/bounds.js';
-import { mebibyte } from '../lib/disks.js';
-import { FalconError } from '../lib/errors.js';
-import { replaceFile } from '../lib/forced-file.js';
-import type { CheckpointFiles } from '../ports/disk-notes.js';
-import { isDiskHistory } from '../wire/disk-history.js';
+import { bounds } from '../../lib/bounds.js';
+import { mebibyte } from '../../lib/disks.js';
+import { FalconError } from '../../lib/errors.js';
+import { replaceFile } from '../../lib/forced-file.js';
+import type { CheckpointFiles } from '../../ports/disk-notes.js';
+import { isDiskHistory } from '../../wire/disk-history.js';
 
 /** Guest bytes that one byte of a dirty log stands for. */
 const bytesPerLogByte = 8 * bounds.guestPageBytes;

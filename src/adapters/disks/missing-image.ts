@@ -2,8 +2,8 @@
 import { existsSync, readFileSync, realpathSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
-import type { DiskPlace } from '../lib/disks.js';
-import { sharedStorage } from './alive.js';
+import type { DiskPlace } from '../../lib/disks.js';
+import { sharedStorage } from '../alive.js';
 
 const systemTables = { configured: '/etc/fstab', mounted: '/proc/self/mounts' };
 

@@ -8,11 +8,11 @@ import { writeFile } from 'node:fs/promises';
 import { uptime } from 'node:os';
 import { join } from 'node:path';
 
-import { compareTerms } from '../guest/disk-origin.js';
-import { bootId } from '../lib/boot-id.js';
-import { bounds } from '../lib/bounds.js';
-import { forceFile, readRecord } from '../lib/forced-file.js';
-import type { DiskNote } from '../ports/disk-notes.js';
+import { compareTerms } from '../../guest/disk-origin.js';
+import { bootId } from '../../lib/boot-id.js';
+import { bounds } from '../../lib/bounds.js';
+import { forceFile, readRecord } from '../../lib/forced-file.js';
+import type { DiskNote } from '../../ports/disk-notes.js';
 
 interface Pulse extends Pick<DiskNote, 'servedView' | 'count' | 'servedOp'> {
   readonly bootId: string;

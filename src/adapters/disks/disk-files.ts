@@ -15,14 +15,14 @@ import {
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import { bounds } from '../lib/bounds.js';
-import { diskContents, mebibyte } from '../lib/disks.js';
-import type { DiskPlace } from '../lib/disks.js';
-import { FalconError, messageOf } from '../lib/errors.js';
-import { identifyFile } from '../lib/file-kinds.js';
-import { readRecord, replaceSector } from '../lib/forced-file.js';
-import type { DiskNote, DiskNotes, LastWritten } from '../ports/disk-notes.js';
-import type { DiskHistory } from '../wire/disk-history.js';
+import { bounds } from '../../lib/bounds.js';
+import { diskContents, mebibyte } from '../../lib/disks.js';
+import type { DiskPlace } from '../../lib/disks.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
+import { identifyFile } from '../../lib/file-kinds.js';
+import { readRecord, replaceSector } from '../../lib/forced-file.js';
+import type { DiskNote, DiskNotes, LastWritten } from '../../ports/disk-notes.js';
+import type { DiskHistory } from '../../wire/disk-history.js';
 import { checkpointFiles } from './checkpoint-files.js';
 import { DiskIdentity } from './disk-identity.js';
 import { readJournal, removeJournal, replayWrites } from './disk-journal.js';
