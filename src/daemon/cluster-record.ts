@@ -1,7 +1,7 @@
 /** Stores the cluster record (src/guest/record.ts), and brings this host's configuration in line with it. */
 import { join } from 'node:path';
 
-import type { BootstrapMember } from '../adapters/bootstrap.js';
+import type { BootstrapMember } from '../adapters/control/bootstrap.js';
 import { replacedConfig } from '../api/cluster.js';
 import type { ClusterConfig } from '../api/config.js';
 import { nodesById } from '../api/membership.js';

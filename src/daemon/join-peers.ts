@@ -1,5 +1,5 @@
 /** The step of a daemon's start in which it meets the other members. */
-import { Bootstrap } from '../adapters/bootstrap.js';
+import { Bootstrap } from '../adapters/control/bootstrap.js';
 import { longestWaits } from '../consensus/patience.js';
 import { waitedFor } from '../consensus/safety.js';
 import { bounds } from '../lib/bounds.js';

@@ -1,5 +1,5 @@
 /** Who the members are and where, as this replica knows it now. It keeps the stored membership, falcon.json and the bootstrap in line. */
-import type { Bootstrap, BootstrapMember } from '../adapters/bootstrap.js';
+import type { Bootstrap, BootstrapMember } from '../adapters/control/bootstrap.js';
 import type { Cluster } from '../api/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import type { FormerNode } from '../api/membership-config.js';

@@ -5,8 +5,8 @@ import { join } from 'node:path';
 
 import type { Logger } from 'pino';
 
-import { noRefusals } from '../adapters/bootstrap.js';
-import type { Bootstrap } from '../adapters/bootstrap.js';
+import { noRefusals } from '../adapters/control/bootstrap.js';
+import type { Bootstrap } from '../adapters/control/bootstrap.js';
 import { DiskNoteFile } from '../adapters/disks/disk-files.js';
 import { NativePlane } from '../adapters/native-plane.js';
 import { loadNative } from '../adapters/native.js';

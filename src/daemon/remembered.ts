@@ -5,7 +5,7 @@
  */
 import { join } from 'node:path';
 
-import type { Place } from '../adapters/hello.js';
+import type { Place } from '../adapters/control/hello.js';
 import { longestWaits } from '../consensus/patience.js';
 import { decodeSafetyState, encodeSafetyState, waitedFor } from '../consensus/safety.js';
 import type { Durability, SafetyState } from '../consensus/safety.js';

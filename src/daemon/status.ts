@@ -1,6 +1,6 @@
 /** What a replica tells about itself. */
 import { bounds } from '../lib/bounds.js';
-import type { BootstrapMember, Refusal, Refusals } from '../adapters/bootstrap.js';
+import type { BootstrapMember, Refusal, Refusals } from '../adapters/control/bootstrap.js';
 import type { NativeLink } from '../adapters/native.js';
 import { readRdmaRetries } from '../adapters/rdma-retries.js';
 import type { Cluster } from '../api/cluster.js';

@@ -1,8 +1,8 @@
 /** What all members of a cluster must have in common before they may rely on each other. */
 import { createHash } from 'node:crypto';
 
-import { either, span } from '../adapters/hello.js';
-import type { Terms } from '../adapters/hello.js';
+import { either, span } from '../adapters/control/hello.js';
+import type { Terms } from '../adapters/control/hello.js';
 import { hasStream } from '../api/backups.js';
 import type { ClusterConfig } from '../api/config.js';
 import { timeoutOf } from '../api/timeouts.js';

@@ -1,6 +1,6 @@
 /** A simulated cluster's configuration, and where the simulator shrinks the daemon's sizes and times. */
-import { firstDifference } from '../../src/adapters/hello.js';
-import type { Terms } from '../../src/adapters/hello.js';
+import { firstDifference } from '../../src/adapters/control/hello.js';
+import type { Terms } from '../../src/adapters/control/hello.js';
 import { defaultTiming, parseConfig } from '../../src/api/config.js';
 import type { ClusterConfig } from '../../src/api/config.js';
 import { machineOptions } from '../../src/cli/new-cluster.js';

@@ -7,11 +7,11 @@ import { connect as tlsConnect } from 'node:tls';
 import { pack, unpack } from 'msgpackr';
 import t from 'tap';
 
-import { Bootstrap, bootstrapIdentity } from '../../src/adapters/bootstrap.js';
-import { either, encodeHello } from '../../src/adapters/hello.js';
+import { Bootstrap, bootstrapIdentity } from '../../src/adapters/control/bootstrap.js';
+import { either, encodeHello } from '../../src/adapters/control/hello.js';
 import { formats, rangeText, spokenByAll, spokenFrom } from '../../src/lib/formats.js';
 import type { Range } from '../../src/lib/formats.js';
-import type { Hello, Terms } from '../../src/adapters/hello.js';
+import type { Hello, Terms } from '../../src/adapters/control/hello.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { sleep, waitUntil } from '../../src/lib/time.js';
 

@@ -3,7 +3,7 @@ import { pack, unpack } from 'msgpackr';
 import t from 'tap';
 
 import { whyItEnded } from '../../src/adapters/qemu/accelerator.js';
-import { encodeHello, nonceBytes, parseHello } from '../../src/adapters/hello.js';
+import { encodeHello, nonceBytes, parseHello } from '../../src/adapters/control/hello.js';
 import { parse } from '../../src/api/schema.js';
 import { vmSchema } from '../../src/api/vm-config.js';
 import { chooseCpu, requireCpu } from '../../src/operations/cpu-choice.js';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { firstDifference } from '../../src/adapters/hello.js';
+import { firstDifference } from '../../src/adapters/control/hello.js';
 import { addMedia, MediaCheck } from '../../src/adapters/qemu/media.js';
 import { oneEmulated, qemuArguments } from '../../src/adapters/qemu/qemu-arguments.js';
 import { parseConfig } from '../../src/api/config.js';

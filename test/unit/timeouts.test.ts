@@ -4,7 +4,7 @@ import { createServer } from 'node:net';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { firstDifference } from '../../src/adapters/hello.js';
+import { firstDifference } from '../../src/adapters/control/hello.js';
 import { loadConfig, nodePaths, writeConfig } from '../../src/api/cluster.js';
 import { changesOf } from '../../src/api/config-changes.js';
 import { parseConfig } from '../../src/api/config.js';

@@ -1,9 +1,9 @@
 /** What the bootstrap is given, and what it reports. */
-import type { ShapeOffer } from '../guest/shape.js';
-import type { CpuReport } from '../lib/cpu.js';
-import type { ErrorCode } from '../lib/errors.js';
-import type { Range } from '../lib/formats.js';
-import type { Membership } from '../wire/membership.js';
+import type { ShapeOffer } from '../../guest/shape.js';
+import type { CpuReport } from '../../lib/cpu.js';
+import type { ErrorCode } from '../../lib/errors.js';
+import type { Range } from '../../lib/formats.js';
+import type { Membership } from '../../wire/membership.js';
 import type { Terms } from './hello.js';
 
 export interface BootstrapMember {

@@ -14,10 +14,10 @@ import type { Socket } from 'node:net';
 import { connect as tlsConnect, createServer } from 'node:tls';
 import type { Server, TLSSocket } from 'node:tls';
 
-import { bounds } from '../lib/bounds.js';
-import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
-import { rangeText, spokenByAll } from '../lib/formats.js';
-import { compareVersions, firstVersion } from '../wire/membership.js';
+import { bounds } from '../../lib/bounds.js';
+import { errnoOf, FalconError, messageOf } from '../../lib/errors.js';
+import { rangeText, spokenByAll } from '../../lib/formats.js';
+import { compareVersions, firstVersion } from '../../wire/membership.js';
 import { noRefusals } from './bootstrap-types.js';
 import type { BootstrapMember, BootstrapOptions, Refusal, RefusalCode, Refusals } from './bootstrap-types.js';
 import { connectionBytes, encodeHello, firstDifference, nonceBytes, parseHello } from './hello.js';

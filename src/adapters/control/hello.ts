@@ -8,15 +8,15 @@ import { isIPv4 } from 'node:net';
 
 import { pack, unpack } from 'msgpackr';
 
-import { isShapeOffer } from '../guest/shape.js';
-import type { ShapeOffer } from '../guest/shape.js';
-import { bounds } from '../lib/bounds.js';
-import { isCpuReport } from '../lib/cpu.js';
-import type { CpuReport } from '../lib/cpu.js';
-import { common, formats } from '../lib/formats.js';
-import type { Range } from '../lib/formats.js';
-import { isMembership } from '../wire/membership.js';
-import type { Membership } from '../wire/membership.js';
+import { isShapeOffer } from '../../guest/shape.js';
+import type { ShapeOffer } from '../../guest/shape.js';
+import { bounds } from '../../lib/bounds.js';
+import { isCpuReport } from '../../lib/cpu.js';
+import type { CpuReport } from '../../lib/cpu.js';
+import { common, formats } from '../../lib/formats.js';
+import type { Range } from '../../lib/formats.js';
+import { isMembership } from '../../wire/membership.js';
+import type { Membership } from '../../wire/membership.js';
 
 export const nonceBytes = 16;
 export const connectionBytes = 8;
