@@ -9,7 +9,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
-import type { NativeCounters } from '../src/adapters/native.js';
+import type { NativeCounters } from '../src/adapters/addon/native.js';
 import { messageOf } from '../src/lib/errors.js';
 import { repositoryRoot } from '../src/lib/root.js';
 

@@ -5,10 +5,10 @@
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { convertEvent, NativePlane } from '../src/adapters/native-plane.js';
-import { loadNative, uncomparedOutput } from '../src/adapters/native.js';
-import type { NativeCounters, NativeLoad, NativeReplica } from '../src/adapters/native.js';
-import { verbsOptions } from '../src/adapters/verbs-options.js';
+import { convertEvent, NativePlane } from '../src/adapters/addon/native-plane.js';
+import { loadNative, uncomparedOutput } from '../src/adapters/addon/native.js';
+import type { NativeCounters, NativeLoad, NativeReplica } from '../src/adapters/addon/native.js';
+import { verbsOptions } from '../src/adapters/addon/verbs-options.js';
 import { defaultRdma, defaultVerbs } from '../src/api/config.js';
 import type { fabrics } from '../src/api/config.js';
 import { transferOptions } from '../src/transfer/defaults.js';

@@ -1,4 +1,4 @@
-// What the addon exports. src/adapters/native.ts is its one declaration file.
+// What the addon exports. src/adapters/addon/native.ts is its one declaration file.
 #include "addon/addon.h"
 
 #include <malloc.h>

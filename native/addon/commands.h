@@ -1,5 +1,5 @@
 // The data plane's commands, the same for a real replica and for one in the simulator.
-// PlaneCommands in src/adapters/native-plane.ts has their fields.
+// PlaneCommands in src/adapters/addon/native-plane.ts has their fields.
 #pragma once
 
 #include <napi.h>

@@ -30,7 +30,7 @@ bool Throw(Napi::Env env, const Status& status);
 // What the event loop looks at on every tick, as plain numbers: making objects of it cost a quarter
 // of a processor. The fields in their order, then the acknowledged op of each member (-1: none),
 // then when its words came last, then when its LAN beacon did (0: never).
-// src/adapters/plane-progress.ts has the same names and compares.
+// src/adapters/addon/plane-progress.ts has the same names and compares.
 inline constexpr std::array kProgressFields = {"role",
                                                "promisedView",
                                                "lastOp",

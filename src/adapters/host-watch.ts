@@ -10,7 +10,7 @@ import { cpuAndMemory, fromLog, fromTrace } from '../guard/kernel-events.js';
 import type { Observation } from '../guard/types.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
-import type { NativeAddon, NativeHostWatcher } from './native.js';
+import type { NativeAddon, NativeHostWatcher } from './addon/native.js';
 
 export interface HostWatchOptions {
   readonly native: Pick<NativeAddon, 'HostWatcher'>;

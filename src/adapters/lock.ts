@@ -8,7 +8,7 @@ import { constants as system } from 'node:os';
 import { getSystemErrorName } from 'node:util';
 
 import { FalconError, messageOf } from '../lib/errors.js';
-import { loadNative } from './native.js';
+import { loadNative } from './addon/native.js';
 
 export interface Lock {
   /** May be called again. */

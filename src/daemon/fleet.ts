@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import type { Logger } from 'pino';
 
-import type { NativeReplica } from '../adapters/native.js';
+import type { NativeReplica } from '../adapters/addon/native.js';
 import type { AdminParams } from '../api/admin-requests.js';
 import { nodePaths } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';

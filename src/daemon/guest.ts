@@ -3,13 +3,13 @@ import { createHash } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import { BuiltinGuest } from '../adapters/builtin-guest.js';
+import { BuiltinGuest } from '../adapters/addon/builtin-guest.js';
 import { probeCpu } from '../adapters/qemu/cpu-probe.js';
 import { guestFiles } from '../adapters/qemu/guest-files.js';
 import { guestUser } from '../adapters/qemu/guest-user.js';
 import { KvmGuest } from '../adapters/qemu/kvm-guest.js';
 import { MediaCheck } from '../adapters/qemu/media.js';
-import type { NativeReplica } from '../adapters/native.js';
+import type { NativeReplica } from '../adapters/addon/native.js';
 import { uefi, machineTypeOf, modelOf } from '../adapters/qemu/qemu-arguments.js';
 import { QemuGuest } from '../adapters/qemu/qemu.js';
 import { diskPlaces, mediaDirectory, nodePaths, shmDirectory } from '../api/cluster.js';

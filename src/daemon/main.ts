@@ -5,7 +5,7 @@ import { getSystemErrorName, parseArgs } from 'node:util';
 import { pino } from 'pino';
 import type { Logger } from 'pino';
 
-import { loadNative } from '../adapters/native.js';
+import { loadNative } from '../adapters/addon/native.js';
 import { keepLastGood, loadCluster, nodeNamed } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
 import { useTimeouts } from '../api/timeouts.js';

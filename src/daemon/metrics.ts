@@ -1,7 +1,7 @@
 /** Counts what a replica does, and gathers the samples for its metrics endpoint. */
 import type { Logger } from 'pino';
 
-import type { NativeReplica } from '../adapters/native.js';
+import type { NativeReplica } from '../adapters/addon/native.js';
 import { nameOf } from '../api/membership.js';
 import { metricsEndpoint } from '../api/metrics-config.js';
 import type { Activity, ElectionCause } from '../engine/activity.js';

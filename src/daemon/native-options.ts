@@ -2,8 +2,8 @@
 import { randomInt } from 'node:crypto';
 import { networkInterfaces } from 'node:os';
 
-import type { NativePlaneOptions, NativeReplicaOptions } from '../adapters/native.js';
-import { verbsOptions } from '../adapters/verbs-options.js';
+import type { NativePlaneOptions, NativeReplicaOptions } from '../adapters/addon/native.js';
+import { verbsOptions } from '../adapters/addon/verbs-options.js';
 import { hasStream, stagingMiBOf } from '../api/backups.js';
 import { nodePaths, shmDirectory } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';

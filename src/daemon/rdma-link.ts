@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util';
 
 import type { Logger } from 'pino';
 
-import type { NativeLink, NativeReplica } from '../adapters/native.js';
+import type { NativeLink, NativeReplica } from '../adapters/addon/native.js';
 import { bounds } from '../lib/bounds.js';
 
 /** Ends by itself when the replica is closed, or at once on another fabric. */

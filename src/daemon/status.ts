@@ -1,7 +1,7 @@
 /** What a replica tells about itself. */
 import { bounds } from '../lib/bounds.js';
 import type { BootstrapMember, Refusal, Refusals } from '../adapters/control/bootstrap.js';
-import type { NativeLink } from '../adapters/native.js';
+import type { NativeLink } from '../adapters/addon/native.js';
 import { readRdmaRetries } from '../adapters/rdma-retries.js';
 import type { Cluster } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';

@@ -4,7 +4,7 @@ import { networkInterfaces } from 'node:os';
 
 import { deviceNames, volumesOf } from '../adapters/host-devices.js';
 import { HostWatch } from '../adapters/host-watch.js';
-import type { NativeAddon } from '../adapters/native.js';
+import type { NativeAddon } from '../adapters/addon/native.js';
 import { ServiceProbe } from '../adapters/service-probe.js';
 import type { AdminParams } from '../api/admin-requests.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';

@@ -4,9 +4,9 @@
  */
 import { randomBytes } from 'node:crypto';
 
-import { loadNative, withNativeErrors } from '../adapters/native.js';
-import type { NativeLink, NativeRdmaProbe } from '../adapters/native.js';
-import { verbsOptions } from '../adapters/verbs-options.js';
+import { loadNative, withNativeErrors } from '../adapters/addon/native.js';
+import type { NativeLink, NativeRdmaProbe } from '../adapters/addon/native.js';
+import { verbsOptions } from '../adapters/addon/verbs-options.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';

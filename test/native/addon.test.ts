@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { loadNative } from '../../src/adapters/native.js';
+import { loadNative } from '../../src/adapters/addon/native.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { loadTestAddon } from '../support/test-addon.js';
 

@@ -3,7 +3,7 @@ import { randomInt } from 'node:crypto';
 import { mkdirSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { loadNative } from '../../src/adapters/native.js';
+import { loadNative } from '../../src/adapters/addon/native.js';
 import { guestUser } from '../../src/adapters/qemu/guest-user.js';
 import { oneEmulated } from '../../src/adapters/qemu/qemu-arguments.js';
 import { QemuGuest, type QemuOptions } from '../../src/adapters/qemu/qemu.js';

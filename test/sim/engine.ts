@@ -4,8 +4,8 @@ import { join } from 'node:path';
 
 import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
 import { pulseText } from '../../src/adapters/disks/disk-pulse.js';
-import { NativePlane } from '../../src/adapters/native-plane.js';
-import type { NativeRecovered } from '../../src/adapters/native.js';
+import { NativePlane } from '../../src/adapters/addon/native-plane.js';
+import type { NativeRecovered } from '../../src/adapters/addon/native.js';
 import { memberNamed, seatsOf } from '../../src/consensus/membership.js';
 import { forces, safetyOf, waitedFor } from '../../src/consensus/safety.js';
 import type { SafetyState, Timing } from '../../src/consensus/safety.js';

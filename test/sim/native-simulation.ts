@@ -4,7 +4,7 @@ import type {
   NativeEvent,
   NativePlaneOptions,
   NativeRecovered,
-} from '../../src/adapters/native.js';
+} from '../../src/adapters/addon/native.js';
 
 export interface SimOutput {
   readonly atNs: number;

@@ -1,7 +1,7 @@
 /** Members that cannot store a membership lag behind it. The rules keep that safe, and faults planted in them are caught. */
 import t from 'tap';
 
-import { NativePlane } from '../../src/adapters/native-plane.js';
+import { NativePlane } from '../../src/adapters/addon/native-plane.js';
 import { Core } from '../../src/consensus/core.js';
 import { changed, restated } from '../../src/consensus/membership.js';
 import { messageOf } from '../../src/lib/errors.js';

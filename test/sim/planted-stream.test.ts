@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs';
 
 import t from 'tap';
 
-import { NativePlane } from '../../src/adapters/native-plane.js';
+import { NativePlane } from '../../src/adapters/addon/native-plane.js';
 import { InSyncSet } from '../../src/guest/in-sync.js';
 import { messageOf } from '../../src/lib/errors.js';
 import { runDrill, scriptedPlan } from './drill-run.js';

@@ -10,8 +10,8 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 
-import { convertEvent } from '../../src/adapters/native-plane.js';
-import { progressBuffer, readProgress } from '../../src/adapters/plane-progress.js';
+import { convertEvent } from '../../src/adapters/addon/native-plane.js';
+import { progressBuffer, readProgress } from '../../src/adapters/addon/plane-progress.js';
 import { defaultTiming } from '../../src/api/config.js';
 import type { ClusterConfig, TimingConfig } from '../../src/api/config.js';
 import type { HardState, NodeId } from '../../src/consensus/types.js';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { loadNative } from '../../src/adapters/native.js';
+import { loadNative } from '../../src/adapters/addon/native.js';
 import { BoundedLog } from '../../src/lib/log-file.js';
 import { temporaryDirectory } from '../support/directory.js';
 

@@ -1,7 +1,7 @@
 /** What doctor reports of the hosts' RDMA probes. Real writes: test/softroce/cluster-inside. */
 import t from 'tap';
 
-import { verbsOptions } from '../../src/adapters/verbs-options.js';
+import { verbsOptions } from '../../src/adapters/addon/verbs-options.js';
 import { parseConfig } from '../../src/api/config.js';
 import type { ClusterConfig } from '../../src/api/config.js';
 import { rdmaFindings } from '../../src/operations/rdma-findings.js';

@@ -11,7 +11,7 @@ import { join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
 import { errnoOf, FalconError, messageOf } from '../../lib/errors.js';
-import { loadNative } from '../native.js';
+import { loadNative } from '../addon/native.js';
 
 export interface RamFileOptions {
   /** On a memory file system. */

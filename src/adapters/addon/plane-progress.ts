@@ -1,5 +1,5 @@
 /** The data plane's progress, which the addon hands over as plain numbers on every tick. */
-import type { PlaneProgress } from '../ports/data-plane.js';
+import type { PlaneProgress } from '../../ports/data-plane.js';
 
 const nsPerMs = 1e6;
 

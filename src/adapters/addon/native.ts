@@ -3,10 +3,10 @@ import { createRequire } from 'node:module';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { FalconError, messageOf, remoteError } from '../lib/errors.js';
-import type { Latencies } from '../lib/latencies.js';
-import { repositoryRoot } from '../lib/root.js';
-import type { OutputApplication } from '../ports/data-plane.js';
+import { FalconError, messageOf, remoteError } from '../../lib/errors.js';
+import type { Latencies } from '../../lib/latencies.js';
+import { repositoryRoot } from '../../lib/root.js';
+import type { OutputApplication } from '../../ports/data-plane.js';
 
 export interface NativeEvent {
   readonly type: string;

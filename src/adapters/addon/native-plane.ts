@@ -1,9 +1,9 @@
 /** The data plane port over the addon: units and names change here, nothing else. */
-import type { NodeId } from '../consensus/types.js';
-import { noBase } from '../wire/view-table.js';
-import type { LogBase } from '../wire/view-table.js';
-import { assert } from '../lib/assert.js';
-import { decodeVerifyReport } from '../wire/verify-report.js';
+import type { NodeId } from '../../consensus/types.js';
+import { noBase } from '../../wire/view-table.js';
+import type { LogBase } from '../../wire/view-table.js';
+import { assert } from '../../lib/assert.js';
+import { decodeVerifyReport } from '../../wire/verify-report.js';
 import type {
   DataPlane,
   EntryKind,
@@ -14,7 +14,7 @@ import type {
   Relied,
   RoundPages,
   TransferOpen,
-} from '../ports/data-plane.js';
+} from '../../ports/data-plane.js';
 import type { NativeCounters, NativeEvent } from './native.js';
 import { progressBuffer, progressMembers, readProgress, timeOf } from './plane-progress.js';
 

@@ -2,8 +2,8 @@
 import { writeFileSync } from 'node:fs';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 
-import { FalconError } from '../lib/errors.js';
-import type { GuestCallbacks, GuestRunner } from '../ports/guest.js';
+import { FalconError } from '../../lib/errors.js';
+import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
 
 /**
  * It has no memory of its own and stands still when nothing is delivered, so a state transfer moves what the data
