@@ -6,7 +6,7 @@ import { dirname } from 'node:path';
 import { mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
-import { bridgesHere } from './bridge.js';
+import { bridgesHere } from './host/bridge.js';
 import { beginsEmpty, sizeOf } from './disks/disk-files.js';
 import { whyNotCreated } from './disks/missing-image.js';
 

@@ -3,7 +3,7 @@ import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 
 import type { Logger } from 'pino';
 
-import { giveSigns } from '../adapters/alive.js';
+import { giveSigns } from '../adapters/host/alive.js';
 import { takeLock } from '../adapters/lock.js';
 import type { Lock } from '../adapters/lock.js';
 import { convertEvent } from '../adapters/addon/native-plane.js';

@@ -1,5 +1,5 @@
 /** Runs leader placement (src/guest/leader-placement.ts): members exchange offers, and the primary acts on them. */
-import { HostLoad } from '../adapters/host-load.js';
+import { HostLoad } from '../adapters/host/host-load.js';
 import type { NodeId } from '../consensus/types.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import { LeaderPlacement } from '../guest/leader-placement.js';

@@ -1,5 +1,5 @@
 /** Gives a host the taps of the VM's new NICs, between two runs of its replica. */
-import { joinBridges, leaveBridges } from '../adapters/bridge.js';
+import { joinBridges, leaveBridges } from '../adapters/host/bridge.js';
 import { nodeNamed } from '../api/cluster.js';
 import type { ClusterConfig } from '../api/config.js';
 import { runHostScript } from '../api/lifecycle.js';

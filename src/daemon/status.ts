@@ -2,7 +2,7 @@
 import { bounds } from '../lib/bounds.js';
 import type { BootstrapMember, Refusal, Refusals } from '../adapters/control/bootstrap.js';
 import type { NativeLink } from '../adapters/addon/native.js';
-import { readRdmaRetries } from '../adapters/rdma-retries.js';
+import { readRdmaRetries } from '../adapters/host/rdma-retries.js';
 import type { Cluster } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import { nodesById } from '../api/membership.js';

@@ -2,10 +2,10 @@
 import { execFile } from 'node:child_process';
 import { networkInterfaces } from 'node:os';
 
-import { deviceNames, volumesOf } from '../adapters/host-devices.js';
-import { HostWatch } from '../adapters/host-watch.js';
+import { deviceNames, volumesOf } from '../adapters/host/host-devices.js';
+import { HostWatch } from '../adapters/host/host-watch.js';
 import type { NativeAddon } from '../adapters/addon/native.js';
-import { ServiceProbe } from '../adapters/service-probe.js';
+import { ServiceProbe } from '../adapters/host/service-probe.js';
 import type { AdminParams } from '../api/admin-requests.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import type { EventRecord } from '../api/events.js';

@@ -8,7 +8,7 @@ import { closeSync, fstatSync, mkdirSync, openSync, renameSync, statSync, writeS
 import { networkInterfaces } from 'node:os';
 import { join, resolve } from 'node:path';
 
-import { joinBridges } from '../adapters/bridge.js';
+import { joinBridges } from '../adapters/host/bridge.js';
 import { guestFiles } from '../adapters/qemu/guest-files.js';
 import { takeLock } from '../adapters/lock.js';
 import type { Lock } from '../adapters/lock.js';

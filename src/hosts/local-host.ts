@@ -3,15 +3,15 @@ import { existsSync } from 'node:fs';
 import { connect } from 'node:net';
 
 import type { BackupSource } from '../adapters/snapshot/backup-snapshot.js';
-import { joinBridges, leaveBridges } from '../adapters/bridge.js';
+import { joinBridges, leaveBridges } from '../adapters/host/bridge.js';
 import { probeCpu } from '../adapters/qemu/cpu-probe.js';
 import { clearBackup } from '../adapters/snapshot/disk-backup.js';
 import { requireStorage } from '../adapters/disks/disk-files.js';
 import { DiskPulse } from '../adapters/disks/disk-pulse.js';
 import { guestUser } from '../adapters/qemu/guest-user.js';
-import { hostFacts } from '../adapters/host-facts.js';
+import { hostFacts } from '../adapters/host/host-facts.js';
 import { installedQemuVersion } from '../adapters/qemu/qemu-version.js';
-import type { HostFacts } from '../adapters/host-facts.js';
+import type { HostFacts } from '../adapters/host/host-facts.js';
 import { requireNeeds } from '../adapters/shape-needs.js';
 import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
 import { refuseElsewhere } from '../api/claim.js';

@@ -2,7 +2,7 @@
 import { readdirSync } from 'node:fs';
 import { connect } from 'node:net';
 
-import { givesSigns } from '../adapters/alive.js';
+import { givesSigns } from '../adapters/host/alive.js';
 import { fetchStatus } from '../api/client.js';
 import { nodePaths } from '../api/cluster.js';
 import { isHeard } from '../api/status.js';

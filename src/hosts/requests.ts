@@ -5,12 +5,12 @@ import { availableParallelism, totalmem } from 'node:os';
 import { basename, join } from 'node:path';
 
 import { hasKvm, whyItDoesNotBoot } from '../adapters/qemu/accelerator.js';
-import { holderOf } from '../adapters/address-probe.js';
-import { bridgesHere } from '../adapters/bridge.js';
+import { holderOf } from '../adapters/host/address-probe.js';
+import { bridgesHere } from '../adapters/host/bridge.js';
 import { probeCpu, probeOffer } from '../adapters/qemu/cpu-probe.js';
 import { sizeOf } from '../adapters/disks/disk-files.js';
 import { kernelFiles } from '../adapters/qemu/guest-files.js';
-import { freeBytes, usedBytes } from '../adapters/host-facts.js';
+import { freeBytes, usedBytes } from '../adapters/host/host-facts.js';
 import { oneEmulated } from '../adapters/qemu/qemu-arguments.js';
 import { adminRequests } from '../api/admin-requests.js';
 import type { AdminInput, AdminMethod } from '../api/admin-requests.js';

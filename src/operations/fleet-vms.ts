@@ -1,5 +1,5 @@
 /** Handing a VM over to a fleet, and taking it back. */
-import { sharedStorage } from '../adapters/alive.js';
+import { sharedStorage } from '../adapters/host/alive.js';
 import { logSchema } from '../api/cluster-config.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import type { FleetHost, FleetVm } from '../api/fleet.js';

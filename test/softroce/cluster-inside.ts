@@ -17,7 +17,7 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
-import { readRdmaRetries } from '../../src/adapters/rdma-retries.js';
+import { readRdmaRetries } from '../../src/adapters/host/rdma-retries.js';
 import { callDaemon } from '../../src/api/client.js';
 import { nodePaths } from '../../src/api/cluster.js';
 import type { PeerStatus, ReplicaStatus } from '../../src/api/status.js';

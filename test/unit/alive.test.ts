@@ -3,7 +3,7 @@ import { existsSync, mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { givesSigns, giveSigns } from '../../src/adapters/alive.js';
+import { givesSigns, giveSigns } from '../../src/adapters/host/alive.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { temporaryDirectory } from '../support/directory.js';
 

@@ -1,7 +1,7 @@
 /** What a firewall does with frames for a VM on this host's bridge, by what nft and iptables list. */
 import t from 'tap';
 
-import { forwards, verdictsOf } from '../../src/adapters/firewall.js';
+import { forwards, verdictsOf } from '../../src/adapters/host/firewall.js';
 
 /** As nft 1.0.6 lists a table with a chain at `hook`. */
 function listed(family: string, policy: string, rules: readonly object[][], hook = 'forward'): string {

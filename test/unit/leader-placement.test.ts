@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { HostLoad } from '../../src/adapters/host-load.js';
+import { HostLoad } from '../../src/adapters/host/host-load.js';
 import { changesOf } from '../../src/api/config-changes.js';
 import { parseConfig } from '../../src/api/config.js';
 import type { ClusterConfig } from '../../src/api/config.js';

@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { readRdmaRetries } from '../../src/adapters/rdma-retries.js';
+import { readRdmaRetries } from '../../src/adapters/host/rdma-retries.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 function device(root: string, directory: string, counters: Record<string, string>): void {

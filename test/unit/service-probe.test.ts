@@ -4,8 +4,8 @@ import type { AddressInfo, Server, Socket } from 'node:net';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { probe } from '../../src/adapters/service-probe.js';
-import type { ServiceProbeOptions } from '../../src/adapters/service-probe.js';
+import { probe } from '../../src/adapters/host/service-probe.js';
+import type { ServiceProbeOptions } from '../../src/adapters/host/service-probe.js';
 
 async function serve(t: Test, reply: ((question: string) => string) | null): Promise<number> {
   const open = new Set<Socket>();

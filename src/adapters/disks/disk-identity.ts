@@ -24,7 +24,7 @@ import { isDiskHistory } from '../../wire/disk-history.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
 import { areSamples, DeviceSampler, holdsSample, lacksNewest } from './device-samples.js';
 import type { Sample } from './device-samples.js';
-import { deviceNumber } from '../host-devices.js';
+import { deviceNumber } from '../host/host-devices.js';
 
 interface Image {
   readonly name: string;

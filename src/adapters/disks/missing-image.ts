@@ -3,7 +3,7 @@ import { existsSync, readFileSync, realpathSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
 import type { DiskPlace } from '../../lib/disks.js';
-import { sharedStorage } from '../alive.js';
+import { sharedStorage } from '../host/alive.js';
 
 const systemTables = { configured: '/etc/fstab', mounted: '/proc/self/mounts' };
 

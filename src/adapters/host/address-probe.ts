@@ -2,7 +2,7 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 
-import { FalconError, messageOf } from '../lib/errors.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
 
 const questions = '2';
 const secondsMax = '3';

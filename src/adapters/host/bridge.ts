@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 
-import { errnoOf, FalconError } from '../lib/errors.js';
+import { errnoOf, FalconError } from '../../lib/errors.js';
 
 export interface JoinedTap {
   readonly tap: string;

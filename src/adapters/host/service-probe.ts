@@ -6,8 +6,8 @@ import { execFile } from 'node:child_process';
 import type { ExecFileException } from 'node:child_process';
 import { connect } from 'node:net';
 
-import { bounds } from '../lib/bounds.js';
-import { messageOf } from '../lib/errors.js';
+import { bounds } from '../../lib/bounds.js';
+import { messageOf } from '../../lib/errors.js';
 
 export interface ServiceProbeOptions {
   readonly probe: 'tcp' | 'http' | 'redis' | 'command';

@@ -5,8 +5,8 @@
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 
-import { bounds } from '../lib/bounds.js';
-import { sleep } from '../lib/time.js';
+import { bounds } from '../../lib/bounds.js';
+import { sleep } from '../../lib/time.js';
 
 export const sharedStorage = '/var/lib/falcon-shared';
 

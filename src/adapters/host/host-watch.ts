@@ -6,11 +6,11 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import { cpuAndMemory, fromLog, fromTrace } from '../guard/kernel-events.js';
-import type { Observation } from '../guard/types.js';
-import { bounds } from '../lib/bounds.js';
-import { messageOf } from '../lib/errors.js';
-import type { NativeAddon, NativeHostWatcher } from './addon/native.js';
+import { cpuAndMemory, fromLog, fromTrace } from '../../guard/kernel-events.js';
+import type { Observation } from '../../guard/types.js';
+import { bounds } from '../../lib/bounds.js';
+import { messageOf } from '../../lib/errors.js';
+import type { NativeAddon, NativeHostWatcher } from '../addon/native.js';
 
 export interface HostWatchOptions {
   readonly native: Pick<NativeAddon, 'HostWatcher'>;
