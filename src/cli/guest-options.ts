@@ -3,7 +3,7 @@ import { readinesses } from '../api/vm-config.js';
 import { diskBuses } from '../lib/disks.js';
 import { chipsets, nicModels } from '../lib/hardware.js';
 import { parseCount, parseMac, parseMemory } from '../lib/typed-values.js';
-import type { VmChoices } from '../operations/import.js';
+import type { VmChoices } from '../operations/create/import.js';
 import type { Options, OptionSpecs } from './command.js';
 import { addressOf, describeMachine } from './new-cluster.js';
 

@@ -7,7 +7,7 @@ import { isPassthrough } from '../lib/cpu-models.js';
 import { FalconError } from '../lib/errors.js';
 import { backupSettings } from '../lib/release-mode.js';
 import { lacksPrefix, parseAddress } from '../lib/typed-values.js';
-import type { ClusterSpec } from '../operations/create.js';
+import type { ClusterSpec } from '../operations/create/create.js';
 import type { Output } from '../operations/output.js';
 import type { Options, OptionSpecs } from './command.js';
 

@@ -8,7 +8,7 @@ import { bounds } from '../lib/bounds.js';
 import { cpuMismatch, dependsOnHost, isVcpu } from '../lib/cpu.js';
 import type { CpuReport, CpuSpec, Vcpu } from '../lib/cpu.js';
 import { asFalconError, messageOf } from '../lib/errors.js';
-import { requireCpu } from './cpu-choice.js';
+import { requireCpu } from './create/cpu-choice.js';
 import type { Output } from './output.js';
 
 /** The manager's choice of hosts, leaving some out. Errors: CHANGE_REFUSED if too few remain. */

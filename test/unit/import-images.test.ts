@@ -15,7 +15,7 @@ import { streamTool } from '../../src/import/tools.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { FalconError } from '../../src/lib/errors.js';
 import type { ImageFormat } from '../../src/lib/file-kinds.js';
-import { checkDisks } from '../../src/operations/import.js';
+import { checkDisks } from '../../src/operations/create/import.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { biosDisk, shell, uefiDisk } from '../support/disk-images.js';
 import { refusal } from '../support/refusal.js';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { nodeNames } from '../../src/operations/machines.js';
+import { nodeNames } from '../../src/operations/create/machines.js';
 import { cpuHostAt } from '../../src/hosts/cpu-host.js';
 import { RemoteHost } from '../../src/hosts/remote-host.js';
 import { sshPort, SshSession } from '../../src/hosts/ssh.js';

@@ -1,6 +1,6 @@
 import { exitCodes } from '../../lib/errors.js';
 import { falconCommand, quoted } from '../../lib/shell.js';
-import { createFleet } from '../../operations/create-fleet.js';
+import { createFleet } from '../../operations/create/create-fleet.js';
 import type { Command } from '../command.js';
 import { clusterOptions, clusterSpecOf } from '../new-cluster.js';
 

@@ -9,7 +9,7 @@ import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
 import { parseCount, parseMemory, parseSize } from '../../lib/typed-values.js';
-import { bestOf } from '../../operations/cpu-choice.js';
+import { bestOf } from '../../operations/create/cpu-choice.js';
 import { reportUnfitVms } from '../../operations/fleet-cpus.js';
 import { onlyMemoryCounts } from '../../operations/fleet-needs.js';
 import { askManager, fleetStatus, orderFleet } from '../../operations/fleet.js';

@@ -1,6 +1,6 @@
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { imageFormats } from '../../lib/file-kinds.js';
-import { importVm } from '../../operations/import.js';
+import { importVm } from '../../operations/create/import.js';
 import type { Command } from '../command.js';
 import { choiceOf, guestOptions, vmChoicesOf } from '../guest-options.js';
 import { clusterOptions, clusterSpecOf, machineOptions, noteAssumedPrefix } from '../new-cluster.js';

@@ -3,7 +3,7 @@ import { resolve } from 'node:path';
 import { newHardware } from '../../api/hardware-config.js';
 import { exitCodes } from '../../lib/errors.js';
 import { parseMemory, parseSize } from '../../lib/typed-values.js';
-import { createCluster } from '../../operations/create.js';
+import { createCluster } from '../../operations/create/create.js';
 import type { Command, Options } from '../command.js';
 import {
   addressOf,

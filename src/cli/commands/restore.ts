@@ -1,5 +1,5 @@
 import { exitCodes, FalconError } from '../../lib/errors.js';
-import { restoreVm, verifyBackup } from '../../operations/restore.js';
+import { restoreVm, verifyBackup } from '../../operations/create/restore.js';
 import type { Command } from '../command.js';
 import { clusterOptions, clusterSpecOf, describeMachine, machineOptions } from '../new-cluster.js';
 

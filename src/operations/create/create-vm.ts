@@ -1,19 +1,19 @@
 /** Creating a cluster for a new VM, from a cloud image with cloud-init or from an installer's ISO image. */
 import { resolve } from 'node:path';
 
-import { newHardware } from '../api/hardware-config.js';
-import type { ClusterConfig } from '../api/config.js';
-import type { DiskConfig } from '../api/vm-config.js';
-import { makeSeed, seedMiB } from '../import/cloud-init-seed.js';
-import type { CloudInit } from '../import/cloud-init-seed.js';
-import type { ImportContext } from '../import/context.js';
-import { readImages } from '../import/inputs.js';
-import { checkInstaller } from '../import/installer.js';
-import type { ImageFile } from '../import/qemu-image.js';
-import { assert } from '../lib/assert.js';
-import { mebibyte } from '../lib/disks.js';
-import { FalconError } from '../lib/errors.js';
-import type { Hardware } from '../lib/hardware.js';
+import { newHardware } from '../../api/hardware-config.js';
+import type { ClusterConfig } from '../../api/config.js';
+import type { DiskConfig } from '../../api/vm-config.js';
+import { makeSeed, seedMiB } from '../../import/cloud-init-seed.js';
+import type { CloudInit } from '../../import/cloud-init-seed.js';
+import type { ImportContext } from '../../import/context.js';
+import { readImages } from '../../import/inputs.js';
+import { checkInstaller } from '../../import/installer.js';
+import type { ImageFile } from '../../import/qemu-image.js';
+import { assert } from '../../lib/assert.js';
+import { mebibyte } from '../../lib/disks.js';
+import { FalconError } from '../../lib/errors.js';
+import type { Hardware } from '../../lib/hardware.js';
 import type { ClusterSpec } from './create.js';
 import { fitBoot } from './import-boot.js';
 import type { Firmware } from './import-boot.js';
@@ -21,7 +21,7 @@ import { checkDisks, defaultMemoryMiB } from './import.js';
 import type { VmChoices } from './import.js';
 import { makeVm, mediumOf } from './new-vm.js';
 import type { VmPlan } from './new-vm.js';
-import type { Output } from './output.js';
+import type { Output } from '../output.js';
 
 export interface CreateParams extends VmChoices {
   readonly source:

@@ -2,23 +2,23 @@
 import { mkdirSync } from 'node:fs';
 import { dirname } from 'node:path';
 
-import { addMedia } from '../adapters/qemu/media.js';
-import { diskPlaces, mediaDirectory } from '../api/cluster.js';
-import type { ClusterConfig } from '../api/config.js';
-import type { ImportContext } from '../import/context.js';
-import { Differences } from '../import/differences.js';
-import { digestOf } from '../import/digest.js';
-import { Progress } from '../import/progress.js';
-import { convertImage } from '../import/qemu-image.js';
-import type { ImageFile } from '../import/qemu-image.js';
-import { refuse } from '../import/refusal.js';
-import { Scratch } from '../import/scratch.js';
-import type { NamedFile } from '../import/unpack.js';
-import { Interrupt } from '../lib/interrupt.js';
-import { requirePrivate } from '../lib/private.js';
+import { addMedia } from '../../adapters/qemu/media.js';
+import { diskPlaces, mediaDirectory } from '../../api/cluster.js';
+import type { ClusterConfig } from '../../api/config.js';
+import type { ImportContext } from '../../import/context.js';
+import { Differences } from '../../import/differences.js';
+import { digestOf } from '../../import/digest.js';
+import { Progress } from '../../import/progress.js';
+import { convertImage } from '../../import/qemu-image.js';
+import type { ImageFile } from '../../import/qemu-image.js';
+import { refuse } from '../../import/refusal.js';
+import { Scratch } from '../../import/scratch.js';
+import type { NamedFile } from '../../import/unpack.js';
+import { Interrupt } from '../../lib/interrupt.js';
+import { requirePrivate } from '../../lib/private.js';
 import { describeCluster, makeCluster, refuseUsed, withoutLinks } from './create.js';
 import type { ClusterSpec } from './create.js';
-import type { Output } from './output.js';
+import type { Output } from '../output.js';
 
 /** A CD-ROM image or UEFI variables, with the SHA-256 by which the configuration names it. */
 export interface Medium extends NamedFile {

@@ -1,15 +1,15 @@
 /** Maps the devices of an imported VM onto those that Falcon has, and notes each difference. */
 import { randomBytes } from 'node:crypto';
 
-import { machineTypeOf } from '../adapters/qemu/qemu-arguments.js';
-import { newHardware } from '../api/hardware-config.js';
-import type { DiskConfig } from '../api/vm-config.js';
-import type { Differences } from '../import/differences.js';
-import type { SourceDisk, SourceNic, SourceVm } from '../import/source-vm.js';
-import { bounds } from '../lib/bounds.js';
-import { diskBuses } from '../lib/disks.js';
-import { usableSlots } from '../lib/hardware.js';
-import type { Chipset, Hardware, NicModel } from '../lib/hardware.js';
+import { machineTypeOf } from '../../adapters/qemu/qemu-arguments.js';
+import { newHardware } from '../../api/hardware-config.js';
+import type { DiskConfig } from '../../api/vm-config.js';
+import type { Differences } from '../../import/differences.js';
+import type { SourceDisk, SourceNic, SourceVm } from '../../import/source-vm.js';
+import { bounds } from '../../lib/bounds.js';
+import { diskBuses } from '../../lib/disks.js';
+import { usableSlots } from '../../lib/hardware.js';
+import type { Chipset, Hardware, NicModel } from '../../lib/hardware.js';
 
 /** The operator's choices override the source; null: as the source has it. */
 export interface DeviceChoices {

@@ -1,7 +1,7 @@
 /** Creating the manager of a fleet: a cluster without a VM. */
 import { describeCluster, makeCluster } from './create.js';
 import type { ClusterSpec } from './create.js';
-import type { Output } from './output.js';
+import type { Output } from '../output.js';
 
 /** Nothing that a client feels waits for the manager: it can take its time, and leaves processors to guests. */
 const calm = {

@@ -1,10 +1,10 @@
 /** Chooses the CPU model of a new VM, and checks hosts against a VM's model. */
-import type { CpuHost } from '../hosts/cpu-host.js';
-import { bestModel } from '../lib/cpu-models.js';
-import { cpuMismatch, dependsOnHost, isVcpu, mismatchAmong } from '../lib/cpu.js';
-import type { CpuSpec, Vcpu } from '../lib/cpu.js';
-import { asFalconError, FalconError } from '../lib/errors.js';
-import type { Output } from './output.js';
+import type { CpuHost } from '../../hosts/cpu-host.js';
+import { bestModel } from '../../lib/cpu-models.js';
+import { cpuMismatch, dependsOnHost, isVcpu, mismatchAmong } from '../../lib/cpu.js';
+import type { CpuSpec, Vcpu } from '../../lib/cpu.js';
+import { asFalconError, FalconError } from '../../lib/errors.js';
+import type { Output } from '../output.js';
 
 export interface CpuWish extends CpuSpec {
   /** The model of an imported domain. Unlike `cpuModel`, it yields to what the hosts support. */

@@ -2,27 +2,27 @@
 import { copyFileSync, chmodSync, mkdirSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 
-import { addMedia } from '../adapters/qemu/media.js';
-import { manifestSuffix, partsOf } from '../api/backup-manifest.js';
-import type { BackupManifest, BackupPart } from '../api/backup-manifest.js';
-import { bootDirectory, diskPlaces, mediaDirectory, openPlace } from '../api/cluster.js';
-import { parseConfig } from '../api/config.js';
-import type { ClusterConfig } from '../api/config.js';
-import { pinnedHardware } from '../api/hardware-config.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
-import { hostedClusters } from '../hosts/unit.js';
-import { Progress } from '../import/progress.js';
-import { convertImage, imageInfo, namedFiles } from '../import/qemu-image.js';
-import { mebibyte } from '../lib/disks.js';
-import { FalconError } from '../lib/errors.js';
-import { forceFile, writeForced } from '../lib/forced-file.js';
-import { Interrupt } from '../lib/interrupt.js';
-import { readManifest, verifyFiles } from './backup-files.js';
+import { addMedia } from '../../adapters/qemu/media.js';
+import { manifestSuffix, partsOf } from '../../api/backup-manifest.js';
+import type { BackupManifest, BackupPart } from '../../api/backup-manifest.js';
+import { bootDirectory, diskPlaces, mediaDirectory, openPlace } from '../../api/cluster.js';
+import { parseConfig } from '../../api/config.js';
+import type { ClusterConfig } from '../../api/config.js';
+import { pinnedHardware } from '../../api/hardware-config.js';
+import type { ClusterPlace } from '../../api/lifecycle.js';
+import { hostedClusters } from '../../hosts/unit.js';
+import { Progress } from '../../import/progress.js';
+import { convertImage, imageInfo, namedFiles } from '../../import/qemu-image.js';
+import { mebibyte } from '../../lib/disks.js';
+import { FalconError } from '../../lib/errors.js';
+import { forceFile, writeForced } from '../../lib/forced-file.js';
+import { Interrupt } from '../../lib/interrupt.js';
+import { readManifest, verifyFiles } from '../backup-files.js';
 import { describeCluster, makeCluster, refuseUsed, withoutLinks } from './create.js';
 import type { ClusterSpec } from './create.js';
-import type { Output } from './output.js';
-import { byteProgress } from './progress.js';
-import { findTwins, twinText, writeOrigin } from './twins.js';
+import type { Output } from '../output.js';
+import { byteProgress } from '../progress.js';
+import { findTwins, twinText, writeOrigin } from '../twins.js';
 
 export interface RestoreParams {
   /** The backup's first image, or its manifest. */

@@ -2,15 +2,15 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 
-import type { ImportContext } from '../import/context.js';
-import { checkImage, inspectBootDisk } from '../import/image-check.js';
-import type { CheckedImage } from '../import/image-check.js';
-import { convertImage } from '../import/qemu-image.js';
-import { refuse } from '../import/refusal.js';
-import type { DirectKernel, DiskFile, SourceVm } from '../import/source-vm.js';
-import { bounds } from '../lib/bounds.js';
-import { FalconError } from '../lib/errors.js';
-import type { Cdrom } from '../lib/hardware.js';
+import type { ImportContext } from '../../import/context.js';
+import { checkImage, inspectBootDisk } from '../../import/image-check.js';
+import type { CheckedImage } from '../../import/image-check.js';
+import { convertImage } from '../../import/qemu-image.js';
+import { refuse } from '../../import/refusal.js';
+import type { DirectKernel, DiskFile, SourceVm } from '../../import/source-vm.js';
+import { bounds } from '../../lib/bounds.js';
+import { FalconError } from '../../lib/errors.js';
+import type { Cdrom } from '../../lib/hardware.js';
 import { mediumOf } from './new-vm.js';
 import type { Medium } from './new-vm.js';
 

@@ -1,20 +1,20 @@
 /** Creating a cluster for an existing VM, from disk images, an OVA or a libvirt domain. */
 import { existsSync } from 'node:fs';
 
-import { newHardware } from '../api/hardware-config.js';
-import type { ImportContext } from '../import/context.js';
-import { checkImage, cutInPartitions } from '../import/image-check.js';
-import type { CheckedImage } from '../import/image-check.js';
-import { readImages } from '../import/inputs.js';
-import type { DiskOverrides } from '../import/libvirt-disks.js';
-import { readDomain } from '../import/libvirt.js';
-import { refuse } from '../import/refusal.js';
-import type { SourceVm } from '../import/source-vm.js';
-import { readXml } from '../import/xml.js';
-import { bounds } from '../lib/bounds.js';
-import { mebibyte } from '../lib/disks.js';
-import { FalconError } from '../lib/errors.js';
-import type { ImageFormat } from '../lib/file-kinds.js';
+import { newHardware } from '../../api/hardware-config.js';
+import type { ImportContext } from '../../import/context.js';
+import { checkImage, cutInPartitions } from '../../import/image-check.js';
+import type { CheckedImage } from '../../import/image-check.js';
+import { readImages } from '../../import/inputs.js';
+import type { DiskOverrides } from '../../import/libvirt-disks.js';
+import { readDomain } from '../../import/libvirt.js';
+import { refuse } from '../../import/refusal.js';
+import type { SourceVm } from '../../import/source-vm.js';
+import { readXml } from '../../import/xml.js';
+import { bounds } from '../../lib/bounds.js';
+import { mebibyte } from '../../lib/disks.js';
+import { FalconError } from '../../lib/errors.js';
+import type { ImageFormat } from '../../lib/file-kinds.js';
 import type { ClusterSpec } from './create.js';
 import { fitBoot, fitCdroms } from './import-boot.js';
 import type { Firmware } from './import-boot.js';
@@ -22,7 +22,7 @@ import { fitDisk, fitMachine, fitNics } from './import-devices.js';
 import type { DeviceChoices } from './import-devices.js';
 import { makeVm } from './new-vm.js';
 import type { VmPlan } from './new-vm.js';
-import type { Output } from './output.js';
+import type { Output } from '../output.js';
 
 /** What the operator asks of a new or imported VM. null: the source's value, or a default. */
 export interface VmChoices extends DeviceChoices {

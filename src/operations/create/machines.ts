@@ -1,14 +1,14 @@
 /** `--host`: the machines on which the replicas of a new cluster are to live. */
 import { join } from 'node:path';
 
-import type { NodeConfig } from '../api/config.js';
-import { lowerCaseName } from '../api/fields.js';
-import { surveyHost } from '../hosts/delivery.js';
-import type { HostSurvey } from '../hosts/requests.js';
-import { hostedClusters } from '../hosts/unit.js';
-import { FalconError } from '../lib/errors.js';
-import { parseDestination } from '../lib/ssh-destination.js';
-import type { Output } from './output.js';
+import type { NodeConfig } from '../../api/config.js';
+import { lowerCaseName } from '../../api/fields.js';
+import { surveyHost } from '../../hosts/delivery.js';
+import type { HostSurvey } from '../../hosts/requests.js';
+import { hostedClusters } from '../../hosts/unit.js';
+import { FalconError } from '../../lib/errors.js';
+import { parseDestination } from '../../lib/ssh-destination.js';
+import type { Output } from '../output.js';
 
 /** A node of the configuration. */
 export interface Machine {

@@ -2,11 +2,11 @@
 import { isIP, isIPv4 } from 'node:net';
 import { basename, resolve } from 'node:path';
 
-import { readSshKeys, readUserData } from '../import/cloud-init-input.js';
-import type { CloudInit } from '../import/cloud-init-seed.js';
-import { FalconError } from '../lib/errors.js';
-import { isInNetwork } from '../lib/typed-values.js';
-import type { HostAddress } from '../lib/typed-values.js';
+import { readSshKeys, readUserData } from '../../import/cloud-init-input.js';
+import type { CloudInit } from '../../import/cloud-init-seed.js';
+import { FalconError } from '../../lib/errors.js';
+import { isInNetwork } from '../../lib/typed-values.js';
+import type { HostAddress } from '../../lib/typed-values.js';
 
 export interface CloudInitWishes {
   /** Of the cluster. Its name is the default host name. */
