@@ -13,7 +13,7 @@ import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
 import { falconCommand } from '../lib/shell.js';
 import { formatBytes, formatDuration } from '../lib/units.js';
-import { reachLines } from '../operations/reach.js';
+import { reachLines } from '../operations/lifecycle/reach.js';
 import { answered, endLines, primaryOf } from '../operations/replicas.js';
 import { serves } from '../operations/survival.js';
 import { bootWaitLines, diskProgressText } from '../operations/wait-reasons.js';

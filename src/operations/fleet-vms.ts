@@ -24,7 +24,7 @@ import { needsOf, onlyMemoryCounts } from './fleet-needs.js';
 import type { VmSize } from './fleet-needs.js';
 import { askManager, fleetStatus, orderFleet } from './fleet.js';
 import type { Output } from './output.js';
-import { startCluster } from './start.js';
+import { startCluster } from './lifecycle/start.js';
 
 /** A VM to create on hosts that the fleet chooses. */
 interface NewVm {

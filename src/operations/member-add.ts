@@ -23,7 +23,7 @@ import { changeMembers, noteMembership, putAside, runningPrimary, sayProtection 
 import { findAll, learnConfig, sayMoved } from './moved.js';
 import type { Output } from './output.js';
 import { fetchElected } from './replicas.js';
-import { waitForReplica } from './waiting.js';
+import { waitForReplica } from './lifecycle/waiting.js';
 
 export interface AddParams {
   /** null: the machine's own name, or the first free one of h1, h2 and so on. */

@@ -8,7 +8,7 @@ import { obey } from '../hosts/token.js';
 import { hostedClusters } from '../hosts/unit.js';
 import type { Output } from './output.js';
 import { replaceMember } from './replace.js';
-import { startCluster } from './start.js';
+import { startCluster } from './lifecycle/start.js';
 
 /** Errors: MEMBER_REFUSED if the order is stale, HOST_RESTRICTED, those of replaceMember and startCluster. */
 export async function moveMember(

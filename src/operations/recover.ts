@@ -16,7 +16,7 @@ import { noteMembership, retireHost } from './membership.js';
 import { findAll, sayMoved } from './moved.js';
 import type { Output } from './output.js';
 import { answered } from './replicas.js';
-import { waitForService } from './waiting.js';
+import { waitForService } from './lifecycle/waiting.js';
 
 export interface RecoverParams {
   readonly from: string;

@@ -16,7 +16,7 @@ import { FalconError, messageOf } from '../lib/errors.js';
 import { falconCommand } from '../lib/shell.js';
 import { monotonicMs, sleep } from '../lib/time.js';
 import { requireCpu } from './create/cpu-choice.js';
-import { stopReplica } from './leaving.js';
+import { stopReplica } from './lifecycle/leaving.js';
 import { findReplacement } from './create/machines.js';
 import { findAll, learnConfig, sayMoved } from './moved.js';
 import type { Output } from './output.js';

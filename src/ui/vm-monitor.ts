@@ -17,7 +17,7 @@ import { readLatencies } from '../operations/latency.js';
 import { findAll } from '../operations/moved.js';
 import { primaryOf } from '../operations/replicas.js';
 import { vmTimeline } from '../operations/timeline.js';
-import { transferLeadership } from '../operations/transfer-leader.js';
+import { transferLeadership } from '../operations/lifecycle/transfer-leader.js';
 import { LatencySeries } from './latency-series.js';
 import { RecentEvents } from './recent-events.js';
 import type { VmBackend } from './route.js';

@@ -2,9 +2,9 @@
 import t from 'tap';
 
 import { chooseSource, requireUntouched, whileCurrent } from '../../src/operations/backup-source.js';
-import { letGo } from '../../src/operations/leaving.js';
+import { letGo } from '../../src/operations/lifecycle/leaving.js';
 import { commitReplacement } from '../../src/operations/replacement.js';
-import { powerOn, shutDownGuest } from '../../src/operations/vm-power.js';
+import { powerOn, shutDownGuest } from '../../src/operations/lifecycle/vm-power.js';
 import { Interrupt } from '../../src/lib/interrupt.js';
 import { sleep } from '../../src/lib/time.js';
 import { rowsOf, scriptedCluster } from '../support/verdicts.js';

@@ -3,7 +3,7 @@ import t from 'tap';
 
 import { parseConfig } from '../../src/api/config.js';
 import type { ClusterConfig } from '../../src/api/config.js';
-import { reachLines } from '../../src/operations/reach.js';
+import { reachLines } from '../../src/operations/lifecycle/reach.js';
 
 const config = (vm: object, netns: object = {}): ClusterConfig =>
   parseConfig({

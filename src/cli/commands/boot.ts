@@ -1,5 +1,5 @@
 import { exitCodes } from '../../lib/errors.js';
-import { forceBoot } from '../../operations/boot.js';
+import { forceBoot } from '../../operations/lifecycle/boot.js';
 import type { Command } from '../command.js';
 import { askToType } from '../consent.js';
 

@@ -1,5 +1,5 @@
 import { exitCodes } from '../../lib/errors.js';
-import { destroyVm } from '../../operations/destroy.js';
+import { destroyVm } from '../../operations/lifecycle/destroy.js';
 import type { Command } from '../command.js';
 import { askToType } from '../consent.js';
 

@@ -1,6 +1,6 @@
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
-import { stopReplicas } from '../../operations/stop.js';
+import { stopReplicas } from '../../operations/lifecycle/stop.js';
 import type { Command, Options } from '../command.js';
 
 const timeoutMaxSeconds = 86_400;

@@ -1,7 +1,7 @@
 import { openCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes } from '../../lib/errors.js';
-import { restartVm } from '../../operations/restart-vm.js';
+import { restartVm } from '../../operations/lifecycle/restart-vm.js';
 import type { Command } from '../command.js';
 import { parseTimeout } from './down.js';
 

@@ -1,5 +1,5 @@
 import { exitCodes } from '../../lib/errors.js';
-import { reloadConfig } from '../../operations/reload.js';
+import { reloadConfig } from '../../operations/lifecycle/reload.js';
 import type { Command } from '../command.js';
 
 export const reload: Command = {

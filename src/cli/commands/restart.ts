@@ -1,5 +1,5 @@
 import { exitCodes } from '../../lib/errors.js';
-import { restartCluster } from '../../operations/restart.js';
+import { restartCluster } from '../../operations/lifecycle/restart.js';
 import type { Command } from '../command.js';
 
 export const restart: Command = {

@@ -1,7 +1,7 @@
 import { nodeNamed } from '../../api/cluster.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import { exitCodes } from '../../lib/errors.js';
-import { transferLeadership } from '../../operations/transfer-leader.js';
+import { transferLeadership } from '../../operations/lifecycle/transfer-leader.js';
 import type { Command } from '../command.js';
 
 export const transferLeader: Command = {

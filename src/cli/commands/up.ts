@@ -1,4 +1,4 @@
-import { startCluster } from '../../operations/start.js';
+import { startCluster } from '../../operations/lifecycle/start.js';
 import type { Command } from '../command.js';
 
 export const up: Command = {

@@ -22,7 +22,7 @@ import { describeCluster, makeCluster, refuseUsed, withoutLinks } from './create
 import type { ClusterSpec } from './create.js';
 import type { Output } from '../output.js';
 import { byteProgress } from '../progress.js';
-import { findTwins, twinText, writeOrigin } from '../twins.js';
+import { findTwins, twinText, writeOrigin } from '../lifecycle/twins.js';
 
 export interface RestoreParams {
   /** The backup's first image, or its manifest. */

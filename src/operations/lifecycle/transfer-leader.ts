@@ -1,8 +1,8 @@
 /** Planned change of the primary. */
-import { nodeNamed } from '../api/cluster.js';
-import { boundsOf } from '../api/timeouts.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { requirePrimary } from './replicas.js';
+import { nodeNamed } from '../../api/cluster.js';
+import { boundsOf } from '../../api/timeouts.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { requirePrimary } from '../replicas.js';
 
 export interface Transfer {
   /** The primary at the start. */

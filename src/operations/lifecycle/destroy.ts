@@ -2,22 +2,22 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { refuseElsewhere } from '../api/claim.js';
-import { nodeNamed } from '../api/cluster.js';
-import type { NodeConfig } from '../api/config.js';
-import { stopCluster } from '../api/lifecycle.js';
-import { isHere } from '../hosts/launch.js';
-import { hasMachines } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { removeClusterFiles, userDisks } from '../hosts/removal.js';
-import { hostedClusters } from '../hosts/unit.js';
-import { bounds } from '../lib/bounds.js';
-import { asFalconError, FalconError } from '../lib/errors.js';
-import { repositoryRoot } from '../lib/root.js';
-import { forgetStaleVms } from './known-vms.js';
-import { openWhereItIs } from './moved.js';
-import type { Output } from './output.js';
-import { answered, fetchAll } from './replicas.js';
+import { refuseElsewhere } from '../../api/claim.js';
+import { nodeNamed } from '../../api/cluster.js';
+import type { NodeConfig } from '../../api/config.js';
+import { stopCluster } from '../../api/lifecycle.js';
+import { isHere } from '../../hosts/launch.js';
+import { hasMachines } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { removeClusterFiles, userDisks } from '../../hosts/removal.js';
+import { hostedClusters } from '../../hosts/unit.js';
+import { bounds } from '../../lib/bounds.js';
+import { asFalconError, FalconError } from '../../lib/errors.js';
+import { repositoryRoot } from '../../lib/root.js';
+import { forgetStaleVms } from '../known-vms.js';
+import { openWhereItIs } from '../moved.js';
+import type { Output } from '../output.js';
+import { answered, fetchAll } from '../replicas.js';
 import { shutDownGuest } from './vm-power.js';
 
 export interface DestroyParams {

@@ -1,21 +1,21 @@
 /** Starting all replicas of a cluster, or one. */
 
-import { keepLastGood, loadCluster, nodeNamed } from '../api/cluster.js';
-import { changesOf } from '../api/config-changes.js';
-import type { NodeConfig } from '../api/config.js';
-import { findDaemon, refuseSecondStart } from '../api/lifecycle.js';
-import { keepAddressesUnfiltered } from '../api/old-config.js';
-import { launch, takeBack } from '../hosts/launch.js';
-import { hasMachines, withHosts } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
-import { asFalconError, exitCodes, FalconError, formatError } from '../lib/errors.js';
-import { Interrupt } from '../lib/interrupt.js';
-import { healthLine, healthOf } from './health.js';
-import type { Output } from './output.js';
+import { keepLastGood, loadCluster, nodeNamed } from '../../api/cluster.js';
+import { changesOf } from '../../api/config-changes.js';
+import type { NodeConfig } from '../../api/config.js';
+import { findDaemon, refuseSecondStart } from '../../api/lifecycle.js';
+import { keepAddressesUnfiltered } from '../../api/old-config.js';
+import { launch, takeBack } from '../../hosts/launch.js';
+import { hasMachines, withHosts } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { asFalconError, exitCodes, FalconError, formatError } from '../../lib/errors.js';
+import { Interrupt } from '../../lib/interrupt.js';
+import { healthLine, healthOf } from '../health.js';
+import type { Output } from '../output.js';
 import { reachLines } from './reach.js';
-import { fetchAll } from './replicas.js';
-import { pinSlots } from './shape-sync.js';
+import { fetchAll } from '../replicas.js';
+import { pinSlots } from '../shape-sync.js';
 import { refuseTwin } from './twins.js';
 import { isPoweredOff, powerOn, shutDownGuest } from './vm-power.js';
 import { waitForReplica, waitForService } from './waiting.js';

@@ -1,18 +1,18 @@
 /** Applying an edited falcon.json to all hosts. */
-import { loadConfig, writeConfig } from '../api/cluster.js';
-import { changesOf } from '../api/config-changes.js';
-import type { Change } from '../api/config-changes.js';
-import { parseConfig } from '../api/config.js';
-import type { ClusterConfig } from '../api/config.js';
-import { boundsOf } from '../api/timeouts.js';
-import { hasMachines } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { FalconError } from '../lib/errors.js';
-import { openWhereItIs } from './moved.js';
-import type { Output } from './output.js';
-import { fetchElected, primaryOf, refuseSilence } from './replicas.js';
+import { loadConfig, writeConfig } from '../../api/cluster.js';
+import { changesOf } from '../../api/config-changes.js';
+import type { Change } from '../../api/config-changes.js';
+import { parseConfig } from '../../api/config.js';
+import type { ClusterConfig } from '../../api/config.js';
+import { boundsOf } from '../../api/timeouts.js';
+import { hasMachines } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { FalconError } from '../../lib/errors.js';
+import { openWhereItIs } from '../moved.js';
+import type { Output } from '../output.js';
+import { fetchElected, primaryOf, refuseSilence } from '../replicas.js';
 import { restartReplicas } from './restart.js';
-import { pinSlots } from './shape-sync.js';
+import { pinSlots } from '../shape-sync.js';
 
 export interface ReloadParams {
   /** Restart replicas where a change needs that, instead of refusing it. */

@@ -1,11 +1,11 @@
 /** Ending the VM's wait for members that may have its newest state. Their state is discarded. */
-import { nodeNamed } from '../api/cluster.js';
-import type { AwaitedMember, ReplicaStatus, StatusRow } from '../api/status.js';
-import { openCluster } from '../hosts/open-cluster.js';
-import { FalconError } from '../lib/errors.js';
-import type { Output } from './output.js';
-import { answered, fetchElected, primaryOf, refuseSilence } from './replicas.js';
-import { awaitedLine } from './wait-reasons.js';
+import { nodeNamed } from '../../api/cluster.js';
+import type { AwaitedMember, ReplicaStatus, StatusRow } from '../../api/status.js';
+import { openCluster } from '../../hosts/open-cluster.js';
+import { FalconError } from '../../lib/errors.js';
+import type { Output } from '../output.js';
+import { answered, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
+import { awaitedLine } from '../wait-reasons.js';
 
 export interface BootParams {
   /** Stop waiting for this member alone; null: for all. */

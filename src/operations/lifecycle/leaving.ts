@@ -1,20 +1,20 @@
 /** The planned stop of one replica, while the others keep the VM running. */
-import { refuseElsewhere } from '../api/claim.js';
-import type { NodeConfig } from '../api/config.js';
-import { isLegacy, memberIn, verdictOf } from '../api/protection.js';
-import type { ReplicaStatus } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
-import type { Verdict } from '../guest/verdict.js';
-import { hasMachines } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
-import { asFalconError, FalconError } from '../lib/errors.js';
-import type { Interrupt } from '../lib/interrupt.js';
-import { monotonicMs, sleep } from '../lib/time.js';
-import type { Output } from './output.js';
-import { answered, fetchAll, primaryOf } from './replicas.js';
-import { whileReserved } from './reservation.js';
-import { faultsText } from './survival.js';
+import { refuseElsewhere } from '../../api/claim.js';
+import type { NodeConfig } from '../../api/config.js';
+import { isLegacy, memberIn, verdictOf } from '../../api/protection.js';
+import type { ReplicaStatus } from '../../api/status.js';
+import { boundsOf } from '../../api/timeouts.js';
+import type { Verdict } from '../../guest/verdict.js';
+import { hasMachines } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { asFalconError, FalconError } from '../../lib/errors.js';
+import type { Interrupt } from '../../lib/interrupt.js';
+import { monotonicMs, sleep } from '../../lib/time.js';
+import type { Output } from '../output.js';
+import { answered, fetchAll, primaryOf } from '../replicas.js';
+import { whileReserved } from '../reservation.js';
+import { faultsText } from '../survival.js';
 
 /** Why a replica cannot stop yet, and how long that may take to pass. */
 const obstacles = {

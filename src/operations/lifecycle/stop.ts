@@ -1,14 +1,14 @@
 /** Stopping all replicas of a cluster, or one. */
-import { refuseElsewhere } from '../api/claim.js';
-import { nodeNamed } from '../api/cluster.js';
-import { findDaemon, stopCluster } from '../api/lifecycle.js';
-import { hasMachines, openDespiteTypo } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { asFalconError, formatError } from '../lib/errors.js';
-import { repositoryRoot } from '../lib/root.js';
+import { refuseElsewhere } from '../../api/claim.js';
+import { nodeNamed } from '../../api/cluster.js';
+import { findDaemon, stopCluster } from '../../api/lifecycle.js';
+import { hasMachines, openDespiteTypo } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { asFalconError, formatError } from '../../lib/errors.js';
+import { repositoryRoot } from '../../lib/root.js';
 import { stopReplica } from './leaving.js';
-import { openWhereItIs } from './moved.js';
-import type { Output } from './output.js';
+import { openWhereItIs } from '../moved.js';
+import type { Output } from '../output.js';
 import { shutDownGuest } from './vm-power.js';
 
 export interface StopParams {

@@ -1,20 +1,20 @@
 /** Rolling restart: one replica after the other, while the VM serves. */
-import { nodeNamed } from '../api/cluster.js';
-import { verdictOf } from '../api/protection.js';
-import { boundsOf } from '../api/timeouts.js';
-import type { MemberStanding } from '../guest/verdict.js';
-import type { Build } from '../hosts/host.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
-import { exitCodes, FalconError } from '../lib/errors.js';
-import { Interrupt } from '../lib/interrupt.js';
-import { monotonicMs } from '../lib/time.js';
+import { nodeNamed } from '../../api/cluster.js';
+import { verdictOf } from '../../api/protection.js';
+import { boundsOf } from '../../api/timeouts.js';
+import type { MemberStanding } from '../../guest/verdict.js';
+import type { Build } from '../../hosts/host.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { exitCodes, FalconError } from '../../lib/errors.js';
+import { Interrupt } from '../../lib/interrupt.js';
+import { monotonicMs } from '../../lib/time.js';
 import { letGo } from './leaving.js';
-import { openWhereItIs } from './moved.js';
-import type { Output } from './output.js';
-import { answered, fetchAll, primaryOf, refuseSilence } from './replicas.js';
-import { faultsText } from './survival.js';
-import { isOutdated, refuseStranger } from './versions.js';
+import { openWhereItIs } from '../moved.js';
+import type { Output } from '../output.js';
+import { answered, fetchAll, primaryOf, refuseSilence } from '../replicas.js';
+import { faultsText } from '../survival.js';
+import { isOutdated, refuseStranger } from '../versions.js';
 import { waitForReplica } from './waiting.js';
 
 const unready: readonly MemberStanding[] = ['syncing', 'no-guest', 'faulty'];

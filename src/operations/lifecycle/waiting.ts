@@ -1,20 +1,20 @@
 /** Waiting until a cluster serves, or until one replica is a full copy, with a word about how far it is now and then. */
-import type { NodeConfig } from '../api/config.js';
-import { hasReadyGuest, memberIn, verdictOf } from '../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
-import { hasMachines } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
-import { exitCodes, FalconError } from '../lib/errors.js';
-import type { Interrupt } from '../lib/interrupt.js';
-import { monotonicMs } from '../lib/time.js';
-import { healthLine, healthOf } from './health.js';
-import type { Output } from './output.js';
+import type { NodeConfig } from '../../api/config.js';
+import { hasReadyGuest, memberIn, verdictOf } from '../../api/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/status.js';
+import { boundsOf } from '../../api/timeouts.js';
+import { hasMachines } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { exitCodes, FalconError } from '../../lib/errors.js';
+import type { Interrupt } from '../../lib/interrupt.js';
+import { monotonicMs } from '../../lib/time.js';
+import { healthLine, healthOf } from '../health.js';
+import type { Output } from '../output.js';
 import { portAnswers } from './reach.js';
-import { answered, fetchAll, primaryOf } from './replicas.js';
+import { answered, fetchAll, primaryOf } from '../replicas.js';
 import { isPoweredOff } from './vm-power.js';
-import { bootWaitLines, diskProgressText } from './wait-reasons.js';
+import { bootWaitLines, diskProgressText } from '../wait-reasons.js';
 
 /** What came of waiting. */
 export interface Waited {

@@ -1,13 +1,13 @@
 /** Rebooting and resetting the VM, through whichever member is primary. */
-import type { AdminInput } from '../api/admin-requests.js';
-import { verdictOf } from '../api/protection.js';
-import { boundsOf } from '../api/timeouts.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
-import { asFalconError, FalconError } from '../lib/errors.js';
-import { monotonicMs, sleep } from '../lib/time.js';
-import type { Output } from './output.js';
-import { fetchAll, fetchElected, primaryOf, refuseSilence } from './replicas.js';
+import type { AdminInput } from '../../api/admin-requests.js';
+import { verdictOf } from '../../api/protection.js';
+import { boundsOf } from '../../api/timeouts.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { asFalconError, FalconError } from '../../lib/errors.js';
+import { monotonicMs, sleep } from '../../lib/time.js';
+import type { Output } from '../output.js';
+import { fetchAll, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
 import { request, transient } from './vm-power.js';
 
 type RestartParams = AdminInput<'restart-vm'>;

@@ -3,18 +3,18 @@ import { join } from 'node:path';
 
 import { z } from 'zod';
 
-import { loadConfig } from '../api/cluster.js';
-import { usesNamespaces } from '../api/lifecycle.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
-import { holderThere } from '../hosts/delivery.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { FalconError } from '../lib/errors.js';
-import { readRecord, replaceFile } from '../lib/forced-file.js';
-import { knownVms } from './known-vms.js';
-import { inspectVm } from './list.js';
-import type { ListedVm, VmState } from './list.js';
-import type { Output } from './output.js';
-import { answered, fetchAll } from './replicas.js';
+import { loadConfig } from '../../api/cluster.js';
+import { usesNamespaces } from '../../api/lifecycle.js';
+import type { ClusterPlace } from '../../api/lifecycle.js';
+import { holderThere } from '../../hosts/delivery.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { FalconError } from '../../lib/errors.js';
+import { readRecord, replaceFile } from '../../lib/forced-file.js';
+import { knownVms } from '../known-vms.js';
+import { inspectVm } from '../list.js';
+import type { ListedVm, VmState } from '../list.js';
+import type { Output } from '../output.js';
+import { answered, fetchAll } from '../replicas.js';
 
 const originSchema = z.object({
   /** The cluster that the backup was taken of. */

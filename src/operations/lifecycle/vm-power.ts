@@ -1,16 +1,16 @@
 /** Powering the VM on and shutting it down, through whichever member is primary. */
-import type { AdminInput } from '../api/admin-requests.js';
-import { isLegacy, verdictOf } from '../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
-import { asFalconError, FalconError } from '../lib/errors.js';
-import type { ErrorCode } from '../lib/errors.js';
-import type { Interrupt } from '../lib/interrupt.js';
-import { monotonicMs, sleep, waitUntil } from '../lib/time.js';
-import type { Output } from './output.js';
-import { answered, fetchAll, primaryOf } from './replicas.js';
+import type { AdminInput } from '../../api/admin-requests.js';
+import { isLegacy, verdictOf } from '../../api/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/status.js';
+import { boundsOf } from '../../api/timeouts.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { asFalconError, FalconError } from '../../lib/errors.js';
+import type { ErrorCode } from '../../lib/errors.js';
+import type { Interrupt } from '../../lib/interrupt.js';
+import { monotonicMs, sleep, waitUntil } from '../../lib/time.js';
+import type { Output } from '../output.js';
+import { answered, fetchAll, primaryOf } from '../replicas.js';
 
 /** After these the request may be repeated, to the next primary if need be. */
 export const transient: readonly ErrorCode[] = [
