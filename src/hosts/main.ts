@@ -42,7 +42,7 @@ const allHandlers: Handlers = {
   ...hostHandlers,
   'move-member': async (params) => {
     // Loaded late: most sessions are health checks, which must start quickly.
-    const { moveMember } = await import('../operations/move-member.js');
+    const { moveMember } = await import('../operations/members/move-member.js');
     await moveMember(params, { out: () => undefined, say: () => undefined });
   },
 };

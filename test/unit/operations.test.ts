@@ -3,7 +3,7 @@ import t from 'tap';
 
 import { chooseSource, requireUntouched, whileCurrent } from '../../src/operations/backup-source.js';
 import { letGo } from '../../src/operations/lifecycle/leaving.js';
-import { commitReplacement } from '../../src/operations/replacement.js';
+import { commitReplacement } from '../../src/operations/members/replacement.js';
 import { powerOn, shutDownGuest } from '../../src/operations/lifecycle/vm-power.js';
 import { Interrupt } from '../../src/lib/interrupt.js';
 import { sleep } from '../../src/lib/time.js';

@@ -1,5 +1,5 @@
 import { Interrupt } from '../../lib/interrupt.js';
-import { addMember } from '../../operations/member-add.js';
+import { addMember } from '../../operations/members/member-add.js';
 import type { Command } from '../command.js';
 
 export const memberAdd: Command = {

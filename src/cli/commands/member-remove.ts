@@ -1,5 +1,5 @@
 import { exitCodes } from '../../lib/errors.js';
-import { removeMember } from '../../operations/member-remove.js';
+import { removeMember } from '../../operations/members/member-remove.js';
 import type { Command } from '../command.js';
 
 export const memberRemove: Command = {

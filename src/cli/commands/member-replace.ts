@@ -1,5 +1,5 @@
 import { exitCodes } from '../../lib/errors.js';
-import { replaceMember } from '../../operations/replace.js';
+import { replaceMember } from '../../operations/members/replace.js';
 import type { Command } from '../command.js';
 
 export const memberReplace: Command = {

@@ -1,4 +1,4 @@
-import { recoverCluster } from '../../operations/recover.js';
+import { recoverCluster } from '../../operations/members/recover.js';
 import type { Command } from '../command.js';
 import { askToType } from '../consent.js';
 

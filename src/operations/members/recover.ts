@@ -1,22 +1,22 @@
 /** Continuing from one survivor when a majority of the members is lost for good. */
-import { nodeNamed } from '../api/cluster.js';
-import type { ClusterConfig } from '../api/config.js';
-import { formerNodes, whyFixedSize } from '../api/membership.js';
-import type { SurvivorState } from '../api/membership.js';
-import type { ReplicaStatus, StatusRow } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
-import { majorityOf } from '../guest/protection.js';
-import { openCluster, statusOf } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
-import { asFalconError, exitCodes, FalconError } from '../lib/errors.js';
-import { Interrupt } from '../lib/interrupt.js';
-import { falconCommand } from '../lib/shell.js';
+import { nodeNamed } from '../../api/cluster.js';
+import type { ClusterConfig } from '../../api/config.js';
+import { formerNodes, whyFixedSize } from '../../api/membership.js';
+import type { SurvivorState } from '../../api/membership.js';
+import type { ReplicaStatus, StatusRow } from '../../api/status.js';
+import { boundsOf } from '../../api/timeouts.js';
+import { majorityOf } from '../../guest/protection.js';
+import { openCluster, statusOf } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { asFalconError, exitCodes, FalconError } from '../../lib/errors.js';
+import { Interrupt } from '../../lib/interrupt.js';
+import { falconCommand } from '../../lib/shell.js';
 import { noteMembership, retireHost } from './membership.js';
-import { findAll, sayMoved } from './moved.js';
-import type { Output } from './output.js';
-import { answered } from './replicas.js';
-import { waitForService } from './lifecycle/waiting.js';
+import { findAll, sayMoved } from '../moved.js';
+import type { Output } from '../output.js';
+import { answered } from '../replicas.js';
+import { waitForService } from '../lifecycle/waiting.js';
 
 export interface RecoverParams {
   readonly from: string;

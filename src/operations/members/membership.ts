@@ -1,25 +1,25 @@
 /** What adding members, removing them and recovering have in common. */
 import { existsSync } from 'node:fs';
 
-import type { AdminInput } from '../api/admin-requests.js';
-import { loadConfig, nodePaths, writeConfig } from '../api/cluster.js';
-import type { NodeConfig } from '../api/config.js';
-import { runHostScript, stopDaemons } from '../api/lifecycle.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
-import { withMembership } from '../api/membership.js';
-import type { Membership } from '../api/membership.js';
-import { isRunning, verdictOf } from '../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { SshSession } from '../hosts/ssh.js';
-import { bounds } from '../lib/bounds.js';
-import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
-import { renameAside } from '../lib/rename-aside.js';
-import { repositoryRoot } from '../lib/root.js';
-import { healthLine, healthOf } from './health.js';
-import type { Output } from './output.js';
-import { fetchElected, primaryOf, refuseSilence } from './replicas.js';
+import type { AdminInput } from '../../api/admin-requests.js';
+import { loadConfig, nodePaths, writeConfig } from '../../api/cluster.js';
+import type { NodeConfig } from '../../api/config.js';
+import { runHostScript, stopDaemons } from '../../api/lifecycle.js';
+import type { ClusterPlace } from '../../api/lifecycle.js';
+import { withMembership } from '../../api/membership.js';
+import type { Membership } from '../../api/membership.js';
+import { isRunning, verdictOf } from '../../api/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/status.js';
+import { boundsOf } from '../../api/timeouts.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { SshSession } from '../../hosts/ssh.js';
+import { bounds } from '../../lib/bounds.js';
+import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
+import { renameAside } from '../../lib/rename-aside.js';
+import { repositoryRoot } from '../../lib/root.js';
+import { healthLine, healthOf } from '../health.js';
+import type { Output } from '../output.js';
+import { fetchElected, primaryOf, refuseSilence } from '../replicas.js';
 
 const primariesMax = 3;
 

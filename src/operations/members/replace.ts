@@ -1,28 +1,28 @@
 /** Putting an empty host in the place of a member. */
 import { existsSync, mkdirSync, renameSync } from 'node:fs';
 
-import { realFileSystem } from '../adapters/file-system.js';
-import { createHardState, readmittedState } from '../adapters/hard-state.js';
-import { nodeNamed, nodePaths, replacedConfig, writeConfig } from '../api/cluster.js';
-import { findDaemon } from '../api/lifecycle.js';
-import { isRunning, memberIn, verdictOf } from '../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
-import { cpuHostAt } from '../hosts/cpu-host.js';
-import { deliver, handOver } from '../hosts/delivery.js';
-import { openCluster } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { FalconError, messageOf } from '../lib/errors.js';
-import { falconCommand } from '../lib/shell.js';
-import { monotonicMs, sleep } from '../lib/time.js';
-import { requireCpu } from './create/cpu-choice.js';
-import { stopReplica } from './lifecycle/leaving.js';
-import { findReplacement } from './create/machines.js';
-import { findAll, learnConfig, sayMoved } from './moved.js';
-import type { Output } from './output.js';
+import { realFileSystem } from '../../adapters/file-system.js';
+import { createHardState, readmittedState } from '../../adapters/hard-state.js';
+import { nodeNamed, nodePaths, replacedConfig, writeConfig } from '../../api/cluster.js';
+import { findDaemon } from '../../api/lifecycle.js';
+import { isRunning, memberIn, verdictOf } from '../../api/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/status.js';
+import { boundsOf } from '../../api/timeouts.js';
+import { cpuHostAt } from '../../hosts/cpu-host.js';
+import { deliver, handOver } from '../../hosts/delivery.js';
+import { openCluster } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
+import { falconCommand } from '../../lib/shell.js';
+import { monotonicMs, sleep } from '../../lib/time.js';
+import { requireCpu } from '../create/cpu-choice.js';
+import { stopReplica } from '../lifecycle/leaving.js';
+import { findReplacement } from '../create/machines.js';
+import { findAll, learnConfig, sayMoved } from '../moved.js';
+import type { Output } from '../output.js';
 import { commitReplacement, tellBackups } from './replacement.js';
 import type { Survivors } from './replacement.js';
-import { answered, fetchAll, primaryOf } from './replicas.js';
+import { answered, fetchAll, primaryOf } from '../replicas.js';
 
 export interface ReplaceParams {
   readonly node: string;

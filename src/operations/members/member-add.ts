@@ -1,29 +1,29 @@
 /** Adding a member to a running cluster. It joins as a learner, and the primary promotes it once it has the log. */
 import { existsSync, mkdirSync } from 'node:fs';
 
-import { realFileSystem } from '../adapters/file-system.js';
-import { createHardState, hardStatePath, readmittedState } from '../adapters/hard-state.js';
-import { nodeSchema } from '../api/cluster-config.js';
-import { nodeNamed, nodePaths, writeConfig } from '../api/cluster.js';
-import type { ClusterConfig, NodeConfig } from '../api/config.js';
-import { findDaemon, runHostScript } from '../api/lifecycle.js';
-import { membershipProtocol, withMembership } from '../api/membership.js';
-import { parse } from '../api/schema.js';
-import type { ReplicaStatus } from '../api/status.js';
-import { cpuHostAt } from '../hosts/cpu-host.js';
-import { deliver, handOver, surveyHost } from '../hosts/delivery.js';
-import { hasMachines, openCluster } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { FalconError } from '../lib/errors.js';
-import type { Interrupt } from '../lib/interrupt.js';
-import { repositoryRoot } from '../lib/root.js';
-import { requireCpu } from './create/cpu-choice.js';
-import { findReplacement, nodeNames } from './create/machines.js';
+import { realFileSystem } from '../../adapters/file-system.js';
+import { createHardState, hardStatePath, readmittedState } from '../../adapters/hard-state.js';
+import { nodeSchema } from '../../api/cluster-config.js';
+import { nodeNamed, nodePaths, writeConfig } from '../../api/cluster.js';
+import type { ClusterConfig, NodeConfig } from '../../api/config.js';
+import { findDaemon, runHostScript } from '../../api/lifecycle.js';
+import { membershipProtocol, withMembership } from '../../api/membership.js';
+import { parse } from '../../api/schema.js';
+import type { ReplicaStatus } from '../../api/status.js';
+import { cpuHostAt } from '../../hosts/cpu-host.js';
+import { deliver, handOver, surveyHost } from '../../hosts/delivery.js';
+import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { FalconError } from '../../lib/errors.js';
+import type { Interrupt } from '../../lib/interrupt.js';
+import { repositoryRoot } from '../../lib/root.js';
+import { requireCpu } from '../create/cpu-choice.js';
+import { findReplacement, nodeNames } from '../create/machines.js';
 import { changeMembers, noteMembership, putAside, runningPrimary, sayProtection } from './membership.js';
-import { findAll, learnConfig, sayMoved } from './moved.js';
-import type { Output } from './output.js';
-import { fetchElected } from './replicas.js';
-import { waitForReplica } from './lifecycle/waiting.js';
+import { findAll, learnConfig, sayMoved } from '../moved.js';
+import type { Output } from '../output.js';
+import { fetchElected } from '../replicas.js';
+import { waitForReplica } from '../lifecycle/waiting.js';
 
 export interface AddParams {
   /** null: the machine's own name, or the first free one of h1, h2 and so on. */

@@ -1,14 +1,14 @@
 /** Making the members agree that another host has taken one member's place. */
-import { nodeNamed } from '../api/cluster.js';
-import type { NewPlace } from '../api/cluster.js';
-import { isLegacy } from '../api/protection.js';
-import type { ReplicaStatus } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
-import { statusOf } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
-import { waitUntil } from '../lib/time.js';
-import type { Output } from './output.js';
+import { nodeNamed } from '../../api/cluster.js';
+import type { NewPlace } from '../../api/cluster.js';
+import { isLegacy } from '../../api/protection.js';
+import type { ReplicaStatus } from '../../api/status.js';
+import { boundsOf } from '../../api/timeouts.js';
+import { statusOf } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
+import { waitUntil } from '../../lib/time.js';
+import type { Output } from '../output.js';
 
 export interface Replacement extends NewPlace {
   readonly node: string;

@@ -1,19 +1,19 @@
 /** Removing a member from a running cluster, whether its host runs or is lost. */
 import { join } from 'node:path';
 
-import { nodeNamed } from '../api/cluster.js';
-import { formerNodes } from '../api/membership.js';
-import type { Membership } from '../api/membership.js';
-import { boundsOf } from '../api/timeouts.js';
-import { isHere } from '../hosts/launch.js';
-import { openCluster } from '../hosts/open-cluster.js';
-import { hostedClusters } from '../hosts/unit.js';
-import { FalconError } from '../lib/errors.js';
+import { nodeNamed } from '../../api/cluster.js';
+import { formerNodes } from '../../api/membership.js';
+import type { Membership } from '../../api/membership.js';
+import { boundsOf } from '../../api/timeouts.js';
+import { isHere } from '../../hosts/launch.js';
+import { openCluster } from '../../hosts/open-cluster.js';
+import { hostedClusters } from '../../hosts/unit.js';
+import { FalconError } from '../../lib/errors.js';
 import { changeMembers, currentPrimary, noteMembership, retireHost, sayProtection } from './membership.js';
-import { findAll, sayMoved } from './moved.js';
-import type { Output } from './output.js';
-import { answered, fetchAll, fetchElected } from './replicas.js';
-import { whileReserved } from './reservation.js';
+import { findAll, sayMoved } from '../moved.js';
+import type { Output } from '../output.js';
+import { answered, fetchAll, fetchElected } from '../replicas.js';
+import { whileReserved } from '../reservation.js';
 
 /** May be run again after an interruption. Errors: USAGE, CHANGE_REFUSED, TRANSFER_REFUSED, DAEMON_UNREACHABLE. */
 export async function removeMember(directory: string, name: string, output: Output): Promise<void> {

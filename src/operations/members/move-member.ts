@@ -1,14 +1,14 @@
 /** Moving a member on the order of a fleet's manager. It runs on another host of the same VM. */
 import { join } from 'node:path';
 
-import { AllowedPaths } from '../api/allowed-paths.js';
-import { openPlace } from '../api/cluster.js';
-import type { HostParams } from '../hosts/host-requests.js';
-import { obey } from '../hosts/token.js';
-import { hostedClusters } from '../hosts/unit.js';
-import type { Output } from './output.js';
+import { AllowedPaths } from '../../api/allowed-paths.js';
+import { openPlace } from '../../api/cluster.js';
+import type { HostParams } from '../../hosts/host-requests.js';
+import { obey } from '../../hosts/token.js';
+import { hostedClusters } from '../../hosts/unit.js';
+import type { Output } from '../output.js';
 import { replaceMember } from './replace.js';
-import { startCluster } from './lifecycle/start.js';
+import { startCluster } from '../lifecycle/start.js';
 
 /** Errors: MEMBER_REFUSED if the order is stale, HOST_RESTRICTED, those of replaceMember and startCluster. */
 export async function moveMember(
