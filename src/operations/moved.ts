@@ -9,7 +9,7 @@ import { hasMachines, openCluster, withHosts } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import type { Output } from './output.js';
 import { answered, fetchAll, primaryOf } from './replicas.js';
-import { followShape } from './shape-sync.js';
+import { followShape } from './hardware/shape-sync.js';
 
 export interface Looked {
   readonly place: OpenCluster;

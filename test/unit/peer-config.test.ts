@@ -19,8 +19,8 @@ import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { Random } from '../../src/lib/random.js';
 import { findAll } from '../../src/operations/moved.js';
 import { answered, fetchAll } from '../../src/operations/replicas.js';
-import { addDisk } from '../../src/operations/shape-edits.js';
-import { followShape } from '../../src/operations/shape-sync.js';
+import { addDisk } from '../../src/operations/hardware/shape-edits.js';
+import { followShape } from '../../src/operations/hardware/shape-sync.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 interface Schema {

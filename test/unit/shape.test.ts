@@ -15,10 +15,10 @@ import { followsOrder, judgeOffer, orderBeforeBoot, orderOf, pendingShape } from
 import type { Shape, ShapeOrder } from '../../src/guest/shape.js';
 import { openCluster } from '../../src/hosts/open-cluster.js';
 import { slotsOf } from '../../src/lib/hardware.js';
-import { reshapeVm } from '../../src/operations/reshape.js';
-import { addDisk, addNic, removeNic, setResources } from '../../src/operations/shape-edits.js';
-import type { NewDisk, NewNic, ShapeEdit } from '../../src/operations/shape-edits.js';
-import { pinSlots } from '../../src/operations/shape-sync.js';
+import { reshapeVm } from '../../src/operations/hardware/reshape.js';
+import { addDisk, addNic, removeNic, setResources } from '../../src/operations/hardware/shape-edits.js';
+import type { NewDisk, NewNic, ShapeEdit } from '../../src/operations/hardware/shape-edits.js';
+import { pinSlots } from '../../src/operations/hardware/shape-sync.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { codeOf } from '../support/error-code.js';
 

@@ -1,6 +1,6 @@
 import { exitCodes } from '../../lib/errors.js';
 import { parseSize } from '../../lib/typed-values.js';
-import { resizeDisk } from '../../operations/resize.js';
+import { resizeDisk } from '../../operations/hardware/resize.js';
 import type { Command } from '../command.js';
 
 export const diskResize: Command = {

@@ -2,9 +2,9 @@ import { diskBuses } from '../../lib/disks.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { nicModels } from '../../lib/hardware.js';
 import { parseAddress, parseCount, parseMac, parseMemory, parseSize } from '../../lib/typed-values.js';
-import { reshapeVm } from '../../operations/reshape.js';
-import { addDisk, addNic, removeNic, setResources } from '../../operations/shape-edits.js';
-import type { ShapeEdit } from '../../operations/shape-edits.js';
+import { reshapeVm } from '../../operations/hardware/reshape.js';
+import { addDisk, addNic, removeNic, setResources } from '../../operations/hardware/shape-edits.js';
+import type { ShapeEdit } from '../../operations/hardware/shape-edits.js';
 import type { Command, Options } from '../command.js';
 
 const atNextBoot =

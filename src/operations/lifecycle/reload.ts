@@ -12,7 +12,7 @@ import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { fetchElected, primaryOf, refuseSilence } from '../replicas.js';
 import { restartReplicas } from './restart.js';
-import { pinSlots } from '../shape-sync.js';
+import { pinSlots } from '../hardware/shape-sync.js';
 
 export interface ReloadParams {
   /** Restart replicas where a change needs that, instead of refusing it. */

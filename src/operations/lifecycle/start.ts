@@ -15,7 +15,7 @@ import { healthLine, healthOf } from '../health.js';
 import type { Output } from '../output.js';
 import { reachLines } from './reach.js';
 import { fetchAll } from '../replicas.js';
-import { pinSlots } from '../shape-sync.js';
+import { pinSlots } from '../hardware/shape-sync.js';
 import { refuseTwin } from './twins.js';
 import { isPoweredOff, powerOn, shutDownGuest } from './vm-power.js';
 import { waitForReplica, waitForService } from './waiting.js';

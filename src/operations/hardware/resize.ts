@@ -1,11 +1,11 @@
 /** Growing a disk of a running VM. */
-import type { AdminParams } from '../api/admin-requests.js';
-import { isLegacy, memberIn, verdictOf, verdictProtocol } from '../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
-import { FalconError } from '../lib/errors.js';
-import { openWhereItIs } from './moved.js';
-import { answered, fetchElected, primaryOf, refuseSilence } from './replicas.js';
+import type { AdminParams } from '../../api/admin-requests.js';
+import { isLegacy, memberIn, verdictOf, verdictProtocol } from '../../api/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/status.js';
+import { boundsOf } from '../../api/timeouts.js';
+import { FalconError } from '../../lib/errors.js';
+import { openWhereItIs } from '../moved.js';
+import { answered, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
 
 export interface ResizeParams {
   /** null: the VM's only disk. */

@@ -1,25 +1,25 @@
 /** Changing the VM's memory, vCPUs, disks and NICs for its next boot (src/guest/shape.ts). */
 import { join } from 'node:path';
 
-import { addedPaths, allowedPathsFile } from '../api/allowed-paths.js';
-import { writeConfig } from '../api/cluster.js';
-import { parseConfig } from '../api/config.js';
-import type { ClusterConfig } from '../api/config.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
-import { memberIn, verdictOf, verdictProtocol } from '../api/protection.js';
-import type { StatusRow } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
-import { describeChanges, qemuVmOf, shapeOf, withShape } from '../api/vm-shape.js';
-import { isLaterOrder, pendingShape } from '../guest/shape.js';
-import type { Shape, ShapeOrder } from '../guest/shape.js';
-import { hasMachines } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { hostedClusters } from '../hosts/unit.js';
-import { bounds } from '../lib/bounds.js';
-import { FalconError } from '../lib/errors.js';
-import { openWhereItIs } from './moved.js';
-import type { Output } from './output.js';
-import { answered, fetchElected, primaryOf } from './replicas.js';
+import { addedPaths, allowedPathsFile } from '../../api/allowed-paths.js';
+import { writeConfig } from '../../api/cluster.js';
+import { parseConfig } from '../../api/config.js';
+import type { ClusterConfig } from '../../api/config.js';
+import type { ClusterPlace } from '../../api/lifecycle.js';
+import { memberIn, verdictOf, verdictProtocol } from '../../api/protection.js';
+import type { StatusRow } from '../../api/status.js';
+import { boundsOf } from '../../api/timeouts.js';
+import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../api/vm-shape.js';
+import { isLaterOrder, pendingShape } from '../../guest/shape.js';
+import type { Shape, ShapeOrder } from '../../guest/shape.js';
+import { hasMachines } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { hostedClusters } from '../../hosts/unit.js';
+import { bounds } from '../../lib/bounds.js';
+import { FalconError } from '../../lib/errors.js';
+import { openWhereItIs } from '../moved.js';
+import type { Output } from '../output.js';
+import { answered, fetchElected, primaryOf } from '../replicas.js';
 import type { ShapeEdit } from './shape-edits.js';
 
 /**

@@ -2,18 +2,18 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { notedDiskNames } from '../adapters/disks/disk-files.js';
-import { addedPaths, requireAllowedChange } from '../api/allowed-paths.js';
-import { loadConfig, nodePaths, writeConfig } from '../api/cluster.js';
-import type { ClusterConfig } from '../api/config.js';
-import { pinnedHardware } from '../api/hardware-config.js';
-import { findDaemon } from '../api/lifecycle.js';
-import type { ReplicaStatus } from '../api/status.js';
-import { shapeOf, withShape } from '../api/vm-shape.js';
-import { hasMachines } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { hostedClusters } from '../hosts/unit.js';
-import { asFalconError } from '../lib/errors.js';
+import { notedDiskNames } from '../../adapters/disks/disk-files.js';
+import { addedPaths, requireAllowedChange } from '../../api/allowed-paths.js';
+import { loadConfig, nodePaths, writeConfig } from '../../api/cluster.js';
+import type { ClusterConfig } from '../../api/config.js';
+import { pinnedHardware } from '../../api/hardware-config.js';
+import { findDaemon } from '../../api/lifecycle.js';
+import type { ReplicaStatus } from '../../api/status.js';
+import { shapeOf, withShape } from '../../api/vm-shape.js';
+import { hasMachines } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { hostedClusters } from '../../hosts/unit.js';
+import { asFalconError } from '../../lib/errors.js';
 
 /** The replicas apply a change to their own files only. Returns whether the directory had a shape that they have replaced. */
 export async function followShape(place: OpenCluster, { node, shape }: ReplicaStatus): Promise<boolean> {

@@ -1,17 +1,17 @@
 /** The changes that an operator can make to a VM's shape, each as a function of its configuration. */
 import { randomBytes } from 'node:crypto';
 
-import { diskPlaces, nodeNamed } from '../api/cluster.js';
-import { parseConfig } from '../api/config.js';
-import type { ClusterConfig } from '../api/config.js';
-import { pinnedHardware } from '../api/hardware-config.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
-import { cardsOf } from '../api/vm-config.js';
-import type { DiskConfig } from '../api/vm-config.js';
-import { qemuVmOf } from '../api/vm-shape.js';
-import { bounds } from '../lib/bounds.js';
-import { FalconError } from '../lib/errors.js';
-import { slotsOf } from '../lib/hardware.js';
+import { diskPlaces, nodeNamed } from '../../api/cluster.js';
+import { parseConfig } from '../../api/config.js';
+import type { ClusterConfig } from '../../api/config.js';
+import { pinnedHardware } from '../../api/hardware-config.js';
+import type { ClusterPlace } from '../../api/lifecycle.js';
+import { cardsOf } from '../../api/vm-config.js';
+import type { DiskConfig } from '../../api/vm-config.js';
+import { qemuVmOf } from '../../api/vm-shape.js';
+import { bounds } from '../../lib/bounds.js';
+import { FalconError } from '../../lib/errors.js';
+import { slotsOf } from '../../lib/hardware.js';
 
 /** `directory` is that of the replicas. Errors: USAGE, CONFIG_INVALID, CHANGE_REFUSED. */
 export type ShapeEdit = (place: ClusterPlace) => ClusterConfig;
