@@ -21,7 +21,7 @@ import { readRdmaRetries } from '../../src/adapters/host/rdma-retries.js';
 import { callDaemon } from '../../src/api/client.js';
 import { nodePaths } from '../../src/api/cluster.js';
 import type { PeerStatus, ReplicaStatus } from '../../src/api/status.js';
-import type { Finding } from '../../src/operations/host-findings.js';
+import type { Finding } from '../../src/operations/check/host-findings.js';
 import { messageOf } from '../../src/lib/errors.js';
 import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';

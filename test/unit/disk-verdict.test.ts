@@ -2,7 +2,7 @@
 import t from 'tap';
 
 import type { DiskCheckResult } from '../../src/api/status.js';
-import { judgeDisks } from '../../src/operations/disk-verdict.js';
+import { judgeDisks } from '../../src/operations/check/disk-verdict.js';
 
 function result(target: string, places: readonly number[], pages = places.length): DiskCheckResult {
   const first = places.map((place) => ({ disk: 'disk0', byte: 4096 * place }));

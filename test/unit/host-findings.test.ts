@@ -6,7 +6,7 @@ import t from 'tap';
 import { hostFacts } from '../../src/adapters/host/host-facts.js';
 import type { HostFacts } from '../../src/adapters/host/host-facts.js';
 import { parseConfig } from '../../src/api/config.js';
-import { compareHosts, findingsOf } from '../../src/operations/host-findings.js';
+import { compareHosts, findingsOf } from '../../src/operations/check/host-findings.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const gibibyte = 2 ** 30;

@@ -4,7 +4,7 @@ import t from 'tap';
 import { verbsOptions } from '../../src/adapters/addon/verbs-options.js';
 import { parseConfig } from '../../src/api/config.js';
 import type { ClusterConfig } from '../../src/api/config.js';
-import { rdmaFindings } from '../../src/operations/rdma-findings.js';
+import { rdmaFindings } from '../../src/operations/check/rdma-findings.js';
 import { dispatch } from '../../src/api/request-table.js';
 import { hostRequests } from '../../src/hosts/host-requests.js';
 import { runRdmaProbeStep } from '../../src/hosts/rdma-probe.js';

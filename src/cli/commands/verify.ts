@@ -1,6 +1,6 @@
 import type { DiskCheckResult, VerifyResult } from '../../api/status.js';
 import { exitCodes } from '../../lib/errors.js';
-import { verifyDisks, verifyGuests } from '../../operations/verify.js';
+import { verifyDisks, verifyGuests } from '../../operations/check/verify.js';
 import type { Command, Output } from '../command.js';
 import { verifyLines } from '../verify-printer.js';
 

@@ -1,12 +1,12 @@
 /** The RDMA test of `falcon doctor`: every host writes into the memory of every other, and reads the data back. */
 import { randomInt } from 'node:crypto';
 
-import type { ClusterConfig } from '../api/config.js';
-import type { Host } from '../hosts/host.js';
-import type { RdmaEndpoint } from '../hosts/rdma-probe.js';
-import { bounds } from '../lib/bounds.js';
-import { asFalconError } from '../lib/errors.js';
-import { formatBytes } from '../lib/units.js';
+import type { ClusterConfig } from '../../api/config.js';
+import type { Host } from '../../hosts/host.js';
+import type { RdmaEndpoint } from '../../hosts/rdma-probe.js';
+import { bounds } from '../../lib/bounds.js';
+import { asFalconError } from '../../lib/errors.js';
+import { formatBytes } from '../../lib/units.js';
 import type { Finding } from './host-findings.js';
 
 type ProbeHost = Pick<Host, 'probeRdma'>;

@@ -1,16 +1,16 @@
 /** Comparing the backups' guests or disks with the primary's. */
-import { nodeNamed } from '../api/cluster.js';
-import { hasReadyGuest, verdictOf } from '../api/protection.js';
-import type { ReplicaStatus, VerifyResult } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
-import { openCluster } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
-import { FalconError } from '../lib/errors.js';
+import { nodeNamed } from '../../api/cluster.js';
+import { hasReadyGuest, verdictOf } from '../../api/protection.js';
+import type { ReplicaStatus, VerifyResult } from '../../api/status.js';
+import { boundsOf } from '../../api/timeouts.js';
+import { openCluster } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { FalconError } from '../../lib/errors.js';
 import { checkDisks } from './disk-check.js';
 import type { DiskCheckParams } from './disk-check.js';
-import type { Output } from './output.js';
-import { askPrimary, primaryOver } from './replicas.js';
+import type { Output } from '../output.js';
+import { askPrimary, primaryOver } from '../replicas.js';
 
 export interface VerifyParams {
   /** Compare this backup alone; null: all that have a ready guest. */

@@ -1,18 +1,18 @@
 /** `falcon verify --disks`: finds damaged places of the hosts' copies, and mends them where it is known which copy is right. */
-import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
-import { verdictOf } from '../api/protection.js';
-import type { DiskCheckResult } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
-import { statusOf } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
-import { asFalconError, FalconError } from '../lib/errors.js';
-import { waitUntil } from '../lib/time.js';
+import type { AdminInput, AdminMethod, AdminResult } from '../../api/admin-requests.js';
+import { verdictOf } from '../../api/protection.js';
+import type { DiskCheckResult } from '../../api/status.js';
+import { boundsOf } from '../../api/timeouts.js';
+import { statusOf } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { asFalconError, FalconError } from '../../lib/errors.js';
+import { waitUntil } from '../../lib/time.js';
 import { judgeDisks } from './disk-verdict.js';
 import type { DiskVerdict } from './disk-verdict.js';
-import type { Output } from './output.js';
-import { answered, fetchAll, primaryOf } from './replicas.js';
-import { diskProgressText } from './wait-reasons.js';
+import type { Output } from '../output.js';
+import { answered, fetchAll, primaryOf } from '../replicas.js';
+import { diskProgressText } from '../wait-reasons.js';
 
 const handOversMax = 5;
 

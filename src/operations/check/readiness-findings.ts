@@ -1,9 +1,9 @@
 /** The findings of `falcon doctor` on running members that the primary does not count on. */
-import { verdictOf } from '../api/protection.js';
-import type { StatusRow } from '../api/status.js';
-import type { UnreadyCode } from '../guest/readiness.js';
+import { verdictOf } from '../../api/protection.js';
+import type { StatusRow } from '../../api/status.js';
+import type { UnreadyCode } from '../../guest/readiness.js';
 import type { Finding } from './host-findings.js';
-import { primaryOf } from './replicas.js';
+import { primaryOf } from '../replicas.js';
 
 const remedies: Readonly<Record<UnreadyCode, string>> = {
   QEMU_HUNG: 'Falcon restarts it once another member is in sync; see falcon events',
