@@ -2,7 +2,7 @@
 import type { EventRecord } from '../api/events.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError } from '../lib/errors.js';
-import type { Timeline } from '../operations/timeline.js';
+import type { Timeline } from '../operations/observe/timeline.js';
 import type { EventView, TimelineView } from './schemas.js';
 
 interface Journal {

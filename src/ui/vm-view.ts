@@ -3,7 +3,7 @@ import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import { memberIn, verdictOf } from '../api/protection.js';
 import type { StatusRow } from '../api/status.js';
 import type { Verdict } from '../guest/verdict.js';
-import type { Health } from '../operations/health.js';
+import type { Health } from '../operations/observe/health.js';
 import { answered, primaryOf } from '../operations/replicas.js';
 import type { HostView, VmView } from './schemas.js';
 

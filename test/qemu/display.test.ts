@@ -11,7 +11,7 @@ import type { ConsoleConnection, ConsoleRequest } from '../../src/api/console.js
 import { newHardware } from '../../src/api/hardware-config.js';
 import { startConsoleServer } from '../../src/daemon/console-server.js';
 import { ByteReader } from '../../src/lib/byte-reader.js';
-import { VncRelay } from '../../src/operations/console-relay.js';
+import { VncRelay } from '../../src/operations/observe/console-relay.js';
 import { Viewer } from '../support/consoles.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { Host } from './host.js';

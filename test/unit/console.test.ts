@@ -16,7 +16,7 @@ import type { MemberStanding } from '../../src/guest/verdict.js';
 import { ByteReader } from '../../src/lib/byte-reader.js';
 import * as rfb from '../../src/lib/rfb.js';
 import { waitUntil } from '../../src/lib/time.js';
-import { VncRelay } from '../../src/operations/console-relay.js';
+import { VncRelay } from '../../src/operations/observe/console-relay.js';
 import type { TransferRecord } from '../../src/transfer/types.js';
 import { Transcript, Viewer } from '../support/consoles.js';
 import { temporaryDirectory } from '../support/directory.js';

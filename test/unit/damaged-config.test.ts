@@ -10,7 +10,7 @@ import type { Host } from '../../src/hosts/host.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { fetchAll, refuseSilence } from '../../src/operations/replicas.js';
-import { vmTimeline } from '../../src/operations/timeline.js';
+import { vmTimeline } from '../../src/operations/observe/timeline.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 import t from 'tap';

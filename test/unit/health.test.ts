@@ -7,7 +7,7 @@ import { unreadyTexts } from '../../src/guest/readiness.js';
 import type { UnreadyCode } from '../../src/guest/readiness.js';
 import type { Host } from '../../src/hosts/host.js';
 import { falconCommand } from '../../src/lib/shell.js';
-import { checkHealth, healthLine, healthOf } from '../../src/operations/health.js';
+import { checkHealth, healthLine, healthOf } from '../../src/operations/observe/health.js';
 import { rowsOf, threeHosts } from '../support/verdicts.js';
 import type { Situation } from '../support/verdicts.js';
 

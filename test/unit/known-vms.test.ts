@@ -16,7 +16,7 @@ import { openPlace, writeConfig } from '../../src/api/cluster.js';
 import { parseConfig } from '../../src/api/config.js';
 import { removeClusterFiles } from '../../src/hosts/removal.js';
 import { knownVms, rememberVm, resolveVm } from '../../src/operations/known-vms.js';
-import { listVms } from '../../src/operations/list.js';
+import { listVms } from '../../src/operations/observe/list.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { codeOf } from '../support/error-code.js';
 

@@ -3,7 +3,7 @@ import t from 'tap';
 
 import { verdictOf } from '../../src/api/protection.js';
 import type { AwaitedMember } from '../../src/api/status.js';
-import { bootWaitLines } from '../../src/operations/wait-reasons.js';
+import { bootWaitLines } from '../../src/operations/observe/wait-reasons.js';
 import { speaksForAll, stateOf } from '../../src/manager/member-state.js';
 import { rowsOf } from '../support/verdicts.js';
 import type { Situation } from '../support/verdicts.js';

@@ -9,8 +9,8 @@ import type { Host } from '../../src/hosts/host.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { FalconError } from '../../src/lib/errors.js';
-import { fleetTimeline, vmTimeline } from '../../src/operations/timeline.js';
-import type { Timeline } from '../../src/operations/timeline.js';
+import { fleetTimeline, vmTimeline } from '../../src/operations/observe/timeline.js';
+import type { Timeline } from '../../src/operations/observe/timeline.js';
 import { threeHosts } from '../support/verdicts.js';
 
 const everything = { node: null, since: null };

@@ -3,7 +3,7 @@ import t from 'tap';
 
 import type { EventRecord } from '../../src/api/events.js';
 import { bounds } from '../../src/lib/bounds.js';
-import type { Timeline, TimelinePage } from '../../src/operations/timeline.js';
+import type { Timeline, TimelinePage } from '../../src/operations/observe/timeline.js';
 import { LatencySeries } from '../../src/ui/latency-series.js';
 import type { LatencySample } from '../../src/ui/latency-series.js';
 import { RecentEvents } from '../../src/ui/recent-events.js';

@@ -11,7 +11,7 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, formatError, messageOf } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
-import { openConsole } from '../../operations/console.js';
+import { openConsole } from '../../operations/observe/console.js';
 import type { Command, Output } from '../command.js';
 
 /** Ctrl-] */

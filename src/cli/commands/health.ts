@@ -1,8 +1,8 @@
 import type { HealthState } from '../../api/health.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { asFalconError } from '../../lib/errors.js';
-import { checkHealth, healthLine } from '../../operations/health.js';
-import type { Health } from '../../operations/health.js';
+import { checkHealth, healthLine } from '../../operations/observe/health.js';
+import type { Health } from '../../operations/observe/health.js';
 import { findAll } from '../../operations/moved.js';
 import type { Command } from '../command.js';
 

@@ -1,6 +1,6 @@
 import { exitCodes } from '../../lib/errors.js';
-import { listVms } from '../../operations/list.js';
-import type { ListedVm } from '../../operations/list.js';
+import { listVms } from '../../operations/observe/list.js';
+import type { ListedVm } from '../../operations/observe/list.js';
 import type { Command } from '../command.js';
 import { aligned } from '../columns.js';
 

@@ -2,7 +2,7 @@ import { writeFileSync } from 'node:fs';
 
 import { openCluster } from '../../hosts/open-cluster.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
-import { takeScreenshot } from '../../operations/console.js';
+import { takeScreenshot } from '../../operations/observe/console.js';
 import type { Command } from '../command.js';
 
 export const screenshot: Command = {

@@ -4,7 +4,7 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
-import { checkHealth, healthLine } from '../../operations/health.js';
+import { checkHealth, healthLine } from '../../operations/observe/health.js';
 import { findAll, sayMoved } from '../../operations/moved.js';
 import { answered, fetchAll, refuseSilence } from '../../operations/replicas.js';
 import type { Command, Options, Output } from '../command.js';

@@ -12,7 +12,7 @@ import { judgeDisks } from './disk-verdict.js';
 import type { DiskVerdict } from './disk-verdict.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, primaryOf } from '../replicas.js';
-import { diskProgressText } from '../wait-reasons.js';
+import { diskProgressText } from '../observe/wait-reasons.js';
 
 const handOversMax = 5;
 

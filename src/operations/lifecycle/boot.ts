@@ -5,7 +5,7 @@ import { openCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
 import type { Output } from '../output.js';
 import { answered, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
-import { awaitedLine } from '../wait-reasons.js';
+import { awaitedLine } from '../observe/wait-reasons.js';
 
 export interface BootParams {
   /** Stop waiting for this member alone; null: for all. */

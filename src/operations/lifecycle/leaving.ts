@@ -14,7 +14,7 @@ import { monotonicMs, sleep } from '../../lib/time.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, primaryOf } from '../replicas.js';
 import { whileReserved } from '../reservation.js';
-import { faultsText } from '../survival.js';
+import { faultsText } from '../observe/survival.js';
 
 /** Why a replica cannot stop yet, and how long that may take to pass. */
 const obstacles = {

@@ -13,7 +13,7 @@ import { letGo } from './leaving.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, primaryOf, refuseSilence } from '../replicas.js';
-import { faultsText } from '../survival.js';
+import { faultsText } from '../observe/survival.js';
 import { isOutdated, refuseStranger } from '../versions.js';
 import { waitForReplica } from './waiting.js';
 

@@ -11,7 +11,7 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
-import { healthLine, healthOf } from '../health.js';
+import { healthLine, healthOf } from '../observe/health.js';
 import type { Output } from '../output.js';
 import { reachLines } from './reach.js';
 import { fetchAll } from '../replicas.js';

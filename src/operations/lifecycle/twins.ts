@@ -11,8 +11,8 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
 import { readRecord, replaceFile } from '../../lib/forced-file.js';
 import { knownVms } from '../known-vms.js';
-import { inspectVm } from '../list.js';
-import type { ListedVm, VmState } from '../list.js';
+import { inspectVm } from '../observe/list.js';
+import type { ListedVm, VmState } from '../observe/list.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll } from '../replicas.js';
 

@@ -9,12 +9,12 @@ import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { monotonicMs } from '../../lib/time.js';
-import { healthLine, healthOf } from '../health.js';
+import { healthLine, healthOf } from '../observe/health.js';
 import type { Output } from '../output.js';
 import { portAnswers } from './reach.js';
 import { answered, fetchAll, primaryOf } from '../replicas.js';
 import { isPoweredOff } from './vm-power.js';
-import { bootWaitLines, diskProgressText } from '../wait-reasons.js';
+import { bootWaitLines, diskProgressText } from '../observe/wait-reasons.js';
 
 /** What came of waiting. */
 export interface Waited {

@@ -17,7 +17,7 @@ import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
 import { renameAside } from '../../lib/rename-aside.js';
 import { repositoryRoot } from '../../lib/root.js';
-import { healthLine, healthOf } from '../health.js';
+import { healthLine, healthOf } from '../observe/health.js';
 import type { Output } from '../output.js';
 import { fetchElected, primaryOf, refuseSilence } from '../replicas.js';
 

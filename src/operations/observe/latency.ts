@@ -1,6 +1,6 @@
 /** A replica's latency totals. */
-import type { Latencies } from '../api/latencies.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
+import type { Latencies } from '../../api/latencies.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
 
 /** Errors: those of Host.ask; METHOD_UNKNOWN from an older release. */
 export function readLatencies(cluster: OpenCluster, node: string): Promise<Latencies> {

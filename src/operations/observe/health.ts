@@ -1,18 +1,18 @@
 /** Whether the VM is protected, why not, and what to run. It words the primary's verdict and judges nothing itself. */
-import { refuseElsewhere } from '../api/claim.js';
-import { healthStateOf } from '../api/health.js';
-import type { HealthState } from '../api/health.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
-import { verdictOf } from '../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../api/status.js';
-import { majorityOf } from '../guest/protection.js';
-import type { MemberVerdict, Verdict } from '../guest/verdict.js';
-import { hasMachines } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
-import { oneLine } from '../lib/one-line.js';
-import { falconCommand } from '../lib/shell.js';
-import { answered, endLines, primaryOf } from './replicas.js';
+import { refuseElsewhere } from '../../api/claim.js';
+import { healthStateOf } from '../../api/health.js';
+import type { HealthState } from '../../api/health.js';
+import type { ClusterPlace } from '../../api/lifecycle.js';
+import { verdictOf } from '../../api/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/status.js';
+import { majorityOf } from '../../guest/protection.js';
+import type { MemberVerdict, Verdict } from '../../guest/verdict.js';
+import { hasMachines } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { oneLine } from '../../lib/one-line.js';
+import { falconCommand } from '../../lib/shell.js';
+import { answered, endLines, primaryOf } from '../replicas.js';
 import { faultsText } from './survival.js';
 
 export interface Health {

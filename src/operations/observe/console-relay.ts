@@ -1,9 +1,9 @@
 /** Carries one user's console session over a succession of connections to guests. */
 import type { Duplex, Writable } from 'node:stream';
 
-import { bounds } from '../lib/bounds.js';
-import { ByteReader } from '../lib/byte-reader.js';
-import { asFalconError } from '../lib/errors.js';
+import { bounds } from '../../lib/bounds.js';
+import { ByteReader } from '../../lib/byte-reader.js';
+import { asFalconError } from '../../lib/errors.js';
 import {
   clientMessages,
   encodings,
@@ -16,8 +16,8 @@ import {
   resizeUpdate,
   setEncodings,
   setPixelFormat,
-} from '../lib/rfb.js';
-import type { ServerInit, Size } from '../lib/rfb.js';
+} from '../../lib/rfb.js';
+import type { ServerInit, Size } from '../../lib/rfb.js';
 
 export interface Relay {
   /** Passes input to the current guest, and drops it while there is none. Resolves when the user has left. */

@@ -1,15 +1,15 @@
 /** One timeline from the journals of all replicas, read once or again and again. */
 import { isDeepStrictEqual } from 'node:util';
 
-import { refuseElsewhere } from '../api/claim.js';
-import { nodeNamed } from '../api/cluster.js';
-import type { EventRecord } from '../api/events.js';
-import type { FleetEvent } from '../api/fleet.js';
-import { hasMachines, statusOf } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
-import { asFalconError } from '../lib/errors.js';
-import type { ErrorCode } from '../lib/errors.js';
+import { refuseElsewhere } from '../../api/claim.js';
+import { nodeNamed } from '../../api/cluster.js';
+import type { EventRecord } from '../../api/events.js';
+import type { FleetEvent } from '../../api/fleet.js';
+import { hasMachines, statusOf } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { asFalconError } from '../../lib/errors.js';
+import type { ErrorCode } from '../../lib/errors.js';
 
 export interface TimelineQuery {
   /** One replica; in a fleet, one host, VM or scope. null: all. */

@@ -1,8 +1,8 @@
 /** Whether the VM serves, and which members are not healthy. */
-import { verdictOf } from '../api/protection.js';
-import type { StatusRow } from '../api/status.js';
-import type { MemberStanding, MemberVerdict } from '../guest/verdict.js';
-import { primaryOf } from './replicas.js';
+import { verdictOf } from '../../api/protection.js';
+import type { StatusRow } from '../../api/status.js';
+import type { MemberStanding, MemberVerdict } from '../../guest/verdict.js';
+import { primaryOf } from '../replicas.js';
 
 const standingTexts: Readonly<Record<MemberStanding, string | null>> = {
   'in-sync': null,

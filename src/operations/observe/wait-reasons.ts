@@ -1,8 +1,8 @@
 /** What the VM or a replica is waiting for, as text for progress reports and status. */
-import { memberIn } from '../api/protection.js';
-import type { AwaitedMember, BootWaitStatus, DiskProgressStatus, ReplicaStatus } from '../api/status.js';
-import { falconCommand } from '../lib/shell.js';
-import { formatBytes, formatDuration } from '../lib/units.js';
+import { memberIn } from '../../api/protection.js';
+import type { AwaitedMember, BootWaitStatus, DiskProgressStatus, ReplicaStatus } from '../../api/status.js';
+import { falconCommand } from '../../lib/shell.js';
+import { formatBytes, formatDuration } from '../../lib/units.js';
 
 /** Why no guest runs, and what an operator can do. */
 export function bootWaitLines(

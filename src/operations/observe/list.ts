@@ -1,12 +1,12 @@
 /** The state of each VM known on this machine. */
-import { verdictOf } from '../api/protection.js';
-import type { StatusRow } from '../api/status.js';
-import type { Verdict } from '../guest/verdict.js';
-import { openCluster } from '../hosts/open-cluster.js';
-import { asFalconError } from '../lib/errors.js';
-import { knownVms } from './known-vms.js';
-import type { KnownVm } from './known-vms.js';
-import { answered, fetchAll, primaryOf } from './replicas.js';
+import { verdictOf } from '../../api/protection.js';
+import type { StatusRow } from '../../api/status.js';
+import type { Verdict } from '../../guest/verdict.js';
+import { openCluster } from '../../hosts/open-cluster.js';
+import { asFalconError } from '../../lib/errors.js';
+import { knownVms } from '../known-vms.js';
+import type { KnownVm } from '../known-vms.js';
+import { answered, fetchAll, primaryOf } from '../replicas.js';
 
 /** `down`: no replica runs. `unknown`: none answers, and some could not be asked. `invalid`: see `error`. */
 export type VmState =

@@ -2,18 +2,18 @@
 import { Duplex, PassThrough } from 'node:stream';
 import { setTimeout as setTimeoutPromise } from 'node:timers/promises';
 
-import { nodeNamed } from '../api/cluster.js';
-import type { ConsoleConnection } from '../api/console.js';
-import { boundsOf } from '../api/timeouts.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { bounds } from '../lib/bounds.js';
-import { ByteReader } from '../lib/byte-reader.js';
-import { asFalconError, FalconError } from '../lib/errors.js';
-import type { ErrorCode } from '../lib/errors.js';
-import { monotonicMs, sleep } from '../lib/time.js';
+import { nodeNamed } from '../../api/cluster.js';
+import type { ConsoleConnection } from '../../api/console.js';
+import { boundsOf } from '../../api/timeouts.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { ByteReader } from '../../lib/byte-reader.js';
+import { asFalconError, FalconError } from '../../lib/errors.js';
+import type { ErrorCode } from '../../lib/errors.js';
+import { monotonicMs, sleep } from '../../lib/time.js';
 import { SerialRelay, VncRelay } from './console-relay.js';
-import type { Output } from './output.js';
-import { fetchAll, primaryOf, requirePrimary } from './replicas.js';
+import type { Output } from '../output.js';
+import { fetchAll, primaryOf, requirePrimary } from '../replicas.js';
 
 export type ConsoleKind = 'serial' | 'vnc';
 
