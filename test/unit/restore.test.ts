@@ -20,7 +20,7 @@ import type { ImageFormat } from '../../src/api/backup-manifest.js';
 import { loadConfig } from '../../src/api/cluster.js';
 import type { QemuVmConfig } from '../../src/api/vm-config.js';
 import { mebibyte } from '../../src/lib/disks.js';
-import { freeTargets, readManifest, writeManifest } from '../../src/operations/backup-files.js';
+import { freeTargets, readManifest, writeManifest } from '../../src/operations/backup/backup-files.js';
 import { restoreVm, verifyBackup } from '../../src/operations/create/restore.js';
 import type { RestoreParams } from '../../src/operations/create/restore.js';
 import { temporaryDirectory } from '../support/directory.js';

@@ -2,7 +2,7 @@ import { resolve } from 'node:path';
 import type { Writable } from 'node:stream';
 
 import { FalconError } from '../../lib/errors.js';
-import { backUp } from '../../operations/backup.js';
+import { backUp } from '../../operations/backup/backup.js';
 import type { Command, Options } from '../command.js';
 
 export const backup: Command = {

@@ -17,7 +17,7 @@ import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import { forceFile, writeForced } from '../../lib/forced-file.js';
 import { Interrupt } from '../../lib/interrupt.js';
-import { readManifest, verifyFiles } from '../backup-files.js';
+import { readManifest, verifyFiles } from '../backup/backup-files.js';
 import { describeCluster, makeCluster, refuseUsed, withoutLinks } from './create.js';
 import type { ClusterSpec } from './create.js';
 import type { Output } from '../output.js';

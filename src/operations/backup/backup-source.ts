@@ -1,13 +1,13 @@
 /** Which replica a backup reads, and how its disks come to hold every write that the guest has flushed. */
-import { hasReadyGuest, isLegacy, isRunning, memberIn, verdictOf } from '../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
-import { statusOf } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { FalconError } from '../lib/errors.js';
-import { waitUntil } from '../lib/time.js';
-import { answered, primaryOf } from './replicas.js';
-import { whileReserved } from './reservation.js';
+import { hasReadyGuest, isLegacy, isRunning, memberIn, verdictOf } from '../../api/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/status.js';
+import { boundsOf } from '../../api/timeouts.js';
+import { statusOf } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { FalconError } from '../../lib/errors.js';
+import { waitUntil } from '../../lib/time.js';
+import { answered, primaryOf } from '../replicas.js';
+import { whileReserved } from '../reservation.js';
 
 /** The replica's disks cannot be kept free of checkpoints. The primary's may still do. */
 export class SourceLostError extends FalconError {

@@ -1,20 +1,20 @@
 /** Brings a backup from a replica's host to this machine, over ssh. */
 import { renameSync, rmSync, writeFileSync } from 'node:fs';
 
-import { BackupStaging } from '../adapters/snapshot/backup-staging.js';
-import { receiveBackup } from '../adapters/snapshot/backup-stream.js';
-import { BackupTool } from '../adapters/snapshot/backup-tool.js';
-import { asBackupError } from '../adapters/snapshot/disk-backup.js';
-import { checkDescription, partsOf } from '../api/backup-manifest.js';
-import type { BackupDescription, ImageFormat } from '../api/backup-manifest.js';
-import { endOfSsh, startSsh } from '../hosts/ssh.js';
-import { bounds } from '../lib/bounds.js';
-import { exitCodes, FalconError, messageOf } from '../lib/errors.js';
-import { Interrupt } from '../lib/interrupt.js';
-import { keepTail } from '../lib/processes.js';
+import { BackupStaging } from '../../adapters/snapshot/backup-staging.js';
+import { receiveBackup } from '../../adapters/snapshot/backup-stream.js';
+import { BackupTool } from '../../adapters/snapshot/backup-tool.js';
+import { asBackupError } from '../../adapters/snapshot/disk-backup.js';
+import { checkDescription, partsOf } from '../../api/backup-manifest.js';
+import type { BackupDescription, ImageFormat } from '../../api/backup-manifest.js';
+import { endOfSsh, startSsh } from '../../hosts/ssh.js';
+import { bounds } from '../../lib/bounds.js';
+import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
+import { Interrupt } from '../../lib/interrupt.js';
+import { keepTail } from '../../lib/processes.js';
 import { freeTargets, writeManifest } from './backup-files.js';
-import type { Output } from './output.js';
-import { byteProgress } from './progress.js';
+import type { Output } from '../output.js';
+import { byteProgress } from '../progress.js';
 
 export interface Download {
   readonly ssh: string;

@@ -2,25 +2,25 @@
 import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import type { Attachment } from '../adapters/snapshot/backup-send.js';
-import { refuseExisting } from '../adapters/snapshot/backup-staging.js';
-import { kernelFiles } from '../adapters/qemu/guest-files.js';
-import { sha256Of } from '../adapters/qemu/media.js';
+import type { Attachment } from '../../adapters/snapshot/backup-send.js';
+import { refuseExisting } from '../../adapters/snapshot/backup-staging.js';
+import { kernelFiles } from '../../adapters/qemu/guest-files.js';
+import { sha256Of } from '../../adapters/qemu/media.js';
 import {
   formatManifest,
   manifestSuffix,
   parseManifest,
   partsOf,
   portableVm,
-} from '../api/backup-manifest.js';
-import type { BackupDescription, BackupManifest, ImageFormat } from '../api/backup-manifest.js';
-import { mediaDirectory, nodePaths } from '../api/cluster.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
-import { isRecord } from '../api/schema.js';
-import type { QemuVmConfig } from '../api/vm-config.js';
-import { bounds } from '../lib/bounds.js';
-import { mebibyte } from '../lib/disks.js';
-import { FalconError, messageOf } from '../lib/errors.js';
+} from '../../api/backup-manifest.js';
+import type { BackupDescription, BackupManifest, ImageFormat } from '../../api/backup-manifest.js';
+import { mediaDirectory, nodePaths } from '../../api/cluster.js';
+import type { ClusterPlace } from '../../api/lifecycle.js';
+import { isRecord } from '../../api/schema.js';
+import type { QemuVmConfig } from '../../api/vm-config.js';
+import { bounds } from '../../lib/bounds.js';
+import { mebibyte } from '../../lib/disks.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
 
 /** Throws to abort. */
 export type Progress = (bytes: number, ofBytes: number) => void;

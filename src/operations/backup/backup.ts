@@ -4,25 +4,25 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Writable } from 'node:stream';
 
-import { sendBackup } from '../adapters/snapshot/backup-send.js';
-import type { BackupSource } from '../adapters/snapshot/backup-snapshot.js';
-import { refuseExisting } from '../adapters/snapshot/backup-staging.js';
-import { backUpDisks, lockBackup } from '../adapters/snapshot/disk-backup.js';
-import type { ImageFormat } from '../api/backup-manifest.js';
-import { nodeNamed, openPlace } from '../api/cluster.js';
-import { parseConfig } from '../api/config.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
-import { verdictProtocol } from '../api/protection.js';
-import type { ReplicaStatus } from '../api/status.js';
-import type { QemuVmConfig } from '../api/vm-config.js';
-import { isHere } from '../hosts/launch.js';
-import { backupSource } from '../hosts/local-host.js';
-import { openCluster, statusOf } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { runThere } from '../hosts/ssh.js';
-import { hostedClusters } from '../hosts/unit.js';
-import { exitCodes, FalconError } from '../lib/errors.js';
-import { Interrupt } from '../lib/interrupt.js';
+import { sendBackup } from '../../adapters/snapshot/backup-send.js';
+import type { BackupSource } from '../../adapters/snapshot/backup-snapshot.js';
+import { refuseExisting } from '../../adapters/snapshot/backup-staging.js';
+import { backUpDisks, lockBackup } from '../../adapters/snapshot/disk-backup.js';
+import type { ImageFormat } from '../../api/backup-manifest.js';
+import { nodeNamed, openPlace } from '../../api/cluster.js';
+import { parseConfig } from '../../api/config.js';
+import type { ClusterPlace } from '../../api/lifecycle.js';
+import { verdictProtocol } from '../../api/protection.js';
+import type { ReplicaStatus } from '../../api/status.js';
+import type { QemuVmConfig } from '../../api/vm-config.js';
+import { isHere } from '../../hosts/launch.js';
+import { backupSource } from '../../hosts/local-host.js';
+import { openCluster, statusOf } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { runThere } from '../../hosts/ssh.js';
+import { hostedClusters } from '../../hosts/unit.js';
+import { exitCodes, FalconError } from '../../lib/errors.js';
+import { Interrupt } from '../../lib/interrupt.js';
 import { downloadBackup } from './backup-download.js';
 import { contentsOf, freeTargets, writeManifest } from './backup-files.js';
 import type { BackupContents } from './backup-files.js';
@@ -34,9 +34,9 @@ import {
   SourceLostError,
   whileCurrent,
 } from './backup-source.js';
-import type { Output } from './output.js';
-import { byteProgress } from './progress.js';
-import { answered, fetchElected, refuseSilence } from './replicas.js';
+import type { Output } from '../output.js';
+import { byteProgress } from '../progress.js';
+import { answered, fetchElected, refuseSilence } from '../replicas.js';
 
 export interface BackupParams {
   /** Absolute path of the first image; or a stream for the machine that downloads the backup. */
