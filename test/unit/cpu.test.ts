@@ -9,7 +9,7 @@ import { vmSchema } from '../../src/api/vm-config.js';
 import { chooseCpu, requireCpu } from '../../src/operations/create/cpu-choice.js';
 import type { CpuWish } from '../../src/operations/create/cpu-choice.js';
 import { CpuFindings } from '../../src/operations/check/cpu-findings.js';
-import { placeByCpu } from '../../src/operations/fleet-cpus.js';
+import { placeByCpu } from '../../src/operations/fleet/fleet-cpus.js';
 import { MemberCpus } from '../../src/daemon/member-cpus.js';
 import type { CpuHost } from '../../src/hosts/cpu-host.js';
 import { modelName } from '../../src/lib/cpu-models.js';

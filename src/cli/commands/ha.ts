@@ -1,7 +1,7 @@
 import { isSettingName, settingTable } from '../../fleet/settings.js';
 import type { Setting } from '../../fleet/settings.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
-import { fleetStatus, orderFleet } from '../../operations/fleet.js';
+import { fleetStatus, orderFleet } from '../../operations/fleet/fleet.js';
 import type { Command, Options, Output } from '../command.js';
 import { fleetOption, openFleet, scopeOf, scopeOptions } from '../fleet.js';
 import { aligned } from '../columns.js';

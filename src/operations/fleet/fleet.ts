@@ -1,14 +1,14 @@
 /** Requests to the manager of a fleet. */
 import { randomUUID } from 'node:crypto';
 
-import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
-import type { FleetStatus } from '../api/fleet.js';
-import { boundsOf } from '../api/timeouts.js';
-import type { Order } from '../fleet/types.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { asFalconError, FalconError } from '../lib/errors.js';
-import { monotonicMs, sleep } from '../lib/time.js';
-import { fetchAll, primaryOf, refuseSilence } from './replicas.js';
+import type { AdminInput, AdminMethod, AdminResult } from '../../api/admin-requests.js';
+import type { FleetStatus } from '../../api/fleet.js';
+import { boundsOf } from '../../api/timeouts.js';
+import type { Order } from '../../fleet/types.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { asFalconError, FalconError } from '../../lib/errors.js';
+import { monotonicMs, sleep } from '../../lib/time.js';
+import { fetchAll, primaryOf, refuseSilence } from '../replicas.js';
 
 /** Asks whoever manages the fleet now. Errors: NOT_PRIMARY if nobody does for a while, DAEMON_UNREACHABLE, and what it answers. */
 export async function askManager<Method extends AdminMethod>(

@@ -1,30 +1,30 @@
 /** Handing a VM over to a fleet, and taking it back. */
-import { sharedStorage } from '../adapters/host/alive.js';
-import { logSchema } from '../api/cluster-config.js';
-import type { ClusterConfig, NodeConfig } from '../api/config.js';
-import type { FleetHost, FleetVm } from '../api/fleet.js';
-import { boundsOf } from '../api/timeouts.js';
-import type { Demand } from '../fleet/room.js';
-import type { VmPlace, VmSpec } from '../fleet/types.js';
-import { cpuHostAt } from '../hosts/cpu-host.js';
-import type { CpuHost } from '../hosts/cpu-host.js';
-import { openCluster } from '../hosts/open-cluster.js';
-import type { OpenCluster } from '../hosts/open-cluster.js';
-import { SshSession } from '../hosts/ssh.js';
-import { hostedClusters } from '../hosts/unit.js';
-import { bounds } from '../lib/bounds.js';
-import type { CpuSpec } from '../lib/cpu.js';
-import { asFalconError, exitCodes, FalconError } from '../lib/errors.js';
-import { falconCommand } from '../lib/shell.js';
-import { waitUntil } from '../lib/time.js';
-import { createCluster } from './create/create.js';
-import type { ClusterSpec } from './create/create.js';
+import { sharedStorage } from '../../adapters/host/alive.js';
+import { logSchema } from '../../api/cluster-config.js';
+import type { ClusterConfig, NodeConfig } from '../../api/config.js';
+import type { FleetHost, FleetVm } from '../../api/fleet.js';
+import { boundsOf } from '../../api/timeouts.js';
+import type { Demand } from '../../fleet/room.js';
+import type { VmPlace, VmSpec } from '../../fleet/types.js';
+import { cpuHostAt } from '../../hosts/cpu-host.js';
+import type { CpuHost } from '../../hosts/cpu-host.js';
+import { openCluster } from '../../hosts/open-cluster.js';
+import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { SshSession } from '../../hosts/ssh.js';
+import { hostedClusters } from '../../hosts/unit.js';
+import { bounds } from '../../lib/bounds.js';
+import type { CpuSpec } from '../../lib/cpu.js';
+import { asFalconError, exitCodes, FalconError } from '../../lib/errors.js';
+import { falconCommand } from '../../lib/shell.js';
+import { waitUntil } from '../../lib/time.js';
+import { createCluster } from '../create/create.js';
+import type { ClusterSpec } from '../create/create.js';
 import { placeByCpu } from './fleet-cpus.js';
 import { needsOf, onlyMemoryCounts } from './fleet-needs.js';
 import type { VmSize } from './fleet-needs.js';
 import { askManager, fleetStatus, orderFleet } from './fleet.js';
-import type { Output } from './output.js';
-import { startCluster } from './lifecycle/start.js';
+import type { Output } from '../output.js';
+import { startCluster } from '../lifecycle/start.js';
 
 /** A VM to create on hosts that the fleet chooses. */
 interface NewVm {

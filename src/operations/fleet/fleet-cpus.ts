@@ -1,15 +1,15 @@
 /** CPUs in a fleet. Hosts are probed when it matters, because microcode, kernel and QEMU updates change what they support. */
-import { parseConfig } from '../api/config.js';
-import type { FleetStatus, FleetVm } from '../api/fleet.js';
-import type { ReplicaStatus } from '../api/status.js';
-import type { CpuHost } from '../hosts/cpu-host.js';
-import { SshSession } from '../hosts/ssh.js';
-import { bounds } from '../lib/bounds.js';
-import { cpuMismatch, dependsOnHost, isVcpu } from '../lib/cpu.js';
-import type { CpuReport, CpuSpec, Vcpu } from '../lib/cpu.js';
-import { asFalconError, messageOf } from '../lib/errors.js';
-import { requireCpu } from './create/cpu-choice.js';
-import type { Output } from './output.js';
+import { parseConfig } from '../../api/config.js';
+import type { FleetStatus, FleetVm } from '../../api/fleet.js';
+import type { ReplicaStatus } from '../../api/status.js';
+import type { CpuHost } from '../../hosts/cpu-host.js';
+import { SshSession } from '../../hosts/ssh.js';
+import { bounds } from '../../lib/bounds.js';
+import { cpuMismatch, dependsOnHost, isVcpu } from '../../lib/cpu.js';
+import type { CpuReport, CpuSpec, Vcpu } from '../../lib/cpu.js';
+import { asFalconError, messageOf } from '../../lib/errors.js';
+import { requireCpu } from '../create/cpu-choice.js';
+import type { Output } from '../output.js';
 
 /** The manager's choice of hosts, leaving some out. Errors: CHANGE_REFUSED if too few remain. */
 type Place = (except: readonly string[]) => Promise<readonly string[]>;
