@@ -1,7 +1,7 @@
 /** Every request that `falcon-host serve` answers. Commands and the fleet's manager send them over ssh. */
 import { z } from 'zod';
 
-import type { HostFacts } from '../adapters/host/host-facts.js';
+import type { HostFacts } from '../adapters/host-facts.js';
 import type { EventRecord } from '../api/events.js';
 import { clusterName, file, ipv4Address, tcpPort } from '../api/fields.js';
 import { returns } from '../api/request-table.js';

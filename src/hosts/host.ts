@@ -1,5 +1,5 @@
 /** The machine of one replica, wherever the process that asks is. */
-import type { HostFacts } from '../adapters/host/host-facts.js';
+import type { HostFacts } from '../adapters/host-facts.js';
 import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
 import type { CallOptions } from '../api/client.js';
 import type { ClusterConfig } from '../api/config.js';

@@ -1,5 +1,5 @@
 /** Another machine, as that of one replica: what is asked of it is done there by `falcon-host`. */
-import type { HostFacts } from '../adapters/host/host-facts.js';
+import type { HostFacts } from '../adapters/host-facts.js';
 import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
 import type { CallOptions } from '../api/client.js';
 import { parseConfig } from '../api/config.js';

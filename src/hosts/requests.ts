@@ -10,7 +10,7 @@ import { bridgesHere } from '../adapters/host/bridge.js';
 import { probeCpu, probeOffer } from '../adapters/qemu/cpu-probe.js';
 import { sizeOf } from '../adapters/disks/disk-files.js';
 import { kernelFiles } from '../adapters/qemu/guest-files.js';
-import { freeBytes, usedBytes } from '../adapters/host/host-facts.js';
+import { freeBytes, usedBytes } from '../adapters/host-facts.js';
 import { oneEmulated } from '../adapters/qemu/qemu-arguments.js';
 import { adminRequests } from '../api/admin-requests.js';
 import type { AdminInput, AdminMethod } from '../api/admin-requests.js';

@@ -3,8 +3,8 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { hostFacts } from '../../src/adapters/host/host-facts.js';
-import type { HostFacts } from '../../src/adapters/host/host-facts.js';
+import { hostFacts } from '../../src/adapters/host-facts.js';
+import type { HostFacts } from '../../src/adapters/host-facts.js';
 import { parseConfig } from '../../src/api/config.js';
 import { compareHosts, findingsOf } from '../../src/operations/check/host-findings.js';
 import { temporaryDirectory } from '../support/directory.js';

@@ -1,5 +1,5 @@
-import { hostFacts } from '../../adapters/host/host-facts.js';
-import type { HostFacts } from '../../adapters/host/host-facts.js';
+import { hostFacts } from '../../adapters/host-facts.js';
+import type { HostFacts } from '../../adapters/host-facts.js';
 import { thisCpuHost } from '../../hosts/cpu-host.js';
 import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';

@@ -1,5 +1,5 @@
 /** What a host lacks for a replica, and what helps. */
-import type { HostFacts } from '../../adapters/host/host-facts.js';
+import type { HostFacts } from '../../adapters/host-facts.js';
 import { logBytesOf } from '../../api/cluster-config.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config.js';
 import { mebibyte } from '../../lib/disks.js';

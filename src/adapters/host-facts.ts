@@ -16,14 +16,14 @@ import {
 import { release } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 
-import { version } from '../../lib/formats.js';
-import { says } from '../../lib/processes.js';
-import { monotonicMs } from '../../lib/time.js';
-import { hasKvm } from '../qemu/accelerator.js';
-import { forwards, verdictsOf } from './firewall.js';
-import type { Verdicts } from './firewall.js';
-import { installedQemuVersion, newerQemuVersion } from '../qemu/qemu-version.js';
-import type { ConfiguredVm } from '../qemu/qemu-version.js';
+import { version } from '../lib/formats.js';
+import { says } from '../lib/processes.js';
+import { monotonicMs } from '../lib/time.js';
+import { hasKvm } from './qemu/accelerator.js';
+import { forwards, verdictsOf } from './host/firewall.js';
+import type { Verdicts } from './host/firewall.js';
+import { installedQemuVersion, newerQemuVersion } from './qemu/qemu-version.js';
+import type { ConfiguredVm } from './qemu/qemu-version.js';
 
 export interface RdmaPort {
   readonly device: string;
