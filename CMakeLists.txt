@@ -129,7 +129,7 @@ if(TARGET codec_properties_test)
   target_link_libraries(codec_properties_test PRIVATE fuzz_targets)
 endif()
 if(FALCON_SANITIZE MATCHES fuzzer-no-link)
-  file(GLOB flow_sources native/vm/flows/flow_*.cc native/vm/flows/state/flow_*.cc native/vm/checks/output_book.cc)
+  file(GLOB flow_sources native/vm/flows/flow_*.cc native/vm/flows/state/flow_*.cc native/vm/flows/checks/output_book.cc)
   set_source_files_properties(${flow_sources} PROPERTIES
     COMPILE_OPTIONS -fsanitize-coverage-ignorelist=${CMAKE_SOURCE_DIR}/test/native/fuzz/untraced.txt)
   add_executable(fuzzer test/native/fuzz/libfuzzer.cc test/native/fuzz/libfuzzer_memory.cc)

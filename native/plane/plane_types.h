@@ -17,7 +17,7 @@
 #include "plane/output/held_output.h"
 #include "plane/replication/commit_timer.h"
 #include "plane/transfer/transfer.h"
-#include "vm/checks/output_check.h"
+#include "vm/flows/checks/output_check.h"
 #include "vm/flows/flow_table.h"
 #include "vm/lan/ingress_pool.h"
 
@@ -112,7 +112,7 @@ struct PlaneEvent {
     kFailed,        // the replica must stop: bytes = "CODE detail"
     kCheckDue,      // leader: bytes = length of the payload (4 bytes), payload of an output-check,
                     // what was said before each of its positions
-    kVerdicts,      // bytes = VerdictRecords (vm/checks/output_check.h)
+    kVerdicts,      // bytes = VerdictRecords (vm/flows/checks/output_check.h)
     kOutputWaits,   // leader: a backup will not match it (output_commit.h)
     // State transfer; op = session.
     kTransferOpened,     // bytes = length of the first grant (u16), inbox grant, memory grant;

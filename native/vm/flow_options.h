@@ -7,11 +7,11 @@
 #include <vector>
 
 #include "os/clock.h"
-#include "vm/checks/output_mask.h"
+#include "vm/flows/checks/output_mask.h"
 
 namespace falcon {
 
-// What of the guest's output is compared between replicas (vm/checks/output_book.h).
+// What of the guest's output is compared between replicas (vm/flows/checks/output_book.h).
 struct OutputOptions {
   size_t queue_bytes = 4096;
   uint32_t compare_every = 16;        // hashes of a flow between two checks

@@ -1,5 +1,5 @@
 /**
- * Checks of the guests' output as native/vm/checks/output_check.h lays them out: the payload of an `output-check`
+ * Checks of the guests' output as native/vm/flows/checks/output_check.h lays them out: the payload of an `output-check`
  * entry, what the primary's data plane wants to have checked, and what a replica found. Little-endian.
  */
 

@@ -13,7 +13,7 @@
 #include "flow_follower.h"
 #include "frame_builder.h"
 #include "sim/native/sim_tcp.h"
-#include "vm/checks/output_check.h"
+#include "vm/flows/checks/output_check.h"
 
 namespace falcon::test {
 namespace {

@@ -8,7 +8,7 @@
 #include <sstream>
 
 #include "flow_fixture.h"
-#include "vm/checks/output_check.h"
+#include "vm/flows/checks/output_check.h"
 
 #ifndef FALCON_GOLDEN_DIRECTORY
 #define FALCON_GOLDEN_DIRECTORY "test/golden"

@@ -1,5 +1,5 @@
 // Output chains: positions, not packets; masks; what a replica can answer for.
-#include "vm/checks/output_chain.h"
+#include "vm/flows/checks/output_chain.h"
 
 #include <random>
 #include <string>

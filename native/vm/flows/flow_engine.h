@@ -16,8 +16,8 @@
 #include <span>
 #include <vector>
 
-#include "vm/checks/output_book.h"
 #include "vm/flows/byte_store.h"
+#include "vm/flows/checks/output_book.h"
 #include "vm/flows/flow.h"
 #include "vm/flows/flow_index.h"
 #include "vm/flows/flow_table.h"

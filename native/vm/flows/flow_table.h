@@ -215,7 +215,7 @@ class FlowTable {
   // again.
   [[nodiscard]] virtual bool behind() const = 0;
 
-  // ---- comparing outputs (vm/checks/output_check.h)
+  // ---- comparing outputs (vm/flows/checks/output_check.h)
   // On the primary: appends the payload of a check of what is due, and what was said before each of
   // its positions (2 bytes of length, bytes). False: nothing is due.
   virtual bool CollectChecks(uint16_t self, Nanoseconds now, std::vector<std::byte>* payload,

@@ -4,8 +4,8 @@
 #include <array>
 #include <vector>
 
-#include "vm/checks/output_book.h"
 #include "vm/flows/byte_store.h"
+#include "vm/flows/checks/output_book.h"
 #include "vm/flows/slot_line.h"
 #include "vm/flows/state/flow_format.h"
 #include "vm/flows/syn_cookies.h"

@@ -1,4 +1,4 @@
-#include "vm/checks/output_chain.h"
+#include "vm/flows/checks/output_chain.h"
 
 #include <algorithm>
 #include <cstring>

@@ -16,9 +16,9 @@
 #include <vector>
 
 #include "os/clock.h"
-#include "vm/checks/output_chain.h"
-#include "vm/checks/output_check.h"
-#include "vm/checks/output_mask.h"
+#include "vm/flows/checks/output_chain.h"
+#include "vm/flows/checks/output_check.h"
+#include "vm/flows/checks/output_mask.h"
 #include "vm/flows/slot_line.h"
 #include "vm/flows/state/state_archive.h"
 

@@ -1,4 +1,4 @@
-#include "vm/checks/output_book.h"
+#include "vm/flows/checks/output_book.h"
 
 #include <algorithm>
 

@@ -1,4 +1,4 @@
-#include "vm/checks/output_mask.h"
+#include "vm/flows/checks/output_mask.h"
 
 #include <algorithm>
 

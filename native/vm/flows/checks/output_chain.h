@@ -13,7 +13,7 @@
 #include <optional>
 #include <span>
 
-#include "vm/checks/output_mask.h"
+#include "vm/flows/checks/output_mask.h"
 #include "vm/packet/output_hash.h"
 #include "vm/packet/packet.h"
 
