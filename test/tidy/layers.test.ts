@@ -34,6 +34,37 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   ],
 };
 
+/** Which sibling folders each subfolder may use. The files beside them join the parts, or are shared by all. */
+const subfolders: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>> = {
+  'src/engine': { members: [], vm: [], sessions: ['vm'], backups: ['vm'] },
+  'src/adapters': {
+    addon: [],
+    control: [],
+    host: [],
+    disks: ['host'],
+    qemu: ['addon', 'disks'],
+    snapshot: ['qemu'],
+  },
+  'src/operations': {
+    observe: [],
+    hardware: [],
+    backup: [],
+    check: ['observe'],
+    lifecycle: ['hardware', 'observe'],
+    create: ['backup', 'lifecycle'],
+    members: ['create', 'lifecycle', 'observe'],
+    fleet: ['create', 'lifecycle'],
+  },
+  'native/plane': {
+    replication: [],
+    transfer: [],
+    output: ['replication'],
+    port: ['output', 'replication', 'transfer'],
+    stream: ['port', 'replication', 'transfer'],
+  },
+  'native/vm': { packet: [], rings: ['packet'], lan: ['packet'], flows: ['lan', 'packet'] },
+};
+
 /** Cores: no clock, no randomness, no input or output, no promises. */
 const pure = ['consensus', 'backups', 'output', 'transfer', 'guard', 'guest', 'fleet'];
 const impure: readonly (readonly [pattern: RegExp, what: string])[] = [
@@ -108,6 +139,38 @@ void t.test('every layer is in the table, and keeps to it', (t) => {
   }
   t.end();
 });
+
+/** What a file needs to run or compile, as paths in the repository. */
+function dependenciesOf(path: string): string[] {
+  if (!path.endsWith('.ts'))
+    return [...readFileSync(path, 'utf8').matchAll(/^#include "(.*)"/gm)].map(
+      ([, header]) => `native/${header}`,
+    );
+  return importsOf(path)
+    .filter(({ typesOnly }) => !typesOnly)
+    .map(({ specifier }) => relative(repositoryRoot, join(dirname(path), specifier)));
+}
+
+for (const [parent, table] of Object.entries(subfolders)) {
+  void t.test(`the folders of ${parent} keep to their table, which has no cycle`, (t) => {
+    const folderOf = (path: string): string | undefined => new RegExp(`^${parent}/([^/]+)/`).exec(path)?.[1];
+    const used = new Set<string>();
+    for (const path of sourceFiles([parent])) {
+      const own = folderOf(relative(repositoryRoot, path));
+      if (own === undefined) continue;
+      if (!Object.hasOwn(table, own)) t.fail(`${path}: no folder ${own}`);
+      for (const target of dependenciesOf(path).map(folderOf))
+        if (target !== undefined && target !== own) used.add(`${own} uses ${target}`);
+    }
+    const allowed = Object.entries(table).flatMap(([own, targets]) =>
+      targets.map((one) => `${own} uses ${one}`),
+    );
+    t.same([...used].sort(), allowed.sort());
+    const order = Object.keys(table);
+    t.ok(order.every((own, at) => table[own]!.every((target) => order.indexOf(target) < at)));
+    t.end();
+  });
+}
 
 void t.test('the cores are pure', (t) => {
   for (const path of files.filter((file) => pure.includes(layerOf(file) ?? ''))) {
