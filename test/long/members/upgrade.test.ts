@@ -8,19 +8,21 @@ import { falcon, LiveCluster, runLong } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { redisCli, withPassive } from '../../support/passive.js';
 import { expectNothingLost, expectServed } from '../../support/serving.js';
+import { withProtection } from '../../support/steps/bed.js';
 
 const timeout = 1_800_000;
 t.setTimeout(2 * timeout);
 
 const current = 12;
 const releases = [
-  { revision: '47f5b79', protocol: 10, backups: 'active' },
-  { revision: '12e4283', protocol: 11, backups: 'auto' },
+  { revision: '47f5b79', protocol: 10, backups: 'active', output: 'compared' },
+  { revision: '12e4283', protocol: 11, backups: 'auto', output: 'compared' },
+  { revision: '12e4283', protocol: 11, backups: 'active', output: 'synchronised' },
 ];
 
-for (const { revision, protocol, backups } of releases) {
+for (const { revision, protocol, backups, output } of releases) {
   void t.test(
-    `a rolling upgrade from ${revision} loses no write and no connection`,
+    `a rolling upgrade from ${revision} with ${output} output loses no write and no connection`,
     { skip: whyNoNamespaces() ?? false, timeout },
     async (t) => {
       const checkout = execFileSync(join(repositoryRoot, 'cluster/build/released'), [revision], {
@@ -37,6 +39,7 @@ for (const { revision, protocol, backups } of releases) {
         'tcp',
         '--lan',
         'learn',
+        ...(output === 'synchronised' ? ['--release', output, '--backups', backups] : []),
       );
       t.match(await released('up', cluster.directory), { status: 0 });
       const client = await cluster.client(81);
@@ -67,12 +70,14 @@ for (const { revision, protocol, backups } of releases) {
       t.same(await protocols(), [current, current, current]);
       t.match((await cluster.primary()).backups, { setting: backups });
 
-      if (backups !== 'auto') {
+      // With synchronised output, passive backups need a cold start.
+      const getsPassive = output === 'compared';
+      if (getsPassive && backups !== 'auto') {
         cluster.configure(({ vm }) => ({ vm: { ...vm, backups: 'auto' } }));
         await step('reload', '--restart');
       }
       await redisCli(cluster, '-r', '300', 'TIME');
-      const primary = await withPassive(cluster, 2);
+      const primary = await (getsPassive ? withPassive(cluster, 2) : withProtection(cluster));
       cluster.signalHost(primary, 'SIGKILL');
       await cluster.primary(primary.view);
       await expectServed(t, client);
