@@ -14,7 +14,7 @@ test-long: export LONG_AREA := $(value AREA)
 export FALCON_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/falcon
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build program benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer clean
+.PHONY: help setup build program benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -57,6 +57,7 @@ test-fast: build ## the tests that need no guest and no linter, in minutes
 
 test: check images ## run all tests but the long ones: TYPES="unit golden" for some of them
 	@if [[ -z '$(TYPES)' || ' $(TYPES) ' == *' qemu '* || ' $(TYPES) ' == *' unit '* ]]; then cluster/setup test/packages; fi
+	@if [[ -z '$(TYPES)' || ' $(TYPES) ' == *' model '* ]]; then cluster/setup test/model/packages; fi
 	@if [[ -z '$(TYPES)' || ' $(TYPES) ' == *' softroce '* ]]; then cluster/setup cluster/softroce/test-packages || echo 'softroce: not all packages; its tests are skipped' >&2; fi
 	@if [[ ' $(TYPES) ' == *' kvm '* ]]; then cluster/setup test/packages cluster/softroce/test-packages; fi
 	@cluster/build/run-tests $(TYPES)
@@ -84,6 +85,10 @@ sanitize: setup ## run the native tests with sanitizers: SANITIZERS="address thr
 fuzz: setup ## run libFuzzer: TARGETS="frames entries wal rings checkpoints fabric" SECONDS=60 for each
 	@cluster/setup cluster/build/fuzz-packages
 	@cluster/build/fuzz $(TARGETS)
+
+model: ## check the protocol's model exhaustively with spin: WRITES=1
+	@cluster/setup test/model/packages
+	@test/model/check $(WRITES)
 
 softroce: ## run CMD='...' on a machine with RDMA devices (soft-RoCE): OUT=folder that it may write
 	@cluster/setup cluster/softroce/test-packages
