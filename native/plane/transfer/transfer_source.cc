@@ -7,6 +7,7 @@
 #include "pages/packed_pages.h"
 #include "pages/page_mover.h"
 #include "plane/transfer/disk_exchange.h"
+#include "plane/transfer/link_window.h"
 #include "plane/transfer/refinement.h"
 #include "plane/transfer/transfer_parts.h"
 
@@ -216,6 +217,16 @@ class Source final : public TransferSource {
     return true;
   }
 
+  Status MovePages(Nanoseconds now, size_t most, size_t* posted) {
+    const PageProgress before = mover_->progress();
+    const size_t room =
+        final_ ? most : window_.Room((before.posted - before.completed) * kPageBytes);
+    if (room < most) fabric_->RequestCompletion(options_.peer);
+    Status status = mover_->Step(std::min(room, most), posted);
+    window_.Completed((mover_->progress().completed - before.completed) * kPageBytes, now);
+    return status;
+  }
+
   // A round may take any time as long as its pages keep leaving.
   void ReportProgress(Nanoseconds now, std::vector<TransferNews>* news) {
     if (now - std::max(began_, reported_at_) < kSecond) return;
@@ -278,7 +289,7 @@ class Source final : public TransferSource {
     }
     if (step_ == Step::kMove) {
       size_t posted = 0;
-      if (Status s = mover_->Step(most, &posted); !s.ok()) return s;
+      if (Status s = MovePages(now, most, &posted); !s.ok()) return s;
       if (posted > 0) {
         ++*done;
         ReportProgress(now, news);
@@ -436,11 +447,7 @@ class Source final : public TransferSource {
     figures_.partial = refinement_.parts().size();
     moving_since_ = now;
     packed_bytes_ = figures_.bytes;
-    PageMoverOptions window;
-    // Heartbeats wait behind what is outstanding.
-    if (!final_) window.outstanding_bytes = 2 * kRunningBytes;
-    mover_ = std::make_unique<PageMover>(fabric_, options_.peer, kRamRegion, memory_.ram(), whole,
-                                         window);
+    mover_ = std::make_unique<PageMover>(fabric_, options_.peer, kRamRegion, memory_.ram(), whole);
     written_.Unite(whole);
     for (const PagePart& part : refinement_.parts()) written_.Set(part.page);
     mover_->AddParts(std::move(refinement_.parts()));
@@ -470,6 +477,7 @@ class Source final : public TransferSource {
   Inbox& inbox_ = options_.parts->inbox;
   std::unique_ptr<Digester>& digester_ = options_.parts->digester;
   std::unique_ptr<PageMover> mover_;
+  LinkWindow window_;
   Step step_ = Step::kIdle;
   uint32_t round_ = 0;
   uint32_t rounds_ = 0;
