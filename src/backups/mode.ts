@@ -47,6 +47,8 @@ export interface CostSample {
   /** Running totals: frames that have left, and how long they were held. */
   readonly frames: number;
   readonly heldMs: Milliseconds;
+  /** Running total of the disk extents that the guest has written, in MiB. */
+  readonly diskMiB: number;
   /** Backups are joining or changing their kind, so the hold time says nothing of either. */
   readonly unsettled: boolean;
   readonly obstacle: BackupObstacle | null;
@@ -56,6 +58,8 @@ export interface CostSample {
 const costly = { windows: 3, of: 5, factor: 1.25, factorWhileCold: 5 } as const;
 /** A trial fails below this share of the output rate: active backups may take CPU time from the primary. */
 const rateKept = 0.9;
+/** A resync of an active backup reads all that was written since the last. So no trial begins above this rate, or soon after. */
+const diskWrites = { mibPerMs: 0.002, toleratedMiB: 16, rememberedMiB: 64 } as const;
 /** The weight of one window in the cost of passive backups. */
 const smoothing = 1 / 8;
 
@@ -72,6 +76,9 @@ export class BackupModePolicy {
   private window: CostSample | null = null;
   /** Whether each of the last windows was costly. */
   private recent: readonly boolean[] = [];
+  /** What the guest has written beyond `diskWrites.mibPerMs`. */
+  private excessMiB = 0;
+  private last: CostSample | null = null;
   private passiveMs: Milliseconds;
   private trialAfterMs: Milliseconds;
 
@@ -106,6 +113,7 @@ export class BackupModePolicy {
     const { window } = this;
     this.obstacle = sample.obstacle;
     if (this.setting !== 'auto') return;
+    this.countDiskWrites(sample);
     const skipped = sample.unsettled || sample.obstacle !== null;
     if (!skipped && window !== null && sample.now - window.now < this.options.windowMs) return;
     this.window = skipped ? null : sample;
@@ -118,11 +126,21 @@ export class BackupModePolicy {
     else if (this.isCostly(meanMs, costly.factor)) this.giveUpActive();
   }
 
+  private countDiskWrites(sample: CostSample): void {
+    const last = this.last ?? sample;
+    const more = sample.diskMiB - last.diskMiB - (sample.now - last.now) * diskWrites.mibPerMs;
+    this.excessMiB = Math.min(Math.max(this.excessMiB + more, 0), diskWrites.rememberedMiB);
+    this.last = sample;
+  }
+
   private judgePassive(meanMs: Milliseconds, rate: number): void {
     // One stall must not make active backups look cheap for good.
     this.passiveMs += smoothing * (Math.min(meanMs, 2 * this.passiveMs) - this.passiveMs);
     this.passiveRate += smoothing * (rate - this.passiveRate);
-    if (this.windows * this.options.windowMs >= this.trialAfterMs)
+    if (
+      this.windows * this.options.windowMs >= this.trialAfterMs &&
+      this.excessMiB <= diskWrites.toleratedMiB
+    )
       this.choose({ mode: 'active', reason: 'trial' });
   }
 

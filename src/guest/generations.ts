@@ -34,6 +34,8 @@ export class DiskGenerations {
   /** In MiB. Extents are numbered through all disks, in their order. */
   private sizes: readonly number[];
   private stamps: Float64Array;
+  /** How many extents were reported as written, in all. */
+  writes = 0;
 
   constructor(sizes: readonly number[]) {
     this.sizes = sizes;
@@ -53,6 +55,7 @@ export class DiskGenerations {
     for (const extent of extents) {
       assert(extent < this.stamps.length, 'a guest writes within its disks');
       this.stamps[extent] = unnumbered;
+      this.writes++;
     }
   }
 

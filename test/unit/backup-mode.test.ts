@@ -9,10 +9,11 @@ const { windowMs, trialMinMs } = defaultBackupPolicy;
 
 class Service {
   readonly policy: BackupModePolicy;
-  private sample: CostSample = { now: 0, frames: 0, heldMs: 0, unsettled: false, obstacle: null };
+  private sample: CostSample = { now: 0, frames: 0, heldMs: 0, diskMiB: 0, unsettled: false, obstacle: null };
 
   /** Frames in a window with active backups; with passive ones there are 10. */
   activeFrames = 10;
+  diskMiBPerWindow = 0;
 
   constructor(setting: BackupSetting = 'auto') {
     this.policy = new BackupModePolicy(setting, defaultBackupPolicy);
@@ -28,10 +29,15 @@ class Service {
     const changes: number[] = [];
     for (let passed = windowMs; passed <= ms; passed += windowMs) {
       const { mode } = this.policy.current;
-      const { now, frames, heldMs } = this.sample;
+      const { now, frames, heldMs, diskMiB } = this.sample;
       const count = mode === 'active' ? this.activeFrames : 10;
       const output = cost && { frames: frames + count, heldMs: heldMs + count * cost[mode] };
-      this.sample = { ...this.sample, now: now + windowMs, ...output };
+      this.sample = {
+        ...this.sample,
+        now: now + windowMs,
+        diskMiB: diskMiB + this.diskMiBPerWindow,
+        ...output,
+      };
       this.policy.step({ ...this.sample, ...more });
       if (this.policy.current.mode !== mode) changes.push(passed);
     }
@@ -54,6 +60,14 @@ void t.test('backups that agree become active, and stay so through a single dive
   t.same(service.run(windowMs, random), []);
   t.same(service.run(60_000, deterministic), []);
   t.same(service.policy.current, { mode: 'active', reason: 'cheaper' });
+});
+
+void t.test('no trial begins while the guest writes much to its disks', async (t) => {
+  const service = new Service();
+  service.diskMiBPerWindow = 1;
+  t.same(service.run(10 * trialMinMs, deterministic), []);
+  service.diskMiBPerWindow = 0.01;
+  t.equal(service.run(trialMinMs, deterministic).length, 1, 'but soon after');
 });
 
 void t.test('a non-deterministic service makes them passive, with ever fewer trials', async (t) => {

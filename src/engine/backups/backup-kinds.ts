@@ -7,12 +7,14 @@ import { bounds } from '../../lib/bounds.js';
 import type { PlaneProgress } from '../../ports/data-plane.js';
 import type { PeerFacts } from '../../backups/types.js';
 import type { HostReport } from '../../wire/engine-mail.js';
+import type { GuestQueue } from '../vm/guest-queue.js';
 import type { Survey } from '../vm/roster.js';
 import type { StateTransfer } from '../sessions/state-transfer.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
 export interface KindsPorts extends Pick<EnginePorts, 'plane' | 'log'> {
   readonly transfer: StateTransfer;
+  readonly queue: Pick<GuestQueue, 'generations'>;
 }
 
 export class BackupKinds {
@@ -60,6 +62,7 @@ export class BackupKinds {
     this.policy.step({
       now,
       ...progress.left,
+      diskMiB: this.ports.queue.generations?.writes ?? 0,
       unsettled: joins || this.toSwitch(peers) !== undefined,
       obstacle: obstacleOf(progress, peers),
     });

@@ -16,6 +16,7 @@ import type { BackupsEffect, BackupsEvent, PeerFacts } from '../../backups/types
 import { noGuest, readinessProtocol, verdictProtocol } from '../../wire/engine-mail.js';
 import type { GuestReport } from '../../wire/engine-mail.js';
 import type { Op, View } from '../../wire/viewstamp.js';
+import type { GuestQueue } from '../vm/guest-queue.js';
 import { BackupKinds } from './backup-kinds.js';
 import type { LeadingFacts } from '../vm/boots.js';
 import type { DiskRecord } from '../vm/disk-record.js';
@@ -31,6 +32,7 @@ export interface BackupsPorts extends Pick<EnginePorts, 'plane' | 'log' | 'speak
   readonly peers: Peers;
   readonly transfer: StateTransfer;
   readonly readiness: Readiness;
+  readonly queue: GuestQueue;
   readonly disks: DiskRecord | null;
   /** `durability: disk` is in force, and not about to change. */
   isDurable(): boolean;
