@@ -49,7 +49,8 @@ const images = {
 export interface SiteOptions {
   readonly kind: 'plain' | 'auto' | 'passive' | 'active';
   readonly image?: keyof typeof images;
-  readonly diskGiB?: number;
+  /** The guest mounts the first. */
+  readonly disksGiB?: readonly number[];
   /** Fields of the configuration's `vm`. */
   readonly vm?: object;
 }
@@ -82,11 +83,14 @@ export class Site {
   }
 
   /** With the defaults of real hosts and of an imported VM. */
-  static async start(t: Owner, { kind, image = 'small', diskGiB = 16, vm = {} }: SiteOptions): Promise<Site> {
+  static async start(
+    t: Owner,
+    { kind, image = 'small', disksGiB = [16], vm = {} }: SiteOptions,
+  ): Promise<Site> {
     const files = guestImage(...images[image]);
     const cluster = await LiveCluster.init(
       t,
-      ...['--fabric', 'tcp', '--lan', 'learn', '--disk', `${diskGiB}G`],
+      ...['--fabric', 'tcp', '--lan', 'learn', '--disk', disksGiB.map((size) => `${size}G`).join()],
       ...['--kernel', files.kernel, '--initrd', files.initrd, '--append', append],
       ...(kind === 'plain' ? [] : ['--backups', kind]),
     );
@@ -95,7 +99,7 @@ export class Site {
     const started = site.isPlain ? cluster.net('up') : await cluster.up();
     assert(started.status === 0, started.err);
     await site.run('lan', 'ip', 'link', 'set', 'lan0', 'type', 'bridge', 'mcast_snooping', '1');
-    if (site.isPlain) site.startPlainGuest(diskGiB * 2 ** 30);
+    if (site.isPlain) site.startPlainGuest(disksGiB);
     await site.waitForSsh(guestAddress);
     return site;
   }
@@ -207,13 +211,15 @@ export class Site {
     assert(await waitUntil(answers, { timeoutMs: bootMs, everyMs: 500 }), `${address} does not answer`);
   }
 
-  private startPlainGuest(bytes: number): void {
+  private startPlainGuest(disksGiB: readonly number[]): void {
     const { directory, config } = this.cluster.place;
     const { tap, mac } = qemuVmOf(config);
-    const path = join(directory, 'plain.raw');
-    writeFileSync(path, '');
-    truncateSync(path, bytes);
-    const disks: DiskPlace[] = [{ name: 'disk0', path, beside: '', bytes, bus: 'virtio-blk' }];
+    const disks = disksGiB.map((size, index): DiskPlace => {
+      const [path, bytes] = [join(directory, `plain${index}.raw`), size * 2 ** 30];
+      writeFileSync(path, '');
+      truncateSync(path, bytes);
+      return { name: `disk${index}`, path, beside: '', bytes, bus: 'virtio-blk' };
+    });
     this.startQemu({ place: 'h1', tap, mac, address: guestAddress, append, disks });
   }
 
