@@ -58,7 +58,7 @@ interface Teardown {
 export function buildPeer(folder: string): string {
   const binary = join(folder, 'peer');
   const source = join(repositoryRoot, 'test/qemu/peer.c');
-  execFileSync('gcc', ['-O1', '-Wall', `-I${join(repositoryRoot, 'native/vm')}`, '-o', binary, source]);
+  execFileSync('gcc', ['-O1', '-Wall', `-I${join(repositoryRoot, 'native/vm/rings')}`, '-o', binary, source]);
   return binary;
 }
 
