@@ -17,7 +17,7 @@ function elected(
   backups: BackupSetting = 'auto',
   phase: GuestPhase = 'running',
 ): BackupKinds {
-  const ports = { transfer: { sessions: [] }, log: () => undefined } as unknown as KindsPorts;
+  const ports = { transfer: { sessions: [] }, queue: {}, log: () => undefined } as unknown as KindsPorts;
   const kinds = new BackupKinds({ backups } as EngineOptions, ports);
   for (const choseActive of choices) kinds.follow({ ...noHostReport, choseActive });
   kinds.lead({ members: [{ report: null }, { report: { ...noGuest, phase } }] } as unknown as Survey);
