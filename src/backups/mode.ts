@@ -18,6 +18,8 @@ export interface BackupPolicyOptions {
   /** Time with output until active backups are tried. Doubles up to the second. */
   readonly trialMinMs: Milliseconds;
   readonly trialMaxMs: Milliseconds;
+  /** A resync of an active backup reads all that was written since the last. So no trial begins above this rate, or soon after. */
+  readonly trialDiskMiBPerMs: number;
 }
 
 export const defaultBackupPolicy: BackupPolicyOptions = {
@@ -27,6 +29,7 @@ export const defaultBackupPolicy: BackupPolicyOptions = {
   trialWindows: 10,
   trialMinMs: 30_000,
   trialMaxMs: 30 * 60_000,
+  trialDiskMiBPerMs: 0.002,
 };
 
 export type BackupObstacle =
@@ -58,8 +61,8 @@ export interface CostSample {
 const costly = { windows: 3, of: 5, factor: 1.25, factorWhileCold: 5 } as const;
 /** A trial fails below this share of the output rate: active backups may take CPU time from the primary. */
 const rateKept = 0.9;
-/** A resync of an active backup reads all that was written since the last. So no trial begins above this rate, or soon after. */
-const diskWrites = { mibPerMs: 0.002, toleratedMiB: 16, rememberedMiB: 64 } as const;
+/** Of what is written beyond `trialDiskMiBPerMs`. */
+const diskWrites = { toleratedMiB: 16, rememberedMiB: 64 } as const;
 /** The weight of one window in the cost of passive backups. */
 const smoothing = 1 / 8;
 
@@ -76,7 +79,7 @@ export class BackupModePolicy {
   private window: CostSample | null = null;
   /** Whether each of the last windows was costly. */
   private recent: readonly boolean[] = [];
-  /** What the guest has written beyond `diskWrites.mibPerMs`. */
+  /** What the guest has written beyond `trialDiskMiBPerMs`. */
   private excessMiB = 0;
   private last: CostSample | null = null;
   private passiveMs: Milliseconds;
@@ -128,7 +131,7 @@ export class BackupModePolicy {
 
   private countDiskWrites(sample: CostSample): void {
     const last = this.last ?? sample;
-    const more = sample.diskMiB - last.diskMiB - (sample.now - last.now) * diskWrites.mibPerMs;
+    const more = sample.diskMiB - last.diskMiB - (sample.now - last.now) * this.options.trialDiskMiBPerMs;
     this.excessMiB = Math.min(Math.max(this.excessMiB + more, 0), diskWrites.rememberedMiB);
     this.last = sample;
   }

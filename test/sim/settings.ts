@@ -98,6 +98,8 @@ export const backupPolicy = {
   windowMs: 20,
   assumedMs: 1e-9,
   trialMinMs: 150,
+  // Every record that the guest stores counts as a whole extent.
+  trialDiskMiBPerMs: 10,
   trialMaxMs: 300,
 } as const;
 
