@@ -6,6 +6,8 @@
  */
 import type { Milliseconds } from '../consensus/types.js';
 import type { BackupSetting } from '../lib/release-mode.js';
+import { bounds } from '../lib/bounds.js';
+import { mebibyte } from '../lib/disks.js';
 
 export interface BackupPolicyOptions {
   readonly initial: 'active' | 'passive';
@@ -19,7 +21,7 @@ export interface BackupPolicyOptions {
   readonly trialMinMs: Milliseconds;
   readonly trialMaxMs: Milliseconds;
   /** A resync of an active backup reads all that was written since the last. So no trial begins above this rate, or soon after. */
-  readonly trialDiskMiBPerMs: number;
+  readonly trialWriteMiBPerMs: number;
 }
 
 export const defaultBackupPolicy: BackupPolicyOptions = {
@@ -29,7 +31,7 @@ export const defaultBackupPolicy: BackupPolicyOptions = {
   trialWindows: 10,
   trialMinMs: 30_000,
   trialMaxMs: 30 * 60_000,
-  trialDiskMiBPerMs: 0.002,
+  trialWriteMiBPerMs: 0.002,
 };
 
 export type BackupObstacle =
@@ -52,6 +54,9 @@ export interface CostSample {
   readonly heldMs: Milliseconds;
   /** Running total of the disk extents that the guest has written, in MiB. */
   readonly diskMiB: number;
+  /** Running totals of the checkpoint stream: its dirty pages, and what it has sent for them. */
+  readonly pages: number;
+  readonly bytes: number;
   /** Backups are joining or changing their kind, so the hold time says nothing of either. */
   readonly unsettled: boolean;
   readonly obstacle: BackupObstacle | null;
@@ -61,8 +66,8 @@ export interface CostSample {
 const costly = { windows: 3, of: 5, factor: 1.25, factorWhileCold: 5 } as const;
 /** A trial fails below this share of the output rate: active backups may take CPU time from the primary. */
 const rateKept = 0.9;
-/** Of what is written beyond `trialDiskMiBPerMs`. */
-const diskWrites = { toleratedMiB: 16, rememberedMiB: 64 } as const;
+/** Of what is written beyond `trialWriteMiBPerMs`. */
+const writes = { toleratedMiB: 16, rememberedMiB: 64 } as const;
 /** The weight of one window in the cost of passive backups. */
 const smoothing = 1 / 8;
 
@@ -79,7 +84,7 @@ export class BackupModePolicy {
   private window: CostSample | null = null;
   /** Whether each of the last windows was costly. */
   private recent: readonly boolean[] = [];
-  /** What the guest has written beyond `trialDiskMiBPerMs`. */
+  /** What the guest has written beyond `trialWriteMiBPerMs`. */
   private excessMiB = 0;
   private last: CostSample | null = null;
   private passiveMs: Milliseconds;
@@ -116,7 +121,7 @@ export class BackupModePolicy {
     const { window } = this;
     this.obstacle = sample.obstacle;
     if (this.setting !== 'auto') return;
-    this.countDiskWrites(sample);
+    this.countWrites(sample);
     const skipped = sample.unsettled || sample.obstacle !== null;
     if (!skipped && window !== null && sample.now - window.now < this.options.windowMs) return;
     this.window = skipped ? null : sample;
@@ -129,10 +134,13 @@ export class BackupModePolicy {
     else if (this.isCostly(meanMs, costly.factor)) this.giveUpActive();
   }
 
-  private countDiskWrites(sample: CostSample): void {
+  private countWrites(sample: CostSample): void {
     const last = this.last ?? sample;
-    const more = sample.diskMiB - last.diskMiB - (sample.now - last.now) * this.options.trialDiskMiBPerMs;
-    this.excessMiB = Math.min(Math.max(this.excessMiB + more, 0), diskWrites.rememberedMiB);
+    // A service rewrites a few words of the same pages. Memory counts as far as more than half of its pages' bytes are new.
+    const newBytes = sample.bytes - last.bytes - ((sample.pages - last.pages) * bounds.guestPageBytes) / 2;
+    const written = sample.diskMiB - last.diskMiB + Math.max(newBytes, 0) / mebibyte;
+    const more = written - (sample.now - last.now) * this.options.trialWriteMiBPerMs;
+    this.excessMiB = Math.min(Math.max(this.excessMiB + more, 0), writes.rememberedMiB);
     this.last = sample;
   }
 
@@ -140,10 +148,7 @@ export class BackupModePolicy {
     // One stall must not make active backups look cheap for good.
     this.passiveMs += smoothing * (Math.min(meanMs, 2 * this.passiveMs) - this.passiveMs);
     this.passiveRate += smoothing * (rate - this.passiveRate);
-    if (
-      this.windows * this.options.windowMs >= this.trialAfterMs &&
-      this.excessMiB <= diskWrites.toleratedMiB
-    )
+    if (this.windows * this.options.windowMs >= this.trialAfterMs && this.excessMiB <= writes.toleratedMiB)
       this.choose({ mode: 'active', reason: 'trial' });
   }
 

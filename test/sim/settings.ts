@@ -99,7 +99,7 @@ export const backupPolicy = {
   assumedMs: 1e-9,
   trialMinMs: 150,
   // Every record that the guest stores counts as a whole extent.
-  trialDiskMiBPerMs: 10,
+  trialWriteMiBPerMs: 10,
   trialMaxMs: 300,
 } as const;
 

@@ -9,11 +9,22 @@ const { windowMs, trialMinMs } = defaultBackupPolicy;
 
 class Service {
   readonly policy: BackupModePolicy;
-  private sample: CostSample = { now: 0, frames: 0, heldMs: 0, diskMiB: 0, unsettled: false, obstacle: null };
+  private sample: CostSample = {
+    now: 0,
+    frames: 0,
+    heldMs: 0,
+    diskMiB: 0,
+    pages: 0,
+    bytes: 0,
+    unsettled: false,
+    obstacle: null,
+  };
 
   /** Frames in a window with active backups; with passive ones there are 10. */
   activeFrames = 10;
   diskMiBPerWindow = 0;
+  /** Sent for each of 1,000 dirty pages in a window. */
+  bytesPerPage = 400;
 
   constructor(setting: BackupSetting = 'auto') {
     this.policy = new BackupModePolicy(setting, defaultBackupPolicy);
@@ -29,13 +40,15 @@ class Service {
     const changes: number[] = [];
     for (let passed = windowMs; passed <= ms; passed += windowMs) {
       const { mode } = this.policy.current;
-      const { now, frames, heldMs, diskMiB } = this.sample;
+      const { now, frames, heldMs, diskMiB, pages, bytes } = this.sample;
       const count = mode === 'active' ? this.activeFrames : 10;
       const output = cost && { frames: frames + count, heldMs: heldMs + count * cost[mode] };
       this.sample = {
         ...this.sample,
         now: now + windowMs,
         diskMiB: diskMiB + this.diskMiBPerWindow,
+        pages: pages + 1000,
+        bytes: bytes + 1000 * this.bytesPerPage,
         ...output,
       };
       this.policy.step({ ...this.sample, ...more });
@@ -67,6 +80,14 @@ void t.test('no trial begins while the guest writes much to its disks', async (t
   service.diskMiBPerWindow = 1;
   t.same(service.run(10 * trialMinMs, deterministic), []);
   service.diskMiBPerWindow = 0.01;
+  t.equal(service.run(trialMinMs, deterministic).length, 1, 'but soon after');
+});
+
+void t.test('no trial begins while the guest rewrites whole pages of its memory', async (t) => {
+  const service = new Service();
+  service.bytesPerPage = 4096;
+  t.same(service.run(10 * trialMinMs, deterministic), []);
+  service.bytesPerPage = 400;
   t.equal(service.run(trialMinMs, deterministic).length, 1, 'but soon after');
 });
 

@@ -62,6 +62,7 @@ export class BackupKinds {
     this.policy.step({
       now,
       ...progress.left,
+      ...progress.stream.totals,
       diskMiB: this.ports.queue.generations?.writes ?? 0,
       unsettled: joins || this.toSwitch(peers) !== undefined,
       obstacle: obstacleOf(progress, peers),
