@@ -115,6 +115,7 @@ Command TransferOpen(const Fields& f) {
   o.beside_path = f.Text("beside");
   o.lane = f.Number("lane");
   o.must_stage = f.Flag("mustStage");
+  o.set_format = f.Flag("pageRuns") ? SetFormat::kRuns : SetFormat::kBitmap;
   if (auto changes = f.Bytes("diskChanges"); !changes.empty()) o.disk_changes = std::move(changes);
   o.journal_path = f.Text("journal");
   for (const Fields& disk : f.List("disks"))

@@ -4,7 +4,6 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <bit>
 #include <cerrno>
 #include <utility>
 
@@ -14,8 +13,7 @@
 namespace falcon {
 namespace {
 
-constexpr size_t kChunkWords = 16;  // of the set; up to 1024 pages
-constexpr size_t kWordPages = 64;
+constexpr size_t kPiecePages = 256;   // that a worker takes at once
 constexpr size_t kPagesPerRest = 64;  // an eighth of a millisecond
 
 int DefaultThreads() {
@@ -63,32 +61,26 @@ void Digester::Start(DigestJob job) {
   job_ = std::move(job);
   job_.resident = nullptr;
   hasher_ = PageHasher(job_.key);
-  ranks_.clear();
-  size_t rank = 0;
-  const std::span<const uint64_t> words = job_.pages.words();
-  for (size_t i = 0; i < words.size(); ++i) {
-    if (i % kChunkWords == 0) ranks_.push_back(rank);
-    rank += static_cast<size_t>(std::popcount(words[i]));
-  }
-  FALCON_CHECK(job_.digests.size() == rank);
+  const size_t count = job_.pages.Count();
+  FALCON_CHECK(job_.digests.size() == count);
   running_ = true;
   cancelled_.store(false, std::memory_order_relaxed);
-  next_chunk_.store(0, std::memory_order_relaxed);
-  chunks_left_.store(ranks_.size(), std::memory_order_relaxed);
+  next_page_ = next_rank_ = 0;
+  pages_left_.store(count, std::memory_order_relaxed);
   progress_.store(0, std::memory_order_relaxed);
   ++started_;
   lock.unlock();
-  if (ranks_.empty()) {  // no worker will say that it is done
+  if (count == 0) {  // no worker will say that it is done
     const uint64_t one = 1;
     FALCON_CHECK(write(event_.get(), &one, sizeof one) == sizeof one);
     return;
   }
-  if (threads_.empty() || rank <= inline_pages_) return Work(nullptr);
+  if (threads_.empty() || count <= inline_pages_) return Work(nullptr);
   work_.notify_all();
 }
 
 bool Digester::Finished() {
-  return running_ && chunks_left_.load(std::memory_order_acquire) == 0 && TryCancel();
+  return running_ && pages_left_.load(std::memory_order_acquire) == 0 && TryCancel();
 }
 
 bool Digester::TryCancel() {
@@ -140,24 +132,35 @@ void Digester::Run() {
   }
 }
 
+// The next pages of the set that no worker has taken, and the rank of the first.
+size_t Digester::TakePiece(std::vector<size_t>* pages) {
+  const std::lock_guard lock(piece_mutex_);
+  pages->clear();
+  while (pages->size() < kPiecePages) {
+    const PageRun run = job_.pages.NextRun(next_page_, kPiecePages - pages->size());
+    next_page_ = run.first + run.count;
+    if (run.count == 0) break;
+    for (size_t page = run.first; page < next_page_; ++page) pages->push_back(page);
+  }
+  return std::exchange(next_rank_, next_rank_ + pages->size());
+}
+
 void Digester::Work(Rests* rests) {
+  std::vector<size_t> pages;
   while (!cancelled_.load(std::memory_order_relaxed)) {
-    const size_t chunk = next_chunk_.fetch_add(1, std::memory_order_relaxed);
-    if (chunk >= ranks_.size()) return;
-    DigestChunk(chunk, rests);
+    const size_t rank = TakePiece(&pages);
+    if (pages.empty()) return;
+    DigestPiece(pages, rank, rests);
     if (cancelled_.load(std::memory_order_relaxed)) return;
     // Who does the last one has seen, by this order, what the others did.
-    if (chunks_left_.fetch_sub(1, std::memory_order_acq_rel) != 1) continue;
+    if (pages_left_.fetch_sub(pages.size(), std::memory_order_acq_rel) != pages.size()) continue;
     const uint64_t one = 1;
     FALCON_CHECK(write(event_.get(), &one, sizeof one) == sizeof one);
   }
 }
 
-void Digester::DigestChunk(size_t chunk, Rests* rests) {
-  const size_t end = std::min(job_.pages.pages(), (chunk + 1) * kChunkWords * kWordPages);
-  size_t rank = ranks_[chunk];
-  for (size_t page = job_.pages.Next(chunk * kChunkWords * kWordPages); page < end;
-       page = job_.pages.Next(page + 1)) {
+void Digester::DigestPiece(std::span<const size_t> pages, size_t rank, Rests* rests) {
+  for (const size_t page : pages) {
     if (cancelled_.load(std::memory_order_relaxed)) return;
     Digest& digest = job_.digests[rank++];
     if (holes_known_ && !resident_.Test(page)) {

@@ -80,7 +80,8 @@ class Digester {
   Digester() = default;
   void Run();
   void Work(Rests* rests);
-  void DigestChunk(size_t chunk, Rests* rests);
+  size_t TakePiece(std::vector<size_t>* pages);
+  void DigestPiece(std::span<const size_t> pages, size_t rank, Rests* rests);
   void PutDown();
   void DrainEvent();
 
@@ -100,11 +101,12 @@ class Digester {
   PageSet resident_;
   bool holes_known_ = false;
   size_t inline_pages_ = 0;
-  std::vector<size_t> ranks_;  // of the first page of each chunk
+
+  std::mutex piece_mutex_;
+  size_t next_page_ = 0, next_rank_ = 0;
 
   std::atomic<bool> cancelled_{false};
-  std::atomic<size_t> next_chunk_{0};
-  std::atomic<size_t> chunks_left_{0};
+  std::atomic<size_t> pages_left_{0};
   std::atomic<uint64_t> progress_{0};
   std::vector<std::thread> threads_;  // last: they use everything above
 };

@@ -20,8 +20,8 @@ using ChunkLength = uint32_t;
 
 }  // namespace
 
-PagePacker::PagePacker(PageSet pages) : pages_(std::move(pages)), packed_(pages_.SavedBytes()) {
-  pages_.Save(packed_);
+PagePacker::PagePacker(PageSet pages, SetFormat format) : pages_(std::move(pages)) {
+  pages_.AppendTo(&packed_, format);
   chunk_.reserve(kChunkBytes);
 }
 
@@ -51,12 +51,11 @@ bool PagePacker::Step(std::span<const std::byte> ram, size_t most) {
   return next_ >= pages_.pages();
 }
 
-Status PageUnpacker::Take(std::span<const std::byte> packed, const PageSet& expected) {
+Status PageUnpacker::Take(std::span<const std::byte> packed, const PageSet& expected,
+                          SetFormat format) {
   pages_ = PageSet(expected.pages());
-  at_ = pages_.SavedBytes();
-  next_ = 0;
-  if (packed.size() < at_) return {"PAGE_SET", "packed pages are cut"};
-  if (Status s = pages_.Load(packed.first(at_)); !s.ok()) return s;
+  at_ = next_ = 0;
+  if (Status s = pages_.TakeFrom(&packed, format); !s.ok()) return s;
   PageSet unexpected = pages_;
   unexpected.Subtract(expected);
   if (!unexpected.Empty()) return {"PAGE_SET", "packed pages are not those that were expected"};

@@ -19,7 +19,7 @@ namespace falcon {
 class PagePacker {
  public:
   PagePacker() = default;
-  explicit PagePacker(PageSet pages);
+  explicit PagePacker(PageSet pages, SetFormat format = SetFormat::kBitmap);
   // Works through up to about `most` pages. True when all are packed.
   bool Step(std::span<const std::byte> ram, size_t most);
   [[nodiscard]] std::vector<std::byte>& packed() { return packed_; }
@@ -34,7 +34,8 @@ class PagePacker {
 class PageUnpacker {
  public:
   // Takes what a packer made; copied. `expected`: only such pages may come. Errors: PAGE_SET.
-  Status Take(std::span<const std::byte> packed, const PageSet& expected);
+  Status Take(std::span<const std::byte> packed, const PageSet& expected,
+              SetFormat format = SetFormat::kBitmap);
   // Writes up to about `most` pages; *done: all are there. Errors: PAGE_SET (and some pages may
   // have been written).
   Status Step(PageStage* guest, size_t most, bool* done);

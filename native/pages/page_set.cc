@@ -1,165 +1,177 @@
 #include "pages/page_set.h"
 
-#include <fcntl.h>
-#include <sys/stat.h>
-#include <unistd.h>
-
 #include <algorithm>
 #include <bit>
-#include <cerrno>
-#include <cstring>
 
 #include "os/check.h"
-#include "os/unique_fd.h"
+#include "pages/page_set_layout.h"
 
 namespace falcon {
-namespace {
 
-static_assert(std::endian::native == std::endian::little);
+PageSet::PageSet(size_t pages) : pages_(pages) { FALCON_CHECK(pages <= kMaxPages); }
 
-constexpr size_t kWordBits = 64;
+size_t PageSet::PagesOf(size_t chunk) const {
+  return std::min(kSetChunkPages, pages_ - chunk * kSetChunkPages);
+}
 
-// Bits [from, to) of a word; from < to <= 64.
-uint64_t Bits(size_t from, size_t to) { return ~uint64_t{0} >> (kWordBits - (to - from)) << from; }
+uint64_t PageSet::ValidBits(size_t word) const {
+  return WordBits(0, std::min(kSetWordPages, pages_ - word * kSetWordPages));
+}
 
-}  // namespace
+PageSet::Chunks::iterator PageSet::Open(size_t chunk) {
+  // Most sets are made in ascending order.
+  const auto at = chunks_.try_emplace(chunks_.end(), chunk);
+  auto& [count, words] = at->second;
+  if (!words.empty()) return at;
+  words.assign(WordsOf(PagesOf(chunk)), count == 0 ? 0 : kAllBits);
+  words.back() &= ValidBits(chunk * kSetChunkWords + words.size() - 1);
+  return at;
+}
 
-PageSet::PageSet(size_t pages) : pages_(pages), words_((pages + kWordBits - 1) / kWordBits) {
-  FALCON_CHECK(pages <= kMaxPages);
+// Returns the next chunk.
+PageSet::Chunks::iterator PageSet::Close(Chunks::iterator chunk) {
+  auto& [count, words] = chunk->second;
+  if (count == 0) return chunks_.erase(chunk);
+  if (count == PagesOf(chunk->first)) words = std::vector<uint64_t>();
+  return ++chunk;
 }
 
 size_t PageSet::Count() const {
   size_t count = 0;
-  for (const uint64_t word : words_) count += static_cast<size_t>(std::popcount(word));
+  for (const auto& [number, chunk] : chunks_) count += chunk.count;
   return count;
-}
-
-bool PageSet::Empty() const {
-  return std::all_of(words_.begin(), words_.end(), [](uint64_t word) { return word == 0; });
 }
 
 bool PageSet::Test(size_t page) const {
   FALCON_CHECK(page < pages_);
-  return (words_[page / kWordBits] >> page % kWordBits & 1) != 0;
+  const auto at = chunks_.find(page / kSetChunkPages);
+  if (at == chunks_.end()) return false;
+  const std::vector<uint64_t>& words = at->second.words;
+  return words.empty() ||
+         (words[page % kSetChunkPages / kSetWordPages] >> page % kSetWordPages & 1) != 0;
 }
 
 void PageSet::Clear(size_t page) {
-  FALCON_CHECK(page < pages_);
-  words_[page / kWordBits] &= ~(uint64_t{1} << page % kWordBits);
+  if (!Test(page)) return;
+  const auto at = Open(page / kSetChunkPages);
+  at->second.words[page % kSetChunkPages / kSetWordPages] ^= uint64_t{1} << page % kSetWordPages;
+  --at->second.count;
+  Close(at);
 }
 
 void PageSet::SetRun(PageRun run) {
   FALCON_CHECK(run.first <= pages_ && run.count <= pages_ - run.first);
-  const size_t end = run.first + run.count;
-  for (size_t page = run.first; page < end;) {
-    const size_t from = page % kWordBits;
-    const size_t to = std::min(kWordBits, from + (end - page));
-    words_[page / kWordBits] |= Bits(from, to);
-    page += to - from;
+  for (size_t page = run.first, end = run.first + run.count; page < end;) {
+    const size_t number = page / kSetChunkPages;
+    const size_t until = std::min(end, (number + 1) * kSetChunkPages);
+    Chunk& chunk = chunks_.try_emplace(chunks_.end(), number)->second;
+    if (until - page == PagesOf(number)) chunk = {PagesOf(number), {}};
+    if (chunk.count < PagesOf(number)) {
+      const auto at = Open(number);
+      for (; page < until; page += kSetWordPages - page % kSetWordPages) {
+        const size_t from = page % kSetWordPages;
+        const uint64_t bits = WordBits(from, std::min(kSetWordPages, from + until - page));
+        chunk.count += AddBits(&chunk.words[page % kSetChunkPages / kSetWordPages], bits);
+      }
+      Close(at);
+    }
+    page = until;
   }
+}
+
+void PageSet::SetWords(size_t first, std::span<const uint64_t> words) {
+  while (!words.empty()) {
+    const size_t offset = first % kSetChunkWords;
+    const auto part = words.first(std::min(words.size(), kSetChunkWords - offset));
+    if (std::ranges::any_of(part, [](uint64_t word) { return word != 0; })) {
+      const auto at = Open(first / kSetChunkWords);
+      for (size_t i = 0; i < part.size(); ++i)
+        at->second.count += AddBits(&at->second.words[offset + i], part[i] & ValidBits(first + i));
+      Close(at);
+    }
+    first += part.size();
+    words = words.subspan(part.size());
+  }
+}
+
+void PageSet::SetWords(WordRun run) {
+  if (run.bits == kAllBits) return SetRun({run.first * kSetWordPages, run.count * kSetWordPages});
+  for (size_t i = 0; i < run.count; ++i) SetWords(run.first + i, std::span(&run.bits, 1));
 }
 
 void PageSet::Unite(const PageSet& other) {
   FALCON_CHECK(other.pages_ == pages_);
-  for (size_t i = 0; i < words_.size(); ++i) words_[i] |= other.words_[i];
+  if (&other != this) UnitePart(other, 0);
 }
 
 void PageSet::UnitePart(const PageSet& whole, size_t first) {
-  FALCON_CHECK(first % kWordBits == 0 && first + pages_ <= whole.pages_);
-  const size_t at = first / kWordBits;
-  for (size_t i = 0; i < words_.size(); ++i) words_[i] |= whole.words_[at + i];
-  // The last word may have pages behind the part.
-  const size_t used = pages_ % kWordBits;
-  if (used != 0) words_.back() &= Bits(0, used);
+  FALCON_CHECK(first % kSetWordPages == 0 && first + pages_ <= whole.pages_);
+  const size_t end = first + pages_;
+  for (auto at = whole.chunks_.lower_bound(first / kSetChunkPages);
+       at != whole.chunks_.end() && at->first * kSetChunkPages < end; ++at) {
+    const size_t base = at->first * kSetChunkPages;
+    const size_t from = std::max(first, base);
+    const size_t count = std::min(end, base + kSetChunkPages) - from;
+    const std::span<const uint64_t> words = at->second.words;
+    if (words.empty()) {
+      SetRun({from - first, count});
+    } else {
+      SetWords((from - first) / kSetWordPages,
+               words.subspan((from - base) / kSetWordPages, WordsOf(count)));
+    }
+  }
 }
 
 void PageSet::Subtract(const PageSet& other) {
   FALCON_CHECK(other.pages_ == pages_);
-  for (size_t i = 0; i < words_.size(); ++i) words_[i] &= ~other.words_[i];
+  for (auto at = chunks_.begin(); at != chunks_.end();) {
+    const auto theirs = other.chunks_.find(at->first);
+    if (theirs == other.chunks_.end()) {
+      ++at;
+      continue;
+    }
+    const std::vector<uint64_t>& words = theirs->second.words;
+    Chunk& chunk = (words.empty() ? at : Open(at->first))->second;
+    if (words.empty()) chunk.count = 0;
+    for (size_t i = 0; i < words.size(); ++i) chunk.count -= RemoveBits(&chunk.words[i], words[i]);
+    at = Close(at);
+  }
 }
 
 void PageSet::Intersect(const PageSet& other) {
-  FALCON_CHECK(other.pages_ == pages_);
-  for (size_t i = 0; i < words_.size(); ++i) words_[i] &= other.words_[i];
+  PageSet only_here = *this;
+  only_here.Subtract(other);
+  Subtract(only_here);
 }
 
 size_t PageSet::Next(size_t from) const {
   if (from >= pages_) return pages_;
-  size_t index = from / kWordBits;
-  uint64_t word = words_[index] & Bits(from % kWordBits, kWordBits);
-  while (word == 0) {
-    if (++index == words_.size()) return pages_;
-    word = words_[index];
+  for (auto at = chunks_.lower_bound(from / kSetChunkPages); at != chunks_.end(); ++at) {
+    const size_t base = at->first * kSetChunkPages;
+    const size_t start = std::max(from, base);
+    if (at->second.words.empty()) return start;
+    const size_t found = FindBit(at->second.words, start - base, kSetChunkPages, true);
+    if (found < kSetChunkPages) return base + found;
   }
-  return index * kWordBits + static_cast<size_t>(std::countr_zero(word));
+  return pages_;
+}
+
+// The first page from `from` on that the set lacks; `end` at most.
+size_t PageSet::NextMissing(size_t from, size_t end) const {
+  for (auto at = chunks_.find(from / kSetChunkPages);
+       from < end && at != chunks_.end() && at->first == from / kSetChunkPages; ++at) {
+    const size_t base = at->first * kSetChunkPages;
+    const size_t limit = std::min(kSetChunkPages, end - base);
+    const std::vector<uint64_t>& words = at->second.words;
+    from = base + (words.empty() ? limit : FindBit(words, from - base, limit, false));
+  }
+  return from;
 }
 
 PageRun PageSet::NextRun(size_t from, size_t most) const {
   FALCON_CHECK(most > 0);
   const size_t first = Next(from);
-  if (first == pages_) return {pages_, 0};
-  const size_t limit = std::min(pages_ - first, most);
-  size_t count = 0;
-  while (count < limit) {
-    const size_t page = first + count;
-    const size_t at = page % kWordBits;
-    // What is shifted in at the top is no page of this word.
-    const auto ones = static_cast<size_t>(std::countr_one(words_[page / kWordBits] >> at));
-    count += ones;
-    if (at + ones < kWordBits) break;
-  }
-  return {first, std::min(count, limit)};
-}
-
-PageSet PageSet::FirstMembers(size_t count) const {
-  PageSet first(pages_);
-  for (size_t i = 0; i < words_.size() && count > 0; ++i) {
-    uint64_t word = words_[i];
-    const auto members = static_cast<size_t>(std::popcount(word));
-    for (size_t surplus = members > count ? members - count : 0; surplus > 0; --surplus)
-      word &= ~(uint64_t{1} << (kWordBits - 1 - static_cast<size_t>(std::countl_zero(word))));
-    first.words_[i] = word;
-    count -= std::min(count, members);
-  }
-  return first;
-}
-
-void PageSet::Save(std::span<std::byte> into) const {
-  FALCON_CHECK(into.size() == SavedBytes());
-  if (!into.empty()) std::memcpy(into.data(), words_.data(), into.size());
-}
-
-Status PageSet::Load(std::span<const std::byte> bytes) {
-  if (bytes.size() != SavedBytes()) {
-    return {"PAGE_SET", std::to_string(bytes.size()) + " bytes instead of " +
-                            std::to_string(SavedBytes()) + " for " + std::to_string(pages_) +
-                            " pages"};
-  }
-  if (bytes.empty()) return Ok();
-  uint64_t last = 0;
-  std::memcpy(&last, bytes.last(8).data(), 8);
-  const size_t used = pages_ % kWordBits;
-  if (used != 0 && last >> used != 0) return {"PAGE_SET", "a page beyond the end of the guest"};
-  std::memcpy(words_.data(), bytes.data(), bytes.size());
-  return Ok();
-}
-
-Status PageSet::LoadFile(const std::string& path) {
-  const UniqueFd fd(open(path.c_str(), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC));
-  if (!fd.valid()) return {"PAGE_SET", ErrnoText("open " + path, errno)};
-  struct stat file {};
-  if (fstat(fd.get(), &file) != 0) return {"PAGE_SET", ErrnoText("stat " + path, errno)};
-  if (!S_ISREG(file.st_mode) || static_cast<uint64_t>(file.st_size) != SavedBytes()) {
-    return {"PAGE_SET", path + " is not a file of " + std::to_string(SavedBytes()) + " bytes"};
-  }
-  std::vector<std::byte> bytes(SavedBytes());
-  for (size_t at = 0; at < bytes.size();) {
-    const ssize_t got = read(fd.get(), bytes.data() + at, bytes.size() - at);
-    if (got < 0 && errno == EINTR) continue;
-    if (got <= 0) return {"PAGE_SET", ErrnoText("read " + path, got < 0 ? errno : EIO)};
-    at += static_cast<size_t>(got);
-  }
-  return Load(bytes);
+  return {first, NextMissing(first, first + std::min(pages_ - first, most)) - first};
 }
 
 }  // namespace falcon

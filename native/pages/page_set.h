@@ -1,9 +1,18 @@
-// Sets of guest pages: one bit a page, in 64-bit words, the lowest page in the lowest bit. As bytes
-// a set is its words in little-endian order, which is also how QEMU writes its dirty log.
+// Sets of guest pages. A set is a bitmap in chunks, of which only the mixed ones are stored, so an
+// operation costs what the set holds and not what the guest has.
+//
+// As bytes, a set has one of two formats, both little-endian, with the lowest page in the lowest
+// bit of a 64-bit word:
+//
+//   bitmap = word*
+//   runs   = count (u32), WordRun*      ascending, without overlap
+//
+// QEMU writes its dirty log in either.
 #pragma once
 
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <span>
 #include <string>
 #include <vector>
@@ -13,13 +22,24 @@
 namespace falcon {
 
 inline constexpr size_t kPageBytes = 4096;
-inline constexpr size_t kMaxPages = size_t{1} << 34;  // 64 TiB of guest
+// Memory and disks together: 1 PiB, less a word, so that words are counted in 32 bits.
+inline constexpr size_t kMaxPages = (size_t{1} << 38) - 64;
 
 // Neighbouring pages; count 0: none.
 struct PageRun {
   size_t first = 0;
   size_t count = 0;
 };
+
+// Neighbouring words of a bitmap that are equal.
+struct WordRun {
+  uint32_t first;
+  uint32_t count;
+  uint64_t bits;
+};
+
+// Members before protocol 12 read only bitmaps.
+enum class SetFormat : uint8_t { kBitmap, kRuns };
 
 class PageSet {
  public:
@@ -29,7 +49,7 @@ class PageSet {
 
   [[nodiscard]] size_t pages() const { return pages_; }  // of the guest
   [[nodiscard]] size_t Count() const;
-  [[nodiscard]] bool Empty() const;
+  [[nodiscard]] bool Empty() const { return chunks_.empty(); }
   [[nodiscard]] bool Test(size_t page) const;
 
   // Pages beyond the guest, and sets of guests of another size, are broken invariants.
@@ -47,26 +67,50 @@ class PageSet {
   [[nodiscard]] size_t Next(size_t from) const;
   // The first run of members at or behind `from`, cut at `most` pages (at least 1).
   [[nodiscard]] PageRun NextRun(size_t from, size_t most) const;
-  // The first `count` members, or all.
-  [[nodiscard]] PageSet FirstMembers(size_t count) const;
 
-  [[nodiscard]] std::span<const uint64_t> words() const { return words_; }
-  // How many bytes a set of a guest of this size is.
+  // How many bytes the bitmap of a guest of this size is.
   [[nodiscard]] static size_t SavedBytes(size_t pages) { return (pages + 63) / 64 * 8; }
   [[nodiscard]] size_t SavedBytes() const { return SavedBytes(pages_); }
-  // `into` has exactly SavedBytes().
+  // In either format.
+  [[nodiscard]] static size_t MostBytes(size_t pages) {
+    return sizeof(uint32_t) + SavedBytes(pages) / sizeof(uint64_t) * sizeof(WordRun);
+  }
+  // The bitmap. `into` has exactly SavedBytes().
   void Save(std::span<std::byte> into) const;
-  // Takes bytes that anybody may have made up: exactly SavedBytes(), with no page beyond the guest.
-  // Errors: PAGE_SET; the set is what it was.
+  void AppendTo(std::vector<std::byte>* to, SetFormat format) const;
+
+  // These take bytes that anybody may have made up. Errors: PAGE_SET; the set is what it was.
+  // Exactly a bitmap.
   Status Load(std::span<const std::byte> bytes);
-  // The same from a file. Errors: PAGE_SET.
+  // The set at the start of *bytes, which then begin behind it.
+  Status TakeFrom(std::span<const std::byte>* bytes, SetFormat format);
+  // The file's length tells its format: only a bitmap's is a multiple of 8.
   Status LoadFile(const std::string& path);
 
   bool operator==(const PageSet&) const = default;
 
  private:
+  struct Chunk {
+    size_t count = 0;             // never 0 between two operations
+    std::vector<uint64_t> words;  // none: it has all its pages
+    bool operator==(const Chunk&) const = default;
+  };
+  using Chunks = std::map<size_t, Chunk>;
+
+  [[nodiscard]] size_t PagesOf(size_t chunk) const;
+  // The bits of this word of the whole bitmap that stand for pages.
+  [[nodiscard]] uint64_t ValidBits(size_t word) const;
+  // The chunk with its words spelled out, until Close.
+  Chunks::iterator Open(size_t chunk);
+  Chunks::iterator Close(Chunks::iterator chunk);
+  void SetWords(size_t first, std::span<const uint64_t> words);
+  void SetWords(WordRun run);
+  [[nodiscard]] size_t NextMissing(size_t from, size_t end) const;
+  [[nodiscard]] std::vector<WordRun> WordRuns() const;
+  Status TakeRuns(std::span<const std::byte>* bytes);
+
   size_t pages_ = 0;
-  std::vector<uint64_t> words_;
+  Chunks chunks_;
 };
 
 }  // namespace falcon

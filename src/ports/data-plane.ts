@@ -211,6 +211,8 @@ export interface TransferOpen {
   readonly lane?: number;
   /** Target: stage what comes even without room for all of the memory, and fail if that runs out. Source: hold input rather than outrun the target. */
   readonly mustStage?: boolean;
+  /** Sets of pages travel as runs, and not as bitmaps. The same on both sides. */
+  readonly pageRuns?: boolean;
   /** Target that is not `based`: a bit for each MiB of the disks that has changed since a common generation. Absent: compare all. */
   readonly diskChanges?: Uint8Array | undefined;
   /** Target: the file through which staged pages and epochs reach its disks. */

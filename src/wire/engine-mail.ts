@@ -27,6 +27,9 @@ export const verdictProtocol = 11;
 /** The protocol that added readiness, stretched leases, durable checkpoints and the last sync of the disks. */
 export const readinessProtocol = 12;
 
+/** From this protocol on, sets of pages travel as runs, and a target says that it is still preparing. */
+export const largeGuestProtocol = 12;
+
 /** What keeps a member from being ready, as it finds out itself. Their order is part of the protocol. */
 export const memberFaults = [
   'QEMU_HUNG',

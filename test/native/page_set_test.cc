@@ -20,6 +20,7 @@ namespace {
 using falcon::PageRun;
 using falcon::PageSet;
 using falcon::Random;
+using falcon::SetFormat;
 using Model = std::set<size_t>;
 
 PageSet FromModel(size_t pages, const Model& model) {
@@ -111,11 +112,6 @@ TEST(a_set_is_a_set) {
     CHECK(set.Next(from) == (next == expected.end() ? pages : *next));
     CHECK(SameRuns(set, expected, 1 + random.Below(100)));
     CHECK(SameRuns(set, expected, pages));
-    const size_t count = random.Below(expected.size() + 3);
-    Model first;
-    for (auto at = expected.begin(); at != expected.end() && first.size() < count; ++at)
-      first.insert(*at);
-    CHECK(ToModel(set.FirstMembers(count)) == first);
     std::vector<std::byte> bytes(set.SavedBytes());
     set.Save(bytes);
     PageSet loaded(pages);
@@ -127,6 +123,113 @@ TEST(a_set_is_a_set) {
       return;
     }
   }
+}
+
+using Bits = std::vector<bool>;
+
+// Empty, full and mixed chunks, with edges near theirs.
+Bits DrawLarge(Random* random, PageSet* set) {
+  constexpr size_t kChunk = 32768;
+  Bits bits(set->pages());
+  const auto place = [&] {
+    const size_t near = random->Below(5) * kChunk + random->Below(3);
+    return std::min(set->pages(), random->Chance(1, 2) ? near : random->Below(set->pages()));
+  };
+  for (size_t strokes = random->Below(6); strokes > 0; --strokes) {
+    const size_t first = place();
+    const size_t end = random->Chance(1, 3) ? std::min(set->pages(), first + 70) : place();
+    if (first >= end) continue;
+    set->SetRun({first, end - first});
+    for (size_t page = first; page < end; ++page) bits[page] = true;
+  }
+  return bits;
+}
+
+PageSet FromBits(const Bits& bits) {
+  PageSet set(bits.size());
+  for (size_t page = 0; page < bits.size(); ++page) {
+    if (bits[page]) set.Set(page);
+  }
+  return set;
+}
+
+Bits FromRuns(const PageSet& set) {
+  Bits bits(set.pages());
+  for (PageRun run = set.NextRun(0, set.pages()); run.count > 0;
+       run = set.NextRun(run.first + run.count, set.pages())) {
+    CHECK((run.first == 0 || !set.Test(run.first - 1)));
+    for (size_t page = run.first; page < run.first + run.count; ++page) bits[page] = true;
+  }
+  return bits;
+}
+
+bool SurvivesBytes(const PageSet& set, SetFormat format) {
+  std::vector<std::byte> bytes;
+  set.AppendTo(&bytes, format);
+  const bool bounded = bytes.size() <= PageSet::MostBytes(set.pages());
+  bytes.push_back(std::byte{7});
+  std::span<const std::byte> rest = bytes;
+  PageSet taken(set.pages());
+  return bounded && taken.TakeFrom(&rest, format).ok() && taken == set && rest.size() == 1;
+}
+
+TEST(sets_of_several_chunks) {
+  Random random(11);
+  for (int round = 0; round < 200; ++round) {
+    const size_t pages = round % 2 == 0 ? 131072 : 100000 + random.Below(40000);
+    const size_t first = round % 4 == 3 ? 64 * random.Below(1000) : 0;
+    PageSet set(pages);
+    PageSet other(first + pages + (first > 0 ? random.Below(100) : 0));
+    Bits expected = DrawLarge(&random, &set);
+    const Bits theirs = DrawLarge(&random, &other);
+    if (round % 4 == 0) set.Subtract(other);
+    if (round % 4 == 1) set.Intersect(other);
+    if (round % 4 >= 2) set.UnitePart(other, first);
+    for (size_t page = 0; page < pages; ++page) {
+      const bool there = theirs[first + page];
+      expected[page] =
+          round % 4 >= 2 ? expected[page] || there : expected[page] && there == (round % 4 == 1);
+    }
+    const size_t cleared = random.Below(pages);
+    set.Clear(cleared);
+    expected[cleared] = false;
+    REQUIRE(FromRuns(set) == expected);
+    REQUIRE(set == FromBits(expected));
+    REQUIRE(set.Count() == static_cast<size_t>(std::count(expected.begin(), expected.end(), true)));
+    REQUIRE(SurvivesBytes(set, SetFormat::kBitmap));
+    REQUIRE(SurvivesBytes(set, SetFormat::kRuns));
+  }
+}
+
+TEST(a_set_of_the_largest_guest_costs_what_it_holds) {
+  PageSet set(falcon::kMaxPages);
+  set.Set(falcon::kMaxPages - 1);
+  set.SetRun({100, size_t{1} << 31});
+  PageSet other = set;
+  other.Unite(set);
+  CHECK(other.Count() == (size_t{1} << 31) + 1);
+  std::vector<std::byte> bytes;
+  other.AppendTo(&bytes, SetFormat::kRuns);
+  CHECK(bytes.size() == sizeof(uint32_t) + 4 * sizeof(falcon::WordRun));
+  CHECK(SurvivesBytes(set, SetFormat::kRuns));
+}
+
+TEST(runs_that_do_not_fit_are_refused) {
+  const auto takes = [](const std::vector<falcon::WordRun>& runs, uint32_t count) {
+    std::vector<std::byte> bytes;
+    for (const auto part : {std::as_bytes(std::span(&count, 1)), std::as_bytes(std::span(runs))})
+      bytes.insert(bytes.end(), part.begin(), part.end());
+    std::span<const std::byte> rest = bytes;
+    PageSet set(130);
+    return set.TakeFrom(&rest, SetFormat::kRuns).ok();
+  };
+  CHECK(takes({{0, 2, 5}, {2, 1, 3}}, 2));
+  CHECK(!takes({{0, 2, 5}}, 2));
+  CHECK(!takes({{0, 2, 5}, {1, 1, 3}}, 2));
+  CHECK(!takes({{0, 0, 5}}, 1));
+  CHECK(!takes({{2, 1, 4}}, 1));
+  CHECK(!takes({{3, 1, 1}}, 1));
+  CHECK(!takes({{1, UINT32_MAX, 1}}, 1));
 }
 
 TEST(all_of_a_guest) {

@@ -182,7 +182,7 @@ void DiskSource::NextWindow() {
       break;
     }
     std::vector<std::byte> set;
-    AppendSet(&set, InWindow(pages_[disk_], window_));
+    InWindow(pages_[disk_], window_).AppendTo(&set, SetFormat::kBitmap);
     return Ask(InboxKind::kDiskAsk, set, Phase::kDigests, adds_);
   }
   adds_ = DiskAdds::kNothing;

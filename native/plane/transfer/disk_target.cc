@@ -172,7 +172,7 @@ Status DiskTarget::ListWindows(DiskAdds adds) {
     if (Status s = images_[disk].UsedPages(&in_use_[disk]); !s.ok()) return s;
   }
   for (const PageSet& pages : adds == DiskAdds::kUsed ? in_use_ : changed_)
-    AppendSet(&answer_, WindowsOf(pages));
+    WindowsOf(pages).AppendTo(&answer_, SetFormat::kBitmap);
   return Ok();
 }
 
@@ -197,7 +197,7 @@ Status DiskTarget::DigestWindow(const DiskRecord& record, std::span<const std::b
   PageSet unreadable(kWindowPages);
   if (!ReadPages(disk, record.window, pages, anew, &WindowBuffer()).ok())
     FindUnreadable(disk, record.window, pages, &unreadable);
-  AppendSet(&answer_, pages);
+  pages.AppendTo(&answer_, SetFormat::kBitmap);
   std::vector<Digest> digests = DigestsOf(hasher_, pages, WindowBuffer());
   // They are as good as different, and are written anew: then a disk takes another place for them.
   for (size_t page = pages.Next(0), at = 0; page < kWindowPages;

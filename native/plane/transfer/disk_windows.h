@@ -20,9 +20,12 @@ inline size_t Windows(size_t pages) { return (pages + kWindowPages - 1) / kWindo
 
 inline PageSet WindowsOf(const PageSet& pages) {
   PageSet windows(Windows(pages.pages()));
-  for (size_t page = pages.Next(0); page < pages.pages();
-       page = pages.Next((page / kWindowPages + 1) * kWindowPages))
-    windows.Set(page / kWindowPages);
+  for (PageRun run = pages.NextRun(0, kMaxPages); run.count > 0;) {
+    const size_t first = run.first / kWindowPages;
+    const size_t end = Windows(run.first + run.count);
+    windows.SetRun({first, end - first});
+    run = pages.NextRun(end * kWindowPages, kMaxPages);
+  }
   return windows;
 }
 

@@ -36,8 +36,11 @@ BlockMask CloseGaps(BlockMask blocks) { return blocks | (blocks << 1 & blocks >>
 
 }  // namespace
 
-Refinement::Refinement(const LookedAt& looked_at, const PageSet& differing)
-    : whole_(differing.pages()), refined_(differing.pages()), empty_(differing.pages()) {
+Refinement::Refinement(const LookedAt& looked_at, const PageSet& differing, SetFormat format)
+    : format_(format),
+      whole_(differing.pages()),
+      refined_(differing.pages()),
+      empty_(differing.pages()) {
   const PageSet& pages = looked_at.pages;
   std::unordered_map<Digest, uint64_t, DigestHash> places;
   if (!differing.Empty()) {
@@ -88,27 +91,25 @@ bool Refinement::Prepare(const PageHasher& hasher, std::span<const std::byte> ra
 std::vector<std::byte> Refinement::Question() const {
   FALCON_CHECK(!similar_ || features_.size() == refined_pages_);
   const RefineRecord record{copies_.size(), similar_ ? 1U : 0U};
-  const size_t copies = copies_.size() * sizeof(PageCopy);
-  const size_t set = refined_.SavedBytes();
-  const size_t features = features_.size() * sizeof(PageFeatures);
-  std::vector<std::byte> question(sizeof record + copies + set + features);
-  std::byte* at = question.data();
-  std::memcpy(at, &record, sizeof record);
-  at += sizeof record;
-  if (copies > 0) std::memcpy(at, copies_.data(), copies);
-  refined_.Save(std::span(at + copies, set));
-  if (features > 0) std::memcpy(at + copies + set, features_.data(), features);
+  std::vector<std::byte> question;
+  const auto append = [&](auto part) {
+    const auto bytes = std::as_bytes(part);
+    question.insert(question.end(), bytes.begin(), bytes.end());
+  };
+  append(std::span(&record, 1));
+  append(std::span(copies_));
+  refined_.AppendTo(&question, format_);
+  append(std::span(features_));
   return question;
 }
 
 Status Refinement::TakeAnswer(std::span<const std::byte> answer) {
   const Status misfit{"SYNC_PEER", "the digests of blocks do not fit what was asked"};
-  const size_t set = refined_.SavedBytes();
   PageSet known(refined_.pages());
-  if (answer.size() < set || !known.Load(answer.first(set)).ok()) return misfit;
+  auto digests = answer;
+  if (!known.TakeFrom(&digests, format_).ok()) return misfit;
   PageSet unasked = known;
   unasked.Subtract(refined_);
-  const auto digests = answer.subspan(set);
   if (!unasked.Empty() || digests.size() != known.Count() * sizeof(BlockDigests)) return misfit;
   theirs_.resize(known.Count());
   if (!digests.empty()) std::memcpy(theirs_.data(), digests.data(), digests.size());
@@ -149,7 +150,9 @@ void Refinement::Decide(size_t page, BlockMask differing) {
   }
 }
 
-Status RefinementAnswer::Take(std::span<const std::byte> question, const PageSet& looked_at) {
+Status RefinementAnswer::Take(std::span<const std::byte> question, const PageSet& looked_at,
+                              SetFormat format) {
+  format_ = format;
   const Status malformed{"SYNC_PEER", "the question for pages is malformed"};
   RefineRecord record{};
   if (question.size() < sizeof record) return malformed;
@@ -158,10 +161,10 @@ Status RefinementAnswer::Take(std::span<const std::byte> question, const PageSet
   if (record.copies > kCopiesMax) return malformed;
   const size_t copies = record.copies * sizeof(PageCopy);
   refined_ = PageSet(looked_at.pages());
-  const size_t set = refined_.SavedBytes();
-  if (rest.size() < copies + set || !refined_.Load(rest.subspan(copies, set)).ok())
+  if (rest.size() < copies) return malformed;
+  auto features = rest.subspan(copies);
+  if (!refined_.TakeFrom(&features, format).ok() || refined_.Count() > kRefinedMax)
     return malformed;
-  const auto features = rest.subspan(copies + set);
   const bool similar = record.similar != 0;
   wanted_.resize(similar ? refined_.Count() : 0);
   if (features.size() != wanted_.size() * sizeof(PageFeatures)) return malformed;
@@ -176,7 +179,7 @@ Status RefinementAnswer::Take(std::span<const std::byte> question, const PageSet
   }
   PageSet unknown = refined_;
   unknown.Subtract(looked_at);
-  if (!unknown.Empty() || refined_.Count() > kRefinedMax) return malformed;
+  if (!unknown.Empty()) return malformed;
   if (similar && looked_at.Count() > kSimilarMax) return malformed;
   looked_at_ = similar ? looked_at : PageSet(looked_at.pages());
   near_ = similar ? PageSet(looked_at.pages()) : refined_;
@@ -227,8 +230,7 @@ bool RefinementAnswer::Step(const PageHasher& hasher, PageStage* guest, size_t m
     at_ = looked_at_.Next(at_);
     if (at_ == looked_at_.pages()) {
       FindSimilar();
-      answer_.resize(near_.SavedBytes());
-      near_.Save(answer_);
+      near_.AppendTo(&answer_, format_);
       staged_.reserve(copies_.size() * kPageBytes);  // and filled as it is read, not all at once
       next_stage(Stage::kRead);
       break;

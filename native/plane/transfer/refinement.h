@@ -48,7 +48,8 @@ class Refinement {
  public:
   Refinement() = default;
   // What is to become of the pages that differ.
-  Refinement(const LookedAt& looked_at, const PageSet& differing);
+  Refinement(const LookedAt& looked_at, const PageSet& differing,
+             SetFormat format = SetFormat::kBitmap);
 
   // The target is asked first.
   [[nodiscard]] bool asks() const { return !copies_.empty() || refined_pages_ > 0; }
@@ -69,6 +70,7 @@ class Refinement {
  private:
   void Decide(size_t page, BlockMask differing);
 
+  SetFormat format_ = SetFormat::kBitmap;
   PageSet whole_;
   std::vector<PageCopy> copies_;
   PageSet refined_;  // the target is asked for their blocks
@@ -87,7 +89,8 @@ class Refinement {
 class RefinementAnswer {
  public:
   // `looked_at`: of this round; only those are touched. Errors: SYNC_PEER (a malformed question).
-  Status Take(std::span<const std::byte> question, const PageSet& looked_at);
+  Status Take(std::span<const std::byte> question, const PageSet& looked_at,
+              SetFormat format = SetFormat::kBitmap);
   // Works through up to `most` pages. True when the copies are made and the answer is there.
   bool Step(const PageHasher& hasher, PageStage* guest, size_t most);
   [[nodiscard]] std::vector<std::byte>& answer() { return answer_; }
@@ -100,6 +103,7 @@ class RefinementAnswer {
   void FindSimilar();
 
   Stage stage_ = Stage::kDone;
+  SetFormat format_ = SetFormat::kBitmap;
   PageSet looked_at_;
   std::vector<PageFeatures> wanted_;                 // of the refined pages
   std::unordered_map<uint64_t, uint64_t> featured_;  // pages of the target

@@ -59,9 +59,10 @@ struct TransferOptions {
   SessionId session = 0;
   PeerId peer = 0;
   bool source = false;
-  size_t lane = 0;      // source: below kLanes
-  bool based = false;   // target: of the common point, not of everything
-  bool verify = false;  // the guests are compared (verify.h)
+  size_t lane = 0;                            // source: below kLanes
+  bool based = false;                         // target: of the common point, not of everything
+  bool verify = false;                        // the guests are compared (verify.h)
+  SetFormat set_format = SetFormat::kBitmap;  // of sets of memory pages, the same on both sides
   size_t ram_bytes = 0;
   DigestKey key{};
   int digest_threads = DigesterOptions::kAuto;

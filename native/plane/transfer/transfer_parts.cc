@@ -8,6 +8,7 @@
 #include <cstring>
 
 #include "fabric/grant.h"
+#include "os/check.h"
 #include "os/crc32c.h"
 #include "os/unique_fd.h"
 #include "plane/transfer/refinement.h"
@@ -21,20 +22,14 @@ RoundMark MakeRoundMark(uint64_t session, uint32_t round) {
 }
 
 size_t SourceInboxBytes(size_t pages) {
-  return std::max(PageSet::SavedBytes(pages) + pages * sizeof(Digest),
-                  PageSet::SavedBytes(pages) + std::min(pages, kRefinedMax) * sizeof(BlockDigests));
+  return std::max(PageSet::MostBytes(pages) + pages * sizeof(Digest),
+                  PageSet::MostBytes(pages) + std::min(pages, kRefinedMax) * sizeof(BlockDigests));
 }
 
 size_t TargetInboxBytes(size_t pages) {
   static_assert(kCopiesMax * sizeof(PageCopy) < kStateBytesMax / 2);
   static_assert(sizeof(PagesRecord) <= sizeof(StateRecord));
-  return 2 * PageSet::SavedBytes(pages) + sizeof(StateRecord) + kStateBytesMax;
-}
-
-void AppendSet(std::vector<std::byte>* to, const PageSet& set) {
-  const size_t at = to->size();
-  to->resize(at + set.SavedBytes());
-  set.Save(std::span(*to).subspan(at));
+  return 2 * PageSet::MostBytes(pages) + sizeof(StateRecord) + kStateBytesMax;
 }
 
 size_t TransferOptions::pages() const {
@@ -46,11 +41,18 @@ size_t TransferOptions::pages() const {
 PageSet TransferOptions::DiskPages(std::span<const std::byte> changes) const {
   constexpr size_t kExtentPages = (size_t{1} << 20) / kPageBytes;
   PageSet set(pages() - ram_bytes / kPageBytes);
-  for (size_t extent = 0, first = 0; first < set.pages(); ++extent, first += kExtentPages) {
-    const size_t at = extent / 8;
-    if (at >= changes.size() || (std::to_integer<unsigned>(changes[at]) >> extent % 8 & 1) != 0)
-      set.SetRun({first, std::min(kExtentPages, set.pages() - first)});
-  }
+  const auto add = [&](size_t extent, size_t count) {
+    const size_t first = std::min(extent * kExtentPages, set.pages());
+    set.SetRun({first, std::min(count * kExtentPages, set.pages() - first)});
+  };
+  PageSet extents(changes.size() / sizeof(uint64_t) * 64 + 64);
+  std::vector<std::byte> bitmap(extents.SavedBytes());
+  std::ranges::copy(changes, bitmap.begin());
+  FALCON_CHECK(extents.Load(bitmap).ok());
+  for (PageRun run = extents.NextRun(0, extents.pages()); run.count > 0;
+       run = extents.NextRun(run.first + run.count, extents.pages()))
+    add(run.first, run.count);
+  add(changes.size() * 8, set.pages());
   return set;
 }
 

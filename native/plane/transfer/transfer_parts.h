@@ -74,7 +74,4 @@ Status WriteFile(const std::string& path, std::span<const std::byte> bytes);
 // As kTransferRound tells them.
 [[nodiscard]] std::array<uint64_t, kTransferNumbers> NumbersOf(const RoundFigures& figures);
 
-// As PageSet::Save has it.
-void AppendSet(std::vector<std::byte>* to, const PageSet& set);
-
 }  // namespace falcon

@@ -182,7 +182,7 @@ class Source final : public TransferSource {
     StartDigests();
     std::vector<std::byte> payload(sizeof record_);
     std::memcpy(payload.data(), &record_, sizeof record_);
-    AppendSet(&payload, looked_at_);
+    looked_at_.AppendTo(&payload, options_.set_format);
     AppendWritten(&payload);
     outgoing_ = std::move(payload);
     outgoing_kind_ = InboxKind::kPages;
@@ -192,7 +192,7 @@ class Source final : public TransferSource {
 
   // Nobody else knows which pages came by themselves.
   void AppendWritten(std::vector<std::byte>* payload) {
-    AppendSet(payload, written_);
+    written_.AppendTo(payload, options_.set_format);
     written_ = PageSet(pages_);
   }
 
@@ -339,7 +339,10 @@ class Source final : public TransferSource {
     const auto bytes = inbox_.Has(options_.session, InboxKind::kDigests, round_);
     if (!bytes.has_value()) return;
     // The target adds what it has changed itself.
-    const bool here = *bytes <= PageSet::SavedBytes(pages_) + kPagesHere * sizeof(Digest);
+    const size_t set_bytes = options_.set_format == SetFormat::kBitmap
+                                 ? PageSet::SavedBytes(pages_)
+                                 : std::min(pages_ / 64, kPagesHere) * sizeof(WordRun);
+    const bool here = *bytes <= set_bytes + kPagesHere * sizeof(Digest);
     figures_.wait = now - began_ - figures_.digest;
     step_ = Step::kAnswer;
     aside_does_ = aside_->Do([this] { failure_ = ParseAnswer(); }, here);
@@ -350,11 +353,9 @@ class Source final : public TransferSource {
     if (Status s = inbox_.Take(options_.session, InboxKind::kDigests, round_, &answer); !s.ok())
       return s;
     PageSet theirs(pages_);
-    const size_t set_bytes = theirs.SavedBytes();
-    if (!answer.has_value() || answer->size() < set_bytes ||
-        !theirs.Load(answer->first(set_bytes)).ok())
+    auto digests = answer.value_or(std::span<const std::byte>());
+    if (!answer.has_value() || !theirs.TakeFrom(&digests, options_.set_format).ok())
       return {"SYNC_PEER", "the answer holds no set of pages"};
-    const auto digests = answer->subspan(set_bytes);
     found_ = looked_at_;
     found_.Subtract(theirs);
     if (digests.size() != theirs.Count() * sizeof(Digest) || !found_.Empty())
@@ -388,7 +389,7 @@ class Source final : public TransferSource {
     found_ = PageSet(pages_);
     if (Status s = DifferingPages(looked_at_, own_, looked_at_, theirs_, &found_); !s.ok())
       return s;
-    refinement_ = Refinement({looked_at_, own_, theirs_}, found_);
+    refinement_ = Refinement({looked_at_, own_, theirs_}, found_, options_.set_format);
     return Ok();
   }
 
@@ -417,7 +418,7 @@ class Source final : public TransferSource {
   void PackOrMove(Nanoseconds now) {
     const size_t pages = refinement_.whole().Count();
     if (pages < kPackedMin || pages > kPackedMax) return Move(now, refinement_.whole());
-    packer_ = PagePacker(refinement_.whole());
+    packer_ = PagePacker(refinement_.whole(), options_.set_format);
     step_ = Step::kPack;
   }
 

@@ -189,7 +189,7 @@ class Target final : public TransferTarget {
         ++*done;
         refined_round_ = round_;
         step_ = Step::kRefine;
-        return refinement_.Take(*record, looked_at_);
+        return refinement_.Take(*record, looked_at_, options_.set_format);
       }
     }
     if (round_ > unpacked_round_ && writer_.idle()) {
@@ -199,7 +199,7 @@ class Target final : public TransferTarget {
         ++*done;
         unpacked_round_ = round_;
         step_ = Step::kUnpack;
-        const Status s = unpacker_.Take(*record, looked_at_);
+        const Status s = unpacker_.Take(*record, looked_at_, options_.set_format);
         return s.ok() ? s : Status{"SYNC_PEER", s.detail()};
       }
     }
@@ -237,11 +237,11 @@ class Target final : public TransferTarget {
     PagesRecord record{};
     if (payload.size() < sizeof record) return {"SYNC_PEER", "a set of pages is cut"};
     std::memcpy(&record, payload.data(), sizeof record);
-    const size_t set = looked_at_.SavedBytes();
-    if (payload.size() != sizeof record + 2 * set ||
-        !looked_at_.Load(payload.subspan(sizeof record, set)).ok())
+    auto rest = payload.subspan(sizeof record);
+    if (!looked_at_.TakeFrom(&rest, options_.set_format).ok())
       return {"SYNC_PEER", "no set of pages"};
-    if (Status s = TakeWritten(payload.subspan(sizeof record + set)); !s.ok()) return s;
+    if (Status s = TakeWritten(&rest); !s.ok()) return s;
+    if (!rest.empty()) return {"SYNC_PEER", "something follows a set of pages"};
     still_ = record.still != 0;
     if (record.first != 0) {
       if (changed_ != nullptr && record.resident == 0) {
@@ -258,9 +258,10 @@ class Target final : public TransferTarget {
   }
 
   // Pages that the source has written by itself.
-  Status TakeWritten(std::span<const std::byte> set) {
+  Status TakeWritten(std::span<const std::byte>* bytes) {
     PageSet written(pages_);
-    if (!written.Load(set).ok()) return {"SYNC_PEER", "no set of written pages"};
+    if (!written.TakeFrom(bytes, options_.set_format).ok())
+      return {"SYNC_PEER", "no set of written pages"};
     stage_.Written(written);
     return Ok();
   }
@@ -290,7 +291,7 @@ class Target final : public TransferTarget {
 
   void MakeAnswer() {
     answer_.clear();
-    AppendSet(&answer_, looked_at_);
+    looked_at_.AppendTo(&answer_, options_.set_format);
     const auto digests = std::as_bytes(std::span(digests_));
     answer_.insert(answer_.end(), digests.begin(), digests.end());
   }
@@ -307,10 +308,8 @@ class Target final : public TransferTarget {
     StateRecord record{};
     if (payload.size() < sizeof record) return {"SYNC_PEER", "the state is cut"};
     std::memcpy(&record, payload.data(), sizeof record);
-    const size_t set = PageSet::SavedBytes(pages_);
-    if (payload.size() < sizeof record + set) return {"SYNC_PEER", "the state is cut"};
-    if (Status s = TakeWritten(payload.subspan(sizeof record, set)); !s.ok()) return s;
-    const auto rest = payload.subspan(sizeof record + set);
+    auto rest = payload.subspan(sizeof record);
+    if (Status s = TakeWritten(&rest); !s.ok()) return s;
     if (record.op == 0 || record.rounds != round_ || record.device_bytes > rest.size() ||
         record.plane_bytes != rest.size() - record.device_bytes)
       return {"SYNC_PEER", "the state is malformed"};

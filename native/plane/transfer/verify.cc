@@ -66,18 +66,17 @@ size_t RecordBytes(size_t pages) {
 }
 
 // Takes bytes that anybody may have made up. Errors: SYNC_PEER.
-Status Parse(std::span<const std::byte> payload, size_t pages, Findings* head, Taken* taken) {
+Status Parse(std::span<const std::byte> payload, size_t pages, SetFormat format, Findings* head,
+             Taken* taken) {
   const Status malformed{"SYNC_PEER", "what the target has found is malformed"};
   if (payload.size() < sizeof *head) return malformed;
   std::memcpy(head, payload.data(), sizeof *head);
   auto rest = payload.subspan(sizeof *head);
   taken->pages = PageSet(pages);
-  const size_t set_bytes = taken->pages.SavedBytes();
-  if (rest.size() < set_bytes || !taken->pages.Load(rest.first(set_bytes)).ok()) return malformed;
-  rest = rest.subspan(set_bytes);
-  taken->digests.resize(taken->pages.Count());
-  const size_t digest_bytes = taken->digests.size() * sizeof(Digest);
+  if (!taken->pages.TakeFrom(&rest, format).ok()) return malformed;
+  const size_t digest_bytes = taken->pages.Count() * sizeof(Digest);
   if (rest.size() < digest_bytes || head->flows > kFlowsMax) return malformed;
+  taken->digests.resize(taken->pages.Count());
   if (digest_bytes > 0) std::memcpy(taken->digests.data(), rest.data(), digest_bytes);
   rest = rest.subspan(digest_bytes);
   taken->flows.resize(head->flows);
@@ -303,7 +302,7 @@ class Session final : public VerifySession {
                         own_.devices.size()};
     std::vector<std::byte> record;
     Append(&record, std::as_bytes(std::span(&head, 1)));
-    AppendSet(&record, own_.pages);
+    own_.pages.AppendTo(&record, options_.set_format);
     Append(&record, std::as_bytes(std::span(own_.digests)));
     Append(&record, std::as_bytes(std::span(own_.flows)));
     Append(&record, own_.builtin);
@@ -323,7 +322,8 @@ class Session final : public VerifySession {
   Status Compare(std::span<const std::byte> payload) {
     Findings head{};
     Taken theirs;
-    if (Status s = Parse(payload, page_count_, &head, &theirs); !s.ok()) return s;
+    if (Status s = Parse(payload, page_count_, options_.set_format, &head, &theirs); !s.ok())
+      return s;
     if (head.op != op_) return {"SYNC_PEER", "the target stood behind another entry"};
     PageSet differing(page_count_);
     if (Status s =

@@ -167,8 +167,8 @@ export class NativePlane implements DataPlane {
   }
 
   transferOpen(o: TransferOpen): void {
-    const { lane = 0, mustStage = false, diskChanges = new Uint8Array(), journal = '' } = o;
-    this.command('transferOpen', { ...o, lane, mustStage, diskChanges, journal });
+    const { lane = 0, mustStage = false, pageRuns = false, diskChanges = new Uint8Array(), journal = '' } = o;
+    this.command('transferOpen', { ...o, lane, mustStage, pageRuns, diskChanges, journal });
   }
   releaseOutput(view: number, rule: number, alone: boolean, members: readonly Relied[]): void {
     const relied = members.map((one) => ({ ...one, covered: one.covered ?? -1 }));

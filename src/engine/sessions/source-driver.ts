@@ -7,7 +7,7 @@ import { extentsOfSlice } from '../../transfer/repair-slices.js';
 import { TransferSource } from '../../transfer/source.js';
 import { damageOf } from '../../transfer/types.js';
 import type { SourceEffect, SourceEvent, TransferRecord } from '../../transfer/types.js';
-import { verdictProtocol } from '../../wire/engine-mail.js';
+import { largeGuestProtocol, verdictProtocol } from '../../wire/engine-mail.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
 import { machineOf } from '../vm/guest-queue.js';
 import type { Freeze } from '../vm/guest-queue.js';
@@ -173,6 +173,7 @@ export class SourceDriver {
       beside: '',
       based: false,
       mustStage: holdsInput,
+      pageRuns: this.ports.speaks(peer) >= largeGuestProtocol,
       verify: false,
     });
   }

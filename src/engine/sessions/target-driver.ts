@@ -7,7 +7,8 @@ import type { GuestRunner } from '../../ports/guest.js';
 import { TransferTarget } from '../../transfer/target.js';
 import type { TargetSetting, TargetStatus } from '../../transfer/target.js';
 import type { TargetEffect, TargetEvent } from '../../transfer/types.js';
-import { verdictProtocol } from '../../wire/engine-mail.js';
+import { largeGuestProtocol, verdictProtocol } from '../../wire/engine-mail.js';
+import { viewOfSession } from '../../wire/transfer-messages.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
 import type { Op } from '../../wire/viewstamp.js';
 import { machineOf } from '../vm/guest-queue.js';
@@ -197,6 +198,7 @@ export class TargetDriver {
       state,
       beside: this.kept ? beside : '',
       mustStage: precious,
+      pageRuns: this.ports.speaks(peer) >= largeGuestProtocol,
       journal: places[0] && `${places[0].beside}.journal`,
       verify: false,
     });

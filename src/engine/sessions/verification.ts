@@ -28,6 +28,7 @@ import type { GuestQueue } from '../vm/guest-queue.js';
 import type { SessionContext } from './session-context.js';
 import { withGuest } from './session-context.js';
 import type { StateTransferOptions } from '../types.js';
+import { largeGuestProtocol } from '../../wire/engine-mail.js';
 
 export interface VerificationPorts extends SessionContext {
   /** A state transfer has the first lane, or this peer. */
@@ -209,7 +210,8 @@ export class Verification {
         const [ram, ramBytes] = [guest?.ramPath ?? '', guest?.ramBytes ?? 0];
         const disks = guest?.disks ?? [];
         const what = { ram, ramBytes, disks, inbox, state, beside: '', based: false, verify: true };
-        return plane.transferOpen({ session, peer, role, key, grant, ...what });
+        const pageRuns = this.ports.speaks(peer) >= largeGuestProtocol;
+        return plane.transferOpen({ session, peer, role, key, grant, pageRuns, ...what });
       }
       case 'collect':
         return this.guestDo(effect.session, 'collected', async (guest) => {
