@@ -131,7 +131,7 @@ struct PlaneEvent {
     kTransferVerified,  // bytes = VerifyReport, and what is behind it
     kTransferSettled,   // all commands before TransferSettle have been carried out
     // The checkpoint stream.
-    kEpochWrote,      // bytes = disk extents of 1 MiB (u32 each)
+    kEpochWrote,      // bytes = runs of disk extents of 1 MiB: first and count (u32 each)
     kEpochAnchor,     // numbers = branch, epoch
     kEpochFeedEnded,  // peer, bytes = "CODE detail"
     kEpochLost,       // the disks here lack acknowledged epochs: bytes = "CODE detail"

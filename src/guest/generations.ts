@@ -9,7 +9,8 @@
  */
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
-import type { Branch, DiskHistory, StampRun } from '../wire/disk-history.js';
+import type { Branch, DiskHistory, ExtentRun, StampRun } from '../wire/disk-history.js';
+import { ExtentStamps } from './extent-stamps.js';
 
 /** Of extents that were written since the last generation. */
 const unnumbered = Number.MAX_SAFE_INTEGER;
@@ -33,13 +34,13 @@ export class DiskGenerations {
   private ownBranch: number | null = null;
   /** In MiB. Extents are numbered through all disks, in their order. */
   private sizes: readonly number[];
-  private stamps: Float64Array;
+  private stamps: ExtentStamps;
   /** How many extents were reported as written, in all. */
   writes = 0;
 
   constructor(sizes: readonly number[]) {
     this.sizes = sizes;
-    this.stamps = new Float64Array(sum(sizes));
+    this.stamps = new ExtentStamps(sum(sizes));
   }
 
   get lineage(): readonly Branch[] {
@@ -51,11 +52,10 @@ export class DiskGenerations {
   }
 
   /** The guest has written to these extents. */
-  written(extents: Iterable<number>): void {
-    for (const extent of extents) {
-      assert(extent < this.stamps.length, 'a guest writes within its disks');
-      this.stamps[extent] = unnumbered;
-      this.writes++;
+  written(runs: readonly ExtentRun[]): void {
+    for (const [first, count] of runs) {
+      this.stamps.fill(first, count, unnumbered);
+      this.writes += count;
     }
   }
 
@@ -69,7 +69,7 @@ export class DiskGenerations {
   advance(id: number): void {
     const tip = this.branches.at(-1);
     const generation = (tip?.[2] ?? 0) + 1;
-    if (tip === undefined) this.stamps.fill(0);
+    if (tip === undefined) this.stamps = new ExtentStamps(this.extents);
     if (tip !== undefined && tip[0] === this.ownBranch) {
       this.branches = [...this.branches.slice(0, -1), [tip[0], tip[1], generation]];
     } else {
@@ -92,10 +92,9 @@ export class DiskGenerations {
 
   /** It has: the disks at the mark are the last generation of `lineage`. */
   name(lineage: readonly Branch[]): void {
-    const { stamps } = this;
     if (commonGeneration(this.branches, lineage) === 0) return;
     const [, , generation] = lineage.at(-1)!;
-    for (let at = 0; at < stamps.length; at++) if (stamps[at] === marked) stamps[at] = generation;
+    this.stamps.update(marked - 1, (stamp) => (stamp === marked ? generation : stamp));
     this.branches = lineage;
   }
 
@@ -103,21 +102,15 @@ export class DiskGenerations {
   changedSince(generation: number): Uint8Array {
     assert(generation > 0, 'changes are counted from a generation');
     const bits = new Uint8Array(Math.ceil(this.stamps.length / 8));
-    for (let at = 0; at < this.stamps.length; at++)
-      if (this.stamps[at]! > generation) bits[at >> 3]! |= 1 << (at & 7);
+    for (const [first, count] of this.stamps.runsAfter(generation)) setBits(bits, first, first + count);
     return bits;
   }
 
-  /** The extents of one disk, numbered from its start, that have its newest stamp. */
+  /** Extents of one disk, numbered from its start, that have its newest stamp. */
   lastWritten(disk: number): number[] {
     const first = sum(this.sizes.slice(0, disk));
-    const stamps = this.stamps.subarray(first, first + this.sizes[disk]!);
-    let [newest, extents] = [1, [] as number[]];
-    for (let at = 0; at < stamps.length; at++) {
-      if (stamps[at]! > newest) [newest, extents] = [stamps[at]!, []];
-      if (stamps[at] === newest) extents.push(at);
-    }
-    return extents;
+    const extents = this.stamps.newestOf(first, this.sizes[disk]!, bounds.deviceExtentsListed);
+    return extents.map((extent) => extent - first);
   }
 
   /** What a member that shares generation `since` lacks of this history; 0: all of it. */
@@ -126,13 +119,11 @@ export class DiskGenerations {
     const runs: StampRun[] = [];
     // Too many runs are merged: a stamp that is too new costs a comparison, and loses nothing.
     const step = Math.ceil(stamps.length / bounds.diskStampRunsMax);
-    for (let at = 0; at < stamps.length; at++) {
-      const stamp = stamps[at]!;
-      if (stamp <= since) continue;
-      const [first, count, before] = runs.at(-1) ?? [-step, 0, 0];
-      const joins = (first + count === at && before === stamp) || at - first < step;
-      if (joins) runs[runs.length - 1] = [first, at + 1 - first, Math.max(before, stamp)];
-      else runs.push([at, 1, stamp]);
+    for (const [at, length, stamp] of stamps.runsAfter(since)) {
+      const [first, , before] = runs.at(-1) ?? [-step, 0, 0];
+      const joined = Math.min(Math.max(first + step - at, 0), length);
+      if (joined > 0) runs[runs.length - 1] = [first, at + joined - first, Math.max(before, stamp)];
+      if (joined < length) runs.push([at + joined, length - joined, stamp]);
     }
     return { sizes: this.sizes, lineage: this.branches, since, runs };
   }
@@ -141,7 +132,7 @@ export class DiskGenerations {
   adopt({ sizes, lineage, since, runs }: DiskHistory): void {
     assert(sizes.join() === this.sizes.join(), 'equal disks have equal sizes');
     this.clamp(since);
-    for (const [first, count, stamp] of runs) this.stamps.fill(stamp, first, first + count);
+    for (const [first, count, stamp] of runs) this.stamps.fill(first, count, stamp);
     this.branches = lineage;
     this.ownBranch = null;
   }
@@ -151,17 +142,27 @@ export class DiskGenerations {
     const added = size - this.sizes[disk]!;
     assert(added >= 0, 'a disk does not shrink');
     const end = sum(this.sizes.slice(0, disk + 1));
-    const stamps = new Float64Array(this.stamps.length + added).fill(zeroed ? 0 : unnumbered);
-    stamps.set(this.stamps.subarray(0, end));
-    stamps.set(this.stamps.subarray(end), end + added);
+    const stamps = new ExtentStamps(this.stamps.length + added);
+    for (const [first, count, stamp] of this.stamps.runsAfter(0)) {
+      const before = Math.min(Math.max(end - first, 0), count);
+      stamps.fill(first, before, stamp);
+      stamps.fill(first + before + added, count - before, stamp);
+    }
+    if (!zeroed) stamps.fill(end, added, unnumbered);
     this.stamps = stamps;
     this.sizes = this.sizes.with(disk, size);
   }
 
   private clamp(newest: number): void {
-    const { stamps } = this;
-    for (let at = 0; at < stamps.length; at++) if (stamps[at]! > newest) stamps[at] = newest;
+    this.stamps.update(newest, () => newest);
   }
+}
+
+function setBits(bits: Uint8Array, first: number, end: number): void {
+  const [from, until] = [Math.ceil(first / 8), Math.floor(end / 8)];
+  bits.fill(0xff, from, until);
+  for (let at = first; at < Math.min(end, from * 8); at++) bits[at >> 3]! |= 1 << (at & 7);
+  for (let at = Math.max(first, until * 8); at < end; at++) bits[at >> 3]! |= 1 << (at & 7);
 }
 
 function sum(numbers: readonly number[]): number {

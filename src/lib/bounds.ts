@@ -104,8 +104,9 @@ export const defaultBounds = {
   /** Pages by which a block device is recognised after a crash: so many are recorded, and it must hold one of the newest. */
   deviceSamplesMax: 64,
   deviceSamplesJudged: 8,
-  /** Extents of 1 MiB in which those pages are looked for. */
+  /** Extents of 1 MiB in which those pages are looked for, and among how many of the last written they are chosen. */
   deviceExtentsWatched: 8,
+  deviceExtentsListed: 4096,
   /** A replica rewrites the note on its disks so often. An image that changed so much later was not written by its guest. */
   diskNoteEveryMs: 10_000,
   diskForeignAfterMs: 60_000,

@@ -1,7 +1,7 @@
 /** What each member of a VM with disks notes on a disk of its own, so that it outlives the loss of all hosts. */
 import type { NodeId } from '../consensus/types.js';
 import type { DiskContent } from '../lib/disks.js';
-import type { DiskHistory } from '../wire/disk-history.js';
+import type { DiskHistory, ExtentRun } from '../wire/disk-history.js';
 import type { Op, View } from '../wire/viewstamp.js';
 
 export interface DiskNote {
@@ -44,7 +44,7 @@ export interface DiskNotes {
 /** The parts of a checkpoint's files that are about the history of the disks. All throw if a file is malformed. */
 export interface CheckpointFiles {
   /** The extents of 1 MiB, numbered through all disks, that a file of `dirtyCollect` names. */
-  dirtyExtents(path: string, ramBytes: number, diskBytes: number): number[];
+  dirtyExtents(path: string, ramBytes: number, diskBytes: number): ExtentRun[];
   /** Appends the history to a file of `saveState`. */
   attach(path: string, history: DiskHistory): void;
   /** The same behind a copy of the file `firmware`, or behind nothing. */

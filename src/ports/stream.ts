@@ -3,6 +3,7 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { StreamTotals } from '../lib/stream-totals.js';
 import type { Branch } from '../wire/disk-history.js';
 import type { Op } from '../wire/viewstamp.js';
+import type { ExtentRun } from '../wire/disk-history.js';
 
 export interface StreamCommands {
   /** Primary: the peer gets no more epochs. */
@@ -28,7 +29,7 @@ export interface EpochSettled {
 
 export type StreamEvent =
   /** Disk extents of 1 MiB that are in no dirty log. */
-  | { readonly type: 'epoch-wrote'; readonly extents: readonly number[] }
+  | { readonly type: 'epoch-wrote'; readonly extents: readonly ExtentRun[] }
   /** All extents up to this epoch are reported, and none after it. */
   | { readonly type: 'epoch-anchor'; readonly branch: number; readonly epoch: number }
   | { readonly type: 'epoch-feed-ended'; readonly peer: NodeId; readonly why: string }

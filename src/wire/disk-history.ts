@@ -1,6 +1,8 @@
 /** The history of a member's disks (src/guest/generations.ts), as checkpoints carry it and a clean stop stores it. */
 
 export type Branch = readonly [id: number, first: number, last: number];
+/** Neighbouring extents of 1 MiB, numbered through all disks. */
+export type ExtentRun = readonly [first: number, count: number];
 /** Neighbouring extents of 1 MiB that last changed in one generation. */
 export type StampRun = readonly [first: number, count: number, generation: number];
 

@@ -1,6 +1,8 @@
 // The encoding of epochs against plain copies, and the history of what they wrote.
 #include "plane/stream/epoch.h"
 
+#include <algorithm>
+#include <array>
 #include <cstring>
 #include <vector>
 
@@ -73,15 +75,37 @@ TEST(ranges_lie_on_the_disks_and_ascend) {
 
 TEST(the_history_has_all_of_a_range) {
   falcon::PlaneEvents events;
-  EpochHistory history(&events);
+  falcon::Aside aside(false);
+  EpochHistory history(&events, &aside);
   history.Begin(kShape);
   history.Complete(HeaderOf(1, 1));
   history.Written(falcon::PageRun{64 + 255, 258}, 2);
   history.ReportExtents();
   history.Complete(HeaderOf(1, 2));
-  CHECK(events.queue().front().bytes.size() == 3 * sizeof(uint32_t));
+  const std::array<uint32_t, 2> extents{0, 3};
+  CHECK(std::ranges::equal(events.queue().front().bytes, std::as_bytes(std::span(extents))));
   CHECK(history.unreported_pages() == 258);
   CHECK(history.ChangedSince(1).value_or(PageSet()).Count() == size_t{6} * 64);
+}
+
+TEST(the_history_of_the_largest_guest_costs_what_was_written) {
+  constexpr size_t kRam = size_t{1} << 28;
+  constexpr size_t kDisk = size_t{1} << 34;
+  falcon::PlaneEvents events;
+  falcon::Aside aside(false);
+  EpochHistory history(&events, &aside);
+  history.Begin({kRam, kRam + kDisk});
+  history.Complete(HeaderOf(1, 1));
+  history.Written(falcon::PageRun{kRam + 64, kDisk - 128}, 2);
+  history.ReportExtents();
+  history.Complete(HeaderOf(1, 2));
+  history.Written(kRam - 1, 3);
+  history.Written(kRam + kDisk / 2, 3);
+  history.Complete(HeaderOf(1, 3));
+  CHECK(events.queue().front().bytes.size() == 2 * sizeof(uint32_t));
+  CHECK(history.ChangedSince(1).value_or(PageSet()).Count() == kDisk - 127);
+  CHECK(history.ChangedSince(2).value_or(PageSet()).Count() == 65);
+  CHECK(history.ChangedSince(3).value_or(PageSet(1)).Empty());
 }
 
 TEST(a_cached_page_costs_the_blocks_that_changed) {
@@ -119,7 +143,8 @@ TEST(an_epoch_that_is_cut_or_reaches_outside_the_guest_is_refused) {
 
 TEST(changes_are_known_since_each_epoch_of_the_lineage) {
   falcon::PlaneEvents events;
-  EpochHistory history(&events);
+  falcon::Aside aside(false);
+  EpochHistory history(&events, &aside);
   const auto changed = [&](uint64_t epoch) {
     return history.ChangedSince(epoch).value_or(PageSet()).Count();
   };
@@ -145,7 +170,8 @@ TEST(changes_are_known_since_each_epoch_of_the_lineage) {
 
 TEST(a_disk_extent_is_reported_again_after_a_generation_may_have_been_made) {
   falcon::PlaneEvents events;
-  EpochHistory history(&events);
+  falcon::Aside aside(false);
+  EpochHistory history(&events, &aside);
   history.Begin(kShape);
   const auto reported = [&] {
     events.queue().clear();

@@ -91,8 +91,8 @@ export const coreFaults: readonly CoreFault[] = [
   {
     name: 'a resync skips changed extents',
     module: 'generations',
-    right: 'this.stamps[at] > generation',
-    wrong: 'false',
+    right: 'this.stamps.runsAfter(generation)',
+    wrong: '[]',
     episode: { operation: 'restart', deaths: 'none' },
     finds: /has a different disk/,
   },

@@ -51,7 +51,7 @@ class Member {
     const file = openSync(this.device, 'r+');
     writeSync(file, bytes, 0, bytes.length, page * 4096);
     closeSync(file);
-    this.generations.written([Math.floor(page / pagesPerExtent)]);
+    this.generations.written([[Math.floor(page / pagesPerExtent), 1]]);
   }
 
   /** Like a file system: a superblock, data all over the disk, and a journal. */

@@ -12,7 +12,7 @@ class Member {
 
   write(extent: number, value: number): void {
     this.disk[extent] = value;
-    this.generations.written([extent]);
+    this.generations.written([[extent, 1]]);
   }
 
   /** As after a clean stop. */
@@ -63,7 +63,10 @@ void t.test('passive backups follow the generations that the primary makes of an
 void t.test('a disk that grows keeps its history', async (t) => {
   const generations = new DiskGenerations([4, 4]);
   generations.advance(1);
-  generations.written([1, 5]);
+  generations.written([
+    [1, 1],
+    [5, 1],
+  ]);
   generations.grow(0, 8, true);
   generations.grow(1, 6, false);
   t.same([...generations.changedSince(1)], [0b10, 0b110010]);

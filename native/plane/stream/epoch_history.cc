@@ -9,29 +9,32 @@ void EpochHistory::Begin(const GuestShape& shape) {
   if (stamps_ != nullptr && shape == shape_) return;
   Forget();
   shape_ = shape;
-  stamps_ = std::make_unique<MappedMemory>((StampOf(shape.pages) + 1) * sizeof(uint64_t));
-  reported_.assign((shape.pages - shape.ram_pages) / kExtentPages + 1, false);
+  stamps_ = std::make_unique<PageStamps>(StampOf(shape.pages) + 1);
+  reported_ = new_extents_ = PageSet((shape.pages - shape.ram_pages) / kExtentPages + 1);
 }
 
 void EpochHistory::Forget() {
-  stamps_.reset();
+  aside_->Destroy(std::move(stamps_));
   lineage_ = {};
   unreported_.reset();
   ForgetExtents();
 }
 
-void EpochHistory::ForgetExtents() {
-  if (std::exchange(disks_written_, false)) reported_.assign(reported_.size(), false);
-}
+void EpochHistory::ForgetExtents() { reported_ = PageSet(reported_.pages()); }
 
 size_t EpochHistory::StampOf(uint64_t page) const {
   const size_t ram = shape_.ram_pages;
   return page < ram ? page : ram + (page - ram) / kDiskStampPages;
 }
 
+size_t EpochHistory::PageOf(size_t stamp) const {
+  const size_t ram = shape_.ram_pages;
+  return stamp < ram ? stamp : std::min(ram + (stamp - ram) * kDiskStampPages, shape_.pages);
+}
+
 void EpochHistory::Stamp(PageRun run, uint64_t epoch) {
-  std::fill(stamps() + StampOf(run.first), stamps() + StampOf(run.first + run.count - 1) + 1,
-            epoch);
+  const size_t first = StampOf(run.first);
+  stamps_->Stamp({first, StampOf(run.first + run.count - 1) + 1 - first}, epoch);
 }
 
 void EpochHistory::Written(PageRun run, uint64_t epoch) {
@@ -40,20 +43,22 @@ void EpochHistory::Written(PageRun run, uint64_t epoch) {
   if (!unreported_.has_value()) unreported_.emplace(shape_.pages);
   unreported_->SetRun(run);
   if (!shape_.IsDisk(run.first)) return;
-  const size_t first = run.first - shape_.ram_pages;
-  for (size_t extent = first / kExtentPages; extent * kExtentPages < first + run.count; ++extent) {
-    if (reported_[extent]) continue;
-    reported_[extent] = true;
-    disks_written_ = true;
-    new_extents_.push_back(static_cast<uint32_t>(extent));
-  }
+  const size_t first = (run.first - shape_.ram_pages) / kExtentPages;
+  const size_t last = (run.first + run.count - 1 - shape_.ram_pages) / kExtentPages;
+  new_extents_.SetRun({first, last + 1 - first});
 }
 
 void EpochHistory::ReportExtents() {
-  if (new_extents_.empty()) return;
-  const auto bytes = std::as_bytes(std::span(new_extents_));
+  PageSet extents = std::exchange(new_extents_, PageSet(reported_.pages()));
+  extents.Subtract(reported_);
+  if (extents.Empty()) return;
+  reported_.Unite(extents);
+  std::vector<uint32_t> runs;
+  for (PageRun run = extents.NextRun(0, kMaxPages); run.count > 0;
+       run = extents.NextRun(run.first + run.count, kMaxPages))
+    runs.insert(runs.end(), {static_cast<uint32_t>(run.first), static_cast<uint32_t>(run.count)});
+  const auto bytes = std::as_bytes(std::span(runs));
   events_->Emit(PlaneEvent::Kind::kEpochWrote).bytes.assign(bytes.begin(), bytes.end());
-  new_extents_.clear();
 }
 
 void EpochHistory::Complete(const EpochHeader& epoch) {
@@ -86,13 +91,10 @@ std::optional<PageSet> EpochHistory::ChangedSince(uint64_t epoch) const {
   };
   if (std::ranges::none_of(lineage_, has)) return std::nullopt;
   PageSet changed(shape_.pages);
-  for (size_t page = 0; page < shape_.ram_pages; ++page) {
-    if (stamps()[page] > epoch) changed.Set(page);
-  }
-  for (size_t page = shape_.ram_pages; page < shape_.pages; page += kDiskStampPages) {
-    if (stamps()[StampOf(page)] > epoch)
-      changed.SetRun({page, std::min(kDiskStampPages, shape_.pages - page)});
-  }
+  stamps_->ForEachAfter(epoch, [&](PageRun stamps) {
+    const size_t first = PageOf(stamps.first);
+    changed.SetRun({first, PageOf(stamps.first + stamps.count) - first});
+  });
   return changed;
 }
 

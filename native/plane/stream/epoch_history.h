@@ -8,16 +8,17 @@
 
 #include <memory>
 #include <optional>
-#include <vector>
 
+#include "os/aside.h"
 #include "plane/plane_events.h"
 #include "plane/stream/epoch.h"
+#include "plane/stream/page_stamps.h"
 
 namespace falcon {
 
 class EpochHistory {
  public:
-  explicit EpochHistory(PlaneEvents* events) : events_(events) {}
+  EpochHistory(PlaneEvents* events, Aside* aside) : events_(events), aside_(aside) {}
 
   // A stream begins here, in either role. A history that is intact continues.
   void Begin(const GuestShape& shape);
@@ -46,7 +47,7 @@ class EpochHistory {
   [[nodiscard]] const GuestShape& shape() const { return shape_; }
   [[nodiscard]] uint64_t last() const { return lineage_.back().last; }
   [[nodiscard]] const EpochLineage& lineage() const { return lineage_; }
-  [[nodiscard]] bool disks_written() const { return disks_written_; }
+  [[nodiscard]] bool disks_written() const { return !reported_.Empty() || !new_extents_.Empty(); }
 
  private:
   // Disks are large, so neighbouring pages of theirs share a stamp.
@@ -54,19 +55,19 @@ class EpochHistory {
   static constexpr size_t kExtentPages = (size_t{1} << 20) / kPageBytes;
 
   [[nodiscard]] size_t StampOf(uint64_t page) const;
-  [[nodiscard]] uint64_t* stamps() const { return reinterpret_cast<uint64_t*>(stamps_->data()); }
+  // The first page with this stamp.
+  [[nodiscard]] size_t PageOf(size_t stamp) const;
   void Stamp(PageRun run, uint64_t epoch);
   void ForgetExtents();
 
   PlaneEvents* events_;
+  Aside* aside_;
   GuestShape shape_;
-  std::unique_ptr<MappedMemory> stamps_;  // null: there is no lineage
+  std::unique_ptr<PageStamps> stamps_;  // null: there is no lineage
   EpochLineage lineage_{};
   std::optional<PageSet> unreported_;
   // Each extent is reported once between two moments at which a generation can be made.
-  std::vector<bool> reported_;
-  std::vector<uint32_t> new_extents_;
-  bool disks_written_ = false;
+  PageSet reported_, new_extents_;
 };
 
 }  // namespace falcon

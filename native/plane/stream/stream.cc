@@ -15,7 +15,8 @@ Stream::Stream(PlaneOptions options, Clock* clock, Fabric* fabric, Replication* 
                GuestPort* port, PlaneEvents* events)
     : options_(std::move(options)),
       clock_(clock),
-      history_(events),
+      aside_(options_.digest_threads != 0),
+      history_(events, &aside_),
       parts_{&options_, fabric, replication, port, events, &history_},
       sender_(parts_) {}
 
@@ -31,10 +32,8 @@ Status Stream::StandBy(const TransferOptions& session, std::span<const std::byte
   if (Status s = GuestMemory::Open(session.ram_path, session.ram_bytes, &memory); !s.ok()) return s;
   const Op since = parts_.port->held_op();
   if (Status s = parts_.port->KeepState(state, boot_op, clock_->Now()); !s.ok()) return s;
-  if (aside_ == nullptr) aside_ = std::make_unique<Aside>(options_.digest_threads != 0);
-  aside_->Destroy(std::move(standby_));
-  standby_ =
-      std::make_unique<Standby>(parts_, session, since, std::move(memory), aside_.get(), &acks_);
+  aside_.Destroy(std::move(standby_));
+  standby_ = std::make_unique<Standby>(parts_, session, since, std::move(memory), &aside_, &acks_);
   return Ok();
 }
 
@@ -76,7 +75,7 @@ int Stream::PollStandby(Nanoseconds now) {
   if (const std::optional<bool> with_devices = std::exchange(settling_, std::nullopt))
     Answer(*with_devices && standby_ != nullptr ? standby_->WriteDevices() : Ok());
   // Unmapping takes as long as the memory is large.
-  if (standby_ != nullptr && !parts_.port->passive()) aside_->Destroy(std::move(standby_));
+  if (standby_ != nullptr && !parts_.port->passive()) aside_.Destroy(std::move(standby_));
   return done;
 }
 

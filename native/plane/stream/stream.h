@@ -47,11 +47,11 @@ class Stream {
 
   PlaneOptions options_;
   Clock* clock_;
+  Aside aside_;
   EpochHistory history_;
   StreamParts parts_;
   StreamSender sender_;
   StreamAckWriter acks_;
-  std::unique_ptr<Aside> aside_;  // made with the first standby
   std::unique_ptr<Standby> standby_;
   std::optional<bool> settling_;  // as Settle was given it
 };

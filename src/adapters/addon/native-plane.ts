@@ -17,6 +17,7 @@ import type {
 } from '../../ports/data-plane.js';
 import type { NativeCounters, NativeEvent } from './native.js';
 import { progressBuffer, progressMembers, readProgress, timeOf } from './plane-progress.js';
+import type { ExtentRun } from '../../wire/disk-history.js';
 
 const nsPerMs = 1e6;
 const guestModes = { none: 0, booting: 1, running: 2 } as const;
@@ -312,7 +313,7 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
     case 'failed':
       return { type: 'failed', why: text() };
     case 'epoch-wrote':
-      return { type: event.type, extents: [...new Uint32Array(Uint8Array.from(event.bytes ?? []).buffer)] };
+      return { type: event.type, extents: extentRunsOf(event.bytes ?? new Uint8Array()) };
     case 'epoch-anchor':
       return { type: event.type, branch: event.numbers?.[0] ?? 0, epoch: event.numbers?.[1] ?? 0 };
     case 'epoch-feed-ended':
@@ -405,4 +406,9 @@ function convertTransferEvent(event: NativeEvent, text: () => string): PlaneEven
     default:
       throw new Error(`unknown event of the addon: ${event.type}`);
   }
+}
+
+function extentRunsOf(bytes: Uint8Array): ExtentRun[] {
+  const numbers = new Uint32Array(Uint8Array.from(bytes).buffer);
+  return Array.from({ length: numbers.length / 2 }, (_, at) => [numbers[2 * at]!, numbers[2 * at + 1]!]);
 }

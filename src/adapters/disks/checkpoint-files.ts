@@ -3,29 +3,16 @@ import { appendFileSync, readFileSync, truncateSync, writeFileSync } from 'node:
 
 import { pack, unpack } from 'msgpackr';
 
-import { bounds } from '../../lib/bounds.js';
-import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import { replaceFile } from '../../lib/forced-file.js';
 import type { CheckpointFiles } from '../../ports/disk-notes.js';
 import { isDiskHistory } from '../../wire/disk-history.js';
+import { dirtyExtentsOf } from './dirty-log.js';
 
-/** Guest bytes that one byte of a dirty log stands for. */
-const bytesPerLogByte = 8 * bounds.guestPageBytes;
-const logBytesPerExtent = mebibyte / bytesPerLogByte;
 const lengthBytes = 4;
 
 export const checkpointFiles: CheckpointFiles = {
-  dirtyExtents(path, ramBytes, diskBytes) {
-    const log = readFileSync(path).subarray(ramBytes / bytesPerLogByte);
-    if (log.length * bytesPerLogByte !== diskBytes)
-      throw new FalconError('GUEST_STATE_INVALID', 'the dirty log does not cover the disks');
-    const words = new DataView(log.buffer, log.byteOffset, log.length);
-    const extents = new Set<number>();
-    for (let at = 0; at < log.length; at += 4)
-      if (words.getUint32(at) !== 0) extents.add(Math.floor(at / logBytesPerExtent));
-    return [...extents];
-  },
+  dirtyExtents: (path, ramBytes, diskBytes) => dirtyExtentsOf(readFileSync(path), ramBytes, diskBytes),
 
   attach(path, history) {
     const body = pack(history);

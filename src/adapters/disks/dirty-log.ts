@@ -1,0 +1,42 @@
+/** Reads the disks' part of a dirty log. native/pages/page_set.h has its two formats. */
+import { bounds } from '../../lib/bounds.js';
+import { mebibyte } from '../../lib/disks.js';
+import { FalconError } from '../../lib/errors.js';
+import type { ExtentRun } from '../../wire/disk-history.js';
+
+const wordBytes = 8;
+/** Guest bytes that one word of the log stands for. */
+const bytesPerWord = 8 * wordBytes * bounds.guestPageBytes;
+const wordsPerExtent = mebibyte / bytesPerWord;
+const countBytes = 4;
+const runBytes = 16;
+
+/** The extents of 1 MiB, numbered through all disks, in which a page was written. Errors: GUEST_STATE_INVALID. */
+export function dirtyExtentsOf(log: Buffer, ramBytes: number, diskBytes: number): ExtentRun[] {
+  const [ramWords, diskWords] = [ramBytes / bytesPerWord, diskBytes / bytesPerWord];
+  const runs: [number, number][] = [];
+  const add = (word: number, count: number): void => {
+    const [from, until] = [Math.max(word - ramWords, 0), word + count - ramWords];
+    if (until <= 0) return;
+    if (until > diskWords) throw misfit();
+    const [first, end] = [Math.floor(from / wordsPerExtent), Math.ceil(until / wordsPerExtent)];
+    const last = runs.at(-1);
+    if (last !== undefined && first >= last[0] && first <= last[0] + last[1])
+      last[1] = Math.max(last[1], end - last[0]);
+    else runs.push([first, end - first]);
+  };
+  if (log.length % wordBytes === 0) {
+    if (log.length !== (ramWords + diskWords) * wordBytes) throw misfit();
+    for (let at = ramWords * wordBytes; at < log.length; at += wordBytes / 2)
+      if (log.readUInt32LE(at) !== 0) add(Math.floor(at / wordBytes), 1);
+  } else {
+    if (log.length < countBytes || log.length !== countBytes + log.readUInt32LE(0) * runBytes) throw misfit();
+    for (let at = countBytes; at < log.length; at += runBytes)
+      add(log.readUInt32LE(at), log.readUInt32LE(at + 4));
+  }
+  return runs;
+}
+
+function misfit(): FalconError {
+  return new FalconError('GUEST_STATE_INVALID', 'the dirty log does not cover the disks');
+}

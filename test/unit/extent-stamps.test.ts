@@ -1,0 +1,81 @@
+/** The stamps of disk extents against a plain array, and their cost on the largest disk. */
+import t from 'tap';
+
+import { dirtyExtentsOf } from '../../src/adapters/disks/dirty-log.js';
+import { ExtentStamps } from '../../src/guest/extent-stamps.js';
+import { DiskGenerations } from '../../src/guest/generations.js';
+import { mebibyte } from '../../src/lib/disks.js';
+import { Random } from '../../src/lib/random.js';
+
+void t.test('stamps are those of a plain array', async (t) => {
+  const random = new Random(1);
+  const plain = new Array<number>(3500).fill(0);
+  const stamps = new ExtentStamps(plain.length);
+  const place = (): number => (random.chance(0.3) ? 1024 * random.below(4) : random.below(plain.length + 1));
+  let wrong = 0;
+  for (let step = 0; step < 2000; step++) {
+    const [first = 0, end = 0] = [place(), place()].sort((a, b) => a - b);
+    const stamp = random.below(6);
+    if (random.chance(0.8)) {
+      stamps.fill(first, end - first, stamp);
+      plain.fill(stamp, first, end);
+    } else {
+      stamps.update(stamp, (one) => one - 1);
+      plain.forEach((one, at) => (plain[at] = one > stamp ? one - 1 : one));
+    }
+    const oldest = random.below(5);
+    const found = new Array<number>(plain.length).fill(0);
+    for (const [at, count, one] of stamps.runsAfter(oldest)) found.fill(one, at, at + count);
+    const from = random.below(plain.length - 1500);
+    const part = plain.slice(from, from + 1500);
+    const newest = Math.max(1, ...part);
+    const extents = part.flatMap((one, at) => (one === newest ? [from + at] : [])).slice(0, 20);
+    if (found.some((one, at) => one !== (plain[at]! > oldest ? plain[at] : 0))) wrong++;
+    if (stamps.newestOf(from, 1500, 20).join() !== extents.join()) wrong++;
+  }
+  t.equal(wrong, 0);
+});
+
+void t.test('the history of a disk of 64 TiB holds what was written', async (t) => {
+  const extents = 2 ** 26;
+  const before = process.memoryUsage().arrayBuffers;
+  const generations = new DiskGenerations([extents]);
+  generations.advance(1);
+  generations.written([[5, extents - 10]]);
+  generations.advance(1);
+  generations.written([[2 ** 25, 1]]);
+  generations.advance(1);
+  t.same(generations.export(2).runs, [[2 ** 25, 1, 3]]);
+  t.same(generations.lastWritten(0), [2 ** 25]);
+  t.ok(process.memoryUsage().arrayBuffers - before < 4 * mebibyte);
+});
+
+void t.test('a dirty log names the same extents in both formats', async (t) => {
+  const [ramWords, diskWords] = [8, 40];
+  const runs = [
+    [2, 1, 1n],
+    [7, 6, 2n ** 64n - 1n],
+    [15, 1, 2n ** 63n],
+    [47, 1, 4n],
+  ] as const;
+  const bitmap = Buffer.alloc(8 * (ramWords + diskWords));
+  const sparse = Buffer.alloc(4 + 16 * runs.length);
+  sparse.writeUInt32LE(runs.length);
+  for (const [index, [first, count, bits]] of runs.entries()) {
+    for (let word = first; word < first + count; word++) bitmap.writeBigUInt64LE(bits, 8 * word);
+    sparse.writeUInt32LE(first, 4 + 16 * index);
+    sparse.writeUInt32LE(count, 8 + 16 * index);
+    sparse.writeBigUInt64LE(bits, 12 + 16 * index);
+  }
+  for (const log of [bitmap, sparse]) {
+    t.same(dirtyExtentsOf(log, 2 * mebibyte, 10 * mebibyte), [
+      [0, 2],
+      [9, 1],
+    ]);
+    for (const misfit of [
+      () => dirtyExtentsOf(log, 2 * mebibyte, 9 * mebibyte),
+      () => dirtyExtentsOf(log.subarray(0, -8), 2 * mebibyte, 10 * mebibyte),
+    ])
+      t.throws(misfit, { code: 'GUEST_STATE_INVALID' });
+  }
+});
