@@ -42,8 +42,8 @@ export interface GuestMemory {
   dirtyStart(): Promise<void>;
   dirtyStop(): Promise<void>;
   /**
-   * Writes the bitmap of the pages of memory, and behind them of the disks, that the guest or a device has written since the last call, or `dirtyStart`, to the
-   * file, and counts them as clean. Bit i % 64 of little-endian 64-bit word i / 64 is page i. What others write through
+   * Writes the pages of memory, and behind them of the disks, that the guest or a device has written since the last call, or
+   * `dirtyStart`, to the file, and counts them as clean. native/pages/page_set.h has the formats. What others write through
    * `ramPath` is not seen. The guest may run.
    */
   dirtyCollect(path: string): Promise<{ readonly pages: number }>;

@@ -13,7 +13,7 @@ import { temporaryDirectory } from '../support/directory.js';
 import { qemuBinary } from './lab.js';
 import { guestImage } from './redis-guest.js';
 import { remember } from './remains.js';
-import { setBits } from './tiny.js';
+import { pagesOfRuns } from './tiny.js';
 
 export const READY_MS = 120_000;
 
@@ -147,7 +147,7 @@ export class Host implements GuestCallbacks {
 
   async dirty(): Promise<number[]> {
     const { pages } = await this.guest.dirtyCollect(this.dirtyPath);
-    const set = setBits(readFileSync(this.dirtyPath));
+    const set = pagesOfRuns(readFileSync(this.dirtyPath));
     if (pages !== set.length) throw new Error(`${pages} pages, ${set.length} bits`);
     return set;
   }

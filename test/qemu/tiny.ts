@@ -145,6 +145,17 @@ export class Tiny {
   }
 }
 
+/** Of a dirty log that was written as runs. */
+export function pagesOfRuns(log: Buffer): number[] {
+  const pages: number[] = [];
+  for (let at = 4; at < log.length; at += 16) {
+    const [first, count] = [log.readUInt32LE(at), log.readUInt32LE(at + 4)];
+    const bits = setBits(log.subarray(at + 8, at + 16));
+    for (let word = first; word < first + count; word++) pages.push(...bits.map((bit) => 64 * word + bit));
+  }
+  return pages;
+}
+
 export function setBits(bitmap: Uint8Array): number[] {
   const set: number[] = [];
   for (const [i, byte] of bitmap.entries()) {

@@ -127,13 +127,13 @@ static void follow_stream(void)
     }
 }
 
-void falcon_checkpoint_collected(const uint64_t *bitmap, size_t words)
+void falcon_checkpoint_collected(const GArray *runs)
 {
     if (stream.conn) {
         follow_stream();
     }
     if (stream.number) {
-        falcon_epoch_add(bitmap, words);
+        falcon_epoch_add(runs);
     } else {
         falcon_epoch_forget();
     }

@@ -23,8 +23,8 @@ void falcon_checkpoint_detach(void);
 /* Between two iterations of the main loop; may shorten the next one's wait. */
 void falcon_checkpoint_poll(uint32_t *timeout_ms);
 
-/* falcon-dirty-collect has taken @bitmap out of the dirty log. */
-void falcon_checkpoint_collected(const uint64_t *bitmap, size_t words);
+/* falcon-dirty-collect has taken @runs out of the dirty log. */
+void falcon_checkpoint_collected(const GArray *runs);
 void falcon_checkpoint_log_stopped(void);
 
 /* falcon-vcpus.c */
@@ -51,7 +51,7 @@ void falcon_vcpus_watch(bool enable);
 /* falcon-epoch.c: the pages of RAM and disks that the next checkpoint has */
 
 void falcon_epoch_forget(void);
-void falcon_epoch_add(const uint64_t *bitmap, size_t words);
+void falcon_epoch_add(const GArray *runs);
 
 /*
  * Add what the dirty log has, without consuming it.  Returns how many pages of

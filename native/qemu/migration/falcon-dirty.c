@@ -31,11 +31,12 @@
 #include "net/falcon-compat.h"
 #include "qapi/error.h"
 #include "qapi/qapi-commands-falcon.h"
-#include "qemu/bitops.h"
+#include "qemu/bitmap.h"
 #include "qemu/rcu.h"
 #include "system/tcg.h"
 #include "falcon.h"
 #include "falcon-checkpoint.h"
+#include "falcon-runs.h"
 #include "trace.h"
 
 /* The file has words of 64 bits, and words are taken out of the log whole. */
@@ -67,14 +68,17 @@ static void flush_tlb(CPUState *cpu, run_on_cpu_data data)
     tlb_flush(cpu);
 }
 
-/*
- * Move the log of @rb, which is @words long, to @bitmap, and have later writes
- * logged again.  Returns the number of pages.
- */
-static uint64_t take_log(RAMBlock *rb, uint64_t *bitmap, size_t words)
+/* The length of the log of @rb in words. */
+static size_t log_words(const RAMBlock *rb)
+{
+    return (rb->used_length >> TARGET_PAGE_BITS) / BITS_PER_LONG;
+}
+
+/* Move the log of @rb to @runs, and have later writes logged again. */
+static void take_log(RAMBlock *rb, GArray *runs)
 {
     unsigned long page = rb->offset >> TARGET_PAGE_BITS;
-    uint64_t pages = 0;
+    size_t words = log_words(rb);
     CPUState *cpu;
     size_t i;
 
@@ -86,10 +90,10 @@ static uint64_t take_log(RAMBlock *rb, uint64_t *bitmap, size_t words)
         for (i = 0; i < words; i++, page += BITS_PER_LONG) {
             unsigned long *word = blocks[page / DIRTY_MEMORY_BLOCK_SIZE] +
                 BIT_WORD(page % DIRTY_MEMORY_BLOCK_SIZE);
-            uint64_t bits = qatomic_read(word) ? qatomic_xchg(word, 0) : 0;
 
-            pages += ctpop64(bits);
-            bitmap[i] = cpu_to_le64(bits);
+            if (qatomic_read(word)) {
+                falcon_runs_add_words(runs, i, 1, qatomic_xchg(word, 0));
+            }
         }
     }
     /* KVM does not look for further writes before it is told of this. */
@@ -99,27 +103,53 @@ static uint64_t take_log(RAMBlock *rb, uint64_t *bitmap, size_t words)
             run_on_cpu(cpu, flush_tlb, RUN_ON_CPU_NULL);
         }
     }
-    return pages;
 }
 
 /* Nobody has seen these pages, so they are not clean yet. */
-static void give_back(RAMBlock *rb, const uint64_t *bitmap, size_t words)
+static void give_back(uint64_t first, uint64_t count, void *opaque)
 {
-    size_t page;
+    RAMBlock *rb = opaque;
+    uint64_t ram_pages = rb->used_length >> TARGET_PAGE_BITS;
+    uint64_t in_ram = first < ram_pages ? MIN(count, ram_pages - first) : 0;
 
-    for (page = 0; page < words * BITS_PER_LONG; page++) {
-        if (le64_to_cpu(bitmap[page / 64]) & BIT_ULL(page % 64)) {
-            cpu_physical_memory_set_dirty_range(
-                rb->offset + ((ram_addr_t)page << TARGET_PAGE_BITS),
-                TARGET_PAGE_SIZE, 1 << DIRTY_MEMORY_MIGRATION);
-        }
+    if (in_ram) {
+        cpu_physical_memory_set_dirty_range(
+            rb->offset + (first << TARGET_PAGE_BITS),
+            in_ram << TARGET_PAGE_BITS, 1 << DIRTY_MEMORY_MIGRATION);
+    }
+    if (in_ram < count) {
+        falcon_disks_give_back(first + in_ram - ram_pages, count - in_ram);
     }
 }
 
-/* The length of the log of @rb in words. */
-static size_t log_words(const RAMBlock *rb)
+static void count_pages(uint64_t first, uint64_t count, void *opaque)
 {
-    return (rb->used_length >> TARGET_PAGE_BITS) / BITS_PER_LONG;
+    *(uint64_t *)opaque += count;
+}
+
+static void set_pages(uint64_t first, uint64_t count, void *opaque)
+{
+    bitmap_set(opaque, first, count);
+}
+
+static bool write_bitmap(const char *path, const GArray *runs, size_t words,
+                         Error **errp)
+{
+    g_autofree uint64_t *bitmap = g_new0(uint64_t, words);
+
+    falcon_runs_for_each(runs, set_pages, bitmap);
+    return falcon_write_file(path, bitmap, words * sizeof(*bitmap), errp);
+}
+
+static bool write_runs(const char *path, const GArray *runs, Error **errp)
+{
+    g_autoptr(GByteArray) file = g_byte_array_new();
+    uint32_t count = runs->len;
+
+    g_byte_array_append(file, (const guint8 *)&count, sizeof(count));
+    g_byte_array_append(file, (const guint8 *)runs->data,
+                        count * sizeof(FalconWordRun));
+    return falcon_write_file(path, file->data, file->len, errp);
 }
 
 static RAMBlock *loggable_ram(Error **errp)
@@ -138,35 +168,39 @@ static RAMBlock *loggable_ram(Error **errp)
     return rb;
 }
 
-void qmp_falcon_dirty_start(bool has_disks, strList *disks, Error **errp)
+FalconDirtyLog *qmp_falcon_dirty_start(bool has_disks, strList *disks,
+                                       Error **errp)
 {
     RAMBlock *rb = loggable_ram(errp);
-    g_autofree uint64_t *before = NULL;
+    g_autoptr(GArray) before = falcon_runs_new();
+    FalconDirtyLog *result;
 
     if (!rb) {
-        return;
+        return NULL;
     }
     if (dirty_log_active) {
         error_setg(errp, FALCON_WRONG_STATE "the dirty log is on");
-        return;
+        return NULL;
     }
     if (!falcon_migration_is_idle()) {
         error_setg(errp, FALCON_WRONG_STATE "a migration uses the dirty log");
-        return;
+        return NULL;
     }
     falcon_clock_watch();
     if (!falcon_disks_start(disks, errp)) {
-        return;
+        return NULL;
     }
     if (!falcon_dirty_log_start(GLOBAL_DIRTY_FALCON, errp)) {
         falcon_disks_stop();
-        return;
+        return NULL;
     }
     dirty_log_active = true;
     /* What was written before does not count. */
-    before = g_new(uint64_t, log_words(rb));
-    take_log(rb, before, log_words(rb));
+    take_log(rb, before);
     trace_falcon_dirty_start(rb->idstr, rb->used_length);
+    result = g_new0(FalconDirtyLog, 1);
+    result->runs = true;
+    return result;
 }
 
 void qmp_falcon_dirty_stop(Error **errp)
@@ -182,13 +216,14 @@ void qmp_falcon_dirty_stop(Error **errp)
     trace_falcon_dirty_stop();
 }
 
-FalconDirtyPages *qmp_falcon_dirty_collect(const char *path, Error **errp)
+FalconDirtyPages *qmp_falcon_dirty_collect(const char *path, bool has_runs,
+                                           bool runs, Error **errp)
 {
-    g_autofree uint64_t *bitmap = NULL;
+    g_autoptr(GArray) written = falcon_runs_new();
     FalconDirtyPages *result;
     RAMBlock *rb;
-    size_t words, disk_words;
-    uint64_t pages;
+    size_t words;
+    uint64_t pages = 0;
 
     if (!dirty_log_active) {
         error_setg(errp, FALCON_WRONG_STATE "the dirty log is off");
@@ -198,21 +233,19 @@ FalconDirtyPages *qmp_falcon_dirty_collect(const char *path, Error **errp)
     if (!rb) {
         return NULL;
     }
-    words = log_words(rb);
-    disk_words = falcon_disks_words();
-    bitmap = g_new(uint64_t, words + disk_words);
-    pages = take_log(rb, bitmap, words);
-    pages += falcon_disks_take(bitmap + words);
+    words = log_words(rb) + falcon_disks_words();
+    take_log(rb, written);
+    falcon_disks_take(written, log_words(rb) * BITS_PER_LONG);
+    falcon_runs_for_each(written, count_pages, &pages);
     trace_falcon_dirty_collect(pages);
-    if (!falcon_write_file(path, bitmap,
-                           (words + disk_words) * sizeof(*bitmap), errp)) {
-        give_back(rb, bitmap, words);
-        falcon_disks_give_back(bitmap + words);
+    if (has_runs && runs ? !write_runs(path, written, errp)
+                         : !write_bitmap(path, written, words, errp)) {
+        falcon_runs_for_each(written, give_back, rb);
         return NULL;
     }
-    falcon_checkpoint_collected(bitmap, words + disk_words);
+    falcon_checkpoint_collected(written);
     result = g_new0(FalconDirtyPages, 1);
     result->pages = pages;
-    result->total = (words + disk_words) * BITS_PER_LONG;
+    result->total = words * BITS_PER_LONG;
     return result;
 }

@@ -29,6 +29,7 @@
 #include "falcon.h"
 #include "falcon-checkpoint.h"
 #include "falcon-hooks.h"
+#include "falcon-runs.h"
 
 #define PAGE_BYTES 4096
 #define WORD_BYTES (64 * PAGE_BYTES)
@@ -47,9 +48,6 @@ typedef struct Disk {
     HBitmap *got_data;
     HBitmap *zeroed;
 } Disk;
-
-/* The report has the layout of QEMU's bitmaps only on such a host. */
-QEMU_BUILD_BUG_ON(HOST_BIG_ENDIAN || HOST_LONG_BITS != 64);
 
 static GArray *disks;
 static bool written_outside;
@@ -141,53 +139,21 @@ size_t falcon_disks_words(void)
     return words;
 }
 
-static uint64_t take_disk(const Disk *disk, uint64_t *bitmap)
-{
-    int64_t end = (int64_t)disk->words * WORD_BYTES;
-    int64_t from = 0, bytes = 0;
-    uint64_t pages = 0;
-
-    while (from < end && bdrv_dirty_bitmap_next_dirty_area(disk->log, from, end,
-                                                           end, &from, &bytes)) {
-        bitmap_set((unsigned long *)bitmap, from / PAGE_BYTES,
-                   bytes / PAGE_BYTES);
-        pages += bytes / PAGE_BYTES;
-        from += bytes;
-    }
-    bdrv_clear_dirty_bitmap(disk->log, NULL);
-    return pages;
-}
-
-uint64_t falcon_disks_take(uint64_t *bitmap)
-{
-    uint64_t pages = 0;
-    guint i;
-
-    memset(bitmap, 0, falcon_disks_words() * sizeof(*bitmap));
-    for (i = 0; disks && i < disks->len; i++) {
-        const Disk *disk = &g_array_index(disks, Disk, i);
-
-        pages += take_disk(disk, bitmap);
-        bitmap += disk->words;
-    }
-    return pages;
-}
-
-void falcon_disks_give_back(const uint64_t *bitmap)
+void falcon_disks_give_back(uint64_t first, uint64_t count)
 {
     guint i;
 
-    for (i = 0; disks && i < disks->len; i++) {
+    for (i = 0; count && i < disks->len; i++) {
         const Disk *disk = &g_array_index(disks, Disk, i);
-        size_t page;
+        uint64_t skipped = MIN(first, disk->words * 64);
+        uint64_t pages = MIN(count, disk->words * 64 - skipped);
 
-        for (page = 0; page < disk->words * 64; page++) {
-            if (le64_to_cpu(bitmap[page / 64]) & BIT_ULL(page % 64)) {
-                bdrv_set_dirty_bitmap(disk->log, (int64_t)page * PAGE_BYTES,
-                                      PAGE_BYTES);
-            }
+        if (pages) {
+            bdrv_set_dirty_bitmap(disk->log, first * PAGE_BYTES,
+                                  pages * PAGE_BYTES);
         }
-        bitmap += disk->words;
+        first -= skipped;
+        count -= pages;
     }
 }
 
@@ -198,6 +164,27 @@ static bool next_dirty(const Disk *disk, int64_t *from, int64_t *bytes)
 
     return bdrv_dirty_bitmap_next_dirty_area(disk->log, *from + *bytes, end,
                                              end, from, bytes);
+}
+
+void falcon_disks_take(GArray *runs, uint64_t base)
+{
+    guint i;
+
+    for (i = 0; disks && i < disks->len; i++) {
+        const Disk *disk = &g_array_index(disks, Disk, i);
+        int64_t from = 0, bytes = 0;
+
+        while (next_dirty(disk, &from, &bytes)) {
+            falcon_runs_add_pages(runs, base + from / PAGE_BYTES,
+                                  bytes / PAGE_BYTES);
+            bdrv_reset_dirty_bitmap(disk->log, from, bytes);
+        }
+        /* What a disk has gained since the log began has no page numbers. */
+        if (bdrv_get_dirty_count(disk->log)) {
+            bdrv_clear_dirty_bitmap(disk->log, NULL);
+        }
+        base += disk->words * 64;
+    }
 }
 
 void falcon_disks_gather(HBitmap *pages, uint64_t base)

@@ -22,6 +22,7 @@
 #include "system/tcg.h"
 #include "falcon.h"
 #include "falcon-checkpoint.h"
+#include "falcon-runs.h"
 
 /* So many words of the log are tested for zero at once. */
 #define SCAN_WORDS 128
@@ -60,25 +61,15 @@ static void prepare(void)
     }
 }
 
-static void add_word(uint64_t first_page, uint64_t bits)
+static void add_pages(uint64_t first, uint64_t count, void *opaque)
 {
-    while (bits) {
-        int from = ctz64(bits);
-        int count = cto64(bits >> from);
-
-        hbitmap_set(epoch.pages, first_page + from, count);
-        bits &= ~MAKE_64BIT_MASK(from, count);
-    }
+    hbitmap_set(epoch.pages, first, count);
 }
 
-void falcon_epoch_add(const uint64_t *bitmap, size_t words)
+void falcon_epoch_add(const GArray *runs)
 {
-    size_t i;
-
     prepare();
-    for (i = 0; i < words; i++) {
-        add_word(i * BITS_PER_LONG, le64_to_cpu(bitmap[i]));
-    }
+    falcon_runs_for_each(runs, add_pages, NULL);
 }
 
 /* The word of QEMU's log with @page of the main RAM.  Needs the RCU lock. */
@@ -107,7 +98,8 @@ static void gather_ram(void)
             continue;
         }
         for (i = 0; i < count; i++) {
-            add_word((at + i) * BITS_PER_LONG, qatomic_read(&words[i]));
+            falcon_word_for_each((at + i) * BITS_PER_LONG,
+                                 qatomic_read(&words[i]), add_pages, NULL);
         }
     }
 }

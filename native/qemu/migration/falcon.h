@@ -35,10 +35,10 @@ bool falcon_dirty_log_active(void);
 bool falcon_disks_start(const strList *names, Error **errp);
 void falcon_disks_stop(void);
 size_t falcon_disks_words(void);
-/* Fills @bitmap and begins anew.  Returns the number of pages. */
-uint64_t falcon_disks_take(uint64_t *bitmap);
+/* Adds the written pages to @runs, from page @base on, and begins anew. */
+void falcon_disks_take(GArray *runs, uint64_t base);
 /* Nobody has seen these pages, so they are not clean yet. */
-void falcon_disks_give_back(const uint64_t *bitmap);
+void falcon_disks_give_back(uint64_t first, uint64_t count);
 /* falcond has written the images, so the guest's next flush must reach them. */
 void falcon_disks_loaded(void);
 

@@ -54,6 +54,8 @@ interface Machine {
   readyTimer: NodeJS.Timeout | null;
   /** It may say that it has ended; before, whoever prepares it is told. */
   announced: boolean;
+  /** Its QEMU can write the dirty log as runs. */
+  dirtyRuns: boolean;
   /** Why it ended before it was announced. */
   ended: string | null;
 }
@@ -253,6 +255,7 @@ export class QemuGuest implements GuestRunner {
       limited: this.places.filter(isLimited).map(({ name }) => name),
       readyTimer: null,
       announced: false,
+      dirtyRuns: false,
       ended: null,
     };
     this.machine = machine;
@@ -408,7 +411,9 @@ export class QemuGuest implements GuestRunner {
   }
 
   async dirtyStart(): Promise<void> {
-    await this.execute('falcon-dirty-start', { disks: this.disks.map(({ name }) => name) });
+    const { machine } = this;
+    const answer = await this.execute('falcon-dirty-start', { disks: this.disks.map(({ name }) => name) });
+    if (machine !== null) machine.dirtyRuns = (answer as { runs?: unknown }).runs === true;
   }
 
   async dirtyStop(): Promise<void> {
@@ -416,9 +421,10 @@ export class QemuGuest implements GuestRunner {
   }
 
   async dirtyCollect(path: string): Promise<{ readonly pages: number }> {
-    const { dirty } = this.running.shared;
-    const pages = await this.count('falcon-dirty-collect', childFd.dirty, 'pages');
-    dirty.saveAs(path);
+    const { shared, dirtyRuns } = this.running;
+    const format = dirtyRuns ? { runs: true } : {};
+    const pages = await this.count('falcon-dirty-collect', childFd.dirty, 'pages', format);
+    shared.dirty.saveAs(path);
     return { pages };
   }
 
@@ -439,8 +445,8 @@ export class QemuGuest implements GuestRunner {
   }
 
   /** `fd`: QEMU's descriptor of a shared file. */
-  private async count(command: string, fd: number, key: string): Promise<number> {
-    const answer = await this.execute(command, { path: `/proc/self/fd/${fd}` });
+  private async count(command: string, fd: number, key: string, more: object = {}): Promise<number> {
+    const answer = await this.execute(command, { path: `/proc/self/fd/${fd}`, ...more });
     const value = (answer as Readonly<Record<string, unknown>>)[key];
     if (typeof value !== 'number') throw new FalconError('QMP_FAILED', `${command}: no ${key} in its answer`);
     return value;
