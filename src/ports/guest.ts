@@ -31,6 +31,8 @@ export interface GuestMemory {
    * the present one, if there is room for both.
    */
   prepare(callbacks: GuestCallbacks, inherits?: boolean): Promise<void>;
+  /** `prepare` is taking room for the memory, which lasts as long as that is large. */
+  readonly reserving?: boolean;
   /** Returns when the guest stands: no instruction runs, no device writes memory. */
   pause(): Promise<void>;
   /**

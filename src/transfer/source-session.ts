@@ -28,6 +28,8 @@ export const noDisks: DiskProgress = { passed: 0, all: 0 };
 export class Session extends SourceSession<Phase, Extract<TransferMessage, { type: 'offer' }>> {
   lane = 0;
   reason: TransferReason = 'fill';
+  /** When the target said last that it is preparing; null: never. */
+  preparingAt: Milliseconds | null = null;
   /** When the vm-sync is proposed. */
   proposeAt: Milliseconds = 0;
   /** Since when an initial sync continues without a primary here that its target follows; null: there is one. */

@@ -91,7 +91,7 @@ export class TransferSource {
   isFailing(peer: NodeId, now: Milliseconds): boolean {
     const { failingMs, slowestBytesPerMs } = this.options;
     const s = this.sessions.find((one) => one.peer === peer);
-    if (s?.phase === 'offering' && now - s.startedAt > failingMs) return true;
+    if (s?.phase === 'offering' && now - (s.preparingAt ?? s.startedAt) > failingMs) return true;
     if (s?.phase === 'confirming') return now - s.stepAt > failingMs + s.figures.bytes / slowestBytesPerMs;
     return this.queue.keepsFailing(peer);
   }
@@ -204,8 +204,13 @@ export class TransferSource {
     const { now } = event;
     const why = s.endedBy(event);
     if (why !== null) return this.lose(s, now, why);
-    if (event.type !== 'mail' || event.message.type !== 'accept' || s.phase !== 'offering') return;
+    if (event.type !== 'mail' || s.phase !== 'offering') return;
     const { message } = event;
+    if (message.type === 'preparing') {
+      s.preparingAt = now;
+      s.deadline = now + this.options.offerWaitMs;
+    }
+    if (message.type !== 'accept') return;
     const { based, generation = null } = message;
     const knowsChanges = based || (generation ?? 0) > 0;
     if (s.reason === 'checked' && !knowsChanges) return this.lose(s, now, unknown);

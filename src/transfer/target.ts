@@ -58,6 +58,8 @@ export interface TargetSetting {
   readonly ramBytes: () => number;
   /** Whether there is a guest: none; one that is being started or stopped; one that may go on as what it is; one that is kept to be examined. */
   readonly guest: (source: NodeId) => 'none' | 'busy' | 'live' | 'frozen';
+  /** Room for the guest's memory is being taken, and the source can be told so. */
+  readonly reserving?: (source: NodeId) => boolean;
 }
 
 export interface TargetStatus {
@@ -181,6 +183,10 @@ export class TransferTarget {
 
   /** The source has not had the answer yet. */
   private onRepetition(s: Session, now: Milliseconds): void {
+    if (s.phase === 'preparing' && this.setting.reserving?.(s.peer) === true) {
+      s.deadline = now + this.options.offerWaitMs;
+      this.out.push({ type: 'send', to: s.peer, message: { type: 'preparing', session: s.id } });
+    }
     if (s.accept === null || s.phase === 'interrupted') return;
     if (s.phase === 'opening') {
       if (now - s.offeredAt < this.options.offerRetryMs / 2) return;

@@ -80,11 +80,13 @@ export type TransferMessage =
       readonly inbox: Uint8Array;
       readonly ram: Uint8Array;
     }
+  /** In answer to a repeated offer: the target is still taking room for the memory. From protocol 12. */
+  | { readonly type: 'preparing'; readonly session: SessionId }
   | { readonly type: 'refuse'; readonly session: SessionId; readonly reason: string }
   /** Either side gives the session up. */
   | { readonly type: 'abandon'; readonly session: SessionId; readonly reason: string };
 
-const types = ['offer', 'accept', 'refuse', 'abandon', 'verify'] as const;
+const types = ['offer', 'accept', 'refuse', 'abandon', 'verify', 'preparing'] as const;
 
 export function encodeTransfer(message: TransferMessage): Uint8Array {
   const index = types.indexOf(message.type);
@@ -104,6 +106,8 @@ export function encodeTransfer(message: TransferMessage): Uint8Array {
         const more = optionalFields([message.generation, message.epoch]);
         return [message.based, Buffer.from(message.inbox), Buffer.from(message.ram), ...more];
       }
+      case 'preparing':
+        return [];
       case 'refuse':
       case 'abandon':
         return [message.reason.slice(0, maxTextChars)];
@@ -158,6 +162,8 @@ export function decodeTransfer(bytes: Uint8Array): TransferMessage | null {
       if (generation === null) return { ...accept, epoch };
       return isCount(generation) ? { ...accept, generation, epoch } : null;
     }
+    case 'preparing':
+      return rest.length === 0 ? { type, session } : null;
     case 'refuse':
     case 'abandon': {
       const [reason] = rest;

@@ -28,12 +28,11 @@ import type { QemuOptions } from './qemu-process.js';
 import { QmpClient } from './qmp.js';
 import { SharedFiles } from './shared-file.js';
 import {
-  clearRamFile,
   holdRamFile,
-  inheritRam,
   makeRamFile,
   removeRamFile,
   removeRamFiles,
+  renewRamFile,
   reserveRamFile,
 } from './ram-file.js';
 
@@ -62,6 +61,7 @@ interface Machine {
 
 export class QemuGuest implements GuestRunner {
   qemuVersion: string | null;
+  reserving = false;
   private readonly options: QemuOptions;
   private places: readonly DiskPlace[];
   private machine: Machine | null = null;
@@ -162,9 +162,8 @@ export class QemuGuest implements GuestRunner {
           `it is ${String(info.status)}, attached: ${String(info.attached)}`,
         );
       // QEMU has put the kernel there for a guest that boots. No processor and no device has been started.
-      await clearRamFile(machine.ramPath);
-      if (old !== null) await inheritRam(machine.ramPath, old, this.ramBytes);
-      await reserveRamFile(machine.ramPath);
+      this.reserving = true;
+      await renewRamFile(machine.ramPath, old, this.ramBytes).finally(() => (this.reserving = false));
       if (this.machine !== machine) throw new FalconError('QEMU_FAILED', 'it was stopped');
     } catch (error) {
       // Another machine can only come behind this. What has ended by itself is still being removed.

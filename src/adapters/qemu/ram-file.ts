@@ -130,6 +130,13 @@ export async function clearRamFile(path: string): Promise<void> {
   await truncate(path, size);
 }
 
+/** For a guest that waits for its state: empty, or a copy of `old`, and with all its room. Errors: QEMU_FAILED. */
+export async function renewRamFile(path: string, old: FileHandle | null, bytes: number): Promise<void> {
+  await clearRamFile(path);
+  if (old !== null) await inheritRam(path, old, bytes);
+  await reserveRamFile(path);
+}
+
 /** What earlier guests of that name have left. Errors: QEMU_FAILED. */
 export async function removeRamFiles(directory: string, name: string): Promise<void> {
   try {

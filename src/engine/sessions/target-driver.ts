@@ -37,6 +37,7 @@ export class TargetDriver {
       machine: () => (ports.guest === null ? null : machineOf(options.machine, ports.guest)),
       ramBytes: () => ports.guest?.ramBytes ?? 0,
       guest: (source) => (busy() ? 'busy' : this.guestFor(source)),
+      reserving: (source) => ports.guest?.reserving === true && ports.speaks(source) >= largeGuestProtocol,
     });
   }
 
