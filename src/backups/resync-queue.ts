@@ -48,6 +48,16 @@ export function freeLanes({ anyLane }: PeerFacts, running: readonly Slot[]): num
   return lanes.filter((lane) => (anyLane || lane === 0) && !running.some((one) => one.lane === lane));
 }
 
+/** Initial syncs run side by side, and leave one lane for a checkpoint that output waits for. Other slow work takes turns. */
+function mayRunBeside(reason: TransferReason, running: readonly Slot[]): boolean {
+  const slow = running.filter((one) => !isUrgent(one.reason));
+  if (isUrgent(reason) || slow.length === 0) return true;
+  return (
+    slow.length < lanes.length - 1 &&
+    [reason, ...slow.map((one) => one.reason)].every((one) => one === 'fill')
+  );
+}
+
 class Target {
   request: TransferReason | null = null;
   /** Since its last resync: how often it was asked for because it was out of sync. */
@@ -120,8 +130,7 @@ export class ResyncQueue {
     for (const peer of due.sort((a, b) => last(a) - last(b) || begunAt(a) - begunAt(b))) {
       const target = this.of(peer.node);
       const reason = target.request ?? 'fill';
-      // Two initial syncs would share the link, and the VM would wait twice as long for its first backup.
-      if (!isUrgent(reason) && running.some((one) => !isUrgent(one.reason))) continue;
+      if (!mayRunBeside(reason, running)) continue;
       const free = freeLanes(peer, running);
       const lane = reason === 'asked' ? free[0] : free.at(-1);
       if (lane === undefined) continue;

@@ -60,3 +60,14 @@ void t.test('the newest state is chosen first, and one that was asked in vain la
   t.equal(queue.choose([1, 2], 'output', 11), null, 'not too often');
   t.equal(queue.choose([1, 2], 'output', 10 + bounds.releaseRetryMs), 1);
 });
+
+void t.test('initial syncs run side by side, and leave a lane for output', async (t) => {
+  const queue = new ResyncQueue(options);
+  const peers = [1, 2, 3].map((node) => ({ ...peer, node, whole: false, anyLane: true }));
+  const first = queue.next(0, peers, [])!;
+  const running = [first, queue.next(0, peers, [first])!];
+  t.match(running, [{ reason: 'fill' }, { reason: 'fill' }]);
+  t.equal(queue.next(0, peers, running), null);
+  queue.request(3, 'output');
+  t.match(queue.next(0, peers, running), { peer: 3, reason: 'asked' });
+});
