@@ -86,6 +86,9 @@ const defaultModels = {
   kvm: 'Nehalem',
 } as const;
 
+/** QEMU's default of 40 address bits must also reach the PCI holes, and stay below the range that AMD reserves at 1,012 GiB. */
+const narrowMemoryMaxMiB = 960 * 1024;
+
 /** Names of the virtio ports. */
 const readyPorts = {
   service: 'falcon.ready',
@@ -125,6 +128,7 @@ export function qemuArguments(machine: QemuMachine): string[] {
     ...firmwareArguments(m.binary),
     ...['-machine', `${machineTypeOf(m.hardware)},hpet=off,memory-backend=ram,usb=off`],
     ...processorArguments(m),
+    ...(m.memoryMiB > narrowMemoryMaxMiB ? ['-global', 'x86_64-cpu.phys-bits=42'] : []),
     // Time of day goes by the guest's own clock, so that it is transferred with it.
     ...['-rtc', `base=${m.hardware?.rtc ?? 'utc'},clock=vm`],
     ...(m.hardware?.uuid == null ? [] : ['-uuid', m.hardware.uuid]),
