@@ -130,7 +130,7 @@ bench-vm: benches images ## Redis in a VM: alone, with one replica, with three
 	@cluster/setup bench/packages
 	@node dist/bench/vm.js
 
-bench-services: program images ## six services beside an unprotected guest: SERVICES= LOADS= FABRICS= CPUS= BACKUPS= MEMORY= IDLE= RUNS= KILLS= AGAINST= JSON=1
+bench-services: program images ## six services beside an unprotected guest: SERVICES= LOADS= FABRICS= CPUS= BACKUPS= WITNESS= FSYNC_MS= MEMORY= IDLE= RUNS= KILLS= AGAINST= JSON=1
 	@cluster/setup bench/services/packages
 	@node dist/bench/services/main.js
 

@@ -123,10 +123,9 @@ export class Benchmark {
     }
   }
 
-  private deployment(build: Build, { fabric, backups }: Replication): Deployment {
-    const { against } = this.options;
-    if (build === 'other' && against !== null) return { checkout: against, fabric, backups: 'default' };
-    return { checkout: repositoryRoot, fabric, backups };
+  private deployment(build: Build, { fabric, backups, witness, fsyncMs }: Replication): Deployment {
+    const checkout = (build === 'other' ? this.options.against : null) ?? repositoryRoot;
+    return { checkout, fabric, backups, witness, fsyncMs };
   }
 
   private boot<T extends Target>(

@@ -1,6 +1,6 @@
 /** Three hosts in network namespaces, run by the CLI, daemon and QEMU of one checkout. */
 import { execFileSync } from 'node:child_process';
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { outputOf } from '../../cluster/chaos/programs.js';
@@ -9,6 +9,7 @@ import { clientNamespace, nodePaths } from '../../src/api/cluster.js';
 import type { ReplicaStatus } from '../../src/api/status.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { signal } from '../../src/lib/processes.js';
+import { repositoryRoot } from '../../src/lib/root.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { limits } from './constants.js';
 import type { HostProcess } from './cpu.js';
@@ -34,6 +35,8 @@ export class Cluster implements Target {
   private readonly directory: string;
   private readonly setup: Setup;
   private readonly deployment: Deployment;
+  /** Variables for the CLI, and so for the hosts that it starts. */
+  private environment: readonly string[] = [];
 
   constructor(scratch: string, setup: Setup, deployment: Deployment) {
     this.scratch = scratch;
@@ -48,7 +51,7 @@ export class Cluster implements Target {
 
   async start(): Promise<void> {
     const { image, machine, service, interrupt } = this.setup;
-    const { fabric, backups, lan } = this.deployment;
+    const { fabric, backups, lan, witness, fsyncMs } = this.deployment;
     const options = [
       ...['--memory', `${machine.memoryMiB}M`, '--cpus', `${machine.cpus}`],
       ...['--accelerator', machine.accelerator, '--fabric', fabric],
@@ -61,6 +64,8 @@ export class Cluster implements Target {
       const disk = image.diskMiB === null ? [] : ['--disk', `${image.diskMiB}M`];
       await this.falcon('init', '--kernel', image.kernel, '--initrd', image.initrd, ...disk, ...options);
     }
+    if (witness) this.makeWitness();
+    if (fsyncMs > 0) await this.slowFsync(fsyncMs);
     interrupt.check();
     await this.falcon('up');
   }
@@ -72,7 +77,7 @@ export class Cluster implements Target {
     await this.falcon('down', ...(hasForce ? ['--force'] : []));
   }
 
-  /** Waits until the VM is protected and every host has a guest. */
+  /** Waits until the VM is protected and every host but a witness has a guest. */
   async settle(): Promise<void> {
     const { interrupt } = this.setup;
     const deadline = monotonicMs() + limits.readyMs;
@@ -80,7 +85,8 @@ export class Cluster implements Target {
     while (monotonicMs() < deadline) {
       interrupt.check();
       const replicas = await this.replicas();
-      if (replicas.some((one) => isProtected(one) && one.peers.every(({ guest }) => guest))) return;
+      const primary = replicas.find(isProtected);
+      if (primary?.peers.filter(({ guest }) => !guest).length === Number(this.deployment.witness)) return;
       await interrupt.pause(limits.retryMs);
     }
     throw new FalconError('START_FAILED', `the VM is not protected after ${limits.readyMs} ms`);
@@ -135,12 +141,28 @@ export class Cluster implements Target {
     await this.falcon('up', '--node', node);
   }
 
+  private makeWitness(): void {
+    const config = this.identity();
+    const nodes = config.nodes.map((node, at) =>
+      at === config.nodes.length - 1 ? { ...node, vm: false } : node,
+    );
+    writeFileSync(join(this.directory, 'falcon.json'), JSON.stringify({ ...config, nodes }));
+  }
+
+  private async slowFsync(ms: number): Promise<void> {
+    const library = join(this.scratch, 'slow-fsync.so');
+    const source = join(repositoryRoot, 'bench/services/slow-fsync.c');
+    await outputOf(['cc', '-shared', '-fPIC', `-DDELAY_MS=${ms}`, '-o', library, source]);
+    this.environment = [`LD_PRELOAD=${library}`];
+  }
+
   private identity(): Identity {
     return JSON.parse(readFileSync(join(this.directory, 'falcon.json'), 'utf8')) as Identity;
   }
 
   private falcon(verb: string, ...args: string[]): Promise<string> {
     const cli = join(this.deployment.checkout, cliPath);
-    return outputOf([process.execPath, cli, verb, this.directory, ...args], limits.commandMs);
+    const command = [process.execPath, cli, verb, this.directory, ...args];
+    return outputOf(['env', ...this.environment, ...command], limits.commandMs);
   }
 }

@@ -20,6 +20,10 @@ export interface Replication {
   readonly fabric: string;
   /** `default`: the build chooses. */
   readonly backups: string;
+  /** The third host runs no guest. */
+  readonly witness: boolean;
+  /** Added to every fsync on the hosts. */
+  readonly fsyncMs: number;
 }
 
 export interface Options {
@@ -94,6 +98,21 @@ function selectMachines(env: Environment, selected: readonly Service[]): Machine
   );
 }
 
+function selectReplications(env: Environment): Replication[] {
+  return choices(env, 'FABRICS', ['shm', 'tcp']).flatMap((fabric) =>
+    choices(env, 'BACKUPS', ['default', 'active', 'passive', 'auto'], ['default']).flatMap((backups) =>
+      integers(env, 'WITNESS', [0], 0, 1).flatMap((witnesses) =>
+        integers(env, 'FSYNC_MS', [0], 0, 100).map((fsyncMs) => ({
+          fabric,
+          backups,
+          witness: witnesses === 1,
+          fsyncMs,
+        })),
+      ),
+    ),
+  );
+}
+
 function otherCheckout(path: string): string | null {
   if (path === '') return null;
   return existsSync(join(path, cliPath))
@@ -108,13 +127,10 @@ export function parseOptions(env: Environment): Options {
   const runs = integer(env, 'RUNS', against === null ? 1 : 3, 0, 99);
   const kills = integer(env, 'KILLS', against === null ? 3 : 0, 0, 99);
   if (runs + kills === 0) wrong('RUNS', 'with no runs and no KILLS there is nothing to measure');
-  const modes = choices(env, 'BACKUPS', ['default', 'active', 'passive', 'auto'], ['default']);
   return {
     services: selected,
     machines: selectMachines(env, selected),
-    replications: choices(env, 'FABRICS', ['shm', 'tcp']).flatMap((fabric) =>
-      modes.map((backups) => ({ fabric, backups })),
-    ),
+    replications: selectReplications(env),
     runs,
     plainRuns: integer(env, 'PLAIN', against === null ? runs : Math.min(runs, 1), 0, runs),
     kills,

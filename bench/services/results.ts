@@ -36,8 +36,13 @@ export interface Summary {
   readonly addedP99Ms: number;
 }
 
-export function describe({ fabric, cpus, accelerator, memoryMiB, backups, idle }: Section): string {
-  return `${fabric}, ${cpus} vCPU (${accelerator}), ${memoryMiB} MiB, ${backups} backups, ${idle} idle connections`;
+export function describe(section: Section): string {
+  const { fabric, cpus, accelerator, memoryMiB, backups, idle, witness, fsyncMs } = section;
+  return [
+    `${fabric}, ${cpus} vCPU (${accelerator}), ${memoryMiB} MiB, ${backups} backups, ${idle} idle connections`,
+    ...(witness ? ['a witness'] : []),
+    ...(fsyncMs > 0 ? [`fsync ${fsyncMs} ms slower`] : []),
+  ].join(', ');
 }
 
 /** The median over the items that have the figure; NaN if none has. */
