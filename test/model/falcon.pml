@@ -5,8 +5,13 @@
  * No two guests would make the same write, so a state is a set of writes, and so is a disk. Sets are bit masks.
  * WRITES bounds their number; crashes, elections and member changes are unbounded.
  * Leases are checked in a run of their own (LEASES). In the others a primary always has one, which allows more.
+ * So is input (INPUT): the write stands for a client's frame, which the guest takes before its commit, and its output for the
+ * acknowledgement. That run has no member changes and no boots.
  * The actions from `inherit` to `rejoin` are the transitions of src/backups/backup.ts.
  */
+#ifndef INPUT
+#define INPUT 0
+#endif
 #define NONE 3
 #define ALL 7
 #define bit_of(i) (1 << (i))
@@ -32,6 +37,8 @@ bool serving = true, open;
 
 /* What clients have seen, and how many writes were made. */
 byte released, writes;
+/* With INPUT: it is in the primary's log, committed, or cut by an election. */
+byte pending, logged, cut;
 
 #define majority(set) (2 * count((set) & voters & members) > count(members))
 #define leads (primary != NONE && majority(up))
@@ -50,15 +57,27 @@ inline step_down() { forget(0); forget(1); forget(2); serving = false; open = fa
 
 /* ---- Output */
 
-inline write() { set(history[primary], writes); set(disk[primary], writes); writes++ }
+inline write() { set(history[primary], writes); set(disk[primary], writes); pending = INPUT << writes; writes++ }
 
+/* A primary sees only that none of its log waits for a commit. */
+#ifdef TRUSTS_INPUT
+#define is_safe(w) INPUT
+#else
+#define is_safe(w) (INPUT && !has(pending, w))
+#endif
 #define may_release(w) (serving && open && (!LEASES || has(leased, primary)) && \
-                        has(history[primary] & ~released, w) && covers(0, w) && covers(1, w) && covers(2, w))
+                        has(history[primary] & ~released, w) && (is_safe(w) || covers(0, w) && covers(1, w) && covers(2, w)))
 
 /* An epoch arrives whole, and is on the backup's disk when it is acknowledged. An active backup gets there by itself. */
 inline epoch(b) { disk[b] = disk[b] | history[primary] & ~history[b]; history[b] = history[primary]; covered[b] = history[b] }
 
 /* ---- Backups */
+
+#ifdef INHERITS_AFTER_CUT
+#define may_inherit true
+#else
+#define may_inherit ((history[primary] & cut) == 0)
+#endif
 
 inline inherit(b) {
   state[b] = in_sync; set(awaited, b);
@@ -119,16 +138,21 @@ inline exclude(b) {
 /* The promises outlast the lease, which only delays an election. */
 inline expire() { leased = 0; bound = 0 }
 
-/* The winner's log has the proposed entry, or it does not. */
+/* The winner's log has the proposed entry, or it does not. The same goes for input. */
 inline elect(p) {
   if :: proposed != 0 -> committed = proposed :: true fi;
-  proposed = 0; step_down(); primary = p
+  if :: pending != 0 -> logged = logged | pending :: cut = cut | pending fi;
+  pending = 0; proposed = 0; step_down(); primary = p
 }
 
-inline serve() { assert(within(released, history[primary]) && disk[primary] == history[primary]); serving = true }
+/* The guest first takes the committed input that it lacks. */
+inline serve() {
+  disk[primary] = disk[primary] | logged; history[primary] = history[primary] | logged;
+  assert(within(released, history[primary]) && disk[primary] == history[primary]); serving = true
+}
 
 #define may_serve(p) has(successors, p)
-#define may_boot(p) (successors == 0 && has(heirs, p))
+#define may_boot(p) (!INPUT && successors == 0 && has(heirs, p))
 
 inline boot() { guests = bit_of(primary); serve() }
 
@@ -145,7 +169,7 @@ inline restart(i) {
 }
 
 /* A change begins when the last one is complete. */
-#define may_change (leads && (members & voters & whole) == ALL)
+#define may_change (!INPUT && leads && (members & voters & whole) == ALL)
 inline erase(i) { clear(voters, i); clear(whole, i); history[i] = 0; disk[i] = 0; if :: serving -> abort(i) :: else fi }
 
 /* ---- The verdict, and what it promises */
@@ -169,7 +193,7 @@ inline come_back() {
   fi;
   serve();
   /* All runs end in one state, which saves memory. */
-  step_down(); primary = NONE; up = 0; guests = 0; whole = 0; committed = 0; released = 0; writes = 0;
+  step_down(); primary = NONE; up = 0; guests = 0; whole = 0; committed = 0; released = 0; writes = 0; logged = 0; cut = 0;
   history[0] = 0; history[1] = 0; history[2] = 0; disk[0] = 0; disk[1] = 0; disk[2] = 0
 }
 
@@ -177,7 +201,7 @@ inline come_back() {
 
 #define actions_of(i) \
   act(is_backup(i) && has(streamed, i) && covered[i] != history[primary], "epoch", i, epoch(i)) \
-  act(is_backup(i) && !open && state[i] == out && has(successors, i), "inherit", i, inherit(i)) \
+  act(is_backup(i) && !open && state[i] == out && has(successors, i) && may_inherit, "inherit", i, inherit(i)) \
   act(is_backup(i) && has(up & ~resyncing, i) && leads, "capture", i, capture(i)) \
   act(is_backup(i) && has(up & resyncing, i), "load", i, load(i)) \
   act(is_backup(i) && has(resyncing | streamed, i), "abort", i, abort(i)) \
@@ -198,7 +222,7 @@ inline come_back() {
   act(leads && !has(members, i), "add", i, set(members, i)) \
   act(leads && has(up & members & ~voters, i) && bound == 0, "catch up", i, set(voters, i)) \
   act(tolerates_one, "lose", i, crash(i); goto promise) \
-  act(tolerates_one, "cut all power, and lose", i, crash(0); crash(1); crash(2); up = ALL & ~bit_of(i); cold = true; goto promise)
+  act(tolerates_one && !INPUT, "cut all power, and lose", i, crash(0); crash(1); crash(2); up = ALL & ~bit_of(i); cold = true; goto promise)
 
 active proctype cluster() {
   bool cold;
@@ -208,6 +232,7 @@ end:
   actions_of(1)
   actions_of(2)
   act(serving && writes < WRITES, "write", writes, write())
+  act(serving && leads && pending != 0, "log", pending, logged = logged | pending; pending = 0)
   act(may_release(0), "release", 0, set(released, 0))
   act(may_release(1), "release", 1, set(released, 1))
   act(serving && proposed == 0 && (!open || next_set != committed), "propose", next_set, proposed = next_set)

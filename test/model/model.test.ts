@@ -10,7 +10,7 @@ import { repositoryRoot } from '../../src/lib/root.js';
 
 const directory = join(repositoryRoot, 'test/model');
 const model = readFileSync(join(directory, 'falcon.pml'), 'utf8');
-t.setTimeout(590_000);
+t.setTimeout(1_200_000);
 
 void t.test("the model has an action for each of the core's transitions", async (t) => {
   t.same(
@@ -24,5 +24,6 @@ void t.test('spin finds the planted errors, and no other', async (t) => {
   for (const [, error] of model.matchAll(/^#ifdef (\w+)/gm))
     t.match(report, new RegExp(`^${error}: \\w`, 'm'));
   t.match(report, /^leases: no violation/m);
+  t.match(report, /^input: no violation/m);
   t.match(report, /^output: no violation/m);
 });
