@@ -159,6 +159,8 @@ int DataPlane::PollOnce(Nanoseconds now) {
   done += stream_.PollStandby(now);
   done += port_.PollEgress(now);
   stream_.RequestIfDue(now);
+  replication_.Defer(port_.MayDeferLog(), now);
+  if (leading()) done += replication_.FeedPeers(false);
   done += sessions_.Poll(now);
   sessions_.LetLeave();
   if (leading()) PollGate(now);
@@ -192,7 +194,8 @@ void DataPlane::DisarmWake() {
 
 Nanoseconds DataPlane::NextDeadline(Nanoseconds now) const {
   Nanoseconds next = std::min(now + 10 * kMillisecond, port_.NextDeadline(now));
-  next = std::min({next, sessions_.NextDeadline(now), stream_.NextDeadline(now)});
+  next = std::min({next, sessions_.NextDeadline(now), stream_.NextDeadline(now),
+                   replication_.NextDeadline(now)});
   if (leading() && !gate_.surrendered()) next = std::min(next, gate_.next_heartbeat());
   // The guest tells nobody when its ring has run empty: looked after while somebody waits for it.
   if (leading() && !caught_up_told_ && port_.running())

@@ -59,6 +59,8 @@ struct PlaneOptions {
   Nanoseconds stream_anchor = 5 * kSecond;      // between two generations of the disks
   // Stands between the log and the guest. Only the test addon has one.
   std::function<Frame(Frame)> input_filter;
+  // A planted fault: output does not wait until its input is safe. Only the test addon sets it.
+  bool trusts_input = false;
   // Of state transfers; 0: none, and nothing else is done aside.
   int digest_threads = DigesterOptions::kAuto;
   // False leaves inboxes sparse. A simulation makes thousands, and writes little to each.

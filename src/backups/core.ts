@@ -132,13 +132,13 @@ export class BackupsCore {
   }
 
   /** The members of the last set cover all that has left, as this guest does. One that has handed over will follow in a moment. */
-  private begin(serves: boolean, { view, committed, peers, lively }: BackupsFacts): void {
+  private begin(serves: boolean, { view, committed, unlogged, peers, lively }: BackupsFacts): void {
     this.view = serves ? view : null;
     this.entries.begin(view);
     this.backups.clear();
     this.named = null;
     this.rule = null;
-    if (!serves || committed?.members.includes(this.self) !== true) return;
+    if (!serves || unlogged || committed?.members.includes(this.self) !== true) return;
     for (const { node, reachable, whole, syncOp, passive = false } of peers) {
       const runs = (reachable || lively.includes(node)) && whole && syncOp > 0 && !passive;
       if (runs && committed.members.includes(node)) this.move('inherit', node, this.inSync(syncOp, 0, false));

@@ -61,6 +61,8 @@ export interface BackupsFacts {
   readonly wanted: number;
   /** The last in-sync entry that has come through the log; null: none since the VM booted. */
   readonly committed: CommittedSet | null;
+  /** The guest here may have input that is in no log (src/guest/unlogged-input.ts). */
+  readonly unlogged: boolean;
   /** Members whose disks hold every flushed write that they acknowledge. */
   readonly durable: readonly NodeId[];
   readonly progress: Pick<

@@ -154,6 +154,7 @@ export class ReplicatedVm {
       wantsPassive: (peer) => this.backups.kinds.wantsPassive(peer),
       syncsDisks: () => this.lastSync?.target.active === true,
       captures: (capture) => this.backups.step({ type: 'captured', ...capture }),
+      loads: (view) => roster.unlogged.loads(view, roster.inSync.current?.view ?? null),
       whole: (record) => {
         this.forgetGuestOf(record.peer);
         this.backups.step({ ...record, type: 'loaded' });
@@ -296,6 +297,7 @@ export class ReplicatedVm {
         return this.onBoot(op, payload, leads);
       case entryKinds.inSync:
         inSync.changes(view, payload);
+        this.roster.unlogged.setCommitted(view, leads);
         return this.guest.send({ type: 'set-changed', chosen: inSync.isChosen(self) });
       case entryKinds.safety: {
         const halt = this.record.onEntry(payload)?.halt;
@@ -423,6 +425,7 @@ export class ReplicatedVm {
     const outdated = this.transfer.target.bootHeard(op);
     // With `clone` the primary's guest alone boots, and the others get checkpoints of it.
     const here = this.options.canRunGuest && !outdated && (leads || payload[0] !== bootModes.clone);
+    if (here) this.roster.unlogged.booted();
     this.guest.send({ type: 'vm-boot', op, here });
   }
 

@@ -28,6 +28,10 @@ export function sessionId(view: View, count: number): SessionId {
   return view * sessionsPerView + count;
 }
 
+export function viewOfSession(session: SessionId): View {
+  return Math.floor(session / sessionsPerView);
+}
+
 export interface StreamOffer {
   /** The target stays paused, and gets the epochs that follow. */
   readonly passive: boolean;

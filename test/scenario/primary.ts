@@ -5,7 +5,7 @@
  *   members N                      whenUnprotected serve|hold    fed|late|current MEMBER...
  *   inherits MEMBER...             guests MEMBER=OP...           away|lively|failing|differ|unsaid MEMBER...
  *   capture MEMBER OP [passive] [turn]     load MEMBER COVERED   abort MEMBER
- *   output waits|leaves            commit                        pass MS
+ *   output waits|leaves            commit                        pass MS        unlogged
  *   settled [passive]              all backups are in sync, member m since op 10m with output m covered
  */
 import { BackupsCore } from '../../src/backups/core.js';
@@ -51,6 +51,7 @@ export class Primary {
   private proposed: CommittedSet | null = null;
   private whenUnprotected: 'serve' | 'hold' = 'serve';
   private heldSince: number | null = null;
+  private unlogged = false;
   private rule = 0;
   private now = 1000;
   /** The core repeats this request at every tick. */
@@ -79,6 +80,7 @@ export class Primary {
     else if (verb === 'abort') this.sessions.delete(peer);
     else if (verb === 'output') this.heldSince = words[0] === 'waits' ? this.now : null;
     else if (verb === 'commit') this.committed = this.proposed;
+    else if (verb === 'unlogged') this.unlogged = true;
     else if (verb === 'pass') this.now += peer;
     else if (verb === 'settled') this.settle(words);
     else throw new Error(`unknown verb ${verb}`);
@@ -117,7 +119,7 @@ export class Primary {
 
   private tick(): void {
     const { away, failing, lively, differ, unsaid, fed, late, current } = this.facts;
-    const { committed, whenUnprotected, heldSince } = this;
+    const { committed, unlogged, whenUnprotected, heldSince } = this;
     const peers = this.backups.map((node): PeerFacts => {
       const { op = 0, passive = false } = this.guests.get(node) ?? {};
       return {
@@ -146,7 +148,18 @@ export class Primary {
     const sessions = [...this.sessions].map(([peer, { op, turn, startedAt }]) => {
       return { session: op, peer, reason: turn ? 'turn' : 'asked', startedAt } as const;
     });
-    const facts = { view, leads: true, wanted, committed, durable: [], peers, lively, plan, sessions };
+    const facts = {
+      view,
+      leads: true,
+      wanted,
+      committed,
+      unlogged,
+      durable: [],
+      peers,
+      lively,
+      plan,
+      sessions,
+    };
     this.step({ type: 'tick', now: ++this.now, ...facts, progress: { gate: 'open', ...held, stream } });
   }
 

@@ -14,9 +14,9 @@ export function calmWorld(
   release: WorldOptions['release'] = 'immediate',
   durability: WorldOptions['durability'] = 'disk',
   backups: WorldOptions['backups'] = 'active',
-  routes = false,
+  network: Pick<WorldOptions, 'routes' | 'lan'> = {},
 ): { readonly world: World; readonly checkers: Checkers } {
-  const rest = { drift: 0.0001, witness: false, shortLogs: false, release, backups, routes } as const;
+  const rest = { drift: 0.0001, witness: false, shortLogs: false, release, backups, ...network } as const;
   const world = new World({ members: 3, seed, durability, ...rest });
   t.teardown(() => world.close());
   return { world, checkers: new Checkers(world) };

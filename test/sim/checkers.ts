@@ -6,6 +6,7 @@ import { assert } from '../../src/lib/assert.js';
 import type { VerifyRecord } from '../../src/transfer/verify-types.js';
 import type { LogBase } from '../../src/wire/view-table.js';
 import { bootOpOf, guestWasEnded, isPassive, syncOpOf } from './engine.js';
+import { Histories } from './histories.js';
 import { OutputRule } from './output-rule.js';
 import { PassiveChecker } from './passive-checker.js';
 import type { SimNode, World } from './world.js';
@@ -51,9 +52,7 @@ export class Checkers {
   private readonly committed = new Map<number, { view: number; checksum: number }>();
   private readonly checkedOp: number[];
   private readonly viewOf: number[];
-  /** By boot and number of frames taken: the digest, the same for every guest. */
-  private readonly digests = new Map<string, number>();
-  private readonly framesOf: { bootOp: number; frames: number }[];
+  private readonly histories: Histories;
   private readonly syncOf: number[];
   private lastAnswer = new Map<number, number>();
   /** The newest vm-boot that a guest was started by, and the one that each member's whole guest is of; 0: it has none. */
@@ -80,7 +79,7 @@ export class Checkers {
     this.checkedOp = world.nodes.map(() => 0);
     this.viewOf = world.nodes.map(() => 0);
     this.syncOf = world.nodes.map(() => 0);
-    this.framesOf = world.nodes.map(() => ({ bootOp: 0, frames: 0 }));
+    this.histories = new Histories(world);
     this.wholeOf = world.nodes.map(() => 0);
   }
 
@@ -90,7 +89,7 @@ export class Checkers {
     this.viewOf[node.id] = node.hard.view;
     this.syncOf[node.id] = 0;
     this.passive.forget(node);
-    this.framesOf[node.id] = { bootOp: 0, frames: 0 };
+    this.histories.forget(node);
   }
 
   check(): void {
@@ -99,7 +98,7 @@ export class Checkers {
     for (const node of this.world.nodes) {
       if (!node.alive) continue;
       this.wholeCopies(node);
-      this.sameGuests(node);
+      this.histories.look(node);
       if (node.seen.outputs > 0) this.collect(node);
     }
     this.outputRule?.check();
@@ -117,6 +116,7 @@ export class Checkers {
   giveUp(member: number): void {
     this.mayEnd(member);
     this.outputRule?.givenUp();
+    this.histories.givenUp();
   }
 
   /** Its guest is given up with it. */
@@ -130,6 +130,7 @@ export class Checkers {
     const { lastOp } = this.world.progress(survivor);
     for (const op of this.committed.keys()) if (op > lastOp) this.committed.delete(op);
     this.outputRule?.rewind(lastOp);
+    this.histories.givenUp();
   }
 
   /** All guests may end for a new boot. That excuses no guest that serves an older state. */
@@ -189,7 +190,8 @@ export class Checkers {
     assert(source !== undefined, `the guest of ${node.id} is a copy as of op ${op}, of which none was made`);
     this.copies++;
     // A primary that the stream has stalled is behind its active backups. The frames that it lacks come with its state.
-    if (this.world.sim.checkpointCounts().stalls > 0) this.framesOf[node.id] = { bootOp: 0, frames: 0 };
+    if (this.world.sim.checkpointCounts().stalls > 0 || this.world.forkedBoots.has(bootOpOf(node)))
+      this.histories.forget(node);
     if (isPassive(node)) return this.passive.joined(node, source);
     const who = `the copy on ${node.id} of the guest of ${source.node} as of op ${op}`;
     const { frames, digest } = this.world.sim.service(node.id);
@@ -223,36 +225,13 @@ export class Checkers {
     if (pages.length === 0) this.foundEqual++;
   }
 
-  /** Guests of one boot that have taken n frames have taken the same n frames. */
-  private sameGuests(node: SimNode): void {
-    if (node.bootOp === 0) return;
-    const { frames, digest } = node.seen;
-    const before = this.framesOf[node.id]!;
-    if (before.bootOp === node.bootOp && before.frames === frames) return;
-    assert(
-      before.bootOp !== node.bootOp || frames > before.frames,
-      `the guest of ${node.id} went back in time`,
-    );
-    this.framesOf[node.id] = { bootOp: node.bootOp, frames };
-    this.sameDigest(node.bootOp, frames, digest, `the guest of ${node.id}`);
-  }
-
-  private sameDigest(bootOp: number, frames: number, digest: number, who: string): void {
-    if (frames === 0) return;
-    const key = `${bootOp}:${frames}`;
-    const known = this.digests.get(key);
-    if (known === undefined) this.digests.set(key, digest);
-    else
-      assert(known === digest, `${who} has taken other frames, or in another order, up to frame ${frames}`);
-  }
-
   private collect(node: SimNode): void {
     for (const { frame } of this.world.sim.outputs(node.id)) {
       const answer = parseAnswer(frame);
       if (answer === null) continue;
       this.outputs++;
       this.outputRule?.left(node, answer.frames);
-      this.sameDigest(node.bootOp, answer.frames, answer.digest, `an answer of ${node.id}`);
+      this.histories.answer(node, answer.frames, answer.digest);
       // What a client has been answered stays taken: a later primary's guest is never older.
       const last = this.lastAnswer.get(node.bootOp) ?? 0;
       this.lastAnswer.set(node.bootOp, Math.max(last, answer.frames));

@@ -38,7 +38,10 @@ export function makeEngine(
   const { sim } = world;
   const { id } = node;
   const plane = new NativePlane({
-    command: (name, fields) => sim.command(id, name, fields),
+    command: (name, fields) => {
+      if ('agreeOp' in fields && name === 'follow') noteCut(world, node, fields.agreeOp);
+      return sim.command(id, name, fields);
+    },
     connect: (peer, connection, descriptor) => sim.connect(id, peer, connection, descriptor),
     tick: () => sim.tick(id, world.localNs(node)),
     progress: (into) => sim.progress(id, into),
@@ -156,6 +159,11 @@ export function makeEngine(
       },
     },
   );
+}
+
+function noteCut(world: World, node: SimNode, agreeOp: number): void {
+  if (world.options.release !== 'immediate' && bootOpOf(node) !== 0 && agreeOp < world.progress(node).lastOp)
+    world.forkedBoots.add(bootOpOf(node));
 }
 
 function keepRecord(node: SimNode, record: ClusterRecord): void {

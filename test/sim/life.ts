@@ -25,9 +25,9 @@ export class Life {
     seed: number,
     release: WorldOptions['release'],
     backups?: WorldOptions['backups'],
-    routes = false,
+    network: Pick<WorldOptions, 'routes' | 'lan'> = {},
   ) {
-    ({ world: this.world, checkers: this.checkers } = calmWorld(t, seed, release, 'disk', backups, routes));
+    ({ world: this.world, checkers: this.checkers } = calmWorld(t, seed, release, 'disk', backups, network));
     this.random = new Random(seed);
   }
 

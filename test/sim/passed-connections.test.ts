@@ -15,7 +15,7 @@ t.setTimeout(300_000);
 type Modes = readonly [WorldOptions['release'], WorldOptions['backups']];
 
 async function killPrimaries(t: Test, seed: number, [release, backups]: Modes, leaks = false): Promise<Life> {
-  const life = new Life(t, seed, release, backups, true);
+  const life = new Life(t, seed, release, backups, { routes: true });
   if (leaks) life.world.sim.leakAcks();
   await life.pass(calmMs, true, life.whole);
   life.open();

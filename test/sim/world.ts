@@ -159,6 +159,8 @@ export class World {
   private memories = 0;
   /** Logs that began anew behind what the primary keeps. */
   rebases = 0;
+  /** Boots of which a guest may have taken frames that were then cut from its log. */
+  readonly forkedBoots = new Set<number>();
   /** Writes of guests that a power loss has undone. */
   unflushedLost = 0;
   /** Sees what each data plane reports to its engine. */

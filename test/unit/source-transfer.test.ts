@@ -79,6 +79,7 @@ class Bench {
         wantsPassive: () => false,
         syncsDisks: () => false,
         captures: () => undefined,
+        loads: () => undefined,
         whole: () => undefined,
         now: () => this.now,
         log: () => undefined,

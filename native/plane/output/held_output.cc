@@ -7,7 +7,7 @@
 
 namespace falcon {
 
-bool HeldOutput::Take(Frame frame, Nanoseconds now, const OutputPlace& place) {
+bool HeldOutput::Take(Frame frame, Nanoseconds now, const OutputPlace& place, Op input) {
   ++last_;
   if (head_ == tail_ && last_ <= until_) {
     ++waits_[0];
@@ -23,7 +23,7 @@ bool HeldOutput::Take(Frame frame, Nanoseconds now, const OutputPlace& place) {
   }
   if (skipped >= sizeof(Header)) std::memset(memory_.data() + PlaceOf(tail_), 0, sizeof(Header));
   tail_ += skipped;
-  const Header header{last_, now, frame.size(), place, 0};
+  const Header header{last_, now, frame.size(), place, input, 0};
   std::byte* at = memory_.data() + PlaceOf(tail_);
   std::memcpy(at, &header, sizeof header);
   std::memcpy(at + sizeof header, frame.data(), frame.size());
@@ -52,7 +52,7 @@ bool HeldOutput::Next(uint64_t* at, Waiting* waiting) const {
     *at = Behind(position, header);
     if (header.has_left != 0) continue;
     const std::byte* bytes = memory_.data() + PlaceOf(position) + sizeof header;
-    *waiting = {position, header.number, header.place, {bytes, header.bytes}};
+    *waiting = {position, header.number, header.place, header.input, {bytes, header.bytes}};
     return true;
   }
   return false;

@@ -12,6 +12,7 @@
 #include <memory>
 #include <span>
 
+#include "log/entry.h"
 #include "os/clock.h"
 #include "os/mapped_memory.h"
 #include "vm/flows/flow_table.h"
@@ -26,8 +27,8 @@ class HeldOutput {
   explicit HeldOutput(size_t bytes) : memory_(bytes) {}
 
   // Takes the next frame: true if it may leave at once, false if it was kept, or dropped for want
-  // of room.
-  bool Take(Frame frame, Nanoseconds now, const OutputPlace& place = {});
+  // of room. `input`: the last frame of the log that the guest had been given.
+  bool Take(Frame frame, Nanoseconds now, const OutputPlace& place = {}, Op input = 0);
   // The guest has to wait. There is room for what it has on its way.
   [[nodiscard]] bool IsFull() const { return tail_ - head_ >= memory_.bytes().size() / 2; }
 
@@ -45,6 +46,7 @@ class HeldOutput {
   struct Waiting {
     uint64_t position, number;
     OutputPlace place;
+    Op input;
     Frame frame;
   };
   [[nodiscard]] uint64_t first() const { return head_; }
@@ -70,6 +72,7 @@ class HeldOutput {
     Nanoseconds at;
     uint64_t bytes;  // 0: the rest of the buffer is unused
     OutputPlace place;
+    Op input;
     uint64_t has_left;  // before others that came earlier
   };
   static constexpr uint64_t kAlign = sizeof(uint64_t);

@@ -11,6 +11,7 @@ namespace {
 
 constexpr int kFramesPerRound = 128;
 constexpr int kMarksPerRound = 1024;
+constexpr size_t kReceiptBytesMost = 1 << 20;
 // A frame without a flow that other guests have not produced after so long, they will not produce.
 // A guest that asks somebody outside picks its own ports and numbers for that.
 constexpr Nanoseconds kUnlikely = 50 * kMillisecond;
@@ -20,6 +21,7 @@ constexpr Nanoseconds kUnlikely = 50 * kMillisecond;
 OutputCommit::OutputCommit(Parts parts)
     : parts_(std::move(parts)),
       held_(parts_.options->held_bytes),
+      receipts_(std::min(parts_.options->held_bytes, kReceiptBytesMost)),
       comparison_(parts_.options->members + parts_.options->spare_members, parts_.flows->slots()) {}
 
 void OutputCommit::SetRule(OutputRule rule) {
@@ -39,9 +41,9 @@ void OutputCommit::SetRule(OutputRule rule) {
   may_release_ = true;
 }
 
-void OutputCommit::Streamed(PeerId peer, Op since, uint64_t covered) {
+void OutputCommit::Streamed(PeerId peer, Op since, uint64_t covered, Op input) {
   FALCON_CHECK(covered <= held_.last());
-  streamed_[peer] = {peer, since, covered};
+  streamed_[peer] = {since, covered, input};
   may_release_ = true;
 }
 
@@ -57,7 +59,7 @@ const Relied* OutputCommit::Find(PeerId peer) const {
 }
 
 uint64_t OutputCommit::CoveredBy(const Relied& one) const {
-  const Relied& streamed = streamed_[one.peer];
+  const Acknowledged& streamed = streamed_[one.peer];
   return streamed.since == one.since ? std::max(one.covered, streamed.covered) : one.covered;
 }
 
@@ -66,31 +68,77 @@ bool OutputCommit::HoldsAllReleased(PeerId peer) const {
   return one != nullptr && CoveredBy(*one) >= std::max(held_.until(), newest_released_);
 }
 
-bool OutputCommit::IsCovered(uint64_t number, const OutputPlace& place) const {
-  if (number <= held_.until() || (place.flow != 0 && parts_.flows->IsOver(place))) return true;
-  return !rule_.relied.empty() && std::ranges::all_of(rule_.relied, [&](const Relied& one) {
-    return number <= CoveredBy(one) || comparison_.HasSaid(one.peer, one.since, place);
+bool OutputCommit::NeedsCommits() const {
+  if (receipts_.bytes() > 0) return true;
+  if (held_.until() == HeldOutput::kAll) return false;
+  return rule_.relied.empty() || std::ranges::any_of(rule_.relied, [&](const Relied& one) {
+           return streamed_[one.peer].since != one.since;
+         });
+}
+
+Op OutputCommit::SafeInput() const {
+  if (held_.until() == HeldOutput::kAll || parts_.options->trusts_input) return UINT64_MAX;
+  // Until this primary has committed a set, its guest may have input that no log and no backup has.
+  if (rule_.relied.empty()) return 0;
+  Op held_by_all = UINT64_MAX;
+  for (const Relied& one : rule_.relied) {
+    const Acknowledged& streamed = streamed_[one.peer];
+    held_by_all = std::min(held_by_all, streamed.since == one.since ? streamed.input : 0);
+  }
+  return std::max(held_by_all, parts_.replication->commit_op());
+}
+
+bool OutputCommit::IsCovered(const HeldOutput::Waiting& one) const {
+  if (one.number <= held_.until()) return true;
+  const bool safe = one.input <= SafeInput();
+  if (safe && one.place.flow != 0 && parts_.flows->IsOver(one.place)) return true;
+  return !rule_.relied.empty() && std::ranges::all_of(rule_.relied, [&](const Relied& backup) {
+    return one.number <= CoveredBy(backup) ||
+           (safe && comparison_.HasSaid(backup.peer, backup.since, one.place));
   });
 }
 
-void OutputCommit::Transmit(uint64_t number, const OutputPlace& place, Frame frame) {
-  FALCON_CHECK(parts_.replication->leading() && IsCovered(number, place));
-  newest_released_ = std::max(newest_released_, number);
-  parts_.transmit(frame);
+bool OutputCommit::MayTransmit() const {
+  return parts_.replication->leading() && parts_.gate->MayRelease(parts_.clock->Now());
+}
+
+void OutputCommit::Transmit(const HeldOutput::Waiting& one) {
+  FALCON_CHECK(parts_.replication->leading() && IsCovered(one));
+  newest_released_ = std::max(newest_released_, one.number);
+  parts_.transmit(one.frame);
+}
+
+int OutputCommit::ReleaseReceipts(Nanoseconds now) {
+  int frames = 0;
+  HeldOutput::Waiting one{};
+  for (uint64_t at = receipts_.first(); frames < kFramesPerRound && receipts_.Next(&at, &one);
+       ++frames) {
+    if (one.input > SafeInput() || !MayTransmit()) break;
+    parts_.transmit(one.frame);
+    receipts_.Remove(one.position, now);
+  }
+  return frames;
 }
 
 int OutputCommit::Release(Nanoseconds now) {
-  int frames = 0;
-  HeldOutput::Waiting one;
+  if (const Op safe = SafeInput(); std::exchange(safe_input_, safe) != safe) may_release_ = true;
+  // First, so that no acknowledgement follows a later one.
+  int frames = ReleaseReceipts(now);
+  HeldOutput::Waiting one{};
   for (uint64_t at = held_.first(); may_release_ && held_.Next(&at, &one);) {
-    if (!IsCovered(one.number, one.place)) continue;
-    if (frames == kFramesPerRound || !parts_.gate->MayRelease(parts_.clock->Now())) return frames;
-    Transmit(one.number, one.place, one.frame);
+    if (!IsCovered(one)) continue;
+    if (frames == kFramesPerRound || !MayTransmit()) return frames;
+    Transmit(one);
     held_.Remove(one.position, now);
     ++frames;
   }
   may_release_ = false;
   return frames;
+}
+
+void OutputCommit::GuestEnds() {
+  held_.Clear();
+  receipts_.Clear();
 }
 
 void OutputCommit::GuestBegins(Op since) {
@@ -101,7 +149,8 @@ void OutputCommit::GuestBegins(Op since) {
 
 void OutputCommit::StopLeading() {
   rule_.relied.clear();
-  held_.Clear();
+  streamed_ = {};
+  GuestEnds();
 }
 
 ReleaseMode OutputCommit::ModeOf(uint16_t port) const {
@@ -111,15 +160,23 @@ ReleaseMode OutputCommit::ModeOf(uint16_t port) const {
   return parts_.options->release;
 }
 
-bool OutputCommit::Take(Frame frame) {
-  const Nanoseconds now = parts_.clock->Now();
+bool OutputCommit::Take(Frame frame, Op input) {
   const OutputPlace place = PlaceOf(frame);
-  if (!parts_.replication->leading() || !parts_.gate->MayRelease(now)) return false;
-  if (held_.Take(frame, now, place)) {
-    Transmit(held_.last(), place, frame);
+  if (!MayTransmit()) return false;
+  if (held_.Take(frame, parts_.clock->Now(), place, input)) {
+    Transmit({0, held_.last(), place, input, frame});
   } else {
     may_release_ = true;
   }
+  return true;
+}
+
+bool OutputCommit::TakeReceipt(Frame frame, Op input) {
+  if (!MayTransmit()) return false;
+  // Nobody releases these by number, so each is kept.
+  if (input > SafeInput() || receipts_.bytes() > 0)
+    return !receipts_.Take(frame, parts_.clock->Now(), {}, input);
+  parts_.transmit(frame);
   return true;
 }
 
@@ -184,7 +241,7 @@ void OutputCommit::FillSnapshot(PlaneSnapshot* s) const {
   s->held_since = held_.since();
   s->held_waited = held_.waited();
   s->held_bytes = held_.bytes();
-  s->held_dropped = held_.dropped();
+  s->held_dropped = held_.dropped() + receipts_.dropped();
   std::ranges::copy(held_.waits(), s->held_waits.begin());
   s->held_rule = rule_.number;
   uint64_t at = held_.first();

@@ -3,6 +3,9 @@
 // A frame of the primary's guest leaves when every backup of the rule covers it: that backup's
 // guest has produced the same bytes, or it holds a checkpoint that was taken after the frame.
 // src/backups/commit.ts makes the rule. A backup uses this only to send its marks.
+//
+// Guests get input before it is committed. So a frame that no checkpoint covers also waits until
+// the input before it is safe: committed, or in an epoch that every backup of the rule holds.
 #pragma once
 
 #include <array>
@@ -34,8 +37,9 @@ class OutputCommit {
 
   // ---- the rule
   void SetRule(OutputRule rule);
-  // The peer that joined the stream at `since` holds an epoch that covers output up to there.
-  void Streamed(PeerId peer, Op since, uint64_t covered);
+  // The peer that joined the stream at `since` holds an epoch that covers output up to there, and
+  // has the log up to `input`.
+  void Streamed(PeerId peer, Op since, uint64_t covered, Op input);
   // A state is captured behind the vm-sync `op`. It covers all output so far; later output waits.
   void Captured(Op op);
   [[nodiscard]] uint64_t captured() const { return captured_; }
@@ -43,17 +47,22 @@ class OutputCommit {
   // Output waits for backups, and not for this one.
   [[nodiscard]] bool IsSpare(PeerId peer) const { return !rule_.relied.empty() && !ReliesOn(peer); }
   [[nodiscard]] bool HoldsAllReleased(PeerId peer) const;
+  // Some output waits for the log, or soon will.
+  [[nodiscard]] bool NeedsCommits() const;
 
   // ---- this replica's guest
   // Its state dates from this entry on.
   void GuestBegins(Op since);
   // What is held never leaves.
-  void GuestEnds() { held_.Clear(); }
+  void GuestEnds();
   void Lead() { comparison_.Lead(); }
   void StopLeading();
   [[nodiscard]] ReleaseMode ModeOf(uint16_t port) const;
-  // False: the gate has dropped it.
-  [[nodiscard]] bool Take(Frame frame);
+  // `input`: the last frame of the log that the guest has been given. False: the gate has dropped
+  // it.
+  [[nodiscard]] bool Take(Frame frame, Op input);
+  // The same for a frame that tells only of input, such as an acknowledgement.
+  [[nodiscard]] bool TakeReceipt(Frame frame, Op input);
   void Marked(const OutputMark& mark, uint32_t slot, uint16_t port);
   // A client may have reset a connection, whose output then need not wait.
   void InputDelivered() { may_release_ = true; }
@@ -70,20 +79,32 @@ class OutputCommit {
  private:
   [[nodiscard]] const Relied* Find(PeerId peer) const;
   [[nodiscard]] uint64_t CoveredBy(const Relied& one) const;
-  [[nodiscard]] bool IsCovered(uint64_t number, const OutputPlace& place) const;
-  // The only way out.
-  void Transmit(uint64_t number, const OutputPlace& place, Frame frame);
+  // Input up to here survives the primary.
+  [[nodiscard]] Op SafeInput() const;
+  [[nodiscard]] bool IsCovered(const HeldOutput::Waiting& one) const;
+  [[nodiscard]] bool MayTransmit() const;
+  // The only ways out.
+  void Transmit(const HeldOutput::Waiting& one);
+  int ReleaseReceipts(Nanoseconds now);
   // Where marks tell of this frame.
   [[nodiscard]] OutputPlace PlaceOf(Frame frame);
   // No other guest will produce the next frame, so it needs a checkpoint soon.
   void ExpectDifference();
 
+  struct Acknowledged {
+    Op since = 0;
+    uint64_t covered = 0;
+    Op input = 0;
+  };
+
   Parts parts_;
   HeldOutput held_;
+  HeldOutput receipts_;
   Comparison comparison_;
   Habits habits_;
   OutputRule rule_;
-  std::array<Relied, kMaxMembers> streamed_{};
+  std::array<Acknowledged, kMaxMembers> streamed_{};
+  Op safe_input_ = 0;  // as of the last Release
   Op since_ = 0;
   uint64_t captured_ = 0;
   uint64_t newest_released_ = 0;

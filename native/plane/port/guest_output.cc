@@ -47,11 +47,16 @@ int GuestPort::TakeEgress(Nanoseconds now) {
 void GuestPort::ToWire(Frame frame) {
   if (commit_ == nullptr || (!options_.release_of_ports.empty() &&
                              commit_->ModeOf(PortOf(frame)) == ReleaseMode::kImmediate))
-    return ToWireAtOnce(frame);
-  if (!commit_->Take(frame)) ++frames_gated_;
+    return WriteIfLeased(frame);
+  if (!commit_->Take(frame, input_op_)) ++frames_gated_;
 }
 
 void GuestPort::ToWireAtOnce(Frame frame) {
+  if (!delivers_early_ || IsNeighbourTalk(frame, ParseFrame(frame))) return WriteIfLeased(frame);
+  if (!commit_->TakeReceipt(frame, input_op_)) ++frames_gated_;
+}
+
+void GuestPort::WriteIfLeased(Frame frame) {
   if (replication_->leading() && gate_->MayRelease(clock_->Now())) {
     Write(frame);
   } else {
@@ -92,7 +97,7 @@ void GuestPort::PollOutputs(Nanoseconds now) {
 
 void GuestPort::Announce(Nanoseconds now) {
   if (!gate_->open()) return;
-  for (const auto& frame : announcer_.Poll(flows_->stations(), now)) ToWireAtOnce(frame);
+  for (const auto& frame : announcer_.Poll(flows_->stations(), now)) WriteIfLeased(frame);
 }
 
 }  // namespace falcon

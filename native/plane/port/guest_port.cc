@@ -48,6 +48,10 @@ GuestPort::GuestPort(const PlaneOptions& options, Clock* clock, Replication* rep
     commit_ = std::make_unique<OutputCommit>(
         OutputCommit::Parts{&options_, clock, replication, gate, flows_.get(), events,
                             [this](Frame frame) { Write(frame); }});
+    delivers_early_ = options.release != ReleaseMode::kImmediate &&
+                      std::ranges::none_of(options.release_of_ports, [](const auto& port) {
+                        return port.second == ReleaseMode::kImmediate;
+                      });
   }
   AttachRings();
 }
@@ -77,11 +81,15 @@ void GuestPort::LogCut(Op last) {
   recovered_op_ = std::min(recovered_op_, last);
   delivered_op_ = std::min(delivered_op_, last);
   noted_op_ = std::min(noted_op_, last);
+  input_op_ = std::min(input_op_, last);
+  kept_.op = std::min(kept_.op, last);
+  replays_until_ = std::min(replays_until_, last);
 }
 
 void GuestPort::LogBegunAnew(Op base) {
   recovered_op_ = std::min(recovered_op_, base);
   delivered_op_ = noted_op_ = base;
+  input_op_ = replays_until_ = 0;
   guest_ = GuestMode::kNone;
   boot_op_ = 0;
   GoOn();
@@ -296,13 +304,27 @@ bool GuestPort::ProposePooled(Frame frame, Nanoseconds now) {
   return true;
 }
 
+bool GuestPort::MayDeferLog() const {
+  if (!delivers_early_) return false;
+  if (replication_->leading()) return running() && !input_held_ && !commit_->NeedsCommits();
+  return replication_->role() == PlaneRole::kFollowing && passive() &&
+         kept_.op == replication_->last_op();
+}
+
+bool GuestPort::MayDeliver(Op op) const {
+  if (op <= replication_->commit_op()) return true;
+  const MemoryLog& log = replication_->log();
+  return delivers_early_ && (running() || passive()) && log.Holds(op) &&
+         ReadEntryHeader(log.Entry(op)).kind == EntryKind::kFrame;
+}
+
 int GuestPort::PollDelivery(Nanoseconds now) {
   int taken = 0;
   deliver_blocked_ = awaits_guest_ = false;
   if (held_op_ != 0 || resting_) return 0;
   deliver_.Look(now);
   const MemoryLog& log = replication_->log();
-  for (; delivered_op_ < replication_->commit_op() && taken < kFramesPerRound; ++taken) {
+  for (; MayDeliver(delivered_op_ + 1) && taken < kFramesPerRound; ++taken) {
     // The frames that waited at a checkpoint have to be copied before they are overwritten.
     if (checkpoints_.Answered()) break;
     const Op op = delivered_op_ + 1;
@@ -342,6 +364,7 @@ bool GuestPort::DeliverEntry(const EntryHeader& header, std::span<const std::byt
       if (running && replication_->leading() && checkpoints_.outstanding()) return false;
       break;
     case EntryKind::kFrame:
+      input_op_ = std::max(input_op_, header.op);
       return DeliverFrame(payload, now);
     case EntryKind::kReleased:
       if (!running || flows_->HasSaid(payload, now)) return true;

@@ -1,5 +1,9 @@
 // Between the log, this replica's guest and the network: rings, flows, and the order in which the
-// guest is given what is committed.
+// guest is given its input.
+//
+// Where all output waits for the backups, a frame is delivered as soon as it is in this replica's
+// log. Every other entry waits for its commit. So a guest may have had frames that a later primary
+// cuts from the log. It is a state of the VM all the same, since a client did send them.
 #pragma once
 
 #include <array>
@@ -99,6 +103,8 @@ class GuestPort final : private FlowSink {
   void DisarmWake();
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
   [[nodiscard]] Op delivered_op() const { return delivered_op_; }
+  // Nobody waits for the commit of the frames that the log ends with.
+  [[nodiscard]] bool MayDeferLog() const;
   // Nobody waits for a guest that rests, or catches up with what it has missed.
   [[nodiscard]] Op paced_op() const {
     return resting_ || catches_up_ ? replication_->commit_op() : delivered_op_;
@@ -133,6 +139,8 @@ class GuestPort final : private FlowSink {
   [[nodiscard]] bool passive() const { return guest_ == GuestMode::kPassive; }
   // The guest still needs the entries behind this one.
   [[nodiscard]] Op needed_op() const { return passive() ? kept_.op : delivered_op_; }
+  // The committed entry that names the kept state once it is activated.
+  [[nodiscard]] Op kept_since() const { return kept_.since; }
   // Like InstallState, but the guest stays paused.
   Status KeepState(std::span<const std::byte> state, Op boot_op, Nanoseconds now);
   // What CaptureEpoch made at `op`. After an error nothing has changed.
@@ -175,6 +183,7 @@ class GuestPort final : private FlowSink {
   bool ProposePooled(Frame frame, Nanoseconds now);
   // Proposes a frame that Admit let in, and what has to stand in the log before it. False: no room.
   bool ProposeAdmitted(Frame frame);
+  [[nodiscard]] bool MayDeliver(Op op) const;
   // False: the entry has to wait, and all behind it.
   bool DeliverEntry(const EntryHeader& header, std::span<const std::byte> payload, Nanoseconds now);
   void LookAhead(Op waiting, Nanoseconds now);
@@ -190,10 +199,12 @@ class GuestPort final : private FlowSink {
     return commit_ != nullptr && commit_->full() && held_op_ == 0;
   }
   void Write(Frame frame);
+  void WriteIfLeased(Frame frame);
   void Announce(Nanoseconds now);
   [[nodiscard]] Nanoseconds NextBatchAt() const {
     const bool batches = replication_->leading() && replication_->forces();
-    return batches ? batch_.NextAt(replication_->commit_op()) : 0;
+    const Op awaited = replication_->defers() ? replication_->last_op() : replication_->commit_op();
+    return batches ? batch_.NextAt(awaited) : 0;
   }
   void LookAtPace(Nanoseconds now);
   [[nodiscard]] bool IsHeard(Frame frame) const;
@@ -227,6 +238,8 @@ class GuestPort final : private FlowSink {
 
   Op recovered_op_ = 0;  // entries up to here are from before this replica's start
   Op delivered_op_ = 0;
+  Op input_op_ = 0;  // the last frame that output may tell of
+  bool delivers_early_ = false;
   Op noted_op_ = 0;  // the pool knows of the log up to here
   Op held_op_ = 0;   // delivery stands behind this vm-sync; 0: it does not stand
   Nanoseconds held_since_ = 0;
@@ -245,6 +258,7 @@ class GuestPort final : private FlowSink {
   CheckpointChannel checkpoints_;
   struct Kept {
     Op op = 0;
+    Op since = 0;
     std::vector<std::byte> state;
     std::optional<FlowMirror> flows;  // once an epoch has come; before, they are in `state`
   };

@@ -106,6 +106,7 @@ Status GuestPort::Load(const PortState& state, Nanoseconds now) {
   if (builtin_ != nullptr && !builtin_->Load(state.builtin))
     return {"SYNC_PEER", "not the state of the built-in service"};
   guest_ = GuestMode::kRunning;
+  input_op_ = std::max(input_op_, delivered_op_);
   next_flow_tick_ = 0;
   GoOn();
   return Ok();

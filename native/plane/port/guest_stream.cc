@@ -40,7 +40,7 @@ Status GuestPort::KeepState(std::span<const std::byte> state, Op boot_op, Nanose
   if (Status s = flows_->Load(parsed.flows, now); !s.ok()) return s;
   flows_->Reset();
   Owes(parsed, now);
-  kept_ = {held_op_, {state.begin(), state.end()}, std::nullopt};
+  kept_ = {held_op_, held_op_, {state.begin(), state.end()}, std::nullopt};
   boot_op_ = boot_op;
   guest_ = GuestMode::kPassive;
   GoOn();
@@ -62,6 +62,7 @@ Status GuestPort::KeepEpoch(Op op, std::span<const std::byte> state, Nanoseconds
   Owes(parsed, now);
   parsed.flows = {};
   kept_.op = op;
+  kept_.since = std::min(op, replication_->commit_op());
   kept_.state.clear();
   parsed.AppendTo(&kept_.state);
   return Ok();
@@ -84,7 +85,7 @@ Status GuestPort::Activate(Nanoseconds now) {
   replays_until_ = delivered_op_;
   delivered_op_ = kept_.op;
   catches_up_ = true;
-  SpeaksSince(kept_.op);
+  SpeaksSince(kept_.since);
   kept_ = {};
   return Ok();
 }

@@ -22,6 +22,9 @@ constexpr Nanoseconds kWalGather = kMillisecond;
 constexpr size_t kWalGatherEntries = 1024;  // far below what the writer's queue holds
 // How long a peer that takes nothing may keep entries in memory that others need the room of.
 constexpr Nanoseconds kStuckMost = 50 * kMillisecond;
+// Deferred entries wait so long at most, and take one part in so many of the log's bounds.
+constexpr Nanoseconds kDeferMost = 40 * kMillisecond;
+constexpr size_t kDeferParts = 32;
 
 }  // namespace
 
@@ -232,9 +235,39 @@ void Replication::WakeWal(Nanoseconds now) {
 }
 
 void Replication::FlushWal() {
-  if (wal_woken_sequence_ == wal_sequence_) return;
+  if (wal_woken_sequence_ == wal_sequence_ || (defers_ && wal_woken_op_ >= due_op_)) return;
   wal_->Flush();
   wal_woken_sequence_ = wal_sequence_;
+  wal_woken_op_ = wal_handed_op_;
+}
+
+void Replication::Hurry() {
+  if (leading() && due_op_ < log_.last_op() && defers_ && commit_timer_.IsNext())
+    commit_timer_.Start(log_.last_op(), clock_->Now());
+  due_op_ = send_op_ = log_.last_op();
+  deferred_since_ = 0;
+}
+
+void Replication::Defer(bool may, Nanoseconds now) {
+  if (!may || !defers_) {
+    Hurry();
+    wal_woken_op_ = 0;
+  }
+  defers_ = may;
+  if (due_op_ == log_.last_op()) return;
+  if (deferred_since_ == 0) deferred_since_ = now;
+  if (now - deferred_since_ >= kDeferMost || log_.Fills(due_op_ + 1, kDeferParts) ||
+      log_.last_op() - due_op_ >= options_.inflight_entries / kDeferParts)
+    Hurry();
+}
+
+void Replication::SendDeferred() {
+  send_op_ = log_.last_op();
+  FeedPeers(false);
+}
+
+Nanoseconds Replication::NextDeadline(Nanoseconds now) const {
+  return deferred_since_ == 0 ? now + kSecond : deferred_since_ + kDeferMost;
 }
 
 Op Replication::WalDurableOp() const {
@@ -277,7 +310,8 @@ bool Replication::AppendOwn(EntryKind kind, std::span<const std::byte> payload) 
              payload);
   log_.Commit(ReadEntryHeader(room));
   ++entries_proposed_;
-  if (commit_timer_.IsNext()) commit_timer_.Start(log_.last_op(), clock_->Now());
+  if (!defers_ && commit_timer_.IsNext()) commit_timer_.Start(log_.last_op(), clock_->Now());
+  if (defers_ && kind != EntryKind::kFrame) Hurry();
   return true;
 }
 
@@ -323,10 +357,11 @@ bool Replication::StartFeed(PeerLink& peer) {
 
 int Replication::FeedPeers(bool disk) {
   int posted = 0;
+  const Op until = defers_ ? send_op_ : log_.last_op();
   for (auto& peer : peers_) {
     if (peer == nullptr || !peer->feeding || !peer->up) continue;
     if (peer->feed_waits && !StartFeed(*peer)) continue;
-    for (int i = 0; i < kRecordsPerRound && peer->next_op <= log_.last_op(); ++i) {
+    for (int i = 0; i < kRecordsPerRound && peer->next_op <= until; ++i) {
       if (peer->next_op < log_.first_op()) {
         if (disk) posted += FeedFromDisk(*peer);
         break;
@@ -412,9 +447,9 @@ void Replication::AdvanceCommit() {
 }
 
 void Replication::SetEvictionFloor(Op delivered, Op paced) {
-  delivered_op_ = delivered;
+  delivered_op_ = std::min(delivered, commit_op_);
   paced_op_ = paced;
-  Op floor = std::min(delivered, wal_durable_op_);
+  Op floor = std::min(delivered_op_, wal_durable_op_);
   for (const auto& peer : peers_) {
     if (peer == nullptr || peer->sent_head == peer->sent_tail) continue;
     floor = std::min(floor, peer->sent[peer->sent_tail % PeerLink::kSentSlots].first_op - 1);

@@ -93,6 +93,14 @@ class Replication {
            log_.last_op() - std::min(commit_op_, log_.last_op()) < options_.inflight_entries;
   }
 
+  // While nobody waits for a commit, new frames gather for a few milliseconds before they are sent
+  // and fsynced. To be told in every round.
+  void Defer(bool may, Nanoseconds now);
+  [[nodiscard]] bool defers() const { return defers_; }
+  // Leading: posts what has gathered, and leaves its fsync deferred.
+  void SendDeferred();
+  [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
+
   // ---- the parts of a round, in their order (data_plane.cc)
   // What a commit waits for, before anything else is looked at.
   int PollUrgent(Nanoseconds now);
@@ -157,6 +165,8 @@ class Replication {
   [[nodiscard]] Op WalDurableOp() const;
   void TakeWords(PeerLink& peer, const PeerWords& words);
   void NoteSent(PeerLink& peer);
+  // Nothing that the log has now is deferred.
+  void Hurry();
   void MarkAck();
   void RingPeers();
   static constexpr size_t kTableRowsMax = 512;
@@ -212,6 +222,11 @@ class Replication {
   Nanoseconds wal_woken_at_ = 0;
   Op wal_durable_op_ = 0;   // written (and forced, if the options say so)
   bool will_force_ = true;  // as soon as the log's writer does
+
+  bool defers_ = false;
+  Op due_op_ = 0, send_op_ = 0;  // while it defers: what is fsynced, and what is sent, all the same
+  Op wal_woken_op_ = 0;
+  Nanoseconds deferred_since_ = 0;  // 0: nothing is
 
   // leading
   Op view_start_op_ = 0;

@@ -64,7 +64,7 @@ void Stream::Activate() {
 
 void Stream::Answer(const Status& status) {
   PlaneEvent& event = parts_.events->Emit(PlaneEvent::Kind::kEpochSettled);
-  event.op = parts_.port->needed_op();
+  event.op = parts_.port->kept_since();
   event.at = standby_ == nullptr ? 0 : standby_->epoch_at();
   if (!status.ok()) event.bytes = PlaneEvents::TextOf(status);
 }

@@ -62,7 +62,7 @@ void StreamFeed::Acknowledge(const StreamAck& ack, Nanoseconds now) {
   for (; posting_ > 0 && backlog_.front()->number <= ack.epoch; --posting_) {
     Epoch& epoch = *backlog_.front();
     if (++epoch.holders == parts_.replication->quorum() - 1) epoch.quorum_at = now;
-    parts_.port->commit()->Streamed(to_.peer, since_, epoch.covered);
+    parts_.port->commit()->Streamed(to_.peer, since_, epoch.covered, epoch.op);
     backlog_bytes_ -= epoch.bytes.size();
     // It has arrived, so it has left. With verbs the completion may come much later.
     if (!leaving_.empty() && leaving_.front().epoch.get() == &epoch)

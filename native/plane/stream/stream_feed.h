@@ -14,6 +14,7 @@ namespace falcon {
 struct Epoch {
   uint64_t number = 0;
   uint64_t covered = 0;  // the last output that it covers
+  Op op = 0;
   std::vector<std::byte> bytes;
   size_t holders = 0;
   Nanoseconds quorum_at = 0;  // when f backups held it; 0: they do not

@@ -141,6 +141,9 @@ Status StreamSender::BeginEpoch(Nanoseconds now) {
   bytes.reserve(bytes.size() + taken_.pages.size() * PageEncoder::kPageBytesMax);
   for (const PageRun range : zeroed_) PageEncoder::AppendRange(range, &bytes);
   encoding_->number = header_.number;
+  encoding_->op = op_;
+  // A backup takes the epoch only with the log up to its op.
+  parts_.replication->SendDeferred();
   encoding_->covered = covered_ = port.commit()->last();
   encoded_pages_ = 0;
   taken_at_ = now;

@@ -98,7 +98,8 @@ export class Backups {
     });
     if (leads) this.renewHeirs(progress);
     const lively = this.ports.peers.lively(now, core.electionTimeoutMinMs);
-    const facts = { now, view, leads, wanted, committed, progress, peers, lively, plan };
+    const unlogged = roster.unlogged.isPossible;
+    const facts = { now, view, leads, wanted, committed, unlogged, progress, peers, lively, plan };
     this.step({ type: 'tick', ...facts, durable: this.durable(peers), sessions: transfer.sessions });
     if (leads && progress.gate === 'open') this.kinds.tend(now, progress, peers);
   }

@@ -6,6 +6,7 @@ import type { DataPlane } from '../../ports/data-plane.js';
 import type { GuestRunner } from '../../ports/guest.js';
 import type { TransferRecord } from '../../transfer/types.js';
 import type { TransferMessage } from '../../wire/transfer-messages.js';
+import type { View } from '../../wire/viewstamp.js';
 import type { DiskRecord } from '../vm/disk-record.js';
 import type { GuestKeeper } from '../vm/guest-keeper.js';
 import type { GuestQueue } from '../vm/guest-queue.js';
@@ -27,6 +28,8 @@ export interface StateTransferPorts extends Pick<EnginePorts, 'activity'> {
   /** The last sync of the disks has the data plane's first lane. */
   syncsDisks(): boolean;
   captures(capture: Capture): void;
+  /** The guest here is about to become a checkpoint of the primary of `view`. */
+  loads(view: View): void;
   /** A member has become a copy of this replica's guest. */
   whole(record: TransferRecord): void;
   now(): Milliseconds;

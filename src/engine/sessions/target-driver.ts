@@ -129,6 +129,7 @@ export class TargetDriver {
         return keeper.send({ type: 'overwritten' });
       case 'apply':
         keeper.send({ type: 'checkpoint-arrived' });
+        this.ports.loads(viewOfSession(effect.session));
         if (disks?.beginApply(this.arrived.atomic) === false)
           return this.abort('DISK_FAILED the resync cannot be recorded');
         // Until the checkpoint is loaded, the disks are of no generation that is known here.

@@ -11,6 +11,7 @@ import { failoverRank } from '../../guest/rank.js';
 import type { RankedMember } from '../../guest/rank.js';
 import { decideSuccession } from '../../guest/succession.js';
 import type { Succession } from '../../guest/succession.js';
+import { UnloggedInput } from '../../guest/unlogged-input.js';
 import { bounds } from '../../lib/bounds.js';
 import type { EntryKind } from '../../ports/data-plane.js';
 import { noGuest } from '../../wire/engine-mail.js';
@@ -44,6 +45,7 @@ export class Roster {
   readonly holders: Holders;
   readonly inSync: InSyncSet;
   readonly heirs: Heirs;
+  readonly unlogged = new UnloggedInput();
   /** When each member last had a report that counts, and since when this process has looked without a pause. */
   private readonly countedAt = new Map<NodeId, Milliseconds>();
   private watch: { since: Milliseconds; at: Milliseconds };
@@ -66,6 +68,7 @@ export class Roster {
   /** The log goes on behind `agreeOp`, or begins anew behind it. */
   follows(agreeOp: Op, anew: boolean): void {
     if (anew) this.inSync.passedOver(agreeOp);
+    if (agreeOp < this.ports.plane.progress().lastOp) this.unlogged.logCut();
     this.holders.follows(agreeOp, anew);
     this.heirs.follows(agreeOp, anew);
     this.keepHeirs();

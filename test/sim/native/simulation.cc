@@ -97,6 +97,7 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
   PlaneOptions options = ReadPlaneOptions(from);
   options.digest_threads = 0;
   options.reserve_inbox = false;
+  options.trusts_input = from.Get("trustsInput").ToBoolean();
   node.options = options;
   WalOptions wal;
   wal.directory = kWalDirectory;

@@ -1,0 +1,86 @@
+/**
+ * Judges which frames the guests have taken. The service counts them and hashes them in order, and each answer tells both.
+ *
+ * Guests of one boot that have taken n committed frames have taken the same n. Where output waits for backups, a guest gets
+ * frames before their commit. Once such frames were cut from a log, that boot's guests may differ, and only what clients
+ * have seen binds: the answers, and the guest that serves.
+ */
+import { assert } from '../../src/lib/assert.js';
+import type { SimNode, World } from './world.js';
+
+interface Sample {
+  readonly bootOp: number;
+  readonly frames: number;
+  readonly digest: number;
+}
+
+export class Histories {
+  private readonly world: World;
+  /** By boot and number of frames. */
+  private readonly committed = new Map<string, number>();
+  private readonly answered = new Map<string, number>();
+  private readonly last = new Map<SimNode, Sample>();
+  /** Each waits for the commit of the log that its member had then. */
+  private readonly ahead = new Map<SimNode, (Sample & { readonly op: number })[]>();
+
+  constructor(world: World) {
+    this.world = world;
+  }
+
+  /** Its guest is gone, or may have gone back. */
+  forget(node: SimNode): void {
+    this.last.delete(node);
+    this.ahead.delete(node);
+  }
+
+  /** An operator has chosen a guest that may lack what was answered before its commit. */
+  givenUp(): void {
+    if (this.world.options.release !== 'immediate') this.answered.clear();
+  }
+
+  look(node: SimNode): void {
+    const { bootOp, seen } = node;
+    const before = this.last.get(node);
+    if (bootOp === 0) this.ahead.delete(node);
+    const waiting = this.ahead.get(node) ?? [];
+    const moved = bootOp !== 0 && (before?.bootOp !== bootOp || before.frames !== seen.frames);
+    if (!moved && waiting.length === 0) return;
+    const { lastOp, commitOp } = this.world.progress(node);
+    if (moved) {
+      const sample = { bootOp, frames: seen.frames, digest: seen.digest };
+      assert(
+        before?.bootOp !== bootOp || seen.frames > before.frames,
+        `the guest of ${node.id} went back in time`,
+      );
+      this.last.set(node, sample);
+      if (seen.gateOpen) agree([this.answered], sample, `the guest of ${node.id}`);
+      waiting.push({ ...sample, op: this.world.options.release === 'immediate' ? 0 : lastOp });
+    }
+    while (waiting[0] !== undefined && waiting[0].op <= commitOp) {
+      const sample = waiting.shift()!;
+      if (this.world.forkedBoots.has(sample.bootOp)) continue;
+      agree([this.committed, this.answered], sample, `the guest of ${node.id}`);
+      this.committed.set(keyOf(sample), sample.digest);
+    }
+    this.ahead.set(node, waiting);
+  }
+
+  answer({ id, bootOp }: SimNode, frames: number, digest: number): void {
+    const sample = { bootOp, frames, digest };
+    const known = this.world.forkedBoots.has(bootOp) ? [this.answered] : [this.answered, this.committed];
+    agree(known, sample, `an answer of ${id}`);
+    this.answered.set(keyOf(sample), digest);
+  }
+}
+
+function keyOf({ bootOp, frames }: Sample): string {
+  return `${bootOp}:${frames}`;
+}
+
+function agree(known: readonly ReadonlyMap<string, number>[], sample: Sample, who: string): void {
+  const { frames, digest } = sample;
+  assert(
+    frames === 0 || known.every((digests) => (digests.get(keyOf(sample)) ?? digest) === digest),
+    `${who} has taken other frames, or in another order, up to frame ${frames}`,
+  );
+}
