@@ -40,8 +40,9 @@ export class Histories {
 
   look(node: SimNode): void {
     const { bootOp, seen } = node;
+    // What a guest took before its end may be cut later, and its successor then lacks that.
+    if (bootOp === 0 && this.ahead.get(node)?.length) this.forget(node);
     const before = this.last.get(node);
-    if (bootOp === 0) this.ahead.delete(node);
     const waiting = this.ahead.get(node) ?? [];
     const moved = bootOp !== 0 && (before?.bootOp !== bootOp || before.frames !== seen.frames);
     if (!moved && waiting.length === 0) return;
