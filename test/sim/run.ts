@@ -513,7 +513,7 @@ async function awaitCopies(world: World, checkers: Checkers): Promise<void> {
   );
 }
 
-/** So long an operator looks on. */
+/** So long an operator looks on, and then again. */
 const operatorMs = 1500;
 
 /**
@@ -549,7 +549,7 @@ async function awaitService(
     await world.step();
     checkers.check();
     if (i % (40 * stepsPerMs) === 0) inject(world, random, probe);
-    if (i === operatorMs * stepsPerMs) giveUpWhatCannotGoOn(world, checkers);
+    if (i > 0 && i % (operatorMs * stepsPerMs) === 0) giveUpWhatCannotGoOn(world, checkers);
     if (checkers.answered.has(probe)) {
       const primary = world.nodes.find(
         (node) => node.engine?.role === 'primary' && world.sim.mayRelease(node.id, world.localNs(node)),
