@@ -93,7 +93,7 @@ class Replication {
            log_.last_op() - std::min(commit_op_, log_.last_op()) < options_.inflight_entries;
   }
 
-  // While nobody waits for a commit, new frames gather for a few milliseconds before they are sent
+  // While nobody waits for a commit, new frames gather for up to kDeferMost before they are sent
   // and fsynced. To be told in every round.
   void Defer(bool may, Nanoseconds now);
   [[nodiscard]] bool defers() const { return defers_; }

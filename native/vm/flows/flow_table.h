@@ -149,7 +149,7 @@ class FlowTable {
   [[nodiscard]] virtual size_t TakeProposal(std::span<std::byte> into) = 0;
 
   // ---- every replica
-  // Takes the next committed frame, in log order, and offers it to this replica's guest as it can
+  // Takes the log's next frame, committed or not, and offers it to this replica's guest as it can
   // take it. False: this guest is so far behind that nothing more can be kept for it. The frame has
   // to be delivered again, before any other; within OutputOptions::wait either the guest goes on or
   // the frame is taken all the same.
