@@ -13,7 +13,8 @@ import { whyNoNamespaces } from '../../support/network.js';
 import { expectNothingLost, expectServed } from '../../support/serving.js';
 import { answerMs, withProtection } from '../../support/steps/bed.js';
 
-const options = { skip: whyNoNamespaces() ?? false, timeout: 400_000 };
+// tap writes into the options that it is given, so each test gets its own.
+const options = () => ({ skip: whyNoNamespaces() ?? false, timeout: 400_000 });
 t.setTimeout(900_000);
 
 /** The hosts claim room for any guest, and take none of it. */
@@ -50,7 +51,7 @@ async function startAndFailOver(t: Test, cluster: LiveCluster): Promise<void> {
 }
 
 for (const gibibytes of [512, 1024]) {
-  void t.test(`${gibibytes} GiB of memory`, options, async (t) => {
+  void t.test(`${gibibytes} GiB of memory`, options(), async (t) => {
     const cluster = await LiveCluster.init(t, '--fabric', 'tcp', '--memory', `${gibibytes}G`);
     // Linux would fill a table for all its pages, 16 MiB for each GiB.
     cluster.configure(({ vm }) => ({ vm: { ...vm, append: `${'append' in vm ? vm.append : ''} mem=256M` } }));
@@ -59,7 +60,7 @@ for (const gibibytes of [512, 1024]) {
   });
 }
 
-void t.test('a disk of 8 TiB', options, async (t) => {
+void t.test('a disk of 8 TiB', options(), async (t) => {
   const cluster = await LiveCluster.init(t, '--fabric', 'tcp', '--disk', '64M');
   const large = { name: 'disk1', sizeMiB: 8 * 2 ** 20 };
   cluster.configure(({ vm }) => ({ vm: { ...vm, disks: [...('disks' in vm ? vm.disks : []), large] } }));
