@@ -13,7 +13,7 @@ import { whyNoNamespaces } from '../../support/network.js';
 import { expectNothingLost, expectServed } from '../../support/serving.js';
 import { answerMs, withProtection } from '../../support/steps/bed.js';
 
-// tap writes into the options that it is given, so each test gets its own.
+// tap deletes `timeout` from the options when a test ends, so each test gets its own.
 const options = () => ({ skip: whyNoNamespaces() ?? false, timeout: 400_000 });
 t.setTimeout(900_000);
 
