@@ -13,6 +13,8 @@ export interface Rounds {
   /** Of the last round. */
   readonly roundPages: number;
   readonly roundMs: Milliseconds;
+  /** The most time that a page has taken in any large round. */
+  readonly slowestPageMs: Milliseconds;
   /** Dirtied since it began. */
   readonly pendingPages: number;
   readonly throttle: number;
@@ -22,9 +24,16 @@ function lastRoundMs({ roundPages, roundMs, pendingPages }: Rounds): Millisecond
   return (roundMs * pendingPages) / Math.max(1, roundPages);
 }
 
+/** The last round says little of a guest that writes the same bytes for a while, and then new ones. */
+export function fitsSparePause(last: Rounds, { pauseMaxMs }: TransferOptions): boolean {
+  return last.pendingPages * last.slowestPageMs <= pauseMaxMs * sparePauseShare;
+}
+
 /** As `nextRound`, for a backup that the VM can do without: no throttle, and only a short pause. */
-export function nextSpareRound(last: Rounds, { pauseMaxMs }: TransferOptions): 0 | null {
-  return lastRoundMs(last) <= pauseMaxMs * sparePauseShare ? null : 0;
+export function nextSpareRound(last: Rounds, options: TransferOptions): 0 | null {
+  // More is written until the guest is paused.
+  const fits = fitsSparePause({ ...last, pendingPages: 2 * last.pendingPages }, options);
+  return fits && lastRoundMs(last) <= options.pauseMaxMs * sparePauseShare ? null : 0;
 }
 
 /** The throttle for a further round; null: pause the guest for the last one. */

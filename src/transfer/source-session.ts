@@ -43,6 +43,7 @@ export class Session extends SourceSession<Phase, Extract<TransferMessage, { typ
   throttle = 0;
   /** How long the last round took. */
   roundMs: Milliseconds = 0;
+  slowestPageMs: Milliseconds = 0;
   rounds = 0;
   disks = noDisks;
   /** Of disks that were compared (`checked`). */

@@ -13,7 +13,7 @@ import type { Op, View } from '../wire/viewstamp.js';
 import { firstVerification, sessionId } from '../wire/transfer-messages.js';
 import type { StreamOffer } from '../wire/transfer-messages.js';
 import type { Branch } from '../wire/disk-history.js';
-import { nextRound, nextSpareRound } from './convergence.js';
+import { fitsSparePause, nextRound, nextSpareRound } from './convergence.js';
 import { memoryDeadline } from './defaults.js';
 import { RepairSlices } from './repair-slices.js';
 import { freeLanes, isUrgent, reasonOf, ResyncQueue } from '../backups/resync-queue.js';
@@ -29,6 +29,8 @@ import type { PauseParts, SourceEffect, SourceEvent, TransferOptions, TransferRe
 const mayYield: readonly Phase[] = ['opening', 'offering', 'copying', 'settling'];
 
 const longWork: readonly TransferReason[] = ['fill', 'checked', 'mended'];
+
+const linkTooSlow = 'its link is too slow for what the guest writes';
 
 export interface SourceSetting {
   /** Fresh for each session. */
@@ -320,7 +322,12 @@ export class TransferSource {
 
   private onCollected(s: Session, now: Milliseconds, pages: number): void {
     s.pendingPages += pages;
+    const spare =
+      !isUrgent(s.reason) && this.peers.some(({ node, spare }) => node === s.peer && spare === true);
+    // An initial sync would have to start over.
+    const dispensable = spare && s.reason !== 'fill';
     if (s.phase === 'final') {
+      if (dispensable && !fitsSparePause(s, this.options)) return this.lose(s, now, linkTooSlow);
       this.spent(s, 'collectMs', now);
       this.round(s, s.rounds === 0 ? 'since-base' : 'pending', true);
       this.out.push({ type: 'save', session: s.id, op: s.op });
@@ -332,16 +339,12 @@ export class TransferSource {
     if (s.reason === 'checked' && s.rounds > 0 && this.check(s, now)) return;
     const { settledPages } = this.options;
     // What has changed since the last copy is little: both guests may as well stand still for it.
-    const spare =
-      !isUrgent(s.reason) && this.peers.some(({ node, spare }) => node === s.peer && spare === true);
     const hurry = !spare && s.based && (s.reason === 'asked' || s.reason === 'turn');
     const brief = hurry && this.setting.changedSince(s.peer) <= 2 * settledPages;
     if (s.rounds === 0 && !brief) return this.round(s, s.based ? 'since-base' : 'resident', false);
     const throttle = (spare ? nextSpareRound : nextRound)(s, this.options);
     if (throttle !== null) {
-      // An initial sync would have to start over.
-      if (spare && s.reason !== 'fill' && s.rounds >= 2 * this.options.roundsMax)
-        return this.lose(s, now, 'its link is too slow for what the guest writes');
+      if (dispensable && s.rounds >= 2 * this.options.roundsMax) return this.lose(s, now, linkTooSlow);
       this.throttle(s, throttle);
       return this.round(s, 'pending', false);
     }
@@ -389,6 +392,8 @@ export class TransferSource {
     if (s.phase !== 'copying') return;
     s.roundPages = figures.pages;
     s.roundMs = now - s.stepAt;
+    if (figures.sent >= this.options.settledPages)
+      s.slowestPageMs = Math.max(s.slowestPageMs, s.roundMs / figures.pages);
     this.advance(s, now);
     this.out.push({ type: 'collect', session: s.id });
   }

@@ -1,7 +1,7 @@
 /** A resync against a model of a guest that dirties pages, and of a link that carries them. */
 import t from 'tap';
 
-import { nextRound, nextSpareRound } from '../../src/transfer/convergence.js';
+import { fitsSparePause, nextRound, nextSpareRound } from '../../src/transfer/convergence.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 
 const options = transferOptions(0);
@@ -12,7 +12,10 @@ function resync(dirtyPagesPerMs: number) {
   for (let rounds = 1; rounds < 100; rounds++) {
     const roundMs = roundPages / linkPagesPerMs;
     const pendingPages = Math.min(memoryPages, roundMs * dirtyPagesPerMs * (1 - throttle / 100));
-    const next = nextRound({ rounds, roundPages, roundMs, pendingPages, throttle }, options);
+    const next = nextRound(
+      { rounds, roundPages, roundMs, pendingPages, throttle, slowestPageMs: 0 },
+      options,
+    );
     if (next === null) return { throttle, pauseMs: pendingPages / linkPagesPerMs };
     [roundPages, throttle] = [pendingPages, next];
   }
@@ -29,8 +32,17 @@ void t.test('a guest is throttled only if the link cannot follow it, and until t
 });
 
 void t.test('for a spare backup the guest is not throttled, and pauses only briefly', async (t) => {
-  const last = { rounds: 20, roundPages: 200, pendingPages: 200, throttle: 0 };
+  const last = { rounds: 20, roundPages: 200, pendingPages: 200, throttle: 0, slowestPageMs: 0 };
   t.equal(nextRound({ ...last, roundMs: 800 }, options), null, 'a backup that is needed gets the pause');
   t.equal(nextSpareRound({ ...last, roundMs: 800 }, options), 0);
   t.equal(nextSpareRound({ ...last, roundMs: 800, pendingPages: 20 }, options), null);
+});
+
+void t.test("a spare backup's pause is planned for the slowest round, not for the last", async (t) => {
+  // 20 Mbit/s, and a last round of pages that were equal.
+  const last = { rounds: 5, roundPages: 4000, roundMs: 20, throttle: 0, slowestPageMs: 1.6 };
+  t.equal(nextSpareRound({ ...last, pendingPages: 400 }, options), 0);
+  t.equal(nextSpareRound({ ...last, pendingPages: 50 }, options), null);
+  t.ok(fitsSparePause({ ...last, pendingPages: 100 }, options));
+  t.notOk(fitsSparePause({ ...last, pendingPages: 400 }, options), 'a burst just before the pause');
 });
