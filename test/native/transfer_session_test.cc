@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "check.h"
+#include "fabric/link_window.h"
 #include "fabric/sim.h"
 #include "os/clock.h"
 #include "pages/disk_image.h"
@@ -289,6 +290,22 @@ TEST(the_state_is_sent_only_when_all_pages_have_left) {
   size_t right = 0;
   for (size_t page = 0; page < kPages; ++page) right += session.TargetHas(page, 1) ? 1 : 0;
   CHECK(right == kPages);
+}
+
+// Heartbeats wait behind what is outstanding, so a slow link would make its peer look dead.
+TEST(little_is_outstanding_on_a_slow_link_even_in_the_pause) {
+  Session session;
+  session.Open();
+  session.source->Round(1, falcon::RoundPages::kResident, true, &session.bases);
+  REQUIRE(session.Drive(TransferNews::Kind::kRound, kAlways));
+  const std::vector<std::byte> connections(4 << 20);
+  REQUIRE(session.source->Send(5, 2, session.Path("state"), connections).ok());
+  const uint64_t before = session.fabrics[0]->counters().written_bytes;
+  News told;
+  for (int i = 0; i < 100; ++i) session.source->Poll(falcon::MonotonicNow(), &told);
+  const uint64_t outstanding = session.fabrics[0]->counters().written_bytes - before;
+  CHECK(outstanding > 0);
+  CHECK(outstanding <= falcon::LinkWindow::kLeastBytes);
 }
 
 // Pages that are new to the target, others that differ a little or as a whole, that have moved, or

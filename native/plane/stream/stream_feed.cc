@@ -20,6 +20,7 @@ void StreamFeed::Join(Op since, uint64_t first) {
   to_.generation = link.generation;
   since_ = since;
   first_ = first;
+  window_ = {parts_.fabric, to_.peer};
   ring_.Reset(link.connection, since, options.stream_ring_bytes,
               {0, StreamLayout(options).RingAt(options.self)});
 }
@@ -50,7 +51,7 @@ Status StreamFeed::Poll(Nanoseconds now, int* done) {
   // Until its first word it is still applying the session, which has a timeout of its own.
   if (seen_.since == since_ && !backlog_.empty() && now - moved_at_ > parts_.options->stream_stuck)
     return {"SYNC_ABANDONED", "it does not acknowledge checkpoints"};
-  *done += Post();
+  *done += Post(now);
   return Ok();
 }
 
@@ -71,9 +72,9 @@ void StreamFeed::Acknowledge(const StreamAck& ack, Nanoseconds now) {
   }
 }
 
-int StreamFeed::Post() {
+int StreamFeed::Post(Nanoseconds now) {
   int records = 0;
-  for (; records < kRecordsPerRound && blocked(); ++records) {
+  for (; records < kRecordsPerRound && blocked() && window_.Room(now) > 0; ++records) {
     const std::shared_ptr<Epoch>& epoch = backlog_[posting_];
     const size_t bytes =
         std::min({epoch->bytes.size() - posted_bytes_, kRecordBytes, ring_.Space()});
@@ -83,6 +84,7 @@ int StreamFeed::Post() {
     if (leaving_.empty() || leaving_.back().epoch != epoch) leaving_.push_back({epoch, 0});
     leaving_.back().ticket = parts_.fabric->Posted(to_.peer);
     if (!status.ok()) break;
+    window_.Posted(bytes);
     posted_bytes_ += bytes;
     if (posted_bytes_ < epoch->bytes.size()) continue;
     ++posting_;

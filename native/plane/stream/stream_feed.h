@@ -5,6 +5,7 @@
 #include <memory>
 #include <vector>
 
+#include "fabric/link_window.h"
 #include "log/record_ring.h"
 #include "plane/stream/stream_link.h"
 
@@ -22,7 +23,8 @@ struct Epoch {
 
 class StreamFeed {
  public:
-  StreamFeed(const StreamParts& parts, PeerId peer) : parts_(parts), to_{peer, 0} {}
+  StreamFeed(const StreamParts& parts, PeerId peer)
+      : parts_(parts), to_{peer, 0}, window_(parts.fabric, peer) {}
 
   // The backup gets the guest's state at the vm-sync `since` from a session, and then every epoch
   // from `first` on.
@@ -51,11 +53,12 @@ class StreamFeed {
   };
 
   void Acknowledge(const StreamAck& ack, Nanoseconds now);
-  int Post();
+  int Post(Nanoseconds now);
   void ReleaseSources();
 
   StreamParts parts_;
   StreamConnection to_;
+  LinkWindow window_;
   Op since_ = 0;
   uint64_t first_ = 0;
   RecordRingWriter ring_;

@@ -113,6 +113,7 @@ Status InboxWriter::Step(size_t max_bytes, int* done) {
     header_.checksum = Crc32c(piece, header_.checksum);
     at_ += piece.size();
     posted += piece.size();
+    posted_bytes_ += piece.size();
     ticket_ = fabric_->Posted(peer_);
     ++*done;
   }

@@ -90,6 +90,8 @@ class InboxWriter {
   Status Step(size_t max_bytes, int* done);
   // Everything is posted: what is posted behind it becomes visible behind it.
   [[nodiscard]] bool posted() const { return header_posted_; }
+  // Of all payloads so far.
+  [[nodiscard]] uint64_t posted_bytes() const { return posted_bytes_; }
   // The buffers are free.
   [[nodiscard]] bool idle() const { return header_posted_ && fabric_->Completed(peer_) >= ticket_; }
 
@@ -102,6 +104,7 @@ class InboxWriter {
   size_t at_ = 0;  // posted, and in the checksum
   bool header_posted_ = true;
   uint64_t ticket_ = 0;
+  uint64_t posted_bytes_ = 0;
 };
 
 }  // namespace falcon

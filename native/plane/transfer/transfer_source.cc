@@ -3,11 +3,11 @@
 #include <cstring>
 #include <utility>
 
+#include "fabric/link_window.h"
 #include "os/check.h"
 #include "pages/packed_pages.h"
 #include "pages/page_mover.h"
 #include "plane/transfer/disk_exchange.h"
-#include "plane/transfer/link_window.h"
 #include "plane/transfer/refinement.h"
 #include "plane/transfer/transfer_parts.h"
 
@@ -217,16 +217,6 @@ class Source final : public TransferSource {
     return true;
   }
 
-  Status MovePages(Nanoseconds now, size_t most, size_t* posted) {
-    const PageProgress before = mover_->progress();
-    const size_t room =
-        final_ ? most : window_.Room((before.posted - before.completed) * kPageBytes);
-    if (room < most) fabric_->RequestCompletion(options_.peer);
-    Status status = mover_->Step(std::min(room, most), posted);
-    window_.Completed((mover_->progress().completed - before.completed) * kPageBytes, now);
-    return status;
-  }
-
   // A round may take any time as long as its pages keep leaving.
   void ReportProgress(Nanoseconds now, std::vector<TransferNews>* news) {
     if (now - std::max(began_, reported_at_) < kSecond) return;
@@ -235,12 +225,21 @@ class Source final : public TransferSource {
     if (disks_ != nullptr) news->back().numbers = disks_->progress();
   }
 
+  // The writer has one batch outstanding at a time, which the window bounds.
+  template <typename Poster>
+  Status PostRecords(Poster& poster, size_t most, Nanoseconds now, int* done) {
+    const uint64_t before = writer_.posted_bytes();
+    Status status = poster.Step(std::clamp<size_t>(window_.Room(now), 1, most), done);
+    window_.Posted(writer_.posted_bytes() - before);
+    return status;
+  }
+
   Status Advance(Nanoseconds now, std::vector<TransferNews>* news, int* done) {
     const size_t most = final_ ? kStillBytes : kRunningBytes;
     const size_t pages_per_poll = final_ ? kStillPages : kRunningPages;
     if (step_ == Step::kIdle) return Ok();
     if (disks_ != nullptr && disks_->running()) {
-      if (Status s = disks_->Step(most, done); !s.ok()) return s;
+      if (Status s = PostRecords(*disks_, most, now, done); !s.ok()) return s;
       if (disks_->TellsProgress())
         news->push_back({TransferNews::Kind::kProgress, disks_->progress(), {}});
       if (disks_->running()) return Ok();
@@ -258,7 +257,7 @@ class Source final : public TransferSource {
     if (!StartOutgoing()) return Ok();
     if (!writer_.posted()) {
       const int before = *done;
-      if (Status s = writer_.Step(most, done); !s.ok()) return s;
+      if (Status s = PostRecords(writer_, most, now, done); !s.ok()) return s;
       if (*done > before) ReportProgress(now, news);
     }
     if (step_ == Step::kAsk) {
@@ -289,7 +288,8 @@ class Source final : public TransferSource {
     }
     if (step_ == Step::kMove) {
       size_t posted = 0;
-      if (Status s = MovePages(now, most, &posted); !s.ok()) return s;
+      if (Status s = mover_->Step(std::min(most, window_.Room(now)), &posted); !s.ok()) return s;
+      window_.Posted(posted);
       if (posted > 0) {
         ++*done;
         ReportProgress(now, news);
@@ -478,7 +478,7 @@ class Source final : public TransferSource {
   Inbox& inbox_ = options_.parts->inbox;
   std::unique_ptr<Digester>& digester_ = options_.parts->digester;
   std::unique_ptr<PageMover> mover_;
-  LinkWindow window_;
+  LinkWindow window_{fabric_, options_.peer};
   Step step_ = Step::kIdle;
   uint32_t round_ = 0;
   uint32_t rounds_ = 0;

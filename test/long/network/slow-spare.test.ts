@@ -41,4 +41,5 @@ void t.test('a spare backup behind 20 Mbit/s', { skip: whyNoNamespaces() ?? fals
 
   await site.guest('touch /tmp/stop');
   t.ok(await soon(async () => (await standing()) === 'in-sync'), 'it returns');
+  t.notMatch(log(), /unreachable/, 'heartbeats have reached it all the time');
 });
