@@ -8,6 +8,7 @@
 #include <cstring>
 #include <utility>
 
+#include "os/bytes.h"
 #include "os/check.h"
 #include "os/unique_fd.h"
 #include "pages/page_set.h"
@@ -61,8 +62,8 @@ void PageSet::AppendTo(std::vector<std::byte>* to, SetFormat format) const {
   }
   const std::vector<WordRun> runs = WordRuns();
   const auto count = static_cast<uint32_t>(runs.size());
-  for (const auto part : {std::as_bytes(std::span(&count, 1)), std::as_bytes(std::span(runs))})
-    to->insert(to->end(), part.begin(), part.end());
+  Append(to, std::as_bytes(std::span(&count, 1)));
+  Append(to, std::as_bytes(std::span(runs)));
 }
 
 Status PageSet::Load(std::span<const std::byte> bytes) {

@@ -4,16 +4,10 @@
 #include <cstring>
 #include <utility>
 
+#include "os/bytes.h"
 #include "os/check.h"
 
 namespace falcon {
-namespace {
-
-void Append(std::vector<std::byte>* to, std::span<const std::byte> bytes) {
-  to->insert(to->end(), bytes.begin(), bytes.end());
-}
-
-}  // namespace
 
 PlaneEvent& SessionLane::Emit(PlaneEvent::Kind kind, SessionId session) {
   PlaneEvent& event = events_->Emit(kind);

@@ -4,6 +4,7 @@
 #include <bit>
 #include <cstring>
 
+#include "os/bytes.h"
 #include "os/check.h"
 
 namespace falcon {
@@ -92,14 +93,10 @@ std::vector<std::byte> Refinement::Question() const {
   FALCON_CHECK(!similar_ || features_.size() == refined_pages_);
   const RefineRecord record{copies_.size(), similar_ ? 1U : 0U};
   std::vector<std::byte> question;
-  const auto append = [&](auto part) {
-    const auto bytes = std::as_bytes(part);
-    question.insert(question.end(), bytes.begin(), bytes.end());
-  };
-  append(std::span(&record, 1));
-  append(std::span(copies_));
+  Append(&question, std::as_bytes(std::span(&record, 1)));
+  Append(&question, std::as_bytes(std::span(copies_)));
   refined_.AppendTo(&question, format_);
-  append(std::span(features_));
+  Append(&question, std::as_bytes(std::span(features_)));
   return question;
 }
 

@@ -4,6 +4,7 @@
 #include <cstring>
 #include <utility>
 
+#include "os/bytes.h"
 #include "os/check.h"
 #include "plane/transfer/transfer_parts.h"
 
@@ -54,10 +55,6 @@ void CompareFlows(const std::vector<FlowFacts>& ours, const std::vector<FlowFact
     if (order <= 0) ++our;
     if (order >= 0) ++their;
   }
-}
-
-void Append(std::vector<std::byte>* to, std::span<const std::byte> bytes) {
-  to->insert(to->end(), bytes.begin(), bytes.end());
 }
 
 // The record of a guest with so many pages is never longer.
