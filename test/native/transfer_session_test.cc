@@ -72,6 +72,10 @@ struct Session {
     options.parts = parts[0];
     options.ram_bytes = kPages * kPageBytes;
     options.key = falcon::MakeDigestKey();
+    if (piece_bytes != 0) {
+      options.set_format = falcon::SetFormat::kRuns;
+      options.piece_bytes = piece_bytes;
+    }
     options.source = true;
     options.peer = 1;
     options.ram_path = Path("source.ram");
@@ -171,6 +175,7 @@ struct Session {
   }
 
   bool has_disk = false;
+  size_t piece_bytes = 0;  // 0: the peer is of an older release
   falcon::DiskImage source_disk, target_disk;
   std::string directory;
   GuestMemory source_ram, target_ram;
@@ -290,6 +295,22 @@ TEST(the_state_is_sent_only_when_all_pages_have_left) {
   size_t right = 0;
   for (size_t page = 0; page < kPages; ++page) right += session.TargetHas(page, 1) ? 1 : 0;
   CHECK(right == kPages);
+}
+
+TEST(digests_come_in_pieces_of_any_size) {
+  for (const size_t piece_bytes : {7, 100, 512, 4096}) {
+    Session session;
+    session.piece_bytes = piece_bytes;
+    session.Open();
+    for (const uint32_t round : {1U, 2U}) {
+      for (size_t page = 0; page < kPages; page += round)
+        Session::Write(session.source_ram, page, static_cast<int>(page + round));
+      session.source->Round(round, falcon::RoundPages::kResident, round == 2, &session.bases);
+      REQUIRE(session.Drive(TransferNews::Kind::kRound, kAlways));
+    }
+    REQUIRE(session.Finish([] {}));
+    CHECK(Copy(session.target_ram) == Copy(session.source_ram));
+  }
 }
 
 // Heartbeats wait behind what is outstanding, so a slow link would make its peer look dead.

@@ -30,6 +30,8 @@ enum class InboxKind : uint32_t {
   kDiskAsk = 9,      // source: look at these pages of a disk (disk_exchange.h)
   kDiskPages = 10,   // source: take these
   kDiskAnswer = 11,  // target: to either
+  kPiece = 12,       // target: kDigests begins with these bytes; numbered through the session
+  kNextPiece = 13,   // source: that one is taken
 };
 
 struct InboxHeader {

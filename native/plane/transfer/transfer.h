@@ -63,6 +63,8 @@ struct TransferOptions {
   bool based = false;                         // target: of the common point, not of everything
   bool verify = false;                        // the guests are compared (verify.h)
   SetFormat set_format = SetFormat::kBitmap;  // of sets of memory pages, the same on both sides
+  // With kRuns, digests go in pieces, so that the source's inbox does not grow with the memory.
+  size_t piece_bytes = 4 << 20;
   size_t ram_bytes = 0;
   DigestKey key{};
   int digest_threads = DigesterOptions::kAuto;
@@ -87,6 +89,7 @@ struct TransferOptions {
   [[nodiscard]] PageSet DiskPages(std::span<const std::byte> changes) const;
   // No guest runs on either side, so the session needs no vm-sync entry.
   [[nodiscard]] bool disks_only() const { return ram_bytes == 0 && !disks.empty(); }
+  [[nodiscard]] bool takes_pieces() const { return set_format != SetFormat::kBitmap; }
   // The region of the source's inbox.
   [[nodiscard]] RegionId SourceInbox() const;
 };

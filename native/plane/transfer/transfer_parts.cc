@@ -21,8 +21,8 @@ RoundMark MakeRoundMark(uint64_t session, uint32_t round) {
   return mark;
 }
 
-size_t SourceInboxBytes(size_t pages) {
-  return std::max(PageSet::MostBytes(pages) + pages * sizeof(Digest),
+size_t SourceInboxBytes(size_t pages, size_t piece_bytes) {
+  return std::max(std::min(PageSet::MostBytes(pages) + pages * sizeof(Digest), piece_bytes),
                   PageSet::MostBytes(pages) + std::min(pages, kRefinedMax) * sizeof(BlockDigests));
 }
 

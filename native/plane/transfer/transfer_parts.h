@@ -64,7 +64,7 @@ inline constexpr size_t kStillPages = 128;
 
 // What an inbox must hold: a source is sent page sets with their digests, a target page sets and
 // the state. Over verbs all of it is locked: no more than that.
-[[nodiscard]] size_t SourceInboxBytes(size_t pages);
+[[nodiscard]] size_t SourceInboxBytes(size_t pages, size_t piece_bytes = SIZE_MAX);
 [[nodiscard]] size_t TargetInboxBytes(size_t pages);
 
 // Errors: SYNC_MEMORY (also: longer than `most` bytes).

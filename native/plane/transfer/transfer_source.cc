@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "fabric/link_window.h"
+#include "os/bytes.h"
 #include "os/check.h"
 #include "pages/packed_pages.h"
 #include "pages/page_mover.h"
@@ -54,7 +55,8 @@ class Source final : public TransferSource {
           options_.parts->Open(options_.ram_path, options_.ram_bytes, options_.digest_threads);
       if (!s.ok()) return s;
     }
-    size_t inbox_bytes = SourceInboxBytes(pages_);
+    size_t inbox_bytes =
+        SourceInboxBytes(pages_, options_.takes_pieces() ? options_.piece_bytes : SIZE_MAX);
     if (disks_ != nullptr) {
       if (Status s = disks_->Open(); !s.ok()) return s;
       inbox_bytes = std::max(inbox_bytes, DiskAnswerBytes(options_.disks));
@@ -156,6 +158,7 @@ class Source final : public TransferSource {
     kIdle,
     kScan,     // for the pages that are not empty
     kAsk,      // the set goes out; both digest
+    kPiece,    // a piece of the answer is read
     kAnswer,   // the target's set and digests are here, and are read
     kCompare,  // what it adds is digested
     kCompared,
@@ -211,7 +214,8 @@ class Source final : public TransferSource {
   bool StartOutgoing() {
     if (outgoing_.empty()) return true;
     if (!writer_.idle()) return false;
-    const uint32_t round = outgoing_kind_ == InboxKind::kState ? kStateRound : round_;
+    uint32_t round = outgoing_kind_ == InboxKind::kState ? kStateRound : round_;
+    if (outgoing_kind_ == InboxKind::kNextPiece) round = pieces_taken_;
     writer_.Start(options_.session, outgoing_kind_, round, std::move(outgoing_));
     outgoing_.clear();
     return true;
@@ -316,7 +320,8 @@ class Source final : public TransferSource {
   }
 
   Status TakeWhatWasAside(int* done) {
-    const bool aside = step_ == Step::kScan || step_ == Step::kAnswer || step_ == Step::kCompared;
+    const bool aside = step_ == Step::kScan || step_ == Step::kPiece || step_ == Step::kAnswer ||
+                       step_ == Step::kCompared;
     if (!aside || !aside_does_.done()) return Ok();
     ++*done;
     if (!failure_.ok()) return std::exchange(failure_, Ok());
@@ -324,6 +329,8 @@ class Source final : public TransferSource {
       resident_.Unite(found_);
       resident_known_ = true;
       Begin();
+    } else if (step_ == Step::kPiece) {
+      AskForNextPiece();
     } else if (step_ == Step::kAnswer) {
       TakeDigests();
     } else {
@@ -334,6 +341,11 @@ class Source final : public TransferSource {
 
   // The digests of this side and the answer of the other: whichever comes last.
   void ReadAnswer(Nanoseconds now) {
+    if (inbox_.Has(options_.session, InboxKind::kPiece, pieces_taken_ + 1).has_value()) {
+      step_ = Step::kPiece;
+      aside_does_ = aside_->Do([this] { failure_ = TakePiece(); });
+      return;
+    }
     if (!Digested()) return;
     if (figures_.digest == 0) figures_.digest = std::max<Nanoseconds>(now - began_, 1);
     const auto bytes = inbox_.Has(options_.session, InboxKind::kDigests, round_);
@@ -342,16 +354,39 @@ class Source final : public TransferSource {
     const size_t set_bytes = options_.set_format == SetFormat::kBitmap
                                  ? PageSet::SavedBytes(pages_)
                                  : std::min(pages_ / 64, kPagesHere) * sizeof(WordRun);
-    const bool here = *bytes <= set_bytes + kPagesHere * sizeof(Digest);
+    const bool here = pieces_.empty() && *bytes <= set_bytes + kPagesHere * sizeof(Digest);
     figures_.wait = now - began_ - figures_.digest;
     step_ = Step::kAnswer;
     aside_does_ = aside_->Do([this] { failure_ = ParseAnswer(); }, here);
+  }
+
+  Status TakePiece() {
+    std::optional<std::span<const std::byte>> piece;
+    if (Status s = inbox_.Take(options_.session, InboxKind::kPiece, pieces_taken_ + 1, &piece);
+        !s.ok())
+      return s;
+    if (!piece.has_value() || pieces_.size() > PageSet::MostBytes(pages_) + pages_ * sizeof(Digest))
+      return {"SYNC_PEER", "the answer does not fit what was asked"};
+    Append(&pieces_, *piece);
+    return Ok();
+  }
+
+  void AskForNextPiece() {
+    ++pieces_taken_;
+    outgoing_.resize(1);  // an empty one is none
+    outgoing_kind_ = InboxKind::kNextPiece;
+    step_ = Step::kAsk;
   }
 
   Status ParseAnswer() {
     std::optional<std::span<const std::byte>> answer;
     if (Status s = inbox_.Take(options_.session, InboxKind::kDigests, round_, &answer); !s.ok())
       return s;
+    std::vector<std::byte> whole = std::exchange(pieces_, {});
+    if (answer.has_value() && !whole.empty()) {
+      Append(&whole, *answer);
+      answer = whole;
+    }
     PageSet theirs(pages_);
     auto digests = answer.value_or(std::span<const std::byte>());
     if (!answer.has_value() || !theirs.TakeFrom(&digests, options_.set_format).ok())
@@ -495,6 +530,8 @@ class Source final : public TransferSource {
   PageSet found_;  // not empty; that differ
   Status failure_;
   size_t answer_bytes_ = 0;
+  std::vector<std::byte> pieces_;  // of the answer, so far
+  uint32_t pieces_taken_ = 0;
   bool added_ = false;  // the target has changed pages that are not among those asked for
   std::vector<Digest> own_, theirs_;
   bool digested_ = false;

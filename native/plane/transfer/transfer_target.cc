@@ -1,4 +1,5 @@
 // The target of a state transfer: it digests what it is asked for; the pages come by themselves.
+#include <algorithm>
 #include <atomic>
 #include <cstring>
 
@@ -125,6 +126,7 @@ class Target final : public TransferTarget {
     kMakeRoom,
     kDigest,
     kMakeAnswer,
+    kPiece,  // of the answer goes out, and the source asks for the next
     kRefine,
     kUnpack,
     kAnswer,
@@ -154,8 +156,16 @@ class Target final : public TransferTarget {
       aside_does_ = aside_->Do([this] { MakeAnswer(); }, digests_.size() <= kPagesHere);
     }
     if (step_ == Step::kMakeAnswer && aside_does_.done()) {
-      Answer(InboxKind::kDigests, std::move(answer_));
+      answered_bytes_ = 0;
+      SendDigests();
       ++*done;
+    }
+    if (step_ == Step::kPiece) {
+      if (Status s = writer_.Step(kBytesPerPoll, done); !s.ok()) return s;
+      if (writer_.idle() && inbox_.Has(options_.session, InboxKind::kNextPiece, pieces_sent_)) {
+        SendDigests();
+        ++*done;
+      }
     }
     if (step_ == Step::kRefine) {
       ++*done;
@@ -289,6 +299,19 @@ class Target final : public TransferTarget {
     step_ = Step::kAnswer;
   }
 
+  void SendDigests() {
+    if (!options_.takes_pieces() || answer_.size() <= options_.piece_bytes)
+      return Answer(InboxKind::kDigests, std::move(answer_));
+    const auto rest = std::span(answer_).subspan(answered_bytes_);
+    const auto piece = rest.first(std::min(rest.size(), options_.piece_bytes));
+    std::vector<std::byte> payload = writer_.TakeBuffer();
+    payload.assign(piece.begin(), piece.end());
+    answered_bytes_ += piece.size();
+    if (piece.size() == rest.size()) return Answer(InboxKind::kDigests, std::move(payload));
+    writer_.Start(options_.session, InboxKind::kPiece, ++pieces_sent_, std::move(payload));
+    step_ = Step::kPiece;
+  }
+
   void MakeAnswer() {
     answer_.clear();
     looked_at_.AppendTo(&answer_, options_.set_format);
@@ -338,6 +361,8 @@ class Target final : public TransferTarget {
   PageSet looked_at_;
   std::vector<Digest> digests_;
   std::vector<std::byte> answer_;
+  size_t answered_bytes_ = 0;
+  uint32_t pieces_sent_ = 0;
   Status failure_;
   AsideTicket aside_does_;  // it has these until it is done
   PageSet resident_;        // everything else is zero, and must not be read
