@@ -57,6 +57,7 @@ constexpr const char* kEventNames[] = {"promised",
                                        "epoch-wrote",
                                        "epoch-anchor",
                                        "epoch-feed-ended",
+                                       "epoch-continued",
                                        "epoch-lost",
                                        "epoch-settled"};
 

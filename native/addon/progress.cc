@@ -47,6 +47,8 @@ void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
                            number(s.stream.fed),
                            number(s.stream.late),
                            number(s.stream.current),
+                           number(s.stream.continued),
+                           number(s.stream.view_start),
                            number(s.stream.must_replay),
                            number(s.stream.disks_hang),
                            number(s.stream.totals.epochs),

@@ -121,6 +121,7 @@ void DataPlane::PollGate(Nanoseconds now) {
   // By the time that the writes to the tap will go by.
   if (!gate_.armed() || gate_.open() || !gate_.Open(clock_->Now())) return;
   port_.TakeOver(now);
+  stream_.Continue(now);
   PlaneEvent& event = events_.Emit(PlaneEvent::Kind::kGateOpened);
   event.view = replication_.view();
   event.at = now;

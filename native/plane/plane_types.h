@@ -136,6 +136,8 @@ struct PlaneEvent {
     kEpochWrote,      // bytes = runs of disk extents of 1 MiB: first and count (u32 each)
     kEpochAnchor,     // numbers = branch, epoch
     kEpochFeedEnded,  // peer, bytes = "CODE detail"
+    kEpochContinued,  // the passive guest here holds an epoch of a new primary: view, op = its
+                      // start
     kEpochLost,       // the disks here lack acknowledged epochs: bytes = "CODE detail"
     kEpochSettled,    // op, at = of the last epoch (0: none); bytes = "CODE detail" if it failed
   };
@@ -169,6 +171,8 @@ struct StreamSnapshot {
   // Members as bits: they get epochs; they lag f others; output relies on them, and they hold all
   // that has left.
   uint32_t fed = 0, late = 0, current = 0;
+  uint32_t continued = 0;  // those that are fed since the view's start, without a session
+  Op view_start = 0;
   bool must_replay = false;  // the log has little room left for the input of this passive guest
   bool disks_hang = false;   // this passive guest cannot be activated until they respond
   EpochLineage lineage{};

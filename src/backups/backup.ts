@@ -49,6 +49,8 @@ type State = Backup['state'];
 export const transitions = {
   /** A new primary counts on a member of the set that it finds. */
   inherit: { out: ['in-sync'] },
+  /** It held the epoch from which a new primary has continued, and follows that one's stream. */
+  resume: { out: ['returning'] },
   capture: {
     out: ['joining'],
     joining: ['joining'],

@@ -124,6 +124,7 @@ export class BackupsCore {
       if (session !== undefined && !facts.sessions.some((one) => one.session === session)) this.abort(peer);
     }
     for (const [peer, backup] of this.backups) if (isMember(backup)) this.judge(peer, backup, facts);
+    this.resume(facts);
     this.tendReturning(facts);
     this.limitWaiting(facts);
     this.settle(facts);
@@ -167,6 +168,19 @@ export class BackupsCore {
     if (why === null || member.state === 'leaving') return;
     this.move('lag', peer, { ...member, state: 'leaving' });
     this.effects.push({ type: 'lagging', peer, why });
+  }
+
+  private resume({ now, peers, sessions, progress: { stream } }: BackupsFacts): void {
+    for (const { node } of peers) {
+      const isIdle = this.of(node).state === 'out' && !sessions.some(({ peer }) => peer === node);
+      if (isIdle && hasMember(stream.continued, node))
+        this.move('resume', node, {
+          state: 'returning',
+          since: stream.viewStartOp,
+          dueAt: now,
+          awaited: false,
+        });
+    }
   }
 
   /** Output first waits for such a backup again. It is in sync once it holds all that has left. */

@@ -203,7 +203,7 @@ export class ReplicaEngine {
 
   onPlaneEvents(events: readonly PlaneEvent[]): void {
     for (const event of events) {
-      if (isStreamEvent(event)) this.vm.stream.onEvent(event);
+      if (isStreamEvent(event)) this.vm.onStreamEvent(event);
       else if (!this.stopped) this.onPlaneEvent(event);
     }
     if (!this.stopped) this.vm.react();

@@ -11,6 +11,7 @@ import type { Verdict } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
 import { entryKinds } from '../ports/data-plane.js';
 import type { PlaneEvent, PlaneProgress } from '../ports/data-plane.js';
+import type { StreamEvent } from '../ports/stream.js';
 import { verdictProtocol } from '../wire/engine-mail.js';
 import type { GuestPhase, GuestReport, HostReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
@@ -40,6 +41,7 @@ import { Serving } from './vm/serving.js';
 import { ShapeChange } from './vm/shape-change.js';
 import type { SharedMembership } from './members/shared-membership.js';
 import { SharedRecord } from './members/shared-record.js';
+import { branchIdOf } from './sessions/source-driver.js';
 import { StateTransfer } from './sessions/state-transfer.js';
 import { StreamDisks } from './vm/stream-disks.js';
 import type { EngineOptions, EnginePorts } from './types.js';
@@ -162,7 +164,7 @@ export class ReplicatedVm {
     });
     this.backups = new Backups(options, { ...parts, transfer: this.transfer });
     this.lastSync = this.makeLastSync();
-    this.stream = new StreamDisks(parts);
+    this.stream = new StreamDisks({ ...parts, branchId: () => branchIdOf(options.transfer.key()) });
     this.growth = new DiskGrowth({ ...parts, transfer: this.transfer });
     this.planned = new PlannedTransfer(this.transfer);
     const handOver = (to: NodeId): void => void ports.transferTo(to);
@@ -262,6 +264,14 @@ export class ReplicatedVm {
     this.guest.send({ type: 'gate-opened' });
     if (this.predecessor !== null) this.ports.announce({ type: 'failover', from: this.predecessor });
     this.predecessor = null;
+  }
+
+  onStreamEvent(event: StreamEvent): void {
+    if (event.type !== 'epoch-continued') return this.stream.onEvent(event);
+    this.roster.unlogged.loads(event.view, this.roster.inSync.current?.view ?? null);
+    this.guest.send({ type: 'continued', op: event.op });
+    this.ports.log('info', 'the checkpoint stream continues', { view: event.view });
+    this.reporter.report();
   }
 
   onReport(from: NodeId, report: GuestReport): void {

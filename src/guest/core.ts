@@ -92,6 +92,9 @@ export class GuestCore {
         return this.leave({ phase: 'applying', conditions: this.lasting });
       case 'checkpoint-loaded':
         return this.onLoaded(now, event);
+      case 'continued':
+        if (state.phase === 'running') this.current = { ...state, syncOp: event.op };
+        return;
       case 'activated':
         return this.onActivated(event.op);
       case 'dropped':

@@ -79,10 +79,10 @@ export class DiskGenerations {
     this.clamp(generation);
   }
 
-  /** Like `advance`, on the branch that this process has forked. False: it has none. */
-  extend(): boolean {
-    if (this.ownBranch !== null) this.advance(this.ownBranch);
-    return this.ownBranch !== null;
+  /** Like `advance`, for disks with a lineage. False: they have none. */
+  extend(newId: () => number): boolean {
+    if (this.branches.length > 0) this.advance(this.ownBranch ?? newId());
+    return this.branches.length > 0;
   }
 
   /** On a passive backup: the primary may make a generation of the disks as they are now. */

@@ -32,6 +32,8 @@ export type GuestEvent =
   | { readonly type: 'overwritten' }
   | { readonly type: 'checkpoint-arrived' }
   | { readonly type: 'checkpoint-loaded'; readonly op: Op; readonly bootOp: Op; readonly passive?: boolean }
+  /** A passive guest holds an epoch of the primary whose view began at `op`. */
+  | { readonly type: 'continued'; readonly op: Op }
   /** A passive guest runs, from its checkpoint at `op`. */
   | { readonly type: 'activated'; readonly op: Op }
   /** The guest is of no use any more. A quarantined one stays. */

@@ -1,8 +1,8 @@
-/** The data plane's checkpoint stream (native/plane/stream/stream.h). Sessions make backups join it. */
+/** The data plane's checkpoint stream (native/plane/stream/stream.h). Sessions make backups join it, and a new primary continues it. */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { StreamTotals } from '../lib/stream-totals.js';
 import type { Branch } from '../wire/disk-history.js';
-import type { Op } from '../wire/viewstamp.js';
+import type { Op, View } from '../wire/viewstamp.js';
 import type { ExtentRun } from '../wire/disk-history.js';
 
 export interface StreamCommands {
@@ -33,6 +33,8 @@ export type StreamEvent =
   /** All extents up to this epoch are reported, and none after it. */
   | { readonly type: 'epoch-anchor'; readonly branch: number; readonly epoch: number }
   | { readonly type: 'epoch-feed-ended'; readonly peer: NodeId; readonly why: string }
+  /** The passive guest here holds its first epoch of the primary of `view`, which began at `op`. */
+  | { readonly type: 'epoch-continued'; readonly view: View; readonly op: Op }
   /** The disks here lack epochs that were acknowledged. */
   | { readonly type: 'epoch-lost'; readonly why: string }
   | EpochSettled;
@@ -46,6 +48,9 @@ export interface StreamProgress {
   readonly late: number;
   /** By `heldRule` output relies on them, and they hold all that has left. */
   readonly current: number;
+  /** They held the same epoch as this guest when it took over, and are fed since `viewStartOp`. */
+  readonly continued: number;
+  readonly viewStartOp: Op;
   /** The log has little room left for the input of this passive guest. */
   readonly mustReplay: boolean;
   /** It cannot be activated until its disks respond. */

@@ -84,6 +84,15 @@ inline inherit(b) {
   if :: within(history[b], history[primary]) -> set(streamed, b) :: else fi
 }
 
+/* The backup is at the very epoch from which the primary has continued, so the next one has all that it lacks. */
+#ifdef RESUMES_AHEAD
+#define may_resume(b) true
+#else
+#define may_resume(b) within(history[b], history[primary])
+#endif
+
+inline resume(b) { state[b] = returning; set(streamed, b); epoch(b) }
+
 inline capture(b) {
   set(resyncing, b); clear(streamed, b); incoming[b] = history[primary];
   if
@@ -202,6 +211,7 @@ inline come_back() {
 #define actions_of(i) \
   act(is_backup(i) && has(streamed, i) && covered[i] != history[primary], "epoch", i, epoch(i)) \
   act(is_backup(i) && !open && state[i] == out && has(successors, i) && may_inherit, "inherit", i, inherit(i)) \
+  act(is_backup(i) && state[i] == out && has(up & guests, i) && may_resume(i), "resume", i, resume(i)) \
   act(is_backup(i) && has(up & ~resyncing, i) && leads, "capture", i, capture(i)) \
   act(is_backup(i) && has(up & resyncing, i), "load", i, load(i)) \
   act(is_backup(i) && has(resyncing | streamed, i), "abort", i, abort(i)) \

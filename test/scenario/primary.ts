@@ -2,7 +2,7 @@
  * Member 0 as a primary, as far as the backups' core knows it. A command changes the facts, or is an event. A line may have several,
  * separated by semicolons, and is followed by a tick.
  *
- *   members N                      whenUnprotected serve|hold    fed|late|current MEMBER...
+ *   members N                      whenUnprotected serve|hold    fed|continued|late|current MEMBER...
  *   inherits MEMBER...             guests MEMBER=OP...           away|lively|failing|differ|unsaid MEMBER...
  *   capture MEMBER OP [passive] [turn]     load MEMBER COVERED   abort MEMBER
  *   output waits|leaves            commit                        pass MS        unlogged
@@ -15,7 +15,18 @@ import { maskOf } from '../../src/guest/in-sync.js';
 import { noStream, plainPeer } from '../support/peer-facts.js';
 
 const view = 3;
-const lists = ['away', 'lively', 'failing', 'differ', 'unsaid', 'fed', 'late', 'current'] as const;
+const viewStartOp = 100;
+const lists = [
+  'away',
+  'lively',
+  'failing',
+  'differ',
+  'unsaid',
+  'fed',
+  'continued',
+  'late',
+  'current',
+] as const;
 
 function format(effect: BackupsEffect): string {
   switch (effect.type) {
@@ -118,7 +129,7 @@ export class Primary {
   }
 
   private tick(): void {
-    const { away, failing, lively, differ, unsaid, fed, late, current } = this.facts;
+    const { away, failing, lively, differ, unsaid, fed, continued, late, current } = this.facts;
     const { committed, unlogged, whenUnprotected, heldSince } = this;
     const peers = this.backups.map((node): PeerFacts => {
       const { op = 0, passive = false } = this.guests.get(node) ?? {};
@@ -138,7 +149,13 @@ export class Primary {
     });
     const wanted = peers.length / 2;
     const plan = planBackups({ wanted, whenUnprotected, inSync: committed?.members ?? [], backups });
-    const stream = { ...noStream, fed: maskOf(fed), late: maskOf(late), current: maskOf(current) };
+    const masks = {
+      fed: maskOf(fed),
+      continued: maskOf(continued),
+      late: maskOf(late),
+      current: maskOf(current),
+    };
+    const stream = { ...noStream, ...masks, viewStartOp };
     const held = {
       heldSince,
       heldRule: this.rule,

@@ -9,6 +9,8 @@ export const noStream: StreamProgress = {
   fed: 0,
   late: 0,
   current: 0,
+  continued: 0,
+  viewStartOp: 0,
   mustReplay: false,
   disksHang: false,
   lineage: [],

@@ -65,7 +65,7 @@ class Member {
   async rounds(count: number, work = () => this.work()) {
     for (let round = 0; round < count; round++) {
       work();
-      this.generations.extend();
+      this.generations.extend(() => 9);
       await this.identity.advance((disk) => this.generations.lastWritten(disk));
     }
   }

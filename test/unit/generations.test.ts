@@ -53,11 +53,28 @@ void t.test('passive backups follow the generations that the primary makes of an
   primary.resync(c, 2);
   for (const member of all) for (const extent of [3, 5]) member.write(extent, 1);
   for (const { generations } of [b, c]) generations.mark();
-  t.ok(primary.generations.extend());
+  t.ok(primary.generations.extend(() => 9));
   // The next epoch overtakes the mail, and reaches one of them only.
   b.write(5, 2);
   for (const { generations } of [b, c]) generations.name(primary.generations.lineage);
   t.same(c.stored().resync(b.stored(), 3), [5]);
+});
+
+void t.test('a new primary that continues the stream forks the lineage at its first anchor', async (t) => {
+  const [old, primary, backup] = [new Member(), new Member(), new Member()];
+  t.notOk(
+    primary.generations.extend(() => 9),
+    'disks without a lineage get none from an anchor',
+  );
+  old.resync(primary, 1);
+  old.resync(backup, 2);
+  old.write(7, 1);
+  for (const member of [primary, backup]) member.write(3, 1);
+  backup.generations.mark();
+  t.ok(primary.generations.extend(() => 9));
+  backup.generations.name(primary.generations.lineage);
+  t.same(backup.stored().resync(primary.stored(), 3), []);
+  t.same(backup.stored().resync(old.stored(), 4), [3, 7]);
 });
 
 void t.test('a disk that grows keeps its history', async (t) => {

@@ -415,6 +415,10 @@ void GuestPort::DeliverControl(const EntryHeader& header, std::span<const std::b
   deliver_.Ring();  // ends the burst: a vm-sync captures the ring
   if (header.kind == EntryKind::kOutputCheck && guest_ == GuestMode::kRunning)
     flows_->TakeCheck(header.op, payload, now);
+  if (header.kind == EntryKind::kViewStart) {
+    started_view_ = header.view;
+    view_start_ = header.op;
+  }
   if (header.kind == EntryKind::kVmBoot && rings_ != nullptr) {
     flows_->Reset();
     // Byte 0 is how guests are booted (src/engine/boot-policy.ts): each, or only the primary's.

@@ -103,6 +103,10 @@ class GuestPort final : private FlowSink {
   void DisarmWake();
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
   [[nodiscard]] Op delivered_op() const { return delivered_op_; }
+  // The op of this view's view-start; 0: it has not been delivered.
+  [[nodiscard]] Op view_start() const {
+    return started_view_ == replication_->view() ? view_start_ : 0;
+  }
   // Nobody waits for the commit of the frames that the log ends with.
   [[nodiscard]] bool MayDeferLog() const;
   // Nobody waits for a guest that rests, or catches up with what it has missed.
@@ -238,6 +242,8 @@ class GuestPort final : private FlowSink {
 
   Op recovered_op_ = 0;  // entries up to here are from before this replica's start
   Op delivered_op_ = 0;
+  View started_view_ = 0;
+  Op view_start_ = 0;
   Op input_op_ = 0;  // the last frame that output may tell of
   bool delivers_early_ = false;
   Op noted_op_ = 0;  // the pool knows of the log up to here

@@ -75,6 +75,7 @@ class Replication {
   [[nodiscard]] bool leading() const { return role_ == PlaneRole::kLeading; }
   [[nodiscard]] bool about_to_lead() const { return pending_ == Pending::kLead; }
   [[nodiscard]] View view() const { return promised_view_; }
+  [[nodiscard]] PeerId primary() const { return primary_; }  // following
 
   // ---- the log
   [[nodiscard]] const MemoryLog& log() const { return log_; }

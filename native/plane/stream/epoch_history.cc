@@ -16,6 +16,7 @@ void EpochHistory::Begin(const GuestShape& shape) {
 void EpochHistory::Forget() {
   aside_->Destroy(std::move(stamps_));
   lineage_ = {};
+  exact_ = false;
   unreported_.reset();
   ForgetExtents();
 }
@@ -38,6 +39,7 @@ void EpochHistory::Stamp(PageRun run, uint64_t epoch) {
 }
 
 void EpochHistory::Written(PageRun run, uint64_t epoch) {
+  exact_ = false;
   if (run.first >= shape_.pages) return;
   if (stamps_ != nullptr) Stamp(run, epoch);
   if (!unreported_.has_value()) unreported_.emplace(shape_.pages);
@@ -70,9 +72,11 @@ void EpochHistory::Complete(const EpochHeader& epoch) {
   if (lineage_.back().id != epoch.branch)
     lineage_ = {lineage_.back(), {epoch.branch, epoch.number, 0}};
   lineage_.back().last = epoch.number;
+  exact_ = true;
 }
 
 void EpochHistory::Collected(const PageSet& pages) {
+  exact_ = false;
   ForgetExtents();
   if (stamps_ == nullptr) return;
   if (pages.pages() != shape_.pages) return Forget();

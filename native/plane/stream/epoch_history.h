@@ -33,6 +33,8 @@ class EpochHistory {
   void ReportExtents();
   // After ReportExtents: the guest here has had this epoch.
   void Complete(const EpochHeader& epoch);
+  // QEMU's dirty log may be consumed from now on, some time before that is reported here.
+  void ExpectCollection() { exact_ = false; }
   // QEMU has reported these to a session.
   void Collected(const PageSet& pages);
 
@@ -44,6 +46,8 @@ class EpochHistory {
   // Nothing: that epoch is not in the lineage.
   [[nodiscard]] std::optional<PageSet> ChangedSince(uint64_t epoch) const;
 
+  // The guest differs from its last epoch only by what is still in QEMU's dirty log.
+  [[nodiscard]] bool exact() const { return exact_; }
   [[nodiscard]] const GuestShape& shape() const { return shape_; }
   [[nodiscard]] uint64_t last() const { return lineage_.back().last; }
   [[nodiscard]] const EpochLineage& lineage() const { return lineage_; }
@@ -65,6 +69,7 @@ class EpochHistory {
   GuestShape shape_;
   std::unique_ptr<PageStamps> stamps_;  // null: there is no lineage
   EpochLineage lineage_{};
+  bool exact_ = false;
   std::optional<PageSet> unreported_;
   // Each extent is reported once between two moments at which a generation can be made.
   PageSet reported_, new_extents_;

@@ -26,12 +26,29 @@ Standby::Standby(const StreamParts& parts, const TransferOptions& session, Op si
       state_path_(session.state_path),
       memory_(std::move(memory)),
       disks_(session, parts.port->checkpoints().size().budget / 4 + 1, aside) {
-  const PlaneOptions& options = *parts.options;
-  ack_.since = since;
-  ring_.Reset(parts.replication->peer(session.peer).connection, since,
-              parts.fabric->region(0).subspan(StreamLayout(options).RingAt(session.peer),
-                                              options.stream_ring_bytes));
+  ReadFrom(since);
   parts.history->Begin(shape_);
+}
+
+void Standby::ReadFrom(Op since) {
+  const PlaneOptions& options = *parts_.options;
+  ack_.since = since;
+  ring_.Reset(parts_.replication->peer(primary_.peer).connection, since,
+              parts_.fabric->region(0).subspan(StreamLayout(options).RingAt(primary_.peer),
+                                               options.stream_ring_bytes));
+}
+
+void Standby::OfferToNewPrimary() {
+  const Replication& replication = *parts_.replication;
+  const EpochHistory& history = *parts_.history;
+  if (replication.role() != PlaneRole::kFollowing || replication.view() == view_) return;
+  if (!history.exact()) return End();
+  view_ = replication.view();
+  primary_ = {replication.primary(), replication.peer(replication.primary()).generation};
+  offer_ = {view_, history.lineage().back().id, history.last()};
+  inherited_ = true;
+  ack_ = {};
+  received_.clear();
 }
 
 bool Standby::Follows() const {
@@ -42,7 +59,9 @@ bool Standby::Follows() const {
 
 int Standby::Poll(Nanoseconds now) {
   int done = 0;
-  if (!Follows()) End();
+  if (!parts_.port->passive() || parts_.replication->leading()) End();
+  if (!closing_ && !applying_) OfferToNewPrimary();
+  if (!Follows()) ack_.ended = 1;
   if (ack_.ended == 0 && !applying_) {
     if (const Status status = Receive(now, &done); !status.ok()) {
       // The epoch before is intact. The primary learns of the end, and makes a session.
@@ -59,7 +78,7 @@ int Standby::Poll(Nanoseconds now) {
     if (applying_) return done;
   }
   const bool urgent = parts_.replication->forces();
-  if (const Status status = disks_.Poll(ack_.ended != 0, urgent, now); !status.ok()) {
+  if (const Status status = disks_.Poll(closing_, urgent, now); !status.ok()) {
     failed_ = true;
     End();
     parts_.events->Emit(PlaneEvent::Kind::kEpochLost).bytes = PlaneEvents::TextOf(status);
@@ -72,7 +91,8 @@ void Standby::Acknowledge() {
   const uint64_t waits = parts_.replication->forces() ? disks_.first_volatile() : 0;
   ack_.epoch = std::max(ack_.epoch, waits == 0 ? accepted_ : waits - 1);
   if (disks_.full() || ack_.epoch < accepted_) ack_.syncs = disks_.syncs();
-  ack_waits_ = !acks_->Post(parts_, primary_, ack_);
+  ack_waits_ =
+      !acks_->Post(parts_, primary_, offer_.has_value() ? offer_->AsAck(ack_.ended) : ack_);
 }
 
 EpochHeader Standby::ReceivedHeader() const {
@@ -86,9 +106,12 @@ bool Standby::HasWholeEpoch() const {
 }
 
 Status Standby::Receive(Nanoseconds now, int* done) {
+  if (ack_.since == 0 && parts_.port->view_start() == 0) return Ok();
+  if (ack_.since == 0) ReadFrom(parts_.port->view_start());
   const size_t most = sizeof(EpochHeader) + kPortStateBytesMax +
                       parts_.port->checkpoints().size().capacity() * PageEncoder::kPageBytesMax;
   for (int i = 0; i < kRecordsPerRound && !HasWholeEpoch() && ring_.NextInto(&record_); ++i) {
+    offer_.reset();
     if (received_.empty()) receiving_since_ = now;
     received_.insert(received_.end(), record_.begin(), record_.end());
     if (ReceivedHeader().bytes > most) return {"SYNC_PEER", "an epoch is too large"};
@@ -113,6 +136,11 @@ Status Standby::Accept(Nanoseconds now) {
   devices_.resize(std::max(devices_.size(), whole_pages));
   epoch_at_ = receiving_since_;
   accepted_ = header.number;
+  if (std::exchange(inherited_, false)) {
+    PlaneEvent& event = parts_.events->Emit(PlaneEvent::Kind::kEpochContinued);
+    event.view = view_;
+    event.op = ack_.since;
+  }
   const auto on_disk = [this](const PageChange& change) { return shape_.IsDisk(change.page); };
   if (!epoch_.zeroed.empty() || std::ranges::any_of(epoch_.changes, on_disk))
     disks_.Expect(accepted_);
@@ -158,7 +186,7 @@ Status Standby::WriteDevices() const {
 
 Nanoseconds Standby::NextDeadline(Nanoseconds now) const {
   const bool waits =
-      ack_waits_ || (ack_.ended != 0 ? !settled() : disks_.full() || ack_.epoch < accepted_);
+      ack_waits_ || (closing_ ? !settled() : disks_.full() || ack_.epoch < accepted_);
   return now + (waits ? kLook : kSecond);
 }
 

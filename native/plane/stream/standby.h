@@ -1,9 +1,11 @@
 // A passive backup's end of the checkpoint stream. Its QEMU is paused. An epoch is received whole,
 // checked and acknowledged, and only then applied, so one that arrives in part changes nothing.
 // With `durability: disk`, the acknowledgement also waits until its disk pages are durable.
+// It outlasts its primary, and offers its last epoch to the next one.
 #pragma once
 
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -22,9 +24,12 @@ class Standby {
 
   int Poll(Nanoseconds now);
   // It takes no further epoch. It is soon settled().
-  void End() { ack_.ended = 1; }
+  void End() {
+    closing_ = true;
+    ack_.ended = 1;
+  }
   // It has ended, and memory and disks are those of its last epoch, unless it has failed.
-  [[nodiscard]] bool settled() const { return ack_.ended != 0 && !applying_ && disks_.closed(); }
+  [[nodiscard]] bool settled() const { return closing_ && !applying_ && disks_.closed(); }
   [[nodiscard]] bool failed() const { return failed_; }
   [[nodiscard]] bool disks_hang() const { return disks_.waited() > parts_.options->stream_stuck; }
   // When the last epoch began to arrive; 0: none has, so QEMU has the device state already.
@@ -35,6 +40,8 @@ class Standby {
 
  private:
   [[nodiscard]] bool Follows() const;
+  void ReadFrom(Op since);
+  void OfferToNewPrimary();
   [[nodiscard]] EpochHeader ReceivedHeader() const;
   [[nodiscard]] bool HasWholeEpoch() const;
   Status Receive(Nanoseconds now, int* done);
@@ -56,7 +63,10 @@ class Standby {
   size_t applied_ = 0;
   bool applying_ = false;
   uint64_t accepted_ = 0;  // the last epoch that is here whole
-  StreamAck ack_;
+  StreamAck ack_;          // `ended`: for this primary
+  bool closing_ = false;
+  std::optional<StreamOffer> offer_;  // until the new primary sends something
+  bool inherited_ = false;            // the last epoch is of an earlier primary
   bool ack_waits_ = false;
 
   GuestMemory memory_;

@@ -26,6 +26,9 @@ class Stream {
   // The dirty log restarts, or the guest is another.
   void Forget();
 
+  // The gate has opened. Passive backups that hold the same epoch as this guest need no session.
+  void Continue(Nanoseconds now) { sender_.Continue(now); }
+
   // ---- commands
   void Drop(PeerId peer);
   // Ends the standby. Answered by kEpochSettled when the stream writes neither memory nor disks any

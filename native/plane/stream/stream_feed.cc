@@ -25,8 +25,14 @@ void StreamFeed::Join(Op since, uint64_t first) {
               {0, StreamLayout(options).RingAt(options.self)});
 }
 
+void StreamFeed::Continue(Op since, const StreamOffer& offer) {
+  Join(since, offer.epoch + 1);
+  offer_ = offer;
+}
+
 void StreamFeed::Leave() {
   since_ = 0;
+  offer_.reset();
   backlog_.clear();
   backlog_bytes_ = posting_ = posted_bytes_ = 0;
 }
@@ -48,8 +54,11 @@ Status StreamFeed::Poll(Nanoseconds now, int* done) {
     ++*done;
     if (ack->ended != 0) return {"SYNC_ABANDONED", "it takes no more checkpoints"};
   }
+  if (ack.has_value() && continued() && offer_->IsIn(*ack, 1))
+    return {"SYNC_ABANDONED", "it takes no more checkpoints"};
   // Until its first word it is still applying the session, which has a timeout of its own.
-  if (seen_.since == since_ && !backlog_.empty() && now - moved_at_ > parts_.options->stream_stuck)
+  const bool listens = continued() || seen_.since == since_;
+  if (listens && !backlog_.empty() && now - moved_at_ > parts_.options->stream_stuck)
     return {"SYNC_ABANDONED", "it does not acknowledge checkpoints"};
   *done += Post(now);
   return Ok();

@@ -29,6 +29,8 @@ class StreamFeed {
   // The backup gets the guest's state at the vm-sync `since` from a session, and then every epoch
   // from `first` on.
   void Join(Op since, uint64_t first);
+  // The backup holds the epoch of this offer, and gets all later ones. `since`: the view-start.
+  void Continue(Op since, const StreamOffer& offer);
   void Leave();
   void Push(const std::shared_ptr<Epoch>& epoch, Nanoseconds now);
   // Takes its acknowledgement and posts what fits. Errors: FABRIC_DOWN, SYNC_ABANDONED.
@@ -36,6 +38,11 @@ class StreamFeed {
 
   [[nodiscard]] PeerId peer() const { return to_.peer; }
   [[nodiscard]] bool joined() const { return since_ != 0; }
+  [[nodiscard]] bool continued() const { return offer_.has_value(); }
+  // It continues, and has not acknowledged an epoch of this primary yet.
+  [[nodiscard]] bool inherited() const {
+    return continued() && (seen_.since != since_ || seen_.epoch < first_);
+  }
   [[nodiscard]] size_t backlog_epochs() const { return backlog_.size(); }
   [[nodiscard]] size_t backlog_bytes() const { return backlog_bytes_; }
   // Assumed until its first acknowledgement on this connection. If wrongly, it refuses an epoch
@@ -61,6 +68,7 @@ class StreamFeed {
   LinkWindow window_;
   Op since_ = 0;
   uint64_t first_ = 0;
+  std::optional<StreamOffer> offer_;
   RecordRingWriter ring_;
   std::deque<std::shared_ptr<Epoch>> backlog_;  // not acknowledged
   size_t backlog_bytes_ = 0;

@@ -1,6 +1,7 @@
 // How epochs cross the fabric. Behind the log's part of region 0 each member has, for each writer,
 // an acknowledgement and a record ring. A ring restarts whenever its reader joins the stream, and
-// is known by that vm-sync. No record spans two epochs.
+// is known by that vm-sync, or by the view-start at which a new primary continues the stream. No
+// record spans two epochs.
 #pragma once
 
 #include <array>
@@ -36,6 +37,23 @@ struct StreamAck {
   bool operator==(const StreamAck&) const = default;
 };
 static_assert(sizeof(StreamAck) <= kWordsStride);
+
+// A passive backup tells the primary of a new view which epoch it holds. That takes the place of
+// its acknowledgement until the stream continues. No op has the top bit, so older members ignore
+// it.
+struct StreamOffer {
+  View view = 0;
+  uint64_t branch = 0;
+  uint64_t epoch = 0;
+
+  [[nodiscard]] StreamAck AsAck(uint64_t ended) const {
+    return {.since = uint64_t{1} << 63 | view, .consumed = branch, .epoch = epoch, .ended = ended};
+  }
+  [[nodiscard]] bool IsIn(const StreamAck& ack, uint64_t ended) const {
+    return ack.since == AsAck(0).since && ack.consumed == branch && ack.epoch == epoch &&
+           ack.ended == ended;
+  }
+};
 
 class StreamLayout {
  public:

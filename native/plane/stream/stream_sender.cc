@@ -62,10 +62,36 @@ void StreamSender::Join(PeerId peer, const GuestShape& shape, Nanoseconds now) {
   GuestPort& port = *parts_.port;
   if (!channel().supported() || !parts_.replication->leading() || !port.running()) return;
   FALCON_CHECK(port.held_op() != 0 && !channel().outstanding());
+  Welcome(port.held_op(), shape, now);
+  feeds_[peer].Join(port.held_op(), parts_.history->last() + 1);
+}
+
+void StreamSender::Continue(Nanoseconds now) {
+  const EpochHistory& history = *parts_.history;
+  const Op since = parts_.port->view_start();
+  // A branch is used once, and this view may have had a stream already.
+  const bool fresh = view_ != parts_.replication->view() && !streaming();
+  const bool able = channel().supported() && !channel().outstanding() && parts_.port->running();
+  if (since == 0 || !fresh || !able || !history.exact()) return;
+  const StreamOffer wanted{parts_.replication->view(), history.lineage().back().id, history.last()};
+  for (StreamFeed& feed : feeds_) {
+    const PeerId peer = feed.peer();
+    if (peer == parts_.options->self || peer >= parts_.replication->members()) continue;
+    if (!parts_.replication->peer(peer).up) continue;
+    const std::optional<StreamAck> ack = ReadStreamAck(parts_, peer);
+    if (!ack.has_value() || !wanted.IsIn(*ack, 0)) continue;
+    Welcome(since, history.shape(), now);
+    feed.Continue(since, wanted);
+    // The backup is in sync again with the first epoch, so that does not wait for output.
+    output_since_ = now - OutputWait();
+  }
+}
+
+void StreamSender::Welcome(Op since, const GuestShape& shape, Nanoseconds now) {
   if (!streaming()) {
-    branch_ = op_ = port.held_op();
+    branch_ = op_ = since;
     view_ = parts_.replication->view();
-    covered_ = port.commit()->last();
+    covered_ = parts_.port->commit()->last();
     taken_at_ = anchored_at_ = now;
     output_since_ = 0;
     parts_.history->Begin(shape);
@@ -75,7 +101,6 @@ void StreamSender::Join(PeerId peer, const GuestShape& shape, Nanoseconds now) {
     encoder_ = std::make_unique<PageEncoder>(
         std::clamp<size_t>(channel().size().budget / 2, 1, kCachedPagesMost));
   newcomer_ = true;
-  feeds_[peer].Join(port.held_op(), parts_.history->last() + 1);
 }
 
 void StreamSender::Drop(PeerId peer, const Status& why) {
@@ -239,12 +264,16 @@ Nanoseconds StreamSender::NextDeadline(Nanoseconds now) const {
 void StreamSender::FillSnapshot(StreamSnapshot* snapshot, Nanoseconds now) const {
   snapshot->supported = channel().supported() && parts_.options->stream_ring_bytes > 0;
   snapshot->totals = totals_;
+  snapshot->view_start = parts_.port->view_start();
   for (const StreamFeed& feed : feeds_) {
     if (!feed.joined()) continue;
     const uint32_t bit = 1U << feed.peer();
     snapshot->fed |= bit;
     if (feed.Lag(now) > parts_.options->stream_late) snapshot->late |= bit;
-    if (parts_.port->commit()->HoldsAllReleased(feed.peer())) snapshot->current |= bit;
+    if (feed.continued()) snapshot->continued |= bit;
+    // The guest here may have input that no log has, so only one of its own epochs will do.
+    if (!feed.inherited() && parts_.port->commit()->HoldsAllReleased(feed.peer()))
+      snapshot->current |= bit;
   }
 }
 

@@ -16,6 +16,8 @@ class StreamSender {
 
   // The guest is paused behind a vm-sync, and a session is sending that state to the peer.
   void Join(PeerId peer, const GuestShape& shape, Nanoseconds now);
+  // Begins a branch for the backups that offer the epoch from which the guest here has continued.
+  void Continue(Nanoseconds now);
   void Drop(PeerId peer, const Status& why);
   void DropAll(const Status& why);
   // Takes a checkpoint that QEMU has finished, if there is one. Its pages are in no dirty log any
@@ -30,6 +32,8 @@ class StreamSender {
   void FillSnapshot(StreamSnapshot* snapshot, Nanoseconds now) const;
 
  private:
+  // Before a backup joins. Unless the stream runs, it begins with the branch `since`.
+  void Welcome(Op since, const GuestShape& shape, Nanoseconds now);
   Status BeginEpoch(Nanoseconds now);
   void Encode(Nanoseconds now);
   [[nodiscard]] bool HasRoom() const;

@@ -318,6 +318,8 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
       return { type: event.type, branch: event.numbers?.[0] ?? 0, epoch: event.numbers?.[1] ?? 0 };
     case 'epoch-feed-ended':
       return { type: event.type, peer, why: text() };
+    case 'epoch-continued':
+      return { type: event.type, view, op };
     case 'epoch-lost':
       return { type: event.type, why: text() };
     case 'epoch-settled':

@@ -18,6 +18,8 @@ export interface StreamDisksPorts extends Pick<EnginePorts, 'plane' | 'log'> {
   readonly queue: GuestQueue;
   readonly disks: DiskRecord | null;
   readonly peers: Peers;
+  /** Random, for a branch of generations. */
+  branchId(): number;
   stopped(): boolean;
 }
 
@@ -35,7 +37,7 @@ export class StreamDisks {
   }
 
   /** Also while the replica stops: it seals its generations then. */
-  onEvent(event: StreamEvent): void {
+  onEvent(event: Exclude<StreamEvent, { type: 'epoch-continued' }>): void {
     const { queue, log } = this.ports;
     switch (event.type) {
       case 'epoch-settled':
@@ -69,7 +71,7 @@ export class StreamDisks {
     // A collection may have reported writes from after the anchor already.
     const disturbed = queue.collected !== this.collections;
     this.collections = queue.collected;
-    if (disturbed || !generations.extend()) return;
+    if (disturbed || !generations.extend(() => this.ports.branchId())) return;
     const mail = encodeAnchor({ ...anchor, lineage: generations.lineage });
     const { fed } = plane.progress().stream;
     for (const peer of peers.connected) if (hasMember(fed, peer)) plane.sendMail(peer, mail);
