@@ -20,7 +20,7 @@ void Sessions::Open(TransferOptions options) {
   // A target's regions have the numbers of a source's inboxes.
   for (size_t lane = 1; lane < kLanes && !options.source; ++lane) lanes_[lane]->CloseAny();
   CollectEpochs();
-  stream_->History().ExpectCollection();
+  stream_->History().SetExact(false);
   guest_pages_ = options.pages();
   SessionLane& lane = *lanes_[options.lane];
   lane.Open(std::move(options));

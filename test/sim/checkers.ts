@@ -185,6 +185,7 @@ export class Checkers {
     if (op === this.syncOf[node.id]) return;
     this.syncOf[node.id] = op;
     const source = this.world.captures.get(op);
+    if (op !== 0 && source === undefined && this.passive.has(node)) return this.passive.continued(node, op);
     this.outputRule?.copied(node, source?.frames ?? null);
     if (op === 0) return;
     assert(source !== undefined, `the guest of ${node.id} is a copy as of op ${op}, of which none was made`);

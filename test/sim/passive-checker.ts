@@ -3,6 +3,7 @@
  * its whole state then. A backup must have exactly the state that its stamp names, or still that of its session.
  */
 import { assert } from '../../src/lib/assert.js';
+import { entryKinds } from '../../src/ports/data-plane.js';
 import { crc32c } from '../../src/wire/crc32c.js';
 import { sameImage } from './guest.js';
 import type { SimGuestState } from './native-simulation.js';
@@ -31,6 +32,14 @@ export class PassiveChecker {
   /** Epochs may have reached its memory already. Its disk follows in batches. */
   joined(node: SimNode, session: Capture): void {
     this.joinedWith.set(node, session);
+    this.compare(node, ['memory']);
+  }
+
+  /** It follows a new primary's stream from the view-start `op`, without a session. */
+  continued(node: SimNode, op: number): void {
+    const [entry] = this.world.sim.entries(node.id, op, op + 1);
+    const isViewStart = entry === undefined || entry.kind === entryKinds.viewStart;
+    assert(isViewStart, `passive backup ${node.id} continues from op ${op}, which starts no view`);
     this.compare(node, ['memory']);
   }
 

@@ -64,8 +64,11 @@ uint64_t OutputCommit::CoveredBy(const Relied& one) const {
 }
 
 bool OutputCommit::HoldsAllReleased(PeerId peer) const {
+  const uint64_t released = std::max(held_.until(), newest_released_);
+  // Before a new primary's first set, output waits whoever holds it.
+  if (rule_.relied.empty() && !rule_.alone) return streamed_[peer].covered >= released;
   const Relied* one = Find(peer);
-  return one != nullptr && CoveredBy(*one) >= std::max(held_.until(), newest_released_);
+  return one != nullptr && CoveredBy(*one) >= released;
 }
 
 bool OutputCommit::NeedsCommits() const {

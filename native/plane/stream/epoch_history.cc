@@ -72,7 +72,6 @@ void EpochHistory::Complete(const EpochHeader& epoch) {
   if (lineage_.back().id != epoch.branch)
     lineage_ = {lineage_.back(), {epoch.branch, epoch.number, 0}};
   lineage_.back().last = epoch.number;
-  exact_ = true;
 }
 
 void EpochHistory::Collected(const PageSet& pages) {

@@ -33,8 +33,7 @@ class EpochHistory {
   void ReportExtents();
   // After ReportExtents: the guest here has had this epoch.
   void Complete(const EpochHeader& epoch);
-  // QEMU's dirty log may be consumed from now on, some time before that is reported here.
-  void ExpectCollection() { exact_ = false; }
+  void SetExact(bool exact) { exact_ = exact; }
   // QEMU has reported these to a session.
   void Collected(const PageSet& pages);
 
@@ -46,7 +45,9 @@ class EpochHistory {
   // Nothing: that epoch is not in the lineage.
   [[nodiscard]] std::optional<PageSet> ChangedSince(uint64_t epoch) const;
 
-  // The guest differs from its last epoch only by what is still in QEMU's dirty log.
+  // The guest has received its last epoch as a passive backup, and differs from it only by what is
+  // still in QEMU's dirty log. That log may be read some time before it is reported here, so this
+  // ends as soon as a session could read it.
   [[nodiscard]] bool exact() const { return exact_; }
   [[nodiscard]] const GuestShape& shape() const { return shape_; }
   [[nodiscard]] uint64_t last() const { return lineage_.back().last; }

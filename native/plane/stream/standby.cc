@@ -77,7 +77,8 @@ int Standby::Poll(Nanoseconds now) {
     ++done;
     if (applying_) return done;
   }
-  const bool urgent = parts_.replication->forces();
+  // Without a primary this guest may be activated, which waits for the disks.
+  const bool urgent = parts_.replication->forces() || ack_.ended != 0;
   if (const Status status = disks_.Poll(closing_, urgent, now); !status.ok()) {
     failed_ = true;
     End();
@@ -174,6 +175,7 @@ void Standby::Apply(Nanoseconds now) {
   if (applied_ < epoch_.changes.size()) return;
   history.ReportExtents();
   history.Complete(epoch_.header);
+  history.SetExact(true);
   received_.clear();
   if (received_.capacity() > parts_.port->checkpoints().size().budget * kPageBytes)
     received_.shrink_to_fit();

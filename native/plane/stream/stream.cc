@@ -70,6 +70,9 @@ void Stream::Answer(const Status& status) {
 }
 
 int Stream::PollStandby(Nanoseconds now) {
+  // The target of a session reads its dirty log before it opens the session.
+  if (!parts_.port->passive() && parts_.replication->role() == PlaneRole::kFollowing)
+    history_.SetExact(false);
   const int done = standby_ == nullptr ? 0 : standby_->Poll(now);
   if (standby_ != nullptr && !standby_->settled()) return done;
   if (const std::optional<bool> with_devices = std::exchange(settling_, std::nullopt))
