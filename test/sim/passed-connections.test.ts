@@ -9,13 +9,38 @@ const deaths = 3;
 const calmMs = 8000;
 /** Above the longest retransmission timeout of the simulated TCP. */
 const answerMs = 20_000;
+/** Within the lease. */
+const unheardMs = 10;
+const burstFrames = 8;
 const seedsMax = 10;
 t.setTimeout(300_000);
 
 type Modes = readonly [WorldOptions['release'], WorldOptions['backups']];
 
+/** The answers to its last burst of output reach the primary, and no other member. */
+async function killUnheard(life: Life): Promise<void> {
+  const primary = life.primary()!;
+  const cut = (down: boolean): void => {
+    for (const { id } of life.world.nodes) if (id !== primary.id) life.world.sim.cut(primary.id, id, down);
+  };
+  let frames = Infinity;
+  const hasReleased = (): boolean => {
+    const before = frames;
+    ({ frames } = life.world.progress(primary).left);
+    const isFresh = life.seen.waiting.some((one) => / for E since 1?\d ms/.test(one));
+    return isFresh && frames - before >= burstFrames;
+  };
+  await life.pass(calmMs, true, hasReleased);
+  cut(true);
+  await life.pass(unheardMs);
+  const restarted = life.restart(primary, 300);
+  cut(false);
+  await restarted;
+}
+
 async function killPrimaries(t: Test, seed: number, [release, backups]: Modes, leaks = false): Promise<Life> {
-  const life = new Life(t, seed, release, backups, { routes: true });
+  // With `flood`, backups would have heard that input themselves.
+  const life = new Life(t, seed, release, backups, { routes: true, lan: 'learn' });
   if (leaks) life.world.sim.leakAcks();
   await life.pass(calmMs, true, life.whole);
   life.open();
@@ -25,7 +50,7 @@ async function killPrimaries(t: Test, seed: number, [release, backups]: Modes, l
     if (!(await life.pass(answerMs, true, goOn))) break;
     await life.pass(10 + seed);
     await life.pass(calmMs, true, life.whole);
-    await life.restart(life.primary()!, 300);
+    await killUnheard(life);
   }
   await life.pass(answerMs, false, () => life.seen.waiting.length === 0);
   return life;
