@@ -1,5 +1,5 @@
 /*
- * State that KVM keeps outside QEMU: the guest's clocks and shadow page tables
+ * State that KVM keeps outside QEMU: the guest's clocks and its page mappings
  *
  * Copyright (c) 2026 The Falcon authors
  *
@@ -11,9 +11,11 @@
 #include "qemu/osdep.h"
 #include <linux/kvm.h>
 #include "cpu.h"
+#include "net/falcon-compat.h"
 #include "qapi/error.h"
 #include "qemu/error-report.h"
 #include "qemu/host-utils.h"
+#include "qemu/main-loop.h"
 #include "qemu/timer.h"
 #include "system/kvm.h"
 #include "falcon.h"
@@ -164,3 +166,42 @@ bool falcon_kvm_drop_shadow_pages(Error **errp)
     }
     return true;
 }
+
+/*
+ * KVM maps a page writable at its first read if QEMU's own mapping is, and logs
+ * it as dirty then.  A backup that takes over would so report all that it
+ * reads.  With soft-dirty tracking on, Linux maps a shared page read-only until
+ * it is written.
+ */
+static void map_pages_read_only_first(void *opaque)
+{
+    int fd = GPOINTER_TO_INT(opaque);
+
+    if (fd < 0 || write(fd, "4", 1) != 1) {
+        warn_report("falcon: no soft-dirty tracking, so checkpoints after a "
+                    "failover are larger");
+    }
+    if (fd >= 0) {
+        close(fd);
+    }
+}
+
+/* QEMU still has its privileges.  Its first reset may yet write to the RAM. */
+static void machine_created(Notifier *notifier, void *data)
+{
+    if (kvm_enabled()) {
+        int fd = open("/proc/self/clear_refs", O_WRONLY | O_CLOEXEC);
+
+        aio_bh_schedule_oneshot(qemu_get_aio_context(),
+                                map_pages_read_only_first, GINT_TO_POINTER(fd));
+    }
+}
+
+static void watch_machine_creation(void)
+{
+    static Notifier created = { .notify = machine_created };
+
+    qemu_add_machine_init_done_notifier(&created);
+}
+
+type_init(watch_machine_creation)

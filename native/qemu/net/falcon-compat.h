@@ -23,6 +23,7 @@
 
 #include "exec/tb-flush.h"
 #include "system/cpu-timers-internal.h"
+#include "system/system.h"
 
 #define FALCON_OTHER_OFFLOADS int ecn, int ufo, int uso4, int uso6
 #define falcon_add_migration_blocker migrate_add_blocker
@@ -44,11 +45,14 @@ static inline bool falcon_migration_is_idle(void)
 #else /* 7.2 */
 
 #include "../softmmu/timers-state.h"
+#include "sysemu/sysemu.h"
 
 #define FALCON_OTHER_OFFLOADS int ecn, int ufo
 #define falcon_dirty_log_sync memory_global_dirty_log_sync
 #define falcon_migration_is_idle migration_is_idle
 #define falcon_kvm_put_registers kvm_arch_put_registers
+#define bql_lock qemu_mutex_lock_iothread
+#define bql_unlock qemu_mutex_unlock_iothread
 #define bql_locked qemu_mutex_iothread_locked
 #define qemu_cond_wait_bql qemu_cond_wait_iothread
 
