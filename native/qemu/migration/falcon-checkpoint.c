@@ -11,6 +11,7 @@
  * request is in flight and the vCPUs sleep.  Nothing else can then change the
  * machine, so its run state stays as it is and no device is stopped.  The pause
  * polls no event loop: no command runs and no frame moves inside it.
+ * falcon-kvm-checkpoint.c has the exception, vCPUs that rest inside KVM.
  */
 
 #include "qemu/osdep.h"
@@ -32,10 +33,13 @@
 #define KVM_IDLE_POLL_MIN_NS (50 * SCALE_US)
 #define KVM_IDLE_POLL_MAX_NS SCALE_MS
 
-/* Shares of the budget.  Hot pages alone must not cause pressure. */
+/* Shares of the budget. */
 #define STALL_DIVISOR 2
 #define PRESSURE_DIVISOR 8
-#define HOT_DIVISOR 16
+
+/* No status for falcond: a resting vCPU was woken, and the save is repeated. */
+#define DISTURBED UINT32_MAX
+#define TRIES_WITH_RESTING_VCPUS 2
 
 static struct {
     const FalconConnection *conn;
@@ -202,12 +206,15 @@ static uint32_t stage(Error **errp)
     if (falcon_is_frozen()) {
         return FALCON_CHECKPOINT_NOT_RUNNING;
     }
+    if (kvm_enabled() && falcon_kvm_disturbed()) {
+        return DISTURBED;
+    }
     stream.shared->device_bytes = falcon_delta_stage(
         staging->numbers + pages,
         staging->pages + pages * FALCON_CHECKPOINT_PAGE_BYTES);
     stream.shared->pages = pages + device_pages;
     falcon_publish_ring_positions();
-    falcon_epoch_end(staging->budget / HOT_DIVISOR);
+    falcon_epoch_end();
     end_pressure();
     return FALCON_CHECKPOINT_TAKEN;
 }
@@ -262,7 +269,8 @@ static void answer(uint32_t status, int64_t pause_ns)
 static void try_to_take(void)
 {
     int64_t began, pause_ns;
-    uint32_t status;
+    uint32_t status = DISTURBED;
+    int tries;
 
     falcon_vcpus_watch(false);
     falcon_disk_gate_close();
@@ -275,14 +283,22 @@ static void try_to_take(void)
         return;
     }
     began = get_clock();
-    falcon_vcpus_hold(FALCON_HOLD_CHECKPOINT);
-    falcon_vcpus_wait();
-    /* A vCPU starts requests itself on a device without ioeventfd. */
-    if (blk_devices_busy()) {
-        falcon_vcpus_release(FALCON_HOLD_CHECKPOINT);
-        return;
+    for (tries = 0; status == DISTURBED; tries++) {
+        if (kvm_enabled()) {
+            falcon_kvm_exempt_resting(tries < TRIES_WITH_RESTING_VCPUS);
+        }
+        falcon_vcpus_hold(FALCON_HOLD_CHECKPOINT);
+        falcon_vcpus_wait();
+        /* A vCPU starts requests itself on a device without ioeventfd. */
+        if (blk_devices_busy()) {
+            falcon_vcpus_release(FALCON_HOLD_CHECKPOINT);
+            return;
+        }
+        status = take();
     }
-    status = take();
+    if (kvm_enabled() && status == FALCON_CHECKPOINT_TAKEN) {
+        falcon_kvm_let_rest(get_clock() - began);
+    }
     pause_ns = get_clock() - began;
     falcon_vcpus_release(FALCON_HOLD_CHECKPOINT);
     answer(status, pause_ns);

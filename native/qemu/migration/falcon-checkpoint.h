@@ -29,6 +29,8 @@ void falcon_checkpoint_log_stopped(void);
 
 /* falcon-vcpus.c */
 
+#define FALCON_VCPUS_MAX 1024
+
 typedef enum FalconHold {
     FALCON_HOLD_CHECKPOINT = 1,
     FALCON_HOLD_PRESSURE = 2,
@@ -38,6 +40,9 @@ typedef enum FalconHold {
 /* The vCPUs stay out of the guest while any reason holds.  Neither waits. */
 void falcon_vcpus_hold(FalconHold reason);
 void falcon_vcpus_release(FalconHold reason);
+
+/* FALCON_HOLD_CHECKPOINT does not apply to an exempt vCPU.  Its end ends that. */
+void falcon_vcpu_exempt(CPUState *cpu, bool exempt);
 
 /* Wait, without the lock, until the held vCPUs sleep and have no work. */
 void falcon_vcpus_wait(void);
@@ -62,8 +67,8 @@ uint64_t falcon_epoch_gather(bool zero_ranges);
 /* Copy the gathered pages.  Returns false if a disk cannot be read. */
 bool falcon_epoch_stage(uint64_t *numbers, uint8_t *pages);
 
-/* The staged pages are clean.  Up to @hot_max may be reported again. */
-void falcon_epoch_end(size_t hot_max);
+/* The staged pages are clean. */
+void falcon_epoch_end(void);
 
 /* falcon-disk.c; @base is the number of the first disk's first page */
 
@@ -119,16 +124,31 @@ void falcon_clock_after_save(void);
 
 /* falcon-kvm-checkpoint.c */
 
-/* Around a save, while the vCPUs are held and asleep. */
+/* Before the hold: exempt the resting vCPUs from it, or with !@wanted none. */
+void falcon_kvm_exempt_resting(bool wanted);
+
+/* Around a save, while the other vCPUs are held and asleep. */
 void falcon_kvm_before_save(void);
 void falcon_kvm_after_save(void);
 
-/* Have KVM log the next write to these pages of @rb, in ascending order. */
-void falcon_kvm_protect(RAMBlock *rb, const uint64_t *numbers, size_t count,
-                        size_t hot_max);
+/* An exempt vCPU has been woken, so the save is worthless. */
+bool falcon_kvm_disturbed(void);
+
+/* After a save, before the release: let idle vCPUs rest.  Waits @limit_ns. */
+void falcon_kvm_let_rest(int64_t limit_ns);
 
 /* falcon-kvm-idle.c */
 
+/* KVM's statistics of a vCPU.  All are 0 if one is missing. */
+typedef struct FalconActivity {
+    uint64_t blocking;
+    uint64_t exits;
+    uint64_t wakeups;
+    uint64_t signal_exits;
+} FalconActivity;
+
+FalconActivity falcon_kvm_activity(CPUState *cpu);
+bool falcon_kvm_thread_sleeps(CPUState *cpu);
 bool falcon_kvm_halted(void);
 
 /* False only if no vCPU has run since the last call. */

@@ -6,8 +6,8 @@
  * SPDX-License-Identifier: GPL-2.0-or-later
  *
  * They are gathered from the dirty log into a hierarchical bitmap, and leave
- * the log only when a checkpoint has been taken.  One read of the RAM's log,
- * 32 KiB for each GiB, is the only step whose cost depends on the guest's size.
+ * the log only when a checkpoint has been taken.  The RAM's log is not read
+ * whole: a summary of one bit for 32 MiB says where it has changed.
  */
 
 #include "qemu/osdep.h"
@@ -16,20 +16,22 @@
 #include "exec/exec-all.h"
 #include "exec/ram_addr.h"
 #include "net/falcon-compat.h"
-#include "qemu/cutils.h"
+#include "qemu/bitmap.h"
 #include "qemu/rcu.h"
 #include "system/kvm.h"
 #include "system/tcg.h"
 #include "falcon.h"
 #include "falcon-checkpoint.h"
+#include "falcon-hooks.h"
 #include "falcon-runs.h"
 
-/* So many words of the log are tested for zero at once. */
-#define SCAN_WORDS 128
+/* So many pages have one bit in the summary, which wraps around at 4 TiB. */
+#define GROUP_PAGES 8192
+#define SUMMARY_BITS (1 << 17)
 #define CACHE_LINE_BYTES 64
 
 QEMU_BUILD_BUG_ON(TARGET_PAGE_SIZE != FALCON_CHECKPOINT_PAGE_BYTES);
-QEMU_BUILD_BUG_ON(DIRTY_MEMORY_BLOCK_SIZE % (SCAN_WORDS * BITS_PER_LONG));
+QEMU_BUILD_BUG_ON(DIRTY_MEMORY_BLOCK_SIZE % GROUP_PAGES);
 
 static struct {
     RAMBlock *ram;
@@ -42,6 +44,20 @@ static struct {
     size_t staged_count;
     size_t staged_ram;
 } epoch;
+
+/* By ram_addr_t.  Set after the log, and cleared before the log is read. */
+static DECLARE_BITMAP(summary, SUMMARY_BITS);
+
+void falcon_ram_logged(uint64_t first, uint64_t end)
+{
+    uint64_t group;
+
+    for (group = first / GROUP_PAGES; group * GROUP_PAGES < end; group++) {
+        if (!test_bit(group % SUMMARY_BITS, summary)) {
+            set_bit_atomic(group % SUMMARY_BITS, summary);
+        }
+    }
+}
 
 void falcon_epoch_forget(void)
 {
@@ -58,6 +74,9 @@ static void prepare(void)
         epoch.ram_pages = epoch.ram->used_length >> TARGET_PAGE_BITS;
         epoch.pages = hbitmap_alloc(
             epoch.ram_pages + falcon_disks_words() * BITS_PER_LONG, 0);
+        assert(epoch.ram_pages < (SUMMARY_BITS / 2) * (uint64_t)GROUP_PAGES);
+        /* What an earlier bitmap had gathered is still in the log. */
+        bitmap_set_atomic(summary, 0, SUMMARY_BITS);
     }
 }
 
@@ -83,23 +102,32 @@ static unsigned long *log_word(uint64_t page)
            BIT_WORD(page % DIRTY_MEMORY_BLOCK_SIZE);
 }
 
+static void gather_group(uint64_t group, uint64_t count, void *opaque)
+{
+    uint64_t base = epoch.ram->offset >> TARGET_PAGE_BITS;
+    uint64_t end = MIN((group + count) * GROUP_PAGES, base + epoch.ram_pages);
+    uint64_t page;
+
+    for (page = MAX(group * GROUP_PAGES, base); page < end;
+         page += BITS_PER_LONG) {
+        falcon_word_for_each(page - base, qatomic_read(log_word(page - base)),
+                             add_pages, NULL);
+    }
+}
+
 static void gather_ram(void)
 {
-    size_t base = BIT_WORD(epoch.ram->offset >> TARGET_PAGE_BITS);
-    size_t total = BIT_WORD(epoch.ram_pages);
-    size_t at, count, i;
+    uint64_t base = epoch.ram->offset >> TARGET_PAGE_BITS;
+    uint64_t last = BIT_WORD((base + epoch.ram_pages - 1) / GROUP_PAGES);
+    uint64_t at;
 
     RCU_READ_LOCK_GUARD();
-    for (at = 0; at < total; at += count) {
-        unsigned long *words = log_word(at * BITS_PER_LONG);
+    for (at = BIT_WORD(base / GROUP_PAGES); at <= last; at++) {
+        unsigned long *word = &summary[at % BITS_TO_LONGS(SUMMARY_BITS)];
 
-        count = MIN(total - at, SCAN_WORDS - (base + at) % SCAN_WORDS);
-        if (buffer_is_zero(words, count * sizeof(*words))) {
-            continue;
-        }
-        for (i = 0; i < count; i++) {
-            falcon_word_for_each((at + i) * BITS_PER_LONG,
-                                 qatomic_read(&words[i]), add_pages, NULL);
+        if (qatomic_read(word)) {
+            falcon_word_for_each(at * BITS_PER_LONG, qatomic_xchg(word, 0),
+                                 gather_group, NULL);
         }
     }
 }
@@ -123,7 +151,11 @@ static uint64_t count_outside_holes(void)
 uint64_t falcon_epoch_gather(bool zero_ranges)
 {
     prepare();
-    falcon_dirty_log_sync();
+    if (kvm_enabled() && kvm_dirty_ring_enabled()) {
+        kvm_dirty_ring_collect();
+    } else {
+        falcon_dirty_log_sync();
+    }
     gather_ram();
     falcon_disks_gather(epoch.pages, epoch.ram_pages);
     g_array_set_size(epoch.holes, 0);
@@ -199,7 +231,7 @@ bool falcon_epoch_stage(uint64_t *numbers, uint8_t *pages)
                              epoch.ram_pages, pages);
 }
 
-void falcon_epoch_end(size_t hot_max)
+void falcon_epoch_end(void)
 {
     CPUState *cpu;
     size_t i;
@@ -221,7 +253,9 @@ void falcon_epoch_end(size_t hot_max)
     }
     falcon_disks_clean();
     if (kvm_enabled()) {
-        falcon_kvm_protect(epoch.ram, epoch.staged, epoch.staged_ram, hot_max);
+        /* Only for a kernel without dirty rings; collecting those protects. */
+        memory_region_clear_dirty_bitmap(epoch.ram->mr, 0,
+                                         epoch.ram->used_length);
     } else if (tcg_enabled()) {
         /* No vCPU is in the middle of a write, so its TLB needs no flush. */
         CPU_FOREACH(cpu) {

@@ -16,12 +16,16 @@ struct VMStateField;
 /* A port with a staging area is attached. */
 bool falcon_takes_checkpoints(void);
 
-/* No vCPU may enter the guest, whatever the run state is. */
+/* The vCPUs are held; and this one may not enter the guest, in any run state. */
 bool falcon_vcpus_held(void);
+bool falcon_vcpu_held(CPUState *cpu);
+
+/* The checkpoint that is being taken neither holds it nor reads its registers. */
+bool falcon_vcpu_is_exempt(CPUState *cpu);
 
 /* Once for each vCPU, around its thread's wait for the halt condition. */
-void falcon_vcpu_sleeps(void);
-void falcon_vcpu_wakes(void);
+void falcon_vcpu_sleeps(CPUState *cpu);
+void falcon_vcpu_wakes(CPUState *cpu);
 
 /* Returns true if the kick is to be ignored; it is repeated later. */
 bool falcon_defer_kick(struct VirtIODevice *vdev, int queue);
@@ -32,6 +36,9 @@ bool falcon_defer_kick(struct VirtIODevice *vdev, int queue);
  */
 bool falcon_defer_commands(DeviceState *owner, void (*resume)(void *opaque),
                            void *opaque);
+
+/* The pages from @first to before @end, by ram_addr_t, are in the dirty log. */
+void falcon_ram_logged(uint64_t first, uint64_t end);
 
 /* A device has written guest memory that it keeps mapped. */
 void falcon_mapping_written(void *host, size_t bytes);
@@ -56,6 +63,12 @@ bool falcon_put_array(QEMUFile *f, const struct VMStateField *field,
                       void *first, int count, int stride);
 bool falcon_get_array(QEMUFile *f, const struct VMStateField *field,
                       void *first, int count, int stride);
+
+/*
+ * Move KVM's dirty rings into the dirty log (accel/kvm/kvm-all.c).  This kicks
+ * no vCPU, so the newest writes of one that is in the guest may be missing.
+ */
+void kvm_dirty_ring_collect(void);
 
 /* Whether a device waits for a request to complete (block/block-backend.c). */
 bool blk_devices_busy(void);

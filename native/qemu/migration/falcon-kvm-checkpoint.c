@@ -1,40 +1,84 @@
 /*
- * KVM's part of a checkpoint: the registers, and write protection
+ * KVM's part of a checkpoint: the registers of the vCPUs
  *
  * Copyright (c) 2026 The Falcon authors
  *
  * SPDX-License-Identifier: GPL-2.0-or-later
  *
- * The first write to a protected page costs a fault, which takes longer than
- * copying the page.  So a page that was dirty in three successive epochs is
- * hot: it stays writable, and dirty in KVM's log.  Every few epochs it is
- * protected once, to see whether it is still written.
+ * A vCPU rests when it has been blocked in KVM since its registers were last
+ * read.  QEMU's copy of them is then still right, but for the TSC, so the vCPU
+ * is left where it is.  Nothing keeps it from running, though: KVM's statistics
+ * are compared again after the save, which is repeated if they have changed.
+ *
+ * KVM counts a wake-up only for a vCPU that is blocked, and an INIT changes one
+ * without letting it run.  So a vCPU begins to rest only if it has blocked
+ * again before any other could send it something.
  */
 
 #include "qemu/osdep.h"
 #include <linux/kvm.h>
 #include "cpu.h"
 #include "net/falcon-compat.h"
-#include "qemu/bitmap.h"
 #include "qemu/error-report.h"
+#include "qemu/host-utils.h"
+#include "qemu/main-loop.h"
 #include "system/kvm.h"
-#include "system/kvm_int.h"
 #include "falcon.h"
 #include "falcon-checkpoint.h"
+#include "falcon-hooks.h"
 
-#define HOT_EPOCHS 8
+#define REST_POLL_US 10
 
-/* Of 64 pages: which were dirty in @epoch, and in the two before it. */
-typedef struct History {
-    uint64_t epoch;
-    uint64_t dirty[3];
-} History;
+typedef struct Vcpu {
+    bool resting;
+    /* It is halted, and has not run between its last two saves. */
+    bool idle;
+    /* When it began to rest, or else at its last save. */
+    FalconActivity seen;
+} Vcpu;
 
-static History *histories;
-static uint64_t epoch;
+static Vcpu vcpus[FALCON_VCPUS_MAX];
+static int64_t saved_at;
+
+static bool still_rests(CPUState *cpu)
+{
+    Vcpu *vcpu = &vcpus[cpu->cpu_index];
+
+    if (vcpu->resting) {
+        FalconActivity now = falcon_kvm_activity(cpu);
+
+        vcpu->resting = !memcmp(&now, &vcpu->seen, sizeof(now));
+    }
+    return vcpu->resting;
+}
+
+void falcon_kvm_exempt_resting(bool wanted)
+{
+    CPUState *cpu;
+
+    CPU_FOREACH(cpu) {
+        vcpus[cpu->cpu_index].resting &= wanted;
+        falcon_vcpu_exempt(cpu, still_rests(cpu));
+    }
+}
+
+bool falcon_kvm_disturbed(void)
+{
+    CPUState *cpu;
+
+    CPU_FOREACH(cpu) {
+        if (falcon_vcpu_is_exempt(cpu) && !still_rests(cpu)) {
+            return true;
+        }
+    }
+    return false;
+}
 
 static void fetch_registers(CPUState *cpu, run_on_cpu_data data)
 {
+    Vcpu *vcpu = &vcpus[cpu->cpu_index];
+    FalconActivity now = falcon_kvm_activity(cpu);
+
     /* A copy from an earlier stop lacks the time and the interrupts since. */
     if (cpu->vcpu_dirty) {
         if (falcon_kvm_put_registers(cpu, KVM_PUT_RUNTIME_STATE) < 0) {
@@ -43,19 +87,55 @@ static void fetch_registers(CPUState *cpu, run_on_cpu_data data)
         }
         cpu->vcpu_dirty = false;
     }
+    /* This writes only the vCPU's own state, so all do it at once. */
+    bql_unlock();
     kvm_cpu_synchronize_state(cpu);
+    bql_lock();
+    /* The kick has shown in the statistics, if there are any. */
+    vcpu->idle = now.signal_exits && now.exits == vcpu->seen.exits &&
+                 X86_CPU(cpu)->env.mp_state != KVM_MP_STATE_RUNNABLE;
+    vcpu->seen = now;
+}
+
+/*
+ * The host's clock drifts against the TSC.  So one that was read is preferred
+ * if it is within a second, which is when a load makes the two equal anyway.
+ */
+static void advance_resting_tscs(const CPUX86State *fetched)
+{
+    int64_t now = get_clock();
+    CPUState *cpu;
+
+    CPU_FOREACH(cpu) {
+        CPUX86State *env = &X86_CPU(cpu)->env;
+
+        if (!falcon_vcpu_is_exempt(cpu)) {
+            continue;
+        }
+        env->tsc += muldiv64(now - saved_at, env->tsc_khz, SCALE_MS);
+        if (fetched && llabs((int64_t)(fetched->tsc - env->tsc)) <
+                       env->tsc_khz * 1000) {
+            env->tsc = fetched->tsc;
+        }
+    }
+    saved_at = now;
 }
 
 /* Not before all have left the guest: one could still interrupt another. */
 void falcon_kvm_before_save(void)
 {
+    const CPUX86State *fetched = NULL;
     CPUState *cpu;
 
     kvm_flush_coalesced_mmio_buffer();
     CPU_FOREACH(cpu) {
-        async_run_on_cpu(cpu, fetch_registers, RUN_ON_CPU_NULL);
+        if (!falcon_vcpu_is_exempt(cpu)) {
+            async_run_on_cpu(cpu, fetch_registers, RUN_ON_CPU_NULL);
+            fetched = &X86_CPU(cpu)->env;
+        }
     }
     falcon_vcpus_wait();
+    advance_resting_tscs(fetched);
 }
 
 /*
@@ -67,99 +147,80 @@ void falcon_kvm_after_save(void)
     CPUState *cpu;
 
     CPU_FOREACH(cpu) {
-        if (!(cpu->interrupt_request &
+        if (!falcon_vcpu_is_exempt(cpu) &&
+            !(cpu->interrupt_request &
               (CPU_INTERRUPT_SMI | CPU_INTERRUPT_INIT))) {
             cpu->vcpu_dirty = false;
         }
     }
 }
 
-/* Notes that @page is dirty in this epoch. */
-static bool is_hot(uint64_t page)
+/* Sending an INIT takes an exit. */
+static bool exempt_vcpu_has_run(void)
 {
-    History *history = &histories[BIT_WORD(page)];
+    CPUState *cpu;
 
-    if (history->epoch != epoch) {
-        bool successive = history->epoch + 1 == epoch;
-
-        history->dirty[2] = successive ? history->dirty[1] : 0;
-        history->dirty[1] = successive ? history->dirty[0] : 0;
-        history->dirty[0] = 0;
-        history->epoch = epoch;
-    }
-    history->dirty[0] |= BIT_MASK(page);
-    return (history->dirty[1] & history->dirty[2] & BIT_MASK(page)) &&
-           (BIT_WORD(page) + epoch) % HOT_EPOCHS;
-}
-
-/* Protect the pages from @from to before @to that the slot's bitmap has. */
-static void clear_log(KVMSlot *slot, uint64_t from, uint64_t to)
-{
-    uint64_t slot_pages = slot->memory_size >> TARGET_PAGE_BITS;
-    uint64_t end = MIN(ROUND_UP(to, BITS_PER_LONG), slot_pages);
-    struct kvm_clear_dirty_log log = {
-        .slot = slot->slot | (slot->as_id << 16),
-        .first_page = ROUND_DOWN(from, BITS_PER_LONG),
-        .dirty_bitmap = slot->dirty_bmap + BIT_WORD(from),
-    };
-
-    log.num_pages = end - log.first_page;
-    /* After a failure the pages stay dirty, which is slow and safe. */
-    if (kvm_vm_ioctl(kvm_state, KVM_CLEAR_DIRTY_LOG, &log) < 0) {
-        warn_report_once("falcon: cannot clear KVM's dirty log");
-    }
-    bitmap_clear(slot->dirty_bmap, log.first_page, log.num_pages);
-}
-
-static void protect_slot(KVMSlot *slot, RAMBlock *rb, const uint64_t *numbers,
-                         size_t count, size_t *hot_left)
-{
-    uint64_t offset = slot->ram_start_offset - rb->offset;
-    uint64_t pages = slot->memory_size >> TARGET_PAGE_BITS;
-    uint64_t from = pages, to = 0;
-    size_t i;
-
-    if (!pages || !slot->dirty_bmap || offset >= rb->used_length) {
-        return;
-    }
-    for (i = 0; i < count; i++) {
-        uint64_t page = numbers[i] - (offset >> TARGET_PAGE_BITS);
-
-        if (page >= pages || !test_bit(page, slot->dirty_bmap)) {
-            continue;
+    CPU_FOREACH(cpu) {
+        if (falcon_vcpu_is_exempt(cpu) &&
+            falcon_kvm_activity(cpu).exits != vcpus[cpu->cpu_index].seen.exits) {
+            return true;
         }
-        if (is_hot(numbers[i]) && *hot_left) {
-            --*hot_left;
-            clear_bit(page, slot->dirty_bmap);
+    }
+    return false;
+}
+
+/* Returns how many of @count are left, at the start of @waking. */
+static size_t note_blocked(CPUState **waking, size_t count)
+{
+    size_t i = 0;
+
+    while (i < count) {
+        Vcpu *vcpu = &vcpus[waking[i]->cpu_index];
+        FalconActivity now = falcon_kvm_activity(waking[i]);
+
+        /* In this order, no wake-up falls between the two. */
+        vcpu->resting = now.blocking && now.exits == vcpu->seen.exits &&
+                        falcon_kvm_thread_sleeps(waking[i]);
+        if (vcpu->resting) {
+            vcpu->seen = now;
+        }
+        if (vcpu->resting || now.exits != vcpu->seen.exits) {
+            CPUState *done = waking[i];
+
+            waking[i] = waking[--count];
+            waking[count] = done;
         } else {
-            from = MIN(from, page);
-            to = page + 1;
+            i++;
         }
     }
-    if (from < to) {
-        clear_log(slot, from, to);
-    }
+    return count;
 }
 
-void falcon_kvm_protect(RAMBlock *rb, const uint64_t *numbers, size_t count,
-                        size_t hot_max)
+void falcon_kvm_let_rest(int64_t limit_ns)
 {
-    int space, i;
+    int64_t until = get_clock() + limit_ns;
+    CPUState *waking[FALCON_VCPUS_MAX];
+    size_t count = 0, left;
+    CPUState *cpu;
 
-    /* Without this, reading the log has protected them all. */
-    if (!kvm_state->manual_dirty_log_protect) {
-        return;
+    CPU_FOREACH(cpu) {
+        if (!falcon_vcpu_is_exempt(cpu) && vcpus[cpu->cpu_index].idle &&
+            !cpu->vcpu_dirty) {
+            falcon_vcpu_exempt(cpu, true);
+            if (!falcon_vcpu_held(cpu)) {
+                waking[count++] = cpu;
+            }
+        }
     }
-    if (!histories) {
-        histories = g_new0(History,
-                           BITS_TO_LONGS(rb->used_length >> TARGET_PAGE_BITS));
+    for (left = count; left && get_clock() < until;
+         left = note_blocked(waking, left)) {
+        bql_unlock();
+        g_usleep(REST_POLL_US);
+        bql_lock();
     }
-    epoch++;
-    for (space = 0; space < kvm_state->nr_as; space++) {
-        KVMMemoryListener *listener = kvm_state->as[space].ml;
-
-        for (i = 0; listener && i < listener->nr_slots_allocated; i++) {
-            protect_slot(&listener->slots[i], rb, numbers, count, &hot_max);
+    if (count && exempt_vcpu_has_run()) {
+        while (count) {
+            vcpus[waking[--count]->cpu_index].resting = false;
         }
     }
 }

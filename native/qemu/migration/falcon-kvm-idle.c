@@ -18,12 +18,22 @@
 #include "system/kvm.h"
 #include "falcon-checkpoint.h"
 
+/* In the order of FalconActivity. */
+static const char *const statistics[] = {
+    "blocking", "exits", "halt_wakeup", "signal_exits",
+};
+
+#define STATISTICS ARRAY_SIZE(statistics)
+#define WORDS_MAX 512
+
 typedef struct Probe {
     bool opened;
     int thread_fd;
     int stats_fd;
-    off_t blocking_at;          /* 0 if KVM has no such statistic */
-    off_t exits_at;
+    /* One read has all statistics.  @end is 0 if one is missing. */
+    off_t at[STATISTICS];
+    off_t begin;
+    off_t end;
     uint64_t exits;
 } Probe;
 
@@ -50,12 +60,21 @@ static off_t find_statistic(int fd, const char *name)
 static void open_probe(CPUState *cpu, run_on_cpu_data data)
 {
     Probe *probe = data.host_ptr;
+    size_t i;
 
     probe->opened = true;
     probe->thread_fd = open("/proc/thread-self/stat", O_RDONLY | O_CLOEXEC);
     probe->stats_fd = kvm_vcpu_ioctl(cpu, KVM_GET_STATS_FD, NULL);
-    probe->blocking_at = find_statistic(probe->stats_fd, "blocking");
-    probe->exits_at = find_statistic(probe->stats_fd, "exits");
+    probe->begin = INT_MAX;
+    for (i = 0; i < STATISTICS; i++) {
+        probe->at[i] = find_statistic(probe->stats_fd, statistics[i]);
+        probe->begin = MIN(probe->begin, probe->at[i]);
+        probe->end = MAX(probe->end, probe->at[i] + sizeof(uint64_t));
+    }
+    if (!probe->begin ||
+        probe->end - probe->begin > WORDS_MAX * sizeof(uint64_t)) {
+        probe->end = 0;
+    }
 }
 
 static Probe *probe_of(CPUState *cpu)
@@ -73,18 +92,26 @@ static Probe *probe_of(CPUState *cpu)
     return probe;
 }
 
-/* 0 if it cannot be read. */
-static uint64_t statistic(const Probe *probe, off_t at)
+FalconActivity falcon_kvm_activity(CPUState *cpu)
 {
-    uint64_t value;
+    const Probe *probe = probe_of(cpu);
+    ssize_t bytes = probe->end - probe->begin;
+    uint64_t words[WORDS_MAX], values[STATISTICS] = {};
+    size_t i;
 
-    return at && pread(probe->stats_fd, &value, sizeof(value), at) ==
-           sizeof(value) ? value : 0;
+    if (probe->end &&
+        pread(probe->stats_fd, words, bytes, probe->begin) == bytes) {
+        for (i = 0; i < STATISTICS; i++) {
+            values[i] = words[(probe->at[i] - probe->begin) / sizeof(*words)];
+        }
+    }
+    return (FalconActivity) { values[0], values[1], values[2], values[3] };
 }
 
 /* The file begins with "ID (NAME) STATE". */
-static bool thread_sleeps(const Probe *probe)
+bool falcon_kvm_thread_sleeps(CPUState *cpu)
 {
+    const Probe *probe = probe_of(cpu);
     char text[64] = "";
     const char *name_end;
 
@@ -100,9 +127,8 @@ bool falcon_kvm_halted(void)
     CPUState *cpu;
 
     CPU_FOREACH(cpu) {
-        const Probe *probe = probe_of(cpu);
-
-        if (!statistic(probe, probe->blocking_at) || !thread_sleeps(probe)) {
+        if (!falcon_kvm_activity(cpu).blocking ||
+            !falcon_kvm_thread_sleeps(cpu)) {
             return false;
         }
     }
@@ -116,11 +142,10 @@ bool falcon_kvm_has_run(void)
 
     CPU_FOREACH(cpu) {
         Probe *probe = probe_of(cpu);
-        bool blocking = statistic(probe, probe->blocking_at);
-        uint64_t exits = statistic(probe, probe->exits_at);
+        FalconActivity now = falcon_kvm_activity(cpu);
 
-        has_run |= !blocking || !probe->exits_at || exits != probe->exits;
-        probe->exits = exits;
+        has_run |= !now.blocking || now.exits != probe->exits;
+        probe->exits = now.exits;
     }
     return has_run;
 }

@@ -24,7 +24,8 @@
 #define THROTTLE_RUN_NS (10 * (int64_t)SCALE_MS)
 
 static unsigned int holds;
-static unsigned int sleepers;
+static bool asleep[FALCON_VCPUS_MAX];
+static bool exempt[FALCON_VCPUS_MAX];
 static bool watched;
 static QemuCond *waiter;
 static QEMUTimer *throttle_timer;
@@ -32,13 +33,15 @@ static int throttle_percent;
 
 static bool all_asleep(void)
 {
-    unsigned int count = 0;
     CPUState *cpu;
 
     CPU_FOREACH(cpu) {
-        count++;
+        if (!exempt[cpu->cpu_index] &&
+            !(asleep[cpu->cpu_index] && cpu_thread_is_idle(cpu))) {
+            return false;
+        }
     }
-    return sleepers == count && all_cpu_threads_idle();
+    return true;
 }
 
 bool falcon_vcpus_held(void)
@@ -46,9 +49,18 @@ bool falcon_vcpus_held(void)
     return qatomic_read(&holds) != 0;
 }
 
-void falcon_vcpu_sleeps(void)
+bool falcon_vcpu_held(CPUState *cpu)
 {
-    sleepers++;
+    unsigned int reasons = qatomic_read(&holds);
+
+    return reasons &&
+           (reasons != FALCON_HOLD_CHECKPOINT || !exempt[cpu->cpu_index]);
+}
+
+void falcon_vcpu_sleeps(CPUState *cpu)
+{
+    assert(cpu->cpu_index < FALCON_VCPUS_MAX);
+    asleep[cpu->cpu_index] = true;
     if (waiter && all_asleep()) {
         qemu_cond_signal(waiter);
     } else if (watched && all_asleep()) {
@@ -56,9 +68,27 @@ void falcon_vcpu_sleeps(void)
     }
 }
 
-void falcon_vcpu_wakes(void)
+void falcon_vcpu_wakes(CPUState *cpu)
 {
-    sleepers--;
+    asleep[cpu->cpu_index] = false;
+}
+
+static void wake_if_free(CPUState *cpu)
+{
+    if (!cpu_thread_is_idle(cpu)) {
+        qemu_cond_broadcast(cpu->halt_cond);
+    }
+}
+
+void falcon_vcpu_exempt(CPUState *cpu, bool enable)
+{
+    exempt[cpu->cpu_index] = enable;
+    wake_if_free(cpu);
+}
+
+bool falcon_vcpu_is_exempt(CPUState *cpu)
+{
+    return exempt[cpu->cpu_index];
 }
 
 void falcon_vcpus_hold(FalconHold reason)
@@ -66,8 +96,11 @@ void falcon_vcpus_hold(FalconHold reason)
     CPUState *cpu;
 
     qatomic_set(&holds, holds | reason);
-    if (!all_asleep()) {
-        CPU_FOREACH(cpu) {
+    if (all_asleep()) {
+        return;
+    }
+    CPU_FOREACH(cpu) {
+        if (!exempt[cpu->cpu_index]) {
             qemu_cpu_kick(cpu);
         }
     }
@@ -79,24 +112,25 @@ void falcon_vcpus_release(FalconHold reason)
 
     qatomic_set(&holds, holds & ~reason);
     CPU_FOREACH(cpu) {
-        if (!cpu_thread_is_idle(cpu)) {
-            qemu_cond_broadcast(cpu->halt_cond);
+        if (reason == FALCON_HOLD_CHECKPOINT) {
+            exempt[cpu->cpu_index] = false;
         }
+        wake_if_free(cpu);
     }
 }
 
 void falcon_vcpus_wait(void)
 {
-    QemuCond asleep;
+    QemuCond done;
 
     assert(holds && !waiter);
-    qemu_cond_init(&asleep);
-    waiter = &asleep;
+    qemu_cond_init(&done);
+    waiter = &done;
     while (!all_asleep()) {
-        qemu_cond_wait_bql(&asleep);
+        qemu_cond_wait_bql(&done);
     }
     waiter = NULL;
-    qemu_cond_destroy(&asleep);
+    qemu_cond_destroy(&done);
 }
 
 bool falcon_vcpus_idle(void)
