@@ -9,6 +9,7 @@ import { copyPages, differingPages } from '../qemu/pages.js';
 import { type Checkpoint, FOREVER_US, Stream } from '../qemu/stream.js';
 import { PAGE_BYTES } from '../qemu/tiny.js';
 import { temporaryDirectory } from '../support/directory.js';
+import { countIoctls } from './ioctls.js';
 import { allowing, type Interval, Observer, selectSource, STEP_MS } from './measure-clock.js';
 import { hostMs } from './pair.js';
 import { type PairQemu, ProbeGuest, RAM_BYTES } from './probe-guest.js';
@@ -28,6 +29,8 @@ export interface StreamPlan {
   /** The guest's clock source; null: the one that it has chosen. */
   readonly source: string | null;
   readonly qemu?: PairQemu;
+  /** `measureRest` instead of `measureStream`. */
+  readonly rests?: boolean;
 }
 
 export interface StreamReport {
@@ -223,4 +226,49 @@ export async function measureStream(t: Test, plan: StreamPlan): Promise<StreamRe
     medians,
     loadMs,
   };
+}
+
+export interface RestReport {
+  /** Checkpoints for which a vCPU was not asked. The last is one of them. */
+  readonly rested: number;
+  readonly missed: readonly number[];
+  /** Of the backup's clock. */
+  readonly gain: Interval;
+  readonly backwards: number;
+}
+
+/** The guest is idle but for a question now and then, and fails over from a checkpoint in which a vCPU rested. */
+export async function measureRest(t: Test, plan: StreamPlan): Promise<RestReport> {
+  const [primary, backup] = [await startReplica(t, plan), await startReplica(t, plan)];
+  const { guest, stream } = primary;
+  const mirror = new Mirror(primary, backup);
+  const observer = new Observer();
+  await step('boot', () => guest.boot());
+  if (plan.source !== null) await selectSource(guest, plan.source);
+  await step('join', () => mirror.join());
+  let before = await observer.offset(guest);
+  let [rested, asked, answerMs] = [0, 0, 0];
+  const log = join(temporaryDirectory(t), 'trace');
+  for (let epoch = 1; rested < plan.checkpoints; epoch++) {
+    if (epoch > 100 * plan.checkpoints) throw new Error(`vCPUs rested in ${rested} of ${epoch} checkpoints`);
+    if (epoch % 20 === 0) before = await observer.offset(guest);
+    const { vcpus } = await countIoctls(guest.qmp, log, async () => {
+      asked = hostMs();
+      await mirror.checkpoint(0);
+      answerMs = hostMs() - asked;
+    });
+    if (Object.keys(vcpus).length < 2) rested++;
+  }
+  await guest.qmp.execute('stop');
+  const since = new Set(await guest.collect());
+  const missed = mirror.differing().filter((page) => !since.has(page));
+  guest.kill();
+
+  writeFileSync(guest.statePath, stream.devices);
+  await step('failover', () => backup.guest.qmp.execute('falcon-load-state', { path: guest.statePath }));
+  await backup.guest.resume(asked);
+  await backup.guest.ask('nap');
+  const gain = allowing(answerMs, await observer.gain(backup.guest, before));
+  await step('load on the backup', () => churns(backup.guest));
+  return { rested, missed, gain, backwards: observer.backwards };
 }

@@ -10,13 +10,15 @@ import { runProgram } from '../softroce/bed.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { runWithKvm, SLOW } from '../support/kvm.js';
 import { STEP_MS } from './measure-clock.js';
-import type { StreamPlan, StreamReport } from './measure-stream.js';
+import type { RestReport, StreamPlan, StreamReport } from './measure-stream.js';
 import { buildInitrd, near } from './run.js';
 
 export const timeoutMs = 900_000;
 const emulatedMs = 180_000;
 
-export async function testStream(t: Test, options: Omit<StreamPlan, 'initrd' | 'peer'>): Promise<void> {
+type Options = Omit<StreamPlan, 'initrd' | 'peer'>;
+
+async function measure(t: Test, options: Options): Promise<unknown> {
   const directory = temporaryDirectory(t);
   const image = guestImage('--disk');
   const plan: StreamPlan = { ...options, initrd: buildInitrd(directory, image), peer: buildPeer(directory) };
@@ -28,10 +30,21 @@ export async function testStream(t: Test, options: Omit<StreamPlan, 'initrd' | '
     : runProgram('env', command, { timeoutMs: emulatedMs }));
   if (ran.ended !== 0) throw new Error(`stream-inside.js exited with ${ran.ended}:\n${ran.stderr}`);
   t.notMatch(ran.stderr, /BUG:|Oops/, 'the guests report no fault');
+  return JSON.parse(ran.stdout);
+}
 
-  const { missed, applied, gains, backwards, frames, medians, loadMs } = JSON.parse(
-    ran.stdout,
-  ) as StreamReport;
+export async function testRest(t: Test, options: Options): Promise<void> {
+  const { missed, gain, backwards } = (await measure(t, { ...options, rests: true })) as RestReport;
+  t.same(missed, [], 'the mirror equals the source');
+  near(t, gain, 0, STEP_MS / 10, 'the backup');
+  t.equal(backwards, 0, 'it never runs backwards');
+}
+
+export async function testStream(t: Test, options: Options): Promise<void> {
+  const { missed, applied, gains, backwards, frames, medians, loadMs } = (await measure(
+    t,
+    options,
+  )) as StreamReport;
   t.ok(
     applied.every((count) => count > 4),
     `pages of the RAM and the disks: ${applied.join(', ')}`,

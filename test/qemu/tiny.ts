@@ -29,6 +29,8 @@ export interface TinyOptions {
   readonly guest?: string;
   readonly more?: readonly string[];
   readonly memoryMiB?: number;
+  /** A file of that size and a trailer, instead of the one that falcond would make. */
+  readonly ramPath?: string;
   /** By default the one that is tested. */
   readonly qemu?: string;
   /** QEMU gets an empty network namespace, in which it can make taps. */
@@ -51,7 +53,8 @@ export class Tiny {
     const bios = assemble(this.directory, options.guest ?? 'tiny-guest.S');
     const memoryMiB = options.memoryMiB ?? RAM_MIB;
     const name = `${PREFIX}${process.pid}-${tinies++}`;
-    this.ramPath = makeRamFile({ directory: RAM_DIRECTORY, name, bytes: memoryMiB * 1024 * 1024 });
+    this.ramPath =
+      options.ramPath ?? makeRamFile({ directory: RAM_DIRECTORY, name, bytes: memoryMiB * 1024 * 1024 });
     this.ram = openSync(this.ramPath, 'r+');
     const qemu = options.qemu ?? qemuBinary();
     const [setpriv, ...words] = [
