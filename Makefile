@@ -14,7 +14,7 @@ test-long: export LONG_AREA := $(value AREA)
 export FALCON_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/falcon
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build program benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer bench-writers clean
+.PHONY: help setup build program benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer bench-writers bench-size bench-idle clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -141,6 +141,14 @@ bench-transfer: benches images ## state transfer: bytes, pause and what the clie
 bench-writers: program images ## the longest wait of a client beside fstrim, mkfs and heavy writers: LOADS=
 	@cluster/setup test/packages
 	@node dist/bench/writers.js
+
+bench-size: program images ## the pause of a checkpoint under KVM, by memory and vCPUs, with ioctl counts
+	@cluster/setup test/packages
+	@node dist/bench/size.js
+
+bench-idle: program images ## CPU and memory of the daemons of idle VMs: VMS= AGAINST=
+	@cluster/setup bench/services/packages
+	@node dist/bench/idle.js
 
 clean: ## remove what was built here; the cache stays
 	@rm -rf dist build .tap

@@ -63,7 +63,7 @@ function integers(env: Environment, name: string, fallback: number[], min: numbe
   });
 }
 
-function integer(env: Environment, name: string, fallback: number, min: number, max: number): number {
+export function integer(env: Environment, name: string, fallback: number, min: number, max: number): number {
   const [first = fallback, ...more] = integers(env, name, [fallback], min, max);
   return more.length === 0 ? first : wrong(name, 'takes one value');
 }
