@@ -67,11 +67,22 @@ bool falcon_kvm_disturbed(void)
     CPUState *cpu;
 
     CPU_FOREACH(cpu) {
-        if (falcon_vcpu_is_exempt(cpu) && !still_rests(cpu)) {
+        /* KVM counts no wake-up of a thread that is about to run already. */
+        if (falcon_vcpu_is_exempt(cpu) &&
+            !(falcon_kvm_thread_sleeps(cpu) && still_rests(cpu))) {
+            vcpus[cpu->cpu_index].resting = false;
             return true;
         }
     }
     return false;
+}
+
+static bool every_event_wakes(const CPUX86State *env)
+{
+    if (env->mp_state == KVM_MP_STATE_HALTED && !(env->eflags & IF_MASK)) {
+        return !falcon_kvm_may_post_ipis();
+    }
+    return env->mp_state != KVM_MP_STATE_RUNNABLE;
 }
 
 static void fetch_registers(CPUState *cpu, run_on_cpu_data data)
@@ -93,7 +104,7 @@ static void fetch_registers(CPUState *cpu, run_on_cpu_data data)
     bql_lock();
     /* The kick has shown in the statistics, if there are any. */
     vcpu->idle = now.signal_exits && now.exits == vcpu->seen.exits &&
-                 X86_CPU(cpu)->env.mp_state != KVM_MP_STATE_RUNNABLE;
+                 every_event_wakes(&X86_CPU(cpu)->env);
     vcpu->seen = now;
 }
 

@@ -117,6 +117,17 @@ static bool parameter_is_on(const char *path)
            (value[0] == 'Y' || value[0] == '1');
 }
 
+bool falcon_kvm_may_post_ipis(void)
+{
+    static int posts = -1;
+
+    if (posts < 0) {
+        posts = access("/sys/module/kvm/parameters", R_OK) < 0 ||
+                parameter_is_on("/sys/module/kvm_intel/parameters/enable_ipiv");
+    }
+    return posts;
+}
+
 /*
  * KVM shadows the guest's page tables on a host without nested paging, and the
  * nested page tables of a guest that is a hypervisor.  No ioctl reports the
@@ -136,7 +147,7 @@ static bool may_have_shadow_pages(void)
 /*
  * KVM does not see falcond replace a guest page table, so its shadow goes
  * stale.  Deleting any memory slot drops all shadows.  A scratch slot serves
- * for that: a slot of the main RAM would come back with every page dirty.
+ * for that: removing a slot of the main RAM can lose its dirty log.
  *
  * Nested page tables do not depend on the contents of memory.  The TLBs do, and
  * KVM flushes them because the reset before a load changes CR0.
