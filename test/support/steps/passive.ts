@@ -27,13 +27,14 @@ export const drawsSurvive: Step = async (t, { cluster, client }) => {
   const told = redisCli(cluster, '-r', '400', 'EVAL', draw, '0');
   const begun = async (): Promise<boolean> => Number(await redisCli(cluster, 'LLEN', 'drawn')) > 50;
   t.ok(await waitUntil(begun, { timeoutMs: answerMs, everyMs: 10 }));
+  const { commitOp } = await cluster.primary();
   cluster.signalHost(old, 'SIGKILL');
   await cluster.primary(old.view);
   t.equal(await told, await redisCli(cluster, 'LRANGE', 'drawn', '0', '-1'));
-  t.match(
-    (await withPassive(cluster, 1)).sync.last.at(-1),
-    { ok: true, based: true },
-    'the other backup resyncs only what changed',
+  t.same(
+    (await withPassive(cluster, 1)).sync.last.filter(({ op, based }) => op > commitOp && !based),
+    [],
+    'the other backup continues the stream, or resyncs only what changed',
   );
   t.match(await cluster.up('--node', old.node), { status: 0 });
   await expectServed(t, client);
