@@ -125,7 +125,8 @@ export const initialSyncContinues: Step = async (t, bed) => {
     '60mbit',
   );
   t.match(await cluster.launch(node), { status: 0 });
-  t.ok(await cluster.becomes(source.node, ({ sync }) => (sync.active?.sent ?? 0) > 0, 2 * fillMs));
+  const hasSent = ({ sync: { active } }: ReplicaStatus): boolean => active?.peer === node && active.sent > 0;
+  t.ok(await cluster.becomes(source.node, hasSent, 2 * fillMs));
   cluster.signalHost(source, 'SIGKILL');
   repair();
   const next = await cluster.primary(source.view);
