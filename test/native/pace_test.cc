@@ -35,19 +35,34 @@ struct Stream {
 TEST(guests_that_keep_up_hold_nobody) {
   Stream s;
   s.Run(3 * kSecond, 50, 200);
-  CHECK(!s.pace.DatagramsWait());
+  CHECK(!s.pace.DropsDatagram(s.last));
   CHECK(!s.pace.InputWaits());
 }
 
 TEST(datagrams_are_dropped_before_input_waits) {
   Stream s;
   s.Run(2 * kSecond, 200, 0);
-  CHECK(s.pace.DatagramsWait());
+  CHECK(s.pace.DropsDatagram(s.last));
   CHECK(!s.pace.InputWaits());
   s.Run(2 * kSecond, 1200, 0);
   CHECK(s.pace.InputWaits());
   s.Run(10 * kSecond, 1200, 0);
   CHECK(s.pace.InputWaits());  // nobody else answers
+}
+
+TEST(a_burst_of_datagrams_is_cut_at_the_length_of_a_queue) {
+  Stream s;
+  const Op delivered = s.last;
+  size_t taken = 0;
+  for (int sent = 0; sent < 50'000; ++sent) {
+    if (s.pace.DropsDatagram(delivered)) continue;
+    s.last += 2;  // other entries take no room in this queue
+    s.pace.ProposedDatagram(s.last);
+    ++taken;
+  }
+  CHECK(taken == Pace::kQueuedDatagrams);
+  CHECK(s.pace.DropsDatagram(delivered + 1));
+  CHECK(!s.pace.DropsDatagram(delivered + 2));
 }
 
 TEST(a_backup_holds_all_others_only_for_a_while) {
@@ -57,7 +72,7 @@ TEST(a_backup_holds_all_others_only_for_a_while) {
   CHECK(!s.pace.excused(kBackup));
   s.Run(2 * kSecond, 0, 1500);
   CHECK(!s.pace.InputWaits());
-  CHECK(!s.pace.DatagramsWait());
+  CHECK(!s.pace.DropsDatagram(s.last));
   CHECK(s.pace.excused(kBackup));
   s.Run(kSecond, 0, 500);
   CHECK(s.pace.excused(kBackup));
@@ -70,7 +85,7 @@ TEST(a_spare_backup_holds_nobody) {
   s.spare = true;
   s.Run(2 * kSecond, 0, 1500);
   CHECK(!s.pace.InputWaits());
-  CHECK(!s.pace.DatagramsWait());
+  CHECK(!s.pace.DropsDatagram(s.last));
 }
 
 TEST(who_comes_back_is_waited_for_only_when_it_is_level) {
@@ -78,7 +93,7 @@ TEST(who_comes_back_is_waited_for_only_when_it_is_level) {
   s.Run(kSecond, 0, std::nullopt);
   s.Run(5 * kSecond, 0, 1500);
   CHECK(!s.pace.InputWaits());
-  CHECK(!s.pace.DatagramsWait());
+  CHECK(!s.pace.DropsDatagram(s.last));
   CHECK(s.pace.excused(kBackup));
   s.Run(kMillisecond, 0, 0);
   s.Run(2 * kSecond, 0, 1500);

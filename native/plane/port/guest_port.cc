@@ -179,12 +179,16 @@ bool GuestPort::TakeIngress(Frame frame, Nanoseconds now) {
       (leading ? admit_input_ && guest_ == GuestMode::kRunning : options_.keep_unproposed);
   if (wanted && flows_->Admit(frame, normalised_, &length, now) == Admission::kPropose) {
     const Frame normalised(normalised_.data(), length);
-    if (leading && pace_.DatagramsWait() && IsDatagram(normalised)) {
+    const bool datagram = leading && IsDatagram(normalised);
+    if (!leading) {
+      pool_->Saw(normalised, now);
+    } else if (datagram && pace_.DropsDatagram(delivered_op_)) {
       ++datagrams_dropped_;
-    } else if (leading && !ProposeAdmitted(normalised)) {
+    } else if (!ProposeAdmitted(normalised)) {
       return false;
+    } else if (datagram) {
+      pace_.ProposedDatagram(replication_->last_op());
     }
-    if (!leading) pool_->Saw(normalised, now);
   }
   ++frames_in_;
   return true;

@@ -20,6 +20,11 @@ void Pace::Proposed(Op last, Nanoseconds now) {
   samples_[(first_ + count_++) % kSamples] = {last, now};
 }
 
+void Pace::ProposedDatagram(Op op) {
+  datagrams_[oldest_datagram_] = op;
+  oldest_datagram_ = (oldest_datagram_ + 1) % kQueuedDatagrams;
+}
+
 // Samples grow in both numbers. What was proposed between two of them is as old as the later one.
 Nanoseconds Pace::WaitBehind(Op delivered, Nanoseconds now) const {
   size_t low = 0, high = count_;

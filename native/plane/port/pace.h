@@ -29,18 +29,25 @@ class Pace {
   // How long one backup may hold all input back, and how near it has to come to count again.
   static constexpr Nanoseconds kPatience = 2 * kSecond;
   static constexpr Nanoseconds kLevel = 100 * kMillisecond;
+  // As many datagrams as a tap's queue holds may wait for the own guest. Without this limit, 100 ms
+  // of a flood that is fifty times faster than the guest would keep it busy for five seconds.
+  static constexpr size_t kQueuedDatagrams = 1000;
 
   // This replica leads, and its log ends there.
   void Begin(Op last, Nanoseconds now);
   // The log ends there now.
   void Proposed(Op last, Nanoseconds now);
+  void ProposedDatagram(Op op);
   // Where a member's guest stands; nothing: it is not heard of, and nobody waits for it. Of all
   // members in turn, then Judge. A `spare` member holds no input back.
   void Look(PeerId member, std::optional<Op> delivered, bool own, Nanoseconds now,
             bool spare = false);
   void Judge();
 
-  [[nodiscard]] bool DatagramsWait() const { return datagrams_wait_; }
+  // `delivered`: the last entry that the own guest was given.
+  [[nodiscard]] bool DropsDatagram(Op delivered) const {
+    return datagrams_wait_ || datagrams_[oldest_datagram_] > delivered;
+  }
   [[nodiscard]] bool InputWaits() const { return input_waits_; }
   // This member's guest is so late that nobody waits for it.
   [[nodiscard]] bool excused(PeerId member) const {
@@ -64,6 +71,8 @@ class Pace {
   static constexpr Nanoseconds kApart = kMillisecond;
   std::array<Sample, kSamples> samples_{};
   size_t first_ = 0, count_ = 0;
+  std::array<Op, kQueuedDatagrams> datagrams_{};  // the latest ones, as a ring
+  size_t oldest_datagram_ = 0;
   std::array<Member, kMaxMembers> members_{};
   // What Look has found since the last Judge, and what held then.
   bool found_datagrams_wait_ = false, found_input_waits_ = false;
