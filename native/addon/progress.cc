@@ -32,6 +32,7 @@ void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
                            number(s.committed.view),
                            number(s.committed.checksum),
                            number(s.frames_heard),
+                           number(s.flows.frames_from_guest),
                            s.behind ? 1.0 : 0.0,
                            number(s.held_since),
                            number(s.held_rule),

@@ -6,6 +6,13 @@
 #include "os/check.h"
 
 namespace falcon {
+namespace {
+
+// The longest sleeps, for what has no deadline of its own.
+constexpr Nanoseconds kSleep = 10 * kMillisecond;
+constexpr Nanoseconds kIdleSleep = 50 * kMillisecond;
+
+}  // namespace
 
 DataPlane::DataPlane(const PlaneOptions& options, Clock* clock, Fabric* fabric, Wal* wal,
                      const RecoveredLog& recovered, VmRings* rings, WireSink* wire)
@@ -127,6 +134,15 @@ void DataPlane::PollGate(Nanoseconds now) {
   event.at = now;
 }
 
+int DataPlane::PollOutput(Nanoseconds now) {
+  const int done = port_.PollEgress(now);
+  if (done > 0 && gate_.idle() && leading()) {
+    gate_.SetIdle(false);
+    events_.Emit(PlaneEvent::Kind::kOutputWaits);
+  }
+  return done;
+}
+
 int DataPlane::PollOnce(Nanoseconds now) {
   if (events_.failed()) return stream_.PollStandby(now);
   ++polls_;
@@ -158,7 +174,7 @@ int DataPlane::PollOnce(Nanoseconds now) {
   done += stream_.PollSender(now);
   done += port_.PollDelivery(now);
   done += stream_.PollStandby(now);
-  done += port_.PollEgress(now);
+  done += PollOutput(now);
   stream_.RequestIfDue(now);
   replication_.Defer(port_.MayDeferLog(), now);
   if (leading()) done += replication_.FeedPeers(false);
@@ -194,7 +210,7 @@ void DataPlane::DisarmWake() {
 }
 
 Nanoseconds DataPlane::NextDeadline(Nanoseconds now) const {
-  Nanoseconds next = std::min(now + 10 * kMillisecond, port_.NextDeadline(now));
+  Nanoseconds next = std::min(now + (gate_.idle() ? kIdleSleep : kSleep), port_.NextDeadline(now));
   next = std::min({next, sessions_.NextDeadline(now), stream_.NextDeadline(now),
                    replication_.NextDeadline(now)});
   if (leading() && !gate_.surrendered()) next = std::min(next, gate_.next_heartbeat());

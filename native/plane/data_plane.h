@@ -63,6 +63,8 @@ class DataPlane final {
     gate_.SetTimes(heartbeat_interval, lease);
   }
   void SetStretch(uint32_t stretch) { gate_.SetStretch(stretch); }
+  // Fewer wake-ups. The primary's next output ends that, with the event kOutputWaits.
+  void SetIdle(bool idle) { gate_.SetIdle(idle); }
   // The log on disk keeps this entry and all later ones; 0: none in particular.
   void KeepLogFrom(Op op) { kept_op_ = op == 0 ? UINT64_MAX : op - 1; }
   void SetForce(bool force) { replication_.SetForce(force); }
@@ -131,6 +133,7 @@ class DataPlane final {
   int Rest();
   void PollLease(Nanoseconds now);
   void PollGate(Nanoseconds now);
+  int PollOutput(Nanoseconds now);
 
   // Destroyed from the last to the first: sessions hold memory of the fabric.
   Clock* clock_;

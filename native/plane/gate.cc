@@ -32,6 +32,11 @@ void Gate::SetStretch(uint32_t stretch) {
   Restart();
 }
 
+void Gate::SetIdle(bool idle) {
+  if (idle_ && !idle) next_heartbeat_ = 0;
+  idle_ = idle;
+}
+
 // Peers may wait by the new times as soon as they hear the next round.
 void Gate::Restart() {
   if (lease_end_ != 0)
@@ -48,8 +53,10 @@ void Gate::Reclaim() {
 
 bool Gate::Beat(Nanoseconds now, Nanoseconds decider_at) {
   if (surrendered_ || now < next_heartbeat_) return false;
-  next_heartbeat_ = now + options_.heartbeat_interval;
-  if (now - decider_at >= options_.decider_stall) return false;
+  const bool slow = idle_ && lease_stretch_ > 1 && now < lease_end_;
+  next_heartbeat_ = now + (slow ? options_.lease : options_.heartbeat_interval);
+  if (idle_) sleeps_until_ = decider_at + stretch_ * options_.lease;
+  if (now - std::max(decider_at, sleeps_until_) >= options_.decider_stall) return false;
   ++round_;
   round_sent_at_[round_ % kRounds] = now;
   return true;

@@ -146,7 +146,7 @@ function phaseOf(s: State): Phase {
 function dispatch(s: State, event: Event): void {
   switch (event.type) {
     case 'tick':
-      return onTick(s);
+      return onTick(s, event.slept === true);
     case 'mail':
       return onMail(s, event.from, event.message);
     case 'promised':

@@ -18,7 +18,8 @@ const hintSpreadMs = 8;
 /** Members that should not win stand this many of the longest election timeouts later. */
 const lastResortTimeouts = 2;
 
-export function onTick(s: State): void {
+export function onTick(s: State, slept: boolean): void {
+  if (slept) s.lastTickAt = s.now;
   noticeOwnPause(s);
   if (s.role === 'primary') {
     resignWithoutLease(s);

@@ -5,6 +5,8 @@
  * The factor, the stretch, travels in every heartbeat and its echo. The primary uses a stretched lease only when a majority
  * has echoed it (native/plane/gate.h), and a member waits by the stretch that it acknowledged last. A member that has
  * restarted has forgotten that, and waits by the highest.
+ *
+ * An idle VM gets a stretched lease too, so that its replicas can sleep. That ends with the idleness, and is not inherited.
  */
 import type { CoreOptions, Milliseconds } from './types.js';
 
@@ -54,11 +56,22 @@ export interface LeaseFacts {
   readonly leaseEndsAt: Milliseconds | null;
   /** The highest stretch that another member asks for. */
   readonly wanted: number;
+  /** The stretch that the VM's idleness allows; 1: it is not idle. */
+  readonly idle: number;
+  /** The time since the last tick was planned. */
+  readonly slept: boolean;
+}
+
+/** The stretch of an idle VM: the highest power of two that keeps its lease within `idleLeaseMs`. */
+export function idleStretch(leaseMs: Milliseconds, idleLeaseMs: Milliseconds): number {
+  return 2 ** Math.floor(Math.log2(Math.max(idleLeaseMs / leaseMs, 1)));
 }
 
 export class Patience {
   /** What this replica leads by, or has acknowledged last. */
   stretch = 1;
+  /** The stretch that false alarms have led to. It is lower only while the VM is idle. */
+  adapted = 1;
   private readonly options: PatienceOptions;
   private alarm = { stretch: 1, until: -Infinity };
   private calmSince: Milliseconds | null = null;
@@ -74,8 +87,10 @@ export class Patience {
     return now < this.alarm.until ? this.alarm.stretch : 1;
   }
 
-  follow(stretch: number): void {
+  /** `idle`: the stretch that the primary would ask for if the VM were idle. */
+  follow(stretch: number, idle: number): void {
     this.stretch = stretch;
+    this.adapted = stretch === idle ? Math.min(this.adapted, stretch) : stretch;
     this.calmSince = null;
   }
 
@@ -88,15 +103,20 @@ export class Patience {
   }
 
   /** On every tick of a primary. */
-  lead({ now, leaseMs, leaseEndsAt, wanted }: LeaseFacts): void {
-    const before = this.stretch;
+  lead({ now, leaseMs, leaseEndsAt, wanted, idle, slept }: LeaseFacts): void {
+    const before = this.adapted;
     // By the lease as it was at the last tick, so that a stall of this host counts.
-    const closeCall = this.held.endsAt - now < (before * leaseMs) / 2;
+    const closeCall = !slept && this.held.endsAt - now < (before * leaseMs) / 2;
     if (leaseEndsAt !== null && leaseEndsAt > now) this.held = { at: now, endsAt: leaseEndsAt };
     if (closeCall || this.calmSince === null) this.calmSince = now;
     const eased = now - this.calmSince >= this.options.calmMs ? before / 2 : before;
     const highest = highestStretch(leaseMs, this.options.ceilingMs);
-    this.stretch = Math.min(Math.max(eased, wanted, this.wanted(now)), highest);
-    if (this.stretch !== before) this.calmSince = now;
+    this.adapted = Math.min(Math.max(eased, wanted, this.wanted(now)), highest);
+    if (this.adapted !== before) this.calmSince = now;
+    const next = Math.min(Math.max(this.adapted, idle), highest);
+    // A lower stretch shortens the lease at once. None of it would be left until the heartbeats are fast again.
+    const lapses = leaseEndsAt !== null && leaseEndsAt - now < (this.stretch - next + 1 / 2) * leaseMs;
+    const wakes = this.stretch > before && next < this.stretch;
+    if (!(wakes && lapses)) this.stretch = next;
   }
 }

@@ -54,7 +54,8 @@ export type { Message } from '../wire/messages.js';
 
 export type Event =
   /** Every few milliseconds. `now` never goes back. */
-  | { readonly type: 'tick'; readonly now: Milliseconds }
+  /** `slept`: the time since the last tick was planned, and no pause of this process. */
+  | { readonly type: 'tick'; readonly now: Milliseconds; readonly slept?: boolean }
   | { readonly type: 'mail'; readonly now: Milliseconds; readonly from: NodeId; readonly message: Message }
   /** The data plane answers effect `promise`: it accepts and acknowledges nothing below `view` any more. */
   | {

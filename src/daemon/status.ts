@@ -116,7 +116,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
       ...(engine.vm.lastSync?.running === true && { syncing: true }),
     },
     detection: {
-      leaseMs: engine.detection.waits.leaseMs,
+      leaseMs: engine.detection.adaptedLeaseMs,
       configuredLeaseMs: waitedFor(engine.safety.state).leaseMs,
       recentElections: engine.detection.recentElections,
     },

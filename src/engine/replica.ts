@@ -18,7 +18,7 @@ import { isStreamEvent } from '../ports/stream.js';
 import type { StreamEvent } from '../ports/stream.js';
 import type { TransferReason } from '../backups/types.js';
 import type { TransferRecord } from '../transfer/types.js';
-import { decodeGuestReport, mailTags } from '../wire/engine-mail.js';
+import { decodeGuestReport, mailTags, readinessProtocol } from '../wire/engine-mail.js';
 import { hasChanged, membershipProtocol } from '../wire/membership.js';
 import { decodeMessage } from '../wire/messages.js';
 import { ElectionWatch } from './activity.js';
@@ -35,6 +35,9 @@ import { TakeoverClock } from './members/takeover-clock.js';
 import { SafetyChange } from './members/safety-change.js';
 import { SharedMembership } from './members/shared-membership.js';
 import type { EngineOptions, EnginePorts } from './types.js';
+
+/** It comes at intervals, and no tick has to follow it. */
+const routineMail: readonly unknown[] = [mailTags.engine, mailTags.placement, mailTags.anchor];
 
 export class ReplicaEngine {
   readonly core: Core;
@@ -202,11 +205,14 @@ export class ReplicaEngine {
   }
 
   onPlaneEvents(events: readonly PlaneEvent[]): void {
+    const { lull } = this.vm.pace;
+    let news = false;
     for (const event of events) {
+      if (event.type !== 'mail' || !lull.repeats(event.from, event.bytes)) news = true;
       if (isStreamEvent(event)) this.vm.onStreamEvent(event);
       else if (!this.stopped) this.onPlaneEvent(event);
     }
-    if (!this.stopped) this.vm.react();
+    if (!this.stopped && (news || !lull.holds)) this.vm.react();
   }
 
   /** `vm.pace.restMs` after the last one. */
@@ -217,16 +223,21 @@ export class ReplicaEngine {
     this.ports.plane.tick();
     const progress = this.ports.plane.progress();
     this.observe(progress, now);
-    this.detection.tick(now, progress);
+    const { pace } = this.vm;
+    const slept = pace.hasSlept(now);
+    if (this.maySleep()) pace.lull.watch(now, progress);
+    else pace.lull.end();
+    this.detection.tick(now, progress, { idle: pace.lull.holds, slept });
     this.connections.tick(now, progress);
     const leads = progress.role === 'leading' ? this.leadingView : null;
     this.safety.tick(now, leads, progress.forced);
     this.membership.tick(now, leads);
     if (!this.stopped) this.vm.tick(now, progress);
-    this.step({ type: 'tick', now });
+    this.step({ type: 'tick', now, slept });
     this.handover.tick(now, this.core.status.view, this.primary);
     const { leaseMs } = waitedFor(this.safety.state);
-    this.vm.pace.rest(now, { heldSince: progress.heldSince, electionAt: this.core.electionAt, leaseMs });
+    const leases = { leaseMs, stretchedLeaseMs: this.detection.waits.leaseMs };
+    pace.rest(now, { heldSince: progress.heldSince, electionAt: this.core.electionAt, ...leases });
   }
 
   /** Asks for a leadership transfer and waits for its outcome. */
@@ -257,6 +268,16 @@ export class ReplicaEngine {
     const refused = this.vm.boots.giveUp(members, from, this.core.status.view);
     if (refused === null) this.vm.react();
     return refused;
+  }
+
+  /** All members are there, and know stretched leases. */
+  private maySleep(): boolean {
+    const { self, members } = this.options.core;
+    const isWell = (peer: NodeId): boolean =>
+      this.peers.isTrusted(peer) &&
+      this.vm.roster.isHeard(peer) &&
+      this.ports.speaks(peer) >= readinessProtocol;
+    return this.primary !== null && members.every((member) => member === self || isWell(member));
   }
 
   private shutOut(peer: NodeId, code: PeerTrouble['code'], why: string): void {
@@ -336,6 +357,7 @@ export class ReplicaEngine {
 
   private onMail(from: NodeId, bytes: Uint8Array, now: number): void {
     this.peers.mail(from, now);
+    if (!routineMail.includes(bytes[0])) this.vm.pace.stir();
     if (bytes[0] === mailTags.consensus) {
       // The answer to a candidate depends on the last heartbeat, which may have come since the last tick.
       this.observe(this.ports.plane.progress(), now);

@@ -168,8 +168,9 @@ export class ReplicatedVm {
     this.growth = new DiskGrowth({ ...parts, transfer: this.transfer });
     this.planned = new PlannedTransfer(this.transfer);
     const handOver = (to: NodeId): void => void ports.transferTo(to);
+    const stir = (): void => this.pace.stir();
     this.serving = new Serving(self, options.lan, { ...ports, handOver });
-    this.guard = new Guard(options.guard, self, { ...parts, boots: this.boots, leave: handOver });
+    this.guard = new Guard(options.guard, self, { ...parts, boots: this.boots, leave: handOver, stir });
     this.outputs = new OutputChecks(
       { ...options.outputs, self },
       { ...ports, resyncs: () => this.transfer.queue },
@@ -333,7 +334,8 @@ export class ReplicatedVm {
     const { guest, transfer } = this;
     this.barrier.tick();
     if (transfer.inSession || this.lastSync?.running === true) this.pace.wake(now);
-    if (!this.pace.isDue(now, progress, this.reporter.isDue(now))) return;
+    const reports = this.pace.lull.holds ? this.reporter.hasNews : this.reporter.isDue(now);
+    if (!this.pace.isDue(now, progress, reports)) return;
     guest.set('diverged', this.outputs.ledger.doubtful);
     guest.set(
       'lagging',

@@ -78,6 +78,12 @@ export const defaultBounds = {
   idleAfterMs: 500,
   idleTicks: 4,
   idleSurveyMs: 25,
+  /** A VM is idle after so many report intervals without output, and with fewer than `lullEntries` entries. */
+  lullReports: 10,
+  lullEntries: 50,
+  /** The lease of an idle VM is stretched up to this, and its replicas then tick once in `sleepReports` report intervals. */
+  idleLeaseMs: 160,
+  sleepReports: 1.5,
   /** A member that shows no sign of life for so many reports is silent: it counts for nothing. */
   silentReports: 5,
   /** A backup keeps a halted guest for so many reports, and a new primary announces no loss of protection for as many. */

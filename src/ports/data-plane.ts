@@ -57,6 +57,8 @@ export interface DataPlane extends StreamCommands {
   setTimes(heartbeatMs: number, leaseMs: number): void;
   /** Heartbeats ask peers to wait so many leases. The lease is that long once a majority has agreed. */
   setStretch(stretch: number): void;
+  /** Fewer heartbeats under a stretched lease, and longer sleeps. The primary's next output ends that, with `output-waits`. */
+  setIdle(idle: boolean): void;
   /** The log on disk keeps this entry and all later ones; 0: none in particular. */
   keepLogFrom(op: Op): void;
   /** These members, as bits, get beacons over the VM's LAN. With `asks`, neighbours get ARP probes too. */
@@ -368,6 +370,8 @@ export interface PlaneProgress {
   readonly guest: GuestMode | 'passive';
   /** Frames for the VM that this replica's tap has shown, since its start. Taps that hear the same network count alike. */
   readonly framesHeard: number;
+  /** Frames that the guest here has sent. */
+  readonly guestFrames: number;
   /** This guest did not say in time what clients had heard from the primary's: it may lack what they know, until it is a copy again. */
   readonly behind: boolean;
   /** Since when output waits for another guest to have the state that it tells of; null: none does. */

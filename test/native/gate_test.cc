@@ -35,6 +35,33 @@ TEST(the_lease_counts_from_when_the_round_was_sent) {
   CHECK(!l.gate.MayRelease(l.gate.lease_end()));
 }
 
+TEST(an_idle_primary_beats_slowly_only_under_a_stretched_lease) {
+  Leader l;
+  const auto interval = [&](uint32_t echoed) {
+    l.now = std::max(l.now, l.gate.next_heartbeat());
+    CHECK(l.gate.Beat(l.now, l.now));
+    l.gate.Acknowledged(l.gate.round(), echoed);
+    return l.gate.next_heartbeat() - l.now;
+  };
+  l.gate.SetStretch(4);
+  l.gate.SetIdle(true);
+  CHECK(interval(1) == kOptions.heartbeat_interval);
+  CHECK(interval(4) == kOptions.heartbeat_interval);
+  CHECK(interval(4) == kOptions.lease);
+  l.gate.SetIdle(false);
+  CHECK(l.gate.next_heartbeat() <= l.now);
+  CHECK(interval(4) == kOptions.heartbeat_interval);
+}
+
+TEST(a_sleeping_decider_is_given_its_sleep_and_no_more) {
+  Leader l;
+  l.gate.SetStretch(4);
+  l.gate.SetIdle(true);
+  const Nanoseconds stalled = l.now + 4 * kOptions.lease + kOptions.decider_stall;
+  CHECK(l.gate.Beat(stalled - kOptions.lease, l.now));
+  CHECK(!l.gate.Beat(stalled, l.now));
+}
+
 TEST(a_lease_that_is_given_up_counts_for_nothing_again) {
   Leader l;
   l.Round();

@@ -52,6 +52,7 @@ class Bench {
       heard: null,
       guest: 'none',
       framesHeard: 0,
+      guestFrames: 0,
       behind: false,
       heldSince: null,
       heldRule: 0,

@@ -37,7 +37,7 @@ void t.test('output that is held for long, or an event, restores the full rate a
 });
 
 function restOf(pace: IdlePace, now: number, deadlines: Partial<Deadlines> = {}): number {
-  pace.rest(now, { heldSince: null, electionAt: null, leaseMs: 40, ...deadlines });
+  pace.rest(now, { heldSince: null, electionAt: null, leaseMs: 40, stretchedLeaseMs: 40, ...deadlines });
   return pace.restMs;
 }
 
@@ -67,5 +67,44 @@ void t.test('an event cuts a rest short, once', (t) => {
   pace.wake(1001);
   pace.wake(1002);
   t.same([wakes, pace.restMs, restOf(pace, 1006)], [1, 0, 5]);
+  t.end();
+});
+
+function asleep(t: Test): IdlePace {
+  const pace = idlePace(t);
+  for (const now of [0, 1000]) pace.lull.watch(now, { guestFrames: 0, heldSince: null, lastOp: 0 });
+  return pace;
+}
+
+void t.test('in a lull it sleeps, if the lease is long, until the election timeout at most', (t) => {
+  const pace = asleep(t);
+  t.equal(restOf(pace, 1000), 20);
+  t.notOk(pace.hasSlept(1020));
+  t.equal(restOf(pace, 1000, { stretchedLeaseMs: 160, electionAt: 1146 }), 146);
+  t.equal(restOf(pace, 1000, { stretchedLeaseMs: 160 }), 150);
+  t.ok(pace.hasSlept(1155));
+  t.notOk(pace.hasSlept(1300), 'a stall is no sleep');
+  t.end();
+});
+
+void t.test('asleep, it surveys on every other tick', (t) => {
+  const pace = asleep(t);
+  const due = [1020, 1170, 1316, 1466, 1612].map((now) => {
+    const surveys = pace.isDue(now, quiet, false);
+    restOf(pace, now, { stretchedLeaseMs: 160 });
+    return surveys;
+  });
+  t.same(due, [true, false, true, false, true]);
+  t.end();
+});
+
+void t.test('mail ends a sleep, and leaves the slow rate', (t) => {
+  const pace = asleep(t);
+  let wakes = 0;
+  pace.onWake = () => wakes++;
+  restOf(pace, 1000, { stretchedLeaseMs: 160 });
+  pace.stir();
+  pace.stir();
+  t.same([wakes, pace.restMs, restOf(pace, 1001, { stretchedLeaseMs: 160 })], [1, 0, 20]);
   t.end();
 });

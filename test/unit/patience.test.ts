@@ -1,7 +1,13 @@
 /** Adaptive failure detection: the lease grows after a false alarm, up to a ceiling, and shrinks after calm. */
 import t from 'tap';
 
-import { highestStretch, longestWaits, Patience, stretched } from '../../src/consensus/patience.js';
+import {
+  highestStretch,
+  idleStretch,
+  longestWaits,
+  Patience,
+  stretched,
+} from '../../src/consensus/patience.js';
 
 const options = { ceilingMs: 640, falseAlarmMs: 3000, calmMs: 60_000 };
 const { ceilingMs, falseAlarmMs, calmMs } = options;
@@ -18,7 +24,7 @@ class Primary {
     for (let passed = 0; passed < ms; passed += tickMs) {
       const now = (this.now += tickMs);
       const leaseEndsAt = now + patience.stretch * waits.leaseMs;
-      patience.lead({ now, leaseMs: waits.leaseMs, leaseEndsAt, wanted });
+      patience.lead({ now, leaseMs: waits.leaseMs, leaseEndsAt, wanted, idle: 1, slept: false });
     }
     return stretched(waits, patience.stretch).leaseMs;
   }
@@ -60,7 +66,7 @@ void t.test('a failover that was needed does not stretch the lease', async (t) =
   t.equal(primary.lead(1000), 80, 'it was away for long');
 
   const patience = new Patience(options);
-  patience.lead({ now: 10, leaseMs: 80, leaseEndsAt: null, wanted: 1 });
+  patience.lead({ now: 10, leaseMs: 80, leaseEndsAt: null, wanted: 1, idle: 1, slept: false });
   patience.deposed(20);
   t.equal(patience.wanted(20), 1, 'it never held a lease');
 });
@@ -91,7 +97,7 @@ void t.test('a stall that uses most of the lease restarts the period of calm', a
 void t.test('a new primary keeps the lease that it acknowledged as a backup', async (t) => {
   const primary = new Primary();
   primary.lead(1000);
-  primary.patience.follow(4);
+  primary.patience.follow(4, 2);
   primary.now += 10 * calmMs;
   t.equal(primary.lead(calmMs), 320, 'time as a backup does not count as calm');
   t.equal(primary.lead(tickMs), 160);
@@ -120,4 +126,29 @@ void t.test('the highest stretch is a power of two that never grows with the lea
     [640, 400, 2000, 2000, 5000],
     'a long lease grows up to four ceilings, and is never cut',
   );
+});
+
+void t.test('an idle VM has a longer lease, until its heartbeats are fast again', async (t) => {
+  t.same(
+    [5, 40, 80, 100, 1000].map((leaseMs) => idleStretch(leaseMs, 160)),
+    [32, 4, 2, 1, 1],
+  );
+  const patience = new Patience(options);
+  const tick = (now: number, idle: number, leftMs: number): number[] => {
+    patience.lead({ now, leaseMs: 40, leaseEndsAt: now + leftMs, wanted: 1, idle, slept: false });
+    return [patience.stretch, patience.adapted];
+  };
+  t.same(tick(0, 4, 38), [4, 1]);
+  t.same(tick(10, 1, 125), [4, 1], 'the lease would lapse');
+  t.same(tick(15, 1, 158), [1, 1]);
+});
+
+void t.test('a successor inherits the stretch of false alarms, and not that of idleness', async (t) => {
+  const inherited = (...heard: number[]): number => {
+    const successor = new Primary();
+    for (const stretch of heard) successor.patience.follow(stretch, 4);
+    successor.patience.lead({ now: 0, leaseMs: 40, leaseEndsAt: null, wanted: 1, idle: 1, slept: false });
+    return successor.patience.stretch;
+  };
+  t.same([inherited(1, 4), inherited(2, 4), inherited(8), inherited(8, 4)], [1, 2, 8, 4]);
 });

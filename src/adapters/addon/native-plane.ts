@@ -40,6 +40,7 @@ export interface PlaneCommands extends OfView, OfSession {
   feed: Numbers<'peer' | 'view' | 'agreeOp'>;
   setTimes: Numbers<'heartbeatNs' | 'leaseNs'>;
   setStretch: Numbers<'stretch'>;
+  setIdle: { idle: boolean };
   keepLogFrom: Numbers<'op'>;
   probeLan: { members: number; asks: boolean };
   setForce: { force: boolean };
@@ -137,6 +138,9 @@ export class NativePlane implements DataPlane {
   }
   setStretch(stretch: number): void {
     this.command('setStretch', { stretch });
+  }
+  setIdle(idle: boolean): void {
+    this.command('setIdle', { idle });
   }
   keepLogFrom(op: number): void {
     this.command('keepLogFrom', { op });

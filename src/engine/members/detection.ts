@@ -1,5 +1,5 @@
 /** Joins adaptive failure detection (src/consensus/patience.ts) to the core and the data plane, and counts unplanned elections. */
-import { highestStretch, Patience, stretched } from '../../consensus/patience.js';
+import { highestStretch, idleStretch, Patience, stretched } from '../../consensus/patience.js';
 import type { PatienceOptions, Waits } from '../../consensus/patience.js';
 import type { Event, Milliseconds } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
@@ -17,6 +17,13 @@ export interface DetectionPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'l
   step(event: Event): void;
 }
 
+export interface Rest {
+  /** The VM is in a lull. */
+  readonly idle: boolean;
+  /** The time since the last tick was planned. */
+  readonly slept: boolean;
+}
+
 export class Detection {
   private readonly options: PatienceOptions;
   private readonly ports: DetectionPorts;
@@ -26,6 +33,7 @@ export class Detection {
   /** When this replica learnt of each unplanned election. */
   private readonly elections = new Map<View, Milliseconds>();
   private newestElection: View = 0;
+  private idle = false;
 
   constructor(options: PatienceOptions, ports: DetectionPorts) {
     this.options = options;
@@ -35,6 +43,11 @@ export class Detection {
 
   get waits(): Waits {
     return stretched(this.ports.configured(), this.patience.stretch);
+  }
+
+  /** Without the stretch of an idle VM. */
+  get adaptedLeaseMs(): Milliseconds {
+    return this.patience.adapted * this.ports.configured().leaseMs;
   }
 
   get report(): Pick<HostReport, 'wantsStretch' | 'electedView'> {
@@ -52,7 +65,7 @@ export class Detection {
     if (at === null || at <= this.heardAt) return;
     this.heardAt = at;
     const before = this.patience.stretch;
-    this.patience.follow(stretch);
+    this.patience.follow(stretch, this.idleStretch);
     if (stretch !== before) this.apply();
   }
 
@@ -69,15 +82,17 @@ export class Detection {
     if (electedView >= view) this.count(electedView);
   }
 
-  tick(now: Milliseconds, { role, leaseEndsAt }: PlaneProgress): void {
+  tick(now: Milliseconds, { role, leaseEndsAt }: PlaneProgress, { idle, slept }: Rest): void {
+    if (idle !== this.idle) this.ports.plane.setIdle((this.idle = idle));
     if (role !== 'leading') return;
-    const before = this.patience.stretch;
+    const { stretch, adapted } = this.patience;
     let wanted = 1;
     for (const { wantsStretch } of this.ports.peers.reports.values()) wanted = Math.max(wanted, wantsStretch);
-    this.patience.lead({ now, leaseMs: this.ports.configured().leaseMs, leaseEndsAt, wanted });
-    if (this.patience.stretch === before) return;
-    this.apply();
-    this.ports.log('info', 'failure detection adapts', { leaseMs: this.waits.leaseMs });
+    const { leaseMs } = this.ports.configured();
+    this.patience.lead({ now, leaseMs, leaseEndsAt, wanted, idle: idle ? this.idleStretch : 1, slept });
+    if (this.patience.stretch !== stretch) this.apply();
+    if (this.patience.adapted !== adapted)
+      this.ports.log('info', 'failure detection adapts', { leaseMs: this.adaptedLeaseMs });
   }
 
   /** Also when the configured times have changed. */
@@ -85,6 +100,10 @@ export class Detection {
     const highest = highestStretch(this.ports.configured().leaseMs, this.options.ceilingMs);
     this.ports.plane.setStretch(Math.min(this.patience.stretch, highest));
     this.ports.step({ type: 'timing', now: this.ports.clock.now(), timing: this.waits });
+  }
+
+  private get idleStretch(): number {
+    return idleStretch(this.ports.configured().leaseMs, bounds.idleLeaseMs);
   }
 
   private count(view: View): void {

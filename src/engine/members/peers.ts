@@ -76,6 +76,11 @@ export class Peers {
     return this.connected.has(peer) && this.doubts.get(peer)?.lives !== false;
   }
 
+  /** Connected, and not in doubt. */
+  isTrusted(peer: NodeId): boolean {
+    return this.connected.has(peer) && !this.doubts.has(peer);
+  }
+
   /** It is reached, and has shown a sign of life after `since`. */
   isHeard(peer: NodeId, since: Milliseconds): boolean {
     return this.reaches(peer) && Math.max(this.lifeAt.get(peer) ?? 0, this.mailAt.get(peer) ?? 0) > since;

@@ -52,6 +52,8 @@ export interface GuardPorts {
   readonly keeper: GuestKeeper;
   readonly log: EnginePorts['log'];
   leave(to: NodeId): void;
+  /** The next tick is wanted soon. */
+  stir(): void;
   /** For the journal. */
   decided(verdict: Verdict): void;
 }
@@ -78,6 +80,7 @@ export class Guard {
 
   observe(now: Milliseconds, observation: Observation): void {
     this.step({ type: 'observed', now, observation });
+    this.ports.stir();
   }
 
   /** A probe of the service has failed. `answered`: it was told something wrong. Else what it asks may not come to the guest at all. */

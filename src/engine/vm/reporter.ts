@@ -30,7 +30,11 @@ export class Reporter {
   }
 
   isDue(now: Milliseconds): boolean {
-    return now >= this.reported.at + this.intervalMs || this.digest !== this.reported.digest;
+    return now >= this.reported.at + this.intervalMs || this.hasNews;
+  }
+
+  get hasNews(): boolean {
+    return this.digest !== this.reported.digest;
   }
 
   soon(): void {

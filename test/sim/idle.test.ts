@@ -1,0 +1,69 @@
+/** The replicas of an idle VM sleep, and the VM is as safe and as available as before. */
+import t from 'tap';
+
+import { bounds } from '../../src/lib/bounds.js';
+import { scriptedPlan } from './drill-run.js';
+import { Drill } from './drill.js';
+import type { SimNode } from './world.js';
+
+t.setTimeout(300_000);
+
+const sleeps = ({ engine }: SimNode): boolean => engine!.vm.pace.restMs > bounds.idleTicks * bounds.tickMs;
+const leaseMs = ({ engine }: SimNode): number => engine!.detection.waits.leaseMs;
+
+function whenIdle(name: string, script: (drill: Drill, primary: SimNode) => Promise<boolean>): void {
+  void t.test(name, async (t) => {
+    for (const backups of ['passive', 'active'] as const) {
+      const drill = new Drill(scriptedPlan(1, [], { backups }).world);
+      try {
+        await drill.until('the VM does not boot', () => drill.tolerated > 0);
+        await drill.recover();
+        drill.ledger.quiet = true;
+        await drill.until('the replicas do not sleep', () => drill.alive.every(sleeps));
+        t.ok(await script(drill, await drill.primary()), backups);
+        await drill.recover();
+      } finally {
+        drill.world.close();
+      }
+    }
+  });
+}
+
+whenIdle('a request restores the lease, which never lapses', async (drill, primary) => {
+  const { world } = drill;
+  const idleMs = leaseMs(primary);
+  drill.ledger.resume();
+  const lapsed = await drill.pass(100, () => !world.sim.mayRelease(primary.id, world.localNs(primary)));
+  return !lapsed && idleMs === bounds.idleLeaseMs && drill.alive.every((node) => leaseMs(node) < idleMs);
+});
+
+whenIdle('a stall of 120 ms causes no election', async (drill, primary) => {
+  primary.paused = true;
+  drill.fault();
+  await drill.pass(120);
+  primary.paused = false;
+  return !(await drill.pass(500, () => primary.engine!.role !== 'primary'));
+});
+
+whenIdle(
+  "the primary's death is noticed without a client, and its lease is not inherited",
+  async (drill, primary) => {
+    const configuredMs = primary.engine!.detection.adaptedLeaseMs;
+    drill.killSilently(primary);
+    const replaced = await drill.pass(300, () =>
+      drill.alive.some(({ engine }) => engine!.role === 'primary'),
+    );
+    await drill.served();
+    return replaced && leaseMs(await drill.primary()) === configuredMs;
+  },
+);
+
+whenIdle(
+  'the first response wakes the primary, so that it does not wait for a dead backup',
+  async (drill, primary) => {
+    drill.killSilently(drill.backups[0]!);
+    drill.ledger.resume();
+    await drill.until('nothing is held', () => drill.world.progress(primary).heldSince !== null);
+    return drill.pass(2, () => !sleeps(primary));
+  },
+);
