@@ -5,6 +5,7 @@ import { advanceRecovery } from '../../src/engine/recovery.js';
 import type { Drill } from './drill.js';
 import { verdictOf } from './engine.js';
 import { addMember, recoverFrom, removeMember, stepsMax, withDeaths, withMembers } from './member-drills.js';
+import { changeMembers } from './members.js';
 import { modesOf } from './run.js';
 
 t.setTimeout(600_000);
@@ -90,6 +91,20 @@ for (const seed of seeds) {
       },
     );
   }
+
+  void t.test(`a removal right after unnoticed deaths costs no majority, seed ${seed}`, async (t) => {
+    await withMembers(seed, 5, async (drill) => {
+      const [removed, ...dying] = drill.backups.slice(0, 3);
+      await drill.pass(500);
+      for (const node of dying) drill.killSilently(node);
+      const change = { type: 'remove', name: removed!.seat.name } as const;
+      const primary = await drill.primary();
+      void changeMembers(primary, change);
+      await drill.pass(1000);
+      await drill.served();
+      t.equal(verdictOf(primary)?.members.length, 5);
+    });
+  });
 
   void t.test(`a survivor that has restarted boots from its disk, seed ${seed}`, async (t) => {
     await withMembers(seed, 3, async (drill) => {

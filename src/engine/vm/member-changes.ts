@@ -16,6 +16,7 @@ import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { maskOf } from '../../guest/in-sync.js';
 import { removalObstacle } from '../../guest/member-changes.js';
 import type { Transition } from '../../guest/member-changes.js';
+import { majorityOf } from '../../guest/protection.js';
 import type { Verdict } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
 import type { PlaneProgress } from '../../ports/data-plane.js';
@@ -52,6 +53,8 @@ interface Request {
   readonly resolve: (outcome: MemberOutcome) => void;
   /** What it waited for last; null: the log. */
   obstacle: string | null;
+  /** Of a voter's removal: the voters that stay, and since when the verdict counts by them too. */
+  staying: { readonly voters: readonly NodeId[]; readonly since: Milliseconds } | null;
 }
 
 export class MemberChanges {
@@ -75,7 +78,7 @@ export class MemberChanges {
     if (this.request !== null) return Promise.resolve('busy');
     return new Promise((resolve) => {
       const until = this.ports.clock.now() + bounds.recordChangeMs;
-      this.request = { change, view, until, resolve, obstacle: null };
+      this.request = { change, view, until, resolve, obstacle: null, staying: null };
     });
   }
 
@@ -93,9 +96,11 @@ export class MemberChanges {
       )
       .map(([, stored]) => stored.membership);
     const others = this.proposed === null ? lagging : [this.proposed.membership, ...lagging];
-    if (others.length === 0) return null;
+    const electorates: (readonly NodeId[])[] = others.map((one) => seatsOf(one).members);
+    if (this.request?.staying != null) electorates.push(this.request.staying.voters);
+    if (electorates.length === 0) return null;
     return {
-      electorates: others.map((one) => seatsOf(one).members),
+      electorates,
       caughtUp: membership.seats.learners.filter((node) => this.couldVote(node, progress)),
     };
   }
@@ -132,12 +137,33 @@ export class MemberChanges {
     const made = isMade(current, change);
     const obstacle = made ? null : this.obstacle(change, facts);
     if (this.request !== null) this.request.obstacle = obstacle;
-    if (obstacle !== null) return;
+    if (obstacle !== null || !(made || this.restIsAlive(now))) return;
     if (current.view !== view) return this.propose(restated(current, view), now);
     if (!isConfirmed(current, self, view, stored)) return;
     if (made) return this.end('done');
     const replaced = Math.max(0, ...this.ports.record.current.hosts.map(({ incarnation }) => incarnation));
     if (this.hasOutlivedLease(now)) this.propose(changed(current, change, replaced), now);
+  }
+
+  /**
+   * Hosts may have died unnoticed while the verdict tolerated more failures than the remaining voters can. So the verdict
+   * comes down first, and a removal then waits until a majority of those voters has shown that it is still alive.
+   */
+  private restIsAlive(now: Milliseconds): boolean {
+    const { request } = this;
+    const { membership, peers } = this.ports;
+    if (request?.change.type !== 'remove') return true;
+    const { id, role } = memberNamed(membership.current, request.change.name)!;
+    if (role === 'learner') return true;
+    request.staying ??= { voters: membership.seats.members.filter((node) => node !== id), since: now };
+    const { voters, since } = request.staying;
+    // What was on its way has arrived after a lease.
+    const alive = voters.filter(
+      (node) => node === this.options.core.self || peers.isHeard(node, since + this.ports.leaseMs()),
+    );
+    if (alive.length >= majorityOf(voters.length)) return true;
+    request.obstacle = 'too few of the remaining members are reachable for a majority';
+    return false;
   }
 
   private promotion({ progress }: LeadingFacts): MemberChange | null {
