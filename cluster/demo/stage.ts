@@ -158,7 +158,7 @@ export class Stage {
   async primary(place: ClusterPlace, view: number): Promise<ReplicaStatus> {
     const serving = async (): Promise<ReplicaStatus | undefined> => {
       const primary = primaryOf(await fetchAll(withHosts(place)));
-      const serves = primary?.gate === 'open' && primary.admitted;
+      const serves = primary?.gate === 'open' && primary.admitted && primary.starting !== true;
       return serves && primary.view > view ? primary : undefined;
     };
     const failed = `no primary above view ${view}`;

@@ -365,8 +365,10 @@ export interface ReplicaStatus {
   readonly lease: { readonly held: boolean; readonly remainingMs: number | null };
   /** `armed`: open as far as the election goes, and waiting for the guest or the lease. */
   readonly gate: 'open' | 'closed' | 'armed';
-  /** As a primary it lets input in: enough guests are ready. */
+  /** As a primary it lets input in. */
   readonly admitted: boolean;
+  /** It has booted the VM, and the initial sync is under way, for `timeouts.initialSyncMs` at most. Absent before protocol 12. */
+  readonly starting?: boolean;
   readonly guest: {
     readonly state: GuestState;
     /** Counts the boots of this replica's guest. */

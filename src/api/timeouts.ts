@@ -68,7 +68,7 @@ export const timeoutSettings = {
     bound: 'fillWaitMs',
     min: second,
     max: 60 * minute,
-    description: 'How long client input waits for the initial sync after a boot.',
+    description: 'How long `falcon up` waits for the initial sync after a boot. Clients do not wait for it.',
   },
   backupLagMs: {
     bound: 'comparedLateMs',

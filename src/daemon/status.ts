@@ -95,6 +95,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     lease: { held: progress.role === 'leading' && remainingMs !== null && remainingMs > 0, remainingMs },
     gate: progress.gate,
     admitted: summary.admittedBootOp > 0,
+    starting: engine.vm.boots.starting,
     guest: {
       state: publicState(state),
       epoch: history.boots,

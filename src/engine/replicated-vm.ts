@@ -496,7 +496,8 @@ export class ReplicatedVm {
 
   private announceProtection(now: Milliseconds, leading: LeadingFacts | null, primary: NodeId | null): void {
     const follows = primary !== null && this.roster.isHeard(primary);
-    const event = this.watch.look(now, follows ? 'follows' : this.verdictOf(leading));
+    // A VM that is starting has lost nothing.
+    const event = this.watch.look(now, follows || this.boots.starting ? 'quiet' : this.verdictOf(leading));
     if (event !== null) this.ports.announce(event);
   }
 }

@@ -23,9 +23,9 @@ export class ProtectionWatch {
     this.settleMs = settleMs;
   }
 
-  /** `verdict`: this replica's own; 'follows': another primary announces; null: there is no primary. */
-  look(now: Milliseconds, verdict: Verdict<NodeId> | 'follows' | null): Announcement | null {
-    if (verdict === 'follows' || verdict?.outage === 'stopped' || verdict?.outage === 'booting') {
+  /** `verdict`: this replica's own; 'quiet': another primary announces, or the VM is starting; null: there is no primary. */
+  look(now: Milliseconds, verdict: Verdict<NodeId> | 'quiet' | null): Announcement | null {
+    if (verdict === 'quiet' || verdict?.outage === 'stopped' || verdict?.outage === 'booting') {
       this.announced = null;
       this.quietUntil = now + this.settleMs;
       return null;

@@ -3,8 +3,8 @@
  *
  * A guest lives from one vm-boot entry of the log on and executes every frame behind it. A new vm-boot ends every guest
  * of an earlier one, so it is proposed only when succession.ts has found that nothing is lost by it.
- * Input is admitted only when enough
- * guests are ready that it survives the loss of f hosts, or at once if it was admitted before this primary.
+ * Guests that boot by themselves are waited for before input is admitted. Copies of the primary's guest are not: what
+ * clients may hear until they exist is for `output.whenUnprotected` to say.
  */
 import type { GuestReport } from '../wire/engine-mail.js';
 
@@ -46,7 +46,7 @@ export interface BootPolicyOptions {
   readonly mode: keyof typeof bootModes;
   /** How long to wait for members that have not reported before a first boot, with a log that is new. */
   readonly firstBootWaitMs: number;
-  /** With `clone`: how long input waits for guests that are still to be made copies. */
+  /** With `clone`: for how long a boot counts as incomplete while guests are still to be made copies. */
   readonly fillWaitMs: number;
   /** How long input waits for members that have not reported: they may have a guest, too. */
   readonly rebootWaitMs: number;
@@ -60,6 +60,8 @@ export interface BootPolicyOptions {
 export interface BootDecision {
   readonly boot: boolean;
   readonly admit: boolean;
+  /** No further guest of the newest boot is waited for. */
+  readonly complete: boolean;
   readonly quorumReady: boolean;
 }
 
@@ -72,12 +74,12 @@ export function decideBoot(facts: BootFacts, options: BootPolicyOptions): BootDe
   const quorum = Math.floor(facts.members / 2) + 1;
   const quorumReady =
     ready > 0 && ready >= Math.min(quorum, facts.guestMembers, reachable(facts, options, all, newest));
-  const admit =
-    facts.own.phase === 'running' &&
-    facts.own.bootOp === newest &&
-    mayAdmit(facts, options, all, newest, ready, quorumReady);
+  const runs = facts.own.phase === 'running' && facts.own.bootOp === newest;
+  const complete = runs && isComplete(facts, options, all, newest, ready, quorumReady);
+  const admitted = all.some((report) => report.admittedBootOp === newest);
+  const admit = complete || (runs && (admitted || options.mode === 'clone'));
   const boot = facts.bootsHere && !facts.bootProposed && facts.viewCommitted && mayBoot(facts, options, all);
-  return { boot, admit, quorumReady };
+  return { boot, admit, complete, quorumReady };
 }
 
 /**
@@ -100,7 +102,7 @@ function reachable(
   return Math.max(holding, filled) + silent;
 }
 
-function mayAdmit(
+function isComplete(
   facts: BootFacts,
   options: BootPolicyOptions,
   all: readonly GuestReport[],
@@ -108,7 +110,6 @@ function mayAdmit(
   ready: number,
   quorumReady: boolean,
 ): boolean {
-  if (all.some((report) => report.admittedBootOp === newest)) return true;
   if (ready >= Math.min(facts.guestMembers, reachable(facts, options, all, newest))) return true;
   return (
     quorumReady &&

@@ -169,7 +169,7 @@ export const defaultBounds = {
   /** Between two boots when guests end soon after each: doubles from the first to the second. */
   bootAgainMinMs: 2_000,
   bootAgainMaxMs: 60_000,
-  /** How long input waits for members whose guests are still to be made copies of the first. */
+  /** How long `falcon up` waits for members whose guests are still to be made copies of the first. */
   fillWaitMs: 60_000,
   /** A copy's clock is set ahead of its source's by what might pass unseen, so that clients do not see time go back. */
   guestClockAheadMs: 10,

@@ -146,7 +146,8 @@ export class LiveCluster {
     const seen = await waitUntil(
       async () => {
         const serving = (await this.replicas()).filter(
-          ({ role, gate, admitted }) => role === 'primary' && gate === 'open' && admitted,
+          ({ role, gate, admitted, starting }) =>
+            role === 'primary' && gate === 'open' && admitted && !starting,
         );
         found = serving.sort((a, b) => b.view - a.view)[0];
         return found !== undefined && found.view > view;

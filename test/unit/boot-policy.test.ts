@@ -61,6 +61,17 @@ void t.test('a first boot', (t) => {
   t.end();
 });
 
+void t.test('clients do not wait for copies of the guest', (t) => {
+  const clone = { ...options, mode: 'clone' } as const;
+  const alone = facts({ lastBootOp: 5, own: ready(5), ownReadyAt: 1000 });
+  t.match(decideBoot({ ...alone, own: booting(5) }, clone), { admit: false, complete: false });
+  t.match(decideBoot(alone, clone), { admit: true, complete: false });
+  t.match(decideBoot({ ...alone, own: admitted(5), now: 5999 }, clone), { complete: false });
+  t.match(decideBoot({ ...alone, now: 6000 }, clone), { complete: true }, 'a sync that takes too long');
+  t.match(decideBoot({ ...alone, peers: [ready(5), ready(5)] }, clone), { complete: true });
+  t.end();
+});
+
 void t.test('all guests are gone', (t) => {
   const gone = facts({ lastBootOp: 5 });
   t.equal(decideBoot(gone, options).boot, true, 'all have said so');

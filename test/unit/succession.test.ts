@@ -114,7 +114,7 @@ void t.test('each loss and return of protection is announced once', async (t) =>
   const watch = new ProtectionWatch(2000);
   const [good, bad] = [verdict(inSync, inSync, stale), verdict(inSync, inSync, silent)];
   const looks = [
-    [0, 'follows'],
+    [0, 'quiet'],
     [100, null],
     [200, bad],
     [300, good],

@@ -41,6 +41,8 @@ const operatorsWord = 'an operator has discarded the newest state';
 
 export class Boots {
   readonly rests: BootRests;
+  /** This primary has booted the VM, and other members are still getting their first guest. */
+  starting = false;
   private readonly options: EngineOptions;
   private readonly ports: BootsPorts;
   private waiting: (BootWait & { readonly logged: boolean }) | null = null;
@@ -64,6 +66,7 @@ export class Boots {
   /** A view of this replica begins or ends, or a boot is done. */
   reset(): void {
     this.waiting = this.proposedAt = this.quorumReadyAt = this.reason = null;
+    this.starting = false;
   }
 
   /** A vm-boot has come through the log. `leads`: this replica has proposed it. */
@@ -73,6 +76,7 @@ export class Boots {
       this.ports.log('warn', 'GUEST_GIVEN_UP: an operator has booted another guest, so the one here stops');
     this.rests.booted(now);
     this.reset();
+    this.starting = leads;
   }
 
   /** The next boot is wanted, and no part of a crash loop. */
@@ -109,6 +113,7 @@ export class Boots {
       this.options.boot,
     );
     if (decision.quorumReady) this.quorumReadyAt ??= now;
+    if (decision.complete) this.starting = false;
     if (decision.admit) keeper.send({ type: 'admitted', bootOp: own.report!.bootOp });
     if (decision.boot && !this.ports.shape.precedesBoot(facts.view)) {
       const usual = keeper.history.bootOp === 0 ? 'the cluster has started' : 'no guest is left';

@@ -25,7 +25,7 @@ export interface Waited {
   readonly connected?: boolean;
 }
 
-/** Waits for an open gate, or until the VM waits for an absent member. Errors: START_FAILED with what the log of the failed one says, INTERRUPTED. */
+/** Waits for an open gate and the initial sync, or until the VM waits for an absent member. Errors: START_FAILED with what the log of the failed one says, INTERRUPTED. */
 export async function waitForService(
   place: OpenCluster,
   interrupt: Interrupt,
@@ -42,7 +42,7 @@ export async function waitForService(
     const primary = primaryOf(rows);
     const open = primary !== null && verdictOf(primary).serving && primary.admitted;
     const byPort = vm.kind === 'qemu' && vm.ready === 'port';
-    if (open && (!byPort || (await portAnswers(place.config)))) {
+    if (open && primary.starting !== true && (!byPort || (await portAnswers(place.config)))) {
       const role = `${primary.node} is primary of view ${primary.view}`;
       const text =
         vm.kind === 'qemu' && vm.ready === 'started'
@@ -57,7 +57,9 @@ export async function waitForService(
     await failIfOneEnded(place, rows);
     const now = monotonicMs();
     const state =
-      open && vm.kind === 'qemu' ? `the VM runs, port ${vm.port} does not answer` : progress(rows);
+      open && primary.starting !== true && vm.kind === 'qemu'
+        ? `the VM runs, port ${vm.port} does not answer`
+        : progress(rows);
     if (now >= end)
       throw new FalconError('START_FAILED', `not serving after ${Math.round(limitMs / 1000)} s: ${state}`);
     if (now >= nextReport) {
