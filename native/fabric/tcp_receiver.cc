@@ -9,7 +9,7 @@
 namespace falcon {
 namespace {
 
-constexpr int kReceivesPerServe = 16;
+constexpr int kReceivesPerServe = 6;
 constexpr int kSendsPerServe = 16;
 constexpr int kTurnsPerServe = 128;  // more than two records full of reads take
 

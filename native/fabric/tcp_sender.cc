@@ -10,8 +10,8 @@
 namespace falcon {
 namespace {
 
-constexpr int kSendsPerFlush = 16;    // the rest waits for the next Poll
-constexpr int kReceivesPerPoll = 64;  // likewise
+constexpr int kSendsPerFlush = 4;     // the rest waits for the next Poll
+constexpr int kReceivesPerPoll = 24;  // likewise
 
 // Bytes `from` on of the concatenation of `pieces`.
 void Gather(std::span<const std::span<const std::byte>> pieces, size_t from,
@@ -99,7 +99,8 @@ bool TcpSender::SendRecords(int* done) {
   for (int i = 0; i < kSendsPerFlush; ++i) {
     if (stream_.flushed()) {
       if (phase_ != Phase::kUp || sent_ == posted_) return true;
-      stream_.Seal(Fill(stream_.Room()));
+      for (bool room = true; room && sent_ < posted_;) room = stream_.Add(Fill(stream_.Room()));
+      stream_.SealBatch();
       ++*done;
     }
     const TcpMoved moved = stream_.Flush();

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "os/check.h"
+#include "os/crew.h"
 
 namespace falcon {
 namespace {
@@ -21,6 +22,19 @@ Nonce NonceOf(uint64_t record) {
 }
 
 unsigned char* Bytes(std::byte* at) { return reinterpret_cast<unsigned char*>(at); }
+
+uint32_t LengthAt(const std::byte* head) {
+  uint32_t length = 0;
+  std::memcpy(&length, head, sizeof length);
+  return length;
+}
+
+// A helper's wake-up pays off from two full records on.
+template <typename Work>
+void ForEachRecord(size_t records, size_t bytes, const Work& work) {
+  if (bytes >= 2 * TcpStream::kMaxBytes) return Crew::Share(records, work);
+  for (size_t record = 0; record < records; ++record) work(record);
+}
 
 }  // namespace
 
@@ -42,24 +56,41 @@ void TcpStream::Agree(const TcpKeys& keys, bool encrypts) {
 }
 
 std::span<std::byte> TcpStream::Room() {
-  FALCON_CHECK(flushed());
-  return std::span(output_).subspan(kLengthBytes, kMaxBytes);
+  FALCON_CHECK(flushed() && added_ < kBatch);
+  // Only a stream that carries bulk data needs room for a batch.
+  if (added_ > 0) output_.resize(kBatch * kWireBytes);
+  return std::span(output_).subspan(added_at_[added_] + kLengthBytes, kMaxBytes);
+}
+
+bool TcpStream::Add(size_t bytes) {
+  FALCON_CHECK(flushed() && added_ < kBatch && bytes <= kMaxBytes);
+  const auto length = static_cast<uint32_t>(bytes);
+  const size_t at = added_at_[added_];
+  std::memcpy(output_.data() + at, &length, kLengthBytes);
+  added_at_[++added_] = at + kLengthBytes + bytes + kTagBytes;
+  return added_ < kBatch;
+}
+
+void TcpStream::SealBatch() {
+  ForEachRecord(added_, added_at_[added_], [this](size_t record) {
+    const size_t bytes = LengthAt(output_.data() + added_at_[record]);
+    unsigned char* const head = Bytes(output_.data() + added_at_[record]);
+    unsigned char* const body = head + kLengthBytes;
+    const Nonce nonce = NonceOf(sealed_ + record);
+    // What is not encrypted is authenticated with the length.
+    const size_t hidden = encrypts_ ? bytes : 0;
+    crypto_aead_chacha20poly1305_ietf_encrypt_detached(body, body + bytes, nullptr, body, hidden,
+                                                       head, kLengthBytes + bytes - hidden, nullptr,
+                                                       nonce.data(), keys_.out.data());
+  });
+  output_at_ = 0;
+  output_bytes_ = added_at_[added_];
+  sealed_ += std::exchange(added_, 0);
 }
 
 void TcpStream::Seal(size_t bytes) {
-  FALCON_CHECK(flushed() && bytes <= kMaxBytes);
-  const auto length = static_cast<uint32_t>(bytes);
-  std::memcpy(output_.data(), &length, kLengthBytes);
-  unsigned char* const head = Bytes(output_.data());
-  unsigned char* const body = head + kLengthBytes;
-  const Nonce nonce = NonceOf(sealed_++);
-  // What is not encrypted is authenticated with the length.
-  const size_t hidden = encrypts_ ? bytes : 0;
-  crypto_aead_chacha20poly1305_ietf_encrypt_detached(body, body + bytes, nullptr, body, hidden,
-                                                     head, kLengthBytes + bytes - hidden, nullptr,
-                                                     nonce.data(), keys_.out.data());
-  output_at_ = 0;
-  output_bytes_ = kLengthBytes + bytes + kTagBytes;
+  Add(bytes);
+  SealBatch();
 }
 
 TcpMoved TcpStream::Flush() {
@@ -73,30 +104,47 @@ TcpMoved TcpStream::Flush() {
   return TcpMoved::kSome;
 }
 
+void TcpStream::OpenBatch() {
+  std::array<size_t, kBatch> starts{};
+  size_t count = 0;
+  for (size_t at = input_at_; count < kBatch && input_bytes_ - at >= kLengthBytes;) {
+    const size_t length = LengthAt(input_.data() + at);
+    forged_ = length > kMaxBytes;
+    if (forged_ || input_bytes_ - at < kLengthBytes + length + kTagBytes) break;
+    starts[count++] = at;
+    at += kLengthBytes + length + kTagBytes;
+  }
+  std::array<bool, kBatch> genuine{};
+  ForEachRecord(count, input_bytes_ - input_at_, [&](size_t record) {
+    const size_t length = LengthAt(input_.data() + starts[record]);
+    unsigned char* const head = Bytes(input_.data() + starts[record]);
+    unsigned char* const body = head + kLengthBytes;
+    const Nonce nonce = NonceOf(opened_ + record);
+    const size_t hidden = encrypts_ ? length : 0;
+    genuine[record] = crypto_aead_chacha20poly1305_ietf_decrypt_detached(
+                          body, nullptr, body, hidden, body + length, head,
+                          kLengthBytes + length - hidden, nonce.data(), keys_.in.data()) == 0;
+  });
+  while (ready_ < count && genuine[ready_]) ++ready_;
+  forged_ = forged_ || ready_ < count;
+  opened_ += ready_;
+}
+
 TcpStream::Next TcpStream::Open() {
   record_ = {};
-  const size_t rest = input_bytes_ - input_at_;
-  if (rest < kLengthBytes) return Next::kNone;
-  uint32_t length = 0;
-  std::memcpy(&length, input_.data() + input_at_, kLengthBytes);
-  if (length > kMaxBytes) return Next::kForged;
-  if (rest < kLengthBytes + length + kTagBytes) return Next::kNone;
-  unsigned char* const head = Bytes(input_.data() + input_at_);
-  unsigned char* const body = head + kLengthBytes;
-  const Nonce nonce = NonceOf(opened_++);
-  const size_t hidden = encrypts_ ? length : 0;
-  if (crypto_aead_chacha20poly1305_ietf_decrypt_detached(body, nullptr, body, hidden, body + length,
-                                                         head, kLengthBytes + length - hidden,
-                                                         nonce.data(), keys_.in.data()) != 0)
-    return Next::kForged;
-  record_ = std::span(input_).subspan(input_at_ + kLengthBytes, length);
-  input_at_ += kLengthBytes + length + kTagBytes;
+  if (ready_ == 0 && !forged_) OpenBatch();
+  if (ready_ == 0) return forged_ ? Next::kForged : Next::kNone;
+  --ready_;
+  record_ =
+      std::span(input_).subspan(input_at_ + kLengthBytes, LengthAt(input_.data() + input_at_));
+  input_at_ += kLengthBytes + record_.size() + kTagBytes;
   return Next::kRecord;
 }
 
 TcpMoved TcpStream::Receive() {
   std::memmove(input_.data(), input_.data() + input_at_, input_bytes_ - input_at_);
   input_bytes_ -= std::exchange(input_at_, 0);
+  if (has_more_) input_.resize((kBatch + 1) * kWireBytes);
   size_t got = 0;
   const std::span<std::byte> space = std::span(input_).subspan(input_bytes_);
   const TcpMoved moved = ReceiveTcp(fd_.get(), space, &got);

@@ -23,10 +23,12 @@ struct TcpKeys {
 
 // On the wire: 4 bytes of length, so many bytes, and a tag of 16 (ChaCha20-Poly1305 of RFC 8439,
 // the number of the record in its direction as the nonce). A stream that is not encrypted has the
-// bytes as they are, and the tag over them.
+// bytes as they are, and the tag over them. Records that are sent or received together are sealed
+// or opened in parallel.
 class TcpStream {
  public:
   static constexpr size_t kMaxBytes = 64 << 10;  // of a record, without length and tag
+  static constexpr size_t kBatch = 4;            // records
 
   void Start(UniqueFd fd);
   // From now on everything is sealed.
@@ -36,8 +38,12 @@ class TcpStream {
   [[nodiscard]] int fd() const { return fd_.get(); }
 
   [[nodiscard]] bool flushed() const { return output_at_ == output_bytes_; }
-  // Where the next record is written, which may only begin when all before have been flushed.
+  // Where the next record is written. A batch may only begin when the last has been flushed.
   [[nodiscard]] std::span<std::byte> Room();
+  // The record has so many bytes. False: the batch is full.
+  bool Add(size_t bytes);
+  void SealBatch();
+  // A batch of one.
   void Seal(size_t bytes);
   // kSome: the kernel has everything. kLater: it takes no more now.
   TcpMoved Flush();
@@ -57,6 +63,9 @@ class TcpStream {
   static constexpr size_t kTagBytes = 16;
   static constexpr size_t kWireBytes = kLengthBytes + kMaxBytes + kTagBytes;
 
+  // Opens the whole records at `input_at_`, up to a forged one.
+  void OpenBatch();
+
   UniqueFd fd_;
   TcpKeys keys_;
   bool encrypts_ = false;
@@ -65,9 +74,13 @@ class TcpStream {
   std::vector<std::byte> output_;
   size_t output_at_ = 0;  // bytes that the kernel has
   size_t output_bytes_ = 0;
+  std::array<size_t, kBatch + 1> added_at_{};  // where the batch's records begin, and where it ends
+  size_t added_ = 0;
   std::vector<std::byte> input_;
   size_t input_at_ = 0;  // where the next record begins
   size_t input_bytes_ = 0;
+  size_t ready_ = 0;     // records from `input_at_` on that are opened already
+  bool forged_ = false;  // the one behind those
   bool has_more_ = false;
   std::span<const std::byte> record_;
 };

@@ -10,6 +10,7 @@
 #include "fabric/shm.h"
 #include "fabric/tcp.h"
 #include "os/check.h"
+#include "os/crew.h"
 #include "os/realtime.h"
 #include "os/tap.h"
 #include "os/threads.h"
@@ -297,6 +298,7 @@ void Reactor::Publish(Nanoseconds now) {
 void Reactor::Run() {
   NameThread("falcon-reactor");
   if (options_.realtime) MakeRealtime(RealtimePriority::kDataPath);
+  const Crew crew(Crew::DefaultHelpers(), options_.realtime);
   SpinPolicy spins;
   Nanoseconds idle_since = 0;
   Nanoseconds next_vm_look = 0;

@@ -4,9 +4,11 @@
 #include <algorithm>
 #include <array>
 #include <cstring>
+#include <numeric>
 #include <vector>
 
 #include "check.h"
+#include "os/crew.h"
 #include "os/random.h"
 #include "plane/stream/epoch_history.h"
 
@@ -48,13 +50,34 @@ TEST(a_backup_that_applies_every_epoch_equals_the_source) {
       std::byte* content = source.data() + page * kPageBytes;
       for (uint64_t writes = random.Below(200); writes > 0; --writes)
         content[random.Below(kPageBytes)] = static_cast<std::byte>(random.Below(3));
-      encoder.AppendChanges(page, content, &bytes);
+      encoder.AppendPages(std::array{page}, content, kShape, &bytes);
     }
     ParsedEpoch parsed;
     REQUIRE(Parses(&bytes, &parsed));
     for (const auto& change : parsed.changes)
       change.ApplyTo(backup.data() + change.page * kPageBytes);
     REQUIRE(backup == source);
+  }
+}
+
+TEST(a_crew_encodes_the_same_bytes_as_one_thread) {
+  constexpr falcon::GuestShape kLarge{900, 1000};
+  falcon::Random random(2);
+  const falcon::Crew crew(3, false);
+  PageEncoder shared(601);  // pages of one call evict each other
+  PageEncoder alone(601);
+  std::vector<uint64_t> pages(kLarge.pages);
+  std::iota(pages.begin(), pages.end(), 0);
+  Bytes contents(pages.size() * kPageBytes);
+  for (int epoch = 0; epoch < 20; ++epoch) {
+    for (int writes = 0; writes < 2000; ++writes)
+      contents[random.Below(contents.size())] = static_cast<std::byte>(epoch);
+    Bytes together;
+    Bytes one_by_one;
+    shared.AppendPages(pages, contents.data(), kLarge, &together);
+    for (const uint64_t page : pages)
+      alone.AppendPages(std::array{page}, &contents[page * kPageBytes], kLarge, &one_by_one);
+    REQUIRE(together == one_by_one);
   }
 }
 
@@ -113,7 +136,7 @@ TEST(a_cached_page_costs_the_blocks_that_changed) {
   Bytes page(kPageBytes);
   const auto cost = [&] {
     Bytes bytes;
-    encoder.AppendChanges(7, page.data(), &bytes);
+    encoder.AppendPages(std::array{uint64_t{7}}, page.data(), kShape, &bytes);
     return bytes.size();
   };
   CHECK(cost() == PageEncoder::kPageBytesMax);
@@ -128,7 +151,7 @@ TEST(an_epoch_that_is_cut_or_reaches_outside_the_guest_is_refused) {
   const Bytes content(kPageBytes);
   const auto parses = [&](uint64_t page, size_t cut) {
     Bytes bytes(sizeof(EpochHeader));
-    PageEncoder::AppendWhole(page, content.data(), &bytes);
+    PageEncoder(1).AppendPages(std::array{page}, content.data(), kShape, &bytes);
     bytes.resize(bytes.size() - cut);
     ParsedEpoch parsed;
     return Parses(&bytes, &parsed);

@@ -24,6 +24,7 @@
 #include "fabric_conformance.h"
 #include "fabric_tcp_bed.h"
 #include "os/clock.h"
+#include "os/crew.h"
 
 namespace {
 
@@ -342,6 +343,35 @@ TEST(records_that_are_changed_repeated_or_left_out_break_the_connection) {
     }
     CHECK(peer.Breaks());
     CHECK(Word(*peer.fabric, 0, 0) == (at == wire_bytes ? 1 : 0));
+  }
+}
+
+TEST(a_forged_record_ends_its_batch) {
+  for (uint64_t forged = 1; forged <= 2 * falcon::TcpStream::kBatch; ++forged) {
+    ByHand peer;
+    Bytes wire;
+    for (uint64_t value = 1; value <= 2 * falcon::TcpStream::kBatch; ++value) {
+      std::ranges::copy(peer.Write(value), std::back_inserter(wire));
+      if (value == forged) wire.back() ^= std::byte{1};
+    }
+    peer.hand.Send(wire);
+    CHECK(peer.Breaks());
+    CHECK(Word(*peer.fabric, 0, 0) == forged - 1);
+  }
+}
+
+TEST(a_crew_seals_and_opens_bulk_data) {
+  const falcon::Crew crew(3, false);
+  const auto a = MakeMember(0);
+  const auto b = MakeMember(1);
+  REQUIRE(a != nullptr);
+  REQUIRE(b != nullptr);
+  REQUIRE(ConnectBoth(*a, 0, *b, 1, 1));
+  for (size_t round = 1; round < 60; ++round) {
+    const Bytes sent = Pattern(round, falcon::test::kRegion0Bytes - round * 7001);
+    CHECK(WriteOne(*a, 1, {0, 0}, sent).ok());
+    REQUIRE(PollUntil({a.get(), b.get()},
+                      [&] { return std::ranges::equal(sent, b->region(0).first(sent.size())); }));
   }
 }
 

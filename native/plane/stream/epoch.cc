@@ -4,6 +4,8 @@
 #include <bit>
 #include <cstring>
 
+#include "os/crew.h"
+
 namespace falcon {
 namespace {
 
@@ -11,6 +13,7 @@ constexpr size_t kBlocks = 64;
 constexpr size_t kBlockSize = kPageBytes / kBlocks;
 constexpr uint64_t kWhole = UINT64_MAX;
 constexpr uint64_t kNoPage = UINT64_MAX;
+constexpr size_t kSharedPages = 256;  // fewer are not worth a helper's wake-up
 
 struct PageHeader {
   uint64_t page;
@@ -58,28 +61,43 @@ PageEncoder::PageEncoder(size_t cached_pages)
 
 void PageEncoder::Forget() { std::ranges::fill(cached_, kNoPage); }
 
-void PageEncoder::AppendWhole(uint64_t page, const std::byte* content,
-                              std::vector<std::byte>* out) {
-  AppendHeader({page, kWhole}, out);
-  out->insert(out->end(), content, content + kPageBytes);
-}
-
 void PageEncoder::AppendRange(PageRun range, std::vector<std::byte>* out) {
   AppendHeader({range.first | FALCON_CHECKPOINT_ZERO_RANGE, range.count}, out);
 }
 
-void PageEncoder::AppendChanges(uint64_t page, const std::byte* content,
-                                std::vector<std::byte>* out) {
+uint64_t PageEncoder::Refresh(uint64_t page, const std::byte* content) {
   const size_t slot = page % cached_.size();
   std::byte* before = contents_.data() + slot * kPageBytes;
   const uint64_t mask = cached_[slot] == page ? DifferingBlocks(before, content) : kWhole;
-  if (mask == 0) return;
   cached_[slot] = page;
-  AppendHeader({page, mask}, out);
-  ForEachRun(mask, [&](size_t at, size_t bytes) {
-    std::memcpy(before + at, content + at, bytes);
-    out->insert(out->end(), before + at, before + at + bytes);
+  ForEachRun(mask, [&](size_t at, size_t bytes) { std::memcpy(before + at, content + at, bytes); });
+  return mask;
+}
+
+void PageEncoder::AppendPages(std::span<const uint64_t> pages, const std::byte* contents,
+                              const GuestShape& shape, std::vector<std::byte>* out) {
+  masks_.resize(pages.size());
+  const size_t pieces = pages.size() >= kSharedPages ? Crew::kMostThreads : 1;
+  // By slot, so that pages which evict each other are in one piece.
+  Crew::Share(pieces, [&](size_t piece) {
+    for (size_t i = 0; i < pages.size(); ++i) {
+      const uint64_t page = pages[i];
+      if (pieces > 1 && page % cached_.size() % pieces != piece) continue;
+      if (GuestShape::IsRange(page)) {
+        masks_[i] = 0;
+      } else {
+        masks_[i] = shape.IsDisk(page) ? kWhole : Refresh(page, contents + i * kPageBytes);
+      }
+    }
   });
+  for (size_t i = 0; i < pages.size(); ++i) {
+    if (masks_[i] == 0) continue;
+    const std::byte* content = contents + i * kPageBytes;
+    AppendHeader({pages[i], masks_[i]}, out);
+    ForEachRun(masks_[i], [&](size_t at, size_t bytes) {
+      out->insert(out->end(), content + at, content + at + bytes);
+    });
+  }
 }
 
 void PageChange::ApplyTo(std::byte* content) const {

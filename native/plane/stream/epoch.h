@@ -71,12 +71,17 @@ class PageEncoder {
   explicit PageEncoder(size_t cached_pages);
   // A backup joins that has not received what is cached.
   void Forget();
-  // Appends nothing for a page that has not changed.
-  void AppendChanges(uint64_t page, const std::byte* content, std::vector<std::byte>* out);
-  static void AppendWhole(uint64_t page, const std::byte* content, std::vector<std::byte>* out);
+  // `contents` has a page for each of `pages`. Appends nothing for a range, or for a page that has
+  // not changed.
+  void AppendPages(std::span<const uint64_t> pages, const std::byte* contents,
+                   const GuestShape& shape, std::vector<std::byte>* out);
   static void AppendRange(PageRun range, std::vector<std::byte>* out);
 
  private:
+  // The blocks in which the page differs from the cache, which then has it.
+  uint64_t Refresh(uint64_t page, const std::byte* content);
+
+  std::vector<uint64_t> masks_;   // of the pages that are being appended
   std::vector<uint64_t> cached_;  // the page in each slot
   MappedMemory contents_;
 };

@@ -183,15 +183,9 @@ void StreamSender::Encode(Nanoseconds now) {
   std::vector<std::byte>& bytes = encoding_->bytes;
   const size_t first = encoded_pages_;
   const size_t until = std::min(first + kPagesPerRound, taken_.pages.size());
-  for (; encoded_pages_ < until; ++encoded_pages_) {
-    const uint64_t page = taken_.pages[encoded_pages_];
-    const std::byte* content = taken_.contents + encoded_pages_ * kPageBytes;
-    if (parts_.history->shape().IsDisk(page)) {
-      PageEncoder::AppendWhole(page, content, &bytes);
-    } else if (!GuestShape::IsRange(page)) {
-      encoder_->AppendChanges(page, content, &bytes);
-    }
-  }
+  encoder_->AppendPages(std::span(taken_.pages).subspan(first, until - first),
+                        taken_.contents + first * kPageBytes, parts_.history->shape(), &bytes);
+  encoded_pages_ = until;
   channel().FreeOvershoot(first, until);
   if (encoded_pages_ < taken_.pages.size()) return;
   header_.bytes = bytes.size();

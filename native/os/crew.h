@@ -1,0 +1,51 @@
+// Threads that help one thread with bulk work, such as encryption, so that its core is not the
+// limit. Unlike with Aside, the caller waits for the result.
+#pragma once
+
+#include <condition_variable>
+#include <cstddef>
+#include <functional>
+#include <mutex>
+#include <thread>
+#include <vector>
+
+namespace falcon {
+
+// Serves the thread that makes it, until that thread destroys it.
+class Crew {
+ public:
+  static constexpr size_t kMostThreads = 4;  // with the caller
+
+  // As many as the other CPUs allow.
+  [[nodiscard]] static size_t DefaultHelpers();
+  // The caller waits for a helper that has begun a piece, so a realtime caller needs `realtime`.
+  Crew(size_t helpers, bool realtime);
+  ~Crew();
+  Crew(const Crew&) = delete;
+  Crew& operator=(const Crew&) = delete;
+
+  // Calls work(0) to work(pieces - 1) in any order, and returns when all have returned. The caller
+  // takes every piece that no helper has begun, and all of them if it has no crew.
+  template <typename Work>
+  static void Share(size_t pieces, const Work& work) {
+    if (current_ != nullptr && pieces > 1) return current_->Run(pieces, std::cref(work));
+    for (size_t piece = 0; piece < pieces; ++piece) work(piece);
+  }
+
+ private:
+  void Run(size_t pieces, const std::function<void(size_t)>& work);
+  void TakePieces(std::unique_lock<std::mutex>& lock);
+  void Help(bool realtime);
+
+  static thread_local Crew* current_;
+
+  std::mutex mutex_;
+  std::condition_variable offered_, finished_;
+  const std::function<void(size_t)>* work_ = nullptr;
+  size_t untaken_ = 0;
+  size_t unfinished_ = 0;
+  bool ended_ = false;
+  std::vector<std::thread> helpers_;
+};
+
+}  // namespace falcon
