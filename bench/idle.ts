@@ -2,9 +2,10 @@
 import { readFileSync } from 'node:fs';
 
 import { table } from '../cluster/reference/markdown.js';
-import { asFalconError, FalconError, formatError } from '../src/lib/errors.js';
+import { FalconError } from '../src/lib/errors.js';
 import { Interrupt } from '../src/lib/interrupt.js';
 import { repositoryRoot } from '../src/lib/root.js';
+import { runBenchmark } from './run-benchmark.js';
 import { Cluster } from './services/cluster.js';
 import { meterCpu } from './services/cpu.js';
 import type { HostProcess } from './services/cpu.js';
@@ -58,7 +59,6 @@ async function withClusters(
 }
 
 async function main(): Promise<void> {
-  if (process.getuid?.() !== 0) throw new FalconError('START_FAILED', 'network namespaces need root');
   const { services, machines, against } = parseOptions({ SERVICES: 'redis', CPUS: '1', ...process.env });
   const count = integer(process.env, 'VMS', 1, 1, 50);
   const service = services[0]!;
@@ -82,11 +82,4 @@ async function main(): Promise<void> {
   process.stdout.write(`${table(head, rows)}\n`);
 }
 
-try {
-  await main();
-} catch (error) {
-  process.stderr.write(`${formatError(error, 'bench-idle')}\n`);
-  process.exitCode = asFalconError(error).exit;
-} finally {
-  interrupt.dispose();
-}
+await runBenchmark('bench-idle', interrupt, main);

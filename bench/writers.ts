@@ -4,13 +4,14 @@ import { existsSync, readFileSync } from 'node:fs';
 import type { Session } from '../cluster/chaos/programs.js';
 import { table } from '../cluster/reference/markdown.js';
 import { nodePaths } from '../src/api/cluster.js';
-import { asFalconError, FalconError, formatError } from '../src/lib/errors.js';
+import { FalconError } from '../src/lib/errors.js';
 import { Interrupt } from '../src/lib/interrupt.js';
 import { monotonicMs } from '../src/lib/time.js';
 import { inBackground, program } from '../test/support/network-suite/scenario.js';
 import { guestAddress, Site } from '../test/support/network-suite/site.js';
 import { writers } from '../test/support/network-suite/writers.js';
 import { withProtection } from '../test/support/steps/bed.js';
+import { runBenchmark } from './run-benchmark.js';
 import { watchCluster } from './services/watch.js';
 import type { Watched } from './services/watch.js';
 
@@ -95,7 +96,6 @@ async function rowOf(site: Site, client: Session, load: Load, plain: Timing): Pr
 
 async function main(): Promise<void> {
   const chosen = chosenLoads();
-  if (process.getuid?.() !== 0) throw new FalconError('START_FAILED', 'network namespaces need root');
   const plain = new Map<Load, Timing>();
   await onSite('plain', async (site, client) => {
     for (const load of chosen) plain.set(load, await time(site, client, load));
@@ -111,11 +111,4 @@ async function main(): Promise<void> {
   }
 }
 
-try {
-  await main();
-} catch (error) {
-  process.stderr.write(`${formatError(error, 'bench-writers')}\n`);
-  process.exitCode = asFalconError(error).exit;
-} finally {
-  interrupt.dispose();
-}
+await runBenchmark('bench-writers', interrupt, main);
