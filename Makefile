@@ -14,7 +14,7 @@ test-long: export LONG_AREA := $(value AREA)
 export FALCON_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/falcon
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build program benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer bench-writers bench-size bench-idle clean
+.PHONY: help setup build program benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer bench-writers bench-bulk bench-size bench-idle clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -141,6 +141,10 @@ bench-transfer: benches images ## state transfer: bytes, pause and what the clie
 bench-writers: program images ## the longest wait of a client beside fstrim, mkfs and heavy writers: LOADS=
 	@cluster/setup test/packages
 	@node dist/bench/writers.js
+
+bench-bulk: program images ## the rate and CPU cost of an initial sync and of the stream, beside a plain copy
+	@cluster/setup test/packages
+	@node dist/bench/bulk/main.js
 
 bench-size: program images ## the pause of a checkpoint under KVM, by memory and vCPUs, with ioctl counts
 	@cluster/setup test/packages

@@ -23,7 +23,10 @@ export async function withProtection(cluster: LiveCluster): Promise<ReplicaStatu
   const holds = async (): Promise<boolean> => {
     primary = await cluster.primary(0, fillMs);
     const { tolerated = 0, members = [] } = primary.protection ?? {};
-    return tolerated > 0 && members.every(({ standing }) => ['in-sync', 'out-of-sync'].includes(standing));
+    return (
+      tolerated > 0 &&
+      members.every(({ standing }) => ['in-sync', 'out-of-sync', 'witness'].includes(standing))
+    );
   };
   if (await waitUntil(holds, { timeoutMs: fillMs, everyMs: 100 })) return primary;
   throw new Error(`not protected: ${JSON.stringify(primary.protection)}`);
