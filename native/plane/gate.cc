@@ -3,6 +3,13 @@
 #include <algorithm>
 
 namespace falcon {
+namespace {
+
+// The deciding thread rests between two ticks for one lease at most, and never for longer than
+// this.
+constexpr Nanoseconds kLongestRest = 160 * kMillisecond;
+
+}  // namespace
 
 void Gate::Begin(Nanoseconds now) {
   first_countable_round_ = round_ + 1;
@@ -55,8 +62,9 @@ bool Gate::Beat(Nanoseconds now, Nanoseconds decider_at) {
   if (surrendered_ || now < next_heartbeat_) return false;
   const bool slow = idle_ && lease_stretch_ > 1 && now < lease_end_;
   next_heartbeat_ = now + (slow ? options_.lease : options_.heartbeat_interval);
-  if (idle_) sleeps_until_ = decider_at + stretch_ * options_.lease;
-  if (now - std::max(decider_at, sleeps_until_) >= options_.decider_stall) return false;
+  const Nanoseconds rest = std::min(stretch_ * options_.lease, kLongestRest);
+  sleeps_until_ = std::max(sleeps_until_, decider_at + rest);
+  if (now - sleeps_until_ >= options_.decider_stall) return false;
   ++round_;
   round_sent_at_[round_ % kRounds] = now;
   return true;

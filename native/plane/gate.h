@@ -16,7 +16,7 @@ namespace falcon {
 struct GateOptions {
   Nanoseconds heartbeat_interval = 5 * kMillisecond;
   Nanoseconds lease = 40 * kMillisecond;
-  // No tick from the deciding thread for so long: no heartbeats.
+  // A tick of the deciding thread that is so long overdue: no heartbeats.
   Nanoseconds decider_stall = 250 * kMillisecond;
 };
 
@@ -37,8 +37,7 @@ class Gate {
   void SetTimes(Nanoseconds heartbeat_interval, Nanoseconds lease);
   // Heartbeats ask peers to wait so many leases. A lower factor also shortens the current lease.
   void SetStretch(uint32_t stretch);
-  // While the VM is idle, a stretched lease is renewed only once per unstretched one, and the
-  // deciding thread may sleep for a stretched one.
+  // While the VM is idle, a stretched lease is renewed only once per unstretched one.
   void SetIdle(bool idle);
 
   // The gate may open as soon as there is a lease.

@@ -2,7 +2,7 @@
  * Finds that a VM is idle: it has sent nothing and received little for a while, and no member needs attention.
  * Its primary then stretches the lease, so that all replicas can sleep. A failover that no client waits for begins later.
  */
-import type { Milliseconds, NodeId } from '../consensus/types.js';
+import type { Milliseconds } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 import type { PlaneProgress } from '../ports/data-plane.js';
 
@@ -11,7 +11,6 @@ export type Traffic = Pick<PlaneProgress, 'guestFrames' | 'heldSince' | 'lastOp'
 export class Lull {
   holds = false;
   private readonly windowMs: Milliseconds;
-  private readonly lastMail = new Map<NodeId, Uint8Array>();
   private window: (Traffic & { readonly since: Milliseconds }) | null = null;
 
   constructor(reportIntervalMs: Milliseconds) {
@@ -21,13 +20,6 @@ export class Lull {
   end(): void {
     this.holds = false;
     this.window = null;
-  }
-
-  /** Whether this mail is the same as the member's last, as the reports of an idle member are. */
-  repeats(from: NodeId, mail: Uint8Array): boolean {
-    const last = this.lastMail.get(from);
-    this.lastMail.set(from, mail);
-    return last !== undefined && Buffer.compare(last, mail) === 0;
   }
 
   /** On every tick. */

@@ -18,7 +18,7 @@ import { isStreamEvent } from '../ports/stream.js';
 import type { StreamEvent } from '../ports/stream.js';
 import type { TransferReason } from '../backups/types.js';
 import type { TransferRecord } from '../transfer/types.js';
-import { decodeGuestReport, mailTags, readinessProtocol } from '../wire/engine-mail.js';
+import { decodeGuestReport, mailTags, readinessProtocol, saysTheSame } from '../wire/engine-mail.js';
 import { hasChanged, membershipProtocol } from '../wire/membership.js';
 import { decodeMessage } from '../wire/messages.js';
 import { ElectionWatch } from './activity.js';
@@ -57,6 +57,8 @@ export class ReplicaEngine {
   private readonly elections: ElectionWatch;
   private leadingView = 0;
   private heardAt = -1;
+  /** The present batch of events is more than reports that differ only in their counters. */
+  private news = false;
   private readonly handover = new Handover(bounds.handoverOutcomeMs);
   private leaving: { readonly until: number; readonly resolve: () => void } | null = null;
   private stopped = false;
@@ -205,14 +207,14 @@ export class ReplicaEngine {
   }
 
   onPlaneEvents(events: readonly PlaneEvent[]): void {
-    const { lull } = this.vm.pace;
-    let news = false;
+    this.news = false;
     for (const event of events) {
-      if (event.type !== 'mail' || !lull.repeats(event.from, event.bytes)) news = true;
+      if (event.type !== 'mail' || event.bytes[0] !== mailTags.engine) this.news = true;
       if (isStreamEvent(event)) this.vm.onStreamEvent(event);
       else if (!this.stopped) this.onPlaneEvent(event);
     }
-    if (!this.stopped && (news || !lull.holds)) this.vm.react();
+    const idle = this.vm.pace.isIdle(this.ports.clock.now(), { heldSince: null });
+    if (!this.stopped && (this.news || !idle)) this.vm.react();
   }
 
   /** `vm.pace.restMs` after the last one. */
@@ -224,7 +226,7 @@ export class ReplicaEngine {
     const progress = this.ports.plane.progress();
     this.observe(progress, now);
     const { pace } = this.vm;
-    const slept = pace.hasSlept(now);
+    const slept = pace.hasRested(now);
     if (this.maySleep()) pace.lull.watch(now, progress);
     else pace.lull.end();
     this.detection.tick(now, progress, { idle: pace.lull.holds, slept });
@@ -235,9 +237,8 @@ export class ReplicaEngine {
     if (!this.stopped) this.vm.tick(now, progress);
     this.step({ type: 'tick', now, slept });
     this.handover.tick(now, this.core.status.view, this.primary);
-    const { leaseMs } = waitedFor(this.safety.state);
-    const leases = { leaseMs, stretchedLeaseMs: this.detection.waits.leaseMs };
-    pace.rest(now, { heldSince: progress.heldSince, electionAt: this.core.electionAt, ...leases });
+    const { leaseMs } = this.detection.waits;
+    pace.rest(now, { heldSince: progress.heldSince, electionAt: this.core.electionAt, leaseMs });
   }
 
   /** Asks for a leadership transfer and waits for its outcome. */
@@ -377,6 +378,7 @@ export class ReplicaEngine {
     if (bytes[0] === mailTags.placement) return this.ports.placementMail?.(from, bytes);
     const report = decodeGuestReport(bytes);
     if (report === null) return this.ports.log('warn', 'malformed mail', { from });
+    if (!saysTheSame(report, this.peers.reports.get(from))) this.news = true;
     this.detection.onReport(report, this.core.status.view);
     this.vm.onReport(from, report);
   }

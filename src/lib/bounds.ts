@@ -74,10 +74,11 @@ export const defaultBounds = {
   // the engine
   tickMs: 5,
   guestReportMs: 100,
-  /** After so long without activity a replica ticks up to `idleTicks` times less often, and surveys at most every `idleSurveyMs`. */
+  /** After so long without an event a replica ticks once in `restReports` report intervals, and surveys only for its reports. */
   idleAfterMs: 500,
-  idleTicks: 4,
-  idleSurveyMs: 25,
+  restReports: 0.5,
+  /** A rest that ends later than this was a stall. */
+  restSlackMs: 10,
   /** A VM is idle after so many report intervals without output, and with fewer than `lullEntries` entries. */
   lullReports: 10,
   lullEntries: 50,

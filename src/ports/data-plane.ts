@@ -334,7 +334,7 @@ export type PlaneEvent =
   | { readonly type: 'check-due'; readonly view: View; readonly bytes: Uint8Array }
   /** What comparing has shown here (wire/output-check: decodeVerdicts). */
   | { readonly type: 'verdicts'; readonly bytes: Uint8Array }
-  /** Of this primary's guest, and nothing did before. */
+  /** Output of this primary's guest may wait for a decision: it is the first under a rule or in a lull, or a backup differs or is late. */
   | { readonly type: 'output-waits' }
   | { readonly type: 'guest-attached' }
   | { readonly type: 'guest-detached' }

@@ -284,3 +284,9 @@ function decodeBase(fields: readonly unknown[]): GuestReport | null {
 function isOp(value: unknown): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 0;
 }
+
+/** Apart from the counters that grow with traffic. */
+export function saysTheSame(one: GuestReport, other: GuestReport | undefined): boolean {
+  const text = (report: GuestReport): string => JSON.stringify({ ...report, asOf: 0, heard: 0 });
+  return other !== undefined && text(one) === text(other);
+}

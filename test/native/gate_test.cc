@@ -118,8 +118,8 @@ TEST(a_stretched_lease_needs_peers_that_wait_as_long) {
 TEST(without_decisions_there_are_no_heartbeats) {
   Leader l;
   const Nanoseconds decided = l.now;
-  CHECK(!l.gate.Beat(decided + kOptions.decider_stall, decided));
-  l.now = decided + kOptions.decider_stall;
+  CHECK(!l.gate.Beat(decided + kOptions.lease + kOptions.decider_stall, decided));
+  l.now = decided + kOptions.lease + kOptions.decider_stall;
   l.Round();
 }
 

@@ -8,7 +8,8 @@ import type { SimNode } from './world.js';
 
 t.setTimeout(300_000);
 
-const sleeps = ({ engine }: SimNode): boolean => engine!.vm.pace.restMs > bounds.idleTicks * bounds.tickMs;
+const sleeps = ({ engine }: SimNode): boolean =>
+  engine!.vm.pace.lull.holds && engine!.vm.pace.restMs > bounds.tickMs;
 const leaseMs = ({ engine }: SimNode): number => engine!.detection.waits.leaseMs;
 
 function whenIdle(name: string, script: (drill: Drill, primary: SimNode) => Promise<boolean>): void {

@@ -21,9 +21,3 @@ const cases: [string, (now: number) => Partial<Traffic>, number][] = [
   ['a response ends the lull for a second', (now) => ({ guestFrames: Number(now >= 1500) }), 100],
 ];
 for (const [name, traffic, ticks] of cases) t.equal(idleTicks(traffic), ticks, name);
-
-void t.test("only the same member's same mail is a repetition", async (t) => {
-  const lull = new Lull(100);
-  const repeats = (from: number, byte: number): boolean => lull.repeats(from, Uint8Array.of(2, byte));
-  t.same([repeats(1, 7), repeats(1, 7), repeats(2, 7), repeats(1, 8)], [false, true, false, false]);
-});

@@ -210,7 +210,17 @@ int StreamSender::Poll(Nanoseconds now) {
   for (StreamFeed& feed : feeds_) {
     if (const Status status = feed.Poll(now, &done); !status.ok()) Drop(feed.peer(), status);
   }
+  const uint32_t before = std::exchange(late_, Late(now));
+  if ((late_ & ~before) != 0) parts_.events->Emit(PlaneEvent::Kind::kOutputWaits);
   return done;
+}
+
+uint32_t StreamSender::Late(Nanoseconds now) const {
+  uint32_t late = 0;
+  for (const StreamFeed& feed : feeds_) {
+    if (feed.joined() && feed.Lag(now) > parts_.options->stream_late) late |= 1U << feed.peer();
+  }
+  return late;
 }
 
 // While there is none, dirty pages gather in QEMU, which stalls the guest at its bound. So only
@@ -258,12 +268,12 @@ Nanoseconds StreamSender::NextDeadline(Nanoseconds now) const {
 void StreamSender::FillSnapshot(StreamSnapshot* snapshot, Nanoseconds now) const {
   snapshot->supported = channel().supported() && parts_.options->stream_ring_bytes > 0;
   snapshot->totals = totals_;
+  snapshot->late = Late(now);
   snapshot->view_start = parts_.port->view_start();
   for (const StreamFeed& feed : feeds_) {
     if (!feed.joined()) continue;
     const uint32_t bit = 1U << feed.peer();
     snapshot->fed |= bit;
-    if (feed.Lag(now) > parts_.options->stream_late) snapshot->late |= bit;
     if (feed.continued()) snapshot->continued |= bit;
     // The guest here may have input that no log has, so only one of its own epochs will do.
     if (!feed.inherited() && parts_.port->commit()->HoldsAllReleased(feed.peer()))

@@ -37,6 +37,8 @@ class StreamSender {
   Status BeginEpoch(Nanoseconds now);
   void Encode(Nanoseconds now);
   [[nodiscard]] bool HasRoom() const;
+  // As bits: the backups that lag a quorum by more than `stream_late`.
+  [[nodiscard]] uint32_t Late(Nanoseconds now) const;
   [[nodiscard]] bool BoundReached(Nanoseconds now) const;
   [[nodiscard]] Nanoseconds OutputWait() const;
   [[nodiscard]] size_t staging_bytes() const { return channel().size().budget * kPageBytes; }
@@ -46,6 +48,7 @@ class StreamSender {
   std::vector<StreamFeed> feeds_;
   uint64_t branch_ = 0;  // 0: no backup is fed
   View view_ = 0;
+  uint32_t late_ = 0;      // at the last poll
   bool newcomer_ = false;  // the next epoch builds on no earlier one
 
   Checkpoint taken_;
