@@ -70,6 +70,18 @@ export class Clients {
     return outputOf(this.inNamespace(ssh(this.host, command)), limits.responseMs);
   }
 
+  /**
+   * Sends so many MiB over a connection of its own, slowly, so that the guest's window stays open and it acknowledges all
+   * the time. Throws unless the guest has received them all.
+   */
+  async upload(mebibytes: number): Promise<void> {
+    const source = `for page in $(seq ${256 * mebibytes}); do head -c 4096 /dev/zero; sleep 0.008; done`;
+    const pipeline: Argv = ['sh', '-c', `${source} | "$@"`, 'sh', ...ssh(this.host, 'wc -c')];
+    const received = await outputOf(this.inNamespace(pipeline), limits.responseMs);
+    if (Number(received) !== mebibytes << 20)
+      throw new Error(`an upload of ${mebibytes} MiB brought ${received} bytes`);
+  }
+
   /** Runs a command that ends the guest, and then `awaitBoot`. Such a command may never return. */
   async shutDownBy(command: string, awaitBoot: () => Promise<void>): Promise<void> {
     const session = new Session(this.inNamespace(ssh(this.host, 'exec sh')));

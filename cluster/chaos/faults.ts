@@ -30,6 +30,12 @@ interface Fault {
   inject(victim: Victim): Repair;
 }
 
+const uploadMiB = 3;
+
+function loggedMiB({ counters }: ReplicaStatus): number {
+  return (counters['wal.bytes'] ?? 0) / 2 ** 20;
+}
+
 function qemuOf({ guest, node }: ReplicaStatus): number {
   assert(guest.pid !== null, `${node} runs a guest`);
   return guest.pid;
@@ -104,6 +110,26 @@ async function stallRepeatedly({ cluster, clients, random, run }: Step): Promise
   }
 }
 
+/**
+ * Until its lease ends, a primary that is cut off gives its guest input that no other member has. If the guest's
+ * acknowledgements of it leave, the client never sends it again, and the upload hangs after the failover.
+ */
+async function loseUncommittedInput({ cluster, clients, run }: Step): Promise<void> {
+  const before = await cluster.tolerant();
+  const { node } = before;
+  const cutOff = async (): Promise<void> => {
+    await cluster.primaryWith(
+      'a third of an upload',
+      (now) => loggedMiB(now) > loggedMiB(before) + uploadMiB / 3,
+    );
+    run.checker.faultBegan('uncommitted-input, primary');
+    const repair = cutOneWay({ clusterId: cluster.id, node, network: 'rep0' }, 'out');
+    await cluster.primaryWith('another primary', (primary) => primary.node !== node).finally(repair);
+  };
+  const outcomes = await Promise.allSettled([clients.upload(uploadMiB), cutOff()]);
+  for (const outcome of outcomes) if (outcome.status === 'rejected') throw outcome.reason;
+}
+
 async function hogProcessors({ run }: Step): Promise<void> {
   run.checker.faultBegan('cpu-hog');
   const hogs = Array.from({ length: 2 * availableParallelism() }, () =>
@@ -132,6 +158,7 @@ export const faultActions: readonly Action[] = [
     ...(fault.needsVolumes && { needsVolumes: true }),
     perform: (step) => strike(step, fault),
   })),
+  { name: 'uncommitted-input', lowersTolerance: true, perform: loseUncommittedInput },
   { name: 'stalls', lowersTolerance: true, perform: stallRepeatedly },
   { name: 'cpu-hog', lowersTolerance: true, perform: hogProcessors },
   { name: 'disk-hog', lowersTolerance: true, perform: hogDisks },
