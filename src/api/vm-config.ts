@@ -204,7 +204,9 @@ const qemuVmSchema = z.strictObject({
     .describe('How long the guest may take to become ready.'),
   quorumReadyWaitMs: milliseconds(0, hour)
     .default(15 * second)
-    .describe('After a boot, how long input waits for the remaining guests once a majority is ready.'),
+    .describe(
+      'After a boot, how long `falcon up` waits for the remaining guests once a majority is ready. With `firstBoot: each`, input waits too.',
+    ),
 });
 
 const noVmSchema = z.strictObject({
