@@ -142,7 +142,7 @@ bench-transfer: benches images ## state transfer: bytes, pause and what the clie
 	@cluster/setup bench/packages
 	@node dist/bench/transfer.js
 
-bench-writers: program images ## the longest wait of a client beside fstrim, mkfs and heavy writers: LOADS=
+bench-writers: program images ## the longest wait of a client beside fstrim, mkfs and heavy writers: LOADS= BACKUPS=
 	@cluster/setup test/packages
 	@node dist/bench/writers.js
 

@@ -9,6 +9,7 @@ import { Interrupt } from '../src/lib/interrupt.js';
 import { monotonicMs } from '../src/lib/time.js';
 import { inBackground, program } from '../test/support/network-suite/scenario.js';
 import { guestAddress, Site } from '../test/support/network-suite/site.js';
+import type { SiteOptions } from '../test/support/network-suite/site.js';
 import { writers } from '../test/support/network-suite/writers.js';
 import { withProtection } from '../test/support/steps/bed.js';
 import { runBenchmark } from './run-benchmark.js';
@@ -42,6 +43,12 @@ function chosenLoads(): Load[] {
   return all.filter((name) => wanted.includes(name));
 }
 
+function chosenBackups(): SiteOptions['kind'] {
+  const wanted = process.env['BACKUPS'] ?? 'auto';
+  if (wanted === 'auto' || wanted === 'active' || wanted === 'passive') return wanted;
+  throw new FalconError('USAGE', 'BACKUPS takes auto, active or passive');
+}
+
 function watched({ cluster }: Site): Watched {
   const { directory, config } = cluster.place;
   return {
@@ -66,7 +73,7 @@ async function time(site: Site, client: Session, load: Load): Promise<Timing> {
 }
 
 async function onSite<T>(
-  kind: 'plain' | 'auto',
+  kind: SiteOptions['kind'],
   work: (site: Site, client: Session) => Promise<T>,
 ): Promise<T> {
   const cleanups: (() => unknown)[] = [];
@@ -96,6 +103,7 @@ async function rowOf(site: Site, client: Session, load: Load, plain: Timing): Pr
 
 async function main(): Promise<void> {
   const chosen = chosenLoads();
+  const backups = chosenBackups();
   const plain = new Map<Load, Timing>();
   await onSite('plain', async (site, client) => {
     for (const load of chosen) plain.set(load, await time(site, client, load));
@@ -103,7 +111,7 @@ async function main(): Promise<void> {
   const head = ['Load', 'Seconds', 'Times plain', 'Longest wait, ms / plain', 'Times unprotected', 'Backups'];
   const rows: string[][] = [];
   try {
-    await onSite('auto', async (site, client) => {
+    await onSite(backups, async (site, client) => {
       for (const load of chosen) rows.push(await rowOf(site, client, load, plain.get(load)!));
     });
   } finally {

@@ -167,6 +167,12 @@ struct StreamTotals {
   Nanoseconds pause = 0;
 };
 
+// Active backups that output has left without (plane/output/arrears.h), as bits: they can still
+// catch up; they are behind; the rule has them again, and they cover all that has left.
+struct FollowersSnapshot {
+  uint32_t fed = 0, late = 0, current = 0;
+};
+
 struct StreamSnapshot {
   bool supported = false;  // the guest here can be the source
   // Members as bits: they get epochs; they lag f others; output relies on them, and they hold all
@@ -228,6 +234,7 @@ struct PlaneSnapshot {
   // something else, or cannot have said the same.
   uint32_t held_unsaid = 0, held_differing = 0;
   uint64_t held_rule = 0;  // the last OutputRule, which these two go by
+  FollowersSnapshot arrears;
   std::array<uint64_t, HeldOutput::kWaits> held_waits{};
   Nanoseconds held_waited = 0;
   CommitTimes commit_times;

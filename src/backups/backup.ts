@@ -12,6 +12,7 @@ export interface Loaded {
   readonly covered: number;
   /** `replaced`: it was passive, and a later resync has ended that stream. */
   readonly kind: 'active' | 'passive' | 'replaced';
+  /** When it was loaded, or last joined or left the in-sync set. */
   readonly at: Milliseconds;
 }
 
@@ -31,17 +32,20 @@ export interface Member {
   readonly incoming: Incoming | null;
 }
 
+/** Output has left without it. A passive one catches up by the stream, an active one by producing the same output. */
+export interface Returning {
+  readonly state: 'returning';
+  readonly loaded: Loaded;
+  /** When it will have kept up for long enough. */
+  readonly dueAt: Milliseconds;
+  readonly awaited: boolean;
+}
+
 /** `awaited`: output waits for it, although no set names it yet. Only so can it come to hold all that has left. */
 export type Backup =
   | { readonly state: 'out' }
   | { readonly state: 'joining'; readonly incoming: Incoming; readonly awaited: boolean }
-  /** It is passive and follows the stream, but output has left without it. */
-  | {
-      readonly state: 'returning';
-      readonly since: Op;
-      readonly dueAt: Milliseconds;
-      readonly awaited: boolean;
-    }
+  | Returning
   | Member;
 
 type State = Backup['state'];
@@ -59,7 +63,7 @@ export const transitions = {
     leaving: ['leaving'],
   },
   load: { joining: ['in-sync', 'returning'], 'in-sync': ['in-sync'], leaving: ['in-sync'] },
-  /** Its resync or its stream has ended. */
+  /** Its resync or its stream has ended, or it cannot catch up. */
   abort: { joining: ['out'], returning: ['out'], 'in-sync': ['in-sync'], leaving: ['leaving'] },
   lag: { 'in-sync': ['leaving'] },
   recover: { leaving: ['in-sync'] },

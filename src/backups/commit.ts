@@ -14,7 +14,7 @@ import { hasMember } from '../guest/in-sync.js';
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import type { Relied } from '../ports/data-plane.js';
-import { incomingOf, isAwaited, isMember } from './backup.js';
+import { incomingOf, isAwaited } from './backup.js';
 import type { Backup, Member } from './backup.js';
 import type { BackupsFacts, Rule } from './types.js';
 
@@ -22,8 +22,8 @@ type Backups = ReadonlyMap<NodeId, Backup>;
 
 function reliedOn(peer: NodeId, backup: Backup): Relied[] {
   if (backup.state === 'out' || !isAwaited(backup)) return [];
-  if (backup.state === 'returning') return [{ peer, since: backup.since, covered: 0 }];
-  const { since, covered } = isMember(backup) ? (backup.incoming ?? backup.loaded) : backup.incoming;
+  const { since, covered } =
+    backup.state === 'joining' ? backup.incoming : (incomingOf(backup) ?? backup.loaded);
   return [{ peer, since, covered }];
 }
 
@@ -51,16 +51,19 @@ export function heldMs({ now, progress }: BackupsFacts): Milliseconds {
   return now - (progress.heldSince ?? now);
 }
 
-/** It catches up by the stream, and needs no resync. */
-export function isStreamed(peer: NodeId, backup: Backup, { progress }: BackupsFacts): boolean {
-  const follows = backup.state === 'returning' || (isMember(backup) && backup.loaded.kind === 'passive');
-  return follows && hasMember(progress.stream.fed, peer);
+/** It catches up by itself, and needs no resync. */
+export function catchesUp(peer: NodeId, backup: Backup, { progress }: BackupsFacts): boolean {
+  if (backup.state === 'out' || backup.state === 'joining') return false;
+  if (backup.loaded.kind === 'passive') return hasMember(progress.stream.fed, peer);
+  return backup.state === 'returning';
 }
 
 export interface Evidence {
   /** The data plane's progress refers to the newest rule. */
   readonly current: boolean;
   readonly reachableAt: Milliseconds;
+  /** Enough others are ahead of it (stragglers.ts). */
+  readonly straggles: boolean;
 }
 
 /** Why the next set should not name this member; null: it should. */
@@ -74,13 +77,14 @@ export function whyLagging(
   const { since, kind, at } = member.loaded;
   if (plan.spared.includes(peer)) return 'it is reserved for other work';
   if (kind !== 'active') {
-    if (!isStreamed(peer, member, facts)) return 'it has left the checkpoint stream';
+    if (!catchesUp(peer, member, facts)) return 'it has left the checkpoint stream';
     if (hasMember(progress.stream.late, peer)) return 'it acknowledges checkpoints late';
   } else if (evidence.current) {
     if (hasMember(progress.heldDiffering, peer)) return "its guest's output differs";
     const isLate = Math.min(heldMs(facts), now - at) > bounds.comparedLateMs;
     if (hasMember(progress.heldUnsaid, peer) && isLate) return 'its guest is late';
   }
+  if (evidence.straggles) return 'its guest is behind the others';
   const report = facts.peers.find(({ node }) => node === peer);
   // A reconnect changes nothing about the guest.
   if (report?.reachable !== true) {

@@ -8,22 +8,24 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { hasMember } from '../guest/in-sync.js';
 import { assert } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
-import type { Op, View } from '../wire/viewstamp.js';
+import type { View } from '../wire/viewstamp.js';
 import { assertTransition, incomingOf, isAwaited, isMember } from './backup.js';
-import type { Backup, Incoming, Member, Transition } from './backup.js';
+import type { Backup, Incoming, Loaded, Member, Transition } from './backup.js';
 import {
   candidatesOf,
+  catchesUp,
   hasWaitedLong,
   heldMs,
   isSameRule,
-  isStreamed,
   maySettle,
   neededOf,
   ruleOf,
   whyLagging,
 } from './commit.js';
 import { isUrgent } from './resync-queue.js';
+import { stepOfReturning } from './returning.js';
 import { SetEntries } from './set-entries.js';
+import { Stragglers } from './stragglers.js';
 import type { BackupsEffect, BackupsEvent, BackupsFacts, Capture, CommittedSet, Rule } from './types.js';
 
 const out: Backup = { state: 'out' };
@@ -33,6 +35,7 @@ export class BackupsCore {
   trace: (transition: Transition, peer: NodeId, to: Backup) => void = () => undefined;
   private readonly self: NodeId;
   private readonly entries = new SetEntries();
+  private readonly stragglers = new Stragglers();
   private readonly backups = new Map<NodeId, Backup>();
   private readonly reachableAt = new Map<NodeId, Milliseconds>();
   /** The view in which this replica serves; null: it does not. */
@@ -95,17 +98,21 @@ export class BackupsCore {
     const backup = this.of(peer);
     const incoming = incomingOf(backup);
     if (incoming?.session !== session) return;
-    const { since, passive } = incoming;
-    this.move('load', peer, isAwaited(backup) ? this.inSync(since, covered, passive) : this.returning(since));
+    const loaded: Loaded = {
+      since: incoming.since,
+      covered,
+      kind: incoming.passive ? 'passive' : 'active',
+      at: this.now,
+    };
+    this.move('load', peer, isAwaited(backup) ? this.inSync(loaded) : this.returning(loaded));
   }
 
-  private inSync(since: Op, covered: number, passive: boolean): Member {
-    const kind = passive ? 'passive' : 'active';
-    return { state: 'in-sync', loaded: { since, covered, kind, at: this.now }, incoming: null };
+  private inSync(loaded: Omit<Loaded, 'at'>): Member {
+    return { state: 'in-sync', loaded: { ...loaded, at: this.now }, incoming: null };
   }
 
-  private returning(since: Op): Backup {
-    return { state: 'returning', since, dueAt: this.now + bounds.streamReturnMs, awaited: false };
+  private returning(loaded: Loaded): Backup {
+    return { state: 'returning', loaded, dueAt: this.now + bounds.streamReturnMs, awaited: false };
   }
 
   private peersIn(state: Backup['state']): NodeId[] {
@@ -123,6 +130,7 @@ export class BackupsCore {
       const session = incomingOf(backup)?.session;
       if (session !== undefined && !facts.sessions.some((one) => one.session === session)) this.abort(peer);
     }
+    if (facts.progress.heldRule === this.ruleNumber) this.stragglers.observe(this.backups, facts);
     for (const [peer, backup] of this.backups) if (isMember(backup)) this.judge(peer, backup, facts);
     this.resume(facts);
     this.tendReturning(facts);
@@ -137,12 +145,14 @@ export class BackupsCore {
     this.view = serves ? view : null;
     this.entries.begin(view);
     this.backups.clear();
+    this.stragglers.clear();
     this.named = null;
     this.rule = null;
     if (!serves || unlogged || committed?.members.includes(this.self) !== true) return;
     for (const { node, reachable, whole, syncOp, passive = false } of peers) {
       const runs = (reachable || lively.includes(node)) && whole && syncOp > 0 && !passive;
-      if (runs && committed.members.includes(node)) this.move('inherit', node, this.inSync(syncOp, 0, false));
+      if (runs && committed.members.includes(node))
+        this.move('inherit', node, this.inSync({ since: syncOp, covered: 0, kind: 'active' }));
     }
   }
 
@@ -162,7 +172,9 @@ export class BackupsCore {
 
   private judge(peer: NodeId, member: Member, facts: BackupsFacts): void {
     const current = facts.progress.heldRule === this.ruleNumber;
-    const why = whyLagging(peer, member, { current, reachableAt: this.reachableAt.get(peer) ?? 0 }, facts);
+    const reachableAt = this.reachableAt.get(peer) ?? 0;
+    const straggles = this.stragglers.has(peer);
+    const why = whyLagging(peer, member, { current, reachableAt, straggles }, facts);
     if (why === null && member.state === 'leaving')
       this.move('recover', peer, { ...member, state: 'in-sync' });
     if (why === null || member.state === 'leaving') return;
@@ -176,26 +188,23 @@ export class BackupsCore {
       if (isIdle && hasMember(stream.continued, node))
         this.move('resume', node, {
           state: 'returning',
-          since: stream.viewStartOp,
+          loaded: { since: stream.viewStartOp, covered: 0, kind: 'passive', at: now },
           dueAt: now,
           awaited: false,
         });
     }
   }
 
-  /** Output first waits for such a backup again. It is in sync once it holds all that has left. */
   private tendReturning(facts: BackupsFacts): void {
-    const { stream, heldRule } = facts.progress;
     const urgent = this.peersIn('in-sync').length < neededOf(facts);
+    const current = facts.progress.heldRule === this.ruleNumber;
     for (const [peer, backup] of this.backups) {
       if (backup.state !== 'returning') continue;
-      if (!hasMember(stream.fed, peer)) this.abort(peer);
-      else if (!candidatesOf(facts).includes(peer) || (hasMember(stream.late, peer) && !urgent))
-        this.move('defer', peer, this.returning(backup.since));
-      else if (backup.awaited && heldRule === this.ruleNumber && hasMember(stream.current, peer))
-        this.move('rejoin', peer, this.inSync(backup.since, 0, true));
-      else if (!backup.awaited && (urgent || facts.now >= backup.dueAt))
-        this.move('expect', peer, { ...backup, awaited: true });
+      const step = stepOfReturning(peer, backup, { urgent, current }, facts);
+      if (step === 'abort') this.abort(peer);
+      else if (step === 'defer') this.move(step, peer, this.returning(backup.loaded));
+      else if (step === 'expect') this.move(step, peer, { ...backup, awaited: true });
+      else if (step === 'rejoin') this.move(step, peer, this.inSync(backup.loaded));
     }
   }
 
@@ -203,8 +212,7 @@ export class BackupsCore {
   private limitWaiting(facts: BackupsFacts): void {
     const inSync = this.peersIn('in-sync');
     const idle = inSync.filter((peer) => incomingOf(this.of(peer)) === null);
-    const isSpare = ({ session, passive }: Incoming): boolean =>
-      passive &&
+    const isSpare = ({ session }: Incoming): boolean =>
       inSync.length >= neededOf(facts) &&
       facts.sessions.some((one) => one.session === session && !isUrgent(one.reason));
     for (const [peer, backup] of this.backups) {
@@ -231,22 +239,24 @@ export class BackupsCore {
 
   private exclude(peer: NodeId, { loaded, incoming }: Member): void {
     if (incoming !== null) this.move('exclude', peer, { state: 'joining', incoming, awaited: true });
-    else this.move('exclude', peer, loaded.kind === 'passive' ? this.returning(loaded.since) : out);
+    else if (loaded.kind === 'passive' || this.stragglers.has(peer))
+      this.move('exclude', peer, this.returning({ ...loaded, at: this.now }));
+    else this.move('exclude', peer, out);
   }
 
   private askForResync(facts: BackupsFacts): void {
     const { now, sessions, peers, committed } = facts;
     const inSync = this.peersIn('in-sync');
     const others = candidatesOf(facts).filter((peer) => !inSync.includes(peer));
-    const unstreamed = others.filter((peer) => !isStreamed(peer, this.of(peer), facts));
-    // A session that nobody waits for can become one that output waits for.
-    const idle = unstreamed.filter(
-      (peer) => !sessions.some((one) => one.peer === peer && one.reason !== 'turn'),
+    const stuck = others.filter(
+      (peer) => !catchesUp(peer, this.of(peer), facts) && !this.stragglers.has(peer),
     );
+    // A session that nobody waits for can become one that output waits for.
+    const idle = stuck.filter((peer) => !sessions.some((one) => one.peer === peer && one.reason !== 'turn'));
     const ask = (cause: 'output' | 'spare', candidates: readonly NodeId[]): void => {
       if (candidates.length > 0) this.effects.push({ type: 'resync', cause, candidates });
     };
-    if (inSync.length + others.length - unstreamed.length >= neededOf(facts)) {
+    if (inSync.length + others.length - stuck.length >= neededOf(facts)) {
       const isReserved = (peer: NodeId): boolean =>
         peers.some(({ node, reserved }) => node === peer && reserved);
       return ask('spare', sessions.length > 0 ? [] : idle.filter((peer) => !isReserved(peer)));

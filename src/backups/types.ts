@@ -67,7 +67,7 @@ export interface BackupsFacts {
   readonly durable: readonly NodeId[];
   readonly progress: Pick<
     PlaneProgress,
-    'gate' | 'heldSince' | 'heldRule' | 'heldUnsaid' | 'heldDiffering' | 'stream'
+    'gate' | 'heldSince' | 'heldRule' | 'heldUnsaid' | 'heldDiffering' | 'arrears' | 'stream'
   >;
   readonly peers: readonly PeerFacts[];
   /** Members that were heard from within the election timeout. */

@@ -9,7 +9,7 @@ import type { LogBase, LogTail } from '../wire/view-table.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { VerifyReport } from '../wire/verify-report.js';
 import type { Op, View } from '../wire/viewstamp.js';
-import type { StreamCommands, StreamEvent, StreamProgress } from './stream.js';
+import type { Followers, StreamCommands, StreamEvent, StreamProgress } from './stream.js';
 
 export const entryKinds = {
   frame: 1,
@@ -383,6 +383,8 @@ export interface PlaneProgress {
   /** Of the members that are relied on, as bits: the oldest output that waits lacks them; they have said something else. */
   readonly heldUnsaid: number;
   readonly heldDiffering: number;
+  /** What `stream` tells of passive backups, for active ones that output has left without. It goes by `heldRule` too. */
+  readonly arrears: Followers;
   /** Of the service that is watched: since when this guest owes an answer and has said nothing on any connection; null: it does not. */
   readonly askedSince: number | null;
   /** Since when it was asked for connections, and has taken none; null: it takes them. */

@@ -60,6 +60,8 @@ export interface StreamProgress {
   readonly totals: StreamTotals;
 }
 
+export type Followers = Pick<StreamProgress, 'fed' | 'late' | 'current'>;
+
 export function isStreamEvent(event: { readonly type: string }): event is StreamEvent {
   return event.type.startsWith('epoch-');
 }

@@ -177,7 +177,8 @@ export class Primary {
       plan,
       sessions,
     };
-    this.step({ type: 'tick', now: ++this.now, ...facts, progress: { gate: 'open', ...held, stream } });
+    const progress = { gate: 'open', ...held, stream, arrears: masks } as const;
+    this.step({ type: 'tick', now: ++this.now, ...facts, progress });
   }
 
   private step(event: BackupsEvent): void {

@@ -18,6 +18,8 @@ export class Life {
   private readonly random: Random;
   private requests = 0;
   private opened = false;
+  /** Runs before the checkers take what has left. */
+  stepOwnClients = (): void => undefined;
   seen: SimClients = { waiting: [], troubles: [], transferred: 0, echoed: 0, forwarded: 0, connections: 0 };
 
   constructor(
@@ -49,6 +51,7 @@ export class Life {
       if (until()) return true;
       await this.world.step();
       if (this.opened) this.seen = this.world.sim.stepClients(this.world.nowNs, ask);
+      this.stepOwnClients();
       this.checkers.check();
       if (step % (20 * stepsPerMs) !== 0) continue;
       const frame = requestFrame(++this.requests, 100);

@@ -58,6 +58,7 @@ class Bench {
       heldRule: 0,
       heldUnsaid: 0,
       heldDiffering: 0,
+      arrears: { fed: 0, late: 0, current: 0 },
       askedSince: null,
       refusesSince: null,
       forced: true,

@@ -43,17 +43,18 @@ void Comparison::Own(const OutputMark& mark, uint32_t slot, uint64_t kind) {
   }
 }
 
-void Comparison::Compare(PeerId peer, OwnMark& own, const OutputMark& theirs) {
+bool Comparison::Compare(PeerId peer, OwnMark& own, const OutputMark& theirs) {
   if (own.mark.hash != theirs.hash) {
     // Marks are cumulative: after its first difference a member differs until its next checkpoint.
     const bool first = (differing_ >> peer & 1) == 0;
     if (first && !std::exchange(own.reported, true)) difference_ = own.kind;
     differing_ |= 1u << peer;
-    return;
+    return false;
   }
   Agreed& agreed = members_[peer].agreed[own.slot];
   if (agreed.flow != own.mark.flow || agreed.place < own.mark.place)
     agreed = {own.mark.flow, own.mark.place};
+  return true;
 }
 
 OutputPlace Comparison::OwnFrame(uint64_t content) {
@@ -69,20 +70,18 @@ OutputPlace Comparison::OwnFrame(uint64_t content) {
   return {0, 0, 0, frames_made_};
 }
 
-void Comparison::Theirs(PeerId peer, uint64_t since, const OutputMark& mark) {
+std::optional<OutputPlace> Comparison::Theirs(PeerId peer, uint64_t since, const OutputMark& mark) {
   Member& member = members_[peer];
-  if (since < member.since || since == 0) return;
+  if (since < member.since || since == 0) return std::nullopt;
   if (since > member.since) {
     Begin(&member, since);
     differing_ &= ~(1u << peer);
   }
   if (mark.flow != 0) {
-    if (OwnMark* own = own_.Find(mark); own != nullptr) {
-      Compare(peer, *own, mark);
-    } else {
-      member.early.Put({mark});
-    }
-    return;
+    OwnMark* own = own_.Find(mark);
+    if (own == nullptr) member.early.Put({mark});
+    if (own == nullptr || !Compare(peer, *own, mark)) return std::nullopt;
+    return OutputPlace{own->slot, 0, mark.flow, mark.place};
   }
   // The oldest that it has not said yet.
   const uint64_t kept = frames_made_ < kFrames ? 1 : frames_made_ - kFrames + 1;
@@ -91,9 +90,15 @@ void Comparison::Theirs(PeerId peer, uint64_t since, const OutputMark& mark) {
     OwnFrameMark& frame = frames_[number % kFrames];
     if (frame.content != mark.place || (frame.said_by >> peer & 1) != 0) continue;
     frame.said_by |= 1u << peer;
-    return;
+    return OutputPlace{0, 0, 0, number};
   }
   member.contents[member.next_content++ % kFrames] = mark.place;
+  return std::nullopt;
+}
+
+bool Comparison::CanBeSaid(const OutputPlace& place) const {
+  const OwnFrameMark& frame = frames_[place.place % kFrames];
+  return place.flow != 0 || (frame.number == place.place && frame.content != 0);
 }
 
 bool Comparison::HasSaid(PeerId peer, uint64_t since, const OutputPlace& place) const {

@@ -10,6 +10,7 @@
 
 #include <array>
 #include <cstdint>
+#include <optional>
 #include <utility>
 #include <vector>
 
@@ -41,9 +42,11 @@ class Comparison {
 
   // ---- the others'
   // `since`: the entry as of which the member's guest is what it is. What it said before another
-  // one counts no more.
-  void Theirs(PeerId member, uint64_t since, const OutputMark& mark);
+  // one counts no more. Returns the output of this guest that the mark agrees with.
+  std::optional<OutputPlace> Theirs(PeerId member, uint64_t since, const OutputMark& mark);
   [[nodiscard]] bool HasSaid(PeerId member, uint64_t since, const OutputPlace& place) const;
+  // False: only a checkpoint can cover it.
+  [[nodiscard]] bool CanBeSaid(const OutputPlace& place) const;
   // It has said something else since then.
   [[nodiscard]] bool Differs(PeerId member, uint64_t since) const {
     return members_[member].since == since && (differing_ >> member & 1) != 0;
@@ -85,7 +88,7 @@ class Comparison {
     size_t next_content = 0;
   };
 
-  void Compare(PeerId member, OwnMark& own, const OutputMark& theirs);
+  bool Compare(PeerId member, OwnMark& own, const OutputMark& theirs);
   void Begin(Member* member, uint64_t since);
 
   size_t slots_;

@@ -1,6 +1,7 @@
 #include "plane/output/output_commit.h"
 
 #include <algorithm>
+#include <optional>
 #include <utility>
 
 #include "os/check.h"
@@ -37,8 +38,43 @@ void OutputCommit::SetRule(OutputRule rule) {
     if (one.covered == Relied::kAtCapture && before != nullptr && before->since == one.since)
       one.covered = before->covered;
   }
-  rule_ = std::move(rule);
+  for (const Relied& one : std::exchange(rule_, std::move(rule)).relied) {
+    if (!ReliesOn(one.peer) && arrears_[one.peer].since() != one.since) BeginArrears(one);
+  }
   may_release_ = true;
+}
+
+void OutputCommit::BeginArrears(const Relied& one) {
+  Arrears& arrears = arrears_[one.peer];
+  arrears = Arrears(one.since, one.since == captured_op_ ? captured_ : one.covered);
+  if (one.covered == Relied::kAtCapture) arrears.GiveUp();
+}
+
+void OutputCommit::NoteArrears(const HeldOutput::Waiting& one) {
+  for (PeerId peer = 0; peer < kMaxMembers; ++peer) {
+    Arrears& arrears = arrears_[peer];
+    if (!arrears.payable() || one.number <= arrears.covered()) continue;
+    if (comparison_.HasSaid(peer, arrears.since(), one.place)) continue;
+    if (!comparison_.CanBeSaid(one.place) || comparison_.Differs(peer, arrears.since())) {
+      arrears.GiveUp();
+    } else if (one.place.flow == 0 || !parts_.flows->IsOver(one.place)) {
+      arrears.Owe(one.place, parts_.clock->Now());
+    }
+  }
+}
+
+void OutputCommit::FillArrears(FollowersSnapshot* snapshot) const {
+  for (PeerId peer = 0; peer < kMaxMembers; ++peer) {
+    const Arrears& arrears = arrears_[peer];
+    if (!arrears.payable() || comparison_.Differs(peer, arrears.since())) continue;
+    const uint32_t bit = 1U << peer;
+    snapshot->fed |= bit;
+    if (arrears.Age(parts_.clock->Now()) > parts_.options->stream_late) snapshot->late |= bit;
+    // Frames that were released before the rule may not have left yet.
+    const Relied* one = Find(peer);
+    if (one != nullptr && one->since == arrears.since() && arrears.paid() && held_.Front().empty())
+      snapshot->current |= bit;
+  }
 }
 
 void OutputCommit::Streamed(PeerId peer, Op since, uint64_t covered, Op input) {
@@ -49,6 +85,7 @@ void OutputCommit::Streamed(PeerId peer, Op since, uint64_t covered, Op input) {
 
 void OutputCommit::Captured(Op op) {
   captured_ = held_.Hold();
+  captured_op_ = op;
   comparison_.Captured(op);
   for (Relied& one : rule_.relied) one.covered = std::min(one.covered, captured_);
 }
@@ -108,6 +145,7 @@ bool OutputCommit::MayTransmit() const {
 void OutputCommit::Transmit(const HeldOutput::Waiting& one) {
   FALCON_CHECK(parts_.replication->leading() && IsCovered(one));
   newest_released_ = std::max(newest_released_, one.number);
+  NoteArrears(one);
   parts_.transmit(one.frame);
 }
 
@@ -153,6 +191,7 @@ void OutputCommit::GuestBegins(Op since) {
 void OutputCommit::StopLeading() {
   rule_.relied.clear();
   streamed_ = {};
+  arrears_ = {};
   GuestEnds();
 }
 
@@ -228,8 +267,10 @@ int OutputCommit::PollMarks(bool running) {
   PeerId from = 0;
   MarkRecord record{};
   int taken = 0;
-  for (; taken < kMarksPerRound && replication.NextMark(&from, &record); ++taken)
-    comparison_.Theirs(from, record.since, record.mark);
+  for (; taken < kMarksPerRound && replication.NextMark(&from, &record); ++taken) {
+    const std::optional<OutputPlace> said = comparison_.Theirs(from, record.since, record.mark);
+    if (said.has_value() && arrears_[from].since() == record.since) arrears_[from].Pay(*said);
+  }
   if (taken == 0) return 0;
   may_release_ = true;
   if (const uint64_t kind = comparison_.TakeDifference(); kind != 0)
@@ -247,12 +288,14 @@ void OutputCommit::FillSnapshot(PlaneSnapshot* s) const {
   s->held_dropped = held_.dropped() + receipts_.dropped();
   std::ranges::copy(held_.waits(), s->held_waits.begin());
   s->held_rule = rule_.number;
+  s->arrears = {};
+  FillArrears(&s->arrears);
   uint64_t at = held_.first();
   HeldOutput::Waiting oldest{};
   const bool waits = held_.Next(&at, &oldest);
   const bool unlikely = oldest.place.flow == 0 && parts_.clock->Now() - held_.since() > kUnlikely;
   for (const Relied& one : rule_.relied) {
-    const bool lacks = waits && oldest.number > one.covered &&
+    const bool lacks = waits && oldest.number > CoveredBy(one) &&
                        !comparison_.HasSaid(one.peer, one.since, oldest.place);
     const bool unmatchable = lacks && last_unmatchable_ > std::max(one.covered, held_.until());
     const uint32_t bit = 1U << one.peer;

@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "plane/gate.h"
+#include "plane/output/arrears.h"
 #include "plane/output/comparison.h"
 #include "plane/output/habits.h"
 #include "plane/plane_events.h"
@@ -86,6 +87,10 @@ class OutputCommit {
   // The only ways out.
   void Transmit(const HeldOutput::Waiting& one);
   int ReleaseReceipts(Nanoseconds now);
+  // Output stops waiting for this backup.
+  void BeginArrears(const Relied& one);
+  void NoteArrears(const HeldOutput::Waiting& one);
+  void FillArrears(FollowersSnapshot* snapshot) const;
   // Where marks tell of this frame.
   [[nodiscard]] OutputPlace PlaceOf(Frame frame);
   // No other guest will produce the next frame, so it needs a checkpoint soon.
@@ -104,9 +109,11 @@ class OutputCommit {
   Habits habits_;
   OutputRule rule_;
   std::array<Acknowledged, kMaxMembers> streamed_{};
+  std::array<Arrears, kMaxMembers> arrears_;
   Op safe_input_ = 0;  // as of the last Release
   Op since_ = 0;
   uint64_t captured_ = 0;
+  Op captured_op_ = 0;
   uint64_t newest_released_ = 0;
   uint64_t last_unmatchable_ = 0;
   bool may_release_ = false;  // a frame may have become covered

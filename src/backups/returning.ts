@@ -1,0 +1,55 @@
+/** How a backup that output has left without gets back into the in-sync set, without delaying clients. */
+import type { NodeId } from '../consensus/types.js';
+import { hasMember } from '../guest/in-sync.js';
+import { bounds } from '../lib/bounds.js';
+import type { Returning } from './backup.js';
+import { candidatesOf } from './commit.js';
+import type { BackupsFacts } from './types.js';
+
+export interface Need {
+  /** Too few others are in sync. */
+  readonly urgent: boolean;
+  /** The data plane's progress refers to the newest rule. */
+  readonly current: boolean;
+}
+
+type Step = 'abort' | 'defer' | 'expect' | 'rejoin' | null;
+
+/** Console input reaches an active backup only by a resync. So none returns past one, or while none can begin. */
+function mayCatchUp(peer: NodeId, facts: BackupsFacts): boolean {
+  return (
+    candidatesOf(facts).includes(peer) &&
+    facts.plan.healthy.includes(peer) &&
+    !facts.peers.some(({ node, reserved }) => node === peer && reserved) &&
+    !facts.sessions.some((one) => one.peer === peer)
+  );
+}
+
+/** Output first waits for it again. It is in sync once it covers all that has left. */
+function approach(backup: Returning, coversAll: boolean, need: Need, { now }: BackupsFacts): Step {
+  if (backup.awaited) return need.current && coversAll ? 'rejoin' : null;
+  return need.urgent || now >= backup.dueAt ? 'expect' : null;
+}
+
+function stepOfPassive(peer: NodeId, backup: Returning, need: Need, facts: BackupsFacts): Step {
+  const { fed, late, current } = facts.progress.stream;
+  if (!hasMember(fed, peer)) return 'abort';
+  if (!candidatesOf(facts).includes(peer) || (hasMember(late, peer) && !need.urgent)) return 'defer';
+  return approach(backup, hasMember(current, peer), need, facts);
+}
+
+function stepOfActive(peer: NodeId, backup: Returning, need: Need, facts: BackupsFacts): Step {
+  const { fed, late, current } = facts.progress.arrears;
+  const { since, at } = backup.loaded;
+  if (!mayCatchUp(peer, facts)) return 'abort';
+  if (!need.current) return null;
+  if (!hasMember(fed, peer)) return 'abort';
+  const isSame = facts.peers.some(({ node, whole, syncOp }) => node === peer && whole && syncOp === since);
+  if (isSame && !hasMember(late, peer)) return approach(backup, hasMember(current, peer), need, facts);
+  return need.urgent || facts.now - at > bounds.outputHealWaitMaxMs ? 'abort' : 'defer';
+}
+
+/** The transition that is due; null: none. */
+export function stepOfReturning(peer: NodeId, backup: Returning, need: Need, facts: BackupsFacts): Step {
+  return (backup.loaded.kind === 'passive' ? stepOfPassive : stepOfActive)(peer, backup, need, facts);
+}
