@@ -117,6 +117,10 @@ export function hasWaitedLong(facts: BackupsFacts): boolean {
 /** Whether a set of `inSync` backups will do. Fewer than are needed do only after failures, and never fewer than `plan.least`. */
 export function maySettle(inSync: number, backups: Backups, wasAlone: boolean, facts: BackupsFacts): boolean {
   if (inSync >= neededOf(facts)) return true;
-  const resyncs = [...backups.values()].some((backup) => isAwaited(backup) && incomingOf(backup) !== null);
+  const isComing = ([peer, backup]: [NodeId, Backup]): boolean =>
+    incomingOf(backup) === null
+      ? backup.state === 'returning' && backup.loaded.kind === 'active'
+      : isAwaited(backup) || facts.plan.healthy.includes(peer);
+  const resyncs = [...backups].some(isComing);
   return (wasAlone || hasWaitedLong(facts)) && !resyncs && inSync >= facts.plan.least;
 }

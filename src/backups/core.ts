@@ -203,7 +203,7 @@ export class BackupsCore {
       const step = stepOfReturning(peer, backup, { urgent, current }, facts);
       if (step === 'abort') this.abort(peer);
       else if (step === 'defer') this.move(step, peer, this.returning(backup.loaded));
-      else if (step === 'expect') this.move(step, peer, { ...backup, awaited: true });
+      else if (step === 'expect') this.move(step, peer, { ...backup, dueAt: this.now, awaited: true });
       else if (step === 'rejoin') this.move(step, peer, this.inSync(backup.loaded));
     }
   }
@@ -213,6 +213,7 @@ export class BackupsCore {
     const inSync = this.peersIn('in-sync');
     const idle = inSync.filter((peer) => incomingOf(this.of(peer)) === null);
     const isSpare = ({ session }: Incoming): boolean =>
+      this.named !== null &&
       inSync.length >= neededOf(facts) &&
       facts.sessions.some((one) => one.session === session && !isUrgent(one.reason));
     for (const [peer, backup] of this.backups) {

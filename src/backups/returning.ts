@@ -15,11 +15,11 @@ export interface Need {
 
 type Step = 'abort' | 'defer' | 'expect' | 'rejoin' | null;
 
-/** Console input reaches an active backup only by a resync. So none returns past one, or while none can begin. */
 function mayCatchUp(peer: NodeId, facts: BackupsFacts): boolean {
   return (
     candidatesOf(facts).includes(peer) &&
     facts.plan.healthy.includes(peer) &&
+    !facts.lackInput.includes(peer) &&
     !facts.peers.some(({ node, reserved }) => node === peer && reserved) &&
     !facts.sessions.some((one) => one.peer === peer)
   );
@@ -45,8 +45,12 @@ function stepOfActive(peer: NodeId, backup: Returning, need: Need, facts: Backup
   if (!need.current) return null;
   if (!hasMember(fed, peer)) return 'abort';
   const isSame = facts.peers.some(({ node, whole, syncOp }) => node === peer && whole && syncOp === since);
+  const isOverdue = backup.awaited && facts.now - backup.dueAt > bounds.comparedLateMs;
+  if (isOverdue && !hasMember(current, peer)) return 'abort';
   if (isSame && !hasMember(late, peer)) return approach(backup, hasMember(current, peer), need, facts);
-  return need.urgent || facts.now - at > bounds.outputHealWaitMaxMs ? 'abort' : 'defer';
+  return facts.now - at > (need.urgent ? bounds.comparedLateMs : bounds.outputHealWaitMaxMs)
+    ? 'abort'
+    : 'defer';
 }
 
 /** The transition that is due; null: none. */

@@ -72,6 +72,8 @@ export interface BackupsFacts {
   readonly peers: readonly PeerFacts[];
   /** Members that were heard from within the election timeout. */
   readonly lively: readonly NodeId[];
+  /** They lack console input, which reaches an active backup only by a resync. */
+  readonly lackInput: readonly NodeId[];
   readonly plan: BackupPlan;
   /** The resyncs that run. */
   readonly sessions: readonly {

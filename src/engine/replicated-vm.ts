@@ -162,7 +162,11 @@ export class ReplicatedVm {
         this.backups.step({ ...record, type: 'loaded' });
       },
     });
-    this.backups = new Backups(options, { ...parts, transfer: this.transfer });
+    this.backups = new Backups(options, {
+      ...parts,
+      transfer: this.transfer,
+      lackInput: () => this.barrier.lackInput,
+    });
     this.lastSync = this.makeLastSync();
     this.stream = new StreamDisks({ ...parts, branchId: () => branchIdOf(options.transfer.key()) });
     this.growth = new DiskGrowth({ ...parts, transfer: this.transfer });

@@ -24,19 +24,21 @@ function lastRoundMs({ roundPages, roundMs, pendingPages }: Rounds): Millisecond
   return (roundMs * pendingPages) / Math.max(1, roundPages);
 }
 
-/** Whether the guest would stay paused for the last round: only a later round of limited size is sent from a copy. */
-export function pausesGuest({ rounds, pendingPages }: Rounds, { copiedPages }: TransferOptions): boolean {
-  return rounds === 0 || pendingPages > copiedPages;
+/** The last round says little of a guest that writes the same bytes for a while, and then new ones. */
+function fitsSparePause(last: Rounds, { pauseMaxMs }: TransferOptions): boolean {
+  return last.pendingPages * last.slowestPageMs <= pauseMaxMs * sparePauseShare;
+}
+
+/** Whether clients would wait for a spare backup's link. The guest stays paused for a first round, and for one too large to be copied. */
+export function delaysClients(last: Rounds, options: TransferOptions): boolean {
+  return last.rounds === 0 || (last.pendingPages > options.copiedPages && !fitsSparePause(last, options));
 }
 
 /** As `nextRound`, for a backup that the VM can do without: no throttle, and only a short last round. */
 export function nextSpareRound(last: Rounds, options: TransferOptions): 0 | null {
   // More is written until the guest is paused.
-  const pendingPages = 2 * last.pendingPages;
-  // The last round says little of a guest that writes the same bytes for a while, and then new ones.
-  const longestMs = Math.max(pendingPages * last.slowestPageMs, lastRoundMs(last));
-  const fits = longestMs <= options.pauseMaxMs * sparePauseShare;
-  return fits && !pausesGuest({ ...last, pendingPages }, options) ? null : 0;
+  const fits = fitsSparePause({ ...last, pendingPages: 2 * last.pendingPages }, options);
+  return fits && lastRoundMs(last) <= options.pauseMaxMs * sparePauseShare ? null : 0;
 }
 
 /** The throttle for a further round; null: pause the guest for the last one. */

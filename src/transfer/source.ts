@@ -13,7 +13,7 @@ import type { Op, View } from '../wire/viewstamp.js';
 import { firstVerification, sessionId } from '../wire/transfer-messages.js';
 import type { StreamOffer } from '../wire/transfer-messages.js';
 import type { Branch } from '../wire/disk-history.js';
-import { nextRound, nextSpareRound, pausesGuest } from './convergence.js';
+import { delaysClients, nextRound, nextSpareRound } from './convergence.js';
 import { memoryDeadline } from './defaults.js';
 import { RepairSlices } from './repair-slices.js';
 import { freeLanes, isUrgent, reasonOf, ResyncQueue } from '../backups/resync-queue.js';
@@ -327,7 +327,7 @@ export class TransferSource {
     // An initial sync would have to compare all of the guest again.
     const dispensable = spare && s.reason !== 'fill';
     if (s.phase === 'final') {
-      if (spare && pausesGuest(s, this.options)) return this.lose(s, now, linkTooSlow);
+      if (spare && delaysClients(s, this.options)) return this.lose(s, now, linkTooSlow);
       this.spent(s, 'collectMs', now);
       this.round(s, s.rounds === 0 ? 'since-base' : 'pending', true);
       this.out.push({ type: 'save', session: s.id, op: s.op });

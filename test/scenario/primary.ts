@@ -3,7 +3,7 @@
  * separated by semicolons, and is followed by a tick.
  *
  *   members N                      whenUnprotected serve|hold    fed|continued|late|current MEMBER...
- *   inherits MEMBER...             guests MEMBER=OP...           away|lively|failing|differ|unsaid MEMBER...
+ *   inherits MEMBER...             guests MEMBER=OP...           away|lively|failing|differ|unsaid|lacks MEMBER...
  *   capture MEMBER OP [passive] [turn]     load MEMBER COVERED   abort MEMBER
  *   output waits|leaves            commit                        pass MS        unlogged
  *   settled [passive]              all backups are in sync, member m since op 10m with output m covered
@@ -22,6 +22,7 @@ const lists = [
   'failing',
   'differ',
   'unsaid',
+  'lacks',
   'fed',
   'continued',
   'late',
@@ -172,6 +173,7 @@ export class Primary {
       committed,
       unlogged,
       durable: [],
+      lackInput: this.facts.lacks,
       peers,
       lively,
       plan,

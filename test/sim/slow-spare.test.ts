@@ -135,6 +135,7 @@ void t.test('a planted fault is caught: it returns before it has caught up', asy
       },
   );
   t.teardown(takeOut);
-  const stall = stalls['its guest'](service.life, spare);
+  // Its guest takes no input either, which the checker goes by.
+  const stall = (on: boolean): void => service.life.world.setFaults(spare, { hypervisorHangs: on });
   await t.rejects(service.stutter(stall, 40), /a copy counted before it was one/);
 });

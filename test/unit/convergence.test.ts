@@ -1,7 +1,7 @@
 /** A resync against a model of a guest that dirties pages, and of a link that carries them. */
 import t from 'tap';
 
-import { nextRound, nextSpareRound, pausesGuest } from '../../src/transfer/convergence.js';
+import { delaysClients, nextRound, nextSpareRound } from '../../src/transfer/convergence.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 
 const options = transferOptions(0);
@@ -43,14 +43,12 @@ void t.test("a spare backup's pause is planned for the slowest round, not for th
   const last = { rounds: 5, roundPages: 4000, roundMs: 20, throttle: 0, slowestPageMs: 1.6 };
   t.equal(nextSpareRound({ ...last, pendingPages: 400 }, options), 0);
   t.equal(nextSpareRound({ ...last, pendingPages: 50 }, options), null);
-});
-
-void t.test("a spare backup's last round is sent from a copy, however fast the link is", async (t) => {
-  const last = { rounds: 5, roundPages: 1e6, roundMs: 1, throttle: 0, slowestPageMs: 0 };
-  const { copiedPages } = options;
-  t.equal(nextSpareRound({ ...last, pendingPages: copiedPages }, options), 0);
-  t.equal(nextSpareRound({ ...last, pendingPages: copiedPages / 2 }, options), null);
-  t.notOk(pausesGuest({ ...last, pendingPages: copiedPages }, options));
-  t.ok(pausesGuest({ ...last, pendingPages: copiedPages + 1 }, options));
-  t.ok(pausesGuest({ ...last, rounds: 0, pendingPages: 1 }, options));
+  const large = { ...last, pendingPages: options.copiedPages + 1 };
+  t.notOk(
+    delaysClients({ ...last, pendingPages: options.copiedPages }, options),
+    'a burst is sent from a copy',
+  );
+  t.ok(delaysClients(large, options), 'the guest would wait for a round that is not copied');
+  t.notOk(delaysClients({ ...large, slowestPageMs: 0.004 }, options), 'but not long on a fast link');
+  t.ok(delaysClients({ ...last, rounds: 0, pendingPages: 1 }, options), 'nor is a first round copied');
 });

@@ -37,6 +37,7 @@ void OutputCommit::SetRule(OutputRule rule) {
     const Relied* before = Find(one.peer);
     if (one.covered == Relied::kAtCapture && before != nullptr && before->since == one.since)
       one.covered = before->covered;
+    if (arrears_[one.peer].since() != one.since) arrears_[one.peer].GiveUp();
   }
   for (const Relied& one : std::exchange(rule_, std::move(rule)).relied) {
     if (!ReliesOn(one.peer) && arrears_[one.peer].since() != one.since) BeginArrears(one);
@@ -54,8 +55,10 @@ void OutputCommit::NoteArrears(const HeldOutput::Waiting& one) {
   for (PeerId peer = 0; peer < kMaxMembers; ++peer) {
     Arrears& arrears = arrears_[peer];
     if (!arrears.payable() || one.number <= arrears.covered()) continue;
-    if (comparison_.HasSaid(peer, arrears.since(), one.place)) continue;
-    if (!comparison_.CanBeSaid(one.place) || comparison_.Differs(peer, arrears.since())) {
+    if (comparison_.HasSaid(peer, arrears.since(), one.place)) {
+      // Its mark may have come before this guest's own.
+      arrears.Pay(one.place);
+    } else if (!comparison_.CanBeSaid(one.place) || comparison_.Differs(peer, arrears.since())) {
       arrears.GiveUp();
     } else if (one.place.flow == 0 || !parts_.flows->IsOver(one.place)) {
       arrears.Owe(one.place, parts_.clock->Now());

@@ -36,6 +36,7 @@ export interface BackupsPorts extends Pick<EnginePorts, 'plane' | 'log' | 'speak
   readonly disks: DiskRecord | null;
   /** `durability: disk` is in force, and not about to change. */
   isDurable(): boolean;
+  lackInput(): readonly NodeId[];
   now(): Milliseconds;
 }
 
@@ -100,7 +101,14 @@ export class Backups {
     const lively = this.ports.peers.lively(now, core.electionTimeoutMinMs);
     const unlogged = roster.unlogged.isPossible;
     const facts = { now, view, leads, wanted, committed, unlogged, progress, peers, lively, plan };
-    this.step({ type: 'tick', ...facts, durable: this.durable(peers), sessions: transfer.sessions });
+    const lackInput = this.ports.lackInput();
+    this.step({
+      type: 'tick',
+      ...facts,
+      lackInput,
+      durable: this.durable(peers),
+      sessions: transfer.sessions,
+    });
     if (leads && progress.gate === 'open') this.kinds.tend(now, progress, peers);
   }
 

@@ -41,6 +41,10 @@ export class InputBarrier {
     this.ports = ports;
   }
 
+  get lackInput(): NodeId[] {
+    return [...this.lacking.keys()];
+  }
+
   /** The guest here has taken input. Resolves with true when no in-sync backup lacks it, and with false if this replica is deposed first. */
   request(): Promise<boolean> {
     const number = ++this.requested;
