@@ -102,6 +102,16 @@ groups:
           summary: 'Output of {{ $labels.vm }} is held for more than a second.'
           remedy: falcon status /var/lib/falcon/{{ $labels.vm }}
 
+      # A replica that is cut off has old news, so one that knows better counts.
+      - alert: FalconBackupFailing
+        expr: max by (vm) (falcon_backup_schedule{state="ok"}) == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The scheduled backup of {{ $labels.vm }} fails or is overdue.'
+          remedy: falcon schedule /var/lib/falcon/{{ $labels.vm }}
+
       - alert: FalconFleetHostFailed
         expr: |
           sum by (vm) (falcon_fleet_hosts{state=~"Suspect|Checking|Degraded|Recovering|Recovered|Fencing|Fenced"}) > 0

@@ -1,8 +1,10 @@
 /** Every request that a daemon answers on its admin socket. */
 import { z } from 'zod';
 
+import type { Branch } from '../guest/disk-changes.js';
 import type { Verdict } from '../guest/verdict.js';
 import { scopes, severities } from '../guard/types.js';
+import { bounds } from '../lib/bounds.js';
 import { nodeSchema, timingSchema } from './cluster-config.js';
 import type { ClusterConfig } from './config.js';
 import type { EventRecord } from './events.js';
@@ -43,6 +45,14 @@ const placement = z.object({
   replicas: z.number().describe('How many hosts are needed.'),
   spread: z.enum(['rack', 'zone']).default('rack').describe('The hosts are in different ones, if possible.'),
   except: z.array(z.string()).default([]).describe('Hosts to leave out.'),
+});
+
+const scheduleSchema = z.object({
+  everyMs: z.int().min(bounds.scheduleEveryMinMs).describe('The interval.'),
+  target: z.string().max(bounds.logLineMaxChars).describe('As for `backup-target`.'),
+  repository: z.uuid().describe('What `backup-target` has returned.'),
+  keepDaily: z.int().min(0).describe('Days whose first point is kept.'),
+  keepWeekly: z.int().min(0).describe('Weeks whose first point is kept.'),
 });
 
 export const adminRequests = {
@@ -173,6 +183,46 @@ export const adminRequests = {
     description: 'The earlier name of `reserve`.',
     params: none,
     result: returns<{ readonly kept: boolean }>('`{kept}`'),
+  },
+  'backup-target': {
+    description: 'Open or make the repository of a schedule from this host, which then accepts that target.',
+    params: z.object({ target: z.string().describe('A directory, or `[USER@]HOST:/DIRECTORY`.') }),
+    result: returns<{ readonly repository: string }>('`{repository}`: its id'),
+  },
+  'backup-schedule': {
+    description: 'Set the backup schedule. Primary only.',
+    params: z.object({ schedule: scheduleSchema.nullable().describe('`null`: no backups.') }),
+    result: done,
+  },
+  'backup-now': {
+    description: 'Start the scheduled backup, unless it runs. Primary only.',
+    params: z.object({ full: z.boolean().default(false).describe('Begin a new chain.') }),
+    result: returns<{ readonly startedAt: string }>(
+      '`{startedAt}`: as `schedule.last` of `status` will have it',
+    ),
+  },
+  'disk-mark': {
+    description:
+      'Before a snapshot: report the lineage of the disks here. A primary first makes them a generation.',
+    params: none,
+    result: returns<{ readonly lineage: readonly Branch[] }>('`{lineage}`'),
+  },
+  'disk-history': {
+    description:
+      'After a snapshot: write which extents of the disks here have changed to a file on this host.',
+    params: z.object({ since: z.int().min(0).describe('The generation after which changes count.') }),
+    result: returns<{ readonly path: string }>('`{path}`'),
+  },
+  'fs-freeze': {
+    description:
+      "Freeze the file systems of this replica's guest through its agent. They thaw by themselves after 5 s.",
+    params: none,
+    result: returns<{ readonly failure: string | null }>('`{failure}`: why they are not frozen, or `null`'),
+  },
+  'fs-thaw': {
+    description: 'Thaw them.',
+    params: none,
+    result: returns<{ readonly held: boolean }>('`{held}`: whether they were frozen until now'),
   },
   'check-disks': {
     description: "Compare a backup's disks with the primary's. Primary only.",

@@ -6,6 +6,8 @@ import { dirname, isAbsolute, resolve } from 'node:path';
 
 import { FalconError } from '../lib/errors.js';
 import { readText } from '../lib/forced-file.js';
+import { formatTarget } from './backup-target.js';
+import type { BackupTarget } from './backup-target.js';
 import { bootDirectory, nodePaths } from './cluster.js';
 import type { ClusterConfig } from './config.js';
 import type { ClusterPlace } from './lifecycle.js';
@@ -39,7 +41,7 @@ export class AllowedPaths {
     if (text === null) return null;
     const lines = text.split('\n').map((line) => line.trim());
     const entries = lines.filter((line) => line !== '' && !line.startsWith('#'));
-    const relative = entries.find((entry) => !isAbsolute(entry));
+    const relative = entries.find((entry) => !isAbsolute(entry.replace(/^[^/]+:\//, '/')));
     if (relative !== undefined)
       throw new FalconError('CONFIG_UNREADABLE', `${file}: ${JSON.stringify(relative)} is no absolute path`);
     return new AllowedPaths(entries);
@@ -51,6 +53,12 @@ export class AllowedPaths {
       entry.endsWith('/') && !programs.includes(field) ? path.startsWith(entry) : path === entry;
     if (path !== resolve(path) || !this.entries.some(covers))
       throw new FalconError('HOST_RESTRICTED', `${path} is not in ${allowedPathsFile}`, { path: field });
+  }
+
+  /** Of backups. One on another machine is listed as it is given, such as `backup@vault:/srv/falcon/`. */
+  allowsTarget(target: BackupTarget): boolean {
+    const text = formatTarget(target);
+    return this.entries.some((entry) => (entry.endsWith('/') ? text.startsWith(entry) : text === entry));
   }
 
   /** What `before` has in the same field stays allowed: the host's own operator has put it there. Errors: HOST_RESTRICTED. */

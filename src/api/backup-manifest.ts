@@ -19,7 +19,16 @@ export const imageFormats = ['qcow2', 'raw'] as const;
 export type ImageFormat = (typeof imageFormats)[number];
 
 const kind = 'falcon-backup';
-const manifestVersion = 1;
+/** Releases that know only the first would take an overlay for a whole image. */
+const versions = { whole: 1, overlay: 2 } as const;
+
+/** A point of a repository is named by its time. */
+export const pointName = /^\d{8}T\d{6}Z\.qcow2$/;
+export const historySuffix = '.history.json';
+
+/** `file-system`: the guest agent had frozen them. `stopped`: the VM was off. */
+export const consistencies = ['crash', 'file-system', 'stopped'] as const;
+export type Consistency = (typeof consistencies)[number];
 
 export interface BackupDescription {
   readonly cluster: string;
@@ -32,6 +41,8 @@ export interface BackupDescription {
   readonly vm: QemuVmConfig;
   /** The command line that the kernel's own manifest gives; null: none. */
   readonly kernelAppend: string | null;
+  /** Absent: `crash`. */
+  readonly consistency?: Consistency;
 }
 
 export interface FileDigest {
@@ -39,9 +50,17 @@ export interface FileDigest {
   readonly sha256: string;
 }
 
+export interface ManifestFile extends FileDigest {
+  readonly suffix: string;
+  /** Of a disk that is an overlay: the point, in the same directory, whose file of the same suffix is its backing file. */
+  readonly parent?: string;
+}
+
 export interface BackupManifest extends BackupDescription {
   readonly format: ImageFormat;
-  readonly files: readonly (FileDigest & { readonly suffix: string })[];
+  readonly files: readonly ManifestFile[];
+  /** The SHA-256 of the point's disk history, which only the next incremental backup needs. */
+  readonly history?: string;
 }
 
 export type BackupPart = { readonly suffix: string } & (
@@ -81,17 +100,29 @@ const descriptionSchema = z.object({
   output: z.unknown(),
   vm: z.unknown(),
   kernelAppend: z.string().nullable(),
+  consistency: z.enum(consistencies).exactOptional(),
 });
 
 const contentsSchema = z.object({
   format: z.enum(imageFormats),
-  files: z.array(z.object({ suffix: z.string(), bytes: z.int().nonnegative(), sha256: z.hash('sha256') })),
+  files: z.array(
+    z.object({
+      suffix: z.string(),
+      bytes: z.int().nonnegative(),
+      sha256: z.hash('sha256'),
+      parent: z.string().regex(pointName).exactOptional(),
+    }),
+  ),
+  history: z.hash('sha256').exactOptional(),
 });
 
 const envelopeSchema = z.looseObject({ kind: z.literal(kind), version: z.int(), sha256: z.hash('sha256') });
 
 export function formatManifest(manifest: BackupManifest): string {
-  const body = { kind, version: manifestVersion, ...manifest };
+  const version = manifest.files.some(({ parent }) => parent !== undefined)
+    ? versions.overlay
+    : versions.whole;
+  const body = { kind, version, ...manifest };
   return `${JSON.stringify({ ...body, sha256: digestOf(body) }, null, 2)}\n`;
 }
 
@@ -100,7 +131,8 @@ export function parseManifest(text: string, path: string): BackupManifest {
   try {
     const value: unknown = JSON.parse(text);
     const { version, sha256 } = checked(envelopeSchema, value);
-    if (version !== manifestVersion) throw new Error(`its version is ${version}; use a newer Falcon`);
+    if (version < versions.whole || version > versions.overlay)
+      throw new Error(`its version is ${version}; use a newer Falcon`);
     if (digestOf({ ...(value as object), sha256: undefined }) !== sha256)
       throw new Error('its checksum does not match');
     const manifest = { ...checkDescription(value), ...checked(contentsSchema, value) };

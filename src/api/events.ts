@@ -6,7 +6,7 @@ export type ClusterEvent = 'failover' | 'boot' | 'halt' | 'unprotected' | 'degra
 
 /** What a replica did, or was asked to do. These are journaled, and do not run `guard.notify`. */
 export type ReplicaEvent =
-  'start' | 'stop' | 'election' | 'step-down' | 'resync' | 'transfer' | 'request' | 'limit';
+  'start' | 'stop' | 'election' | 'step-down' | 'resync' | 'transfer' | 'request' | 'limit' | 'backup';
 
 export interface EventRecord {
   /** ISO 8601, for people to read. */

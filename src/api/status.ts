@@ -1,4 +1,5 @@
 /** What a replica tells about itself: the answer to `status` on the admin socket. */
+import type { Schedule, ScheduleState } from '../guest/schedule.js';
 import type { DesiredState, HaltCause, Verdict } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
 import type { Bounds } from '../lib/bounds.js';
@@ -337,6 +338,18 @@ export interface DiskStatus {
   readonly equalAt: string | null;
 }
 
+export interface ScheduleStatus extends Schedule {
+  readonly state: ScheduleState;
+  /** This host would run it as the primary: it has checked the target, or allows it. */
+  readonly accepted: boolean;
+  /** Times are ISO 8601. When the backup began that runs on this host; null: none does. */
+  readonly runningSince: string | null;
+  readonly dueAt: string;
+  /** When the last backup began that succeeded. */
+  readonly succeededAt: string | null;
+  readonly last: { readonly startedAt: string; readonly ok: boolean; readonly detail: string } | null;
+}
+
 export interface ReplicaStatus {
   readonly node: string;
   readonly index: number;
@@ -383,6 +396,8 @@ export interface ReplicaStatus {
   };
   /** null: a witness, or a cluster without a VM. */
   readonly hardware: HardwareStatus | null;
+  /** Absent: no backups are scheduled. */
+  readonly schedule?: ScheduleStatus;
   /** Absent: an older release, or no virtual hardware. */
   readonly shape?: ShapeStatus | undefined;
   /** The vCPU of this replica's guest. Absent: it does not depend on the host, or is not known. */

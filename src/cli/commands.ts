@@ -44,6 +44,10 @@ const tasks: Readonly<Record<string, Modules>> = {
   },
   'Back up and restore': {
     backup: () => import('./commands/backup.js'),
+    schedule: () => import('./commands/schedule.js'),
+    'points list': () => import('./commands/points.js'),
+    'points verify': () => import('./commands/points.js'),
+    'points receive': () => import('./commands/points.js'),
     restore: () => import('./commands/restore.js'),
   },
   'Maintain replicas': {

@@ -3,6 +3,7 @@ import { eventsFrom } from '../api/events.js';
 import type { AdminHandlers } from '../api/server.js';
 import { bounds } from '../lib/bounds.js';
 import { allowMigration } from './allow-migration.js';
+import { backupHandlers } from './backup-requests.js';
 import { checkDisks } from './disk-check.js';
 import { growDisk } from './disk-growth.js';
 import { replaceMember } from './member-replace.js';
@@ -67,6 +68,8 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
     'change-safety': (params) => changeSafety(running, engine, params),
     member: (params) => replaceMember({ running, node, engine, speaks }, params),
     ...memberHandlers({ running, engine, names, plane, now, directory: paths.directory }),
+    ...backupHandlers(parts),
+    ...parts.scheduler.handlers,
     ...manager?.handlers,
   };
 }

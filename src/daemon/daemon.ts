@@ -118,6 +118,7 @@ function startWatching(parts: Parts): () => void {
   }).start(now);
   parts.manager?.start(engine, plane, now);
   parts.placement?.start();
+  const endSchedule = parts.scheduler.start();
   const endWatch = startWatch(config, node, {
     ...{ native: loadNative(), engine, now },
     files: [paths.directory, paths.wal, ...diskPlaces(parts.shaped, node).map(({ path }) => path)],
@@ -130,6 +131,7 @@ function startWatching(parts: Parts): () => void {
   return () => {
     endTicks();
     endLimits();
+    endSchedule();
     endWatch();
     parts.volumes.close();
     endSigns();

@@ -30,6 +30,7 @@ import { formats } from '../lib/formats.js';
 import { Random } from '../lib/random.js';
 import { transferOptions } from '../transfer/defaults.js';
 import { sessionKeyBytes } from '../wire/transfer-messages.js';
+import { BackupScheduler } from './backup-scheduler.js';
 import { clusterEvent } from './cluster-events.js';
 import { engineSettings } from './engine-settings.js';
 import { FleetMember } from './fleet.js';
@@ -73,6 +74,7 @@ export class Parts {
   readonly manager: FleetMember | null;
   readonly engine: ReplicaEngine;
   readonly placement: Placement | null;
+  readonly scheduler: BackupScheduler;
   readonly tally = new Tally();
   /** null until the peers are joined. */
   bootstrap: Bootstrap | null = null;
@@ -130,6 +132,7 @@ export class Parts {
     this.manager = config.fleet ? new FleetMember(cluster, node, { replica, logger, spoken }) : null;
     this.engine = new ReplicaEngine(this.engineOptions(), this.enginePorts());
     this.placement = this.makePlacement();
+    this.scheduler = this.makeScheduler();
   }
 
   readonly relay = new VerdictRelay({
@@ -155,6 +158,7 @@ export class Parts {
     refused: this.bootstrap?.refused ?? noRefusals,
     refusals: this.bootstrap?.refusals ?? new Map(),
     members: this.members.all,
+    schedule: this.scheduler.status,
   });
 
   private engineOptions(): EngineOptions {
@@ -236,6 +240,13 @@ export class Parts {
     if (event.decision === 'failover') this.tally.failedOver();
     this.journal.write(this.recorder.explainFailover(event, this.engine.takeovers.last));
     notify(this.stored.config, event, this.warn);
+  }
+
+  private makeScheduler(): BackupScheduler {
+    const { engine, recorder, spoken } = this;
+    const { cluster, node, paths } = this.stored;
+    const own = { directory: cluster.directory, node: node.name, nodeDirectory: paths.directory };
+    return new BackupScheduler({ engine, recorder, spoken, ...own });
   }
 
   private makePlacement(): Placement | null {

@@ -21,6 +21,8 @@ const actions: readonly AdminMethod[] = [
   'grow-disk',
   'reshape',
   'change-safety',
+  'backup-schedule',
+  'backup-now',
   'dump',
   'discard',
 ];

@@ -17,6 +17,7 @@ import type {
   RdmaStatus,
   ReleaseStatus,
   ReplicaStatus,
+  ScheduleStatus,
   SyncRecord,
   SyncStatus,
   TakeoverStatus,
@@ -59,6 +60,7 @@ export interface StatusSources {
   readonly refusals: ReadonlyMap<number, Refusal>;
   /** As they are now: hosts may have been replaced. */
   readonly members: readonly BootstrapMember[];
+  readonly schedule: ScheduleStatus | null;
 }
 
 /** null: this replica does not lead. */
@@ -129,6 +131,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
       recentElections: engine.detection.recentElections,
     },
     ...(sources.cpu === null ? {} : { cpu: sources.cpu }),
+    ...(sources.schedule && { schedule: sources.schedule }),
     hardware: sources.hardware && {
       ...sources.hardware,
       disks: guest?.disks.map(({ bytes }) => bytes / mebibyte) ?? [],

@@ -20,6 +20,7 @@ import { Boots } from './vm/boots.js';
 import type { LeadingFacts } from './vm/boots.js';
 import type { Detection } from './members/detection.js';
 import { DiskGrowth } from './sessions/disk-growth.js';
+import { DiskMarks } from './vm/disk-marks.js';
 import { DiskRecord } from './vm/disk-record.js';
 import { Guard } from './vm/guard.js';
 import { GuestKeeper } from './vm/guest-keeper.js';
@@ -75,6 +76,7 @@ export class ReplicatedVm {
   readonly power: Power;
   readonly transfer: StateTransfer;
   readonly stream: StreamDisks;
+  readonly marks: DiskMarks;
   readonly growth: DiskGrowth;
   readonly planned: PlannedTransfer;
   readonly serving: Serving;
@@ -168,7 +170,9 @@ export class ReplicatedVm {
       lackInput: () => this.barrier.lackInput,
     });
     this.lastSync = this.makeLastSync();
-    this.stream = new StreamDisks({ ...parts, branchId: () => branchIdOf(options.transfer.key()) });
+    const branchId = (): number => branchIdOf(options.transfer.key());
+    this.stream = new StreamDisks({ ...parts, branchId });
+    this.marks = new DiskMarks({ ...parts, branchId });
     this.growth = new DiskGrowth({ ...parts, transfer: this.transfer });
     this.planned = new PlannedTransfer(this.transfer);
     const handOver = (to: NodeId): void => void ports.transferTo(to);

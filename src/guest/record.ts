@@ -1,5 +1,5 @@
 /**
- * The cluster record: the VM's desired power state, the hosts of its members, and the sizes of its disks.
+ * The cluster record: the VM's desired power state, the hosts of its members, the sizes of its disks, and its backups.
  *
  * It changes only by entries of the log. The log is truncated, and is not replayed at a start, so members also store
  * the record and send it to each other. Every part only grows, so records merge in any order.
@@ -7,6 +7,8 @@
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { areCounts } from '../wire/disk-history.js';
 import type { View } from '../wire/viewstamp.js';
+import { isBackupRun, isScheduleOrder, later } from './schedule.js';
+import type { BackupRun, ScheduleOrder } from './schedule.js';
 import { isLaterOrder, isShapeOrder } from './shape.js';
 import type { ShapeOrder } from './shape.js';
 import { desiredStates, haltCauses } from './verdict.js';
@@ -40,6 +42,8 @@ export interface ClusterRecord {
   readonly hosts: readonly MemberHost[];
   readonly disks: readonly DiskSize[];
   readonly shape?: ShapeOrder;
+  readonly schedule?: ScheduleOrder;
+  readonly backupRun?: BackupRun;
 }
 
 /** An entry of the log: a record to merge. With `halt` it also ends every guest. */
@@ -60,7 +64,7 @@ export function desiredIn({ power }: ClusterRecord, view: View): DesiredState {
 
 /** Returns `known` itself if `other` adds nothing to it. */
 export function mergeRecords(known: ClusterRecord, other: ClusterRecord): ClusterRecord {
-  const later = (other.power.view - known.power.view || other.power.count - known.power.count) > 0;
+  const isLater = (other.power.view - known.power.view || other.power.count - known.power.count) > 0;
   const hosts = other.hosts.filter(
     ({ node, incarnation }) =>
       !known.hosts.some((one) => one.node === node && one.incarnation >= incarnation),
@@ -69,10 +73,17 @@ export function mergeRecords(known: ClusterRecord, other: ClusterRecord): Cluste
     ({ name, sizeMiB }) => !known.disks.some((one) => one.name === name && one.sizeMiB >= sizeMiB),
   );
   const shape = isLaterOrder(other.shape, known.shape) ? other.shape : known.shape;
-  if (!later && hosts.length === 0 && disks.length === 0 && shape === known.shape) return known;
+  const [schedule, backupRun] = [
+    later(known.schedule, other.schedule),
+    later(known.backupRun, other.backupRun),
+  ];
+  const isSame = shape === known.shape && schedule === known.schedule && backupRun === known.backupRun;
+  if (isSame && !isLater && hosts.length === 0 && disks.length === 0) return known;
   return {
     ...(shape && { shape }),
-    power: later ? other.power : known.power,
+    ...(schedule && { schedule }),
+    ...(backupRun && { backupRun }),
+    power: isLater ? other.power : known.power,
     hosts: [...known.hosts.filter(({ node }) => !hosts.some((one) => one.node === node)), ...hosts],
     disks: [...known.disks.filter(({ name }) => !disks.some((one) => one.name === name)), ...disks],
   };
@@ -83,13 +94,15 @@ export function covers(record: ClusterRecord, part: ClusterRecord): boolean {
 }
 
 export function isRecordEntry(value: unknown): value is RecordEntry {
-  const { power, hosts, disks, halt, shape } = fieldsOf<RecordEntry>(value);
+  const { power, hosts, disks, halt, shape, schedule, backupRun } = fieldsOf<RecordEntry>(value);
   const { view, count, desired, graceMs } = fieldsOf<PowerOrder>(power);
   return (
     areCounts([view, count, graceMs]) &&
     desiredStates.some((one) => one === desired) &&
     (halt === undefined || haltCauses.some((one) => one === halt)) &&
     (shape === undefined || isShapeOrder(shape)) &&
+    (schedule === undefined || isScheduleOrder(schedule)) &&
+    (backupRun === undefined || isBackupRun(backupRun)) &&
     Array.isArray(hosts) &&
     hosts.every(isHost) &&
     Array.isArray(disks) &&

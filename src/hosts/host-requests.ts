@@ -12,7 +12,7 @@ import type { ShapeOrder } from '../api/vm-shape.js';
 import type { Activity } from '../fleet/types.js';
 import type { CpuOffer } from '../lib/cpu-models.js';
 import type { CpuReport } from '../lib/cpu.js';
-import type { Build, DaemonFate } from './host.js';
+import type { Build, DaemonFate, NotedDisks } from './host.js';
 import type { RdmaEndpoint } from './rdma-probe.js';
 import type { HostSurvey } from './requests.js';
 
@@ -94,6 +94,12 @@ export const hostRequests = {
     description: 'Remove what an aborted `falcon backup` has left.',
     params: ofReplica,
     result: returns<boolean>('`false` if a backup is running'),
+    refusal,
+  },
+  disks: {
+    description: "Report what the replica has noted of the VM's disks. Its daemon need not run.",
+    params: ofReplica,
+    result: returns<NotedDisks>('`{running, content, servedView, count, server}`'),
     refusal,
   },
   destroy: {

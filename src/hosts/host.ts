@@ -7,6 +7,7 @@ import type { ConsoleConnection, ConsoleRequest } from '../api/console.js';
 import type { EventRecord } from '../api/events.js';
 import type { Shape, ShapeOrder } from '../api/vm-shape.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
+import type { DiskContent } from '../lib/disks.js';
 import type { Formats } from '../lib/formats.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 
@@ -14,6 +15,16 @@ export interface DaemonFate {
   readonly running: boolean;
   /** Why the last one has ended, as its log tells; null if that does not say so. */
   readonly ended: string | null;
+}
+
+export interface NotedDisks {
+  /** The daemon. */
+  readonly running: boolean;
+  readonly content: DiskContent;
+  /** As in its note (src/ports/disk-notes.ts). */
+  readonly servedView: number;
+  readonly count: number;
+  readonly server: number;
 }
 
 /** A build of Falcon. */
@@ -44,6 +55,8 @@ export interface Host {
   stop(): Promise<boolean>;
   /** Removes what a killed `falcon backup` has left at the replica; false: one is running there. */
   clearBackup(): Promise<boolean>;
+  /** Errors: METHOD_UNKNOWN from an older release. */
+  disks(): Promise<NotedDisks>;
   /**
    * `remove`: stops the replica, removes the host's part of the cluster, and returns the paths that stay. `check` changes
    * nothing. Errors: DESTROY_REFUSED, DESTROY_FAILED; NOT_INITIALISED if it is gone; METHOD_UNKNOWN from an older release.

@@ -6,8 +6,9 @@ import type { BackupSource } from '../adapters/snapshot/backup-snapshot.js';
 import { joinBridges, leaveBridges } from '../adapters/host/bridge.js';
 import { probeCpu } from '../adapters/qemu/cpu-probe.js';
 import { clearBackup } from '../adapters/snapshot/disk-backup.js';
-import { requireStorage } from '../adapters/disks/disk-files.js';
+import { readNote, requireStorage } from '../adapters/disks/disk-files.js';
 import { DiskPulse } from '../adapters/disks/disk-pulse.js';
+import { examineStopped } from '../adapters/disks/stopped-disks.js';
 import { guestUser } from '../adapters/qemu/guest-user.js';
 import { hostFacts } from '../adapters/host-facts.js';
 import { installedQemuVersion } from '../adapters/qemu/qemu-version.js';
@@ -35,7 +36,7 @@ import { asFalconError, errorAt, FalconError, formatError } from '../lib/errors.
 import { formats, version } from '../lib/formats.js';
 import { readJournal } from '../lib/journal-file.js';
 import { sleep, waitUntil } from '../lib/time.js';
-import type { Build, DaemonFate, Host } from './host.js';
+import type { Build, DaemonFate, Host, NotedDisks } from './host.js';
 import { launch } from './launch.js';
 import { Permit } from './permit.js';
 import { runRdmaProbeStep } from './rdma-probe.js';
@@ -160,6 +161,19 @@ export class LocalHost implements Host {
 
   clearBackup(): Promise<boolean> {
     return clearBackup(backupSource(this.place, this.node.name));
+  }
+
+  async disks(): Promise<NotedDisks> {
+    const { directory, disks } = backupSource(this.place, this.node.name);
+    const { running } = await this.fate();
+    const { servedView = 0, count = 0, server = 0, content = 'empty' } = readNote(directory) ?? {};
+    return {
+      running,
+      content: running ? content : examineStopped(directory, disks).content,
+      servedView,
+      count,
+      server,
+    };
   }
 
   async destroy(step: 'check' | 'remove'): Promise<readonly string[]> {

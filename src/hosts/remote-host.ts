@@ -15,7 +15,7 @@ import { asFalconError, errorAt, FalconError } from '../lib/errors.js';
 import { consoleThere } from './console-link.js';
 import { cpuThere } from './cpu-host.js';
 import type { HostInput, HostMethod, HostResult } from './host-requests.js';
-import type { Build, DaemonFate, Host } from './host.js';
+import type { Build, DaemonFate, Host, NotedDisks } from './host.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import type { SshSession } from './ssh.js';
 
@@ -73,6 +73,10 @@ export class RemoteHost implements Host {
       if (asFalconError(error).code === 'METHOD_UNKNOWN') return true;
       throw error;
     }
+  }
+
+  disks(): Promise<NotedDisks> {
+    return this.request('disks', this.replica, bounds.hostFactsMs);
   }
 
   destroy(step: 'check' | 'remove'): Promise<readonly string[]> {

@@ -74,6 +74,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member'> 
   config: (params) => hostIn(params).config(),
   configure: (params) => hostIn(params).configure(parseConfig(params.config)),
   'clear-backup': (params) => hostIn(params).clearBackup(),
+  disks: (params) => hostIn(params).disks(),
   destroy: (params) => hostIn(params).destroy(params.step),
   'check-shape': (params) => hostIn(params).checkShape(params.shape),
   'rdma-probe': (params) => hostIn(params).probeRdma(params),

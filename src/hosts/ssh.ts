@@ -67,6 +67,12 @@ export function startSsh(destination: string, words: readonly string[]): Ssh {
   return spawn(program, args, { stdio: ['pipe', 'pipe', 'pipe'], detached: true });
 }
 
+/** As `startSsh`, and as the user that logs in. */
+export function startSshAsUser(destination: string, words: readonly string[]): Ssh {
+  const [program, args] = sshTo(destination, options);
+  return spawn(program, [...args, words.map(quoted).join(' ')], { stdio: 'pipe', detached: true });
+}
+
 /** Runs a `falcon` command there, whose output is this process's; returns its exit code. Errors: HOST_UNREACHABLE. */
 export function runThere(destination: string, words: readonly string[]): Promise<number> {
   const [program, args] = sshCommand(destination, ['falcon', ...words]);

@@ -154,14 +154,25 @@ export const defaultBounds = {
   guestCdromsMax: 4,
   /** ATA and virtio-blk have room for no more. */
   diskSerialMaxChars: 20,
-  /** How often a guest's agent is asked whether it answers, until it does. */
+  /** How often a guest's agent is asked whether it answers, and then whether it is frozen. */
   agentPingMs: 1_000,
+  /** How long a guest may take to flush and freeze its file systems, and how long they stay frozen at most. */
+  agentFreezeMs: 30_000,
+  agentFrozenMs: 5_000,
   /** How long a guest stands still for a disk that has failed before that is tried again. */
   diskRetryMs: 1_000,
   /** How long the server of a backup's image may take to start, and to end. */
   backupServerMs: 5_000,
   /** For so long no copy is put onto disks that a backup is made of, unless it asks again. */
   backupKeepMs: 5_000,
+  /** A repository gives up a sender that is silent for so long, since its host may have died. */
+  backupSilenceMs: 300_000,
+  /** Retention keeps the backup points of the last day, up to so many. */
+  backupRecentPoints: 96,
+  /** A primary looks at the backup schedule so often, and repeats a backup that has failed after so long at most. */
+  schedulePollMs: 5_000,
+  scheduleRetryMs: 300_000,
+  scheduleEveryMinMs: 60_000,
   /** How long a kernel may take to say something, while it is found out whether KVM can run it. */
   acceleratorSilenceMs: 5_000,
   /** How long a guest that starts waits for room for its memory, and how often it looks. */

@@ -1,6 +1,7 @@
 /** Every metric, and how it is read from a sample. What a replica does not know is absent, never zero. */
 import { healthStateOf, healthStates } from '../api/health.js';
 import { isServing } from '../api/status.js';
+import { scheduleStates } from '../guest/schedule.js';
 import type { MemberStanding } from '../guest/verdict.js';
 import type { LatencyHistogram } from '../lib/latencies.js';
 import type { MetricsSample, ResyncProgress, SessionTotals } from './sample.js';
@@ -208,7 +209,28 @@ const fleet: readonly Metric[] = [
   ),
 ];
 
-export const catalog: readonly Metric[] = [...protection, ...consensus, ...latency, ...checkpoints, ...fleet];
+const schedule: readonly Metric[] = [
+  gauge(
+    'falcon_backup_schedule',
+    '1 for the state of the scheduled backups. Absent without a schedule.',
+    ({ status }) => status.schedule && oneHot('state', scheduleStates, status.schedule.state),
+  ),
+  gauge(
+    'falcon_backup_last_success_timestamp_seconds',
+    'When the last scheduled backup began that succeeded.',
+    ({ status }) =>
+      status.schedule?.succeededAt == null ? null : Date.parse(status.schedule.succeededAt) / 1000,
+  ),
+];
+
+export const catalog: readonly Metric[] = [
+  protection,
+  consensus,
+  latency,
+  checkpoints,
+  schedule,
+  fleet,
+].flat();
 
 function byLabel(label: string, values: Readonly<Record<string, number>>, more: Series[0] = {}): Series[] {
   return Object.entries(values).map(([key, value]) => [{ ...more, [label]: key }, value]);

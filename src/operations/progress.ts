@@ -18,3 +18,17 @@ export function byteProgress(
     );
   };
 }
+
+/** As `byteProgress`, for a series of steps. */
+export function stepProgress(
+  interrupt: Interrupt,
+  output: Output,
+): (step: string, bytes: number, ofBytes?: number) => void {
+  const progress = new Progress(output.say, interrupt);
+  return (step, bytes, ofBytes) => {
+    interrupt.check();
+    progress.report(
+      `${step}: ${formatBytes(bytes)}${ofBytes === undefined ? '' : ` of ${formatBytes(ofBytes)}`}`,
+    );
+  };
+}

@@ -31,6 +31,9 @@ export const readinessProtocol = 12;
 /** From this protocol on, a primary tells its verdict to a member that asks. */
 export const relayProtocol = 12;
 
+/** From this protocol on, the cluster record has a backup schedule. */
+export const scheduleProtocol = 12;
+
 /** From this protocol on, sets of pages travel as runs, and a target says that it is still preparing. */
 export const largeGuestProtocol = 12;
 

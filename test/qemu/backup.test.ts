@@ -21,12 +21,14 @@ import type { SendOptions } from '../../src/adapters/snapshot/backup-send.js';
 import { undoDirectory } from '../../src/adapters/snapshot/backup-snapshot.js';
 import { BackupStaging } from '../../src/adapters/snapshot/backup-staging.js';
 import { receiveBackup } from '../../src/adapters/snapshot/backup-stream.js';
-import { backUpDisks, clearBackup, lockBackup } from '../../src/adapters/snapshot/disk-backup.js';
+import { clearBackup, lockBackup } from '../../src/adapters/snapshot/disk-backup.js';
+import { qcow2Writer, rawWriter } from '../../src/adapters/snapshot/image-writer.js';
 import { firmwareArguments, machineType } from '../../src/adapters/qemu/qemu-arguments.js';
 import { QmpClient } from '../../src/adapters/qemu/qmp.js';
 import { diskBuses, mebibyte } from '../../src/lib/disks.js';
 import { findProcesses } from '../../src/lib/processes.js';
 import { waitUntil } from '../../src/lib/time.js';
+import { pump } from '../../src/operations/backup/backup-store.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { cannotRun, qemuBinary } from './lab.js';
 
@@ -77,7 +79,7 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
     ((await writer.execute('query-named-block-nodes')) as unknown[]).length;
   const ownNodes = await nodeCount();
   const servers = (): number[] =>
-    findProcesses('qemu-nbd', (words) => words.some((word) => word.startsWith(directory)));
+    findProcesses('qemu-nbd', (words) => words.some((word) => word.startsWith(undoDirectory(source))));
 
   /** Into the directory `name`. `meanwhile` runs after the snapshot and before the first read. */
   async function backUp(name: string, format: 'raw' | 'qcow2', meanwhile: () => unknown): Promise<string[]> {
@@ -87,7 +89,19 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
     const checkSource = async (): Promise<void> => {
       if (checks++ === 0) await meanwhile();
     };
-    await backUpDisks(source, { targets, format, checkSource, onProgress: () => undefined });
+    const staging = new BackupStaging(targets);
+    const open = (file: number, size: number): ReturnType<typeof rawWriter> =>
+      format === 'raw'
+        ? rawWriter(staging.images[file]!, size)
+        : qcow2Writer(staging.images[file]!, size, null);
+    const plan = (): ReturnType<SendOptions['plan']> => Promise.resolve({ description: {}, attachments: [] });
+    await pump(
+      (sink) => sendBackup(source, sink, { plan, checkSource }),
+      (stream) =>
+        receiveBackup(stream, { begin: () => undefined, open, onProgress: () => undefined }).then(() =>
+          staging.publish(),
+        ),
+    ).finally(() => staging.close());
     return targets;
   }
 
@@ -127,13 +141,15 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
     const files = [...before, attachment].map((_bytes, i) => join(directory, `received${i}`));
     for (const file of files) writeFileSync(file, '');
     const stream = new PassThrough();
-    const atSnapshot = (): ReturnType<SendOptions['atSnapshot']> => ({
-      description: {},
-      attachments: [attachment],
-    });
+    const plan = (): ReturnType<SendOptions['plan']> =>
+      Promise.resolve({ description: {}, attachments: [attachment] });
     await Promise.all([
-      sendBackup(source, stream, { atSnapshot, checkSource }),
-      receiveBackup(stream, { begin: () => files, onProgress: () => undefined }),
+      sendBackup(source, stream, { plan, checkSource }),
+      receiveBackup(stream, {
+        begin: () => undefined,
+        open: (file, size) => rawWriter(files[file]!, size),
+        onProgress: () => undefined,
+      }),
     ]);
     for (const [i, bytes] of [...before, attachment].entries())
       t.ok(readFileSync(files[i]!).equals(bytes), `file ${i}`);
@@ -142,7 +158,7 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
 
     const lost = (): Promise<void> => (checks++ > 0 ? Promise.reject(new Error('lost')) : Promise.resolve());
     checks = 0;
-    const stalled = sendBackup(source, new PassThrough(), { atSnapshot, checkSource: lost });
+    const stalled = sendBackup(source, new PassThrough(), { plan, checkSource: lost });
     await t.rejects(stalled, { code: 'BACKUP_FAILED' }, 'the source is watched while the receiver stalls');
     t.equal(await nodeCount(), ownNodes);
   });

@@ -237,3 +237,22 @@ tests:
             exp_annotations:
               summary: 'The fleet dc cannot restore the protection of some VMs: 2.'
               remedy: falcon vm list --fleet /var/lib/falcon/dc
+
+  - name: backups that keep failing warn, and one replica's old news does not
+    interval: 1m
+    input_series:
+      - series: 'falcon_backup_schedule{vm="db",replica="h1",state="ok"}'
+        values: 1x20 0x20
+      - series: 'falcon_backup_schedule{vm="db",replica="h2",state="ok"}'
+        values: 0x41
+    alert_rule_test:
+      - alertname: FalconBackupFailing
+        eval_time: 30m
+        exp_alerts: []
+      - alertname: FalconBackupFailing
+        eval_time: 37m
+        exp_alerts:
+          - exp_labels: { vm: db, severity: warning }
+            exp_annotations:
+              summary: 'The scheduled backup of db fails or is overdue.'
+              remedy: falcon schedule /var/lib/falcon/db

@@ -6,6 +6,7 @@ import { Readable, Writable } from 'node:stream';
 import t from 'tap';
 
 import { BackupSender, receiveBackup } from '../../src/adapters/snapshot/backup-stream.js';
+import { rawWriter } from '../../src/adapters/snapshot/image-writer.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { refusal } from '../support/refusal.js';
@@ -23,7 +24,7 @@ async function streamOf(sizes: readonly number[]): Promise<Buffer> {
       },
     }),
   );
-  await sender.begin({ name: 'shop' }, sizes);
+  await sender.begin({ description: { name: 'shop' }, sizes: [...sizes] });
   await sender.put(0, contents);
   await sender.zero(0, { start: 512, length: 1024 });
   await sender.end();
@@ -38,10 +39,8 @@ async function receive(stream: Buffer): Promise<{ description: unknown; files: B
   for (const path of paths) writeFileSync(path, '');
   let description: unknown;
   await receiveBackup(Readable.from(pieces), {
-    begin(value) {
-      description = value;
-      return paths;
-    },
+    begin: (head) => (description = head.description),
+    open: (file, bytes) => rawWriter(paths[file]!, bytes),
     onProgress: () => undefined,
   });
   return { description, files: paths.map((path) => readFileSync(path)) };

@@ -64,6 +64,11 @@ function requireRaw(directory: string, { name, path, bytes }: DiskPlace): void {
   );
 }
 
+/** null: the node has never run. Errors: CONFIG_UNREADABLE. */
+export function readNote(directory: string): DiskNote | null {
+  return readRecord(join(directory, noteName), isNote);
+}
+
 /** The disks that the node had when it ran last. Errors: CONFIG_UNREADABLE. */
 export function notedDiskNames(directory: string): readonly string[] {
   return readRecord(join(directory, noteName), isNote)?.names ?? [];

@@ -89,6 +89,10 @@ export class QemuGuest implements GuestRunner {
     return this.machine?.console ?? null;
   }
 
+  get agent(): GuestChannel['agent'] {
+    return this.machine?.readiness.agent ?? null;
+  }
+
   get ramPath(): string | null {
     return this.machine?.ramPath ?? null;
   }
@@ -372,7 +376,7 @@ export class QemuGuest implements GuestRunner {
   }
 
   async powerButton(): Promise<void> {
-    this.running.readiness.askToShutDown();
+    this.running.readiness.agent?.askToShutDown();
     await this.execute('system_powerdown');
   }
 

@@ -2,15 +2,13 @@
  * A point-in-time snapshot of a running guest's disks. For each disk an undo image in the replica's directory receives the old
  * contents of every cluster that the guest overwrites. qemu-nbd writes it, because the guest's QEMU may open no files.
  */
-import { chmodSync, chownSync, existsSync, mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs';
+import { chmodSync, chownSync, mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 
-import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
-import { waitUntil } from '../../lib/time.js';
 import {
   addFilter,
   attachFilter,
@@ -21,7 +19,7 @@ import {
   writtenBytes,
 } from './backup-filter.js';
 import type { GuestDisk } from './backup-filter.js';
-import { BackupTool } from './backup-tool.js';
+import { BackupTool, serveImage } from './backup-tool.js';
 import { QmpClient } from '../qemu/qmp.js';
 
 export interface BackupSource {
@@ -33,6 +31,9 @@ export interface BackupSource {
   readonly user: number | null;
   readonly disks: readonly DiskPlace[];
 }
+
+/** Runs `attach`, which is the instant of the snapshot, with whatever has to happen just before and after. */
+export type WhileStill = <T>(attach: () => Promise<T>) => Promise<T>;
 
 const attemptsMax = 50;
 /** Undo images leave this much room for the log and the guest's disks. */
@@ -62,9 +63,9 @@ export class BackupSnapshot {
 
   /**
    * QEMU attaches one filter at a time. The snapshots are of one instant if no earlier disk was written until the last had its
-   * filter; otherwise it starts over with the busy disks last. Errors: BACKUP_FAILED, those of QMP.
+   * filter; otherwise it starts over with the busy disks last. `whileStill` wraps each attempt. Errors: BACKUP_FAILED, those of QMP.
    */
-  async begin(): Promise<readonly GuestDisk[]> {
+  async begin(whileStill: WhileStill): Promise<readonly GuestDisk[]> {
     const { monitor } = this;
     await this.clear();
     const disks = await findDisks(monitor, this.names);
@@ -73,8 +74,12 @@ export class BackupSnapshot {
       mkdirSync(undoDirectory(this.source), { mode: 0o700 });
       this.check();
       for (const disk of disks) await this.prepare(disk);
-      const attached = Promise.all(order.map((disk) => attachFilter(monitor, disk)));
-      const [, written] = await Promise.all([attached, writtenBytes(monitor, disks)]);
+      const [, written] = await whileStill(() =>
+        Promise.all([
+          Promise.all(order.map((disk) => attachFilter(monitor, disk))),
+          writtenBytes(monitor, disks),
+        ]),
+      );
       if (order.slice(0, -1).every(({ index }) => written[index] === 0)) return disks;
       order = order.toSorted((a, b) => written[a.index]! - written[b.index]!);
       await this.clear();
@@ -134,18 +139,7 @@ export class BackupSnapshot {
     const meeting = mkdtempSync('/dev/shm/.falcon-backup-');
     const socket = join(meeting, 'nbd');
     try {
-      const server = new BackupTool('qemu-nbd', [
-        '--format=qcow2',
-        '--cache=unsafe',
-        '--socket',
-        socket,
-        image,
-      ]);
-      this.servers.push(server);
-      const settled = (): boolean => existsSync(socket) || !server.running;
-      if (!(await waitUntil(settled, { timeoutMs: bounds.backupServerMs, everyMs: bounds.pollMs })))
-        throw new FalconError('BACKUP_FAILED', 'qemu-nbd did not start in time');
-      if (!server.running) await server.finish();
+      this.servers.push(await serveImage(image, socket, ['--cache=unsafe']));
       const { user } = this.source;
       chmodSync(socket, 0o600);
       if (user !== null) chownSync(socket, user, user);

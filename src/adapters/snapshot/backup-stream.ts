@@ -1,16 +1,18 @@
 /**
- * A backup as a stream of writes, for another machine. The replica's host needs no room for the images.
+ * A backup as a stream of writes, so that it can be stored on another machine. The replica's host needs no room for the images.
  *
  * The disks are sent as they are read, then the snapshot's undo clusters, which roll them back to one instant. A marker comes
  * first, since a login shell may print something, and the SHA-256 of all frames comes last.
  */
 import { createHash } from 'node:crypto';
-import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import type { Writable } from 'node:stream';
 
+import { z } from 'zod';
+
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
+import type { ImageWriter } from './image-writer.js';
 
 const marker = Buffer.from('\nfalcon-backup-stream 1\n');
 const greetingMaxBytes = 64 * 1024;
@@ -25,23 +27,39 @@ export interface Range {
   readonly length: number;
 }
 
+/** Releases before protocol 12 send the first two alone. */
+const headSchema = z.object({
+  description: z.unknown(),
+  /** Of the files. */
+  sizes: z.array(z.int().nonnegative()),
+  /** How much of the disks is read. */
+  readBytes: z.number().optional(),
+  /** The disks begin as those of the receiver's newest point, and not as zeros. */
+  incremental: z.boolean().optional(),
+  /** Files that are not sent, since that point has them. */
+  kept: z.array(z.int()).optional(),
+});
+
+export type StreamHead = z.infer<typeof headSchema>;
+
 export class BackupSender {
   private readonly sink: Writable;
   private readonly hash = createHash('sha256');
+  private onClose = (): void => undefined;
 
   constructor(sink: Writable) {
-    this.sink = sink;
+    // A stream that is destroyed does not call back a write that waits for its reader.
+    this.sink = sink.once('close', () => this.onClose());
   }
 
-  /** `sizes`: of the files, which begin as zeros. */
-  async begin(description: unknown, sizes: readonly number[]): Promise<void> {
+  async begin(head: StreamHead): Promise<void> {
     await this.write(marker);
-    await this.frame(frameTypes.begin, 0, 0, Buffer.from(JSON.stringify({ description, sizes })));
+    await this.frame(frameTypes.begin, 0, 0, Buffer.from(JSON.stringify(head)));
   }
 
   /**
-   * Sends `range` of a file from `from`, where it begins at `fromOffset`. `fresh`: nothing was sent for the range yet, so
-   * zeros need not be.
+   * Sends `range` of a file from `from`, where it begins at `fromOffset`. `fresh`: the range reads as zeros so far, so
+   * an empty frame stands for them, which only tells the receiver that the sender lives.
    */
   async copy(
     file: number,
@@ -54,8 +72,9 @@ export class BackupSender {
       const { bytesRead } = await from.handle.read(buffer, 0, buffer.length, from.offset + done);
       if (bytesRead === 0) throw new FalconError('BACKUP_FAILED', 'a file has become shorter');
       const chunk = buffer.subarray(0, bytesRead);
-      if (!from.fresh || !chunk.equals(zeros.subarray(0, bytesRead)))
-        await this.frame(frameTypes.data, file, range.start + done, chunk);
+      const start = range.start + done;
+      if (!chunk.equals(zeros.subarray(0, bytesRead))) await this.frame(frameTypes.data, file, start, chunk);
+      else await this.header(frameTypes.zeros, file, start, from.fresh ? 0 : bytesRead);
       done += bytesRead;
       onChunk(range.start + done);
     }
@@ -93,14 +112,16 @@ export class BackupSender {
 
   private write(bytes: Buffer): Promise<void> {
     return new Promise((resolve, reject) => {
+      this.onClose = () => reject(new FalconError('BACKUP_FAILED', 'the receiver has gone'));
       this.sink.write(bytes, (error) => (error ? reject(error) : resolve()));
     });
   }
 }
 
 export interface BackupReceiver {
-  /** Returns an empty file for each of `sizes`. */
-  begin(description: unknown, sizes: readonly number[]): readonly string[];
+  /** Called once, before any `open`. */
+  begin(head: StreamHead): void;
+  open(file: number, bytes: number): Promise<ImageWriter>;
   /** `bytes`: received so far. */
   onProgress(bytes: number): void;
 }
@@ -111,30 +132,26 @@ export async function receiveBackup(stream: AsyncIterable<Buffer>, receiver: Bac
   await reader.skipGreeting();
   const first = await reader.next();
   if (first.type !== frameTypes.begin) throw damaged('it has no description');
-  const { description, sizes } = JSON.parse(first.payload.toString()) as {
-    description: unknown;
-    sizes: number[];
-  };
-  const handles: FileHandle[] = [];
+  const head = headSchema.parse(JSON.parse(first.payload.toString()));
+  receiver.begin(head);
+  const writers: ImageWriter[] = [];
   try {
-    for (const [index, path] of receiver.begin(description, sizes).entries()) {
-      handles.push(await open(path, 'r+'));
-      await handles[index]!.truncate(sizes[index]);
-    }
+    for (const [file, bytes] of head.sizes.entries()) writers.push(await receiver.open(file, bytes));
     for (let received = 0; ; receiver.onProgress(received)) {
       const expected = reader.digest();
       const { type, file, offset, payload } = await reader.next();
-      if (type === frameTypes.end && payload.equals(expected)) return;
+      if (type === frameTypes.end && payload.equals(expected)) break;
       if (type === frameTypes.end) throw damaged('its checksum does not match');
-      const handle = handles[file];
-      if (handle === undefined || offset + payload.length > sizes[file]!)
+      const writer = writers[file];
+      if (writer === undefined || offset + payload.length > head.sizes[file]!)
         throw damaged('a write is out of bounds');
-      for (let at = 0; at < payload.length;)
-        at += (await handle.write(payload, at, payload.length - at, offset + at)).bytesWritten;
-      received += payload.length;
+      if (payload.length === 0) continue;
+      if (type === frameTypes.zeros) await writer.zero(offset, payload.length);
+      else await writer.write(offset, payload).then(() => (received += payload.length));
     }
+    for (const writer of writers) await writer.finish();
   } finally {
-    for (const handle of handles) await handle.close();
+    for (const writer of writers) await writer.release();
   }
 }
 

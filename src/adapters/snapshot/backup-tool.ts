@@ -1,10 +1,12 @@
 /** qemu-img and qemu-nbd as child processes of a backup. */
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
+import { existsSync } from 'node:fs';
 
+import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { keepTail } from '../../lib/processes.js';
-import { sleep } from '../../lib/time.js';
+import { sleep, waitUntil } from '../../lib/time.js';
 
 export const watchEveryMs = 100;
 
@@ -51,4 +53,20 @@ export class BackupTool {
   kill(): void {
     this.child.kill('SIGKILL');
   }
+}
+
+/** qemu-nbd for a qcow2 image, once it listens. It exits with its first client. Errors: BACKUP_FAILED. */
+export async function serveImage(
+  image: string,
+  socket: string,
+  options: readonly string[],
+): Promise<BackupTool> {
+  const server = new BackupTool('qemu-nbd', ['--format=qcow2', ...options, '--socket', socket, image]);
+  const settled = (): boolean => existsSync(socket) || !server.running;
+  if (!(await waitUntil(settled, { timeoutMs: bounds.backupServerMs, everyMs: bounds.pollMs }))) {
+    server.kill();
+    throw new FalconError('BACKUP_FAILED', 'qemu-nbd did not start in time');
+  }
+  if (!server.running) await server.finish();
+  return server;
 }

@@ -1,48 +1,107 @@
 import { resolve } from 'node:path';
-import type { Writable } from 'node:stream';
+import { json } from 'node:stream/consumers';
 
-import { FalconError } from '../../lib/errors.js';
+import { parseTarget } from '../../api/backup-target.js';
+import { openCluster } from '../../hosts/open-cluster.js';
+import { exitCodes, FalconError } from '../../lib/errors.js';
 import { backUp } from '../../operations/backup/backup.js';
+import type { BackupDestination, BackupParams } from '../../operations/backup/backup.js';
+import { openTarget } from '../../operations/backup/repository-link.js';
+import { baseSchema } from '../../operations/backup/repository.js';
+import { runScheduled } from '../../operations/backup/schedule.js';
 import type { Command, Options } from '../command.js';
+import { repositoryOptions, repositoryOrderOf } from '../repository-options.js';
+
+/** The options that each destination takes. */
+const destinations: Readonly<Record<string, readonly string[]>> = {
+  to: ['download', 'format', 'node', 'no-sync', 'stopped'],
+  repository: [...Object.keys(repositoryOptions), 'check', 'node', 'no-sync', 'stopped'],
+  stream: ['incremental', 'download', 'format', 'node', 'no-sync', 'stopped'],
+};
 
 export const backup: Command = {
   name: 'backup',
-  summary: "write crash-consistent images of the VM's disks while it runs",
+  summary: "back up the VM's disks, while it runs or is stopped",
   about:
-    'Writes the disks to FILE, and FILE.1 and so on for further ones, as they were at one instant. The images contain all that\n' +
-    'the guest had flushed before the command began. They have mode 0600, and get their names only when complete.\n' +
-    "FILE.manifest.json describes the VM and has the checksums; the VM's kernel, UEFI variables and CD-ROM images go\n" +
-    'beside it. falcon restore needs all of these files.\n\n' +
-    'It reads a backup replica that protection does not need, or else the primary, and writes the files on that host,\n' +
-    'or with --download on this machine.\n' +
-    "What the guest overwrites meanwhile is kept in that replica's directory. One backup of a VM runs at a time.",
+    'Saves the disks as they were at one instant, with all that the guest had flushed before the command began. With a\n' +
+    'guest agent the file systems are frozen for that instant. One backup of a VM runs at a time.\n\n' +
+    'With --repository it adds a point to a directory, and reads only what has changed since the last one.\n' +
+    'With --to it writes a full backup: FILE, FILE.1 and so on for further disks, and FILE.manifest.json with the\n' +
+    "VM's kernel, UEFI variables and CD-ROM images beside it. These go to the host that is read, or with --download\n" +
+    'to this machine. With neither it runs the backup of falcon schedule now.\n\n' +
+    'It reads a backup replica that protection does not need, or else the primary.',
   options: {
+    repository: {
+      type: 'string',
+      value: 'TARGET',
+      help: 'a directory of this machine, or [USER@]HOST:/DIRECTORY',
+    },
+    ...repositoryOptions,
+    check: { type: 'boolean', help: 'only open or make the repository, and print its id' },
     to: { type: 'string', value: 'FILE', help: 'the image; it must not exist' },
     download: { type: 'boolean', help: 'FILE is on this machine: fetch the backup over ssh' },
+    format: { type: 'string', choices: ['qcow2', 'raw'], fallback: 'qcow2', help: 'of the images of --to' },
     node: { type: 'string', value: 'NODE', help: 'whose disks [a spare backup, else the primary]' },
-    format: { type: 'string', choices: ['qcow2', 'raw'], fallback: 'qcow2', help: 'of the images' },
     'no-sync': {
       type: 'boolean',
       help: "read the replica's disks as they are: they may lack acknowledged writes",
     },
+    stopped: { type: 'boolean', help: 'the same for the replica --node, which runs no guest' },
     stream: { type: 'boolean', help: "write to standard output; --download runs this on the replica's host" },
+    incremental: { type: 'boolean', help: 'with --stream: standard input describes the last point' },
   },
   async run(directory, options, output) {
-    const params = {
-      to: options.flag('stream') ? standardOutput(options) : resolve(options.needed('to')),
-      download: options.flag('download'),
-      node: options.value('node'),
-      format: options.value('format') === 'raw' ? 'raw' : 'qcow2',
-      sync: !options.flag('no-sync'),
-    } as const;
-    return backUp(directory, params, output);
+    const kind = destinationOf(options);
+    if (kind === null) {
+      await runScheduled(openCluster(directory), options.flag('full'), output);
+      return exitCodes.ok;
+    }
+    const params = { to: await destination(kind, options), ...sourceOf(options) };
+    if (params.to.kind !== 'repository' || !options.flag('check')) return backUp(directory, params, output);
+    const { cluster } = openCluster(directory).config;
+    const repository = await openTarget(params.to.target, { ...params.to, cluster, full: true }, output.say);
+    repository.close();
+    output.out(repository.id);
+    return exitCodes.ok;
   },
 };
 
+/** null: the schedule's. Errors: USAGE. */
+function destinationOf(options: Options): string | null {
+  const kind = Object.keys(destinations).find((name) => options.isTyped(name)) ?? null;
+  const allowed = kind === null ? ['full'] : [kind, ...destinations[kind]!];
+  const other = Object.keys(backup.options).find((name) => options.isTyped(name) && !allowed.includes(name));
+  if (other === undefined) return kind;
+  throw new FalconError(
+    'USAGE',
+    `--${other} ${kind === null ? 'needs --to or --repository' : `does not go with --${kind}`}`,
+  );
+}
+
 /** Errors: USAGE. */
-function standardOutput(options: Options): Writable {
-  if (process.stdout.isTTY || options.value('to') !== null || options.value('node') === null)
-    throw new FalconError('USAGE', '--stream needs --node and a pipe, and does not go with --to');
+function sourceOf(options: Options): Omit<BackupParams, 'to'> {
+  const node = options.value('node');
+  if (options.flag('stopped') && node === null) throw new FalconError('USAGE', '--stopped needs --node');
+  return { node, disks: options.flag('stopped') ? 'stopped' : options.flag('no-sync') ? 'as-is' : 'newest' };
+}
+
+/** Errors: USAGE. */
+async function destination(kind: string, options: Options): Promise<BackupDestination> {
+  if (kind === 'repository')
+    return { kind, target: parseTarget(options.needed('repository')), ...repositoryOrderOf(options) };
+  if (kind === 'to') {
+    const format = options.value('format') === 'raw' ? 'raw' : 'qcow2';
+    return { kind: 'file', path: resolve(options.needed('to')), format, download: options.flag('download') };
+  }
+  if (process.stdout.isTTY || options.value('node') === null)
+    throw new FalconError('USAGE', '--stream needs --node and a pipe');
+  const base = options.flag('incremental')
+    ? baseSchema.nullable().parse(await json(process.stdin))
+    : undefined;
   // A reader that leaves must not end this process before the snapshot is removed.
-  return process.stdout.removeAllListeners('error').on('error', () => undefined);
+  return {
+    kind: 'stream',
+    sink: process.stdout.removeAllListeners('error').on('error', () => undefined),
+    base,
+  };
 }

@@ -26,13 +26,14 @@ export const health: Command = {
     '  1  STOPPED      it was shut down\n' +
     '  2  UNPROTECTED  it serves, and tolerates no host failure\n' +
     '  2  DOWN         it should serve, and does not\n' +
-    '  3  UNKNOWN      the primary cannot be asked, or the check itself failed',
+    '  3  UNKNOWN      the primary cannot be asked, or the check itself failed\n\n' +
+    'A scheduled backup that has failed or is overdue makes the exit code at least 1.',
   options: { json: { type: 'boolean', help: 'print state, reason and remedy as a JSON object' } },
   usageExit: pluginCodes.UNKNOWN,
   async run(directory, options, output) {
     const found = await check(directory);
     output.out(options.flag('json') ? JSON.stringify(found) : healthLine(found));
-    return pluginCodes[found.state];
+    return Math.max(pluginCodes[found.state], found.backups === undefined ? 0 : pluginCodes.DEGRADED);
   },
 };
 

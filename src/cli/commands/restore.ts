@@ -1,7 +1,10 @@
+import { existsSync } from 'node:fs';
+
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { restoreVm, verifyBackup } from '../../operations/create/restore.js';
 import type { Command } from '../command.js';
 import { clusterOptions, clusterSpecOf, describeMachine, machineOptions } from '../new-cluster.js';
+import { atOption, timeOf } from '../repository-options.js';
 
 const { nodes, name, durability } = clusterOptions;
 const { backups } = machineOptions;
@@ -14,11 +17,13 @@ export const restore: Command = {
     'Verifies the backup that falcon backup wrote to FILE, and makes the same VM in DIR: its disks, virtual hardware and\n' +
     'addresses. The options choose its hosts, as those of falcon init do. The VM is not started, and falcon up refuses to\n' +
     'start it beside its original.\n\n' +
+    'FILE may be a repository on this machine: its newest point is restored, or the one that --at chooses.\n' +
     'falcon restore FILE --check only verifies a backup.',
   operand: 'FILE',
   creates: true,
   options: {
     check: { type: 'boolean', help: 'verify the backup, and restore nothing' },
+    ...atOption,
     ...clusterOptions,
     nodes: { type: 'string', choices: nodes.choices, help: `${nodes.help} ${saved}` },
     name: { type: 'string', value: name.value, help: `${name.help} ${saved}` },
@@ -29,7 +34,7 @@ export const restore: Command = {
   async run(directory, options, output) {
     if (options.flag('check')) {
       if (options.value('FILE') !== null) throw new FalconError('USAGE', '--check takes FILE alone');
-      await verifyBackup(directory, output);
+      await verifyBackup(requireHere(directory), output, timeOf(options));
       return exitCodes.ok;
     }
     const { qemu, accelerator, cpuModel } = describeMachine(options);
@@ -37,7 +42,8 @@ export const restore: Command = {
     await restoreVm(
       directory,
       {
-        file: options.needed('FILE'),
+        file: requireHere(options.needed('FILE')),
+        at: timeOf(options),
         cluster: {
           ...clusterSpecOf(options, ''),
           name: options.value('name'),
@@ -50,3 +56,10 @@ export const restore: Command = {
     return exitCodes.ok;
   },
 };
+
+/** Errors: USAGE. */
+function requireHere(file: string): string {
+  const host = existsSync(file) ? undefined : /^([^/]+):\//.exec(file)?.[1];
+  if (host === undefined) return file;
+  throw new FalconError('USAGE', `run falcon restore on ${host}, or copy the repository to this machine`);
+}

@@ -28,8 +28,8 @@ export interface QueuePorts extends Pick<EnginePorts, 'plane' | 'guest' | 'disks
   stuck(reason: string): void;
 }
 
-/** A session collects at most twice before the data plane has answered it, and so has read the files. */
-export const dirtyFiles = 2 * lanes.length;
+/** A session collects at most twice before the data plane has answered it, and so has read the files. So does a backup. */
+export const dirtyFiles = 2 * (lanes.length + 1);
 
 export class GuestQueue {
   /** The vm-sync at which this guest and a peer's were equal last, and every change since is known. */
@@ -106,7 +106,8 @@ export class GuestQueue {
 
   async start(guest: GuestRunner, callbacks: GuestCallbacks): Promise<void> {
     await this.closeLog(guest);
-    this.logging = this.generations !== null && this.replicated();
+    // A VM on one host has a lineage for its incremental backups.
+    this.logging = this.generations !== null && (this.replicated() || this.generations.lineage.length > 0);
     await guest.start(callbacks, this.logging);
   }
 

@@ -23,6 +23,11 @@ export class StreamCalls {
     await this.ask(() => this.plane.streamSettle(false));
   }
 
+  /** For a guest that is not passive: the stream goes on, and has reported the extents of every epoch so far. */
+  async flush(): Promise<void> {
+    if (this.used) await this.ask(() => this.plane.streamSettle(false));
+  }
+
   saveDevices(): Promise<EpochSettled> {
     return this.ask(() => this.plane.streamSettle(true));
   }

@@ -1,4 +1,4 @@
-/** The files of a backup: what goes beside the disk images, their manifest, and their verification. */
+/** The files of a backup: what goes beside the disk images, their manifest, and their checksums. */
 import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
@@ -13,7 +13,12 @@ import {
   partsOf,
   portableVm,
 } from '../../api/backup-manifest.js';
-import type { BackupDescription, BackupManifest, ImageFormat } from '../../api/backup-manifest.js';
+import type {
+  BackupDescription,
+  BackupManifest,
+  FileDigest,
+  ImageFormat,
+} from '../../api/backup-manifest.js';
 import { mediaDirectory, nodePaths } from '../../api/cluster.js';
 import type { ClusterPlace } from '../../api/lifecycle.js';
 import { isRecord } from '../../api/schema.js';
@@ -28,7 +33,7 @@ export type Progress = (bytes: number, ofBytes: number) => void;
 export interface BackupContents {
   readonly description: BackupDescription;
   /** For the parts behind the disks, in their order. */
-  readonly attachments: readonly Attachment[];
+  readonly attachments: readonly NonNullable<Attachment>[];
 }
 
 const stableReadsMax = 100;
@@ -54,7 +59,7 @@ export function contentsOf(
       }),
       kernelAppend: boot && appendOf(boot.kernel),
     },
-    attachments: partsOf(vm).flatMap((part): Attachment[] => {
+    attachments: partsOf(vm).flatMap((part): NonNullable<Attachment>[] => {
       if (part.role === 'disk') return [];
       if (part.role === 'cdrom') return [join(mediaDirectory(directory), part.digest)];
       return [part.role === 'uefi-vars' ? readStable(nodePaths(directory, node).uefi) : boot![part.role]];
@@ -100,28 +105,42 @@ function orphansOf(to: string): string[] {
   }
 }
 
-/** `staged`: a file for each of `freeTargets`. Writes the last one, and frees the names. Errors: MEDIA_INVALID. */
+export interface ManifestOptions {
+  readonly to: string;
+  readonly format: ImageFormat;
+  /** The point that the disks are overlays of. */
+  readonly parent?: string;
+  /** The staged disk history. */
+  readonly history?: string;
+  /** The checksums of parts that are another point's files, by their index. */
+  readonly kept?: ReadonlyMap<number, string>;
+}
+
+/** `staged`: a file for each part, and last the manifest's. Writes that, and frees the names. Errors: MEDIA_INVALID. */
 export async function writeManifest(
-  { to, format }: { readonly to: string; readonly format: ImageFormat },
+  { to, format, parent, history, kept }: ManifestOptions,
   description: BackupDescription,
   staged: readonly string[],
   onProgress: Progress,
 ): Promise<void> {
   const parts = partsOf(description.vm);
-  const digests = await digestsOf(staged.slice(0, parts.length), onProgress);
+  const fresh = staged.filter((_path, index) => index < parts.length && kept?.has(index) !== true);
+  const digests = await digestsOf(fresh, onProgress);
   const files = parts.map((part, index) => {
-    const sha256 = digests[index]!;
+    const sha256 = kept?.get(index) ?? digests[fresh.indexOf(staged[index]!)]!;
     if (part.role === 'cdrom' && part.digest !== sha256)
       throw new FalconError('MEDIA_INVALID', `media/${part.digest} of ${description.node} is damaged`);
-    return { suffix: part.suffix, bytes: statSync(staged[index]!).size, sha256 };
+    const file = { suffix: part.suffix, bytes: statSync(staged[index]!).size, sha256 };
+    return part.role === 'disk' && parent !== undefined ? { ...file, parent } : file;
   });
-  writeFileSync(staged.at(-1)!, formatManifest({ ...description, format, files }));
+  const more = history === undefined ? {} : { history: await sha256Of(history) };
+  writeFileSync(staged.at(-1)!, formatManifest({ ...description, format, files, ...more }));
   for (const orphan of orphansOf(to)) rmSync(orphan, { force: true });
 }
 
 /** `file`: the first image. Errors: BACKUP_INVALID. */
-export function readManifest(file: string): BackupManifest {
-  const path = `${file}${manifestSuffix}`;
+export function readManifest(file: string, suffix = manifestSuffix): BackupManifest {
+  const path = `${file}${suffix}`;
   if (!existsSync(path)) {
     const why = existsSync(file)
       ? `there is no ${path}; falcon import takes images without a manifest, as earlier releases wrote them`
@@ -133,17 +152,22 @@ export function readManifest(file: string): BackupManifest {
   return parseManifest(readFileSync(path, 'utf8'), path);
 }
 
+export interface ExpectedFile extends FileDigest {
+  readonly path: string;
+}
+
 /** Errors: BACKUP_INVALID. */
-export async function verifyFiles(
-  file: string,
-  { files }: BackupManifest,
-  onProgress: Progress,
-): Promise<void> {
-  const paths = files.map(({ suffix }) => `${file}${suffix}`);
-  for (const [index, path] of paths.entries()) {
-    const [found, { bytes }] = [sizeOfPart(path), files[index]!];
+export function requireSizes(files: readonly ExpectedFile[]): void {
+  for (const { path, bytes } of files) {
+    const found = sizeOfPart(path);
     if (found !== bytes) throw new FalconError('BACKUP_INVALID', `${path} has ${found} bytes, not ${bytes}`);
   }
+}
+
+/** Errors: BACKUP_INVALID. */
+export async function verifyFiles(files: readonly ExpectedFile[], onProgress: Progress): Promise<void> {
+  const paths = files.map(({ path }) => path);
+  requireSizes(files);
   const digests = await digestsOf(paths, onProgress).catch((error: unknown) => {
     if (error instanceof FalconError) throw error;
     throw new FalconError('BACKUP_INVALID', messageOf(error), { cause: error });

@@ -1,187 +1,183 @@
-/** Backing up a running VM: crash-consistent images of its disks, its other files, and a manifest. */
-import { createReadStream } from 'node:fs';
-import { writeFile } from 'node:fs/promises';
+/** Backing up a VM: which replica is read, and where its stream goes. */
 import { join } from 'node:path';
 import type { Writable } from 'node:stream';
 
-import { sendBackup } from '../../adapters/snapshot/backup-send.js';
-import type { BackupSource } from '../../adapters/snapshot/backup-snapshot.js';
-import { refuseExisting } from '../../adapters/snapshot/backup-staging.js';
-import { backUpDisks, lockBackup } from '../../adapters/snapshot/disk-backup.js';
-import type { ImageFormat } from '../../api/backup-manifest.js';
-import { nodeNamed, openPlace } from '../../api/cluster.js';
-import { parseConfig } from '../../api/config.js';
-import type { ClusterPlace } from '../../api/lifecycle.js';
+import { lockBackup } from '../../adapters/snapshot/disk-backup.js';
+import type { Consistency, ImageFormat } from '../../api/backup-manifest.js';
+import type { BackupTarget } from '../../api/backup-target.js';
+import { nodeNamed } from '../../api/cluster.js';
 import { verdictProtocol } from '../../api/protection.js';
 import type { ReplicaStatus } from '../../api/status.js';
-import type { QemuVmConfig } from '../../api/vm-config.js';
 import { isHere } from '../../hosts/launch.js';
-import { backupSource } from '../../hosts/local-host.js';
-import { openCluster, statusOf } from '../../hosts/open-cluster.js';
+import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { runThere } from '../../hosts/ssh.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
-import { downloadBackup } from './backup-download.js';
-import { contentsOf, freeTargets, writeManifest } from './backup-files.js';
-import type { BackupContents } from './backup-files.js';
-import {
-  chooseSource,
-  requireUntouched,
-  runningPrimary,
-  settledStatus,
-  SourceLostError,
-  whileCurrent,
-} from './backup-source.js';
+import { formatBytes } from '../../lib/units.js';
+import { freeTargets } from './backup-files.js';
+import { LocalReplica } from './backup-read.js';
+import type { SendBackup } from './backup-read.js';
+import { readThere } from './backup-remote.js';
+import { chooseSource, runningPrimary, SourceLostError, whileCurrent } from './backup-source.js';
+import { mayBeStopped, newestDisks } from './backup-stopped.js';
+import { pump, storeBackup } from './backup-store.js';
+import type { Stored } from './backup-store.js';
+import { openTarget } from './repository-link.js';
+import type { Base, RepositoryOrder } from './repository.js';
 import type { Output } from '../output.js';
-import { byteProgress } from '../progress.js';
+import { stepProgress } from '../progress.js';
 import { answered, fetchElected, refuseSilence } from '../replicas.js';
 
+export type BackupDestination =
+  /** `download`: `path` is on this machine, and not on the host of the replica that is read. */
+  | { readonly kind: 'file'; readonly path: string; readonly format: ImageFormat; readonly download: boolean }
+  | ({ readonly kind: 'repository'; readonly target: BackupTarget } & Omit<RepositoryOrder, 'cluster'>)
+  /** For the machine that stores the backup. `base`: as `SendBackup` takes it. */
+  | { readonly kind: 'stream'; readonly sink: Writable; readonly base: Base | null | undefined };
+
 export interface BackupParams {
-  /** Absolute path of the first image; or a stream for the machine that downloads the backup. */
-  readonly to: string | Writable;
-  /** `to` is on this machine, and not on the host of the replica that is read. */
-  readonly download?: boolean;
+  readonly to: BackupDestination;
   /** The replica to read; null: a spare backup, else the primary. */
   readonly node: string | null;
-  readonly format: ImageFormat;
-  /** false: read the disks as they are, which may lack acknowledged writes. */
-  readonly sync: boolean;
+  /** `as-is`: the disks of a running guest, which may lack acknowledged writes. `stopped`: the same without a guest. */
+  readonly disks: 'newest' | 'as-is' | 'stopped';
 }
 
-/** Returns an exit code: that of the other host, if the images are written there. Errors: BACKUP_REFUSED, BACKUP_FAILED, INTERRUPTED. */
-export async function backUp(directory: string, params: BackupParams, output: Output): Promise<number> {
-  const { node: name, sync } = params;
-  const place = openCluster(directory);
-  if (name !== null) nodeNamed(place.config, name);
-  const rows = await fetchElected(place);
-  refuseSilence(place, rows);
-  const { vm } = place.config;
-  if (vm.kind !== 'qemu' || vm.disks.length === 0)
-    throw new FalconError('BACKUP_REFUSED', 'the VM has no disks');
-  const primary = sync ? runningPrimary(rows) : null;
-  const source = chooseSource(rows, name);
-  for (const { node } of answered(rows)) if (!(await place.host(node).clearBackup())) throw busy(node);
-  const job: Job = { ...params, place, output };
-  try {
-    return await backUpFrom(job, source, primary);
-  } catch (error) {
-    if (name !== null || !(error instanceof SourceLostError)) throw error;
-    output.say(`${error.detail}; starting over from the primary`);
-    const next = runningPrimary(await fetchElected(place));
-    return backUpFrom(job, next, next);
-  }
+interface Source {
+  readonly node: string;
+  /** null: the VM is off. */
+  readonly replica: ReplicaStatus | null;
+  /** null: there is no sync. */
+  readonly primary: ReplicaStatus | null;
 }
 
-interface Job extends BackupParams {
+interface Job {
   readonly place: OpenCluster;
+  readonly to: BackupDestination;
   readonly output: Output;
 }
 
-/** A replica of this machine that is being read. */
-interface Reading {
-  readonly source: BackupSource;
-  readonly contents: (sizes: readonly number[]) => BackupContents;
-  readonly checkSource: () => Promise<void>;
-  readonly interrupt: Interrupt;
+const consistencyTexts: Readonly<Record<Consistency, string>> = {
+  crash: 'crash-consistent',
+  'file-system': 'file-system consistent',
+  stopped: 'of the stopped VM',
+};
+
+/** Returns an exit code: that of the other host, if the images are written there. Errors: BACKUP_REFUSED, BACKUP_FAILED, INTERRUPTED. */
+export async function backUp(directory: string, params: BackupParams, output: Output): Promise<number> {
+  const place = openCluster(directory);
+  if (params.node !== null) nodeNamed(place.config, params.node);
+  const job: Job = { place, to: params.to, output };
+  try {
+    return await backUpFrom(job, await findSource(place, params));
+  } catch (error) {
+    if (params.node !== null || !(error instanceof SourceLostError)) throw error;
+    output.say(`${error.detail}; starting over from the primary`);
+    const primary = runningPrimary(await fetchElected(place));
+    return backUpFrom(job, { node: primary.node, replica: primary, primary });
+  }
+}
+
+async function findSource(place: OpenCluster, { node, disks }: BackupParams): Promise<Source> {
+  const { vm } = place.config;
+  const rows = disks === 'stopped' ? [] : await fetchElected(place);
+  if (vm.kind !== 'qemu' || vm.disks.length === 0) {
+    if (disks !== 'stopped') refuseSilence(place, rows);
+    throw new FalconError('BACKUP_REFUSED', 'the VM has no disks');
+  }
+  if (disks === 'stopped') return { node: node!, replica: null, primary: null };
+  if (disks === 'newest' && mayBeStopped(rows)) {
+    const newest = await newestDisks(place, rows);
+    if (node === null || node === newest) return { node: newest, replica: null, primary: null };
+    throw new FalconError(
+      'BACKUP_REFUSED',
+      `the VM is stopped, and ${newest} has its newest disks; --stopped reads those of ${node} as they are`,
+    );
+  }
+  refuseSilence(place, rows);
+  const primary = disks === 'newest' ? runningPrimary(rows) : null;
+  const replica = chooseSource(rows, node);
+  for (const row of answered(rows)) if (!(await place.host(row.node).clearBackup())) throw busy(row.node);
+  return { node: replica.node, replica, primary };
 }
 
 function busy(node: string): FalconError {
   return new FalconError('BACKUP_REFUSED', `another backup is reading the disks of ${node}`);
 }
 
-/** Returns the exit code. */
-async function backUpFrom(job: Job, replica: ReplicaStatus, primary: ReplicaStatus | null): Promise<number> {
+/** The sync is requested from here: the replica's host may not reach the primary by ssh. */
+async function backUpFrom(job: Job, { node, replica, primary }: Source): Promise<number> {
   const { place, to, output } = job;
-  const node = nodeNamed(place.config, replica.node);
-  if (node.ssh !== null && !isHere(node)) return backUpThere(job, node.ssh, replica, primary);
-  const { own, vm } = await runningAs(place, node.name);
-  const source = backupSource(own, node.name);
-  const targets = typeof to === 'string' ? freeTargets(to, vm) : [];
-  const contents = contentsOf(own, vm, node.name);
-  // Before the sync, which would spoil another backup's snapshot.
-  const lock = lockBackup(source);
-  if (lock === null) throw busy(node.name);
-  const read = async (): Promise<ReplicaStatus> => {
-    const before = await settledStatus(place, node.name);
-    const interrupt = new Interrupt();
-    const checkSource = async (): Promise<void> => {
-      interrupt.check();
-      requireUntouched(before, await statusOf(place, node.name));
-    };
-    const work =
-      typeof to === 'string'
-        ? writeFiles({ ...job, to }, targets, { source, contents, checkSource, interrupt })
-        : sendBackup(source, to, { atSnapshot: contents, checkSource });
-    await work.finally(() => interrupt.dispose());
-    return before;
-  };
-  const { deliveredOp } = await whileCurrent(place, replica, primary, read).finally(() => lock.release());
-  if (typeof to !== 'string') return exitCodes.ok;
-  const images = targets.splice(0, source.disks.length);
-  output.out(
-    `${images.join(' and ')}: the disks of ${node.name} when its guest had applied the log up to about op ${deliveredOp}`,
-  );
-  output.say(`keep with them, for falcon restore: ${targets.join(', ')}`);
-  return exitCodes.ok;
-}
-
-/** The configuration that the replica runs with: falcon.json may have been edited since. */
-async function runningAs(place: OpenCluster, node: string): Promise<{ own: ClusterPlace; vm: QemuVmConfig }> {
-  const local = nodeNamed(place.config, node).ssh === null;
-  const { directory } = local ? place : openPlace(join(hostedClusters, place.config.cluster));
-  const config = parseConfig(await place.host(node).ask('config'));
-  if (config.vm.kind !== 'qemu') throw new FalconError('BACKUP_REFUSED', 'the VM has no disks');
-  return { own: { directory, config }, vm: config.vm };
-}
-
-function writeFiles(job: Job & { to: string }, targets: readonly string[], reading: Reading): Promise<void> {
-  const { source, checkSource, interrupt } = reading;
-  let contents: BackupContents;
-  return backUpDisks(source, {
-    targets,
-    format: job.format,
-    checkSource,
-    onProgress: byteProgress('', interrupt, job.output),
-    atSnapshot: (sizes) => (contents = reading.contents(sizes)),
-    complete: async (staged) => {
-      for (const [index, one] of contents.attachments.entries())
-        await writeFile(
-          staged[source.disks.length + index]!,
-          typeof one === 'string' ? createReadStream(one) : one,
-        );
-      await writeManifest(
-        job,
-        contents.description,
-        staged,
-        byteProgress('checksums: ', interrupt, job.output),
-      );
-    },
-  });
-}
-
-/** The sync is requested from here: that host may not reach the primary by ssh. */
-async function backUpThere(
-  { place, to, format, download, output }: Job,
-  ssh: string,
-  replica: ReplicaStatus,
-  primary: ReplicaStatus | null,
-): Promise<number> {
-  const { node } = replica;
-  if (typeof to !== 'string') throw new FalconError('HOST_WRONG', `${node} does not run on this machine`);
-  const command = ['backup', join(hostedClusters, place.config.cluster), '--node', node];
-  if (download === true) {
-    refuseExisting(to);
-    const words = ['falcon', ...command, '--no-sync', '--stream'];
-    const fetch = (): Promise<readonly string[]> => downloadBackup({ ssh, words, to, format }, output);
-    const files = await whileCurrent(place, replica, primary, fetch);
-    output.out(`${files.join(', ')}: downloaded from ${node}`);
-    return exitCodes.ok;
+  const current = <T>(read: () => Promise<T>): Promise<T> =>
+    replica === null ? read() : whileCurrent(place, replica, primary, read);
+  const config = nodeNamed(place.config, node);
+  const ssh = isHere(config) ? null : config.ssh;
+  const words = ['backup', join(hostedClusters, place.config.cluster), '--node', node];
+  const asIs = replica === null ? '--stopped' : '--no-sync';
+  if (ssh !== null && to.kind === 'stream')
+    throw new FalconError('HOST_WRONG', `${node} does not run on this machine`);
+  if (ssh !== null && to.kind === 'file' && !to.download) {
+    const { formats } = await place.host(node).installed();
+    const more = formats.protocol.newest >= verdictProtocol ? [asIs] : [];
+    output.say(`the images are written on ${ssh}`);
+    return current(() => runThere(ssh, [...words, '--to', to.path, '--format', to.format, ...more]));
   }
-  const words = [...command, '--to', to, '--format', format];
-  const { formats } = await place.host(node).installed();
-  if (formats.protocol.newest >= verdictProtocol) words.push('--no-sync');
-  output.say(`the images are written on ${ssh}`);
-  return whileCurrent(place, replica, primary, () => runThere(ssh, words));
+  const interrupt = new Interrupt();
+  const sendThere: SendBackup = (sink, base) => {
+    const stream = ['falcon', ...words, asIs, '--stream', ...(base === undefined ? [] : ['--incremental'])];
+    return readThere(
+      { ssh: ssh!, words: stream, input: base === undefined ? '' : JSON.stringify(base) },
+      sink,
+      interrupt,
+    );
+  };
+  let lock: ReturnType<typeof lockBackup> = null;
+  try {
+    const local =
+      ssh === null
+        ? await LocalReplica.open({ place, node, stopped: replica === null, interrupt, say: output.say })
+        : null;
+    // Before the sync, which would spoil another backup's snapshot.
+    if (local !== null && (lock = lockBackup(local.source)) === null) throw busy(node);
+    await deliver(job, (sink, base) => current(() => (local?.send ?? sendThere)(sink, base)), interrupt);
+    return exitCodes.ok;
+  } finally {
+    lock?.release();
+    interrupt.dispose();
+  }
+}
+
+/** What is wrong with the destination shows before anything is read. */
+async function deliver({ place, to, output }: Job, send: SendBackup, interrupt: Interrupt): Promise<void> {
+  if (to.kind === 'stream') return send(to.sink, to.base);
+  const { cluster, vm } = place.config;
+  const onProgress = stepProgress(interrupt, output);
+  if (to.kind === 'file') {
+    if (vm.kind === 'qemu') freeTargets(to.path, vm);
+    const destination = { format: to.format, fileOf: () => to.path };
+    const stored = await pump(
+      (sink) => send(sink, undefined),
+      (stream) => storeBackup(stream, destination, onProgress),
+    );
+    output.out(storedLine(stored));
+    return output.say(`keep with it, for falcon restore: ${stored.files.slice(1).join(', ')}`);
+  }
+  const repository = await openTarget(to.target, { ...to, cluster }, output.say);
+  try {
+    const received = await pump(
+      (sink) => send(sink, repository.base),
+      (stream) => repository.receive(stream, onProgress),
+    );
+    if (received.pruned > 0) output.say(`expired points removed: ${received.pruned}`);
+    output.out(storedLine(received));
+  } finally {
+    repository.close();
+  }
+}
+
+function storedLine({ files, node, consistency, incremental, readBytes }: Stored): string {
+  const read = readBytes === null ? 'read' : `${formatBytes(readBytes)} read`;
+  return `${files[0]}: ${incremental ? 'incremental' : 'full'} backup, ${consistencyTexts[consistency]}, ${read} from ${node}`;
 }

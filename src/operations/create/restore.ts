@@ -1,5 +1,5 @@
 /** Making a new cluster from a backup. */
-import { copyFileSync, chmodSync, mkdirSync } from 'node:fs';
+import { copyFileSync, chmodSync, mkdirSync, statSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 
 import { addMedia } from '../../adapters/qemu/media.js';
@@ -13,11 +13,14 @@ import type { ClusterPlace } from '../../api/lifecycle.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { Progress } from '../../import/progress.js';
 import { convertImage, imageInfo, namedFiles } from '../../import/qemu-image.js';
+import type { ImageFile } from '../../import/qemu-image.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import { forceFile, writeForced } from '../../lib/forced-file.js';
 import { Interrupt } from '../../lib/interrupt.js';
-import { readManifest, verifyFiles } from '../backup/backup-files.js';
+import { verifyFiles } from '../backup/backup-files.js';
+import { chainOf, manifestOf, pointAt } from '../backup/points.js';
+import { whileUnpruned } from '../backup/repository.js';
 import { describeCluster, makeCluster, refuseUsed, withoutLinks } from './create.js';
 import type { ClusterSpec } from './create.js';
 import type { Output } from '../output.js';
@@ -25,8 +28,10 @@ import { byteProgress } from '../progress.js';
 import { findTwins, twinText, writeOrigin } from '../lifecycle/twins.js';
 
 export interface RestoreParams {
-  /** The backup's first image, or its manifest. */
+  /** The backup's first image, its manifest, or a repository. */
   readonly file: string;
+  /** Of a repository, the newest point up to this time is restored. Absent: the newest. */
+  readonly at?: number | undefined;
   /** null: as in the backup. */
   readonly cluster: Omit<ClusterSpec, 'name' | 'nodes'> & {
     readonly name: string | null;
@@ -42,25 +47,58 @@ export interface RestoreParams {
 }
 
 /** Reads all of a backup, and changes nothing. Errors: BACKUP_INVALID, INTERRUPTED. */
-export async function verifyBackup(file: string, output: Output): Promise<BackupManifest> {
-  const manifest = readManifest(firstImage(file));
-  const interrupt = new Interrupt();
-  try {
-    await verifyFiles(firstImage(file), manifest, byteProgress('verifying: ', interrupt, output));
-    await checkDisks(firstImage(file), manifest, new Progress(output.say, interrupt));
-  } finally {
-    interrupt.dispose();
-  }
-  const { cluster, createdAt, files } = manifest;
-  output.out(`the backup of ${cluster} from ${createdAt} is intact (${files.length + 1} files)`);
-  return manifest;
+export function verifyBackup(given: string, output: Output, at?: number): Promise<BackupManifest> {
+  return withBackup(given, at, (file, interrupt) => verify(file, interrupt, output));
 }
 
 /** Does not start the VM. Errors: BACKUP_INVALID, USAGE, INTERRUPTED, those of makeCluster; nothing is left then. */
-export async function restoreVm(directory: string, params: RestoreParams, output: Output): Promise<void> {
-  const file = firstImage(params.file);
+export function restoreVm(directory: string, params: RestoreParams, output: Output): Promise<void> {
+  return withBackup(params.file, params.at, (file, interrupt) =>
+    restoreFrom(directory, { ...params, file }, interrupt, output),
+  );
+}
+
+async function withBackup<T>(
+  given: string,
+  at: number | undefined,
+  work: (file: string, interrupt: Interrupt) => Promise<T>,
+): Promise<T> {
+  const path = firstImage(given);
+  const isRepository = statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
+  if (at !== undefined && !isRepository)
+    throw new FalconError('USAGE', `--at needs a repository, and ${given} is none`);
+  const interrupt = new Interrupt();
+  const read = (): Promise<T> => work(isRepository ? pointAt(path, at ?? Infinity).file : path, interrupt);
+  try {
+    return await whileUnpruned(isRepository ? path : dirname(path), interrupt, read);
+  } catch (error) {
+    interrupt.check();
+    throw error;
+  } finally {
+    interrupt.dispose();
+  }
+}
+
+async function verify(file: string, interrupt: Interrupt, output: Output): Promise<BackupManifest> {
+  const manifest = manifestOf(file);
+  const files = manifest.files.flatMap((one) => chainOf(file, one));
+  await verifyFiles(files, byteProgress('verifying: ', interrupt, output));
+  await checkDisks(file, manifest, new Progress(output.say, interrupt));
+  output.out(
+    `the backup of ${manifest.cluster} from ${manifest.createdAt} is intact (${files.length + 1} files)`,
+  );
+  return manifest;
+}
+
+async function restoreFrom(
+  directory: string,
+  params: RestoreParams,
+  interrupt: Interrupt,
+  output: Output,
+): Promise<void> {
+  const { file } = params;
   refuseUsed(directory);
-  const manifest = readManifest(file);
+  const manifest = manifestOf(file);
   const spec: ClusterSpec = {
     ...params.cluster,
     name: params.cluster.name ?? manifest.cluster.replace(/-[0-9a-f]{8}$/, ''),
@@ -69,19 +107,13 @@ export async function restoreVm(directory: string, params: RestoreParams, output
     durability: params.cluster.durability ?? manifest.durability,
   };
   const config = await describeRestored(directory, manifest, spec, params.machine, output);
-  await verifyBackup(file, output);
-  const interrupt = new Interrupt();
+  await verify(file, interrupt, output);
   const fill = async (real: string): Promise<void> => {
     const job = { place: { directory: real, config }, manifest, interrupt, output };
-    for (const part of partsOf(manifest.vm)) await restorePart(job, part, `${file}${part.suffix}`);
+    for (const part of partsOf(manifest.vm)) await restorePart(job, part, file);
     writeOrigin(real, { from: manifest.cluster, allowTwin: false });
   };
-  await makeCluster(directory, config, spec, output, fill, manifest.vm.cpuModel)
-    .catch((error: unknown) => {
-      interrupt.check();
-      throw error;
-    })
-    .finally(() => interrupt.dispose());
+  await makeCluster(directory, config, spec, output, fill, manifest.vm.cpuModel);
   for (const twin of await findTwins(openPlace(directory))) output.say(`warning: ${twinText(twin)}`);
   output.out(`it has the addresses of ${manifest.cluster}; falcon up starts it`);
 }
@@ -132,37 +164,46 @@ interface Job {
   readonly output: Output;
 }
 
-async function restorePart(job: Job, part: BackupPart, path: string): Promise<void> {
+async function restorePart(job: Job, part: BackupPart, file: string): Promise<void> {
   const { directory } = job.place;
-  if (part.role === 'disk') await restoreDisk(job, part.index, path);
+  const path = `${file}${part.suffix}`;
+  if (part.role === 'disk') await restoreDisk(job, part.index, file);
   else if (part.role === 'cdrom' || part.role === 'uefi-vars')
     await addMedia(mediaDirectory(directory), path);
   else await restoreBootFile(bootDirectory(directory), part.role, path, job.manifest.kernelAppend);
   job.interrupt.check();
 }
 
-/** The format is never guessed: a guest decides what its raw disk looks like. Errors: BACKUP_INVALID, IMAGE_UNUSABLE. */
-async function checkDisks(file: string, { vm, format }: BackupManifest, progress: Progress): Promise<void> {
-  for (const part of partsOf(vm)) {
-    if (part.role !== 'disk') continue;
-    const path = `${file}${part.suffix}`;
-    const image = { path, label: path, format };
-    const info = await imageInfo(image, progress);
-    const bytes = vm.disks[part.index]!.sizeMiB * mebibyte;
-    if (info.bytes !== bytes || namedFiles(image, info).length > 0)
-      throw new FalconError('BACKUP_INVALID', `${path} is not a self-contained image of ${bytes} bytes`);
+/** With its backing files as the manifests name them. The format is never guessed: a guest decides what its raw disk looks like. */
+function imageOf(file: string, { files, format }: BackupManifest, index: number): ImageFile {
+  const layers = chainOf(file, files[index]!).map(({ path }): ImageFile => ({ path, label: path, format }));
+  return layers.reduceRight((backing, layer) => ({ ...layer, backing }));
+}
+
+/** No image may name another file than its backing file. Errors: BACKUP_INVALID, IMAGE_UNUSABLE. */
+async function checkDisks(file: string, manifest: BackupManifest, progress: Progress): Promise<void> {
+  for (const [index, { sizeMiB }] of manifest.vm.disks.entries()) {
+    const [top, bytes] = [imageOf(file, manifest, index), sizeMiB * mebibyte];
+    for (let layer: ImageFile | undefined = top; layer !== undefined; layer = layer.backing) {
+      const { backing, ...image } = layer;
+      const info = await imageInfo(image, progress);
+      const named = namedFiles(image, info).map((path) => resolve(dirname(file), path));
+      if (named.join() === (backing?.path ?? '') && (layer !== top || info.bytes === bytes)) continue;
+      const kind = backing === undefined ? 'a self-contained image' : `an overlay of ${backing.path}`;
+      throw new FalconError('BACKUP_INVALID', `${image.path} is not ${kind} of ${bytes} bytes`);
+    }
   }
 }
 
 async function restoreDisk(
   { place, manifest, interrupt, output }: Job,
   index: number,
-  path: string,
+  file: string,
 ): Promise<void> {
   const target = diskPlaces(place, place.config.nodes[0]!)[index]!;
   const progress = new Progress(output.say, interrupt);
   mkdirSync(dirname(target.path), { recursive: true, mode: 0o700 });
-  await convertImage({ path, label: path, format: manifest.format }, target, progress);
+  await convertImage(imageOf(file, manifest, index), target, progress);
 }
 
 async function restoreBootFile(

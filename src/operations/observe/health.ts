@@ -13,6 +13,7 @@ import { bounds } from '../../lib/bounds.js';
 import { oneLine } from '../../lib/one-line.js';
 import { falconCommand } from '../../lib/shell.js';
 import { answered, endLines, primaryOf, verdictBearer } from '../replicas.js';
+import { scheduleTrouble } from './schedule-text.js';
 import { faultsText } from './survival.js';
 
 export interface Health {
@@ -20,6 +21,8 @@ export interface Health {
   readonly reason: string;
   /** A shell command that repairs the fault or shows more of it, and never discards data. null: there is none. */
   readonly remedy: string | null;
+  /** What is wrong with the scheduled backups, as `reason` says too. Absent: nothing. */
+  readonly backups?: string;
 }
 
 type Member = MemberVerdict<string>;
@@ -61,12 +64,15 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
   const what = place.config.vm.kind === 'none' ? 'the service' : 'the VM';
   const reason = verdict.outage === null ? protectionText(what, verdict) : outageText(what, primary, verdict);
   const elections = electionsText(rows, primary);
+  const backups = scheduleTrouble(place.directory, rows, primary.schedule);
   return {
     state: healthStateOf(verdict),
-    reason: elections === null ? reason : `${reason}; ${elections}`,
+    reason: [reason, elections, backups?.text].filter((part) => part != null).join('; '),
     remedy:
       remedyOf(place, rows, primary) ??
+      backups?.remedy ??
       (elections === null ? null : falconCommand('events', place.directory)),
+    ...(backups && { backups: backups.text }),
   };
 }
 

@@ -53,6 +53,8 @@ export interface SiteOptions {
   readonly disksGiB?: readonly number[];
   /** Fields of the configuration's `vm`. */
   readonly vm?: object;
+  /** Gets the cluster's directory. */
+  readonly beforeStart?: (directory: string) => void;
 }
 
 interface Owner {
@@ -85,7 +87,7 @@ export class Site {
   /** With the defaults of real hosts and of an imported VM. */
   static async start(
     t: Owner,
-    { kind, image = 'small', disksGiB = [16], vm = {} }: SiteOptions,
+    { kind, image = 'small', disksGiB = [16], vm = {}, beforeStart }: SiteOptions,
   ): Promise<Site> {
     const files = guestImage(...images[image]);
     const cluster = await LiveCluster.init(
@@ -95,6 +97,7 @@ export class Site {
       ...(kind === 'plain' ? [] : ['--backups', kind]),
     );
     cluster.configure((config) => ({ vm: { ...config.vm, moreAddresses: null, ...vm } }));
+    beforeStart?.(cluster.directory);
     const site = new Site(t, cluster, files, kind === 'plain');
     const started = site.isPlain ? cluster.net('up') : await cluster.up();
     assert(started.status === 0, started.err);

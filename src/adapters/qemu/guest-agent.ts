@@ -1,0 +1,110 @@
+/**
+ * QEMU's guest agent, as the host talks to it.
+ *
+ * File systems are frozen only under a lease of this process. A guest that is found frozen without one is thawed, whoever froze
+ * it: a backup that was killed, or another host before a failover.
+ */
+import type { Duplex } from 'node:stream';
+
+import { z } from 'zod';
+
+import { bounds } from '../../lib/bounds.js';
+import { monotonicMs } from '../../lib/time.js';
+
+const replySchema = z.object({
+  id: z.int().optional(),
+  return: z.unknown().optional(),
+  error: z.object({ desc: z.string() }).optional(),
+});
+type Reply = z.infer<typeof replySchema>;
+
+const replyMaxChars = 4096;
+
+export class GuestAgent {
+  private readonly socket: Duplex;
+  private readonly onAnswer: () => void;
+  private readonly waiting = new Map<number, (failure: string | null) => void>();
+  private lastId = 0;
+  private unfinished = '';
+  private hasAnswered = false;
+  private frozenUntil = 0;
+  private shutDownAt = 0;
+
+  /** `onAnswer` is called for each answer. It polls until the socket ends, since the agent may restart. */
+  constructor(socket: Duplex, onAnswer: () => void) {
+    this.socket = socket;
+    this.onAnswer = onAnswer;
+    const timer = setInterval(() => this.poll(), bounds.agentPingMs);
+    socket.once('close', () => clearInterval(timer));
+    socket.on('data', (chunk: Buffer) => {
+      const lines = (this.unfinished + chunk.toString('latin1')).split('\n');
+      this.unfinished = lines.pop()!.slice(-replyMaxChars);
+      for (const reply of lines.flatMap((line) => parseReply(line) ?? [])) this.take(reply);
+    });
+  }
+
+  askToShutDown(): void {
+    if (monotonicMs() < this.shutDownAt) return;
+    this.shutDownAt = monotonicMs() + bounds.agentShutdownMs;
+    this.send('guest-shutdown');
+  }
+
+  /** Returns why the file systems are not frozen; null: they are, for bounds.agentFrozenMs at most. */
+  async freeze(): Promise<string | null> {
+    if (!this.hasAnswered) return 'the guest agent has not responded yet';
+    this.frozenUntil = Infinity;
+    const failure = await this.request('guest-fsfreeze-freeze');
+    this.frozenUntil = failure === null ? monotonicMs() + bounds.agentFrozenMs : 0;
+    return failure;
+  }
+
+  /** Returns whether they were frozen until now. */
+  thaw(): boolean {
+    const held = monotonicMs() < this.frozenUntil;
+    this.frozenUntil = 0;
+    this.send('guest-fsfreeze-thaw');
+    return held;
+  }
+
+  private poll(): void {
+    // A paused guest reads nothing.
+    if (this.socket.writableLength === 0)
+      this.send(this.hasAnswered ? 'guest-fsfreeze-status' : 'guest-ping');
+  }
+
+  private take(reply: Reply): void {
+    if (reply.id !== undefined) this.waiting.get(reply.id)?.(reply.error?.desc ?? null);
+    if (reply.error !== undefined) return;
+    this.hasAnswered = true;
+    this.onAnswer();
+    if (reply.return === 'frozen' && monotonicMs() >= this.frozenUntil) this.thaw();
+  }
+
+  private request(command: string): Promise<string | null> {
+    const id = ++this.lastId;
+    return new Promise((resolve) => {
+      const end = (failure: string | null): void => {
+        clearTimeout(timer);
+        this.waiting.delete(id);
+        resolve(failure);
+      };
+      const timer = setTimeout(end, bounds.agentFreezeMs, 'the guest agent does not respond');
+      this.waiting.set(id, end);
+      this.send(command, id);
+    });
+  }
+
+  private send(execute: string, id?: number): void {
+    this.socket.write(`${JSON.stringify({ execute, id })}\n`);
+  }
+}
+
+/** The guest decides what arrives. */
+function parseReply(line: string): Reply | null {
+  try {
+    const reply = replySchema.parse(JSON.parse(line.slice(line.indexOf('{'))));
+    return reply.return === undefined && reply.error === undefined ? null : reply;
+  } catch {
+    return null;
+  }
+}

@@ -1,0 +1,66 @@
+import { parseTarget } from '../../api/backup-target.js';
+import { openCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
+import { exitCodes, FalconError } from '../../lib/errors.js';
+import {
+  endSchedule,
+  readSchedule,
+  scheduleDefaults,
+  setSchedule,
+} from '../../operations/backup/schedule.js';
+import type { ScheduleChange } from '../../operations/backup/schedule.js';
+import { scheduleLines } from '../../operations/observe/schedule-text.js';
+import type { Command, Options } from '../command.js';
+import { countOf, retentionOptions } from '../repository-options.js';
+import { parseDuration } from '../since.js';
+
+const everyMaxMs = 366 * 86_400_000;
+const { 'keep-daily': daily, 'keep-weekly': weekly } = retentionOptions;
+
+export const schedule: Command = {
+  name: 'schedule',
+  summary: 'set or show the schedule of incremental backups',
+  about:
+    'The primary backs the VM up at once, and then at each interval. TARGET is a directory on storage that all hosts\n' +
+    'share, or one on another machine that has Falcon and that each host reaches by ssh. All points of the last day are\n' +
+    'kept too. An option that is left out keeps its value; without any, it shows the schedule.',
+  options: {
+    to: { type: 'string', value: 'TARGET', help: 'a directory, or [USER@]HOST:/DIRECTORY' },
+    every: { type: 'string', value: 'INTERVAL', help: 'such as 30m, 6h or 1d [1d]' },
+    'keep-daily': { ...daily, help: `${daily.help} [${scheduleDefaults.keepDaily}]` },
+    'keep-weekly': { ...weekly, help: `${weekly.help} [${scheduleDefaults.keepWeekly}]` },
+    off: { type: 'boolean', help: 'end the schedule; the points stay' },
+    json: { type: 'boolean', help: 'print the schedule as a JSON object, or null' },
+  },
+  async run(directory, options, output) {
+    const change = changeOf(options);
+    const changes = Object.values(change).some((value) => value !== null);
+    if (changes && options.flag('off')) throw new FalconError('USAGE', '--off goes with no other setting');
+    const place = openCluster(directory);
+    if (changes) await setSchedule(place, change, output);
+    if (options.flag('off')) await endSchedule(place);
+    const now = await readSchedule(place);
+    if (options.flag('json')) output.out(JSON.stringify(now));
+    else
+      for (const line of now === null ? ['no backups are scheduled'] : scheduleLines(now)) output.out(line);
+    return exitCodes.ok;
+  },
+};
+
+/** Errors: USAGE. */
+function changeOf(options: Options): ScheduleChange {
+  const [to, every] = [options.value('to'), options.value('every')];
+  const everyMs = every === null ? null : (parseDuration(every) ?? 0);
+  if (everyMs !== null && (everyMs < bounds.scheduleEveryMinMs || everyMs > everyMaxMs))
+    throw new FalconError(
+      'USAGE',
+      `--every must be from 1m to 366d, such as 30m or 6h, not ${JSON.stringify(every)}`,
+    );
+  const target = to === null ? null : parseTarget(to);
+  return {
+    target,
+    everyMs,
+    keepDaily: countOf(options, 'keep-daily'),
+    keepWeekly: countOf(options, 'keep-weekly'),
+  };
+}

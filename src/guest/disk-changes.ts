@@ -1,0 +1,77 @@
+/**
+ * What an incremental backup has to read. A backup point keeps the history of its disks as a member does (generations.ts), so
+ * the same rule holds: two states differ only where either has a stamp after their newest common generation.
+ */
+import { isDiskHistory } from '../wire/disk-history.js';
+import type { Branch, DiskHistory, ExtentRun } from '../wire/disk-history.js';
+import { commonGeneration, DiskGenerations } from './generations.js';
+
+export { isDiskHistory };
+export type { Branch, DiskHistory };
+
+export interface DiskChanges {
+  /** For each disk, the extents that may differ from the earlier point, in ascending order; null: any may. */
+  readonly extents: readonly (readonly ExtentRun[])[] | null;
+  /** Of the new point. */
+  readonly history: DiskHistory;
+}
+
+export function unknownHistory(sizes: readonly number[]): DiskHistory {
+  return { sizes, lineage: [], since: 0, runs: [] };
+}
+
+/** The generation from which changes count; 0: all has to be read. `sizes`: of the disks now, in MiB. */
+export function baseGeneration(
+  earlier: DiskHistory | null,
+  lineage: readonly Branch[],
+  sizes: readonly number[],
+): number {
+  const fits =
+    earlier?.sizes.length === sizes.length && earlier.sizes.every((size, at) => size <= sizes[at]!);
+  return fits ? commonGeneration(earlier.lineage, lineage) : 0;
+}
+
+/**
+ * `lineage`: the replica's before its snapshot, which therefore holds all of it. `now`: its history after the snapshot, from
+ * `baseGeneration` on at least, which therefore names all that the snapshot holds beyond.
+ */
+export function changesSince(
+  earlier: DiskHistory | null,
+  lineage: readonly Branch[],
+  now: DiskHistory,
+): DiskChanges {
+  const { sizes } = now;
+  const isUnbroken = commonGeneration(lineage, now.lineage) === lineage.at(-1)?.[2];
+  if (!isUnbroken) return { extents: null, history: unknownHistory(sizes) };
+  const since = baseGeneration(earlier, lineage, sizes);
+  if (earlier === null || since === 0) return { extents: null, history: { ...now, lineage } };
+  const point = new DiskGenerations(earlier.sizes);
+  point.adopt(earlier);
+  for (const [disk, size] of sizes.entries()) if (size > earlier.sizes[disk]!) point.grow(disk, size, true);
+  const runs = now.runs.filter(([, , stamp]) => stamp > since);
+  const changed = united([...point.export(since).runs, ...runs].map(([first, count]) => [first, count]));
+  point.adopt({ sizes, lineage, since, runs });
+  return { extents: byDisk(changed, sizes), history: point.export(0) };
+}
+
+function united(runs: readonly ExtentRun[]): ExtentRun[] {
+  const result: [number, number][] = [];
+  for (const [first, count] of runs.toSorted((a, b) => a[0] - b[0])) {
+    const last = result.at(-1);
+    if (last !== undefined && first <= last[0] + last[1])
+      last[1] = Math.max(last[1], first + count - last[0]);
+    else result.push([first, count]);
+  }
+  return result;
+}
+
+function byDisk(runs: readonly ExtentRun[], sizes: readonly number[]): ExtentRun[][] {
+  let end = 0;
+  return sizes.map((size) => {
+    const start = (end += size) - size;
+    return runs.flatMap(([first, count]): ExtentRun[] => {
+      const [from, until] = [Math.max(first, start), Math.min(first + count, end)];
+      return from < until ? [[from - start, until - from]] : [];
+    });
+  });
+}

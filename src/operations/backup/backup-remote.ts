@@ -1,0 +1,51 @@
+/** Reads a replica on another host, by `falcon backup --stream` over ssh. */
+import type { Writable } from 'node:stream';
+import { pipeline } from 'node:stream/promises';
+
+import { endOfSsh, startSsh } from '../../hosts/ssh.js';
+import type { Ssh } from '../../hosts/ssh.js';
+import { bounds } from '../../lib/bounds.js';
+import { exitCodes, FalconError, messageOf, remoteError } from '../../lib/errors.js';
+import type { Interrupt } from '../../lib/interrupt.js';
+import { keepTail } from '../../lib/processes.js';
+
+/** `input`: for the command's standard input. Errors: BACKUP_REFUSED, BACKUP_FAILED, HOST_UNREACHABLE, INTERRUPTED. */
+export async function readThere(
+  { ssh, words, input }: { readonly ssh: string; readonly words: readonly string[]; readonly input: string },
+  sink: Writable,
+  interrupt: Interrupt,
+): Promise<void> {
+  const child = startSsh(ssh, words);
+  child.stdin.on('error', () => undefined).end(input);
+  const ended = endOfCommand(ssh, child);
+  const watch = setInterval(() => interrupt.signal !== null && child.kill(), bounds.pollMs);
+  // The other side removes its snapshot when its output is closed.
+  sink.once('close', () => child.stdout.destroy());
+  await pipeline(child.stdout, sink, { end: false }).catch(() => child.stdout.destroy());
+  const failure = await ended;
+  clearInterval(watch);
+  interrupt.check();
+  if (failure !== null) throw failure;
+}
+
+/** Resolves with why a `falcon` command over ssh has failed, or null. */
+export function endOfCommand(ssh: string, child: Ssh): Promise<FalconError | null> {
+  const said = keepTail(child.stderr);
+  return new Promise((resolve) => {
+    child.once('error', (error) => resolve(new FalconError('HOST_UNREACHABLE', messageOf(error))));
+    child.once('close', (code) => resolve(code === 0 ? null : failureThere(ssh, code, said())));
+  });
+}
+
+function failureThere(ssh: string, code: number | null, said: string): FalconError {
+  if (code === exitCodes.usage && /--help lists/.test(said))
+    return new FalconError(
+      'BACKUP_REFUSED',
+      `Falcon on ${ssh} is too old for this kind of backup; upgrade it`,
+    );
+  const [, name, message = ''] = /^falcon: ([A-Z_]+): (.*)$/m.exec(said) ?? [];
+  if (name === undefined) return endOfSsh(ssh, code, said);
+  const { code: own, detail } = remoteError(name, message);
+  const otherwise = code === exitCodes.failure ? 'BACKUP_FAILED' : 'BACKUP_REFUSED';
+  return new FalconError(own === 'BACKUP_INVALID' ? own : otherwise, `${ssh}: ${detail}`);
+}

@@ -1,0 +1,155 @@
+/** Turns a backup stream into files, which get their names only when all are complete. */
+import { copyFileSync, linkSync, rmSync } from 'node:fs';
+import { basename } from 'node:path';
+import { PassThrough } from 'node:stream';
+import type { Readable, Writable } from 'node:stream';
+
+import { BackupStaging } from '../../adapters/snapshot/backup-staging.js';
+import { receiveBackup } from '../../adapters/snapshot/backup-stream.js';
+import type { StreamHead } from '../../adapters/snapshot/backup-stream.js';
+import { asBackupError } from '../../adapters/snapshot/disk-backup.js';
+import { qcow2Writer, rawWriter } from '../../adapters/snapshot/image-writer.js';
+import type { ImageWriter } from '../../adapters/snapshot/image-writer.js';
+import { checkDescription, historySuffix, partsOf } from '../../api/backup-manifest.js';
+import type {
+  BackupDescription,
+  BackupManifest,
+  Consistency,
+  ImageFormat,
+} from '../../api/backup-manifest.js';
+import { freeTargets, writeManifest } from './backup-files.js';
+
+export interface Destination {
+  readonly format: ImageFormat;
+  /** The path of the first image. */
+  fileOf(description: BackupDescription): string;
+  /** Present in a repository, whose streams end with the disks' history. `newest`: the point that the sender was told of. */
+  readonly repository?: {
+    readonly newest: { readonly file: string; readonly manifest: BackupManifest } | null;
+  };
+}
+
+export interface Stored {
+  /** The disks first. */
+  readonly files: readonly string[];
+  readonly node: string;
+  readonly consistency: Consistency;
+  readonly incremental: boolean;
+  /** Of the disks; null: the sender's release does not tell. */
+  readonly readBytes: number | null;
+}
+
+/** Throws to abort. */
+export type StepProgress = (step: string, bytes: number, ofBytes?: number) => void;
+
+/** Errors: BACKUP_REFUSED, BACKUP_FAILED, NOT_PRIVATE, those of the stream and of `onProgress`; no file is left then. */
+export async function storeBackup(
+  stream: AsyncIterable<Buffer>,
+  destination: Destination,
+  onProgress: StepProgress,
+): Promise<Stored> {
+  let arrival = null as Arrival | null;
+  try {
+    await receiveBackup(stream, {
+      begin: (head) => (arrival = new Arrival(head, destination)),
+      open: (file, bytes) => arrival!.open(file, bytes),
+      onProgress: (bytes) => onProgress('copying', bytes, arrival!.head.readBytes),
+    });
+    return await arrival!.complete(onProgress);
+  } catch (error) {
+    throw asBackupError(error);
+  } finally {
+    arrival?.staging.close();
+  }
+}
+
+/** Runs both ends of a stream. Errors: that of the end which failed first. */
+export async function pump<Result>(
+  send: (sink: Writable) => Promise<void>,
+  receive: (stream: Readable) => Promise<Result>,
+): Promise<Result> {
+  const stream = new PassThrough().on('error', () => undefined);
+  const failures: unknown[] = [];
+  const fail = (error: unknown): null => {
+    failures.push(error);
+    stream.destroy();
+    return null;
+  };
+  const [, result] = await Promise.all([
+    send(stream).then(() => stream.end(), fail),
+    receive(stream).catch(fail),
+  ]);
+  if (result === null) throw failures[0];
+  return result;
+}
+
+class Arrival {
+  readonly head: StreamHead;
+  readonly staging: BackupStaging;
+  private readonly destination: Destination;
+  private readonly description: BackupDescription;
+  private readonly targets: readonly string[];
+
+  constructor(head: StreamHead, destination: Destination) {
+    const { repository } = destination;
+    this.head = head;
+    this.destination = destination;
+    this.description = checkDescription(head.description);
+    const file = destination.fileOf(this.description);
+    const own = freeTargets(file, this.description.vm);
+    this.targets = repository === undefined ? own : own.toSpliced(-1, 0, `${file}${historySuffix}`);
+    const needsPoint = head.incremental === true || (head.kept ?? []).length > 0;
+    if (this.targets.length !== head.sizes.length + 1 || (needsPoint && repository?.newest == null))
+      throw new Error('the stream has other files than were asked for');
+    this.staging = new BackupStaging(this.targets);
+  }
+
+  private get parent(): string | null {
+    return this.head.incremental === true ? basename(this.destination.repository!.newest!.file) : null;
+  }
+
+  open(file: number, bytes: number): Promise<ImageWriter> {
+    const [path, part] = [this.staging.images[file]!, partsOf(this.description.vm)[file]];
+    if (part?.role !== 'disk' || this.destination.format === 'raw') return rawWriter(path, bytes);
+    return qcow2Writer(path, bytes, this.parent === null ? null : `${this.parent}${part.suffix}`);
+  }
+
+  async complete(onProgress: StepProgress): Promise<Stored> {
+    const { head, description, staging, targets, parent } = this;
+    const { format, repository } = this.destination;
+    const options = {
+      ...{ to: targets[0]!, format, kept: new Map(head.kept?.map((index) => [index, this.keep(index)])) },
+      ...(parent !== null && { parent }),
+      ...(repository !== undefined && { history: staging.images.at(-2)! }),
+    };
+    await writeManifest(options, description, staging.images, (bytes, of) =>
+      onProgress('checksums', bytes, of),
+    );
+    await staging.publish();
+    const { node, consistency = 'crash' } = description;
+    return {
+      files: targets,
+      node,
+      consistency,
+      incremental: parent !== null,
+      readBytes: head.readBytes ?? null,
+    };
+  }
+
+  /** Takes a file of the newest point, and returns its checksum. */
+  private keep(index: number): string {
+    const { file, manifest } = this.destination.repository!.newest!;
+    const part = partsOf(this.description.vm)[index];
+    const known = manifest.files.find(({ suffix }) => suffix === part?.suffix);
+    if (known === undefined || part?.role === 'disk')
+      throw new Error('the stream refers to a file that no point has');
+    const [from, to] = [`${file}${known.suffix}`, this.staging.images[index]!];
+    rmSync(to);
+    try {
+      linkSync(from, to);
+    } catch {
+      copyFileSync(from, to);
+    }
+    return known.sha256;
+  }
+}

@@ -1,0 +1,132 @@
+/**
+ * A repository on another machine, by `falcon points receive` over ssh. That writes lines of JSON: first the repository's id and base,
+ * then progress, and last the result. Its input is the backup stream, or nothing if the sender only checks.
+ */
+import { once } from 'node:events';
+import { createInterface } from 'node:readline';
+import type { Readable } from 'node:stream';
+import { pipeline } from 'node:stream/promises';
+
+import { z } from 'zod';
+
+import { consistencies } from '../../api/backup-manifest.js';
+import type { BackupTarget } from '../../api/backup-target.js';
+import { startSshAsUser } from '../../hosts/ssh.js';
+import { bounds } from '../../lib/bounds.js';
+import { FalconError } from '../../lib/errors.js';
+import { Interrupt } from '../../lib/interrupt.js';
+import { monotonicMs } from '../../lib/time.js';
+import type { Output } from '../output.js';
+import { endOfCommand } from './backup-remote.js';
+import type { StepProgress } from './backup-store.js';
+import { baseSchema, openRepository } from './repository.js';
+import type { OpenRepository, Received, RepositoryOrder } from './repository.js';
+
+/** A login shell may print something, too. */
+const prefix = 'falcon-repository ';
+
+const messageSchema = z.object({
+  opened: z.object({ id: z.string(), base: baseSchema.nullable() }).optional(),
+  warning: z.string().optional(),
+  progress: z.tuple([z.string(), z.number(), z.number().nullable()]).optional(),
+  received: z
+    .object({
+      files: z.array(z.string()),
+      node: z.string(),
+      consistency: z.enum(consistencies),
+      incremental: z.boolean(),
+      readBytes: z.number().nullable(),
+      pruned: z.int(),
+    })
+    .optional(),
+});
+type Message = z.infer<typeof messageSchema>;
+
+/** Errors: those of openRepository, HOST_UNREACHABLE. */
+export async function openTarget(
+  { ssh, directory }: BackupTarget,
+  order: RepositoryOrder,
+  say: (line: string) => void,
+): Promise<OpenRepository> {
+  if (ssh === null) return openRepository(directory, order, say);
+  const child = startSshAsUser(ssh, ['falcon', 'points', 'receive', directory, ...orderWords(order)]);
+  const ended = endOfCommand(ssh, child);
+  const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
+  const expect = async <Key extends 'opened' | 'received'>(
+    key: Key,
+    onProgress?: StepProgress,
+  ): Promise<NonNullable<Message[Key]>> => {
+    for (let line = await lines.next(); line.done !== true; line = await lines.next()) {
+      const at = line.value.indexOf(prefix);
+      const message = at < 0 ? {} : messageSchema.parse(JSON.parse(line.value.slice(at + prefix.length)));
+      const { warning, progress, [key]: wanted } = message;
+      if (warning !== undefined) say(warning);
+      if (progress !== undefined) onProgress?.(progress[0], progress[1], progress[2] ?? undefined);
+      if (wanted !== undefined) return wanted;
+    }
+    throw (await ended) ?? new FalconError('BACKUP_FAILED', `${ssh} has not stored the backup`);
+  };
+  const receive = async (stream: AsyncIterable<Buffer>, onProgress: StepProgress): Promise<Received> => {
+    // The other side tells why it has stopped reading, and notices a stream that ends early.
+    pipeline(stream, child.stdin).catch(() => child.stdin.destroy());
+    const { files, ...rest } = await expect('received', onProgress);
+    return { ...rest, files: files.map((file) => `${ssh}:${file}`) };
+  };
+  const close = (): void => {
+    child.stdin.destroy();
+    child.stdout.destroy();
+  };
+  child.stdin.on('error', () => undefined);
+  return { ...(await expect('opened')), receive, close };
+}
+
+function orderWords({ cluster, id, full, retention }: RepositoryOrder): string[] {
+  return ['--cluster', cluster, ...repositoryWords({ id, full, retention })];
+}
+
+/** The options that `falcon backup` and `falcon points receive` share. */
+export function repositoryWords({ id, full, retention }: Omit<RepositoryOrder, 'cluster'>): string[] {
+  return [
+    ...(id === null ? [] : ['--repository-id', id]),
+    ...(full ? ['--full'] : []),
+    ...(retention === null
+      ? []
+      : ['--keep-daily', `${retention.keepDaily}`, '--keep-weekly', `${retention.keepWeekly}`]),
+  ];
+}
+
+/** The other end of `openTarget`. Errors: those of the repository, INTERRUPTED. */
+export async function serveRepository(
+  directory: string,
+  order: RepositoryOrder,
+  input: Readable,
+  output: Output,
+): Promise<void> {
+  const tell = (message: Message): void => output.out(`${prefix}${JSON.stringify(message)}`);
+  const repository = openRepository(directory, order, (warning) => tell({ warning }));
+  const interrupt = new Interrupt();
+  const silence = setTimeout(
+    () => input.destroy(new FalconError('BACKUP_FAILED', 'the sender is silent')),
+    bounds.backupSilenceMs,
+  );
+  let tellAt = 0;
+  const onProgress: StepProgress = (step, bytes, ofBytes) => {
+    interrupt.check();
+    silence.refresh();
+    if (monotonicMs() < tellAt) return;
+    tellAt = monotonicMs() + bounds.statusWatchMs;
+    tell({ progress: [step, bytes, ofBytes ?? null] });
+  };
+  try {
+    tell({ opened: { id: repository.id, base: repository.base } });
+    await Promise.race([once(input, 'readable'), once(input, 'end')]);
+    if (input.readableLength === 0) return;
+    const received = await repository.receive(input, onProgress);
+    tell({ received: { ...received, files: [...received.files] } });
+  } finally {
+    clearTimeout(silence);
+    input.destroy();
+    interrupt.dispose();
+    repository.close();
+  }
+}

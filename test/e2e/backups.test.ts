@@ -1,0 +1,143 @@
+/** Incremental and scheduled backups of a Linux guest, through all that changes its primary or its QEMU. */
+import { execFileSync } from 'node:child_process';
+import { createHash } from 'node:crypto';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import t from 'tap';
+
+import { mebibyte } from '../../src/lib/disks.js';
+import { waitUntil } from '../../src/lib/time.js';
+import { temporaryDirectory } from '../support/directory.js';
+import { falcon } from '../support/live-cluster.js';
+import { Site } from '../support/network-suite/site.js';
+import { whyNoNamespaces } from '../support/network.js';
+import { makePoint, pointsOf, shows, sshToHere } from '../support/points.js';
+import { withProtection } from '../support/steps/bed.js';
+
+const timeout = 900_000;
+const dataMiB = 48;
+t.setTimeout(timeout);
+
+void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, async (t) => {
+  const folder = temporaryDirectory(t);
+  const away = sshToHere(t);
+  const site = await Site.start(t, { kind: 'auto', disksGiB: [1, 1] });
+  const { cluster } = site;
+  const { directory } = cluster;
+  const repository = join(folder, 'shop');
+  const soon = (holds: () => Promise<boolean>): Promise<boolean> =>
+    waitUntil(holds, { timeoutMs: 180_000, everyMs: 500 });
+  const write = (at: number, count: number): Promise<string> =>
+    site.guest(
+      `yes ${Math.random()} | head -c ${count}m | dd of=/dev/vdb bs=1M seek=${at} conv=fsync 2>/dev/null`,
+    );
+  const guestSum = async (): Promise<string> =>
+    (await site.guest(`head -c ${dataMiB}m /dev/vdb | md5sum`)).slice(0, 32);
+  const pointSum = (file: string): string => {
+    const raw = join(folder, 'raw');
+    execFileSync('qemu-img', [
+      'dd',
+      '-f',
+      'qcow2',
+      '-O',
+      'raw',
+      `if=${file}.1`,
+      `of=${raw}`,
+      `bs=${mebibyte}`,
+      `count=${dataMiB}`,
+    ]);
+    return createHash('md5').update(readFileSync(raw)).digest('hex');
+  };
+  const expectIncrement = async (what: string, ...options: string[]): Promise<void> => {
+    await withProtection(cluster);
+    const { file, kind, readMiB, line } = await makePoint(directory, '--repository', repository, ...options);
+    t.ok(kind === 'incremental' && readMiB < dataMiB / 2, `${what}: ${line}`);
+    t.equal(pointSum(file), await guestSum(), 'and holds what the guest has');
+  };
+  const answers = (): Promise<boolean> =>
+    soon(() =>
+      site.guest('busybox --install -s /bin').then(
+        () => true,
+        () => false,
+      ),
+    );
+
+  await write(0, dataMiB);
+  await withProtection(cluster);
+  const first = await makePoint(directory, '--repository', repository);
+  t.ok(first.kind === 'full' && first.readMiB >= dataMiB, first.line);
+  const firstSum = await guestSum();
+
+  await write(3, 2);
+  await site.guest(`dd if=/dev/zero of=/dev/vdb bs=1M seek=9 count=1 conv=fsync 2>/dev/null`);
+  await expectIncrement('from the primary', '--node', (await cluster.primary()).node);
+  await write(4, 2);
+  await site.failOver();
+  await write(20, 1);
+  await expectIncrement('after a failover');
+  await write(21, 1);
+  t.match(await falcon('reset', directory), { status: 0 });
+  await answers();
+  await expectIncrement('after a reboot');
+
+  await write(30, 1);
+  const { node } = await withProtection(cluster);
+  t.match(await cluster.down(), { status: 0 });
+  const cold = await makePoint(directory, '--repository', repository);
+  t.match(cold, { kind: 'incremental', line: /of the stopped VM/ });
+  for (const [index, suffix] of ['', '.1'].entries())
+    t.ok(
+      shows(`${cold.file}${suffix}`, join(directory, node, `disks/disk${index}.raw`)),
+      `disk ${index} is as on ${node}`,
+    );
+  t.match(await cluster.up(), { status: 0 });
+  await answers();
+  await write(31, 1);
+  await expectIncrement('after a restart of all replicas');
+  t.equal(pointSum(first.file), firstSum, 'the first point is as it was');
+
+  await t.test('on a schedule, to another machine', async (t) => {
+    const target = `vault:${repository}`;
+    const count = async (): Promise<number> => (await pointsOf(repository)).length;
+    const before = await count();
+    t.match(await falcon('backup', directory), { status: 2, err: /no schedule/ });
+    t.match(await falcon('schedule', directory, '--to', 'vault:/no/such/place'), {
+      status: 8,
+      err: /h1 cannot write.*no directory/,
+    });
+    t.match(await falcon('schedule', directory, '--to', target, '--every', '1m'), {
+      status: 0,
+      out: /every 1 min/,
+    });
+    t.ok(
+      await soon(async () => (await cluster.primary()).schedule?.last?.ok === true),
+      'the first runs at once',
+    );
+
+    const old = await withProtection(cluster);
+    cluster.signalHost(old, 'SIGKILL');
+    const next = await cluster.primary(old.view);
+    await write(40, 1);
+    const ranThere = async (): Promise<boolean> =>
+      (await cluster.primary()).schedule?.last?.detail.endsWith(next.node) === true;
+    t.ok(await soon(ranThere), 'the next primary goes on');
+    const points = await pointsOf(directory);
+    t.match(points.slice(before), [{ kind: 'incremental' }, { kind: 'incremental' }]);
+    t.equal(pointSum(points.at(-1)!.file), await guestSum());
+
+    t.match(await falcon('schedule', directory, '--every', '1h'), { status: 0, out: /every 1 h to vault:/ });
+    t.match(await cluster.up('--node', old.node), { status: 0 });
+    await withProtection(cluster);
+    writeFileSync(away, '');
+    t.match(await falcon('backup', directory), { status: 1, err: /No route to host/ });
+    t.match(await falcon('health', directory), {
+      status: 1,
+      out: /^PROTECTED: .*backup has failed.*No route to host/,
+    });
+    rmSync(away);
+    t.match(await makePoint(directory), { kind: 'incremental' });
+    t.match(await falcon('health', directory), { status: 0 });
+    t.match(await falcon('points', 'verify', directory), { status: 0 });
+    t.match(await falcon('schedule', directory, '--off'), { status: 0, out: /no backups are scheduled/ });
+  });
+});

@@ -1,0 +1,92 @@
+/** When scheduled backups run, what is kept, and how their troubles show. */
+import t from 'tap';
+
+import { AllowedPaths } from '../../src/api/allowed-paths.js';
+import { parseTarget } from '../../src/api/backup-target.js';
+import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../src/guest/record.js';
+import { dueAt, stateOf } from '../../src/guest/schedule.js';
+import { bounds } from '../../src/lib/bounds.js';
+import { expired } from '../../src/operations/backup/retention.js';
+import { codeOf } from '../support/error-code.js';
+
+const hour = 3_600_000;
+const schedule = { everyMs: hour, target: '/backups', repository: 'r', keepDaily: 7, keepWeekly: 4 };
+const good = {
+  view: 1,
+  count: 1,
+  repository: 'r',
+  startedAt: 10 * hour,
+  endedAt: 10 * hour + 9,
+  ok: true,
+  detail: '',
+  succeededAt: 10 * hour,
+};
+const bad = { ...good, count: 2, startedAt: 11 * hour, endedAt: 11 * hour + 9, ok: false };
+
+void t.test('a backup is due at once, after its interval, and soon after a failure', async (t) => {
+  t.equal(dueAt(schedule, null, 5), 5);
+  t.equal(dueAt(schedule, good, 10 * hour + 20), 11 * hour);
+  t.equal(dueAt(schedule, bad, 11 * hour + 20), bad.endedAt + bounds.scheduleRetryMs);
+  t.equal(dueAt(schedule, good, hour), hour, "another host's wrong clock delays none");
+});
+
+void t.test('it is overdue after two intervals without a success', async (t) => {
+  t.equal(stateOf(schedule, 9 * hour, null, 11 * hour), 'ok');
+  t.equal(stateOf(schedule, 9 * hour, null, 11 * hour + 1), 'overdue');
+  t.equal(stateOf(schedule, 0, good, 12 * hour), 'ok');
+  t.equal(stateOf(schedule, 0, bad, 12 * hour), 'failed');
+  t.equal(stateOf(schedule, 0, bad, 12 * hour + 1), 'overdue');
+});
+
+void t.test("an outcome never replaces an operator's schedule, in any order", async (t) => {
+  const set = { ...emptyRecord, schedule: { view: 1, count: 1, schedule, since: 0 } };
+  const off = { ...emptyRecord, schedule: { view: 2, count: 1, schedule: null, since: 0 } };
+  const ran = { ...emptyRecord, backupRun: { ...good, view: 3 } };
+  for (const order of [
+    [set, off, ran],
+    [ran, off, set],
+  ])
+    t.same(order.reduce(mergeRecords, emptyRecord), { ...off, ...ran });
+  t.notOk(covers(set, ran));
+  t.ok([set, off, ran].every(isRecordEntry));
+  t.notOk(isRecordEntry({ ...ran, backupRun: { ...good, startedAt: 2 ** 53 - 1 } }));
+});
+
+void t.test('hourly points of ten weeks are thinned out as they come', async (t) => {
+  const monday = Date.parse('2026-01-05T00:30:00Z');
+  let points: { at: number }[] = [];
+  for (let at = monday; at < monday + 70 * 24 * hour; at += hour) {
+    points.push({ at });
+    const gone = expired(points, schedule);
+    points = points.filter((one) => !gone.includes(one));
+  }
+  const times = points.map(({ at }) => new Date(at).toISOString().slice(5, 13));
+  const days = ['02-16', '02-23', '03-02', '03-09', '03-10', '03-11', '03-12', '03-13', '03-14'];
+  t.same(
+    times.slice(0, -24),
+    days.map((day) => `${day}T00`),
+  );
+  t.same([times.at(-24), times.at(-1)], ['03-15T00', '03-15T23']);
+  t.same(
+    expired([{ at: 0 }, { at: 99 * hour }], { keepDaily: 0, keepWeekly: 0 }),
+    [{ at: 0 }],
+    'the newest always stays',
+  );
+});
+
+void t.test('targets', async (t) => {
+  t.same(parseTarget('me@vault:2222:/srv/a/../b'), { ssh: 'me@vault:2222', directory: '/srv/b' });
+  t.same(parseTarget('/srv/a:/b'), { ssh: null, directory: '/srv/a:/b' });
+  for (const text of ['', 'vault:relative', '-oProxyCommand=x:/srv'])
+    t.equal(
+      codeOf(() => parseTarget(text)),
+      'USAGE',
+      text,
+    );
+  const list = new AllowedPaths(['/srv/', 'me@vault:/srv/']);
+  const allowed = ['/srv/a', 'me@vault:/srv/a', 'me@other:/srv/a', '/srv/../etc', 'me@vault:/srv/../etc'];
+  t.same(
+    allowed.map((text) => list.allowsTarget(parseTarget(text))),
+    [true, true, false, false, false],
+  );
+});
