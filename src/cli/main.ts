@@ -3,17 +3,12 @@
 import { obeyEnvironment } from '../hosts/token.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../lib/errors.js';
 import { version } from '../lib/formats.js';
-import { escapeControls } from '../lib/one-line.js';
 import { rememberVm, resolveVm } from '../operations/known-vms.js';
 import { commandHelp, helpRequested, overview, parseCommandLine } from './command.js';
-import type { Output } from './command.js';
 import { commandNames, loadCommand, loadGroups } from './commands.js';
+import { terminalOutput } from './terminal.js';
 
-// Lines hold text from files, guests and other hosts.
-const output: Output = {
-  out: (line) => process.stdout.write(`${escapeControls(line)}\n`),
-  say: (line) => process.stderr.write(`${escapeControls(line)}\n`),
-};
+const output = terminalOutput(process.stdout, process.stderr);
 
 async function main(given: readonly string[]): Promise<number> {
   const args = given[0] === 'help' ? [...given.slice(1), '--help'] : given;
@@ -69,4 +64,6 @@ try {
 } catch (error) {
   output.say(formatError(error));
   process.exitCode = asFalconError(error).exit;
+} finally {
+  output.meter?.(null);
 }

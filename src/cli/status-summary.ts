@@ -3,6 +3,7 @@ import type { ClusterPlace } from '../api/lifecycle.js';
 import { memberIn, verdictOf } from '../api/protection.js';
 import type { GuestState, ReplicaStatus, StatusRow } from '../api/status.js';
 import type { MemberStanding, MemberVerdict } from '../guest/verdict.js';
+import { scheduleLines } from '../operations/observe/schedule-text.js';
 import { diskProgressText } from '../operations/observe/wait-reasons.js';
 import { answered } from '../operations/replicas.js';
 import { aligned } from './columns.js';
@@ -37,14 +38,36 @@ export function statusSummary(
   const table = aligned([titles, ...cells]);
   const isLong = (index: number): boolean => table[index + 1]!.length > widthMax;
   const fitted = cells.map((row, index) => (isLong(index) ? row.with(-1, 'see below') : row));
+  const backups = bearer?.schedule === undefined ? [] : scheduleLines(bearer.schedule).slice(0, 1);
   return [
-    ...headLines(config, rows),
+    ...[...headLines(config, rows).slice(0, -1), ...backups, ''].flatMap(folded),
     ...aligned([titles, ...fitted]),
-    ...cells.flatMap((row, index) => (isLong(index) ? [`${row[0]}: ${row.at(-1)}`] : [])),
-    ...troubleLines(directory, rows),
-    ...answered(rows).flatMap(linkFaults),
-    ...answered(rows).flatMap(waitingHeals),
+    ...[
+      ...cells.flatMap((row, index) => (isLong(index) ? [`${row[0]}: ${row.at(-1)}`] : [])),
+      ...troubleLines(directory, rows),
+      ...answered(rows).flatMap(linkFaults),
+      ...answered(rows).flatMap(waitingHeals),
+    ].flatMap(folded),
   ];
+}
+
+/**
+ * Breaks a long line at spaces. A command at its end stays whole, to be pasted. No line gets `primary` as its second word, which
+ * scripts look for.
+ */
+export function folded(line: string): string[] {
+  const [, prose = line, command] = /^(.*?): ((?:falcon|ip netns) .*)$/.exec(line) ?? [];
+  const words = command === undefined ? splitWords(prose) : [...splitWords(`${prose}:`), command];
+  const lines = [words.shift()!];
+  for (const word of words) {
+    if (lines.at(-1)!.length + 1 + word.length > widthMax) lines.push(`  ${word}`);
+    else lines.push(`${lines.pop()} ${word}`);
+  }
+  return lines;
+}
+
+function splitWords(text: string): string[] {
+  return text.split(/ (?!(?:\S+ )?primary(?: |$))/);
 }
 
 function cellsOf(row: StatusRow, bearer: ReplicaStatus | null): string[] {

@@ -2,7 +2,9 @@
 import { spawn } from 'node:child_process';
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { pipeline } from 'node:stream';
 
+import { usedBytes } from '../adapters/host-facts.js';
 import { MediaCheck } from '../adapters/qemu/media.js';
 import { bootDirectory, mediaDirectory, nodePaths } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
@@ -12,6 +14,7 @@ import { FalconError, messageOf } from '../lib/errors.js';
 import { formats, includes, rangeText, version } from '../lib/formats.js';
 import { mediaOf } from '../lib/hardware.js';
 import { keepTail } from '../lib/processes.js';
+import type { Reading } from '../lib/step-status.js';
 import { arriving } from './requests.js';
 import type { HostSurvey } from './requests.js';
 import { endOfSsh, SshSession, startSsh } from './ssh.js';
@@ -51,11 +54,20 @@ function tell(method: 'accept' | 'refuse', { config }: ClusterPlace, { ssh }: De
 }
 
 /** To the hosts of all `nodes`, or to none. No host takes it for a cluster yet. Errors: HOST_UNREACHABLE, CLUSTER_EXISTS, MEDIA_INVALID. */
-export async function deliver(place: ClusterPlace, nodes: readonly NodeConfig[]): Promise<void> {
+export async function deliver(
+  place: ClusterPlace,
+  nodes: readonly NodeConfig[],
+  report: (status: Reading) => void = () => undefined,
+): Promise<void> {
   const targets = targetsOf(nodes);
   if (targets.length > 0)
     await new MediaCheck(mediaDirectory(place.directory)).verify(mediaOf(place.config.vm));
-  const sent = await Promise.allSettled(targets.map(({ node, ssh }) => send(place, node.name, ssh)));
+  const files = targets.flatMap(({ node }) => filesOf(place, node.name));
+  const ofBytes = files.reduce((sum, file) => sum + usedBytes(join(place.directory, file)), 0);
+  let bytes = 0;
+  const count = (more: number): void =>
+    report({ step: 'sending the VM to its hosts', bytes: Math.min((bytes += more), ofBytes), ofBytes });
+  const sent = await Promise.allSettled(targets.map(({ node, ssh }) => send(place, node.name, ssh, count)));
   const failed = sent.find((outcome) => outcome.status === 'rejected');
   if (failed === undefined) return;
   await Promise.allSettled(targets.map((target) => tell('refuse', place, target)));
@@ -85,15 +97,20 @@ export async function handOver(place: ClusterPlace, nodes: readonly NodeConfig[]
   if (first !== null) throw first;
 }
 
-/** Holes of files are not sent. */
-function send({ directory, config }: ClusterPlace, node: string, ssh: string): Promise<void> {
-  const remote = startSsh(ssh, ['falcon-host', 'receive', config.cluster]);
+function filesOf({ directory, config }: ClusterPlace, node: string): string[] {
   const media = mediaOf(config.vm).map((digest) => join(mediaDirectory('.'), digest));
   if (existsSync(bootDirectory(directory))) media.push(bootDirectory('.'));
-  const words = ['--create', '--sparse', '--directory', directory, 'falcon.json', 'secret', node, ...media];
-  const tar = spawn('tar', words, { stdio: ['ignore', remote.stdin, 'ignore'] });
-  // The other end shall see it end when tar does.
-  remote.stdin.destroy();
+  return ['falcon.json', 'secret', node, ...media];
+}
+
+/** Holes of files are not sent. */
+function send(place: ClusterPlace, node: string, ssh: string, count: (bytes: number) => void): Promise<void> {
+  const remote = startSsh(ssh, ['falcon-host', 'receive', place.config.cluster]);
+  const words = ['--create', '--sparse', '--directory', place.directory, ...filesOf(place, node)];
+  const tar = spawn('tar', words, { stdio: ['ignore', 'pipe', 'ignore'] });
+  // Either process tells by its end what has gone wrong.
+  pipeline(tar.stdout, remote.stdin, () => undefined);
+  tar.stdout.on('data', (chunk: Buffer) => count(chunk.length));
   const said = keepTail(remote.stderr);
   remote.stdout.resume();
   const packed = new Promise<void>((resolve, reject) => {

@@ -1,9 +1,8 @@
 /** The checksum of a large file. */
 import { createHash } from 'node:crypto';
-import { createReadStream } from 'node:fs';
+import { createReadStream, statSync } from 'node:fs';
 
 import { FalconError, messageOf } from '../lib/errors.js';
-import { formatBytes } from '../lib/units.js';
 import type { Progress } from './progress.js';
 import { refuse } from './refusal.js';
 import type { NamedFile } from './unpack.js';
@@ -15,11 +14,12 @@ export async function digestOf(
   progress: Progress,
 ): Promise<string> {
   const hash = createHash(algorithm);
-  const stream = createReadStream(path, { highWaterMark: 1024 * 1024 });
   try {
+    const ofBytes = statSync(path).size;
+    const stream = createReadStream(path, { highWaterMark: 1024 * 1024 });
     for await (const chunk of stream) {
       progress.interrupt.check();
-      progress.report(`checksumming ${label}: ${formatBytes(stream.bytesRead)}`);
+      progress.report({ step: `checksumming ${label}`, bytes: stream.bytesRead, ofBytes });
       hash.update(chunk as Buffer);
     }
   } catch (error) {

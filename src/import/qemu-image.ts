@@ -7,6 +7,7 @@ import { z } from 'zod';
 
 import type { ImageFormat } from '../lib/file-kinds.js';
 import { forceFile } from '../lib/forced-file.js';
+import type { Reading } from '../lib/step-status.js';
 import type { Extent } from './partitions.js';
 import type { Progress } from './progress.js';
 import { refuse } from './refusal.js';
@@ -160,9 +161,13 @@ export async function convertImage(
   // qemu-img would create it readable by all, and keeps the mode of a file that exists.
   await writeFile(target.path, '', { mode: 0o600 });
   const args = ['convert', '-p', '-t', 'writeback', '-O', 'raw', nameOf(image), target.path];
-  const status = (): string => `copying ${image.label}: ${percent} %`;
+  const status = (): Reading => ({
+    step: `copying ${image.label}`,
+    bytes: Math.floor((target.bytes * percent) / 100),
+    ofBytes: target.bytes,
+  });
   const result = await streamTool({ program: 'qemu-img', args, status }, progress, (chunk) => {
-    percent = Number(/\((\d+)\.\d+\/100%\)\s*$/.exec(chunk.toString('latin1'))?.[1] ?? percent);
+    percent = Number(/\(([\d.]+)\/100%\)\s*$/.exec(chunk.toString('latin1'))?.[1] ?? percent);
   });
   if (result.code !== 0) refuse(`copying ${image.label}: ${reasonOf(result)}`);
   await truncate(target.path, target.bytes);

@@ -4,6 +4,7 @@ import { spawn } from 'node:child_process';
 import { bounds } from '../lib/bounds.js';
 import { errnoOf, messageOf } from '../lib/errors.js';
 import { keepTail } from '../lib/processes.js';
+import type { StepStatus } from '../lib/step-status.js';
 import type { Progress } from './progress.js';
 import { refuse } from './refusal.js';
 
@@ -23,7 +24,7 @@ export interface ToolCall {
   readonly program: keyof typeof packages;
   readonly args: readonly string[];
   /** Shown while the program runs; asked for again each time. */
-  readonly status: () => string;
+  readonly status: () => StepStatus;
 }
 
 export interface ToolResult {
@@ -68,7 +69,7 @@ export async function streamTool(
 
 /** Collects its output. Errors: IMAGE_UNUSABLE, also if there is too much of it; INTERRUPTED. */
 export async function runTool(
-  call: ToolCall,
+  call: Omit<ToolCall, 'status'> & { readonly status: () => string },
   progress: Progress,
 ): Promise<ToolResult & { readonly output: string }> {
   const chunks: Buffer[] = [];

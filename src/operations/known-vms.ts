@@ -10,6 +10,7 @@ import { homedir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 
 import { openPlace } from '../api/cluster.js';
+import type { ClusterPlace } from '../api/lifecycle.js';
 import { hostedClusters } from '../hosts/unit.js';
 import { FalconError } from '../lib/errors.js';
 
@@ -22,6 +23,11 @@ export interface KnownVm {
 
 const clusterPattern = /^([a-z0-9][a-z0-9-]*)-[0-9a-f]{8}$/;
 export const unnamed = 'falcon';
+
+/** What the operator calls it, for messages. */
+export function nameOfVm({ directory, config }: ClusterPlace): string {
+  return vmAt(config.cluster, directory)?.name ?? config.cluster;
+}
 
 function registry(): string {
   const { FALCON_REGISTRY: own, XDG_STATE_HOME: state } = process.env;

@@ -1,34 +1,16 @@
-/** Progress of a long step, now and then. */
+/** Progress of a series of long steps. */
 import { Progress } from '../import/progress.js';
 import type { Interrupt } from '../lib/interrupt.js';
-import { formatBytes } from '../lib/units.js';
 import type { Output } from './output.js';
 
-/** `step`: put before each line. The result throws INTERRUPTED after a signal. */
-export function byteProgress(
-  step: string,
-  interrupt: Interrupt,
-  output: Output,
-): (bytes: number, ofBytes?: number) => void {
-  const progress = new Progress(output.say, interrupt);
-  return (bytes, ofBytes) => {
-    interrupt.check();
-    progress.report(
-      `${step}${formatBytes(bytes)}${ofBytes === undefined ? '' : ` of ${formatBytes(ofBytes)}`}`,
-    );
-  };
-}
+/** Without `bytes` the step has no measure. Throws to abort. */
+export type StepProgress = (step: string, bytes?: number, ofBytes?: number) => void;
 
-/** As `byteProgress`, for a series of steps. */
-export function stepProgress(
-  interrupt: Interrupt,
-  output: Output,
-): (step: string, bytes: number, ofBytes?: number) => void {
-  const progress = new Progress(output.say, interrupt);
+/** The result throws INTERRUPTED after a signal. */
+export function stepProgress(interrupt: Interrupt, output: Output): StepProgress {
+  const progress = new Progress(output, interrupt);
   return (step, bytes, ofBytes) => {
     interrupt.check();
-    progress.report(
-      `${step}: ${formatBytes(bytes)}${ofBytes === undefined ? '' : ` of ${formatBytes(ofBytes)}`}`,
-    );
+    progress.report(bytes === undefined ? step : { step, bytes, ofBytes });
   };
 }

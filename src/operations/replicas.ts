@@ -10,6 +10,7 @@ import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError, remoteError } from '../lib/errors.js';
 import type { ErrorCode } from '../lib/errors.js';
 import { waitUntil } from '../lib/time.js';
+import { nameOfVm } from './known-vms.js';
 
 /**
  * One row per node, in the order of the configuration. A machine that is gone answers nothing, not even that: it is not waited for long if a primary that serves does not
@@ -111,10 +112,7 @@ export function refuseSilence(place: ClusterPlace, rows: readonly StatusRow[]): 
     if ('error' in row && row.error.code === 'VERSION_MISMATCH')
       throw remoteError(row.error.code, row.error.message);
   const reasons = rows.flatMap((row) => endLines(row).map((line) => `; ${line}`));
-  throw new FalconError(
-    'DAEMON_UNREACHABLE',
-    `no replica of ${place.config.cluster} answers${reasons.join('')}`,
-  );
+  throw new FalconError('DAEMON_UNREACHABLE', `no replica of ${nameOfVm(place)} answers${reasons.join('')}`);
 }
 
 /** Why a replica is no more, if that is known. */

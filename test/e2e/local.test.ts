@@ -14,7 +14,7 @@ t.setTimeout(300_000);
 
 t.test('up, status, transfer-leader, down', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', ...local);
-  t.match(await cluster.up(), { status: 0, out: /serves: h\d is primary of view \d/ });
+  t.match(await cluster.up(), { status: 0, out: /serves: h\d is primary/ });
   t.match(await cluster.up(), { status: 5, err: /^falcon: ALREADY_RUNNING: / });
   const first = await cluster.primary();
   t.match(readFileSync(`/proc/${first.pid}/cmdline`, 'utf8'), '--single-threaded-gc');

@@ -39,7 +39,7 @@ function folderWith(t: Test, script: string): string {
 }
 
 async function take(folder: string, names: string[], format: ImageFormat | null = null): Promise<Imported> {
-  const progress = new Progress(() => undefined, { signal: null, check: () => undefined });
+  const progress = new Progress({ say: () => undefined });
   const context = { progress, scratch: new Scratch(join(folder, 'cluster')), differences: new Differences() };
   try {
     const vm = await readImages(
@@ -289,7 +289,7 @@ t.test('a long step reports its progress, and ends at an interrupt', async (t) =
       if (lines.length > 0) throw new FalconError('INTERRUPTED');
     },
   };
-  const progress = new Progress((line) => lines.push(line), interrupt);
+  const progress = new Progress({ say: (line) => lines.push(line) }, interrupt);
   // Nobody writes to the pipe, so tar waits for ever.
   const call = { program: 'tar', args: ['tf', join(folder, 'pipe')], status: () => 'reading' } as const;
   t.match(await refusal(streamTool(call, progress, () => undefined)), /^INTERRUPTED/);

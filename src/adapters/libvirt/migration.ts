@@ -1,15 +1,15 @@
 /** A QEMU's outgoing migration, whoever reaches its monitor. */
+import type { StepStatus } from '../../lib/step-status.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { sleep, waitUntil } from '../../lib/time.js';
-import { formatBytes } from '../../lib/units.js';
 
 export interface Monitor {
   execute(command: string, args?: Readonly<Record<string, unknown>>): Promise<unknown>;
 }
 
 /** It throws to abort. */
-export type Report = (line: string) => void;
+export type Report = (status: StepStatus) => void;
 
 interface MigrationInfo {
   readonly status?: string;
@@ -50,7 +50,7 @@ export async function awaitMigration(monitor: Monitor, wanted: string, report: R
     if (status === wanted) return;
     if (over.includes(status)) throw new FalconError('MIGRATION_FAILED', why ?? `the migration is ${status}`);
     if (ram !== undefined)
-      report(`moving memory: ${formatBytes(ram.remaining)} of ${formatBytes(ram.total)} left`);
+      report({ step: 'moving memory', bytes: ram.total - ram.remaining, ofBytes: ram.total });
   }
 }
 

@@ -13,7 +13,6 @@ import { join } from 'node:path';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { sleep } from '../../lib/time.js';
-import { formatBytes } from '../../lib/units.js';
 import { waitFor } from './migration.js';
 import type { Report } from './migration.js';
 import type { Domain } from './virsh.js';
@@ -92,9 +91,9 @@ export async function awaitMirrors(domain: Domain, report: Report): Promise<void
     if (jobs.every(({ status }) => status === 'ready')) return;
     const ended = jobs.find(({ status }) => status === 'concluded');
     if (ended !== undefined) throw failure(ended);
-    const sum = (field: 'current-progress' | 'total-progress'): string =>
-      formatBytes(jobs.reduce((bytes, job) => bytes + job[field], 0));
-    report(`copying disks: ${sum('current-progress')} of ${sum('total-progress')}`);
+    const sum = (field: 'current-progress' | 'total-progress'): number =>
+      jobs.reduce((bytes, job) => bytes + job[field], 0);
+    report({ step: 'copying disks', bytes: sum('current-progress'), ofBytes: sum('total-progress') });
   }
 }
 

@@ -87,9 +87,12 @@ async function examineMachines(cluster: OpenCluster, json: boolean, output: Outp
   return exitOf(reports.flatMap(({ findings }) => findings));
 }
 
+/** `--json` keeps the released names. */
+const labels: Readonly<Record<string, string>> = { rights: 'privileges', 'forcing to disk': 'fsync' };
+
 function findingLines(findings: readonly Finding[]): string[] {
   const rows = findings.flatMap(({ what, state, found, remedy }) => [
-    [{ good: 'ok  ', warning: 'warn', bad: 'BAD ' }[state], what, found],
+    [{ good: 'ok  ', warning: 'warn', bad: 'BAD ' }[state], labels[what] ?? what, found],
     ...(state === 'good' ? [] : [['', '', remedy]]),
   ]);
   return aligned(rows);

@@ -4,12 +4,12 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
-import { checkHealth, healthLine } from '../../operations/observe/health.js';
+import { checkHealth, healthLine, healthOf } from '../../operations/observe/health.js';
 import { findAll, sayMoved } from '../../operations/moved.js';
 import { answered, fetchAll, refuseSilence, verdictBearer } from '../../operations/replicas.js';
 import type { Command, Options, Output } from '../command.js';
 import { statusTable } from '../status-printer.js';
-import { statusSummary } from '../status-summary.js';
+import { folded, statusSummary } from '../status-summary.js';
 
 export const status: Command = {
   name: 'status',
@@ -66,11 +66,11 @@ async function print(
   output: Output,
 ): Promise<void> {
   if (options.flag('json')) return output.out(JSON.stringify(rows));
-  output.out(healthLine(await checkHealth(place, rows)));
+  const bearer = await verdictBearer(place, rows);
+  const health = answered(rows).length > 0 ? healthOf(place, rows, bearer) : await checkHealth(place, rows);
+  for (const line of folded(healthLine(health))) output.out(line);
   // The table of a cluster that is down would say nothing but one error, several times.
   if (answered(rows).length === 0 && !options.flag('watch')) return;
-  const lines = options.flag('verbose')
-    ? statusTable(place, rows)
-    : statusSummary(place, rows, await verdictBearer(place, rows));
+  const lines = options.flag('verbose') ? statusTable(place, rows) : statusSummary(place, rows, bearer);
   for (const line of lines) output.out(line);
 }

@@ -17,6 +17,7 @@ import type {
   Consistency,
   ImageFormat,
 } from '../../api/backup-manifest.js';
+import type { StepProgress } from '../progress.js';
 import { freeTargets, writeManifest } from './backup-files.js';
 
 export interface Destination {
@@ -38,9 +39,6 @@ export interface Stored {
   /** Of the disks; null: the sender's release does not tell. */
   readonly readBytes: number | null;
 }
-
-/** Throws to abort. */
-export type StepProgress = (step: string, bytes: number, ofBytes?: number) => void;
 
 /** Errors: BACKUP_REFUSED, BACKUP_FAILED, NOT_PRIVATE, those of the stream and of `onProgress`; no file is left then. */
 export async function storeBackup(

@@ -17,8 +17,8 @@ import { FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { monotonicMs } from '../../lib/time.js';
 import type { Output } from '../output.js';
+import type { StepProgress } from '../progress.js';
 import { endOfCommand } from './backup-remote.js';
-import type { StepProgress } from './backup-store.js';
 import { baseSchema, openRepository } from './repository.js';
 import type { OpenRepository, Received, RepositoryOrder } from './repository.js';
 
@@ -28,7 +28,9 @@ const prefix = 'falcon-repository ';
 const messageSchema = z.object({
   opened: z.object({ id: z.string(), base: baseSchema.nullable() }).optional(),
   warning: z.string().optional(),
-  progress: z.tuple([z.string(), z.number(), z.number().nullable()]).optional(),
+  progress: z
+    .object({ step: z.string(), bytes: z.number().optional(), ofBytes: z.number().optional() })
+    .optional(),
   received: z
     .object({
       files: z.array(z.string()),
@@ -61,7 +63,7 @@ export async function openTarget(
       const message = at < 0 ? {} : messageSchema.parse(JSON.parse(line.value.slice(at + prefix.length)));
       const { warning, progress, [key]: wanted } = message;
       if (warning !== undefined) say(warning);
-      if (progress !== undefined) onProgress?.(progress[0], progress[1], progress[2] ?? undefined);
+      if (progress !== undefined) onProgress?.(progress.step, progress.bytes, progress.ofBytes);
       if (wanted !== undefined) return wanted;
     }
     throw (await ended) ?? new FalconError('BACKUP_FAILED', `${ssh} has not stored the backup`);
@@ -115,7 +117,7 @@ export async function serveRepository(
     silence.refresh();
     if (monotonicMs() < tellAt) return;
     tellAt = monotonicMs() + bounds.statusWatchMs;
-    tell({ progress: [step, bytes, ofBytes ?? null] });
+    tell({ progress: { step, bytes, ofBytes } });
   };
   try {
     tell({ opened: { id: repository.id, base: repository.base } });

@@ -16,9 +16,10 @@ import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
 import { readRecord, replaceFile } from '../../lib/forced-file.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { makePrivate } from '../../lib/private.js';
+import type { StepProgress } from '../progress.js';
 import { requireSizes } from './backup-files.js';
 import { storeBackup } from './backup-store.js';
-import type { StepProgress, Stored } from './backup-store.js';
+import type { Stored } from './backup-store.js';
 import { chainOf, listPoints, manifestOf, nameAt, repositoryFile } from './points.js';
 import { removePoints, tidy } from './prune.js';
 import { expired } from './retention.js';
@@ -126,7 +127,7 @@ async function prune(
   try {
     tidy(directory);
     const gone = retention === null ? [] : expired(listPoints(directory), retention);
-    await removePoints(directory, gone, () => onProgress('pruning', 0));
+    await removePoints(directory, gone, () => onProgress('removing expired points'));
     return gone.length;
   } catch (error) {
     if (asFalconError(error).code === 'INTERRUPTED') throw error;

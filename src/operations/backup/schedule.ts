@@ -136,7 +136,7 @@ export async function startScheduled(
 export async function runScheduled(place: OpenCluster, full: boolean, output: Output): Promise<void> {
   const { node, startedAt } = await startScheduled(place, full);
   const interrupt = new Interrupt();
-  const progress = new Progress(output.say, interrupt);
+  const progress = new Progress(output, interrupt);
   try {
     for (; ; await interrupt.pause(bounds.statusWatchMs)) {
       interrupt.check();

@@ -5,6 +5,7 @@ import type { DiskCheckResult } from '../../api/status.js';
 import { boundsOf } from '../../api/timeouts.js';
 import { statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
@@ -12,7 +13,6 @@ import { judgeDisks } from './disk-verdict.js';
 import type { DiskVerdict } from './disk-verdict.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, primaryOf } from '../replicas.js';
-import { diskProgressText } from '../observe/wait-reasons.js';
 
 const handOversMax = 5;
 
@@ -130,14 +130,16 @@ async function newPrimary(place: OpenCluster, before: string): Promise<string> {
 }
 
 /** A disk takes as long as it is large: what goes on is told every now and then. */
-function asker(place: OpenCluster, { say }: Output): Ask {
+function asker(place: OpenCluster, output: Output): Ask {
   return async (leader, method, params, what) => {
+    const progress = new Progress(output);
     const timer = setInterval(() => {
       statusOf(place, leader).then(
-        ({ sync }) => say(`${what}${diskProgressText(sync.active?.disks ?? null)}`),
+        ({ sync }) =>
+          progress.report(sync.active?.disks == null ? what : { ...sync.active.disks, step: what }),
         () => undefined,
       );
-    }, bounds.progressMs);
+    }, bounds.statusWatchMs);
     try {
       return await place.host(leader).ask(method, params, { timeoutMs: bounds.adminDisksMs });
     } finally {

@@ -14,6 +14,7 @@ import type { VmConfig } from '../../api/vm-config.js';
 import { cpuHostAt, thisCpuHost } from '../../hosts/cpu-host.js';
 import { deliver, handOver, holderThere } from '../../hosts/delivery.js';
 import { hostedClusters } from '../../hosts/unit.js';
+import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { writeForced } from '../../lib/forced-file.js';
@@ -21,7 +22,7 @@ import { requirePrivate } from '../../lib/private.js';
 import { chooseCpu } from './cpu-choice.js';
 import { findMachines } from './machines.js';
 import { shortfalls } from './shortfalls.js';
-import { unnamed } from '../known-vms.js';
+import { nameOfVm, unnamed } from '../known-vms.js';
 import type { Output } from '../output.js';
 
 const localPortBase = 7400;
@@ -83,13 +84,14 @@ export async function makeCluster(
   const machines = config.nodes.filter(({ ssh }) => ssh !== null);
   const place = openPlace(directory);
   try {
-    await deliver(place, machines);
+    const progress = new Progress(output);
+    await deliver(place, machines, (status) => progress.report(status));
   } catch (error) {
     for (const name of contentsOf(config)) rmSync(join(directory, name), { recursive: true, force: true });
     throw error;
   }
   await handOver(place, machines);
-  output.out(`${config.cluster}: ${config.nodes.length} nodes in ${directory}`);
+  output.out(`${nameOfVm(place)}: ${config.nodes.length} nodes in ${directory}`);
   if (machines.length > 0)
     output.out(
       `each of ${machines.map(({ name }) => name).join(', ')} has its part in ${join(hostedClusters, config.cluster)}`,

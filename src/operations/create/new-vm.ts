@@ -53,7 +53,7 @@ export async function makeVm(
   // Files are unpacked beside it.
   requirePrivate(withoutLinks(directory));
   const interrupt = new Interrupt();
-  const progress = new Progress(output.say, interrupt);
+  const progress = new Progress(output, interrupt);
   const context = { progress, scratch: new Scratch(directory), differences: new Differences() };
   try {
     const planned = await plan(context);
@@ -62,7 +62,6 @@ export async function makeVm(
       await fillDirectory(real, config, planned, progress);
       planned.prepare?.({ directory: real, config });
       context.scratch.remove();
-      if (spec.machines.length > 0) progress.repeat('sending the VM to its hosts');
     };
     await makeCluster(directory, config, spec, output, fill, planned.importedCpu);
     for (const line of context.differences.lines()) output.out(line);
@@ -72,7 +71,6 @@ export async function makeVm(
     interrupt.check();
     throw error;
   } finally {
-    progress.stop();
     context.scratch.remove();
     interrupt.dispose();
   }

@@ -24,7 +24,7 @@ import { whileUnpruned } from '../backup/repository.js';
 import { describeCluster, makeCluster, refuseUsed, withoutLinks } from './create.js';
 import type { ClusterSpec } from './create.js';
 import type { Output } from '../output.js';
-import { byteProgress } from '../progress.js';
+import { stepProgress } from '../progress.js';
 import { findTwins, twinText, writeOrigin } from '../lifecycle/twins.js';
 
 export interface RestoreParams {
@@ -82,8 +82,9 @@ async function withBackup<T>(
 async function verify(file: string, interrupt: Interrupt, output: Output): Promise<BackupManifest> {
   const manifest = manifestOf(file);
   const files = manifest.files.flatMap((one) => chainOf(file, one));
-  await verifyFiles(files, byteProgress('verifying: ', interrupt, output));
-  await checkDisks(file, manifest, new Progress(output.say, interrupt));
+  const onProgress = stepProgress(interrupt, output);
+  await verifyFiles(files, (bytes, ofBytes) => onProgress('verifying', bytes, ofBytes));
+  await checkDisks(file, manifest, new Progress(output, interrupt));
   output.out(
     `the backup of ${manifest.cluster} from ${manifest.createdAt} is intact (${files.length + 1} files)`,
   );
@@ -201,7 +202,7 @@ async function restoreDisk(
   file: string,
 ): Promise<void> {
   const target = diskPlaces(place, place.config.nodes[0]!)[index]!;
-  const progress = new Progress(output.say, interrupt);
+  const progress = new Progress(output, interrupt);
   mkdirSync(dirname(target.path), { recursive: true, mode: 0o700 });
   await convertImage(imageOf(file, manifest, index), target, progress);
 }

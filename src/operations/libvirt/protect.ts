@@ -214,7 +214,7 @@ async function copyLive(job: Job, inspected: Inspected, guest: RunningGuest): Pr
   if ((await startCluster(directory, { noWait: true }, { ...output, out: output.say })) !== exitCodes.ok)
     throw new FalconError('MIGRATION_FAILED', 'not all replicas have started');
   const blocking = await blockingDefinition(job);
-  const progress = new Progress(output.say, interrupt);
+  const progress = new Progress(output, interrupt);
   const sources = guest.disks.map(({ source }) => source);
   const pid = await moveIn(domain, sources, cluster, (line) => {
     interrupt.check();

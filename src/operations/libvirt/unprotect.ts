@@ -40,6 +40,7 @@ import { transferLeadership } from '../lifecycle/transfer-leader.js';
 import { shutDownGuest } from '../lifecycle/vm-power.js';
 import { removeMember } from '../members/member-remove.js';
 import { openWhereItIs } from '../moved.js';
+import { nameOfVm } from '../known-vms.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, requirePrimary } from '../replicas.js';
 import {
@@ -92,7 +93,7 @@ export async function unprotectVm(directory: string, params: UnprotectParams, ou
     const node = here.find(({ name }) => name === primary.node) ?? here[0]!;
     const { release, obstacles } = await planRelease(libvirt, cluster, node, primary, params);
     refuseObstacles(obstacles, output);
-    if (params.check) return output.out(`${cluster.config.cluster} can be handed to libvirt`);
+    if (params.check) return output.out(`${nameOfVm(cluster)} can be handed to libvirt`);
     const job = { libvirt, cluster: await leaveAlone(cluster, node, output), node, release, output };
     writeHandover(job.cluster, node, release);
     await moveOrContinue(job, params.reboot);
@@ -165,7 +166,7 @@ async function moveOut(job: Job, interrupt: Interrupt): Promise<void> {
   const { pid } = (await statusOf(cluster, node.name)).guest;
   const monitor = await openMonitor(job);
   if (pid === null || monitor === null) throw new FalconError('MIGRATION_FAILED', "Falcon's QEMU has ended");
-  const progress = new Progress(output.say, interrupt);
+  const progress = new Progress(output, interrupt);
   await restoreFrom(libvirt, release.xml, userOf(pid), async (socket) => {
     await startMigration(monitor, `unix:${socket}`, ['auto-converge']);
     await awaitMigration(monitor, 'completed', (line) => {

@@ -14,7 +14,7 @@ import { hostedClusters } from '../../hosts/unit.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { repositoryRoot } from '../../lib/root.js';
-import { forgetStaleVms } from '../known-vms.js';
+import { forgetStaleVms, nameOfVm } from '../known-vms.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll } from '../replicas.js';
@@ -40,10 +40,13 @@ export async function destroyVm(directory: string, params: DestroyParams, output
   const spared = nodes.flatMap((node) => ownDisks(place, node).map((path) => `${path} of ${node.name}`));
   const running = answered(await fetchAll(place)).length > 0;
   const hosts = present.length > 0 ? present.map(({ ssh }) => ssh).join(', ') : 'this machine';
-  output.say(`This removes ${cluster} (${place.directory}) with its disk images, from ${hosts}.`);
+  output.say(
+    `This removes ${nameOfVm(place)} (${cluster} in ${place.directory}) with its disk images, from ${hosts}.`,
+  );
   if (running) output.say('The VM is running.');
   if (spared.length > 0) output.say(`Your own disks stay: ${spared.join(', ')}.`);
   await params.confirm(cluster);
+  const name = nameOfVm(place);
 
   // Disks that stay should be left consistent.
   if (running && spared.length > 0) await shutDownGuest(place, bounds.guestShutdownMs, output);
@@ -61,7 +64,7 @@ export async function destroyVm(directory: string, params: DestroyParams, output
   forgetStaleVms();
   for (const name of params.without)
     output.out(`${name} was skipped: its host still has ${join(hostedClusters, cluster)}`);
-  output.out(`${cluster} is destroyed`);
+  output.out(`${name} is destroyed`);
 }
 
 function ownDisks({ directory, config }: OpenCluster, { name, ssh }: NodeConfig): string[] {

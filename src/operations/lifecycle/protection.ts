@@ -7,7 +7,7 @@ import { exitCodes } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { monotonicMs } from '../../lib/time.js';
 import { healthLine, healthOf } from '../observe/health.js';
-import { diskProgressText } from '../observe/wait-reasons.js';
+import { syncStatus } from '../observe/wait-reasons.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, primaryOf } from '../replicas.js';
 import { startCluster } from './start.js';
@@ -19,7 +19,7 @@ export async function waitForProtection(
   output: Output,
 ): Promise<number> {
   await startMissing(cluster, output);
-  const progress = new Progress(output.say, interrupt);
+  const progress = new Progress(output, interrupt);
   const { primaryWaitMs, pollMs } = boundsOf(cluster);
   for (let busyAt = monotonicMs(); ; await interrupt.pause(pollMs)) {
     interrupt.check();
@@ -38,7 +38,7 @@ export async function waitForProtection(
       output.out(line);
       return done ? exitCodes.ok : exitCodes.failure;
     }
-    progress.report(sync === null ? line : `initial sync of ${sync.peer}${diskProgressText(sync.disks)}`);
+    progress.report(syncStatus(primary) ?? line);
   }
 }
 

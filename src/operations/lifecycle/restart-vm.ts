@@ -3,7 +3,7 @@ import type { AdminInput } from '../../api/admin-requests.js';
 import { verdictOf } from '../../api/protection.js';
 import { boundsOf } from '../../api/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { bounds } from '../../lib/bounds.js';
+import { Progress } from '../../import/progress.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import type { Output } from '../output.js';
@@ -25,13 +25,10 @@ export async function restartVm(place: OpenCluster, order: RestartOrder, output:
   const { how, timeoutMs } = order;
   const bootOp = await currentBoot(place, how);
   const end = monotonicMs() + timeoutMs;
-  let reportAt = monotonicMs() + bounds.progressMs;
+  const progress = new Progress(output);
   for (let now = monotonicMs(); now < end; now = monotonicMs()) {
     if (await hasRestarted(place, { how, bootOp, forMs: Math.ceil(end - now) })) return;
-    if (now >= reportAt) {
-      output.say(`waiting for the VM to ${how}, at most ${Math.ceil((end - now) / 1000)} s`);
-      reportAt = now + bounds.progressMs;
-    }
+    progress.report(`waiting for the VM to ${how}, at most ${Math.ceil((end - now) / 1000)} s`);
     await sleep(boundsOf(place).pollMs);
   }
   const advice =

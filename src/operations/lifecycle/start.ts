@@ -11,6 +11,7 @@ import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
+import { nameOfVm } from '../known-vms.js';
 import { healthLine, healthOf } from '../observe/health.js';
 import type { Output } from '../output.js';
 import { reachLines } from './reach.js';
@@ -141,7 +142,7 @@ async function tellService(
 ): Promise<number> {
   if (node === null) await powerOn(place, interrupt);
   if (noWait) {
-    output.out(`${node?.name ?? place.config.cluster} is starting`);
+    output.out(`${node?.name ?? nameOfVm(place)} is starting`);
     return exitCodes.ok;
   }
   const waited =

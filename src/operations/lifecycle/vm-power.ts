@@ -4,6 +4,7 @@ import { isLegacy, verdictOf } from '../../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/status.js';
 import { boundsOf } from '../../api/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import type { ErrorCode } from '../../lib/errors.js';
@@ -77,7 +78,7 @@ async function untilSynced(place: OpenCluster, output: Output): Promise<void> {
 async function untilOff(place: OpenCluster, graceMs: number, output: Output): Promise<string | null> {
   const cutAt = monotonicMs() + graceMs;
   const late = graceMs === 0 ? 'as requested' : `the guest did not shut down within ${graceMs / 1000} s`;
-  let nextReport = monotonicMs() + bounds.progressMs;
+  const progress = new Progress(output);
   let askedView: number | null = null;
   for (;;) {
     const primary = await awaitPrimary(place);
@@ -91,11 +92,8 @@ async function untilOff(place: OpenCluster, graceMs: number, output: Output): Pr
     const leftMs = Math.max(0, Math.ceil(cutAt - now));
     if (askedView !== primary.view && (await request(place, primary, { desired: 'down', graceMs: leftMs })))
       askedView = primary.view;
-    if (now >= nextReport) {
-      const wait = `waiting for the guest to shut down, at most ${Math.ceil(leftMs / 1000)} s`;
-      output.say(leftMs > 0 ? wait : "cutting the VM's power");
-      nextReport = now + bounds.progressMs;
-    }
+    const wait = `waiting for the guest to shut down, at most ${Math.ceil(leftMs / 1000)} s`;
+    progress.report(leftMs > 0 ? wait : "cutting the VM's power");
     await sleep(boundsOf(place).pollMs);
   }
 }

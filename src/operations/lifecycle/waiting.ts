@@ -5,16 +5,19 @@ import type { ReplicaStatus, StatusRow } from '../../api/status.js';
 import { boundsOf } from '../../api/timeouts.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
+import type { StepStatus } from '../../lib/step-status.js';
 import { monotonicMs } from '../../lib/time.js';
+import { nameOfVm } from '../known-vms.js';
 import { healthLine, healthOf } from '../observe/health.js';
 import type { Output } from '../output.js';
 import { portAnswers } from './reach.js';
 import { answered, fetchAll, primaryOf } from '../replicas.js';
 import { isPoweredOff } from './vm-power.js';
-import { bootWaitLines, diskProgressText } from '../observe/wait-reasons.js';
+import { bootWaitLines, diskProgressText, syncStatus } from '../observe/wait-reasons.js';
 
 /** What came of waiting. */
 export interface Waited {
@@ -35,7 +38,7 @@ export async function waitForService(
   const limitMs =
     boundsOf(place).primaryWaitMs + (vm.kind === 'qemu' ? vm.readyTimeoutMs + vm.quorumReadyWaitMs : 0);
   const end = monotonicMs() + limitMs;
-  let nextReport = monotonicMs() + bounds.progressMs;
+  const progress = new Progress(output, interrupt);
   for (;;) {
     interrupt.check();
     const rows = await fetchAll(place);
@@ -43,11 +46,11 @@ export async function waitForService(
     const open = primary !== null && verdictOf(primary).serving && primary.admitted;
     const byPort = vm.kind === 'qemu' && vm.ready === 'port';
     if (open && primary.starting !== true && (!byPort || (await portAnswers(place.config)))) {
-      const role = `${primary.node} is primary of view ${primary.view}`;
+      const [name, role] = [nameOfVm(place), `${primary.node} is primary`];
       const text =
         vm.kind === 'qemu' && vm.ready === 'started'
-          ? `${primary.cluster} is running: ${role}; falcon console shows whether its guest boots`
-          : `${primary.cluster} serves: ${role}`;
+          ? `${name} is running: ${role}; falcon console shows whether its guest boots`
+          : `${name} serves: ${role}`;
       return { text, code: exitCodes.ok, rows, connected: byPort };
     }
     if (primary?.power?.desired === 'stopped')
@@ -55,17 +58,14 @@ export async function waitForService(
     const waits = longWait(place, rows);
     if (waits !== null) return waits;
     await failIfOneEnded(place, rows);
-    const now = monotonicMs();
-    const state =
-      open && primary.starting !== true && vm.kind === 'qemu'
-        ? `the VM runs, port ${vm.port} does not answer`
-        : progress(rows);
-    if (now >= end)
-      throw new FalconError('START_FAILED', `not serving after ${Math.round(limitMs / 1000)} s: ${state}`);
-    if (now >= nextReport) {
-      output.say(`waiting: ${state}`);
-      nextReport = now + bounds.progressMs;
-    }
+    const isSilent = open && primary.starting !== true && vm.kind === 'qemu';
+    const silence = isSilent ? `the VM runs, port ${vm.port} does not answer` : null;
+    if (monotonicMs() >= end)
+      throw new FalconError(
+        'START_FAILED',
+        `not serving after ${Math.round(limitMs / 1000)} s: ${silence ?? details(rows)}`,
+      );
+    progress.report(silence ?? startStatus(primary));
     await interrupt.pause(boundsOf(place).pollMs);
   }
 }
@@ -79,7 +79,7 @@ export async function waitForReplica(
 ): Promise<Waited> {
   const limitMs = boundsOf(place).primaryWaitMs + boundsOf(place).adminSyncMs;
   const end = monotonicMs() + limitMs;
-  let nextReport = monotonicMs() + bounds.progressMs;
+  const progress = new Progress(output, interrupt);
   for (;;) {
     interrupt.check();
     const rows = await fetchAll(place);
@@ -105,10 +105,7 @@ export async function waitForReplica(
         'START_FAILED',
         `no initial sync after ${Math.round(limitMs / 1000)} s: ${state}`,
       );
-    if (now >= nextReport) {
-      output.say(`waiting: ${state}`);
-      nextReport = now + bounds.progressMs;
-    }
+    progress.report(syncStatus(primaryOf(rows)) ?? `waiting for ${node.name} to join`);
     await interrupt.pause(boundsOf(place).pollMs);
   }
 }
@@ -154,7 +151,13 @@ function fillText(rows: readonly StatusRow[], node: string): string {
   return active?.peer === node ? diskProgressText(active.disks) : '';
 }
 
-function progress(rows: readonly StatusRow[]): string {
+function startStatus(primary: ReplicaStatus | null): StepStatus {
+  if (primary === null) return 'electing a primary';
+  if (primary.guest.state === 'booting') return `booting the VM on ${primary.node}`;
+  return syncStatus(primary) ?? 'waiting for the other hosts';
+}
+
+function details(rows: readonly StatusRow[]): string {
   const primary = primaryOf(rows);
   const head =
     primary === null

@@ -2,6 +2,7 @@
 import { memberIn } from '../../api/protection.js';
 import type { AwaitedMember, BootWaitStatus, DiskProgressStatus, ReplicaStatus } from '../../api/status.js';
 import { falconCommand } from '../../lib/shell.js';
+import type { StepStatus } from '../../lib/step-status.js';
 import { formatBytes, formatDuration } from '../../lib/units.js';
 
 /** Why no guest runs, and what an operator can do. */
@@ -59,6 +60,15 @@ export function awaitedLine({ name, connected, trouble, wholeAt, disks }: Awaite
       ? 'no report of its guest since the primary started'
       : `its guest last ran at ${wholeAt} (${formatDuration(Date.now() - Date.parse(wholeAt))} ago)`;
   return `${name}: ${connected ? 'connected, without a guest that is known to be in sync' : why}; ${whole}`;
+}
+
+/** Of the resync that the primary runs; null: it runs none. */
+export function syncStatus(primary: ReplicaStatus | null, step = 'syncing'): StepStatus | null {
+  const active = primary?.sync.active ?? null;
+  if (active === null) return null;
+  return active.disks === null
+    ? `${step} ${active.peer}`
+    : { ...active.disks, step: `${step} the disks of ${active.peer}` };
 }
 
 /** Of a session that is at the disks; empty: it is not. */
