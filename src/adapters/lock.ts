@@ -17,11 +17,12 @@ export interface Lock {
 
 /**
  * Takes the lock on the file `path`, which is made if it is missing; null: another process holds it. Errors: LOCK_UNUSABLE
- * if the file is a link, no file, or another user's, or if its file system has no locks.
+ * if the file is a link, no file, or another user's, or if its file system has no locks. `anyOwner`: for a lock that is no more
+ * trusted than the files that it guards.
  */
-export function takeLock(path: string): Lock | null {
+export function takeLock(path: string, { anyOwner = false } = {}): Lock | null {
   const { lockFile } = loadNative();
-  const fd = openOwn(path);
+  const fd = openOwn(path, anyOwner);
   const errno = lockFile(fd);
   // Somebody may have removed the file in between: what is locked then is a name that nobody else finds.
   const found = errno === 0 && statSync(path, { throwIfNoEntry: false })?.ino === fstatSync(fd).ino;
@@ -42,7 +43,7 @@ function held(fd: number): Lock {
 }
 
 /** Whoever owns the file could hold the lock for ever, and a link would lock a file that somebody else chose. */
-function openOwn(path: string): number {
+function openOwn(path: string, anyOwner: boolean): number {
   // A pipe in its place must not make us wait.
   const flags = constants.O_RDWR | constants.O_CREAT | constants.O_NOFOLLOW | constants.O_NONBLOCK;
   let fd: number;
@@ -53,7 +54,7 @@ function openOwn(path: string): number {
   }
   const file = fstatSync(fd);
   const user = process.geteuid?.() ?? file.uid;
-  if (file.isFile() && file.uid === user) return fd;
+  if (file.isFile() && (anyOwner || file.uid === user)) return fd;
   closeSync(fd);
   const trouble = file.isFile() ? `belongs to user ${file.uid}, not ${user}` : 'is no file';
   throw new FalconError('LOCK_UNUSABLE', `${path} ${trouble}`);

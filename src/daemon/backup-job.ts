@@ -21,7 +21,7 @@ export interface BackupJob {
 export function startBackupJob(words: readonly string[]): BackupJob {
   const falcon = [process.execPath, join(repositoryRoot, 'dist/src/cli/main.js')];
   // Unlike the daemon it is the first to go when memory runs out.
-  const launcher = ['--pdeathsig', 'KILL', 'choom', '-n', '0', '--', 'nice'];
+  const launcher = ['--pdeathsig', 'KILL', 'choom', '-n', '0', '--'];
   const child = spawn('setpriv', [...launcher, ...falcon, 'backup', ...words], {
     stdio: ['ignore', 'pipe', 'pipe'],
   });
@@ -33,12 +33,26 @@ export function startBackupJob(words: readonly string[]): BackupJob {
       .at(-1)!
       .replace(/^falcon: /, '')
       .slice(0, bounds.logLineMaxChars);
+  const abort = (): void => {
+    child.kill();
+    setTimeout(() => child.kill('SIGKILL'), bounds.backupAbortMs).unref();
+  };
   const ended = new Promise<JobOutcome>((resolve) => {
-    child.once('error', (error) => resolve({ ok: false, detail: messageOf(error) }));
+    const end = (outcome: JobOutcome): void => {
+      clearTimeout(silence);
+      resolve(outcome);
+    };
+    // One that waits for dead storage may outlive even SIGKILL.
+    const silence = setTimeout(() => {
+      abort();
+      end({ ok: false, detail: 'it hangs: check the target' });
+    }, bounds.backupHangMs).unref();
+    child.stderr.on('data', () => silence.refresh());
+    child.once('error', (error) => end({ ok: false, detail: messageOf(error) }));
     child.once('close', (code, signal) => {
       const failure = signal === null ? lastLine(errors()) : `it was ended by ${signal}`;
-      resolve({ ok: code === 0, detail: code === 0 ? lastLine(out()) : failure });
+      end({ ok: code === 0, detail: code === 0 ? lastLine(out()) : failure });
     });
   });
-  return { ended, abort: () => void child.kill() };
+  return { ended, abort };
 }

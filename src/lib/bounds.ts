@@ -167,6 +167,11 @@ export const defaultBounds = {
   backupKeepMs: 5_000,
   /** A repository gives up a sender that is silent for so long, since its host may have died. */
   backupSilenceMs: 300_000,
+  /** A scheduled backup that reports nothing for so long hangs. One that ignores its abort for so long is killed. */
+  backupHangMs: 1_800_000,
+  backupAbortMs: 10_000,
+  /** By so much the clocks of a VM's hosts and of its repository may differ. */
+  backupClockSkewMs: 3_600_000,
   /** Retention keeps the backup points of the last day, up to so many. */
   backupRecentPoints: 96,
   /** A primary looks at the backup schedule so often, and repeats a backup that has failed after so long at most. */

@@ -166,9 +166,16 @@ void t.test('points are a standard chain, and are found by time', async (t) => {
   const retention = { keepDaily: 2, keepWeekly: 1 };
   t.match(
     await refusal(vm.backUp(start + 4 * day, { retention })),
-    /^BACKUP_FAILED .*stored, but pruning failed.*checksum/,
+    /^BACKUP_INVALID .*checksum.*next backup is a full one/,
   );
-  await vm.backUp(start + 8 * day, { full: true, retention: { keepDaily: 1, keepWeekly: 1 } });
+  t.match(
+    await vm.backUp(start + 5 * day, { retention }),
+    { incremental: false },
+    'which the damage does not fail',
+  );
+  t.match(await refusal(vm.backUp(Date.now() + day)), /^BACKUP_REFUSED .*a clock is wrong/);
+  t.match(await refusal(vm.backUp(start)), /^BACKUP_REFUSED .*a clock is wrong/);
+  await vm.backUp(start + 8 * day, { retention: { keepDaily: 1, keepWeekly: 1 } });
   t.same(
     [await vm.wrongPoints(), listPoints(vm.repository).length],
     [[], 1],
@@ -215,7 +222,9 @@ void t.test(
 void t.test('a point whose chain is cut is not built on', async (t) => {
   const vm = await withFourDays(t);
   rmSync(`${listPoints(vm.repository)[0]!.file}.1`);
+  writeFileSync(join(vm.repository, '.merging'), 'left by a killed pruning');
   t.match(await vm.backUp(start + 4 * day), { incremental: false });
+  t.notOk(existsSync(join(vm.repository, '.merging')));
   t.match(vm.warnings, [/a full one.*is missing/]);
   t.same(
     (await describePoints(vm.repository)).map(({ problem }) => problem !== null),

@@ -164,7 +164,7 @@ async function deliver({ place, to, output }: Job, send: SendBackup, interrupt: 
     output.out(storedLine(stored));
     return output.say(`keep with it, for falcon restore: ${stored.files.slice(1).join(', ')}`);
   }
-  const repository = await openTarget(to.target, { ...to, cluster }, output.say);
+  const repository = await openTarget(to.target, { ...to, cluster }, output.say, interrupt);
   try {
     const received = await pump(
       (sink) => send(sink, repository.base),

@@ -12,6 +12,7 @@ import { sha256Of } from '../../adapters/qemu/media.js';
 import { BackupTool } from '../../adapters/snapshot/backup-tool.js';
 import { formatManifest, manifestSuffix, pointName } from '../../api/backup-manifest.js';
 import type { ManifestFile } from '../../api/backup-manifest.js';
+import { asFalconError } from '../../lib/errors.js';
 import { forceFile, replaceFile, syncDirectory } from '../../lib/forced-file.js';
 import { verifyFiles } from './backup-files.js';
 import {
@@ -26,6 +27,11 @@ import type { Point } from './points.js';
 
 /** Called between any two steps, and during long ones. Throws to abort. */
 export type Watch = () => void;
+
+export interface Damage {
+  readonly point: Point;
+  readonly detail: string;
+}
 
 const merging = '.merging';
 
@@ -43,13 +49,28 @@ export function tidy(directory: string): void {
   }
 }
 
-/** The caller holds both locks. Errors: BACKUP_INVALID if an image that is to be merged is damaged, BACKUP_FAILED. */
-export async function removePoints(directory: string, gone: readonly Point[], watch: Watch): Promise<void> {
+/**
+ * Returns the points that stay because they, or the next ones, are damaged. The caller holds both locks.
+ * Errors: BACKUP_INVALID if a manifest cannot be read, BACKUP_FAILED.
+ */
+export async function removePoints(
+  directory: string,
+  gone: readonly Point[],
+  watch: Watch,
+): Promise<Damage[]> {
+  const damaged: Damage[] = [];
   // The newest first: a chain that expires as a whole needs no merge.
   for (const point of gone.toReversed()) {
-    for (const { file } of listPoints(directory)) {
-      for (const disk of manifestOf(file).files)
-        if (disk.parent === point.name) await mergeParent(file, disk, point, watch);
+    const overlays = listPoints(directory).flatMap(({ file }) =>
+      manifestOf(file).files.flatMap((disk) => (disk.parent === point.name ? [{ file, disk }] : [])),
+    );
+    try {
+      for (const { file, disk } of overlays) await mergeParent(file, disk, point, watch);
+    } catch (error) {
+      const { code, detail } = asFalconError(error);
+      if (code !== 'BACKUP_INVALID') throw error;
+      damaged.push({ point, detail });
+      continue;
     }
     watch();
     rmSync(point.file);
@@ -57,6 +78,7 @@ export async function removePoints(directory: string, gone: readonly Point[], wa
     watch();
     tidy(directory);
   }
+  return damaged;
 }
 
 async function mergeParent(file: string, disk: ManifestFile, parent: Point, watch: Watch): Promise<void> {

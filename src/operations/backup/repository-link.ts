@@ -49,10 +49,12 @@ export async function openTarget(
   { ssh, directory }: BackupTarget,
   order: RepositoryOrder,
   say: (line: string) => void,
+  interrupt?: Interrupt,
 ): Promise<OpenRepository> {
   if (ssh === null) return openRepository(directory, order, say);
   const child = startSshAsUser(ssh, ['falcon', 'points', 'receive', directory, ...orderWords(order)]);
-  const ended = endOfCommand(ssh, child);
+  const watch = setInterval(() => interrupt?.signal != null && child.kill(), bounds.pollMs).unref();
+  const ended = endOfCommand(ssh, child).finally(() => clearInterval(watch));
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
   const expect = async <Key extends 'opened' | 'received'>(
     key: Key,
@@ -66,6 +68,7 @@ export async function openTarget(
       if (progress !== undefined) onProgress?.(progress.step, progress.bytes, progress.ofBytes);
       if (wanted !== undefined) return wanted;
     }
+    interrupt?.check();
     throw (await ended) ?? new FalconError('BACKUP_FAILED', `${ssh} has not stored the backup`);
   };
   const receive = async (stream: AsyncIterable<Buffer>, onProgress: StepProgress): Promise<Received> => {

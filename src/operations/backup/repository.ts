@@ -13,7 +13,7 @@ import { isDiskHistory } from '../../guest/disk-changes.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
-import { readRecord, replaceFile } from '../../lib/forced-file.js';
+import { readRecord, readText, replaceFile } from '../../lib/forced-file.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { makePrivate } from '../../lib/private.js';
 import type { StepProgress } from '../progress.js';
@@ -53,12 +53,14 @@ export interface OpenRepository {
   readonly id: string;
   /** null: the next point is a full one. */
   readonly base: Base | null;
-  /** Once. Errors: those of storeBackup; BACKUP_FAILED also if the point is stored and pruning fails. */
+  /** Once. Errors: those of storeBackup; BACKUP_FAILED or BACKUP_INVALID also if pruning fails. */
   receive(stream: AsyncIterable<Buffer>, onProgress: StepProgress): Promise<Received>;
   close(): void;
 }
 
 const pruneLock = '.prune-lock';
+/** Names the newest point of a chain that was found damaged. */
+const damagedFile = '.damaged';
 
 const identitySchema = z.object({ version: z.literal(1), id: z.string(), cluster: z.string() });
 type Identity = z.infer<typeof identitySchema>;
@@ -76,16 +78,19 @@ export function openRepository(
     const { id } = identify(directory, order);
     const newest = order.full ? null : newestOf(directory, say);
     const receive = async (stream: AsyncIterable<Buffer>, onProgress: StepProgress): Promise<Received> => {
-      // The clocks of two hosts may differ.
-      const earliest = (listPoints(directory).at(-1)?.at ?? 0) + 1000;
+      // What a killed pruning has left may be in the way.
+      await unlessRead(directory, () => Promise.resolve(tidy(directory)));
       const fileOf = ({ createdAt }: { createdAt: string }): string =>
-        join(directory, nameAt(Math.max(Date.parse(createdAt), earliest)));
+        join(directory, nextName(directory, createdAt));
       const stored = await storeBackup(
         stream,
         { format: 'qcow2', fileOf, repository: { newest } },
         onProgress,
       );
-      return { ...stored, pruned: await prune(directory, order.retention, onProgress) };
+      return {
+        ...stored,
+        pruned: (await unlessRead(directory, () => prune(directory, order.retention, onProgress))) ?? 0,
+      };
     };
     return { id, base: newest?.base ?? null, receive, close: () => lock.release() };
   } catch (error) {
@@ -102,7 +107,10 @@ export async function whileUnpruned<T>(
 ): Promise<T> {
   let lock: Lock | null = null;
   try {
-    while (existsSync(join(directory, pruneLock)) && (lock = takeLock(join(directory, pruneLock))) === null) {
+    while (
+      existsSync(join(directory, pruneLock)) &&
+      (lock = takeLock(join(directory, pruneLock), { anyOwner: true })) === null
+    ) {
       await interrupt.pause(bounds.statusWatchMs);
       interrupt.check();
     }
@@ -116,29 +124,58 @@ export async function whileUnpruned<T>(
   }
 }
 
+/** Returns null without running `work` while a restore or a verification is under way. The next backup makes up for it. */
+async function unlessRead<T>(directory: string, work: () => Promise<T>): Promise<T | null> {
+  const lock = takeLock(join(directory, pruneLock));
+  if (lock === null) return null;
+  try {
+    return await work();
+  } finally {
+    lock.release();
+  }
+}
+
 async function prune(
   directory: string,
   retention: Retention | null,
   onProgress: StepProgress,
 ): Promise<number> {
-  // A restore or a verification is under way. The next backup makes up for it.
-  const lock = takeLock(join(directory, pruneLock));
-  if (lock === null) return 0;
   try {
     tidy(directory);
-    const gone = retention === null ? [] : expired(listPoints(directory), retention);
-    await removePoints(directory, gone, () => onProgress('removing expired points'));
-    return gone.length;
-  } catch (error) {
-    if (asFalconError(error).code === 'INTERRUPTED') throw error;
+    const points = listPoints(directory);
+    const gone = retention === null ? [] : expired(points, retention);
+    const damaged = await removePoints(directory, gone, () => onProgress('removing expired points'));
+    const { file } = points.at(-1)!;
+    const needed = manifestOf(file).files.flatMap((one) => chainOf(file, one).map(({ path }) => path));
+    const shared = damaged.find(({ point }) => needed.some((path) => path.startsWith(point.file)));
+    if (shared === undefined) return gone.length - damaged.length;
+    markDamaged(file);
     throw new FalconError(
-      'BACKUP_FAILED',
-      `the new point is stored, but pruning failed: ${messageOf(error)}`,
-      { cause: error },
+      'BACKUP_INVALID',
+      `${shared.detail}; the new point builds on it, so the next backup is a full one`,
     );
-  } finally {
-    lock.release();
+  } catch (error) {
+    const { code, message } = asFalconError(error);
+    // A copy that has filled the disk must not stay.
+    tidy(directory);
+    if (code === 'INTERRUPTED' || code === 'BACKUP_INVALID') throw error;
+    throw new FalconError('BACKUP_FAILED', `the new point is stored, but pruning failed: ${message}`, {
+      cause: error,
+    });
   }
+}
+
+/** No later point builds on this one. */
+function markDamaged(file: string): void {
+  replaceFile(join(dirname(file), damagedFile), basename(file));
+}
+
+/** The clocks of two hosts may differ a little. A point from the future would make the true ones expire. Errors: BACKUP_REFUSED. */
+function nextName(directory: string, createdAt: string): string {
+  const at = Math.max(Date.parse(createdAt), (listPoints(directory).at(-1)?.at ?? 0) + 1000);
+  if (at <= Math.min(Date.now(), Date.parse(createdAt)) + bounds.backupClockSkewMs) return nameAt(at);
+  const times = `the backup is from ${createdAt}, it is ${new Date().toISOString()} here`;
+  throw new FalconError('BACKUP_REFUSED', `a clock is wrong: ${times}, and its point would be ${nameAt(at)}`);
 }
 
 /** Returns its real path. */
@@ -193,6 +230,7 @@ function newestOf(directory: string, say: (line: string) => void): Newest | null
   const file = listPoints(directory).at(-1)?.file;
   if (file === undefined) return null;
   try {
+    if (readText(join(directory, damagedFile)) === basename(file)) throw new Error('it was found damaged');
     const manifest = manifestOf(file);
     requireSizes(manifest.files.flatMap((one) => chainOf(file, one)));
     const text = readFileSync(`${file}${historySuffix}`);
