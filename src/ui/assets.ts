@@ -1,7 +1,7 @@
 /** The files of the page. They are read once into a table, so no path of a request ever reaches the file system. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
-import { basename, extname, join } from 'node:path';
+import { basename, dirname, extname, join } from 'node:path';
 
 import { repositoryRoot } from '../lib/root.js';
 
@@ -33,6 +33,11 @@ export function loadAssets(): ReadonlyMap<string, Asset> {
     const path = basename(file) === 'index.html' ? '/' : `/${basename(file)}`;
     if (type !== undefined) assets.set(path, { type, text: readFileSync(file, 'utf8') });
   }
+  const noVnc = join(dirname(resolve('@novnc/novnc')), '..');
+  for (const name of readdirSync(noVnc, { recursive: true, encoding: 'utf8' }).filter((one) =>
+    one.endsWith('.js'),
+  ))
+    assets.set(`/novnc/${name}`, { type: types['.js']!, text: readFileSync(join(noVnc, name), 'utf8') });
   return assets;
 }
 

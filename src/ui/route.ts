@@ -1,10 +1,12 @@
 /** What a route of the HTTP API is, what it may call, and how a request finds it. */
+import type { Duplex } from 'node:stream';
+
 import type { z } from 'zod';
 
 import { parse } from '../api/schema.js';
 import type { Parsed } from '../api/schema.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
-import type { LatencyView, TimelineView, TransferResult, VmView } from './schemas.js';
+import type { ActionName, ActionView, LatencyView, TimelineView, TransferResult, VmView } from './schemas.js';
 import type { SharedConsole } from './shared-console.js';
 
 export const apiPrefix = '/api/v1';
@@ -16,6 +18,10 @@ export interface VmBackend {
   timeline(): Promise<TimelineView>;
   latency(): LatencyView;
   transferLeader(to: string | null): Promise<TransferResult>;
+  /** Returns at once; `view` tells how it goes on. */
+  begin(name: ActionName): ActionView;
+  /** A VNC server for one viewer. */
+  openDisplay(viewOnly: boolean): Promise<Duplex>;
 }
 
 export interface Backend {
@@ -74,7 +80,8 @@ export function matchRoute(
   throw new FalconError('RESOURCE_UNKNOWN', `${apiPrefix}/openapi.json lists the paths and their methods`);
 }
 
-function vmOf(backend: Backend, id: string): VmBackend {
+/** Errors: RESOURCE_UNKNOWN. */
+export function vmOf(backend: Backend, id: string): VmBackend {
   const found = backend.vms().get(id);
   if (found === undefined) throw new FalconError('RESOURCE_UNKNOWN', `no VM has the id ${id}`);
   return found;

@@ -9,6 +9,27 @@ import * as schemas from './schemas.js';
 
 const nothing = z.strictObject({});
 
+const actionSummaries: Readonly<Record<schemas.ActionName, string>> = {
+  start: 'Start all replicas, and power the VM on',
+  shutdown: 'Shut the guest down, and stop all replicas',
+  reboot: 'Shut the guest down, and boot it again',
+  backup: 'Run the scheduled backup now',
+};
+
+const actionRoutes = schemas.actionNames.map((name) =>
+  route(
+    {
+      id: `${name}Vm`,
+      method: 'POST',
+      path: `/vms/{vm}/${name}`,
+      summary: `${actionSummaries[name]}; returns at once, and the VM's action tells the outcome`,
+      input: nothing,
+      result: schemas.action,
+    },
+    ({ vm }) => vm().begin(name),
+  ),
+);
+
 export const routes: readonly Route[] = [
   route(
     {
@@ -94,4 +115,5 @@ export const routes: readonly Route[] = [
       return {};
     },
   ),
+  ...actionRoutes,
 ];

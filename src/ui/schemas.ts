@@ -39,6 +39,16 @@ const host = z.object({
   error: problem.nullable().describe('Why the replica did not respond.'),
 });
 
+export const actionNames = ['start', 'shutdown', 'reboot', 'backup'] as const;
+
+export const action = z.object({
+  name: z.enum(actionNames),
+  state: z.enum(['running', 'done', 'failed']),
+  startedAt: time,
+  detail: z.string().describe('Its progress, then its result.'),
+  error: problem.nullable().describe('Why it has failed.'),
+});
+
 export const vm = z.object({
   id: z.string().describe('Names the VM in paths.'),
   cluster: z.string(),
@@ -57,10 +67,15 @@ export const vm = z.object({
     .nullable()
     .describe('How many hosts may fail now, and when all are healthy. null if that is not known.'),
   guest: z
-    .object({ address: z.string(), cpus: count, memoryMiB: count })
+    .object({ address: z.string(), cpus: count, memoryMiB: count, display: z.boolean() })
     .nullable()
     .describe('null for a cluster without a VM, or if its configuration cannot be read.'),
   hosts: z.array(host),
+  backups: z
+    .array(z.string())
+    .nullable()
+    .describe('As falcon schedule prints it. null without a schedule or a primary.'),
+  action: action.nullable().describe('The last start, shutdown, reboot or backup that this server has run.'),
 });
 
 export const overview = z.object({
@@ -123,6 +138,8 @@ export const consoleInput = z.strictObject({ data: z.base64('must be base64') })
 export type ConsoleOutput = Parsed<typeof consoleOutput>;
 export type Problem = Parsed<typeof problem>;
 export type HostView = Parsed<typeof host>;
+export type ActionView = Parsed<typeof action>;
+export type ActionName = ActionView['name'];
 export type VmView = Parsed<typeof vm>;
 export type Overview = Parsed<typeof overview>;
 export type EventView = Parsed<typeof event>;

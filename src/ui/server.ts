@@ -3,12 +3,14 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import type { Duplex } from 'node:stream';
 
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, messageOf } from '../lib/errors.js';
 import type { ErrorCode } from '../lib/errors.js';
 import { loadAssets } from './assets.js';
 import type { Asset } from './assets.js';
+import { DisplayServer } from './display.js';
 import { newToken, requireOwnOrigin, requireToken, securityHeaders } from './guards.js';
 import { describeApi } from './openapi.js';
 import { apiPrefix, matchRoute } from './route.js';
@@ -57,6 +59,10 @@ export async function startUiServer(backend: Backend, port: number): Promise<UiS
       (error: unknown) => refuse(response, asFalconError(error)),
     );
   });
+  const displays = new DisplayServer(backend, token);
+  server.on('upgrade', (request: IncomingMessage, socket: Duplex, head: Buffer) =>
+    displays.upgrade(request, socket, head, statusOf),
+  );
   server.maxConnections = bounds.uiMaxConnections;
   try {
     await once(server.listen(port, address), 'listening');
@@ -71,6 +77,7 @@ export async function startUiServer(backend: Backend, port: number): Promise<UiS
     async close() {
       const closed = once(server.close(), 'close');
       server.closeAllConnections();
+      displays.close();
       await closed;
     },
   };
@@ -119,9 +126,14 @@ async function readJson(request: IncomingMessage): Promise<unknown> {
   }
 }
 
-function refuse(response: ServerResponse, { code, message, exit }: FalconError): void {
+function statusOf({ code, exit }: FalconError): number {
+  return statusOfCode[code] ?? statusOfExit[exit] ?? 500;
+}
+
+function refuse(response: ServerResponse, error: FalconError): void {
+  const { code, message } = error;
   if (code === 'TOKEN_WRONG') response.setHeader('WWW-Authenticate', 'Bearer');
-  send(response, statusOfCode[code] ?? statusOfExit[exit] ?? 500, json({ error: { code, message } }));
+  send(response, statusOf(error), json({ error: { code, message } }));
 }
 
 function json(value: unknown): Asset {

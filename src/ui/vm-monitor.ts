@@ -2,6 +2,7 @@
  * Polls one VM and keeps the results. Requests read what is kept, so more open pages put no more load on the replicas, and
  * a host that hangs delays no response.
  */
+import type { Duplex } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 
@@ -21,8 +22,9 @@ import { transferLeadership } from '../operations/lifecycle/transfer-leader.js';
 import { LatencySeries } from './latency-series.js';
 import { RecentEvents } from './recent-events.js';
 import type { VmBackend } from './route.js';
-import type { LatencyView, TimelineView, TransferResult, VmView } from './schemas.js';
+import type { ActionName, ActionView, LatencyView, TimelineView, TransferResult, VmView } from './schemas.js';
 import { SharedConsole } from './shared-console.js';
+import { operationsOn, VmActions } from './vm-actions.js';
 import { unknown, vmView } from './vm-view.js';
 import type { Observation, VmIdentity } from './vm-view.js';
 
@@ -34,6 +36,7 @@ interface Connection {
 export class VmMonitor implements VmBackend {
   readonly identity: VmIdentity;
   readonly console = new SharedConsole((say) => openConsole(this.connect().cluster, 'serial', { say }));
+  private readonly actions: VmActions;
   private readonly now: () => number;
   private readonly series = new LatencySeries();
   private readonly running = new Set<string>();
@@ -45,6 +48,7 @@ export class VmMonitor implements VmBackend {
   /** `now`: monotonic milliseconds. */
   constructor(identity: VmIdentity, now: () => number) {
     this.identity = identity;
+    this.actions = new VmActions(operationsOn(identity.directory));
     this.now = now;
     this.observedAt = now();
   }
@@ -59,9 +63,9 @@ export class VmMonitor implements VmBackend {
 
   view(): VmView {
     const ageMs = this.now() - this.observedAt;
-    if (ageMs <= bounds.uiStaleMs) return vmView(this.identity, this.observation);
+    if (ageMs <= bounds.uiStaleMs) return vmView(this.identity, this.observation, this.actions.last);
     const reason = `the last status is ${formatDuration(ageMs)} old`;
-    return vmView(this.identity, unknown(this.observation.config, reason));
+    return vmView(this.identity, unknown(this.observation.config, reason), this.actions.last);
   }
 
   timeline(): Promise<TimelineView> {
@@ -74,6 +78,16 @@ export class VmMonitor implements VmBackend {
 
   transferLeader(to: string | null): Promise<TransferResult> {
     return transferLeadership(this.connect().cluster, to);
+  }
+
+  /** Errors: those of `connect`, so that it never acts on another VM in the same directory. */
+  begin(name: ActionName): ActionView {
+    this.connect();
+    return this.actions.begin(name);
+  }
+
+  async openDisplay(viewOnly: boolean): Promise<Duplex> {
+    return await openConsole(this.connect().cluster, 'vnc', { say: () => undefined }, { viewOnly });
   }
 
   private async alone(name: string, poll: () => Promise<void>): Promise<void> {

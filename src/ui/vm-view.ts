@@ -4,8 +4,9 @@ import { memberIn, verdictOf } from '../api/protection.js';
 import type { StatusRow } from '../api/status.js';
 import type { Verdict } from '../guest/verdict.js';
 import type { Health } from '../operations/observe/health.js';
+import { scheduleLines } from '../operations/observe/schedule-text.js';
 import { answered, primaryOf } from '../operations/replicas.js';
-import type { HostView, VmView } from './schemas.js';
+import type { ActionView, HostView, VmView } from './schemas.js';
 
 export type VmIdentity = Pick<VmView, 'id' | 'cluster' | 'name' | 'directory'>;
 
@@ -20,7 +21,11 @@ export function unknown(config: ClusterConfig | null, reason: string): Observati
   return { config, rows: [], health: { state: 'UNKNOWN', reason, remedy: null } };
 }
 
-export function vmView(identity: VmIdentity, { config, rows, health }: Observation): VmView {
+export function vmView(
+  identity: VmIdentity,
+  { config, rows, health }: Observation,
+  action: ActionView | null = null,
+): VmView {
   const primary = primaryOf(rows);
   const newestView = Math.max(...answered(rows).map(({ view }) => view));
   // What a deposed primary believes about the others is out of date.
@@ -32,8 +37,18 @@ export function vmView(identity: VmIdentity, { config, rows, health }: Observati
     health,
     primary: leads ? primary.node : null,
     failures: verdict && { tolerated: verdict.tolerated, designed: verdict.designed },
-    guest: vm?.kind === 'qemu' ? { address: vm.address, cpus: vm.cpus, memoryMiB: vm.memoryMiB } : null,
+    guest:
+      vm?.kind === 'qemu'
+        ? {
+            address: vm.address,
+            cpus: vm.cpus,
+            memoryMiB: vm.memoryMiB,
+            display: vm.hardware?.display === 'vga',
+          }
+        : null,
     hosts: (config?.nodes ?? []).map((node) => hostView(node, rows, verdict)),
+    backups: leads && primary.schedule !== undefined ? scheduleLines(primary.schedule) : null,
+    action,
   };
 }
 

@@ -4,12 +4,15 @@ import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
-import { Duplex } from 'node:stream';
+import { Duplex, PassThrough } from 'node:stream';
 
 import { keepTail } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
+import type { Output } from '../../src/operations/output.js';
 import type { Backend, VmBackend } from '../../src/ui/route.js';
 import type {
+  ActionName,
+  ActionView,
   EventView,
   HostView,
   LatencyView,
@@ -17,9 +20,12 @@ import type {
   TransferResult,
   VmView,
 } from '../../src/ui/schemas.js';
+import { actionNames } from '../../src/ui/schemas.js';
 import { startUiServer } from '../../src/ui/server.js';
 import type { UiServer } from '../../src/ui/server.js';
 import { SharedConsole } from '../../src/ui/shared-console.js';
+import { VmActions } from '../../src/ui/vm-actions.js';
+import type { Operations } from '../../src/ui/vm-actions.js';
 
 interface Test {
   teardown(handler: () => unknown): void;
@@ -77,6 +83,14 @@ export class FakeVm implements VmBackend {
   /** The targets that it was asked for. */
   readonly transfers: (string | null)[] = [];
   failure: Error | null = null;
+  /** The actions that have begun. Each ends when `finish` is called. */
+  readonly begun: ActionName[] = [];
+  finish: (failure?: Error) => void = () => undefined;
+  private readonly actions = new VmActions(
+    Object.fromEntries(
+      actionNames.map((name) => [name, (output: Output) => this.operate(name, output)]),
+    ) as unknown as Operations,
+  );
   /** What was typed into its serial port. */
   typed = '';
   /** Push to it for output of the guest. */
@@ -94,13 +108,26 @@ export class FakeVm implements VmBackend {
       health: { state: 'PROTECTED', reason: 'the VM tolerates 1 host failure', remedy: null },
       primary: 'h1',
       failures: { tolerated: 1, designed: 1 },
-      guest: { address: '10.0.0.2', cpus: 1, memoryMiB: 256 },
+      guest: { address: '10.0.0.2', cpus: 1, memoryMiB: 256, display: true },
+      ...{ backups: null, action: null },
       hosts: [healthyHost('h1', 'primary'), healthyHost('h2', 'backup'), healthyHost('h3', 'backup')],
     };
   }
 
   view(): VmView {
-    return this.current;
+    return { ...this.current, action: this.actions.last };
+  }
+
+  begin(name: ActionName): ActionView {
+    return this.actions.begin(name);
+  }
+
+  /** It greets, and echoes. */
+  async openDisplay(viewOnly: boolean): Promise<Duplex> {
+    if (this.failure !== null) throw this.failure;
+    const display = new PassThrough();
+    display.write(viewOnly ? 'view' : 'control');
+    return display;
   }
 
   async timeline(): Promise<TimelineView> {
@@ -117,6 +144,15 @@ export class FakeVm implements VmBackend {
     if (this.failure !== null) throw this.failure;
     this.transfers.push(to);
     return { from: 'h1', transferred: true };
+  }
+
+  private operate(name: ActionName, output: Output): Promise<void> {
+    this.begun.push(name);
+    output.say(`${name} is under way`);
+    output.out(`${name} has worked`);
+    return new Promise(
+      (resolve, reject) => (this.finish = (failure) => (failure ? reject(failure) : resolve())),
+    );
   }
 
   private newSerial(): Duplex {

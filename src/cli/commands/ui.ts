@@ -3,7 +3,7 @@ import { hostedClusters } from '../../hosts/unit.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
-import { knownVms } from '../../operations/known-vms.js';
+import { knownVms, nameOfVm } from '../../operations/known-vms.js';
 import type { KnownVm } from '../../operations/known-vms.js';
 import type { Command } from '../command.js';
 
@@ -13,13 +13,16 @@ export const ui: Command = {
   name: 'ui',
   summary: 'serve a live web page and an HTTP API on loopback',
   about:
-    'Shows protection, hosts, latency, events and the console in a browser, until ctrl-C. It listens on 127.0.0.1\n' +
+    'Shows protection, hosts, latency, events, console and display in a browser, until ctrl-C. It listens on 127.0.0.1\n' +
     'and prints an address with a token that is new at each start. Use an SSH tunnel from another machine.\n' +
     'Without DIR it shows every VM of falcon list.',
   place: hostedClusters,
   options: {
     port: { type: 'string', value: 'PORT', fallback: '8470', help: 'the TCP port; 0 takes a free one' },
-    'allow-writes': { type: 'boolean', help: 'allow leadership transfer and console input' },
+    'allow-writes': {
+      type: 'boolean',
+      help: 'allow start, shutdown, reboot, backup, leadership transfer and console input',
+    },
     json: { type: 'boolean', help: 'print url, origin and token as a JSON object' },
   },
   async run(directory, options, output) {
@@ -54,7 +57,7 @@ export const ui: Command = {
 function oneVm(directory: string): () => KnownVm[] {
   const { directory: real, config } = openPlace(directory);
   const { cluster } = config;
-  return () => [{ cluster, name: cluster.replace(/-[0-9a-f]{8}$/, ''), directory: real }];
+  return () => [{ cluster, name: nameOfVm({ directory: real, config }), directory: real }];
 }
 
 function parsePort(text: string): number {

@@ -9,6 +9,7 @@ import {
   encodings,
   fullUpdateRequest,
   greetViewer,
+  isInput,
   knownEncodings,
   readClientMessage,
   readServerInit,
@@ -80,14 +81,16 @@ export class SerialRelay implements Relay {
  */
 export class VncRelay implements Relay {
   private readonly viewer: Duplex;
+  private readonly viewOnly: boolean;
   private readonly greeted: Promise<void>;
   private guest: Duplex | null = null;
   /** What the viewer has; null until the first guest has described its screen. */
   private screen: { size: Size; pixelFormat: Buffer } | null = null;
   private encodings: readonly number[] = [encodings.raw];
 
-  constructor(viewer: Duplex) {
+  constructor(viewer: Duplex, viewOnly = false) {
     this.viewer = viewer;
+    this.viewOnly = viewOnly;
     this.greeted = greetViewer(viewer);
   }
 
@@ -114,7 +117,7 @@ export class VncRelay implements Relay {
 
   private async fromViewer(message: Buffer): Promise<void> {
     // The guest has no clipboard.
-    if (message[0] === clientMessages.cutText) return;
+    if (message[0] === clientMessages.cutText || (this.viewOnly && isInput(message))) return;
     if (message[0] === clientMessages.setEncodings) {
       this.encodings = knownEncodings(message);
       return send(this.guest, setEncodings(this.encodings));

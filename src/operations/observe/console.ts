@@ -34,13 +34,14 @@ export async function openConsole(
   place: OpenCluster,
   kind: ConsoleKind,
   output: Pick<Output, 'say'>,
+  { viewOnly = false } = {},
 ): Promise<Duplex> {
   const first = await attachSoon(place, kind);
   const [fromUser, toUser] = [new PassThrough(), new PassThrough()];
   const outer = Duplex.from({ readable: toUser, writable: fromUser });
   const user = Duplex.from({ readable: fromUser, writable: toUser });
   user.on('error', () => undefined);
-  follow({ place, kind, user, output }, first).then(
+  follow({ place, kind, user, output, viewOnly }, first).then(
     () => toUser.end(),
     (error: unknown) => outer.destroy(asFalconError(error)),
   );
@@ -51,12 +52,14 @@ interface Following {
   readonly place: OpenCluster;
   readonly kind: ConsoleKind;
   readonly user: Duplex;
+  /** Of a display: its keys and its pointer are dropped. */
+  readonly viewOnly: boolean;
   readonly output: Pick<Output, 'say'>;
 }
 
 /** Resolves when the user has left. */
-async function follow({ place, kind, user, output }: Following, first: Attachment): Promise<void> {
-  const relay = kind === 'serial' ? new SerialRelay(user) : new VncRelay(user);
+async function follow({ place, kind, user, output, viewOnly }: Following, first: Attachment): Promise<void> {
+  const relay = kind === 'serial' ? new SerialRelay(user) : new VncRelay(user, viewOnly);
   const left = new AbortController();
   let current: Attachment | null = first;
   const input = relay.readUser().finally(() => {

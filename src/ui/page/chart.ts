@@ -14,6 +14,7 @@ const spansMs = [30_000, 60_000, 120_000, 300_000];
 /** Points further apart are not joined, and a point this old is no longer current. */
 const gapMs = 2500;
 const leastMs = 0.001;
+const characterWidth = 7;
 
 interface Scale {
   readonly spanMs: number;
@@ -106,16 +107,17 @@ function axes(scale: Scale): Element[] {
   ];
 }
 
+/** Of changes that are too close for their labels, the last is named. */
 function primaryChanges(points: readonly LatencyPoint[], scale: Scale): Element[] {
-  return points
-    .filter(({ primary }, i) => i > 0 && primary !== points[i - 1]?.primary)
-    .flatMap(({ at, primary }) => {
-      const x = scale.x(at);
-      return [
-        svg('line', { class: 'change', x1: x, x2: x, y1: plot.top, y2: plot.bottom }),
-        svg('text', { x, y: plot.top - 4, 'text-anchor': 'end' }, `→ ${primary}`),
-      ];
-    });
+  const changes = points.filter(({ primary }, i) => i > 0 && primary !== points[i - 1]?.primary);
+  let labelledFrom = Infinity;
+  return changes.toReversed().flatMap(({ at, primary }) => {
+    const [x, label] = [scale.x(at), `→ ${primary}`];
+    const line = svg('line', { class: 'change', x1: x, x2: x, y1: plot.top, y2: plot.bottom });
+    if (x > labelledFrom) return [line];
+    labelledFrom = x - characterWidth * (label.length + 1);
+    return [line, svg('text', { x, y: plot.top - 4, 'text-anchor': 'end' }, label)];
+  });
 }
 
 function pathOf(points: readonly LatencyPoint[], metric: Metric, scale: Scale): string {

@@ -15,6 +15,10 @@ export function takeToken(): void {
   history.replaceState(null, '', '/');
 }
 
+export function token(): string {
+  return encodeURIComponent(sessionStorage.getItem('token') ?? '');
+}
+
 export function get<Result>(path: string): Promise<Result> {
   return request(path, { signal: AbortSignal.timeout(readTimeoutMs) });
 }
@@ -29,7 +33,7 @@ export function messageOf(error: unknown): string {
 
 async function request<Result>(path: string, init: RequestInit): Promise<Result> {
   const headers = {
-    Authorization: `Bearer ${encodeURIComponent(sessionStorage.getItem('token') ?? '')}`,
+    Authorization: `Bearer ${token()}`,
     'Content-Type': 'application/json',
   };
   let response: Response;

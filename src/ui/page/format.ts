@@ -23,5 +23,5 @@ export function clock(at: string | number): string {
 }
 
 export function sentence(text: string): string {
-  return text.replace(/^(the|no|a|output) /, (word) => word.charAt(0).toUpperCase() + word.slice(1));
+  return text.replace(/^(the|no|a|output|backups) /, (word) => word.charAt(0).toUpperCase() + word.slice(1));
 }

@@ -61,7 +61,7 @@ function details({ replica, error }: HostView): Element {
     View: String(replica.view),
     Commit: replica.commitOp.toLocaleString('en'),
     Lag: replica.lagOps.toLocaleString('en'),
-    Guest: replica.guest,
+    Guest: replica.guest === 'filling' ? 'syncing' : replica.guest,
     Uptime: duration(replica.uptimeMs),
   };
   const items = Object.entries(facts).map(([term, value]) =>

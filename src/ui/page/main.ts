@@ -1,11 +1,13 @@
 /** The live page: polls the API and draws what it returns. Without a fresh response, everything is shown as unknown. */
-import type { LatencyView, Overview, TimelineView, TransferResult, VmView } from '../schemas.js';
+import type { ActionName, LatencyView, Overview, TimelineView, TransferResult, VmView } from '../schemas.js';
+import { actionButtons, actionLine, actionWords } from './actions.js';
 import { latencyCharts } from './chart.js';
 import { get, messageOf, post, takeToken } from './client.js';
 import { ConsolePanel } from './console.js';
+import { DisplayPanel } from './display.js';
 import { html, part, show } from './dom.js';
 import type { Tone } from './dom.js';
-import { clock } from './format.js';
+import { clock, sentence } from './format.js';
 import { hostCard } from './hosts.js';
 import { Poll } from './poll.js';
 import { healthBanner, vmLink, vmTitle, withoutStatus } from './protection.js';
@@ -19,6 +21,7 @@ interface Shown {
   readonly timeline: Poll<TimelineView>;
   readonly latency: Poll<LatencyView>;
   console: ConsolePanel | null;
+  display: DisplayPanel | null;
 }
 
 takeToken();
@@ -43,12 +46,14 @@ function follow(id: string): Shown {
   shown?.timeline.stop();
   shown?.latency.stop();
   shown?.console?.close();
+  shown?.display?.close();
   notify('', 'none');
   shown = {
     id,
     timeline: new Poll(() => get(`/vms/${id}/events`), draw),
     latency: new Poll(() => get(`/vms/${id}/latency`), draw),
     console: null,
+    display: null,
   };
   return shown;
 }
@@ -61,13 +66,14 @@ function draw(): void {
   show(part('mode'), last && `${last.writable ? 'Writes allowed' : 'Read-only'}\nVersion ${last.version}`);
   part('details').hidden = vm === undefined;
   if (vm !== undefined) return drawVm(vm);
+  for (const id of ['actions', 'action', 'backups']) show(part(id));
   const absent = all.length === 0 ? 'no VM is known on this machine' : 'the VM is not known on this machine';
   show(part('title'), html('h1', {}, 'Falcon'));
   show(part('health'), healthBanner({ state: 'UNKNOWN', reason: problem ?? absent, remedy: null }));
 }
 
 function drawVm(vm: VmView): void {
-  const { timeline, latency, console } = follow(vm.id);
+  const { timeline, latency, console, display } = follow(vm.id);
   const writable = overview.last?.writable === true;
   const locked = !writable
     ? 'Start falcon ui with --allow-writes'
@@ -76,7 +82,10 @@ function drawVm(vm: VmView): void {
       : null;
   document.title = `${vm.name} · Falcon`;
   show(part('title'), ...vmTitle(vm));
+  show(part('actions'), ...actionButtons(vm, writable ? null : locked));
   show(part('health'), healthBanner(vm.health));
+  show(part('action'), vm.action && actionLine(vm.action));
+  show(part('backups'), ...(vm.backups ?? []).map((line) => html('span', {}, sentence(line))));
   show(part('hosts'), ...vm.hosts.map((host) => hostCard(vm, host, locked)));
   show(part('charts'), ...latencyCharts(latency.problem ?? latency.last ?? ''));
   const gaps = timeline.problem ?? timeline.last?.gaps.join('; ') ?? '';
@@ -84,6 +93,10 @@ function drawVm(vm: VmView): void {
   show(part('timeline'), timeline.last && eventTable(timeline.last.events));
   part('console').hidden = vm.guest === null;
   show(part('attach'), console === null ? 'Open console' : 'Close console');
+  part('display').hidden = vm.guest?.display !== true;
+  part('screen').hidden = display === null;
+  part('keys').hidden = display === null || !writable;
+  show(part('view'), display === null ? 'Open display' : 'Close display');
 }
 
 function notify(text: string, tone: Tone): void {
@@ -91,16 +104,19 @@ function notify(text: string, tone: Tone): void {
   show(part('notice'), text === '' ? null : text);
 }
 
-function confirmed(question: string): Promise<boolean> {
+function confirmed(question: string, consequence: string, label: string): Promise<boolean> {
   const dialog = part('confirm') as HTMLDialogElement;
   show(part('question'), question);
+  show(part('consequence'), consequence);
+  show(part('agree'), label);
   dialog.returnValue = '';
   dialog.showModal();
   return new Promise((resolve) => (dialog.onclose = () => resolve(dialog.returnValue === 'confirm')));
 }
 
 async function transfer({ id, name }: VmView, to: string): Promise<void> {
-  if (!(await confirmed(`Make ${to} the primary of ${name}?`))) return;
+  const consequence = 'Clients keep their connections and see a short pause.';
+  if (!(await confirmed(`Make ${to} the primary of ${name}?`, consequence, 'Transfer leadership'))) return;
   transferring = true;
   notify(`Transferring the leadership of ${name} to ${to}…`, 'accent');
   draw();
@@ -115,6 +131,28 @@ async function transfer({ id, name }: VmView, to: string): Promise<void> {
   draw();
 }
 
+async function act({ id, name }: VmView, action: ActionName): Promise<void> {
+  const { label, warning } = actionWords[action];
+  if (warning !== null && !(await confirmed(`${label} ${name}?`, warning, label))) return;
+  notify('', 'none');
+  await post(`/vms/${id}/${action}`, {}).catch((error: unknown) =>
+    notify(`${clock(Date.now())} ${name}: ${messageOf(error)}`, 'bad'),
+  );
+}
+
+part('actions').addEventListener('click', ({ target }) => {
+  const action = target instanceof HTMLButtonElement ? target.dataset['action'] : undefined;
+  const vm = selectedVm(vms());
+  if (action !== undefined && vm !== undefined) void act(vm, action as ActionName);
+});
+part('view').addEventListener('click', () => {
+  if (shown === null) return;
+  shown.display?.close();
+  shown.display =
+    shown.display === null ? new DisplayPanel(shown.id, overview.last?.writable === true) : null;
+  draw();
+});
+part('keys').addEventListener('click', () => shown?.display?.pressCtrlAltDel());
 part('hosts').addEventListener('click', ({ target }) => {
   const to = target instanceof HTMLButtonElement ? target.dataset['transfer'] : undefined;
   const vm = selectedVm(vms());

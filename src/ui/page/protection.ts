@@ -15,6 +15,11 @@ const tones: Readonly<Record<Health['state'], Tone>> = {
   UNKNOWN: 'none',
 };
 
+/** A protected VM has a remedy if its backups fail, or its primary keeps changing. */
+function toneOf({ state, remedy }: Health): Tone {
+  return state === 'PROTECTED' && remedy !== null ? 'warn' : tones[state];
+}
+
 /** What is left of a VM without current data: its names. */
 export function withoutStatus(vm: VmView, reason: string): VmView {
   return {
@@ -22,6 +27,8 @@ export function withoutStatus(vm: VmView, reason: string): VmView {
     health: { state: 'UNKNOWN', reason, remedy: null },
     primary: null,
     failures: null,
+    backups: null,
+    action: null,
     hosts: vm.hosts.map(({ name, address }) => ({
       name,
       address,
@@ -38,7 +45,7 @@ export function vmLink({ id, name, directory, health }: VmView, selected: boolea
     {
       href: `#vm=${id}`,
       title: directory,
-      'data-tone': tones[health.state],
+      'data-tone': toneOf(health),
       'aria-current': selected && 'page',
     },
     html('strong', {}, name),
@@ -51,10 +58,11 @@ export function vmTitle({ name, directory, guest }: VmView): Child[] {
   return [html('h1', {}, name), html('span', { class: 'muted' }, [...facts, directory].join(' · '))];
 }
 
-export function healthBanner({ state, reason, remedy }: Health): Element {
+export function healthBanner(health: Health): Element {
+  const { state, reason, remedy } = health;
   return html(
     'div',
-    { class: 'banner', 'data-tone': tones[state] },
+    { class: 'banner', 'data-tone': toneOf(health) },
     html('strong', {}, state),
     html(
       'div',

@@ -31,6 +31,7 @@ t.test('names, events and guest output are text', limit, async (t) => {
   vm.current = {
     ...{ ...vm.current, name: markup, directory: markup },
     health: { state: 'DOWN', reason: markup, remedy: markup },
+    backups: [markup],
     hosts: [
       {
         name: markup,
@@ -72,7 +73,7 @@ t.test('names, events and guest output are text', limit, async (t) => {
   ];
   vm.serial.push(`${queries.map((query) => `\x1b${query}`).join('')}\x1b]0;planted\x07`);
   vm.serial.push(`\x1b]8;;http://example.invalid/\x07link\x1b]8;;\x07 ${markup}\r\n`);
-  for (const id of ['vms', 'title', 'health', 'hosts', 'timeline', 'terminal'])
+  for (const id of ['vms', 'title', 'health', 'backups', 'hosts', 'timeline', 'terminal'])
     await page.locator(`#${id}`).getByText(markup).first().waitFor();
   t.equal(await page.locator('#planted, b, #terminal [class*=underline]').count(), 0);
   t.equal(await page.title(), `${markup} · Falcon`);
@@ -90,6 +91,7 @@ t.test('a read-only page offers no write', limit, async (t) => {
   const methods = new Set<string>();
   page.on('request', (request) => methods.add(request.method()));
   t.ok(await page.getByRole('article', { name: 'h2' }).getByRole('button').isDisabled());
+  t.equal(await page.locator('#actions button:disabled').count(), 4);
   await page.getByRole('button', { name: 'Open console' }).click();
   await page.getByText('attached to h1 · read-only').waitFor();
   await page.keyboard.type('reboot\n');

@@ -1,0 +1,91 @@
+/** Who may start, stop and see a VM through `falcon ui`. */
+import { once } from 'node:events';
+import { Duplex, PassThrough } from 'node:stream';
+import t from 'tap';
+import { WebSocket } from 'ws';
+
+import { ByteReader } from '../../src/lib/byte-reader.js';
+import { FalconError } from '../../src/lib/errors.js';
+import { clientMessages, fullUpdateRequest, greetServer } from '../../src/lib/rfb.js';
+import { VncRelay } from '../../src/operations/observe/console-relay.js';
+import type { UiServer } from '../../src/ui/server.js';
+import { callApi, FakeVm, serveFakes } from '../support/ui.js';
+
+/** Its first message, or why there is none. */
+function greeting(
+  { origin }: UiServer,
+  token: string,
+  headers = {},
+  path = '/vms/db/display',
+): Promise<string> {
+  const socket = new WebSocket(`${origin.replace('http', 'ws')}/api/v1${path}`, ['rfb', `token.${token}`], {
+    headers,
+  });
+  return new Promise<string>((resolve) => {
+    socket.on('message', (data: Buffer) => resolve(`${socket.protocol} ${data.toString()}`));
+    socket.on('error', (error) => resolve(error.message));
+    socket.on('close', (_code, reason) => resolve(reason.toString()));
+  }).finally(() => socket.terminate());
+}
+
+void t.test('an action runs by itself, one at a time, and only on a server that allows writes', async (t) => {
+  const vm = new FakeVm('db');
+  const [reader, writer] = [await serveFakes(t, [vm], false), await serveFakes(t, [vm], true)];
+  for (const name of ['start', 'shutdown', 'reboot', 'backup'])
+    t.match(await callApi(reader, `/vms/db/${name}`, {}), {
+      status: 403,
+      body: { error: { code: 'READ_ONLY' } },
+    });
+  t.match(await callApi(writer, '/vms/db/backup', {}), {
+    status: 200,
+    body: { name: 'backup', state: 'running' },
+  });
+  const finishBackup = vm.finish;
+  t.match(await callApi(writer, '/vms/db/reboot', {}), { status: 200 }, 'a backup is in the way of nothing');
+  t.match(await callApi(writer, '/vms/db/shutdown', {}), { status: 409 });
+  finishBackup();
+  t.match((await callApi(reader, '/vms/db')).body, {
+    action: { name: 'reboot', state: 'running', detail: 'reboot is under way' },
+  });
+  vm.finish(new FalconError('REBOOT_TIMEOUT'));
+  t.match((await callApi(reader, '/vms/db')).body, {
+    action: { state: 'failed', error: { code: 'REBOOT_TIMEOUT' } },
+  });
+  t.same(vm.begun, ['backup', 'reboot']);
+});
+
+void t.test('the display has the guards of the API', async (t) => {
+  const vm = new FakeVm('db');
+  const [reader, writer] = [await serveFakes(t, [vm], false), await serveFakes(t, [vm], true)];
+  t.equal(await greeting(writer, writer.token), 'rfb control');
+  t.equal(await greeting(reader, reader.token), 'rfb view');
+  t.match(await greeting(writer, reader.token), '401');
+  t.match(await greeting(writer, writer.token, { Origin: 'http://example.invalid' }), '403');
+  t.match(await greeting(writer, writer.token, { Host: 'example.invalid' }), '403');
+  t.match(await greeting(writer, writer.token, {}, '/vms/other/display'), '404');
+  vm.failure = new FalconError('NO_DISPLAY', 'ü'.repeat(200));
+  t.match(await greeting(writer, writer.token), /^NO_DISPLAY: /);
+});
+
+void t.test('a viewer that may only look reaches the guest with no key and no pointer', async (t) => {
+  const pair = (): [Duplex, Duplex] => {
+    const [a, b] = [new PassThrough(), new PassThrough()];
+    return [Duplex.from({ readable: a, writable: b }), Duplex.from({ readable: b, writable: a })];
+  };
+  const [[viewer, viewerEnd], [guest, guestEnd]] = [pair(), pair()];
+  const relay = new VncRelay(viewerEnd, true);
+  void relay.readUser();
+  void relay.readGuest(guestEnd);
+  await greetServer(viewer);
+  guest.write(Buffer.alloc(24));
+  await once(viewer, 'readable');
+  const request = fullUpdateRequest({ width: 1, height: 1 });
+  for (const [type, bytes] of [
+    [clientMessages.key, 8],
+    [clientMessages.pointer, 6],
+    [clientMessages.extendedKey, 12],
+  ] as const)
+    viewer.write(Buffer.concat([Buffer.of(type)], bytes));
+  viewer.write(request);
+  t.same(await new ByteReader(guest).read(request.length), request);
+});
