@@ -29,6 +29,8 @@ const weights: Readonly<Record<TransferReason, number>> = {
   mended: 3,
 };
 
+const outpacedBy = 8;
+
 export interface Slot {
   readonly peer: NodeId;
   readonly lane: number;
@@ -60,6 +62,10 @@ function mayRunBeside(reason: TransferReason, running: readonly Slot[]): boolean
 
 class Target {
   request: TransferReason | null = null;
+  /** Only output waits for that request, so another member would do as well. */
+  forOutput = false;
+  /** The time that a page took in its last large round; 0: there was none. */
+  pageMs: Milliseconds = 0;
   /** Since its last resync: how often it was asked for because it was out of sync. */
   asks = 0;
   begunAt: Milliseconds = 0;
@@ -91,6 +97,8 @@ export class ResyncQueue {
   request(peer: NodeId, cause: Cause): void {
     const target = this.of(peer);
     const reason = reasonOf(cause);
+    if (reason !== 'turn')
+      target.forOutput = cause === 'output' && (target.forOutput || (target.request ?? 'turn') === 'turn');
     if (weights[reason] >= weights[target.request ?? 'turn']) target.request = reason;
     if (cause === 'output' || cause === 'spare' || cause === 'diverged') target.asks++;
     if (isUrgent(reason) && target.backOff.failed) target.backOff = { failed: false, until: 0, ms: 0 };
@@ -99,6 +107,26 @@ export class ResyncQueue {
   /** Withdraws the member's request, if it has this reason. */
   cancel(peer: NodeId, reason: TransferReason): void {
     if (this.of(peer).request === reason) this.of(peer).request = null;
+  }
+
+  measured(peer: NodeId, pageMs: Milliseconds): void {
+    this.of(peer).pageMs = pageMs;
+  }
+
+  /** Its link is far slower than those of enough others among `usable`, of `hosts` backups in all. */
+  isOutpaced(peer: NodeId, usable: readonly NodeId[], hosts: number): boolean {
+    const { pageMs } = this.of(peer);
+    const isFaster = (other: NodeId): boolean =>
+      this.of(other).pageMs > 0 && outpacedBy * this.of(other).pageMs < pageMs;
+    return usable.filter(isFaster).length >= hosts / 2;
+  }
+
+  /** Makes a request that only output waits for one that nobody does. False: there is none. */
+  relieve(peer: NodeId): boolean {
+    const target = this.of(peer);
+    if (target.request !== 'asked' || !target.forOutput) return false;
+    target.request = 'turn';
+    return true;
   }
 
   /** Whom to request; null: nobody yet. A member that was asked in vain lets another go first, and the newest state needs the least. */

@@ -98,6 +98,23 @@ export class TransferSource {
     return this.queue.keepsFailing(peer);
   }
 
+  /** Output is better off with a resync of others, so the guest is neither throttled nor kept waiting for this member. */
+  isOutpaced(peer: NodeId, now: Milliseconds): boolean {
+    const usable = this.peers.filter(
+      ({ node, reachable, reserved, blocked, ready }) =>
+        reachable &&
+        !reserved &&
+        blocked !== true &&
+        !this.isFailing(node, now) &&
+        (ready || this.isLoading(node)),
+    );
+    return this.queue.isOutpaced(
+      peer,
+      usable.map(({ node }) => node),
+      this.peers.length,
+    );
+  }
+
   step(event: SourceEvent, out: SourceEffect[]): void {
     this.out = out;
     if (event.type === 'tick') return this.tick(event);
@@ -142,6 +159,10 @@ export class TransferSource {
     for (const s of before) this.watch(s, now);
     // The facts are older than the end of a session.
     if (able && this.sessions === before) this.begin(now);
+  }
+
+  private isLoading(peer: NodeId): boolean {
+    return this.sessions.some((one) => one.peer === peer && one.op !== 0);
   }
 
   private get slots(): readonly Slot[] {
@@ -322,8 +343,12 @@ export class TransferSource {
 
   private onCollected(s: Session, now: Milliseconds, pages: number): void {
     s.pendingPages += pages;
+    const outpaced = this.isOutpaced(s.peer, now);
+    if (outpaced && s.reason === 'asked' && s.phase === 'copying' && this.queue.relieve(s.peer))
+      s.reason = 'turn';
     const spare =
-      !isUrgent(s.reason) && this.peers.some(({ node, spare }) => node === s.peer && spare === true);
+      !isUrgent(s.reason) &&
+      (outpaced || this.peers.some(({ node, spare }) => node === s.peer && spare === true));
     // An initial sync would have to compare all of the guest again.
     const dispensable = spare && s.reason !== 'fill';
     if (s.phase === 'final') {
@@ -390,8 +415,10 @@ export class TransferSource {
     if (s.phase !== 'copying') return;
     s.roundPages = figures.pages;
     s.roundMs = now - s.stepAt;
-    if (figures.sent >= this.options.settledPages)
+    if (figures.sent >= this.options.settledPages) {
       s.slowestPageMs = Math.max(s.slowestPageMs, s.roundMs / figures.pages);
+      this.queue.measured(s.peer, s.roundMs / figures.sent);
+    }
     this.advance(s, now);
     this.out.push({ type: 'collect', session: s.id });
   }

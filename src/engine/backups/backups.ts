@@ -156,7 +156,10 @@ export class Backups {
         return plane.propose(entryKinds.inSync, encodeInSync(effect.entry));
       }
       case 'resync': {
-        const peer = transfer.queue.choose(effect.candidates, effect.cause, this.ports.now());
+        const candidates = effect.candidates.filter(
+          (one) => effect.cause === 'spare' || !transfer.isOutpaced(one),
+        );
+        const peer = transfer.queue.choose(candidates, effect.cause, this.ports.now());
         return peer === null ? undefined : transfer.ask(peer, effect.cause);
       }
       case 'lagging':

@@ -122,6 +122,10 @@ export class StateTransfer {
     return this.source.core.isFailing(peer, this.ports.now());
   }
 
+  isOutpaced(peer: NodeId): boolean {
+    return this.source.core.isOutpaced(peer, this.ports.now());
+  }
+
   /** Whether output can wait for a checkpoint of this member. */
   availability({ node, reachable, ready, reserved, anyLane }: PeerFacts): Availability {
     const session = this.sessions.find(({ peer }) => peer === node);
