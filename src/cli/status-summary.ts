@@ -56,8 +56,8 @@ export function statusSummary(
  * scripts look for.
  */
 export function folded(line: string): string[] {
-  const [, prose = line, command] = /^(.*?): ((?:falcon|ip netns) .*)$/.exec(line) ?? [];
-  const words = command === undefined ? splitWords(prose) : [...splitWords(`${prose}:`), command];
+  const [, prose = line, command] = /^(.*?[.:]) ((?:Run: )?(?:falcon|ip netns) .*)$/.exec(line) ?? [];
+  const words = [...splitWords(prose), ...(command === undefined ? [] : [command])];
   const lines = [words.shift()!];
   for (const word of words) {
     if (lines.at(-1)!.length + 1 + word.length > widthMax) lines.push(`  ${word}`);

@@ -18,6 +18,6 @@ export interface Meter {
 export interface ProgressOutput {
   /** Progress or a warning. The CLI prints it on standard error. */
   readonly say: (line: string) => void;
-  /** Replaces the progress that a terminal shows; null removes it, as any line does. Absent: there is no terminal. */
+  /** Replaces the progress that a terminal shows; null removes it, and so does each line. Absent: there is no terminal. */
   readonly meter?: ((meter: Meter | null) => void) | undefined;
 }

@@ -44,6 +44,8 @@ export interface MachineOptions {
   readonly deb: string | null;
   /** A folder of this machine that all of them have as /var/lib/falcon-shared. */
   readonly shared?: string;
+  /** They have Debian's libvirt and QEMU too. */
+  readonly libvirt?: boolean;
   /** By name, those with Debian 13 instead of 12, and the package that they have. */
   readonly trixie?: Readonly<Record<string, string>>;
 }
@@ -65,12 +67,12 @@ export class Machines {
 
   private readonly shared: string | null;
 
-  private constructor({ names, deb, trixie = {}, shared }: MachineOptions) {
+  private constructor({ names, deb, trixie = {}, shared, libvirt = false }: MachineOptions) {
     this.names = names;
     this.shared = shared ?? null;
-    const common = layersOf('bookworm', deb);
+    const common = layersOf('bookworm', deb, libvirt);
     this.layers = new Map(
-      names.map((name) => [name, name in trixie ? layersOf('trixie', trixie[name]!) : common]),
+      names.map((name) => [name, name in trixie ? layersOf('trixie', trixie[name]!, libvirt) : common]),
     );
     removeRemains();
     this.folder = mkdtempSync(`${folders}${process.pid}-`);
@@ -270,13 +272,17 @@ export class Machines {
   }
 }
 
-function layersOf(release: string, deb: string | null): string[] {
+function layersOf(release: string, deb: string | null, libvirt: boolean): string[] {
   const builder = join(repositoryRoot, 'test/machines/root');
-  const printed = execFileSync(builder, ['--release', release, ...(deb === null ? [] : [deb])], {
-    encoding: 'utf8',
-    stdio: ['ignore', 'pipe', 'inherit'],
-    timeout: 2 * commandMs,
-  });
+  const printed = execFileSync(
+    builder,
+    ['--release', release, ...(libvirt ? ['--libvirt'] : []), ...(deb === null ? [] : [deb])],
+    {
+      encoding: 'utf8',
+      stdio: ['ignore', 'pipe', 'inherit'],
+      timeout: 2 * commandMs,
+    },
+  );
   return printed.trim().split('\n');
 }
 

@@ -50,7 +50,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
     observe: [],
     hardware: [],
     backup: [],
-    check: ['observe'],
+    check: [],
     lifecycle: ['hardware', 'observe'],
     create: ['backup', 'lifecycle'],
     members: ['create', 'lifecycle', 'observe'],

@@ -61,5 +61,8 @@ export const restore: Command = {
 function requireHere(file: string): string {
   const host = existsSync(file) ? undefined : /^([^/]+):\//.exec(file)?.[1];
   if (host === undefined) return file;
-  throw new FalconError('USAGE', `run falcon restore on ${host}, or copy the repository to this machine`);
+  throw new FalconError(
+    'USAGE',
+    `the repository is on ${host}: restore it there, or copy it to this machine`,
+  );
 }
