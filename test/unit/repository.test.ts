@@ -245,6 +245,10 @@ void t.test('a wrong directory is refused before anything is read', async (t) =>
     codeOf(() => open(directory, { id: 'unmounted' })),
     'BACKUP_REFUSED',
   );
+  const { PATH } = process.env;
+  process.env['PATH'] = folder;
+  t.throws(() => open(directory), /install the package qemu-utils/);
+  process.env['PATH'] = PATH;
   t.notOk(existsSync(directory));
   const first = open(directory);
   t.throws(() => open(directory), /another backup is writing/);

@@ -5,10 +5,16 @@ import { existsSync } from 'node:fs';
 
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
-import { keepTail } from '../../lib/processes.js';
+import { keepTail, says } from '../../lib/processes.js';
 import { sleep, waitUntil } from '../../lib/time.js';
 
 export const watchEveryMs = 100;
+
+/** Errors: BACKUP_REFUSED. */
+export function requireBackupTools(): void {
+  if (says('qemu-img', '--version') === null)
+    throw new FalconError('BACKUP_REFUSED', 'qemu-img is missing: install the package qemu-utils');
+}
 
 export class BackupTool {
   private readonly child: ChildProcess;

@@ -7,6 +7,7 @@ import { z } from 'zod';
 
 import { takeLock } from '../../adapters/lock.js';
 import type { Lock } from '../../adapters/lock.js';
+import { requireBackupTools } from '../../adapters/snapshot/backup-tool.js';
 import { historySuffix } from '../../api/backup-manifest.js';
 import type { BackupManifest } from '../../api/backup-manifest.js';
 import { isDiskHistory } from '../../guest/disk-changes.js';
@@ -71,6 +72,7 @@ export function openRepository(
   order: RepositoryOrder,
   say: (line: string) => void,
 ): OpenRepository {
+  requireBackupTools();
   const directory = prepare(given, order);
   const lock = takeLock(join(directory, '.lock'));
   if (lock === null) throw new FalconError('BACKUP_REFUSED', `another backup is writing to ${directory}`);
