@@ -15,6 +15,6 @@ const calm = {
 
 /** Errors: those of describeCluster and makeCluster. */
 export async function createFleet(directory: string, spec: ClusterSpec, output: Output): Promise<void> {
-  const described = await describeCluster(spec, null, output, { fleet: true, ...calm });
+  const described = await describeCluster({ ...spec, settings: { fleet: true, ...calm } }, null, output);
   await makeCluster(directory, described, spec, output);
 }

@@ -51,6 +51,8 @@ export interface ClusterSpec {
   readonly unchecked: boolean;
   /** The VM itself answers for its address. */
   readonly holdsAddress?: boolean;
+  /** Further sections of the configuration. */
+  readonly settings?: object;
 }
 
 /** `guest`: the `vm` section of the configuration; null: no VM. Errors: those of describeCluster and makeCluster. */
@@ -157,12 +159,11 @@ async function withAccelerator(config: ClusterConfig, output: Output): Promise<C
   return config;
 }
 
-/** Surveys the machines and returns the configuration, with `sections` added. Errors: USAGE, CONFIG_INVALID, those of findMachines. */
+/** Surveys the machines and returns the configuration. Errors: USAGE, CONFIG_INVALID, those of findMachines. */
 export async function describeCluster(
   spec: ClusterSpec,
   guest: object | null,
   output: Output,
-  sections: object = {},
 ): Promise<ClusterConfig> {
   const found = await findMachines(spec, output);
   const own = found.machines.length > 0;
@@ -192,7 +193,7 @@ export async function describeCluster(
           ? onMachines(guest, found.kvm, spec, id)
           : guest
         : { kind: 'none', tap: !spec.namespaces || own ? null : 'vm0' },
-    ...sections,
+    ...spec.settings,
   });
   if (config.vm.kind === 'qemu')
     for (const line of shortfalls(config.vm, spec.bridges, found.surveys)) output.say(`warning: ${line}`);
