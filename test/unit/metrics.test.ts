@@ -41,6 +41,7 @@ function sampleOf(node: 0 | 1): MetricsSample {
       lagOps: 0,
       link: { writtenBytes: 1, errors: 0 },
       backups: { passive: ['h2'] },
+      schedule: { state: 'overdue', succeededAt: '2026-03-02T01:00:00Z' },
       detection: { leaseMs: 160, configuredLeaseMs: 40, recentElections: 1 },
       lastTakeover: { detectMs: 60, electMs: 10, catchUpMs: 5, gateMs: 1 },
     } as unknown as ReplicaStatus,
@@ -79,6 +80,8 @@ await t.test('the text', async (t) => {
     'falcon_fleet_hosts{state="Fenced"} 1',
     'falcon_fleet_replicas{state="away"} 1',
     'falcon_fleet_blocked_vms{} 1',
+    'falcon_backup_schedule{state="overdue"} 1',
+    'falcon_backup_last_success_timestamp_seconds{} 1772413200',
   ])
     t.ok(lines.includes(line), line);
   t.equal(text.match(/^# TYPE/gm)?.length, catalog.length, 'the sample has every metric');

@@ -19,6 +19,7 @@ import { sendBackup } from '../../src/adapters/snapshot/backup-send.js';
 import { checkDescription } from '../../src/api/backup-manifest.js';
 import { unknownHistory } from '../../src/guest/disk-changes.js';
 import { mebibyte } from '../../src/lib/disks.js';
+import { FalconError } from '../../src/lib/errors.js';
 import { pump } from '../../src/operations/backup/backup-store.js';
 import { describePoints, verifyPoints } from '../../src/operations/backup/point-list.js';
 import { listPoints } from '../../src/operations/backup/points.js';
@@ -200,7 +201,7 @@ void t.test(
       cpSync(vm.repository, copy, { recursive: true });
       const kill = (): void => {
         const now = state().replace(/\.merging \d+/, '.merging');
-        if (!states.has(now) && states.add(now)) throw new Error('killed');
+        if (!states.has(now) && states.add(now)) throw new FalconError('INTERRUPTED', 'killed');
       };
       done = await removePoints(copy, gone(), kill).then(
         () => true,
