@@ -135,6 +135,9 @@ export function readCommandLine(line: string, unplug: (device: Settings) => stri
   const { accelerator, machineType, cpuModel, sections, devices, obstacles } = reader;
   if (!machineTypePattern.test(machineType))
     obstacles.push({ what: `the machine type ${machineType} is not one of QEMU's own`, remedy: byReboot });
+  // QEMU adds one unless it is told not to, and Falcon's has none.
+  if (sections.machine['hpet'] === undefined)
+    obstacles.push({ what: 'an HPET is not supported', remedy: byReboot });
   for (const section of sectionNames)
     for (const why of sectionObjections(section, sections[section]))
       obstacles.push({ what: `${section}: ${why}`, remedy: byReboot });

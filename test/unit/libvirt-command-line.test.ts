@@ -40,6 +40,7 @@ void t.test('anything else is an obstacle, and all are listed', async (t) => {
     ['-cpu host,migratable=off,invtsc=on', /invtsc/],
     ['-m size=1048576k,slots=2,maxmem=2097152k', /memory hotplug/],
     ['-machine pc-q35-jammy', /machine type/],
+    ['', /HPET/],
   ] as const;
   const said = read(cases.map(([words]) => words).join(' ')).obstacles.map(({ what }) => what);
   for (const [words, pattern] of cases) t.match(said.join('\n'), pattern, words);
