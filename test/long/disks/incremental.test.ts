@@ -73,7 +73,7 @@ void t.test('from hosts of their own, and restored by time', options, async (t) 
 
   const { at } = (await pointsOf(repository))[1]!;
   const restore = (_init: string, ...args: string[]) => falcon('restore', ...args, '--at', at, ...machine);
-  const restored = await LiveCluster.initBy(restore as typeof falcon, t, repository);
+  const restored = await LiveCluster.initBy(restore, t, repository);
   t.equal(await bootsOn(join(restored.directory, 'h1/disks/disk0.raw'), 1), 1, 'the point of that time');
 });
 

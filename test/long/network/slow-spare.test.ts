@@ -28,7 +28,7 @@ void t.test('a spare backup behind 20 Mbit/s', { skip: whyNoNamespaces() ?? fals
   await site.guest(writers.prepare);
   await site.slowDown(spare, '20mbit');
   await site.guest(inBackground(`while [ ! -e /tmp/stop ]; do ${writers.rewrite(1)}; done`));
-  t.ok(await soon(() => log().includes('too far behind')), 'it leaves the stream');
+  t.ok(await soon(() => log().includes('too far behind')), 'it leaves the stream', { log: log() });
   const tolerated = new Set<number | undefined>();
   const hasTried = async (): Promise<boolean> => {
     const { protection, sync } = await cluster.primary();
