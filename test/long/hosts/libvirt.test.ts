@@ -21,6 +21,13 @@ const build = (script: string, ...args: string[]): string =>
 
 /** A container has no control groups and no devices to hand out. */
 const settings = ['cgroup_controllers=[]', 'namespaces=[]', 'remember_owner=0', 'security_driver="none"'];
+const setUp = [
+  `printf '%s\\n' ${settings.map(quoted).join(' ')} >>/etc/libvirt/qemu.conf`,
+  // A machine's first boot enables every unit.
+  'systemctl disable --now libvirtd-tls.socket libvirtd-tcp.socket',
+  'systemctl reset-failed',
+  'systemctl restart libvirtd',
+];
 
 void t.test(
   'protect and unprotect on three machines',
@@ -39,13 +46,11 @@ void t.test(
     };
     const guest = build('cluster/guest/build', '--disk');
     const { append } = JSON.parse(readFileSync(join(guest, 'manifest.json'), 'utf8')) as { append: string };
-    for (const name of machines.names)
-      on(
-        name,
-        `printf '%s\\n' ${settings.map(quoted).join(' ')} >>/etc/libvirt/qemu.conf; systemctl restart libvirtd`,
-      );
-    for (const file of ['vmlinux', 'initrd'])
-      copyFileSync(join(guest, file), join(machines.root('h1'), images, file));
+    for (const name of machines.names) {
+      on(name, setUp.join('; '));
+      for (const file of ['vmlinux', 'initrd'])
+        copyFileSync(join(guest, file), join(machines.root(name), images, file));
+    }
     const boot = `kernel=${images}/vmlinux,initrd=${images}/initrd,kernel_args="${append} falcon.ip=${address}/24"`;
     on(
       'h1',
@@ -86,8 +91,10 @@ void t.test(
     t.match(on('h3', 'falcon unprotect shop'), /shop runs under libvirt/);
     await expectServed(t, client);
     await expectNothingLost(t, client);
-    t.match(on('h3', 'virsh list'), /shop +running/);
     t.match(machines.ssh('h1', 'virsh start shop'), { status: 1 }, 'the first host still refuses');
+    t.not(machines.ssh('h1', 'falcon up shop').status, 0, 'and so does the directory that is left there');
+    on('h1', 'falcon destroy shop --yes');
+    t.match(on('h3', 'virsh list'), /shop +running/);
     for (const name of machines.names)
       t.notMatch(on(name, 'falcon list; ps -C falcond,node -o cmd= || true'), /shop|daemon.main/);
   },
