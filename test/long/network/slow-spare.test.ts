@@ -17,15 +17,19 @@ t.setTimeout(timeout);
 void t.test('a spare backup behind 20 Mbit/s', { skip: whyNoNamespaces() ?? false, timeout }, async (t) => {
   const site = await Site.start(t, { kind: 'auto' });
   const { cluster } = site;
-  const primary = await withProtection(cluster);
-  const spare = (await cluster.replicas()).find(({ node }) => node !== primary.node)!;
-  const log = (): string => readFileSync(join(cluster.directory, primary.node, 'falcond.log'), 'utf8');
-  const standing = async (): Promise<string | undefined> =>
-    (await cluster.primary()).protection?.members.find(({ node }) => node === spare.node)?.standing;
+  await withProtection(cluster);
   const soon = (holds: () => boolean | Promise<boolean>): Promise<boolean> =>
     waitUntil(holds, { timeoutMs: 200_000, everyMs: 200 });
 
   await site.guest(writers.prepare);
+  const areBothFed = async (): Promise<boolean> => (await cluster.primary()).backups?.passive.length === 2;
+  t.ok(await soon(areBothFed), 'both backups are in the stream');
+
+  const primary = await cluster.primary();
+  const spare = (await cluster.replicas()).find(({ node }) => node !== primary.node)!;
+  const log = (): string => readFileSync(join(cluster.directory, primary.node, 'falcond.log'), 'utf8');
+  const standing = async (): Promise<string | undefined> =>
+    (await cluster.primary()).protection?.members.find(({ node }) => node === spare.node)?.standing;
   await site.slowDown(spare, '20mbit');
   await site.guest(inBackground(`while [ ! -e /tmp/stop ]; do ${writers.rewrite(1)}; done`));
   t.ok(await soon(() => log().includes('too far behind')), 'it leaves the stream', { log: log() });
