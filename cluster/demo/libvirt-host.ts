@@ -35,6 +35,12 @@ export class LibvirtHost {
   readonly clientNetns = `${this.netns}-client`;
   private daemon: ChildProcess | null = null;
   private cabler: NodeJS.Timeout | undefined;
+  private readonly system: readonly string[];
+
+  /** `system`: a command that runs its arguments in another Debian, whose libvirt is then used. */
+  constructor(system: readonly string[] = []) {
+    this.system = system;
+  }
 
   async start(): Promise<void> {
     const { netns, clientNetns } = this;
@@ -59,7 +65,7 @@ export class LibvirtHost {
   /** Also after it was killed. */
   async startDaemon(): Promise<void> {
     const program = join(repositoryRoot, 'cluster/demo/libvirtd');
-    this.daemon = spawn('ip', ['netns', 'exec', this.netns, program, this.directory], {
+    this.daemon = spawn('ip', ['netns', 'exec', this.netns, ...this.system, program, this.directory], {
       stdio: 'ignore',
       detached: true,
     });
@@ -71,8 +77,9 @@ export class LibvirtHost {
   /** Defines and starts what virt-install makes by default for Debian, with these further options. */
   async install(name: string, options: readonly string[]): Promise<Domain> {
     const { stdout } = await promisify(execFile)(
-      'virt-install',
+      'env',
       [
+        ...[...this.system, 'virt-install'],
         ...['--quiet', '--connect', this.uri, '--name', name, '--osinfo', 'debian11', '--virt-type', 'qemu'],
         ...['--import', '--network', 'bridge=br0', '--noautoconsole', '--print-xml', ...options],
       ],

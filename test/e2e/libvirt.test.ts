@@ -35,8 +35,7 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
     err: /CHANGE_REFUSED.*libvirt domain/,
   });
 
-  const { pid, guest } = await shop.primary();
-  for (const one of [pid, guest.pid!]) process.kill(one, 'SIGKILL');
+  await shop.killPrimary();
   t.ok(await shop.counts(), 'the connection survives a failover');
 
   t.match(await shop.under(shop.unprotect()), { status: 0, out: /shop runs under libvirt/ });

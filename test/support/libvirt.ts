@@ -19,6 +19,10 @@ const commandMs = 300_000;
 
 type Ran = Awaited<ReturnType<typeof runLong>>;
 
+interface Test {
+  teardown(handler: () => unknown): void;
+}
+
 export class Shop {
   readonly host: LibvirtHost;
   readonly domain: Domain;
@@ -34,9 +38,13 @@ export class Shop {
   }
 
   /** `options`: for virt-install. */
-  static async start(t: { teardown(handler: () => unknown): void }, ...options: string[]): Promise<Shop> {
+  static start(t: Test, ...options: string[]): Promise<Shop> {
+    return Shop.startOn(new LibvirtHost(), t, options);
+  }
+
+  /** `append`: for the kernel's command line. */
+  static async startOn(host: LibvirtHost, t: Test, options: readonly string[], append = ''): Promise<Shop> {
     const scratch = temporaryDirectory(t);
-    const host = new LibvirtHost();
     t.teardown(() => host.end());
     await host.start();
     const builder = join(repositoryRoot, 'cluster/guest/build');
@@ -45,10 +53,11 @@ export class Shop {
     copyFileSync(join(image, 'vmlinux'), kernel!);
     copyFileSync(join(image, 'initrd'), initrd!);
     execFileSync('qemu-img', ['create', '-q', '-f', 'qcow2', disk!, '128M']);
-    const { append } = JSON.parse(readFileSync(join(image, 'manifest.json'), 'utf8')) as { append: string };
+    const manifest = JSON.parse(readFileSync(join(image, 'manifest.json'), 'utf8')) as { append: string };
+    const words = `${manifest.append} falcon.ip=${guestAddress}/24 ${append}`;
     const domain = await host.install('shop', [
       ...['--memory', '256', '--vcpus', '1', '--disk', disk!],
-      ...['--boot', `kernel=${kernel},initrd=${initrd},kernel_args="${append} falcon.ip=${guestAddress}/24"`],
+      ...['--boot', `kernel=${kernel},initrd=${initrd},kernel_args="${words}"`],
       ...options,
     ]);
     const shop = new Shop(host, domain, scratch);
@@ -101,6 +110,11 @@ export class Shop {
     return (await this.session!.request("EVAL \"return {ok=redis.call('GET','mark')}\" 0")).slice(1);
   }
 
+  async clockMs(): Promise<number> {
+    const script = "local t = redis.call('TIME') return t[1] * 1000 + t[2] / 1000";
+    return Number((await this.session!.request(`EVAL "${script}" 0`)).slice(1));
+  }
+
   falcon(args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<Ran> {
     return runLong(process.execPath, [cli, ...args], env, commandMs);
   }
@@ -116,5 +130,10 @@ export class Shop {
 
   primary(): Promise<ReplicaStatus> {
     return requirePrimary(openCluster(this.host.cluster), 'START_FAILED', 'there is no primary');
+  }
+
+  async killPrimary(): Promise<void> {
+    const { pid, guest } = await this.primary();
+    for (const one of [pid, guest.pid!]) process.kill(one, 'SIGKILL');
   }
 }

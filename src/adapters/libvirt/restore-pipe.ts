@@ -1,6 +1,6 @@
 /** `virsh restore` reads a live migration from a pipe, if the header of a saved domain precedes it. */
 import { execFileSync } from 'node:child_process';
-import { chownSync, constants, mkdtempSync, openSync, rmSync } from 'node:fs';
+import { chownSync, constants, mkdtempSync, openSync, renameSync, rmSync } from 'node:fs';
 import { createServer, Socket } from 'node:net';
 import { join } from 'node:path';
 
@@ -35,10 +35,19 @@ export async function restoreFrom(
   const streams: Socket[] = [];
   const close = (): void => streams.forEach((stream) => stream.destroy());
   try {
-    execFileSync('mkfifo', ['--mode', '600', fifo]);
+    makeFifo(fifo);
     await new Promise<void>((resolve, reject) => server.once('error', reject).listen(socket, resolve));
     for (const path of [socket, theirs]) chownSync(path, uid, uid);
+    const opensTwice = await readsHeaderFirst(libvirt);
     const restored = libvirt.run(['restore', '--paused', fifo], { timeoutMs: 0 });
+    if (opensTwice) {
+      const first = await openOnceRead(fifo, restored);
+      streams.push(first.on('error', close));
+      // A pipe of its own, so that nothing of the guest goes to the first reader.
+      makeFifo(`${fifo}.next`);
+      renameSync(`${fifo}.next`, fifo);
+      first.end(headerOf(xml));
+    }
     const pipe = await openOnceRead(fifo, restored);
     streams.push(pipe.on('error', close));
     server.once('connection', (source) => {
@@ -61,6 +70,16 @@ export async function restoreFrom(
     server.close();
     for (const path of [theirs, ours]) rmSync(path, { recursive: true, force: true });
   }
+}
+
+function makeFifo(path: string): void {
+  execFileSync('mkfifo', ['--mode', '600', path]);
+}
+
+/** Since 11.1, libvirt opens a saved domain once for its header, and again for all of it. */
+async function readsHeaderFirst(libvirt: Libvirt): Promise<boolean> {
+  const [, major, minor] = /daemon: (\d+)\.(\d+)/.exec(await libvirt.run(['version', '--daemon'])) ?? [];
+  return Number(major) * 1000 + Number(minor) >= 11_001;
 }
 
 function closing(close: () => void): (error: unknown) => never {
