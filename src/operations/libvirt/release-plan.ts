@@ -65,7 +65,8 @@ export async function planRelease(
     bridges: lacksBridges ? [] : bridges,
   });
   const device = (path: string): number | undefined => statSync(path, { throwIfNoEntry: false })?.dev;
-  const apart = links.find(({ from }) => device(from) !== device(images));
+  // On an overlay, a file has another device number than its directory.
+  const apart = links.find(({ from }) => device(dirname(from)) !== device(images));
   if (apart !== undefined)
     obstacles.push({
       what: `${images} is missing, or not on the file system of ${apart.from}`,
