@@ -50,6 +50,7 @@ const sections = {
   cpu: {
     ...{ family: count, model: count, stepping: count, vendor: label, 'model-id': label },
     ...{ 'min-level': count, 'min-xlevel': count, 'min-xlevel2': count, 'phys-bits': count },
+    ...{ 'hv-spinlocks': /^(0x[\da-f]{1,8}|\d{1,10})$/, 'hv-vendor-id': /^[\w ]{1,12}$/ },
   },
 } as const satisfies Readonly<Record<string, Allowed>>;
 
@@ -91,7 +92,12 @@ const drivers: Readonly<Record<string, Allowed>> = {
 const refusedFeatures: readonly (readonly [names: RegExp, why: string])[] = [
   [/^invtsc$/, 'a TSC does not stay invariant across checkpoints'],
   [/^(sgx|intel-pt|arch-lbr$)/, 'checkpoints do not carry its state'],
-  [/^hv-/, 'Hyper-V enlightenments are not supported'],
+  [/^hv-(synic|stimer)/, "Falcon's QEMU has no SynIC"],
+  // These few have no state, or keep it in MSRs and in the guest's RAM.
+  [
+    /^hv-(?!(relaxed|vapic|time|vpindex|runtime|frequencies|tlbflush|ipi)$)/,
+    'it is not one of the supported Hyper-V enlightenments',
+  ],
   [/^(x-|host-|(enforce|check|migratable)$)/, 'it is a QEMU option, not a CPU feature'],
 ];
 

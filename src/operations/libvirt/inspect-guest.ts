@@ -137,7 +137,7 @@ async function inspectDisks(inspection: Inspection): Promise<RunningGuest['disks
 /** `host` and `max` mean another vCPU on each host, and QEMU does not compare them when it loads a guest. */
 async function expandCpu(
   domain: Domain,
-  { cpuModel }: CommandLine,
+  { cpuModel, cpu: given }: CommandLine,
   obstacles: Obstacle[],
 ): Promise<Pick<CommandLine, 'cpuModel' | 'cpu'>> {
   // QEMU applies the features of -cpu to the expansion too.
@@ -156,7 +156,9 @@ async function expandCpu(
     ),
   };
   for (const why of sectionObjections('cpu', cpu)) obstacles.push({ what: `cpu: ${why}`, remedy: byReboot });
-  return { cpuModel: 'base', cpu };
+  // The expansion has CPUID's features alone: no enlightenments, and not whether KVM is hidden.
+  const others = Object.entries(given).filter(([name]) => /^(hv-|kvm$)/.test(name));
+  return { cpuModel: 'base', cpu: { ...cpu, ...Object.fromEntries(others) } };
 }
 
 async function inspectQemus(
