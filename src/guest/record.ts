@@ -64,7 +64,7 @@ export function desiredIn({ power }: ClusterRecord, view: View): DesiredState {
 
 /** Returns `known` itself if `other` adds nothing to it. */
 export function mergeRecords(known: ClusterRecord, other: ClusterRecord): ClusterRecord {
-  const isLater = (other.power.view - known.power.view || other.power.count - known.power.count) > 0;
+  const power = later(known.power, other.power)!;
   const hosts = other.hosts.filter(
     ({ node, incarnation }) =>
       !known.hosts.some((one) => one.node === node && one.incarnation >= incarnation),
@@ -78,12 +78,12 @@ export function mergeRecords(known: ClusterRecord, other: ClusterRecord): Cluste
     later(known.backupRun, other.backupRun),
   ];
   const isSame = shape === known.shape && schedule === known.schedule && backupRun === known.backupRun;
-  if (isSame && !isLater && hosts.length === 0 && disks.length === 0) return known;
+  if (isSame && power === known.power && hosts.length === 0 && disks.length === 0) return known;
   return {
     ...(shape && { shape }),
     ...(schedule && { schedule }),
     ...(backupRun && { backupRun }),
-    power: isLater ? other.power : known.power,
+    power,
     hosts: [...known.hosts.filter(({ node }) => !hosts.some((one) => one.node === node)), ...hosts],
     disks: [...known.disks.filter(({ name }) => !disks.some((one) => one.name === name)), ...disks],
   };
