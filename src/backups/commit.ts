@@ -85,6 +85,8 @@ export function whyLagging(
     if (hasMember(progress.heldUnsaid, peer) && isLate) return 'its guest is late';
   }
   if (evidence.straggles) return 'its guest is behind the others';
+  if (sessions.some((one) => one.session === member.incoming?.session && one.overdue))
+    return 'its resync is overdue';
   const report = facts.peers.find(({ node }) => node === peer);
   // A reconnect changes nothing about the guest.
   if (report?.reachable !== true) {

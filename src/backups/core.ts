@@ -264,8 +264,8 @@ export class BackupsCore {
     }
     // Beside a resync that takes long another backup is tried. A member of the set waits for none outside of it.
     const recent = sessions.filter(
-      ({ reason, startedAt }) =>
-        (reason === 'asked' || reason === 'turn') && now - startedAt < bounds.releaseAloneMs,
+      ({ reason, startedAt, overdue }) =>
+        (reason === 'asked' || reason === 'turn') && !overdue && now - startedAt < bounds.releaseAloneMs,
     );
     const isNamed = (peer: NodeId): boolean => committed?.members.includes(peer) ?? true;
     if (!recent.some(({ peer }) => isNamed(peer)))

@@ -66,6 +66,10 @@ class Target {
   forOutput = false;
   /** The time that a page took in its last large round; 0: there was none. */
   pageMs: Milliseconds = 0;
+  /** From the pause to the end of its last resync, an initial sync excepted. */
+  closingMs: Milliseconds = 0;
+  /** The last time that output waited for its resync, another member was better. */
+  relieved = false;
   /** Since its last resync: how often it was asked for because it was out of sync. */
   asks = 0;
   begunAt: Milliseconds = 0;
@@ -121,22 +125,28 @@ export class ResyncQueue {
     return usable.filter(isFaster).length >= hosts / 2;
   }
 
+  /** How long a resync of so many pages would take. */
+  expectedMs(peer: NodeId, pages: number): Milliseconds {
+    const { pageMs, closingMs } = this.of(peer);
+    return pages * pageMs + closingMs;
+  }
+
   /** Makes a request that only output waits for one that nobody does. False: there is none. */
   relieve(peer: NodeId): boolean {
     const target = this.of(peer);
     if (target.request !== 'asked' || !target.forOutput) return false;
     target.request = 'turn';
+    target.relieved = true;
     return true;
   }
 
-  /** Whom to request; null: nobody yet. A member that was asked in vain lets another go first, and the newest state needs the least. */
+  /** Whom to request; null: nobody yet. A member that was asked in vain or relieved lets another go first, and the newest state needs the least. */
   choose(candidates: readonly NodeId[], cause: 'output' | 'spare', now: Milliseconds): NodeId | null {
     if (now - this.chosenAt < bounds.releaseRetryMs) return null;
     const due = candidates.filter((peer) => cause === 'output' || this.of(peer).backOff.until <= now);
     const isNewer = (a: NodeId, b: NodeId): number => Number(this.of(a).syncedAt > this.of(b).syncedAt);
-    const [next = null] = due.sort(
-      (a, b) => this.of(a).asks - this.of(b).asks || isNewer(b, a) - isNewer(a, b),
-    );
+    const letDown = (peer: NodeId): number => this.of(peer).asks + Number(this.of(peer).relieved);
+    const [next = null] = due.sort((a, b) => letDown(a) - letDown(b) || isNewer(b, a) - isNewer(a, b));
     if (next !== null) this.chosenAt = now;
     return next;
   }
@@ -168,8 +178,10 @@ export class ResyncQueue {
     return null;
   }
 
-  succeeded({ peer, reason }: Slot, now: Milliseconds): void {
+  succeeded({ peer, reason }: Slot, now: Milliseconds, closingMs: Milliseconds): void {
     const target = this.of(peer);
+    if (reason !== 'fill') target.closingMs = closingMs;
+    if (reason === 'asked') target.relieved = false;
     if (weights[target.request ?? 'turn'] <= Math.max(weights[reason], weights.asked)) target.request = null;
     const again = target.asks > 0 && now - target.syncedAt < bounds.outputHealCalmMs;
     const ms = again ? doubled(target.backOff.ms, bounds.outputHealWaitMinMs, bounds.outputHealWaitMaxMs) : 0;

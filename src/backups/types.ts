@@ -81,6 +81,8 @@ export interface BackupsFacts {
     readonly peer: NodeId;
     readonly reason: TransferReason;
     readonly startedAt: Milliseconds;
+    /** A resync of another backup would have been done by now. */
+    readonly overdue: boolean;
   }[];
 }
 

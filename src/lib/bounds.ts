@@ -324,6 +324,8 @@ export const defaultBounds = {
   transferSettledPages: 256,
   /** A few replies, of a guest that changes few pages meanwhile. */
   transferSettleMs: 3,
+  /** A resync that takes so much longer than that of another backup would is overdue, and the other is tried too. */
+  transferOverdueMs: 100,
   transferRoundsMax: 8,
   /** As kCopiedPagesMost in native/plane/transfer/transfer.h. */
   transferCopiedPages: 16_384,

@@ -19,6 +19,7 @@ export function transferOptions(self: NodeId, fabric?: 'shm' | 'tcp' | 'verbs'):
     healEveryMs: bounds.transferHealEveryMs,
     settledPages: bounds.transferSettledPages,
     settleMs: bounds.transferSettleMs,
+    overdueMs: bounds.transferOverdueMs,
     failingMs: bounds.transferFailingMs,
     sliceMiB: bounds.transferSliceMiB,
     copiedPages: bounds.transferCopiedPages,

@@ -45,6 +45,12 @@ export class Session extends SourceSession<Phase, Extract<TransferMessage, { typ
   roundMs: Milliseconds = 0;
   slowestPageMs: Milliseconds = 0;
   rounds = 0;
+  /** Of all rounds that have begun. */
+  begunPages = 0;
+  /** When delivery stopped behind the vm-sync. */
+  heldAt: Milliseconds = 0;
+  /** A resync of another backup would have been done by now. */
+  overdue = false;
   disks = noDisks;
   /** Of disks that were compared (`checked`). */
   damage: DiskDamage = { pages: 0, first: [], next: 0 };
@@ -91,6 +97,7 @@ export interface SourceStatus {
   readonly pendingPages: number;
   readonly disks: DiskProgress;
   readonly startedAt: Milliseconds;
+  readonly overdue: boolean;
   readonly lane: number;
   readonly generation: number | null;
   readonly throttle: number;
@@ -114,6 +121,7 @@ export function statusOf(s: Session): SourceStatus {
     pendingPages: s.pendingPages,
     disks: s.disks,
     startedAt: s.startedAt,
+    overdue: s.overdue,
     lane: s.lane,
     generation: s.generation,
     throttle: s.throttle,

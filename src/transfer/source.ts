@@ -100,19 +100,7 @@ export class TransferSource {
 
   /** Output is better off with a resync of others, so the guest is neither throttled nor kept waiting for this member. */
   isOutpaced(peer: NodeId, now: Milliseconds): boolean {
-    const usable = this.peers.filter(
-      ({ node, reachable, reserved, blocked, ready }) =>
-        reachable &&
-        !reserved &&
-        blocked !== true &&
-        !this.isFailing(node, now) &&
-        (ready || this.isLoading(node)),
-    );
-    return this.queue.isOutpaced(
-      peer,
-      usable.map(({ node }) => node),
-      this.peers.length,
-    );
+    return this.queue.isOutpaced(peer, this.usable(now), this.peers.length);
   }
 
   step(event: SourceEvent, out: SourceEffect[]): void {
@@ -161,6 +149,27 @@ export class TransferSource {
     if (able && this.sessions === before) this.begin(now);
   }
 
+  /** The members whose resync output could wait for. */
+  private usable(now: Milliseconds): NodeId[] {
+    return this.peers
+      .filter(({ reachable, reserved, blocked }) => reachable && !reserved && blocked !== true)
+      .filter(({ node, ready }) => !this.isFailing(node, now) && (ready || this.isLoading(node)))
+      .map(({ node }) => node);
+  }
+
+  private isOverdue({ peer, reason, startedAt, begunPages }: Session, now: Milliseconds): boolean {
+    if (reason !== 'asked' && reason !== 'turn') return false;
+    const spentMs = now - startedAt - this.options.overdueMs;
+    return this.usable(now).some((one) => one !== peer && this.queue.expectedMs(one, begunPages) < spentMs);
+  }
+
+  /** Output no longer waits for it. */
+  private relieve(s: Session): void {
+    if (s.reason !== 'asked' || !this.queue.relieve(s.peer)) return;
+    s.reason = 'turn';
+    this.throttle(s, 0);
+  }
+
   private isLoading(peer: NodeId): boolean {
     return this.sessions.some((one) => one.peer === peer && one.op !== 0);
   }
@@ -198,6 +207,7 @@ export class TransferSource {
       return this.finish(s, now);
     const why = s.whyStuck(now, peer);
     if (why !== null) return this.lose(s, now, why);
+    s.overdue = this.isOverdue(s, now);
     s.retryOffer(now, this.out);
     this.propose(s, now);
   }
@@ -273,7 +283,7 @@ export class TransferSource {
         return this.onProgress(s, now);
       case 'held':
         if (s.phase !== 'syncing') return;
-        s.stepAt = now;
+        s.stepAt = s.heldAt = now;
         // A throttled vCPU sleeps even when paused, and the last collection would wait for it.
         this.throttle(s, 0);
         return s.pause(event.op, now, this.out);
@@ -344,8 +354,7 @@ export class TransferSource {
   private onCollected(s: Session, now: Milliseconds, pages: number): void {
     s.pendingPages += pages;
     const outpaced = this.isOutpaced(s.peer, now);
-    if (outpaced && s.reason === 'asked' && s.phase === 'copying' && this.queue.relieve(s.peer))
-      s.reason = 'turn';
+    if (outpaced && s.phase === 'copying') this.relieve(s);
     const spare =
       !isUrgent(s.reason) &&
       (outpaced || this.peers.some(({ node, spare }) => node === s.peer && spare === true));
@@ -400,6 +409,7 @@ export class TransferSource {
     s.disks = noDisks;
     if (pages !== 'disks') {
       s.roundPages = s.pendingPages;
+      s.begunPages += pages === 'since-base' ? this.setting.changedSince(s.peer) : s.roundPages;
       s.pendingPages = 0;
     }
     const from = pages === 'disks' ? (this.compareFrom.get(s.peer) ?? 0) : 0;
@@ -471,7 +481,8 @@ export class TransferSource {
   private finish(s: Session, now: Milliseconds): void {
     const own = recordOf(s, s.close(null, now, this.out));
     const record = s.slice === 0 ? own : this.slices.finished(own, s.slice);
-    this.queue.succeeded(s, now);
+    this.queue.succeeded(s, now, now - s.heldAt);
+    for (const other of this.sessions) if (other !== s && other.overdue) this.relieve(other);
     if (record.continues === true) this.queue.request(s.peer, 'mended');
     else if (s.reason === 'mended') this.differing.delete(s.peer);
     this.end(s, record);

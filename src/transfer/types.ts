@@ -33,6 +33,7 @@ export interface TransferOptions extends QueueOptions {
    * (the next tick), unless more than `settledPages` are left.
    */
   readonly settleMs: Milliseconds;
+  readonly overdueMs: Milliseconds;
   readonly roundsMax: number;
   /** A last round of at most so many pages is made from a copy of them, while the guest runs again. */
   readonly copiedPages: number;

@@ -3,8 +3,8 @@
  * separated by semicolons, and is followed by a tick.
  *
  *   members N                      whenUnprotected serve|hold    fed|continued|late|current MEMBER...
- *   inherits MEMBER...             guests MEMBER=OP...           away|lively|failing|differ|unsaid|lacks MEMBER...
- *   capture MEMBER OP [passive] [turn]     load MEMBER COVERED   abort MEMBER
+ *   inherits MEMBER...             guests MEMBER=OP...           away|lively|failing|differ|unsaid|lacks|overdue MEMBER...
+ *   capture MEMBER OP [passive] [turn]     load MEMBER COVERED   abort|relieve MEMBER
  *   output waits|leaves            commit                        pass MS        unlogged
  *   settled [passive]              all backups are in sync, member m since op 10m with output m covered
  */
@@ -23,6 +23,7 @@ const lists = [
   'differ',
   'unsaid',
   'lacks',
+  'overdue',
   'fed',
   'continued',
   'late',
@@ -90,6 +91,7 @@ export class Primary {
     else if (verb === 'capture') this.capture(peer, value, words);
     else if (verb === 'load') this.load(peer, value);
     else if (verb === 'abort') this.sessions.delete(peer);
+    else if (verb === 'relieve') this.sessions.get(peer)!.turn = true;
     else if (verb === 'output') this.heldSince = words[0] === 'waits' ? this.now : null;
     else if (verb === 'commit') this.committed = this.proposed;
     else if (verb === 'unlogged') this.unlogged = true;
@@ -164,7 +166,8 @@ export class Primary {
       heldUnsaid: maskOf(unsaid),
     };
     const sessions = [...this.sessions].map(([peer, { op, turn, startedAt }]) => {
-      return { session: op, peer, reason: turn ? 'turn' : 'asked', startedAt } as const;
+      const overdue = this.facts.overdue.includes(peer);
+      return { session: op, peer, reason: turn ? 'turn' : 'asked', startedAt, overdue } as const;
     });
     const facts = {
       view,

@@ -2,6 +2,7 @@
 import t from 'tap';
 
 import type { Cause } from '../../src/backups/types.js';
+import { bounds } from '../../src/lib/bounds.js';
 import type { SourceEffect, SourceEvent } from '../../src/transfer/types.js';
 import { plainPeer } from '../support/peer-facts.js';
 import { sourceWith } from '../support/transfer-source.js';
@@ -57,4 +58,55 @@ void t.test('a resync for output is relieved once its link turns out slow', asyn
 void t.test('but not if it is the only backup left, or an operator waits', async (t) => {
   t.same(resyncSlow('output', false), { throttled: true, reason: 'asked', outpaced: false });
   t.match(resyncSlow('asked'), { throttled: true, reason: 'asked' });
+});
+
+void t.test('a link that has just turned slow is noticed during the first round', async (t) => {
+  const source = sourceWith({ changedSince: () => pages });
+  let now = 0;
+  const step = (event: object): void => source.step({ now, ...event } as SourceEvent, []);
+  const peers = [fast, slow].map((node) => ({
+    ...plainPeer,
+    node,
+    anyLane: true,
+    reachable: true,
+    ready: true,
+    whole: true,
+    syncOp: 17,
+  }));
+  const pass = (ms: number): void => {
+    now += ms;
+    step({ type: 'tick', view: 1, able: true, peers });
+  };
+  const begin = (peer: number): number => {
+    step({ type: 'request', peer, reason: 'output' });
+    const { session } = source.running.at(-1)!;
+    step({ type: 'opened', session, inbox: none });
+    const message = { type: 'accept', session, based: true, inbox: none, ram: none };
+    step({ type: 'mail', from: peer, message });
+    step({ type: 'collected', session, pages });
+    return session;
+  };
+  const complete = (peer: number, session: number, op: number): void => {
+    step({ type: 'round-done', session, figures });
+    step({ type: 'collected', session, pages: 0 });
+    pass(bounds.transferSettleMs);
+    for (const type of ['held', 'paused', 'collected', 'saved', 'copied', 'sent', 'resumed'])
+      step({ type, session, op, pages: 0, bytes: 0, covered: 0 });
+    peers[peer - 1]!.syncOp = op;
+    pass(1);
+  };
+  pass(0);
+  for (const peer of [fast, slow]) source.queue.measured(peer, 0.02);
+
+  const first = begin(slow);
+  pass(0.02 * pages + bounds.transferOverdueMs);
+  t.match(source.running, [{ overdue: false }], 'not while the other would need as long');
+  pass(1);
+  t.match(source.running, [{ overdue: true }]);
+
+  complete(fast, begin(fast), 18);
+  t.match(source.running, [{ peer: slow, reason: 'turn' }], 'the faster resync relieves it');
+  complete(slow, first, 19);
+  t.same(source.running, []);
+  t.equal(source.queue.choose([slow, fast], 'output', now), fast, 'its newer state does not make it first');
 });
