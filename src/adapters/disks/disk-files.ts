@@ -37,7 +37,7 @@ const noteName = 'disks.json';
 /** Changes nothing, so the disks are as valid as before once their storage is back. Errors: DISK_FAILED, CONFIG_UNREADABLE. */
 export function requireStorage(directory: string, disks: readonly DiskPlace[]): void {
   for (const disk of disks.filter(({ path }) => !existsSync(path))) {
-    const known = readRecord(join(directory, noteName), isNote);
+    const known = readNote(directory);
     const why = whyNotCreated(
       disk,
       known !== null && known.content !== 'empty' && known.names.includes(disk.name),
@@ -56,7 +56,7 @@ function requireRaw(directory: string, { name, path, bytes }: DiskPlace): void {
   if (size === bytes) return;
   const found = identifyFile(path);
   if (found.kind !== 'image' || found.format === 'raw') return;
-  const used = readRecord(join(directory, noteName), isNote)?.names.includes(name) === true;
+  const used = notedDiskNames(directory).includes(name);
   if (used && (size % mebibyte === 0 || !statSync(path).isFile())) return;
   throw new FalconError(
     'DISK_FAILED',
@@ -65,13 +65,13 @@ function requireRaw(directory: string, { name, path, bytes }: DiskPlace): void {
 }
 
 /** null: the node has never run. Errors: CONFIG_UNREADABLE. */
-export function readNote(directory: string): DiskNote | null {
+export function readNote(directory: string): KeptNote | null {
   return readRecord(join(directory, noteName), isNote);
 }
 
 /** The disks that the node had when it ran last. Errors: CONFIG_UNREADABLE. */
 export function notedDiskNames(directory: string): readonly string[] {
-  return readRecord(join(directory, noteName), isNote)?.names ?? [];
+  return readNote(directory)?.names ?? [];
 }
 
 export class DiskNoteFile implements DiskNotes {
@@ -102,7 +102,7 @@ export class DiskNoteFile implements DiskNotes {
     this.path = join(directory, noteName);
     this.disks = disks;
     this.names = disks.map(({ name }) => name);
-    const known = readRecord(this.path, isNote);
+    const known = readNote(directory);
     const missing = disks.filter(({ path }) => !existsSync(path));
     // On a first start an image that holds something has been put there.
     const filled = disks.some((disk) => !missing.includes(disk) && !beginsEmpty(disk.path));
