@@ -99,7 +99,7 @@ export function mediaDirectory(clusterDirectory: string): string {
   return join(clusterDirectory, 'media');
 }
 
-/** Of the kernel and initrd of a VM that was restored from a backup. Every host has them. */
+/** Of the kernel and initrd of a VM that came from a backup or from libvirt. Every host has them. */
 export function bootDirectory(clusterDirectory: string): string {
   return join(clusterDirectory, 'restored-kernel');
 }

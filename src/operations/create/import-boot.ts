@@ -89,7 +89,6 @@ function fitKernel(direct: DirectKernel, { differences }: ImportContext): Fitted
   if (missing !== undefined)
     refuse(`the domain boots a kernel directly, and ${missing} is missing; ${remedy}`);
   differences.changed("falcon.ip=ADDRESS is added to the kernel's command line");
-  differences.warning(`every host needs ${direct.kernel} and ${direct.initrd}; they are not copied`);
   return { firmware: 'kernel', ...direct };
 }
 

@@ -57,7 +57,13 @@ export async function importVm(directory: string, params: ImportParams, output: 
   const plan = async (context: ImportContext): Promise<VmPlan> => {
     const source = await readSource(params, context);
     const declared = libvirt !== null || params.format !== null;
-    return planVm(source, await checkDisks(source, declared, context), params, context);
+    const planned = await planVm(source, await checkDisks(source, declared, context), params, context);
+    const direct = params.firmware === null ? source.directKernel : null;
+    if (direct !== null)
+      context.differences.warning(
+        `every host needs ${direct.kernel} and ${direct.initrd}; they are not copied`,
+      );
+    return planned;
   };
   await makeVm(directory, params.cluster, plan, output);
 }

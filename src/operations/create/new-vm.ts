@@ -17,6 +17,7 @@ import { Scratch } from '../../import/scratch.js';
 import type { NamedFile } from '../../import/unpack.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { requirePrivate } from '../../lib/private.js';
+import { addBootFile, withOwnBootFiles } from './boot-files.js';
 import { describeCluster, makeCluster, refuseUsed, withoutLinks } from './create.js';
 import type { ClusterSpec } from './create.js';
 import type { Output } from '../output.js';
@@ -34,6 +35,8 @@ export interface VmPlan {
   readonly media: readonly Medium[];
   /** The CPU model that the VM had before. */
   readonly importedCpu: string | null;
+  /** They are copied to every host. */
+  readonly bootFiles?: Readonly<Record<'kernel' | 'initrd', string>>;
   /** Called before the directory becomes a cluster. */
   readonly prepare?: (place: ClusterPlace) => void;
 }
@@ -57,7 +60,8 @@ export async function makeVm(
   const context = { progress, scratch: new Scratch(directory), differences: new Differences() };
   try {
     const planned = await plan(context);
-    const config = await describeCluster(spec, planned.vm, output);
+    const described = await describeCluster(spec, planned.vm, output);
+    const config = planned.bootFiles === undefined ? described : withOwnBootFiles(described, directory);
     const fill = async (real: string): Promise<void> => {
       await fillDirectory(real, config, planned, progress);
       planned.prepare?.({ directory: real, config });
@@ -99,5 +103,8 @@ async function fillDirectory(
     const copied = await progress.during(`copying ${label}`, addMedia(mediaDirectory(directory), path));
     if (copied !== digest) refuse(`${label} changed while it was copied`);
   }
+  if (plan.bootFiles !== undefined)
+    for (const name of ['kernel', 'initrd'] as const)
+      await addBootFile(directory, name, plan.bootFiles[name], '');
   progress.interrupt.check();
 }

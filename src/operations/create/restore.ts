@@ -1,27 +1,26 @@
 /** Making a new cluster from a backup. */
-import { copyFileSync, chmodSync, mkdirSync, statSync } from 'node:fs';
-import { dirname, join, resolve } from 'node:path';
+import { mkdirSync, statSync } from 'node:fs';
+import { dirname, resolve } from 'node:path';
 
 import { addMedia } from '../../adapters/qemu/media.js';
 import { manifestSuffix, partsOf } from '../../api/backup-manifest.js';
 import type { BackupManifest, BackupPart } from '../../api/backup-manifest.js';
-import { bootDirectory, diskPlaces, mediaDirectory, openPlace } from '../../api/cluster.js';
+import { diskPlaces, mediaDirectory, openPlace } from '../../api/cluster.js';
 import { parseConfig } from '../../api/config.js';
 import type { ClusterConfig } from '../../api/config.js';
 import { pinnedHardware } from '../../api/hardware-config.js';
 import type { ClusterPlace } from '../../api/lifecycle.js';
-import { hostedClusters } from '../../hosts/unit.js';
 import { Progress } from '../../import/progress.js';
 import { convertImage, imageInfo, namedFiles } from '../../import/qemu-image.js';
 import type { ImageFile } from '../../import/qemu-image.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
-import { forceFile, writeForced } from '../../lib/forced-file.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { verifyFiles } from '../backup/backup-files.js';
 import { chainOf, manifestOf, pointAt } from '../backup/points.js';
 import { whileUnpruned } from '../backup/repository.js';
-import { describeCluster, makeCluster, refuseUsed, withoutLinks } from './create.js';
+import { addBootFile, withOwnBootFiles } from './boot-files.js';
+import { describeCluster, makeCluster, refuseUsed } from './create.js';
 import type { ClusterSpec } from './create.js';
 import type { Output } from '../output.js';
 import { stepProgress } from '../progress.js';
@@ -147,14 +146,10 @@ async function describeRestored(
       machine.cpuModel ?? (vm.accelerator === 'tcg' && machine.accelerator === 'tcg' ? vm.cpuModel : null),
   };
   const config = await describeCluster({ ...spec, release }, guest, output);
-  // Each host reads the kernel from its own directory.
-  const home = spec.machines.length > 0 ? join(hostedClusters, config.cluster) : withoutLinks(directory);
-  const boot = { kernel: join(bootDirectory(home), 'kernel'), initrd: join(bootDirectory(home), 'initrd') };
   const unheld = replicated && holdsOutput ? {} : { ports: [], whenUnprotected: undefined };
   return parseConfig({
-    ...config,
+    ...withOwnBootFiles(config, directory),
     output: { ...manifest.output, ...unheld, release: config.output.release },
-    vm: { ...config.vm, ...(vm.firmware === 'kernel' && boot) },
   });
 }
 
@@ -171,7 +166,7 @@ async function restorePart(job: Job, part: BackupPart, file: string): Promise<vo
   if (part.role === 'disk') await restoreDisk(job, part.index, file);
   else if (part.role === 'cdrom' || part.role === 'uefi-vars')
     await addMedia(mediaDirectory(directory), path);
-  else await restoreBootFile(bootDirectory(directory), part.role, path, job.manifest.kernelAppend);
+  else await addBootFile(directory, part.role, path, job.manifest.kernelAppend);
   job.interrupt.check();
 }
 
@@ -205,18 +200,4 @@ async function restoreDisk(
   const progress = new Progress(output, interrupt);
   mkdirSync(dirname(target.path), { recursive: true, mode: 0o700 });
   await convertImage(imageOf(file, manifest, index), target, progress);
-}
-
-async function restoreBootFile(
-  boot: string,
-  name: string,
-  path: string,
-  append: string | null,
-): Promise<void> {
-  mkdirSync(boot, { recursive: true, mode: 0o700 });
-  copyFileSync(path, join(boot, name));
-  chmodSync(join(boot, name), 0o600);
-  await forceFile(join(boot, name));
-  if (name === 'kernel' && append !== null)
-    writeForced(join(boot, 'manifest.json'), `${JSON.stringify({ append })}\n`, 'wx');
 }

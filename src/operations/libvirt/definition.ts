@@ -1,8 +1,8 @@
 /** The libvirt domain that a VM becomes, on the files of one replica. */
-import { readFileSync, statSync } from 'node:fs';
+import { existsSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { attributeOf, DomainXml } from '../../adapters/libvirt/domain-xml.js';
+import { attributeOf, childrenOf, DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import type { DiskImage, Element, Tag } from '../../adapters/libvirt/domain-xml.js';
 import { guestFiles, kernelAppend } from '../../adapters/qemu/guest-files.js';
 import { machineTypeOf, uefiCodeFor } from '../../adapters/qemu/qemu-arguments.js';
@@ -71,6 +71,7 @@ export function definitionOf(
   const stored = storedDefinition(place);
   const xml = new DomainXml(stored ?? undefined);
   if (stored === null) describe(xml, place, node, target, files);
+  else replaceMissingBootFiles(xml, qemuVmOf(place.config), files);
   for (const [kind, images] of [
     ['disk', disks],
     ['cdrom', media],
@@ -84,6 +85,16 @@ export function definitionOf(
   for (const [index, bridge] of target.bridges.entries())
     xml.setBridge(xml.devices('interface')[index]!, bridge);
   return { xml: xml.toString(), links: files.links };
+}
+
+/** The domain's own kernel may exist only on the host that it came from. */
+function replaceMissingBootFiles(xml: DomainXml, vm: QemuVmConfig, files: Files): void {
+  const [os] = childrenOf(xml.root, 'os');
+  for (const name of ['kernel', 'initrd'] as const) {
+    const [own, copy] = [childrenOf(os, name)[0]?.textContent, vm[name]];
+    if (own != null && copy !== null && !existsSync(own))
+      xml.put(os!, [name, {}, files.reach(copy, name).path]);
+  }
 }
 
 /** In the order in which `falcon protect` has numbered them. */

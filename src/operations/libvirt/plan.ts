@@ -33,10 +33,6 @@ export async function planDomain(
   const { accelerator, cpuModel, machineType, machine, cpu, topology, rtc, globals, devices } = guest;
   const display = devices.some(isDisplay) ? 'vga' : 'none';
   const { directKernel, memoryMiB, cpus, onPoweroff, mtu, uuid } = source;
-  if (directKernel !== null)
-    given.differences.warning(
-      `every host needs ${directKernel.kernel} and ${directKernel.initrd}; they are not copied`,
-    );
   const vm = {
     kind: 'qemu',
     ...chosen,

@@ -180,6 +180,9 @@ async function inspect(
   const hosts = await inspectHosts(xml, spec, obstacles, output);
   const chosen = { ...params.vm, ...(params.address ?? (await findAddress(domain, xml, obstacles))) };
   const source = readDomain(parseXml(text, info.name), new Map(), new Differences());
+  for (const path of [source.directKernel?.kernel, source.directKernel?.initrd])
+    if (path != null && !existsSync(path))
+      obstacles.push({ what: `the domain boots from ${path}, which is gone`, remedy: 'put the file back' });
   const inspection = { domain, name: info.name, xml, source, hosts, qemu: params.vm.qemu, obstacles };
   const guest = params.reboot || state === 'off' ? null : await inspectGuest(inspection);
   return { ...inspection, chosen, guest };
@@ -208,7 +211,7 @@ async function moveOrWithdraw(job: Job, inspected: Inspected): Promise<void> {
 async function copyLive(job: Job, inspected: Inspected, guest: RunningGuest): Promise<OpenCluster> {
   const { domain, directory, interrupt, output } = job;
   const spec = { ...inspected.hosts.spec, autoAccelerator: false, holdsAddress: true };
-  const cluster = await makeWaiting(job, spec, (context) =>
+  const cluster = await makeWaiting(job, spec, inspected, (context) =>
     planDomain(inspected, guest, inspected.chosen, context),
   );
   if ((await startCluster(directory, { noWait: true }, { ...output, out: output.say })) !== exitCodes.ok)
@@ -227,7 +230,8 @@ async function copyLive(job: Job, inspected: Inspected, guest: RunningGuest): Pr
   return cluster;
 }
 
-async function copyAfterShutdown(job: Job, { hosts, chosen }: Inspected): Promise<OpenCluster> {
+async function copyAfterShutdown(job: Job, inspected: Inspected): Promise<OpenCluster> {
+  const { hosts, chosen } = inspected;
   const { domain, info, interrupt, output } = job;
   const definition = await domain.xml('next');
   // First, so that nobody starts it between the shutdown and the copy.
@@ -245,7 +249,7 @@ async function copyAfterShutdown(job: Job, { hosts, chosen }: Inspected): Promis
       'MIGRATION_FAILED',
       `${info.name} does not shut down; do that in the guest, and try again`,
     );
-  return makeWaiting(job, hosts.spec, (context) => {
+  return makeWaiting(job, hosts.spec, inspected, (context) => {
     const source = readDomain(parseXml(definition, info.name), new Map(), context.differences);
     const vm = { ready: 'started', panicDevice: true, offloads: true, ...chosen };
     return planImport(source, vm, context);
@@ -255,11 +259,14 @@ async function copyAfterShutdown(job: Job, { hosts, chosen }: Inspected): Promis
 async function makeWaiting(
   { directory, output }: Job,
   spec: ClusterSpec,
+  { source }: Inspected,
   plan: (context: ImportContext) => Promise<VmPlan>,
 ): Promise<OpenCluster> {
   const prepare: VmPlan['prepare'] = (place) =>
     writeHandover(place, place.config.nodes[0]!, { step: 'adopting' });
-  await makeVm(directory, spec, async (context) => ({ ...(await plan(context)), prepare }), output);
+  const { kernel, initrd } = source.directKernel ?? {};
+  const more = { prepare, ...(kernel != null && initrd != null && { bootFiles: { kernel, initrd } }) };
+  await makeVm(directory, spec, async (context) => ({ ...(await plan(context)), ...more }), output);
   rememberVm(directory);
   return openCluster(directory);
 }

@@ -46,11 +46,9 @@ void t.test(
     };
     const guest = build('cluster/guest/build', '--disk');
     const { append } = JSON.parse(readFileSync(join(guest, 'manifest.json'), 'utf8')) as { append: string };
-    for (const name of machines.names) {
-      on(name, setUp.join('; '));
-      for (const file of ['vmlinux', 'initrd'])
-        copyFileSync(join(guest, file), join(machines.root(name), images, file));
-    }
+    for (const name of machines.names) on(name, setUp.join('; '));
+    for (const file of ['vmlinux', 'initrd'])
+      copyFileSync(join(guest, file), join(machines.root('h1'), images, file));
     const boot = `kernel=${images}/vmlinux,initrd=${images}/initrd,kernel_args="${append} falcon.ip=${address}/24"`;
     on(
       'h1',
