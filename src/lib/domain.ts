@@ -89,13 +89,19 @@ const drivers: Readonly<Record<string, Allowed>> = {
   i6300esb: placed,
 };
 
+/** They have no state, or keep it where a checkpoint finds it: in MSRs, the guest's RAM or the SynIC's pages. */
+const enlightenments = [
+  ...['relaxed', 'vapic', 'time', 'vpindex', 'runtime', 'frequencies', 'reset', 'avic', 'ipi', 'xmm-input'],
+  ...['synic', 'stimer', 'stimer-direct', 'tlbflush', 'tlbflush-ext'],
+  // These matter only to a hypervisor inside the guest.
+  ...['evmcs', 'emsr-bitmap', 'tlbflush-direct'],
+];
+
 const refusedFeatures: readonly (readonly [names: RegExp, why: string])[] = [
   [/^invtsc$/, 'a TSC does not stay invariant across checkpoints'],
   [/^(sgx|intel-pt|arch-lbr$)/, 'checkpoints do not carry its state'],
-  [/^hv-(synic|stimer)/, "Falcon's QEMU has no SynIC"],
-  // These few have no state, or keep it in MSRs and in the guest's RAM.
   [
-    /^hv-(?!(relaxed|vapic|time|vpindex|runtime|frequencies|tlbflush|ipi)$)/,
+    new RegExp(`^hv-(?!(${enlightenments.join('|')})$)`),
     'it is not one of the supported Hyper-V enlightenments',
   ],
   [/^(x-|host-|(enforce|check|migratable)$)/, 'it is a QEMU option, not a CPU feature'],

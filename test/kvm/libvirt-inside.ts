@@ -20,7 +20,11 @@ export interface LibvirtResults {
   readonly clockSteps: readonly { readonly guestMs: number; readonly hostMs: number }[];
 }
 
-const enlightenments = ['relaxed', 'vapic', 'vpindex', 'runtime', 'frequencies', 'tlbflush', 'ipi'];
+/** Linux takes its ticks from a direct synthetic timer if there is one. */
+const enlightenments = [
+  ...['relaxed', 'vapic', 'vpindex', 'runtime', 'frequencies', 'tlbflush', 'ipi', 'reset', 'avic'],
+  ...['synic', 'stimer', 'stimer/direct'],
+];
 
 const isInBed = process.env['SOFTROCE'] !== undefined;
 const say = (line: string): void => void process.stderr.write(`${line}\n`);
@@ -66,7 +70,7 @@ try {
     const began = performance.now();
     const before = await shop.clockMs();
     await step(name, work);
-    served.push(await shop.counts());
+    served.push((await shop.counts()) && (await shop.wakes()));
     clockSteps.push({ guestMs: (await shop.clockMs()) - before, hostMs: performance.now() - began });
   };
   const bootLog = readFileSync(log, 'utf8');

@@ -88,6 +88,11 @@ export class Shop {
     return (await this.session!.request('INCR n')) === `:${++this.count}`;
   }
 
+  /** Whether a timer of the guest expires. */
+  async wakes(): Promise<boolean> {
+    return (await this.session!.request('BLPOP nothing 0.2')) === '*-1';
+  }
+
   /** Counts all the time until `work` ends. Throws if a write is lost or repeated. */
   async under<T>(work: Promise<T>): Promise<T> {
     let done = false;

@@ -36,7 +36,7 @@ void t.test('anything else is an obstacle, and all are listed', async (t) => {
     [`-object ${quoted('{"qom-type":"filter-dump","file":"/etc/x"}')}`, /filter-dump/],
     ['-global isa-fdc.drive=x', /isa-fdc.drive=x/],
     ['-machine pc-q35-7.2,dumpdtb=/etc/x', /dumpdtb/],
-    ['-cpu qemu64,hv-synic=on', /hv-synic/],
+    ['-cpu qemu64,hv-reenlightenment=on', /hv-reenlightenment/],
     ['-cpu qemu64,hv-passthrough=on', /hv-passthrough/],
     ['-cpu host,migratable=off,invtsc=on', /invtsc/],
     ['-m size=1048576k,slots=2,maxmem=2097152k', /memory hotplug/],

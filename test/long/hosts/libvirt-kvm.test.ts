@@ -25,8 +25,13 @@ const { bootLog, cpu, served, clockSteps } = JSON.parse(line) as LibvirtResults;
 t.match(bootLog, /Hypervisor detected: Microsoft Hyper-V/, 'the guest uses the enlightenments');
 t.match(bootLog, /Switched to clocksource hyperv_clocksource_tsc_page/);
 t.match(cpu, { 'hv-time': 'on', 'hv-vapic': 'on', 'hv-spinlocks': '0x1fff', kvm: 'off', pmu: 'on' });
+t.match(cpu, { 'hv-synic': 'on', 'hv-stimer-direct': 'on' });
 t.ok(cpu['vmx'] === 'on' || cpu['svm'] === 'on', 'it could be a hypervisor');
-t.same(served, [true, true, true], 'one connection counts on after protect, a failover and unprotect');
+t.same(
+  served,
+  [true, true, true],
+  'its connection and its timers go on after protect, a failover and unprotect',
+);
 for (const { guestMs, hostMs } of clockSteps)
   t.ok(guestMs > 0 && guestMs < hostMs + 1000, `its clock advances: ${guestMs} ms in ${hostMs} ms`);
 t.equal(clockSteps.length, 3);
