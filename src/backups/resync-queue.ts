@@ -37,6 +37,13 @@ export interface Slot {
   readonly reason: TransferReason;
 }
 
+export interface Pace {
+  /** For each page that the rounds looked at, sent or not. */
+  readonly pageMs: Milliseconds;
+  /** From the vm-sync to the end. */
+  readonly closingMs: Milliseconds;
+}
+
 /** A client or an operator waits for it. */
 export function isUrgent(reason: TransferReason): boolean {
   return reason === 'asked' || reason === 'checked' || reason === 'mended';
@@ -66,10 +73,10 @@ class Target {
   forOutput = false;
   /** The time that a page took in its last large round; 0: there was none. */
   pageMs: Milliseconds = 0;
-  /** From the pause to the end of its last resync, an initial sync excepted. */
-  closingMs: Milliseconds = 0;
-  /** The last time that output waited for its resync, another member was better. */
-  relieved = false;
+  /** Of its last resync, an initial sync excepted. */
+  pace: Pace = { pageMs: 0, closingMs: 0 };
+  /** It has had an overdue resync since the last that served output in time. */
+  wasOverdue = false;
   /** Since its last resync: how often it was asked for because it was out of sync. */
   asks = 0;
   begunAt: Milliseconds = 0;
@@ -127,8 +134,9 @@ export class ResyncQueue {
 
   /** How long a resync of so many pages would take. */
   expectedMs(peer: NodeId, pages: number): Milliseconds {
-    const { pageMs, closingMs } = this.of(peer);
-    return pages * pageMs + closingMs;
+    const { pageMs, pace } = this.of(peer);
+    // A short resync overstates the cost of a page.
+    return pages * Math.min(pace.pageMs, pageMs || Infinity) + pace.closingMs;
   }
 
   /** Makes a request that only output waits for one that nobody does. False: there is none. */
@@ -136,16 +144,15 @@ export class ResyncQueue {
     const target = this.of(peer);
     if (target.request !== 'asked' || !target.forOutput) return false;
     target.request = 'turn';
-    target.relieved = true;
     return true;
   }
 
-  /** Whom to request; null: nobody yet. A member that was asked in vain or relieved lets another go first, and the newest state needs the least. */
+  /** Whom to request; null: nobody yet. A member that was asked in vain or was overdue lets another go first, and the newest state needs the least. */
   choose(candidates: readonly NodeId[], cause: 'output' | 'spare', now: Milliseconds): NodeId | null {
     if (now - this.chosenAt < bounds.releaseRetryMs) return null;
     const due = candidates.filter((peer) => cause === 'output' || this.of(peer).backOff.until <= now);
     const isNewer = (a: NodeId, b: NodeId): number => Number(this.of(a).syncedAt > this.of(b).syncedAt);
-    const letDown = (peer: NodeId): number => this.of(peer).asks + Number(this.of(peer).relieved);
+    const letDown = (peer: NodeId): number => this.of(peer).asks + Number(this.of(peer).wasOverdue);
     const [next = null] = due.sort((a, b) => letDown(a) - letDown(b) || isNewer(b, a) - isNewer(a, b));
     if (next !== null) this.chosenAt = now;
     return next;
@@ -178,10 +185,15 @@ export class ResyncQueue {
     return null;
   }
 
-  succeeded({ peer, reason }: Slot, now: Milliseconds, closingMs: Milliseconds): void {
+  /** After a resync that has succeeded. */
+  paced({ peer, reason }: Slot, pace: Pace, overdue: boolean): void {
     const target = this.of(peer);
-    if (reason !== 'fill') target.closingMs = closingMs;
-    if (reason === 'asked') target.relieved = false;
+    if (reason !== 'fill') target.pace = pace;
+    if (overdue || reason === 'asked') target.wasOverdue = overdue;
+  }
+
+  succeeded({ peer, reason }: Slot, now: Milliseconds): void {
+    const target = this.of(peer);
     if (weights[target.request ?? 'turn'] <= Math.max(weights[reason], weights.asked)) target.request = null;
     const again = target.asks > 0 && now - target.syncedAt < bounds.outputHealCalmMs;
     const ms = again ? doubled(target.backOff.ms, bounds.outputHealWaitMinMs, bounds.outputHealWaitMaxMs) : 0;

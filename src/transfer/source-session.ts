@@ -2,6 +2,7 @@
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import type { RoundFigures } from '../ports/data-plane.js';
 import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
+import type { Pace } from '../backups/resync-queue.js';
 import type { TransferReason } from '../backups/types.js';
 import { SourceSession } from './session.js';
 import type { Outcome } from './session.js';
@@ -129,6 +130,10 @@ export function statusOf(s: Session): SourceStatus {
     passive: s.offer?.stream?.passive ?? false,
     full: s.accepted && !s.based && (s.generation ?? 0) === 0,
   };
+}
+
+export function paceOf({ startedAt, heldAt, figures }: Session, now: Milliseconds): Pace {
+  return { pageMs: (heldAt - startedAt) / Math.max(1, figures.pages), closingMs: now - heldAt };
 }
 
 export function recordOf(s: Session, outcome: Outcome): TransferRecord {

@@ -20,7 +20,7 @@ import { freeLanes, isUrgent, reasonOf, ResyncQueue } from '../backups/resync-qu
 import type { Slot } from '../backups/resync-queue.js';
 import { concerns, sourceNoMore } from './session.js';
 import type { Done, PeerEvent } from './session.js';
-import { noDisks, recordOf, Session, statusOf, sum } from './source-session.js';
+import { noDisks, paceOf, recordOf, Session, statusOf, sum } from './source-session.js';
 import type { Phase, SourceStatus } from './source-session.js';
 import type { PeerFacts, TransferReason } from '../backups/types.js';
 import type { PauseParts, SourceEffect, SourceEvent, TransferOptions, TransferRecord } from './types.js';
@@ -481,7 +481,8 @@ export class TransferSource {
   private finish(s: Session, now: Milliseconds): void {
     const own = recordOf(s, s.close(null, now, this.out));
     const record = s.slice === 0 ? own : this.slices.finished(own, s.slice);
-    this.queue.succeeded(s, now, now - s.heldAt);
+    this.queue.succeeded(s, now);
+    this.queue.paced(s, paceOf(s, now), s.overdue);
     for (const other of this.sessions) if (other !== s && other.overdue) this.relieve(other);
     if (record.continues === true) this.queue.request(s.peer, 'mended');
     else if (s.reason === 'mended') this.differing.delete(s.peer);

@@ -96,7 +96,8 @@ void t.test('a link that has just turned slow is noticed during the first round'
     pass(1);
   };
   pass(0);
-  for (const peer of [fast, slow]) source.queue.measured(peer, 0.02);
+  for (const peer of [fast, slow])
+    source.queue.paced({ peer, lane: 0, reason: 'turn' }, { pageMs: 0.02, closingMs: 0 }, false);
 
   const first = begin(slow);
   pass(0.02 * pages + bounds.transferOverdueMs);

@@ -17,7 +17,7 @@ function again(queue: ResyncQueue, clock: { now: number }, cause: 'spare' | 'div
   for (; ; clock.now += 100) {
     const slot = queue.next(clock.now, [peer], []);
     if (slot === null) continue;
-    queue.succeeded(slot, clock.now, 0);
+    queue.succeeded(slot, clock.now);
     return clock.now - asked;
   }
 }
@@ -48,13 +48,13 @@ void t.test('the first resync begins at once, the next ones wait, and calm is re
 
 void t.test('resyncs for other reasons do not count', async (t) => {
   const queue = new ResyncQueue(options);
-  for (let now = 0; now < 5000; now += 100) queue.succeeded({ peer: 1, lane: 0, reason: 'asked' }, now, 0);
+  for (let now = 0; now < 5000; now += 100) queue.succeeded({ peer: 1, lane: 0, reason: 'asked' }, now);
   t.equal(queue.choose([1], 'spare', 4900), 1);
 });
 
 void t.test('the newest state is chosen first, and one that was asked in vain last', async (t) => {
   const queue = new ResyncQueue(options);
-  for (const node of [1, 2]) queue.succeeded({ peer: node, lane: 0, reason: 'fill' }, node, 0);
+  for (const node of [1, 2]) queue.succeeded({ peer: node, lane: 0, reason: 'fill' }, node);
   t.equal(queue.choose([1, 2], 'output', 10), 2);
   queue.request(2, 'output');
   t.equal(queue.choose([1, 2], 'output', 11), null, 'not too often');
