@@ -156,7 +156,7 @@ export interface TransferFacts {
   readonly primary: NodeId | null;
   /** This replica leads `view`, and its first entry is committed. */
   readonly leads: boolean;
-  /** The primary is known to have no running guest. */
+  /** The primary is known to have no running guest, and no member to hand over to. */
   readonly sourceless?: boolean;
   /** No further checkpoint is to begin. */
   readonly holdsBack: boolean;

@@ -207,7 +207,7 @@ export type TargetEvent =
       readonly now: Milliseconds;
       readonly view: View;
       readonly primary: NodeId | null;
-      /** That primary has no running guest, so it will not continue an initial sync. */
+      /** That primary has no running guest and no successor, so nobody will continue an initial sync. */
       readonly sourceless?: boolean;
     }
   | PeerEvent

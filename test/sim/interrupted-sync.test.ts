@@ -6,10 +6,13 @@ import { guestRuns, sessionsOf } from './engine.js';
 import type { SimNode } from './world.js';
 
 const patienceMs = 6000;
+/** The target then stands first, and is elected just within the 400 ms that a simulated session waits for progress. */
+const stallMs = 330;
+const seeds = { dies: 5, 'hands over': 5, 'dies while the next stalls': 3 };
 t.setTimeout(300_000);
 
-for (const ending of ['dies', 'hands over'] as const) {
-  for (let seed = 1; seed <= 5; seed++) {
+for (const [ending, count] of Object.entries(seeds)) {
+  for (let seed = 1; seed <= count; seed++) {
     void t.test(`its source ${ending}, seed ${seed}`, async (t) => {
       const { world, checkers } = calmWorld(t, seed);
       const { until, serving } = underRequests(world, checkers, patienceMs);
@@ -24,8 +27,17 @@ for (const ending of ['dies', 'hands over'] as const) {
       t.ok(await until(() => (sessionsOf(source)?.sending?.rounds ?? 0) >= 2), 'one round has arrived');
       const { ramPath } = target.guest!;
 
-      if (ending === 'dies') world.kill(source, true);
-      else void source.engine!.transfer(next.id);
+      if (ending === 'hands over') void source.engine!.transfer(next.id);
+      else world.kill(source, true);
+      if (ending === 'dies while the next stalls') {
+        const { nowNs } = world;
+        world.setFaults(next, { eventLoopHangs: true });
+        await until(() => world.nowNs > nowNs + stallMs * 1e6);
+        world.setFaults(next, { eventLoopHangs: false });
+        const isElected = (): boolean =>
+          world.trace.some((line) => line.includes(` ${target.id} role primary`));
+        t.ok(await until(isElected), 'the target is elected');
+      }
       t.ok(await until(() => serving() === next && guestRuns(target)));
       t.equal(target.guest!.ramPath, ramPath, 'the guest is the one that was being filled');
       if (!t.passing()) t.comment(world.trace.slice(-40).join('\n'));

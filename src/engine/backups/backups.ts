@@ -81,7 +81,8 @@ export class Backups {
     const peers = hosts.map((member) => this.factsOf(member, survey, progress));
     if (leads) this.kinds.measure(now, progress, peers);
     const source = survey.members.find(({ node }) => node === primary)?.report;
-    const sourceless = source != null && source.phase !== 'running';
+    const hasSuccessor = survey.members.some(({ rank }) => rank === 'eligible' || rank === 'last-resort');
+    const sourceless = source != null && source.phase !== 'running' && !hasSuccessor;
     transfer.tick({ view, primary, leads, sourceless, holdsBack, peers });
     if (this.core === null) return;
     const backups = peers.map((peer, at) => ({
