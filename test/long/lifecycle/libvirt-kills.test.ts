@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
+import { loadConfig } from '../../../src/api/cluster.js';
 import { openCluster } from '../../../src/hosts/open-cluster.js';
 import { signal } from '../../../src/lib/processes.js';
 import { waitUntil } from '../../../src/lib/time.js';
@@ -14,10 +15,13 @@ import { whyNoNamespaces } from '../../support/network.js';
 
 const timeout = 1_800_000;
 const options = { skip: whyNoNamespaces() ?? false, timeout };
-t.setTimeout(4 * timeout);
+t.setTimeout(5 * timeout);
 
 type Victim = 'command' | 'libvirtd' | "the domain's QEMU" | "Falcon's QEMU" | 'host';
 type Run = (env: NodeJS.ProcessEnv) => ReturnType<Shop['protect']>;
+
+/** The step of `unprotect` that does not ask libvirt: the first of two members is gone. */
+const removal = 'the last member removal';
 
 /** A virsh that stands still before the first request that contains $STEP, until the test lets it go on. */
 const wrapper = `#!/bin/sh
@@ -64,22 +68,27 @@ async function disturb(t: Test, shop: Shop, run: Run, victim: Victim, step: stri
   for (const name of ['reached', 'go']) rmSync(join(scratch, name), { recursive: true, force: true });
   writeFileSync(join(scratch, 'virsh'), wrapper, { mode: 0o755 });
   const first = run({ PATH: `${scratch}:${process.env['PATH']}`, PLACE: scratch, STEP: step });
-  const reached = await waitUntil(() => existsSync(join(scratch, 'reached')), {
-    timeoutMs: 120_000,
-    everyMs: 20,
-  });
+  const isReached = (): boolean =>
+    step === removal ? loadConfig(host.cluster).nodes.length < 3 : existsSync(join(scratch, 'reached'));
+  const reached = await waitUntil(isReached, { timeoutMs: 120_000, everyMs: 20 });
   if (!reached) throw new Error(`${step} is not reached: ${(await first).err}`);
   for (const pid of await pidsOf(shop, victim)) signal(pid, 'SIGKILL');
   writeFileSync(join(scratch, 'go'), victim === 'command' || victim === 'host' ? 'never' : '');
   const { status } = await first;
   if (victim === 'libvirtd' || victim === 'host') await host.startDaemon();
   let ran = status === 0 ? await first : await run({});
+  // On real hosts the units start the replicas.
+  if (step === removal && ran.status !== 0) {
+    const up = await shop.falcon(['up', host.cluster]);
+    t.equal(up.status, 0, `it starts after: ${ran.err.trim()}`, { up });
+    ran = await run({});
+  }
   if (/the domain is off/.test(ran.out)) {
     await domain.run('start');
     await shop.reconnect();
     ran = await run({});
   }
-  t.match(ran, { status: 0 }, `${victim} dies before ${step}`);
+  t.equal(ran.status, 0, `${victim} dies before ${step}`, { ran });
 }
 
 /** `keeps`: the guest's memory and its connection survive. Its disk always has the last flushed write. */
@@ -97,82 +106,36 @@ async function judge(
   t.equal((await replicaPids(shop, 'daemon')).length, side === 'falcon' ? 3 : 0);
 }
 
-type Kill = readonly [step: string, keeps: boolean];
+/** Every request to libvirt that changes something, in their order. */
+const stepsIn = [
+  ...['blockdev-mirror', 'getfd', 'block-job-cancel', 'migrate-continue', 'set_link'],
+  ...['define', 'destroy', 'autostart'],
+];
+const stepsOut = [removal, 'restore', 'resume', 'define', 'autostart'];
 
-/** Each pair is one way in and one way out. */
-const rounds: Readonly<Record<Victim, readonly (readonly [Kill, Kill])[]>> = {
-  command: [
-    [
-      ['blockdev-mirror', true],
-      ['restore', true],
-    ],
-    [
-      ['migrate-continue', true],
-      ['resume', true],
-    ],
-    [
-      ['define', true],
-      ['define', true],
-    ],
-    [
-      ['destroy', true],
-      ['autostart', true],
-    ],
-  ],
-  libvirtd: [
-    [
-      ['block-job-cancel', true],
-      ['restore', true],
-    ],
-    [
-      ['destroy', true],
-      ['resume', true],
-    ],
-  ],
-  "the domain's QEMU": [
-    [
-      ['migrate-continue', false],
-      ['resume', false],
-    ],
-    [
-      ['destroy', true],
-      ['define', false],
-    ],
-  ],
-  "Falcon's QEMU": [
-    [
-      ['migrate-continue', true],
-      ['restore', false],
-    ],
-    [
-      ['define', true],
-      ['resume', true],
-    ],
-  ],
-  host: [
-    [
-      ['define', false],
-      ['restore', false],
-    ],
-    [
-      ['destroy', false],
-      ['resume', false],
-    ],
-  ],
+/** The steps before which the victim has the only good copy of the guest's memory. */
+const fatal: Readonly<Record<Victim, Record<'in' | 'out', readonly string[]>>> = {
+  command: { in: [], out: [] },
+  libvirtd: { in: [], out: [] },
+  "the domain's QEMU": { in: stepsIn.slice(0, 5), out: stepsOut.slice(2) },
+  "Falcon's QEMU": { in: stepsIn.slice(6), out: stepsOut.slice(0, 2) },
+  host: { in: stepsIn, out: stepsOut },
 };
 
 const only = process.env['VICTIM'];
-for (const [victim, pairs] of Object.entries(rounds) as [Victim, (typeof rounds)[Victim]][])
+for (const victim of Object.keys(fatal) as Victim[])
   if (only === undefined || victim.includes(only))
     void t.test(`${victim} dies`, options, async (t) => {
       const shop = await Shop.start(t, '--graphics', 'none');
-      for (const [[stepIn, keepsIn], [stepOut, keepsOut]] of pairs) {
+      for (const [index, stepIn] of stepsIn.entries()) {
         await shop.remember(`before ${stepIn}`);
         await disturb(t, shop, (env) => shop.protect([], env), victim, stepIn);
-        await judge(t, shop, keepsIn, 'falcon', `before ${stepIn}`);
-        await shop.remember(`before ${stepOut} out`);
-        await disturb(t, shop, (env) => shop.unprotect([], env), victim, stepOut);
-        await judge(t, shop, keepsOut, 'libvirt', `before ${stepOut} out`);
+        await judge(t, shop, !fatal[victim].in.includes(stepIn), 'falcon', `before ${stepIn}`);
+        const stepOut = stepsOut[index];
+        await shop.remember(`after ${stepIn}`);
+        if (stepOut === undefined) t.match(await shop.unprotect(), { status: 0 });
+        else await disturb(t, shop, (env) => shop.unprotect([], env), victim, stepOut);
+        await judge(t, shop, !fatal[victim].out.includes(stepOut ?? ''), 'libvirt', `after ${stepIn}`);
         rmSync(shop.host.cluster, { recursive: true, force: true });
       }
     });
