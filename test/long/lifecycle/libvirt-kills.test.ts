@@ -106,7 +106,7 @@ async function judge(
   t.equal((await replicaPids(shop, 'daemon')).length, side === 'falcon' ? 3 : 0);
 }
 
-/** Every request to libvirt that changes something, in their order. */
+/** A request to libvirt from each step of the move, in their order. */
 const stepsIn = [
   ...['blockdev-mirror', 'getfd', 'block-job-cancel', 'migrate-continue', 'set_link'],
   ...['define', 'destroy', 'autostart'],
