@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { bootDirectory } from '../../api/cluster.js';
 import { parseConfig } from '../../api/config.js';
 import type { ClusterConfig } from '../../api/config.js';
+import { hasMachines } from '../../hosts/open-cluster.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { forceFile, writeForced } from '../../lib/forced-file.js';
 import { withoutLinks } from './create.js';
@@ -12,7 +13,7 @@ import { withoutLinks } from './create.js';
 /** Each host reads them from its own directory. */
 export function withOwnBootFiles(config: ClusterConfig, directory: string): ClusterConfig {
   if (config.vm.kind !== 'qemu' || config.vm.firmware !== 'kernel') return config;
-  const isHosted = config.nodes.some(({ ssh }) => ssh !== null);
+  const isHosted = hasMachines({ directory, config });
   const boot = bootDirectory(isHosted ? join(hostedClusters, config.cluster) : withoutLinks(directory));
   const files = { kernel: join(boot, 'kernel'), initrd: join(boot, 'initrd') };
   return parseConfig({ ...config, vm: { ...config.vm, ...files } });
