@@ -163,6 +163,7 @@ int DataPlane::PollOnce(Nanoseconds now) {
   // What peers wait for goes first: the entries, and a backup's acknowledgement.
   replication_.NoteTaken();
   if (leading()) {
+    if (port_.commit() != nullptr) done += replication_.SendDeferred(port_.commit()->executing());
     done += replication_.FeedPeers(true);
     replication_.AdvanceCommit();
   } else {

@@ -8,15 +8,17 @@ import type { SimNode, WorldOptions } from './world.js';
 
 export const stepsPerMs = 1e6 / stepNs;
 
+export type Layout = Partial<Pick<WorldOptions, 'routes' | 'lan' | 'witness'>>;
+
 export function calmWorld(
   t: Test,
   seed: number,
   release: WorldOptions['release'] = 'immediate',
   durability: WorldOptions['durability'] = 'disk',
   backups: WorldOptions['backups'] = 'active',
-  network: Pick<WorldOptions, 'routes' | 'lan'> = {},
+  layout: Layout = {},
 ): { readonly world: World; readonly checkers: Checkers } {
-  const rest = { drift: 0.0001, witness: false, shortLogs: false, release, backups, ...network } as const;
+  const rest = { drift: 0.0001, witness: false, shortLogs: false, release, backups, ...layout } as const;
   const world = new World({ members: 3, seed, durability, ...rest });
   t.teardown(() => world.close());
   return { world, checkers: new Checkers(world) };

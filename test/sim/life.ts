@@ -4,6 +4,7 @@ import type { Test } from 'tap';
 import type { Operation } from '../../cluster/demo/registers.js';
 import { Random } from '../../src/lib/random.js';
 import { calmWorld, stepsPerMs } from './calm-world.js';
+import type { Layout } from './calm-world.js';
 import type { Checkers } from './checkers.js';
 import { guestRuns, isStale } from './engine.js';
 import { requestFrame } from './run.js';
@@ -27,9 +28,9 @@ export class Life {
     seed: number,
     release: WorldOptions['release'],
     backups?: WorldOptions['backups'],
-    network: Pick<WorldOptions, 'routes' | 'lan'> = {},
+    layout: Layout = {},
   ) {
-    ({ world: this.world, checkers: this.checkers } = calmWorld(t, seed, release, 'disk', backups, network));
+    ({ world: this.world, checkers: this.checkers } = calmWorld(t, seed, release, 'disk', backups, layout));
     this.random = new Random(seed);
   }
 
@@ -60,9 +61,9 @@ export class Life {
     return until();
   }
 
-  /** Everybody has a whole guest, and somebody serves whose place another could take. */
+  /** Everybody but a witness has a whole guest, and somebody serves whose place another could take. */
   readonly whole = (): boolean =>
-    this.world.nodes.every((node) => guestRuns(node) && !isStale(node)) &&
+    this.world.nodes.every((node) => !this.world.runsGuest(node.id) || (guestRuns(node) && !isStale(node))) &&
     this.primary() !== undefined &&
     this.primary()?.engine?.vm.roster.inSync.current?.members.length !== 1;
 

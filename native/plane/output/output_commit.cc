@@ -83,6 +83,7 @@ void OutputCommit::FillArrears(FollowersSnapshot* snapshot) const {
 void OutputCommit::Streamed(PeerId peer, Op since, uint64_t covered, Op input) {
   FALCON_CHECK(covered <= held_.last());
   streamed_[peer] = {since, covered, input};
+  executing_ &= ~(1U << peer);
   may_release_ = true;
 }
 
@@ -111,11 +112,16 @@ bool OutputCommit::HoldsAllReleased(PeerId peer) const {
   return one != nullptr && CoveredBy(*one) >= released;
 }
 
+bool OutputCommit::Executes(const Relied& one) const {
+  return given_[one.peer].since == one.since && (executing_ >> one.peer & 1) != 0;
+}
+
 bool OutputCommit::NeedsCommits() const {
-  if (receipts_.bytes() > 0) return true;
-  if (held_.until() == HeldOutput::kAll) return false;
+  const bool receipts = receipts_.bytes() > 0;
+  if (held_.until() == HeldOutput::kAll) return receipts;
+  // A receipt does not end an epoch.
   return rule_.relied.empty() || std::ranges::any_of(rule_.relied, [&](const Relied& one) {
-           return streamed_[one.peer].since != one.since;
+           return !Executes(one) && (receipts || streamed_[one.peer].since != one.since);
          });
 }
 
@@ -126,7 +132,8 @@ Op OutputCommit::SafeInput() const {
   Op held_by_all = UINT64_MAX;
   for (const Relied& one : rule_.relied) {
     const Acknowledged& streamed = streamed_[one.peer];
-    held_by_all = std::min(held_by_all, streamed.since == one.since ? streamed.input : 0);
+    const Op in_epoch = streamed.since == one.since ? streamed.input : 0;
+    held_by_all = std::min(held_by_all, Executes(one) ? given_[one.peer].input : in_epoch);
   }
   return std::max(held_by_all, parts_.replication->commit_op());
 }
@@ -194,6 +201,7 @@ void OutputCommit::GuestBegins(Op since) {
 void OutputCommit::StopLeading() {
   rule_.relied.clear();
   streamed_ = {};
+  executing_ = 0;
   arrears_ = {};
   GuestEnds();
 }
@@ -262,15 +270,36 @@ void OutputCommit::Marked(const OutputMark& mark, uint32_t slot, uint16_t port) 
   parts_.replication->SendMark(since_, mark);
 }
 
+void OutputCommit::TellInput(Op delivered) {
+  Replication& replication = *parts_.replication;
+  if (replication.PrimaryAwaits() == Awaits::kUnsaid) return;
+  const Given given{since_, delivered};
+  if (std::exchange(told_, given) != given)
+    replication.SendMark(since_, {kInputMark, delivered, replication.view()});
+}
+
+void OutputCommit::TakeInputMark(PeerId from, const MarkRecord& record) {
+  // An op of an earlier view may have been cut, and used again.
+  if (!parts_.replication->leading() || record.mark.hash != parts_.replication->view()) return;
+  given_[from] = {record.since, record.mark.place};
+  executing_ |= 1U << from;
+}
+
 int OutputCommit::PollMarks(bool running) {
   Replication& replication = *parts_.replication;
   // A new primary, or a new connection, has none of the earlier marks.
-  if (running && std::exchange(listener_, replication.listener()) != replication.listener())
+  if (running && std::exchange(listener_, replication.listener()) != replication.listener()) {
     parts_.flows->RepeatMarks();
+    told_ = {};
+  }
   PeerId from = 0;
   MarkRecord record{};
   int taken = 0;
   for (; taken < kMarksPerRound && replication.NextMark(&from, &record); ++taken) {
+    if (record.mark.flow == kInputMark) {
+      TakeInputMark(from, record);
+      continue;
+    }
     const std::optional<OutputPlace> said = comparison_.Theirs(from, record.since, record.mark);
     if (said.has_value() && arrears_[from].since() == record.since) arrears_[from].Pay(*said);
   }

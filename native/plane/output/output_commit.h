@@ -5,7 +5,8 @@
 // src/backups/commit.ts makes the rule. A backup uses this only to send its marks.
 //
 // Guests get input before it is committed. So a frame that no checkpoint covers also waits until
-// the input before it is safe: committed, or in an epoch that every backup of the rule holds.
+// the input before it is safe: committed, or held by every backup of the rule. A passive one holds
+// what is in its epoch, and an active one what its guest has been given.
 #pragma once
 
 #include <array>
@@ -50,6 +51,8 @@ class OutputCommit {
   [[nodiscard]] bool HoldsAllReleased(PeerId peer) const;
   // Some output waits for the log, or soon will.
   [[nodiscard]] bool NeedsCommits() const;
+  // As bits: the backups whose guests execute the input, and so need it at once.
+  [[nodiscard]] uint32_t executing() const { return executing_; }
 
   // ---- this replica's guest
   // Its state dates from this entry on.
@@ -65,6 +68,8 @@ class OutputCommit {
   // The same for a frame that tells only of input, such as an acknowledgement.
   [[nodiscard]] bool TakeReceipt(Frame frame, Op input);
   void Marked(const OutputMark& mark, uint32_t slot, uint16_t port);
+  // A backup's running guest has been given the log up to here.
+  void TellInput(Op delivered);
   // A client may have reset a connection, whose output then need not wait.
   void InputDelivered() { may_release_ = true; }
   // The number of the last frame that was taken.
@@ -80,6 +85,8 @@ class OutputCommit {
  private:
   [[nodiscard]] const Relied* Find(PeerId peer) const;
   [[nodiscard]] uint64_t CoveredBy(const Relied& one) const;
+  [[nodiscard]] bool Executes(const Relied& one) const;
+  void TakeInputMark(PeerId from, const MarkRecord& record);
   // Input up to here survives the primary.
   [[nodiscard]] Op SafeInput() const;
   [[nodiscard]] bool IsCovered(const HeldOutput::Waiting& one) const;
@@ -101,6 +108,11 @@ class OutputCommit {
     uint64_t covered = 0;
     Op input = 0;
   };
+  struct Given {
+    Op since = 0;
+    Op input = 0;
+    bool operator==(const Given&) const = default;
+  };
 
   Parts parts_;
   HeldOutput held_;
@@ -109,6 +121,9 @@ class OutputCommit {
   Habits habits_;
   OutputRule rule_;
   std::array<Acknowledged, kMaxMembers> streamed_{};
+  std::array<Given, kMaxMembers> given_{};
+  uint32_t executing_ = 0;
+  Given told_;  // to `listener_`, of the guest here
   std::array<Arrears, kMaxMembers> arrears_;
   Op safe_input_ = 0;  // as of the last Release
   Op since_ = 0;

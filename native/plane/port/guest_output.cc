@@ -18,8 +18,8 @@ int GuestPort::PollEgress(Nanoseconds now) {
   if (commit_ == nullptr) return TakeEgress(now);
   int done = commit_->PollMarks(running());
   done += commit_->Release(now);
-  if (egress_waits()) return done;
-  done += TakeEgress(now);
+  if (running()) commit_->TellInput(delivered_op_);
+  if (!egress_waits()) done += TakeEgress(now);
   done += replication_->PostMarks();
   // Others may have said it before.
   return done + commit_->Release(now);

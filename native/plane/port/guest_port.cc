@@ -311,6 +311,7 @@ bool GuestPort::ProposePooled(Frame frame, Nanoseconds now) {
 bool GuestPort::MayDeferLog() const {
   if (!delivers_early_) return false;
   if (replication_->leading()) return running() && !input_held_ && !commit_->NeedsCommits();
+  if (running()) return replication_->PrimaryAwaits() == Awaits::kBackups;
   return replication_->role() == PlaneRole::kFollowing && passive() &&
          kept_.op == replication_->last_op();
 }

@@ -16,6 +16,13 @@
 
 namespace falcon {
 
+// What a primary's output waits for before it may tell of input.
+enum class Awaits : uint16_t {
+  kUnsaid = 0,  // by all but primaries, and by those of protocol 11, which know no input marks
+  kCommits,
+  kBackups,  // that they have the input, whether or not it is on their disks
+};
+
 // Written one-sidedly by one member into another's region. Believed only if connection and checksum
 // are right; a torn one is simply read again.
 struct PeerWords {
@@ -33,7 +40,8 @@ struct PeerWords {
   uint64_t delivered_op;      // the writer's guest has been given the log up to here
   // Leases that the primary asks peers to wait, or that the writer waits after `echo_round`.
   // Members of protocol 11 write 0, which counts as 1.
-  uint32_t stretch;
+  uint16_t stretch;
+  Awaits awaits;
   uint32_t checksum;  // CRC32C of everything before
 };
 static_assert(sizeof(PeerWords) == 104);
@@ -126,6 +134,7 @@ struct PeerLink {
   uint64_t feed_ticket = 0;  // of the last of these
   View feed_view = 0;
   Op next_op = 0;
+  Op send_op = 0;  // sent although the log is deferred
   RecordRingWriter entries_out;
   std::vector<std::byte> disk_chunk;  // catch-up from the WAL
   uint64_t disk_ticket = 0;

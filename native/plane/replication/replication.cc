@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <atomic>
 #include <cstring>
+#include <utility>
 
 #include "fabric/shared_copy.h"
 #include "os/check.h"
@@ -198,6 +199,7 @@ bool Replication::AppendReceived(std::span<const std::byte> entry) {
   std::memcpy(room.data(), entry.data(), entry.size());
   log_.Commit(header);
   commit_op_ = std::max(commit_op_, std::min(header.commit_op, log_.last_op()));
+  if (defers_ && header.kind != EntryKind::kFrame) Hurry();
   return true;
 }
 
@@ -244,7 +246,7 @@ void Replication::FlushWal() {
 void Replication::Hurry() {
   if (leading() && due_op_ < log_.last_op() && defers_ && commit_timer_.IsNext())
     commit_timer_.Start(log_.last_op(), clock_->Now());
-  due_op_ = send_op_ = log_.last_op();
+  due_op_ = log_.last_op();
   deferred_since_ = 0;
 }
 
@@ -253,7 +255,8 @@ void Replication::Defer(bool may, Nanoseconds now) {
     Hurry();
     wal_woken_op_ = 0;
   }
-  defers_ = may;
+  // Backups that defer must hear at once that commits are awaited. The reverse can wait.
+  if (std::exchange(defers_, may) && !may && leading()) MarkWords();
   if (due_op_ == log_.last_op()) return;
   if (deferred_since_ == 0) deferred_since_ = now;
   if (now - deferred_since_ >= kDeferMost || log_.Fills(due_op_ + 1, kDeferParts) ||
@@ -261,9 +264,12 @@ void Replication::Defer(bool may, Nanoseconds now) {
     Hurry();
 }
 
-void Replication::SendDeferred() {
-  send_op_ = log_.last_op();
-  FeedPeers(false);
+int Replication::SendDeferred(uint32_t members) {
+  if (members == 0) return 0;
+  for (auto& peer : peers_) {
+    if (peer != nullptr && (members >> peer->id & 1) != 0) peer->send_op = log_.last_op();
+  }
+  return FeedPeers(false);
 }
 
 Nanoseconds Replication::NextDeadline(Nanoseconds now) const {
@@ -357,10 +363,10 @@ bool Replication::StartFeed(PeerLink& peer) {
 
 int Replication::FeedPeers(bool disk) {
   int posted = 0;
-  const Op until = defers_ ? send_op_ : log_.last_op();
   for (auto& peer : peers_) {
     if (peer == nullptr || !peer->feeding || !peer->up) continue;
     if (peer->feed_waits && !StartFeed(*peer)) continue;
+    const Op until = defers_ ? std::max(due_op_, peer->send_op) : log_.last_op();
     for (int i = 0; i < kRecordsPerRound && peer->next_op <= until; ++i) {
       if (peer->next_op < log_.first_op()) {
         if (disk) posted += FeedFromDisk(*peer);

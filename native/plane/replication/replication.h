@@ -98,8 +98,9 @@ class Replication {
   // and fsynced. To be told in every round.
   void Defer(bool may, Nanoseconds now);
   [[nodiscard]] bool defers() const { return defers_; }
-  // Leading: posts what has gathered, and leaves its fsync deferred.
-  void SendDeferred();
+  // Leading: posts what has gathered to these members (bits), and leaves its fsync deferred.
+  int SendDeferred(uint32_t members);
+  [[nodiscard]] Awaits PrimaryAwaits() const;
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
 
   // ---- the parts of a round, in their order (data_plane.cc)
@@ -167,7 +168,7 @@ class Replication {
   void TakeWords(PeerLink& peer, const PeerWords& words);
   void NoteSent(PeerLink& peer);
   // Nothing that the log has now is deferred.
-  void Hurry();
+  [[gnu::noinline]] void Hurry();
   void MarkAck();
   void RingPeers();
   static constexpr size_t kTableRowsMax = 512;
@@ -225,14 +226,14 @@ class Replication {
   bool will_force_ = true;  // as soon as the log's writer does
 
   bool defers_ = false;
-  Op due_op_ = 0, send_op_ = 0;  // while it defers: what is fsynced, and what is sent, all the same
+  Op due_op_ = 0;  // while it defers: what is sent and fsynced all the same
   Op wal_woken_op_ = 0;
   Nanoseconds deferred_since_ = 0;  // 0: nothing is
 
   // leading
   Op view_start_op_ = 0;
   uint64_t round_ = 0;    // of the heartbeats that peers are told
-  uint32_t stretch_ = 1;  // of that round
+  uint16_t stretch_ = 1;  // of that round
   bool time_commits_ = false;
   Nanoseconds committed_at_ = 0;
   CommitTimer commit_timer_;
@@ -242,7 +243,7 @@ class Replication {
   PeerId heard_from_ = 0;
   Nanoseconds heard_at_ = -1;
   uint64_t heard_round_ = 0;
-  uint32_t heard_stretch_ = 1;
+  uint16_t heard_stretch_ = 1;
 
   uint64_t entries_proposed_ = 0, records_posted_ = 0, mail_dropped_ = 0;
 };

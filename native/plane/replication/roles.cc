@@ -73,6 +73,7 @@ void Replication::Feed(PeerId id, View view, Op agree_op) {
   peer.feed_ticket = fabric_->Posted(id);
   peer.feed_view = view;
   peer.next_op = agree_op + 1;
+  peer.send_op = 0;
 }
 
 bool Replication::LogAtRest() const {

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <atomic>
 #include <cstring>
+#include <utility>
 
 #include "fabric/shared_copy.h"
 #include "os/check.h"
@@ -74,7 +75,7 @@ void Replication::TakeWords(PeerLink& peer, const PeerWords& words) {
   heard_view_ = words.leading_view;
   heard_from_ = peer.id;
   heard_round_ = words.heartbeat_round;
-  heard_stretch_ = std::max(words.stretch, 1U);
+  heard_stretch_ = std::max<uint16_t>(words.stretch, 1);
   heard_at_ = clock_->Now();
   peer.words_dirty = true;
 }
@@ -135,6 +136,7 @@ void Replication::FillWords(const PeerLink& peer, PeerWords* words) const {
     words->leading_view = promised_view_;
     words->heartbeat_round = round_;
     words->stretch = stretch_;
+    words->awaits = defers_ ? Awaits::kBackups : Awaits::kCommits;
     words->commit_op = commit_op_;
   }
   if (role_ == PlaneRole::kFollowing && primary_ == peer.id) {
@@ -159,9 +161,16 @@ void Replication::FillAck(const PeerLink& peer, PeerAck* ack) const {
   ack->mark = AckMark(peer.connection, promised_view_, *ack);
 }
 
+Awaits Replication::PrimaryAwaits() const {
+  if (role_ != PlaneRole::kFollowing) return Awaits::kUnsaid;
+  const PeerWords& words = peers_[primary_]->words;
+  return words.leading_view == promised_view_ ? words.awaits : Awaits::kUnsaid;
+}
+
 void Replication::TellRound(uint64_t round, uint32_t stretch) {
+  FALCON_CHECK(std::in_range<uint16_t>(stretch));
   round_ = round;
-  stretch_ = stretch;
+  stretch_ = static_cast<uint16_t>(stretch);
   MarkWords();
 }
 
@@ -173,7 +182,7 @@ uint64_t Replication::AcknowledgedRound(uint32_t stretch) const {
     if (peer == nullptr) {
       echoed[i] = round_;
     } else if (peer->up && peer->words.echo_view == promised_view_ &&
-               std::max(peer->words.stretch, 1U) >= stretch) {
+               std::max<uint32_t>(peer->words.stretch, 1) >= stretch) {
       echoed[i] = std::min(peer->words.echo_round, round_);
     }
   }

@@ -168,7 +168,7 @@ Status StreamSender::BeginEpoch(Nanoseconds now) {
   encoding_->number = header_.number;
   encoding_->op = op_;
   // A backup takes the epoch only with the log up to its op.
-  parts_.replication->SendDeferred();
+  parts_.replication->SendDeferred(Fed());
   encoding_->covered = covered_ = port.commit()->last();
   encoded_pages_ = 0;
   taken_at_ = now;
@@ -213,6 +213,12 @@ int StreamSender::Poll(Nanoseconds now) {
   const uint32_t before = std::exchange(late_, Late(now));
   if ((late_ & ~before) != 0) parts_.events->Emit(PlaneEvent::Kind::kOutputWaits);
   return done;
+}
+
+uint32_t StreamSender::Fed() const {
+  uint32_t fed = 0;
+  for (const StreamFeed& feed : feeds_) fed |= feed.joined() ? 1U << feed.peer() : 0;
+  return fed;
 }
 
 uint32_t StreamSender::Late(Nanoseconds now) const {
@@ -268,12 +274,12 @@ Nanoseconds StreamSender::NextDeadline(Nanoseconds now) const {
 void StreamSender::FillSnapshot(StreamSnapshot* snapshot, Nanoseconds now) const {
   snapshot->supported = channel().supported() && parts_.options->stream_ring_bytes > 0;
   snapshot->totals = totals_;
+  snapshot->fed = Fed();
   snapshot->late = Late(now);
   snapshot->view_start = parts_.port->view_start();
   for (const StreamFeed& feed : feeds_) {
     if (!feed.joined()) continue;
     const uint32_t bit = 1U << feed.peer();
-    snapshot->fed |= bit;
     if (feed.continued()) snapshot->continued |= bit;
     // The guest here may have input that no log has, so only one of its own epochs will do.
     if (!feed.inherited() && parts_.port->commit()->HoldsAllReleased(feed.peer()))

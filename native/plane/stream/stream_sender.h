@@ -37,6 +37,7 @@ class StreamSender {
   Status BeginEpoch(Nanoseconds now);
   void Encode(Nanoseconds now);
   [[nodiscard]] bool HasRoom() const;
+  [[nodiscard]] uint32_t Fed() const;
   // As bits: the backups that lag a quorum by more than `stream_late`.
   [[nodiscard]] uint32_t Late(Nanoseconds now) const;
   [[nodiscard]] bool BoundReached(Nanoseconds now) const;
