@@ -82,7 +82,7 @@ bool TcpFabric::HearHello(Guest* guest) {
   if (!IsSound(hello, member_.self, options_.encrypt, member_.token) ||
       WasRetired(At(hello.from), hello.connection))
     return false;
-  const TcpChallenge challenge = MakeTcpChallenge();
+  const TcpChallenge challenge = MakeTcpChallenge(hello);
   size_t sent = 0;
   if (SendTcp(guest->stream.fd(), std::as_bytes(std::span(&challenge, 1)), &sent) !=
           TcpMoved::kSome ||

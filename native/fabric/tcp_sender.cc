@@ -164,7 +164,7 @@ bool TcpSender::HearChallenge() {
   if (challenge_bytes_ < challenge_.size()) return true;
   TcpChallenge challenge;
   std::memcpy(&challenge, challenge_.data(), sizeof challenge);
-  if (hello_sent_ < sizeof hello_ || challenge.magic != kTcpChallengeMagic) return false;
+  if (hello_sent_ < sizeof hello_ || !IsSound(challenge, hello_)) return false;
   stream_.Agree(MakeTcpKeys(hello_, challenge, token_), hello_.encrypts != 0);
   SealTcpGreeting(&stream_, hello_.connection);
   phase_ = Phase::kProving;

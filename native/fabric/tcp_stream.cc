@@ -1,7 +1,5 @@
 #include "fabric/tcp_stream.h"
 
-#include <sodium/crypto_aead_chacha20poly1305.h>
-
 #include <cstring>
 #include <utility>
 
@@ -10,18 +8,6 @@
 
 namespace falcon {
 namespace {
-
-using Nonce = std::array<unsigned char, crypto_aead_chacha20poly1305_IETF_NPUBBYTES>;
-
-static_assert(sizeof(TcpKey) == crypto_aead_chacha20poly1305_IETF_KEYBYTES);
-
-Nonce NonceOf(uint64_t record) {
-  Nonce nonce{};
-  std::memcpy(nonce.data() + nonce.size() - sizeof record, &record, sizeof record);
-  return nonce;
-}
-
-unsigned char* Bytes(std::byte* at) { return reinterpret_cast<unsigned char*>(at); }
 
 uint32_t LengthAt(const std::byte* head) {
   uint32_t length = 0;
@@ -48,8 +34,8 @@ void TcpStream::Start(UniqueFd fd) {
 }
 
 void TcpStream::Agree(const TcpKeys& keys, bool encrypts) {
-  static_assert(kTagBytes == crypto_aead_chacha20poly1305_IETF_ABYTES);
-  keys_ = keys;
+  sealer_.Start(keys.suite, keys.out);
+  opener_.Start(keys.suite, keys.in);
   encrypts_ = encrypts;
   output_.resize(kWireBytes);
   input_.resize(2 * kWireBytes);  // a record always finds room behind the end of another
@@ -71,17 +57,15 @@ bool TcpStream::Add(size_t bytes) {
   return added_ < kBatch;
 }
 
+std::span<std::byte> TcpStream::RecordAt(std::byte* head) {
+  return {head, kLengthBytes + LengthAt(head) + kTagBytes};
+}
+
 void TcpStream::SealBatch() {
-  ForEachRecord(added_, added_at_[added_], [this](size_t record) {
-    const size_t bytes = LengthAt(output_.data() + added_at_[record]);
-    unsigned char* const head = Bytes(output_.data() + added_at_[record]);
-    unsigned char* const body = head + kLengthBytes;
-    const Nonce nonce = NonceOf(sealed_ + record);
-    // What is not encrypted is authenticated with the length.
-    const size_t hidden = encrypts_ ? bytes : 0;
-    crypto_aead_chacha20poly1305_ietf_encrypt_detached(body, body + bytes, nullptr, body, hidden,
-                                                       head, kLengthBytes + bytes - hidden, nullptr,
-                                                       nonce.data(), keys_.out.data());
+  sealer_.Prepare(sealed_ + added_);
+  ForEachRecord(added_, added_at_[added_], [this](size_t index) {
+    const std::span<std::byte> record = RecordAt(output_.data() + added_at_[index]);
+    sealer_.Seal(sealed_ + index, record, ClearBytes(record));
   });
   output_at_ = 0;
   output_bytes_ = added_at_[added_];
@@ -115,15 +99,10 @@ void TcpStream::OpenBatch() {
     at += kLengthBytes + length + kTagBytes;
   }
   std::array<bool, kBatch> genuine{};
-  ForEachRecord(count, input_bytes_ - input_at_, [&](size_t record) {
-    const size_t length = LengthAt(input_.data() + starts[record]);
-    unsigned char* const head = Bytes(input_.data() + starts[record]);
-    unsigned char* const body = head + kLengthBytes;
-    const Nonce nonce = NonceOf(opened_ + record);
-    const size_t hidden = encrypts_ ? length : 0;
-    genuine[record] = crypto_aead_chacha20poly1305_ietf_decrypt_detached(
-                          body, nullptr, body, hidden, body + length, head,
-                          kLengthBytes + length - hidden, nonce.data(), keys_.in.data()) == 0;
+  opener_.Prepare(opened_ + count);
+  ForEachRecord(count, input_bytes_ - input_at_, [&](size_t index) {
+    const std::span<std::byte> record = RecordAt(input_.data() + starts[index]);
+    genuine[index] = opener_.Open(opened_ + index, record, ClearBytes(record));
   });
   while (ready_ < count && genuine[ready_]) ++ready_;
   forged_ = forged_ || ready_ < count;

@@ -9,22 +9,21 @@
 #include <span>
 #include <vector>
 
+#include "fabric/tcp_cipher.h"
 #include "fabric/tcp_socket.h"
 #include "os/unique_fd.h"
 
 namespace falcon {
 
-using TcpKey = std::array<unsigned char, 32>;
-
 struct TcpKeys {
   TcpKey out{};
   TcpKey in{};
+  TcpSuite suite = TcpSuite::kChaCha20Poly1305;
 };
 
-// On the wire: 4 bytes of length, so many bytes, and a tag of 16 (ChaCha20-Poly1305 of RFC 8439,
-// the number of the record in its direction as the nonce). A stream that is not encrypted has the
-// bytes as they are, and the tag over them. Records that are sent or received together are sealed
-// or opened in parallel.
+// On the wire: 4 bytes of length, so many bytes, and a tag of 16 (tcp_cipher.h). A stream that is
+// not encrypted has the bytes as they are, and the tag over them. Records that are sent or received
+// together are sealed or opened in parallel.
 class TcpStream {
  public:
   static constexpr size_t kMaxBytes = 64 << 10;  // of a record, without length and tag
@@ -60,14 +59,20 @@ class TcpStream {
 
  private:
   static constexpr size_t kLengthBytes = 4;
-  static constexpr size_t kTagBytes = 16;
+  static constexpr size_t kTagBytes = TcpCipher::kTagBytes;
   static constexpr size_t kWireBytes = kLengthBytes + kMaxBytes + kTagBytes;
 
   // Opens the whole records at `input_at_`, up to a forged one.
   void OpenBatch();
+  [[nodiscard]] static std::span<std::byte> RecordAt(std::byte* head);
+  // What is not encrypted is authenticated with the length.
+  [[nodiscard]] size_t ClearBytes(std::span<const std::byte> record) const {
+    return encrypts_ ? kLengthBytes : record.size() - kTagBytes;
+  }
 
   UniqueFd fd_;
-  TcpKeys keys_;
+  TcpCipher sealer_;
+  TcpCipher opener_;
   bool encrypts_ = false;
   uint64_t sealed_ = 0;  // records; so for `opened_`
   uint64_t opened_ = 0;

@@ -33,19 +33,28 @@ auto CodeOf(const TcpHello& hello, const TcpToken& token) {
   return code;
 }
 
+constexpr size_t kOfferAt = sizeof(TcpNonce) - sizeof kTcpAesMagic;
+
+bool OffersAes(const TcpHello& hello) {
+  return std::memcmp(hello.nonce.data() + kOfferAt, &kTcpAesMagic, sizeof kTcpAesMagic) == 0;
+}
+
 }  // namespace
 
 TcpHello MakeTcpHello(PeerId from, PeerId to, uint64_t connection, bool encrypts,
-                      const TcpToken& token) {
+                      const TcpToken& token, TcpSuite suite) {
   TcpHello hello{kTcpHelloMagic, kTcpVersion, from, to, static_cast<uint8_t>(encrypts), 0,
                  connection,     {},          {}};
   randombytes_buf(hello.nonce.data(), hello.nonce.size());
+  if (suite == TcpSuite::kAes256Gcm)
+    std::memcpy(hello.nonce.data() + kOfferAt, &kTcpAesMagic, sizeof kTcpAesMagic);
   hello.code = CodeOf(hello, token);
   return hello;
 }
 
-TcpChallenge MakeTcpChallenge() {
-  TcpChallenge challenge{kTcpChallengeMagic, {}};
+TcpChallenge MakeTcpChallenge(const TcpHello& hello, TcpSuite suite) {
+  const bool aes = suite == TcpSuite::kAes256Gcm && OffersAes(hello);
+  TcpChallenge challenge{aes ? kTcpAesMagic : kTcpChallengeMagic, {}};
   randombytes_buf(challenge.nonce.data(), challenge.nonce.size());
   return challenge;
 }
@@ -70,6 +79,11 @@ bool IsSound(const TcpHello& hello, PeerId self, bool encrypts, const TcpToken& 
   return sodium_memcmp(code.data(), hello.code.data(), code.size()) == 0;
 }
 
+bool IsSound(const TcpChallenge& challenge, const TcpHello& hello) {
+  return challenge.magic == kTcpChallengeMagic ||
+         (challenge.magic == kTcpAesMagic && OffersAes(hello));
+}
+
 bool IsSound(const TcpFrame& frame, uint64_t operation) {
   return frame.zero == 0 && frame.length <= kMaxTcpOperationBytes &&
          frame.sequence == static_cast<uint32_t>(operation);
@@ -86,10 +100,11 @@ TcpKeys MakeTcpKeys(const TcpHello& hello, const TcpChallenge& challenge, const 
   TcpKeys keys;
   std::memcpy(keys.out.data(), made.data(), keys.out.size());
   std::memcpy(keys.in.data(), made.data() + keys.out.size(), keys.in.size());
+  if (challenge.magic == kTcpAesMagic) keys.suite = TcpSuite::kAes256Gcm;
   return keys;
 }
 
-TcpKeys Reversed(const TcpKeys& keys) { return {keys.in, keys.out}; }
+TcpKeys Reversed(const TcpKeys& keys) { return {keys.in, keys.out, keys.suite}; }
 
 void SealTcpGreeting(TcpStream* stream, uint64_t connection) {
   std::memcpy(stream->Room().data(), &connection, sizeof connection);

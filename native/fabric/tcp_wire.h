@@ -6,6 +6,9 @@
 // keys of the stream (tcp_stream.h). Its first record each way is the connection's number: the
 // dialler's shows that its hello was not somebody else's, said again, and the listener's that the
 // connection is welcome. The token itself is never sent here.
+//
+// A dialler offers AES-GCM by the end of its nonce, which a listener of protocol 11 takes for
+// random. The listener accepts by the magic of its challenge. Both go into the keys.
 #pragma once
 
 #include <array>
@@ -28,6 +31,7 @@ static_assert(std::endian::native == std::endian::little);
 inline constexpr uint32_t kTcpVersion = 3;
 inline constexpr uint64_t kTcpHelloMagic = 0x3130'4C48'4E4F'4C46;      // "FLONHL01"
 inline constexpr uint64_t kTcpChallengeMagic = 0x3130'4843'4E4F'4C46;  // "FLONCH01"
+inline constexpr uint64_t kTcpAesMagic = 0x3153'4541'4E4F'4C46;        // "FLONAES1"
 inline constexpr uint64_t kMaxTcpRegionBytes = 1ull << 40;
 inline constexpr size_t kMaxTcpOperationBytes = 1 << 30;
 
@@ -71,12 +75,13 @@ struct TcpFrame {
 static_assert(sizeof(TcpFrame) == 24);
 
 TcpHello MakeTcpHello(PeerId from, PeerId to, uint64_t connection, bool encrypts,
-                      const TcpToken& token);
-TcpChallenge MakeTcpChallenge();
+                      const TcpToken& token, TcpSuite suite = FastestTcpSuite());
+TcpChallenge MakeTcpChallenge(const TcpHello& hello, TcpSuite suite = FastestTcpSuite());
 TcpFrame MakeTcpFrame(TcpKind kind, RemoteAddress address, size_t length, uint64_t operation,
                       uint16_t exposure = 0);
 [[nodiscard]] bool IsSound(const TcpHello& hello, PeerId self, bool encrypts,
                            const TcpToken& token);
+[[nodiscard]] bool IsSound(const TcpChallenge& challenge, const TcpHello& hello);
 [[nodiscard]] bool IsSound(const TcpFrame& frame, uint64_t operation);
 // Of the dialler's side; the listener's are the other way round.
 TcpKeys MakeTcpKeys(const TcpHello& hello, const TcpChallenge& challenge, const TcpToken& token);

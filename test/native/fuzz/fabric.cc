@@ -28,7 +28,7 @@ class TcpPeer {
   explicit TcpPeer(bool encrypts) {
     int fds[2];
     FALCON_CHECK(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, fds) == 0);
-    const TcpKeys keys{{1}, {2}};
+    const TcpKeys keys{{1}, {2}, FastestTcpSuite()};
     TcpStream theirs;
     stream_.Start(UniqueFd(fds[0]));
     stream_.Agree(keys, encrypts);
