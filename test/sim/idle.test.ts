@@ -4,9 +4,12 @@ import t from 'tap';
 import { bounds } from '../../src/lib/bounds.js';
 import { scriptedPlan } from './drill-run.js';
 import { Drill } from './drill.js';
+import { requestFrame } from './run.js';
 import type { SimNode } from './world.js';
 
 t.setTimeout(300_000);
+
+const otherEthertype = [0x88, 0xb6];
 
 const sleeps = ({ engine }: SimNode): boolean =>
   engine!.vm.pace.lull.holds && engine!.vm.pace.restMs > bounds.tickMs;
@@ -68,3 +71,14 @@ whenIdle(
     return drill.pass(2, () => !sleeps(primary));
   },
 );
+
+whenIdle('frames that the guest ignores wake nobody', async (drill) => {
+  for (let id = 1; id <= 5; id++) {
+    const frame = requestFrame(id, 100);
+    frame.set(otherEthertype, 12);
+    for (const node of drill.alive) drill.world.sim.inject(node.id, frame);
+    if (await drill.pass(200, () => !drill.alive.every(({ engine }) => engine!.vm.pace.lull.holds)))
+      return false;
+  }
+  return true;
+});

@@ -294,16 +294,18 @@ int OutputCommit::PollMarks(bool running) {
   }
   PeerId from = 0;
   MarkRecord record{};
-  int taken = 0;
-  for (; taken < kMarksPerRound && replication.NextMark(&from, &record); ++taken) {
+  bool output = false;
+  for (int taken = 0; taken < kMarksPerRound && replication.NextMark(&from, &record); ++taken) {
     if (record.mark.flow == kInputMark) {
       TakeInputMark(from, record);
       continue;
     }
+    output = true;
     const std::optional<OutputPlace> said = comparison_.Theirs(from, record.since, record.mark);
     if (said.has_value() && arrears_[from].since() == record.since) arrears_[from].Pay(*said);
   }
-  if (taken == 0) return 0;
+  // Input alone does not end a lull. Release sees what it has made safe.
+  if (!output) return 0;
   may_release_ = true;
   if (const uint64_t kind = comparison_.TakeDifference(); kind != 0)
     habits_.Differed(kind, parts_.clock->Now());
