@@ -251,6 +251,10 @@ void Replication::Hurry() {
 }
 
 void Replication::Defer(bool may, Nanoseconds now) {
+  // A backup of protocol 11 executes only committed input, and takes only committed epochs.
+  may = may && std::ranges::none_of(peers_, [](const auto& peer) {
+          return peer != nullptr && peer->feeding && peer->words.awaits == Awaits::kUnsaid;
+        });
   if (!may || !defers_) {
     Hurry();
     wal_woken_op_ = 0;

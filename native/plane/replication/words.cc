@@ -136,7 +136,6 @@ void Replication::FillWords(const PeerLink& peer, PeerWords* words) const {
     words->leading_view = promised_view_;
     words->heartbeat_round = round_;
     words->stretch = stretch_;
-    words->awaits = defers_ ? Awaits::kBackups : Awaits::kCommits;
     words->commit_op = commit_op_;
   }
   if (role_ == PlaneRole::kFollowing && primary_ == peer.id) {
@@ -151,6 +150,7 @@ void Replication::FillWords(const PeerLink& peer, PeerWords* words) const {
   }
   words->mail_consumed = peer.mail_in.consumed();
   words->delivered_op = paced_op_;
+  words->awaits = defers_ ? Awaits::kBackups : Awaits::kCommits;
   words->checksum = WordsChecksum(*words);
 }
 

@@ -1,0 +1,76 @@
+// A primary defers its log only if every member that it feeds can do without commits.
+#include "check.h"
+#include "os/crc32c.h"
+#include "plane_pair.h"
+
+namespace {
+
+using namespace falcon;
+
+constexpr uint64_t kConnection = 77;
+
+// A primary's log, and a member whose words the test writes.
+class Primary {
+ public:
+  Primary() {
+    options_.members = 3;
+    options_.log_bytes = 1 << 20;
+    options_.log_entries = 1 << 12;
+    WalOptions wal;
+    wal.directory = "/wal";
+    wal.cluster = "test";
+    wal.segment_bytes = 4 << 20;
+    CHECK(OpenWal(self_.storage, wal, &self_.recovered, &self_.wal).ok());
+    self_.fabric = network_.MakeFabric(0);
+    member_ = network_.MakeFabric(1);
+    for (Fabric* fabric : {self_.fabric.get(), member_.get()})
+      CHECK(fabric->AddRegion(0, DataPlane::RegionBytes(options_)).ok());
+    log_ = std::make_unique<Replication>(options_, &clock_, self_.fabric.get(), self_.wal.get(),
+                                         self_.recovered, &events_);
+    CHECK(log_->Connect(1, kConnection, member_->Descriptor()).ok());
+    CHECK(member_->Connect(0, kConnection, self_.fabric->Descriptor()).ok());
+    CHECK(log_->Promise(1));
+    log_->Rest();
+    CHECK(log_->Lead(1));
+    CHECK(log_->FinishLead());
+    log_->Feed(1, 1, 0);
+  }
+
+  bool DefersAfter(Awaits awaits) {
+    words_.connection = kConnection;
+    words_.following_view = 1;
+    words_.awaits = awaits;
+    ++words_.sequence;
+    const auto bytes = std::as_bytes(std::span<const PeerWords>(&words_, 1));
+    words_.checksum = Crc32c(bytes.first(offsetof(PeerWords, checksum)));
+    const RemoteAddress to{0, RegionLayout{options_.ring_bytes}.WordsAt(1)};
+    CHECK(member_->Write(0, to, std::span(&bytes, 1)).ok());
+    member_->Ring(0);
+    network_.DeliverEverything();
+    log_->PollPeers(clock_.now);
+    CHECK(log_->peer(1).words.sequence == words_.sequence);
+    log_->Defer(true, clock_.now);
+    return log_->defers();
+  }
+
+ private:
+  SimNetwork network_{SimOptions{}};
+  test::FixedClock clock_;
+  PlaneOptions options_;
+  PlaneEvents events_;
+  test::Member self_;
+  std::unique_ptr<Fabric> member_;
+  std::unique_ptr<Replication> log_;
+  PeerWords words_{};
+};
+
+TEST(the_log_is_not_deferred_beside_a_member_of_protocol_11) {
+  Primary primary;
+  CHECK(!primary.DefersAfter(Awaits::kUnsaid));
+  CHECK(primary.DefersAfter(Awaits::kCommits));
+  CHECK(!primary.DefersAfter(Awaits::kUnsaid));
+}
+
+}  // namespace
+
+int main(int argc, char** argv) { return falcon::test::Main(argc, argv); }
