@@ -1,4 +1,4 @@
-/** The part of long/hosts/libvirt-kvm.test.ts that needs KVM. It prints its results as one line of JSON. */
+/** The part of long/hosts/libvirt-kvm.test.ts that needs KVM. It takes a `Profile`, and prints its results as one line of JSON. */
 import { spawnSync } from 'node:child_process';
 import { chmodSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -25,6 +25,22 @@ const enlightenments = [
   ...['relaxed', 'vapic', 'vpindex', 'runtime', 'frequencies', 'tlbflush', 'ipi', 'reset', 'avic'],
   ...['synic', 'stimer', 'stimer/direct'],
 ];
+
+/** What a domain adds to virt-install's defaults, and to its kernel's command line. */
+const profiles = {
+  default: { options: [], words: 'clocksource=kvm-clock' },
+  'hyper-v': {
+    options: [
+      ...['--clock', 'hypervclock_present=yes,hpet_present=no'],
+      // Linux prefers KVM's own interfaces if it sees them.
+      ...['--features', 'kvm.hidden.state=on,hyperv.spinlocks.state=on,hyperv.spinlocks.retries=8191'],
+      ...enlightenments.flatMap((name) => ['--xml', `./features/hyperv/${name}/@state=on`]),
+    ],
+    words: 'clocksource=hyperv_clocksource_tsc_page',
+  },
+};
+export type Profile = keyof typeof profiles;
+const profile = profiles[process.argv[2] as Profile];
 
 const isInBed = process.env['SOFTROCE'] !== undefined;
 const say = (line: string): void => void process.stderr.write(`${line}\n`);
@@ -57,12 +73,9 @@ try {
   const log = join(host.images, 'console.log');
   const options = [
     ...['--virt-type', 'kvm', '--vcpus', '2', '--cpu', 'host-passthrough', '--graphics', 'none'],
-    ...['--serial', `pty,log.file=${log}`, '--clock', 'hypervclock_present=yes,hpet_present=no'],
-    // Linux prefers KVM's own interfaces if it sees them.
-    ...['--features', 'kvm.hidden.state=on,hyperv.spinlocks.state=on,hyperv.spinlocks.retries=8191'],
-    ...enlightenments.flatMap((name) => ['--xml', `./features/hyperv/${name}/@state=on`]),
+    ...['--serial', `pty,log.file=${log}`, ...profile.options],
   ];
-  const words = 'ignore_loglevel clocksource=hyperv_clocksource_tsc_page';
+  const words = `ignore_loglevel ${profile.words}`;
   const shop = await step('boot', () => Shop.startOn(host, test, options, words));
   const served: boolean[] = [];
   const clockSteps: LibvirtResults['clockSteps'][number][] = [];
