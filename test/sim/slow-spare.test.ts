@@ -88,9 +88,14 @@ for (const [what, stall] of Object.entries(stalls)) {
     const service = new Service(t);
     const { life } = service;
     const spare = await service.start();
-    const guest = syncOpOf(spare);
-    const calm = await service.stutter(() => undefined, 20);
-    const stalled = await service.stutter(stall(life, spare), 20);
+    let [guest, calm, stalled] = [0, 0, 0];
+    // The simulated delays vary the rate twofold between seconds, and can make either backup a spare.
+    for (let round = 0; round < 4; round++) {
+      calm += await service.stutter(() => undefined, 20);
+      t.ok(await service.pass(calmMs, () => service.inSync.length === 3), 'all are in sync');
+      guest = syncOpOf(spare);
+      stalled += await service.stutter(stall(life, spare), 20);
+    }
     t.ok(stalled > 0.75 * calm, `${stalled} answers during its stalls, and ${calm} without them`);
     t.equal(service.inSync.length, 2, 'the other backup protects the VM');
     t.ok(await service.pass(calmMs, () => service.inSync.includes(spare.id)), 'it returns under load');
