@@ -213,12 +213,13 @@ async function hostDiesDuringReboot(drill: Drill): Promise<void> {
     'the guest does not run',
     () => drill.tolerated > 0 && drill.judge.server?.guest?.running === true,
   );
-  const primary = await drill.primary();
+  // One more step might pause the guest for a resync.
+  const primary = drill.judge.server!;
   const { bootOp } = primary;
   drill.fault();
   drill.judge.requireBoot();
   saveOnShutdown(drill, primary);
-  primary.guest?.halt('reset');
+  assert(primary.guest?.halt('reset') === true, 'the guest resets');
   await drill.until('the VM does not boot', () => engine.bootOpOf(primary) > bootOp);
   await drill.pass(drill.random.below(40));
   drill.judge.allowBoot();
