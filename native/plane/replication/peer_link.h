@@ -16,9 +16,9 @@
 
 namespace falcon {
 
-// What a primary's output waits for before it may tell of input.
+// What a primary's output waits for before it may tell of input. Backups write it too.
 enum class Awaits : uint16_t {
-  kUnsaid = 0,  // by all but primaries, and by those of protocol 11, which know no input marks
+  kUnsaid = 0,  // by members of protocol 11, which know no input marks
   kCommits,
   kBackups,  // that they have the input, whether or not it is on their disks
 };
