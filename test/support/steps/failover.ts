@@ -130,8 +130,11 @@ export const initialSyncContinues: Step = async (t, bed) => {
   cluster.signalHost(source, 'SIGKILL');
   repair();
   const next = await cluster.primary(source.view);
+  // The new primary may have filled the same member in an earlier view.
   const filled = ({ sync }: ReplicaStatus): SyncRecord | undefined =>
-    sync.last.findLast(({ target, ok, reason }) => target === node && ok && reason === 'fill');
+    sync.last.findLast(
+      ({ target, ok, reason, op }) => target === node && ok && reason === 'fill' && op > source.commitOp,
+    );
   t.ok(
     await cluster.becomes(
       next.node,
