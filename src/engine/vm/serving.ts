@@ -62,18 +62,21 @@ export class Serving {
     { others }: Survey,
     cut: readonly NodeId[] = [],
   ): TransferOutcome | null {
-    const own = others.find(({ node }) => node === to)?.report?.faults[0];
+    const member = others.find(({ node }) => node === to);
+    const own = member?.report?.faults[0];
     const fault = own ?? (cut.includes(to) ? 'PEER_LINK_DOWN' : undefined);
     if (fault !== undefined) {
       const reason = `${fault}: replica ${to} is not ready: ${unreadyTexts[fault]}`;
       return { ok: false, to, reason, code: 'TRANSFER_REFUSED' };
     }
-    if (this.lan.hearingInstead(to, now).length === 0) return null;
+    if (member?.witness === true || this.lan.hearingInstead(to, now).length === 0) return null;
     const reason = "LAN_SILENT: the VM's network does not reach it";
     return { ok: false, to, reason, code: 'TRANSFER_REFUSED' };
   }
 
   tick(now: Milliseconds, { framesHeard, gate }: PlaneProgress, busy: boolean, survey: Survey): void {
+    // A witness has no tap.
+    if (survey.own.witness) return;
     this.lan.heard(this.self, framesHeard, now);
     if (gate === 'open' && !busy) this.leaveSilentLan(now, survey);
   }
