@@ -12,10 +12,6 @@ constexpr Nanoseconds kEpochWithInput = 100 * kMillisecond;
 constexpr Nanoseconds kEpochIdle = kSecond;
 // A backup keeps the log since its checkpoint in memory: an epoch takes one part in so many.
 constexpr size_t kLogParts = 32;
-// Output waits for a busy guest for so many pauses, which bounds their share of its time.
-constexpr Nanoseconds kPausesPerWait = 8;
-constexpr Nanoseconds kOutputWaitLeast = kMillisecond;
-constexpr Nanoseconds kOutputWaitMost = 20 * kMillisecond;
 constexpr Nanoseconds kRetry = kMillisecond;
 constexpr Nanoseconds kBlockedLook = 200 * kMicrosecond;
 constexpr size_t kEpochsInFlight = 2;
@@ -83,7 +79,7 @@ void StreamSender::Continue(Nanoseconds now) {
     Welcome(since, history.shape(), now);
     feed.Continue(since, wanted);
     // The backup is in sync again with the first epoch, so that does not wait for output.
-    output_since_ = now - OutputWait();
+    output_since_ = now - wait_.longest();
   }
 }
 
@@ -172,8 +168,9 @@ Status StreamSender::BeginEpoch(Nanoseconds now) {
   encoding_->covered = covered_ = port.commit()->last();
   encoded_pages_ = 0;
   taken_at_ = now;
+  if (output_since_ != 0) wait_.Waited(now - taken_.pause - output_since_);
   output_since_ = 0;
-  mean_pause_ += (taken_.pause - mean_pause_) / 16;
+  wait_.Paused(taken_.pause);
   ++totals_.epochs;
   totals_.pause += taken_.pause;
   return Ok();
@@ -248,19 +245,28 @@ bool StreamSender::BoundReached(Nanoseconds now) const {
   return now - taken_at_ >= kEpochWithInput || parts_.replication->log().Fills(op_ + 1, kLogParts);
 }
 
-Nanoseconds StreamSender::OutputWait() const {
-  return std::clamp(kPausesPerWait * mean_pause_, kOutputWaitLeast, kOutputWaitMost);
+bool StreamSender::HoldsOutput() const {
+  return output_since_ != 0 || encoding_ != nullptr ||
+         std::ranges::any_of(feeds_, [this](const StreamFeed& feed) {
+           return feed.backlog_epochs() > 0 && parts_.port->commit()->ReliesOn(feed.peer());
+         });
+}
+
+void StreamSender::NoteOutput(Nanoseconds now) {
+  const uint64_t last = parts_.port->commit()->last();
+  if (std::exchange(seen_, last) != last && HoldsOutput()) wait_.Overlapped();
+  if (output_since_ == 0 && last > covered_) output_since_ = now;
 }
 
 void StreamSender::RequestIfDue(Nanoseconds now) {
   const GuestPort& port = *parts_.port;
   if (!streaming()) return;
-  if (output_since_ == 0 && port.commit()->last() > covered_) output_since_ = now;
+  NoteOutput(now);
   if (channel().outstanding() || encoding_ != nullptr || now < retry_at_) return;
   if (port.held_op() != 0 || parts_.events->full() || !HasRoom()) return;
   if (output_since_ == 0 && !BoundReached(now)) return;
   const Nanoseconds waited = output_since_ == 0 ? 0 : now - output_since_;
-  const Nanoseconds wait = channel().under_pressure() ? 0 : OutputWait() - waited;
+  const Nanoseconds wait = channel().under_pressure() ? 0 : wait_.next() - waited;
   channel().AllowZeroRanges(std::ranges::all_of(
       feeds_, [](const StreamFeed& feed) { return !feed.joined() || feed.takes_ranges(); }));
   channel().Request(std::max<Nanoseconds>(wait, 0), newcomer_);

@@ -5,6 +5,7 @@
 #include <memory>
 #include <vector>
 
+#include "plane/stream/output_wait.h"
 #include "plane/stream/stream_feed.h"
 #include "vm/rings/checkpoint_channel.h"
 
@@ -41,7 +42,8 @@ class StreamSender {
   // As bits: the backups that lag a quorum by more than `stream_late`.
   [[nodiscard]] uint32_t Late(Nanoseconds now) const;
   [[nodiscard]] bool BoundReached(Nanoseconds now) const;
-  [[nodiscard]] Nanoseconds OutputWait() const;
+  [[nodiscard]] bool HoldsOutput() const;
+  void NoteOutput(Nanoseconds now);
   [[nodiscard]] size_t staging_bytes() const { return channel().size().budget * kPageBytes; }
   [[nodiscard]] CheckpointChannel& channel() const { return parts_.port->checkpoints(); }
 
@@ -65,9 +67,10 @@ class StreamSender {
   Nanoseconds taken_at_ = 0;
 
   Nanoseconds output_since_ = 0;  // when the first output after it was seen; 0: there is none
+  uint64_t seen_ = 0;             // the number of the last output
   Nanoseconds retry_at_ = 0;
   Nanoseconds anchored_at_ = 0;
-  Nanoseconds mean_pause_ = 0;
+  OutputWait wait_;
   StreamTotals totals_;
 };
 
