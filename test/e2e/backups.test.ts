@@ -15,7 +15,7 @@ import { makePoint, pointsOf, shows, sshToHere } from '../support/points.js';
 import { withProtection } from '../support/steps/bed.js';
 
 const timeout = 900_000;
-const dataMiB = 48;
+const dataMiB = 16;
 t.setTimeout(timeout);
 
 void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, async (t) => {
@@ -73,14 +73,14 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
   await expectIncrement('from the primary', '--node', (await cluster.primary()).node);
   await write(4, 2);
   await site.failOver();
-  await write(20, 1);
+  await write(10, 1);
   await expectIncrement('after a failover');
-  await write(21, 1);
+  await write(11, 1);
   t.match(await falcon('reset', directory), { status: 0 });
   await answers();
   await expectIncrement('after a reboot');
 
-  await write(30, 1);
+  await write(12, 1);
   const { node } = await withProtection(cluster);
   t.match(await cluster.down(), { status: 0 });
   const cold = await makePoint(directory, '--repository', repository);
@@ -92,7 +92,7 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
     );
   t.match(await cluster.up(), { status: 0 });
   await answers();
-  await write(31, 1);
+  await write(13, 1);
   await expectIncrement('after a restart of all replicas');
   t.equal(pointSum(first.file), firstSum, 'the first point is as it was');
 
@@ -117,7 +117,7 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
     const old = await withProtection(cluster);
     cluster.signalHost(old, 'SIGKILL');
     const next = await cluster.primary(old.view);
-    await write(40, 1);
+    await write(14, 1);
     const ranThere = async (): Promise<boolean> =>
       (await cluster.primary()).schedule?.last?.detail.endsWith(next.node) === true;
     t.ok(await soon(ranThere), 'the next primary goes on');
