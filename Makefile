@@ -62,7 +62,7 @@ test: check images ## run all tests but the long ones: TYPES="unit golden" for s
 	@if [[ ' $(TYPES) ' == *' kvm '* ]]; then cluster/setup test/packages cluster/softroce/test-packages; fi
 	@cluster/build/run-tests $(TYPES)
 
-test-long: check images ## run what takes hours: AREA=disks|lifecycle|network|members|hosts|packaging|demos|qemu, RESUME=folder that keeps the results
+test-long: check images ## run what takes hours: AREA=disks|lifecycle|network|members|hosts|packaging|demos|simulator|qemu, RESUME=folder that keeps the results
 	@[[ -z $$LONG_AREA || $$LONG_AREA == qemu || -d test/long/$$LONG_AREA ]] || { echo "falcon: USAGE: wrong usage: AREA is qemu or one of:" $$(ls test/long) >&2; exit 2; }
 	@cluster/setup test/packages cluster/softroce/test-packages
 	@if [[ $$LONG_AREA != qemu ]]; then \

@@ -1,6 +1,7 @@
 /** Runs a row of seeds as tests: a failing one is printed with the end of its trace and how to play it again. */
 import t from 'tap';
 
+import { randomPlan, runDrill } from './drill-run.js';
 import { addUp, noResult, runSeed, SeedFailure } from './run.js';
 
 const traceLines = 60;
@@ -52,4 +53,14 @@ export function expectCoverage(total: Total, count: number): void {
     `${total.activations} passive backups were activated from one checkpoint`,
   );
   t.ok(commits > count * 50, `${commits} entries were committed under faults`);
+}
+
+/** The drills of `make sim`, which combine operations, mishaps and gray faults at random. */
+export function testRandomDrills(first: number, count: number): void {
+  for (let seed = first; seed < first + count; seed++) {
+    void t.test(`make sim SEEDS=1 SEED=${seed} KIND=drill`, async (t) => {
+      const { records } = await runDrill(randomPlan(seed));
+      t.ok(records > 0, `${records} records were acknowledged and kept`);
+    });
+  }
 }

@@ -1,7 +1,8 @@
 /** Drills of the checkpoint stream as tests. */
 import t from 'tap';
 
-import { runDrill, scriptedPlan } from './drill-run.js';
+import { mishapNames, operationNames, runDrill, scriptedPlan } from './drill-run.js';
+import type { Episode } from './drill-run.js';
 import { streamSteps, victims } from './stream-steps.js';
 
 /** For the steps whose names match. A drill fails if its step is not reached. */
@@ -16,5 +17,30 @@ export function testSteps(names: RegExp, members: number): void {
           t.ok(result.activations > 0, 'an activated backup was compared with its checkpoint');
       });
     }
+  }
+}
+
+/** Every operation and every mishap, with passive and with switching backups. */
+export function testScripts(members: number): void {
+  const scripts = new Map<string, Episode[]>();
+  for (const operation of operationNames)
+    scripts.set(operation, [
+      { operation, deaths: 'none' },
+      { operation, deaths: 'tolerated' },
+    ]);
+  for (const mishap of mishapNames) scripts.set(mishap, [{ mishap, deaths: 'none' }]);
+
+  for (const backups of ['passive', 'auto'] as const) {
+    void t.test(`${members} members, ${backups} backups`, async (t) => {
+      let activations = 0;
+      for (const [seed, [name, episodes]] of [...scripts].entries()) {
+        await t.test(name, async (t) => {
+          const result = await runDrill(scriptedPlan(seed, episodes, { backups, members }));
+          t.ok(result.records > 0, `${result.records} records were acknowledged and kept`);
+          activations += result.activations;
+        });
+      }
+      t.ok(activations > 0, `${activations} activated backups were compared with their checkpoints`);
+    });
   }
 }

@@ -1,3 +1,3 @@
 import { expectCoverage, testSeeds } from '../../sim/seeds.js';
 
-expectCoverage(await testSeeds(101, 400), 400);
+expectCoverage(await testSeeds(61, 440), 440);
