@@ -26,7 +26,7 @@ Frame CardConsumer::Front() {
     // Only this side says which card a frame is of.
     const bool has_type = frame.size() >= kEthernetHeaderBytes;
     if (at_ == 0) {
-      std::ranges::copy(frame, copy_.begin());
+      std::memcpy(copy_.data(), frame.data(), frame.size());
       if (!has_type || Load16(copy_, kMacsBytes) != kEtherCard)
         return Frame(copy_).first(frame.size());
     } else if (has_type && frame.size() + kCardTagBytes <= copy_.size()) {

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <cstring>
 #include <iterator>
 #include <utility>
 
@@ -105,7 +106,7 @@ void FlowMirror::ApplyEdits(StateReader in) {
     const Edit edit = ReadEdit(in);
     const auto cell = cells_[edit.key].Reshape(edit.dropped, edit.length);
     ReadPatches(in, edit.length, [cell](size_t at, std::span<const std::byte> bytes) {
-      std::ranges::copy(bytes, cell.subspan(at).begin());
+      if (!bytes.empty()) std::memcpy(cell.subspan(at).data(), bytes.data(), bytes.size());
     });
     if (edit.length == 0) cells_.erase(edit.key);
   }
