@@ -264,6 +264,13 @@ void OutputCommit::ExpectDifference() {
     parts_.events->Emit(PlaneEvent::Kind::kOutputWaits);
 }
 
+bool OutputCommit::WantsMarks() const {
+  return executing_ != 0 || rule_.relied.empty() ||
+         std::ranges::any_of(rule_.relied, [this](const Relied& one) {
+           return streamed_[one.peer].since != one.since;
+         });
+}
+
 void OutputCommit::Marked(const OutputMark& mark, uint32_t slot, uint16_t port) {
   if (ModeOf(port) != ReleaseMode::kCompared) return;
   comparison_.Own(mark, slot, Habits::KindOf(mark.flow, mark.place, port));

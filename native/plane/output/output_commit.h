@@ -67,6 +67,8 @@ class OutputCommit {
   [[nodiscard]] bool Take(Frame frame, Op input);
   // The same for a frame that tells only of input, such as an acknowledgement.
   [[nodiscard]] bool TakeReceipt(Frame frame, Op input);
+  // False on a primary whose backups are all passive.
+  [[nodiscard]] bool WantsMarks() const;
   void Marked(const OutputMark& mark, uint32_t slot, uint16_t port);
   // A backup's running guest has been given the log up to here.
   void TellInput(Op delivered);

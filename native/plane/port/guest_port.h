@@ -162,6 +162,7 @@ class GuestPort final : private FlowSink {
   void Said(const OutputMark& mark, uint32_t slot, uint16_t port) override {
     commit_->Marked(mark, slot, port);
   }
+  [[nodiscard]] bool WantsMarks() const override { return commit_->WantsMarks(); }
   [[nodiscard]] Nanoseconds GuestBusy() override {
     return builtin_ != nullptr ? builtin_->Busy() : use_.Busy();
   }

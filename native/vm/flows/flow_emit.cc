@@ -144,7 +144,7 @@ void FlowEngine::LearnFromGuest(const Packet& packet, Flow* flow, Frame frame, N
   const auto payload = frame.subspan(packet.payload_at, packet.PayloadBytes());
   const uint64_t before = options_.compared ? book_.position(*flow) : 0;
   book_.Emit(*flow, packet.seq - flow->OwnDelta(), payload, packet.Has(kTcpFin), now);
-  if (options_.compared) TellMarks(*flow, before);
+  if (options_.compared && sink_->WantsMarks()) TellMarks(*flow, before);
   counters_.retain_dropped +=
       flow->output.Append(retained_, packet.seq - flow->Delta(), payload, packet.Has(kTcpFin),
                           options_.retain_bytes_per_flow);

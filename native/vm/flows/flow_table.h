@@ -51,6 +51,8 @@ class FlowSink {
   virtual void ToWireAtOnce(Frame frame) { ToWire(frame); }
   // With `compared`: the guest has said more on the connection in this slot, from this port.
   virtual void Said(const OutputMark& /*mark*/, uint32_t /*slot*/, uint16_t /*port*/) {}
+  // False: no other guest's output is compared with this one's, and Said is not called.
+  [[nodiscard]] virtual bool WantsMarks() const { return true; }
   // How long the guest has been at work, in all, or has waited for a processor; negative: not
   // known. Seldom asked.
   [[nodiscard]] virtual Nanoseconds GuestBusy() { return -1; }
