@@ -75,7 +75,7 @@ static uint32_t pseudo_header_sum(const FalconTcpLayout *at, uint8_t *frame,
 static bool is_intact(const FalconTcpLayout *at, uint8_t *frame, size_t size)
 {
     uint32_t sum = pseudo_header_sum(at, frame, size) +
-                   net_checksum_add(size - at->tcp, frame + at->tcp);
+                   falcon_checksum_add(size - at->tcp, frame + at->tcp);
 
     return !net_checksum_finish(sum) &&
            (at->ipv6 || !net_raw_checksum(frame + at->ip, FALCON_IP4_BYTES));

@@ -75,6 +75,21 @@ void falcon_offloads_enable(FalconOffloads *offloads, NetClientState *nc,
     nc->vnet_hdr_len = sizeof(struct virtio_net_hdr);
 }
 
+uint32_t falcon_checksum_add(size_t size, uint8_t *bytes)
+{
+    uint64_t sum = 0;
+    uint64_t word;
+
+    for (; size >= sizeof(word); size -= sizeof(word), bytes += sizeof(word)) {
+        word = ldq_he_p(bytes);
+        sum += (word & UINT32_MAX) + (word >> 32);
+    }
+    while (sum > UINT16_MAX) {
+        sum = (sum & UINT16_MAX) + (sum >> 16);
+    }
+    return be16_to_cpu(sum) + net_checksum_add(size, bytes);
+}
+
 void falcon_set_ip_length(uint8_t *frame, const FalconTcpLayout *at,
                           size_t size)
 {

@@ -67,6 +67,9 @@ typedef struct FalconOffloads {
 void falcon_offloads_enable(FalconOffloads *offloads, NetClientState *nc,
                             bool udp);
 
+/* As net_checksum_add(), which goes byte by byte. */
+uint32_t falcon_checksum_add(size_t size, uint8_t *bytes);
+
 /* Store in the IP header of @frame that it has @size bytes. */
 void falcon_set_ip_length(uint8_t *frame, const FalconTcpLayout *at,
                           size_t size);

@@ -38,7 +38,7 @@ static bool complete_checksum(const struct virtio_net_hdr *hdr, uint8_t *frame,
     if (field + sizeof(uint16_t) > size) {
         return false;
     }
-    sum = net_checksum_add(size - start, frame + start);
+    sum = falcon_checksum_add(size - start, frame + start);
     stw_be_p(frame + field, net_checksum_finish_nozero(sum));
     return true;
 }
@@ -158,7 +158,7 @@ static void set_checksum(FalconTso *tso, size_t field, uint8_t *payload,
     uint32_t sum = minus_whole + own_bytes + bytes;
 
     sum += net_checksum_add(own_bytes, header);
-    sum += net_checksum_add(bytes, payload);
+    sum += falcon_checksum_add(bytes, payload);
     stw_be_p(header + field, net_checksum_finish_nozero(sum));
 }
 
