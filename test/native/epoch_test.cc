@@ -147,6 +147,23 @@ TEST(a_cached_page_costs_the_blocks_that_changed) {
   CHECK(cost() == PageEncoder::kPageBytesMax);
 }
 
+TEST(hot_pages_stay_cached_whatever_their_numbers) {
+  constexpr falcon::GuestShape kLarge{1 << 20, 1 << 20};
+  constexpr uint64_t kCached = 64;
+  PageEncoder encoder(kCached);
+  const Bytes content(kPageBytes);
+  const auto cost = [&](uint64_t page) {
+    Bytes bytes;
+    encoder.AppendPages(std::array{page}, content.data(), kLarge, &bytes);
+    return bytes.size();
+  };
+  for (uint64_t epoch = 0; epoch < 20; ++epoch) {
+    for (uint64_t hot = 0; hot < 7; ++hot)
+      CHECK(cost(hot * kCached) == (epoch == 0 ? PageEncoder::kPageBytesMax : 0));
+    CHECK(cost((100 + epoch) * kCached) == PageEncoder::kPageBytesMax);
+  }
+}
+
 TEST(an_epoch_that_is_cut_or_reaches_outside_the_guest_is_refused) {
   const Bytes content(kPageBytes);
   const auto parses = [&](uint64_t page, size_t cut) {

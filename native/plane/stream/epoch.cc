@@ -13,6 +13,8 @@ constexpr size_t kBlocks = 64;
 constexpr size_t kBlockSize = kPageBytes / kBlocks;
 constexpr uint64_t kWhole = UINT64_MAX;
 constexpr uint64_t kNoPage = UINT64_MAX;
+// A miss costs a whole page, and a hit a few blocks.
+constexpr size_t kWays = 8;
 constexpr size_t kSharedPages = 256;  // fewer are not worth a helper's wake-up
 
 struct PageHeader {
@@ -57,19 +59,29 @@ void ForEachRun(uint64_t mask, Visit visit) {
 }  // namespace
 
 PageEncoder::PageEncoder(size_t cached_pages)
-    : cached_(cached_pages, kNoPage), contents_(cached_pages * kPageBytes) {}
+    : ways_(std::min(kWays, cached_pages)),
+      sets_(cached_pages / ways_),
+      contents_(sets_ * ways_ * kPageBytes) {
+  for (size_t slot = 0; slot < sets_ * ways_; ++slot)
+    cached_.push_back({kNoPage, contents_.data() + slot * kPageBytes});
+}
 
-void PageEncoder::Forget() { std::ranges::fill(cached_, kNoPage); }
+void PageEncoder::Forget() {
+  for (Way& way : cached_) way.page = kNoPage;
+}
 
 void PageEncoder::AppendRange(PageRun range, std::vector<std::byte>* out) {
   AppendHeader({range.first | FALCON_CHECKPOINT_ZERO_RANGE, range.count}, out);
 }
 
 uint64_t PageEncoder::Refresh(uint64_t page, const std::byte* content) {
-  const size_t slot = page % cached_.size();
-  std::byte* before = contents_.data() + slot * kPageBytes;
-  const uint64_t mask = cached_[slot] == page ? DifferingBlocks(before, content) : kWhole;
-  cached_[slot] = page;
+  const std::span<Way> set = std::span(cached_).subspan(page % sets_ * ways_, ways_);
+  // The page's own way, or else the least recently used.
+  const auto way = std::ranges::find(set.begin(), set.end() - 1, page, &Way::page);
+  std::byte* before = way->content;
+  const uint64_t mask = way->page == page ? DifferingBlocks(before, content) : kWhole;
+  way->page = page;
+  std::rotate(set.begin(), way, way + 1);
   ForEachRun(mask, [&](size_t at, size_t bytes) { std::memcpy(before + at, content + at, bytes); });
   return mask;
 }
@@ -78,11 +90,11 @@ void PageEncoder::AppendPages(std::span<const uint64_t> pages, const std::byte* 
                               const GuestShape& shape, std::vector<std::byte>* out) {
   masks_.resize(pages.size());
   const size_t pieces = pages.size() >= kSharedPages ? Crew::kMostThreads : 1;
-  // By slot, so that pages which evict each other are in one piece.
+  // By set, so that pages which evict each other are in one piece.
   Crew::Share(pieces, [&](size_t piece) {
     for (size_t i = 0; i < pages.size(); ++i) {
       const uint64_t page = pages[i];
-      if (pieces > 1 && page % cached_.size() % pieces != piece) continue;
+      if (pieces > 1 && page % sets_ % pieces != piece) continue;
       if (GuestShape::IsRange(page)) {
         masks_[i] = 0;
       } else {

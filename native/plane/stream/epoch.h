@@ -78,11 +78,17 @@ class PageEncoder {
   static void AppendRange(PageRun range, std::vector<std::byte>* out);
 
  private:
+  struct Way {
+    uint64_t page;
+    std::byte* content;
+  };
+
   // The blocks in which the page differs from the cache, which then has it.
   uint64_t Refresh(uint64_t page, const std::byte* content);
 
-  std::vector<uint64_t> masks_;   // of the pages that are being appended
-  std::vector<uint64_t> cached_;  // the page in each slot
+  std::vector<uint64_t> masks_;  // of the pages that are being appended
+  size_t ways_, sets_;
+  std::vector<Way> cached_;  // set by set, the most recently used first
   MappedMemory contents_;
 };
 
