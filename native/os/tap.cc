@@ -14,15 +14,19 @@
 
 namespace falcon {
 
-Status OpenTap(const std::string& name, UniqueFd* tap) {
+Status OpenTap(const std::string& name, bool gso, UniqueFd* tap) {
   ifreq request{};
   if (name.empty() || name.size() >= sizeof request.ifr_name)
     return {"TAP_OPEN", "bad tap name: " + name};
   UniqueFd fd(open("/dev/net/tun", O_RDWR | O_NONBLOCK | O_CLOEXEC));
   if (!fd.valid()) return {"TAP_OPEN", ErrnoText("open /dev/net/tun", errno)};
-  request.ifr_flags = IFF_TAP | IFF_NO_PI;
+  request.ifr_flags = gso ? IFF_TAP | IFF_NO_PI | IFF_VNET_HDR : IFF_TAP | IFF_NO_PI;
   std::memcpy(request.ifr_name, name.c_str(), name.size() + 1);
-  if (ioctl(fd.get(), TUNSETIFF, &request) != 0)
+  // A persistent tap keeps the header size and the offloads of its last user.
+  const int header_bytes = sizeof(GsoHeader);
+  if (ioctl(fd.get(), TUNSETIFF, &request) != 0 ||
+      ioctl(fd.get(), TUNSETVNETHDRSZ, &header_bytes) != 0 ||
+      ioctl(fd.get(), TUNSETOFFLOAD, 0UL) != 0)
     return {"TAP_OPEN", ErrnoText("attach to tap " + name, errno)};
   *tap = std::move(fd);
   return Ok();

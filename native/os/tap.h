@@ -1,6 +1,7 @@
 // A tap device: frames in and out of this host's network.
 #pragma once
 
+#include <cstdint>
 #include <string>
 
 #include "os/status.h"
@@ -8,9 +9,23 @@
 
 namespace falcon {
 
+// struct virtio_net_hdr, whose own header is no valid C++.
+struct GsoHeader {
+  static constexpr uint8_t kNeedsChecksum = 1;
+  static constexpr uint8_t kTcp4 = 1, kTcp6 = 4;
+
+  uint8_t flags = 0;
+  uint8_t type = 0;
+  uint16_t header_bytes = 0;
+  uint16_t segment_bytes = 0;
+  uint16_t checksum_start = 0;
+  uint16_t checksum_offset = 0;
+};
+
 // Opens (and makes, if it is not there) the tap `name` of this network namespace: one queue, whole
-// Ethernet frames without headers of the kernel's own, not blocking. Errors: TAP_OPEN.
-Status OpenTap(const std::string& name, UniqueFd* tap);
+// Ethernet frames, not blocking. With `gso` a GsoHeader precedes each frame; those that are read
+// are still wire-sized and have their checksums. Errors: TAP_OPEN.
+Status OpenTap(const std::string& name, bool gso, UniqueFd* tap);
 
 // The tap carries packets of so many bytes at least. Errors: TAP_OPEN.
 Status RaiseMtu(const std::string& name, int bytes);

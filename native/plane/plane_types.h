@@ -255,6 +255,10 @@ class WireSink {
   virtual ~WireSink() = default;
   // False: not now (the frame is lost, as on any busy wire).
   virtual bool Write(Frame frame) = 0;
+  // Between the two, Write may keep frames back to send them together. Without `send` those that
+  // are still kept are lost. False: some were lost.
+  virtual void BeginBurst() {}
+  virtual bool EndBurst(bool /*send*/) { return true; }
   // While the guest is passive: the next frame from the network, if any. Valid until the next call.
   virtual Frame Read() { return {}; }
 };

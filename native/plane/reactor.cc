@@ -63,7 +63,7 @@ Status Reactor::Open(const ReactorOptions& options) {
   if (Status s = fabric_->AddRegion(0, DataPlane::RegionBytes(options.plane)); !s.ok()) return s;
   if (Status s = OpenCards(); !s.ok()) return s;
   clock_ = std::make_unique<MonotonicClock>();
-  wire_ = std::make_unique<TapWire>(&taps_);
+  wire_ = std::make_unique<TapWire>(&taps_, options.tap_gso);
   plane_ = std::make_unique<DataPlane>(options.plane, clock_.get(), fabric_.get(), wal_.get(),
                                        recovered_, options.vm ? &rings_ : nullptr, wire_.get());
   if (verbs_ != nullptr) {
@@ -105,7 +105,7 @@ Status Reactor::Open(const ReactorOptions& options) {
 // Where the network is, and where the guest will be.
 Status Reactor::OpenCards() {
   for (const std::string& name : options_.taps) {
-    if (Status s = OpenTap(name, &taps_.emplace_back()); !s.ok()) return s;
+    if (Status s = OpenTap(name, options_.tap_gso, &taps_.emplace_back()); !s.ok()) return s;
     if (Status s = RaiseMtu(name, options_.mtu); !s.ok()) return s;
   }
   if (!options_.vm) return Ok();

@@ -42,7 +42,8 @@ struct ReactorOptions {
   // One for each of the VM's network cards; none: frames come from tests only. QEMU attaches the
   // cards behind the first at `vm_socket`.1 and so on.
   std::vector<std::string> taps;
-  int mtu = 0;  // what the taps carry at least
+  bool tap_gso = false;  // not with `builtin`
+  int mtu = 0;           // what the taps carry at least
   uint64_t vm_ring_bytes = 1 << 20;
   StagingSize staging;
   bool busy = false;  // never sleep

@@ -11,28 +11,56 @@
 
 namespace falcon {
 
-TapWire::TapWire(const std::vector<UniqueFd>* taps)
-    : taps_(taps), read_(FALCON_FRAME_MAX_BYTES - kCardTagBytes), tagged_(FALCON_FRAME_MAX_BYTES) {}
+TapWire::TapWire(const std::vector<UniqueFd>* taps, bool gso)
+    : taps_(taps),
+      header_bytes_(gso ? sizeof(GsoHeader) : 0),
+      read_(header_bytes_ + FALCON_FRAME_MAX_BYTES - kCardTagBytes),
+      tagged_(FALCON_FRAME_MAX_BYTES) {}
 
 bool TapWire::Write(Frame frame) {
+  if (!merges_) return WriteNow(frame);
+  if (run_.Add(frame)) return true;
+  const bool wrote = WriteRun();
+  return (run_.Add(frame) || WriteNow(frame)) && wrote;
+}
+
+bool TapWire::EndBurst(bool send) {
+  merges_ = false;
+  return send ? WriteRun() : run_.Take().frame.empty();
+}
+
+bool TapWire::WriteRun() {
+  const auto [frame, packet, mss] = run_.Take();
+  if (mss == 0) return frame.empty() || WriteNow(frame);
+  const size_t tag = CardOf(frame) == 0 ? 0 : kCardTagBytes;
+  return WriteNow(frame, {.flags = GsoHeader::kNeedsChecksum,
+                          .type = packet.version == 4 ? GsoHeader::kTcp4 : GsoHeader::kTcp6,
+                          .header_bytes = static_cast<uint16_t>(packet.payload_at - tag),
+                          .segment_bytes = static_cast<uint16_t>(mss),
+                          .checksum_start = static_cast<uint16_t>(packet.tcp_at - tag),
+                          .checksum_offset = kTcpChecksumOffset});
+}
+
+bool TapWire::WriteNow(Frame frame, GsoHeader header) {
   const size_t card = CardOf(frame);
   if (card >= taps_->size()) return false;
   const auto [macs, rest] = card == 0 ? std::array{frame, Frame{}} : AroundTag(frame);
-  const iovec pieces[2] = {{const_cast<std::byte*>(macs.data()), macs.size()},
+  const iovec pieces[3] = {{&header, header_bytes_},
+                           {const_cast<std::byte*>(macs.data()), macs.size()},
                            {const_cast<std::byte*>(rest.data()), rest.size()}};
   ssize_t wrote = 0;
   do {
-    wrote = writev((*taps_)[card].get(), pieces, card == 0 ? 1 : 2);
+    wrote = writev((*taps_)[card].get(), pieces, card == 0 ? 2 : 3);
   } while (wrote < 0 && errno == EINTR);
-  return wrote == static_cast<ssize_t>(macs.size() + rest.size());
+  return wrote == static_cast<ssize_t>(header_bytes_ + macs.size() + rest.size());
 }
 
 Frame TapWire::Read() {
   for (size_t tried = 0; tried < taps_->size(); ++tried) {
     const size_t card = next_++ % taps_->size();
     const ssize_t got = read((*taps_)[card].get(), read_.data(), read_.size());
-    if (got < static_cast<ssize_t>(kEthernetHeaderBytes)) continue;
-    const Frame frame = Frame(read_).first(static_cast<size_t>(got));
+    if (got < static_cast<ssize_t>(header_bytes_ + kEthernetHeaderBytes)) continue;
+    const Frame frame = Frame(read_).first(static_cast<size_t>(got)).subspan(header_bytes_);
     // Only this side says which NIC a frame is of.
     if (Load16(frame, kMacsBytes) == kEtherCard) continue;
     return card == 0 ? frame : TagFrame(frame, card, tagged_);

@@ -11,22 +11,30 @@ const skip = cannotRun();
 const idle = (peer: Peer): Promise<void> =>
   until('QEMU waits for frames to deliver', async () => (await peer.state('deliver')).consumerWaiting);
 
-void t.test('a frame from the network goes to falcond and not to the guest', { skip }, async (t) => {
-  const { peer, nic } = await start(makeLab(t), 8);
-  await idle(peer);
-  t.ok(await peer.inject(numberedFrame(1, 20)));
-  t.ok(await peer.inject(numberedFrame(2, 1514)));
-  await until(
-    'both frames are in the ingress ring',
-    async () => (await peer.state('ingress')).produced === 2,
+// A falcond of 12e4283 opens its taps without the header.
+for (const header of ['vnet_hdr=on', 'vnet_hdr=off']) {
+  void t.test(
+    `a frame from the network goes to falcond and not to the guest, with ${header}`,
+    { skip },
+    async (t) => {
+      const lab = makeLab(t);
+      const { peer, nic } = await start({ ...lab, netdev: lab.netdev.replace('vnet_hdr=on', header) }, 8);
+      await idle(peer);
+      t.ok(await peer.inject(numberedFrame(1, 20)));
+      t.ok(await peer.inject(numberedFrame(2, 1514)));
+      await until(
+        'both frames are in the ingress ring',
+        async () => (await peer.state('ingress')).produced === 2,
+      );
+      const [first, second] = await peer.take('ingress', 3);
+      const padded = Buffer.concat([numberedFrame(1, 20), Buffer.alloc(40)]);
+      t.same(first, padded, 'padded to the smallest Ethernet frame, as for the guest');
+      t.same(second, numberedFrame(2, 1514));
+      await pause(100);
+      t.same(await nic.received(), [], 'the guest has seen nothing');
+    },
   );
-  const [first, second] = await peer.take('ingress', 3);
-  const padded = Buffer.concat([numberedFrame(1, 20), Buffer.alloc(40)]);
-  t.same(first, padded, 'padded to the smallest Ethernet frame, as for the guest');
-  t.same(second, numberedFrame(2, 1514));
-  await pause(100);
-  t.same(await nic.received(), [], 'the guest has seen nothing');
-});
+}
 
 void t.test('a frame from falcond goes to the guest', { skip }, async (t) => {
   const { peer, nic } = await start(makeLab(t), 8);

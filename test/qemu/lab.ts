@@ -83,7 +83,7 @@ export function makeLab(t: Teardown): Lab {
 
   const binary = buildPeer(folder);
   const socket = join(folder, 'falcond.sock');
-  const plain = `tap,id=n0,ifname=${TAP},script=no,downscript=no,vnet_hdr=off`;
+  const tap = `tap,id=n0,ifname=${TAP},script=no,downscript=no,vnet_hdr=on`;
   let machines = 0;
   const machineOptions = (netdev: string, more: readonly string[] = []): MachineOptions => {
     return { qemu, namespace, netdev, more, qtestSocket: join(folder, `qtest${machines++}.sock`) };
@@ -91,7 +91,7 @@ export function makeLab(t: Teardown): Lab {
   return {
     namespace,
     socket,
-    netdev: `${plain},falcon=${socket}`,
+    netdev: `${tap},falcon=${socket}`,
     machineOptions,
     startPeer: async (mode = 'ok') => {
       rmSync(socket, { force: true });

@@ -16,8 +16,6 @@ void t.test('options that do not go together', { skip }, async (t) => {
     [`${tap},vhostfd=3`, /falcon= cannot be used with vhostfd= or vhostfds=$/m],
     [`${tap},queues=2`, /falcon= cannot be used with queues= greater than 1$/m],
     [`tap,id=n0,fds=3:4,falcon=${lab.socket}`, /falcon= cannot be used with fds=$/m],
-    [`${tap},vnet_hdr=on`, /has vnet_hdr enabled, use vnet_hdr=off/],
-    [tap, /has vnet_hdr enabled, use vnet_hdr=off/],
   ];
   for (const [netdev, message] of cases) {
     const { code, stderr } = await Machine.run(lab.machineOptions(netdev));

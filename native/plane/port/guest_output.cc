@@ -15,7 +15,14 @@ constexpr Nanoseconds kCheckInterval = 10 * kMillisecond;
 
 int GuestPort::PollEgress(Nanoseconds now) {
   if (rings_ == nullptr) return 0;
-  if (commit_ == nullptr) return TakeEgress(now);
+  wire_->BeginBurst();
+  const int done = commit_ == nullptr ? TakeEgress(now) : CommitEgress(now);
+  // The lease may have ended since the wire took its last frame.
+  if (!wire_->EndBurst(IsLeased())) ++wire_errors_;
+  return done;
+}
+
+int GuestPort::CommitEgress(Nanoseconds now) {
   int done = commit_->PollMarks(running());
   done += commit_->Release(now);
   if (running()) commit_->TellInput(delivered_op_);
@@ -56,8 +63,12 @@ void GuestPort::ToWireAtOnce(Frame frame) {
   if (!commit_->TakeReceipt(frame, input_op_)) ++frames_gated_;
 }
 
+bool GuestPort::IsLeased() const {
+  return replication_->leading() && gate_->MayRelease(clock_->Now());
+}
+
 void GuestPort::WriteIfLeased(Frame frame) {
-  if (replication_->leading() && gate_->MayRelease(clock_->Now())) {
+  if (IsLeased()) {
     Write(frame);
   } else {
     ++frames_gated_;

@@ -171,6 +171,7 @@ class GuestPort final : private FlowSink {
   bool TakeIngress(Frame frame, Nanoseconds now);
   int PollTaps(Nanoseconds now);
   int TakeEgress(Nanoseconds now);
+  int CommitEgress(Nanoseconds now);
   Status Load(const PortState& state, Nanoseconds now);
   [[nodiscard]] uint32_t OwesMs(Nanoseconds now) const;
   void Owes(const PortState& state, Nanoseconds now);
@@ -203,6 +204,7 @@ class GuestPort final : private FlowSink {
   [[nodiscard]] bool egress_waits() const {
     return commit_ != nullptr && commit_->full() && held_op_ == 0;
   }
+  [[nodiscard]] bool IsLeased() const;
   void Write(Frame frame);
   void WriteIfLeased(Frame frame);
   void Announce(Nanoseconds now);

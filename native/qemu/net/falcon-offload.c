@@ -5,8 +5,8 @@
  *
  * SPDX-License-Identifier: GPL-2.0-or-later
  *
- * The tap itself has no virtio-net header, because falcond writes plain frames
- * to it.  So the net client answers the NIC in the tap's place.
+ * The rings carry plain frames, whether or not the tap has a virtio-net header.
+ * So the net client answers the NIC in the tap's place.
  */
 
 #include "qemu/osdep.h"

@@ -247,6 +247,10 @@ void FillTcpChecksums(std::span<std::byte> frame, const Packet& packet) {
   StoreRaw16(segment, kTcpChecksumOffset, static_cast<uint16_t>(~FoldSum(sum)));
 }
 
+void FillPartialTcpChecksum(std::span<std::byte> frame, const Packet& packet) {
+  StoreRaw16(frame, packet.tcp_at + kTcpChecksumOffset, FoldSum(PseudoHeaderSum(packet)));
+}
+
 void ReplaceSummed(std::span<std::byte> frame, size_t checksum_at, size_t at,
                    std::span<const std::byte> bytes) {
   FALCON_CHECK(bytes.size() % 2 == 0 && at + bytes.size() <= frame.size());

@@ -125,6 +125,8 @@ inline constexpr size_t kUdpHeaderBytes = 8;
 [[nodiscard]] bool TcpChecksumsAreRight(Frame frame, const Packet& packet);
 // Writes both checksums afresh.
 void FillTcpChecksums(std::span<std::byte> frame, const Packet& packet);
+// Writes the sum of the pseudo-header alone, which a NIC's checksum offload completes.
+void FillPartialTcpChecksum(std::span<std::byte> frame, const Packet& packet);
 // Replaces an even number of bytes inside the TCP segment and updates its checksum by the
 // difference (RFC 1624), so that a segment that was damaged stays recognisably damaged.
 void ReplaceInSegment(std::span<std::byte> frame, const Packet& packet, size_t at,

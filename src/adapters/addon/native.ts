@@ -177,6 +177,8 @@ export interface NativeReplicaOptions extends NativePlaneOptions {
   readonly vmSocket: string;
   /** One for each network card of the VM; none: frames come from tests only. */
   readonly taps: readonly string[];
+  /** The taps have a virtio-net header, so that one write can carry many segments. Not with `builtin`. */
+  readonly tapGso?: boolean;
   /** What the taps carry at least, in bytes; 0: as they are. */
   readonly mtu: number;
   /** The most that one checkpoint carries. */

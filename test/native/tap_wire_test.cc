@@ -1,0 +1,225 @@
+// Frames that a burst merges reach the wire as they were. The kernel cuts them again, on their way
+// through a bridge to a tap without offloads.
+#include "plane/tap_wire.h"
+
+#include <linux/sockios.h>
+#include <net/if.h>
+#include <poll.h>
+#include <sched.h>
+#include <sys/ioctl.h>
+#include <sys/socket.h>
+
+#include <fstream>
+
+#include "frame_builder.h"
+#include "vm/packet/cards.h"
+
+namespace {
+
+using namespace falcon;
+using namespace falcon::test;
+using Frames = std::vector<Bytes>;
+
+constexpr size_t kMss = 1400;
+constexpr size_t kIpv4IdOffset = 4;
+
+ifreq Named(const std::string& name) {
+  ifreq request{};
+  name.copy(request.ifr_name, sizeof request.ifr_name - 1);
+  return request;
+}
+
+// Two NICs' taps and the client's on one bridge, in a network namespace of their own.
+class Lan {
+ public:
+  explicit Lan(bool gso = true) : wire(&taps_, gso), client_wire(&client_, false) {
+    if (unshare(CLONE_NEWNET) != 0) {
+      SkipReason() = "needs root, for a network namespace";
+      return;
+    }
+    control_.Reset(socket(AF_INET, SOCK_DGRAM, 0));
+    CHECK(ioctl(control_.get(), SIOCBRADDBR, "lan") == 0);
+    Raise("lan");
+    Plug("vm0", gso, &taps_.emplace_back());
+    Plug("vm1", gso, &taps_.emplace_back());
+    Plug("client", false, &client_.emplace_back());
+  }
+
+  [[nodiscard]] static bool missing() { return !SkipReason().empty(); }
+
+  void Burst(const Frames& frames) {
+    wire.BeginBurst();
+    for (const Bytes& frame : frames) CHECK(wire.Write(frame));
+    CHECK(wire.EndBurst(true));
+  }
+
+  // The next TCP frames that reach the client, or with `vm` the NICs.
+  Frames Receive(size_t count, bool vm = false) {
+    Frames frames;
+    pollfd tap{(vm ? taps_ : client_)[0].get(), POLLIN, 0};
+    while (frames.size() < count) {
+      const Frame frame = (vm ? wire : client_wire).Read();
+      if (frame.empty() && poll(&tap, 1, 10'000) != 1) break;
+      if (ParseFrame(frame).kind == PacketKind::kTcp && CardOf(frame) == 0)
+        frames.emplace_back(frame.begin(), frame.end());
+    }
+    return frames;
+  }
+
+  // The frames that the kernel has got from a tap.
+  [[nodiscard]] static uint64_t Writes(const std::string& tap = "vm0") {
+    std::ifstream table("/proc/self/net/dev");
+    for (std::string word; table >> word;) {
+      uint64_t bytes = 0;
+      uint64_t packets = 0;
+      if (word == tap + ":" && table >> bytes >> packets) return packets;
+    }
+    return UINT64_MAX;
+  }
+
+  TapWire wire;
+  TapWire client_wire;
+
+ private:
+  void Raise(const std::string& name) {
+    ifreq request = Named(name);
+    request.ifr_flags = IFF_UP;
+    CHECK(ioctl(control_.get(), SIOCSIFFLAGS, &request) == 0);
+  }
+
+  void Plug(const std::string& name, bool gso, UniqueFd* tap) {
+    REQUIRE(OpenTap(name, gso, tap).ok());
+    Raise(name);
+    ifreq request = Named("lan");
+    request.ifr_ifindex = static_cast<int>(if_nametoindex(name.c_str()));
+    CHECK(ioctl(control_.get(), SIOCBRADDIF, &request) == 0);
+  }
+
+  std::vector<UniqueFd> taps_, client_;
+  UniqueFd control_;
+};
+
+Bytes WithId(Bytes frame, size_t id) {
+  const Packet packet = ParseFrame(frame);
+  if (packet.version != 4) return frame;
+  Store16(frame, packet.link_bytes + kIpv4IdOffset, static_cast<uint16_t>(id));
+  FillIpv4Checksum(frame, packet.link_bytes);
+  return frame;
+}
+
+// Segment `index` of a response in which sequence numbers and IP IDs wrap.
+Bytes Segment(size_t index, Say say = {}, size_t bytes = kMss) {
+  say.from_guest = true;
+  say.seq += static_cast<Seq>(index * kMss) - 2000;
+  say.flags |= kTcpAck;
+  for (size_t at = 0; at < bytes; ++at) say.payload.push_back(static_cast<std::byte>(at + index));
+  return WithId(Make(say), index - 2);
+}
+
+Frames Response(size_t count, Say say = {}) {
+  Frames frames;
+  for (size_t index = 0; index + 1 < count; ++index) frames.push_back(Segment(index, say));
+  say.flags = kTcpPsh;
+  frames.push_back(Segment(count - 1, say, 333));
+  return frames;
+}
+
+TEST(a_response_takes_one_write_for_64_kib) {
+  for (const Say& say : {Say{}, Say{.v6 = true}, Say{.vlan_tags = 1},
+                         Say{.options = FromHex("0101080a0000000100000002")}}) {
+    Lan lan;
+    if (Lan::missing()) return;
+    const Frames frames = Response(100, say);
+    lan.Burst(frames);
+    CHECK(lan.Receive(frames.size()) == frames);
+    CHECK(Lan::Writes() == 3);
+  }
+}
+
+TEST(what_gso_would_change_is_not_merged) {
+  Bytes damaged = Segment(1);
+  damaged.back() ^= std::byte{1};
+  Bytes congested = Segment(1);
+  congested[kEthernetHeaderBytes + 1] = std::byte{3};
+  const std::vector<Frames> bursts = {
+      {Segment(0), damaged},
+      {damaged, Segment(2)},
+      {Segment(0), WithId(congested, UINT16_MAX)},
+      {Segment(0), WithId(Segment(1), 77)},
+      {Segment(0), Segment(1, {.seq = 1})},
+      {Segment(0), Segment(1, {.ack = 1})},
+      {Segment(0), Segment(1, {.client_port = 1})},
+      {Segment(0), Segment(1, {.window = 1})},
+      {Segment(0), Segment(1, {.vlan_tags = 1})},
+      {Segment(0), Segment(1, {.flags = kTcpFin})},
+      {Segment(0), Segment(1, {.flags = kTcpCwr})},
+      {Segment(0), Segment(1, {}, kMss + 1)},
+      {Segment(0), Segment(1, {}, 0)},
+      {Segment(0, {.flags = kTcpPsh}), Segment(1)},
+      {Segment(0, {.options = FromHex("0101080a0000000100000002")}),
+       Segment(1, {.options = FromHex("0101080a0000000200000002")})},
+      {Segment(0), Segment(1, {.flags = kTcpPsh}), Segment(2)},
+      {Segment(0), Segment(1, {}, kMss - 1), Segment(2, {.seq = UINT32_MAX})},
+  };
+  Lan lan;
+  if (Lan::missing()) return;
+  for (const Frames& frames : bursts) {
+    const uint64_t before = Lan::Writes();
+    lan.Burst(frames);
+    CHECK(lan.Receive(frames.size()) == frames);
+    CHECK(Lan::Writes() - before == 2);
+  }
+}
+
+TEST(another_nic_s_segments_leave_by_its_tap) {
+  Lan lan;
+  if (Lan::missing()) return;
+  const Frames frames = Response(5);
+  Frames tagged;
+  for (const Bytes& frame : frames) {
+    Bytes& into = tagged.emplace_back(frame.size() + kCardTagBytes);
+    CHECK(TagFrame(frame, 1, into).size() == into.size());
+  }
+  lan.Burst(tagged);
+  CHECK(lan.Receive(frames.size()) == frames);
+  CHECK(Lan::Writes("vm1") == 1);
+}
+
+TEST(kept_segments_are_dropped_without_a_lease) {
+  Lan lan;
+  if (Lan::missing()) return;
+  lan.wire.BeginBurst();
+  CHECK(lan.wire.Write(Segment(0)));
+  CHECK(!lan.wire.EndBurst(false));
+  lan.Burst({});
+  CHECK(Lan::Writes() == 0);
+}
+
+TEST(nothing_is_kept_outside_a_burst) {
+  Lan lan;
+  if (Lan::missing()) return;
+  lan.Burst({});
+  CHECK(lan.wire.Write(Segment(0)));
+  CHECK(Lan::Writes() == 1);
+}
+
+TEST(a_tap_without_gso_takes_each_segment) {
+  Lan lan(false);
+  if (Lan::missing()) return;
+  const Frames frames = Response(5);
+  lan.Burst(frames);
+  CHECK(lan.Receive(frames.size()) == frames);
+  CHECK(Lan::Writes() == frames.size());
+}
+
+TEST(frames_are_read_without_the_header) {
+  Lan lan;
+  if (Lan::missing()) return;
+  const Bytes request = Make({.flags = kTcpAck, .payload = FromHex("0102030405060708")});
+  CHECK(lan.client_wire.Write(request));
+  CHECK(lan.Receive(1, true) == Frames{request});
+}
+
+}  // namespace
+
+int main(int argc, char** argv) { return falcon::test::Main(argc, argv); }
