@@ -265,10 +265,13 @@ void OutputCommit::ExpectDifference() {
 }
 
 bool OutputCommit::WantsMarks() const {
-  return executing_ != 0 || rule_.relied.empty() ||
-         std::ranges::any_of(rule_.relied, [this](const Relied& one) {
-           return streamed_[one.peer].since != one.since;
-         });
+  if (executing_ != 0 || rule_.relied.empty()) return true;
+  for (PeerId peer = 0; peer < kMaxMembers; ++peer) {
+    const Arrears& arrears = arrears_[peer];
+    if (arrears.payable() && streamed_[peer].since != arrears.since()) return true;
+  }
+  return std::ranges::any_of(
+      rule_.relied, [this](const Relied& one) { return streamed_[one.peer].since != one.since; });
 }
 
 void OutputCommit::Marked(const OutputMark& mark, uint32_t slot, uint16_t port) {
