@@ -18,7 +18,7 @@ int GuestPort::PollEgress(Nanoseconds now) {
   wire_->BeginBurst();
   const int done = commit_ == nullptr ? TakeEgress(now) : CommitEgress(now);
   // The lease may have ended since the wire took its last frame.
-  if (!wire_->EndBurst(IsLeased())) ++wire_errors_;
+  if (!wire_->EndBurst(done > 0 && IsLeased())) ++wire_errors_;
   return done;
 }
 
