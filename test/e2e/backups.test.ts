@@ -1,7 +1,7 @@
 /** Incremental and scheduled backups of a Linux guest, through all that changes its primary or its QEMU. */
 import { execFileSync } from 'node:child_process';
-import { createHash } from 'node:crypto';
-import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createHash, randomBytes } from 'node:crypto';
+import { mkdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
@@ -18,10 +18,21 @@ const timeout = 900_000;
 const dataMiB = 16;
 t.setTimeout(timeout);
 
+/**
+ * The data is older than the VM's first start. Had the guest written it seconds before the first point, an increment
+ * after a failover could read it again (docs/operating/backup-restore.md).
+ */
+function fillSecondDisk(directory: string): void {
+  const disks = join(directory, 'h1/disks');
+  mkdirSync(disks, { mode: 0o700 });
+  writeFileSync(join(disks, 'disk1.raw'), randomBytes(dataMiB * mebibyte));
+  truncateSync(join(disks, 'disk1.raw'), 1024 * mebibyte);
+}
+
 void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, async (t) => {
   const folder = temporaryDirectory(t);
   const away = sshToHere(t);
-  const site = await Site.start(t, { kind: 'auto', disksGiB: [1, 1] });
+  const site = await Site.start(t, { kind: 'auto', disksGiB: [1, 1], beforeStart: fillSecondDisk });
   const { cluster } = site;
   const { directory } = cluster;
   const repository = join(folder, 'shop');
@@ -62,7 +73,6 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
       ),
     );
 
-  await write(0, dataMiB);
   await withProtection(cluster);
   const first = await makePoint(directory, '--repository', repository);
   t.ok(first.kind === 'full' && first.readMiB >= dataMiB, first.line);
