@@ -1,7 +1,9 @@
 // A minimal legacy virtio-net driver: one large buffer per frame, no interrupts.
 import type { Machine } from './machine.js';
 
-const PCI_DEVICE = 0x80000000 + (4 << 11);
+const SLOT = 4;
+const PCI_DEVICE = 0x80000000 + (SLOT << 11);
+const ACPI_EJECT = 0xae08;
 const IO = 0xc000;
 const REG = {
   offered: 0,
@@ -81,6 +83,11 @@ export class VirtioNet {
     }
     await nic.out('b', REG.status, DRIVER | DRIVER_OK);
     return nic;
+  }
+
+  /** As a guest's ACPI code does, but without a reset first. */
+  async eject(): Promise<void> {
+    await this.machine.qtestCommand(`outl ${ACPI_EJECT} ${1 << SLOT}`);
   }
 
   async offered(): Promise<number> {
