@@ -17,55 +17,17 @@
 #include "falcon-offload.h"
 #include "falcon-ring.h"
 
-#define IP4_PLAIN 0x45          /* version 4, no options */
-
 QEMU_BUILD_BUG_ON(ETH_HLEN + UINT16_MAX > FALCON_FRAME_MAX_BYTES);
-
-/* True for an untagged, unfragmented segment with data and no special flag. */
-static bool find_layout(FalconTcpLayout *at, const uint8_t *frame, size_t size)
-{
-    const uint8_t *ip = frame + ETH_HLEN;
-    uint16_t type;
-    bool whole;
-
-    if (size <= ETH_HLEN + FALCON_IP4_BYTES + FALCON_TCP_BYTES) {
-        return false;
-    }
-    type = lduw_be_p(frame + 2 * ETH_ALEN);
-    at->ipv6 = type == ETH_P_IPV6;
-    at->ip = ETH_HLEN;
-    at->tcp = at->ip + (at->ipv6 ? FALCON_IP6_BYTES : FALCON_IP4_BYTES);
-    if (at->ipv6) {
-        whole = ip[FALCON_IP6_PROTOCOL] == IP_PROTO_TCP &&
-                lduw_be_p(ip + FALCON_IP6_LENGTH) == size - at->tcp;
-    } else {
-        whole = type == ETH_P_IP && ip[0] == IP4_PLAIN &&
-                ip[FALCON_IP4_PROTOCOL] == IP_PROTO_TCP &&
-                !(lduw_be_p(ip + FALCON_IP4_FRAGMENT) & ~IP_DF) &&
-                lduw_be_p(ip + FALCON_IP4_LENGTH) == size - at->ip;
-    }
-    if (!whole || size <= at->tcp + FALCON_TCP_BYTES) {
-        return false;
-    }
-    at->payload = at->tcp + (frame[at->tcp + FALCON_TCP_OFFSET] >> 4) * 4;
-    return at->payload >= at->tcp + FALCON_TCP_BYTES && at->payload < size &&
-           (frame[at->tcp + FALCON_TCP_FLAGS] & ~TH_PUSH) == TH_ACK;
-}
 
 static bool is_pushed(const FalconTcpLayout *at, const uint8_t *frame)
 {
     return frame[at->tcp + FALCON_TCP_FLAGS] & TH_PUSH;
 }
 
-static size_t addresses_at(const FalconTcpLayout *at)
-{
-    return at->ip + (at->ipv6 ? FALCON_IP6_ADDRESSES : FALCON_IP4_ADDRESSES);
-}
-
 static uint32_t pseudo_header_sum(const FalconTcpLayout *at, uint8_t *frame,
                                   size_t size)
 {
-    size_t from = addresses_at(at);
+    size_t from = falcon_addresses_at(at);
 
     return net_checksum_add(at->tcp - from, frame + from) + IP_PROTO_TCP +
            (size - at->tcp);
@@ -124,7 +86,8 @@ void falcon_gro_begin(FalconGro *gro, const FalconOffloads *offloads,
                       uint8_t *frame, size_t size)
 {
     *gro = (FalconGro) { .frame = frame, .size = size, .count = 1 };
-    if (find_layout(&gro->at, frame, size) && !is_pushed(&gro->at, frame)) {
+    if (falcon_find_tcp_data(&gro->at, frame, size) &&
+        !is_pushed(&gro->at, frame)) {
         gro->mss = size - gro->at.payload;
         gro->open = gro->at.ipv6 ? offloads->guest_tso6 : offloads->guest_tso4;
     }
@@ -136,7 +99,8 @@ bool falcon_gro_add(FalconGro *gro, uint8_t *next, size_t size)
     size_t bytes;
 
     assert(gro->open);
-    if (!find_layout(&at, next, size) || at.payload != gro->at.payload) {
+    if (!falcon_find_tcp_data(&at, next, size) ||
+        at.payload != gro->at.payload) {
         return false;
     }
     bytes = size - at.payload;

@@ -11,9 +11,12 @@
 
 #include "qemu/osdep.h"
 #include "net/checksum.h"
+#include "net/eth.h"
 #include "qemu/bswap.h"
 #include "falcon-compat.h"
 #include "falcon-offload.h"
+
+#define IP4_PLAIN 0x45          /* version 4, no options */
 
 static bool yes(NetClientState *nc)
 {
@@ -73,6 +76,42 @@ void falcon_offloads_enable(FalconOffloads *offloads, NetClientState *nc,
     offloads->enabled = true;
     nc->info = &offloads->info;
     nc->vnet_hdr_len = sizeof(struct virtio_net_hdr);
+}
+
+bool falcon_find_tcp_data(FalconTcpLayout *at, const uint8_t *frame,
+                          size_t size)
+{
+    const uint8_t *ip = frame + ETH_HLEN;
+    uint16_t type;
+    bool whole;
+
+    if (size <= ETH_HLEN + FALCON_IP4_BYTES + FALCON_TCP_BYTES) {
+        return false;
+    }
+    type = lduw_be_p(frame + 2 * ETH_ALEN);
+    at->ipv6 = type == ETH_P_IPV6;
+    at->ip = ETH_HLEN;
+    at->tcp = at->ip + (at->ipv6 ? FALCON_IP6_BYTES : FALCON_IP4_BYTES);
+    if (at->ipv6) {
+        whole = ip[FALCON_IP6_PROTOCOL] == IP_PROTO_TCP &&
+                lduw_be_p(ip + FALCON_IP6_LENGTH) == size - at->tcp;
+    } else {
+        whole = type == ETH_P_IP && ip[0] == IP4_PLAIN &&
+                ip[FALCON_IP4_PROTOCOL] == IP_PROTO_TCP &&
+                !(lduw_be_p(ip + FALCON_IP4_FRAGMENT) & ~IP_DF) &&
+                lduw_be_p(ip + FALCON_IP4_LENGTH) == size - at->ip;
+    }
+    if (!whole || size <= at->tcp + FALCON_TCP_BYTES) {
+        return false;
+    }
+    at->payload = at->tcp + (frame[at->tcp + FALCON_TCP_OFFSET] >> 4) * 4;
+    return at->payload >= at->tcp + FALCON_TCP_BYTES && at->payload < size &&
+           (frame[at->tcp + FALCON_TCP_FLAGS] & ~TH_PUSH) == TH_ACK;
+}
+
+size_t falcon_addresses_at(const FalconTcpLayout *at)
+{
+    return at->ip + (at->ipv6 ? FALCON_IP6_ADDRESSES : FALCON_IP4_ADDRESSES);
 }
 
 uint32_t falcon_checksum_add(size_t size, uint8_t *bytes)

@@ -67,6 +67,16 @@ typedef struct FalconOffloads {
 void falcon_offloads_enable(FalconOffloads *offloads, NetClientState *nc,
                             bool udp);
 
+/* What falcon_find_tcp_data() reads of a frame, at most. */
+#define FALCON_TCP_DATA_HEADERS (14 + FALCON_IP6_BYTES + FALCON_TCP_BYTES)
+
+/* True for an untagged, unfragmented segment with data and no special flag. */
+bool falcon_find_tcp_data(FalconTcpLayout *at, const uint8_t *frame,
+                          size_t size);
+
+/* Where the two addresses begin.  In such a segment the ports follow them. */
+size_t falcon_addresses_at(const FalconTcpLayout *at);
+
 /* As net_checksum_add(), which goes byte by byte. */
 uint32_t falcon_checksum_add(size_t size, uint8_t *bytes);
 
