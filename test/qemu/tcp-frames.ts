@@ -9,6 +9,10 @@ export interface Segment {
   readonly vlan?: boolean;
   /** Of the IPv4 header. */
   readonly id?: number;
+  /** The client's. */
+  readonly port?: number;
+  /** From the server to the client. */
+  readonly reply?: boolean;
   readonly seq: number;
   readonly flags?: number;
   readonly window?: number;
@@ -26,14 +30,15 @@ export function sumOf(bytes: Buffer, start = 0): number {
   return sum;
 }
 
-function ipHeader({ ipv6 = false, id = 0 }: Segment, tcpBytes: number): Buffer {
+function ipHeader({ ipv6 = false, id = 0, reply = false }: Segment, tcpBytes: number): Buffer {
+  const [from, to] = reply ? ['02', '01'] : ['01', '02'];
   if (ipv6) {
     const address = 'fd00'.padEnd(30, '0');
-    const header = Buffer.from(`6000000000000640${address}01${address}02`, 'hex');
+    const header = Buffer.from(`6000000000000640${address}${from}${address}${to}`, 'hex');
     header.writeUInt16BE(tcpBytes, 4);
     return header;
   }
-  const header = Buffer.from('4500000000004000400600000a0000010a000002', 'hex');
+  const header = Buffer.from(`4500000000004000400600000a0000${from}0a0000${to}`, 'hex');
   header.writeUInt16BE(header.length + tcpBytes, 2);
   header.writeUInt16BE(id & 0xffff, 4);
   header.writeUInt16BE(sumOf(header) ^ 0xffff, 10);
@@ -49,6 +54,8 @@ export function offloaded(segment: Segment, mss: number): Packet {
   );
   const tcp = Buffer.alloc(TCP_BYTES + bytes);
   tcp.write('9c400050000000000000002a80000000000000000101080a0000000100000002', 'hex');
+  if (segment.port !== undefined) tcp.writeUInt16BE(segment.port, 0);
+  if (segment.reply === true) tcp.subarray(0, 4).swap32().swap16();
   tcp.writeUInt32BE(seq >>> 0, 4);
   tcp.writeUInt8(flags, 13);
   tcp.writeUInt16BE(window, 14);

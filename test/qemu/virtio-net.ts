@@ -85,6 +85,10 @@ export class VirtioNet {
     return nic;
   }
 
+  async reset(): Promise<void> {
+    await this.out('b', REG.status, 0);
+  }
+
   /** As a guest's ACPI code does, but without a reset first. */
   async eject(): Promise<void> {
     await this.machine.qtestCommand(`outl ${ACPI_EJECT} ${1 << SLOT}`);

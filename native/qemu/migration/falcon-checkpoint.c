@@ -62,6 +62,11 @@ bool falcon_takes_checkpoints(void)
     return stream.conn != NULL;
 }
 
+bool falcon_checkpoint_is_due(void)
+{
+    return falcon_disk_gate_is_closed();
+}
+
 static void end_pressure(void)
 {
     stream.pressure = false;
@@ -274,6 +279,7 @@ static void try_to_take(void)
 
     falcon_vcpus_watch(false);
     falcon_disk_gate_close();
+    falcon_end_batches();
     /*
      * Bottom halves send queued frames and finish SCSI task management.  One
      * may also be a command that detaches the port.

@@ -23,6 +23,9 @@ void falcon_checkpoint_detach(void);
 /* Between two iterations of the main loop; may shorten the next one's wait. */
 void falcon_checkpoint_poll(uint32_t *timeout_ms);
 
+/* A checkpoint waits for nothing but disk requests and the vCPUs. */
+bool falcon_checkpoint_is_due(void);
+
 /* falcon-dirty-collect has taken @runs out of the dirty log. */
 void falcon_checkpoint_collected(const GArray *runs);
 void falcon_checkpoint_log_stopped(void);

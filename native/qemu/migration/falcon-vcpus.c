@@ -13,6 +13,7 @@
 
 #include "qemu/osdep.h"
 #include "hw/core/cpu.h"
+#include "net/falcon.h"
 #include "net/falcon-compat.h"
 #include "qapi/qapi-commands-falcon.h"
 #include "qemu/main-loop.h"
@@ -63,7 +64,7 @@ void falcon_vcpu_sleeps(CPUState *cpu)
     asleep[cpu->cpu_index] = true;
     if (waiter && all_asleep()) {
         qemu_cond_signal(waiter);
-    } else if (watched && all_asleep()) {
+    } else if ((watched || falcon_has_batch()) && all_asleep()) {
         qemu_notify_event();
     }
 }

@@ -103,6 +103,9 @@ ssize_t falcon_egress(FalconPort *port, const struct iovec *iov, int iovcnt)
                      FALCON_FRAME_MAX_BYTES);
         falcon_exit();
     }
+    if (falcon_batch_holds(port, iov, iovcnt)) {
+        return 0;
+    }
     if (port->offloads.enabled) {
         return falcon_egress_offloaded(port, iov, iovcnt, size);
     }

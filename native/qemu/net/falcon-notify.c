@@ -69,6 +69,10 @@ static void falcon_main_loop_poll(Notifier *notifier, void *data)
     MainLoopPoll *poll = data;
 
     if (poll->state == MAIN_LOOP_POLL_FILL) {
+        /* An idle guest adds nothing to a batch. */
+        if (falcon_has_batch() && falcon_vcpus_idle()) {
+            falcon_end_batches();
+        }
         falcon_end_bursts();
         falcon_checkpoint_poll(&poll->timeout);
         /* That may have had the NICs send. */

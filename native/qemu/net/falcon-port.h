@@ -15,6 +15,21 @@
 #include "falcon-offload.h"
 #include "falcon-ring.h"
 
+/* The last request of a connection. */
+typedef struct FalconExchange {
+    int64_t asked_at;           /* 0: there was none */
+    uint64_t frames_sent;       /* with data, since then */
+} FalconExchange;
+
+typedef struct FalconBatch {
+    QEMUTimer *timer;
+    bool open;                  /* until its frames have left */
+    bool refused;               /* its first frame waits in QEMU's queue */
+    int suspended_for;          /* so many responses */
+    int64_t quickest;           /* of the recent response times */
+    FalconExchange exchanges[256]; /* by a hash of the connection */
+} FalconBatch;
+
 struct FalconPort {
     NetClientState *nc;
     FalconTapPoll *tap_poll;
@@ -30,6 +45,7 @@ struct FalconPort {
     bool egress_blocked;
     bool deliver_blocked;       /* the NIC's queue holds frame[] for now */
     FalconOffloads offloads;
+    FalconBatch batch;
     size_t frame_bytes;
     struct virtio_net_hdr hdr;  /* with offloads, sent in front of frame[] */
     uint8_t frame[FALCON_FRAME_MAX_BYTES];
@@ -48,6 +64,14 @@ void falcon_arm(uint32_t *waiting);
 
 /* Have the NIC send what has waited for room in the egress ring. */
 void falcon_egress_retry(FalconPort *port);
+
+void falcon_batch_init(FalconPort *port);
+
+/* frame[] is about to go to the NIC. */
+void falcon_batch_note_input(FalconPort *port);
+
+/* True if the NIC is to keep this frame.  Its queue is then flushed later. */
+bool falcon_batch_holds(FalconPort *port, const struct iovec *iov, int iovcnt);
 
 /* Wake falcond once for all frames of this iteration of the main loop. */
 void falcon_wake_soon(FalconPort *port, FalconRingEnd *end, uint32_t *waiting);

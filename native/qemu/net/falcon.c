@@ -36,6 +36,7 @@
 #include "qemu/queue.h"
 #include "qemu/sockets.h"
 #include "qemu/thread.h"
+#include "qemu/timer.h"
 #include "system/runstate.h"
 #include "falcon.h"
 #include "falcon-connect.h"
@@ -213,6 +214,7 @@ static ssize_t falcon_send_to_nic(FalconPort *port)
     const uint8_t *buf = port->frame;
     size_t size = port->frame_bytes;
 
+    falcon_batch_note_input(port);
     if (port->offloads.enabled) {
         buf = (const uint8_t *)port + offsetof(FalconPort, hdr);
         size = sizeof(port->hdr) + falcon_deliver_merge(port);
@@ -374,6 +376,7 @@ FalconPort *falcon_attach(NetClientState *nc, const char *path, bool offloads,
      */
     port->deliver_bh = aio_bh_new(iohandler_get_aio_context(), falcon_deliver,
                                   port);
+    falcon_batch_init(port);
     falcon_clock_watch();
     falcon_freeze_init();
     falcon_watch_main_loop();
@@ -399,6 +402,7 @@ static void falcon_let_go(FalconPort *port)
     qemu_set_fd_handler(port->conn.to_qemu, NULL, NULL, NULL);
     qemu_del_vm_change_state_handler(port->vm_state);
     qemu_bh_delete(port->deliver_bh);
+    timer_free(port->batch.timer);
     QLIST_REMOVE(port, next);
     if (port->conn.staging.capacity) {
         falcon_checkpoint_detach();

@@ -49,10 +49,16 @@ bool falcon_ingress_ready(FalconPort *port);
 void falcon_ingress(FalconPort *port, const uint8_t *buf, size_t size);
 
 /*
- * Pass a frame that the guest sent to falcond.  Returns its size, or 0 if there
- * is no room: then the queue of the net client is flushed when there is.
+ * Pass a frame that the guest sent to falcond.  Returns its size, or 0 if it
+ * must wait for room or for its batch.  The net client's queue is flushed then.
  */
 ssize_t falcon_egress(FalconPort *port, const struct iovec *iov, int iovcnt);
+
+/* Some port holds frames back, so that they leave together. */
+bool falcon_has_batch(void);
+
+/* Let those frames go now. */
+void falcon_end_batches(void);
 
 /* Is @nc attached to a falcond? */
 bool falcon_is_attached(NetClientState *nc);
