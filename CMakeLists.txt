@@ -36,6 +36,8 @@ endif()
 target_include_directories(falcon_core PUBLIC native)
 target_compile_options(falcon_core PRIVATE -Wall -Wextra -Wconversion -Wshadow -Werror)
 target_link_libraries(falcon_core PUBLIC Threads::Threads PkgConfig::sodium PkgConfig::lz4)
+# operator delete(void*, size_t) frees large blocks in pieces (native/os/unmap.h).
+target_link_options(falcon_core PUBLIC LINKER:--wrap=_ZdlPvm)
 if(FALCON_SANITIZE)
   # The library's assertions check the bounds of a span, which may lie inside a larger allocation.
   target_compile_options(falcon_core PUBLIC -fsanitize=${FALCON_SANITIZE} -fno-sanitize-recover=all

@@ -17,6 +17,7 @@
 #include <utility>
 
 #include "os/private_file.h"
+#include "os/unmap.h"
 
 namespace falcon {
 namespace {
@@ -183,7 +184,7 @@ std::atomic<uint64_t>& ShmMapping::Word(size_t offset) const {
 }
 
 ShmLentFile::~ShmLentFile() {
-  if (!bytes_.empty()) munmap(bytes_.data(), bytes_.size());
+  if (!bytes_.empty()) Unmap(bytes_);
 }
 
 Status ShmLentFile::Check(const std::string& path, uint64_t bytes) {

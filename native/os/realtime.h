@@ -16,4 +16,20 @@ enum class RealtimePriority : int {
 // keeps a thread that spins from taking a whole processor.
 bool MakeRealtime(RealtimePriority priority);
 
+// Makes an ordinary thread realtime while it holds a lock that realtime threads may wait for. On a
+// busy host it could otherwise be preempted with the lock for longer than a lease. Does nothing in
+// a process without realtime threads.
+class PriorityCeiling {
+ public:
+  PriorityCeiling();
+  ~PriorityCeiling();
+  PriorityCeiling(const PriorityCeiling&) = delete;
+  PriorityCeiling& operator=(const PriorityCeiling&) = delete;
+
+  [[nodiscard]] bool raised() const { return raised_; }
+
+ private:
+  bool raised_;
+};
+
 }  // namespace falcon

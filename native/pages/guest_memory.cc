@@ -12,7 +12,9 @@
 
 #include "os/check.h"
 #include "os/private_file.h"
+#include "os/realtime.h"
 #include "os/threads.h"
+#include "os/unmap.h"
 
 namespace falcon {
 namespace {
@@ -51,7 +53,7 @@ GuestMemory& GuestMemory::operator=(GuestMemory&& other) noexcept {
 }
 
 void GuestMemory::Close() {
-  if (base_ != nullptr) munmap(base_, ram_bytes_ + kPageBytes);
+  if (base_ != nullptr) Unmap(all());
   base_ = nullptr;
   ram_bytes_ = 0;
   path_.clear();
@@ -170,6 +172,7 @@ Status GuestMemory::Reserve(const PageSet& pages, const std::function<bool()>& w
 void GuestMemory::FillHoles(const PageSet& holes, const std::function<bool()>& wanted) const {
   FALCON_CHECK(ok() && holes.pages() == pages());
   constexpr size_t kPagesAtOnce = 256;
+  const PriorityCeiling holds_mmap_lock;
   Rests rests(kPagesAtOnce);
   for (PageRun run = holes.NextRun(0, kPagesAtOnce); run.count > 0;
        run = holes.NextRun(run.first + run.count, kPagesAtOnce)) {

@@ -4,6 +4,8 @@
 
 #include <cstring>
 
+#include "os/realtime.h"
+
 namespace falcon {
 
 std::unique_ptr<SparseCopy> SparseCopy::Make(size_t pages) {
@@ -17,7 +19,11 @@ std::unique_ptr<SparseCopy> SparseCopy::Make(size_t pages) {
   return std::unique_ptr<SparseCopy>(new SparseCopy({static_cast<std::byte*>(base), bytes}));
 }
 
-SparseCopy::~SparseCopy() { munmap(bytes_.data(), bytes_.size()); }
+// It has few pages in a range of terabytes, so pieces would take far longer.
+SparseCopy::~SparseCopy() {
+  const PriorityCeiling holds_mmap_lock;
+  munmap(bytes_.data(), bytes_.size());
+}
 
 void SparseCopy::Take(std::span<const std::byte> memory, const PageSet& pages) {
   for (PageRun run = pages.NextRun(0, kMaxPages); run.count > 0;

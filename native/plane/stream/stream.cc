@@ -31,7 +31,10 @@ Status Stream::StandBy(const TransferOptions& session, std::span<const std::byte
   GuestMemory memory;
   if (Status s = GuestMemory::Open(session.ram_path, session.ram_bytes, &memory); !s.ok()) return s;
   const Op since = parts_.port->held_op();
-  if (Status s = parts_.port->KeepState(state, boot_op, clock_->Now()); !s.ok()) return s;
+  if (Status s = parts_.port->KeepState(state, boot_op, clock_->Now()); !s.ok()) {
+    aside_.Destroy(std::make_unique<GuestMemory>(std::move(memory)));
+    return s;
+  }
   aside_.Destroy(std::move(standby_));
   standby_ = std::make_unique<Standby>(parts_, session, since, std::move(memory), &aside_, &acks_);
   return Ok();

@@ -12,6 +12,7 @@
 #include "os/check.h"
 #include "os/crc32c.h"
 #include "os/private_file.h"
+#include "os/unmap.h"
 
 namespace falcon {
 namespace {
@@ -28,7 +29,7 @@ uint32_t HeaderChecksum(const InboxHeader& header) {
 void Inbox::Remove() {
   if (exposed_.memory.data() == nullptr) return;
   exposed_.locked.reset();
-  munmap(exposed_.memory.data(), exposed_.memory.size());
+  Unmap(exposed_.memory);
   unlink(exposed_.path.c_str());
   exposed_ = {};
   file_.Reset();
