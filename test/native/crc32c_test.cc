@@ -41,7 +41,7 @@ TEST(FastAgreesWithPortableAtEveryLengthAndAlignment) {
   Random random(11);
   const auto bytes = RandomBytes(&random, 4096 + 64);
   for (size_t offset = 0; offset < 16; ++offset) {
-    for (size_t length = 0; length < 300; ++length) {
+    for (size_t length = 0; length < 4096; ++length) {
       const auto part = std::span(bytes).subspan(offset, length);
       const auto seed = static_cast<uint32_t>(random.Next());
       CHECK(Crc32c(part, seed) == Crc32cPortable(part, seed));
