@@ -28,6 +28,7 @@ DataPlane::DataPlane(const PlaneOptions& options, Clock* clock, Fabric* fabric, 
   FALCON_CHECK(options.members >= 1 && options.members + options.spare_members <= kMaxMembers &&
                options.self < options.members);
   FALCON_CHECK(fabric->region(0).size() >= RegionBytes(options));
+  replication_.BeforeCut([this](Op last) { port_.LogCut(last); });
 }
 
 // ---- roles
@@ -105,7 +106,6 @@ void DataPlane::SetGuest(GuestMode mode, Op boot_op) {
 // A command that waited for the log to be at rest may have changed it, or made this replica lead.
 int DataPlane::Rest() {
   const Replication::AtRest done = replication_.Rest();
-  if (done == Replication::AtRest::kCut) port_.LogCut(last_op());
   if (done == Replication::AtRest::kAnew) port_.LogBegunAnew(last_op());
   return done == Replication::AtRest::kNothing ? 0 : 1;
 }
@@ -178,6 +178,8 @@ int DataPlane::PollOnce(Nanoseconds now) {
   done += PollOutput(now);
   stream_.RequestIfDue(now);
   replication_.Defer(port_.MayDeferLog(), now);
+  if (leading() && port_.commit() != nullptr)
+    done += replication_.SendDeferred(port_.commit()->AwaitedByReceipts());
   if (leading()) done += replication_.FeedPeers(false);
   done += sessions_.Poll(now);
   sessions_.LetLeave();

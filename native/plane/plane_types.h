@@ -61,6 +61,8 @@ struct PlaneOptions {
   std::function<Frame(Frame)> input_filter;
   // A planted fault: output does not wait until its input is safe. Only the test addon sets it.
   bool trusts_input = false;
+  // Another: a passive guest loses the input that is cut from its log.
+  bool drops_cut_input = false;
   // Of state transfers; 0: none, and nothing else is done aside.
   int digest_threads = DigesterOptions::kAuto;
   // False leaves inboxes sparse. A simulation makes thousands, and writes little to each.

@@ -39,6 +39,8 @@ bool serving = true, open;
 byte released, writes;
 /* With INPUT: it is in the primary's log, committed, or cut by an election. */
 byte pending, logged, cut;
+/* The passive backups that keep it for their replay, while it is neither in their epoch nor committed. */
+byte keepers;
 
 #define majority(set) (2 * count((set) & voters & members) > count(members))
 #define leads (primary != NONE && majority(up))
@@ -69,7 +71,11 @@ inline write() { set(history[primary], writes); set(disk[primary], writes); pend
                         has(history[primary] & ~released, w) && (is_safe(w) || covers(0, w) && covers(1, w) && covers(2, w)))
 
 /* An epoch arrives whole, and is on the backup's disk when it is acknowledged. An active backup gets there by itself. */
-inline epoch(b) { disk[b] = disk[b] | history[primary] & ~history[b]; history[b] = history[primary]; covered[b] = history[b] }
+inline epoch(b) {
+  disk[b] = disk[b] | history[primary] & ~history[b]; history[b] = history[primary]; covered[b] = history[b]; clear(keepers, b)
+}
+
+inline keep(b) { set(keepers, b); covered[b] = covered[b] | pending }
 
 /* ---- Backups */
 
@@ -115,7 +121,7 @@ inline capture(b) {
 inline load(b) {
   disk[b] = disk[b] & ~changed(b) | incoming[b] & changed(b);
   history[b] = incoming[b]; covered[b] = incoming[b]; incoming[b] = 0;
-  set(guests, b); set(whole, b); set(streamed, b); clear(resyncing, b);
+  set(guests, b); set(whole, b); set(streamed, b); clear(resyncing, b); clear(keepers, b);
 #ifdef JOINS_UNAWAITED
   set(awaited, b);
 #endif
@@ -150,13 +156,17 @@ inline expire() { leased = 0; bound = 0 }
 /* The winner's log has the proposed entry, or it does not. The same goes for input. */
 inline elect(p) {
   if :: proposed != 0 -> committed = proposed :: true fi;
-  if :: pending != 0 -> logged = logged | pending :: cut = cut | pending fi;
+  if :: pending != 0 -> logged = logged | pending; keepers = 0 :: cut = cut | pending fi;
+#ifdef DROPS_CUT_INPUT
+  keepers = 0;
+#endif
   pending = 0; proposed = 0; step_down(); primary = p
 }
 
-/* The guest first takes the committed input that it lacks. */
+/* The guest first takes the committed input that it lacks, and what it keeps. */
+#define replayed (logged | has(keepers, primary))
 inline serve() {
-  disk[primary] = disk[primary] | logged; history[primary] = history[primary] | logged;
+  disk[primary] = disk[primary] | replayed; history[primary] = history[primary] | replayed; clear(keepers, primary);
   assert(within(released, history[primary]) && disk[primary] == history[primary]); serving = true
 }
 
@@ -166,7 +176,7 @@ inline serve() {
 inline boot() { guests = bit_of(primary); serve() }
 
 inline crash(i) {
-  clear(up, i); clear(guests, i); clear(streamed, i);
+  clear(up, i); clear(guests, i); clear(streamed, i); clear(keepers, i);
   if :: primary == i -> expire(); step_down(); primary = NONE :: else fi
 }
 
@@ -202,14 +212,15 @@ inline come_back() {
   fi;
   serve();
   /* All runs end in one state, which saves memory. */
-  step_down(); primary = NONE; up = 0; guests = 0; whole = 0; committed = 0; released = 0; writes = 0; logged = 0; cut = 0;
+  step_down(); primary = NONE; up = 0; guests = 0; whole = 0; committed = 0; released = 0; writes = 0; logged = 0; cut = 0; keepers = 0;
   history[0] = 0; history[1] = 0; history[2] = 0; disk[0] = 0; disk[1] = 0; disk[2] = 0
 }
 
 #define act(guard, name, i, effect) :: atomic { guard -> printf(name); printf(" %d\n", i); effect }
 
 #define actions_of(i) \
-  act(is_backup(i) && has(streamed, i) && covered[i] != history[primary], "epoch", i, epoch(i)) \
+  act(is_backup(i) && has(streamed, i) && (covered[i] != history[primary] || has(keepers, i)), "epoch", i, epoch(i)) \
+  act(is_backup(i) && has(streamed, i) && !within(pending, covered[i]), "keep", i, keep(i)) \
   act(is_backup(i) && !open && state[i] == out && has(successors, i) && may_inherit, "inherit", i, inherit(i)) \
   act(is_backup(i) && state[i] == out && has(up & guests, i) && may_resume(i), "resume", i, resume(i)) \
   act(is_backup(i) && has(up & ~resyncing, i) && leads, "capture", i, capture(i)) \
@@ -242,7 +253,7 @@ end:
   actions_of(1)
   actions_of(2)
   act(serving && writes < WRITES, "write", writes, write())
-  act(serving && leads && pending != 0, "log", pending, logged = logged | pending; pending = 0)
+  act(serving && leads && pending != 0, "log", pending, logged = logged | pending; pending = 0; keepers = 0)
   act(may_release(0), "release", 0, set(released, 0))
   act(may_release(1), "release", 1, set(released, 1))
   act(serving && proposed == 0 && (!open || next_set != committed), "propose", next_set, proposed = next_set)

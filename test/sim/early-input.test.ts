@@ -4,12 +4,9 @@ import type { Test } from 'tap';
 
 import { contradictions } from '../../cluster/demo/registers.js';
 import { bounds } from '../../src/lib/bounds.js';
-import { loadTestAddon } from '../support/test-addon.js';
-import type { TestAddon } from '../support/test-addon.js';
 import { isPrimary, syncOpOf } from './engine.js';
-import { exchange } from './exchange.js';
 import { Life } from './life.js';
-import type { NativeSimulation } from './native-simulation.js';
+import { plantInPlane } from './plane-faults.js';
 import type { SimNode, WorldOptions } from './world.js';
 
 const rounds = 4;
@@ -47,18 +44,6 @@ async function isolatePrimaries(t: Test, seed: number, [release, backups]: Modes
   }
   await life.pass(answerMs, false, () => life.seen.waiting.length === 0);
   return life;
-}
-
-function trustingInput(Simulation: TestAddon['Simulation']): TestAddon['Simulation'] {
-  return new Proxy(Simulation, {
-    construct(_, [members, seed]: [number, number]) {
-      const sim = new Simulation(members, seed) as NativeSimulation;
-      const start = sim.start.bind(sim);
-      const value: typeof start = (node, options) =>
-        start(node, Object.assign({ trustsInput: true }, options));
-      return Object.defineProperty(sim, 'start', { value });
-    },
-  });
 }
 
 for (const modes of [
@@ -121,7 +106,7 @@ void t.test('a planted fault is caught: input is acknowledged before it is safe'
   const hanging = async (seed: number): Promise<readonly string[]> =>
     (await isolatePrimaries(t, seed, ['compared', 'active'])).seen.waiting;
   for (let seed = 1; seed <= seedsMax; seed++) {
-    const takeOut = exchange(loadTestAddon(), 'Simulation', trustingInput);
+    const takeOut = plantInPlane('trustsInput');
     const waiting = await hanging(seed).finally(takeOut);
     if (waiting.length === 0) continue;
     t.pass(`a client waits for ever: ${waiting[0]}`);

@@ -1,14 +1,17 @@
-/** Input that the guests of all active backups have been given is safe without a commit. */
+/** Input is safe without a commit once every backup holds it: given to its guest, or kept for the replay. */
 import t from 'tap';
+import type { Test } from 'tap';
 
 import { contradictions } from '../../cluster/demo/registers.js';
 import { Life } from './life.js';
+import { plantInPlane } from './plane-faults.js';
 import type { SimNode } from './world.js';
 
 const calmMs = 8000;
 /** Above the longest retransmission timeout of the simulated TCP. */
 const answerMs = 20_000;
 const rounds = 4;
+const seedsMax = 10;
 t.setTimeout(300_000);
 
 /** No member's fsync ends meanwhile. Returns how many frames the primary has released. */
@@ -58,18 +61,36 @@ void t.test('a witness gets the log in batches', async (t) => {
   t.ok(ends[1].size <= 26, `the witness's every 40 ms: ${ends[1].size} times`);
 });
 
-void t.test('acknowledged input survives in a guest when it is cut from every log', async (t) => {
+void t.test('while a backup stalls, acknowledgements do not wait for the deferred commit', async (t) => {
+  const life = new Life(t, 1, 'compared', 'auto');
+  const { world } = life;
+  const primary = await settle(life);
+  const { vm } = primary.engine!;
+  await life.pass(calmMs, true, () => vm.roster.inSync.current?.members.length === 3);
+  await life.pass(100);
+  t.equal(vm.passiveMembers.length, 2, 'the backups are passive');
+  world.nodes.find((node) => node !== primary)!.paused = true;
+  // Their SYNs are the next input. After 20 ms the backup would leave the in-sync set.
+  life.open();
+  const { lastOp } = world.progress(primary);
+  t.ok(await life.pass(15, true, () => world.progress(primary).commitOp > lastOp), 'a majority commits');
+});
+
+/** Returns how often output had left while the log was not committed, and the log was then cut. */
+async function cutFromEveryLog(
+  t: Test,
+  seed: number,
+  backups: 'active' | 'auto',
+): Promise<{ life: Life; cuts: number }> {
   // With `flood` a new primary would find the lost frames on its own tap.
-  const life = new Life(t, Number(process.env['SEED'] ?? 1), 'compared', 'active', {
-    witness: true,
-    lan: 'learn',
-  });
+  const life = new Life(t, seed, 'compared', backups, { witness: true, lan: 'learn' });
   const { world } = life;
   await settle(life);
   life.open();
   let cuts = 0;
   for (let round = 0; round < rounds; round++) {
     const primary = await settle(life);
+    await life.pass(calmMs, true, () => life.seen.waiting.some((one) => one.includes(' for U ')));
     const [backup, witness] = world.nodes.filter((node) => node !== primary) as [SimNode, SimNode];
     const isolateBackup = (on: boolean): void => {
       for (const { id } of [primary, witness]) world.cut(backup.id, id, on);
@@ -89,8 +110,33 @@ void t.test('acknowledged input survives in a guest when it is cut from every lo
     isolateBackup(false);
   }
   await life.pass(answerMs, false, () => life.seen.waiting.length === 0);
-  t.ok(cuts > 0, `output had left while the log was not committed, and then it was cut: ${cuts} times`);
-  t.same(life.seen.waiting, [], 'every client has its answer');
-  t.same(life.seen.troubles, [], 'no connection is broken, and no byte wrong');
-  t.same(contradictions(life.operations()), [], 'reads and writes are linearizable');
-});
+  return { life, cuts };
+}
+
+// With `passive` no acknowledgement leaves before its epoch. `auto` begins with passive backups.
+for (const backups of ['active', 'auto'] as const) {
+  void t.test(`acknowledged input survives a cut from every log, with ${backups} backups`, async (t) => {
+    const { life, cuts } = await cutFromEveryLog(t, Number(process.env['SEED'] ?? 1), backups);
+    t.ok(cuts > 0, `output had left while the log was not committed, and then it was cut: ${cuts} times`);
+    t.same(life.seen.waiting, [], 'every client has its answer');
+    t.same(life.seen.troubles, [], 'no connection is broken, and no byte wrong');
+    t.same(contradictions(life.operations()), [], 'reads and writes are linearizable');
+  });
+}
+
+void t.test(
+  'a planted fault is caught: a passive backup replays only what is still in its log',
+  async (t) => {
+    const hanging = async (seed: number): Promise<readonly string[]> =>
+      (await cutFromEveryLog(t, seed, 'auto')).life.seen.waiting;
+    for (let seed = 1; seed <= seedsMax; seed++) {
+      const takeOut = plantInPlane('dropsCutInput');
+      const waiting = await hanging(seed).finally(takeOut);
+      if (waiting.length === 0) continue;
+      t.pass(`a client waits for ever with seed ${seed}: ${waiting[0]}`);
+      t.same(await hanging(seed), [], 'not without the fault');
+      return;
+    }
+    t.fail(`nothing hangs in ${seedsMax} seeds`);
+  },
+);

@@ -13,6 +13,8 @@ namespace {
 constexpr int kFramesPerRound = 128;
 constexpr int kMarksPerRound = 1024;
 constexpr size_t kReceiptBytesMost = 1 << 20;
+// A receipt waits so long for a backup that may have stalled. Then a commit releases it.
+constexpr Nanoseconds kReceiptPatience = 4 * kMillisecond;
 // A frame without a flow that other guests have not produced after so long, they will not produce.
 // A guest that asks somebody outside picks its own ports and numbers for that.
 constexpr Nanoseconds kUnlikely = 50 * kMillisecond;
@@ -119,10 +121,25 @@ bool OutputCommit::Executes(const Relied& one) const {
 bool OutputCommit::NeedsCommits() const {
   const bool receipts = receipts_.bytes() > 0;
   if (held_.until() == HeldOutput::kAll) return receipts;
-  // A receipt does not end an epoch.
+  if (receipts && parts_.clock->Now() - receipts_.since() >= kReceiptPatience) return true;
   return rule_.relied.empty() || std::ranges::any_of(rule_.relied, [&](const Relied& one) {
-           return !Executes(one) && (receipts || streamed_[one.peer].since != one.since);
+           return !Executes(one) && streamed_[one.peer].since != one.since;
          });
+}
+
+uint32_t OutputCommit::AwaitedByReceipts() const {
+  if (receipts_.bytes() == 0) return 0;
+  uint32_t awaited = 0;
+  for (const Relied& one : rule_.relied) awaited |= 1U << one.peer;
+  return awaited;
+}
+
+Op OutputCommit::InputHeldBy(const Relied& one) const {
+  if (Executes(one)) return given_[one.peer].input;
+  const Acknowledged& streamed = streamed_[one.peer];
+  if (streamed.since != one.since) return 0;
+  const Given& kept = kept_[one.peer];
+  return kept.since == one.since ? std::max(kept.input, streamed.input) : streamed.input;
 }
 
 Op OutputCommit::SafeInput() const {
@@ -130,11 +147,7 @@ Op OutputCommit::SafeInput() const {
   // Until this primary has committed a set, its guest may have input that no log and no backup has.
   if (rule_.relied.empty()) return 0;
   Op held_by_all = UINT64_MAX;
-  for (const Relied& one : rule_.relied) {
-    const Acknowledged& streamed = streamed_[one.peer];
-    const Op in_epoch = streamed.since == one.since ? streamed.input : 0;
-    held_by_all = std::min(held_by_all, Executes(one) ? given_[one.peer].input : in_epoch);
-  }
+  for (const Relied& one : rule_.relied) held_by_all = std::min(held_by_all, InputHeldBy(one));
   return std::max(held_by_all, parts_.replication->commit_op());
 }
 
@@ -280,19 +293,19 @@ void OutputCommit::Marked(const OutputMark& mark, uint32_t slot, uint16_t port) 
   parts_.replication->SendMark(since_, mark);
 }
 
-void OutputCommit::TellInput(Op delivered) {
+void OutputCommit::SendInputMark(uint64_t kind, Given given) {
   Replication& replication = *parts_.replication;
   if (replication.PrimaryAwaits() == Awaits::kUnsaid) return;
-  const Given given{since_, delivered};
   if (std::exchange(told_, given) != given)
-    replication.SendMark(since_, {kInputMark, delivered, replication.view()});
+    replication.SendMark(given.since, {kind, given.input, replication.view()});
 }
 
 void OutputCommit::TakeInputMark(PeerId from, const MarkRecord& record) {
   // An op of an earlier view may have been cut, and used again.
   if (!parts_.replication->leading() || record.mark.hash != parts_.replication->view()) return;
-  given_[from] = {record.since, record.mark.place};
-  executing_ |= 1U << from;
+  const bool executes = record.mark.flow == kInputMark;
+  (executes ? given_ : kept_)[from] = {record.since, record.mark.place};
+  if (executes) executing_ |= 1U << from;
 }
 
 int OutputCommit::PollMarks(bool running) {
@@ -306,7 +319,7 @@ int OutputCommit::PollMarks(bool running) {
   MarkRecord record{};
   bool output = false;
   for (int taken = 0; taken < kMarksPerRound && replication.NextMark(&from, &record); ++taken) {
-    if (record.mark.flow == kInputMark) {
+    if (record.mark.flow == kInputMark || record.mark.flow == kKeptInputMark) {
       TakeInputMark(from, record);
       continue;
     }

@@ -6,7 +6,7 @@
 //
 // Guests get input before it is committed. So a frame that no checkpoint covers also waits until
 // the input before it is safe: committed, or held by every backup of the rule. A passive one holds
-// what is in its epoch, and an active one what its guest has been given.
+// its epoch and what it keeps for the replay, and an active one what its guest has been given.
 #pragma once
 
 #include <array>
@@ -53,6 +53,8 @@ class OutputCommit {
   [[nodiscard]] bool NeedsCommits() const;
   // As bits: the backups whose guests execute the input, and so need it at once.
   [[nodiscard]] uint32_t executing() const { return executing_; }
+  // As bits: the backups that need the input now, because a receipt waits until they hold it.
+  [[nodiscard]] uint32_t AwaitedByReceipts() const;
 
   // ---- this replica's guest
   // Its state dates from this entry on.
@@ -71,7 +73,9 @@ class OutputCommit {
   [[nodiscard]] bool WantsMarks() const;
   void Marked(const OutputMark& mark, uint32_t slot, uint16_t port);
   // A backup's running guest has been given the log up to here.
-  void TellInput(Op delivered);
+  void TellInput(Op delivered) { SendInputMark(kInputMark, {since_, delivered}); }
+  // A passive guest that joined the stream at `since` will replay the log up to here.
+  void TellKeptInput(Op since, Op kept) { SendInputMark(kKeptInputMark, {since, kept}); }
   // A client may have reset a connection, whose output then need not wait.
   void InputDelivered() { may_release_ = true; }
   // The number of the last frame that was taken.
@@ -88,6 +92,7 @@ class OutputCommit {
   [[nodiscard]] const Relied* Find(PeerId peer) const;
   [[nodiscard]] uint64_t CoveredBy(const Relied& one) const;
   [[nodiscard]] bool Executes(const Relied& one) const;
+  [[nodiscard]] Op InputHeldBy(const Relied& one) const;
   void TakeInputMark(PeerId from, const MarkRecord& record);
   // Input up to here survives the primary.
   [[nodiscard]] Op SafeInput() const;
@@ -115,6 +120,7 @@ class OutputCommit {
     Op input = 0;
     bool operator==(const Given&) const = default;
   };
+  void SendInputMark(uint64_t kind, Given given);
 
   Parts parts_;
   HeldOutput held_;
@@ -123,7 +129,8 @@ class OutputCommit {
   Habits habits_;
   OutputRule rule_;
   std::array<Acknowledged, kMaxMembers> streamed_{};
-  std::array<Given, kMaxMembers> given_{};
+  std::array<Given, kMaxMembers> given_{};  // to active guests
+  std::array<Given, kMaxMembers> kept_{};   // by passive ones
   uint32_t executing_ = 0;
   Given told_;  // to `listener_`, of the guest here
   std::array<Arrears, kMaxMembers> arrears_;

@@ -78,6 +78,8 @@ void GuestPort::SetGuest(GuestMode mode, Op boot_op) {
 }
 
 void GuestPort::LogCut(Op last) {
+  if ((running() || passive()) && !options_.drops_cut_input)
+    cut_input_.Cut(replication_->log(), last, needed_op(), std::max(delivered_op_, replays_until_));
   recovered_op_ = std::min(recovered_op_, last);
   delivered_op_ = std::min(delivered_op_, last);
   noted_op_ = std::min(noted_op_, last);
@@ -311,9 +313,7 @@ bool GuestPort::ProposePooled(Frame frame, Nanoseconds now) {
 bool GuestPort::MayDeferLog() const {
   if (!delivers_early_) return false;
   if (replication_->leading()) return running() && !input_held_ && !commit_->NeedsCommits();
-  if (running()) return replication_->PrimaryAwaits() == Awaits::kBackups;
-  return replication_->role() == PlaneRole::kFollowing && passive() &&
-         kept_.op == replication_->last_op();
+  return (running() || passive()) && replication_->PrimaryAwaits() == Awaits::kBackups;
 }
 
 bool GuestPort::MayDeliver(Op op) const {
@@ -329,7 +329,8 @@ int GuestPort::PollDelivery(Nanoseconds now) {
   if (held_op_ != 0 || resting_) return 0;
   deliver_.Look(now);
   const MemoryLog& log = replication_->log();
-  for (; MayDeliver(delivered_op_ + 1) && taken < kFramesPerRound; ++taken) {
+  for (; DeliverCutInput(&taken, now) && taken < kFramesPerRound; ++taken) {
+    if (!MayDeliver(delivered_op_ + 1)) break;
     // The frames that waited at a checkpoint have to be copied before they are overwritten.
     if (checkpoints_.Answered()) break;
     const Op op = delivered_op_ + 1;
@@ -357,6 +358,17 @@ int GuestPort::PollDelivery(Nanoseconds now) {
     next_flow_tick_ = flows_->Tick(now);
   if (rings_ != nullptr) deliver_.Ring();
   return taken;
+}
+
+bool GuestPort::DeliverCutInput(int* taken, Nanoseconds now) {
+  if (cut_input_.empty() || passive()) return true;
+  if (!running()) cut_input_.Clear();
+  for (; !cut_input_.Next(delivered_op_).empty(); ++*taken) {
+    if (*taken == kFramesPerRound || !DeliverFrame(cut_input_.Next(delivered_op_), now))
+      return false;
+    cut_input_.Pop();
+  }
+  return true;
 }
 
 bool GuestPort::DeliverEntry(const EntryHeader& header, std::span<const std::byte> payload,

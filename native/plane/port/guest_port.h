@@ -19,6 +19,7 @@
 #include "plane/plane_events.h"
 #include "plane/plane_types.h"
 #include "plane/port/announcer.h"
+#include "plane/port/cut_input.h"
 #include "plane/port/input_batch.h"
 #include "plane/port/lan_probe.h"
 #include "plane/port/pace.h"
@@ -65,6 +66,7 @@ class GuestPort final : private FlowSink {
   [[nodiscard]] bool running() const { return guest_ == GuestMode::kRunning; }
 
   // ---- what happens to the log (Replication::AtRest)
+  // Before the entries behind `last` go.
   void LogCut(Op last);
   // The guest has not taken the entries that the log passes over: it is none any more.
   void LogBegunAnew(Op base);
@@ -176,7 +178,9 @@ class GuestPort final : private FlowSink {
   [[nodiscard]] uint32_t OwesMs(Nanoseconds now) const;
   void Owes(const PortState& state, Nanoseconds now);
   // The flows lack a part of the log, so they cannot judge new input.
-  [[nodiscard]] bool replays() const { return passive() || delivered_op_ < replays_until_; }
+  [[nodiscard]] bool replays() const {
+    return passive() || delivered_op_ < replays_until_ || !cut_input_.empty();
+  }
   // Frames that do not come from the network.
   void ProposeOwn();
   void NoteLogged(Nanoseconds now);
@@ -190,6 +194,8 @@ class GuestPort final : private FlowSink {
   // Proposes a frame that Admit let in, and what has to stand in the log before it. False: no room.
   bool ProposeAdmitted(Frame frame);
   [[nodiscard]] bool MayDeliver(Op op) const;
+  // The frames that were cut behind the last delivered op. False: some have to wait.
+  bool DeliverCutInput(int* taken, Nanoseconds now);
   // False: the entry has to wait, and all behind it.
   bool DeliverEntry(const EntryHeader& header, std::span<const std::byte> payload, Nanoseconds now);
   void LookAhead(Op waiting, Nanoseconds now);
@@ -272,6 +278,7 @@ class GuestPort final : private FlowSink {
     std::optional<FlowMirror> flows;  // once an epoch has come; before, they are in `state`
   };
   Kept kept_;
+  CutInput cut_input_;
   Op replays_until_ = 0;     // up to here, entries other than frames have had their effect
   bool pool_waits_ = false;  // for the end of the replay, to be proposed
   Nanoseconds next_tap_look_ = 0;

@@ -34,6 +34,7 @@ void GuestPort::Outrun() {
 
 // Of a guest that stands still. All that it has said is taken first.
 void GuestPort::CaptureState(std::vector<std::byte>* state, Nanoseconds now) {
+  FALCON_CHECK(!running() || cut_input_.empty());  // it precedes the view-start
   while (PollEgress(now) > 0) {
   }
   if (commit_ != nullptr) commit_->Captured(held_op_);
@@ -90,6 +91,7 @@ Status GuestPort::InstallState(std::span<const std::byte> state, Op boot_op, Nan
   if (Status s = parsed.Parse(state); !s.ok()) return s;
   const Op since = held_op_;
   if (Status s = Load(parsed, now); !s.ok()) return s;
+  cut_input_.Clear();
   boot_op_ = boot_op;
   SpeaksSince(since);
   return Ok();

@@ -17,6 +17,7 @@ constexpr int kTapFramesPerRound = 128;
 // it was given since counts as still waiting.
 Status GuestPort::CaptureEpoch(const Checkpoint& checkpoint, bool whole,
                                std::vector<std::byte>* state, Nanoseconds now) {
+  FALCON_CHECK(cut_input_.empty());  // it precedes the view-start
   egress_.StopAt(checkpoint.egress_tails);
   while (TakeEgress(now) > 0) {
   }
@@ -41,6 +42,7 @@ Status GuestPort::KeepState(std::span<const std::byte> state, Op boot_op, Nanose
   flows_->Reset();
   Owes(parsed, now);
   kept_ = {held_op_, held_op_, {state.begin(), state.end()}, std::nullopt};
+  cut_input_.Clear();
   boot_op_ = boot_op;
   guest_ = GuestMode::kPassive;
   GoOn();
@@ -61,6 +63,8 @@ Status GuestPort::KeepEpoch(Op op, std::span<const std::byte> state, Nanoseconds
   }
   Owes(parsed, now);
   parsed.flows = {};
+  // An epoch that follows a cut is of a later primary, which has had all acknowledged input.
+  cut_input_.Clear();
   kept_.op = op;
   kept_.since = std::min(op, replication_->commit_op());
   kept_.state.clear();

@@ -29,6 +29,8 @@ static_assert(sizeof(MarkRecord) == 48);
 
 // In place of a flow: the guest has been given the log up to the op `place` of the view `hash`.
 inline constexpr uint64_t kInputMark = UINT64_MAX;
+// The same from a passive backup, which keeps that input for its replay.
+inline constexpr uint64_t kKeptInputMark = UINT64_MAX - 1;
 
 [[nodiscard]] inline uint64_t MarkCheck(uint64_t connection, const MarkRecord& record) {
   const auto bytes = std::as_bytes(std::span(&record, 1)).first(offsetof(MarkRecord, check));

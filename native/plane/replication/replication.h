@@ -6,10 +6,12 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <span>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "fabric/fabric.h"
@@ -64,11 +66,12 @@ class Replication {
   // log, for who takes entries out of it:
   enum class AtRest : uint8_t {
     kNothing,
-    kDone,  // the log is as it was
-    kCut,   // it ends earlier
+    kDone,  // the log is as it was, or BeforeCut has been told
     kAnew,  // it begins anew behind its last_op()
   };
   AtRest Rest();
+  // `listener` gets the last op that stays, while those behind it can still be read.
+  void BeforeCut(std::function<void(Op)> listener) { before_cut_ = std::move(listener); }
   // True: this replica leads since now, and its view-start is in the log.
   bool FinishLead();
   [[nodiscard]] PlaneRole role() const { return role_; }
@@ -214,6 +217,7 @@ class Replication {
   Pending pending_ = Pending::kNone;
   Op pending_agree_ = 0;
   LogPosition pending_base_;
+  std::function<void(Op)> before_cut_ = [](Op) {};
   LogPosition begun_;  // where the log began anew last, which its disk may not know yet
   PeerId pending_primary_ = 0;
   std::vector<std::byte> disk_buffer_;

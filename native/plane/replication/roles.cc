@@ -159,10 +159,10 @@ Replication::AtRest Replication::FinishFollow() {
   if (pending_base_.op > 0) return BeginAnew() ? AtRest::kAnew : AtRest::kDone;
   // What is committed here stands in the log of every later primary: never cut below it.
   const Op agree = std::min(std::max(pending_agree_, commit_op_), log_.last_op());
-  const bool cut = agree < log_.last_op();
-  if (cut) {
+  if (agree < log_.last_op()) {
     const uint32_t checksum = ChecksumOf(agree);
     if (events_->failed()) return AtRest::kDone;
+    before_cut_(agree);
     log_.CutAfter(agree, checksum);
     wal_base_sequence_ = wal_sequence_;
     wal_base_op_ = wal_handed_op_ = wal_durable_op_ = durable_op_ = agree;
@@ -175,7 +175,7 @@ Replication::AtRest Replication::FinishFollow() {
   role_ = PlaneRole::kFollowing;
   peer.words_dirty = true;
   events_->Emit(PlaneEvent::Kind::kFollowing).view = promised_view_;
-  return cut ? AtRest::kCut : AtRest::kDone;
+  return AtRest::kDone;
 }
 
 bool Replication::FinishLead() {

@@ -94,6 +94,11 @@ void Standby::Acknowledge() {
   if (disks_.full() || ack_.epoch < accepted_) ack_.syncs = disks_.syncs();
   ack_waits_ =
       !acks_->Post(parts_, primary_, offer_.has_value() ? offer_->AsAck(ack_.ended) : ack_);
+  const GuestPort& port = *parts_.port;
+  // An acknowledged epoch has reported its own input.
+  const bool ahead = port.delivered_op() > port.needed_op() || ack_.epoch < accepted_;
+  if (ack_.ended == 0 && !inherited_ && ahead && port.commit() != nullptr)
+    port.commit()->TellKeptInput(ack_.since, port.delivered_op());
 }
 
 EpochHeader Standby::ReceivedHeader() const {

@@ -98,6 +98,7 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
   options.digest_threads = 0;
   options.reserve_inbox = false;
   options.trusts_input = from.Get("trustsInput").ToBoolean();
+  options.drops_cut_input = from.Get("dropsCutInput").ToBoolean();
   node.options = options;
   WalOptions wal;
   wal.directory = kWalDirectory;
