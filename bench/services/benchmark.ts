@@ -6,7 +6,7 @@ import { Cluster } from './cluster.js';
 import type { Deployment } from './cluster.js';
 import { buildImage } from './images.js';
 import { measureLoad, measureOutage, withIdleConnections } from './measure.js';
-import type { Run } from './measure.js';
+import type { Outage, Run } from './measure.js';
 import type { Machine, Options, Replication } from './options.js';
 import { PlainGuest } from './plain.js';
 import { describe } from './results.js';
@@ -102,24 +102,24 @@ export class Benchmark {
     const service = setup.service.name;
     for (const lan of this.options.lans) {
       for (const build of this.builds) {
-        const outagesMs: number[] = [];
-        section.outages.push({ service, build, lan, outagesMs });
+        const kills: Outage[] = [];
+        section.outages.push({ service, build, lan, kills });
         const deployment = { ...this.deployment(build, section), lan };
         const create = (scratch: string): Cluster => new Cluster(scratch, setup, deployment);
         await this.boot(`${service}, ${build} build, lan ${lan}`, setup, create, (cluster) =>
-          withIdleConnections(cluster, setup, () => this.killPrimaries(cluster, setup, outagesMs)),
+          withIdleConnections(cluster, setup, () => this.killPrimaries(cluster, setup, kills)),
         );
       }
     }
   }
 
-  private async killPrimaries(cluster: Cluster, setup: Setup, outagesMs: number[]): Promise<void> {
+  private async killPrimaries(cluster: Cluster, setup: Setup, kills: Outage[]): Promise<void> {
     for (let left = this.options.kills; left > 0; left--) {
-      const { killed, outageMs } = await measureOutage(cluster, setup);
+      const outage = await measureOutage(cluster, setup);
       this.interrupt.check();
-      outagesMs.push(outageMs);
-      say(`killed ${killed}: outage of ${outageMs.toFixed(0)} ms`);
-      if (left > 1) await cluster.revive(killed);
+      kills.push(outage);
+      say(`killed ${outage.killed}: outage of ${outage.outageMs.toFixed(0)} ms`);
+      if (left > 1) await cluster.revive(outage.killed);
     }
   }
 

@@ -109,8 +109,9 @@ export class Cluster implements Target {
     return fetchStatus(nodePaths(this.directory, node).adminSocket);
   }
 
-  replicas(): Promise<ReplicaStatus[]> {
-    return Promise.all(this.identity().nodes.map(({ name }) => this.status(name)));
+  replicas(except?: string): Promise<ReplicaStatus[]> {
+    const nodes = this.identity().nodes.filter(({ name }) => name !== except);
+    return Promise.all(nodes.map(({ name }) => this.status(name)));
   }
 
   unprotectedEvents(): number {

@@ -1,4 +1,5 @@
 /** One run of one load, and one host death. */
+import type { TakeoverStatus } from '../../src/api/status.js';
 import type { Load } from './catalog.js';
 import type { Cluster } from './cluster.js';
 import { limits } from './constants.js';
@@ -7,6 +8,7 @@ import type { CpuTimes } from './cpu.js';
 import type { Latency, Throughput } from './parsers.js';
 import { withProbe } from './probe.js';
 import type { Setup, Target } from './target.js';
+import { primaryAmong } from './watch.js';
 import type { ClusterFigures } from './watch.js';
 
 export interface Run extends Throughput, Partial<Latency> {
@@ -39,8 +41,16 @@ export async function withIdleConnections(
   });
 }
 
-/** Kills the primary's host, and returns the longest silence on a connection that must survive. */
-export function measureOutage(cluster: Cluster, setup: Setup): Promise<{ killed: string; outageMs: number }> {
+export interface Outage {
+  readonly killed: string;
+  /** The longest silence on a connection that must survive. */
+  readonly outageMs: number;
+  /** As the new primary reports it. */
+  readonly takeover: TakeoverStatus;
+}
+
+/** Kills the primary's host. */
+export function measureOutage(cluster: Cluster, setup: Setup): Promise<Outage> {
   return withProbe(cluster, setup.service, async (probe) => {
     // The first `gap` starts the requests, and the second discards the warm-up.
     await probe.say('gap', limits.outageMs);
@@ -48,6 +58,9 @@ export function measureOutage(cluster: Cluster, setup: Setup): Promise<{ killed:
     await probe.say('gap', limits.outageMs);
     const killed = await cluster.killPrimary();
     await setup.interrupt.pause(limits.settleMs);
-    return { killed, outageMs: await probe.say('gap', limits.outageMs) };
+    const outageMs = await probe.say('gap', limits.outageMs);
+    const takeover = primaryAmong(await cluster.replicas(killed)).lastTakeover;
+    if (takeover === undefined) throw new Error('the new primary reports no takeover');
+    return { killed, outageMs, takeover };
   });
 }

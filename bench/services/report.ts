@@ -2,7 +2,7 @@
 import { aligned } from '../../src/cli/columns.js';
 import { roles, threads } from './cpu.js';
 import type { Run } from './measure.js';
-import { describe, medianOf, summarize } from './results.js';
+import { describe, medianOf, summarize, summarizeOutages } from './results.js';
 import type { LoadResult, OutageResult, Section } from './results.js';
 import type { Checkpoints } from './watch.js';
 
@@ -83,9 +83,19 @@ function ratioRow(result: LoadResult): Row {
   };
 }
 
-function outageRow({ service, build, lan, outagesMs }: OutageResult): Row {
-  const kills = outagesMs.map((ms) => fixed(ms)).join(' ');
-  return { service, build, lan, median: fixed(medianOf(outagesMs, Number)), kills };
+function outageRow(result: OutageResult): Row {
+  const { service, build, lan } = result;
+  const { outagesMs, medianMs, detectionMs, afterDetectionMs, takeoverMs } = summarizeOutages(result);
+  return {
+    service,
+    build,
+    lan,
+    median: fixed(medianMs),
+    detection: fixed(detectionMs),
+    'after detection': fixed(afterDetectionMs),
+    takeover: fixed(takeoverMs),
+    kills: outagesMs.map((ms) => fixed(ms)).join(' '),
+  };
 }
 
 export function sectionLines(section: Section): string[] {
@@ -105,6 +115,6 @@ export function sectionJson(section: Section): object {
   return {
     ...section,
     loads: section.loads.map((load) => ({ ...load, ...summarize(load) })),
-    outages: section.outages.map((outage) => ({ ...outage, medianMs: medianOf(outage.outagesMs, Number) })),
+    outages: section.outages.map((outage) => ({ ...outage, ...summarizeOutages(outage) })),
   };
 }

@@ -1,6 +1,6 @@
 /** The results of the benchmark, and the figures derived from them. */
 import { mean } from '../statistics.js';
-import type { Run } from './measure.js';
+import type { Outage, Run } from './measure.js';
 import type { Machine, Replication } from './options.js';
 
 /** `other` is the checkout that AGAINST names. */
@@ -16,7 +16,7 @@ export interface OutageResult {
   readonly service: string;
   readonly build: Build;
   readonly lan: string;
-  readonly outagesMs: readonly number[];
+  readonly kills: readonly Outage[];
 }
 
 /** All services on one configuration. */
@@ -65,5 +65,25 @@ export function summarize({ runs }: LoadResult): Summary {
     ratio: perSecond / otherPerSecond,
     addedP50Ms: of('this', 'p50Ms') - of('plain', 'p50Ms'),
     addedP99Ms: of('this', 'p99Ms') - of('plain', 'p99Ms'),
+  };
+}
+
+/** Medians over the kills. */
+export interface OutageSummary {
+  readonly outagesMs: readonly number[];
+  readonly medianMs: number;
+  readonly detectionMs: number;
+  readonly afterDetectionMs: number;
+  /** The part of `afterDetectionMs` until the new primary may send. */
+  readonly takeoverMs: number;
+}
+
+export function summarizeOutages({ kills }: OutageResult): OutageSummary {
+  return {
+    outagesMs: kills.map(({ outageMs }) => outageMs),
+    medianMs: medianOf(kills, ({ outageMs }) => outageMs),
+    detectionMs: medianOf(kills, ({ takeover }) => takeover.detectMs),
+    afterDetectionMs: medianOf(kills, ({ outageMs, takeover }) => outageMs - takeover.detectMs),
+    takeoverMs: medianOf(kills, ({ takeover }) => takeover.electMs + takeover.catchUpMs + takeover.gateMs),
   };
 }

@@ -1,9 +1,9 @@
 /** What the services benchmark selects, in which order it runs, and what it derives. */
 import t from 'tap';
 
-import type { Run } from '../../bench/services/measure.js';
+import type { Outage, Run } from '../../bench/services/measure.js';
 import { parseOptions } from '../../bench/services/options.js';
-import { summarize } from '../../bench/services/results.js';
+import { summarize, summarizeOutages } from '../../bench/services/results.js';
 import { schedule } from '../../bench/services/schedule.js';
 import { watchCluster } from '../../bench/services/watch.js';
 import type { ReplicaStatus } from '../../src/api/status.js';
@@ -53,6 +53,22 @@ void t.test('share and ratio compare medians', async (t) => {
   const summary = summarize({ service: 'redis', load: 'set-1', runs });
   t.has(summary, { share: 0.25, ratio: 2.5, addedP50Ms: 3 });
   t.ok(Number.isNaN(summary.addedP99Ms), 'what was not measured is not zero');
+});
+
+void t.test('each outage loses its own detection time', async (t) => {
+  const kill = (outageMs: number, detectMs: number): Outage => ({
+    killed: 'h1',
+    outageMs,
+    takeover: { view: 2, at: '', detectMs, electMs: 8, catchUpMs: 4, gateMs: 1 },
+  });
+  const kills = [kill(100, 80), kill(140, 60), kill(150, 120)];
+  t.same(summarizeOutages({ service: 'redis', build: 'this', lan: 'flood', kills }), {
+    outagesMs: [100, 140, 150],
+    medianMs: 140,
+    detectionMs: 80,
+    afterDetectionMs: 30,
+    takeoverMs: 13,
+  });
 });
 
 void t.test('only what happens during a load is charged to it', async (t) => {
