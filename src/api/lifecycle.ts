@@ -38,12 +38,15 @@ function daemonArguments(directory: string, node: string): readonly string[] {
 /** An option of node. */
 export const ownGarbage = '--single-threaded-gc';
 
+/** A failover runs code that has never run in this process. V8 compiles it at the start, and keeps it. */
+const compiledAhead: readonly string[] = ['--no-lazy', '--no-flush-bytecode'];
+
 /**
  * What starts it. V8 collects garbage on the event loop's thread alone: that is a realtime one, and while it waits for V8's
  * own threads, which are not, it asks in a loop and takes their processor away.
  */
 export function daemonCommand(program: string, directory: string, node: string): readonly string[] {
-  return [process.execPath, ownGarbage, program, ...daemonArguments(directory, node)];
+  return [process.execPath, ownGarbage, ...compiledAhead, program, ...daemonArguments(directory, node)];
 }
 
 /** The pid of the live daemon of a node, or null. */
