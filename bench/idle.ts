@@ -15,9 +15,9 @@ import { withTarget } from './services/target.js';
 import type { Setup } from './services/target.js';
 import { mean } from './statistics.js';
 
-/** Until the JIT compiler has had its turn. */
 const warmUpMs = 60_000;
-const seconds = 30;
+/** V8 compiles and collects garbage in bursts, and one burst can raise the figure of 30 s by half. */
+const seconds = 180;
 const daemonThreads = ['reactor', 'event-loop', 'log', 'falcond-other'] as const;
 const interrupt = new Interrupt();
 
