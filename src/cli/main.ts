@@ -2,11 +2,12 @@
 /** `falcon`, the operator's command: finds the verb, runs it, and turns what it throws into a line and an exit code. */
 import { obeyEnvironment } from '../hosts/token.js';
 import { asFalconError, exitCodes, FalconError, formatError } from '../lib/errors.js';
-import { version } from '../lib/formats.js';
+import { repositoryRoot } from '../lib/root.js';
 import { rememberVm, resolveVm } from '../operations/known-vms.js';
 import { commandHelp, helpRequested, overview, parseCommandLine } from './command.js';
 import { commandNames, loadCommand, loadGroups } from './commands.js';
 import { terminalOutput } from './terminal.js';
+import { printVersion } from './version.js';
 
 const output = terminalOutput(process.stdout, process.stderr);
 
@@ -15,7 +16,7 @@ async function main(given: readonly string[]): Promise<number> {
   const [first, second] = args;
   if (first === undefined) throw new FalconError('USAGE', 'a command is missing (falcon --help lists them)');
   if (first === '--version') {
-    output.out(version);
+    printVersion(repositoryRoot, output);
     return exitCodes.ok;
   }
   // Like `host add` and `host list`.
