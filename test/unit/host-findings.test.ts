@@ -61,6 +61,14 @@ t.test('what is missing, and how much that matters', (t) => {
   t.end();
 });
 
+t.test('the remedy for slow fsyncs keeps durability', (t) => {
+  const findings = findingsOf({ ...good, forcesMs: [20, 30] }, config('tcp'));
+  const remedy = findings.find(({ what }) => what === 'forcing to disk')?.remedy;
+  t.match(remedy, /faster disk/);
+  t.notMatch(remedy, /durability|memory/);
+  t.end();
+});
+
 t.test('what the VM needs of this host in particular', (t) => {
   const stateOf = (
     what: string,

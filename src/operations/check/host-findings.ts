@@ -166,7 +166,11 @@ function forcing({ forcesMs }: HostFacts): Judged {
   const found = `${usual.toFixed(2)} ms, the slowest of a hundred ${slow.toFixed(2)} ms`;
   return usual < slowForceMs
     ? ['good', found]
-    : ['warning', found, 'every input waits for it: put DIR on a faster disk, or set durability to memory'];
+    : [
+        'warning',
+        found,
+        'put DIR on a faster disk: slow fsyncs delay elections, and responses that follow a disk write',
+      ];
 }
 
 function clock({ clockSource, clockSynchronised, clockDriftPpm }: HostFacts): Judged {
