@@ -18,7 +18,10 @@ function print({ sections, failures }: Benchmark, json: boolean): void {
 async function main(): Promise<number> {
   const options = parseOptions(process.env);
   if (process.argv.length > 2)
-    throw new FalconError('USAGE', 'options are environment variables; see docs/performance.md');
+    throw new FalconError(
+      'USAGE',
+      'options are environment variables; see docs/internals/service-benchmark.md',
+    );
   if (process.getuid?.() !== 0) throw new FalconError('START_FAILED', 'network namespaces need root');
   const interrupt = new Interrupt();
   const benchmark = new Benchmark(options, interrupt);
