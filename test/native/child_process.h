@@ -47,6 +47,12 @@ class Child {
     kill(pid_, SIGKILL);
     Wait();
   }
+  // Returns once the process has stopped; false if it has exited instead.
+  [[nodiscard]] bool Stop() const {
+    int status = 0;
+    return kill(pid_, SIGSTOP) == 0 && waitpid(pid_, &status, WUNTRACED) == pid_ &&
+           WIFSTOPPED(status);
+  }
   // Its exit code; -1 if it was killed.
   int Wait() {
     int status = 0;

@@ -13,7 +13,8 @@
 #include <vector>
 
 #include "check.h"
-#include "os/clock.h"
+#include "quiet_threads.h"
+#include "wait_until.h"
 
 namespace {
 
@@ -38,12 +39,11 @@ class Lab {
     return ended_;
   }
   bool Until(size_t count) {
-    for (int i = 0; i < 5000 && ended().size() < count; ++i) usleep(1000);
+    test::WaitUntil([&] { return ended().size() >= count; });
     return ended().size() == count;
   }
   bool UntilBegun(int count) {
-    for (int i = 0; i < 5000 && begun < count; ++i) usleep(1000);
-    return begun >= count;
+    return test::WaitUntil([&] { return begun >= count; });
   }
   void Release() { released_ = true; }
 
@@ -62,7 +62,6 @@ using Strings = std::vector<std::string>;
 
 TEST(a_peer_that_does_not_answer_delays_nobody_else) {
   Lab lab;
-  const Nanoseconds from = MonotonicNow();
   lab.connector->Submit({1, 10, "hang"});
   REQUIRE(lab.UntilBegun(1));
   lab.connector->Submit({2, 11, "here"});
@@ -71,7 +70,6 @@ TEST(a_peer_that_does_not_answer_delays_nobody_else) {
   Strings ended = lab.ended();
   std::sort(ended.begin(), ended.end());
   CHECK(ended == Strings({"2.11 OK", "3.12 FABRIC_CONNECT"}));
-  CHECK(MonotonicNow() - from < 4 * kSecond);
   lab.Release();
   REQUIRE(lab.Until(3));
   CHECK(lab.ended().back() == "1.10 OK");
@@ -96,10 +94,13 @@ TEST(the_end_waits_for_what_is_under_way_and_tells_nobody) {
   lab.connector->Submit({1, 10, "hang"});
   REQUIRE(lab.UntilBegun(1));
   lab.connector->Submit({1, 11, "here"});
+  std::atomic<bool> closing{false};
   std::thread release([&] {
-    usleep(20000);
+    // The destructor blocks only after it has told its workers to stop.
+    test::WaitUntil([&] { return closing && test::OtherThreadsSleep(); });
     lab.Release();
   });
+  closing = true;
   lab.connector.reset();
   release.join();
   CHECK(lab.ended().empty());

@@ -23,6 +23,8 @@
 #include "os/clock.h"
 #include "os/random.h"
 #include "pages/guest_memory.h"
+#include "quiet_threads.h"
+#include "wait_until.h"
 
 namespace {
 
@@ -350,7 +352,8 @@ TEST(the_workers_are_named_and_ordinary) {
   const auto digester = Make(falcon::DigesterOptions::kAuto);
   CHECK(digester->threads() >= 1);
   CHECK(digester->threads() <= 2);
-  usleep(50000);
+  // A worker sets its name and policy before it waits for a job.
+  REQUIRE(falcon::test::WaitUntil(falcon::test::OtherThreadsSleep));
   size_t found = 0;
   DIR* tasks = opendir("/proc/self/task");
   REQUIRE(tasks != nullptr);

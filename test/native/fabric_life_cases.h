@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "fabric_bed.h"
+#include "wait_until.h"
 
 namespace falcon::test::conformance {
 
@@ -133,8 +134,7 @@ inline size_t SharedMappings() {
 
 // A fabric may leave unmapping to a thread of its own.
 inline bool SoonIs(size_t (*count)(), size_t wanted) {
-  for (int i = 0; i < 2000 && count() != wanted; ++i) usleep(1000);
-  return count() == wanted;
+  return WaitUntil([&] { return count() == wanted; });
 }
 
 inline void NothingLeaksOverManyConnections(FabricBed& bed) {

@@ -238,8 +238,7 @@ TEST(a_writer_in_another_process_finishes_one_write_at_most) {
     const uint64_t enough = 100 + 31 * static_cast<uint64_t>(round);
     while (word(0) < enough) REQUIRE(falcon::MonotonicNow() < give_up);
     const bool stopped = round % 2 == 0;
-    if (stopped) kill(child.pid(), SIGSTOP);
-    usleep(stopped ? 2000 : 0);
+    if (stopped) REQUIRE(child.Stop());
     bed.at(0).Conceal(kLent);
     const uint64_t seen = word(0);
     if (stopped) {

@@ -30,12 +30,16 @@
 namespace falcon::test::tcp {
 
 inline constexpr Nanoseconds kPatience = 20 * kSecond;
+// Longer than any wait, so a test that sees a connection close knows that no timeout closed it.
+inline constexpr Nanoseconds kLongTimeout = 5 * kPatience;
 inline constexpr size_t kQueue = 256;
 
 inline TcpFabricOptions Local() {
   TcpFabricOptions options;
   options.address = "127.0.0.1";
   options.queue_operations = kQueue;
+  options.greet_within = kLongTimeout;
+  options.dead_after = kLongTimeout;
   return options;
 }
 
@@ -148,14 +152,12 @@ class Hand {
     hello = said;
     Say(socket.get(), hello);
     TcpChallenge challenge{};
-    if (!PollUntil(
-            {&fabric},
-            [&] {
-              return recv(socket.get(), &challenge, sizeof challenge, MSG_DONTWAIT) ==
-                     sizeof challenge;
-            },
-            kSecond))
-      return false;
+    ssize_t got = 0;
+    PollUntil({&fabric}, [&] {
+      got = recv(socket.get(), &challenge, sizeof challenge, MSG_DONTWAIT);
+      return got >= 0 || errno != EAGAIN;
+    });
+    if (got != static_cast<ssize_t>(sizeof challenge)) return false;
     TcpMember member;
     CHECK(TcpMember::Parse(fabric.Descriptor(), &member).ok());
     int ends[2];
@@ -186,13 +188,10 @@ class Hand {
     if (!Begin(fabric, from, connection)) return false;
     Send(Proof());
     std::vector<std::byte> answer(sizeof connection + 20);
-    return PollUntil(
-        {&fabric},
-        [&] {
-          return recv(socket.get(), answer.data(), answer.size(), MSG_DONTWAIT) ==
-                 static_cast<ssize_t>(answer.size());
-        },
-        kSecond);
+    return PollUntil({&fabric}, [&] {
+      return recv(socket.get(), answer.data(), answer.size(), MSG_DONTWAIT) ==
+             static_cast<ssize_t>(answer.size());
+    });
   }
 
  private:

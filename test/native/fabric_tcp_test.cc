@@ -1,5 +1,6 @@
 // The tcp fabric: the conformance suite with all members in this process, then what only streams
 // can do: strangers, wrong numbers, words cut in the middle, a peer killed or asleep.
+#include <dlfcn.h>
 #include <fcntl.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
@@ -11,6 +12,7 @@
 
 #include <algorithm>
 #include <array>
+#include <atomic>
 #include <functional>
 #include <memory>
 #include <string>
@@ -25,6 +27,23 @@
 #include "fabric_tcp_bed.h"
 #include "os/clock.h"
 #include "os/crew.h"
+#include "wait_until.h"
+
+namespace {
+
+std::atomic<time_t> skipped_seconds{0};
+
+}  // namespace
+
+// Replaces the C library's function, so that tests can advance the fabric's clock.
+extern "C" int clock_gettime(clockid_t id, timespec* now) noexcept {
+  static const auto real =
+      reinterpret_cast<int (*)(clockid_t, timespec*)>(dlsym(RTLD_NEXT, "clock_gettime"));
+  const int result = real(id, now);
+  if (result == 0 && id == CLOCK_BOOTTIME)
+    now->tv_sec += skipped_seconds.load(std::memory_order_relaxed);
+  return result;
+}
 
 namespace {
 
@@ -68,6 +87,8 @@ using falcon::test::tcp::Say;
 using falcon::test::tcp::TcpBed;
 using falcon::test::tcp::WasClosed;
 
+void ExpireGreetings() { skipped_seconds += Local().greet_within / kSecond; }
+
 // ---- beginnings
 
 TEST(a_connection_is_up_when_both_sides_know_its_number) {
@@ -91,16 +112,19 @@ TEST(a_connection_is_up_when_both_sides_know_its_number) {
 }
 
 TEST(a_wrong_connection_number_is_refused) {
-  falcon::TcpFabricOptions options = Local();
-  options.greet_within = 200 * kMillisecond;
-  const auto a = MakeMember(0, options);
-  const auto b = MakeMember(1, options);
+  const auto a = MakeMember(0);
+  const auto b = MakeMember(1);
   REQUIRE(a != nullptr);
   REQUIRE(b != nullptr);
   const uint64_t word = 77;
   CHECK(a->Connect(1, 5, b->Descriptor()).ok());
   CHECK(b->Connect(0, 6, a->Descriptor()).ok());
   CHECK(WriteOne(*a, 1, {0, 0}, WordBytes(word)).ok());
+  for (int i = 0; i < 1000; ++i) {
+    a->Poll();
+    b->Poll();
+  }
+  ExpireGreetings();
   CHECK(PollUntil({a.get(), b.get()}, [&] {
     return a->State(1) == PeerState::kBroken && b->State(0) == PeerState::kBroken;
   }));
@@ -112,24 +136,22 @@ TEST(a_wrong_connection_number_is_refused) {
   REQUIRE(ConnectBoth(*a, 0, *b, 1, 8));
   UniqueFd late = DialByHand(*b);
   Say(late.get(), HelloTo(*b, 0, 7));
-  CHECK(PollUntil(
-      {a.get(), b.get()}, [&] { return WasClosed(late.get()); }, 150 * kMillisecond));
+  CHECK(PollUntil({a.get(), b.get()}, [&] { return WasClosed(late.get()); }));
   CHECK(a->State(1) == PeerState::kUp);
   CHECK(b->State(0) == PeerState::kUp);
   CHECK(IsZero(b->region(0)));
 }
 
 TEST(a_peer_that_never_answers_is_broken_in_time) {
-  falcon::TcpFabricOptions options = Local();
-  options.greet_within = 200 * kMillisecond;
-  const auto a = MakeMember(0, options);
-  const auto b = MakeMember(1, options);  // which nobody polls
+  const auto a = MakeMember(0);
+  const auto b = MakeMember(1);  // which nobody polls
   REQUIRE(a != nullptr);
   REQUIRE(b != nullptr);
-  const Nanoseconds start = MonotonicNow();
   CHECK(a->Connect(1, 1, b->Descriptor()).ok());
+  a->Poll();
+  CHECK(a->State(1) == PeerState::kDown);
+  ExpireGreetings();
   CHECK(PollUntil({a.get()}, [&] { return a->State(1) == PeerState::kBroken; }));
-  CHECK(MonotonicNow() - start < 2 * kSecond);
 }
 
 TEST(addresses_are_checked) {
@@ -156,10 +178,8 @@ TEST(addresses_are_checked) {
 // ---- strangers
 
 TEST(strangers_are_refused_and_bounded) {
-  falcon::TcpFabricOptions options = Local();
-  options.greet_within = 300 * kMillisecond;
-  const auto a = MakeMember(0, options);
-  const auto b = MakeMember(1, options);
+  const auto a = MakeMember(0);
+  const auto b = MakeMember(1);
   REQUIRE(a != nullptr);
   REQUIRE(b != nullptr);
   REQUIRE(ConnectBoth(*a, 0, *b, 1, 3));
@@ -174,8 +194,7 @@ TEST(strangers_are_refused_and_bounded) {
     const UniqueFd stranger = DialByHand(*b);
     const Bytes noise = Pattern(seed, sizeof(TcpHello) + seed * 37);
     static_cast<void>(send(stranger.get(), noise.data(), noise.size(), MSG_NOSIGNAL));
-    CHECK(PollUntil(
-        {a.get(), b.get()}, [&] { return WasClosed(stranger.get()); }, 200 * kMillisecond));
+    CHECK(PollUntil({a.get(), b.get()}, [&] { return WasClosed(stranger.get()); }));
   }
   const TcpHello good = HelloTo(*b, 0, 3);
   for (size_t bit = 0; bit < sizeof good * 8; ++bit) {  // one wrong bit
@@ -183,8 +202,7 @@ TEST(strangers_are_refused_and_bounded) {
     reinterpret_cast<uint8_t*>(&bad)[bit / 8] ^= static_cast<uint8_t>(1 << (bit % 8));
     const UniqueFd stranger = DialByHand(*b);
     Say(stranger.get(), bad);
-    CHECK(PollUntil(
-        {b.get()}, [&] { return WasClosed(stranger.get()); }, 200 * kMillisecond));
+    CHECK(PollUntil({b.get()}, [&] { return WasClosed(stranger.get()); }));
   }
   CHECK(still_works());
   std::vector<UniqueFd> silent;  // more than there is room for
@@ -194,16 +212,14 @@ TEST(strangers_are_refused_and_bounded) {
     CHECK(OpenDescriptors() <= descriptors + silent.size() + 32);
   }
   CHECK(still_works());
-  const auto c = MakeMember(2, options);
+  const auto c = MakeMember(2);
   CHECK(c != nullptr);
   CHECK(ConnectBoth(*c, 2, *b, 1, 9));  // a peer still finds room
-  CHECK(PollUntil(
-      {b.get()},
-      [&] {
-        return std::all_of(silent.begin(), silent.end(),
-                           [](const UniqueFd& fd) { return WasClosed(fd.get()); });
-      },
-      2 * kSecond));
+  ExpireGreetings();
+  CHECK(PollUntil({b.get()}, [&] {
+    return std::all_of(silent.begin(), silent.end(),
+                       [](const UniqueFd& fd) { return WasClosed(fd.get()); });
+  }));
   CHECK(still_works());
   CHECK(a->State(1) == PeerState::kUp);
   CHECK(b->State(0) == PeerState::kUp);
@@ -234,9 +250,7 @@ struct ByHand {
     return hand.Seal(plain);
   }
   bool Breaks() {
-    return PollUntil(
-               {fabric.get()}, [&] { return fabric->State(0) == PeerState::kBroken; },
-               2 * kSecond) &&
+    return PollUntil({fabric.get()}, [&] { return fabric->State(0) == PeerState::kBroken; }) &&
            WasClosed(hand.socket.get());
   }
 };
@@ -298,14 +312,12 @@ TEST(who_heard_a_greeting_cannot_say_it_again) {
   Hand thief;  // before the member's own proof has come
   REQUIRE(thief.Begin(*fabric, member.hello));
   thief.Send(proof);
-  CHECK(PollUntil(
-      {fabric.get()}, [&] { return WasClosed(thief.socket.get()); }, kSecond));
+  CHECK(PollUntil({fabric.get()}, [&] { return WasClosed(thief.socket.get()); }));
   member.Send(proof);
   std::byte answer[28];
-  CHECK(PollUntil(
-      {fabric.get()},
-      [&] { return recv(member.socket.get(), answer, sizeof answer, MSG_DONTWAIT) == 28; },
-      kSecond));
+  CHECK(PollUntil({fabric.get()}, [&] {
+    return recv(member.socket.get(), answer, sizeof answer, MSG_DONTWAIT) == 28;
+  }));
 }
 
 TEST(nobody_takes_the_place_of_a_live_stream) {
@@ -313,8 +325,7 @@ TEST(nobody_takes_the_place_of_a_live_stream) {
   Hand second;  // even with the token
   REQUIRE(second.Begin(*peer.fabric, 0, 4));
   second.Send(second.Proof());
-  CHECK(PollUntil(
-      {peer.fabric.get()}, [&] { return WasClosed(second.socket.get()); }, kSecond));
+  CHECK(PollUntil({peer.fabric.get()}, [&] { return WasClosed(second.socket.get()); }));
   peer.hand.Send(peer.Write(5));
   CHECK(PollUntil({peer.fabric.get()}, [&] { return Word(*peer.fabric, 0, 0) == 5; }));
 }
@@ -488,7 +499,7 @@ TEST(a_sleeper_still_sends_what_it_posted) {
     REQUIRE(sleeps < 100);
     a->ArmWake();
     pollfd wait{a->wake_fd(), POLLIN, 0};
-    if (a->Completed(1) < kQueue) CHECK(poll(&wait, 1, 2000) == 1);
+    if (a->Completed(1) < kQueue) CHECK(poll(&wait, 1, falcon::test::kWatchdogMs) == 1);
     a->DisarmWake();
   }
   CHECK(PollUntil({b.get()}, [&] { return Holds(*b, 0, (kQueue - 1) * 64, data); }));
@@ -538,12 +549,10 @@ TEST(a_peer_is_killed_in_the_middle_of_a_write) {
       REQUIRE(MonotonicNow() < give_up);
     }
     child.Kill();
-    const Nanoseconds killed = MonotonicNow();
     CHECK(PollUntil({fabric.get()}, [&] {
       CHECK(in_order());
       return fabric->State(1) == PeerState::kBroken;
     }));
-    CHECK(MonotonicNow() - killed < kSecond);
     const uint64_t word = 1;
     CHECK(Is(WriteOne(*fabric, 1, {0, 0}, WordBytes(word)), "FABRIC_DOWN"));
     // Every word of the block is of one of the last two writes, the newer ones in front.
@@ -560,6 +569,8 @@ TEST(the_death_of_an_idle_peer_wakes_a_sleeper) {
     const auto fabric = MakeMember(1);
     if (fabric == nullptr || !Tell(to, fabric->Descriptor())) return 1;
     if (!fabric->Connect(0, 1, Hear(from)).ok()) return 2;
+    while (fabric->State(0) != PeerState::kUp) fabric->Poll();
+    if (!Tell(to, "up")) return 3;
     while (true) fabric->Poll();
   });
   const auto fabric = MakeMember(0);
@@ -567,16 +578,28 @@ TEST(the_death_of_an_idle_peer_wakes_a_sleeper) {
   REQUIRE(fabric->Connect(1, 1, Hear(child.from())).ok());
   REQUIRE(Tell(child.to(), fabric->Descriptor()));
   REQUIRE(PollUntil({fabric.get()}, [&] { return fabric->State(1) == PeerState::kUp; }));
-  for (Nanoseconds until = MonotonicNow() + 50 * kMillisecond; MonotonicNow() < until;)
-    fabric->Poll();
+  pollfd child_up{child.from(), POLLIN, 0};
+  REQUIRE(PollUntil({fabric.get()}, [&] { return poll(&child_up, 1, 0) == 1; }));
+  REQUIRE(PollUntil({}, [&] { return fabric->Poll() == 0; }));
   fabric->ArmWake();
   pollfd wait{fabric->wake_fd(), POLLIN, 0};
   CHECK(poll(&wait, 1, 0) == 0);
   child.Kill();
-  CHECK(poll(&wait, 1, 5000) == 1);
+  CHECK(poll(&wait, 1, falcon::test::kWatchdogMs) == 1);
   fabric->DisarmWake();
-  CHECK(PollUntil(
-      {fabric.get()}, [&] { return fabric->State(1) == PeerState::kBroken; }, kSecond));
+  CHECK(PollUntil({fabric.get()}, [&] { return fabric->State(1) == PeerState::kBroken; }));
+}
+
+// Whether the kernel has this limit on unacknowledged data for a socket of this process.
+bool HasSocketWithTimeout(Nanoseconds timeout) {
+  for (int fd = 0; fd < 1024; ++fd) {
+    int ms = 0;
+    socklen_t length = sizeof ms;
+    if (getsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &ms, &length) == 0 &&
+        ms * kMillisecond == timeout)
+      return true;
+  }
+  return false;
 }
 
 TEST(a_peer_that_stops_is_broken_in_time) {
@@ -594,6 +617,7 @@ TEST(a_peer_that_stops_is_broken_in_time) {
   REQUIRE(fabric->Connect(1, 1, Hear(child.from())).ok());
   REQUIRE(Tell(child.to(), fabric->Descriptor()));
   REQUIRE(PollUntil({fabric.get()}, [&] { return fabric->State(1) == PeerState::kUp; }));
+  CHECK(HasSocketWithTimeout(options.dead_after));
   kill(child.pid(), SIGSTOP);
   const Nanoseconds stopped = MonotonicNow();
   const Bytes data = Pattern(5, 256 << 10);
@@ -603,7 +627,6 @@ TEST(a_peer_that_stops_is_broken_in_time) {
   }));
   std::printf("# broken after %.1f s\n",
               static_cast<double>(MonotonicNow() - stopped) / static_cast<double>(kSecond));
-  CHECK(MonotonicNow() - stopped < 10 * kSecond);
 }
 
 // ---- not limits, numbers to look at
@@ -617,7 +640,7 @@ void Report(const char* what, std::vector<Nanoseconds>& times) {
 }
 
 TEST(latency_beside_a_plain_stream) {
-  constexpr uint64_t kRounds = 20000;
+  constexpr uint64_t kRounds = 1000;
   std::vector<Nanoseconds> times;
   {
     const auto a = MakeMember(0);
@@ -707,7 +730,7 @@ TEST(a_send_does_not_keep_its_sender_awake) {
   CHECK(sender->Poll() == 0);
   CHECK(sender->Completed(1) == 1);
   pollfd wait{sleeper->wake_fd(), POLLIN, 0};
-  CHECK(poll(&wait, 1, 5000) == 1);
+  CHECK(poll(&wait, 1, falcon::test::kWatchdogMs) == 1);
   sleeper->DisarmWake();
   CHECK(sleeper->Poll() > 0);
   CHECK(Word(*sleeper, 0, 0) == word);

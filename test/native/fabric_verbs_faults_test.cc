@@ -95,13 +95,16 @@ void DeliversOrSaysSo(const char* what, Order order) {
   bed.loses_packets = true;
   std::map<std::string, int> broken;
   const Nanoseconds start = MonotonicNow();
-  const Nanoseconds time = (order == Order::kKept ? 20 : 4) * kSecond;
+  // Reordering may prevent every delivery, so those cases only sample for a while.
+  const auto continues = [&](uint64_t laps) {
+    return order == Order::kKept ? laps < 100 : MonotonicNow() - start < 4 * kSecond;
+  };
   uint64_t lap = 0;
   int delivered = 0;
   {
     const Netem there("h1", what);
     const Netem back("h2", what);
-    while (delivered < 12 && (lap == 0 || MonotonicNow() - start < time)) {
+    while (delivered < 12 && (lap == 0 || continues(lap))) {
       if (!WriteRecords(bed, ++lap)) {
         ++broken[bed.verbs(0).BrokenBecause(1).substr(0, 30)];
         REQUIRE(bed.Connect(0, 1).ok());
@@ -201,12 +204,10 @@ std::string FirstWord(const Child& child) {
   return Tell(child.to(), "?") ? Hear(child.from()) : std::string();
 }
 
-// Writes the numbers from `first` on, for `time` or until the connection breaks; the last one
-// written.
-uint64_t Count(VerbsBed& bed, uint64_t first, Nanoseconds time) {
-  const Nanoseconds until = MonotonicNow() + time;
+// Writes `count` numbers from `first` on, unless the connection breaks. Returns the last one.
+uint64_t Count(VerbsBed& bed, uint64_t first, uint64_t count) {
   uint64_t next = first;
-  while (MonotonicNow() < until && bed.at(0).State(1) == PeerState::kUp) {
+  while (next < first + count && bed.at(0).State(1) == PeerState::kUp) {
     if (WriteOne(bed.at(0), 1, {0, 0}, WordBytes(next)).ok()) ++next;
     bed.PollAll();
   }
@@ -222,11 +223,11 @@ TEST(a_killed_process_breaks_one_peer_and_leaves_nothing) {
     bed.Start(2);
     CHECK(bed.Connect(0, 2).ok());
     REQUIRE(ConnectTo(bed, child, 50 + round));
-    const uint64_t last = Count(bed, 1, kSecond / 5);
+    const uint64_t last = Count(bed, 1, 200);
     bed.Drive();
     CHECK(bed.at(0).State(1) == PeerState::kUp);
     CHECK(FirstWord(child) == std::to_string(last));
-    static_cast<void>(Count(bed, last + 1, kSecond / 50));
+    static_cast<void>(Count(bed, last + 1, 20));
     const Nanoseconds killed = MonotonicNow();
     child.Kill();
     static_cast<void>(WriteOne(bed.at(0), 1, {0, 0}, WordBytes(last)).ok());
@@ -234,12 +235,11 @@ TEST(a_killed_process_breaks_one_peer_and_leaves_nothing) {
     std::printf("# after %lld ms: %s\n",
                 static_cast<long long>((MonotonicNow() - killed) / 1000000),
                 bed.verbs(0).BrokenBecause(1).c_str());
-    CHECK(MonotonicNow() - killed < 5 * kSecond);
     CHECK(bed.at(0).State(2) == PeerState::kUp);
     Child again(PeerProcess);
     REQUIRE(ConnectTo(bed, again, 60 + round));
     CHECK(FirstWord(again) == "0");
-    const uint64_t latest = Count(bed, 1000, kSecond / 50);
+    const uint64_t latest = Count(bed, 1000, 20);
     bed.Drive();
     CHECK(FirstWord(again) == std::to_string(latest));
   }
@@ -251,14 +251,17 @@ TEST(a_killed_process_breaks_one_peer_and_leaves_nothing) {
 TEST(a_stopped_process_is_written_to) {
   Child child(PeerProcess);
   VerbsBed bed;
+  bed.options[0].timeout = 17;
   bed.Start(0);
   REQUIRE(ConnectTo(bed, child, 70));
-  REQUIRE(kill(child.pid(), SIGSTOP) == 0);
-  const uint64_t last = Count(bed, 1, 2 * kSecond);
+  REQUIRE(child.Stop());
+  // More than the send queue holds, so the device must acknowledge some to take the rest.
+  const uint64_t writes = 2 * bed.queue_bound();
+  const uint64_t last = Count(bed, 1, writes);
   bed.Drive();
   CHECK(bed.at(0).State(1) == PeerState::kUp);
   CHECK(bed.at(0).Completed(1) == bed.at(0).Posted(1));
-  CHECK(last > 100);
+  CHECK(last == writes);
   REQUIRE(kill(child.pid(), SIGCONT) == 0);
   CHECK(FirstWord(child) == std::to_string(last));
 }

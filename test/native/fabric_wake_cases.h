@@ -13,6 +13,7 @@
 
 #include "fabric_bed.h"
 #include "os/clock.h"
+#include "wait_until.h"
 
 namespace falcon::test::conformance {
 
@@ -29,7 +30,7 @@ inline bool AwaitWord(Fabric& fabric, size_t offset, uint64_t value, uint64_t lo
     bool woken = true;
     if (!there) {
       pollfd wait{fabric.wake_fd(), POLLIN, 0};
-      woken = poll(&wait, 1, 5000) == 1;
+      woken = poll(&wait, 1, kWatchdogMs) == 1;
       there = Word(fabric, 0, offset) == value;
     }
     fabric.DisarmWake();
@@ -81,7 +82,7 @@ class Sleepers {
       Sleep(Member(i, turn), i, offset);
     }
     while (waiting_ > 0) {
-      if (poll(waits_.data(), waits_.size(), 5000) < 1) return Complain(i);
+      if (poll(waits_.data(), waits_.size(), kWatchdogMs) < 1) return Complain(i);
       for (PeerId member = 1; member < kMaxMembers; ++member) {
         if (std::exchange(waits_[member].revents, 0) == 0) continue;
         const bool there = Word(bed_.at(member), 0, offset) == i;
@@ -214,7 +215,7 @@ inline void NobodyIsRungWhoDoesNotSleep(FabricBed& bed) {
   };
   const auto becomes_readable = [&] {
     pollfd wait{sleeper.wake_fd(), POLLIN, 0};
-    return poll(&wait, 1, 5000) == 1;
+    return poll(&wait, 1, kWatchdogMs) == 1;
   };
   const uint64_t one = bed.rings() ? 1 : 0;
   CHECK(WriteOne(writer, 1, {0, 0}, WordBytes(word)).ok());

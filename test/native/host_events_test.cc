@@ -3,6 +3,7 @@
 
 #include <fcntl.h>
 #include <sched.h>
+#include <sys/ioctl.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -12,6 +13,7 @@
 #include <mutex>
 
 #include "check.h"
+#include "wait_until.h"
 
 namespace falcon::test {
 namespace {
@@ -84,7 +86,10 @@ TEST(a_trace_is_cut_into_lines_however_it_comes) {
   CHECK(heard.Wait(2).back() == "two");
   // A line that does not end is given up, and those behind it are not.
   CHECK(Say(kernel.get(), std::string(20000, 'x')));
-  usleep(50000);
+  REQUIRE(WaitUntil([&] {
+    int unread = 0;
+    return ioctl(kernel.get(), FIONREAD, &unread) == 0 && unread == 0;
+  }));
   CHECK(Say(kernel.get(), "\nthree\n"));
   for (size_t count = 3; heard.Wait(count).back() != "three" && count < 5; ++count) {
   }

@@ -2,9 +2,12 @@
 #include "os/process_use.h"
 
 #include <ctime>
+#include <fstream>
+#include <string>
 
 #include "check.h"
 #include "child_process.h"
+#include "wait_until.h"
 
 namespace falcon::test {
 namespace {
@@ -29,6 +32,12 @@ TEST(a_process_that_waits_uses_nothing_and_one_that_works_does) {
     std::printf("# skipped: this kernel keeps no /proc/PID/task/TID/schedstat\n");
     return;
   }
+  // A child that still waits for its first time slice would also look settled.
+  REQUIRE(WaitUntil([&] {
+    std::string line;
+    std::getline(std::ifstream("/proc/" + std::to_string(child.pid()) + "/stat"), line);
+    return line.find(") S ") != std::string::npos;
+  }));
   // It settles, and then nothing changes.
   Nanoseconds resting = begun;
   for (int looks = 0; looks < 1000; ++looks) {

@@ -1,11 +1,12 @@
 // A whole reactor with its threads: what the stepped tests of the plane cannot see.
 #include "plane/reactor.h"
 
-#include <fcntl.h>
 #include <sched.h>
+#include <signal.h>
+#include <sys/epoll.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
-#include <algorithm>
 #include <atomic>
 #include <cstdlib>
 #include <filesystem>
@@ -16,15 +17,33 @@
 #include "check.h"
 #include "os/check.h"
 #include "os/clock.h"
-#include "os/unique_fd.h"
 #include "pages/guest_memory.h"
 #include "reactor_place.h"
+#include "wait_until.h"
 
 namespace {
 
 std::atomic<uint64_t> allocations{0};
+std::atomic<uint64_t> yields{0};
+std::atomic<bool> idle_timeout_disabled{false};
 
 }  // namespace
+
+// These two replace the C library's functions for the reactor.
+extern "C" int sched_yield() noexcept {
+  ++yields;
+  return static_cast<int>(syscall(SYS_sched_yield));
+}
+
+extern "C" int epoll_pwait2(int fd, epoll_event* events, int count, const timespec* timeout,
+                            const sigset_t* mask) {
+  // An idle reactor sleeps for 10 ms or more. Shorter timeouts are deadlines of pending work.
+  const bool idle =
+      timeout != nullptr && (timeout->tv_sec > 0 || timeout->tv_nsec > 5 * falcon::kMillisecond);
+  if (idle && idle_timeout_disabled) timeout = nullptr;
+  return static_cast<int>(
+      syscall(SYS_epoll_pwait2, fd, events, count, timeout, mask, size_t{_NSIG / 8}));
+}
 
 // Not inlined: the compiler would see one half of a pair and warn of a mismatch.
 [[gnu::noinline]] void* operator new(size_t bytes) {
@@ -40,6 +59,7 @@ namespace {
 
 using namespace falcon;
 using falcon::test::Place;
+using falcon::test::WaitUntil;
 
 ReactorOptions Alone(const Place& place) {
   ReactorOptions o;
@@ -70,25 +90,7 @@ bool Lead(Reactor& reactor) {
   reactor.Post([](DataPlane& plane) { plane.Promise(1); });
   reactor.Post([](DataPlane& plane) { plane.Lead(1); });
   LoadResult load;
-  for (int i = 0; i < 2000; ++i) {
-    if (SnapshotOf(reactor, &load).commit_op >= 1) return true;
-    usleep(1000);
-  }
-  return false;
-}
-
-// What a lone force takes here.
-Nanoseconds ForceTime(const Place& place) {
-  const std::string path = place.root + "/force";
-  const UniqueFd file(open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600));
-  std::vector<Nanoseconds> times;
-  for (int i = 0; i < 9; ++i) {
-    const Nanoseconds from = MonotonicNow();
-    FALCON_CHECK(pwrite(file.get(), "falcon", 6, 0) == 6 && fdatasync(file.get()) == 0);
-    times.push_back(MonotonicNow() - from);
-  }
-  std::sort(times.begin(), times.end());
-  return times[times.size() / 2];
+  return WaitUntil([&] { return SnapshotOf(reactor, &load).commit_op >= 1; });
 }
 
 TEST(a_forced_entry_wakes_the_reactor) {
@@ -98,16 +100,13 @@ TEST(a_forced_entry_wakes_the_reactor) {
   CHECK(reactor.Start([] {}).ok());
   CHECK(Lead(reactor));
   LoadOptions options;
-  options.entries = 50;
+  // Far more than are awaited, because only an active reactor publishes snapshots.
+  options.entries = 100'000;
+  idle_timeout_disabled = true;
   reactor.StartLoad(options);
   LoadResult load;
-  for (int i = 0; i < 5000 && !load.done; ++i) {
-    usleep(1000);
-    SnapshotOf(reactor, &load);
-  }
-  CHECK(load.done);
-  // A sleep that nothing ends lasts 10 ms.
-  CHECK(load.p50 < 5 * kMillisecond + 3 * ForceTime(place));
+  CHECK(WaitUntil([&] { return SnapshotOf(reactor, &load).commit_op > 50; }));
+  idle_timeout_disabled = false;
   reactor.Stop();
 }
 
@@ -125,12 +124,8 @@ void StayOnOneProcessor() {
 
 // A connection is prepared beside the reactor: it is there some time after the command.
 bool Hears(Reactor& reactor, PeerId peer) {
-  for (int i = 0; i < 5000; ++i) {
-    LoadResult load;
-    if (SnapshotOf(reactor, &load).words_at[peer] != 0) return true;
-    usleep(1000);
-  }
-  return false;
+  LoadResult load;
+  return WaitUntil([&] { return SnapshotOf(reactor, &load).words_at[peer] != 0; });
 }
 
 // A scheduler can leave two reactors that never sleep on one processor for ever. Each of them must
@@ -160,36 +155,27 @@ TEST(busy_reactors_on_one_processor_let_each_other_run) {
   // Both stand at the beginning of the log, so nothing has to be learned first.
   reactors[0].Post([](DataPlane& plane) { plane.Lead(1); });
   LoadResult load;
-  for (int i = 0; i < 2000 && SnapshotOf(reactors[0], &load).role != PlaneRole::kLeading; ++i)
-    usleep(1000);
+  REQUIRE(WaitUntil([&] { return SnapshotOf(reactors[0], &load).role == PlaneRole::kLeading; }));
   reactors[0].Post([](DataPlane& plane) { plane.Feed(1, 1, 0); });
   reactors[1].Post([](DataPlane& plane) { plane.Follow(1, 0, 0); });
-  for (int i = 0; i < 2000 && SnapshotOf(reactors[0], &load).commit_op == 0; ++i) usleep(1000);
-  // Something else may keep the processor busy for a while; a reactor that waited for its time
-  // slice would be slow each time.
-  bool quick = false;
-  for (uint64_t number = 1; number <= 100 && !quick; ++number) {
-    LoadOptions options;
-    options.number = number;
-    options.entries = 200;
-    load = {};
-    reactors[0].StartLoad(options);
-    for (int i = 0; i < 20000 && !(load.done && load.number == number); ++i) {
-      usleep(1000);
-      SnapshotOf(reactors[0], &load);
-    }
-    REQUIRE(load.done);
-    quick = load.p50 < kMillisecond;
-  }
-  std::printf("# p50 %.3f ms, p99 %.3f ms\n", static_cast<double>(load.p50) / 1e6,
-              static_cast<double>(load.p99) / 1e6);
-  CHECK(quick);
+  REQUIRE(WaitUntil([&] { return SnapshotOf(reactors[0], &load).commit_op > 0; }));
+  LoadOptions options;
+  options.entries = 50;
+  options.depth = 1;
+  const uint64_t yields_before = yields;
+  reactors[0].StartLoad(options);
+  REQUIRE(WaitUntil([&] {
+    SnapshotOf(reactors[0], &load);
+    return load.done;
+  }));
+  // Each entry takes two context switches. Preemption may cause some of them.
+  CHECK(yields - yields_before >= options.entries);
   for (Reactor& reactor : reactors) reactor.Stop();
 }
 
 // Append, force, commit, on both threads: the tables have their size from the start.
 std::vector<std::byte> EventOf(Reactor& reactor, PlaneEvent::Kind kind) {
-  for (int i = 0; i < 5000; ++i) {
+  for (int i = 0; i < test::kWatchdogMs; ++i) {
     std::vector<PlaneEvent> events;
     std::vector<VmHappened> vm;
     reactor.TakeEvents(&events, &vm);
@@ -277,7 +263,7 @@ TEST(entries_allocate_nothing) {
     load_options.depth = 8;
     reactor.StartLoad(load_options);
     LoadResult load;
-    for (int i = 0; i < 20000 && (!load.done || load.entries != entries); ++i) {
+    for (int i = 0; i < test::kWatchdogMs && (!load.done || load.entries != entries); ++i) {
       usleep(1000);
       SnapshotOf(reactor, &load);
     }

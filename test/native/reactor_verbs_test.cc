@@ -15,6 +15,7 @@
 #include "os/clock.h"
 #include "plane/reactor.h"
 #include "reactor_place.h"
+#include "wait_until.h"
 
 namespace {
 
@@ -47,20 +48,18 @@ Status Nobody(std::string* descriptor) {
   return Ok();
 }
 
-// How long a command waited for the reactor at worst, while `done` is false.
+// Posts one command after the other until `done`, and returns how many the reactor ran.
 template <typename Done>
-Nanoseconds LongestWait(Reactor& reactor, Nanoseconds limit, Done done) {
-  std::atomic<Nanoseconds> longest{0};
-  const Nanoseconds end = MonotonicNow() + limit;
-  while (!done() && MonotonicNow() < end) {
+int CommandsUntil(Reactor& reactor, Done done) {
+  int commands = 0;
+  test::WaitUntil([&] {
     std::atomic<bool> ran{false};
-    const Nanoseconds from = MonotonicNow();
     reactor.Post([&](DataPlane&) { ran = true; });
     while (!ran) usleep(200);
-    longest = std::max<Nanoseconds>(longest, MonotonicNow() - from);
-    usleep(2000);
-  }
-  return longest;
+    ++commands;
+    return done();
+  });
+  return commands;
 }
 
 std::string TextOf(const PlaneEvent& event) {
@@ -86,7 +85,7 @@ TEST(a_peer_that_nobody_finds_does_not_hold_the_reactor) {
   };
   const Nanoseconds from = MonotonicNow();
   reactor.Connect(1, 77, descriptor);
-  const Nanoseconds waited = LongestWait(reactor, 10 * kSecond, told);
+  const int commands = CommandsUntil(reactor, told);
   const Nanoseconds took = MonotonicNow() - from;
   REQUIRE(!events.empty());
   CHECK(events[0].kind == PlaneEvent::Kind::kStreamBroken);
@@ -101,12 +100,12 @@ TEST(a_peer_that_nobody_finds_does_not_hold_the_reactor) {
   });
   while (!ran) usleep(200);
   const Nanoseconds direct = MonotonicNow() - direct_from;
-  std::printf(
-      "# looked for %lld ms, a command waited %lld ms at worst; on the reactor: %lld ms (%s)\n",
-      static_cast<long long>(took / kMillisecond), static_cast<long long>(waited / kMillisecond),
-      static_cast<long long>(direct / kMillisecond), TextOf(events[0]).c_str());
+  std::printf("# looked for %lld ms, %d commands ran meanwhile; on the reactor: %lld ms (%s)\n",
+              static_cast<long long>(took / kMillisecond), commands,
+              static_cast<long long>(direct / kMillisecond), TextOf(events[0]).c_str());
   CHECK(took > 500 * kMillisecond);
-  CHECK(waited < took / 3);
+  // A blocked reactor would run only those just before and after the lookup.
+  CHECK(commands > 5);
   reactor.Stop();
 }
 

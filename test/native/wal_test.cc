@@ -9,6 +9,7 @@
 
 #include "log/log_index.h"
 #include "os/spsc_queue.h"
+#include "wait_until.h"
 #include "wal_fixture.h"
 
 namespace falcon::test {
@@ -694,7 +695,7 @@ TEST(AThreadWritesToARealDisk) {
       wal->ArmWake();
       if (wal->durable() < end - start && (next == end || taken == 0)) {
         pollfd wake{.fd = wal->wake_fd(), .events = POLLIN, .revents = 0};
-        CHECK(::poll(&wake, 1, 5000) == 1);
+        CHECK(::poll(&wake, 1, falcon::test::kWatchdogMs) == 1);
         ++slept;
       }
       wal->DisarmWake();
@@ -727,7 +728,7 @@ TEST(StoppingTheThreadDrainsTheQueue) {
   h.wal->ArmWake();
   h.wal->Flush();
   pollfd wake{.fd = h.wal->wake_fd(), .events = POLLIN, .revents = 0};
-  CHECK(::poll(&wake, 1, 5000) == 1);  // a failure wakes the owner too
+  CHECK(::poll(&wake, 1, falcon::test::kWatchdogMs) == 1);  // a failure wakes the owner too
   CHECK(h.wal->failed());
   CHECK(h.wal->durable() == 200);
   h.wal->StopThread();
