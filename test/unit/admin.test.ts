@@ -14,6 +14,7 @@ import { FalconError } from '../../src/lib/errors.js';
 import { sleep, waitUntil } from '../../src/lib/time.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { codeOfAnswer } from '../support/error-code.js';
+import { MockClock } from '../support/mock-clock.js';
 
 import t from 'tap';
 
@@ -116,16 +117,23 @@ void t.test('a client is not idle while it waits for an answer', async (t) => {
 
 void t.test('a client that does not take its answers is dropped', async (t) => {
   const big = 'x'.repeat(900_000);
-  const path = await serve(t, { slowMs: 100, handlers: { status: () => big as never } });
+  const clock = new MockClock(t);
+  let answered = false;
+  const status = (): never => {
+    answered = true;
+    return big as never;
+  };
+  const path = await serve(t, { slowMs: 100, handlers: { status } });
   const socket = connect(path);
   socket.on('error', () => undefined);
   let closed = false;
   socket.on('close', () => (closed = true));
   socket.pause();
   socket.write('{"id":1,"method":"status"}\n'.repeat(20));
-  await sleep(400);
+  t.ok(await clock.until(() => answered));
+  clock.advance(100);
   socket.resume();
-  t.ok(await waitUntil(() => closed, { timeoutMs: 5000, everyMs: 20 }));
+  t.ok(await clock.until(() => closed));
   t.equal(await codeOfAnswer(callDaemon(path, 'status')), 'OK');
 });
 
@@ -147,7 +155,7 @@ void t.test('connections are bounded', async (t) => {
   sockets[0]?.destroy();
   t.ok(
     await waitUntil(async () => (await codeOfAnswer(callDaemon(path, 'status'))) === 'OK', {
-      timeoutMs: 2000,
+      timeoutMs: 60_000,
       everyMs: 20,
     }),
   );

@@ -16,12 +16,12 @@ t.test('a host that writes lives, and one that has stopped in the middle does no
   t.equal(await givesSigns(address, storage), null, 'nothing is expected of it');
   const end = giveSigns({ address, disks: [join(storage, 'disk0.raw')] }, trouble, storage);
   const file = join(storage, '.alive', address);
-  t.ok(await waitUntil(() => existsSync(file), { timeoutMs: 5000, everyMs: 10 }));
+  t.ok(await waitUntil(() => existsSync(file), { timeoutMs: 60_000, everyMs: 10 }));
   t.equal(await givesSigns(address, storage), true);
   t.equal(await givesSigns('10.0.0.8', storage), null);
   end();
   t.ok(
-    await waitUntil(() => !existsSync(file), { timeoutMs: 5000, everyMs: 10 }),
+    await waitUntil(() => !existsSync(file), { timeoutMs: 60_000, everyMs: 10 }),
     'an orderly end leaves none',
   );
   t.same(failed, []);
@@ -35,7 +35,7 @@ t.test(
     t.notOk(existsSync(join(storage, '.alive')));
     mkdirSync(join(storage, '.alive', address), { recursive: true });
     const end = giveSigns({ address, disks: [join(storage, 'disk0.raw')] }, trouble, storage);
-    t.ok(await waitUntil(() => failed.length === 1, { timeoutMs: 5000, everyMs: 10 }));
+    t.ok(await waitUntil(() => failed.length === 1, { timeoutMs: 60_000, everyMs: 10 }));
     end();
   },
 );

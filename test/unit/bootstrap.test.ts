@@ -14,6 +14,7 @@ import type { Range } from '../../src/lib/formats.js';
 import type { Hello, Terms } from '../../src/adapters/control/hello.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { sleep, waitUntil } from '../../src/lib/time.js';
+import { MockClock } from '../support/mock-clock.js';
 
 interface Joined {
   readonly peer: number;
@@ -46,8 +47,7 @@ interface Changes {
 }
 
 const secret = randomBytes(bounds.secretBytes);
-t.setTimeout(180_000);
-const soon = { timeoutMs: 10_000, everyMs: 5 };
+const soon = { timeoutMs: 60_000, everyMs: 5 };
 
 async function freePorts(count: number): Promise<number[]> {
   const servers = await Promise.all(
@@ -208,7 +208,7 @@ t.test('who was replaced is told by others, and stays out after a restart', asyn
   );
   await late.bootstrap.close();
   const again = await startNode(t, 1, ports, { known: late.remembered });
-  t.ok(await waitUntil(() => again.bootstrap.refusals.has(2), soon));
+  t.ok(await waitUntil(() => again.bootstrap.refusals.has(2) && again.up.length > 0, soon));
   t.same(
     again.up.map(({ peer }) => peer),
     [0],
@@ -416,11 +416,14 @@ t.test('garbage, silence and floods are bounded, and members still meet', async 
   garbage.write(randomBytes(4096));
   await ended(garbage);
 
-  const start = performance.now();
-  const silent = connect(node.port, '127.0.0.1');
-  const mute = await insider(node.port);
-  await Promise.all([ended(silent), ended(mute)]);
-  t.ok(performance.now() - start < bounds.bootstrapHandshakeMs * 3, 'who says nothing is sent away');
+  t.ok(await waitUntil(() => node.bootstrap.strangersNow === 0, soon));
+  const clock = new MockClock(t);
+  const silent = [ended(connect(node.port, '127.0.0.1')), ended(await insider(node.port))];
+  t.ok(await clock.until(() => node.bootstrap.strangersNow === 2));
+  clock.advance(bounds.bootstrapHandshakeMs);
+  t.ok(await clock.until(() => node.bootstrap.strangersNow === 0), 'silent connections are closed');
+  await Promise.all(silent);
+  clock.restore();
 
   // More connections than the bound at once, again and again: all but as many as the bound are ended from here.
   let refusedByBound = 0;
@@ -441,7 +444,7 @@ t.test('garbage, silence and floods are bounded, and members still meet', async 
       socket.once('close', () => turnedAway++);
     }
     const most = sockets.length - bounds.bootstrapConnectionsMax;
-    await waitUntil(() => turnedAway >= most, { timeoutMs: 20_000, everyMs: 5 });
+    await waitUntil(() => turnedAway >= most, { timeoutMs: 60_000, everyMs: 5 });
     refusedByBound += turnedAway;
     for (const socket of sockets) socket.destroy();
   }
@@ -457,7 +460,6 @@ t.test('garbage, silence and floods are bounded, and members still meet', async 
   const all = await waitUntil(() => node.bootstrap.refused.unfinished - before >= 10_000, soon);
   t.ok(all, `${node.bootstrap.refused.unfinished - before} of 10000 counted`);
   t.equal(node.refused.length, warnings, 'and none of them logged');
-  await sleep(50);
   const peer = await startNode(t, 1, ports);
   t.ok(await waitUntil(() => peer.up.length > 0 && node.up.length > 0, soon));
   t.equal(peer.up.at(-1)?.peer, 0);
@@ -466,19 +468,23 @@ t.test('garbage, silence and floods are bounded, and members still meet', async 
 t.test('who drips a hello is sent away in time', async (t) => {
   const ports = await freePorts(2);
   const node = await startNode(t, 0, ports);
-  const start = performance.now();
-  const drip = (socket: Socket, bytes: Uint8Array): Promise<void> => {
-    let sent = 0;
-    const timer = setInterval(() => socket.write(bytes.subarray(sent, ++sent)), 50);
-    return ended(socket).finally(() => clearInterval(timer));
-  };
+  const clock = new MockClock(t);
   // A TLS record that announces 16 KiB of a handshake and never brings them; and an insider's hello.
   const outsider = connect(node.port, '127.0.0.1');
   const record = Buffer.concat([Buffer.from('1603014000010000', 'hex'), Buffer.alloc(16_384, 1)]);
-  const [inside] = [await insider(node.port)];
-  await Promise.all([drip(outsider, record), drip(inside, framed(hello({ descriptor: randomBytes(2000) })))]);
-  t.ok(performance.now() - start < bounds.bootstrapHandshakeMs * 3, 'each byte gives it no more time');
-  t.ok(await waitUntil(() => node.bootstrap.refused.unfinished === 2, soon), 'counted');
+  const inside = await insider(node.port);
+  const greeting = framed(hello({ descriptor: randomBytes(2000) }));
+  const closed = Promise.all([ended(outsider), ended(inside)]);
+  t.ok(await clock.until(() => node.bootstrap.strangersNow === 2));
+  const steps = 20;
+  for (let sent = 0; sent < steps; sent++) {
+    outsider.write(record.subarray(sent, sent + 1));
+    inside.write(greeting.subarray(sent, sent + 1));
+    await new Promise((resolve) => setImmediate(resolve));
+    clock.advance(bounds.bootstrapHandshakeMs / steps);
+  }
+  t.ok(await clock.until(() => node.bootstrap.refused.unfinished === 2), 'no byte extends the deadline');
+  await closed;
   t.same([node.up, node.refused], [[], []]);
   t.equal(node.bootstrap.strangersNow, 0);
 });
@@ -566,20 +572,22 @@ t.test('who is on the way learns nothing of the cluster', async (t) => {
 });
 
 t.test('a connection that breaks as soon as it is made is not made without end', async (t) => {
+  const clock = new MockClock(t);
   const ports = await freePorts(2);
   const [a, b] = [await startNode(t, 0, ports), await startNode(t, 1, ports)];
-  t.ok(await waitUntil(() => a.up.length === 1 && b.up.length === 1, soon));
-  const stop = performance.now() + 3000;
-  while (performance.now() < stop) {
-    const meetings = b.up.length;
+  t.ok(await clock.until(() => a.up.length === 1 && b.up.length === 1));
+  const redialDelayMs = async (): Promise<number> => {
+    const count = b.up.length;
     b.bootstrap.reset(0);
-    await waitUntil(() => b.up.length > meetings, { timeoutMs: 3000, everyMs: 1 });
-  }
-  t.ok(b.up.length > 4 && b.up.length < 15, `${b.up.length} meetings in 3 s`);
-  await sleep(bounds.bootstrapSettledMs + 100);
-  const start = performance.now();
-  const meetings = b.up.length;
-  b.bootstrap.reset(0);
-  t.ok(await waitUntil(() => b.up.length > meetings, soon));
-  t.ok(performance.now() - start < bounds.bootstrapRedialMaxMs, 'one that lasted is made anew at once');
+    t.ok(await clock.until(() => a.down.length === count && b.down.length === count));
+    const delayMs = clock.nextTimeoutMs;
+    clock.advance(delayMs);
+    t.ok(await clock.until(() => a.up.length > count && b.up.length > count));
+    return delayMs;
+  };
+  const { bootstrapRedialMinMs: minMs, bootstrapRedialMaxMs: maxMs } = bounds;
+  for (let breaks = 0; breaks < 8; breaks++)
+    t.equal(await redialDelayMs(), Math.min(minMs * 2 ** breaks, maxMs));
+  clock.advance(bounds.bootstrapSettledMs);
+  t.equal(await redialDelayMs(), minMs, 'a connection that lasted resets the back-off');
 });

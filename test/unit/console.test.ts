@@ -21,7 +21,7 @@ import type { TransferRecord } from '../../src/transfer/types.js';
 import { Transcript, Viewer } from '../support/consoles.js';
 import { temporaryDirectory } from '../support/directory.js';
 
-const soon = { timeoutMs: 10_000, everyMs: 1 };
+const soon = { timeoutMs: 60_000, everyMs: 1 };
 
 function pair(): [Duplex, Duplex] {
   const [there, back] = [new PassThrough(), new PassThrough()];

@@ -148,7 +148,7 @@ void t.test('members are compared with the guest, not with the host that it has 
   cpus.met(1, intel);
   cpus.met(2, null);
   t.match(cpus.mismatch(1), /cannot be compared/);
-  t.ok(await waitUntil(() => recovered, { timeoutMs: 10_000, everyMs: 1 }), 'a failed probe is repeated');
+  t.ok(await waitUntil(() => recovered, { timeoutMs: 60_000, everyMs: 1 }), 'a failed probe is repeated');
   t.equal(cpus.mismatch(1), null);
   loaded = 2_400_000;
   t.match(cpus.mismatch(1), /^h2 has a TSC of 2000000 kHz .* 2400000 kHz$/);

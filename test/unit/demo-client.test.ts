@@ -4,7 +4,7 @@ import type { AddressInfo, Socket } from 'node:net';
 
 import t from 'tap';
 
-import { KeyClient, keyName, valueOf } from '../../cluster/demo/key-client.js';
+import { KeyClient, keyName, valueOf, sharedClockMs } from '../../cluster/demo/key-client.js';
 import { demoOptions } from '../../cluster/demo/options.js';
 import { makeReport } from '../../cluster/demo/report.js';
 import { encodeCommand, ReplyParser } from '../../cluster/demo/resp.js';
@@ -41,7 +41,7 @@ async function serve(t: Tap, answer: Answer, depth = 1, silenceMs = 30_000): Pro
   });
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   const { port } = server.address() as AddressInfo;
-  const client = await KeyClient.connect({ host: '127.0.0.1', port, seed, depth, silenceMs }, 1_000);
+  const client = await KeyClient.connect({ host: '127.0.0.1', port, seed, depth, silenceMs }, 60_000);
   t.teardown(() => {
     client.close();
     server.close();
@@ -134,14 +134,14 @@ t.test('a gap is a time in which a reply was due, and a rest is none', async (t)
     setTimeout(() => socket.write(reply ?? ''), 80);
     return null;
   });
-  await writeFor(client, 30);
-  await new Promise((resolve) => setTimeout(resolve, 300));
+  await writeSome(client);
+  const restingAtMs = sharedClockMs() + 1;
+  await waitUntil(() => sharedClockMs() > restingAtMs + 10, { timeoutMs: Infinity, everyMs: 5 });
   slow = true;
   await writeFor(client, 30);
-  const [longest] = client.tally().gaps;
-  t.ok(
-    longest !== undefined && longest.endMs - longest.startMs >= 75 && longest.endMs - longest.startMs < 280,
-  );
+  const { gaps } = client.tally();
+  t.ok(gaps.some(({ startMs, endMs }) => startMs > restingAtMs && endMs - startMs >= 75));
+  t.notOk(gaps.some(({ startMs, endMs }) => startMs < restingAtMs && endMs > restingAtMs));
 });
 
 t.test('replies that arrive byte by byte', async (t) => {

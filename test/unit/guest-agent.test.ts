@@ -8,18 +8,18 @@ import type { Test } from 'tap';
 import type { GuestAgent } from '../../src/adapters/qemu/guest-agent.js';
 import { listenToGuest } from '../../src/adapters/qemu/guest-channel.js';
 import { bounds } from '../../src/lib/bounds.js';
-import { waitUntil } from '../../src/lib/time.js';
 import { temporaryDirectory } from '../support/directory.js';
+import { MockClock } from '../support/mock-clock.js';
 
 interface Guest {
   frozen: boolean;
   refuses: boolean;
 }
 
-const soon = (holds: () => boolean): Promise<boolean> =>
-  waitUntil(holds, { timeoutMs: 6 * bounds.agentFrozenMs, everyMs: 20 });
+const soon = (clock: MockClock, holds: () => boolean): Promise<boolean> =>
+  clock.until(holds, bounds.agentPingMs);
 
-async function agentOf(t: Test, guest: Guest): Promise<GuestAgent> {
+async function agentOf(t: Test, clock: MockClock, guest: Guest): Promise<GuestAgent> {
   const path = join(temporaryDirectory(t), 'agent');
   let ready = false;
   const channel = await listenToGuest(path, true, () => (ready = true));
@@ -35,37 +35,40 @@ async function agentOf(t: Test, guest: Guest): Promise<GuestAgent> {
     const status = guest.frozen ? 'frozen' : 'thawed';
     socket.write(`${JSON.stringify({ id, return: execute === 'guest-fsfreeze-status' ? status : {} })}\n`);
   });
-  t.ok(await soon(() => ready), 'an answer makes it ready');
+  t.ok(await soon(clock, () => ready), 'an answer makes it ready');
   return channel.agent!;
 }
 
-t.jobs = 4;
-
 void t.test('by the backup', async (t) => {
+  const clock = new MockClock(t);
   const guest = { frozen: false, refuses: false };
-  const agent = await agentOf(t, guest);
+  const agent = await agentOf(t, clock, guest);
   t.equal(await agent.freeze(), null);
   t.ok(guest.frozen);
   t.ok(agent.thaw(), 'it was frozen all the time');
-  t.ok(await soon(() => !guest.frozen));
+  t.ok(await clock.until(() => !guest.frozen));
 });
 
 void t.test('by the daemon, if the backup is killed', async (t) => {
+  const clock = new MockClock(t);
   const guest = { frozen: false, refuses: false };
-  const agent = await agentOf(t, guest);
+  const agent = await agentOf(t, clock, guest);
   await agent.freeze();
-  t.ok(await soon(() => !guest.frozen));
+  clock.advance(bounds.agentFrozenMs);
+  t.ok(await clock.until(() => !guest.frozen));
   t.notOk(agent.thaw(), 'a backup that comes late learns of it');
 });
 
 void t.test('by the next primary, which finds it frozen', async (t) => {
+  const clock = new MockClock(t);
   const guest = { frozen: true, refuses: false };
-  await agentOf(t, guest);
-  t.ok(await soon(() => !guest.frozen));
+  await agentOf(t, clock, guest);
+  t.ok(await soon(clock, () => !guest.frozen));
 });
 
 void t.test('an agent that refuses says why', async (t) => {
-  const agent = await agentOf(t, { frozen: false, refuses: true });
+  const clock = new MockClock(t);
+  const agent = await agentOf(t, clock, { frozen: false, refuses: true });
   t.equal(await agent.freeze(), 'disabled');
   t.notOk(agent.thaw());
 });

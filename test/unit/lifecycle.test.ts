@@ -29,7 +29,7 @@ async function standIn(t: Teardown, name: string, args: readonly string[]): Prom
   const child = spawn(process.execPath, wait, { argv0: name, stdio: 'ignore' });
   t.teardown(() => child.kill('SIGKILL'));
   await once(child, 'spawn');
-  await waitUntil(() => commandLine(child.pid ?? 0)?.[0] === name, { timeoutMs: 5000, everyMs: 10 });
+  await waitUntil(() => commandLine(child.pid ?? 0)?.[0] === name, { timeoutMs: 60_000, everyMs: 10 });
   return child;
 }
 

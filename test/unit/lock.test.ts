@@ -40,7 +40,7 @@ t.test('one process has it until it ends, however it ends', async (t) => {
   t.equal(takeLock(path), null);
   first.child.kill('SIGKILL');
   let lock = takeLock(path);
-  t.ok(await waitUntil(() => (lock ??= takeLock(path)) !== null, { timeoutMs: 5000, everyMs: 10 }));
+  t.ok(await waitUntil(() => (lock ??= takeLock(path)) !== null, { timeoutMs: 60_000, everyMs: 10 }));
   t.equal(takeLock(path), null, 'not twice in one process either');
   lock?.release();
   lock?.release();

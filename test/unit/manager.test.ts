@@ -21,6 +21,7 @@ import {
 import { repositoryRoot } from '../../src/lib/root.js';
 import { answeringHosts } from '../support/answering-hosts.js';
 import { temporaryDirectory } from '../support/directory.js';
+import { MockClock } from '../support/mock-clock.js';
 
 /** Commits what the leader proposes, a little later, on all members. */
 class World {
@@ -35,6 +36,7 @@ class World {
   private readonly timer: NodeJS.Timeout;
 
   constructor(t: { teardown(handler: () => void): void }) {
+    new MockClock(t).run();
     this.directory = temporaryDirectory(t);
     for (const self of [0, 1, 2]) this.members.push(this.member(self, []));
     this.timer = setInterval(() => {
@@ -231,8 +233,8 @@ t.test(
   },
 );
 
-t.test('power controls that cannot be trusted: fenced is only who says Off', async (t) => {
-  for (const control of ['refuses', 'lies', 'hangs'] as const) {
+for (const control of ['refuses', 'lies', 'hangs'] as const)
+  t.test(`a BMC that ${control}: the host is fenced only once it reports Off`, async (t) => {
     const world = new World(t);
     await world.hosts('h1', 'h2', 'h3');
     await world.becomes('h1', 'Available');
@@ -242,8 +244,7 @@ t.test('power controls that cannot be trusted: fenced is only who says Off', asy
     t.equal(world.state('h1'), 'Fencing', control);
     changeSimulated(world.script('h1'), { control: 'obeys' });
     await world.becomes('h1', 'Fenced');
-  }
-});
+  });
 
 t.test('a refused reset does not count, and endless refusals do not block fencing', async (t) => {
   const world = new World(t);

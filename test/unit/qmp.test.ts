@@ -12,6 +12,7 @@ import type { QmpOptions } from '../../src/adapters/qemu/qmp.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { refusal } from '../support/refusal.js';
+import { MockClock } from '../support/mock-clock.js';
 
 interface Test {
   teardown(handler: () => void): void;
@@ -132,10 +133,12 @@ t.test('refusals have codes', async (t) => {
 });
 
 t.test('a late answer is dropped, and the next request is served', async (t) => {
+  const clock = new MockClock(t);
   const monitor = await Monitor.make(t, { requestMs: 30 });
   await monitor.greet();
   const late = refusal(monitor.client.execute('slow'));
   const { id } = await monitor.next();
+  clock.advance(30);
   t.equal(await late, 'QMP_TIMEOUT slow: nothing within 30 ms');
   monitor.say({ return: 'too late', id });
   const next = monitor.client.execute('quick');

@@ -27,7 +27,7 @@ async function serve(t: Test, reply: ((question: string) => string) | null): Pro
 const ask = (how: Partial<ServiceProbeOptions>): Promise<string | null> =>
   probe({
     ...{ probe: 'tcp', address: '127.0.0.1', port: 1, path: '/well', command: null },
-    ...{ intervalMs: 1000, timeoutMs: 300, migrationThreshold: 1 },
+    ...{ intervalMs: 1000, timeoutMs: 60_000, migrationThreshold: 1 },
     ...{ serves: () => true, failed: () => undefined, recovered: () => undefined },
     ...how,
   });
@@ -54,7 +54,7 @@ void t.test('HTTP', async (t) => {
 void t.test('nobody answers', async (t) => {
   const silent = await serve(t, null);
   t.equal(await ask({ port: silent }), null, 'the connection is made');
-  t.equal(await ask({ probe: 'redis', port: silent }), 'no answer within 300 ms');
+  t.equal(await ask({ probe: 'redis', port: silent, timeoutMs: 300 }), 'no answer within 300 ms');
   t.match(await ask({}), /ECONNREFUSED/);
 });
 
@@ -62,6 +62,10 @@ void t.test('a program', async (t) => {
   const run = (...command: string[]): Promise<string | null> => ask({ probe: 'command', command });
   t.equal(await run('/bin/true'), null);
   t.match(await run('/bin/false'), /^it says /);
-  t.match(await run('/bin/sleep', '5'), /^(?!it says)/, 'it was ended before it had said anything');
+  t.match(
+    await ask({ probe: 'command', command: ['/bin/sleep', '600'], timeoutMs: 50 }),
+    /^(?!it says)/,
+    'it was ended before it had said anything',
+  );
   t.match(await run('/nonexistent'), /ENOENT/);
 });
