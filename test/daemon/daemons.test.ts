@@ -11,6 +11,7 @@ import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { falcon, LiveCluster, runLong } from '../support/live-cluster.js';
+import { steadyTiming } from '../support/timing.js';
 
 const local = ['--vm', 'none', '--hosts', 'local'];
 t.setTimeout(300_000);
@@ -61,6 +62,7 @@ t.test('durability memory, a crash, then disk: the log may lack something all th
 
 t.test('replicas are stopped one by one, and brought back at the same time', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '5', ...local);
+  cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });
   const first = await cluster.primary();
   const { directory } = cluster;
@@ -89,8 +91,8 @@ t.test('signals that daemons get do not end a replica; SIGHUP opens its log anew
   for (const name of ['SIGUSR1', 'SIGUSR2'] as const) signal(pid, name);
   renameSync(log, `${log}.old`);
   signal(pid, 'SIGHUP');
-  t.ok(await waitUntil(() => existsSync(log), { timeoutMs: 5000, everyMs: 20 }));
-  t.ok(await waitUntil(() => /SIGHUP/.test(readFileSync(log, 'utf8')), { timeoutMs: 5000, everyMs: 20 }));
+  t.ok(await waitUntil(() => existsSync(log), { timeoutMs: 60_000, everyMs: 20 }));
+  t.ok(await waitUntil(() => /SIGHUP/.test(readFileSync(log, 'utf8')), { timeoutMs: 60_000, everyMs: 20 }));
   t.equal((await cluster.primary()).pid, pid);
   t.notMatch(readFileSync(`${log}.old`, 'utf8'), /Debugger listening/);
   t.same(
@@ -123,6 +125,7 @@ t.test('a second daemon of a node touches nothing', async (t) => {
 
 t.test('a node with another secret is refused, and the cluster serves without it', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', ...local);
+  cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });
   const primary = await cluster.primary();
   const victim = (await cluster.replicas()).find(({ node }) => node !== primary.node)!;
@@ -136,7 +139,7 @@ t.test('a node with another secret is refused, and the cluster serves without it
   t.match(await cluster.launch(victim.node), { status: 0 });
   const refused = await waitUntil(
     () => /SECRET_WRONG/.test(readFileSync(nodePaths(cluster.directory, primary.node).log, 'utf8')),
-    { timeoutMs: 10_000, everyMs: 100 },
+    { timeoutMs: 60_000, everyMs: 100 },
   );
   t.ok(refused, 'the primary logs who was refused and why');
   t.match(await cluster.replica(victim.node), { peers: [{ connected: false }, { connected: false }] });

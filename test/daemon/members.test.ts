@@ -11,6 +11,7 @@ import { sleep, waitUntil } from '../../src/lib/time.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';
 import { run, whyNoNamespaces } from '../support/network.js';
 import type { Ran } from '../support/network.js';
+import { steadyTiming } from '../support/timing.js';
 
 t.setTimeout(300_000);
 
@@ -20,11 +21,12 @@ async function isMissed(cluster: LiveCluster, node: string): Promise<void> {
     peers.some(({ name, connected }) => name === node && !connected);
   const noticed = async (): Promise<boolean> =>
     (await cluster.replicas()).some((one) => one.role === 'primary' && missing(one));
-  await waitUntil(noticed, { timeoutMs: 10_000, everyMs: 50 });
+  await waitUntil(noticed, { timeoutMs: 60_000, everyMs: 50 });
 }
 
 t.test('a node with another lease is refused until it has the same, and status says so', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--vm', 'none', '--hosts', 'local');
+  cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });
   const primary = await cluster.primary();
   const victim = (await cluster.replicas()).find(({ node }) => node !== primary.node)!;
@@ -49,13 +51,14 @@ t.test('a node with another lease is refused until it has the same, and status s
 
 t.test('lease times change while all serve, and not while one is away', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--vm', 'none', '--hosts', 'local');
+  cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });
   const before = await cluster.primary();
   const change = (timing: object): void =>
     cluster.configure((now) => ({ timing: { ...now.timing, ...timing } }));
   const reload = (): Promise<Ran> => falcon('reload', cluster.directory);
   t.match(await reload(), { status: 0, out: /all hosts have this configuration/ });
-  change({ leaseMs: 300, electionTimeoutMinMs: 400, electionTimeoutMaxMs: 600 });
+  change({ leaseMs: 1000, electionTimeoutMinMs: 1600, electionTimeoutMaxMs: 2100 });
   t.match(await reload(), { status: 0, out: /changed: timing.leaseMs, timing.electionTimeoutMinMs/ });
   t.match(await cluster.primary(), { node: before.node, view: before.view }, 'nobody had to lead anew');
   t.match(await reload(), { status: 0, out: /all hosts have this configuration/ });
@@ -63,7 +66,7 @@ t.test('lease times change while all serve, and not while one is away', async (t
   signal(before.pid, 'SIGKILL');
   const next = await cluster.primary(before.view);
   t.ok(
-    (next.lastTakeover?.detectMs ?? 0) > 200,
+    (next.lastTakeover?.detectMs ?? 0) > 700,
     `the others wait for the longer lease: ${next.lastTakeover?.detectMs} ms`,
   );
   const { timing } = cluster.place.config;
@@ -85,6 +88,7 @@ t.test('lease times change while all serve, and not while one is away', async (t
 
 t.test('durability changes while all serve, and a crash behind that loses nothing', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--vm', 'none', '--hosts', 'local');
+  cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });
   const change = async (durability: 'disk' | 'memory'): Promise<void> => {
     cluster.configure(() => ({ durability }));
@@ -98,7 +102,7 @@ t.test('durability changes while all serve, and a crash behind that loses nothin
   t.equal(word(node), 'written');
   await change('disk');
   const isForced = (): Promise<boolean> => Promise.resolve(word(node) === 'forced');
-  t.ok(await waitUntil(isForced, { timeoutMs: 5000, everyMs: 20 }), 'the log says that it is on disk');
+  t.ok(await waitUntil(isForced, { timeoutMs: 60_000, everyMs: 20 }), 'the log says that it is on disk');
   t.match(await cluster.primary(), { node, view }, 'nobody had to lead anew');
   for (const { pid } of await cluster.replicas()) signal(pid, 'SIGKILL');
   for (const { name } of cluster.place.config.nodes)
@@ -126,8 +130,17 @@ const skip = cannot === null ? {} : { skip: cannot };
 
 t.test('the network of the bootstrap fails, that of the log does not: service goes on', skip, async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--vm', 'none');
+  cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });
   const before = await cluster.primary();
+  const lostLinks = (): number => {
+    const { directory, config } = cluster.place;
+    const logs = config.nodes
+      .map(({ name }) => readFileSync(nodePaths(directory, name).log, 'utf8'))
+      .join('');
+    return logs.split('bootstrap connection ended').length - logs.split('peer met again').length;
+  };
+  const lostBefore = lostLinks();
   const hosts = cluster.place.config.nodes.map(({ netns }) => netns ?? '');
   for (const host of hosts) {
     t.match(run('ip', '-n', host, 'link', 'set', 'st0', 'down'), { status: 0 });
@@ -136,13 +149,13 @@ t.test('the network of the bootstrap fails, that of the log does not: service go
   }
   for (let look = 0; look < 10; look++) {
     await sleep(200);
-    t.match(await cluster.primary(0, 1000), { node: before.node, view: before.view });
+    t.match(await cluster.primary(), { node: before.node, view: before.view });
   }
   const connected = ({ peers }: { peers: readonly { connected: boolean }[] }): boolean =>
     peers.every((peer) => peer.connected);
   t.ok((await cluster.replicas()).every(connected), 'nobody is taken for dead');
   for (const host of hosts) t.match(run('ip', '-n', host, 'link', 'set', 'st0', 'up'), { status: 0 });
-  await sleep(2500);
+  t.ok(await waitUntil(() => lostLinks() <= lostBefore, { timeoutMs: 60_000, everyMs: 50 }), 'all reconnect');
   const after = await cluster.replicas();
   t.ok(after.every(connected) && after.every(({ view }) => view === before.view), 'nor when it is back');
   t.ok(

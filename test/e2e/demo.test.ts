@@ -3,23 +3,23 @@ import { spawn } from 'node:child_process';
 
 import t from 'tap';
 
-import { demo, expectDemo, leftovers } from '../support/demos.js';
+import { demo, expectDemo, trackDemo } from '../support/demos.js';
 import { runLong } from '../support/live-cluster.js';
 import { whyNoNamespaces } from '../support/network.js';
 
 const cannot = whyNoNamespaces();
 const skip = cannot === null ? {} : { skip: cannot };
 t.setTimeout(590_000);
-const before = leftovers();
 
 t.test('three hosts, one kill', skip, (t) => expectDemo(t, { SEED: '7' }, 3, 1));
 
 t.test('ctrl-C in the middle', skip, async (t) => {
+  const tracked = trackDemo(t);
   // A process group of its own, as a terminal makes one: the signal reaches all of it.
   const child = spawn(demo, [], {
     stdio: ['ignore', 'pipe', 'pipe'],
     detached: true,
-    env: { ...process.env, SEED: '7' },
+    env: { ...process.env, ...tracked.env, SEED: '7' },
   });
   const ended = new Promise<number | null>((resolve) => child.once('close', (code) => resolve(code)));
   let said = '';
@@ -34,7 +34,7 @@ t.test('ctrl-C in the middle', skip, async (t) => {
   process.kill(-child.pid!, 'SIGINT');
   t.equal(await ended, 130, said.slice(-2000));
   t.match(said, /INTERRUPTED/);
-  t.same(leftovers(), before);
+  t.same(tracked.leftovers(), []);
 });
 
 t.test('wrong usage', async (t) => {

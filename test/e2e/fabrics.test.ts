@@ -4,13 +4,13 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { defaultTiming } from '../../src/api/config.js';
 import type { PeerStatus, ReplicaStatus } from '../../src/api/status.js';
 import { signal } from '../../src/lib/processes.js';
 import { FabricCluster, fabricSteps } from '../support/fabric-cluster.js';
 import type { FabricBed } from '../support/fabric-cluster.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';
 import { netScript, run, whyNoNamespaces } from '../support/network.js';
+import { steadyTiming } from '../support/timing.js';
 
 const cannot = whyNoNamespaces();
 const timeoutMs = 300_000;
@@ -24,7 +24,7 @@ for (const fabric of ['shm', 'tcp'] as const) {
     };
     const bed: FabricBed = {
       fabric,
-      timing: defaultTiming,
+      timing: steadyTiming,
       patienceMs: 30_000,
       cut:
         fabric === 'shm'
@@ -65,7 +65,7 @@ t.test(
   async (t) => {
     const cluster = await FabricCluster.start(t, {
       fabric: 'shm',
-      timing: defaultTiming,
+      timing: steadyTiming,
       patienceMs: 30_000,
       cut: '',
       configure: (config) => {

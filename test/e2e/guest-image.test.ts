@@ -14,10 +14,11 @@ import { repositoryRoot } from '../../src/lib/root.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { run, testLan, whyNoNamespaces } from '../support/network.js';
 import type { TestLan } from '../support/network.js';
+import { served } from '../support/serving.js';
 
 const build = join(repositoryRoot, 'cluster/guest/build');
 const buildQemu = join(repositoryRoot, 'cluster/qemu/build');
-const bootMs = 60_000;
+const bootMs = 180_000;
 
 /** Builders take minutes the first time. */
 function built(script: string): string {
@@ -107,10 +108,10 @@ t.test('the builder says what is wrong and finds what it has built', async (t) =
   t.match(run(build, '--files', '/nowhere'), { status: 2, err: /no folder \/nowhere/ });
   const image = built(build);
   for (const name of ['vmlinux', 'initrd', 'manifest.json']) t.ok(statSync(join(image, name)).size > 0, name);
-  const start = monotonicMs();
-  t.equal(built(build), image);
-  const tookMs = monotonicMs() - start;
-  t.ok(tookMs < 200, `found again in ${Math.round(tookMs)} ms`);
+  const changedAt = (): number => statSync(join(image, 'initrd')).ctimeMs;
+  const before = changedAt();
+  t.same(run(build), { status: 0, out: `${image}\n`, err: '' });
+  t.equal(changedAt(), before, 'the image is not built again');
   const manifest = JSON.parse(readFileSync(join(image, 'manifest.json'), 'utf8')) as Record<string, unknown>;
   t.match(manifest, {
     version: 1,
@@ -140,8 +141,8 @@ t.test('the guest boots, says ready, and serves', cannot === null ? {} : { skip:
     depth: 4,
   });
   t.teardown(() => client.stop());
-  await client.say('write', 5_000);
-  await new Promise((resolve) => setTimeout(resolve, 1_000));
+  await client.say('write', 60_000);
+  await served(client);
   const tally = await client.say('verify', 30_000);
   t.match(tally, { wrong: 0, lost: 0, alive: true });
   t.ok(

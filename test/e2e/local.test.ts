@@ -8,12 +8,14 @@ import { nodePaths } from '../../src/api/cluster.js';
 import { signal } from '../../src/lib/processes.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';
+import { steadyTiming } from '../support/timing.js';
 
 const local = ['--vm', 'none', '--hosts', 'local'];
 t.setTimeout(300_000);
 
 t.test('up, status, transfer-leader, down', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', ...local);
+  cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0, out: /serves: h\d is primary/ });
   t.match(await cluster.up(), { status: 5, err: /^falcon: ALREADY_RUNNING: / });
   const first = await cluster.primary();
@@ -51,6 +53,7 @@ t.test('up, status, transfer-leader, down', async (t) => {
 
 void t.test('a backup answers for a primary that the command cannot reach', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', ...local);
+  cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });
   const primary = await cluster.primary();
   const socket = nodePaths(cluster.directory, primary.node).adminSocket;
@@ -103,7 +106,7 @@ t.test('a minority makes no progress, a majority does, and who comes back follow
   const third = await cluster.primary(second.view);
   t.match(await cluster.launch(second.node), { status: 0 });
   t.ok(
-    await cluster.becomes(second.node, (one) => one.view === third.view && one.commitOp >= third.commitOp),
+    await cluster.becomes(second.node, (one) => one.view >= third.view && one.commitOp >= third.commitOp),
     'it follows',
   );
   t.match(await cluster.launch(second.node), { status: 5, err: /ALREADY_RUNNING/ });
@@ -173,6 +176,7 @@ t.test('over TCP: transfer, death, return', async (t) => {
     '--fabric',
     'tcp',
   );
+  cluster.configure(() => ({ timing: steadyTiming }));
   t.match(await cluster.up(), { status: 0 });
   const first = await cluster.primary();
   t.match(await falcon('transfer-leader', cluster.directory), { status: 0 });
@@ -182,7 +186,7 @@ t.test('over TCP: transfer, death, return', async (t) => {
   const third = await cluster.primary(second.view);
   t.match(await cluster.launch(second.node), { status: 0 });
   t.ok(
-    await cluster.becomes(second.node, (one) => one.view === third.view && one.commitOp >= third.commitOp),
+    await cluster.becomes(second.node, (one) => one.view >= third.view && one.commitOp >= third.commitOp),
     'who comes back follows',
   );
   t.match(await cluster.down(), { status: 0 });

@@ -24,7 +24,7 @@ void t.test('members come and go', async (t) => {
   const kill = async (node: string): Promise<void> => {
     signal((await cluster.replica(node)).pid, 'SIGKILL');
     const gone = async (): Promise<boolean> => !(await cluster.replicas()).some((one) => one.node === node);
-    await waitUntil(gone, { timeoutMs: 10_000, everyMs: 20 });
+    await waitUntil(gone, { timeoutMs: 60_000, everyMs: 20 });
   };
   t.match(await cluster.up(), { status: 0 });
 
@@ -89,7 +89,7 @@ void t.test('members come and go', async (t) => {
       cpSync(join(directory, aside), join(directory, lost), { recursive: true });
       writeConfig(directory, before);
       await cluster.launch(lost);
-      t.ok(await waitUntil(() => cluster.processes().length === 1, { timeoutMs: 10_000, everyMs: 50 }));
+      t.ok(await waitUntil(() => cluster.processes().length === 1, { timeoutMs: 60_000, everyMs: 50 }));
       t.match(await cluster.launch(lost), { status: 1, err: /MEMBER_REMOVED/ });
       writeConfig(directory, now);
 

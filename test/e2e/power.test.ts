@@ -6,7 +6,7 @@ import type { Test } from 'tap';
 
 import type { HostRecord } from '../../src/fleet/types.js';
 import { commandLine, findProcesses } from '../../src/lib/processes.js';
-import { sleep, waitUntil } from '../../src/lib/time.js';
+import { waitUntil } from '../../src/lib/time.js';
 import { controlOf } from '../../src/manager/controls.js';
 import { switchPower } from '../../src/manager/power.js';
 import type { PowerOutcome } from '../../src/manager/power.js';
@@ -49,32 +49,48 @@ class Machine implements Switched {
   }
 }
 
-const off = (control: PowerControl, timeoutMs = 5000): Promise<PowerOutcome> =>
+const off = (control: PowerControl, timeoutMs = 60_000): Promise<PowerOutcome> =>
   switchPower(control, { kind: 'off', inherited: false, timeoutMs }, never);
 
 const control = (url: string, word = password): PowerControl =>
   controlOf(secret, { power: url, password: seal(secret, word) } as HostRecord);
 
+/** Orders power off, and aborts after the BMC has reported its state three times. */
+function offForThreePolls(bmc: PowerControl): Promise<PowerOutcome> {
+  const limit = new AbortController();
+  let polls = 0;
+  const counted: PowerControl = {
+    off: (signal) => bmc.off(signal),
+    reset: (signal) => bmc.reset(signal),
+    status: async (signal) => {
+      const power = await bmc.status(signal);
+      if (++polls === 3) limit.abort();
+      return power;
+    },
+  };
+  return switchPower(counted, { kind: 'off', inherited: false, timeoutMs: 60_000 }, limit.signal);
+}
+
 /** What holds for both. */
 async function obeys(t: Test, machine: Machine, url: string): Promise<void> {
   const first = machine.pid;
-  const reset = { kind: 'reset', inherited: false, timeoutMs: 5000 } as const;
+  const reset = { kind: 'reset', inherited: false, timeoutMs: 60_000 } as const;
   t.match(await switchPower(control(url), reset, never), { done: true });
   t.ok(
-    await waitUntil(() => machine.lives && machine.pid !== first, { timeoutMs: 2000, everyMs: 10 }),
+    await waitUntil(() => machine.lives && machine.pid !== first, { timeoutMs: 60_000, everyMs: 10 }),
     'it has booted',
   );
-  t.match(await off(control(url, 'wrong')), { done: false, says: 'unknown' }, 'a wrong password');
+  t.match(await off(control(url, 'wrong'), 5000), { done: false, says: 'unknown' }, 'a wrong password');
   t.ok(machine.lives);
   machine.lies = true;
-  t.match(await off(control(url), 1500), { done: false, says: 'on' }, 'a control that lies');
+  t.match(await offForThreePolls(control(url)), { done: false, says: 'on' }, 'a control that lies');
   machine.lies = false;
   t.same(await off(control(url)), { done: true, says: 'off', detail: 'done' });
   t.notOk(machine.lives, 'off is off');
   t.match(await off(control(url)), { done: true, detail: 'it was off already' });
   machine.order('on');
-  await sleep(100);
-  t.equal(await control(url).status(never), 'on', 'power that comes back');
+  const isOn = async (): Promise<boolean> => (await control(url).status(never)) === 'on';
+  t.ok(await waitUntil(isOn, { timeoutMs: 60_000, everyMs: 20 }), 'power that comes back');
 }
 
 t.test('IPMI', async (t) => {
@@ -93,14 +109,17 @@ t.test('IPMI', async (t) => {
     (await control(bmc.url)
       .status(never)
       .catch(() => 'unknown')) === 'on';
-  t.ok(await waitUntil(answers, { timeoutMs: 10_000, everyMs: 100 }), 'the control answers');
+  t.ok(await waitUntil(answers, { timeoutMs: 60_000, everyMs: 100 }), 'the control answers');
   await obeys(t, machine, bmc.url);
 
   const lines = new Set<string>();
   const timer = setInterval(() => {
-    for (const pid of findProcesses('ipmitool', () => true)) lines.add((commandLine(pid) ?? []).join(' '));
+    for (const pid of findProcesses('ipmitool', () => true)) {
+      const words = commandLine(pid) ?? [];
+      if (words.includes(String(options.port))) lines.add(words.join(' '));
+    }
   }, 1);
-  for (let times = 0; times < 5; times++) await control(bmc.url).status(never);
+  await waitUntil(async () => (await answers()) && lines.size > 0, { timeoutMs: 60_000, everyMs: 1 });
   clearInterval(timer);
   t.match([...lines], [/power status/], 'its command line can be seen');
   t.notOk(
@@ -109,9 +128,9 @@ t.test('IPMI', async (t) => {
   );
 
   bmc.child.kill('SIGSTOP');
-  t.match(await off(control(bmc.url), 4000), { done: false, says: 'unknown' }, 'a control that hangs');
+  t.match(await off(control(bmc.url), 500), { done: false, says: 'unknown' }, 'a control that hangs');
   bmc.child.kill('SIGCONT');
-  t.ok(await waitUntil(answers, { timeoutMs: 15_000, everyMs: 100 }), 'it goes on');
+  t.ok(await waitUntil(answers, { timeoutMs: 60_000, everyMs: 100 }), 'it goes on');
 });
 
 t.test('Redfish', async (t) => {
@@ -129,7 +148,7 @@ t.test('Redfish', async (t) => {
   });
   await obeys(t, machine, bmc.url);
   bmc.hangs = true;
-  t.match(await off(control(bmc.url), 1500), { done: false, says: 'unknown' }, 'a control that hangs');
+  t.match(await off(control(bmc.url), 500), { done: false, says: 'unknown' }, 'a control that hangs');
   bmc.hangs = false;
   const strict = control(bmc.url.replace('?insecure=true', ''));
   await t.rejects(strict.status(never), /self.signed/, 'a certificate that nobody has signed');

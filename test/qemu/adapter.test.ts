@@ -9,7 +9,7 @@ import { bounds } from '../../src/lib/bounds.js';
 import { refusal } from '../support/refusal.js';
 import { Host, READY_MS } from './host.js';
 import { cannotRun } from './lab.js';
-import { pause, until } from './lines.js';
+import { until } from './lines.js';
 import { copyPages, differingPages } from './pages.js';
 
 t.setTimeout(1_200_000);
@@ -49,21 +49,17 @@ void t.test('a guest boots, and another is filled from it', { skip }, async (t) 
   t.match(await refusal(source.guest.saveState(source.statePath)), /^GUEST_WRONG_STATE .*'running'/);
   t.match(await refusal(source.guest.dirtyStop()), /^GUEST_WRONG_STATE the dirty log is off/);
   await source.guest.dirtyStart();
-  await pause(300);
+  await until('an idle guest writes something', async () => (await source.dirty()).length > 0);
   await source.guest.pause();
-  t.ok((await source.dirty()).length > 0, 'a guest that idles writes something');
   const { bytes } = await source.guest.saveState(source.statePath);
   t.equal(statSync(source.statePath).size, bytes);
   copyPages(source.ram, target.ram, differingPages(source.ram, target.ram, ramBytes));
   t.same(await target.guest.loadState(source.statePath), { bytes });
   await target.guest.dirtyStart();
   await target.guest.resume();
-  await pause(1000);
-  const moved = await target.dirty();
-  t.ok(
-    moved.length > 0 && moved.length < ramBytes / bounds.guestPageBytes / 2,
-    `${moved.length} pages in a second`,
-  );
+  let moved: number[] = [];
+  await until('the loaded guest writes', async () => (moved = await target.dirty()).length > 0);
+  t.ok(moved.length > 0 && moved.length < ramBytes / bounds.guestPageBytes / 2, `${moved.length} pages`);
   t.same(target.happened, ['empty'], 'it runs, and does not say again that it is ready');
   t.match(await refusal(target.guest.loadState(source.statePath)), /^GUEST_WRONG_STATE/);
   await target.guest.pause();
@@ -72,8 +68,11 @@ void t.test('a guest boots, and another is filled from it', { skip }, async (t) 
   // Filled once more: now it is a machine that has run.
   copyPages(source.ram, target.ram, differingPages(source.ram, target.ram, ramBytes));
   await target.guest.loadState(source.statePath);
-  await Promise.all([source.guest.resume(), target.guest.resume()]);
-  await pause(300);
+  for (const host of [source, target]) {
+    await host.dirty();
+    await host.guest.resume();
+    await until('the resumed guest writes', async () => (await host.dirty()).length > 0);
+  }
   t.same([source.happened.length, target.happened.length], [2, 1], 'both run');
 
   const [old] = target.memories();

@@ -8,7 +8,7 @@ import { numberedFrame, type Peer } from './peer.js';
 t.setTimeout(1_200_000);
 const skip = cannotRun();
 // Far beyond the three seconds that QEMU allows itself, for a machine that is busy with something else.
-const LIMIT_MS = 15_000;
+const LIMIT_MS = 60_000;
 
 /** How QEMU ended, or a timeout's name if it did not within the limit. */
 function endOf(machine: Machine): Promise<Ended | 'still running'> {
@@ -87,15 +87,15 @@ void t.test('a disk that hangs does not keep QEMU from going', { skip }, async (
   const lab = makeLab(t);
   const peer = await lab.startPeer();
   const machine = await lab.startMachine(lab.netdev, [
-    ...['-blockdev', 'driver=null-aio,node-name=slow,size=1048576,latency-ns=60000000000'],
+    ...['-blockdev', 'driver=null-aio,node-name=slow,size=1048576,latency-ns=3600000000000'],
     // With a geometry given, QEMU does not read the disk to guess one.
     ...['-device', 'virtio-blk-pci,drive=slow,id=disk,cyls=16,heads=2,secs=63'],
   ]);
   await until('QEMU runs', async () => (await peer.state('deliver')).consumerWaiting);
   const read = { 'command-line': 'qemu-io -d /machine/peripheral/disk/virtio-backend "aio_read 0 512"' };
   t.notMatch(await machine.execute('human-monitor-command', read), /[Ee]rror/);
-  peer.process.kill('SIGKILL');
   const began = performance.now();
+  peer.process.kill('SIGKILL');
   t.match(await endOf(machine), { code: 1, signal: null });
   t.ok(performance.now() - began > 2500, 'it did wait for the disk');
 });

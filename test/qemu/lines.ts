@@ -45,7 +45,7 @@ export class Lines {
 }
 
 /** Asks again until `probe` is true; throws what `what` says after `limitMs`. */
-export async function until(what: string, probe: () => Promise<boolean>, limitMs = 10_000): Promise<void> {
+export async function until(what: string, probe: () => Promise<boolean>, limitMs = 60_000): Promise<void> {
   const end = performance.now() + limitMs;
   while (!(await probe())) {
     if (performance.now() > end) throw new Error(`did not happen within ${limitMs} ms: ${what}`);

@@ -31,7 +31,7 @@ void t.test('a ring in vain does not lose a full ingress ring', { skip }, async 
     await peer.ring();
     await pause(5);
   }
-  t.ok((await peer.state('ingress')).producerWaiting, 'it still waits');
+  await until('it still waits', async () => (await peer.state('ingress')).producerWaiting);
   await takeNumbered(t, peer, 'ingress', { first: 0, count: 500, size: SIZE });
 });
 

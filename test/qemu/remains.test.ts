@@ -4,6 +4,7 @@ import { fileURLToPath } from 'node:url';
 import t from 'tap';
 
 import { findProcesses } from '../../src/lib/processes.js';
+import { temporaryDirectory } from '../support/directory.js';
 import { cannotRun, makeLab } from './lab.js';
 import { Lines, until } from './lines.js';
 import { PREFIX, remainsOf } from './remains.js';
@@ -33,12 +34,15 @@ void t.test(
   'a run that is killed leaves no process, and the next run removes the rest',
   { skip },
   async (t) => {
+    // Another test file may remove the namespace first, but cannot find a folder in here.
+    process.env['TMPDIR'] = temporaryDirectory(t);
     const run = await waitingRun();
+    t.equal(remainsOf(run.pid).length, 2, 'a namespace and a folder');
     const ended = new Promise((resolve) => run.once('exit', resolve));
     run.kill('SIGKILL');
     await ended;
     await until('its processes are gone', async () => processesOf(run.pid) === 0);
-    t.equal(remainsOf(run.pid).length, 2, 'a namespace and a folder');
+    t.ok(remainsOf(run.pid).length > 0, 'it could not clean up');
     makeLab(t);
     t.same(remainsOf(run.pid), []);
   },

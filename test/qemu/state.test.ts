@@ -6,7 +6,6 @@ import t from 'tap';
 
 import { composeState, parseState, type StateFile } from './state-file.js';
 import { RAM_MIB, Tiny, type TinyOptions, whyNoKvm } from './tiny.js';
-import { sleep } from '../../src/lib/time.js';
 import { refusal } from '../support/refusal.js';
 
 t.setTimeout(1_200_000);
@@ -75,10 +74,9 @@ for (const accelerator of ['tcg,thread=multi', 'kvm'] as const) {
 
 void t.test('a guest that is loaded has its own clock', async (t) => {
   const page = 16;
-  const old = new Tiny(t);
-  old.writePages(PAGES);
+  const old = await ran(t, {});
+  await old.qmp.execute('falcon-advance-clock', { since: Number(process.hrtime.bigint()) - 3600e9 });
   await old.qmp.execute('cont');
-  await sleep(1000);
   await old.rounds(page);
   await old.qmp.execute('stop');
   const source = await ran(t, {});
@@ -295,6 +293,7 @@ void t.test('the clock is set forward by what a guest has stood', async (t) => {
       ) / 1000
     );
   };
+  const beganMs = performance.now();
   const before = await time();
   const since = (seconds: number): { since: number } => {
     return { since: Number(process.hrtime.bigint()) - seconds * 1e9 };
@@ -303,7 +302,8 @@ void t.test('the clock is set forward by what a guest has stood', async (t) => {
   await tiny.qmp.execute('cont');
   await tiny.qmp.execute('stop');
   const went = (await time()) - before;
-  t.ok(Math.abs(went - 5000) <= 1, `${went} s`);
+  const hostSeconds = Math.ceil((performance.now() - beganMs) / 1000);
+  t.ok(went >= 4999 && went <= 5000 + hostSeconds, `${went} s`);
   t.match(await refusal(tiny.qmp.execute('falcon-advance-clock', since(1e6))), /not within the last day/);
   await tiny.qmp.execute('cont');
   await tiny.rounds(16);

@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import t from 'tap';
 
 import { whyNoNamespaces } from '../support/network.js';
-import { pause } from './lines.js';
+import { until } from './lines.js';
 import { changedPages, copyOf, copyPages, differingPages } from './pages.js';
 import { RedisGuest } from './redis-guest.js';
 import { setBits } from './tiny.js';
@@ -40,7 +40,7 @@ void t.test('every page that changes is in the dirty log', { skip }, async (t) =
   await guest.ready();
   const load = guest.load(1_000_000);
   t.teardown(() => void load.kill('SIGKILL'));
-  await pause(500);
+  await until('the load has begun', async () => Number(guest.redis('DBSIZE')) > 0);
   await guest.qmp.execute('stop');
   await guest.qmp.execute('falcon-dirty-start');
   for (let round = 0; round < 5; round++) {
@@ -49,7 +49,9 @@ void t.test('every page that changes is in the dirty log', { skip }, async (t) =
     const seen = new Set<number>();
     // The guest runs while the log is taken, and it is taken again when the guest stands.
     for (let part = 0; part < 3; part++) {
-      await pause(100);
+      const commands = (): number => Number(guest.info('total_commands_processed'));
+      const wanted = commands() + 50;
+      await until('the guest serves more writes', async () => commands() >= wanted);
       for (const page of await collect(guest)) seen.add(page);
     }
     await guest.qmp.execute('stop');
@@ -68,9 +70,10 @@ void t.test('a second guest goes on where the first stood', { skip }, async (t) 
   const process = source.info('run_id');
   t.match(process, /^[0-9a-f]{40}$/);
   const steady = source.latencies(300);
-  await pause(1500);
+  await until('it has an uptime', async () => Number(source.info('uptime_in_seconds')) >= 1);
 
   // All of it, into a machine that has never run.
+  const uptimeAtMs = performance.now();
   const uptime = Number(source.info('uptime_in_seconds'));
   const stop = await timed(source, 'stop');
   const save = await timed(source, 'falcon-save-state', { path: source.statePath });
@@ -88,7 +91,9 @@ void t.test('a second guest goes on where the first stood', { skip }, async (t) 
   t.equal(target.redis('GET', 'colour'), 'green');
   t.equal(target.info('run_id'), process, 'it is the same process');
   const went = Number(target.info('uptime_in_seconds')) - uptime;
-  t.ok(went >= 0 && went < 30, `its uptime goes on: ${uptime} s and ${went} s more`);
+  const hostSeconds = Math.ceil((performance.now() - uptimeAtMs) / 1000);
+  // Redis reports whole seconds of a cached time.
+  t.ok(went >= 0 && went <= hostSeconds + 2, `its uptime goes on: ${uptime} s and ${went} s more`);
   t.ok(target.listening, 'the readiness port stays connected');
   t.equal(target.said, '', 'and the word does not come again');
   t.comment(`${readFileSync(source.statePath).length} bytes of state, ${all.length} pages`);
@@ -108,7 +113,7 @@ void t.test('a second guest goes on where the first stood', { skip }, async (t) 
   source.redis('SET', 'colour', 'blue');
   target.redis('SET', 'colour', 'red');
   target.redis('SET', 'only', 'here');
-  await pause(2000);
+  for (const guest of [source, target]) guest.latencies(100);
   const stops = await Promise.all([timed(source, 'stop'), timed(target, 'stop')]);
   const began = performance.now();
   const union = new Set([...(await collect(source)), ...(await collect(target))]);

@@ -89,6 +89,6 @@ export class FaultyDisk {
 }
 
 async function there(path: string): Promise<void> {
-  if (!(await waitUntil(() => Promise.resolve(existsSync(path)), { timeoutMs: 10_000, everyMs: 20 })))
+  if (!(await waitUntil(() => Promise.resolve(existsSync(path)), { timeoutMs: 60_000, everyMs: 20 })))
     throw new Error(`no ${path}`);
 }

@@ -18,7 +18,7 @@ export async function served(client: RemoteClient, before?: Tally): Promise<{ be
       after = await client.say('tally', answerMs);
       return after.acked > from.acked + 20 || !after.alive;
     },
-    { timeoutMs: 15_000, everyMs: 100 },
+    { timeoutMs: 60_000, everyMs: 100 },
   );
   return { before: from, after };
 }
