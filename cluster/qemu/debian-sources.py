@@ -4,86 +4,40 @@
 
 Usage: debian-sources.py /etc/apt/sources.list /etc/apt/sources.list.d CODENAME WANTED
 
-Reads both formats of apt (one-line .list and deb822 .sources), keeps what is Debian itself (suites of
-CODENAME, component main, a URI that ends like a Debian archive does), and prints one-line entries for the
-same suites of WANTED, so that a private apt can fetch packages without changing the system's own lists.
+The lines name the suites of WANTED in place of those of CODENAME, so that a private apt can fetch packages
+without changing the system's own lists.
 """
 
-import os
 import re
+import subprocess
 import sys
-
-OPTIONS_KEPT = {"signed-by": "signed-by", "trusted": "trusted"}
-ARCHIVE = re.compile(r"/debian(-security)?/?$|/archive/debian(-security)?/[0-9TZ]+/?$")
+from pathlib import Path
 
 
-def stanzas(text):
-    """The deb822 stanzas of a .sources file, as dictionaries with lower-case keys."""
-    for block in re.split(r"\n\s*\n", re.sub(r"(?m)^#.*\n?", "", text)):
-        fields, key = {}, None
-        for line in block.splitlines():
-            if line[:1].isspace() and key:
-                fields[key] += "\n" + line.strip()
-            elif ":" in line:
-                key, value = line.split(":", 1)
-                key = key.strip().lower()
-                fields[key] = value.strip()
-        if fields:
-            yield fields
+def trust_options(entry: str) -> str:
+    """The signed-by and trusted options of FILE:NUMBER, which apt does not report. A key in the file is left out."""
+    path, number = entry.rsplit(":", 1)
+    text = Path(path).read_text(encoding="utf-8", errors="replace")
+    if path.endswith(".sources"):
+        stanzas = re.split(r"\n{2,}", re.sub(r"(?m)^#.*\n?", "", text).strip())
+        found = re.findall(r"(?im)^(signed-by|trusted):[ \t]*([/\w].*)", stanzas[int(number) - 1])
+    else:
+        line = text.split("\n")[int(number) - 1].split("#")[0]
+        found = re.findall(r"[\[\s](signed-by|trusted)=([^\s\]]+)", line)
+    options = " ".join(f"{name.lower()}={','.join(value.split())}" for name, value in found)
+    return f"[{options}] " if options else ""
 
 
-def from_deb822(text):
-    for fields in stanzas(text):
-        if fields.get("enabled", "yes").lower() in ("no", "false", "0"):
-            continue
-        options = {k: v for k, v in fields.items() if k in OPTIONS_KEPT}
-        # A key that stands in the file itself cannot be written into a one-line entry.
-        if "\n" in options.get("signed-by", ""):
-            del options["signed-by"]
-        for uri in fields.get("uris", "").split():
-            for suite in fields.get("suites", "").split():
-                yield uri, suite, fields.get("components", "").split(), options
-
-
-def from_one_line(text):
-    for line in text.splitlines():
-        match = re.match(r"\s*deb(?:-src)?\s+(?:\[([^\]]*)\]\s+)?(\S+)\s+(\S+)\s*([^#]*)", line)
-        if not match:
-            continue
-        pairs = (word.split("=", 1) for word in (match[1] or "").split() if "=" in word)
-        options = {k.lower(): v for k, v in pairs if k.lower() in OPTIONS_KEPT}
-        yield match[2], match[3], match[4].split(), options
-
-
-def files(main, parts):
-    yield main
-    if os.path.isdir(parts):
-        for name in sorted(os.listdir(parts)):
-            if name.endswith((".list", ".sources")):
-                yield os.path.join(parts, name)
-
-
-def main(argv):
-    if len(argv) != 5:
-        sys.exit(__doc__)
-    suites = {argv[3] + tail for tail in ("", "-updates", "-security", "/updates")}
-    lines = []
-    for path in files(argv[1], argv[2]):
-        if not os.path.isfile(path):
-            continue
-        with open(path, encoding="utf-8", errors="replace") as file:
-            text = file.read()
-        for uri, suite, components, options in (
-            from_deb822(text) if path.endswith(".sources") else from_one_line(text)
-        ):
-            if suite not in suites or "main" not in components or not ARCHIVE.search(uri):
-                continue
-            shown = " ".join(f"{OPTIONS_KEPT[k]}={v}" for k, v in sorted(options.items()))
-            place = f"{'[' + shown + '] ' if shown else ''}{uri} {suite.replace(argv[3], argv[4])} main"
-            if f"deb {place}" not in lines:
-                lines += [f"deb {place}", f"deb-src {place}"]
-    print("\n".join(lines))
+def main(source_list: str, source_parts: str, codename: str, wanted: str) -> None:
+    places = ["-o", f"Dir::Etc::SourceList={source_list}", "-o", f"Dir::Etc::SourceParts={source_parts}"]
+    mirrors = subprocess.check_output([Path(__file__).with_name("debian-mirrors"), codename, *places], text=True)
+    for mirror in mirrors.splitlines():
+        uri, suite, entry = mirror.split(" ", 2)
+        for kind in ("deb", "deb-src"):
+            print(f"{kind} {trust_options(entry)}{uri} {suite.replace(codename, wanted)} main")
 
 
 if __name__ == "__main__":
-    main(sys.argv)
+    if len(sys.argv) != 5:
+        sys.exit(__doc__)
+    main(*sys.argv[1:])

@@ -62,6 +62,7 @@ t.test('--newest never settles for a build that Debian has replaced', (t) => {
   program(
     join(directory, 'apt-get'),
     `case "$*" in
+       *indextargets*) exec /usr/bin/apt-get "$@" ;;
        *update) test -n "$SOURCE" ;;
        *--print-uris*) echo "'http://mirror.invalid/q' qemu_$SOURCE.dsc 1 SHA256:0" ;;
        *) exit 1 ;;
