@@ -7,7 +7,7 @@
 namespace falcon::addon {
 namespace {
 
-constexpr size_t kBufferBytes = 60'000;
+constexpr size_t kSocketBufferBytes = 60'000;
 // Spreads initial sequence numbers over their whole range.
 constexpr Seq kSequenceStride = 2654435761U;
 
@@ -16,7 +16,7 @@ constexpr Seq kSequenceStride = 2654435761U;
 void SimSockets::Send(uint16_t port, const std::string& request, Nanoseconds now) {
   auto& socket = sockets_[port];
   if (socket == nullptr) {
-    socket = std::make_unique<sim::SimTcp>(false, port * kSequenceStride, kBufferBytes,
+    socket = std::make_unique<sim::SimTcp>(false, port * kSequenceStride, kSocketBufferBytes,
                                            uint16_t{1460}, uint8_t{2});
     socket->client_port = port;
     socket->forgets = true;
