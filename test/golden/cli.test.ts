@@ -70,6 +70,7 @@ function marked(mark: string, text: string): string[] {
 function masked(line: string): string {
   return line
     .replaceAll(base, 'BASE')
+    .replace(/(?<=in JSON at position \d+) \(line \d+ column \d+\)/, '')
     .replaceAll(/process \d+/g, 'process PID')
     .replaceAll(/"uuid": ?"[0-9a-f-]{36}"/g, '"uuid": UUID')
     .replaceAll(/-[0-9a-f]{8}\b/g, '-ID')

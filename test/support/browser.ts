@@ -23,7 +23,7 @@ export async function startBrowser(t: Test): Promise<Browser> {
   const candidates = (process.env['PATH'] ?? '').split(delimiter).map((folder) => join(folder, 'chromium'));
   const executablePath = candidates.find((path) => existsSync(path));
   if (executablePath === undefined)
-    throw new Error('chromium is not on PATH: run cluster/setup test/packages');
+    throw new Error('chromium is not on PATH: run cluster/setup test/long/packages');
   const args = [
     '--disable-gpu',
     '--disable-quic',

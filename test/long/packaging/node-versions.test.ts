@@ -11,7 +11,7 @@ const limitMs = 300_000;
 t.setTimeout(4 * limitMs);
 
 /** The newest of each line; the package has 24. */
-const versions = ['22.24.0', '26.15.1'];
+const versions = ['20.20.2', '22.24.0', '26.15.1'];
 const files = ['unit/bootstrap', 'unit/admin', 'golden/entry', 'sim/safety-change', 'daemon/members'];
 
 for (const version of versions) {
