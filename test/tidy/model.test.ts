@@ -1,5 +1,4 @@
-/** The model holds, and its planted errors are found. */
-import { execFileSync } from 'node:child_process';
+/** The model follows the code. `make check` verifies it with test/model/check. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
@@ -10,7 +9,6 @@ import { repositoryRoot } from '../../src/lib/root.js';
 
 const directory = join(repositoryRoot, 'test/model');
 const model = readFileSync(join(directory, 'falcon.pml'), 'utf8');
-t.setTimeout(1_200_000);
 
 void t.test("the model has an action for each of the core's transitions", async (t) => {
   t.same(
@@ -19,11 +17,9 @@ void t.test("the model has an action for each of the core's transitions", async 
   );
 });
 
-void t.test('spin finds the planted errors, and no other', async (t) => {
-  const report = execFileSync(join(directory, 'check'), { encoding: 'utf8' });
-  for (const [, error] of model.matchAll(/^#ifdef (\w+)/gm))
-    t.match(report, new RegExp(`^${error}: \\w`, 'm'));
-  t.match(report, /^leases: no violation/m);
-  t.match(report, /^input: no violation/m);
-  t.match(report, /^output: no violation/m);
+void t.test('the check looks for every planted error', async (t) => {
+  const searches = readFileSync(join(directory, 'check'), 'utf8')
+    .match(/^(for error|fails) .*/gm)!
+    .join();
+  for (const [, error] of model.matchAll(/^#ifdef (\w+)/gm)) t.match(searches, new RegExp(`\\b${error}\\b`));
 });
