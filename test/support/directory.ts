@@ -1,8 +1,11 @@
 /** Temporary directories for tests. Their paths are short: sockets live in them. */
-import { mkdtempSync, rmSync } from 'node:fs';
+import { spawnSync } from 'node:child_process';
+import { existsSync, mkdtempSync, rmSync } from 'node:fs';
+import { basename, dirname, resolve } from 'node:path';
 
 interface Teardown {
   teardown(handler: () => void): void;
+  passing?(): boolean;
 }
 
 /** A fresh directory that goes away with the test. */
@@ -10,8 +13,27 @@ export function temporaryDirectory(t: Teardown): string {
   const directory = mkdtempSync('/tmp/falcon-test-');
   // The VMs of a test stay out of its user's registry.
   process.env['FALCON_REGISTRY'] ??= registryOfThisProcess();
-  t.teardown(() => rmSync(directory, { recursive: true, force: true }));
+  t.teardown(() => {
+    if (t.passing?.() !== true) keepLogs(directory);
+    rmSync(directory, { recursive: true, force: true });
+  });
   return directory;
+}
+
+/** Copies the logs below `directory` into $LOGS, which cluster/build/run-test keeps if the file fails. */
+export function keepLogs(directory: string): void {
+  const target = process.env['LOGS'];
+  if (target === undefined || !existsSync(directory)) return;
+  const logs = [
+    '-type',
+    'f',
+    '-regextype',
+    'egrep',
+    '-regex',
+    String.raw`.*(\.(log|jsonl)(\.[0-9]+)?|/falcon\.json)`,
+  ];
+  const copy = ['-exec', 'cp', '--parents', '--target-directory', resolve(target), '{}', '+'];
+  spawnSync('find', [basename(directory), ...logs, ...copy], { cwd: dirname(directory) });
 }
 
 function registryOfThisProcess(): string {

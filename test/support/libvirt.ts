@@ -11,7 +11,7 @@ import { openCluster } from '../../src/hosts/open-cluster.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { requirePrimary } from '../../src/operations/replicas.js';
-import { temporaryDirectory } from './directory.js';
+import { keepLogs, temporaryDirectory } from './directory.js';
 import { runLong } from './live-cluster.js';
 
 const cli = join(repositoryRoot, 'dist/src/cli/main.js');
@@ -45,7 +45,10 @@ export class Shop {
   /** `append`: for the kernel's command line. */
   static async startOn(host: LibvirtHost, t: Test, options: readonly string[], append = ''): Promise<Shop> {
     const scratch = temporaryDirectory(t);
-    t.teardown(() => host.end());
+    t.teardown(() => {
+      keepLogs(host.directory);
+      return host.end();
+    });
     await host.start();
     const builder = join(repositoryRoot, 'cluster/guest/build');
     const image = execFileSync(builder, ['--disk'], { encoding: 'utf8' }).trim();

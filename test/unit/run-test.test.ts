@@ -1,6 +1,6 @@
 /** cluster/build/run-test --resume and --if-changed, on test files that count their runs. */
 import { spawnSync } from 'node:child_process';
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t from 'tap';
@@ -64,5 +64,35 @@ t.test('--if-changed skips a file, visibly, until something that it imports chan
   t.match(run('ok 1'), { runs: 1, stdout: /^skip .* same inputs/, tap: /^ok - a # SKIP/ });
   t.match(run('ok 1 - a # SKIP no KVM'), { runs: 2 });
   t.match(run('ok 1 - a # SKIP no KVM'), { runs: 3 });
+  t.end();
+});
+
+t.test('a file that fails keeps the logs of its temporary directories, and names their folder', (t) => {
+  const cwd = temporaryDirectory(t);
+  const [tap, directory] = ['tap', '../support/directory.js'].map((name) =>
+    JSON.stringify(import.meta.resolve(name)),
+  );
+  writeFileSync(join(cwd, 'package.json'), '{"type":"module"}');
+  writeFileSync(
+    join(cwd, 'a.test.js'),
+    `import { writeFileSync } from 'node:fs'; import t from ${tap}; import { temporaryDirectory } from ${directory};
+     t.test('a', async (t) => {
+       const place = temporaryDirectory(t);
+       for (const name of ['falcond.log', 'disk0.raw']) writeFileSync(place + '/' + name, '');
+       throw new Error('planted');
+     });`,
+  );
+  const { stdout } = spawnSync(join(repositoryRoot, 'cluster/build/run-test'), ['a.test.js', cwd], {
+    cwd,
+    encoding: 'utf8',
+  });
+  const kept = readdirSync(/logs: (.*)/.exec(stdout)![1]!, { recursive: true, withFileTypes: true });
+  t.same(
+    kept
+      .filter((one) => one.isFile())
+      .map(({ name }) => name)
+      .sort(),
+    ['falcond.log', 'stderr', 'stdout'],
+  );
   t.end();
 });

@@ -9,6 +9,7 @@ import type { RemoteClient } from '../../../cluster/demo/remote-client.js';
 import { mountVolume, unmountVolumes } from '../../../cluster/faults/volumes.js';
 import type { ReplicaStatus } from '../../../src/api/status.js';
 import { waitUntil } from '../../../src/lib/time.js';
+import { keepLogs } from '../directory.js';
 import { falcon, LiveCluster } from '../live-cluster.js';
 import { expectNothingLost, expectServed } from '../serving.js';
 
@@ -51,6 +52,7 @@ export class Bed {
       const store = mkdtempSync(join(tmpdir(), 'falcon-volumes-'));
       t.teardown(() => {
         cluster.clear();
+        keepLogs(dirname(cluster.directory));
         unmountVolumes(dirname(cluster.directory));
         rmSync(store, { recursive: true });
       });

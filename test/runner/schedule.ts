@@ -1,0 +1,51 @@
+/** Decides which test files run at the same time. A file is named as `e2e/default`. */
+
+/** Some long tests measure, or use fixed names and ports. */
+const exclusive = /^long\/(?!simulator\/)/;
+/** These keep two cores busy: several guests, or the test bed with two vCPUs. */
+const wide = /^(e2e\/(default|active|backups|transparency|immediate|libvirt|demo)|softroce\/verbs)$/;
+/** These have no clock but their own. One more of them runs at a low priority, while other tests wait for something. */
+const simulated = /^sim\//;
+const backgroundNiceness = 10;
+/** The slowest kinds begin first, so that short files fill the cores at the end. */
+const order = [wide, /^(kvm|native|golden)\//, /^(e2e|daemon)\//, /^qemu\//, /^unit\//, /^/];
+
+function inOrder(names: readonly string[]): string[] {
+  const rank = (name: string): number => order.findIndex((kind) => kind.test(name));
+  return names.toSorted().sort((a, b) => rank(a) - rank(b));
+}
+
+function canStart(name: string, running: readonly string[], jobs: number): boolean {
+  if (running.length === 0) return true;
+  const together = [...running, name];
+  if (together.length > jobs || together.some((one) => exclusive.test(one))) return false;
+  return together.filter((one) => wide.test(one)).length <= jobs / 2;
+}
+
+/** Starts no further file once `signal` is aborted. */
+export async function runAll(
+  names: readonly string[],
+  jobs: number,
+  signal: AbortSignal,
+  run: (name: string, niceness: number) => Promise<void>,
+): Promise<void> {
+  const waiting = new Set(inOrder(names));
+  const running = new Map<string, Promise<unknown>>();
+  let background = '';
+  while (waiting.size > 0 && !signal.aborted) {
+    for (const name of waiting) {
+      const others = [...running.keys()].filter((one) => one !== background);
+      if (!canStart(name, others, jobs)) {
+        if (!simulated.test(name) || running.has(background) || jobs === 1) continue;
+        background = name;
+      }
+      waiting.delete(name);
+      running.set(
+        name,
+        run(name, name === background ? backgroundNiceness : 0).then(() => running.delete(name)),
+      );
+    }
+    await Promise.race(running.values());
+  }
+  await Promise.all(running.values());
+}
