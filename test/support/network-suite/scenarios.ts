@@ -1,6 +1,7 @@
 /** What the small guest of `make test` does on a network and on its disk. */
 import { join } from 'node:path';
 
+import { ssh } from '../../../cluster/chaos/workloads.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { falcon } from '../live-cluster.js';
 import { withProtection } from '../steps/bed.js';
@@ -26,6 +27,28 @@ const download: Scenario = async (t, site) => {
     t.ok(await soon(async () => (await site.guest('cat /tmp/sum')) !== ''), 'it ends');
     t.equal(await site.guest('cat /tmp/sum'), `${sum}  -`);
   };
+};
+
+const sshSession: Scenario = async (t, site) => {
+  const shell = site.session('client', ...ssh(guestAddress, 'sh'));
+  const drawn = await shell.request('read drawn </proc/sys/kernel/random/uuid; echo $drawn');
+  t.match(drawn, /^[0-9a-f-]{36}$/);
+  return async (t) => void t.equal(await shell.request('echo $drawn'), drawn);
+};
+
+const tlsSession: Scenario = async (t, site) => {
+  const request = 'req -x509 -newkey ed25519 -nodes -subj /CN=guest -keyout -';
+  const pem = await site.run('client', 'openssl', ...request.split(' '));
+  const server = `redis-server --port 0 --tls-port 6380 --tls-cert-file /tmp/pem --tls-key-file /tmp/pem \
+    --tls-auth-clients no --protected-mode no --save '' --dir /tmp`;
+  await site.guest(`echo '${pem}' >/tmp/pem; ${inBackground(server)}`);
+  const cli = ['redis-cli', '--tls', '--insecure', '-h', guestAddress, '-p', '6380'] as const;
+  t.ok(await soon(async () => (await site.run('client', ...cli, 'PING').catch(() => '')) === 'PONG'));
+  // A client that had to reconnect would get another id.
+  const client = site.session('client', ...cli);
+  const id = await client.request('CLIENT ID');
+  t.match(id, /^\d+$/);
+  return async (t) => void t.equal(await client.request('CLIENT ID'), id);
 };
 
 const manyConnections: Scenario = async (t, site) => {
@@ -129,6 +152,8 @@ export const basics: Record<string, Scenario> = {
   'tagged frames for a VLAN interface': vlan,
   'a multicast group behind a snooping switch': multicastGroup,
   'TCP-MD5 through the guest, with direct return': signedDirectReturn,
+  'an SSH session': sshSession,
+  'a TLS session': tlsSession,
   'more connections than the flow table holds': manyConnections,
   'a download that the guest has opened, and reads slowly': download,
 };
