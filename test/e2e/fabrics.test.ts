@@ -35,7 +35,6 @@ for (const fabric of ['shm', 'tcp'] as const) {
         return Promise.resolve();
       },
       comment: (text) => t.comment(text),
-      skip: (name, why) => void t.test(name, { skip: why }, () => undefined),
     };
     await fabricSteps(
       async (name, body) => {
@@ -77,7 +76,6 @@ t.test(
         };
       },
       comment: (text) => t.comment(text),
-      skip: () => undefined,
     });
     const primary = await cluster.primary();
     const victim = (await cluster.live.replicas()).find(({ role }) => role === 'backup')!;

@@ -19,8 +19,9 @@ void AddConformanceCase(const char* name) {
                      }});
 }
 
+// `wakes`: its members can sleep until a write arrives, which simulated ones cannot.
 template <typename Bed>
-void AddConformanceCases() {
+void AddConformanceCases(bool wakes = true) {
   namespace c = conformance;
   AddConformanceCase<Bed, c::WritesAndReadsReachTheRightRegion>(
       "writes_and_reads_reach_the_right_region");
@@ -36,8 +37,10 @@ void AddConformanceCases() {
   AddConformanceCase<Bed, c::AWriterMayDieInTheMiddle>("a_writer_may_die_in_the_middle");
   AddConformanceCase<Bed, c::LateWritesDoNotReachANewIncarnation>(
       "late_writes_do_not_reach_a_new_incarnation");
-  AddConformanceCase<Bed, c::NoWakeIsLost>("no_wake_is_lost");
-  AddConformanceCase<Bed, c::NobodyIsRungWhoDoesNotSleep>("nobody_is_rung_who_does_not_sleep");
+  if (wakes) {
+    AddConformanceCase<Bed, c::NoWakeIsLost>("no_wake_is_lost");
+    AddConformanceCase<Bed, c::NobodyIsRungWhoDoesNotSleep>("nobody_is_rung_who_does_not_sleep");
+  }
   AddConformanceCase<Bed, c::MembersCloseInEveryState>("members_close_in_every_state");
   AddConformanceCase<Bed, c::NothingLeaksOverManyConnections>(
       "nothing_leaks_over_many_connections");

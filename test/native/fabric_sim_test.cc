@@ -244,6 +244,6 @@ TEST(a_crash_takes_the_memory_and_what_was_not_sent) {
 }  // namespace
 
 int main(int argc, char** argv) {
-  falcon::test::AddConformanceCases<SimBed>();
+  falcon::test::AddConformanceCases<SimBed>(/*wakes=*/false);
   return falcon::test::Main(argc, argv);
 }

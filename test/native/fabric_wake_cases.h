@@ -133,10 +133,7 @@ class Sleepers {
 inline void NoWakeIsLost(FabricBed& bed) {
   constexpr uint64_t kCount = Sleepers::kCount;
   for (PeerId member = 0; member < kMaxMembers; ++member) bed.Start(member);
-  if (bed.at(0).wake_fd() < 0 || !bed.sleeps()) {
-    SkipReason() = std::string(bed.name()) + " has nobody who could sleep";
-    return;
-  }
+  REQUIRE((bed.at(0).wake_fd() >= 0 && bed.sleeps()));
   for (PeerId member = 1; member < kMaxMembers; ++member) REQUIRE(bed.Connect(0, member).ok());
   bed.Drive();
   const uint64_t rounds = (WakeRaces(bed.name()) + kCount - 1) / kCount;
@@ -205,10 +202,7 @@ inline void NobodyIsRungWhoDoesNotSleep(FabricBed& bed) {
   Fabric& writer = bed.at(0);
   Fabric& sleeper = bed.at(1);
   const uint64_t word = 1;
-  if (sleeper.wake_fd() < 0) {
-    SkipReason() = std::string(bed.name()) + " has nobody who could sleep";
-    return;
-  }
+  REQUIRE(sleeper.wake_fd() >= 0);
   const auto readable = [&] {
     pollfd wait{sleeper.wake_fd(), POLLIN, 0};
     return poll(&wait, 1, 0) == 1;

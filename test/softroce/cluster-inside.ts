@@ -34,8 +34,8 @@ import { emulatedTiming } from './bed.js';
 const patienceMs = 120_000;
 
 let points = 0;
-function point(ok: boolean, name: string, rest = ''): void {
-  process.stdout.write(`${ok ? 'ok' : 'not ok'} ${++points} - ${name}${rest}\n`);
+function point(ok: boolean, name: string): void {
+  process.stdout.write(`${ok ? 'ok' : 'not ok'} ${++points} - ${name}\n`);
 }
 const comment = (text: string): void => void process.stdout.write(`# ${text.replaceAll('\n', '\n# ')}\n`);
 
@@ -104,7 +104,6 @@ const bed: FabricBed = {
     await step('a replica starts before its device and its link', () => startEarly(made));
   },
   comment,
-  skip: (name, why) => point(true, name, ` # SKIP ${why}`),
 };
 
 /** What is written elsewhere here stays in memory. */

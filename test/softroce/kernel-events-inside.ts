@@ -133,7 +133,7 @@ try {
     const cluster = await FabricCluster.start(
       { teardown: (handler) => teardowns.unshift(handler) },
       {
-        ...{ fabric: 'shm', timing: emulatedTiming, patienceMs, cut: 'not needed', comment, skip: comment },
+        ...{ fabric: 'shm', timing: emulatedTiming, patienceMs, cut: 'not needed', comment },
         configure: (config) =>
           Object.assign(config, { guard: { hardware: false }, poll: { realtime: false } }),
       },

@@ -36,7 +36,6 @@ export interface FabricBed {
   /** Called with the cluster while it serves, before anything is broken. */
   readonly extra?: (step: Step, cluster: FabricCluster) => Promise<void>;
   comment(text: string): void;
-  skip(name: string, why: string): void;
 }
 
 /** Runs one named part; what it throws is its failure, and nothing comes after it. */
@@ -192,7 +191,7 @@ export async function fabricSteps(
 
   const { cut } = bed;
   const cutName = 'the primary is cut off, and joined again';
-  if (typeof cut === 'string') bed.skip(cutName, cut);
+  if (typeof cut === 'string') bed.comment(cut);
   else {
     await step(cutName, async () => {
       const old = await cluster.primary();
