@@ -15,7 +15,7 @@ const skip = cannot === null ? {} : { skip: cannot };
 
 /** One answer is enough: the first question after a cut may still find an address that failed. */
 const reaches = (lan: TestLan, from: string, address: string): boolean =>
-  lan.exec(from, 'busybox', 'ping', '-c', '3', '-W', '1', address).status === 0;
+  [1, 2, 3].some(() => lan.exec(from, 'busybox', 'ping', '-c', '1', '-W', '1', address).status === 0);
 
 function received(lan: TestLan, host: string, link: string): number {
   const [shown] = JSON.parse(run('ip', '-n', lan.netns(host), '-s', '-j', 'link', 'show', link).out) as [

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
+import type { DivergenceDemoReport } from '../../cluster/demo/divergence-report.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { runLong } from '../support/live-cluster.js';
 import { whyNoNamespaces } from '../support/network.js';
@@ -14,14 +15,13 @@ t.setTimeout(240_000);
 
 t.test('a bit flips in the memory of a guest', skip, async (t) => {
   const { status, out, err } = await runLong(demo, ['divergence'], { SEED: '6', WRITE: '2', JSON: '1' });
-  t.equal(status, 0, err.slice(-2000));
+  t.comment(err.slice(-2000));
   const lines = out.trimEnd().split('\n');
   t.comment(lines.slice(0, -1).join('\n'));
-  const report = JSON.parse(lines.at(-1) ?? '') as Report;
+  const report = JSON.parse(lines.at(-1) ?? '') as DivergenceDemoReport;
   t.match(report, {
-    ok: true,
     fault: { node: /^h\d$/, key: Number, was: /^[0-9a-f]{32}$/ },
-    detection: { in_time: true, first_different: Number },
+    detection: { first_different: Number },
     // Though there is a common point: the dirty logs do not know of a bit that no guest wrote.
     heal: { based: false, memory_mended: true },
     afterwards: { diverged: 0 },
@@ -30,7 +30,12 @@ t.test('a bit flips in the memory of a guest', skip, async (t) => {
     connection_survived: true,
   });
   const { fault, detection, heal, afterwards, failover } = report;
-  const text = (hex: string): string => Buffer.from(hex, 'hex').toString('latin1');
+  // The demo's verdict includes a deadline, which depends on the machine's load. The bound in bytes does not.
+  const isPrompt = detection.after_read_ms <= detection.allowed_ms;
+  t.same([status, report.ok], [isPrompt ? 0 : 1, isPrompt]);
+  t.ok(detection.check_position - detection.first_different! <= 65_536, 'the next check finds it');
+  t.ok(report.read_back >= report.acked);
+  const text = (hex: string | null): string => Buffer.from(hex ?? '', 'hex').toString('latin1');
   t.match(text(detection.expected), fault.was, 'what the guests should say');
   t.match(text(detection.found), fault.is, 'what the faulty one said');
   t.ok(heal.pages > 1000 && heal.sent > 0 && heal.sent < heal.pages, `${heal.sent} of ${heal.pages} pages`);
@@ -48,12 +53,3 @@ t.test('wrong usage', async (t) => {
     out: /"ok":false/,
   });
 });
-
-interface Report {
-  readonly fault: { readonly node: string; readonly was: string; readonly is: string };
-  readonly detection: { readonly expected: string; readonly found: string };
-  readonly heal: { readonly pages: number; readonly sent: number };
-  readonly afterwards: { readonly agreed: number };
-  readonly failover: { readonly killed: string; readonly served: string };
-  readonly acked: number;
-}

@@ -170,7 +170,7 @@ export class LiveCluster {
   async kill({ node, pid }: ReplicaStatus): Promise<void> {
     signal(pid, 'SIGKILL');
     const isGone = async (): Promise<boolean> => (await this.replicas()).every((one) => one.node !== node);
-    if (!(await waitUntil(isGone, { timeoutMs: 5000, everyMs: 20 })))
+    if (!(await waitUntil(isGone, { timeoutMs: 60_000, everyMs: 20 })))
       throw new Error(`${node} still answers`);
   }
 

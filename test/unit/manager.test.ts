@@ -306,7 +306,9 @@ for (const [what, [found, state, told]] of Object.entries(secondThoughts))
   t.test(`${what} before its power is switched is left alone`, async (t) => {
     const world = new World(t);
     await world.hosts('h1', 'h2', 'h3');
-    await world.becomes('h1', 'Available');
+    for (const name of ['h1', 'h2', 'h3']) await world.becomes(name, 'Available');
+    const isChecked = (name: string): boolean => world.primary.log.fleet!.state.host(name)!.healthy === true;
+    t.ok(await waitUntil(() => ['h2', 'h3'].every(isChecked), { timeoutMs: 30_000, everyMs: 10 }));
     changeSimulated(world.script('h1'), { health: 'silent' });
     await world.becomes('h1', 'Suspect');
     // All members of the manager stop, and start again when much has changed.

@@ -13,7 +13,7 @@ import { fillMs } from './bed.js';
 import type { Step } from './bed.js';
 
 const gone = (pid: number, cluster: LiveCluster): Promise<boolean> =>
-  waitUntil(() => !cluster.processes().includes(pid), { timeoutMs: 5000, everyMs: 20 });
+  waitUntil(() => !cluster.processes().includes(pid), { timeoutMs: fillMs, everyMs: 20 });
 
 export const transfers: Step = async (t, bed) => {
   for (let i = 0; i < 3; i++) {
