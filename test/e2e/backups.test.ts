@@ -115,9 +115,9 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
       status: 8,
       err: /h1 cannot write.*no directory/,
     });
-    t.match(await falcon('schedule', directory, '--to', target, '--every', '1m'), {
+    t.match(await falcon('schedule', directory, '--to', target, '--every', '2h'), {
       status: 0,
-      out: /every 1 min/,
+      out: /every 2 h/,
     });
     t.ok(
       await soon(async () => (await cluster.primary()).schedule?.last?.ok === true),
@@ -128,9 +128,11 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
     cluster.signalHost(old, 'SIGKILL');
     const next = await cluster.primary(old.view);
     await write(14, 1);
+    // long/hosts/schedule waits for the interval instead.
+    t.match(await falcon('backup', directory), { status: 0 });
     const ranThere = async (): Promise<boolean> =>
       (await cluster.primary()).schedule?.last?.detail.endsWith(next.node) === true;
-    t.ok(await soon(ranThere), 'the next primary goes on');
+    t.ok(await soon(ranThere), 'the next primary has the schedule');
     const points = await pointsOf(directory);
     t.match(points.slice(before), [{ kind: 'incremental' }, { kind: 'incremental' }]);
     t.equal(pointSum(points.at(-1)!.file), await guestSum());

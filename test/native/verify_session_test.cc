@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "check.h"
+#include "environment.h"
 #include "fabric/sim.h"
 #include "os/clock.h"
 #include "pages/guest_memory.h"
@@ -254,7 +255,8 @@ TEST(guests_behind_two_entries_are_not_compared) {
 }
 
 TEST(a_record_that_is_none_is_refused) {
-  for (uint32_t seed = 1; seed <= 300; ++seed) {
+  const uint64_t records = falcon::test::FromEnvironment("FALCON_FUZZ_RECORDS", 300);
+  for (uint32_t seed = 1; seed <= records; ++seed) {
     Two two;
     two.Look();
     REQUIRE(two.side[0].session->Take(17, two.Path("state", 0), {}).ok());

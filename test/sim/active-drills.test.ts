@@ -1,12 +1,10 @@
-/** The scripted drills with active backups. */
+/** The scripted drills with active and with switching backups. */
 import t from 'tap';
 
 import { runDrill, scriptedPlan } from './drill-run.js';
 import { testDrills } from './scripted-drills.js';
 
-t.setTimeout(300_000);
-
-testDrills('active');
+testDrills(['active', 'auto'], 'rotating');
 
 // A backup stores the primary's progress with each checkpoint. A deterministic service needs none, which leaves the pulse.
 void t.test('a rollback of the primary is noticed without checkpoints', async (t) => {

@@ -6,7 +6,6 @@ import { scriptedPlan } from './drill-run.js';
 
 const seeds = 12;
 const origin = 1;
-t.setTimeout(300_000);
 
 /** Returns the members that have started a guest before it arrived. */
 async function adopt(seed: number, guarded: boolean): Promise<number[]> {

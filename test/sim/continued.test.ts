@@ -6,7 +6,6 @@ import { Drill } from './drill.js';
 import { killAtStep, streamSteps } from './stream-steps.js';
 
 const seeds = 10;
-t.setTimeout(300_000);
 
 const heldByAll = streamSteps.find(({ name }) => name === 'epoch: held by all')!;
 

@@ -1,8 +1,4 @@
 /** The scripted drills with the defaults of a new cluster. */
-import t from 'tap';
-
 import { testDrills } from './scripted-drills.js';
 
-t.setTimeout(300_000);
-
-testDrills();
+testDrills([undefined], 'all');

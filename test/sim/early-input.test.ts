@@ -14,7 +14,6 @@ const calmMs = 8000;
 /** Above the longest retransmission timeout of the simulated TCP. */
 const answerMs = 20_000;
 const seedsMax = 10;
-t.setTimeout(300_000);
 
 type Modes = readonly [WorldOptions['release'], WorldOptions['backups']];
 

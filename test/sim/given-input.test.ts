@@ -12,7 +12,6 @@ const calmMs = 8000;
 const answerMs = 20_000;
 const rounds = 4;
 const seedsMax = 10;
-t.setTimeout(300_000);
 
 /** No member's fsync ends meanwhile. Returns how many frames the primary has released. */
 async function withoutFsync(life: Life, forMs: number, end = (): void => undefined): Promise<number> {

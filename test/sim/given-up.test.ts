@@ -12,7 +12,6 @@ import type { SimNode } from './world.js';
 
 const seeds = 12;
 const patienceMs = 6000;
-t.setTimeout(300_000);
 
 void t.test('falcon boot ends the wait', async (t) => {
   const leaders = new Set<string>();

@@ -7,8 +7,6 @@ import { Drill } from './drill.js';
 import { requestFrame } from './run.js';
 import type { SimNode } from './world.js';
 
-t.setTimeout(300_000);
-
 const otherEthertype = [0x88, 0xb6];
 
 const sleeps = ({ engine }: SimNode): boolean =>

@@ -9,7 +9,6 @@ const patienceMs = 6000;
 /** The target then stands first, and is elected just within the 400 ms that a simulated session waits for progress. */
 const stallMs = 330;
 const seeds = { dies: 5, 'hands over': 5, 'dies while the next stalls': 3 };
-t.setTimeout(300_000);
 
 for (const [ending, count] of Object.entries(seeds)) {
   for (let seed = 1; seed <= count; seed++) {

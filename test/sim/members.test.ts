@@ -8,8 +8,6 @@ import { addMember, recoverFrom, removeMember, stepsMax, withDeaths, withMembers
 import { changeMembers } from './members.js';
 import { modesOf } from './run.js';
 
-t.setTimeout(600_000);
-
 /** SEEDS=n runs every case with n seeds. */
 const seeds = Array.from({ length: Number(process.env['SEEDS'] ?? 1) }, (_unused, at) => at + 1);
 

@@ -13,7 +13,6 @@ const answerMs = 20_000;
 const unheardMs = 10;
 const burstFrames = 8;
 const seedsMax = 10;
-t.setTimeout(300_000);
 
 type Modes = readonly [WorldOptions['release'], WorldOptions['backups']];
 

@@ -12,7 +12,6 @@ const { runDrill, scriptedPlan } = await import('./drill-run.js');
 
 /** Most faults show with the first seeds. Searching keeps the test valid when the engine's timing changes. */
 const seedsMax = 30;
-t.setTimeout(300_000);
 
 /** Why the drill fails with this fault; null: it passes. */
 function failureOf(seed: number, episode: Episode, fault: number | null): Promise<string | null> {

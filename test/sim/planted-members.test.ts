@@ -12,8 +12,6 @@ import { addMember, withMembers } from './member-drills.js';
 import { changeMembers } from './members.js';
 import type { SimNode } from './world.js';
 
-t.setTimeout(300_000);
-
 type Remove = (primary: SimNode, node: SimNode) => void;
 
 const asked: Remove = (primary, node) =>

@@ -23,7 +23,6 @@ interface Fault {
 }
 
 const seedsMax = 30;
-t.setTimeout(300_000);
 
 const rollback = /P11: \d serves without \d+ of \d+ acknowledged records/;
 const partlySent = streamSteps.find(({ name }) => name === 'epoch: partly sent')!;

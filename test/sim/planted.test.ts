@@ -13,7 +13,6 @@ import { Life } from './life.js';
 const seeds = 20;
 const mishaps = 4;
 const wholeMs = 4000;
-t.setTimeout(590_000);
 
 /** What the first life that a checker ends is ended by; null: none is. */
 async function found(test: Test, release: ReleaseMode): Promise<string | null> {

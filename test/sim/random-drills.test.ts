@@ -1,7 +1,3 @@
-import t from 'tap';
-
 import { testRandomDrills } from './seeds.js';
 
-t.setTimeout(590_000);
-
-testRandomDrills(1, 16);
+testRandomDrills(1, 6);

@@ -4,8 +4,6 @@ import t from 'tap';
 import { randomPlan, runDrill } from './drill-run.js';
 import { runSeed } from './run.js';
 
-t.setTimeout(300_000);
-
 for (const seed of [976, 996])
   void t.test(`an interrupted initial sync holds up no boot, seed ${seed}`, (t) => t.resolves(runSeed(seed)));
 

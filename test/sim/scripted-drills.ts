@@ -1,30 +1,36 @@
-/** Every operation and every mishap once, on a VM with a disk. */
+/** Every operation and every mishap, on a VM with a disk. */
 import t from 'tap';
 
+import type { BackupSetting } from '../../src/lib/release-mode.js';
+import { variantsOf } from './combinations.js';
+import type { Coverage } from './combinations.js';
 import { mishapNames, operationNames, runDrill, scriptedPlan } from './drill-run.js';
 import type { Episode } from './drill-run.js';
 
-export function testDrills(backups?: 'active'): void {
-  const kind = backups ?? 'default';
-  for (const [seed, operation] of operationNames.entries()) {
-    void t.test(
-      `${kind} backups: ${operation} keeps the VM protected, and survives a host's death`,
-      async (t) => {
-        const episodes: Episode[] = [
-          { operation, deaths: 'none' },
-          { operation, deaths: 'tolerated' },
-        ];
-        const { records, toleratedDeaths, boots } = await runDrill(scriptedPlan(seed, episodes, { backups }));
-        t.ok(records > 0, `${records} records were acknowledged and kept`);
-        t.same({ toleratedDeaths, boots }, { toleratedDeaths: 1, boots: 1 });
-      },
-    );
-  }
+const scripts: readonly { name: string; seed: number; episodes: Episode[]; expected: object }[] = [
+  ...operationNames.map((operation, seed) => ({
+    name: `${operation} keeps the VM protected, and survives a host's death`,
+    seed,
+    episodes: (['none', 'tolerated'] as const).map((deaths) => ({ operation, deaths })),
+    expected: { toleratedDeaths: 1, boots: 1 },
+  })),
+  ...mishapNames.map((mishap, seed) => ({
+    name: `${mishap}: no acknowledged record is lost`,
+    seed,
+    episodes: [{ mishap, deaths: 'none' as const }],
+    expected: {},
+  })),
+];
 
-  for (const [seed, mishap] of mishapNames.entries()) {
-    void t.test(`${kind} backups: ${mishap}: no acknowledged record is lost`, async (t) => {
-      const { records } = await runDrill(scriptedPlan(seed, [{ mishap, deaths: 'none' }], { backups }));
-      t.ok(records > 0, `${records} records were acknowledged and kept`);
-    });
+/** A kind of `undefined` stands for the defaults of a new cluster. */
+export function testDrills(kinds: readonly (BackupSetting | undefined)[], coverage: Coverage): void {
+  for (const [index, { name, seed, episodes, expected }] of scripts.entries()) {
+    for (const backups of variantsOf(kinds, index, coverage)) {
+      void t.test(`${backups ?? 'default'} backups: ${name}`, async (t) => {
+        const result = await runDrill(scriptedPlan(seed, episodes, { backups }));
+        t.ok(result.records > 0, `${result.records} records were acknowledged and kept`);
+        t.hasStrict(result, expected);
+      });
+    }
   }
 }

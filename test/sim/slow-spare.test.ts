@@ -14,7 +14,6 @@ const calmMs = 15_000;
 const stallMs = 80;
 const keys = [0, 1, 2];
 const firstPort = 40_000;
-t.setTimeout(300_000);
 
 /** Each client writes a register of its own without a pause, so all guests answer alike. */
 class Service {

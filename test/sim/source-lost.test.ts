@@ -10,7 +10,6 @@ import type { SimNode } from './world.js';
 
 const seeds = 30;
 const patienceMs = 6000;
-t.setTimeout(300_000);
 
 void t.test('a guest outlives the source that was to fill it', async (t) => {
   const phases = new Map<string, number>();

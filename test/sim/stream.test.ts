@@ -4,9 +4,7 @@ import t from 'tap';
 import { runDrill, scriptedPlan } from './drill-run.js';
 import { testSteps } from './stream-tests.js';
 
-t.setTimeout(300_000);
-
-testSteps(/^(epoch|activation)/, 3);
+testSteps(/^(epoch|activation)/, 3, 'rotating');
 
 void t.test('a guest that outruns the staging memory stays protected', async (t) => {
   const plan = scriptedPlan(1, [{ operation: 'write bursts', deaths: 'none' }], { backups: 'passive' });

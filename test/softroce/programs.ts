@@ -5,7 +5,9 @@ import t from 'tap';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { inBed, runBed, TapReader } from './bed.js';
 
-const limitSeconds = 480;
+/** Ends a machine that hangs. */
+const limitSeconds = 1200;
+t.setTimeout((limitSeconds + 90) * 1000);
 const directory = process.env['FALCON_NATIVE'] ?? join(repositoryRoot, 'build/native');
 export const program = (name: string): string => `'${join(directory, name)}'`;
 

@@ -4,10 +4,10 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { whyNoNamespaces } from '../support/network.js';
-import { qemuOfSeries } from './lab.js';
-import { copyPages, differingPages } from './pages.js';
-import { RedisGuest } from './redis-guest.js';
+import { whyNoNamespaces } from '../../support/network.js';
+import { qemuOfSeries } from '../../qemu/lab.js';
+import { copyPages, differingPages } from '../../qemu/pages.js';
+import { RedisGuest } from '../../qemu/redis-guest.js';
 
 t.setTimeout(1_200_000);
 

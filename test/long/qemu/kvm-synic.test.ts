@@ -3,11 +3,11 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { repositoryRoot } from '../../src/lib/root.js';
-import { buildPeer } from '../qemu/lab.js';
-import { temporaryDirectory } from '../support/directory.js';
-import { runWithKvm, SLOW } from '../support/kvm.js';
-import type { SynicReport } from './synic-inside.js';
+import { repositoryRoot } from '../../../src/lib/root.js';
+import { buildPeer } from '../../qemu/lab.js';
+import { temporaryDirectory } from '../../support/directory.js';
+import { runWithKvm, SLOW } from '../../support/kvm.js';
+import type { SynicReport } from '../../kvm/synic-inside.js';
 
 const timeoutMs = 400_000;
 t.setTimeout(2 * timeoutMs);

@@ -5,7 +5,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { bedScript, inBed, runBed } from './bed.js';
+import { waitUntil } from '../../../src/lib/time.js';
+import { bedScript, inBed, runBed } from '../../softroce/bed.js';
 
 /** The first run of all downloads a kernel. */
 const timeoutMs = 300_000;
@@ -75,8 +76,7 @@ for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
     child.kill(signal);
     await closed;
     const gone = (): boolean => machines.every((each) => !existsSync(`/proc/${each}`));
-    for (let i = 0; i < 100 && !gone(); i++) await new Promise((resolve) => setTimeout(resolve, 50));
-    t.ok(gone(), 'the machine is gone');
+    t.ok(await waitUntil(gone, { timeoutMs: 60_000, everyMs: 50 }), 'the machine is gone');
   });
 }
 

@@ -1,10 +1,10 @@
 // What a checkpoint asks of KVM depends neither on the guest's memory nor on its idle vCPUs.
 import t from 'tap';
 
-import { temporaryDirectory } from '../support/directory.js';
-import { SLOW } from '../support/kvm.js';
-import { KVM_GET_DIRTY_LOG } from './ioctls.js';
-import { measureSizes, timeoutMs } from './run-size.js';
+import { temporaryDirectory } from '../../support/directory.js';
+import { SLOW } from '../../support/kvm.js';
+import { KVM_GET_DIRTY_LOG } from '../../kvm/ioctls.js';
+import { measureSizes, timeoutMs } from '../../kvm/run-size.js';
 
 t.setTimeout(2 * timeoutMs);
 

@@ -3,11 +3,11 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { repositoryRoot } from '../../src/lib/root.js';
-import { temporaryDirectory } from '../support/directory.js';
-import { runWithKvm } from '../support/kvm.js';
-import type { NumaResults } from './numa-inside.js';
-import { buildKernel } from './run.js';
+import { repositoryRoot } from '../../../src/lib/root.js';
+import { temporaryDirectory } from '../../support/directory.js';
+import { runWithKvm } from '../../support/kvm.js';
+import type { NumaResults } from '../../kvm/numa-inside.js';
+import { buildKernel } from '../../kvm/run.js';
 
 const timeoutMs = 400_000;
 t.setTimeout(2 * timeoutMs);

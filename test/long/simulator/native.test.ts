@@ -1,0 +1,4 @@
+/** The native test programs with all rounds of their randomised cases. */
+import { testPrograms } from '../../native/programs.js';
+
+testPrograms({});

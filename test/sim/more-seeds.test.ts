@@ -1,3 +1,0 @@
-import { expectCoverage, testSeeds } from './seeds.js';
-
-expectCoverage(await testSeeds(21, 40), 40);
