@@ -2,5 +2,5 @@
 
 import { testSteps } from './stream-tests.js';
 
-testSteps(/^switch/, 3, 'rotating');
-testSteps(/^activation for a failover/, 5, 'rotating');
+testSteps(/^switch/, 3);
+testSteps(/^activation for a failover/, 5);

@@ -4,7 +4,7 @@ import t from 'tap';
 import { runDrill, scriptedPlan } from './drill-run.js';
 import { testSteps } from './stream-tests.js';
 
-testSteps(/^(epoch|activation)/, 3, 'rotating');
+testSteps(/^(epoch|activation)/, 3);
 
 void t.test('a guest that outruns the staging memory stays protected', async (t) => {
   const plan = scriptedPlan(1, [{ operation: 'write bursts', deaths: 'none' }], { backups: 'passive' });

@@ -3,6 +3,6 @@
 import { testRandomDrills } from '../../sim/seeds.js';
 import { testScripts, testSteps } from '../../sim/stream-tests.js';
 
-testSteps(/^/, 5, 'all');
+testSteps(/^(?!activation for a failover)/, 5);
 testScripts(5);
 testRandomDrills(7, 34);

@@ -1,0 +1,3 @@
+import { testSeeds } from '../../sim/seeds.js';
+
+await testSeeds(1, 20);

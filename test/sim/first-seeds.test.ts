@@ -1,3 +1,0 @@
-import { testSeeds } from './seeds.js';
-
-await testSeeds(1, 20);
