@@ -14,4 +14,9 @@ void t.test('a program that breaks off is a failure', (t) => {
   t.end();
 });
 
-testPrograms({ FALCON_WAKE_RACES: '100000', FALCON_FUZZ_STATES: '30', FLOW_SEEDS: '40', FALCON_FUZZ_RECORDS: '99' });
+testPrograms({
+  FALCON_WAKE_RACES: '100000',
+  FALCON_FUZZ_STATES: '30',
+  FLOW_SEEDS: '40',
+  FALCON_FUZZ_RECORDS: '99',
+});

@@ -31,7 +31,12 @@ const stderrMaxChars = 20_000;
 
 function runProgram(path: string, rounds: NodeJS.ProcessEnv): Promise<Run> {
   return new Promise((resolve, reject) => {
-    const child = spawn(path, [], { env: { ...rounds, ...process.env }, stdio: ['ignore', 'pipe', 'pipe'], timeout: runMs, killSignal: 'SIGKILL' });
+    const child = spawn(path, [], {
+      env: { ...rounds, ...process.env },
+      stdio: ['ignore', 'pipe', 'pipe'],
+      timeout: runMs,
+      killSignal: 'SIGKILL',
+    });
     let stdout = '';
     let stderr = '';
     child.stdout.on('data', (chunk: Buffer) => (stdout += chunk.toString()));
@@ -65,28 +70,28 @@ const inBedOnly = existsSync('/dev/infiniband') ? /_verbs_link_/ : /_verbs_/;
 
 /** `rounds`: variables that shorten the randomised cases. */
 export function testPrograms(rounds: NodeJS.ProcessEnv): void {
-const programs = readdirSync(directory).filter((name) => name.endsWith('_test') && !inBedOnly.test(name));
-t.ok(programs.length > 0, `${directory} holds test programs`);
-t.jobs = availableParallelism();
-for (const name of programs.sort()) {
-  void t.test(name, { timeout: runMs + 10_000 }, async (t) => {
-    const run = await runProgram(join(directory, name), rounds);
-    for (const one of run.cases) {
-      if (one.ok && one.skipped !== '') {
-        await t.test(one.name, { skip: one.skipped }, () => undefined);
-      } else {
-        await t.test(one.name, (t) => {
-          t.ok(one.ok, one.comments.join('; '));
-          t.end();
-        });
+  const programs = readdirSync(directory).filter((name) => name.endsWith('_test') && !inBedOnly.test(name));
+  t.ok(programs.length > 0, `${directory} holds test programs`);
+  t.jobs = availableParallelism();
+  for (const name of programs.sort()) {
+    void t.test(name, { timeout: runMs + 10_000 }, async (t) => {
+      const run = await runProgram(join(directory, name), rounds);
+      for (const one of run.cases) {
+        if (one.ok && one.skipped !== '') {
+          await t.test(one.name, { skip: one.skipped }, () => undefined);
+        } else {
+          await t.test(one.name, (t) => {
+            t.ok(one.ok, one.comments.join('; '));
+            t.end();
+          });
+        }
       }
-    }
-    const allOk = run.cases.every(({ ok }) => ok);
-    await t.test('runs to its end', (t) => {
-      t.equal(run.planned, run.cases.length, run.stderr);
-      t.equal(run.ended, allOk ? '0' : '1', run.stderr);
-      t.end();
+      const allOk = run.cases.every(({ ok }) => ok);
+      await t.test('runs to its end', (t) => {
+        t.equal(run.planned, run.cases.length, run.stderr);
+        t.equal(run.ended, allOk ? '0' : '1', run.stderr);
+        t.end();
+      });
     });
-  });
-}
+  }
 }
