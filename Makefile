@@ -20,7 +20,9 @@ PREPARE := cluster/build/prepare
 RUNTIME := cluster/runtime-packages
 FOR_DEMO := typescript addon demo
 FOR_BENCH := typescript release demo $(RUNTIME) bench/packages
-FOR_TESTS := typescript native-tests tests $(RUNTIME) test/packages cluster/demo/libvirt-packages
+FOR_FAST_TESTS := typescript native-tests $(RUNTIME) test/packages cluster/qemu/packages
+FOR_TESTS := $(FOR_FAST_TESTS) tests cluster/demo/libvirt-packages
+TYPES_WITH_GUESTS := $(filter-out golden% native% scenario% sim% tidy% unit%,$(or $(TYPES),all))
 
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
@@ -61,11 +63,11 @@ reference: ## regenerate docs/reference from the source
 	@node dist/cluster/reference/generate.js
 
 test-fast: ## the tests that need no guest and no root
-	@$(PREPARE) typescript native-tests $(RUNTIME) test/packages cluster/qemu/packages
-	@cluster/build/run-tests native sim/drills sim/first-seeds golden unit scenario tidy
+	@$(PREPARE) $(FOR_FAST_TESTS)
+	@cluster/build/run-tests native sim/drills sim/faults golden unit scenario tidy
 
 test: ## run all tests but the long ones: TYPES="unit golden" for some of them, JOBS= files at once
-	@$(PREPARE) $(FOR_TESTS)
+	@$(PREPARE) $(if $(TYPES_WITH_GUESTS),$(FOR_TESTS),$(FOR_FAST_TESTS))
 	@cluster/build/run-tests $(TYPES)
 
 test-long: ## run what takes hours: AREA=disks|lifecycle|network|members|hosts|packaging|demos|simulator|qemu, RESUME=folder that keeps the results
