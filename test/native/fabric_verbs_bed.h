@@ -62,8 +62,9 @@ inline VerbsOptions OptionsFor(PeerId member) {
     const size_t others = devices.size() - 1;
     options.device = devices[member == 0 || others == 0 ? 0 : 1 + (member - 1) % others];
   }
-  options.timeout = 13;
-  options.retry = 4;  // the dead are noticed after 170 ms
+  // On a busy host the emulated device pauses for half a second, which must not break a connection.
+  options.timeout = 17;
+  options.retry = 4;  // A dead peer is noticed after 2.7 s.
   options.quiet_us = 0;
   return options;
 }

@@ -91,6 +91,8 @@ enum class Order { kKept, kLost };
 // arrives.
 void DeliversOrSaysSo(const char* what, Order order) {
   VerbsBed bed;
+  // Each loss costs one timeout, and a connection may break here.
+  for (falcon::VerbsOptions& options : bed.options) options.timeout = 13;
   bed.StartAll(3);
   bed.loses_packets = true;
   std::map<std::string, int> broken;
@@ -138,9 +140,6 @@ TEST(some_packets_overtake_others) { DeliversOrSaysSo("delay 1ms reorder 99%", O
 // Two processes that are up, and one of them behind a cable that is pulled.
 TEST(a_cable_is_pulled) {
   VerbsBed bed;
-  // Those whose cable is whole must stay, and an emulated machine can stand still for half a second
-  // and more.
-  for (falcon::VerbsOptions& options : bed.options) options.timeout = 17;
   bed.StartAll(3);
   const Bytes data = Pattern(1, 600);
   {
@@ -340,8 +339,10 @@ TEST(queues_are_never_over_posted) {
     }
     if (round % 3 == 0) bed.Drive();
     for (PeerId from = 0; from < 3; ++from) {
-      for (PeerId to = 0; to < 3; ++to)
-        CHECK((from == to || bed.at(from).State(to) == PeerState::kUp));
+      for (PeerId to = 0; to < 3; ++to) {
+        if (from != to && bed.at(from).State(to) != PeerState::kUp)
+          return falcon::test::Fail(__FILE__, __LINE__, bed.verbs(from).BrokenBecause(to));
+      }
     }
   }
   bed.Drive();

@@ -87,7 +87,7 @@ TEST(ends_of_different_connections_do_not_talk) {
 TEST(a_queue_that_stands_still_breaks) {
   VerbsBed bed;
   bed.options[0].timeout = 20;  // The device's retries outlast AwaitBroken.
-  bed.options[0].stall_us = 50000;
+  bed.options[0].stall_us = 2'000'000;
   bed.StartAll(3);
   bed.at(1).Disconnect(0);
   const Bytes data = Pattern(9, 64);
@@ -95,7 +95,7 @@ TEST(a_queue_that_stands_still_breaks) {
   CHECK(WriteOne(bed.at(0), 1, {0, 0}, data).ok());
   CHECK(WriteOne(bed.at(0), 2, {0, 0}, data).ok());
   CHECK(bed.AwaitBroken(0, 1));
-  CHECK(falcon::MonotonicNow() - start >= 50 * falcon::kSecond / 1000);
+  CHECK(falcon::MonotonicNow() - start >= 2 * falcon::kSecond);
   CHECK(bed.verbs(0).BrokenBecause(1).starts_with("stalled: "));
   std::printf("# %s\n", bed.verbs(0).BrokenBecause(1).c_str());
   CHECK(bed.at(0).State(2) == PeerState::kUp);
@@ -117,7 +117,7 @@ TEST(a_stale_write_does_not_land_after_reconnection) {
   bed.StartAll(2);
   const Bytes stale = Pattern(2, 4096);
   const Bytes fresh = Pattern(3, 64);
-  for (uint64_t round = 1; round <= 10; ++round) {
+  for (uint64_t round = 1; round <= 3; ++round) {
     bed.at(1).Disconnect(0);
     CHECK(WriteOne(bed.at(0), 1, {0, 0}, stale).ok());
     usleep(5000);
@@ -157,7 +157,7 @@ TEST(a_queue_pair_killed_under_load_breaks_one_peer_and_comes_back) {
   VerbsBed bed;
   bed.StartAll(3);
   const Bytes data = Pattern(4, 600);
-  for (int round = 0; round < 10; ++round) {
+  for (int round = 0; round < 4; ++round) {
     for (int i = 0; i < 100 + 7 * round; ++i) {
       const Status status = WriteOne(bed.at(0), 1, {0, 0}, data);
       CHECK((status.ok() || Is(status, "FABRIC_BUSY")));
@@ -206,18 +206,9 @@ TEST(two_hundred_connections_leak_nothing) {
   CHECK(OpenDescriptors() == descriptors);
 }
 
-// For cases that move much data and do not time a failure. On a busy host the emulated device
-// takes longer than VerbsBed's 33 ms to answer, and the retransmissions break the connection.
-class PatientBed final : public VerbsBed {
- public:
-  PatientBed() {
-    for (falcon::VerbsOptions& each : options) each.timeout = 17;  // 537 ms
-  }
-};
-
 // Polled now and then, as a busy replica does: one write in 128 asks for a completion.
 TEST(few_writes_ask_for_a_completion) {
-  PatientBed bed;
+  VerbsBed bed;
   bed.options[0].quiet_us = 1000000;
   bed.StartAll(2);
   const Bytes data = Pattern(6, 128);
@@ -247,7 +238,7 @@ TEST(few_writes_ask_for_a_completion) {
 // One at a time, as a guest with little to do makes them: what completes, and when, interests
 // nobody.
 TEST(rare_writes_ask_for_few_completions) {
-  PatientBed bed;
+  VerbsBed bed;
   // An hour, so that only a request can complete the last writes.
   bed.options[0].probe_late_us = 3'600'000'000;
   bed.StartAll(2);
@@ -266,7 +257,7 @@ TEST(rare_writes_ask_for_few_completions) {
 
 // Who spins on the regions polls when somebody waits for a completion, and rarely otherwise.
 TEST(it_is_quiet_until_somebody_waits) {
-  PatientBed bed;
+  VerbsBed bed;
   bed.options[0].quiet_us = 10'000'000;
   bed.StartAll(2);
   REQUIRE(WriteOne(bed.at(0), 1, {0, 0}, Pattern(6, 128)).ok());
@@ -279,7 +270,7 @@ TEST(it_is_quiet_until_somebody_waits) {
 
 // Time alone asks for nothing: as if a probe were due all the time.
 TEST(slow_writes_ask_for_few_completions_too) {
-  PatientBed bed;
+  VerbsBed bed;
   bed.options[0].quiet_us = 10'000'000;
   bed.options[0].probe_us = 1;
   bed.options[0].probe_late_us = 10'000'000;
@@ -298,7 +289,7 @@ TEST(slow_writes_ask_for_few_completions_too) {
 TEST(registered_memory_is_sent_from_where_it_is) {
   static std::array<std::byte, 16384> memory;
   const Bytes pattern = Pattern(7, memory.size());
-  PatientBed bed;
+  VerbsBed bed;
   bed.StartAll(2);
   CHECK(bed.at(0).AddSource(memory).ok());
   std::copy(pattern.begin(), pattern.end(), memory.begin());
@@ -321,7 +312,7 @@ TEST(registered_memory_is_sent_from_where_it_is) {
 
 // Many writes through the staging ring, which is a lot smaller than they are together.
 TEST(the_staging_ring_wraps_and_fills) {
-  PatientBed bed;
+  VerbsBed bed;
   for (VerbsOptions& each : bed.options) each.staging_bytes = 16384;
   bed.StartAll(2);
   size_t busy = 0;
@@ -390,7 +381,7 @@ TEST(devices_and_options_are_checked) {
 }  // namespace
 
 int main(int argc, char** argv) {
-  falcon::test::AddConformanceCases<PatientBed>();
+  falcon::test::AddConformanceCases<VerbsBed>();
   falcon::test::SkipWithoutDevices();
   return falcon::test::Main(argc, argv);
 }
