@@ -9,6 +9,8 @@ import { step } from './progress.js';
 export interface Plan {
   readonly initrd: string;
   readonly unrunnable: string;
+  /** interrupt-shadow.c, built. */
+  readonly backupPreload: string;
   /** Before the failover, and the guest's clock source during them. */
   readonly checkpoints: number;
   readonly source: 'kvm-clock' | 'tsc';
@@ -28,7 +30,7 @@ const scope = { teardown: (handler: (typeof teardowns)[number]) => void teardown
 
 try {
   const stops = await step('stops', () => measureStops(scope, plan.unrunnable));
-  const pair = new Pair(scope, plan.initrd, plan.qemu);
+  const pair = new Pair(scope, plan.initrd, plan.qemu, plan.backupPreload);
   await step('boot', () => pair.start());
   const report: Report = {
     stops,

@@ -20,9 +20,9 @@ export class Pair {
   readonly primary: ProbeGuest;
   readonly backup: ProbeGuest;
 
-  constructor(t: Test, initrd: string, qemu?: PairQemu) {
+  constructor(t: Test, initrd: string, qemu?: PairQemu, backupPreload?: string) {
     this.primary = new ProbeGuest(t, initrd, { binary: qemu?.primary });
-    this.backup = new ProbeGuest(t, initrd, { binary: qemu?.backup });
+    this.backup = new ProbeGuest(t, initrd, { binary: qemu?.backup, preload: backupPreload });
   }
 
   /** Boots the primary and makes the initial sync. */

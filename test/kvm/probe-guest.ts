@@ -18,6 +18,7 @@ import { DIES_WITH_US, PREFIX, remember } from '../qemu/remains.js';
 import { setBits } from '../qemu/tiny.js';
 import { temporaryDirectory } from '../support/directory.js';
 
+const SILENCE_MS = 10_000;
 const MEMORY_MIB = 128;
 export const RAM_BYTES = MEMORY_MIB * 1024 * 1024;
 /** The NIC has a driver and interrupts, and is connected to nothing. */
@@ -30,6 +31,8 @@ export interface ProbeOptions {
   /** Options of the NIC's tap, which QEMU makes in a network namespace of its own. */
   readonly tap?: string;
   readonly binary?: string | undefined;
+  /** A library for LD_PRELOAD. */
+  readonly preload?: string | undefined;
   /** Boots instead of Linux. */
   readonly kernel?: string;
   /** A file of RAM_BYTES and a trailer, instead of the one that falcond would make. */
@@ -95,7 +98,8 @@ export class ProbeGuest {
     });
     const command = tap === undefined ? [binary, ...args, ...NIC] : ['unshare', '--net', binary, ...args];
     const [setpriv, ...words] = [...DIES_WITH_US, ...command, ...MONITOR, '-S'];
-    const child = spawn(setpriv, words, { stdio: ['ignore', 'pipe', 'inherit', 'pipe'] });
+    const env = { ...process.env, LD_PRELOAD: options.preload ?? process.env['LD_PRELOAD'] };
+    const child = spawn(setpriv, words, { env, stdio: ['ignore', 'pipe', 'inherit', 'pipe'] });
     this.pid = child.pid!;
     child.stdout?.pipe(process.stderr);
     this.qmp = new QmpClient(child.stdio[3] as Duplex);
@@ -118,7 +122,15 @@ export class ProbeGuest {
   }
 
   async ask(command: string): Promise<string> {
-    return (await this.port).ask(command);
+    const timer = setTimeout(() => void this.reportSilence(command).catch(console.error), SILENCE_MS);
+    return (await this.port).ask(command).finally(() => clearTimeout(timer));
+  }
+
+  /** Lets the log of a run that is out of time tell a guest that hangs from a test bed that does. */
+  private async reportSilence(command: string): Promise<void> {
+    console.error(`${this.ramPath} does not answer "${command}"`);
+    for (const subject of ['status', 'registers -a', 'lapic 0', 'lapic 1'])
+      console.error(await this.qmp.execute('human-monitor-command', { 'command-line': `info ${subject}` }));
   }
 
   /** `sinceMs`: when the state that was loaded was current, by the host's monotonic clock. */

@@ -97,7 +97,17 @@ export async function testUnderKvm(
 ): Promise<Report> {
   const { checkpoints, source, qemu } = options;
   const directory = temporaryDirectory(t);
+  const backupPreload = join(directory, 'interrupt-shadow.so');
+  execFileSync('gcc', [
+    '-shared',
+    '-fPIC',
+    '-Wall',
+    '-o',
+    backupPreload,
+    join(sources, 'interrupt-shadow.c'),
+  ]);
   const plan: Plan = {
+    backupPreload,
     checkpoints,
     source,
     qemu,

@@ -216,3 +216,29 @@ static void watch_machine_creation(void)
 }
 
 type_init(watch_machine_creation)
+
+/*
+ * QEMU neither saves nor resets the interrupt shadow of STI and MOV SS, so a
+ * vCPU that was stopped in one keeps it across a load.  Only an instruction
+ * ends it: if the loaded vCPU is halted, no interrupt would ever wake it.
+ */
+bool falcon_kvm_clear_interrupt_shadows(Error **errp)
+{
+    CPUState *cpu;
+
+    CPU_FOREACH(cpu) {
+        struct kvm_vcpu_events events = {};
+        int ret = kvm_vcpu_ioctl(cpu, KVM_GET_VCPU_EVENTS, &events);
+
+        if (ret == 0 && events.interrupt.shadow) {
+            events.interrupt.shadow = 0;
+            events.flags |= KVM_VCPUEVENT_VALID_SHADOW;
+            ret = kvm_vcpu_ioctl(cpu, KVM_SET_VCPU_EVENTS, &events);
+        }
+        if (ret < 0) {
+            error_setg_errno(errp, -ret, "cannot clear an interrupt shadow");
+            return false;
+        }
+    }
+    return true;
+}

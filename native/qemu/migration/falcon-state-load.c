@@ -385,7 +385,8 @@ static bool load_all(const GArray *blocks, const uint8_t *devices, size_t size,
         return false;
     }
     drop_translated_code();
-    return !kvm_enabled() || falcon_kvm_drop_shadow_pages(errp);
+    return !kvm_enabled() || (falcon_kvm_drop_shadow_pages(errp) &&
+                              falcon_kvm_clear_interrupt_shadows(errp));
 }
 
 /* qemu_save_device_state() begins with it; QEMU's loader is behind it. */

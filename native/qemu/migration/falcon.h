@@ -61,6 +61,7 @@ bool falcon_kvm_may_post_ipis(void);
 
 /* Make KVM forget what it derived from the former contents of the main RAM. */
 bool falcon_kvm_drop_shadow_pages(Error **errp);
+bool falcon_kvm_clear_interrupt_shadows(Error **errp);
 
 /* Create or truncate the file @path with the @size bytes at @buf. */
 bool falcon_write_file(const char *path, const void *buf, size_t size,
