@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { repositoryRoot } from '../../src/lib/root.js';
-import { inBed, runBed, TapReader } from './bed.js';
+import { runBed, TapReader } from './bed.js';
 
 /** Ends a machine that hangs. */
 const limitSeconds = 1200;
@@ -19,7 +19,7 @@ export interface Part {
 
 /** One after the other on one machine, whose boot takes as long as some of them. */
 export async function testInBed(parts: readonly Part[]): Promise<void> {
-  await t.test('native programs over verbs', inBed((limitSeconds + 60) * 1000), async (t) => {
+  await t.test('native programs over verbs', { timeout: (limitSeconds + 60) * 1000 }, async (t) => {
     const ended: number[] = [];
     const readers = [new TapReader()];
     const run = await runBed(

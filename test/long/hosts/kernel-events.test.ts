@@ -3,13 +3,13 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { repositoryRoot } from '../../../src/lib/root.js';
-import { inBed, runBed, TapReader } from '../../softroce/bed.js';
+import { runBed, TapReader } from '../../softroce/bed.js';
 
 const limitSeconds = 300;
 t.setTimeout((limitSeconds + 50) * 1000);
 const inside = join(repositoryRoot, 'dist/test/softroce/kernel-events-inside.js');
 
-await t.test('errors that the kernel reports', inBed((limitSeconds + 40) * 1000), async (t) => {
+await t.test('errors that the kernel reports', { timeout: (limitSeconds + 40) * 1000 }, async (t) => {
   const reader = new TapReader();
   const run = await runBed(['--pcie', '--limit', String(limitSeconds), '--', process.execPath, inside], {
     timeoutMs: (limitSeconds + 30) * 1000,

@@ -6,13 +6,13 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { waitUntil } from '../../../src/lib/time.js';
-import { bedScript, inBed, runBed } from '../../softroce/bed.js';
+import { bedScript, runBed } from '../../softroce/bed.js';
 
 /** The first run of all downloads a kernel. */
 const timeoutMs = 300_000;
 /** Side by side: a machine that starts uses one processor. */
 t.jobs = 2;
-const bed = { ...inBed(timeoutMs), buffered: true };
+const bed = { timeout: timeoutMs, buffered: true };
 
 /** The name of process `pid`; empty if that process has ended: the script runs short ones, too. */
 function nameOf(pid: string): string {

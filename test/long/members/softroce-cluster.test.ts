@@ -5,13 +5,13 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { repositoryRoot } from '../../../src/lib/root.js';
-import { inBed, runBed, TapReader } from '../../softroce/bed.js';
+import { runBed, TapReader } from '../../softroce/bed.js';
 
 const limitSeconds = 900;
 t.setTimeout((limitSeconds + 50) * 1000);
 const inside = join(repositoryRoot, 'dist/test/softroce/cluster-inside.js');
 
-await t.test('a cluster over verbs', inBed((limitSeconds + 60) * 1000), async (t) => {
+await t.test('a cluster over verbs', { timeout: (limitSeconds + 60) * 1000 }, async (t) => {
   const out = mkdtempSync(join(tmpdir(), 'falcon-verbs-'));
   t.teardown(() => rmSync(out, { recursive: true }));
   const reader = new TapReader();
