@@ -7,7 +7,7 @@ import type { Coverage } from './combinations.js';
 import { mishapNames, operationNames, runDrill, scriptedPlan } from './drill-run.js';
 import type { Episode } from './drill-run.js';
 
-const scripts: readonly { name: string; seed: number; episodes: Episode[]; expected: object }[] = [
+export const scripts: readonly { name: string; seed: number; episodes: Episode[]; expected: object }[] = [
   ...operationNames.map((operation, seed) => ({
     name: `${operation} keeps the VM protected, and survives a host's death`,
     seed,

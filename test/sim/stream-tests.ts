@@ -1,8 +1,8 @@
 /** Drills of the checkpoint stream as tests. */
 import t from 'tap';
 
-import { mishapNames, operationNames, runDrill, scriptedPlan } from './drill-run.js';
-import type { Episode } from './drill-run.js';
+import { runDrill, scriptedPlan } from './drill-run.js';
+import { scripts } from './scripted-drills.js';
 import { streamSteps, victims } from './stream-steps.js';
 
 /** For the steps whose names match. A drill fails if its step is not reached. */
@@ -22,18 +22,10 @@ export function testSteps(names: RegExp, members: number): void {
 
 /** Every operation and every mishap, with passive and with switching backups. */
 export function testScripts(members: number): void {
-  const scripts = new Map<string, Episode[]>();
-  for (const operation of operationNames)
-    scripts.set(operation, [
-      { operation, deaths: 'none' },
-      { operation, deaths: 'tolerated' },
-    ]);
-  for (const mishap of mishapNames) scripts.set(mishap, [{ mishap, deaths: 'none' }]);
-
   for (const backups of ['passive', 'auto'] as const) {
     void t.test(`${members} members, ${backups} backups`, async (t) => {
       let activations = 0;
-      for (const [seed, [name, episodes]] of [...scripts].entries()) {
+      for (const [seed, { name, episodes }] of scripts.entries()) {
         await t.test(name, async (t) => {
           const result = await runDrill(scriptedPlan(seed, episodes, { backups, members }));
           t.ok(result.records > 0, `${result.records} records were acknowledged and kept`);
