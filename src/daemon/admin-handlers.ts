@@ -40,7 +40,7 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
     },
     latencies: () => latenciesOf(plane.progress()),
     divergence: () => divergenceReport(sources()),
-    'transfer-leader': (params) => transferLeader(cluster, engine, params, now()),
+    'transfer-leader': (params) => transferLeader(cluster, engine, params),
     sync: (params) => sync(cluster, engine, params),
     verify: (params) => verify(cluster, node, engine, params),
     'check-disks': (params) => checkDisks(cluster.config, engine, self, backup(cluster, engine, params)),

@@ -10,7 +10,6 @@ import type { Random } from '../lib/random.js';
 import type { DataPlane } from '../ports/data-plane.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { verdictProtocol } from '../wire/engine-mail.js';
-import type { GuestCondition } from '../wire/engine-mail.js';
 import { decodeOffer, encodeOffer } from '../wire/placement-mail.js';
 import type { HostOffer } from '../wire/placement-mail.js';
 import { MemberNames } from './member-names.js';
@@ -29,7 +28,6 @@ export interface PlacementPorts {
 
 /** A backup of a non-deterministic service passes through all of these with each checkpoint. */
 const healthy: readonly MemberStanding[] = ['in-sync', 'out-of-sync', 'syncing'];
-const unfit: readonly GuestCondition[] = ['host-degraded', 'suspected', 'reserved'];
 
 export class Placement {
   private readonly priority: number;
@@ -75,17 +73,14 @@ export class Placement {
   }
 
   private facts(own: HostOffer): PlacementFacts | null {
-    const { vm, core, peers } = this.ports.engine;
+    const { vm, core } = this.ports.engine;
     const verdict = vm.verdict();
     if (verdict === null) return null;
     const now = this.ports.now();
-    const survey = vm.roster.survey();
     const candidates = verdict.members.flatMap(({ node, standing, votes }): Candidate[] => {
       const offer = this.offers.get(node);
       if (offer === undefined || now - offer.at > bounds.placementOfferMs || !votes) return [];
-      const troubled = vm.guard.hadTrouble(node, now) || vm.serving.refuses(node, now, survey) !== null;
-      if (troubled || !healthy.includes(standing)) return [];
-      if (peers.report(node).conditions.some((one) => unfit.includes(one))) return [];
+      if (!healthy.includes(standing) || vm.guard.objection(now, node) !== null) return [];
       return [
         { node, priority: offer.priority, loadPercent: offer.loadPercent, ready: standing !== 'syncing' },
       ];

@@ -23,7 +23,6 @@ export async function transferLeader(
   cluster: Cluster,
   engine: ReplicaEngine,
   { to }: AdminParams<'transfer-leader'>,
-  now: number,
 ): Promise<AdminResult<'transfer-leader'>> {
   let target: NodeId | null = null;
   if (to !== null) {
@@ -31,11 +30,6 @@ export async function transferLeader(
     if (target < 0) throw new FalconError('USAGE', `no node ${to}`);
   }
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
-  if (target !== null && engine.vm.guard.hadTrouble(target, now))
-    throw new FalconError(
-      'TRANSFER_REFUSED',
-      `${to} has had a fault (falcon events), and would transfer leadership again; after the repair: falcon report --severity mended`,
-    );
   const outcome = await engine.plannedTransfer(target);
   const names = new MemberNames(nodesById(cluster.config).map((node) => node?.name ?? ''));
   if (outcome.code !== null) throw new FalconError(outcome.code, names.in(outcome.reason));

@@ -143,7 +143,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     link: linkStatus(counters, sources.link),
     refused: { ...sources.refused },
     lan: config.lan,
-    heardInsteadBy: engine.vm.serving.lan
+    heardInsteadBy: engine.vm.lan
       .hearingInstead(self, now)
       .map((index) => nodes[index]?.name ?? String(index)),
     recovering: engine.core.status.recovering,

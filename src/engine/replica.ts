@@ -249,19 +249,19 @@ export class ReplicaEngine {
   /** Asks for a leadership transfer and waits for its outcome. */
   transfer(to: NodeId | null): Promise<TransferOutcome> {
     const now = this.ports.clock.now();
-    const refused = to === null ? null : this.vm.serving.refuses(to, now, this.vm.roster.survey());
-    if (refused !== null) return Promise.resolve(refused);
     return this.handover.ask(to, () => this.step({ type: 'transfer', now, to }));
   }
 
   /** An operator's transfer. A target that is out of sync, or in the middle of a checkpoint, is brought in sync first. */
   plannedTransfer(to: NodeId | null): Promise<TransferOutcome> {
-    const { pace, planned, readiness, roster, serving } = this.vm;
-    const now = this.ports.clock.now();
-    pace.wake(now);
-    // Only a primary that must leave takes a member with a dead link to another: it may be the only successor.
-    const refused = to === null ? null : serving.refuses(to, now, roster.survey(), readiness.cut);
-    return refused === null ? planned.ask(to, () => this.transfer(to)) : Promise.resolve(refused);
+    const { pace, planned, guard } = this.vm;
+    const { clock } = this.ports;
+    const refusal = (): Promise<TransferOutcome> | null => {
+      const reason = to === null ? null : guard.objection(clock.now(), to);
+      return reason === null ? null : Promise.resolve({ ok: false, to, reason, code: 'TRANSFER_REFUSED' });
+    };
+    pace.wake(clock.now());
+    return refusal() ?? planned.ask(to, () => refusal() ?? this.transfer(to));
   }
 
   /** Makes `peer` a copy of this guest, and waits for the session's end; null: leadership was lost before. */
@@ -336,7 +336,7 @@ export class ReplicaEngine {
         return this.vm.outputs.onVerdicts(event.bytes);
       case 'caught-up':
         this.takeovers.caughtUp(event.at);
-        return this.vm.serving.caughtUp(event.view);
+        return this.vm.onCaughtUp(event.view);
       case 'gate-opened':
         this.takeovers.gateOpened(event.view, event.at);
         this.vm.onGateOpened();

@@ -24,10 +24,11 @@ import { DiskMarks } from './vm/disk-marks.js';
 import { DiskRecord } from './vm/disk-record.js';
 import { Guard } from './vm/guard.js';
 import { GuestKeeper } from './vm/guest-keeper.js';
-import { GuestNews } from './vm/guest-news.js';
 import { GuestQueue } from './vm/guest-queue.js';
+import { clusterOf } from './vm/health-facts.js';
 import { IdlePace } from './idle-pace.js';
 import { InputBarrier } from './backups/input-barrier.js';
+import { LanWatch } from './vm/lan-watch.js';
 import { LastSync } from './sessions/last-sync.js';
 import { MemberChanges } from './vm/member-changes.js';
 import { OutputChecks } from './backups/outputs.js';
@@ -38,7 +39,6 @@ import { Readiness } from './vm/readiness.js';
 import { Reporter } from './vm/reporter.js';
 import { isHere, Roster, successors } from './vm/roster.js';
 import type { Survey } from './vm/roster.js';
-import { Serving } from './vm/serving.js';
 import { ShapeChange } from './vm/shape-change.js';
 import type { SharedMembership } from './members/shared-membership.js';
 import { SharedRecord } from './members/shared-record.js';
@@ -79,7 +79,7 @@ export class ReplicatedVm {
   readonly marks: DiskMarks;
   readonly growth: DiskGrowth;
   readonly planned: PlannedTransfer;
-  readonly serving: Serving;
+  readonly lan: LanWatch;
   readonly guard: Guard;
   readonly outputs: OutputChecks;
   readonly pace: IdlePace;
@@ -91,12 +91,13 @@ export class ReplicatedVm {
   private readonly options: EngineOptions;
   private readonly ports: VmPorts;
   private readonly backups: Backups;
-  private readonly news: GuestNews;
   private readonly watch: ProtectionWatch;
   /** The view that this replica led last. */
   private led = { view: 0, startOp: 0, since: 0 };
   /** The newest view-start that has come through the log. */
   private viewStartOp: Op = 0;
+  /** The guest has caught up in this view, and its gate is still closed; 0: nothing waits. */
+  private gateView: View = 0;
   /** The last other primary with a guest in sync, since the guest here last served or booted. */
   private predecessor: NodeId | null = null;
 
@@ -116,9 +117,7 @@ export class ReplicatedVm {
     const log: EnginePorts['log'] = (...line) => ports.log(...line);
     const disks =
       ports.disks && new DiskRecord(noted, ports.disks, ports.peers, () => this.reporter.report(), log);
-    const stuck = (reason: string): void => {
-      if (keeper.runs) keeper.send({ type: 'crashed', reason });
-    };
+    const stuck = (): void => keeper.resumeFailed();
     const queue = new GuestQueue(
       { ...ports, stuck },
       options.transfer.files.dirty,
@@ -175,15 +174,14 @@ export class ReplicatedVm {
     this.marks = new DiskMarks({ ...parts, branchId });
     this.growth = new DiskGrowth({ ...parts, transfer: this.transfer });
     this.planned = new PlannedTransfer(this.transfer);
-    const handOver = (to: NodeId): void => void ports.transferTo(to);
+    const survey = (): void => void this.look(ports.plane.progress());
     const stir = (): void => this.pace.stir();
-    this.serving = new Serving(self, options.lan, { ...ports, handOver });
-    this.guard = new Guard(options.guard, self, { ...parts, boots: this.boots, leave: handOver, stir });
+    this.lan = new LanWatch(options.lan);
+    this.guard = new Guard(options, { ...parts, boots: this.boots, survey, stir });
     this.outputs = new OutputChecks(
       { ...options.outputs, self },
-      { ...ports, resyncs: () => this.transfer.queue },
+      { ...ports, guard: this.guard, resyncs: () => this.transfer.queue },
     );
-    this.news = new GuestNews((event) => ports.step(event));
     this.watch = new ProtectionWatch(settleMs);
     this.pace = new IdlePace(options.reportIntervalMs);
     this.barrier = new InputBarrier(self, {
@@ -269,6 +267,10 @@ export class ReplicatedVm {
     this.backups.kinds.lead(this.roster.survey());
   }
 
+  onCaughtUp(view: View): void {
+    this.gateView = view;
+  }
+
   onGateOpened(): void {
     this.guest.send({ type: 'gate-opened' });
     if (this.predecessor !== null) this.ports.announce({ type: 'failover', from: this.predecessor });
@@ -288,7 +290,7 @@ export class ReplicatedVm {
     this.ports.peers.reported(from, report, now);
     this.roster.hears(from, report);
     this.guest.send({ type: 'admitted', bootOp: report.admittedBootOp });
-    this.serving.lan.heard(from, report.heard, now);
+    this.lan.heard(from, report.heard, now);
     if (from === this.ports.consensus().primary) this.backups.kinds.follow(report);
   }
 
@@ -351,6 +353,8 @@ export class ReplicatedVm {
     );
     if (guest.has('passive')) guest.set('disk-stalled', progress.stream.disksHang);
     this.growth.tick(now, this.record.current);
+    // A witness has no tap.
+    if (this.options.canRunGuest) this.lan.heard(this.options.core.self, progress.framesHeard, now);
     const { survey, leading, speaks } = this.decide(progress);
     this.tendBackups(progress, survey, speaks);
     this.readiness.tick(now, progress, survey);
@@ -370,8 +374,8 @@ export class ReplicatedVm {
     );
     this.record.tick(now, leading?.view ?? null);
     this.memberChanges.tick(now, progress, leading);
-    this.serving.tick(now, progress, this.ports.handsOver(), survey);
-    this.guard.tick(now, progress, survey, speaks);
+    this.guard.tick(now, progress, survey);
+    if (!transfer.active) guest.retryResume();
     const targets = transfer.sessions.map(({ peer }) => peer);
     const speaking = survey.others.filter(
       ({ node, report }) => report?.phase === 'running' && !targets.includes(node),
@@ -417,8 +421,6 @@ export class ReplicatedVm {
         ...ports,
         queue,
         leads: () => ports.consensus().role === 'primary',
-        othersFit: () =>
-          successors(this.roster.survey()).some(({ report }) => !report?.conditions.includes('disk-stalled')),
         entered: (phase) => this.onEntered(phase),
         memoryFailed: (reason) => this.guard.gaveUp(reason),
         panicked: (detail) =>
@@ -453,25 +455,33 @@ export class ReplicatedVm {
     if (this.ports.stopped()) return;
     this.pace.wake(this.ports.now());
     if (phase !== 'running' && phase !== 'receiving' && phase !== 'applying') this.transfer.onGuestEnded();
-    if (phase !== 'running') this.serving.guestLost();
+    if (phase !== 'running') this.gateView = 0;
     this.forgetGuestOf(this.options.core.self);
     this.reporter.report();
   }
 
   /** The member has another guest, or none. What the one before heard and said counts no more. */
   private forgetGuestOf(member: NodeId): void {
-    this.serving.lan.gone(member);
+    this.lan.gone(member);
     this.outputs.healed(member);
   }
 
-  /** Surveys the cluster, and keeps the consensus core informed. */
+  /** Surveys the cluster, and keeps the health core informed. */
   private look(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null } {
     // The guest that clients hear lacks nothing that they know.
     if (progress.behind && progress.gate === 'closed') this.guest.set('stale', true);
     const survey = this.roster.survey();
     const leading = this.leading(progress, survey);
-    const targets = this.transfer.sessions.map(({ peer }) => peer);
-    this.news.tell(this.ports.now(), survey, leading?.committed === true, targets);
+    const now = this.ports.now();
+    const cluster = clusterOf(survey, {
+      primary: this.ports.consensus().primary,
+      leads: leading?.committed === true,
+      gateOpen: progress.gate === 'open',
+      targets: this.transfer.sessions.map(({ peer }) => peer),
+      cut: this.readiness.cut,
+      receivingInstead: (node) => this.lan.hearingInstead(node, now),
+    });
+    this.guard.surveyed(now, cluster);
     return { survey, leading };
   }
 
@@ -487,9 +497,12 @@ export class ReplicatedVm {
     const { view, committed, progress, survey } = facts;
     this.boots.decide(facts, this.power.desired(view) === 'running' && this.lastSync?.running !== true);
     const here = committed && isHere(survey);
-    if (here && (this.serving.waits || this.guest.state.phase === 'halted')) this.disks?.claim(view);
+    if (here && (this.gateView !== 0 || this.guest.state.phase === 'halted')) this.disks?.claim(view);
     const speaks = here && (this.disks?.isKnown(view) ?? true);
-    if (speaks) this.serving.openGate();
+    if (speaks && this.gateView !== 0) {
+      this.ports.plane.openGate(this.gateView);
+      this.gateView = 0;
+    }
     if (speaks && progress.forced)
       this.disks?.served(view, Math.min(this.backups.sharedOp(progress), progress.durableOp));
     this.power.decide(facts, speaks);

@@ -14,7 +14,7 @@ import type { Op, View } from '../wire/viewstamp.js';
 import type { HeirSet } from './heirs.js';
 import { majorityOf } from './protection.js';
 import type { MemberFacts } from './rank.js';
-import { impairmentOf } from './readiness.js';
+import { impairmentOf } from '../health/faults.js';
 
 export interface DiskOrigin {
   /** null: no disks are proven to be the newest. */

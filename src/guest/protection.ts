@@ -6,7 +6,7 @@ import type { NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import type { GuestCondition, MemberFault } from '../wire/engine-mail.js';
 import type { RankedMember } from './rank.js';
-import { unreadyTexts } from './readiness.js';
+import { unreadyTexts } from '../health/faults.js';
 import type { MemberStanding, MemberVerdict, Verdict } from './verdict.js';
 
 export interface ProtectionFacts {
@@ -18,7 +18,7 @@ export interface ProtectionFacts {
   readonly targets: ReadonlyMap<NodeId, 'staged' | 'in-place'>;
   /** Why a member's host cannot continue the primary's guest; null: it can. */
   readonly cpuMismatch?: (node: NodeId) => string | null;
-  /** Members that others do not receive from (readiness.ts). */
+  /** Members that others do not receive from (peer-links.ts). */
   readonly cut?: readonly NodeId[];
   /** An in-sync set that is proposed, and may be committed at any moment; null: none is. */
   readonly proposed: readonly NodeId[] | null;

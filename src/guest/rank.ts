@@ -1,14 +1,14 @@
 /** What a member's guest is good for in a failover. Elections, boots, the guard and the verdict all go by this one ranking. */
 import type { NodeId } from '../consensus/types.js';
+import { faultsOf, impairmentOf, impairments } from '../health/faults.js';
 import type { GuestReport } from '../wire/engine-mail.js';
 import type { Op } from '../wire/viewstamp.js';
 import type { SetMembership } from './in-sync.js';
-import { impairmentOf, impairments } from './readiness.js';
 
 export type Rank =
   /** In sync and running. */
   | 'eligible'
-  /** In sync, but not ready, unresponsive, halted, or passive on disks that hang. It takes over when no member is eligible; nothing is lost by that. */
+  /** In sync, but impaired (src/health/faults.ts). It takes over when no member is eligible; nothing is lost by that. */
   | 'last-resort'
   /** It is between states, and will soon have another rank without anybody's help. */
   | 'pending'
@@ -46,16 +46,12 @@ export function failoverRank({ report, set, mayHoldSince, apart }: MemberFacts, 
   if (phase === 'absent' || phase === 'quarantined' || Math.max(bootOp, syncOp) < endedOp) return unproven;
   if (phase === 'booting') return 'pending';
   if (set === 'in' && !conditions.includes('stale'))
-    return handicapOf(report) > impairments.none ? 'last-resort' : 'eligible';
+    return impairmentOf({ faults: faultsOf(report) }) > impairments.none ? 'last-resort' : 'eligible';
   if (phase === 'halted') return 'pending';
   // A checkpoint may have reached it since it reported.
   return set !== 'out' && asOf < mayHoldSince ? 'unknown' : 'stale';
 }
 
-/** Of two members that are a last resort, the one with less of it serves. */
-export function handicapOf(report: GuestReport): number {
-  const { phase, conditions } = report;
-  const stuck = conditions.includes('passive') && conditions.includes('disk-stalled');
-  const blocked = phase === 'halted' || stuck || conditions.includes('unresponsive');
-  return blocked ? impairments.blocked : impairmentOf(report);
+export function isInSync({ rank }: RankedMember): boolean {
+  return rank === 'eligible' || rank === 'last-resort';
 }

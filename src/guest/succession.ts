@@ -1,17 +1,19 @@
 /**
  * Where the VM continues, as a primary decides it. Falcon never goes back to an older state on its own:
  *
- *   1. A guest of the in-sync set serves.
+ *   1. A guest of the in-sync set serves. src/health decides which.
  *   2. While a silent member may have such a guest, the VM waits for it.
  *   3. With none left, a VM with disks boots from disks that hold every acknowledged write (disk-origin.ts), or waits
  *      for them. Such disks also end the wait of rule 2 after a while.
  *   4. A VM without disks boots empty only when no guest at all is left. A stale one is for an operator to judge.
  */
 import type { NodeId } from '../consensus/types.js';
+import { leastImpaired } from '../health/compare.js';
+import { faultsOf } from '../health/faults.js';
 import { assert } from '../lib/assert.js';
 import type { DiskOrigin } from './disk-origin.js';
-import type { Rank, RankedMember } from './rank.js';
-import { handicapOf } from './rank.js';
+import type { RankedMember } from './rank.js';
+import { isInSync } from './rank.js';
 import type { GuestState } from './state.js';
 
 export interface SuccessionFacts {
@@ -35,22 +37,15 @@ export type Succession =
 
 export function decideSuccession(facts: SuccessionFacts): Succession {
   const { self, own, members } = facts;
-  const ranked = (rank: Rank): NodeId[] => nodesOf(members.filter((member) => member.rank === rank));
-  const [eligible, lastResort] = [ranked('eligible'), ranked('last-resort')];
+  const inSync = members.filter(isInSync).map(({ node, report }) => ({ node, faults: faultsOf(report!) }));
   // A reset or power-off of the primary's guest is the VM's, and no reason to fail over.
-  if (own.phase === 'halted' && own.as === 'primary' && lastResort.includes(self))
+  if (own.phase === 'halted' && own.as === 'primary' && nodesOf(inSync).includes(self))
     return { type: 'guest', node: self };
-  const best = eligible.length > 0 ? eligible : leastHandicapped(members, lastResort);
+  const best = nodesOf(leastImpaired(inSync));
   if (best.length > 0) return { type: 'guest', node: best.includes(self) ? self : best[0]! };
-  if (ranked('pending').length > 0) return { type: 'pending' };
+  if (members.some(({ rank }) => rank === 'pending')) return { type: 'pending' };
   if (facts.expendable) return { type: 'boot', node: self };
   return facts.origin === null ? withoutDisks(self, members) : fromDisks(facts.origin, members);
-}
-
-function leastHandicapped(members: readonly RankedMember[], nodes: readonly NodeId[]): NodeId[] {
-  const among = members.filter(({ node }) => nodes.includes(node));
-  const least = Math.min(...among.map(({ report }) => handicapOf(report!)));
-  return nodesOf(among.filter(({ report }) => handicapOf(report!) === least));
 }
 
 function fromDisks(origin: DiskOrigin, members: readonly RankedMember[]): Succession {
@@ -81,6 +76,6 @@ function staleOf(members: readonly RankedMember[]): NodeId[] {
   return nodesOf(members.filter(({ rank }) => rank === 'stale').sort((a, b) => syncOp(b) - syncOp(a)));
 }
 
-function nodesOf(members: readonly RankedMember[]): NodeId[] {
+function nodesOf(members: readonly Pick<RankedMember, 'node'>[]): NodeId[] {
   return members.map(({ node }) => node);
 }

@@ -2,7 +2,7 @@
  * The protection verdict: whether the VM serves, and how many host failures it tolerates. The primary computes it
  * (protection.ts) and publishes it in its status. Everything else reads it there.
  */
-import type { UnreadyCode } from './readiness.js';
+import type { UnreadyCode } from '../health/faults.js';
 
 /** The power state that the cluster is to keep the VM in. */
 export const desiredStates = [
@@ -59,7 +59,7 @@ export interface Verdict<Name> {
   readonly tolerated: number;
   /** What `tolerated` is when all members are healthy. */
   readonly designed: number;
-  /** Why the VM does not serve; null: it does. `held`: by `output.whenUnprotected: hold`. `stalled`: the primary's QEMU hangs. */
+  /** Why the VM does not serve; null: it does. `held`: by `output.whenUnprotected: hold`. `stalled`: the primary's QEMU hangs, or has paused for a disk error. */
   readonly outage: (typeof outages)[number] | null;
   /** Every member in the order of the configuration, the primary included. */
   readonly members: readonly MemberVerdict<Name>[];

@@ -288,21 +288,21 @@ export class OutputLedger {
       const where = `port ${flow?.port ?? 0}, ${flow?.client ?? ''}, check ${record.view}/${record.op}`;
       // Whom clients can believe takes over, if there is one left; nobody is made a copy of a guest that forgot something.
       const right = [...judgement.right, ...judgement.heal.filter((member) => this.knowsBetter(member))];
-      const believed = right.find((member) => member !== self && this.guests.includes(member));
+      const believed = right.filter((member) => member !== self && this.guests.includes(member));
       if ((judgement.majority.length > 0 || right.length > 0) && !this.alone) {
         this.alone = true;
         const moves = primaryDiverged === 'transfer-leadership';
-        const better = believed ?? (moves ? (judgement.majority[0] ?? null) : null);
+        const better = believed.length === 0 && moves ? judgement.majority : believed;
         const again = now - this.handedOverAt < bounds.outputHandOverAgainMs;
-        const transferTo = again ? null : better;
-        out.push({ type: 'primary-diverged', reason: where, transferTo });
-        if (transferTo !== null) {
+        const yieldsTo = again ? [] : better;
+        out.push({ type: 'primary-diverged', reason: where, yieldsTo });
+        if (yieldsTo.length > 0) {
           this.handsOver = true;
           this.handedOverAt = now;
           this.healing.clear();
           return;
         }
-        if (better !== null) return this.believeItself(where, out);
+        if (better.length > 0) return this.believeItself(where, out);
       }
       if (judgement.majority.length > 0 && primaryDiverged === 'transfer-leadership') continue;
       for (const member of judgement.heal) {

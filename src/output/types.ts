@@ -45,8 +45,8 @@ export type LedgerEffect =
   | { readonly type: 'mail'; readonly to: Member; readonly mail: OutputMail }
   /** State transfer from the primary would make this member's guest right. */
   | { readonly type: 'heal'; readonly member: Member; readonly reason: string }
-  /** A majority says the same, and this primary something else. */
-  | { readonly type: 'primary-diverged'; readonly reason: string; readonly transferTo: Member | null }
+  /** A majority says the same, and this primary something else. `yieldsTo`: members whose output should count instead. */
+  | { readonly type: 'primary-diverged'; readonly reason: string; readonly yieldsTo: readonly Member[] }
   | { readonly type: 'divergence'; readonly divergence: Divergence };
 
 export interface Divergence {

@@ -8,11 +8,10 @@ void t.test('a witness does not find its LAN silent', async (t) => {
   const { until, serving } = underRequests(world, checkers, 8000);
   const isSilent = (): boolean =>
     world.nodes.some(
-      (node) => node.engine!.vm.serving.lan.hearingInstead(node.id, world.localNs(node) / 1e6).length > 0,
+      (node) => node.engine!.vm.lan.hearingInstead(node.id, world.localNs(node) / 1e6).length > 0,
     );
   t.notOk(await until(isSilent));
   t.ok(checkers.outputs > 100, `${checkers.outputs} requests were answered meanwhile`);
-  const { ok, reason } = await serving()!.engine!.transfer(world.nodes.at(-1)!.id);
-  t.notOk(ok, reason);
-  t.notMatch(reason, /LAN_SILENT/);
+  const primary = serving()!;
+  t.equal(primary.engine!.vm.guard.objection(world.localNs(primary) / 1e6, world.nodes.at(-1)!.id), null);
 });

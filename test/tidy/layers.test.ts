@@ -16,8 +16,9 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   backups: ['lib', 'wire', 'ports', 'guest'],
   transfer: ['lib', 'wire', 'ports', 'backups'],
   guard: ['lib', 'wire', 'ports'],
-  guest: ['lib', 'wire', 'ports'],
-  engine: ['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'guest', 'backups'],
+  health: ['lib', 'wire', 'guard'],
+  guest: ['lib', 'wire', 'ports', 'health'],
+  engine: ['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'health', 'guest', 'backups'],
   adapters: ['lib', 'wire', 'ports', 'consensus', 'output', 'transfer', 'guard', 'guest'],
   fleet: ['lib', 'wire', 'ports'],
   api: ['lib', 'wire', 'guard', 'guest', 'backups', 'fleet'],
@@ -25,7 +26,7 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   manager: ['lib', 'wire', 'fleet', 'api', 'hosts', 'guest'],
   metrics: ['lib', 'api', 'fleet', 'guest'],
   import: ['lib'],
-  operations: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'guest', 'import'],
+  operations: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'health', 'guest', 'import'],
   ui: ['lib', 'api', 'hosts', 'guest', 'operations'],
   cli: ['lib', 'api', 'adapters', 'hosts', 'fleet', 'manager', 'guest', 'operations', 'ui'],
   daemon: [
@@ -68,7 +69,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
 };
 
 /** Cores: no clock, no randomness, no input or output, no promises. */
-const pure = ['consensus', 'backups', 'output', 'transfer', 'guard', 'guest', 'fleet'];
+const pure = ['consensus', 'backups', 'output', 'transfer', 'guard', 'health', 'guest', 'fleet'];
 const impure: readonly (readonly [pattern: RegExp, what: string])[] = [
   [/\bfrom '(node:(?!assert\b)[^']+|[a-z@][^'.]*)'/, 'imports what is not its own'],
   [/\bDate\b(?!\w)/, 'reads a clock'],
@@ -108,7 +109,7 @@ function layerOf(path: string): string | null {
 
 /** Types that the seams speak in; they are gone when the program runs. */
 const vocabulary = 'src/consensus/types.ts';
-const speaksIt = ['ports', 'backups', 'output', 'transfer', 'guard', 'guest', 'fleet', 'manager'];
+const speaksIt = ['ports', 'backups', 'output', 'transfer', 'guard', 'health', 'guest', 'fleet', 'manager'];
 
 /** `falcon-host` is a program like the CLI, and calls operations too. */
 const hostProgram = join(repositoryRoot, 'src/hosts/main.ts');

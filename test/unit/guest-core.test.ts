@@ -5,30 +5,28 @@ import { GuestKeeper } from '../../src/engine/vm/guest-keeper.js';
 import { GuestQueue } from '../../src/engine/vm/guest-queue.js';
 import type { GuestEvent } from '../../src/guest/types.js';
 import type { DataPlane } from '../../src/ports/data-plane.js';
+import type { GuestRunner } from '../../src/ports/guest.js';
 
 class Bench {
   now = 1000;
-  othersFit = false;
+  readonly queue: GuestQueue;
   failure: string | null = null;
   readonly keeper: GuestKeeper;
 
   constructor(...events: GuestEvent[]) {
     const nothing = (): void => undefined;
     const plane = new Proxy({}, { get: () => nothing }) as DataPlane;
+    const stuck = (): void => this.keeper.resumeFailed();
+    this.queue = new GuestQueue({ plane, guest: null, disks: null, log: nothing, stuck }, '', () => true);
     this.keeper = new GuestKeeper(
       { hasDisks: true, outputWaits: false, haltedMs: 2000 },
       {
         plane,
-        queue: new GuestQueue(
-          { plane, guest: null, disks: null, log: nothing, stuck: nothing },
-          '',
-          () => true,
-        ),
+        queue: this.queue,
         log: nothing,
         fail: (why) => void (this.failure = why),
         now: () => this.now,
         leads: () => false,
-        othersFit: () => this.othersFit,
         entered: nothing,
         panicked: nothing,
         memoryFailed: nothing,
@@ -114,9 +112,23 @@ void t.test('a disk that fails again and again', async (t) => {
     onDiskError!('no space');
     return bench.send();
   };
-  t.same([0, 1000, 1000].map(failsAfter), ['running', 'running', 'running'], 'the only guest stays');
+  t.same([0, 1000, 1000].map(failsAfter), ['running', 'running', 'running'], 'the guest stays');
   t.ok(bench.keeper.has('disk-stalled'), 'others hear that it stands still');
-  bench.othersFit = true;
-  t.equal(failsAfter(60_000), 'running', 'it is tried once more');
-  t.equal(failsAfter(1000), 'absent', 'another one continues');
+  bench.now += 3000;
+  bench.send({ type: 'tick', leads: false });
+  t.notOk(bench.keeper.has('disk-stalled'), 'until a retry has succeeded');
+});
+
+void t.test('a guest that does not resume is kept, and tried again', async (t) => {
+  const bench = new Bench(...booted);
+  const guest = { resume: () => Promise.reject(new Error('refused')) } as GuestRunner;
+  await t.rejects(bench.queue.resume(guest));
+  t.same([bench.send(), bench.keeper.summary.conditions], ['running', ['unresponsive']]);
+  const enqueued = t.capture(bench.queue, 'enqueue');
+  const triesAfter = (ms: number): number => {
+    bench.now += ms;
+    bench.keeper.retryResume();
+    return enqueued().length;
+  };
+  t.same([0, 1000, 1000].map(triesAfter), [0, 1, 0]);
 });

@@ -3,8 +3,8 @@ import { execFileSync } from 'node:child_process';
 import t from 'tap';
 
 import type { StatusRow } from '../../src/api/status.js';
-import { unreadyTexts } from '../../src/guest/readiness.js';
-import type { UnreadyCode } from '../../src/guest/readiness.js';
+import { unreadyTexts } from '../../src/health/faults.js';
+import type { UnreadyCode } from '../../src/health/faults.js';
 import type { Host } from '../../src/hosts/host.js';
 import { falconCommand } from '../../src/lib/shell.js';
 import { checkHealth, healthLine, healthOf } from '../../src/operations/observe/health.js';

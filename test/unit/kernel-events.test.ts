@@ -2,8 +2,10 @@
 import t from 'tap';
 
 import { fromLog, fromTrace } from '../../src/guard/kernel-events.js';
-import { GuardPolicy } from '../../src/guard/policy.js';
-import type { GuardEffect, Observation } from '../../src/guard/types.js';
+import type { Observation } from '../../src/guard/types.js';
+import { HealthCore } from '../../src/health/core.js';
+import type { HealthEffect } from '../../src/health/types.js';
+import { clusterFrom, healthOptions } from '../scenario/health-bench.js';
 
 const used = (device: string): boolean => ['sda', 'nvme0', 'nvme0n1', '0000:02:00.0'].includes(device);
 
@@ -88,26 +90,13 @@ const log = (text: string): Heard => fromLog(`3,1,1,-;${text}`, used);
 
 /** What a primary with two good backups decides. A number lets so many milliseconds pass. */
 function decisions(...events: (Heard | number)[]): string {
-  const policy = new GuardPolicy({
-    self: 0,
-    correctedMax: 3,
-    correctedWindowMs: 3_600_000,
-    graceMs: 500,
-    provenMs: 700,
-    forgetMs: 600_000,
-    restarts: 0,
-    restartWindowMs: 1,
-  });
-  const out: GuardEffect[] = [];
-  const peers = { fit: [1, 2], live: [1, 2], holders: [1, 2], owing: [] };
+  const core = new HealthCore({ ...healthOptions, correctedWindowMs: 3_600_000, forgetMs: 600_000 });
+  const out: HealthEffect[] = [];
   let now = 0;
-  policy.step(
-    { type: 'tick', now, facts: { leads: true, serves: true, whole: true, inSync: true, ...peers } },
-    out,
-  );
+  core.step(now, { type: 'surveyed', cluster: clusterFrom(['serves', 'whole', 'fit=0,2']) }, out);
   for (const event of events) {
     if (typeof event === 'number') now += event;
-    else if (event !== null) policy.step({ type: 'observed', now, observation: event }, out);
+    else if (event !== null) core.step(now, { type: 'observed', observation: event }, out);
   }
   return out.flatMap((effect) => (effect.type === 'decided' ? [effect.decision] : [])).join(' ');
 }

@@ -183,7 +183,7 @@ t.test('a primary alone against a majority', (t) => {
     world.wait(3000);
     t.equal(world.of('primary-diverged').length, 1);
     const transfer = primaryDiverged === 'transfer-leadership';
-    t.equal(world.of('primary-diverged')[0]?.transferTo, transfer ? 1 : null);
+    t.same(world.of('primary-diverged')[0]?.yieldsTo, transfer ? [1, 2] : []);
     t.same(
       world.of('heal').map(({ member }) => member),
       transfer ? [] : [1, 2],
@@ -321,7 +321,7 @@ t.test('a new primary that has forgotten something is copied over nobody', (t) =
   world.all({ type: 'guests', members: [1, 2] });
   world.wait(4000);
   t.same(world.of('heal'), []);
-  t.match(world.of('primary-diverged'), [{ transferTo: 2 }]);
+  t.match(world.of('primary-diverged'), [{ yieldsTo: [2] }]);
   // Now the other leads, and makes it right.
   world.lead(3, 2);
   world.wait(4000);
@@ -347,10 +347,10 @@ t.test('what an earlier primary was told is told again before a new one heals an
   world.verdict(2, 9, 'diverged', { position: 20 });
   world.wait(5000);
   t.same(world.of('heal'), []);
-  t.match(world.of('primary-diverged'), [{ transferTo: 2 }]);
+  t.match(world.of('primary-diverged'), [{ yieldsTo: [2] }]);
   world.step(1, { type: 'not-transferred', now: world.now });
   world.wait(5000);
-  t.match(world.of('primary-diverged'), [{ transferTo: 2 }, { transferTo: 2 }], 'it is tried again');
+  t.match(world.of('primary-diverged'), [{ yieldsTo: [2] }, { yieldsTo: [2] }], 'it is tried again');
   t.end();
 });
 
@@ -370,7 +370,7 @@ t.test('two that contradict each other do not hand over to each other for ever',
     world.effects.length = 0;
     world.lead(view, primary);
     world.wait(4000);
-    const to = world.of('primary-diverged').find(({ transferTo }) => transferTo !== null)?.transferTo;
+    const [to] = world.of('primary-diverged').flatMap(({ yieldsTo }) => yieldsTo);
     if (to == null) break;
     t.same(world.of('heal'), [], 'nobody is copied by one that hands over');
     handed.push(to);

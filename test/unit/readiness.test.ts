@@ -6,8 +6,9 @@ import { protection } from '../../src/guest/protection.js';
 import type { ProtectionFacts } from '../../src/guest/protection.js';
 import { failoverRank } from '../../src/guest/rank.js';
 import type { MemberFacts } from '../../src/guest/rank.js';
-import { cutMembers, deadLinks, impairmentOf, impairments } from '../../src/guest/readiness.js';
-import type { DeadLink } from '../../src/guest/readiness.js';
+import { impairmentOf, impairments } from '../../src/health/faults.js';
+import { cutMembers, deadLinks } from '../../src/guest/peer-links.js';
+import type { DeadLink } from '../../src/guest/peer-links.js';
 import { memberFaults, noGuest } from '../../src/wire/engine-mail.js';
 import type { MemberFault } from '../../src/wire/engine-mail.js';
 

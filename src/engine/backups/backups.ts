@@ -8,7 +8,7 @@ import { backupsWanted, throughout } from '../../guest/member-changes.js';
 import type { Transition } from '../../guest/member-changes.js';
 import { protection } from '../../guest/protection.js';
 import type { RankedMember } from '../../guest/rank.js';
-import { impairmentOf, impairments } from '../../guest/readiness.js';
+import { faultsOf, impairmentOf, impairments, stallOf } from '../../health/faults.js';
 import type { DesiredState, Verdict } from '../../guest/verdict.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { PlaneProgress } from '../../ports/data-plane.js';
@@ -231,19 +231,23 @@ export class Backups {
       spare: rank !== 'eligible' && staying.length >= backupsWanted(this.options.core.members.length),
       reserved: conditions.includes('reserved'),
       passive: conditions.includes('passive'),
-      blocked: report !== null && impairmentOf(report) === impairments.blocked,
+      blocked: report !== null && (impairmentOf(report) === impairments.blocked || isStalled(report)),
       anyLane: this.ports.speaks(node) >= verdictProtocol,
     };
   }
 }
 
+function isStalled(report: GuestReport): boolean {
+  return stallOf({ faults: faultsOf(report) }) !== undefined;
+}
+
 function outageOf({ now, progress, survey }: LeadingFacts, desired: DesiredState): Verdict<NodeId>['outage'] {
   const { type } = survey.succession;
-  const { phase, admittedBootOp, faults } = survey.own.report!;
+  const { phase, admittedBootOp } = survey.own.report!;
   if (type === 'boot' || type === 'wait')
     return desired !== 'running' ? 'stopped' : type === 'boot' ? 'booting' : 'waiting';
   if (phase === 'booting' || (isHere(survey) && admittedBootOp === 0)) return 'booting';
-  if (isHere(survey) && faults.includes('QEMU_HUNG')) return 'stalled';
+  if (isHere(survey) && isStalled(survey.own.report!)) return 'stalled';
   return phase === 'running' && progress.gate === 'open' && (progress.leaseEndsAt ?? 0) > now
     ? null
     : 'failover';

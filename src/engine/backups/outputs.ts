@@ -9,6 +9,7 @@ import { entryKinds } from '../../ports/data-plane.js';
 import type { DataPlane } from '../../ports/data-plane.js';
 import { decodeDue, decodeVerdicts } from '../../wire/output-check.js';
 import { decodeOutputMail, encodeOutputMail } from '../../wire/output-mail.js';
+import type { Guard } from '../vm/guard.js';
 
 export interface OutputPorts {
   readonly plane: DataPlane;
@@ -16,8 +17,7 @@ export interface OutputPorts {
   log(level: 'debug' | 'info' | 'warn' | 'error', text: string, fields?: Record<string, unknown>): void;
   fail(why: string): void;
   resyncs(): ResyncQueue;
-  /** Returns whether the member leads now. */
-  transferTo(member: NodeId): Promise<boolean>;
+  readonly guard: Pick<Guard, 'contradicted'>;
 }
 
 export class OutputChecks {
@@ -87,8 +87,8 @@ export class OutputChecks {
     for (const effect of effects) this.carryOut(effect);
   }
 
-  private async transferTo(member: NodeId): Promise<void> {
-    if (await this.ports.transferTo(member)) return;
+  private async report(members: readonly NodeId[]): Promise<void> {
+    if (await this.ports.guard.contradicted(this.ports.clock.now(), members)) return;
     this.step({ type: 'not-transferred', now: this.ports.clock.now() });
   }
 
@@ -115,10 +115,10 @@ export class OutputChecks {
             why: effect.reason,
           },
         );
-        if (effect.transferTo === null) return;
+        if (effect.yieldsTo.length === 0) return;
         // Whoever was to be made a copy of this guest may know better.
         for (const member of this.differences.keys()) this.ports.resyncs().cancel(member, 'diverged');
-        void this.transferTo(effect.transferTo);
+        void this.report(effect.yieldsTo);
         return;
       case 'divergence': {
         const { member, ...fields } = effect.divergence;

@@ -10,7 +10,7 @@ import type { DiskGenerations } from '../../guest/generations.js';
 import { countAfterHalt, encodeInSync } from '../../guest/in-sync.js';
 import { backupsWanted } from '../../guest/member-changes.js';
 import type { RankedMember } from '../../guest/rank.js';
-import { impairmentOf, impairments } from '../../guest/readiness.js';
+import { impairmentOf, impairments } from '../../health/faults.js';
 import { messageOf } from '../../lib/errors.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { TransferPlaneEvent } from '../../ports/data-plane.js';

@@ -1,23 +1,25 @@
-/**
- * Carries out what the guard decides (src/guard/policy.ts): observations come in from the host, the guest and probes; each decision
- * is told to whoever keeps the journal.
- */
-import type { Milliseconds, NodeId } from '../../consensus/types.js';
-import { GuardPolicy } from '../../guard/policy.js';
-import { plights } from '../../guard/types.js';
-import type { GuardEffect, GuardEvent, GuardOptions, Observation, Plight } from '../../guard/types.js';
+/** Joins the health core (src/health/core.ts) to the detectors, the guest and consensus. */
+import type { Event, Milliseconds, NodeId } from '../../consensus/types.js';
+import type { Observation } from '../../guard/types.js';
+import { HealthCore } from '../../health/core.js';
+import { announcedFaults } from '../../health/faults.js';
+import type { Fault } from '../../health/faults.js';
+import type { Cluster, Decided, HealthEffect, HealthEvent, HealthOptions } from '../../health/types.js';
 import { bounds } from '../../lib/bounds.js';
-import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
+import { messageOf } from '../../lib/errors.js';
+import type { PlaneProgress } from '../../ports/data-plane.js';
 import { mailTags } from '../../wire/engine-mail.js';
 import type { GuestCondition } from '../../wire/engine-mail.js';
 import type { Boots } from './boots.js';
+import { lapseRetries } from './guest-keeper.js';
 import type { GuestKeeper } from './guest-keeper.js';
+import type { GuestQueue } from './guest-queue.js';
 import type { Peers } from '../members/peers.js';
 import { successors } from './roster.js';
 import type { Survey } from './roster.js';
-import type { EnginePorts } from '../types.js';
+import type { EngineOptions, EnginePorts } from '../types.js';
 
-export interface EngineGuardOptions extends Omit<GuardOptions, 'self'> {
+export interface EngineGuardOptions extends Omit<HealthOptions, 'discardAfterMs' | 'servedMs'> {
   /** A service that owes an answer for so long hangs. */
   readonly silentMs: Milliseconds;
   /** One that owes it for so long may hang: nobody is made a copy of it until it answers. */
@@ -40,47 +42,79 @@ export const unguarded: EngineGuardOptions = {
   logSlowMs: Infinity,
 };
 
-/** A guest that is paused, or far behind, has not been asked yet. */
-const noEvidence: readonly GuestCondition[] = ['owes-response', 'lagging'];
+/** With one of these a member lets the others stand for election first. */
+const standsLater: readonly GuestCondition[] = ['diverged', 'lagging', 'host-degraded', 'reserved'];
 
-export type Verdict = Extract<GuardEffect, { type: 'decided' }>;
+export type Verdict = Decided;
 
-export interface GuardPorts {
-  readonly plane: DataPlane;
+export interface GuardPorts extends Pick<EnginePorts, 'plane' | 'guest' | 'log' | 'decided' | 'fail'> {
   readonly peers: Peers;
   readonly boots: Boots;
   readonly keeper: GuestKeeper;
-  readonly log: EnginePorts['log'];
-  leave(to: NodeId): void;
+  readonly queue: GuestQueue;
+  /** Has `surveyed` called. */
+  survey(): void;
+  step(event: Event): void;
+  /** Returns whether the member leads now. */
+  transferTo(member: NodeId): Promise<boolean>;
   /** The next tick is wanted soon. */
   stir(): void;
-  /** For the journal. */
-  decided(verdict: Verdict): void;
 }
 
 export class Guard {
   private readonly options: EngineGuardOptions;
   private readonly ports: GuardPorts;
-  private readonly policy: GuardPolicy;
+  private readonly self: NodeId;
+  private readonly core: HealthCore;
+  /** The outcome of the last one. */
+  private handover = Promise.resolve(false);
+  private doubtful = false;
   /** The guest knows whether it may give up for a memory error. */
   private expendable: { readonly guest: string; readonly is: boolean } | null = null;
-  private plight: Plight = 'none';
+  private announced: Fault | null = null;
   private nextAt: Milliseconds = 0;
   /** Entries up to here were in the log, and not on disk, at that time. */
   private forcing: { readonly op: number; readonly since: Milliseconds } | null = null;
+  private watchedAt: Milliseconds = 0;
+  private readonly pauseMs: Milliseconds;
   private silent = false;
   /** Somebody has asked the service, and has no answer. */
   private owes = false;
 
-  constructor(options: EngineGuardOptions, self: NodeId, ports: GuardPorts) {
-    this.options = options;
+  constructor({ guard, readiness, core, reportIntervalMs }: EngineOptions, ports: GuardPorts) {
+    const { pingMs, hangMs, restartMs } = readiness;
+    this.self = core.self;
+    this.pauseMs = bounds.silentReports * reportIntervalMs;
+    this.options = guard;
     this.ports = ports;
-    this.policy = new GuardPolicy({ ...options, self });
+    this.core = new HealthCore({
+      ...guard,
+      discardAfterMs: {
+        QEMU_HUNG: Math.max(restartMs - hangMs, pingMs),
+        DISK_FAILED: (lapseRetries + 1) * bounds.diskRetryMs,
+      },
+      servedMs: Math.min(hangMs, restartMs),
+    });
+  }
+
+  surveyed(now: Milliseconds, cluster: Cluster): void {
+    this.step(now, { type: 'surveyed', cluster });
+    const doubtful = standsLater.some((one) => this.ports.keeper.has(one));
+    if (doubtful !== this.doubtful) this.ports.step({ type: 'doubt', now, doubtful });
+    this.doubtful = doubtful;
   }
 
   observe(now: Milliseconds, observation: Observation): void {
-    this.step({ type: 'observed', now, observation });
+    this.ports.survey();
+    this.step(now, { type: 'observed', observation });
     this.ports.stir();
+  }
+
+  /** The output of these members is right, and this primary's is not. Returns whether one of them leads now. */
+  contradicted(now: Milliseconds, by: readonly NodeId[]): Promise<boolean> {
+    this.handover = Promise.resolve(false);
+    this.step(now, { type: 'contradicted', by });
+    return this.handover;
   }
 
   /** A probe of the service has failed. `answered`: it was told something wrong. Else what it asks may not come to the guest at all. */
@@ -103,51 +137,37 @@ export class Guard {
 
   /** What `source` had observed of the service is over. */
   recovered(now: Milliseconds, source: string): void {
-    this.step({ type: 'recovered', now, source });
+    this.step(now, { type: 'recovered', source });
   }
 
   /** An operator has seen to the host. */
   mended(now: Milliseconds): void {
-    this.step({ type: 'mended', now });
+    this.ports.survey();
+    this.step(now, { type: 'mended' });
   }
 
-  /** It would hand leadership on at once. */
-  hadTrouble(member: NodeId, now: Milliseconds): boolean {
-    return this.policy.isWorse(member, now);
+  /** Why a planned transfer must not go to this member; null: it may. */
+  objection(now: Milliseconds, member: NodeId): string | null {
+    this.ports.survey();
+    return this.core.objection(now, member);
   }
 
   onMail(now: Milliseconds, node: NodeId, bytes: Uint8Array): void {
-    const plight = plights[bytes[1] ?? 0];
-    if (plight !== undefined) this.step({ type: 'peer', now, node, plight });
+    const fault = announcedFaults[bytes[1] ?? 0];
+    if (fault !== undefined) this.step(now, { type: 'announced', node, fault });
   }
 
-  /** `leads`: this replica leads, and its guest is the VM. */
-  tick(now: Milliseconds, progress: PlaneProgress, survey: Survey, leads: boolean): void {
+  tick(now: Milliseconds, progress: PlaneProgress, survey: Survey): void {
     this.watchLogDisk(now, progress);
+    this.step(now, { type: 'tick' });
     const { keeper } = this.ports;
-    const nodes = (members: Survey['members']): NodeId[] => members.map(({ node }) => node);
     const whole = keeper.runs;
-    const facts = {
-      leads,
-      serves: progress.gate === 'open' && whole,
-      whole,
-      inSync: survey.own.rank !== 'stale',
-      fit: nodes(successors(survey)),
-      owing: nodes(
-        survey.others.filter(({ report }) => report?.conditions.some((one) => noEvidence.includes(one))),
-      ),
-      passive: nodes(survey.others.filter(({ report }) => report?.conditions.includes('passive'))),
-      live: nodes(survey.others.filter(({ report }) => report?.phase === 'running')),
-      holders: nodes(survey.others.filter(({ mayHoldSince }) => mayHoldSince > 0)),
-    };
-    this.step({ type: 'tick', now, facts });
-    keeper.set('host-degraded', this.policy.isDegraded);
     // A copy of a guest that is silent is so from its first moment on.
     this.watchReplies(now, progress, whole);
     // Each copy may run in a QEMU of its own.
     const { bootOp, syncOp } = keeper.summary;
-    if (whole) this.tellExpendable(`${bootOp}/${syncOp}`, facts.fit.length > 0);
-    if (this.plight !== 'none' && now >= this.nextAt) this.tell(now);
+    if (whole) this.tellExpendable(`${bootOp}/${syncOp}`, successors(survey).length > 0);
+    if (this.announced !== null && now >= this.nextAt) this.tell(now);
   }
 
   /** A memory error of the host can be the guest's own affair, if nobody else has it. */
@@ -159,7 +179,10 @@ export class Guard {
 
   /** The log's writer takes one batch after the other: what it had then is behind it soon. */
   private watchLogDisk(now: Milliseconds, { durableOp, lastOp }: PlaneProgress): void {
-    if (this.forcing !== null && durableOp >= this.forcing.op) this.forcing = null;
+    // A pause of this process is no fault of its disk.
+    const wasPaused = now - this.watchedAt > this.pauseMs;
+    this.watchedAt = now;
+    if (wasPaused || durableOp >= (this.forcing?.op ?? 0)) this.forcing = null;
     if (this.forcing === null) {
       if (lastOp > durableOp) this.forcing = { op: lastOp, since: now };
       return;
@@ -181,7 +204,7 @@ export class Guard {
     // What it has said may wait for a copy, which then cannot wait for it. After that, what the guard decides counts. A service may owe no answer.
     const patienceMs = Math.min(this.options.silentMs, bounds.guestMuteMaxMs);
     const mute = now - since >= this.options.muteMs && now - since < patienceMs;
-    this.ports.keeper.set('quiet', (mute || this.policy.mustNotSpread(now)) && heldSince === null);
+    this.ports.keeper.set('quiet', (mute || this.core.mustNotSpread(now)) && heldSince === null);
     this.ports.keeper.set(
       'owes-response',
       now - since >= Math.min(this.options.graceMs, this.options.silentMs),
@@ -194,27 +217,62 @@ export class Guard {
     this.observe(now, { source: 'replies', scope: 'service', severity: 'recoverable', detail });
   }
 
-  private step(event: GuardEvent): void {
-    const effects: GuardEffect[] = [];
-    this.policy.step(event, effects);
-    for (const effect of effects) {
-      if (effect.type === 'decided') this.carryOut(effect, event.now);
-      else if (effect.type === 'doubt') this.ports.keeper.set('host-degraded', effect.doubtful);
-      else {
-        this.plight = effect.plight;
-        this.tell(event.now);
-      }
+  private step(now: Milliseconds, event: HealthEvent): void {
+    const effects: HealthEffect[] = [];
+    try {
+      this.core.step(now, event, effects);
+    } catch (error) {
+      return this.ports.fail(`INVARIANT_BROKEN ${messageOf(error)}`);
     }
-    this.ports.keeper.set('suspected', this.policy.isUndecided);
+    for (const effect of effects) this.carryOut(effect, now);
+    this.ports.keeper.set('host-degraded', this.core.isDegraded);
+    this.ports.keeper.set('suspected', this.core.isUndecided);
+  }
+
+  private carryOut(effect: HealthEffect, now: Milliseconds): void {
+    const { ports } = this;
+    switch (effect.type) {
+      case 'decided':
+        return this.apply(effect, now);
+      case 'announce':
+        this.announced = effect.fault;
+        return this.tell(now);
+      case 'may-lead':
+        if (effect.node === this.self) return ports.step({ type: 'guest', now, whole: effect.may === true });
+        return ports.step({ type: 'peer-guest', now, node: effect.node, whole: effect.may });
+      case 'hand-over':
+        ports.log('warn', `${effect.cause}: leadership moves to a member without this fault`, {
+          to: effect.to,
+        });
+        this.handover = ports.transferTo(effect.to);
+        return;
+      case 'pause':
+        return ports.log('warn', `${effect.cause}: no member is better off, so the VM waits here`);
+      case 'discard':
+        return this.discard(effect.cause);
+    }
+  }
+
+  private discard(cause: Fault): void {
+    const { keeper, queue, guest, log } = this.ports;
+    const reason = `${cause}: the guest is discarded`;
+    if (keeper.runs) keeper.send({ type: 'crashed', reason });
+    else {
+      log('error', reason);
+      keeper.send({ type: 'dropped' });
+    }
+    if (cause === 'DISK_FAILED') queue.generations?.forget();
+    // Past the guest's queue, which waits for this very process.
+    if (cause === 'QEMU_HUNG') void guest?.stop();
   }
 
   private tell(now: Milliseconds): void {
     this.nextAt = now + bounds.guardTellMs;
-    const message = Uint8Array.of(mailTags.guard, plights.indexOf(this.plight));
+    const message = Uint8Array.of(mailTags.guard, announcedFaults.indexOf(this.announced));
     for (const peer of this.ports.peers.connected) this.ports.plane.sendMail(peer, message);
   }
 
-  private carryOut(verdict: Verdict, now: Milliseconds): void {
+  private apply(verdict: Verdict, now: Milliseconds): void {
     const { decision, because, reason } = verdict;
     const text = `${because.source}: ${because.detail}`;
     const { keeper, boots, log } = this.ports;
@@ -226,9 +284,8 @@ export class Guard {
     switch (decision) {
       case 'note':
       case 'mend':
-        return;
       case 'leave':
-        return this.ports.leave(verdict.to!);
+        return;
       case 'freeze':
         return void keeper.quarantine(text, because.scope === 'guest' ? 'guest' : 'host');
       case 'heal':

@@ -16,14 +16,15 @@ export interface GuestPorts extends Pick<EnginePorts, 'plane' | 'log' | 'fail'> 
   readonly queue: GuestQueue;
   now(): Milliseconds;
   leads(): boolean;
-  /** Another member is in sync, and its disks work. */
-  othersFit(): boolean;
   /** The host's memory has failed under the guest, which was frozen for it. */
   memoryFailed(reason: string): void;
   /** The guest stands still, and does so by itself. */
   panicked(reason: string): void;
   entered(phase: GuestPhase): void;
 }
+
+/** A fault has ended when it does not recur within the time of so many retries. */
+export const lapseRetries = 3;
 
 export class GuestKeeper {
   private readonly core: GuestCore;
@@ -32,6 +33,7 @@ export class GuestKeeper {
   private process = 0;
   /** The one that is attached to the rings. */
   private attached: number | null = null;
+  private resumeAt: Milliseconds = Infinity;
 
   constructor(options: GuestOptions, ports: GuestPorts) {
     this.core = new GuestCore(options);
@@ -93,6 +95,21 @@ export class GuestKeeper {
 
   mayGiveUp(may: boolean): void {
     this.ports.queue.enqueue((guest) => guest.mayGiveUp(may));
+  }
+
+  /** The guest is kept, since it may be the last. */
+  resumeFailed(): void {
+    if (!this.runs) return;
+    this.resumeAt = this.ports.now() + bounds.diskRetryMs;
+    this.holdsForRetries('unresponsive');
+  }
+
+  /** While no session has the guest. */
+  retryResume(): void {
+    const { queue } = this.ports;
+    if (this.ports.now() < this.resumeAt) return;
+    this.resumeAt = Infinity;
+    queue.enqueue((guest) => queue.resume(guest));
   }
 
   onAttached(): void {
@@ -164,6 +181,7 @@ export class GuestKeeper {
       case 'fail':
         return this.ports.fail(effect.why);
       case 'entered':
+        this.resumeAt = Infinity;
         return this.ports.entered(effect.phase);
     }
   }
@@ -183,20 +201,14 @@ export class GuestKeeper {
     });
   }
 
-  /**
-   * QEMU pauses the guest before it sees the error, and retries. After a second failure the guest is given up if another
-   * member can continue. Guests write the same at the same time, so by then all have reported their own errors.
-   */
+  /** QEMU pauses the guest before it sees the error, and retries. */
   private onDiskError(reason: string): void {
-    const again = this.has('disk-stalled');
-    this.send({
-      type: 'condition',
-      condition: 'disk-stalled',
-      until: this.ports.now() + 3 * bounds.diskRetryMs,
-    });
-    this.ports.log('error', `DISK_FAILED: ${reason}`);
-    if (!again || !this.ports.othersFit()) return;
-    this.send({ type: 'crashed', reason: `DISK_FAILED ${reason}` });
-    this.ports.queue.generations?.forget();
+    if (!this.has('disk-stalled')) this.ports.log('error', `DISK_FAILED: ${reason}`);
+    this.holdsForRetries('disk-stalled');
+  }
+
+  /** The condition lapses unless a retry fails too. */
+  private holdsForRetries(condition: GuestCondition): void {
+    this.send({ type: 'condition', condition, until: this.ports.now() + lapseRetries * bounds.diskRetryMs });
   }
 }

@@ -25,7 +25,7 @@ export interface Freeze {
 
 export interface QueuePorts extends Pick<EnginePorts, 'plane' | 'guest' | 'disks' | 'log'> {
   /** The guest cannot be resumed. */
-  stuck(reason: string): void;
+  stuck(): void;
 }
 
 /** A session collects at most twice before the data plane has answered it, and so has read the files. So does a backup. */
@@ -201,18 +201,12 @@ export class GuestQueue {
     return this.allChanged - (this.copiedAt.get(peer) ?? 0);
   }
 
-  /** A guest that stands still for ever is none: then this replica is better off without it. */
   async resume(guest: GuestRunner): Promise<void> {
     try {
-      await guest.resume();
-    } catch (first) {
-      this.ports.log('warn', messageOf(first));
-      try {
-        await guest.resume();
-      } catch (error) {
-        this.ports.stuck(`QEMU_LOST it does not resume: ${messageOf(error)}`);
-        throw error;
-      }
+      await guest.resume().catch(() => guest.resume());
+    } catch (error) {
+      this.ports.stuck();
+      throw error;
     }
   }
 

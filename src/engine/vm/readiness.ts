@@ -1,20 +1,19 @@
 /**
  * Proves continuously that this member could serve: its QEMU responds, its volumes take writes, and its link to the VM's
- * LAN works. What follows from a fault is decided in src/guest. Only a QEMU that stays hung is ended here.
+ * LAN works. What follows from a fault is decided in src/health.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
-import { hasMember, maskOf } from '../../guest/in-sync.js';
+import { maskOf } from '../../guest/in-sync.js';
 import { LanLink } from '../../guest/lan-link.js';
-import type { RankedMember } from '../../guest/rank.js';
-import { cutMembers, deadLinks, unreadyTexts } from '../../guest/readiness.js';
-import type { DeadLink } from '../../guest/readiness.js';
+import { cutMembers, deadLinks } from '../../guest/peer-links.js';
+import type { DeadLink } from '../../guest/peer-links.js';
+import { unreadyTexts } from '../../health/faults.js';
 import type { PlaneProgress } from '../../ports/data-plane.js';
 import type { VolumeState } from '../../ports/volumes.js';
 import { memberFaults } from '../../wire/engine-mail.js';
 import type { HostReport, MemberFault } from '../../wire/engine-mail.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import { RepeatedProbe } from './repeated-probe.js';
-import { successors } from './roster.js';
 import type { Survey } from './roster.js';
 import type { EnginePorts } from '../types.js';
 
@@ -65,7 +64,6 @@ export class Readiness {
   private deadMs = new Map<string, Milliseconds>();
   private unreadMs: Milliseconds = 0;
   private tickedAt: Milliseconds | null = null;
-  private ending = false;
 
   constructor(self: NodeId, options: ReadinessOptions, ports: ReadinessPorts) {
     const { guest, volumes } = ports;
@@ -92,7 +90,6 @@ export class Readiness {
 
     const missesBeacons = this.options.probesLan ? this.lan.misses : null;
     this.report = { faults, missesBeacons, lanProven: this.lan.proven };
-    this.endWhatIsStuck(survey);
   }
 
   private faults(): MemberFault[] {
@@ -166,30 +163,5 @@ export class Readiness {
     const deadMs = (link: DeadLink): Milliseconds => this.deadMs.get(link.join()) ?? 0;
     this.deadMs = new Map(links.map((link) => [link.join(), deadMs(link) + elapsedMs]));
     this.cut = cutMembers(links.filter((link) => deadMs(link) >= this.options.linkSilentMs));
-  }
-
-  /** A timeout alone never costs the last in-sync guest: that one is waited for, however long. */
-  private endWhatIsStuck(survey: Survey): void {
-    const { keeper, guest, log } = this.ports;
-    const { faults } = this.report;
-    const { phase } = keeper.state;
-    const bootsElsewhere = (survey.origin?.member ?? this.self) !== this.self;
-    if (phase === 'booting' && faults.includes('IMAGE_VOLUME_FAILED') && bootsElsewhere)
-      keeper.send({ type: 'dropped' });
-
-    const hung = faults.includes('QEMU_HUNG') && this.qemu.silentMs >= this.options.restartMs;
-    const worthless = phase === 'absent' || phase === 'booting' || phase === 'receiving';
-    // Entries wait behind input for a hung guest, so the other member may know a newer set.
-    const knowsItself = ({ node, report }: RankedMember): boolean =>
-      report!.inSync === 0 || hasMember(Math.max(report!.inSync, 0), node);
-    const replaceable = phase !== 'quarantined' && successors(survey).some(knowsItself);
-    if (!hung || this.ending || !(worthless || replaceable)) return;
-    log('error', 'QEMU_HUNG: the process is ended');
-    keeper.send(
-      worthless ? { type: 'dropped' } : { type: 'crashed', reason: 'QEMU_LOST it did not respond' },
-    );
-    // Past the guest's queue, which waits for this very process.
-    this.ending = true;
-    void guest?.stop().finally(() => (this.ending = false));
   }
 }

@@ -1,0 +1,66 @@
+/** Puts a survey, and what the detectors have found, into the terms of the health core. */
+import type { NodeId } from '../../consensus/types.js';
+import { hasMember } from '../../guest/in-sync.js';
+import { isInSync } from '../../guest/rank.js';
+import type { RankedMember } from '../../guest/rank.js';
+import { faultsOf } from '../../health/faults.js';
+import type { Cluster, Member } from '../../health/types.js';
+import { noGuest } from '../../wire/engine-mail.js';
+import type { GuestReport } from '../../wire/engine-mail.js';
+import { isHere } from './roster.js';
+import type { Survey } from './roster.js';
+
+export interface Findings {
+  readonly primary: NodeId | null;
+  /** As `Cluster.leads`. */
+  readonly leads: boolean;
+  readonly gateOpen: boolean;
+  /** Of this member's sessions. */
+  readonly targets: readonly NodeId[];
+  /** Members that another member does not receive from. */
+  readonly cut: readonly NodeId[];
+  /** The members that receive clients' frames while this one does not. */
+  readonly receivingInstead: (node: NodeId) => readonly NodeId[];
+}
+
+export function clusterOf(survey: Survey, findings: Findings): Cluster {
+  const { succession, origin } = survey;
+  const own = memberOf(survey.own, findings);
+  return {
+    own: { ...own, serves: findings.gateOpen && own.phase === 'running' },
+    others: survey.others.map((member) => memberOf(member, findings)),
+    leads: findings.leads,
+    vmHalted: own.phase === 'halted' && isHere(survey),
+    bootsOn: succession.type === 'boot' ? succession.node : null,
+    disksElsewhere: (origin?.member ?? own.node) !== own.node,
+    receivingInstead: own.faults.includes('LAN_SILENT') ? findings.receivingInstead(own.node) : [],
+  };
+}
+
+function memberOf(member: RankedMember, { primary, targets, cut, receivingInstead }: Findings): Member {
+  const { node, witness, rank } = member;
+  const report = member.report ?? noGuest;
+  const { conditions } = report;
+  const faults = faultsOf(report);
+  if (cut.includes(node)) faults.push('PEER_LINK_DOWN');
+  if (!witness && receivingInstead(node).length > 0) faults.push('LAN_SILENT');
+  return {
+    node,
+    faults,
+    phase: member.report?.phase ?? null,
+    inSync: isInSync(member),
+    mayHaveGuest: rank !== 'none',
+    passive: conditions.includes('passive'),
+    serves: node === primary && runsAsVm(node, report),
+    owesResponse: conditions.includes('owes-response') || conditions.includes('lagging'),
+    resyncing: targets.includes(node),
+  };
+}
+
+/** By the primary's own report. Entries wait behind input for a guest that hangs, so the set that is known here may be old. */
+function runsAsVm(node: NodeId, { phase, conditions, inSync, servedView, view }: GuestReport): boolean {
+  const isInSet = inSync === 0 || hasMember(Math.max(inSync, 0), node);
+  const hasClaimedDisks = servedView === 0 || servedView === view;
+  const executes = phase === 'running' && !conditions.includes('passive');
+  return executes && isInSet && hasClaimedDisks && !conditions.includes('stale');
+}

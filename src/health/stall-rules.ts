@@ -1,0 +1,53 @@
+/** The rows of core.ts for a guest that its QEMU or its disks have stopped. It is kept until another member has served. */
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { hasNoState, leastImpaired } from './compare.js';
+import { impairmentOf, impairments, stallOf } from './faults.js';
+import type { StoppingFault } from './faults.js';
+import type { HealthOptions, Member, Step } from './types.js';
+
+interface Stall {
+  readonly cause: StoppingFault;
+  readonly since: Milliseconds;
+  successor: { readonly node: NodeId; readonly since: Milliseconds } | null;
+  paused: boolean;
+}
+
+function servesInstead(member: Member, own: Member): boolean {
+  const limit = Math.min(impairmentOf(own), impairments.cutOff);
+  return member.serves && impairmentOf(member) < limit && !member.faults.includes('DISK_FAILED');
+}
+
+export class StallRules {
+  private readonly options: HealthOptions;
+  private stall: Stall | null = null;
+
+  constructor(options: HealthOptions) {
+    this.options = options;
+  }
+
+  tick(step: Step): void {
+    const { now, own, disksElsewhere, emit } = step;
+    if (own.phase === 'booting' && own.faults.includes('IMAGE_VOLUME_FAILED') && disksElsewhere)
+      return emit({ type: 'discard', cause: 'IMAGE_VOLUME_FAILED' });
+    const cause = stallOf(own);
+    // A frozen guest is kept for the operator.
+    if (cause === undefined || own.phase === 'quarantined') this.stall = null;
+    else if (cause !== this.stall?.cause) this.stall = { cause, since: now, successor: null, paused: false };
+    if (this.stall !== null) this.decide(step, this.stall);
+  }
+
+  private decide({ now, own, others, leads, emit }: Step, stall: Stall): void {
+    const { discardAfterMs, servedMs } = this.options;
+    const { cause } = stall;
+    const paused = leads && leastImpaired([own, ...others].filter(({ inSync }) => inSync)).includes(own);
+    if (paused && !stall.paused) emit({ type: 'pause', cause });
+    stall.paused = paused;
+
+    const node = others.find((member) => servesInstead(member, own))?.node;
+    if (node !== stall.successor?.node) stall.successor = node === undefined ? null : { node, since: now };
+    const isReplaced = stall.successor !== null && now >= stall.successor.since + servedMs;
+    if (now < stall.since + discardAfterMs[cause] || !(isReplaced || hasNoState(own))) return;
+    this.stall = null;
+    emit({ type: 'discard', cause });
+  }
+}
