@@ -1,7 +1,7 @@
 /** Seeds that have found a fault, and are beyond those that every run plays. */
 import t from 'tap';
 
-import { randomPlan, runDrill } from './drill-run.js';
+import { randomPlan, runDrill, scriptedPlan } from './drill-run.js';
 import { runSeed } from './run.js';
 
 for (const seed of [976, 996])
@@ -15,3 +15,11 @@ for (const seed of [1665, 1853])
 void t.test('a dead LAN link is named while resyncs follow each other', (t) =>
   t.resolves(runDrill(randomPlan(1849))),
 );
+
+void t.test('a primary that only sends does not drop its backup while its stretched lease lasts', (t) => {
+  const stalls = { mishap: 'busy hosts', deaths: 'none' } as const;
+  const fault = { gray: 'replication link does not receive', victim: 'primary' } as const;
+  return t.resolves(
+    runDrill({ ...scriptedPlan(8420270, [stalls, fault], { witness: true }), drawnShare: 0.3 }),
+  );
+});

@@ -91,10 +91,12 @@ export class Backups {
     }));
     const committed = roster.inSync.current;
     const wanted = backupsWanted(core.members.length);
+    // Before input is admitted no client waits, and serving alone would end the claim of the heirs. A primary that only
+    // sends would make its backups stale: its successor commits the entry.
+    const mayServeAlone = survey.own.report!.admittedBootOp !== 0 && roster.receivesFromMajority();
     const plan = planBackups({
       wanted,
-      // Before input is admitted no client waits, and serving alone would end the claim of the heirs.
-      whenUnprotected: survey.own.report!.admittedBootOp === 0 ? 'hold' : whenUnprotected,
+      whenUnprotected: mayServeAlone ? whenUnprotected : 'hold',
       inSync: committed?.members ?? [],
       backups,
     });

@@ -7,6 +7,7 @@ import { Heirs } from '../../guest/heirs.js';
 import type { LoggedEntry } from '../../guest/heirs.js';
 import { Holders } from '../../guest/holders.js';
 import { hasMember, InSyncSet, maskOf } from '../../guest/in-sync.js';
+import { majorityOf } from '../../guest/protection.js';
 import { failoverRank } from '../../guest/rank.js';
 import type { RankedMember } from '../../guest/rank.js';
 import { decideSuccession } from '../../guest/succession.js';
@@ -46,7 +47,7 @@ export class Roster {
   readonly inSync: InSyncSet;
   readonly heirs: Heirs;
   readonly unlogged = new UnloggedInput();
-  /** When each member last had a report that counts, and since when this process has looked without a pause. */
+  /** When each member last had a report that counts, and since when this process has been part of a majority without a pause. */
   private readonly countedAt = new Map<NodeId, Milliseconds>();
   private watch: { since: Milliseconds; at: Milliseconds };
   private readonly options: EngineOptions;
@@ -102,6 +103,12 @@ export class Roster {
     );
   }
 
+  /** This replica still receives from a majority, so a member's silence is not a fault of the link here. */
+  receivesFromMajority(): boolean {
+    const since = this.ports.now() - (bounds.silentReports / 2) * this.options.reportIntervalMs;
+    return this.isMajority((peer) => this.ports.peers.isHeard(peer, since));
+  }
+
   report(asOf: Op, heard: number, { view, recovering } = this.ports.consensus()): GuestReport {
     const { phase, conditions, bootOp, syncOp, admittedBootOp } = this.ports.keeper.summary;
     const note = this.ports.disks?.note;
@@ -136,7 +143,9 @@ export class Roster {
     const consensus = this.ports.consensus();
     const now = this.ports.now();
     const { rebootWaitMs } = this.options.boot;
-    if (now - this.watch.at > rebootWaitMs / 2) this.watch.since = now;
+    // When a network returns, its ports do so seconds apart.
+    const isCutOff = !this.isMajority((peer) => this.isHeard(peer));
+    if (isCutOff || now - this.watch.at > rebootWaitMs / 2) this.watch.since = now;
     this.watch.at = now;
     const reportOf = (node: NodeId): GuestReport | null => {
       if (node === self) return this.report(0, 0, consensus);
@@ -169,6 +178,11 @@ export class Roster {
       origin,
       succession: decideSuccession({ self, own: keeper.state, members, origin, expendable }),
     };
+  }
+
+  private isMajority(counts: (peer: NodeId) => boolean): boolean {
+    const { self, members } = this.options.core;
+    return members.filter((node) => node === self || counts(node)).length >= majorityOf(members.length);
   }
 
   private keepHeirs(): void {
