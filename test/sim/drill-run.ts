@@ -9,6 +9,8 @@ import { killAny, killTolerated, mishaps } from './mishaps.js';
 import type { CheckpointCounts } from './native-simulation.js';
 import { operations } from './operations.js';
 import { mostlyDefaults, SeedFailure } from './run.js';
+import { sharedDurationsMs, sharedFault, sharedNames } from './shared-faults.js';
+import type { SharedName } from './shared-faults.js';
 import { killAtStep, streamSteps, victims } from './stream-steps.js';
 import type { StreamStep, Victim } from './stream-steps.js';
 import type { WorldOptions } from './world.js';
@@ -23,6 +25,7 @@ export type Episode =
   | { readonly operation: Operation; readonly deaths: 'none' | 'tolerated' | 'any' }
   | { readonly mishap: Mishap; readonly deaths: 'none' | 'any' }
   | { readonly gray: GrayName; readonly victim: GrayVictim }
+  | { readonly shared: SharedName; readonly forMs: number }
   | { readonly step: StreamStep; readonly victim: Victim };
 
 export interface DrillPlan {
@@ -61,6 +64,14 @@ function randomEpisode(random: Random, witness: boolean): Episode {
   return { mishap, deaths: interruptible.includes(mishap) && random.chance(0.4) ? 'any' : 'none' };
 }
 
+/** None or one. It comes last and has its own generator, so it changes nothing in a seed's other episodes. */
+function sharedEpisodes(seed: number): Episode[] {
+  const random = new Random(seed + 11_000_027);
+  return random.chance(0.25)
+    ? [{ shared: random.pick(sharedNames), forMs: random.pick(sharedDurationsMs) }]
+    : [];
+}
+
 export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
   const random = new Random(seed);
   const witness = random.chance(0.15);
@@ -78,7 +89,10 @@ export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
       whenUnprotected: !witness && random.chance(0.15) ? 'hold' : 'serve',
     },
     drawnShare: random.pick([0, 0.1, 0.3, 0.6]),
-    episodes: Array.from({ length: episodesADrill }, () => randomEpisode(random, witness)),
+    episodes: [
+      ...Array.from({ length: episodesADrill }, () => randomEpisode(random, witness)),
+      ...sharedEpisodes(seed),
+    ],
   };
   const steps = streamSteps.filter(
     ({ world }) =>
@@ -116,6 +130,7 @@ export function scriptedPlan(
 async function play(drill: Drill, episode: Episode): Promise<void> {
   const { judge, random } = drill;
   if ('gray' in episode) return grayFault(drill, episode.gray, episode.victim);
+  if ('shared' in episode) return sharedFault(drill, episode.shared, episode.forMs);
   if ('step' in episode) {
     judge.expectProtection(episode.step.name);
     judge.expectIncremental(null);

@@ -95,11 +95,12 @@ async function spendTolerance(drill: Drill, faulty: readonly SimNode[]): Promise
   await drill.served(`P12: ${count} tolerated hosts died beside a gray fault, and clients are not served`);
 }
 
-function mend(drill: Drill): void {
-  for (const node of drill.world.nodes) {
+/** Ends the faults of these hosts, and of the links between them. */
+export function mend({ world }: Drill, nodes: readonly SimNode[] = world.nodes): void {
+  for (const node of nodes) {
     node.paused = false;
-    drill.world.setFaults(node, noFaults);
-    drill.isolate(node, false);
+    world.setFaults(node, noFaults);
+    for (const { id } of nodes) if (world.isCut(node.id, id)) world.cut(node.id, id, false);
   }
 }
 

@@ -105,7 +105,8 @@ export class SimGuest implements GuestRunner {
     if (hypervisorHangs || imageVolume === 'hung') return;
     if (imageVolume === 'full' && this.running && nowNs >= this.diskRetryAtNs) {
       this.diskRetryAtNs = nowNs + bounds.diskRetryMs * nsPerMs;
-      this.onDiskError?.('data: No space left on device');
+      // Parallel requests fail together.
+      for (let request = 0; request < 2; request++) this.onDiskError?.('data: No space left on device');
     }
     if (this.readyAtNs !== null && nowNs >= this.readyAtNs && !this.world.awaitsGuest()) {
       this.readyAtNs = null;

@@ -54,6 +54,10 @@ export class Ledger {
     return this.clients.every(({ request }) => request === null);
   }
 
+  get replies(): number {
+    return this.clients.reduce((sum, { replies }) => sum + replies, 0);
+  }
+
   step(): void {
     for (const { port, text } of this.world.sim.stepSockets(this.world.nowNs) ?? []) this.receive(port, text);
     if (this.quiet) return;

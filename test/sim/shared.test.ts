@@ -1,0 +1,4 @@
+import { sharedDurationsMs } from './shared-faults.js';
+import { testSharedFaults } from './shared-tests.js';
+
+testSharedFaults('rotating', [sharedDurationsMs[1]]);
