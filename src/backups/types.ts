@@ -44,6 +44,8 @@ export interface PeerFacts {
   readonly reserved: boolean;
   /** Its guest is paused at a checkpoint of the stream. */
   readonly passive?: boolean;
+  /** It could take over, executes the input itself, and has no open request. */
+  readonly responsive?: boolean;
   /** Its QEMU or a volume hangs, so no session begins. */
   readonly blocked?: boolean;
   /** Its protocol has concurrent sessions. */

@@ -63,7 +63,7 @@ export class TransferSource {
   private count = 0;
   private able = false;
   private runs = false;
-  private mute = false;
+  private spared: readonly NodeId[] = [];
   private suspected = false;
   private peers: readonly PeerFacts[] = [];
   /** Their disks hold something else than this host's, and nobody has said which is right: no more than changes go over. */
@@ -130,10 +130,10 @@ export class TransferSource {
   }
 
   private tick(event: Extract<SourceEvent, { type: 'tick' }>): void {
-    const { now, view, able, mute = false, peers } = event;
+    const { now, view, able, spared = [], peers } = event;
     this.peers = peers;
     this.runs = event.runs ?? false;
-    this.mute = mute;
+    this.spared = spared;
     this.suspected = event.suspected ?? false;
     if (view !== this.view) {
       this.view = view;
@@ -181,8 +181,7 @@ export class TransferSource {
 
   private begin(now: Milliseconds): void {
     if (this.suspected || this.count + 1 >= firstVerification) return;
-    // What hangs would take a guest that answers with it.
-    const peers = this.peers.filter((peer) => !(this.mute && peer.ready));
+    const peers = this.peers.filter(({ node }) => !this.spared.includes(node));
     const slot = this.queue.next(now, peers, this.slots);
     if (slot === null) return;
     const id = sessionId(this.view, ++this.count);
@@ -198,10 +197,10 @@ export class TransferSource {
   private watch(s: Session, now: Milliseconds): void {
     const peer = this.peers.find((facts) => facts.node === s.peer);
     if (this.outlastsElection(s, now, this.able && peer?.reachable === true)) return;
-    // Every long request is suspected for a moment. Long work waits that out; a checkpoint frees its target.
-    const waits = longWork.includes(s.reason) && mayYield.includes(s.phase);
-    const barred = !this.able || (this.suspected && !waits);
-    if (barred && s.phase !== 'confirming') return this.lose(s, now, sourceNoMore);
+    // Every long request is suspected for a moment. A session waits that out, unless it is a checkpoint that pauses a successor.
+    const waits = (longWork.includes(s.reason) || peer?.precious !== true) && mayYield.includes(s.phase);
+    if (!this.able && s.phase !== 'confirming') return this.lose(s, now, sourceNoMore);
+    if (this.suspected && !waits && s.phase !== 'confirming') return this.postpone(s, now);
     // A passive target may have been activated from a later checkpoint.
     if (s.phase === 'confirming' && peer?.reachable && peer.whole && peer.syncOp >= s.op)
       return this.finish(s, now);
@@ -472,10 +471,15 @@ export class TransferSource {
   private lose(s: Session, now: Milliseconds, why: string): void {
     const record = recordOf(s, s.close(why, now, this.out));
     this.queue.failed(s, now);
-    // A slice outlasts a suspicion. After any other failure it would stand in the way of the checkpoints that output waits for.
-    const continues = s.slice > 0 && this.able && why === sourceNoMore;
-    if (s.slice > 0 && !continues) this.queue.cancel(s.peer, 'mended');
-    this.end(s, { ...record, ...(continues && { continues }) });
+    // A repair would stand in the way of the checkpoints that output waits for.
+    if (s.slice > 0) this.queue.cancel(s.peer, 'mended');
+    this.end(s, record);
+  }
+
+  /** The target has not failed, so its request stays, and another session follows. */
+  private postpone(s: Session, now: Milliseconds): void {
+    const outcome = s.close("it is repeated once the primary's guest is no longer suspected", now, this.out);
+    this.end(s, { ...recordOf(s, outcome), continues: true });
   }
 
   private finish(s: Session, now: Milliseconds): void {

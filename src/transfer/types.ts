@@ -67,7 +67,7 @@ export function damageOf(told: {
 
 export interface TransferRecord extends Outcome, RoundFigures {
   readonly reason: TransferReason;
-  /** It was one slice of a repair, and more follow. */
+  /** Another session follows: this one was postponed, or was one slice of a repair. */
   readonly continues?: boolean;
   /** Both sides knew a common point. */
   readonly based: boolean;
@@ -99,7 +99,7 @@ export interface PauseParts {
 }
 
 export type SourceEvent =
-  /** `able`: this replica leads `view`, and its guest runs. `mute`: that may hang. `follows`: another one leads. */
+  /** `able`: this replica leads `view`, and its guest runs. `follows`: another one leads. */
   | {
       readonly type: 'tick';
       readonly now: Milliseconds;
@@ -107,7 +107,8 @@ export type SourceEvent =
       readonly able: boolean;
       /** Its guest runs, and no session is replacing it, whoever leads. */
       readonly runs?: boolean;
-      readonly mute?: boolean;
+      /** No session with these members begins. */
+      readonly spared?: readonly NodeId[];
       /** The guard is judging the guest: no state of it is captured meanwhile. */
       readonly suspected?: boolean;
       readonly follows?: boolean;

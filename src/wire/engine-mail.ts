@@ -76,7 +76,7 @@ export const guestConditions = [
   'owes-response',
   /** The guard is deciding whether it is faulty: it is the source of no checkpoint. */
   'suspected',
-  /** It may hang: it replaces another guest only when output waits for that. */
+  /** It may hang: it replaces a guest that responds only when output waits for that. */
   'quiet',
   /** It is being backed up, or is about to stop: other members should carry the protection. */
   'reserved',

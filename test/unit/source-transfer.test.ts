@@ -6,6 +6,7 @@ import { StateTransfer } from '../../src/engine/sessions/state-transfer.js';
 import type { StateTransferPorts } from '../../src/engine/sessions/session-context.js';
 import type { DataPlane, RoundFigures } from '../../src/ports/data-plane.js';
 import type { GuestRunner } from '../../src/ports/guest.js';
+import type { PeerFacts } from '../../src/backups/types.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 import { encodeTransfer, sessionId, sessionKeyBytes } from '../../src/wire/transfer-messages.js';
@@ -91,9 +92,9 @@ class Bench {
     for (let i = 0; i < 20; i++) await nextTurn();
   }
 
-  tick(ms: number, whole = false): void {
+  tick(ms: number, whole = false, more: Partial<PeerFacts> = {}): void {
     this.now += ms;
-    const peers = [{ node: peer, reachable: true, ready: true, whole, ...plainPeer, syncOp: 0 }];
+    const peers = [{ node: peer, reachable: true, ready: true, whole, ...plainPeer, syncOp: 0, ...more }];
     this.transfer.tick({ view, primary: 1, leads: true, holdsBack: false, peers });
   }
 
@@ -239,10 +240,10 @@ void t.test('a session that is lost before anything of its end was posted cuts n
   t.ok(bench.told.includes('transferClose'));
 });
 
-void t.test('nobody who has a guest becomes a copy of one that owes an answer', async (t) => {
+void t.test('a guest that responds is not replaced by one that owes a response', async (t) => {
   const bench = new Bench();
   bench.keeper.mute = true;
-  bench.tick(0);
+  bench.tick(0, false, { responsive: true });
   t.same(bench.told, []);
   bench.keeper.mute = false;
   await bench.untilCopied();
@@ -264,3 +265,32 @@ void t.test(
     t.match(bench.transfer.sending, { session, phase: 'syncing' });
   },
 );
+
+void t.test('a client that waits in every guest delays no resync', async (t) => {
+  for (const reason of ['asked', 'turn', 'diverged', 'checked', 'mended'] as const) {
+    const bench = new Bench();
+    bench.keeper.mute = true;
+    bench.tick(0, true);
+    bench.transfer.ask(peer, reason);
+    bench.tick(bounds.tickMs, true);
+    t.match(bench.transfer.sending, { session, reason });
+    bench.keeper.suspected = true;
+    bench.tick(bounds.tickMs, true, { precious: false });
+    t.match(bench.transfer.sending, { session }, 'nor does a suspicion restart it');
+  }
+});
+
+void t.test("a suspicion frees a successor, and does not fail the operator's request", async (t) => {
+  const bench = new Bench();
+  const tick = (): void => bench.tick(bounds.tickMs, true, { precious: true });
+  tick();
+  let answered = false;
+  void bench.transfer.request(peer, 'asked').then(() => (answered = true));
+  bench.keeper.suspected = true;
+  tick();
+  await bench.settle();
+  t.same([bench.transfer.sending, answered], [null, false]);
+  bench.keeper.suspected = false;
+  tick();
+  t.match(bench.transfer.sending, { reason: 'asked' });
+});

@@ -234,6 +234,10 @@ export class Backups {
       reserved: conditions.includes('reserved'),
       passive: conditions.includes('passive'),
       blocked: report !== null && (impairmentOf(report) === impairments.blocked || isStalled(report)),
+      responsive:
+        (rank === 'eligible' || rank === 'last-resort') &&
+        !conditions.includes('passive') &&
+        !conditions.includes('owes-response'),
       anyLane: this.ports.speaks(node) >= verdictProtocol,
     };
   }

@@ -159,9 +159,14 @@ export class StateTransfer {
     if (!facts.leads || !keeper.runs) this.source.waiters.dismiss();
     const primary = facts.leads ? null : facts.primary;
     const follows = primary !== null && primary !== this.options.core.self;
-    const mute = keeper.has('quiet') || facts.holdsBack;
+    // A guest that may hang must not replace one that does better. Beside a client that rightly waits, none does.
+    const spared = peers
+      .filter(({ ready, responsive }) =>
+        facts.holdsBack ? ready : keeper.has('quiet') && responsive === true,
+      )
+      .map(({ node }) => node);
     this.verification.tick({ view, primary, able, whole, peers });
-    this.source.step({ type: 'tick', now, view, peers, able, runs: whole, mute, suspected, follows });
+    this.source.step({ type: 'tick', now, view, peers, able, runs: whole, spared, suspected, follows });
     this.target.step({ type: 'tick', now, view, primary, sourceless: facts.sourceless ?? false });
     const work = this.exclusive;
     if (typeof work !== 'function' || this.inSession) return;
