@@ -4,6 +4,7 @@ import t from 'tap';
 import { chooseSource, requireUntouched, whileCurrent } from '../../src/operations/backup/backup-source.js';
 import { letGo } from '../../src/operations/lifecycle/leaving.js';
 import { commitReplacement } from '../../src/operations/members/replacement.js';
+import { memberWaitStatus } from '../../src/operations/observe/member-wait.js';
 import { powerOn, shutDownGuest } from '../../src/operations/lifecycle/vm-power.js';
 import { Interrupt } from '../../src/lib/interrupt.js';
 import { sleep } from '../../src/lib/time.js';
@@ -80,7 +81,9 @@ t.test('a backup replica is synced before it is read, and not after', async (t) 
   const before = (situation: Situation): Promise<string> => {
     const cluster = scriptedCluster(situation);
     const [primary, backup] = rowsOf(situation);
-    return whileCurrent(cluster, backup!, primary!, () => Promise.resolve(cluster.requests.join(', ')));
+    return whileCurrent(cluster, backup!, primary!, quiet, () =>
+      Promise.resolve(cluster.requests.join(', ')),
+    );
   };
   t.equal(await before({}), 'h2 reserve, h1 sync');
   t.equal(await before({ legacy: ['h2'] }), 'h1 sync, h1 sync, h2 keep-disks');
@@ -99,4 +102,16 @@ t.test('the primary judges a replacement, and learns which older members are tol
   t.same(cluster.params, [{ ...member, alsoTells: ['h2'] }], 'though h3 still counts as connected');
   const minority = { primary: rowsOf({ legacy: ['h1'] })[0]!, backups: [] };
   await t.rejects(commitReplacement(cluster, minority, member), { code: 'MEMBER_REFUSED' });
+});
+
+t.test('a request that waits says for what', async (t) => {
+  const wait = { primary: 'h1', node: 'h2', step: 'resyncing h2' };
+  const text = (situation: Situation): unknown => {
+    const row = rowsOf(situation)[0]!;
+    return memberWaitStatus(wait, { ...row, sync: { ...row.sync, active: null } });
+  };
+  t.equal(text({}), 'resyncing h2');
+  t.equal(text({ standings: { h2: 'unreachable' } }), 'resyncing h2: h2 is unreachable');
+  t.equal(text(stopped), 'resyncing h2: waiting for the VM to run (stopped)');
+  t.match(memberWaitStatus(wait, null), /waiting for h1, which does not answer/);
 });

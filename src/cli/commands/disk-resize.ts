@@ -16,10 +16,8 @@ export const diskResize: Command = {
   },
   async run(directory, options, output) {
     const size = options.needed('size');
-    const { disk, grown, absent } = await resizeDisk(directory, {
-      disk: options.value('disk'),
-      sizeMiB: parseSize(size, '--size'),
-    });
+    const params = { disk: options.value('disk'), sizeMiB: parseSize(size, '--size') };
+    const { disk, grown, absent } = await resizeDisk(directory, params, output);
     output.out(`${disk} has ${size} on ${grown.join(', ')}`);
     for (const node of absent) output.out(`${node} is unreachable, and grows its disk when it returns`);
     return exitCodes.ok;

@@ -3,6 +3,7 @@ import type { SyncRecord } from '../../api/status.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes } from '../../lib/errors.js';
+import { awaitMember } from '../../operations/observe/member-wait.js';
 import { askPrimary } from '../../operations/replicas.js';
 import type { Command } from '../command.js';
 import { syncLine } from '../status-printer.js';
@@ -25,16 +26,13 @@ export const sync: Command = {
     const place = openCluster(directory);
     const node = options.needed('node');
     nodeNamed(place.config, node);
-    const waiting = setTimeout(() => output.say(`waiting for ${node} ...`), bounds.progressMs);
-    try {
-      const timeoutMs = bounds.adminDisksMs;
-      const ask = (host: string): Promise<SyncRecord> =>
-        place.host(host).ask('sync', { node, whole: options.flag('whole') }, { timeoutMs });
-      const { primary, result: record } = await askPrimary(place, node, 'SYNC_REFUSED', ask, output.say);
-      output.out(options.flag('json') ? JSON.stringify(record) : syncLine(primary, record));
-    } finally {
-      clearTimeout(waiting);
-    }
+    const params = { node, whole: options.flag('whole') };
+    const ask = (primary: string): Promise<SyncRecord> => {
+      const request = place.host(primary).ask('sync', params, { timeoutMs: bounds.adminDisksMs });
+      return awaitMember(place, { primary, node, step: `resyncing ${node}` }, output, request);
+    };
+    const { primary, result: record } = await askPrimary(place, node, 'SYNC_REFUSED', ask, output.say);
+    output.out(options.flag('json') ? JSON.stringify(record) : syncLine(primary, record));
     return exitCodes.ok;
   },
 };

@@ -31,7 +31,7 @@ export const transferLeader: Command = {
       output.out(`${from} does not lead`);
       return exitCodes.ok;
     }
-    const done = await transferLeadership(place, to, from);
+    const done = await transferLeadership(place, to, from, output);
     if (!done.transferred) output.out(`${to} is the primary already`);
     else output.out(`${done.from} has transferred leadership${to === null ? '' : ` to ${to}`}`);
     return exitCodes.ok;

@@ -6,6 +6,8 @@ import { statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
+import { awaitMember } from '../observe/member-wait.js';
+import type { Output } from '../output.js';
 import { answered, primaryOf } from '../replicas.js';
 import { whileReserved } from '../reservation.js';
 
@@ -59,13 +61,20 @@ export async function whileCurrent<T>(
   place: OpenCluster,
   source: ReplicaStatus,
   primary: ReplicaStatus | null,
+  output: Output,
   read: () => Promise<T>,
 ): Promise<T> {
   if (source.role === 'primary' && (primary === null || primary.node === source.node)) return read();
   if (primary === null) return whileReserved(place, source, read);
   const { node } = source;
+  const { adminSyncMs: timeoutMs, pollMs: everyMs } = boundsOf(place);
+  const during = <Result>(step: string, work: Promise<Result>): Promise<Result> =>
+    awaitMember(place, { primary: primary.node, node, step }, output, work);
   const sync = (): Promise<unknown> =>
-    place.host(primary.node).ask('sync', { node }, { timeoutMs: boundsOf(place).adminSyncMs });
+    during(
+      `resyncing ${node} before its disks are read`,
+      place.host(primary.node).ask('sync', { node }, { timeoutMs }),
+    );
   if (isLegacy(primary) || isLegacy(source)) {
     // The first answer may be for a checkpoint that was under way, and a reserved member takes none.
     await sync();
@@ -75,12 +84,8 @@ export async function whileCurrent<T>(
   return whileReserved(place, source, async () => {
     const relieved = async (): Promise<boolean> =>
       memberIn(verdictOf(await statusOf(place, primary.node)), node).neededFor !== 'protection';
-    if (
-      !(await waitUntil(relieved, {
-        timeoutMs: boundsOf(place).adminSyncMs,
-        everyMs: boundsOf(place).pollMs,
-      }))
-    )
+    const step = `waiting for another backup to take the place of ${node}`;
+    if (!(await during(step, waitUntil(relieved, { timeoutMs, everyMs }))))
       throw new SourceLostError(`${node} is needed to protect the VM; try without --node`);
     await sync();
     return read();

@@ -111,7 +111,7 @@ function busy(node: string): FalconError {
 async function backUpFrom(job: Job, { node, replica, primary }: Source): Promise<number> {
   const { place, to, output } = job;
   const current = <T>(read: () => Promise<T>): Promise<T> =>
-    replica === null ? read() : whileCurrent(place, replica, primary, read);
+    replica === null ? read() : whileCurrent(place, replica, primary, output, read);
   const config = nodeNamed(place.config, node);
   const ssh = isHere(config) ? null : config.ssh;
   const words = ['backup', join(hostedClusters, place.config.cluster), '--node', node];

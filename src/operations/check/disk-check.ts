@@ -3,14 +3,13 @@ import type { AdminInput, AdminMethod, AdminResult } from '../../api/admin-reque
 import { verdictOf } from '../../api/protection.js';
 import type { DiskCheckResult } from '../../api/status.js';
 import { boundsOf } from '../../api/timeouts.js';
-import { statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
 import { judgeDisks } from './disk-verdict.js';
 import type { DiskVerdict } from './disk-verdict.js';
+import { awaitMember } from '../observe/member-wait.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, primaryOf } from '../replicas.js';
 
@@ -82,7 +81,7 @@ async function noteEqual(place: OpenCluster, nodes: readonly string[]): Promise<
 type Ask = <Method extends AdminMethod>(
   leader: string,
   method: Method,
-  params: AdminInput<Method>,
+  params: AdminInput<Method> & ({ readonly node: string } | { readonly to: string }),
   what: string,
 ) => Promise<AdminResult<Method>>;
 
@@ -131,19 +130,14 @@ async function newPrimary(place: OpenCluster, before: string): Promise<string> {
 
 /** A disk takes as long as it is large: what goes on is told every now and then. */
 function asker(place: OpenCluster, output: Output): Ask {
-  return async (leader, method, params, what) => {
-    const progress = new Progress(output);
-    const timer = setInterval(() => {
-      statusOf(place, leader).then(
-        ({ sync }) =>
-          progress.report(sync.active?.disks == null ? what : { ...sync.active.disks, step: what }),
-        () => undefined,
-      );
-    }, bounds.statusWatchMs);
-    try {
-      return await place.host(leader).ask(method, params, { timeoutMs: bounds.adminDisksMs });
-    } finally {
-      clearInterval(timer);
-    }
+  return (primary, method, params, step) => {
+    const request = place.host(primary).ask(method, params, { timeoutMs: bounds.adminDisksMs });
+    const about: { readonly node: string } | { readonly to: string } = params;
+    return awaitMember(
+      place,
+      { primary, node: 'node' in about ? about.node : about.to, step },
+      output,
+      request,
+    );
   };
 }

@@ -5,10 +5,10 @@ import type { ReplicaStatus, VerifyResult } from '../../api/status.js';
 import { boundsOf } from '../../api/timeouts.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { checkDisks } from './disk-check.js';
 import type { DiskCheckParams } from './disk-check.js';
+import { awaitMember } from '../observe/member-wait.js';
 import type { Output } from '../output.js';
 import { askPrimary, primaryOver } from '../replicas.js';
 
@@ -28,16 +28,14 @@ export async function verifyGuests(
   const place = openCluster(directory);
   const { targets } = await findTargets(place, node);
   for (const target of targets) {
-    const waiting = setTimeout(() => output.say(`waiting for ${target} ...`), bounds.progressMs);
-    try {
-      const timeoutMs = boundsOf(place).adminVerifyMs;
-      const ask = (host: string): Promise<VerifyResult> =>
-        place.host(host).ask('verify', { node: target }, { timeoutMs });
-      const { result } = await askPrimary(place, target, 'VERIFY_REFUSED', ask, output.say);
-      onResult(result);
-    } finally {
-      clearTimeout(waiting);
-    }
+    const timeoutMs = boundsOf(place).adminVerifyMs;
+    const step = `comparing the guest of ${target}`;
+    const ask = (primary: string): Promise<VerifyResult> => {
+      const request = place.host(primary).ask('verify', { node: target }, { timeoutMs });
+      return awaitMember(place, { primary, node: target, step }, output, request);
+    };
+    const { result } = await askPrimary(place, target, 'VERIFY_REFUSED', ask, output.say);
+    onResult(result);
   }
 }
 

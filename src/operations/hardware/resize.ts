@@ -3,8 +3,10 @@ import type { AdminParams } from '../../api/admin-requests.js';
 import { isLegacy, memberIn, verdictOf, verdictProtocol } from '../../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/status.js';
 import { boundsOf } from '../../api/timeouts.js';
+import { Progress } from '../../import/progress.js';
 import { FalconError } from '../../lib/errors.js';
 import { openWhereItIs } from '../moved.js';
+import type { Output } from '../output.js';
 import { answered, fetchElected, primaryOf, refuseSilence } from '../replicas.js';
 
 export interface ResizeParams {
@@ -24,6 +26,7 @@ export interface Resized {
 export async function resizeDisk(
   directory: string,
   { disk: named, sizeMiB }: ResizeParams,
+  output: Output,
 ): Promise<Resized> {
   const place = await openWhereItIs(directory, { out: () => undefined, say: () => undefined });
   const { vm } = place.config;
@@ -48,8 +51,12 @@ export async function resizeDisk(
     );
   // Whoever leads comes last: what its guest writes there, the others' can write by then.
   const nodes = answered(rows).sort((a, b) => Number(a.role === 'primary') - Number(b.role === 'primary'));
+  const progress = new Progress(output);
   const ask = (node: string, step: AdminParams<'grow-disk'>['step']): Promise<unknown> =>
-    place.host(node).ask('grow-disk', { disk, sizeMiB, step }, { timeoutMs: boundsOf(place).adminSyncMs });
+    progress.during(
+      `waiting for ${node} to grow ${disk}`,
+      place.host(node).ask('grow-disk', { disk, sizeMiB, step }, { timeoutMs: boundsOf(place).adminSyncMs }),
+    );
   for (const { node } of nodes) {
     // QEMU cannot resize a disk under a backup's snapshot.
     if (!(await place.host(node).clearBackup()))

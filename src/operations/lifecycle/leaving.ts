@@ -15,6 +15,7 @@ import type { Output } from '../output.js';
 import { answered, fetchAll, primaryOf } from '../replicas.js';
 import { whileReserved } from '../reservation.js';
 import { faultsText } from '../observe/survival.js';
+import { transferLeadership } from './transfer-leader.js';
 
 /** Why a replica cannot stop yet, and how long that may take to pass. */
 const obstacles = {
@@ -63,9 +64,7 @@ async function handOver(place: OpenCluster, primary: ReplicaStatus, output: Outp
   const until = monotonicMs() + (isLegacy(primary) ? boundsOf(place).adminSlowMs : 0);
   for (;;) {
     try {
-      await place
-        .host(node)
-        .ask('transfer-leader', { to: null }, { timeoutMs: boundsOf(place).adminTransferMs });
+      await transferLeadership(place, null, node, output);
       break;
     } catch (error) {
       if (asFalconError(error).code !== 'TRANSFER_REFUSED') throw error;

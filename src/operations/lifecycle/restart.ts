@@ -5,6 +5,7 @@ import { boundsOf } from '../../api/timeouts.js';
 import type { MemberStanding } from '../../guest/verdict.js';
 import type { Build } from '../../hosts/host.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
@@ -72,7 +73,13 @@ export async function restartReplicas(
 }
 
 /** Members that are still syncing finish first, so that they can protect the VM while this one is away. Errors: STOP_REFUSED. */
-async function untilOthersAreWhole(cluster: OpenCluster, node: string, interrupt: Interrupt): Promise<void> {
+async function untilOthersAreWhole(
+  cluster: OpenCluster,
+  node: string,
+  interrupt: Interrupt,
+  output: Output,
+): Promise<void> {
+  const progress = new Progress(output);
   for (
     const end = monotonicMs() + boundsOf(cluster).adminSyncMs;
     ;
@@ -86,6 +93,7 @@ async function untilOthersAreWhole(cluster: OpenCluster, node: string, interrupt
     if (outage === 'stopped' || lacking.length === 0) return;
     if (monotonicMs() >= end)
       throw new FalconError('STOP_REFUSED', `${faultsText(lacking)}, so ${node} is not restarted`);
+    progress.report(`waiting to restart ${node}: ${faultsText(lacking)}`);
   }
 }
 
@@ -95,7 +103,7 @@ async function restartOne(
   interrupt: Interrupt,
   output: Output,
 ): Promise<void> {
-  await untilOthersAreWhole(cluster, node, interrupt);
+  await untilOthersAreWhole(cluster, node, interrupt, output);
   // Another one may lead by now, and others may be gone.
   const replica = answered(await fetchAll(cluster)).find((one) => one.node === node);
   if (replica === undefined) throw new FalconError('DAEMON_UNREACHABLE', `${node} does not answer any more`);

@@ -2,6 +2,8 @@
 import { nodeNamed } from '../../api/cluster.js';
 import { boundsOf } from '../../api/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { Progress } from '../../import/progress.js';
+import type { ProgressOutput } from '../../lib/step-status.js';
 import { requirePrimary } from '../replicas.js';
 
 export interface Transfer {
@@ -19,10 +21,14 @@ export async function transferLeadership(
   place: OpenCluster,
   to: string | null,
   primary: string | null = null,
+  output: ProgressOutput = { say: () => undefined },
 ): Promise<Transfer> {
   if (to !== null) nodeNamed(place.config, to);
   const from = primary ?? (await requirePrimary(place, 'TRANSFER_REFUSED', 'there is no primary now')).node;
   if (from === to) return { from, transferred: false };
-  await place.host(from).ask('transfer-leader', { to }, { timeoutMs: boundsOf(place).adminTransferMs });
+  const request = place
+    .host(from)
+    .ask('transfer-leader', { to }, { timeoutMs: boundsOf(place).adminTransferMs });
+  await new Progress(output).during(`waiting for ${to ?? 'a backup'} to be in sync and take over`, request);
   return { from, transferred: true };
 }

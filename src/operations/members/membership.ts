@@ -13,6 +13,7 @@ import type { ReplicaStatus, StatusRow } from '../../api/status.js';
 import { boundsOf } from '../../api/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { SshSession } from '../../hosts/ssh.js';
+import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
 import { renameAside } from '../../lib/rename-aside.js';
@@ -52,7 +53,8 @@ export async function changeMembers(
     const { node } = currentPrimary(place, await fetchElected(place));
     try {
       const timeoutMs = bounds.recordChangeMs + boundsOf(place).adminSlowMs;
-      return await place.host(node).ask(method, params, { timeoutMs });
+      const request = place.host(node).ask(method, params, { timeoutMs });
+      return await new Progress(output).during('waiting for a majority to commit the change', request);
     } catch (error) {
       const { code } = asFalconError(error);
       if (code === 'METHOD_UNKNOWN')
