@@ -8,7 +8,9 @@ import {
   readFileSync,
   renameSync,
   rmSync,
+  symlinkSync,
   truncateSync,
+  utimesSync,
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
@@ -74,11 +76,17 @@ function restore(
   directory: string,
   file: string,
   cluster: Partial<RestoreParams['cluster']> = {},
+  onceVerified: () => void = () => undefined,
 ): Promise<void> {
   const hosts = { machines: [], bridges: [], namespaces: true, autoAccelerator: false, unchecked: false };
   const saved = { name: null, nodes: null, fabric: null, durability: null, lan: null, release: null };
   const machine = { qemu: null, accelerator: 'tcg', cpuModel: null, backups: null };
-  return restoreVm(directory, { file, cluster: { ...hosts, ...saved, ...cluster }, machine }, quiet);
+  const out = (line: string): void => (line.includes('is intact') ? onceVerified() : undefined);
+  return restoreVm(
+    directory,
+    { file, cluster: { ...hosts, ...saved, ...cluster }, machine },
+    { ...quiet, out },
+  );
 }
 
 for (const format of ['raw', 'qcow2'] as const) {
@@ -157,6 +165,54 @@ t.test('a check refuses what a restore would', async (t) => {
   writeFileSync(`${file}.manifest.json`, formatManifest({ ...manifest, files }));
   t.match(await refusal(verifyBackup(file, quiet)), /^BACKUP_INVALID.* not a self-contained image/);
   t.match(await refusal(restore(join(base, 'c'), file)), /^BACKUP_INVALID.* not a self-contained image/);
+});
+
+t.test('no file of a backup is reached through a symbolic link', async (t) => {
+  for (const suffix of ['', '.1', '.initrd', '.manifest.json']) {
+    const base = temporaryDirectory(t);
+    const { file } = await makeBackup(base, 'raw', {});
+    const outside = join(temporaryDirectory(t), 'private');
+    renameSync(`${file}${suffix}`, outside);
+    symlinkSync(outside, `${file}${suffix}`);
+    t.match(await refusal(restore(join(base, 'c'), file)), /^BACKUP_INVALID.* is a symbolic link/);
+    t.notOk(existsSync(join(base, 'c')));
+  }
+});
+
+t.test('files that are exchanged after the check do not reach the VM', async (t) => {
+  const base = temporaryDirectory(t);
+  const { file, contents } = await makeBackup(base, 'qcow2', {});
+  const outside = join(base, 'private');
+  writeFileSync(outside, randomBytes(mebibyte));
+  await restore(join(base, 'c'), file, {}, () => {
+    for (const suffix of contents.keys()) {
+      rmSync(`${file}${suffix}`);
+      symlinkSync(outside, `${file}${suffix}`);
+    }
+  });
+  t.ok(readFileSync(join(base, 'c/h1/disks/data.raw')).equals(contents.get('.1')!));
+  t.ok(readFileSync(join(base, 'c/restored-kernel/initrd')).equals(contents.get('.initrd')!));
+});
+
+t.test('an image that is rewritten after the check names no other file', async (t) => {
+  const base = temporaryDirectory(t);
+  const { file, contents } = await makeBackup(base, 'qcow2', {});
+  const other = join(base, 'other');
+  execFileSync('qemu-img', ['create', '-q', '-f', 'qcow2', '-o', `data_file=${base}/private`, other, '1M']);
+  const rewrite = (): void =>
+    writeFileSync(`${file}.1`, readFileSync(other).subarray(0, 512), { flag: 'r+' });
+  const original = readFileSync(`${file}.1`);
+  t.match(await refusal(restore(join(base, 'c'), file, {}, rewrite)), /backup\.1 was changed while/);
+  writeFileSync(`${file}.1`, original);
+  utimesSync(`${file}.1`, 1, 1);
+  await restore(join(base, 'c'), file, {}, () => {
+    rewrite();
+    utimesSync(`${file}.1`, 1, 1);
+  });
+  t.ok(
+    readFileSync(join(base, 'c/h1/disks/data.raw')).equals(contents.get('.1')!),
+    'even if its time is put back',
+  );
 });
 
 t.test('no backup is staged where others could swap its folder', async (t) => {

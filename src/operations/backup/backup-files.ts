@@ -36,6 +36,11 @@ export interface BackupContents {
   readonly attachments: readonly NonNullable<Attachment>[];
 }
 
+/** Where to read a file of a backup; null: it is missing. */
+export type Locate = (path: string) => string | null;
+
+export const byName: Locate = (path) => (existsSync(path) ? path : null);
+
 const stableReadsMax = 100;
 
 /** Returns what to call at the instant of the snapshot, with the size of each disk in bytes. */
@@ -139,17 +144,19 @@ export async function writeManifest(
 }
 
 /** `file`: the first image. Errors: BACKUP_INVALID. */
-export function readManifest(file: string, suffix = manifestSuffix): BackupManifest {
+export function readManifest(file: string, suffix = manifestSuffix, locate = byName): BackupManifest {
   const path = `${file}${suffix}`;
-  if (!existsSync(path)) {
-    const why = existsSync(file)
-      ? `there is no ${path}; falcon import takes images without a manifest, as earlier releases wrote them`
-      : `there is no ${file}`;
+  const source = locate(path);
+  if (source === null) {
+    const why =
+      locate(file) !== null
+        ? `there is no ${path}; falcon import takes images without a manifest, as earlier releases wrote them`
+        : `there is no ${file}`;
     throw new FalconError('BACKUP_INVALID', why);
   }
-  if (sizeOfPart(path) > bounds.configMaxBytes)
+  if (sizeOfPart(path, locate) > bounds.configMaxBytes)
     throw new FalconError('BACKUP_INVALID', `${path} is too large`);
-  return parseManifest(readFileSync(path, 'utf8'), path);
+  return parseManifest(readFileSync(source, 'utf8'), path);
 }
 
 export interface ExpectedFile extends FileDigest {
@@ -157,18 +164,23 @@ export interface ExpectedFile extends FileDigest {
 }
 
 /** Errors: BACKUP_INVALID. */
-export function requireSizes(files: readonly ExpectedFile[]): void {
+export function requireSizes(files: readonly ExpectedFile[], locate = byName): void {
   for (const { path, bytes } of files) {
-    const found = sizeOfPart(path);
+    const found = sizeOfPart(path, locate);
     if (found !== bytes) throw new FalconError('BACKUP_INVALID', `${path} has ${found} bytes, not ${bytes}`);
   }
 }
 
 /** Errors: BACKUP_INVALID. */
-export async function verifyFiles(files: readonly ExpectedFile[], onProgress: Progress): Promise<void> {
+export async function verifyFiles(
+  files: readonly ExpectedFile[],
+  onProgress: Progress,
+  locate = byName,
+): Promise<void> {
   const paths = files.map(({ path }) => path);
-  requireSizes(files);
-  const digests = await digestsOf(paths, onProgress).catch((error: unknown) => {
+  requireSizes(files, locate);
+  const sources = paths.map((path) => locate(path)!);
+  const digests = await digestsOf(sources, onProgress).catch((error: unknown) => {
     if (error instanceof FalconError) throw error;
     throw new FalconError('BACKUP_INVALID', messageOf(error), { cause: error });
   });
@@ -176,8 +188,9 @@ export async function verifyFiles(files: readonly ExpectedFile[], onProgress: Pr
   if (damaged.length > 0) throw new FalconError('BACKUP_INVALID', `wrong checksum: ${damaged.join(', ')}`);
 }
 
-function sizeOfPart(path: string): number {
-  const found = existsSync(path) ? statSync(path) : null;
+function sizeOfPart(path: string, locate: Locate): number {
+  const source = locate(path);
+  const found = source === null ? null : statSync(source);
   if (found?.isFile() !== true) throw new FalconError('BACKUP_INVALID', `${path} is missing, or not a file`);
   return found.size;
 }

@@ -8,7 +8,7 @@ import { basename, dirname, join } from 'node:path';
 import { manifestSuffix, pointName } from '../../api/backup-manifest.js';
 import type { BackupManifest, ManifestFile } from '../../api/backup-manifest.js';
 import { FalconError } from '../../lib/errors.js';
-import { readManifest } from './backup-files.js';
+import { byName, readManifest } from './backup-files.js';
 import type { ExpectedFile } from './backup-files.js';
 
 export const repositoryFile = 'repository.json';
@@ -58,17 +58,17 @@ export function pointAt(directory: string, at: number): Point {
 }
 
 /** Whether a pruning that was killed has replaced an image of the point, and not its manifest. */
-export function hasNextInForce(file: string): boolean {
-  if (!existsSync(`${file}${nextManifestSuffix}`)) return false;
-  const { files, vm } = readManifest(file, nextManifestSuffix);
+export function hasNextInForce(file: string, locate = byName): boolean {
+  if (locate(`${file}${nextManifestSuffix}`) === null) return false;
+  const { files, vm } = readManifest(file, nextManifestSuffix, locate);
   return files
     .slice(0, vm.disks.length)
-    .every((one) => backingOf(`${file}${one.suffix}`) === backingName(one));
+    .every((one) => backingOf(locate(`${file}${one.suffix}`)) === backingName(one));
 }
 
 /** Errors: BACKUP_INVALID. */
-export function manifestOf(file: string): BackupManifest {
-  return readManifest(file, hasNextInForce(file) ? nextManifestSuffix : manifestSuffix);
+export function manifestOf(file: string, locate = byName): BackupManifest {
+  return readManifest(file, hasNextInForce(file, locate) ? nextManifestSuffix : manifestSuffix, locate);
 }
 
 export function backingName({ parent, suffix }: ManifestFile): string | null {
@@ -76,21 +76,27 @@ export function backingName({ parent, suffix }: ManifestFile): string | null {
 }
 
 /** One file of a backup, then its backing files. Errors: BACKUP_INVALID. */
-export function chainOf(file: string, { suffix, bytes, sha256, parent }: ManifestFile): ExpectedFile[] {
+export function chainOf(
+  file: string,
+  { suffix, bytes, sha256, parent }: ManifestFile,
+  locate = byName,
+): ExpectedFile[] {
   const own = { path: `${file}${suffix}`, bytes, sha256 };
   if (parent === undefined) return [own];
   const earlier = join(dirname(file), parent);
   const isEarlier = !pointName.test(basename(file)) || parent < basename(file);
   const backing =
-    isEarlier && existsSync(earlier) && manifestOf(earlier).files.find((one) => one.suffix === suffix);
+    isEarlier &&
+    locate(earlier) !== null &&
+    manifestOf(earlier, locate).files.find((one) => one.suffix === suffix);
   if (!backing)
     throw new FalconError('BACKUP_INVALID', `${own.path} needs ${earlier}${suffix}, which is missing`);
-  return [own, ...chainOf(earlier, backing)];
+  return [own, ...chainOf(earlier, backing, locate)];
 }
 
 /** As the header of a qcow2 image names it; null: it names none, or there is no such image. */
-function backingOf(image: string): string | null {
-  if (!existsSync(image)) return null;
+export function backingOf(image: string | null): string | null {
+  if (image === null) return null;
   const cluster = Buffer.alloc(64 * 1024);
   const file = openSync(image, 'r');
   try {

@@ -11,13 +11,15 @@ import type { ClusterConfig } from '../../api/config.js';
 import { pinnedHardware } from '../../api/hardware-config.js';
 import type { ClusterPlace } from '../../api/lifecycle.js';
 import { Progress } from '../../import/progress.js';
-import { convertImage, imageInfo, namedFiles } from '../../import/qemu-image.js';
+import { convertImage, imageInfo } from '../../import/qemu-image.js';
 import type { ImageFile } from '../../import/qemu-image.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { verifyFiles } from '../backup/backup-files.js';
-import { chainOf, manifestOf, pointAt } from '../backup/points.js';
+import type { ExpectedFile } from '../backup/backup-files.js';
+import { OpenedBackup } from '../backup/opened-backup.js';
+import { backingOf, chainOf, manifestOf, pointAt } from '../backup/points.js';
 import { whileUnpruned } from '../backup/repository.js';
 import { addBootFile, withOwnBootFiles } from './boot-files.js';
 import { describeCluster, makeCluster, refuseUsed } from './create.js';
@@ -45,29 +47,47 @@ export interface RestoreParams {
   };
 }
 
+interface Backup {
+  /** Its first image. */
+  readonly file: string;
+  readonly manifest: BackupManifest;
+  readonly opened: OpenedBackup;
+}
+
 /** Reads all of a backup, and changes nothing. Errors: BACKUP_INVALID, INTERRUPTED. */
 export function verifyBackup(given: string, output: Output, at?: number): Promise<BackupManifest> {
-  return withBackup(given, at, (file, interrupt) => verify(file, interrupt, output));
+  return withBackup(given, at, async (backup, interrupt) => {
+    await verify(backup, interrupt, output);
+    return backup.manifest;
+  });
 }
 
 /** Does not start the VM. Errors: BACKUP_INVALID, USAGE, INTERRUPTED, those of makeCluster; nothing is left then. */
 export function restoreVm(directory: string, params: RestoreParams, output: Output): Promise<void> {
-  return withBackup(params.file, params.at, (file, interrupt) =>
-    restoreFrom(directory, { ...params, file }, interrupt, output),
+  return withBackup(params.file, params.at, (backup, interrupt) =>
+    restoreFrom(directory, backup, params, interrupt, output),
   );
 }
 
 async function withBackup<T>(
   given: string,
   at: number | undefined,
-  work: (file: string, interrupt: Interrupt) => Promise<T>,
+  work: (backup: Backup, interrupt: Interrupt) => Promise<T>,
 ): Promise<T> {
   const path = firstImage(given);
   const isRepository = statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
   if (at !== undefined && !isRepository)
     throw new FalconError('USAGE', `--at needs a repository, and ${given} is none`);
   const interrupt = new Interrupt();
-  const read = (): Promise<T> => work(isRepository ? pointAt(path, at ?? Infinity).file : path, interrupt);
+  const read = async (): Promise<T> => {
+    const file = isRepository ? pointAt(path, at ?? Infinity).file : path;
+    const opened = new OpenedBackup(dirname(file));
+    try {
+      return await work({ file, manifest: manifestOf(file, opened.locate), opened }, interrupt);
+    } finally {
+      opened.close();
+    }
+  };
   try {
     return await whileUnpruned(isRepository ? path : dirname(path), interrupt, read);
   } catch (error) {
@@ -78,27 +98,32 @@ async function withBackup<T>(
   }
 }
 
-async function verify(file: string, interrupt: Interrupt, output: Output): Promise<BackupManifest> {
-  const manifest = manifestOf(file);
-  const files = manifest.files.flatMap((one) => chainOf(file, one));
+/** Returns the disks. */
+async function verify(backup: Backup, interrupt: Interrupt, output: Output): Promise<ImageFile[]> {
+  const { file, manifest, opened } = backup;
+  const chains = manifest.files.map((one) => chainOf(file, one, opened.locate));
+  const files = chains.flat();
   const onProgress = stepProgress(interrupt, output);
-  await verifyFiles(files, (bytes, ofBytes) => onProgress('verifying', bytes, ofBytes));
-  await checkDisks(file, manifest, new Progress(output, interrupt));
+  await verifyFiles(files, (bytes, ofBytes) => onProgress('verifying', bytes, ofBytes), opened.locate);
+  const progress = new Progress(output, interrupt);
+  const disks: ImageFile[] = [];
+  for (const [index, { sizeMiB }] of manifest.vm.disks.entries())
+    disks.push(await checkedDisk(backup, chains[index]!, sizeMiB * mebibyte, progress));
   output.out(
     `the backup of ${manifest.cluster} from ${manifest.createdAt} is intact (${files.length + 1} files)`,
   );
-  return manifest;
+  return disks;
 }
 
 async function restoreFrom(
   directory: string,
+  backup: Backup,
   params: RestoreParams,
   interrupt: Interrupt,
   output: Output,
 ): Promise<void> {
-  const { file } = params;
+  const { manifest, opened } = backup;
   refuseUsed(directory);
-  const manifest = manifestOf(file);
   const spec: ClusterSpec = {
     ...params.cluster,
     name: params.cluster.name ?? manifest.cluster.replace(/-[0-9a-f]{8}$/, ''),
@@ -107,10 +132,11 @@ async function restoreFrom(
     durability: params.cluster.durability ?? manifest.durability,
   };
   const config = await describeRestored(directory, manifest, spec, params.machine, output);
-  await verify(file, interrupt, output);
+  const disks = await verify(backup, interrupt, output);
   const fill = async (real: string): Promise<void> => {
-    const job = { place: { directory: real, config }, manifest, interrupt, output };
-    for (const part of partsOf(manifest.vm)) await restorePart(job, part, file);
+    const job = { ...backup, place: { directory: real, config }, disks, interrupt, output };
+    for (const part of partsOf(manifest.vm)) await restorePart(job, part);
+    opened.requireUnchanged();
     writeOrigin(real, { from: manifest.cluster, allowTwin: false });
   };
   await makeCluster(directory, config, spec, output, fill, manifest.vm.cpuModel);
@@ -153,51 +179,48 @@ async function describeRestored(
   });
 }
 
-interface Job {
+interface Job extends Backup {
   readonly place: ClusterPlace;
-  readonly manifest: BackupManifest;
+  readonly disks: readonly ImageFile[];
   readonly interrupt: Interrupt;
   readonly output: Output;
 }
 
-async function restorePart(job: Job, part: BackupPart, file: string): Promise<void> {
+async function restorePart(job: Job, part: BackupPart): Promise<void> {
   const { directory } = job.place;
-  const path = `${file}${part.suffix}`;
-  if (part.role === 'disk') await restoreDisk(job, part.index, file);
+  const path = job.opened.locate(`${job.file}${part.suffix}`)!;
+  if (part.role === 'disk') await restoreDisk(job, part.index);
   else if (part.role === 'cdrom' || part.role === 'uefi-vars')
     await addMedia(mediaDirectory(directory), path);
   else await addBootFile(directory, part.role, path, job.manifest.kernelAppend);
   job.interrupt.check();
 }
 
-/** With its backing files as the manifests name them. The format is never guessed: a guest decides what its raw disk looks like. */
-function imageOf(file: string, { files, format }: BackupManifest, index: number): ImageFile {
-  const layers = chainOf(file, files[index]!).map(({ path }): ImageFile => ({ path, label: path, format }));
+/**
+ * With its backing files as the manifests name them; no image may name another. The format is never guessed: a guest decides
+ * what its raw disk looks like. Errors: BACKUP_INVALID, IMAGE_UNUSABLE.
+ */
+async function checkedDisk(
+  { file, manifest: { format }, opened }: Backup,
+  chain: readonly ExpectedFile[],
+  bytes: number,
+  progress: Progress,
+): Promise<ImageFile> {
+  const layers = chain.map(({ path }) => opened.image(path, format));
+  for (const [depth, { path }] of chain.entries()) {
+    const info = await imageInfo(layers[depth]!, progress);
+    const named = format === 'raw' ? null : backingOf(opened.locate(path));
+    const backing = chain[depth + 1]?.path ?? null;
+    if ((named && resolve(dirname(file), named)) === backing && (depth > 0 || info.bytes === bytes)) continue;
+    const kind = backing === null ? 'a self-contained image' : `an overlay of ${backing}`;
+    throw new FalconError('BACKUP_INVALID', `${path} is not ${kind} of ${bytes} bytes`);
+  }
   return layers.reduceRight((backing, layer) => ({ ...layer, backing }));
 }
 
-/** No image may name another file than its backing file. Errors: BACKUP_INVALID, IMAGE_UNUSABLE. */
-async function checkDisks(file: string, manifest: BackupManifest, progress: Progress): Promise<void> {
-  for (const [index, { sizeMiB }] of manifest.vm.disks.entries()) {
-    const [top, bytes] = [imageOf(file, manifest, index), sizeMiB * mebibyte];
-    for (let layer: ImageFile | undefined = top; layer !== undefined; layer = layer.backing) {
-      const { backing, ...image } = layer;
-      const info = await imageInfo(image, progress);
-      const named = namedFiles(image, info).map((path) => resolve(dirname(file), path));
-      if (named.join() === (backing?.path ?? '') && (layer !== top || info.bytes === bytes)) continue;
-      const kind = backing === undefined ? 'a self-contained image' : `an overlay of ${backing.path}`;
-      throw new FalconError('BACKUP_INVALID', `${image.path} is not ${kind} of ${bytes} bytes`);
-    }
-  }
-}
-
-async function restoreDisk(
-  { place, manifest, interrupt, output }: Job,
-  index: number,
-  file: string,
-): Promise<void> {
+async function restoreDisk({ place, disks, interrupt, output }: Job, index: number): Promise<void> {
   const target = diskPlaces(place, place.config.nodes[0]!)[index]!;
   const progress = new Progress(output, interrupt);
   mkdirSync(dirname(target.path), { recursive: true, mode: 0o700 });
-  await convertImage(imageOf(file, manifest, index), target, progress);
+  await convertImage(disks[index]!, target, progress);
 }
