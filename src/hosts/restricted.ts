@@ -2,15 +2,19 @@
  * `falcon-host restricted`: the forced command of the ssh key that a fleet's hosts use among themselves. It serves what
  * Falcon asks for, runs nothing else, and accepts only configurations that keep to the host's allowed paths.
  */
-import { lstatSync, readdirSync } from 'node:fs';
+import { existsSync, lstatSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 
+import type { AdminMethod } from '../api/admin-requests.js';
 import { AllowedPaths, allowedPathsFile } from '../api/allowed-paths.js';
-import { bootDirectory, loadConfig, mediaDirectory, openLastGood } from '../api/cluster.js';
+import { bootDirectory, loadConfig, mediaDirectory, nodePaths, openLastGood } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
 import type { ClusterConfig } from '../api/config.js';
 import type { HandlersOf } from '../api/request-table.js';
+import { isRecord } from '../api/schema.js';
+import { withShape } from '../api/vm-shape.js';
 import { FalconError } from '../lib/errors.js';
+import { readRecord } from '../lib/forced-file.js';
 import type { hostRequests } from './host-requests.js';
 import { clusterHere } from './hosted.js';
 import { hostedClusters } from './unit.js';
@@ -21,6 +25,9 @@ type Handlers = HandlersOf<typeof hostRequests>;
 const served = /(?:^| )falcon-host (serve|(?:receive|console) [a-z0-9-]+)$/;
 
 const setIdBits = 0o6000;
+
+/** In a node's directory: the paths that the host's operator has approved, and the state from which a first start derives them. */
+const approvals = ['checked-paths.json', 'backup-targets.json', 'remembered.json'];
 
 /** The arguments of `falcon-host` in what the client asked sshd to run. Errors: HOST_RESTRICTED. */
 export function requestedWords(command: string | undefined): string[] {
@@ -41,12 +48,33 @@ function allowedPaths(): AllowedPaths {
   return allowed;
 }
 
+/** Whether the admin request names a path of this host. Without a list, the daemon takes that for the operator's approval. */
+function namesPath(method: string, params: unknown): boolean {
+  const isOneOf = (...methods: readonly AdminMethod[]): boolean => methods.some((one) => one === method);
+  if (isOneOf('reshape', 'backup-target')) return true;
+  if (!isOneOf('fleet', 'fleet-order') || !isRecord(params)) return false;
+  const { power, order } = params;
+  return power !== undefined || (isRecord(order) && order['type'] === 'add-host');
+}
+
 export function restrictHandlers(handlers: Handlers): Handlers {
   const requireQemu = (qemu: string | null): void => {
     if (qemu !== null) allowedPaths().require({ field: 'vm.qemu', path: qemu });
   };
   return {
     ...handlers,
+    ask: (params) => {
+      if (namesPath(params.method, params.params)) allowedPaths();
+      return handlers.ask(params);
+    },
+    'check-shape': (params) => {
+      if (params.shape !== null) {
+        const allowed = allowedPaths();
+        const place = clusterHere(params.cluster, openLastGood);
+        allowed.requireConfig({ ...place, config: withShape(place, params.shape) }, place.config);
+      }
+      return handlers['check-shape'](params);
+    },
     configure: (params) => {
       const { config: before } = clusterHere(params.cluster, openLastGood);
       requireConfig(params.cluster, parseConfig(params.config), before);
@@ -81,7 +109,18 @@ export function requireHarmless(folder: string, cluster: string): void {
   // Such as the last valid configuration, which is used when falcon.json is not.
   const other = readdirSync(folder).find((name) => !expected.includes(name));
   if (other !== undefined) throw new FalconError('HOST_RESTRICTED', `${other} is no part of a new replica`);
+  for (const { name } of config.nodes) requireNewNode(folder, name);
   requireConfig(cluster, config, null);
+}
+
+function requireNewNode(folder: string, node: string): void {
+  const { directory, handover } = nodePaths(folder, node);
+  const approval = approvals.find((name) => existsSync(join(directory, name)));
+  if (approval !== undefined)
+    throw new FalconError('HOST_RESTRICTED', `${node}/${approval} is no part of a new replica`);
+  const record = readRecord(handover, isRecord);
+  if (record !== null && record['step'] !== 'adopting')
+    throw new FalconError('HOST_RESTRICTED', 'a record of falcon unprotect is no part of a new replica');
 }
 
 function requireConfig(cluster: string, config: ClusterConfig, before: ClusterConfig | null): void {

@@ -7,7 +7,7 @@ import type { hostSchema, orderSchema } from '../api/fleet-order.js';
 import { parse } from '../api/schema.js';
 import type { Parsed } from '../api/schema.js';
 import type { HostSpec, Order, Provider } from '../fleet/types.js';
-import { checkPowerUrl } from './controls.js';
+import { checkPowerUrl, powerUrl } from './controls.js';
 import { seal } from './seal.js';
 
 /** How hosts of each kind are reached. */
@@ -24,6 +24,8 @@ export function checkedHost(host: Parsed<typeof hostSchema>, secret: Uint8Array)
   if (power !== null) checkPowerUrl(power);
   parse(reachOf[provider], reach, 'order.host.reach');
   // The manager reads and rewrites that file.
-  if (provider === 'simulator') AllowedPaths.read()?.require({ field: 'order.host.reach', path: reach });
+  const isSimulated =
+    provider === 'simulator' || (power !== null && powerUrl(power).protocol === 'simulator:');
+  if (isSimulated) AllowedPaths.read()?.require({ field: 'order.host.reach', path: reach });
   return { ...host, rack: rack ?? name, password: password === null ? null : seal(secret, password) };
 }
