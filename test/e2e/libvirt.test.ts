@@ -1,8 +1,12 @@
 /** A running libvirt domain goes into Falcon, fails over, and goes back, on one TCP connection. */
-import { existsSync, readdirSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 
 import t from 'tap';
 
+import { filterDomain } from '../../src/adapters/libvirt/domain-filter.js';
+import { DomainXml } from '../../src/adapters/libvirt/domain-xml.js';
+import { loadConfig, mediaDirectory, nodePaths } from '../../src/api/cluster.js';
+import { qemuVmOf } from '../../src/api/vm-shape.js';
 import { Shop } from '../support/libvirt.js';
 import { whyNoNamespaces } from '../support/network.js';
 
@@ -38,7 +42,29 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
   await shop.killPrimary();
   t.ok(await shop.counts(), 'the connection survives a failover');
 
-  t.match(await shop.under(shop.unprotect()), { status: 0, out: /shop runs under libvirt/ });
+  const { handover } = nodePaths(host.cluster, 'h3');
+  const links = [{ from: handover, to: `${shop.scratch}/link` }];
+  writeFileSync(handover, JSON.stringify({ step: 'released', xml: before, links }));
+  t.match(await shop.unprotect(), { status: 8, err: /may come from another host/ }, 'a planted record');
+  rmSync(handover);
+
+  const stored = `${mediaDirectory(host.cluster)}/${qemuVmOf(loadConfig(host.cluster)).domain!.definition}`;
+  const text = readFileSync(stored, 'utf8');
+  t.same(
+    filterDomain(new DomainXml(text), null, []).dropped,
+    ['os/kernel', 'os/initrd', 'devices/disk/driver/@type', 'devices/disk/source'],
+    'on another host a default domain loses only what is replaced anyway',
+    { text },
+  );
+  const logged = text.replace('</serial>', `<log file='${shop.scratch}/log'/></serial>`);
+  writeFileSync(stored, logged.replace(`${host.images}/shop.qcow2`, `${shop.scratch}/shop.qcow2`));
+
+  t.match(await shop.under(shop.unprotect()), {
+    status: 0,
+    out: /shop runs under libvirt/,
+    err: /left out: devices\/serial\/log$/m,
+  });
+  t.notMatch(await domain.xml('next'), shop.scratch, 'no path of the stored domain is used');
   t.ok(await shop.counts(), 'and the way back');
   t.match(await domain.info(), { autostart: true, persistent: true });
   const image = readdirSync(host.images).find((name) => name.endsWith('-disk0.raw'))!;

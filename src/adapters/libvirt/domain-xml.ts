@@ -1,4 +1,6 @@
 /** Edits a domain's XML. Whatever is not edited stays as libvirt wrote it. */
+import { dirname } from 'node:path';
+
 import { DOMParser, onErrorStopParsing, XMLSerializer } from '@xmldom/xmldom';
 import type { Document, Element } from '@xmldom/xmldom';
 
@@ -57,6 +59,13 @@ export class DomainXml {
     return this.devices('disk').filter(
       (disk) => !['cdrom', 'floppy'].includes(disk.getAttribute('device') ?? ''),
     );
+  }
+
+  /** The directory of the first disk; empty if that is no file. */
+  get images(): string {
+    const [disk] = this.disks;
+    const file = disk && attributeOf(disk, 'source', 'file');
+    return file == null ? '' : dirname(file);
   }
 
   append(parent: Element, [name, attributes = {}, content = []]: Tag): Element {

@@ -10,22 +10,35 @@ export interface Placeholder {
   readonly directory: string;
   /** As the domain had it. */
   readonly autostart: boolean;
+  /** The directory of its first disk, or empty; null: an earlier release has not noted it. */
+  readonly images: string | null;
   /** The definition to go back to; null: Falcon has the VM, and the domain's own disks are stale. */
   readonly original: string | null;
 }
 
 const [tag, namespace] = ['falcon:vm', 'urn:falcon:libvirt:1'];
 
+function titleOf(cluster: string): string {
+  return `Protected by Falcon as ${cluster}`;
+}
+
+/** By its disks, since an operator may edit the title. */
+export function standsFor(placeholder: DomainXml, cluster: string): boolean {
+  return placeholder.disks.some((disk) =>
+    attributeOf(disk, 'source', 'file')?.startsWith(`/${titleOf(cluster)};`),
+  );
+}
+
 /** `cluster`: null until Falcon has the VM. */
 export function placeholderXml(definition: string, placeholder: Placeholder, cluster: string | null): string {
-  const { directory, autostart, original } = placeholder;
+  const { directory, autostart, images, original } = placeholder;
   const xml = new DomainXml(definition);
-  const title = cluster === null ? 'Being moved into Falcon' : `Protected by Falcon as ${cluster}`;
+  const title = cluster === null ? 'Being moved into Falcon' : titleOf(cluster);
   const remedy =
     cluster === null ? 'run falcon protect again' : `to run it here: ${falconCommand('unprotect', cluster)}`;
   xml.put(xml.root, ['title', {}, title]);
   const metadata = childrenOf(xml.root, 'metadata')[0] ?? xml.append(xml.root, ['metadata']);
-  const attributes = { 'xmlns:falcon': namespace, directory, autostart: autostart ? 'yes' : 'no' };
+  const attributes = { 'xmlns:falcon': namespace, directory, images, autostart: autostart ? 'yes' : 'no' };
   xml.put(metadata, [tag, attributes, Buffer.from(original ?? '').toString('base64')]);
   for (const disk of xml.disks) xml.setImage(disk, { path: `/${title}; ${remedy}`, isDevice: false });
   return xml.toString();
@@ -39,6 +52,7 @@ export function readPlaceholder(definition: string): Placeholder | null {
   return {
     directory: attributeOf(metadata, tag, 'directory') ?? '',
     autostart: attributeOf(metadata, tag, 'autostart') === 'yes',
+    images: attributeOf(metadata, tag, 'images'),
     original: Buffer.from(own.textContent ?? '', 'base64').toString() || null,
   };
 }

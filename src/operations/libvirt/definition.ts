@@ -2,6 +2,7 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 
+import { filterDomain } from '../../adapters/libvirt/domain-filter.js';
 import { attributeOf, childrenOf, DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import type { DiskImage, Element, Tag } from '../../adapters/libvirt/domain-xml.js';
 import { guestFiles, kernelAppend } from '../../adapters/qemu/guest-files.js';
@@ -16,6 +17,7 @@ import { qemuVmOf } from '../../api/vm-shape.js';
 import { Differences } from '../../import/differences.js';
 import { readDomain } from '../../import/libvirt.js';
 import { parseXml } from '../../import/xml.js';
+import { FalconError } from '../../lib/errors.js';
 import { slotsOf } from '../../lib/hardware.js';
 import type { Hardware } from '../../lib/hardware.js';
 import type { Release } from './handover.js';
@@ -27,11 +29,20 @@ export interface Target {
   readonly bridges: readonly string[];
   /** Where libvirt's QEMU can reach files. */
   readonly images: string;
+  /** The definition that `falcon protect` has left in this host's libvirt; null: it ran on another host. */
+  readonly own: DomainXml | null;
+}
+
+export interface Definition extends Pick<Release, 'xml' | 'links'> {
+  /** What was left out of the stored domain. */
+  readonly dropped: readonly string[];
 }
 
 /** Gives the files inside the cluster's directory second names. The user's own stay where they are. */
 class Files {
   readonly links: Release['links'][number][] = [];
+  /** All that the domain may name. */
+  readonly paths: string[] = [];
   private readonly place: ClusterPlace;
   private readonly images: string;
 
@@ -42,15 +53,16 @@ class Files {
 
   reach(from: string, name: string): DiskImage {
     const isDevice = statSync(from).isBlockDevice();
-    if (!from.startsWith(`${this.place.directory}/`)) return { path: from, isDevice };
-    const to = join(this.images, `${this.place.config.cluster}-${name}`);
-    this.links.push({ from, to });
-    return { path: to, isDevice };
+    const isInside = from.startsWith(`${this.place.directory}/`);
+    const path = isInside ? join(this.images, `${this.place.config.cluster}-${name}`) : from;
+    if (isInside) this.links.push({ from, to: path });
+    this.paths.push(path);
+    return { path, isDevice };
   }
 }
 
-/** What `falcon protect` has stored; null: the VM did not come from a running domain. */
-export function storedDefinition({ directory, config }: ClusterPlace): string | null {
+/** What `falcon protect` has stored, or another host claims that it has; null: the VM did not come from a running domain. */
+function storedDefinition({ directory, config }: ClusterPlace): string | null {
   const { domain } = qemuVmOf(config);
   return domain === undefined
     ? null
@@ -58,11 +70,7 @@ export function storedDefinition({ directory, config }: ClusterPlace): string | 
 }
 
 /** `place`: as the node's replica has it. */
-export function definitionOf(
-  place: ClusterPlace,
-  node: NodeConfig,
-  target: Target,
-): Pick<Release, 'xml' | 'links'> {
+export function definitionOf(place: ClusterPlace, node: NodeConfig, target: Target): Definition {
   const files = new Files(place, target.images);
   const disks = diskPlaces(place, node).map(({ path, name }) => files.reach(path, `${name}.raw`));
   const media = (qemuVmOf(place.config).hardware?.cdroms ?? []).map(({ name, image }) =>
@@ -71,7 +79,7 @@ export function definitionOf(
   const stored = storedDefinition(place);
   const xml = new DomainXml(stored ?? undefined);
   if (stored === null) describe(xml, place, node, target, files);
-  else replaceMissingBootFiles(xml, qemuVmOf(place.config), files);
+  else setBootFiles(xml, qemuVmOf(place.config), target.own, files);
   for (const [kind, images] of [
     ['disk', disks],
     ['cdrom', media],
@@ -80,20 +88,35 @@ export function definitionOf(
       stored === null
         ? xml.devices('disk').filter((one) => one.getAttribute('device') === kind)
         : storedDrives(xml, kind);
-    for (const [index, image] of images.entries()) if (image !== null) xml.setImage(drives[index]!, image);
+    for (const [index, image] of images.entries())
+      if (image !== null) xml.setImage(nth(drives, index, kind), image);
   }
   for (const [index, bridge] of target.bridges.entries())
-    xml.setBridge(xml.devices('interface')[index]!, bridge);
-  return { xml: xml.toString(), links: files.links };
+    xml.setBridge(nth(xml.devices('interface'), index, 'NIC'), bridge);
+  if (stored === null) return { xml: xml.toString(), links: files.links, dropped: [] };
+  // Under another identity it would replace one of this host's domains.
+  xml.put(xml.root, ['name', {}, target.name]);
+  xml.put(xml.root, ['uuid', {}, target.uuid]);
+  const filtered = filterDomain(xml, target.own, files.paths);
+  return { xml: filtered.xml.toString(), links: files.links, dropped: filtered.dropped };
 }
 
-/** The domain's own kernel may exist only on the host that it came from. */
-function replaceMissingBootFiles(xml: DomainXml, vm: QemuVmConfig, files: Files): void {
-  const [os] = childrenOf(xml.root, 'os');
+/** Errors: MIGRATION_REFUSED. */
+function nth(devices: readonly Element[], index: number, kind: string): Element {
+  const device = devices[index];
+  if (device === undefined)
+    throw new FalconError('MIGRATION_REFUSED', `the stored domain lacks a ${kind} of the VM`);
+  return device;
+}
+
+/** The domain's own kernel is used only on the host that it came from. */
+function setBootFiles(xml: DomainXml, vm: QemuVmConfig, own: DomainXml | null, files: Files): void {
+  const osOf = (domain: DomainXml | null): Element | undefined => childrenOf(domain?.root, 'os')[0];
   for (const name of ['kernel', 'initrd'] as const) {
-    const [own, copy] = [childrenOf(os, name)[0]?.textContent, vm[name]];
-    if (own != null && copy !== null && !existsSync(own))
-      xml.put(os!, [name, {}, files.reach(copy, name).path]);
+    const [stored, here] = [xml, own].map((domain) => childrenOf(osOf(domain), name)[0]?.textContent);
+    const copy = vm[name];
+    if (stored != null && copy !== null && !(stored === here && existsSync(stored)))
+      xml.put(osOf(xml)!, [name, {}, files.reach(copy, name).path]);
   }
 }
 

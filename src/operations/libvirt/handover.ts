@@ -4,6 +4,7 @@
  */
 import { existsSync, rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 
 import { takeLock } from '../../adapters/lock.js';
 import type { Lock } from '../../adapters/lock.js';
@@ -15,6 +16,8 @@ import { hostedClusters } from '../../hosts/unit.js';
 import type { Obstacle } from '../../import/libvirt-command-line.js';
 import { FalconError } from '../../lib/errors.js';
 import { readRecord, replaceFile, syncDirectory } from '../../lib/forced-file.js';
+import { makePrivate } from '../../lib/private.js';
+import { quoted } from '../../lib/shell.js';
 import type { Output } from '../output.js';
 
 export interface Release {
@@ -52,6 +55,34 @@ export function writeHandover(place: ClusterPlace, node: NodeConfig, handover: H
 export function removeHandover(place: ClusterPlace, node: NodeConfig): void {
   rmSync(pathOf(place, node));
   syncDirectory(dirname(pathOf(place, node)));
+}
+
+/** Outside the replica's directory, which another host has delivered and the daemon can write. */
+function approvalOf({ config }: ClusterPlace): string {
+  return join(hostedClusters, `.${config.cluster}.unprotect`);
+}
+
+/** Notes that this host's operator has planned the release. Must precede its record. */
+export function approveRelease(place: ClusterPlace, release: Release): void {
+  makePrivate(hostedClusters);
+  replaceFile(approvalOf(place), `${JSON.stringify(release)}\n`);
+}
+
+/** Must follow the removal of the record. */
+export function removeApproval(place: ClusterPlace): void {
+  rmSync(approvalOf(place), { force: true });
+}
+
+/** Errors: MIGRATION_REFUSED, CONFIG_UNREADABLE. */
+export function requireApproved(place: ClusterPlace, node: NodeConfig, release: Release): void {
+  const [record, approval] = [pathOf(place, node), approvalOf(place)];
+  const approved = readRecord(approval, isRecord);
+  if (approved !== null && isDeepStrictEqual({ ...approved, step: release.step }, release)) return;
+  throw new FalconError(
+    'MIGRATION_REFUSED',
+    `${record} may come from another host. If an earlier release of falcon unprotect was interrupted here, ` +
+      `check its xml and links, and run: install -D -m 600 ${quoted(record)} ${quoted(approval)}`,
+  );
 }
 
 /** One command at a time moves a domain. Errors: ALREADY_RUNNING, USAGE. */

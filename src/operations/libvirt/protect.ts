@@ -273,7 +273,8 @@ async function makeWaiting(
 
 async function blockingDefinition({ domain, directory, info }: Job): Promise<string> {
   const original = await domain.xml('next');
-  return placeholderXml(original, { directory, autostart: info.autostart, original }, null);
+  const { images } = new DomainXml(original);
+  return placeholderXml(original, { directory, autostart: info.autostart, images, original }, null);
 }
 
 /** Undoes steps 1 and 2. */

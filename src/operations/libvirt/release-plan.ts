@@ -1,30 +1,42 @@
 /** What `falcon unprotect` will define, and what prevents that. Nothing here changes anything. */
 import { randomUUID } from 'node:crypto';
 import { existsSync, statSync } from 'node:fs';
-import { dirname } from 'node:path';
+import { dirname, join } from 'node:path';
 
-import { attributeOf, DomainXml } from '../../adapters/libvirt/domain-xml.js';
-import { readPlaceholder } from '../../adapters/libvirt/placeholder.js';
+import { DomainXml } from '../../adapters/libvirt/domain-xml.js';
+import { readPlaceholder, standsFor } from '../../adapters/libvirt/placeholder.js';
+import type { Placeholder } from '../../adapters/libvirt/placeholder.js';
 import type { Libvirt } from '../../adapters/libvirt/virsh.js';
+import { mediaDirectory } from '../../api/cluster.js';
 import type { NodeConfig } from '../../api/config.js';
 import { verdictOf } from '../../api/protection.js';
 import type { ReplicaStatus } from '../../api/status.js';
 import { cardsOf } from '../../api/vm-config.js';
 import { qemuVmOf } from '../../api/vm-shape.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { hostedClusters } from '../../hosts/unit.js';
 import { byReboot } from '../../import/libvirt-command-line.js';
 import type { Obstacle } from '../../import/libvirt-command-line.js';
 import { asFalconError } from '../../lib/errors.js';
+import { readText } from '../../lib/forced-file.js';
+import { whyNotPrivate } from '../../lib/private.js';
 import { falconCommand } from '../../lib/shell.js';
-import { definitionOf, storedDefinition } from './definition.js';
+import { definitionOf } from './definition.js';
 import { replicaPlace } from './handover.js';
 import type { Release } from './handover.js';
 
 export interface ReleaseWishes {
   readonly reboot: boolean;
   readonly bridges: readonly string[];
-  /** null: where the domain had its first disk, else libvirt's default. */
+  /** null: where the domain had its first disk on this host, else libvirt's default. */
   readonly images: string | null;
+}
+
+export interface ReleasePlan {
+  readonly release: Release;
+  readonly obstacles: readonly Obstacle[];
+  /** What was left out of the stored domain. */
+  readonly dropped: readonly string[];
 }
 
 const defaultImages = '/var/lib/libvirt/images';
@@ -35,13 +47,19 @@ export async function planRelease(
   node: NodeConfig,
   primary: ReplicaStatus,
   wishes: ReleaseWishes,
-): Promise<{ readonly release: Release; readonly obstacles: readonly Obstacle[] }> {
+): Promise<ReleasePlan> {
   const place = replicaPlace(cluster, node);
   const vm = qemuVmOf(place.config);
   const obstacles = await obstaclesInCluster(cluster, node, primary, wishes);
   const uuid = vm.hardware?.uuid ?? randomUUID();
   const domain = await libvirt.find(uuid);
-  const placeholder = domain && readPlaceholder(await domain.xml('next'));
+  const defined = domain && new DomainXml(await domain.xml('next'));
+  // Any member can choose the UUID, and with it the placeholder of another VM.
+  const found = defined && readPlaceholder(defined.toString());
+  const isOurs =
+    found !== null && (found.directory === cluster.directory || standsFor(defined!, place.config.cluster));
+  const placeholder = isOurs ? found : null;
+  const own = placeholder && defined;
   const name = (await domain?.info())?.name ?? vm.domain?.name ?? place.config.cluster.slice(0, -9);
   const isTaken = domain === null ? (await libvirt.names()).includes(name) : placeholder === null;
   if (isTaken)
@@ -51,17 +69,17 @@ export async function planRelease(
     });
   if (domain !== null && (await domain.state()) !== 'off')
     obstacles.push({ what: `the domain ${name} is active`, remedy: 'end it with virsh destroy' });
-  const stored = storedDefinition(place);
   const bridges = wishes.bridges.length > 0 ? wishes.bridges : node.bridges;
   const nics = cardsOf(vm).length;
-  const lacksBridges = bridges.length !== nics && (bridges.length > 0 || stored === null);
+  const lacksBridges = bridges.length !== nics && (bridges.length > 0 || vm.domain === undefined);
   if (lacksBridges)
     obstacles.push({ what: `the VM has ${nics} NICs`, remedy: 'name a bridge for each with --bridge' });
-  const images = wishes.images ?? imagesOf(stored);
-  const { xml, links } = definitionOf(place, node, {
+  const images = wishes.images ?? imagesOf(placeholder, vm.domain?.definition);
+  const { xml, links, dropped } = definitionOf(place, node, {
     name,
     uuid,
     images,
+    own,
     bridges: lacksBridges ? [] : bridges,
   });
   const device = (path: string): number | undefined => statSync(path, { throwIfNoEntry: false })?.dev;
@@ -81,13 +99,22 @@ export async function planRelease(
   return {
     release: { step: 'releasing', uuid, xml, links, autostart: placeholder?.autostart ?? false },
     obstacles,
+    dropped,
   };
 }
 
-function imagesOf(stored: string | null): string {
-  const [disk] = stored === null ? [] : new DomainXml(stored).disks;
-  const file = disk && attributeOf(disk, 'source', 'file');
-  return file != null && existsSync(dirname(file)) ? dirname(file) : defaultImages;
+/** Root makes files there, so the replica's copy of the domain has no say. `definition`: that copy's digest. */
+function imagesOf(placeholder: Placeholder | null, definition: string | undefined): string {
+  if (placeholder === null || definition === undefined) return defaultImages;
+  const images = placeholder.images ?? imagesAtAdoption(placeholder, definition);
+  return existsSync(images) ? images : defaultImages;
+}
+
+/** For a placeholder of an earlier release. The operator's directory, which it names, receives no files from other hosts. */
+function imagesAtAdoption({ directory }: Placeholder, definition: string): string {
+  const isOwn = dirname(directory) !== hostedClusters && whyNotPrivate(directory) === null;
+  const text = isOwn ? readText(join(mediaDirectory(directory), definition)) : null;
+  return text === null ? defaultImages : new DomainXml(text).images;
 }
 
 async function obstaclesInCluster(

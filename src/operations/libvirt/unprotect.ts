@@ -44,11 +44,14 @@ import { nameOfVm } from '../known-vms.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, requirePrimary } from '../replicas.js';
 import {
+  approveRelease,
   lockDomain,
   readHandover,
   refuseObstacles,
+  removeApproval,
   removeHandover,
   replicaPlace,
+  requireApproved,
   writeHandover,
 } from './handover.js';
 import type { Release } from './handover.js';
@@ -80,6 +83,7 @@ export async function unprotectVm(directory: string, params: UnprotectParams, ou
     if (earlier?.step === 'adopting')
       throw new FalconError('MIGRATION_REFUSED', 'falcon protect was interrupted; run it again');
     if (earlier !== undefined) {
+      requireApproved(cluster, here[0]!, earlier);
       if (params.check)
         refuseObstacles(
           [{ what: 'an earlier run was interrupted', remedy: 'run it again without --check' }],
@@ -91,10 +95,15 @@ export async function unprotectVm(directory: string, params: UnprotectParams, ou
     }
     const primary = await requirePrimary(cluster, 'MIGRATION_REFUSED', 'there is no primary');
     const node = here.find(({ name }) => name === primary.node) ?? here[0]!;
-    const { release, obstacles } = await planRelease(libvirt, cluster, node, primary, params);
+    const { release, obstacles, dropped } = await planRelease(libvirt, cluster, node, primary, params);
+    if (dropped.length > 0)
+      output.say(
+        `warning: these settings of the domain concern the host, and are left out: ${dropped.join(', ')}`,
+      );
     refuseObstacles(obstacles, output);
     if (params.check) return output.out(`${nameOfVm(cluster)} can be handed to libvirt`);
     const job = { libvirt, cluster: await leaveAlone(cluster, node, output), node, release, output };
+    approveRelease(job.cluster, release);
     writeHandover(job.cluster, node, release);
     await moveOrContinue(job, params.reboot);
     await finish(job);
@@ -197,6 +206,7 @@ async function continuesHere(job: Job, states: readonly string[]): Promise<boole
   if ((await settledState(job)) !== 'off') await new Domain(job.libvirt, release.uuid).run('destroy');
   for (const { from, to } of release.links) if (inodeOf(to) === statSync(from).ino) rmSync(to);
   removeHandover(cluster, node);
+  removeApproval(cluster);
   return true;
 }
 
@@ -229,5 +239,6 @@ async function finish(job: Job): Promise<void> {
     // A domain that does not start is mended with virsh edit, which a second run would undo.
     const quiet = { ...output, say: (): void => undefined };
     await destroyVm(cluster.directory, { without: [], confirm: () => Promise.resolve() }, quiet);
+    removeApproval(cluster);
   }
 }
