@@ -11,6 +11,7 @@ import type { Cluster } from './cluster.js';
 import { faultActions } from './faults.js';
 import { limits } from './limits.js';
 import { changeMemory, downAndUp, poweroff, reboot, restartByCommand } from './power.js';
+import { sharedCauseActions } from './shared-causes.js';
 import type { Step } from './step.js';
 
 export interface Action {
@@ -117,6 +118,27 @@ async function reportFatal({ cluster, clients, run, scratch, someMember }: Step)
   await cluster.falcon('discard', member);
 }
 
+/** A service that has open requests and responds to nobody looks hung, and is not. */
+async function operateInSilence(step: Step): Promise<void> {
+  const { cluster, clients, random, run } = step;
+  await clients.whileOnlyWaiting(async () => {
+    await run.interrupt.pause(random.below(limits.silenceMs));
+    const primary = await cluster.settled();
+    await cluster.falcon('sync', [
+      '--node',
+      random.pick(cluster.guests.filter((node) => node !== primary.node)),
+    ]);
+    await backup(step);
+    await cluster.falcon('transfer-leader');
+    await cluster.settled();
+  });
+}
+
+export const onlyWaitingAction: Action = {
+  name: 'only-waiting',
+  lowersTolerance: true,
+  perform: operateInSilence,
+};
 export const verifyDisksAction: Action = { name: 'verify-disks', perform: verifyDisks };
 export const rebootAction: Action = {
   name: 'reboot',
@@ -174,5 +196,7 @@ export const actions: readonly Action[] = [
   { name: 'poweroff', lowersTolerance: true, perform: poweroff },
   { name: 'down', lowersTolerance: true, perform: (step) => downAndUp(step, 'down') },
   { name: 'down-force', lowersTolerance: true, perform: (step) => downAndUp(step, 'down --force') },
+  onlyWaitingAction,
   ...faultActions,
+  ...sharedCauseActions,
 ];

@@ -25,7 +25,11 @@ export class Checker {
     deathsWithActive: 0,
     commandsUnderDeath: 0,
     commandsFailedUnderDeath: 0,
+    sharedCauses: 0,
     reboots: 0,
+    bootIdChecks: 0,
+    /** Responses to clients that had waited for a queue or a lock. */
+    wakeUps: 0,
     brokenConnections: 0,
     lostWrites: 0,
     longestStallMs: 0,
@@ -83,6 +87,7 @@ export class Checker {
 
   /** The kernel's boot id must be new after a shutdown, and unchanged otherwise. */
   guestSeen(bootId: string): void {
+    this.counts.bootIdChecks++;
     if (this.shuttingDown) {
       if (this.bootIds.includes(bootId)) this.violations.push(`the guest did not reboot: boot id ${bootId}`);
       else this.counts.reboots++;
@@ -111,6 +116,11 @@ export class Checker {
   faultBegan(kind: string): void {
     this.cause = kind;
     this.recovering = true;
+  }
+
+  sharedCauseBegan(kind: string): void {
+    this.counts.sharedCauses++;
+    this.faultBegan(kind);
   }
 
   commandsBegan(): void {

@@ -6,6 +6,7 @@ import { limits } from './limits.js';
 import { execute, outputOf, Session } from './programs.js';
 import type { Argv } from './programs.js';
 import type { RunState } from './run-state.js';
+import { WaitingClient } from './waiting-client.js';
 import { idsIn, ssh } from './workloads.js';
 import type { Workload } from './workloads.js';
 import { Writer } from './writer.js';
@@ -18,6 +19,7 @@ export class Clients {
   private readonly workloads: readonly Workload[];
   private readonly run: RunState;
   private readonly writers: Writer[] = [];
+  private readonly waiting: WaitingClient[] = [];
 
   constructor(cluster: Cluster, workloads: readonly Workload[], run: RunState) {
     const { netns, host } = reach(cluster.place);
@@ -44,8 +46,30 @@ export class Clients {
         const session = new Session(this.inNamespace(workload.client(host)));
         this.writers.push(new Writer(`${workload.kind} writer ${number}`, session, workload, run));
       }
+      const waiting = new WaitingClient(this.inNamespace(workload.client(host)), workload.waiting);
+      this.waiting.push(waiting);
+      await waiting.wait();
     }
     await this.progress();
+    await this.renewWaits();
+  }
+
+  /** The same boot of the guest must run as before, and answer the clients that have waited since then. */
+  async checkContinuity(): Promise<void> {
+    this.run.checker.guestSeen(await this.shell(printBootId));
+    this.run.check();
+    await this.renewWaits();
+  }
+
+  /** Runs `work` while the only open requests are those of the waiting clients. */
+  async whileOnlyWaiting(work: () => Promise<void>): Promise<void> {
+    for (const writer of this.writers) writer.paused = true;
+    try {
+      await this.renewWaits();
+      await work();
+    } finally {
+      for (const writer of this.writers) writer.paused = false;
+    }
   }
 
   /** Waits until every connection has completed a write that it sent after this call. */
@@ -57,7 +81,7 @@ export class Clients {
   /** Reads everything back from the guest. */
   async audit(): Promise<void> {
     const { checker } = this.run;
-    checker.guestSeen(await this.shell(printBootId));
+    await this.checkContinuity();
     for (const workload of this.workloads) {
       const beganMs = monotonicMs();
       const listed = await outputOf(this.inNamespace(workload.list(this.host)));
@@ -98,7 +122,15 @@ export class Clients {
   }
 
   async close(): Promise<void> {
-    await Promise.all(this.writers.splice(0).map((writer) => writer.close()));
+    await Promise.all([...this.writers.splice(0), ...this.waiting.splice(0)].map((one) => one.close()));
+  }
+
+  private async renewWaits(): Promise<void> {
+    for (const client of this.waiting) {
+      await client.wake();
+      this.run.checker.counts.wakeUps++;
+      await client.wait();
+    }
   }
 
   private async probe(argv: Argv): Promise<string | false> {

@@ -11,6 +11,7 @@ import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { seconds } from '../demo/stage.js';
+import { SlowFsync } from '../faults/slow-fsync.js';
 import { isVolume, mountVolume } from '../faults/volumes.js';
 import { execute, outputOf } from './programs.js';
 import type { Argv } from './programs.js';
@@ -22,6 +23,7 @@ const netScript = join(repositoryRoot, 'cluster/hosts/net');
 
 export class Cluster {
   readonly directory: string;
+  readonly slowFsync: SlowFsync;
   /** The member that the operator has stopped or killed. */
   absent: string | null = null;
   private readonly run: RunState;
@@ -30,6 +32,7 @@ export class Cluster {
   /** `ownVolumes`: each host gets a file system for its log and one for its images. */
   constructor(directory: string, run: RunState, ownVolumes: boolean) {
     this.directory = directory;
+    this.slowFsync = new SlowFsync(join(dirname(directory), 'fsync'));
     this.run = run;
     this.ownVolumes = ownVolumes;
   }
@@ -135,9 +138,17 @@ export class Cluster {
   /** Cuts the links first, so that no FIN or RST tells the other hosts. */
   async killHost(node: string): Promise<void> {
     this.absent = node;
-    await outputOf([netScript, 'partition', this.id, node]);
-    const pids = await outputOf(['ip', 'netns', 'pids', `falcon-${this.id}-${node}`]);
+    await this.disconnectHost(node);
+    const pids = await outputOf(['ip', 'netns', 'pids', this.netnsOf(node)]);
     for (const pid of pids.match(/\d+/g) ?? []) signal(Number(pid), 'SIGKILL');
+  }
+
+  netnsOf(node: string): string {
+    return `falcon-${this.id}-${node}`;
+  }
+
+  async disconnectHost(node: string): Promise<void> {
+    await outputOf([netScript, 'partition', this.id, node]);
   }
 
   async reconnectHost(node: string): Promise<void> {
@@ -152,6 +163,7 @@ export class Cluster {
   private commandLine(name: string, args: readonly string[]): Argv {
     const words = name.split(' ');
     const verbs = words.filter((word) => !word.startsWith('--'));
-    return [process.execPath, cli, ...verbs, this.directory, ...words.slice(verbs.length), ...args];
+    const program = ['env', `LD_PRELOAD=${this.slowFsync.library}`, process.execPath, cli] as const;
+    return [...program, ...verbs, this.directory, ...words.slice(verbs.length), ...args];
   }
 }

@@ -10,6 +10,14 @@ export const limits = {
   /** A gray fault lasts up to this much longer once it is detected. */
   faultLingersMs: 5000,
   hogMs: 20_000,
+  /** With its repairs, a shared cause lasts under half of `responseMs`: TCP's back-off can double an outage. */
+  sharedCauseMs: [4000, 11_000],
+  repairsApartMs: 4000,
+  /** One way. */
+  slowLinkMs: 50,
+  slowLinkRate: '20mbit',
+  /** Commands begin this long, at most, after the last response: before or after `guard.silentMs` has passed. */
+  silenceMs: 8000,
   pollMs: 100,
   retryMs: 500,
   outputBytes: 256 * 1024 * 1024,

@@ -1,5 +1,5 @@
 /**
- * The random operator. It draws actions without replacement, so each runs once before any runs twice, and it kills
+ * The random operator. It draws actions without replacement, with a shared cause as every third step, and it kills
  * hosts when the primary's verdict tolerates that. The seed fixes the plan; the timing of real processes varies.
  */
 import { mkdir, rm } from 'node:fs/promises';
@@ -7,10 +7,11 @@ import { mkdir, rm } from 'node:fs/promises';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
 import { monotonicMs } from '../../src/lib/time.js';
-import { rebootAction, verifyDisksAction } from './actions.js';
+import { onlyWaitingAction, rebootAction, verifyDisksAction } from './actions.js';
 import type { Action } from './actions.js';
 import type { Options } from './options.js';
 import { StepAborted } from './run-state.js';
+import { sharedCauseActions } from './shared-causes.js';
 import type { Step, Testbed } from './step.js';
 
 interface Death {
@@ -28,10 +29,11 @@ interface Plan {
   readonly meanwhile: Action | null;
 }
 
-/** Even the shortest run has a failover in the middle of a command, and a reboot. */
+/** Even the shortest run has a failover in the middle of a command, a reboot, and commands beside waiting clients. */
 const opening: readonly Plan[] = [
   { action: verifyDisksAction, death: { role: 'primary', afterMs: 200, permanent: false }, meanwhile: null },
   { action: rebootAction, death: null, meanwhile: null },
+  { action: onlyWaitingAction, death: null, meanwhile: null },
 ];
 
 export async function operate(bed: Testbed, options: Options): Promise<void> {
@@ -49,16 +51,30 @@ export async function operate(bed: Testbed, options: Options): Promise<void> {
 
 function* plans(actions: readonly Action[], random: Random): Generator<Plan> {
   const degraded = actions.filter(({ worksDegraded }) => worksDegraded);
-  let deck: readonly Action[] = [];
-  for (;;) {
-    if (deck.length === 0) deck = actions;
-    const action = random.pick(deck);
-    deck = deck.filter((other) => other !== action);
+  const shared = deal(
+    actions.filter((one) => sharedCauseActions.includes(one)),
+    random,
+  );
+  const others = deal(
+    actions.filter((one) => !sharedCauseActions.includes(one)),
+    random,
+  );
+  for (let count = 0; ; count++) {
+    const { value: action } = (count % 3 === 0 ? shared : others).next();
+    if (action === undefined) continue;
     yield {
       action,
       death: random.chance(0.5) ? drawDeath(random) : null,
       meanwhile: degraded.length > 0 && random.chance(0.5) ? random.pick(degraded) : null,
     };
+  }
+}
+
+/** Each once before any comes twice. It ends only if there are none. */
+function* deal(actions: readonly Action[], random: Random): Generator<Action, undefined> {
+  while (actions.length > 0) {
+    const deck = [...actions];
+    while (deck.length > 0) yield* deck.splice(random.below(deck.length), 1);
   }
 }
 
@@ -91,7 +107,7 @@ async function carryOut(bed: Testbed, plan: Plan, random: Random): Promise<void>
   }
   await clients.progress();
   // A lost write stays lost, so the slow audit can wait for the next boot or the end of the run.
-  if (run.checker.bootId !== bootId) await clients.audit();
+  await (run.checker.bootId === bootId ? clients.checkContinuity() : clients.audit());
 }
 
 async function beginStep(bed: Testbed, action: Action, random: Random): Promise<Step> {

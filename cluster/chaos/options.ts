@@ -24,7 +24,8 @@ export interface Options {
 export const help = `usage: make chaos [NAME=VALUE]...
 
 Runs a VM on three hosts (network namespaces) while clients write to it, a random operator runs admin commands,
-and hosts die silently, hang, fill up, lose one direction of a link or get busy. Stops at the first violation, keeps
+and hosts die silently, hang, fill up, lose one direction of a link or get busy. The actions all-* strike every host at
+once. Only an ordered reboot may change the guest's boot id. Stops at the first violation, keeps
 the logs, and prints the seed and the timeline. The actions on volumes need loop devices.
 
   SECONDS=N     no step starts later than this; CHAOS_SECONDS without make  [300]

@@ -57,14 +57,23 @@ export class Session {
     this.child.stdin.write(`${line}\n`);
   }
 
-  async request(line: string): Promise<string> {
+  request(line: string): Promise<string> {
+    this.send(line);
+    return this.inTime(this.response());
+  }
+
+  /** Ends the client if a response takes too long from now on. */
+  inTime(response: Promise<string>): Promise<string> {
     const timer = setTimeout(() => {
       this.failure = `no response for ${limits.responseMs} ms`;
       this.child.kill('SIGKILL');
     }, limits.responseMs);
-    this.send(line);
+    return response.finally(() => clearTimeout(timer));
+  }
+
+  /** The next line, however long that takes. */
+  async response(): Promise<string> {
     const { value } = await this.lines.next();
-    clearTimeout(timer);
     if (value !== undefined) return value;
     await this.close();
     throw new Error(`${this.failure ?? 'the client exited'}: ${this.stderr().trim()}`);

@@ -46,7 +46,9 @@ export function reportLines(report: Report): string[] {
     `host deaths          ${report.hostDeaths}, ${report.primaryDeaths} of the primary`,
     `  by kind of backup  ${report.deathsWithPassive} with passive, ${report.deathsWithActive} with active backups`,
     `  during a command   ${report.commandsUnderDeath}; ${report.commandsFailedUnderDeath} of those commands failed`,
-    `guest reboots        ${report.reboots}`,
+    `shared causes        ${report.sharedCauses}`,
+    `guest reboots        ${report.reboots} ordered; the boot id was checked ${report.bootIdChecks} times`,
+    `waiting clients      woken ${report.wakeUps} times`,
     `commands             ${commands.sort().join(', ')}`,
     `longest stall        ${seconds(report.longestStallMs)} s, reboots excluded`,
     ...Object.entries(report.longestWaitMs)

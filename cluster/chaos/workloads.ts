@@ -1,7 +1,8 @@
-/** What clients write, through each service's own client. The server draws every id, so no replay can reproduce a lost write. */
+/** What clients write, and what they wait for. The server draws every id, so no replay can reproduce a lost write. */
 import { databaseArguments } from '../demo/askers.js';
 import type { WriteKind } from './checker.js';
 import type { Argv } from './programs.js';
+import type { Waiting } from './waiting-client.js';
 
 export interface Workload {
   readonly kind: WriteKind;
@@ -16,8 +17,7 @@ export interface Workload {
   list(host: string): Argv;
   /** Responds with a new id once that is on disk. */
   readonly write: string;
-  /** Responds with the connection's id; for a client that reconnects silently. */
-  readonly identify?: string;
+  readonly waiting: Waiting;
   /** The directories of the disk's file system that hold the ids. */
   readonly storedIn: readonly string[];
 }
@@ -55,6 +55,11 @@ export function files(mountPoint: string): Workload {
     prepare: (host) => ssh(host, `mkdir -p ${directory} && sync`),
     list: (host) => ssh(host, `find ${directory} -type f | xargs cat`),
     write: 'id=$(cat /proc/sys/kernel/random/uuid); echo file-$id >$id; sync $id .; echo file-$id',
+    waiting: {
+      block: 'rm -f /dev/jobs; mknod /dev/jobs p; echo made',
+      wait: 'cat /dev/jobs',
+      wake: 'echo woken >/dev/jobs; echo sent',
+    },
     storedIn: ['/chaos'],
   };
 }
@@ -72,6 +77,11 @@ export const postgres: Workload = {
   list: (host) => psql(host, '-c', 'SELECT id FROM chaos'),
   // Backups are searched for the id. A WAL page header can split one occurrence, but not two.
   write: "INSERT INTO chaos SELECT id, id FROM concat('row-', gen_random_uuid()) AS id RETURNING id;",
+  waiting: {
+    block: "SELECT 'locked' FROM pg_advisory_lock(1);",
+    wait: "SELECT 'woken' FROM pg_advisory_xact_lock(1);",
+    wake: 'SELECT pg_advisory_unlock(1);',
+  },
   storedIn: ['/var/lib/postgresql/15/main/base', '/var/lib/postgresql/15/main/pg_wal'],
 };
 
@@ -82,14 +92,25 @@ const pushRandomId = [
   'return id',
 ].join('; ');
 
+/** redis-cli reconnects silently, and its keepalive ends a connection that merely waits through an outage. */
+const redisClient = String.raw`
+  set -e
+  exec 3<>"/dev/tcp/$0/6379"
+  while read -r request; do
+    echo "$request" >&3
+    IFS=$'\r' read -r response <&3
+    [[ $response != '$'* ]] || IFS=$'\r' read -r response <&3
+    echo "$response"
+  done`;
+
 export const redis: Workload = {
   kind: 'row',
   connections: 3,
   pauseMs: 20,
-  client: (host) => ['redis-cli', '-h', host],
+  client: (host) => ['bash', '--norc', '-c', redisClient, host],
   prepare: (host) => ['redis-cli', '-h', host, '-e', 'LLEN', 'chaos'],
   list: (host) => ['redis-cli', '-h', host, '-e', 'LRANGE', 'chaos', '0', '-1'],
   write: `EVAL "${pushRandomId}" 0`,
-  identify: 'CLIENT ID',
+  waiting: { block: 'DEL jobs done', wait: 'BRPOPLPUSH jobs done 0', wake: 'RPUSH jobs woken' },
   storedIn: ['/appendonlydir'],
 };

@@ -12,9 +12,10 @@ const notableStallMs = 3000;
 export class Writer {
   /** When the newest acknowledged write was sent. */
   provenAtMs = -Infinity;
+  /** It sends nothing new, and keeps its connection. */
+  paused = false;
   private readonly session: Session;
   private readonly done: Promise<void>;
-  private connectionId: string | null = null;
   private closed = false;
 
   constructor(name: string, session: Session, workload: Workload, run: RunState) {
@@ -35,20 +36,14 @@ export class Writer {
   private async keepWriting(name: string, workload: Workload, run: RunState): Promise<void> {
     while (!this.closed) {
       const sentMs = monotonicMs();
-      if (workload.identify !== undefined) await this.checkConnection(workload.identify);
       const id = await this.session.request(workload.write);
       if (!idsIn(id, workload.kind).has(id)) throw new Error(`unexpected response ${JSON.stringify(id)}`);
       const nowMs = monotonicMs();
       run.checker.acknowledged(workload.kind, id, sentMs, nowMs);
       if (nowMs - sentMs >= notableStallMs) run.record(`    ${name} waited ${seconds(nowMs - sentMs)} s`);
       this.provenAtMs = sentMs;
-      await sleep(workload.pauseMs);
+      do await sleep(workload.pauseMs);
+      while (this.paused && !this.closed);
     }
-  }
-
-  private async checkConnection(identify: string): Promise<void> {
-    const id = await this.session.request(identify);
-    this.connectionId ??= id;
-    if (id !== this.connectionId) throw new Error('the client reconnected');
   }
 }

@@ -1,5 +1,5 @@
 /** Faults that leave a host of a cluster on this machine alive. Each function injects one, and returns its repair. */
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 
 import { signal } from '../../src/lib/processes.js';
 
@@ -28,6 +28,16 @@ export function cutOneWay(cable: Cable, direction: 'out' | 'in'): Repair {
 /** Limits what the host receives. `rate`: as tc takes it. */
 export function slowDown(cable: Cable, rate: string): Repair {
   return addQdisc(cable, 'in', ['tbf', 'rate', rate, 'burst', '128k', 'latency', '10ms']);
+}
+
+/** Whether the kernel has netem. It is tried in a network namespace of its own. */
+export function canDelayLinks(): boolean {
+  return spawnSync('unshare', ['--net', 'tc', 'qdisc', 'add', 'dev', 'lo', 'root', 'netem']).status === 0;
+}
+
+/** Delays what the host receives. */
+export function delayLink(cable: Cable, ms: number): Repair {
+  return addQdisc(cable, 'in', ['netem', 'delay', `${ms}ms`]);
 }
 
 function addQdisc(cable: Cable, direction: 'out' | 'in', qdisc: readonly string[]): Repair {
