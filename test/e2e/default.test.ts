@@ -13,6 +13,7 @@ import {
   streamCommits,
   writeBurst,
 } from '../support/steps/passive.js';
+import { syncBesideWaiter } from '../support/steps/waiting.js';
 
 const timeout = 1_200_000;
 t.setTimeout(timeout);
@@ -37,6 +38,7 @@ void t.test(
       'a primary that served alone is waited for': lastCopy,
       'the guest reboots': reboot,
       "a power cut destroys the primary's disk": powerCut,
+      'a waiting client does not block a resync': syncBesideWaiter,
       'nothing is lost, and down leaves nothing': down,
     });
   },

@@ -1,11 +1,14 @@
-/** A real cluster with a client that writes over one connection. Steps take it, so that they share one boot. */
+/** A real cluster with a client that writes over one connection, and one that waits for a queue. Steps take it, so that they share one boot. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 
 import type { Test } from 'tap';
 
+import { WaitingClient } from '../../../cluster/chaos/waiting-client.js';
+import { redis } from '../../../cluster/chaos/workloads.js';
 import type { RemoteClient } from '../../../cluster/demo/remote-client.js';
+import { reach } from '../../../cluster/demo/stage.js';
 import { mountVolume, unmountVolumes } from '../../../cluster/faults/volumes.js';
 import type { ReplicaStatus } from '../../../src/api/status.js';
 import { waitUntil } from '../../../src/lib/time.js';
@@ -38,6 +41,7 @@ export class Bed {
   /** Of the hosts that have a file system of their own. */
   readonly images = new Map<string, string>();
   private writer: RemoteClient | null = null;
+  private waiter: WaitingClient | null = null;
   private connections = 0;
 
   private constructor(cluster: LiveCluster) {
@@ -59,7 +63,7 @@ export class Bed {
       for (const { name } of cluster.place.config.nodes)
         bed.images.set(name, mountVolume(join(cluster.directory, name), store));
     }
-    t.teardown(() => bed.writer?.stop());
+    t.teardown(() => Promise.all([bed.writer?.stop(), bed.waiter?.close()]));
     t.match(await cluster.up(), { status: 0 });
     await bed.connect();
     return bed;
@@ -81,13 +85,26 @@ export class Bed {
   async connect(): Promise<void> {
     this.writer = await this.cluster.client(++this.connections);
     await this.writer.say('write', answerMs);
+    const { netns, host } = reach(this.cluster.place);
+    this.waiter = new WaitingClient(['ip', 'netns', 'exec', netns, ...redis.client(host)], redis.waiting);
+    await this.waiter.wait();
   }
 
-  /** Before the guest ends: the client reads everything back, and leaves. */
+  /** The writer reads everything back, and leaves. From then on the guest has an open request, and responds to nobody. */
+  async onlyWait(t: Test): Promise<void> {
+    if (this.writer !== null) {
+      await expectNothingLost(t, this.writer);
+      await this.writer.stop();
+      this.writer = null;
+    }
+    await t.resolves(this.waiter!.wake(), 'the waiting client has kept its connection');
+    await this.waiter!.wait();
+  }
+
+  /** Before the guest ends. */
   async disconnect(t: Test): Promise<void> {
-    await expectNothingLost(t, this.client);
-    await this.client.stop();
-    this.writer = null;
+    await this.onlyWait(t);
+    await this.waiter!.close();
   }
 
   async expectServed(t: Test): Promise<void> {

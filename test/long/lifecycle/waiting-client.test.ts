@@ -1,0 +1,90 @@
+/** The operator's commands, and the return of protection, while the VM's only client waits for a queue. */
+import { join } from 'node:path';
+
+import t from 'tap';
+
+import { loadConfig, writeConfig } from '../../../src/api/cluster.js';
+import { sleep } from '../../../src/lib/time.js';
+import { expectInputSurvives, untilProtected } from '../../support/console-cases.js';
+import { startConsole } from '../../support/consoles.js';
+import { temporaryDirectory } from '../../support/directory.js';
+import { falcon } from '../../support/live-cluster.js';
+import { whyNoNamespaces } from '../../support/network.js';
+import { Bed } from '../../support/steps/bed.js';
+import type { Step } from '../../support/steps/bed.js';
+
+const timeout = 900_000;
+t.setTimeout(2 * timeout);
+
+/** PRIMARY and BACKUP stand for members, as they are before the first line, and SCRATCH for a new path. */
+function commands(...lines: readonly string[]): Step {
+  return async (t, bed) => {
+    await untilProtected(bed.cluster);
+    const primary = await bed.protected();
+    const names: Record<string, string> = {
+      DIR: bed.cluster.directory,
+      PRIMARY: primary.node,
+      BACKUP: (await bed.backupsOf(primary))[0]!.node,
+      SCRATCH: join(temporaryDirectory(t), 'backup'),
+    };
+    for (const line of lines) {
+      const ran = await falcon(...line.split(' ').map((word) => names[word] ?? word));
+      if (!t.equal(ran.status, 0, line, ran)) return;
+    }
+  };
+}
+
+const reload: Step = (t, bed) => {
+  const { directory } = bed.cluster;
+  const config = loadConfig(directory);
+  const timing = { ...config.timing, electionTimeoutMaxMs: config.timing.electionTimeoutMaxMs + 1 };
+  writeConfig(directory, { ...config, timing });
+  return commands('reload DIR')(t, bed);
+};
+
+const consoleAndFailover: Step = async (t, { cluster }) => {
+  const { node } = await cluster.primary();
+  const serial = startConsole(t, cluster.directory);
+  await serial.err.expect(/attached to/);
+  await expectInputSurvives(t, cluster, serial);
+  t.match(await cluster.up('--node', node), { status: 0 });
+};
+
+const steps: Record<string, Step> = {
+  inspection: commands(
+    ...['status', 'health', 'events', 'divergence', 'doctor', 'config show'].map((verb) => `${verb} DIR`),
+    'serves DIR --node PRIMARY',
+  ),
+  sync: commands('sync DIR --node BACKUP', 'sync DIR --node BACKUP --whole'),
+  verify: commands('verify DIR', 'verify DIR --disks'),
+  backup: commands('backup DIR --to SCRATCH'),
+  'incremental backup': commands('backup DIR --repository SCRATCH', 'backup DIR --repository SCRATCH'),
+  hardware: commands('disk resize DIR --size 96M', 'set DIR --memory 264M', 'set DIR --cancel'),
+  transfer: commands('transfer-leader DIR --to BACKUP', 'transfer-leader DIR'),
+  reload,
+  'console input, and a failover': consoleAndFailover,
+  restart: commands('restart DIR'),
+  maintenance: commands('down DIR --node PRIMARY', 'up DIR --node PRIMARY'),
+  replacement: commands('member replace DIR --node BACKUP --stop', 'up DIR --node BACKUP'),
+  members: commands('member add DIR', 'member remove DIR --node PRIMARY'),
+  'the client still waits': (t, bed) => bed.onlyWait(t),
+  power: commands('reboot DIR', 'down DIR'),
+};
+
+for (const backups of ['auto', 'active']) {
+  void t.test(`${backups} backups`, { skip: whyNoNamespaces() ?? false, timeout }, async (t) => {
+    const bed = await Bed.start(t, [
+      '--fabric',
+      'tcp',
+      '--lan',
+      'learn',
+      '--disk',
+      '64M',
+      '--backups',
+      backups,
+    ]);
+    await bed.onlyWait(t);
+    await sleep(bed.cluster.place.config.guard.silentMs);
+    await bed.run(t, steps);
+  });
+}
