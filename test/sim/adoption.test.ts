@@ -2,6 +2,7 @@
 import t from 'tap';
 
 import { Drill } from './drill.js';
+import { shareOf } from './combinations.js';
 import { scriptedPlan } from './drill-run.js';
 
 const seeds = 12;
@@ -36,7 +37,8 @@ async function adopt(seed: number, guarded: boolean): Promise<number[]> {
 }
 
 void t.test('only the first host starts a guest, and the VM is protected once it has arrived', async (t) => {
-  for (let seed = 1; seed <= seeds; seed++) t.same(await adopt(seed, true), [origin], `seed ${seed}`);
+  for (let seed = 1; seed <= shareOf(seeds); seed++)
+    t.same(await adopt(seed, true), [origin], `seed ${seed}`);
 });
 
 void t.test('without the rule another member boots its empty disk', async (t) => {

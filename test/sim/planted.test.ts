@@ -7,6 +7,7 @@ import { BackupsCore } from '../../src/backups/core.js';
 import { SetEntries } from '../../src/backups/set-entries.js';
 import { messageOf } from '../../src/lib/errors.js';
 import type { ReleaseMode } from '../../src/lib/release-mode.js';
+import { shareOf } from './combinations.js';
 import { exchange } from './exchange.js';
 import { Life } from './life.js';
 
@@ -15,8 +16,8 @@ const mishaps = 4;
 const wholeMs = 4000;
 
 /** What the first life that a checker ends is ended by; null: none is. */
-async function found(test: Test, release: ReleaseMode): Promise<string | null> {
-  for (let seed = 1; seed <= seeds; seed++) {
+async function found(test: Test, release: ReleaseMode, lives = seeds): Promise<string | null> {
+  for (let seed = 1; seed <= lives; seed++) {
     const life = new Life(test, seed, release);
     try {
       await life.pass(wholeMs, true, life.whole);
@@ -91,7 +92,7 @@ const faults: readonly Fault[] = [
 
 for (const mode of ['synchronised', 'compared'] as const) {
   void t.test(`${mode}: without a fault nothing is found`, async (t) => {
-    t.equal(await found(t, mode), null);
+    t.equal(await found(t, mode, shareOf(seeds)), null);
   });
   for (const { name, finds, plant, modes = [mode] } of faults) {
     if (!modes.includes(mode)) continue;

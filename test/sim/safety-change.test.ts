@@ -13,6 +13,7 @@ import { messageOf } from '../../src/lib/errors.js';
 import { Random } from '../../src/lib/random.js';
 import { calmWorld, stepsPerMs } from './calm-world.js';
 import { guestRuns } from './engine.js';
+import { shareOf } from './combinations.js';
 import { exchange } from './exchange.js';
 import { requestFrame } from './run.js';
 import type { SimNode } from './world.js';
@@ -77,7 +78,7 @@ async function life(t: Test, seed: number): Promise<void> {
   }
 }
 
-for (let seed = 1; seed <= 30; seed++) void t.test(`seed ${seed}`, (t) => life(t, seed));
+for (let seed = 1; seed <= shareOf(30); seed++) void t.test(`seed ${seed}`, (t) => life(t, seed));
 
 void t.test('members that go on waiting for the shorter lease are found', async (t) => {
   const takeOut = exchange(
@@ -137,7 +138,7 @@ async function powerCut(t: Test, seed: number): Promise<boolean> {
   return goesOn;
 }
 
-for (let seed = 1; seed <= 10; seed++)
+for (let seed = 1; seed <= shareOf(10); seed++)
   void t.test(`power is lost behind a change to disk, seed ${seed}`, async (t) =>
     t.ok(await powerCut(t, seed)),
   );
