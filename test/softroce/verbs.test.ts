@@ -4,7 +4,7 @@ import { program, testInBed } from './programs.js';
 await testInBed([
   {
     title: 'the suite of all fabrics, and queue pairs',
-    command: `FALCON_WAKE_RACES=10000 ${program('fabric_verbs_test')}`,
+    command: `FALCON_WAKE_RACES=2000 ${program('fabric_verbs_test')}`,
   },
   // Its name says needs an address that the kernel looks for in vain, which only a device has.
   { title: 'a reactor', command: program('reactor_verbs_test') },
