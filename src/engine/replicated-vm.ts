@@ -346,6 +346,7 @@ export class ReplicatedVm {
     if (transfer.inSession || this.lastSync?.running === true) this.pace.wake(now);
     const reports = this.pace.lull.holds ? this.reporter.hasNews : this.reporter.isDue(now);
     if (!this.pace.isDue(now, progress, reports)) return;
+    guest.set('failing-over', progress.role === 'leading' && progress.gate !== 'open');
     guest.set('diverged', this.outputs.ledger.doubtful);
     guest.set(
       'lagging',

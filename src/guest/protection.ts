@@ -28,7 +28,7 @@ export interface ProtectionFacts {
 }
 
 const logFaults: readonly MemberFault[] = ['LOG_VOLUME_FAILED', 'LOG_VOLUME_FULL'];
-const faults: readonly GuestCondition[] = ['unresponsive', 'disk-stalled'];
+const faults: readonly GuestCondition[] = ['unresponsive', 'disk-stalled', 'resume-failed'];
 
 export function majorityOf(members: number): number {
   return Math.floor(members / 2) + 1;

@@ -46,14 +46,16 @@ export function whoMayLead({ own, others, leads, vmHalted, bootsOn }: Cluster): 
   return new Map([[own.node, stays], ...others.map((member) => [member.node, mayLead(member)] as const)]);
 }
 
-/** A primary with one of these hands over to a member without it. A suspected service may only have a client that waits. */
+/** A primary with one of these hands over to a member without it. */
 const handsBack: readonly Fault[] = ['HOST_DEGRADED', 'HOST_FAILING', 'GUEST_PANICKED', 'DISK_FAILED'];
 
 /** Why a planned transfer must not go to this member; null: it may. */
-export function objectionTo({ node, faults }: Member, own: Member): string | null {
+export function objectionTo({ node, faults, owesResponse }: Member, own: Member): string | null {
   const unready = faults.find((fault): fault is UnreadyCode => fault in unreadyTexts);
   if (unready !== undefined) return `${unready}: replica ${node} is not ready: ${unreadyTexts[unready]}`;
   if (faults.includes('LAN_SILENT')) return "LAN_SILENT: the VM's network does not reach it";
-  if (!faults.some((fault) => handsBack.includes(fault) && !own.faults.includes(fault))) return null;
+  // An open request may be a client that rightly waits.
+  const counted = owesResponse ? handsBack : [...handsBack, 'SERVICE_SUSPECTED'];
+  if (!faults.some((fault) => counted.includes(fault) && !own.faults.includes(fault))) return null;
   return `replica ${node} has had a fault (falcon events), and would transfer leadership again; after the repair: falcon report --severity mended`;
 }

@@ -2,7 +2,7 @@
 import type { GuestCondition, GuestReport, MemberFault } from '../wire/engine-mail.js';
 
 /** An in-sync member with an impairment serves only if all others have one as bad. */
-export const impairments = { none: 0, logFull: 1, cannotWrite: 2, cutOff: 3, blocked: 4 } as const;
+export const impairments = { none: 0, cannotWrite: 1, cutOff: 2, blocked: 3 } as const;
 
 /** In order of severity, the least first. */
 const table = {
@@ -19,7 +19,7 @@ const table = {
   /** Clients' frames reach other members only. */
   LAN_SILENT: impairments.none,
   GUEST_PANICKED: impairments.none,
-  LOG_VOLUME_FULL: impairments.logFull,
+  LOG_VOLUME_FULL: impairments.cannotWrite,
   IMAGE_VOLUME_FULL: impairments.cannotWrite,
   /** QEMU has paused its guest for an I/O error. A member whose volume is full would do no better. */
   DISK_FAILED: impairments.cannotWrite,
@@ -82,6 +82,7 @@ export function faultsOf({ faults, phase, conditions }: GuestReport): Fault[] {
   const has = (condition: GuestCondition): boolean => conditions.includes(condition);
   const all: Fault[] = [...faults];
   if (phase === 'halted') all.push('GUEST_HALTED');
+  if (has('resume-failed')) all.push('QEMU_HUNG');
   if (has('unresponsive')) all.push('GUEST_UNRESPONSIVE');
   if (has('disk-stalled')) all.push(has('passive') ? 'CHECKPOINT_STALLED' : 'DISK_FAILED');
   if (has('host-degraded')) all.push('HOST_DEGRADED');

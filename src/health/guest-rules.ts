@@ -136,9 +136,12 @@ export class GuestRules {
     // A guest that is out of sync may not understand its requests, and is resynced anyway.
     if (source === 'replies' && !own.inSync) return;
     // A request without a response is a hang only if another guest has responded.
-    const healthy = this.healthy(step).filter(({ owesResponse }) => source !== 'replies' || !owesResponse);
-    const to = leads && severity === 'fatal' ? successorFor('SERVICE_SUSPECTED', own, healthy) : null;
-    if (to !== null) {
+    const healthy = this.healthy(step).filter(
+      ({ owesResponse, passive }) => source !== 'replies' || !(owesResponse || passive),
+    );
+    if (leads && severity === 'fatal' && healthy.length > 0) {
+      const to = successorFor('SERVICE_SUSPECTED', own, healthy);
+      if (to === null) return this.postpone(suspicion, now + this.options.graceMs);
       this.postpone(suspicion, now + this.options.forgetMs);
       decide('leave', suspicion, 'another guest is asked as well');
       emit({ type: 'hand-over', to, cause: 'SERVICE_SUSPECTED' });

@@ -82,6 +82,10 @@ export const guestConditions = [
   'reserved',
   /** It is paused at a checkpoint of the stream, and has to be activated before it executes the log. */
   'passive',
+  /** QEMU has refused to end a pause. Older members ignore this and the following. */
+  'resume-failed',
+  /** Its member leads, and has not opened its gate. */
+  'failing-over',
 ] as const;
 export type GuestCondition = (typeof guestConditions)[number];
 

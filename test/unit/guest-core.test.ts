@@ -123,7 +123,7 @@ void t.test('a guest that does not resume is kept, and tried again', async (t) =
   const bench = new Bench(...booted);
   const guest = { resume: () => Promise.reject(new Error('refused')) } as GuestRunner;
   await t.rejects(bench.queue.resume(guest));
-  t.same([bench.send(), bench.keeper.summary.conditions], ['running', ['unresponsive']]);
+  t.same([bench.send(), bench.keeper.summary.conditions], ['running', ['resume-failed']]);
   const enqueued = t.capture(bench.queue, 'enqueue');
   const triesAfter = (ms: number): number => {
     bench.now += ms;

@@ -178,7 +178,12 @@ export class Backups {
     // A passive backup takes checkpoints without its QEMU.
     const streams = conditions.includes('passive') && hasMember(stream.fed, peer.node);
     const blocked = impairmentOf({ faults: faults.filter((one) => one !== 'QEMU_HUNG' || !streams) });
-    if (conditions.includes('disk-stalled') || blocked === impairments.blocked) return 'failed';
+    if (
+      conditions.includes('disk-stalled') ||
+      conditions.includes('resume-failed') ||
+      blocked === impairments.blocked
+    )
+      return 'failed';
     const usual = this.ports.transfer.availability({ ...peer, ready: peer.ready || phase === 'applying' });
     const unready = faults.length > 0 || this.ports.readiness.cut.includes(peer.node);
     return usual === 'available' && unready ? 'reserved' : usual;

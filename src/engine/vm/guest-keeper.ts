@@ -101,7 +101,7 @@ export class GuestKeeper {
   resumeFailed(): void {
     if (!this.runs) return;
     this.resumeAt = this.ports.now() + bounds.diskRetryMs;
-    this.holdsForRetries('unresponsive');
+    this.holdsForRetries('resume-failed');
   }
 
   /** While no session has the guest. */

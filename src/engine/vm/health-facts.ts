@@ -6,9 +6,11 @@ import type { RankedMember } from '../../guest/rank.js';
 import { faultsOf } from '../../health/faults.js';
 import type { Cluster, Member } from '../../health/types.js';
 import { noGuest } from '../../wire/engine-mail.js';
-import type { GuestReport } from '../../wire/engine-mail.js';
+import type { GuestCondition, GuestReport } from '../../wire/engine-mail.js';
 import { isHere } from './roster.js';
 import type { Survey } from './roster.js';
+
+const notServing: readonly GuestCondition[] = ['passive', 'stale', 'failing-over'];
 
 export interface Findings {
   readonly primary: NodeId | null;
@@ -58,9 +60,7 @@ function memberOf(member: RankedMember, { primary, targets, cut, receivingInstea
 }
 
 /** By the primary's own report. Entries wait behind input for a guest that hangs, so the set that is known here may be old. */
-function runsAsVm(node: NodeId, { phase, conditions, inSync, servedView, view }: GuestReport): boolean {
+function runsAsVm(node: NodeId, { phase, conditions, inSync }: GuestReport): boolean {
   const isInSet = inSync === 0 || hasMember(Math.max(inSync, 0), node);
-  const hasClaimedDisks = servedView === 0 || servedView === view;
-  const executes = phase === 'running' && !conditions.includes('passive');
-  return executes && isInSet && hasClaimedDisks && !conditions.includes('stale');
+  return phase === 'running' && isInSet && !conditions.some((one) => notServing.includes(one));
 }
