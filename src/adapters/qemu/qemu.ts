@@ -16,6 +16,7 @@ import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
 import { growImage } from '../disks/disk-files.js';
+import { DiskRetry } from './disk-retry.js';
 import { listenToGuest } from './guest-channel.js';
 import type { GuestChannel } from './guest-channel.js';
 import { announceArrival, awaitArrival } from './incoming.js';
@@ -50,6 +51,7 @@ interface Machine {
   readonly core: CoreDump;
   readonly readiness: GuestChannel;
   readonly console: QemuConsole;
+  readonly diskRetry: DiskRetry;
   /** Disks whose places are larger. */
   readonly limited: readonly string[];
   readyTimer: NodeJS.Timeout | null;
@@ -262,7 +264,7 @@ export class QemuGuest implements GuestRunner {
       onEvent: (name, data) => {
         if (this.machine !== machine) return;
         dispatchEvent(name, data, callbacks, {
-          onDiskStop: () => void this.tryDisksAgain(machine),
+          onDiskStop: () => machine.diskRetry.schedule(),
           onStop: () => {
             // `pause` checks the status itself.
             if (!this.held) void this.reportInternalError(machine);
@@ -286,6 +288,7 @@ export class QemuGuest implements GuestRunner {
         screenFd: childFd.screen,
         isPaused: () => this.held,
       }),
+      diskRetry: new DiskRetry(() => this.resumeAfterDiskError(machine)),
       limited: this.places.filter(isLimited).map(({ name }) => name),
       readyTimer: null,
       announced: false,
@@ -422,17 +425,12 @@ export class QemuGuest implements GuestRunner {
   private held = false;
 
   /** If the guest stands still for an error, and for nothing else. */
-  private async tryDisksAgain(machine: Machine): Promise<void> {
-    await sleep(bounds.diskRetryMs);
+  private async resumeAfterDiskError(machine: Machine): Promise<void> {
     if (this.machine !== machine) return;
-    try {
-      const { status } = (await machine.qmp.execute('query-status')) as { status?: unknown };
-      if (status !== 'io-error' || this.machine !== machine) return;
-      if (this.held) throw new FalconError('GUEST_WRONG_STATE', 'a session has it');
-      await this.resume();
-    } catch {
-      return this.tryDisksAgain(machine);
-    }
+    const { status } = (await machine.qmp.execute('query-status')) as { status?: unknown };
+    if (status !== 'io-error' || this.machine !== machine) return;
+    if (this.held) machine.diskRetry.schedule();
+    else await this.resume();
   }
 
   async resume(stoodMs?: number): Promise<void> {
