@@ -147,7 +147,7 @@ function startMember(index: number, place: Place, c: LoadCase, broken: (why: str
       transfer: {
         core: transferOptions(index),
         machine: 'none',
-        files: { inbox: '', beside: '', dirty: '', state: '' },
+        files: { inbox: '', beside: '', dirty: () => '', state: '' },
         key: () => new Uint8Array(32),
         recordsMax: 1,
       },

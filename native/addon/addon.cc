@@ -13,6 +13,7 @@
 #include "addon/rdma_probe.h"
 #include "addon/replica.h"
 #include "os/clock.h"
+#include "os/memory_file.h"
 #include "os/numa.h"
 #include "os/realtime.h"
 
@@ -53,6 +54,32 @@ void ExemptFile(const Napi::CallbackInfo& info) {
                           static_cast<size_t>(info[1].As<Napi::Number>().Int64Value()));
 }
 
+Napi::Value Descriptor(Napi::Env env, UniqueFd fd, const std::string& why) {
+  if (!fd.valid() && Throw(env, {"GUEST_MEMORY", why})) return env.Null();
+  return Napi::Number::New(env, fd.Release());
+}
+
+// makeAnonymousFile(name): its descriptor.
+Napi::Value AnonymousFile(const Napi::CallbackInfo& info) {
+  UniqueFd fd = MakeAnonymousFile(info[0].As<Napi::String>());
+  return Descriptor(info.Env(), std::move(fd), ErrnoText("memfd_create", errno));
+}
+
+// makeMemoryFile(path, bytes): the descriptor of an empty file that has room for so much.
+Napi::Value MemoryFile(const Napi::CallbackInfo& info) {
+  const std::string path = info[0].As<Napi::String>();
+  const auto bytes = static_cast<uint64_t>(info[1].As<Napi::Number>().Int64Value());
+  std::string why;
+  UniqueFd fd = MakeMemoryFile(path, bytes, &why);
+  if (const uint64_t room = RoomOf(fd.get()); fd.valid() && room < bytes) {
+    why = "the host has " + std::to_string(room) + " bytes free, " + std::to_string(bytes) +
+          " are needed";
+    ::unlink(path.c_str());
+    fd.Reset();
+  }
+  return Descriptor(info.Env(), std::move(fd), why);
+}
+
 // A copy of the guest needs some hundred KiB for a moment, again and again, while the guest stands
 // still. To touch memory that the kernel has just given takes a hundred times as long as to write
 // to it, so what is freed is kept, up to these sizes.
@@ -79,6 +106,8 @@ Napi::Object Init(Napi::Env env, Napi::Object exports) {
   exports.Set("redirect", Napi::Function::New(env, Redirect, "redirect"));
   exports.Set("exemptFromNumaBalancing",
               Napi::Function::New(env, ExemptFile, "exemptFromNumaBalancing"));
+  exports.Set("makeAnonymousFile", Napi::Function::New(env, AnonymousFile, "makeAnonymousFile"));
+  exports.Set("makeMemoryFile", Napi::Function::New(env, MemoryFile, "makeMemoryFile"));
   exports.Set("monotonicNs", Napi::Function::New(env, Now, "monotonicNs"));
   return exports;
 }

@@ -5,12 +5,13 @@
 
 #include <cerrno>
 
+#include "os/memory_file.h"
 #include "os/status.h"
 
 namespace falcon {
 
 UniqueFd OpenPrivateFile(const std::string& path, mode_t type, std::string* why) {
-  UniqueFd fd(open(path.c_str(), O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC));
+  UniqueFd fd = OpenMemoryFile(path, O_RDWR);
   struct stat file {};
   if (!fd.valid() || fstat(fd.get(), &file) != 0) {
     *why = ErrnoText("open " + path, errno);
@@ -31,7 +32,7 @@ UniqueFd MakePrivateFile(const std::string& path, std::string* why) {
 bool IsFileOf(const std::string& path, int fd) {
   struct stat named {};
   struct stat own {};
-  return lstat(path.c_str(), &named) == 0 && fstat(fd, &own) == 0 && named.st_dev == own.st_dev &&
+  return stat(path.c_str(), &named) == 0 && fstat(fd, &own) == 0 && named.st_dev == own.st_dev &&
          named.st_ino == own.st_ino;
 }
 

@@ -2,7 +2,8 @@
 //
 // Whoever could choose what stands at a path could make a root process write into another file,
 // wait for ever, or tell the guest's memory. So no link is followed, nothing is waited for, and
-// what was opened is looked at before it is used.
+// what was opened is looked at before it is used. Links to memfds are the exception
+// (memory_file.h).
 #pragma once
 
 #include <sys/stat.h>

@@ -3,7 +3,6 @@
 #include <fcntl.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
-#include <sys/statvfs.h>
 
 #include <algorithm>
 #include <cerrno>
@@ -11,6 +10,7 @@
 #include <utility>
 
 #include "os/check.h"
+#include "os/memory_file.h"
 #include "os/private_file.h"
 #include "os/realtime.h"
 #include "os/threads.h"
@@ -67,7 +67,7 @@ bool GuestMemory::IsFile(const std::string& path, uint64_t ram_bytes) const {
 Status GuestMemory::Create(const std::string& path, uint64_t ram_bytes, GuestMemory* memory) {
   if (!IsRightSize(ram_bytes)) return WrongSize(ram_bytes);
   std::string why;
-  UniqueFd fd = MakePrivateFile(path, &why);
+  UniqueFd fd = MakeMemoryFile(path, ram_bytes + kPageBytes, &why);
   if (!fd.valid()) return {"GUEST_MEMORY", why};
   Status status = Ok();
   if (ftruncate(fd.get(), static_cast<off_t>(ram_bytes + kPageBytes)) != 0)
@@ -140,13 +140,11 @@ Status GuestMemory::ResidentPages(PageSet* resident) const {
 
 Status GuestMemory::HasRoom() const {
   FALCON_CHECK(ok());
-  struct statvfs system {};
   struct stat file {};
-  if (fstatvfs(fd_.get(), &system) != 0 || fstat(fd_.get(), &file) != 0)
-    return Failed("look for room for", path_, errno);
+  if (fstat(fd_.get(), &file) != 0) return Failed("look for room for", path_, errno);
   const uint64_t taken = static_cast<uint64_t>(file.st_blocks) * 512;
   const uint64_t needed = ram_bytes_ - std::min<uint64_t>(taken, ram_bytes_);
-  const uint64_t free = uint64_t{system.f_bavail} * system.f_frsize;
+  const uint64_t free = RoomOf(fd_.get());
   if (free >= needed) return Ok();
   return {"GUEST_MEMORY", path_ + " may need " + std::to_string(needed) + " bytes more, " +
                               std::to_string(free) + " are free"};
@@ -160,7 +158,8 @@ Status GuestMemory::Reserve(const PageSet& pages, const std::function<bool()>& w
                            static_cast<off_t>(count * kPageBytes));
   };
   Rests rests(kPagesAtOnce);
-  int error = reserve(this->pages(), 1);
+  // A memfd never refuses: the host would run out of memory instead.
+  int error = RoomOf(fd_.get()) < pages.Count() * kPageBytes ? ENOSPC : reserve(this->pages(), 1);
   for (PageRun run = pages.NextRun(0, kPagesAtOnce); run.count > 0 && error == 0;
        run = pages.NextRun(run.first + run.count, kPagesAtOnce)) {
     error = reserve(run.first, run.count);

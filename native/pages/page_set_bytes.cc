@@ -10,6 +10,7 @@
 
 #include "os/bytes.h"
 #include "os/check.h"
+#include "os/memory_file.h"
 #include "os/unique_fd.h"
 #include "pages/page_set.h"
 #include "pages/page_set_layout.h"
@@ -112,7 +113,7 @@ Status PageSet::TakeFrom(std::span<const std::byte>* bytes, SetFormat format) {
 }
 
 Status PageSet::LoadFile(const std::string& path) {
-  const UniqueFd fd(open(path.c_str(), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC));
+  const UniqueFd fd = OpenMemoryFile(path, O_RDONLY);
   if (!fd.valid()) return {"PAGE_SET", ErrnoText("open " + path, errno)};
   struct stat file {};
   if (fstat(fd.get(), &file) != 0) return {"PAGE_SET", ErrnoText("stat " + path, errno)};

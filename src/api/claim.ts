@@ -3,7 +3,15 @@
  * directory has the same name. So the shared folder says which directory runs the cluster on this machine, and a
  * command on any other leaves all of it alone for as long as a process of that one lives.
  */
-import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import {
+  lstatSync,
+  readFileSync,
+  readlinkSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 
 import { errnoOf, FalconError } from '../lib/errors.js';
@@ -30,13 +38,21 @@ export function claimCluster(place: Claimant): void {
   const folder = shmDirectory(place.config.cluster);
   makePrivate(folder);
   const unfinished = join(folder, `owner.${process.pid}`);
-  writeFileSync(unfinished, place.directory, { mode: 0o600 });
+  try {
+    writeFileSync(unfinished, place.directory, { mode: 0o600 });
+  } catch (error) {
+    if (errnoOf(error) !== 'ENOSPC') throw error;
+    // A link takes no block of a full tmpfs. It is not the rule, because older versions cannot read it.
+    rmSync(unfinished, { force: true });
+    symlinkSync(place.directory, unfinished);
+  }
   renameSync(unfinished, join(folder, 'owner'));
 }
 
 function ownerOf(cluster: string): string | null {
   try {
-    return readFileSync(join(shmDirectory(cluster), 'owner'), 'utf8');
+    const path = join(shmDirectory(cluster), 'owner');
+    return lstatSync(path).isSymbolicLink() ? readlinkSync(path) : readFileSync(path, 'utf8');
   } catch (error) {
     if (errnoOf(error) === 'ENOENT') return null;
     throw error;

@@ -1,7 +1,5 @@
 /** What a daemon is made of: the engine, and the ports of a real replica around it. */
 import { randomBytes, randomInt } from 'node:crypto';
-import { rmSync } from 'node:fs';
-import { join } from 'node:path';
 
 import type { Logger } from 'pino';
 
@@ -12,9 +10,8 @@ import { NativePlane } from '../adapters/addon/native-plane.js';
 import { loadNative } from '../adapters/addon/native.js';
 import { HostVolumes } from '../adapters/disks/volume-probe.js';
 import type { EventRecord } from '../api/events.js';
-import { diskPlaces, shmDirectory } from '../api/cluster.js';
+import { diskPlaces } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
-import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import { membershipOf } from '../api/membership.js';
 import { placementOf } from '../api/placement-config.js';
 import { seatsOf } from '../consensus/membership.js';
@@ -22,7 +19,7 @@ import { forces, waitedFor } from '../consensus/safety.js';
 import type { SafetyState } from '../consensus/safety.js';
 import type { NodeId } from '../consensus/types.js';
 import { ReplicaEngine } from '../engine/replica.js';
-import type { EngineOptions, EnginePorts, TransferFiles } from '../engine/types.js';
+import type { EngineOptions, EnginePorts } from '../engine/types.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf, remoteError } from '../lib/errors.js';
 import type { FalconError } from '../lib/errors.js';
@@ -46,6 +43,7 @@ import { Journal } from './journal.js';
 import { Placement } from './placement.js';
 import { logRdmaLink } from './rdma-link.js';
 import { Recorder } from './recorder.js';
+import { sessionFiles } from './session-files.js';
 import { ShapeFollower } from './shape-follower.js';
 import { namedVerdict } from './status.js';
 import type { StatusSources } from './status.js';
@@ -264,15 +262,6 @@ export class Parts {
     };
     return policy && new Placement(policy, this.stored.node.priority ?? 0, ports);
   }
-}
-
-/** In shared memory: they live for one session, and a disk would make guests wait. */
-function sessionFiles(config: ClusterConfig, node: NodeConfig, uefi: string): TransferFiles {
-  const file = (kind: string): string => join(shmDirectory(config.cluster), `${node.name}.${kind}`);
-  // A daemon that was killed has left them, as large as a guest.
-  for (const large of ['inbox', 'inbox1', 'inbox2', 'beside']) rmSync(file(large), { force: true });
-  const files = { inbox: file('inbox'), beside: file('beside'), dirty: file('dirty'), state: file('state') };
-  return config.vm.kind === 'qemu' && config.vm.firmware === 'uefi' ? { ...files, firmware: uefi } : files;
 }
 
 /** "CODE detail", as the data plane and the engine say why a replica must stop. */

@@ -132,8 +132,8 @@ export interface TransferFiles {
   readonly inbox: string;
   /** As large as the guest's memory. */
   readonly beside: string;
-  /** With a digit behind it: one may still be read while the next is written. */
-  readonly dirty: string;
+  /** By its index, below `dirtyFiles`: one may still be read while the next is written. */
+  readonly dirty: (index: number) => string;
   readonly state: string;
   /** The VM's UEFI variables, if it has some. A checkpoint has them in its device state; the last sync reads and writes this. */
   readonly firmware?: string;

@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "check.h"
+#include "os/memory_file.h"
 #include "os/random.h"
 #include "pages/digester.h"
 
@@ -202,8 +203,24 @@ TEST(room_for_the_holes_is_looked_for) {
   struct statvfs system {};
   REQUIRE(statvfs(small_file.path().c_str(), &system) == 0);
   const uint64_t capacity = uint64_t{system.f_blocks} * system.f_frsize;
-  REQUIRE(GuestMemory::Create(large_file.path(), 2 * capacity, &large).ok());
+  REQUIRE(GuestMemory::Create(large_file.path(), 2 * std::max(capacity, falcon::SpareMemoryBytes()),
+                              &large)
+              .ok());
   CHECK(Is(large.HasRoom(), "GUEST_MEMORY"));
+}
+
+TEST(a_link_is_followed_only_to_the_memfd_of_its_name) {
+  for (const bool own : {true, false}) {
+    const TestFile link;
+    const std::string name = link.path().substr(link.path().rfind('/') + 1);
+    const falcon::UniqueFd fd = falcon::MakeAnonymousFile(own ? name : "another");
+    REQUIRE(ftruncate(fd.get(), kPageBytes) == 0);
+    const std::string target = "/proc/self/fd/" + std::to_string(fd.get());
+    REQUIRE(symlink(target.c_str(), link.path().c_str()) == 0);
+    GuestMemory memory;
+    CHECK(GuestMemory::Open(link.path(), kPageBytes, &memory).ok() == own);
+    CHECK(memory.IsFile(link.path(), kPageBytes) == own);
+  }
 }
 
 // A guest's file has all of its room from the start, and nobody takes that for pages.

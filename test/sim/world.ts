@@ -469,7 +469,12 @@ export class World {
 
   files(id: NodeId): TransferFiles {
     const file = (kind: string): string => join(this.directory, `${id}.${kind}`);
-    return { inbox: file('inbox'), beside: file('beside'), dirty: file('dirty'), state: file('state') };
+    return {
+      inbox: file('inbox'),
+      beside: file('beside'),
+      dirty: (index) => file(`dirty${index}`),
+      state: file('state'),
+    };
   }
 
   /** No inbox can be made on this host until what is returned is called; null: there is something already. */

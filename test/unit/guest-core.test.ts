@@ -17,7 +17,11 @@ class Bench {
     const nothing = (): void => undefined;
     const plane = new Proxy({}, { get: () => nothing }) as DataPlane;
     const stuck = (): void => this.keeper.resumeFailed();
-    this.queue = new GuestQueue({ plane, guest: null, disks: null, log: nothing, stuck }, '', () => true);
+    this.queue = new GuestQueue(
+      { plane, guest: null, disks: null, log: nothing, stuck },
+      () => '',
+      () => true,
+    );
     this.keeper = new GuestKeeper(
       { hasDisks: true, outputWaits: false, haltedMs: 2000 },
       {

@@ -134,7 +134,7 @@ class Bench {
         transfer: {
           core: transferOptions(1),
           machine: 'pc',
-          files: { inbox: '', beside: '', dirty: '', state: '' },
+          files: { inbox: '', beside: '', dirty: () => '', state: '' },
           key: () => new Uint8Array(sessionKeyBytes),
           recordsMax: 4,
         },

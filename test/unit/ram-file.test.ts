@@ -1,5 +1,14 @@
 /** The file of a guest's memory, on the machine's memory file system. */
-import { mkdirSync, mkdtempSync, rmSync, statSync, truncateSync } from 'node:fs';
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readlinkSync,
+  rmSync,
+  statSync,
+  truncateSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
@@ -10,7 +19,10 @@ import {
   removeRamFiles,
   reserveRamFile,
 } from '../../src/adapters/qemu/ram-file.js';
+import { temporaryDirectory } from '../support/directory.js';
+import { fillUp, ownMemoryFileSystem } from '../support/memory-file-system.js';
 
+const mounts = { skip: process.getuid?.() !== 0 && 'needs root to mount a tmpfs' };
 const bytes = 8 * 2 ** 20;
 const tebibyte = 2 ** 40;
 
@@ -31,6 +43,19 @@ t.test('a RAM file', async (t) => {
     await removeRamFile(path);
     t.throws(() => statSync(path), { code: 'ENOENT' });
     await removeRamFile(path);
+  });
+
+  await t.test('takes memory elsewhere if its file system is full', mounts, async (t) => {
+    const full = join(temporaryDirectory(t), 'full');
+    ownMemoryFileSystem(t, full, '1m');
+    fillUp(join(full, 'filler'));
+    const path = makeRamFile({ directory: full, name: 'a', bytes });
+    await reserveRamFile(path);
+    t.ok(taken(path) >= bytes);
+    const descriptor = readlinkSync(path);
+    await removeRamFiles(full, 'a');
+    t.notOk(existsSync(descriptor), 'the memory is given back');
+    t.same(readdirSync(full), ['filler']);
   });
 
   await t.test('is refused where there is no room', async (t) => {

@@ -61,7 +61,7 @@ class Bench {
       {
         core: transferOptions(1),
         machine: 'pc',
-        files: { inbox: '', beside: '', dirty: '', state: '' },
+        files: { inbox: '', beside: '', dirty: () => '', state: '' },
         key: () => new Uint8Array(sessionKeyBytes),
         recordsMax: 4,
       },
@@ -71,7 +71,7 @@ class Bench {
         keeper: this.keeper as unknown as StateTransferPorts['keeper'],
         queue: new GuestQueue(
           { plane, guest, disks: null, log: () => undefined, stuck: () => undefined },
-          '',
+          () => '',
           () => true,
         ),
         disks: null,

@@ -11,6 +11,7 @@
 
 #include "os/check.h"
 #include "os/crc32c.h"
+#include "os/memory_file.h"
 #include "os/private_file.h"
 #include "os/unmap.h"
 
@@ -42,11 +43,12 @@ Status Inbox::Make(const std::string& path, size_t payload_bytes, bool reserve) 
   Remove();
   unlink(path.c_str());
   std::string why;
-  UniqueFd fd = MakePrivateFile(path, &why);
+  UniqueFd fd = MakeMemoryFile(path, bytes, &why);
   if (!fd.valid()) return {"SYNC_MEMORY", why};
   // All of it now: where a peer writes later, a file system that is full would end this process.
   const auto from = static_cast<off_t>(reserve ? 0 : bytes - 1);
-  int error = posix_fallocate(fd.get(), from, static_cast<off_t>(bytes) - from);
+  const bool fits = !reserve || RoomOf(fd.get()) >= bytes;
+  int error = !fits ? ENOSPC : posix_fallocate(fd.get(), from, static_cast<off_t>(bytes) - from);
   void* at = MAP_FAILED;
   if (error == 0) {
     at = mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, fd.get(), 0);

@@ -10,6 +10,7 @@
 #include "fabric/grant.h"
 #include "os/check.h"
 #include "os/crc32c.h"
+#include "os/memory_file.h"
 #include "os/unique_fd.h"
 #include "plane/transfer/refinement.h"
 
@@ -93,7 +94,7 @@ void TransferBases::Changed(const PageSet& pages) {
 const TransferBase* TransferBases::Since(PeerId peer) const { return bases_[peer].get(); }
 
 Status ReadFile(const std::string& path, size_t most, std::vector<std::byte>* into) {
-  const UniqueFd fd(open(path.c_str(), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC));
+  const UniqueFd fd = OpenMemoryFile(path, O_RDONLY);
   if (!fd.valid()) return {"SYNC_MEMORY", ErrnoText("open " + path, errno)};
   struct stat status {};
   if (fstat(fd.get(), &status) != 0) return {"SYNC_MEMORY", ErrnoText("stat " + path, errno)};
@@ -111,8 +112,7 @@ Status ReadFile(const std::string& path, size_t most, std::vector<std::byte>* in
 }
 
 Status WriteFile(const std::string& path, std::span<const std::byte> bytes) {
-  const UniqueFd fd(
-      open(path.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC, 0600));
+  const UniqueFd fd = OpenMemoryFile(path, O_WRONLY | O_CREAT | O_TRUNC);
   if (!fd.valid()) return {"SYNC_MEMORY", ErrnoText("open " + path, errno)};
   while (!bytes.empty()) {
     const ssize_t n = write(fd.get(), bytes.data(), bytes.size());

@@ -257,6 +257,10 @@ export interface NativeAddon {
   readonly makeRealtime: () => boolean;
   /** For a tmpfs file, in all processes that map it. native/os/numa.h has the reason. */
   readonly exemptFromNumaBalancing: (fd: number, bytes: number) => void;
+  /** The descriptor of a new memfd. Errors: GUEST_MEMORY. */
+  readonly makeAnonymousFile: (name: string) => number;
+  /** The descriptor of a new, empty file with room for `bytes`. `path` may be a link to it (native/os/memory_file.h). Errors: GUEST_MEMORY. */
+  readonly makeMemoryFile: (path: string, bytes: number) => number;
   /** Locks an open file for this process alone until it is closed: 0, or the number of the system's error. */
   readonly lockFile: (fd: number) => number;
   /** What is written to the descriptor `to` goes to the open file `from`: 0, or the number of the system's error. */

@@ -235,7 +235,7 @@ export class QemuGuest implements GuestRunner {
     let console: number | null = null;
     try {
       console = openSync(join(directory, 'console.log'), 'a', 0o600);
-      shared = new SharedFiles(this.options.ramDirectory, this.options.user);
+      shared = new SharedFiles(this.options.user);
       core = new CoreDump(directory, this.options.user);
       readiness = await listenToGuest(readySocket, this.options.ready === 'agent', () => {
         if (machine.readyTimer !== null) clearTimeout(machine.readyTimer);

@@ -1,13 +1,14 @@
 /**
  * The file that holds a guest's memory, for QEMU and falcond to map. Each guest has a new one under a new name, so
- * that nobody who still maps an old one sees the new guest.
+ * that nobody who still maps an old one sees the new guest. If its file system is full, the name is a link to a memfd of this process.
  */
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { closeSync, ftruncateSync, mkdirSync, openSync, readdirSync, statfsSync } from 'node:fs';
+import { close, closeSync, ftruncateSync, lstatSync, mkdirSync, readdirSync } from 'node:fs';
 import { open, rm, stat, statfs, truncate } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 
 import { bounds } from '../../lib/bounds.js';
 import { errnoOf, FalconError, messageOf } from '../../lib/errors.js';
@@ -25,29 +26,25 @@ const copyBytes = 64 * 1024;
 /** Well within the time that a source waits for its offer to be accepted. */
 const copySeconds = 10;
 const suffix = /^-[0-9a-f]{16}\.ram$/;
+/** The descriptors that keep memfds alive, by their links. */
+const memfds = new Map<string, number>();
 
 /** Makes a new sparse file of `bytes` and a trailer. Errors: QEMU_FAILED. */
 export function makeRamFile({ directory, name, bytes }: RamFileOptions): string {
   try {
     mkdirSync(directory, { recursive: true, mode: 0o700 });
     const size = bytes + bounds.ramTrailerBytes;
-    const { bavail, bsize } = statfsSync(directory);
-    if (bavail * bsize < size)
-      throw new FalconError(
-        'QEMU_FAILED',
-        `${directory} has ${bavail * bsize} bytes free, ${size} are needed`,
-      );
     const path = join(directory, `${name}-${randomBytes(8).toString('hex')}.ram`);
-    const file = openSync(path, 'wx+', 0o600);
+    const file = loadNative().makeMemoryFile(path, size);
     try {
       ftruncateSync(file, size);
       loadNative().exemptFromNumaBalancing(file, size);
     } finally {
-      closeSync(file);
+      if (lstatSync(path).isSymbolicLink()) memfds.set(path, file);
+      else closeSync(file);
     }
     return path;
   } catch (error) {
-    if (error instanceof FalconError) throw error;
     throw new FalconError('QEMU_FAILED', messageOf(error), { cause: error });
   }
 }
@@ -117,7 +114,14 @@ function runOn(fds: readonly number[], program: string, args: readonly string[])
  * kernel 70 ms for each GiB. A file that cannot be removed is left to removeRamFiles.
  */
 export async function removeRamFile(path: string): Promise<void> {
-  await rm(path, { force: true }).catch(() => undefined);
+  await remove(path).catch(() => undefined);
+}
+
+async function remove(path: string): Promise<void> {
+  await rm(path, { force: true });
+  const memfd = memfds.get(path);
+  memfds.delete(path);
+  if (memfd !== undefined) await promisify(close)(memfd);
 }
 
 /**
@@ -142,7 +146,7 @@ export async function removeRamFiles(directory: string, name: string): Promise<v
   try {
     for (const entry of list(directory)) {
       if (entry.startsWith(name) && suffix.test(entry.slice(name.length)))
-        await rm(join(directory, entry), { force: true });
+        await remove(join(directory, entry));
     }
   } catch (error) {
     throw new FalconError('QEMU_FAILED', messageOf(error), { cause: error });

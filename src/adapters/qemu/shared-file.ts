@@ -2,21 +2,18 @@
  * Files by which this process and QEMU pass each other what is too long for the monitor. They have no names: QEMU's user can reach
  * no path of ours, so QEMU inherits their descriptors, and nobody else can remove or exchange them.
  */
-import { randomBytes } from 'node:crypto';
-import { closeSync, fchownSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { closeSync, fchownSync, readFileSync, writeFileSync } from 'node:fs';
 
 import { FalconError, messageOf } from '../../lib/errors.js';
+import { loadNative } from '../addon/native.js';
 
 export class SharedFile {
   readonly fd: number;
 
-  /** `directory`: on a memory file system. `user`: who opens it in QEMU; null: the same as here. Errors: those of the file system. */
-  constructor(directory: string, user: number | null) {
-    const path = join(directory, `shared-${randomBytes(8).toString('hex')}`);
-    this.fd = openSync(path, 'wx+', 0o600);
+  /** `user`: who opens it in QEMU; null: the same as here. Errors: GUEST_MEMORY, those of chown. */
+  constructor(user: number | null) {
+    this.fd = loadNative().makeAnonymousFile('shared');
     try {
-      rmSync(path);
       if (user !== null) fchownSync(this.fd, user, user);
     } catch (error) {
       this.close();
@@ -58,10 +55,10 @@ export class SharedFiles {
   readonly screen: SharedFile;
   private readonly all: SharedFile[] = [];
 
-  /** Errors: those of the file system. */
-  constructor(directory: string, user: number | null) {
+  /** Errors: as `SharedFile`. */
+  constructor(user: number | null) {
     const open = (): SharedFile => {
-      const file = new SharedFile(directory, user);
+      const file = new SharedFile(user);
       this.all.push(file);
       return file;
     };

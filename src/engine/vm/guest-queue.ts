@@ -12,7 +12,7 @@ import { lanes } from '../../backups/resync-queue.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
 import type { Op } from '../../wire/viewstamp.js';
 import { StreamCalls } from './stream-calls.js';
-import type { EnginePorts } from '../types.js';
+import type { EnginePorts, TransferFiles } from '../types.js';
 
 /** The answers of a guest that is made to stand still, in the order in which they come. */
 export interface Freeze {
@@ -38,7 +38,7 @@ export class GuestQueue {
   readonly generations: DiskGenerations | null = null;
   readonly stream: StreamCalls;
   private readonly ports: QueuePorts;
-  private readonly dirtyPath: string;
+  private readonly dirtyPath: TransferFiles['dirty'];
   private readonly replicated: () => boolean;
   private logging = false;
   private collections = 0;
@@ -50,7 +50,7 @@ export class GuestQueue {
   private queued = 0;
 
   /** `replicated`: another member can run the guest. */
-  constructor(ports: QueuePorts, dirtyPath: string, replicated: () => boolean) {
+  constructor(ports: QueuePorts, dirtyPath: TransferFiles['dirty'], replicated: () => boolean) {
     this.ports = ports;
     this.stream = new StreamCalls(ports.plane);
     this.dirtyPath = dirtyPath;
@@ -215,7 +215,7 @@ export class GuestQueue {
   }
 
   private async takeLog(guest: GuestRunner): Promise<{ file: string; pages: number }> {
-    const file = `${this.dirtyPath}${this.collections++ % dirtyFiles}`;
+    const file = this.dirtyPath(this.collections++ % dirtyFiles);
     const { pages } = await guest.dirtyCollect(file);
     this.finished++;
     const { disks } = this.ports;

@@ -10,7 +10,6 @@ import t from 'tap';
 import { callDaemon, fetchStatus } from '../../../src/api/client.js';
 import { nodePaths, shmDirectory } from '../../../src/api/cluster.js';
 import type { ReplicaStatus, SyncRecord } from '../../../src/api/status.js';
-import { dirtyFiles } from '../../../src/engine/vm/guest-queue.js';
 import { messageOf } from '../../../src/lib/errors.js';
 import { monotonicMs, sleep, waitUntil } from '../../../src/lib/time.js';
 import { LiveCluster, falcon } from '../../support/live-cluster.js';
@@ -173,26 +172,16 @@ t.test('sessions with troubles', skip, async (t) => {
   };
 
   await t.test('files of the session cannot be made', async (t) => {
-    for (const [side, kind, why] of [
-      ['source', 'inbox', /SYNC_MEMORY/],
-      ['target', 'inbox', /SYNC_MEMORY/],
-      ['source', 'dirty', /EISDIR/],
-      ['source', 'state', /EISDIR/],
-      ['target', 'state', /SYNC_MEMORY/],
-    ] as const) {
+    for (const side of ['source', 'target']) {
       const target = (await others())[0]!;
       const { node } = side === 'source' ? primary : target;
-      // Collections use their files in turn.
-      const names = kind === 'dirty' ? Array.from({ length: dirtyFiles }, (_, at) => `dirty${at}`) : [kind];
-      const files = names.map((name) => join(shared, `${node}.${name}`));
-      for (const file of files) {
-        rmSync(file, { force: true });
-        mkdirSync(join(file, 'in-the-way'), { recursive: true });
-      }
+      const inbox = join(shared, `${node}.inbox`);
+      rmSync(inbox, { force: true });
+      mkdirSync(join(inbox, 'in-the-way'), { recursive: true });
       const outcome = await sync(cluster, primary, target.node);
-      t.match(outcome, { ok: false, why }, `${kind} of ${node}`);
+      t.match(outcome, { ok: false, why: /SYNC_MEMORY/ }, `the inbox of ${node}`);
       await goesOn(t);
-      for (const file of files) rmSync(file, { recursive: true });
+      rmSync(inbox, { recursive: true });
       await madeUpFor(t);
     }
     t.match(await sync(cluster, primary, (await others())[0]!.node), { ok: true });
@@ -203,7 +192,7 @@ t.test('sessions with troubles', skip, async (t) => {
     const target = (await others())[0]!;
     const { bavail, bsize } = statfsSync(shared);
     const filler = join(shared, 'filler');
-    // What guests touch meanwhile has its room; what a session needs does not find any.
+    // What guests touch meanwhile has its room; a session takes its memory elsewhere.
     execFileSync('fallocate', ['-l', String(bavail * bsize - leftBytes), filler]);
     const pids = (await cluster.replicas()).map(({ guest }) => guest.pid);
     const { vm } = cluster.place.config;
@@ -211,10 +200,9 @@ t.test('sessions with troubles', skip, async (t) => {
     const line = `SETRANGE touched ${touchedBytes} x\\r\\n`;
     await cluster.load('redis-load.js', [vm.address, String(vm.port), 'lines', line, 'DEL touched\\r\\n']);
     const outcome = await sync(cluster, primary, target.node);
-    t.match(outcome, { ok: false, why: /SYNC_MEMORY.* (room|free)/ });
+    t.match(outcome, { ok: true });
     await goesOn(t);
     rmSync(filler);
-    await madeUpFor(t);
     await goesOn(t);
     t.same(
       (await cluster.replicas()).map(({ guest }) => guest.pid),
