@@ -59,7 +59,7 @@ constexpr const char* kEventNames[] = {"promised",
                                        "epoch-anchor",
                                        "epoch-feed-ended",
                                        "epoch-continued",
-                                       "epoch-lost",
+                                       "storage-error",
                                        "epoch-settled"};
 
 template <typename T>
@@ -346,7 +346,7 @@ Napi::Object EventObject(Napi::Env env, const PlaneEvent& event) {
     case PlaneEvent::Kind::kCheckDue:
     case PlaneEvent::Kind::kEpochWrote:
     case PlaneEvent::Kind::kEpochFeedEnded:
-    case PlaneEvent::Kind::kEpochLost:
+    case PlaneEvent::Kind::kStorageError:
     case PlaneEvent::Kind::kEpochSettled:
     case PlaneEvent::Kind::kVerdicts:
       o.Set("bytes", Bytes(env, event.bytes));

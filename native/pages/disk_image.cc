@@ -110,6 +110,14 @@ Status DiskImage::Write(size_t page, std::span<const std::byte> from) {
   return Ok();
 }
 
+Status DiskImage::Reserve(PageRun run) {
+  if (!has_holes_ ||
+      fallocate(fd_.get(), FALLOC_FL_KEEP_SIZE, static_cast<off_t>(run.first * kPageBytes),
+                static_cast<off_t>(run.count * kPageBytes)) == 0)
+    return Ok();
+  return errno == ENOSPC || errno == EDQUOT ? Failed("reserve room in", errno) : Ok();
+}
+
 Status DiskImage::Zero(PageRun run) {
   FALCON_CHECK(run.first <= pages_ && run.count <= pages_ - run.first);
   const size_t end = (run.first + run.count) * kPageBytes;

@@ -40,6 +40,9 @@ class DiskImage {
   Status Read(size_t page, std::span<std::byte> into) const;
   // Long runs of zeros become holes.
   Status Write(size_t page, std::span<const std::byte> from);
+  // Takes room for later writes, where the file system can, and changes no content. Errors:
+  // DISK_FAILED.
+  Status Reserve(PageRun run);
   // As a hole, where the file system or the device can. Errors: DISK_FAILED.
   Status Zero(PageRun run);
   // What was written survives a loss of power. Errors: DISK_FAILED.

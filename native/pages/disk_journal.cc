@@ -51,30 +51,38 @@ Status WriteRuns(const DiskBatch& batch, std::span<const size_t> order, size_t f
 }  // namespace
 
 Status DiskJournal::Open(const std::string& path, const std::vector<Disk>& disks) {
-  FALCON_CHECK(path_.empty());
+  FALCON_CHECK(records() == 0);
   path_ = path;
-  status_ = OpenImages(disks);
-  if (status_.ok()) status_ = CreateFile();
-  return status_;
+  images_.clear();
+  pages_ = 0;
+  if (Status s = OpenImages(disks); !s.ok()) return s;
+  return CreateFile();
 }
 
 Status DiskJournal::Commit(const DiskBatch& batch) {
-  if (!status_.ok() || (batch.pages.empty() && batch.zeroed.empty())) return status_;
+  if (batch.pages.empty() && batch.zeroed.empty()) return Ok();
   FALCON_CHECK(fd_.valid() && batch.contents.size() == batch.pages.size() * kPageBytes);
-  status_ = WriteRecord(batch);
-  if (!status_.ok()) return status_;
-  ++records_;
-  status_ = ZeroImages(batch);
-  if (status_.ok()) status_ = WriteImages(batch);
-  if (status_.ok()) status_ = InvalidateRecord();
-  return status_;
+  if (!recorded_) {
+    if (Status s = WriteRecord(batch); !s.ok()) return s;
+    recorded_ = true;
+    ++records_;
+  }
+  if (Status s = ZeroImages(batch); !s.ok()) return s;
+  if (Status s = WriteImages(batch); !s.ok()) return s;
+  if (Status s = InvalidateRecord(); !s.ok()) return s;
+  recorded_ = false;
+  return Ok();
 }
 
 Status DiskJournal::Close() {
-  if (status_.ok() && fd_.valid() && records() > 0) status_ = Sync();
+  FALCON_CHECK(!recorded_);
+  if (fd_.valid() && records() > 0) {
+    if (Status s = InvalidateRecord(); !s.ok()) return s;
+    if (Status s = Sync(); !s.ok()) return s;
+  }
   fd_.Reset();
   images_.clear();
-  return status_;
+  return Ok();
 }
 
 Status DiskJournal::OpenImages(const std::vector<Disk>& disks) {

@@ -40,11 +40,14 @@ class DiskJournal {
     size_t bytes;
   };
 
+  // After an error a call is to be repeated with the same arguments, before any other. It writes
+  // again all that a failed fsync covered.
+
   // Replaces any file at `path`. Errors: DISK_FAILED.
   Status Open(const std::string& path, const std::vector<Disk>& disks);
-  // The batch is durable when it returns. Errors: DISK_FAILED; every later call fails too.
+  // The batch is durable when it returns. Errors: DISK_FAILED.
   Status Commit(const DiskBatch& batch);
-  // Others may write the images then. Errors: DISK_FAILED, also that of an earlier call.
+  // Others may write the images then. Errors: DISK_FAILED.
   Status Close();
   // For any thread. It grows with every few MiB, so a slow disk can be told from a hung one.
   [[nodiscard]] uint64_t syncs() const { return syncs_.load(std::memory_order_relaxed); }
@@ -66,7 +69,7 @@ class DiskJournal {
   UniqueFd fd_;
   std::vector<DiskImage> images_;
   size_t pages_ = 0;
-  Status status_;
+  bool recorded_ = false;  // the record is durable, and the images may be torn
   std::atomic<uint64_t> syncs_{0};
   std::atomic<uint64_t> records_{0};
 };

@@ -54,8 +54,11 @@ Status DiskStage::Write(size_t page, std::span<const std::byte> from) {
     written_ = true;
     return image_->Write(page, from);
   }
+  const PageRun run{page, from.size() / kPageBytes};
   Status status = beside_.Write(page, from);
-  if (status.ok()) staged_.SetRun({page, from.size() / kPageBytes});
+  // A full volume has to show now, while the image and the guest are still intact.
+  if (status.ok()) status = image_->Reserve(run);
+  if (status.ok()) staged_.SetRun(run);
   return status;
 }
 

@@ -141,7 +141,7 @@ struct PlaneEvent {
     kEpochFeedEnded,  // peer, bytes = "CODE detail"
     kEpochContinued,  // the passive guest here holds an epoch of a new primary: view, op = its
                       // start
-    kEpochLost,       // the disks here lack acknowledged epochs: bytes = "CODE detail"
+    kStorageError,    // a write has failed, and is retried: bytes = "CODE detail"
     kEpochSettled,    // op, at = of the last epoch (0: none); bytes = "CODE detail" if it failed
   };
   Kind kind;
@@ -183,7 +183,7 @@ struct StreamSnapshot {
   uint32_t continued = 0;  // those that are fed since the view's start, without a session
   Op view_start = 0;
   bool must_replay = false;  // the log has little room left for the input of this passive guest
-  bool disks_hang = false;   // this passive guest cannot be activated until they respond
+  bool disks_hang = false;   // this passive guest cannot be activated until they take writes
   EpochLineage lineage{};
   StreamTotals totals;
 };

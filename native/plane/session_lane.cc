@@ -4,6 +4,7 @@
 #include <cstring>
 #include <utility>
 
+#include "os/back_off.h"
 #include "os/bytes.h"
 #include "os/check.h"
 
@@ -201,7 +202,12 @@ void SessionLane::GoOnApplying() {
   if (!applying_) return;
   if (!target_->options().disks_only() && port_->held_op() != target_->op()) return;
   bool done = false;
-  const Status status = target_->Apply(&done);
+  const bool was_stalled = target_->stalled();
+  const Status status = target_->Apply(clock_->Now(), &done);
+  if (target_->stalled() && !was_stalled) {
+    events_->Emit(PlaneEvent::Kind::kStorageError).bytes =
+        PlaneEvents::TextOf({"DISK_FAILED", "a resync cannot be applied to the disk images"});
+  }
   applying_ = status.ok() && !done;
   if (!status.ok()) return Failed(target_->options().session, status);
   if (!done) return;
@@ -384,7 +390,7 @@ void SessionLane::TellArrival() {
 Nanoseconds SessionLane::NextDeadline(Nanoseconds now) const {
   if (opening_) return now + kPatientLook;
   if (waiting_.has_value()) return now + kUrgentLook;
-  if (applying_) return now + kUrgentLook;
+  if (applying_) return now + (target_->stalled() ? BackOff::kFirstDelay : kUrgentLook);
   if (transfer_ == nullptr || !transfer_->busy()) return now + kSecond;
   // What is due was looked at just before this; a plane that has failed does not look.
   const Nanoseconds look = transfer_due_ > now ? transfer_due_ : now + kPatientLook;

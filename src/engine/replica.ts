@@ -347,6 +347,8 @@ export class ReplicaEngine {
         return;
       case 'failed':
         return this.fail(event.why);
+      case 'storage-error':
+        return this.ports.log('warn', `${event.why}; the write is retried`);
       case 'output-waits':
         return;
       case 'guest-attached':

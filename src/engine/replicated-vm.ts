@@ -35,7 +35,7 @@ import { OutputChecks } from './backups/outputs.js';
 import type { Peers } from './members/peers.js';
 import { PlannedTransfer } from './backups/planned-transfer.js';
 import { Power } from './vm/power.js';
-import { Readiness } from './vm/readiness.js';
+import { hasImageRoom, Readiness } from './vm/readiness.js';
 import { Reporter } from './vm/reporter.js';
 import { isHere, Roster, successors } from './vm/roster.js';
 import type { Survey } from './vm/roster.js';
@@ -156,6 +156,7 @@ export class ReplicatedVm {
       ...parts,
       wantsPassive: (peer) => this.backups.kinds.wantsPassive(peer),
       syncsDisks: () => this.lastSync?.target.active === true,
+      imagesHaveRoom: (peer) => [readiness.report, ports.peers.report(peer)].every(hasImageRoom),
       captures: (capture) => this.backups.step({ type: 'captured', ...capture }),
       loads: (view) => roster.unlogged.loads(view, roster.inSync.current?.view ?? null),
       whole: (record) => {
@@ -352,7 +353,7 @@ export class ReplicatedVm {
       'lagging',
       transfer.receiving !== null || progress.commitOp - progress.deliveredOp > bounds.guestLateEntries,
     );
-    if (guest.has('passive')) guest.set('disk-stalled', progress.stream.disksHang);
+    if (guest.has('passive')) guest.set('disk-stalled', progress.stream.disksHang || transfer.target.stalled);
     this.growth.tick(now, this.record.current);
     // A witness has no tap.
     if (this.options.canRunGuest) this.lan.heard(this.options.core.self, progress.framesHeard, now);

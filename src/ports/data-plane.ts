@@ -265,6 +265,8 @@ export type PlaneEvent =
       readonly code: string;
       readonly why: string;
     }
+  /** The log or a checkpoint cannot be written. The data plane retries. */
+  | { readonly type: 'storage-error'; readonly why: string }
   /** The replica must stop. `why` is for people, and begins with `code`. */
   | { readonly type: 'failed'; readonly why: string }
   | {

@@ -35,8 +35,6 @@ export type StreamEvent =
   | { readonly type: 'epoch-feed-ended'; readonly peer: NodeId; readonly why: string }
   /** The passive guest here holds its first epoch of the primary of `view`, which began at `op`. */
   | { readonly type: 'epoch-continued'; readonly view: View; readonly op: Op }
-  /** The disks here lack epochs that were acknowledged. */
-  | { readonly type: 'epoch-lost'; readonly why: string }
   | EpochSettled;
 
 export interface StreamProgress {

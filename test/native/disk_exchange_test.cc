@@ -151,7 +151,7 @@ struct Pair {
   }
 
   void Apply() const {
-    for (bool done = false; !done;) CHECK(target->Apply(&done).ok());
+    for (bool done = false; !done;) CHECK(target->Apply(0, &done).ok());
   }
 
   std::vector<size_t> disk_pages;
@@ -242,6 +242,36 @@ TEST(staged_pages_go_through_the_journal_only_if_it_has_room) {
     CHECK(pair.Equal());
     CHECK(access(journal.c_str(), F_OK) != 0);
   }
+}
+
+TEST(an_image_has_its_room_before_staged_pages_are_applied) {
+  Pair pair;
+  for (size_t page = 0; page < 64; ++page) pair.Write(pair.sources, 0, page, 77);
+  REQUIRE(pair.Open(true).ok());
+  REQUIRE(pair.Sweep().ok());
+  struct stat image {};
+  REQUIRE(stat(pair.Path("target", 0).c_str(), &image) == 0);
+  CHECK(static_cast<size_t>(image.st_blocks) * 512 >= 64 * kPageBytes);
+  std::vector<std::byte> content(64 * kPageBytes);
+  CHECK(pair.targets[0].Read(0, content).ok());
+  CHECK(content == std::vector<std::byte>(content.size()));
+}
+
+TEST(a_resync_whose_journal_cannot_be_written_is_applied_later) {
+  Pair pair;
+  pair.Write(pair.sources, 0, 10, 77);
+  REQUIRE(pair.Open(true).ok());
+  const std::string journal = pair.directory + "/journal";
+  pair.target->UseJournal(journal);
+  REQUIRE(pair.Sweep().ok());
+  REQUIRE(mkdir(journal.c_str(), 0700) == 0);
+  bool done = false;
+  CHECK(pair.target->Apply(0, &done).ok());
+  CHECK((!done && pair.target->stalled()));
+  REQUIRE(rmdir(journal.c_str()) == 0);
+  CHECK(pair.target->Apply(falcon::kSecond, &done).ok());
+  CHECK((done && !pair.target->stalled()));
+  CHECK(pair.Equal());
 }
 
 TEST(a_disk_that_cannot_be_read_ends_the_sweep) {

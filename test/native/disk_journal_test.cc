@@ -93,8 +93,8 @@ bool IsDiskFailure(const falcon::Status& status) {
 }
 
 const std::vector<std::string> kCommitCalls = {
-    "write journal", "write journal", "fsync journal", "write a",       "write a",
-    "fsync a",       "write b",       "fsync b",       "write journal", "fsync journal"};
+    "write journal", "write journal", "fsync journal", "write a",       "write a",      "fsync a",
+    "write b",       "fsync b",       "write journal", "write journal", "fsync journal"};
 // The first so many make the record durable.
 constexpr size_t kRecordCalls = 3;
 
@@ -160,17 +160,65 @@ TEST(a_failure_at_any_step_leaves_a_batch_boundary_or_the_record) {
     Host host;
     REQUIRE(host.Open().ok());
     failing_call = step;
-    const bool closing = step == kCommitCalls.size();
+    const bool closing = step >= kCommitCalls.size() - 1;
     CHECK(IsDiskFailure(host.journal.Commit(GoldenBatch())) != closing);
     CHECK(host.journal.records() == (step > kRecordCalls ? 1 : 0));
-    CHECK(IsDiskFailure(host.journal.Close()));
-    CHECK(IsDiskFailure(host.journal.Commit(GoldenBatch())));
+    if (closing) CHECK(IsDiskFailure(host.journal.Close()));
     CHECK(calls.size() == step);
     if (host.images() == ImagesBefore() || host.images() == ImagesAfter()) continue;
     ++torn;
     CHECK(host.has_record());
   }
   CHECK(torn == 3);
+}
+
+falcon::StandbyDisks StandbyWithEpoch(const Host& host, falcon::Aside* aside, uint64_t epoch) {
+  falcon::TransferOptions session;
+  session.disks = {{host.root + "/a", "", kDiskBytes}, {host.root + "/b", "", kDiskBytes}};
+  session.journal_path = host.root + "/journal";
+  falcon::StandbyDisks disks(session, 100, aside);
+  disks.Expect(epoch);
+  int fill = 0;
+  for (const uint64_t page : GoldenBatch().pages)
+    std::memset(disks.Place(page, 1), ++fill, kPageBytes);
+  return disks;
+}
+
+TEST(a_standby_survives_a_failure_at_any_step_and_writes_again_before_it_fsyncs_again) {
+  for (size_t step = 1; step <= kCommitCalls.size(); ++step) {
+    Host host;
+    falcon::Aside aside{false};
+    falcon::StandbyDisks disks = StandbyWithEpoch(host, &aside, 5);
+    failing_call = step;
+    CHECK(disks.Poll(true, true, 1).ok());
+    CHECK(IsDiskFailure(disks.Poll(true, true, 1)));
+    CHECK((disks.failing() && !disks.closed()));
+    CHECK(disks.first_volatile() == (step > kRecordCalls ? 0 : 5));
+    CHECK(disks.Poll(true, true, falcon::kSecond).ok());
+    CHECK((!disks.failing() && disks.closed()));
+    CHECK(disks.first_volatile() == 0);
+    CHECK(host.images() == ImagesAfter());
+    CHECK(!host.has_record());
+    // The record, the images or the invalidation, each from its beginning.
+    const size_t closing = kCommitCalls.size() - 2;
+    const size_t from = step > closing ? closing : step > kRecordCalls ? kRecordCalls : 0;
+    CHECK(
+        std::ranges::equal(std::span(calls).subspan(step), std::span(kCommitCalls).subspan(from)));
+  }
+}
+
+TEST(a_standby_backs_off_and_reports_once) {
+  Host host;
+  falcon::Aside aside{false};
+  falcon::StandbyDisks disks = StandbyWithEpoch(host, &aside, 5);
+  size_t reports = 0;
+  for (falcon::Nanoseconds now = 1; now < 10 * falcon::kSecond; now += falcon::kMillisecond) {
+    failing_call = calls.size() + 1;
+    if (!disks.Poll(false, true, now).ok()) ++reports;
+  }
+  CHECK(reports == 1);
+  CHECK(calls.size() == 16);  // eight within 1.3 s, then one a second
+  CHECK(host.images() == ImagesBefore());
 }
 
 TEST(open_replaces_an_old_record_with_a_private_file) {

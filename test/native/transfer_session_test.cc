@@ -143,7 +143,7 @@ struct Session {
     if (!arrived()) return false;
     before_it_is_applied();
     for (bool done = false; !done;) {
-      if (!target->Apply(&done).ok()) return false;
+      if (!target->Apply(0, &done).ok()) return false;
     }
     return true;
   }

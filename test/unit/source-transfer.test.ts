@@ -75,6 +75,7 @@ class Bench {
           () => true,
         ),
         disks: null,
+        imagesHaveRoom: () => true,
         speaks: () => 10,
         cutOff: () => this.told.push('cut off'),
         wantsPassive: () => false,

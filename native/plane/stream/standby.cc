@@ -79,11 +79,8 @@ int Standby::Poll(Nanoseconds now) {
   }
   // Without a primary this guest may be activated, which waits for the disks.
   const bool urgent = parts_.replication->forces() || ack_.ended != 0;
-  if (const Status status = disks_.Poll(closing_, urgent, now); !status.ok()) {
-    failed_ = true;
-    End();
-    parts_.events->Emit(PlaneEvent::Kind::kEpochLost).bytes = PlaneEvents::TextOf(status);
-  }
+  if (const Status status = disks_.Poll(closing_, urgent, now); !status.ok())
+    parts_.events->Emit(PlaneEvent::Kind::kStorageError).bytes = PlaneEvents::TextOf(status);
   Acknowledge();
   return done;
 }
@@ -91,7 +88,8 @@ int Standby::Poll(Nanoseconds now) {
 void Standby::Acknowledge() {
   const uint64_t waits = parts_.replication->forces() ? disks_.first_volatile() : 0;
   ack_.epoch = std::max(ack_.epoch, waits == 0 ? accepted_ : waits - 1);
-  if (disks_.full() || ack_.epoch < accepted_) ack_.syncs = disks_.syncs();
+  // The fsyncs of attempts that fail are no progress.
+  if ((disks_.full() || ack_.epoch < accepted_) && !disks_.failing()) ack_.syncs = disks_.syncs();
   ack_waits_ =
       !acks_->Post(parts_, primary_, offer_.has_value() ? offer_->AsAck(ack_.ended) : ack_);
   const GuestPort& port = *parts_.port;
@@ -192,6 +190,7 @@ Status Standby::WriteDevices() const {
 }
 
 Nanoseconds Standby::NextDeadline(Nanoseconds now) const {
+  if (disks_hang()) return now + BackOff::kFirstDelay;
   const bool waits =
       ack_waits_ || (closing_ ? !settled() : disks_.full() || ack_.epoch < accepted_);
   return now + (waits ? kLook : kSecond);

@@ -28,10 +28,11 @@ class Standby {
     closing_ = true;
     ack_.ended = 1;
   }
-  // It has ended, and memory and disks are those of its last epoch, unless it has failed.
+  // It has ended, and memory and disks are those of its last epoch.
   [[nodiscard]] bool settled() const { return closing_ && !applying_ && disks_.closed(); }
-  [[nodiscard]] bool failed() const { return failed_; }
-  [[nodiscard]] bool disks_hang() const { return disks_.waited() > parts_.options->stream_stuck; }
+  [[nodiscard]] bool disks_hang() const {
+    return disks_.failing() || disks_.waited() > parts_.options->stream_stuck;
+  }
   // When the last epoch began to arrive; 0: none has, so QEMU has the device state already.
   [[nodiscard]] Nanoseconds epoch_at() const { return epoch_at_; }
   // For falcon-load-state. Errors: SYNC_MEMORY.
@@ -74,7 +75,6 @@ class Standby {
   std::vector<std::byte> devices_;  // whole pages; it never shrinks
   size_t device_bytes_ = 0;
   Nanoseconds epoch_at_ = 0;
-  bool failed_ = false;
 };
 
 }  // namespace falcon

@@ -7,21 +7,21 @@
 namespace falcon {
 namespace {
 
+using Then = JournalWriter::Then;
+
 // With `durability: memory`. A failover writes what has gathered, and a power cut loses it.
 constexpr Nanoseconds kBatchAge = 250 * kMillisecond;
 
 }  // namespace
 
 StandbyDisks::StandbyDisks(const TransferOptions& session, size_t batch_pages, Aside* aside)
-    : aside_(aside), batch_pages_(batch_pages), closed_(session.disks.empty()) {
+    : batch_pages_(batch_pages), closed_(session.disks.empty()) {
   if (closed_) return;
-  writer_ = std::make_shared<Writer>();
   std::vector<DiskJournal::Disk> images;
   images.reserve(session.disks.size());
   for (const DiskPlace& disk : session.disks) images.push_back({disk.path, disk.bytes});
-  work_ = aside_->Do([writer = writer_, path = session.journal_path, images] {
-    writer->status = writer->journal.Open(path, images);
-  });
+  writer_ = std::make_unique<JournalWriter>(session.journal_path, std::move(images), aside);
+  writer_->Start(nullptr, Then::kStayOpen);
 }
 
 void StandbyDisks::Expect(uint64_t epoch) {
@@ -60,28 +60,22 @@ std::byte* StandbyDisks::Place(uint64_t page, Nanoseconds now) {
 
 Status StandbyDisks::Poll(bool closing, bool urgent, Nanoseconds now) {
   if (closed_) return Ok();
-  const bool idle = work_.done();
-  if (writer_->journal.records() == batches_) writing_ = 0;
-  const uint64_t before = std::exchange(syncs_, writer_->journal.syncs());
+  Status status = writer_->Poll(now);
+  const bool idle = writer_->idle();
+  if (writer_->records() == batches_) writing_ = 0;
+  const uint64_t before = std::exchange(syncs_, writer_->syncs());
   if (idle || syncs_ != before || moved_at_ == 0) moved_at_ = now;
   waited_ = now - moved_at_;
-  if (!idle) return Ok();
-  if (closing_ || !writer_->status.ok()) {
-    closed_ = true;
-    Status status = writer_->status;
-    aside_->Do([writer = std::move(writer_), batch = std::move(batch_)] {});
-    return status;
-  }
+  if (!idle) return status;
+  closed_ = closing_;
+  if (closed_) return Ok();
   const bool due = batch_ != nullptr && (urgent || full() || now - batch_since_ >= kBatchAge);
   if (!due && !closing) return Ok();
   closing_ = closing;
   places_.clear();
   writing_ = std::exchange(gathering_, 0);
   if (batch_ != nullptr) ++batches_;
-  work_ = aside_->Do([writer = writer_, batch = std::exchange(batch_, nullptr), closing] {
-    if (batch != nullptr) writer->status = writer->journal.Commit(*batch);
-    if (closing && writer->status.ok()) writer->status = writer->journal.Close();
-  });
+  writer_->Start(std::exchange(batch_, nullptr), closing ? Then::kClose : Then::kStayOpen);
   return Ok();
 }
 

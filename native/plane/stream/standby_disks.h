@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "os/aside.h"
-#include "pages/disk_journal.h"
+#include "pages/journal_writer.h"
 #include "plane/transfer/transfer.h"
 
 namespace falcon {
@@ -24,7 +24,7 @@ class StandbyDisks {
   // Ascending ranges, counted likewise.
   void Zero(std::span<const PageRun> ranges, Nanoseconds now);
   // Only between two epochs. With `closing` all is written, and the images are left to others.
-  // Errors: DISK_FAILED, once; nothing is written after it.
+  // Errors: as JournalWriter::Poll; nothing is lost by one.
   // With `urgent` a batch is written as soon as the one before is.
   Status Poll(bool closing, bool urgent, Nanoseconds now);
 
@@ -36,23 +36,16 @@ class StandbyDisks {
     return batch_ != nullptr && batch_->pages.size() + batch_->zeroed.size() >= batch_pages_;
   }
   [[nodiscard]] bool closed() const { return closed_; }
+  [[nodiscard]] bool failing() const { return !closed_ && writer_->failing(); }
   // As of the last Poll: DiskJournal::syncs, and for how long the next has been outstanding.
   [[nodiscard]] uint64_t syncs() const { return syncs_; }
   [[nodiscard]] Nanoseconds waited() const { return waited_; }
 
  private:
-  // The thread's, while `work_` is not done.
-  struct Writer {
-    DiskJournal journal;
-    Status status;
-  };
-
   void BeginBatch(Nanoseconds now);
 
-  Aside* aside_;
   size_t batch_pages_;
-  std::shared_ptr<Writer> writer_;
-  AsideTicket work_;
+  std::unique_ptr<JournalWriter> writer_;
   std::shared_ptr<DiskBatch> batch_;
   std::unordered_map<uint64_t, size_t> places_;
   Nanoseconds batch_since_ = 0;

@@ -60,7 +60,7 @@ void Stream::Settle(bool with_devices) {
 }
 
 void Stream::Activate() {
-  const bool ready = standby_ != nullptr && standby_->settled() && !standby_->failed();
+  const bool ready = standby_ != nullptr && standby_->settled();
   if (!ready || !parts_.port->passive()) return Answer({"GUEST_WRONG_STATE", "it is not passive"});
   Answer(parts_.port->Activate(clock_->Now()));
 }

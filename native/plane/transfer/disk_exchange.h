@@ -18,6 +18,7 @@
 #include "pages/digest.h"
 #include "pages/disk_image.h"
 #include "pages/disk_stage.h"
+#include "pages/journal_writer.h"
 #include "pages/page_set.h"
 #include "pages/sparse_copy.h"
 #include "plane/transfer/inbox.h"
@@ -185,13 +186,16 @@ class DiskTarget {
   [[nodiscard]] bool still() const { return still_; }
   bool TellsProgress() { return progress_.Tells(); }
   // Once all has arrived: puts it in place and forces it, aside. *done: it is. Errors: DISK_FAILED.
-  Status Apply(bool* done);
+  // An atomic one is retried instead, and is stalled() meanwhile.
+  Status Apply(Nanoseconds now, bool* done);
+  [[nodiscard]] bool stalled() const { return journal_ != nullptr && journal_->failing(); }
 
  private:
   Status Work(InboxKind kind, std::span<const std::byte> question);
   [[nodiscard]] size_t StagedPages() const;
   Status PutInPlace();
-  Status PutThroughJournal();
+  Status ReadStaged();
+  bool PutThroughJournal(Nanoseconds now);
   Status ListWindows(DiskAdds adds);
   void FindUnreadable(const DiskStage& disk, size_t window, const PageSet& pages,
                       PageSet* unreadable);
@@ -204,6 +208,8 @@ class DiskTarget {
   std::vector<DiskStage> disks_;
   std::string journal_path_;
   bool journal_fits_ = true;
+  std::shared_ptr<DiskBatch> batch_;  // until the journal has it
+  std::unique_ptr<JournalWriter> journal_;
   std::vector<PageSet> changed_;
   std::vector<PageSet> in_use_;  // when it was asked for last
   bool since_ = false;

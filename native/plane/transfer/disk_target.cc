@@ -1,6 +1,4 @@
 // The side whose disks become copies.
-#include <unistd.h>
-
 #include <cstring>
 #include <filesystem>
 #include <utility>
@@ -18,7 +16,7 @@ constexpr size_t kUnforcedMax = 64 << 20;
 // A record of the journal is built in memory.
 constexpr size_t kJournaledPagesMax = (256 << 20) / kPageBytes;
 
-// A sparse image may grow by as much as the record takes.
+// Where the image's room cannot be reserved, it may grow by as much as the record takes.
 bool JournalFits(const std::string& path, size_t pages) {
   if (path.empty() || pages > kJournaledPagesMax) return false;
   std::error_code error;
@@ -66,12 +64,14 @@ Status DiskTarget::Open() {
   return Ok();
 }
 
-Status DiskTarget::Apply(bool* done) {
+Status DiskTarget::Apply(Nanoseconds now, bool* done) {
   if (!applies_) {
     applies_ = true;
-    aside_does_ = session_.aside->Do([this] { failure_ = PutInPlace(); });
+    aside_does_ =
+        session_.aside->Do([this] { failure_ = IsAtomic() ? ReadStaged() : PutInPlace(); });
   }
   *done = aside_does_.done();
+  if (*done && (batch_ != nullptr || journal_ != nullptr)) *done = PutThroughJournal(now);
   return *done ? failure_ : Ok();
 }
 
@@ -86,28 +86,34 @@ bool DiskTarget::IsAtomic() const {
 }
 
 // Aside.
-Status DiskTarget::PutThroughJournal() {
+Status DiskTarget::ReadStaged() {
   DiskBatch batch;
-  std::vector<DiskJournal::Disk> images;
   size_t first = 0;
-  for (size_t disk = 0; disk < disks_.size(); ++disk) {
-    if (Status s = disks_[disk].AppendTo(&batch, first); !s.ok()) return s;
-    first += disks_[disk].pages();
-    images.push_back({places_[disk].path, places_[disk].bytes});
+  for (const DiskStage& disk : disks_) {
+    if (Status s = disk.AppendTo(&batch, first); !s.ok()) return s;
+    first += disk.pages();
   }
   if (batch.pages.empty()) return Ok();
-  DiskJournal journal;
-  if (Status s = journal.Open(journal_path_, images); !s.ok()) return s;
-  if (Status s = journal.Commit(batch); !s.ok()) return s;
-  if (Status s = journal.Close(); !s.ok()) return s;
-  // The record is invalid by now; this only gives its room back.
-  unlink(journal_path_.c_str());
+  batch_ = std::make_shared<DiskBatch>(std::move(batch));
   return Ok();
+}
+
+// True once the images have the batch, and the journal is gone.
+bool DiskTarget::PutThroughJournal(Nanoseconds now) {
+  if (journal_ == nullptr) {
+    std::vector<DiskJournal::Disk> images;
+    images.reserve(places_.size());
+    for (const DiskPlace& place : places_) images.push_back({place.path, place.bytes});
+    journal_ = std::make_unique<JournalWriter>(journal_path_, std::move(images), session_.aside);
+    journal_->Start(std::exchange(batch_, nullptr), JournalWriter::Then::kRemove);
+  }
+  // The lane reports that it is stalled.
+  (void)journal_->Poll(now);
+  return journal_->idle();
 }
 
 // Aside.
 Status DiskTarget::PutInPlace() {
-  if (IsAtomic()) return PutThroughJournal();
   for (DiskStage& disk : disks_) {
     if (Status s = disk.Apply(); !s.ok()) return s;
   }

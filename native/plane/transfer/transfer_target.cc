@@ -106,10 +106,11 @@ class Target final : public TransferTarget {
   }
 
   [[nodiscard]] bool beside() const override { return kept_; }
-  Status Apply(bool* done) override {
+  Status Apply(Nanoseconds now, bool* done) override {
     *done = stage_.Apply(kAppliedPages);
-    return *done && disks_ != nullptr ? disks_->Apply(done) : Ok();
+    return *done && disks_ != nullptr ? disks_->Apply(now, done) : Ok();
   }
+  [[nodiscard]] bool stalled() const override { return disks_ != nullptr && disks_->stalled(); }
   [[nodiscard]] bool IsAtomic() const override { return disks_ != nullptr && disks_->IsAtomic(); }
   [[nodiscard]] bool busy() const override { return step_ != Step::kDone; }
   [[nodiscard]] bool patient() const override {

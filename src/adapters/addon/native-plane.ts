@@ -324,7 +324,7 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
       return { type: event.type, peer, why: text() };
     case 'epoch-continued':
       return { type: event.type, view, op };
-    case 'epoch-lost':
+    case 'storage-error':
       return { type: event.type, why: text() };
     case 'epoch-settled':
       return { type: event.type, op, at: timeOf(event.atNs), failure: text() || null };

@@ -27,6 +27,8 @@ export interface StateTransferPorts extends Pick<EnginePorts, 'activity'> {
   wantsPassive(peer: PeerFacts): boolean;
   /** The last sync of the disks has the data plane's first lane. */
   syncsDisks(): boolean;
+  /** The image volumes of this member and of the peer take writes, and have room. */
+  imagesHaveRoom(peer: NodeId): boolean;
   captures(capture: Capture): void;
   /** The guest here is about to become a checkpoint of the primary of `view`. */
   loads(view: View): void;

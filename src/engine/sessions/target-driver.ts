@@ -22,6 +22,9 @@ export class TargetDriver {
   private readonly ports: SessionContext;
   /** The guest had run before the session: its rings hold frames of another life. */
   private kept = false;
+  /** As `imagesHaveRoom`, before the session staged anything. */
+  private hadRoom = false;
+  private stalledUntil: Milliseconds = -Infinity;
   /** The checkpoint that arrived last. */
   private arrived = { op: 0, bootOp: 0, atomic: false };
   /** The last round, of guests that both stand still, comes right behind its vm-sync. */
@@ -36,9 +39,14 @@ export class TargetDriver {
     this.core = new TransferTarget(options.core, {
       machine: () => (ports.guest === null ? null : machineOf(options.machine, ports.guest)),
       ramBytes: () => ports.guest?.ramBytes ?? 0,
-      guest: (source) => (busy() ? 'busy' : this.guestFor(source)),
+      guest: (source) => (busy() || this.stalled ? 'busy' : this.guestFor(source)),
       reserving: (source) => ports.guest?.reserving === true && ports.speaks(source) >= largeGuestProtocol,
     });
+  }
+
+  /** A resync has just failed to write. The next offer waits meanwhile. */
+  get stalled(): boolean {
+    return this.ports.now() < this.stalledUntil;
   }
 
   step(event: TargetEvent): void {
@@ -93,12 +101,19 @@ export class TargetDriver {
       case 'transfer-installed':
         return this.guestDo(session, (guest, status) => this.resume(guest, status));
       case 'transfer-failed':
-        // There may be no room to stage the disks. Without a guest here, the next session writes them in place.
-        if (!this.kept && event.code === 'DISK_FAILED') disks?.spoil();
+        if (event.code === 'DISK_FAILED') this.onDiskFailure(now);
         return this.step({ ...event, type: 'failed', now });
       default:
         return;
     }
+  }
+
+  private onDiskFailure(now: Milliseconds): void {
+    this.stalledUntil = now + bounds.diskRetryMs;
+    this.ports.keeper.send({ type: 'condition', condition: 'disk-stalled', until: this.stalledUntil });
+    // There may be room for the disks, but not to stage them. Without a guest here, the next session writes them in place.
+    // On a full volume that would fail too, and only cost consistent disks.
+    if (!this.kept && this.hadRoom) this.ports.disks?.spoil();
   }
 
   private guestFor(source: NodeId): ReturnType<TargetSetting['guest']> {
@@ -160,6 +175,7 @@ export class TargetDriver {
   }: Extract<TargetEffect, { type: 'prepare' }>): void {
     const { keeper, plane, queue, disks } = this.ports;
     this.kept = keep;
+    this.hadRoom = this.ports.imagesHaveRoom(peer);
     this.progressAt = Infinity;
     if (keep) plane.transferRest(session);
     else if (!continues) keeper.send({ type: 'overwritten' });

@@ -48,6 +48,10 @@ export interface ReadinessPorts extends Pick<EnginePorts, 'plane' | 'guest' | 'v
 /** So many entries within `linkSilentMs` are clients' frames. */
 const loadedEntries = 200;
 
+export function hasImageRoom({ faults }: Pick<HostReport, 'faults'>): boolean {
+  return !faults.includes('IMAGE_VOLUME_FULL') && !faults.includes('IMAGE_VOLUME_FAILED');
+}
+
 export class Readiness {
   report: Pick<HostReport, 'faults' | 'missesBeacons' | 'lanProven'>;
   /** Members that other members have not received from for a while. */

@@ -7,7 +7,6 @@ import { hasMember } from '../../guest/in-sync.js';
 import type { StreamEvent } from '../../ports/stream.js';
 import { decodeAnchor, encodeAnchor } from '../../wire/anchor-mail.js';
 import type { Anchor } from '../../wire/anchor-mail.js';
-import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
 import type { Peers } from '../members/peers.js';
@@ -16,7 +15,6 @@ import type { EnginePorts } from '../types.js';
 export interface StreamDisksPorts extends Pick<EnginePorts, 'plane' | 'log'> {
   readonly keeper: GuestKeeper;
   readonly queue: GuestQueue;
-  readonly disks: DiskRecord | null;
   readonly peers: Peers;
   /** Random, for a branch of generations. */
   branchId(): number;
@@ -48,8 +46,6 @@ export class StreamDisks {
         return queue.generations?.written(event.extents);
       case 'epoch-anchor':
         return this.onAnchor(event);
-      case 'epoch-lost':
-        return this.onLost(event.why);
     }
   }
 
@@ -84,12 +80,5 @@ export class StreamDisks {
     if (keeper.has('passive') && keeper.summary.syncOp === reached.syncOp)
       queue.generations?.name(named.lineage);
     this.reached = null;
-  }
-
-  private onLost(reason: string): void {
-    const { keeper, queue, disks } = this.ports;
-    disks?.spoil();
-    queue.generations?.forget();
-    keeper.send({ type: 'crashed', reason });
   }
 }

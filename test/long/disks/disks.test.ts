@@ -153,10 +153,13 @@ t.test('a VM with a disk', skip, async (t) => {
     faulty.slowDown(64 * 1024);
     await expectServed(t, client);
     faulty.fail();
-    t.ok(await cluster.becomes(name, (replica) => !ready(replica), fillMs), 'the backup leaves');
+    const { node: primary } = await cluster.primary();
+    const counts = ({ protection }: ReplicaStatus): boolean =>
+      ['in-sync', 'out-of-sync'].includes(protection?.members[2]?.standing ?? '');
+    t.ok(await cluster.becomes(primary, (status) => !counts(status), fillMs), 'the backup does not count');
     await expectServed(t, client);
     faulty.mend();
-    t.ok(await cluster.becomes(name, ready, fillMs), 'it is a copy again');
+    t.ok(await cluster.becomes(primary, counts, fillMs), 'it counts again');
     // The kernel has logged I/O errors of its disk, so the host may not lead until an operator clears them.
     t.match(await falcon('report', cluster.directory, '--node', name, '--severity', 'mended'), { status: 0 });
     t.match(await falcon('transfer-leader', cluster.directory, '--to', name), { status: 0 });

@@ -37,16 +37,15 @@ void t.test(
       t.match(await cluster.up('--node', old.node), { status: 0 });
     });
 
-    await t.test('one that fails costs that guest, and its image is not taken for whole', async (t) => {
-      await withPassive(cluster, 2);
+    await t.test('one that fails keeps its guest, and is in sync again after the repair', async (t) => {
+      const { node } = await withPassive(cluster, 2);
+      const { pid } = (await cluster.replica('h3')).guest;
       disk.fail();
-      t.ok(
-        await cluster.becomes(
-          'h3',
-          ({ guest, disks }) => guest.state !== 'ready' && disks?.content === 'partial',
-        ),
-      );
+      t.ok(await cluster.becomes(node, ({ protection }) => protection?.members[2]?.standing === 'faulty'));
       await expectServed(t, client);
+      disk.mend();
+      await withPassive(cluster, 2);
+      t.match(await cluster.replica('h3'), { guest: { pid }, disks: { content: 'whole' } });
       await expectNothingLost(t, client);
     });
   },
