@@ -84,7 +84,9 @@ inline constexpr std::array kProgressFields = {"role",
                                                "newerLast",
                                                "heardStretch",
                                                "lanAnsweredAtNs",
-                                               "inputWaits"};
+                                               "inputWaits",
+                                               "logFault",
+                                               "logWrittenSegments"};
 void FillProgress(const PlaneSnapshot& snapshot, std::span<double> out);
 [[nodiscard]] Napi::Object CountersObject(Napi::Env env, const PlaneSnapshot& snapshot);
 [[nodiscard]] Napi::Object LatenciesObject(Napi::Env env, const PlaneSnapshot& snapshot);

@@ -67,7 +67,9 @@ void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
                            number(newer.last),
                            number(s.heard_stretch),
                            number(s.lan.answered_at),
-                           number(s.lan.input_waits)};
+                           number(s.lan.input_waits),
+                           number(s.wal_fault),
+                           s.wal.written_segments};
   static_assert(std::size(values) == kProgressFields.size());
   double* at = std::copy(std::begin(values), std::end(values), out.data());
   for (size_t i = 0; i < kMaxMembers; ++i) *at++ = s.acks[i] ? number(s.acked[i]) : -1.0;

@@ -29,13 +29,15 @@ struct Segment {
 
   Storage& storage;
   const Storage::Handle handle;
-  const std::string path;
+  std::string path;
   uint64_t number = 0;    // from the file's name; the header's first_batch if that is readable
   uint64_t bytes = 0;     // of the file
   bool readable = false;  // the header is valid, and `header` is it
   bool in_log = false;    // the scan went through it: it was not passed by
   SegmentHeader header{};
   size_t newest_mark_slot = 0;
+  uint64_t written_until = 0;  // the end of the last batch that this process wrote
+  bool force_failed = false;   // the page cache may hold what the disk lacks
   Op lowest_op = std::numeric_limits<Op>::max();  // of all batches that were ever part of the log
 
   [[nodiscard]] LogPosition base() const {

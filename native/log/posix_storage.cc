@@ -2,6 +2,7 @@
 #include <dirent.h>
 #include <fcntl.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include <cerrno>
@@ -78,6 +79,13 @@ class PosixStorage final : public Storage {
     const int error = errno;
     ::closedir(stream);
     return -error;
+  }
+
+  uint64_t FreeBytes(const std::string& directory) override {
+    struct statvfs volume {};
+    if (::statvfs(directory.c_str(), &volume) < 0 || volume.f_blocks == 0) return UINT64_MAX;
+    // Root may use the reserved blocks too.
+    return uint64_t{::geteuid() == 0 ? volume.f_bfree : volume.f_bavail} * volume.f_frsize;
   }
 
  private:

@@ -53,10 +53,6 @@ uint64_t ClusterHash(const std::string& cluster) {
 
 std::string SegmentName(uint64_t first_batch) { return Name(first_batch, kSuffix); }
 
-std::string UnfinishedSegmentName(uint64_t first_batch) {
-  return Name(first_batch, kUnfinishedSuffix);
-}
-
 bool IsUnfinishedSegmentName(const std::string& name) { return HasForm(name, kUnfinishedSuffix); }
 
 std::optional<uint64_t> SegmentNumber(const std::string& name) {

@@ -102,8 +102,7 @@ static_assert((1 + kMarkSlots) * kWalAlignment <= kSegmentHeaderBytes);
 // "wal-00000000000000ff.seg" and back; nullopt if `name` is not a segment's.
 [[nodiscard]] std::string SegmentName(uint64_t first_batch);
 [[nodiscard]] std::optional<uint64_t> SegmentNumber(const std::string& name);
-// The name of a segment while it is being made.
-[[nodiscard]] std::string UnfinishedSegmentName(uint64_t first_batch);
+// Older versions made a segment under such a name, and a crash may have left one.
 [[nodiscard]] bool IsUnfinishedSegmentName(const std::string& name);
 
 // Each takes the fields as filled in and sets magic and checksum.

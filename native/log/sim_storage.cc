@@ -77,6 +77,11 @@ uint64_t SimStorage::UsedBytes() const {
   return used;
 }
 
+uint64_t SimStorage::FreeBytes(const std::string& /*directory*/) {
+  const std::lock_guard lock(mutex_);
+  return capacity_ - std::min(capacity_, UsedBytes());
+}
+
 int SimStorage::Preallocate(Handle handle, uint64_t bytes) {
   const std::lock_guard lock(mutex_);
   File* file = Find(handle);
@@ -206,6 +211,12 @@ int SimStorage::List(const std::string& directory, std::vector<std::string>* nam
     if (DirectoryOf(path) == directory) names->push_back(path.substr(directory.size() + 1));
   }
   return 0;
+}
+
+void SimStorage::Resume() {
+  const std::lock_guard lock(mutex_);
+  stop_after_.reset();
+  stopped_ = false;
 }
 
 void SimStorage::KillProcess() {

@@ -39,6 +39,7 @@ class SimStorage final : public Storage {
   int Rename(const std::string& from, const std::string& to) override;
   int MakeDirectory(const std::string& path) override;
   int List(const std::string& directory, std::vector<std::string>* names) override;
+  uint64_t FreeBytes(const std::string& directory) override;
 
   // ---- faults, effective until changed
 
@@ -53,6 +54,8 @@ class SimStorage final : public Storage {
   void StopAfter(uint64_t operations) { stop_after_ = operations; }
   [[nodiscard]] bool stopped() const { return stopped_; }
 
+  // The stop was an outage of the disk: it works again, and files stay open.
+  void Resume();
   void KillProcess();
   void LosePower();
 

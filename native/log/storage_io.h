@@ -5,10 +5,17 @@
 #include <cstddef>
 #include <cstdint>
 #include <span>
+#include <string>
 
 #include "log/wal.h"
 
 namespace falcon {
+
+// WAL_FULL or WAL_FAILED.
+inline Status WriteError(const std::string& what, const std::string& path, int error) {
+  const bool full = error == ENOSPC || error == EDQUOT;
+  return {full ? "WAL_FULL" : "WAL_FAILED", ErrnoText(what + " " + path, error)};
+}
 
 // Bytes read: fewer than asked for only at the end of the file. -errno.
 [[nodiscard]] inline int64_t ReadFully(Storage& storage, Storage::Handle handle,

@@ -7,10 +7,13 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <mutex>
+#include <string_view>
 #include <thread>
 
 #include "log/wal_scan.h"
 #include "log/wal_writer.h"
+#include "os/back_off.h"
 #include "os/check.h"
 #include "os/futex.h"
 #include "os/realtime.h"
@@ -44,7 +47,7 @@ class WalImpl final : public Wal {
   Status ForceRecovered() { return writer_.ForceRecovered(); }
 
   uint64_t Append(std::span<const std::byte> entry) override {
-    if (failed() || !queue_.Push({entry.data(), entry.size()})) return 0;
+    if (!queue_.Push({entry.data(), entry.size()})) return 0;
     return ++appended_;
   }
 
@@ -79,8 +82,11 @@ class WalImpl final : public Wal {
   void ArmWake() override { armed_.exchange(true, std::memory_order_acq_rel); }
   void DisarmWake() override;
 
-  [[nodiscard]] bool failed() const override { return failed_.load(std::memory_order_acquire); }
-  [[nodiscard]] Status failure() const override { return failed() ? failure_ : Ok(); }
+  [[nodiscard]] WalFault fault() const override { return fault_.load(std::memory_order_acquire); }
+  [[nodiscard]] Status failure() const override {
+    const std::lock_guard lock(failure_mutex_);
+    return failure_;
+  }
 
   Status Read(Op from, Op until, size_t max_bytes, std::vector<std::byte>* into) override {
     return writer_.Read(from, until, max_bytes, &read_scratch_, into);
@@ -100,11 +106,14 @@ class WalImpl final : public Wal {
  private:
   // Something that needs no entry: Step is to be called all the same.
   [[nodiscard]] bool ForceChanges() const {
-    return !failed() && wanted_force_.load(std::memory_order_acquire) !=
-                            carried_out_.load(std::memory_order_relaxed);
+    return wanted_force_.load(std::memory_order_acquire) !=
+           carried_out_.load(std::memory_order_relaxed);
   }
+  Status ChangeForce();
+  Status WriteQueued(size_t* entries);
   void RunWriter();
   bool WaitForWork();
+  bool WaitToRetry();
   void Fail(Status failure);
   void RingOwner();
 
@@ -120,11 +129,13 @@ class WalImpl final : public Wal {
   // The writer's.
   WalWriter writer_;
   uint64_t written_ = 0;
-  Status failure_;  // written once, before failed_ is
+  BackOff back_off_;
 
   // Both threads'.
   std::atomic<uint64_t> durable_{0};
-  std::atomic<bool> failed_{false};
+  std::atomic<WalFault> fault_{WalFault::kNone};
+  mutable std::mutex failure_mutex_;
+  Status failure_;
   // Odd: batches are forced. Grows with each SetForce, so that the owner knows which one the writer
   // has carried out.
   std::atomic<uint64_t> wanted_force_;
@@ -139,47 +150,64 @@ class WalImpl final : public Wal {
 };
 
 size_t WalImpl::Step() {
-  if (failed()) return 0;
-  const uint64_t wanted = wanted_force_.load(std::memory_order_acquire);
-  if (wanted != carried_out_.load(std::memory_order_relaxed)) {
-    bool done = false;
-    const Status changed = writer_.SetForce((wanted & 1) == 1, &done);
-    if (!changed.ok()) {
-      Fail(changed);
-      return 0;
-    }
-    if (done) carried_out_.store(wanted, std::memory_order_release);
+  size_t entries = 0;
+  Status status = ChangeForce();
+  if (status.ok()) {
+    status = writer_.ReleaseSegments(needed_from_.load(std::memory_order_relaxed),
+                                     release_below_.load(std::memory_order_relaxed));
   }
-  const Status released = writer_.ReleaseSegments(needed_from_.load(std::memory_order_relaxed),
-                                                  release_below_.load(std::memory_order_relaxed));
-  if (!released.ok()) {
-    Fail(released);
-    return 0;
-  }
-  const size_t readable = queue_.Readable();
-  if (readable == 0) return 0;
-  // Nothing was queued in front of it.
-  const bool rebase = queue_.Peek(0).data == nullptr;
-  for (size_t i = 0; i < readable && !rebase; ++i) {
-    const Queued& next = queue_.Peek(i);
-    if (!writer_.Gather({next.data, next.bytes})) break;
-  }
-  const size_t entries = rebase ? 1 : writer_.gathered();
-  const Status status = rebase ? writer_.Rebase(rebase_) : writer_.WriteBatch();
+  if (status.ok()) status = WriteQueued(&entries);
   if (!status.ok()) {
-    Fail(status);
+    Fail(std::move(status));
     return 0;
   }
+  if (failed()) {
+    back_off_.Succeeded();
+    fault_.store(WalFault::kNone, std::memory_order_release);
+  }
+  if (entries == 0) return 0;
   queue_.Pop(entries);
   written_ += entries;
   durable_.store(written_, std::memory_order_release);
   RingOwner();
+  writer_.PrepareSpareIfDue();
   return entries;
 }
 
+Status WalImpl::ChangeForce() {
+  const uint64_t wanted = wanted_force_.load(std::memory_order_acquire);
+  if (wanted == carried_out_.load(std::memory_order_relaxed)) return Ok();
+  bool done = false;
+  Status status = writer_.SetForce((wanted & 1) == 1, &done);
+  if (status.ok() && done) carried_out_.store(wanted, std::memory_order_release);
+  return status;
+}
+
+Status WalImpl::WriteQueued(size_t* entries) {
+  const size_t readable = queue_.Readable();
+  if (readable == 0) return Ok();
+  // Nothing was queued in front of it.
+  if (queue_.Peek(0).data == nullptr) {
+    *entries = 1;
+    return writer_.Rebase(rebase_);
+  }
+  // A batch that failed is written again unchanged, because parts of it may be on disk.
+  const bool retry = writer_.gathered() > 0;
+  for (size_t i = 0; i < readable && !retry; ++i) {
+    const Queued& next = queue_.Peek(i);
+    if (!writer_.Gather({next.data, next.bytes})) break;
+  }
+  *entries = writer_.gathered();
+  return writer_.WriteBatch();
+}
+
 void WalImpl::Fail(Status failure) {
-  failure_ = std::move(failure);
-  failed_.store(true, std::memory_order_release);
+  const bool full = std::string_view(failure.code()) == "WAL_FULL";
+  {
+    const std::lock_guard lock(failure_mutex_);
+    failure_ = std::move(failure);
+  }
+  fault_.store(full ? WalFault::kFull : WalFault::kFailed, std::memory_order_release);
   RingOwner();
 }
 
@@ -221,21 +249,31 @@ void WalImpl::RunWriter() {
   if (realtime_) MakeRealtime(RealtimePriority::kDataPath);
   do {
     while (Step() > 0) continue;
-  } while (WaitForWork());
+  } while (failed() ? WaitToRetry() : WaitForWork());
 }
 
-// False: the thread shall end, and everything that was published is written (or the log has
-// failed).
+// False: the thread shall end. New entries do not shorten the wait.
+bool WalImpl::WaitToRetry() {
+  Nanoseconds now = MonotonicNow();
+  for (back_off_.Failed(now); back_off_.Waits(now); now = MonotonicNow()) {
+    sleeper_.Announce();
+    if (stop_.load(std::memory_order_acquire)) return false;
+    sleeper_.Sleep(back_off_.retry_at() - now);
+  }
+  return true;
+}
+
+// False: the thread shall end, and everything that was published is written.
 bool WalImpl::WaitForWork() {
   if (ForceChanges()) return true;
-  const bool spins = spin_ > 0 && !failed();
+  const bool spins = spin_ > 0;
   for (const Nanoseconds until = spins ? MonotonicNow() + spin_ : 0;
        spins && MonotonicNow() < until;) {
     if (queue_.Readable() > 0) return true;
   }
   sleeper_.Announce();
-  if (stop_.load(std::memory_order_acquire)) return !failed() && queue_.Readable() > 0;
-  if ((queue_.Readable() > 0 && !failed()) || ForceChanges()) {
+  if (stop_.load(std::memory_order_acquire)) return queue_.Readable() > 0;
+  if (queue_.Readable() > 0 || ForceChanges()) {
     sleeper_.Cancel();
     return true;
   }

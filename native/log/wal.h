@@ -48,6 +48,7 @@ class Storage {
   virtual int Rename(const std::string& from, const std::string& to) = 0;  // atomic
   virtual int MakeDirectory(const std::string& path) = 0;                  // -EEXIST if it is there
   virtual int List(const std::string& directory, std::vector<std::string>* names) = 0;
+  virtual uint64_t FreeBytes(const std::string& directory) = 0;  // UINT64_MAX: not known
 };
 
 std::unique_ptr<Storage> MakePosixStorage();
@@ -95,12 +96,14 @@ struct RecoveredLog {
   std::string damage_detail;  // file, offset, what is wrong
 };
 
+enum class WalFault : uint8_t { kNone, kFull, kFailed };
+
 class Wal {
  public:
   virtual ~Wal() = default;
 
   // Appends a whole entry. Its bytes must stay unchanged until durable() covers it. Returns its
-  // sequence number (dense from 1 since Open), or 0 if the queue is full or the log has failed.
+  // sequence number (dense from 1 since Open), or 0 if the queue is full.
   // Entries come in log order; after a cut the caller goes on with a lower op, chained to the entry
   // that is left. Cutting below the first op that is kept is a broken invariant.
   virtual uint64_t Append(std::span<const std::byte> entry) = 0;
@@ -133,9 +136,11 @@ class Wal {
   virtual void ArmWake() = 0;
   virtual void DisarmWake() = 0;
 
-  // A failed write or force: the log takes nothing more and durable() stands still for ever. The
-  // replica must stop (WAL_FAILED); a force is never retried.
-  [[nodiscard]] virtual bool failed() const = 0;
+  // Why the last Step could not write. Entries stay queued and durable() stands still until a later
+  // Step succeeds. What a failed force covered is written again before it is forced again.
+  [[nodiscard]] virtual WalFault fault() const = 0;
+  [[nodiscard]] bool failed() const { return fault() != WalFault::kNone; }
+  // The last error: WAL_FULL or WAL_FAILED.
   [[nodiscard]] virtual Status failure() const = 0;
 
   // Copies whole entries from op `from` on (of the log as it is now: cut entries are skipped) to
@@ -147,7 +152,7 @@ class Wal {
   // Tells that nobody needs ops below `op` any more (0: everybody is needed). Whole segments below
   // it are removed once the log exceeds retain_bytes, and those that somebody needs once it exceeds
   // that by a quarter and two segments; segments at or above `hard_floor` are never removed. The
-  // writer does it in its next Step.
+  // writer does it in its next Step. On a full volume it reuses any segment below `hard_floor`.
   virtual void Release(Op op, Op hard_floor) = 0;
 
   struct Counters {
@@ -157,6 +162,7 @@ class Wal {
     uint64_t forces = 0;
     uint64_t segments = 0;  // present now
     uint64_t disk_bytes = 0;
+    double written_segments = 0;  // `bytes`, in units of segment_bytes
   };
   [[nodiscard]] virtual Counters counters() const = 0;
 
@@ -165,7 +171,7 @@ class Wal {
   virtual size_t Step() = 0;
 
   // Starts/stops the writer thread that runs Step and sleeps in between. Stop drains the queue
-  // first.
+  // first, unless the log cannot be written. After a failed Step the thread backs off.
   virtual Status StartThread() = 0;
   virtual void StopThread() = 0;
 };

@@ -18,6 +18,8 @@ constexpr uint64_t kZeroAheadBytes = 128 << 10;
 // Larger batches gain less from zeroed blocks than writing the blocks twice costs.
 constexpr uint64_t kSmallBatchBytes = 8 << 10;
 constexpr uint64_t kSmallBatchesBeforeZeroing = 64;
+// Attempts to get a spare while one segment fills.
+constexpr uint64_t kSpareAttempts = 8;
 
 // Where the log was begun anew, the segments before that place are of the log that it was. They may
 // still be there if the process died soon after.
@@ -46,17 +48,13 @@ WalWriter::WalWriter(Storage& storage, const WalOptions& options, ScannedLog&& s
       segment_(scanned_->append_segment),
       offset_(scanned_->append_offset),
       segments_(scanned_->segments),
+      spare_(storage, options),
       staging_(static_cast<size_t>(BatchBytes(options.batch_bytes))),
       index_(std::move(scanned_->index)) {
   const auto kept = segments_.begin() + static_cast<ptrdiff_t>(ForsakenPrefix(segments_));
   forsaken_.assign(segments_.begin(), kept);
   segments_.erase(segments_.begin(), kept);
   UpdateSegmentCounters();
-}
-
-Status WalWriter::Failed(const std::string& what, const std::string& path, int error) const {
-  const bool full = error == ENOSPC || error == EDQUOT;
-  return {full ? "WAL_FULL" : "WAL_FAILED", ErrnoText(what + " " + path, error)};
 }
 
 // A process that died between write and force leaves a batch that is readable and not forced; one
@@ -71,7 +69,7 @@ Status WalWriter::ForceRecovered() {
   if (got < 0) return {"WAL_READ", ErrnoText("read " + last->path, static_cast<int>(-got))};
   batch.resize(static_cast<size_t>(got));
   const int written = WriteFully(storage_, last->handle, batch, scanned_->last_offset);
-  if (written < 0) return Failed("write", last->path, -written);
+  if (written < 0) return WriteError("write", last->path, -written);
   return ForceSegments();
 }
 
@@ -86,9 +84,29 @@ Status WalWriter::ForceSegments() {
   return Ok();
 }
 
-Status WalWriter::ForceSegment(const Segment& segment) {
+// For batches that were written without a force, of which the page cache has the only copy. It may
+// have dropped them since their force failed, so each is checked.
+Status WalWriter::Rewrite(const Segment& segment) {
+  FileWindow window(storage_, segment.handle);
+  int written =
+      WriteFully(storage_, segment.handle, std::as_bytes(std::span(&segment.header, 1)), 0);
+  for (uint64_t at = kSegmentHeaderBytes; written == 0 && at < segment.written_until;) {
+    auto header = ReadBatchHeader(window.Get(at, kWalAlignment), segment.header.salt);
+    const auto batch = window.Get(at, header ? BatchBytes(header->payload_bytes) : 0);
+    if (!header || header->number < segment.number ||
+        CheckBatch(batch, segment.header.salt, &*header) != nullptr)
+      return {"WAL_FAILED", segment.path + " has lost the batch at " + std::to_string(at)};
+    written = WriteFully(storage_, segment.handle, batch, at);
+    at += batch.size();
+  }
+  return written < 0 ? WriteError("write", segment.path, -written) : Ok();
+}
+
+Status WalWriter::ForceSegment(Segment& segment) {
+  if (Status status = segment.force_failed ? Rewrite(segment) : Ok(); !status.ok()) return status;
   const int forced = storage_.Force(segment.handle);
-  if (forced < 0) return Failed("force", segment.path, -forced);
+  segment.force_failed = forced < 0;
+  if (forced < 0) return WriteError("force", segment.path, -forced);
   forces_.fetch_add(1, std::memory_order_relaxed);
   return Ok();
 }
@@ -106,7 +124,7 @@ Status WalWriter::SetForce(bool force, bool* done) {
     // Most of it is on disk by now.
     if (Status status = ForceSegments(); !status.ok()) return status;
     const int forced = storage_.ForceDirectory(options_.directory);
-    if (forced < 0) return Failed("force", options_.directory, -forced);
+    if (forced < 0) return WriteError("force", options_.directory, -forced);
   }
   forcing_ = 0;
   force_ = force;
@@ -158,11 +176,9 @@ Status WalWriter::Rebase(const LogPosition& base) {
   tail_ = gathered_ = base;
   last_batch_ = 0;
   if (segment_ != nullptr && segment_->number == next_batch_) ++next_batch_;
-  std::vector<std::shared_ptr<Segment>> before;
-  before.swap(segments_);
   if (Status status = BeginSegment(); !status.ok()) return status;
-  forsaken_.insert(forsaken_.end(), before.begin(), before.end());
-  UpdateSegmentCounters();
+  forsaken_.insert(forsaken_.end(), segments_.begin(), segments_.end() - 1);
+  segments_ = {segment_};
   const std::lock_guard lock(index_mutex_);
   base_ = base;
   index_.Reset(base.op);
@@ -190,11 +206,11 @@ Status WalWriter::WriteBatch() {
 
   const auto batch = std::span<const std::byte>(staging_).first(static_cast<size_t>(bytes));
   const int written = WriteFully(storage_, segment_->handle, batch, offset_);
-  if (written < 0) return Failed("write", segment_->path, -written);
+  if (written < 0) return WriteError("write", segment_->path, -written);
   if (force_) {
     if (Status status = ZeroAhead(bytes); !status.ok()) return status;
     const int forced = storage_.Force(segment_->handle);
-    if (forced < 0) return Failed("force", segment_->path, -forced);
+    if (forced < 0) return WriteError("force", segment_->path, -forced);
     forced_batch_ = next_batch_;
     WriteMark();
     forces_.fetch_add(1, std::memory_order_relaxed);
@@ -207,6 +223,7 @@ Status WalWriter::WriteBatch() {
   tail_ = gathered_;
   last_batch_ = next_batch_++;
   offset_ += bytes;
+  segment_->written_until = offset_;
   batches_.fetch_add(1, std::memory_order_relaxed);
   entries_written_.fetch_add(entries_, std::memory_order_relaxed);
   bytes_.fetch_add(bytes, std::memory_order_relaxed);
@@ -228,7 +245,7 @@ Status WalWriter::ZeroAhead(uint64_t batch_bytes) {
   zeroed_until_ = std::min(from + kZeroAheadBytes, segment_->header.segment_bytes);
   for (uint64_t at = from; at + kBlockBytes <= zeroed_until_; at += kBlockBytes) {
     const int written = WriteFully(storage_, segment_->handle, kZeros, at);
-    if (written < 0) return Failed("write", segment_->path, -written);
+    if (written < 0) return WriteError("write", segment_->path, -written);
   }
   return Ok();
 }
@@ -265,47 +282,44 @@ Status WalWriter::BeginSegment() {
   const size_t text = std::min(options_.cluster.size(), kClusterTextBytes);
   std::memcpy(header.cluster, options_.cluster.data(), text);
   Seal(&header);
-  std::shared_ptr<Segment> segment;
-  Status status = MakeSegmentFile(header, &segment);
-  if (!status.ok()) return status;
-  segment_ = std::move(segment);
+  if (Status status = PrepareSpare(true); !status.ok()) return status;
+  if (Status status = spare_.Install(header, force_, &segment_); !status.ok()) return status;
   offset_ = kSegmentHeaderBytes;
-  zeroed_until_ = 0;
+  zeroed_until_ = spare_due_at_ = 0;
   segments_.push_back(segment_);
   UpdateSegmentCounters();
   return Ok();
 }
 
-Status WalWriter::MakeSegmentFile(const SegmentHeader& header, std::shared_ptr<Segment>* segment) {
-  const std::string unfinished =
-      options_.directory + "/" + UnfinishedSegmentName(header.first_batch);
-  const std::string path = options_.directory + "/" + SegmentName(header.first_batch);
-  const Storage::Handle handle = storage_.Open(unfinished, true);
-  if (handle < 0) return Failed("make", unfinished, -handle);
-  auto made = std::make_shared<Segment>(storage_, handle, path);
-  int result = storage_.Preallocate(handle, header.segment_bytes);
-  if (result < 0) return Failed("preallocate", unfinished, -result);
-  std::vector<std::byte> block(kSegmentHeaderBytes);
-  std::memcpy(block.data(), &header, sizeof header);
-  result = WriteFully(storage_, handle, block, 0);
-  if (result < 0) return Failed("write", unfinished, -result);
-  if (force_) {
-    result = storage_.Force(handle);
-    if (result < 0) return Failed("force", unfinished, -result);
+// A failure matters only once the segment is full, and BeginSegment reports it then.
+void WalWriter::PrepareSpareIfDue() {
+  if (spare_.ready() || offset_ < spare_due_at_) return;
+  spare_due_at_ = offset_ + options_.segment_bytes / kSpareAttempts;
+  (void)PrepareSpare(offset_ >= options_.segment_bytes / 2);
+}
+
+// The log prefers reuse to the volume's last room, which the VM's disks may need. The segment
+// before the current one is kept until `needed_soon`, for a backup that lags a little.
+Status WalWriter::PrepareSpare(bool needed_soon) {
+  if (spare_.ready()) return Ok();
+  if (Status status = spare_.UndoInstall(); !status.ok()) return status;
+  const uint64_t room = storage_.FreeBytes(options_.directory) / options_.segment_bytes;
+  // A quota may refuse what the volume has.
+  Status allocated =
+      room >= 2 ? spare_.Allocate() : WriteError("extend", options_.directory, ENOSPC);
+  if (allocated.ok()) return allocated;
+  if (spare_.Exists()) return spare_.Zero();
+  const size_t count = ReleasablePrefix(hard_floor_);
+  Status released;
+  if (!forsaken_.empty()) {
+    released = DisposeOfFirst(&forsaken_, Disposal::kReuse);
+  } else if (count > 0 && (needed_soon || count + 1 < segments_.size())) {
+    released = ReleasePrefix(count, Disposal::kReuse);
+  } else {
+    return room == 1 && (needed_soon || segments_.size() == 1) ? spare_.Allocate() : allocated;
   }
-  result = storage_.Rename(unfinished, path);
-  if (result < 0) return Failed("rename", unfinished, -result);
-  if (force_) {
-    result = storage_.ForceDirectory(options_.directory);
-    if (result < 0) return Failed("force", options_.directory, -result);
-  }
-  made->number = header.first_batch;
-  made->bytes = header.segment_bytes;
-  made->readable = true;
-  made->in_log = true;
-  made->header = header;
-  *segment = std::move(made);
-  return Ok();
+  // Once more, because an earlier attempt may have disposed of that file already.
+  return released.ok() ? PrepareSpare(needed_soon) : released;
 }
 
 // How many leading segments can go at once, at least; 0: none. What is left must start at an entry
@@ -325,40 +339,45 @@ size_t WalWriter::ReleasablePrefix(Op floor) const {
 }
 
 Status WalWriter::ReleaseSegments(Op needed, Op hard_floor) {
-  if (!forsaken_.empty()) {
-    // All of them are gone before the segment that tells a scan to pass them by may go.
-    if (Status status = Remove(forsaken_.back()); !status.ok()) return status;
-    forsaken_.pop_back();
-    UpdateSegmentCounters();
-    return Ok();
-  }
+  hard_floor_ = hard_floor;
+  // All of them are gone before the segment that tells a scan to pass them by may go.
+  if (!forsaken_.empty()) return DisposeOfFirst(&forsaken_, Disposal::kRemove);
   const uint64_t patience = options_.retain_bytes / 4 + 2 * options_.segment_bytes;
   while (disk_bytes_.load(std::memory_order_relaxed) > options_.retain_bytes) {
     const bool patient =
         disk_bytes_.load(std::memory_order_relaxed) <= options_.retain_bytes + patience;
     const size_t count = ReleasablePrefix(patient ? std::min(needed, hard_floor) : hard_floor);
     if (count == 0) return Ok();
-    {
-      const std::lock_guard lock(index_mutex_);
-      base_ = segments_[count]->base();
-      index_.Release(base_.op);
-    }
-    // Oldest first, each made sure before the next, so that a crash never leaves a hole.
-    for (size_t removed = 0; removed < count; ++removed) {
-      if (Status status = Remove(segments_.front()); !status.ok()) return status;
-      segments_.erase(segments_.begin());
-    }
-    UpdateSegmentCounters();
+    if (Status status = ReleasePrefix(count, Disposal::kRemove); !status.ok()) return status;
   }
   return Ok();
 }
 
-Status WalWriter::Remove(const std::shared_ptr<Segment>& segment) {
-  int result = storage_.Remove(segment->path);
-  if (result < 0) return Failed("remove", segment->path, -result);
-  if (!force_) return Ok();
-  result = storage_.ForceDirectory(options_.directory);
-  if (result < 0) return Failed("force", options_.directory, -result);
+Status WalWriter::ReleasePrefix(size_t count, Disposal disposal) {
+  {
+    const std::lock_guard lock(index_mutex_);
+    base_ = segments_[count]->base();
+    index_.Release(base_.op);
+  }
+  // Oldest first, each made sure before the next, so that a crash never leaves a hole.
+  for (size_t removed = 0; removed < count; ++removed) {
+    if (Status status = DisposeOfFirst(&segments_, disposal); !status.ok()) return status;
+  }
+  return Ok();
+}
+
+Status WalWriter::DisposeOfFirst(std::vector<std::shared_ptr<Segment>>* segments,
+                                 Disposal disposal) {
+  Segment& segment = *segments->front();
+  // If the directory's force fails it stays listed, while its file may become another segment.
+  segment.in_log = false;
+  int result = disposal == Disposal::kReuse ? storage_.Rename(segment.path, spare_.path())
+                                            : storage_.Remove(segment.path);
+  if (result < 0 && result != -ENOENT) return WriteError("release", segment.path, -result);
+  result = force_ ? storage_.ForceDirectory(options_.directory) : 0;
+  if (result < 0) return WriteError("force", options_.directory, -result);
+  segments->erase(segments->begin());
+  UpdateSegmentCounters();
   return Ok();
 }
 
@@ -392,6 +411,12 @@ Status WalWriter::Read(Op from, Op until, size_t max_bytes, std::vector<std::byt
     }
     const Op wanted = next;
     const Status status = ReadRun(run, wanted, until, max_bytes, scratch, into, &next);
+    if (wanted <= base().op) {
+      // The file may have been reused while it was read.
+      into->clear();
+      next = from;
+      continue;
+    }
     if (!status.ok()) return status;
     const bool full = next <= run.last_op && next < until;
     if (full) return Ok();
@@ -412,7 +437,9 @@ Wal::Counters WalWriter::counters() const {
           .bytes = bytes_.load(std::memory_order_relaxed),
           .forces = forces_.load(std::memory_order_relaxed),
           .segments = segment_count_.load(std::memory_order_relaxed),
-          .disk_bytes = disk_bytes_.load(std::memory_order_relaxed)};
+          .disk_bytes = disk_bytes_.load(std::memory_order_relaxed),
+          .written_segments = static_cast<double>(bytes_.load(std::memory_order_relaxed)) /
+                              static_cast<double>(options_.segment_bytes)};
 }
 
 }  // namespace falcon

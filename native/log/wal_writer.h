@@ -14,6 +14,7 @@
 
 #include "log/log_index.h"
 #include "log/segment.h"
+#include "log/spare_segment.h"
 #include "log/wal.h"
 #include "log/wal_scan.h"
 #include "os/status.h"
@@ -39,9 +40,12 @@ class WalWriter {
   [[nodiscard]] bool Gather(std::span<const std::byte> entry);
   [[nodiscard]] size_t gathered() const { return entries_; }
 
-  // Writes what was gathered as one batch and forces it. Errors: WAL_FULL, WAL_FAILED; the writer
-  // must not be used again after one.
+  // Writes what was gathered as one batch and forces it. Errors: WAL_FULL, WAL_FAILED; the batch
+  // stays gathered then, and the call is to be repeated.
   Status WriteBatch();
+
+  // Between batches: takes the room for the next segment before it is needed.
+  void PrepareSpareIfDue();
 
   // Begins the log anew behind `base` (Wal::Rebase). Nothing may be gathered. Errors: as
   // WriteBatch.
@@ -63,16 +67,18 @@ class WalWriter {
  private:
   Status CutTo(Op op);
   Status ForceSegments();
-  Status ForceSegment(const Segment& segment);
-  Status Remove(const std::shared_ptr<Segment>& segment);
+  Status ForceSegment(Segment& segment);
+  Status Rewrite(const Segment& segment);
+  enum class Disposal : uint8_t { kRemove, kReuse };
+  Status ReleasePrefix(size_t count, Disposal disposal);
+  Status DisposeOfFirst(std::vector<std::shared_ptr<Segment>>* segments, Disposal disposal);
   Status EnsureRoom(uint64_t bytes);
   Status BeginSegment();
-  Status MakeSegmentFile(const SegmentHeader& header, std::shared_ptr<Segment>* segment);
+  Status PrepareSpare(bool needed_soon);
   Status ZeroAhead(uint64_t batch_bytes);
   void WriteMark();
   void UpdateSegmentCounters();
   [[nodiscard]] size_t ReleasablePrefix(Op floor) const;
-  Status Failed(const std::string& what, const std::string& path, int error) const;
 
   Storage& storage_;
   const WalOptions options_;
@@ -93,6 +99,9 @@ class WalWriter {
   uint64_t small_batches_ = 0;  // in a row
   std::vector<std::shared_ptr<Segment>> segments_;
   std::vector<std::shared_ptr<Segment>> forsaken_;  // of a log that was begun anew, to be removed
+  SpareSegment spare_;
+  uint64_t spare_due_at_ = 0;  // offset in segment_
+  Op hard_floor_ = 0;          // as ReleaseSegments was told last
 
   std::vector<std::byte> staging_;  // header and payload of the batch being gathered
   size_t payload_bytes_ = 0;

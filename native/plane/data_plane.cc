@@ -190,7 +190,8 @@ int DataPlane::PollOnce(Nanoseconds now) {
   replication_.PostWords();
   if (quiet) done += fabric_->Poll();
   replication_.WakeWal(now);
-  if (now >= next_release_) {
+  // On a full volume the writer may be waiting for a segment to reuse.
+  if (now >= next_release_ || wal_->failed()) {
     next_release_ = now + release_interval_;
     replication_.ReleaseWal(std::min(port_.delivered_op(), kept_op_));
   }

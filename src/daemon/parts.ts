@@ -109,7 +109,6 @@ export class Parts {
     this.vm = makeGuest(this.shaped, node, replica);
     this.volumes = new HostVolumes({
       logDirectories: [paths.directory, paths.wal],
-      segmentBytes: config.log.segmentBytes,
       disks: this.vm.guest?.disks ?? [],
     });
     this.plane = new NativePlane(replica, () => {

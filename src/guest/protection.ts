@@ -75,11 +75,17 @@ function judge(member: RankedMember, facts: ProtectionFacts): Pick<Member, 'stan
   const standing = standingOf(member, facts);
   if (standing === 'unreachable') return { standing };
   const code =
-    member.report?.faults[0] ?? (facts.cut?.includes(member.node) === true ? 'PEER_LINK_DOWN' : null);
+    causeOf(member.report?.faults ?? []) ??
+    (facts.cut?.includes(member.node) === true ? 'PEER_LINK_DOWN' : null);
   if (code !== null) return { standing: 'faulty', reason: { code, detail: unreadyTexts[code] } };
   const detail = facts.cpuMismatch?.(member.node) ?? null;
   if (detail === null) return { standing };
   return { standing: 'incompatible', reason: { code: 'CPU_MISMATCH', detail } };
+}
+
+/** The first fault, unless that follows from another. */
+function causeOf(all: readonly MemberFault[]): MemberFault | undefined {
+  return all[0] === 'LOG_VOLUME_FAILED' && all.includes('LOG_VOLUME_FULL') ? 'LOG_VOLUME_FULL' : all[0];
 }
 
 /** It is in sync, whether or not it is ready. */

@@ -214,8 +214,8 @@ export const defaultBounds = {
   qemuHangMs: 3_000,
   volumeHangMs: 7_000,
   volumeProbeMs: 2_000,
-  /** A volume with images counts as full below this: a checkpoint needs room for its journal. */
-  imageReserveBytes: 8 * 1024 * 1024,
+  /** A volume counts as full below this: a checkpoint's journal and the replica's records need room. */
+  volumeReserveBytes: 8 * 1024 * 1024,
   lanProbeMs: 250,
   /** Beacons, or a member's reports, that are missing for so long tell of a dead link. */
   linkSilentMs: 2_000,
@@ -233,6 +233,8 @@ export const defaultBounds = {
   lastSyncOffMs: 120_000,
   /** The in-sync entry is repeated after so many entries, so that the log before it can be released. */
   setRenewalEntries: 16 * 1024,
+  /** And so often within one segment: on a full volume, the one before must be reusable when this one ends. */
+  setRenewalsPerSegment: 4,
 
   // the guard
   /** What a guest has is told to the others so often while it lasts, and so long they have to say the same. */

@@ -397,6 +397,12 @@ export interface PlaneProgress {
   readonly voters: number;
   /** Running totals of output that has left. */
   readonly left: { readonly frames: number; readonly heldMs: number };
+  readonly log: {
+    /** Why its writer is retrying; null: it is not. */
+    readonly fault: 'full' | 'failed' | null;
+    /** How much it has written since the start, in segments. */
+    readonly writtenSegments: number;
+  };
   readonly stream: StreamProgress;
   readonly lan: {
     /** When each member's beacon, and a neighbour's ARP reply, last came on all NICs; 0: never. */

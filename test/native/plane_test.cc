@@ -183,17 +183,21 @@ TEST(PromiseFencesTheOldPrimary) {
   CHECK(!pair.member[0].plane->MayRelease());
 }
 
-// A write or force that fails stops the replica: it leads no more and says why once.
-TEST(FailedForceStopsTheReplica) {
+// Nothing is committed meanwhile, and the error is reported once.
+TEST(AReplicaOutlastsAFailedForce) {
   Pair pair(8 << 10);
   REQUIRE(pair.Lead());
   pair.member[0].storage.FailForces(EIO);
   REQUIRE(pair.member[0].plane->Propose(EntryKind::kNoop, payload));
   const Op committed = pair.member[0].plane->commit_op();
   pair.Settle();
-  CHECK(pair.Count(0, PlaneEvent::Kind::kFailed) == 1);
-  CHECK(!pair.member[0].plane->leading());
+  CHECK(pair.Count(0, PlaneEvent::Kind::kFailed) == 0);
+  CHECK(pair.Count(0, PlaneEvent::Kind::kStorageError) == 1);
+  CHECK(pair.member[0].plane->leading());
   CHECK(pair.member[0].plane->commit_op() == committed);
+  pair.member[0].storage.FailForces(0);
+  pair.Settle();
+  CHECK(pair.member[0].plane->commit_op() == committed + 1);
 }
 
 // A backup that takes nothing holds back only itself: proposals are refused at the bound, nothing

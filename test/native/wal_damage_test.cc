@@ -186,7 +186,7 @@ TEST(AMissingSegmentIsDamage) {
   REQUIRE(h.Open().ok());
   for (int i = 0; i < 500; ++i) CHECK(h.AppendAlone(1, 900));
   h.wal.reset();
-  const auto paths = h.storage.Paths();
+  const auto paths = Segments(h.storage);
   REQUIRE(paths.size() >= 4);
   const Bytes kept = h.storage.Contents(paths[1]);
   h.storage.Delete(paths[1]);

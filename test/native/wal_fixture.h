@@ -88,8 +88,7 @@ class Harness {
     return status;
   }
 
-  // Appends the next entry of the log behind `after`. False: the queue is full or the log has
-  // failed.
+  // Appends the next entry of the log behind `after`. False: the queue is full.
   bool AppendAfter(Op after, View view, size_t payload_bytes) {
     history.push_back(MakeEntry(view, after + 1, log.checksum_at(after), payload_bytes));
     if (wal->Append(history.back()) == 0) {
@@ -186,6 +185,12 @@ class Harness {
   NaiveLog log;               // what the log should be with all of it
   size_t appended_here = 0;   // since Open
 };
+
+inline std::vector<std::string> Segments(const SimStorage& storage) {
+  std::vector<std::string> paths = storage.Paths();
+  std::erase(paths, "wal/spare");
+  return paths;
+}
 
 inline std::string LastSegment(const SimStorage& storage) { return storage.Paths().back(); }
 

@@ -172,25 +172,7 @@ TEST(ImpossibleOptionsAreRefused) {
   CHECK(Is(h.Open(), "WAL_OPEN"));
 }
 
-TEST(AFullDiskStopsTheLog) {
-  Harness h;
-  REQUIRE(h.Open().ok());
-  h.storage.SetCapacity(300 * 1024);
-  while (h.AppendAlone(1, 2000)) continue;
-  CHECK(h.wal->failed());
-  CHECK(Is(h.wal->failure(), "WAL_FULL"));
-  const size_t durable = h.durable();
-  CHECK(durable > 50);
-  CHECK(!h.Append(1));
-  CHECK(h.wal->Step() == 0);
-  h.storage.SetCapacity(UINT64_MAX);
-  CHECK(!h.Drain());
-  CHECK(h.durable() == durable);  // for ever
-  REQUIRE(h.Open().ok());
-  CHECK(h.Holds(h.Replay(durable)));
-}
-
-TEST(AFailedForceIsNeverRetriedAndNeverDurable) {
+TEST(AStartRewritesWhatAFailedForceCovered) {
   Harness h;
   REQUIRE(h.Open().ok());
   for (int i = 0; i < 4; ++i) CHECK(h.AppendAlone(1));
@@ -200,9 +182,6 @@ TEST(AFailedForceIsNeverRetriedAndNeverDurable) {
   CHECK(Is(h.wal->failure(), "WAL_FAILED"));
   CHECK(h.wal->durable() == 4);
   h.storage.FailForces(0);
-  CHECK(h.wal->Step() == 0);
-  CHECK(h.wal->durable() == 4);
-  CHECK(!h.Append(1));
   // The next start reads the entry out of the page cache. It is not on disk, and no force would
   // write it: the log must make it durable before it counts.
   h.wal.reset();
@@ -561,8 +540,8 @@ TEST(ALogBeginsAnewTwiceWithoutAnEntryBetween) {
 TEST(ALogThatCannotBeginAnewFails) {
   Harness h;
   REQUIRE(h.Open().ok());
-  CHECK(h.AppendAlone(1));
   h.storage.SetCapacity(h.options.segment_bytes + 4096);
+  CHECK(h.AppendAlone(1));
   CHECK(h.wal->Rebase({10, 1, 1}) == 2);
   Drain(h);
   CHECK(h.wal->failed());
@@ -585,6 +564,7 @@ void RandomLife(uint64_t seed) {
   Op floor = 0;
   for (int round = 0; round < 12; ++round) {
     const uint64_t steps = random.Below(40);
+    h.storage.SetCapacity(random.Chance(1, 4) ? 0 : UINT64_MAX);
     if (random.Chance(2, 3)) h.storage.StopAfter(1 + random.Below(3 * steps + 2));
     for (uint64_t step = 0; step < steps && !h.wal->failed(); ++step) {
       const uint64_t burst = 1 + random.Below(6);

@@ -40,7 +40,7 @@ TEST(a_power_loss_while_zeroing_loses_no_durable_entry) {
     REQUIRE(harness.Open().ok());
     CHECK(!harness.recovered.damaged);
     CHECK(harness.Matches(durable) >= 0);
-    for (const std::string& path : harness.storage.Paths())
+    for (const std::string& path : Segments(harness.storage))
       CHECK(harness.storage.Contents(path).size() == harness.options.segment_bytes);
   }
 }

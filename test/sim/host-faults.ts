@@ -3,11 +3,11 @@ import type { NativeFaults } from './native-simulation.js';
 
 export type VolumeFault = 'hung' | 'full' | null;
 
-export interface HostFaults extends Omit<NativeFaults, 'logFull'> {
+export interface HostFaults extends Omit<NativeFaults, 'logFull' | 'logFails'> {
   /** The daemon's event loop stands still, and its data plane runs on. */
   readonly eventLoopHangs: boolean;
-  /** Of the node's directory and the log. */
-  readonly logVolume: VolumeFault;
+  /** Of the node's directory and the log. `failed`: the log's fsyncs fail, and no probe notices. */
+  readonly logVolume: VolumeFault | 'failed';
   readonly imageVolume: VolumeFault;
 }
 

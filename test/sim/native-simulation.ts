@@ -55,6 +55,7 @@ export interface NativeFaults {
   readonly nicDisabled: boolean;
   /** The log can start no further segment. */
   readonly logFull: boolean;
+  readonly logFails: boolean;
 }
 
 export interface NativeSimulation {

@@ -326,7 +326,12 @@ export class World {
     if (node.faults.imageVolume !== null) this.sim.hangGuest(node.id, false);
     node.faults = { ...node.faults, ...change };
     for (const retry of this.hungProbes.splice(0)) retry();
-    this.sim.setFaults(node.id, { ...node.faults, logFull: node.faults.logVolume === 'full' });
+    const { logVolume } = node.faults;
+    this.sim.setFaults(node.id, {
+      ...node.faults,
+      logFull: logVolume === 'full',
+      logFails: logVolume === 'failed',
+    });
   }
 
   private readonly hungProbes: (() => void)[] = [];
@@ -624,8 +629,7 @@ export class World {
     // A session that ended early ends what was flipped for it, before the guest does anything else.
     if (this.flipped.has(node.id) && sessionsOf(node)?.verification.receiving === null) this.unflip(node);
     node.guest?.step();
-    if (logVolume === 'full' && node.failure?.startsWith('WAL_FULL') === true) this.kill(node, false);
-    else if (node.failure !== null) assert(false, `node ${node.id} failed: ${node.failure}`);
+    if (node.failure !== null) assert(false, `node ${node.id} failed: ${node.failure}`);
   }
 
   private observe(): void {

@@ -23,14 +23,14 @@ function diskIn(directory: string): DiskPlace {
 
 /** Returns a probe of the log's volumes and the images'. */
 function prober(t: Test, log: string, more: Partial<Volumes> = {}): () => Promise<string[]> {
-  const volumes = new HostVolumes({ logDirectories: [log], segmentBytes: mebibyte, disks: [], ...more });
+  const volumes = new HostVolumes({ logDirectories: [log], disks: [], ...more });
   t.teardown(() => volumes.close());
   return () => Promise.all([volumes.log(), volumes.images()]);
 }
 
 function smallVolume(t: Test): string {
   const directory = join(temporaryDirectory(t), 'small');
-  ownMemoryFileSystem(t, directory, String(bounds.imageReserveBytes + mebibyte));
+  ownMemoryFileSystem(t, directory, String(bounds.volumeReserveBytes + mebibyte));
   return directory;
 }
 
@@ -40,12 +40,6 @@ void t.test('a probe leaves no file behind, and does not touch the image', async
   t.same(await prober(t, directory, { disks: [disk] })(), ['ok', 'ok']);
   t.same(readdirSync(directory), ['disk.img']);
   t.equal(readFileSync(disk.path, 'utf8'), 'guest data');
-});
-
-void t.test("a volume without room for the log's next segment is full", async (t) => {
-  const directory = temporaryDirectory(t);
-  const probe = prober(t, directory, { segmentBytes: Number.MAX_SAFE_INTEGER, disks: [diskIn(directory)] });
-  t.same(await probe(), ['full', 'ok']);
 });
 
 void t.test('a volume that takes no write has failed, until it does again', async (t) => {
@@ -63,7 +57,7 @@ void t.test('a volume is full before its last byte is used, until room is freed'
   const probe = prober(t, small, { disks: [diskIn(small)] });
   t.same(await probe(), ['ok', 'ok']);
   writeFileSync(filler, Buffer.alloc(2 * mebibyte));
-  t.same(await probe(), ['ok', 'full'], 'images need a reserve');
+  t.same(await probe(), ['full', 'full'], 'within the reserve');
   fillUp(filler);
   t.same(await probe(), ['full', 'full']);
   t.same(await prober(t, small)(), ['full', 'ok'], 'ENOSPC on the first write is no failure');

@@ -286,9 +286,10 @@ Op Replication::WalDurableOp() const {
 }
 
 int Replication::PollWal() {
-  if (wal_->failed()) {
-    Fail(wal_->failure());
-    return 1;
+  if (const WalFault fault = wal_->fault(); fault != wal_fault_) {
+    wal_fault_ = fault;
+    if (fault != WalFault::kNone)
+      events_->Emit(PlaneEvent::Kind::kStorageError).bytes = PlaneEvents::TextOf(wal_->failure());
   }
   if (options_.force != will_force_) options_.force = wal_->forces();
   const Op op = WalDurableOp();
@@ -468,6 +469,8 @@ void Replication::SetEvictionFloor(Op delivered, Op paced) {
 }
 
 void Replication::ReleaseWal(Op delivered) {
+  // The ops of a rebased log say nothing about the old one, which the writer may still have.
+  if (wal_->durable() < wal_base_sequence_) return;
   // Until the writer has cut the log, what it holds behind the cut is of the old one.
   const Op done = std::min({commit_op_, delivered, wal_durable_op_});
   wal_->Release(std::min(done, NeededFrom()), done);
@@ -500,6 +503,7 @@ void Replication::FillSnapshot(PlaneSnapshot* s) const {
   s->heard_at = heard_at_;
   s->heard_stretch = heard_stretch_;
   s->wal = wal_->counters();
+  s->wal_fault = wal_fault_;
   s->entries_proposed = entries_proposed_;
   s->commit_times = commit_timer_.times();
   s->records_posted = records_posted_;

@@ -181,7 +181,7 @@ class Replication {
   // roles.cc
   void FinishPromise();
   AtRest FinishFollow();
-  bool BeginAnew();
+  void BeginAnew();
   [[nodiscard]] bool LogAtRest() const;
   [[nodiscard, gnu::noinline]] uint32_t ChecksumOf(Op op);
   [[nodiscard]] LogPosition CommittedPosition() const;
@@ -228,6 +228,7 @@ class Replication {
   Nanoseconds wal_woken_at_ = 0;
   Op wal_durable_op_ = 0;   // written (and forced, if the options say so)
   bool will_force_ = true;  // as soon as the log's writer does
+  WalFault wal_fault_ = WalFault::kNone;
 
   bool defers_ = false;
   Op due_op_ = 0;  // while it defers: what is sent and fsynced all the same

@@ -120,11 +120,10 @@ void Replication::FinishPromise() {
 // The log begins anew behind an entry that is committed and that this replica has never had; what
 // it had is given up. On disk the change is one rename, so all that is needed here is to wait for
 // it.
-bool Replication::BeginAnew() {
+void Replication::BeginAnew() {
   const LogPosition base = pending_base_;
   FALCON_CHECK(base.op >= commit_op_ && base.view <= promised_view_);
   const uint64_t sequence = wal_->Rebase(base);
-  if (sequence == 0) return false;  // the log has failed, as PollWal will tell
   FALCON_CHECK(sequence == wal_sequence_ + 1);
   wal_base_sequence_ = wal_sequence_ = sequence;
   FlushWal();
@@ -135,7 +134,6 @@ bool Replication::BeginAnew() {
   pending_base_ = {};
   pending_agree_ = base.op;
   pending_ = Pending::kFollow;
-  return true;
 }
 
 LogPosition Replication::CommittedPosition() const {
@@ -156,7 +154,10 @@ Op Replication::NeededFrom() const {
 Replication::AtRest Replication::FinishFollow() {
   PeerLink& peer = *peers_[pending_primary_];
   if (!peer.up) return AtRest::kDone;
-  if (pending_base_.op > 0) return BeginAnew() ? AtRest::kAnew : AtRest::kDone;
+  if (pending_base_.op > 0) {
+    BeginAnew();
+    return AtRest::kAnew;
+  }
   // What is committed here stands in the log of every later primary: never cut below it.
   const Op agree = std::min(std::max(pending_agree_, commit_op_), log_.last_op());
   if (agree < log_.last_op()) {

@@ -59,10 +59,13 @@ export const progressFields = [
   'heardStretch',
   'lanAnsweredAtNs',
   'inputWaits',
+  'logFault',
+  'logWrittenSegments',
 ] as const;
 export const progressMembers = 8;
 const roles = ['idle', 'leading', 'following'] as const;
 const gates = ['closed', 'armed', 'open'] as const;
+const logFaults = [null, 'full', 'failed'] as const;
 const guests = ['none', 'booting', 'running', 'passive'] as const;
 
 type ProgressField = (typeof progressFields)[number];
@@ -118,6 +121,7 @@ export function readProgress(numbers: Float64Array): PlaneProgress {
     forced: of(at.forced) !== 0,
     voters: of(at.voters),
     left: { frames: of(at.leftFrames), heldMs: of(at.leftWaitNs) / nsPerMs },
+    log: { fault: logFaults[of(at.logFault)] ?? null, writtenSegments: of(at.logWrittenSegments) },
     stream: readStream(of),
     lan: { beaconAt, answeredAt: of(at.lanAnsweredAtNs) / nsPerMs, inputWaits: of(at.inputWaits) !== 0 },
   };

@@ -76,8 +76,6 @@ class DeviceProbe implements Probe {
 
 export interface Volumes {
   readonly logDirectories: readonly string[];
-  /** The log needs this much to start its next file. */
-  readonly segmentBytes: number;
   readonly disks: readonly DiskPlace[];
 }
 
@@ -85,25 +83,23 @@ export class HostVolumes implements VolumeProbes {
   private readonly probes = new Map<string, Probe>();
   private readonly ofLog: readonly Probe[];
   private readonly ofImages: readonly Probe[];
-  private readonly segmentBytes: number;
 
   /** The images exist. */
-  constructor({ logDirectories, segmentBytes, disks }: Volumes) {
+  constructor({ logDirectories, disks }: Volumes) {
     const places = disks.flatMap(({ path, beside }) => [
       statSync(path).isBlockDevice() ? path : dirname(realpathSync(path)),
       dirname(beside),
     ]);
     this.ofLog = logDirectories.map((path) => this.probeOf(path));
     this.ofImages = places.filter((path) => existsSync(path)).map((path) => this.probeOf(path));
-    this.segmentBytes = segmentBytes;
   }
 
   log(): Promise<VolumeState> {
-    return stateOf(this.ofLog, this.segmentBytes);
+    return stateOf(this.ofLog);
   }
 
   images(): Promise<VolumeState> {
-    return stateOf(this.ofImages, bounds.imageReserveBytes);
+    return stateOf(this.ofImages);
   }
 
   /** Does not wait: a volume may hang. */
@@ -120,10 +116,10 @@ export class HostVolumes implements VolumeProbes {
   }
 }
 
-async function stateOf(probes: readonly Probe[], neededBytes: number): Promise<VolumeState> {
+async function stateOf(probes: readonly Probe[]): Promise<VolumeState> {
   try {
     const free = await Promise.all([...new Set(probes)].map((probe) => probe.run()));
-    return free.every((bytes) => bytes >= neededBytes) ? 'ok' : 'full';
+    return free.every((bytes) => bytes >= bounds.volumeReserveBytes) ? 'ok' : 'full';
   } catch (error) {
     return errnoOf(error) === 'ENOSPC' || errnoOf(error) === 'EDQUOT' ? 'full' : 'failed';
   }

@@ -10,6 +10,7 @@ import { protection } from '../../guest/protection.js';
 import type { RankedMember } from '../../guest/rank.js';
 import { faultsOf, impairmentOf, impairments, stallOf } from '../../health/faults.js';
 import type { DesiredState, Verdict } from '../../guest/verdict.js';
+import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import type { PlaneProgress } from '../../ports/data-plane.js';
 import type { BackupsEffect, BackupsEvent, PeerFacts } from '../../backups/types.js';
@@ -58,6 +59,8 @@ export class Backups {
   private readonly core: BackupsCore | null;
   /** As bits: the members that followed this primary at the last tick. */
   private following = 0;
+  /** The in-sync entry that retains the log, and how much of the log had been written when it came. */
+  private retained = { op: 0, writtenSegments: 0 };
   private readonly options: EngineOptions;
   private readonly ports: BackupsPorts;
 
@@ -200,11 +203,15 @@ export class Backups {
   }
 
   /** The entry is repeated for a member whose log may have begun anew behind it, and before it holds back much of the log. */
-  private renewHeirs({ commitOp, acked }: PlaneProgress): void {
+  private renewHeirs({ commitOp, acked, log }: PlaneProgress): void {
     const before = this.following;
     this.following = maskOf([...acked.keys()].filter((node) => acked[node] !== null));
     const { op, members } = this.ports.roster.heirs.current;
-    const due = (this.following & ~before) !== 0 || commitOp - op > this.options.setRenewalEntries;
+    if (op !== this.retained.op) this.retained = { op, writtenSegments: log.writtenSegments };
+    const due =
+      (this.following & ~before) !== 0 ||
+      commitOp - op > this.options.setRenewalEntries ||
+      log.writtenSegments - this.retained.writtenSegments > 1 / bounds.setRenewalsPerSegment;
     if (due && members.length > 0) this.step({ type: 'renew', committed: this.ports.roster.inSync.current });
   }
 

@@ -66,6 +66,7 @@ export class Readiness {
   private probed = { members: 0, asks: false };
   private load = { at: 0, commitOp: 0, loaded: false };
   private deadMs = new Map<string, Milliseconds>();
+  private logBlockedMs: Milliseconds = 0;
   private unreadMs: Milliseconds = 0;
   private tickedAt: Milliseconds | null = null;
 
@@ -89,14 +90,15 @@ export class Readiness {
     if (this.options.probesLan) this.probeLan(now, elapsedMs, progress, survey);
     this.watchLinks(elapsedMs, survey);
 
-    const faults = this.faults();
+    this.logBlockedMs = progress.log.fault === null ? 0 : this.logBlockedMs + elapsedMs;
+    const faults = this.faults(progress.log.fault);
     this.logChanges(faults);
 
     const missesBeacons = this.options.probesLan ? this.lan.misses : null;
     this.report = { faults, missesBeacons, lanProven: this.lan.proven };
   }
 
-  private faults(): MemberFault[] {
+  private faults(writer: PlaneProgress['log']['fault']): MemberFault[] {
     const { hangMs, volumeHangMs } = this.options;
     const [log, images] = [this.logVolume, this.imageVolumes].map(({ silentMs, result }) =>
       silentMs >= volumeHangMs ? 'failed' : result,
@@ -104,11 +106,12 @@ export class Readiness {
     const holds: Record<MemberFault, boolean> = {
       // QEMU waits for its disks, so the volume is the cause to name.
       QEMU_HUNG: this.qemu.silentMs >= hangMs && images !== 'failed',
-      LOG_VOLUME_FAILED: log === 'failed',
+      // A log that waits for room is worse off than one that reuses its own.
+      LOG_VOLUME_FAILED: log === 'failed' || writer === 'failed' || this.logBlockedMs >= volumeHangMs,
       IMAGE_VOLUME_FAILED: images === 'failed',
       LAN_LINK_DOWN: this.lan.isDown,
       IMAGE_VOLUME_FULL: images === 'full',
-      LOG_VOLUME_FULL: log === 'full',
+      LOG_VOLUME_FULL: log === 'full' || writer === 'full',
     };
     return memberFaults.filter((fault) => holds[fault]);
   }

@@ -1,4 +1,6 @@
 // The part of Simulation that makes a host fail without dying.
+#include <cerrno>
+
 #include "addon/convert.h"
 #include "sim/native/simulation.h"
 
@@ -12,6 +14,7 @@ Napi::Value Simulation::SetFaults(const Napi::CallbackInfo& info) {
   node.wire.transmits = !Flag(faults, "lanDropsOutput");
   node.guest.service().DisableNic(Flag(faults, "nicDisabled"));
   node.storage->SetCapacity(Flag(faults, "logFull") ? 0 : UINT64_MAX);
+  node.storage->FailForces(Flag(faults, "logFails") ? EIO : 0);
   return info.Env().Undefined();
 }
 
