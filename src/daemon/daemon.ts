@@ -14,7 +14,6 @@ import type { Cluster } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import { startAdminServer } from '../api/server.js';
 import type { AdminHandlers, AdminServer } from '../api/server.js';
-import type { ReplicaEngine } from '../engine/replica.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { sleep } from '../lib/time.js';
@@ -160,22 +159,28 @@ async function stop(
   stopWatching();
   await sleep(bounds.farewellMs);
   await parts.bootstrap?.close();
-  if (parts.vm.guest !== null) await endGuest(engine, parts.vm.guest);
+  const disksWritten = parts.vm.guest === null || (await endGuest(parts, parts.vm.guest));
+  const logWritten = parts.plane.progress().log.fault === null;
   log.replica.close();
-  engine.seal();
+  if (disksWritten) engine.seal();
   await servers.admin?.close();
   parts.recorder.stopped(error);
   parts.journal.close();
   rmSync(parts.stored.paths.pidFile, { force: true });
-  if (error === null) log.forced.force();
+  if (error === null && logWritten) log.forced.force();
 }
 
-/** A QEMU that hangs is not waited for: its last writes are unknown then, and the next resync compares all. */
-async function endGuest({ vm }: ReplicaEngine, guest: GuestRunner): Promise<void> {
+/**
+ * A QEMU that hangs is not waited for: its last writes are unknown then, and the next resync compares all. Nor are disks that
+ * take no checkpoint. It returns false then, and the next start recovers them as after a crash.
+ */
+async function endGuest({ engine: { vm }, plane }: Parts, guest: GuestRunner): Promise<boolean> {
   const { state } = vm.guest;
   if (state.phase === 'quarantined' && !state.dumped) await vm.guest.saveEvidence(guest, state.reason);
   const timer = setTimeout(() => void guest.stop(), bounds.guestStopMs);
-  await vm.queue.drained;
+  while (vm.queue.busy && !plane.progress().stream.disksHang)
+    await Promise.race([vm.queue.drained, sleep(bounds.farewellMs)]);
   clearTimeout(timer);
   await guest.stop();
+  return !vm.queue.busy;
 }
