@@ -36,6 +36,13 @@ export async function withProtection(cluster: LiveCluster): Promise<ReplicaStatu
   throw new Error(`not protected: ${JSON.stringify(primary.protection)}`);
 }
 
+interface BedOptions {
+  /** Each host gets a file system of its own. */
+  readonly volumes?: boolean;
+  /** Before the first start. */
+  readonly prepare?: (cluster: LiveCluster) => void;
+}
+
 export class Bed {
   readonly cluster: LiveCluster;
   /** Of the hosts that have a file system of their own. */
@@ -49,7 +56,7 @@ export class Bed {
   }
 
   /** `args`: of `falcon init`. */
-  static async start(t: Test, args: string[], { volumes = false } = {}): Promise<Bed> {
+  static async start(t: Test, args: string[], { volumes = false, prepare }: BedOptions = {}): Promise<Bed> {
     const bed = new Bed(await LiveCluster.init(t, ...args));
     const { cluster } = bed;
     if (volumes) {
@@ -63,6 +70,7 @@ export class Bed {
       for (const { name } of cluster.place.config.nodes)
         bed.images.set(name, mountVolume(join(cluster.directory, name), store));
     }
+    prepare?.(cluster);
     t.teardown(() => Promise.all([bed.writer?.stop(), bed.waiter?.close()]));
     t.match(await cluster.up(), { status: 0 });
     await bed.connect();

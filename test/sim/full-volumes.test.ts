@@ -1,0 +1,78 @@
+/** Storage that refuses writes on several hosts at once. The guest is the same afterwards, and has lost nothing. */
+import { mkdirSync, rmdirSync, rmSync } from 'node:fs';
+
+import t from 'tap';
+import type { Test } from 'tap';
+
+import { Drill } from './drill.js';
+import { scriptedPlan } from './drill-run.js';
+import { verdictOf } from './engine.js';
+
+async function protectedVm(t: Test): Promise<Drill> {
+  const drill = new Drill(scriptedPlan(1, [], { backups: 'passive', lan: 'learn' }).world);
+  t.teardown(() => drill.world.close());
+  drill.ledger.quiet = true;
+  await drill.until('the VM does not boot', () => drill.tolerated > 0);
+  await drill.recover();
+  return drill;
+}
+
+function guestsAndDisks({ hosts }: Drill): unknown[] {
+  return hosts.map(({ guest, engine }) => [guest?.ramPath, engine?.vm.disks?.note.content]);
+}
+
+/** No file can be made at the path until the repair that is returned. */
+function block(path: string): () => void {
+  rmSync(path, { force: true });
+  mkdirSync(path);
+  return () => rmdirSync(path);
+}
+
+void t.test('every log fails, which the verdict names', async (t) => {
+  const drill = await protectedVm(t);
+  const [primary, before] = [await drill.primary(), guestsAndDisks(drill)];
+  drill.fault();
+  for (const node of drill.alive) drill.world.setFaults(node, { logVolume: 'failed' });
+  await drill.pass(500);
+  t.same(
+    verdictOf(primary)?.members.map(({ reason }) => reason?.code),
+    Array(3).fill('LOG_VOLUME_FAILED'),
+  );
+  for (const node of drill.alive) drill.world.setFaults(node, { logVolume: null });
+  await drill.recover();
+  t.same(guestsAndDisks(drill), before);
+});
+
+void t.test('a primary whose log fails is replaced', async (t) => {
+  const drill = await protectedVm(t);
+  const primary = await drill.primary();
+  drill.fault();
+  drill.world.setFaults(primary, { logVolume: 'failed' });
+  await drill.until('it is not replaced', () => (drill.judge.server ?? primary) !== primary);
+  await drill.served();
+  drill.world.setFaults(primary, { logVolume: null });
+  await drill.recover();
+  t.equal(drill.judge.boots, 1);
+});
+
+for (const [file, suffix] of [
+  ['staging file', ''],
+  ['journal', '.journal'],
+]) {
+  void t.test(`a backup that cannot write its ${file} keeps its guest and its disks`, async (t) => {
+    const drill = await protectedVm(t);
+    const [primary, before] = [await drill.primary(), guestsAndDisks(drill)];
+    const backup = drill.backups[0]!;
+    drill.fault();
+    const repair = block(`${backup.guest!.disks[0]!.beside}${suffix}`);
+    void primary.engine!.sync(backup.id);
+    const standing = (): unknown => verdictOf(primary)?.members[backup.id]?.standing;
+    await drill.pass(300);
+    await drill.until('it still counts', () => standing() !== 'in-sync');
+    await drill.served();
+    repair();
+    await drill.until('it does not return', () => standing() === 'in-sync');
+    await drill.recover();
+    t.same(guestsAndDisks(drill), before);
+  });
+}
