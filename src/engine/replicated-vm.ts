@@ -478,6 +478,7 @@ export class ReplicatedVm {
     const cluster = clusterOf(survey, {
       primary: this.ports.consensus().primary,
       leads: leading?.committed === true,
+      inputFillsLog: progress.stream.mustReplay,
       gateOpen: progress.gate === 'open',
       targets: this.transfer.sessions.map(({ peer }) => peer),
       cut: this.readiness.cut,

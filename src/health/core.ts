@@ -7,6 +7,8 @@
  *   a volume or the LAN link   that member leads                              nothing changes
  *   QEMU hangs, a disk fails   that member leads; once it has served, the     the VM pauses until the fault ends
  *                              guest here is discarded
+ *   a checkpoint is stalled    out of sync, it is discarded before its input  the guest is kept
+ *                              fills the log
  *   corrected host error       noted; a series of them degrades the host      noted
  *   degraded host, silent LAN  handover                                       noted; handover when one is
  *   output is contradicted     handover                                       nothing changes

@@ -17,6 +17,12 @@ function servesInstead(member: Member, own: Member): boolean {
   return member.serves && impairmentOf(member) < limit && !member.faults.includes('DISK_FAILED');
 }
 
+/** A guest that cannot be activated consumes no input. This member would soon acknowledge no entry, and could stop the primary. */
+function holdsUpLog({ own, others, inputFillsLog }: Step): boolean {
+  const isReplaced = !own.inSync && others.some((member) => servesInstead(member, own));
+  return inputFillsLog && own.faults.includes('CHECKPOINT_STALLED') && isReplaced;
+}
+
 export class StallRules {
   private readonly options: HealthOptions;
   private stall: Stall | null = null;
@@ -29,6 +35,7 @@ export class StallRules {
     const { now, own, disksElsewhere, emit } = step;
     if (own.phase === 'booting' && own.faults.includes('IMAGE_VOLUME_FAILED') && disksElsewhere)
       return emit({ type: 'discard', cause: 'IMAGE_VOLUME_FAILED' });
+    if (holdsUpLog(step)) return emit({ type: 'discard', cause: 'CHECKPOINT_STALLED' });
     const cause = stallOf(own);
     // A frozen guest is kept for the operator.
     if (cause === undefined || own.phase === 'quarantined') this.stall = null;

@@ -51,6 +51,8 @@ export interface Cluster {
   readonly bootsOn: NodeId | null;
   /** A cold boot would use another member's disks. */
   readonly disksElsewhere: boolean;
+  /** The input that is kept for the passive guest here is about to fill the log's memory. */
+  readonly inputFillsLog: boolean;
   /** Members that receive clients' frames while this one does not. */
   readonly receivingInstead: readonly NodeId[];
 }
@@ -90,7 +92,10 @@ export type HealthEffect =
   | { readonly type: 'may-lead'; readonly node: NodeId; readonly may: boolean | null }
   /** No member is better off, so the VM waits here for the fault to end. */
   | { readonly type: 'pause'; readonly cause: StoppingFault }
-  | { readonly type: 'discard'; readonly cause: StoppingFault | 'IMAGE_VOLUME_FAILED' };
+  | {
+      readonly type: 'discard';
+      readonly cause: StoppingFault | 'IMAGE_VOLUME_FAILED' | 'CHECKPOINT_STALLED';
+    };
 
 export interface Incident {
   readonly because: Observation;

@@ -2,7 +2,7 @@
  * The health core of member 1 of three, driven by text. Times are milliseconds.
  *
  *   new                          a fresh core, and no faults
- *   is WORD...                   member 1 `serves`, is `whole`, `stale`, `booting` or `frozen`; the others, as in `fit=0,2`, are
+ *   is WORD...                   member 1 `serves`, is `whole`, `stale`, `backlogged`, `booting` or `frozen`; the others, as in `fit=0,2`, are
  *                                `fit`, `live`, `holders`, `passive`, `owing`, `serving` or `receiving` (clients' frames)
  *   has N FAULT...               the faults in a member's report
  *   peer N FAULT|none            what it announces
@@ -52,6 +52,7 @@ export function clusterFrom(words: readonly string[], faults: readonly Fault[][]
     own: { ...memberOf(1), phase, serves, inSync: phase === 'running' && !words.includes('stale') },
     others: [0, 2].map(memberOf),
     leads: serves,
+    inputFillsLog: words.includes('backlogged'),
     vmHalted: false,
     bootsOn: null,
     disksElsewhere: false,

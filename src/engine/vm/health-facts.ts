@@ -17,6 +17,7 @@ export interface Findings {
   /** As `Cluster.leads`. */
   readonly leads: boolean;
   readonly gateOpen: boolean;
+  readonly inputFillsLog: boolean;
   /** Of this member's sessions. */
   readonly targets: readonly NodeId[];
   /** Members that another member does not receive from. */
@@ -32,6 +33,7 @@ export function clusterOf(survey: Survey, findings: Findings): Cluster {
     own: { ...own, serves: findings.gateOpen && own.phase === 'running' },
     others: survey.others.map((member) => memberOf(member, findings)),
     leads: findings.leads,
+    inputFillsLog: findings.inputFillsLog,
     vmHalted: own.phase === 'halted' && isHere(survey),
     bootsOn: succession.type === 'boot' ? succession.node : null,
     disksElsewhere: (origin?.member ?? own.node) !== own.node,

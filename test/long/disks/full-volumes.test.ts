@@ -17,6 +17,7 @@ import { falcon } from '../../support/live-cluster.js';
 
 const nodes = ['h1', 'h2', 'h3'];
 const segmentBytes = 4 * mebibyte;
+const memoryBytes = 32 * mebibyte;
 const word = 'x'.repeat(100_000);
 const timeout = 900_000;
 t.setTimeout(timeout);
@@ -70,7 +71,7 @@ const imagesFill: Step = async (t, bed) => {
   );
   const repairPrimary = fill(bed, [primary.node], 'disks');
   const written = redisCli(cluster, '-r', '20', 'SET', 'large', word);
-  await bed.expectHealth(t, new RegExp(`${primary.node}.*IMAGE_VOLUME_FULL`));
+  await bed.expectHealth(t, /hangs.*IMAGE_VOLUME_FULL/);
   repairPrimary();
   repairBackups();
   t.equal(await written, 'OK\n'.repeat(20));
@@ -84,6 +85,11 @@ const stalledBackupStops: Step = async (t, bed) => {
   const { node } = (await bed.backupsOf(primary))[0]!;
   const repair = fill(bed, [node], 'disks');
   await redisCli(cluster, '-r', '20', 'SET', 'large', word);
+  // The input that it cannot execute would fill its log.
+  await redisCli(cluster, '-r', String(Math.ceil(memoryBytes / 3 / word.length)), 'EXISTS', word);
+  t.ok(
+    await cluster.becomes(node, ({ guest, disks }) => guest.state !== 'ready' && disks?.content === 'whole'),
+  );
   t.match(await falcon('down', cluster.directory, '--node', node), { status: 0, err: /^$/ });
   repair();
   t.match(await cluster.up('--node', node), { status: 0 });
@@ -113,7 +119,7 @@ void t.test('full volumes', { skip: whyNoNamespaces() ?? whyNoVolumes() ?? false
   const bed = await Bed.start(t, args, {
     volumes: true,
     prepare: (cluster) => {
-      cluster.configure(({ log }) => ({ log: { ...log, segmentBytes } }));
+      cluster.configure(({ log }) => ({ log: { ...log, segmentBytes, memoryBytes } }));
       for (const node of nodes)
         mountVolume(join(cluster.directory, node, 'disks'), dirname(cluster.directory));
       ownMemoryFileSystem(t, shmDirectory(cluster.place.config.cluster), '1g');
