@@ -236,7 +236,8 @@ export class GuestCore {
     const state = this.current;
     assert(condition !== 'passive', 'only a checkpoint or an activation changes that');
     if (!('conditions' in state)) return;
-    if (state.phase !== 'running' && !outlastCheckpoints.includes(condition)) return;
+    const appliesLate = state.phase === 'applying' && condition === 'disk-stalled';
+    if (state.phase !== 'running' && !appliesLate && !outlastCheckpoints.includes(condition)) return;
     if (condition === 'stale') {
       assert(until === Infinity, 'a stale guest does not recover by itself');
       if (this.has('stale') || (state.phase === 'running' && state.basis === 'operator')) return;

@@ -67,9 +67,8 @@ for (const [file, suffix] of [
     const repair = block(`${backup.guest!.disks[0]!.beside}${suffix}`);
     void primary.engine!.sync(backup.id);
     const standing = (): unknown => verdictOf(primary)?.members[backup.id]?.standing;
-    await drill.pass(300);
-    await drill.until('it still counts', () => standing() !== 'in-sync');
-    await drill.served();
+    await drill.until('it does not report the fault', () => standing() === 'faulty');
+    await drill.pass(200);
     repair();
     await drill.until('it does not return', () => standing() === 'in-sync');
     await drill.recover();

@@ -61,6 +61,11 @@ export class TargetDriver {
     if (session !== undefined) this.step({ type: 'failed', now: this.ports.now(), session, why });
   }
 
+  /** The data plane retries a write to the disks. The condition ends when the checkpoint is loaded. */
+  onWriteRetried(): void {
+    if (this.core.status?.phase === 'applying') this.ports.keeper.set('disk-stalled', true);
+  }
+
   syncHeard(op: Op): void {
     this.lastSync = { op, at: this.ports.now() };
   }
