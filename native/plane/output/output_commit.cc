@@ -340,6 +340,8 @@ int OutputCommit::PollMarks(bool running) {
 
 void OutputCommit::FillSnapshot(PlaneSnapshot* s) const {
   s->held_since = held_.since();
+  // Before the first in-sync set, no commit releases a receipt.
+  if (s->held_since == 0 && rule_.relied.empty() && !rule_.alone) s->held_since = receipts_.since();
   s->held_waited = held_.waited();
   s->held_bytes = held_.bytes();
   s->held_dropped = held_.dropped() + receipts_.dropped();
