@@ -29,6 +29,12 @@ Napi::Value Realtime(const Napi::CallbackInfo& info) {
   return Napi::Boolean::New(info.Env(), MakeRealtime(RealtimePriority::kDecisions));
 }
 
+// shareRealtimeBudget(fd): 0, or errno.
+Napi::Value ShareBudget(const Napi::CallbackInfo& info) {
+  return Napi::Number::New(info.Env(),
+                           ShareRealtimeBudget(info[0].As<Napi::Number>().Int32Value()));
+}
+
 // lockFile(fd): 0 if the open file is now locked for this process alone, else errno. The kernel
 // gives the lock back when the file is closed, so when the process ends, too.
 Napi::Value LockFile(const Napi::CallbackInfo& info) {
@@ -103,6 +109,7 @@ Napi::Object Init(Napi::Env env, Napi::Object exports) {
   exports.Set("progressMembers", static_cast<double>(kMaxMembers));
   exports.Set("lockFile", Napi::Function::New(env, LockFile, "lockFile"));
   exports.Set("makeRealtime", Napi::Function::New(env, Realtime, "makeRealtime"));
+  exports.Set("shareRealtimeBudget", Napi::Function::New(env, ShareBudget, "shareRealtimeBudget"));
   exports.Set("redirect", Napi::Function::New(env, Redirect, "redirect"));
   exports.Set("exemptFromNumaBalancing",
               Napi::Function::New(env, ExemptFile, "exemptFromNumaBalancing"));

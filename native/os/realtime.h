@@ -1,7 +1,10 @@
 // Realtime scheduling for the threads that the whole cluster waits for. A share of the processor,
 // however large, is not enough: with automatic groups a nice value counts inside a session only,
-// and a wake-up behind busy guests was seen to wait 270 ms, almost seven
-// leases.
+// and a wake-up behind busy guests was seen to wait 270 ms, almost seven leases.
+//
+// The priority is limited by a budget (realtime_budget.h). A supervisor thread of higher priority
+// enforces it, woken by timers on the threads' CPU clocks. So it costs an idle process nothing,
+// needs no call on the data path, and also holds for a thread in an endless loop.
 #pragma once
 
 namespace falcon {
@@ -11,9 +14,11 @@ enum class RealtimePriority : int {
   kDataPath = 2,   // reactor and log writer
 };
 
+// From now on this process shares its budget with all that use the same file. Returns 0 or errno.
+[[nodiscard]] int ShareRealtimeBudget(int fd);
+
 // For the calling thread; threads and processes that it starts begin as ordinary ones. Returns
-// false without the permission (CAP_SYS_NICE or RLIMIT_RTPRIO). The kernel's realtime throttling
-// keeps a thread that spins from taking a whole processor.
+// false without the permission (CAP_SYS_NICE, or an RLIMIT_RTPRIO of 3).
 bool MakeRealtime(RealtimePriority priority);
 
 // Makes an ordinary thread realtime while it holds a lock that realtime threads may wait for. On a

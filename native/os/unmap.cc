@@ -4,34 +4,20 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <chrono>
 #include <cstdint>
-#include <thread>
 
-#include "os/clock.h"
 #include "os/realtime.h"
 
 namespace falcon {
 namespace {
-
-// A thread whose priority is raised leaves a fifth of its CPU to others.
-constexpr Nanoseconds kWorkPerRest = kMillisecond;
-constexpr Nanoseconds kRestDivisor = 4;
 
 size_t HostPageBytes() { return static_cast<size_t>(sysconf(_SC_PAGESIZE)); }
 
 template <typename Release>
 void InPieces(std::span<std::byte> memory, Release release) {
   const PriorityCeiling ceiling;
-  Nanoseconds rested_at = MonotonicNow();
-  for (size_t at = 0; at < memory.size(); at += kUnmapPieceBytes) {
-    const Nanoseconds worked = MonotonicNow() - rested_at;
-    if (ceiling.raised() && worked >= kWorkPerRest) {
-      std::this_thread::sleep_for(std::chrono::nanoseconds(worked / kRestDivisor));
-      rested_at = MonotonicNow();
-    }
+  for (size_t at = 0; at < memory.size(); at += kUnmapPieceBytes)
     release(memory.data() + at, std::min(kUnmapPieceBytes, memory.size() - at));
-  }
 }
 
 // Only its whole pages: the allocator has data of its own on the others.

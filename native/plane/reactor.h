@@ -17,6 +17,7 @@
 #include "fabric/fabric.h"
 #include "fabric/verbs.h"
 #include "log/wal.h"
+#include "os/inheriting_mutex.h"
 #include "os/status.h"
 #include "os/unique_fd.h"
 #include "plane/connector.h"
@@ -136,12 +137,12 @@ class Reactor {
   std::atomic<Nanoseconds> tick_at_{0};
   Notify notify_;
 
-  std::mutex commands_mutex_;
+  InheritingMutex commands_mutex_;
   std::vector<std::function<void(DataPlane&)>> commands_;
   std::atomic<bool> commands_waiting_{false};
   std::vector<std::function<void(DataPlane&)>> running_;
 
-  std::mutex published_mutex_;
+  InheritingMutex published_mutex_;
   std::vector<PlaneEvent> published_events_;
   std::vector<VmHappened> published_vm_;
   PlaneSnapshot published_snapshot_;

@@ -11,7 +11,6 @@ import type { NativeRecovered, NativeReplica } from '../adapters/addon/native.js
 import { nodePaths } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
-import { ownGarbage } from '../api/lifecycle.js';
 import { membershipOf, withMembership } from '../api/membership.js';
 import { safetyAtStart, safetyOf } from '../consensus/safety.js';
 import type { SafetyState } from '../consensus/safety.js';
@@ -22,6 +21,7 @@ import { ForcedLog, hadCleanStop } from './forced-log.js';
 import { logIdentity } from './log-identity.js';
 import { withCurrentMembers } from './members.js';
 import { nativeOptions, realtime } from './native-options.js';
+import { enterRealtime } from './realtime.js';
 import { Memory } from './remembered.js';
 import { RunningConfig } from './running-config.js';
 
@@ -69,12 +69,7 @@ export function recoverLog(stored: Stored, self: NodeId, logger: Logger): Recove
   const store = openHardState(realFileSystem, paths.directory, { cluster: config.cluster, node: node.name });
   const native = loadNative();
   native.handleMemoryErrors();
-  if (realtime(config) && !native.makeRealtime())
-    logger.warn('no realtime scheduling: not permitted; a busy host can cost this replica its leadership');
-  else if (realtime(config) && !process.execArgv.includes(ownGarbage))
-    logger.warn(
-      `node was started without ${ownGarbage}: the event loop can occupy a CPU for 0.1 s at a time`,
-    );
+  if (realtime(config)) enterRealtime((text) => logger.warn(text));
   const replica = openReplica(
     native,
     nativeOptions(cluster, node, { self, promisedView: store.state.view, safety }),

@@ -255,6 +255,8 @@ export interface NativeAddon {
   readonly monotonicNs: () => number;
   /** For the calling thread; false: not permitted. */
   readonly makeRealtime: () => boolean;
+  /** With all processes that pass the same file: 0, or the number of the system's error. */
+  readonly shareRealtimeBudget: (fd: number) => number;
   /** For a tmpfs file, in all processes that map it. native/os/numa.h has the reason. */
   readonly exemptFromNumaBalancing: (fd: number, bytes: number) => void;
   /** The descriptor of a new memfd. Errors: GUEST_MEMORY. */
