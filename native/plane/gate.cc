@@ -9,6 +9,13 @@ namespace {
 // this.
 constexpr Nanoseconds kLongestRest = 160 * kMillisecond;
 
+// Heartbeats are most of the work for a lightly used VM, and a stretched lease needs fewer. Unless
+// the VM is idle, they stay frequent enough for the stretch to end at any time.
+Nanoseconds HeartbeatInterval(const GateOptions& options, uint32_t stretch, bool idle) {
+  if (stretch == 1) return options.heartbeat_interval;
+  return idle ? options.lease : std::min(stretch * options.heartbeat_interval, options.lease / 2);
+}
+
 }  // namespace
 
 void Gate::Begin(Nanoseconds now) {
@@ -60,8 +67,8 @@ void Gate::Reclaim() {
 
 bool Gate::Beat(Nanoseconds now, Nanoseconds decider_at) {
   if (surrendered_ || now < next_heartbeat_) return false;
-  const bool slow = idle_ && lease_stretch_ > 1 && now < lease_end_;
-  next_heartbeat_ = now + (slow ? options_.lease : options_.heartbeat_interval);
+  const uint32_t granted = now < lease_end_ ? lease_stretch_ : 1;
+  next_heartbeat_ = now + HeartbeatInterval(options_, granted, idle_);
   const Nanoseconds rest = std::min(stretch_ * options_.lease, kLongestRest);
   sleeps_until_ = std::max(sleeps_until_, decider_at + rest);
   if (now - sleeps_until_ >= options_.decider_stall) return false;

@@ -9,6 +9,7 @@ import { DiskNoteFile } from '../adapters/disks/disk-files.js';
 import { NativePlane } from '../adapters/addon/native-plane.js';
 import { loadNative } from '../adapters/addon/native.js';
 import { HostVolumes } from '../adapters/disks/volume-probe.js';
+import { RunDelays } from '../adapters/host/run-delays.js';
 import type { EventRecord } from '../api/events.js';
 import { diskPlaces } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
@@ -206,6 +207,7 @@ export class Parts {
         recordFile.keep(next, { running, replaced: members.replaced.bind(members), warn });
       },
       keepMembership: (next) => members.keep(next),
+      scheduler: new RunDelays(() => this.vm.guest?.pid ?? null),
       cpuMismatch: (peer) => this.cpus.mismatch(peer),
       reconnect: (peer, why) => {
         logger.debug({ peer, why }, 'reconnects');

@@ -16,6 +16,8 @@ export interface Deadlines extends Activity {
   readonly electionAt: Milliseconds | null;
   /** As stretched. The data plane excuses a rest of that length (native/plane/gate.h). */
   readonly leaseMs: Milliseconds;
+  /** The host is short of CPU. Output is then always late, and more ticks would only delay it further. */
+  readonly starved?: boolean;
 }
 
 /** Of a rest, so that every other tick surveys although some come early. */
@@ -28,6 +30,7 @@ export class IdlePace {
   onWake: () => void = () => undefined;
   readonly lull: Lull;
   private readonly reportIntervalMs: Milliseconds;
+  private busyRestMs: Milliseconds = bounds.tickMs;
   private restsUntil: Milliseconds = -Infinity;
   private activeAt: Milliseconds | null = null;
   private ranAt: Milliseconds = -Infinity;
@@ -46,7 +49,7 @@ export class IdlePace {
   stir(): void {
     this.lull.end();
     this.ranAt = -Infinity;
-    if (this.restMs <= bounds.tickMs) return;
+    if (this.restMs <= this.busyRestMs) return;
     this.restMs = 0;
     this.onWake();
   }
@@ -74,7 +77,9 @@ export class IdlePace {
   rest(now: Milliseconds, deadlines: Deadlines): void {
     const { electionAt, leaseMs } = deadlines;
     const wantedMs = Math.ceil(Math.min(this.longestMs, leaseMs, (electionAt ?? Infinity) - now));
-    this.restMs = Math.max(bounds.tickMs, this.isIdle(now, deadlines) ? wantedMs : 0);
+    const busyMs = deadlines.starved === true ? Math.min(wantedMs, bounds.shortageTickMs) : 0;
+    this.restMs = Math.max(bounds.tickMs, this.isIdle(now, deadlines) ? wantedMs : busyMs);
+    this.busyRestMs = Math.max(bounds.tickMs, busyMs);
     this.restsUntil = this.restMs > bounds.tickMs ? now + this.restMs : -Infinity;
   }
 

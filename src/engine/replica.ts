@@ -234,7 +234,8 @@ export class ReplicaEngine {
     const slept = pace.hasRested(now);
     if (this.maySleep()) pace.lull.watch(now, progress);
     else pace.lull.end();
-    this.detection.tick(now, progress, { idle: pace.lull.holds, slept });
+    const starved = this.vm.readiness.cpu.isShort;
+    this.detection.tick(now, progress, { idle: pace.lull.holds, starved, slept });
     this.connections.tick(now, progress);
     const leads = progress.role === 'leading' ? this.leadingView : null;
     this.safety.tick(now, leads, progress.forced);
@@ -243,7 +244,7 @@ export class ReplicaEngine {
     this.step({ type: 'tick', now, slept });
     this.handover.tick(now, this.core.status.view, this.primary);
     const { leaseMs } = this.detection.waits;
-    pace.rest(now, { heldSince: progress.heldSince, electionAt: this.core.electionAt, leaseMs });
+    pace.rest(now, { heldSince: progress.heldSince, electionAt: this.core.electionAt, leaseMs, starved });
   }
 
   /** Asks for a leadership transfer and waits for its outcome. */

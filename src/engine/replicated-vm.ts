@@ -482,7 +482,9 @@ export class ReplicatedVm {
       gateOpen: progress.gate === 'open',
       targets: this.transfer.sessions.map(({ peer }) => peer),
       cut: this.readiness.cut,
-      receivingInstead: (node) => this.lan.hearingInstead(node, now),
+      // A starved QEMU reads its taps late.
+      receivingInstead: (node) =>
+        node === survey.own.node && this.readiness.cpu.isShort ? [] : this.lan.hearingInstead(node, now),
     });
     this.guard.surveyed(now, cluster);
     return { survey, leading };

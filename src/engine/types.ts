@@ -15,6 +15,7 @@ import type { DataPlane, PlaneEvent } from '../ports/data-plane.js';
 import type { DiskNotes } from '../ports/disk-notes.js';
 import type { GuestRunner } from '../ports/guest.js';
 import type { HardStateStore } from '../ports/hard-state-store.js';
+import type { Scheduler } from '../ports/scheduler.js';
 import type { VolumeProbes } from '../ports/volumes.js';
 import type { PeerFacts } from '../backups/types.js';
 import type { TransferOptions } from '../transfer/types.js';
@@ -110,6 +111,8 @@ export interface EnginePorts {
   readonly disks: DiskNotes | null;
   /** Absent: they are not probed. */
   readonly volumes?: VolumeProbes;
+  /** Absent: no thread ever waits for a CPU. */
+  readonly scheduler?: Scheduler;
   readonly clock: Clock;
   readonly reader?: LogReader | null;
   /** Asks the bootstrap to make the connection to a peer anew. */

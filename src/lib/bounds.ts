@@ -236,6 +236,19 @@ export const defaultBounds = {
   /** And so often within one segment: on a full volume, the one before must be reusable when this one ends. */
   setRenewalsPerSegment: 4,
 
+  // a crowded host
+  /** Run delays are sampled so often while something is late, and so often otherwise. */
+  cpuSampleMs: 500,
+  cpuIdleSampleMs: 5_000,
+  /** A thread is starved if it waits so many times as long as it runs. One that merely shares a CPU is not. */
+  starvedWaitsPerRun: 3,
+  /** A thread that is starved for so much of the time shows a shortage. It is reported after so long, and over after so long. */
+  cpuShortagePercent: 50,
+  cpuShortageMs: 3_000,
+  cpuCalmMs: 5_000,
+  /** Takes the place of `tickMs` during a shortage. */
+  shortageTickMs: 20,
+
   // the guard
   /** What a guest has is told to the others so often while it lasts, and so long they have to say the same. */
   guardTellMs: 100,

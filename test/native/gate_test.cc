@@ -50,7 +50,9 @@ TEST(an_idle_primary_beats_slowly_only_under_a_stretched_lease) {
   CHECK(interval(4) == kOptions.lease);
   l.gate.SetIdle(false);
   CHECK(l.gate.next_heartbeat() <= l.now);
-  CHECK(interval(4) == kOptions.heartbeat_interval);
+  CHECK(interval(4) == std::min(4 * kOptions.heartbeat_interval, kOptions.lease / 2));
+  l.gate.SetStretch(1);
+  CHECK(interval(1) == kOptions.heartbeat_interval);
 }
 
 TEST(a_sleeping_decider_is_given_its_sleep_and_no_more) {

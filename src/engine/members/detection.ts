@@ -20,6 +20,8 @@ export interface DetectionPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'l
 export interface Rest {
   /** The VM is in a lull. */
   readonly idle: boolean;
+  /** Its host is short of CPU, so heartbeats should be rarer and may be late. */
+  readonly starved: boolean;
   /** The time since the last tick was planned. */
   readonly slept: boolean;
 }
@@ -82,14 +84,21 @@ export class Detection {
     if (electedView >= view) this.count(electedView);
   }
 
-  tick(now: Milliseconds, { role, leaseEndsAt }: PlaneProgress, { idle, slept }: Rest): void {
+  tick(now: Milliseconds, { role, leaseEndsAt }: PlaneProgress, { idle, starved, slept }: Rest): void {
     if (idle !== this.idle) this.ports.plane.setIdle((this.idle = idle));
     if (role !== 'leading') return;
     const { stretch, adapted } = this.patience;
     let wanted = 1;
     for (const { wantsStretch } of this.ports.peers.reports.values()) wanted = Math.max(wanted, wantsStretch);
     const { leaseMs } = this.ports.configured();
-    this.patience.lead({ now, leaseMs, leaseEndsAt, wanted, idle: idle ? this.idleStretch : 1, slept });
+    this.patience.lead({
+      now,
+      leaseMs,
+      leaseEndsAt,
+      wanted,
+      idle: idle || starved ? this.idleStretch : 1,
+      slept,
+    });
     if (this.patience.stretch !== stretch) this.apply();
     if (this.patience.adapted !== adapted)
       this.ports.log('info', 'failure detection adapts', { leaseMs: this.adaptedLeaseMs });

@@ -15,6 +15,7 @@ import { lapseRetries } from './guest-keeper.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
 import type { Peers } from '../members/peers.js';
+import type { Readiness } from './readiness.js';
 import { successors } from './roster.js';
 import type { Survey } from './roster.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
@@ -52,6 +53,7 @@ export interface GuardPorts extends Pick<EnginePorts, 'plane' | 'guest' | 'log' 
   readonly boots: Boots;
   readonly keeper: GuestKeeper;
   readonly queue: GuestQueue;
+  readonly readiness: Pick<Readiness, 'cpu'>;
   /** Has `surveyed` called. */
   survey(): void;
   step(event: Event): void;
@@ -188,7 +190,7 @@ export class Guard {
       return;
     }
     const ms = now - this.forcing.since;
-    if (ms < this.options.logSlowMs) return;
+    if (this.ports.readiness.cpu.unstarvedMs('daemon', ms) < this.options.logSlowMs) return;
     // Each such time is told of once.
     this.forcing = { op: lastOp, since: now };
     const detail = `an fsync of the log has taken more than ${Math.round(ms)} ms`;
@@ -199,8 +201,9 @@ export class Guard {
     const { askedSince, refusesSince, heldSince } = progress;
     const since = Math.min(askedSince ?? Infinity, refusesSince ?? Infinity);
     this.owes = since !== Infinity;
+    const owedMs = this.silent ? now - since : this.ports.readiness.cpu.unstarvedMs('qemu', now - since);
     // A passive guest is paused. What it owes is its primary's debt, as of the last checkpoint.
-    const silent = whole && !this.ports.keeper.has('passive') && now - since >= this.options.silentMs;
+    const silent = whole && !this.ports.keeper.has('passive') && owedMs >= this.options.silentMs;
     // What it has said may wait for a copy, which then cannot wait for it. After that, what the guard decides counts. A service may owe no answer.
     const patienceMs = Math.min(this.options.silentMs, bounds.guestMuteMaxMs);
     const mute = now - since >= this.options.muteMs && now - since < patienceMs;

@@ -8,10 +8,12 @@ import { LanLink } from '../../guest/lan-link.js';
 import { cutMembers, deadLinks } from '../../guest/peer-links.js';
 import type { DeadLink } from '../../guest/peer-links.js';
 import { unreadyTexts } from '../../health/faults.js';
+import { bounds } from '../../lib/bounds.js';
 import type { PlaneProgress } from '../../ports/data-plane.js';
 import type { VolumeState } from '../../ports/volumes.js';
 import { memberFaults } from '../../wire/engine-mail.js';
 import type { HostReport, MemberFault } from '../../wire/engine-mail.js';
+import { CpuShortage } from './cpu-shortage.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import { RepeatedProbe } from './repeated-probe.js';
 import type { Survey } from './roster.js';
@@ -39,7 +41,10 @@ export const unprobed: ReadinessOptions = {
   probesLan: false,
 };
 
-export interface ReadinessPorts extends Pick<EnginePorts, 'plane' | 'guest' | 'volumes' | 'log'> {
+export interface ReadinessPorts extends Pick<
+  EnginePorts,
+  'plane' | 'guest' | 'volumes' | 'scheduler' | 'log'
+> {
   readonly keeper: GuestKeeper;
   /** A session keeps QEMU from reading its taps. */
   isPaused(): boolean;
@@ -56,6 +61,7 @@ export class Readiness {
   report: Pick<HostReport, 'faults' | 'missesBeacons' | 'lanProven'>;
   /** Members that other members have not received from for a while. */
   cut: readonly NodeId[] = [];
+  readonly cpu: CpuShortage;
   private readonly options: ReadinessOptions;
   private readonly ports: ReadinessPorts;
   private readonly self: NodeId;
@@ -76,6 +82,7 @@ export class Readiness {
     this.options = options;
     this.ports = ports;
     this.report = { faults: [], missesBeacons: options.probesLan ? 0 : null, lanProven: false };
+    this.cpu = new CpuShortage(ports.scheduler);
     this.qemu = new RepeatedProbe(options.pingMs, () => guest?.ping());
     this.logVolume = new RepeatedProbe(options.volumeProbeMs, () => volumes?.log());
     this.imageVolumes = new RepeatedProbe(options.volumeProbeMs, () => volumes?.images());
@@ -86,9 +93,12 @@ export class Readiness {
     // A pause of this process is nobody else's silence.
     const elapsedMs = Math.min(now - (this.tickedAt ?? now), this.options.pingMs);
     this.tickedAt = now;
-    for (const probe of [this.qemu, this.logVolume, this.imageVolumes]) probe.tick(now, elapsedMs);
-    if (this.options.probesLan) this.probeLan(now, elapsedMs, progress, survey);
-    this.watchLinks(elapsedMs, survey);
+    this.watchCpu(now, progress);
+    const ownMs = this.cpu.unstarvedMs('daemon', elapsedMs);
+    this.qemu.tick(now, this.cpu.unstarvedMs('qemu', elapsedMs));
+    for (const probe of [this.logVolume, this.imageVolumes]) probe.tick(now, ownMs);
+    if (this.options.probesLan) this.probeLan(now, this.cpu.unstarvedMs('qemu', ownMs), progress, survey);
+    this.watchLinks(ownMs, survey);
 
     this.logBlockedMs = progress.log.fault === null ? 0 : this.logBlockedMs + elapsedMs;
     const faults = this.faults(progress.log.fault);
@@ -96,6 +106,19 @@ export class Readiness {
 
     const missesBeacons = this.options.probesLan ? this.lan.misses : null;
     this.report = { faults, missesBeacons, lanProven: this.lan.proven };
+  }
+
+  private watchCpu(now: Milliseconds, { heldSince }: PlaneProgress): void {
+    const { cpu, ports } = this;
+    const waits = [this.qemu, this.logVolume, this.imageVolumes].map((probe) => probe.outstandingMs(now));
+    const lasted = cpu.lastingPercent !== null;
+    cpu.tick(now, Math.max(...waits, now - (heldSince ?? now)) >= bounds.streamLateMs);
+    if (lasted === (cpu.lastingPercent !== null)) return;
+    if (lasted) ports.log('info', 'the CPU shortage has ended');
+    else
+      ports.log('warn', 'CPU_SHORTAGE: threads of this replica wait for a CPU', {
+        percent: cpu.lastingPercent,
+      });
   }
 
   private faults(writer: PlaneProgress['log']['fault']): MemberFault[] {
@@ -136,7 +159,8 @@ export class Readiness {
       const misses = report.phase === 'running' ? report.missesBeacons : null;
       return [{ node, beaconAt: progress.lan.beaconAt[node] ?? 0, misses, proven: report.lanProven }];
     });
-    const qemuReads = this.qemu.silentMs < pingMs && !this.ports.isPaused() && !keeper.has('disk-stalled');
+    const qemuReads =
+      this.qemu.outstandingMs(now) < pingMs && !this.ports.isPaused() && !keeper.has('disk-stalled');
     const listens = keeper.runs && !progress.lan.inputWaits && (keeper.has('passive') || qemuReads);
     const leads = progress.role === 'leading';
     if (now - this.load.at >= linkSilentMs) {

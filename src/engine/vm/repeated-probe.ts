@@ -4,10 +4,12 @@ import type { Milliseconds } from '../../consensus/types.js';
 export class RepeatedProbe<Result> {
   /** Of the last answer. */
   result: Result | undefined;
+  /** As far as `tick` has counted it. */
   silentMs: Milliseconds = 0;
   private readonly intervalMs: Milliseconds;
   private readonly ask: () => Promise<Result> | undefined;
-  private waiting = false;
+  /** null: no answer is outstanding. */
+  private askedAt: Milliseconds | null = null;
   private nextAt: Milliseconds = 0;
 
   /** `ask` never rejects; undefined: there is nothing to ask. */
@@ -16,15 +18,19 @@ export class RepeatedProbe<Result> {
     this.ask = ask;
   }
 
+  outstandingMs(now: Milliseconds): Milliseconds {
+    return now - (this.askedAt ?? now);
+  }
+
   tick(now: Milliseconds, elapsedMs: Milliseconds): void {
-    if (this.waiting) this.silentMs += elapsedMs;
-    if (this.waiting || now < this.nextAt) return;
+    if (this.askedAt !== null) this.silentMs += elapsedMs;
+    if (this.askedAt !== null || now < this.nextAt) return;
     this.nextAt = now + this.intervalMs;
     const answer = this.ask();
-    this.waiting = answer !== undefined;
+    if (answer !== undefined) this.askedAt = now;
     void answer?.then((result) => {
       this.result = result;
-      this.waiting = false;
+      this.askedAt = null;
       this.silentMs = 0;
     });
   }
