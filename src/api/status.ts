@@ -174,6 +174,8 @@ export interface DiskProgressStatus {
 }
 
 export interface SyncStatus {
+  /** On the primary: members whose resync waits for those of other VMs. Absent: none. */
+  readonly queued?: readonly string[];
   /** The session that runs; null: none. */
   readonly active: {
     readonly role: 'source' | 'target';

@@ -224,10 +224,12 @@ export class ResyncQueue {
   }
 
   private isDue(peer: PeerFacts, now: Milliseconds): boolean {
-    const { request, backOff } = this.of(peer.node);
+    const { request, forOutput, backOff } = this.of(peer.node);
     if (!peer.reachable || peer.booting || peer.blocked === true || (backOff.failed && backOff.until > now))
       return false;
-    if (peer.reserved) return request !== null && isUrgent(request);
+    const urgent = request !== null && isUrgent(request);
+    if (peer.queued === 'unawaited') return urgent && !forOutput;
+    if (peer.reserved || peer.queued === 'unless-urgent') return urgent;
     if (!peer.whole) return true;
     return request !== null && (request !== 'diverged' || this.divergedDueAt(peer.node) <= now);
   }

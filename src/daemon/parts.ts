@@ -10,6 +10,7 @@ import { NativePlane } from '../adapters/addon/native-plane.js';
 import { loadNative } from '../adapters/addon/native.js';
 import { HostVolumes } from '../adapters/disks/volume-probe.js';
 import { RunDelays } from '../adapters/host/run-delays.js';
+import { TurnFiles } from '../adapters/host/turn-files.js';
 import type { EventRecord } from '../api/events.js';
 import { diskPlaces } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
@@ -208,6 +209,9 @@ export class Parts {
       },
       keepMembership: (next) => members.keep(next),
       scheduler: new RunDelays(() => this.vm.guest?.pid ?? null),
+      ...(this.vm.qemu && {
+        turnBoard: new TurnFiles({ cluster: this.stored.config.cluster, node: node.name, warn }),
+      }),
       cpuMismatch: (peer) => this.cpus.mismatch(peer),
       reconnect: (peer, why) => {
         logger.debug({ peer, why }, 'reconnects');

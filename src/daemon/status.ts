@@ -25,7 +25,6 @@ import type {
 } from '../api/status.js';
 import { waitedFor } from '../consensus/safety.js';
 import type { ReplicaEngine } from '../engine/replica.js';
-import type { StateTransfer } from '../engine/sessions/state-transfer.js';
 import type { Takeover } from '../engine/members/takeover-clock.js';
 import type { GuestState } from '../guest/state.js';
 import type { Vcpu } from '../lib/cpu.js';
@@ -153,7 +152,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
         ? []
         : [peerStatus(sources, peer.name, index, progress.acked[index] ?? null, now)],
     ),
-    sync: syncStatus(engine.vm.transfer, node.name, (index) => nodes[index]?.name ?? String(index)),
+    sync: syncStatus(engine.vm, node.name, (index) => nodes[index]?.name ?? String(index)),
     release: releaseStatus(sources, counters, progress.heldSince, now),
     ...(verdict !== null && verdict.designed > 0 && backupsStatus(sources)),
     outputs: plane.outputs(),
@@ -241,13 +240,18 @@ function bootWaitStatus(
   };
 }
 
-function syncStatus(transfer: StateTransfer, self: string, name: (index: number) => string): SyncStatus {
+function syncStatus(
+  { transfer, queuedMembers }: ReplicaEngine['vm'],
+  self: string,
+  name: (index: number) => string,
+): SyncStatus {
   const { sending, receiving, records, verification } = transfer;
   const last = records.slice(-bounds.statusSyncsMax).map((record) => syncRecord(record, name));
   const verified = verification.records
     .slice(-bounds.statusSyncsMax)
     .map((record) => verifyResult(record, self, name));
-  const rest = { last, verified, verifying: verifyingNow(verification, name) };
+  const queued = queuedMembers.length > 0 && { queued: queuedMembers.map(name) };
+  const rest = { last, verified, verifying: verifyingNow(verification, name), ...queued };
   if (sending !== null) {
     const { phase, rounds, pages, sent } = sending;
     const disks = diskProgress(sending, clockMs());

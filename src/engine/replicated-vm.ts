@@ -133,6 +133,7 @@ export class ReplicatedVm {
       ...readiness.report,
       ...ports.detection.report,
       choseActive: this.backups.kinds.choseActive,
+      resyncTurn: this.backups.turns.report(keeper.state.phase),
     });
     const roster = new Roster(options, { ...ports, keeper, disks, host });
     const parts = { ...ports, keeper, queue, disks, roster, readiness };
@@ -141,6 +142,7 @@ export class ReplicatedVm {
       ...parts,
       viewStartOp: () => this.viewStartOp,
       faults: () => this.readiness.report.faults,
+      resyncTurn: () => this.backups.turns.report(keeper.state.phase),
     });
     this.guest = keeper;
     this.queue = queue;
@@ -215,6 +217,11 @@ export class ReplicatedVm {
   /** As this replica has it while it leads. */
   get backupMode(): BackupMode {
     return this.backups.kinds.mode;
+  }
+
+  /** Their resyncs wait for those of other VMs. */
+  get queuedMembers(): NodeId[] {
+    return this.backups.queued(this.roster.survey(), this.ports.plane.progress());
   }
 
   get passiveMembers(): NodeId[] {

@@ -16,6 +16,7 @@ import type { DiskNotes } from '../ports/disk-notes.js';
 import type { GuestRunner } from '../ports/guest.js';
 import type { HardStateStore } from '../ports/hard-state-store.js';
 import type { Scheduler } from '../ports/scheduler.js';
+import type { TurnBoard } from '../ports/turn-board.js';
 import type { VolumeProbes } from '../ports/volumes.js';
 import type { PeerFacts } from '../backups/types.js';
 import type { TransferOptions } from '../transfer/types.js';
@@ -113,6 +114,8 @@ export interface EnginePorts {
   readonly volumes?: VolumeProbes;
   /** Absent: no thread ever waits for a CPU. */
   readonly scheduler?: Scheduler;
+  /** Absent: the host has no other VM. */
+  readonly turnBoard?: TurnBoard;
   readonly clock: Clock;
   readonly reader?: LogReader | null;
   /** Asks the bootstrap to make the connection to a peer anew. */

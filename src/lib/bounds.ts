@@ -248,6 +248,15 @@ export const defaultBounds = {
   cpuCalmMs: 5_000,
   /** Takes the place of `tickMs` during a shortage. */
   shortageTickMs: 20,
+  /** A ticket for a resync turn is posted so often, and expires so long after its daemon has died or hung. */
+  ticketPostMs: 200,
+  ticketLifeMs: 3_000,
+  /** The resync of a member that had no primary for so long takes a turn. */
+  turnAwayMs: 2_000,
+  /** Other VMs wait at most so long for a failover, for a resync that does not start, and for one that runs. */
+  turnFailoverMs: 10_000,
+  turnUnusedMs: 5_000,
+  turnMaxMs: 300_000,
 
   // the guard
   /** What a guest has is told to the others so often while it lasts, and so long they have to say the same. */

@@ -89,6 +89,10 @@ export const guestConditions = [
 ] as const;
 export type GuestCondition = (typeof guestConditions)[number];
 
+/** Whether a member's next resync needs a turn on its host, and has it. Their order is part of the protocol. */
+export const resyncTurns = ['none', 'waiting', 'granted'] as const;
+export type ResyncTurn = (typeof resyncTurns)[number];
+
 /** The part of a report that is about the member's host. An older protocol has none of it. */
 export interface HostReport {
   /** The worst first. */
@@ -105,6 +109,8 @@ export interface HostReport {
   readonly electedView: number;
   /** With `vm.backups: auto`: active backups have proved cheaper. */
   readonly choseActive: boolean;
+  /** A member that takes no turns omits it. */
+  readonly resyncTurn: ResyncTurn;
 }
 
 export const noHostReport: HostReport = {
@@ -115,6 +121,7 @@ export const noHostReport: HostReport = {
   wantsStretch: 1,
   electedView: 0,
   choseActive: false,
+  resyncTurn: 'none',
 };
 
 export interface GuestReport extends HostReport {
@@ -204,6 +211,7 @@ export function encodeGuestReport(report: GuestReport, protocol: number = readin
   if (protocol >= readinessProtocol) {
     fields.push(bitsOf(report.faults, memberFaults), report.reaches ?? -1, report.missesBeacons ?? -1);
     fields.push(report.wantsStretch, report.electedView, report.choseActive, report.behind, report.lanProven);
+    if (report.resyncTurn !== 'none') fields.push(resyncTurns.indexOf(report.resyncTurn));
   }
   return Uint8Array.from([mailTags.engine, ...pack(fields)]);
 }
@@ -229,7 +237,8 @@ export function decodeGuestReport(bytes: Uint8Array): GuestReport | null {
 }
 
 function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport | null {
-  const [faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind, lanProven] = fields;
+  const [faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind, lanProven, turn] =
+    fields;
   if (!isOp(faults) || !isOp(wantsStretch) || !isOp(electedView)) return null;
   if (![reaches, missesBeacons].every((mask) => mask === -1 || isOp(mask))) return null;
   if (typeof choseActive !== 'boolean' || typeof behind !== 'boolean' || typeof lanProven !== 'boolean')
@@ -237,6 +246,7 @@ function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport 
   return {
     ...report,
     lanProven,
+    resyncTurn: resyncTurns.find((_one, index) => index === turn) ?? 'none',
     faults: namesOf(faults, memberFaults),
     reaches: isOp(reaches) ? reaches : null,
     missesBeacons: isOp(missesBeacons) ? missesBeacons : null,

@@ -12,7 +12,9 @@ interface Teardown {
 export function temporaryDirectory(t: Teardown): string {
   const directory = mkdtempSync('/tmp/falcon-test-');
   // The VMs of a test stay out of its user's registry.
-  process.env['FALCON_REGISTRY'] ??= registryOfThisProcess();
+  process.env['FALCON_REGISTRY'] ??= directoryOfThisProcess('/tmp/falcon-test-registry');
+  // Nor do they wait for the resyncs of another test's VMs.
+  process.env['FALCON_TURNS'] ??= directoryOfThisProcess('/dev/shm/.falcon-test-turns');
   t.teardown(() => {
     if (t.passing?.() !== true) keepLogs(directory);
     rmSync(directory, { recursive: true, force: true });
@@ -36,8 +38,8 @@ export function keepLogs(directory: string): void {
   spawnSync('find', [basename(directory), ...logs, ...copy], { cwd: dirname(directory) });
 }
 
-function registryOfThisProcess(): string {
-  const registry = `/tmp/falcon-test-registry-${process.pid}`;
-  process.once('exit', () => rmSync(registry, { recursive: true, force: true }));
-  return registry;
+function directoryOfThisProcess(prefix: string): string {
+  const directory = `${prefix}-${process.pid}`;
+  process.once('exit', () => rmSync(directory, { recursive: true, force: true }));
+  return directory;
 }

@@ -50,6 +50,7 @@ void t.test('an empty mask differs from none, and the largest report fits', asyn
     ...{ bootOp: big, admittedBootOp: big, syncOp: big, asOf: big, heard: big, view: big, inSync: mask },
     ...{ servedView: big, count: big, servedOp: big, levelAt: big, electedView: big, behind: true },
     ...{ faults: [...memberFaults], reaches: mask, missesBeacons: mask, wantsStretch: 1024 },
+    resyncTurn: 'granted' as const,
   };
   for (const more of [{ reaches: 0, missesBeacons: 0 }, { reaches: null, missesBeacons: null }, largest])
     t.strictSame(decodeGuestReport(encodeGuestReport({ ...report, ...more })), { ...report, ...more });
@@ -71,6 +72,11 @@ void t.test('an older member has no faults, and takes no part in the probes', as
       `protocol ${protocol}`,
     );
   t.strictSame(decodeWith([])?.faults, []);
+});
+
+void t.test('a resync turn follows the fields that every member of protocol 12 reads', async (t) => {
+  t.strictSame(fieldsOf({ ...report, resyncTurn: 'waiting' }, 12), [...older, ...host, 1]);
+  t.equal(decodeWith([...host, 2])?.resyncTurn, 'granted');
 });
 
 void t.test('fields of a newer protocol are ignored', async (t) => {

@@ -19,6 +19,7 @@ import type { GuestReport } from '../../wire/engine-mail.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { GuestQueue } from '../vm/guest-queue.js';
 import { BackupKinds } from './backup-kinds.js';
+import { ResyncTurns } from './resync-turns.js';
 import type { LeadingFacts } from '../vm/boots.js';
 import type { DiskRecord } from '../vm/disk-record.js';
 import type { Peers } from '../members/peers.js';
@@ -28,7 +29,10 @@ import type { Roster, Survey } from '../vm/roster.js';
 import type { StateTransfer } from '../sessions/state-transfer.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
-export interface BackupsPorts extends Pick<EnginePorts, 'plane' | 'log' | 'speaks' | 'cpuMismatch'> {
+export interface BackupsPorts extends Pick<
+  EnginePorts,
+  'plane' | 'log' | 'speaks' | 'cpuMismatch' | 'turnBoard'
+> {
   readonly roster: Roster;
   readonly peers: Peers;
   readonly transfer: StateTransfer;
@@ -55,6 +59,7 @@ interface TickFacts {
 
 export class Backups {
   readonly kinds: BackupKinds;
+  readonly turns: ResyncTurns;
   /** null: output leaves as the guest gives it. */
   private readonly core: BackupsCore | null;
   /** As bits: the members that followed this primary at the last tick. */
@@ -68,6 +73,7 @@ export class Backups {
     this.options = options;
     this.ports = ports;
     this.kinds = new BackupKinds(options, ports);
+    this.turns = new ResyncTurns(ports.turnBoard);
     this.core = options.release === 'immediate' ? null : new BackupsCore(options.core.self);
   }
 
@@ -80,6 +86,9 @@ export class Backups {
   tick({ now, view, primary, leads, holdsBack, progress, survey }: TickFacts): void {
     const { transfer, roster } = this.ports;
     const { core, whenUnprotected = 'serve' } = this.options;
+    const targets = transfer.sessions.map(({ peer }) => peer);
+    const serves = progress.gate === 'open';
+    this.turns.tick({ now, primary, serves, survey, targets, receives: transfer.receiving !== null });
     const hosts = survey.others.filter(({ witness }) => !witness);
     const peers = hosts.map((member) => this.factsOf(member, survey, progress));
     if (leads) this.kinds.measure(now, progress, peers);
@@ -219,7 +228,31 @@ export class Backups {
     return this.ports.cpuMismatch?.(node) ?? null;
   }
 
-  private factsOf(member: RankedMember, survey: Survey, { acked }: PlaneProgress): PeerFacts {
+  /** The members whose resync waits for those of other VMs. Only a primary that serves knows them. */
+  queued(survey: Survey, progress: PlaneProgress): NodeId[] {
+    const { sessions } = this.ports.transfer;
+    if (progress.gate !== 'open') return [];
+    return survey.others
+      .filter((member) => member.rank !== 'eligible' && this.queuing(member, survey, progress) !== false)
+      .map(({ node }) => node)
+      .filter((node) => !sessions.some(({ peer }) => peer === node));
+  }
+
+  /** No resync waits for a turn while clients wait for it. */
+  private queuing(
+    { report }: RankedMember,
+    survey: Survey,
+    { heldSince }: PlaneProgress,
+  ): NonNullable<PeerFacts['queued']> {
+    if (report === null || !this.turns.isQueued(report)) return false;
+    const holds = this.options.whenUnprotected === 'hold' && successors(survey).length === 0;
+    if (holds || survey.own.report!.admittedBootOp === 0) return false;
+    const alone = this.ports.roster.inSync.current?.members.length === 1 && heldSince === null;
+    return alone ? 'unawaited' : 'unless-urgent';
+  }
+
+  private factsOf(member: RankedMember, survey: Survey, progress: PlaneProgress): PeerFacts {
+    const { acked } = progress;
     const { node, report, rank } = member;
     const { phase, conditions, syncOp } = report ?? noGuest;
     const ready = phase === 'running';
@@ -250,6 +283,7 @@ export class Backups {
         (rank === 'eligible' || rank === 'last-resort') &&
         !conditions.includes('passive') &&
         !conditions.includes('owes-response'),
+      queued: this.queuing(member, survey, progress),
       anyLane: this.ports.speaks(node) >= verdictProtocol,
     };
   }

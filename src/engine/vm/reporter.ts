@@ -15,6 +15,7 @@ export interface ReporterPorts extends Pick<EnginePorts, 'plane' | 'speaks'> {
   now(): Milliseconds;
   stopped(): boolean;
   faults(): GuestReport['faults'];
+  resyncTurn(): GuestReport['resyncTurn'];
   /** The newest view-start that has come through the log. */
   viewStartOp(): Op;
 }
@@ -58,7 +59,7 @@ export class Reporter {
   private get digest(): string {
     const { conditions, admittedBootOp } = this.ports.keeper.summary;
     const urgent = conditions.filter((one) => one !== 'lagging');
-    return `${this.ports.viewStartOp()} ${admittedBootOp} ${urgent.join()} ${this.ports.faults().join()}`;
+    return `${this.ports.viewStartOp()} ${admittedBootOp} ${urgent.join()} ${this.ports.faults().join()} ${this.ports.resyncTurn()}`;
   }
 
   private send(report: GuestReport): void {

@@ -26,7 +26,7 @@ export async function waitForProtection(
     const rows = await fetchAll(cluster);
     const primary = primaryOf(rows);
     const verdict = primary && verdictOf(primary);
-    const sync = primary?.sync.active ?? null;
+    const sync = syncStatus(primary);
     if (sync !== null || verdict?.outage === 'booting') busyAt = monotonicMs();
     const done =
       verdict !== null &&
@@ -38,7 +38,7 @@ export async function waitForProtection(
       output.out(line);
       return done ? exitCodes.ok : exitCodes.failure;
     }
-    progress.report(syncStatus(primary) ?? line);
+    progress.report(sync ?? line);
   }
 }
 

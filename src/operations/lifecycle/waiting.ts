@@ -78,7 +78,7 @@ export async function waitForReplica(
   output: Output,
 ): Promise<Waited> {
   const limitMs = boundsOf(place).primaryWaitMs + boundsOf(place).adminSyncMs;
-  const end = monotonicMs() + limitMs;
+  let end = monotonicMs() + limitMs;
   const progress = new Progress(output, interrupt);
   for (;;) {
     interrupt.check();
@@ -98,6 +98,7 @@ export async function waitForReplica(
     if (status !== undefined) failIfRefused(status);
     failIfIncompatible(node.name, primaryOf(rows));
     const now = monotonicMs();
+    if (primaryOf(rows)?.sync.queued?.includes(node.name) === true) end = now + limitMs;
     const text = `${node.name}: ${role}, primary ${primary ?? 'unknown'}, guest ${guest.state}`;
     const state = `${text}${fillText(rows, node.name)}`;
     if (now >= end)

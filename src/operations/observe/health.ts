@@ -15,6 +15,7 @@ import { falconCommand } from '../../lib/shell.js';
 import { answered, endLines, primaryOf, verdictBearer } from '../replicas.js';
 import { scheduleTrouble } from './schedule-text.js';
 import { faultsText } from './survival.js';
+import { queuedText } from './wait-reasons.js';
 
 export interface Health {
   readonly state: HealthState;
@@ -67,7 +68,7 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
   const backups = scheduleTrouble(place.directory, rows, primary.schedule);
   return {
     state: healthStateOf(verdict),
-    reason: [reason, elections, backups?.text].filter((part) => part != null).join('; '),
+    reason: [reason, queuedText(primary), elections, backups?.text].filter((part) => part != null).join('; '),
     remedy:
       remedyOf(place, rows, primary) ??
       backups?.remedy ??

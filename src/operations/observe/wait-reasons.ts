@@ -62,10 +62,16 @@ export function awaitedLine({ name, connected, trouble, wholeAt, disks }: Awaite
   return `${name}: ${connected ? 'connected, without a guest that is known to be in sync' : why}; ${whole}`;
 }
 
-/** Of the resync that the primary runs; null: it runs none. */
+/** null: no resync waits for its turn. */
+export function queuedText(primary: ReplicaStatus | null): string | null {
+  const names = primary?.sync.queued?.join(' and ');
+  return names === undefined ? null : `the resync of ${names} is queued behind other VMs`;
+}
+
+/** Of the resync that the primary runs or has queued; null: there is none. */
 export function syncStatus(primary: ReplicaStatus | null, step = 'syncing'): StepStatus | null {
   const active = primary?.sync.active ?? null;
-  if (active === null) return null;
+  if (active === null) return queuedText(primary);
   return active.disks === null
     ? `${step} ${active.peer}`
     : { ...active.disks, step: `${step} the disks of ${active.peer}` };

@@ -1,0 +1,92 @@
+/**
+ * Makes the resync of a member that has no guest, or has been away, wait for its turn on both hosts (src/backups/host-turn.ts).
+ * The target reports its turn, so no session is open while it waits. Other resyncs are short, and take no turn.
+ */
+import { HostTurn } from '../../backups/host-turn.js';
+import type { Want } from '../../backups/host-turn.js';
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { bounds } from '../../lib/bounds.js';
+import type { TurnBoard } from '../../ports/turn-board.js';
+import type { GuestPhase, GuestReport, ResyncTurn } from '../../wire/engine-mail.js';
+import type { Survey } from '../vm/roster.js';
+
+export interface TurnFacts {
+  readonly now: Milliseconds;
+  readonly primary: NodeId | null;
+  /** The gate here is open. */
+  readonly serves: boolean;
+  readonly survey: Pick<Survey, 'own' | 'others' | 'members'>;
+  /** Of the sessions that this replica is the source of. */
+  readonly targets: readonly NodeId[];
+  readonly receives: boolean;
+}
+
+export class ResyncTurns {
+  private readonly board: TurnBoard | undefined;
+  private readonly turn = new HostTurn();
+  private want: Want | null = null;
+  private postedAt: Milliseconds = -Infinity;
+  /** When this replica last had a primary. */
+  private ledAt: Milliseconds = -Infinity;
+  /** When it was last found to be away, and the checkpoint that its guest had then; null: it has caught up since. */
+  private away: { readonly at: Milliseconds; readonly syncOp: number } | null = null;
+
+  /** Without a board no resync waits. */
+  constructor(board: TurnBoard | undefined) {
+    this.board = board;
+  }
+
+  /** For this member's report, which may announce the loss of its guest before the next tick. */
+  report(phase: GuestPhase): ResyncTurn {
+    if (this.board === undefined || (this.away === null && phase !== 'absent')) return 'none';
+    return this.has('receive') ? 'granted' : 'waiting';
+  }
+
+  /** On the primary: the resync of this member lacks the turn of one of the two hosts. */
+  isQueued({ resyncTurn }: GuestReport): boolean {
+    if (this.board === undefined || resyncTurn === 'none') return false;
+    return resyncTurn === 'waiting' || !this.has('send');
+  }
+
+  tick(facts: TurnFacts): void {
+    const { board, turn } = this;
+    if (board === undefined || facts.survey.own.witness) return;
+    const { now } = facts;
+    this.noteAbsence(facts);
+    const want = this.wantOf(facts);
+    const same = want?.kind === this.want?.kind && want?.running === this.want?.running;
+    if (same && now - this.postedAt < bounds.ticketPostMs) return;
+    this.want = want;
+    this.postedAt = now;
+    turn.step(now, want, want?.running === false ? board.others(now) : []);
+    board.post(turn.ticket, now);
+  }
+
+  private has(kind: Want['kind']): boolean {
+    return this.want?.kind === kind && this.turn.granted;
+  }
+
+  private noteAbsence({ now, primary, survey: { own, members } }: TurnFacts): void {
+    const { phase, syncOp } = own.report!;
+    if (phase === 'absent' || now - this.ledAt > bounds.turnAwayMs) this.away = { at: now, syncOp };
+    if (members.some(({ node, report }) => node === primary && report !== null)) this.ledAt = now;
+    if (this.away === null || phase !== 'running') return;
+    // Right after its return it may not know yet that it has left the in-sync set.
+    const inSync = ['eligible', 'last-resort'].includes(own.rank) && now - this.away.at > bounds.turnAwayMs;
+    if (inSync || syncOp !== this.away.syncOp) this.away = null;
+  }
+
+  private wantOf({ primary, serves, survey, targets, receives }: TurnFacts): Want | null {
+    const { own, others, members } = survey;
+    const backups = members.filter(({ node, rank }) => node !== primary && rank === 'eligible').length;
+    if (serves) {
+      const granted = others.filter(({ report }) => report?.resyncTurn === 'granted');
+      const running = granted.some(({ node }) => targets.includes(node));
+      return granted.length > 0 ? { kind: 'send', backups, running } : null;
+    }
+    const source = others.find(({ node }) => node === primary)?.report;
+    if (own.rank === 'eligible') return source == null ? { kind: 'failover', backups, running: true } : null;
+    const needsResync = this.away !== null && (receives || source?.phase === 'running');
+    return needsResync ? { kind: 'receive', backups, running: receives } : null;
+  }
+}
