@@ -191,6 +191,8 @@ const std::unordered_map<std::string, Reader> kCommands = {
     {"streamDrop", [](In f) -> Command { return [peer = f.peer()](Plane& p) { p.stream().Drop(peer); }; }},
     {"streamSettle", [](In f) -> Command {
        return [devices = f.Flag("withDevices")](Plane& p) { p.stream().Settle(devices); }; }},
+    {"streamAllow", [](In f) -> Command {
+       return [extra = f.Number<int64_t>("extraNs")](Plane& p) { p.stream().Allow(extra); }; }},
     {"streamActivate", [](In) -> Command { return [](Plane& p) { p.stream().Activate(); }; }},
 };
 // clang-format on

@@ -5,6 +5,7 @@
 #include <memory>
 #include <optional>
 #include <span>
+#include <utility>
 
 #include "plane/stream/standby.h"
 #include "plane/stream/stream_sender.h"
@@ -31,6 +32,8 @@ class Stream {
 
   // ---- commands
   void Drop(PeerId peer);
+  // Slow storage lengthens `stream_stuck` by so much.
+  void Allow(Nanoseconds extra) { options_.stream_stuck += extra - std::exchange(allowed_, extra); }
   // Ends the standby. Answered by kEpochSettled when the stream writes neither memory nor disks any
   // more, and has reported what it wrote. `with_devices`: their state is put into its file.
   void Settle(bool with_devices);
@@ -49,6 +52,7 @@ class Stream {
   void Answer(const Status& status);
 
   PlaneOptions options_;
+  Nanoseconds allowed_ = 0;
   Clock* clock_;
   Aside aside_;
   EpochHistory history_;

@@ -436,17 +436,21 @@ Napi::Value Simulation::Pending(const Napi::CallbackInfo& info) {
 Napi::Value Simulation::Deliver(const Napi::CallbackInfo& info) {
   const double chance = info[0].As<Napi::Number>().DoubleValue();
   const double tear_chance = info[1].As<Napi::Number>().DoubleValue();
+  const uint32_t* in_flight = info.Length() > 2 ? info[2].As<Napi::Uint32Array>().Data() : nullptr;
   for (size_t from = 0; from < members_; ++from) {
     for (size_t to = 0; to < members_; ++to) {
-      if (from != to)
-        DeliverSome(static_cast<PeerId>(from), static_cast<PeerId>(to), chance, tear_chance);
+      if (from == to) continue;
+      DeliverSome(static_cast<PeerId>(from), static_cast<PeerId>(to), chance, tear_chance,
+                  in_flight == nullptr ? 0 : in_flight[from * members_ + to]);
     }
   }
   return info.Env().Undefined();
 }
 
-void Simulation::DeliverSome(PeerId from, PeerId to, double chance, double tear_chance) {
-  for (int n = 0; n < kDeliveriesMax && network_.Pending(from, to) > 0 && Chance(chance); ++n) {
+void Simulation::DeliverSome(PeerId from, PeerId to, double chance, double tear_chance,
+                             size_t in_flight) {
+  for (int n = 0; n < kDeliveriesMax && network_.Pending(from, to) > in_flight && Chance(chance);
+       ++n) {
     const bool done =
         Chance(tear_chance)
             ? network_.DeliverPart(from, to, 1 + random_() % kTornBytesMax, Tear::kBytes) > 0

@@ -125,12 +125,12 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
   Napi::Value LeakAcks(const Napi::CallbackInfo& info);  // a planted fault, on all nodes
   // The network: (from, to, ...)
   Napi::Value Pending(const Napi::CallbackInfo& info);
-  Napi::Value Deliver(const Napi::CallbackInfo& info);  // (chance, tearChance), on all channels
+  Napi::Value Deliver(const Napi::CallbackInfo& info);  // (chance, tearChance, inFlight)
   Napi::Value Cut(const Napi::CallbackInfo& info);
   Napi::Value Break(const Napi::CallbackInfo& info);  // (from, to, known, keepStale)
 
   Node& At(const Napi::CallbackInfo& info, size_t argument = 0);
-  void DeliverSome(PeerId from, PeerId to, double chance, double tear_chance);
+  void DeliverSome(PeerId from, PeerId to, double chance, double tear_chance, size_t in_flight);
   bool Chance(double chance) { return std::bernoulli_distribution(chance)(random_); }
   void RouteProbes(Node* from);
   static void MeetNeighbour(Node* node);
