@@ -131,7 +131,7 @@ function recover(
   }
   const store = new HardStateFile(fileSystem, file, path, newest, newestSlot);
   // What was read may be in the page cache only, or in one slot only.
-  store.write(newest.state);
+  store.writeAtStart(newest.state);
   return store;
 }
 
@@ -142,9 +142,8 @@ export class HardStateFile implements HardStateStore {
   private readonly identity: HardStateIdentity;
   private current: HardState;
   private generation: number;
-  /** The slot that held the newest state when the file was opened; it is written second. */
-  private readonly newestSlot: 0 | 1;
-  private refusal: FalconError | null = null;
+  /** A slot that is known to be intact on disk; it is written second. */
+  private newestSlot: 0 | 1;
   private closed = false;
 
   constructor(fileSystem: FileSystem, file: FileHandle, path: string, newest: SlotRecord, newestSlot: 0 | 1) {
@@ -162,25 +161,42 @@ export class HardStateFile implements HardStateStore {
   }
 
   /**
-   * Returns when both slots hold `state` on disk. Throws HARD_STATE_FAILED otherwise, now and ever after: nobody
-   * knows what is on disk then, and the replica must stop.
+   * Resolves when both slots hold `state` on disk. It overwrites blocks that the file has, so it needs no free space.
+   * Errors: HARD_STATE_FAILED. A retry writes the bytes again, since a failed fsync may have discarded them.
    */
-  write(state: HardState): void {
-    if (this.refusal !== null) throw this.refusal;
-    if (this.closed) throw new FalconError('HARD_STATE_FAILED', `${this.path} is closed`);
-    const generation = this.generation + 1;
+  async write(state: HardState): Promise<void> {
+    const { fileSystem, file } = this;
     try {
-      const bytes = encode({ generation, identity: this.identity, state });
-      const older = this.newestSlot === 0 ? 1 : 0;
-      for (const slot of [older, this.newestSlot] as const) {
-        writeAll(this.fileSystem, this.file, bytes, slotOffsets[slot]);
+      for (const { bytes, offset } of this.slotWrites(state)) {
+        for (let done = 0; done < bytes.length; )
+          done += progress(await fileSystem.writeAsync(file, bytes.subarray(done), offset + done));
+        await fileSystem.syncAsync(file);
+      }
+    } catch (error) {
+      throw failed(this.path, error);
+    }
+  }
+
+  /** As `write`, and blocking. */
+  writeAtStart(state: HardState): void {
+    try {
+      for (const { bytes, offset } of this.slotWrites(state)) {
+        writeAll(this.fileSystem, this.file, bytes, offset);
         this.fileSystem.sync(this.file);
       }
     } catch (error) {
-      this.refusal = failed(this.path, error);
-      throw this.refusal;
+      throw failed(this.path, error);
     }
-    this.generation = generation;
+  }
+
+  /** The caller has each write on disk before it takes the next. A retry begins with the slot that may be torn. */
+  private *slotWrites(state: HardState): Generator<{ bytes: Uint8Array; offset: number }> {
+    if (this.closed) throw new Error('it is closed');
+    const bytes = encode({ generation: ++this.generation, identity: this.identity, state });
+    for (const slot of [this.newestSlot === 0 ? 1 : 0, this.newestSlot] as const) {
+      yield { bytes, offset: slotOffsets[slot] };
+      this.newestSlot = slot;
+    }
     this.current = state;
   }
 
@@ -254,10 +270,11 @@ function readSlot(fileSystem: FileSystem, file: FileHandle, offset: number): Uin
 }
 
 function writeAll(fileSystem: FileSystem, file: FileHandle, bytes: Uint8Array, offset: number): void {
-  let done = 0;
-  while (done < bytes.length) {
-    const written = fileSystem.write(file, bytes.subarray(done), offset + done);
-    if (written <= 0) throw new Error('a write that takes nothing');
-    done += written;
-  }
+  for (let done = 0; done < bytes.length; )
+    done += progress(fileSystem.write(file, bytes.subarray(done), offset + done));
+}
+
+function progress(writtenBytes: number): number {
+  if (writtenBytes <= 0) throw new Error('a write that takes nothing');
+  return writtenBytes;
 }

@@ -15,7 +15,7 @@ import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../lib/errors.js';
-import { replaceFile } from '../lib/forced-file.js';
+import { replaceFile, replaceFileAsync } from '../lib/forced-file.js';
 import { parseJson } from '../lib/json.js';
 import { requirePrivate } from '../lib/private.js';
 import { parseConfig } from './config.js';
@@ -245,6 +245,18 @@ export function writeConfig(directory: string, config: ClusterConfig): void {
     throw new FalconError('CONFIG_UNREADABLE', messageOf(error), { cause: error });
   }
   keepLastGood({ directory, config });
+}
+
+/** As `writeConfig`, off the event loop. */
+export async function writeConfigAsync(directory: string, config: ClusterConfig): Promise<void> {
+  const text = `${JSON.stringify(config, null, 2)}\n`;
+  try {
+    await replaceFileAsync(join(directory, 'falcon.json'), text);
+  } catch (error) {
+    throw new FalconError('CONFIG_UNREADABLE', messageOf(error), { cause: error });
+  }
+  // As in `keepLastGood`, it is optional.
+  await replaceFileAsync(join(directory, lastGoodName), text).catch(() => undefined);
 }
 
 /** The node called `name`. Errors: USAGE. */

@@ -10,7 +10,7 @@ import type { LogTail } from '../wire/view-table.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import { onMembers } from './on-members.js';
 import { onPromised } from './on-promised.js';
-import { onHeard, onPeerDoubt, onPeerDown, onPeerUp, onTick } from './on-tick.js';
+import { onHeard, onPeerDoubt, onPeerDown, onPeerUp, onPersisted, onTick } from './on-tick.js';
 import { clearRecoveringIfCaughtUp, onFollow, onFollowing, onNewView } from './recv-follow.js';
 import { onPreVote, onPreVoteReply } from './recv-pre-vote.js';
 import { onTimeoutNow, standIfLogReaches } from './recv-timeout-now.js';
@@ -149,6 +149,8 @@ function dispatch(s: State, event: Event): void {
       return onTick(s, event.slept === true);
     case 'mail':
       return onMail(s, event.from, event.message);
+    case 'persisted':
+      return onPersisted(s);
     case 'promised':
       return onPromised(s, event);
     case 'heard':

@@ -34,6 +34,15 @@ export function onTick(s: State, slept: boolean): void {
   transferTick(s);
 }
 
+/** Timeouts count from when the messages leave. */
+export function onPersisted(s: State): void {
+  const tookMs = s.now - s.lastTickAt;
+  s.lastTickAt = s.now;
+  if (s.role === 'primary') s.leaseGraceFrom = s.now;
+  if (s.candidacy !== null) s.candidacy.deadline += tookMs;
+  if (s.election.deadline !== null) s.election.armAt(s.election.deadline + tookMs);
+}
+
 /** After a pause of this process everything looks overdue, while what came in meanwhile has not been read yet. */
 function noticeOwnPause(s: State): void {
   const pausedMs = s.now - s.lastTickAt;

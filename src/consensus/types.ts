@@ -57,6 +57,8 @@ export type Event =
   /** `slept`: the time since the last tick was planned, and no pause of this process. */
   | { readonly type: 'tick'; readonly now: Milliseconds; readonly slept?: boolean }
   | { readonly type: 'mail'; readonly now: Milliseconds; readonly from: NodeId; readonly message: Message }
+  /** A `persist` has finished. There were no ticks while it took, and the effects behind it are carried out only now. */
+  | { readonly type: 'persisted'; readonly now: Milliseconds }
   /** The data plane answers effect `promise`: it accepts and acknowledges nothing below `view` any more. */
   | {
       readonly type: 'promised';

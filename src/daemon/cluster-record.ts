@@ -8,14 +8,14 @@ import { nodesById } from '../api/membership.js';
 import { emptyRecord, isRecordEntry } from '../guest/record.js';
 import type { ClusterRecord } from '../guest/record.js';
 import { FalconError, messageOf } from '../lib/errors.js';
-import { readRecord, replaceFile } from '../lib/forced-file.js';
+import { readRecord, replaceFileAsync } from '../lib/forced-file.js';
 import type { ChangeOutcome } from '../engine/members/shared-record.js';
 import type { RunningConfig } from './running-config.js';
 
 export interface RecordFilePorts {
   readonly running: RunningConfig;
   /** Shuts the member's earlier host out, for good. Called again for hosts that are known. */
-  replaced(member: BootstrapMember): void;
+  replaced(member: BootstrapMember): Promise<void>;
   warn(text: string): void;
 }
 
@@ -32,16 +32,16 @@ export class RecordFile {
   }
 
   /** Errors: those of the file system. */
-  keep(record: ClusterRecord, ports: RecordFilePorts): void {
+  async keep(record: ClusterRecord, ports: RecordFilePorts): Promise<void> {
     const { running } = ports;
     for (const { node: index, incarnation, address, port } of record.hosts) {
       const name = nodesById(running.current)[index]?.name;
-      if (name !== undefined) ports.replaced({ index, name, incarnation, address, port });
+      if (name !== undefined) await ports.replaced({ index, name, incarnation, address, port });
     }
-    replaceFile(this.path, `${JSON.stringify(record)}\n`);
+    await replaceFileAsync(this.path, `${JSON.stringify(record)}\n`);
     try {
       if (withRecord(running.current, record) !== running.current)
-        running.change((config) => withRecord(config, record));
+        await running.change((config) => withRecord(config, record));
     } catch (error) {
       ports.warn(`falcon.json is not updated, and the cluster record overrides it: ${messageOf(error)}`);
     }

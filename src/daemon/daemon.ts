@@ -162,10 +162,12 @@ async function stop(
   const disksWritten = parts.vm.guest === null || (await endGuest(parts, parts.vm.guest));
   const logWritten = parts.plane.progress().log.fault === null;
   log.replica.close();
-  if (disksWritten) engine.seal();
+  await engine.idle();
+  await parts.stored.memory.idle();
+  if (disksWritten) await engine.seal();
   await servers.admin?.close();
   parts.recorder.stopped(error);
-  parts.journal.close();
+  await parts.journal.close();
   rmSync(parts.stored.paths.pidFile, { force: true });
   if (error === null && logWritten) log.forced.force();
 }

@@ -49,7 +49,7 @@ export async function growDisk(
   const grown = (): Promise<boolean> => Promise.resolve(growth.has(disk, sizeMiB));
   if (!(await waitUntil(grown, { timeoutMs: bounds.adminTransferMs, everyMs: bounds.tickMs })))
     throw new FalconError('DISK_FAILED', growth.failure ?? `${node.name} is in a resync; try again later`);
-  if (step !== 'commit') ports.running.change((before) => grownConfig(before, disk, sizeMiB));
+  if (step !== 'commit') await ports.running.change((before) => grownConfig(before, disk, sizeMiB));
   return { sizeMiB };
 }
 

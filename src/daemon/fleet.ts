@@ -99,7 +99,7 @@ export class FleetMember implements LogReader {
     if (this.timer !== null) clearInterval(this.timer);
     this.manager.stop();
     this.kvm.close();
-    this.journal.close();
+    void this.journal.close();
   }
 
   committed({ view, op, kind, payload }: Extract<PlaneEvent, { type: 'control' }>): void {

@@ -10,12 +10,12 @@ import {
   openSync,
   readdirSync,
   readFileSync,
-  renameSync,
-  writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
 
 import { errnoOf } from '../lib/errors.js';
+import { replaceFile, replaceFileAsync } from '../lib/forced-file.js';
+import { Serial } from '../lib/serial.js';
 
 const words = { forced: 'forced\n', written: 'written\n' } as const;
 
@@ -24,6 +24,7 @@ export class ForcedLog {
   readonly whole: boolean;
   private readonly directory: string;
   private readonly path: string;
+  private readonly changes = new Serial();
   private said: string | null;
 
   /** `otherwise`: what holds for a log without the word: a new node's, or one that an earlier version wrote. */
@@ -34,21 +35,26 @@ export class ForcedLog {
     this.whole = this.said === null ? otherwise() : this.said === words.forced;
   }
 
+  get isMarkedUnforced(): boolean {
+    return this.said === words.written;
+  }
+
   /** Entries are written and not forced from now on. */
-  writes(): void {
-    if (this.said !== words.written) this.say(words.written);
+  writes(): Promise<void> {
+    return this.say(words.written);
   }
 
   /** Somebody else has forced what was written, and forces all that comes. */
-  isForced(): void {
-    if (this.said !== words.forced) this.say(words.forced);
+  isForced(): Promise<void> {
+    return this.say(words.forced);
   }
 
   /** Forces what was written. Only while nobody writes, and after a loss is remembered in the vote file. */
   force(): void {
     if (this.said === words.forced) return;
     for (const file of readdirSync(this.directory)) force(join(this.directory, file));
-    this.say(words.forced);
+    replaceFile(this.path, words.forced);
+    this.said = words.forced;
   }
 
   private read(): string | null {
@@ -61,12 +67,14 @@ export class ForcedLog {
   }
 
   /** It is the old word or the new one at any instant. */
-  private say(word: string): void {
-    const unfinished = `${this.path}.new`;
-    writeFileSync(unfinished, word, { mode: 0o600, flush: true });
-    renameSync(unfinished, this.path);
-    force(this.directory);
-    this.said = word;
+  private say(word: string): Promise<void> {
+    return this.changes.run(async () => {
+      if (this.said === word) return;
+      // After a failure it may be either.
+      this.said = null;
+      await replaceFileAsync(this.path, word);
+      this.said = word;
+    });
   }
 }
 

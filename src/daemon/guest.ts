@@ -19,7 +19,7 @@ import { cardsOf } from '../api/vm-config.js';
 import type { HardwareStatus } from '../api/status.js';
 import { dependsOnHost } from '../lib/cpu.js';
 import { FalconError, messageOf } from '../lib/errors.js';
-import { replaceFile } from '../lib/forced-file.js';
+import { replaceFileAsync } from '../lib/forced-file.js';
 import { mediaOf } from '../lib/hardware.js';
 import type { GuestRunner } from '../ports/guest.js';
 import type { CpuSource } from './member-cpus.js';
@@ -68,7 +68,7 @@ export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeRep
     vncSocket: paths.vncSocket,
     prepareFiles: async () => {
       await check.verify(mediaOf(vm));
-      if (vm.firmware === 'uefi') createUefiVariables(paths.uefi, template);
+      if (vm.firmware === 'uefi') await createUefiVariables(paths.uefi, template);
     },
     macs,
     mtu: vm.mtu,
@@ -108,9 +108,9 @@ function digestOf(text: string): string {
 }
 
 /** As a new machine has them, unless the VM has run here. Errors: QEMU_FAILED. */
-function createUefiVariables(path: string, template: string): void {
+async function createUefiVariables(path: string, template: string): Promise<void> {
   try {
-    if (!existsSync(path)) replaceFile(path, readFileSync(template));
+    if (!existsSync(path)) await replaceFileAsync(path, readFileSync(template));
   } catch (error) {
     throw new FalconError('QEMU_FAILED', `cannot create the UEFI variable store: ${messageOf(error)}`, {
       cause: error,

@@ -66,8 +66,8 @@ export async function joinPeers({
  */
 async function outliveLease(memory: Memory, boundMs: number): Promise<void> {
   const before = memory.boundMs;
-  memory.bind(Math.max(before, boundMs));
+  await memory.bind(Math.max(before, boundMs));
   if (before <= boundMs) return;
   await sleep(before);
-  memory.bind(boundMs);
+  await memory.bind(boundMs);
 }

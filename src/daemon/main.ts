@@ -58,8 +58,11 @@ async function main(): Promise<number> {
   keepLastGood(cluster);
   const log = new BoundedLog(1, bounds.daemonLogMaxBytes);
   const logger = pino({ base: { node: node.name }, level: process.env['FALCON_LOG_LEVEL'] ?? 'info' }, log);
-  signals.onHangUp(() => reopen(log, logger));
-  const error = await runReplica(cluster, node.name, logger, signals);
+  log.onDropped = (bytes) => logger.warn(`${bytes} bytes of this log could not be written`);
+  process.once('exit', () => log.flushNow());
+  signals.onHangUp(() => void reopen(log, logger));
+  // The reason for the end is the log's last line.
+  const error = await runReplica(cluster, node.name, logger, signals).finally(() => log.flushed());
   if (error === null) {
     logger.info('falcond stops');
     return exitCodes.ok;
@@ -87,11 +90,11 @@ async function runReplica(
 }
 
 /** Standard error goes where standard output does: what ends a process is said there. */
-function reopen(log: BoundedLog, logger: Logger): void {
+async function reopen(log: BoundedLog, logger: Logger): Promise<void> {
   const { redirect } = loadNative();
   const outputs = sameFile(1, 2) ? [1, 2] : [1];
   try {
-    log.reopen((file) => {
+    await log.reopen((file) => {
       for (const to of outputs) {
         const errno = redirect(file, to);
         if (errno !== 0) throw new Error(`descriptor ${to}: ${getSystemErrorName(-errno)}`);

@@ -68,8 +68,13 @@ async function learn(ports: ReplacePorts, host: MemberHost): Promise<void> {
   // Such a primary writes no entry: the request is all that there is.
   if (engine.primary !== null && ports.speaks(engine.primary) < verdictProtocol) engine.vm.record.adopt(host);
   const incarnation = (): number => nodesById(running.current)[host.node]?.incarnation ?? 0;
-  if (!(await soon(() => incarnation() >= host.incarnation)))
+  const isStored = (): boolean => incarnation() >= host.incarnation;
+  const isLogged = (): boolean =>
+    engine.vm.record.current.hosts.some((one) => one.node === host.node && one.incarnation >= host.incarnation);
+  if (!(await soon(() => isStored() || isLogged())))
     throw new FalconError('MEMBER_REFUSED', 'the log has no such replacement: ask the primary first');
+  if (!(await waitUntil(isStored, { timeoutMs: bounds.recordChangeMs, everyMs: bounds.pollMs })))
+    throw new FalconError('MEMBER_REFUSED', 'the replacement is not stored here yet; run the command again');
 }
 
 /** Within twice the time that a host takes to count as silent. */

@@ -105,7 +105,7 @@ function survivorState(ports: MemberPorts): SurvivorState {
   };
 }
 
-/** Errors: RECOVER_REFUSED, DAEMON_TIMEOUT, those of the file system. */
+/** Errors: RECOVER_REFUSED, DAEMON_TIMEOUT. */
 async function recover({ running, engine, names }: MemberPorts): Promise<Membership> {
   const done = (): boolean => {
     const step = advanceRecovery(engine);

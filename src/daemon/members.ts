@@ -53,7 +53,7 @@ export class Members {
   }
 
   /** Shuts the member's earlier host out, for good. Errors: MEMBER_REPLACED if that is this one, those of the file system. */
-  replaced(member: BootstrapMember): void {
+  async replaced(member: BootstrapMember): Promise<void> {
     const known = this.places.find(({ index }) => index === member.index);
     if (known === undefined || member.incarnation <= known.incarnation) return;
     if (known === this.self) {
@@ -62,26 +62,30 @@ export class Members {
       this.ports.end(error);
       throw error;
     }
-    this.remember(member);
+    await this.remember(member);
     this.ports.bootstrap()?.replace(member);
   }
 
-  /** Returns when the member's new host is on disk. */
-  remember(member: BootstrapMember): void {
-    this.ports.memory.learn(member.name, member);
+  /** Resolves when the member's new host is on disk. */
+  async remember(member: BootstrapMember): Promise<void> {
+    await this.ports.memory.learn(member.name, member);
     this.refresh();
   }
 
   /** Errors: CONFIG_INVALID, those of the file system. */
-  keep(membership: Membership): void {
+  async keep(membership: Membership): Promise<void> {
     const { running, memory } = this.ports;
     const change = (config: ClusterConfig): ClusterConfig =>
       withRecord(withMembership(config, membership), this.ports.record());
     // What the next start would refuse is not stored.
-    change(running.current);
-    memory.keepMembership(membership);
+    const { nodes } = change(running.current);
+    for (const node of nodes) {
+      const known = this.places.find(({ name }) => name === node.name);
+      if (known !== undefined && known !== this.self && known.incarnation < node.incarnation) await memory.learn(node.name, node);
+    }
+    await memory.keepMembership(membership);
     try {
-      running.change(change);
+      await running.change(change);
     } catch (error) {
       this.ports.warn(
         `falcon.json is not updated, and the stored membership overrides it: ${messageOf(error)}`,
@@ -92,15 +96,19 @@ export class Members {
   }
 
   /** A peer has `theirs`. If the VM was recovered without this host, it must not serve a second instance, now or after a restart. */
-  met(theirs: Membership, own: SharedMembership): void {
-    if (theirs.recoveries <= own.current.recoveries) return own.learn(theirs);
+  async met(theirs: Membership, own: SharedMembership): Promise<void> {
+    if (theirs.recoveries <= own.current.recoveries) {
+ own.learn(theirs);
+ return own.idle();
+}
+    const names = theirs.members.map(({ name }) => name).join(', ');
+    // The replica stops at once, and its process ends after the write.
+    this.ports.end(new FalconError('MEMBER_REMOVED', `the VM was recovered, and continues on ${names}`));
     try {
-      this.ports.memory.retire();
+      await this.ports.memory.retire();
     } catch (error) {
       this.ports.warn(`it cannot be stored that this host was removed: ${messageOf(error)}`);
     }
-    const names = theirs.members.map(({ name }) => name).join(', ');
-    this.ports.end(new FalconError('MEMBER_REMOVED', `the VM was recovered, and continues on ${names}`));
   }
 
   private refresh(): void {

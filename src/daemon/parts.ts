@@ -100,7 +100,7 @@ export class Parts {
     });
     const { names } = this.members;
     this.log = recoverLog(stored, this.members.self.index, logger);
-    const { replica, forced } = this.log;
+    const { replica } = this.log;
     this.shaped = { ...cluster, config: running.current };
     this.shapes = new ShapeFollower(this.shaped, node.name, stored.record.shape, {
       ...{ running, engine: () => this.engine, stop: () => end(null) },
@@ -113,12 +113,10 @@ export class Parts {
       logDirectories: [paths.directory, paths.wal],
       disks: this.vm.guest?.disks ?? [],
     });
-    this.plane = new NativePlane(replica, () => {
-      if (!forces(this.engine.safety.state)) forced.writes();
-    });
+    this.plane = new NativePlane(replica);
     logRdmaLink(replica, logger);
     this.names = new MemberNames(names);
-    this.journal = new Journal(paths.events);
+    this.journal = new Journal(paths.events, warn);
     this.recorder = new Recorder({
       ...{ node: node.name, names, now },
       view: () => this.engine.core.status.view,
@@ -203,10 +201,12 @@ export class Parts {
       ...{ plane, store, speaks, disks, volumes, guest: this.vm.guest, reader: this.manager, clock: { now } },
       keepSafety: (state) => this.keepSafety(state),
       logIsForced: () => forced.isForced(),
-      keepRecord: (next) => {
-        this.shapes.learn(next.shape);
-        recordFile.keep(next, { running, replaced: members.replaced.bind(members), warn });
+      unforcedMark: {
+        isDue: () => !forces(this.engine.safety.state) && !forced.isMarkedUnforced,
+        write: () => forced.writes(),
       },
+      keepRecord: (next) =>
+        this.shapes.learn(next.shape, () => recordFile.keep(next, { running, replaced: members.replaced.bind(members), warn })),
       keepMembership: (next) => members.keep(next),
       scheduler: new RunDelays(() => this.vm.guest?.pid ?? null),
       ...(this.vm.qemu && {
@@ -227,16 +227,16 @@ export class Parts {
     };
   }
 
-  private keepSafety(state: SafetyState): void {
+  private async keepSafety(state: SafetyState): Promise<void> {
     // Before the first entry that is not forced.
-    if (!forces(state)) this.log.forced.writes();
+    if (!forces(state)) await this.log.forced.writes();
     try {
-      if (state.next === null) this.stored.running.change((before) => withSafety(before, state.inForce));
+      if (state.next === null) await this.stored.running.change((before) => withSafety(before, state.inForce));
     } catch (error) {
       // What is remembered fits the settings before and behind the change: the next start learns which are in force.
       return this.warn(`falcon.json keeps the settings that it has: ${messageOf(error)}`);
     }
-    this.stored.memory.keepSafety(state);
+    await this.stored.memory.keepSafety(state);
   }
 
   private publish(event: EventRecord): void {

@@ -11,7 +11,8 @@ import { decodeSafetyState, encodeSafetyState, waitedFor } from '../consensus/sa
 import type { Durability, SafetyState } from '../consensus/safety.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
-import { readRecord, replaceFile } from '../lib/forced-file.js';
+import { readRecord, replaceFile, replaceFileAsync } from '../lib/forced-file.js';
+import { Serial } from '../lib/serial.js';
 import { compareVersions, firstVersion, isMembership } from '../wire/membership.js';
 import type { Membership } from '../wire/membership.js';
 
@@ -36,6 +37,7 @@ interface Remembered {
 
 export class Memory {
   private readonly path: string;
+  private readonly writes = new Serial();
   private state: Remembered;
 
   private constructor(path: string, state: Remembered) {
@@ -59,9 +61,9 @@ export class Memory {
     if (known !== null && (known.retired === true || (membership?.recoveries ?? 0) > stored.recoveries))
       throw new FalconError('MEMBER_REMOVED', 'the VM was recovered without it');
     if (membership !== undefined && compareVersions(membership, stored) > 0) {
-      const memory = new Memory(path, known ?? { nodes, places: {}, boundMs: 0 });
-      memory.keepMembership(membership);
-      return memory;
+      const state = withMembers(known ?? { nodes, places: {}, boundMs: 0 }, membership);
+      replaceFile(path, `${JSON.stringify(state)}\n`);
+      return new Memory(path, state);
     }
     if (known !== null && known.nodes.join(' ') !== nodes.join(' ')) {
       const text = `this node has run in a cluster of ${known.nodes.join(' ')}; now there are ${nodes.join(' ')}`;
@@ -79,28 +81,27 @@ export class Memory {
     return decodeSafetyState(this.state.timing ?? this.state.safety, durability);
   }
 
-  /** Returns when it is on disk. */
-  keepSafety(safety: SafetyState): void {
+  /** Resolves when it is on disk. */
+  keepSafety(safety: SafetyState): Promise<void> {
     const { leaseMs, driftMarginMs } = longestWaits(waitedFor(safety), bounds.leaseCeilingMs);
-    const boundMs = Math.max(this.state.boundMs, leaseMs + driftMarginMs);
-    const { nodes, places, membership } = this.state;
-    this.write({
+    return this.write(({ nodes, places, membership, boundMs, retired }) => ({
       nodes,
       places,
       ...(membership && { membership }),
-      boundMs,
+      ...(retired && { retired }),
+      boundMs: Math.max(boundMs, leaseMs + driftMarginMs),
       safety: encodeSafetyState(safety),
-    });
+    }));
   }
 
-  /** Returns when it is on disk. */
-  keepMembership(membership: Membership): void {
-    this.write({ ...this.state, nodes: membership.members.map(({ name }) => name), membership });
+  /** Resolves when it is on disk. */
+  keepMembership(membership: Membership): Promise<void> {
+    return this.write((state) => withMembers(state, membership));
   }
 
-  /** Returns when it is on disk that this node never starts again. */
-  retire(): void {
-    this.write({ ...this.state, retired: true });
+  /** Resolves when it is on disk that this node never starts again. */
+  retire(): Promise<void> {
+    return this.write((state) => ({ ...state, retired: true }));
   }
 
   /** The member as `known` has it, or as it was met since. */
@@ -109,22 +110,37 @@ export class Memory {
     return place !== undefined && place.incarnation > known.incarnation ? { ...known, ...place } : known;
   }
 
-  /** Returns when it is on disk. */
-  learn(name: string, { incarnation, address, port }: Place): void {
-    if (incarnation <= (this.state.places[name]?.incarnation ?? 0)) return;
+  /** Resolves when it is on disk. */
+  learn(name: string, { incarnation, address, port }: Place): Promise<void> {
     const place = { incarnation, address, port };
-    this.write({ ...this.state, places: { ...this.state.places, [name]: place } });
+    return this.write((state) => this.knows(name, place) ? state : { ...state, places: { ...state.places, [name]: place } });
   }
 
-  /** Returns when it is on disk. A shorter time may be noted only when the one before has passed. */
-  bind(boundMs: number): void {
-    if (boundMs !== this.state.boundMs) this.write({ ...this.state, boundMs });
+  private knows(name: string, { incarnation }: Place): boolean {
+    return incarnation <= (this.state.places[name]?.incarnation ?? 0);
   }
 
-  private write(state: Remembered): void {
-    replaceFile(this.path, `${JSON.stringify(state)}\n`);
-    this.state = state;
+  /** Resolves when it is on disk. A shorter time may be noted only when the one before has passed. */
+  bind(boundMs: number): Promise<void> {
+    return this.write((state) => (boundMs === state.boundMs ? state : { ...state, boundMs }));
   }
+
+  /** Resolves when the writes so far have ended. */
+  idle(): Promise<void> {
+    return this.writes.run(() => undefined);
+  }
+
+  private write(change: (state: Remembered) => Remembered): Promise<void> {
+    return this.writes.run(async () => {
+      const state = change(this.state);
+      if (state !== this.state) await replaceFileAsync(this.path, `${JSON.stringify(state)}\n`);
+      this.state = state;
+    });
+  }
+}
+
+function withMembers(state: Remembered, membership: Membership): Remembered {
+  return { ...state, nodes: membership.members.map(({ name }) => name), membership };
 }
 
 function isRemembered(value: unknown): value is Remembered {

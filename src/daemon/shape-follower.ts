@@ -9,7 +9,8 @@ import type { ReplicaEngine } from '../engine/replica.js';
 import { followsOrder, judgeOffer } from '../guest/shape.js';
 import type { Shape, ShapeOffer, ShapeOrder } from '../guest/shape.js';
 import { messageOf } from '../lib/errors.js';
-import { replaceFile } from '../lib/forced-file.js';
+import { replaceFile, replaceFileAsync } from '../lib/forced-file.js';
+import { Serial } from '../lib/serial.js';
 import { CheckedPaths } from './checked-paths.js';
 import type { RunningConfig } from './running-config.js';
 
@@ -30,6 +31,8 @@ export class ShapeFollower {
   private readonly place: ClusterPlace;
   private readonly marker: string;
   private readonly ports: ShapePorts;
+  private readonly changes = new Serial();
+  private adopting = false;
   private known: ShapeOrder | undefined;
   /** Id of the shape in falcon.json, once that has changed. */
   private written: string | null = null;
@@ -60,11 +63,17 @@ export class ShapeFollower {
     };
   }
 
-  /** Called before the order is stored, so that a crash in between repeats it. Errors: those of RunningConfig.change. */
-  learn(order: ShapeOrder | undefined): void {
-    if (this.own === undefined || order === undefined) return;
-    if (followsOrder(this.known, order, this.written ?? this.own.id)) this.changeTo(order.current);
-    this.known = order;
+  /** `store` stores the order. It comes second, so that a crash in between repeats the change. Errors: its own, those of RunningConfig.change. */
+  learn(order: ShapeOrder | undefined, store: () => Promise<void>): Promise<void> {
+    return this.changes.run(async () => {
+      if (this.own === undefined || order === undefined) return store();
+      if (followsOrder(this.known, order, this.written ?? this.own.id)) await this.changeTo(order.current);
+      this.known = order;
+      await store().finally(() => {
+        // After the engine has reported that the order is stored.
+        if (this.restarts) setImmediate(this.ports.stop);
+      });
+    });
   }
 
   /** For the hello. */
@@ -76,30 +85,36 @@ export class ShapeFollower {
 
   /** From the hello of a member that is refused for its settings. */
   offered(offer: ShapeOffer): void {
-    if (this.own === undefined || this.restarts) return;
+    if (this.own === undefined || this.restarts || this.adopting) return;
     const { vm, core, role } = this.ports.engine();
     const { view } = core.status;
     const hasGuest = vm.guest.state.phase !== 'absent';
     const verdict = judgeOffer(offer, { known: this.known, ownId: this.own.id, view, hasGuest });
     if (verdict === 'supersede' && role === 'primary') void vm.shape.stage(offer.order.current, view);
     if (verdict !== 'adopt') return;
+    this.adopting = true;
+    void this.changes.run(() => this.adopt(offer.order)).finally(() => (this.adopting = false));
+  }
+
+  private async adopt(order: ShapeOrder): Promise<void> {
+    if (this.restarts) return;
     try {
-      this.changeTo(offer.order.current);
-      vm.record.adoptShape(offer.order);
+      await this.changeTo(order.current);
+      this.ports.engine().vm.record.adoptShape(order);
+      this.ports.stop();
     } catch (error) {
       this.ports.log('error', `CHANGE_REFUSED: the VM's new shape cannot be stored: ${messageOf(error)}`);
     }
   }
 
-  private changeTo(shape: Shape): void {
-    const { running, engine, stop, log } = this.ports;
+  private async changeTo(shape: Shape): Promise<void> {
+    const { running, engine, log } = this.ports;
     this.paths.require(shape);
     engine().vm.shape.retire();
-    running.change((config) => withShape({ directory: this.place.directory, config }, shape));
-    replaceFile(this.marker, `${shape.id}\n`);
+    await running.change((config) => withShape({ directory: this.place.directory, config }, shape));
+    await replaceFileAsync(this.marker, `${shape.id}\n`);
     this.written = shape.id;
     const changes = describeChanges(qemuVmOf(this.place.config), shape);
     log('info', `the replica restarts with the VM's new shape: ${changes.join(', ')}`);
-    stop();
   }
 }

@@ -87,7 +87,7 @@ export function recoverLog(stored: Stored, self: NodeId, logger: Logger): Recove
   if (recovered.damaged)
     logger.error({ detail: recovered.damageDetail }, 'LOG_DAMAGED: rejoins by fetching from peers');
   const hardState = { ...store.state, recovering: store.state.recovering || lostEntries };
-  if (hardState.recovering !== store.state.recovering) store.write(hardState);
+  if (hardState.recovering !== store.state.recovering) store.writeAtStart(hardState);
   identity.settle();
   forced.force();
   return { replica, recovered, store, hardState, forced };

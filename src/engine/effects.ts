@@ -1,34 +1,74 @@
-/** The one place where effects of the consensus core become deeds. */
-import type { Effect, HardState, Message, NodeId } from '../consensus/types.js';
+/**
+ * The one place where effects of the consensus core become deeds, in their order. Those behind a write wait until it is
+ * on disk, however long that takes. The core gets no tick and no mail meanwhile, so few effects can gather.
+ */
+import type { Effect, Event, Message, NodeId } from '../consensus/types.js';
 import { mailTags } from '../wire/engine-mail.js';
 import { encodeMessage } from '../wire/messages.js';
 import type { GuestKeeper } from './vm/guest-keeper.js';
 import type { Handover } from './members/handover.js';
 import { command } from './plane-commands.js';
+import { StoreJob } from './store-job.js';
+import type { StoreJobPorts } from './store-job.js';
 import type { Roster } from './vm/roster.js';
 import type { EnginePorts } from './types.js';
 
-export interface EffectsPorts extends Pick<EnginePorts, 'plane' | 'store' | 'clock' | 'log' | 'fail'> {
+export interface EffectsPorts extends StoreJobPorts, Pick<EnginePorts, 'plane' | 'store' | 'unforcedMark'> {
   readonly handover: Handover;
   readonly roster: Roster;
   readonly keeper: GuestKeeper;
+  step(event: Event): void;
   passedOver(): void;
   role(effect: Extract<Effect, { type: 'role' }>): void;
 }
 
 export class Effects {
   private readonly ports: EffectsPorts;
+  private readonly job: StoreJob;
+  private readonly queue: Effect[] = [];
+  private draining = false;
+  /** What the queue waits for. */
+  private write: (() => Promise<void>) | null = null;
+  /** The last mail of each peer since then. Senders repeat whatever else is unanswered. */
+  private readonly deferred = new Map<NodeId, Message>();
 
   constructor(ports: EffectsPorts) {
     this.ports = ports;
+    this.job = new StoreJob('HARD_STATE_FAILED: this member cannot vote or join a view, and retries', ports);
   }
 
-  /** Returns only when what must come before the next effect is done. */
-  carryOut(effect: Effect): void {
+  /** Whether the core may take the event now. */
+  admits(event: Event): boolean {
+    if (this.write === null) return true;
+    if (event.type === 'tick') this.store(this.write);
+    if (event.type === 'mail') this.deferred.set(event.from, event.message);
+    if (event.type === 'peer-up' || event.type === 'peer-down') this.deferred.delete(event.node);
+    return event.type !== 'tick' && event.type !== 'mail';
+  }
+
+  run(effects: readonly Effect[]): void {
+    this.queue.push(...effects);
+    if (this.draining) return;
+    this.draining = true;
+    try {
+      while (this.queue.length > 0 && this.write === null && !this.ports.stopped())
+        this.carryOut(this.queue.shift()!);
+    } finally {
+      this.draining = false;
+    }
+  }
+
+  idle(): Promise<void> {
+    return this.job.idle();
+  }
+
+  private carryOut(effect: Effect): void {
     const { plane, log, handover, clock } = this.ports;
     switch (effect.type) {
       case 'persist':
-        return this.persist(effect.state);
+        return this.store(() => this.ports.store.write(effect.state));
+      case 'promise':
+        return this.promise(effect);
       case 'send':
         return this.send(effect.to, effect.message);
       case 'follow':
@@ -61,12 +101,26 @@ export class Effects {
     plane.follow(view, primary, agreeOp, base);
   }
 
-  private persist(state: HardState): void {
-    try {
-      this.ports.store.write(state);
-    } catch (error) {
-      this.ports.fail(`HARD_STATE_FAILED ${String(error)}`);
-    }
+  /** The log takes entries only after a promise. */
+  private promise(effect: Extract<Effect, { type: 'promise' }>): void {
+    const { plane, unforcedMark } = this.ports;
+    if (unforcedMark?.isDue() !== true) return command(plane, effect);
+    this.queue.unshift(effect);
+    this.store(() => unforcedMark.write());
+  }
+
+  private store(write: () => Promise<void>): void {
+    this.write = write;
+    this.job.attempt(write, () => this.onStored());
+  }
+
+  private onStored(): void {
+    const now = this.ports.clock.now();
+    const mail = [...this.deferred];
+    this.deferred.clear();
+    this.write = null;
+    this.ports.step({ type: 'persisted', now });
+    for (const [from, message] of mail) this.ports.step({ type: 'mail', now, from, message });
   }
 
   private send(to: NodeId, message: Message): void {

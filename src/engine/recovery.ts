@@ -27,14 +27,14 @@ export function recoveryRefusal(engine: ReplicaEngine): string | null {
   return incomplete ? 'its disks are not consistent' : null;
 }
 
-/** To be repeated while it is pending. Errors: those of `keepMembership`. */
+/** To be repeated while it is pending. */
 export function advanceRecovery(engine: ReplicaEngine): RecoveryStep {
   const { vm, membership, core } = engine;
   const refusal = recoveryRefusal(engine);
   if (refusal !== null) return { refused: refusal };
   // It may have heard of a view that it never joined, and has to serve in a later one.
   if (!isRecovered(engine)) membership.recover(vm.disks?.note.servedView ?? 0);
-  if (vm.verdict() === null) return 'pending';
+  if (!isRecovered(engine) || vm.verdict() === null) return 'pending';
   const { type } = vm.roster.survey().succession;
   if (type === 'guest' || type === 'boot') return 'done';
   const refused = vm.boots.continueHere(core.status.view);

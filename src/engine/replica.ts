@@ -78,6 +78,7 @@ export class ReplicaEngine {
       ...ports,
       fail: (why: string): void => this.fail(why),
       step: (event: Event): void => this.step(event),
+      stopped: (): boolean => this.stopped,
     };
     this.membership = new SharedMembership(given, {
       ...shared,
@@ -102,7 +103,6 @@ export class ReplicaEngine {
       guest: options.canRunGuest ? ports.guest : null,
       peers: this.peers,
       now: () => ports.clock.now(),
-      stopped: () => this.stopped,
       consensus: () => this.core.status,
       transferTo: async (member) => (await this.transfer(member)).ok,
       handsOver: () => this.handover.running,
@@ -171,9 +171,14 @@ export class ReplicaEngine {
     });
   }
 
+  /** Resolves when no vote and no record is being stored. */
+  async idle(): Promise<void> {
+    for (const part of [this.effects, this.safety, this.membership, this.vm.record]) await part.idle();
+  }
+
   /** After `leave`, when the data plane is closed: the next start resyncs only what has changed. */
-  seal(): void {
-    this.vm.disks?.seal(this.vm.queue.generations?.export(0) ?? null);
+  async seal(): Promise<void> {
+    await this.vm.disks?.seal(this.vm.queue.generations?.export(0) ?? null);
   }
 
   // ---- what comes in
@@ -396,7 +401,7 @@ export class ReplicaEngine {
   // ---- the core and its effects
 
   private step(event: Event): void {
-    if (this.stopped) return;
+    if (this.stopped || !this.effects.admits(event)) return;
     const effects: Effect[] = [];
     try {
       this.core.step(event, effects);
@@ -405,10 +410,7 @@ export class ReplicaEngine {
       return this.fail(`INVARIANT_BROKEN ${messageOf(error)}`);
     }
     if (effects.length > 0) this.vm.pace.wake(event.now);
-    for (const effect of effects) {
-      if (this.stopped) return;
-      this.effects.carryOut(effect);
-    }
+    this.effects.run(effects);
   }
 
   private setRole(effect: Extract<Effect, { type: 'role' }>): void {

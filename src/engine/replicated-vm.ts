@@ -114,9 +114,8 @@ export class ReplicatedVm {
         return core.members;
       },
     };
-    const log: EnginePorts['log'] = (...line) => ports.log(...line);
     const disks =
-      ports.disks && new DiskRecord(noted, ports.disks, ports.peers, () => this.reporter.report(), log);
+      ports.disks && new DiskRecord(noted, ports.disks, { ...ports, tell: () => this.reporter.report() });
     const stuck = (): void => keeper.resumeFailed();
     const queue = new GuestQueue(
       { ...ports, stuck },

@@ -95,14 +95,16 @@ export interface LogReader {
 export interface EnginePorts {
   readonly plane: DataPlane;
   readonly store: HardStateStore;
-  /** Returns when it is on disk: the next start begins with it. */
-  keepSafety(safety: SafetyState): void;
-  /** Returns when it is on disk, and hosts that it has replaced are shut out. */
-  keepRecord(record: ClusterRecord): void;
-  /** Returns when it is on disk, and the handshake goes by it. */
-  keepMembership(membership: Membership): void;
+  /** Resolves when it is on disk: the next start begins with it. */
+  keepSafety(safety: SafetyState): Promise<void>;
+  /** Resolves when it is on disk, and hosts that it has replaced are shut out. */
+  keepRecord(record: ClusterRecord): Promise<void>;
+  /** Resolves when it is on disk, in the turn of the event loop from which on the handshake goes by it. */
+  keepMembership(membership: Membership): Promise<void>;
   /** All of the log is on disk, which it was not when this replica ran with `durability: memory`. */
-  logIsForced(): void;
+  logIsForced(): Promise<void>;
+  /** With `durability: memory`: the stored mark that a crash may lose entries. Absent: it is never due. */
+  readonly unforcedMark?: { isDue(): boolean; write(): Promise<void> };
   /** The newest version of the protocol that a peer has said it speaks. */
   speaks(peer: NodeId): number;
   /** Why a peer's host cannot continue this replica's guest; null: it can. Absent: all hosts are alike. */

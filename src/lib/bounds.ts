@@ -258,6 +258,13 @@ export const defaultBounds = {
   turnUnusedMs: 5_000,
   turnMaxMs: 300_000,
 
+  // slow storage and slow links
+  /** Between two attempts to store a vote or a record: doubles from the first to the second. */
+  storeRetryMinMs: 100,
+  storeRetryMaxMs: 2_000,
+  /** Lines that wait for a log file's volume. Further ones are dropped. */
+  logBacklogMaxBytes: 1024 * 1024,
+
   // the guard
   /** What a guest has is told to the others so often while it lasts, and so long they have to say the same. */
   guardTellMs: 100,

@@ -10,7 +10,7 @@ import {
   unlinkSync,
   writeFileSync,
 } from 'node:fs';
-import { open } from 'node:fs/promises';
+import { open, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
 import { errnoOf, FalconError, messageOf } from './errors.js';
@@ -42,6 +42,19 @@ export function replaceFile(path: string, text: string | Uint8Array): void {
   syncDirectory(dirname(path));
 }
 
+/** As `replaceFile`, off the event loop. A process replaces each file once at a time. */
+export async function replaceFileAsync(path: string, text: string | Uint8Array): Promise<void> {
+  const unfinished = `${path}.new-${process.pid}`;
+  try {
+    await writeFile(unfinished, text, { mode: 0o600, flush: true });
+    await rename(unfinished, path);
+  } catch (error) {
+    await rm(unfinished, { force: true });
+    throw error;
+  }
+  await forceFile(dirname(path), 'r');
+}
+
 /** The names in it, and their absence, survive a power cut. */
 export function syncDirectory(path: string): void {
   const directory = openSync(path, 'r');
@@ -59,8 +72,7 @@ const sectorBytes = 512;
  * one sector, which needs no room to be overwritten, and which a disk writes whole or not at all.
  */
 export function replaceSector(path: string, line: string): void {
-  const padding = ' '.repeat(Math.max(0, sectorBytes - 1 - Buffer.byteLength(line)));
-  const bytes = Buffer.from(`${line}${padding}\n`);
+  const bytes = sectorOf(line);
   try {
     replaceFile(path, bytes);
   } catch (error) {
@@ -71,9 +83,22 @@ export function replaceSector(path: string, line: string): void {
   }
 }
 
-/** What others have written to the file is on disk then. */
-export async function forceFile(path: string): Promise<void> {
-  const file = await open(path, 'r+');
+/** As `replaceSector`, off the event loop. It overwrites in place whenever it can, which takes one fsync instead of two. */
+export async function replaceSectorAsync(path: string, line: string): Promise<void> {
+  const bytes = sectorOf(line);
+  const before = await stat(path).catch(() => null);
+  if (bytes.length !== sectorBytes || before?.size !== sectorBytes) return replaceFileAsync(path, bytes);
+  await writeFile(path, bytes, { flag: 'r+', flush: true });
+}
+
+function sectorOf(line: string): Buffer {
+  const padding = ' '.repeat(Math.max(0, sectorBytes - 1 - Buffer.byteLength(line)));
+  return Buffer.from(`${line}${padding}\n`);
+}
+
+/** What others have written to the file is on disk then. `flags`: `r` for a directory. */
+export async function forceFile(path: string, flags: 'r' | 'r+' = 'r+'): Promise<void> {
+  const file = await open(path, flags);
   try {
     await file.sync();
   } finally {

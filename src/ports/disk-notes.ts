@@ -28,8 +28,8 @@ export type LastWritten = (disk: number) => readonly number[];
 
 export interface DiskNotes {
   readonly note: DiskNote;
-  /** Returns when it is on disk. Throws what the file system says. */
-  write(note: DiskNote): void;
+  /** Resolves when it is on disk, and needs no free space. One write at a time. Errors: those of the file system. */
+  write(note: DiskNote): Promise<void>;
   /** Records in the background that the replica runs, the note's `servedOp`, and how new the images are. */
   beat(note: DiskNote, written: LastWritten): void;
   /** Milliseconds since 1970. */
@@ -37,7 +37,7 @@ export interface DiskNotes {
   /** As a clean stop has sealed it; null: the disks may have changed since. */
   readonly sealed: DiskHistory | null;
   /** At a clean stop, when nothing writes to the disks any more. Throws what the file system says. */
-  seal(history: DiskHistory): void;
+  seal(history: DiskHistory): Promise<void>;
   readonly files: CheckpointFiles;
 }
 
@@ -50,7 +50,7 @@ export interface CheckpointFiles {
   /** The same behind a copy of the file `firmware`, or behind nothing. */
   create(path: string, history: DiskHistory, firmware?: string): void;
   /** What `detach` has left of such a file replaces `firmware`, durably. */
-  installFirmware(path: string, firmware: string): void;
+  installFirmware(path: string, firmware: string): Promise<void>;
   /** Takes it off again. */
   detach(path: string): DiskHistory;
 }

@@ -1,6 +1,6 @@
 /**
- * The few file operations that small durable records need. Blocking on purpose: what is written here must be
- * on disk before the next effect. Failures are thrown as Node throws them, with the system's name of the
+ * The few file operations that small durable records need. The blocking ones are for a node's creation
+ * and start. Failures are thrown as Node throws them, with the system's name of the
  * error in `code`.
  */
 export type FileHandle = number;
@@ -15,6 +15,9 @@ export interface FileSystem {
   write(file: FileHandle, from: Uint8Array, position: number): number;
   /** Returns when the file's bytes are on disk. After a failure nothing is known about them. */
   sync(file: FileHandle): void;
+  /** As `write` and `sync`, off the event loop. */
+  writeAsync(file: FileHandle, from: Uint8Array, position: number): Promise<number>;
+  syncAsync(file: FileHandle): Promise<void>;
   /** Returns when the names in the directory are on disk. */
   syncDirectory(path: string): void;
   /** Gives the file a second name; fails with EEXIST if that exists. */

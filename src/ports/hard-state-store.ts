@@ -2,6 +2,6 @@ import type { HardState } from '../consensus/types.js';
 
 /** Where (view, votedFor) is kept. */
 export interface HardStateStore {
-  /** Returns when the state is forced to disk. Throws a coded error otherwise: the replica must then stop. */
-  write(state: HardState): void;
+  /** Resolves when the state is on disk. One write at a time; after a failure it is repeated with the same state. */
+  write(state: HardState): Promise<void>;
 }

@@ -157,7 +157,7 @@ export class Drill {
     const seals = await this.answer('shutdown', Promise.all(nodes.map(leave)));
     await this.pass(bounds.farewellMs);
     for (const node of nodes) this.world.kill(node, false);
-    for (const seal of seals) seal();
+    for (const seal of seals) await seal();
     this.faultAtMs = this.nowMs;
     this.interrupts = interrupts;
   }

@@ -3,6 +3,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
+import { removeJournal } from '../../src/adapters/disks/disk-journal.js';
 import { pulseText } from '../../src/adapters/disks/disk-pulse.js';
 import { NativePlane } from '../../src/adapters/addon/native-plane.js';
 import type { NativeRecovered } from '../../src/adapters/addon/native.js';
@@ -18,6 +19,7 @@ import type { Verdict } from '../../src/guest/verdict.js';
 import { assert } from '../../src/lib/assert.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';
+import { replaceSector } from '../../src/lib/forced-file.js';
 import { formats } from '../../src/lib/formats.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 import type { TransferRecord } from '../../src/transfer/types.js';
@@ -28,6 +30,7 @@ import { backupPolicy, bootTimes, guard, scaled, watchfulGuard } from './setting
 import type { SimNode, World } from './world.js';
 
 const nsPerMs = 1e6;
+const replacedFile = { fsyncs: 2, allocates: true };
 
 export function makeEngine(
   world: World,
@@ -53,6 +56,7 @@ export function makeEngine(
   const waitMs = node.storage === null ? 400 : 1500;
   const random = world.random.fork();
   const { membership } = node.seat;
+  const production = world.options.productionTiming === true;
   const settings = engineSettings(world.config, { vm: world.runsGuest(id) });
   return new ReplicaEngine(
     {
@@ -91,6 +95,7 @@ export function makeEngine(
           settledPages: 4,
           roundsMax: 6,
           failingMs: 2000,
+          ...(production && transferOptions(id, 'tcp')),
         },
         machine: 'sim',
         files: world.files(id),
@@ -104,16 +109,18 @@ export function makeEngine(
       lan: { ...settings.lan, deafMs: 200 },
       guard: node.storage === null ? guard : watchfulGuard,
       record: node.record,
+      ...(production && settings),
     },
     {
       plane,
       store: {
-        write: (state) => {
-          world.writeDirectory(node, false);
+        write: async (state) => {
+          await world.writeDirectory(node, { fsyncs: 2, allocates: false });
           node.hard = state;
         },
       },
-      keepSafety: (state) => {
+      keepSafety: async (state) => {
+await world.writeDirectory(node, replacedFile);
         node.unforced ||= !forces(state);
         node.keptSafety = state;
         if (state.next !== null) return;
@@ -121,14 +128,16 @@ export function makeEngine(
         node.timing = { ...node.timing, ...timing };
         node.durability = durability;
       },
-      logIsForced: () => {
+      logIsForced: async () => {
+await world.writeDirectory(node, replacedFile);
         node.unforced = false;
       },
-      keepRecord: (record) => {
-        world.writeDirectory(node, true);
+      keepRecord: async (record) => {
+await world.writeDirectory(node, replacedFile);
         keepRecord(node, record);
       },
-      keepMembership: (next) => {
+      keepMembership: async (next) => {
+await world.writeDirectory(node, replacedFile);
         // As the bootstrap does: its connections to those who have left are not kept.
         for (const { id: peer, name } of node.seat.membership.members)
           if (!node.seat.readOnly && memberNamed(next, name) === undefined) world.reconnect(id, peer);
@@ -178,13 +187,13 @@ function keepRecord(node: SimNode, record: ClusterRecord): void {
 }
 
 function openNotes(world: World, node: SimNode, storage: HostStorage): DiskNoteFile {
-  const notes = new DiskNoteFile(storage.directory, storage.places);
-  const write = notes.write.bind(notes);
-  // As on a copy-on-write file system, where even a write in place needs room.
-  notes.write = (note) => {
-    world.writeDirectory(node, true);
-    write(note);
-  };
+  const notes = new DiskNoteFile(storage.directory, storage.places, undefined, {
+    replaceSector: async (path, line) => {
+      await world.writeDirectory(node, { fsyncs: 1, allocates: false });
+      replaceSector(path, line);
+    },
+    removeJournal: (disks) => Promise.resolve(removeJournal(disks)),
+  });
   notes.now = () => Math.floor(world.nowNs / nsPerMs);
   // The seed fixes neither when a background write lands, nor the wall clock that file times are compared with.
   notes.beat = (note) =>
@@ -329,7 +338,7 @@ export function discard(node: SimNode): void {
 }
 
 /** Begins a clean stop. Resolves to its last step, for when the data plane is closed. */
-export async function leave(node: SimNode): Promise<() => void> {
+export async function leave(node: SimNode): Promise<() => Promise<void>> {
   const engine = engineOf(node);
   await engine.leave();
   await engine.vm.queue.drained;

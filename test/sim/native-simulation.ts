@@ -129,8 +129,8 @@ export interface NativeSimulation {
   takeDirty(node: number): { pages: number; set: Uint8Array };
   entries(node: number, from: number, until: number): SimEntry[];
   pending(from: number, to: number): number;
-  /** One step of every channel. */
-  deliver(chance: number, tearChance: number): void;
+  /** One step of every channel. `inFlight[from * members + to]`: so many of its newest operations stay. */
+  deliver(chance: number, tearChance: number, inFlight: Uint32Array): void;
   cut(from: number, to: number, cut: boolean): void;
   break(from: number, to: number, known: boolean, keepStale: boolean): void;
 }

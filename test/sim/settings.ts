@@ -1,4 +1,5 @@
 /** A simulated cluster's configuration, and where the simulator shrinks the daemon's sizes and times. */
+import type { NativePlaneOptions } from '../../src/adapters/addon/native.js';
 import { firstDifference } from '../../src/adapters/control/hello.js';
 import type { Terms } from '../../src/adapters/control/hello.js';
 import { defaultTiming, parseConfig } from '../../src/api/config.js';
@@ -57,6 +58,17 @@ export function scaled({ readiness, patience, lastSync }: EngineSettings): Parti
     // The lease is not scaled. Every start waits for this ceiling, which is enough for the stalls of `limits`.
     patience: { ...shorter(patience), ceilingMs: 4 * defaultTiming.leaseMs },
     setRenewalEntries: 256,
+  };
+}
+
+/** Restores what the simulator shrinks, where it decides how long something may take. */
+export function productionPlane(shipped: NativePlaneOptions): Partial<NativePlaneOptions> {
+  const { deciderStallNs, lanProbe, streamRingBytes, streamStuckNs } = shipped;
+  return {
+    ringBytes: 1 << 17,
+    deciderStallNs,
+    lanProbe: lanProbe!,
+    ...(streamRingBytes !== undefined && { streamRingBytes, streamStuckNs: streamStuckNs! }),
   };
 }
 

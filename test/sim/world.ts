@@ -33,13 +33,16 @@ import type { GuestMemoryImage } from './guest.js';
 import { noFaults, noSpace } from './host-faults.js';
 import type { HostFaults } from './host-faults.js';
 import { HostStorage } from './host-storage.js';
+import { LinkDelays } from './link-delays.js';
 import { firstSeat, shakeHands } from './members.js';
 import type { Seat } from './members.js';
 import type { NativeSimulation } from './native-simulation.js';
-import { agree, configOf, overshootPages, stagedPages, stream, timeScale } from './settings.js';
+import { agree, configOf, overshootPages, productionPlane, stagedPages, stream, timeScale } from './settings.js';
+import { StorageTime } from './storage-time.js';
 
 export const stepNs = 500_000;
 const nsPerMs = 1e6;
+const stepMs = stepNs / nsPerMs;
 const capturesMax = 16;
 const flippedBit = 0x40;
 const observedFields = 9;
@@ -74,6 +77,8 @@ export interface WorldOptions {
   readonly routes?: boolean;
   /** The first guest comes from outside, once `guestHasArrived`, and all disks start empty. `guarded`: the engines know. */
   readonly arrival?: { readonly on: NodeId; readonly guarded: boolean };
+  /** Deadlines, intervals and rings are the daemon's, and not shrunk. */
+  readonly productionTiming?: boolean;
   readonly onPoweroff?: EngineOptions['onPoweroff'];
   readonly whenUnprotected?: EngineOptions['whenUnprotected'];
 }
@@ -102,6 +107,7 @@ export interface SimNode {
   unforced: boolean;
   /** Probability that the disk finishes a force in a step. */
   diskSpeed: number;
+  readonly storageTime: StorageTime;
   /** Op of the vm-boot that the running guest was started by; 0: none. */
   bootOp: number;
   guest: SimGuest | null;
@@ -152,6 +158,7 @@ export class World {
   readonly trace: string[] = [];
   private readonly numbers = progressBuffer();
   private readonly links = new Map<number, Link>();
+  private readonly delays: LinkDelays;
   private readonly directory = mkdtempSync('/dev/shm/falcon-sim-');
   readonly config: ClusterConfig;
   /** Of every guest's memory. */
@@ -179,6 +186,7 @@ export class World {
     this.pages = options.disk === true ? 64 : 64 + this.random.below(193);
     this.observed = new Float64Array(options.members * observedFields);
     this.sim = new (loadTestAddon().Simulation)(options.members, this.random.uint32()) as NativeSimulation;
+    this.delays = new LinkDelays(this.sim, options.members);
     for (let id = 0; id < options.members; id++) {
       this.nodes.push({
         id,
@@ -198,6 +206,7 @@ export class World {
         keptSafety: null,
         unforced: false,
         diskSpeed: 0.7,
+        storageTime: new StorageTime(),
         bootOp: 0,
         guest: null,
         failure: null,
@@ -257,6 +266,7 @@ export class World {
       lanProbe: { ...shipped.lanProbe!, intervalNs: shipped.lanProbe!.intervalNs / timeScale },
       hashSeed: 1 + this.options.seed,
       ...(shipped.streamRingBytes !== undefined && stream),
+      ...(this.options.productionTiming === true && productionPlane(shipped)),
       stagedPages,
       overshootPages,
       ...(this.options.shortLogs ? shortLog : longLog),
@@ -303,6 +313,7 @@ export class World {
     this.countSyncs(node);
     node.engine?.stop();
     node.engine = null;
+    node.storageTime.abort();
     if (losePower) this.unflushedLost += this.sim.loseUnflushed(node.id);
     node.guest?.end();
     node.seen.gateOpen = false;
@@ -336,17 +347,34 @@ export class World {
 
   private readonly hungProbes: (() => void)[] = [];
 
+  /** Of the host's log, votes, notes, records and volume probes. */
+  setFsync(node: SimNode, ms: number): void {
+    this.log(`an fsync on ${node.id} takes ${ms} ms`);
+    node.storageTime.fsyncMs = ms;
+  }
+
+  /** In one direction. */
+  setLinkDelay(from: NodeId, to: NodeId, ms: number): void {
+    this.log(`${from}>${to} takes ${ms} ms`);
+    this.delays.set(from, to, ms);
+  }
+
   async probeVolume(node: SimNode, volume: 'logVolume' | 'imageVolume'): Promise<VolumeState> {
+    const { storageTime } = node;
+    await storageTime.take(storageTime.fsyncMs, () => false).catch(() => undefined);
     while (node.faults[volume] === 'hung')
       await new Promise<void>((resolve) => this.hungProbes.push(resolve));
     return node.faults[volume] === 'full' ? 'full' : 'ok';
   }
 
-  /** The daemon writes a file in its directory, and waits for that. `allocates`: not in place. */
-  writeDirectory(node: SimNode, allocates: boolean): void {
-    const { logVolume, eventLoopHangs } = node.faults;
-    if (logVolume === 'full' && allocates) throw noSpace();
-    if (logVolume === 'hung' && !eventLoopHangs) this.setFaults(node, { eventLoopHangs: true });
+  /** Resolves when a file in the daemon's directory may count as written. `allocates`: not in place. */
+  async writeDirectory(node: SimNode, { fsyncs, allocates }: { fsyncs: number; allocates: boolean }): Promise<void> {
+    const { storageTime, engine } = node;
+    // A clean stop seals the disks after the simulated process has ended.
+    if (engine === null) return;
+    await storageTime.take(fsyncs * storageTime.fsyncMs, () => node.faults.logVolume === 'hung');
+    if (node.engine !== engine) throw new Error('the process has died');
+    if (node.faults.logVolume === 'full' && allocates) throw noSpace();
   }
 
   private makeGuest(node: SimNode): SimGuest {
@@ -599,7 +627,7 @@ export class World {
       [order[i], order[j]] = [order[j]!, order[i]!];
     }
     for (const index of order) this.run(this.nodes[index]!);
-    this.sim.deliver(this.deliveryChance, this.tearChance);
+    this.delays.deliver(this.nowNs / nsPerMs, this.deliveryChance, this.tearChance);
     // Either way every promise that can settle does so first.
     if (++this.steps % stepsATurn === 0) await nextTurn();
     else await new Promise((resolve) => process.nextTick(resolve));
@@ -614,9 +642,10 @@ export class World {
     const events = this.sim.poll(
       node.id,
       localNs,
-      this.random.chance(node.diskSpeed) && logVolume !== 'hung',
+      this.random.chance(node.diskSpeed) && logVolume !== 'hung' && node.storageTime.finishesBatch(stepMs / node.diskSpeed, () => this.progress(node)),
     );
     if (eventLoopHangs) return;
+    node.storageTime.step(stepMs);
     if (events > 0) {
       const events = this.sim.events(node.id).map(convertEvent);
       for (const event of events) this.onPlaneEvent(node, event);

@@ -22,11 +22,11 @@ void t.test("the UEFI variables travel with the disks' history", async (t) => {
 
   checkpointFiles.create(state, generations.export(0));
   checkpointFiles.detach(state);
-  checkpointFiles.installFirmware(state, target);
+  await checkpointFiles.installFirmware(state, target);
   t.equal(readFileSync(target, 'utf8'), 'old', 'a source without variables erases none');
 
   checkpointFiles.create(state, generations.export(0), source);
   t.same(checkpointFiles.detach(state).lineage, generations.lineage);
-  checkpointFiles.installFirmware(state, target);
+  await checkpointFiles.installFirmware(state, target);
   t.equal(readFileSync(target, 'utf8'), 'a new boot entry');
 });

@@ -35,7 +35,8 @@ class Member {
     const beside = join(this.directory, 'disk.copy');
     this.disks = [{ name: 'disk', path: this.device, beside, bytes: sizeMiB * mebibyte, bus: 'virtio-blk' }];
     const notes = new DiskNoteFile(this.directory, this.disks);
-    notes.write({ ...notes.note, content: 'whole', servedView: 3, levelAt: 5 });
+    const note = { ...notes.note, content: 'whole', servedView: 3, levelAt: 5, names: ['disk'] };
+    writeFileSync(join(this.directory, 'disks.json'), JSON.stringify(note));
     this.generations.advance(1);
     this.identity = this.opened();
   }

@@ -26,13 +26,13 @@ function place(directory: string, name: string): DiskPlace {
   return { name, path: file('raw'), beside: file('copy'), bytes: 2 * mebibyte, bus: 'virtio-blk' };
 }
 
-t.test('images that are missing are made, and are no copy of anything', (t) => {
+t.test('images that are missing are made, and are no copy of anything', async (t) => {
   const directory = temporaryDirectory(t);
   const [system, data] = [place(directory, 'system'), place(directory, 'data')];
   const notes = new DiskNoteFile(directory, [system]);
   t.equal(notes.note.content, 'empty');
   t.equal(statSync(system.path).size, system.bytes);
-  notes.write({
+  await notes.write({
     servedView: 3,
     count: 0,
     servedOp: 0,
@@ -57,7 +57,6 @@ t.test('images that are missing are made, and are no copy of anything', (t) => {
     { servedView: 3, content: 'empty' },
     'one is lost',
   );
-  t.end();
 });
 
 t.test('an image that holds something has been put there', (t) => {
@@ -72,10 +71,10 @@ t.test('an image that holds something has been put there', (t) => {
   t.end();
 });
 
-t.test('a disk that has grown in the configuration', (t) => {
+t.test('a disk that has grown in the configuration', async (t) => {
   const directory = temporaryDirectory(t);
   const system = place(directory, 'system');
-  new DiskNoteFile(directory, [system]).write({
+  await new DiskNoteFile(directory, [system]).write({
     ...{
       servedView: 3,
       count: 0,
@@ -90,7 +89,6 @@ t.test('a disk that has grown in the configuration', (t) => {
   const grown = { ...system, bytes: 4 * mebibyte };
   t.equal(new DiskNoteFile(directory, [grown]).note.content, 'whole');
   t.equal(statSync(system.path).size, grown.bytes);
-  t.end();
 });
 
 t.test('what does not fit is refused', (t) => {
@@ -117,11 +115,11 @@ t.test('what does not fit is refused', (t) => {
   t.end();
 });
 
-t.test('storage that is not mounted is not taken for a new disk', (t) => {
+t.test('storage that is not mounted is not taken for a new disk', async (t) => {
   const [directory, volume] = [temporaryDirectory(t), temporaryDirectory(t)];
   const disk = { ...place(directory, 'system'), path: join(volume, 'system.raw') };
   const notes = new DiskNoteFile(directory, [disk]);
-  notes.write({ ...notes.note, content: 'whole' });
+  await notes.write({ ...notes.note, content: 'whole' });
   renameSync(disk.path, join(volume, 'away'));
   t.throws(() => new DiskNoteFile(directory, [disk]), { code: 'DISK_FAILED', message: /mount its storage/ });
   t.notOk(existsSync(disk.path));
@@ -130,7 +128,6 @@ t.test('storage that is not mounted is not taken for a new disk', (t) => {
   writeFileSync(disk.path, '');
   t.equal(new DiskNoteFile(directory, [disk]).note.content, 'empty', 'the operator has given it up');
   t.equal(statSync(disk.path).size, disk.bytes);
-  t.end();
 });
 
 t.test('where not even a new image is created', (t) => {

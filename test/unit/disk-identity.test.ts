@@ -28,35 +28,35 @@ function start(directory: string): DiskNoteFile {
 }
 
 /** A member that has served, and an older image of its disk. */
-function served(test: Test, ending: 'stop' | 'crash') {
+async function served(test: Test, ending: 'stop' | 'crash') {
   const directory = join(test.testdir(), 'h1');
   mkdirSync(directory);
   const [image, older] = [join(directory, 'disk.raw'), join(directory, 'older.raw')];
   const notes = start(directory);
-  notes.write({ ...notes.note, content: 'whole', servedView: 3, levelAt: 5 });
+  await notes.write({ ...notes.note, content: 'whole', servedView: 3, levelAt: 5 });
   copyFileSync(image, older);
   writeFileSync(image, Buffer.alloc(2 << 20).fill(1, 1 << 20));
-  if (ending === 'stop') notes.seal(history);
+  if (ending === 'stop') await notes.seal(history);
   return { directory, image, older, notes };
 }
 
 for (const ending of ['stop', 'crash'] as const) {
   void t.test(`after a ${ending}, untouched`, async (t) => {
-    const { directory } = served(t, ending);
+    const { directory } = await served(t, ending);
     const notes = start(directory);
     t.same([notes.note.content, notes.sealed], ['whole', ending === 'stop' ? history : null]);
     t.equal(start(directory).sealed, null, 'a seal is good for one start');
   });
 
   void t.test(`after a ${ending}, another file is at the path`, async (t) => {
-    const { directory, image, older } = served(t, ending);
+    const { directory, image, older } = await served(t, ending);
     renameSync(older, image);
     t.match(start(directory), { note: { content: 'outdated' }, sealed: null });
     t.equal(start(directory).note.content, 'outdated', 'a restart does not forget it');
   });
 
   void t.test(`after a ${ending}, the image is restored in place`, async (t) => {
-    const { directory, image, older } = served(t, ending);
+    const { directory, image, older } = await served(t, ending);
     copyFileSync(older, image);
     const crashedAt = Date.now() / 1000 - 120;
     if (ending === 'crash') utimesSync(join(directory, 'disks.json'), crashedAt, crashedAt);
@@ -64,7 +64,7 @@ for (const ending of ['stop', 'crash'] as const) {
   });
 
   void t.test(`after a ${ending}, the directory is copied elsewhere`, async (t) => {
-    const { directory } = served(t, ending);
+    const { directory } = await served(t, ending);
     cpSync(directory, `${directory}.new`, { recursive: true });
     t.equal(start(`${directory}.new`).note.content, 'whole');
   });
@@ -72,7 +72,7 @@ for (const ending of ['stop', 'crash'] as const) {
 
 /** A member that crashed `agoMs` ago, after its last pulse. */
 async function crashedWithPulse(test: Test, agoMs: number, change = {}) {
-  const member = served(test, 'crash');
+  const member = await served(test, 'crash');
   const pulse = join(member.directory, 'disk-pulse');
   member.notes.beat({ ...member.notes.note, servedOp: 77 }, () => []);
   while (!existsSync(pulse) || readFileSync(pulse).length === 0) await sleep(5);
@@ -117,7 +117,7 @@ async function crashedAfterSnapshot(test: Test) {
   const directory = test.testdir();
   const [image, identity] = [join(directory, 'disk.raw'), join(directory, 'disk-identity.json')];
   const notes = start(directory);
-  notes.write({ ...notes.note, content: 'whole', servedView: 3, levelAt: 5 });
+  await notes.write({ ...notes.note, content: 'whole', servedView: 3, levelAt: 5 });
   const [snapshotAtMs, recorded] = [Date.now() + 100, readFileSync(identity, 'utf8')];
   await sleep(200);
   writeFileSync(image, Buffer.alloc(2 << 20, 1));
@@ -143,11 +143,11 @@ void t.test('writes after the last recorded modification time are kept', async (
 });
 
 void t.test('a clean stop keeps its seal while a modification time is being recorded', async (t) => {
-  const { directory, notes } = served(t, 'crash');
+  const { directory, notes } = await served(t, 'crash');
   await sleep(20);
   writeFileSync(join(directory, 'disk.raw'), Buffer.alloc(2 << 20, 2));
   beatMuchLater(t, notes);
-  notes.seal(history);
+  await notes.seal(history);
   await sleep(300);
   t.same(start(directory).sealed, history);
 });

@@ -25,7 +25,7 @@ function imagesWith(written: number): Buffer {
   return images;
 }
 
-function cutHost(test: Test, journalBytes: Buffer, written: number) {
+async function cutHost(test: Test, journalBytes: Buffer, written: number) {
   const directory = test.testdir();
   const file = (name: string): string => join(directory, name);
   const start = (names = ['a', 'b'], bytes = mebibyte): DiskNoteFile =>
@@ -40,7 +40,7 @@ function cutHost(test: Test, journalBytes: Buffer, written: number) {
       })),
     );
   const notes = start();
-  notes.write({ ...notes.note, content: 'whole', servedView: 3, levelAt: 5 });
+  await notes.write({ ...notes.note, content: 'whole', servedView: 3, levelAt: 5 });
   fs.writeFileSync(file('a'), imagesWith(written).subarray(0, mebibyte));
   fs.writeFileSync(file('b'), imagesWith(written).subarray(mebibyte));
   const journal = file('a.copy.journal');
@@ -84,7 +84,7 @@ const incomplete = {
 };
 for (const [name, bytes] of Object.entries(incomplete)) {
   void t.test(`${name} is not replayed`, async (t) => {
-    const host = cutHost(t, bytes, 0);
+    const host = await cutHost(t, bytes, 0);
     t.same([host.start().note.content, host.holds(0), fs.existsSync(host.journal)], ['whole', true, false]);
   });
 }
@@ -92,10 +92,10 @@ for (const [name, bytes] of Object.entries(incomplete)) {
 void t.test('zero ranges are replayed before the pages, across disks', async (t) => {
   const text = fs.readFileSync(join(repositoryRoot, 'test/golden/disk-journal-ranges.hex'), 'utf8');
   const ranges = Buffer.concat([Buffer.from(text.split('\n')[1]!, 'hex'), Buffer.alloc(pageBytes, 9)]);
-  const cut = cutHost(t, ranges.subarray(0, 44), 4);
+  const cut = await cutHost(t, ranges.subarray(0, 44), 4);
   t.same([cut.start().note.content, cut.holds(4)], ['whole', true], 'not from a record that is cut');
 
-  const host = cutHost(t, ranges, 4);
+  const host = await cutHost(t, ranges, 4);
   t.equal(host.start().note.content, 'whole');
   const images = Buffer.concat(['a', 'b'].map((name) => fs.readFileSync(host.file(name))));
   t.same(
@@ -106,7 +106,7 @@ void t.test('zero ranges are replayed before the pages, across disks', async (t)
 
 for (let written = 0; written <= pages.length; written++) {
   void t.test(`a batch that was cut after ${written} pages is completed`, async (t) => {
-    const host = cutHost(t, Buffer.concat([record, Buffer.from('the rest of a longer record')]), written);
+    const host = await cutHost(t, Buffer.concat([record, Buffer.from('the rest of a longer record')]), written);
     t.same([host.start().note.content, host.holds(4), fs.existsSync(host.journal)], ['whole', true, false]);
   });
 }
@@ -116,8 +116,8 @@ void t.test(
   async (t) => {
     let torn = 0;
     for (let step = 1, pending = true; pending; step++) {
-      const host = cutHost(t, record, 1);
-      host.notes.seal({ sizes: [1, 1], lineage: [[7, 1, 3]], since: 0, runs: [[1, 1, 3]] });
+      const host = await cutHost(t, record, 1);
+      await host.notes.seal({ sizes: [1, 1], lineage: [[7, 1, 3]], since: 0, runs: [[1, 1, 3]] });
       const start = (): DiskNoteFile => host.start(['new', 'b', 'a'], 2 * mebibyte);
       t.ok(failsAt(step, start));
       pending = fs.existsSync(host.journal);
@@ -130,20 +130,25 @@ void t.test(
 );
 
 void t.test('an image that the operator replaced is not written', async (t) => {
-  const host = cutHost(t, record, 0);
+  const host = await cutHost(t, record, 0);
   fs.copyFileSync(host.file('a'), host.file('restored'));
   fs.renameSync(host.file('restored'), host.file('a'));
   t.same([host.start().note.content, host.holds(0), fs.existsSync(host.journal)], ['outdated', true, false]);
 });
 
 void t.test('the record of a failed batch is never replayed over later writes', async (t) => {
-  for (let step = 1, failed = true; failed; step++) {
-    const { notes, ...host } = cutHost(t, record, 2);
-    failed = failsAt(step, () => notes.write({ ...notes.note, content: 'partial' }));
-    const marked = notes.note.content === 'partial';
-    notes.write({ ...notes.note, content: 'whole' });
-    t.ok(host.holds(marked ? 2 : 4), 'disks that could not be marked are repaired');
-    for (const name of ['a', 'b']) fs.writeFileSync(host.file(name), Buffer.alloc(mebibyte));
-    t.same([host.start().note.content, host.holds(0)], ['whole', true], `failure at step ${step}`);
-  }
+  const { notes, ...host } = await cutHost(t, record, 2);
+  await notes.write({ ...notes.note, content: 'partial' });
+  t.notOk(fs.existsSync(host.journal));
+  for (const name of ['a', 'b']) fs.writeFileSync(host.file(name), Buffer.alloc(mebibyte));
+  await notes.write({ ...notes.note, content: 'whole' });
+  t.same([host.start().note.content, host.holds(0)], ['whole', true]);
+});
+
+void t.test('disks do not become consistent while such a record cannot be removed', async (t) => {
+  const { notes, journal } = await cutHost(t, record, 2);
+  fs.rmSync(journal);
+  fs.mkdirSync(journal);
+  for (const content of ['partial', 'whole'] as const) await t.rejects(notes.write({ ...notes.note, content }));
+  t.equal(notes.note.content, 'partial');
 });

@@ -1,4 +1,6 @@
 /** Whose disks a VM boots from when all hosts were lost. */
+import { setImmediate as stored } from 'node:timers/promises';
+
 import t from 'tap';
 
 import { DiskRecord } from '../../src/engine/vm/disk-record.js';
@@ -17,7 +19,7 @@ class Notes implements DiskNotes {
   readonly sealed = null;
   readonly files = checkpointFiles;
   readonly beat = (): void => undefined;
-  readonly seal = (): void => undefined;
+  readonly seal = (): Promise<void> => Promise.resolve();
   constructor(content: DiskContent) {
     this.note = {
       servedView: 0,
@@ -30,7 +32,8 @@ class Notes implements DiskNotes {
       equalAt: 0,
     };
   }
-  write(note: DiskNote): void {
+  async write(note: DiskNote): Promise<void> {
+    await Promise.resolve();
     if (this.full) throw new Error('ENOSPC');
     this.note = note;
   }
@@ -67,9 +70,7 @@ class Members {
     return new DiskRecord(
       options,
       this.notes[self]!,
-      this.peers[self]!,
-      () => this.tell(self),
-      () => undefined,
+{ peers: this.peers[self]!, clock: this.notes[self]!, tell: () => this.tell(self), log: () => undefined, stopped: () => false },
     );
   }
 
@@ -115,137 +116,171 @@ class Members {
   }
 }
 
-t.test('the member that was heard last has them', (t) => {
+t.test('the member that was heard last has them', async (t) => {
   const members = new Members(['whole', 'whole', 'whole']);
   members.follow(3);
+  await stored();
   members.records[2]!.claim(3);
+  await stored();
   t.ok(members.records[2]!.isKnown(3));
   members.restart(0, 1);
   members.follow(5);
+  await stored();
   t.same(members.origin(0, 5), { member: null, awaited: [2] }, 'it is away');
-  t.end();
 });
 
-t.test('nobody is heard before a majority knows', (t) => {
+t.test('nobody is heard before a majority knows', async (t) => {
   const members = new Members(['whole', 'whole', 'whole']);
   members.follow(1);
+  await stored();
   members.down.add(0).add(1);
   members.records[2]!.claim(1);
+  await stored();
   t.notOk(members.records[2]!.isKnown(1));
   members.down.delete(0);
   members.tell(2);
+  await stored();
   t.ok(members.records[2]!.isKnown(1));
-  t.end();
 });
 
-t.test('what was said before the view counts for nothing', (t) => {
+t.test('what was said before the view counts for nothing', async (t) => {
   const members = new Members(['whole', 'whole', 'whole']);
   members.follow(1);
+  await stored();
   members.records[0]!.claim(1);
+  await stored();
   t.equal(members.origin(1, 1).member, 0);
   t.equal(members.origin(1, 2).member, null);
-  t.end();
 });
 
-t.test('an image that was put on one host', (t) => {
+t.test('an image that was put on one host', async (t) => {
   const members = new Members(['empty', 'whole', 'empty'], [2]);
   members.restart(0, 2);
   members.follow(1);
+  await stored();
   t.equal(members.origin(0, 1).member, null, 'the host that may have it is not heard');
   members.restart(0, 1);
   members.follow(2);
+  await stored();
   t.equal(members.origin(0, 2).member, 1);
   t.equal(members.origin(1, 2).member, 1);
-  t.end();
 });
 
-t.test('empty disks everywhere: whoever leads boots from its own', (t) => {
+t.test('empty disks everywhere: whoever leads boots from its own', async (t) => {
   const members = new Members(['empty', 'empty', 'empty']);
   members.restart(0, 1);
   members.follow(1);
+  await stored();
   t.equal(members.origin(0, 1).member, null, 'the third may have an image');
   members.restart(0, 1, 2);
   members.follow(2);
+  await stored();
   t.equal(members.origin(0, 2).member, 0);
-  t.end();
 });
 
-t.test("an operator's word", (t) => {
+t.test("an operator's word", async (t) => {
   const members = new Members(['whole', 'whole', 'whole']);
   members.follow(1);
+  await stored();
   members.records[0]!.claim(1);
+  await stored();
   members.restart(1, 2);
   members.follow(2);
+  await stored();
   t.equal(members.records[1]!.choose(2, 2), null);
+  await stored();
   t.equal(members.origin(1, 2).member, 2);
   members.records[2]!.spoil();
+  await stored();
   t.match(members.records[1]!.choose(2, 3), /not consistent/);
   members.notes[2]!.at = 9000;
-  members.records[2]!.level();
+  await members.records[2]!.level();
+  await stored();
   t.equal(members.notes[2]!.note.levelAt, 9000);
   t.equal(members.records[1]!.choose(2, 3), null);
-  t.end();
+  await stored();
 });
 
-t.test('the member that was heard last has lost its disks', (t) => {
+t.test('the member that was heard last has lost its disks', async (t) => {
   const members = new Members(['whole', 'whole', 'whole']);
   members.follow(1);
+  await stored();
   members.records[0]!.claim(1);
+  await stored();
   members.losesDisks(0);
   members.follow(2);
+  await stored();
   for (const self of [0, 1, 2]) t.same(members.origin(self, 2), { member: null, awaited: [0] });
   t.equal(members.records[0]!.choose(1, 2), null);
+  await stored();
   t.equal(members.origin(2, 2).member, 1);
-  t.end();
 });
 
-t.test('images on several hosts, and nobody has ever been heard', (t) => {
+t.test('images on several hosts, and nobody has ever been heard', async (t) => {
   const members = new Members(['whole', 'whole', 'empty']);
   members.follow(1);
+  await stored();
   t.same(members.origin(2, 1), { member: null, awaited: [0, 1] });
   t.equal(members.records[2]!.choose(1, 1), null);
+  await stored();
   t.equal(members.origin(0, 1).member, 1);
-  t.end();
 });
 
-t.test("an operator's word ends when the VM serves", (t) => {
+t.test("an operator's word ends when the VM serves", async (t) => {
   const members = new Members(['whole', 'whole', 'whole']);
   members.follow(1);
+  await stored();
   members.records[2]!.claim(1);
+  await stored();
   members.follow(2);
+  await stored();
   t.equal(members.records[0]!.choose(0, 2), null);
+  await stored();
   t.notOk(members.records[0]!.isKnown(2), 'the word alone says nothing of who serves');
   members.records[0]!.claim(2);
+  await stored();
   t.ok(members.records[0]!.isKnown(2));
   members.losesDisks(0);
   members.follow(3);
+  await stored();
   t.same(members.origin(1, 3), { member: null, awaited: [0] }, 'it has lost its disks since');
-  t.end();
 });
 
-t.test("an operator's word in the view in which the last one served, and a second word", (t) => {
+t.test("an operator's word in the view in which the last one served, and a second word", async (t) => {
   const members = new Members(['whole', 'whole', 'whole']);
   members.follow(1);
+  await stored();
   members.records[0]!.claim(1);
+  await stored();
   t.equal(members.records[0]!.choose(1, 1), null);
+  await stored();
   members.follow(2);
+  await stored();
   t.equal(members.origin(2, 2).member, 1);
   members.restart(0, 2);
   members.follow(3);
+  await stored();
   t.same(members.origin(2, 3), { member: null, awaited: [1] }, 'the chosen one is away');
   t.equal(members.records[2]!.choose(2, 3), null);
+  await stored();
   t.equal(members.origin(0, 3).member, 2);
-  t.end();
 });
 
-t.test('a member that can note nothing counts for nothing', (t) => {
+t.test('a member that can note nothing counts for nothing', async (t) => {
   const members = new Members(['whole', 'whole', 'whole']);
   members.follow(1);
+  await stored();
   for (const member of [0, 1]) members.notes[member]!.full = true;
   members.records[2]!.claim(1);
+  await stored();
   t.notOk(members.records[2]!.isKnown(1));
-  t.notOk(members.records[0]!.spoil(), 'nothing may be written over its disks');
-  t.end();
+  t.notOk(await members.records[0]!.beginApply(false), 'nothing may be written over its disks');
+  members.notes[0]!.full = false;
+  members.notes[0]!.at += 1000;
+  members.records[0]!.refresh(0, false, -1, 0);
+  await stored();
+  t.ok(members.records[2]!.isKnown(1), 'the write is retried');
+  t.equal(members.records[0]!.content, 'whole', 'its disks were not touched');
 });
 
 t.test('a server that learns of its own service from others was restored', (t) => {
@@ -258,4 +293,19 @@ t.test('a server that learns of its own service from others was restored', (t) =
   t.equal(after({ servedView: 4, server: 2 }), 'whole', 'another member has served since');
   t.equal(after({ servedView: 4, chosen: true }), 'whole', 'an operator has chosen it');
   t.end();
+});
+
+t.test('a claim counts once it is stored, and damage at once', async (t) => {
+  const record = new Members(['whole']).records[0]!;
+  record.claim(1);
+  t.same([record.note.servedView, record.isKnown(1)], [0, false]);
+  record.spoil();
+  t.equal(record.content, 'partial');
+  const places = [{ name: 'a', path: 'a', beside: 'a.copy', bytes: 0, bus: 'virtio-blk' } as const];
+  t.same(record.toFill(places), places, 'nothing is written in place yet');
+  t.ok(await record.beginFill());
+  t.same([record.isKnown(1), record.toFill(places)[0]!.beside], [true, '']);
+  const levelled = record.level();
+  t.equal(record.content, 'partial');
+  t.same([await levelled, record.content], [true, 'whole']);
 });

@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 
 import t from 'tap';
 
-import { replaceFile, replaceSector } from '../../src/lib/forced-file.js';
+import { replaceFile, replaceSector, replaceSectorAsync } from '../../src/lib/forced-file.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { fillUp, ownMemoryFileSystem } from '../support/memory-file-system.js';
@@ -55,6 +55,9 @@ void t.test(
     fillUp(at('filler'));
     t.throws(() => replaceFile(at('note'), 'second'), full);
 
+    await replaceSectorAsync(at('note'), 'in the background');
+    t.equal(text('note'), 'in the background');
+    await t.rejects(replaceSectorAsync(at('note'), long), full);
     replaceSector(at('note'), 'second');
     t.equal(text('note'), 'second');
     t.throws(() => replaceSector(at('note'), long), full, 'two sectors could be torn');

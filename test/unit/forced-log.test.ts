@@ -14,7 +14,7 @@ t.test('a log that was written without force is whole only after a clean stop', 
   const first = open(wal);
   t.equal(first.whole, true, 'a new one');
   first.force();
-  first.writes();
+  await first.writes();
   t.equal(open(wal).whole, false, 'a crash');
   first.force();
   t.equal(open(wal).whole, true, 'a clean stop');
@@ -25,7 +25,7 @@ t.test('a log that was written without force is whole only after a clean stop', 
 t.test('the configuration of today says nothing of what was written yesterday', async (t) => {
   const wal = temporaryDirectory(t);
   const memory = open(wal);
-  memory.writes();
+  await memory.writes();
   t.equal(open(wal, true).whole, false, 'memory, a crash, then disk');
   open(wal).force();
   t.equal(open(wal, false).whole, true, 'disk, a crash, then memory');

@@ -88,6 +88,12 @@ class SimFileSystem implements FileSystem {
     const file = this.fileOf(handle);
     file.forced = Uint8Array.from(file.bytes);
   }
+  writeAsync(handle: number, from: Uint8Array, position: number): Promise<number> {
+    return Promise.resolve().then(() => this.write(handle, from, position));
+  }
+  syncAsync(handle: number): Promise<void> {
+    return Promise.resolve().then(() => this.sync(handle));
+  }
   syncDirectory(): void {
     if (this.step()) this.fail();
   }
@@ -129,20 +135,20 @@ function prepared(): SimFileSystem {
   const disk = new SimFileSystem();
   createHardState(disk, directory, identity);
   const store = openHardState(disk, directory, identity);
-  store.write(voted);
+  store.writeAtStart(voted);
   store.close();
   disk.restart();
   return disk;
 }
 
-void t.test('what is written is read back', (t) => {
+void t.test('what is written is read back', async (t) => {
   const disk = new SimFileSystem();
   createHardState(disk, directory, identity);
   t.same([...disk.files.keys()], [path]);
   let store = openHardState(disk, directory, identity);
   t.same(store.state, { view: 0, votedFor: null, recovering: false });
   for (const state of [voted, next, { view: 8, votedFor: 0, recovering: false }]) {
-    store.write(state);
+    await store.write(state);
     t.same(store.state, state);
     store.close();
     disk.losePower(0);
@@ -151,9 +157,8 @@ void t.test('what is written is read back', (t) => {
   }
   store.close();
   store.close();
-  t.throws(() => store.write(voted), { code: 'HARD_STATE_FAILED' });
+  await t.rejects(store.write(voted), { code: 'HARD_STATE_FAILED' });
   t.equal(disk.openFiles, 0);
-  t.end();
 });
 
 void t.test('it is never made twice, and never out of nothing', (t) => {
@@ -193,21 +198,20 @@ void t.test('making it fails or stops anywhere: there is a whole file or none', 
   t.end();
 });
 
-void t.test('short writes and short reads change nothing', (t) => {
+void t.test('short writes and short reads change nothing', async (t) => {
   const disk = prepared();
   disk.shortWrites = true;
   const store = openHardState(disk, directory, identity);
-  store.write(next);
+  await store.write(next);
   disk.losePower(0);
   t.same(openHardState(disk, directory, identity).state, next);
-  t.end();
 });
 
-void t.test('a write that fails or stops anywhere: the old state or the new one, and no further use', (t) => {
+void t.test('a write that fails or stops anywhere: the old state or the new one, also after a retry', async (t) => {
   const clean = prepared();
   const cleanStore = openHardState(clean, directory, identity);
   const before = clean.operations;
-  cleanStore.write(next);
+  await cleanStore.write(next);
   const seen = new Set<number>();
   for (const failWith of ['EIO', 'ENOSPC']) {
     for (let stop = before + 1; stop <= clean.operations; stop++) {
@@ -216,11 +220,10 @@ void t.test('a write that fails or stops anywhere: the old state or the new one,
         const store = openHardState(disk, directory, identity);
         disk.failAt = stop;
         disk.failWith = failWith;
-        t.throws(() => store.write(next), { code: 'HARD_STATE_FAILED' });
+        await t.rejects(store.write(next), { code: 'HARD_STATE_FAILED' });
         t.same(store.state, voted);
-        const tried = disk.operations;
-        t.throws(() => store.write(next), { code: 'HARD_STATE_FAILED' });
-        t.equal(disk.operations, tried, 'nothing is retried');
+        disk.failAt = disk.operations + 1;
+        await t.rejects(store.write(next), { code: 'HARD_STATE_FAILED' });
         disk.losePower(choice);
         const found = openHardState(disk, directory, identity).state;
         seen.add(found.view);
@@ -233,7 +236,6 @@ void t.test('a write that fails or stops anywhere: the old state or the new one,
     }
   }
   t.equal(seen.size, 2);
-  t.end();
 });
 
 void t.test('a start that fails anywhere loses nothing', (t) => {
@@ -282,13 +284,13 @@ void t.test('every truncation and every flipped bit: the state, or a coded error
   t.end();
 });
 
-void t.test('on the real file system', (t) => {
+void t.test('on the real file system', async (t) => {
   const real = mkdtempSync(join(tmpdir(), 'falcon-hard-state-'));
   t.teardown(() => rmSync(real, { recursive: true, force: true }));
   createHardState(realFileSystem, real, identity);
   t.throws(() => createHardState(realFileSystem, real, identity), { code: 'CLUSTER_EXISTS' });
   const store = openHardState(realFileSystem, real, identity);
-  store.write(voted);
+  await store.write(voted);
   store.close();
   const again = openHardState(realFileSystem, real, identity);
   t.same(again.state, voted);
@@ -297,5 +299,16 @@ void t.test('on the real file system', (t) => {
   t.equal(readFileSync(hardStatePath(real)).length, 4096 + sectorBytes);
   rmSync(hardStatePath(real));
   t.throws(() => openHardState(realFileSystem, real, identity), { code: 'HARD_STATE_LOST' });
-  t.end();
+});
+
+void t.test('a write succeeds when its volume works again', async (t) => {
+  for (let step = 1; step <= 4; step++) {
+    const disk = prepared();
+    const store = openHardState(disk, directory, identity);
+    disk.failAt = disk.operations + step;
+    await t.rejects(store.write(next), { code: 'HARD_STATE_FAILED' });
+    await store.write(next);
+    disk.losePower(0);
+    t.same(openHardState(disk, directory, identity).state, next);
+  }
 });

@@ -120,18 +120,17 @@ void t.test('a membership from a peer brings no paths, and bridges that fit the 
   t.end();
 });
 
-void t.test('a node starts with its stored membership, and never after a recovery without it', (t) => {
+void t.test('a node starts with its stored membership, and never after a recovery without it', async (t) => {
   const directory = temporaryDirectory(t);
   const names = ({ members }: Membership): string[] => members.map(({ name }) => name);
   const open = (membership: Membership): Memory => Memory.open(directory, names(membership), membership);
   const four = after(add(4));
-  open(three).keepMembership(four);
+  await open(three).keepMembership(four);
   t.same(Memory.membership(directory), four);
   t.throws(() => open(three), { code: 'CONFIG_INVALID' });
   t.throws(() => open(recovered(four, four.members[0]!)), { code: 'MEMBER_REMOVED' });
-  open(four).retire();
+  await open(four).retire();
   t.throws(() => open(four), { code: 'MEMBER_REMOVED' });
-  t.end();
 });
 
 function verdictOf(tolerated: number, ...standings: MemberStanding[]): Verdict<number> {

@@ -114,19 +114,18 @@ await t.test('a reboot is one line, however often its order is repeated', async 
   t.same(bench.take(), ['restart-vm how=reboot: done', 'restart-vm how=reset: done']);
 });
 
-t.test('a journal continues its file, and writes nothing once it is closed', (t) => {
+t.test('a journal continues its file, and writes nothing once it is closed', async (t) => {
   const path = join(temporaryDirectory(t), 'events');
   const first = new Journal<number>(path);
   first.write(1);
-  first.close();
+  await first.close();
   // It gets the same file descriptor.
   const second = new Journal<number>(path);
   first.write(2);
   second.write(3);
   t.same(second.read(), [1, 3]);
-  second.close();
+  await second.close();
   const third = new Journal<number>(path);
   t.same(third.read(), [1, 3]);
-  third.close();
-  t.end();
+  await third.close();
 });

@@ -14,43 +14,40 @@ const place = (incarnation: number): { incarnation: number; address: string; por
   port: 7400,
 });
 
-void t.test('it is there after a restart, and only grows', (t) => {
+void t.test('it is there after a restart, and only grows', async (t) => {
   const directory = t.testdir();
   const first = Memory.open(directory, nodes);
   const configured = { ...place(1), index: 2 };
   t.same([first.boundMs, first.newest('h3', configured)], [0, configured]);
-  first.bind(202);
-  first.learn('h3', place(2));
-  first.learn('h3', place(1));
+  await first.bind(202);
+  await first.learn('h3', place(2));
+  await first.learn('h3', place(1));
   const second = Memory.open(directory, nodes);
   t.equal(second.boundMs, 202);
   t.same(second.newest('h3', configured), { ...place(2), index: 2 }, 'where the new host is, too');
   t.same(second.newest('h3', place(3)), place(3), 'a newer configuration counts');
   t.same(second.newest('h2', place(1)), place(1));
-  t.end();
 });
 
-void t.test('a node does not run among other members than before', (t) => {
+void t.test('a node does not run among other members than before', async (t) => {
   const directory = t.testdir();
-  Memory.open(directory, nodes).bind(42);
+  await Memory.open(directory, nodes).bind(42);
   t.throws(() => Memory.open(directory, [...nodes, 'h4', 'h5']), {
     code: 'CONFIG_INVALID',
     message: /has run in a cluster of h1 h2 h3/,
   });
   t.throws(() => Memory.open(directory, ['h2', 'h1', 'h3']), { code: 'CONFIG_INVALID' });
-  t.end();
 });
 
-void t.test('a damaged file is told, not taken for none', (t) => {
+void t.test('a damaged file is told, not taken for none', async (t) => {
   const directory = t.testdir();
-  Memory.open(directory, nodes).learn('h3', place(2));
+  await Memory.open(directory, nodes).learn('h3', place(2));
   const path = join(directory, 'remembered.json');
   const text = readFileSync(path, 'utf8');
   for (const damaged of ['', text.slice(0, 20), '[]', text.replace('7400', '"7400"'), '{"nodes":["h1"]}']) {
     writeFileSync(path, damaged);
     t.throws(() => Memory.open(directory, nodes), { code: 'CONFIG_UNREADABLE' }, damaged);
   }
-  t.end();
 });
 
 void t.test('terms are what members must share, and nothing that may differ between their hosts', (t) => {

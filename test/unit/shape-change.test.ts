@@ -30,35 +30,37 @@ t.test(
         peers: { connected: [] } as unknown as Peers,
         clock: { now: () => 0 },
         log: () => undefined,
+        stopped: () => false,
         speaks: () => verdictProtocol,
-        keepRecord: () => undefined,
+        keepRecord: () => Promise.resolve(),
       },
     );
-    const commit = (now = 0): void => {
+    const commit = async (now = 0): Promise<void> => {
       record.tick(now, view);
       for (const entry of proposed.splice(0)) record.onEntry(entry);
+      await record.idle();
     };
     const shape = new ShapeChange(small, record);
     t.notOk(shape.precedesBoot(view));
 
     const staged = shape.stage(large, view);
     t.equal(await shape.stage(small, view), 'busy', 'one change at a time');
-    commit();
-    commit(Infinity);
+    await commit();
+    await commit(Infinity);
     t.equal(await staged, 'timeout');
     t.ok(shape.precedesBoot(view), 'the old shape does not boot');
-    commit(Infinity);
+    await commit(Infinity);
     t.same([shape.order?.current, shape.pending], [small, large], 'nor is the new one applied on a minority');
 
     record.onMail(1, Uint8Array.of(mailTags.record, 0, ...pack(record.current)));
     t.ok(shape.precedesBoot(view));
-    commit();
+    await commit();
     t.match(shape.order, { current: large, next: null });
     shape.retire();
-    commit(Infinity);
+    await commit(Infinity);
     t.equal(await shape.stage(small, view + 1), 'busy');
     t.ok(shape.precedesBoot(view + 1));
-    commit(Infinity);
+    await commit(Infinity);
     t.same(shape.order?.current, large, 'a process that restarts does not put its old shape back');
   },
 );

@@ -81,13 +81,10 @@ export interface NativeTarget {
 
 export class NativePlane implements DataPlane {
   private readonly target: NativeTarget;
-  private readonly beforeEntries: () => void;
   private readonly numbers = progressBuffer();
 
-  /** `beforeEntries`: called before the log takes entries, its own or a primary's. */
-  constructor(target: NativeTarget, beforeEntries: () => void = () => undefined) {
+  constructor(target: NativeTarget) {
     this.target = target;
-    this.beforeEntries = beforeEntries;
   }
 
   private command<Name extends keyof PlaneCommands>(name: Name, fields: PlaneCommands[Name]): void {
@@ -104,11 +101,9 @@ export class NativePlane implements DataPlane {
     this.command('promise', { view });
   }
   lead(view: number): void {
-    this.beforeEntries();
     this.command('lead', { view });
   }
   follow(view: number, primary: NodeId, agreeOp: number, base: LogBase | null): void {
-    this.beforeEntries();
     const { op: baseOp, view: baseView, checksum: baseChecksum } = base ?? noBase;
     this.command('follow', { view, peer: primary, agreeOp, baseOp, baseView, baseChecksum });
   }

@@ -34,15 +34,15 @@ export interface BootstrapOptions {
    */
   readonly membership?: {
     own(): Membership | null;
-    met(theirs: Membership): void;
+    met(theirs: Membership): Promise<void>;
     excluded(): readonly Pick<BootstrapMember, 'address' | 'port'>[];
   };
   /** The versions of the protocol in which this member can go on. */
   readonly versions: () => Range;
   /** How peers reach this replica's memory, asked for whenever a peer is met: it may change with each connection. */
   readonly descriptor: () => Uint8Array;
-  /** Returns when it is on disk that an earlier incarnation of this member is let in no more; it throws if it is not. */
-  remember(member: BootstrapMember): void;
+  /** Resolves when it is on disk that an earlier incarnation of this member is let in no more. */
+  remember(member: BootstrapMember): Promise<void>;
   /** A new connection is to be made, whatever was there before. */
   onPeerUp(peer: number, connection: Uint8Array, descriptor: Uint8Array): void;
   /** The peer is met again, and both sides have the same connection of the fabric still. */

@@ -127,11 +127,10 @@ export class Bootstrap {
     this.links.get(peer)?.destroy();
   }
 
-  /** Another host has taken a member's place. The one before is let in no more. Throws if that cannot be remembered. */
+  /** Another host has taken a member's place. The one before is let in no more. The caller has stored that. */
   replace(member: BootstrapMember): void {
     const before = this.members.get(member.index);
     if (before === undefined || member.incarnation <= before.incarnation) return;
-    this.options.remember(member);
     this.members.set(member.index, member);
     this.standing.delete(member.index);
     const link = this.links.get(member.index);
@@ -140,7 +139,7 @@ export class Bootstrap {
     this.options.onPeerReplaced(member.index);
   }
 
-  /** The membership has changed. Throws if a replacement that comes with it cannot be remembered. */
+  /** The membership has changed. The caller has stored it, and the replacements that come with it. */
   setMembers(members: readonly BootstrapMember[]): void {
     for (const { index, name } of [...this.members.values()]) {
       if (members.some((member) => member.index === index && member.name === name)) continue;
@@ -346,7 +345,7 @@ export class Bootstrap {
     }
     const versions = [said.membership, this.options.membership?.own()].map((own) => own ?? firstVersion);
     if (versions.some((own) => compareVersions(own, hello.membership ?? firstVersion) !== 0))
-      return this.reconcile(socket, expected, hello);
+      return void this.reconcile(socket, expected, hello);
     // Who was dialled must answer; who comes must be one that dials.
     const right = expected === null ? hello.node > self.index : hello.node === expected;
     const difference = firstDifference(this.terms, hello.terms);
@@ -364,12 +363,8 @@ export class Bootstrap {
     const kept = said.standing[hello.node] ?? noConnection;
     // Lost while the hellos crossed: the peer cannot know, so both begin again.
     if (kept.length > 0 && !sameBytes(kept, this.standing.get(hello.node))) return void socket.destroy();
-    try {
-      this.learn(hello);
-    } catch (error) {
-      const text = `what it knows of members cannot be remembered: ${messageOf(error)}`;
-      return this.drop(socket, hello.node, 'PEER_REFUSED', text);
-    }
+    const replacements = this.replacementsIn(hello);
+    if (replacements.length > 0) return void this.learn(socket, hello.node, replacements);
     this.letIn(socket, hello, expected !== null);
     this.speaks.set(hello.node, hello.speaks);
     this.options.cpus?.met(hello.node, hello.cpu ?? null);
@@ -381,10 +376,10 @@ export class Bootstrap {
   }
 
   /** The one that lags adopts the other's membership, and they meet again. A removed member cannot. */
-  private reconcile(socket: TLSSocket, expected: number | null, hello: Hello): void {
+  private async reconcile(socket: TLSSocket, expected: number | null, hello: Hello): Promise<void> {
     const { membership, self } = this.options;
     const theirs = hello.membership ?? null;
-    if (theirs !== null) membership?.met(theirs);
+    if (theirs !== null) await membership?.met(theirs);
     const order = compareVersions(theirs ?? firstVersion, membership?.own() ?? firstVersion);
     const known = this.members.get(hello.node);
     const isMember = known?.name === hello.name && known.incarnation <= hello.incarnation;
@@ -410,13 +405,24 @@ export class Bootstrap {
     return self.incarnation < known ? text(self.name, self.incarnation, known) : null;
   }
 
-  /** Whom the peer knows to be replaced is let in here no more either. Throws if that cannot be remembered. */
-  private learn(hello: Hello): void {
-    for (const member of [...this.members.values()]) {
-      const place = hello.places[member.index];
-      if (member.index !== this.options.self.index && place !== undefined)
-        this.replace({ ...member, ...place });
+  private replacementsIn({ places }: Hello): BootstrapMember[] {
+    return [...this.members.values()]
+      .filter(({ index, incarnation }) => index !== this.options.self.index && (places[index]?.incarnation ?? 0) > incarnation)
+      .map((member) => ({ ...member, ...places[member.index] }));
+  }
+
+  /** Whom the peer knows to be replaced is let in here no more either. The two meet again when that is stored. */
+  private async learn(socket: TLSSocket, peer: number, replacements: readonly BootstrapMember[]): Promise<void> {
+    for (const member of replacements) {
+      try {
+        await this.options.remember(member);
+      } catch (error) {
+        const text = `what it knows of members cannot be remembered: ${messageOf(error)}`;
+        return this.drop(socket, peer, 'PEER_REFUSED', text);
+      }
+      if (!this.closed) this.replace(member);
     }
+    hangUp(socket);
   }
 
   private letIn(socket: TLSSocket, hello: Hello, dialled: boolean): void {

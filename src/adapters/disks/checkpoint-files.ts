@@ -4,7 +4,7 @@ import { appendFileSync, readFileSync, truncateSync, writeFileSync } from 'node:
 import { pack, unpack } from 'msgpackr';
 
 import { FalconError } from '../../lib/errors.js';
-import { replaceFile } from '../../lib/forced-file.js';
+import { replaceFileAsync } from '../../lib/forced-file.js';
 import type { CheckpointFiles } from '../../ports/disk-notes.js';
 import { isDiskHistory } from '../../wire/disk-history.js';
 import { dirtyExtentsOf } from './dirty-log.js';
@@ -26,9 +26,9 @@ export const checkpointFiles: CheckpointFiles = {
     this.attach(path, history);
   },
 
-  installFirmware(path, firmware) {
+  async installFirmware(path, firmware) {
     const variables = readFileSync(path);
-    if (variables.length > 0) replaceFile(firmware, variables);
+    if (variables.length > 0) await replaceFileAsync(firmware, variables);
   },
 
   detach(path) {

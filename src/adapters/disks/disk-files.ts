@@ -20,12 +20,12 @@ import { diskContents, mebibyte } from '../../lib/disks.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { identifyFile } from '../../lib/file-kinds.js';
-import { readRecord, replaceSector } from '../../lib/forced-file.js';
+import { readRecord, replaceSector, replaceSectorAsync } from '../../lib/forced-file.js';
 import type { DiskNote, DiskNotes, LastWritten } from '../../ports/disk-notes.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
 import { checkpointFiles } from './checkpoint-files.js';
 import { DiskIdentity } from './disk-identity.js';
-import { readJournal, removeJournal, replayWrites } from './disk-journal.js';
+import { readJournal, removeJournal, removeJournalAsync, replayWrites } from './disk-journal.js';
 import { whyNotCreated } from './missing-image.js';
 import { DiskPulse } from './disk-pulse.js';
 
@@ -74,6 +74,14 @@ export function notedDiskNames(directory: string): readonly string[] {
   return readNote(directory)?.names ?? [];
 }
 
+/** The writes of a running replica. The simulator gives its own, which take simulated time. */
+export interface NoteWrites {
+  replaceSector(path: string, line: string): Promise<void>;
+  removeJournal(disks: readonly DiskPlace[]): Promise<void>;
+}
+
+const backgroundWrites: NoteWrites = { replaceSector: replaceSectorAsync, removeJournal: removeJournalAsync };
+
 export class DiskNoteFile implements DiskNotes {
   readonly sealed: DiskHistory | null;
   readonly files = checkpointFiles;
@@ -86,6 +94,7 @@ export class DiskNoteFile implements DiskNotes {
   /** A failed batch may have left its record. It has to be gone before anyone else's writes count as `whole`. */
   private journalStale = false;
   private advanceAtMs = performance.now() + bounds.diskNoteEveryMs;
+  private readonly writes: NoteWrites;
   private readonly warn: (text: string) => void;
 
   /**
@@ -96,8 +105,10 @@ export class DiskNoteFile implements DiskNotes {
     directory: string,
     disks: readonly DiskPlace[],
     warn: (text: string) => void = () => undefined,
+    writes: NoteWrites = backgroundWrites,
   ) {
     this.warn = warn;
+    this.writes = writes;
     requireStorage(directory, disks);
     this.path = join(directory, noteName);
     this.disks = disks;
@@ -135,7 +146,7 @@ export class DiskNoteFile implements DiskNotes {
     const replayed = whole && same && this.replayJournal(names);
     removeJournal(disks);
     this.sealed = whole && !replayed ? history : null;
-    this.write(this.current);
+    this.store({ ...this.current, names: this.names });
     for (const disk of missing) makeImage(disk);
     for (const disk of disks) {
       mkdirSync(dirname(disk.beside), { recursive: true, mode: 0o700 });
@@ -144,21 +155,21 @@ export class DiskNoteFile implements DiskNotes {
     this.identity.open();
   }
 
-  seal(history: DiskHistory): void {
-    this.identity.seal(this.current, history);
+  seal(history: DiskHistory): Promise<void> {
+    return this.identity.seal(this.current, history);
   }
 
   get note(): DiskNote {
     return this.current;
   }
 
-  write(note: DiskNote): void {
-    if (note.content === 'partial') this.journalStale ||= this.current.content !== 'partial';
-    else this.dropStaleJournal();
-    this.store({ ...note, names: this.names });
+  async write(note: DiskNote): Promise<void> {
+    await this.dropStaleJournal();
+    await this.writes.replaceSector(this.path, JSON.stringify({ ...note, names: this.names }));
+    this.journalStale = note.content === 'partial' && this.current.content !== 'partial';
     this.current = note;
-    if (note.content === 'partial') this.identity.dropSamples();
-    this.dropStaleJournal();
+    if (note.content === 'partial') await this.identity.dropSamples();
+    await this.dropStaleJournal();
   }
 
   beat(note: DiskNote, written: LastWritten): void {
@@ -181,11 +192,8 @@ export class DiskNoteFile implements DiskNotes {
     replaceSector(this.path, JSON.stringify(note));
   }
 
-  private dropStaleJournal(): void {
-    if (!this.journalStale) return;
-    // The disks could not be marked `partial`, so nobody has written to them since the batch.
-    if (this.current.content === 'whole') this.replayJournal(this.names);
-    removeJournal(this.disks);
+  private async dropStaleJournal(): Promise<void> {
+    if (this.journalStale) await this.writes.removeJournal(this.disks);
     this.journalStale = false;
   }
 

@@ -18,7 +18,8 @@ import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
-import { forceFile, readRecord, replaceFile } from '../../lib/forced-file.js';
+import { forceFile, readRecord, replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
+import { Serial } from '../../lib/serial.js';
 import type { DiskNote, LastWritten } from '../../ports/disk-notes.js';
 import { isDiskHistory } from '../../wire/disk-history.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
@@ -54,6 +55,7 @@ export class DiskIdentity {
   private readonly path: string;
   private readonly disks: readonly DiskPlace[];
   private readonly samplers: readonly DeviceSampler[];
+  private readonly writes = new Serial();
   private stored: Identity | null = null;
 
   constructor(directory: string, disks: readonly DiskPlace[]) {
@@ -108,8 +110,8 @@ export class DiskIdentity {
   }
 
   /** Errors: DISK_FAILED. */
-  seal({ levelAt }: DiskNote, history: DiskHistory): void {
-    this.write({ levelAt, digest: digestOf(this.disks, history), history });
+  seal({ levelAt }: DiskNote, history: DiskHistory): Promise<void> {
+    return this.writes.run(() => this.write({ levelAt, digest: digestOf(this.disks, history), history }));
   }
 
   /**
@@ -128,28 +130,35 @@ export class DiskIdentity {
     );
     const changed = this.disks.filter((_, at) => !isDeepStrictEqual(images[at], stored.images[at]));
     for (const { path } of changed) await forceFile(path);
-    if (changed.length > 0 && this.stored === stored) this.store({ ...stored, images });
+    await this.writes.run(async () => {
+      if (changed.length > 0 && this.stored === stored) await this.store({ ...stored, images });
+    });
   }
 
   /** Before the images are overwritten with another member's. */
-  dropSamples(): void {
-    const { stored } = this;
-    if (!stored?.images.some(({ samples = [] }) => samples.length > 0)) return;
-    const images = stored.images.map((image) => (image.samples ? { ...image, samples: [] } : image));
-    this.store({ ...stored, images });
+  dropSamples(): Promise<void> {
+    return this.writes.run(async () => {
+      const { stored } = this;
+      if (!stored?.images.some(({ samples = [] }) => samples.length > 0)) return;
+      const images = stored.images.map((image) => (image.samples ? { ...image, samples: [] } : image));
+      await this.store({ ...stored, images });
+    });
   }
 
+  /** Blocking: the replica does not run yet, or no longer. */
   private write(seal: Seal | null): void {
     // A modification time survives a power cut only after fsync.
     for (const { path } of this.disks) withImage(path, fsyncSync);
     const directory = fileId(statSync(this.directory, { bigint: true }));
     const known = this.stored ?? readRecord(this.path, isIdentity);
     const images = this.disks.map((disk) => withSamples(disk, known?.images ?? []));
-    this.store({ directory, images, seal });
+    const identity = { directory, images, seal };
+    replaceFile(this.path, `${JSON.stringify(identity)}\n`);
+    this.stored = identity;
   }
 
-  private store(identity: Identity): void {
-    replaceFile(this.path, `${JSON.stringify(identity)}\n`);
+  private async store(identity: Identity): Promise<void> {
+    await replaceFileAsync(this.path, `${JSON.stringify(identity)}\n`);
     this.stored = identity;
   }
 }

@@ -1,10 +1,12 @@
 /** Recovery from the redo journal of a passive backup's disks. native/pages/disk_journal.h writes it and defines its layout. */
 import { spawnSync } from 'node:child_process';
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
+import { access, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
 import type { DiskPlace } from '../../lib/disks.js';
-import { FalconError, messageOf } from '../../lib/errors.js';
+import { errnoOf, FalconError, messageOf } from '../../lib/errors.js';
+import { forceFile } from '../../lib/forced-file.js';
 import { crc32c } from '../../wire/crc32c.js';
 
 const magic = 0x314a4c46;
@@ -63,6 +65,21 @@ export function removeJournal(disks: readonly DiskPlace[]): void {
       rmSync(path);
       fsyncSync(directory);
     });
+  }
+}
+
+/** As `removeJournal`, off the event loop. Errors: those of the file system. */
+export async function removeJournalAsync(disks: readonly DiskPlace[]): Promise<void> {
+  for (const path of disks.map(journalOf)) {
+    try {
+      // Unlike a removal, this does not wait for a frozen file system.
+      await access(path);
+    } catch (error) {
+      if (errnoOf(error) === 'ENOENT') continue;
+      throw error;
+    }
+    await rm(path);
+    await forceFile(dirname(path), 'r');
   }
 }
 

@@ -1,5 +1,4 @@
 /** The serial port and the display of one QEMU process. */
-import { closeSync } from 'node:fs';
 import { connect } from 'node:net';
 import type { Socket } from 'node:net';
 import type { Readable } from 'node:stream';
@@ -117,7 +116,7 @@ export function keepLog(streams: readonly (Readable | null)[], file: number): vo
     stream?.on('data', (chunk: Buffer) => log.write(chunk));
     stream?.once('error', () => stream.destroy());
     stream?.once('close', () => {
-      if (--open === 0) closeSync(file);
+      if (--open === 0) void log.close();
     });
   }
 }

@@ -19,16 +19,17 @@ import {
 import type { Safety, SafetyEntry, SafetyState } from '../../consensus/safety.js';
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
-import { messageOf } from '../../lib/errors.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import { mailTags } from '../../wire/engine-mail.js';
 import { unpacked } from '../../wire/unpacked.js';
 import type { View } from '../../wire/viewstamp.js';
+import { StoreJob } from '../store-job.js';
+import type { StoreJobPorts } from '../store-job.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
-export interface SafetyPorts extends Pick<
+export interface SafetyPorts extends StoreJobPorts, Pick<
   EnginePorts,
-  'plane' | 'clock' | 'log' | 'keepSafety' | 'logIsForced' | 'speaks'
+  'plane' | 'keepSafety' | 'logIsForced' | 'speaks'
 > {
   /** The times to wait for have changed. */
   retimed(): void;
@@ -45,14 +46,17 @@ export class SafetyChange {
   private readonly told = new Map<NodeId, { readonly state: SafetyState; readonly view: View }>();
   /** How often those were asked that have said nothing yet: what they said may have come before the connection was known here. */
   private readonly asked = new Map<NodeId, number>();
-  private unkept = false;
+  private readonly job: StoreJob;
+  /** What the log has said. It becomes `state` once it is stored, and the change waits for this member until then. */
+  private known: SafetyState;
   /** The log must be on disk, and what was acknowledged before is not there yet: until then nobody hears that this member goes by `state`. */
   private isForcing = false;
   private since: Milliseconds;
   private nextAt: Milliseconds = 0;
 
   constructor({ core, safety }: Pick<EngineOptions, 'core' | 'safety'>, ports: SafetyPorts) {
-    this.state = safety;
+    this.state = this.known = safety;
+    this.job = new StoreJob('CHANGE_REFUSED: safety settings cannot change', ports);
     this.core = core;
     this.ports = ports;
     // A change that was under way has all its time again: whoever has adopted it may come back last.
@@ -79,8 +83,8 @@ export class SafetyChange {
   }
 
   onEntry(payload: Uint8Array): void {
-    const entry = decodeSafetyEntry(unpacked(payload), this.state.inForce.durability);
-    if (entry !== null) this.become(applied(this.state, entry));
+    const entry = decodeSafetyEntry(unpacked(payload), this.known.inForce.durability);
+    if (entry !== null) this.learn(applied(this.known, entry));
   }
 
   onMail(from: NodeId, bytes: Uint8Array): void {
@@ -91,7 +95,7 @@ export class SafetyChange {
       return this.ports.log('warn', 'malformed mail', { from });
     this.told.set(from, { state: theirs, view: view as View });
     // Its log may have begun anew behind the entries that said so.
-    if (isNewer(theirs, this.state)) this.become(theirs);
+    if (isNewer(theirs, this.known)) this.learn(theirs);
     else if (heard !== true || isNewer(this.state, theirs)) this.tell(from);
   }
 
@@ -117,7 +121,8 @@ export class SafetyChange {
     const isOver = next === null && now > this.since + bounds.safetyToldMs;
     if (now < this.nextAt) return;
     this.nextAt = now + bounds.safetyRetryMs;
-    if (this.isForcing && forced) this.logIsForced(now);
+    this.learn(this.known);
+    if (this.isForcing && forced) this.logIsForced();
     if (count === 0 || isOver) return this.askSilent();
     this.tellAll();
     if (next === null || leads === null) return;
@@ -130,6 +135,11 @@ export class SafetyChange {
     else if (now > this.since + bounds.safetyChangeMs) this.propose({ step: 'keep', count });
   }
 
+  /** Resolves when nothing is being stored. */
+  idle(): Promise<void> {
+    return this.job.idle();
+  }
+
   /** One that runs an older release never answers. */
   private askSilent(): void {
     for (const peer of this.ports.connected()) {
@@ -140,8 +150,12 @@ export class SafetyChange {
     }
   }
 
+  private learn(state: SafetyState): void {
+    this.known = state;
+    if (state !== this.state) this.job.attempt(() => this.ports.keepSafety(state), () => this.become(state));
+  }
+
   private become(state: SafetyState): void {
-    if (state === this.state || !this.kept(() => this.ports.keepSafety(state))) return;
     const { next, inForce } = state;
     this.ports.log('info', next === null ? 'safety settings are in force' : 'safety settings are to change', {
       ...(next ?? inForce),
@@ -162,25 +176,12 @@ export class SafetyChange {
     this.tellAll();
   }
 
-  private logIsForced(now: Milliseconds): void {
-    if (!this.kept(() => this.ports.logIsForced())) return;
-    this.isForcing = false;
-    // The others may have given up asking.
-    this.since = now;
-  }
-
-  /** What cannot be kept does not count: the change waits for this member, and is heard of again. */
-  private kept(keep: () => void): boolean {
-    try {
-      keep();
-      this.unkept = false;
-      return true;
-    } catch (error) {
-      if (!this.unkept)
-        this.ports.log('error', `CHANGE_REFUSED: safety settings cannot change: ${messageOf(error)}`);
-      this.unkept = true;
-      return false;
-    }
+  private logIsForced(): void {
+    this.job.attempt(() => this.ports.logIsForced(), () => {
+      this.isForcing = false;
+      // The others may have given up asking.
+      this.since = this.ports.clock.now();
+    });
   }
 
   private tellAll(): void {

@@ -10,7 +10,6 @@ import { adopts, recovered, seatsOf } from '../../consensus/membership.js';
 import type { Stored } from '../../consensus/membership.js';
 import type { CoreOptions, Event, Milliseconds, NodeId, Seats } from '../../consensus/types.js';
 import { maskOf } from '../../guest/in-sync.js';
-import { messageOf } from '../../lib/errors.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import { areCounts } from '../../wire/disk-history.js';
 import { mailTags } from '../../wire/engine-mail.js';
@@ -19,9 +18,11 @@ import type { Member, Membership } from '../../wire/membership.js';
 import { unpacked } from '../../wire/unpacked.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { Peers } from './peers.js';
+import { StoreJob } from '../store-job.js';
+import type { StoreJobPorts } from '../store-job.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
-export interface MembershipPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'log' | 'keepMembership'> {
+export interface MembershipPorts extends StoreJobPorts, Pick<EnginePorts, 'plane' | 'keepMembership'> {
   readonly peers: Peers;
   step(event: Event): void;
   view(): View;
@@ -37,6 +38,9 @@ export class SharedMembership {
   private readonly self: Member;
   private readonly ports: MembershipPorts;
   private readonly intervalMs: Milliseconds;
+  private readonly job: StoreJob;
+  /** It is adopted once it is stored. */
+  private pending: { readonly next: Membership; readonly view: View } | null = null;
   private nextAt: Milliseconds = 0;
 
   constructor({ core, membership, reportIntervalMs }: EngineOptions, ports: MembershipPorts) {
@@ -44,6 +48,7 @@ export class SharedMembership {
     this.seats = seatsOf(this.current);
     this.self = this.current.members.find(({ id }) => id === core.self)!;
     this.ports = ports;
+    this.job = new StoreJob('CHANGE_REFUSED: the membership cannot be stored', ports);
     this.intervalMs = reportIntervalMs;
     if (hasChanged(this.current)) this.tellPlane();
   }
@@ -82,26 +87,27 @@ export class SharedMembership {
     this.note(peer, { membership: this.current, view: 0 });
   }
 
-  /** `next` is committed. What cannot be stored is not adopted, and is heard of again. */
+  /** `next` is committed. */
   learn(next: Membership): void {
-    if (!adopts(this.self, this.current, next)) return;
-    try {
-      this.ports.keepMembership(next);
-    } catch (error) {
-      return this.ports.log('error', `CHANGE_REFUSED: the membership cannot be stored: ${messageOf(error)}`);
-    }
-    this.become(next, next.view);
+    if (!adopts(this.self, this.pending?.next ?? this.current, next)) return;
+    this.pending = { next, view: next.view };
+    this.store();
   }
 
-  /** This member goes on alone, in a view above `view`. Errors: those of `keepMembership`. */
+  /** This member goes on alone, in a view above `view`. To be repeated until it does. */
   recover(view: View): void {
-    const next = recovered(this.current, this.self);
-    this.ports.keepMembership(next);
-    this.become(next, view);
+    this.pending ??= { next: recovered(this.current, this.self), view };
+    this.store();
+  }
+
+  /** Resolves when nothing is being stored. */
+  idle(): Promise<void> {
+    return this.job.idle();
   }
 
   /** `leads`: the view that this replica leads; null: none. Mail may be lost, so those who lag are asked again. */
   tick(now: Milliseconds, leads: View | null): void {
+    this.store();
     if (now < this.nextAt || !hasChanged(this.current)) return;
     this.nextAt = now + this.intervalMs;
     for (const peer of this.ports.peers.connected) {
@@ -109,6 +115,16 @@ export class SharedMembership {
       const unconfirmed = leads === this.current.view && view !== leads;
       if (compareVersions(membership, this.current) < 0 || unconfirmed) this.tell(peer, true);
     }
+  }
+
+  private store(): void {
+    const { pending } = this;
+    if (pending === null) return;
+    this.job.attempt(() => this.ports.keepMembership(pending.next), () => {
+      if (this.pending === pending) this.pending = null;
+      this.become(pending.next, pending.view);
+      this.store();
+    });
   }
 
   private become(next: Membership, view: View): void {

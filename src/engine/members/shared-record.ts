@@ -12,18 +12,19 @@ import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../guest/re
 import type { ClusterRecord, MemberHost, RecordEntry } from '../../guest/record.js';
 import type { ShapeOrder } from '../../guest/shape.js';
 import { bounds } from '../../lib/bounds.js';
-import { messageOf } from '../../lib/errors.js';
 import { entryKinds } from '../../ports/data-plane.js';
 import { mailTags, verdictProtocol } from '../../wire/engine-mail.js';
 import { unpacked } from '../../wire/unpacked.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { Peers } from './peers.js';
+import { StoreJob } from '../store-job.js';
+import type { StoreJobPorts } from '../store-job.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
 /** `busy`: another change is under way. After `timeout` or `deposed` the change may still take effect. */
 export type ChangeOutcome = 'done' | 'busy' | 'timeout' | 'deposed';
 
-export interface RecordPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'log' | 'speaks' | 'keepRecord'> {
+export interface RecordPorts extends StoreJobPorts, Pick<EnginePorts, 'plane' | 'speaks' | 'keepRecord'> {
   readonly peers: Peers;
 }
 
@@ -44,12 +45,14 @@ export class SharedRecord {
   private stored: ClusterRecord;
   /** What each peer has stored, as it has told over its present connection. */
   private readonly told = new Map<NodeId, ClusterRecord>();
+  private readonly job: StoreJob;
   private change: Change | null = null;
   private nextAt: Milliseconds = 0;
 
   constructor(options: EngineOptions, ports: RecordPorts) {
     this.options = options;
     this.ports = ports;
+    this.job = new StoreJob('CHANGE_REFUSED: the cluster record cannot be stored', ports);
     this.known = this.stored = options.record ?? emptyRecord;
   }
 
@@ -128,6 +131,11 @@ export class SharedRecord {
     this.spread();
   }
 
+  /** Resolves when nothing is being stored. */
+  idle(): Promise<void> {
+    return this.job.idle();
+  }
+
   stop(): void {
     this.end('deposed');
   }
@@ -139,13 +147,13 @@ export class SharedRecord {
   }
 
   private spread(): void {
-    try {
-      if (this.stored !== this.known) this.ports.keepRecord(this.known);
-      this.stored = this.known;
-    } catch (error) {
-      this.nextAt = this.ports.clock.now() + bounds.diskRetryMs;
-      this.ports.log('error', `CHANGE_REFUSED: the cluster record cannot be stored: ${messageOf(error)}`);
-    }
+    const { known } = this;
+    if (known !== this.stored)
+      this.job.attempt(() => this.ports.keepRecord(known), () => {
+        this.stored = known;
+        for (const peer of this.told.keys()) if (!this.lags(peer)) this.tell(peer, false);
+        this.spread();
+      });
     for (const peer of this.ports.peers.connected) if (this.lags(peer)) this.tell(peer, true);
   }
 

@@ -20,6 +20,7 @@ export interface LastSyncPorts extends Pick<EnginePorts, 'plane' | 'log' | 'spea
   readonly keeper: GuestKeeper;
   readonly roster: Roster;
   now(): Milliseconds;
+  stopped(): boolean;
   primary(): NodeId | null;
   /** Another session runs, or the hypervisor is still being told something. */
   isBusy(): boolean;
@@ -99,7 +100,7 @@ export class LastSyncTarget {
   onPlaneEvent(event: TransferPlaneEvent): void {
     const { session } = this;
     if (session?.id !== event.session) return;
-    const { plane, disks, log } = this.ports;
+    const { disks, log } = this.ports;
     switch (event.type) {
       case 'transfer-opened':
         session.accept = {
@@ -110,12 +111,9 @@ export class LastSyncTarget {
         };
         return this.send(session.peer, session.accept);
       case 'transfer-arrived':
-        if (!disks.beginApply(event.atomic)) return this.end(session, false);
-        session.applying = true;
-        this.generations.forget();
-        return plane.transferApply(session.id);
+        return void this.apply(session, event.atomic);
       case 'transfer-applied':
-        return this.end(session, this.adopt());
+        return void this.adopt(session);
       case 'transfer-failed':
         log('warn', `SYNC_ABANDONED: the last sync of the disks: ${event.why}`);
         disks.endApply(false);
@@ -148,19 +146,33 @@ export class LastSyncTarget {
     });
   }
 
-  private adopt(): boolean {
+  private async apply(session: Session, atomic: boolean): Promise<void> {
+    session.applying = true;
+    const recorded = await this.ports.disks.beginApply(atomic);
+    if (!this.isCurrent(session)) return;
+    if (!recorded) return this.end(session, false);
+    this.generations.forget();
+    this.ports.plane.transferApply(session.id);
+  }
+
+  private isCurrent(session: Session): boolean {
+    return this.session === session && !this.ports.stopped();
+  }
+
+  private async adopt(session: Session): Promise<void> {
     const { disks, log } = this.ports;
     const { state, firmware } = this.options.files;
     let complete = true;
     try {
       this.generations.adopt(disks.files.detach(state));
-      if (firmware !== undefined) disks.files.installFirmware(state, firmware);
+      if (firmware !== undefined) await disks.files.installFirmware(state, firmware);
     } catch (error) {
       log('warn', `SYNC_ABANDONED: the last sync has brought only the disks: ${messageOf(error)}`);
       complete = false;
     }
-    disks.level();
-    return complete && disks.content === 'whole';
+    if (!this.isCurrent(session)) return;
+    const recorded = await disks.level();
+    if (this.isCurrent(session)) this.end(session, complete && recorded);
   }
 
   private end({ id, peer }: Session, ok: boolean): void {

@@ -16,6 +16,8 @@ import { withGuest } from './session-context.js';
 import type { SessionContext } from './session-context.js';
 import type { Answer, StateTransferOptions } from '../types.js';
 
+const unrecorded = 'DISK_FAILED the resync cannot be recorded';
+
 export class TargetDriver {
   readonly core: TransferTarget;
   private readonly options: StateTransferOptions;
@@ -150,11 +152,7 @@ export class TargetDriver {
       case 'apply':
         keeper.send({ type: 'checkpoint-arrived' });
         this.ports.loads(viewOfSession(effect.session));
-        if (disks?.beginApply(this.arrived.atomic) === false)
-          return this.abort('DISK_FAILED the resync cannot be recorded');
-        // Until the checkpoint is loaded, the disks are of no generation that is known here.
-        queue.generations?.forget();
-        return plane.transferApply(effect.session);
+        return void this.apply(effect.session);
       case 'load':
         return this.guestDo(effect.session, (guest, status) => this.load(guest, status));
       case 'close':
@@ -191,6 +189,7 @@ export class TargetDriver {
       await queue.stream.quiesce();
       const epoch = keep ? commonGeneration(plane.progress().stream.lineage, stream?.epochs ?? []) : 0;
       if (epoch > 0) queue.rebase(peer, epoch);
+      if (!keep && (await disks?.beginFill()) === false) return { type: 'failed', why: unrecorded };
       if (disks?.note.content !== 'whole') queue.generations?.forget();
       return {
         type: 'prepared',
@@ -227,6 +226,16 @@ export class TargetDriver {
     });
   }
 
+  private async apply(session: SessionId): Promise<void> {
+    const { plane, queue, disks } = this.ports;
+    const recorded = disks === null || (await disks.beginApply(this.arrived.atomic));
+    if (!this.isCurrent(session)) return;
+    if (!recorded) return this.abort(unrecorded);
+    // Until the checkpoint is loaded, the disks are of no generation that is known here.
+    queue.generations?.forget();
+    plane.transferApply(session);
+  }
+
   private async load(guest: GuestRunner, { session, lineage, stream }: TargetStatus): Promise<null> {
     const { plane, queue, disks } = this.ports;
     const { state } = this.options.files;
@@ -257,11 +266,11 @@ export class TargetDriver {
     // A guest that was kept has come to the vm-sync only when all was there.
     const since = Math.min(heardAt, this.progressAt);
     const passive = status.stream?.passive ?? false;
+    await disks?.level(status.repairs || (!status.based && (status.generation ?? 0) === 0));
     if (passive) this.ports.passive.joined(since);
     else await guest.resume(this.ports.now() - since + bounds.guestClockAheadMs);
     if (this.isCurrent(status.session)) {
       queue.bases.set(status.peer, op);
-      disks?.level(status.repairs || (!status.based && (status.generation ?? 0) === 0));
       keeper.send({ type: 'checkpoint-loaded', op, bootOp, passive });
     }
     return { type: 'loaded' };

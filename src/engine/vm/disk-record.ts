@@ -1,4 +1,7 @@
-/** Keeps this member's note on the VM's disks: who served last, and what the disks here hold. The rules are in src/guest/disk-origin.ts. */
+/**
+ * Keeps this member's note on the VM's disks: who served last, and what the disks here hold. The rules are in src/guest/disk-origin.ts.
+ * Changes are stored in the background. What others rely on is reported only once it is on disk.
+ */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { compareTerms, learnNote } from '../../guest/disk-origin.js';
 import { majorityOf } from '../../guest/protection.js';
@@ -10,7 +13,8 @@ import type { DiskHistory } from '../../wire/disk-history.js';
 import type { GuestReport } from '../../wire/engine-mail.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { Peers } from '../members/peers.js';
-import type { EnginePorts } from '../types.js';
+import { StoreJob } from '../store-job.js';
+import type { StoreJobPorts } from '../store-job.js';
 
 export interface DiskRecordOptions {
   readonly self: NodeId;
@@ -19,30 +23,35 @@ export interface DiskRecordOptions {
   readonly recoveredOp: Op;
 }
 
-type Log = EnginePorts['log'];
+export interface DiskRecordPorts extends StoreJobPorts {
+  readonly peers: Peers;
+  /** Something that others have to hear of has been noted. */
+  tell(): void;
+}
 
 export class DiskRecord {
   private readonly options: DiskRecordOptions;
   private readonly notes: DiskNotes;
-  private readonly peers: Peers;
-  /** Something that others have to hear of has been noted. */
-  private readonly tell: () => void;
-  private readonly log: Log;
-  /** Ahead of the stored note in `servedOp` only, which moves too fast to be written each time. */
+  private readonly ports: DiskRecordPorts;
+  private readonly job: StoreJob;
+  /** With all changes. `servedOp` moves too fast to be written each time. */
+  private latest: DiskNote;
+  /** As it is reported. */
   private current: DiskNote;
+  /** Changes that have to be stored, and how many of them are. */
+  private readonly changes = { made: 0, stored: 0 };
   private refreshAt: Milliseconds = 0;
   /** The disks have been in sync since this process started. */
   private synced = false;
   private applying = false;
   private beaten = { at: -Infinity, op: 0 };
 
-  constructor(options: DiskRecordOptions, notes: DiskNotes, peers: Peers, tell: () => void, log: Log) {
+  constructor(options: DiskRecordOptions, notes: DiskNotes, ports: DiskRecordPorts) {
     this.options = options;
     this.notes = notes;
-    this.peers = peers;
-    this.tell = tell;
-    this.log = log;
-    this.current = notes.note;
+    this.ports = ports;
+    this.job = new StoreJob('DISK_FAILED: nothing can be noted', ports);
+    this.current = this.latest = notes.note;
     if (notes.note.content === 'outdated') this.warnOutdated();
   }
 
@@ -62,18 +71,18 @@ export class DiskRecord {
   /** A member has said what it has noted. */
   hears(report: GuestReport): void {
     const { self, recoveredOp } = this.options;
-    const before = this.current;
+    const before = this.latest;
     const note = learnNote(before, report, self, recoveredOp, this.synced);
     if (note === before) return;
     if (note.content !== before.content) this.warnOutdated();
     const progress = compareTerms(note, before) === 0 && note.behind === before.behind;
-    if (progress && note.server !== self) this.current = note;
+    if (progress && note.server !== self) this.advance(note.servedOp);
     else this.write(note);
   }
 
   /** This replica leads `view`, and its guest is about to serve. */
   claim(view: View): void {
-    if (this.servesIn(view) || this.note.servedView > view) return;
+    if (this.servesIn(view, this.latest) || this.latest.servedView > view) return;
     const served = { ...this.nextOf(view), server: this.options.self, chosen: false };
     this.synced = true;
     this.write({ ...served, content: 'whole', levelAt: this.notes.now(), behind: false });
@@ -81,18 +90,18 @@ export class DiskRecord {
 
   /** This member's storage would prove after a crash that it has served up to `op`: its log is on disk so far. */
   served(view: View, op: Op): void {
-    if (this.servesIn(view) && op > this.note.servedOp) this.current = { ...this.note, servedOp: op };
+    if (this.isProgress(view, op)) this.advance(op);
   }
 
   /** The same with `durability: memory`, where only the note can prove it. */
   noteServed(view: View, op: Op): void {
-    if (this.servesIn(view) && op > this.note.servedOp) this.write({ servedOp: op });
+    if (this.isProgress(view, op)) this.write({ servedOp: op });
   }
 
   /** A majority has noted that this replica serves in `view`. */
   isKnown(view: View): boolean {
     const { members } = this.options;
-    const same = [...this.peers.reports].filter(
+    const same = [...this.ports.peers.reports].filter(
       ([node, report]) => members.includes(node) && compareTerms(report, this.note) === 0,
     );
     return this.servesIn(view) && same.length + 1 >= majorityOf(members.length);
@@ -101,29 +110,38 @@ export class DiskRecord {
   /** An operator says that the VM goes on with the disks of this member. Returns why not; null: it does. */
   choose(server: NodeId, view: View): string | null {
     const { note } = this;
-    const content = server === this.options.self ? note.content : this.peers.report(server).disks;
+    const content = server === this.options.self ? note.content : this.ports.peers.report(server).disks;
     if (content === 'partial' || (content === 'empty' && note.servedView > 0))
       return 'its disks are not consistent';
-    return this.write({ ...this.nextOf(view), server, chosen: true }) ? null : 'the choice cannot be stored';
+    if (this.job.failing) return 'the choice cannot be stored';
+    const choice = { ...this.nextOf(view), server, chosen: true };
+    // At once, or other disks could boot meanwhile. No guest serves before a later note is stored.
+    this.current = { ...note, ...choice };
+    this.write(choice);
+    this.ports.tell();
+    return null;
   }
 
-  /** For a resync: consistent disks stay so until all has arrived. Others are written in place. */
+  /** Before a resync without a guest here. False: the disks cannot be marked, so they must not be written. */
+  async beginFill(): Promise<boolean> {
+    return this.latest.content === 'whole' || this.markPartial();
+  }
+
+  /** After `beginFill`: consistent disks stay so until all has arrived. Others are written in place. */
   toFill(places: readonly DiskPlace[]): readonly DiskPlace[] {
-    if (this.note.content === 'whole' || !this.spoil()) return places;
-    return places.map((place) => ({ ...place, beside: '' }));
+    return this.isStoredAs('partial') ? places.map((place) => ({ ...place, beside: '' })) : places;
   }
 
-  /** What is on the disks here is replaced piece by piece. False: that could not be noted, so it must not be. */
-  spoil(): boolean {
-    const noted = this.note.content === 'partial' || this.write({ content: 'partial' });
-    if (noted) this.applying = false;
-    return noted;
+  /** The disks may hold anything. */
+  spoil(): void {
+    this.applying = false;
+    if (this.latest.content !== 'partial') this.write({ content: 'partial' });
   }
 
-  /** Staged pages are about to be put in place. `atomic`: a power cut cannot tear the disks. False: as `spoil`. */
-  beginApply(atomic: boolean): boolean {
+  /** Staged pages are about to be put in place. `atomic`: a power cut cannot tear the disks. False: as `beginFill`. */
+  async beginApply(atomic: boolean): Promise<boolean> {
     this.applying = atomic;
-    return atomic || this.spoil();
+    return (atomic && this.latest.content !== 'partial') || this.markPartial();
   }
 
   /** Without effect unless an atomic apply is under way. One that was aborted may have left anything. */
@@ -132,12 +150,18 @@ export class DiskRecord {
     else if (this.applying) this.spoil();
   }
 
-  /** They are a copy of the primary's, and on disk. `anew`: not only what was known to have changed was looked at. */
-  level(anew = false): void {
+  /**
+   * They are a copy of the primary's, and on disk. `anew`: not only what was known to have changed was looked at.
+   * Resolves to whether the stored note allows a boot from them, which it mostly did before.
+   */
+  async level(anew = false): Promise<boolean> {
     const now = this.notes.now();
+    const { behind = false, levelAt } = this.note;
+    const wasBootable = this.note.content === 'whole' && !behind && levelAt > 0;
     this.synced = true;
     this.applying = false;
     this.write({ content: 'whole', levelAt: now, behind: false, ...(anew ? { equalAt: now } : {}) });
+    return wasBootable || this.flush();
   }
 
   /** All of them were compared with another member's, and are equal. */
@@ -150,10 +174,10 @@ export class DiskRecord {
    * `inSync`: the guest here knows what clients know. `commitOp`: as far as the in-sync set of `view` has the log.
    */
   refresh(now: Milliseconds, inSync: boolean, view: View, commitOp: Op): void {
-    // During an initial sync an fsync here could take long enough to cost the primary its lease.
+    this.store();
     if (now < this.refreshAt || this.note.content === 'partial') return;
     this.refreshAt = now + bounds.diskNoteEveryMs;
-    const served = this.servesIn(view) && commitOp > this.note.servedOp;
+    const served = this.isProgress(view, commitOp);
     this.write({ ...(inSync && { levelAt: this.notes.now() }), ...(served && { servedOp: commitOp }) });
   }
 
@@ -166,42 +190,90 @@ export class DiskRecord {
   }
 
   /** At a clean stop. `history`: null on a witness. */
-  seal(history: DiskHistory | null): void {
+  async seal(history: DiskHistory | null): Promise<void> {
+    await this.job.idle();
     try {
-      this.notes.write(this.note);
-      if (history !== null && this.note.content === 'whole') this.notes.seal(history);
+      await this.notes.write(this.latest);
+      if (history !== null && this.latest.content === 'whole') await this.notes.seal(history);
     } catch (error) {
-      this.log('warn', `the next resync compares the whole disks: ${messageOf(error)}`);
+      this.ports.log('warn', `the next resync compares the whole disks: ${messageOf(error)}`);
     }
   }
 
-  servesIn(view: View): boolean {
-    const { servedView, server, chosen } = this.note;
+  servesIn(view: View, { servedView, server, chosen } = this.note): boolean {
     return servedView === view && server === this.options.self && !chosen;
   }
 
   private nextOf(view: View): Pick<DiskNote, 'servedView' | 'count' | 'servedOp'> {
-    const { servedView, count } = this.note;
+    const { servedView, count } = this.latest;
     return { servedView: view, count: servedView === view ? count + 1 : 0, servedOp: 0 };
   }
 
   private warnOutdated(): void {
-    this.log(
+    this.ports.log(
       'error',
       'the disks here are outdated: not the images, or not the generation, that the cluster recorded',
     );
   }
 
-  /** What cannot be noted is not known, here and to others: the file system may be full, as the VM's disks may be. */
-  private write(change: Partial<DiskNote>): boolean {
-    try {
-      this.notes.write({ ...this.note, ...change });
-    } catch (error) {
-      this.log('error', `DISK_FAILED: nothing can be noted: ${messageOf(error)}`);
-      return false;
-    }
-    this.current = this.notes.note;
-    this.tell();
-    return true;
+  private isProgress(view: View, op: Op): boolean {
+    return this.servesIn(view, this.latest) && op > this.latest.servedOp;
   }
+
+  private isStoredAs(content: DiskContent): boolean {
+    return this.latest.content === content && this.notes.note.content === content;
+  }
+
+  /** After a failure nothing is written to the disks, so they remain what they were. */
+  private async markPartial(): Promise<boolean> {
+    const { content } = this.latest;
+    this.spoil();
+    if (await this.flush()) return true;
+    this.write({ content });
+    return false;
+  }
+
+  /** Resolves to whether all changes are stored. */
+  private async flush(): Promise<boolean> {
+    const { made } = this.changes;
+    this.store();
+    await this.job.idle();
+    return this.changes.stored >= made;
+  }
+
+  /** Progress within a term that is stored needs no write. */
+  private advance(servedOp: Op): void {
+    this.latest = { ...this.latest, servedOp };
+    if (compareTerms(this.latest, this.current) === 0) this.current = { ...this.current, servedOp };
+  }
+
+  private write(change: Partial<DiskNote>): void {
+    this.latest = { ...this.latest, ...change };
+    this.current = withDoubtsOf(this.current, this.latest);
+    this.changes.made++;
+    this.store();
+  }
+
+  private store(): void {
+    const { latest, changes } = this;
+    const { made } = changes;
+    if (changes.stored === made) return;
+    this.job.attempt(() => this.notes.write(latest), () => {
+      changes.stored = made;
+      this.current = withDoubtsOf(withNewerTerm(latest, this.current), this.latest);
+      this.store();
+      this.ports.tell();
+    });
+  }
+}
+
+/** What speaks against the disks counts before it is stored. */
+function withDoubtsOf(note: DiskNote, { content, behind }: DiskNote): DiskNote {
+  return { ...note, ...(content !== 'whole' && { content }), ...(behind === true && { behind }) };
+}
+
+function withNewerTerm(note: DiskNote, other: DiskNote): DiskNote {
+  const { servedView, count, servedOp, server, chosen } = other;
+  const order = compareTerms(other, note) || servedOp - note.servedOp;
+  return order > 0 ? { ...note, servedView, count, servedOp, server, chosen } : note;
 }
