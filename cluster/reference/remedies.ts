@@ -48,6 +48,8 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   FABRIC_BOUNDS: retried,
   FABRIC_BUSY: 'None: the write is retried. If replication lags, check the link to the peer.',
   FABRIC_CONNECT: 'Check addresses, routes and firewalls between the hosts with `falcon doctor`.',
+  LINK_SLOW:
+    'The VM stays protected, but each response waits for a round trip. Check the network between the hosts.',
   FABRIC_DOWN: "Falcon reconnects by itself. If it cannot, check the peer's host and the link.",
   FABRIC_GRANT: retried,
   FABRIC_REGION: 'Check free memory and the locked-memory limit with `falcon doctor`.',
@@ -64,7 +66,10 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   GUEST_STATE_INVALID: 'Check that all hosts have the same Falcon release and virtual hardware.',
   GUEST_WRONG_STATE:
     "Check the guest's state with `falcon status`. `dump` and `discard` need a frozen guest.",
-  HARD_STATE_FAILED: "Repair or free the file system of the node's directory, then run `falcon up --node`.",
+  STORAGE_SLOW:
+    'The VM stays protected, but responds and fails over more slowly. Relieve or replace the device.',
+  HARD_STATE_FAILED:
+    "Repair or free the file system of the node's directory. A running replica retries by itself; otherwise run `falcon up --node`.",
   HARD_STATE_LOST: `Do not restore or copy a vote file: the member could vote twice. ${replace}`,
   HOST_COMMAND_FAILED:
     'The detail has the last line that the command printed. Follow the remedy for the code in it.',

@@ -11,7 +11,8 @@ export const realFileSystem: FileSystem = {
   read: (file, into, position) => readSync(file, into, 0, into.length, position),
   write: (file, from, position) => writeSync(file, from, 0, from.length, position),
   sync: (file) => fsyncSync(file),
-  writeAsync: async (file, from, position) => (await promisify(write)(file, from, 0, from.length, position)).bytesWritten,
+  writeAsync: async (file, from, position) =>
+    (await promisify(write)(file, from, 0, from.length, position)).bytesWritten,
   syncAsync: promisify(fsync),
   syncDirectory,
   link: (existing, path) => linkSync(existing, path),

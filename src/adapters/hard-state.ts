@@ -168,7 +168,7 @@ export class HardStateFile implements HardStateStore {
     const { fileSystem, file } = this;
     try {
       for (const { bytes, offset } of this.slotWrites(state)) {
-        for (let done = 0; done < bytes.length; )
+        for (let done = 0; done < bytes.length;)
           done += progress(await fileSystem.writeAsync(file, bytes.subarray(done), offset + done));
         await fileSystem.syncAsync(file);
       }
@@ -270,7 +270,7 @@ function readSlot(fileSystem: FileSystem, file: FileHandle, offset: number): Uin
 }
 
 function writeAll(fileSystem: FileSystem, file: FileHandle, bytes: Uint8Array, offset: number): void {
-  for (let done = 0; done < bytes.length; )
+  for (let done = 0; done < bytes.length;)
     done += progress(fileSystem.write(file, bytes.subarray(done), offset + done));
 }
 

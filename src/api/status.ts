@@ -417,6 +417,8 @@ export interface ReplicaStatus {
     /** The guest has halted, and this primary is still sending its last disk writes to the backups. */
     readonly syncing?: true;
   };
+  /** What slows this replica without making it unready. Absent: it runs an older release. */
+  readonly slowdowns?: readonly Slowdown[];
   /** Failure detection as it has adapted. Absent: the replica runs an older release. */
   readonly detection?: {
     readonly leaseMs: number;
@@ -476,3 +478,9 @@ export type StatusRow =
       /** What ended its daemon, by the log on this machine; null: it lives, was stopped or killed, or is elsewhere. */
       readonly ended: string | null;
     };
+
+export interface Slowdown {
+  readonly code: 'STORAGE_SLOW' | 'LINK_SLOW' | 'CPU_SHORTAGE';
+  /** Like `an fsync takes 100 ms`. */
+  readonly detail: string;
+}

@@ -176,6 +176,9 @@ function dispatch(s: State, event: Event): void {
       return onGuest(s, event.whole);
     case 'peer-guest':
       return onPeerGuest(s, event.node, event.whole);
+    case 'peer-fsync':
+      if (s.peers.has(event.node)) s.peer(event.node).fsyncMs = event.fsyncMs;
+      return;
     case 'timing':
       s.options = { ...s.options, ...event.timing };
       return;
@@ -242,8 +245,9 @@ function onProgress(s: State, event: Extract<Event, { type: 'progress' }>): void
   s.durableOp = event.durableOp;
   s.commitOp = Math.max(s.commitOp, event.commitOp);
   const settled = s.role === 'primary' ? s.ownTail !== null : s.following === null || s.following.done;
-  if (s.stampBase !== null && settled && event.durableOp >= s.stampBase.fromOp) {
-    s.lastStamp = { view: s.stampBase.view, op: event.durableOp };
+  // Entries that still wait for their fsync will count in a vote, so they count in a pre-vote.
+  if (s.stampBase !== null && settled && event.lastOp >= s.stampBase.fromOp) {
+    s.lastStamp = { view: s.stampBase.view, op: event.lastOp };
   }
   if (s.role === 'primary') {
     s.leaseEndsAt = event.leaseEndsAt;

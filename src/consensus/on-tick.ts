@@ -5,7 +5,7 @@ import { assert } from '../lib/assert.js';
 import { askAgain, giveUpAsking, mayStand, startAsking } from './recv-pre-vote.js';
 import { acceptPrimary, showLog } from './recv-follow.js';
 import { retryPeers } from './recv-view-state.js';
-import { askForVotes, loseElection, standWhenLeaseOver } from './recv-vote.js';
+import { askForVotes, loseElection, slowVotersMs, standWhenLeaseOver } from './recv-vote.js';
 import { armElection, requestPromise, resetReplication, resign, trace } from './state.js';
 import type { State } from './state.js';
 import { randomBetween } from './timer.js';
@@ -40,6 +40,7 @@ export function onPersisted(s: State): void {
   s.lastTickAt = s.now;
   if (s.role === 'primary') s.leaseGraceFrom = s.now;
   if (s.candidacy !== null) s.candidacy.deadline += tookMs;
+  else if (s.primary === null && s.hard.votedFor !== null) s.votedAt = s.now;
   if (s.election.deadline !== null) s.election.armAt(s.election.deadline + tookMs);
 }
 
@@ -67,7 +68,11 @@ function resignWithoutLease(s: State): void {
   const phase = s.transfer?.phase;
   if (phase === 'surrendering' || phase === 'handed') return;
   const lapsedAt = Math.max(s.leaseEndsAt ?? 0, s.leaseGraceFrom + s.options.leaseMs);
-  if (s.now > lapsedAt + s.options.electionTimeoutMinMs) resign(s, 'no majority acknowledges the lease');
+  if (s.now < (s.leaseEndsAt ?? 0)) s.quorumCheck.succeeded();
+  const timeoutMs = (s.options.electionTimeoutMinMs + s.options.electionTimeoutMaxMs) / 2;
+  if (s.now <= lapsedAt + timeoutMs * s.quorumCheck.backOffFactor()) return;
+  s.quorumCheck.failed();
+  resign(s, 'no majority acknowledges the lease');
 }
 
 function tickCandidacy(s: State): void {
@@ -75,8 +80,10 @@ function tickCandidacy(s: State): void {
   if (candidacy === null) return;
   assert(s.role === 'candidate' && s.promising === null, 'a candidacy without a candidate');
   if (candidacy.stage === 'lease-wait') standWhenLeaseOver(s);
-  else if (s.now >= candidacy.deadline) loseElection(s, 'no majority answered');
-  else if (s.now >= candidacy.sendAt) askForVotes(s);
+  else if (s.now >= candidacy.deadline + slowVotersMs(s, candidacy)) {
+    loseElection(s, 'no majority answered');
+    s.expired = candidacy;
+  } else if (s.now >= candidacy.sendAt) askForVotes(s);
 }
 
 function tickAsking(s: State): void {

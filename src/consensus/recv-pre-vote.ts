@@ -6,6 +6,7 @@ import { assert } from '../lib/assert.js';
 import type { View } from '../wire/viewstamp.js';
 import { compareViewstamps } from '../wire/viewstamp.js';
 import { isQuorum } from './quorum.js';
+import { slowVotersMs } from './recv-vote.js';
 import { armElection, refuseStaleView, requestPromise, send } from './state.js';
 import type { MessageOf, State } from './state.js';
 import { jittered, randomBetween } from './timer.js';
@@ -37,7 +38,7 @@ export function startAsking(s: State): void {
   s.asking = {
     view: nextView(s),
     startedAt: s.now,
-    deadline: s.now + randomBetween(random, low, high),
+    deadline: s.now + s.election.backOffFactor() * randomBetween(random, low, high),
     sendAt: s.now,
     granted: new Set([s.options.self]),
   };
@@ -75,8 +76,18 @@ function refusal(s: State, from: NodeId, ask: MessageOf<'pre-vote'>): string | n
   if (s.role !== 'primary' && s.hearsPrimary()) return 'live primary';
   if (s.peer(from).outdated) return 'newer membership';
   if (compareViewstamps(ask.last, s.lastStamp) < 0) return 'newer log';
+  if (awaitsElection(s, from)) return 'an election is under way';
   if (goesFirst(s, from, ask)) return 'asks itself';
   return null;
+}
+
+/** Rule "one election at a time": with slow storage, each candidate would otherwise be overtaken by the next. */
+function awaitsElection(s: State, from: NodeId): boolean {
+  if (s.promising !== null) return true;
+  if (s.role === 'primary') return s.transfer?.phase === 'handed';
+  if (s.candidacy !== null) return slowVotersMs(s, s.candidacy) > 0;
+  // The winner's first heartbeat is on its way.
+  return s.primary === null && s.hard.votedFor !== from && s.now < s.votedAt + s.options.electionTimeoutMaxMs;
 }
 
 /**
@@ -84,7 +95,9 @@ function refusal(s: State, from: NodeId, ask: MessageOf<'pre-vote'>): string | n
  * with the lower index goes first. Only for the first moments: it may be unable to win.
  */
 function goesFirst(s: State, from: NodeId, ask: MessageOf<'pre-vote'>): boolean {
-  if (s.asking === null || s.now >= s.asking.startedAt + duelRepeats * s.options.retryMs) return false;
+  // The lease covers a round trip.
+  const duelMs = Math.max(duelRepeats * s.options.retryMs, s.options.leaseMs) * s.election.backOffFactor();
+  if (s.asking === null || s.now >= s.asking.startedAt + duelMs) return false;
   const byLog = compareViewstamps(s.lastStamp, ask.last);
   if (byLog !== 0) return byLog > 0;
   if (s.guestWhole !== ask.hasGuest) return s.guestWhole;

@@ -16,10 +16,11 @@ import {
   send,
   setRole,
   trace,
+  voteStorageMs,
 } from './state.js';
 import type { Candidacy, MessageOf, State } from './state.js';
 import { jittered, randomBetween } from './timer.js';
-import type { NodeId } from './types.js';
+import type { Milliseconds, NodeId } from './types.js';
 
 function refuse(s: State, to: NodeId, request: MessageOf<'vote'>, reason: string): void {
   send(s, to, {
@@ -141,7 +142,8 @@ export function standWhenLeaseOver(s: State): void {
   const { electionTimeoutMinMs: low, electionTimeoutMaxMs: high, random } = s.options;
   adoptView(s, candidacy.view, s.options.self);
   candidacy.stage = 'standing';
-  candidacy.deadline = s.now + (candidacy.handover ? high : randomBetween(random, low, high));
+  candidacy.deadline =
+    s.now + s.election.backOffFactor() * (candidacy.handover ? high : randomBetween(random, low, high));
   candidacy.granted.add(s.options.self);
   askForVotes(s);
 }
@@ -157,9 +159,15 @@ export function askForVotes(s: State): void {
   winIfElected(s, candidacy);
 }
 
+/** How much longer a candidacy lasts, because voters that have not answered have slow storage. */
+export function slowVotersMs(s: State, { granted, refused }: Candidacy): Milliseconds {
+  const open = s.peerIds.filter((node) => s.isVoter(node) && !granted.has(node) && !refused.has(node));
+  return Math.max(0, ...open.map((node) => voteStorageMs(s, node)));
+}
+
 export function onVoteReply(s: State, from: NodeId, reply: MessageOf<'vote-reply'>): void {
   s.seenView = Math.max(s.seenView, reply.currentView);
-  const candidacy = s.candidacy;
+  const candidacy = s.candidacy ?? (reply.granted ? s.expired : null);
   if (candidacy === null || candidacy.stage !== 'standing' || reply.view !== candidacy.view) return;
   if (reply.granted) {
     const peer = s.peer(from);

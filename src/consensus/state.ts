@@ -28,6 +28,7 @@ export interface Peer {
   link: 'unknown' | 'up' | 'doubted' | 'down';
   /** It may count votes by an older membership than this replica has. */
   outdated: boolean;
+  fsyncMs: Milliseconds;
   guestWhole: boolean;
   /** It has not told of its guest yet, over this connection. */
   guestUntold: boolean;
@@ -141,6 +142,10 @@ export class State {
   hintedAt: Milliseconds | null = null;
   asking: Asking | null = null;
   candidacy: Candidacy | null = null;
+  /** One that has timed out. Late votes still elect it, until anything else is promised. */
+  expired: Candidacy | null = null;
+  /** When this replica's last vote left. */
+  votedAt: Milliseconds = -Infinity;
   guestWhole = false;
   guestDoubtful = false;
   /** A TimeoutNow that came before this replica's log was known to reach it. */
@@ -152,6 +157,8 @@ export class State {
   /** The lease may be absent until electionTimeout after this: just elected, or taken up again. */
   leaseGraceFrom: Milliseconds = 0;
   leaseEndsAt: Milliseconds | null = null;
+  /** Counts the views in a row in which this replica led without a lease. */
+  readonly quorumCheck = new Timeout('quorum check');
   transfer: Transfer | null = null;
   inputHeld = false;
   /** Answers of the data plane that are still to come; only the last one counts. */
@@ -224,6 +231,14 @@ export class State {
   }
 }
 
+/** A promise waits for two batches of the log at most, and a vote has two slots. */
+const fsyncsPerVote = 4;
+
+/** How long storage may delay a vote of this peer. */
+export function voteStorageMs(s: State, node: NodeId): Milliseconds {
+  return fsyncsPerVote * s.peer(node).fsyncMs;
+}
+
 export function seat(s: State, seats: Seats): void {
   const { self } = s.options;
   const all = [...seats.members, ...seats.learners];
@@ -245,6 +260,7 @@ function newPeer(): Peer {
   return {
     link: 'unknown',
     outdated: false,
+    fsyncMs: 0,
     guestWhole: false,
     guestUntold: false,
     stage: 'unknown',
@@ -316,6 +332,7 @@ export function armElection(s: State, from: Milliseconds, factor = 1): void {
 export function dropCandidacy(s: State): void {
   s.asking = null;
   s.candidacy = null;
+  s.expired = null;
 }
 
 /**

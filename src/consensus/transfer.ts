@@ -11,7 +11,7 @@
  * between the two.
  */
 import { assert } from '../lib/assert.js';
-import { finishTransfer, requestPromise, send } from './state.js';
+import { finishTransfer, requestPromise, send, voteStorageMs } from './state.js';
 import type { State } from './state.js';
 import type { Event, NodeId } from './types.js';
 
@@ -75,7 +75,7 @@ function begin(s: State, to: NodeId, automatic: boolean): void {
     automatic,
     phase: 'holding',
     lastOp: s.lastOp,
-    deadline: s.now + s.options.electionTimeoutMaxMs,
+    deadline: s.now + s.options.electionTimeoutMaxMs * s.handOver.backOffFactor() + 2 * voteStorageMs(s, to),
     sendAt: s.now,
   };
   s.inputHeld = true;
@@ -115,7 +115,9 @@ export function onSurrendered(s: State, event: Extract<Event, { type: 'surrender
   if (transfer === null || transfer.phase !== 'surrendering' || s.surrenderedAnswersDue > 0) return;
   transfer.phase = 'handed';
   // Nobody serves now. The target has this long; then, before the other backups lose patience, this replica stands itself.
-  transfer.deadline = Math.min(transfer.deadline, s.now + s.options.electionTimeoutMinMs / 2);
+  const waitMs =
+    (s.options.electionTimeoutMinMs / 2) * s.handOver.backOffFactor() + voteStorageMs(s, transfer.to);
+  transfer.deadline = Math.min(transfer.deadline, s.now + waitMs);
   s.leaseEndsAt = null;
   sayTimeoutNow(s);
 }

@@ -127,6 +127,13 @@ export type Event =
       readonly node: NodeId;
       readonly whole: boolean | null;
     }
+  /** How long an fsync takes on a peer; 0: too short to matter, or the peer is silent. */
+  | {
+      readonly type: 'peer-fsync';
+      readonly now: Milliseconds;
+      readonly node: NodeId;
+      readonly fsyncMs: Milliseconds;
+    }
   /** The times to wait for have changed (timing.ts). */
   | {
       readonly type: 'timing';

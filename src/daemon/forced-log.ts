@@ -3,14 +3,7 @@
  * what was acknowledged. A word beside the log says so, from before the first such write until a clean stop has forced
  * all of it. It tells how the log was written, whatever the configuration says by the next start.
  */
-import {
-  closeSync,
-  existsSync,
-  fsyncSync,
-  openSync,
-  readdirSync,
-  readFileSync,
-} from 'node:fs';
+import { closeSync, existsSync, fsyncSync, openSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { errnoOf } from '../lib/errors.js';

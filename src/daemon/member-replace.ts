@@ -70,7 +70,9 @@ async function learn(ports: ReplacePorts, host: MemberHost): Promise<void> {
   const incarnation = (): number => nodesById(running.current)[host.node]?.incarnation ?? 0;
   const isStored = (): boolean => incarnation() >= host.incarnation;
   const isLogged = (): boolean =>
-    engine.vm.record.current.hosts.some((one) => one.node === host.node && one.incarnation >= host.incarnation);
+    engine.vm.record.current.hosts.some(
+      (one) => one.node === host.node && one.incarnation >= host.incarnation,
+    );
   if (!(await soon(() => isStored() || isLogged())))
     throw new FalconError('MEMBER_REFUSED', 'the log has no such replacement: ask the primary first');
   if (!(await waitUntil(isStored, { timeoutMs: bounds.recordChangeMs, everyMs: bounds.pollMs })))

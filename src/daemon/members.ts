@@ -81,7 +81,8 @@ export class Members {
     const { nodes } = change(running.current);
     for (const node of nodes) {
       const known = this.places.find(({ name }) => name === node.name);
-      if (known !== undefined && known !== this.self && known.incarnation < node.incarnation) await memory.learn(node.name, node);
+      if (known !== undefined && known !== this.self && known.incarnation < node.incarnation)
+        await memory.learn(node.name, node);
     }
     await memory.keepMembership(membership);
     try {
@@ -98,9 +99,9 @@ export class Members {
   /** A peer has `theirs`. If the VM was recovered without this host, it must not serve a second instance, now or after a restart. */
   async met(theirs: Membership, own: SharedMembership): Promise<void> {
     if (theirs.recoveries <= own.current.recoveries) {
- own.learn(theirs);
- return own.idle();
-}
+      own.learn(theirs);
+      return own.idle();
+    }
     const names = theirs.members.map(({ name }) => name).join(', ');
     // The replica stops at once, and its process ends after the write.
     this.ports.end(new FalconError('MEMBER_REMOVED', `the VM was recovered, and continues on ${names}`));

@@ -206,7 +206,9 @@ export class Parts {
         write: () => forced.writes(),
       },
       keepRecord: (next) =>
-        this.shapes.learn(next.shape, () => recordFile.keep(next, { running, replaced: members.replaced.bind(members), warn })),
+        this.shapes.learn(next.shape, () =>
+          recordFile.keep(next, { running, replaced: members.replaced.bind(members), warn }),
+        ),
       keepMembership: (next) => members.keep(next),
       scheduler: new RunDelays(() => this.vm.guest?.pid ?? null),
       ...(this.vm.qemu && {
@@ -231,7 +233,8 @@ export class Parts {
     // Before the first entry that is not forced.
     if (!forces(state)) await this.log.forced.writes();
     try {
-      if (state.next === null) await this.stored.running.change((before) => withSafety(before, state.inForce));
+      if (state.next === null)
+        await this.stored.running.change((before) => withSafety(before, state.inForce));
     } catch (error) {
       // What is remembered fits the settings before and behind the change: the next start learns which are in force.
       return this.warn(`falcon.json keeps the settings that it has: ${messageOf(error)}`);

@@ -113,7 +113,9 @@ export class Memory {
   /** Resolves when it is on disk. */
   learn(name: string, { incarnation, address, port }: Place): Promise<void> {
     const place = { incarnation, address, port };
-    return this.write((state) => this.knows(name, place) ? state : { ...state, places: { ...state.places, [name]: place } });
+    return this.write((state) =>
+      this.knows(name, place) ? state : { ...state, places: { ...state.places, [name]: place } },
+    );
   }
 
   private knows(name: string, { incarnation }: Place): boolean {

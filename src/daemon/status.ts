@@ -40,6 +40,7 @@ import type { TransferRecord } from '../transfer/types.js';
 import type { Verdict } from '../guest/verdict.js';
 import type { VerifyRecord } from '../transfer/verify-types.js';
 import { resyncRate } from './resync-rate.js';
+import { slowdownsOf } from './slowdowns.js';
 
 export interface StatusSources {
   readonly cluster: Cluster;
@@ -124,6 +125,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
       lastHalt: engine.vm.power.lastHalt,
       ...(engine.vm.lastSync?.running === true && { syncing: true }),
     },
+    slowdowns: slowdownsOf(engine),
     detection: {
       leaseMs: engine.detection.adaptedLeaseMs,
       configuredLeaseMs: waitedFor(engine.safety.state).leaseMs,

@@ -8,7 +8,7 @@
  */
 import { Core } from '../consensus/core.js';
 import { longestWaits } from '../consensus/patience.js';
-import { waitedFor } from '../consensus/safety.js';
+import { ledBy, waitedFor } from '../consensus/safety.js';
 import type { Effect, Event, NodeId, Role } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
@@ -23,6 +23,7 @@ import { hasChanged, membershipProtocol } from '../wire/membership.js';
 import { decodeMessage } from '../wire/messages.js';
 import { ElectionWatch } from './activity.js';
 import { Connections } from './members/connections.js';
+import { withLatencies } from './members/deadlines.js';
 import { Detection } from './members/detection.js';
 import { Effects } from './effects.js';
 import { Handover } from './members/handover.js';
@@ -34,6 +35,7 @@ import { ReplicatedVm } from './replicated-vm.js';
 import { TakeoverClock } from './members/takeover-clock.js';
 import { SafetyChange } from './members/safety-change.js';
 import { SharedMembership } from './members/shared-membership.js';
+import { StorageLatency } from './members/storage-latency.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
 /** It comes at intervals, and no tick has to follow it. */
@@ -50,6 +52,7 @@ export class ReplicaEngine {
   readonly takeovers = new TakeoverClock();
   readonly safety: SafetyChange;
   readonly detection: Detection;
+  readonly latency: StorageLatency;
   readonly membership: SharedMembership;
   private readonly effects: Effects;
   role: Role = 'backup';
@@ -74,8 +77,16 @@ export class ReplicaEngine {
     const cautious = { ...given.core, ...longestWaits(given.core, given.patience.ceilingMs) };
     this.core = new Core(cautious, given.hardState, ports.clock.now(), given.tail);
     this.elections = new ElectionWatch(given.core.self, ports.clock.now());
+    this.latency = new StorageLatency({
+      ...ports,
+      peers: this.peers,
+      isHeard: (peer) => this.vm.roster.isHeard(peer),
+      step: (event) => this.step(event),
+    });
     const shared = {
       ...ports,
+      ...(ports.volumes && { volumes: this.latency.timed(ports.volumes) }),
+      latency: this.latency,
       fail: (why: string): void => this.fail(why),
       step: (event: Event): void => this.step(event),
       stopped: (): boolean => this.stopped,
@@ -86,11 +97,16 @@ export class ReplicaEngine {
       view: () => this.core.status.view,
       left: (member) => this.shutOut(member, 'MEMBER_REMOVED', 'it is no longer a member'),
     });
-    const options = { ...given, core: this.membership.follow(given.core) };
+    const options = withLatencies(
+      { ...given, core: this.membership.follow(given.core) },
+      this.latency,
+      () => this.detection.roundTrip.ms,
+    );
     this.options = options;
     this.detection = new Detection(given.patience, {
       ...shared,
       peers: this.peers,
+      grantedLeaseMs: () => ledBy(this.safety.state).leaseMs,
       configured: () => waitedFor(this.safety.state),
     });
     this.vm = new ReplicatedVm(options, {
@@ -115,7 +131,7 @@ export class ReplicaEngine {
       reaches: (peer) => this.peers.reaches(peer),
       view: () => this.core.status.view,
     });
-    this.connections = new Connections({ ...options, proofMs: options.core.leaseMs }, this.peers, {
+    this.connections = new Connections(options, this.peers, {
       ...shared,
       suspect: (peer, at) => this.takeovers.suspect(peer === this.primary, at),
       withoutGuest: (peer) => this.vm.onPeerLost(peer),
@@ -241,6 +257,7 @@ export class ReplicaEngine {
     else pace.lull.end();
     const starved = this.vm.readiness.cpu.isShort;
     this.detection.tick(now, progress, { idle: pace.lull.holds, starved, slept });
+    this.latency.tick(now, this.options.core.members);
     this.connections.tick(now, progress);
     const leads = progress.role === 'leading' ? this.leadingView : null;
     this.safety.tick(now, leads, progress.forced);

@@ -18,6 +18,7 @@ import type { Op, View } from '../wire/viewstamp.js';
 import { Backups } from './backups/backups.js';
 import { Boots } from './vm/boots.js';
 import type { LeadingFacts } from './vm/boots.js';
+import type { FsyncTimes } from './members/deadlines.js';
 import type { Detection } from './members/detection.js';
 import { DiskGrowth } from './sessions/disk-growth.js';
 import { DiskMarks } from './vm/disk-marks.js';
@@ -51,6 +52,7 @@ export interface VmPorts extends EnginePorts {
   readonly peers: Peers;
   readonly membership: SharedMembership;
   readonly detection: Detection;
+  readonly latency: FsyncTimes;
   leaseMs(): Milliseconds;
   isDurable(): boolean;
   now(): Milliseconds;
@@ -131,6 +133,7 @@ export class ReplicatedVm {
     const host = (): Omit<HostReport, 'reaches'> => ({
       ...readiness.report,
       ...ports.detection.report,
+      fsyncMs: ports.latency.ownMs,
       choseActive: this.backups.kinds.choseActive,
       resyncTurn: this.backups.turns.report(keeper.state.phase),
     });

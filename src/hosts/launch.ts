@@ -144,7 +144,8 @@ function spawnDaemon(directory: string, node: NodeConfig): Launched {
   writeSync(log, `${JSON.stringify(record)}\n`);
   const logStart = fstatSync(log).size;
   try {
-    const child = spawn(file, args, { stdio: ['ignore', log, log], detached: true, cwd: directory });
+    const env = { ...process.env, UV_THREADPOOL_SIZE: String(bounds.storageThreads) };
+    const child = spawn(file, args, { stdio: ['ignore', log, log], detached: true, cwd: directory, env });
     const started: Launched = { node, child, log: paths.log, logStart, ended: null };
     child.once('error', (error) => (started.ended = messageOf(error)));
     child.once('exit', (code, by) => (started.ended = `ended with ${code ?? by}`));

@@ -259,9 +259,17 @@ export const defaultBounds = {
   turnMaxMs: 300_000,
 
   // slow storage and slow links
+  /** Deadlines allow for fsyncs from the first duration up to the second. A longer one is a stall. */
+  fsyncAllowedMinMs: 10,
+  fsyncAllowedMaxMs: 2_500,
+  /** `falcon health` names storage and links that stay slower than this. */
+  fsyncSlowMs: 50,
+  roundTripSlowMs: 20,
   /** Between two attempts to store a vote or a record: doubles from the first to the second. */
   storeRetryMinMs: 100,
   storeRetryMaxMs: 2_000,
+  /** Of Node.js, for file operations. Each file that is written may hold one, and a vote must not wait for them. */
+  storageThreads: 16,
   /** Lines that wait for a log file's volume. Further ones are dropped. */
   logBacklogMaxBytes: 1024 * 1024,
 
@@ -490,9 +498,9 @@ export const defaultBounds = {
   /** `falcon up` waits so long for members that may have the last copy of the guest, and then says so. */
   guestWaitSaidMs: 15_000,
   /** A start waits so long for another one of the same cluster, which may make hosts and start all daemons. */
-  launchLockWaitMs: 120_000,
-  /** From the start of a daemon until its admin socket answers. */
-  daemonStartMs: 30_000,
+  launchLockWaitMs: 180_000,
+  /** From the start of a daemon until its admin socket answers. A first start takes about twenty fsyncs. */
+  daemonStartMs: 90_000,
   /** From then until there is a primary, beside what the guest may take to boot. */
   primaryWaitMs: 60_000,
   /** The default of `falcon down --timeout`: twice the 90 s that systemd gives a unit to stop. */

@@ -127,6 +127,7 @@ export const errorTable = {
   WAL_FAILED: { severity: 'fatal', exit: x.storage, text: 'the log could not be written' },
   WAL_FULL: { severity: 'fatal', exit: x.storage, text: 'the disk of the log is full' },
   HARD_STATE_LOST: { severity: 'fatal', exit: x.storage, text: 'both copies of the vote file are lost' },
+  STORAGE_SLOW: { severity: 'warning', exit: x.storage, text: "a member's storage is slow" },
   HARD_STATE_FAILED: { severity: 'fatal', exit: x.storage, text: 'the vote file could not be written' },
 
   // the fabric and the peers
@@ -134,6 +135,7 @@ export const errorTable = {
   VERBS_OPEN: { severity: 'fatal', exit: x.configuration, text: 'the RDMA device cannot be used' },
   FABRIC_CONNECT: { severity: 'error', exit: x.failure, text: 'the fabric cannot reach a peer' },
   FABRIC_BUSY: { severity: 'warning', exit: x.failure, text: 'the fabric takes no more work now' },
+  LINK_SLOW: { severity: 'warning', exit: x.failure, text: 'the links between the members are slow' },
   FABRIC_DOWN: { severity: 'warning', exit: x.failure, text: 'the connection to a peer is down' },
   FABRIC_REGION: { severity: 'fatal', exit: x.failure, text: 'a memory region cannot be registered' },
   FABRIC_BOUNDS: { severity: 'error', exit: x.failure, text: 'a remote access is out of bounds' },

@@ -59,6 +59,8 @@ export interface DataPlane extends StreamCommands {
   setStretch(stretch: number): void;
   /** Fewer heartbeats under a stretched lease, and longer sleeps. The primary's next output ends that, with `output-waits`. */
   setIdle(idle: boolean): void;
+  /** For slow storage: a passive backup may take so much longer to acknowledge a checkpoint. */
+  streamAllow(extraMs: number): void;
   /** The log on disk keeps this entry and all later ones; 0: none in particular. */
   keepLogFrom(op: Op): void;
   /** These members, as bits, get beacons over the VM's LAN. With `asks`, neighbours get ARP probes too. */

@@ -423,10 +423,11 @@ export class TransferSource {
     }
     if (s.phase !== 'copying') return;
     s.roundPages = figures.pages;
-    s.roundMs = now - s.stepAt;
+    // Neither a throttle nor further rounds would shorten the latency.
+    s.roundMs = Math.max(0, now - s.stepAt - (this.options.roundLatencyMs ?? 0));
     if (figures.sent >= this.options.settledPages) {
       s.slowestPageMs = Math.max(s.slowestPageMs, s.roundMs / figures.pages);
-      this.queue.measured(s.peer, s.roundMs / figures.sent);
+      this.queue.measured(s.peer, (now - s.stepAt) / figures.sent);
     }
     this.advance(s, now);
     this.out.push({ type: 'collect', session: s.id });

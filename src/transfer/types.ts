@@ -33,6 +33,8 @@ export interface TransferOptions extends QueueOptions {
    * (the next tick), unless more than `settledPages` are left.
    */
   readonly settleMs: Milliseconds;
+  /** What a round spends on round trips, however few pages it has. Absent: nothing. */
+  readonly roundLatencyMs?: Milliseconds;
   readonly overdueMs: Milliseconds;
   readonly roundsMax: number;
   /** A last round of at most so many pages is made from a copy of them, while the guest runs again. */

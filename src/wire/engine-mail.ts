@@ -109,8 +109,10 @@ export interface HostReport {
   readonly electedView: number;
   /** With `vm.backups: auto`: active backups have proved cheaper. */
   readonly choseActive: boolean;
-  /** A member that takes no turns omits it. */
+  /** `none` also for a member that takes no turns. */
   readonly resyncTurn: ResyncTurn;
+  /** How long an fsync takes there; 0: too short to matter, or it does not say. */
+  readonly fsyncMs: number;
 }
 
 export const noHostReport: HostReport = {
@@ -122,6 +124,7 @@ export const noHostReport: HostReport = {
   electedView: 0,
   choseActive: false,
   resyncTurn: 'none',
+  fsyncMs: 0,
 };
 
 export interface GuestReport extends HostReport {
@@ -211,7 +214,7 @@ export function encodeGuestReport(report: GuestReport, protocol: number = readin
   if (protocol >= readinessProtocol) {
     fields.push(bitsOf(report.faults, memberFaults), report.reaches ?? -1, report.missesBeacons ?? -1);
     fields.push(report.wantsStretch, report.electedView, report.choseActive, report.behind, report.lanProven);
-    if (report.resyncTurn !== 'none') fields.push(resyncTurns.indexOf(report.resyncTurn));
+    fields.push(resyncTurns.indexOf(report.resyncTurn), report.fsyncMs);
   }
   return Uint8Array.from([mailTags.engine, ...pack(fields)]);
 }
@@ -237,8 +240,9 @@ export function decodeGuestReport(bytes: Uint8Array): GuestReport | null {
 }
 
 function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport | null {
-  const [faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind, lanProven, turn] =
-    fields;
+  const [faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind, lanProven] = fields;
+  // Earlier releases of the protocol end before these.
+  const [turn, fsyncMs] = fields.slice(8);
   if (!isOp(faults) || !isOp(wantsStretch) || !isOp(electedView)) return null;
   if (![reaches, missesBeacons].every((mask) => mask === -1 || isOp(mask))) return null;
   if (typeof choseActive !== 'boolean' || typeof behind !== 'boolean' || typeof lanProven !== 'boolean')
@@ -254,6 +258,7 @@ function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport 
     electedView,
     choseActive,
     behind,
+    fsyncMs: isOp(fsyncMs) ? fsyncMs : 0,
   };
 }
 

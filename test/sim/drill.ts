@@ -10,8 +10,6 @@ import { ProtectionCheckers } from './protection-checkers.js';
 import { World } from './world.js';
 import type { SimNode, WorldOptions } from './world.js';
 
-/** For anything that must happen. Above the longest retransmission timeout of the simulated TCP. */
-const patienceMs = 8000;
 /** After so long the primary's verdict has to account for a fault: five missed reports, and a margin. */
 export const detectionMs = 150;
 /** For each running guest, in each step. */
@@ -28,6 +26,8 @@ export class Drill {
   readonly judge: ProtectionCheckers;
   /** Hosts that died because the verdict tolerated it. */
   toleratedDeaths = 0;
+  /** For anything that must happen. Above the longest retransmission timeout of the simulated TCP. */
+  patienceMs = 8000;
   private faultAtMs = -Infinity;
   private interrupts: (() => boolean) | null = null;
 
@@ -82,7 +82,7 @@ export class Drill {
   }
 
   async until(complaint: string, reached: () => boolean): Promise<void> {
-    assert(await this.pass(patienceMs, reached), `${complaint} within ${patienceMs} ms`);
+    assert(await this.pass(this.patienceMs, reached), `${complaint} within ${this.patienceMs} ms`);
   }
 
   async answer<T>(what: string, request: Promise<T>): Promise<T> {

@@ -120,7 +120,7 @@ export function makeEngine(
         },
       },
       keepSafety: async (state) => {
-await world.writeDirectory(node, replacedFile);
+        await world.writeDirectory(node, replacedFile);
         node.unforced ||= !forces(state);
         node.keptSafety = state;
         if (state.next !== null) return;
@@ -129,15 +129,15 @@ await world.writeDirectory(node, replacedFile);
         node.durability = durability;
       },
       logIsForced: async () => {
-await world.writeDirectory(node, replacedFile);
+        await world.writeDirectory(node, replacedFile);
         node.unforced = false;
       },
       keepRecord: async (record) => {
-await world.writeDirectory(node, replacedFile);
+        await world.writeDirectory(node, replacedFile);
         keepRecord(node, record);
       },
       keepMembership: async (next) => {
-await world.writeDirectory(node, replacedFile);
+        await world.writeDirectory(node, replacedFile);
         // As the bootstrap does: its connections to those who have left are not kept.
         for (const { id: peer, name } of node.seat.membership.members)
           if (!node.seat.readOnly && memberNamed(next, name) === undefined) world.reconnect(id, peer);

@@ -9,10 +9,20 @@ interface Request {
 }
 
 export class StorageTime {
-  /** Of every fsync. */
+  /** Of every fsync while the storage is slow; 0: it is not. */
   fsyncMs = 0;
+  private readonly usualMs: number;
   private requests: Request[] = [];
   private log = { busy: false, forMs: 0 };
+
+  constructor(usualMs: number) {
+    this.usualMs = usualMs;
+  }
+
+  /** Of a vote, a note or a record. */
+  get fileFsyncMs(): number {
+    return Math.max(this.usualMs, this.fsyncMs);
+  }
 
   /** Resolves after `ms` in which the volume did not hang. Rejects if the process dies first. */
   take(ms: number, hangs: () => boolean): Promise<void> {

@@ -37,12 +37,21 @@ import { LinkDelays } from './link-delays.js';
 import { firstSeat, shakeHands } from './members.js';
 import type { Seat } from './members.js';
 import type { NativeSimulation } from './native-simulation.js';
-import { agree, configOf, overshootPages, productionPlane, stagedPages, stream, timeScale } from './settings.js';
+import {
+  agree,
+  configOf,
+  overshootPages,
+  productionPlane,
+  stagedPages,
+  stream,
+  timeScale,
+} from './settings.js';
 import { StorageTime } from './storage-time.js';
 
 export const stepNs = 500_000;
 const nsPerMs = 1e6;
 const stepMs = stepNs / nsPerMs;
+const fileFsyncsMs = [0.5, 1, 2, 5];
 const capturesMax = 16;
 const flippedBit = 0x40;
 const observedFields = 9;
@@ -187,6 +196,7 @@ export class World {
     this.observed = new Float64Array(options.members * observedFields);
     this.sim = new (loadTestAddon().Simulation)(options.members, this.random.uint32()) as NativeSimulation;
     this.delays = new LinkDelays(this.sim, options.members);
+    const storageRandom = new Random(options.seed + 2);
     for (let id = 0; id < options.members; id++) {
       this.nodes.push({
         id,
@@ -206,7 +216,7 @@ export class World {
         keptSafety: null,
         unforced: false,
         diskSpeed: 0.7,
-        storageTime: new StorageTime(),
+        storageTime: new StorageTime(storageRandom.pick(fileFsyncsMs)),
         bootOp: 0,
         guest: null,
         failure: null,
@@ -368,13 +378,17 @@ export class World {
   }
 
   /** Resolves when a file in the daemon's directory may count as written. `allocates`: not in place. */
-  async writeDirectory(node: SimNode, { fsyncs, allocates }: { fsyncs: number; allocates: boolean }): Promise<void> {
+  async writeDirectory(
+    node: SimNode,
+    { fsyncs, allocates }: { fsyncs: number; allocates: boolean },
+  ): Promise<void> {
     const { storageTime, engine } = node;
     // A clean stop seals the disks after the simulated process has ended.
     if (engine === null) return;
-    await storageTime.take(fsyncs * storageTime.fsyncMs, () => node.faults.logVolume === 'hung');
+    await storageTime.take(fsyncs * storageTime.fileFsyncMs, () => node.faults.logVolume === 'hung');
     if (node.engine !== engine) throw new Error('the process has died');
     if (node.faults.logVolume === 'full' && allocates) throw noSpace();
+    if (node.faults.logVolume === 'failed') throw new Error('EIO');
   }
 
   private makeGuest(node: SimNode): SimGuest {
@@ -642,7 +656,9 @@ export class World {
     const events = this.sim.poll(
       node.id,
       localNs,
-      this.random.chance(node.diskSpeed) && logVolume !== 'hung' && node.storageTime.finishesBatch(stepMs / node.diskSpeed, () => this.progress(node)),
+      this.random.chance(node.diskSpeed) &&
+        logVolume !== 'hung' &&
+        node.storageTime.finishesBatch(stepMs / node.diskSpeed, () => this.progress(node)),
     );
     if (eventLoopHangs) return;
     node.storageTime.step(stepMs);

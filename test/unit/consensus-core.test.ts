@@ -349,3 +349,43 @@ t.test('a primary in doubt that beats is followed on, and one that does not is f
     'with one it lasts as long as the lease, and a little',
   );
 });
+
+/** A candidate in view 1, at the moment when its vote is to be stored. */
+function standing(): Bench {
+  const bench = new Bench();
+  while (bench.core.status.phase !== 'asking') pass(bench, 5);
+  bench.mail(1, { type: 'pre-vote-reply', view: 1, granted: true, reason: '', currentView: 0 });
+  bench.step({ type: 'promised', view: 1, tail: emptyTail, heartbeatAckedAt: null });
+  return bench;
+}
+
+function pass(bench: Bench, ms: number): string {
+  for (const end = bench.now + ms; bench.now < end;) bench.step({ type: 'tick', now: (bench.now += 5) });
+  return bench.core.status.role;
+}
+
+t.test('a candidacy outlasts its own fsyncs and those of its voters', async (t) => {
+  const bench = standing();
+  bench.now += 4000;
+  bench.step({ type: 'persisted' });
+  t.equal(pass(bench, 100), 'candidate');
+  bench.step({ type: 'peer-fsync', node: 1, fsyncMs: 2000 });
+  t.equal(pass(bench, 8000), 'candidate');
+  t.equal(pass(bench, 300), 'backup');
+});
+
+t.test('a late vote elects, unless another view has been promised', async (t) => {
+  const vote = {
+    type: 'vote-reply',
+    view: 1,
+    granted: true,
+    reason: '',
+    currentView: 1,
+    tail: emptyTail,
+  } as const;
+  const [patient, overtaken] = [standing(), standing()];
+  t.same([pass(patient, 4000), pass(overtaken, 4000)], ['backup', 'backup']);
+  t.same(patient.mail(1, vote), ['role', 'lead']);
+  overtaken.mail(2, { type: 'vote', view: 2, last: { view: 0, op: 0 }, handover: false });
+  t.same(overtaken.mail(1, vote), []);
+});

@@ -106,7 +106,11 @@ void t.test('zero ranges are replayed before the pages, across disks', async (t)
 
 for (let written = 0; written <= pages.length; written++) {
   void t.test(`a batch that was cut after ${written} pages is completed`, async (t) => {
-    const host = await cutHost(t, Buffer.concat([record, Buffer.from('the rest of a longer record')]), written);
+    const host = await cutHost(
+      t,
+      Buffer.concat([record, Buffer.from('the rest of a longer record')]),
+      written,
+    );
     t.same([host.start().note.content, host.holds(4), fs.existsSync(host.journal)], ['whole', true, false]);
   });
 }
@@ -149,6 +153,7 @@ void t.test('disks do not become consistent while such a record cannot be remove
   const { notes, journal } = await cutHost(t, record, 2);
   fs.rmSync(journal);
   fs.mkdirSync(journal);
-  for (const content of ['partial', 'whole'] as const) await t.rejects(notes.write({ ...notes.note, content }));
+  for (const content of ['partial', 'whole'] as const)
+    await t.rejects(notes.write({ ...notes.note, content }));
   t.equal(notes.note.content, 'partial');
 });

@@ -67,11 +67,13 @@ class Members {
 
   private start(self: number): DiskRecord {
     const options = { self, members: [...this.views.keys()], recoveredOp: 0 };
-    return new DiskRecord(
-      options,
-      this.notes[self]!,
-{ peers: this.peers[self]!, clock: this.notes[self]!, tell: () => this.tell(self), log: () => undefined, stopped: () => false },
-    );
+    return new DiskRecord(options, this.notes[self]!, {
+      peers: this.peers[self]!,
+      clock: this.notes[self]!,
+      tell: () => this.tell(self),
+      log: () => undefined,
+      stopped: () => false,
+    });
   }
 
   /** Those that are up follow the view. */

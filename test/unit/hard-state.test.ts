@@ -207,36 +207,39 @@ void t.test('short writes and short reads change nothing', async (t) => {
   t.same(openHardState(disk, directory, identity).state, next);
 });
 
-void t.test('a write that fails or stops anywhere: the old state or the new one, also after a retry', async (t) => {
-  const clean = prepared();
-  const cleanStore = openHardState(clean, directory, identity);
-  const before = clean.operations;
-  await cleanStore.write(next);
-  const seen = new Set<number>();
-  for (const failWith of ['EIO', 'ENOSPC']) {
-    for (let stop = before + 1; stop <= clean.operations; stop++) {
-      for (let choice = 0; choice < 4; choice++) {
-        const disk = prepared();
-        const store = openHardState(disk, directory, identity);
-        disk.failAt = stop;
-        disk.failWith = failWith;
-        await t.rejects(store.write(next), { code: 'HARD_STATE_FAILED' });
-        t.same(store.state, voted);
-        disk.failAt = disk.operations + 1;
-        await t.rejects(store.write(next), { code: 'HARD_STATE_FAILED' });
-        disk.losePower(choice);
-        const found = openHardState(disk, directory, identity).state;
-        seen.add(found.view);
-        t.ok(found.view === voted.view || found.view === next.view);
-        t.same(found, found.view === voted.view ? voted : next);
-        // Whatever it is, it stays so.
-        disk.losePower(0);
-        t.same(openHardState(disk, directory, identity).state, found);
+void t.test(
+  'a write that fails or stops anywhere: the old state or the new one, also after a retry',
+  async (t) => {
+    const clean = prepared();
+    const cleanStore = openHardState(clean, directory, identity);
+    const before = clean.operations;
+    await cleanStore.write(next);
+    const seen = new Set<number>();
+    for (const failWith of ['EIO', 'ENOSPC']) {
+      for (let stop = before + 1; stop <= clean.operations; stop++) {
+        for (let choice = 0; choice < 4; choice++) {
+          const disk = prepared();
+          const store = openHardState(disk, directory, identity);
+          disk.failAt = stop;
+          disk.failWith = failWith;
+          await t.rejects(store.write(next), { code: 'HARD_STATE_FAILED' });
+          t.same(store.state, voted);
+          disk.failAt = disk.operations + 1;
+          await t.rejects(store.write(next), { code: 'HARD_STATE_FAILED' });
+          disk.losePower(choice);
+          const found = openHardState(disk, directory, identity).state;
+          seen.add(found.view);
+          t.ok(found.view === voted.view || found.view === next.view);
+          t.same(found, found.view === voted.view ? voted : next);
+          // Whatever it is, it stays so.
+          disk.losePower(0);
+          t.same(openHardState(disk, directory, identity).state, found);
+        }
       }
     }
-  }
-  t.equal(seen.size, 2);
-});
+    t.equal(seen.size, 2);
+  },
+);
 
 void t.test('a start that fails anywhere loses nothing', (t) => {
   const clean = prepared();

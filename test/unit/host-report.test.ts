@@ -19,6 +19,7 @@ const report: GuestReport = {
   wantsStretch: 4,
   electedView: 7,
   choseActive: true,
+  fsyncMs: 100,
 };
 const fieldsOf = (one: GuestReport, protocol: number): unknown[] =>
   unpack(encodeGuestReport(one, protocol).subarray(1)) as unknown[];
@@ -29,8 +30,8 @@ const decodeWith = (fields: readonly unknown[]): GuestReport | null =>
   decodeGuestReport(Uint8Array.of(mailTags.engine, ...pack([...older, ...fields])));
 
 void t.test('protocol 12 appends its fields to those of protocol 11', async (t) => {
-  t.strictSame(fieldsOf(report, 12), [...older, ...host]);
-  t.strictSame(decodeWith(host), report);
+  t.strictSame(fieldsOf(report, 12), [...older, ...host, 0, 100]);
+  t.strictSame(decodeWith(host), { ...report, fsyncMs: 0 }, 'the fsync time is optional');
   t.strictSame(
     [0, 1, 2, 3, 4, 5].flatMap((bit) => decodeWith(host.with(0, 1 << bit))?.faults),
     [
@@ -51,6 +52,7 @@ void t.test('an empty mask differs from none, and the largest report fits', asyn
     ...{ servedView: big, count: big, servedOp: big, levelAt: big, electedView: big, behind: true },
     ...{ faults: [...memberFaults], reaches: mask, missesBeacons: mask, wantsStretch: 1024 },
     resyncTurn: 'granted' as const,
+    fsyncMs: 2500,
   };
   for (const more of [{ reaches: 0, missesBeacons: 0 }, { reaches: null, missesBeacons: null }, largest])
     t.strictSame(decodeGuestReport(encodeGuestReport({ ...report, ...more })), { ...report, ...more });
@@ -75,12 +77,12 @@ void t.test('an older member has no faults, and takes no part in the probes', as
 });
 
 void t.test('a resync turn follows the fields that every member of protocol 12 reads', async (t) => {
-  t.strictSame(fieldsOf({ ...report, resyncTurn: 'waiting' }, 12), [...older, ...host, 1]);
+  t.strictSame(fieldsOf({ ...report, resyncTurn: 'waiting' }, 12), [...older, ...host, 1, 100]);
   t.equal(decodeWith([...host, 2])?.resyncTurn, 'granted');
 });
 
 void t.test('fields of a newer protocol are ignored', async (t) => {
-  t.strictSame(decodeWith([...host, 'more', 1]), report);
+  t.strictSame(decodeWith([...host, 0, 100, 'more', 1]), report);
 });
 
 void t.test('a malformed report is refused as a whole', async (t) => {

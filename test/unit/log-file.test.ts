@@ -68,14 +68,17 @@ t.test('a log that was renamed goes on under its old name, within its bound', as
   closeSync(nowhere);
 });
 
-t.test('a write does not wait for the file, and what exceeds the backlog is dropped and reported', async (t) => {
-  const path = join(temporaryDirectory(t), 'falcond.log');
-  const log = new BoundedLog(openSync(path, 'a'), Infinity);
-  const dropped: number[] = [];
-  log.onDropped = (bytes) => dropped.push(bytes);
-  log.write(Buffer.alloc(bounds.logBacklogMaxBytes));
-  log.write('one more\n');
-  t.equal(statSync(path).size, 0);
-  await log.close();
-  t.same([statSync(path).size, dropped], [bounds.logBacklogMaxBytes, [9]]);
-});
+t.test(
+  'a write does not wait for the file, and what exceeds the backlog is dropped and reported',
+  async (t) => {
+    const path = join(temporaryDirectory(t), 'falcond.log');
+    const log = new BoundedLog(openSync(path, 'a'), Infinity);
+    const dropped: number[] = [];
+    log.onDropped = (bytes) => dropped.push(bytes);
+    log.write(Buffer.alloc(bounds.logBacklogMaxBytes));
+    log.write('one more\n');
+    t.equal(statSync(path).size, 0);
+    await log.close();
+    t.same([statSync(path).size, dropped], [bounds.logBacklogMaxBytes, [9]]);
+  },
+);

@@ -31,6 +31,7 @@ t.test(
         clock: { now: () => 0 },
         log: () => undefined,
         stopped: () => false,
+        latency: { ownMs: 0, slowestMs: 0 },
         speaks: () => verdictProtocol,
         keepRecord: () => Promise.resolve(),
       },

@@ -40,6 +40,7 @@ export interface PlaneCommands extends OfView, OfSession {
   feed: Numbers<'peer' | 'view' | 'agreeOp'>;
   setTimes: Numbers<'heartbeatNs' | 'leaseNs'>;
   setStretch: Numbers<'stretch'>;
+  streamAllow: { extraNs: number };
   setIdle: { idle: boolean };
   keepLogFrom: Numbers<'op'>;
   probeLan: { members: number; asks: boolean };
@@ -133,6 +134,9 @@ export class NativePlane implements DataPlane {
   }
   setStretch(stretch: number): void {
     this.command('setStretch', { stretch });
+  }
+  streamAllow(extraMs: number): void {
+    this.command('streamAllow', { extraNs: extraMs * nsPerMs });
   }
   setIdle(idle: boolean): void {
     this.command('setIdle', { idle });

@@ -407,12 +407,19 @@ export class Bootstrap {
 
   private replacementsIn({ places }: Hello): BootstrapMember[] {
     return [...this.members.values()]
-      .filter(({ index, incarnation }) => index !== this.options.self.index && (places[index]?.incarnation ?? 0) > incarnation)
+      .filter(
+        ({ index, incarnation }) =>
+          index !== this.options.self.index && (places[index]?.incarnation ?? 0) > incarnation,
+      )
       .map((member) => ({ ...member, ...places[member.index] }));
   }
 
   /** Whom the peer knows to be replaced is let in here no more either. The two meet again when that is stored. */
-  private async learn(socket: TLSSocket, peer: number, replacements: readonly BootstrapMember[]): Promise<void> {
+  private async learn(
+    socket: TLSSocket,
+    peer: number,
+    replacements: readonly BootstrapMember[],
+  ): Promise<void> {
     for (const member of replacements) {
       try {
         await this.options.remember(member);

@@ -14,8 +14,8 @@ import type { EnginePorts } from '../types.js';
 const missedReports = 3;
 
 export interface ConnectionsOptions {
-  /** What was on its way when a doubt began has come by then. */
-  readonly proofMs: number;
+  /** What was on its way when a doubt began has come after a lease. */
+  readonly core: { readonly leaseMs: number };
   readonly reportIntervalMs: number;
   readonly mailSilenceMs: number;
 }
@@ -100,12 +100,16 @@ export class Connections {
   }
 
   tick(now: number, progress: PlaneProgress): void {
-    const { mailSilenceMs, proofMs, reportIntervalMs } = this.options;
+    const { mailSilenceMs, core, reportIntervalMs } = this.options;
     for (const peer of this.peers.silent(now, mailSilenceMs, progress)) {
       const why = `the peer is up, but no message or entry got through for ${mailSilenceMs} ms`;
       this.renew(peer, 'FABRIC_DOWN', why);
     }
-    for (const [peer, lives] of this.peers.settleDoubts(now, proofMs, missedReports * reportIntervalMs)) {
+    for (const [peer, lives] of this.peers.settleDoubts(
+      now,
+      core.leaseMs,
+      missedReports * reportIntervalMs,
+    )) {
       this.ports.step({ type: 'peer-doubt', now, node: peer, doubted: !lives });
       if (lives)
         this.ports.log('info', 'the peer is up: the fabric continues without the bootstrap connection', {

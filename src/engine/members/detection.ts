@@ -1,19 +1,23 @@
 /** Joins adaptive failure detection (src/consensus/patience.ts) to the core and the data plane, and counts unplanned elections. */
 import { highestStretch, idleStretch, Patience, stretched } from '../../consensus/patience.js';
 import type { PatienceOptions, Waits } from '../../consensus/patience.js';
+import { RoundTrip } from '../../consensus/round-trip.js';
 import type { Event, Milliseconds } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
 import type { PlaneProgress } from '../../ports/data-plane.js';
+import { readinessProtocol } from '../../wire/engine-mail.js';
 import type { HostReport } from '../../wire/engine-mail.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { Activity } from '../activity.js';
 import type { Peers } from './peers.js';
 import type { EnginePorts } from '../types.js';
 
-export interface DetectionPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'log'> {
+export interface DetectionPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'log' | 'speaks'> {
   readonly peers: Peers;
   /** As the safety settings have them. */
   configured(): Waits;
+  /** The lease that the data plane grants, before any stretch. */
+  grantedLeaseMs(): Milliseconds;
   step(event: Event): void;
 }
 
@@ -27,6 +31,7 @@ export interface Rest {
 }
 
 export class Detection {
+  readonly roundTrip = new RoundTrip();
   private readonly options: PatienceOptions;
   private readonly ports: DetectionPorts;
   private readonly patience: Patience;
@@ -86,9 +91,10 @@ export class Detection {
 
   tick(now: Milliseconds, { role, leaseEndsAt }: PlaneProgress, { idle, starved, slept }: Rest): void {
     if (idle !== this.idle) this.ports.plane.setIdle((this.idle = idle));
+    this.measure(now, role === 'leading' ? leaseEndsAt : null);
     if (role !== 'leading') return;
     const { stretch, adapted } = this.patience;
-    let wanted = 1;
+    let wanted = this.roundTrip.stretchFor(this.ports.grantedLeaseMs());
     for (const { wantsStretch } of this.ports.peers.reports.values()) wanted = Math.max(wanted, wantsStretch);
     const { leaseMs } = this.ports.configured();
     this.patience.lead({
@@ -109,6 +115,16 @@ export class Detection {
     const highest = highestStretch(this.ports.configured().leaseMs, this.options.ceilingMs);
     this.ports.plane.setStretch(Math.min(this.patience.stretch, highest));
     this.ports.step({ type: 'timing', now: this.ports.clock.now(), timing: this.waits });
+  }
+
+  private measure(now: Milliseconds, leaseEndsAt: Milliseconds | null): void {
+    const leaseMs = this.ports.grantedLeaseMs();
+    // An older member grants no stretch.
+    const known =
+      leaseEndsAt !== null &&
+      [...this.ports.peers.connected].every((peer) => this.ports.speaks(peer) >= readinessProtocol);
+    const sentAt = known ? leaseEndsAt - this.patience.stretch * leaseMs : null;
+    this.roundTrip.observe({ now, sentAt, intervalMs: leaseMs });
   }
 
   private get idleStretch(): number {

@@ -23,14 +23,15 @@ import { entryKinds } from '../../ports/data-plane.js';
 import { mailTags } from '../../wire/engine-mail.js';
 import { unpacked } from '../../wire/unpacked.js';
 import type { View } from '../../wire/viewstamp.js';
+import { changeTimeoutMs } from './deadlines.js';
+import type { FsyncTimes } from './deadlines.js';
 import { StoreJob } from '../store-job.js';
 import type { StoreJobPorts } from '../store-job.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
-export interface SafetyPorts extends StoreJobPorts, Pick<
-  EnginePorts,
-  'plane' | 'keepSafety' | 'logIsForced' | 'speaks'
-> {
+export interface SafetyPorts
+  extends StoreJobPorts, Pick<EnginePorts, 'plane' | 'keepSafety' | 'logIsForced' | 'speaks'> {
+  readonly latency: FsyncTimes;
   /** The times to wait for have changed. */
   retimed(): void;
   connected(): Iterable<NodeId>;
@@ -132,7 +133,8 @@ export class SafetyChange {
       return said?.state.count === count && said.view === leads;
     });
     if (all && !this.isForcing) this.propose({ step: 'adopt', count });
-    else if (now > this.since + bounds.safetyChangeMs) this.propose({ step: 'keep', count });
+    else if (now > this.since + changeTimeoutMs(bounds.safetyChangeMs, this.ports.latency))
+      this.propose({ step: 'keep', count });
   }
 
   /** Resolves when nothing is being stored. */
@@ -152,7 +154,11 @@ export class SafetyChange {
 
   private learn(state: SafetyState): void {
     this.known = state;
-    if (state !== this.state) this.job.attempt(() => this.ports.keepSafety(state), () => this.become(state));
+    if (state !== this.state)
+      this.job.attempt(
+        () => this.ports.keepSafety(state),
+        () => this.become(state),
+      );
   }
 
   private become(state: SafetyState): void {
@@ -177,11 +183,14 @@ export class SafetyChange {
   }
 
   private logIsForced(): void {
-    this.job.attempt(() => this.ports.logIsForced(), () => {
-      this.isForcing = false;
-      // The others may have given up asking.
-      this.since = this.ports.clock.now();
-    });
+    this.job.attempt(
+      () => this.ports.logIsForced(),
+      () => {
+        this.isForcing = false;
+        // The others may have given up asking.
+        this.since = this.ports.clock.now();
+      },
+    );
   }
 
   private tellAll(): void {

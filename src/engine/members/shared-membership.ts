@@ -120,11 +120,14 @@ export class SharedMembership {
   private store(): void {
     const { pending } = this;
     if (pending === null) return;
-    this.job.attempt(() => this.ports.keepMembership(pending.next), () => {
-      if (this.pending === pending) this.pending = null;
-      this.become(pending.next, pending.view);
-      this.store();
-    });
+    this.job.attempt(
+      () => this.ports.keepMembership(pending.next),
+      () => {
+        if (this.pending === pending) this.pending = null;
+        this.become(pending.next, pending.view);
+        this.store();
+      },
+    );
   }
 
   private become(next: Membership, view: View): void {

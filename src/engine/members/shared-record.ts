@@ -16,6 +16,8 @@ import { entryKinds } from '../../ports/data-plane.js';
 import { mailTags, verdictProtocol } from '../../wire/engine-mail.js';
 import { unpacked } from '../../wire/unpacked.js';
 import type { View } from '../../wire/viewstamp.js';
+import { changeTimeoutMs } from './deadlines.js';
+import type { FsyncTimes } from './deadlines.js';
 import type { Peers } from './peers.js';
 import { StoreJob } from '../store-job.js';
 import type { StoreJobPorts } from '../store-job.js';
@@ -25,6 +27,7 @@ import type { EngineOptions, EnginePorts } from '../types.js';
 export type ChangeOutcome = 'done' | 'busy' | 'timeout' | 'deposed';
 
 export interface RecordPorts extends StoreJobPorts, Pick<EnginePorts, 'plane' | 'speaks' | 'keepRecord'> {
+  readonly latency: FsyncTimes;
   readonly peers: Peers;
 }
 
@@ -71,7 +74,7 @@ export class SharedRecord {
   commit(part: Partial<ClusterRecord>, view: View, vouched: readonly NodeId[] = []): Promise<ChangeOutcome> {
     if (this.change !== null) return Promise.resolve('busy');
     return new Promise((resolve) => {
-      const until = this.ports.clock.now() + bounds.recordChangeMs;
+      const until = this.ports.clock.now() + changeTimeoutMs(bounds.recordChangeMs, this.ports.latency);
       this.change = { part: { ...emptyRecord, ...part }, view, vouched, until, resolve };
       this.nextAt = 0;
     });
@@ -149,11 +152,14 @@ export class SharedRecord {
   private spread(): void {
     const { known } = this;
     if (known !== this.stored)
-      this.job.attempt(() => this.ports.keepRecord(known), () => {
-        this.stored = known;
-        for (const peer of this.told.keys()) if (!this.lags(peer)) this.tell(peer, false);
-        this.spread();
-      });
+      this.job.attempt(
+        () => this.ports.keepRecord(known),
+        () => {
+          this.stored = known;
+          for (const peer of this.told.keys()) if (!this.lags(peer)) this.tell(peer, false);
+          this.spread();
+        },
+      );
     for (const peer of this.ports.peers.connected) if (this.lags(peer)) this.tell(peer, true);
   }
 

@@ -258,12 +258,15 @@ export class DiskRecord {
     const { latest, changes } = this;
     const { made } = changes;
     if (changes.stored === made) return;
-    this.job.attempt(() => this.notes.write(latest), () => {
-      changes.stored = made;
-      this.current = withDoubtsOf(withNewerTerm(latest, this.current), this.latest);
-      this.store();
-      this.ports.tell();
-    });
+    this.job.attempt(
+      () => this.notes.write(latest),
+      () => {
+        changes.stored = made;
+        this.current = withDoubtsOf(withNewerTerm(latest, this.current), this.latest);
+        this.store();
+        this.ports.tell();
+      },
+    );
   }
 }
 

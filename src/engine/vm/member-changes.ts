@@ -25,6 +25,8 @@ import type { Membership } from '../../wire/membership.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { LeadingFacts } from './boots.js';
 import type { DiskRecord } from './disk-record.js';
+import { changeTimeoutMs } from '../members/deadlines.js';
+import type { FsyncTimes } from '../members/deadlines.js';
 import type { Peers } from '../members/peers.js';
 import type { Roster } from './roster.js';
 import type { SharedMembership } from '../members/shared-membership.js';
@@ -36,6 +38,7 @@ export type MemberOutcome = ChangeOutcome | { readonly refused: string };
 
 export interface MemberChangesPorts extends Pick<EnginePorts, 'clock' | 'speaks'> {
   readonly membership: SharedMembership;
+  readonly latency: FsyncTimes;
   readonly peers: Peers;
   readonly roster: Roster;
   readonly record: SharedRecord;
@@ -77,7 +80,7 @@ export class MemberChanges {
   ask(change: MemberChange, view: View): Promise<MemberOutcome> {
     if (this.request !== null) return Promise.resolve('busy');
     return new Promise((resolve) => {
-      const until = this.ports.clock.now() + bounds.recordChangeMs;
+      const until = this.ports.clock.now() + changeTimeoutMs(bounds.recordChangeMs, this.ports.latency);
       this.request = { change, view, until, resolve, obstacle: null, staying: null };
     });
   }

@@ -14,6 +14,7 @@ import { oneLine } from '../../lib/one-line.js';
 import { falconCommand } from '../../lib/shell.js';
 import { answered, endLines, primaryOf, verdictBearer } from '../replicas.js';
 import { scheduleTrouble } from './schedule-text.js';
+import { slowdownTexts } from './slowdown-text.js';
 import { faultsText } from './survival.js';
 import { queuedText } from './wait-reasons.js';
 
@@ -68,7 +69,9 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
   const backups = scheduleTrouble(place.directory, rows, primary.schedule);
   return {
     state: healthStateOf(verdict),
-    reason: [reason, queuedText(primary), elections, backups?.text].filter((part) => part != null).join('; '),
+    reason: [reason, ...slowdownTexts(answered(rows)), queuedText(primary), elections, backups?.text]
+      .filter((part) => part != null)
+      .join('; '),
     remedy:
       remedyOf(place, rows, primary) ??
       backups?.remedy ??
@@ -93,7 +96,8 @@ function withoutPrimary(place: ClusterPlace, rows: readonly StatusRow[], status:
     const reason = `${node} follows the primary ${primary}, which does not respond to this command`;
     return { state: 'UNKNOWN', reason, remedy: falconCommand('doctor', place.directory) };
   }
-  const reason = `${node} has no primary, and an election needs a majority${because(away)}`;
+  const cause = `${node} has no primary, and an election needs a majority${because(away)}`;
+  const reason = [cause, ...slowdownTexts(answered(rows))].join('; ');
   return { state: 'DOWN', reason, remedy: repair(place, rows, away) ?? watch(place) };
 }
 

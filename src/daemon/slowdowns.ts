@@ -1,0 +1,19 @@
+/** What slows this replica down, for its status. None of it changes the verdict. */
+import type { Slowdown } from '../api/status.js';
+import type { ReplicaEngine } from '../engine/replica.js';
+import { bounds } from '../lib/bounds.js';
+
+export function slowdownsOf(engine: ReplicaEngine): Slowdown[] {
+  const slowdowns: Slowdown[] = [];
+  const fsyncMs = engine.latency.sustainedMs;
+  if (fsyncMs >= bounds.fsyncSlowMs)
+    slowdowns.push({ code: 'STORAGE_SLOW', detail: `an fsync takes ${roughly(fsyncMs)} ms` });
+  const roundTripMs = engine.detection.roundTrip.ms;
+  if (roundTripMs >= bounds.roundTripSlowMs)
+    slowdowns.push({ code: 'LINK_SLOW', detail: `a round trip takes ${roughly(roundTripMs)} ms` });
+  return slowdowns;
+}
+
+function roughly(ms: number): number {
+  return Number(ms.toPrecision(2));
+}
