@@ -50,8 +50,8 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
   'src/operations': {
     observe: [],
     hardware: [],
-    backup: [],
-    check: [],
+    backup: ['observe'],
+    check: ['observe'],
     lifecycle: ['hardware', 'observe'],
     create: ['backup', 'lifecycle'],
     members: ['create', 'lifecycle', 'observe'],
