@@ -99,6 +99,8 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
     'This host is no longer a member. Stop its replica; to use the host again, run `falcon member add`.',
   MEMBER_REPLACED: 'This host is no longer a member. Do not start it again; its directory can be removed.',
   METHOD_UNKNOWN: 'The host runs an older release. Install the new one there and run `falcon restart`.',
+  SIDE_JOB_FAILED:
+    'The VM is not affected, and the job restarts by itself. If it fails again and again, remove the cause that the log names.',
   METRICS_UNAVAILABLE:
     'Check that the host has the address in the `metrics` section, and that the port is free. The VM is not affected.',
   MIGRATION_FAILED: 'The lines before it say where the VM runs. Remove the cause, and run the command again.',

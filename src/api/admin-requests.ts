@@ -47,9 +47,11 @@ const placement = z.object({
   except: z.array(z.string()).default([]).describe('Hosts to leave out.'),
 });
 
+const targetSchema = z.string().refine((text) => !text.includes('\0'), 'must not contain a NUL character');
+
 const scheduleSchema = z.object({
-  everyMs: z.int().min(bounds.scheduleEveryMinMs).describe('The interval.'),
-  target: z.string().max(bounds.logLineMaxChars).describe('As for `backup-target`.'),
+  everyMs: z.int().min(bounds.scheduleEveryMinMs).max(bounds.scheduleEveryMaxMs).describe('The interval.'),
+  target: targetSchema.max(bounds.logLineMaxChars).describe('As for `backup-target`.'),
   repository: z.uuid().describe('What `backup-target` has returned.'),
   keepDaily: z.int().min(0).describe('Days whose first point is kept.'),
   keepWeekly: z.int().min(0).describe('Weeks whose first point is kept.'),
@@ -186,7 +188,7 @@ export const adminRequests = {
   },
   'backup-target': {
     description: 'Open or make the repository of a schedule from this host, which then accepts that target.',
-    params: z.object({ target: z.string().describe('A directory, or `[USER@]HOST:/DIRECTORY`.') }),
+    params: z.object({ target: targetSchema.describe('A directory, or `[USER@]HOST:/DIRECTORY`.') }),
     result: returns<{ readonly repository: string }>('`{repository}`: its id'),
   },
   'backup-schedule': {

@@ -9,8 +9,11 @@ import { chmodSync, statSync, unlinkSync } from 'node:fs';
 import { createServer } from 'node:net';
 import type { Server, Socket } from 'node:net';
 
+import { InvariantError } from '../lib/assert.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, errnoOf, FalconError } from '../lib/errors.js';
+import { outsideJobs, SideJob } from '../lib/side-job.js';
+import type { Warn } from '../lib/side-job.js';
 import { adminRequests } from './admin-requests.js';
 import { someoneListens } from './client.js';
 import { errorReply, formatLine, LineSplitter, parseRequest } from './protocol.js';
@@ -30,6 +33,8 @@ export interface AdminServerOptions {
   readonly slowMs?: number;
   /** How long a connection may have no request under way. */
   readonly idleMs?: number;
+  /** Gets the server's own failures. A handler's error goes to its client. */
+  readonly warn?: Warn;
 }
 
 /**
@@ -44,16 +49,15 @@ export async function startAdminServer(
 ): Promise<AdminServer> {
   await removeStaleSocket(path);
   const connections = new Set<Connection>();
+  const { slowMs = bounds.adminSlowMs, idleMs = bounds.adminIdleMs, warn = (): void => undefined } = options;
+  const job = new SideJob('admin requests', warn, bounds.operatorJobTime);
   const server = createServer((socket) =>
-    accept(socket, connections, handlers, {
-      slowMs: bounds.adminSlowMs,
-      idleMs: bounds.adminIdleMs,
-      ...options,
-    }),
+    job.run(() => accept(new Connection(socket, handlers, job, slowMs), connections, idleMs)),
   );
   await listen(server, path);
+  server.on('error', (error) => job.fail(error));
   chmodSync(path, 0o600);
-  return closer(server, path, connections);
+  return closer(server, path, connections, job);
 }
 
 /** Removes a socket that nobody listens on. Errors: ALREADY_RUNNING if somebody does. */
@@ -75,10 +79,11 @@ function listen(server: Server, path: string): Promise<void> {
   });
 }
 
-function closer(server: Server, path: string, connections: Set<Connection>): AdminServer {
+function closer(server: Server, path: string, connections: Set<Connection>, job: SideJob): AdminServer {
   const socketFile = statSync(path);
   let closing: Promise<void> | null = null;
   async function close(): Promise<void> {
+    job.stop();
     // The path may be another daemon's by now, if somebody removed ours by hand.
     const current = statSync(path, { throwIfNoEntry: false });
     const stopped = new Promise<void>((resolve) => server.close(() => resolve()));
@@ -102,25 +107,20 @@ function removeIfThere(path: string): void {
   }
 }
 
-function accept(
-  socket: Socket,
-  connections: Set<Connection>,
-  handlers: AdminHandlers,
-  { slowMs, idleMs }: Required<AdminServerOptions>,
-): void {
-  const connection = new Connection(socket, handlers, slowMs);
+function accept(connection: Connection, connections: Set<Connection>, idleMs: number): void {
   if (connections.size >= bounds.adminConnectionsMax) {
     connection.refuse(new FalconError('ADMIN_BUSY', `${bounds.adminConnectionsMax} connections are open`));
     return;
   }
   connections.add(connection);
-  socket.once('close', () => connections.delete(connection));
+  connection.socket.once('close', () => connections.delete(connection));
   connection.start(idleMs);
 }
 
 /** One client: requests are answered one after the other, and reading stops while one is being answered. */
 class Connection {
-  private readonly socket: Socket;
+  readonly socket: Socket;
+  private readonly job: SideJob;
   private readonly handlers: AdminHandlers;
   private readonly slowMs: number;
   private readonly splitter = new LineSplitter();
@@ -128,7 +128,8 @@ class Connection {
   private answering = false;
   private slowTimer: NodeJS.Timeout | null = null;
 
-  constructor(socket: Socket, handlers: AdminHandlers, slowMs: number) {
+  constructor(socket: Socket, handlers: AdminHandlers, job: SideJob, slowMs: number) {
+    this.job = job;
     this.socket = socket;
     this.handlers = handlers;
     this.slowMs = slowMs;
@@ -142,7 +143,7 @@ class Connection {
       if (!this.answering && this.socket.writable)
         this.refuse(new FalconError('REQUEST_SLOW', 'the connection was idle'));
     });
-    this.socket.on('data', (chunk) => this.onData(chunk));
+    this.socket.on('data', (chunk) => this.job.run(() => this.onData(chunk)));
     this.socket.once('close', () => this.stopTimer());
   }
 
@@ -192,7 +193,8 @@ class Connection {
       line !== undefined && !this.socket.destroyed;
       line = this.lines.shift()
     ) {
-      const { reply, wrong } = await this.answer(line);
+      await this.job.turn();
+      const { reply, wrong } = await this.job.charge(() => this.answer(line));
       if (wrong !== null) {
         this.refuse(wrong);
         return;
@@ -212,9 +214,11 @@ class Connection {
       return { reply: '', wrong: asFalconError(error) };
     }
     try {
-      const result = await dispatch(adminRequests, this.handlers, request);
-      return { reply: formatLine({ id: request.id, result }), wrong: null };
+      // What a handler starts in the engine is no part of this job.
+      const result = await outsideJobs(() => dispatch(adminRequests, this.handlers, request));
+      return { reply: this.job.charge(() => formatLine({ id: request.id, result })), wrong: null };
     } catch (error) {
+      if (error instanceof InvariantError) this.job.fail(error);
       return { reply: formatLine(errorReply(request.id, error)), wrong: null };
     }
   }

@@ -1,11 +1,13 @@
 /** `falcon backup` as a child of the daemon, so that no copy runs on its event loop. It dies with the daemon. */
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
+import type { Readable } from 'node:stream';
 
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
-import { keepTail } from '../lib/processes.js';
+import { withoutReadAhead } from '../lib/processes.js';
 import { repositoryRoot } from '../lib/root.js';
+import type { SideJob } from '../lib/side-job.js';
 
 export interface JobOutcome {
   readonly ok: boolean;
@@ -18,14 +20,37 @@ export interface BackupJob {
   abort(): void;
 }
 
-export function startBackupJob(words: readonly string[]): BackupJob {
+export function refusedJob(detail: string): BackupJob {
+  return { ended: Promise.resolve({ ok: false, detail }), abort: () => undefined };
+}
+
+/** A process that cannot be started is a backup that has failed. `job` reads its output. */
+export function startBackupJob(job: SideJob, words: readonly string[]): BackupJob {
+  try {
+    return spawnBackup(job, words);
+  } catch (error) {
+    return refusedJob(messageOf(error).slice(0, bounds.logLineMaxChars));
+  }
+}
+
+function tailOf(job: SideJob, stream: Readable): () => string {
+  let tail = '';
+  job.read(stream, (chunk) => (tail = (tail + chunk.toString()).slice(-bounds.logTailMaxBytes)));
+  return () => tail;
+}
+
+function spawnBackup(job: SideJob, words: readonly string[]): BackupJob {
   const falcon = [process.execPath, join(repositoryRoot, 'dist/src/cli/main.js')];
   // Unlike the daemon it is the first to go when memory runs out.
   const launcher = ['--pdeathsig', 'KILL', 'choom', '-n', '0', '--'];
-  const child = spawn('setpriv', [...launcher, ...falcon, 'backup', ...words], {
-    stdio: ['ignore', 'pipe', 'pipe'],
-  });
-  const [out, errors] = [keepTail(child.stdout), keepTail(child.stderr)];
+  const child = withoutReadAhead(() =>
+    spawn('setpriv', [...launcher, ...falcon, 'backup', ...words], {
+      stdio: ['ignore', 'pipe', 'pipe'],
+    }),
+  );
+  // Without file descriptors it has no pipes, so the next line throws before its error arrives.
+  child.on('error', () => undefined);
+  const [out, errors] = [tailOf(job, child.stdout), tailOf(job, child.stderr)];
   const lastLine = (text: string): string =>
     text
       .trim()

@@ -18,8 +18,10 @@ import type { BackupRun, Schedule } from '../guest/schedule.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { readRecord, replaceFile } from '../lib/forced-file.js';
+import { inEngine, SideJob } from '../lib/side-job.js';
+import type { Warn } from '../lib/side-job.js';
 import { scheduleProtocol } from '../wire/engine-mail.js';
-import { startBackupJob } from './backup-job.js';
+import { refusedJob, startBackupJob } from './backup-job.js';
 import type { BackupJob, JobOutcome } from './backup-job.js';
 import { demandDone } from './cluster-record.js';
 import type { Recorder } from './recorder.js';
@@ -31,6 +33,7 @@ export interface SchedulerPorts {
   readonly directory: string;
   readonly node: string;
   readonly nodeDirectory: string;
+  readonly warn: Warn;
   /** The newest protocol that all members speak. */
   spoken(): number;
 }
@@ -38,6 +41,9 @@ export interface SchedulerPorts {
 export class BackupScheduler {
   private readonly ports: SchedulerPorts;
   private readonly checkedFile: string;
+  /** Of the backup processes, which admin requests start too. */
+  private readonly processes: SideJob;
+  private checks = 0;
   private running: {
     readonly job: BackupJob;
     readonly startedAt: number;
@@ -56,6 +62,7 @@ export class BackupScheduler {
 
   constructor(ports: SchedulerPorts) {
     this.ports = ports;
+    this.processes = new SideJob('backup', ports.warn);
     this.checkedFile = join(ports.nodeDirectory, 'backup-targets.json');
   }
 
@@ -77,13 +84,9 @@ export class BackupScheduler {
     };
   }
 
-  /** Returns what stops it. */
-  start(): () => void {
-    const timer = setInterval(() => this.poll(), bounds.schedulePollMs);
-    return () => {
-      clearInterval(timer);
-      this.running?.job.abort();
-    };
+  start(job: SideJob): void {
+    job.every(bounds.schedulePollMs, () => this.poll());
+    job.defer(() => this.running?.job.abort());
   }
 
   private get schedule(): Schedule | null {
@@ -112,7 +115,8 @@ export class BackupScheduler {
   private publish(): void {
     const { record } = this.ports.engine.vm;
     const backupRun = later(record.current.backupRun, this.outcome);
-    if (backupRun !== undefined && backupRun !== record.current.backupRun) record.propose({ backupRun });
+    if (backupRun !== undefined && backupRun !== record.current.backupRun)
+      inEngine(() => record.propose({ backupRun }));
   }
 
   /** Errors: NOT_PRIMARY, BACKUP_REFUSED. */
@@ -137,12 +141,9 @@ export class BackupScheduler {
       ...(engine.vm.verdict()?.outage === 'stopped' ? [] : ['--node', node]),
       ...(full ? ['--full'] : []),
     ];
-    const job =
-      why === null
-        ? startBackupJob(words)
-        : { ended: Promise.resolve({ ok: false, detail: why }), abort: () => undefined };
+    const job = why === null ? startBackupJob(this.processes, words) : refusedJob(why);
     this.running = { job, startedAt, repository };
-    void job.ended.then((outcome) => this.ended(schedule, { startedAt, view }, outcome));
+    this.processes.run(async () => this.ended(schedule, { startedAt, view }, await job.ended));
     return startedAt;
   }
 
@@ -203,8 +204,12 @@ export class BackupScheduler {
   private async check(target: string): Promise<{ repository: string }> {
     if (AllowedPaths.read()?.allowsTarget(parseTarget(target)) === false)
       throw new FalconError('HOST_RESTRICTED', `${target} is not in ${allowedPathsFile}`);
-    const { ok, detail } = await startBackupJob([this.ports.directory, `--repository=${target}`, '--check'])
-      .ended;
+    if (this.checks >= bounds.backupChecksMax)
+      throw new FalconError('BACKUP_REFUSED', `${this.checks} earlier checks of a target have not ended`);
+    this.checks++;
+    const words = [this.ports.directory, `--repository=${target}`, '--check'];
+    const { ok, detail } = await startBackupJob(this.processes, words).ended;
+    this.checks--;
     if (!ok) throw new FalconError('BACKUP_REFUSED', detail.replace(/^BACKUP_REFUSED: [^:]*: /, ''));
     // That of the schedule stays accepted, since this one may never be set.
     const kept = this.checkedTargets().filter((one) => one === this.schedule?.target && one !== target);

@@ -11,6 +11,8 @@ import { errorReply, formatLine } from '../api/protocol.js';
 import { bounds } from '../lib/bounds.js';
 import { ByteReader } from '../lib/byte-reader.js';
 import { FalconError } from '../lib/errors.js';
+import { SideJob } from '../lib/side-job.js';
+import type { Warn } from '../lib/side-job.js';
 import { ConsoleSession, InputLedger } from './console-session.js';
 
 /** What the console needs of the replica. */
@@ -31,24 +33,37 @@ export interface ConsoleServer {
 }
 
 /** The caller holds the node's lock, so a socket at `path` is stale. */
-export async function startConsoleServer(path: string, guest: ConsoleGuest): Promise<ConsoleServer> {
+export async function startConsoleServer(
+  path: string,
+  guest: ConsoleGuest,
+  warn: Warn,
+): Promise<ConsoleServer> {
   const clients = new Set<Socket>();
   const ledger = new InputLedger(() => guest.barrier());
-  const server = createServer((client) => {
+  const job = new SideJob('console clients', warn, bounds.operatorJobTime);
+  job.start(() => job.defer(() => clients.forEach((client) => client.destroy())));
+  const accept = async (client: Socket): Promise<void> => {
     client.on('error', () => client.destroy());
+    if (!job.isUp)
+      return refuse(client, new FalconError('ADMIN_BUSY', 'the console restarts after a failure'));
     if (clients.size >= bounds.consoleClientsMax)
       return refuse(client, new FalconError('ADMIN_BUSY', `${clients.size} consoles are open`));
     clients.add(client);
-    client.once('close', () => clients.delete(client));
-    serve(client, guest, ledger).catch((error: unknown) => refuse(client, error));
-  });
+    const closed = new Promise((resolve) => client.once('close', resolve));
+    // A client that has left counts while it waits for QEMU, so that clients cannot fill the monitor's queue.
+    await serve(client, guest, ledger, job).catch((error: unknown) => refuse(client, error));
+    await closed;
+    clients.delete(client);
+  };
+  const server = createServer((client) => job.run(() => accept(client)));
   rmSync(path, { force: true });
   await once(server.listen(path), 'listening');
+  server.on('error', (error) => job.fail(error));
   chmodSync(path, 0o600);
   return {
     close() {
       server.close();
-      for (const client of clients) client.destroy();
+      job.stop();
     },
   };
 }
@@ -63,11 +78,12 @@ function finish(client: Socket, last: Buffer): void {
 }
 
 /** Fails only before the reply. */
-async function serve(client: Socket, guest: ConsoleGuest, ledger: InputLedger): Promise<void> {
+async function serve(client: Socket, guest: ConsoleGuest, ledger: InputLedger, job: SideJob): Promise<void> {
   const slow = setTimeout(() => client.destroy(), bounds.adminSlowMs);
   const line = await new ByteReader(client)
     .line(bounds.consoleLineMaxBytes)
     .finally(() => clearTimeout(slow));
+  await job.turn();
   const { method, params } = parseConsoleRequest(line);
   const qemu = guest.current();
   if (qemu === null) throw new FalconError('GUEST_WRONG_STATE', 'no guest runs on this replica');
@@ -81,6 +97,6 @@ async function serve(client: Socket, guest: ConsoleGuest, ledger: InputLedger): 
   if (!guest.isVm()) throw new FalconError('NOT_PRIMARY', 'its guest is not the VM');
   const display = method === 'vnc' ? await qemu.openDisplay() : null;
   accept({ bootOp });
-  const session = new ConsoleSession({ client, guest, qemu, ledger });
+  const session = new ConsoleSession({ client, guest, qemu, ledger, job });
   await (display === null ? session.serial(params.seenBootOp !== bootOp) : session.vnc(display));
 }

@@ -11,6 +11,7 @@ import { bounds } from '../lib/bounds.js';
 import { ByteReader } from '../lib/byte-reader.js';
 import { FalconError } from '../lib/errors.js';
 import { clientMessages, isInput, readClientMessage } from '../lib/rfb.js';
+import type { SideJob } from '../lib/side-job.js';
 import { sleep } from '../lib/time.js';
 import type { ConsoleGuest } from './console-server.js';
 
@@ -28,7 +29,7 @@ export class InputLedger {
     // After a failure it may have.
     const replicated = taken.catch(() => true).then((took) => !took || this.barrier());
     this.pending.add(replicated);
-    void replicated.then(() => this.pending.delete(replicated));
+    void replicated.finally(() => this.pending.delete(replicated));
   }
 
   /** Whether all input so far was replicated. */
@@ -42,6 +43,7 @@ export interface SessionParts {
   readonly guest: ConsoleGuest;
   readonly qemu: QemuConsole;
   readonly ledger: InputLedger;
+  readonly job: SideJob;
 }
 
 /** A terminal would answer these again, and its answer would be typed into the guest. */
@@ -79,12 +81,13 @@ export class ConsoleSession {
 
   /** Resolves when the session has ended. */
   async vnc(display: Socket): Promise<void> {
-    const { client, guest, qemu, ledger } = this.parts;
+    const { client, guest, qemu, ledger, job } = this.parts;
     let hadInput = false as boolean;
-    display.on('data', (chunk: Buffer) => this.show(chunk)).resume();
+    job.read(display, (chunk) => this.show(chunk));
     display.once('close', () => client.destroy());
     await this.run(async () => {
       const message = await readClientMessage(this.reader);
+      if (display.writableLength > bounds.vncTextMaxBytes) throw new FalconError('CONSOLE_CLOSED');
       if (!isInput(message)) return void display.write(message);
       hadInput = true;
       await this.deliver(() => guest.betweenPauses(() => qemu.writeDisplay(display, message)));
@@ -98,12 +101,15 @@ export class ConsoleSession {
 
   /** Repeats `takeInput` until the client leaves, breaks the protocol, or the guest changes. */
   private async run(takeInput: () => Promise<void>): Promise<void> {
-    const { client } = this.parts;
+    const { client, job } = this.parts;
     const watch = setInterval(() => {
       if (!this.isCurrent()) client.destroy();
     }, bounds.pollMs);
     try {
-      for (;;) await takeInput();
+      for (;;) {
+        await job.turn();
+        await job.charge(takeInput);
+      }
     } catch {
       client.destroy();
     } finally {
@@ -130,11 +136,11 @@ export class ConsoleSession {
   /** A client that does not read is dropped: the guest never waits for it. */
   private show(chunk: Buffer): void {
     const { client, ledger } = this.parts;
-    this.heldBytes += chunk.length;
-    if (this.heldBytes + client.writableLength > bounds.consoleBacklogMaxBytes) return void client.destroy();
+    const bytes = chunk.length + bounds.consoleChunkOverheadBytes;
+    this.heldBytes += bytes;
+    if (this.heldBytes > bounds.consoleBacklogMaxBytes) return void client.destroy();
     this.shown = Promise.all([ledger.replicated(), this.shown]).then(([replicated]) => {
-      this.heldBytes -= chunk.length;
-      if (replicated) client.write(chunk);
+      if (replicated) client.write(chunk, () => (this.heldBytes -= bytes));
       else client.destroy();
     });
   }

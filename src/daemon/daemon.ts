@@ -3,19 +3,18 @@ import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 
 import type { Logger } from 'pino';
 
-import { giveSigns } from '../adapters/host/alive.js';
 import { takeLock } from '../adapters/lock.js';
 import type { Lock } from '../adapters/lock.js';
 import { convertEvent } from '../adapters/addon/native-plane.js';
-import { loadNative } from '../adapters/addon/native.js';
 import { claimCluster } from '../api/claim.js';
-import { diskPlaces, nodePaths } from '../api/cluster.js';
+import { nodePaths } from '../api/cluster.js';
 import type { Cluster } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import { startAdminServer } from '../api/server.js';
 import type { AdminHandlers, AdminServer } from '../api/server.js';
 import { bounds } from '../lib/bounds.js';
-import { FalconError, messageOf } from '../lib/errors.js';
+import { FalconError } from '../lib/errors.js';
+import type { SideJob } from '../lib/side-job.js';
 import { sleep } from '../lib/time.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { adminHandlers } from './admin-handlers.js';
@@ -23,13 +22,11 @@ import { consoleGuest } from './console-guest.js';
 import { startConsoleServer } from './console-server.js';
 import type { ConsoleServer } from './console-server.js';
 import { joinPeers } from './join-peers.js';
-import { startMetrics } from './metrics.js';
 import { Parts } from './parts.js';
-import { LimitWatch } from './limit-watch.js';
+import { startPeriodicJobs } from './periodic-jobs.js';
 import { withRequestLog } from './request-log.js';
 import { readStorage } from './storage.js';
 import { startTicks } from './ticks.js';
-import { startWatch } from './watch.js';
 
 export interface Daemon {
   /** Settles when the daemon has stopped; the code is what ended it, null after a stop that was asked for. */
@@ -42,7 +39,11 @@ export interface Daemon {
 interface Servers {
   admin?: AdminServer;
   consoles?: ConsoleServer;
-  metrics?: ReturnType<typeof startMetrics>;
+}
+
+interface Timers {
+  readonly jobs: readonly SideJob[];
+  readonly endTicks: () => void;
 }
 
 export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logger): Promise<Daemon> {
@@ -58,11 +59,13 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
   const stored = readStorage(given, node);
   const parts = new Parts(stored, logger, end);
   const servers = await goOnline(parts, adminHandlers(parts, shutDown));
-  const stopWatching = startWatching(parts);
+  const endTicks = startTicks(parts.engine);
+  parts.manager?.start(parts.engine, parts.plane, parts.now);
+  const jobs = startPeriodicJobs(parts);
   announceStart(parts);
 
   const finished = ended.then(async (error) => {
-    await stop(parts, servers, stopWatching, error);
+    await stop(parts, servers, { jobs, endTicks }, error);
     if (parts.shapes.restarts) lock.release();
     return error;
   });
@@ -82,19 +85,21 @@ function lockNode(given: Cluster, node: NodeConfig): Lock {
 /** Opens the sockets, starts the data plane and joins the peers. After an error all of them are closed. */
 async function goOnline(parts: Parts, handlers: AdminHandlers): Promise<Servers> {
   const { paths, config } = parts.stored;
-  const { engine, tally, logger, sources, manager, now } = parts;
+  const { engine, warn } = parts;
   const { replica } = parts.log;
   const servers: Servers = {};
   try {
-    servers.admin = await startAdminServer(paths.adminSocket, withRequestLog(handlers, parts.recorder));
+    servers.admin = await startAdminServer(paths.adminSocket, withRequestLog(handlers, parts.recorder), {
+      warn,
+    });
     if (config.vm.kind === 'qemu')
       servers.consoles = await startConsoleServer(
         paths.consoleSocket,
         consoleGuest(engine.vm, parts.vm.qemu ?? null),
+        warn,
       );
     replica.start((events) => engine.onPlaneEvents(events.map(convertEvent)));
     parts.bootstrap = await joinPeers(parts);
-    servers.metrics = startMetrics({ tally, logger, sources, replica, manager, now });
     return servers;
   } catch (error) {
     await parts.bootstrap?.close();
@@ -103,38 +108,6 @@ async function goOnline(parts: Parts, handlers: AdminHandlers): Promise<Servers>
     await servers.admin?.close();
     throw error;
   }
-}
-
-/** Starts all that runs by timers or on the host's events. Returns what stops it. */
-function startWatching(parts: Parts): () => void {
-  const { config, node, paths } = parts.stored;
-  const { engine, plane, recorder, logger, now } = parts;
-  const endTicks = startTicks(engine);
-  const endLimits = new LimitWatch({
-    counters: () => plane.counters(),
-    isPrimary: () => engine.role === 'primary',
-    record: (entry) => recorder.record(entry),
-  }).start(now);
-  parts.manager?.start(engine, plane, now);
-  parts.placement?.start();
-  const endSchedule = parts.scheduler.start();
-  const endWatch = startWatch(config, node, {
-    ...{ native: loadNative(), engine, now },
-    files: [paths.directory, paths.wal, ...diskPlaces(parts.shaped, node).map(({ path }) => path)],
-    rdma: () => parts.log.replica.link()?.device ?? null,
-    missing: (what) => logger.info(`HOST_EVENTS: ${what}`),
-  });
-  const endSigns = giveSigns(node, (error) =>
-    logger.warn(`cannot write this host's heartbeat to shared storage: ${messageOf(error)}`),
-  );
-  return () => {
-    endTicks();
-    endLimits();
-    endSchedule();
-    endWatch();
-    parts.volumes.close();
-    endSigns();
-  };
 }
 
 function announceStart({ stored, log, logger, recorder, journal }: Parts): void {
@@ -146,17 +119,17 @@ function announceStart({ stored, log, logger, recorder, journal }: Parts): void 
 async function stop(
   parts: Parts,
   servers: Servers,
-  stopWatching: () => void,
+  { jobs, endTicks }: Timers,
   error: FalconError | null,
 ): Promise<void> {
   const { engine, log } = parts;
   if (error !== null) engine.stop();
-  void servers.metrics?.close();
-  parts.placement?.stop();
+  for (const job of jobs) job.stop();
   parts.manager?.stop();
   servers.consoles?.close();
   await engine.leave();
-  stopWatching();
+  endTicks();
+  parts.volumes.close();
   await sleep(bounds.farewellMs);
   await parts.bootstrap?.close();
   const disksWritten = parts.vm.guest === null || (await endGuest(parts, parts.vm.guest));

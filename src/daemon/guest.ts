@@ -21,6 +21,7 @@ import { dependsOnHost } from '../lib/cpu.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { replaceFileAsync } from '../lib/forced-file.js';
 import { mediaOf } from '../lib/hardware.js';
+import type { Warn } from '../lib/side-job.js';
 import type { GuestRunner } from '../ports/guest.js';
 import type { CpuSource } from './member-cpus.js';
 
@@ -38,7 +39,7 @@ export interface NodeGuest {
 }
 
 /** Errors: QEMU_FAILED. */
-export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeReplica): NodeGuest {
+export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeReplica, warn: Warn): NodeGuest {
   const { vm } = cluster.config;
   if (!node.vm) return { guest: null, machine: 'none', hardware: null };
   if (vm.kind === 'none') return { guest: new BuiltinGuest(), machine: 'none', hardware: null };
@@ -82,6 +83,7 @@ export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeRep
     ramName: node.name,
     user: guestUser(`${cluster.config.cluster}/${node.name}`),
     readyTimeoutMs: vm.readyTimeoutMs,
+    warn,
   });
   if (vm.firmware === 'uefi' && !existsSync(uefi.code) && !existsSync(paths.uefi))
     throw new FalconError('QEMU_FAILED', `UEFI needs Debian's package ovmf: there is no ${uefi.code}`);

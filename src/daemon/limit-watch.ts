@@ -54,12 +54,6 @@ export class LimitWatch {
     this.ports = ports;
   }
 
-  /** Returns what stops it. */
-  start(now: () => number): () => void {
-    const timer = setInterval(() => this.look(now()), bounds.limitLookMs);
-    return () => clearInterval(timer);
-  }
-
   /** What happens while a limit is quiet is counted in its next event. */
   look(now: number): void {
     const counters = this.ports.counters();

@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 /** falcond: one replica of one virtual machine. */
 import { fstatSync } from 'node:fs';
-import { getSystemErrorName, parseArgs } from 'node:util';
+import { getSystemErrorName, inspect, parseArgs } from 'node:util';
 import { pino } from 'pino';
 import type { Logger } from 'pino';
 
@@ -12,6 +12,7 @@ import { useTimeouts } from '../api/timeouts.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../lib/errors.js';
 import { BoundedLog } from '../lib/log-file.js';
+import { routeUncaughtErrors } from '../lib/side-job.js';
 import { startDaemon } from './daemon.js';
 import { rewire } from './rewire.js';
 import { Signals } from './signals.js';
@@ -45,6 +46,7 @@ function parseCommandLine(): CommandLine {
 
 async function main(): Promise<number> {
   const signals = new Signals();
+  routeUncaughtErrors(crash);
   const values = parseCommandLine();
   if (values.help === true) {
     process.stdout.write(`${help}\n`);
@@ -69,6 +71,12 @@ async function main(): Promise<number> {
   }
   process.stderr.write(`${formatError(error, 'falcond')}\n`);
   return error.exit;
+}
+
+/** As Node.js does for an uncaught error: nothing more runs on a state that may be broken. */
+function crash(error: unknown): never {
+  process.stderr.write(`${inspect(error)}\n`);
+  process.exit(exitCodes.failure);
 }
 
 /** Until it stops for good. A new shape of the VM restarts it within this process, which may have no supervisor. */

@@ -9,6 +9,7 @@ import { hostStates } from '../fleet/host-states.js';
 import type { FleetState } from '../fleet/state.js';
 import { memberStates } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
+import type { SideJob } from '../lib/side-job.js';
 import { Exporter } from '../metrics/exporter.js';
 import type { ActivityTotals, FleetCounts, MetricsSample, SessionTotals } from '../metrics/sample.js';
 import { pageBytes } from '../transfer/device-state.js';
@@ -66,15 +67,16 @@ export interface MetricsPorts {
   now(): number;
 }
 
-/** null: no metrics are configured. */
-export function startMetrics(ports: MetricsPorts): Exporter | null {
+/** Does nothing unless metrics are configured. */
+export function startMetrics(job: SideJob, ports: MetricsPorts): void {
   const { cluster, node } = ports.sources();
   const endpoint = metricsEndpoint(cluster.config, node);
-  if (endpoint === null) return null;
-  return new Exporter(
+  if (endpoint === null) return;
+  const exporter = new Exporter(
     { ...endpoint, maxAgeMs: bounds.metricsSampleMs, retryMs: bounds.metricsRetryMs },
     { sample: () => sampleOf(ports), log: (level, text) => ports.logger[level](text) },
   );
+  job.defer(() => void exporter.close());
 }
 
 export function fleetCounts({ hosts, vms }: FleetState): FleetCounts {

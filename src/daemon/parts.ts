@@ -27,6 +27,7 @@ import { messageOf, remoteError } from '../lib/errors.js';
 import type { FalconError } from '../lib/errors.js';
 import { formats } from '../lib/formats.js';
 import { Random } from '../lib/random.js';
+import { SideJob } from '../lib/side-job.js';
 import { transferOptions } from '../transfer/defaults.js';
 import { sessionKeyBytes } from '../wire/transfer-messages.js';
 import { BackupScheduler } from './backup-scheduler.js';
@@ -40,10 +41,10 @@ import { MemberNames } from './member-names.js';
 import { Members } from './members.js';
 import { Tally } from './metrics.js';
 import { nsPerMs } from './native-options.js';
+import { Notifier } from './notifier.js';
 import { withSafety } from './requests.js';
 import { Journal } from './journal.js';
 import { Placement } from './placement.js';
-import { logRdmaLink } from './rdma-link.js';
 import { Recorder } from './recorder.js';
 import { sessionFiles } from './session-files.js';
 import { ShapeFollower } from './shape-follower.js';
@@ -52,7 +53,7 @@ import type { StatusSources } from './status.js';
 import { VerdictRelay } from './verdict-relay.js';
 import { recoverLog } from './storage.js';
 import type { RecoveredLog, Stored } from './storage.js';
-import { eventOf, notify } from './watch.js';
+import { eventOf } from './watch.js';
 
 export class Parts {
   readonly stored: Stored;
@@ -85,7 +86,10 @@ export class Parts {
   readonly now = (): number => this.native.monotonicNs() / nsPerMs;
   readonly speaks = (peer: NodeId): number => this.bootstrap?.versionOf(peer) ?? formats.protocol.oldest;
   private readonly spoken = (): number => this.bootstrap?.spoken ?? formats.protocol.oldest;
-  private readonly warn = (text: string): void => this.logger.warn(text);
+  readonly warn = (text: string): void => this.logger.warn(text);
+  /** For what the engine calls: the journal, counters, and the mail of other side jobs. */
+  private readonly reporting = new SideJob('reporting', this.warn);
+  private readonly notifier: Notifier;
 
   constructor(stored: Stored, logger: Logger, end: Parts['end']) {
     const { node, paths, config, cluster, running, memory } = stored;
@@ -93,6 +97,7 @@ export class Parts {
     this.stored = stored;
     this.logger = logger;
     this.end = end;
+    this.notifier = new Notifier(config.guard.notify ?? [], warn);
     this.members = new Members(node, {
       ...{ running, memory, end, warn },
       bootstrap: () => this.bootstrap,
@@ -108,13 +113,12 @@ export class Parts {
     });
     const hasDisks = config.vm.kind === 'qemu' && config.vm.disks.length > 0;
     this.disks = hasDisks ? new DiskNoteFile(paths.directory, diskPlaces(this.shaped, node), warn) : null;
-    this.vm = makeGuest(this.shaped, node, replica);
+    this.vm = makeGuest(this.shaped, node, replica, warn);
     this.volumes = new HostVolumes({
       logDirectories: [paths.directory, paths.wal],
       disks: this.vm.guest?.disks ?? [],
     });
     this.plane = new NativePlane(replica);
-    logRdmaLink(replica, logger);
     this.names = new MemberNames(names);
     this.journal = new Journal(paths.events, warn);
     this.recorder = new Recorder({
@@ -195,7 +199,7 @@ export class Parts {
   private enginePorts(): EnginePorts {
     const { node, running, recordFile } = this.stored;
     const { store, forced } = this.log;
-    const { members, names, plane, disks, volumes, logger, speaks, now, warn } = this;
+    const { members, names, plane, disks, volumes, logger, reporting, speaks, now, warn } = this;
     const view = (): number => this.engine.core.status.view;
     return {
       ...{ plane, store, speaks, disks, volumes, guest: this.vm.guest, reader: this.manager, clock: { now } },
@@ -220,11 +224,13 @@ export class Parts {
         this.bootstrap?.reset(peer);
       },
       fail: (why) => this.end(failure(names.in(why))),
-      decided: (verdict) => this.publish(eventOf(verdict, node.name, view())),
-      announce: (event) => this.publish(clusterEvent(event, members.names, members.self.index, view())),
-      activity: (activity) => [this.recorder, this.tally].forEach((one) => one.observe(activity)),
-      verdictMail: (from, bytes) => this.relay.onMail(from, bytes),
-      placementMail: (from, bytes) => this.placement?.onMail(from, bytes),
+      decided: (verdict) => reporting.run(() => this.publish(eventOf(verdict, node.name, view()))),
+      announce: (event) =>
+        reporting.run(() => this.publish(clusterEvent(event, members.names, members.self.index, view()))),
+      activity: (activity) =>
+        reporting.run(() => [this.recorder, this.tally].forEach((one) => one.observe(activity))),
+      verdictMail: (from, bytes) => reporting.run(() => this.relay.onMail(from, bytes)),
+      placementMail: (from, bytes) => reporting.run(() => this.placement?.onMail(from, bytes)),
       log: (level, text, fields) => logger[level](names.inFields(fields ?? {}), names.in(text)),
     };
   }
@@ -245,14 +251,14 @@ export class Parts {
   private publish(event: EventRecord): void {
     if (event.decision === 'failover') this.tally.failedOver();
     this.journal.write(this.recorder.explainFailover(event, this.engine.takeovers.last));
-    notify(this.stored.config, event, this.warn);
+    this.notifier.notify(event);
   }
 
   private makeScheduler(): BackupScheduler {
-    const { engine, recorder, spoken } = this;
+    const { engine, recorder, spoken, warn } = this;
     const { cluster, node, paths } = this.stored;
     const own = { directory: cluster.directory, node: node.name, nodeDirectory: paths.directory };
-    return new BackupScheduler({ engine, recorder, spoken, ...own });
+    return new BackupScheduler({ engine, recorder, spoken, warn, ...own });
   }
 
   private makePlacement(): Placement | null {

@@ -7,6 +7,8 @@ import type { Candidate, Move, PlacementFacts, PlacementOptions } from '../guest
 import type { MemberStanding } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
 import type { Random } from '../lib/random.js';
+import { inEngine } from '../lib/side-job.js';
+import type { SideJob } from '../lib/side-job.js';
 import type { DataPlane } from '../ports/data-plane.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { verdictProtocol } from '../wire/engine-mail.js';
@@ -35,7 +37,6 @@ export class Placement {
   private readonly policy: LeaderPlacement;
   private readonly load: HostLoad | null;
   private readonly offers = new Map<NodeId, HostOffer & { readonly at: number }>();
-  private timer: NodeJS.Timeout | null = null;
 
   constructor(options: PlacementOptions, priority: number, ports: PlacementPorts) {
     this.priority = priority;
@@ -46,13 +47,8 @@ export class Placement {
     this.load = options.load && new HostLoad();
   }
 
-  start(): void {
-    this.timer = setTimeout(() => void this.round(), bounds.placementEveryMs);
-  }
-
-  stop(): void {
-    clearTimeout(this.timer ?? undefined);
-    this.timer = null;
+  start(job: SideJob): void {
+    job.every(bounds.placementEveryMs, () => this.round(job));
   }
 
   onMail(from: NodeId, bytes: Uint8Array): void {
@@ -60,16 +56,15 @@ export class Placement {
     if (offer !== null) this.offers.set(from, { ...offer, at: this.ports.now() });
   }
 
-  private async round(): Promise<void> {
+  private async round(job: SideJob): Promise<void> {
     const { engine, plane } = this.ports;
     const pids = [process.pid, this.ports.guest?.pid ?? null].filter((pid) => pid !== null);
     const own = { priority: this.priority, loadPercent: (await this.load?.measure(pids)) ?? null };
-    if (this.timer === null) return;
-    this.start();
+    if (!job.isUp) return;
     for (const peer of engine.peers.connected)
       if (this.ports.speaks(peer) >= verdictProtocol) plane.sendMail(peer, encodeOffer(own));
     const move = this.policy.look(this.ports.now(), this.facts(own));
-    if (move !== null) await this.carryOut(move, own);
+    if (move !== null) job.run(() => this.carryOut(move, own));
   }
 
   private facts(own: HostOffer): PlacementFacts | null {
@@ -100,7 +95,7 @@ export class Placement {
     const name = names[to.node];
     const at = new Date();
     const startedAt = this.ports.now();
-    const outcome = await engine.plannedTransfer(to.node);
+    const outcome = await inEngine(() => engine.plannedTransfer(to.node));
     const result = outcome.ok ? 'completed' : `failed (${new MemberNames(names).in(outcome.reason)})`;
     recorder.record({
       source: 'placement',

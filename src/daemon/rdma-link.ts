@@ -5,15 +5,20 @@ import type { Logger } from 'pino';
 
 import type { NativeLink, NativeReplica } from '../adapters/addon/native.js';
 import { bounds } from '../lib/bounds.js';
+import type { SideJob } from '../lib/side-job.js';
 
-/** Ends by itself when the replica is closed, or at once on another fabric. */
-export function logRdmaLink(replica: NativeReplica, logger: Logger, before: NativeLink | null = null): void {
-  const link = replica.link();
-  if (link === null) return;
-  if (!isDeepStrictEqual(link, before)) {
+/** Does nothing on another fabric. */
+export function logRdmaLink(job: SideJob, replica: NativeReplica, logger: Logger): void {
+  if (replica.link() === null) return;
+  let before: NativeLink | null = null;
+  const look = (): void => {
+    const link = replica.link();
+    if (link === null || isDeepStrictEqual(link, before)) return;
+    before = link;
     const { down, ...port } = link;
     if (down === '') logger.info(port, 'RDMA port opened');
     else logger.warn(`FABRIC_DOWN: waiting for the RDMA link: ${down}`);
-  }
-  setTimeout(() => logRdmaLink(replica, logger, link), bounds.rdmaLinkLogMs).unref();
+  };
+  look();
+  job.every(bounds.rdmaLinkLogMs, look);
 }

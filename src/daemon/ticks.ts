@@ -1,5 +1,6 @@
 /** The engine's timer. */
 import type { ReplicaEngine } from '../engine/replica.js';
+import { outsideJobs } from '../lib/side-job.js';
 
 /** Ticks at the engine's own pace. Returns what stops it. */
 export function startTicks(engine: ReplicaEngine): () => void {
@@ -8,7 +9,8 @@ export function startTicks(engine: ReplicaEngine): () => void {
   let stopped = false;
   const arm = (): void => {
     clearTimeout(timer);
-    if (!stopped) timer = setTimeout(tick, pace.restMs);
+    // A side job may be what wakes the engine.
+    if (!stopped) timer = outsideJobs(() => setTimeout(tick, pace.restMs));
   };
   const tick = (): void => {
     engine.tick();

@@ -1,5 +1,4 @@
 /** What this replica's guard hears of: the host's kernel, the VM's service, and programs of the operator's. */
-import { execFile } from 'node:child_process';
 import { networkInterfaces } from 'node:os';
 
 import { deviceNames, volumesOf } from '../adapters/host/host-devices.js';
@@ -14,7 +13,9 @@ import type { EngineGuardOptions, Verdict } from '../engine/vm/guard.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import type { Observation } from '../guard/types.js';
 import { bounds } from '../lib/bounds.js';
-import { FalconError, messageOf } from '../lib/errors.js';
+import { FalconError } from '../lib/errors.js';
+import { inEngine } from '../lib/side-job.js';
+import type { SideJob } from '../lib/side-job.js';
 
 export function guardOptions({ guard, output }: ClusterConfig): EngineGuardOptions {
   const { correctedMax, correctedWindowMs, silentMs, logSlowMs, service } = guard;
@@ -41,31 +42,34 @@ export interface WatchPorts {
   readonly missing: (what: string) => void;
 }
 
-/** Returns what ends it. */
-export function startWatch(config: ClusterConfig, node: NodeConfig, ports: WatchPorts): () => void {
+export function watchHost(job: SideJob, config: ClusterConfig, node: NodeConfig, ports: WatchPorts): void {
   const { native, engine, now, missing } = ports;
-  const { guard, vm, cluster } = config;
-  const observed = (observation: Observation): void => engine.vm.guard.observe(now(), observation);
+  const { guard, cluster } = config;
+  const observed = (observation: Observation): void =>
+    inEngine(() => engine.vm.guard.observe(now(), observation));
   const volumes = volumesOf([...ports.files, process.execPath]);
-  const host = new HostWatch({
+  const host = new HostWatch(job, {
     devices: () => deviceNames({ volumes, interfaces: interfacesOf(config, node), rdma: ports.rdma() }),
     ...{ native, observed, missing, hardware: guard.hardware, links: guard.links },
     name: `falcon-${cluster.slice(-8)}-${node.name}`,
   });
+  host.start();
+}
+
+export function probeService(
+  job: SideJob,
+  { guard, vm }: ClusterConfig,
+  node: NodeConfig,
+  { engine, now }: WatchPorts,
+): void {
   const { probe, ...rest } = guard.service;
-  const service =
-    probe === 'none' || vm.kind === 'none' || !node.vm
-      ? null
-      : new ServiceProbe({
-          ...{ ...rest, probe, address: vm.address, port: vm.port },
-          serves: () => engine.role === 'primary' && engine.serves,
-          failed: (detail, answered) => engine.vm.guard.probeFailed(now(), detail, answered),
-          recovered: () => engine.vm.guard.recovered(now(), 'probe'),
-        });
-  return () => {
-    host.close();
-    service?.close();
-  };
+  if (probe === 'none' || vm.kind === 'none' || !node.vm) return;
+  new ServiceProbe(job, {
+    ...{ ...rest, probe, address: vm.address, port: vm.port },
+    serves: () => engine.role === 'primary' && engine.serves,
+    failed: (detail, answered) => inEngine(() => engine.vm.guard.probeFailed(now(), detail, answered)),
+    recovered: () => inEngine(() => engine.vm.guard.recovered(now(), 'probe')),
+  }).start();
 }
 
 /** The network interfaces that carry replication or the VM's traffic, and those that the operator has named. */
@@ -86,7 +90,12 @@ export function report({ vm: { guard } }: ReplicaEngine, params: AdminParams<'re
   }
   if (source === undefined || detail === undefined)
     throw new FalconError('REQUEST_INVALID', 'source and detail must be texts');
-  guard.observe(now, { source, scope, severity, detail });
+  guard.observe(now, { source: shortened(source), scope, severity, detail: shortened(detail) });
+}
+
+/** For the journal, which stays in memory. A slice alone would keep the whole text there. */
+function shortened(text: string): string {
+  return structuredClone(text.slice(0, bounds.logLineMaxChars));
 }
 
 export function eventOf(
@@ -97,24 +106,4 @@ export function eventOf(
   const { source, scope, severity, detail } = because;
   const at = new Date().toISOString();
   return { at, node, view, source, scope, severity, detail, decision, reason, afterMs: Math.round(afterMs) };
-}
-
-/** Runs guard.notify. What it makes of that is its own affair. */
-export function notify({ guard }: ClusterConfig, event: EventRecord, missing: (what: string) => void): void {
-  const [program, ...args] = guard.notify ?? [];
-  if (program === undefined || event.decision === 'note') return;
-  const { node, source, scope, severity, decision, detail, reason } = event;
-  const env = {
-    ...process.env,
-    FALCON_NODE: node,
-    FALCON_DECISION: decision,
-    FALCON_SOURCE: source,
-    FALCON_SCOPE: scope,
-    FALCON_SEVERITY: severity,
-    FALCON_DETAIL: detail,
-    FALCON_REASON: reason,
-  };
-  execFile(program, args, { env, timeout: bounds.guardNotifyMs }, (error) => {
-    if (error !== null) missing(`guard.notify: ${messageOf(error)}`);
-  });
 }

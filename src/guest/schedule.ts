@@ -52,7 +52,9 @@ export function lastRunOf({ repository }: Schedule, run: BackupRun | undefined):
 /** A run that seems to lie in the future was stamped by a wrong clock, and delays nothing. */
 export function dueAt({ everyMs }: Schedule, run: BackupRun | null, now: number): number {
   if (run === null || run.startedAt > now + everyMs) return now;
-  return run.ok ? run.startedAt + everyMs : run.endedAt + Math.min(everyMs, bounds.scheduleRetryMs);
+  if (!run.ok) return run.endedAt + Math.min(everyMs, bounds.scheduleRetryMs);
+  // An earlier release may have stored an interval that ends beyond any date.
+  return run.startedAt + Math.min(everyMs, bounds.scheduleEveryMaxMs);
 }
 
 /** Overdue: no backup has succeeded that began within the last two intervals. */

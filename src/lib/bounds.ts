@@ -170,6 +170,8 @@ export const defaultBounds = {
   /** A scheduled backup that reports nothing for so long hangs. One that ignores its abort for so long is killed. */
   backupHangMs: 1_800_000,
   backupAbortMs: 10_000,
+  /** Processes that check a target at the same time. */
+  backupChecksMax: 4,
   /** By so much the clocks of a VM's hosts and of its repository may differ. */
   backupClockSkewMs: 3_600_000,
   /** Retention keeps the backup points of the last day, up to so many. */
@@ -178,6 +180,7 @@ export const defaultBounds = {
   schedulePollMs: 5_000,
   scheduleRetryMs: 300_000,
   scheduleEveryMinMs: 60_000,
+  scheduleEveryMaxMs: 366 * 86_400_000,
   /** How long a kernel may take to say something, while it is found out whether KVM can run it. */
   acceleratorSilenceMs: 5_000,
   /** How long a guest that starts waits for room for its memory, and how often it looks. */
@@ -297,6 +300,32 @@ export const defaultBounds = {
   /** A core is as large as the guest's memory. */
   adminDumpMs: 3_600_000,
 
+  // side jobs
+  /** Milliseconds of the event loop for each job. A preemption counts as work, hence the cap on the wait. */
+  jobTime: { perSecond: 50, burst: 10, waitMaxMs: 250 },
+  /** The same for admin requests, console clients and guard.notify. */
+  operatorJobTime: { perSecond: 200, burst: 20, waitMaxMs: 100 },
+  /** Charged for each call: the system calls around it cannot be measured. */
+  jobWakeUpMs: 0.1,
+  jobStepMs: 60_000,
+  /** Each may occupy one of libuv's four threads. */
+  jobHungStepsMax: 2,
+  /** The wait before a restart doubles from the first to the second, and is reset when a job has run for the third. */
+  jobBackOffMinMs: 1_000,
+  jobBackOffMaxMs: 60_000,
+  jobStableMs: 300_000,
+  notifyRunningMax: 8,
+  notifyWaitingMax: 64,
+  /** Input from the agent or readiness port. */
+  guestPortBytes: { perSecond: 32 * 1024, burst: 32 * 1024, waitMaxMs: 1_000 },
+  guestPortPieceBytes: 512,
+  /** Requests that the agent's socket has not taken. */
+  agentBacklogMaxBytes: 1024,
+  /** Written to console.log, and to qemu.log. */
+  guestLogBytes: { perSecond: 256 * 1024, burst: 1024 * 1024, waitMaxMs: 1_000 },
+  /** Beyond this rate QMP is read in batches. The wait is short, since replies queue behind events. */
+  qmpEventBytes: { perSecond: 128 * 1024, burst: 64 * 1024, waitMaxMs: 2 },
+
   // metrics
   /** The event loop takes at most one sample in this time, however often it is scraped. */
   metricsSampleMs: 500,
@@ -407,6 +436,8 @@ export const defaultBounds = {
   consoleInputBytes: 64,
   /** Output that a client has not read, or that waits for a checkpoint. */
   consoleBacklogMaxBytes: 32 * 1024 * 1024,
+  /** The memory that a chunk of it takes beside its bytes. */
+  consoleChunkOverheadBytes: 512,
   /** A console waits so long for a guest to attach to at first, and without a limit afterwards. */
   consoleAttachMs: 5_000,
   vncKeyDelayMs: 10,

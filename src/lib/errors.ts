@@ -160,6 +160,7 @@ export const errorTable = {
   // the host
   HOST_EVENTS: { severity: 'warning', exit: x.failure, text: 'the host cannot be watched' },
   METRICS_UNAVAILABLE: { severity: 'warning', exit: x.failure, text: 'metrics cannot be served' },
+  SIDE_JOB_FAILED: { severity: 'warning', exit: x.failure, text: 'a side job of the daemon has failed' },
   HOST_MEMORY: { severity: 'fatal', exit: x.failure, text: 'the memory of the host has failed' },
 
   // the guest

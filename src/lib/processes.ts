@@ -6,6 +6,7 @@
  */
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
+import { getDefaultHighWaterMark, setDefaultHighWaterMark } from 'node:stream';
 import type { Readable } from 'node:stream';
 
 import { bounds } from './bounds.js';
@@ -103,6 +104,20 @@ export function says(program: string, ...args: string[]): string | null {
     return execFileSync(program, args, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'] }).trim();
   } catch {
     return null;
+  }
+}
+
+/**
+ * The pipes that `spawn` makes stop reading as soon as they are paused. By default they fill a buffer first, which takes a wake-up
+ * for each byte of a serial port. Node.js has no option for that.
+ */
+export function withoutReadAhead<Child>(spawn: () => Child): Child {
+  const before = getDefaultHighWaterMark(false);
+  setDefaultHighWaterMark(false, 1);
+  try {
+    return spawn();
+  } finally {
+    setDefaultHighWaterMark(false, before);
   }
 }
 

@@ -46,6 +46,7 @@ function guestIn(directory: string, cpuModel: string): KvmGuest {
     vmSocket: join(directory, 'vm.sock'),
     qmpSocket: join(directory, 'qmp.sock'),
     readySocket: join(directory, 'ready.sock'),
+    warn: (text) => process.emitWarning(text),
   });
 }
 

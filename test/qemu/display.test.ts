@@ -43,13 +43,17 @@ void t.test('keys reach the guest, also across a pause', { skip: cannotRun() }, 
   let barriers = 0;
   let attempts = 0;
   const path = join(directory, 'tty.sock');
-  const server = await startConsoleServer(path, {
-    current: () => guest.console,
-    isVm: () => true,
-    bootOp: () => 1,
-    barrier: () => Promise.resolve(++barriers > 0),
-    betweenPauses: (work) => work().finally(() => attempts++),
-  });
+  const server = await startConsoleServer(
+    path,
+    {
+      current: () => guest.console,
+      isVm: () => true,
+      bootOp: () => 1,
+      barrier: () => Promise.resolve(++barriers > 0),
+      betweenPauses: (work) => work().finally(() => attempts++),
+    },
+    (text) => t.fail(text),
+  );
   t.teardown(() => server.close());
   const open = (method: ConsoleRequest['method']): Promise<ConsoleConnection> =>
     requestConsole(connect(path), { method, params: {} }, PATIENCE_MS);

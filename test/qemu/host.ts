@@ -102,6 +102,7 @@ export class Host implements GuestCallbacks {
       ramName: 'n1',
       user: guestUser(this.directory),
       readyTimeoutMs: READY_MS,
+      warn: (text) => this.happened.push(text),
       ...options,
     });
     const killed = remember(() => this.kill());

@@ -8,20 +8,26 @@ import { startBackupJob } from '../../src/daemon/backup-job.js';
 import { overrideBounds } from '../../src/lib/bounds.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { temporaryDirectory } from '../support/directory.js';
+import { testJob } from '../support/jobs.js';
 
 const children = (): string[] =>
   readFileSync(`/proc/${process.pid}/task/${process.pid}/children`, 'utf8').split(' ').filter(Boolean);
 
 void t.test('one that fails says why', async (t) => {
-  const { ended } = startBackupJob([temporaryDirectory(t), '--no-such-option']);
+  const { ended } = startBackupJob(testJob(t), [temporaryDirectory(t), '--no-such-option']);
   t.match(await ended, { ok: false, detail: /^USAGE: .*no-such-option/ });
+});
+
+void t.test('a stored target with a NUL is a backup that fails', async (t) => {
+  const { ended } = startBackupJob(testJob(t), [temporaryDirectory(t), '--repository=vault\0']);
+  t.match(await ended, { ok: false, detail: /null bytes/ });
 });
 
 void t.test('one that reports nothing is ended, even if it ignores SIGTERM', async (t) => {
   const directory = temporaryDirectory(t);
   overrideBounds({ backupHangMs: 1000, backupAbortMs: 100 });
   const before = children();
-  const { ended } = startBackupJob([directory, `--repository=${join(directory, 'points')}`]);
+  const { ended } = startBackupJob(testJob(t), [directory, `--repository=${join(directory, 'points')}`]);
   const pid = children().find((one) => !before.includes(one))!;
   process.kill(Number(pid), 'SIGSTOP');
   t.same(await ended, { ok: false, detail: 'it hangs: check the target' });

@@ -13,6 +13,7 @@ import type { ConsoleRequest } from '../../src/api/console.js';
 import { startConsoleServer } from '../../src/daemon/console-server.js';
 import { InputBarrier } from '../../src/engine/backups/input-barrier.js';
 import type { MemberStanding } from '../../src/guest/verdict.js';
+import { bounds } from '../../src/lib/bounds.js';
 import { ByteReader } from '../../src/lib/byte-reader.js';
 import * as rfb from '../../src/lib/rfb.js';
 import { waitUntil } from '../../src/lib/time.js';
@@ -122,6 +123,7 @@ async function serverRig(t: Test) {
   let listener: (chunk: Buffer) => void = () => undefined;
   const qemu = {
     recent: Buffer.from('login\x1b[6n: '),
+    screenshot: () => new Promise((resolve) => rig.screenshots.push(resolve)),
     onSerialOutput: (given: typeof listener) => ((listener = given), () => undefined),
     writeSerial: async (bytes: Buffer) => {
       await turn();
@@ -134,15 +136,22 @@ async function serverRig(t: Test) {
   const rig = {
     isVm: true,
     barriers: [] as ((mayShow: boolean) => void)[],
+    screenshots: [] as ((image: Buffer) => void)[],
+    path,
+    output: (chunk: Buffer) => listener(chunk),
     open: (request: object) => requestConsole(connect(path), request as ConsoleRequest, soon.timeoutMs),
   };
-  const server = await startConsoleServer(path, {
-    current: () => qemu,
-    isVm: () => rig.isVm,
-    bootOp: () => 7,
-    barrier: () => new Promise((resolve) => rig.barriers.push(resolve)),
-    betweenPauses: (work) => work(),
-  });
+  const server = await startConsoleServer(
+    path,
+    {
+      current: () => qemu,
+      isVm: () => rig.isVm,
+      bootOp: () => 7,
+      barrier: () => new Promise((resolve) => rig.barriers.push(resolve)),
+      betweenPauses: (work) => work(),
+    },
+    (text) => t.fail(text),
+  );
   t.teardown(() => server.close());
   return rig;
 }
@@ -158,6 +167,33 @@ void t.test('the echo of input that was not replicated is never shown', async (t
   rig.barriers[1]!(false);
   await once(stream, 'close');
   t.equal(shown.text, 'login: a', 'nor is a query to the terminal repeated');
+});
+
+void t.test('clients that leave while QEMU hangs cannot queue requests without a bound', async (t) => {
+  const rig = await serverRig(t);
+  for (let count = 1; count <= bounds.consoleClientsMax; count++) {
+    const client = connect(rig.path);
+    const refused = t.rejects(requestConsole(client, { method: 'screenshot', params: {} }, soon.timeoutMs));
+    await waitUntil(() => rig.screenshots.length === count, soon);
+    client.destroy();
+    await refused;
+  }
+  await t.rejects(rig.open({ method: 'serial', params: {} }), { code: 'ADMIN_BUSY' });
+  for (const resolve of rig.screenshots) resolve(Buffer.alloc(1));
+  const opens = (): Promise<boolean> =>
+    rig.open({ method: 'serial', params: {} }).then(
+      () => true,
+      () => false,
+    );
+  t.ok(await waitUntil(opens, soon));
+});
+
+void t.test('a client that cannot keep up with a flood is dropped', async (t) => {
+  const rig = await serverRig(t);
+  const { stream } = await rig.open({ method: 'serial', params: {} });
+  const chunk = Buffer.alloc(bounds.consoleBacklogMaxBytes / 32);
+  for (let count = 0; count <= 32; count++) rig.output(chunk);
+  await t.resolves(once(stream.resume(), 'close'));
 });
 
 void t.test('a session ends when its guest is no longer the VM', async (t) => {

@@ -22,7 +22,12 @@ const soon = (clock: MockClock, holds: () => boolean): Promise<boolean> =>
 async function agentOf(t: Test, clock: MockClock, guest: Guest): Promise<GuestAgent> {
   const path = join(temporaryDirectory(t), 'agent');
   let ready = false;
-  const channel = await listenToGuest(path, true, () => (ready = true));
+  const channel = await listenToGuest(
+    path,
+    true,
+    () => (ready = true),
+    (text) => t.fail(text),
+  );
   const socket = connect(path);
   t.teardown(() => [socket.destroy(), channel.close()]);
   socket.write('{"half of a line from before a failover\n');

@@ -6,6 +6,7 @@ import type { Test } from 'tap';
 
 import { probe } from '../../src/adapters/host/service-probe.js';
 import type { ServiceProbeOptions } from '../../src/adapters/host/service-probe.js';
+import { testJob } from '../support/jobs.js';
 
 async function serve(t: Test, reply: ((question: string) => string) | null): Promise<number> {
   const open = new Set<Socket>();
@@ -25,7 +26,7 @@ async function serve(t: Test, reply: ((question: string) => string) | null): Pro
 }
 
 const ask = (how: Partial<ServiceProbeOptions>): Promise<string | null> =>
-  probe({
+  probe(testJob(t), {
     ...{ probe: 'tcp', address: '127.0.0.1', port: 1, path: '/well', command: null },
     ...{ intervalMs: 1000, timeoutMs: 60_000, migrationThreshold: 1 },
     ...{ serves: () => true, failed: () => undefined, recovered: () => undefined },

@@ -10,6 +10,7 @@ import { cpuAndMemory, fromLog, fromTrace } from '../../guard/kernel-events.js';
 import type { Observation } from '../../guard/types.js';
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
+import type { SideJob } from '../../lib/side-job.js';
 import type { NativeAddon, NativeHostWatcher } from '../addon/native.js';
 
 export interface HostWatchOptions {
@@ -33,35 +34,44 @@ export class HostWatch {
   private readonly options: HostWatchOptions;
   private readonly watchers: NativeHostWatcher[] = [];
   private readonly instance: string;
-  private readonly timer: NodeJS.Timeout | null = null;
+  private readonly job: SideJob;
+  /** The kinds of observation that have been passed on since the job went over its budget. */
+  private readonly passed = new Set<string>();
   private counters: ReadonlyMap<string, number> = new Map();
   /** The last two scans: a failed device may leave sysfs before its error is read. */
   private devices: readonly ReadonlySet<string>[] = [];
 
-  constructor(options: HostWatchOptions) {
+  constructor(job: SideJob, options: HostWatchOptions) {
+    this.job = job;
     this.options = options;
     this.instance = join(tracing, 'instances', options.name);
+  }
+
+  start(): void {
+    const { job, options } = this;
+    job.defer(() => this.close());
     if (options.links.length > 0) this.watch('links', { log: '', trace: '', links: true });
     if (!options.hardware) return;
     this.watch('kernel log', { log: kernelLog, trace: '', links: false });
     this.watchTrace();
     this.counters = readCounters();
     this.devices = [options.devices()];
-    this.timer = setInterval(() => {
+    job.every(bounds.countersMs, () => {
       try {
         this.devices = [...this.devices.slice(-1), options.devices()];
         this.compareCounters();
       } catch (error) {
         options.missing(`counters: ${messageOf(error)}`);
       }
-    }, bounds.countersMs);
-    this.timer.unref();
+    });
   }
 
   private watch(what: string, sources: { log: string; trace: string; links: boolean }): void {
     try {
       const { HostWatcher } = this.options.native;
-      this.watchers.push(new HostWatcher(sources, (source, text) => this.heard(source, text)));
+      this.watchers.push(
+        new HostWatcher(sources, (source, text) => this.job.run(() => this.heard(source, text))),
+      );
     } catch (error) {
       this.options.missing(`${what}: ${messageOf(error)}`);
     }
@@ -87,14 +97,23 @@ export class HostWatch {
     if (source === 'links') return this.heardLink(text);
     const dependsOn = (device: string): boolean => this.devices.some((names) => names.has(device));
     const observation = source === 'log' ? fromLog(text, dependsOn) : fromTrace(text, dependsOn);
-    if (observation !== null) this.options.observed(observation);
+    if (observation !== null) this.pass(observation);
+  }
+
+  /** A storm of errors is thinned out, but hides no error of another kind. */
+  private pass(observation: Observation): void {
+    if (!this.job.isOverBudget) this.passed.clear();
+    const kind = `${observation.source} ${observation.severity}`;
+    if (this.passed.has(kind)) return;
+    this.passed.add(kind);
+    this.options.observed(observation);
   }
 
   private heardLink(text: string): void {
     const [name = '', state] = text.split(' ');
     if (state !== 'down' || !this.options.links.includes(name)) return;
     const detail = `${name} has no link`;
-    this.options.observed({ source: 'link', scope: 'host', severity: 'recoverable', detail });
+    this.pass({ source: 'link', scope: 'host', severity: 'recoverable', detail });
   }
 
   private compareCounters(): void {
@@ -110,8 +129,7 @@ export class HostWatch {
     this.counters = now;
   }
 
-  close(): void {
-    if (this.timer !== null) clearInterval(this.timer);
+  private close(): void {
     for (const watcher of this.watchers.splice(0)) watcher.close();
     this.removeInstance();
   }

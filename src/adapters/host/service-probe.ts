@@ -2,12 +2,12 @@
  * Asks the VM's service whether it is well, as a client like any other: what is asked is ordered by the log, and every replica's guest gets
  * it. Only a primary asks.
  */
-import { execFile } from 'node:child_process';
-import type { ExecFileException } from 'node:child_process';
 import { connect } from 'node:net';
 
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
+import { runProgram } from '../../lib/job-program.js';
+import type { SideJob } from '../../lib/side-job.js';
 
 export interface ServiceProbeOptions {
   readonly probe: 'tcp' | 'http' | 'redis' | 'command';
@@ -27,30 +27,26 @@ export interface ServiceProbeOptions {
 
 export class ServiceProbe {
   private readonly options: ServiceProbeOptions;
-  private readonly timer: NodeJS.Timeout;
-  private asking = false;
+  private readonly job: SideJob;
   private failures = 0;
 
-  constructor(options: ServiceProbeOptions) {
+  constructor(job: SideJob, options: ServiceProbeOptions) {
+    this.job = job;
     this.options = options;
-    this.timer = setInterval(() => void this.ask(), options.intervalMs);
-    this.timer.unref();
   }
 
-  close(): void {
-    clearInterval(this.timer);
+  start(): void {
+    const { intervalMs, timeoutMs } = this.options;
+    this.job.every(intervalMs, () => this.ask(), 2 * timeoutMs + bounds.jobStepMs);
   }
 
   private async ask(): Promise<void> {
     const { serves, migrationThreshold, failed, recovered } = this.options;
-    if (this.asking) return;
     if (!serves()) {
       this.failures = 0;
       return;
     }
-    this.asking = true;
-    const trouble = await probe(this.options).catch((error: unknown) => messageOf(error));
-    this.asking = false;
+    const trouble = await probe(this.job, this.options).catch((error: unknown) => messageOf(error));
     // What was asked of the primary before says nothing of this one.
     if (!serves()) return;
     if (trouble === null) {
@@ -74,21 +70,12 @@ function isAnswer(trouble: string): boolean {
 }
 
 /** null: the service is well. */
-export async function probe(options: ServiceProbeOptions): Promise<string | null> {
+export async function probe(job: SideJob, options: ServiceProbeOptions): Promise<string | null> {
   const { command, timeoutMs } = options;
   if (options.probe !== 'command') return talk(options);
-  const [program = '', ...args] = command ?? [];
-  return new Promise((resolve) => {
-    execFile(program, args, { timeout: timeoutMs, killSignal: 'SIGKILL' }, (error) =>
-      resolve(error === null ? null : endOf(error)),
-    );
-  });
-}
-
-/** One that could not be started, or did not end in time, has said nothing. */
-function endOf(error: ExecFileException): string {
-  const text = messageOf(error).split('\n')[0] ?? '';
-  return typeof error.code === 'number' && error.killed !== true ? `${wrongAnswer}${text}` : text;
+  const failure = await runProgram(job, command ?? [], { limitMs: timeoutMs });
+  // One that could not be started, or did not end in time, has said nothing.
+  return failure && `${failure.exited ? wrongAnswer : ''}${failure.detail.split('\n')[0]}`;
 }
 
 const questions = {
@@ -124,6 +111,7 @@ function talk(options: ServiceProbeOptions): Promise<string | null> {
       said = (said + chunk.toString('latin1')).slice(0, bounds.guardProbeAnswerMaxBytes);
       if (answers[kind].test(said)) end(null);
       else if (said.includes('\n')) end(`${wrongAnswer}${JSON.stringify(said.split(/\r?\n/)[0])}`);
+      else if (said.length === bounds.guardProbeAnswerMaxBytes) socket.pause();
     });
   });
 }

@@ -9,6 +9,7 @@ import type { Duplex } from 'node:stream';
 import { z } from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
+import { oneLine } from '../../lib/one-line.js';
 import { monotonicMs } from '../../lib/time.js';
 
 const replySchema = z.object({
@@ -23,24 +24,26 @@ const replyMaxChars = 4096;
 export class GuestAgent {
   private readonly socket: Duplex;
   private readonly onAnswer: () => void;
-  private readonly waiting = new Map<number, (failure: string | null) => void>();
+  /** The one request whose answer is awaited. */
+  private waiting: { readonly id: number; end(failure: string | null): void } | null = null;
+  /** Each poll allows one thaw, so the guest cannot multiply requests. */
+  private mayThaw = false;
   private lastId = 0;
   private unfinished = '';
   private hasAnswered = false;
   private frozenUntil = 0;
   private shutDownAt = 0;
 
-  /** `onAnswer` is called for each answer. It polls until the socket ends, since the agent may restart. */
+  /** `onAnswer` is called for each answer. */
   constructor(socket: Duplex, onAnswer: () => void) {
     this.socket = socket;
     this.onAnswer = onAnswer;
-    const timer = setInterval(() => this.poll(), bounds.agentPingMs);
-    socket.once('close', () => clearInterval(timer));
-    socket.on('data', (chunk: Buffer) => {
-      const lines = (this.unfinished + chunk.toString('latin1')).split('\n');
-      this.unfinished = lines.pop()!.slice(-replyMaxChars);
-      for (const reply of lines.flatMap((line) => parseReply(line) ?? [])) this.take(reply);
-    });
+  }
+
+  receive(chunk: Buffer): void {
+    const lines = (this.unfinished + chunk.toString('latin1')).split('\n');
+    this.unfinished = lines.pop()!.slice(-replyMaxChars);
+    for (const reply of lines.flatMap((line) => parseReply(line) ?? [])) this.take(reply);
   }
 
   askToShutDown(): void {
@@ -52,6 +55,7 @@ export class GuestAgent {
   /** Returns why the file systems are not frozen; null: they are, for bounds.agentFrozenMs at most. */
   async freeze(): Promise<string | null> {
     if (!this.hasAnswered) return 'the guest agent has not responded yet';
+    if (this.waiting !== null) return 'the guest agent is busy with another freeze';
     this.frozenUntil = Infinity;
     const failure = await this.request('guest-fsfreeze-freeze');
     this.frozenUntil = failure === null ? monotonicMs() + bounds.agentFrozenMs : 0;
@@ -66,18 +70,23 @@ export class GuestAgent {
     return held;
   }
 
-  private poll(): void {
+  /** To be called until the socket ends, since the agent may restart. */
+  poll(): void {
+    this.mayThaw = true;
     // A paused guest reads nothing.
     if (this.socket.writableLength === 0)
       this.send(this.hasAnswered ? 'guest-fsfreeze-status' : 'guest-ping');
   }
 
   private take(reply: Reply): void {
-    if (reply.id !== undefined) this.waiting.get(reply.id)?.(reply.error?.desc ?? null);
+    if (reply.id === this.waiting?.id)
+      this.waiting?.end(reply.error === undefined ? null : oneLine(reply.error.desc));
     if (reply.error !== undefined) return;
     this.hasAnswered = true;
     this.onAnswer();
-    if (reply.return === 'frozen' && monotonicMs() >= this.frozenUntil) this.thaw();
+    if (reply.return !== 'frozen' || !this.mayThaw || monotonicMs() < this.frozenUntil) return;
+    this.mayThaw = false;
+    this.thaw();
   }
 
   private request(command: string): Promise<string | null> {
@@ -85,22 +94,24 @@ export class GuestAgent {
     return new Promise((resolve) => {
       const end = (failure: string | null): void => {
         clearTimeout(timer);
-        this.waiting.delete(id);
+        this.waiting = null;
         resolve(failure);
       };
       const timer = setTimeout(end, bounds.agentFreezeMs, 'the guest agent does not respond');
-      this.waiting.set(id, end);
+      this.waiting = { id, end };
       this.send(command, id);
     });
   }
 
   private send(execute: string, id?: number): void {
+    if (this.socket.writableLength > bounds.agentBacklogMaxBytes) return;
     this.socket.write(`${JSON.stringify({ execute, id })}\n`);
   }
 }
 
 /** The guest decides what arrives. */
 function parseReply(line: string): Reply | null {
+  if (!line.includes('{')) return null;
   try {
     const reply = replySchema.parse(JSON.parse(line.slice(line.indexOf('{'))));
     return reply.return === undefined && reply.error === undefined ? null : reply;

@@ -1,19 +1,15 @@
 /** The serial port and the display of one QEMU process. */
 import { connect } from 'node:net';
 import type { Socket } from 'node:net';
-import type { Readable } from 'node:stream';
 
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
-import { BoundedLog } from '../../lib/log-file.js';
 import { greetServer } from '../../lib/rfb.js';
 import type { QmpClient } from './qmp.js';
 import type { SharedFile } from './shared-file.js';
 
 export interface ConsoleParts {
   readonly qmp: QmpClient;
-  /** What the guest writes to its serial port. */
-  readonly serial: Readable;
   /** null: the VM has no display. */
   readonly vncSocket: string | null;
   /** For screenshots, and QEMU's descriptor of it. */
@@ -31,10 +27,12 @@ export class QemuConsole {
 
   constructor(parts: ConsoleParts) {
     this.parts = parts;
-    parts.serial.on('data', (chunk: Buffer) => {
-      this.tail = Buffer.concat([this.tail, chunk]).subarray(-bounds.consoleReplayBytes);
-      for (const listener of this.listeners) listener(chunk);
-    });
+  }
+
+  /** Takes what the guest has written to its serial port. */
+  receive(chunk: Buffer): void {
+    this.tail = Buffer.concat([this.tail, chunk]).subarray(-bounds.consoleReplayBytes);
+    for (const listener of this.listeners) listener(chunk);
   }
 
   /** The last output of the serial port. */
@@ -105,18 +103,5 @@ export class QemuConsole {
     if (vncSocket === null)
       throw new FalconError('NO_DISPLAY', 'use the serial console, or set vm.hardware.display to "vga"');
     return vncSocket;
-  }
-}
-
-/** Writes what the guest or QEMU says to a file that is turned over at its bound: both say what a guest likes them to. */
-export function keepLog(streams: readonly (Readable | null)[], file: number): void {
-  const log = new BoundedLog(file, bounds.consoleLogMaxBytes);
-  let open = streams.length;
-  for (const stream of streams) {
-    stream?.on('data', (chunk: Buffer) => log.write(chunk));
-    stream?.once('error', () => stream.destroy());
-    stream?.once('close', () => {
-      if (--open === 0) void log.close();
-    });
   }
 }

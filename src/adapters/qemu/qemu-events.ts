@@ -9,9 +9,19 @@ export interface StopHandlers {
   onDiskStop(): void;
 }
 
+export const handledEvents = [
+  'SHUTDOWN',
+  'GUEST_PANICKED',
+  'WATCHDOG',
+  'FALCON_MEMORY_ERROR',
+  'BLOCK_IO_ERROR',
+  'STOP',
+  'SUSPEND',
+] as const;
+
 export function dispatchEvent(name: string, data: unknown, to: GuestCallbacks, runner: StopHandlers): void {
   const { action, reason, 'node-name': node } = (data ?? {}) as Readonly<Record<string, unknown>>;
-  switch (name) {
+  switch (name as (typeof handledEvents)[number]) {
     case 'SHUTDOWN':
       // With -no-reboot a reset is a shutdown too. After a signal or `quit` QEMU exits, which is a crash.
       if (reason === 'guest-reset' || reason === 'host-qmp-system-reset') to.onHalt?.('reset');
@@ -28,6 +38,7 @@ export function dispatchEvent(name: string, data: unknown, to: GuestCallbacks, r
       to.onDiskError?.(`${String(node)}: ${String(reason)}`);
       return runner.onDiskStop();
     case 'STOP':
+    case 'SUSPEND':
       return runner.onStop();
   }
 }

@@ -4,11 +4,14 @@ import type { ChildProcess } from 'node:child_process';
 import { closeSync, openSync, writeFileSync } from 'node:fs';
 import { Duplex } from 'node:stream';
 import { FalconError } from '../../lib/errors.js';
+import { withoutReadAhead } from '../../lib/processes.js';
+import { SideJob } from '../../lib/side-job.js';
+import type { Warn } from '../../lib/side-job.js';
 import type { CoreDump } from './core-dump.js';
+import { keepLog } from './guest-log.js';
 import type { Handover } from './incoming.js';
 import { qemuArguments } from './qemu-arguments.js';
 import type { QemuMachine } from './qemu-arguments.js';
-import { keepLog } from './qemu-console.js';
 import { escaped } from './qemu-devices.js';
 import type { SharedFiles } from './shared-file.js';
 
@@ -30,6 +33,8 @@ export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | '
   readonly handover?: Handover;
   /** Awaited before each start of QEMU. */
   readonly prepareFiles?: () => Promise<void>;
+  /** Gets the failures of the side jobs that read from the guest. */
+  readonly warn: Warn;
 }
 
 /** What the descriptors of the child are. */
@@ -65,23 +70,25 @@ export function spawnQemu(
   writeFileSync(logPath, '', { mode: 0o600 });
   const log = openSync(logPath, 'a', 0o600);
   try {
-    const child = spawn('setpriv', ['--no-new-privs', '--', ...command], {
-      stdio: [
-        'ignore',
-        'pipe',
-        'pipe',
-        'pipe',
-        'pipe',
-        shared.dirty.fd,
-        shared.state.fd,
-        core.fd,
-        shared.screen.fd,
-        ...options.tapFds,
-      ],
-      // Signals to the daemon's process group are for the daemon: SIGHUP, which opens its log anew, would end QEMU.
-      detached: true,
-    });
-    keepLog([child.stdout, child.stderr], log);
+    const child = withoutReadAhead(() =>
+      spawn('setpriv', ['--no-new-privs', '--', ...command], {
+        stdio: [
+          'ignore',
+          'pipe',
+          'pipe',
+          'pipe',
+          'pipe',
+          shared.dirty.fd,
+          shared.state.fd,
+          core.fd,
+          shared.screen.fd,
+          ...options.tapFds,
+        ],
+        // Signals to the daemon's process group are for the daemon: SIGHUP, which opens its log anew, would end QEMU.
+        detached: true,
+      }),
+    );
+    keepLog(new SideJob('QEMU log', options.warn), [streamOf(child, 1), streamOf(child, 2)], log);
     return child;
   } catch (error) {
     closeSync(log);

@@ -13,22 +13,25 @@ import { join } from 'node:path';
 import { bounds } from '../../lib/bounds.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
+import { SideJob } from '../../lib/side-job.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
 import { growImage } from '../disks/disk-files.js';
 import { DiskRetry } from './disk-retry.js';
 import { listenToGuest } from './guest-channel.js';
 import type { GuestChannel } from './guest-channel.js';
+import { keepLog } from './guest-log.js';
 import { announceArrival, awaitArrival } from './incoming.js';
 import type { Handover } from './incoming.js';
 import { CoreDump } from './core-dump.js';
-import { keepLog, QemuConsole } from './qemu-console.js';
+import { QemuConsole } from './qemu-console.js';
 import { escaped, isLimited } from './qemu-devices.js';
-import { dispatchEvent } from './qemu-events.js';
+import { dispatchEvent, handledEvents } from './qemu-events.js';
 import { childFd, spawnQemu, streamOf } from './qemu-process.js';
 import { qemuVersionOf } from './qemu-version.js';
 import type { QemuOptions } from './qemu-process.js';
 import { QmpClient } from './qmp.js';
+import { handlingOf } from './run-states.js';
 import { SharedFiles } from './shared-file.js';
 import {
   holdRamFile,
@@ -226,7 +229,7 @@ export class QemuGuest implements GuestRunner {
     this.held = false;
     callbacks.onEmpty();
     await this.options.prepareFiles?.();
-    const { directory, readySocket } = this.options;
+    const { directory, readySocket, ready, warn } = this.options;
     const ramPath = await this.makeMemory(reserve);
     let readiness: GuestChannel | null = null;
     let child: ChildProcess;
@@ -237,11 +240,7 @@ export class QemuGuest implements GuestRunner {
       console = openSync(join(directory, 'console.log'), 'a', 0o600);
       shared = new SharedFiles(this.options.user);
       core = new CoreDump(directory, this.options.user);
-      readiness = await listenToGuest(readySocket, this.options.ready === 'agent', () => {
-        if (machine.readyTimer !== null) clearTimeout(machine.readyTimer);
-        machine.readyTimer = null;
-        callbacks.onReady();
-      });
+      readiness = await listenToGuest(readySocket, ready === 'agent', () => reportReady(machine), warn);
       const halts = callbacks.onHalt === undefined ? [] : ['-no-shutdown'];
       // A package upgrade replaces the binary under a running daemon.
       this.qemuVersion = qemuVersionOf(this.options.binary);
@@ -261,13 +260,14 @@ export class QemuGuest implements GuestRunner {
     const qmp = new QmpClient(streamOf(child, childFd.monitor), {
       // A timeout would cost the guest, which may be the last. The engine's watchdog decides that.
       requestMs: Infinity,
+      events: handledEvents,
       onEvent: (name, data) => {
         if (this.machine !== machine) return;
         dispatchEvent(name, data, callbacks, {
           onDiskStop: () => machine.diskRetry.schedule(),
           onStop: () => {
             // `pause` checks the status itself.
-            if (!this.held) void this.reportInternalError(machine);
+            if (!this.held) void this.followRunState(machine);
           },
         });
       },
@@ -282,7 +282,6 @@ export class QemuGuest implements GuestRunner {
       readiness,
       console: new QemuConsole({
         qmp,
-        serial: streamOf(child, childFd.console),
         vncSocket: this.options.hardware?.display === 'vga' ? (this.options.vncSocket ?? null) : null,
         screen: shared.screen,
         screenFd: childFd.screen,
@@ -296,7 +295,10 @@ export class QemuGuest implements GuestRunner {
       ended: null,
     };
     this.machine = machine;
-    keepLog([streamOf(child, childFd.console)], console);
+    const serial = streamOf(child, childFd.console);
+    keepLog(new SideJob('serial console', warn), [serial], console, (chunk) =>
+      machine.console.receive(chunk),
+    );
     const ended = (reason: string): void => {
       if (this.machine !== machine) return;
       this.machine = null;
@@ -366,10 +368,11 @@ export class QemuGuest implements GuestRunner {
 
   async ping(): Promise<void> {
     // One that is still starting has a time limit of its own.
-    if (this.machine?.qmp.isOpen === true) await this.execute('query-status').catch(() => undefined);
+    if (this.machine?.qmp.isOpen === true) await this.followRunState(this.machine);
   }
 
   async freeze(): Promise<void> {
+    this.held = true;
     await this.execute('falcon-freeze');
   }
 
@@ -401,21 +404,24 @@ export class QemuGuest implements GuestRunner {
     this.held = true;
     const [, answer] = await Promise.all([this.execute('stop'), this.execute('query-status')]);
     const { status } = answer as { status?: unknown };
-    if (status === 'internal-error') await this.reportInternalError(this.running);
-    // One that stands still for a disk's error does so already, with the request that failed.
-    if (status !== 'paused' && status !== 'prelaunch' && status !== 'io-error')
-      throw new FalconError('GUEST_WRONG_STATE', `it is not paused but ${String(status)}`);
+    const { action, isPaused } = handlingOf(answer);
+    if (action === 'lose') await this.followRunState(this.running);
+    if (!isPaused) throw new FalconError('GUEST_WRONG_STATE', `it is not paused but ${String(status)}`);
   }
 
-  /**
-   * A guest that KVM has stopped cannot be resumed. QEMU stays until `stop`, so its last disk writes can be collected.
-   * A frozen guest has the same status, and is kept.
-   */
-  private async reportInternalError(machine: Machine): Promise<void> {
+  /** Acts as run-states.ts says. A frozen guest is kept as it is, in whatever state. */
+  private async followRunState(machine: Machine): Promise<void> {
     const answer = await machine.qmp.execute('query-falcon').catch(() => ({}));
-    const { status, frozen } = answer as { status?: unknown; frozen?: unknown };
-    if (status !== 'internal-error' || frozen === true) return;
-    if (this.machine !== machine || !machine.announced) return;
+    if (this.machine !== machine || (answer as { frozen?: unknown }).frozen === true) return;
+    const { action } = handlingOf(answer);
+    if (action === 'lose') this.reportInternalError(machine);
+    // After a pause or a refusal the next ping tries again.
+    if (action === 'wake' && !this.held) await machine.qmp.execute('system_wakeup').catch(() => undefined);
+  }
+
+  /** A guest that KVM has stopped cannot be resumed. QEMU stays until `stop`, so its last disk writes can be collected. */
+  private reportInternalError(machine: Machine): void {
+    if (!machine.announced) return;
     machine.announced = false;
     if (machine.readyTimer !== null) clearTimeout(machine.readyTimer);
     machine.callbacks.onExit(`QEMU_LOST KVM stopped the guest with an internal error; see ${this.logPath}`);
@@ -494,4 +500,10 @@ export class QemuGuest implements GuestRunner {
       return Promise.reject(new FalconError('GUEST_WRONG_STATE', `${command}: no guest runs`));
     return this.machine.qmp.execute(command, args);
   }
+}
+
+function reportReady(machine: Machine): void {
+  if (machine.readyTimer !== null) clearTimeout(machine.readyTimer);
+  machine.readyTimer = null;
+  machine.callbacks.onReady();
 }

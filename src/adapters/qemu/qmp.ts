@@ -5,6 +5,7 @@
 import type { Duplex } from 'node:stream';
 
 import { bounds } from '../../lib/bounds.js';
+import { Budget } from '../../lib/budget.js';
 import { FalconError, isErrorCode, messageOf } from '../../lib/errors.js';
 
 export interface QmpOptions {
@@ -12,6 +13,8 @@ export interface QmpOptions {
   /** `Infinity`: no limit. */
   readonly requestMs?: number;
   readonly onEvent?: (name: string, data: unknown) => void;
+  /** Other events may be dropped unparsed: a guest can cause some of them at any rate. */
+  readonly events?: readonly string[];
 }
 
 interface Pending {
@@ -37,6 +40,8 @@ export class QmpClient {
   private readonly requestMs: number;
   private readonly onEvent: (name: string, data: unknown) => void;
   private readonly pending = new Map<number, Pending>();
+  private readonly unwanted: RegExp | null;
+  private readonly eventBytes = new Budget(bounds.qmpEventBytes);
   /** The capabilities are negotiated: requests may go out. */
   private readonly opened: Promise<unknown>;
   /** The capabilities have been negotiated. */
@@ -50,7 +55,14 @@ export class QmpClient {
     this.stream = stream;
     this.requestMs = options.requestMs ?? bounds.qmpRequestMs;
     this.onEvent = options.onEvent ?? ((): void => undefined);
-    stream.on('data', (chunk: Buffer) => this.read(chunk));
+    this.unwanted = options.events === undefined ? null : eventsOtherThan(options.events);
+    stream.on('data', (chunk: Buffer) => {
+      this.read(this.withoutUnwanted(chunk));
+      const { waitMs } = this.eventBytes;
+      if (waitMs === 0) return;
+      stream.pause();
+      setTimeout(() => stream.resume(), waitMs);
+    });
     stream.once('error', (error) => this.end(messageOf(error)));
     stream.once('close', () => this.end('the connection has ended'));
     // The greeting is waited for like the answer to a request that nobody has sent.
@@ -104,6 +116,13 @@ export class QmpClient {
     });
   }
 
+  private withoutUnwanted(chunk: Buffer): Buffer {
+    if (this.unwanted === null) return chunk;
+    const kept = chunk.toString('latin1').replace(this.unwanted, '');
+    this.eventBytes.spend(chunk.length - kept.length);
+    return Buffer.from(kept, 'latin1');
+  }
+
   private read(chunk: Buffer): void {
     let rest = chunk;
     for (let end = rest.indexOf(10); end >= 0 && this.ended === null; end = rest.indexOf(10)) {
@@ -129,7 +148,10 @@ export class QmpClient {
       return this.end('a line is no JSON');
     }
     if (typeof message !== 'object' || message === null) return this.end('a line is no object');
-    if (typeof message.event === 'string') return this.onEvent(message.event, message.data);
+    if (typeof message.event === 'string') {
+      this.eventBytes.spend(line.length);
+      return this.onEvent(message.event, message.data);
+    }
     const id = message.QMP !== undefined ? 0 : message.id;
     const request = typeof id === 'number' ? this.pending.get(id) : undefined;
     if (request === undefined || typeof id !== 'number') return; // too late
@@ -151,6 +173,14 @@ export class QmpClient {
     this.pending.clear();
     this.stream.destroy();
   }
+}
+
+/** Matches whole lines, as QEMU formats them. */
+function eventsOtherThan(names: readonly string[]): RegExp {
+  return new RegExp(
+    String.raw`^\{"timestamp": \{[^}]*\}, "event": "(?!(?:${names.join('|')})")[^\n]*\n`,
+    'gm',
+  );
 }
 
 /** Our own commands begin their messages with falcon, a code and the reason. */

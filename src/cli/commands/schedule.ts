@@ -14,7 +14,6 @@ import type { Command, Options } from '../command.js';
 import { countOf, retentionOptions } from '../repository-options.js';
 import { parseDuration } from '../since.js';
 
-const everyMaxMs = 366 * 86_400_000;
 const { 'keep-daily': daily, 'keep-weekly': weekly } = retentionOptions;
 
 export const schedule: Command = {
@@ -51,7 +50,7 @@ export const schedule: Command = {
 function changeOf(options: Options): ScheduleChange {
   const [to, every] = [options.value('to'), options.value('every')];
   const everyMs = every === null ? null : (parseDuration(every) ?? 0);
-  if (everyMs !== null && (everyMs < bounds.scheduleEveryMinMs || everyMs > everyMaxMs))
+  if (everyMs !== null && (everyMs < bounds.scheduleEveryMinMs || everyMs > bounds.scheduleEveryMaxMs))
     throw new FalconError(
       'USAGE',
       `--every must be from 1m to 366d, such as 30m or 6h, not ${JSON.stringify(every)}`,

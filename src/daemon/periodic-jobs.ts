@@ -1,0 +1,44 @@
+/** Starts the side jobs that run by timers or on the host's events. */
+import { loadNative } from '../adapters/addon/native.js';
+import { giveSigns } from '../adapters/host/alive.js';
+import { diskPlaces } from '../api/cluster.js';
+import { bounds } from '../lib/bounds.js';
+import { messageOf } from '../lib/errors.js';
+import { SideJob } from '../lib/side-job.js';
+import { LimitWatch } from './limit-watch.js';
+import { startMetrics } from './metrics.js';
+import type { Parts } from './parts.js';
+import { logRdmaLink } from './rdma-link.js';
+import { probeService, watchHost } from './watch.js';
+import type { WatchPorts } from './watch.js';
+
+export function startPeriodicJobs(parts: Parts): SideJob[] {
+  const { config, node, paths } = parts.stored;
+  const { engine, plane, recorder, placement, tally, sources, manager, logger, warn, now } = parts;
+  const { replica } = parts.log;
+  const limits = new LimitWatch({
+    counters: () => plane.counters(),
+    isPrimary: () => engine.role === 'primary',
+    record: (entry) => recorder.record(entry),
+  });
+  const watch: WatchPorts = {
+    ...{ native: loadNative(), engine, now },
+    files: [paths.directory, paths.wal, ...diskPlaces(parts.shaped, node).map(({ path }) => path)],
+    rdma: () => replica.link()?.device ?? null,
+    missing: (what) => logger.info(`HOST_EVENTS: ${what}`),
+  };
+  const heartbeatFailed = (error: unknown): void =>
+    warn(`cannot write this host's heartbeat to shared storage: ${messageOf(error)}`);
+
+  const jobs: Readonly<Record<string, (job: SideJob) => void>> = {
+    'backup schedule': (job) => parts.scheduler.start(job),
+    'host watch': (job) => watchHost(job, config, node, watch),
+    'service probe': (job) => probeService(job, config, node, watch),
+    'leader placement': (job) => placement?.start(job),
+    'limit events': (job) => job.every(bounds.limitLookMs, () => limits.look(now())),
+    metrics: (job) => startMetrics(job, { tally, logger, sources, replica, manager, now }),
+    'RDMA link log': (job) => logRdmaLink(job, replica, logger),
+    'storage heartbeat': (job) => job.defer(giveSigns(node, heartbeatFailed)),
+  };
+  return Object.entries(jobs).map(([name, begin]) => new SideJob(name, warn).start(begin));
+}

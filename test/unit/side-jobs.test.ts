@@ -1,0 +1,155 @@
+/** The budgets and restarts of side jobs, and how the host's jobs use them. */
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setImmediate as turn } from 'node:timers/promises';
+
+import t from 'tap';
+
+import { HostWatch } from '../../src/adapters/host/host-watch.js';
+import { callDaemon } from '../../src/api/client.js';
+import type { EventRecord } from '../../src/api/events.js';
+import { startAdminServer } from '../../src/api/server.js';
+import { Notifier } from '../../src/daemon/notifier.js';
+import { dueAt } from '../../src/guest/schedule.js';
+import type { BackupRun, Schedule } from '../../src/guest/schedule.js';
+import { bounds } from '../../src/lib/bounds.js';
+import { runProgram } from '../../src/lib/job-program.js';
+import { commandLine, readPidFile } from '../../src/lib/processes.js';
+import { temporaryDirectory } from '../support/directory.js';
+import { never, planted, testJob } from '../support/jobs.js';
+import { MockClock } from '../support/mock-clock.js';
+
+await t.test('a job that fails is cleaned up, and restarts with a growing back-off', async (t) => {
+  const clock = new MockClock(t);
+  let open = 0;
+  const job = testJob(t).start((job) => {
+    open++;
+    job.defer(() => open--);
+    job.defer(planted);
+  });
+  const backOffSeconds = (): number => {
+    job.run(planted);
+    job.run(planted);
+    const ms = clock.nextTimeoutMs;
+    t.equal(open, 0);
+    clock.advance(ms);
+    t.equal(open, 1);
+    return ms / 1000;
+  };
+  t.same(Array.from({ length: 8 }, backOffSeconds), [1, 2, 4, 8, 16, 32, 60, 60]);
+  clock.advance(bounds.jobStableMs + 1);
+  t.equal(backOffSeconds(), 1);
+  job.run(planted);
+  job.stop();
+  clock.advance(bounds.jobBackOffMaxMs);
+  t.equal(open, 0, 'a stop cancels the restart');
+});
+
+await t.test('steps that hang are abandoned, but do not pile up', async (t) => {
+  const clock = new MockClock(t);
+  const warnings: string[] = [];
+  const steps: (() => void)[] = [];
+  testJob(t, warnings).start((job) => job.every(1000, () => new Promise<void>((end) => steps.push(end))));
+  clock.advance(10 * bounds.jobStepMs);
+  t.equal(steps.length, bounds.jobHungStepsMax);
+  t.match(warnings[0], /^SIDE_JOB_FAILED: test: no result/);
+  steps[0]!();
+  await turn();
+  clock.advance(1000);
+  t.equal(steps.length, bounds.jobHungStepsMax + 1);
+});
+
+await t.test(
+  'admin requests: a flood gets its share of the time, beside one that throws and one that hangs',
+  async (t) => {
+    const clock = new MockClock(t);
+    const path = join(temporaryDirectory(t), 'admin');
+    const [requests, costMs] = [12, 10];
+    let served = 0;
+    const discard = (): object => {
+      clock.advance(costMs);
+      return { served: ++served };
+    };
+    const server = await startAdminServer(path, { discard, status: planted, verdict: never });
+    const hung = t.rejects(callDaemon(path, 'verdict', {}, { timeoutMs: Infinity }));
+    await t.rejects(callDaemon(path, 'status'), { code: 'INTERNAL' });
+    const startedAt = performance.now();
+    const flood = Array.from({ length: requests }, () =>
+      callDaemon(path, 'discard', {}, { timeoutMs: Infinity }),
+    );
+    t.ok(await clock.until(() => served === requests, 5));
+    const { burst, perSecond } = bounds.operatorJobTime;
+    t.ok(requests * costMs <= burst + 2 * costMs + ((performance.now() - startedAt) * perSecond) / 1000);
+    t.ok(await clock.until(() => clock.nextTimeoutMs === Infinity, 5));
+    await Promise.all(flood);
+    await server.close();
+    await hung;
+  },
+);
+
+await t.test('a program that floods and hangs is killed with its children', async (t) => {
+  const clock = new MockClock(t);
+  const file = join(temporaryDirectory(t), 'pid');
+  const ended = runProgram(testJob(t), ['sh', '-c', 'sleep 600 & echo $! >$0; yes >&2', file], {
+    limitMs: 60_000,
+  });
+  t.ok(await clock.until(() => clock.nextTimeoutMs < 1000), 'its output is throttled');
+  clock.advance(60_000);
+  const failure = await ended;
+  t.match(failure, { exited: false, detail: /timed out/ });
+  t.ok(failure!.detail.length < 2 * bounds.logLineMaxChars);
+  t.ok(await clock.until(() => commandLine(readPidFile(file)!) === null));
+});
+
+await t.test('guard.notify: a flood keeps the newest events, whatever their text', async (t) => {
+  const clock = new MockClock(t);
+  const file = join(temporaryDirectory(t), 'events');
+  writeFileSync(file, '');
+  const warnings: string[] = [];
+  const event = {
+    node: 'h1',
+    source: 'cluster',
+    decision: 'failover',
+    reason: '',
+    detail: '',
+  } as EventRecord;
+  const notifier = new Notifier(['sh', '-c', 'echo "$FALCON_DETAIL" >>$0', file], (text) =>
+    warnings.push(text),
+  );
+  for (let i = 1; i <= 1000; i++) notifier.notify({ ...event, detail: `event\0${i}` });
+  const lines = (): string[] => readFileSync(file, 'utf8').trim().split('\n');
+  t.ok(await clock.until(() => lines().length === bounds.notifyWaitingMax, 1));
+  t.ok(lines().includes('event 1000'));
+  t.match(warnings.splice(0), [/936 events were dropped/]);
+
+  new Notifier(['/bin/true\0'], (text) => warnings.push(text)).notify(event);
+  t.ok(await clock.until(() => warnings.length > 0));
+  t.match(warnings, [/^SIDE_JOB_FAILED: guard.notify/], 'an exception does not reach the caller');
+});
+
+await t.test("host watch: a storm of the kernel's messages hides no fatal one", async (t) => {
+  new MockClock(t);
+  let hear: (source: string, text: string) => void = planted;
+  class HostWatcher {
+    close = (): void => undefined;
+    constructor(_sources: unknown, listener: typeof hear) {
+      hear = listener;
+    }
+  }
+  const severities: string[] = [];
+  new HostWatch(testJob(t), {
+    native: { HostWatcher },
+    ...{ name: `falcon-test-${process.pid}`, hardware: false, links: ['eth0'], missing: planted },
+    devices: () => new Set(),
+    observed: ({ severity }) => severities.push(severity),
+  }).start();
+  for (let i = 0; i < 5000; i++) hear('log', '3,1,1,-;EDAC MC0: 1 CE memory read error on DIMM#0');
+  hear('log', '3,1,1,-;EDAC MC0: 1 UE memory read error on DIMM#0');
+  t.ok(severities.length < 200, `${severities.length} observations`);
+  t.same([severities[0], severities.at(-1)], ['corrected', 'fatal']);
+});
+
+await t.test('a stored schedule with an endless interval is due at a valid date', async (t) => {
+  const schedule = { everyMs: Number.MAX_SAFE_INTEGER } as Schedule;
+  t.equal(dueAt(schedule, { ok: true, startedAt: 0 } as BackupRun, 0), bounds.scheduleEveryMaxMs);
+});
