@@ -5,10 +5,16 @@ import { bounds } from '../lib/bounds.js';
 import type { View } from '../wire/viewstamp.js';
 import type { BackupsEffect, BackupsFacts, CommittedSet } from './types.js';
 
+interface Proposal {
+  readonly entry: Extract<BackupsEffect, { type: 'propose' }>['entry'];
+  readonly at: Milliseconds;
+  readonly retryMs: Milliseconds;
+}
+
 export class SetEntries {
   private view: View = 0;
   private count = 0;
-  private proposed: { readonly members: readonly NodeId[]; readonly at: Milliseconds } | null = null;
+  private proposed: Proposal | null = null;
   /** Of a committed entry that has to be repeated. */
   private staleCount = 0;
 
@@ -19,7 +25,7 @@ export class SetEntries {
 
   /** The set that is proposed and not yet committed; null: none is. */
   pending(committed: CommittedSet | null): readonly NodeId[] | null {
-    return this.isLast(committed) ? null : (this.proposed?.members ?? null);
+    return this.isLast(committed) ? null : (this.proposed?.entry.members ?? null);
   }
 
   /** A member may not know this set, and has to read it in another entry. */
@@ -41,12 +47,19 @@ export class SetEntries {
       const isSame = maskOf(committed.members) === maskOf(members) && bootable === areBootable(members);
       if (isSame && count !== this.staleCount) return true;
     }
-    if (this.proposed !== null && now - this.proposed.at < bounds.releaseRetryMs) return false;
-    // An entry that is on its way may still be committed, so it is repeated and not replaced.
-    const next = this.proposed?.members ?? members;
-    this.proposed = { members: next, at: now };
-    const entry = { members: next, count: ++this.count };
-    out.push({ type: 'propose', entry: areBootable(next) ? { ...entry, bootable: true } : entry });
+    const { proposed } = this;
+    if (proposed !== null && now - proposed.at < proposed.retryMs) return false;
+    // An entry that is on its way may still be committed, so it is repeated and not replaced. It keeps its count, or
+    // no commit that takes longer than a retry would ever be of the last entry.
+    const entry = proposed?.entry ?? {
+      members,
+      count: ++this.count,
+      ...(areBootable(members) && { bootable: true }),
+    };
+    const retryMs =
+      proposed === null ? bounds.releaseRetryMs : Math.min(2 * proposed.retryMs, bounds.releaseAloneMs);
+    this.proposed = { entry, at: now, retryMs };
+    out.push({ type: 'propose', entry });
     return false;
   }
 

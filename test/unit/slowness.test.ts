@@ -1,6 +1,8 @@
 /** Measuring slow storage and links, and what waits for a write. */
 import t from 'tap';
 
+import { SetEntries } from '../../src/backups/set-entries.js';
+import type { BackupsEffect, BackupsFacts, CommittedSet } from '../../src/backups/types.js';
 import { RoundTrip } from '../../src/consensus/round-trip.js';
 import type { Event } from '../../src/consensus/types.js';
 import { Effects } from '../../src/engine/effects.js';
@@ -92,4 +94,15 @@ void t.test('health names each cause once', async (t) => {
     { node: 'h4' },
   ]);
   t.same(texts, ['slow storage on h1, h3 (100 ms) and h2 (2000 ms)', 'slow links on h1 (90 ms)']);
+});
+
+void t.test('an in-sync set takes effect although its commit takes longer than a retry', async (t) => {
+  const entries = new SetEntries();
+  const proposals: BackupsEffect[] = [];
+  const become = (now: number, committed: CommittedSet | null): boolean =>
+    entries.become([0, 1], { now, committed, durable: [] } as unknown as BackupsFacts, proposals);
+  entries.begin(3);
+  for (let now = 0; now < 2000; now += 100) become(now, null);
+  t.equal(proposals.length, 5, 'retries back off');
+  t.ok(become(2000, { members: [0, 1], count: 1, view: 3 }));
 });
