@@ -48,6 +48,8 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   FABRIC_BOUNDS: retried,
   FABRIC_BUSY: 'None: the write is retried. If replication lags, check the link to the peer.',
   FABRIC_CONNECT: 'Check addresses, routes and firewalls between the hosts with `falcon doctor`.',
+  CPU_SHORTAGE:
+    'The VM is [slower until the load ends](../concepts/crowded-hosts.md). Move VMs or other work off the host.',
   LINK_SLOW:
     'The VM stays protected, but each response waits for a round trip. Check the network between the hosts.',
   FABRIC_DOWN: "Falcon reconnects by itself. If it cannot, check the peer's host and the link.",

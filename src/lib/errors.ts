@@ -135,6 +135,7 @@ export const errorTable = {
   VERBS_OPEN: { severity: 'fatal', exit: x.configuration, text: 'the RDMA device cannot be used' },
   FABRIC_CONNECT: { severity: 'error', exit: x.failure, text: 'the fabric cannot reach a peer' },
   FABRIC_BUSY: { severity: 'warning', exit: x.failure, text: 'the fabric takes no more work now' },
+  CPU_SHORTAGE: { severity: 'warning', exit: x.failure, text: 'the host is short of CPU' },
   LINK_SLOW: { severity: 'warning', exit: x.failure, text: 'the links between the members are slow' },
   FABRIC_DOWN: { severity: 'warning', exit: x.failure, text: 'the connection to a peer is down' },
   FABRIC_REGION: { severity: 'fatal', exit: x.failure, text: 'a memory region cannot be registered' },

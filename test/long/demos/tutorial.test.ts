@@ -15,12 +15,15 @@ const separator = '--- end of block ---';
 /** One entry for each block of the page, in order: a command in it, and what the block prints. */
 const expected: readonly (readonly [command: string, output: RegExp])[] = [
   ['falcon up demo', /h\d is primary/],
-  ['falcon health demo', /^PROTECTED: the VM tolerates 1 host failure$[\s\S]*^h\d +primary /m],
+  [
+    'falcon health demo',
+    /^PROTECTED: the VM tolerates 1 host failure(; CPU shortage .*)?$[\s\S]*^h\d +primary /m,
+  ],
   ['redis SET', /^OK$/],
   ['kill -9', /^$/],
   ['redis GET', /^hello$/],
   ['falcon status demo', /^UNPROTECTED/],
-  ['falcon up demo --node', /^PROTECTED: the VM tolerates 1 host failure$/m],
+  ['falcon up demo --node', /^PROTECTED: the VM tolerates 1 host failure(; CPU shortage .*)?$/m],
   ['falcon events demo', /^(?=.*\bboot\b)(?=.*\belection\b)(?=.*\bfailover\b)(?=.*\bresync\b)/s],
   ['falcon down demo', /the guest has shut down/],
 ];

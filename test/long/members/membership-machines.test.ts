@@ -60,12 +60,12 @@ void t.test('a VM changes its machines', { skip: whyNoMachines() ?? false }, asy
   must(/h1 is stopped; its data is kept in/, 'member remove', '--node', 'h1');
   t.match(machines.ssh('h1', 'ls -A /var/lib/falcon').out, /\.removed-1/);
   must(/h1 is a voting member/, 'member add', '--host', 'root@h1');
-  t.ok(await says(/^PROTECTED: the VM tolerates 1 host failure\n/));
+  t.ok(await says(/^PROTECTED: the VM tolerates 1 host failure(; CPU shortage .*)?\n/));
   await expectServed(t, client);
 
   // Clients wait for nothing, so every backup is in sync.
   await client.say('rest', answerMs);
-  t.ok(await says(/^PROTECTED: the VM tolerates 1 host failure\n/));
+  t.ok(await says(/^PROTECTED: the VM tolerates 1 host failure(; CPU shortage .*)?\n/));
   for (const name of ['h1', 'h2']) await machines.kill(name);
   t.ok(await says(/^DOWN: /));
   must(/serves: h3/, 'recover', '--from', 'h3', '--yes');
