@@ -371,7 +371,7 @@ export class ReplicaEngine {
       case 'failed':
         return this.fail(event.why);
       case 'storage-error':
-        if (event.why.startsWith('DISK_FAILED')) this.vm.transfer.target.onWriteRetried();
+        if (event.why.startsWith('DISK_FAILED')) this.vm.transfer.target.onWriteRetried(event.why);
         return this.ports.log('warn', `${event.why}; the write is retried`);
       case 'output-waits':
         return;

@@ -363,6 +363,8 @@ export class ReplicatedVm {
       transfer.receiving !== null || progress.commitOp - progress.deliveredOp > bounds.guestLateEntries,
     );
     if (guest.has('passive')) guest.set('disk-stalled', progress.stream.disksHang || transfer.target.stalled);
+    else if (transfer.target.cannotFlush && progress.role !== 'leading')
+      guest.send({ type: 'condition', condition: 'disk-stalled', until: now + bounds.diskRetryMs });
     this.growth.tick(now, this.record.current);
     // A witness has no tap.
     if (this.options.canRunGuest) this.lan.heard(this.options.core.self, progress.framesHeard, now);
@@ -407,6 +409,8 @@ export class ReplicatedVm {
     if (leading !== null) this.transfer.activate('this replica leads');
     else if (this.guest.has('reserved')) this.transfer.activate('it is reserved');
     else if (progress.stream.mustReplay) this.transfer.activate('its input fills the log');
+    // That writes its checkpoint. The health core then treats it as any guest whose disk has failed.
+    else if (this.transfer.target.cannotFlush) this.transfer.activate('its disk has failed');
     return { survey, leading, speaks: leading !== null && this.lead(leading) };
   }
 

@@ -59,19 +59,28 @@ for (const [file, suffix] of [
   ['staging file', ''],
   ['journal', '.journal'],
 ]) {
-  void t.test(`a backup that cannot write its ${file} keeps its guest and its disks`, async (t) => {
-    const drill = await protectedVm(t);
-    const [primary, before] = [await drill.primary(), guestsAndDisks(drill)];
-    const backup = drill.backups[0]!;
-    drill.fault();
-    const repair = block(`${backup.guest!.disks[0]!.beside}${suffix}`);
-    void primary.engine!.sync(backup.id);
-    const standing = (): unknown => verdictOf(primary)?.members[backup.id]?.standing;
-    await drill.until('it does not report the fault', () => standing() === 'faulty');
-    await drill.pass(200);
-    repair();
-    await drill.until('it does not return', () => standing() === 'in-sync');
-    await drill.recover();
-    t.same(guestsAndDisks(drill), before);
-  });
+  void t.test(
+    `a backup that cannot write its ${file} keeps its disks, and its guest meanwhile`,
+    async (t) => {
+      const drill = await protectedVm(t);
+      const [primary, before] = [await drill.primary(), guestsAndDisks(drill)];
+      const backup = drill.backups[0]!;
+      drill.fault();
+      const repair = block(`${backup.guest!.disks[0]!.beside}${suffix}`);
+      void primary.engine!.sync(backup.id);
+      const standing = (): unknown => verdictOf(primary)?.members[backup.id]?.standing;
+      await drill.until('it does not report the fault', () => standing() === 'faulty');
+      await drill.pass(200);
+      t.same(guestsAndDisks(drill), before);
+      const { ramPath } = backup.guest!;
+      repair();
+      await drill.until('it does not return', () => standing() === 'in-sync');
+      await drill.recover();
+      t.equal(
+        backup.guest!.ramPath !== ramPath,
+        file === 'journal',
+        'a QEMU that may fail its flushes is replaced',
+      );
+    },
+  );
 }

@@ -18,6 +18,9 @@ import type { Answer, StateTransferOptions } from '../types.js';
 
 const unrecorded = 'DISK_FAILED the resync cannot be recorded';
 
+/** The only errors that are known not to come from an image's writeback. */
+const refusedForRoom = /^DISK_FAILED (?!force ).*: (No space left on device|Disk quota exceeded)$/;
+
 export class TargetDriver {
   readonly core: TransferTarget;
   private readonly options: StateTransferOptions;
@@ -26,6 +29,8 @@ export class TargetDriver {
   private kept = false;
   /** As `imagesHaveRoom`, before the session staged anything. */
   private hadRoom = false;
+  /** The memory of the guest under which an image's writeback may have failed. */
+  private unflushable: string | null = null;
   private stalledUntil: Milliseconds = -Infinity;
   /** The checkpoint that arrived last. */
   private arrived = { op: 0, bootOp: 0, atomic: false };
@@ -46,9 +51,14 @@ export class TargetDriver {
     });
   }
 
-  /** A resync has just failed to write. The next offer waits meanwhile. */
+  /** A resync has just failed to write, or `cannotFlush`. The next offer waits meanwhile. */
   get stalled(): boolean {
-    return this.ports.now() < this.stalledUntil;
+    return this.ports.now() < this.stalledUntil || this.cannotFlush;
+  }
+
+  /** Linux reports a writeback error to every descriptor that was open, and QEMU then fails all later flushes. Only a new QEMU helps. */
+  get cannotFlush(): boolean {
+    return this.unflushable !== null && this.unflushable === this.ports.guest?.ramPath;
   }
 
   step(event: TargetEvent): void {
@@ -64,7 +74,8 @@ export class TargetDriver {
   }
 
   /** The data plane retries a write to the disks. The condition ends when the checkpoint is loaded. */
-  onWriteRetried(): void {
+  onWriteRetried(why: string): void {
+    if (!refusedForRoom.test(why)) this.unflushable = this.ports.guest?.ramPath ?? null;
     if (this.core.status?.phase === 'applying') this.ports.keeper.set('disk-stalled', true);
   }
 

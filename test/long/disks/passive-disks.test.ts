@@ -37,15 +37,16 @@ void t.test(
       t.match(await cluster.up('--node', old.node), { status: 0 });
     });
 
-    await t.test('one that fails keeps its guest, and is in sync again after the repair', async (t) => {
+    await t.test('one that fails keeps its image, and gets a new QEMU after the repair', async (t) => {
       const { node } = await withPassive(cluster, 2);
       const { pid } = (await cluster.replica('h3')).guest;
       disk.fail();
       t.ok(await cluster.becomes(node, ({ protection }) => protection?.members[2]?.standing === 'faulty'));
       await expectServed(t, client);
-      disk.mend();
-      await withPassive(cluster, 2);
       t.match(await cluster.replica('h3'), { guest: { pid }, disks: { content: 'whole' } });
+      disk.mend();
+      t.ok(await cluster.becomes('h3', ({ guest }) => guest.pid !== pid), 'its QEMU would fail every flush');
+      await withPassive(cluster, 2);
       await expectNothingLost(t, client);
     });
   },
