@@ -17,7 +17,8 @@ import { dueAt, lastRunOf, later, stateOf } from '../guest/schedule.js';
 import type { BackupRun, Schedule } from '../guest/schedule.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
-import { readRecord, replaceFile } from '../lib/forced-file.js';
+import { readRecord, replaceFileAsync } from '../lib/forced-file.js';
+import { Serial } from '../lib/serial.js';
 import { inEngine, SideJob } from '../lib/side-job.js';
 import type { Warn } from '../lib/side-job.js';
 import { scheduleProtocol } from '../wire/engine-mail.js';
@@ -39,6 +40,7 @@ export interface SchedulerPorts {
 }
 
 export class BackupScheduler {
+  private readonly writes = new Serial();
   private readonly ports: SchedulerPorts;
   private readonly checkedFile: string;
   /** Of the backup processes, which admin requests start too. */
@@ -213,7 +215,7 @@ export class BackupScheduler {
     if (!ok) throw new FalconError('BACKUP_REFUSED', detail.replace(/^BACKUP_REFUSED: [^:]*: /, ''));
     // That of the schedule stays accepted, since this one may never be set.
     const kept = this.checkedTargets().filter((one) => one === this.schedule?.target && one !== target);
-    replaceFile(this.checkedFile, JSON.stringify([...kept, target]));
+    await this.writes.run(() => replaceFileAsync(this.checkedFile, JSON.stringify([...kept, target])));
     this.refusal = null;
     return { repository: detail };
   }

@@ -9,21 +9,25 @@ import { addedPaths, requireAllowedChange } from '../api/allowed-paths.js';
 import type { ClusterPlace } from '../api/lifecycle.js';
 import { withShape } from '../api/vm-shape.js';
 import type { Shape } from '../guest/shape.js';
-import { readRecord, replaceFile } from '../lib/forced-file.js';
+import { readRecord, replaceFile, replaceFileAsync } from '../lib/forced-file.js';
+import { Serial } from '../lib/serial.js';
 
 export class CheckedPaths {
   private readonly place: ClusterPlace;
   private readonly file: string;
+  private readonly writes = new Serial();
 
   /** `pending`: the stored change. On the first start it was checked by a release that kept no list. */
   constructor(place: ClusterPlace, node: string, pending: Shape | null) {
     this.place = place;
     this.file = join(place.directory, node, 'checked-paths.json');
-    if (!existsSync(this.file)) this.write(pending === null ? [] : this.pathsOf(pending));
+    if (!existsSync(this.file)) replaceFile(this.file, textOf(pending === null ? [] : this.pathsOf(pending)));
   }
 
-  add(shape: Shape): void {
-    this.write([...new Set([...this.read(), ...this.pathsOf(shape)])]);
+  add(shape: Shape): Promise<void> {
+    return this.writes.run(() =>
+      replaceFileAsync(this.file, textOf([...this.read(), ...this.pathsOf(shape)])),
+    );
   }
 
   /** Errors: HOST_RESTRICTED, CONFIG_UNREADABLE. */
@@ -39,8 +43,8 @@ export class CheckedPaths {
   private read(): string[] {
     return readRecord(this.file, (value): value is string[] => Array.isArray(value)) ?? [];
   }
+}
 
-  private write(paths: readonly string[]): void {
-    replaceFile(this.file, `${JSON.stringify(paths)}\n`);
-  }
+function textOf(paths: readonly string[]): string {
+  return `${JSON.stringify([...new Set(paths)])}\n`;
 }

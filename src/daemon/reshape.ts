@@ -30,7 +30,7 @@ export async function reshape(
   // Here, because the unit's sandbox decides which paths the replica can open.
   if (params.step === 'check') {
     requireNeeds(node, needsOf(place, node, shape, true));
-    paths.add(shape);
+    await paths.add(shape);
     return {};
   }
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');

@@ -230,7 +230,7 @@ void t.test('a disk that is added gets no path that its host has not seen from a
   );
   const checked = checkedPathsOf(own);
   t.throws(() => checked.require(shape), { code: 'HOST_RESTRICTED' });
-  checked.add(shape);
+  await checked.add(shape);
   t.doesNotThrow(() => checked.require(shape), 'the command has checked it here');
   t.doesNotThrow(() => checkedPathsOf(own, shape).require(shape), 'it was pending before the upgrade');
 
