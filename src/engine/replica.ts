@@ -23,7 +23,7 @@ import { hasChanged, membershipProtocol } from '../wire/membership.js';
 import { decodeMessage } from '../wire/messages.js';
 import { ElectionWatch } from './activity.js';
 import { Connections } from './members/connections.js';
-import { withLatencies } from './members/deadlines.js';
+import { withLatencies } from './deadlines.js';
 import { Detection } from './members/detection.js';
 import { Effects } from './effects.js';
 import { Handover } from './members/handover.js';

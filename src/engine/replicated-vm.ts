@@ -18,7 +18,7 @@ import type { Op, View } from '../wire/viewstamp.js';
 import { Backups } from './backups/backups.js';
 import { Boots } from './vm/boots.js';
 import type { LeadingFacts } from './vm/boots.js';
-import type { FsyncTimes } from './members/deadlines.js';
+import type { FsyncTimes } from './deadlines.js';
 import type { Detection } from './members/detection.js';
 import { DiskGrowth } from './sessions/disk-growth.js';
 import { DiskMarks } from './vm/disk-marks.js';

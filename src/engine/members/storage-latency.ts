@@ -1,6 +1,6 @@
 /**
  * How long an fsync takes on each member. A member times its volume probes and reports the result. Deadlines that cover
- * fsyncs grow with it (deadlines.ts), and shrink again a few probes after the storage has recovered.
+ * fsyncs grow with it (../deadlines.ts), and shrink again a few probes after the storage has recovered.
  */
 import type { Event, Milliseconds, NodeId } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';

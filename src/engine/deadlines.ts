@@ -1,8 +1,8 @@
 /** The engine's deadlines that cover fsyncs or round trips, and how many in a row each covers. */
-import type { Milliseconds } from '../../consensus/types.js';
-import { bounds } from '../../lib/bounds.js';
-import type { EngineOptions } from '../types.js';
-import type { StorageLatency } from './storage-latency.js';
+import type { Milliseconds } from '../consensus/types.js';
+import { bounds } from '../lib/bounds.js';
+import type { EngineOptions } from './types.js';
+import type { StorageLatency } from './members/storage-latency.js';
 
 export type FsyncTimes = Readonly<Pick<StorageLatency, 'ownMs' | 'slowestMs'>>;
 
