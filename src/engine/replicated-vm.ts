@@ -417,7 +417,12 @@ export class ReplicatedVm {
   private tendBackups(progress: PlaneProgress, survey: Survey, speaks: boolean): void {
     const now = this.ports.now();
     const { view, primary } = this.ports.consensus();
-    const holdsBack = this.planned.tick(now, survey, speaks && this.roster.inSync.synchronised);
+    const holdsBack = this.planned.tick(
+      now,
+      survey,
+      speaks && this.roster.inSync.synchronised,
+      this.backups.proposed,
+    );
     const leads = speaks && !this.ports.handsOver();
     this.backups.tick({ now, view, primary, leads, holdsBack, progress, survey });
   }

@@ -155,7 +155,7 @@ export class Backups {
     return Math.min(commitOp, ...backups.map((node) => acked[node] ?? 0));
   }
 
-  private get proposed(): readonly NodeId[] | null {
+  get proposed(): readonly NodeId[] | null {
     return this.core?.pending(this.ports.roster.inSync.current) ?? null;
   }
 

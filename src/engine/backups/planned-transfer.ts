@@ -33,8 +33,13 @@ export class PlannedTransfer {
     });
   }
 
-  /** `checkpoints`: this replica can bring a member into the in-sync set. Returns whether new checkpoints have to wait. */
-  tick(now: Milliseconds, { others }: Survey, checkpoints: boolean): boolean {
+  /** `checkpoints`: this replica can bring a member into the in-sync set. `proposed`: the set that may be committed at any moment. Returns whether new checkpoints have to wait. */
+  tick(
+    now: Milliseconds,
+    { others }: Survey,
+    checkpoints: boolean,
+    proposed: readonly NodeId[] | null,
+  ): boolean {
     const { plan, transfer } = this;
     if (plan === null) return false;
     plan.until ??= now + bounds.handoverSyncMs;
@@ -47,6 +52,10 @@ export class PlannedTransfer {
         (report.phase === 'running' || phaseOf(node) !== undefined),
     );
     const ready = targets.some(({ node, rank }) => rank === 'eligible' && phaseOf(node) === undefined);
+    // The transfer would be abandoned if that set lacked its target.
+    const mayLeave =
+      proposed !== null && targets.some(({ node, rank }) => rank === 'eligible' && !proposed.includes(node));
+    if (checkpoints && mayLeave && now < plan.until) return false;
     if (ready || !checkpoints || targets.length === 0 || now >= plan.until) {
       this.plan = null;
       plan.begin();
