@@ -4,8 +4,9 @@
  */
 import type { Milliseconds } from './types.js';
 
-/** The lowest of so many renewals counts, so a stall is no slow link. */
+/** The third lowest of eight renewals counts, so a stall is no slow link, and jitter hides none. */
 const samplesKept = 8;
+const rank = 2;
 const roundTripsPerLease = 2;
 
 export interface Renewal {
@@ -33,7 +34,7 @@ export class RoundTrip {
     // The acknowledgement came at some time since the last tick. The estimate moves only as far as it must.
     const mostMs = now - sentAt;
     if (this.samples.push(Math.min(Math.max(this.ms, mostMs - uncertaintyMs), mostMs)) < samplesKept) return;
-    this.ms = Math.max(0, Math.min(...this.samples));
+    this.ms = Math.max(0, this.samples.toSorted((a, b) => a - b)[rank]!);
     this.samples.shift();
   }
 

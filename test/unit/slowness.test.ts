@@ -82,7 +82,8 @@ void t.test('a slow link stretches the lease, and neither a stall nor a rest doe
   t.equal(stretchAfter(20, 150, 39), 1, 'an idle VM');
   t.equal(stretchAfter(1, 500, 300), 1, 'a stall');
   t.equal(stretchAfter(20, 5, 103), 8);
-  t.equal(stretchAfter(1, 5, 2), 1);
+  t.equal(stretchAfter(1, 5, 2), 8, 'one quick renewal');
+  t.equal(stretchAfter(2, 5, 2), 1);
 });
 
 void t.test('health names each cause once', async (t) => {
