@@ -48,6 +48,7 @@ export function rowsOf(situation: Situation): ReplicaStatus[] {
       gate: node === primary && outage === null ? 'open' : 'closed',
       guest: { state: 'ready' },
       bootWait: null,
+      sync: { active: null },
       peers: peers.filter(({ name }) => name !== node),
       release: { inSync: names.filter((_name, i) => members[i]?.standing === 'in-sync') },
     } as unknown as ReplicaStatus;
