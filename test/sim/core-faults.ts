@@ -131,7 +131,7 @@ export const coreFaults: readonly CoreFault[] = [
   {
     name: "the verdict ignores a member's faults",
     module: 'protection',
-    right: 'member.report?.faults[0]',
+    right: 'causeOf(member.report?.faults ?? [])',
     wrong: 'undefined',
     episode: { gray: 'LAN link is down', victim: 'backup' },
     finds: /P12: .* the verdict does not name it/,
