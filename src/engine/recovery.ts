@@ -30,6 +30,7 @@ export function recoveryRefusal(engine: ReplicaEngine): string | null {
 /** To be repeated while it is pending. */
 export function advanceRecovery(engine: ReplicaEngine): RecoveryStep {
   const { vm, membership, core } = engine;
+  if (membership.isStoring) return 'pending';
   const refusal = recoveryRefusal(engine);
   if (refusal !== null) return { refused: refusal };
   // It may have heard of a view that it never joined, and has to serve in a later one.

@@ -26,6 +26,15 @@ export class StoreJob {
     return this.backOffMs > 0;
   }
 
+  get busy(): boolean {
+    return this.running !== null;
+  }
+
+  /** The next attempt does not wait for the back-off. */
+  retryNow(): void {
+    this.retryAt = -Infinity;
+  }
+
   /** Resolves when no write is under way. */
   async idle(): Promise<void> {
     while (this.running !== null) await this.running;

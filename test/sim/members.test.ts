@@ -118,3 +118,18 @@ for (const seed of seeds) {
     });
   });
 }
+
+void t.test('a recovery that could not be stored does not take effect later', async (t) => {
+  await withMembers(1, 3, async (drill) => {
+    const survivor = drill.backups[0]!;
+    drill.fault();
+    drill.isolate(survivor, true);
+    await drill.pass(500);
+    survivor.seat.readOnly = true;
+    t.equal(advanceRecovery(survivor.engine!), 'pending');
+    await drill.pass(100);
+    survivor.seat.readOnly = false;
+    await drill.pass(1000);
+    t.equal(survivor.engine!.membership.current.recoveries, 0);
+  });
+});

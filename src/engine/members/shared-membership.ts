@@ -94,10 +94,20 @@ export class SharedMembership {
     this.store();
   }
 
-  /** This member goes on alone, in a view above `view`. To be repeated until it does. */
+  /** This member goes on alone, in a view above `view`. Only the operator's command repeats a failed attempt: a majority may return. */
   recover(view: View): void {
-    this.pending ??= { next: recovered(this.current, this.self), view };
-    this.store();
+    const next = recovered(this.current, this.self);
+    this.job.attempt(
+      () => this.ports.keepMembership(next),
+      () => {
+        this.pending = null;
+        this.become(next, view);
+      },
+    );
+  }
+
+  get isStoring(): boolean {
+    return this.job.busy;
   }
 
   /** Resolves when nothing is being stored. */
