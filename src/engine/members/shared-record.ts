@@ -134,9 +134,15 @@ export class SharedRecord {
     this.spread();
   }
 
-  /** Resolves when nothing is being stored. */
-  idle(): Promise<void> {
-    return this.job.idle();
+  /** At a stop. What was learnt during the last write gets one attempt. */
+  async idle(): Promise<void> {
+    await this.job.idle();
+    if (this.known === this.stored) return;
+    this.job.attempt(
+      () => this.ports.keepRecord(this.known),
+      () => undefined,
+    );
+    await this.job.idle();
   }
 
   stop(): void {

@@ -236,6 +236,7 @@ export class DiskRecord {
   /** Resolves to whether all changes are stored. */
   private async flush(): Promise<boolean> {
     const { made } = this.changes;
+    this.job.retryNow();
     this.store();
     await this.job.idle();
     return this.changes.stored >= made;
