@@ -255,7 +255,10 @@ export class ReplicaEngine {
     const slept = pace.hasRested(now);
     if (this.maySleep()) pace.lull.watch(now, progress);
     else pace.lull.end();
-    const starved = this.vm.readiness.cpu.isShort;
+    // An older member grants no stretched lease.
+    const starved =
+      this.vm.readiness.cpu.isShort &&
+      [...this.peers.connected].every((peer) => this.ports.speaks(peer) >= readinessProtocol);
     this.detection.tick(now, progress, { idle: pace.lull.holds, starved, slept });
     this.latency.tick(now, this.options.core.members);
     this.connections.tick(now, progress);
