@@ -42,7 +42,9 @@ export function failoverRank({ report, set, mayHoldSince, apart }: MemberFacts, 
   const unproven = mayHoldSince > 0 ? 'unknown' : 'none';
   if (report === null || apart) return unproven;
   const { phase, conditions, bootOp, syncOp, asOf } = report;
-  if (phase === 'receiving' || phase === 'applying') return 'pending';
+  // A resync may wait for ever on a volume that hangs.
+  if (phase === 'receiving' || phase === 'applying')
+    return set === 'out' && impairmentOf(report) === impairments.blocked ? unproven : 'pending';
   if (phase === 'absent' || phase === 'quarantined' || Math.max(bootOp, syncOp) < endedOp) return unproven;
   if (phase === 'booting') return 'pending';
   if (set === 'in' && !conditions.includes('stale'))

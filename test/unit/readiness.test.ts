@@ -132,3 +132,10 @@ void t.test('a backup that is in sync and not ready holds up no output', async (
   const members = [ready, host('LAN_LINK_DOWN'), witness()];
   t.match(verdict(members, { whenUnprotected: 'hold' }), { serving: true, tolerated: 0 });
 });
+
+void t.test('a resync that hangs outside the in-sync set holds up no boot', async (t) => {
+  const report = { ...noGuest, phase: 'applying', faults: ['LOG_VOLUME_FAILED'] } as const;
+  const facts = { node: 1, witness: false, report, mayHoldSince: 0, overdue: false, apart: false };
+  t.equal(failoverRank({ ...facts, set: 'out' }, 0), 'none');
+  t.equal(failoverRank({ ...facts, set: 'in' }, 0), 'pending');
+});
