@@ -29,7 +29,8 @@ Status JournalWriter::Poll(Nanoseconds now) {
     back_off_.Succeeded();
     return Ok();
   }
-  const bool reported = failing();
+  const bool reported = failing() && work_->status.detail() == last_error_;
+  last_error_ = work_->status.detail();
   back_off_.Failed(now);
   return reported ? Ok() : work_->status;
 }

@@ -22,7 +22,7 @@ class JournalWriter {
 
   // While idle(). `batch` may be null. The first call opens the journal.
   void Start(std::shared_ptr<const DiskBatch> batch, Then then);
-  // Errors: DISK_FAILED, for the first of a series of failed attempts.
+  // Errors: DISK_FAILED, unless the attempt before has failed in the same way.
   Status Poll(Nanoseconds now);
 
   // As of the last Poll.
@@ -53,6 +53,7 @@ class JournalWriter {
   AsideTicket attempt_;
   bool running_ = false;
   BackOff back_off_;
+  std::string last_error_;
 };
 
 }  // namespace falcon

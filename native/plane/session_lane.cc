@@ -202,12 +202,9 @@ void SessionLane::GoOnApplying() {
   if (!applying_) return;
   if (!target_->options().disks_only() && port_->held_op() != target_->op()) return;
   bool done = false;
-  const bool was_stalled = target_->stalled();
   const Status status = target_->Apply(clock_->Now(), &done);
-  if (target_->stalled() && !was_stalled) {
-    events_->Emit(PlaneEvent::Kind::kStorageError).bytes =
-        PlaneEvents::TextOf({"DISK_FAILED", "a resync cannot be applied to the disk images"});
-  }
+  if (const Status error = target_->retried_error(); !error.ok())
+    events_->Emit(PlaneEvent::Kind::kStorageError).bytes = PlaneEvents::TextOf(error);
   applying_ = status.ok() && !done;
   if (!status.ok()) return Failed(target_->options().session, status);
   if (!done) return;

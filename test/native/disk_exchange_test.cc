@@ -268,6 +268,7 @@ TEST(a_resync_whose_journal_cannot_be_written_is_applied_later) {
   bool done = false;
   CHECK(pair.target->Apply(0, &done).ok());
   CHECK((!done && pair.target->stalled()));
+  CHECK(pair.target->retried_error().detail().find(journal) != std::string::npos);
   REQUIRE(rmdir(journal.c_str()) == 0);
   CHECK(pair.target->Apply(falcon::kSecond, &done).ok());
   CHECK((done && !pair.target->stalled()));

@@ -189,6 +189,8 @@ class DiskTarget {
   // An atomic one is retried instead, and is stalled() meanwhile.
   Status Apply(Nanoseconds now, bool* done);
   [[nodiscard]] bool stalled() const { return journal_ != nullptr && journal_->failing(); }
+  // Why it is stalled, if the last Apply has found a new reason.
+  Status retried_error() const { return retried_error_; }
 
  private:
   Status Work(InboxKind kind, std::span<const std::byte> question);
@@ -209,6 +211,7 @@ class DiskTarget {
   std::string journal_path_;
   bool journal_fits_ = true;
   std::shared_ptr<DiskBatch> batch_;  // until the journal has it
+  Status retried_error_;
   std::unique_ptr<JournalWriter> journal_;
   std::vector<PageSet> changed_;
   std::vector<PageSet> in_use_;  // when it was asked for last

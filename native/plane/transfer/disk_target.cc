@@ -107,8 +107,7 @@ bool DiskTarget::PutThroughJournal(Nanoseconds now) {
     journal_ = std::make_unique<JournalWriter>(journal_path_, std::move(images), session_.aside);
     journal_->Start(std::exchange(batch_, nullptr), JournalWriter::Then::kRemove);
   }
-  // The lane reports that it is stalled.
-  (void)journal_->Poll(now);
+  retried_error_ = journal_->Poll(now);
   return journal_->idle();
 }
 

@@ -235,8 +235,9 @@ class TransferTarget : public TransferSession {
   // Once all has arrived: puts some of it in place. *done: all is. Errors: DISK_FAILED; the guest
   // is a mixture then.
   virtual Status Apply(Nanoseconds now, bool* done) = 0;
-  // As DiskTarget::stalled.
+  // As DiskTarget's.
   [[nodiscard]] virtual bool stalled() const = 0;
+  virtual Status retried_error() const = 0;
   // As DiskTarget::IsAtomic.
   [[nodiscard]] virtual bool IsAtomic() const = 0;
   [[nodiscard]] virtual Op op() const = 0;

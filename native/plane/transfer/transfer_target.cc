@@ -111,6 +111,7 @@ class Target final : public TransferTarget {
     return *done && disks_ != nullptr ? disks_->Apply(now, done) : Ok();
   }
   [[nodiscard]] bool stalled() const override { return disks_ != nullptr && disks_->stalled(); }
+  Status retried_error() const override { return stalled() ? disks_->retried_error() : Ok(); }
   [[nodiscard]] bool IsAtomic() const override { return disks_ != nullptr && disks_->IsAtomic(); }
   [[nodiscard]] bool busy() const override { return step_ != Step::kDone; }
   [[nodiscard]] bool patient() const override {
