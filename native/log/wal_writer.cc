@@ -45,9 +45,9 @@ WalWriter::WalWriter(Storage& storage, const WalOptions& options, ScannedLog&& s
       next_batch_(scanned.next_batch),
       forced_batch_(scanned.forced_batch),
       scanned_(std::make_unique<ScannedLog>(std::move(scanned))),
-      segment_(scanned_->append_segment),
+      segment_(std::move(scanned_->append_segment)),
       offset_(scanned_->append_offset),
-      segments_(scanned_->segments),
+      segments_(std::move(scanned_->segments)),
       spare_(storage, options),
       staging_(static_cast<size_t>(BatchBytes(options.batch_bytes))),
       index_(std::move(scanned_->index)) {
@@ -62,7 +62,7 @@ WalWriter::WalWriter(Storage& storage, const WalOptions& options, ScannedLog&& s
 // marked its pages clean. Writing the same bytes again makes the pages dirty, so that this force
 // tells the truth.
 Status WalWriter::ForceRecovered() {
-  const std::shared_ptr<Segment> last = scanned_->last_segment;
+  const std::shared_ptr<Segment> last = std::move(scanned_->last_segment);
   if (!force_ || last == nullptr || last_batch_ <= forced_batch_) return Ok();
   std::vector<std::byte> batch(static_cast<size_t>(scanned_->last_bytes));
   const int64_t got = ReadFully(storage_, last->handle, batch, scanned_->last_offset);
@@ -318,8 +318,9 @@ Status WalWriter::PrepareSpare(bool needed_soon) {
   } else {
     return room == 1 && (needed_soon || segments_.size() == 1) ? spare_.Allocate() : allocated;
   }
-  // Once more, because an earlier attempt may have disposed of that file already.
-  return released.ok() ? PrepareSpare(needed_soon) : released;
+  if (!released.ok()) return released;
+  // An earlier attempt may have disposed of that file already.
+  return spare_.Exists() ? spare_.Zero() : PrepareSpare(needed_soon);
 }
 
 // How many leading segments can go at once, at least; 0: none. What is left must start at an entry
