@@ -220,8 +220,10 @@ Napi::Value Replica::StartLoad(const Napi::CallbackInfo& info) {
 }
 
 Napi::Value Replica::Close(const Napi::CallbackInfo& info) {
+  if (reactor_ != nullptr) reactor_->Stop();
+  const bool written = reactor_ != nullptr && !reactor_->log_failed();
   Stop();
-  return info.Env().Undefined();
+  return Napi::Boolean::New(info.Env(), written);
 }
 
 }  // namespace falcon::addon

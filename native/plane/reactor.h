@@ -76,6 +76,7 @@ class Reactor {
 
   Status Start(Notify notify);
   void Stop();  // idempotent; the log is drained and everything closed
+  [[nodiscard]] bool log_failed() const { return wal_ != nullptr && wal_->failed(); }
 
   // Which RDMA port carries the log; nothing on another fabric.
   [[nodiscard]] std::optional<VerbsLink> link();

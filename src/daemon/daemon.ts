@@ -133,8 +133,7 @@ async function stop(
   await sleep(bounds.farewellMs);
   await parts.bootstrap?.close();
   const disksWritten = parts.vm.guest === null || (await endGuest(parts, parts.vm.guest));
-  const logWritten = parts.plane.progress().log.fault === null;
-  log.replica.close();
+  const logWritten = log.replica.close();
   await engine.idle();
   await parts.stored.memory.idle();
   if (disksWritten) await engine.seal();

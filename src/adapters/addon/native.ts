@@ -233,7 +233,8 @@ export interface NativeReplica {
     entries: number;
     warmUp: number;
   }): void;
-  close(): void;
+  /** Returns whether this call has written all of the log. */
+  close(): boolean;
 }
 
 export interface NativeHostWatcher {
