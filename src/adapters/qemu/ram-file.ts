@@ -7,6 +7,7 @@ import { randomBytes } from 'node:crypto';
 import { close, closeSync, ftruncateSync, lstatSync, mkdirSync, readdirSync } from 'node:fs';
 import { open, rm, stat, statfs, truncate } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
+import { freemem, totalmem } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 
@@ -58,7 +59,7 @@ export async function reserveRamFile(path: string): Promise<void> {
     const file = await open(path, 'r+');
     try {
       const { size } = await file.stat();
-      await allocate(file.fd, size);
+      await (memfds.has(path) ? allocateAnonymous(file.fd, size) : allocate(file.fd, size));
     } finally {
       await file.close();
     }
@@ -70,8 +71,18 @@ export async function reserveRamFile(path: string): Promise<void> {
 }
 
 /** By the descriptor: a file that is removed meanwhile is not made anew. */
-function allocate(fd: number, bytes: number): Promise<void> {
-  return runOn([fd], 'fallocate', ['--length', String(bytes), '/proc/self/fd/3']);
+function allocate(fd: number, bytes: number, offset = 0): Promise<void> {
+  return runOn([fd], 'fallocate', ['--offset', String(offset), '--length', String(bytes), '/proc/self/fd/3']);
+}
+
+/** No file system limits a memfd. VMs that start together would otherwise take memory until the OOM killer ends one that runs. */
+async function allocateAnonymous(fd: number, bytes: number): Promise<void> {
+  const stepBytes = 256 << 20;
+  const reserveBytes = totalmem() / 10;
+  for (let offset = 0; offset < bytes; offset += stepBytes) {
+    if (freemem() - reserveBytes < bytes - offset) throw new Error('the host has too little memory');
+    await allocate(fd, Math.min(stepBytes, bytes - offset), offset);
+  }
 }
 
 /** Keeps a guest's memory beyond its file's removal, for `inheritRam`. null: there is no room for a second one. */
