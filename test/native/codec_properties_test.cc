@@ -8,7 +8,7 @@
 namespace falcon::fuzz {
 namespace {
 
-constexpr int kMutations = 1500;
+constexpr uint64_t kMutations = 1500;
 
 void Mutate(Random& random, Bytes* bytes) {
   constexpr uint8_t kEdges[] = {0, 1, 0x7F, 0x80, 0xFF};
@@ -30,7 +30,8 @@ void Try(const Target& target) {
   const std::vector<Seed> seeds = target.seeds();
   REQUIRE(!seeds.empty());
   for (const Seed& seed : seeds) target.run(Input(seed.bytes()));
-  for (int i = 0; i < kMutations; ++i) {
+  for (uint64_t left = test::FromEnvironment("FALCON_FUZZ_MUTATIONS", kMutations); left > 0;
+       --left) {
     Bytes bytes = seeds[random.Below(seeds.size())].bytes();
     for (uint64_t times = 1 + random.Below(4); times > 0; --times) Mutate(random, &bytes);
     target.run(Input(bytes));

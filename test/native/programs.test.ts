@@ -17,6 +17,7 @@ void t.test('a program that breaks off is a failure', (t) => {
 testPrograms({
   FALCON_WAKE_RACES: '100000',
   FALCON_FUZZ_STATES: '30',
+  FALCON_FUZZ_MUTATIONS: '400',
   FLOW_SEEDS: '40',
   FALCON_FUZZ_RECORDS: '99',
 });
