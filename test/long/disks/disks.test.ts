@@ -34,6 +34,15 @@ function secondOnScsi(vm: VmConfig): object[] {
     : [];
 }
 
+/** A guest outlives a fault of its disk, so only the primary's verdict shows that it has left or returned. */
+async function untilCounted(cluster: LiveCluster, name: string, counted: boolean): Promise<boolean> {
+  const holds = ({ protection }: ReplicaStatus): boolean => {
+    const standing = protection?.members.find(({ node }) => node === name)?.standing;
+    return (standing === 'in-sync' || standing === 'out-of-sync') === counted;
+  };
+  return cluster.becomes((await cluster.primary()).node, holds, fillMs);
+}
+
 t.test('a VM with a disk', skip, async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--name', 'disks', '--disk', '256M,32M');
   const small = join(cluster.directory, 'small');
@@ -149,17 +158,13 @@ t.test('a VM with a disk', skip, async (t) => {
     await client.say('write', answerMs);
     if ((await cluster.primary()).node === name)
       t.match(await falcon('transfer-leader', cluster.directory), { status: 0 });
-    const ready = ({ guest }: ReplicaStatus): boolean => guest.state === 'ready';
     faulty.slowDown(64 * 1024);
     await expectServed(t, client);
     faulty.fail();
-    const { node: primary } = await cluster.primary();
-    const counts = ({ protection }: ReplicaStatus): boolean =>
-      ['in-sync', 'out-of-sync'].includes(protection?.members[2]?.standing ?? '');
-    t.ok(await cluster.becomes(primary, (status) => !counts(status), fillMs), 'the backup does not count');
+    t.ok(await untilCounted(cluster, name, false), 'the backup does not count');
     await expectServed(t, client);
     faulty.mend();
-    t.ok(await cluster.becomes(primary, counts, fillMs), 'it counts again');
+    t.ok(await untilCounted(cluster, name, true), 'it counts again');
     // The kernel has logged I/O errors of its disk, so the host may not lead until an operator clears them.
     t.match(await falcon('report', cluster.directory, '--node', name, '--severity', 'mended'), { status: 0 });
     t.match(await falcon('transfer-leader', cluster.directory, '--to', name), { status: 0 });
@@ -169,7 +174,7 @@ t.test('a VM with a disk', skip, async (t) => {
     t.not((await cluster.primary(view, fillMs)).node, name, 'another one goes on');
     await expectServed(t, client);
     faulty.mend();
-    t.ok(await cluster.becomes(name, ready, fillMs), 'it is a copy again');
+    t.ok(await untilCounted(cluster, name, true), 'it is a copy again');
     t.match(await checkDisks(), { status: 0, out: /are as h.'s\n.* are as/ });
     await expectNothingLost(t, client);
   });
@@ -185,7 +190,7 @@ t.test('a VM with a disk', skip, async (t) => {
     t.not((await cluster.primary(view, fillMs)).node, name, 'another one goes on');
     await expectServed(t, client);
     rmSync(all);
-    t.ok(await cluster.becomes(name, ({ guest }) => guest.state === 'ready', fillMs), 'it is a copy again');
+    t.ok(await untilCounted(cluster, name, true), 'it is a copy again');
     await expectServed(t, client);
     await expectNothingLost(t, client);
   });
