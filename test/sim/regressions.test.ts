@@ -23,3 +23,8 @@ void t.test('a primary that only sends does not drop its backup while its stretc
     runDrill({ ...scriptedPlan(8420270, [stalls, fault], { witness: true }), drawnShare: 0.3 }),
   );
 });
+
+void t.test('a primary that boots without a backup accepts connections', (t) => {
+  const episode = { mishap: 'host is lost after a clean stop', deaths: 'none' } as const;
+  return t.resolves(runDrill(scriptedPlan(8420051, [episode], { witness: true })));
+});

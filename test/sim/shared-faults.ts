@@ -12,9 +12,17 @@ import type { SimNode } from './world.js';
 
 type Strike = (drill: Drill, node: SimNode) => void;
 
+function delayLinks({ world }: Drill, from: SimNode, ms: number): void {
+  for (const to of world.nodes) if (to !== from) world.setLinkDelay(from.id, to.id, ms);
+}
+
+/** Delays fit the simulator's shortened deadlines. sim/slowness runs the real ones. */
 const faults = {
   ...grayFaults,
   'the switch fails': { strike: (drill, node) => drill.isolate(node, true) },
+  'log volume fails': { strike: ({ world }, node) => world.setFaults(node, { logVolume: 'failed' }) },
+  'storage is slow': { strike: ({ world }, node) => world.setFsync(node, 100) },
+  'links are slow': { strike: (drill, node) => delayLinks(drill, node, 10) },
 } as const satisfies Record<string, { strike: Strike }>;
 const powerCut = "the switch and the backups' hosts lose power";
 
@@ -111,6 +119,8 @@ async function strikeAll(drill: Drill, strike: Strike, forMs: number): Promise<v
   await inTurn(drill, guests, random.pick([30, 600, 2000]), (node) => {
     mended.push(node);
     guests.ends(node);
+    drill.world.setFsync(node, 0);
+    delayLinks(drill, node, 0);
     mend(drill, mended);
   });
 }
