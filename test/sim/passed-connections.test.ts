@@ -10,7 +10,7 @@ const calmMs = 8000;
 /** Above the longest retransmission timeout of the simulated TCP. */
 const answerMs = 20_000;
 /** Within the lease. */
-const unheardMs = 10;
+const unheardMs = 30;
 const burstFrames = 8;
 const seedsMax = 10;
 
