@@ -1,3 +1,3 @@
 import { expectCoverage, testSeeds } from './seeds.js';
 
-expectCoverage(await testSeeds(21, 40), 40);
+expectCoverage(await testSeeds(1, 30), 30);

@@ -1,3 +1,3 @@
 import { expectCoverage, testSeeds } from '../../sim/seeds.js';
 
-expectCoverage(await testSeeds(61, 440), 440);
+expectCoverage(await testSeeds(31, 470), 470);

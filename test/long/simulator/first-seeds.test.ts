@@ -1,3 +1,0 @@
-import { testSeeds } from '../../sim/seeds.js';
-
-await testSeeds(1, 20);
