@@ -409,7 +409,7 @@ export class ReplicatedVm {
     if (leading !== null) this.transfer.activate('this replica leads');
     else if (this.guest.has('reserved')) this.transfer.activate('it is reserved');
     else if (progress.stream.mustReplay) this.transfer.activate('its input fills the log');
-    // That writes its checkpoint. The health core then treats it as any guest whose disk has failed.
+    // That writes its checkpoint. The health core then treats it like every guest whose disk has failed.
     else if (this.transfer.target.cannotFlush) this.transfer.activate('its disk has failed');
     return { survey, leading, speaks: leading !== null && this.lead(leading) };
   }
