@@ -48,6 +48,8 @@ export interface PeerFacts {
   readonly responsive?: boolean;
   /** Its QEMU or a volume hangs, so no session begins. */
   readonly blocked?: boolean;
+  /** It has a fault, so output relies on it only if no other backup is left. */
+  readonly unready?: boolean;
   /** Its resync waits for those of other VMs, unless output or an operator asks for it. `unawaited`: output leaves without it. */
   readonly queued?: false | 'unless-urgent' | 'unawaited';
   /** Its protocol has concurrent sessions. */

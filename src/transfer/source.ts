@@ -153,6 +153,7 @@ export class TransferSource {
   private usable(now: Milliseconds): NodeId[] {
     return this.peers
       .filter(({ reachable, reserved, blocked }) => reachable && !reserved && blocked !== true)
+      .filter(({ unready }) => unready !== true)
       .filter(({ node, ready }) => !this.isFailing(node, now) && (ready || this.isLoading(node)))
       .map(({ node }) => node);
   }

@@ -28,3 +28,8 @@ void t.test('a primary that boots without a backup accepts connections', (t) => 
   const episode = { mishap: 'host is lost after a clean stop', deaths: 'none' } as const;
   return t.resolves(runDrill(scriptedPlan(8420051, [episode], { witness: true })));
 });
+
+void t.test('a slow backup is resynced for output when the fast one is not ready', (t) => {
+  const plan = randomPlan(9130317);
+  return t.resolves(runDrill({ ...plan, episodes: plan.episodes.slice(0, 1) }));
+});

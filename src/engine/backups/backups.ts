@@ -197,8 +197,7 @@ export class Backups {
     )
       return 'failed';
     const usual = this.ports.transfer.availability({ ...peer, ready: peer.ready || phase === 'applying' });
-    const unready = faults.length > 0 || this.ports.readiness.cut.includes(peer.node);
-    return usual === 'available' && unready ? 'reserved' : usual;
+    return usual === 'available' && peer.unready === true ? 'reserved' : usual;
   }
 
   /** An older passive backup acknowledges checkpoints before they are on its disks. */
@@ -254,7 +253,7 @@ export class Backups {
   private factsOf(member: RankedMember, survey: Survey, progress: PlaneProgress): PeerFacts {
     const { acked } = progress;
     const { node, report, rank } = member;
-    const { phase, conditions, syncOp } = report ?? noGuest;
+    const { phase, conditions, syncOp, faults } = report ?? noGuest;
     const ready = phase === 'running';
     // With `immediate` output there is no set to leave first, so any but the last backup may be overwritten.
     const others = successors(survey).filter((other) => other.node !== node);
@@ -278,6 +277,7 @@ export class Backups {
       spare: rank !== 'eligible' && staying.length >= backupsWanted(this.options.core.members.length),
       reserved: conditions.includes('reserved'),
       passive: conditions.includes('passive'),
+      unready: faults.length > 0 || this.ports.readiness.cut.includes(node),
       blocked: report !== null && (impairmentOf(report) === impairments.blocked || isStalled(report)),
       responsive:
         (rank === 'eligible' || rank === 'last-resort') &&
