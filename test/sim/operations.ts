@@ -68,9 +68,8 @@ async function backup(drill: Drill): Promise<void> {
 async function resize(drill: Drill): Promise<void> {
   const sizeMiB = drill.ledger.diskMiB + 1;
   await ask(drill, 'disk resize', (primary) => engine.growDisk(primary, sizeMiB));
-  await drill.until(
-    'the disk does not grow',
-    () => drill.judge.server?.guest?.disks[0]?.bytes === sizeMiB * mebibyte,
+  await drill.until('the disk does not grow', () =>
+    drill.hosts.every(({ guest }) => guest?.disks[0]?.bytes === sizeMiB * mebibyte),
   );
   drill.ledger.diskMiB = sizeMiB;
 }
