@@ -8,6 +8,10 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#ifndef DELAYS
+#define DELAYS "/run/falcon-fsync-delays"
+#endif
+
 static atomic_uint* delay_ms = MAP_FAILED;
 
 // At the start, because QEMU gives up the right to open the file.
