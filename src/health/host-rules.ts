@@ -20,6 +20,8 @@ export class HostRules {
   private leftLanAt: Milliseconds = -Infinity;
   private failing: (Incident & { readonly decideAt: Milliseconds }) | null = null;
   private degraded: (Incident & { until: Milliseconds; leaveAt: Milliseconds }) | null = null;
+  /** Until then the host is degraded by more than a slow log disk. */
+  private faultyUntil: Milliseconds = -Infinity;
 
   constructor(options: HealthOptions) {
     this.options = options;
@@ -46,6 +48,7 @@ export class HostRules {
   mend({ now, decide }: Step): void {
     this.corrected = [];
     this.failing = this.degraded = null;
+    this.faultyUntil = -Infinity;
     const detail = 'the host was repaired';
     const because = { source: 'operator', scope: 'host', severity: 'corrected', detail } as const;
     decide('mend', { because, since: now }, 'it is eligible again');
@@ -54,10 +57,19 @@ export class HostRules {
   tick(step: Step): void {
     const { failing } = this;
     if (failing !== null && step.now >= failing.decideAt) return this.decideFailing(step, failing);
+    this.excuseSharedSlowness(step);
     if (step.now >= (this.degraded?.until ?? Infinity)) this.degraded = null;
     if (!step.own.serves) return;
     if (step.own.faults.includes('LAN_SILENT')) this.leaveSilentLan(step);
     else this.leaveDegradedHost(step);
+  }
+
+  /** Slow storage on several hosts does not single this one out, so it is forgotten soon after it ends. */
+  private excuseSharedSlowness({ now, others }: Step): void {
+    const { degraded } = this;
+    if (degraded === null || !others.some(({ faults }) => faults.includes('HOST_DEGRADED'))) return;
+    const soon = now + 3 * slowDiskGraces * this.options.graceMs;
+    degraded.until = Math.max(this.faultyUntil, Math.min(degraded.until, soon));
   }
 
   private leaveSilentLan({ now, own, others, receivingInstead, emit }: Step): void {
@@ -98,7 +110,9 @@ export class HostRules {
 
   private degrade(now: Milliseconds, incident: Incident): void {
     const { forgetMs, graceMs } = this.options;
-    const waitMs = incident.because.source === 'log disk' ? slowDiskGraces * graceMs : 0;
+    const isSlow = incident.because.source === 'log disk';
+    if (!isSlow) this.faultyUntil = now + forgetMs;
+    const waitMs = isSlow ? slowDiskGraces * graceMs : 0;
     this.degraded = { ...(this.degraded ?? { ...incident, leaveAt: now + waitMs }), until: now + forgetMs };
   }
 
