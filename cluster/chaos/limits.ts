@@ -13,6 +13,8 @@ export const limits = {
   /** With its repairs, a shared cause lasts under half of `responseMs`: TCP's back-off can double an outage. */
   sharedCauseMs: [4000, 11_000],
   repairsApartMs: 4000,
+  /** A host refuses leadership for 6 s after its last slow fsync, which may end 2 s after the repair. */
+  slowDiskLingersMs: 9000,
   /** One way. */
   slowLinkMs: 50,
   slowLinkRate: '20mbit',

@@ -101,7 +101,7 @@ async function strikeAll(step: Step, cause: Cause): Promise<void> {
   } finally {
     for (const node of struck.keys()) await repair(node);
   }
-  await step.clients.progress();
+  await Promise.all([step.clients.progress(), run.interrupt.pause(limits.slowDiskLingersMs)]);
   await cluster.settled();
 }
 
