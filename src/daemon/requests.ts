@@ -10,12 +10,13 @@ import type { NodeId } from '../consensus/types.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
-import { waitUntil } from '../lib/time.js';
+import { monotonicMs, sleep, waitUntil } from '../lib/time.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { sourceNoMore } from '../transfer/session.js';
 import type { TransferRecord } from '../transfer/types.js';
 import { demandDone } from './cluster-record.js';
 import { MemberNames } from './member-names.js';
+import { transferWithRetries } from './repeated-transfer.js';
 import type { RunningConfig } from './running-config.js';
 import { publicState, syncRecord, verifyResult } from './status.js';
 
@@ -30,7 +31,7 @@ export async function transferLeader(
     if (target < 0) throw new FalconError('USAGE', `no node ${to}`);
   }
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
-  const outcome = await engine.plannedTransfer(target);
+  const outcome = await transferWithRetries(engine, target, { now: monotonicMs, sleep });
   const names = new MemberNames(nodesById(cluster.config).map((node) => node?.name ?? ''));
   if (outcome.code !== null) throw new FalconError(outcome.code, names.in(outcome.reason));
   return { to: outcome.to === null ? null : nameOf(cluster.config, outcome.to) };

@@ -103,6 +103,9 @@ export const defaultBounds = {
   farewellMs: 20,
   /** How long a planned leadership transfer tries to bring its target in sync. */
   handoverSyncMs: 15_000,
+  /** Of a planned transfer that was abandoned soon after it began. */
+  handoverRetries: 4,
+  handoverRetryMs: 1000,
   /** Primaries that a disk's lineage remembers. A member that has missed more compares its whole disks. */
   diskBranchesMax: 24,
   diskStampRunsMax: 128 * 1024,

@@ -1,6 +1,7 @@
 /** What an operator hears of a planned transfer is what happened. */
 import t from 'tap';
 
+import { transferWithRetries } from '../../src/daemon/repeated-transfer.js';
 import { Handover } from '../../src/engine/members/handover.js';
 import type { TransferOutcome } from '../../src/engine/members/handover.js';
 
@@ -59,4 +60,21 @@ t.test('what is refused at once needs no waiting, and one transfer at a time', a
   t.match(await handover.ask(1, () => undefined), { code: 'TRANSFER_REFUSED' });
   handover.end({ ok: false, to: null, reason: 'the replica stops' });
   t.match(await first, { code: 'TRANSFER_ABANDONED', reason: 'the replica stops' });
+});
+
+void t.test('an abandoned transfer is repeated, a few times and only by the primary', async (t) => {
+  const [abandoned, refused] = ['TRANSFER_ABANDONED', 'TRANSFER_REFUSED'] as const;
+  const run = async (codes: readonly TransferOutcome['code'][], role: 'primary' | 'backup' = 'primary') => {
+    let [now, tries] = [0, 0];
+    const plannedTransfer = () => {
+      const code = codes[Math.min(tries++, codes.length - 1)] ?? null;
+      return Promise.resolve({ ok: code === null, to: target, reason: '', code });
+    };
+    const timer = { now: () => now, sleep: (ms: number) => Promise.resolve(void (now += ms)) };
+    return [(await transferWithRetries({ role, plannedTransfer }, target, timer)).code, tries];
+  };
+  t.same(await run([abandoned, refused, null]), [null, 3]);
+  t.same(await run([abandoned, refused]), [abandoned, 5]);
+  t.same(await run([abandoned], 'backup'), [abandoned, 1]);
+  t.same(await run([refused]), [refused, 1]);
 });
