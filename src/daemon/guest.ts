@@ -33,7 +33,7 @@ export interface NodeGuest {
   /** null: there is no emulated machine. */
   readonly hardware: Omit<HardwareStatus, 'disks'> | null;
   /** What a disk that grows is told to, and what has the console. */
-  readonly qemu?: Pick<QemuGuest, 'agent' | 'canGrow' | 'console' | 'allowMigration'>;
+  readonly qemu?: Pick<QemuGuest, 'agent' | 'canGrow' | 'console' | 'allowMigration' | 'disks' | 'execute'>;
   /** Absent: the vCPU is the same on every host. */
   readonly cpu?: CpuSource;
 }

@@ -9,6 +9,7 @@ import { LimitWatch } from './limit-watch.js';
 import { startMetrics } from './metrics.js';
 import type { Parts } from './parts.js';
 import { logRdmaLink } from './rdma-link.js';
+import { watchSnapshots } from './snapshot-watch.js';
 import { probeService, watchHost } from './watch.js';
 import type { WatchPorts } from './watch.js';
 
@@ -32,6 +33,7 @@ export function startPeriodicJobs(parts: Parts): SideJob[] {
 
   const jobs: Readonly<Record<string, (job: SideJob) => void>> = {
     'backup schedule': (job) => parts.scheduler.start(job),
+    'snapshot guard': (job) => watchSnapshots(job, parts),
     'host watch': (job) => watchHost(job, config, node, watch),
     'service probe': (job) => probeService(job, config, node, watch),
     'leader placement': (job) => placement?.start(job),

@@ -166,6 +166,18 @@ export const defaultBounds = {
   diskRetryMs: 1_000,
   /** How long the server of a backup's image may take to start, and to end. */
   backupServerMs: 5_000,
+  /** A snapshot leaves this much room for the log and the guest's disks, and is aborted after so long without progress. */
+  snapshotReserveMiB: 256,
+  snapshotStuckMs: 300_000,
+  /** How often the daemon looks for a snapshot, and how often it checks one. */
+  snapshotSearchMs: 1_000,
+  snapshotGuardMs: 50,
+  /** How often a backup checks its source, and releases what it has read from its snapshot. */
+  snapshotReleaseMs: 250,
+  /** Of the ranges of a disk that a backup skips, so many are released before it reads. Each takes a monitor command. */
+  snapshotGapsMax: 32 * 1024,
+  /** A running backup waits so long for a reply of a busy daemon or QEMU. */
+  backupReplyMs: 60_000,
   /** For so long no copy is put onto disks that a backup is made of, unless it asks again. */
   backupKeepMs: 5_000,
   /** A repository gives up a sender that is silent for so long, since its host may have died. */

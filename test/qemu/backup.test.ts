@@ -15,14 +15,15 @@ import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import t from 'tap';
 
-import { findDisks } from '../../src/adapters/snapshot/backup-filter.js';
+import { findDisks, removeFilters } from '../../src/adapters/snapshot/backup-filter.js';
 import { sendBackup } from '../../src/adapters/snapshot/backup-send.js';
 import type { SendOptions } from '../../src/adapters/snapshot/backup-send.js';
-import { undoDirectory } from '../../src/adapters/snapshot/backup-snapshot.js';
 import { BackupStaging } from '../../src/adapters/snapshot/backup-staging.js';
 import { receiveBackup } from '../../src/adapters/snapshot/backup-stream.js';
 import { clearBackup, lockBackup } from '../../src/adapters/snapshot/disk-backup.js';
 import { qcow2Writer, rawWriter } from '../../src/adapters/snapshot/image-writer.js';
+import { SnapshotFiles } from '../../src/adapters/snapshot/snapshot-files.js';
+import { SnapshotGuard } from '../../src/adapters/snapshot/snapshot-guard.js';
 import { firmwareArguments, machineType } from '../../src/adapters/qemu/qemu-arguments.js';
 import { QmpClient } from '../../src/adapters/qemu/qmp.js';
 import { diskBuses, mebibyte } from '../../src/lib/disks.js';
@@ -44,6 +45,7 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
     bus,
   }));
   const source = { directory, qmpSocket: join(directory, 'qmp'), user: null, disks };
+  const snapshot = new SnapshotFiles(directory);
   const writerSocket = join(directory, 'writer');
   const args = [
     '-nodefaults',
@@ -79,7 +81,7 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
     ((await writer.execute('query-named-block-nodes')) as unknown[]).length;
   const ownNodes = await nodeCount();
   const servers = (): number[] =>
-    findProcesses('qemu-nbd', (words) => words.some((word) => word.startsWith(undoDirectory(source))));
+    findProcesses('qemu-nbd', (words) => words.some((word) => word.startsWith(snapshot.directory)));
 
   /** Into the directory `name`. `meanwhile` runs after the snapshot and before the first read. */
   async function backUp(name: string, format: 'raw' | 'qcow2', meanwhile: () => unknown): Promise<string[]> {
@@ -195,6 +197,53 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
     });
   }
 
+  await t.test('only what is still to be read is copied', async (t) => {
+    for (const write of ['write -P 1 0 8M', 'discard 5M 1M']) await io(0, write);
+    const before = readFileSync(disks[0]!.path);
+    const copy = join(directory, 'increment');
+    writeFileSync(copy, before);
+    const changes = [[{ start: mebibyte, length: 6 * mebibyte }], []];
+    const plan: SendOptions['plan'] = async () => ({ description: {}, attachments: [], changes });
+    let checks = 0;
+    const checkSource = async (): Promise<void> => void checks++;
+    const received: number[] = [];
+    const open = async (_file: number, size: number): ReturnType<typeof rawWriter> => {
+      const image = await rawWriter(copy, size);
+      const write = async (offset: number, data: Buffer): Promise<void> => {
+        if (received.push(offset / mebibyte) === 2) {
+          const released = checks + 2;
+          await waitUntil(() => checks >= released, { timeoutMs: 20_000, everyMs: 10 });
+          await io(0, 'write -P 2 0 8M');
+        }
+        await image.write(offset, data);
+      };
+      return { ...image, write };
+    };
+    await pump(
+      (sink) => sendBackup(source, sink, { plan, checkSource }),
+      (stream) => receiveBackup(stream, { begin: () => undefined, open, onProgress: () => undefined }),
+    );
+    t.same(received.slice(0, 5), [1, 2, 3, 4, 6]);
+    t.match(received.slice(5).join(), /^(3,)?4,6$/, 'not what is unchanged, was read, or was a hole');
+    t.ok(readFileSync(copy).equals(before));
+  });
+
+  await t.test('the guard frees a write that waits for a suspended server', async (t) => {
+    const guard = new SnapshotGuard(snapshot, {
+      removeFilters: () => removeFilters(writer, ['disk0', 'disk1']),
+      aborted: () => undefined,
+    });
+    const meanwhile = async (): Promise<void> => {
+      for (const pid of servers()) process.kill(pid, 'SIGSTOP');
+      const write = io(0, 'write -P 5 0 1M');
+      while (existsSync(snapshot.undoImage(0))) await guard.check(0);
+      await write;
+      t.equal(await nodeCount(), ownNodes);
+    };
+    await t.rejects(backUp('guarded', 'raw', meanwhile), { message: /qemu-nbd is suspended/ });
+    t.equal(readFileSync(disks[0]!.path)[0], 5);
+  });
+
   await t.test('a file that appears meanwhile is not replaced', async (t) => {
     const taken = join(directory, 'taken/a');
     await t.rejects(
@@ -213,6 +262,6 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
     });
     lock?.release();
     t.same(readdirSync(join(directory, 'shared')), ['a', 'b']);
-    t.notOk(existsSync(undoDirectory(source)));
+    t.notOk(existsSync(snapshot.directory));
   });
 });

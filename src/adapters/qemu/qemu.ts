@@ -495,7 +495,7 @@ export class QemuGuest implements GuestRunner {
     return this.machine;
   }
 
-  protected execute(command: string, args: Readonly<Record<string, unknown>> = {}): Promise<unknown> {
+  execute(command: string, args: Readonly<Record<string, unknown>> = {}): Promise<unknown> {
     if (this.machine === null)
       return Promise.reject(new FalconError('GUEST_WRONG_STATE', `${command}: no guest runs`));
     return this.machine.qmp.execute(command, args);

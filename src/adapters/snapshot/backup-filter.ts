@@ -1,19 +1,30 @@
 /**
  * QEMU's copy-before-write filter between a guest and its disk: it sends each cluster to an NBD server before the guest first
- * overwrites it. If that fails, the guest's write succeeds all the same (`break-snapshot`).
+ * overwrites it. If that fails, the guest's write succeeds all the same (`break-snapshot`). See docs/internals/backup-snapshot.md.
  */
 import { bounds } from '../../lib/bounds.js';
+import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
 import type { QmpClient } from '../qemu/qmp.js';
+import type { Range } from './backup-stream.js';
+
+type Monitor = Pick<QmpClient, 'execute'>;
 
 /** The unit in which the filter copies. */
 export const clusterBytes = 64 * 1024;
 
 const filterPrefix = 'falcon-cbw-';
+/** Above the filter: a discard there releases a range of the snapshot. */
+const accessPrefix = 'falcon-access-';
+/** Below the filter: its bitmap has the writes that have reached the disk. */
+const writesPrefix = 'falcon-writes-';
+/** Beside the filter: its bitmap has the clusters that were copied. */
+const undoPrefix = 'falcon-undo-';
 /** Earlier releases gave this prefix to their block jobs and target nodes. */
 const targetPrefix = 'falcon-backup-';
-const bitmap = 'written';
+/** QEMU takes less than 2 GiB in a request. */
+const releaseMaxBytes = 2047 * mebibyte;
 
 export interface GuestDisk {
   /** Position among the VM's disks. */
@@ -25,10 +36,22 @@ export interface GuestDisk {
   readonly bytes: number;
 }
 
+export interface FilteredDisk extends GuestDisk {
+  /** Position, among the filter's bitmaps, of that with the clusters which it has copied or did not have to copy. */
+  readonly doneBitmap: number;
+}
+
+/** In bytes. A cluster is done before it is written, unless the snapshot is broken. */
+export interface FilterCounts {
+  readonly written: number;
+  readonly done: number;
+  readonly copied: number;
+}
+
 interface BlockNode {
   readonly 'node-name': string;
   readonly image: { readonly 'virtual-size': number };
-  readonly 'dirty-bitmaps'?: readonly { readonly name?: string; readonly count: number }[];
+  readonly 'dirty-bitmaps'?: readonly { readonly count: number }[];
 }
 
 interface BlockDevice {
@@ -37,7 +60,7 @@ interface BlockDevice {
 }
 
 /** The disks must have no filter. Errors: BACKUP_FAILED, those of QMP. */
-export async function findDisks(monitor: QmpClient, names: readonly string[]): Promise<GuestDisk[]> {
+export async function findDisks(monitor: Monitor, names: readonly string[]): Promise<GuestDisk[]> {
   const devices = (await monitor.execute('query-block')) as readonly BlockDevice[];
   return names.map((name, index) => {
     const found = devices.find(({ inserted }) => inserted?.['node-name'] === name);
@@ -47,58 +70,107 @@ export async function findDisks(monitor: QmpClient, names: readonly string[]): P
   });
 }
 
-/** It has no effect until it is attached. */
+/** It has no effect until it is attached. `discards`: the disk does not ignore them. */
 export async function addFilter(
-  monitor: QmpClient,
-  { index, name }: GuestDisk,
-  socket: string,
-): Promise<void> {
+  monitor: Monitor,
+  disk: GuestDisk,
+  { socket, discards }: { readonly socket: string; readonly discards: boolean },
+): Promise<FilteredDisk> {
+  const { index, name } = disk;
+  const writes = `${writesPrefix}${index}`;
+  const undo = `${undoPrefix}${index}`;
   const node = `${filterPrefix}${index}`;
   // No cbw-timeout: a copy that timed out goes on, and may save data that the guest has overwritten by then.
   await monitor.execute('blockdev-add', {
     driver: 'copy-before-write',
     'node-name': node,
-    file: name,
-    target: { driver: 'nbd', server: { type: 'unix', path: socket } },
-    discard: 'unmap',
+    file: { driver: 'raw', 'node-name': writes, file: name, discard: 'unmap' },
+    // A release must not remove what is needed to roll a range back.
+    target: { driver: 'nbd', 'node-name': undo, server: { type: 'unix', path: socket }, discard: 'ignore' },
+    discard: discards ? 'unmap' : 'ignore',
     'on-cbw-error': 'break-snapshot',
   });
-  await monitor.execute('block-dirty-bitmap-add', { node, name: bitmap, granularity: clusterBytes });
+  for (const child of [writes, undo])
+    await monitor.execute('block-dirty-bitmap-add', {
+      node: child,
+      name: 'written',
+      granularity: clusterBytes,
+    });
+  // They have no names, and the others begin full.
+  return { ...disk, doneBitmap: bitmapCounts(await blockNodes(monitor), node).indexOf(0) };
 }
 
-export function attachFilter(monitor: QmpClient, { index, device }: GuestDisk): Promise<unknown> {
+export function attachFilter(monitor: Monitor, { index, device }: GuestDisk): Promise<unknown> {
   return setDrive(monitor, device, `${filterPrefix}${index}`);
 }
 
-export function detachFilter(monitor: QmpClient, { name, device }: GuestDisk): Promise<unknown> {
-  return setDrive(monitor, device, name);
-}
-
-/** For each of `disks`, the size of the clusters that the guest has written through its filter. */
-export async function writtenBytes(monitor: QmpClient, disks: readonly GuestDisk[]): Promise<number[]> {
-  const nodes = await blockNodes(monitor);
-  return disks.map(({ index, name }) => {
-    const filter = nodes.find((node) => node['node-name'] === `${filterPrefix}${index}`);
-    const written = filter?.['dirty-bitmaps']?.find((one) => one.name === bitmap);
-    if (written === undefined) throw new FalconError('BACKUP_FAILED', `the snapshot of ${name} is gone`);
-    return written.count;
+/** After `attachFilter`: a filter that is in use allows no other writer on its disk. */
+export async function allowRelease(monitor: Monitor, { index }: GuestDisk): Promise<void> {
+  await monitor.execute('blockdev-add', {
+    driver: 'snapshot-access',
+    'node-name': `${accessPrefix}${index}`,
+    file: `${filterPrefix}${index}`,
+    discard: 'unmap',
   });
 }
 
+/** The filter no longer copies the clusters that lie wholly in `range`. This does no I/O. */
+export async function releaseRange(monitor: Monitor, disk: number, { start, length }: Range): Promise<void> {
+  const end = Math.floor((start + length) / clusterBytes) * clusterBytes;
+  for (let at = Math.ceil(start / clusterBytes) * clusterBytes; at < end; at += releaseMaxBytes) {
+    const discard = `discard -q ${at} ${Math.min(releaseMaxBytes, end - at)}`;
+    await monitor.execute('human-monitor-command', {
+      'command-line': `qemu-io ${accessPrefix}${disk} "${discard}"`,
+    });
+  }
+}
+
+/** After `allowRelease`. It waits for the writes in flight. */
+export async function detachFilter(monitor: Monitor, { index, name, device }: GuestDisk): Promise<void> {
+  await monitor.execute('blockdev-del', { 'node-name': `${accessPrefix}${index}` });
+  await setDrive(monitor, device, name);
+}
+
+/** For each of `disks`, at one instant. Errors: BACKUP_FAILED, those of QMP. */
+export async function filterCounts(
+  monitor: Monitor,
+  disks: readonly FilteredDisk[],
+): Promise<FilterCounts[]> {
+  const nodes = await blockNodes(monitor);
+  return disks.map(({ index, name, doneBitmap }) => {
+    // QEMU lists the newest bitmap first, and 7.2 keeps one of the filter's on this node.
+    const [written] = bitmapCounts(nodes, `${writesPrefix}${index}`);
+    const [copied] = bitmapCounts(nodes, `${undoPrefix}${index}`);
+    const done = bitmapCounts(nodes, `${filterPrefix}${index}`)[doneBitmap];
+    if (written === undefined || done === undefined || copied === undefined)
+      throw new FalconError('BACKUP_FAILED', `the snapshot of ${name} is gone`);
+    return { written, done, copied };
+  });
+}
+
+function bitmapCounts(nodes: readonly BlockNode[], name: string): number[] {
+  return nodes.find((node) => node['node-name'] === name)?.['dirty-bitmaps']?.map(({ count }) => count) ?? [];
+}
+
 /** Removes whatever any backup has added to this QEMU. `names`: of the VM's disks, in their order. */
-export async function removeFilters(monitor: QmpClient, names: readonly string[]): Promise<void> {
+export async function removeFilters(monitor: Monitor, names: readonly string[]): Promise<void> {
   await cancelJobs(monitor);
+  await deleteNodes(monitor, [accessPrefix]);
   for (const { qdev, inserted } of (await monitor.execute('query-block')) as readonly BlockDevice[]) {
     const disk = names.find((_name, index) => inserted?.['node-name'] === `${filterPrefix}${index}`);
     if (disk !== undefined) await setDrive(monitor, qdev, disk);
   }
+  await deleteNodes(monitor, [filterPrefix, targetPrefix]);
+}
+
+async function deleteNodes(monitor: Monitor, prefixes: readonly string[]): Promise<void> {
   for (const { 'node-name': node } of await blockNodes(monitor)) {
-    if (node.startsWith(filterPrefix) || node.startsWith(targetPrefix))
+    if (prefixes.some((prefix) => node.startsWith(prefix)))
       await monitor.execute('blockdev-del', { 'node-name': node });
   }
 }
 
-async function cancelJobs(monitor: QmpClient): Promise<void> {
+async function cancelJobs(monitor: Monitor): Promise<void> {
   const gone = async (): Promise<boolean> => {
     const all = (await monitor.execute('query-block-jobs')) as readonly { device: string }[];
     const jobs = all.filter(({ device }) => device.startsWith(targetPrefix));
@@ -112,10 +184,10 @@ async function cancelJobs(monitor: QmpClient): Promise<void> {
     throw new FalconError('BACKUP_FAILED', 'the block job of an earlier backup does not stop');
 }
 
-function setDrive(monitor: QmpClient, device: string, node: string): Promise<unknown> {
+function setDrive(monitor: Monitor, device: string, node: string): Promise<unknown> {
   return monitor.execute('qom-set', { path: device, property: 'drive', value: node });
 }
 
-async function blockNodes(monitor: QmpClient): Promise<readonly BlockNode[]> {
+async function blockNodes(monitor: Monitor): Promise<readonly BlockNode[]> {
   return (await monitor.execute('query-named-block-nodes', { flat: true })) as readonly BlockNode[];
 }

@@ -15,7 +15,9 @@ import { BackupSnapshot, mapImage } from './backup-snapshot.js';
 import type { BackupSource, WhileStill } from './backup-snapshot.js';
 import { BackupSender } from './backup-stream.js';
 import type { Range } from './backup-stream.js';
-import { watchEveryMs } from './backup-tool.js';
+import { bounds } from '../../lib/bounds.js';
+import { mebibyte } from '../../lib/disks.js';
+import { FalconError } from '../../lib/errors.js';
 import { sleep } from '../../lib/time.js';
 
 /** A file beside the disks: its path, or its contents. null: the receiver's newest point has it. */
@@ -38,75 +40,172 @@ export interface SendOptions {
   readonly checkSource: () => Promise<void>;
 }
 
+/** Zeros are sent in steps, each of which counts as progress. */
+const zeroStepBytes = 64 * mebibyte;
+
 /** The caller holds `lockBackup`. Errors: BACKUP_FAILED, those of QMP and of the callbacks. */
 export async function sendBackup(source: BackupSource, sink: Writable, options: SendOptions): Promise<void> {
-  const { stopped = false, whileStill = (attach) => attach(), checkSource } = options;
-  const snapshot = stopped ? null : new BackupSnapshot(source);
+  const snapshot = options.stopped === true ? null : new BackupSnapshot(source);
   const sender = new BackupSender(sink);
   try {
-    const filtered = await (snapshot?.begin(whileStill) ?? whileStill(() => Promise.resolve(null)));
-    const sizes = (filtered ?? source.disks).map(({ bytes }) => bytes);
-    const plan = await options.plan(sizes);
-    await checkSource();
-    const watch = (): Promise<void> => checkSource().then(() => snapshot?.check());
-    await whileWatched((checkAborted) => sendDisks(sender, source, { ...plan, sizes }, checkAborted), watch);
-    await checkSource();
-    if (snapshot !== null && filtered !== null) {
-      await snapshot.end(filtered);
-      for (const disk of filtered) await sendUndo(sender, snapshot.undoImage(disk), disk.index);
-    }
-    for (const [index, one] of plan.attachments.entries())
-      if (one !== null) await sendAttachment(sender, sizes.length + index, one);
+    const disks = new DiskSender(source, snapshot, sender, options);
+    const { attachments } = await disks.send().finally(() => snapshot?.close());
+    for (const [index, one] of attachments.entries())
+      if (one !== null) await sendAttachment(sender, source.disks.length + index, one);
     await sender.end();
   } catch (error) {
     throw asBackupError(error);
-  } finally {
-    await snapshot?.close();
+  }
+}
+
+/** The part of a backup that needs the snapshot. */
+class DiskSender {
+  private readonly source: BackupSource;
+  private readonly snapshot: BackupSnapshot | null;
+  private readonly sender: BackupSender;
+  private readonly options: SendOptions;
+  /** For each disk, up to which byte it has been read, and released from the snapshot. */
+  private readonly cursors: readonly { read: number; released: number }[];
+  /** The receiver has taken something since the last check. */
+  private advanced = false;
+  private aborted = false;
+
+  constructor(
+    source: BackupSource,
+    snapshot: BackupSnapshot | null,
+    sender: BackupSender,
+    options: SendOptions,
+  ) {
+    this.source = source;
+    this.snapshot = snapshot;
+    this.sender = sender;
+    this.options = options;
+    this.cursors = source.disks.map(() => ({ read: 0, released: 0 }));
+  }
+
+  async send(): Promise<SendPlan> {
+    const { source, snapshot } = this;
+    const { whileStill = (attach) => attach(), checkSource } = this.options;
+    try {
+      const filtered = await (snapshot?.begin(whileStill) ?? whileStill(() => Promise.resolve(null)));
+      const sizes = (filtered ?? source.disks).map(({ bytes }) => bytes);
+      await checkSource();
+      const { plan, pieces } = await whileWatched(this.prepare(sizes), () => this.checkPreparing());
+      await whileWatched(this.sendPieces(plan, sizes, pieces), () => this.checkReading());
+      await checkSource();
+      if (snapshot === null) return plan;
+      await snapshot.end();
+      await whileWatched(this.rollBack(snapshot), () => this.checkSnapshot());
+      await snapshot.check();
+      return plan;
+    } catch (error) {
+      this.aborted = true;
+      const why = (await snapshot?.files.whyAborted()) ?? null;
+      if (why === null) throw error;
+      throw new FalconError('BACKUP_FAILED', why, { cause: error });
+    }
+  }
+
+  /** A hole that the guest fills meanwhile was a hole in the snapshot, and one that it makes is in the undo image. */
+  private async prepare(sizes: readonly number[]): Promise<{ plan: SendPlan; pieces: Piece[][] }> {
+    const plan = await this.options.plan(sizes);
+    const pieces: Piece[][] = [];
+    for (const [index, { path }] of this.source.disks.entries()) {
+      const whole = [{ start: 0, length: sizes[index]! }];
+      const wanted = piecesOf(plan.changes?.[index] ?? whole, await dataOf(path));
+      const toRead = wanted.filter(({ data }) => data);
+      const gaps = piecesOf(whole, toRead).filter(({ data }) => !data);
+      for (const gap of gaps.sort((a, b) => b.length - a.length).slice(0, bounds.snapshotGapsMax))
+        await this.snapshot?.release(index, gap);
+      pieces.push(plan.changes === undefined ? toRead : wanted);
+    }
+    return { plan, pieces };
+  }
+
+  private async sendPieces(
+    { description, attachments, changes }: SendPlan,
+    sizes: readonly number[],
+    pieces: readonly (readonly Piece[])[],
+  ): Promise<void> {
+    await this.sender.begin({
+      description,
+      sizes: [...sizes, ...attachments.map((one) => (one === null ? 0 : sizeOf(one)))],
+      readBytes: pieces.flat().reduce((sum, { data, length }) => sum + (data ? length : 0), 0),
+      incremental: changes !== undefined,
+      kept: attachments.flatMap((one, index) => (one === null ? [sizes.length + index] : [])),
+    });
+    const fresh = changes === undefined;
+    for (const [index, { path }] of this.source.disks.entries()) {
+      const onChunk = (end: number): void => {
+        this.cursors[index]!.read = end;
+        this.advance();
+      };
+      await withFile(path, async (handle) => {
+        for (const piece of pieces[index]!) {
+          if (piece.data)
+            await this.sender.copy(index, piece, { handle, offset: piece.start, fresh }, onChunk);
+          else await this.sendZeros(index, piece);
+        }
+      });
+    }
+  }
+
+  private async rollBack({ files }: BackupSnapshot): Promise<void> {
+    for (const index of this.source.disks.keys()) {
+      const image = files.undoImage(index);
+      const extents = (await mapImage(image, 'qcow2')).filter(({ present }) => present);
+      await withFile(image, async (handle) => {
+        for (const extent of extents) {
+          const { zero, offset } = extent;
+          if (zero) await this.sendZeros(index, extent);
+          else if (offset === undefined) throw new Error(`${image} has a cluster without an offset`);
+          else await this.sender.copy(index, extent, { handle, offset, fresh: false }, () => this.advance());
+        }
+      });
+    }
+  }
+
+  private async sendZeros(disk: number, { start, length }: Range): Promise<void> {
+    for (let done = 0; done < length; done += zeroStepBytes) {
+      await this.sender.zero(disk, { start: start + done, length: Math.min(zeroStepBytes, length - done) });
+      this.advance();
+    }
+  }
+
+  private advance(): void {
+    if (this.aborted) throw new Error('aborted');
+    this.advanced = true;
+  }
+
+  /** Mapping a large image takes long, and does not wait for the receiver. */
+  private checkPreparing(): Promise<void> {
+    this.advance();
+    return this.checkReading();
+  }
+
+  private async checkReading(): Promise<void> {
+    await this.options.checkSource();
+    for (const [index, cursor] of this.cursors.entries()) {
+      const { read, released } = cursor;
+      await this.snapshot?.release(index, { start: released, length: read - released });
+      cursor.released = read;
+    }
+    await this.checkSnapshot();
+  }
+
+  private async checkSnapshot(): Promise<void> {
+    await this.snapshot?.check();
+    if (!this.advanced) return;
+    this.advanced = false;
+    await this.snapshot?.files.recordProgress();
   }
 }
 
 /** The undo images grow while the receiver stalls, so the watch cannot wait for `work`. */
-async function whileWatched(
-  work: (checkAborted: () => void) => Promise<void>,
-  watch: () => Promise<void>,
-): Promise<void> {
-  let aborted = false;
-  const done = work(() => {
-    if (aborted) throw new Error('aborted');
-  }).then(() => true);
-  try {
-    while ((await Promise.race([done, sleep(watchEveryMs)])) !== true) await watch();
-  } finally {
-    aborted = true;
-  }
-}
-
-/** A hole that the guest fills meanwhile was a hole in the snapshot, and one that it makes is in the undo image. */
-async function sendDisks(
-  sender: BackupSender,
-  { disks }: BackupSource,
-  { description, attachments, changes, sizes }: SendPlan & { readonly sizes: readonly number[] },
-  onChunk: () => void,
-): Promise<void> {
-  const wanted = changes ?? sizes.map((length) => [{ start: 0, length }]);
-  const pieces: Piece[][] = [];
-  for (const [index, { path }] of disks.entries()) pieces.push(piecesOf(wanted[index]!, await dataOf(path)));
-  await sender.begin({
-    description,
-    sizes: [...sizes, ...attachments.map((one) => (one === null ? 0 : sizeOf(one)))],
-    readBytes: pieces.flat().reduce((sum, { data, length }) => sum + (data ? length : 0), 0),
-    incremental: changes !== undefined,
-    kept: attachments.flatMap((one, index) => (one === null ? [sizes.length + index] : [])),
-  });
-  const fresh = changes === undefined;
-  for (const [index, { path }] of disks.entries()) {
-    await withFile(path, async (handle) => {
-      for (const piece of pieces[index]!) {
-        if (piece.data) await sender.copy(index, piece, { handle, offset: piece.start, fresh }, onChunk);
-        else if (!fresh) await sender.zero(index, piece);
-      }
-    });
-  }
+async function whileWatched<T>(work: Promise<T>, watch: () => Promise<void>): Promise<T> {
+  const done = work.then(() => true);
+  while ((await Promise.race([done, sleep(bounds.snapshotReleaseMs)])) !== true) await watch();
+  return work;
 }
 
 interface Piece extends Range {
@@ -138,17 +237,6 @@ function piecesOf(wanted: readonly Range[], data: readonly Range[]): Piece[] {
     }
   }
   return pieces;
-}
-
-async function sendUndo(sender: BackupSender, image: string, index: number): Promise<void> {
-  const extents = (await mapImage(image, 'qcow2')).filter(({ present }) => present);
-  await withFile(image, async (handle) => {
-    for (const extent of extents) {
-      if (extent.zero) await sender.zero(index, extent);
-      else if (extent.offset === undefined) throw new Error(`${image} has a cluster without an offset`);
-      else await sender.copy(index, extent, { handle, offset: extent.offset, fresh: false });
-    }
-  });
 }
 
 function sendAttachment(

@@ -1,25 +1,30 @@
 /**
  * A point-in-time snapshot of a running guest's disks. For each disk an undo image in the replica's directory receives the old
- * contents of every cluster that the guest overwrites. qemu-nbd writes it, because the guest's QEMU may open no files.
+ * contents of every cluster that the guest overwrites before it is released. qemu-nbd writes it, because
+ * the guest's QEMU may open no files.
  */
-import { chmodSync, chownSync, mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs';
+import { chmodSync, chownSync, existsSync, mkdirSync, mkdtempSync, rmSync, statSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 
-import { mebibyte } from '../../lib/disks.js';
+import { bounds } from '../../lib/bounds.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import {
   addFilter,
+  allowRelease,
   attachFilter,
   clusterBytes,
   detachFilter,
+  filterCounts,
   findDisks,
+  releaseRange,
   removeFilters,
-  writtenBytes,
 } from './backup-filter.js';
-import type { GuestDisk } from './backup-filter.js';
+import type { FilteredDisk, GuestDisk } from './backup-filter.js';
+import type { Range } from './backup-stream.js';
 import { BackupTool, serveImage } from './backup-tool.js';
+import { SnapshotFiles } from './snapshot-files.js';
 import { QmpClient } from '../qemu/qmp.js';
 
 export interface BackupSource {
@@ -36,29 +41,22 @@ export interface BackupSource {
 export type WhileStill = <T>(attach: () => Promise<T>) => Promise<T>;
 
 const attemptsMax = 50;
-/** Undo images leave this much room for the log and the guest's disks. */
-const spareMiB = 256;
-
-/** Exists from before a backup touches QEMU until it has cleaned up. */
-export function undoDirectory({ directory }: BackupSource): string {
-  return join(directory, 'backup-undo');
-}
 
 /** The caller holds the replica's backup lock. */
 export class BackupSnapshot {
+  readonly files: SnapshotFiles;
   private readonly source: BackupSource;
   private readonly names: readonly string[];
   private readonly monitor: QmpClient;
   private servers: BackupTool[] = [];
+  /** Empty before `begin` and after `end`. */
+  private attached: readonly FilteredDisk[] = [];
 
   constructor(source: BackupSource) {
     this.source = source;
     this.names = source.disks.map(({ name }) => name);
-    this.monitor = new QmpClient(connect(source.qmpSocket));
-  }
-
-  undoImage({ index }: GuestDisk): string {
-    return join(undoDirectory(this.source), `${index}.qcow2`);
+    this.files = new SnapshotFiles(source.directory);
+    this.monitor = new QmpClient(connect(source.qmpSocket), { requestMs: bounds.backupReplyMs });
   }
 
   /**
@@ -71,48 +69,58 @@ export class BackupSnapshot {
     const disks = await findDisks(monitor, this.names);
     let order = disks;
     for (let attempt = 0; attempt < attemptsMax; attempt++) {
-      mkdirSync(undoDirectory(this.source), { mode: 0o700 });
-      this.check();
-      for (const disk of disks) await this.prepare(disk);
-      const [, written] = await whileStill(() =>
+      mkdirSync(this.files.directory, { mode: 0o700 });
+      await this.requireRoom();
+      const filtered: FilteredDisk[] = [];
+      for (const disk of disks) filtered.push(await this.prepare(disk));
+      await this.files.recordUsers(
+        process.pid,
+        this.servers.flatMap(({ pid }) => pid ?? []),
+      );
+      const [, counts] = await whileStill(() =>
         Promise.all([
           Promise.all(order.map((disk) => attachFilter(monitor, disk))),
-          writtenBytes(monitor, disks),
+          filterCounts(monitor, filtered),
         ]),
       );
-      if (order.slice(0, -1).every(({ index }) => written[index] === 0)) return disks;
-      order = order.toSorted((a, b) => written[a.index]! - written[b.index]!);
+      if (order.slice(0, -1).every(({ index }) => counts[index]!.written === 0)) {
+        for (const disk of disks) await allowRelease(monitor, disk);
+        this.attached = filtered;
+        return disks;
+      }
+      order = order.toSorted((a, b) => counts[a.index]!.written - counts[b.index]!.written);
       await this.clear();
     }
     throw new FalconError('BACKUP_FAILED', 'the guest writes to several disks without a pause; try again');
   }
 
-  /** Errors: BACKUP_FAILED if the snapshot cannot be kept any longer. */
-  check(): void {
-    const { directory } = this.source;
-    const { bavail, bsize } = statfsSync(directory);
-    if (bavail * bsize < spareMiB * mebibyte)
-      throw new FalconError(
-        'BACKUP_FAILED',
-        `${directory} has less than ${spareMiB} MiB free for the snapshot`,
-      );
-    if (this.servers.some(({ running }) => !running))
-      throw new FalconError('BACKUP_FAILED', 'the snapshot is lost: qemu-nbd or the guest has exited');
+  /** The backup has read `range` of a disk, or does not need it. Errors: those of QMP. */
+  release(disk: number, range: Range): Promise<void> {
+    return releaseRange(this.monitor, disk, range);
   }
 
-  /** Closes the undo images, and proves that they hold every overwritten cluster. Errors: BACKUP_FAILED, those of QMP. */
-  async end(disks: readonly GuestDisk[]): Promise<void> {
-    for (const disk of disks) await detachFilter(this.monitor, disk);
-    const written = await writtenBytes(this.monitor, disks);
+  /** Errors: BACKUP_FAILED if the snapshot is lost, or cannot be kept any longer; those of QMP. */
+  async check(): Promise<void> {
+    if (this.names.some((_name, disk) => !existsSync(this.files.undoImage(disk))))
+      throw new FalconError('BACKUP_FAILED', 'the snapshot was removed; see falcon events');
+    if (this.attached.length === 0) return;
+    await this.requireRoom();
+    if (this.servers.some(({ running }) => !running))
+      throw new FalconError('BACKUP_FAILED', 'the snapshot is lost: qemu-nbd or the guest has exited');
+    const counts = await filterCounts(this.monitor, this.attached);
+    for (const [disk, { written, done }] of counts.entries()) if (written > done) throw this.lost(disk);
+  }
+
+  /** Closes the undo images, and proves that they hold every cluster that was overwritten before its release. Errors: as `check`. */
+  async end(): Promise<void> {
+    for (const disk of this.attached) await detachFilter(this.monitor, disk);
+    const counts = await filterCounts(this.monitor, this.attached);
+    this.attached = [];
     await removeFilters(this.monitor, this.names);
     for (const server of this.servers) await server.finish();
-    for (const disk of disks) {
-      if ((await allocatedBytes(this.undoImage(disk))) !== written[disk.index])
-        throw new FalconError(
-          'BACKUP_FAILED',
-          `the snapshot of ${disk.name} could not be written to ${this.source.directory}`,
-        );
-    }
+    for (const [disk, { written, done, copied }] of counts.entries())
+      if (written !== done || copied !== (await allocatedBytes(this.files.undoImage(disk))))
+        throw this.lost(disk);
   }
 
   /** Removes this snapshot, or a killed backup's. */
@@ -122,17 +130,27 @@ export class BackupSnapshot {
     this.monitor.close();
   }
 
+  private async requireRoom(): Promise<void> {
+    const why = await this.files.whyNoRoom();
+    if (why !== null) throw new FalconError('BACKUP_FAILED', why);
+  }
+
+  private lost(disk: number): FalconError {
+    const causes = `it could not be written to ${this.source.directory}, or the guest zeroed too much at once`;
+    return new FalconError('BACKUP_FAILED', `the snapshot of ${this.names[disk]} is lost: ${causes}`);
+  }
+
   private async clear(): Promise<void> {
     for (const server of this.servers.splice(0)) server.kill();
     try {
       await removeFilters(this.monitor, this.names);
     } finally {
-      rmSync(undoDirectory(this.source), { recursive: true, force: true });
+      rmSync(this.files.directory, { recursive: true, force: true });
     }
   }
 
-  private async prepare(disk: GuestDisk): Promise<void> {
-    const image = this.undoImage(disk);
+  private async prepare(disk: GuestDisk): Promise<FilteredDisk> {
+    const image = this.files.undoImage(disk.index);
     const layout = ['-f', 'qcow2', '-o', `cluster_size=${clusterBytes}`];
     await new BackupTool('qemu-img', ['create', '-q', ...layout, image, String(disk.bytes)]).finish();
     // Under systemd QEMU has a private /tmp, but it shares /dev/shm.
@@ -144,7 +162,8 @@ export class BackupSnapshot {
       chmodSync(socket, 0o600);
       if (user !== null) chownSync(socket, user, user);
       chmodSync(meeting, 0o711);
-      await addFilter(this.monitor, disk, socket);
+      const discards = !statSync(this.source.disks[disk.index]!.path).isBlockDevice();
+      return await addFilter(this.monitor, disk, { socket, discards });
     } finally {
       rmSync(meeting, { recursive: true, force: true });
     }

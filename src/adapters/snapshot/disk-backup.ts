@@ -3,8 +3,9 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { FalconError, messageOf } from '../../lib/errors.js';
-import { BackupSnapshot, undoDirectory } from './backup-snapshot.js';
+import { BackupSnapshot } from './backup-snapshot.js';
 import type { BackupSource } from './backup-snapshot.js';
+import { SnapshotFiles } from './snapshot-files.js';
 import { takeLock } from '../lock.js';
 import type { Lock } from '../lock.js';
 
@@ -15,7 +16,7 @@ export function lockBackup({ directory }: BackupSource): Lock | null {
 
 /** Removes what a killed backup has left at this replica. Returns false, and removes nothing, while a backup runs. */
 export async function clearBackup(source: BackupSource): Promise<boolean> {
-  if (!existsSync(undoDirectory(source))) return true;
+  if (!existsSync(new SnapshotFiles(source.directory).directory)) return true;
   const lock = lockBackup(source);
   if (lock === null) return false;
   await new BackupSnapshot(source).close();
