@@ -159,6 +159,8 @@ export const defaultBounds = {
   diskSerialMaxChars: 20,
   /** How often a guest's agent is asked whether it answers, and then whether it is frozen. */
   agentPingMs: 1_000,
+  /** A freeze waits so long for an agent that has never responded to this host. */
+  agentFirstAnswerMs: 10_000,
   /** How long a guest may take to flush and freeze its file systems, and how long they stay frozen at most. */
   agentFreezeMs: 30_000,
   agentFrozenMs: 5_000,

@@ -2,10 +2,11 @@
 import { connect } from 'node:net';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
+import { PassThrough } from 'node:stream';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import type { GuestAgent } from '../../src/adapters/qemu/guest-agent.js';
+import { GuestAgent } from '../../src/adapters/qemu/guest-agent.js';
 import { listenToGuest } from '../../src/adapters/qemu/guest-channel.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { temporaryDirectory } from '../support/directory.js';
@@ -76,4 +77,52 @@ void t.test('an agent that refuses says why', async (t) => {
   const agent = await agentOf(t, clock, { frozen: false, refuses: true });
   t.equal(await agent.freeze(), 'disabled');
   t.notOk(agent.thaw());
+});
+
+interface Request {
+  readonly execute: string;
+  readonly id?: number;
+}
+
+/** The test answers for the guest. `requests` returns those since its last call. */
+function scripted(): {
+  agent: GuestAgent;
+  requests: () => Request[];
+  answer: (id: unknown, value: unknown) => void;
+} {
+  const socket = new PassThrough();
+  const agent = new GuestAgent(socket, () => undefined);
+  const lines = (): string[] =>
+    String(socket.read() ?? '')
+      .split('\n')
+      .filter(Boolean);
+  return {
+    agent,
+    requests: () => lines().map((line) => JSON.parse(line) as Request),
+    answer: (id, value) => agent.receive(Buffer.from(`${JSON.stringify({ id, return: value })}\n`)),
+  };
+}
+
+void t.test('polls that have queued behind a slow hook cause one thaw', async (t) => {
+  const { agent, requests, answer } = scripted();
+  answer(undefined, {});
+  for (let second = 0; second < 5; second++) agent.poll();
+  const queued = requests();
+  t.equal(queued.length, 5);
+  for (const { id } of queued) {
+    answer(id, 'frozen');
+    agent.poll();
+  }
+  t.equal(requests().filter(({ execute }) => execute === 'guest-fsfreeze-thaw').length, 1);
+});
+
+void t.test('a freeze waits for the first answer of a guest that has just resumed', async (t) => {
+  const clock = new MockClock(t);
+  const { agent, requests, answer } = scripted();
+  const frozen = agent.freeze();
+  answer(undefined, {});
+  const sent: Request[] = [];
+  await clock.until(() => sent.push(...requests()) > 0, bounds.pollMs);
+  answer(sent[0]?.id, 1);
+  t.equal(await frozen, null);
 });

@@ -10,7 +10,7 @@ import { z } from 'zod';
 
 import { bounds } from '../../lib/bounds.js';
 import { oneLine } from '../../lib/one-line.js';
-import { monotonicMs } from '../../lib/time.js';
+import { monotonicMs, waitUntil } from '../../lib/time.js';
 
 const replySchema = z.object({
   id: z.int().optional(),
@@ -29,6 +29,8 @@ export class GuestAgent {
   /** Each poll allows one thaw, so the guest cannot multiply requests. */
   private mayThaw = false;
   private lastId = 0;
+  /** A status that was requested before this thaw is out of date. */
+  private thawId = 0;
   private unfinished = '';
   private hasAnswered = false;
   private frozenUntil = 0;
@@ -54,7 +56,10 @@ export class GuestAgent {
 
   /** Returns why the file systems are not frozen; null: they are, for bounds.agentFrozenMs at most. */
   async freeze(): Promise<string | null> {
-    if (!this.hasAnswered) return 'the guest agent has not responded yet';
+    // The guest of a passive backup has only just resumed.
+    const limits = { timeoutMs: bounds.agentFirstAnswerMs, everyMs: bounds.pollMs };
+    if (!this.hasAnswered && !(await waitUntil(() => this.hasAnswered, limits)))
+      return 'the guest agent has not responded yet';
     if (this.waiting !== null) return 'the guest agent is busy with another freeze';
     this.frozenUntil = Infinity;
     const failure = await this.request('guest-fsfreeze-freeze');
@@ -66,6 +71,7 @@ export class GuestAgent {
   thaw(): boolean {
     const held = monotonicMs() < this.frozenUntil;
     this.frozenUntil = 0;
+    this.thawId = ++this.lastId;
     this.send('guest-fsfreeze-thaw');
     return held;
   }
@@ -73,9 +79,10 @@ export class GuestAgent {
   /** To be called until the socket ends, since the agent may restart. */
   poll(): void {
     this.mayThaw = true;
-    // A paused guest reads nothing.
-    if (this.socket.writableLength === 0)
-      this.send(this.hasAnswered ? 'guest-fsfreeze-status' : 'guest-ping');
+    // A paused guest reads nothing, and neither does an agent that runs a freeze hook.
+    if (this.socket.writableLength > 0 || this.waiting !== null) return;
+    if (this.hasAnswered) this.send('guest-fsfreeze-status', ++this.lastId);
+    else this.send('guest-ping');
   }
 
   private take(reply: Reply): void {
@@ -85,6 +92,7 @@ export class GuestAgent {
     this.hasAnswered = true;
     this.onAnswer();
     if (reply.return !== 'frozen' || !this.mayThaw || monotonicMs() < this.frozenUntil) return;
+    if (reply.id !== undefined && reply.id < this.thawId) return;
     this.mayThaw = false;
     this.thaw();
   }
