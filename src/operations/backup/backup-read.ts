@@ -19,7 +19,6 @@ import { baseGeneration, changesSince, isDiskHistory, unknownHistory } from '../
 import type { Branch, DiskChanges, DiskHistory } from '../../guest/disk-changes.js';
 import type { Host } from '../../hosts/host.js';
 import { backupSource } from '../../hosts/local-host.js';
-import { statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { bounds } from '../../lib/bounds.js';
@@ -27,7 +26,7 @@ import { mebibyte } from '../../lib/disks.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { contentsOf } from './backup-files.js';
-import { requireUntouched, settledStatus } from './backup-source.js';
+import { patience, patientStatus, requireUntouched, settledStatus } from './backup-source.js';
 import type { Base } from './repository.js';
 
 /** `base`: of a repository, which also gets the disks' history. undefined: the stream is for a single backup. */
@@ -63,7 +62,7 @@ export class LocalReplica {
     const hasDaemon = noted?.running ?? true;
     const isLocal = nodeNamed(place.config, node).ssh === null;
     const { directory } = isLocal ? place : openPlace(join(hostedClusters, place.config.cluster));
-    const config = hasDaemon ? parseConfig(await host.ask('config')) : await host.config();
+    const config = hasDaemon ? parseConfig(await host.ask('config', {}, patience)) : await host.config();
     return new LocalReplica(reading, { directory, config }, hasDaemon);
   }
 
@@ -96,7 +95,7 @@ export class LocalReplica {
   private async watchRunning(): Promise<() => Promise<void>> {
     const { place, node } = this.reading;
     const before = await settledStatus(place, node);
-    return async () => requireUntouched(before, await statusOf(place, node));
+    return async () => requireUntouched(before, await patientStatus(place, node));
   }
 
   /** A backup never keeps the VM from starting. */
@@ -105,7 +104,7 @@ export class LocalReplica {
     const state = async (): Promise<string> => {
       const times = this.source.disks.map(({ path }) => statSync(path).mtimeMs);
       const { running } = await this.host.fate();
-      const status = running ? await statusOf(place, node) : null;
+      const status = running ? await patientStatus(place, node) : null;
       if (status !== null && (status.guest.pid !== null || status.sync.active !== null)) return 'in use';
       return JSON.stringify([times, status?.pid, status?.guest.epoch]);
     };
@@ -121,12 +120,12 @@ export class LocalReplica {
     const { stopped, say } = this.reading;
     if (stopped || this.vm.ready !== 'agent') return work();
     const { failure } = await this.host
-      .ask('fs-freeze', {}, { timeoutMs: bounds.agentFreezeMs + bounds.adminSlowMs })
+      .ask('fs-freeze', {}, { timeoutMs: bounds.agentFreezeMs + patience.timeoutMs })
       .catch((error: unknown) => ({ failure: asFalconError(error).message }));
     try {
       return await work();
     } finally {
-      const { held } = failure === null ? await this.host.ask('fs-thaw') : { held: false };
+      const { held } = failure === null ? await this.host.ask('fs-thaw', {}, patience) : { held: false };
       this.consistency = held ? 'file-system' : 'crash';
       if (!held)
         say(`warning: the backup is only crash-consistent: ${failure ?? 'the snapshot took too long'}`);
@@ -135,7 +134,7 @@ export class LocalReplica {
 
   private async mark(): Promise<void> {
     const ask = (): Promise<{ lineage: readonly Branch[] }> =>
-      this.host.ask('disk-mark', {}, { timeoutMs: bounds.adminSlowMs }).catch((error: unknown) => {
+      this.host.ask('disk-mark', {}, patience).catch((error: unknown) => {
         if (asFalconError(error).code === 'METHOD_UNKNOWN') return { lineage: [] };
         throw error;
       });
@@ -172,7 +171,7 @@ export class LocalReplica {
   }
 
   private async history(since: number): Promise<DiskHistory | null> {
-    const { path } = await this.host.ask('disk-history', { since }, { timeoutMs: bounds.adminSlowMs });
+    const { path } = await this.host.ask('disk-history', { since }, patience);
     const history: unknown = JSON.parse(readFileSync(path, 'utf8'));
     rmSync(path);
     return isDiskHistory(history) ? history : null;

@@ -4,6 +4,7 @@ import type { ReplicaStatus, StatusRow } from '../../api/status.js';
 import { boundsOf } from '../../api/timeouts.js';
 import { statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
 import { awaitMember } from '../observe/member-wait.js';
@@ -16,6 +17,13 @@ export class SourceLostError extends FalconError {
   constructor(detail: string) {
     super('BACKUP_FAILED', detail);
   }
+}
+
+/** One late reply of a busy daemon must not end hours of work. One that has exited still fails at once. */
+export const patience = { timeoutMs: bounds.backupReplyMs } as const;
+
+export function patientStatus(place: OpenCluster, node: string): Promise<ReplicaStatus> {
+  return statusOf(place, node, patience);
 }
 
 /** The primary, whose guest has every flushed write. Errors: BACKUP_REFUSED. */
@@ -83,7 +91,7 @@ export async function whileCurrent<T>(
   }
   return whileReserved(place, source, async () => {
     const relieved = async (): Promise<boolean> =>
-      memberIn(verdictOf(await statusOf(place, primary.node)), node).neededFor !== 'protection';
+      memberIn(verdictOf(await patientStatus(place, primary.node)), node).neededFor !== 'protection';
     const step = `waiting for another backup to take the place of ${node}`;
     if (!(await during(step, waitUntil(relieved, { timeoutMs, everyMs }))))
       throw new SourceLostError(`${node} is needed to protect the VM; try without --node`);
@@ -94,9 +102,9 @@ export async function whileCurrent<T>(
 
 /** Its status once no checkpoint is on its way to it. Errors: SourceLostError. */
 export async function settledStatus(place: OpenCluster, node: string): Promise<ReplicaStatus> {
-  const settled = async (): Promise<boolean> => !receives(await statusOf(place, node));
+  const settled = async (): Promise<boolean> => !receives(await patientStatus(place, node));
   await waitUntil(settled, { timeoutMs: boundsOf(place).adminSlowMs, everyMs: boundsOf(place).pollMs });
-  const status = await statusOf(place, node);
+  const status = await patientStatus(place, node);
   requireUntouched(status, status);
   return status;
 }

@@ -6,7 +6,6 @@ import type { ReplicaStatus, ScheduleStatus } from '../../api/status.js';
 import { boundsOf } from '../../api/timeouts.js';
 import type { Schedule } from '../../guest/schedule.js';
 import { isHere } from '../../hosts/launch.js';
-import { statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
@@ -14,6 +13,7 @@ import { asFalconError, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, refuseSilence, requirePrimary } from '../replicas.js';
+import { patientStatus } from './backup-source.js';
 
 /** null: as it is, or the default. */
 export interface ScheduleChange {
@@ -140,7 +140,7 @@ export async function runScheduled(place: OpenCluster, full: boolean, output: Ou
   try {
     for (; ; await interrupt.pause(bounds.statusWatchMs)) {
       interrupt.check();
-      const { runningSince, last } = (await statusOf(place, node)).schedule ?? {};
+      const { runningSince, last } = (await patientStatus(place, node)).schedule ?? {};
       progress.report(`${node} is running the backup`);
       if (runningSince === startedAt) continue;
       if (last?.startedAt !== startedAt)
