@@ -116,10 +116,12 @@ export class DiskGenerations {
   /** What a member that shares generation `since` lacks of this history; 0: all of it. */
   export(since: number): DiskHistory {
     const { stamps } = this;
+    const exact = stamps.runsAfter(since);
     const runs: StampRun[] = [];
     // Too many runs are merged: a stamp that is too new costs a comparison, and loses nothing.
-    const step = Math.ceil(stamps.length / bounds.diskStampRunsMax);
-    for (const [at, length, stamp] of stamps.runsAfter(since)) {
+    const step =
+      exact.length > bounds.diskStampRunsMax ? Math.ceil(stamps.length / bounds.diskStampRunsMax) : 1;
+    for (const [at, length, stamp] of exact) {
       const [first, , before] = runs.at(-1) ?? [-step, 0, 0];
       const joined = Math.min(Math.max(first + step - at, 0), length);
       if (joined > 0) runs[runs.length - 1] = [first, at + joined - first, Math.max(before, stamp)];

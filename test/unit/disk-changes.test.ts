@@ -116,3 +116,12 @@ void t.test('a disk that has grown keeps its place', async (t) => {
   const { extents: changed } = changesSince(earlier, generations.lineage, generations.export(1));
   t.same(changed, [[[40, 10]], [[1, 1]]]);
 });
+
+void t.test('nearby writes to a large disk are not joined', async (t) => {
+  const generations = new DiskGenerations([2 ** 20]);
+  generations.advance(1);
+  const earlier = generations.export(0);
+  const written = [3, 6, 9].map((extent) => [extent, 1] as const);
+  generations.written(written);
+  t.same(changesSince(earlier, generations.lineage, generations.export(1)).extents, [written]);
+});
