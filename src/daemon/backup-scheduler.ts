@@ -229,7 +229,7 @@ export class BackupScheduler {
     const { view } = engine.core.status;
     const before = engine.vm.record.current.schedule;
     const since = before?.schedule?.repository === schedule?.repository ? (before?.since ?? 0) : Date.now();
-    const order = { view, count: (before?.count ?? 0) + 1, schedule, since };
+    const order = { ...before, view, count: (before?.count ?? 0) + 1, schedule, since };
     demandDone(await engine.vm.record.commit({ schedule: order }, view), 'CHANGE_REFUSED');
     return {};
   }

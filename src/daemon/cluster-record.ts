@@ -1,14 +1,12 @@
 /** Stores the cluster record (src/guest/record.ts), and brings this host's configuration in line with it. */
-import { join } from 'node:path';
-
 import type { BootstrapMember } from '../adapters/control/bootstrap.js';
 import { replacedConfig } from '../api/cluster.js';
 import type { ClusterConfig } from '../api/config.js';
 import { nodesById } from '../api/membership.js';
-import { emptyRecord, isRecordEntry } from '../guest/record.js';
+import { recordFile, storedRecord } from '../api/stored-record.js';
 import type { ClusterRecord } from '../guest/record.js';
 import { FalconError, messageOf } from '../lib/errors.js';
-import { readRecord, replaceFileAsync } from '../lib/forced-file.js';
+import { replaceFileAsync } from '../lib/forced-file.js';
 import type { ChangeOutcome } from '../engine/members/shared-record.js';
 import type { RunningConfig } from './running-config.js';
 
@@ -20,15 +18,15 @@ export interface RecordFilePorts {
 }
 
 export class RecordFile {
-  private readonly path: string;
+  private readonly directory: string;
 
   constructor(directory: string) {
-    this.path = join(directory, 'cluster-record.json');
+    this.directory = directory;
   }
 
   /** Errors: CONFIG_UNREADABLE. */
   read(): ClusterRecord {
-    return readRecord(this.path, isRecordEntry) ?? emptyRecord;
+    return storedRecord(this.directory);
   }
 
   /** Errors: those of the file system. */
@@ -38,7 +36,7 @@ export class RecordFile {
       const name = nodesById(running.current)[index]?.name;
       if (name !== undefined) await ports.replaced({ index, name, incarnation, address, port });
     }
-    await replaceFileAsync(this.path, `${JSON.stringify(record)}\n`);
+    await replaceFileAsync(recordFile(this.directory), `${JSON.stringify(record)}\n`);
     try {
       if (withRecord(running.current, record) !== running.current)
         await running.change((config) => withRecord(config, record));

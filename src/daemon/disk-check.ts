@@ -8,9 +8,10 @@ import { FalconError } from '../lib/errors.js';
 import { pageBytes } from '../transfer/device-state.js';
 import { damaged, unknown } from '../transfer/source.js';
 import type { DiskDamage, TransferRecord } from '../transfer/types.js';
+import { endBackupChains } from './backup-chains.js';
 import { copyFor, givenUp } from './requests.js';
 
-/** Errors: VERIFY_REFUSED, VERIFY_ABANDONED, LEADERSHIP_LOST. */
+/** Errors: VERIFY_REFUSED, VERIFY_ABANDONED, LEADERSHIP_LOST, CHANGE_REFUSED. */
 export async function checkDisks(
   config: ClusterConfig,
   engine: ReplicaEngine,
@@ -29,6 +30,7 @@ export async function checkDisks(
   do {
     const record = await copyFor('checked', engine, node, from);
     refuseTrouble(record, source, target);
+    if (record.damage.pages > 0 && found.every(({ pages }) => pages === 0)) await endBackupChains(engine);
     found.push(record.damage);
     durationMs += record.durationMs;
     from = record.damage.next;

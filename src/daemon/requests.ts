@@ -14,6 +14,7 @@ import { monotonicMs, sleep, waitUntil } from '../lib/time.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { sourceNoMore } from '../transfer/session.js';
 import type { TransferRecord } from '../transfer/types.js';
+import { endBackupChains } from './backup-chains.js';
 import { demandDone } from './cluster-record.js';
 import { MemberNames } from './member-names.js';
 import { transferWithRetries } from './repeated-transfer.js';
@@ -111,6 +112,7 @@ export async function sync(
   if (reason?.code === 'CPU_MISMATCH') throw new FalconError(reason.code, reason.detail);
   const record = params.whole ? await copyFor('mended', engine, node) : lasting(await engine.sync(node));
   if (!record.ok) throw givenUp('SYNC_ABANDONED', record.why);
+  if (params.whole) await endBackupChains(engine);
   return syncRecord(record, (index) => nodes[index]?.name ?? String(index));
 }
 

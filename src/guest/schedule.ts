@@ -23,6 +23,8 @@ export interface ScheduleOrder extends Ordered {
   readonly schedule: Schedule | null;
   /** When backups to this repository began. */
   readonly since: number;
+  /** When damage of the disks was last found or repaired, also without a schedule. Older members pass it on only here. */
+  readonly diskDamageAt?: number;
 }
 
 export interface BackupRun extends Ordered {
@@ -69,13 +71,13 @@ export function stateOf(
 }
 
 export function isScheduleOrder(value: unknown): value is ScheduleOrder {
-  const { view, count, since, schedule } = (value ?? {}) as Record<keyof ScheduleOrder, unknown>;
+  const { view, count, since, schedule, diskDamageAt = 0 } = (value ?? {}) as Record<keyof ScheduleOrder, unknown>;
   const { everyMs, target, repository, keepDaily, keepWeekly } = (schedule ?? {}) as Record<
     keyof Schedule,
     unknown
   >;
   const isSchedule = areCounts([everyMs, keepDaily, keepWeekly]) && areTexts([target, repository]);
-  return areTimes([since]) && areCounts([view, count]) && (schedule === null || isSchedule);
+  return areTimes([since, diskDamageAt]) && areCounts([view, count]) && (schedule === null || isSchedule);
 }
 
 export function isBackupRun(value: unknown): value is BackupRun {

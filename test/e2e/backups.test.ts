@@ -147,7 +147,9 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
       out: /^PROTECTED: .*backup has failed.*No route to host/,
     });
     rmSync(away);
-    t.match(await makePoint(directory), { kind: 'incremental' });
+    t.match(await falcon('sync', directory, '--node', old.node, '--whole'), { status: 0 });
+    t.match(await makePoint(directory), { kind: 'full' }, 'a repair of the disks ends the chain');
+    await withProtection(cluster);
     t.match(await falcon('health', directory), { status: 0 });
     t.match(await falcon('points', 'verify', directory), { status: 0 });
     t.match(await falcon('schedule', directory, '--off'), { status: 0, out: /no backups are scheduled/ });

@@ -14,6 +14,7 @@ import type { Consistency } from '../../api/backup-manifest.js';
 import { nodeNamed, openPlace } from '../../api/cluster.js';
 import { parseConfig } from '../../api/config.js';
 import type { ClusterPlace } from '../../api/lifecycle.js';
+import { storedRecord } from '../../api/stored-record.js';
 import type { QemuVmConfig } from '../../api/vm-config.js';
 import { baseGeneration, changesSince, isDiskHistory, unknownHistory } from '../../guest/disk-changes.js';
 import type { Branch, DiskChanges, DiskHistory } from '../../guest/disk-changes.js';
@@ -39,6 +40,11 @@ export interface Reading {
   readonly stopped: boolean;
   readonly interrupt: Interrupt;
   readonly say: (line: string) => void;
+}
+
+/** As a point keeps it. See src/daemon/backup-chains.ts. */
+interface PointHistory extends DiskHistory {
+  readonly diskDamageAt?: number | undefined;
 }
 
 export class LocalReplica {
@@ -145,19 +151,28 @@ export class LocalReplica {
     const contents = contentsOf(this.own, this.vm, this.reading.node)(sizes);
     const description = { ...contents.description, consistency: this.consistency };
     if (base === undefined) return { ...contents, description };
-    const hasSameDisks = base?.disks.join('/') === this.vm.disks.map(({ name }) => name).join('/');
+    const diskDamageAt = storedRecord(this.source.directory).schedule?.diskDamageAt;
     const { extents, history } = await this.changes(
-      hasSameDisks ? base.history : null,
+      this.earlierHistory(base, diskDamageAt),
       sizes.map((bytes) => bytes / mebibyte),
     );
     const attachments = [
       ...(await this.unlessKept(contents.attachments, base)),
-      Buffer.from(JSON.stringify(history)),
+      Buffer.from(JSON.stringify({ ...history, diskDamageAt } satisfies PointHistory)),
     ];
     const changes = extents?.map((runs) =>
       runs.map(([first, count]) => ({ start: first * mebibyte, length: count * mebibyte })),
     );
     return { description, attachments, ...(changes && { changes }) };
+  }
+
+  /** null: the new point cannot build on `base`. */
+  private earlierHistory(base: Base | null, diskDamageAt: number | undefined): DiskHistory | null {
+    if (base?.disks.join('/') !== this.vm.disks.map(({ name }) => name).join('/')) return null;
+    const history: PointHistory = base.history;
+    if (history.diskDamageAt === diskDamageAt) return history;
+    this.reading.say('this backup is a full one, since the disks were found damaged or were repaired');
+    return null;
   }
 
   private async changes(earlier: DiskHistory | null, sizes: readonly number[]): Promise<DiskChanges> {

@@ -1,0 +1,29 @@
+/**
+ * Ends the chains of incremental backups after damage of the disks. Neither the damage nor its repair is a write of the guest, so
+ * no later increment would correct a point that has read it. Each point notes `diskDamageAt`, and builds only on one with the same.
+ */
+import type { ChangeOutcome } from '../engine/members/shared-record.js';
+import type { ReplicaEngine } from '../engine/replica.js';
+import { bounds } from '../lib/bounds.js';
+import { waitUntil } from '../lib/time.js';
+import { demandDone } from './cluster-record.js';
+
+/** On the primary. Errors: CHANGE_REFUSED, LEADERSHIP_LOST. */
+export async function endBackupChains(engine: ReplicaEngine): Promise<void> {
+  const { record, disks } = engine.vm;
+  if (disks === null) return;
+  const { view } = engine.core.status;
+  const diskDamageAt = Math.max(Date.now(), (record.current.schedule?.diskDamageAt ?? 0) + 1);
+  let outcome: ChangeOutcome = 'busy';
+  const commit = async (): Promise<boolean> => {
+    const { schedule = null, since = 0, count = 0 } = record.current.schedule ?? {};
+    outcome = await record.commit(
+      { schedule: { view, count: count + 1, schedule, since, diskDamageAt } },
+      view,
+    );
+    return outcome !== 'busy';
+  };
+  await waitUntil(commit, { timeoutMs: bounds.recordChangeMs, everyMs: bounds.pollMs });
+  // Members before protocol 12 never confirm it, and learn it after their upgrade.
+  if (record.current.schedule?.diskDamageAt !== diskDamageAt) demandDone(outcome, 'CHANGE_REFUSED');
+}
