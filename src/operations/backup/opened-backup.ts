@@ -30,7 +30,7 @@ interface OpenFile {
 const { O_RDONLY, O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK, O_NOCTTY } = constants;
 
 /** Fields of a qcow2 header, from QEMU's docs/interop/qcow2.txt. */
-const qcow2 = { versionAt: 4, incompatibleFeaturesAt: 72, externalDataFile: 4n } as const;
+const qcow2 = { versionAt: 4, backingAt: 8, backingEnd: 20, incompatibleFeaturesAt: 72, externalDataFile: 4n } as const;
 
 export class OpenedBackup {
   private readonly directory: number;
@@ -52,6 +52,11 @@ export class OpenedBackup {
     return file && pathOf(file.fd);
   };
 
+  /** The same name in the directory that was opened, whatever its path leads to by now. */
+  within(path: string): string {
+    return join(pathOf(this.directory), basename(path));
+  }
+
   /**
    * A located disk image, for qemu-img. A qcow2 header can name other files, and could be rewritten after it was checked. So
    * qemu-img reads a private copy of the first sector, which a VMDK descriptor joins to the rest. Errors: BACKUP_INVALID.
@@ -63,6 +68,8 @@ export class OpenedBackup {
     readSync(fd, header, 0, sectorBytes, 0);
     if (hasDataFile(header))
       throw new FalconError('BACKUP_INVALID', `${path} is not a self-contained image: it has a data file`);
+    // The caller gives the backing file. QEMU refuses one within a VMDK while the header names another.
+    header.fill(0, qcow2.backingAt, qcow2.backingEnd);
     this.scratch ??= mkdtempSync(join(tmpdir(), 'falcon-restore-'));
     const descriptor = join(this.scratch, `${fd}.vmdk`);
     const lines = [
@@ -97,10 +104,7 @@ export class OpenedBackup {
   private open(path: string): OpenFile | null {
     let fd: number;
     try {
-      fd = openSync(
-        join(pathOf(this.directory), basename(path)),
-        O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_NOCTTY,
-      );
+      fd = openSync(this.within(path), O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_NOCTTY);
     } catch (error) {
       const errno = errnoOf(error);
       if (errno === 'ENOENT') return null;
