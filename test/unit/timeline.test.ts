@@ -102,7 +102,16 @@ t.test('--since', (t) => {
   t.equal(parseSince('2026-01-02T03:04:05+02:00', 0), Date.UTC(2026, 0, 2, 1, 4, 5));
   t.equal(parseSince('2026-01-02 03:04', 0), new Date(2026, 0, 2, 3, 4).getTime());
   t.equal(parseSince('2026-01-02', 0), new Date(2026, 0, 2).getTime());
-  for (const text of ['', '10', '-1h', '1w', 'May', '2026-02-30', '12:00'])
+  t.equal(parseSince('1w', 0), -7 * 86_400_000);
+  for (const text of [
+    '2026-01-02T03:04Z',
+    '2026-01-02T04:04:00+0100',
+    '2026-01-02 02:04 -01',
+    '20260102T030400Z',
+    '2026-01-02 03:04 UTC',
+  ])
+    t.equal(parseSince(text, 0), Date.UTC(2026, 0, 2, 3, 4), text);
+  for (const text of ['', '10', '-1h', '1y', '2026-01-02T25:00Z', 'May', '2026-02-30', '12:00'])
     t.throws(() => parseSince(text, 0), { code: 'USAGE' }, text);
   t.end();
 });
