@@ -14,7 +14,8 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   ALREADY_RUNNING: 'Check with `falcon status`. Start a single missing replica with `falcon up --node`.',
   BACKUP_FAILED:
     'No incomplete image is kept. Fix the cause in the detail, often a lack of space, and run the backup again.',
-  BACKUP_INVALID: 'Copy all files of the backup again, or restore another backup.',
+  BACKUP_INVALID:
+    'Copy all files of the backup again, or restore another backup. `falcon restore --salvage` restores what can be read.',
   BACKUP_REFUSED:
     'A backup needs a running VM with disks, a target that does not exist, and no other backup in progress.',
   BOOT_REFUSED:

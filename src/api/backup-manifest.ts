@@ -19,8 +19,8 @@ export const imageFormats = ['qcow2', 'raw'] as const;
 export type ImageFormat = (typeof imageFormats)[number];
 
 const kind = 'falcon-backup';
-/** Releases that know only the first would take an overlay for a whole image. */
-const versions = { whole: 1, overlay: 2 } as const;
+/** Releases that know only the first would take an overlay for a whole image, and those that know two a trimmed image for a point. */
+const versions = { whole: 1, overlay: 2, trimmed: 3 } as const;
 
 /** A point of a repository is named by its time. */
 export const pointName = /^\d{8}T\d{6}Z\.qcow2$/;
@@ -43,6 +43,8 @@ export interface BackupDescription {
   readonly kernelAppend: string | null;
   /** Absent: `crash`. */
   readonly consistency?: Consistency;
+  /** Why it is only crash-consistent despite a guest agent. */
+  readonly crashReason?: string;
 }
 
 export interface FileDigest {
@@ -54,6 +56,23 @@ export interface ManifestFile extends FileDigest {
   readonly suffix: string;
   /** Of a disk that is an overlay: the point, in the same directory, whose file of the same suffix is its backing file. */
   readonly parent?: string;
+  /** Of an expired point: ranges of the file that may be holes, and count as zeros. A chain needs the point `hiddenBy` above it. */
+  readonly trimmed?: {
+    readonly hiddenBy: string;
+    readonly ranges: readonly { readonly start: number; readonly length: number }[];
+  };
+  /** Such points that were merged into this image. */
+  readonly replaces?: readonly string[];
+}
+
+/** How a point's time relates to that of its repository (src/operations/backup/retention.ts). */
+export interface Timing {
+  /** Since the point that was the newest when it was made. */
+  readonly gapMs: number;
+  /** That gap is negative or unusually long. */
+  readonly jump: boolean;
+  /** The sum of all jumps so far. */
+  readonly aheadMs: number;
 }
 
 export interface BackupManifest extends BackupDescription {
@@ -61,6 +80,9 @@ export interface BackupManifest extends BackupDescription {
   readonly files: readonly ManifestFile[];
   /** The SHA-256 of the point's disk history, which only the next incremental backup needs. */
   readonly history?: string;
+  /** Of a point: its repository's id. Earlier releases record neither of these. */
+  readonly repository?: string;
+  readonly timing?: Timing;
 }
 
 export type BackupPart = { readonly suffix: string } & (
@@ -101,7 +123,10 @@ const descriptionSchema = z.object({
   vm: z.unknown(),
   kernelAppend: z.string().nullable(),
   consistency: z.enum(consistencies).exactOptional(),
+  crashReason: z.string().exactOptional(),
 });
+
+const rangeSchema = z.object({ start: z.int().nonnegative(), length: z.int().positive() });
 
 const contentsSchema = z.object({
   format: z.enum(imageFormats),
@@ -111,17 +136,20 @@ const contentsSchema = z.object({
       bytes: z.int().nonnegative(),
       sha256: z.hash('sha256'),
       parent: z.string().regex(pointName).exactOptional(),
+      trimmed: z.object({ hiddenBy: z.string(), ranges: z.array(rangeSchema) }).exactOptional(),
+      replaces: z.array(z.string()).exactOptional(),
     }),
   ),
   history: z.hash('sha256').exactOptional(),
+  repository: z.string().exactOptional(),
+  timing: z.object({ gapMs: z.int(), jump: z.boolean(), aheadMs: z.int() }).exactOptional(),
 });
 
 const envelopeSchema = z.looseObject({ kind: z.literal(kind), version: z.int(), sha256: z.hash('sha256') });
 
 export function formatManifest(manifest: BackupManifest): string {
-  const version = manifest.files.some(({ parent }) => parent !== undefined)
-    ? versions.overlay
-    : versions.whole;
+  const has = (key: keyof ManifestFile): boolean => manifest.files.some((file) => file[key] !== undefined);
+  const version = has('trimmed') ? versions.trimmed : has('parent') ? versions.overlay : versions.whole;
   const body = { kind, version, ...manifest };
   return `${JSON.stringify({ ...body, sha256: digestOf(body) }, null, 2)}\n`;
 }
@@ -131,7 +159,7 @@ export function parseManifest(text: string, path: string): BackupManifest {
   try {
     const value: unknown = JSON.parse(text);
     const { version, sha256 } = checked(envelopeSchema, value);
-    if (version < versions.whole || version > versions.overlay)
+    if (version < versions.whole || version > versions.trimmed)
       throw new Error(`its version is ${version}; use a newer Falcon`);
     if (digestOf({ ...(value as object), sha256: undefined }) !== sha256)
       throw new Error('its checksum does not match');

@@ -47,6 +47,8 @@ const tasks: Readonly<Record<string, Modules>> = {
     schedule: () => import('./commands/schedule.js'),
     'points list': () => import('./commands/points.js'),
     'points verify': () => import('./commands/points.js'),
+    'points prune': () => import('./commands/points.js'),
+    'points remove': () => import('./commands/points.js'),
     'points receive': () => import('./commands/points.js'),
     restore: () => import('./commands/restore.js'),
   },

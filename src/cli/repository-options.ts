@@ -1,8 +1,14 @@
 /** The options that say how a repository takes a backup. */
+import { basename } from 'node:path';
+
+import { mebibyte } from '../lib/disks.js';
 import { FalconError } from '../lib/errors.js';
+import { parseBytes } from '../lib/typed-values.js';
+import { pointOfName } from '../operations/backup/points.js';
+import type { PointChoice } from '../operations/backup/points.js';
 import type { RepositoryOrder } from '../operations/backup/repository.js';
-import type { Options, OptionSpecs } from './command.js';
-import { parseSince } from './since.js';
+import type { Options, OptionSpecs, Output } from './command.js';
+import { isLocalTime, parseSince } from './since.js';
 
 export const retentionOptions = {
   'keep-daily': { type: 'string', value: 'N', help: 'keep the first point of each of the last N days' },
@@ -12,16 +18,33 @@ export const retentionOptions = {
 export const repositoryOptions = {
   full: { type: 'boolean', help: 'read all of the disks, and begin a new chain' },
   ...retentionOptions,
-  'repository-id': { type: 'string', value: 'ID', help: 'fail unless the repository exists and has this id' },
+  'repository-id': {
+    type: 'string',
+    value: 'ID',
+    help: 'as a schedule: require the repository with this id, and verify a part of it',
+  },
 } as const satisfies OptionSpecs;
 
 export const atOption = {
   at: {
     type: 'string',
     value: 'TIME',
-    help: 'the newest point up to this time, such as 2h or 2026-01-02T03:04:05Z',
+    help: "a point's name, or the newest up to a time such as 2h or 2026-01-02T03:04Z",
   },
 } as const satisfies OptionSpecs;
+
+export const rateOption = {
+  rate: { type: 'string', value: 'SIZE', help: 'read at most so much a second, such as 50M' },
+} as const satisfies OptionSpecs;
+
+/** In whole MiB/s; null: it is not given. Errors: USAGE. */
+export function rateOf(options: Options): number | null {
+  const text = options.value('rate');
+  if (text === null) return null;
+  const rate = Math.floor(parseBytes(text.replace(/\/s$/, ''), '--rate') / mebibyte);
+  if (rate === 0) throw new FalconError('USAGE', `--rate must be at least 1M, not ${JSON.stringify(text)}`);
+  return rate;
+}
 
 /** null: it is not given. Errors: USAGE. */
 export function countOf(options: Options, name: keyof typeof retentionOptions): number | null {
@@ -40,7 +63,19 @@ export function repositoryOrderOf(options: Options): Omit<RepositoryOrder, 'clus
 }
 
 /** Errors: USAGE. */
-export function timeOf(options: Options): number | undefined {
+export function choiceOf(options: Options, output: Output): PointChoice | undefined {
   const text = options.value('at');
-  return text === null ? undefined : parseSince(text, Date.now(), '--at');
+  return text === null ? undefined : parseChoice(text, '--at', output);
+}
+
+/** Errors: USAGE. */
+export function parseChoice(text: string, option: string, output: Output): PointChoice {
+  const name = pointOfName(basename(text));
+  if (name !== null) return name;
+  const at = new Date(Math.max(parseSince(text, Date.now(), option), 0));
+  if (isLocalTime(text) && at.getTimezoneOffset() !== 0)
+    output.say(
+      `${text} is taken as local time, which is ${at.toISOString()}; append Z for UTC, as points are listed`,
+    );
+  return at.getTime();
 }

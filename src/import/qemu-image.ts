@@ -153,16 +153,27 @@ export async function readExtent(
   return content;
 }
 
-/** Writes the disk to a sparse raw file of `target.bytes`, and syncs it. Errors: IMAGE_UNUSABLE, INTERRUPTED. */
+/** Writes the disk to a sparse raw file of `target.bytes`, and syncs it. `salvage`: what cannot be read is zeros. Errors: IMAGE_UNUSABLE, INTERRUPTED. */
 export async function convertImage(
   image: ImageFile,
   target: { readonly path: string; readonly bytes: number },
   progress: Progress,
+  { salvage = false } = {},
 ): Promise<void> {
   let percent = 0;
   // qemu-img would create it readable by all, and keeps the mode of a file that exists.
   await writeFile(target.path, '', { mode: 0o600 });
-  const args = ['convert', '-p', '-t', 'writeback', '-O', 'raw', nameOf(image), target.path];
+  const args = [
+    'convert',
+    ...(salvage ? ['--salvage'] : []),
+    '-p',
+    '-t',
+    'writeback',
+    '-O',
+    'raw',
+    nameOf(image),
+    target.path,
+  ];
   const status = (): Reading => ({
     step: `copying ${image.label}`,
     bytes: Math.floor((target.bytes * percent) / 100),

@@ -193,6 +193,29 @@ export const defaultBounds = {
   backupClockSkewMs: 3_600_000,
   /** Retention keeps the backup points of the last day, up to so many. */
   backupRecentPoints: 96,
+  /** Each of its rules keeps up to so many more points that follow a jump of the clock. */
+  backupJumpsKept: 8,
+  /** A backing chain has at most so many images. Then a backup is full again. */
+  backupChainMax: 200,
+  /** So many expired points in a row are merged, whatever their dates. */
+  backupExpiredLayersMax: 32,
+  /** On a target that is filling up, the full image is rewritten for changes of this share of its size. */
+  backupEarlyMergeShare: 1 / 8,
+  /** On a full target, an expired image is trimmed if that frees this share of it. Its manifest has room for so many holes. */
+  backupTrimShareMin: 1 / 64,
+  backupHolesMax: 2048,
+  /** A schedule verifies each file about so often. One backup reads at least so much for that, and at most this share. */
+  backupVerifyEveryMs: 30 * 86_400_000,
+  backupVerifyMinBytes: 256 * 1024 * 1024,
+  backupVerifyShareMax: 1 / 4,
+  /** A process keeps so many manifests parsed. */
+  backupManifestsCached: 16_384,
+  /** A point's record of checksums is void if it is larger. */
+  backupChecksMaxBytes: 4 * 1024 * 1024,
+  /** The rate limit makes up for a pause of at most this length. */
+  backupBurstMs: 250,
+  /** A salvage prints so many doubtful ranges of a disk. Its report has all. */
+  salvageRangesShown: 8,
   /** A primary looks at the backup schedule so often, and repeats a backup that has failed after so long at most. */
   schedulePollMs: 5_000,
   scheduleRetryMs: 300_000,

@@ -5,8 +5,10 @@
  * A folder that is private stays so: its name can only be given to another by those who may write the folders above, and
  * these are looked at, too. So its files may be opened by their paths.
  */
-import { lstatSync, mkdirSync } from 'node:fs';
+import { randomUUID } from 'node:crypto';
+import { closeSync, fstatSync, lstatSync, mkdirSync, openSync, rmSync } from 'node:fs';
 import type { Stats } from 'node:fs';
+import { join } from 'node:path';
 
 import { errnoOf, FalconError, messageOf } from './errors.js';
 
@@ -17,6 +19,24 @@ const sticky = 0o1000;
 function isTrusted(uid: number): boolean {
   const self = process.geteuid?.() ?? uid;
   return uid === 0 || uid === self || (self === 0 && String(uid) === process.env['SUDO_UID']);
+}
+
+/** The user that this process acts as on one file system. */
+export type MappedOwner = Pick<Stats, 'uid' | 'dev'>;
+
+/** Who owns what this process creates in another user's folder: a share with root_squash maps it. null: there is no such mapping. */
+export function squashedOwner(folder: string): MappedOwner | null {
+  const probe = join(folder, `.falcon-owner-${randomUUID()}`);
+  try {
+    if (lstatSync(folder).uid === process.geteuid?.() && whyNotPrivate(folder) === null) return null;
+    const fd = openSync(probe, 'wx', 0o600);
+    const { uid, dev } = fstatSync(fd);
+    closeSync(fd);
+    rmSync(probe);
+    return uid === process.geteuid?.() ? null : { uid, dev };
+  } catch {
+    return null;
+  }
 }
 
 function writableByOthers({ mode, uid, gid }: Stats): boolean {
@@ -31,7 +51,7 @@ function writableByOthers({ mode, uid, gid }: Stats): boolean {
  * need not be there yet.
  * Errors: those of the file system.
  */
-export function whyNotPrivate(path: string): string | null {
+export function whyNotPrivate(path: string, self: MappedOwner | null = null): string | null {
   const names = path.split('/').filter((name) => name !== '');
   for (let depth = 0; depth <= names.length; depth++) {
     const at = `/${names.slice(0, depth).join('/')}`;
@@ -39,7 +59,8 @@ export function whyNotPrivate(path: string): string | null {
     const folder = lstatSync(at, { throwIfNoEntry: false });
     if (folder === undefined) return null;
     if (!folder.isDirectory()) return `${at} is no folder${inside}`;
-    if (!isTrusted(folder.uid)) return `${at} belongs to user ${folder.uid}${inside}`;
+    const isOwn = folder.uid === self?.uid && folder.dev === self.dev;
+    if (!isOwn && !isTrusted(folder.uid)) return `${at} belongs to user ${folder.uid}${inside}`;
     // Where all may write and the sticky bit is set, only owners rename and remove; but anybody may add.
     if (writableByOthers(folder) && (inside === '' || (folder.mode & sticky) === 0))
       return `other users may write ${at}${inside}`;
@@ -48,10 +69,10 @@ export function whyNotPrivate(path: string): string | null {
 }
 
 /** Errors: NOT_PRIVATE. */
-export function requirePrivate(path: string): void {
+export function requirePrivate(path: string, self: MappedOwner | null = null): void {
   let why: string | null;
   try {
-    why = whyNotPrivate(path);
+    why = whyNotPrivate(path, self);
   } catch (error) {
     why = messageOf(error);
   }

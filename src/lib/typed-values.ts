@@ -11,13 +11,18 @@ const defaultPrefix = 24;
  * `option` names the value in the error. Errors: USAGE.
  */
 export function parseSize(text: string, option: string): number {
+  return Math.ceil(parseBytes(text, option) / mebibyte);
+}
+
+/** Errors: USAGE. */
+export function parseBytes(text: string, option: string): number {
   const [, count, unit] =
     /^(\d{1,15}(?:\.\d{1,15})?|\.\d{1,15})\s*([kmgt])(?:i?b|i)?$/i.exec(text.trim()) ?? [];
   if (count === undefined || unit === undefined) {
     const hint = /^\d+,\d/.test(text.trim()) ? '; write a decimal point, and no thousands separator' : '';
     throw usage(`${option} must be a size with a unit, like 512M, 1.5G or 20GiB`, text, hint);
   }
-  return Math.ceil((Number(count) * 1024 ** ('kmgt'.indexOf(unit.toLowerCase()) + 1)) / mebibyte);
+  return Number(count) * 1024 ** ('kmgt'.indexOf(unit.toLowerCase()) + 1);
 }
 
 /** As `parseSize`; a number without a unit is in MiB. Errors: USAGE. */

@@ -1,262 +1,366 @@
-/** Repositories of backup points, fed from the disks of a stopped VM. qemu-img is the judge of what a point holds. */
+/** Repositories of backup points, with the real images. qemu-img is the judge of what they hold. */
 import { execFileSync } from 'node:child_process';
-import { randomBytes } from 'node:crypto';
+import { createHash, randomBytes } from 'node:crypto';
 import {
-  cpSync,
+  chownSync,
   existsSync,
   mkdirSync,
   readdirSync,
   readFileSync,
   rmSync,
   statSync,
+  truncateSync,
+  utimesSync,
   writeFileSync,
 } from 'node:fs';
-import { basename, join } from 'node:path';
+import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { sendBackup } from '../../src/adapters/snapshot/backup-send.js';
-import { checkDescription } from '../../src/api/backup-manifest.js';
-import { unknownHistory } from '../../src/guest/disk-changes.js';
+import { qcow2Writer } from '../../src/adapters/snapshot/image-writer.js';
+import { Qcow2Builder } from '../../src/adapters/snapshot/qcow2-builder.js';
+import { formatManifest } from '../../src/api/backup-manifest.js';
+import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';
-import { FalconError } from '../../src/lib/errors.js';
-import { pump } from '../../src/operations/backup/backup-store.js';
-import { describePoints, verifyPoints } from '../../src/operations/backup/point-list.js';
-import { listPoints } from '../../src/operations/backup/points.js';
-import { removePoints, tidy } from '../../src/operations/backup/prune.js';
-import { openRepository } from '../../src/operations/backup/repository.js';
-import type { Received, RepositoryOrder } from '../../src/operations/backup/repository.js';
-import { verifyBackup } from '../../src/operations/create/restore.js';
+import { squashedOwner, whyNotPrivate } from '../../src/lib/private.js';
+import { repositoryRoot } from '../../src/lib/root.js';
+import { Catalog } from '../../src/operations/backup/catalog.js';
+import { removePoints, verifyPoints } from '../../src/operations/backup/point-commands.js';
+import { describePoints } from '../../src/operations/backup/point-list.js';
+import { nameAt } from '../../src/operations/backup/points.js';
+import { openTarget } from '../../src/operations/backup/repository-link.js';
+import type { RepositoryOrder } from '../../src/operations/backup/repository.js';
+import type { Doubt } from '../../src/operations/backup/salvage.js';
+import { Verifier } from '../../src/operations/backup/verifier.js';
+import { Work } from '../../src/operations/backup/work.js';
+import { restoreVm, verifyBackup } from '../../src/operations/create/restore.js';
+import type { RestoreParams } from '../../src/operations/create/restore.js';
 import { temporaryDirectory } from '../support/directory.js';
-import { codeOf } from '../support/error-code.js';
+import { falcon } from '../support/live-cluster.js';
+import { sshToHere } from '../support/points.js';
 import { refusal } from '../support/refusal.js';
+import { roomUsed, withFaults } from '../support/repository/faulty-files.js';
+import { day, hour, ModelVm, order, quiet, start } from '../support/repository/model-vm.js';
+import { SmallVm } from '../support/repository/small-vm.js';
 
-const quiet = { out: () => undefined, say: () => undefined };
-const order: RepositoryOrder = { cluster: 'shop-0a1b2c3d', id: null, full: false, retention: null };
-const sizeMiB = 4;
-const day = 86_400_000;
-const start = Date.parse('2026-03-02T01:00:00Z');
+const cluster = 64 * 1024;
 t.setTimeout(300_000);
 
-class Vm {
-  readonly repository: string;
-  /** By the name of a point: its disks. */
-  readonly expected = new Map<string, Buffer[]>();
-  readonly warnings: string[] = [];
-  private readonly folder: string;
-  private readonly disks = [0, 1].map(() => randomBytes(sizeMiB * mebibyte));
-  private changed: number[] = [];
+const compressible = (bytes: number): Buffer => Buffer.from(randomBytes(bytes / 2).toString('hex'));
 
-  constructor(t: Test) {
-    this.folder = temporaryDirectory(t);
-    this.repository = join(this.folder, 'repository');
-  }
-
-  /** On the first disk the extent becomes half a hole, and on the second all of it zeros. */
-  write(extent: number, discard = false): void {
-    for (const [index, disk] of this.disks.entries()) {
-      randomBytes(mebibyte).copy(disk, extent * mebibyte);
-      if (discard) disk.fill(0, extent * mebibyte + (1 - index) * 500_000, (extent + 1) * mebibyte);
-    }
-    this.changed.push(extent);
-  }
-
-  async backUp(at: number, more: Partial<RepositoryOrder> = {}): Promise<Received> {
-    const disks = this.disks.map((bytes, index) => {
-      const path = join(this.folder, `disk${index}`);
-      writeFileSync(path, bytes);
-      execFileSync('fallocate', ['--dig-holes', path]);
-      return { name: `disk${index}`, path, beside: '', bytes: bytes.length, bus: 'virtio-blk' } as const;
-    });
-    const description = checkDescription({
-      ...{
-        cluster: order.cluster,
-        node: 'h1',
-        createdAt: new Date(at).toISOString(),
-        nodes: 3,
-        kernelAppend: null,
-      },
-      ...{ durability: 'disk', output: { release: 'compared' } },
-      vm: { kind: 'qemu', disks: disks.map(({ name }) => ({ name, sizeMiB })) },
-    });
-    const repository = openRepository(this.repository, { ...order, ...more }, (line) =>
-      this.warnings.push(line),
-    );
-    const isFirst = repository.base === null;
-    const ranges = this.changed
-      .splice(0)
-      .sort()
-      .map((extent) => ({ start: extent * mebibyte, length: mebibyte }));
-    const history = Buffer.from(JSON.stringify(unknownHistory([sizeMiB, sizeMiB])));
-    const attachments = [isFirst ? Buffer.from('kernel') : null, Buffer.from('initrd'), history];
-    const plan = () =>
-      Promise.resolve({ description, attachments, ...(!isFirst && { changes: [ranges, ranges] }) });
-    const source = { directory: this.folder, qmpSocket: '', user: null, disks };
-    this.expected.set(
-      `${new Date(at).toISOString().replaceAll(/[-:]|\.000/g, '')}.qcow2`,
-      this.disks.map((one) => Buffer.from(one)),
-    );
-    return pump(
-      (sink) => sendBackup(source, sink, { stopped: true, plan, checkSource: () => Promise.resolve() }),
-      (stream) => repository.receive(stream, () => undefined),
-    ).finally(() => repository.close());
-  }
-
-  /** The points whose images differ from what was backed up, or that Falcon does not find intact. */
-  async wrongPoints(directory = this.repository): Promise<string[]> {
-    const reports = await verifyPoints(directory, () => listPoints(directory), quiet);
-    const holds = (file: string, bytes: Buffer): boolean => {
-      const raw = join(this.folder, 'check.raw');
-      execFileSync('qemu-img', ['convert', '-O', 'raw', file, raw]);
-      return readFileSync(raw).equals(bytes);
-    };
-    const isRight = (file: string): boolean =>
-      this.expected
-        .get(basename(file))!
-        .every((bytes, index) => holds(`${file}${index === 0 ? '' : '.1'}`, bytes));
-    return reports
-      .filter(({ file, problem }) => problem !== null || !isRight(file))
-      .map(({ file }) => basename(file));
-  }
-}
-
-async function withFourDays(t: Test): Promise<Vm> {
-  const vm = new Vm(t);
+/** One disk with compressed, plain and zero clusters. It grows on the third day. */
+async function withFourDays(t: Test): Promise<ModelVm> {
+  const vm = new ModelVm(join(temporaryDirectory(t), 'repository'), [compressible(3 * mebibyte)]);
   for (const index of [0, 1, 2, 3]) {
-    vm.write(index, index === 1);
+    if (index === 2) vm.disks[0] = Buffer.concat([vm.disks[0]!, compressible(cluster)], 4 * mebibyte);
+    const change = [
+      compressible(4 * cluster),
+      randomBytes(cluster),
+      Buffer.alloc(cluster),
+      Buffer.alloc(cluster, 7),
+    ];
+    Buffer.concat(change).copy(vm.disks[0]!, 3 * index * cluster);
     await vm.backUp(start + index * day);
   }
   return vm;
 }
 
-function damage(path: string): void {
+function contentsOf(image: string): Buffer {
+  const raw = join(image, '../../check.raw');
+  execFileSync('qemu-img', ['check', '-q', image]);
+  execFileSync('qemu-img', ['convert', '-O', 'raw', image, raw]);
+  return readFileSync(raw);
+}
+
+/** For each point: Falcon finds it intact, and it holds what was backed up. */
+async function verdicts(vm: ModelVm): Promise<boolean[]> {
+  await verifyPoints(vm.repository, {}, quiet);
+  return vm.points.map(
+    (point) =>
+      point.problem === null &&
+      point.disks.every(({ path }, index) => contentsOf(path).equals(vm.disksOf(point)[index]!)),
+  );
+}
+
+async function restored(
+  { repository }: ModelVm,
+  more: Partial<RestoreParams> = {},
+): Promise<{ disk: Buffer; doubts: Doubt[] }> {
+  const directory = join(repository, '../restored');
+  const hosts = { machines: [], bridges: [], namespaces: true, autoAccelerator: false, unchecked: false };
+  const saved = { name: null, nodes: 1, fabric: null, durability: null, lan: null, release: null };
+  const machine = { qemu: null, accelerator: 'tcg', cpuModel: null, backups: null };
+  rmSync(directory, { recursive: true, force: true });
+  await restoreVm(directory, { file: repository, cluster: { ...hosts, ...saved }, machine, ...more }, quiet);
+  const report = join(directory, 'salvage.json');
+  return {
+    disk: readFileSync(join(directory, 'h1/disks/disk0.raw')),
+    doubts: existsSync(report) ? (JSON.parse(readFileSync(report, 'utf8')) as Doubt[]) : [],
+  };
+}
+
+function flip(path: string, at = statSync(path).size >> 1): void {
   const bytes = readFileSync(path);
-  bytes[bytes.length - 1]! ^= 1;
+  bytes[at]! ^= 1;
   writeFileSync(path, bytes);
 }
 
-void t.test('points are a standard chain, and are found by time', async (t) => {
+/** As a failing disk does: the file keeps its mtime. */
+async function rot(vm: ModelVm, path: string): Promise<void> {
+  utimesSync(path, 1, 1);
+  await verifyPoints(vm.repository, {}, quiet);
+  flip(path);
+  utimesSync(path, 1, 1);
+}
+
+void t.test('points are a standard, compressed chain, also after merging and trimming', async (t) => {
   const vm = await withFourDays(t);
-  t.same(await vm.wrongPoints(), []);
-  const [first, , third] = listPoints(vm.repository);
-  t.same(
-    (await describePoints(vm.repository)).map(({ kind }) => kind),
-    ['full', 'incremental', 'incremental', 'incremental'],
-  );
-  t.ok(statSync(third!.file).size < 1.5 * mebibyte, 'an overlay holds what has changed');
+  const [first, second, third] = vm.points;
+  t.match(describePoints(new Catalog(vm.repository)), [
+    { kind: 'full', verifiedAt: null },
+    { kind: 'incremental', bytes: statSync(second!.file).size + 'initrd 1'.length },
+  ]);
+  t.same(await verdicts(vm), [true, true, true, true]);
+  t.match(describePoints(new Catalog(vm.repository))[3], { verifiedAt: String });
+  t.match(execFileSync('qemu-img', ['info', first!.file], { encoding: 'utf8' }), 'compression type: zstd');
+  t.ok(statSync(first!.file).size < 2.2 * mebibyte);
   t.equal(statSync(third!.file).mode & 0o777, 0o600);
-  t.equal(
-    statSync(`${third!.file}.kernel`).ino,
-    statSync(`${first!.file}.kernel`).ino,
-    'an unchanged file is shared',
-  );
-  t.match(await verifyBackup(vm.repository, quiet, start + 2.5 * day), {
-    createdAt: new Date(third!.at).toISOString(),
-  });
+  for (const choice of [start + 2.5 * day, third!.name])
+    t.match(await verifyBackup(vm.repository, quiet, choice), { kernelAppend: '2' });
   t.match(await refusal(verifyBackup(vm.repository, quiet, start - 1)), /^USAGE .*oldest point/);
 
-  damage(`${listPoints(vm.repository)[1]!.file}.1`);
-  t.same(
-    await vm.wrongPoints(),
-    listPoints(vm.repository)
-      .slice(1)
-      .map(({ name }) => name),
-    'damage spreads to later points',
-  );
-  t.match(await refusal(verifyBackup(vm.repository, quiet)), /^BACKUP_INVALID .*wrong checksum/);
-  const retention = { keepDaily: 2, keepWeekly: 1 };
-  t.match(
-    await refusal(vm.backUp(start + 4 * day, { retention })),
-    /^BACKUP_INVALID .*checksum.*next backup is a full one/,
-  );
-  t.match(
-    await vm.backUp(start + 5 * day, { retention }),
-    { incremental: false },
-    'which the damage does not fail',
-  );
-  t.match(await refusal(vm.backUp(Date.now() + day)), /^BACKUP_REFUSED .*a clock is wrong/);
-  t.match(await refusal(vm.backUp(start)), /^BACKUP_REFUSED .*a clock is wrong/);
-  await vm.backUp(start + 8 * day, { retention: { keepDaily: 1, keepWeekly: 1 } });
-  t.same(
-    [await vm.wrongPoints(), listPoints(vm.repository).length],
-    [[], 1],
-    'a new chain replaces the damaged one',
-  );
+  const remove = (...names: string[]) =>
+    removePoints(vm.repository, { which: { names, force: false }, dryRun: false }, quiet);
+  await remove(second!.name);
+  t.same([await verdicts(vm), existsSync(second!.file)], [[true, true, true], false]);
+  const capacity = roomUsed(vm.repository);
+  await withFaults(vm.repository, { capacity }, () => remove(first!.name));
+  t.ok(existsSync(first!.file) && roomUsed(vm.repository) < capacity - cluster, 'a full target gets holes');
+  t.same(await verdicts(vm), [true, true]);
+  t.ok((await restored(vm)).disk.equals(vm.disks[0]!));
+  await remove();
+  t.same([await verdicts(vm), existsSync(first!.file)], [[true, true], false]);
 });
 
-void t.test(
-  'a pruning that is killed at any step leaves every point whole, and the next one completes it',
-  async (t) => {
-    const vm = await withFourDays(t);
-    const copy = `${vm.repository}.copy`;
-    const gone = (): ReturnType<typeof listPoints> =>
-      listPoints(copy).filter(({ at }) => at === start || at === start + 2 * day);
-    const states = new Set<string>();
-    const state = (): string =>
-      readdirSync(copy)
-        .map((name) => `${name} ${statSync(join(copy, name)).size}`)
-        .join();
-    for (let done = false; !done;) {
-      rmSync(copy, { recursive: true, force: true });
-      cpSync(vm.repository, copy, { recursive: true });
-      const kill = (): void => {
-        const now = state().replace(/\.merging \d+/, '.merging');
-        if (!states.has(now) && states.add(now)) throw new FalconError('INTERRUPTED', 'killed');
-      };
-      done = await removePoints(copy, gone(), kill).then(
-        () => true,
-        (error: unknown) => (String(error).includes('killed') ? false : Promise.reject(error as Error)),
-      );
-      t.same(await vm.wrongPoints(copy), [], `after step ${states.size}`);
-      tidy(copy);
-      await removePoints(copy, gone(), () => undefined);
-      t.same([await vm.wrongPoints(copy), listPoints(copy).length], [[], 2]);
-      t.same(
-        readdirSync(copy).filter((name) => /next|merging|0302|0304/.test(name)),
-        [],
-      );
-    }
-    t.ok(states.size >= 16, `${states.size} steps`);
-  },
-);
+void t.test('an overlay stores only the clusters that differ, in whatever order they come', async (t) => {
+  const folder = join(temporaryDirectory(t), 'images');
+  mkdirSync(folder);
+  const write = async (
+    name: string,
+    bytes: number,
+    backing: string | null,
+    writes: [number, Buffer][],
+  ): Promise<string> => {
+    const path = join(folder, name);
+    const writer = await qcow2Writer(
+      path,
+      bytes,
+      backing === null ? null : { path: backing, onUnreadable: () => t.fail() },
+    );
+    for (const [at, data] of writes) await writer.write(at, data);
+    await writer.finish().finally(() => writer.release());
+    return path;
+  };
+  const old = Buffer.concat([randomBytes(mebibyte / 2), compressible(mebibyte / 2)]);
+  const changed = Buffer.from(old).fill(1, 4096, 8192);
+  const scattered = (data: Buffer) =>
+    Array.from({ length: 20 }, (_, index): [number, Buffer] => [index * 50 * 2 ** 30, data]);
+  const full = await write('full', 2 ** 40, null, scattered(old));
+  const { size } = statSync(await write('next', 2 ** 40, full, scattered(changed)));
+  t.ok(size < 4 * mebibyte, `twenty writes of 4 KiB on 1 TiB take ${size} bytes`);
+  const undone = await write('undone', mebibyte, full, [
+    [0, Buffer.from(old).reverse()],
+    [0, old],
+    [4096, Buffer.alloc(4096, 1)],
+  ]);
+  t.ok(contentsOf(undone).equals(changed));
+});
 
-void t.test('a point whose chain is cut is not built on', async (t) => {
+void t.test('damage ends the chain, whatever finds it', async (t) => {
+  const finders: Record<string, (vm: ModelVm) => Promise<unknown>> = {
+    verify: (vm) => verifyPoints(vm.repository, {}, quiet),
+    restore: (vm) => refusal(verifyBackup(vm.repository, quiet)),
+    prune: (vm) =>
+      removePoints(vm.repository, { which: { names: [nameAt(start)], force: false }, dryRun: false }, quiet),
+    mtime: async (vm) => utimesSync(`${vm.points[0]!.file}.1`, 2, 2),
+    schedule: async () => undefined,
+    merge: async (vm) => vm.disks.map((disk) => disk.fill(9)),
+  };
+  for (const [name, find] of Object.entries(finders)) {
+    const vm = new SmallVm(t);
+    for (const at of [start, start + day]) await vm.backUp(at);
+    const [first] = vm.points;
+    await rot(vm, `${first!.file}.1`);
+    await find(vm);
+    const id = name === 'schedule' ? first!.manifest!.repository! : null;
+    const retention = name === 'merge' ? { keepDaily: 0, keepWeekly: 0 } : null;
+    const { incremental, damaged } = await vm.backUp(start + 2 * day, { id, retention });
+    t.ok(!incremental && damaged > 0, name);
+    vm.check();
+    flip(`${first!.file}.1`);
+    t.ok(
+      (await verifyPoints(vm.repository, {}, quiet)).every(({ problem }) => problem === null),
+      'a repair is noticed',
+    );
+  }
+});
+
+void t.test('a large image is verified over several runs', async (t) => {
+  const vm = new SmallVm(t);
+  await vm.backUp(start);
+  const reads: number[] = [];
+  while (describePoints(new Catalog(vm.repository))[0]!.verifiedAt === null && reads.length < 9) {
+    let count = 0;
+    await new Verifier(new Catalog(vm.repository), {
+      work: new Work(() => count++),
+      warn: quiet.say,
+    }).verifyDue(0, 1);
+    reads.push(count);
+  }
+  t.ok(reads.length >= 4 && reads.length < 9 && Math.max(...reads) <= 2, `parts read: ${reads.join()}`);
+});
+
+void t.test('a salvage restores all that it does not call doubtful', async (t) => {
   const vm = await withFourDays(t);
-  rmSync(`${listPoints(vm.repository)[0]!.file}.1`);
-  writeFileSync(join(vm.repository, '.merging'), 'left by a killed pruning');
-  t.match(await vm.backUp(start + 4 * day), { incremental: false });
-  t.notOk(existsSync(join(vm.repository, '.merging')));
-  t.match(vm.warnings, [/a full one.*is missing/]);
+  const [first, second, , last] = vm.points;
+  const damages: [path: string, damage: (path: string) => void, doubtfulMax: number][] = [
+    [first!.file, flip, 4 * cluster],
+    [first!.file, (path) => truncateSync(path, statSync(path).size - 100_000), 8 * cluster],
+    [second!.file, rmSync, 3.5 * mebibyte],
+    [second!.file, (path) => flip(path, 4 * cluster + 29), 3.5 * mebibyte],
+    [`${last!.file}.manifest.json`, rmSync, 4 * mebibyte],
+    [`${last!.file}.kernel`, rmSync, 0],
+  ];
+  for (const [path, damage, doubtfulMax] of damages) {
+    const saved = readFileSync(path);
+    damage(path);
+    t.match(await refusal(restored(vm)), /^BACKUP_INVALID/);
+    const { disk, doubts } = await restored(vm, { salvage: true });
+    if (path.endsWith('.json')) t.ok(disk.equals(vm.disks[0]!), 'the headers lead through the chain');
+    const ranges = doubts.flatMap((doubt) => doubt.ranges ?? []);
+    const doubtful = ranges.reduce(
+      (sum, { start, length }) => sum + vm.disks[0]!.copy(disk, start, start, start + length),
+      0,
+    );
+    t.ok(disk.equals(vm.disks[0]!) && doubtful <= doubtfulMax, `${doubtful} bytes: ${doubts.at(-1)?.why}`);
+    t.equal(doubts.length > 0, doubtfulMax > 0);
+    writeFileSync(path, saved);
+  }
+});
+
+/** Commit 9d7e5292 has stored these four days of a ModelVm, and has merged the second into the third. */
+function withEarlierRelease(t: Test): ModelVm {
+  const folder = temporaryDirectory(t);
+  const archive = join(repositoryRoot, 'test/golden/repository-9d7e5292.tar.gz');
+  execFileSync('tar', ['-x', '--no-same-owner', '-f', archive, '-C', folder]);
+  const vm = new ModelVm(join(folder, 'repository'), [Buffer.alloc(mebibyte, 'first')]);
+  for (const index of [0, 1, 2, 3])
+    vm.states.push([Buffer.from(vm.disks[0]!.fill(`day ${index}`, index * cluster, (index + 2) * cluster))]);
+  return vm;
+}
+
+void t.test('a repository of an earlier release restores and continues', async (t) => {
+  const vm = withEarlierRelease(t);
+  t.ok((await restored(vm)).disk.equals(vm.disks[0]!));
+  compressible(cluster).copy(vm.disks[0]!, cluster);
+  t.match(await vm.backUp(start + 4 * day), { incremental: true, damaged: 0 });
+  t.same(await verdicts(vm), [true, true, true, true]);
+  const retention = { keepDaily: 2, keepWeekly: 0 };
+  await removePoints(vm.repository, { which: { retention }, dryRun: false }, quiet);
+  t.same([await verdicts(vm), new Catalog(vm.repository).all.length], [[true, true], 2]);
+});
+
+void t.test('its chains restore at any length, and are not continued', async (t) => {
+  const vm = withEarlierRelease(t);
+  const { at, file, manifest } = vm.points.at(-1)!;
+  for (let index = 1; index <= bounds.backupChainMax; index++) {
+    const [path, parent] = [join(vm.repository, nameAt(at + index * hour)), nameAt(at + (index - 1) * hour)];
+    const builder = new Qcow2Builder(path, { bytes: mebibyte, clusterBytes: cluster, backing: parent });
+    if (index % 50 === 1)
+      builder.addPlain(
+        index % 16,
+        vm.disks[0]!.subarray((index % 16) * cluster)
+          .subarray(0, cluster)
+          .fill(index),
+      );
+    builder.finish();
+    builder.close();
+    const image = readFileSync(path);
+    const entry = {
+      suffix: '',
+      bytes: image.length,
+      sha256: createHash('sha256').update(image).digest('hex'),
+      parent,
+    };
+    writeFileSync(
+      `${path}.manifest.json`,
+      formatManifest({ ...manifest!, files: manifest!.files.with(0, entry) }),
+    );
+    for (const suffix of ['.kernel', '.initrd', '.history.json'])
+      writeFileSync(`${path}${suffix}`, readFileSync(`${file}${suffix}`));
+  }
+  t.ok((await restored(vm)).disk.equals(vm.disks[0]!));
+  t.match(await vm.backUp(at + 10 * day), { incremental: false, damaged: 0 });
+});
+
+void t.test('points are pruned and removed by command, also over ssh', async (t) => {
+  sshToHere(t);
+  const vm = new SmallVm(t);
+  for (const index of [0, 1, 2]) await vm.backUp(start + index * day);
+  const names = readdirSync(vm.repository);
+  const prune = ['points', 'prune', `vault:${vm.repository}`, '--keep-daily', '2', '--keep-weekly', '0'];
+  t.match(await falcon(...prune, '--dry-run'), { status: 0, out: /^would remove 2026-03-02T01:00:00Z\s*$/ });
+  const remove = (...names: string[]) =>
+    refusal(removePoints(vm.repository, { which: { names, force: false }, dryRun: false }, quiet));
+  t.match(await remove(nameAt(start), nameAt(start + hour)), /^USAGE .*has no point/);
+  t.match(await remove(...vm.points.map(({ name }) => name)), /^BACKUP_REFUSED .*--force/);
+  t.same(readdirSync(vm.repository), names);
+  t.match(await falcon('points', 'remove', vm.repository, '2026-03-02T01:00Z', '20260304T010000Z.qcow2'), {
+    status: 0,
+    err: /KiB freed/,
+  });
   t.same(
-    (await describePoints(vm.repository)).map(({ problem }) => problem !== null),
-    [true, true, true, true, false],
+    new Catalog(vm.repository).all.map(({ at }) => at),
+    [start + day],
   );
+  vm.check();
 });
 
 void t.test('a wrong directory is refused before anything is read', async (t) => {
   const folder = temporaryDirectory(t);
   const directory = join(folder, 'shop');
   const open = (path: string, more: Partial<RepositoryOrder> = {}) =>
-    openRepository(path, { ...order, ...more }, quiet.say);
-  t.equal(
-    codeOf(() => open(join(folder, 'no/such'))),
-    'BACKUP_REFUSED',
-  );
-  t.equal(
-    codeOf(() => open(directory, { id: 'unmounted' })),
-    'BACKUP_REFUSED',
-  );
+    openTarget(
+      { ssh: null, directory: path },
+      { ...order, ...more },
+      { work: new Work(quiet.say), warn: quiet.say },
+    );
+  t.match(await refusal(open(join(folder, 'no/such'))), /^BACKUP_REFUSED .*no directory/);
+  t.match(await refusal(open(directory, { id: 'unmounted' })), /^BACKUP_REFUSED .*mount it/);
   const { PATH } = process.env;
   process.env['PATH'] = folder;
-  t.throws(() => open(directory), /install the package qemu-utils/);
+  t.match(await refusal(open(directory)), /install the package qemu-utils/);
   process.env['PATH'] = PATH;
   t.notOk(existsSync(directory));
-  const first = open(directory);
-  t.throws(() => open(directory), /another backup is writing/);
+  const first = await open(directory);
+  t.match(await refusal(open(directory)), /another backup is writing/);
   first.close();
-  t.throws(() => open(directory, { cluster: 'other-00000000' }), /another VM/);
-  t.throws(() => open(directory, { id: 'other' }), /another repository/);
-  t.throws(() => open(folder), /holds other files, such as shop/);
-  mkdirSync(join(folder, 'empty'), { mode: 0o700 });
-  t.match(await refusal(describePoints(join(folder, 'empty'))), /^BACKUP_INVALID .*no backup repository/);
+  t.match(await refusal(open(directory, { cluster: 'other-00000000' })), /another VM/);
+  t.match(await refusal(open(directory, { id: 'other' })), /another repository/);
+  t.match(await refusal(open(folder)), /holds other files, such as shop/);
+  t.throws(() => new Catalog(folder), { code: 'BACKUP_INVALID', message: /no backup repository/ });
 });
+
+void t.test(
+  "another user's directory is private only on a share that maps us to that user",
+  { skip: process.geteuid?.() !== 0 && 'needs root' },
+  async (t) => {
+    const folder = temporaryDirectory(t);
+    chownSync(folder, 65534, 65534);
+    const { uid, dev } = statSync(folder);
+    t.equal(squashedOwner(folder), null);
+    t.match(await refusal(new ModelVm(folder, []).backUp(start)), /^NOT_PRIVATE .*65534/);
+    t.equal(whyNotPrivate(folder, { uid, dev }), null);
+    t.match(whyNotPrivate(folder, { uid, dev: dev + 1 }), /65534/);
+  },
+);

@@ -23,6 +23,7 @@ import { loadConfig } from '../../src/api/cluster.js';
 import type { QemuVmConfig } from '../../src/api/vm-config.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { freeTargets, readManifest, writeManifest } from '../../src/operations/backup/backup-files.js';
+import { Work } from '../../src/operations/backup/work.js';
 import { restoreVm, verifyBackup } from '../../src/operations/create/restore.js';
 import type { RestoreParams } from '../../src/operations/create/restore.js';
 import { temporaryDirectory } from '../support/directory.js';
@@ -67,7 +68,12 @@ async function makeBackup(directory: string, format: ImageFormat, vm: object): P
     renameSync(`${path}~`, path);
   }
   const staged = `${file}~`;
-  await writeManifest({ to: file, format }, description, [...targets.slice(0, -1), staged], () => undefined);
+  await writeManifest(
+    { to: file, format },
+    description,
+    [...targets.slice(0, -1), staged],
+    new Work(() => undefined),
+  );
   renameSync(staged, targets.at(-1)!);
   return { file, vm: description.vm, contents };
 }
@@ -142,7 +148,7 @@ t.test('damage is named, and nothing is made', async (t) => {
     [(file) => rmSync(`${file}.manifest.json`), /falcon import takes images without a manifest/],
     [(file) => truncateSync(`${file}.manifest.json`, 100), /manifest\.json: /],
     [edit('"memoryMiB": 300', '"memoryMiB": 400'), /its checksum does not match/],
-    [edit('"version": 1', '"version": 3'), /use a newer Falcon/],
+    [edit('"version": 1', '"version": 4'), /use a newer Falcon/],
   ];
   for (const [damage, expected] of damages) {
     const base = temporaryDirectory(t);

@@ -1,4 +1,4 @@
-/** When scheduled backups run, what is kept, and how their troubles show. */
+/** When scheduled backups run, and how their troubles show. */
 import t from 'tap';
 
 import { AllowedPaths } from '../../src/api/allowed-paths.js';
@@ -6,7 +6,6 @@ import { parseTarget } from '../../src/api/backup-target.js';
 import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../src/guest/record.js';
 import { dueAt, stateOf } from '../../src/guest/schedule.js';
 import { bounds } from '../../src/lib/bounds.js';
-import { expired } from '../../src/operations/backup/retention.js';
 import { codeOf } from '../support/error-code.js';
 
 const hour = 3_600_000;
@@ -50,28 +49,6 @@ void t.test("an outcome never replaces an operator's schedule, in any order", as
   t.notOk(covers(set, ran));
   t.ok([set, off, ran].every(isRecordEntry));
   t.notOk(isRecordEntry({ ...ran, backupRun: { ...good, startedAt: 2 ** 53 - 1 } }));
-});
-
-void t.test('hourly points of ten weeks are thinned out as they come', async (t) => {
-  const monday = Date.parse('2026-01-05T00:30:00Z');
-  let points: { at: number }[] = [];
-  for (let at = monday; at < monday + 70 * 24 * hour; at += hour) {
-    points.push({ at });
-    const gone = expired(points, schedule);
-    points = points.filter((one) => !gone.includes(one));
-  }
-  const times = points.map(({ at }) => new Date(at).toISOString().slice(5, 13));
-  const days = ['02-16', '02-23', '03-02', '03-09', '03-10', '03-11', '03-12', '03-13', '03-14'];
-  t.same(
-    times.slice(0, -24),
-    days.map((day) => `${day}T00`),
-  );
-  t.same([times.at(-24), times.at(-1)], ['03-15T00', '03-15T23']);
-  t.same(
-    expired([{ at: 0 }, { at: 99 * hour }], { keepDaily: 0, keepWeekly: 0 }),
-    [{ at: 0 }],
-    'the newest always stays',
-  );
 });
 
 void t.test('targets', async (t) => {

@@ -5,6 +5,7 @@ import {
   lstatSync,
   mkdtempSync,
   readdirSync,
+  readFileSync,
   renameSync,
   realpathSync,
   rmSync,
@@ -14,12 +15,14 @@ import { open } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 
 import { errnoOf, FalconError } from '../../lib/errors.js';
-import { forceFile } from '../../lib/forced-file.js';
-import { requirePrivate } from '../../lib/private.js';
+import { forceFile, syncDirectory, writeForced } from '../../lib/forced-file.js';
+import { requirePrivate, squashedOwner } from '../../lib/private.js';
 import { takeLock } from '../lock.js';
 import type { Lock } from '../lock.js';
 
 const prefix = '.falcon-partial-';
+/** The targets' names, each followed by a NUL. It is written when all images are complete. */
+const namesFile = 'names';
 
 /** Errors: BACKUP_REFUSED. */
 export function refuseExisting(target: string): void {
@@ -38,8 +41,8 @@ export class BackupStaging {
   constructor(targets: readonly string[]) {
     const parent = realpathSync(dirname(targets[0]!));
     // Whoever could rename the folder could make root write through a link.
-    requirePrivate(join(parent, prefix));
-    removeAbandoned(parent);
+    requirePrivate(join(parent, prefix), squashedOwner(parent));
+    for (const directory of abandonedIn(parent)) rmSync(directory, { recursive: true, force: true });
     this.targets = targets.map((target) => join(parent, basename(target)));
     this.directory = mkdtempSync(join(parent, prefix));
     this.lock = tryLock(this.directory);
@@ -55,6 +58,11 @@ export class BackupStaging {
   /** The first target appears last, so it implies the others. Errors: BACKUP_REFUSED, those of the file system; none is left then. */
   async publish(): Promise<void> {
     for (const image of this.images) await forceFile(image);
+    writeForced(
+      join(this.directory, namesFile),
+      this.targets.map((target) => `${basename(target)}\0`).join(''),
+      'wx',
+    );
     const published: string[] = [];
     try {
       for (const [index, target] of [...this.targets.entries()].reverse()) {
@@ -83,24 +91,51 @@ function imageIn(directory: string, index: number): string {
 /** null: it is in use, or its file system has no locks, and nobody can tell. */
 function tryLock(directory: string): Lock | null {
   try {
-    return takeLock(join(directory, 'lock'));
+    return takeLock(join(directory, 'lock'), { anyOwner: true });
   } catch (error) {
     if (error instanceof FalconError && error.code === 'LOCK_UNUSABLE') return null;
     throw error;
   }
 }
 
-function removeAbandoned(parent: string): void {
-  for (const name of readdirSync(parent).filter((one) => one.startsWith(prefix))) {
-    const directory = join(parent, name);
-    const found = lstatSync(directory, { throwIfNoEntry: false });
-    if (found?.isDirectory() !== true || found.uid !== process.geteuid?.()) continue;
-    // One without an image may be about to be locked.
-    const lock = existsSync(imageIn(directory, 0)) ? tryLock(directory) : null;
-    if (lock === null) continue;
-    lock.release();
+/** Removes what killed backups have left in a private directory. One that had begun to name its files is completed. */
+export function recoverStaging(parent: string): void {
+  for (const directory of abandonedIn(parent)) {
+    try {
+      completeNaming(directory);
+    } catch {
+      // The point stays incomplete, and is listed as such.
+    }
     rmSync(directory, { recursive: true, force: true });
   }
+}
+
+function completeNaming(directory: string): void {
+  const names = readFileSync(join(directory, namesFile), 'utf8').split('\0').slice(0, -1);
+  const targets = names.map((name) => join(dirname(directory), basename(name)));
+  if (!targets.some((target) => existsSync(target))) return;
+  for (const [index, target] of [...targets.entries()].reverse())
+    if (!existsSync(target)) nameExclusively(imageIn(directory, index), target);
+  syncDirectory(dirname(directory));
+}
+
+/** Only directories of this user that hold nothing but the files of a staging. */
+function abandonedIn(parent: string): string[] {
+  const isImage = (name: string): boolean => /^\d+\.partial$/.test(name);
+  const isAbandoned = (directory: string): boolean => {
+    const found = lstatSync(directory, { throwIfNoEntry: false });
+    if (found?.isDirectory() !== true || found.uid !== (squashedOwner(parent)?.uid ?? process.geteuid?.()))
+      return false;
+    const names = readdirSync(directory).filter((name) => name !== 'lock' && name !== namesFile);
+    // One without an image may be about to be locked.
+    const lock = names.length > 0 && names.every(isImage) ? tryLock(directory) : null;
+    lock?.release();
+    return lock !== null;
+  };
+  return readdirSync(parent)
+    .filter((name) => name.startsWith(prefix))
+    .map((name) => join(parent, name))
+    .filter(isAbandoned);
 }
 
 /** Unlike a rename, a hard link never replaces a file. Some file systems have none. */

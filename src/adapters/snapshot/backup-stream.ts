@@ -80,9 +80,9 @@ export class BackupSender {
     }
   }
 
-  async put(file: number, bytes: Buffer): Promise<void> {
+  async put(file: number, bytes: Buffer, start = 0): Promise<void> {
     for (let at = 0; at < bytes.length; at += chunkBytes)
-      await this.frame(frameTypes.data, file, at, bytes.subarray(at, at + chunkBytes));
+      await this.frame(frameTypes.data, file, start + at, bytes.subarray(at, at + chunkBytes));
   }
 
   async zero(file: number, { start, length }: Range): Promise<void> {

@@ -65,13 +65,14 @@ export class BackupTool {
   }
 }
 
-/** qemu-nbd for a qcow2 image, once it listens. It exits with its first client. Errors: BACKUP_FAILED. */
+/** qemu-nbd for an image, once it listens. It exits with its first client. Errors: BACKUP_FAILED. */
 export async function serveImage(
   image: string,
   socket: string,
   options: readonly string[],
+  format = 'qcow2',
 ): Promise<BackupTool> {
-  const server = new BackupTool('qemu-nbd', ['--format=qcow2', ...options, '--socket', socket, image]);
+  const server = new BackupTool('qemu-nbd', [`--format=${format}`, ...options, '--socket', socket, image]);
   const settled = (): boolean => existsSync(socket) || !server.running;
   if (!(await waitUntil(settled, { timeoutMs: bounds.backupServerMs, everyMs: bounds.pollMs }))) {
     server.kill();

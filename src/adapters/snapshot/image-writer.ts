@@ -1,15 +1,10 @@
-/** Writes the files of a backup at any offset: raw ones directly, and qcow2 images through qemu-nbd. */
-import { once } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
+/** Writes the files of a backup at any offset: raw ones directly, and zstd-compressed qcow2 images through qemu-nbd. */
 import { open } from 'node:fs/promises';
-import { connect } from 'node:net';
-import type { Socket } from 'node:net';
-import { join } from 'node:path';
+import { basename } from 'node:path';
 
-import { ByteReader } from '../../lib/byte-reader.js';
-import { FalconError } from '../../lib/errors.js';
 import { clusterBytes } from './backup-filter.js';
-import { BackupTool, serveImage } from './backup-tool.js';
+import { BackupTool } from './backup-tool.js';
+import { NbdImage } from './nbd-image.js';
 
 export interface ImageWriter {
   write(offset: number, bytes: Buffer): Promise<void>;
@@ -39,128 +34,124 @@ export async function rawWriter(path: string, bytes: number): Promise<ImageWrite
   };
 }
 
-/** `path` is an empty file. `backing`: the name of a qcow2 image that shows wherever nothing is written; it is not opened. */
-export async function qcow2Writer(path: string, bytes: number, backing: string | null): Promise<ImageWriter> {
-  const layout = ['-f', 'qcow2', '-o', `cluster_size=${clusterBytes}`];
+/** The qcow2 image that shows wherever an overlay has nothing. Both end up in one directory. */
+export interface Backing {
+  readonly path: string;
+  /** A read has failed. The overlay then stores the data without comparing it. */
+  readonly onUnreadable: () => void;
+}
+
+/** `path` is an empty file. Clusters that equal those of `backing` are not stored. */
+export async function qcow2Writer(
+  path: string,
+  bytes: number,
+  backing: Backing | null,
+): Promise<ImageWriter> {
+  const layout = ['-f', 'qcow2', '-o', `cluster_size=${clusterBytes},compression_type=zstd`];
   await new BackupTool('qemu-img', ['create', '-q', ...layout, path, String(bytes)]).finish();
-  const meeting = mkdtempSync(join('/dev/shm', '.falcon-backup-'));
-  const socket = join(meeting, 'nbd');
-  const server = await serveImage(path, socket, ['--cache=writeback', '--discard=unmap']).catch(
-    (error: unknown) => {
-      rmSync(meeting, { recursive: true, force: true });
-      throw error;
-    },
-  );
-  const client = new NbdClient(connect(socket));
-  const release = (): Promise<void> => {
-    client.destroy();
-    server.kill();
-    return Promise.resolve();
-  };
-  try {
-    await client.greet();
-  } catch (error) {
-    await release();
-    throw error;
-  } finally {
-    rmSync(meeting, { recursive: true, force: true });
-  }
-  const finish = async (): Promise<void> => {
-    await client.close();
-    await server.finish();
-    if (backing !== null) await nameBacking(path, backing);
-  };
-  return {
-    write: (at, data) => client.write(at, data),
-    zero: (at, length) => client.zero(at, length),
-    finish,
-    release,
-  };
-}
-
-/** Changes only the header. */
-export function nameBacking(image: string, backing: string): Promise<void> {
-  return new BackupTool('qemu-img', [
-    'rebase',
-    '-u',
-    '-f',
-    'qcow2',
-    '-F',
-    'qcow2',
-    '-b',
+  const node = { file: { driver: 'qcow2', file: { driver: 'file', filename: path } } };
+  const options = ['--cache=writeback', '--discard=unmap'];
+  return new Qcow2Writer(
+    path,
+    await NbdImage.open(`json:${JSON.stringify(node)}`, 'compress', options),
     backing,
-    image,
-  ]).finish();
+  );
 }
 
-const commands = { write: 1, disconnect: 2, flush: 3, writeZeroes: 6 } as const;
-const errnoNames: Readonly<Record<number, string>> = { 5: 'an I/O error', 28: 'no space left' };
+const zeroCluster = Buffer.alloc(clusterBytes);
 
-/** The part of the NBD protocol that writes to the default export, one request at a time. */
-class NbdClient {
-  private readonly socket: Socket;
-  private readonly reader: ByteReader;
+type Action = 'skip' | 'zero' | 'write' | 'rewrite';
 
-  constructor(socket: Socket) {
-    this.socket = socket.on('error', () => socket.destroy());
-    this.reader = new ByteReader(socket);
+class Qcow2Writer implements ImageWriter {
+  private readonly path: string;
+  private readonly image: NbdImage;
+  private readonly backing: Backing | null;
+  private backingImage: Promise<NbdImage> | null = null;
+  /** A bit for each cluster that the image has. */
+  private readonly stored: Uint8Array;
+
+  constructor(path: string, image: NbdImage, backing: Backing | null) {
+    this.path = path;
+    this.image = image;
+    this.backing = backing;
+    this.stored = new Uint8Array(Math.ceil(image.bytes / clusterBytes / 8));
   }
 
-  async greet(): Promise<void> {
-    const [greetingBytes, exportBytes] = [18, 10];
-    const [fixedNewstyle, noZeroes, exportName] = [1, 2, 1];
-    await this.read(greetingBytes);
-    const answer = Buffer.alloc(20);
-    answer.writeUInt32BE(fixedNewstyle | noZeroes, 0);
-    answer.write('IHAVEOPT', 4);
-    answer.writeUInt32BE(exportName, 12);
-    this.socket.write(answer);
-    await this.read(exportBytes);
-  }
-
-  write(offset: number, bytes: Buffer): Promise<void> {
-    return this.request(commands.write, offset, bytes.length, bytes);
-  }
-
-  zero(offset: number, length: number): Promise<void> {
-    return this.request(commands.writeZeroes, offset, length);
-  }
-
-  async close(): Promise<void> {
-    await this.request(commands.flush, 0, 0);
-    this.socket.end(header(commands.disconnect, 0, 0));
-    await once(this.socket.resume(), 'close');
-  }
-
-  destroy(): void {
-    this.socket.destroy();
-  }
-
-  private async request(command: number, offset: number, length: number, payload?: Buffer): Promise<void> {
-    const replyBytes = 16;
-    this.socket.write(header(command, offset, length));
-    if (payload !== undefined) this.socket.write(payload);
-    const errno = (await this.read(replyBytes)).readUInt32BE(4);
-    if (errno !== 0)
-      throw new FalconError(
-        'BACKUP_FAILED',
-        `the image cannot be written: ${errnoNames[errno] ?? `error ${errno}`}`,
-      );
-  }
-
-  private read(bytes: number): Promise<Buffer> {
-    return this.reader.read(bytes).catch((cause: unknown) => {
-      throw new FalconError('BACKUP_FAILED', 'the qemu-nbd that writes the image has exited', { cause });
+  async write(offset: number, bytes: Buffer): Promise<void> {
+    if (!isAligned(offset, bytes.length)) return this.writePadded(offset, bytes);
+    const before = await this.readBacking(offset, bytes.length).catch(() => this.backing?.onUnreadable());
+    const actions = Array.from({ length: bytes.length / clusterBytes }, (_, index): Action => {
+      const at = index * clusterBytes;
+      const [cluster, isStored] = [bytes.subarray(at, at + clusterBytes), this.has(offset + at)];
+      if (!isStored && before?.subarray(at, at + clusterBytes).equals(cluster) === true) return 'skip';
+      if (cluster.equals(zeroCluster)) return 'zero';
+      return isStored ? 'rewrite' : 'write';
     });
+    for (let first = 0, end = 1; first < actions.length; first = end++) {
+      while (actions[end] === actions[first]) end++;
+      const run = bytes.subarray(first * clusterBytes, end * clusterBytes);
+      await this.apply(actions[first]!, offset + first * clusterBytes, run);
+    }
+  }
+
+  async zero(offset: number, length: number): Promise<void> {
+    if (!isAligned(offset, length)) return this.writePadded(offset, Buffer.alloc(length));
+    await this.image.zero(offset, length);
+    this.markStored(offset, length);
+  }
+
+  async finish(): Promise<void> {
+    await this.image.close();
+    if (this.backing === null) return;
+    const headerOnly = ['rebase', '-u', '-f', 'qcow2', '-F', 'qcow2'];
+    await new BackupTool('qemu-img', [...headerOnly, '-b', basename(this.backing.path), this.path]).finish();
+  }
+
+  async release(): Promise<void> {
+    await this.image.destroy();
+    const backingImage = await this.backingImage?.catch(() => null);
+    await backingImage?.destroy();
+  }
+
+  private async apply(action: Action, offset: number, bytes: Buffer): Promise<void> {
+    if (action === 'skip') return;
+    // QEMU compresses only into a cluster that is not allocated.
+    if (action !== 'write') await this.image.zero(offset, bytes.length);
+    if (action !== 'zero') await this.image.write(offset, bytes);
+    this.markStored(offset, bytes.length);
+  }
+
+  /** Completes the first and the last cluster with what the disk has there so far. */
+  private async writePadded(offset: number, bytes: Buffer): Promise<void> {
+    const start = offset - (offset % clusterBytes);
+    const padded = Buffer.alloc(Math.ceil((offset + bytes.length - start) / clusterBytes) * clusterBytes);
+    for (const at of [start, start + padded.length - clusterBytes]) {
+      const edge = await (this.has(at)
+        ? this.image.read(at, clusterBytes)
+        : this.readBacking(at, clusterBytes));
+      edge.copy(padded, at - start);
+    }
+    bytes.copy(padded, offset - start);
+    await this.write(start, padded);
+  }
+
+  private async readBacking(offset: number, length: number): Promise<Buffer> {
+    if (this.backing === null) return Buffer.alloc(length);
+    this.backingImage ??= NbdImage.open(this.backing.path, 'qcow2', ['--read-only']);
+    return (await this.backingImage).read(offset, length);
+  }
+
+  private has(offset: number): boolean {
+    const index = offset / clusterBytes;
+    return (this.stored[index >>> 3]! & (1 << (index & 7))) !== 0;
+  }
+
+  private markStored(offset: number, length: number): void {
+    for (let index = offset / clusterBytes; index < (offset + length) / clusterBytes; index++)
+      this.stored[index >>> 3]! |= 1 << (index & 7);
   }
 }
 
-function header(command: number, offset: number, length: number): Buffer {
-  const requestMagic = 0x25609513;
-  const bytes = Buffer.alloc(28);
-  bytes.writeUInt32BE(requestMagic, 0);
-  bytes.writeUInt16BE(command, 6);
-  bytes.writeBigUInt64BE(BigInt(offset), 16);
-  bytes.writeUInt32BE(length, 24);
-  return bytes;
+function isAligned(offset: number, length: number): boolean {
+  return offset % clusterBytes === 0 && length % clusterBytes === 0;
 }

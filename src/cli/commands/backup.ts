@@ -9,13 +9,14 @@ import type { BackupDestination, BackupParams } from '../../operations/backup/ba
 import { openTarget } from '../../operations/backup/repository-link.js';
 import { baseSchema } from '../../operations/backup/repository.js';
 import { runScheduled } from '../../operations/backup/schedule.js';
+import { Work } from '../../operations/backup/work.js';
 import type { Command, Options } from '../command.js';
-import { repositoryOptions, repositoryOrderOf } from '../repository-options.js';
+import { rateOf, rateOption, repositoryOptions, repositoryOrderOf } from '../repository-options.js';
 
 /** The options that each destination takes. */
 const destinations: Readonly<Record<string, readonly string[]>> = {
-  to: ['download', 'format', 'node', 'no-sync', 'stopped'],
-  repository: [...Object.keys(repositoryOptions), 'check', 'node', 'no-sync', 'stopped'],
+  to: ['download', 'format', 'rate', 'node', 'no-sync', 'stopped'],
+  repository: [...Object.keys(repositoryOptions), 'check', 'json', 'rate', 'node', 'no-sync', 'stopped'],
   stream: ['incremental', 'download', 'format', 'node', 'no-sync', 'stopped'],
 };
 
@@ -38,6 +39,8 @@ export const backup: Command = {
     },
     ...repositoryOptions,
     check: { type: 'boolean', help: 'only open or make the repository, and print its id' },
+    json: { type: 'boolean', help: 'with --repository: print the result as a JSON object' },
+    ...rateOption,
     to: { type: 'string', value: 'FILE', help: 'the image; it must not exist' },
     download: { type: 'boolean', help: 'FILE is on this machine: fetch the backup over ssh' },
     format: { type: 'string', choices: ['qcow2', 'raw'], fallback: 'qcow2', help: 'of the images of --to' },
@@ -59,7 +62,11 @@ export const backup: Command = {
     const params = { to: await destination(kind, options), ...sourceOf(options) };
     if (params.to.kind !== 'repository' || !options.flag('check')) return backUp(directory, params, output);
     const { cluster } = openCluster(directory).config;
-    const repository = await openTarget(params.to.target, { ...params.to, cluster, full: true }, output.say);
+    const order = { cluster, id: params.to.id, full: true, retention: null };
+    const repository = await openTarget(params.to.target, order, {
+      work: new Work(() => undefined),
+      warn: output.say,
+    });
     repository.close();
     output.out(repository.id);
     return exitCodes.ok;
@@ -82,13 +89,22 @@ function destinationOf(options: Options): string | null {
 function sourceOf(options: Options): Omit<BackupParams, 'to'> {
   const node = options.value('node');
   if (options.flag('stopped') && node === null) throw new FalconError('USAGE', '--stopped needs --node');
-  return { node, disks: options.flag('stopped') ? 'stopped' : options.flag('no-sync') ? 'as-is' : 'newest' };
+  return {
+    node,
+    rate: rateOf(options),
+    disks: options.flag('stopped') ? 'stopped' : options.flag('no-sync') ? 'as-is' : 'newest',
+  };
 }
 
 /** Errors: USAGE. */
 async function destination(kind: string, options: Options): Promise<BackupDestination> {
   if (kind === 'repository')
-    return { kind, target: parseTarget(options.needed('repository')), ...repositoryOrderOf(options) };
+    return {
+      kind,
+      target: parseTarget(options.needed('repository')),
+      json: options.flag('json'),
+      ...repositoryOrderOf(options),
+    };
   if (kind === 'to') {
     const format = options.value('format') === 'raw' ? 'raw' : 'qcow2';
     return { kind: 'file', path: resolve(options.needed('to')), format, download: options.flag('download') };

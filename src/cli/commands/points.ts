@@ -3,28 +3,54 @@ import { join } from 'node:path';
 
 import { parseTarget } from '../../api/backup-target.js';
 import { openCluster } from '../../hosts/open-cluster.js';
-import { startSsh, startSshAsUser } from '../../hosts/ssh.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { formatBytes } from '../../lib/units.js';
-import { describePoints, reportsThere, verifyPoints } from '../../operations/backup/point-list.js';
+import {
+  atRepository,
+  listPoints,
+  removePoints,
+  verifyPoints,
+} from '../../operations/backup/point-commands.js';
+import type { RemoveParams, RepositoryPlace } from '../../operations/backup/point-commands.js';
 import type { PointReport } from '../../operations/backup/point-list.js';
-import { listPoints, pointAt } from '../../operations/backup/points.js';
-import { serveRepository } from '../../operations/backup/repository-link.js';
-import { scheduledTarget } from '../../operations/backup/schedule.js';
+import { nameAt } from '../../operations/backup/points.js';
+import { repositoryWords, serveRepository } from '../../operations/backup/repository-link.js';
+import { readSchedule, scheduledTarget } from '../../operations/backup/schedule.js';
 import { aligned } from '../columns.js';
 import type { Command, Options, Output } from '../command.js';
-import { atOption, repositoryOptions, repositoryOrderOf, timeOf } from '../repository-options.js';
+import {
+  atOption,
+  choiceOf,
+  parseChoice,
+  rateOf,
+  rateOption,
+  repositoryOptions,
+  repositoryOrderOf,
+  retentionOptions,
+} from '../repository-options.js';
+import { parseDuration } from '../since.js';
 
 const json = { type: 'boolean', help: 'print a JSON array' } as const;
+const removalOptions = {
+  'dry-run': { type: 'boolean', help: 'list the points that would be removed, and change nothing' },
+  ...rateOption,
+  json,
+} as const;
 const where = 'DIR is a repository, also as [USER@]HOST:/DIRECTORY, or a VM that has a schedule.';
 
 export const pointsList: Command = {
   name: 'points list',
   summary: 'list the backup points of a repository',
-  about: `Prints each point's time in UTC, its kind and its size, and whether files are missing.\n${where}`,
+  about: `Prints each point's time in UTC, the room that it adds, its last verification, and any known damage.\n${where}`,
   options: { json },
   async run(given, options, output) {
-    print(await atRepository(given, ['list'], describePoints), options, output);
+    const reports = await listPoints(await placeOf(given));
+    print(reports, options, output);
+    const expiredBytes = reports.reduce((sum, report) => sum + report.expiredBytes, 0);
+    if (expiredBytes > 0 && !options.flag('json'))
+      output.say(
+        `the sizes include ${formatBytes(expiredBytes)} in backing files of expired points, which are merged later`,
+      );
     return exitCodes.ok;
   },
 };
@@ -32,24 +58,71 @@ export const pointsList: Command = {
 export const pointsVerify: Command = {
   name: 'points verify',
   summary: 'check the backup points of a repository against their checksums',
-  about: `Reads every file that the points need. The exit code is 9 if a point cannot be restored.\n${where}`,
-  options: { ...atOption, json },
+  about: `Reads every file that the points need, and records the result. The exit code is 9 if a point cannot be restored.\n${where}`,
+  options: { ...atOption, ...rateOption, json },
   async run(given, options, output) {
-    const at = timeOf(options);
-    const words = at === undefined ? ['verify'] : ['verify', '--at', new Date(at).toISOString()];
-    const reports = await atRepository(given, words, (directory) =>
-      verifyPoints(
-        directory,
-        () => (at === undefined ? listPoints(directory) : [pointAt(directory, at)]),
-        output,
-      ),
+    const [choice, rate] = [choiceOf(options, output), rateOf(options)];
+    const at =
+      choice === undefined
+        ? []
+        : ['--at', typeof choice === 'string' ? choice : new Date(choice).toISOString()];
+    const reports = await atRepository(
+      await placeOf(given),
+      ['verify', ...at, ...rateWords(rate)],
+      (directory) => verifyPoints(directory, { choice, rate }, output),
+      output.say,
     );
     print(reports, options, output);
     const damaged = reports.filter(({ problem }) => problem !== null).length;
     if (damaged === 0) return exitCodes.ok;
     throw new FalconError(
       'BACKUP_INVALID',
-      `${damaged} of ${reports.length} points; falcon backup --full begins a new chain`,
+      `${damaged} of ${reports.length} points; see falcon restore --salvage and falcon points remove`,
+    );
+  },
+};
+
+export const pointsPrune: Command = {
+  name: 'points prune',
+  summary: 'remove expired backup points, and free their room',
+  about:
+    'Keeps the points of the last day and those that the options name, and merges what they need of the others. Without\n' +
+    "the options a VM's schedule decides, and in a repository no further point expires. It works on a full target.\n" +
+    where,
+  options: { ...retentionOptions, ...removalOptions },
+  async run(given, options, output) {
+    const retention =
+      repositoryOrderOf(options).retention ?? (isVm(given) ? await readSchedule(openCluster(given)) : null);
+    const words = repositoryWords({ id: null, full: false, retention });
+    return remove({ given, which: { retention }, words: ['prune', ...words] }, options, output);
+  },
+};
+
+export const pointsRemove: Command = {
+  name: 'points remove',
+  summary: 'remove the named backup points',
+  about:
+    "POINT is a point's name, or its exact time as falcon points list prints it. Later points keep what they need of it.\n" +
+    `It works on a full target.\n${where}`,
+  operand: 'POINT',
+  repeatsOperand: true,
+  options: {
+    force: { type: 'boolean', help: 'even the last point that can be restored' },
+    ...removalOptions,
+  },
+  async run(given, options, output) {
+    const names = options.all('POINT').map((text) => {
+      if (parseDuration(text) !== null)
+        throw new FalconError('USAGE', `POINT must be a name or a time, not the age ${text}`);
+      const choice = parseChoice(text, 'POINT', output);
+      return typeof choice === 'string' ? choice : nameAt(choice);
+    });
+    if (names.length === 0) throw new FalconError('USAGE', 'POINT is missing; see falcon points list');
+    const force = options.flag('force');
+    return remove(
+      { given, which: { names, force }, words: ['remove', ...names, ...(force ? ['--force'] : [])] },
+      options,
+      output,
     );
   },
 };
@@ -68,29 +141,52 @@ export const pointsReceive: Command = {
   },
 };
 
-/** Runs the command on the machine that has the repository. */
-async function atRepository(
-  given: string,
-  words: readonly string[],
-  here: (directory: string) => Promise<PointReport[]>,
-): Promise<PointReport[]> {
-  const isVm = existsSync(join(given, 'falcon.json'));
-  const { target, host } = isVm
-    ? await scheduledTarget(openCluster(given))
-    : { target: parseTarget(given), host: null };
-  const command = ['falcon', 'points', ...words, target.directory, '--json'];
-  if (target.ssh !== null) return reportsThere(target.ssh, startSshAsUser(target.ssh, command));
-  return host === null ? here(target.directory) : reportsThere(host, startSsh(host, command));
+function isVm(given: string): boolean {
+  return existsSync(join(given, 'falcon.json'));
+}
+
+async function placeOf(given: string): Promise<RepositoryPlace> {
+  return isVm(given) ? await scheduledTarget(openCluster(given)) : { target: parseTarget(given), host: null };
+}
+
+function rateWords(rate: number | null): string[] {
+  return rate === null ? [] : ['--rate', `${rate}M`];
+}
+
+interface Removal extends Pick<RemoveParams, 'which'> {
+  readonly given: string;
+  /** The same for a command on another machine. */
+  readonly words: readonly [string, ...string[]];
+}
+
+async function remove({ given, which, words }: Removal, options: Options, output: Output): Promise<number> {
+  const [dryRun, rate] = [options.flag('dry-run'), rateOf(options)];
+  const reports = await atRepository(
+    await placeOf(given),
+    [...words, ...(dryRun ? ['--dry-run'] : []), ...rateWords(rate)],
+    (directory) => removePoints(directory, { which, dryRun, rate }, output),
+    output.say,
+  );
+  if (options.flag('json')) output.out(JSON.stringify(reports));
+  else if (reports.length === 0) output.out('no point has expired');
+  else for (const { at } of reports) output.out(`${dryRun ? 'would remove' : 'removed'} ${inSeconds(at)}`);
+  return exitCodes.ok;
+}
+
+function inSeconds(time: string): string {
+  return time.replace(/\.\d+/, '');
 }
 
 function print(reports: readonly PointReport[], options: Options, output: Output): void {
   if (options.flag('json')) return output.out(JSON.stringify(reports));
-  const rows = reports.map(({ at, kind, consistency, bytes, problem }) => [
-    at.replace('.000', ''),
+  const rows = reports.map(({ at, kind, consistency, bytes, verifiedAt, problem, crashReason }) => [
+    inSeconds(at),
     kind ?? '?',
     consistency ?? '?',
     bytes === null ? '?' : formatBytes(bytes),
-    problem ?? '-',
+    inSeconds(verifiedAt ?? '-'),
+    problem ?? (crashReason === null ? '-' : `not frozen: ${crashReason}`),
   ]);
-  for (const line of aligned([['TIME', 'KIND', 'CONSISTENCY', 'SIZE', 'PROBLEM'], ...rows])) output.out(line);
+  for (const line of aligned([['TIME', 'KIND', 'CONSISTENCY', 'SIZE', 'VERIFIED', 'PROBLEM'], ...rows]))
+    output.out(line);
 }

@@ -4,7 +4,7 @@ import { exitCodes, FalconError } from '../../lib/errors.js';
 import { restoreVm, verifyBackup } from '../../operations/create/restore.js';
 import type { Command } from '../command.js';
 import { clusterOptions, clusterSpecOf, describeMachine, machineOptions } from '../new-cluster.js';
-import { atOption, timeOf } from '../repository-options.js';
+import { atOption, choiceOf } from '../repository-options.js';
 
 const { nodes, name, durability } = clusterOptions;
 const { backups } = machineOptions;
@@ -23,6 +23,10 @@ export const restore: Command = {
   creates: true,
   options: {
     check: { type: 'boolean', help: 'verify the backup, and restore nothing' },
+    salvage: {
+      type: 'boolean',
+      help: 'restore what can be read of a damaged backup, and list what is doubtful',
+    },
     ...atOption,
     ...clusterOptions,
     nodes: { type: 'string', choices: nodes.choices, help: `${nodes.help} ${saved}` },
@@ -34,7 +38,8 @@ export const restore: Command = {
   async run(directory, options, output) {
     if (options.flag('check')) {
       if (options.value('FILE') !== null) throw new FalconError('USAGE', '--check takes FILE alone');
-      await verifyBackup(requireHere(directory), output, timeOf(options));
+      if (options.flag('salvage')) throw new FalconError('USAGE', '--salvage does not go with --check');
+      await verifyBackup(requireHere(directory), output, choiceOf(options, output));
       return exitCodes.ok;
     }
     const { qemu, accelerator, cpuModel } = describeMachine(options);
@@ -43,7 +48,8 @@ export const restore: Command = {
       directory,
       {
         file: requireHere(options.needed('FILE')),
-        at: timeOf(options),
+        at: choiceOf(options, output),
+        salvage: options.flag('salvage'),
         cluster: {
           ...clusterSpecOf(options, ''),
           name: options.value('name'),

@@ -1,5 +1,6 @@
 /** The files of a backup: what goes beside the disk images, their manifest, and their checksums. */
-import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { existsSync, lstatSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import type { Stats } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import type { Attachment } from '../../adapters/snapshot/backup-send.js';
@@ -16,8 +17,8 @@ import {
 import type {
   BackupDescription,
   BackupManifest,
-  FileDigest,
   ImageFormat,
+  ManifestFile,
 } from '../../api/backup-manifest.js';
 import { mediaDirectory, nodePaths } from '../../api/cluster.js';
 import type { ClusterPlace } from '../../api/lifecycle.js';
@@ -25,10 +26,10 @@ import { isRecord } from '../../api/schema.js';
 import type { QemuVmConfig } from '../../api/vm-config.js';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
-import { FalconError, messageOf } from '../../lib/errors.js';
-
-/** Throws to abort. */
-export type Progress = (bytes: number, ofBytes: number) => void;
+import { FalconError } from '../../lib/errors.js';
+import { digestsOf, wholeFile } from './digests.js';
+import type { Digests } from './digests.js';
+import type { Work } from './work.js';
 
 export interface BackupContents {
   readonly description: BackupDescription;
@@ -39,7 +40,7 @@ export interface BackupContents {
 /** Where to read a file of a backup; null: it is missing. */
 export type Locate = (path: string) => string | null;
 
-export const byName: Locate = (path) => (existsSync(path) ? path : null);
+export const byName: Locate = (path) => (existsSync(path) && lstatSync(path).isFile() ? path : null);
 
 const stableReadsMax = 100;
 
@@ -119,29 +120,44 @@ export interface ManifestOptions {
   readonly history?: string;
   /** The checksums of parts that are another point's files, by their index. */
   readonly kept?: ReadonlyMap<number, string>;
+  readonly point?: PointFields;
 }
 
-/** `staged`: a file for each part, and last the manifest's. Writes that, and frees the names. Errors: MEDIA_INVALID. */
+export type PointFields = Pick<BackupManifest, 'repository' | 'timing'>;
+
+/**
+ * `staged`: a file for each part, and last the manifest's. Writes that, and frees the names. Returns the checksums of the files that
+ * it has read, by their paths. Errors: MEDIA_INVALID.
+ */
 export async function writeManifest(
-  { to, format, parent, history, kept }: ManifestOptions,
+  { to, format, parent, history, kept, point }: ManifestOptions,
   description: BackupDescription,
   staged: readonly string[],
-  onProgress: Progress,
-): Promise<void> {
+  work: Work,
+): Promise<Map<string, Digests>> {
   const parts = partsOf(description.vm);
   const fresh = staged.filter((_path, index) => index < parts.length && kept?.has(index) !== true);
-  const digests = await digestsOf(fresh, onProgress);
+  const advance = work.step(
+    'checksums',
+    fresh.reduce((sum, path) => sum + statSync(path).size, 0),
+  );
+  const digests = new Map<string, Digests>();
+  for (const path of fresh) digests.set(path, await digestsOf(wholeFile(path), advance));
   const files = parts.map((part, index) => {
-    const sha256 = kept?.get(index) ?? digests[fresh.indexOf(staged[index]!)]!;
+    const sha256 = kept?.get(index) ?? digests.get(staged[index]!)!.sha256;
     if (part.role === 'cdrom' && part.digest !== sha256)
       throw new FalconError('MEDIA_INVALID', `media/${part.digest} of ${description.node} is damaged`);
     const file = { suffix: part.suffix, bytes: statSync(staged[index]!).size, sha256 };
     return part.role === 'disk' && parent !== undefined ? { ...file, parent } : file;
   });
   const more = history === undefined ? {} : { history: await sha256Of(history) };
-  writeFileSync(staged.at(-1)!, formatManifest({ ...description, format, files, ...more }));
+  writeFileSync(staged.at(-1)!, formatManifest({ ...description, format, files, ...more, ...point }));
   for (const orphan of orphansOf(to)) rmSync(orphan, { force: true });
+  return digests;
 }
+
+/** By their text. A backup reads all of them again after each change of the repository. */
+const parsedManifests = new Map<string, BackupManifest>();
 
 /** `file`: the first image. Errors: BACKUP_INVALID. */
 export function readManifest(file: string, suffix = manifestSuffix, locate = byName): BackupManifest {
@@ -154,51 +170,24 @@ export function readManifest(file: string, suffix = manifestSuffix, locate = byN
         : `there is no ${file}`;
     throw new FalconError('BACKUP_INVALID', why);
   }
-  if (sizeOfPart(path, locate) > bounds.configMaxBytes)
+  if (statSync(source).size > bounds.configMaxBytes)
     throw new FalconError('BACKUP_INVALID', `${path} is too large`);
-  return parseManifest(readFileSync(source, 'utf8'), path);
+  const text = readFileSync(source, 'utf8');
+  if (parsedManifests.size >= bounds.backupManifestsCached) parsedManifests.clear();
+  if (!parsedManifests.has(text)) parsedManifests.set(text, parseManifest(text, path));
+  return parsedManifests.get(text)!;
 }
 
-export interface ExpectedFile extends FileDigest {
+export interface ExpectedFile extends ManifestFile {
   readonly path: string;
 }
 
-/** Errors: BACKUP_INVALID. */
-export function requireSizes(files: readonly ExpectedFile[], locate = byName): void {
-  for (const { path, bytes } of files) {
-    const found = sizeOfPart(path, locate);
-    if (found !== bytes) throw new FalconError('BACKUP_INVALID', `${path} has ${found} bytes, not ${bytes}`);
-  }
+/** What is wrong with a file by its status alone; null: nothing. */
+export function sizeFault({ path, bytes }: ExpectedFile, status: Stats | null): string | null {
+  if (status?.isFile() !== true) return `${path} is missing, or not a file`;
+  return status.size === bytes ? null : `${path} has ${status.size} bytes, not ${bytes}`;
 }
 
-/** Errors: BACKUP_INVALID. */
-export async function verifyFiles(
-  files: readonly ExpectedFile[],
-  onProgress: Progress,
-  locate = byName,
-): Promise<void> {
-  const paths = files.map(({ path }) => path);
-  requireSizes(files, locate);
-  const sources = paths.map((path) => locate(path)!);
-  const digests = await digestsOf(sources, onProgress).catch((error: unknown) => {
-    if (error instanceof FalconError) throw error;
-    throw new FalconError('BACKUP_INVALID', messageOf(error), { cause: error });
-  });
-  const damaged = paths.filter((_path, index) => digests[index] !== files[index]!.sha256);
-  if (damaged.length > 0) throw new FalconError('BACKUP_INVALID', `wrong checksum: ${damaged.join(', ')}`);
-}
-
-function sizeOfPart(path: string, locate: Locate): number {
-  const source = locate(path);
-  const found = source === null ? null : statSync(source);
-  if (found?.isFile() !== true) throw new FalconError('BACKUP_INVALID', `${path} is missing, or not a file`);
-  return found.size;
-}
-
-async function digestsOf(paths: readonly string[], onProgress: Progress): Promise<string[]> {
-  const total = paths.reduce((sum, path) => sum + statSync(path).size, 0);
-  const digests: string[] = [];
-  let done = 0;
-  for (const path of paths) digests.push(await sha256Of(path, (bytes) => onProgress((done += bytes), total)));
-  return digests;
+export function checksumFault({ path }: ExpectedFile): string {
+  return `wrong checksum: ${path}`;
 }

@@ -47,5 +47,5 @@ function failureThere(ssh: string, code: number | null, said: string): FalconErr
   if (name === undefined) return endOfSsh(ssh, code, said);
   const { code: own, detail } = remoteError(name, message);
   const otherwise = code === exitCodes.failure ? 'BACKUP_FAILED' : 'BACKUP_REFUSED';
-  return new FalconError(own === 'BACKUP_INVALID' ? own : otherwise, `${ssh}: ${detail}`);
+  return new FalconError(own === 'BACKUP_INVALID' || own === 'USAGE' ? own : otherwise, `${ssh}: ${detail}`);
 }

@@ -8,8 +8,8 @@ import { BackupStaging } from '../../adapters/snapshot/backup-staging.js';
 import { receiveBackup } from '../../adapters/snapshot/backup-stream.js';
 import type { StreamHead } from '../../adapters/snapshot/backup-stream.js';
 import { asBackupError } from '../../adapters/snapshot/disk-backup.js';
-import { qcow2Writer, rawWriter } from '../../adapters/snapshot/image-writer.js';
-import type { ImageWriter } from '../../adapters/snapshot/image-writer.js';
+import { rawWriter } from '../../adapters/snapshot/image-writer.js';
+import type { ImageWriter, qcow2Writer } from '../../adapters/snapshot/image-writer.js';
 import { checkDescription, historySuffix, partsOf } from '../../api/backup-manifest.js';
 import type {
   BackupDescription,
@@ -17,16 +17,26 @@ import type {
   Consistency,
   ImageFormat,
 } from '../../api/backup-manifest.js';
-import type { StepProgress } from '../progress.js';
 import { freeTargets, writeManifest } from './backup-files.js';
+import type { PointFields } from './backup-files.js';
+import type { Digests } from './digests.js';
+import { checkOfFile, readChecks, updateChecks } from './point-records.js';
+import type { Check } from './point-records.js';
+import type { Work } from './work.js';
 
 export interface Destination {
   readonly format: ImageFormat;
+  readonly openImage: typeof qcow2Writer;
   /** The path of the first image. */
   fileOf(description: BackupDescription): string;
   /** Present in a repository, whose streams end with the disks' history. `newest`: the point that the sender was told of. */
   readonly repository?: {
-    readonly newest: { readonly file: string; readonly manifest: BackupManifest } | null;
+    readonly newest: {
+      readonly file: string;
+      readonly manifest: BackupManifest;
+      readonly onUnreadable: () => void;
+    } | null;
+    fieldsOf(file: string): PointFields;
   };
 }
 
@@ -35,25 +45,26 @@ export interface Stored {
   readonly files: readonly string[];
   readonly node: string;
   readonly consistency: Consistency;
+  readonly crashReason: string | null;
   readonly incremental: boolean;
   /** Of the disks; null: the sender's release does not tell. */
   readonly readBytes: number | null;
 }
 
-/** Errors: BACKUP_REFUSED, BACKUP_FAILED, NOT_PRIVATE, those of the stream and of `onProgress`; no file is left then. */
+/** Errors: BACKUP_REFUSED, BACKUP_FAILED, NOT_PRIVATE, those of the stream and of `work`; no file is left then. */
 export async function storeBackup(
   stream: AsyncIterable<Buffer>,
   destination: Destination,
-  onProgress: StepProgress,
+  work: Work,
 ): Promise<Stored> {
   let arrival = null as Arrival | null;
   try {
-    await receiveBackup(stream, {
+    await receiveBackup(work.throttle(stream), {
       begin: (head) => (arrival = new Arrival(head, destination)),
       open: (file, bytes) => arrival!.open(file, bytes),
-      onProgress: (bytes) => onProgress('copying', bytes, arrival!.head.readBytes),
+      onProgress: (bytes) => work.onProgress('copying', bytes, arrival!.head.readBytes),
     });
-    return await arrival!.complete(onProgress);
+    return await arrival!.complete(work);
   } catch (error) {
     throw asBackupError(error);
   } finally {
@@ -109,29 +120,46 @@ class Arrival {
   open(file: number, bytes: number): Promise<ImageWriter> {
     const [path, part] = [this.staging.images[file]!, partsOf(this.description.vm)[file]];
     if (part?.role !== 'disk' || this.destination.format === 'raw') return rawWriter(path, bytes);
-    return qcow2Writer(path, bytes, this.parent === null ? null : `${this.parent}${part.suffix}`);
+    const newest = this.parent === null ? null : this.destination.repository!.newest!;
+    const backing = newest && { path: `${newest.file}${part.suffix}`, onUnreadable: newest.onUnreadable };
+    return this.destination.openImage(path, bytes, backing);
   }
 
-  async complete(onProgress: StepProgress): Promise<Stored> {
+  async complete(work: Work): Promise<Stored> {
     const { head, description, staging, targets, parent } = this;
     const { format, repository } = this.destination;
     const options = {
       ...{ to: targets[0]!, format, kept: new Map(head.kept?.map((index) => [index, this.keep(index)])) },
       ...(parent !== null && { parent }),
-      ...(repository !== undefined && { history: staging.images.at(-2)! }),
+      ...(repository !== undefined && {
+        history: staging.images.at(-2)!,
+        point: repository.fieldsOf(targets[0]!),
+      }),
     };
-    await writeManifest(options, description, staging.images, (bytes, of) =>
-      onProgress('checksums', bytes, of),
-    );
+    const digests = await writeManifest(options, description, staging.images, work);
     await staging.publish();
-    const { node, consistency = 'crash' } = description;
+    if (repository !== undefined) this.recordChecks(digests);
+    const { node, consistency = 'crash', crashReason = null } = description;
     return {
       files: targets,
       node,
       consistency,
+      crashReason,
       incremental: parent !== null,
       readBytes: head.readBytes ?? null,
     };
+  }
+
+  /** A file that is shared with the newest point keeps its record. */
+  private recordChecks(digests: ReadonlyMap<string, Digests>): void {
+    const { newest } = this.destination.repository!;
+    const inherited = newest === null ? {} : readChecks(newest.file);
+    const checks = partsOf(this.description.vm).flatMap(({ suffix }, index): [string, Check][] => {
+      const [own, kept] = [digests.get(this.staging.images[index]!), inherited[suffix]];
+      const check = own === undefined ? kept : checkOfFile(this.targets[index]!, own);
+      return check === undefined ? [] : [[suffix, check]];
+    });
+    updateChecks(this.targets[0]!, Object.fromEntries(checks));
   }
 
   /** Takes a file of the newest point, and returns its checksum. */

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import type { Writable } from 'node:stream';
 
 import { lockBackup } from '../../adapters/snapshot/disk-backup.js';
+import { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
 import type { Consistency, ImageFormat } from '../../api/backup-manifest.js';
 import type { BackupTarget } from '../../api/backup-target.js';
 import { nodeNamed } from '../../api/cluster.js';
@@ -25,7 +26,9 @@ import { mayBeStopped, newestDisks } from './backup-stopped.js';
 import { pump, storeBackup } from './backup-store.js';
 import type { Stored } from './backup-store.js';
 import { openTarget } from './repository-link.js';
+import { addPoint } from './repository.js';
 import type { Base, RepositoryOrder } from './repository.js';
+import { Work } from './work.js';
 import type { Output } from '../output.js';
 import { stepProgress } from '../progress.js';
 import { answered, fetchElected, refuseSilence } from '../replicas.js';
@@ -33,7 +36,11 @@ import { answered, fetchElected, refuseSilence } from '../replicas.js';
 export type BackupDestination =
   /** `download`: `path` is on this machine, and not on the host of the replica that is read. */
   | { readonly kind: 'file'; readonly path: string; readonly format: ImageFormat; readonly download: boolean }
-  | ({ readonly kind: 'repository'; readonly target: BackupTarget } & Omit<RepositoryOrder, 'cluster'>)
+  /** `json`: the result is a line of JSON. */
+  | ({ readonly kind: 'repository'; readonly target: BackupTarget; readonly json: boolean } & Omit<
+      RepositoryOrder,
+      'cluster'
+    >)
   /** For the machine that stores the backup. `base`: as `SendBackup` takes it. */
   | { readonly kind: 'stream'; readonly sink: Writable; readonly base: Base | null | undefined };
 
@@ -43,6 +50,8 @@ export interface BackupParams {
   readonly node: string | null;
   /** `as-is`: the disks of a running guest, which may lack acknowledged writes. `stopped`: the same without a guest. */
   readonly disks: 'newest' | 'as-is' | 'stopped';
+  /** In MiB/s; null: unlimited. */
+  readonly rate: number | null;
 }
 
 interface Source {
@@ -56,6 +65,7 @@ interface Source {
 interface Job {
   readonly place: OpenCluster;
   readonly to: BackupDestination;
+  readonly rate: number | null;
   readonly output: Output;
 }
 
@@ -69,7 +79,7 @@ const consistencyTexts: Readonly<Record<Consistency, string>> = {
 export async function backUp(directory: string, params: BackupParams, output: Output): Promise<number> {
   const place = openCluster(directory);
   if (params.node !== null) nodeNamed(place.config, params.node);
-  const job: Job = { place, to: params.to, output };
+  const job: Job = { place, to: params.to, rate: params.rate, output };
   try {
     return await backUpFrom(job, await findSource(place, params));
   } catch (error) {
@@ -121,6 +131,7 @@ async function backUpFrom(job: Job, { node, replica, primary }: Source): Promise
   if (ssh !== null && to.kind === 'file' && !to.download) {
     const { formats } = await place.host(node).installed();
     const more = formats.protocol.newest >= verdictProtocol ? [asIs] : [];
+    if (job.rate !== null) more.push('--rate', `${job.rate}M`);
     output.say(`the images are written on ${ssh}`);
     return current(() => runThere(ssh, [...words, '--to', to.path, '--format', to.format, ...more]));
   }
@@ -150,34 +161,52 @@ async function backUpFrom(job: Job, { node, replica, primary }: Source): Promise
 }
 
 /** What is wrong with the destination shows before anything is read. */
-async function deliver({ place, to, output }: Job, send: SendBackup, interrupt: Interrupt): Promise<void> {
+async function deliver(
+  { place, to, rate, output }: Job,
+  send: SendBackup,
+  interrupt: Interrupt,
+): Promise<void> {
   if (to.kind === 'stream') return send(to.sink, to.base);
   const { cluster, vm } = place.config;
-  const onProgress = stepProgress(interrupt, output);
+  const work = new Work(stepProgress(interrupt, output), rate);
   if (to.kind === 'file') {
     if (vm.kind === 'qemu') freeTargets(to.path, vm);
-    const destination = { format: to.format, fileOf: () => to.path };
+    const destination = { format: to.format, openImage: qcow2Writer, fileOf: () => to.path };
     const stored = await pump(
       (sink) => send(sink, undefined),
-      (stream) => storeBackup(stream, destination, onProgress),
+      (stream) => storeBackup(stream, destination, work),
     );
     output.out(storedLine(stored));
     return output.say(`keep with it, for falcon restore: ${stored.files.slice(1).join(', ')}`);
   }
-  const repository = await openTarget(to.target, { ...to, cluster }, output.say, interrupt);
-  try {
-    const received = await pump(
-      (sink) => send(sink, repository.base),
-      (stream) => repository.receive(stream, onProgress),
-    );
-    if (received.pruned > 0) output.say(`expired points removed: ${received.pruned}`);
-    output.out(storedLine(received));
-  } finally {
-    repository.close();
-  }
+  const warnings = new Set<string>();
+  const warn = (line: string): void => {
+    if (line.startsWith('warning: ')) warnings.add(line.replace(/^warning: /, ''));
+    output.say(line);
+  };
+  const received = await addPoint(
+    () => openTarget(to.target, { ...to, cluster }, { work, warn }, interrupt),
+    (repository) =>
+      pump(
+        (sink) => send(sink, repository.base),
+        (stream) => repository.receive(stream),
+      ),
+    output.say,
+  );
+  const { pruned, crashReason, damaged, verifiedAt } = received;
+  if (pruned > 0) output.say(`expired points removed: ${pruned}`);
+  if (damaged > 0)
+    output.say(`warning: earlier points that cannot be restored: ${damaged}; see falcon points list`);
+  const summary = storedLine(received);
+  output.out(
+    to.json
+      ? JSON.stringify({ summary, warnings: [...warnings], crashReason, damaged, verifiedAt })
+      : summary,
+  );
 }
 
-function storedLine({ files, node, consistency, incremental, readBytes }: Stored): string {
+function storedLine({ files, node, consistency, crashReason, incremental, readBytes }: Stored): string {
+  const why = crashReason === null ? '' : ` (${crashReason})`;
   const read = readBytes === null ? 'read' : `${formatBytes(readBytes)} read`;
-  return `${files[0]}: ${incremental ? 'incremental' : 'full'} backup, ${consistencyTexts[consistency]}, ${read} from ${node}`;
+  return `${files[0]}: ${incremental ? 'incremental' : 'full'} backup, ${consistencyTexts[consistency]}${why}, ${read} from ${node}`;
 }

@@ -30,7 +30,13 @@ interface OpenFile {
 const { O_RDONLY, O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK, O_NOCTTY } = constants;
 
 /** Fields of a qcow2 header, from QEMU's docs/interop/qcow2.txt. */
-const qcow2 = { versionAt: 4, backingAt: 8, backingEnd: 20, incompatibleFeaturesAt: 72, externalDataFile: 4n } as const;
+const qcow2 = {
+  versionAt: 4,
+  backingAt: 8,
+  backingEnd: 20,
+  incompatibleFeaturesAt: 72,
+  externalDataFile: 4n,
+} as const;
 
 export class OpenedBackup {
   private readonly directory: number;

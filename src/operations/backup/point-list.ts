@@ -1,101 +1,80 @@
-/** Listing and verifying the points of a repository. */
-import { basename } from 'node:path';
-import { text } from 'node:stream/consumers';
-
+/** What is reported of the points of a repository. */
 import { z } from 'zod';
 
 import { consistencies } from '../../api/backup-manifest.js';
-import type { Ssh } from '../../hosts/ssh.js';
-import { asFalconError, FalconError } from '../../lib/errors.js';
-import { Interrupt } from '../../lib/interrupt.js';
-import type { Output } from '../output.js';
-import { stepProgress } from '../progress.js';
-import { requireSizes, verifyFiles } from './backup-files.js';
-import type { ExpectedFile } from './backup-files.js';
-import { endOfCommand } from './backup-remote.js';
-import { chainOf, listPoints, manifestOf } from './points.js';
-import type { Point } from './points.js';
-import { whileUnpruned } from './repository.js';
+import type { Catalog, Point, PointFile } from './catalog.js';
 
-const reportSchema = z.object({
+/** The fields with a default are absent from the reports of earlier releases. */
+export const reportSchema = z.object({
   /** ISO 8601. */
   at: z.string(),
+  name: z.string().default(''),
   file: z.string(),
   /** These three are null if its manifest cannot be read. */
   kind: z.enum(['full', 'incremental']).nullable(),
   consistency: z.enum(consistencies).nullable(),
-  /** Of its own files. */
+  /** The room that it adds: that of the files which it needs, and no earlier point does. */
   bytes: z.number().nullable(),
+  /** The part of that in images of expired points. */
+  expiredBytes: z.number().default(0),
+  /** Why it is only crash-consistent despite a guest agent. */
+  crashReason: z.string().nullable().default(null),
+  /** The least recent verification among the files that it needs; null: one has had none. */
+  verifiedAt: z.string().nullable().default(null),
   /** Why it cannot be restored; null: nothing was found. */
   problem: z.string().nullable(),
 });
 export type PointReport = z.infer<typeof reportSchema>;
 
-/** The result of a `falcon points` command with `--json` that runs over ssh. Errors: BACKUP_INVALID, BACKUP_REFUSED, HOST_UNREACHABLE. */
-export async function reportsThere(ssh: string, child: Ssh): Promise<PointReport[]> {
-  child.stdin.end();
-  const [out, failure] = await Promise.all([text(child.stdout), endOfCommand(ssh, child)]);
-  // A login shell may print something first.
-  const [json] = /\[(\{"at":.*\})?\]$/m.exec(out) ?? [];
-  if (json !== undefined) return z.array(reportSchema).parse(JSON.parse(json));
-  throw failure ?? new FalconError('BACKUP_FAILED', `${ssh} has listed no points`);
-}
-
-/** Reads only the manifests. Errors: BACKUP_INVALID. */
-export async function describePoints(directory: string): Promise<PointReport[]> {
-  const reports: PointReport[] = [];
-  for (const point of listPoints(directory))
-    reports.push(await report(point, (files) => Promise.resolve(requireSizes(files))));
-  return reports;
-}
-
-/** Reads each file once, however many points need it. `choose`: among all points. Errors: BACKUP_INVALID, INTERRUPTED. */
-export async function verifyPoints(
-  directory: string,
-  choose: () => readonly Point[],
-  output: Output,
-): Promise<PointReport[]> {
-  const interrupt = new Interrupt();
-  const onProgress = stepProgress(interrupt, output);
-  const checked = new Map<string, Promise<void>>();
-  const verify = async (files: readonly ExpectedFile[]): Promise<void> => {
-    for (const file of files) {
-      const step = `verifying ${basename(file.path)}`;
-      if (!checked.has(file.path))
-        checked.set(
-          file.path,
-          verifyFiles([file], (bytes, of) => onProgress(step, bytes, of)),
-        );
-      await checked.get(file.path);
+/** Reads no image, and visits each file once. `only`: among the listed points. */
+export function describePoints(catalog: Catalog, only: readonly Point[] = catalog.listed): PointReport[] {
+  const verified = new Map<PointFile, string | null>();
+  const counted = new Set<string>();
+  /** Returns the files of its chain that no earlier point has needed. */
+  const visit = (top: PointFile): PointFile[] => {
+    const fresh: PointFile[] = [];
+    for (
+      let file: PointFile | undefined = top;
+      file !== undefined && !verified.has(file);
+      file = catalog.backingOf(file)
+    ) {
+      verified.set(file, catalog.checkOf(file)?.verifiedAt ?? null);
+      fresh.push(file);
     }
+    for (const file of fresh.toReversed())
+      verified.set(file, earliest([file, catalog.backingOf(file) ?? file]));
+    return fresh.filter(({ identity }) => !counted.has(identity) && counted.add(identity));
   };
-  return whileUnpruned(directory, interrupt, async () => {
-    const reports: PointReport[] = [];
-    for (const point of choose()) reports.push(await report(point, verify));
-    return reports;
-  }).finally(() => interrupt.dispose());
+  const earliest = (files: readonly PointFile[]): string | null => {
+    const times = files.map((file) => verified.get(file) ?? null);
+    return times.includes(null) ? null : (times.sort()[0] ?? null);
+  };
+  const reports = catalog.listed.map(({ at, name, file, manifest, files, problem }): PointReport => {
+    const added = files.flatMap(visit);
+    return {
+      at: new Date(at).toISOString(),
+      name,
+      file,
+      kind: manifest && (files.some(({ parent }) => parent !== undefined) ? 'incremental' : 'full'),
+      consistency: manifest && (manifest.consistency ?? 'crash'),
+      bytes: manifest && roomOf(added),
+      expiredBytes: roomOf(added.filter(({ point }) => point !== name)),
+      crashReason: manifest?.crashReason ?? null,
+      verifiedAt: problem === null ? earliest(files) : null,
+      problem,
+    };
+  });
+  const names = new Set(only.map(({ name }) => name));
+  return reports.filter(({ name }) => names.has(name));
 }
 
-async function report(
-  { file, at }: Point,
-  check: (files: readonly ExpectedFile[]) => Promise<void>,
-): Promise<PointReport> {
-  let known: Omit<PointReport, 'problem'> = {
-    at: new Date(at).toISOString(),
-    file,
-    kind: null,
-    consistency: null,
-    bytes: null,
-  };
-  try {
-    const { files, consistency = 'crash' } = manifestOf(file);
-    const kind = files.some(({ parent }) => parent !== undefined) ? 'incremental' : 'full';
-    known = { ...known, kind, consistency, bytes: files.reduce((sum, { bytes }) => sum + bytes, 0) };
-    await check(files.flatMap((one) => chainOf(file, one)));
-    return { ...known, problem: null };
-  } catch (error) {
-    const { code, detail } = asFalconError(error);
-    if (code !== 'BACKUP_INVALID') throw error;
-    return { ...known, problem: detail };
-  }
+/** Of all points, listed or not. */
+export function usedBytes({ all }: Catalog): number {
+  return roomOf([
+    ...new Map(all.flatMap(({ files }) => files).map((file) => [file.identity, file])).values(),
+  ]);
+}
+
+function roomOf(files: readonly PointFile[]): number {
+  return files.reduce((sum, { roomBytes }) => sum + roomBytes, 0);
 }

@@ -2,68 +2,48 @@
  * The points of a repository. Each is a backup whose first image is named by its time. A disk is a whole image, or an overlay
  * whose backing file is the same disk of an earlier point.
  */
-import { closeSync, existsSync, openSync, readdirSync, readSync } from 'node:fs';
+import { closeSync, openSync, readSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
-import { manifestSuffix, pointName } from '../../api/backup-manifest.js';
+import { field } from '../../adapters/snapshot/qcow2-layer.js';
+import { manifestSuffix } from '../../api/backup-manifest.js';
 import type { BackupManifest, ManifestFile } from '../../api/backup-manifest.js';
 import { FalconError } from '../../lib/errors.js';
 import { byName, readManifest } from './backup-files.js';
 import type { ExpectedFile } from './backup-files.js';
 
-export const repositoryFile = 'repository.json';
 /** The manifest that a point will have once pruning has replaced one of its images. */
 export const nextManifestSuffix = `${manifestSuffix}.next`;
 
-export interface Point {
-  readonly name: string;
-  /** Its first image. */
-  readonly file: string;
-  /** Milliseconds since 1970, in whole seconds. */
-  readonly at: number;
-}
+/** The name of a point, or a time for the newest point up to then. */
+export type PointChoice = string | number;
 
 export function nameAt(at: number): string {
   return `${new Date(at).toISOString().replaceAll(/[-:]|\.\d+/g, '')}.qcow2`;
 }
 
-function timeOf(name: string): number {
+export function timeOfName(name: string): number {
   return Date.parse(name.replace(/^(....)(..)(..)T(..)(..)(..)Z.*/, '$1-$2-$3T$4:$5:$6Z'));
 }
 
-/** The oldest first. Errors: BACKUP_INVALID. */
-export function listPoints(directory: string): Point[] {
-  if (!existsSync(join(directory, repositoryFile)))
-    throw new FalconError(
-      'BACKUP_INVALID',
-      `${directory} is no backup repository: it has no ${repositoryFile}`,
-    );
-  return readdirSync(directory)
-    .filter((name) => pointName.test(name) && !Number.isNaN(timeOf(name)))
-    .sort()
-    .map((name) => ({ name, file: join(directory, name), at: timeOf(name) }));
-}
-
-/** The newest point at or before `at`. Errors: BACKUP_INVALID, USAGE. */
-export function pointAt(directory: string, at: number): Point {
-  const points = listPoints(directory);
-  const found = points.findLast((point) => point.at <= at);
-  if (found !== undefined) return found;
-  const [oldest] = points;
-  if (oldest === undefined) throw new FalconError('BACKUP_INVALID', `${directory} has no point yet`);
-  throw new FalconError(
-    'USAGE',
-    `the oldest point of ${directory} is from ${new Date(oldest.at).toISOString()}`,
-  );
+/** The point that a file's name begins with; null: none. */
+export function pointOfName(name: string): string | null {
+  const [point] = /^\d{8}T\d{6}Z\.qcow2/.exec(name) ?? [];
+  return point === undefined || Number.isNaN(timeOfName(point)) ? null : point;
 }
 
 /** Whether a pruning that was killed has replaced an image of the point, and not its manifest. */
 export function hasNextInForce(file: string, locate = byName): boolean {
   if (locate(`${file}${nextManifestSuffix}`) === null) return false;
-  const { files, vm } = readManifest(file, nextManifestSuffix, locate);
-  return files
-    .slice(0, vm.disks.length)
-    .every((one) => backingOf(locate(`${file}${one.suffix}`)) === backingName(one));
+  try {
+    const { files, vm } = readManifest(file, nextManifestSuffix, locate);
+    return files.slice(0, vm.disks.length).every((one) => {
+      const image = locate(`${file}${one.suffix}`);
+      return image !== null && backingOf(image) === backingName(one);
+    });
+  } catch {
+    return false;
+  }
 }
 
 /** Errors: BACKUP_INVALID. */
@@ -75,23 +55,42 @@ export function backingName({ parent, suffix }: ManifestFile): string | null {
   return parent === undefined ? null : `${parent}${suffix}`;
 }
 
+/** The later points that hold what was trimmed from the chain of an image. `below`: the same for its backing file. */
+export function awaitedBy(
+  point: string,
+  { trimmed, replaces = [] }: ManifestFile,
+  below: readonly string[],
+): string[] {
+  const open = below.filter((name) => name !== point && !replaces.includes(name));
+  return trimmed === undefined || open.includes(trimmed.hiddenBy) ? open : [...open, trimmed.hiddenBy];
+}
+
+export function trimmedText(path: string): string {
+  return `${path} needs data that pruning has removed`;
+}
+
 /** One file of a backup, then its backing files. Errors: BACKUP_INVALID. */
-export function chainOf(
-  file: string,
-  { suffix, bytes, sha256, parent }: ManifestFile,
-  locate = byName,
-): ExpectedFile[] {
-  const own = { path: `${file}${suffix}`, bytes, sha256 };
-  if (parent === undefined) return [own];
-  const earlier = join(dirname(file), parent);
-  const isEarlier = !pointName.test(basename(file)) || parent < basename(file);
-  const backing =
-    isEarlier &&
-    locate(earlier) !== null &&
-    manifestOf(earlier, locate).files.find((one) => one.suffix === suffix);
-  if (!backing)
-    throw new FalconError('BACKUP_INVALID', `${own.path} needs ${earlier}${suffix}, which is missing`);
-  return [own, ...chainOf(earlier, backing, locate)];
+export function chainOf(file: string, first: ManifestFile, locate = byName): ExpectedFile[] {
+  const { suffix } = first;
+  const chain = new Map([[file, first]]);
+  for (const [later, { parent }] of chain) {
+    if (parent === undefined) break;
+    const earlier = join(dirname(file), parent);
+    const isThere = !chain.has(earlier) && locate(`${earlier}${suffix}`) !== null;
+    const backing = isThere && manifestOf(earlier, locate).files.find((one) => one.suffix === suffix);
+    if (!backing)
+      throw new FalconError(
+        'BACKUP_INVALID',
+        `${later}${suffix} needs ${earlier}${suffix}, which is missing`,
+      );
+    chain.set(earlier, backing);
+  }
+  const awaited = [...chain].reduceRight<string[]>(
+    (below, [point, one]) => awaitedBy(basename(point), one, below),
+    [],
+  );
+  if (awaited.length > 0) throw new FalconError('BACKUP_INVALID', trimmedText(`${file}${suffix}`));
+  return [...chain].map(([point, one]) => ({ ...one, path: `${point}${suffix}` }));
 }
 
 /** As the header of a qcow2 image names it; null: it names none, or there is no such image. */
@@ -104,6 +103,9 @@ export function backingOf(image: string | null): string | null {
   } finally {
     closeSync(file);
   }
-  const [offset, length] = [Number(cluster.readBigUInt64BE(8)), cluster.readUInt32BE(16)];
+  const [offset, length] = [
+    Number(cluster.readBigUInt64BE(field.backingOffset)),
+    cluster.readUInt32BE(field.backingLength),
+  ];
   return offset === 0 ? null : cluster.subarray(offset, offset + length).toString();
 }

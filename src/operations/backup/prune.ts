@@ -1,121 +1,150 @@
 /**
- * Removes points from a repository. One that is the backing file of another is first merged into a copy of that one.
- *
- * No image is changed in place, and each step is one rename or one removal after which every listed point is whole. A merged image
- * and its manifest are two renames, so the manifest is announced first, and the image's header tells which of the two is in force.
+ * Removes points from a repository, as prune-plan.ts decides. A point is first marked as expired, which takes it off the list, and
+ * only the files of such points are ever deleted. After each step every listed point is whole.
  */
-import { chmodSync, existsSync, readdirSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
-import { copyFile } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
+import { lstatSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
 
-import { sha256Of } from '../../adapters/qemu/media.js';
-import { BackupTool } from '../../adapters/snapshot/backup-tool.js';
-import { formatManifest, manifestSuffix, pointName } from '../../api/backup-manifest.js';
-import type { ManifestFile } from '../../api/backup-manifest.js';
-import { asFalconError } from '../../lib/errors.js';
-import { forceFile, replaceFile, syncDirectory } from '../../lib/forced-file.js';
-import { verifyFiles } from './backup-files.js';
-import {
-  backingName,
-  chainOf,
-  hasNextInForce,
-  listPoints,
-  manifestOf,
-  nextManifestSuffix,
-} from './points.js';
-import type { Point } from './points.js';
+import { historySuffix, manifestSuffix } from '../../api/backup-manifest.js';
+import { asFalconError, FalconError } from '../../lib/errors.js';
+import { syncDirectory } from '../../lib/forced-file.js';
+import { formatBytes } from '../../lib/units.js';
+import { Catalog } from './catalog.js';
+import type { Point } from './catalog.js';
+import { imagesOf, mergeImages, roomToMerge, settleManifest } from './point-merge.js';
+import { checksSuffix, damagedSuffix, expiredSuffix, setMarker, tryRemove } from './point-records.js';
+import { trimRun } from './point-trim.js';
+import { nextManifestSuffix } from './points.js';
+import { allMerges, bytesOf, dueMerges, runsOf, unneeded } from './prune-plan.js';
+import type { Run } from './prune-plan.js';
+import { freeBytes, isLackOfRoom, scratchFiles } from './repository-directory.js';
+import { expired } from './retention.js';
+import type { Retention } from './retention.js';
+import { Verifier } from './verifier.js';
+import type { Context } from './verifier.js';
 
-/** Called between any two steps, and during long ones. Throws to abort. */
-export type Watch = () => void;
-
-export interface Damage {
-  readonly point: Point;
-  readonly detail: string;
+/** Only a manifest proves that files are a point of this repository. */
+export function expiredBy(catalog: Catalog, retention: Retention | null): Point[] {
+  const proven = catalog.listed.filter(({ manifest }) => manifest !== null);
+  return retention === null ? [] : expired(proven, retention);
 }
 
-const merging = '.merging';
+/** Its user holds both locks. Errors of all methods: BACKUP_FAILED, INTERRUPTED, those of the file system. */
+export class Pruner {
+  /** As the repository is now. */
+  catalog: Catalog;
+  private readonly context: Context;
+  private readonly damaged = new Set<string>();
 
-/** Completes or undoes what a killed backup or pruning has left. The caller holds both locks of the repository. */
-export function tidy(directory: string): void {
-  rmSync(join(directory, merging), { force: true });
-  const points = listPoints(directory);
-  for (const { file } of points.filter((one) => existsSync(`${one.file}${nextManifestSuffix}`))) {
-    if (hasNextInForce(file)) renameSync(`${file}${nextManifestSuffix}`, `${file}${manifestSuffix}`);
-    else rmSync(`${file}${nextManifestSuffix}`);
+  constructor(catalog: Catalog, context: Context) {
+    this.catalog = catalog;
+    this.context = context;
   }
-  for (const name of readdirSync(directory)) {
-    const [point = ''] = /^[^.]+\.qcow2/.exec(name) ?? [];
-    if (pointName.test(point) && !points.some((one) => one.name === point)) rmSync(join(directory, name));
-  }
-}
 
-/**
- * Returns the points that stay because they, or the next ones, are damaged. The caller holds both locks.
- * Errors: BACKUP_INVALID if a manifest cannot be read, BACKUP_FAILED.
- */
-export async function removePoints(
-  directory: string,
-  gone: readonly Point[],
-  watch: Watch,
-): Promise<Damage[]> {
-  const damaged: Damage[] = [];
-  // The newest first: a chain that expires as a whole needs no merge.
-  for (const point of gone.toReversed()) {
-    const overlays = listPoints(directory).flatMap(({ file }) =>
-      manifestOf(file).files.flatMap((disk) => (disk.parent === point.name ? [{ file, disk }] : [])),
-    );
-    try {
-      for (const { file, disk } of overlays) await mergeParent(file, disk, point, watch);
-    } catch (error) {
-      const { code, detail } = asFalconError(error);
-      if (code !== 'BACKUP_INVALID') throw error;
-      damaged.push({ point, detail });
-      continue;
+  /** Needs no room. Also completes what a killed pruning has left. */
+  expire(points: readonly Point[]): void {
+    const { directory, all } = this.catalog;
+    for (const name of Object.values(scratchFiles)) tryRemove(join(directory, name));
+    for (const { file, suffixes, intact } of all)
+      if (intact && suffixes.includes(nextManifestSuffix)) settleManifest(file);
+    const unmarked = points.filter(({ file }) => !setMarker(`${file}${expiredSuffix}`));
+    const named = new Set(points);
+    const garbage = unneeded(all.map((point) => (named.has(point) ? { ...point, expired: true } : point)));
+    for (const point of garbage.toReversed()) deleteFiles(point);
+    for (const { name, file } of unmarked) {
+      if (garbage.some((point) => point.name === name)) continue;
+      // A target may be too full even for an empty file.
+      tryRemove(`${file}${historySuffix}`);
+      if (!setMarker(`${file}${expiredSuffix}`))
+        throw new FalconError('BACKUP_FAILED', `${file}${expiredSuffix} cannot be created`);
     }
-    watch();
-    rmSync(point.file);
+    if (points.length === 0 && garbage.length === 0) return;
     syncDirectory(directory);
-    watch();
-    tidy(directory);
+    this.reload();
   }
-  return damaged;
+
+  async mergeDue(): Promise<void> {
+    this.warnOfRoom(await this.mergeWhile(({ all, directory }) => dueMerges(all, freeBytes(directory))));
+  }
+
+  /** Frees all the room that it can, whatever that costs. */
+  async compact(): Promise<void> {
+    const mergeAll = (): Promise<number> => this.mergeWhile(({ all }) => allMerges(all));
+    if ((await mergeAll()) === 0) return;
+    const verifier = new Verifier(this.catalog, this.context);
+    for (const run of runsOf(this.catalog.all)) {
+      await trimRun(this.catalog, run, verifier, this.context.work).catch((error: unknown) => {
+        const { code, detail } = asFalconError(error);
+        if (code === 'INTERRUPTED') throw error;
+        this.context.warn(`warning: expired images cannot be trimmed: ${detail}`);
+      });
+    }
+    this.reload(verifier);
+    this.warnOfRoom(await mergeAll());
+  }
+
+  /** Returns the room that the remaining merges need; 0: none remains. */
+  private async mergeWhile(plan: (catalog: Catalog) => Run<Point>[]): Promise<number> {
+    let runs = plan(this.catalog);
+    let wanted = 0;
+    while (runs.length > 0) {
+      const needs = await this.merge(runs[0]!);
+      [runs, wanted] = needs === 0 ? [plan(this.catalog), 0] : [runs.slice(1), Math.max(wanted, needs)];
+    }
+    return wanted;
+  }
+
+  /** Returns the room that it needs, if there is less. 0: it has merged the run, or found damage in it. */
+  private async merge(run: Run<Point>): Promise<number> {
+    const { catalog, context } = this;
+    const disks = imagesOf(catalog, run);
+    const needs = await roomToMerge(disks, context.work).catch((error: unknown) => {
+      // The verification will tell which image it is.
+      if (asFalconError(error).code === 'BACKUP_INVALID') return 0;
+      throw error;
+    });
+    if (needs > freeBytes(catalog.directory)) return needs;
+    const verifier = new Verifier(catalog, context);
+    try {
+      if (await verifier.verify(disks.flat()))
+        for (const images of disks) await mergeImages(catalog, images, context.work);
+    } catch (error) {
+      if (!isLackOfRoom(error)) throw error;
+      // A quota does not show in the free room. Some disks may be merged by now.
+      this.reload();
+      const parentsOf = ({ all }: Catalog): string =>
+        all.flatMap((point) => point.disks.map(({ parent }) => parent)).join();
+      if (parentsOf(this.catalog) === parentsOf(catalog)) return Math.max(needs, bytesOf(run));
+    }
+    this.reload(verifier);
+    this.expire([]);
+    return 0;
+  }
+
+  private warnOfRoom(wanted: number): void {
+    if (wanted === 0) return;
+    const free = formatBytes(freeBytes(this.catalog.directory));
+    this.context.warn(
+      `warning: merging the expired points needs ${formatBytes(wanted)} of room, and ${free} is free`,
+    );
+  }
+
+  private reload(verifier?: Verifier): void {
+    for (const identity of verifier?.damaged ?? []) this.damaged.add(identity);
+    this.catalog = new Catalog(this.catalog.directory, this.damaged);
+  }
 }
 
-async function mergeParent(file: string, disk: ManifestFile, parent: Point, watch: Watch): Promise<void> {
-  const directory = dirname(file);
-  const [image, merged] = [`${file}${disk.suffix}`, join(directory, merging)];
-  const backing = manifestOf(parent.file).files.find(({ suffix }) => suffix === disk.suffix)!;
-  // A new checksum must not vouch for old damage.
-  await verifyFiles(chainOf(file, disk).slice(0, 2), watch);
-  await merge(image, merged, backingName(backing), watch);
-  const digest = { bytes: statSync(merged).size, sha256: await sha256Of(merged, watch) };
-  const entry = {
-    suffix: disk.suffix,
-    ...digest,
-    ...(backing.parent !== undefined && { parent: backing.parent }),
-  };
-  const manifest = manifestOf(file);
-  const files = manifest.files.map((one) => (one.suffix === disk.suffix ? entry : one));
-  replaceFile(`${file}${nextManifestSuffix}`, formatManifest({ ...manifest, files }));
-  for (const [from, to] of [
-    [merged, image],
-    [`${file}${nextManifestSuffix}`, `${file}${manifestSuffix}`],
-  ] as const) {
-    watch();
-    renameSync(from, to);
-    syncDirectory(directory);
-  }
-}
+/** The suffixes that a manifest can have, for a point whose own is lost. */
+const partSuffix = /^(|\.\d{1,2}|\.kernel|\.initrd|\.uefi-vars|\.cdrom\d)$/;
 
-/** `merged` becomes what `image` shows, as an overlay of `backing` or as a whole image. */
-async function merge(image: string, merged: string, backing: string | null, watch: Watch): Promise<void> {
-  writeFileSync(merged, '', { mode: 0o600 });
-  if (backing !== null) await copyFile(image, merged);
-  const args =
-    backing === null
-      ? ['convert', '-f', 'qcow2', '-O', 'qcow2', image, merged]
-      : ['rebase', '-f', 'qcow2', '-F', 'qcow2', '-b', backing, merged];
-  await new BackupTool('qemu-img', args).finish(watch);
-  chmodSync(merged, 0o600);
-  await forceFile(merged);
+/** By their exact names. The manifest and the marker go last, so that a killed deletion can be completed. */
+function deleteFiles({ file, manifest, suffixes }: Point): void {
+  const parts =
+    manifest?.files.map(({ suffix }) => suffix) ?? suffixes.filter((suffix) => partSuffix.test(suffix));
+  const records = [historySuffix, checksSuffix, nextManifestSuffix, manifestSuffix, expiredSuffix];
+  for (const suffix of [...parts, ...parts.map((part) => `${part}${damagedSuffix}`), ...records]) {
+    const path = `${file}${suffix}`;
+    if (lstatSync(path, { throwIfNoEntry: false })?.isDirectory() === false) rmSync(path);
+  }
 }

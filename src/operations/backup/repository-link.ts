@@ -4,11 +4,12 @@
  */
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
-import type { Readable } from 'node:stream';
-import { pipeline } from 'node:stream/promises';
+import type { Readable, Writable } from 'node:stream';
 
 import { z } from 'zod';
 
+import { requireBackupTools } from '../../adapters/snapshot/backup-tool.js';
+import { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
 import { consistencies } from '../../api/backup-manifest.js';
 import type { BackupTarget } from '../../api/backup-target.js';
 import { startSshAsUser } from '../../hosts/ssh.js';
@@ -21,12 +22,17 @@ import type { StepProgress } from '../progress.js';
 import { endOfCommand } from './backup-remote.js';
 import { baseSchema, openRepository } from './repository.js';
 import type { OpenRepository, Received, RepositoryOrder } from './repository.js';
+import type { Context } from './verifier.js';
+import { Work } from './work.js';
 
 /** A login shell may print something, too. */
 const prefix = 'falcon-repository ';
 
+/** Earlier releases send none of the fields that have a default. */
 const messageSchema = z.object({
-  opened: z.object({ id: z.string(), base: baseSchema.nullable() }).optional(),
+  opened: z
+    .object({ id: z.string(), base: baseSchema.nullable(), hasFreed: z.boolean().default(false) })
+    .optional(),
   warning: z.string().optional(),
   progress: z
     .object({ step: z.string(), bytes: z.number().optional(), ofBytes: z.number().optional() })
@@ -39,6 +45,9 @@ const messageSchema = z.object({
       incremental: z.boolean(),
       readBytes: z.number().nullable(),
       pruned: z.int(),
+      crashReason: z.string().nullable().default(null),
+      damaged: z.int().default(0),
+      verifiedAt: z.string().nullable().default(null),
     })
     .optional(),
 });
@@ -48,33 +57,30 @@ type Message = z.infer<typeof messageSchema>;
 export async function openTarget(
   { ssh, directory }: BackupTarget,
   order: RepositoryOrder,
-  say: (line: string) => void,
+  { work, warn }: Context,
   interrupt?: Interrupt,
 ): Promise<OpenRepository> {
-  if (ssh === null) return openRepository(directory, order, say);
+  if (ssh === null) return openHere(directory, order, { work, warn });
   const child = startSshAsUser(ssh, ['falcon', 'points', 'receive', directory, ...orderWords(order)]);
   const watch = setInterval(() => interrupt?.signal != null && child.kill(), bounds.pollMs).unref();
   const ended = endOfCommand(ssh, child).finally(() => clearInterval(watch));
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
-  const expect = async <Key extends 'opened' | 'received'>(
-    key: Key,
-    onProgress?: StepProgress,
-  ): Promise<NonNullable<Message[Key]>> => {
+  const expect = async <Key extends 'opened' | 'received'>(key: Key): Promise<NonNullable<Message[Key]>> => {
     for (let line = await lines.next(); line.done !== true; line = await lines.next()) {
       const at = line.value.indexOf(prefix);
       const message = at < 0 ? {} : messageSchema.parse(JSON.parse(line.value.slice(at + prefix.length)));
       const { warning, progress, [key]: wanted } = message;
-      if (warning !== undefined) say(warning);
-      if (progress !== undefined) onProgress?.(progress.step, progress.bytes, progress.ofBytes);
+      if (warning !== undefined) warn(warning);
+      if (progress !== undefined) work.onProgress(progress.step, progress.bytes, progress.ofBytes);
       if (wanted !== undefined) return wanted;
     }
     interrupt?.check();
     throw (await ended) ?? new FalconError('BACKUP_FAILED', `${ssh} has not stored the backup`);
   };
-  const receive = async (stream: AsyncIterable<Buffer>, onProgress: StepProgress): Promise<Received> => {
+  const receive = async (stream: AsyncIterable<Buffer>): Promise<Received> => {
     // The other side tells why it has stopped reading, and notices a stream that ends early.
-    pipeline(stream, child.stdin).catch(() => child.stdin.destroy());
-    const { files, ...rest } = await expect('received', onProgress);
+    forward(work.throttle(stream), child.stdin).catch(() => child.stdin.destroy());
+    const { files, ...rest } = await expect('received');
     return { ...rest, files: files.map((file) => `${ssh}:${file}`) };
   };
   const close = (): void => {
@@ -82,7 +88,25 @@ export async function openTarget(
     child.stdout.destroy();
   };
   child.stdin.on('error', () => undefined);
-  return { ...(await expect('opened')), receive, close };
+  try {
+    return { ...(await expect('opened')), receive, close };
+  } catch (error) {
+    close();
+    child.kill();
+    throw error;
+  }
+}
+
+function openHere(directory: string, order: RepositoryOrder, context: Context): Promise<OpenRepository> {
+  requireBackupTools();
+  return openRepository(directory, order, { ...context, openImage: qcow2Writer });
+}
+
+/** Unlike a pipeline it leaves the source open if the sink fails. The sender's error would hide that of the other side. */
+async function forward(chunks: AsyncIterator<Buffer>, sink: Writable): Promise<void> {
+  for (let next = await chunks.next(); next.done !== true; next = await chunks.next())
+    if (!sink.write(next.value)) await once(sink, 'drain');
+  sink.end();
 }
 
 function orderWords({ cluster, id, full, retention }: RepositoryOrder): string[] {
@@ -108,30 +132,35 @@ export async function serveRepository(
   output: Output,
 ): Promise<void> {
   const tell = (message: Message): void => output.out(`${prefix}${JSON.stringify(message)}`);
-  const repository = openRepository(directory, order, (warning) => tell({ warning }));
+  let repository: OpenRepository | null = null;
   const interrupt = new Interrupt();
-  const silence = setTimeout(
-    () => input.destroy(new FalconError('BACKUP_FAILED', 'the sender is silent')),
-    bounds.backupSilenceMs,
-  );
+  let silence: NodeJS.Timeout | undefined;
   let tellAt = 0;
   const onProgress: StepProgress = (step, bytes, ofBytes) => {
     interrupt.check();
-    silence.refresh();
+    silence?.refresh();
     if (monotonicMs() < tellAt) return;
     tellAt = monotonicMs() + bounds.statusWatchMs;
     tell({ progress: { step, bytes, ofBytes } });
   };
   try {
-    tell({ opened: { id: repository.id, base: repository.base } });
+    repository = await openHere(directory, order, {
+      work: new Work(onProgress),
+      warn: (warning) => tell({ warning }),
+    });
+    silence = setTimeout(
+      () => input.destroy(new FalconError('BACKUP_FAILED', 'the sender is silent')),
+      bounds.backupSilenceMs,
+    );
+    tell({ opened: { id: repository.id, base: repository.base, hasFreed: repository.hasFreed } });
     await Promise.race([once(input, 'readable'), once(input, 'end')]);
     if (input.readableLength === 0) return;
-    const received = await repository.receive(input, onProgress);
+    const received = await repository.receive(input);
     tell({ received: { ...received, files: [...received.files] } });
   } finally {
     clearTimeout(silence);
     input.destroy();
     interrupt.dispose();
-    repository.close();
+    repository?.close();
   }
 }

@@ -1,34 +1,43 @@
 /** A directory with the backup points of one VM (points.ts), opened to receive the next one. */
-import { createHash, randomUUID } from 'node:crypto';
-import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs';
-import { basename, dirname, join } from 'node:path';
+import { createHash } from 'node:crypto';
+import { existsSync, readFileSync } from 'node:fs';
+import { basename, join } from 'node:path';
 
 import { z } from 'zod';
 
-import { takeLock } from '../../adapters/lock.js';
 import type { Lock } from '../../adapters/lock.js';
-import { requireBackupTools } from '../../adapters/snapshot/backup-tool.js';
+import { recoverStaging } from '../../adapters/snapshot/backup-staging.js';
+import type { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
 import { historySuffix } from '../../api/backup-manifest.js';
-import type { BackupManifest } from '../../api/backup-manifest.js';
 import { isDiskHistory } from '../../guest/disk-changes.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
-import { readRecord, readText, replaceFile } from '../../lib/forced-file.js';
-import type { Interrupt } from '../../lib/interrupt.js';
-import { makePrivate } from '../../lib/private.js';
-import type { StepProgress } from '../progress.js';
-import { requireSizes } from './backup-files.js';
+import { byName } from './backup-files.js';
 import { storeBackup } from './backup-store.js';
-import type { Stored } from './backup-store.js';
-import { chainOf, listPoints, manifestOf, nameAt, repositoryFile } from './points.js';
-import { removePoints, tidy } from './prune.js';
-import { expired } from './retention.js';
+import type { Destination, Stored } from './backup-store.js';
+import { Catalog } from './catalog.js';
+import type { Point } from './catalog.js';
+import { describePoints, usedBytes } from './point-list.js';
+import { setMarker, tryRemove } from './point-records.js';
+import { nameAt, timeOfName } from './points.js';
+import { expiredBy, Pruner } from './prune.js';
+import {
+  freeBytes,
+  isLackOfRoom,
+  lockForPruning,
+  lockForWriting,
+  prepareDirectory,
+  requireOwner,
+} from './repository-directory.js';
+import { timingAfter } from './retention.js';
 import type { Retention } from './retention.js';
+import { Verifier } from './verifier.js';
+import type { Context } from './verifier.js';
 
 export interface RepositoryOrder {
   readonly cluster: string;
-  /** The repository has to exist, with this id; null: it is made if need be. */
+  /** Of a schedule: the repository has to exist with this id, and a part of it is verified. null: it is made if need be. */
   readonly id: string | null;
   /** Begin a new chain. */
   readonly full: boolean;
@@ -47,6 +56,10 @@ export type Base = z.infer<typeof baseSchema>;
 export interface Received extends Stored {
   /** How many points have expired. */
   readonly pruned: number;
+  /** How many are known not to restore. */
+  readonly damaged: number;
+  /** The least recent verification among the others; null: none has had one. */
+  readonly verifiedAt: string | null;
 }
 
 /** On this machine, or on another (repository-link.ts). */
@@ -54,195 +67,217 @@ export interface OpenRepository {
   readonly id: string;
   /** null: the next point is a full one. */
   readonly base: Base | null;
-  /** Once. Errors: those of storeBackup; BACKUP_FAILED or BACKUP_INVALID also if pruning fails. */
-  receive(stream: AsyncIterable<Buffer>, onProgress: StepProgress): Promise<Received>;
+  /** Pruning has freed room while it was opened. */
+  readonly hasFreed: boolean;
+  /** Once. Errors: those of storeBackup; BACKUP_INVALID if the new point turns out to build on damage. */
+  receive(stream: AsyncIterable<Buffer>): Promise<Received>;
   close(): void;
 }
 
-const pruneLock = '.prune-lock';
-/** Names the newest point of a chain that was found damaged. */
-const damagedFile = '.damaged';
+export interface RepositoryContext extends Context {
+  readonly openImage: typeof qcow2Writer;
+}
 
-const identitySchema = z.object({ version: z.literal(1), id: z.string(), cluster: z.string() });
-type Identity = z.infer<typeof identitySchema>;
+/** The last backup has failed for lack of room. */
+const fullMarker = '.falcon-full';
+/** Earlier releases name in it the newest point of a chain that was found damaged. */
+const damagedChainFile = '.damaged';
 
-/** Errors: BACKUP_REFUSED, NOT_PRIVATE, LOCK_UNUSABLE, CONFIG_UNREADABLE. */
-export function openRepository(
+/** Does all slow work that has to precede the snapshot. Errors: BACKUP_REFUSED, NOT_PRIVATE, LOCK_UNUSABLE, INTERRUPTED. */
+export async function openRepository(
   given: string,
   order: RepositoryOrder,
-  say: (line: string) => void,
-): OpenRepository {
-  requireBackupTools();
-  const directory = prepare(given, order);
-  const lock = takeLock(join(directory, '.lock'));
-  if (lock === null) throw new FalconError('BACKUP_REFUSED', `another backup is writing to ${directory}`);
+  context: RepositoryContext,
+): Promise<OpenRepository> {
+  prepareDirectory(given, order.id);
+  const { directory, lock } = lockForWriting(given);
   try {
-    const { id } = identify(directory, order);
-    const newest = order.full ? null : newestOf(directory, say);
-    const receive = async (stream: AsyncIterable<Buffer>, onProgress: StepProgress): Promise<Received> => {
-      // What a killed pruning has left may be in the way.
-      await unlessRead(directory, () => Promise.resolve(tidy(directory)));
-      const fileOf = ({ createdAt }: { createdAt: string }): string =>
-        join(directory, nextName(directory, createdAt));
-      const stored = await storeBackup(
-        stream,
-        { format: 'qcow2', fileOf, repository: { newest } },
-        onProgress,
-      );
-      return {
-        ...stored,
-        pruned: (await unlessRead(directory, () => prune(directory, order.retention, onProgress))) ?? 0,
-      };
-    };
-    return { id, base: newest?.base ?? null, receive, close: () => lock.release() };
+    const repository = new LocalRepository(directory, lock, order, context);
+    await repository.prepare();
+    return repository;
   } catch (error) {
     lock.release();
     throw error;
   }
 }
 
-/** Runs `read` while no pruning replaces an image. One who may not write to the repository reads at that risk. */
-export async function whileUnpruned<T>(
-  directory: string,
-  interrupt: Interrupt,
-  read: () => Promise<T>,
-): Promise<T> {
-  let lock: Lock | null = null;
+/** Stores a point. If that has met damage, or a full target on which pruning then frees room, it tries once more. */
+export async function addPoint(
+  open: () => Promise<OpenRepository>,
+  send: (repository: OpenRepository) => Promise<Received>,
+  say: (line: string) => void,
+): Promise<Received> {
+  const first = await open();
   try {
-    while (
-      existsSync(join(directory, pruneLock)) &&
-      (lock = takeLock(join(directory, pruneLock), { anyOwner: true })) === null
-    ) {
-      await interrupt.pause(bounds.statusWatchMs);
-      interrupt.check();
+    return await send(first).finally(() => first.close());
+  } catch (error) {
+    const { code, detail } = asFalconError(error);
+    if (code !== 'BACKUP_INVALID' && !isLackOfRoom(error)) throw error;
+    const second = await open().catch(() => Promise.reject(asFalconError(error)));
+    try {
+      if (code !== 'BACKUP_INVALID' && !second.hasFreed) throw error;
+      say(`starting over: ${detail}`);
+      return await send(second);
+    } finally {
+      second.close();
     }
-  } catch (error) {
-    if (asFalconError(error).code !== 'LOCK_UNUSABLE') throw error;
-  }
-  try {
-    return await read();
-  } finally {
-    lock?.release();
   }
 }
 
-/** Returns null without running `work` while a restore or a verification is under way. The next backup makes up for it. */
-async function unlessRead<T>(directory: string, work: () => Promise<T>): Promise<T | null> {
-  const lock = takeLock(join(directory, pruneLock));
-  if (lock === null) return null;
-  try {
-    return await work();
-  } finally {
-    lock.release();
-  }
-}
+class LocalRepository implements OpenRepository {
+  readonly id: string;
+  base: Base | null = null;
+  hasFreed = false;
+  private readonly directory: string;
+  private readonly lock: Lock;
+  private readonly order: RepositoryOrder;
+  private readonly context: RepositoryContext;
+  private catalog: Catalog;
+  private pruned = 0;
 
-async function prune(
-  directory: string,
-  retention: Retention | null,
-  onProgress: StepProgress,
-): Promise<number> {
-  try {
-    tidy(directory);
-    const points = listPoints(directory);
-    const gone = retention === null ? [] : expired(points, retention);
-    const damaged = await removePoints(directory, gone, () => onProgress('removing expired points'));
-    const { file } = points.at(-1)!;
-    const needed = manifestOf(file).files.flatMap((one) => chainOf(file, one).map(({ path }) => path));
-    const shared = damaged.find(({ point }) => needed.some((path) => path.startsWith(point.file)));
-    if (shared === undefined) return gone.length - damaged.length;
-    markDamaged(file);
-    throw new FalconError(
-      'BACKUP_INVALID',
-      `${shared.detail}; the new point builds on it, so the next backup is a full one`,
-    );
-  } catch (error) {
-    const { code, message } = asFalconError(error);
-    // A copy that has filled the disk must not stay.
-    tidy(directory);
-    if (code === 'INTERRUPTED' || code === 'BACKUP_INVALID') throw error;
-    throw new FalconError('BACKUP_FAILED', `the new point is stored, but pruning failed: ${message}`, {
-      cause: error,
+  constructor(directory: string, lock: Lock, order: RepositoryOrder, context: RepositoryContext) {
+    this.directory = directory;
+    this.lock = lock;
+    this.order = order;
+    this.context = context;
+    recoverStaging(directory);
+    this.id = requireOwner(directory, order.cluster, order.id);
+    this.catalog = new Catalog(directory);
+  }
+
+  /** The points that are provably its own. */
+  private get points(): Point[] {
+    return this.catalog.listed.filter(({ manifest }) => manifest !== null);
+  }
+
+  async prepare(): Promise<void> {
+    const { directory, order } = this;
+    const newest = this.points.at(-1);
+    await this.verify(async (verifier) => {
+      if (newest?.problem === null && !order.full)
+        await verifier.verifyModified(this.catalog.withBacking(newest.files));
+      if (newest !== undefined && order.id !== null)
+        await verifier.verifyDue(Date.now() - newest.at, bounds.backupVerifyMinBytes);
     });
+    const usedBefore = usedBytes(this.catalog);
+    await this.prune(async (pruner) => {
+      if (existsSync(join(directory, fullMarker)) || freeBytes(directory) === 0) await pruner.compact();
+      tryRemove(join(directory, fullMarker));
+    });
+    this.hasFreed = usedBytes(this.catalog) < usedBefore;
+    try {
+      if (newest !== undefined && !order.full) this.base = baseOf(this.catalog, this.points.at(-1)!);
+    } catch (error) {
+      this.context.warn(`this backup is a full one, since the last point is unusable: ${messageOf(error)}`);
+    }
+  }
+
+  async receive(stream: AsyncIterable<Buffer>): Promise<Received> {
+    let isBaseSuspect = false;
+    const destination = this.destination(() => (isBaseSuspect = true));
+    const stored = await storeBackup(stream, destination, this.context.work).catch((error: unknown) => {
+      if (!isLackOfRoom(error)) throw error;
+      setMarker(join(this.directory, fullMarker));
+      throw new FalconError('BACKUP_FAILED', `no space left in ${this.directory}; see falcon points prune`, {
+        cause: error,
+      });
+    });
+    this.catalog = new Catalog(this.directory);
+    const point = (): Point => this.catalog.choose(basename(stored.files[0]!));
+    if (isBaseSuspect)
+      await this.verify((verifier) => verifier.verify(this.catalog.withBacking(point().files)));
+    await this.prune((pruner) => pruner.mergeDue());
+    if (point().problem !== null)
+      throw new FalconError(
+        'BACKUP_INVALID',
+        `${point().problem}; the new point builds on it, so the next backup is a full one`,
+      );
+    const reports = describePoints(this.catalog);
+    return {
+      ...stored,
+      pruned: this.pruned,
+      damaged: reports.filter(({ problem }) => problem !== null).length,
+      verifiedAt: reports.flatMap(({ verifiedAt }) => verifiedAt ?? []).sort()[0] ?? null,
+    };
+  }
+
+  close(): void {
+    this.lock.release();
+  }
+
+  private destination(onUnreadable: () => void): Destination {
+    const { points, id, base } = this;
+    const newest = base && points.at(-1)!;
+    return {
+      format: 'qcow2',
+      openImage: this.context.openImage,
+      fileOf: ({ createdAt }) => join(this.directory, this.nextName(createdAt)),
+      repository: {
+        newest: newest && { file: newest.file, manifest: newest.manifest!, onUnreadable },
+        fieldsOf: (file) => ({ repository: id, timing: timingAfter(points, timeOfName(basename(file))) }),
+      },
+    };
+  }
+
+  /** A small difference between the hosts' clocks does not disturb the order of the names. */
+  private nextName(createdAt: string): string {
+    const created = Date.parse(createdAt);
+    if (Math.abs(created - Date.now()) > bounds.backupClockSkewMs)
+      this.context.warn(
+        `warning: a clock is wrong: the backup is from ${createdAt}, and the target has ${new Date().toISOString()}`,
+      );
+    const last = this.points.at(-1)?.at ?? 0;
+    let at = last - created < bounds.backupClockSkewMs ? Math.max(created, last) : created;
+    while (this.catalog.isTaken(nameAt(at))) at += 1000;
+    return nameAt(at);
+  }
+
+  private async verify(run: (verifier: Verifier) => Promise<unknown>): Promise<void> {
+    const verifier = new Verifier(this.catalog, this.context);
+    await run(verifier);
+    if (verifier.damaged.size > 0) this.catalog = new Catalog(this.directory, verifier.damaged);
+  }
+
+  /** Its failure fails no backup. During a restore or a verification it is left to the next backup. */
+  private async prune(merge: (pruner: Pruner) => Promise<void>): Promise<void> {
+    let lock: Lock | null = null;
+    try {
+      lock = lockForPruning(this.directory);
+      if (lock === null) return;
+      const pruner = new Pruner(this.catalog, this.context);
+      const points = expiredBy(this.catalog, this.order.retention);
+      pruner.expire(points);
+      this.pruned += points.length;
+      await merge(pruner);
+      this.catalog = pruner.catalog;
+    } catch (error) {
+      const { code, detail } = asFalconError(error);
+      if (code === 'INTERRUPTED') throw error;
+      this.context.warn(`warning: pruning has failed: ${detail}`);
+      this.catalog = new Catalog(this.directory);
+    } finally {
+      lock?.release();
+    }
   }
 }
 
-/** No later point builds on this one. */
-function markDamaged(file: string): void {
-  replaceFile(join(dirname(file), damagedFile), basename(file));
-}
-
-/** The clocks of two hosts may differ a little. A point from the future would make the true ones expire. Errors: BACKUP_REFUSED. */
-function nextName(directory: string, createdAt: string): string {
-  const at = Math.max(Date.parse(createdAt), (listPoints(directory).at(-1)?.at ?? 0) + 1000);
-  if (at <= Math.min(Date.now(), Date.parse(createdAt)) + bounds.backupClockSkewMs) return nameAt(at);
-  const times = `the backup is from ${createdAt}, it is ${new Date().toISOString()} here`;
-  throw new FalconError('BACKUP_REFUSED', `a clock is wrong: ${times}, and its point would be ${nameAt(at)}`);
-}
-
-/** Returns its real path. */
-function prepare(directory: string, { id }: RepositoryOrder): string {
-  const exists = existsSync(join(directory, repositoryFile));
-  if (id !== null && !exists)
-    throw new FalconError(
-      'BACKUP_REFUSED',
-      `${directory} has no repository: mount it, or make a new one with falcon schedule --to`,
-    );
-  if (!existsSync(dirname(directory)))
-    throw new FalconError('BACKUP_REFUSED', `there is no directory ${dirname(directory)}; make it first`);
-  const real = existsSync(directory)
-    ? realpathSync(directory)
-    : join(realpathSync(dirname(directory)), basename(directory));
-  makePrivate(real);
-  const other = exists ? undefined : readdirSync(real).find((name) => !/^(\.|lost\+found$)/.test(name));
-  if (other !== undefined)
-    throw new FalconError(
-      'BACKUP_REFUSED',
-      `${directory} holds other files, such as ${other}; give the VM a directory of its own`,
-    );
-  return real;
-}
-
-function identify(directory: string, { cluster, id }: RepositoryOrder): Identity {
-  const path = join(directory, repositoryFile);
-  const known = readRecord(path, (value): value is Identity => identitySchema.safeParse(value).success);
-  const identity = known ?? { version: 1, id: randomUUID(), cluster };
-  if (known === null) replaceFile(path, `${JSON.stringify(identity)}\n`);
-  if (identity.cluster !== cluster)
-    throw new FalconError(
-      'BACKUP_REFUSED',
-      `${directory} holds the backups of another VM, ${identity.cluster}`,
-    );
-  if (id !== null && identity.id !== id)
-    throw new FalconError(
-      'BACKUP_REFUSED',
-      `${directory} is another repository than the schedule's; run falcon schedule --to`,
-    );
-  return identity;
-}
-
-interface Newest {
-  readonly file: string;
-  readonly manifest: BackupManifest;
-  readonly base: Base;
-}
-
-/** null: there is none that a new point could build on. */
-function newestOf(directory: string, say: (line: string) => void): Newest | null {
-  const file = listPoints(directory).at(-1)?.file;
-  if (file === undefined) return null;
-  try {
-    if (readText(join(directory, damagedFile)) === basename(file)) throw new Error('it was found damaged');
-    const manifest = manifestOf(file);
-    requireSizes(manifest.files.flatMap((one) => chainOf(file, one)));
-    const text = readFileSync(`${file}${historySuffix}`);
-    if (createHash('sha256').update(text).digest('hex') !== manifest.history)
-      throw new Error(`wrong checksum: ${file}${historySuffix}`);
-    const disks = manifest.vm.disks.map(({ name }) => name);
-    const history: unknown = JSON.parse(text.toString());
-    return { file, manifest, base: baseSchema.parse({ history, disks, files: manifest.files }) };
-  } catch (error) {
-    say(`warning: this backup is a full one, since the last point is unusable: ${messageOf(error)}`);
-    return null;
-  }
+/** null: its chain is long enough. Throws why no point can build on it. */
+function baseOf(catalog: Catalog, { name, file, at, problem, manifest, disks }: Point): Base | null {
+  const read = (path: string): string | null => byName(path) && readFileSync(path, 'utf8');
+  const later = catalog.listed.find(
+    (point) => point.manifest === null && point.at > at && point.at <= Date.now(),
+  );
+  const why = problem ?? later?.problem;
+  if (why != null) throw new Error(why);
+  if (read(join(catalog.directory, damagedChainFile)) === name) throw new Error('it was found damaged');
+  if (disks.some((disk) => catalog.withBacking([disk]).length >= bounds.backupChainMax)) return null;
+  const text = read(`${file}${historySuffix}`) ?? '';
+  if (createHash('sha256').update(text).digest('hex') !== manifest!.history)
+    throw new Error(`${file}${historySuffix} is missing or damaged`);
+  const history: unknown = JSON.parse(text);
+  return baseSchema.parse({
+    history,
+    disks: manifest!.vm.disks.map((disk) => disk.name),
+    files: manifest!.files,
+  });
 }

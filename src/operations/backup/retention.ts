@@ -1,4 +1,10 @@
-/** Which points of a repository are kept. */
+/**
+ * Which points of a repository are kept. No clock is read here, so nothing expires while backups fail.
+ *
+ * A repository has a time of its own, which follows the points' clocks but stands still across a jump. It orders the points, and
+ * gives their ages. A long pause looks like a jump, and is treated as one.
+ */
+import type { Timing } from '../../api/backup-manifest.js';
 import { bounds } from '../../lib/bounds.js';
 
 export interface Retention {
@@ -6,31 +12,79 @@ export interface Retention {
   readonly keepWeekly: number;
 }
 
+export interface Timed {
+  /** By its host's clock, in milliseconds since 1970. */
+  readonly at: number;
+  readonly timing: Timing;
+}
+
 const dayMs = 86_400_000;
+const weekMs = 7 * dayMs;
 
 /** In UTC. Weeks begin on Monday, and 1970 began on a Thursday. */
-const dayOf = (at: number): number => Math.floor(at / dayMs);
-const weekOf = (at: number): number => Math.floor((dayOf(at) + 3) / 7);
+export const dayOf = (at: number): number => Math.floor(at / dayMs);
+export const weekOf = (at: number): number => Math.floor((dayOf(at) + 3) / 7);
+
+/** Before the second point, daily backups are assumed. */
+export const firstTiming: Timing = { gapMs: dayMs, aheadMs: 0, jump: false };
+
+export function repositoryTime({ at, timing }: Timed): number {
+  return at - timing.aheadMs;
+}
+
+/** Of a new point. `points`: the oldest first. */
+export function timingAfter(points: readonly Timed[], at: number): Timing {
+  const last = points.at(-1);
+  if (last === undefined) return firstTiming;
+  const gapMs = at - last.at;
+  // A pause that has occurred twice, such as a night or a weekend, is usual.
+  const pauses = points
+    .slice(1)
+    .map(({ timing }) => timing.gapMs)
+    .filter((gap) => gap <= weekMs + dayMs);
+  const usualMs = Math.max(last.timing.gapMs, pauses.sort((a, b) => b - a)[1] ?? 0, 0);
+  const jump = gapMs <= 0 || gapMs > 2 * usualMs + bounds.backupClockSkewMs;
+  return { gapMs, jump, aheadMs: jump ? at - repositoryTime(last) - 1 : last.timing.aheadMs };
+}
 
 /**
- * `points`: the oldest first. Kept are those of the last 24 hours, and the first of each of the last days and weeks that have
- * any. All counts back from the newest point, so nothing expires while backups fail.
+ * `points`: the oldest first. Kept are those of the last 24 hours, and the first of each of the last days and weeks that have any.
+ * A point that cannot be restored never takes the place of one that can.
  */
-export function expired<Point extends { readonly at: number }>(
+export function expired<Point extends Timed & { readonly problem: string | null }>(
   points: readonly Point[],
-  { keepDaily, keepWeekly }: Retention,
+  retention: Retention,
 ): Point[] {
-  const newest = points.at(-1)?.at ?? 0;
-  const firstOfLast = (count: number, periodOf: (at: number) => number): Point[] => {
+  const good = points.filter(({ problem }) => problem === null);
+  const kept = new Set([...keptOf(points, retention), ...keptOf(good, retention)]);
+  return points.filter((point) => !kept.has(point));
+}
+
+function keptOf(points: readonly Timed[], { keepDaily, keepWeekly }: Retention): Timed[] {
+  const ageMs = (point: Timed): number => repositoryTime(points.at(-1)!) - repositoryTime(point);
+  const firstOfLast = (count: number, periodOf: (at: number) => number, periodMs: number): Timed[] => {
     const firsts = points.filter(
       ({ at }, index) => index === 0 || periodOf(points[index - 1]!.at) !== periodOf(at),
     );
-    return firsts.slice(Math.max(firsts.length - count, 0));
+    // A jump to the end of a day or a week makes a short one.
+    return [...lastOf(firsts, count), ...firsts.filter((point) => ageMs(point) < (count - 1) * periodMs)];
   };
-  const kept = new Set([
-    ...points.filter(({ at }) => newest - at < dayMs).slice(-bounds.backupRecentPoints),
-    ...firstOfLast(keepDaily, dayOf),
-    ...firstOfLast(keepWeekly, weekOf),
-  ]);
-  return points.filter((point) => !kept.has(point));
+  return [
+    ...lastOf(
+      points.filter((point) => ageMs(point) < dayMs),
+      bounds.backupRecentPoints,
+    ),
+    ...firstOfLast(keepDaily, dayOf, dayMs),
+    ...firstOfLast(keepWeekly, weekOf, weekMs),
+  ];
+}
+
+/** Those that follow a jump are not counted, up to a bound. */
+function lastOf(points: readonly Timed[], count: number): Timed[] {
+  let first = points.length;
+  for (let counted = 0, jumps = 0; first > 0 && counted < count;) {
+    first--;
+    if (!points[first]!.timing.jump || ++jumps > bounds.backupJumpsKept) counted++;
+  }
+  return points.slice(first);
 }

@@ -1,6 +1,6 @@
 /** Making a new cluster from a backup. */
 import { mkdirSync, statSync } from 'node:fs';
-import { dirname, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 
 import { addMedia } from '../../adapters/qemu/media.js';
 import { manifestSuffix, partsOf } from '../../api/backup-manifest.js';
@@ -10,29 +10,30 @@ import { parseConfig } from '../../api/config.js';
 import type { ClusterConfig } from '../../api/config.js';
 import { pinnedHardware } from '../../api/hardware-config.js';
 import type { ClusterPlace } from '../../api/lifecycle.js';
-import { Progress } from '../../import/progress.js';
-import { convertImage, imageInfo } from '../../import/qemu-image.js';
-import type { ImageFile } from '../../import/qemu-image.js';
-import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
+import { writeForced } from '../../lib/forced-file.js';
 import { Interrupt } from '../../lib/interrupt.js';
-import { verifyFiles } from '../backup/backup-files.js';
-import type { ExpectedFile } from '../backup/backup-files.js';
+import { Catalog } from '../backup/catalog.js';
 import { OpenedBackup } from '../backup/opened-backup.js';
-import { backingOf, chainOf, manifestOf, pointAt } from '../backup/points.js';
-import { whileUnpruned } from '../backup/repository.js';
+import { manifestOf } from '../backup/points.js';
+import type { PointChoice } from '../backup/points.js';
+import { whileUnpruned } from '../backup/repository-directory.js';
+import { verifiedSource } from '../backup/restore-source.js';
+import type { Reader, RestoreSource } from '../backup/restore-source.js';
+import { salvagedSource } from '../backup/salvage.js';
 import { addBootFile, withOwnBootFiles } from './boot-files.js';
 import { describeCluster, makeCluster, refuseUsed } from './create.js';
 import type { ClusterSpec } from './create.js';
 import type { Output } from '../output.js';
-import { stepProgress } from '../progress.js';
 import { findTwins, twinText, writeOrigin } from '../lifecycle/twins.js';
 
 export interface RestoreParams {
   /** The backup's first image, its manifest, or a repository. */
   readonly file: string;
-  /** Of a repository, the newest point up to this time is restored. Absent: the newest. */
-  readonly at?: number | undefined;
+  /** Of a repository. Absent: the point that was made last. */
+  readonly at?: PointChoice | undefined;
+  /** Restores what can be read of a damaged backup. */
+  readonly salvage?: boolean;
   /** null: as in the backup. */
   readonly cluster: Omit<ClusterSpec, 'name' | 'nodes'> & {
     readonly name: string | null;
@@ -47,32 +48,23 @@ export interface RestoreParams {
   };
 }
 
-interface Backup {
-  /** Its first image. */
-  readonly file: string;
-  readonly manifest: BackupManifest;
-  readonly opened: OpenedBackup;
-}
+const salvageReport = 'salvage.json';
 
-/** Reads all of a backup, and changes nothing. Errors: BACKUP_INVALID, INTERRUPTED. */
-export function verifyBackup(given: string, output: Output, at?: number): Promise<BackupManifest> {
-  return withBackup(given, at, async (backup, interrupt) => {
-    await verify(backup, interrupt, output);
-    return backup.manifest;
-  });
+/** Reads all of a backup. In a repository it records the damage that it finds. Errors: BACKUP_INVALID, INTERRUPTED. */
+export function verifyBackup(given: string, output: Output, at?: PointChoice): Promise<BackupManifest> {
+  return withBackup(given, at, output, async (reader) => (await verifiedSource(reader)).manifest);
 }
 
 /** Does not start the VM. Errors: BACKUP_INVALID, USAGE, INTERRUPTED, those of makeCluster; nothing is left then. */
 export function restoreVm(directory: string, params: RestoreParams, output: Output): Promise<void> {
-  return withBackup(params.file, params.at, (backup, interrupt) =>
-    restoreFrom(directory, backup, params, interrupt, output),
-  );
+  return withBackup(params.file, params.at, output, (reader) => restoreFrom(directory, reader, params));
 }
 
 async function withBackup<T>(
   given: string,
-  at: number | undefined,
-  work: (backup: Backup, interrupt: Interrupt) => Promise<T>,
+  at: PointChoice | undefined,
+  output: Output,
+  work: (reader: Reader) => Promise<T>,
 ): Promise<T> {
   const path = firstImage(given);
   const isRepository = statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
@@ -80,10 +72,10 @@ async function withBackup<T>(
     throw new FalconError('USAGE', `--at needs a repository, and ${given} is none`);
   const interrupt = new Interrupt();
   const read = async (): Promise<T> => {
-    const file = isRepository ? pointAt(path, at ?? Infinity).file : path;
+    const file = isRepository ? new Catalog(path).choose(at).file : path;
     const opened = new OpenedBackup(dirname(file));
     try {
-      return await work({ file, manifest: manifestOf(file, opened.locate), opened }, interrupt);
+      return await work({ file, opened, interrupt, output });
     } finally {
       opened.close();
     }
@@ -98,32 +90,11 @@ async function withBackup<T>(
   }
 }
 
-/** Returns the disks. */
-async function verify(backup: Backup, interrupt: Interrupt, output: Output): Promise<ImageFile[]> {
-  const { file, manifest, opened } = backup;
-  const chains = manifest.files.map((one) => chainOf(file, one, opened.locate));
-  const files = chains.flat();
-  const onProgress = stepProgress(interrupt, output);
-  await verifyFiles(files, (bytes, ofBytes) => onProgress('verifying', bytes, ofBytes), opened.locate);
-  const progress = new Progress(output, interrupt);
-  const disks: ImageFile[] = [];
-  for (const [index, { sizeMiB }] of manifest.vm.disks.entries())
-    disks.push(await checkedDisk(backup, chains[index]!, sizeMiB * mebibyte, progress));
-  output.out(
-    `the backup of ${manifest.cluster} from ${manifest.createdAt} is intact (${files.length + 1} files)`,
-  );
-  return disks;
-}
-
-async function restoreFrom(
-  directory: string,
-  backup: Backup,
-  params: RestoreParams,
-  interrupt: Interrupt,
-  output: Output,
-): Promise<void> {
-  const { manifest, opened } = backup;
+async function restoreFrom(directory: string, reader: Reader, params: RestoreParams): Promise<void> {
+  const { file, opened, interrupt, output } = reader;
   refuseUsed(directory);
+  const salvaged = params.salvage === true ? await salvagedSource(reader) : null;
+  const manifest = salvaged?.manifest ?? manifestOf(file, opened.locate);
   const spec: ClusterSpec = {
     ...params.cluster,
     name: params.cluster.name ?? manifest.cluster.replace(/-[0-9a-f]{8}$/, ''),
@@ -132,14 +103,21 @@ async function restoreFrom(
     durability: params.cluster.durability ?? manifest.durability,
   };
   const config = await describeRestored(directory, manifest, spec, params.machine, output);
-  const disks = await verify(backup, interrupt, output);
+  const source = salvaged ?? (await verifiedSource(reader));
   const fill = async (real: string): Promise<void> => {
-    const job = { ...backup, place: { directory: real, config }, disks, interrupt, output };
-    for (const part of partsOf(manifest.vm)) await restorePart(job, part);
+    for (const part of partsOf(manifest.vm)) {
+      await restorePart({ directory: real, config }, source, part);
+      interrupt.check();
+    }
     opened.requireUnchanged();
     writeOrigin(real, { from: manifest.cluster, allowTwin: false });
   };
   await makeCluster(directory, config, spec, output, fill, manifest.vm.cpuModel);
+  if (salvaged !== null && salvaged.doubts.length > 0) {
+    const report = join(directory, salvageReport);
+    writeForced(report, `${JSON.stringify(salvaged.doubts, null, 2)}\n`, 'w');
+    output.out(`it was salvaged from a damaged backup; ${report} lists what is doubtful`);
+  }
   for (const twin of await findTwins(openPlace(directory))) output.say(`warning: ${twinText(twin)}`);
   output.out(`it has the addresses of ${manifest.cluster}; falcon up starts it`);
 }
@@ -179,48 +157,15 @@ async function describeRestored(
   });
 }
 
-interface Job extends Backup {
-  readonly place: ClusterPlace;
-  readonly disks: readonly ImageFile[];
-  readonly interrupt: Interrupt;
-  readonly output: Output;
-}
-
-async function restorePart(job: Job, part: BackupPart): Promise<void> {
-  const { directory } = job.place;
-  const path = job.opened.locate(`${job.file}${part.suffix}`)!;
-  if (part.role === 'disk') await restoreDisk(job, part.index);
-  else if (part.role === 'cdrom' || part.role === 'uefi-vars')
-    await addMedia(mediaDirectory(directory), path);
-  else await addBootFile(directory, part.role, path, job.manifest.kernelAppend);
-  job.interrupt.check();
-}
-
-/**
- * With its backing files as the manifests name them; no image may name another. The format is never guessed: a guest decides
- * what its raw disk looks like. Errors: BACKUP_INVALID, IMAGE_UNUSABLE.
- */
-async function checkedDisk(
-  { file, manifest: { format }, opened }: Backup,
-  chain: readonly ExpectedFile[],
-  bytes: number,
-  progress: Progress,
-): Promise<ImageFile> {
-  const layers = chain.map(({ path }) => opened.image(path, format));
-  for (const [depth, { path }] of chain.entries()) {
-    const info = await imageInfo(layers[depth]!, progress);
-    const named = format === 'raw' ? null : backingOf(opened.locate(path));
-    const backing = chain[depth + 1]?.path ?? null;
-    if ((named && resolve(dirname(file), named)) === backing && (depth > 0 || info.bytes === bytes)) continue;
-    const kind = backing === null ? 'a self-contained image' : `an overlay of ${backing}`;
-    throw new FalconError('BACKUP_INVALID', `${path} is not ${kind} of ${bytes} bytes`);
+async function restorePart(place: ClusterPlace, source: RestoreSource, part: BackupPart): Promise<void> {
+  if (part.role === 'disk') {
+    const target = diskPlaces(place, place.config.nodes[0]!)[part.index]!;
+    mkdirSync(dirname(target.path), { recursive: true, mode: 0o700 });
+    return source.writeDisk(part.index, target);
   }
-  return layers.reduceRight((backing, layer) => ({ ...layer, backing }));
-}
-
-async function restoreDisk({ place, disks, interrupt, output }: Job, index: number): Promise<void> {
-  const target = diskPlaces(place, place.config.nodes[0]!)[index]!;
-  const progress = new Progress(output, interrupt);
-  mkdirSync(dirname(target.path), { recursive: true, mode: 0o700 });
-  await convertImage(disks[index]!, target, progress);
+  const path = source.locate(part);
+  if (path === null) return;
+  if (part.role === 'cdrom' || part.role === 'uefi-vars')
+    await addMedia(mediaDirectory(place.directory), path);
+  else await addBootFile(place.directory, part.role, path, source.manifest.kernelAppend);
 }

@@ -1,0 +1,249 @@
+/** All that is known of a repository's points without reading their images. It reads each manifest once, and no damaged file makes it fail. */
+import { lstatSync, readdirSync } from 'node:fs';
+import type { Stats } from 'node:fs';
+import { join } from 'node:path';
+
+import { manifestSuffix } from '../../api/backup-manifest.js';
+import type { BackupManifest } from '../../api/backup-manifest.js';
+import { asFalconError, FalconError } from '../../lib/errors.js';
+import { sectorBytes } from '../../lib/file-kinds.js';
+import { byName, checksumFault, sizeFault } from './backup-files.js';
+import type { ExpectedFile } from './backup-files.js';
+import { damagedSuffix, expiredSuffix, readChecks } from './point-records.js';
+import type { Check, Checks } from './point-records.js';
+import { awaitedBy, backingOf, manifestOf, pointOfName, timeOfName, trimmedText } from './points.js';
+import type { PointChoice } from './points.js';
+import type { Layer } from './prune-plan.js';
+import { ownerOf } from './repository-directory.js';
+import { firstTiming, repositoryTime } from './retention.js';
+import type { Timed } from './retention.js';
+
+export interface PointFile extends ExpectedFile {
+  /** The name of its point. */
+  readonly point: string;
+  /** Hard links to one file have the same. */
+  readonly identity: string;
+  readonly roomBytes: number;
+  /** null: it is missing. */
+  readonly status: Stats | null;
+}
+
+interface Found extends Timed {
+  readonly name: string;
+  /** Its first image. */
+  readonly file: string;
+  /** What follows its name in the names of the directory, whoever has made those files. */
+  readonly suffixes: readonly string[];
+  /** null, and `unreadable` says why: nothing proves that the point is this repository's. */
+  readonly manifest: BackupManifest | null;
+  readonly unreadable: string | null;
+  readonly files: readonly PointFile[];
+}
+
+export interface Point extends Found, Layer {
+  readonly disks: readonly PointFile[];
+  /** Why it cannot be restored; null: nothing is known. */
+  readonly problem: string | null;
+}
+
+interface ChainState {
+  readonly fault: string | null;
+  readonly awaited: readonly string[];
+}
+
+export class Catalog {
+  readonly directory: string;
+  /** In the order in which they were made, with the expired ones. */
+  readonly all: readonly Point[];
+  readonly listed: readonly Point[];
+  private readonly suffixes = new Map<string, string[]>();
+  private readonly found: ReadonlyMap<string, Found>;
+  private readonly links = new Map<string, PointFile[]>();
+  private readonly damaged: Set<string>;
+  private readonly chains = new Map<PointFile, ChainState>();
+  private readonly checks = new Map<string, Checks>();
+
+  /** `damaged`: identities of files, for damage that may have no marker. Errors: BACKUP_INVALID if it is no repository. */
+  constructor(directory: string, damaged: Iterable<string> = []) {
+    this.damaged = new Set(damaged);
+    this.directory = directory;
+    const { cluster } = ownerOf(directory);
+    for (const name of readdirSync(directory).sort()) {
+      const point = pointOfName(name);
+      if (point !== null) append(this.suffixes, point, name.slice(point.length));
+    }
+    const found: Found[] = [];
+    for (const [name, suffixes] of this.suffixes)
+      if (['', manifestSuffix, expiredSuffix].some((suffix) => suffixes.includes(suffix)))
+        found.push(readPoint({ name, file: join(directory, name), suffixes }, cluster, found.at(-1)));
+    found.sort((a, b) => repositoryTime(a) - repositoryTime(b));
+    this.found = new Map(found.map((point) => [point.name, point]));
+    for (const file of found.flatMap(({ files }) => files)) {
+      append(this.links, file.identity, file);
+      if (this.suffixes.get(file.point)!.includes(`${file.suffix}${damagedSuffix}`))
+        this.damaged.add(file.identity);
+    }
+    this.all = found.map((point, index) => this.judge(point, found[index - 1]));
+    this.listed = this.all.filter(({ expired }) => !expired);
+  }
+
+  /** Without `choice` the one that was made last. Errors: BACKUP_INVALID, USAGE. */
+  choose(choice?: PointChoice): Point {
+    const { directory, listed } = this;
+    if (listed.length === 0) throw new FalconError('BACKUP_INVALID', `${directory} has no point yet`);
+    if (choice === undefined) return listed.at(-1)!;
+    const byTime = listed.toSorted((a, b) => a.at - b.at);
+    const point = byTime.findLast(({ name, at }) =>
+      typeof choice === 'string' ? name === choice : at <= choice,
+    );
+    if (point !== undefined) return point;
+    if (typeof choice === 'string')
+      throw new FalconError('USAGE', `${directory} has no point ${choice}; see falcon points list`);
+    throw new FalconError(
+      'USAGE',
+      `the oldest point of ${directory} is from ${new Date(byTime[0]!.at).toISOString()}`,
+    );
+  }
+
+  /** Whether a file begins with this name, or an overlay refers to it. */
+  isTaken(name: string): boolean {
+    return this.suffixes.has(name) || this.all.some(({ parents }) => parents.includes(name));
+  }
+
+  backingOf({ parent, suffix }: PointFile): PointFile | undefined {
+    return this.found.get(parent ?? '')?.files.find((file) => file.suffix === suffix);
+  }
+
+  /** The files, then their backing files as far as the manifests lead, each once. */
+  withBacking(files: readonly PointFile[]): PointFile[] {
+    const all = new Set(files);
+    for (const file of all) all.add(this.backingOf(file) ?? file);
+    return [...all];
+  }
+
+  /** All names of the file. */
+  linksOf({ identity }: PointFile): readonly PointFile[] {
+    return this.links.get(identity)!;
+  }
+
+  /** What is known to be wrong with the file itself. */
+  faultOf(file: PointFile): string | null {
+    return sizeFault(file, file.status) ?? (this.damaged.has(file.identity) ? checksumFault(file) : null);
+  }
+
+  checkOf({ point, suffix, sha256 }: PointFile): Check | null {
+    if (!this.checks.has(point)) this.checks.set(point, readChecks(join(this.directory, point)));
+    const check = this.checks.get(point)![suffix];
+    return check?.sha256 === sha256 ? check : null;
+  }
+
+  /** Points are judged oldest first, so this finds the backing file's result at once. */
+  chainState(file: PointFile): ChainState {
+    const known = this.chains.get(file);
+    if (known !== undefined) return known;
+    this.chains.set(file, { fault: `${file.path} is its own backing file`, awaited: [] });
+    const backing = this.backingOf(file);
+    const below =
+      backing === undefined ? { fault: this.whyNoBacking(file), awaited: [] } : this.chainState(backing);
+    const state = {
+      fault: this.faultOf(file) ?? below.fault,
+      awaited: awaitedBy(file.point, file, below.awaited),
+    };
+    this.chains.set(file, state);
+    return state;
+  }
+
+  private whyNoBacking({ path, parent, suffix }: PointFile): string | null {
+    if (parent === undefined) return null;
+    return (
+      this.found.get(parent)?.unreadable ??
+      `${path} needs ${join(this.directory, parent)}${suffix}, which is missing`
+    );
+  }
+
+  private judge(point: Found, previous: Found | undefined): Point {
+    const { manifest, files, suffixes } = point;
+    const disks = files.slice(0, manifest?.vm.disks.length);
+    const problems = files.map((file) => {
+      const { fault, awaited } = this.chainState(file);
+      return fault ?? (awaited.length > 0 ? trimmedText(file.path) : null);
+    });
+    return {
+      ...point,
+      disks,
+      expired: suffixes.includes(expiredSuffix),
+      parents: this.parentsOf(point, previous),
+      bytes: disks.reduce((sum, { roomBytes }) => sum + roomBytes, 0),
+      intact: manifest !== null && disks.every((disk) => this.faultOf(disk) === null),
+      complete: manifest !== null && disks.every((_disk, index) => problems[index] === null),
+      problem: point.unreadable ?? problems.find((problem) => problem !== null) ?? null,
+    };
+  }
+
+  /** A point that is away may come back, and then needs the one before it. */
+  private parentsOf(point: Found, previous: Found | undefined): string[] {
+    const named =
+      point.manifest === null ? parentsByHeaders(point) : point.files.flatMap(({ parent }) => parent ?? []);
+    const isAway = (name: string): boolean => this.found.get(name)?.manifest == null;
+    const nearness = (name: string): number =>
+      isAway(name) ? Number.MAX_VALUE : repositoryTime(this.found.get(name)!);
+    const assumed = previous !== undefined && named.some(isAway) ? [previous.name] : [];
+    return [...new Set([...named, ...assumed])].sort((a, b) => nearness(b) - nearness(a));
+  }
+}
+
+function append<T>(lists: Map<string, T[]>, key: string, item: T): void {
+  if (!lists.has(key)) lists.set(key, []);
+  lists.get(key)!.push(item);
+}
+
+/** `previous`: by name. Earlier releases record no timing, and name each point after all others. */
+function readPoint(
+  names: Pick<Found, 'name' | 'file' | 'suffixes'>,
+  cluster: string | null,
+  previous: Found | undefined,
+): Found {
+  const { name, file } = names;
+  const at = timeOfName(name);
+  const timing = { ...firstTiming, ...(previous && { gapMs: at - previous.at }) };
+  const unproven = (unreadable: string): Found => {
+    const aheadMs = previous?.timing.aheadMs ?? 0;
+    return { ...names, at, timing: { ...timing, aheadMs }, manifest: null, unreadable, files: [] };
+  };
+  let manifest: BackupManifest;
+  try {
+    manifest = manifestOf(file);
+  } catch (error) {
+    return unproven(asFalconError(error).detail);
+  }
+  if (manifest.cluster !== cluster || manifest.history === undefined)
+    return unproven(`${file} is a backup of ${manifest.cluster} that was not made in this repository`);
+  const files = manifest.files.map((one): PointFile => {
+    const path = `${file}${one.suffix}`;
+    const status = statusOf(path);
+    const identity = status !== null && status.nlink > 1 ? `${status.ino} ${one.sha256}` : path;
+    const roomBytes =
+      status === null ? 0 : one.trimmed === undefined ? status.size : status.blocks * sectorBytes;
+    return { ...one, path, point: name, status, identity, roomBytes };
+  });
+  return { ...names, at, timing: manifest.timing ?? timing, manifest, unreadable: null, files };
+}
+
+function statusOf(path: string): Stats | null {
+  try {
+    return lstatSync(path);
+  } catch {
+    return null;
+  }
+}
+
+function parentsByHeaders({ file, suffixes }: Found): string[] {
+  const images = suffixes.filter((suffix) => /^(\.\d+)?$/.test(suffix));
+  return images.flatMap((suffix) => {
+    try {
+      return pointOfName(backingOf(byName(`${file}${suffix}`)) ?? '') ?? [];
+    } catch {
+      return [];
+    }
+  });
+}

@@ -1,0 +1,156 @@
+/** Listing, verifying and removing points, on the machine that has the repository. */
+import { basename } from 'node:path';
+import { createInterface } from 'node:readline';
+import { text } from 'node:stream/consumers';
+
+import { z } from 'zod';
+
+import { recoverStaging } from '../../adapters/snapshot/backup-staging.js';
+import type { BackupTarget } from '../../api/backup-target.js';
+import { startSsh, startSshAsUser } from '../../hosts/ssh.js';
+import { FalconError } from '../../lib/errors.js';
+import { Interrupt } from '../../lib/interrupt.js';
+import { oneLine } from '../../lib/one-line.js';
+import { formatBytes } from '../../lib/units.js';
+import type { Output } from '../output.js';
+import { stepProgress } from '../progress.js';
+import { endOfCommand } from './backup-remote.js';
+import { Catalog } from './catalog.js';
+import type { Point } from './catalog.js';
+import { describePoints, reportSchema, usedBytes } from './point-list.js';
+import type { PointReport } from './point-list.js';
+import type { PointChoice } from './points.js';
+import { expiredBy, Pruner } from './prune.js';
+import { lockForPruning, lockForWriting, ownerOf, whileUnpruned } from './repository-directory.js';
+import type { Retention } from './retention.js';
+import { Verifier } from './verifier.js';
+import { Work } from './work.js';
+
+export interface RepositoryPlace {
+  readonly target: BackupTarget;
+  /** The ssh destination of a host that mounts the directory; null: none is needed. */
+  readonly host: string | null;
+}
+
+/** Runs `here`, or over ssh `falcon points` with `words`. Errors: BACKUP_INVALID, BACKUP_REFUSED, HOST_UNREACHABLE. */
+export async function atRepository(
+  { target, host }: RepositoryPlace,
+  [verb, ...words]: readonly [string, ...string[]],
+  here: (directory: string) => PointReport[] | Promise<PointReport[]>,
+  say: (line: string) => void = () => undefined,
+): Promise<PointReport[]> {
+  const ssh = target.ssh ?? host;
+  if (ssh === null) return here(target.directory);
+  const start = target.ssh === null ? startSsh : startSshAsUser;
+  const child = start(ssh, ['falcon', 'points', verb, target.directory, ...words, '--json']);
+  child.stdin.end();
+  createInterface(child.stderr).on('line', (line) => line.startsWith('falcon: ') || say(oneLine(line)));
+  const [out, failure] = await Promise.all([text(child.stdout), endOfCommand(ssh, child)]);
+  // A login shell may print something first.
+  const [json] = /\[(\{"at":.*\})?\]$/m.exec(out) ?? [];
+  if (json === undefined) throw failure ?? new FalconError('BACKUP_FAILED', `${ssh} has listed no points`);
+  return z
+    .array(reportSchema)
+    .parse(JSON.parse(json))
+    .map((report) => ({ ...report, name: basename(report.file) }));
+}
+
+/** The oldest first. Errors: those of atRepository. */
+export function listPoints(place: RepositoryPlace): Promise<PointReport[]> {
+  return atRepository(place, ['list'], (directory) => describePoints(new Catalog(directory)));
+}
+
+export interface VerifyParams {
+  /** Absent: all points. */
+  readonly choice?: PointChoice | undefined;
+  /** In MiB/s. */
+  readonly rate?: number | null;
+}
+
+/** Errors: BACKUP_INVALID, USAGE, INTERRUPTED. */
+export async function verifyPoints(
+  directory: string,
+  { choice, rate }: VerifyParams,
+  output: Output,
+): Promise<PointReport[]> {
+  const interrupt = new Interrupt();
+  return whileUnpruned(directory, interrupt, async () => {
+    const catalog = new Catalog(directory);
+    const points = choice === undefined ? catalog.listed : [catalog.choose(choice)];
+    const verifier = new Verifier(catalog, {
+      work: new Work(stepProgress(interrupt, output), rate),
+      warn: output.say,
+    });
+    await verifier.verify(catalog.withBacking(points.flatMap(({ files }) => files)));
+    return describePoints(new Catalog(directory, verifier.damaged), points);
+  }).finally(() => interrupt.dispose());
+}
+
+export interface RemoveParams {
+  /** Points by their names, or all that a retention does not keep. */
+  readonly which:
+    { readonly names: readonly string[]; readonly force: boolean } | { readonly retention: Retention | null };
+  readonly dryRun: boolean;
+  /** In MiB/s. */
+  readonly rate?: number | null;
+}
+
+/** Returns the points as they were. Errors: BACKUP_INVALID, BACKUP_REFUSED, BACKUP_FAILED, NOT_PRIVATE, USAGE, INTERRUPTED. */
+export async function removePoints(
+  given: string,
+  { which, dryRun, rate }: RemoveParams,
+  output: Output,
+): Promise<PointReport[]> {
+  if (dryRun) {
+    const catalog = new Catalog(given);
+    return describePoints(catalog, select(catalog, which, output));
+  }
+  ownerOf(given);
+  const { directory, lock } = lockForWriting(given);
+  const interrupt = new Interrupt();
+  let pruning: ReturnType<typeof lockForPruning> = null;
+  try {
+    pruning = lockForPruning(directory);
+    if (pruning === null)
+      throw new FalconError('BACKUP_REFUSED', `a restore or a verification is reading ${directory}`);
+    recoverStaging(directory);
+    const catalog = new Catalog(directory);
+    const points = select(catalog, which, output);
+    const reports = describePoints(catalog, points);
+    const pruner = new Pruner(catalog, {
+      work: new Work(stepProgress(interrupt, output), rate),
+      warn: output.say,
+    });
+    pruner.expire(points);
+    await pruner.compact();
+    output.say(`${formatBytes(Math.max(usedBytes(catalog) - usedBytes(pruner.catalog), 0))} freed`);
+    return reports;
+  } finally {
+    interrupt.dispose();
+    pruning?.release();
+    lock.release();
+  }
+}
+
+/** Errors: USAGE, BACKUP_REFUSED. */
+function select(catalog: Catalog, which: RemoveParams['which'], output: Output): Point[] {
+  if ('retention' in which) {
+    const points = expiredBy(catalog, which.retention);
+    const jump = catalog.listed
+      .filter((point) => !points.includes(point))
+      .findLast(({ timing }, index) => index > 0 && timing.jump);
+    if (jump !== undefined)
+      output.say(
+        `the pause or clock jump before ${jump.name} does not count towards the age of earlier points`,
+      );
+    return points;
+  }
+  const points = [...new Set(which.names)].map((name) => catalog.choose(name));
+  const good = catalog.listed.filter(({ problem }) => problem === null);
+  if (!which.force && good.length > 0 && good.every((point) => points.includes(point)))
+    throw new FalconError(
+      'BACKUP_REFUSED',
+      'no point that can be restored would be left; --force allows that',
+    );
+  return points;
+}

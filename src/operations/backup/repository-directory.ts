@@ -1,0 +1,212 @@
+/** The directory of a repository: whose it is, and its two locks. */
+import { createHash, randomUUID } from 'node:crypto';
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  renameSync,
+  statfsSync,
+  statSync,
+} from 'node:fs';
+import { basename, dirname, join } from 'node:path';
+
+import { z } from 'zod';
+
+import { takeLock } from '../../adapters/lock.js';
+import type { Lock } from '../../adapters/lock.js';
+import { manifestSuffix } from '../../api/backup-manifest.js';
+import { bounds } from '../../lib/bounds.js';
+import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
+import { syncDirectory, writeForced } from '../../lib/forced-file.js';
+import type { Interrupt } from '../../lib/interrupt.js';
+import { requirePrivate, squashedOwner } from '../../lib/private.js';
+import { tryRemove } from './point-records.js';
+import { manifestOf, pointOfName } from './points.js';
+
+const repositoryFile = 'repository.json';
+/** Whoever adds or removes points holds the first. Pruning also holds the second, as restores and verifications do. */
+const writeLock = '.lock';
+const pruneLock = '.prune-lock';
+/** Only the holder of the write lock uses these names. */
+export const scratchFiles = { image: '.merging', record: '.falcon-record' } as const;
+
+/** Earlier releases write no checksum. */
+const identitySchema = z.object({
+  version: z.int(),
+  id: z.string(),
+  cluster: z.string(),
+  sha256: z.string().optional(),
+});
+type Identity = z.infer<typeof identitySchema>;
+const identityVersion = 1;
+
+/** null: unknown. */
+interface Owner {
+  readonly id: string | null;
+  readonly cluster: string | null;
+}
+
+/** Errors: BACKUP_INVALID if it is no repository. */
+export function ownerOf(directory: string): Owner {
+  const owner = findOwner(directory);
+  if (owner !== null) return owner;
+  throw new FalconError(
+    'BACKUP_INVALID',
+    `${directory} is no backup repository: it has no ${repositoryFile}`,
+  );
+}
+
+export function isRepository(directory: string): boolean {
+  return findOwner(directory) !== null;
+}
+
+function findOwner(directory: string): Owner | null {
+  if (!existsSync(directory) || !statSync(directory).isDirectory()) return null;
+  const unknown = existsSync(join(directory, repositoryFile)) ? { id: null, cluster: null } : null;
+  return readIdentity(directory) ?? ownerByPoints(directory) ?? unknown;
+}
+
+/** null: it is missing or damaged. */
+function readIdentity(directory: string): Identity | null {
+  const path = join(directory, repositoryFile);
+  try {
+    if (!statSync(path).isFile()) return null;
+    const identity = identitySchema.parse(JSON.parse(readFileSync(path, 'utf8')));
+    return identity.sha256 === undefined || identity.sha256 === digestOf(identity) ? identity : null;
+  } catch {
+    return null;
+  }
+}
+
+function digestOf({ version, id, cluster }: Identity): string {
+  return createHash('sha256')
+    .update(JSON.stringify([version, id, cluster]))
+    .digest('hex');
+}
+
+function ownerByPoints(directory: string): Owner | null {
+  const manifests = readdirSync(directory).filter((name) => name === `${pointOfName(name)}${manifestSuffix}`);
+  for (const name of manifests.sort().reverse()) {
+    try {
+      const { cluster, history, repository = null } = manifestOf(join(directory, pointOfName(name)!));
+      if (history !== undefined) return { id: repository, cluster };
+    } catch {
+      continue;
+    }
+  }
+  return null;
+}
+
+/** Makes the directory unless `id` is given. Errors: BACKUP_REFUSED, NOT_PRIVATE. */
+export function prepareDirectory(directory: string, id: string | null): void {
+  const refusal = (why: string): FalconError => new FalconError('BACKUP_REFUSED', why);
+  if (!existsSync(dirname(directory)) && id === null)
+    throw refusal(`there is no directory ${dirname(directory)}; make it first`);
+  if (isRepository(directory)) return;
+  if (id !== null)
+    throw refusal(`${directory} has no repository: mount it, or make a new one with falcon schedule --to`);
+  try {
+    if (!existsSync(directory) || !statSync(directory).isDirectory()) mkdirSync(directory, { mode: 0o700 });
+  } catch (error) {
+    const isSquashed = errnoOf(error) === 'EACCES' && process.geteuid?.() === 0;
+    const hint = isSquashed
+      ? `; with root_squash, make ${basename(directory)} on the server, for its anonymous user`
+      : '';
+    throw new FalconError('NOT_PRIVATE', `${messageOf(error)}${hint}`, { cause: error });
+  }
+  const other = readdirSync(directory).find((name) => !/^(\.|lost\+found$)/.test(name));
+  if (other !== undefined)
+    throw refusal(`${directory} holds other files, such as ${other}; give the VM a directory of its own`);
+}
+
+/** `directory` is the real path. Errors: BACKUP_REFUSED, NOT_PRIVATE, LOCK_UNUSABLE. */
+export function lockForWriting(given: string): { readonly directory: string; readonly lock: Lock } {
+  const directory = realpathSync(given);
+  requirePrivate(directory, squashedOwner(directory));
+  if ((readIdentity(directory)?.version ?? 0) > identityVersion)
+    throw new FalconError('BACKUP_REFUSED', `${directory} needs a newer Falcon`);
+  const lock = takeLock(join(directory, writeLock), { anyOwner: true });
+  if (lock === null) throw new FalconError('BACKUP_REFUSED', `another backup is writing to ${directory}`);
+  return { directory, lock };
+}
+
+/** Returns the repository's id. `id`: the one that it must have. Errors: BACKUP_REFUSED. */
+export function requireOwner(directory: string, cluster: string, id: string | null): string {
+  const known = findOwner(directory);
+  if ((known?.cluster ?? cluster) !== cluster)
+    throw new FalconError(
+      'BACKUP_REFUSED',
+      `${directory} holds the backups of another VM, ${known?.cluster}`,
+    );
+  if (id !== null && (known?.id ?? id) !== id)
+    throw new FalconError(
+      'BACKUP_REFUSED',
+      `${directory} is another repository than the schedule's; run falcon schedule --to`,
+    );
+  const identity = { version: identityVersion, id: known?.id ?? id ?? randomUUID(), cluster };
+  if (readIdentity(directory)?.sha256 !== undefined) return identity.id;
+  try {
+    replaceRecord(
+      join(directory, repositoryFile),
+      `${JSON.stringify({ ...identity, sha256: digestOf(identity) })}\n`,
+    );
+  } catch (error) {
+    // Pruning may yet make room.
+    if (known === null || !isLackOfRoom(error)) throw error;
+  }
+  return identity.id;
+}
+
+/** Atomic and durable. The caller holds the write lock. Errors: those of the file system. */
+export function replaceRecord(path: string, text: string): void {
+  const scratch = join(dirname(path), scratchFiles.record);
+  try {
+    tryRemove(scratch);
+    writeForced(scratch, text, 'wx');
+    renameSync(scratch, path);
+    syncDirectory(dirname(path));
+  } catch (error) {
+    tryRemove(scratch);
+    throw error;
+  }
+}
+
+/** null: a restore or a verification is under way. Errors: LOCK_UNUSABLE. */
+export function lockForPruning(directory: string): Lock | null {
+  return takeLock(join(directory, pruneLock), { anyOwner: true });
+}
+
+/** Runs `read` while no pruning replaces an image. One who may not write to the repository reads at that risk. */
+export async function whileUnpruned<T>(
+  directory: string,
+  interrupt: Interrupt,
+  read: () => Promise<T>,
+): Promise<T> {
+  let lock: Lock | null = null;
+  try {
+    while (existsSync(join(directory, pruneLock)) && (lock = lockForPruning(directory)) === null) {
+      await interrupt.pause(bounds.statusWatchMs);
+      interrupt.check();
+    }
+  } catch (error) {
+    if (asFalconError(error).code !== 'LOCK_UNUSABLE') throw error;
+  }
+  try {
+    return await read();
+  } finally {
+    lock?.release();
+  }
+}
+
+/** Some network file systems report no size at all. */
+export function freeBytes(directory: string): number {
+  const { blocks, bavail, bsize } = statfsSync(directory);
+  return blocks === 0 ? Infinity : bavail * bsize;
+}
+
+/** By its text, since the error may come from qemu-img or over ssh. */
+export function isLackOfRoom(error: unknown): boolean {
+  return /no space left|quota exceeded|EDQUOT|system error -122/i.test(messageOf(error));
+}
