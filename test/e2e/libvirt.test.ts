@@ -56,10 +56,18 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
     'on another host a default domain loses only what is replaced anyway',
     { text },
   );
+  t.match(await shop.unprotect(['--check']), { status: 0 }, "this host's own domain needs no review");
+  writeFileSync(stored, text.replace("bridge='br0'", "bridge='storage'"));
+  const acceptanceOf = ({ out }: { out: string }): string[] => /--accept \w+/.exec(out)![0].split(' ');
+  const moved = await shop.unprotect();
+  t.match(moved, { status: 8, out: /^ {6}<source bridge="storage"\/>$/m }, 'a changed one is shown');
   const logged = text.replace('</serial>', `<log file='${shop.scratch}/log'/></serial>`);
   writeFileSync(stored, logged.replace(`${host.images}/shop.qcow2`, `${shop.scratch}/shop.qcow2`));
 
-  t.match(await shop.under(shop.unprotect()), {
+  const changed = await shop.unprotect(acceptanceOf(moved));
+  t.match(changed, { status: 8 }, 'a digest accepts no other definition');
+
+  t.match(await shop.under(shop.unprotect(acceptanceOf(changed))), {
     status: 0,
     out: /shop runs under libvirt/,
     err: /left out: devices\/serial\/log$/m,

@@ -5,6 +5,7 @@ import { DOMParser, onErrorStopParsing, XMLSerializer } from '@xmldom/xmldom';
 import type { Document, Element } from '@xmldom/xmldom';
 
 import { FalconError, messageOf } from '../../lib/errors.js';
+import { oneLine } from '../../lib/one-line.js';
 
 export type { Element };
 
@@ -121,6 +122,19 @@ export class DomainXml {
       nic.setAttribute('type', 'user');
     }
     return copy;
+  }
+
+  /** For people: one element on each line, indented. */
+  indented(): string[] {
+    let depth = 0;
+    return this.toString()
+      .split(/(?<=>)(?=<)/)
+      .map((line) => {
+        if (line.startsWith('</')) depth--;
+        const indent = '  '.repeat(depth);
+        if (!line.includes('</') && !line.endsWith('/>')) depth++;
+        return indent + oneLine(line);
+      });
   }
 
   toString(): string {

@@ -12,6 +12,10 @@ export interface Placeholder {
   readonly autostart: boolean;
   /** The directory of its first disk, or empty; null: an earlier release has not noted it. */
   readonly images: string | null;
+  /** The SHA-256 digest of the XML that it was running with; null: it was shut down, or an earlier release has not noted it. */
+  readonly digest: string | null;
+  /** Those that `falcon protect` has given its NICs on this host; none: not noted. */
+  readonly bridges: readonly string[];
   /** The definition to go back to; null: Falcon has the VM, and the domain's own disks are stale. */
   readonly original: string | null;
 }
@@ -31,14 +35,21 @@ export function standsFor(placeholder: DomainXml, cluster: string): boolean {
 
 /** `cluster`: null until Falcon has the VM. */
 export function placeholderXml(definition: string, placeholder: Placeholder, cluster: string | null): string {
-  const { directory, autostart, images, original } = placeholder;
+  const { directory, autostart, images, digest, bridges, original } = placeholder;
   const xml = new DomainXml(definition);
   const title = cluster === null ? 'Being moved into Falcon' : titleOf(cluster);
   const remedy =
     cluster === null ? 'run falcon protect again' : `to run it here: ${falconCommand('unprotect', cluster)}`;
   xml.put(xml.root, ['title', {}, title]);
   const metadata = childrenOf(xml.root, 'metadata')[0] ?? xml.append(xml.root, ['metadata']);
-  const attributes = { 'xmlns:falcon': namespace, directory, images, autostart: autostart ? 'yes' : 'no' };
+  const attributes = {
+    'xmlns:falcon': namespace,
+    directory,
+    images,
+    digest,
+    bridges: bridges.join() || null,
+    autostart: autostart ? 'yes' : 'no',
+  };
   xml.put(metadata, [tag, attributes, Buffer.from(original ?? '').toString('base64')]);
   for (const disk of xml.disks) xml.setImage(disk, { path: `/${title}; ${remedy}`, isDevice: false });
   return xml.toString();
@@ -53,6 +64,8 @@ export function readPlaceholder(definition: string): Placeholder | null {
     directory: attributeOf(metadata, tag, 'directory') ?? '',
     autostart: attributeOf(metadata, tag, 'autostart') === 'yes',
     images: attributeOf(metadata, tag, 'images'),
+    digest: attributeOf(metadata, tag, 'digest'),
+    bridges: attributeOf(metadata, tag, 'bridges')?.split(',') ?? [],
     original: Buffer.from(own.textContent ?? '', 'base64').toString() || null,
   };
 }

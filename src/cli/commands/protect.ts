@@ -86,11 +86,17 @@ export const unprotect: Command = {
       value: 'NAME',
       help: "the domain's bridge; a comma-separated list for several NICs [this host's]",
     },
+    accept: {
+      type: 'string',
+      value: 'DIGEST',
+      help: 'use the definition that an earlier run has printed for review',
+    },
   },
   async run(directory, options, output) {
     const params = {
       ...{ uri: options.needed('connect'), check: options.flag('check'), reboot: options.flag('reboot') },
       ...{ images: pathOf(options, 'images'), bridges: options.value('bridge')?.split(',') ?? [] },
+      accept: options.value('accept'),
     };
     await unprotectVm(directory, params, output);
     return exitCodes.ok;

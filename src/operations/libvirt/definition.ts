@@ -62,21 +62,25 @@ class Files {
 }
 
 /** What `falcon protect` has stored, or another host claims that it has; null: the VM did not come from a running domain. */
-function storedDefinition({ directory, config }: ClusterPlace): string | null {
+export function storedDefinition({ directory, config }: ClusterPlace): string | null {
   const { domain } = qemuVmOf(config);
   return domain === undefined
     ? null
     : readFileSync(join(mediaDirectory(directory), domain.definition), 'utf8');
 }
 
-/** `place`: as the node's replica has it. */
-export function definitionOf(place: ClusterPlace, node: NodeConfig, target: Target): Definition {
+/** `place`: as the node's replica has it. `stored`: from storedDefinition. */
+export function definitionOf(
+  place: ClusterPlace,
+  node: NodeConfig,
+  stored: string | null,
+  target: Target,
+): Definition {
   const files = new Files(place, target.images);
   const disks = diskPlaces(place, node).map(({ path, name }) => files.reach(path, `${name}.raw`));
   const media = (qemuVmOf(place.config).hardware?.cdroms ?? []).map(({ name, image }) =>
     image === null ? null : files.reach(join(mediaDirectory(place.directory), image), `${name}.iso`),
   );
-  const stored = storedDefinition(place);
   const xml = new DomainXml(stored ?? undefined);
   if (stored === null) describe(xml, place, node, target, files);
   else setBootFiles(xml, qemuVmOf(place.config), target.own, files);

@@ -216,7 +216,10 @@ async function copyLive(job: Job, inspected: Inspected, guest: RunningGuest): Pr
   );
   if ((await startCluster(directory, { noWait: true }, { ...output, out: output.say })) !== exitCodes.ok)
     throw new FalconError('MIGRATION_FAILED', 'not all replicas have started');
-  const blocking = await blockingDefinition(job);
+  const blocking = await blockingDefinition(job, {
+    digest: qemuVmOf(cluster.config).domain!.definition,
+    bridges: spec.bridges,
+  });
   const progress = new Progress(output, interrupt);
   const sources = guest.disks.map(({ source }) => source);
   const pid = await moveIn(domain, sources, cluster, (line) => {
@@ -235,7 +238,7 @@ async function copyAfterShutdown(job: Job, inspected: Inspected): Promise<OpenCl
   const { domain, info, interrupt, output } = job;
   const definition = await domain.xml('next');
   // First, so that nobody starts it between the shutdown and the copy.
-  await domain.libvirt.define(await blockingDefinition(job));
+  await domain.libvirt.define(await blockingDefinition(job, { digest: null, bridges: [] }));
   if ((await domain.state()) !== 'off') {
     output.say(`shutting ${info.name} down`);
     await domain.run('shutdown');
@@ -271,10 +274,17 @@ async function makeWaiting(
   return openCluster(directory);
 }
 
-async function blockingDefinition({ domain, directory, info }: Job): Promise<string> {
+async function blockingDefinition(
+  { domain, directory, info }: Job,
+  running: Pick<Placeholder, 'digest' | 'bridges'>,
+): Promise<string> {
   const original = await domain.xml('next');
   const { images } = new DomainXml(original);
-  return placeholderXml(original, { directory, autostart: info.autostart, images, original }, null);
+  return placeholderXml(
+    original,
+    { directory, autostart: info.autostart, images, original, ...running },
+    null,
+  );
 }
 
 /** Undoes steps 1 and 2. */

@@ -1,35 +1,34 @@
 /** What `falcon unprotect` will define, and what prevents that. Nothing here changes anything. */
 import { randomUUID } from 'node:crypto';
 import { existsSync, statSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { dirname } from 'node:path';
 
 import { DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import { readPlaceholder, standsFor } from '../../adapters/libvirt/placeholder.js';
 import type { Placeholder } from '../../adapters/libvirt/placeholder.js';
 import type { Libvirt } from '../../adapters/libvirt/virsh.js';
-import { mediaDirectory } from '../../api/cluster.js';
 import type { NodeConfig } from '../../api/config.js';
 import { verdictOf } from '../../api/protection.js';
 import type { ReplicaStatus } from '../../api/status.js';
 import { cardsOf } from '../../api/vm-config.js';
 import { qemuVmOf } from '../../api/vm-shape.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { hostedClusters } from '../../hosts/unit.js';
 import { byReboot } from '../../import/libvirt-command-line.js';
 import type { Obstacle } from '../../import/libvirt-command-line.js';
 import { asFalconError } from '../../lib/errors.js';
-import { readText } from '../../lib/forced-file.js';
-import { whyNotPrivate } from '../../lib/private.js';
 import { falconCommand } from '../../lib/shell.js';
-import { definitionOf } from './definition.js';
+import { definitionOf, storedDefinition } from './definition.js';
 import { replicaPlace } from './handover.js';
 import type { Release } from './handover.js';
+import { reviewDigest, unverifiedPart, wasAdoptedHere } from './provenance.js';
 
 export interface ReleaseWishes {
   readonly reboot: boolean;
   readonly bridges: readonly string[];
   /** null: where the domain had its first disk on this host, else libvirt's default. */
   readonly images: string | null;
+  /** The digest of a definition that the operator has reviewed. */
+  readonly accept?: string | null;
 }
 
 export interface ReleasePlan {
@@ -37,6 +36,8 @@ export interface ReleasePlan {
   readonly obstacles: readonly Obstacle[];
   /** What was left out of the stored domain. */
   readonly dropped: readonly string[];
+  /** The operator has to see the definition; an obstacle says why. */
+  readonly needsReview: boolean;
 }
 
 const defaultImages = '/var/lib/libvirt/images';
@@ -74,8 +75,9 @@ export async function planRelease(
   const lacksBridges = bridges.length !== nics && (bridges.length > 0 || vm.domain === undefined);
   if (lacksBridges)
     obstacles.push({ what: `the VM has ${nics} NICs`, remedy: 'name a bridge for each with --bridge' });
-  const images = wishes.images ?? imagesOf(placeholder, vm.domain?.definition);
-  const { xml, links, dropped } = definitionOf(place, node, {
+  const stored = storedDefinition(place);
+  const images = wishes.images ?? imagesOf(placeholder, stored);
+  const { xml, links, dropped } = definitionOf(place, node, stored, {
     name,
     uuid,
     images,
@@ -90,31 +92,41 @@ export async function planRelease(
       what: `${images} is missing, or not on the file system of ${apart.from}`,
       remedy: "name a directory there that libvirt's QEMU may enter with --images",
     });
-  await libvirt.commandLine(new DomainXml(xml).withoutNetworks().toString()).catch((error: unknown) => {
+  const configured = wishes.bridges.length > 0 ? [] : node.bridges;
+  const unverified = unverifiedPart({ place, stored, placeholder, bridges: configured });
+  // A random UUID differs in the next run.
+  const digest = reviewDigest(uuid === vm.hardware?.uuid ? xml : xml.replace(uuid, ''));
+  const needsReview = unverified !== null && wishes.accept !== digest;
+  if (needsReview)
     obstacles.push({
-      what: asFalconError(error).detail,
-      remedy: 'install what the domain needs on this host',
+      what: `another host could have chosen the domain's ${unverified}`,
+      remedy: `review the definition above, and pass --accept ${digest}`,
     });
-  });
+  else obstacles.push(...(await obstaclesInLibvirt(libvirt, xml)));
   return {
     release: { step: 'releasing', uuid, xml, links, autostart: placeholder?.autostart ?? false },
     obstacles,
     dropped,
+    needsReview,
   };
 }
 
-/** Root makes files there, so the replica's copy of the domain has no say. `definition`: that copy's digest. */
-function imagesOf(placeholder: Placeholder | null, definition: string | undefined): string {
-  if (placeholder === null || definition === undefined) return defaultImages;
-  const images = placeholder.images ?? imagesAtAdoption(placeholder, definition);
+/** Root makes files there, so only this host's own `falcon protect` decides. */
+function imagesOf(placeholder: Placeholder | null, stored: string | null): string {
+  if (placeholder === null || stored === null) return defaultImages;
+  const images =
+    placeholder.images ??
+    (wasAdoptedHere(stored, placeholder) ? new DomainXml(stored).images : defaultImages);
   return existsSync(images) ? images : defaultImages;
 }
 
-/** For a placeholder of an earlier release. The operator's directory, which it names, receives no files from other hosts. */
-function imagesAtAdoption({ directory }: Placeholder, definition: string): string {
-  const isOwn = dirname(directory) !== hostedClusters && whyNotPrivate(directory) === null;
-  const text = isOwn ? readText(join(mediaDirectory(directory), definition)) : null;
-  return text === null ? defaultImages : new DomainXml(text).images;
+function obstaclesInLibvirt(libvirt: Libvirt, xml: string): Promise<Obstacle[]> {
+  return libvirt.commandLine(new DomainXml(xml).withoutNetworks().toString()).then(
+    () => [],
+    (error: unknown) => [
+      { what: asFalconError(error).detail, remedy: 'install what the domain needs on this host' },
+    ],
+  );
 }
 
 async function obstaclesInCluster(

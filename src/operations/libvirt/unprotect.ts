@@ -11,6 +11,7 @@ import { linkSync, rmSync, statSync } from 'node:fs';
 import { connect } from 'node:net';
 import { dirname } from 'node:path';
 
+import { DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import {
   awaitMigration,
   endMigration,
@@ -95,11 +96,18 @@ export async function unprotectVm(directory: string, params: UnprotectParams, ou
     }
     const primary = await requirePrimary(cluster, 'MIGRATION_REFUSED', 'there is no primary');
     const node = here.find(({ name }) => name === primary.node) ?? here[0]!;
-    const { release, obstacles, dropped } = await planRelease(libvirt, cluster, node, primary, params);
+    const { release, obstacles, dropped, needsReview } = await planRelease(
+      libvirt,
+      cluster,
+      node,
+      primary,
+      params,
+    );
     if (dropped.length > 0)
       output.say(
         `warning: these settings of the domain concern the host, and are left out: ${dropped.join(', ')}`,
       );
+    if (needsReview) for (const line of new DomainXml(release.xml).indented()) output.out(line);
     refuseObstacles(obstacles, output);
     if (params.check) return output.out(`${nameOfVm(cluster)} can be handed to libvirt`);
     const job = { libvirt, cluster: await leaveAlone(cluster, node, output), node, release, output };
