@@ -112,7 +112,10 @@ export class Parts {
       log: (level, text) => logger[level](text),
     });
     const hasDisks = config.vm.kind === 'qemu' && config.vm.disks.length > 0;
-    this.disks = hasDisks ? new DiskNoteFile(paths.directory, diskPlaces(this.shaped, node), warn) : null;
+    const isOnlyHost = config.nodes.filter(({ vm }) => vm).length === 1;
+    this.disks = hasDisks
+      ? new DiskNoteFile(paths.directory, diskPlaces(this.shaped, node), warn, undefined, isOnlyHost)
+      : null;
     this.vm = makeGuest(this.shaped, node, replica, warn);
     this.volumes = new HostVolumes({
       logDirectories: [paths.directory, paths.wal],

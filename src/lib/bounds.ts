@@ -157,6 +157,8 @@ export const defaultBounds = {
   guestCdromsMax: 4,
   /** ATA and virtio-blk have room for no more. */
   diskSerialMaxChars: 20,
+  /** A replaced image that begins with so many zeros is blank. */
+  diskBlankBytes: 64 * 1024 * 1024,
   /** How often a guest's agent is asked whether it answers, and then whether it is frozen. */
   agentPingMs: 1_000,
   /** A freeze waits so long for an agent that has never responded to this host. */

@@ -94,6 +94,7 @@ void t.test('a device that is rolled back is outdated', { skip }, async (t) => {
 
 void t.test('the samples outlast a restart and an idle guest', { skip }, async (t) => {
   const member = new Member(t);
+  member.write(0);
   const rollBack = member.snapshot();
   await member.rounds(5);
   t.equal(member.restart(), 'whole');

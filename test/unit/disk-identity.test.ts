@@ -20,11 +20,10 @@ import { DiskPulse } from '../../src/adapters/disks/disk-pulse.js';
 
 const history = { sizes: [2], lineage: [[7, 1, 3]], since: 0, runs: [[1, 1, 3]] } as const;
 
-function start(directory: string): DiskNoteFile {
+function start(directory: string, isOnlyHost = false): DiskNoteFile {
   const path = join(directory, 'disk.raw');
-  return new DiskNoteFile(directory, [
-    { name: 'disk', path, beside: `${path}.copy`, bytes: 2 << 20, bus: 'virtio-blk' },
-  ]);
+  const disk = { name: 'disk', path, beside: `${path}.copy`, bytes: 2 << 20, bus: 'virtio-blk' } as const;
+  return new DiskNoteFile(directory, [disk], undefined, undefined, isOnlyHost);
 }
 
 /** A member that has served, and an older image of its disk. */
@@ -34,7 +33,7 @@ async function served(test: Test, ending: 'stop' | 'crash') {
   const [image, older] = [join(directory, 'disk.raw'), join(directory, 'older.raw')];
   const notes = start(directory);
   await notes.write({ ...notes.note, content: 'whole', servedView: 3, levelAt: 5 });
-  copyFileSync(image, older);
+  writeFileSync(older, Buffer.alloc(2 << 20).fill(2, 1 << 20));
   writeFileSync(image, Buffer.alloc(2 << 20).fill(1, 1 << 20));
   if (ending === 'stop') await notes.seal(history);
   return { directory, image, older, notes };
@@ -53,6 +52,19 @@ for (const ending of ['stop', 'crash'] as const) {
     renameSync(older, image);
     t.match(start(directory), { note: { content: 'outdated' }, sealed: null });
     t.equal(start(directory).note.content, 'outdated', 'a restart does not forget it');
+  });
+
+  void t.test(`after a ${ending}, a blank image of the full size is at the path`, async (t) => {
+    const { directory, image, older } = await served(t, ending);
+    renameSync(image, older);
+    writeFileSync(image, Buffer.alloc(2 << 20));
+    const notes = start(directory);
+    t.equal(notes.note.content, 'empty');
+    await notes.write(notes.note);
+    t.equal(start(directory).note.content, 'empty', 'also after a restart');
+    t.equal(start(directory, true).note.content, 'outdated', 'the only host may boot it');
+    renameSync(older, image);
+    t.equal(start(directory).note.content, 'outdated', 'an operator can boot the real image when it is back');
   });
 
   void t.test(`after a ${ending}, the image is restored in place`, async (t) => {
@@ -124,7 +136,7 @@ async function crashedAfterSnapshot(test: Test) {
   beatMuchLater(test, notes);
   while (readFileSync(identity, 'utf8') === recorded) await sleep(5);
   const rollBack = () => {
-    writeFileSync(image, Buffer.alloc(2 << 20));
+    writeFileSync(image, Buffer.alloc(2 << 20, 2));
     utimesSync(image, snapshotAtMs / 1000, snapshotAtMs / 1000);
   };
   return { directory, image, rollBack };

@@ -134,10 +134,10 @@ void t.test(
 );
 
 void t.test('an image that the operator replaced is not written', async (t) => {
-  const host = await cutHost(t, record, 0);
+  const host = await cutHost(t, record, 1);
   fs.copyFileSync(host.file('a'), host.file('restored'));
   fs.renameSync(host.file('restored'), host.file('a'));
-  t.same([host.start().note.content, host.holds(0), fs.existsSync(host.journal)], ['outdated', true, false]);
+  t.same([host.start().note.content, host.holds(1), fs.existsSync(host.journal)], ['outdated', true, false]);
 });
 
 void t.test('the record of a failed batch is never replayed over later writes', async (t) => {

@@ -91,6 +91,8 @@ export class DiskNoteFile implements DiskNotes {
   private readonly names: readonly string[];
   private readonly disks: readonly DiskPlace[];
   private current: DiskNote;
+  /** Blank images have replaced the disks. They count as `empty`, but are stored as `outdated`, since the real ones may return. */
+  private readonly blank: boolean;
   /** A failed batch may have left its record. It has to be gone before anyone else's writes count as `whole`. */
   private journalStale = false;
   private advanceAtMs = performance.now() + bounds.diskNoteEveryMs;
@@ -99,13 +101,14 @@ export class DiskNoteFile implements DiskNotes {
 
   /**
    * `disks`: of this host; none on a witness. Makes the images that are missing. Errors: DISK_FAILED, CONFIG_UNREADABLE if the file is
-   * damaged.
+   * damaged. `isOnlyHost`: no other member has disks, so even blank ones may boot.
    */
   constructor(
     directory: string,
     disks: readonly DiskPlace[],
     warn: (text: string) => void = () => undefined,
     writes: NoteWrites = backgroundWrites,
+    isOnlyHost = false,
   ) {
     this.warn = warn;
     this.writes = writes;
@@ -141,7 +144,9 @@ export class DiskNoteFile implements DiskNotes {
       known === null ? Infinity : this.pulse.ranUntil(statSync(this.path).mtimeMs),
     );
     const swapped = !same && note.content === 'whole' && note.servedView > 0;
-    this.current = { ...note, content: lost ? 'empty' : swapped ? 'outdated' : note.content };
+    const found = lost ? 'empty' : swapped ? 'outdated' : note.content;
+    this.blank = found === 'outdated' && !isOnlyHost && areBlank(disks);
+    this.current = { ...note, content: this.blank ? 'empty' : found };
     const whole = this.current.content === 'whole';
     const replayed = whole && same && this.replayJournal(names);
     removeJournal(disks);
@@ -165,7 +170,7 @@ export class DiskNoteFile implements DiskNotes {
 
   async write(note: DiskNote): Promise<void> {
     await this.dropStaleJournal();
-    await this.writes.replaceSector(this.path, JSON.stringify({ ...note, names: this.names }));
+    await this.writes.replaceSector(this.path, this.lineOf({ ...note, names: this.names }));
     this.journalStale = note.content === 'partial' && this.current.content !== 'partial';
     this.current = note;
     if (note.content === 'partial') await this.identity.dropSamples();
@@ -189,7 +194,11 @@ export class DiskNoteFile implements DiskNotes {
   }
 
   private store(note: KeptNote): void {
-    replaceSector(this.path, JSON.stringify(note));
+    replaceSector(this.path, this.lineOf(note));
+  }
+
+  private lineOf(note: KeptNote): string {
+    return JSON.stringify(this.blank && note.content === 'empty' ? { ...note, content: 'outdated' } : note);
   }
 
   private async dropStaleJournal(): Promise<void> {
@@ -226,6 +235,13 @@ export function beginsEmpty(path: string): boolean {
   } finally {
     closeSync(file);
   }
+}
+
+/** Reading all of a large device would delay the start by minutes. */
+function areBlank(disks: readonly DiskPlace[]): boolean {
+  return disks.every(
+    ({ path }) => !existsSync(path) || isZero(path, 0, Math.min(sizeOf(path), bounds.diskBlankBytes)),
+  );
 }
 
 function makeImage({ path, bytes }: DiskPlace): void {
