@@ -358,6 +358,9 @@ export const defaultBounds = {
   jobStableMs: 300_000,
   notifyRunningMax: 8,
   notifyWaitingMax: 64,
+  /** From each of the kernel's sources, and the pause of one that has more. The rate leaves time for the job's periodic step. */
+  kernelMessages: { perSecond: 300, burst: 8192, waitMaxMs: 10 },
+  kernelFloodPauseMs: 1_000,
   /** Input from the agent or readiness port. */
   guestPortBytes: { perSecond: 32 * 1024, burst: 32 * 1024, waitMaxMs: 1_000 },
   guestPortPieceBytes: 512,

@@ -4,12 +4,14 @@ import { join } from 'node:path';
 import { setImmediate as turn } from 'node:timers/promises';
 
 import t from 'tap';
+import type { Test } from 'tap';
 
 import { HostWatch } from '../../src/adapters/host/host-watch.js';
 import { callDaemon } from '../../src/api/client.js';
 import type { EventRecord } from '../../src/api/events.js';
 import { startAdminServer } from '../../src/api/server.js';
 import { Notifier } from '../../src/daemon/notifier.js';
+import type { Observation } from '../../src/guard/types.js';
 import { dueAt } from '../../src/guest/schedule.js';
 import type { BackupRun, Schedule } from '../../src/guest/schedule.js';
 import { bounds } from '../../src/lib/bounds.js';
@@ -127,26 +129,66 @@ await t.test('guard.notify: a flood keeps the newest events, whatever their text
   t.match(warnings, [/^SIDE_JOB_FAILED: guard.notify/], 'an exception does not reach the caller');
 });
 
-await t.test("host watch: a storm of the kernel's messages hides no fatal one", async (t) => {
-  new MockClock(t);
-  let hear: (source: string, text: string) => void = planted;
+function watchRig(t: Test) {
+  const rig = {
+    clock: new MockClock(t),
+    job: testJob(t),
+    log: planted as (text: string) => void,
+    open: 0,
+    observations: [] as Observation[],
+    missing: [] as string[],
+  };
   class HostWatcher {
-    close = (): void => undefined;
-    constructor(_sources: unknown, listener: typeof hear) {
-      hear = listener;
+    close = (): void => void rig.open--;
+    constructor(_sources: unknown, listener: (source: string, text: string) => void) {
+      rig.open++;
+      rig.log = (text) => listener('log', `3,1,1,-;${text}`);
     }
   }
-  const severities: string[] = [];
-  new HostWatch(testJob(t), {
+  new HostWatch(rig.job, {
     native: { HostWatcher },
-    ...{ name: `falcon-test-${process.pid}`, hardware: false, links: ['eth0'], missing: planted },
+    ...{ name: `falcon-test-${process.pid}`, hardware: false, links: ['eth0'] },
     devices: () => new Set(),
-    observed: ({ severity }) => severities.push(severity),
+    missing: (what) => rig.missing.push(what),
+    observed: (observation) => rig.observations.push(observation),
   }).start();
-  for (let i = 0; i < 5000; i++) hear('log', '3,1,1,-;EDAC MC0: 1 CE memory read error on DIMM#0');
-  hear('log', '3,1,1,-;EDAC MC0: 1 UE memory read error on DIMM#0');
-  t.ok(severities.length < 200, `${severities.length} observations`);
-  t.same([severities[0], severities.at(-1)], ['corrected', 'fatal']);
+  return rig;
+}
+
+const fatalMessage = 'EDAC MC0: 1 UE memory read error on DIMM#0';
+
+for (const [kind, message] of [
+  ['corrected errors', 'EDAC MC0: 1 CE memory read error on DIMM#0'],
+  ['errors of an unused device', 'nvme 0000:03:00.0: PCIe Bus Error: severity=Uncorrected (Fatal), type=x'],
+] as const) {
+  await t.test(`host watch: a storm of ${kind} hides no fatal one`, async (t) => {
+    const { log, observations } = watchRig(t);
+    for (let i = 0; i < 5000; i++) log(message);
+    log(fatalMessage);
+    t.ok(observations.length < 200, `${observations.length} observations`);
+    t.match([observations[0], observations.at(-1)], [{ detail: message }, { detail: fatalMessage }]);
+  });
+}
+
+await t.test('host watch: a source that floods is closed, and read again later', async (t) => {
+  const rig = watchRig(t);
+  const { burst, perSecond } = bounds.kernelMessages;
+  const flood = (): number => {
+    let count = 0;
+    for (; rig.open > 0 && count < 2 * burst; count++) rig.log('IN=eth0 OUT= PROTO=TCP');
+    return count;
+  };
+  t.equal(flood(), burst + 1);
+  rig.log(fatalMessage);
+  t.same(rig.observations, [], 'what the addon had queued is not parsed');
+  rig.clock.advance(bounds.kernelFloodPauseMs);
+  rig.log(fatalMessage);
+  t.match(rig.observations, [{ severity: 'fatal' }]);
+  t.ok(flood() <= (perSecond * bounds.kernelFloodPauseMs) / 1000);
+  t.equal(rig.missing.length, 1, 'it is reported once');
+  rig.job.stop();
+  rig.clock.advance(bounds.kernelFloodPauseMs);
+  t.equal(rig.open, 0, 'a stopped job reopens nothing');
 });
 
 await t.test('a stored schedule with an endless interval is due at a valid date', async (t) => {

@@ -9,6 +9,7 @@ import { dirname, join } from 'node:path';
 import { cpuAndMemory, fromLog, fromTrace } from '../../guard/kernel-events.js';
 import type { Observation } from '../../guard/types.js';
 import { bounds } from '../../lib/bounds.js';
+import { Budget } from '../../lib/budget.js';
 import { messageOf } from '../../lib/errors.js';
 import type { SideJob } from '../../lib/side-job.js';
 import type { NativeAddon, NativeHostWatcher } from '../addon/native.js';
@@ -32,7 +33,9 @@ const kernelLog = '/dev/kmsg';
 
 export class HostWatch {
   private readonly options: HostWatchOptions;
-  private readonly watchers: NativeHostWatcher[] = [];
+  private readonly watchers = new Set<NativeHostWatcher>();
+  /** The timer that last reopened, or will reopen, each source that has flooded. */
+  private readonly pauses = new Map<string, NodeJS.Timeout>();
   private readonly instance: string;
   private readonly job: SideJob;
   /** The kinds of observation that have been passed on since the job went over its budget. */
@@ -66,15 +69,32 @@ export class HostWatch {
     });
   }
 
-  private watch(what: string, sources: { log: string; trace: string; links: boolean }): void {
+  /** The addon queues messages without a limit, so a source that exceeds its budget is closed for a while. */
+  private watch(
+    what: string,
+    sources: { log: string; trace: string; links: boolean },
+    messages = new Budget(bounds.kernelMessages),
+  ): void {
     try {
-      const { HostWatcher } = this.options.native;
-      this.watchers.push(
-        new HostWatcher(sources, (source, text) => this.job.run(() => this.heard(source, text))),
-      );
+      const watcher = new this.options.native.HostWatcher(sources, (source, text) => {
+        if (!this.watchers.has(watcher)) return;
+        this.job.run(() => {
+          this.heard(source, text);
+          messages.spend(1);
+          if (messages.waitMs > 0) this.pause(what, watcher, () => this.watch(what, sources, messages));
+        });
+      });
+      this.watchers.add(watcher);
     } catch (error) {
       this.options.missing(`${what}: ${messageOf(error)}`);
     }
+  }
+
+  private pause(what: string, watcher: NativeHostWatcher, reopen: () => void): void {
+    this.watchers.delete(watcher);
+    watcher.close();
+    if (!this.pauses.has(what)) this.options.missing(`${what}: too many messages; some are skipped`);
+    this.pauses.set(what, setTimeout(reopen, bounds.kernelFloodPauseMs));
   }
 
   private watchTrace(): void {
@@ -103,7 +123,7 @@ export class HostWatch {
   /** A storm of errors is thinned out, but hides no error of another kind. */
   private pass(observation: Observation): void {
     if (!this.job.isOverBudget) this.passed.clear();
-    const kind = `${observation.source} ${observation.severity}`;
+    const kind = `${observation.source} ${observation.severity} ${observation.advisory === true}`;
     if (this.passed.has(kind)) return;
     this.passed.add(kind);
     this.options.observed(observation);
@@ -130,7 +150,9 @@ export class HostWatch {
   }
 
   private close(): void {
-    for (const watcher of this.watchers.splice(0)) watcher.close();
+    for (const timer of this.pauses.values()) clearTimeout(timer);
+    for (const watcher of this.watchers) watcher.close();
+    this.watchers.clear();
     this.removeInstance();
   }
 
