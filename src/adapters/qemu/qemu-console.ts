@@ -60,8 +60,16 @@ export class QemuConsole {
     // QEMU listens by the time that it answers.
     await this.parts.qmp.execute('query-status');
     const socket = connect(path).on('error', () => socket.destroy());
-    await greetServer(socket);
-    return socket;
+    const deadline = setTimeout(() => socket.destroy(), bounds.qmpRequestMs);
+    try {
+      await greetServer(socket);
+      return socket;
+    } catch (error) {
+      socket.destroy();
+      throw error;
+    } finally {
+      clearTimeout(deadline);
+    }
   }
 
   /**
