@@ -25,8 +25,8 @@ export class HostTurn {
   granted = false;
   private wanted: Ticket | null = null;
   private unusedSince: Milliseconds = 0;
-  /** After a turn that it has not used, or whose resync has failed, a replica lets all others go first. */
-  private backOff = { until: -Infinity, ms: 0 };
+  /** After a turn that it has not used, or whose resync has failed, a replica lets all others go first, unless its VM loses a backup. */
+  private backOff = { until: -Infinity, ms: 0, backups: 0 };
 
   step(now: Milliseconds, want: Want | null, others: readonly Ticket[]): void {
     if (want?.kind !== this.wanted?.kind) this.reset();
@@ -36,9 +36,9 @@ export class HostTurn {
     const unused = this.ticket !== null && now - this.unusedSince >= bounds.turnUnusedMs;
     if (!want.running && (failed || unused)) {
       const ms = Math.min(Math.max(2 * this.backOff.ms, bounds.turnUnusedMs), bounds.turnMaxMs);
-      this.backOff = { until: now + ms, ms };
+      this.backOff = { until: now + ms, ms, backups: want.backups };
     }
-    const yields = !want.running && now < this.backOff.until;
+    const yields = !want.running && now < this.backOff.until && want.backups >= this.backOff.backups;
     if (yields) this.unusedSince = now;
     const since = !yields && this.wanted?.running === want.running ? this.wanted.since : now;
     this.wanted = { ...want, since };
@@ -50,6 +50,6 @@ export class HostTurn {
   private reset(): void {
     this.ticket = this.wanted = null;
     this.granted = false;
-    this.backOff = { until: -Infinity, ms: 0 };
+    this.backOff = { until: -Infinity, ms: 0, backups: 0 };
   }
 }

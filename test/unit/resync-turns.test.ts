@@ -4,6 +4,7 @@ import { readdirSync, writeFileSync } from 'node:fs';
 import t from 'tap';
 
 import { TurnFiles } from '../../src/adapters/host/turn-files.js';
+import { HostTurn } from '../../src/backups/host-turn.js';
 import { ResyncQueue } from '../../src/backups/resync-queue.js';
 import type { Cause } from '../../src/backups/types.js';
 import { ResyncTurns } from '../../src/engine/backups/resync-turns.js';
@@ -155,4 +156,14 @@ void t.test('the ticket of a dead daemon expires, and an unusable directory dela
   process.env['FALCON_TURNS'] = `${directory}/foreign`;
   other.post(ticket, 4);
   t.same([other.others(4), warnings.length], [[], 1]);
+});
+
+void t.test('a VM that loses its last backup during a back-off waits for no protected one', async (t) => {
+  const turn = new HostTurn();
+  const other: Ticket = { kind: 'send', backups: 1, running: true, since: 0 };
+  turn.step(0, { kind: 'send', backups: 1, running: true }, []);
+  turn.step(1, { kind: 'send', backups: 1, running: false }, [other]);
+  t.has(turn, { granted: false, ticket: null });
+  turn.step(2, { kind: 'send', backups: 0, running: false }, [other]);
+  t.has(turn, { granted: true, ticket: { backups: 0 } });
 });
