@@ -7,6 +7,7 @@ import { encodeInSync, hasMember, maskOf } from '../../guest/in-sync.js';
 import { backupsWanted, throughout } from '../../guest/member-changes.js';
 import type { Transition } from '../../guest/member-changes.js';
 import { protection } from '../../guest/protection.js';
+import { isInSync } from '../../guest/rank.js';
 import type { RankedMember } from '../../guest/rank.js';
 import { faultsOf, impairmentOf, impairments, stallOf } from '../../health/faults.js';
 import type { DesiredState, Verdict } from '../../guest/verdict.js';
@@ -93,7 +94,7 @@ export class Backups {
     const peers = hosts.map((member) => this.factsOf(member, survey, progress));
     if (leads) this.kinds.measure(now, progress, peers);
     const source = survey.members.find(({ node }) => node === primary)?.report;
-    const hasSuccessor = survey.members.some(({ rank }) => rank === 'eligible' || rank === 'last-resort');
+    const hasSuccessor = survey.members.some(isInSync);
     const sourceless = source != null && source.phase !== 'running' && !hasSuccessor;
     transfer.tick({ view, primary, leads, sourceless, holdsBack, peers });
     if (this.core === null) return;
@@ -280,9 +281,7 @@ export class Backups {
       unready: faults.length > 0 || this.ports.readiness.cut.includes(node),
       blocked: report !== null && (impairmentOf(report) === impairments.blocked || isStalled(report)),
       responsive:
-        (rank === 'eligible' || rank === 'last-resort') &&
-        !conditions.includes('passive') &&
-        !conditions.includes('owes-response'),
+        isInSync(member) && !conditions.includes('passive') && !conditions.includes('owes-response'),
       queued: this.queuing(member, survey, progress),
       anyLane: this.ports.speaks(node) >= verdictProtocol,
     };

@@ -5,6 +5,7 @@
 import { HostTurn } from '../../backups/host-turn.js';
 import type { Want } from '../../backups/host-turn.js';
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { isInSync } from '../../guest/rank.js';
 import { bounds } from '../../lib/bounds.js';
 import type { TurnBoard } from '../../ports/turn-board.js';
 import type { GuestPhase, GuestReport, ResyncTurn } from '../../wire/engine-mail.js';
@@ -72,7 +73,7 @@ export class ResyncTurns {
     if (members.some(({ node, report }) => node === primary && report !== null)) this.ledAt = now;
     if (this.away === null || phase !== 'running') return;
     // Right after its return it may not know yet that it has left the in-sync set.
-    const inSync = ['eligible', 'last-resort'].includes(own.rank) && now - this.away.at > bounds.turnAwayMs;
+    const inSync = isInSync(own) && now - this.away.at > bounds.turnAwayMs;
     if (inSync || syncOp !== this.away.syncOp) this.away = null;
   }
 
