@@ -1,5 +1,5 @@
 /** The file of a guest's memory, on the machine's memory file system. */
-import {
+import fs, {
   existsSync,
   mkdirSync,
   mkdtempSync,
@@ -9,6 +9,7 @@ import {
   statSync,
   truncateSync,
 } from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
 import { join } from 'node:path';
 import t from 'tap';
 
@@ -20,6 +21,7 @@ import {
   reserveRamFile,
 } from '../../src/adapters/qemu/ram-file.js';
 import { temporaryDirectory } from '../support/directory.js';
+import { planted } from '../support/jobs.js';
 import { fillUp, ownMemoryFileSystem } from '../support/memory-file-system.js';
 
 const mounts = { skip: process.getuid?.() !== 0 && 'needs root to mount a tmpfs' };
@@ -68,6 +70,16 @@ t.test('a RAM file', async (t) => {
     await t.rejects(reserveRamFile(path), { code: 'QEMU_FAILED', message: /No space left/ });
     t.equal(taken(path), 0, 'nothing is left of the attempt');
     await t.rejects(reserveRamFile(join(directory, 'nobody')), { code: 'QEMU_FAILED' });
+  });
+
+  await t.test('that cannot be examined leaks no descriptor', async (t) => {
+    const before = readdirSync('/proc/self/fd');
+    const fault = t.capture(fs, 'lstatSync', planted);
+    syncBuiltinESMExports();
+    t.throws(() => makeRamFile({ directory, name: 'g', bytes }), { code: 'QEMU_FAILED' });
+    fault.restore();
+    syncBuiltinESMExports();
+    t.same(readdirSync('/proc/self/fd'), before);
   });
 
   await t.test('of an earlier guest goes, and no other', async (t) => {

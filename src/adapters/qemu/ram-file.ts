@@ -40,9 +40,9 @@ export function makeRamFile({ directory, name, bytes }: RamFileOptions): string 
     try {
       ftruncateSync(file, size);
       loadNative().exemptFromNumaBalancing(file, size);
-    } finally {
       if (lstatSync(path).isSymbolicLink()) memfds.set(path, file);
-      else closeSync(file);
+    } finally {
+      if (!memfds.has(path)) closeSync(file);
     }
     return path;
   } catch (error) {
