@@ -60,10 +60,10 @@ bool Comparison::Compare(PeerId peer, OwnMark& own, const OutputMark& theirs) {
 OutputPlace Comparison::OwnFrame(uint64_t content) {
   OwnFrameMark& frame = frames_[++frames_made_ % kFrames];
   frame = {frames_made_, content, 0};
-  for (PeerId peer = 0; peer < members_.size(); ++peer) {
+  for (PeerId peer = 0; content != 0 && peer < members_.size(); ++peer) {
     auto& contents = members_[peer].contents;
     const auto found = std::ranges::find(contents, content);
-    if (content == 0 || found == contents.end()) continue;
+    if (found == contents.end()) continue;
     *found = 0;
     frame.said_by |= 1u << peer;
   }

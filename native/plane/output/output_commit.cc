@@ -189,8 +189,12 @@ int OutputCommit::Release(Nanoseconds now) {
   // First, so that no acknowledgement follows a later one.
   int frames = ReleaseReceipts(now);
   HeldOutput::Waiting one{};
+  // Checkpoints cover frames in their order.
+  const bool in_order = may_release_ && !WantsMarks();
   for (uint64_t at = held_.first(); may_release_ && held_.Next(&at, &one);) {
-    if (!IsCovered(one)) continue;
+    const bool covered = IsCovered(one);
+    if (!covered && in_order) break;
+    if (!covered) continue;
     if (frames == kFramesPerRound || !MayTransmit()) return frames;
     Transmit(one);
     held_.Remove(one.position, now);
@@ -247,6 +251,8 @@ bool OutputCommit::TakeReceipt(Frame frame, Op input) {
 }
 
 OutputPlace OutputCommit::PlaceOf(Frame frame) {
+  // No guest can match this place, so only a checkpoint covers the frame.
+  if (!WantsMarks()) return comparison_.OwnFrame(0);
   const PlaneOptions& options = *parts_.options;
   const ReleaseMode mode =
       options.release_of_ports.empty() ? options.release : ModeOf(PortOf(frame));

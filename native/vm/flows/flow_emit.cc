@@ -143,8 +143,9 @@ void FlowEngine::LearnFromGuest(const Packet& packet, Flow* flow, Frame frame, N
   if (packet.Has(kTcpUrg)) flow->output.MarkUrgent(packet.UrgentEnd() - flow->Delta());
   const auto payload = frame.subspan(packet.payload_at, packet.PayloadBytes());
   const uint64_t before = options_.compared ? book_.position(*flow) : 0;
-  book_.Emit(*flow, packet.seq - flow->OwnDelta(), payload, packet.Has(kTcpFin), now);
-  if (options_.compared && sink_->WantsMarks()) TellMarks(*flow, before);
+  const bool hashed = !options_.synchronised || sink_->WantsMarks();
+  book_.Emit(*flow, packet.seq - flow->OwnDelta(), payload, packet.Has(kTcpFin), hashed, now);
+  if (options_.compared && hashed) TellMarks(*flow, before);
   counters_.retain_dropped +=
       flow->output.Append(retained_, packet.seq - flow->Delta(), payload, packet.Has(kTcpFin),
                           options_.retain_bytes_per_flow);

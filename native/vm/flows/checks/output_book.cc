@@ -93,12 +93,13 @@ void OutputBook::MakeDue(uint32_t slot, Nanoseconds now) {
 }
 
 void OutputBook::Emit(const Flow& flow, Seq seq, std::span<const std::byte> payload, bool fin,
-                      Nanoseconds now) {
+                      bool hashed, Nanoseconds now) {
   Track& track = tracks_[flow.index];
   if (!track.chain.open()) return;
   const uint64_t before = track.chain.position();
   const bool had_ended = track.chain.ended();
-  if (!track.chain.Emit(shape_, MasksOf(flow.key.vm_port), Ring(flow.index), seq, payload, fin))
+  if (!track.chain.Emit(shape_, MasksOf(flow.key.vm_port), Ring(flow.index), seq, payload, fin,
+                        hashed))
     ++gaps_;
   const uint64_t position = track.chain.position();
   const bool ends = track.chain.ended() && !had_ended;

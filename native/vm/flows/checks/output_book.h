@@ -30,7 +30,7 @@ class OutputBook {
 
   // ---- flows, by their slot
   void Open(const Flow& flow, Seq first);
-  void Emit(const Flow& flow, Seq seq, std::span<const std::byte> payload, bool fin,
+  void Emit(const Flow& flow, Seq seq, std::span<const std::byte> payload, bool fin, bool hashed,
             Nanoseconds now);
   // Bytes said so far.
   [[nodiscard]] uint64_t position(const Flow& flow) const {

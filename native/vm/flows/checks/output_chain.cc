@@ -6,7 +6,7 @@
 namespace falcon {
 
 bool OutputChain::Emit(const Shape& shape, const MaskSet* masks, std::span<std::byte> ring, Seq seq,
-                       std::span<const std::byte> payload, bool fin) {
+                       std::span<const std::byte> payload, bool fin, bool hashed) {
   if (SeqBefore(next_, seq)) return false;
   const Seq end = seq + static_cast<Seq>(payload.size());
   if (fin && !fin_known_ && !SeqBefore(end, next_)) {
@@ -18,12 +18,12 @@ bool OutputChain::Emit(const Shape& shape, const MaskSet* masks, std::span<std::
   if (fin_known_ && fresh.size() > fin_ - position_)
     fresh = fresh.first(static_cast<size_t>(fin_ - position_));
   next_ = end;
-  Append(shape, masks, ring, fresh);
+  Append(shape, masks, ring, fresh, hashed);
   return true;
 }
 
 void OutputChain::Append(const Shape& shape, const MaskSet* masks, std::span<std::byte> ring,
-                         std::span<const std::byte> bytes) {
+                         std::span<const std::byte> bytes, bool hashed) {
   while (!bytes.empty()) {
     const size_t in_queue = static_cast<size_t>(position_ % shape.queue_bytes);
     const size_t at = static_cast<size_t>(position_ % ring.size());
@@ -38,7 +38,8 @@ void OutputChain::Append(const Shape& shape, const MaskSet* masks, std::span<std
     const uint64_t index = position_ / shape.queue_bytes;
     const auto queue = ring.subspan(at - in_queue, shape.queue_bytes);
     OutputHash& link = recent_[index % kRecent];
-    link = NextLink(recent_[(index - 1) % kRecent], queue, {});
+    link = recent_[(index - 1) % kRecent];
+    if (hashed) link = NextLink(link, queue, {});
     if (index % shape.compare_every == 0)
       milestones_[index / shape.compare_every % kMilestones] = link;
   }

@@ -40,9 +40,10 @@ class OutputChain {
   void Close() { open_ = false; }
 
   // Takes a segment. Returns false if it leaves a gap: bytes behind one count when the guest has
-  // sent again what is missing.
+  // sent again what is missing. Unless `hashed`, the queues that it fills do not enter the chain,
+  // which from then on equals only copies that are made of it later.
   bool Emit(const Shape& shape, const MaskSet* masks, std::span<std::byte> ring, Seq seq,
-            std::span<const std::byte> payload, bool fin);
+            std::span<const std::byte> payload, bool fin, bool hashed = true);
 
   // The hash at a position, if this stream has come there and still knows it.
   [[nodiscard]] std::optional<OutputHash> HashAt(const Shape& shape,
@@ -80,7 +81,7 @@ class OutputChain {
 
  private:
   void Append(const Shape& shape, const MaskSet* masks, std::span<std::byte> ring,
-              std::span<const std::byte> bytes);
+              std::span<const std::byte> bytes, bool hashed);
   // The bytes [from, to) of the ring, in two pieces at most.
   [[nodiscard]] static std::array<std::span<const std::byte>, 2> Pieces(
       std::span<const std::byte> ring, uint64_t from, uint64_t to);
