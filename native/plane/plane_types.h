@@ -258,6 +258,8 @@ class WireSink {
   virtual ~WireSink() = default;
   // False: not now (the frame is lost, as on any busy wire).
   virtual bool Write(Frame frame) = 0;
+  // Write takes large frames (vm/packet/large_frame.h).
+  [[nodiscard]] virtual bool segments() const { return false; }
   // Between the two, Write may keep frames back to send them together. Without `send` those that
   // are still kept are lost. False: some were lost.
   virtual void BeginBurst() {}

@@ -7,6 +7,7 @@
 #include <cerrno>
 
 #include "vm/packet/cards.h"
+#include "vm/packet/large_frame.h"
 #include "vm/rings/ring_layout.h"
 
 namespace falcon {
@@ -18,6 +19,10 @@ TapWire::TapWire(const std::vector<UniqueFd>* taps, bool gso)
       tagged_(FALCON_FRAME_MAX_BYTES) {}
 
 bool TapWire::Write(Frame frame) {
+  if (const size_t mss = MssOf(frame); mss != 0 && segments()) {
+    const bool wrote = WriteRun();
+    return WriteLarge(frame, mss) && wrote;
+  }
   if (!merges_) return WriteNow(frame);
   if (run_.Add(frame)) return true;
   const bool wrote = WriteRun();
@@ -30,29 +35,38 @@ bool TapWire::EndBurst(bool send) {
 }
 
 bool TapWire::WriteRun() {
-  const auto [frame, packet, mss] = run_.Take();
+  const auto [frame, mss] = run_.Take();
   if (mss == 0) return frame.empty() || WriteNow(frame);
-  const size_t tag = CardOf(frame) == 0 ? 0 : kCardTagBytes;
-  return WriteNow(frame, {.flags = GsoHeader::kNeedsChecksum,
-                          .type = packet.version == 4 ? GsoHeader::kTcp4 : GsoHeader::kTcp6,
-                          .header_bytes = static_cast<uint16_t>(packet.payload_at - tag),
-                          .segment_bytes = static_cast<uint16_t>(mss),
-                          .checksum_start = static_cast<uint16_t>(packet.tcp_at - tag),
-                          .checksum_offset = kTcpChecksumOffset});
+  return WriteLarge(frame, mss);
 }
 
-bool TapWire::WriteNow(Frame frame, GsoHeader header) {
+bool TapWire::WriteLarge(Frame frame, size_t mss) {
+  const Packet packet = ParseFrame(frame);
+  headers_.assign(frame.data(), frame.data() + packet.payload_at);
+  FillPartialTcpChecksum(headers_, packet);
+  const size_t tag = CardOf(frame) == 0 ? 0 : kCardTagBytes;
+  const GsoHeader header{.flags = GsoHeader::kNeedsChecksum,
+                         .type = packet.version == 4 ? GsoHeader::kTcp4 : GsoHeader::kTcp6,
+                         .header_bytes = static_cast<uint16_t>(packet.payload_at - tag),
+                         .segment_bytes = static_cast<uint16_t>(mss),
+                         .checksum_start = static_cast<uint16_t>(packet.tcp_at - tag),
+                         .checksum_offset = kTcpChecksumOffset};
+  return WriteNow(headers_, header, frame.subspan(packet.payload_at, packet.PayloadBytes()));
+}
+
+bool TapWire::WriteNow(Frame frame, GsoHeader header, Frame payload) {
   const size_t card = CardOf(frame);
   if (card >= taps_->size()) return false;
   const auto [macs, rest] = card == 0 ? std::array{frame, Frame{}} : AroundTag(frame);
-  const iovec pieces[3] = {{&header, header_bytes_},
-                           {const_cast<std::byte*>(macs.data()), macs.size()},
-                           {const_cast<std::byte*>(rest.data()), rest.size()}};
+  const iovec pieces[] = {{&header, header_bytes_},
+                          {const_cast<std::byte*>(macs.data()), macs.size()},
+                          {const_cast<std::byte*>(rest.data()), rest.size()},
+                          {const_cast<std::byte*>(payload.data()), payload.size()}};
   ssize_t wrote = 0;
   do {
-    wrote = writev((*taps_)[card].get(), pieces, card == 0 ? 2 : 3);
+    wrote = writev((*taps_)[card].get(), pieces, std::size(pieces));
   } while (wrote < 0 && errno == EINTR);
-  return wrote == static_cast<ssize_t>(header_bytes_ + macs.size() + rest.size());
+  return wrote == static_cast<ssize_t>(header_bytes_ + macs.size() + rest.size() + payload.size());
 }
 
 Frame TapWire::Read() {

@@ -15,20 +15,23 @@ class TapWire final : public WireSink {
   // `taps` outlives the wire. `gso`: as they were opened.
   TapWire(const std::vector<UniqueFd>* taps, bool gso);
   bool Write(Frame frame) override;
-  void BeginBurst() override { merges_ = header_bytes_ > 0; }
+  [[nodiscard]] bool segments() const override { return header_bytes_ > 0; }
+  void BeginBurst() override { merges_ = segments(); }
   bool EndBurst(bool send) override;
   Frame Read() override;
 
  private:
   bool WriteRun();
-  bool WriteNow(Frame frame, GsoHeader header = {});
+  bool WriteLarge(Frame frame, size_t mss);
+  // `payload` continues the frame.
+  bool WriteNow(Frame frame, GsoHeader header = {}, Frame payload = {});
 
   const std::vector<UniqueFd>* taps_;
   size_t header_bytes_;
   bool merges_ = false;
   SegmentRun run_;
   size_t next_ = 0;
-  std::vector<std::byte> read_, tagged_;
+  std::vector<std::byte> read_, tagged_, headers_;
 };
 
 }  // namespace falcon

@@ -13,6 +13,8 @@
 
 #include "frame_builder.h"
 #include "vm/packet/cards.h"
+#include "vm/packet/large_frame.h"
+#include "vm/rings/checkpoint_layout.h"
 
 namespace {
 
@@ -134,6 +136,38 @@ TEST(a_response_takes_one_write_for_64_kib) {
     CHECK(lan.Receive(frames.size()) == frames);
     CHECK(Lan::Writes() == 3);
   }
+}
+
+// As QEMU passes it on.
+Bytes LargeFrameOf(const Frames& segments, uint32_t mss = kMss) {
+  SegmentRun run;
+  for (const Bytes& segment : segments) CHECK(run.Add(segment));
+  const Frame merged = run.Take().frame;
+  const FalconLargeFrame trailer{FALCON_LARGE_FRAME_MAGIC, mss};
+  Bytes frame(merged.begin(), merged.end());
+  frame.resize(merged.size() + sizeof trailer);
+  std::memcpy(&frame[merged.size()], &trailer, sizeof trailer);
+  return frame;
+}
+
+TEST(a_large_frame_leaves_as_its_segments_behind_those_that_were_kept) {
+  for (const Say& say : {Say{}, Say{.v6 = true}}) {
+    Lan lan;
+    if (Lan::missing()) return;
+    const Frames frames = Response(40, say);
+    const Bytes large = LargeFrameOf({frames.begin() + 1, frames.end()});
+    CHECK(SegmentsOf(large) == 39);
+    lan.Burst({frames[0], large});
+    CHECK(lan.Receive(frames.size()) == frames);
+    CHECK(Lan::Writes() == 2);
+  }
+}
+
+TEST(a_trailer_counts_only_behind_the_packet_and_with_a_sensible_mss) {
+  CHECK(MssOf(LargeFrameOf(Response(3))) == kMss);
+  CHECK(MssOf(LargeFrameOf(Response(3), 1)) == 0);
+  CHECK(MssOf(LargeFrameOf(Response(3), 3 * kMss)) == 0);
+  CHECK(MssOf(Make({.flags = kTcpAck, .payload = LargeFrameOf(Response(3))})) == 0);
 }
 
 TEST(what_gso_would_change_is_not_merged) {

@@ -4,6 +4,7 @@ import type { Test } from 'tap';
 
 import { cannotRun, makeLab, RING_BYTES } from './lab.js';
 import { until } from './lines.js';
+import { offsetOf } from './stream.js';
 import { cut, offloaded, onWire, tcpFlags } from './tcp-frames.js';
 import { datagram, fragments, offloadedDatagram } from './udp-frames.js';
 import { features, noOffload, VirtioNet } from './virtio-net.js';
@@ -73,6 +74,29 @@ void t.test('large frames are cut, and checksums completed', { skip }, async (t)
   await nic.send(offloaded(small, 0));
   await nic.send(plain(onWire(small)));
   t.same(await sent(2), hex([onWire(small), onWire(small)]));
+});
+
+void t.test('plain TCP data stays whole if falcond allows that', { skip }, async (t) => {
+  const { nic, peer, sent } = await start(t);
+  await peer.increment(offsetOf('largeFrames'));
+  const large = { seq: 5, flags: ack | psh, bytes: 65_001 };
+  const trailer = Buffer.from('LGSO\0\0\0\0');
+  trailer.writeUInt32LE(MSS, 4);
+  for (const ipv6 of [false, true]) {
+    const packet = offloaded({ ...large, ipv6 }, MSS);
+    await nic.send(packet);
+    t.same(await sent(1), hex([Buffer.concat([packet.frame, trailer])]));
+  }
+  for (const [name, segment, mss] of [
+    ['a FIN', { ...large, flags: ack | fin }, MSS],
+    ['a VLAN', { ...large, vlan: true }, MSS],
+    ['tiny segments', { seq: 1, bytes: 1000 }, 100],
+    ['one segment', { seq: 1, bytes: MSS }, MSS],
+  ] as const) {
+    const frames = cut(segment, mss);
+    await nic.send(offloaded(segment, mss));
+    t.same(await sent(frames.length), hex(frames), name);
+  }
 });
 
 void t.test('a frame that does not fit its header is dropped', { skip }, async (t) => {

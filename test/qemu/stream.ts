@@ -28,6 +28,7 @@ const fields = {
   waitUs: [80, 4],
   allDevices: [84, 4],
   zeroRanges: [88, 8],
+  largeFrames: [96, 8],
   completed: [128, 8],
   version: [136, 4],
   status: [140, 4],
@@ -39,6 +40,7 @@ const fields = {
   pressure: [184, 8],
 } as const;
 export type Field = keyof typeof fields;
+export const offsetOf = (field: Field): number => CHECKPOINT_AT + fields[field][0];
 
 const statuses = ['taken', 'not running', 'too large', 'failed'] as const;
 
@@ -115,7 +117,7 @@ export class Stream {
   async request({ waitUs = 0, allDevices = false }: Request = {}): Promise<void> {
     this.set('waitUs', waitUs);
     this.set('allDevices', Number(allDevices));
-    await this.peer.increment(CHECKPOINT_AT + fields.requested[0]);
+    await this.peer.increment(offsetOf('requested'));
   }
 
   get answered(): boolean {

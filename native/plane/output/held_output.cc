@@ -5,6 +5,8 @@
 #include <cstring>
 #include <numeric>
 
+#include "vm/packet/large_frame.h"
+
 namespace falcon {
 
 bool HeldOutput::Take(Frame frame, Nanoseconds now, const OutputPlace& place, Op input) {
@@ -61,8 +63,10 @@ bool HeldOutput::Next(uint64_t* at, Waiting* waiting) const {
 void HeldOutput::Remove(uint64_t position, Nanoseconds now) {
   Header header = HeaderAt(position);
   const auto waited = static_cast<uint64_t>(std::max<Nanoseconds>(now - header.at, 0) / 1000);
-  ++waits_[std::min<size_t>(static_cast<size_t>(std::bit_width(waited)), kWaits - 1)];
-  waited_ += std::max<Nanoseconds>(now - header.at, 0);
+  const size_t segments =
+      SegmentsOf({memory_.data() + PlaceOf(position) + sizeof header, header.bytes});
+  waits_[std::min<size_t>(static_cast<size_t>(std::bit_width(waited)), kWaits - 1)] += segments;
+  waited_ += static_cast<Nanoseconds>(segments) * std::max<Nanoseconds>(now - header.at, 0);
   header.has_left = 1;
   std::memcpy(memory_.data() + PlaceOf(position), &header, sizeof header);
   for (; head_ != tail_ && HeaderAt(head_).has_left != 0; head_ = SkipUnused(head_))

@@ -6,6 +6,7 @@
 
 #include "os/check.h"
 #include "vm/packet/frame_content.h"
+#include "vm/packet/large_frame.h"
 
 namespace falcon {
 namespace {
@@ -195,10 +196,11 @@ int OutputCommit::Release(Nanoseconds now) {
     const bool covered = IsCovered(one);
     if (!covered && in_order) break;
     if (!covered) continue;
-    if (frames == kFramesPerRound || !MayTransmit()) return frames;
+    if (frames >= kFramesPerRound || !MayTransmit()) return frames;
     Transmit(one);
+    // A large frame costs about as much as a fourth of its segments.
+    frames += 1 + static_cast<int>(SegmentsOf(one.frame) / 4);
     held_.Remove(one.position, now);
-    ++frames;
   }
   may_release_ = false;
   return frames;

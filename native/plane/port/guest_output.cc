@@ -4,6 +4,7 @@
 
 #include "plane/port/guest_port.h"
 #include "vm/packet/frame_content.h"
+#include "vm/packet/large_frame.h"
 
 namespace falcon {
 namespace {
@@ -24,6 +25,7 @@ int GuestPort::PollEgress(Nanoseconds now) {
 
 int GuestPort::CommitEgress(Nanoseconds now) {
   int done = commit_->PollMarks(running());
+  checkpoints_.AllowLargeFrames(wire_->segments() && !commit_->WantsMarks());
   done += commit_->Release(now);
   if (running()) commit_->TellInput(delivered_op_);
   if (!egress_waits()) done += TakeEgress(now);
@@ -78,7 +80,7 @@ void GuestPort::WriteIfLeased(Frame frame) {
 void GuestPort::Write(Frame frame) {
   if (commit_ != nullptr) flows_->Left(frame);
   if (wire_->Write(frame)) {
-    ++frames_out_;
+    frames_out_ += SegmentsOf(frame);
   } else {
     ++wire_errors_;
   }

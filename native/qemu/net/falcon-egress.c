@@ -12,6 +12,9 @@
 #include "falcon-port.h"
 #include "trace.h"
 
+/* A frame in more pieces is cut.  Linux makes 19 at most. */
+#define LARGE_FRAME_PIECES 64
+
 static bool falcon_egress_has_room(FalconPort *port, size_t count, size_t size)
 {
     FalconRingResult result = falcon_ring_has_room_for(&port->egress, count,
@@ -54,6 +57,53 @@ static void falcon_egress_put(FalconPort *port, const struct iovec *iov,
 }
 
 /*
+ * Describe a large TCP frame that falcond takes whole.  Its headers are copied
+ * to scratch[], where the guest cannot change them.  False: it has to be cut.
+ */
+static bool falcon_stays_whole(FalconPort *port, FalconTso *tso,
+                               const struct virtio_net_hdr *hdr,
+                               const struct iovec *iov, int iovcnt,
+                               size_t bytes)
+{
+    FalconTcpLayout at;
+
+    if (!qatomic_read(&port->conn.checkpoint->large_frames) ||
+        (hdr->gso_type != VIRTIO_NET_HDR_GSO_TCPV4 &&
+         hdr->gso_type != VIRTIO_NET_HDR_GSO_TCPV6) ||
+        hdr->gso_size < FALCON_LARGE_FRAME_MSS_MIN ||
+        iovcnt > LARGE_FRAME_PIECES || bytes > UINT16_MAX) {
+        return false;
+    }
+    iov_to_buf(iov, iovcnt, sizeof(*hdr), port->scratch,
+               FALCON_TSO_HEADERS_MAX);
+    return falcon_find_tcp_data(&at, port->scratch, bytes) &&
+           at.tcp == hdr->csum_start &&
+           falcon_tso_begin(tso, hdr, port->scratch, bytes) && tso->count > 1;
+}
+
+/* False: there is no room. */
+static bool falcon_egress_whole(FalconPort *port, const FalconTso *tso,
+                                const struct iovec *iov, int iovcnt)
+{
+    FalconLargeFrame trailer = { FALCON_LARGE_FRAME_MAGIC, tso->mss };
+    struct iovec parts[LARGE_FRAME_PIECES + 2];
+    size_t headers = tso->at.payload;
+    int count = 0;
+
+    if (!falcon_egress_ready(port, 1, tso->size + sizeof(trailer))) {
+        return false;
+    }
+    falcon_set_ip_length(tso->frame, &tso->at, tso->size);
+    parts[count++] = (struct iovec) { tso->frame, headers };
+    count += iov_copy(parts + count, LARGE_FRAME_PIECES, iov, iovcnt,
+                      sizeof(struct virtio_net_hdr) + headers,
+                      tso->size - headers);
+    parts[count++] = (struct iovec) { &trailer, sizeof(trailer) };
+    falcon_egress_put(port, parts, count, tso->size + sizeof(trailer));
+    return true;
+}
+
+/*
  * All segments of a frame enter the ring or none, so that no checkpoint falls
  * between them.  A frame that makes no sense is dropped, as a NIC would.
  */
@@ -69,6 +119,9 @@ static ssize_t falcon_egress_offloaded(FalconPort *port,
         return size;
     }
     iov_to_buf(iov, iovcnt, 0, &hdr, sizeof(hdr));
+    if (falcon_stays_whole(port, &tso, &hdr, iov, iovcnt, size - sizeof(hdr))) {
+        return falcon_egress_whole(port, &tso, iov, iovcnt) ? size : 0;
+    }
     bytes = iov_to_buf(iov, iovcnt, sizeof(hdr), port->scratch,
                        size - sizeof(hdr));
     if (!falcon_tso_begin(&tso, &hdr, port->scratch, bytes) ||

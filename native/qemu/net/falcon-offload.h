@@ -8,7 +8,8 @@
  * The guest pays for each frame, so it exchanges TCP data with its NIC in
  * frames of up to 64 KiB, behind a virtio-net header.  The rings, the log and
  * the tap still carry what a wire would: the port cuts large frames on their
- * way out, and merges consecutive segments on their way in.
+ * way out, and merges consecutive segments on their way in.  The exception is
+ * TCP output that no backup compares, which falcond may ask to get whole.
  */
 
 #ifndef NET_FALCON_OFFLOAD_H

@@ -1,5 +1,6 @@
 // Frames of this replica's guest on their way to the network.
 #include "vm/flows/flow_engine.h"
+#include "vm/packet/large_frame.h"
 
 namespace falcon {
 
@@ -23,7 +24,7 @@ void FlowEngine::TakeFromGuest(Frame frame, const Packet& packet, Nanoseconds no
     // drops.
     return ToWire(TranslateErrorToWire(frame, packet), IsNeighbourTalk(frame, packet));
   }
-  if (!TcpChecksumsAreRight(frame, packet)) {
+  if (MssOf(frame) == 0 && !TcpChecksumsAreRight(frame, packet)) {
     // Nobody will take it. Nothing is learnt from it, above all no byte to be sent again in a frame
     // that is right.
     ++counters_.malformed;

@@ -73,7 +73,7 @@ bool SegmentRun::Continues(Frame frame, const Packet& packet) const {
 SegmentRun::Merged SegmentRun::Take() {
   const size_t segments = std::exchange(segments_, 0);
   if (segments == 0) return {};
-  if (segments == 1) return {frame_, first_};
+  if (segments == 1) return {frame_};
   const size_t ip_at = first_.link_bytes;
   if (first_.version == 4) {
     Store16(frame_, ip_at + kIpv4LengthOffset, static_cast<uint16_t>(frame_.size() - ip_at));
@@ -82,9 +82,7 @@ SegmentRun::Merged SegmentRun::Take() {
     Store16(frame_, ip_at + kIpv6LengthOffset,
             static_cast<uint16_t>(frame_.size() - first_.tcp_at));
   }
-  const Packet whole = ParseFrame(frame_);
-  FillPartialTcpChecksum(frame_, whole);
-  return {frame_, whole, first_.PayloadBytes()};
+  return {frame_, first_.PayloadBytes()};
 }
 
 }  // namespace falcon

@@ -15,9 +15,7 @@ class SegmentRun {
  public:
   struct Merged {
     Frame frame;  // empty if there was no run
-    Packet packet;
-    // 0: the frame is one segment, unchanged. Otherwise its TCP checksum field holds only the sum
-    // of the pseudo-header.
+    // 0: the frame is one segment, unchanged. Otherwise its TCP checksum is not filled in.
     size_t mss = 0;
   };
 

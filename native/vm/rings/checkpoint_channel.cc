@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <atomic>
+#include <utility>
 
 #include "os/check.h"
 
@@ -24,7 +25,7 @@ void Store(uint64_t& word, uint64_t value) {
 void CheckpointChannel::Attach(const VmRings* rings) {
   rings_ = rings;
   requested_ = 0;
-  outstanding_ = false;
+  outstanding_ = large_frames_ = false;
 }
 
 bool CheckpointChannel::supported() const {
@@ -40,6 +41,12 @@ void CheckpointChannel::SetStream(uint64_t stream) {
 
 void CheckpointChannel::AllowZeroRanges(bool allowed) {
   Store(rings_->checkpoint()->zero_ranges, allowed ? 1 : 0);
+}
+
+void CheckpointChannel::AllowLargeFrames(bool allowed) {
+  if (std::exchange(large_frames_, allowed) == allowed) return;
+  for (const VmRings* card = rings_; card != nullptr; card = card->next())
+    Store(card->checkpoint()->large_frames, allowed ? 1 : 0);
 }
 
 void CheckpointChannel::Request(Nanoseconds wait, bool all_devices) {

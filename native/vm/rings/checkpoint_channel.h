@@ -31,6 +31,7 @@ class CheckpointChannel {
   [[nodiscard]] bool under_pressure() const;
   void SetStream(uint64_t stream);
   void AllowZeroRanges(bool allowed);
+  void AllowLargeFrames(bool allowed);
 
   void Request(Nanoseconds wait, bool all_devices);
   [[nodiscard]] bool outstanding() const { return outstanding_; }
@@ -45,6 +46,7 @@ class CheckpointChannel {
   const VmRings* rings_ = nullptr;
   uint64_t requested_ = 0;
   bool outstanding_ = false;
+  bool large_frames_ = false;
 };
 
 }  // namespace falcon

@@ -6,8 +6,8 @@
  * SPDX-License-Identifier: GPL-2.0-or-later OR Apache-2.0
  *
  * A FalconCheckpoint lies at FALCON_CHECKPOINT_AT in the ring memory of every NIC (ring_layout.h).
- * The one with a `capacity` carries the requests, by that NIC's doorbells; of the others only the
- * two ring positions are used.
+ * The one with a `capacity` carries the requests, by that NIC's doorbells; of the others only
+ * `large_frames` and the two ring positions are used.
  *
  * falcond fills in a request, increments `requested` and rings. QEMU pauses the vCPUs, copies the
  * dirty pages to the staging area, saves the devices and resumes. It stores `completed` before it
@@ -39,6 +39,14 @@ enum {
   FALCON_CHECKPOINT_FAILED = 3, /* the dirty log is off, or a disk or a device cannot be read */
 };
 
+/* Follows the IP packet of a TCP frame that is still to be segmented and checksummed. */
+#define FALCON_LARGE_FRAME_MAGIC 0x4f53474cu /* "LGSO" */
+#define FALCON_LARGE_FRAME_MSS_MIN 500u
+typedef struct FalconLargeFrame {
+  uint32_t magic;
+  uint32_t mss;
+} FalconLargeFrame;
+
 typedef struct FalconCheckpoint {
   /* fixed when the memory is made; offsets count from its start, and are page-aligned */
   uint64_t capacity;       /* pages */
@@ -54,10 +62,11 @@ typedef struct FalconCheckpoint {
    */
   uint64_t stream;
   uint64_t requested;
-  uint32_t wait_us;     /* the checkpoint is taken when the guest is idle, or after this time */
-  uint32_t all_devices; /* 0: only the device pages that differ from the last checkpoint taken */
-  uint64_t zero_ranges; /* 1: dirty holes of a disk may be reported as ranges */
-  uint64_t pad1[4];
+  uint32_t wait_us;      /* the checkpoint is taken when the guest is idle, or after this time */
+  uint32_t all_devices;  /* 0: only the device pages that differ from the last checkpoint taken */
+  uint64_t zero_ranges;  /* 1: dirty holes of a disk may be reported as ranges */
+  uint64_t large_frames; /* 1: frames in this NIC's egress ring may end in a FalconLargeFrame */
+  uint64_t pad1[3];
 
   /* written by QEMU */
   uint64_t completed;
