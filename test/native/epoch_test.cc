@@ -41,7 +41,7 @@ bool Parses(Bytes* bytes, ParsedEpoch* parsed) {
 
 TEST(a_backup_that_applies_every_epoch_equals_the_source) {
   falcon::Random random(1);
-  PageEncoder encoder(24);  // pages evict each other
+  PageEncoder encoder(24, kShape.ram_pages, SIZE_MAX);  // pages evict each other
   Bytes source(kShape.ram_pages * kPageBytes);
   Bytes backup = source;
   for (int epoch = 0; epoch < 300; ++epoch) {
@@ -64,8 +64,8 @@ TEST(a_crew_encodes_the_same_bytes_as_one_thread) {
   constexpr falcon::GuestShape kLarge{900, 1000};
   falcon::Random random(2);
   const falcon::Crew crew(3, false);
-  PageEncoder shared(601);  // pages of one call evict each other
-  PageEncoder alone(601);
+  PageEncoder shared(601, kLarge.ram_pages, SIZE_MAX);  // pages of one call evict each other
+  PageEncoder alone(601, kLarge.ram_pages, SIZE_MAX);
   std::vector<uint64_t> pages(kLarge.pages);
   std::iota(pages.begin(), pages.end(), 0);
   Bytes contents(pages.size() * kPageBytes);
@@ -145,6 +145,48 @@ TEST(a_cached_page_costs_the_blocks_that_changed) {
   CHECK(cost() == 16 + 64);
   encoder.Forget();
   CHECK(cost() == PageEncoder::kPageBytesMax);
+}
+
+size_t CostOf(PageEncoder* encoder, uint64_t page, const Bytes& content) {
+  Bytes bytes;
+  encoder->AppendPages(std::array{page}, content.data(), kShape, &bytes);
+  return bytes.size();
+}
+
+TEST(a_page_outside_the_cache_costs_the_parts_that_changed) {
+  for (const size_t parts : {1, 2, 8}) {
+    PageEncoder encoder(1, kShape.ram_pages, kShape.ram_pages * parts * sizeof(uint64_t));
+    Bytes content(kPageBytes);
+    const auto all_cost = [&](size_t bytes) {
+      for (uint64_t page = 0; page < kShape.ram_pages; ++page)
+        CHECK(CostOf(&encoder, page, content) == bytes);
+    };
+    all_cost(PageEncoder::kPageBytesMax);
+    all_cost(0);
+    content.back() = std::byte{1};
+    all_cost(16 + kPageBytes / parts);
+    encoder.Forget();
+    all_cost(PageEncoder::kPageBytesMax);
+  }
+}
+
+TEST(a_digest_sees_each_byte_in_its_own_part) {
+  falcon::SentDigests digests(1, SIZE_MAX);
+  Bytes content(kPageBytes);
+  digests.Update(0, content.data());
+  for (size_t at = 0; at < kPageBytes; ++at) {
+    content[at] ^= std::byte{0x80};
+    REQUIRE(digests.Update(0, content.data()) == uint64_t{0xFF} << at / 512 * 8);
+  }
+}
+
+TEST(a_page_that_returns_to_its_content_from_before_the_cache_is_sent) {
+  PageEncoder encoder(1, kShape.ram_pages, SIZE_MAX);
+  const Bytes first(kPageBytes);
+  CostOf(&encoder, 0, first);
+  CostOf(&encoder, 0, Bytes(kPageBytes, std::byte{1}));
+  for (uint64_t page = 1; page < kShape.ram_pages; ++page) CostOf(&encoder, page, first);
+  CHECK(CostOf(&encoder, 0, first) == PageEncoder::kPageBytesMax);
 }
 
 TEST(hot_pages_stay_cached_whatever_their_numbers) {

@@ -13,8 +13,10 @@ constexpr size_t kBlocks = 64;
 constexpr size_t kBlockSize = kPageBytes / kBlocks;
 constexpr uint64_t kWhole = UINT64_MAX;
 constexpr uint64_t kNoPage = UINT64_MAX;
-// A miss costs a whole page, and a hit a few blocks.
 constexpr size_t kWays = 8;
+// A full set takes one of so many pages that miss it, so that a bulk writer pays for few copies and
+// leaves the hot pages cached.
+constexpr uint8_t kMissesPerEviction = 16;
 constexpr size_t kSharedPages = 256;  // fewer are not worth a helper's wake-up
 
 struct PageHeader {
@@ -58,16 +60,19 @@ void ForEachRun(uint64_t mask, Visit visit) {
 
 }  // namespace
 
-PageEncoder::PageEncoder(size_t cached_pages)
+PageEncoder::PageEncoder(size_t cached_pages, size_t ram_pages, size_t digest_bytes)
     : ways_(std::min(kWays, cached_pages)),
       sets_(cached_pages / ways_),
-      contents_(sets_ * ways_ * kPageBytes) {
+      misses_(sets_),
+      contents_(sets_ * ways_ * kPageBytes),
+      digests_(ram_pages, digest_bytes) {
   for (size_t slot = 0; slot < sets_ * ways_; ++slot)
     cached_.push_back({kNoPage, contents_.data() + slot * kPageBytes});
 }
 
 void PageEncoder::Forget() {
   for (Way& way : cached_) way.page = kNoPage;
+  digests_.Forget();
 }
 
 void PageEncoder::AppendRange(PageRun range, std::vector<std::byte>* out) {
@@ -79,10 +84,22 @@ uint64_t PageEncoder::Refresh(uint64_t page, const std::byte* content) {
   // The page's own way, or else the least recently used.
   const auto way = std::ranges::find(set.begin(), set.end() - 1, page, &Way::page);
   std::byte* before = way->content;
-  const uint64_t mask = way->page == page ? DifferingBlocks(before, content) : kWhole;
-  way->page = page;
+  uint64_t mask = kWhole;
+  if (way->page == page) {
+    mask = DifferingBlocks(before, content);
+    ForEachRun(mask,
+               [&](size_t at, size_t bytes) { std::memcpy(before + at, content + at, bytes); });
+  } else {
+    if (digests_.Has(page)) {
+      mask = digests_.Update(page, content);
+      if (way->page != kNoPage && ++misses_[page % sets_] % kMissesPerEviction != 0) return mask;
+    }
+    // Digests are not updated while their page is cached.
+    if (digests_.Has(way->page)) digests_.Update(way->page, before);
+    way->page = page;
+    std::memcpy(before, content, kPageBytes);
+  }
   std::rotate(set.begin(), way, way + 1);
-  ForEachRun(mask, [&](size_t at, size_t bytes) { std::memcpy(before + at, content + at, bytes); });
   return mask;
 }
 

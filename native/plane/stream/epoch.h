@@ -16,6 +16,7 @@
 #include "os/mapped_memory.h"
 #include "os/status.h"
 #include "pages/page_set.h"
+#include "plane/stream/sent_digests.h"
 #include "vm/rings/checkpoint_layout.h"
 
 namespace falcon {
@@ -64,11 +65,12 @@ struct GuestShape {
 };
 
 // Most dirty pages differ from the epoch before in a few words, so what was sent last is cached.
+// Of the pages of memory that are not in the cache, digests are kept.
 class PageEncoder {
  public:
   static constexpr size_t kPageBytesMax = 2 * sizeof(uint64_t) + kPageBytes;
 
-  explicit PageEncoder(size_t cached_pages);
+  explicit PageEncoder(size_t cached_pages, size_t ram_pages = 0, size_t digest_bytes = 0);
   // A backup joins that has not received what is cached.
   void Forget();
   // `contents` has a page for each of `pages`. Appends nothing for a range, or for a page that has
@@ -83,13 +85,15 @@ class PageEncoder {
     std::byte* content;
   };
 
-  // The blocks in which the page differs from the cache, which then has it.
+  // The blocks in which the page may differ from what was sent last.
   uint64_t Refresh(uint64_t page, const std::byte* content);
 
   std::vector<uint64_t> masks_;  // of the pages that are being appended
   size_t ways_, sets_;
-  std::vector<Way> cached_;  // set by set, the most recently used first
+  std::vector<Way> cached_;      // set by set, the most recently used first
+  std::vector<uint8_t> misses_;  // of each set
   MappedMemory contents_;
+  SentDigests digests_;
 };
 
 struct PageChange {

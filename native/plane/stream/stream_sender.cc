@@ -95,7 +95,8 @@ void StreamSender::Welcome(Op since, const GuestShape& shape, Nanoseconds now) {
   }
   if (encoder_ == nullptr)
     encoder_ = std::make_unique<PageEncoder>(
-        std::clamp<size_t>(channel().size().budget / 2, 1, kCachedPagesMost));
+        std::clamp<size_t>(channel().size().budget / 2, 1, kCachedPagesMost), shape.ram_pages,
+        staging_bytes() / 2);
   newcomer_ = true;
 }
 

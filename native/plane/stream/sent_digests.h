@@ -1,0 +1,47 @@
+// Digests of what passive backups hold of each page of memory, so that a dirty page costs only the
+// parts that have changed, however large the working set is.
+//
+// A digest is NH on 64-bit words (Black et al., "UMAC", 1999), cut to 64 bits by multiply-shift
+// (Dietzfelbinger et al., 1997). Both are universal, and neither key nor digest leaves this
+// process. So whatever a guest writes, a change goes unseen with a probability below 2^-62.
+#pragma once
+
+#include <array>
+#include <cstddef>
+#include <cstdint>
+
+#include "os/mapped_memory.h"
+#include "pages/digest.h"
+
+namespace falcon {
+
+class SentDigests {
+ public:
+  // A page has as many parts as fit into `budget_bytes`, from one to eight. Each takes 8 bytes once
+  // the page has been dirty.
+  SentDigests(size_t pages, size_t budget_bytes);
+
+  // Every page counts as changed.
+  void Forget();
+  [[nodiscard]] bool Has(uint64_t page) const { return page < pages_; }
+  // Returns the blocks of the parts that differ from the last call for this page. Calls for
+  // different pages may run in parallel.
+  BlockMask Update(uint64_t page, const std::byte* content);
+
+ private:
+  static constexpr size_t kPageWords = kPageBytes / sizeof(uint64_t);
+
+  [[nodiscard]] uint64_t DigestOf(const std::byte* part) const;
+
+  struct Key {
+    std::array<uint64_t, kPageWords> words;
+    __uint128_t factor, offset;
+  };
+
+  size_t pages_;
+  size_t parts_;
+  Key key_{};
+  MappedMemory digests_;
+};
+
+}  // namespace falcon
