@@ -51,7 +51,7 @@ struct PlaneOptions {
   // With flows.compared: what holds for most ports, and for some.
   ReleaseMode release = ReleaseMode::kCompared;
   std::vector<std::pair<uint16_t, ReleaseMode>> release_of_ports;
-  size_t held_bytes = 8 << 20;  // of output that waits (flows.synchronised), a power of two
+  size_t held_bytes = 16 << 20;  // of output that waits (flows.synchronised), a power of two
   // The checkpoint stream. Its inbound ring for each peer; 0: this replica takes no part.
   size_t stream_ring_bytes = 0;
   Nanoseconds stream_late = 20 * kMillisecond;  // a backup lacks what f others have held so long

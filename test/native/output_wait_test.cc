@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "check.h"
+#include "plane/stream/epoch_limit.h"
 
 namespace {
 
@@ -52,6 +53,19 @@ TEST(the_wait_is_bounded) {
   CHECK(wait.next() == kMillisecond);
   wait.Paused(kSecond);
   CHECK(wait.next() == 20 * kMillisecond);
+}
+
+TEST(the_page_limit_follows_the_rate_of_the_stream_and_not_its_queue) {
+  using falcon::EpochLimit;
+  EpochLimit limit;
+  falcon::Nanoseconds now = 0;
+  const auto settle = [&](size_t pages, falcon::Nanoseconds took) {
+    for (int epoch = 0; epoch < 50; ++epoch) limit.Sent(pages, 0, now += took);
+    return limit.pages();
+  };
+  CHECK(settle(20'100, 2 * EpochLimit::kDelay) / 100 == 100);
+  CHECK(settle(10, falcon::kSecond) / 100 == 100);
+  CHECK(settle(20'000, 10 * falcon::kSecond) == EpochLimit::kPagesLeast);
 }
 
 }  // namespace

@@ -225,6 +225,18 @@ void t.test('the guest is stalled by the budget, and a checkpoint may exceed it'
   await until('the guest is stalled', () => standsStill(tiny));
   t.equal(others(await stream.take()).length, budget + 1);
   await t.resolves(tiny.rounds(16));
+
+  await stream.request({ waitUs: FOREVER_US });
+  await tiny.rounds(16);
+  t.notOk(stream.answered);
+  stream.set('waitUs', 0);
+  await stream.peer.ring();
+  t.equal((await stream.answer()).status, 'taken', 'falcond can end the wait');
+
+  stream.set('pageLimit', budget / 16);
+  await writeDisk(tiny, 0, budget / 16);
+  await until('a lower limit stalls the guest too', () => standsStill(tiny));
+  t.equal(stream.get('pressure'), 1);
 });
 
 void t.test('a request that is refused consumes nothing', { skip }, async (t) => {

@@ -29,6 +29,7 @@ const fields = {
   allDevices: [84, 4],
   zeroRanges: [88, 8],
   largeFrames: [96, 8],
+  pageLimit: [104, 8],
   completed: [128, 8],
   version: [136, 4],
   status: [140, 4],

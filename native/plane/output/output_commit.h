@@ -82,6 +82,8 @@ class OutputCommit {
   [[nodiscard]] uint64_t last() const { return held_.last(); }
   // The guest has to wait.
   [[nodiscard]] bool full() const { return held_.IsFull(); }
+  // It soon will, unless a checkpoint covers what is held.
+  [[nodiscard]] bool filling() const { return held_.bytes() >= parts_.options->held_bytes / 4; }
 
   // Each returns how much was done.
   int PollMarks(bool running);

@@ -1,6 +1,7 @@
 #include "plane/stream/stream_feed.h"
 
 #include <algorithm>
+#include <utility>
 
 namespace falcon {
 namespace {
@@ -96,6 +97,7 @@ int StreamFeed::Post(Nanoseconds now) {
     window_.Posted(bytes);
     posted_bytes_ += bytes;
     if (posted_bytes_ < epoch->bytes.size()) continue;
+    if (!std::exchange(epoch->sent, true)) limit_->Sent(epoch->pages, epoch->began, now);
     ++posting_;
     posted_bytes_ = 0;
   }

@@ -7,6 +7,7 @@
 
 #include "fabric/link_window.h"
 #include "log/record_ring.h"
+#include "plane/stream/epoch_limit.h"
 #include "plane/stream/stream_link.h"
 
 namespace falcon {
@@ -17,14 +18,17 @@ struct Epoch {
   uint64_t covered = 0;  // the last output that it covers
   Op op = 0;
   std::vector<std::byte> bytes;
+  size_t pages = 0;
+  Nanoseconds began = 0;  // its pause
+  bool sent = false;      // all of it, to some backup
   size_t holders = 0;
   Nanoseconds quorum_at = 0;  // when f backups held it; 0: they do not
 };
 
 class StreamFeed {
  public:
-  StreamFeed(const StreamParts& parts, PeerId peer)
-      : parts_(parts), to_{peer, 0}, window_(parts.fabric, peer) {}
+  StreamFeed(const StreamParts& parts, PeerId peer, EpochLimit* limit)
+      : parts_(parts), limit_(limit), to_{peer, 0}, window_(parts.fabric, peer) {}
 
   // The backup gets the guest's state at the vm-sync `since` from a session, and then every epoch
   // from `first` on.
@@ -45,11 +49,13 @@ class StreamFeed {
   }
   [[nodiscard]] size_t backlog_epochs() const { return backlog_.size(); }
   [[nodiscard]] size_t backlog_bytes() const { return backlog_bytes_; }
+  // Its link, or the backup itself, has not taken all epochs yet.
+  [[nodiscard]] bool sending() const { return posting_ < backlog_.size(); }
   // Assumed until its first acknowledgement on this connection. If wrongly, it refuses an epoch
   // once.
   [[nodiscard]] bool takes_ranges() const { return takes_ranges_.value_or(true); }
   // Something waits for room in the fabric, which rings no doorbell.
-  [[nodiscard]] bool blocked() const { return posting_ < backlog_.size() && ring_.Space() > 0; }
+  [[nodiscard]] bool blocked() const { return sending() && ring_.Space() > 0; }
   // For how long it has lacked an epoch that f others hold.
   [[nodiscard]] Nanoseconds Lag(Nanoseconds now) const;
 
@@ -64,6 +70,7 @@ class StreamFeed {
   void ReleaseSources();
 
   StreamParts parts_;
+  EpochLimit* limit_;
   StreamConnection to_;
   LinkWindow window_;
   Op since_ = 0;

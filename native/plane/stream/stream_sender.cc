@@ -12,6 +12,8 @@ constexpr Nanoseconds kEpochWithInput = 100 * kMillisecond;
 constexpr Nanoseconds kEpochIdle = kSecond;
 // A backup keeps the log since its checkpoint in memory: an epoch takes one part in so many.
 constexpr size_t kLogParts = 32;
+// More output is expected for so long after the last.
+constexpr Nanoseconds kClientsStay = kSecond;
 constexpr Nanoseconds kRetry = kMillisecond;
 constexpr Nanoseconds kBlockedLook = 200 * kMicrosecond;
 constexpr size_t kEpochsInFlight = 2;
@@ -51,7 +53,7 @@ StreamSender::StreamSender(const StreamParts& parts) : parts_(parts) {
   const size_t places = parts.options->members + parts.options->spare_members;
   feeds_.reserve(places);
   for (size_t peer = 0; peer < places; ++peer)
-    feeds_.emplace_back(parts, static_cast<PeerId>(peer));
+    feeds_.emplace_back(parts, static_cast<PeerId>(peer), &limit_);
 }
 
 void StreamSender::Join(PeerId peer, const GuestShape& shape, Nanoseconds now) {
@@ -164,6 +166,8 @@ Status StreamSender::BeginEpoch(Nanoseconds now) {
   for (const PageRun range : zeroed_) PageEncoder::AppendRange(range, &bytes);
   encoding_->number = header_.number;
   encoding_->op = op_;
+  encoding_->pages = taken_.pages.size();
+  encoding_->began = now - taken_.pause;
   // A backup takes the epoch only with the log up to its op.
   parts_.replication->SendDeferred(Fed());
   encoding_->covered = covered_ = port.commit()->last();
@@ -234,10 +238,16 @@ bool StreamSender::HasRoom() const {
   for (const StreamFeed& feed : feeds_) {
     if (!feed.joined()) continue;
     const bool full = feed.backlog_bytes() > staging_bytes() / 2;
-    if (full && parts_.port->commit()->ReliesOn(feed.peer())) return false;
+    if ((full || feed.sending()) && parts_.port->commit()->ReliesOn(feed.peer())) return false;
     wanted = wanted || (!full && feed.backlog_epochs() < kEpochsInFlight);
   }
   return wanted;
+}
+
+bool StreamSender::ClientsWait(Nanoseconds now) const {
+  return now < limits_until_ && std::ranges::any_of(feeds_, [this](const StreamFeed& feed) {
+           return feed.joined() && parts_.port->commit()->ReliesOn(feed.peer());
+         });
 }
 
 bool StreamSender::BoundReached(Nanoseconds now) const {
@@ -257,12 +267,15 @@ void StreamSender::NoteOutput(Nanoseconds now) {
   const uint64_t last = parts_.port->commit()->last();
   if (std::exchange(seen_, last) != last && HoldsOutput()) wait_.Overlapped();
   if (output_since_ == 0 && last > covered_) output_since_ = now;
+  if (output_since_ != 0) limits_until_ = now + kClientsStay;
 }
 
 void StreamSender::RequestIfDue(Nanoseconds now) {
   const GuestPort& port = *parts_.port;
   if (!streaming()) return;
   NoteOutput(now);
+  channel().LimitPages(ClientsWait(now) ? limit_.pages() : 0);
+  if (channel().outstanding() && port.commit()->filling()) channel().EndWait();
   if (channel().outstanding() || encoding_ != nullptr || now < retry_at_) return;
   if (port.held_op() != 0 || parts_.events->full() || !HasRoom()) return;
   if (output_since_ == 0 && !BoundReached(now)) return;

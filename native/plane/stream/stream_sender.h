@@ -38,6 +38,7 @@ class StreamSender {
   Status BeginEpoch(Nanoseconds now);
   void Encode(Nanoseconds now);
   [[nodiscard]] bool HasRoom() const;
+  [[nodiscard]] bool ClientsWait(Nanoseconds now) const;
   [[nodiscard]] uint32_t Fed() const;
   // As bits: the backups that lag a quorum by more than `stream_late`.
   [[nodiscard]] uint32_t Late(Nanoseconds now) const;
@@ -48,6 +49,7 @@ class StreamSender {
   [[nodiscard]] CheckpointChannel& channel() const { return parts_.port->checkpoints(); }
 
   StreamParts parts_;
+  EpochLimit limit_;
   std::vector<StreamFeed> feeds_;
   uint64_t branch_ = 0;  // 0: no backup is fed
   View view_ = 0;
@@ -68,6 +70,7 @@ class StreamSender {
 
   Nanoseconds output_since_ = 0;  // when the first output after it was seen; 0: there is none
   uint64_t seen_ = 0;             // the number of the last output
+  Nanoseconds limits_until_ = 0;
   Nanoseconds retry_at_ = 0;
   Nanoseconds anchored_at_ = 0;
   OutputWait wait_;

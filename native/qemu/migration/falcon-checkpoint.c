@@ -29,6 +29,8 @@
 #include "falcon-hooks.h"
 
 #define PRESSURE_PERIOD_NS (10 * SCALE_MS)
+/* After an epoch that ended in a stall. */
+#define STALL_PERIOD_NS SCALE_MS
 #define RETRY_MS 10
 #define KVM_IDLE_POLL_MIN_NS (50 * SCALE_US)
 #define KVM_IDLE_POLL_MAX_NS SCALE_MS
@@ -51,6 +53,7 @@ static struct {
     bool pressure;
     bool stalled;
     int64_t look_at;            /* for pressure; 0 while the guest is idle */
+    bool was_stalled;
     uint64_t requested;
     bool waiting;               /* that request is not answered yet */
     int64_t requested_at;
@@ -84,15 +87,17 @@ static uint64_t gather(void)
 static void look_for_pressure(void)
 {
     uint64_t budget = stream.conn->staging.budget;
+    uint64_t limit = qatomic_read(&stream.shared->page_limit);
     uint64_t pages = gather();
 
-    if (pages >= budget / STALL_DIVISOR) {
+    if (pages >= MIN_NON_ZERO(limit, budget / STALL_DIVISOR)) {
         stream.stalled = true;
         falcon_vcpus_hold(FALCON_HOLD_PRESSURE);
         /* A request that waits is due now. */
         qemu_notify_event();
     }
-    if (pages >= budget / PRESSURE_DIVISOR && !stream.pressure) {
+    if ((stream.stalled || pages >= budget / PRESSURE_DIVISOR) &&
+        !stream.pressure) {
         stream.pressure = true;
         qatomic_store_release(&stream.shared->pressure, 1);
         falcon_ring_for_checkpoint();
@@ -116,7 +121,8 @@ static void poll_pressure(uint32_t *timeout_ms)
     }
     /* Only the main loop can wake an emulated guest. */
     if (!stream.look_at && (kvm_enabled() || !falcon_vcpus_idle())) {
-        stream.look_at = now + PRESSURE_PERIOD_NS;
+        stream.look_at = now +
+            (stream.was_stalled ? STALL_PERIOD_NS : PRESSURE_PERIOD_NS);
     }
     if (stream.look_at) {
         *timeout_ms = MIN(*timeout_ms,
@@ -220,6 +226,7 @@ static uint32_t stage(Error **errp)
     stream.shared->pages = pages + device_pages;
     falcon_publish_ring_positions();
     falcon_epoch_end();
+    stream.was_stalled = stream.stalled;
     end_pressure();
     return FALCON_CHECKPOINT_TAKEN;
 }
@@ -361,10 +368,13 @@ void falcon_checkpoint_poll(uint32_t *timeout_ms)
         stream.requested = requested;
         stream.waiting = true;
         stream.requested_at = get_clock();
-        stream.deadline = stream.requested_at +
-            (int64_t)qatomic_read(&stream.shared->wait_us) * SCALE_US;
+        stream.deadline = INT64_MAX;
     }
     if (stream.waiting) {
+        int64_t wait_us = qatomic_read(&stream.shared->wait_us);
+
+        stream.deadline = MIN(stream.deadline,
+                              stream.requested_at + wait_us * SCALE_US);
         serve_request();
     }
     /* A vCPU that resets a disk completes its requests, and wakes nobody. */

@@ -49,6 +49,13 @@ void CheckpointChannel::AllowLargeFrames(bool allowed) {
     Store(card->checkpoint()->large_frames, allowed ? 1 : 0);
 }
 
+void CheckpointChannel::LimitPages(size_t pages) { Store(rings_->checkpoint()->page_limit, pages); }
+
+void CheckpointChannel::EndWait() {
+  if (std::atomic_ref(rings_->checkpoint()->wait_us).exchange(0) != 0)
+    RingDoorbell(rings_->to_guest_fd());
+}
+
 void CheckpointChannel::Request(Nanoseconds wait, bool all_devices) {
   FALCON_CHECK(!outstanding_);
   FalconCheckpoint& shared = *rings_->checkpoint();

@@ -32,8 +32,12 @@ class CheckpointChannel {
   void SetStream(uint64_t stream);
   void AllowZeroRanges(bool allowed);
   void AllowLargeFrames(bool allowed);
+  // 0: only the budget stalls the guest.
+  void LimitPages(size_t pages);
 
   void Request(Nanoseconds wait, bool all_devices);
+  // The outstanding request is due at once.
+  void EndWait();
   [[nodiscard]] bool outstanding() const { return outstanding_; }
   // Frames that the guest sends from now on belong to the next epoch.
   [[nodiscard]] bool Answered() const;

@@ -12,7 +12,7 @@
  * falcond fills in a request, increments `requested` and rings. QEMU pauses the vCPUs, copies the
  * dirty pages to the staging area, saves the devices and resumes. It stores `completed` before it
  * moves another frame through any deliver or egress ring, and rings. One request is outstanding at
- * a time, and every request is answered.
+ * a time, and every request is answered. falcond may shorten its `wait_us`, and then rings.
  *
  * Pages are numbered as in the dirty log: the main RAM, then the disks in their order. A page that
  * a checkpoint reports is not reported to falcon-dirty-collect. While `stream` is not 0, a page
@@ -66,7 +66,8 @@ typedef struct FalconCheckpoint {
   uint32_t all_devices;  /* 0: only the device pages that differ from the last checkpoint taken */
   uint64_t zero_ranges;  /* 1: dirty holes of a disk may be reported as ranges */
   uint64_t large_frames; /* 1: frames in this NIC's egress ring may end in a FalconLargeFrame */
-  uint64_t pad1[3];
+  uint64_t page_limit;   /* unless 0, so many dirty pages are pressure and stall the vCPUs */
+  uint64_t pad1[2];
 
   /* written by QEMU */
   uint64_t completed;
