@@ -114,7 +114,8 @@ void StreamFeed::ReleaseSources() {
 
 Nanoseconds StreamFeed::Lag(Nanoseconds now) const {
   if (backlog_.empty() || backlog_.front()->quorum_at == 0) return 0;
-  return now - backlog_.front()->quorum_at;
+  const Epoch& epoch = *backlog_.front();
+  return now - epoch.quorum_at - (epoch.quorum_at - epoch.began);
 }
 
 }  // namespace falcon

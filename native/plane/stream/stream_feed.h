@@ -56,7 +56,8 @@ class StreamFeed {
   [[nodiscard]] bool takes_ranges() const { return takes_ranges_.value_or(true); }
   // Something waits for room in the fabric, which rings no doorbell.
   [[nodiscard]] bool blocked() const { return sending() && ring_.Space() > 0; }
-  // For how long it has lacked an epoch that f others hold.
+  // For how long it has lacked an epoch that f others hold, beyond the time that they needed for
+  // it. So a large epoch does not make a backup late whose link is half as fast.
   [[nodiscard]] Nanoseconds Lag(Nanoseconds now) const;
 
  private:
