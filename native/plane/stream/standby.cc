@@ -4,6 +4,7 @@
 #include <cstring>
 #include <utility>
 
+#include "os/crew.h"
 #include "plane/transfer/transfer_parts.h"
 
 namespace falcon {
@@ -11,6 +12,7 @@ namespace {
 
 constexpr int kRecordsPerRound = 8;
 constexpr size_t kPagesPerRound = 512;
+constexpr size_t kPagesPerPiece = kPagesPerRound / Crew::kMostThreads;
 // For the disks' thread, and for room in the fabric.
 constexpr Nanoseconds kLook = 200 * kMicrosecond;
 
@@ -154,6 +156,18 @@ Status Standby::Accept(Nanoseconds now) {
   return Ok();
 }
 
+void Standby::ApplyToMemory(std::span<const PageChange> changes) {
+  const size_t pieces = std::max<size_t>(changes.size() / kPagesPerPiece, 1);
+  Crew::Share(pieces, [&](size_t piece) {
+    const size_t end = changes.size() * (piece + 1) / pieces;
+    for (size_t at = changes.size() * piece / pieces; at < end; ++at) {
+      const PageChange& change = changes[at];
+      if (change.page < shape_.ram_pages)
+        change.ApplyTo(memory_.ram().data() + change.page * kPageBytes);
+    }
+  });
+}
+
 void Standby::Apply(Nanoseconds now) {
   EpochHistory& history = *parts_.history;
   // Only in the first round, which takes them.
@@ -164,14 +178,13 @@ void Standby::Apply(Nanoseconds now) {
   }
   if (!zeroed.empty()) disks_.Zero(zeroed, now);
   const size_t until = std::min(applied_ + kPagesPerRound, epoch_.changes.size());
+  ApplyToMemory(std::span(epoch_.changes).subspan(applied_, until - applied_));
   for (; applied_ < until; ++applied_) {
     const PageChange& change = epoch_.changes[applied_];
     if (GuestShape::IsDevice(change.page)) {
       change.ApplyTo(devices_.data() + GuestShape::DeviceIndex(change.page) * kPageBytes);
     } else if (shape_.IsDisk(change.page)) {
       change.ApplyTo(disks_.Place(change.page - shape_.ram_pages, now));
-    } else {
-      change.ApplyTo(memory_.ram().data() + change.page * kPageBytes);
     }
     history.Written(change.page, epoch_.header.number);
   }

@@ -47,6 +47,7 @@ class Standby {
   [[nodiscard]] bool HasWholeEpoch() const;
   Status Receive(Nanoseconds now, int* done);
   Status Accept(Nanoseconds now);
+  void ApplyToMemory(std::span<const PageChange> changes);
   void Apply(Nanoseconds now);
   void Acknowledge();
 
