@@ -55,17 +55,28 @@ TEST(the_wait_is_bounded) {
   CHECK(wait.next() == 20 * kMillisecond);
 }
 
+// In hundreds, after many such epochs that queue behind each other.
+size_t LimitAfter(falcon::EpochLimit limit, const falcon::EpochLoad& load,
+                  falcon::Nanoseconds took) {
+  for (int epoch = 1; epoch <= 50; ++epoch) limit.Sent(load, epoch * took);
+  return limit.pages() / 100;
+}
+
 TEST(the_page_limit_follows_the_rate_of_the_stream_and_not_its_queue) {
-  using falcon::EpochLimit;
-  EpochLimit limit;
-  falcon::Nanoseconds now = 0;
-  const auto settle = [&](size_t pages, falcon::Nanoseconds took) {
-    for (int epoch = 0; epoch < 50; ++epoch) limit.Sent(pages, 0, now += took);
-    return limit.pages();
-  };
-  CHECK(settle(20'100, 2 * EpochLimit::kDelay) / 100 == 100);
-  CHECK(settle(10, falcon::kSecond) / 100 == 100);
-  CHECK(settle(20'000, 10 * falcon::kSecond) == EpochLimit::kPagesLeast);
+  CHECK(LimitAfter({}, {.pages = 20'100}, 2 * falcon::EpochLimit::kDelay) == 100);
+  CHECK(LimitAfter({}, {.pages = 20'000}, falcon::kSecond) == 5);
+  CHECK(LimitAfter({}, {.pages = 10}, falcon::kSecond) == falcon::EpochLimit().pages() / 100);
+}
+
+TEST(a_slow_link_does_not_stall_a_guest_that_rewrites_the_same_pages) {
+  CHECK(LimitAfter({}, {.pages = 3000, .rewritten = 3000}, falcon::kSecond) > 30);
+}
+
+TEST(a_long_round_trip_raises_the_page_limit_and_a_large_epoch_does_not) {
+  falcon::EpochLimit limit;
+  limit.Acknowledged({.pages = 10}, 100 * falcon::kMillisecond);
+  limit.Acknowledged({.pages = 20'100}, falcon::kSecond);
+  CHECK(LimitAfter(limit, {.pages = 20'100}, falcon::kSecond) == 80);
 }
 
 }  // namespace

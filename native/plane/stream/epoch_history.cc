@@ -88,6 +88,10 @@ std::optional<PageSet> EpochHistory::TakeUnreported() {
   return std::exchange(unreported_, std::nullopt);
 }
 
+bool EpochHistory::IsRecent(uint64_t page, uint64_t epochs) const {
+  return stamps_ != nullptr && page < shape_.ram_pages && stamps_->At(page) + epochs > last();
+}
+
 std::optional<PageSet> EpochHistory::ChangedSince(uint64_t epoch) const {
   const auto has = [epoch](const EpochBranch& branch) {
     return branch.id != 0 && branch.first <= epoch && epoch <= branch.last;

@@ -1,36 +1,58 @@
-// How many pages a guest may dirty in one epoch while clients wait for its output: as many as the
-// stream has lately carried in kDelay. A guest that writes faster is stalled, so its clients are
-// not.
+// How many pages a guest may dirty in one epoch while clients wait for its output. A guest that
+// writes faster than the stream carries is stalled, so that its clients are not.
+//
+// A stall helps only against new pages. Those that the guest keeps rewriting are in every epoch
+// however short it is, so they come on top of the limit.
 #pragma once
 
 #include <algorithm>
 #include <cstddef>
+#include <cstdint>
 
 #include "os/clock.h"
 
 namespace falcon {
 
+struct EpochLoad {
+  size_t pages = 0;
+  size_t rewritten = 0;   // those that one of the last EpochLimit::kRecentEpochs had too
+  Nanoseconds began = 0;  // its pause
+};
+
 class EpochLimit {
  public:
+  // New pages may take so long to send, or a multiple of what even a small epoch takes.
   static constexpr Nanoseconds kDelay = 6 * kMillisecond;
-  // Smaller epochs cost little more than their fixed part.
+  static constexpr Nanoseconds kFixedDelays = 4;
   static constexpr size_t kPagesLeast = 512;
+  static constexpr uint64_t kRecentEpochs = 8;
 
-  // The pause of an epoch `began`, and the first backup has now been sent all of it.
-  void Sent(size_t pages, Nanoseconds began, Nanoseconds now) {
-    const Nanoseconds took = std::max<Nanoseconds>(now - std::max(began, sent_at_), 1);
+  // The first backup has now been sent all of the epoch.
+  void Sent(const EpochLoad& epoch, Nanoseconds now) {
+    const Nanoseconds took = std::max<Nanoseconds>(now - std::max(epoch.began, sent_at_), 1);
     sent_at_ = now;
-    if (pages < kPagesLeast) return;
-    const size_t fit = pages * kDelay / static_cast<size_t>(took);
-    pages_ = std::max(((kEpochsInMean - 1) * pages_ + fit) / kEpochsInMean, kPagesLeast);
+    if (epoch.pages < kPagesLeast) return;
+    const Nanoseconds delay = std::max(kDelay, kFixedDelays * fixed_);
+    const size_t fit = epoch.pages * static_cast<size_t>(delay) / static_cast<size_t>(took);
+    const size_t wanted = std::max(fit, kPagesLeast) + epoch.rewritten;
+    pages_ = ((kEpochsInMean - 1) * pages_ + wanted) / kEpochsInMean;
+  }
+
+  // The first backup has acknowledged it.
+  void Acknowledged(const EpochLoad& epoch, Nanoseconds now) {
+    // Only small epochs raise the estimate, or a higher limit would raise itself.
+    if (epoch.pages < kPagesLeast) fixed_ += fixed_ / kRiseDivisor;
+    fixed_ = fixed_ == 0 ? now - epoch.began : std::min(fixed_, now - epoch.began);
   }
 
   [[nodiscard]] size_t pages() const { return pages_; }
 
  private:
   static constexpr size_t kEpochsInMean = 4;
+  static constexpr Nanoseconds kRiseDivisor = 8;
 
   size_t pages_ = 4 * kPagesLeast;
+  Nanoseconds fixed_ = 0;  // the pause, the round trip and any fsync; 0: unknown
   Nanoseconds sent_at_ = 0;
 };
 

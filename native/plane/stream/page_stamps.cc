@@ -30,6 +30,11 @@ void PageStamps::Stamp(PageRun places, uint64_t epoch) {
   }
 }
 
+uint64_t PageStamps::At(size_t place) const {
+  const Group& group = groups_[place / kGroupPlaces];
+  return std::max(group.oldest, group.stamps.empty() ? 0 : group.stamps[place % kGroupPlaces]);
+}
+
 void PageStamps::ForEachAfter(uint64_t epoch, const std::function<void(PageRun)>& each) const {
   PageRun run;
   const auto add = [&](size_t first, size_t count) {

@@ -9,6 +9,7 @@ namespace {
 constexpr size_t kRecordBytes = Fabric::kPlainWriteBytes - kRecordHeaderBytes;
 // The log and heartbeats share the connection, and get their turn in between.
 constexpr int kRecordsPerRound = 4;
+constexpr Nanoseconds kSlowLinkByte = 8;  // 1 Gb/s
 
 }  // namespace
 
@@ -72,6 +73,7 @@ void StreamFeed::Acknowledge(const StreamAck& ack, Nanoseconds now) {
   ring_.SetConsumed(ack.consumed);
   for (; posting_ > 0 && backlog_.front()->number <= ack.epoch; --posting_) {
     Epoch& epoch = *backlog_.front();
+    if (epoch.holders == 0) limit_->Acknowledged(epoch.load, now);
     if (++epoch.holders == parts_.replication->quorum() - 1) epoch.quorum_at = now;
     parts_.port->commit()->Streamed(to_.peer, since_, epoch.covered, epoch.op);
     backlog_bytes_ -= epoch.bytes.size();
@@ -97,7 +99,7 @@ int StreamFeed::Post(Nanoseconds now) {
     window_.Posted(bytes);
     posted_bytes_ += bytes;
     if (posted_bytes_ < epoch->bytes.size()) continue;
-    if (!std::exchange(epoch->sent, true)) limit_->Sent(epoch->pages, epoch->began, now);
+    if (!std::exchange(epoch->sent, true)) limit_->Sent(epoch->load, now);
     ++posting_;
     posted_bytes_ = 0;
   }
@@ -115,7 +117,9 @@ void StreamFeed::ReleaseSources() {
 Nanoseconds StreamFeed::Lag(Nanoseconds now) const {
   if (backlog_.empty() || backlog_.front()->quorum_at == 0) return 0;
   const Epoch& epoch = *backlog_.front();
-  return now - epoch.quorum_at - (epoch.quorum_at - epoch.began);
+  // As long again as the others needed, as far as the size explains that.
+  const Nanoseconds transmission = static_cast<Nanoseconds>(epoch.bytes.size()) * kSlowLinkByte;
+  return now - epoch.quorum_at - std::min(epoch.quorum_at - epoch.load.began, transmission);
 }
 
 }  // namespace falcon

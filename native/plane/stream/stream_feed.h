@@ -18,9 +18,8 @@ struct Epoch {
   uint64_t covered = 0;  // the last output that it covers
   Op op = 0;
   std::vector<std::byte> bytes;
-  size_t pages = 0;
-  Nanoseconds began = 0;  // its pause
-  bool sent = false;      // all of it, to some backup
+  EpochLoad load;
+  bool sent = false;  // all of it, to some backup
   size_t holders = 0;
   Nanoseconds quorum_at = 0;  // when f backups held it; 0: they do not
 };
@@ -56,8 +55,7 @@ class StreamFeed {
   [[nodiscard]] bool takes_ranges() const { return takes_ranges_.value_or(true); }
   // Something waits for room in the fabric, which rings no doorbell.
   [[nodiscard]] bool blocked() const { return sending() && ring_.Space() > 0; }
-  // For how long it has lacked an epoch that f others hold, beyond the time that they needed for
-  // it. So a large epoch does not make a backup late whose link is half as fast.
+  // For how long it has lacked an epoch that f others hold, beyond an allowance for its size.
   [[nodiscard]] Nanoseconds Lag(Nanoseconds now) const;
 
  private:

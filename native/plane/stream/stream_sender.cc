@@ -130,17 +130,21 @@ int StreamSender::TakeAnswer(Nanoseconds now) {
     return 1;
   }
   EpochHistory& history = *parts_.history;
-  for (const uint64_t page : taken_.pages) history.Written(page, history.last() + 1);
+  EpochLoad load{.pages = taken_.pages.size(), .began = now - taken_.pause};
+  for (const uint64_t page : taken_.pages) {
+    if (history.IsRecent(page, EpochLimit::kRecentEpochs)) ++load.rewritten;
+    history.Written(page, history.last() + 1);
+  }
   zeroed_ = RangesOf(taken_, history.shape());
   for (const PageRun range : zeroed_) history.Written(range, history.last() + 1);
   history.ReportExtents();
   totals_.pages += taken_.pages.size();
   if (!streaming()) return 1;
-  if (const Status status = BeginEpoch(now); !status.ok()) DropAll(status);
+  if (const Status status = BeginEpoch(load, now); !status.ok()) DropAll(status);
   return 1;
 }
 
-Status StreamSender::BeginEpoch(Nanoseconds now) {
+Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds now) {
   EpochHistory& history = *parts_.history;
   GuestPort& port = *parts_.port;
   if (Status s = StatusOf(taken_, zeroed_.size(), history.shape()); !s.ok()) return s;
@@ -166,8 +170,7 @@ Status StreamSender::BeginEpoch(Nanoseconds now) {
   for (const PageRun range : zeroed_) PageEncoder::AppendRange(range, &bytes);
   encoding_->number = header_.number;
   encoding_->op = op_;
-  encoding_->pages = taken_.pages.size();
-  encoding_->began = now - taken_.pause;
+  encoding_->load = load;
   // A backup takes the epoch only with the log up to its op.
   parts_.replication->SendDeferred(Fed());
   encoding_->covered = covered_ = port.commit()->last();
@@ -238,7 +241,11 @@ bool StreamSender::HasRoom() const {
   for (const StreamFeed& feed : feeds_) {
     if (!feed.joined()) continue;
     const bool full = feed.backlog_bytes() > staging_bytes() / 2;
-    if ((full || feed.sending()) && parts_.port->commit()->ReliesOn(feed.peer())) return false;
+    // Each epoch takes the output in the egress ring, whether or not there is room for it.
+    const bool overflows =
+        parts_.port->commit()->full() && feed.backlog_epochs() >= kEpochsInFlight;
+    if ((full || overflows || feed.sending()) && parts_.port->commit()->ReliesOn(feed.peer()))
+      return false;
     wanted = wanted || (!full && feed.backlog_epochs() < kEpochsInFlight);
   }
   return wanted;

@@ -35,7 +35,7 @@ class StreamSender {
  private:
   // Before a backup joins. Unless the stream runs, it begins with the branch `since`.
   void Welcome(Op since, const GuestShape& shape, Nanoseconds now);
-  Status BeginEpoch(Nanoseconds now);
+  Status BeginEpoch(const EpochLoad& load, Nanoseconds now);
   void Encode(Nanoseconds now);
   [[nodiscard]] bool HasRoom() const;
   [[nodiscard]] bool ClientsWait(Nanoseconds now) const;
