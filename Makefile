@@ -26,7 +26,7 @@ TYPES_WITH_GUESTS := $(filter-out golden% native% scenario% sim% tidy% unit%,$(o
 
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
-.PHONY: help setup build program release benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-protect demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-services bench-transfer bench-writers bench-bulk bench-size bench-idle clean
+.PHONY: help setup build program release benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-protect demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-native bench-services bench-transfer bench-writers bench-bulk bench-size bench-idle clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -146,6 +146,10 @@ bench-log: benches ## latency and throughput of the log, beside floors
 bench-vm: ## Redis in a VM: alone, with one replica, with three
 	@$(PREPARE) typescript benches demo bench/packages
 	@node dist/bench/vm.js
+
+bench-native: ## frames, pages and disk writes at native rates, beside plain QEMU: LOADS= CASES= RUNS= DURATION= AGAINST=
+	@$(PREPARE) $(FOR_BENCH)
+	@node dist/bench/native/main.js
 
 bench-services: ## six services beside an unprotected guest: SERVICES= LOADS= FABRICS= CPUS= BACKUPS= WITNESS= FSYNC_MS= MEMORY= IDLE= RUNS= KILLS= AGAINST= JSON=1
 	@$(PREPARE) $(FOR_BENCH) bench/services/packages

@@ -15,7 +15,7 @@ import { limits } from './constants.js';
 import type { HostProcess } from './cpu.js';
 import { cliPath } from './options.js';
 import type { Replication } from './options.js';
-import type { Setup, Target } from './target.js';
+import type { GuestSetup, Target } from './target.js';
 import { isProtected, primaryAmong, watchCluster } from './watch.js';
 import type { ClusterFigures } from './watch.js';
 
@@ -27,18 +27,19 @@ export interface Deployment extends Replication {
 /** The part of falcon.json that every version writes. */
 interface Identity {
   readonly cluster: string;
+  readonly vm: object;
   readonly nodes: readonly { readonly name: string }[];
 }
 
 export class Cluster implements Target {
   readonly scratch: string;
   private readonly directory: string;
-  private readonly setup: Setup;
+  private readonly setup: GuestSetup;
   private readonly deployment: Deployment;
   /** Variables for the CLI, and so for the hosts that it starts. */
   private environment: readonly string[] = [];
 
-  constructor(scratch: string, setup: Setup, deployment: Deployment) {
+  constructor(scratch: string, setup: GuestSetup, deployment: Deployment) {
     this.scratch = scratch;
     this.directory = join(scratch, 'c');
     this.setup = setup;
@@ -50,7 +51,7 @@ export class Cluster implements Target {
   }
 
   async start(): Promise<void> {
-    const { image, machine, service, interrupt } = this.setup;
+    const { image, machine, interrupt } = this.setup;
     const { fabric, backups, lan, witness, fsyncMs } = this.deployment;
     const options = [
       ...['--memory', `${machine.memoryMiB}M`, '--cpus', `${machine.cpus}`],
@@ -59,11 +60,14 @@ export class Cluster implements Target {
       ...(lan === undefined ? [] : ['--lan', lan]),
     ];
     if (image.kind === 'installed') {
-      await this.falcon('import', image.path, '--port', `${service.port}`, '--ready', 'agent', ...options);
+      await this.falcon('import', image.path, '--port', `${image.port}`, '--ready', 'agent', ...options);
     } else {
       const disk = image.diskMiB === null ? [] : ['--disk', `${image.diskMiB}M`];
-      await this.falcon('init', '--kernel', image.kernel, '--initrd', image.initrd, ...disk, ...options);
+      const initrd = image.kind === 'bare' ? [] : ['--initrd', image.initrd];
+      await this.falcon('init', '--kernel', image.kernel, ...initrd, ...disk, ...options);
     }
+    if (image.kind === 'bare')
+      this.configure({ vm: { ...this.identity().vm, ready: 'started', readyAfterMs: limits.settleMs } });
     if (witness) this.makeWitness();
     if (fsyncMs > 0) await this.slowFsync(fsyncMs);
     interrupt.check();
@@ -147,7 +151,11 @@ export class Cluster implements Target {
     const nodes = config.nodes.map((node, at) =>
       at === config.nodes.length - 1 ? { ...node, vm: false } : node,
     );
-    writeFileSync(join(this.directory, 'falcon.json'), JSON.stringify({ ...config, nodes }));
+    this.configure({ nodes });
+  }
+
+  private configure(change: Partial<Identity>): void {
+    writeFileSync(join(this.directory, 'falcon.json'), JSON.stringify({ ...this.identity(), ...change }));
   }
 
   private async slowFsync(ms: number): Promise<void> {

@@ -9,7 +9,9 @@ import type { Service } from './catalog.js';
 import { limits } from './constants.js';
 
 export type Image =
-  | { readonly kind: 'installed'; readonly path: string }
+  | { readonly kind: 'installed'; readonly path: string; readonly port: number }
+  /** A Multiboot kernel, which reports no readiness. */
+  | { readonly kind: 'bare'; readonly kernel: string; readonly diskMiB: number }
   | {
       readonly kind: 'initrd';
       readonly kernel: string;
@@ -59,6 +61,10 @@ export async function buildImage(service: Service): Promise<Image> {
     case 'web':
       return await buildWebServer(service);
     case 'debian':
-      return { kind: 'installed', path: await build('cluster/image/build', '--service', service.name) };
+      return {
+        kind: 'installed',
+        path: await build('cluster/image/build', '--service', service.name),
+        port: service.port,
+      };
   }
 }

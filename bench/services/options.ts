@@ -50,7 +50,12 @@ function words(env: Environment, name: string, fallback: readonly string[]): rea
   return [...new Set(env[name]?.match(/[^\s,]+/g) ?? fallback)];
 }
 
-function choices<T extends string>(env: Environment, name: string, all: readonly T[], fallback = all): T[] {
+export function choices<T extends string>(
+  env: Environment,
+  name: string,
+  all: readonly T[],
+  fallback = all,
+): T[] {
   return words(env, name, fallback).map(
     (word) => all.find((one) => one === word) ?? wrong(name, `${word} is none of ${all.join(', ')}`),
   );
@@ -113,7 +118,7 @@ function selectReplications(env: Environment): Replication[] {
   );
 }
 
-function otherCheckout(path: string): string | null {
+export function otherCheckout(path: string): string | null {
   if (path === '') return null;
   return existsSync(join(path, cliPath))
     ? resolve(path)

@@ -10,16 +10,16 @@ import type { DiskPlace } from '../../src/lib/disks.js';
 import { address, clientAddress, limits } from './constants.js';
 import type { HostProcess } from './cpu.js';
 import { build } from './images.js';
-import type { Setup, Target } from './target.js';
+import type { GuestSetup, Target } from './target.js';
 
 export class PlainGuest implements Target {
   readonly scratch: string;
   readonly netns: string;
-  private readonly setup: Setup;
+  private readonly setup: GuestSetup;
   private readonly running: HostProcess[] = [];
   private readonly cleanups: (() => unknown)[] = [];
 
-  constructor(scratch: string, setup: Setup) {
+  constructor(scratch: string, setup: GuestSetup) {
     this.scratch = scratch;
     this.netns = basename(scratch);
     this.setup = setup;
@@ -37,7 +37,9 @@ export class PlainGuest implements Target {
     const args = qemuArguments({
       ...oneEmulated,
       ...machine,
-      ...(image.kind === 'initrd' ? image : { kernel: null, initrd: null, append: '' }),
+      ...(image.kind === 'initrd'
+        ? image
+        : { kernel: image.kind === 'bare' ? image.kernel : null, initrd: null, append: '' }),
       binary,
       disks: await this.createDisks(),
       ready: image.kind === 'initrd' ? 'service' : 'agent',

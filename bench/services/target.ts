@@ -13,11 +13,14 @@ import { withProbe } from './probe.js';
 import type { ClientSite } from './tools.js';
 import type { ClusterFigures } from './watch.js';
 
-export interface Setup {
-  readonly service: Service;
+export interface GuestSetup {
   readonly image: Image;
   readonly machine: Machine;
   readonly interrupt: Interrupt;
+}
+
+export interface Setup extends GuestSetup {
+  readonly service: Service;
 }
 
 export interface Target extends ClientSite {
@@ -31,23 +34,42 @@ export interface Target extends ClientSite {
   watch<T>(load: () => Promise<T>): Promise<[T, ClusterFigures | null]>;
 }
 
-/** Boots a target, calls `use` once the service responds, and removes the target whatever happens. */
-export async function withTarget<T extends Target>(
+export async function withScratch(use: (scratch: string) => Promise<void>): Promise<void> {
+  const scratch = realpathSync(mkdtempSync(join(tmpdir(), 'falcon-bench-')));
+  try {
+    await use(scratch);
+  } finally {
+    rmSync(scratch, { recursive: true, force: true });
+  }
+}
+
+/** Boots a target, and removes it whatever happens. */
+export function withStarted<T extends Target>(
+  create: (scratch: string) => T,
+  use: (target: T) => Promise<void>,
+): Promise<void> {
+  return withScratch(async (scratch) => {
+    const target = create(scratch);
+    try {
+      await target.start();
+      await use(target);
+    } finally {
+      await target.stop();
+    }
+  });
+}
+
+/** As `withStarted`, and calls `use` once the service responds. */
+export function withTarget<T extends Target>(
   { service, interrupt }: Setup,
   create: (scratch: string) => T,
   use: (target: T) => Promise<void>,
 ): Promise<void> {
-  const scratch = realpathSync(mkdtempSync(join(tmpdir(), 'falcon-bench-')));
-  const target = create(scratch);
-  try {
-    await target.start();
+  return withStarted(create, async (target) => {
     await withProbe(target, service, (probe) =>
       Promise.race([probe.say('ready', limits.commandMs), interrupt.pause(limits.commandMs)]),
     );
     interrupt.check();
     await use(target);
-  } finally {
-    await target.stop();
-    rmSync(scratch, { recursive: true, force: true });
-  }
+  });
 }

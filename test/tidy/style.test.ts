@@ -92,7 +92,7 @@ void t.test('words that are not wanted', (t) => {
     if (path.endsWith('.patch') || path.endsWith('tidy/style.test.ts')) continue;
     expectNone(t, path, text, banned);
     if (path.endsWith('.ts')) expectNone(t, path, text, bannedTypeScript);
-    if (/native\/.*\.(cc|h)$/.test(path) && !path.includes('native/qemu/'))
+    if (/native\/.*\.(cc|h)$/.test(path) && !/native\/qemu\/|bench\/native\//.test(path))
       expectNone(t, path, withoutComments(text), bannedNative);
   }
   t.end();

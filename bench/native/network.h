@@ -1,0 +1,13 @@
+// The guest's network: ARP, a UDP echo, and one TCP connection that discards or sends data.
+#pragma once
+
+#include <stdbool.h>
+
+#include "protocol.h"
+
+// `payload`: 64 KiB that all TCP output repeats.
+void StartNetwork(const void* payload);
+// A client may read and change `control`.
+void PollNetwork(Control* control);
+// A large TCP frame that the client's host counts and drops. False: the NIC has no room.
+bool SendUnansweredFrame(void);
