@@ -86,6 +86,10 @@ Napi::Value MemoryFile(const Napi::CallbackInfo& info) {
   return Descriptor(info.Env(), std::move(fd), why);
 }
 
+Napi::Value SpareMemory(const Napi::CallbackInfo& info) {
+  return Napi::Number::New(info.Env(), static_cast<double>(SpareMemoryBytes()));
+}
+
 // A copy of the guest needs some hundred KiB for a moment, again and again, while the guest stands
 // still. To touch memory that the kernel has just given takes a hundred times as long as to write
 // to it, so what is freed is kept, up to these sizes.
@@ -115,6 +119,7 @@ Napi::Object Init(Napi::Env env, Napi::Object exports) {
               Napi::Function::New(env, ExemptFile, "exemptFromNumaBalancing"));
   exports.Set("makeAnonymousFile", Napi::Function::New(env, AnonymousFile, "makeAnonymousFile"));
   exports.Set("makeMemoryFile", Napi::Function::New(env, MemoryFile, "makeMemoryFile"));
+  exports.Set("spareMemoryBytes", Napi::Function::New(env, SpareMemory, "spareMemoryBytes"));
   exports.Set("monotonicNs", Napi::Function::New(env, Now, "monotonicNs"));
   return exports;
 }
