@@ -263,7 +263,7 @@ export interface OutputStatus {
   readonly diverged: number;
   readonly skipped: number;
   readonly unchecked: number;
-  /** Over all ended connections: equal on replicas whose guests said the same. */
+  /** Over all ended connections: equal on replicas whose guests said the same, unless all backups were passive meanwhile. */
   readonly summary: string;
 }
 
