@@ -20,6 +20,7 @@
 #include <vector>
 
 #include "check.h"
+#include "environment.h"
 #include "os/clock.h"
 #include "os/random.h"
 #include "pages/guest_memory.h"
@@ -281,9 +282,11 @@ TEST(cancelled_at_any_moment_nobody_touches_the_memory) {
   Random random(17);
   size_t cut_short = 0;
   size_t waited = 0;
-  for (int round = 0; round < 400; ++round) {
+  const int jobs_each = falcon::test::ShareOf(40);
+  const int jobs = 10 * jobs_each;
+  for (int round = 0; round < jobs; ++round) {
     static std::unique_ptr<Digester> digester;
-    if (round % 40 == 0) digester = Make(1 + round / 40 % 4);
+    if (round % jobs_each == 0) digester = Make(1 + round / jobs_each % 4);
     const size_t bytes = kPages * (kPageBytes + sizeof(Digest));
     void* at = mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     REQUIRE(at != MAP_FAILED);
@@ -308,9 +311,9 @@ TEST(cancelled_at_any_moment_nobody_touches_the_memory) {
     CHECK(!digester->running());
     if (digester->progress() < kPages) ++cut_short;
     munmap(at, bytes);
-    if (round % 40 == 39) digester.reset();
+    if ((round + 1) % jobs_each == 0) digester.reset();
   }
-  std::printf("# %zu of 400 jobs cut short, %zu looks in vain\n", cut_short, waited);
+  std::printf("# %zu of %d jobs cut short, %zu looks in vain\n", cut_short, jobs, waited);
   CHECK(cut_short > 0);
 }
 

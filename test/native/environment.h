@@ -11,4 +11,10 @@ inline uint64_t FromEnvironment(const char* name, uint64_t otherwise) {
   return text == nullptr ? otherwise : std::strtoull(text, nullptr, 10);
 }
 
+// `make test` sets FALCON_FEWER_ROUNDS=1 and runs a quarter of so many rounds. test/long runs all.
+template <typename Count>
+Count ShareOf(Count rounds) {
+  return FromEnvironment("FALCON_FEWER_ROUNDS", 0) == 1 ? (rounds + 3) / 4 : rounds;
+}
+
 }  // namespace falcon::test

@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "check.h"
+#include "environment.h"
 #include "fabric/fabric.h"
 #include "fabric/shared_copy.h"
 

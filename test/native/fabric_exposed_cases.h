@@ -362,7 +362,7 @@ inline void ExposedMemoryKeepsTheOrder(FabricBed& bed) {
   }
   while (watcher.joinable() && looks == 0) std::this_thread::yield();
   const Pinned pinned(0);
-  const uint64_t rounds = bed.concurrent() ? 300 : 4;
+  const uint64_t rounds = bed.concurrent() ? ShareOf(300) : 4;
   Bytes run(kRunBytes);
   for (uint64_t round = 1; round <= rounds; ++round) {
     const uint64_t word = round;
@@ -474,7 +474,7 @@ inline void ManySessionsLeakNothing(FabricBed& bed) {
   const size_t descriptors = OpenDescriptors();
   const size_t mappings = SharedMappings();
   const size_t leftovers = bed.Leftovers();
-  for (uint64_t session = 0; session < 100; ++session) {
+  for (uint64_t session = 0; session < ShareOf(100U); ++session) {
     REQUIRE(Lend(bed, memory));
     CHECK(bed.at(0).AddSource(source.bytes()).ok());
     CHECK(WriteOne(bed.at(0), 1, {kLent, session % 3 * (64 << 10)}, source.bytes()).ok());

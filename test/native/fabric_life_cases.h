@@ -143,7 +143,7 @@ inline void NothingLeaksOverManyConnections(FabricBed& bed) {
   const size_t descriptors = OpenDescriptors();
   const size_t mappings = SharedMappings();
   const size_t leftovers = bed.Leftovers();
-  for (int cycle = 0; cycle < 200; ++cycle) {
+  for (int cycle = 0; cycle < ShareOf(200); ++cycle) {
     switch (cycle % 4) {
       case 0:
         bed.at(0).Disconnect(1);

@@ -153,7 +153,10 @@ class VerbsBed : public FabricBed {
   }
   bool AwaitBroken(PeerId member, PeerId peer) {
     const Nanoseconds give_up = MonotonicNow() + kPatience;
-    while (at(member).State(peer) != PeerState::kBroken && MonotonicNow() < give_up) PollAll();
+    while (at(member).State(peer) != PeerState::kBroken && MonotonicNow() < give_up) {
+      PollAll();
+      usleep(2000);  // The device's retries take seconds, and other tests need the CPU.
+    }
     return at(member).State(peer) == PeerState::kBroken;
   }
 

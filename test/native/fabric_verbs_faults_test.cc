@@ -27,6 +27,7 @@ using falcon::test::Child;
 using falcon::test::Hear;
 using falcon::test::KernelObjects;
 using falcon::test::OptionsFor;
+using falcon::test::ShareOf;
 using falcon::test::Tell;
 using falcon::test::VerbsBed;
 using falcon::test::conformance::Bytes;
@@ -99,14 +100,16 @@ void DeliversOrSaysSo(const char* what, Order order) {
   const Nanoseconds start = MonotonicNow();
   // Reordering may prevent every delivery, so those cases only sample for a while.
   const auto continues = [&](uint64_t laps) {
-    return order == Order::kKept ? laps < 100 : MonotonicNow() - start < 4 * kSecond;
+    return order == Order::kKept ? laps < ShareOf(100U)
+                                 : MonotonicNow() - start < ShareOf(4 * kSecond);
   };
   uint64_t lap = 0;
+  const int wanted = ShareOf(12);
   int delivered = 0;
   {
     const Netem there("h1", what);
     const Netem back("h2", what);
-    while (delivered < 12 && (lap == 0 || continues(lap))) {
+    while (delivered < wanted && (lap == 0 || continues(lap))) {
       if (!WriteRecords(bed, ++lap)) {
         ++broken[bed.verbs(0).BrokenBecause(1).substr(0, 30)];
         REQUIRE(bed.Connect(0, 1).ok());
@@ -117,7 +120,7 @@ void DeliversOrSaysSo(const char* what, Order order) {
         CHECK(Holds(bed.at(1), 0, i * kRecord, Pattern(lap * kRecords + i, kRecord)));
     }
   }
-  CHECK((delivered == 12 || order == Order::kLost));
+  CHECK((delivered == wanted || order == Order::kLost));
   std::printf("# %s: %.1f s, %d of %d laps delivered", what,
               static_cast<double>(MonotonicNow() - start) / 1e9, delivered, static_cast<int>(lap));
   for (const auto& [reason, times] : broken) std::printf("; %d times %s", times, reason.c_str());

@@ -117,7 +117,7 @@ TEST(a_stale_write_does_not_land_after_reconnection) {
   bed.StartAll(2);
   const Bytes stale = Pattern(2, 4096);
   const Bytes fresh = Pattern(3, 64);
-  for (uint64_t round = 1; round <= 3; ++round) {
+  for (uint64_t round = 1; round <= falcon::test::ShareOf(3U); ++round) {
     bed.at(1).Disconnect(0);
     CHECK(WriteOne(bed.at(0), 1, {0, 0}, stale).ok());
     usleep(5000);
@@ -185,7 +185,7 @@ TEST(a_queue_pair_killed_under_load_breaks_one_peer_and_comes_back) {
   }
 }
 
-TEST(two_hundred_connections_leak_nothing) {
+TEST(many_connections_leak_nothing) {
   const size_t objects = KernelObjects();
   const size_t descriptors = OpenDescriptors();
   {
@@ -193,7 +193,7 @@ TEST(two_hundred_connections_leak_nothing) {
     bed.StartAll(2);
     const size_t connected = KernelObjects();
     const Bytes data = Pattern(5, 2000);
-    for (int cycle = 0; cycle < 200; ++cycle) {
+    for (int cycle = 0; cycle < falcon::test::ShareOf(200); ++cycle) {
       bed.at(cycle % 2 == 0 ? 0 : 1).Disconnect(cycle % 2 == 0 ? 1 : 0);
       CHECK(bed.Connect(0, 1).ok());
       CHECK(WriteOne(bed.at(0), 1, {0, 0}, data).ok());

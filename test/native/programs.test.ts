@@ -15,6 +15,7 @@ void t.test('a program that breaks off is a failure', (t) => {
 });
 
 testPrograms({
+  FALCON_FEWER_ROUNDS: '1',
   FALCON_WAKE_RACES: '100000',
   FALCON_FUZZ_STATES: '30',
   FALCON_FUZZ_MUTATIONS: '400',

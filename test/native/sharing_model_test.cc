@@ -13,6 +13,7 @@
 #include <map>
 #include <random>
 
+#include "environment.h"
 #include "frame_builder.h"
 #include "sim/native/sim_service.h"
 #include "sim/native/sim_tcp.h"
@@ -340,7 +341,8 @@ constexpr uint64_t kSeeds = 60;
 TEST(what_clients_share_is_linearizable_through_changes_of_primary) {
   size_t operations = 0;
   uint64_t awaited = 0;
-  for (uint64_t seed = 1; seed <= kSeeds; ++seed) {
+  const uint64_t seeds = ShareOf(kSeeds);
+  for (uint64_t seed = 1; seed <= seeds; ++seed) {
     Model model(seed, true);
     const int found = model.Run();
     if (found != 0)
@@ -353,16 +355,18 @@ TEST(what_clients_share_is_linearizable_through_changes_of_primary) {
   }
   std::printf("# %zu operations, %llu times a guest was waited for\n", operations,
               static_cast<unsigned long long>(awaited));
-  CHECK(operations > 100 * kSeeds);
-  CHECK(awaited > kSeeds);
+  CHECK(operations > 100 * seeds);
+  CHECK(awaited > seeds);
 }
 
 TEST(a_log_alone_does_not_keep_it_so) {
+  constexpr int kWrongMin = 11;
   int wrong = 0;
-  for (uint64_t seed = 1; seed <= kSeeds; ++seed) wrong += Model(seed, false).Run() > 0 ? 1 : 0;
+  uint64_t seed = 0;
+  while (seed < kSeeds && wrong < kWrongMin) wrong += Model(++seed, false).Run() > 0 ? 1 : 0;
   std::printf("# contradictions in %d of %llu runs\n", wrong,
-              static_cast<unsigned long long>(kSeeds));
-  CHECK(wrong > 10);
+              static_cast<unsigned long long>(seed));
+  CHECK(wrong >= kWrongMin);
 }
 
 }  // namespace

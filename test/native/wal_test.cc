@@ -7,6 +7,7 @@
 #include <cerrno>
 #include <thread>
 
+#include "environment.h"
 #include "log/log_index.h"
 #include "os/spsc_queue.h"
 #include "wait_until.h"
@@ -609,7 +610,7 @@ void RandomLife(uint64_t seed) {
 TEST(RandomLivesAgainstANaiveLog) {
   if (SkipUnderThreadSanitizer(kOneThread)) return;
   uint64_t first = 1;
-  uint64_t count = 150;
+  uint64_t count = falcon::test::ShareOf(150U);
   if (const char* seed = std::getenv("WAL_SEED")) {
     first = std::strtoull(seed, nullptr, 10);
     count = 1;

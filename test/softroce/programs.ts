@@ -17,13 +17,25 @@ export interface Part {
   readonly command: string;
 }
 
-/** One after the other on one machine, whose boot takes as long as some of them. */
-export async function testInBed(parts: readonly Part[]): Promise<void> {
+export const verbsPrograms: readonly Part[] = [
+  {
+    title: 'the suite of all fabrics, and queue pairs',
+    command: `FALCON_WAKE_RACES=2000 ${program('fabric_verbs_test')}`,
+  },
+  // It needs an address that the kernel fails to resolve, which takes a device.
+  { title: 'a reactor', command: program('reactor_verbs_test') },
+  { title: 'faults', command: program('fabric_verbs_faults_test') },
+  { title: 'links and devices', command: program('fabric_verbs_link_test') },
+];
+
+/** One after the other on one machine, whose boot takes as long as some of them. `variables` are NAME=VALUE. */
+export async function testInBed(parts: readonly Part[], variables: readonly string[] = []): Promise<void> {
   await t.test('native programs over verbs', { timeout: (limitSeconds + 60) * 1000 }, async (t) => {
     const ended: number[] = [];
     const readers = [new TapReader()];
     const run = await runBed(
       [
+        ...variables.flatMap((variable) => ['--env', variable]),
         ...['--limit', String(limitSeconds), '--'],
         parts.map(({ command }) => `(${command}); echo "# ended: $?"`).join('\n'),
       ],
