@@ -150,7 +150,10 @@ t.test('a late answer is dropped, and the next request is served', async (t) => 
 function captureTimers(t: TapTest): () => void {
   const calls = t.capture(globalThis, 'setTimeout', setTimeout);
   return () => {
-    for (const { args } of calls()) (args[0] as () => void)();
+    for (const call of calls()) {
+      if ('returned' in call) clearTimeout(call.returned);
+      (call.args[0] as () => void)();
+    }
   };
 }
 
