@@ -16,7 +16,7 @@ import { steadyTiming } from '../support/timing.js';
 const local = ['--vm', 'none', '--hosts', 'local'];
 t.setTimeout(300_000);
 
-t.test('durability memory: a clean stop is no loss, a crash is', async (t) => {
+t.test('durability memory: a clean stop and a failed start are no loss, a crash is', async (t) => {
   const cluster = await LiveCluster.init(t, '--nodes', '3', '--durability', 'memory', ...local);
   t.match(await cluster.up(), { status: 0 });
   const before = await cluster.primary();
@@ -30,12 +30,7 @@ t.test('durability memory: a clean stop is no loss, a crash is', async (t) => {
   t.ok(await cluster.becomes(after.node, (one) => !one.recovering && one.commitOp >= next.commitOp));
   t.match(readFileSync(nodePaths(cluster.directory, after.node).log, 'utf8'), /recovering|peer connected/);
   t.match(await cluster.down(), { status: 0 });
-});
 
-t.test('durability memory: a start that fails is no loss', async (t) => {
-  const cluster = await LiveCluster.init(t, '--nodes', '3', '--durability', 'memory', ...local);
-  t.match(await cluster.up(), { status: 0 });
-  t.match(await cluster.down(), { status: 0 });
   const port = createServer((socket) => socket.destroy()).listen(
     cluster.place.config.nodes[1]?.port,
     '127.0.0.1',
@@ -47,16 +42,15 @@ t.test('durability memory: a start that fails is no loss', async (t) => {
   await once(port, 'close');
   t.match(await cluster.up(), { status: 0 }, 'and the next one serves');
   t.notOk((await cluster.replicas()).some(({ recovering }) => recovering));
-  t.match(await cluster.down(), { status: 0 });
-});
 
-t.test('durability memory, a crash, then disk: the log may lack something all the same', async (t) => {
-  const cluster = await LiveCluster.init(t, '--nodes', '3', '--durability', 'memory', ...local);
-  t.match(await cluster.up(), { status: 0 });
   for (const { pid } of await cluster.replicas()) signal(pid, 'SIGKILL');
   cluster.configure(() => ({ durability: 'disk' }));
   t.match(await cluster.launch('h1'), { status: 0 });
-  t.match(await cluster.replica('h1'), { recovering: true, durability: 'disk' });
+  t.match(
+    await cluster.replica('h1'),
+    { recovering: true, durability: 'disk' },
+    'after a crash, a change to disk does not complete the log',
+  );
   t.match(await cluster.down(), { status: 0 });
 });
 

@@ -14,6 +14,8 @@ import { temporaryDirectory } from '../support/directory.js';
 
 const timeoutMs = 300_000;
 const soonMs = 60_000;
+/** Each look starts the command line. */
+const polling = { timeoutMs: soonMs, everyMs: 500 };
 t.setTimeout(timeoutMs);
 
 t.test('a fleet', { timeout: timeoutMs }, async (t) => {
@@ -39,7 +41,7 @@ t.test('a fleet', { timeout: timeoutMs }, async (t) => {
   const vms = (): FleetVm[] => JSON.parse(falcon('vm list --json').out || '[]') as FleetVm[];
   const becomes = async (host: string, state: string): Promise<void> => {
     const is = (): boolean => hosts().find(({ name }) => name === host)?.state === state;
-    t.ok(await waitUntil(is, { timeoutMs: soonMs, everyMs: 100 }), `${host} becomes ${state}`);
+    t.ok(await waitUntil(is, polling), `${host} becomes ${state}`);
   };
   /** States pass faster than a command can tell them. */
   const ordered = async (host: string): Promise<void> => {
@@ -47,9 +49,12 @@ t.test('a fleet', { timeout: timeoutMs }, async (t) => {
     t.ok(await waitUntil(isReset, { timeoutMs: soonMs, everyMs: 20 }), `${host} is reset`);
   };
   const isProtected = async (): Promise<void> => {
+    let seen: FleetVm[] = [];
     const whole = (): boolean =>
-      vms().every(({ members }) => members.every(({ state }) => state === 'serves' || state === 'whole'));
-    t.ok(await waitUntil(whole, { timeoutMs: soonMs, everyMs: 100 }), JSON.stringify(vms()));
+      (seen = vms()).every(({ members }) =>
+        members.every(({ state }) => state === 'serves' || state === 'whole'),
+      );
+    t.ok(await waitUntil(whole, polling), JSON.stringify(seen));
   };
 
   done(`fleet init ${directory}`);
@@ -122,13 +127,9 @@ t.test('a fleet', { timeout: timeoutMs }, async (t) => {
       const before = silent.map((host) => readSimulated(script(host)).orders);
       for (const host of silent) changeSimulated(script(host), { health: 'silent' });
       const isSuspected = (): boolean =>
-        silent.every(
-          (name) =>
-            hosts()
-              .find((host) => host.name === name)
-              ?.why.includes('the network is suspected') === true,
-        );
-      t.ok(await waitUntil(isSuspected, { timeoutMs: soonMs, everyMs: 100 }), JSON.stringify(hosts()));
+        hosts().filter(({ name, why }) => silent.includes(name) && why.includes('the network is suspected'))
+          .length === silent.length;
+      t.ok(await waitUntil(isSuspected, polling), JSON.stringify(hosts()));
       for (const host of silent) changeSimulated(script(host), { health: 'well' });
       for (const host of silent) await becomes(host, 'Available');
       t.same(

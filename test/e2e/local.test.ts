@@ -136,33 +136,34 @@ t.test('a damaged log is reported, and fetched from the peers', async (t) => {
   t.match(await cluster.down(), { status: 0 });
 });
 
-t.test('a replica that has lost its log does not vote before it has fetched it', async (t) => {
-  const cluster = await LiveCluster.init(t, '--nodes', '3', ...local);
-  t.match(await cluster.up(), { status: 0 });
-  t.match(await cluster.down(), { status: 0 });
-  rmSync(join(cluster.directory, 'h1', 'wal'), { recursive: true });
-  t.match(await cluster.launch('h1'), { status: 0 });
-  t.match(await cluster.replica('h1'), { recovering: true });
-  t.match(await cluster.launch('h2'), { status: 0 });
-  t.notOk(await cluster.becomes('h2', ({ role }) => role === 'primary', 1500), 'an empty log elects nobody');
-  t.match(await cluster.launch('h3'), { status: 0 });
-  const primary = await cluster.primary();
-  t.ok(
-    await cluster.becomes('h1', ({ recovering, commitOp }) => !recovering && commitOp >= primary.commitOp),
-  );
-  t.match(readFileSync(nodePaths(cluster.directory, 'h1').log, 'utf8'), /LOG_DAMAGED/);
-  t.match(await cluster.down(), { status: 0 });
-});
+t.test(
+  'a replica does not vote before it has fetched a lost log, nor start without its vote file',
+  async (t) => {
+    const cluster = await LiveCluster.init(t, '--nodes', '3', ...local);
+    t.match(await cluster.up(), { status: 0 });
+    t.match(await cluster.down(), { status: 0 });
+    rmSync(join(cluster.directory, 'h1', 'wal'), { recursive: true });
+    t.match(await cluster.launch('h1'), { status: 0 });
+    t.match(await cluster.replica('h1'), { recovering: true });
+    t.match(await cluster.launch('h2'), { status: 0 });
+    t.notOk(
+      await cluster.becomes('h2', ({ role }) => role === 'primary', 1500),
+      'an empty log elects nobody',
+    );
+    t.match(await cluster.launch('h3'), { status: 0 });
+    const primary = await cluster.primary();
+    t.ok(
+      await cluster.becomes('h1', ({ recovering, commitOp }) => !recovering && commitOp >= primary.commitOp),
+    );
+    t.match(readFileSync(nodePaths(cluster.directory, 'h1').log, 'utf8'), /LOG_DAMAGED/);
+    t.match(await cluster.down(), { status: 0 });
 
-t.test('a node that has lost its vote file does not start', async (t) => {
-  const cluster = await LiveCluster.init(t, '--nodes', '3', ...local);
-  t.match(await cluster.up(), { status: 0 });
-  t.match(await cluster.down(), { status: 0 });
-  rmSync(join(cluster.directory, 'h1', 'hard-state'));
-  const lost = await cluster.up();
-  t.match(lost, { status: 1, err: /HARD_STATE_LOST/ });
-  t.same(cluster.leftovers(), [], 'a failed start leaves nothing');
-});
+    rmSync(join(cluster.directory, 'h1', 'hard-state'));
+    const lost = await cluster.up();
+    t.match(lost, { status: 1, err: /HARD_STATE_LOST/ });
+    t.same(cluster.leftovers(), [], 'a failed start leaves nothing');
+  },
+);
 
 t.test('over TCP: transfer, death, return', async (t) => {
   const cluster = await LiveCluster.init(
