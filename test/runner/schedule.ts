@@ -4,9 +4,11 @@
 const exclusive = /^long\/(?!simulator\/)/;
 /** These keep two cores busy: several guests, or the test bed with two vCPUs. */
 const wide = /^(e2e\/(default|active|backups|transparency|immediate|libvirt|demo)|softroce\/verbs)$/;
-/** These have no clock but their own. One more of them runs at a low priority, while other tests wait for something. */
+/** These have no clock but their own. They also run at a low priority, one for each job, while other tests wait. */
 const simulated = /^sim\//;
-const backgroundNiceness = 10;
+const backgroundNiceness = 13;
+/** These are short, and often wait for a timer or a disk. */
+const light = /^(unit|scenario)\//;
 /** The slowest kinds begin first, so that short files fill the cores at the end. */
 const order = [wide, /^(kvm|native|golden)\//, /^(e2e|daemon)\//, /^qemu\//, /^unit\//, /^/];
 
@@ -18,7 +20,10 @@ function inOrder(names: readonly string[]): string[] {
 function canStart(name: string, running: readonly string[], jobs: number): boolean {
   if (running.length === 0) return true;
   const together = [...running, name];
-  if (together.length > jobs || together.some((one) => exclusive.test(one))) return false;
+  const hasSpareJob =
+    jobs > 1 && together.some((one) => light.test(one)) && !together.some((one) => wide.test(one));
+  if (together.length > jobs + (hasSpareJob ? 1 : 0) || together.some((one) => exclusive.test(one)))
+    return false;
   return together.filter((one) => wide.test(one)).length <= jobs / 2;
 }
 
@@ -31,18 +36,18 @@ export async function runAll(
 ): Promise<void> {
   const waiting = new Set(inOrder(names));
   const running = new Map<string, Promise<unknown>>();
-  let background = '';
+  const background = new Set<string>();
   while (waiting.size > 0 && !signal.aborted) {
     for (const name of waiting) {
-      const others = [...running.keys()].filter((one) => one !== background);
+      const others = [...running.keys()].filter((one) => !background.has(one));
       if (!canStart(name, others, jobs)) {
-        if (!simulated.test(name) || running.has(background) || jobs === 1) continue;
-        background = name;
+        if (!simulated.test(name) || running.size - others.length >= jobs || jobs === 1) continue;
+        background.add(name);
       }
       waiting.delete(name);
       running.set(
         name,
-        run(name, name === background ? backgroundNiceness : 0).then(() => running.delete(name)),
+        run(name, background.has(name) ? backgroundNiceness : 0).then(() => running.delete(name)),
       );
     }
     await Promise.race(running.values());

@@ -20,7 +20,7 @@ async function overlaps(names: readonly string[], jobs: number): Promise<string[
 
 void t.test('each file runs once, and a larger machine runs more at a time', async (t) => {
   const clusters = ['e2e/active', 'e2e/default', 'e2e/libvirt'];
-  const names = [...clusters, ...Array.from({ length: 9 }, (_, i) => `unit/${i}`)];
+  const names = [...clusters, ...Array.from({ length: 9 }, (_, i) => `qemu/${i}`)];
   for (const [jobs, clustersAtOnce] of [
     [1, 1],
     [2, 1],
@@ -41,10 +41,17 @@ void t.test('a long test runs alone', async (t) => {
   t.same(await overlaps(['long/disks/a', 'unit/b'], 8), [['unit/b'], ['long/disks/a']]);
 });
 
-void t.test('one simulation runs beyond the number of jobs', async (t) => {
-  const seen = await overlaps(['sim/a', 'sim/b', 'unit/a', 'unit/b', 'unit/c'], 2);
-  t.same(seen[2], ['unit/a', 'unit/b', 'sim/a']);
-  t.equal(Math.max(...seen.map((one) => one.length)), 3);
+void t.test('a simulation for each job runs in the background', async (t) => {
+  const seen = await overlaps(['sim/a', 'sim/b', 'sim/c', 'qemu/a', 'qemu/b', 'qemu/c'], 2);
+  t.same(seen[3], ['qemu/a', 'qemu/b', 'sim/a', 'sim/b']);
+  t.equal(Math.max(...seen.map((one) => one.length)), 4);
+});
+
+void t.test('one unit test runs beyond the number of jobs, but not beside several guests', async (t) => {
+  const seen = await overlaps(['e2e/default', 'unit/a', 'unit/b', 'unit/c', 'unit/d', 'unit/e'], 2);
+  const counts = (runs: string[][]): number[] => runs.map((one) => one.length);
+  t.same(counts(seen.filter((one) => one.includes('e2e/default'))), [1, 2]);
+  t.equal(Math.max(...counts(seen)), 3);
 });
 
 void t.test('the total counts tests, not their assertions', async (t) => {
