@@ -2,6 +2,7 @@
 import t from 'tap';
 
 import { whyNoNamespaces } from '../support/network.js';
+import { allRounds } from '../support/rounds.js';
 import { Bed, down } from '../support/steps/bed.js';
 import {
   daemonDies,
@@ -14,10 +15,12 @@ import {
 } from '../support/steps/failover.js';
 
 const timeout = 900_000;
+/** A writer that never pauses takes the cores from other tests. long/lifecycle/active has one. */
+const thinkMs = allRounds ? 0 : 10;
 t.setTimeout(timeout);
 
 void t.test('active backups', { skip: whyNoNamespaces() ?? false, timeout }, async (t) => {
-  const bed = await Bed.start(t, ['--fabric', 'tcp', '--backups', 'active']);
+  const bed = await Bed.start(t, ['--fabric', 'tcp', '--backups', 'active'], { thinkMs });
   t.match((await bed.protected()).backups, { mode: 'active', passive: { length: 0 } });
   await bed.run(t, {
     'leadership is transferred under load': transfers,

@@ -3,6 +3,7 @@ import t from 'tap';
 
 import { whyNoVolumes } from '../../cluster/faults/volumes.js';
 import { whyNoNamespaces } from '../support/network.js';
+import { allRounds } from '../support/rounds.js';
 import { Bed, down } from '../support/steps/bed.js';
 import { lastCopy, powerCut, reboot, volumeFills } from '../support/steps/disks.js';
 import { initialSyncContinues, qemuDies, qemuHangs } from '../support/steps/failover.js';
@@ -16,6 +17,8 @@ import {
 import { syncBesideWaiter } from '../support/steps/waiting.js';
 
 const timeout = 1_200_000;
+/** A writer that never pauses takes the cores from other tests. long/lifecycle/default has one. */
+const thinkMs = allRounds ? 0 : 40;
 t.setTimeout(timeout);
 
 void t.test(
@@ -24,6 +27,7 @@ void t.test(
   async (t) => {
     const bed = await Bed.start(t, ['--fabric', 'tcp', '--lan', 'learn', '--disk', '256M'], {
       volumes: true,
+      thinkMs,
     });
     await bed.run(t, {
       'output is committed by the stream, without sessions': streamCommits,

@@ -4,6 +4,7 @@ import { readFileSync } from 'node:fs';
 import t from 'tap';
 
 import { whyNoNamespaces } from '../support/network.js';
+import { shareOf } from '../support/rounds.js';
 import { until } from './lines.js';
 import { changedPages, copyOf, copyPages, differingPages } from './pages.js';
 import { RedisGuest } from './redis-guest.js';
@@ -43,7 +44,7 @@ void t.test('every page that changes is in the dirty log', { skip }, async (t) =
   await until('the load has begun', async () => Number(guest.redis('DBSIZE')) > 0);
   await guest.qmp.execute('stop');
   await guest.qmp.execute('falcon-dirty-start');
-  for (let round = 0; round < 5; round++) {
+  for (let round = 0; round < shareOf(5); round++) {
     const before = copyOf(guest.ramPath, guest.ramBytes);
     await guest.qmp.execute('cont');
     const seen = new Set<number>();
@@ -69,7 +70,7 @@ void t.test('a second guest goes on where the first stood', { skip }, async (t) 
   t.equal(source.redis('SET', 'colour', 'green'), 'OK');
   const process = source.info('run_id');
   t.match(process, /^[0-9a-f]{40}$/);
-  const steady = source.latencies(300);
+  const steady = source.latencies(shareOf(300));
   await until('it has an uptime', async () => Number(source.info('uptime_in_seconds')) >= 1);
 
   // All of it, into a machine that has never run.
@@ -87,7 +88,7 @@ void t.test('a second guest goes on where the first stood', { skip }, async (t) 
   );
   for (const guest of [source, target]) await guest.qmp.execute('falcon-dirty-start');
   const cont = await timed(target, 'cont');
-  const first = target.latencies(300);
+  const first = target.latencies(shareOf(300));
   t.equal(target.redis('GET', 'colour'), 'green');
   t.equal(target.info('run_id'), process, 'it is the same process');
   const went = Number(target.info('uptime_in_seconds')) - uptime;
@@ -131,7 +132,7 @@ void t.test('a second guest goes on where the first stood', { skip }, async (t) 
     load: await timed(target, 'falcon-load-state', { path: source.statePath }),
     cont: await timed(target, 'cont'),
   };
-  const after = target.latencies(300);
+  const after = target.latencies(shareOf(300));
   t.equal(target.redis('GET', 'colour'), 'blue');
   t.equal(target.redis('EXISTS', 'only'), '0');
   t.equal(target.info('run_id'), process);

@@ -1,8 +1,8 @@
 /** While a VM's guest is on its way from libvirt, no member but the one that waits for it starts a guest, whichever hosts die. */
 import t from 'tap';
 
+import { shareOf } from '../support/rounds.js';
 import { Drill } from './drill.js';
-import { shareOf } from './combinations.js';
 import { scriptedPlan } from './drill-run.js';
 
 const seeds = 12;

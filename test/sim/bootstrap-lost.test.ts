@@ -1,10 +1,11 @@
 /** The bootstrap's connections end while the fabric is whole: the same primary serves throughout, and after they are back. */
 import t from 'tap';
 
+import { shareOf } from '../support/rounds.js';
 import { calmWorld, stepsPerMs } from './calm-world.js';
 import { requestFrame } from './run.js';
 
-for (const seed of [1, 2, 3]) {
+for (let seed = 1; seed <= shareOf(3); seed++) {
   void t.test(`seed ${seed}`, async (t) => {
     const { world, checkers } = calmWorld(t, seed);
     let requests = 0;

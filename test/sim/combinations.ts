@@ -5,8 +5,3 @@ export type Coverage = 'rotating' | 'all';
 export function variantsOf<T>(variants: readonly T[], index: number, coverage: Coverage): readonly T[] {
   return variants.filter((_, at) => coverage === 'all' || at === index % variants.length);
 }
-
-/** Of so many seeds `make test` runs a quarter. long/simulator/all-seeds runs them all. */
-export function shareOf(seeds: number): number {
-  return process.env['SIM_ALL_SEEDS'] === '1' ? seeds : Math.ceil(seeds / 4);
-}

@@ -7,7 +7,7 @@ import { BackupsCore } from '../../src/backups/core.js';
 import { SetEntries } from '../../src/backups/set-entries.js';
 import { messageOf } from '../../src/lib/errors.js';
 import type { ReleaseMode } from '../../src/lib/release-mode.js';
-import { shareOf } from './combinations.js';
+import { shareOf } from '../support/rounds.js';
 import { exchange } from './exchange.js';
 import { Life } from './life.js';
 

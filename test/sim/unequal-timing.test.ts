@@ -2,6 +2,7 @@
 import t from 'tap';
 
 import { defaultTiming } from '../../src/api/config.js';
+import { shareOf } from '../support/rounds.js';
 import { calmWorld, stepsPerMs } from './calm-world.js';
 import { requestFrame } from './run.js';
 
@@ -13,7 +14,7 @@ const slowTiming = {
   electionTimeoutMaxMs: 4 * longLeaseMs,
 };
 
-for (const seed of [1, 2, 3, 4]) {
+for (let seed = 1; seed <= shareOf(4); seed++) {
   void t.test(`seed ${seed}`, async (t) => {
     const { world, checkers } = calmWorld(t, seed);
     let requests = 0;

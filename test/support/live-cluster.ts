@@ -185,7 +185,11 @@ export class LiveCluster {
   }
 
   /** A client that writes. `host`: another address of the guest; `sharing`: further clients that share keys. */
-  client(seed: number, depth = 4, more: { host?: string; sharing?: number } = {}): Promise<RemoteClient> {
+  client(
+    seed: number,
+    depth = 4,
+    more: { host?: string; sharing?: number; thinkMs?: number } = {},
+  ): Promise<RemoteClient> {
     const { vm, cluster } = this.place.config;
     if (vm.kind !== 'qemu') throw new Error('there is no guest to talk to');
     const netns = `falcon-${cluster.slice(-8)}-client`;

@@ -22,6 +22,7 @@ import { answered, fetchAll } from '../../src/operations/replicas.js';
 import { addDisk } from '../../src/operations/hardware/shape-edits.js';
 import { followShape } from '../../src/operations/hardware/shape-sync.js';
 import { temporaryDirectory } from '../support/directory.js';
+import { shareOf } from '../support/rounds.js';
 
 interface Schema {
   readonly type?: string;
@@ -207,7 +208,7 @@ void t.test('each change alone is harmless or refused', async (t) => {
 void t.test('so are several at once', async (t) => {
   const random = new Random(52);
   const faults: string[] = [];
-  for (let round = 0; round < 300; round++) {
+  for (let round = 0; round < shareOf(300); round++) {
     const own = random.pick(owns);
     const picked = Array.from({ length: 8 }, () => random.pick(changes));
     const peer = picked.reduce((config, { field, value }) => changed(config, field, value) ?? config, own);

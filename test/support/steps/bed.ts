@@ -39,6 +39,8 @@ export async function withProtection(cluster: LiveCluster): Promise<ReplicaStatu
 interface BedOptions {
   /** Each host gets a file system of its own. */
   readonly volumes?: boolean;
+  /** The writer's pause between a reply and its next requests. */
+  readonly thinkMs?: number;
   /** Before the first start. */
   readonly prepare?: (cluster: LiveCluster) => void;
 }
@@ -47,17 +49,23 @@ export class Bed {
   readonly cluster: LiveCluster;
   /** Of the hosts that have a file system of their own. */
   readonly images = new Map<string, string>();
+  private readonly thinkMs: number;
   private writer: RemoteClient | null = null;
   private waiter: WaitingClient | null = null;
   private connections = 0;
 
-  private constructor(cluster: LiveCluster) {
+  private constructor(cluster: LiveCluster, thinkMs: number) {
     this.cluster = cluster;
+    this.thinkMs = thinkMs;
   }
 
   /** `args`: of `falcon init`. */
-  static async start(t: Test, args: string[], { volumes = false, prepare }: BedOptions = {}): Promise<Bed> {
-    const bed = new Bed(await LiveCluster.init(t, ...args));
+  static async start(
+    t: Test,
+    args: string[],
+    { volumes = false, thinkMs = 0, prepare }: BedOptions = {},
+  ): Promise<Bed> {
+    const bed = new Bed(await LiveCluster.init(t, ...args), thinkMs);
     const { cluster } = bed;
     if (volumes) {
       const store = mkdtempSync(join(tmpdir(), 'falcon-volumes-'));
@@ -91,7 +99,7 @@ export class Bed {
   }
 
   async connect(): Promise<void> {
-    this.writer = await this.cluster.client(++this.connections);
+    this.writer = await this.cluster.client(++this.connections, 4, { thinkMs: this.thinkMs });
     await this.writer.say('write', answerMs);
     const { netns, host } = reach(this.cluster.place);
     this.waiter = new WaitingClient(['ip', 'netns', 'exec', netns, ...redis.client(host)], redis.waiting);

@@ -9,6 +9,7 @@ import { waitUntil } from '../../../src/lib/time.js';
 import { falcon } from '../live-cluster.js';
 import type { LiveCluster } from '../live-cluster.js';
 import type { Ran } from '../network.js';
+import { allRounds } from '../rounds.js';
 import { fillMs } from './bed.js';
 import type { Step } from './bed.js';
 
@@ -61,7 +62,7 @@ export const qemuHangs: Step = async (t, bed) => {
 
 export const daemonDies: Step = async (t, bed) => {
   const { cluster } = bed;
-  for (let i = 0; i < 3; i++) {
+  for (let i = 0; i < (allRounds ? 3 : 2); i++) {
     const { pid, guest, node, view } = await bed.protected();
     t.ok(signal(pid, 'SIGKILL'));
     const next = await cluster.primary(view);

@@ -5,6 +5,7 @@ import { waitUntil } from '../../../src/lib/time.js';
 import { falcon } from '../live-cluster.js';
 import { run } from '../network.js';
 import { redisCli, withPassive } from '../passive.js';
+import { allRounds } from '../rounds.js';
 import { expectServed } from '../serving.js';
 import { answerMs } from './bed.js';
 import type { Step } from './bed.js';
@@ -24,7 +25,7 @@ export const streamCommits: Step = async (t, { cluster }) => {
 
 export const drawsSurvive: Step = async (t, { cluster, client }) => {
   const old = await withPassive(cluster, 2);
-  const told = redisCli(cluster, '-r', '400', 'EVAL', draw, '0');
+  const told = redisCli(cluster, '-r', allRounds ? '400' : '200', 'EVAL', draw, '0');
   const begun = async (): Promise<boolean> => Number(await redisCli(cluster, 'LLEN', 'drawn')) > 50;
   t.ok(await waitUntil(begun, { timeoutMs: answerMs, everyMs: 10 }));
   const { commitOp } = await cluster.primary();

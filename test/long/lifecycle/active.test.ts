@@ -1,0 +1,4 @@
+/** e2e/active with all its rounds, and a client that never pauses. */
+process.env['FALCON_ALL_ROUNDS'] = '1';
+
+await import('../../e2e/active.test.js');
