@@ -22,7 +22,7 @@ const host = z.object({
   standing: z
     .string()
     .nullable()
-    .describe('As the primary reports it, such as in-sync, syncing or unreachable. null without a primary.'),
+    .describe('As the primary reports it, such as in-sync, syncing or unreachable. Without a primary it is null, or stopped if the VM was shut down.'),
   replica: z
     .object({
       role: z.string().describe('primary, backup, candidate or witness.'),

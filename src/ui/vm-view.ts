@@ -46,7 +46,7 @@ export function vmView(
             display: vm.hardware?.display === 'vga',
           }
         : null,
-    hosts: (config?.nodes ?? []).map((node) => hostView(node, rows, verdict)),
+    hosts: (config?.nodes ?? []).map((node) => hostView(node, rows, verdict, health)),
     backups: leads && primary.schedule !== undefined ? scheduleLines(primary.schedule) : null,
     action,
   };
@@ -56,10 +56,13 @@ function hostView(
   { name, address }: NodeConfig,
   rows: readonly StatusRow[],
   verdict: Verdict<string> | null,
+  health: Health,
 ): HostView {
   const host = { name, address, standing: verdict && memberIn(verdict, name).standing };
   const row = rows.find(({ node }) => node === name);
   if (row === undefined) return { ...host, replica: null, error: null };
+  if (verdict === null && health.state === 'STOPPED' && hasStopped(row))
+    return { ...host, standing: 'stopped', replica: null, error: null };
   if ('error' in row)
     return {
       ...host,
@@ -73,4 +76,9 @@ function hostView(
     replica: { role, passive, guest: guest.state, view, commitOp, lagOps, uptimeMs, version },
     error: null,
   };
+}
+
+/** Its host responds, and its daemon has left no error. */
+function hasStopped(row: StatusRow): boolean {
+  return 'error' in row && row.error.code === 'DAEMON_UNREACHABLE' && row.ended === null;
 }

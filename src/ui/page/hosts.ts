@@ -10,6 +10,7 @@ const standings: Readonly<Record<string, readonly [text: string, tone: Tone]>> =
   syncing: ['syncing', 'warn'],
   'no-guest': ['no guest', 'warn'],
   witness: ['votes only', 'good'],
+  stopped: ['stopped', 'none'],
   faulty: ['faulty', 'bad'],
   incompatible: ['incompatible CPU', 'bad'],
   unreachable: ['unreachable', 'bad'],
@@ -50,7 +51,8 @@ function standingOf({ standing, replica, error }: HostView): readonly [text: str
   return replica === null && tone === 'good' ? ['no response', 'warn'] : [text, tone];
 }
 
-function details({ replica, error }: HostView): Element {
+function details({ standing, replica, error }: HostView): Element {
+  if (standing === 'stopped') return html('p', { class: 'muted' }, 'Shut down with the VM');
   if (replica === null)
     return html(
       'p',
