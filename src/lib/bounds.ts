@@ -392,6 +392,10 @@ export const defaultBounds = {
   uiStaleMs: 8_000,
   uiEventsKept: 200,
   uiLatencyPointsKept: 300,
+  /** Backup points are listed again after so long, and a listing may take as long. */
+  uiBackupListMs: 30_000,
+  uiBackupListMaxBytes: 64 * 1024 * 1024,
+  uiBackupPointsKept: 500,
   uiMaxConnections: 256,
   /** For a request to arrive. */
   uiRequestMs: 10_000,

@@ -6,7 +6,15 @@ import type { z } from 'zod';
 import { parse } from '../api/schema.js';
 import type { Parsed } from '../api/schema.js';
 import { asFalconError, FalconError } from '../lib/errors.js';
-import type { ActionName, ActionView, LatencyView, TimelineView, TransferResult, VmView } from './schemas.js';
+import type {
+  ActionName,
+  ActionView,
+  LatencyView,
+  PointsView,
+  TimelineView,
+  TransferResult,
+  VmView,
+} from './schemas.js';
 import type { SharedConsole } from './shared-console.js';
 
 export const apiPrefix = '/api/v1';
@@ -16,6 +24,7 @@ export interface VmBackend {
   readonly console: SharedConsole;
   view(): VmView;
   timeline(): Promise<TimelineView>;
+  points(): Promise<PointsView>;
   latency(): LatencyView;
   transferLeader(to: string | null): Promise<TransferResult>;
   /** Returns at once; `view` tells how it goes on. */

@@ -70,6 +70,17 @@ export const routes: readonly Route[] = [
   ),
   route(
     {
+      id: 'getPoints',
+      method: 'GET',
+      path: '/vms/{vm}/points',
+      summary: "List the backup points in the schedule's repository",
+      input: nothing,
+      result: schemas.backupPoints,
+    },
+    ({ vm }) => vm().points(),
+  ),
+  route(
+    {
       id: 'getLatency',
       method: 'GET',
       path: '/vms/{vm}/latency',

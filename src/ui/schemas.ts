@@ -22,7 +22,9 @@ const host = z.object({
   standing: z
     .string()
     .nullable()
-    .describe('As the primary reports it, such as in-sync, syncing or unreachable. Without a primary it is null, or stopped if the VM was shut down.'),
+    .describe(
+      'As the primary reports it, such as in-sync, syncing or unreachable. Without a primary it is null, or stopped if the VM was shut down.',
+    ),
   replica: z
     .object({
       role: z.string().describe('primary, backup, candidate or witness.'),
@@ -100,6 +102,31 @@ export const timeline = z.object({
   gaps: z.array(z.string()).describe('Why events may be missing. Empty if all journals were read just now.'),
 });
 
+export const backupPoint = z.object({
+  at: z.string().describe('ISO 8601.'),
+  kind: z.string().nullable().describe('full or incremental. null if its manifest cannot be read.'),
+  consistency: z.string().nullable().describe('file-system, crash or stopped.'),
+  bytes: z.number().nullable().describe('The room that it adds to the earlier points.'),
+  verifiedAt: z
+    .string()
+    .nullable()
+    .describe('The least recent verification among its files. null if one has had none.'),
+  crashReason: z.string().nullable().describe('Why it is only crash-consistent despite a guest agent.'),
+  problem: z.string().nullable().describe('Why it cannot be restored.'),
+});
+
+export const backupPoints = z.object({
+  now: time.describe("By the server's clock."),
+  points: z
+    .array(backupPoint)
+    .nullable()
+    .describe(
+      `The newest ${bounds.uiBackupPointsKept}, oldest first. null without a known schedule, or without a listing.`,
+    ),
+  total: count,
+  error: problem.nullable().describe('Why the last listing has failed.'),
+});
+
 const mean = z
   .object({ samples: count, meanMs: z.number() })
   .nullable()
@@ -144,6 +171,8 @@ export type VmView = Parsed<typeof vm>;
 export type Overview = Parsed<typeof overview>;
 export type EventView = Parsed<typeof event>;
 export type TimelineView = Parsed<typeof timeline>;
+export type PointView = Parsed<typeof backupPoint>;
+export type PointsView = Parsed<typeof backupPoints>;
 export type LatencyView = Parsed<typeof latency>;
 export type LatencyPoint = LatencyView['points'][number];
 export type TransferResult = Parsed<typeof transferResult>;

@@ -21,8 +21,17 @@ import { vmTimeline } from '../operations/observe/timeline.js';
 import { transferLeadership } from '../operations/lifecycle/transfer-leader.js';
 import { LatencySeries } from './latency-series.js';
 import { RecentEvents } from './recent-events.js';
+import { listPointsOf, RecentPoints } from './recent-points.js';
 import type { VmBackend } from './route.js';
-import type { ActionName, ActionView, LatencyView, TimelineView, TransferResult, VmView } from './schemas.js';
+import type {
+  ActionName,
+  ActionView,
+  LatencyView,
+  PointsView,
+  TimelineView,
+  TransferResult,
+  VmView,
+} from './schemas.js';
 import { SharedConsole } from './shared-console.js';
 import { operationsOn, VmActions } from './vm-actions.js';
 import { unknown, vmView } from './vm-view.js';
@@ -31,6 +40,7 @@ import type { Observation, VmIdentity } from './vm-view.js';
 interface Connection {
   readonly cluster: OpenCluster;
   readonly events: RecentEvents;
+  readonly points: RecentPoints;
 }
 
 export class VmMonitor implements VmBackend {
@@ -72,6 +82,12 @@ export class VmMonitor implements VmBackend {
     return this.connect().events.read(delay(bounds.uiPollMs, null, { ref: false }));
   }
 
+  points(): Promise<PointsView> {
+    const { repository, last } = primaryOf(this.observation.rows)?.schedule ?? {};
+    const version = JSON.stringify([repository, last?.startedAt]);
+    return this.connect().points.read(version, delay(bounds.uiPollMs, null, { ref: false }));
+  }
+
   latency(): LatencyView {
     return { now: new Date().toISOString(), points: this.series.points, error: this.series.error };
   }
@@ -109,7 +125,8 @@ export class VmMonitor implements VmBackend {
     const timelines = nodes.map(
       ({ name: node }) => [node, vmTimeline(cluster, { node, since: null })] as const,
     );
-    this.connection = { cluster, events: new RecentEvents(new Map(timelines), this.now) };
+    const points = new RecentPoints(() => listPointsOf(place.directory), this.now);
+    this.connection = { cluster, points, events: new RecentEvents(new Map(timelines), this.now) };
     return this.connection;
   }
 

@@ -16,6 +16,7 @@ import type {
   EventView,
   HostView,
   LatencyView,
+  PointsView,
   TimelineView,
   TransferResult,
   VmView,
@@ -80,6 +81,7 @@ export function healthyHost(name: string, role: string): HostView {
 export class FakeVm implements VmBackend {
   current: VmView;
   events: EventView[] = [];
+  repository: Omit<PointsView, 'now'> = { points: null, total: 0, error: null };
   /** The targets that it was asked for. */
   readonly transfers: (string | null)[] = [];
   failure: Error | null = null;
@@ -132,6 +134,10 @@ export class FakeVm implements VmBackend {
 
   async timeline(): Promise<TimelineView> {
     return { events: this.events, gaps: [] };
+  }
+
+  async points(): Promise<PointsView> {
+    return { now: '2026-03-09T12:00:00.000Z', ...this.repository };
   }
 
   latency(): LatencyView {

@@ -1,12 +1,17 @@
 /** Setting a VM's backup schedule, and running it at once. The primary's daemon does the rest (src/daemon/backup-scheduler.ts). */
+import { join } from 'node:path';
+
 import { formatTarget, parseTarget } from '../../api/backup-target.js';
 import type { BackupTarget } from '../../api/backup-target.js';
-import { nodeNamed } from '../../api/cluster.js';
+import { nodeNamed, nodePaths } from '../../api/cluster.js';
 import type { ReplicaStatus, ScheduleStatus } from '../../api/status.js';
+import { storedRecord } from '../../api/stored-record.js';
 import { boundsOf } from '../../api/timeouts.js';
+import { later } from '../../guest/schedule.js';
 import type { Schedule } from '../../guest/schedule.js';
 import { isHere } from '../../hosts/launch.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
+import { hostedClusters } from '../../hosts/unit.js';
 import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
@@ -103,11 +108,26 @@ export async function readSchedule(
   return schedule === undefined ? null : { ...schedule, node };
 }
 
+/** As the replicas on this machine have stored it; null: they have none. */
+function storedSchedule({ directory, config }: OpenCluster): (Schedule & { readonly node: string }) | null {
+  const nodes = config.nodes.filter(isHere);
+  const orders = nodes.map(({ name, ssh }) => {
+    const own = ssh === null ? directory : join(hostedClusters, config.cluster);
+    return storedRecord(nodePaths(own, name).directory).schedule;
+  });
+  const schedule = orders.reduce(later, undefined)?.schedule ?? null;
+  return schedule && { ...schedule, node: nodes[0]!.name };
+}
+
 /** `host`: the ssh destination of a host that has the directory; null: this machine has. Errors: USAGE, DAEMON_UNREACHABLE. */
 export async function scheduledTarget(
   place: OpenCluster,
 ): Promise<{ target: BackupTarget; host: string | null }> {
-  const schedule = await readSchedule(place);
+  const schedule = await readSchedule(place).catch((error: unknown) => {
+    const stored = asFalconError(error).code === 'DAEMON_UNREACHABLE' ? storedSchedule(place) : null;
+    if (stored === null) throw error;
+    return stored;
+  });
   if (schedule === null)
     throw new FalconError('USAGE', 'the VM has no schedule; give the repository in place of the VM');
   const node = nodeNamed(place.config, schedule.node);

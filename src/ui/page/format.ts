@@ -15,6 +15,12 @@ export function duration(milliseconds: number): string {
   return `${Number(value.toFixed(value < 10 ? 1 : 0))} ${unit}`;
 }
 
+export function size(bytes: number): string {
+  const names = ['KiB', 'MiB', 'GiB', 'TiB'];
+  const unit = names.findLastIndex((_name, index) => bytes >= 1024 ** (index + 1));
+  return unit < 0 ? `${bytes} bytes` : `${(bytes / 1024 ** (unit + 1)).toFixed(1)} ${names[unit]}`;
+}
+
 /** In the browser's time zone, with the date unless it is today. */
 export function clock(at: string | number): string {
   const date = new Date(at);

@@ -1,5 +1,13 @@
 /** The live page: polls the API and draws what it returns. Without a fresh response, everything is shown as unknown. */
-import type { ActionName, LatencyView, Overview, TimelineView, TransferResult, VmView } from '../schemas.js';
+import type {
+  ActionName,
+  LatencyView,
+  Overview,
+  PointsView,
+  TimelineView,
+  TransferResult,
+  VmView,
+} from '../schemas.js';
 import { actionButtons, actionLine, actionWords } from './actions.js';
 import { latencyCharts } from './chart.js';
 import { get, messageOf, post, takeToken } from './client.js';
@@ -9,6 +17,7 @@ import { html, part, show } from './dom.js';
 import type { Tone } from './dom.js';
 import { clock, sentence } from './format.js';
 import { hostCard } from './hosts.js';
+import { drawPoints } from './points.js';
 import { Poll } from './poll.js';
 import { healthBanner, vmLink, vmTitle, withoutStatus } from './protection.js';
 import { eventTable } from './timeline.js';
@@ -20,6 +29,7 @@ interface Shown {
   readonly id: string;
   readonly timeline: Poll<TimelineView>;
   readonly latency: Poll<LatencyView>;
+  readonly points: Poll<PointsView>;
   console: ConsolePanel | null;
   display: DisplayPanel | null;
 }
@@ -45,6 +55,7 @@ function follow(id: string): Shown {
   if (shown?.id === id) return shown;
   shown?.timeline.stop();
   shown?.latency.stop();
+  shown?.points.stop();
   shown?.console?.close();
   shown?.display?.close();
   notify('', 'none');
@@ -52,6 +63,7 @@ function follow(id: string): Shown {
     id,
     timeline: new Poll(() => get(`/vms/${id}/events`), draw),
     latency: new Poll(() => get(`/vms/${id}/latency`), draw),
+    points: new Poll(() => get(`/vms/${id}/points`), draw),
     console: null,
     display: null,
   };
@@ -73,7 +85,7 @@ function draw(): void {
 }
 
 function drawVm(vm: VmView): void {
-  const { timeline, latency, console, display } = follow(vm.id);
+  const { timeline, latency, points, console, display } = follow(vm.id);
   const writable = overview.last?.writable === true;
   const locked = !writable
     ? 'Start falcon ui with --allow-writes'
@@ -91,6 +103,7 @@ function drawVm(vm: VmView): void {
   const gaps = timeline.problem ?? timeline.last?.gaps.join('; ') ?? '';
   show(part('gaps'), gaps === '' ? null : `Incomplete: ${gaps}`);
   show(part('timeline'), timeline.last && eventTable(timeline.last.events));
+  drawPoints(points);
   part('console').hidden = vm.guest === null;
   show(part('attach'), console === null ? 'Open console' : 'Close console');
   part('display').hidden = vm.guest?.display !== true;

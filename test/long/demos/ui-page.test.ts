@@ -85,6 +85,44 @@ t.test('names, events and guest output are text', limit, async (t) => {
   t.same(faults, []);
 });
 
+t.test('backup points have their age, size and last verification', limit, async (t) => {
+  const vm = new FakeVm('db');
+  const { page, faults } = await openPage(t, browser, addressOf(await serveFakes(t, [vm], false)));
+  await stateShown(page, 'PROTECTED');
+  t.ok(await page.locator('#repository').isHidden(), 'not without a schedule');
+  const plain = {
+    kind: 'incremental',
+    consistency: 'crash',
+    bytes: 2 ** 19,
+    verifiedAt: null,
+    crashReason: null,
+    problem: null,
+  };
+  const points = [
+    {
+      ...plain,
+      at: '2026-03-02T12:00:00Z',
+      kind: 'full',
+      bytes: 2 ** 32,
+      verifiedAt: '2026-03-07T12:00:00Z',
+    },
+    { ...plain, at: '2026-03-09T09:00:00Z', crashReason: 'the hook has failed' },
+    { ...plain, at: '2026-03-09T11:30:00Z', problem: markup },
+  ];
+  vm.repository = { points, total: 9, error: null };
+  await page.getByText('The newest 3 of 9').waitFor();
+  const rows = await page.locator('#points tbody tr').all();
+  t.same(await Promise.all(rows.map(async (row) => (await row.locator('td').allTextContents()).slice(1))), [
+    ['30 min', 'incremental', 'crash', '512.0 KiB', 'damaged', markup],
+    ['3 h', 'incremental', 'crash', '512.0 KiB', 'not yet', 'the hook has failed'],
+    ['7 d', 'full', 'crash', '4.0 GiB', '2 d ago', ''],
+  ]);
+  vm.repository = { points: null, total: 0, error: { code: 'HOST_UNREACHABLE', message: 'vault' } };
+  await page.getByText('Not listed: HOST_UNREACHABLE: vault').waitFor();
+  t.equal(await page.locator('#points tr').count(), 0);
+  t.same(faults, []);
+});
+
 t.test('a read-only page offers no write', limit, async (t) => {
   const vm = new FakeVm('db');
   const { page } = await openPage(t, browser, addressOf(await serveFakes(t, [vm], false)));

@@ -1,0 +1,62 @@
+/** The backup points of a VM, as last listed. A listing may need ssh or a slow mount, so requests share it, and do not wait for long. */
+import { execFile } from 'node:child_process';
+import { join } from 'node:path';
+
+import { bounds } from '../lib/bounds.js';
+import { asFalconError, FalconError, remoteError } from '../lib/errors.js';
+import { repositoryRoot } from '../lib/root.js';
+import { backupPoint } from './schemas.js';
+import type { PointsView, PointView } from './schemas.js';
+
+export class RecentPoints {
+  private readonly list: () => Promise<readonly PointView[]>;
+  private readonly now: () => number;
+  private result: Omit<PointsView, 'now'> = { points: null, total: 0, error: null };
+  private listing: Promise<void> | null = null;
+  private listed: { readonly at: number; readonly version: string } | null = null;
+
+  /** `now`: monotonic milliseconds. */
+  constructor(list: () => Promise<readonly PointView[]>, now: () => number) {
+    this.list = list;
+    this.now = now;
+  }
+
+  /** Lists them again if the result is old or `version` has changed, and waits for that until `deadline` settles. */
+  async read(version: string, deadline: Promise<unknown>): Promise<PointsView> {
+    const isCurrent = this.listed?.version === version && this.now() - this.listed.at < bounds.uiBackupListMs;
+    if (!isCurrent) this.listing ??= this.refresh(version).finally(() => (this.listing = null));
+    await Promise.race([this.listing, deadline]);
+    return { now: new Date().toISOString(), ...this.result };
+  }
+
+  private async refresh(version: string): Promise<void> {
+    try {
+      const all = await this.list();
+      this.result = { points: all.slice(-bounds.uiBackupPointsKept), total: all.length, error: null };
+    } catch (error) {
+      const { code, message } = asFalconError(error);
+      const hasNoSchedule = code === 'USAGE' || code === 'DAEMON_UNREACHABLE';
+      this.result = { points: null, total: 0, error: hasNoSchedule ? null : { code, message } };
+    }
+    this.listed = { at: this.now(), version };
+  }
+}
+
+/** In a process of its own, because a dead mount blocks whoever reads it. Errors: those of `falcon points list`, BACKUP_FAILED. */
+export async function listPointsOf(directory: string): Promise<PointView[]> {
+  const args = [join(repositoryRoot, 'dist/src/cli/main.js'), 'points', 'list', directory, '--json'];
+  const limits = {
+    timeout: bounds.uiBackupListMs,
+    killSignal: 'SIGKILL',
+    maxBuffer: bounds.uiBackupListMaxBytes,
+  } as const;
+  const json = await new Promise<string>((resolve, reject) => {
+    execFile(process.execPath, args, limits, (error, out, errors) => {
+      if (error === null) return resolve(out);
+      const [, code, message = ''] = /^falcon: ([A-Z_]+): (.*)$/m.exec(errors) ?? [];
+      const why = error.killed === true ? 'the repository does not respond' : error.message;
+      reject(code === undefined ? new FalconError('BACKUP_FAILED', why) : remoteError(code, message));
+    });
+  });
+  return backupPoint.array().parse(JSON.parse(json));
+}
