@@ -4,6 +4,7 @@ import { z } from 'zod';
 import type { Branch } from '../guest/disk-changes.js';
 import type { Verdict } from '../guest/verdict.js';
 import { scopes, severities } from '../guard/types.js';
+import { dayMs, fitsDays } from '../guest/schedule.js';
 import { bounds } from '../lib/bounds.js';
 import { nodeSchema, timingSchema } from './cluster-config.js';
 import type { ClusterConfig } from './config.js';
@@ -49,13 +50,25 @@ const placement = z.object({
 
 const targetSchema = z.string().refine((text) => !text.includes('\0'), 'must not contain a NUL character');
 
-const scheduleSchema = z.object({
-  everyMs: z.int().min(bounds.scheduleEveryMinMs).max(bounds.scheduleEveryMaxMs).describe('The interval.'),
-  target: targetSchema.max(bounds.logLineMaxChars).describe('As for `backup-target`.'),
-  repository: z.uuid().describe('What `backup-target` has returned.'),
-  keepDaily: z.int().min(0).describe('Days whose first point is kept.'),
-  keepWeekly: z.int().min(0).describe('Weeks whose first point is kept.'),
-});
+const scheduleSchema = z
+  .object({
+    everyMs: z.int().min(bounds.scheduleEveryMinMs).max(bounds.scheduleEveryMaxMs).describe('The interval.'),
+    target: targetSchema.max(bounds.logLineMaxChars).describe('As for `backup-target`.'),
+    repository: z.uuid().describe('What `backup-target` has returned.'),
+    keepDaily: z.int().min(0).describe('Days whose first point is kept.'),
+    keepWeekly: z.int().min(0).describe('Weeks whose first point is kept.'),
+    timeOfDayMs: z
+      .int()
+      .min(0)
+      .max(dayMs - 1)
+      .optional()
+      .describe('After midnight UTC. The interval must divide a day, or be whole days.'),
+    rateMiBPerSecond: z.int().min(1).optional().describe('The rate limit.'),
+  })
+  .refine(({ everyMs, timeOfDayMs }) => timeOfDayMs === undefined || fitsDays(everyMs), {
+    path: ['everyMs'],
+    message: 'must divide a day, or be whole days',
+  });
 
 export const adminRequests = {
   status: {

@@ -80,7 +80,7 @@ export class BackupScheduler {
       state: stateOf(schedule, since, run, now),
       accepted: this.refusal?.why === null,
       runningSince: this.running && time(this.running.startedAt),
-      dueAt: time(dueAt(schedule, run, now)),
+      dueAt: time(dueAt(schedule, since, run, now)),
       succeededAt: run === null || run.succeededAt === 0 ? null : time(run.succeededAt),
       last: run && { startedAt: time(run.startedAt), ok: run.ok, detail: run.detail },
     };
@@ -110,7 +110,8 @@ export class BackupScheduler {
     // An initial sync or a failover comes first.
     const isSettled =
       verdict?.outage === 'stopped' || (verdict?.serving === true && !engine.vm.boots.starting);
-    if (running === null && isSettled && now >= dueAt(schedule, this.lastRun(schedule), now))
+    const since = engine.vm.record.current.schedule?.since ?? 0;
+    if (running === null && isSettled && now >= dueAt(schedule, since, this.lastRun(schedule), now))
       this.run(schedule, false);
   }
 
@@ -133,12 +134,13 @@ export class BackupScheduler {
 
   private run(schedule: Schedule, full: boolean): number {
     const { engine, directory, node } = this.ports;
-    const { target, repository, keepDaily, keepWeekly } = schedule;
+    const { target, repository, keepDaily, keepWeekly, rateMiBPerSecond } = schedule;
     const [startedAt, view] = [Date.now(), engine.core.status.view];
     const why = this.whyRefused(target);
     const words = [
       ...[directory, `--repository=${target}`, `--repository-id=${repository}`],
       ...[`--keep-daily=${keepDaily}`, `--keep-weekly=${keepWeekly}`],
+      ...(rateMiBPerSecond === undefined ? [] : [`--rate=${rateMiBPerSecond}M`]),
       // Hosts need no ssh access to each other.
       ...(engine.vm.verdict()?.outage === 'stopped' ? [] : ['--node', node]),
       ...(full ? ['--full'] : []),

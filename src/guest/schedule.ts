@@ -16,6 +16,17 @@ export interface Schedule {
   readonly repository: string;
   readonly keepDaily: number;
   readonly keepWeekly: number;
+  /** Backups begin so long after midnight UTC, and at whole intervals from then. Absent: an interval after the last. */
+  readonly timeOfDayMs?: number | undefined;
+  /** Absent: no limit. */
+  readonly rateMiBPerSecond?: number | undefined;
+}
+
+export const dayMs = 86_400_000;
+
+/** Only such an interval meets the same time of day again. */
+export function fitsDays(everyMs: number): boolean {
+  return dayMs % everyMs === 0 || everyMs % dayMs === 0;
 }
 
 export interface ScheduleOrder extends Ordered {
@@ -51,12 +62,17 @@ export function lastRunOf({ repository }: Schedule, run: BackupRun | undefined):
   return run?.repository === repository ? run : null;
 }
 
-/** A run that seems to lie in the future was stamped by a wrong clock, and delays nothing. */
-export function dueAt({ everyMs }: Schedule, run: BackupRun | null, now: number): number {
-  if (run === null || run.startedAt > now + everyMs) return now;
-  if (!run.ok) return run.endedAt + Math.min(everyMs, bounds.scheduleRetryMs);
+/** A time that seems to lie in the future was stamped by a wrong clock, and delays nothing. */
+export function dueAt(schedule: Schedule, since: number, run: BackupRun | null, now: number): number {
+  const { timeOfDayMs } = schedule;
   // An earlier release may have stored an interval that ends beyond any date.
-  return run.startedAt + Math.min(everyMs, bounds.scheduleEveryMaxMs);
+  const everyMs = Math.min(schedule.everyMs, bounds.scheduleEveryMaxMs);
+  if (Math.max(run?.startedAt ?? since, run?.endedAt ?? 0) > now + everyMs) return now;
+  if (run?.ok === false) return run.endedAt + Math.min(everyMs, bounds.scheduleRetryMs);
+  if (timeOfDayMs === undefined) return run === null ? now : run.startedAt + everyMs;
+  const stepMs = Math.min(Math.max(everyMs, bounds.scheduleEveryMinMs), dayMs);
+  const after = run === null ? since : run.startedAt + everyMs - stepMs;
+  return timeOfDayMs + (Math.floor((after - timeOfDayMs) / stepMs) + 1) * stepMs;
 }
 
 /** Overdue: no backup has succeeded that began within the last two intervals. */
@@ -72,11 +88,11 @@ export function stateOf(
 
 export function isScheduleOrder(value: unknown): value is ScheduleOrder {
   const { view, count, since, schedule, diskDamageAt = 0 } = (value ?? {}) as Record<keyof ScheduleOrder, unknown>;
-  const { everyMs, target, repository, keepDaily, keepWeekly } = (schedule ?? {}) as Record<
+  const { everyMs, target, repository, keepDaily, keepWeekly, timeOfDayMs = 0, rateMiBPerSecond = 0 } = (schedule ?? {}) as Record<
     keyof Schedule,
     unknown
   >;
-  const isSchedule = areCounts([everyMs, keepDaily, keepWeekly]) && areTexts([target, repository]);
+  const isSchedule = areCounts([everyMs, keepDaily, keepWeekly, rateMiBPerSecond]) && areTimes([timeOfDayMs]) && areTexts([target, repository]);
   return areTimes([since, diskDamageAt]) && areCounts([view, count]) && (schedule === null || isSchedule);
 }
 

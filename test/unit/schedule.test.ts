@@ -3,6 +3,7 @@ import t from 'tap';
 
 import { AllowedPaths } from '../../src/api/allowed-paths.js';
 import { parseTarget } from '../../src/api/backup-target.js';
+import { parseTimeOfDay } from '../../src/cli/time-of-day.js';
 import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../src/guest/record.js';
 import { dueAt, stateOf } from '../../src/guest/schedule.js';
 import { bounds } from '../../src/lib/bounds.js';
@@ -23,10 +24,26 @@ const good = {
 const bad = { ...good, count: 2, startedAt: 11 * hour, endedAt: 11 * hour + 9, ok: false };
 
 void t.test('a backup is due at once, after its interval, and soon after a failure', async (t) => {
-  t.equal(dueAt(schedule, null, 5), 5);
-  t.equal(dueAt(schedule, good, 10 * hour + 20), 11 * hour);
-  t.equal(dueAt(schedule, bad, 11 * hour + 20), bad.endedAt + bounds.scheduleRetryMs);
-  t.equal(dueAt(schedule, good, hour), hour, "another host's wrong clock delays none");
+  t.equal(dueAt(schedule, 0, null, 5), 5);
+  t.equal(dueAt(schedule, 0, good, 10 * hour + 20), 11 * hour);
+  t.equal(dueAt(schedule, 0, bad, 11 * hour + 20), bad.endedAt + bounds.scheduleRetryMs);
+  t.equal(dueAt(schedule, 0, good, hour), hour, "another host's wrong clock delays none");
+});
+
+void t.test('a time of day holds, however late the last backup began', async (t) => {
+  const due = (everyHours: number, startedHour: number | null, since = 5 * hour): number => {
+    const timed = { ...schedule, everyMs: everyHours * hour, timeOfDayMs: 2 * hour };
+    const run = startedHour === null ? null : { ...good, startedAt: startedHour * hour };
+    return dueAt(timed, since, run, 30 * hour) / hour;
+  };
+  t.same([due(24, null), due(168, null), due(6, null)], [26, 26, 8], 'the first waits for it');
+  t.same([due(24, 2), due(24, 2.5), due(24, 25.9), due(24, 26)], [26, 26, 26, 50]);
+  t.same([due(6, 2), due(6, 9), due(168, 2), due(168, 9)], [8, 14, 170, 170]);
+  t.same([due(24, 9000), due(24, null, 9000 * hour)], [30, 30], 'a wrong clock delays none');
+  const hoursOf = (text: string): number => parseTimeOfDay(text, '--at') / hour;
+  t.same(['2:30', '02:30Z', '00:30+01:00', '23:00-0530', '02:00+02'].map(hoursOf), [2.5, 2.5, 23.5, 4.5, 0]);
+  for (const text of ['', '2', '24:00', '02:60', '2:30pm', '02:30+25'])
+    t.equal(codeOf(() => hoursOf(text)), 'USAGE', text);
 });
 
 void t.test('it is overdue after two intervals without a success', async (t) => {

@@ -193,5 +193,5 @@ await t.test('host watch: a source that floods is closed, and read again later',
 
 await t.test('a stored schedule with an endless interval is due at a valid date', async (t) => {
   const schedule = { everyMs: Number.MAX_SAFE_INTEGER } as Schedule;
-  t.equal(dueAt(schedule, { ok: true, startedAt: 0 } as BackupRun, 0), bounds.scheduleEveryMaxMs);
+  t.equal(dueAt(schedule, 0, { ok: true, startedAt: 0 } as BackupRun, 0), bounds.scheduleEveryMaxMs);
 });

@@ -11,8 +11,9 @@ import {
 import type { ScheduleChange } from '../../operations/backup/schedule.js';
 import { scheduleLines } from '../../operations/observe/schedule-text.js';
 import type { Command, Options } from '../command.js';
-import { countOf, retentionOptions } from '../repository-options.js';
+import { countOf, rateOf, rateOption, retentionOptions } from '../repository-options.js';
 import { parseDuration } from '../since.js';
+import { parseTimeOfDay } from '../time-of-day.js';
 
 const { 'keep-daily': daily, 'keep-weekly': weekly } = retentionOptions;
 
@@ -26,6 +27,12 @@ export const schedule: Command = {
   options: {
     to: { type: 'string', value: 'TARGET', help: 'a directory, or [USER@]HOST:/DIRECTORY' },
     every: { type: 'string', value: 'INTERVAL', help: 'such as 30m, 6h or 1d [1d]' },
+    at: {
+      type: 'string',
+      value: 'HH:MM',
+      help: 'time of day, in UTC or like 02:30+01:00; the first backup waits for it [none]',
+    },
+    rate: { ...rateOption.rate, help: 'read at most so much a second, such as 50M [none]' },
     'keep-daily': { ...daily, help: `${daily.help} [${scheduleDefaults.keepDaily}]` },
     'keep-weekly': { ...weekly, help: `${weekly.help} [${scheduleDefaults.keepWeekly}]` },
     off: { type: 'boolean', help: 'end the schedule; the points stay' },
@@ -56,9 +63,12 @@ function changeOf(options: Options): ScheduleChange {
       `--every must be from 1m to 366d, such as 30m or 6h, not ${JSON.stringify(every)}`,
     );
   const target = to === null ? null : parseTarget(to);
+  const at = options.value('at');
   return {
     target,
     everyMs,
+    timeOfDayMs: at === null || at === 'none' ? at : parseTimeOfDay(at, '--at'),
+    rateMiBPerSecond: options.value('rate') === 'none' ? 'none' : rateOf(options),
     keepDaily: countOf(options, 'keep-daily'),
     keepWeekly: countOf(options, 'keep-weekly'),
   };

@@ -7,7 +7,7 @@ import { nodeNamed, nodePaths } from '../../api/cluster.js';
 import type { ReplicaStatus, ScheduleStatus } from '../../api/status.js';
 import { storedRecord } from '../../api/stored-record.js';
 import { boundsOf } from '../../api/timeouts.js';
-import { later } from '../../guest/schedule.js';
+import { fitsDays, later } from '../../guest/schedule.js';
 import type { Schedule } from '../../guest/schedule.js';
 import { isHere } from '../../hosts/launch.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
@@ -26,6 +26,8 @@ export interface ScheduleChange {
   readonly everyMs: number | null;
   readonly keepDaily: number | null;
   readonly keepWeekly: number | null;
+  readonly timeOfDayMs: number | 'none' | null;
+  readonly rateMiBPerSecond: number | 'none' | null;
 }
 
 export const scheduleDefaults = { everyMs: 86_400_000, keepDaily: 7, keepWeekly: 4 } as const;
@@ -40,15 +42,32 @@ export async function setSchedule(place: OpenCluster, change: ScheduleChange, ou
   if (vm.kind !== 'qemu' || vm.disks.length === 0)
     throw new FalconError('BACKUP_REFUSED', 'the VM has no disks');
   const { node, schedule: before } = await findPrimary(place);
+  const settings = settingsAfter(change, before ?? scheduleDefaults);
   const where = change.target === null ? before : await checkTarget(place, change.target, output);
   if (where === undefined) throw new FalconError('USAGE', 'the VM has no schedule yet; --to sets its target');
-  const value = (key: keyof typeof scheduleDefaults): number =>
-    change[key] ?? (before ?? scheduleDefaults)[key];
-  const schedule: Schedule = {
-    ...{ target: where.target, repository: where.repository },
-    ...{ everyMs: value('everyMs'), keepDaily: value('keepDaily'), keepWeekly: value('keepWeekly') },
-  };
+  const schedule: Schedule = { target: where.target, repository: where.repository, ...settings };
   await place.host(node).ask('backup-schedule', { schedule }, { timeoutMs: boundsOf(place).adminSlowMs });
+  const kept = (await patientStatus(place, node)).schedule;
+  if (kept?.timeOfDayMs !== settings.timeOfDayMs || kept?.rateMiBPerSecond !== settings.rateMiBPerSecond)
+    throw new FalconError('CHANGE_REFUSED', `${node} runs an older release, and has set the schedule without --at and --rate`);
+}
+
+type Settings = Omit<Schedule, 'target' | 'repository'>;
+
+/** Errors: USAGE. */
+function settingsAfter(change: ScheduleChange, before: Settings): Settings {
+  const everyMs = change.everyMs ?? before.everyMs;
+  const timeOfDayMs = change.timeOfDayMs ?? before.timeOfDayMs ?? 'none';
+  const rateMiBPerSecond = change.rateMiBPerSecond ?? before.rateMiBPerSecond ?? 'none';
+  if (timeOfDayMs !== 'none' && !fitsDays(everyMs))
+    throw new FalconError('USAGE', 'with a time of day, --every must divide a day or be whole days; --at none removes the time');
+  return {
+    everyMs,
+    keepDaily: change.keepDaily ?? before.keepDaily,
+    keepWeekly: change.keepWeekly ?? before.keepWeekly,
+    ...(timeOfDayMs !== 'none' && { timeOfDayMs }),
+    ...(rateMiBPerSecond !== 'none' && { rateMiBPerSecond }),
+  };
 }
 
 /** The points stay. Errors: CHANGE_REFUSED, DAEMON_UNREACHABLE. */

@@ -46,10 +46,13 @@ function interval(everyMs: number): string {
 
 export function scheduleLines(schedule: ScheduleStatus): string[] {
   const { everyMs, target, keepDaily, keepWeekly, runningSince, last, dueAt } = schedule;
+  const { timeOfDayMs, rateMiBPerSecond } = schedule;
+  const at = timeOfDayMs === undefined ? '' : ` at ${new Date(timeOfDayMs).toISOString().slice(11, 16)} UTC`;
+  const rate = rateMiBPerSecond === undefined ? '' : `, at most ${rateMiBPerSecond} MiB/s`;
   const leftMs = Date.parse(dueAt) - Date.now();
   const next = leftMs > 0 ? `the next is due in ${formatDuration(leftMs)}` : 'the next is due';
   return [
-    `backups every ${interval(everyMs)} to ${target}, keeping ${keepDaily} daily and ${keepWeekly} weekly points`,
+    `backups every ${interval(everyMs)}${at} to ${target}${rate}, keeping ${keepDaily} daily and ${keepWeekly} weekly points`,
     ...(last === null ? [] : [`${ago(last.startedAt)}: ${last.ok ? '' : 'failed: '}${last.detail}`]),
     runningSince === null ? next : `a backup began ${ago(runningSince)}, and is running`,
   ];
