@@ -109,7 +109,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The scheduled backup of {{ $labels.vm }} fails or is overdue.'
+          summary: 'The scheduled backup of {{ $labels.vm }} fails, is overdue or has a warning.'
           remedy: falcon schedule /var/lib/falcon/{{ $labels.vm }}
 
       - alert: FalconFleetHostFailed

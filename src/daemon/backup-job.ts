@@ -3,6 +3,9 @@ import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
 
+import { z } from 'zod';
+
+import type { BackupFindings } from '../guest/schedule.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
 import { withoutReadAhead } from '../lib/processes.js';
@@ -11,8 +14,33 @@ import type { SideJob } from '../lib/side-job.js';
 
 export interface JobOutcome {
   readonly ok: boolean;
-  /** Its last line. */
+  /** Its last line, or with `--json` its summary. */
   readonly detail: string;
+  readonly findings?: BackupFindings;
+}
+
+const shortText = z.string().transform((text) => text.slice(0, bounds.logLineMaxChars));
+const reportSchema = z.object({
+  summary: shortText,
+  warnings: z.array(shortText).transform((all) => all.slice(0, bounds.scheduleWarningsMax)),
+  crashReason: shortText.nullable(),
+  damaged: z.int().nonnegative(),
+  verifiedAt: z.iso.datetime().nullable(),
+});
+
+/** Of a backup that has succeeded, from its output with `--json`. */
+export function reportedOutcome(json: string): JobOutcome {
+  try {
+    const { summary, ...findings } = reportSchema.parse(JSON.parse(json));
+    return { ok: true, detail: summary, findings };
+  } catch {
+    const warnings = ['its report cannot be read'];
+    return {
+      ok: true,
+      detail: 'it is stored',
+      findings: { warnings, crashReason: null, damaged: 0, verifiedAt: null },
+    };
+  }
 }
 
 export interface BackupJob {
@@ -33,9 +61,9 @@ export function startBackupJob(job: SideJob, words: readonly string[]): BackupJo
   }
 }
 
-function tailOf(job: SideJob, stream: Readable): () => string {
+function tailOf(job: SideJob, stream: Readable, maxChars: number): () => string {
   let tail = '';
-  job.read(stream, (chunk) => (tail = (tail + chunk.toString()).slice(-bounds.logTailMaxBytes)));
+  job.read(stream, (chunk) => (tail = (tail + chunk.toString()).slice(-maxChars)));
   return () => tail;
 }
 
@@ -50,7 +78,10 @@ function spawnBackup(job: SideJob, words: readonly string[]): BackupJob {
   );
   // Without file descriptors it has no pipes, so the next line throws before its error arrives.
   child.on('error', () => undefined);
-  const [out, errors] = [tailOf(job, child.stdout), tailOf(job, child.stderr)];
+  const [out, errors] = [
+    tailOf(job, child.stdout, bounds.adminLineMaxBytes),
+    tailOf(job, child.stderr, bounds.logTailMaxBytes),
+  ];
   const lastLine = (text: string): string =>
     text
       .trim()
@@ -75,6 +106,7 @@ function spawnBackup(job: SideJob, words: readonly string[]): BackupJob {
     child.stderr.on('data', () => silence.refresh());
     child.once('error', (error) => end({ ok: false, detail: messageOf(error) }));
     child.once('close', (code, signal) => {
+      if (code === 0 && words.includes('--json')) return end(reportedOutcome(out()));
       const failure = signal === null ? lastLine(errors()) : `it was ended by ${signal}`;
       end({ ok: code === 0, detail: code === 0 ? lastLine(out()) : failure });
     });

@@ -82,6 +82,7 @@ export class BackupScheduler {
       runningSince: this.running && time(this.running.startedAt),
       dueAt: time(dueAt(schedule, since, run, now)),
       succeededAt: run === null || run.succeededAt === 0 ? null : time(run.succeededAt),
+      ...(run?.findings && { findings: run.findings }),
       last: run && { startedAt: time(run.startedAt), ok: run.ok, detail: run.detail },
     };
   }
@@ -138,7 +139,7 @@ export class BackupScheduler {
     const [startedAt, view] = [Date.now(), engine.core.status.view];
     const why = this.whyRefused(target);
     const words = [
-      ...[directory, `--repository=${target}`, `--repository-id=${repository}`],
+      ...[directory, '--json', `--repository=${target}`, `--repository-id=${repository}`],
       ...[`--keep-daily=${keepDaily}`, `--keep-weekly=${keepWeekly}`],
       ...(rateMiBPerSecond === undefined ? [] : [`--rate=${rateMiBPerSecond}M`]),
       // Hosts need no ssh access to each other.
@@ -154,7 +155,7 @@ export class BackupScheduler {
   private ended(
     schedule: Schedule,
     { startedAt, view }: Pick<BackupRun, 'startedAt' | 'view'>,
-    { ok, detail }: JobOutcome,
+    { ok, detail, findings = this.lastRun(schedule)?.findings }: JobOutcome,
   ): void {
     const { engine, recorder } = this.ports;
     const endedAt = Date.now();
@@ -181,6 +182,7 @@ export class BackupScheduler {
       ok,
       detail,
       succeededAt,
+      ...(findings && { findings }),
     };
     this.publish();
   }

@@ -38,6 +38,18 @@ export interface ScheduleOrder extends Ordered {
   readonly diskDamageAt?: number;
 }
 
+/** What a backup that was stored has to report besides. */
+export interface BackupFindings {
+  /** Such as a pruning that has failed. */
+  readonly warnings: readonly string[];
+  /** Why the point is only crash-consistent despite a guest agent. */
+  readonly crashReason: string | null;
+  /** How many points cannot be restored. */
+  readonly damaged: number;
+  /** ISO 8601: the least recent verification among the other points; null: it is not known. */
+  readonly verifiedAt: string | null;
+}
+
 export interface BackupRun extends Ordered {
   readonly repository: string;
   readonly startedAt: number;
@@ -47,9 +59,11 @@ export interface BackupRun extends Ordered {
   readonly detail: string;
   /** When the last run began that succeeded; 0: none has. */
   readonly succeededAt: number;
+  /** Of that run. Earlier releases record none. */
+  readonly findings?: BackupFindings;
 }
 
-export const scheduleStates = ['ok', 'failed', 'overdue'] as const;
+export const scheduleStates = ['ok', 'failed', 'overdue', 'warning'] as const;
 export type ScheduleState = (typeof scheduleStates)[number];
 
 export function later<T extends Ordered>(known: T | undefined, other: T | undefined): T | undefined {
@@ -83,16 +97,32 @@ export function stateOf(
   now: number,
 ): ScheduleState {
   if (now - Math.max(since, run?.succeededAt ?? 0) > 2 * schedule.everyMs) return 'overdue';
-  return run?.ok === false ? 'failed' : 'ok';
+  if (run?.ok === false) return 'failed';
+  const { warnings = [], crashReason = null, damaged = 0 } = run?.findings ?? {};
+  return warnings.length > 0 || crashReason !== null || damaged > 0 ? 'warning' : 'ok';
 }
 
 export function isScheduleOrder(value: unknown): value is ScheduleOrder {
-  const { view, count, since, schedule, diskDamageAt = 0 } = (value ?? {}) as Record<keyof ScheduleOrder, unknown>;
-  const { everyMs, target, repository, keepDaily, keepWeekly, timeOfDayMs = 0, rateMiBPerSecond = 0 } = (schedule ?? {}) as Record<
-    keyof Schedule,
-    unknown
-  >;
-  const isSchedule = areCounts([everyMs, keepDaily, keepWeekly, rateMiBPerSecond]) && areTimes([timeOfDayMs]) && areTexts([target, repository]);
+  const {
+    view,
+    count,
+    since,
+    schedule,
+    diskDamageAt = 0,
+  } = (value ?? {}) as Record<keyof ScheduleOrder, unknown>;
+  const {
+    everyMs,
+    target,
+    repository,
+    keepDaily,
+    keepWeekly,
+    timeOfDayMs = 0,
+    rateMiBPerSecond = 0,
+  } = (schedule ?? {}) as Record<keyof Schedule, unknown>;
+  const isSchedule =
+    areCounts([everyMs, keepDaily, keepWeekly, rateMiBPerSecond]) &&
+    areTimes([timeOfDayMs]) &&
+    areTexts([target, repository]);
   return areTimes([since, diskDamageAt]) && areCounts([view, count]) && (schedule === null || isSchedule);
 }
 
@@ -102,8 +132,18 @@ export function isBackupRun(value: unknown): value is BackupRun {
     areCounts([run.view, run.count]) &&
     areTimes([run.startedAt, run.endedAt, run.succeededAt]) &&
     areTexts([run.repository, run.detail]) &&
+    (run.findings === undefined || areFindings(run.findings)) &&
     typeof run.ok === 'boolean'
   );
+}
+
+function areFindings(value: unknown): boolean {
+  const { warnings, crashReason, damaged, verifiedAt } = (value ?? {}) as Record<
+    keyof BackupFindings,
+    unknown
+  >;
+  const texts = [crashReason, verifiedAt].filter((one) => one !== null);
+  return Array.isArray(warnings) && areTexts(warnings) && areTexts(texts) && areCounts([damaged]);
 }
 
 function areTexts(values: readonly unknown[]): boolean {

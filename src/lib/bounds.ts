@@ -221,6 +221,8 @@ export const defaultBounds = {
   /** A primary looks at the backup schedule so often, and repeats a backup that has failed after so long at most. */
   schedulePollMs: 5_000,
   scheduleRetryMs: 300_000,
+  /** The cluster record keeps so many warnings of a backup. */
+  scheduleWarningsMax: 3,
   scheduleEveryMinMs: 60_000,
   scheduleEveryMaxMs: 366 * 86_400_000,
   /** How long a kernel may take to say something, while it is found out whether KVM can run it. */

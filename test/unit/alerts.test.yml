@@ -254,5 +254,5 @@ tests:
         exp_alerts:
           - exp_labels: { vm: db, severity: warning }
             exp_annotations:
-              summary: 'The scheduled backup of db fails or is overdue.'
+              summary: 'The scheduled backup of db fails, is overdue or has a warning.'
               remedy: falcon schedule /var/lib/falcon/db

@@ -4,9 +4,11 @@ import t from 'tap';
 import { AllowedPaths } from '../../src/api/allowed-paths.js';
 import { parseTarget } from '../../src/api/backup-target.js';
 import { parseTimeOfDay } from '../../src/cli/time-of-day.js';
+import { reportedOutcome } from '../../src/daemon/backup-job.js';
 import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../src/guest/record.js';
 import { dueAt, stateOf } from '../../src/guest/schedule.js';
 import { bounds } from '../../src/lib/bounds.js';
+import { scheduleTrouble } from '../../src/operations/observe/schedule-text.js';
 import { codeOf } from '../support/error-code.js';
 
 const hour = 3_600_000;
@@ -43,7 +45,11 @@ void t.test('a time of day holds, however late the last backup began', async (t)
   const hoursOf = (text: string): number => parseTimeOfDay(text, '--at') / hour;
   t.same(['2:30', '02:30Z', '00:30+01:00', '23:00-0530', '02:00+02'].map(hoursOf), [2.5, 2.5, 23.5, 4.5, 0]);
   for (const text of ['', '2', '24:00', '02:60', '2:30pm', '02:30+25'])
-    t.equal(codeOf(() => hoursOf(text)), 'USAGE', text);
+    t.equal(
+      codeOf(() => hoursOf(text)),
+      'USAGE',
+      text,
+    );
 });
 
 void t.test('it is overdue after two intervals without a success', async (t) => {
@@ -52,6 +58,28 @@ void t.test('it is overdue after two intervals without a success', async (t) => 
   t.equal(stateOf(schedule, 0, good, 12 * hour), 'ok');
   t.equal(stateOf(schedule, 0, bad, 12 * hour), 'failed');
   t.equal(stateOf(schedule, 0, bad, 12 * hour + 1), 'overdue');
+});
+
+void t.test('what a stored backup has found shows in health, and causes no retry', async (t) => {
+  const clean = { summary: 'stored', warnings: [], crashReason: null, damaged: 0, verifiedAt: null };
+  const cases: [report: object, text: string | undefined][] = [
+    [{}, undefined],
+    [{ damaged: 2 }, '2 backup points cannot be restored'],
+    [{ crashReason: 'no hook' }, 'the last backup is only crash-consistent (no hook)'],
+    [{ warnings: ['no room'] }, 'the last backup warns: no room'],
+    [{ damaged: 'many' }, 'the last backup warns: its report cannot be read'],
+  ];
+  for (const [report, text] of cases) {
+    const run = { ...good, ...reportedOutcome(JSON.stringify({ ...clean, ...report })) };
+    const state = stateOf(schedule, 0, run, run.endedAt);
+    const times = { runningSince: null, dueAt: '', succeededAt: null, last: null };
+    const status = { ...schedule, ...times, state, accepted: true, findings: run.findings! };
+    t.equal(scheduleTrouble('/vm', [], status)?.text, text);
+    t.equal(state, text === undefined ? 'ok' : 'warning');
+    t.equal(dueAt(schedule, 0, run, run.endedAt), 11 * hour);
+    t.ok(isRecordEntry({ ...emptyRecord, backupRun: run }));
+  }
+  t.notOk(isRecordEntry({ ...emptyRecord, backupRun: { ...good, findings: { warnings: 1 } } }));
 });
 
 void t.test("an outcome never replaces an operator's schedule, in any order", async (t) => {

@@ -27,7 +27,7 @@ export const health: Command = {
     '  2  UNPROTECTED  it serves, and tolerates no host failure\n' +
     '  2  DOWN         it should serve, and does not\n' +
     '  3  UNKNOWN      the primary cannot be asked, or the check itself failed\n\n' +
-    'A scheduled backup that has failed or is overdue makes the exit code at least 1.',
+    'A scheduled backup that has failed, is overdue or has a warning makes the exit code at least 1.',
   options: { json: { type: 'boolean', help: 'print state, reason and remedy as a JSON object' } },
   usageExit: pluginCodes.UNKNOWN,
   async run(directory, options, output) {

@@ -57,6 +57,7 @@ export class LocalReplica {
   private readonly sealed: DiskHistory | null;
   private lineage: readonly Branch[] = [];
   private consistency: Consistency;
+  private crashReason: string | null = null;
 
   /** With the configuration that the replica runs with: falcon.json may have been edited since. Errors: BACKUP_REFUSED. */
   static async open(reading: Reading): Promise<LocalReplica> {
@@ -133,8 +134,10 @@ export class LocalReplica {
     } finally {
       const { held } = failure === null ? await this.host.ask('fs-thaw', {}, patience) : { held: false };
       this.consistency = held ? 'file-system' : 'crash';
-      if (!held)
-        say(`warning: the backup is only crash-consistent: ${failure ?? 'the snapshot took too long'}`);
+      this.crashReason = held
+        ? null
+        : (failure ?? 'the snapshot took too long').slice(0, bounds.logLineMaxChars);
+      if (!held) say(`warning: the backup is only crash-consistent: ${this.crashReason}`);
     }
   }
 
@@ -149,7 +152,12 @@ export class LocalReplica {
 
   private async plan(sizes: readonly number[], base: Base | null | undefined): Promise<SendPlan> {
     const contents = contentsOf(this.own, this.vm, this.reading.node)(sizes);
-    const description = { ...contents.description, consistency: this.consistency };
+    const { consistency, crashReason } = this;
+    const description = {
+      ...contents.description,
+      consistency,
+      ...(crashReason !== null && { crashReason }),
+    };
     if (base === undefined) return { ...contents, description };
     const diskDamageAt = storedRecord(this.source.directory).schedule?.diskDamageAt;
     const { extents, history } = await this.changes(

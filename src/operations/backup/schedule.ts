@@ -16,6 +16,7 @@ import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
+import { findingTexts } from '../observe/schedule-text.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, refuseSilence, requirePrimary } from '../replicas.js';
 import { patientStatus } from './backup-source.js';
@@ -49,7 +50,10 @@ export async function setSchedule(place: OpenCluster, change: ScheduleChange, ou
   await place.host(node).ask('backup-schedule', { schedule }, { timeoutMs: boundsOf(place).adminSlowMs });
   const kept = (await patientStatus(place, node)).schedule;
   if (kept?.timeOfDayMs !== settings.timeOfDayMs || kept?.rateMiBPerSecond !== settings.rateMiBPerSecond)
-    throw new FalconError('CHANGE_REFUSED', `${node} runs an older release, and has set the schedule without --at and --rate`);
+    throw new FalconError(
+      'CHANGE_REFUSED',
+      `${node} runs an older release, and has set the schedule without --at and --rate`,
+    );
 }
 
 type Settings = Omit<Schedule, 'target' | 'repository'>;
@@ -60,7 +64,10 @@ function settingsAfter(change: ScheduleChange, before: Settings): Settings {
   const timeOfDayMs = change.timeOfDayMs ?? before.timeOfDayMs ?? 'none';
   const rateMiBPerSecond = change.rateMiBPerSecond ?? before.rateMiBPerSecond ?? 'none';
   if (timeOfDayMs !== 'none' && !fitsDays(everyMs))
-    throw new FalconError('USAGE', 'with a time of day, --every must divide a day or be whole days; --at none removes the time');
+    throw new FalconError(
+      'USAGE',
+      'with a time of day, --every must divide a day or be whole days; --at none removes the time',
+    );
   return {
     everyMs,
     keepDaily: change.keepDaily ?? before.keepDaily,
@@ -179,13 +186,15 @@ export async function runScheduled(place: OpenCluster, full: boolean, output: Ou
   try {
     for (; ; await interrupt.pause(bounds.statusWatchMs)) {
       interrupt.check();
-      const { runningSince, last } = (await patientStatus(place, node)).schedule ?? {};
+      const { schedule } = await patientStatus(place, node);
+      const { runningSince, last } = schedule ?? {};
       progress.report(`${node} is running the backup`);
       if (runningSince === startedAt) continue;
       if (last?.startedAt !== startedAt)
         throw new FalconError('BACKUP_FAILED', `${node} is no longer the primary`);
-      if (last.ok) return output.out(last.detail);
-      throw new FalconError('BACKUP_FAILED', last.detail);
+      if (!last.ok) throw new FalconError('BACKUP_FAILED', last.detail);
+      for (const text of findingTexts(schedule ?? {})) output.say(`warning: ${text}`);
+      return output.out(last.detail);
     }
   } finally {
     interrupt.dispose();

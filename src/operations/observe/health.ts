@@ -13,7 +13,7 @@ import { bounds } from '../../lib/bounds.js';
 import { oneLine } from '../../lib/one-line.js';
 import { falconCommand } from '../../lib/shell.js';
 import { answered, endLines, primaryOf, verdictBearer } from '../replicas.js';
-import { scheduleTrouble } from './schedule-text.js';
+import { scheduleTrouble, verificationText } from './schedule-text.js';
 import { slowdownTexts } from './slowdown-text.js';
 import { faultsText } from './survival.js';
 import { queuedText } from './wait-reasons.js';
@@ -69,7 +69,13 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
   const backups = scheduleTrouble(place.directory, rows, primary.schedule);
   return {
     state: healthStateOf(verdict),
-    reason: [reason, ...slowdownTexts(answered(rows)), queuedText(primary), elections, backups?.text]
+    reason: [
+      reason,
+      ...slowdownTexts(answered(rows)),
+      queuedText(primary),
+      elections,
+      backups?.text ?? verificationText(primary.schedule),
+    ]
       .filter((part) => part != null)
       .join('; '),
     remedy:

@@ -17,6 +17,22 @@ function lastSuccess({ succeededAt }: ScheduleStatus): string {
   return succeededAt === null ? 'none has succeeded' : `the last good one began ${ago(succeededAt)}`;
 }
 
+/** What the last backup that succeeded has found wrong. */
+export function findingTexts({ findings }: Pick<ScheduleStatus, 'findings'>): string[] {
+  const { damaged = 0, crashReason = null, warnings = [] } = findings ?? {};
+  return [
+    ...(damaged === 0 ? [] : [`${damaged} backup ${damaged === 1 ? 'point' : 'points'} cannot be restored`]),
+    ...(crashReason === null ? [] : [`the last backup is only crash-consistent (${crashReason})`]),
+    ...warnings.map((warning) => `the last backup warns: ${warning.replace(/^warning: /, '')}`),
+  ];
+}
+
+/** null: nothing is known of it. */
+export function verificationText(schedule: ScheduleStatus | undefined): string | null {
+  const verifiedAt = schedule?.findings?.verifiedAt ?? null;
+  return verifiedAt && `the oldest verification of a backup point was ${ago(verifiedAt)}`;
+}
+
 /** null: there is none. `schedule`: as the primary has it. */
 export function scheduleTrouble(
   directory: string,
@@ -25,15 +41,19 @@ export function scheduleTrouble(
 ): ScheduleTrouble | null {
   if (schedule === undefined) return null;
   const { state, last, target } = schedule;
-  if (state !== 'ok') {
+  const found = findingTexts(schedule);
+  if (state === 'failed' || state === 'overdue') {
     const head = state === 'overdue' ? 'the scheduled backup is overdue' : 'the scheduled backup has failed';
     const text = `${head}, and ${lastSuccess(schedule)}${last?.ok === false ? ` (${last.detail})` : ''}`;
-    return { text, remedy: falconCommand('backup', directory) };
+    return { text: [text, ...found].join('; '), remedy: falconCommand('backup', directory) };
   }
   const unable = answered(rows).filter((row) => row.role !== 'witness' && row.schedule?.accepted === false);
-  if (unable.length === 0) return null;
+  if (unable.length === 0)
+    return found.length === 0
+      ? null
+      : { text: found.join('; '), remedy: falconCommand('points list', directory) };
   const text = `${unable.map(({ node }) => node).join(' and ')} would not run the scheduled backup`;
-  return { text, remedy: falconCommand('schedule', directory, '--to', target) };
+  return { text: [text, ...found].join('; '), remedy: falconCommand('schedule', directory, '--to', target) };
 }
 
 /** In the largest unit that divides it. */
@@ -54,6 +74,7 @@ export function scheduleLines(schedule: ScheduleStatus): string[] {
   return [
     `backups every ${interval(everyMs)}${at} to ${target}${rate}, keeping ${keepDaily} daily and ${keepWeekly} weekly points`,
     ...(last === null ? [] : [`${ago(last.startedAt)}: ${last.ok ? '' : 'failed: '}${last.detail}`]),
+    ...[...findingTexts(schedule), verificationText(schedule)].filter((line) => line !== null),
     runningSince === null ? next : `a backup began ${ago(runningSince)}, and is running`,
   ];
 }
