@@ -26,7 +26,7 @@ TYPES_WITH_GUESTS := $(filter-out golden% native% scenario% sim% tidy% unit%,$(o
 
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
-.PHONY: help setup build program release benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-protect demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-native bench-services bench-transfer bench-writers bench-bulk bench-size bench-idle clean
+.PHONY: help setup build program release benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-protect demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-native bench-services bench-transfer bench-writers bench-backup bench-bulk bench-size bench-idle clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -162,6 +162,10 @@ bench-transfer: ## state transfer: bytes, pause and what the client notices, bes
 bench-writers: ## the longest wait of a client beside fstrim, mkfs and heavy writers: LOADS= BACKUPS=
 	@$(PREPARE) $(FOR_BENCH)
 	@node dist/bench/writers.js
+
+bench-backup: ## the longest wait of a client while the guest discards, with and without a backup
+	@$(PREPARE) $(FOR_BENCH)
+	@node dist/bench/backup.js
 
 bench-bulk: ## the rate and CPU cost of an initial sync and of the stream, beside a plain copy
 	@$(PREPARE) $(FOR_BENCH)
