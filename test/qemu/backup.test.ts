@@ -264,4 +264,19 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
     t.same(readdirSync(join(directory, 'shared')), ['a', 'b']);
     t.notOk(existsSync(snapshot.directory));
   });
+
+  // Holes count as data until the backup has released them, which is after `meanwhile`.
+  await t.test('a large discard or zero write copies nothing', async (t) => {
+    const firstByte = (path: string): number | undefined => execFileSync('head', ['-c1', path])[0];
+    await writer.execute('block_resize', { 'node-name': 'disk0', size: 256 * mebibyte });
+    await io(0, 'write -P 6 0 4M');
+    const uncopied = (command: string) => async (): Promise<void> => {
+      await io(0, command);
+      t.ok(statSync(snapshot.undoImage(0)).size < mebibyte, command);
+    };
+    const [image] = await backUp('discarded', 'raw', uncopied('discard 0 17M'));
+    t.same([image!, disks[0]!.path].map(firstByte), [6, 6], 'the discard is skipped');
+    await t.rejects(backUp('zeroed', 'raw', uncopied('write -z -u 0 129M')), { message: /zeroed too much/ });
+    t.equal(firstByte(disks[0]!.path), 0, 'the zeros are written');
+  });
 });
