@@ -4,13 +4,13 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { loadConfig, writeConfig } from '../../../src/api/cluster.js';
-import { sleep } from '../../../src/lib/time.js';
+import { sleep, waitUntil } from '../../../src/lib/time.js';
 import { expectInputSurvives, untilProtected } from '../../support/console-cases.js';
 import { startConsole } from '../../support/consoles.js';
 import { temporaryDirectory } from '../../support/directory.js';
 import { falcon } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
-import { Bed } from '../../support/steps/bed.js';
+import { Bed, fillMs } from '../../support/steps/bed.js';
 import type { Step } from '../../support/steps/bed.js';
 
 const timeout = 900_000;
@@ -50,6 +50,34 @@ const consoleAndFailover: Step = async (t, { cluster }) => {
   t.match(await cluster.up('--node', node), { status: 0 });
 };
 
+const schedule: Step = async (t, bed) => {
+  await commands('schedule DIR --to SCRATCH --every 1h')(t, bed);
+  let shown = '';
+  const hasRun = async (): Promise<boolean> => {
+    shown = (await falcon('schedule', bed.cluster.directory, '--json')).out;
+    return shown.includes('"ok":true');
+  };
+  t.ok(await waitUntil(hasRun, { timeoutMs: fillMs, everyMs: 1000 }), 'its first backup succeeds', { shown });
+  await commands('schedule DIR --off')(t, bed);
+};
+
+const freezeAndDump: Step = async (t, bed) => {
+  const { cluster } = bed;
+  const { node, view } = await bed.protected();
+  const run = async (verb: string, ...options: string[]): Promise<void> => {
+    const ran = await falcon(verb, cluster.directory, '--node', node, ...options);
+    t.equal(ran.status, 0, verb, ran);
+  };
+  await run('report', '--severity', 'fatal', '--detail', 'DIMM 3');
+  t.not((await cluster.primary(view, fillMs)).node, node);
+  t.ok(await cluster.becomes(node, ({ guest }) => guest.state === 'frozen', fillMs));
+  await run('dump');
+  await run('discard');
+  await run('report', '--severity', 'mended');
+};
+
+const mac = '52:54:00:12:34:99';
+
 const steps: Record<string, Step> = {
   inspection: commands(
     ...['status', 'health', 'events', 'divergence', 'doctor', 'config show'].map((verb) => `${verb} DIR`),
@@ -59,7 +87,16 @@ const steps: Record<string, Step> = {
   verify: commands('verify DIR', 'verify DIR --disks'),
   backup: commands('backup DIR --to SCRATCH'),
   'incremental backup': commands('backup DIR --repository SCRATCH', 'backup DIR --repository SCRATCH'),
-  hardware: commands('disk resize DIR --size 96M', 'set DIR --memory 264M', 'set DIR --cancel'),
+  schedule,
+  'report and dump': freezeAndDump,
+  hardware: commands(
+    'disk resize DIR --size 96M',
+    'set DIR --memory 264M',
+    'disk add DIR --size 8M',
+    `nic add DIR --mac ${mac}`,
+    `nic remove DIR --mac ${mac}`,
+    'set DIR --cancel',
+  ),
   transfer: commands('transfer-leader DIR --to BACKUP', 'transfer-leader DIR'),
   reload,
   'console input, and a failover': consoleAndFailover,
