@@ -264,6 +264,8 @@ export interface NativeAddon {
   readonly makeAnonymousFile: (name: string) => number;
   /** The descriptor of a new, empty file with room for `bytes`. `path` may be a link to it (native/os/memory_file.h). Errors: GUEST_MEMORY. */
   readonly makeMemoryFile: (path: string, bytes: number) => number;
+  /** What memfds may take: the available memory, less a reserve for the host. */
+  readonly spareMemoryBytes: () => number;
   /** Locks an open file for this process alone until it is closed: 0, or the number of the system's error. */
   readonly lockFile: (fd: number) => number;
   /** What is written to the descriptor `to` goes to the open file `from`: 0, or the number of the system's error. */

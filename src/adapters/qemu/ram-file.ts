@@ -7,7 +7,6 @@ import { randomBytes } from 'node:crypto';
 import { close, closeSync, ftruncateSync, lstatSync, mkdirSync, readdirSync } from 'node:fs';
 import { open, rm, stat, statfs, truncate } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
-import { freemem, totalmem } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 
@@ -78,9 +77,8 @@ function allocate(fd: number, bytes: number, offset = 0): Promise<void> {
 /** No file system limits a memfd. VMs that start together would otherwise take memory until the OOM killer ends one that runs. */
 async function allocateAnonymous(fd: number, bytes: number): Promise<void> {
   const stepBytes = 256 << 20;
-  const reserveBytes = totalmem() / 10;
   for (let offset = 0; offset < bytes; offset += stepBytes) {
-    if (freemem() - reserveBytes < bytes - offset) throw new Error('the host has too little memory');
+    if (loadNative().spareMemoryBytes() < bytes - offset) throw new Error('the host has too little memory');
     await allocate(fd, Math.min(stepBytes, bytes - offset), offset);
   }
 }
