@@ -235,7 +235,8 @@ export class ReplicaEngine {
   onPlaneEvents(events: readonly PlaneEvent[]): void {
     this.news = false;
     for (const event of events) {
-      if (event.type !== 'mail' || event.bytes[0] !== mailTags.engine) this.news = true;
+      const isReport = event.type === 'mail' && event.bytes[0] === mailTags.engine;
+      if (!isReport && event.type !== 'epoch-wrote') this.news = true;
       if (isStreamEvent(event)) this.vm.onStreamEvent(event);
       else if (!this.stopped) this.onPlaneEvent(event);
     }
@@ -331,7 +332,9 @@ export class ReplicaEngine {
 
   private onPlaneEvent(event: Exclude<PlaneEvent, StreamEvent>): void {
     const now = this.ports.clock.now();
-    if (event.type !== 'mail') this.vm.pace.wake(now);
+    const isSet = event.type === 'control' && event.kind === entryKinds.inSync;
+    if (isSet && this.vm.roster.inSync.isRenewedBy(event.view, event.payload)) this.vm.pace.stir();
+    else if (event.type !== 'mail') this.vm.pace.wake(now);
     switch (event.type) {
       case 'promised':
         this.detection.heard(event.heartbeatAckedAt, event.stretch);

@@ -90,6 +90,12 @@ export class InSyncSet {
     this.known = true;
   }
 
+  /** The entry only renews the current set, as one does several times a second under load. */
+  isRenewedBy(view: View, payload: Uint8Array): boolean {
+    const { current } = this;
+    return current?.view === view && maskOf(current.members) === maskOf(decodeInSync(payload)?.members ?? []);
+  }
+
   /** A new life of the VM begins. */
   booted(): void {
     this.current = null;

@@ -80,3 +80,16 @@ whenIdle('frames that the guest ignores wake nobody', async (drill) => {
   }
   return true;
 });
+
+whenIdle('a renewal of the in-sync set leaves the backups at their slow rate', async (drill, primary) => {
+  const backup = drill.backups[0]!;
+  const { roster, pace } = backup.engine!.vm;
+  const before = roster.inSync.current!.count;
+  const frame = requestFrame(1, 100);
+  frame.set(otherEthertype, 12);
+  await drill.until('the set is not renewed', () => {
+    drill.world.sim.inject(primary.id, frame);
+    return roster.inSync.current!.count > before;
+  });
+  return drill.pass(50, () => pace.restMs > bounds.tickMs);
+});
