@@ -1,4 +1,5 @@
 /** The VM as its users see it, from the clients' network namespace. */
+import { messageOf } from '../../src/lib/errors.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { reach } from '../demo/stage.js';
 import type { Cluster } from './cluster.js';
@@ -96,15 +97,31 @@ export class Clients {
 
   /**
    * Sends so many MiB over a connection of its own, slowly, so that the guest's window stays open and it acknowledges all
-   * the time. Throws unless the guest has received them all.
+   * the time. Throws unless the guest confirms each part. A busy emulated sshd can take minutes for all of them.
    */
   async upload(mebibytes: number): Promise<void> {
-    const source = `for page in $(seq ${256 * mebibytes}); do head -c 4096 /dev/zero; sleep 0.008; done`;
-    const pipeline: Argv = ['sh', '-c', `${source} | "$@"`, 'sh', ...ssh(this.host, 'wc -c')];
-    const { status, stdout, stderr } = await execute(this.inNamespace(pipeline), limits.responseMs);
-    if (status === null) throw new Error(`an upload hangs after ${limits.responseMs} ms`);
-    if (Number(stdout) !== mebibytes << 20)
-      throw new Error(`an upload of ${mebibytes} MiB brought ${Number(stdout)} bytes: ${stderr.trim()}`);
+    const [pageBytes, partPages, pageMs] = [4096, 64, 12];
+    const parts = (mebibytes << 20) / pageBytes / partPages;
+    const count = `dd bs=${pageBytes} count=${partPages} iflag=fullblock 2>/dev/null | wc -c`;
+    const session = new Session(
+      this.inNamespace(ssh(this.host, `for part in $(seq ${parts}); do ${count}; done`)),
+    );
+    let unsent = parts * partPages;
+    const source = setInterval(() => {
+      if (unsent-- > 0) session.send('x'.repeat(pageBytes - 1));
+    }, pageMs);
+    try {
+      for (let part = 1; part <= parts; part++) {
+        const bytes = await session.inTime(session.response()).catch((error: unknown) => {
+          throw new Error(`an upload hangs or breaks in part ${part} of ${parts}: ${messageOf(error)}`);
+        });
+        if (Number(bytes) !== partPages * pageBytes)
+          throw new Error(`a part of an upload has ${bytes} bytes`);
+      }
+    } finally {
+      clearInterval(source);
+      await session.close();
+    }
   }
 
   /** Runs a command that ends the guest, and then `awaitBoot`. Such a command may never return. */
