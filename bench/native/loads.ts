@@ -45,7 +45,8 @@ export async function buildPrograms(folder: string): Promise<Programs> {
   const source = (name: string): string => join(repositoryRoot, 'bench/native', name);
   const [kernel, client] = [join(folder, 'kernel'), join(folder, 'client')];
   await outputOf([
-    ...['cc', '-m32', '-O2', '-flto', '-ffreestanding', '-nostdlib', '-static', '-fno-pie'],
+    'cc',
+    ...['-m32', '-O2', '-flto', '-ffreestanding', '-nostdlib', '-static', '-fno-pie'],
     ...['-fno-strict-aliasing', '-fno-stack-protector', '-mgeneral-regs-only'],
     // The emulator translates code again when its page is written, so data gets pages of its own.
     '-Wl,-n,--section-start=.init=0x100000,-Tdata=0x110000,--build-id=none',
