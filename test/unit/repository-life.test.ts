@@ -94,7 +94,10 @@ void t.test('while all files of a point are away, the expired point below it sta
   t.match(new Catalog(vm.repository).all, [{ expired: true }, { expired: false }, { expired: false }]);
   const names = readdirSync(vm.repository).filter((name) => name.startsWith('20260303'));
   for (const name of names) renameSync(join(vm.repository, name), join(vm.repository, '..', name));
-  t.match(await vm.backUp(start + 3 * day), { incremental: false, damaged: 1 });
+  t.match(await vm.backUp(start + 3 * day, { retention: { keepDaily: 9, keepWeekly: 0 } }), {
+    incremental: false,
+    damaged: 1,
+  });
   for (const name of names) renameSync(join(vm.repository, '..', name), join(vm.repository, name));
   t.same(
     vm.points.map(({ problem }) => problem),
@@ -112,4 +115,34 @@ void t.test('repository.json is rebuilt from the points', async (t) => {
     t.match(await vm.backUp(start + day), { incremental: true });
     t.equal(readFileSync(path, 'utf8'), text);
   }
+});
+
+void t.test(
+  'the backing files of the only point stay while that is unreadable, or without a retention',
+  async (t) => {
+    for (const [away, order] of [
+      [/(qcow2|1|manifest.json)$/, { retention }],
+      [/./, {}],
+    ] as const) {
+      const vm = new SmallVm(t);
+      for (const at of [start, start + day]) await vm.backUp(at, { retention });
+      const { name: point, file } = vm.points[0]!;
+      const names = readdirSync(vm.repository).filter((name) => name.startsWith(point) && away.test(name));
+      for (const name of names) renameSync(join(vm.repository, name), join(vm.repository, '..', name));
+      if ('retention' in order) writeFileSync(`${file}.manifest.json`, '');
+      await vm.backUp(start + 2 * day, order);
+      for (const name of names) renameSync(join(vm.repository, '..', name), join(vm.repository, name));
+      t.same(
+        vm.points.map(({ problem }) => problem),
+        [null, null],
+      );
+    }
+  },
+);
+
+void t.test('a foreign file with the name of a later point is not the newest point', async (t) => {
+  const vm = await withDays(t, 1, 1);
+  writeFileSync(join(vm.repository, '20260302T020000Z.qcow2'), 'foreign');
+  t.equal(new Catalog(vm.repository).choose().at, start);
+  t.match(await vm.backUp(start + day), { incremental: true });
 });

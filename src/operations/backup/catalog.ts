@@ -37,6 +37,8 @@ interface Found extends Timed {
   /** null, and `unreadable` says why: nothing proves that the point is this repository's. */
   readonly manifest: BackupManifest | null;
   readonly unreadable: string | null;
+  /** It is another backup, or a lone file with a point's name. */
+  readonly foreign: boolean;
   readonly files: readonly PointFile[];
 }
 
@@ -87,9 +89,10 @@ export class Catalog {
     this.listed = this.all.filter(({ expired }) => !expired);
   }
 
-  /** Without `choice` the one that was made last. Errors: BACKUP_INVALID, USAGE. */
+  /** Without `choice` the one that was made last. Only its name chooses a foreign one. Errors: BACKUP_INVALID, USAGE. */
   choose(choice?: PointChoice): Point {
-    const { directory, listed } = this;
+    const { directory } = this;
+    const listed = this.listed.filter(({ name, foreign }) => !foreign || name === choice);
     if (listed.length === 0) throw new FalconError('BACKUP_INVALID', `${directory} has no point yet`);
     if (choice === undefined) return listed.at(-1)!;
     const byTime = listed.toSorted((a, b) => a.at - b.at);
@@ -180,14 +183,15 @@ export class Catalog {
     };
   }
 
-  /** A point that is away may come back, and then needs the one before it. */
+  /** A point that is away or unreadable may come back, and then needs the one before it. */
   private parentsOf(point: Found, previous: Found | undefined): string[] {
     const named =
       point.manifest === null ? parentsByHeaders(point) : point.files.flatMap(({ parent }) => parent ?? []);
     const isAway = (name: string): boolean => this.found.get(name)?.manifest == null;
     const nearness = (name: string): number =>
       isAway(name) ? Number.MAX_VALUE : repositoryTime(this.found.get(name)!);
-    const assumed = previous !== undefined && named.some(isAway) ? [previous.name] : [];
+    const isUnknown = point.manifest === null && !point.foreign && named.length === 0;
+    const assumed = previous !== undefined && (isUnknown || named.some(isAway)) ? [previous.name] : [];
     return [...new Set([...named, ...assumed])].sort((a, b) => nearness(b) - nearness(a));
   }
 }
@@ -206,18 +210,18 @@ function readPoint(
   const { name, file } = names;
   const at = timeOfName(name);
   const timing = { ...firstTiming, ...(previous && { gapMs: at - previous.at }) };
-  const unproven = (unreadable: string): Found => {
+  const unproven = (unreadable: string, foreign: boolean): Found => {
     const aheadMs = previous?.timing.aheadMs ?? 0;
-    return { ...names, at, timing: { ...timing, aheadMs }, manifest: null, unreadable, files: [] };
+    return { ...names, at, timing: { ...timing, aheadMs }, manifest: null, unreadable, foreign, files: [] };
   };
   let manifest: BackupManifest;
   try {
     manifest = manifestOf(file);
   } catch (error) {
-    return unproven(asFalconError(error).detail);
+    return unproven(asFalconError(error).detail, names.suffixes.join() === '');
   }
   if (manifest.cluster !== cluster || manifest.history === undefined)
-    return unproven(`${file} is a backup of ${manifest.cluster} that was not made in this repository`);
+    return unproven(`${file} is a backup of ${manifest.cluster} that was not made in this repository`, true);
   const files = manifest.files.map((one): PointFile => {
     const path = `${file}${one.suffix}`;
     const status = statusOf(path);
@@ -226,7 +230,15 @@ function readPoint(
       status === null ? 0 : one.trimmed === undefined ? status.size : status.blocks * sectorBytes;
     return { ...one, path, point: name, status, identity, roomBytes };
   });
-  return { ...names, at, timing: manifest.timing ?? timing, manifest, unreadable: null, files };
+  return {
+    ...names,
+    at,
+    timing: manifest.timing ?? timing,
+    manifest,
+    unreadable: null,
+    foreign: false,
+    files,
+  };
 }
 
 function statusOf(path: string): Stats | null {

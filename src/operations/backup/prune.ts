@@ -3,7 +3,6 @@
  * only the files of such points are ever deleted. After each step every listed point is whole.
  */
 import { lstatSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
 
 import { historySuffix, manifestSuffix } from '../../api/backup-manifest.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
@@ -17,7 +16,7 @@ import { trimRun } from './point-trim.js';
 import { nextManifestSuffix } from './points.js';
 import { allMerges, bytesOf, dueMerges, runsOf, unneeded } from './prune-plan.js';
 import type { Run } from './prune-plan.js';
-import { freeBytes, isLackOfRoom, scratchFiles } from './repository-directory.js';
+import { freeBytes, isLackOfRoom } from './repository-directory.js';
 import { expired } from './retention.js';
 import type { Retention } from './retention.js';
 import { Verifier } from './verifier.js';
@@ -44,7 +43,6 @@ export class Pruner {
   /** Needs no room. Also completes what a killed pruning has left. */
   expire(points: readonly Point[]): void {
     const { directory, all } = this.catalog;
-    for (const name of Object.values(scratchFiles)) tryRemove(join(directory, name));
     for (const { file, suffixes, intact } of all)
       if (intact && suffixes.includes(nextManifestSuffix)) settleManifest(file);
     const unmarked = points.filter(({ file }) => !setMarker(`${file}${expiredSuffix}`));

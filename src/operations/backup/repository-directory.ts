@@ -121,7 +121,7 @@ export function prepareDirectory(directory: string, id: string | null): void {
     throw refusal(`${directory} holds other files, such as ${other}; give the VM a directory of its own`);
 }
 
-/** `directory` is the real path. Errors: BACKUP_REFUSED, NOT_PRIVATE, LOCK_UNUSABLE. */
+/** Removes the scratch files of a killed holder. `directory` is the real path. Errors: BACKUP_REFUSED, NOT_PRIVATE, LOCK_UNUSABLE. */
 export function lockForWriting(given: string): { readonly directory: string; readonly lock: Lock } {
   const directory = realpathSync(given);
   requirePrivate(directory, squashedOwner(directory));
@@ -129,6 +129,7 @@ export function lockForWriting(given: string): { readonly directory: string; rea
     throw new FalconError('BACKUP_REFUSED', `${directory} needs a newer Falcon`);
   const lock = takeLock(join(directory, writeLock), { anyOwner: true });
   if (lock === null) throw new FalconError('BACKUP_REFUSED', `another backup is writing to ${directory}`);
+  for (const name of Object.values(scratchFiles)) tryRemove(join(directory, name));
   return { directory, lock };
 }
 

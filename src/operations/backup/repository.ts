@@ -243,7 +243,7 @@ class LocalRepository implements OpenRepository {
     let lock: Lock | null = null;
     try {
       lock = lockForPruning(this.directory);
-      if (lock === null) return;
+      if (lock === null || this.order.retention === null) return;
       const pruner = new Pruner(this.catalog, this.context);
       const points = expiredBy(this.catalog, this.order.retention);
       pruner.expire(points);
@@ -265,7 +265,7 @@ class LocalRepository implements OpenRepository {
 function baseOf(catalog: Catalog, { name, file, at, problem, manifest, disks }: Point): Base | null {
   const read = (path: string): string | null => byName(path) && readFileSync(path, 'utf8');
   const later = catalog.listed.find(
-    (point) => point.manifest === null && point.at > at && point.at <= Date.now(),
+    (point) => point.manifest === null && !point.foreign && point.at > at && point.at <= Date.now(),
   );
   const why = problem ?? later?.problem;
   if (why != null) throw new Error(why);
