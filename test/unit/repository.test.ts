@@ -174,6 +174,16 @@ void t.test('an overlay stores only the clusters that differ, in whatever order 
     [4096, Buffer.alloc(4096, 1)],
   ]);
   t.ok(contentsOf(undone).equals(changed));
+  const [plain, packed] = [randomBytes(cluster), Buffer.alloc(cluster, 'packed')];
+  const reused = await write('reused', mebibyte, null, [
+    [0, packed],
+    [0, plain],
+    [cluster, packed],
+  ]);
+  t.ok(
+    contentsOf(reused).equals(Buffer.concat([plain, packed], mebibyte)),
+    'a freed cluster is not used twice',
+  );
 });
 
 void t.test('damage ends the chain, whatever finds it', async (t) => {

@@ -50,21 +50,22 @@ export async function qcow2Writer(
   const layout = ['-f', 'qcow2', '-o', `cluster_size=${clusterBytes},compression_type=zstd`];
   await new BackupTool('qemu-img', ['create', '-q', ...layout, path, String(bytes)]).finish();
   const node = { file: { driver: 'qcow2', file: { driver: 'file', filename: path } } };
-  const options = ['--cache=writeback', '--discard=unmap'];
   return new Qcow2Writer(
     path,
-    await NbdImage.open(`json:${JSON.stringify(node)}`, 'compress', options),
+    await NbdImage.open(`json:${JSON.stringify(node)}`, 'compress', writeOptions),
     backing,
   );
 }
 
+const writeOptions = ['--cache=writeback', '--discard=unmap'];
 const zeroCluster = Buffer.alloc(clusterBytes);
 
-type Action = 'skip' | 'zero' | 'write' | 'rewrite';
+type Action = 'skip' | 'zero' | 'write';
 
 class Qcow2Writer implements ImageWriter {
   private readonly path: string;
-  private readonly image: NbdImage;
+  private image: NbdImage;
+  private compresses = true;
   private readonly backing: Backing | null;
   private backingImage: Promise<NbdImage> | null = null;
   /** A bit for each cluster that the image has. */
@@ -84,8 +85,7 @@ class Qcow2Writer implements ImageWriter {
       const at = index * clusterBytes;
       const [cluster, isStored] = [bytes.subarray(at, at + clusterBytes), this.has(offset + at)];
       if (!isStored && before?.subarray(at, at + clusterBytes).equals(cluster) === true) return 'skip';
-      if (cluster.equals(zeroCluster)) return 'zero';
-      return isStored ? 'rewrite' : 'write';
+      return cluster.equals(zeroCluster) ? 'zero' : 'write';
     });
     for (let first = 0, end = 1; first < actions.length; first = end++) {
       while (actions[end] === actions[first]) end++;
@@ -96,12 +96,14 @@ class Qcow2Writer implements ImageWriter {
 
   async zero(offset: number, length: number): Promise<void> {
     if (!isAligned(offset, length)) return this.writePadded(offset, Buffer.alloc(length));
+    await this.claim(offset, length);
     await this.image.zero(offset, length);
-    this.markStored(offset, length);
   }
 
   async finish(): Promise<void> {
     await this.image.close();
+    // The checksum must not vouch for an inconsistent image.
+    await new BackupTool('qemu-img', ['check', '-q', '-f', 'qcow2', this.path]).finish();
     if (this.backing === null) return;
     const headerOnly = ['rebase', '-u', '-f', 'qcow2', '-F', 'qcow2'];
     await new BackupTool('qemu-img', [...headerOnly, '-b', basename(this.backing.path), this.path]).finish();
@@ -115,10 +117,22 @@ class Qcow2Writer implements ImageWriter {
 
   private async apply(action: Action, offset: number, bytes: Buffer): Promise<void> {
     if (action === 'skip') return;
-    // QEMU compresses only into a cluster that is not allocated.
-    if (action !== 'write') await this.image.zero(offset, bytes.length);
-    if (action !== 'zero') await this.image.write(offset, bytes);
-    this.markStored(offset, bytes.length);
+    await this.claim(offset, bytes.length);
+    await (action === 'zero' ? this.image.zero(offset, bytes.length) : this.image.write(offset, bytes));
+  }
+
+  /**
+   * Compression ends at the first cluster that is stored twice, which is in the stream's final rollback. QEMU would go on appending
+   * compressed data to a cluster of the file that the overwrite has freed, even once that holds other data.
+   */
+  private async claim(offset: number, length: number): Promise<void> {
+    for (let at = offset; at < offset + length && this.compresses; at += clusterBytes) {
+      if (!this.has(at)) continue;
+      await this.image.close();
+      this.image = await NbdImage.open(this.path, 'qcow2', writeOptions);
+      this.compresses = false;
+    }
+    this.markStored(offset, length);
   }
 
   /** Completes the first and the last cluster with what the disk has there so far. */
