@@ -8,9 +8,7 @@ import t from 'tap';
 import { placeholderXml, readPlaceholder } from '../../src/adapters/libvirt/placeholder.js';
 import type { Placeholder } from '../../src/adapters/libvirt/placeholder.js';
 import { mediaDirectory } from '../../src/api/cluster.js';
-import type { ClusterPlace } from '../../src/api/lifecycle.js';
-import { hostedClusters } from '../../src/hosts/unit.js';
-import { unverifiedPart } from '../../src/operations/libvirt/provenance.js';
+import { changedPart, wasAdoptedHere } from '../../src/operations/libvirt/provenance.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const stored =
@@ -20,34 +18,28 @@ const directory = temporaryDirectory(t);
 mkdirSync(mediaDirectory(directory));
 writeFileSync(join(mediaDirectory(directory), digest), stored);
 
-function placeAt(directory: string, netns: string | null): ClusterPlace {
-  return { directory, config: { nodes: [{ netns, ssh: null }] } } as unknown as ClusterPlace;
-}
-
 function placeholderWith(noted: Partial<Placeholder>): Placeholder | null {
   const earlier = { directory, autostart: false, images: null, original: null, digest: null, bridges: [] };
   return readPlaceholder(placeholderXml(stored, { ...earlier, ...noted }, 'shop'));
 }
 
-const place = placeAt(join(hostedClusters, 'shop'), null);
+const larger = stored.replace('>1<', '>64<');
 
-for (const [release, placeholder, bridge] of [
-  ['this', placeholderWith({ digest, bridges: ['br1'], directory: join(directory, 'gone') }), 'br1'],
-  ['an earlier', placeholderWith({}), 'br0'],
-] as const) {
-  void t.test(`a domain that ${release} release has protected`, async (t) => {
-    const own = { place, stored, placeholder, bridges: [bridge] };
-    t.equal(unverifiedPart(own), null);
-    t.equal(unverifiedPart({ ...own, bridges: ['storage'] }), 'bridges');
-    t.equal(unverifiedPart({ ...own, stored: stored.replace('>1<', '>64<') }), 'hardware');
-    t.equal(unverifiedPart({ ...own, stored: null }), 'hardware', 'the configuration has lost its domain');
-    t.equal(unverifiedPart({ ...own, placeholder: null }), 'hardware', 'on another host');
-  });
-}
+void t.test('a domain must match what this host has recorded', async (t) => {
+  const own = { stored, placeholder: placeholderWith({ digest, bridges: ['br1'] }), bridges: ['br1'] };
+  t.equal(changedPart(own), null);
+  t.equal(changedPart({ ...own, bridges: ['storage'] }), 'bridges');
+  t.equal(changedPart({ ...own, stored: larger }), 'hardware');
+  t.equal(changedPart({ ...own, stored: null }), 'hardware', 'the configuration has lost its domain');
+});
 
-void t.test('a configuration is trusted only if no other host takes part', async (t) => {
-  const derived = { stored: null, placeholder: null, bridges: [] };
-  t.equal(unverifiedPart({ ...derived, place: placeAt(directory, 'h1') }), null);
-  t.equal(unverifiedPart({ ...derived, place: placeAt(directory, null) }), 'hardware');
-  t.equal(unverifiedPart({ ...derived, place: placeAt(place.directory, 'h1') }), 'hardware');
+void t.test('without a record the command needs no further option', async (t) => {
+  for (const placeholder of [null, placeholderWith({})])
+    for (const domain of [null, stored])
+      t.equal(changedPart({ stored: domain, placeholder, bridges: ['br1'] }), null);
+});
+
+void t.test("an earlier release's domain is known by the operator's directory", async (t) => {
+  t.ok(wasAdoptedHere(stored, placeholderWith({})!));
+  t.notOk(wasAdoptedHere(larger, placeholderWith({})!));
 });

@@ -1,7 +1,6 @@
 /**
- * Whether another host could have chosen a part of the domain that `falcon unprotect` defines. Members change a replica's
- * configuration, and the restricted key delivers its files. So the domain must match what `falcon protect` has recorded on this
- * host, or the operator must review it.
+ * Whether another host has changed the domain that `falcon unprotect` defines. Members change a replica's configuration, and the
+ * restricted key delivers its files. So if `falcon protect` has recorded the domain on this host, the operator reviews any other.
  */
 import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
@@ -11,15 +10,12 @@ import { isDeepStrictEqual } from 'node:util';
 import { attributeOf, DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import type { Placeholder } from '../../adapters/libvirt/placeholder.js';
 import { mediaDirectory } from '../../api/cluster.js';
-import type { ClusterPlace } from '../../api/lifecycle.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { whyNotPrivate } from '../../lib/private.js';
 
 const reviewDigits = 32;
 
 export interface Sources {
-  /** As the replica has it. */
-  readonly place: ClusterPlace;
   /** The replica's copy of the domain; null: the domain is derived from the configuration. */
   readonly stored: string | null;
   /** From this host's libvirt. */
@@ -28,15 +24,10 @@ export interface Sources {
   readonly bridges: readonly string[];
 }
 
-/** What another host could have chosen; null: nothing. */
-export function unverifiedPart({
-  place,
-  stored,
-  placeholder,
-  bridges,
-}: Sources): 'hardware' | 'bridges' | null {
-  if (stored === null) return hasNoOtherHosts(place) ? null : 'hardware';
-  if (placeholder === null || !wasAdoptedHere(stored, placeholder)) return 'hardware';
+/** null: nothing, or this host has no record. */
+export function changedPart({ stored, placeholder, bridges }: Sources): 'hardware' | 'bridges' | null {
+  if (placeholder === null || placeholder.digest === null) return null;
+  if (stored === null || !wasAdoptedHere(stored, placeholder)) return 'hardware';
   const known =
     placeholder.bridges.length > 0
       ? placeholder.bridges
@@ -53,13 +44,6 @@ export function wasAdoptedHere(stored: string, { digest, directory }: Placeholde
 /** The value of `--accept` for this definition. */
 export function reviewDigest(xml: string): string {
   return sha256(xml).slice(0, reviewDigits);
-}
-
-/** All members are network namespaces of this machine. */
-function hasNoOtherHosts({ directory, config }: ClusterPlace): boolean {
-  return (
-    isOperatorDirectory(directory) && config.nodes.every(({ netns, ssh }) => netns !== null && ssh === null)
-  );
 }
 
 /** Such a directory receives no files from other hosts. */

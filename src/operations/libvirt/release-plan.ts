@@ -20,7 +20,7 @@ import { falconCommand } from '../../lib/shell.js';
 import { definitionOf, storedDefinition } from './definition.js';
 import { replicaPlace } from './handover.js';
 import type { Release } from './handover.js';
-import { reviewDigest, unverifiedPart, wasAdoptedHere } from './provenance.js';
+import { changedPart, reviewDigest, wasAdoptedHere } from './provenance.js';
 
 export interface ReleaseWishes {
   readonly reboot: boolean;
@@ -93,13 +93,13 @@ export async function planRelease(
       remedy: "name a directory there that libvirt's QEMU may enter with --images",
     });
   const configured = wishes.bridges.length > 0 ? [] : node.bridges;
-  const unverified = unverifiedPart({ place, stored, placeholder, bridges: configured });
+  const changed = changedPart({ stored, placeholder, bridges: configured });
   // A random UUID differs in the next run.
   const digest = reviewDigest(uuid === vm.hardware?.uuid ? xml : xml.replace(uuid, ''));
-  const needsReview = unverified !== null && wishes.accept !== digest;
+  const needsReview = changed !== null && wishes.accept !== digest;
   if (needsReview)
     obstacles.push({
-      what: `another host could have chosen the domain's ${unverified}`,
+      what: `the domain has other ${changed} than falcon protect recorded on this host`,
       remedy: `review the definition above, and pass --accept ${digest}`,
     });
   else obstacles.push(...(await obstaclesInLibvirt(libvirt, xml)));

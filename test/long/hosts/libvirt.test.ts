@@ -86,13 +86,7 @@ void t.test(
     const isProtected = (): boolean => machines.ssh('h3', 'falcon health shop').status === 0;
     t.ok(await waitUntil(isProtected, { timeoutMs: 180_000, everyMs: 1000 }));
 
-    t.match(on('h1', 'falcon unprotect shop --check'), /can be handed to libvirt/);
-    const review = machines.ssh('h3', 'falcon unprotect shop');
-    t.match(review, { status: 8, out: /another host could have chosen/ });
-    t.match(
-      on('h3', `falcon unprotect shop ${/--accept \w+/.exec(review.out)![0]}`),
-      /shop runs under libvirt/,
-    );
+    t.match(on('h3', 'falcon unprotect shop'), /shop runs under libvirt/);
     await expectServed(t, client);
     await expectNothingLost(t, client);
     t.match(machines.ssh('h1', 'virsh start shop'), { status: 1 }, 'the first host still refuses');
