@@ -30,7 +30,8 @@ const warmUpSeconds = 4;
 
 function targetsOf({ kernel }: Programs): (readonly [name: string, create: Create])[] {
   const setup: GuestSetup = {
-    image: { kind: 'bare', kernel, diskMiB: 256 },
+    // A direct boot needs an initrd, which this kernel ignores.
+    image: { kind: 'bare', kernel, initrd: kernel, append: '', diskMiB: 256 },
     machine: { accelerator: 'tcg', cpus: 1, memoryMiB: 2048, idle: 0 },
     interrupt,
   };

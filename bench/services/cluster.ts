@@ -63,8 +63,7 @@ export class Cluster implements Target {
       await this.falcon('import', image.path, '--port', `${image.port}`, '--ready', 'agent', ...options);
     } else {
       const disk = image.diskMiB === null ? [] : ['--disk', `${image.diskMiB}M`];
-      const initrd = image.kind === 'bare' ? [] : ['--initrd', image.initrd];
-      await this.falcon('init', '--kernel', image.kernel, ...initrd, ...disk, ...options);
+      await this.falcon('init', '--kernel', image.kernel, '--initrd', image.initrd, ...disk, ...options);
     }
     if (image.kind === 'bare')
       this.configure({ vm: { ...this.identity().vm, ready: 'started', readyAfterMs: limits.settleMs } });

@@ -10,10 +10,9 @@ import { limits } from './constants.js';
 
 export type Image =
   | { readonly kind: 'installed'; readonly path: string; readonly port: number }
-  /** A Multiboot kernel, which reports no readiness. */
-  | { readonly kind: 'bare'; readonly kernel: string; readonly diskMiB: number }
   | {
-      readonly kind: 'initrd';
+      /** A `bare` kernel reports no readiness. */
+      readonly kind: 'initrd' | 'bare';
       readonly kernel: string;
       readonly initrd: string;
       readonly append: string;

@@ -37,9 +37,7 @@ export class PlainGuest implements Target {
     const args = qemuArguments({
       ...oneEmulated,
       ...machine,
-      ...(image.kind === 'initrd'
-        ? image
-        : { kernel: image.kind === 'bare' ? image.kernel : null, initrd: null, append: '' }),
+      ...(image.kind === 'installed' ? { kernel: null, initrd: null, append: '' } : image),
       binary,
       disks: await this.createDisks(),
       ready: image.kind === 'initrd' ? 'service' : 'agent',
