@@ -122,6 +122,8 @@ function lastResortDelayMs(s: State): Milliseconds {
   const suspect = s.primary ?? s.suspect;
   for (const [node, peer] of s.peers) {
     if (peer.link !== 'up' || node === suspect || s.isWitness(node) || !s.isVoter(node)) continue;
+    // It has had its turn, and lacks this replica's vote.
+    if (s.now - peer.olderLogAt < s.options.electionTimeoutMaxMs) continue;
     if (peer.guestWhole || witness) return lastResortTimeouts * s.options.electionTimeoutMaxMs;
   }
   return 0;

@@ -106,6 +106,7 @@ function goesFirst(s: State, from: NodeId, ask: MessageOf<'pre-vote'>): boolean 
 
 export function onPreVote(s: State, from: NodeId, ask: MessageOf<'pre-vote'>): void {
   const reason = refusal(s, from, ask);
+  if (reason === 'newer log') s.peer(from).olderLogAt = s.now;
   send(s, from, {
     type: 'pre-vote-reply',
     view: ask.view,

@@ -28,6 +28,8 @@ export interface Peer {
   link: 'unknown' | 'up' | 'doubted' | 'down';
   /** It may count votes by an older membership than this replica has. */
   outdated: boolean;
+  /** When it was last refused a pre-vote because its log is older than this one. */
+  olderLogAt: Milliseconds;
   fsyncMs: Milliseconds;
   guestWhole: boolean;
   /** It has not told of its guest yet, over this connection. */
@@ -260,6 +262,7 @@ function newPeer(): Peer {
   return {
     link: 'unknown',
     outdated: false,
+    olderLogAt: -Infinity,
     fsyncMs: 0,
     guestWhole: false,
     guestUntold: false,

@@ -33,3 +33,8 @@ void t.test('a slow backup is resynced for output when the fast one is not ready
   const plan = randomPlan(9130317);
   return t.resolves(runDrill({ ...plan, episodes: plan.episodes.slice(0, 1) }));
 });
+
+void t.test('a witness with the newer log does not wait for the member that it refuses', (t) => {
+  const plan = randomPlan(9240250);
+  return t.resolves(runDrill({ ...plan, episodes: plan.episodes.slice(0, 2) }));
+});
