@@ -104,7 +104,7 @@ groups:
 
       # A replica that is cut off has old news, so one that knows better counts.
       - alert: FalconBackupFailing
-        expr: max by (vm) (falcon_backup_schedule{state="ok"}) == 0
+        expr: max by (vm) (falcon_backup_schedule{state="ok"}) == 0 or min by (vm) (falcon_backup_warning) == 1
         for: 15m
         labels:
           severity: warning

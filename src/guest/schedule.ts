@@ -63,7 +63,7 @@ export interface BackupRun extends Ordered {
   readonly findings?: BackupFindings;
 }
 
-export const scheduleStates = ['ok', 'failed', 'overdue', 'warning'] as const;
+export const scheduleStates = ['ok', 'failed', 'overdue'] as const;
 export type ScheduleState = (typeof scheduleStates)[number];
 
 export function later<T extends Ordered>(known: T | undefined, other: T | undefined): T | undefined {
@@ -97,9 +97,12 @@ export function stateOf(
   now: number,
 ): ScheduleState {
   if (now - Math.max(since, run?.succeededAt ?? 0) > 2 * schedule.everyMs) return 'overdue';
-  if (run?.ok === false) return 'failed';
-  const { warnings = [], crashReason = null, damaged = 0 } = run?.findings ?? {};
-  return warnings.length > 0 || crashReason !== null || damaged > 0 ? 'warning' : 'ok';
+  return run?.ok === false ? 'failed' : 'ok';
+}
+
+export function hasWarning(findings: BackupFindings | undefined): boolean {
+  const { warnings = [], crashReason = null, damaged = 0 } = findings ?? {};
+  return warnings.length > 0 || crashReason !== null || damaged > 0;
 }
 
 export function isScheduleOrder(value: unknown): value is ScheduleOrder {

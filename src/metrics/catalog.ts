@@ -1,7 +1,7 @@
 /** Every metric, and how it is read from a sample. What a replica does not know is absent, never zero. */
 import { healthStateOf, healthStates } from '../api/health.js';
 import { isServing } from '../api/status.js';
-import { scheduleStates } from '../guest/schedule.js';
+import { hasWarning, scheduleStates } from '../guest/schedule.js';
 import type { MemberStanding } from '../guest/verdict.js';
 import type { LatencyHistogram } from '../lib/latencies.js';
 import type { MetricsSample, ResyncProgress, SessionTotals } from './sample.js';
@@ -214,6 +214,11 @@ const schedule: readonly Metric[] = [
     'falcon_backup_schedule',
     '1 for the state of the scheduled backups. Absent without a schedule.',
     ({ status }) => status.schedule && oneHot('state', scheduleStates, status.schedule.state),
+  ),
+  gauge(
+    'falcon_backup_warning',
+    '1 if the last scheduled backup that was stored has a warning.',
+    ({ status }) => status.schedule && Number(hasWarning(status.schedule.findings)),
   ),
   gauge(
     'falcon_backup_last_success_timestamp_seconds',

@@ -6,7 +6,7 @@ import { parseTarget } from '../../src/api/backup-target.js';
 import { parseTimeOfDay } from '../../src/cli/time-of-day.js';
 import { reportedOutcome } from '../../src/daemon/backup-job.js';
 import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../src/guest/record.js';
-import { dueAt, stateOf } from '../../src/guest/schedule.js';
+import { dueAt, hasWarning, stateOf } from '../../src/guest/schedule.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { scheduleTrouble } from '../../src/operations/observe/schedule-text.js';
 import { codeOf } from '../support/error-code.js';
@@ -75,7 +75,7 @@ void t.test('what a stored backup has found shows in health, and causes no retry
     const times = { runningSince: null, dueAt: '', succeededAt: null, last: null };
     const status = { ...schedule, ...times, state, accepted: true, findings: run.findings! };
     t.equal(scheduleTrouble('/vm', [], status)?.text, text);
-    t.equal(state, text === undefined ? 'ok' : 'warning');
+    t.same([state, hasWarning(run.findings)], ['ok', text !== undefined]);
     t.equal(dueAt(schedule, 0, run, run.endedAt), 11 * hour);
     t.ok(isRecordEntry({ ...emptyRecord, backupRun: run }));
   }
