@@ -71,7 +71,8 @@ export function choiceOf(options: Options, output: Output): PointChoice | undefi
 /** Errors: USAGE. */
 export function parseChoice(text: string, option: string, output: Output): PointChoice {
   const name = pointOfName(basename(text));
-  if (name !== null) return name;
+  if (name === basename(text)) return name;
+  if (name !== null) throw new FalconError('USAGE', `${text} is not a point; did you mean ${name}?`);
   const at = new Date(Math.max(parseSince(text, Date.now(), option), 0));
   if (isLocalTime(text) && at.getTimezoneOffset() !== 0)
     output.say(

@@ -324,8 +324,10 @@ void t.test('points are pruned and removed by command, also over ssh', async (t)
     refusal(removePoints(vm.repository, { which: { names, force: false }, dryRun: false }, quiet));
   t.match(await remove(nameAt(start), nameAt(start + hour)), /^USAGE .*has no point/);
   t.match(await remove(...vm.points.map(({ name }) => name)), /^BACKUP_REFUSED .*--force/);
+  for (const other of [`${nameAt(start)}.gz`, join(vm.repository, '..', nameAt(start))])
+    t.match(await falcon('points', 'remove', vm.repository, other), { err: /is not (a point|in the repo)/ });
   t.same(readdirSync(vm.repository), names);
-  t.match(await falcon('points', 'remove', vm.repository, '2026-03-02T01:00Z', '20260304T010000Z.qcow2'), {
+  t.match(await falcon('points', 'remove', vm.repository, '2026-03-02T01:00Z', vm.points[2]!.file), {
     status: 0,
     err: /KiB freed/,
   });

@@ -1,5 +1,5 @@
-import { existsSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync, realpathSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 
 import { parseTarget } from '../../api/backup-target.js';
 import { openCluster } from '../../hosts/open-cluster.js';
@@ -94,7 +94,8 @@ export const pointsPrune: Command = {
     const retention =
       repositoryOrderOf(options).retention ?? (isVm(given) ? await readSchedule(openCluster(given)) : null);
     const words = repositoryWords({ id: null, full: false, retention });
-    return remove({ given, which: { retention }, words: ['prune', ...words] }, options, output);
+    const place = await placeOf(given);
+    return remove({ place, which: { retention }, words: ['prune', ...words] }, options, output);
   },
 };
 
@@ -111,16 +112,19 @@ export const pointsRemove: Command = {
     ...removalOptions,
   },
   async run(given, options, output) {
+    const place = await placeOf(given);
     const names = options.all('POINT').map((text) => {
       if (parseDuration(text) !== null)
         throw new FalconError('USAGE', `POINT must be a name or a time, not the age ${text}`);
       const choice = parseChoice(text, 'POINT', output);
-      return typeof choice === 'string' ? choice : nameAt(choice);
+      if (typeof choice !== 'string') return nameAt(choice);
+      if (text === choice || isRepositoryAt(place, dirname(text))) return choice;
+      throw new FalconError('USAGE', `${text} is not in the repository ${place.target.directory}`);
     });
     if (names.length === 0) throw new FalconError('USAGE', 'POINT is missing; see falcon points list');
     const force = options.flag('force');
     return remove(
-      { given, which: { names, force }, words: ['remove', ...names, ...(force ? ['--force'] : [])] },
+      { place, which: { names, force }, words: ['remove', ...names, ...(force ? ['--force'] : [])] },
       options,
       output,
     );
@@ -149,20 +153,26 @@ async function placeOf(given: string): Promise<RepositoryPlace> {
   return isVm(given) ? await scheduledTarget(openCluster(given)) : { target: parseTarget(given), host: null };
 }
 
+function isRepositoryAt({ target, host }: RepositoryPlace, directory: string): boolean {
+  if (directory === target.directory) return true;
+  const areHere = (target.ssh ?? host) === null && existsSync(directory) && existsSync(target.directory);
+  return areHere && realpathSync(directory) === realpathSync(target.directory);
+}
+
 function rateWords(rate: number | null): string[] {
   return rate === null ? [] : ['--rate', `${rate}M`];
 }
 
 interface Removal extends Pick<RemoveParams, 'which'> {
-  readonly given: string;
+  readonly place: RepositoryPlace;
   /** The same for a command on another machine. */
   readonly words: readonly [string, ...string[]];
 }
 
-async function remove({ given, which, words }: Removal, options: Options, output: Output): Promise<number> {
+async function remove({ place, which, words }: Removal, options: Options, output: Output): Promise<number> {
   const [dryRun, rate] = [options.flag('dry-run'), rateOf(options)];
   const reports = await atRepository(
-    await placeOf(given),
+    place,
     [...words, ...(dryRun ? ['--dry-run'] : []), ...rateWords(rate)],
     (directory) => removePoints(directory, { which, dryRun, rate }, output),
     output.say,
