@@ -215,6 +215,22 @@ void t.test('damage ends the chain, whatever finds it', async (t) => {
   }
 });
 
+void t.test('a backup does not build on damage that it finds and cannot record', async (t) => {
+  for (const finder of ['schedule', 'merge']) {
+    const vm = new SmallVm(t);
+    for (const at of [start, start + day]) await vm.backUp(at);
+    const { file, manifest } = vm.points[0]!;
+    await rot(vm, file);
+    for (const disk of vm.disks) disk.fill(9);
+    const id = finder === 'schedule' ? manifest!.repository! : null;
+    const { result } = await withFaults(vm.repository, { refused: /\.damaged$/ }, () =>
+      vm.backUp(start + 2 * day, { id, retention: { keepDaily: 0, keepWeekly: 0 } }),
+    );
+    t.match(result, { incremental: false }, finder);
+    vm.check(vm.points.slice(-1));
+  }
+});
+
 void t.test('a large image is verified over several runs', async (t) => {
   const vm = new SmallVm(t);
   await vm.backUp(start);

@@ -61,13 +61,14 @@ export class Catalog {
   private readonly suffixes = new Map<string, string[]>();
   private readonly found: ReadonlyMap<string, Found>;
   private readonly links = new Map<string, PointFile[]>();
-  private readonly damaged: Set<string>;
+  private readonly damaged = new Set<string>();
+  private readonly damagedPaths: ReadonlySet<string>;
   private readonly chains = new Map<PointFile, ChainState>();
   private readonly checks = new Map<string, Checks>();
 
-  /** `damaged`: identities of files, for damage that may have no marker. Errors: BACKUP_INVALID if it is no repository. */
-  constructor(directory: string, damaged: Iterable<string> = []) {
-    this.damaged = new Set(damaged);
+  /** `damagedPaths`: for damage that may have no marker. Errors: BACKUP_INVALID if it is no repository. */
+  constructor(directory: string, damagedPaths: Iterable<string> = []) {
+    this.damagedPaths = new Set(damagedPaths);
     this.directory = directory;
     const { cluster } = ownerOf(directory);
     for (const name of readdirSync(directory).sort()) {
@@ -82,11 +83,17 @@ export class Catalog {
     this.found = new Map(found.map((point) => [point.name, point]));
     for (const file of found.flatMap(({ files }) => files)) {
       append(this.links, file.identity, file);
-      if (this.suffixes.get(file.point)!.includes(`${file.suffix}${damagedSuffix}`))
-        this.damaged.add(file.identity);
+      const isMarked = this.suffixes.get(file.point)!.includes(`${file.suffix}${damagedSuffix}`);
+      if (isMarked || this.damagedPaths.has(file.path)) this.damaged.add(file.identity);
     }
     this.all = found.map((point, index) => this.judge(point, found[index - 1]));
     this.listed = this.all.filter(({ expired }) => !expired);
+  }
+
+  /** Reads the directory again, and remembers damage that may have no marker. `damaged`: identities of further files. */
+  reloaded(damaged: Iterable<string> = []): Catalog {
+    const files = [...damaged].flatMap((identity) => this.links.get(identity) ?? []);
+    return new Catalog(this.directory, [...this.damagedPaths, ...files.map(({ path }) => path)]);
   }
 
   /** Without `choice` the one that was made last. Only its name chooses a foreign one. Errors: BACKUP_INVALID, USAGE. */

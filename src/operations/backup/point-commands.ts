@@ -82,7 +82,7 @@ export async function verifyPoints(
       warn: output.say,
     });
     await verifier.verify(catalog.withBacking(points.flatMap(({ files }) => files)));
-    return describePoints(new Catalog(directory, verifier.damaged), points);
+    return describePoints(catalog.reloaded(verifier.damaged), points);
   }).finally(() => interrupt.dispose());
 }
 

@@ -8,8 +8,7 @@ import { historySuffix, manifestSuffix } from '../../api/backup-manifest.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { syncDirectory } from '../../lib/forced-file.js';
 import { formatBytes } from '../../lib/units.js';
-import { Catalog } from './catalog.js';
-import type { Point } from './catalog.js';
+import type { Catalog, Point } from './catalog.js';
 import { imagesOf, mergeImages, roomToMerge, settleManifest } from './point-merge.js';
 import { checksSuffix, damagedSuffix, expiredSuffix, setMarker, tryRemove } from './point-records.js';
 import { trimRun } from './point-trim.js';
@@ -33,7 +32,6 @@ export class Pruner {
   /** As the repository is now. */
   catalog: Catalog;
   private readonly context: Context;
-  private readonly damaged = new Set<string>();
 
   constructor(catalog: Catalog, context: Context) {
     this.catalog = catalog;
@@ -128,8 +126,7 @@ export class Pruner {
   }
 
   private reload(verifier?: Verifier): void {
-    for (const identity of verifier?.damaged ?? []) this.damaged.add(identity);
-    this.catalog = new Catalog(this.catalog.directory, this.damaged);
+    this.catalog = this.catalog.reloaded(verifier?.damaged);
   }
 }
 

@@ -117,11 +117,22 @@ export async function addPoint(
     try {
       if (code !== 'BACKUP_INVALID' && !second.hasFreed) throw error;
       say(`starting over: ${detail}`);
-      return await send(second);
+      // The damage that the first attempt has found may have no marker.
+      return await send(code === 'BACKUP_INVALID' || first.base === null ? withoutBase(second) : second);
     } finally {
       second.close();
     }
   }
+}
+
+function withoutBase(repository: OpenRepository): OpenRepository {
+  return {
+    id: repository.id,
+    base: null,
+    hasFreed: repository.hasFreed,
+    receive: (stream) => repository.receive(stream),
+    close: () => repository.close(),
+  };
 }
 
 class LocalRepository implements OpenRepository {
@@ -182,7 +193,7 @@ class LocalRepository implements OpenRepository {
         cause: error,
       });
     });
-    this.catalog = new Catalog(this.directory);
+    this.catalog = this.catalog.reloaded();
     const point = (): Point => this.catalog.choose(basename(stored.files[0]!));
     if (isBaseSuspect)
       await this.verify((verifier) => verifier.verify(this.catalog.withBacking(point().files)));
@@ -235,16 +246,16 @@ class LocalRepository implements OpenRepository {
   private async verify(run: (verifier: Verifier) => Promise<unknown>): Promise<void> {
     const verifier = new Verifier(this.catalog, this.context);
     await run(verifier);
-    if (verifier.damaged.size > 0) this.catalog = new Catalog(this.directory, verifier.damaged);
+    if (verifier.damaged.size > 0) this.catalog = this.catalog.reloaded(verifier.damaged);
   }
 
   /** Its failure fails no backup. During a restore or a verification it is left to the next backup. */
   private async prune(merge: (pruner: Pruner) => Promise<void>): Promise<void> {
+    const pruner = new Pruner(this.catalog, this.context);
     let lock: Lock | null = null;
     try {
       lock = lockForPruning(this.directory);
       if (lock === null || this.order.retention === null) return;
-      const pruner = new Pruner(this.catalog, this.context);
       const points = expiredBy(this.catalog, this.order.retention);
       pruner.expire(points);
       this.pruned += points.length;
@@ -254,7 +265,7 @@ class LocalRepository implements OpenRepository {
       const { code, detail } = asFalconError(error);
       if (code === 'INTERRUPTED') throw error;
       this.context.warn(`warning: pruning has failed: ${detail}`);
-      this.catalog = new Catalog(this.directory);
+      this.catalog = pruner.catalog.reloaded();
     } finally {
       lock?.release();
     }

@@ -19,6 +19,8 @@ export interface Faults {
   readonly steps?: number;
   /** In bytes. */
   readonly capacity?: number;
+  /** There is no room for files with such a path, even empty ones. */
+  readonly refused?: RegExp;
 }
 
 export interface Outcome<T> {
@@ -37,7 +39,7 @@ export function roomUsed(directory: string): number {
 
 export async function withFaults<T>(
   directory: string,
-  { steps = Infinity, capacity = Infinity }: Faults,
+  { steps = Infinity, capacity = Infinity, refused }: Faults,
   command: () => Promise<T>,
 ): Promise<Outcome<T>> {
   const calls = fs as unknown as Record<string, Call>;
@@ -51,7 +53,10 @@ export async function withFaults<T>(
       if (--left === -1 && name === 'writeFileSync' && typeof data === 'string')
         real[name]!(file, data.slice(0, data.length / 2), options);
       if (left < 0) throw new Error('killed');
-      if (name.startsWith('write') && (data as Buffer).length > free())
+      if (
+        name.startsWith('write') &&
+        ((data as Buffer).length > free() || refused?.test(String(file)) === true)
+      )
         throw Object.assign(new Error('ENOSPC: no space left on device'), { code: 'ENOSPC' });
       return real[name]!(...args);
     };
