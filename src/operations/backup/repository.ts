@@ -18,6 +18,7 @@ import { storeBackup } from './backup-store.js';
 import type { Destination, Stored } from './backup-store.js';
 import { Catalog } from './catalog.js';
 import type { Point } from './catalog.js';
+import { damagedChainFile } from './damage-markers.js';
 import { describePoints, usedBytes } from './point-list.js';
 import { setMarker, tryRemove } from './point-records.js';
 import { nameAt, timeOfName } from './points.js';
@@ -80,8 +81,6 @@ export interface RepositoryContext extends Context {
 
 /** The last backup has failed for lack of room. */
 const fullMarker = '.falcon-full';
-/** Earlier releases name in it the newest point of a chain that was found damaged. */
-const damagedChainFile = '.damaged';
 
 /** Does all slow work that has to precede the snapshot. Errors: BACKUP_REFUSED, NOT_PRIVATE, LOCK_UNUSABLE, INTERRUPTED. */
 export async function openRepository(

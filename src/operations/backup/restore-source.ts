@@ -17,9 +17,10 @@ import type { Output } from '../output.js';
 import { stepProgress } from '../progress.js';
 import { checksumFault, sizeFault } from './backup-files.js';
 import type { ExpectedFile } from './backup-files.js';
+import { markDamaged } from './damage-markers.js';
 import { digestsOf, unlessUnreadable } from './digests.js';
 import type { OpenedBackup } from './opened-backup.js';
-import { damagedSuffix, setMarker, unrecordedWarning } from './point-records.js';
+import { unrecordedWarning } from './point-records.js';
 import { backingOf, chainOf, manifestOf, pointOfName } from './points.js';
 import { bytesOf } from './prune-plan.js';
 import { Work } from './work.js';
@@ -86,8 +87,7 @@ export async function isIntact(
   const digests = await unlessUnreadable(digestsOf({ ...file, path: opened.locate(file.path)! }, advance));
   if (digests?.sha256 === file.sha256) return true;
   const isOfPoint = pointOfName(basename(file.path)) !== null;
-  if (isOfPoint && !setMarker(opened.within(`${file.path}${damagedSuffix}`)))
-    output.say(unrecordedWarning(file.path));
+  if (isOfPoint && !markDamaged([opened.within(file.path)])) output.say(unrecordedWarning(file.path));
   return false;
 }
 

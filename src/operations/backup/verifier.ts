@@ -4,15 +4,9 @@ import { basename, join } from 'node:path';
 import { bounds } from '../../lib/bounds.js';
 import { sizeFault } from './backup-files.js';
 import type { Catalog, PointFile } from './catalog.js';
+import { markDamaged } from './damage-markers.js';
 import { digestsOf, partDigest, partRanges, unlessUnreadable } from './digests.js';
-import {
-  checkOfFile,
-  damagedSuffix,
-  setMarker,
-  tryRemove,
-  unrecordedWarning,
-  updateChecks,
-} from './point-records.js';
+import { checkOfFile, damagedSuffix, tryRemove, unrecordedWarning, updateChecks } from './point-records.js';
 import type { Check } from './point-records.js';
 import { bytesOf } from './prune-plan.js';
 import type { Work } from './work.js';
@@ -107,13 +101,13 @@ export class Verifier {
     }
     const advance = this.context.work.step(`verifying ${basename(file.path)}`, file.bytes);
     const digests = await unlessUnreadable(digestsOf(file, advance));
-    const markers = this.catalog.linksOf(file).map(({ path }) => `${path}${damagedSuffix}`);
+    const paths = this.catalog.linksOf(file).map(({ path }) => path);
     if (digests?.sha256 === file.sha256) {
-      if (this.catalog.faultOf(file) !== null) markers.forEach(tryRemove);
+      if (this.catalog.faultOf(file) !== null) for (const path of paths) tryRemove(`${path}${damagedSuffix}`);
       this.record(file, checkOfFile(file.path, digests, new Date().toISOString()));
     } else {
       this.damaged.add(file.identity);
-      if (!markers.every(setMarker)) this.context.warn(unrecordedWarning(file.path));
+      if (!markDamaged(paths)) this.context.warn(unrecordedWarning(file.path));
     }
     return file.bytes;
   }
