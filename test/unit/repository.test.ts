@@ -232,6 +232,21 @@ void t.test('a backup does not build on damage that it finds and cannot record',
   }
 });
 
+void t.test('the retry of a failed backup does not repeat its verification', async (t) => {
+  const vm = new SmallVm(t);
+  await vm.backUp(start);
+  const id = vm.points[0]!.manifest!.repository!;
+  const partsRead = async (): Promise<number> => {
+    let count = 0;
+    const context = { work: new Work(() => count++), warn: quiet.say };
+    (await openTarget({ ssh: null, directory: vm.repository }, { ...order, id }, context)).close();
+    return count;
+  };
+  const [first, retry] = [await partsRead(), await partsRead()];
+  await vm.backUp(start + day);
+  t.ok(retry <= 1 && first > 1 && (await partsRead()) > first, `${first} parts, then ${retry}`);
+});
+
 void t.test('a large image is verified over several runs', async (t) => {
   const vm = new SmallVm(t);
   await vm.backUp(start);

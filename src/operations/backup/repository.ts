@@ -1,6 +1,6 @@
 /** A directory with the backup points of one VM (points.ts), opened to receive the next one. */
 import { createHash } from 'node:crypto';
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync, lstatSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 
 import { z } from 'zod';
@@ -81,6 +81,8 @@ export interface RepositoryContext extends Context {
 
 /** The last backup has failed for lack of room. */
 const fullMarker = '.falcon-full';
+/** A scheduled verification has ended at its mtime, and no point was stored since. */
+const verifiedMarker = '.falcon-verified';
 
 /** Does all slow work that has to precede the snapshot. Errors: BACKUP_REFUSED, NOT_PRIVATE, LOCK_UNUSABLE, INTERRUPTED. */
 export async function openRepository(
@@ -166,8 +168,7 @@ class LocalRepository implements OpenRepository {
     await this.verify(async (verifier) => {
       if (newest?.problem === null && !order.full)
         await verifier.verifyModified(this.catalog.withBacking(newest.files));
-      if (newest !== undefined && order.id !== null)
-        await verifier.verifyDue(Date.now() - newest.at, bounds.backupVerifyMinBytes);
+      if (newest !== undefined && order.id !== null) await this.verifyDue(verifier, newest);
     });
     const usedBefore = usedBytes(this.catalog);
     await this.prune(async (pruner) => {
@@ -192,6 +193,7 @@ class LocalRepository implements OpenRepository {
         cause: error,
       });
     });
+    tryRemove(join(this.directory, verifiedMarker));
     this.catalog = this.catalog.reloaded();
     const point = (): Point => this.catalog.choose(basename(stored.files[0]!));
     if (isBaseSuspect)
@@ -240,6 +242,17 @@ class LocalRepository implements OpenRepository {
     let at = last - created < bounds.backupClockSkewMs ? Math.max(created, last) : created;
     while (this.catalog.isTaken(nameAt(at))) at += 1000;
     return nameAt(at);
+  }
+
+  /** The retry of a failed backup verifies only what has become due since the last attempt. */
+  private async verifyDue(verifier: Verifier, newest: Point): Promise<void> {
+    const marker = join(this.directory, verifiedMarker);
+    const attemptAt = lstatSync(marker, { throwIfNoEntry: false })?.mtimeMs;
+    const minBytes = attemptAt === undefined ? bounds.backupVerifyMinBytes : 0;
+    await verifier.verifyDue(Date.now() - (attemptAt ?? newest.at), minBytes);
+    tryRemove(marker);
+    // Damage that could not be recorded has to be found again.
+    if (verifier.damaged.size === 0) setMarker(marker);
   }
 
   private async verify(run: (verifier: Verifier) => Promise<unknown>): Promise<void> {
