@@ -197,6 +197,8 @@ export const defaultBounds = {
   backupRecentPoints: 96,
   /** Each of its rules keeps up to so many more points that follow a jump of the clock. */
   backupJumpsKept: 8,
+  /** After so many similar gaps between points, the next one is no jump. */
+  backupSimilarGaps: 3,
   /** A backing chain has at most so many images. Then a backup is full again. */
   backupChainMax: 200,
   /** So many expired points in a row are merged, whatever their dates. */

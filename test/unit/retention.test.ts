@@ -102,6 +102,14 @@ void t.test('a jump of the clock expires nothing, there or back', async (t) => {
   }
 });
 
+void t.test('a jump after a pause or another jump expires nothing', async (t) => {
+  for (const gapMs of [3 * day, 365 * day]) {
+    const model = new Model().run(monday, 850);
+    const before = model.times;
+    t.same(model.run(before.at(-1)! + gapMs, 3, gapMs).times.slice(0, -3), before);
+  }
+});
+
 void t.test('points expire although the pauses between them vary', async (t) => {
   const office = new Model();
   for (let days = 0; days < 90; days++) if (days % 7 < 5) office.run(monday + days * day + 8 * hour, 8);

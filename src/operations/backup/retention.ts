@@ -37,14 +37,24 @@ export function timingAfter(points: readonly Timed[], at: number): Timing {
   const last = points.at(-1);
   if (last === undefined) return firstTiming;
   const gapMs = at - last.at;
-  // A pause that has occurred twice, such as a night or a weekend, is usual.
-  const pauses = points
-    .slice(1)
-    .map(({ timing }) => timing.gapMs)
-    .filter((gap) => gap <= weekMs + dayMs);
-  const usualMs = Math.max(last.timing.gapMs, pauses.sort((a, b) => b - a)[1] ?? 0, 0);
-  const jump = gapMs <= 0 || gapMs > 2 * usualMs + bounds.backupClockSkewMs;
+  const jump = gapMs <= 0 || gapMs > 2 * usualGap(points) + bounds.backupClockSkewMs;
   return { gapMs, jump, aheadMs: jump ? at - repositoryTime(last) - 1 : last.timing.aheadMs };
+}
+
+/** The last gap that was no jump, a new interval, or a recurring pause such as a night or a weekend. */
+function usualGap(points: readonly Timed[]): number {
+  const gaps = points.slice(1).map(({ timing }) => timing.gapMs);
+  return Math.max(
+    (points.findLast(({ timing }) => !timing.jump)?.timing ?? firstTiming).gapMs,
+    longestRecurring(gaps.slice(-bounds.backupSimilarGaps)),
+    longestRecurring(gaps.filter((gap) => gap <= weekMs + dayMs)),
+  );
+}
+
+/** Gaps within a factor of two are similar. 0: none has occurred often enough. */
+function longestRecurring(gaps: readonly number[]): number {
+  const sorted = gaps.toSorted((a, b) => b - a);
+  return sorted.slice(bounds.backupSimilarGaps - 1).find((gap, index) => sorted[index]! <= 2 * gap) ?? 0;
 }
 
 /**

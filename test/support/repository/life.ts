@@ -83,7 +83,7 @@ export class Life {
   }
 
   private changeCircumstances(): void {
-    const { random, vm, points } = this;
+    const { random, vm } = this;
     if (random.chance(0.1)) this.everyMs = random.pick([hour, 7 * hour, day, 3 * day, 7 * day]);
     if (random.chance(this.retention === null ? 0.3 : 0.05))
       this.retention = random.chance(0.3)
@@ -92,9 +92,7 @@ export class Life {
     if (random.chance(0.2)) this.capacity = Infinity;
     if (random.chance(0.05))
       this.capacity = roomUsed(vm.repository) + random.pick([0, random.below(2 * enoughRoom)]);
-    // Two long gaps in a row are a new interval.
-    const isCalm = (points.findLast(({ manifest }) => manifest !== null)?.timing.gapMs ?? 0) < 30 * day;
-    if (isCalm && this.happens('jump', this.clockErrorMs === 0 ? 0.03 : 0.4))
+    if (this.happens('jump', this.clockErrorMs === 0 ? 0.03 : 0.4))
       this.clockErrorMs =
         this.clockErrorMs === 0 ? random.pick([-1, 1]) * (2400 + random.below(9000)) * hour : 0;
     if (this.happens('foreign', 0.02)) this.addForeign();
