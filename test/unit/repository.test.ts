@@ -312,6 +312,40 @@ void t.test('a repository of an earlier release restores and continues', async (
   t.same([await verdicts(vm), new Catalog(vm.repository).all.length], [[true, true], 2]);
 });
 
+void t.test('its points keep their order and age across jumps, also among newer ones', async (t) => {
+  // In hours. The earlier release has written those with a star.
+  for (const history of [
+    '0* 1* 2* 9000* 3 4',
+    '0 1 900 901* 902',
+    '0 1 9000* 2',
+    '90 0 1 91* 92',
+    '0* 1* -9000 2',
+  ]) {
+    const vm = new SmallVm(t);
+    const times = history.split(' ').map((word) => start + parseInt(word) * hour);
+    for (const [index, word] of history.split(' ').entries()) {
+      await vm.backUp(times[index]!, { retention: { keepDaily: 0, keepWeekly: 0 } });
+      const { file, manifest } = vm.points.at(-1)!;
+      const earlier = { ...manifest! };
+      delete earlier.timing;
+      if (word.endsWith('*')) writeFileSync(`${file}.manifest.json`, formatManifest(earlier));
+    }
+    t.same(
+      vm.points.map(({ at }) => at),
+      times,
+      history,
+    );
+    const names = times.splice(-3, 1).map(nameAt);
+    for (const which of [{ names, force: false }, { retention: { keepDaily: 0, keepWeekly: 0 } }])
+      await removePoints(vm.repository, { which, dryRun: false }, quiet);
+    t.same(
+      vm.points.map(({ at }) => at),
+      times,
+      `without ${names.join()}`,
+    );
+  }
+});
+
 void t.test('its chains restore at any length, and are not continued', async (t) => {
   const vm = withEarlierRelease(t);
   const { at, file, manifest } = vm.points.at(-1)!;

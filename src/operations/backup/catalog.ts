@@ -9,6 +9,7 @@ import { asFalconError, FalconError } from '../../lib/errors.js';
 import { sectorBytes } from '../../lib/file-kinds.js';
 import { byName, checksumFault, sizeFault } from './backup-files.js';
 import type { ExpectedFile } from './backup-files.js';
+import { deriveTimings } from './derived-timing.js';
 import { damagedSuffix, expiredSuffix, readChecks } from './point-records.js';
 import type { Check, Checks } from './point-records.js';
 import { awaitedBy, backingOf, manifestOf, pointOfName, timeOfName, trimmedText } from './points.js';
@@ -41,6 +42,8 @@ interface Found extends Timed {
   readonly foreign: boolean;
   readonly files: readonly PointFile[];
 }
+
+type Untimed = Omit<Found, 'timing'>;
 
 export interface Point extends Found, Layer {
   readonly disks: readonly PointFile[];
@@ -75,11 +78,11 @@ export class Catalog {
       const point = pointOfName(name);
       if (point !== null) append(this.suffixes, point, name.slice(point.length));
     }
-    const found: Found[] = [];
+    const read: Untimed[] = [];
     for (const [name, suffixes] of this.suffixes)
       if (['', manifestSuffix, expiredSuffix].some((suffix) => suffixes.includes(suffix)))
-        found.push(readPoint({ name, file: join(directory, name), suffixes }, cluster, found.at(-1)));
-    found.sort((a, b) => repositoryTime(a) - repositoryTime(b));
+        read.push(readPoint({ name, file: join(directory, name), suffixes }, cluster));
+    const found = withTimings(read).sort((a, b) => repositoryTime(a) - repositoryTime(b));
     this.found = new Map(found.map((point) => [point.name, point]));
     for (const file of found.flatMap(({ files }) => files)) {
       append(this.links, file.identity, file);
@@ -208,19 +211,33 @@ function append<T>(lists: Map<string, T[]>, key: string, item: T): void {
   lists.get(key)!.push(item);
 }
 
-/** `previous`: by name. Earlier releases record no timing, and name each point after all others. */
-function readPoint(
-  names: Pick<Found, 'name' | 'file' | 'suffixes'>,
-  cluster: string | null,
-  previous: Found | undefined,
-): Found {
+/** `points`: by name. One without a manifest stays behind the previous one. */
+function withTimings(points: readonly Untimed[]): Found[] {
+  const timings = deriveTimings(
+    points.flatMap(({ at, manifest }) => {
+      if (manifest === null) return [];
+      const parent = manifest.files[0]?.parent;
+      return { at, timing: manifest.timing, parentAt: parent === undefined ? undefined : timeOfName(parent) };
+    }),
+  );
+  let timing = firstTiming;
+  return points.map((point) => {
+    timing = timings.get(point.at) ?? { ...firstTiming, aheadMs: timing.aheadMs };
+    return { ...point, timing };
+  });
+}
+
+function readPoint(names: Pick<Found, 'name' | 'file' | 'suffixes'>, cluster: string | null): Untimed {
   const { name, file } = names;
   const at = timeOfName(name);
-  const timing = { ...firstTiming, ...(previous && { gapMs: at - previous.at }) };
-  const unproven = (unreadable: string, foreign: boolean): Found => {
-    const aheadMs = previous?.timing.aheadMs ?? 0;
-    return { ...names, at, timing: { ...timing, aheadMs }, manifest: null, unreadable, foreign, files: [] };
-  };
+  const unproven = (unreadable: string, foreign: boolean): Untimed => ({
+    ...names,
+    at,
+    manifest: null,
+    unreadable,
+    foreign,
+    files: [],
+  });
   let manifest: BackupManifest;
   try {
     manifest = manifestOf(file);
@@ -237,15 +254,7 @@ function readPoint(
       status === null ? 0 : one.trimmed === undefined ? status.size : status.blocks * sectorBytes;
     return { ...one, path, point: name, status, identity, roomBytes };
   });
-  return {
-    ...names,
-    at,
-    timing: manifest.timing ?? timing,
-    manifest,
-    unreadable: null,
-    foreign: false,
-    files,
-  };
+  return { ...names, at, manifest, unreadable: null, foreign: false, files };
 }
 
 function statusOf(path: string): Stats | null {
