@@ -3,6 +3,7 @@ import { eventsFrom } from '../api/events.js';
 import type { AdminHandlers } from '../api/server.js';
 import { bounds } from '../lib/bounds.js';
 import { allowMigration } from './allow-migration.js';
+import { noteDisksEqual } from './backup-chains.js';
 import { backupHandlers } from './backup-requests.js';
 import { checkDisks } from './disk-check.js';
 import { growDisk } from './disk-growth.js';
@@ -50,8 +51,8 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
     'allow-migration': (params) => allowMigration(running.current, engine, qemu, params),
     reserve: () => ({ reserved: engine.vm.guest.reserve(bounds.backupKeepMs) }),
     'keep-disks': () => ({ kept: engine.vm.guest.reserve(bounds.backupKeepMs) }),
-    'disks-equal': () => {
-      engine.vm.disks?.foundEqual();
+    'disks-equal': async () => {
+      await noteDisksEqual(engine);
       return {};
     },
     'grow-disk': (params) => growDisk({ cluster, running, node, engine, qemu }, params),

@@ -30,7 +30,8 @@ export async function checkDisks(
   do {
     const record = await copyFor('checked', engine, node, from);
     refuseTrouble(record, source, target);
-    if (record.damage.pages > 0 && found.every(({ pages }) => pages === 0)) await endBackupChains(engine);
+    if (record.damage.pages > 0 && found.every(({ pages }) => pages === 0))
+      await endBackupChains(engine, { disksDiffer: true });
     found.push(record.damage);
     durationMs += record.durationMs;
     from = record.damage.next;

@@ -110,6 +110,8 @@ export async function sync(
   const node = backup(cluster, engine, params);
   const reason = engine.vm.verdict()?.members.find((member) => member.node === node)?.reason;
   if (reason?.code === 'CPU_MISMATCH') throw new FalconError(reason.code, reason.detail);
+  // Also beforehand: a resync that is aborted, or loses its primary, may have repaired some blocks.
+  if (params.whole) await endBackupChains(engine);
   const record = params.whole ? await copyFor('mended', engine, node) : lasting(await engine.sync(node));
   if (!record.ok) throw givenUp('SYNC_ABANDONED', record.why);
   if (params.whole) await endBackupChains(engine);

@@ -36,6 +36,19 @@ export interface ScheduleOrder extends Ordered {
   readonly since: number;
   /** When damage of the disks was last found or repaired, also without a schedule. Older members pass it on only here. */
   readonly diskDamageAt?: number;
+  /** A check has found that the members' disks differ, and none has found them all equal since. */
+  readonly disksDiffer?: boolean;
+}
+
+/** A point builds only on one with the same origin. See src/daemon/backup-chains.ts. */
+export interface DiskOrigin {
+  readonly diskDamageAt?: number | undefined;
+  /** The member that was read, while the members' disks differ. */
+  readonly readFrom?: string | undefined;
+}
+
+export function diskOrigin(order: ScheduleOrder | undefined, node: string): DiskOrigin {
+  return { diskDamageAt: order?.diskDamageAt, readFrom: order?.disksDiffer === true ? node : undefined };
 }
 
 /** What a backup that was stored has to report besides. */
@@ -112,6 +125,7 @@ export function isScheduleOrder(value: unknown): value is ScheduleOrder {
     since,
     schedule,
     diskDamageAt = 0,
+    disksDiffer = false,
   } = (value ?? {}) as Record<keyof ScheduleOrder, unknown>;
   const {
     everyMs,
@@ -126,7 +140,12 @@ export function isScheduleOrder(value: unknown): value is ScheduleOrder {
     areCounts([everyMs, keepDaily, keepWeekly, rateMiBPerSecond]) &&
     areTimes([timeOfDayMs]) &&
     areTexts([target, repository]);
-  return areTimes([since, diskDamageAt]) && areCounts([view, count]) && (schedule === null || isSchedule);
+  return (
+    typeof disksDiffer === 'boolean' &&
+    areTimes([since, diskDamageAt]) &&
+    areCounts([view, count]) &&
+    (schedule === null || isSchedule)
+  );
 }
 
 export function isBackupRun(value: unknown): value is BackupRun {

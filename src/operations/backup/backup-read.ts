@@ -18,6 +18,8 @@ import { storedRecord } from '../../api/stored-record.js';
 import type { QemuVmConfig } from '../../api/vm-config.js';
 import { baseGeneration, changesSince, isDiskHistory, unknownHistory } from '../../guest/disk-changes.js';
 import type { Branch, DiskChanges, DiskHistory } from '../../guest/disk-changes.js';
+import { diskOrigin } from '../../guest/schedule.js';
+import type { DiskOrigin } from '../../guest/schedule.js';
 import type { Host } from '../../hosts/host.js';
 import { backupSource } from '../../hosts/local-host.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
@@ -43,9 +45,7 @@ export interface Reading {
 }
 
 /** As a point keeps it. See src/daemon/backup-chains.ts. */
-interface PointHistory extends DiskHistory {
-  readonly diskDamageAt?: number | undefined;
-}
+type PointHistory = DiskHistory & DiskOrigin;
 
 export class LocalReplica {
   readonly source: BackupSource;
@@ -159,14 +159,14 @@ export class LocalReplica {
       ...(crashReason !== null && { crashReason }),
     };
     if (base === undefined) return { ...contents, description };
-    const diskDamageAt = storedRecord(this.source.directory).schedule?.diskDamageAt;
+    const origin = diskOrigin(storedRecord(this.source.directory).schedule, this.reading.node);
     const { extents, history } = await this.changes(
-      this.earlierHistory(base, diskDamageAt),
+      this.earlierHistory(base, origin),
       sizes.map((bytes) => bytes / mebibyte),
     );
     const attachments = [
       ...(await this.unlessKept(contents.attachments, base)),
-      Buffer.from(JSON.stringify({ ...history, diskDamageAt } satisfies PointHistory)),
+      Buffer.from(JSON.stringify({ ...history, ...origin } satisfies PointHistory)),
     ];
     const changes = extents?.map((runs) =>
       runs.map(([first, count]) => ({ start: first * mebibyte, length: count * mebibyte })),
@@ -175,10 +175,10 @@ export class LocalReplica {
   }
 
   /** null: the new point cannot build on `base`. */
-  private earlierHistory(base: Base | null, diskDamageAt: number | undefined): DiskHistory | null {
+  private earlierHistory(base: Base | null, { diskDamageAt, readFrom }: DiskOrigin): DiskHistory | null {
     if (base?.disks.join('/') !== this.vm.disks.map(({ name }) => name).join('/')) return null;
     const history: PointHistory = base.history;
-    if (history.diskDamageAt === diskDamageAt) return history;
+    if (history.diskDamageAt === diskDamageAt && history.readFrom === readFrom) return history;
     this.reading.say('this backup is a full one, since the disks were found damaged or were repaired');
     return null;
   }

@@ -1,0 +1,47 @@
+/** Which checks and repairs of the disks end a chain of backups. */
+import t from 'tap';
+
+import { noteDisksEqual } from '../../src/daemon/backup-chains.js';
+import { checkDisks } from '../../src/daemon/disk-check.js';
+import { sync } from '../../src/daemon/requests.js';
+import type { ReplicaEngine } from '../../src/engine/replica.js';
+import { diskOrigin } from '../../src/guest/schedule.js';
+import type { DiskOrigin } from '../../src/guest/schedule.js';
+import { refusal } from '../support/refusal.js';
+
+const nodes = ['h1', 'h2'].map((name, id) => ({ name, id, vm: true }));
+const cluster = { config: { nodes, vm: { kind: 'qemu', disks: [{}] } } } as unknown as Parameters<
+  typeof sync
+>[0];
+
+/** Its checks find damage, and its repairs are aborted. */
+function primary(): ReplicaEngine {
+  const current = {};
+  const commit = async (change: object): Promise<string> => {
+    Object.assign(current, change);
+    return 'done';
+  };
+  const damage = { pages: 1, first: [], next: 0 };
+  return {
+    role: 'primary',
+    core: { status: { view: 1 } },
+    vm: { record: { current, commit }, disks: { foundEqual: () => undefined }, verdict: () => null },
+    sync: async (_node: number, reason: string) => ({ reason, ok: reason === 'checked', why: '', damage }),
+  } as unknown as ReplicaEngine;
+}
+
+void t.test('no chain spans members whose disks differ, or an aborted repair', async (t) => {
+  const engine = primary();
+  const origin = (node: string): DiskOrigin => diskOrigin(engine.vm.record.current.schedule, node);
+  t.strictSame(origin('h1'), origin('h2'));
+  await checkDisks(cluster.config, engine, 0, 1);
+  const damaged = origin('h1');
+  t.strictNotSame(origin('h2'), damaged);
+  t.match(await refusal(sync(cluster, engine, { node: 'h2', whole: true })), /^SYNC_ABANDONED/);
+  t.strictNotSame(origin('h1'), damaged);
+  t.strictNotSame(origin('h1'), origin('h2'));
+  await noteDisksEqual(engine);
+  const equal = origin('h1');
+  await noteDisksEqual(engine);
+  t.strictSame(origin('h2'), equal);
+});
