@@ -165,7 +165,8 @@ TEST(a_large_frame_leaves_as_its_segments_behind_those_that_were_kept) {
 
 TEST(a_trailer_counts_only_behind_the_packet_and_with_a_sensible_mss) {
   CHECK(MssOf(LargeFrameOf(Response(3))) == kMss);
-  CHECK(MssOf(LargeFrameOf(Response(3), 1)) == 0);
+  CHECK(MssOf(LargeFrameOf(Response(3), FALCON_LARGE_FRAME_MSS_MIN)) > 0);
+  CHECK(MssOf(LargeFrameOf(Response(3), FALCON_LARGE_FRAME_MSS_MIN - 1)) == 0);
   CHECK(MssOf(LargeFrameOf(Response(3), 3 * kMss)) == 0);
   CHECK(MssOf(Make({.flags = kTcpAck, .payload = LargeFrameOf(Response(3))})) == 0);
 }

@@ -1,15 +1,23 @@
 #include "vm/packet/large_frame.h"
 
-#include "vm/rings/checkpoint_layout.h"
-
 namespace falcon {
+namespace {
+
+// As QEMU writes it. test/native/tap_wire_test.cc makes its frames by that layout.
+struct Trailer {
+  uint32_t magic;
+  uint32_t mss;
+};
+constexpr uint32_t kTrailerMagic = 0x4f53474c;
+constexpr uint32_t kMssLeast = 500;
+
+}  // namespace
 
 size_t MssOf(Frame frame) {
-  FalconLargeFrame trailer{};
-  if (frame.size() < FALCON_LARGE_FRAME_MSS_MIN) return 0;
+  Trailer trailer{};
+  if (frame.size() < kMssLeast) return 0;
   std::memcpy(&trailer, frame.last(sizeof trailer).data(), sizeof trailer);
-  if (trailer.magic != FALCON_LARGE_FRAME_MAGIC || trailer.mss < FALCON_LARGE_FRAME_MSS_MIN)
-    return 0;
+  if (trailer.magic != kTrailerMagic || trailer.mss < kMssLeast) return 0;
   const Packet packet = ParseFrame(frame);
   const bool fits = packet.kind == PacketKind::kTcp &&
                     packet.end + sizeof trailer == frame.size() &&
