@@ -353,7 +353,9 @@ export class ReplicatedVm {
   tick(now: Milliseconds, progress: PlaneProgress): void {
     const { guest, transfer } = this;
     this.barrier.tick();
-    if (transfer.inSession || this.lastSync?.running === true) this.pace.wake(now);
+    // A resync may wait for room for hours.
+    const resyncs = transfer.inSession && hasImageRoom(this.readiness.report);
+    if (resyncs || this.lastSync?.running === true) this.pace.wake(now);
     const reports = this.pace.lull.holds ? this.reporter.hasNews : this.reporter.isDue(now);
     if (!this.pace.isDue(now, progress, reports)) return;
     guest.set('failing-over', progress.role === 'leading' && progress.gate !== 'open');
