@@ -91,7 +91,8 @@ async function cutFromEveryLog(
   await settle(life);
   life.open();
   let cuts = 0;
-  for (let round = 0; round < rounds; round++) {
+  // Whether a round meets that moment depends on the seed.
+  for (let round = 0; round < (cuts === 0 ? 4 * rounds : rounds); round++) {
     const primary = await settle(life);
     await life.pass(calmMs, true, () => life.seen.waiting.some((one) => one.includes(' for U ')));
     const [backup, witness] = world.nodes.filter((node) => node !== primary) as [SimNode, SimNode];
