@@ -38,3 +38,5 @@ void t.test('a witness with the newer log does not wait for the member that it r
   const plan = randomPlan(9240250);
   return t.resolves(runDrill({ ...plan, episodes: plan.episodes.slice(0, 2) }));
 });
+
+void t.test('a log reports the same damage at two starts', (t) => t.resolves(runSeed(9241956)));

@@ -114,6 +114,8 @@ export interface SimNode {
   keptSafety: SafetyState | null;
   /** Its log may lack what was acknowledged if it dies now. */
   unforced: boolean;
+  /** What the last start found. A log reports it again until something is appended. */
+  knownDamage?: string;
   /** Probability that the disk finishes a force in a step. */
   diskSpeed: number;
   readonly storageTime: StorageTime;
@@ -282,11 +284,13 @@ export class World {
       ...(this.options.shortLogs ? shortLog : longLog),
       vm: this.runsGuest(node.id),
     });
+    const damage = `${recovered.damageDetail}, after op ${recovered.lastOp}`;
     assert(
-      !recovered.damaged || node.unforced,
-      `the log of ${node.id} is damaged: ${recovered.damageDetail}`,
+      !recovered.damaged || node.unforced || damage === node.knownDamage,
+      `the log of ${node.id} is damaged: ${damage}`,
     );
-    node.hard = { ...node.hard, recovering: node.hard.recovering || node.unforced };
+    node.knownDamage = damage;
+    node.hard = { ...node.hard, recovering: node.hard.recovering || node.unforced || recovered.damaged };
     node.unforced = !forces(safety);
     node.alive = true;
     node.paused = false;
