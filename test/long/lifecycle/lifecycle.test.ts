@@ -1,7 +1,7 @@
 /** The everyday life of a VM with a disk: backups, reboots, a power-off and shutdowns lose no flushed write. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
@@ -69,21 +69,6 @@ async function halt(cluster: LiveCluster, command: 'reboot' | 'poweroff'): Promi
 const isHealthy = ({ tolerated, members }: Verdict<string>): boolean =>
   tolerated === 1 && members.every(hasReadyGuest);
 
-/** An environment whose qemu-img copies a few bytes a second, and creates `started` when it begins. */
-function slowTarget(directory: string): { readonly env: NodeJS.ProcessEnv; readonly started: string } {
-  const script = [
-    '#!/bin/sh',
-    'PATH=${PATH#*:}',
-    '[ "$1" = convert ] || exec qemu-img "$@"',
-    'shift; touch "$0.started"; exec qemu-img convert -r 1k "$@"',
-  ];
-  writeFileSync(join(directory, 'qemu-img'), `${script.join('\n')}\n`, { mode: 0o700 });
-  return {
-    env: { ...process.env, PATH: `${directory}:${process.env['PATH']}` },
-    started: join(directory, 'qemu-img.started'),
-  };
-}
-
 t.test('the life of a VM', skip, async (t) => {
   const scratch = temporaryDirectory(t);
   const [notified, images] = [join(scratch, 'notified'), join(scratch, 'images')];
@@ -103,15 +88,16 @@ t.test('the life of a VM', skip, async (t) => {
 
   await t.test('a slow backup of the primary is killed, and the next is complete', async (t) => {
     const { node } = await cluster.primary();
-    const { env, started } = slowTarget(scratch);
-    const words = ['backup', directory, '--node', node, '--to', join(images, 'killed')];
+    await inside(cluster, 'dd if=/dev/urandom of=filler bs=1M count=4 && sync');
+    const words = ['backup', directory, '--node', node, '--rate', '1M', '--to', join(images, 'killed')];
     const slow = spawn(process.execPath, [join(repositoryRoot, 'dist/src/cli/main.js'), ...words], {
-      env,
       stdio: 'ignore',
     });
     const exited = once(slow, 'exit');
     t.teardown(() => slow.kill('SIGKILL'));
-    t.ok(await waitUntil(() => existsSync(started), patiently));
+    const copies = (): boolean => existsSync(join(directory, node, 'backup-undo')) && readdirSync(images).length > 0;
+    t.ok(await waitUntil(copies, patiently));
+    slow.kill('SIGSTOP');
     const during = await save(cluster, 'during');
     const image = join(images, 'next');
     t.match(await falcon('backup', directory, '--to', image), { status: 8, err: /another backup/ });
