@@ -12,6 +12,7 @@ import { falcon } from '../support/live-cluster.js';
 import { Site } from '../support/network-suite/site.js';
 import { whyNoNamespaces } from '../support/network.js';
 import { makePoint, pointsOf, shows, sshToHere } from '../support/points.js';
+import { allRounds } from '../support/rounds.js';
 import { withProtection } from '../support/steps/bed.js';
 
 const timeout = 900_000;
@@ -82,13 +83,16 @@ void t.test('backups of a VM', { skip: whyNoNamespaces() ?? false, timeout }, as
   await site.guest(`dd if=/dev/zero of=/dev/vdb bs=1M seek=9 count=1 conv=fsync 2>/dev/null`);
   await expectIncrement('from the primary', '--node', (await cluster.primary()).node);
   await write(4, 2);
-  await site.failOver();
-  await write(10, 1);
-  await expectIncrement('after a failover');
-  await write(11, 1);
-  t.match(await falcon('reset', directory), { status: 0 });
-  await answers();
-  await expectIncrement('after a reboot');
+  // The restart and the schedule below have a boot and a failover too.
+  if (allRounds) {
+    await site.failOver();
+    await write(10, 1);
+    await expectIncrement('after a failover');
+    await write(11, 1);
+    t.match(await falcon('reset', directory), { status: 0 });
+    await answers();
+    await expectIncrement('after a reboot');
+  }
 
   await write(12, 1);
   const { node } = await withProtection(cluster);

@@ -1,20 +1,7 @@
-/** Seeds that have found a fault, and are beyond those that every run plays. */
+/** Faults that a seed has found, as scripts. long/simulator/regressions has those that need the seed itself. */
 import t from 'tap';
 
-import { randomPlan, runDrill, scriptedPlan } from './drill-run.js';
-import { runSeed } from './run.js';
-
-for (const seed of [976, 996])
-  void t.test(`an interrupted initial sync holds up no boot, seed ${seed}`, (t) => t.resolves(runSeed(seed)));
-
-for (const seed of [1665, 1853])
-  void t.test(`a checkpoint is loaded long after it arrived, seed ${seed}`, (t) =>
-    t.resolves(runDrill(randomPlan(seed))),
-  );
-
-void t.test('a dead LAN link is named while resyncs follow each other', (t) =>
-  t.resolves(runDrill(randomPlan(1849))),
-);
+import { runDrill, scriptedPlan } from './drill-run.js';
 
 void t.test('a primary that only sends does not drop its backup while its stretched lease lasts', (t) => {
   const stalls = { mishap: 'busy hosts', deaths: 'none' } as const;
@@ -28,15 +15,3 @@ void t.test('a primary that boots without a backup accepts connections', (t) => 
   const episode = { mishap: 'host is lost after a clean stop', deaths: 'none' } as const;
   return t.resolves(runDrill(scriptedPlan(8420051, [episode], { witness: true })));
 });
-
-void t.test('a slow backup is resynced for output when the fast one is not ready', (t) => {
-  const plan = randomPlan(9130317);
-  return t.resolves(runDrill({ ...plan, episodes: plan.episodes.slice(0, 1) }));
-});
-
-void t.test('a witness with the newer log does not wait for the member that it refuses', (t) => {
-  const plan = randomPlan(9240250);
-  return t.resolves(runDrill({ ...plan, episodes: plan.episodes.slice(0, 2) }));
-});
-
-void t.test('a log reports the same damage at two starts', (t) => t.resolves(runSeed(9241956)));

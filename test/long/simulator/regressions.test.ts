@@ -1,0 +1,29 @@
+/** Seeds that have found a fault, and are beyond those that every run plays. */
+import t from 'tap';
+
+import { randomPlan, runDrill } from '../../sim/drill-run.js';
+import { runSeed } from '../../sim/run.js';
+
+for (const seed of [976, 996])
+  void t.test(`an interrupted initial sync holds up no boot, seed ${seed}`, (t) => t.resolves(runSeed(seed)));
+
+for (const seed of [1665, 1853])
+  void t.test(`a checkpoint is loaded long after it arrived, seed ${seed}`, (t) =>
+    t.resolves(runDrill(randomPlan(seed))),
+  );
+
+void t.test('a dead LAN link is named while resyncs follow each other', (t) =>
+  t.resolves(runDrill(randomPlan(1849))),
+);
+
+void t.test('a slow backup is resynced for output when the fast one is not ready', (t) => {
+  const plan = randomPlan(9130317);
+  return t.resolves(runDrill({ ...plan, episodes: plan.episodes.slice(0, 1) }));
+});
+
+void t.test('a witness with the newer log does not wait for the member that it refuses', (t) => {
+  const plan = randomPlan(9240250);
+  return t.resolves(runDrill({ ...plan, episodes: plan.episodes.slice(0, 2) }));
+});
+
+void t.test('a log reports the same damage at two starts', (t) => t.resolves(runSeed(9241956)));
