@@ -1,5 +1,6 @@
 // QEMU's side of native/vm/rings/checkpoint_layout.h, with a guest that writes only the pages that it is told to.
 import { execFileSync } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -37,7 +38,7 @@ function attach(t: Test, stream: Stream, options: TinyOptions = {}): Tiny {
 }
 
 /** The guest runs and writes page 16; the stream has had its first checkpoint. */
-async function start(t: Test, options: TinyOptions = {}, { budget = 0, device = false } = {}): Promise<Rig> {
+async function start(t: Test, options: TinyOptions = {}, { budget = 0, device = false, capacity = CAPACITY } = {}): Promise<Rig> {
   const image = join(temporaryDirectory(t), 'disk');
   writeFileSync(image, '');
   truncateSync(image, DISK_BYTES);
@@ -54,7 +55,7 @@ async function start(t: Test, options: TinyOptions = {}, { budget = 0, device = 
     ...['-blockdev', JSON.stringify({ driver: 'raw', 'node-name': 'disk', discard: 'unmap', file })],
     ...['-device', 'virtio-blk-pci,id=blk,drive=disk', ...(options.more ?? [])],
   ];
-  const stream = await Stream.start(t, peer, CAPACITY);
+  const stream = await Stream.start(t, peer, capacity);
   stream.set('budget', budget);
   const tiny = attach(t, stream, { ...options, more });
   tiny.writePages([16]);
@@ -237,6 +238,19 @@ void t.test('the guest is stalled by the budget, and a checkpoint may exceed it'
   await writeDisk(tiny, 0, budget / 16);
   await until('a lower limit stalls the guest too', () => standsStill(tiny));
   t.equal(stream.get('pressure'), 1);
+});
+
+void t.test('a checkpoint that several threads copy is whole, or fails', { skip }, async (t) => {
+  const { tiny, stream, image } = await start(t, {}, { capacity: 16 * CAPACITY });
+  await writeDisk(tiny, 0, DISK_BYTES / PAGE_BYTES);
+  truncateSync(image, DISK_BYTES - PAGE_BYTES);
+  t.equal((await stream.take()).status, 'failed');
+  const content = randomBytes(DISK_BYTES);
+  writeFileSync(image, content);
+  await writeOnce(tiny, 20);
+  const taken = await stream.take();
+  const copied = Buffer.concat(others(taken).map((page) => taken.pages.get(page)!));
+  t.ok(copied.equals(Buffer.concat([tiny.read(20 * PAGE_BYTES, PAGE_BYTES), content])));
 });
 
 void t.test('a request that is refused consumes nothing', { skip }, async (t) => {

@@ -73,6 +73,16 @@ bool falcon_epoch_stage(uint64_t *numbers, uint8_t *pages);
 /* The staged pages are clean. */
 void falcon_epoch_end(void);
 
+/* falcon-parallel.c */
+
+typedef bool FalconPiece(size_t piece, void *opaque);
+
+/*
+ * Call @work for each piece, on any thread, while the caller keeps the big QEMU
+ * lock.  Returns false if one of the calls did.
+ */
+bool falcon_in_parallel(size_t pieces, FalconPiece *work, void *opaque);
+
 /* falcon-disk.c; @base is the number of the first disk's first page */
 
 typedef struct FalconRange {

@@ -29,6 +29,8 @@
 #define GROUP_PAGES 8192
 #define SUMMARY_BITS (1 << 17)
 #define CACHE_LINE_BYTES 64
+/* Fewer pages are not worth the wake-up of a thread. */
+#define PIECE_PAGES 256
 
 QEMU_BUILD_BUG_ON(TARGET_PAGE_SIZE != FALCON_CHECKPOINT_PAGE_BYTES);
 QEMU_BUILD_BUG_ON(DIRTY_MEMORY_BLOCK_SIZE % GROUP_PAGES);
@@ -215,20 +217,31 @@ static void copy_page(uint8_t *to, const uint8_t *from, const uint8_t *next)
     }
 }
 
+static size_t count_pieces(void)
+{
+    return MAX(epoch.staged_count / PIECE_PAGES, 1);
+}
+
+static bool stage_piece(size_t piece, void *opaque)
+{
+    size_t i = epoch.staged_count * piece / count_pieces();
+    size_t end = epoch.staged_count * (piece + 1) / count_pieces();
+    uint8_t *pages = (uint8_t *)opaque + i * TARGET_PAGE_SIZE;
+
+    for (; i < MIN(end, epoch.staged_ram); i++, pages += TARGET_PAGE_SIZE) {
+        copy_page(pages, staged_source(i),
+                  staged_source(MIN(i + 1, epoch.staged_ram - 1)));
+    }
+    return falcon_disks_read(epoch.staged + i, end - i, epoch.ram_pages, pages);
+}
+
 bool falcon_epoch_stage(uint64_t *numbers, uint8_t *pages)
 {
-    size_t i;
-
     list_pages();
     memcpy(numbers, epoch.staged, epoch.staged_count * sizeof(*numbers));
     stage_holes(numbers + epoch.staged_count,
                 pages + epoch.staged_count * TARGET_PAGE_SIZE);
-    for (i = 0; i < epoch.staged_ram; i++, pages += TARGET_PAGE_SIZE) {
-        copy_page(pages, staged_source(i),
-                  staged_source(MIN(i + 1, epoch.staged_ram - 1)));
-    }
-    return falcon_disks_read(epoch.staged + i, epoch.staged_count - i,
-                             epoch.ram_pages, pages);
+    return falcon_in_parallel(count_pieces(), stage_piece, pages);
 }
 
 void falcon_epoch_end(void)
