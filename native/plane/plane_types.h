@@ -63,6 +63,8 @@ struct PlaneOptions {
   bool trusts_input = false;
   // Another: a passive guest loses the input that is cut from its log.
   bool drops_cut_input = false;
+  // Another: no epoch waits for the disks of a backup.
+  bool ignores_flushes = false;
   // Of state transfers; 0: none, and nothing else is done aside.
   int digest_threads = DigesterOptions::kAuto;
   // False leaves inboxes sparse. A simulation makes thousands, and writes little to each.

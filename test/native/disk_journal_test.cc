@@ -177,7 +177,8 @@ falcon::StandbyDisks StandbyWithEpoch(const Host& host, falcon::Aside* aside, ui
   session.disks = {{host.root + "/a", "", kDiskBytes}, {host.root + "/b", "", kDiskBytes}};
   session.journal_path = host.root + "/journal";
   falcon::StandbyDisks disks(session, 100, aside);
-  disks.Expect(epoch);
+  disks.Expect(GoldenBatch().pages.size(), 1);
+  if (epoch != 0) disks.Flush(epoch);
   int fill = 0;
   for (const uint64_t page : GoldenBatch().pages)
     std::memset(disks.Place(page, 1), ++fill, kPageBytes);
@@ -205,6 +206,41 @@ TEST(a_standby_survives_a_failure_at_any_step_and_writes_again_before_it_fsyncs_
     CHECK(
         std::ranges::equal(std::span(calls).subspan(step), std::span(kCommitCalls).subspan(from)));
   }
+}
+
+TEST(a_flush_waits_for_the_pages_of_earlier_epochs) {
+  for (const bool writing : {false, true}) {
+    Host host;
+    falcon::Aside aside{false};
+    falcon::StandbyDisks disks = StandbyWithEpoch(host, &aside, 0);
+    failing_call = kRecordCalls;
+    if (writing) CHECK(disks.Poll(false, true, 1).ok());
+    CHECK(disks.first_volatile() == 0);
+    disks.Flush(7);
+    disks.Flush(8);
+    while (!disks.failing()) static_cast<void>(disks.Poll(false, true, 1));
+    CHECK(disks.first_volatile() == 7);
+    CHECK(disks.Poll(false, true, falcon::kSecond).ok());
+    disks.Flush(9);
+    CHECK(disks.first_volatile() == 0);
+  }
+}
+
+TEST(a_standby_slows_the_guest_to_the_rate_of_its_disks) {
+  constexpr falcon::Nanoseconds kPage = 50 * falcon::kMicrosecond;
+  Host host;
+  falcon::Aside aside{false};
+  falcon::StandbyDisks disks = StandbyWithEpoch(host, &aside, 0);
+  const auto start_batch = [&](falcon::Nanoseconds now) {
+    for (uint64_t page = 400; !disks.full(); ++page) std::memset(disks.Place(page, now), 1, 1);
+    CHECK(disks.Poll(false, true, now).ok());
+  };
+  start_batch(100 * kPage);
+  start_batch(200 * kPage);
+  // 100 pages are being written, and 75 may be.
+  CHECK(disks.Expect(10, 200 * kPage) == 35 * kPage);
+  CHECK(disks.Expect(10, 235 * kPage) == 0);
+  CHECK(disks.Expect(80, 900 * kPage) == 5 * kPage);
 }
 
 TEST(a_standby_backs_off_and_reports_once) {

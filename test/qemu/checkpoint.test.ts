@@ -38,7 +38,11 @@ function attach(t: Test, stream: Stream, options: TinyOptions = {}): Tiny {
 }
 
 /** The guest runs and writes page 16; the stream has had its first checkpoint. */
-async function start(t: Test, options: TinyOptions = {}, { budget = 0, device = false, capacity = CAPACITY } = {}): Promise<Rig> {
+async function start(
+  t: Test,
+  options: TinyOptions = {},
+  { budget = 0, device = false, capacity = CAPACITY } = {},
+): Promise<Rig> {
   const image = join(temporaryDirectory(t), 'disk');
   writeFileSync(image, '');
   truncateSync(image, DISK_BYTES);
@@ -251,6 +255,36 @@ void t.test('a checkpoint that several threads copy is whole, or fails', { skip 
   const taken = await stream.take();
   const copied = Buffer.concat(others(taken).map((page) => taken.pages.get(page)!));
   t.ok(copied.equals(Buffer.concat([tiny.read(20 * PAGE_BYTES, PAGE_BYTES), content])));
+});
+
+void t.test('a checkpoint tells whether the guest has flushed or written through', { skip }, async (t) => {
+  const stream = await Stream.start(t, peer, CAPACITY);
+  const directory = temporaryDirectory(t);
+  const [filename, path] = [join(directory, 'disk'), join(directory, 'state')];
+  writeFileSync(filename, Buffer.alloc(mebibyte));
+  const disk = JSON.stringify({ driver: 'file', 'node-name': 'disk', filename });
+  const machine = await makeLab(t).startMachine(`tap,id=n0,${stream.tap}`, [
+    ...['-blockdev', disk, '-device', 'ide-hd,id=blk,bus=ide.0,drive=disk'],
+  ]);
+  await machine.execute('falcon-dirty-start', { disks: ['disk'] });
+  const write = (): Promise<unknown> =>
+    machine.execute('human-monitor-command', { 'command-line': 'qemu-io -d blk "write -q 0 4096"' });
+  const flushes = async (act: () => Promise<unknown>): Promise<boolean> => {
+    await act();
+    t.equal((await stream.take()).status, 'taken');
+    return stream.get('unflushed') === 0;
+  };
+  t.notOk(await flushes(write));
+  await machine.execute('stop');
+  await machine.execute('falcon-save-state', { path });
+  await machine.execute('falcon-load-state', { path });
+  await machine.execute('cont');
+  t.ok(await flushes(write), 'the guest of a loaded state may have turned the write cache off');
+  t.ok(await flushes(() => machine.qtestCommand('outb 0x1f7 0xe7')), 'FLUSH CACHE');
+  t.notOk(await flushes(write));
+  await machine.qtestCommand('outb 0x1f1 0x82');
+  t.ok(await flushes(() => machine.qtestCommand('outb 0x1f7 0xef')), 'the write cache is turned off');
+  t.ok(await flushes(write));
 });
 
 void t.test('a request that is refused consumes nothing', { skip }, async (t) => {

@@ -30,6 +30,7 @@ const fields = {
   zeroRanges: [88, 8],
   largeFrames: [96, 8],
   pageLimit: [104, 8],
+  holdDisks: [112, 8],
   completed: [128, 8],
   version: [136, 4],
   status: [140, 4],
@@ -39,6 +40,7 @@ const fields = {
   deliverHead: [168, 8],
   egressTail: [176, 8],
   pressure: [184, 8],
+  unflushed: [192, 8],
 } as const;
 export type Field = keyof typeof fields;
 export const offsetOf = (field: Field): number => CHECKPOINT_AT + fields[field][0];

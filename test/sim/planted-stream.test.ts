@@ -11,6 +11,7 @@ import type { Episode } from './drill-run.js';
 import { exchange } from './exchange.js';
 import type { GuestMemoryImage } from './guest.js';
 import { pagesOf } from './host-storage.js';
+import { plantInPlane } from './plane-faults.js';
 import { streamSteps } from './stream-steps.js';
 import type { SimNode } from './world.js';
 
@@ -69,6 +70,12 @@ const faults: readonly Fault[] = [
     episode: { step: partlySent, victim: 'primary' },
     finds: /a torn checkpoint: .* in disk$/,
     plant: () => tear(({ storage }, { disk }) => storage!.writeImage(pagesOf(disk))),
+  },
+  {
+    name: 'a flush does not wait for the disks of the backups',
+    episode: { mishap: 'last disk stays away', deaths: 'none' },
+    finds: /without \d+ of \d+ acknowledged records/,
+    plant: () => plantInPlane('ignoresFlushes'),
   },
   {
     name: 'the older backup is elected',

@@ -31,7 +31,8 @@ struct EpochHeader {
   Op op;  // the guest had been given the log up to here
   uint64_t port_bytes;
   uint64_t device_bytes;
-  uint64_t anchor;  // 1: the disks at this epoch may become a generation
+  uint32_t anchor;     // 1: the disks at this epoch may become a generation
+  uint32_t unflushed;  // 1: the guest has made no write durable. Only if StreamAck::paces.
 };
 static_assert(sizeof(EpochHeader) == 56);
 

@@ -80,7 +80,7 @@ int Standby::Poll(Nanoseconds now) {
     if (applying_) return done;
   }
   // Without a primary this guest may be activated, which waits for the disks.
-  const bool urgent = parts_.replication->forces() || ack_.ended != 0;
+  const bool urgent = (parts_.replication->forces() && disks_.flushed()) || ack_.ended != 0;
   if (const Status status = disks_.Poll(closing_, urgent, now); !status.ok())
     parts_.events->Emit(PlaneEvent::Kind::kStorageError).bytes = PlaneEvents::TextOf(status);
   Acknowledge();
@@ -148,8 +148,10 @@ Status Standby::Accept(Nanoseconds now) {
     event.op = ack_.since;
   }
   const auto on_disk = [this](const PageChange& change) { return shape_.IsDisk(change.page); };
-  if (!epoch_.zeroed.empty() || std::ranges::any_of(epoch_.changes, on_disk))
-    disks_.Expect(accepted_);
+  const size_t writes =
+      epoch_.zeroed.size() + static_cast<size_t>(std::ranges::count_if(epoch_.changes, on_disk));
+  if (writes > 0) ack_.disk_wait = static_cast<uint64_t>(disks_.Expect(writes, now));
+  if (header.unflushed == 0) disks_.Flush(accepted_);
   ack_.consumed = ring_.consumed();
   applying_ = true;
   applied_ = 0;

@@ -1,7 +1,7 @@
 // A passive backup's end of the checkpoint stream. Its QEMU is paused. An epoch is received whole,
 // checked and acknowledged, and only then applied, so one that arrives in part changes nothing.
-// With `durability: disk`, the acknowledgement also waits until its disk pages are durable.
-// It outlasts its primary, and offers its last epoch to the next one.
+// With `durability: disk`, that of an epoch with a flush also waits until all disk pages so far
+// are durable. It outlasts its primary, and offers its last epoch to the next one.
 #pragma once
 
 #include <memory>

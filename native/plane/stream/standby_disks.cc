@@ -9,8 +9,9 @@ namespace {
 
 using Then = JournalWriter::Then;
 
-// With `durability: memory`. A failover writes what has gathered, and a power cut loses it.
+// Unless it is urgent. A failover writes what has gathered, and a power cut loses it.
 constexpr Nanoseconds kBatchAge = 250 * kMillisecond;
+constexpr Nanoseconds kFirstPageTimeMost = 200 * kMicrosecond;
 
 }  // namespace
 
@@ -24,8 +25,26 @@ StandbyDisks::StandbyDisks(const TransferOptions& session, size_t batch_pages, A
   writer_->Start(nullptr, Then::kStayOpen);
 }
 
-void StandbyDisks::Expect(uint64_t epoch) {
-  if (gathering_ == 0) gathering_ = epoch;
+// Disks report their progress in large steps, so it is estimated from the time.
+Nanoseconds StandbyDisks::Expect(size_t pages, Nanoseconds now) {
+  BeginBatch(now);
+  const auto time_of = [this](size_t count) { return page_time_ * static_cast<int64_t>(count); };
+  const Nanoseconds busy = std::max<Nanoseconds>(written_since_ + time_of(written_pages_) - now, 0);
+  return std::max<Nanoseconds>(busy + time_of(batch_->pages.size() + pages) - time_of(window()), 0);
+}
+
+void StandbyDisks::Flush(uint64_t epoch) {
+  if (batch_ == nullptr && (closed_ || writer_->records() == batches_)) return;
+  uint64_t& first = batch_ != nullptr ? gathering_ : writing_;
+  if (first == 0) first = epoch;
+}
+
+void StandbyDisks::NoteWritten(Nanoseconds now) {
+  const size_t pages = std::exchange(written_pages_, 0);
+  if (pages <= window() / 4) return;
+  const Nanoseconds time = (now - written_since_) / static_cast<int64_t>(pages);
+  // One stall of the disks must not slow the guest for long.
+  page_time_ = std::min(time, page_time_ == 0 ? kFirstPageTimeMost : 2 * page_time_);
 }
 
 uint64_t StandbyDisks::first_volatile() const { return writing_ != 0 ? writing_ : gathering_; }
@@ -67,14 +86,20 @@ Status StandbyDisks::Poll(bool closing, bool urgent, Nanoseconds now) {
   if (idle || syncs_ != before || moved_at_ == 0) moved_at_ = now;
   waited_ = now - moved_at_;
   if (!idle) return status;
+  NoteWritten(now);
   closed_ = closing_;
   if (closed_) return Ok();
-  const bool due = batch_ != nullptr && (urgent || full() || now - batch_since_ >= kBatchAge);
+  const bool due = batch_ != nullptr && (urgent || full() || batch_->pages.size() >= window() / 2 ||
+                                         now - batch_since_ >= kBatchAge);
   if (!due && !closing) return Ok();
   closing_ = closing;
   places_.clear();
   writing_ = std::exchange(gathering_, 0);
-  if (batch_ != nullptr) ++batches_;
+  if (batch_ != nullptr) {
+    ++batches_;
+    written_pages_ = batch_->pages.size();
+    written_since_ = now;
+  }
   writer_->Start(std::exchange(batch_, nullptr), closing ? Then::kClose : Then::kStayOpen);
   return Ok();
 }

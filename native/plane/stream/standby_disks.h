@@ -14,11 +14,14 @@ namespace falcon {
 
 class StandbyDisks {
  public:
-  // Those of the session, which may have none. A batch is due at `batch_pages`.
+  // Those of the session, which may have none. A batch is full at `batch_pages`.
   StandbyDisks(const TransferOptions& session, size_t batch_pages, Aside* aside);
 
-  // This epoch has disk pages. They are placed before the next Poll.
-  void Expect(uint64_t epoch);
+  // So many pages are placed before the next Poll. Returns for how long the guest should then write
+  // no more, so that no epoch finds the batch full.
+  Nanoseconds Expect(size_t pages, Nanoseconds now);
+  // This epoch is volatile until all pages that were expected so far are durable.
+  void Flush(uint64_t epoch);
   // Where the content of a page goes, counted through all disks. Valid until the next call.
   [[nodiscard]] std::byte* Place(uint64_t page, Nanoseconds now);
   // Ascending ranges, counted likewise.
@@ -28,9 +31,11 @@ class StandbyDisks {
   // With `urgent` a batch is written as soon as the one before is.
   Status Poll(bool closing, bool urgent, Nanoseconds now);
 
-  // The first epoch whose pages a power cut would lose; 0: none.
+  // The first epoch whose flushed pages a power cut would lose; 0: none.
   [[nodiscard]] uint64_t first_volatile() const;
 
+  // An epoch waits for the batch that gathers.
+  [[nodiscard]] bool flushed() const { return gathering_ != 0; }
   // The next epoch has to wait.
   [[nodiscard]] bool full() const {
     return batch_ != nullptr && batch_->pages.size() + batch_->zeroed.size() >= batch_pages_;
@@ -43,15 +48,21 @@ class StandbyDisks {
 
  private:
   void BeginBatch(Nanoseconds now);
+  void NoteWritten(Nanoseconds now);
+  // The pages that may be unwritten before the guest is slowed.
+  [[nodiscard]] size_t window() const { return batch_pages_ * 3 / 4; }
 
   size_t batch_pages_;
   std::unique_ptr<JournalWriter> writer_;
   std::shared_ptr<DiskBatch> batch_;
   std::unordered_map<uint64_t, size_t> places_;
   Nanoseconds batch_since_ = 0;
-  // The first epochs of `batch_` and of the batch whose record is being written; 0: there is none.
+  // The first epochs that wait for `batch_`, and for the record that is being written; 0: none.
   uint64_t gathering_ = 0, writing_ = 0;
   uint64_t batches_ = 0;
+  size_t written_pages_ = 0;  // of the batch that is being written
+  Nanoseconds written_since_ = 0;
+  Nanoseconds page_time_ = 0;  // as large batches have shown
   uint64_t syncs_ = 0;
   Nanoseconds moved_at_ = 0, waited_ = 0;
   bool closing_ = false;

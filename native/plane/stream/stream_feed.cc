@@ -10,6 +10,7 @@ constexpr size_t kRecordBytes = Fabric::kPlainWriteBytes - kRecordHeaderBytes;
 // The log and heartbeats share the connection, and get their turn in between.
 constexpr int kRecordsPerRound = 4;
 constexpr Nanoseconds kSlowLinkByte = 8;  // 1 Gb/s
+constexpr uint64_t kDiskWaitMost = 500 * kMillisecond;
 
 }  // namespace
 
@@ -68,6 +69,8 @@ Status StreamFeed::Poll(Nanoseconds now, int* done) {
 
 void StreamFeed::Acknowledge(const StreamAck& ack, Nanoseconds now) {
   seen_ = ack;
+  if (ack.paces() && std::exchange(disk_wait_, ack.disk_wait) != ack.disk_wait)
+    disks_ready_at_ = now + static_cast<Nanoseconds>(std::min(ack.disk_wait, kDiskWaitMost));
   takes_ranges_ = takes_ranges_.value_or(false) || ack.takes_ranges == ack.mark;
   moved_at_ = now;
   ring_.SetConsumed(ack.consumed);

@@ -53,6 +53,9 @@ class StreamFeed {
   // Assumed until its first acknowledgement on this connection. If wrongly, it refuses an epoch
   // once.
   [[nodiscard]] bool takes_ranges() const { return takes_ranges_.value_or(true); }
+  // It knows EpochHeader::unflushed.
+  [[nodiscard]] bool paces() const { return seen_.since == since_ && seen_.paces(); }
+  [[nodiscard]] Nanoseconds disks_ready_at() const { return disks_ready_at_; }
   // Something waits for room in the fabric, which rings no doorbell.
   [[nodiscard]] bool blocked() const { return sending() && ring_.Space() > 0; }
   // For how long it has lacked an epoch that f others hold, beyond an allowance for its size.
@@ -83,6 +86,8 @@ class StreamFeed {
   StreamAck seen_;
   std::optional<bool> takes_ranges_;
   Nanoseconds moved_at_ = 0;
+  uint64_t disk_wait_ = 0;
+  Nanoseconds disks_ready_at_ = 0;
 };
 
 }  // namespace falcon

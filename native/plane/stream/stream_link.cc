@@ -24,6 +24,7 @@ std::optional<StreamAck> ReadStreamAck(const StreamParts& parts, PeerId from) {
 bool StreamAckWriter::Post(const StreamParts& parts, const StreamConnection& to, StreamAck ack) {
   if (!to.IsUp(*parts.replication)) return true;
   ack.mark = ack.takes_ranges = MarkFor(parts.replication->peer(to.peer).connection, ack);
+  ack.disk_wait_mark = ack.mark ^ ack.disk_wait;
   if (ack == slots_[last_].ack) return true;
   const size_t next = (last_ + 1) % slots_.size();
   Slot& slot = slots_[next];

@@ -33,7 +33,11 @@ struct StreamAck {
   uint64_t mark = 0;
   // Equals `mark` if it takes zero ranges. Members of protocol 11 do not write it.
   uint64_t takes_ranges = 0;
+  // Its disks need so long to catch up, as of the last epoch that wrote them.
+  uint64_t disk_wait = 0;
+  uint64_t disk_wait_mark = 0;  // `mark ^ disk_wait`. Releases before 0.2.0 write neither.
 
+  [[nodiscard]] bool paces() const { return disk_wait_mark == (mark ^ disk_wait); }
   bool operator==(const StreamAck&) const = default;
 };
 static_assert(sizeof(StreamAck) <= kWordsStride);

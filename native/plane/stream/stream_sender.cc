@@ -157,6 +157,8 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds now) {
   const bool anchor =
       history.disks_written() && now - anchored_at_ >= parts_.options->stream_anchor;
   if (anchor) anchored_at_ = now;
+  const bool unflushed = (taken_.unflushed || parts_.options->ignores_flushes) &&
+                         AllFeeds(&StreamFeed::paces);
   op_ = port.delivered_op();
   header_ = {.bytes = 0,
              .branch = branch_,
@@ -164,7 +166,8 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds now) {
              .op = op_,
              .port_bytes = bytes.size() - sizeof header_,
              .device_bytes = taken_.device_bytes,
-             .anchor = anchor ? 1U : 0U};
+             .anchor = anchor ? 1U : 0U,
+             .unflushed = unflushed ? 1U : 0U};
   history.Complete(header_);
   bytes.reserve(bytes.size() + taken_.pages.size() * PageEncoder::kPageBytesMax);
   for (const PageRun range : zeroed_) PageEncoder::AppendRange(range, &bytes);
@@ -251,6 +254,26 @@ bool StreamSender::HasRoom() const {
   return wanted;
 }
 
+bool StreamSender::AllFeeds(bool (StreamFeed::*has)() const) const {
+  return std::ranges::all_of(
+      feeds_, [has](const StreamFeed& feed) { return !feed.joined() || (feed.*has)(); });
+}
+
+// The f fastest backups set the pace. A slower one falls behind, and leaves the in-sync set.
+Nanoseconds StreamSender::HoldDisksUntil(Nanoseconds now) const {
+  size_t relied = 0;
+  size_t busy = 0;
+  Nanoseconds first = INT64_MAX;
+  for (const StreamFeed& feed : feeds_) {
+    if (!feed.joined() || !parts_.port->commit()->ReliesOn(feed.peer())) continue;
+    ++relied;
+    if (feed.disks_ready_at() <= now) continue;
+    ++busy;
+    first = std::min(first, feed.disks_ready_at());
+  }
+  return busy == 0 || relied - busy >= parts_.replication->quorum() - 1 ? 0 : first;
+}
+
 bool StreamSender::ClientsWait(Nanoseconds now) const {
   return now < limits_until_ && std::ranges::any_of(feeds_, [this](const StreamFeed& feed) {
            return feed.joined() && parts_.port->commit()->ReliesOn(feed.peer());
@@ -282,20 +305,23 @@ void StreamSender::RequestIfDue(Nanoseconds now) {
   if (!streaming()) return;
   NoteOutput(now);
   channel().LimitPages(ClientsWait(now) ? limit_.pages() : 0);
+  holds_disks_until_ = HoldDisksUntil(now);
+  channel().HoldDisks(holds_disks_until_ != 0);
   if (channel().outstanding() && port.commit()->filling()) channel().EndWait();
   if (channel().outstanding() || encoding_ != nullptr || now < retry_at_) return;
   if (port.held_op() != 0 || parts_.events->full() || !HasRoom()) return;
   if (output_since_ == 0 && !BoundReached(now)) return;
   const Nanoseconds waited = output_since_ == 0 ? 0 : now - output_since_;
   const Nanoseconds wait = channel().under_pressure() ? 0 : wait_.next() - waited;
-  channel().AllowZeroRanges(std::ranges::all_of(
-      feeds_, [](const StreamFeed& feed) { return !feed.joined() || feed.takes_ranges(); }));
+  channel().AllowZeroRanges(AllFeeds(&StreamFeed::takes_ranges));
   channel().Request(std::max<Nanoseconds>(wait, 0), newcomer_);
 }
 
 Nanoseconds StreamSender::NextDeadline(Nanoseconds now) const {
   if (std::ranges::any_of(feeds_, &StreamFeed::blocked)) return now + kBlockedLook;
-  return streaming() && retry_at_ > now ? retry_at_ : now + kSecond;
+  if (!streaming() || parts_.events->failed()) return now + kSecond;
+  if (retry_at_ > now) return retry_at_;
+  return holds_disks_until_ != 0 ? holds_disks_until_ : now + kSecond;
 }
 
 void StreamSender::FillSnapshot(StreamSnapshot* snapshot, Nanoseconds now) const {

@@ -38,6 +38,9 @@ class StreamSender {
   Status BeginEpoch(const EpochLoad& load, Nanoseconds now);
   void Encode(Nanoseconds now);
   [[nodiscard]] bool HasRoom() const;
+  [[nodiscard]] bool AllFeeds(bool (StreamFeed::*has)() const) const;
+  // At least; 0: they need not be held.
+  [[nodiscard]] Nanoseconds HoldDisksUntil(Nanoseconds now) const;
   [[nodiscard]] bool ClientsWait(Nanoseconds now) const;
   [[nodiscard]] uint32_t Fed() const;
   // As bits: the backups that lag a quorum by more than `stream_late`.
@@ -71,6 +74,7 @@ class StreamSender {
   Nanoseconds output_since_ = 0;  // when the first output after it was seen; 0: there is none
   uint64_t seen_ = 0;             // the number of the last output
   Nanoseconds limits_until_ = 0;
+  Nanoseconds holds_disks_until_ = 0;
   Nanoseconds retry_at_ = 0;
   Nanoseconds anchored_at_ = 0;
   OutputWait wait_;

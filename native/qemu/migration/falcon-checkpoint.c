@@ -56,6 +56,7 @@ static struct {
     bool was_stalled;
     uint64_t requested;
     bool waiting;               /* that request is not answered yet */
+    bool due;                   /* and waits only for the disks */
     int64_t requested_at;
     int64_t deadline;
 } stream;
@@ -67,7 +68,17 @@ bool falcon_takes_checkpoints(void)
 
 bool falcon_checkpoint_is_due(void)
 {
-    return falcon_disk_gate_is_closed();
+    return stream.due;
+}
+
+static void set_disk_gate(void)
+{
+    if (stream.due ||
+        (stream.number && qatomic_read(&stream.shared->hold_disks))) {
+        falcon_disk_gate_close();
+    } else if (falcon_disk_gate_is_closed()) {
+        falcon_disk_gate_open();
+    }
 }
 
 static void end_pressure(void)
@@ -224,6 +235,7 @@ static uint32_t stage(Error **errp)
         staging->numbers + pages,
         staging->pages + pages * FALCON_CHECKPOINT_PAGE_BYTES);
     stream.shared->pages = pages + device_pages;
+    stream.shared->unflushed = !falcon_disks_take_flushed();
     falcon_publish_ring_positions();
     falcon_epoch_end();
     stream.was_stalled = stream.stalled;
@@ -260,9 +272,10 @@ static uint32_t take(void)
 static void stop_waiting(void)
 {
     stream.waiting = false;
+    stream.due = false;
     timer_del(stream.timer);
     falcon_vcpus_watch(false);
-    falcon_disk_gate_open();
+    set_disk_gate();
 }
 
 static void answer(uint32_t status, int64_t pause_ns)
@@ -285,7 +298,8 @@ static void try_to_take(void)
     int tries;
 
     falcon_vcpus_watch(false);
-    falcon_disk_gate_close();
+    stream.due = true;
+    set_disk_gate();
     falcon_end_batches();
     /*
      * Bottom halves send queued frames and finish SCSI task management.  One
@@ -364,6 +378,7 @@ void falcon_checkpoint_poll(uint32_t *timeout_ms)
     /* In this order, a request is never seen before its stream. */
     requested = qatomic_load_acquire(&stream.shared->requested);
     follow_stream();
+    set_disk_gate();
     if (requested != stream.requested) {
         stream.requested = requested;
         stream.waiting = true;
@@ -391,6 +406,9 @@ static void wake_main_loop(void *opaque)
 void falcon_checkpoint_attach(const FalconConnection *conn)
 {
     assert(!stream.conn);
+    if (runstate_check(RUN_STATE_INMIGRATE)) {
+        falcon_disks_loaded();
+    }
     stream.conn = conn;
     stream.shared = conn->checkpoint;
     stream.timer = timer_new_ns(QEMU_CLOCK_REALTIME, wake_main_loop, NULL);
@@ -400,6 +418,7 @@ void falcon_checkpoint_attach(const FalconConnection *conn)
 
 void falcon_checkpoint_detach(void)
 {
+    stream.number = 0;
     stop_waiting();
     end_pressure();
     falcon_epoch_forget();

@@ -96,6 +96,8 @@ void falcon_disks_find_holes(const HBitmap *pages, uint64_t base, GArray *holes)
 bool falcon_disks_read(const uint64_t *numbers, size_t count, uint64_t base,
                        uint8_t *pages);
 void falcon_disks_clean(void);
+/* Whether the guest has flushed or written through since the last call. */
+bool falcon_disks_take_flushed(void);
 
 /* falcon-state-delta.c: the device state, as pages of its file */
 

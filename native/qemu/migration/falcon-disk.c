@@ -47,10 +47,18 @@ typedef struct Disk {
      */
     HBitmap *got_data;
     HBitmap *zeroed;
+    /*
+     * A device's state lacks whether the guest has turned the write cache off.
+     * So after a load each write counts as written through, until a flush shows
+     * that the guest relies on flushes.
+     */
+    bool cache_unknown;
 } Disk;
 
 static GArray *disks;
 static bool written_outside;
+static bool flushed;
+static bool was_loaded;
 
 void falcon_disks_stop(void)
 {
@@ -88,6 +96,7 @@ static bool start_disk(const char *name, Disk *disk, Error **errp)
         return false;
     }
     bdrv_ref(disk->bs);
+    disk->cache_unknown = was_loaded;
     disk->got_data = hbitmap_alloc(disk->words, 0);
     disk->zeroed = hbitmap_alloc(disk->words, 0);
     return true;
@@ -227,7 +236,7 @@ static void note_write(const Disk *disk, int64_t from, int64_t to, bool zeroes)
 }
 
 void falcon_disk_written(BlockDriverState *bs, int64_t offset, int64_t bytes,
-                         bool zeroes)
+                         bool zeroes, bool through)
 {
     guint i;
 
@@ -236,8 +245,18 @@ void falcon_disk_written(BlockDriverState *bs, int64_t offset, int64_t bytes,
 
         if (disk->bs == bs) {
             note_write(disk, offset, offset + bytes, zeroes);
+            through |= disk->cache_unknown;
         }
     }
+    /* On any node, because a filter above the disk may not pass it on. */
+    if (through) {
+        qatomic_set(&flushed, true);
+    }
+}
+
+bool falcon_disks_take_flushed(void)
+{
+    return qatomic_xchg(&flushed, false);
 }
 
 static void forget_writes(const Disk *disk)
@@ -262,10 +281,8 @@ void falcon_disks_clean(void)
 }
 
 /* Past the block layer, which would use a thread and poll the event loop. */
-static int image_fd(const Disk *disk)
+static int image_fd(BlockDriverState *bs)
 {
-    BlockDriverState *bs = disk->bs;
-
     while (bs->drv && bs->file &&
            (bs->drv->is_filter || !strcmp(bs->drv->format_name, "raw"))) {
         bs = bs->file->bs;
@@ -275,7 +292,9 @@ static int image_fd(const Disk *disk)
 
 static bool read_image(const Disk *disk, uint8_t *to, size_t bytes, off_t at)
 {
-    return TEMP_FAILURE_RETRY(pread(image_fd(disk), to, bytes, at)) == bytes;
+    int fd = image_fd(disk->bs);
+
+    return TEMP_FAILURE_RETRY(pread(fd, to, bytes, at)) == bytes;
 }
 
 /*
@@ -292,7 +311,7 @@ static uint64_t count_zero(const Disk *disk, uint64_t page, uint64_t most)
 
         return MIN(most, (word < 0 ? disk->words : word) * 64 - page);
     }
-    data = lseek(image_fd(disk), page * PAGE_BYTES, SEEK_DATA);
+    data = lseek(image_fd(disk->bs), page * PAGE_BYTES, SEEK_DATA);
     if (data < 0) {
         return errno == ENXIO ? most : 0;
     }
@@ -377,17 +396,25 @@ void falcon_disks_loaded(void)
 {
     guint i;
 
-    written_outside = true;
+    written_outside = was_loaded = true;
     for (i = 0; disks && i < disks->len; i++) {
         forget_writes(&g_array_index(disks, Disk, i));
+        g_array_index(disks, Disk, i).cache_unknown = true;
     }
 }
 
-/* QEMU skips the fsync of a node that it has not written since the last. */
-void falcon_before_guest_flush(void)
+void falcon_before_guest_flush(BlockDriverState *node)
 {
     BlockDriverState *bs = NULL;
+    guint i;
 
+    qatomic_set(&flushed, true);
+    for (i = 0; node && bql_locked() && disks && i < disks->len; i++) {
+        Disk *disk = &g_array_index(disks, Disk, i);
+
+        disk->cache_unknown &= image_fd(disk->bs) != image_fd(node);
+    }
+    /* QEMU skips the fsync of a node that it has not written since the last. */
     if (written_outside && bql_locked()) {
         written_outside = false;
         while ((bs = bdrv_next_all_states(bs))) {

@@ -49,11 +49,14 @@ bool falcon_notifies_directly(void);
 /* A state was loaded, and the guest has not run since. */
 bool falcon_is_dormant(void);
 
-void falcon_before_guest_flush(void);
+void falcon_before_guest_flush(struct BlockDriverState *node);
 
-/* A write to a node has ended.  @zeroes: it was a successful zero write. */
+/*
+ * A write to a node has ended.  @zeroes: it was a successful zero write.
+ * @through: it had to be durable (FUA).
+ */
 void falcon_disk_written(struct BlockDriverState *bs, int64_t offset,
-                         int64_t bytes, bool zeroes);
+                         int64_t bytes, bool zeroes, bool through);
 
 /*
  * Save or load all @count elements of @field, which lie @stride bytes apart.

@@ -25,7 +25,7 @@ void Store(uint64_t& word, uint64_t value) {
 void CheckpointChannel::Attach(const VmRings* rings) {
   rings_ = rings;
   requested_ = 0;
-  outstanding_ = large_frames_ = false;
+  outstanding_ = large_frames_ = holds_disks_ = false;
 }
 
 bool CheckpointChannel::supported() const {
@@ -50,6 +50,12 @@ void CheckpointChannel::AllowLargeFrames(bool allowed) {
 }
 
 void CheckpointChannel::LimitPages(size_t pages) { Store(rings_->checkpoint()->page_limit, pages); }
+
+void CheckpointChannel::HoldDisks(bool hold) {
+  if (std::exchange(holds_disks_, hold) == hold) return;
+  Store(rings_->checkpoint()->hold_disks, hold ? 1 : 0);
+  RingDoorbell(rings_->to_guest_fd());
+}
 
 void CheckpointChannel::EndWait() {
   if (std::atomic_ref(rings_->checkpoint()->wait_us).exchange(0) != 0)
@@ -83,6 +89,7 @@ void CheckpointChannel::Take(Checkpoint* checkpoint) {
   }
   checkpoint->device_bytes = Load(shared.device_bytes);
   checkpoint->pause = static_cast<Nanoseconds>(std::min<uint64_t>(Load(shared.pause_ns), kSecond));
+  checkpoint->unflushed = Load(shared.unflushed) == 1;
   checkpoint->pages.assign(rings_->staged_numbers(), rings_->staged_numbers() + pages);
   checkpoint->contents = rings_->staged_contents();
   checkpoint->deliver_heads.clear();

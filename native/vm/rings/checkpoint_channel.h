@@ -14,6 +14,7 @@ struct Checkpoint {
   uint32_t status = FALCON_CHECKPOINT_FAILED;
   uint64_t device_bytes = 0;
   Nanoseconds pause = 0;
+  bool unflushed = false;
   std::vector<uint64_t> pages;                        // with the flags of the layout
   const std::byte* contents = nullptr;                // valid until the next request
   std::vector<uint64_t> deliver_heads, egress_tails;  // of each NIC
@@ -34,6 +35,7 @@ class CheckpointChannel {
   void AllowLargeFrames(bool allowed);
   // 0: only the budget stalls the guest.
   void LimitPages(size_t pages);
+  void HoldDisks(bool hold);
 
   void Request(Nanoseconds wait, bool all_devices);
   // The outstanding request is due at once.
@@ -51,6 +53,7 @@ class CheckpointChannel {
   uint64_t requested_ = 0;
   bool outstanding_ = false;
   bool large_frames_ = false;
+  bool holds_disks_ = false;
 };
 
 }  // namespace falcon

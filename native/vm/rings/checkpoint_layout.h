@@ -67,7 +67,8 @@ typedef struct FalconCheckpoint {
   uint64_t zero_ranges;  /* 1: dirty holes of a disk may be reported as ranges */
   uint64_t large_frames; /* 1: frames in this NIC's egress ring may end in a FalconLargeFrame */
   uint64_t page_limit;   /* unless 0, so many dirty pages are pressure and stall the vCPUs */
-  uint64_t pad1[2];
+  uint64_t hold_disks;   /* 1: disks start no request while a stream runs. falcond rings. */
+  uint64_t pad1;
 
   /* written by QEMU */
   uint64_t completed;
@@ -84,6 +85,8 @@ typedef struct FalconCheckpoint {
    * dirties before QEMU notices, and the disk requests that it has queued by then.
    */
   uint64_t pressure;
+  /* 1: since the last checkpoint taken, the guest has neither flushed nor written through. */
+  uint64_t unflushed;
 } FalconCheckpoint;
 
 #endif /* FALCON_CHECKPOINT_LAYOUT_H */

@@ -62,8 +62,9 @@ void SimCheckpoints::Answer(uint32_t status) {
   due_at_ = 0;
 }
 
-void SimCheckpoints::Take(const Pages& pages, const PageReader& read) {
+void SimCheckpoints::Take(const Pages& pages, bool flushed, const PageReader& read) {
   shared_->pages = 0;
+  shared_->unflushed = flushed ? 0 : 1;
   ChangeDevices();
   StageDevices();
   std::vector<size_t> order(pages.begin(), pages.end());

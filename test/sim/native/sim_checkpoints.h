@@ -35,7 +35,7 @@ class SimCheckpoints {
   [[nodiscard]] bool Fits(size_t pages) const;
   void Answer(uint32_t status);
   // Stages the pages and a new device state, and answers.
-  void Take(const Pages& pages, const PageReader& read);
+  void Take(const Pages& pages, bool flushed, const PageReader& read);
   // Of the last checkpoint.
   [[nodiscard]] std::span<const std::byte> devices() const { return devices_; }
 

@@ -7,6 +7,7 @@
 #include <map>
 #include <set>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "os/status.h"
@@ -27,7 +28,12 @@ class SimDisk {
   // A slot beyond the end reads as 0 and ignores writes.
   [[nodiscard]] uint32_t Read(size_t slot) const;
   void Write(size_t slot, uint32_t value);
-  void Flush() { unflushed_.clear(); }
+  void Flush() {
+    unflushed_.clear();
+    flushed_ = true;
+  }
+  // Whether there was a flush since the last call.
+  bool TakeFlushed() { return std::exchange(flushed_, false); }
   // Undoes a random half of the unflushed writes. Returns how many.
   size_t LosePower(uint64_t seed);
   // The pages written since the last call.
@@ -45,6 +51,7 @@ class SimDisk {
   size_t slots_ = 0;
   std::map<size_t, uint32_t> unflushed_;  // by slot: its value at the last flush
   std::set<size_t> dirty_;
+  bool flushed_ = false;
 };
 
 // Every page of an image that is not zero, each after its 32-bit number. Errors: DISK_FAILED.

@@ -121,7 +121,7 @@ void SimGuest::AnswerRequest(SimCheckpoints& checkpoints) {
   WritePage(kStatePage, 2, history_->taken.size() + 1);
   ClearDirty();
   service_.Checkpoint();
-  checkpoints.Take(pages, [this](size_t page, std::byte* into) {
+  checkpoints.Take(pages, service_.disk().TakeFlushed(), [this](size_t page, std::byte* into) {
     if (page >= memory_.pages()) return service_.disk().ReadPage(page - memory_.pages(), into);
     std::memcpy(into, memory_.ram().data() + page * kPageBytes, kPageBytes);
   });

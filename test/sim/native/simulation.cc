@@ -99,6 +99,7 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
   options.reserve_inbox = false;
   options.trusts_input = from.Get("trustsInput").ToBoolean();
   options.drops_cut_input = from.Get("dropsCutInput").ToBoolean();
+  options.ignores_flushes = from.Get("ignoresFlushes").ToBoolean();
   node.options = options;
   WalOptions wal;
   wal.directory = kWalDirectory;
