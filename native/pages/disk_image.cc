@@ -154,9 +154,16 @@ Status DiskImage::WriteBytes(size_t at, std::span<const std::byte> from) {
   return Ok();
 }
 
+Status DiskImage::Force() { return AfterWriteBack(fdatasync(fd_.get())); }
+
+Status DiskImage::WriteBack() {
+  return AfterWriteBack(
+      sync_file_range(fd_.get(), 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE));
+}
+
 // The kernel takes what it could not write for written: only the disk itself can tell.
-Status DiskImage::Force() {
-  if (fdatasync(fd_.get()) == 0) return Ok();
+Status DiskImage::AfterWriteBack(int result) {
+  if (result == 0) return Ok();
   const int error = errno;
   Forget(0, pages_);
   return Failed("force", error);

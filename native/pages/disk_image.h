@@ -47,8 +47,11 @@ class DiskImage {
   Status Zero(PageRun run);
   // What was written survives a loss of power. Errors: DISK_FAILED.
   Status Force();
+  // Waits for the writeback that is under way, and starts that of the rest. Errors: as Force.
+  Status WriteBack();
 
  private:
+  Status AfterWriteBack(int result);
   Status WriteBytes(size_t at, std::span<const std::byte> from);
   [[nodiscard]] bool MakeHole(size_t at, size_t bytes);
   [[nodiscard]] Status Failed(const char* what, int error) const;

@@ -18,9 +18,10 @@ namespace {
 constexpr uint64_t kMagic = 0x314a4c46;            // "FLJ1"
 constexpr uint64_t kMagicWithRanges = 0x324a4c46;  // "FLJ2"
 constexpr size_t kRunBytes = 256 * kPageBytes;
-// Between two fsyncs: at most so many bytes, and so many seeks.
-constexpr size_t kSyncBytes = size_t{16} << 20;
-constexpr size_t kSyncRuns = 256;
+constexpr size_t kSyncBytes = size_t{16} << 20;  // between two fsyncs
+// The disk works on so many bytes or seeks while the next are prepared.
+constexpr size_t kWriteBackBytes = size_t{2} << 20;
+constexpr size_t kWriteBackRuns = 256;
 // Freeing blocks is slow on some file systems, so it counts as progress in such steps.
 constexpr size_t kZeroPages = (size_t{64} << 20) / kPageBytes;
 
@@ -40,10 +41,12 @@ Status WriteRuns(const DiskBatch& batch, std::span<const size_t> order, size_t f
     }
     if (Status s = image->Write(start - first, run); !s.ok()) return s;
     bytes += run.size();
-    if (++runs < kSyncRuns && bytes < kSyncBytes && at < order.size()) continue;
-    if (Status s = image->Force(); !s.ok()) return s;
+    const bool forces = bytes >= kSyncBytes || at == order.size();
+    if (!forces && ++runs < kWriteBackRuns) continue;
+    if (Status s = forces ? image->Force() : image->WriteBack(); !s.ok()) return s;
     ++*syncs;
-    runs = bytes = 0;
+    runs = 0;
+    if (forces) bytes = 0;
   }
   return Ok();
 }
@@ -124,11 +127,17 @@ Status DiskJournal::WriteRecord(const DiskBatch& batch) {
   const uint64_t checksum = Crc32c(batch.contents, Crc32c(head.subspan(sizeof(uint64_t))));
   words[0] = (batch.zeroed.empty() ? kMagic : kMagicWithRanges) | checksum << 32;
   if (Status s = Write(0, head); !s.ok()) return s;
-  for (size_t at = 0; at < batch.contents.size(); at += kSyncBytes) {
-    const auto part =
-        std::span(batch.contents).subspan(at, std::min(kSyncBytes, batch.contents.size() - at));
-    if (Status s = Write(head.size() + at, part); !s.ok()) return s;
-    if (Status s = Sync(); !s.ok()) return s;
+  for (size_t at = 0; at < batch.contents.size();) {
+    const size_t bytes = std::min(kWriteBackBytes, batch.contents.size() - at);
+    if (Status s = Write(head.size() + at, std::span(batch.contents).subspan(at, bytes)); !s.ok())
+      return s;
+    at += bytes;
+    if (at % kSyncBytes != 0 && at < batch.contents.size()) {
+      // The fsync reports any error.
+      sync_file_range(fd_.get(), 0, 0, SYNC_FILE_RANGE_WRITE);
+    } else if (Status s = Sync(); !s.ok()) {
+      return s;
+    }
   }
   return batch.contents.empty() ? Sync() : Ok();
 }
