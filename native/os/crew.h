@@ -2,6 +2,7 @@
 // limit. Unlike with Aside, the caller waits for the result.
 #pragma once
 
+#include <algorithm>
 #include <condition_variable>
 #include <cstddef>
 #include <functional>
@@ -32,7 +33,19 @@ class Crew {
     for (size_t piece = 0; piece < pieces; ++piece) work(piece);
   }
 
+  // The same for many small items, which copy or checksum `bytes` in all.
+  template <typename Work>
+  static void ForEach(size_t items, size_t bytes, const Work& work) {
+    const size_t pieces = std::clamp<size_t>(bytes / kPieceBytesLeast, 1, kMostThreads);
+    Share(pieces, [&](size_t piece) {
+      const size_t end = items * (piece + 1) / pieces;
+      for (size_t item = items * piece / pieces; item < end; ++item) work(item);
+    });
+  }
+
  private:
+  static constexpr size_t kPieceBytesLeast = 192 << 10;  // less is not worth a wake-up
+
   void Run(size_t pieces, const std::function<void(size_t)>& work);
   void TakePieces(std::unique_lock<std::mutex>& lock);
   void Help(bool realtime);

@@ -68,6 +68,8 @@ Status Reactor::Open(const ReactorOptions& options) {
                                        recovered_, options.vm ? &rings_ : nullptr, wire_.get());
   if (verbs_ != nullptr) {
     if (Status s = verbs_->AddSource(plane_->log_memory()); !s.ok()) return s;
+    // If it cannot be locked, epochs are copied to the fabric's staging ring.
+    static_cast<void>(verbs_->AddSource(plane_->stream().memory()));
   }
   if (options.vm && options.builtin) {
     plane_->SetBuiltin(&builtin_);

@@ -7,10 +7,12 @@
 #include <numeric>
 #include <vector>
 
+#include "append_pages.h"
 #include "check.h"
 #include "os/crew.h"
 #include "os/random.h"
 #include "plane/stream/epoch_history.h"
+#include "plane/stream/epoch_memory.h"
 
 namespace {
 
@@ -20,6 +22,7 @@ using falcon::kPageBytes;
 using falcon::PageEncoder;
 using falcon::PageSet;
 using falcon::ParsedEpoch;
+using falcon::test::AppendPages;
 using Bytes = std::vector<std::byte>;
 
 constexpr falcon::GuestShape kShape{64, 64 + 1024};
@@ -50,7 +53,7 @@ TEST(a_backup_that_applies_every_epoch_equals_the_source) {
       std::byte* content = source.data() + page * kPageBytes;
       for (uint64_t writes = random.Below(200); writes > 0; --writes)
         content[random.Below(kPageBytes)] = static_cast<std::byte>(random.Below(3));
-      encoder.AppendPages(std::array{page}, content, kShape, &bytes);
+      AppendPages(encoder, std::array{page}, content, kShape, &bytes);
     }
     ParsedEpoch parsed;
     REQUIRE(Parses(&bytes, &parsed));
@@ -74,11 +77,29 @@ TEST(a_crew_encodes_the_same_bytes_as_one_thread) {
       contents[random.Below(contents.size())] = static_cast<std::byte>(epoch);
     Bytes together;
     Bytes one_by_one;
-    shared.AppendPages(pages, contents.data(), kLarge, &together);
+    AppendPages(shared, pages, contents.data(), kLarge, &together);
     for (const uint64_t page : pages)
-      alone.AppendPages(std::array{page}, &contents[page * kPageBytes], kLarge, &one_by_one);
+      AppendPages(alone, std::array{page}, &contents[page * kPageBytes], kLarge, &one_by_one);
     REQUIRE(together == one_by_one);
   }
+}
+
+TEST(epochs_keep_their_bytes_in_the_mapping_and_on_the_heap) {
+  falcon::Random random(3);
+  falcon::EpochMemory memory(kPageBytes);
+  std::array<std::span<std::byte>, 6> blocks{};
+  std::array<Bytes, 6> contents{};
+  for (int round = 0; round < 2000; ++round) {
+    const size_t at = random.Below(blocks.size());
+    REQUIRE(std::ranges::equal(blocks[at].first(contents[at].size()), contents[at]));
+    if (!blocks[at].empty()) memory.Free(blocks[at]);
+    const std::span<std::byte> block = memory.Allocate(1 + random.Below(kPageBytes / 2));
+    std::ranges::fill(block, static_cast<std::byte>(round));
+    contents[at].assign(1 + random.Below(block.size()), block[0]);
+    blocks[at] = memory.Shrink(block, contents[at].size());
+  }
+  for (const auto block : blocks) memory.Free(block);
+  CHECK(memory.Allocate(kPageBytes).data() == memory.mapping().data());
 }
 
 TEST(ranges_lie_on_the_disks_and_ascend) {
@@ -136,7 +157,7 @@ TEST(a_cached_page_costs_the_blocks_that_changed) {
   Bytes page(kPageBytes);
   const auto cost = [&] {
     Bytes bytes;
-    encoder.AppendPages(std::array{uint64_t{7}}, page.data(), kShape, &bytes);
+    AppendPages(encoder, std::array{uint64_t{7}}, page.data(), kShape, &bytes);
     return bytes.size();
   };
   CHECK(cost() == PageEncoder::kPageBytesMax);
@@ -149,7 +170,7 @@ TEST(a_cached_page_costs_the_blocks_that_changed) {
 
 size_t CostOf(PageEncoder* encoder, uint64_t page, const Bytes& content) {
   Bytes bytes;
-  encoder->AppendPages(std::array{page}, content.data(), kShape, &bytes);
+  AppendPages(*encoder, std::array{page}, content.data(), kShape, &bytes);
   return bytes.size();
 }
 
@@ -196,7 +217,7 @@ TEST(hot_pages_stay_cached_whatever_their_numbers) {
   const Bytes content(kPageBytes);
   const auto cost = [&](uint64_t page) {
     Bytes bytes;
-    encoder.AppendPages(std::array{page}, content.data(), kLarge, &bytes);
+    AppendPages(encoder, std::array{page}, content.data(), kLarge, &bytes);
     return bytes.size();
   };
   for (uint64_t epoch = 0; epoch < 20; ++epoch) {
@@ -210,7 +231,8 @@ TEST(an_epoch_that_is_cut_or_reaches_outside_the_guest_is_refused) {
   const Bytes content(kPageBytes);
   const auto parses = [&](uint64_t page, size_t cut) {
     Bytes bytes(sizeof(EpochHeader));
-    PageEncoder(1).AppendPages(std::array{page}, content.data(), kShape, &bytes);
+    PageEncoder encoder(1);
+    AppendPages(encoder, std::array{page}, content.data(), kShape, &bytes);
     bytes.resize(bytes.size() - cut);
     ParsedEpoch parsed;
     return Parses(&bytes, &parsed);

@@ -4,6 +4,7 @@
 #include <bit>
 #include <cstring>
 
+#include "os/check.h"
 #include "os/crew.h"
 
 namespace falcon {
@@ -23,11 +24,6 @@ struct PageHeader {
   uint64_t page;
   uint64_t mask;
 };
-
-void AppendHeader(const PageHeader& header, std::vector<std::byte>* out) {
-  const auto bytes = std::as_bytes(std::span(&header, 1));
-  out->insert(out->end(), bytes.begin(), bytes.end());
-}
 
 // Without a branch or a call for each block, so that the compiler uses vector instructions.
 uint64_t DifferingBlocks(const std::byte* one, const std::byte* other) {
@@ -58,6 +54,15 @@ void ForEachRun(uint64_t mask, Visit visit) {
   }
 }
 
+void WritePage(const PageHeader& header, const std::byte* content, std::byte* to) {
+  std::memcpy(to, &header, sizeof header);
+  to += sizeof header;
+  ForEachRun(header.mask, [&](size_t at, size_t bytes) {
+    std::memcpy(to, content + at, bytes);
+    to += bytes;
+  });
+}
+
 }  // namespace
 
 PageEncoder::PageEncoder(size_t cached_pages, size_t ram_pages, size_t digest_bytes)
@@ -76,7 +81,9 @@ void PageEncoder::Forget() {
 }
 
 void PageEncoder::AppendRange(PageRun range, std::vector<std::byte>* out) {
-  AppendHeader({range.first | FALCON_CHECKPOINT_ZERO_RANGE, range.count}, out);
+  const PageHeader header{range.first | FALCON_CHECKPOINT_ZERO_RANGE, range.count};
+  const auto bytes = std::as_bytes(std::span(&header, 1));
+  out->insert(out->end(), bytes.begin(), bytes.end());
 }
 
 uint64_t PageEncoder::Refresh(uint64_t page, const std::byte* content) {
@@ -103,8 +110,9 @@ uint64_t PageEncoder::Refresh(uint64_t page, const std::byte* content) {
   return mask;
 }
 
-void PageEncoder::AppendPages(std::span<const uint64_t> pages, const std::byte* contents,
-                              const GuestShape& shape, std::vector<std::byte>* out) {
+size_t PageEncoder::Encode(std::span<const uint64_t> pages, const std::byte* contents,
+                           const GuestShape& shape, std::span<std::byte> out) {
+  FALCON_CHECK(out.size() >= pages.size() * kPageBytesMax);
   masks_.resize(pages.size());
   const size_t pieces = pages.size() >= kSharedPages ? Crew::kMostThreads : 1;
   // By set, so that pages which evict each other are in one piece.
@@ -119,14 +127,18 @@ void PageEncoder::AppendPages(std::span<const uint64_t> pages, const std::byte* 
       }
     }
   });
-  for (size_t i = 0; i < pages.size(); ++i) {
-    if (masks_[i] == 0) continue;
-    const std::byte* content = contents + i * kPageBytes;
-    AppendHeader({pages[i], masks_[i]}, out);
-    ForEachRun(masks_[i], [&](size_t at, size_t bytes) {
-      out->insert(out->end(), content + at, content + at + bytes);
-    });
+  size_t total = 0;
+  offsets_.clear();
+  for (const uint64_t mask : masks_) {
+    offsets_.push_back(total);
+    if (mask != 0)
+      total += sizeof(PageHeader) + static_cast<size_t>(std::popcount(mask)) * kBlockSize;
   }
+  Crew::ForEach(pages.size(), total, [&](size_t i) {
+    if (masks_[i] != 0)
+      WritePage({pages[i], masks_[i]}, contents + i * kPageBytes, &out[offsets_[i]]);
+  });
+  return total;
 }
 
 void PageChange::ApplyTo(std::byte* content) const {

@@ -74,10 +74,10 @@ class PageEncoder {
   explicit PageEncoder(size_t cached_pages, size_t ram_pages = 0, size_t digest_bytes = 0);
   // A backup joins that has not received what is cached.
   void Forget();
-  // `contents` has a page for each of `pages`. Appends nothing for a range, or for a page that has
-  // not changed.
-  void AppendPages(std::span<const uint64_t> pages, const std::byte* contents,
-                   const GuestShape& shape, std::vector<std::byte>* out);
+  // `contents` has a page for each of `pages`, and `out` kPageBytesMax. Returns the bytes written:
+  // none for a range, or for a page that has not changed.
+  size_t Encode(std::span<const uint64_t> pages, const std::byte* contents, const GuestShape& shape,
+                std::span<std::byte> out);
   static void AppendRange(PageRun range, std::vector<std::byte>* out);
 
  private:
@@ -89,7 +89,8 @@ class PageEncoder {
   // The blocks in which the page may differ from what was sent last.
   uint64_t Refresh(uint64_t page, const std::byte* content);
 
-  std::vector<uint64_t> masks_;  // of the pages that are being appended
+  std::vector<uint64_t> masks_;  // of the pages that are being encoded
+  std::vector<size_t> offsets_;
   size_t ways_, sets_;
   std::vector<Way> cached_;      // set by set, the most recently used first
   std::vector<uint8_t> misses_;  // of each set

@@ -44,6 +44,8 @@ class Stream {
   // Also in a plane that has failed: stopping the guest waits for the answer to Settle.
   int PollStandby(Nanoseconds now);
   void RequestIfDue(Nanoseconds now) { sender_.RequestIfDue(now); }
+  // Most epochs are sent from here.
+  [[nodiscard]] std::span<std::byte> memory() const { return sender_.memory(); }
   [[nodiscard]] bool active() const { return sender_.streaming() || standby_ != nullptr; }
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
   void FillSnapshot(StreamSnapshot* snapshot) const;

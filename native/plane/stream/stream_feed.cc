@@ -6,7 +6,6 @@
 namespace falcon {
 namespace {
 
-constexpr size_t kRecordBytes = Fabric::kPlainWriteBytes - kRecordHeaderBytes;
 // The log and heartbeats share the connection, and get their turn in between.
 constexpr int kRecordsPerRound = 4;
 constexpr Nanoseconds kSlowLinkByte = 8;  // 1 Gb/s
@@ -37,14 +36,14 @@ void StreamFeed::Leave() {
   since_ = 0;
   offer_.reset();
   backlog_.clear();
-  backlog_bytes_ = posting_ = posted_bytes_ = 0;
+  backlog_bytes_ = posting_ = posted_records_ = 0;
 }
 
 void StreamFeed::Push(const std::shared_ptr<Epoch>& epoch, Nanoseconds now) {
   if (!joined() || epoch->number < first_) return;
   if (backlog_.empty()) moved_at_ = now;
   backlog_.push_back(epoch);
-  backlog_bytes_ += epoch->bytes.size();
+  backlog_bytes_ += epoch->records->bytes();
 }
 
 Status StreamFeed::Poll(Nanoseconds now, int* done) {
@@ -79,7 +78,7 @@ void StreamFeed::Acknowledge(const StreamAck& ack, Nanoseconds now) {
     if (epoch.holders == 0) limit_->Acknowledged(epoch.load, now);
     if (++epoch.holders == parts_.replication->quorum() - 1) epoch.quorum_at = now;
     parts_.port->commit()->Streamed(to_.peer, since_, epoch.covered, epoch.op);
-    backlog_bytes_ -= epoch.bytes.size();
+    backlog_bytes_ -= epoch.records->bytes();
     // It has arrived, so it has left. With verbs the completion may come much later.
     if (!leaving_.empty() && leaving_.front().epoch.get() == &epoch)
       parts_.fabric->RequestCompletion(to_.peer);
@@ -91,20 +90,18 @@ int StreamFeed::Post(Nanoseconds now) {
   int records = 0;
   for (; records < kRecordsPerRound && blocked() && window_.Room(now) > 0; ++records) {
     const std::shared_ptr<Epoch>& epoch = backlog_[posting_];
-    const size_t bytes =
-        std::min({epoch->bytes.size() - posted_bytes_, kRecordBytes, ring_.Space()});
-    const Status status =
-        ring_.Post(*parts_.fabric, to_.peer, std::span(epoch->bytes).subspan(posted_bytes_, bytes));
+    const auto record = epoch->records->record(posted_records_);
+    const Status status = ring_.PostTagged(*parts_.fabric, to_.peer, record,
+                                           epoch->records->checksum(posted_records_));
     // Even a post that fails may have queued a part.
     if (leaving_.empty() || leaving_.back().epoch != epoch) leaving_.push_back({epoch, 0});
     leaving_.back().ticket = parts_.fabric->Posted(to_.peer);
     if (!status.ok()) break;
-    window_.Posted(bytes);
-    posted_bytes_ += bytes;
-    if (posted_bytes_ < epoch->bytes.size()) continue;
+    window_.Posted(record.size());
+    if (++posted_records_ < epoch->records->count()) continue;
     if (!std::exchange(epoch->sent, true)) limit_->Sent(epoch->load, now);
     ++posting_;
-    posted_bytes_ = 0;
+    posted_records_ = 0;
   }
   if (records > 0) parts_.fabric->Ring(to_.peer);
   return records;
@@ -121,7 +118,7 @@ Nanoseconds StreamFeed::Lag(Nanoseconds now) const {
   if (backlog_.empty() || backlog_.front()->quorum_at == 0) return 0;
   const Epoch& epoch = *backlog_.front();
   // As long again as the others needed, as far as the size explains that.
-  const Nanoseconds transmission = static_cast<Nanoseconds>(epoch.bytes.size()) * kSlowLinkByte;
+  const Nanoseconds transmission = static_cast<Nanoseconds>(epoch.records->bytes()) * kSlowLinkByte;
   return now - epoch.quorum_at - std::min(epoch.quorum_at - epoch.load.began, transmission);
 }
 

@@ -3,11 +3,11 @@
 
 #include <deque>
 #include <memory>
-#include <vector>
 
 #include "fabric/link_window.h"
 #include "log/record_ring.h"
 #include "plane/stream/epoch_limit.h"
+#include "plane/stream/epoch_records.h"
 #include "plane/stream/stream_link.h"
 
 namespace falcon {
@@ -17,7 +17,7 @@ struct Epoch {
   uint64_t number = 0;
   uint64_t covered = 0;  // the last output that it covers
   Op op = 0;
-  std::vector<std::byte> bytes;
+  std::unique_ptr<EpochRecords> records;
   EpochLoad load;
   bool sent = false;  // all of it, to some backup
   size_t holders = 0;
@@ -57,7 +57,10 @@ class StreamFeed {
   [[nodiscard]] bool paces() const { return seen_.since == since_ && seen_.paces(); }
   [[nodiscard]] Nanoseconds disks_ready_at() const { return disks_ready_at_; }
   // Something waits for room in the fabric, which rings no doorbell.
-  [[nodiscard]] bool blocked() const { return sending() && ring_.Space() > 0; }
+  [[nodiscard]] bool blocked() const {
+    return sending() &&
+           ring_.Space() >= backlog_[posting_]->records->record(posted_records_).size();
+  }
   // For how long it has lacked an epoch that f others hold, beyond an allowance for its size.
   [[nodiscard]] Nanoseconds Lag(Nanoseconds now) const;
 
@@ -81,8 +84,8 @@ class StreamFeed {
   RecordRingWriter ring_;
   std::deque<std::shared_ptr<Epoch>> backlog_;  // not acknowledged
   size_t backlog_bytes_ = 0;
-  size_t posting_ = 0, posted_bytes_ = 0;  // which of them is being posted, and how far
-  std::deque<Leaving> leaving_;            // the fabric may still read these
+  size_t posting_ = 0, posted_records_ = 0;  // which of them is being posted, and how far
+  std::deque<Leaving> leaving_;              // the fabric may still read these
   StreamAck seen_;
   std::optional<bool> takes_ranges_;
   Nanoseconds moved_at_ = 0;

@@ -49,7 +49,7 @@ std::vector<PageRun> RangesOf(const Checkpoint& checkpoint, const GuestShape& sh
 
 }  // namespace
 
-StreamSender::StreamSender(const StreamParts& parts) : parts_(parts) {
+StreamSender::StreamSender(const StreamParts& parts) : parts_(parts), memory_((channel().size().budget / 4 + 1) * kPageBytes) {
   const size_t places = parts.options->members + parts.options->spare_members;
   feeds_.reserve(places);
   for (size_t peer = 0; peer < places; ++peer)
@@ -150,9 +150,7 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds now) {
   if (Status s = StatusOf(taken_, zeroed_.size(), history.shape()); !s.ok()) return s;
   const bool whole = std::exchange(newcomer_, false);
   if (whole) encoder_->Forget();
-  encoding_ = std::make_shared<Epoch>();
-  std::vector<std::byte>& bytes = encoding_->bytes;
-  bytes.resize(sizeof header_);
+  std::vector<std::byte> bytes(sizeof header_);
   if (Status s = port.CaptureEpoch(taken_, whole, &bytes, now); !s.ok()) return s;
   const bool anchor =
       history.disks_written() && now - anchored_at_ >= parts_.options->stream_anchor;
@@ -169,8 +167,9 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds now) {
              .anchor = anchor ? 1U : 0U,
              .unflushed = unflushed ? 1U : 0U};
   history.Complete(header_);
-  bytes.reserve(bytes.size() + taken_.pages.size() * PageEncoder::kPageBytesMax);
   for (const PageRun range : zeroed_) PageEncoder::AppendRange(range, &bytes);
+  encoding_ = std::make_shared<Epoch>();
+  encoding_->records = std::make_unique<EpochRecords>(&memory_, parts_.options->stream_ring_bytes, bytes, taken_.pages.size());
   encoding_->number = header_.number;
   encoding_->op = op_;
   encoding_->load = load;
@@ -188,19 +187,16 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds now) {
 }
 
 void StreamSender::Encode(Nanoseconds now) {
-  std::vector<std::byte>& bytes = encoding_->bytes;
+  EpochRecords& records = *encoding_->records;
   const size_t first = encoded_pages_;
   const size_t until = std::min(first + kPagesPerRound, taken_.pages.size());
-  encoder_->AppendPages(std::span(taken_.pages).subspan(first, until - first),
-                        taken_.contents + first * kPageBytes, parts_.history->shape(), &bytes);
+  records.Append(encoder_->Encode(std::span(taken_.pages).subspan(first, until - first),
+                        taken_.contents + first * kPageBytes, parts_.history->shape(), records.room()));
   encoded_pages_ = until;
   channel().FreeOvershoot(first, until);
   if (encoded_pages_ < taken_.pages.size()) return;
-  header_.bytes = bytes.size();
-  std::memcpy(bytes.data(), &header_, sizeof header_);
-  // The backlog is bounded by size, so it must not hold much more than that.
-  if (bytes.size() < bytes.capacity() / 2) bytes.shrink_to_fit();
-  totals_.bytes += bytes.size();
+  records.Finish(header_);
+  totals_.bytes += records.bytes();
   const std::shared_ptr<Epoch> epoch = std::exchange(encoding_, nullptr);
   for (StreamFeed& feed : feeds_) {
     if (feed.backlog_bytes() > staging_bytes() && feed.backlog_epochs() > kEpochsInFlight)

@@ -28,6 +28,7 @@ class StreamSender {
   int Poll(Nanoseconds now);
   // After the guest's output was taken.
   void RequestIfDue(Nanoseconds now);
+  [[nodiscard]] std::span<std::byte> memory() const { return memory_.mapping(); }
   [[nodiscard]] bool streaming() const { return branch_ != 0; }
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
   void FillSnapshot(StreamSnapshot* snapshot, Nanoseconds now) const;
@@ -52,6 +53,7 @@ class StreamSender {
   [[nodiscard]] CheckpointChannel& channel() const { return parts_.port->checkpoints(); }
 
   StreamParts parts_;
+  EpochMemory memory_;
   EpochLimit limit_;
   std::vector<StreamFeed> feeds_;
   uint64_t branch_ = 0;  // 0: no backup is fed

@@ -1,4 +1,5 @@
 // What a backup receives of a guest: epochs, packed pages, and the state of its connections.
+#include "append_pages.h"
 #include "fuzz/table.h"
 #include "pages/packed_pages.h"
 #include "plane/port/port_state.h"
@@ -97,7 +98,7 @@ class Backup {
                       guest_.data() + at);
     Bytes pages;
     for (size_t page = 0; page < kShape.ram_pages; ++page)
-      encoder_.AppendPages({&page, 1}, guest_.data() + page * kPageBytes, kShape, &pages);
+      test::AppendPages(encoder_, {&page, 1}, guest_.data() + page * kPageBytes, kShape, &pages);
     const Bytes bytes = EpochOf({}, pages);
     ParsedEpoch epoch;
     FALCON_CHECK(ParseEpoch(bytes, kShape, &epoch).ok());
@@ -159,9 +160,9 @@ Seed Pages() {
   PageEncoder encoder(2);
   for (const uint64_t page : {uint64_t{0}, uint64_t{FALCON_CHECKPOINT_DEVICE_PAGE | 1}}) {
     Bytes whole;
-    encoder.AppendPages({&page, 1}, ram.data(), kShape, &whole);
+    test::AppendPages(encoder, {&page, 1}, ram.data(), kShape, &whole);
     ram[page % 2 * 700] = std::byte{1};
-    encoder.AppendPages({&page, 1}, ram.data(), kShape, &pages);
+    test::AppendPages(encoder, {&page, 1}, ram.data(), kShape, &pages);
   }
   const Bytes frames = Seed().Put(uint32_t{2}).Put(uint16_t{7}).bytes();
   PortState{3, Bytes(5), frames, Bytes(2)}.AppendTo(&port_state);
