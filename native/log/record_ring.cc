@@ -6,9 +6,12 @@
 #include "fabric/shared_copy.h"
 #include "os/check.h"
 #include "os/crc32c.h"
+#include "os/crew.h"
 
 namespace falcon {
 namespace {
+
+constexpr size_t kRunRecords = 16;
 
 bool RingBytesAreRight(size_t ring_bytes) {
   return ring_bytes >= kMinRecordRingBytes && ring_bytes % 8 == 0;
@@ -177,6 +180,36 @@ bool RecordRingReader::NextInto(std::vector<std::byte>* payload) {
   found_bytes_ = RecordBytes(header.length);
   Consume();
   return true;
+}
+
+size_t RecordRingReader::NextRunInto(std::span<std::byte> into) {
+  struct Found {
+    RecordHeader header;
+    std::span<std::byte> copy;
+    bool whole;
+  };
+  std::array<Found, kRunRecords> run{};
+  size_t count = 0;
+  size_t bytes = 0;
+  for (RecordRingReader ahead = *this; count < run.size(); ++count) {
+    RecordHeader& header = run[count].header;
+    if (!ahead.ReadHeader(&header) || header.length > into.size() - bytes) break;
+    run[count].copy = into.subspan(bytes, header.length);
+    bytes += header.length;
+    ahead.position_ = header.position + RecordBytes(header.length);
+  }
+  Crew::ForEach(count, bytes, [&](size_t index) {
+    Found& one = run[index];
+    CopyPayload(one.header, one.copy);
+    one.whole = Crc32c(one.copy) == one.header.payload_tag;
+  });
+  bytes = 0;
+  for (size_t index = 0; index < count && run[index].whole; ++index) {
+    bytes += run[index].copy.size();
+    found_bytes_ = RecordBytes(run[index].copy.size());
+    Consume();
+  }
+  return bytes;
 }
 
 }  // namespace falcon

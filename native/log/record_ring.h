@@ -126,7 +126,11 @@ class RecordRingReader {
   // Copies the next payload out, verifies the copy, and consumes it. False: it is not there (yet).
   bool NextInto(std::vector<std::byte>* payload);
 
-  // The same for a record with a tag, but the copy is only as whole as the caller finds it, who
+  // The same for several records, in parallel, as far as they fit. Returns the bytes of `into` that
+  // have their payloads; the rest may have been overwritten.
+  size_t NextRunInto(std::span<std::byte> into);
+
+  // As NextInto, for a record with a tag, but the copy is only as whole as the caller finds it, who
   // then consumes it or tries again. `into`: room for a record as large as the ring. Returns the
   // part of it that was filled; empty: not even the record's header is there.
   std::span<const std::byte> CopyNext(std::span<std::byte> into, uint32_t* tag);

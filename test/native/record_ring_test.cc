@@ -249,6 +249,22 @@ TEST(every_flipped_bit_is_found) {
   CHECK(bed.Take() == payload);
 }
 
+TEST(a_run_ends_before_a_record_that_is_torn_or_does_not_fit) {
+  SimBed bed(512);
+  REQUIRE(bed.MoveTo(400));
+  const Bytes all = Payload(1, 200);
+  for (size_t at = 0; at < all.size(); at += 50) REQUIRE(bed.Send(Span(all).subspan(at, 50)));
+  std::byte& in_third = bed.Ring()[(400 + 2 * RecordBytes(50) + kHeader) % 512];
+  in_third ^= std::byte{1};
+  Bytes copy(all.size());
+  CHECK(bed.reader.NextRunInto(copy) == 100);
+  in_third ^= std::byte{1};
+  CHECK(bed.reader.NextRunInto(std::span(copy).subspan(100, 99)) == 50);
+  CHECK(bed.reader.NextRunInto(std::span(copy).subspan(150)) == 50);
+  CHECK(copy == all);
+  CHECK(bed.reader.consumed() == bed.writer.position());
+}
+
 TEST(a_tagged_payload_is_the_readers_business) {
   SimBed bed(256);
   const Bytes payload = Payload(6, 64);

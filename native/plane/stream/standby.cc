@@ -10,7 +10,6 @@
 namespace falcon {
 namespace {
 
-constexpr int kRecordsPerRound = 8;
 constexpr size_t kPagesPerRound = 512;
 constexpr size_t kPagesPerPiece = kPagesPerRound / Crew::kMostThreads;
 // For the disks' thread, and for room in the fabric.
@@ -50,7 +49,7 @@ void Standby::OfferToNewPrimary() {
   offer_ = {view_, history.lineage().back().id, history.last()};
   inherited_ = true;
   ack_ = {};
-  received_.clear();
+  received_bytes_ = 0;
 }
 
 bool Standby::Follows() const {
@@ -103,12 +102,17 @@ void Standby::Acknowledge() {
 
 EpochHeader Standby::ReceivedHeader() const {
   EpochHeader header{};
-  if (received_.size() >= sizeof header) std::memcpy(&header, received_.data(), sizeof header);
+  if (received_bytes_ >= sizeof header) std::memcpy(&header, received_.data(), sizeof header);
   return header;
 }
 
 bool Standby::HasWholeEpoch() const {
-  return received_.size() >= sizeof(EpochHeader) && received_.size() >= ReceivedHeader().bytes;
+  return received_bytes_ >= sizeof(EpochHeader) && received_bytes_ >= ReceivedHeader().bytes;
+}
+
+std::span<std::byte> Standby::RoomFor(size_t bytes) {
+  received_.resize(std::max(received_.size(), received_bytes_ + bytes));
+  return std::span(received_).subspan(received_bytes_, bytes);
 }
 
 Status Standby::Receive(Nanoseconds now, int* done) {
@@ -116,13 +120,22 @@ Status Standby::Receive(Nanoseconds now, int* done) {
   if (ack_.since == 0) ReadFrom(parts_.port->view_start());
   const size_t most = sizeof(EpochHeader) + kPortStateBytesMax +
                       parts_.port->checkpoints().size().capacity() * PageEncoder::kPageBytesMax;
-  for (int i = 0; i < kRecordsPerRound && !HasWholeEpoch() && ring_.NextInto(&record_); ++i) {
+  while (received_bytes_ < sizeof(EpochHeader) && ring_.NextInto(&record_)) {
     offer_.reset();
-    if (received_.empty()) receiving_since_ = now;
-    received_.insert(received_.end(), record_.begin(), record_.end());
-    if (ReceivedHeader().bytes > most) return {"SYNC_PEER", "an epoch is too large"};
-    received_.reserve(ReceivedHeader().bytes);
+    if (received_bytes_ == 0) receiving_since_ = now;
+    std::ranges::copy(record_, RoomFor(record_.size()).begin());
+    received_bytes_ += record_.size();
     ++*done;
+  }
+  const size_t total = ReceivedHeader().bytes;
+  if (total > most) return {"SYNC_PEER", "an epoch is too large"};
+  if (received_bytes_ < total && ring_.MayHaveNext()) {
+    if (total > received_.capacity()) received_.resize(received_bytes_);
+    received_.reserve(total);
+    const size_t bytes = ring_.NextRunInto(
+        RoomFor(std::min(total - received_bytes_, parts_.options->stream_ring_bytes)));
+    received_bytes_ += bytes;
+    if (bytes > 0) ++*done;
   }
   // Room in the ring is worth a write of its own only before the ring is full.
   if (ring_.consumed() - ack_.consumed >= parts_.options->stream_ring_bytes / 4)
@@ -133,7 +146,8 @@ Status Standby::Receive(Nanoseconds now, int* done) {
 }
 
 Status Standby::Accept(Nanoseconds now) {
-  if (Status s = ParseEpoch(received_, shape_, &epoch_); !s.ok()) return s;
+  const auto bytes = std::span(received_).first(received_bytes_);
+  if (Status s = ParseEpoch(bytes, shape_, &epoch_); !s.ok()) return s;
   const EpochHeader& header = epoch_.header;
   if (accepted_ != 0 && header.number != accepted_ + 1) return {"SYNC_PEER", "an epoch is missing"};
   if (Status s = parts_.port->KeepEpoch(header.op, epoch_.port_state, now); !s.ok()) return s;
@@ -194,9 +208,9 @@ void Standby::Apply(Nanoseconds now) {
   history.ReportExtents();
   history.Complete(epoch_.header);
   history.SetExact(true);
-  received_.clear();
+  received_bytes_ = 0;
   if (received_.capacity() > parts_.port->checkpoints().size().budget * kPageBytes)
-    received_.shrink_to_fit();
+    received_ = std::vector<std::byte>();
   applying_ = false;
 }
 

@@ -45,6 +45,7 @@ class Standby {
   void OfferToNewPrimary();
   [[nodiscard]] EpochHeader ReceivedHeader() const;
   [[nodiscard]] bool HasWholeEpoch() const;
+  [[nodiscard]] std::span<std::byte> RoomFor(size_t bytes);
   Status Receive(Nanoseconds now, int* done);
   Status Accept(Nanoseconds now);
   void ApplyToMemory(std::span<const PageChange> changes);
@@ -60,6 +61,7 @@ class Standby {
 
   RecordRingReader ring_;
   std::vector<std::byte> record_, received_;
+  size_t received_bytes_ = 0;  // `received_` keeps its size, so that it is zeroed only once
   Nanoseconds receiving_since_ = 0;
   ParsedEpoch epoch_;
   size_t applied_ = 0;
