@@ -1,9 +1,9 @@
 #include "fabric/tcp_sender.h"
 
 #include <algorithm>
+#include <cstring>
 #include <utility>
 
-#include "fabric/shared_copy.h"
 #include "fabric/tcp_socket.h"
 #include "os/check.h"
 
@@ -13,16 +13,16 @@ namespace {
 constexpr int kSendsPerFlush = 4;     // the rest waits for the next Poll
 constexpr int kReceivesPerPoll = 24;  // likewise
 
-// Bytes `from` on of the concatenation of `pieces`.
-void Gather(std::span<const std::span<const std::byte>> pieces, size_t from,
-            std::span<std::byte> into) {
+// Places `bytes` of the concatenation of `pieces`, from `from` on, at the offset `to`.
+void Gather(std::span<const std::span<const std::byte>> pieces, size_t from, size_t bytes,
+            TcpStream* stream, size_t to) {
   for (const std::span<const std::byte> piece : pieces) {
     const size_t skipped = std::min(from, piece.size());
-    const size_t count = std::min(piece.size() - skipped, into.size());
+    const size_t count = std::min(piece.size() - skipped, bytes);
+    if (count > 0) stream->Place(to, piece.subspan(skipped, count));
     from -= skipped;
-    // A guest may run and write there.
-    if (count > 0) CopyFromShared(into.first(count), piece.data() + skipped);
-    into = into.subspan(count);
+    bytes -= count;
+    to += count;
   }
 }
 
@@ -126,7 +126,7 @@ size_t TcpSender::Fill(std::span<std::byte> room) {
     const size_t from = sent_part_ - kHeader;
     const size_t count = WholeWords(operation.frame.offset + from,
                                     operation.wire_bytes - sent_part_, room.size() - at);
-    Gather(operation.pieces, from, room.subspan(at, count));
+    Gather(operation.pieces, from, count, &stream_, at);
     at += count;
     sent_part_ += count;
     if (sent_part_ < operation.wire_bytes) break;

@@ -3,6 +3,7 @@
 #include <cstring>
 #include <utility>
 
+#include "fabric/shared_copy.h"
 #include "os/check.h"
 #include "os/crew.h"
 
@@ -48,6 +49,10 @@ std::span<std::byte> TcpStream::Room() {
   return std::span(output_).subspan(added_at_[added_] + kLengthBytes, kMaxBytes);
 }
 
+void TcpStream::Place(size_t offset, std::span<const std::byte> from) {
+  placed_[added_].push_back({offset, from});
+}
+
 bool TcpStream::Add(size_t bytes) {
   FALCON_CHECK(flushed() && added_ < kBatch && bytes <= kMaxBytes);
   const auto length = static_cast<uint32_t>(bytes);
@@ -65,6 +70,9 @@ void TcpStream::SealBatch() {
   sealer_.Prepare(sealed_ + added_);
   ForEachRecord(added_, added_at_[added_], [this](size_t index) {
     const std::span<std::byte> record = RecordAt(output_.data() + added_at_[index]);
+    for (const auto& [offset, from] : placed_[index])
+      CopyFromShared(record.subspan(kLengthBytes + offset, from.size()), from.data());
+    placed_[index].clear();
     sealer_.Seal(sealed_ + index, record, ClearBytes(record));
   });
   output_at_ = 0;

@@ -39,6 +39,8 @@ class TcpStream {
   [[nodiscard]] bool flushed() const { return output_at_ == output_bytes_; }
   // Where the next record is written. A batch may only begin when the last has been flushed.
   [[nodiscard]] std::span<std::byte> Room();
+  // `from` is copied to this offset of the Room when the batch is sealed. A guest may write to it.
+  void Place(size_t offset, std::span<const std::byte> from);
   // The record has so many bytes. False: the batch is full.
   bool Add(size_t bytes);
   void SealBatch();
@@ -62,6 +64,11 @@ class TcpStream {
   static constexpr size_t kTagBytes = TcpCipher::kTagBytes;
   static constexpr size_t kWireBytes = kLengthBytes + kMaxBytes + kTagBytes;
 
+  struct Placed {
+    size_t offset;
+    std::span<const std::byte> from;
+  };
+
   // Opens the whole records at `input_at_`, up to a forged one.
   void OpenBatch();
   [[nodiscard]] static std::span<std::byte> RecordAt(std::byte* head);
@@ -81,6 +88,7 @@ class TcpStream {
   size_t output_bytes_ = 0;
   std::array<size_t, kBatch + 1> added_at_{};  // where the batch's records begin, and where it ends
   size_t added_ = 0;
+  std::array<std::vector<Placed>, kBatch> placed_;
   std::vector<std::byte> input_;
   size_t input_at_ = 0;  // where the next record begins
   size_t input_bytes_ = 0;
