@@ -210,6 +210,7 @@ PlaneOptions ReadPlaneOptions(const Napi::Object& from) {
   if (from.Has("streamRingBytes"))
     o.stream_ring_bytes = static_cast<size_t>(Number(from, "streamRingBytes"));
   for (const auto& [key, time] : {std::pair{"streamLateNs", &o.stream_late},
+                                  {"resyncAfterNs", &o.resync_after},
                                   {"streamStuckNs", &o.stream_stuck},
                                   {"streamAnchorNs", &o.stream_anchor}}) {
     if (from.Has(key)) *time = static_cast<Nanoseconds>(Number(from, key));

@@ -9,7 +9,7 @@
 namespace falcon::addon {
 
 void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
-  FALCON_CHECK(out.size() == kProgressFields.size() + 3 * kMaxMembers);
+  FALCON_CHECK(out.size() == kProgressFields.size() + 4 * kMaxMembers);
   const auto number = [](auto value) { return static_cast<double>(value); };
   const auto& [older, newer] = s.stream.lineage;
   const double values[] = {number(s.role),
@@ -36,10 +36,8 @@ void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
                            s.behind ? 1.0 : 0.0,
                            number(s.held_since),
                            number(s.held_rule),
-                           number(s.held_unsaid),
                            number(s.held_differing),
                            number(s.arrears.fed),
-                           number(s.arrears.late),
                            number(s.arrears.current),
                            number(s.flows.asked_since),
                            number(s.flows.refuses_since),
@@ -49,7 +47,6 @@ void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
                            number(s.held_waited),
                            number(s.stream.supported),
                            number(s.stream.fed),
-                           number(s.stream.late),
                            number(s.stream.current),
                            number(s.stream.continued),
                            number(s.stream.view_start),
@@ -75,6 +72,7 @@ void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
   for (size_t i = 0; i < kMaxMembers; ++i) *at++ = s.acks[i] ? number(s.acked[i]) : -1.0;
   for (const Nanoseconds words : s.words_at) *at++ = number(words);
   for (const Nanoseconds beacon : s.lan.heard_at) *at++ = number(beacon);
+  for (const Nanoseconds lag : s.lag) *at++ = number(lag);
 }
 
 }  // namespace falcon::addon

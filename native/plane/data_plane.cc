@@ -228,7 +228,7 @@ void DataPlane::FillSnapshot(PlaneSnapshot* s) const {
   *s = {};
   replication_.FillSnapshot(s);
   port_.FillSnapshot(s);
-  stream_.FillSnapshot(&s->stream);
+  stream_.FillSnapshot(s);
   s->lease_end = gate_.lease_end();
   s->gate_open = gate_.open();
   s->gate_armed = gate_.armed();

@@ -54,9 +54,10 @@ struct PlaneOptions {
   size_t held_bytes = 16 << 20;  // of output that waits (flows.synchronised), a power of two
   // The checkpoint stream. Its inbound ring for each peer; 0: this replica takes no part.
   size_t stream_ring_bytes = 0;
-  Nanoseconds stream_late = 20 * kMillisecond;  // a backup lacks what f others have held so long
-  Nanoseconds stream_stuck = 5 * kSecond;       // a backup that takes nothing so long is dropped
-  Nanoseconds stream_anchor = 5 * kSecond;      // between two generations of the disks
+  Nanoseconds stream_late = 20 * kMillisecond;    // a longer lag wakes the control plane
+  Nanoseconds resync_after = 280 * kMillisecond;  // output has waited as long as for a resync
+  Nanoseconds stream_stuck = 5 * kSecond;         // a backup that takes nothing so long is dropped
+  Nanoseconds stream_anchor = 5 * kSecond;        // between two generations of the disks
   // Stands between the log and the guest. Only the test addon has one.
   std::function<Frame(Frame)> input_filter;
   // A planted fault: output does not wait until its input is safe. Only the test addon sets it.
@@ -172,16 +173,16 @@ struct StreamTotals {
 };
 
 // Active backups that output has left without (plane/output/arrears.h), as bits: they can still
-// catch up; they are behind; the rule has them again, and they cover all that has left.
+// catch up; the rule has them again, and they cover all that has left.
 struct FollowersSnapshot {
-  uint32_t fed = 0, late = 0, current = 0;
+  uint32_t fed = 0, current = 0;
 };
 
 struct StreamSnapshot {
   bool supported = false;  // the guest here can be the source
-  // Members as bits: they get epochs; they lag f others; output relies on them, and they hold all
+  // Members as bits: they get epochs; output relies on them, and they hold all
   // that has left.
-  uint32_t fed = 0, late = 0, current = 0;
+  uint32_t fed = 0, current = 0;
   uint32_t continued = 0;  // those that are fed since the view's start, without a session
   Op view_start = 0;
   bool must_replay = false;  // the log has little room left for the input of this passive guest
@@ -235,10 +236,10 @@ struct PlaneSnapshot {
   Nanoseconds held_since = 0;
   size_t held_bytes = 0;
   uint64_t held_dropped = 0;
-  // Members as bits, of those that are relied on: the oldest that waits lacks them; they have said
-  // something else, or cannot have said the same.
-  uint32_t held_unsaid = 0, held_differing = 0;
-  uint64_t held_rule = 0;  // the last OutputRule, which these two go by
+  // As bits: the backups of the rule whose output differs, or cannot be the same.
+  uint32_t held_differing = 0;
+  uint64_t held_rule = 0;                      // the last OutputRule, which that goes by
+  std::array<Nanoseconds, kMaxMembers> lag{};  // as src/backups/lag.ts defines it
   FollowersSnapshot arrears;
   std::array<uint64_t, HeldOutput::kWaits> held_waits{};
   Nanoseconds held_waited = 0;

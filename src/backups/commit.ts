@@ -16,6 +16,7 @@ import { bounds } from '../lib/bounds.js';
 import type { Relied } from '../ports/data-plane.js';
 import { incomingOf, isAwaited } from './backup.js';
 import type { Backup, Member } from './backup.js';
+import { isSlow, lagOf } from './lag.js';
 import type { BackupsFacts, Rule } from './types.js';
 
 type Backups = ReadonlyMap<NodeId, Backup>;
@@ -62,8 +63,8 @@ export interface Evidence {
   /** The data plane's progress refers to the newest rule. */
   readonly current: boolean;
   readonly reachableAt: Milliseconds;
-  /** Enough others are ahead of it (stragglers.ts). */
-  readonly straggles: boolean;
+  /** Enough others are in sync. */
+  readonly spare: boolean;
 }
 
 /** Why the next set should not name this member; null: it should. */
@@ -76,17 +77,13 @@ export function whyLagging(
   const { now, progress, sessions, plan } = facts;
   const { since, kind, at } = member.loaded;
   if (plan.spared.includes(peer)) return 'it is reserved for other work';
-  if (kind !== 'active') {
-    if (!catchesUp(peer, member, facts)) return 'it has left the checkpoint stream';
-    if (hasMember(progress.stream.late, peer)) return 'it acknowledges checkpoints late';
-  } else if (evidence.current) {
-    if (hasMember(progress.heldDiffering, peer)) return "its guest's output differs";
-    const isLate = Math.min(heldMs(facts), now - at) > bounds.comparedLateMs;
-    if (hasMember(progress.heldUnsaid, peer) && isLate) return 'its guest is late';
-  }
-  if (evidence.straggles) return 'its guest is behind the others';
-  if (sessions.some((one) => one.session === member.incoming?.session && one.overdue))
-    return 'its resync is overdue';
+  if (kind !== 'active' && !catchesUp(peer, member, facts)) return 'it has left the checkpoint stream';
+  if (kind === 'active' && evidence.current && hasMember(progress.heldDiffering, peer))
+    return "its guest's output differs";
+  // A guest that has just been loaded has yet to produce what was held meanwhile.
+  const graceMs = evidence.spare ? bounds.streamLateMs : bounds.comparedLateMs;
+  const isNew = kind === 'active' && member.incoming === null && now - at <= graceMs;
+  if (isSlow(lagOf(peer, facts)) && !isNew) return 'it is slow';
   const report = facts.peers.find(({ node }) => node === peer);
   // A reconnect changes nothing about the guest.
   if (report?.reachable !== true) {

@@ -22,10 +22,10 @@ import {
   ruleOf,
   whyLagging,
 } from './commit.js';
+import { isSlow, lagOf } from './lag.js';
 import { isUrgent } from './resync-queue.js';
 import { stepOfReturning } from './returning.js';
 import { SetEntries } from './set-entries.js';
-import { Stragglers } from './stragglers.js';
 import type { BackupsEffect, BackupsEvent, BackupsFacts, Capture, CommittedSet, Rule } from './types.js';
 
 const out: Backup = { state: 'out' };
@@ -35,7 +35,6 @@ export class BackupsCore {
   trace: (transition: Transition, peer: NodeId, to: Backup) => void = () => undefined;
   private readonly self: NodeId;
   private readonly entries = new SetEntries();
-  private readonly stragglers = new Stragglers();
   private readonly backups = new Map<NodeId, Backup>();
   private readonly reachableAt = new Map<NodeId, Milliseconds>();
   /** The view in which this replica serves; null: it does not. */
@@ -130,7 +129,6 @@ export class BackupsCore {
       const session = incomingOf(backup)?.session;
       if (session !== undefined && !facts.sessions.some((one) => one.session === session)) this.abort(peer);
     }
-    if (facts.progress.heldRule === this.ruleNumber) this.stragglers.observe(this.backups, facts);
     for (const [peer, backup] of this.backups) if (isMember(backup)) this.judge(peer, backup, facts);
     this.resume(facts);
     this.tendReturning(facts);
@@ -145,7 +143,6 @@ export class BackupsCore {
     this.view = serves ? view : null;
     this.entries.begin(view);
     this.backups.clear();
-    this.stragglers.clear();
     this.named = null;
     this.rule = null;
     if (!serves || unlogged || committed?.members.includes(this.self) !== true) return;
@@ -170,11 +167,23 @@ export class BackupsCore {
     this.move('abort', peer, isMember(backup) ? { ...backup, incoming: null } : out);
   }
 
+  private isSpare(peer: NodeId, facts: BackupsFacts): boolean {
+    return this.peersIn('in-sync').filter((other) => other !== peer).length >= neededOf(facts);
+  }
+
+  /** An active member that is merely slow needs no resync while output can leave without it. */
+  private mayCatchUp(peer: NodeId, facts: BackupsFacts): boolean {
+    const backup = this.of(peer);
+    const executes = isMember(backup) && backup.loaded.kind === 'active' && backup.incoming === null;
+    const agrees = executes && !hasMember(facts.progress.heldDiffering, peer);
+    return agrees && isSlow(lagOf(peer, facts)) && this.isSpare(peer, facts);
+  }
+
   private judge(peer: NodeId, member: Member, facts: BackupsFacts): void {
     const current = facts.progress.heldRule === this.ruleNumber;
     const reachableAt = this.reachableAt.get(peer) ?? 0;
-    const straggles = this.stragglers.has(peer);
-    const why = whyLagging(peer, member, { current, reachableAt, straggles }, facts);
+    const spare = this.isSpare(peer, facts);
+    const why = whyLagging(peer, member, { current, reachableAt, spare }, facts);
     if (why === null && member.state === 'leaving')
       this.move('recover', peer, { ...member, state: 'in-sync' });
     if (why === null || member.state === 'leaving') return;
@@ -218,7 +227,7 @@ export class BackupsCore {
       facts.sessions.some((one) => one.session === session && !isUrgent(one.reason));
     for (const [peer, backup] of this.backups) {
       if (incomingOf(backup) === null || !isAwaited(backup)) continue;
-      if (backup.state === 'joining' && isSpare(backup.incoming) && heldMs(facts) > bounds.streamLateMs)
+      if (backup.state === 'joining' && isSpare(backup.incoming) && isSlow(heldMs(facts)))
         this.move('defer', peer, { ...backup, awaited: false });
       else if (hasWaitedLong(facts) && (idle.length >= neededOf(facts) || !facts.plan.healthy.includes(peer)))
         this.abort(peer);
@@ -235,12 +244,12 @@ export class BackupsCore {
     this.publishRule();
     if (!this.entries.become([this.self, ...inSync], facts, this.effects)) return;
     this.named = inSync;
-    for (const [peer, backup] of this.backups) if (backup.state === 'leaving') this.exclude(peer, backup);
+    for (const [peer, backup] of this.backups) if (backup.state === 'leaving') this.exclude(peer, backup, facts);
   }
 
-  private exclude(peer: NodeId, { loaded, incoming }: Member): void {
+  private exclude(peer: NodeId, { loaded, incoming }: Member, facts: BackupsFacts): void {
     if (incoming !== null) this.move('exclude', peer, { state: 'joining', incoming, awaited: true });
-    else if (loaded.kind === 'passive' || this.stragglers.has(peer))
+    else if (loaded.kind === 'passive' || this.mayCatchUp(peer, facts))
       this.move('exclude', peer, this.returning({ ...loaded, at: this.now }));
     else this.move('exclude', peer, out);
   }
@@ -250,7 +259,7 @@ export class BackupsCore {
     const inSync = this.peersIn('in-sync');
     const others = candidatesOf(facts).filter((peer) => !inSync.includes(peer));
     const stuck = others.filter(
-      (peer) => !catchesUp(peer, this.of(peer), facts) && !this.stragglers.has(peer),
+      (peer) => !catchesUp(peer, this.of(peer), facts) && !this.mayCatchUp(peer, facts),
     );
     // A session that nobody waits for can become one that output waits for.
     const idle = stuck.filter((peer) => !sessions.some((one) => one.peer === peer && one.reason !== 'turn'));
@@ -264,8 +273,8 @@ export class BackupsCore {
     }
     // Beside a resync that takes long another backup is tried. A member of the set waits for none outside of it.
     const recent = sessions.filter(
-      ({ reason, startedAt, overdue }) =>
-        (reason === 'asked' || reason === 'turn') && !overdue && now - startedAt < bounds.releaseAloneMs,
+      ({ reason, startedAt, lagMs }) =>
+        (reason === 'asked' || reason === 'turn') && !isSlow(lagMs) && now - startedAt < bounds.releaseAloneMs,
     );
     const isNamed = (peer: NodeId): boolean => committed?.members.includes(peer) ?? true;
     if (!recent.some(({ peer }) => isNamed(peer)))

@@ -4,6 +4,7 @@
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
+import { isSlow } from './lag.js';
 import type { Cause, PeerFacts, TransferReason } from './types.js';
 
 export interface QueueOptions {
@@ -28,8 +29,6 @@ const weights: Readonly<Record<TransferReason, number>> = {
   checked: 2,
   mended: 3,
 };
-
-const outpacedBy = 8;
 
 export interface Slot {
   readonly peer: NodeId;
@@ -75,8 +74,8 @@ class Target {
   pageMs: Milliseconds = 0;
   /** Of its last resync, an initial sync excepted. */
   pace: Pace = { pageMs: 0, closingMs: 0 };
-  /** It has had an overdue resync since the last that served output in time. */
-  wasOverdue = false;
+  /** Its last resync that output has waited for was slow, or a later one was. */
+  wasSlow = false;
   /** Since its last resync: how often it was asked for because it was out of sync. */
   asks = 0;
   begunAt: Milliseconds = 0;
@@ -121,15 +120,18 @@ export class ResyncQueue {
   }
 
   measured(peer: NodeId, pageMs: Milliseconds): void {
-    this.of(peer).pageMs = pageMs;
+    const target = this.of(peer);
+    target.pageMs = pageMs;
+    target.pace = { ...target.pace, pageMs };
   }
 
-  /** Its link is far slower than those of enough others among `usable`, of `hosts` backups in all. */
-  isOutpaced(peer: NodeId, usable: readonly NodeId[], hosts: number): boolean {
-    const { pageMs } = this.of(peer);
-    const isFaster = (other: NodeId): boolean =>
-      this.of(other).pageMs > 0 && outpacedBy * this.of(other).pageMs < pageMs;
-    return usable.filter(isFaster).length >= hosts / 2;
+  wasSlow(peer: NodeId): boolean {
+    return this.of(peer).wasSlow;
+  }
+
+  /** A resync has succeeded, or another has overtaken it. A short one that nobody waited for proves nothing. */
+  lagged({ peer, reason }: Slot, lagMs: Milliseconds): void {
+    if (isSlow(lagMs) || reason === 'asked') this.of(peer).wasSlow = isSlow(lagMs);
   }
 
   /** How long a resync of so many pages would take. */
@@ -147,12 +149,12 @@ export class ResyncQueue {
     return true;
   }
 
-  /** Whom to request; null: nobody yet. A member that was asked in vain or was overdue lets another go first, and the newest state needs the least. */
+  /** Whom to request; null: nobody yet. A member that was asked in vain or was slow lets another go first, and the newest state needs the least. */
   choose(candidates: readonly NodeId[], cause: 'output' | 'spare', now: Milliseconds): NodeId | null {
     if (now - this.chosenAt < bounds.releaseRetryMs) return null;
     const due = candidates.filter((peer) => cause === 'output' || this.of(peer).backOff.until <= now);
     const isNewer = (a: NodeId, b: NodeId): number => Number(this.of(a).syncedAt > this.of(b).syncedAt);
-    const letDown = (peer: NodeId): number => this.of(peer).asks + Number(this.of(peer).wasOverdue);
+    const letDown = (peer: NodeId): number => this.of(peer).asks + Number(this.wasSlow(peer));
     const [next = null] = due.sort((a, b) => letDown(a) - letDown(b) || isNewer(b, a) - isNewer(a, b));
     if (next !== null) this.chosenAt = now;
     return next;
@@ -186,10 +188,8 @@ export class ResyncQueue {
   }
 
   /** After a resync that has succeeded. */
-  paced({ peer, reason }: Slot, pace: Pace, overdue: boolean): void {
-    const target = this.of(peer);
-    if (reason !== 'fill') target.pace = pace;
-    if (overdue || reason === 'asked') target.wasOverdue = overdue;
+  paced({ peer, reason }: Slot, pace: Pace): void {
+    if (reason !== 'fill') this.of(peer).pace = pace;
   }
 
   succeeded({ peer, reason }: Slot, now: Milliseconds): void {

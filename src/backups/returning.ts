@@ -4,6 +4,7 @@ import { hasMember } from '../guest/in-sync.js';
 import { bounds } from '../lib/bounds.js';
 import type { Returning } from './backup.js';
 import { candidatesOf } from './commit.js';
+import { isSlow, lagOf } from './lag.js';
 import type { BackupsFacts } from './types.js';
 
 export interface Need {
@@ -32,14 +33,14 @@ function approach(backup: Returning, coversAll: boolean, need: Need, { now }: Ba
 }
 
 function stepOfPassive(peer: NodeId, backup: Returning, need: Need, facts: BackupsFacts): Step {
-  const { fed, late, current } = facts.progress.stream;
+  const { fed, current } = facts.progress.stream;
   if (!hasMember(fed, peer)) return 'abort';
-  if (!candidatesOf(facts).includes(peer) || (hasMember(late, peer) && !need.urgent)) return 'defer';
+  if (!candidatesOf(facts).includes(peer) || (isSlow(lagOf(peer, facts)) && !need.urgent)) return 'defer';
   return approach(backup, hasMember(current, peer), need, facts);
 }
 
 function stepOfActive(peer: NodeId, backup: Returning, need: Need, facts: BackupsFacts): Step {
-  const { fed, late, current } = facts.progress.arrears;
+  const { fed, current } = facts.progress.arrears;
   const { since, at } = backup.loaded;
   if (!mayCatchUp(peer, facts)) return 'abort';
   if (!need.current) return null;
@@ -47,7 +48,7 @@ function stepOfActive(peer: NodeId, backup: Returning, need: Need, facts: Backup
   const isSame = facts.peers.some(({ node, whole, syncOp }) => node === peer && whole && syncOp === since);
   const isOverdue = backup.awaited && facts.now - backup.dueAt > bounds.comparedLateMs;
   if (isOverdue && !hasMember(current, peer)) return 'abort';
-  if (isSame && !hasMember(late, peer)) return approach(backup, hasMember(current, peer), need, facts);
+  if (isSame && !isSlow(lagOf(peer, facts))) return approach(backup, hasMember(current, peer), need, facts);
   return facts.now - at > (need.urgent ? bounds.comparedLateMs : bounds.outputHealWaitMaxMs)
     ? 'abort'
     : 'defer';

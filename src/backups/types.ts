@@ -73,7 +73,7 @@ export interface BackupsFacts {
   readonly durable: readonly NodeId[];
   readonly progress: Pick<
     PlaneProgress,
-    'gate' | 'heldSince' | 'heldRule' | 'heldUnsaid' | 'heldDiffering' | 'arrears' | 'stream'
+    'gate' | 'heldSince' | 'heldRule' | 'lagMs' | 'heldDiffering' | 'arrears' | 'stream'
   >;
   readonly peers: readonly PeerFacts[];
   /** Members that were heard from within the election timeout. */
@@ -87,8 +87,7 @@ export interface BackupsFacts {
     readonly peer: NodeId;
     readonly reason: TransferReason;
     readonly startedAt: Milliseconds;
-    /** A resync of another backup would have been done by now. */
-    readonly overdue: boolean;
+    readonly lagMs: Milliseconds;
   }[];
 }
 

@@ -49,6 +49,8 @@ export function planeOptions(
     logEntries: bounds.logEntriesMax,
     ringBytes: log.ringBytes,
     inflightEntries: bounds.inflightEntriesMax,
+    streamLateNs: bounds.streamLateMs * nsPerMs,
+    resyncAfterNs: (bounds.comparedLateMs - bounds.streamLateMs) * nsPerMs,
     heartbeatNs: heartbeatMs * nsPerMs,
     leaseNs: leaseMs * nsPerMs,
     deciderStallNs: config.timing.stallMs * nsPerMs,
@@ -127,7 +129,6 @@ function streamOptions(config: ClusterConfig): Partial<NativeReplicaOptions> {
   if (config.vm.kind !== 'qemu' || !hasStream(config)) return {};
   return {
     streamRingBytes: bounds.streamRingBytes,
-    streamLateNs: bounds.streamLateMs * nsPerMs,
     streamStuckNs: bounds.transferFailingMs * nsPerMs,
     stagedPages: (stagingMiBOf(config.vm) * mebibyte) / bounds.guestPageBytes,
     overshootPages: (bounds.stagingOvershootMiB * mebibyte) / bounds.guestPageBytes,

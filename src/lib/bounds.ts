@@ -411,7 +411,7 @@ export const defaultBounds = {
   // the checkpoint stream
   /** Heartbeats can queue behind so much on a connection. */
   streamRingBytes: 2 ** 20,
-  /** A passive backup leaves the in-sync set when f others have held an epoch for so long without it. */
+  /** A backup with a longer lag leaves the in-sync set (src/backups/lag.ts). */
   streamLateMs: 20,
   /** It returns when it has kept up for so long, or at once if it is needed. */
   streamReturnMs: 1_000,
@@ -445,8 +445,8 @@ export const defaultBounds = {
   transferSettledPages: 256,
   /** A few replies, of a guest that changes few pages meanwhile. */
   transferSettleMs: 3,
-  /** A resync that takes so much longer than that of another backup would is overdue, and the other is tried too. */
-  transferOverdueMs: 100,
+  /** What it costs to resync another backup instead, beyond its pages. */
+  transferSwitchMs: 80,
   transferRoundsMax: 8,
   /** As kCopiedPagesMost in native/plane/transfer/transfer.h. */
   transferCopiedPages: 16_384,

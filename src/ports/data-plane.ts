@@ -384,8 +384,9 @@ export interface PlaneProgress {
   readonly heldSince: number | null;
   /** The last releaseOutput that the next two go by. */
   readonly heldRule: number;
-  /** Of the members that are relied on, as bits: the oldest output that waits lacks them; they have said something else. */
-  readonly heldUnsaid: number;
+  /** By member, as src/backups/lag.ts defines it. */
+  readonly lagMs: readonly number[];
+  /** As bits: the backups of the rule whose output differs. */
   readonly heldDiffering: number;
   /** What `stream` tells of passive backups, for active ones that output has left without. It goes by `heldRule` too. */
   readonly arrears: Followers;

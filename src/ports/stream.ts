@@ -42,8 +42,6 @@ export interface StreamProgress {
   readonly supported: boolean;
   /** Members as bits. They get epochs. */
   readonly fed: number;
-  /** They lack an epoch that f others have held for a while. */
-  readonly late: number;
   /** By `heldRule` output relies on them, and they hold all that has left. */
   readonly current: number;
   /** They held the same epoch as this guest when it took over, and are fed since `viewStartOp`. */
@@ -58,7 +56,7 @@ export interface StreamProgress {
   readonly totals: StreamTotals;
 }
 
-export type Followers = Pick<StreamProgress, 'fed' | 'late' | 'current'>;
+export type Followers = Pick<StreamProgress, 'fed' | 'current'>;
 
 export function isStreamEvent(event: { readonly type: string }): event is StreamEvent {
   return event.type.startsWith('epoch-');

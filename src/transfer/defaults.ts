@@ -19,7 +19,7 @@ export function transferOptions(self: NodeId, fabric?: 'shm' | 'tcp' | 'verbs'):
     healEveryMs: bounds.transferHealEveryMs,
     settledPages: bounds.transferSettledPages,
     settleMs: bounds.transferSettleMs,
-    overdueMs: bounds.transferOverdueMs,
+    switchMs: bounds.transferSwitchMs,
     failingMs: bounds.transferFailingMs,
     sliceMiB: bounds.transferSliceMiB,
     copiedPages: bounds.transferCopiedPages,

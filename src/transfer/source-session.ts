@@ -50,8 +50,8 @@ export class Session extends SourceSession<Phase, Extract<TransferMessage, { typ
   begunPages = 0;
   /** When delivery stopped behind the vm-sync. */
   heldAt: Milliseconds = 0;
-  /** A resync of another backup would have been done by now. */
-  overdue = false;
+  /** A resync of another backup would have been done so long ago. */
+  lagMs: Milliseconds = 0;
   disks = noDisks;
   /** Of disks that were compared (`checked`). */
   damage: DiskDamage = { pages: 0, first: [], next: 0 };
@@ -98,7 +98,7 @@ export interface SourceStatus {
   readonly pendingPages: number;
   readonly disks: DiskProgress;
   readonly startedAt: Milliseconds;
-  readonly overdue: boolean;
+  readonly lagMs: Milliseconds;
   readonly lane: number;
   readonly generation: number | null;
   readonly throttle: number;
@@ -122,7 +122,7 @@ export function statusOf(s: Session): SourceStatus {
     pendingPages: s.pendingPages,
     disks: s.disks,
     startedAt: s.startedAt,
-    overdue: s.overdue,
+    lagMs: s.lagMs,
     lane: s.lane,
     generation: s.generation,
     throttle: s.throttle,

@@ -16,6 +16,7 @@ import type { Branch } from '../wire/disk-history.js';
 import { delaysClients, nextRound, nextSpareRound } from './convergence.js';
 import { memoryDeadline } from './defaults.js';
 import { RepairSlices } from './repair-slices.js';
+import { isSlow } from '../backups/lag.js';
 import { freeLanes, isUrgent, reasonOf, ResyncQueue } from '../backups/resync-queue.js';
 import type { Slot } from '../backups/resync-queue.js';
 import { concerns, sourceNoMore } from './session.js';
@@ -29,6 +30,8 @@ import type { PauseParts, SourceEffect, SourceEvent, TransferOptions, TransferRe
 const mayYield: readonly Phase[] = ['opening', 'offering', 'copying', 'settling'];
 
 const longWork: readonly TransferReason[] = ['fill', 'checked', 'mended'];
+
+const isBrief = (reason: TransferReason): boolean => reason === 'asked' || reason === 'turn';
 
 const linkTooSlow = 'its link is too slow for what the guest writes';
 
@@ -100,7 +103,11 @@ export class TransferSource {
 
   /** Output is better off with a resync of others, so the guest is neither throttled nor kept waiting for this member. */
   isOutpaced(peer: NodeId, now: Milliseconds): boolean {
-    return this.queue.isOutpaced(peer, this.usable(now), this.peers.length);
+    const isBusy = (one: NodeId): boolean =>
+      this.setting.verifying() === one ||
+      this.sessions.some((s) => s.peer === one && (!isBrief(s.reason) || isSlow(s.lagMs)));
+    const faster = this.usable(now).filter((one) => !this.queue.wasSlow(one) && !isBusy(one));
+    return this.queue.wasSlow(peer) && faster.length >= this.peers.length / 2;
   }
 
   step(event: SourceEvent, out: SourceEffect[]): void {
@@ -158,14 +165,16 @@ export class TransferSource {
       .map(({ node }) => node);
   }
 
-  private isOverdue({ peer, reason, startedAt, begunPages }: Session, now: Milliseconds): boolean {
-    if (reason !== 'asked' && reason !== 'turn') return false;
-    const spentMs = now - startedAt - this.options.overdueMs;
-    return this.usable(now).some((one) => one !== peer && this.queue.expectedMs(one, begunPages) < spentMs);
+  private lagOf({ peer, reason, startedAt, begunPages }: Session, now: Milliseconds): Milliseconds {
+    if (!isBrief(reason)) return 0;
+    const others = this.usable(now).filter((one) => one !== peer);
+    const bestMs = Math.min(...others.map((one) => this.queue.expectedMs(one, begunPages)));
+    return Math.max(now - startedAt - this.options.switchMs - bestMs, 0);
   }
 
   /** Output no longer waits for it. */
   private relieve(s: Session): void {
+    this.queue.lagged(s, s.lagMs);
     if (s.reason !== 'asked' || !this.queue.relieve(s.peer)) return;
     s.reason = 'turn';
     this.throttle(s, 0);
@@ -207,7 +216,7 @@ export class TransferSource {
       return this.finish(s, now);
     const why = s.whyStuck(now, peer);
     if (why !== null) return this.lose(s, now, why);
-    s.overdue = this.isOverdue(s, now);
+    s.lagMs = this.lagOf(s, now);
     s.retryOffer(now, this.out);
     this.propose(s, now);
   }
@@ -354,7 +363,6 @@ export class TransferSource {
   private onCollected(s: Session, now: Milliseconds, pages: number): void {
     s.pendingPages += pages;
     const outpaced = this.isOutpaced(s.peer, now);
-    if (outpaced && s.phase === 'copying') this.relieve(s);
     const spare =
       !isUrgent(s.reason) &&
       (outpaced || this.peers.some(({ node, spare }) => node === s.peer && spare === true));
@@ -428,7 +436,7 @@ export class TransferSource {
     s.roundMs = Math.max(0, now - s.stepAt - (this.options.roundLatencyMs ?? 0));
     if (figures.sent >= this.options.settledPages) {
       s.slowestPageMs = Math.max(s.slowestPageMs, s.roundMs / figures.pages);
-      this.queue.measured(s.peer, (now - s.stepAt) / figures.sent);
+      this.queue.measured(s.peer, (now - s.stepAt) / figures.pages);
     }
     this.advance(s, now);
     this.out.push({ type: 'collect', session: s.id });
@@ -488,8 +496,9 @@ export class TransferSource {
     const own = recordOf(s, s.close(null, now, this.out));
     const record = s.slice === 0 ? own : this.slices.finished(own, s.slice);
     this.queue.succeeded(s, now);
-    this.queue.paced(s, paceOf(s, now), s.overdue);
-    for (const other of this.sessions) if (other !== s && other.overdue) this.relieve(other);
+    this.queue.paced(s, paceOf(s, now));
+    this.queue.lagged(s, s.lagMs);
+    for (const other of this.sessions) if (other !== s && isSlow(other.lagMs)) this.relieve(other);
     if (record.continues === true) this.queue.request(s.peer, 'mended');
     else if (s.reason === 'mended') this.differing.delete(s.peer);
     this.end(s, record);

@@ -35,7 +35,8 @@ export interface TransferOptions extends QueueOptions {
   readonly settleMs: Milliseconds;
   /** What a round spends on round trips, however few pages it has. Absent: nothing. */
   readonly roundLatencyMs?: Milliseconds;
-  readonly overdueMs: Milliseconds;
+  /** What it costs to resync another backup instead, beyond its pages. */
+  readonly switchMs: Milliseconds;
   readonly roundsMax: number;
   /** A last round of at most so many pages is made from a copy of them, while the guest runs again. */
   readonly copiedPages: number;

@@ -3,7 +3,7 @@
  * separated by semicolons, and is followed by a tick.
  *
  *   members N                      whenUnprotected serve|hold    fed|continued|late|current MEMBER...
- *   inherits MEMBER...             guests MEMBER=OP...           away|lively|failing|differ|unsaid|lacks|overdue MEMBER...
+ *   inherits MEMBER...             guests MEMBER=OP...           away|lively|failing|differ|lacks|overdue MEMBER...
  *   capture MEMBER OP [passive] [turn]     load MEMBER COVERED   abort|relieve MEMBER
  *   output waits|leaves            commit                        pass MS        unlogged
  *   settled [passive]              all backups are in sync, member m since op 10m with output m covered
@@ -16,12 +16,12 @@ import { noStream, plainPeer } from '../support/peer-facts.js';
 
 const view = 3;
 const viewStartOp = 100;
+const slowMs = 21;
 const lists = [
   'away',
   'lively',
   'failing',
   'differ',
-  'unsaid',
   'lacks',
   'overdue',
   'fed',
@@ -132,7 +132,7 @@ export class Primary {
   }
 
   private tick(): void {
-    const { away, failing, lively, differ, unsaid, fed, continued, late, current } = this.facts;
+    const { away, failing, lively, differ, fed, continued, late, current } = this.facts;
     const { committed, unlogged, whenUnprotected, heldSince } = this;
     const peers = this.backups.map((node): PeerFacts => {
       const { op = 0, passive = false } = this.guests.get(node) ?? {};
@@ -155,7 +155,6 @@ export class Primary {
     const masks = {
       fed: maskOf(fed),
       continued: maskOf(continued),
-      late: maskOf(late),
       current: maskOf(current),
     };
     const stream = { ...noStream, ...masks, viewStartOp };
@@ -163,11 +162,11 @@ export class Primary {
       heldSince,
       heldRule: this.rule,
       heldDiffering: maskOf(differ),
-      heldUnsaid: maskOf(unsaid),
+      lagMs: [0, ...this.backups].map((node) => (late.includes(node) ? slowMs : 0)),
     };
     const sessions = [...this.sessions].map(([peer, { op, turn, startedAt }]) => {
-      const overdue = this.facts.overdue.includes(peer);
-      return { session: op, peer, reason: turn ? 'turn' : 'asked', startedAt, overdue } as const;
+      const lagMs = this.facts.overdue.includes(peer) ? slowMs : 0;
+      return { session: op, peer, reason: turn ? 'turn' : 'asked', startedAt, lagMs } as const;
     });
     const facts = {
       view,

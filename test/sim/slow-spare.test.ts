@@ -135,7 +135,11 @@ void t.test('a planted fault is caught: it returns before it has caught up', asy
     (progress) =>
       function (this: NativePlane) {
         const real = progress.call(this);
-        return { ...real, arrears: { ...real.arrears, late: 0, current: real.arrears.fed } };
+        return {
+          ...real,
+          lagMs: real.arrears.fed === 0 ? real.lagMs : [],
+          arrears: { ...real.arrears, current: real.arrears.fed },
+        };
       },
   );
   t.teardown(takeOut);

@@ -7,7 +7,6 @@ export const plainPeer = { booting: false, precious: false, reserved: false, any
 export const noStream: StreamProgress = {
   supported: false,
   fed: 0,
-  late: 0,
   current: 0,
   continued: 0,
   viewStartOp: 0,

@@ -33,8 +33,9 @@ function resyncSlow(
     reachable: node === slow || fastIsReachable,
   }));
   source.step({ type: 'tick', now, view: 1, able: true, peers }, effects);
-  source.queue.measured(fast, 0.02);
+  source.queue.lagged({ peer: slow, lane: 0, reason: 'asked' }, 1000);
   step({ type: 'request', peer: slow, reason: cause });
+  step({ type: 'tick', view: 1, able: true, peers });
   const { session } = source.running[0]!;
   step({ type: 'opened', session, inbox: none });
   step({
@@ -51,8 +52,8 @@ function resyncSlow(
   return { throttled, reason: source.running[0]?.reason, outpaced: source.isOutpaced(slow, now) };
 }
 
-void t.test('a resync for output is relieved once its link turns out slow', async (t) => {
-  t.same(resyncSlow('output'), { throttled: false, reason: 'turn', outpaced: true });
+void t.test('a backup that was slow throttles nothing, even while no other is in sync', async (t) => {
+  t.same(resyncSlow('spare'), { throttled: false, reason: 'turn', outpaced: true });
 });
 
 void t.test('but not if it is the only backup left, or an operator waits', async (t) => {
@@ -97,16 +98,17 @@ void t.test('a link that has just turned slow is noticed during the first round'
   };
   pass(0);
   for (const peer of [fast, slow])
-    source.queue.paced({ peer, lane: 0, reason: 'turn' }, { pageMs: 0.02, closingMs: 0 }, false);
+    source.queue.paced({ peer, lane: 0, reason: 'turn' }, { pageMs: 0.02, closingMs: 0 });
 
   const first = begin(slow);
-  pass(0.02 * pages + bounds.transferOverdueMs);
-  t.match(source.running, [{ overdue: false }], 'not while the other would need as long');
-  pass(1);
-  t.match(source.running, [{ overdue: true }]);
+  pass(0.02 * pages + bounds.transferSwitchMs);
+  t.match(source.running, [{ lagMs: 0 }], 'not while the other would need as long');
+  pass(21);
+  t.match(source.running, [{ lagMs: 21 }]);
 
   complete(fast, begin(fast), 18);
   t.match(source.running, [{ peer: slow, reason: 'turn' }], 'the faster resync relieves it');
+  t.ok(source.isOutpaced(slow, now));
   complete(slow, first, 19);
   t.same(source.running, []);
   t.equal(source.queue.choose([slow, fast], 'output', now), fast, 'its newer state does not make it first');

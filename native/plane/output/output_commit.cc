@@ -69,17 +69,17 @@ void OutputCommit::NoteArrears(const HeldOutput::Waiting& one) {
   }
 }
 
-void OutputCommit::FillArrears(FollowersSnapshot* snapshot) const {
+void OutputCommit::FillArrears(PlaneSnapshot* snapshot) const {
   for (PeerId peer = 0; peer < kMaxMembers; ++peer) {
     const Arrears& arrears = arrears_[peer];
     if (!arrears.payable() || comparison_.Differs(peer, arrears.since())) continue;
     const uint32_t bit = 1U << peer;
-    snapshot->fed |= bit;
-    if (arrears.Age(parts_.clock->Now()) > parts_.options->stream_late) snapshot->late |= bit;
+    snapshot->arrears.fed |= bit;
+    snapshot->lag[peer] = arrears.Age(parts_.clock->Now());
     // Frames that were released before the rule may not have left yet.
     const Relied* one = Find(peer);
     if (one != nullptr && one->since == arrears.since() && arrears.paid() && held_.Front().empty())
-      snapshot->current |= bit;
+      snapshot->arrears.current |= bit;
   }
 }
 
@@ -202,8 +202,30 @@ int OutputCommit::Release(Nanoseconds now) {
     frames += 1 + static_cast<int>(SegmentsOf(one.frame) / 4);
     held_.Remove(one.position, now);
   }
-  may_release_ = false;
+  if (std::exchange(may_release_, false)) NoteBehind(now);
   return frames;
+}
+
+bool OutputCommit::Lacks(const Relied& backup, const HeldOutput::Waiting& one) const {
+  return one.number > CoveredBy(backup) && !comparison_.HasSaid(backup.peer, backup.since, one.place);
+}
+
+void OutputCommit::NoteBehind(Nanoseconds now) {
+  const auto before = std::exchange(behind_since_, {});
+  const size_t needed = parts_.replication->quorum() - 1;
+  uint64_t at = held_.first();
+  HeldOutput::Waiting oldest{};
+  if (rule_.relied.size() <= needed || !held_.Next(&at, &oldest)) return;
+  // One whose resync is still on its way covers nothing.
+  const auto is_ahead = [&](const Relied& one) {
+    const bool loaded = Executes(one) || streamed_[one.peer].since == one.since;
+    return (loaded || oldest.number > one.covered) && !Lacks(one, oldest) &&
+           !comparison_.Differs(one.peer, one.since);
+  };
+  if (std::cmp_less(std::ranges::count_if(rule_.relied, is_ahead), needed)) return;
+  for (const Relied& one : rule_.relied) {
+    if (Lacks(one, oldest)) behind_since_[one.peer] = before[one.peer] != 0 ? before[one.peer] : now;
+  }
 }
 
 void OutputCommit::GuestEnds() {
@@ -355,19 +377,22 @@ void OutputCommit::FillSnapshot(PlaneSnapshot* s) const {
   s->held_dropped = held_.dropped() + receipts_.dropped();
   std::ranges::copy(held_.waits(), s->held_waits.begin());
   s->held_rule = rule_.number;
-  s->arrears = {};
-  FillArrears(&s->arrears);
+  FillArrears(s);
   uint64_t at = held_.first();
   HeldOutput::Waiting oldest{};
   const bool waits = held_.Next(&at, &oldest);
-  const bool unlikely = oldest.place.flow == 0 && parts_.clock->Now() - held_.since() > kUnlikely;
+  const Nanoseconds now = parts_.clock->Now();
+  const Nanoseconds held = now - held_.since();
   for (const Relied& one : rule_.relied) {
-    const bool lacks = waits && oldest.number > CoveredBy(one) &&
-                       !comparison_.HasSaid(one.peer, one.since, oldest.place);
-    const bool unmatchable = lacks && last_unmatchable_ > std::max(one.covered, held_.until());
-    const uint32_t bit = 1U << one.peer;
-    if (lacks) (unlikely ? s->held_differing : s->held_unsaid) |= bit;
-    if (unmatchable || comparison_.Differs(one.peer, one.since)) s->held_differing |= bit;
+    const bool lacks = waits && Lacks(one, oldest);
+    const bool unmatchable = last_unmatchable_ > std::max(one.covered, held_.until()) ||
+                             (oldest.place.flow == 0 && held > kUnlikely);
+    if ((lacks && unmatchable) || comparison_.Differs(one.peer, one.since))
+      s->held_differing |= 1U << one.peer;
+    if (!lacks) continue;
+    const Nanoseconds since = behind_since_[one.peer];
+    s->lag[one.peer] = std::max({s->lag[one.peer], since == 0 ? 0 : std::min(now - since, held),
+                                 held - parts_.options->resync_after});
   }
 }
 

@@ -106,7 +106,9 @@ class OutputCommit {
   // Output stops waiting for this backup.
   void BeginArrears(const Relied& one);
   void NoteArrears(const HeldOutput::Waiting& one);
-  void FillArrears(FollowersSnapshot* snapshot) const;
+  void FillArrears(PlaneSnapshot* snapshot) const;
+  [[nodiscard]] bool Lacks(const Relied& backup, const HeldOutput::Waiting& one) const;
+  void NoteBehind(Nanoseconds now);
   // Where marks tell of this frame.
   [[nodiscard]] OutputPlace PlaceOf(Frame frame);
   // No other guest will produce the next frame, so it needs a checkpoint soon.
@@ -136,6 +138,8 @@ class OutputCommit {
   uint32_t executing_ = 0;
   Given told_;  // to `listener_`, of the guest here
   std::array<Arrears, kMaxMembers> arrears_;
+  // Since when each has lacked the oldest held frame although f others cover it; 0: it does not.
+  std::array<Nanoseconds, kMaxMembers> behind_since_{};
   Op safe_input_ = 0;  // as of the last Release
   Op since_ = 0;
   uint64_t captured_ = 0;

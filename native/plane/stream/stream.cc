@@ -90,9 +90,10 @@ Nanoseconds Stream::NextDeadline(Nanoseconds now) const {
   return standby_ == nullptr ? next : std::min(next, standby_->NextDeadline(now));
 }
 
-void Stream::FillSnapshot(StreamSnapshot* snapshot) const {
+void Stream::FillSnapshot(PlaneSnapshot* plane) const {
+  StreamSnapshot* snapshot = &plane->stream;
   const GuestPort& port = *parts_.port;
-  sender_.FillSnapshot(snapshot, sender_.streaming() ? clock_->Now() : 0);
+  sender_.FillSnapshot(plane, sender_.streaming() ? clock_->Now() : 0);
   snapshot->lineage = history_.lineage();
   snapshot->disks_hang = standby_ != nullptr && standby_->disks_hang();
   snapshot->must_replay =

@@ -48,7 +48,8 @@ class Stream {
   [[nodiscard]] std::span<std::byte> memory() const { return sender_.memory(); }
   [[nodiscard]] bool active() const { return sender_.streaming() || standby_ != nullptr; }
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
-  void FillSnapshot(StreamSnapshot* snapshot) const;
+  // After the port has.
+  void FillSnapshot(PlaneSnapshot* plane) const;
 
  private:
   void Answer(const Status& status);

@@ -49,7 +49,8 @@ std::vector<PageRun> RangesOf(const Checkpoint& checkpoint, const GuestShape& sh
 
 }  // namespace
 
-StreamSender::StreamSender(const StreamParts& parts) : parts_(parts), memory_((channel().size().budget / 4 + 1) * kPageBytes) {
+StreamSender::StreamSender(const StreamParts& parts)
+    : parts_(parts), memory_((channel().size().budget / 4 + 1) * kPageBytes) {
   const size_t places = parts.options->members + parts.options->spare_members;
   feeds_.reserve(places);
   for (size_t peer = 0; peer < places; ++peer)
@@ -155,8 +156,8 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds now) {
   const bool anchor =
       history.disks_written() && now - anchored_at_ >= parts_.options->stream_anchor;
   if (anchor) anchored_at_ = now;
-  const bool unflushed = (taken_.unflushed || parts_.options->ignores_flushes) &&
-                         AllFeeds(&StreamFeed::paces);
+  const bool unflushed =
+      (taken_.unflushed || parts_.options->ignores_flushes) && AllFeeds(&StreamFeed::paces);
   op_ = port.delivered_op();
   header_ = {.bytes = 0,
              .branch = branch_,
@@ -169,7 +170,8 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds now) {
   history.Complete(header_);
   for (const PageRun range : zeroed_) PageEncoder::AppendRange(range, &bytes);
   encoding_ = std::make_shared<Epoch>();
-  encoding_->records = std::make_unique<EpochRecords>(&memory_, parts_.options->stream_ring_bytes, bytes, taken_.pages.size());
+  encoding_->records = std::make_unique<EpochRecords>(&memory_, parts_.options->stream_ring_bytes,
+                                                      bytes, taken_.pages.size());
   encoding_->number = header_.number;
   encoding_->op = op_;
   encoding_->load = load;
@@ -191,7 +193,8 @@ void StreamSender::Encode(Nanoseconds now) {
   const size_t first = encoded_pages_;
   const size_t until = std::min(first + kPagesPerRound, taken_.pages.size());
   records.Append(encoder_->Encode(std::span(taken_.pages).subspan(first, until - first),
-                        taken_.contents + first * kPageBytes, parts_.history->shape(), records.room()));
+                                  taken_.contents + first * kPageBytes, parts_.history->shape(),
+                                  records.room()));
   encoded_pages_ = until;
   channel().FreeOvershoot(first, until);
   if (encoded_pages_ < taken_.pages.size()) return;
@@ -320,15 +323,17 @@ Nanoseconds StreamSender::NextDeadline(Nanoseconds now) const {
   return holds_disks_until_ != 0 ? holds_disks_until_ : now + kSecond;
 }
 
-void StreamSender::FillSnapshot(StreamSnapshot* snapshot, Nanoseconds now) const {
+void StreamSender::FillSnapshot(PlaneSnapshot* plane, Nanoseconds now) const {
+  StreamSnapshot* snapshot = &plane->stream;
   snapshot->supported = channel().supported() && parts_.options->stream_ring_bytes > 0;
   snapshot->totals = totals_;
   snapshot->fed = Fed();
-  snapshot->late = Late(now);
   snapshot->view_start = parts_.port->view_start();
   for (const StreamFeed& feed : feeds_) {
     if (!feed.joined()) continue;
     const uint32_t bit = 1U << feed.peer();
+    // It produces no output, so only epochs count.
+    plane->lag[feed.peer()] = std::max<Nanoseconds>(feed.Lag(now), 0);
     if (feed.continued()) snapshot->continued |= bit;
     // The guest here may have input that no log has, so only one of its own epochs will do.
     if (!feed.inherited() && parts_.port->commit()->HoldsAllReleased(feed.peer()))

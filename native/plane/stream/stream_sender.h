@@ -31,7 +31,7 @@ class StreamSender {
   [[nodiscard]] std::span<std::byte> memory() const { return memory_.mapping(); }
   [[nodiscard]] bool streaming() const { return branch_ != 0; }
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
-  void FillSnapshot(StreamSnapshot* snapshot, Nanoseconds now) const;
+  void FillSnapshot(PlaneSnapshot* plane, Nanoseconds now) const;
 
  private:
   // Before a backup joins. Unless the stream runs, it begins with the branch `since`.

@@ -91,6 +91,7 @@ export interface NativePlaneOptions {
   /** The checkpoint stream, as PlaneOptions has it. Without a ring this replica takes no part. */
   readonly streamRingBytes?: number;
   readonly streamLateNs?: number;
+  readonly resyncAfterNs?: number;
   readonly streamStuckNs?: number;
   readonly streamAnchorNs?: number;
   /** Below 2^48, random: nobody outside may choose where a table keeps its flow. */

@@ -27,10 +27,8 @@ export const progressFields = [
   'behind',
   'heldSinceNs',
   'heldRule',
-  'heldUnsaid',
   'heldDiffering',
   'arrearsFed',
-  'arrearsLate',
   'arrearsCurrent',
   'askedSinceNs',
   'refusesSinceNs',
@@ -40,7 +38,6 @@ export const progressFields = [
   'leftWaitNs',
   'streamSupported',
   'streamFed',
-  'streamLate',
   'streamCurrent',
   'streamContinued',
   'viewStartOp',
@@ -84,10 +81,12 @@ export function readProgress(numbers: Float64Array): PlaneProgress {
   const acked: (number | null)[] = [];
   const wordsAt: (number | null)[] = [];
   const beaconAt: number[] = [];
+  const lagMs: number[] = [];
   for (let index = progressFields.length; acked.length < progressMembers; index++) {
     acked.push(of(index) < 0 ? null : of(index));
     wordsAt.push(timeOf(of(index + progressMembers)));
     beaconAt.push(of(index + 2 * progressMembers) / nsPerMs);
+    lagMs.push(of(index + 3 * progressMembers) / nsPerMs);
   }
   const heardAt = of(at.heardAtNs) / nsPerMs;
   return {
@@ -113,9 +112,9 @@ export function readProgress(numbers: Float64Array): PlaneProgress {
     behind: of(at.behind) !== 0,
     heldSince: timeOf(of(at.heldSinceNs)),
     heldRule: of(at.heldRule),
-    heldUnsaid: of(at.heldUnsaid),
+    lagMs,
     heldDiffering: of(at.heldDiffering),
-    arrears: { fed: of(at.arrearsFed), late: of(at.arrearsLate), current: of(at.arrearsCurrent) },
+    arrears: { fed: of(at.arrearsFed), current: of(at.arrearsCurrent) },
     askedSince: timeOf(of(at.askedSinceNs)),
     refusesSince: timeOf(of(at.refusesSinceNs)),
     forced: of(at.forced) !== 0,
@@ -135,7 +134,6 @@ function readStream(of: (index: number) => number): PlaneProgress['stream'] {
   return {
     supported: of(at.streamSupported) !== 0,
     fed: of(at.streamFed),
-    late: of(at.streamLate),
     current: of(at.streamCurrent),
     continued: of(at.streamContinued),
     viewStartOp: of(at.viewStartOp),
@@ -152,5 +150,5 @@ function readStream(of: (index: number) => number): PlaneProgress['stream'] {
 }
 
 export function progressBuffer(): Float64Array {
-  return new Float64Array(progressFields.length + 3 * progressMembers);
+  return new Float64Array(progressFields.length + 4 * progressMembers);
 }
