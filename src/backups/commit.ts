@@ -113,13 +113,26 @@ export function hasWaitedLong(facts: BackupsFacts): boolean {
   return heldMs(facts) > (candidatesOf(facts).length === 0 ? bounds.comparedLateMs : bounds.releaseAloneMs);
 }
 
+/** Every backup that could join the set has all its memory compared first, which takes seconds for each GiB. */
+export function waitsInVain(backups: Backups, facts: BackupsFacts): boolean {
+  const missing = candidatesOf(facts).filter((peer) => backups.get(peer)?.state !== 'in-sync');
+  const comparesAll = (peer: NodeId): boolean =>
+    facts.sessions.some((one) => one.peer === peer && one.comparesAll);
+  return isSlow(heldMs(facts)) && missing.length > 0 && missing.every(comparesAll);
+}
+
 /** Whether a set of `inSync` backups will do. Fewer than are needed do only after failures, and never fewer than `plan.least`. */
-export function maySettle(inSync: number, backups: Backups, wasAlone: boolean, facts: BackupsFacts): boolean {
+export function maySettle(
+  inSync: number,
+  backups: Backups,
+  needsNoWait: boolean,
+  facts: BackupsFacts,
+): boolean {
   if (inSync >= neededOf(facts)) return true;
   const isComing = ([peer, backup]: [NodeId, Backup]): boolean =>
     incomingOf(backup) === null
       ? backup.state === 'returning' && backup.loaded.kind === 'active'
       : isAwaited(backup) || facts.plan.healthy.includes(peer);
   const resyncs = [...backups].some(isComing);
-  return (wasAlone || hasWaitedLong(facts)) && !resyncs && inSync >= facts.plan.least;
+  return (needsNoWait || hasWaitedLong(facts)) && !resyncs && inSync >= facts.plan.least;
 }

@@ -20,6 +20,7 @@ import {
   maySettle,
   neededOf,
   ruleOf,
+  waitsInVain,
   whyLagging,
 } from './commit.js';
 import { isSlow, lagOf } from './lag.js';
@@ -238,7 +239,8 @@ export class BackupsCore {
   private settle(facts: BackupsFacts): void {
     const inSync = this.peersIn('in-sync');
     const wasAlone = this.named?.length === 0 && ![...this.backups.values()].some(isMember);
-    if (!maySettle(inSync.length, this.backups, wasAlone, facts)) return;
+    const needsNoWait = wasAlone || (this.named === null && waitsInVain(this.backups, facts));
+    if (!maySettle(inSync.length, this.backups, needsNoWait, facts)) return;
     assert(inSync.length >= facts.plan.least, 'only failures make the in-sync set smaller');
     if (this.named !== null) this.named = [...new Set([...this.named, ...inSync])];
     this.publishRule();

@@ -88,6 +88,8 @@ export interface BackupsFacts {
     readonly reason: TransferReason;
     readonly startedAt: Milliseconds;
     readonly lagMs: Milliseconds;
+    /** The two guests share no known state, so all memory in use is compared. */
+    readonly comparesAll: boolean;
   }[];
 }
 

@@ -108,6 +108,8 @@ export interface SourceStatus {
   readonly passive: boolean;
   /** The two have turned out to share no state, so all of the disks is compared. */
   readonly full: boolean;
+  /** The same for the memory in use. */
+  readonly comparesAll: boolean;
 }
 
 export function statusOf(s: Session): SourceStatus {
@@ -128,6 +130,7 @@ export function statusOf(s: Session): SourceStatus {
     throttle: s.throttle,
     staged: s.offer?.keep ?? true,
     passive: s.offer?.stream?.passive ?? false,
+    comparesAll: s.accepted && !s.based,
     full: s.accepted && !s.based && (s.generation ?? 0) === 0,
   };
 }

@@ -4,7 +4,7 @@
  *
  *   members N                      whenUnprotected serve|hold    fed|continued|late|current MEMBER...
  *   inherits MEMBER...             guests MEMBER=OP...           away|lively|failing|differ|lacks|overdue MEMBER...
- *   capture MEMBER OP [passive] [turn]     load MEMBER COVERED   abort|relieve MEMBER
+ *   capture MEMBER OP [passive] [turn]     load MEMBER COVERED   compare|abort|relieve MEMBER
  *   output waits|leaves            commit                        pass MS        unlogged
  *   settled [passive]              all backups are in sync, member m since op 10m with output m covered
  */
@@ -89,6 +89,8 @@ export class Primary {
     else if (verb === 'inherits') this.committed = { members: numbers, count: 5, view: view - 1 };
     else if (verb === 'guests') this.setGuests(words);
     else if (verb === 'capture') this.capture(peer, value, words);
+    else if (verb === 'compare')
+      this.sessions.set(peer, { op: 0, passive: false, turn: false, startedAt: this.now });
     else if (verb === 'load') this.load(peer, value);
     else if (verb === 'abort') this.sessions.delete(peer);
     else if (verb === 'relieve') this.sessions.get(peer)!.turn = true;
@@ -166,7 +168,14 @@ export class Primary {
     };
     const sessions = [...this.sessions].map(([peer, { op, turn, startedAt }]) => {
       const lagMs = this.facts.overdue.includes(peer) ? slowMs : 0;
-      return { session: op, peer, reason: turn ? 'turn' : 'asked', startedAt, lagMs } as const;
+      return {
+        session: op,
+        peer,
+        reason: turn ? 'turn' : 'asked',
+        startedAt,
+        lagMs,
+        comparesAll: op === 0,
+      } as const;
     });
     const facts = {
       view,
