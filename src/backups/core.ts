@@ -56,6 +56,10 @@ export class BackupsCore {
     return this.entries.pending(committed);
   }
 
+  stateOf(peer: NodeId): Backup['state'] {
+    return this.of(peer).state;
+  }
+
   step(event: BackupsEvent, effects: BackupsEffect[]): void {
     this.effects = effects;
     if (event.type === 'tick') this.tick(event);
@@ -246,7 +250,8 @@ export class BackupsCore {
     this.publishRule();
     if (!this.entries.become([this.self, ...inSync], facts, this.effects)) return;
     this.named = inSync;
-    for (const [peer, backup] of this.backups) if (backup.state === 'leaving') this.exclude(peer, backup, facts);
+    for (const [peer, backup] of this.backups)
+      if (backup.state === 'leaving') this.exclude(peer, backup, facts);
   }
 
   private exclude(peer: NodeId, { loaded, incoming }: Member, facts: BackupsFacts): void {
@@ -276,7 +281,9 @@ export class BackupsCore {
     // Beside a resync that takes long another backup is tried. A member of the set waits for none outside of it.
     const recent = sessions.filter(
       ({ reason, startedAt, lagMs }) =>
-        (reason === 'asked' || reason === 'turn') && !isSlow(lagMs) && now - startedAt < bounds.releaseAloneMs,
+        (reason === 'asked' || reason === 'turn') &&
+        !isSlow(lagMs) &&
+        now - startedAt < bounds.releaseAloneMs,
     );
     const isNamed = (peer: NodeId): boolean => committed?.members.includes(peer) ?? true;
     if (!recent.some(({ peer }) => isNamed(peer)))

@@ -3,6 +3,9 @@
  *
  * Most services are not deterministic, so backups begin passive. What active ones cost cannot be measured meanwhile: they
  * are tried, and less often after each trial that fails. Active backups that come to cost more are passive within a second.
+ *
+ * A trial begins with one backup, the canary, while f others stay passive. If its guest is slow or diverges, output leaves
+ * without it, so clients wait for no resync.
  */
 import type { Milliseconds } from '../consensus/types.js';
 import type { BackupSetting } from '../lib/release-mode.js';
@@ -47,6 +50,9 @@ export type BackupMode =
   | { readonly mode: 'active'; readonly reason: CommonReason | 'trial' | BackupObstacle }
   | { readonly mode: 'passive'; readonly reason: CommonReason };
 
+/** `needed`: fewer than f other backups are passive and in sync. */
+export type CanaryState = 'needed' | 'in-sync' | 'behind' | 'diverged';
+
 export interface CostSample {
   readonly now: Milliseconds;
   /** Running totals: frames that have left, and how long they were held. */
@@ -59,6 +65,7 @@ export interface CostSample {
   readonly bytes: number;
   /** Backups are joining or changing their kind, so the hold time says nothing of either. */
   readonly unsettled: boolean;
+  readonly canary: CanaryState;
   readonly obstacle: BackupObstacle | null;
 }
 
@@ -66,6 +73,8 @@ export interface CostSample {
 const costly = { windows: 3, of: 5, factor: 1.25, factorWhileCold: 5 } as const;
 /** A trial fails below this share of the output rate: active backups may take CPU time from the primary. */
 const rateKept = 0.9;
+/** The canary may be out of sync for so many times `trialWindows`. */
+const canaryPatience = 4;
 /** Of what is written beyond `trialWriteMiBPerMs`. */
 const writes = { toleratedMiB: 16, rememberedMiB: 64 } as const;
 /** The weight of one window in the cost of passive backups. */
@@ -80,6 +89,8 @@ export class BackupModePolicy {
   /** Frames per ms: smoothed while backups were passive, and the mean of a trial. */
   private passiveRate = 0;
   private trialRate = 0;
+  /** The windows in which it was out of sync; null: no trial is at that stage. */
+  private canaryBehind: number | null = null;
   private obstacle: BackupObstacle | null = null;
   private window: CostSample | null = null;
   /** Whether each of the last windows was costly. */
@@ -106,6 +117,11 @@ export class BackupModePolicy {
     return barred ? { mode: 'active', reason: this.obstacle! } : this.chosen;
   }
 
+  /** Of the backups, only the canary is to be active. */
+  get triesCanary(): boolean {
+    return this.canaryBehind !== null && this.obstacle === null;
+  }
+
   /** Active backups have proved cheaper, here or under an earlier primary. */
   get choseActive(): boolean {
     const { mode, reason } = this.chosen;
@@ -122,14 +138,19 @@ export class BackupModePolicy {
     this.obstacle = sample.obstacle;
     if (this.setting !== 'auto') return;
     this.countWrites(sample);
+    if (this.triesCanary && ['needed', 'diverged'].includes(sample.canary)) this.giveUpActive();
     const skipped = sample.unsettled || sample.obstacle !== null;
     if (!skipped && window !== null && sample.now - window.now < this.options.windowMs) return;
     this.window = skipped ? null : sample;
     if (skipped || window === null || sample.frames === window.frames) return;
     const frames = sample.frames - window.frames;
     const [meanMs, rate] = [(sample.heldMs - window.heldMs) / frames, frames / (sample.now - window.now)];
+    if (this.canaryBehind !== null && sample.canary === 'behind') {
+      if (++this.canaryBehind > canaryPatience * this.options.trialWindows) this.giveUpActive();
+      return;
+    }
     this.windows++;
-    if (this.chosen.mode === 'passive') this.judgePassive(meanMs, rate);
+    if (this.chosen.mode === 'passive') this.judgePassive(meanMs, rate, sample.canary);
     else if (this.chosen.reason === 'trial') this.judgeTrial(meanMs, rate);
     else if (this.isCostly(meanMs, costly.factor)) this.giveUpActive();
   }
@@ -144,12 +165,14 @@ export class BackupModePolicy {
     this.last = sample;
   }
 
-  private judgePassive(meanMs: Milliseconds, rate: number): void {
+  private judgePassive(meanMs: Milliseconds, rate: number, canary: CanaryState): void {
     // One stall must not make active backups look cheap for good.
     this.passiveMs += smoothing * (Math.min(meanMs, 2 * this.passiveMs) - this.passiveMs);
     this.passiveRate += smoothing * (rate - this.passiveRate);
-    if (this.windows * this.options.windowMs >= this.trialAfterMs && this.excessMiB <= writes.toleratedMiB)
-      this.choose({ mode: 'active', reason: 'trial' });
+    const isDue = this.windows * this.options.windowMs >= this.trialAfterMs;
+    if (!isDue || this.excessMiB > writes.toleratedMiB || canary !== 'in-sync') return;
+    this.choose({ mode: 'active', reason: 'trial' });
+    this.canaryBehind = 0;
   }
 
   private judgeTrial(meanMs: Milliseconds, rate: number): void {
@@ -159,7 +182,7 @@ export class BackupModePolicy {
     if (!cold) this.trialRate += rate / trialWindows;
     if (this.windows < 2 * trialWindows) return;
     if (this.trialRate < rateKept * this.passiveRate) return this.giveUpActive();
-    this.choose({ mode: 'active', reason: 'cheaper' });
+    this.choose({ mode: 'active', reason: this.triesCanary ? 'trial' : 'cheaper' });
   }
 
   private isCostly(meanMs: Milliseconds, factor: number): boolean {
@@ -178,6 +201,7 @@ export class BackupModePolicy {
     this.chosen = mode;
     this.windows = 0;
     this.trialRate = 0;
+    this.canaryBehind = null;
     this.window = null;
     this.recent = [];
   }

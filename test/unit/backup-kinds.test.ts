@@ -26,7 +26,7 @@ function elected(
 
 function measure(kinds: BackupKinds, supported = true): void {
   const progress = { left: { frames: 0, heldMs: 0 }, stream: { ...noStream, supported } };
-  kinds.measure(0, progress as PlaneProgress, []);
+  kinds.measure(0, progress as PlaneProgress, [], 1);
 }
 
 void t.test('active backups that were chosen are inherited, and passed on', async (t) => {

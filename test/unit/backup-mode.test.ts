@@ -17,6 +17,7 @@ class Service {
     pages: 0,
     bytes: 0,
     unsettled: false,
+    canary: 'in-sync',
     obstacle: null,
   };
 
@@ -101,6 +102,24 @@ void t.test('a non-deterministic service makes them passive, with ever fewer tri
     [1, 3, 7],
   );
   t.same(service.policy.current, { mode: 'passive', reason: 'cheaper' });
+});
+
+void t.test('no trial begins without a backup that output can do without', async (t) => {
+  t.same(new Service().run(10 * trialMinMs, deterministic, { canary: 'needed' }), []);
+});
+
+void t.test('the other backups are tried only after the canary has passed', async (t) => {
+  const outcome = (canary: CostSample['canary'], ms: number): unknown => {
+    const service = new Service();
+    service.run(trialMinMs, deterministic);
+    service.run(ms, deterministic, { canary });
+    return [service.policy.current.reason, service.policy.current.mode, service.policy.triesCanary];
+  };
+  t.same(outcome('in-sync', 2000), ['trial', 'active', true]);
+  t.same(outcome('in-sync', 2100), ['trial', 'active', false]);
+  t.same(outcome('behind', 4000), ['trial', 'active', true]);
+  for (const failed of [outcome('behind', 4200), outcome('diverged', 100), outcome('needed', 100)])
+    t.same(failed, ['cheaper', 'passive', false]);
 });
 
 void t.test('an idle VM has no trials', async (t) => {

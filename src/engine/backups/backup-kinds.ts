@@ -1,7 +1,8 @@
 /** Makes each backup active or passive, as the policy wants (src/backups/mode.ts). A switch is one session. */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { BackupModePolicy, defaultBackupPolicy } from '../../backups/mode.js';
-import type { BackupMode, BackupObstacle } from '../../backups/mode.js';
+import type { BackupMode, BackupObstacle, CanaryState } from '../../backups/mode.js';
+import type { Backup } from '../../backups/backup.js';
 import { hasMember } from '../../guest/in-sync.js';
 import { bounds } from '../../lib/bounds.js';
 import type { PlaneProgress } from '../../ports/data-plane.js';
@@ -15,11 +16,16 @@ import type { EngineOptions, EnginePorts } from '../types.js';
 export interface KindsPorts extends Pick<EnginePorts, 'plane' | 'log'> {
   readonly transfer: StateTransfer;
   readonly queue: Pick<GuestQueue, 'generations'>;
+  stateOf(peer: NodeId): Backup['state'];
 }
 
 export class BackupKinds {
   private readonly policy: BackupModePolicy;
   private readonly ports: KindsPorts;
+  /** The backup that a trial begins with. */
+  private canary: NodeId | undefined;
+  /** It has become active, so any further resync shows that it has failed. */
+  private canaryRuns = false;
   private askAt: Milliseconds = 0;
   /** Of the last primary, which may be this replica. Backups that merely run are no such choice. */
   private primaryChoseActive = false;
@@ -49,13 +55,15 @@ export class BackupKinds {
   }
 
   /** A reserved member is being backed up, and QEMU's snapshot would not see what the stream writes. */
-  wantsPassive({ reserved, anyLane }: PeerFacts): boolean {
-    return this.mode.mode === 'passive' && anyLane && !reserved;
+  wantsPassive({ node, reserved, anyLane }: PeerFacts): boolean {
+    const passive = this.policy.triesCanary ? node !== this.canary : this.mode.mode === 'passive';
+    return passive && anyLane && !reserved;
   }
 
   /** On a primary whose guest is the VM, before any session begins. */
-  measure(now: Milliseconds, progress: PlaneProgress, peers: readonly PeerFacts[]): void {
+  measure(now: Milliseconds, progress: PlaneProgress, peers: readonly PeerFacts[], wanted: number): void {
     const before = this.mode.mode;
+    if (!this.policy.triesCanary) this.canary = peers.findLast((peer) => this.isStreamed(peer))?.node;
     const joins = this.ports.transfer.sessions.some(
       ({ reason }) => before === 'passive' || reason === 'fill',
     );
@@ -65,6 +73,7 @@ export class BackupKinds {
       ...progress.stream.totals,
       diskMiB: this.ports.queue.generations?.writes ?? 0,
       unsettled: joins || this.toSwitch(peers) !== undefined,
+      canary: this.canaryState(peers, wanted),
       obstacle: obstacleOf(progress, peers),
     });
     this.primaryChoseActive = this.policy.choseActive;
@@ -85,6 +94,22 @@ export class BackupKinds {
     if (next === undefined || transfer.active || now < this.askAt) return;
     this.askAt = now + bounds.releaseRetryMs;
     transfer.ask(next, 'turn');
+  }
+
+  private isStreamed({ node, passive }: PeerFacts): boolean {
+    return passive === true && this.ports.stateOf(node) === 'in-sync';
+  }
+
+  private canaryState(peers: readonly PeerFacts[], wanted: number): CanaryState {
+    const canary = peers.find(({ node }) => node === this.canary);
+    const others = peers.filter((peer) => peer !== canary && this.isStreamed(peer));
+    if (canary === undefined || others.length < wanted) return 'needed';
+    const state = this.ports.stateOf(canary.node);
+    const isResynced = this.ports.transfer.sessions.some(({ peer }) => peer === canary.node);
+    this.canaryRuns =
+      this.policy.triesCanary && (this.canaryRuns || (!isResynced && canary.passive !== true));
+    if (isResynced ? this.canaryRuns : state === 'out') return 'diverged';
+    return state === 'in-sync' ? state : 'behind';
   }
 
   private toSwitch(peers: readonly PeerFacts[]): NodeId | undefined {

@@ -73,7 +73,7 @@ export class Backups {
   constructor(options: EngineOptions, ports: BackupsPorts) {
     this.options = options;
     this.ports = ports;
-    this.kinds = new BackupKinds(options, ports);
+    this.kinds = new BackupKinds(options, { ...ports, stateOf: (peer) => this.core?.stateOf(peer) ?? 'out' });
     this.turns = new ResyncTurns(ports.turnBoard);
     this.core = options.release === 'immediate' ? null : new BackupsCore(options.core.self);
   }
@@ -92,7 +92,8 @@ export class Backups {
     this.turns.tick({ now, primary, serves, survey, targets, receives: transfer.receiving !== null });
     const hosts = survey.others.filter(({ witness }) => !witness);
     const peers = hosts.map((member) => this.factsOf(member, survey, progress));
-    if (leads) this.kinds.measure(now, progress, peers);
+    const wanted = backupsWanted(core.members.length);
+    if (leads) this.kinds.measure(now, progress, peers, wanted);
     const source = survey.members.find(({ node }) => node === primary)?.report;
     const hasSuccessor = survey.members.some(isInSync);
     const sourceless = source != null && source.phase !== 'running' && !hasSuccessor;
@@ -103,7 +104,6 @@ export class Backups {
       availability: this.availability(peer, hosts[at]!.report ?? noGuest, progress),
     }));
     const committed = roster.inSync.current;
-    const wanted = backupsWanted(core.members.length);
     // Before input is admitted no client waits, and serving alone would end the claim of the heirs. A primary that only
     // sends would make its backups stale: its successor commits the entry.
     const mayServeAlone = survey.own.report!.admittedBootOp !== 0 && roster.receivesFromMajority();
