@@ -134,9 +134,15 @@ void DataPlane::PollGate(Nanoseconds now) {
   event.at = now;
 }
 
+// The control plane sleeps in a lull, and output that is held for long may need it.
+Nanoseconds DataPlane::IdleEndsAt() const {
+  const bool sleeps = gate_.idle() && port_.commit() != nullptr;
+  return sleeps ? port_.commit()->LateAt() : INT64_MAX;
+}
+
 int DataPlane::PollOutput(Nanoseconds now) {
   const int done = port_.PollEgress(now);
-  if (done > 0 && gate_.idle() && leading()) {
+  if (now >= IdleEndsAt()) {
     gate_.SetIdle(false);
     events_.Emit(PlaneEvent::Kind::kOutputWaits);
   }
@@ -216,7 +222,7 @@ void DataPlane::DisarmWake() {
 Nanoseconds DataPlane::NextDeadline(Nanoseconds now) const {
   Nanoseconds next = std::min(now + (gate_.idle() ? kIdleSleep : kSleep), port_.NextDeadline(now));
   next = std::min({next, sessions_.NextDeadline(now), stream_.NextDeadline(now),
-                   replication_.NextDeadline(now)});
+                   replication_.NextDeadline(now), events_.failed() ? next : IdleEndsAt()});
   if (leading() && !gate_.surrendered()) next = std::min(next, gate_.next_heartbeat());
   // The guest tells nobody when its ring has run empty: looked after while somebody waits for it.
   if (leading() && !caught_up_told_ && port_.running())

@@ -133,6 +133,7 @@ class DataPlane final {
   int Rest();
   void PollLease(Nanoseconds now);
   void PollGate(Nanoseconds now);
+  [[nodiscard]] Nanoseconds IdleEndsAt() const;
   int PollOutput(Nanoseconds now);
 
   // Destroyed from the last to the first: sessions hold memory of the fabric.

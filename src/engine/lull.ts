@@ -1,6 +1,6 @@
 /**
- * Finds that a VM is idle: it has sent nothing and received little for a while, and no member needs attention.
- * Its primary then stretches the lease, so that all replicas can sleep. A failover that no client waits for begins later.
+ * Finds that a VM is lightly used: it has sent and received little for a while, and no member needs attention.
+ * Its primary then stretches the lease, so that all replicas can sleep, and a failover begins later.
  */
 import type { Milliseconds } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
@@ -8,8 +8,11 @@ import type { PlaneProgress } from '../ports/data-plane.js';
 
 export type Traffic = Pick<PlaneProgress, 'guestFrames' | 'heldSince' | 'lastOp'>;
 
+/** `idle`: it has sent nothing, so no client would wait for a failover. */
+export type Load = 'busy' | 'light' | 'idle';
+
 export class Lull {
-  holds = false;
+  load: Load = 'busy';
   private readonly windowMs: Milliseconds;
   private window: (Traffic & { readonly since: Milliseconds }) | null = null;
 
@@ -17,8 +20,12 @@ export class Lull {
     this.windowMs = bounds.lullReports * reportIntervalMs;
   }
 
+  get holds(): boolean {
+    return this.load !== 'busy';
+  }
+
   end(): void {
-    this.holds = false;
+    this.load = 'busy';
     this.window = null;
   }
 
@@ -26,10 +33,12 @@ export class Lull {
   watch(now: Milliseconds, { guestFrames, heldSince, lastOp }: Traffic): void {
     const { window } = this;
     if (window !== null) {
-      const sends = guestFrames !== window.guestFrames || heldSince !== null;
-      const busy = sends || lastOp - window.lastOp >= bounds.lullEntries;
+      const sent = guestFrames - window.guestFrames;
+      const waits = heldSince !== null && now - heldSince >= bounds.streamLateMs;
+      const busy = waits || Math.max(sent, lastOp - window.lastOp) >= bounds.lullEntries;
+      if (sent !== 0 && this.holds) this.load = 'light';
       if (!busy && now - window.since < this.windowMs) return;
-      this.holds = !busy;
+      this.load = busy ? 'busy' : sent === 0 ? 'idle' : 'light';
     }
     this.window = { since: now, guestFrames, heldSince, lastOp };
   }

@@ -260,7 +260,7 @@ export class ReplicaEngine {
     const starved =
       this.vm.readiness.cpu.isShort &&
       [...this.peers.connected].every((peer) => this.ports.speaks(peer) >= readinessProtocol);
-    this.detection.tick(now, progress, { idle: pace.lull.holds, starved, slept });
+    this.detection.tick(now, progress, { load: pace.lull.load, starved, slept });
     this.latency.tick(now, this.options.core.members);
     this.connections.tick(now, progress);
     const leads = progress.role === 'leading' ? this.leadingView : null;

@@ -79,12 +79,14 @@ export const defaultBounds = {
   restReports: 0.5,
   /** A rest that ends later than this was a stall. */
   restSlackMs: 10,
-  /** A VM is idle after so many report intervals without output, and with fewer than `lullEntries` entries. */
+  /** A VM is lightly used after so many report intervals with fewer than `lullEntries` frames in each direction. */
   lullReports: 10,
   lullEntries: 50,
   /** The lease of an idle VM is stretched up to this, and its replicas then tick once in `sleepReports` report intervals. */
   idleLeaseMs: 160,
   sleepReports: 1.5,
+  /** The same for a lightly used one. */
+  lightLeaseMs: 80,
   /** A member that shows no sign of life for so many reports is silent: it counts for nothing. */
   silentReports: 5,
   /** A backup keeps a halted guest for so many reports, and a new primary announces no loss of protection for as many. */

@@ -10,7 +10,7 @@ import type { SimNode } from './world.js';
 const otherEthertype = [0x88, 0xb6];
 
 const sleeps = ({ engine }: SimNode): boolean =>
-  engine!.vm.pace.lull.holds && engine!.vm.pace.restMs > bounds.tickMs;
+  engine!.vm.pace.lull.load === 'idle' && engine!.vm.pace.restMs > bounds.tickMs;
 const leaseMs = ({ engine }: SimNode): number => engine!.detection.waits.leaseMs;
 
 function whenIdle(name: string, script: (drill: Drill, primary: SimNode) => Promise<boolean>): void {
@@ -31,7 +31,7 @@ function whenIdle(name: string, script: (drill: Drill, primary: SimNode) => Prom
   });
 }
 
-whenIdle('a request restores the lease, which never lapses', async (drill, primary) => {
+whenIdle('a request shortens the lease, which never lapses', async (drill, primary) => {
   const { world } = drill;
   const idleMs = leaseMs(primary);
   drill.ledger.resume();
@@ -61,12 +61,12 @@ whenIdle(
 );
 
 whenIdle(
-  'the first response wakes the primary, so that it does not wait for a dead backup',
+  'a response that is held wakes the primary, so that it does not wait for a dead backup',
   async (drill, primary) => {
     drill.killSilently(drill.backups[0]!);
     drill.ledger.resume();
     await drill.until('nothing is held', () => drill.world.progress(primary).heldSince !== null);
-    return drill.pass(2, () => !sleeps(primary));
+    return drill.pass(bounds.streamLateMs + 2, () => !primary.engine!.vm.pace.lull.holds);
   },
 );
 

@@ -3,21 +3,23 @@ import t from 'tap';
 import { Lull } from '../../src/engine/lull.js';
 import type { Traffic } from '../../src/engine/lull.js';
 
-/** For how many of the ticks in 3 s the lull holds. */
-function idleTicks(traffic: (now: number) => Partial<Traffic>): number {
+/** For how many of the ticks in 3 s the VM is lightly used, and for how many idle. */
+function idleTicks(traffic: (now: number) => Partial<Traffic>): number[] {
   const lull = new Lull(100);
-  return Array.from({ length: 300 }, (_, tick) => 10 * tick).filter((now) => {
+  const loads = Array.from({ length: 300 }, (_, tick) => 10 * tick).map((now) => {
     lull.watch(now, { guestFrames: 0, heldSince: null, lastOp: 0, ...traffic(now) });
-    return lull.holds;
-  }).length;
+    return lull.load;
+  });
+  return ['light', 'idle'].map((load) => loads.filter((one) => one === load).length);
 }
 
-const cases: [string, (now: number) => Partial<Traffic>, number][] = [
-  ['a silent VM is idle after a second', () => ({}), 200],
-  ['broadcasts on its LAN change nothing', (now) => ({ lastOp: Math.floor(now / 100) }), 200],
-  ['one that only receives can be busy', (now) => ({ lastOp: now / 10 }), 0],
-  ['one response in 900 ms keeps it awake', (now) => ({ guestFrames: Math.floor(now / 900) }), 0],
-  ['and so does output that is held', () => ({ heldSince: 0 }), 0],
-  ['a response ends the lull for a second', (now) => ({ guestFrames: Number(now >= 1500) }), 100],
+const cases: [string, (now: number) => Partial<Traffic>, number[]][] = [
+  ['a silent VM is idle after a second', () => ({}), [0, 200]],
+  ['broadcasts on its LAN change nothing', (now) => ({ lastOp: Math.floor(now / 100) }), [0, 200]],
+  ['one that only receives can be busy', (now) => ({ lastOp: now / 10 }), [0, 0]],
+  ['and so can one that only sends', (now) => ({ guestFrames: now / 10 }), [0, 0]],
+  ['ten responses a second are light', (now) => ({ guestFrames: now / 100, heldSince: now - 3 }), [200, 0]],
+  ['output that is held for long is not', () => ({ heldSince: 0 }), [0, 0]],
+  ['a response ends the idleness at once', (now) => ({ guestFrames: Number(now >= 1500) }), [150, 50]],
 ];
-for (const [name, traffic, ticks] of cases) t.equal(idleTicks(traffic), ticks, name);
+for (const [name, traffic, ticks] of cases) t.same(idleTicks(traffic), ticks, name);

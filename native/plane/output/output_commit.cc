@@ -207,7 +207,8 @@ int OutputCommit::Release(Nanoseconds now) {
 }
 
 bool OutputCommit::Lacks(const Relied& backup, const HeldOutput::Waiting& one) const {
-  return one.number > CoveredBy(backup) && !comparison_.HasSaid(backup.peer, backup.since, one.place);
+  return one.number > CoveredBy(backup) &&
+         !comparison_.HasSaid(backup.peer, backup.since, one.place);
 }
 
 void OutputCommit::NoteBehind(Nanoseconds now) {
@@ -224,7 +225,8 @@ void OutputCommit::NoteBehind(Nanoseconds now) {
   };
   if (std::cmp_less(std::ranges::count_if(rule_.relied, is_ahead), needed)) return;
   for (const Relied& one : rule_.relied) {
-    if (Lacks(one, oldest)) behind_since_[one.peer] = before[one.peer] != 0 ? before[one.peer] : now;
+    if (Lacks(one, oldest))
+      behind_since_[one.peer] = before[one.peer] != 0 ? before[one.peer] : now;
   }
 }
 
@@ -357,7 +359,7 @@ int OutputCommit::PollMarks(bool running) {
     const std::optional<OutputPlace> said = comparison_.Theirs(from, record.since, record.mark);
     if (said.has_value() && arrears_[from].since() == record.since) arrears_[from].Pay(*said);
   }
-  // Input alone does not end a lull. Release sees what it has made safe.
+  // Release sees what input has become safe.
   if (!output) return 0;
   may_release_ = true;
   if (const uint64_t kind = comparison_.TakeDifference(); kind != 0)

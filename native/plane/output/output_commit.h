@@ -80,6 +80,10 @@ class OutputCommit {
   void InputDelivered() { may_release_ = true; }
   // The number of the last frame that was taken.
   [[nodiscard]] uint64_t last() const { return held_.last(); }
+  // When the oldest frame will have been held for long; INT64_MAX: none is held.
+  [[nodiscard]] Nanoseconds LateAt() const {
+    return held_.since() == 0 ? INT64_MAX : held_.since() + parts_.options->stream_late;
+  }
   // The guest has to wait.
   [[nodiscard]] bool full() const { return held_.IsFull(); }
   // It soon will, unless a checkpoint covers what is held.

@@ -9,6 +9,7 @@ import { readinessProtocol } from '../../wire/engine-mail.js';
 import type { HostReport } from '../../wire/engine-mail.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { Activity } from '../activity.js';
+import type { Load } from '../lull.js';
 import type { Peers } from './peers.js';
 import type { EnginePorts } from '../types.js';
 
@@ -22,8 +23,7 @@ export interface DetectionPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'l
 }
 
 export interface Rest {
-  /** The VM is in a lull. */
-  readonly idle: boolean;
+  readonly load: Load;
   /** Its host is short of CPU, so heartbeats should be rarer and may be late. */
   readonly starved: boolean;
   /** The time since the last tick was planned. */
@@ -72,7 +72,10 @@ export class Detection {
     if (at === null || at <= this.heardAt) return;
     this.heardAt = at;
     const before = this.patience.stretch;
-    this.patience.follow(stretch, this.idleStretch);
+    // Unless a member has asked for it, this stretch is that of a light load, which a successor does not inherit.
+    const isLight =
+      stretch === this.stretchFor('light') && stretch > Math.max(this.askedStretch, this.patience.wanted(at));
+    this.patience.follow(stretch, isLight ? stretch : this.stretchFor('idle'));
     if (stretch !== before) this.apply();
   }
 
@@ -89,20 +92,20 @@ export class Detection {
     if (electedView >= view) this.count(electedView);
   }
 
-  tick(now: Milliseconds, { role, leaseEndsAt }: PlaneProgress, { idle, starved, slept }: Rest): void {
+  tick(now: Milliseconds, { role, leaseEndsAt }: PlaneProgress, { load, starved, slept }: Rest): void {
+    const idle = load !== 'busy';
     if (idle !== this.idle) this.ports.plane.setIdle((this.idle = idle));
     this.measure(now, role === 'leading' ? leaseEndsAt : null);
     if (role !== 'leading') return;
     const { stretch, adapted } = this.patience;
-    let wanted = this.roundTrip.stretchFor(this.ports.grantedLeaseMs());
-    for (const { wantsStretch } of this.ports.peers.reports.values()) wanted = Math.max(wanted, wantsStretch);
+    const wanted = Math.max(this.roundTrip.stretchFor(this.ports.grantedLeaseMs()), this.askedStretch);
     const { leaseMs } = this.ports.configured();
     this.patience.lead({
       now,
       leaseMs,
       leaseEndsAt,
       wanted,
-      idle: idle || starved ? this.idleStretch : 1,
+      idle: this.stretchFor(starved ? 'idle' : load),
       slept,
     });
     if (this.patience.stretch !== stretch) this.apply();
@@ -127,8 +130,16 @@ export class Detection {
     this.roundTrip.observe({ now, sentAt, intervalMs: leaseMs });
   }
 
-  private get idleStretch(): number {
-    return idleStretch(this.ports.configured().leaseMs, bounds.idleLeaseMs);
+  /** By the other members. */
+  private get askedStretch(): number {
+    let asked = 1;
+    for (const { wantsStretch } of this.ports.peers.reports.values()) asked = Math.max(asked, wantsStretch);
+    return asked;
+  }
+
+  private stretchFor(load: Load): number {
+    const leaseMs = { busy: 0, light: bounds.lightLeaseMs, idle: bounds.idleLeaseMs }[load];
+    return idleStretch(this.ports.configured().leaseMs, leaseMs);
   }
 
   private count(view: View): void {
