@@ -211,10 +211,11 @@ void TcpFabric::ServeReceiver(PeerId id) {
 int TcpFabric::Poll() {
   for (PeerId id = 0; id < kMaxMembers; ++id) FlushPeer(id);
   const Sleep sleep = std::exchange(sleep_, Sleep::kAwake);
-  if (sleep == Sleep::kLastLook) {
-    // ArmWake has just read the sockets.
+  if (sleep == Sleep::kJustRead) {
+    // The next call, or ArmWake, reads them again.
   } else if (sleep == Sleep::kWoken) {
     if (Ask() > 0) ++counters_.wakes_received;
+    sleep_ = Sleep::kJustRead;
   } else if (++turns_ % kTurnsPerAsking != 0 && MayReadDirectly()) {
     for (PeerId id = 0; id < kMaxMembers; ++id) {
       if (peers_[id].receiver.open()) ServeReceiver(id);
@@ -270,10 +271,10 @@ void TcpFabric::ArmWake() {
   for (Peer& peer : peers_) static_cast<void>(peer.sender.Retire());
   done_ = 0;
   // What came before is in memory for the last look; what comes later is an event.
-  if (sleep_ == Sleep::kLastLook) sleep_ = Sleep::kAwake;
+  if (sleep_ == Sleep::kJustRead) sleep_ = Sleep::kAwake;
   turns_ = kTurnsPerAsking - 1;
   done_ = Poll();
-  sleep_ = Sleep::kLastLook;
+  sleep_ = Sleep::kJustRead;
 }
 
 void TcpFabric::DisarmWake() { sleep_ = Sleep::kWoken; }

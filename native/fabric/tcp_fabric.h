@@ -169,8 +169,8 @@ class TcpFabric final : public Fabric {
   uint16_t exposures_ = 0;
   size_t guest_count_ = 0;
   Nanoseconds listen_again_ = 0;  // 0: the listener is watched
-  // What the next Poll follows: another Poll, ArmWake or DisarmWake.
-  enum class Sleep : uint8_t { kAwake, kLastLook, kWoken };
+  // What the next Poll follows: another Poll, a read of all sockets, or DisarmWake.
+  enum class Sleep : uint8_t { kAwake, kJustRead, kWoken };
   Sleep sleep_ = Sleep::kAwake;
   UniqueFd events_;  // of all sockets
   UniqueFd listener_;

@@ -141,6 +141,7 @@ class WalImpl final : public Wal {
   std::atomic<uint64_t> wanted_force_;
   std::atomic<uint64_t> carried_out_;
   std::atomic<bool> armed_{false};
+  std::atomic<uint64_t> unread_{0};  // writes to `wake_`, counted before they are made
   std::atomic<bool> stop_{false};
   std::atomic<Op> needed_from_{0};
   std::atomic<Op> release_below_{0};
@@ -216,6 +217,7 @@ void WalImpl::Fail(Status failure) {
 // armed.
 void WalImpl::RingOwner() {
   if (!armed_.exchange(false, std::memory_order_acq_rel) || !wake_.valid()) return;
+  unread_.fetch_add(1, std::memory_order_release);
   const uint64_t one = 1;
   // The counter cannot overflow, so the write cannot fail.
   FALCON_CHECK(::write(wake_.get(), &one, sizeof one) == sizeof one);
@@ -223,8 +225,10 @@ void WalImpl::RingOwner() {
 
 void WalImpl::DisarmWake() {
   armed_.exchange(false, std::memory_order_acq_rel);
+  if (unread_.load(std::memory_order_acquire) == 0) return;
   uint64_t count = 0;
-  if (wake_.valid() && ::read(wake_.get(), &count, sizeof count) < 0) FALCON_CHECK(errno == EAGAIN);
+  if (::read(wake_.get(), &count, sizeof count) < 0) FALCON_CHECK(errno == EAGAIN);
+  unread_.fetch_sub(count, std::memory_order_relaxed);
 }
 
 Status WalImpl::StartThread() {

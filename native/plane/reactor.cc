@@ -92,11 +92,10 @@ Status Reactor::Open(const ReactorOptions& options) {
           PublishDescriptor();
         });
       });
-  for (int fd : {command_bell_.get(), fabric_->wake_fd()}) {
-    if (Status s = Watch(fd); !s.ok()) return s;
-  }
+  if (Status s = WatchDoorbell(command_bell_.get()); !s.ok()) return s;
+  if (Status s = Watch(fabric_->wake_fd()); !s.ok()) return s;
   if (!options.vm) return Ok();
-  if (Status s = Watch(rings_.to_falcond_fd()); !s.ok()) return s;
+  if (Status s = WatchDoorbell(rings_.to_falcond_fd()); !s.ok()) return s;
   if (options.builtin) return taps_.empty() ? Ok() : Watch(taps_[0].get());
   for (const auto& link : more_links_) {
     if (Status s = Watch(link->listen_fd()); !s.ok()) return s;
@@ -153,10 +152,10 @@ void Reactor::Connect(PeerId peer, uint64_t connection, std::string descriptor) 
   connector_->Submit({peer, connection, std::move(descriptor)});
 }
 
-Status Reactor::Watch(int fd) {
+Status Reactor::Watch(int fd, uint32_t flags) {
   if (fd < 0) return Ok();
   epoll_event event{};
-  event.events = EPOLLIN;
+  event.events = EPOLLIN | flags;
   event.data.fd = fd;
   if (epoll_ctl(epoll_.get(), EPOLL_CTL_ADD, fd, &event) != 0 && errno != EEXIST) {
     return {"INTERNAL", ErrnoText("epoll_ctl", errno)};
@@ -363,8 +362,6 @@ void Reactor::Sleep(Nanoseconds until) {
     };
     if (calls(link_) || std::ranges::any_of(more_links_, [&](const auto& l) { return calls(*l); }))
       vm_called_ = true;
-    if (fd == command_bell_.get() || (options_.vm && fd == rings_.to_falcond_fd()))
-      DrainDoorbell(fd);
   }
 }
 

@@ -110,7 +110,9 @@ class Reactor {
   void PublishDescriptor();
   void Sleep(Nanoseconds until);
   void NoteStall(Nanoseconds late);
-  Status Watch(int fd);
+  Status Watch(int fd, uint32_t flags = 0);
+  // Each write to it is an event, so it is never read.
+  Status WatchDoorbell(int fd) { return Watch(fd, EPOLLET); }
 
   ReactorOptions options_;
   std::unique_ptr<Storage> storage_;
