@@ -167,7 +167,7 @@ bench-backup: ## the longest wait of a client while the guest discards, with and
 	@$(PREPARE) $(FOR_BENCH)
 	@node dist/bench/backup.js
 
-bench-bulk: ## the rate and CPU cost of an initial sync and of the stream, beside a plain copy
+bench-bulk: ## the rate and CPU cost of an initial sync, beside a plain copy
 	@$(PREPARE) $(FOR_BENCH)
 	@node dist/bench/bulk/main.js
 

@@ -1,4 +1,4 @@
-/** make bench-bulk: the rate of an initial sync and of the checkpoint stream, beside a plain copy. See docs/performance.md. */
+/** make bench-bulk: the rate of an initial sync, beside a plain copy. See docs/performance.md. */
 import { execFileSync, spawn } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -10,7 +10,6 @@ import type { ReplicaStatus } from '../../src/api/status.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { Interrupt } from '../../src/lib/interrupt.js';
 import { repositoryRoot } from '../../src/lib/root.js';
-import { monotonicMs } from '../../src/lib/time.js';
 import { temporaryDirectory } from '../../test/support/directory.js';
 import { LiveCluster } from '../../test/support/live-cluster.js';
 import { withProtection } from '../../test/support/steps/bed.js';
@@ -33,7 +32,6 @@ interface Pair {
 const interrupt = new Interrupt();
 /** Until the guest has filled its memory. */
 const fillMs = 10_000;
-const streamMs = 10_000;
 
 /** Of the data path's threads. The event loop of a new process would add the start of Node.js. */
 function cpuMs({ pid }: ReplicaStatus): number {
@@ -43,19 +41,19 @@ function cpuMs({ pid }: ReplicaStatus): number {
     .reduce((sum, task) => sum + Number.parseInt(readFileSync(`${task}/schedstat`, 'utf8')) / 1e6, 0);
 }
 
-function buildGuest(cwd: string, writes: boolean): string {
+function buildGuest(cwd: string): string {
   const source = join(repositoryRoot, 'bench/bulk/guest.S');
-  execFileSync('as', ['--32', '--defsym', `WRITES=${Number(writes)}`, '-o', 'kernel.o', source], { cwd });
+  execFileSync('as', ['--32', '-o', 'kernel.o', source], { cwd });
   execFileSync('ld', ['-m', 'elf_i386', '-n', '-Ttext=0x100000', '-o', 'kernel', 'kernel.o'], { cwd });
   return join(cwd, 'kernel');
 }
 
 /** The third host is a witness, so that one link carries everything. */
-async function withPair<T>(writes: boolean, use: (pair: Pair) => Promise<T>): Promise<T> {
+async function withPair<T>(use: (pair: Pair) => Promise<T>): Promise<T> {
   const cleanups: (() => unknown)[] = [];
   const scope = { teardown: (one: () => unknown): void => void cleanups.push(one) };
   try {
-    const kernel = buildGuest(temporaryDirectory(scope), writes);
+    const kernel = buildGuest(temporaryDirectory(scope));
     const cluster = await LiveCluster.init(scope, '--fabric', 'tcp', '--memory', '1G', '--kernel', kernel);
     cluster.configure(({ nodes, vm }) => ({
       nodes: nodes.map((node, at) => ({ ...node, vm: at < 2 })),
@@ -100,23 +98,6 @@ async function initialSync({ cluster, primary, backup }: Pair): Promise<Flow> {
   return { bytes: record.bytes, ms: record.durationMs, senderCpuMs: cpuMs(primary) - before, receiverCpuMs };
 }
 
-async function stream({ cluster, primary, backup }: Pair): Promise<Flow> {
-  const read = async (): Promise<Flow> => {
-    const { link } = await cluster.replica(primary.node);
-    const [senderCpuMs, receiverCpuMs] = [cpuMs(primary), cpuMs(backup)];
-    return { bytes: link.writtenBytes, ms: monotonicMs(), senderCpuMs, receiverCpuMs };
-  };
-  const from = await read();
-  await interrupt.pause(streamMs);
-  const to = await read();
-  return {
-    bytes: to.bytes - from.bytes,
-    ms: to.ms - from.ms,
-    senderCpuMs: to.senderCpuMs - from.senderCpuMs,
-    receiverCpuMs: to.receiverCpuMs - from.receiverCpuMs,
-  };
-}
-
 function rowOf(name: string, flow: Flow, plain: Flow): string[] {
   const rate = ({ bytes, ms }: Flow): number => (8 * bytes) / ms / 1e6;
   const nsPerByte = [flow.senderCpuMs, flow.receiverCpuMs].map((ms) => (ms * 1e6) / flow.bytes);
@@ -126,13 +107,11 @@ function rowOf(name: string, flow: Flow, plain: Flow): string[] {
 
 async function main(): Promise<void> {
   const [plain, sync] = await withPair(
-    false,
     async (pair) => [await plainCopy(pair), await initialSync(pair)] as const,
   );
   const flows = {
     'Plain copy': plain,
     'Initial sync': sync,
-    'Checkpoint stream': await withPair(true, stream),
   };
   const head = ['Transfer', 'Gb/s', 'Of plain', "Sender's CPU, ns/B", "Receiver's", 'Gb/s from two cores'];
   const rows = Object.entries(flows).map(([name, flow]) => rowOf(name, flow, plain));
