@@ -1,4 +1,4 @@
-/** make bench-idle: what the daemons of idle, protected VMs cost. See docs/performance.md. */
+/** make bench-idle: what the daemons of idle or lightly used VMs cost. See docs/performance.md. */
 import { readFileSync } from 'node:fs';
 
 import { table } from '../cluster/reference/markdown.js';
@@ -7,17 +7,18 @@ import { Interrupt } from '../src/lib/interrupt.js';
 import { repositoryRoot } from '../src/lib/root.js';
 import { runBenchmark } from './run-benchmark.js';
 import { Cluster } from './services/cluster.js';
+import { limits } from './services/constants.js';
 import { meterCpu } from './services/cpu.js';
 import type { HostProcess } from './services/cpu.js';
 import { buildImage } from './services/images.js';
 import { integer, parseOptions } from './services/options.js';
+import { withProbe } from './services/probe.js';
 import { withTarget } from './services/target.js';
 import type { Setup } from './services/target.js';
 import { mean } from './statistics.js';
 
-const warmUpMs = 60_000;
 /** V8 compiles and collects garbage in bursts, and one burst can raise the figure of 30 s by half. */
-const seconds = 180;
+const defaultSeconds = 180;
 const daemonThreads = ['reactor', 'event-loop', 'log', 'falcond-other'] as const;
 const interrupt = new Interrupt();
 
@@ -26,7 +27,8 @@ function privateMiB({ pid }: HostProcess): number {
 }
 
 async function measure(build: string, clusters: readonly Cluster[]): Promise<string[][]> {
-  await interrupt.pause(warmUpMs);
+  const seconds = integer(process.env, 'DURATION', defaultSeconds, 3, 3600);
+  await interrupt.pause((seconds * 1000) / 3);
   const all = (await Promise.all(clusters.map((cluster) => cluster.processes()))).flat();
   const daemons = all.filter(({ qmpSocket }) => qmpSocket === null);
   const meter = await meterCpu(daemons);
@@ -50,11 +52,16 @@ async function withClusters(
   use: (clusters: readonly Cluster[]) => Promise<void>,
 ): Promise<void> {
   if (count === 0) return use([]);
-  const deployment = { checkout, fabric: 'tcp', backups: 'default', witness: false, fsyncMs: 0 };
+  const rate = integer(process.env, 'RATE', 0, 0, 100);
+  const backups = process.env['BACKUPS'] ?? 'default';
+  const deployment = { checkout, fabric: 'tcp', backups, witness: false, fsyncMs: 0 };
   const create = (scratch: string): Cluster => new Cluster(scratch, setup, deployment);
   await withTarget(setup, create, async (cluster) => {
     await cluster.settle();
-    await withClusters(setup, checkout, count - 1, (others) => use([cluster, ...others]));
+    await withProbe(cluster, setup.service, async (probe) => {
+      if (rate > 0) await probe.say(`pace ${rate}`, limits.outageMs);
+      await withClusters(setup, checkout, count - 1, (others) => use([cluster, ...others]));
+    });
   });
 }
 

@@ -61,6 +61,7 @@ async function hold(count: number): Promise<number> {
   return idle.filter((socket) => !socket.destroyed).length;
 }
 
+let intervalMs = 0;
 let pinging: Promise<never> | null = null;
 let reportGap: ((ms: number) => void) | null = null;
 
@@ -69,6 +70,7 @@ async function keepPinging(): Promise<never> {
   let last = monotonicMs();
   let longestMs = 0;
   for (;;) {
+    const sentAt = monotonicMs();
     await request(socket, ping);
     const now = monotonicMs();
     longestMs = Math.max(longestMs, now - last);
@@ -78,7 +80,7 @@ async function keepPinging(): Promise<never> {
       reportGap = null;
       longestMs = 0;
     }
-    await sleep(limits.probePauseMs);
+    await sleep(Math.max(limits.probePauseMs, sentAt + intervalMs - now));
   }
 }
 
@@ -89,7 +91,9 @@ function nextGap(): Promise<number> {
 
 function perform(command: string): Promise<number> {
   if (command === 'ready') return awaitService();
-  return command === 'gap' ? nextGap() : hold(Number(command.split(' ')[1]));
+  const [verb, count] = command.split(' ');
+  if (verb === 'pace') intervalMs = 1000 / Number(count);
+  return verb === 'hold' ? hold(Number(count)) : nextGap();
 }
 
 process.stdin.once('end', () => process.exit());

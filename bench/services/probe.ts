@@ -7,8 +7,9 @@ import type { ClientSite } from './tools.js';
  * `ready` waits until the service responds.
  * `hold N` opens N idle connections, once, and returns how many are still open.
  * `gap` waits for the next response on a busy connection, and returns the longest silence since the last `gap`, in ms.
+ * `pace N` does the same, and limits that connection to N requests a second.
  */
-export type Probe = RemoteProgram<'ready' | `hold ${number}` | 'gap', number>;
+export type Probe = RemoteProgram<'ready' | `${'hold' | 'pace'} ${number}` | 'gap', number>;
 
 export async function withProbe<T>(
   site: ClientSite,
