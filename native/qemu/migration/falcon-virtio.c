@@ -87,21 +87,35 @@ bool falcon_notifies_directly(void)
     return falcon_takes_checkpoints() && bql_locked();
 }
 
-/* NULL for another model.  A port has one queue. */
-static VirtIONetQueue *queue_of(NICState *nic)
-{
-    VirtIONet *net = nic->opaque;
+typedef struct Visitor {
+    void (*visit)(VirtIONetQueue *q, void *opaque);
+    void *opaque;
+} Visitor;
 
-    return g_str_has_prefix(qemu_get_queue(nic)->model, "virtio-net")
-           ? &net->vqs[0] : NULL;
+static void visit_queues(NICState *nic, void *opaque)
+{
+    const Visitor *visitor = opaque;
+    VirtIONet *net = nic->opaque;
+    int i;
+
+    if (g_str_has_prefix(qemu_get_queue(nic)->model, "virtio-net")) {
+        for (i = 0; i < (net->multiqueue ? net->max_queue_pairs : 1); i++) {
+            visitor->visit(&net->vqs[i], visitor->opaque);
+        }
+    }
 }
 
-static void find_sending(NICState *nic, void *opaque)
+static void foreach_queue(void (*visit)(VirtIONetQueue *q, void *opaque),
+                          void *opaque)
 {
-    VirtIONetQueue *q = queue_of(nic);
+    qemu_foreach_nic(visit_queues, &(Visitor) { visit, opaque });
+}
+
+static void find_sending(VirtIONetQueue *q, void *opaque)
+{
     bool *sending = opaque;
 
-    if (q && (q->async_tx.elem || !virtio_queue_empty(q->tx_vq))) {
+    if (q->async_tx.elem || !virtio_queue_empty(q->tx_vq)) {
         *sending = true;
     }
 }
@@ -110,7 +124,7 @@ bool falcon_nics_sending(void)
 {
     bool sending = false;
 
-    qemu_foreach_nic(find_sending, &sending);
+    foreach_queue(find_sending, &sending);
     return sending;
 }
 
@@ -119,15 +133,14 @@ typedef struct Shift {
     bool refused;
 } Shift;
 
-static void shift_waiting_frame(NICState *nic, void *opaque)
+static void shift_waiting_frame(VirtIONetQueue *q, void *opaque)
 {
-    VirtIONetQueue *q = queue_of(nic);
     Shift *shift = opaque;
     VirtIODevice *vdev;
     uint16_t position;
     int index;
 
-    if (!q || !q->async_tx.elem) {
+    if (!q->async_tx.elem) {
         return;
     }
     vdev = VIRTIO_DEVICE(q->n);
@@ -144,7 +157,7 @@ bool falcon_nics_before_save(Error **errp)
 {
     Shift back = { .by = -1 };
 
-    qemu_foreach_nic(shift_waiting_frame, &back);
+    foreach_queue(shift_waiting_frame, &back);
     if (back.refused) {
         error_setg(errp, "a frame waits in a packed virtqueue");
     }
@@ -155,5 +168,5 @@ void falcon_nics_after_save(void)
 {
     Shift forward = { .by = 1 };
 
-    qemu_foreach_nic(shift_waiting_frame, &forward);
+    foreach_queue(shift_waiting_frame, &forward);
 }
