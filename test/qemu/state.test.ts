@@ -342,8 +342,11 @@ void t.test('commands in the wrong state are refused', async (t) => {
 });
 
 void t.test('a device that cannot be saved', async (t) => {
-  const tiny = new Tiny(t, { more: ['-device', 'rocker,name=switch'] });
-  t.match(await refusal(save(tiny)), /^GUEST_WRONG_STATE State blocked by non-migratable device '.*rocker'/);
+  const tiny = new Tiny(t, { more: ['-device', 'qemu-xhci', '-device', 'usb-wacom-tablet'] });
+  t.match(
+    await refusal(save(tiny)),
+    /^GUEST_WRONG_STATE State blocked by non-migratable device '.*usb-wacom'/,
+  );
 });
 
 void t.test('a hundred saves and loads leave nothing behind', async (t) => {
