@@ -19,6 +19,7 @@ import { dirname, join, resolve } from 'node:path';
 import { version } from '../lib/formats.js';
 import { says } from '../lib/processes.js';
 import { monotonicMs } from '../lib/time.js';
+import { bridgesHere } from './host/bridge.js';
 import { hasKvm } from './qemu/accelerator.js';
 import { forwards, verdictsOf } from './host/firewall.js';
 import type { Verdicts } from './host/firewall.js';
@@ -101,7 +102,7 @@ export function hostFacts(wanted: string, vm: ConfiguredVm | null = null): HostF
     forwarding: rules === null ? null : rules.forwarded ? 'accepted' : 'dropped',
     bridgeDrops: rules?.bridged === false,
     rdmaPorts: rdmaPorts(),
-    bridges: bridges(),
+    bridges: Object.fromEntries(bridgesHere().map(({ name, mtu }) => [name, mtu])),
     version,
     qemu: installed === null ? null : { installed, newer: newerQemuVersion(installed) },
     numa: numaFacts(),
@@ -221,10 +222,4 @@ function gidKinds(port: string): string[] {
   if (!existsSync(types)) return [];
   // Reading an entry that is not used fails.
   return [...new Set(readdirSync(types).flatMap((index) => word(join(types, index)) ?? []))];
-}
-
-function bridges(): Record<string, number> {
-  const listed = says('ip', '-json', 'link', 'show', 'type', 'bridge') ?? '[]';
-  const links = JSON.parse(listed) as { readonly ifname: string; readonly mtu: number }[];
-  return Object.fromEntries(links.map(({ ifname, mtu }) => [ifname, mtu]));
 }

@@ -3,6 +3,7 @@ import { accessSync, constants, existsSync, statfsSync, statSync } from 'node:fs
 import { totalmem } from 'node:os';
 import { dirname } from 'node:path';
 
+import { whyNoPort } from '../lib/bridge-port.js';
 import { mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
@@ -28,7 +29,7 @@ export function requireNeeds(node: string, needs: ShapeNeeds): void {
     memoryObjection(needs),
     ...needs.disks.map(diskObjection),
     ...needs.bridges.map((bridge) =>
-      bridgesHere().includes(bridge) ? null : `there is no bridge ${bridge}`,
+      whyNoPort(bridgesHere(), bridge) === null ? null : `there is no bridge ${bridge}`,
     ),
     ...needs.taps.map((tap) =>
       existsSync(`/sys/class/net/${tap}`) ? null : `there is no tap ${tap}; create it first`,

@@ -3,9 +3,9 @@ import { z } from 'zod';
 
 import { bounds } from '../lib/bounds.js';
 import {
+  bridgePort,
   file,
   integer,
-  interfaceName,
   ipv4Address,
   list,
   lowerCaseName,
@@ -70,10 +70,10 @@ export const nodeSchema = z.strictObject({
     .describe(
       'The host as ssh takes it, like `root@h1`. `null`: commands look for the replica on the machine where they run.',
     ),
-  bridges: list(interfaceName, { min: 0, max: bounds.guestCardsMax })
+  bridges: list(bridgePort, { min: 0, max: bounds.guestCardsMax })
     .default([])
     .describe(
-      "The host's bridges that the VM's NICs are attached to, in their order. Empty: the taps exist already.",
+      "The host's bridges that the VM's NICs are attached to, in their order. `br0:20` is [VLAN](../operating/networks.md) 20 of `br0`. Empty: the taps exist already.",
     ),
 });
 

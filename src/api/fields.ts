@@ -7,6 +7,7 @@
 import { z } from 'zod';
 
 import { bounds } from '../lib/bounds.js';
+import { parsePort } from '../lib/bridge-port.js';
 import { parseDestination } from '../lib/ssh-destination.js';
 
 interface Range {
@@ -53,6 +54,13 @@ export const interfaceName = text(
   'the name of a network interface',
   bounds.interfaceNameMaxChars,
 );
+
+export const bridgePort = z
+  .string('must be the name of a network interface')
+  .refine(
+    (port) => interfaceName.safeParse(parsePort(port).bridge).success,
+    'must be the name of a network interface, with an optional VLAN from 1 to 4094 as in br0:20',
+  );
 
 export const clusterName = text(
   /^[a-z0-9]([a-z0-9-]*[a-z0-9])?-[0-9a-f]{8}$/,

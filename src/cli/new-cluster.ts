@@ -34,7 +34,7 @@ export const clusterOptions = {
   bridge: {
     type: 'string',
     value: 'NAME',
-    help: "with --host: the hosts' bridge to the VM's network; a comma-separated list for several NICs",
+    help: "with --host: the hosts' bridge to the VM's network, as br0 or with a VLAN as br0:20; a comma-separated list for several NICs",
   },
   fabric: {
     type: 'string',
@@ -80,7 +80,7 @@ export const machineOptions = {
   qemu: { type: 'string', value: 'FILE', help: "the patched QEMU [Falcon's own]" },
   unchecked: {
     type: 'boolean',
-    help: 'skip the duplicate IP address check, and only warn of incompatible CPUs',
+    help: 'skip the checks for a duplicate IP address and for isolated bridges, and only warn of incompatible CPUs',
   },
 } as const satisfies OptionSpecs;
 

@@ -6,12 +6,13 @@ import { basename, join } from 'node:path';
 
 import { hasKvm, whyItDoesNotBoot } from '../adapters/qemu/accelerator.js';
 import { holderOf } from '../adapters/host/address-probe.js';
-import { bridgesHere } from '../adapters/host/bridge.js';
+import { bridgesHere, onNetwork } from '../adapters/host/bridge.js';
 import { probeCpu, probeOffer } from '../adapters/qemu/cpu-probe.js';
 import { sizeOf } from '../adapters/disks/disk-files.js';
 import { kernelFiles } from '../adapters/qemu/guest-files.js';
 import { freeBytes, usedBytes } from '../adapters/host-facts.js';
 import { oneEmulated } from '../adapters/qemu/qemu-arguments.js';
+import { hasSwtpm } from '../adapters/qemu/swtpm.js';
 import { adminRequests } from '../api/admin-requests.js';
 import type { AdminInput, AdminMethod } from '../api/admin-requests.js';
 import { diskPlaces, nodeNamed, openLastGood, writeConfig } from '../api/cluster.js';
@@ -22,6 +23,8 @@ import { isRemovedBy } from '../api/membership.js';
 import type { HandlersOf } from '../api/request-table.js';
 import { bootId } from '../lib/boot-id.js';
 import { bounds } from '../lib/bounds.js';
+import { whyNoPort } from '../lib/bridge-port.js';
+import type { Bridge } from '../lib/bridge-port.js';
 import { dependsOnHost } from '../lib/cpu.js';
 import { mebibyte } from '../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
@@ -47,7 +50,9 @@ export interface HostSurvey extends Build {
   readonly memoryMiB: number;
   /** Guests live there. */
   readonly sharedMemoryMiB: number;
-  /** These two are absent in earlier releases. */
+  /** These four are absent in earlier releases. */
+  readonly networks?: readonly Bridge[];
+  readonly swtpm?: boolean;
   readonly cpus?: number;
   /** Free, where clusters are kept, with what those there have taken already. */
   readonly diskMiB?: number;
@@ -85,9 +90,9 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member'> 
   'cpu-offer': ({ qemu }) => probeOffer(qemu),
   /** Of an address on the network of a bridge. */
   holder: ({ bridge, address }) => {
-    const known = bridgesHere().find((name) => name === bridge);
-    if (known === undefined) throw new FalconError('REQUEST_INVALID', `no bridge ${bridge}`);
-    return holderOf(known, address);
+    if (whyNoPort(bridgesHere(), bridge) !== null)
+      throw new FalconError('REQUEST_INVALID', `no bridge ${bridge}`);
+    return onNetwork(bridge, (device) => holderOf(device, address));
   },
   /** For the manager of a fleet. */
   health: () => ({ boot: bootId() }),
@@ -211,12 +216,15 @@ async function survey(): Promise<HostSurvey> {
   // SSH_CONNECTION: the client's address and port, then the server's.
   const address = process.env['SSH_CONNECTION']?.split(' ')[2] ?? null;
   const shm = statfsSync('/dev/shm');
+  const networks = bridgesHere();
   return {
     version,
     formats,
     kvm,
     kvmTrouble,
-    bridges: bridgesHere(),
+    bridges: networks.map(({ name }) => name),
+    networks,
+    swtpm: hasSwtpm(),
     memoryMiB: Math.floor(totalmem() / mebibyte),
     sharedMemoryMiB: Math.floor((shm.bsize * shm.blocks) / mebibyte),
     cpus: availableParallelism(),

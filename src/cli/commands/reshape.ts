@@ -69,7 +69,11 @@ export const nicAdd: Command = {
   summary: 'give the VM another NIC at its next boot',
   about: `No other device moves. The guest configures the NIC itself.\n${atNextBoot}`,
   options: {
-    bridge: { type: 'string', value: 'NAME', help: "the hosts' bridge to its network" },
+    bridge: {
+      type: 'string',
+      value: 'NAME',
+      help: "the hosts' bridge to its network, as br0 or with a VLAN as br0:20",
+    },
     tap: { type: 'string', value: 'NAME', help: 'its tap, on hosts whose taps you make yourself' },
     mac: { type: 'string', value: 'MAC', help: 'its MAC address [a random one]' },
     address: { type: 'string', value: 'ADDRESS/BITS', help: 'the address that the guest gives it' },

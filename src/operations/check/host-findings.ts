@@ -2,6 +2,7 @@
 import type { HostFacts } from '../../adapters/host-facts.js';
 import { logBytesOf } from '../../api/cluster-config.js';
 import type { ClusterConfig, NodeConfig } from '../../api/config.js';
+import { parsePort } from '../../lib/bridge-port.js';
 import { mebibyte } from '../../lib/disks.js';
 import { formatBytes } from '../../lib/units.js';
 
@@ -208,11 +209,8 @@ function bridge({ bridgeFiltered, forwarding, bridgeDrops }: HostFacts): Judged 
   ];
 }
 
-function network(
-  { bridges }: HostFacts,
-  config: ClusterConfig | null,
-  { bridges: wanted }: NodeConfig,
-): Judged {
+function network({ bridges }: HostFacts, config: ClusterConfig | null, node: NodeConfig): Judged {
+  const wanted = node.bridges.map((port) => parsePort(port).bridge);
   const packet = config?.vm.kind === 'qemu' ? config.vm.mtu : 1500;
   const found = wanted.map(
     (name) => `${name} ${bridges[name] === undefined ? 'is missing' : `takes ${bridges[name]} bytes`}`,

@@ -6,6 +6,7 @@ import { lowerCaseName } from '../../api/fields.js';
 import { surveyHost } from '../../hosts/delivery.js';
 import type { HostSurvey } from '../../hosts/requests.js';
 import { hostedClusters } from '../../hosts/unit.js';
+import { parsePort, whyNoPort } from '../../lib/bridge-port.js';
 import { FalconError } from '../../lib/errors.js';
 import { parseDestination } from '../../lib/ssh-destination.js';
 import type { ClusterSpec } from './create.js';
@@ -22,7 +23,7 @@ export interface Machine {
   readonly vm: boolean;
 }
 
-type Wanted = Pick<ClusterSpec, 'machines' | 'witnesses' | 'bridges'>;
+type Wanted = Pick<ClusterSpec, 'machines' | 'witnesses' | 'bridges'> & { readonly unchecked?: boolean };
 
 export interface Found {
   readonly machines: readonly Machine[];
@@ -50,6 +51,7 @@ export async function findMachines(wanted: Wanted, output: Output): Promise<Foun
   const guests = surveyed.slice(0, given.length);
   for (const one of guests) {
     checkBridges(one, bridges);
+    if (guests.length > 1 && wanted.unchecked !== true) requireUplinks(one, bridges);
     if (one.survey.kvmTrouble !== null) output.say(`${one.ssh}: ${one.survey.kvmTrouble}`);
   }
   const taken = new Set(surveyed.flatMap(({ survey: found }) => found.ports));
@@ -70,11 +72,22 @@ export async function findMachines(wanted: Wanted, output: Output): Promise<Foun
 }
 
 /** Errors: USAGE. */
-function checkBridges({ ssh, survey: { bridges } }: Surveyed, wanted: readonly string[]): void {
-  const lacking = wanted.find((bridge) => !bridges.includes(bridge));
-  if (lacking === undefined) return;
-  const there = bridges.length === 0 ? 'it has none' : `there are ${bridges.join(', ')}`;
-  throw new FalconError('USAGE', `${ssh} has no bridge ${lacking} (${there})`);
+function checkBridges({ ssh, survey: { bridges, networks } }: Surveyed, wanted: readonly string[]): void {
+  for (const port of wanted) {
+    const why = whyNoPort(networks ?? bridges.map((name) => ({ name, kind: 'plain' })), port);
+    if (why !== null) throw new FalconError('USAGE', `${ssh} ${why}`);
+  }
+}
+
+/** A failover would put the VM on another network of the same name. Errors: USAGE. */
+function requireUplinks({ ssh, survey: { networks = [] } }: Surveyed, wanted: readonly string[]): void {
+  const names = wanted.map((port) => parsePort(port).bridge);
+  const isolated = networks.find(({ name, hasUplink }) => names.includes(name) && !hasUplink);
+  if (isolated !== undefined)
+    throw new FalconError(
+      'USAGE',
+      `${isolated.name} on ${ssh} has no uplink, like a NAT network, so it does not join the hosts (--unchecked takes it anyway)`,
+    );
 }
 
 /**
