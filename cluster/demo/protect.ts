@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 
 import type { Domain } from '../../src/adapters/libvirt/virsh.js';
+import { uefi } from '../../src/adapters/qemu/qemu-arguments.js';
 import { openCluster } from '../../src/hosts/open-cluster.js';
 import { messageOf } from '../../src/lib/errors.js';
 import { repositoryRoot } from '../../src/lib/root.js';
@@ -23,7 +24,7 @@ const database = `postgresql://postgres@${guestAddress}/postgres`;
 
 const help = `usage: make demo-protect [JSON=1]
 
-Starts libvirtd in namespaces of its own, and in it an installed Debian as virt-install makes it, with SPICE. Under an SSH session
+Starts libvirtd in namespaces of its own, and in it an installed Debian as virt-install makes it, with UEFI, a TPM and SPICE. Under an SSH session
 and pgbench, the domain is protected, loses its primary's host, and is handed back to libvirt.
 
 Exit status: 0 if no connection broke and no transaction was lost; 1 if not.`;
@@ -85,6 +86,11 @@ class ProtectDemo {
       disk,
       '--graphics',
       'spice,listen=none',
+      ...[
+        '--boot',
+        `loader=${uefi.code},loader.readonly=yes,loader.type=pflash,nvram.template=${uefi.variables}`,
+      ],
+      ...['--tpm', 'emulator,model=tpm-crb,backend.version=2.0'],
     ]);
     const answers = (): Promise<string | undefined> => this.query('SELECT 1').catch(() => undefined);
     await stage.wait(answers, { everyMs: second, timeoutMs: bootMs, failed: 'PostgreSQL does not answer' });

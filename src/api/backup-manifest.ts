@@ -8,6 +8,7 @@ import { createHash } from 'node:crypto';
 
 import { z } from 'zod';
 
+import { isTpm } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { mediaOf } from '../lib/hardware.js';
 import { parseConfig } from './config.js';
@@ -19,8 +20,11 @@ export const imageFormats = ['qcow2', 'raw'] as const;
 export type ImageFormat = (typeof imageFormats)[number];
 
 const kind = 'falcon-backup';
-/** Releases that know only the first would take an overlay for a whole image, and those that know two a trimmed image for a point. */
-const versions = { whole: 1, overlay: 2, trimmed: 3 } as const;
+/**
+ * Releases that know only the first would take an overlay for a whole image, those that know two a trimmed image for a point, and
+ * those that know three would restore other hardware.
+ */
+const versions = { whole: 1, overlay: 2, trimmed: 3, machine: 4 } as const;
 
 /** A point of a repository is named by its time. */
 export const pointName = /^\d{8}T\d{6}Z\.qcow2$/;
@@ -87,7 +91,7 @@ export interface BackupManifest extends BackupDescription {
 
 export type BackupPart = { readonly suffix: string } & (
   | { readonly role: 'disk'; readonly index: number }
-  | { readonly role: 'cdrom'; readonly digest: string }
+  | { readonly role: 'cdrom' | 'uefi-code' | 'definition'; readonly digest: string }
   | { readonly role: 'kernel' | 'initrd' | 'uefi-vars' }
 );
 
@@ -101,16 +105,20 @@ export function partsOf(vm: QemuVmConfig): BackupPart[] {
     ),
     ...boot[vm.firmware].map((role) => ({ role, suffix: `.${role}` })),
     ...cdroms.map((digest, index) => ({ role: 'cdrom', digest, suffix: `.cdrom${index}` }) as const),
+    ...medium('uefi-code', vm.hardware?.uefiCode),
+    ...medium('definition', vm.domain?.definition),
   ];
 }
 
-/**
- * Without what belongs to a host. The backup has the present UEFI variables in place of the initial ones. A restored VM boots, so
- * it needs neither the devices nor the vCPU of a libvirt domain.
- */
-export function portableVm({ domain, ...vm }: QemuVmConfig): QemuVmConfig {
+function medium(role: 'uefi-code' | 'definition', digest: string | undefined): BackupPart[] {
+  return digest === undefined ? [] : [{ role, digest, suffix: `.${role}` }];
+}
+
+/** Without what belongs to a host. The backup has the present UEFI variables in place of the initial ones. */
+export function portableVm(vm: QemuVmConfig): QemuVmConfig {
   const hardware = vm.hardware && { hardware: { ...vm.hardware, uefiVariables: null } };
-  return { ...vm, qemu: null, kernel: null, initrd: null, ...hardware, ...(domain && { cpuModel: null }) };
+  const domain = vm.domain && { domain: { ...vm.domain, origin: undefined } };
+  return { ...vm, qemu: null, kernel: null, initrd: null, ...hardware, ...domain };
 }
 
 const descriptionSchema = z.object({
@@ -147,10 +155,14 @@ const contentsSchema = z.object({
 
 const envelopeSchema = z.looseObject({ kind: z.literal(kind), version: z.int(), sha256: z.hash('sha256') });
 
+function versionOf({ vm, files }: BackupManifest): number {
+  if ((vm.domain ?? vm.hardware?.uefiCode ?? vm.disks.find(isTpm)) !== undefined) return versions.machine;
+  const has = (key: keyof ManifestFile): boolean => files.some((file) => file[key] !== undefined);
+  return has('trimmed') ? versions.trimmed : has('parent') ? versions.overlay : versions.whole;
+}
+
 export function formatManifest(manifest: BackupManifest): string {
-  const has = (key: keyof ManifestFile): boolean => manifest.files.some((file) => file[key] !== undefined);
-  const version = has('trimmed') ? versions.trimmed : has('parent') ? versions.overlay : versions.whole;
-  const body = { kind, version, ...manifest };
+  const body = { kind, version: versionOf(manifest), ...manifest };
   return `${JSON.stringify({ ...body, sha256: digestOf(body) }, null, 2)}\n`;
 }
 
@@ -159,7 +171,7 @@ export function parseManifest(text: string, path: string): BackupManifest {
   try {
     const value: unknown = JSON.parse(text);
     const { version, sha256 } = checked(envelopeSchema, value);
-    if (version < versions.whole || version > versions.trimmed)
+    if (version < versions.whole || version > versions.machine)
       throw new Error(`its version is ${version}; use a newer Falcon`);
     if (digestOf({ ...(value as object), sha256: undefined }) !== sha256)
       throw new Error('its checksum does not match');

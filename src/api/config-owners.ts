@@ -138,6 +138,8 @@ export const vmFields: Readonly<Record<string, readonly string[]>> = {
     'bootOrder',
     'nicModels',
     'uefiVariables',
+    'uefiCode',
+    'secureBoot',
     'slots',
   ],
   'vm.domain': [
@@ -151,6 +153,8 @@ export const vmFields: Readonly<Record<string, readonly string[]>> = {
     'rtc',
     'globals',
     'devices',
+    'smbios',
+    'added',
   ],
   'vm.hardware.cdroms[]': ['name', 'bus', 'image'],
 };

@@ -3,10 +3,12 @@ import { z } from 'zod';
 
 import {
   deviceObjections,
+  devicesOf,
   isNic,
   machineTypePattern,
   sectionNames,
   sectionObjections,
+  smbiosObjections,
 } from '../lib/domain.js';
 import { lowerCaseName, text } from './fields.js';
 import { invalid } from './schema.js';
@@ -18,8 +20,8 @@ const settings = z.record(z.string(), z.union([z.string(), z.number(), z.boolean
 
 export const domainSchema = z.strictObject({
   name: text(/^[^\n/]+$/, 'the name of a domain', 255).describe("The domain's name in libvirt."),
-  origin: lowerCaseName.describe('The node that takes the running guest over.'),
-  definition: z.hash('sha256').describe("The SHA-256 digest of the domain's XML in `DIR/media`."),
+  origin: lowerCaseName.optional().describe('The node that takes the guest over from libvirt.'),
+  definition: z.hash('sha256').optional().describe("The SHA-256 digest of the domain's XML in `DIR/media`."),
   machineType: text(machineTypePattern, 'like pc-q35-7.2', 32).describe("QEMU's machine type."),
   machine: settings.describe("Options of QEMU's `-machine`."),
   cpu: settings.describe('Features and properties of the vCPUs, beside `vm.cpuModel`.'),
@@ -27,6 +29,12 @@ export const domainSchema = z.strictObject({
   rtc: settings.describe("Options of QEMU's `-rtc`."),
   globals: settings.describe('Properties of the chipset.'),
   devices: z.array(settings).max(devicesMax).describe("QEMU's devices, without their back ends."),
+  smbios: z.array(settings).max(devicesMax).optional().describe('SMBIOS strings, by table.'),
+  added: z
+    .array(settings)
+    .max(devicesMax)
+    .optional()
+    .describe('The devices of `falcon disk add` and `nic add`.'),
 });
 
 export const domainCpuSchema = z.strictObject({
@@ -34,14 +42,21 @@ export const domainCpuSchema = z.strictObject({
 });
 
 /** Errors: CONFIG_INVALID. */
-export function checkDomain({ domain, disks, hardware, mac, moreCards, firmware }: QemuVmConfig): void {
+export function checkDomain({ domain, disks, hardware, mac, moreCards }: QemuVmConfig): void {
   if (domain === undefined) return;
   if (hardware === undefined) invalid('vm.domain', 'needs the section vm.hardware');
-  if (firmware === 'uefi') invalid('vm.firmware', 'must not be "uefi" with vm.domain');
   for (const section of sectionNames)
     for (const why of sectionObjections(section, domain[section])) invalid(`vm.domain.${section}`, why);
-  for (const [index, device] of domain.devices.entries())
-    for (const why of deviceObjections(device)) invalid(`vm.domain.devices[${index}]`, why);
+  const lists = [
+    ['devices', deviceObjections],
+    ['added', deviceObjections],
+    ['smbios', smbiosObjections],
+  ] as const;
+  for (const [list, objectionsTo] of lists)
+    for (const [index, item] of (domain[list] ?? []).entries())
+      for (const why of objectionsTo(item)) invalid(`vm.domain.${list}[${index}]`, why);
+  const macs = [mac, ...moreCards.map((card) => card.mac)];
+  const devices = devicesOf(domain, macs);
   const requireOnce = (what: string, wanted: readonly string[], found: readonly unknown[]): void => {
     if (JSON.stringify(wanted.toSorted()) !== JSON.stringify(found.toSorted()))
       invalid('vm.domain.devices', `must have one device for each ${what}`, found);
@@ -49,11 +64,11 @@ export function checkDomain({ domain, disks, hardware, mac, moreCards, firmware 
   requireOnce(
     'disk and CD-ROM drive',
     [...disks, ...hardware.cdroms].map(({ name }) => name),
-    domain.devices.flatMap((device) => device['drive'] ?? []),
+    devices.flatMap((device) => device['drive'] ?? []),
   );
   requireOnce(
     'NIC',
-    [mac, ...moreCards.map((card) => card.mac)],
-    domain.devices.filter(isNic).map((device) => device['mac']),
+    macs,
+    devices.filter(isNic).map((device) => device['mac']),
   );
 }

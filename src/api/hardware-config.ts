@@ -8,6 +8,7 @@ import { randomUUID } from 'node:crypto';
 import { z } from 'zod';
 
 import { bounds } from '../lib/bounds.js';
+import { isTpm } from '../lib/disks.js';
 import {
   cdromBuses,
   chipsets,
@@ -63,6 +64,15 @@ export const hardwareSchema = z.strictObject({
     .describe(
       'The SHA-256 digest of a file in `DIR/media` with the initial UEFI variables. Needs `vm.firmware` `uefi`.',
     ),
+  uefiCode: sha256
+    .optional()
+    .describe("The SHA-256 digest of the UEFI firmware in `DIR/media`. Absent: each host's own OVMF."),
+  secureBoot: z
+    .boolean()
+    .optional()
+    .describe(
+      'Only the firmware can write the UEFI variables, as [Secure Boot](../operating/secure-boot.md) requires. Needs `q35` and `uefiCode`.',
+    ),
   slots: z
     .record(z.string(), z.int())
     .default({})
@@ -109,12 +119,16 @@ export function pinnedHardware(vm: QemuVmConfig): Hardware {
 export function checkDevices(vm: QemuVmConfig): void {
   const { hardware } = vm;
   if (hardware === undefined) {
-    const index = vm.disks.findIndex(({ bus }) => bus === 'sata');
-    if (index >= 0) invalid(`vm.disks[${index}].bus`, 'needs the section vm.hardware', 'sata');
+    const index = vm.disks.findIndex(({ bus }) => bus === 'sata' || bus === 'tpm');
+    if (index >= 0) invalid(`vm.disks[${index}].bus`, 'needs the section vm.hardware', vm.disks[index]!.bus);
     return;
   }
-  if (hardware.uefiVariables !== null && vm.firmware !== 'uefi')
-    invalid('vm.hardware.uefiVariables', 'needs vm.firmware "uefi"');
+  for (const field of ['uefiVariables', 'uefiCode'] as const)
+    if (hardware[field] != null && vm.firmware !== 'uefi')
+      invalid(`vm.hardware.${field}`, 'needs vm.firmware "uefi"');
+  if (hardware.secureBoot === true && (hardware.machine !== 'q35' || hardware.uefiCode === undefined))
+    invalid('vm.hardware.secureBoot', 'needs the machine q35 and uefiCode');
+  if (vm.disks.filter(isTpm).length > 1) invalid('vm.disks', 'must not have two with the bus tpm');
   if (hardware.nicModels.length > vm.moreCards.length + 1)
     invalid('vm.hardware.nicModels', 'has more entries than the VM has NICs', hardware.nicModels);
   checkDrives(vm, hardware);

@@ -68,9 +68,11 @@ const diskSchema = z.strictObject({
   name: lowerCaseName.describe("The disk's name."),
   sizeMiB: integer({ min: 1, max: 64 * 1024 * KiB, unit: 'MiB' }).describe("The disk's size."),
   bus: z
-    .enum(diskBuses)
+    .enum([...diskBuses, 'tpm'])
     .default('virtio-blk')
-    .describe('How the disk is attached. `sata` needs `vm.hardware`.'),
+    .describe(
+      'How the disk is attached. `tpm`: the guest gets a [TPM](../operating/secure-boot.md) in its place, whose state it holds. `sata` and `tpm` need `vm.hardware`.',
+    ),
   serial: text(/^[\x20-\x7e]+$/, 'printable ASCII', bounds.diskSerialMaxChars)
     .optional()
     .describe("The serial number that the guest sees. Absent: the disk's name."),
@@ -192,7 +194,7 @@ const qemuVmSchema = z.strictObject({
   domain: domainSchema
     .optional()
     .describe(
-      'Written by [`falcon protect`](../operating/libvirt.md): the machine that the VM had under libvirt, in place of the devices of `vm.hardware`. Do not edit it.',
+      'Written by [`falcon protect`](../operating/libvirt.md) and [`falcon import --proxmox`](../operating/proxmox.md): the machine that the VM had before, in place of the devices of `vm.hardware`. Do not edit it.',
     ),
   backups: z
     .enum(backupSettings)

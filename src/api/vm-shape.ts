@@ -5,6 +5,7 @@ import { z } from 'zod';
 
 import type { Shape, ShapeOrder } from '../guest/shape.js';
 import { bounds } from '../lib/bounds.js';
+import type { DomainMachine } from '../lib/domain.js';
 import { FalconError } from '../lib/errors.js';
 import { slotsOf } from '../lib/hardware.js';
 import type { Hardware } from '../lib/hardware.js';
@@ -21,6 +22,7 @@ type NodeDevices = Pick<NodeConfig, 'disks' | 'bridges'>;
 
 export interface ShapeSpec extends Pick<QemuVmConfig, 'memoryMiB' | 'cpus' | 'disks' | 'moreCards'> {
   readonly hardware: Pick<Hardware, 'slots' | 'nicModels'> | null;
+  readonly added?: DomainMachine['added'];
   /** By name, the nodes that have paths or bridges of their own. */
   readonly nodes: Readonly<Record<string, NodeDevices>>;
 }
@@ -50,10 +52,10 @@ export function qemuVmOf({ vm, cluster }: ClusterConfig): QemuVmConfig {
 
 /** Disk sizes are no part of the id: they grow while the VM runs. Errors: CHANGE_REFUSED. */
 export function shapeOf(config: ClusterConfig): Shape {
-  const { memoryMiB, cpus, disks, moreCards, hardware } = qemuVmOf(config);
+  const { memoryMiB, cpus, disks, moreCards, hardware, domain } = qemuVmOf(config);
   const own = config.nodes.filter((node) => node.disks.length + node.bridges.length > 0);
   const spec: ShapeSpec = {
-    ...{ memoryMiB, cpus, disks, moreCards },
+    ...{ memoryMiB, cpus, disks, moreCards, added: domain?.added },
     hardware: hardware === undefined ? null : { slots: hardware.slots, nicModels: hardware.nicModels },
     nodes: Object.fromEntries(own.map((node) => [node.name, { disks: node.disks, bridges: node.bridges }])),
   };
@@ -62,6 +64,7 @@ export function shapeOf(config: ClusterConfig): Shape {
     disks.map(({ name, bus, serial }) => [name, bus, serial]),
     moreCards.map(({ mac, address }) => [mac, address]),
     hardware && [[...slotsOf(hardware)].map(String).sort(), hardware.nicModels],
+    ...(domain?.added === undefined ? [] : [domain.added]),
   ];
   const id = createHash('sha256').update(JSON.stringify(visible)).digest('hex').slice(0, 12);
   return { id, spec: JSON.stringify(spec) };
@@ -82,6 +85,7 @@ export function withShape(place: ClusterPlace, shape: Shape): ClusterConfig {
       tap: vm.moreCards.find(({ mac }) => mac === card.mac)?.tap ?? card.tap,
     })),
     hardware: spec.hardware === null ? undefined : { ...vm.hardware, ...spec.hardware },
+    ...(vm.domain && { domain: { ...vm.domain, added: spec.added } }),
   };
   const nodes = config.nodes.map((node) => ({
     ...node,

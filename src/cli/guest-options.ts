@@ -1,6 +1,7 @@
 /** The options that `import` and `create` share. */
 import { readinesses } from '../api/vm-config.js';
 import { diskBuses } from '../lib/disks.js';
+import { FalconError } from '../lib/errors.js';
 import { chipsets, nicModels } from '../lib/hardware.js';
 import { parseCount, parseMac, parseMemory } from '../lib/typed-values.js';
 import type { VmChoices } from '../operations/create/import.js';
@@ -14,6 +15,8 @@ export const guestOptions = {
   cpus: { type: 'string', value: 'N', help: 'its vCPUs [1]' },
   firmware: { type: 'string', choices: firmwares, help: 'its firmware [bios; uefi if the disk needs it]' },
   machine: { type: 'string', choices: chipsets, help: 'its chipset [i440fx]' },
+  'secure-boot': { type: 'boolean', help: "Secure Boot with Microsoft's keys; implies uefi and q35" },
+  tpm: { type: 'boolean', help: 'a TPM 2.0; the hosts need the package swtpm' },
   'disk-bus': { type: 'string', choices: diskBuses, help: 'the bus of all its disks [virtio-blk]' },
   'nic-model': { type: 'string', choices: nicModels, help: 'the model of all its NICs [virtio-net]' },
   address: {
@@ -43,12 +46,17 @@ export function vmChoicesOf(options: Options): VmChoices {
     ...addressOf(options),
     port: parsed('port', parseCount),
   };
+  const secureBoot = options.flag('secure-boot');
+  if (secureBoot && (options.value('firmware') === 'bios' || options.value('machine') === 'i440fx'))
+    throw new FalconError('USAGE', '--secure-boot needs --firmware uefi and --machine q35');
   return {
+    secureBoot,
+    tpm: options.flag('tpm'),
     memoryMiB: parsed('memory', parseMemory),
     cpus: parsed('cpus', parseCount),
     mac: parsed('mac', parseMac),
-    firmware: choiceOf(options, 'firmware', firmwares),
-    machine: choiceOf(options, 'machine', chipsets),
+    firmware: secureBoot ? 'uefi' : choiceOf(options, 'firmware', firmwares),
+    machine: secureBoot ? 'q35' : choiceOf(options, 'machine', chipsets),
     diskBus: choiceOf(options, 'disk-bus', diskBuses),
     nicModel: choiceOf(options, 'nic-model', nicModels),
     vm,

@@ -82,10 +82,16 @@ export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeRep
     ramDirectory: shmDirectory(cluster.config.cluster),
     ramName: node.name,
     user: guestUser(`${cluster.config.cluster}/${node.name}`),
+    tpmUser: guestUser(`${cluster.config.cluster}/${node.name}/tpm`),
     readyTimeoutMs: vm.readyTimeoutMs,
     warn,
   });
-  if (vm.firmware === 'uefi' && !existsSync(uefi.code) && !existsSync(paths.uefi))
+  if (
+    vm.firmware === 'uefi' &&
+    hardware?.uefiCode === undefined &&
+    !existsSync(uefi.code) &&
+    !existsSync(paths.uefi)
+  )
     throw new FalconError('QEMU_FAILED', `UEFI needs Debian's package ovmf: there is no ${uefi.code}`);
   // A mail has no room for a long list of features.
   const model = digestOf(modelOf(vm));

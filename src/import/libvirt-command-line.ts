@@ -1,24 +1,29 @@
 /** Reads what the guest sees from the command line that libvirt makes for a domain, and lists what Falcon cannot continue. */
-import { deviceObjections, machineTypePattern, sectionNames, sectionObjections } from '../lib/domain.js';
+import { deviceObjections, sectionObjections, smbiosObjections } from '../lib/domain.js';
 import type { DomainMachine, Section, Settings } from '../lib/domain.js';
 
-export interface Obstacle {
-  readonly what: string;
-  readonly remedy: string;
-}
-
+/** Without what Falcon does not support. */
 export interface CommandLine extends Pick<DomainMachine, 'machineType' | 'devices' | Section> {
   readonly accelerator: string;
   readonly cpuModel: string;
-  readonly obstacles: readonly Obstacle[];
+  readonly smbios: readonly Settings[];
+  /** The files of the UEFI firmware and of its variables, as far as they are raw. */
+  readonly flash: readonly string[];
+  readonly secureBoot: boolean;
+  /** What was left out, by its place in the domain's XML. */
+  readonly unsupported: readonly string[];
 }
 
-export const byReboot = 'use --reboot';
+/** The elements from which libvirt makes these sections and options. */
+const origins: Readonly<Record<string, string>> = {
+  ...{ machine: '<features>', globals: '<features>', cpu: '<cpu>', topology: '<vcpu>', rtc: '<clock>' },
+  ...{ bios: '<loader>', acpitable: '<acpi>', fw_cfg: '<sysinfo>', numa: '<numa>', m: '<maxMemory>' },
+};
 
 /** They concern the host, or are read from the XML. */
 const ignoredOptions = [
   'name S overcommit no-user-config nodefaults mon no-shutdown no-reboot sandbox msg add-fd run-with async-teardown compat',
-  'chardev blockdev netdev audiodev spice vnc display k action watchdog-action boot uuid kernel initrd append',
+  'chardev tpmdev netdev audiodev spice vnc display k action watchdog-action boot uuid kernel initrd append',
 ].flatMap((line) => line.split(' '));
 const ignoredObjects =
   /^(secret|iothread|thread-context|rng-(random|builtin)|memory-backend-(ram|file|memfd)|tls-creds-x509)$/;
@@ -27,13 +32,13 @@ const backends = [
   'drive',
   'netdev',
   'chardev',
+  'tpmdev',
   'audiodev',
   'rng',
   'iothread',
   'werror',
   'rerror',
   'ioeventfd',
-  'host_mtu',
 ];
 
 /** As libvirt quotes them: words of plain characters, and text between single quotes. */
@@ -46,111 +51,161 @@ function without(settings: Settings, ...names: readonly string[]): Settings {
   return Object.fromEntries(Object.entries(settings).filter(([name]) => !names.includes(name)));
 }
 
-/** `a,b=1,c=2` has the head `a`. */
-function parseOption(text: string): { readonly head: string; readonly settings: Settings } {
-  const parts = text.split(',');
+type Entry = [name: string, value: string];
+
+/** `a,b=1,c=2` has the head `a`. Two commas stand for one. */
+function parseOption(text: string): { readonly head: string; readonly entries: Entry[] } {
+  const parts = (text.match(/(?:,,|[^,])+/g) ?? ['']).map((part) => part.replaceAll(',,', ','));
   const head = parts[0]!.includes('=') ? '' : parts.shift()!;
-  const entries = parts.map((part) => /^([^=]*)=?(.*)$/s.exec(part)!.slice(1) as [string, string]);
-  return { head, settings: Object.fromEntries(entries) };
+  return { head, entries: parts.map((part) => /^([^=]*)=?(.*)$/s.exec(part)!.slice(1) as Entry) };
 }
 
 /** null: it is in the old syntax, which only `<qemu:commandline>` brings. */
 function parseJson(text: string): Settings | null {
   try {
-    const value: unknown = JSON.parse(text);
+    // A number would lose some of its 64 bits.
+    const value: unknown = JSON.parse(text.replace(/"wwn":(\d+)/, '"wwn":"$1"'));
     return typeof value === 'object' ? (value as Settings | null) : null;
   } catch {
     return null;
   }
 }
 
+/** The element that a device comes from, and the settings that only the element has right; null: it is not known. */
+type OriginOf = (device: Settings) => { readonly name: string; readonly settings: Settings } | null;
+
 class Reader {
   accelerator = '';
   machineType = '';
   cpuModel = 'qemu64';
-  readonly sections: Record<Section, Settings> = { machine: {}, cpu: {}, topology: {}, rtc: {}, globals: {} };
+  readonly sections: Record<Section, Settings> = {
+    machine: { hpet: 'on' },
+    cpu: {},
+    topology: {},
+    rtc: {},
+    globals: {},
+  };
   readonly devices: Settings[] = [];
-  readonly obstacles: Obstacle[] = [];
+  secureBoot = false;
+  readonly smbios: Settings[] = [];
+  readonly flash: string[] = [];
+  readonly unsupported: string[] = [];
+  private readonly originOf: OriginOf;
+
+  constructor(originOf: OriginOf) {
+    this.originOf = originOf;
+  }
 
   take(option: string, value: string): void {
     if (ignoredOptions.includes(option)) return;
-    const { head, settings } = parseOption(value);
+    const { head, entries } = parseOption(value);
+    const settings = Object.fromEntries(entries);
     switch (option) {
       case 'machine':
-        this.machineType = head;
-        return this.add('machine', without(settings, 'dump-guest-core', 'mem-merge', 'memory-backend'));
+        this.machineType = head || this.machineType;
+        return this.add(
+          'machine',
+          without(settings, 'dump-guest-core', 'mem-merge', 'memory-backend', 'pflash0', 'pflash1'),
+        );
       case 'no-hpet':
         return this.add('machine', { hpet: 'off' });
+      case 'no-acpi':
+        return this.add('machine', { acpi: 'off' });
       case 'accel':
         this.accelerator = head;
         return;
       case 'cpu':
         this.cpuModel = head;
-        return this.add('cpu', settings['migratable'] === 'on' ? without(settings, 'migratable') : settings);
+        return this.add(
+          'cpu',
+          without(settings, 'host-cache-info', settings['migratable'] === 'on' ? 'migratable' : ''),
+        );
       case 'smp':
         // QEMU 7.2 knows no clusters on x86.
         return this.add('topology', settings['clusters'] === '1' ? without(settings, 'clusters') : settings);
       case 'rtc':
         return this.add('rtc', settings);
       case 'global':
-        return this.add('globals', settings);
+        if (value !== 'driver=cfi.pflash01,property=secure,value=on') return this.add('globals', settings);
+        this.secureBoot = true;
+        return;
+      case 'smbios':
+        return this.addSmbios(entries);
+      case 'blockdev':
+        return this.addFlash(parseJson(value) ?? {});
       case 'm':
-        return 'slots' in settings ? this.refuse('memory hotplug') : undefined;
+        return 'slots' in settings ? this.refuse(option, value) : undefined;
       case 'object':
         return ignoredObjects.test(String(parseJson(value)?.['qom-type']))
           ? undefined
-          : this.refuse(`-object ${value}`);
+          : this.refuse(option, value);
       case 'device':
         return this.addDevice(value);
       default:
-        return this.refuse(`-${option} ${value}`.trim());
+        return this.refuse(option, value);
     }
   }
 
   private add(section: Section, settings: Settings): void {
-    this.sections[section] = { ...this.sections[section], ...settings };
+    const kept = this.keep(settings, origins[section]!, (one) => sectionObjections(section, one));
+    this.sections[section] = { ...this.sections[section], ...kept };
   }
 
-  private refuse(what: string): void {
-    this.obstacles.push({ what: `${what} is not supported`, remedy: byReboot });
+  private keep(settings: Settings, origin: string, objectionsTo: (one: Settings) => string[]): Settings {
+    const refused = Object.entries(settings).filter(
+      ([name, value]) => objectionsTo({ [name]: value }).length > 0,
+    );
+    for (const [name, value] of refused)
+      this.unsupported.push(`${name}=${value} of ${name.startsWith('hv-') ? '<hyperv>' : origin}`);
+    return without(settings, ...refused.map(([name]) => name));
+  }
+
+  private refuse(option: string, value: string): void {
+    const text = `QEMU's option -${option} ${value}`.trim();
+    this.unsupported.push(Object.hasOwn(origins, option) ? `${origins[option]} (${text})` : text);
+  }
+
+  /** OEM strings all have the same name. */
+  private addSmbios(entries: readonly Entry[]): void {
+    const strings = entries.filter(([name]) => name === 'value').map(([, value]) => ({ type: '11', value }));
+    for (const table of strings.length > 0 ? strings : [Object.fromEntries(entries)]) {
+      const kept = this.keep(table, '<sysinfo>', smbiosObjections);
+      if ('type' in kept) this.smbios.push(kept);
+    }
+  }
+
+  /** The node of a file comes before that of its format. */
+  private addFlash({ 'node-name': node, driver, filename }: Settings): void {
+    if (!String(node).startsWith('libvirt-pflash')) return;
+    if (driver === 'file') this.flash.push(String(filename));
+    else if (driver !== 'raw') this.flash.pop();
   }
 
   private addDevice(text: string): void {
     const given = parseJson(text);
-    if (given === null) return this.refuse(`-device ${text}`);
-    this.devices.push(without(given, ...backends));
+    if (given === null) return this.refuse('device', text);
+    const driver = String(given['driver']);
+    const { name, settings } = this.originOf(given) ?? { name: `QEMU's device ${driver}`, settings: {} };
+    if (deviceObjections({ driver }).length > 0) this.unsupported.push(name);
+    else
+      this.devices.push(
+        this.keep(without({ ...given, ...settings }, ...backends), name, (one) =>
+          deviceObjections({ driver, ...one }),
+        ),
+      );
   }
 }
 
-/** `unplug`: how to remove a device while the guest runs; null: it cannot be. */
-export function readCommandLine(line: string, unplug: (device: Settings) => string | null): CommandLine {
+export function readCommandLine(line: string, originOf: OriginOf = () => null): CommandLine {
   const words = splitWords(line);
-  const reader = new Reader();
+  const reader = new Reader(originOf);
   for (let at = words.findIndex((word) => word.startsWith('-')); at >= 0 && at < words.length; at++) {
     const option = words[at]!.replace(/^--?/, '');
     // Only a kernel's command line may itself begin with a hyphen.
     const hasValue = option === 'append' || words[at + 1]?.startsWith('-') === false;
     reader.take(option, hasValue ? (words[++at] ?? '') : '');
   }
-  const { accelerator, machineType, cpuModel, sections, devices, obstacles } = reader;
-  if (!machineTypePattern.test(machineType))
-    obstacles.push({ what: `the machine type ${machineType} is not one of QEMU's own`, remedy: byReboot });
-  // QEMU adds one unless it is told not to, and Falcon's has none.
-  if (sections.machine['hpet'] === undefined)
-    obstacles.push({ what: 'an HPET is not supported', remedy: byReboot });
-  for (const section of sectionNames)
-    for (const why of sectionObjections(section, sections[section]))
-      obstacles.push({ what: `${section}: ${why}`, remedy: byReboot });
-  for (const device of devices)
-    for (const why of objectionsOn(machineType, device))
-      obstacles.push({
-        what: `device ${device['id']} (${device['driver']}): ${why}`,
-        remedy: unplug(device) ?? byReboot,
-      });
-  return { accelerator, machineType, cpuModel, ...sections, devices, obstacles };
-}
-
-function objectionsOn(machineType: string, device: Settings): string[] {
-  const isIde = device['driver'] === 'ide-hd' && !machineType.includes('q35');
-  return isIde ? ['IDE disks are not supported'] : deviceObjections(device);
+  const { accelerator, machineType, cpuModel, sections, devices, smbios, flash, secureBoot, unsupported } =
+    reader;
+  return { accelerator, machineType, cpuModel, ...sections, devices, smbios, flash, secureBoot, unsupported };
 }

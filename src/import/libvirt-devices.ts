@@ -26,10 +26,6 @@ export function readDevices(
   isDefault('memballoon', 'model', 'none');
   isDefault('audio', 'type', 'none');
   isDefault('rng', 'model', 'virtio', 'virtio-transitional', 'virtio-non-transitional');
-  if (devices.child('tpm')?.done() !== undefined)
-    differences.dropped(
-      'the TPM: a disk whose key it holds (BitLocker, Clevis) will ask for its recovery key',
-    );
   const agents = devices.select('channel', (one) => one.child('target')?.attribute('name') === agentChannel);
   return {
     ...readNics(devices, differences),

@@ -5,6 +5,7 @@
 import { resolve } from 'node:path';
 
 import { imageFormats } from '../lib/file-kinds.js';
+import { libvirtTpmFile } from '../lib/tpm-state.js';
 import type { Differences } from './differences.js';
 import { readCpuCount, readCpuModel, readMemory } from './libvirt-cpu.js';
 import { readDevices } from './libvirt-devices.js';
@@ -25,6 +26,8 @@ export function readDomain(domain: XmlElement, overrides: DiskOverrides, differe
   const devices = domain.child('devices');
   const machine = readPlatform(os, devices);
   if (devices === null) refuse('the domain has no disk');
+  const uuid = readUuid(domain);
+  const drives = new Map([...overrides].filter(([target]) => target !== 'tpm'));
   const vm: SourceVm = {
     machine,
     memoryMiB: readMemory(domain, differences),
@@ -32,13 +35,15 @@ export function readDomain(domain: XmlElement, overrides: DiskOverrides, differe
     cpuModel: readCpuModel(domain.child('cpu'), differences),
     ...readFirmware(os, differences),
     directKernel: readKernel(os),
-    uuid: readUuid(domain),
+    uuid,
+    tpm: readTpm(devices, overrides.get('tpm') ?? (uuid && libvirtTpmFile(uuid)), differences),
     rtc: readClock(domain.child('clock'), differences),
-    ...readStorage(devices, os, overrides, differences),
+    ...readStorage(devices, os, drives, differences),
     ...readDevices(devices, differences),
     onPoweroff: readLifecycle(domain, differences),
   };
   readFeatures(domain);
+  if (vm.secureBoot) domain.child('features')?.ignore('smm');
   for (const what of domain.unread()) differences.dropped(what);
   return vm;
 }
@@ -58,12 +63,14 @@ function readPlatform(os: XmlElement | null, devices: XmlElement | null): string
 function readFirmware(
   os: XmlElement | null,
   differences: Differences,
-): Pick<SourceVm, 'firmware' | 'uefiVariables'> {
+): Pick<SourceVm, 'firmware' | 'uefiVariables' | 'uefiCode' | 'secureBoot'> {
   const loader = os?.child('loader')?.done();
   const chosen = os?.attribute('firmware') ?? null;
   const isUefiLoader = loader?.attribute('type') === 'pflash' || /ovmf|edk2|efi/i.test(loader?.text ?? '');
   const firmware = chosen === 'efi' || (chosen === null && isUefiLoader) ? 'uefi' : 'bios';
-  if (loader !== undefined && loader.text !== '')
+  const isFlash = loader?.attribute('type') === 'pflash' && (loader.attribute('format') ?? 'raw') === 'raw';
+  const uefiCode = isFlash && loader.text !== '' ? resolve(loader.text) : null;
+  if (loader !== undefined && loader.text !== '' && uefiCode === null)
     differences.changed(
       `firmware ${loader.text} becomes the hosts' ${firmware === 'uefi' ? 'OVMF' : 'SeaBIOS'}`,
     );
@@ -71,8 +78,25 @@ function readFirmware(
   const secure = features.some(
     (feature) => feature.attribute('name') === 'secure-boot' && feature.attribute('enabled') === 'yes',
   );
-  if (secure || loader?.attribute('secure') === 'yes') differences.dropped('Secure Boot');
-  return { firmware, uefiVariables: readNvram(os, differences) };
+  if (chosen === 'efi' && os?.child('nvram') === null)
+    differences.dropped(
+      `UEFI variables${secure ? '' : ', and Secure Boot if it is on'}: only the XML of the running domain names them`,
+    );
+  const secureBoot = secure || loader?.attribute('secure') === 'yes';
+  return { firmware, uefiCode, secureBoot, uefiVariables: readNvram(os, differences) };
+}
+
+function readTpm(devices: XmlElement, file: string | null, differences: Differences): SourceVm['tpm'] {
+  const tpm = devices.child('tpm')?.done();
+  if (tpm === undefined) return null;
+  const backend = tpm.child('backend');
+  const isPlain = backend?.attribute('type') === 'emulator' && backend.child('encryption') === null;
+  if (isPlain && backend.attribute('version') !== '1.2')
+    return {
+      state: file === null ? null : { path: resolve(file), label: file, format: 'raw', companions: [] },
+    };
+  differences.dropped('the TPM: a disk whose key it holds (BitLocker, Clevis) will ask for its recovery key');
+  return null;
 }
 
 function readNvram(os: XmlElement | null, differences: Differences): SourceVm['uefiVariables'] {

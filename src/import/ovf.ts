@@ -118,7 +118,7 @@ function readPlatform(system: XmlElement, differences: Differences): Pick<Source
       (key) => settings.get(key) === 'true',
     )
   )
-    differences.dropped('Secure Boot');
+    differences.dropped('Secure Boot (--secure-boot turns it on, with the default keys)');
   const virtualBox = system.child('Machine')?.child('Hardware');
   const firmware = settings.get('firmware') ?? virtualBox?.child('Firmware')?.attribute('type') ?? null;
   const properties = system.children('ProductSection').flatMap((product) => product.children('Property'));

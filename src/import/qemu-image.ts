@@ -7,6 +7,7 @@ import { z } from 'zod';
 
 import type { ImageFormat } from '../lib/file-kinds.js';
 import { forceFile } from '../lib/forced-file.js';
+import { says } from '../lib/processes.js';
 import type { Reading } from '../lib/step-status.js';
 import type { Extent } from './partitions.js';
 import type { Progress } from './progress.js';
@@ -82,6 +83,30 @@ export async function imageInfo(image: ImageFile, progress: Progress): Promise<I
     extents: extents.length > 0 ? extents : [whole],
     snapshots: info.snapshots.length,
   };
+}
+
+/**
+ * The size of an image that a VM may be using, and the files of its backing chain. It follows every name, so the image must
+ * be a hypervisor's own. null: it cannot be read.
+ */
+export function peekImage(
+  path: string,
+  format: ImageFormat,
+): { readonly bytes: number; readonly companions: string[] } | null {
+  const text = says(
+    'qemu-img',
+    'info',
+    '--force-share',
+    '--backing-chain',
+    '--output=json',
+    '-f',
+    format,
+    path,
+  );
+  if (text === null) return null;
+  const chain = z.array(infoSchema).parse(JSON.parse(text));
+  const companions = chain.flatMap((layer) => layer['full-backing-filename'] ?? []);
+  return { bytes: chain[0]!['virtual-size'], companions };
 }
 
 /** Every other file that reading the image would open. */

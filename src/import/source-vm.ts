@@ -53,6 +53,11 @@ export interface SourceVm {
   readonly machine: string | null;
   readonly firmware: 'bios' | 'uefi' | null;
   readonly uefiVariables: DiskFile | null;
+  /** The path of its UEFI firmware. */
+  readonly uefiCode: string | null;
+  readonly secureBoot: boolean;
+  /** null: it has no TPM 2.0. `state`: a file of swtpm. */
+  readonly tpm: { readonly state: DiskFile | null } | null;
   readonly directKernel: DirectKernel | null;
   readonly uuid: string | null;
   readonly rtc: 'utc' | 'localtime';
@@ -76,6 +81,9 @@ export function vmOfImages(files: readonly DiskFile[]): SourceVm {
     machine: null,
     firmware: null,
     uefiVariables: null,
+    uefiCode: null,
+    secureBoot: false,
+    tpm: null,
     directKernel: null,
     uuid: null,
     rtc: 'utc',

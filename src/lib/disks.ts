@@ -15,9 +15,14 @@ export interface DiskPlace {
   /** A file that a copy is kept in until all of it is there. */
   readonly beside: string;
   readonly bytes: number;
-  readonly bus: (typeof diskBuses)[number];
+  /** `tpm`: it holds the state of the guest's TPM. */
+  readonly bus: (typeof diskBuses)[number] | 'tpm';
   /** The serial number that the guest sees. Absent: its name. */
   readonly serial?: string | undefined;
+}
+
+export function isTpm({ bus }: { readonly bus: string }): boolean {
+  return bus === 'tpm';
 }
 
 /** What a member's copies of the VM's disks hold: nothing yet, a mixture of two states, one state, or another state than the cluster recorded. */

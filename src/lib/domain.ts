@@ -1,5 +1,5 @@
 /**
- * The machine of a VM that came from libvirt while it ran, and so must keep exactly the devices that it had.
+ * The machine of a VM that came from libvirt or Proxmox VE. It has these devices at every boot, in its backups, and when it is handed back.
  *
  * A domain is untrusted input. Only what the tables here list reaches QEMU, and no back end of the domain does.
  */
@@ -9,10 +9,10 @@ export type Settings = Readonly<Record<string, string | number | boolean>>;
 export interface DomainMachine {
   /** In libvirt. */
   readonly name: string;
-  /** The node that takes the running guest over. */
-  readonly origin: string;
+  /** The node that takes the guest over from libvirt. */
+  readonly origin?: string | undefined;
   /** SHA-256 of the domain's XML in the cluster's `media` directory. */
-  readonly definition: string;
+  readonly definition?: string | undefined;
   readonly machineType: string;
   readonly machine: Settings;
   /** Beside the model, which is `vm.cpuModel`. */
@@ -22,6 +22,10 @@ export interface DomainMachine {
   readonly globals: Settings;
   /** Each with its `driver`. `drive` is the name of one of the VM's disks or CD-ROM drives. */
   readonly devices: readonly Settings[];
+  /** One for each table, with its `type`, and for each OEM string. */
+  readonly smbios?: readonly Settings[] | undefined;
+  /** The devices of the disks and NICs that the VM has gained under Falcon. */
+  readonly added?: readonly Settings[] | undefined;
 }
 
 /** By a setting's name: its values, as text. */
@@ -32,11 +36,17 @@ const flag = /^(on|off|true|false)$/;
 const word = /^\w[\w.:-]{0,63}$/;
 /** A comma would end the value in QEMU's options. */
 const label = /^[\x20-\x2b\x2d-\x7e]{0,255}$/;
+const prose = /^\P{Cc}{0,1024}$/u;
 
 export const machineTypePattern = /^pc-(q35|i440fx)-\d{1,2}\.\d{1,2}$/;
 
+/** In place of a vendor's type, or one that not every host's QEMU has. */
+export function ownMachineType(type: string): string {
+  return type.includes('q35') ? 'pc-q35-7.2' : 'pc-i440fx-7.2';
+}
+
 const sections = {
-  machine: { usb: /^off$/, smm: /^off$/, acpi: /^on$/, vmport: flag, hpet: /^off$/ },
+  machine: { usb: /^off$/, smm: flag, acpi: flag, vmport: flag, hpet: flag },
   topology: { sockets: count, dies: count, cores: count, threads: count },
   rtc: { base: /^(utc|localtime)$/, driftfix: /^slew$/ },
   globals: {
@@ -57,17 +67,40 @@ const sections = {
 export type Section = keyof typeof sections;
 export const sectionNames = Object.keys(sections) as Section[];
 
+function each<T>(names: string, value: T): Record<string, T> {
+  return Object.fromEntries(names.split(' ').map((name) => [name, value]));
+}
+
+const smbios = {
+  type: /^([0-3]|11)$/,
+  ...each(
+    'vendor version date release manufacturer product serial uuid sku family asset location value',
+    prose,
+  ),
+};
+
 const placed = { driver: word, id: word, bus: word, addr: word, multifunction: flag };
 const drive = { ...placed, drive: word, bootindex: count, serial: label, 'write-cache': flag };
 const blocks = { logical_block_size: count, physical_block_size: count };
-const scsi = { ...drive, channel: count, 'scsi-id': count, lun: count, device_id: label };
+const named = { wwn: /^(0x[\da-f]{1,16}|\d{1,20})$/i, ...each('vendor product model', label) };
+const scsi = { ...drive, ...named, channel: count, 'scsi-id': count, lun: count, device_id: label };
+const ide = { ...drive, ...named, unit: count };
 const nic = { ...placed, mac: word, bootindex: count, rombar: count, romfile: /^$/ };
 const port = { ...placed, nr: count, name: word };
+const nicDrivers = ['virtio-net-pci', 'e1000e', 'e1000', 'rtl8139'];
 
 const drivers: Readonly<Record<string, Allowed>> = {
   'pcie-root-port': { ...placed, port: count, chassis: count, hotplug: flag },
-  'qemu-xhci': { ...placed, p2: count, p3: count },
-  'usb-tablet': { ...placed, port: word },
+  'pci-bridge': { ...placed, chassis_nr: count },
+  ...each('pcie-pci-bridge i82801b11-bridge ahci', placed),
+  ...each('qemu-xhci nec-usb-xhci', { ...placed, p2: count, p3: count }),
+  ...each('piix3-usb-uhci usb-ehci ich9-usb-ehci1 ich9-usb-ehci2', placed),
+  ...each('ich9-usb-uhci1 ich9-usb-uhci2 ich9-usb-uhci3 ich9-usb-uhci4 ich9-usb-uhci5 ich9-usb-uhci6', {
+    ...placed,
+    masterbus: word,
+    firstport: count,
+  }),
+  ...each('usb-tablet usb-kbd usb-mouse', { ...placed, port: word }),
   'isa-serial': { ...placed, index: count },
   'virtio-serial-pci': { ...placed, max_ports: count, vectors: count },
   virtserialport: port,
@@ -76,17 +109,24 @@ const drivers: Readonly<Record<string, Allowed>> = {
   'virtio-scsi-pci': { ...placed, num_queues: count },
   'scsi-hd': { ...scsi, ...blocks, rotation_rate: count },
   'scsi-cd': scsi,
-  'ide-hd': { ...drive, rotation_rate: count },
-  'ide-cd': drive,
-  'virtio-net-pci': { ...nic, rx_queue_size: count },
-  e1000e: nic,
+  'ide-hd': { ...ide, ...blocks, rotation_rate: count },
+  'ide-cd': ide,
+  'virtio-net-pci': {
+    ...nic,
+    ...each('rx_queue_size tx_queue_size host_mtu vectors', count),
+    ...each('mq queue_reset event_idx csum gso mrg_rxbuf host_tso4 host_tso6 host_ecn host_ufo', flag),
+    ...each('guest_csum guest_tso4 guest_tso6 guest_ecn guest_ufo', flag),
+    'falcon-queues': /^\d{1,2}$/,
+  },
+  ...each('e1000e e1000 rtl8139', nic),
   'virtio-balloon-pci': { ...placed, 'deflate-on-oom': flag, 'free-page-reporting': flag },
   'virtio-rng-pci': { ...placed, 'max-bytes': count, period: count },
   'virtio-vga': { ...placed, max_outputs: count },
   VGA: { ...placed, vgamem_mb: /^(1|2|4|8|16)$/ },
-  'ich9-intel-hda': placed,
+  ...each('cirrus-vga intel-hda ich9-intel-hda i6300esb vmcoreinfo', placed),
   'hda-duplex': { ...placed, cad: count },
-  i6300esb: placed,
+  pvpanic: { ...placed, ioport: count },
+  ...each('tpm-crb tpm-tis', { ...placed, drive: word }),
 };
 
 /** They have no state, or keep it where a checkpoint finds it: in MSRs, the guest's RAM or the SynIC's pages. */
@@ -129,10 +169,41 @@ export function deviceObjections(device: Settings): string[] {
   return Object.hasOwn(drivers, driver) ? objections(device, drivers[driver]!) : ['it is not supported'];
 }
 
+export function smbiosObjections(table: Settings): string[] {
+  return objections(table, smbios);
+}
+
 export function isNic({ driver }: Settings): boolean {
-  return driver === 'virtio-net-pci' || driver === 'e1000e';
+  return nicDrivers.includes(String(driver));
 }
 
 export function isDisplay({ driver }: Settings): boolean {
-  return driver === 'virtio-vga' || driver === 'VGA';
+  return driver === 'virtio-vga' || driver === 'VGA' || driver === 'cirrus-vga';
+}
+
+/** Those of the VM as it is now. `macs`: of the NICs that it still has. */
+export function devicesOf({ devices, added = [] }: DomainMachine, macs: readonly string[]): Settings[] {
+  return [...devices, ...added].filter((device) => !isNic(device) || macs.includes(String(device['mac'])));
+}
+
+/** What a virtio NIC tells the guest; 0: nothing. An earlier release has not noted it for each NIC. */
+export function hostMtuOf(nic: Settings, vmMtu: number): number {
+  return Number(nic['host_mtu'] ?? (vmMtu === 1500 ? 0 : vmMtu));
+}
+
+/** The settings of a virtio NIC with so many queue pairs. Each queue has an interrupt, as have its control queue and its configuration. */
+export function queuesOf(pairs: number): Settings {
+  return pairs > 1 ? { mq: true, vectors: 2 * pairs + 2, 'falcon-queues': pairs } : {};
+}
+
+/** Another number of vCPUs than the domain had becomes the cores of one socket, since Windows limits the sockets. */
+export function topologyOf({ topology }: DomainMachine, cpus: number): Settings {
+  const product = Object.values(topology).reduce<number>((all, one) => all * Number(one), 1);
+  return product === cpus ? topology : { sockets: 1, cores: cpus, threads: 1 };
+}
+
+/** For another CPU model. Enlightenments, and whether KVM is hidden, suit any. */
+export function withoutCpuFeatures<T extends Pick<DomainMachine, 'cpu'>>(domain: T): T {
+  const kept = Object.entries(domain.cpu).filter(([name]) => /^(hv-|kvm$)/.test(name));
+  return { ...domain, cpu: Object.fromEntries(kept) };
 }

@@ -33,6 +33,10 @@ export interface Hardware {
   readonly nicModels: readonly NicModel[];
   /** SHA-256 of the file in `media` that UEFI variables start from; null: the firmware's template. */
   readonly uefiVariables: string | null;
+  /** SHA-256 of the firmware in `media`. Absent: each host's own OVMF. */
+  readonly uefiCode?: string | undefined;
+  /** Only the firmware's SMM code can write the UEFI variables. */
+  readonly secureBoot?: boolean | undefined;
   /** Devices that are not in their default slot, by the names in `slotNames`. */
   readonly slots: Readonly<Record<string, number>>;
 }
@@ -97,12 +101,13 @@ export function mediaOf({
 }: {
   readonly kind: string;
   readonly hardware?: Hardware | undefined;
-  readonly domain?: { readonly definition: string } | undefined;
+  readonly domain?: { readonly definition?: string | undefined } | undefined;
 }): string[] {
   if (hardware === undefined) return [];
   const digests = [
     ...hardware.cdroms.map(({ image }) => image),
     hardware.uefiVariables,
+    hardware.uefiCode ?? null,
     domain?.definition ?? null,
   ];
   return [...new Set(digests.filter((digest) => digest !== null))];

@@ -35,9 +35,8 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
   );
   t.notOk((await domain.info()).autostart);
   await t.rejects(domain.run('start'), /Protected by Falcon as shop-\w+; to run it here: falcon unprotect/);
-  t.match(await shop.falcon(['set', host.cluster, '--memory', '512']), {
-    err: /CHANGE_REFUSED.*libvirt domain/,
-  });
+  t.match(await shop.unprotect(['--bridge', 'missing']), { status: 8, out: /libvirt cannot start.*missing/ });
+  t.equal(loadConfig(host.cluster).nodes.length, 3, 'a domain that cannot start costs no backup');
 
   await shop.killPrimary();
   t.ok(await shop.counts(), 'the connection survives a failover');

@@ -56,7 +56,15 @@ async function protect(host: LibvirtHost): Promise<void> {
   const vm = { qemu: process.env['FALCON_TEST_QEMU'] ?? null, backups: 'passive' };
   const status = await protectDomain(
     {
-      ...{ domain: 'shop', uri: host.uri, name: null, directory: host.cluster, check: false, reboot: false },
+      ...{
+        domain: 'shop',
+        uri: host.uri,
+        name: null,
+        directory: host.cluster,
+        check: false,
+        reboot: false,
+        drop: [],
+      },
       ...{ cluster, vm, address: { address: guestAddress, prefix: 24 } },
     },
     output,

@@ -55,6 +55,11 @@ PATH="${this.folder}:$PATH" exec ip netns exec "${this.id}-$host" sh -ec \\
     return join(this.folder, name, 'lib/falcon');
   }
 
+  /** Runs `ip` on that host. */
+  ip(name: string, line: string): string {
+    return ip(`-n ${this.id}-${name} ${line}`);
+  }
+
   /** Whether ssh reaches it. */
   setReachable(name: string, reachable: boolean): void {
     const flag = join(this.folder, name, 'away');

@@ -20,6 +20,8 @@ const hostSettings = [
   '<os><kernel>/foreign</kernel></os>',
   '<os><loader>/foreign</loader><nvram>/foreign</nvram></os>',
   '<sysinfo type="fwcfg"><entry name="opt/a" file="/foreign"/></sysinfo>',
+  '<os><nvram template="/foreign"/><smbios mode="foreign"/></os>',
+  '<sysinfo type="smbios"><system><entry name="serial" file="/foreign"/></system></sysinfo>',
   '<cpu><model>qemu64,foreign=on</model></cpu>',
   '<constructor>foreign</constructor>',
   ...[
@@ -29,6 +31,9 @@ const hostSettings = [
     '<disk><backingStore><source file="/foreign"/></backingStore></disk>',
     '<filesystem><source dir="/foreign"/></filesystem>',
     '<hostdev type="foreign"/>',
+    '<tpm><backend type="passthrough"><device path="/foreign"/></backend></tpm>',
+    '<tpm><backend type="emulator"><source type="dir" path="/foreign"/></backend></tpm>',
+    '<interface type="bridge"><virtualport type="openvswitch"><parameters interfaceid="foreign"/></virtualport></interface>',
     '<interface type="bridge"><script path="foreign"/><rom file="foreign"/></interface>',
     '<serial type="file"><source path="/foreign"/><log file="/foreign"/></serial>',
     '<channel type="unix"><target type="virtio" name="../foreign"/></channel>',

@@ -1,6 +1,7 @@
 /** Only listed devices and properties of a domain reach QEMU. */
 import t from 'tap';
 
+import { chipsetArguments, deviceText } from '../../src/adapters/qemu/domain-arguments.js';
 import { parseConfig } from '../../src/api/config.js';
 import { readCommandLine, splitWords } from '../../src/import/libvirt-command-line.js';
 import { quoted } from '../../src/lib/shell.js';
@@ -8,7 +9,7 @@ import { quoted } from '../../src/lib/shell.js';
 const base =
   'LC_ALL=C /usr/bin/qemu-system-x86_64 -S -machine pc-q35-7.2,usb=off,memory-backend=pc.ram -accel kvm';
 const device = (settings: object): string => `-device ${quoted(JSON.stringify({ id: 'x', ...settings }))}`;
-const read = (more: string) => readCommandLine(`${base} ${more}`, () => null);
+const read = (more: string) => readCommandLine(`${base} ${more}`);
 
 void t.test('words are split as a shell would', async (t) => {
   const words = ['a b', "it's", '', '{"x":"-y"}', 'plain'];
@@ -20,12 +21,12 @@ void t.test("a device keeps what the guest sees, and loses the domain's back end
   const line = read(
     `-no-hpet -cpu host,migratable=on -append '-x y' ${device({ ...nic, netdev: 'hostnet0' })}`,
   );
-  t.same(line.obstacles, []);
+  t.same(line.unsupported, []);
   t.same(line.devices, [{ id: 'x', ...nic }]);
   t.same([line.machine, line.cpuModel, line.cpu], [{ usb: 'off', hpet: 'off' }, 'host', {}]);
 });
 
-void t.test('anything else is an obstacle, and all are listed', async (t) => {
+void t.test('anything else is listed and left out', async (t) => {
   const cases = [
     [device({ driver: 'vfio-pci', host: '0000:01:00.0' }), /vfio-pci/],
     [device({ driver: 'constructor' }), /constructor/],
@@ -39,11 +40,12 @@ void t.test('anything else is an obstacle, and all are listed', async (t) => {
     ['-cpu qemu64,hv-reenlightenment=on', /hv-reenlightenment/],
     ['-cpu qemu64,hv-passthrough=on', /hv-passthrough/],
     ['-cpu host,migratable=off,invtsc=on', /invtsc/],
-    ['-m size=1048576k,slots=2,maxmem=2097152k', /memory hotplug/],
-    ['-machine pc-q35-jammy', /machine type/],
-    ['', /HPET/],
+    ['-m size=1048576k,slots=2,maxmem=2097152k', /<maxMemory>/],
+    ['-smbios file=/etc/shadow', /file=\/etc\/shadow of <sysinfo>/],
+    ['-smbios type=11,path=/etc/shadow', /path=\/etc\/shadow of <sysinfo>/],
   ] as const;
-  const said = read(cases.map(([words]) => words).join(' ')).obstacles.map(({ what }) => what);
+  const { unsupported: said, ...kept } = read(cases.map(([words]) => words).join(' '));
+  t.notMatch(JSON.stringify(kept), /etc|vfio|packed|hv-|invtsc/);
   for (const [words, pattern] of cases) t.match(said.join('\n'), pattern, words);
 });
 
@@ -73,9 +75,24 @@ void t.test('the configuration is held to the same lists', async (t) => {
     { devices: [disk, nic, { driver: 'loader', file: '/etc/shadow' }] },
     { devices: [{ ...disk, drive: 'other' }, nic] },
     { devices: [disk] },
+    { added: [{ driver: 'loader', file: '/etc/shadow' }] },
+    { smbios: [{ type: '11', path: '/etc/shadow' }] },
     { cpu: { 'model-id': 'a,x-force-features=on' } },
     { machineType: 'pc,firmware=/etc/shadow' },
     { rtc: { 'base=utc,clock': 'rt' } },
   ])
     t.throws(() => parse(changes), { code: 'CONFIG_INVALID' }, JSON.stringify(changes));
+});
+
+void t.test('SMBIOS strings and WWNs reach QEMU as they were', async (t) => {
+  const disk = '{"driver":"scsi-hd","wwn":5764824127192592813}';
+  const line = read(
+    `-smbios type=1,serial=a,,file=b -smbios type=11,value=x,value=y -device ${quoted(disk)}`,
+  );
+  t.same(line.smbios[0], { type: '1', serial: 'a,file=b' });
+  t.equal(
+    chipsetArguments({ ...line, name: 'shop' }).join(' '),
+    '-smbios type=1,serial=a,,file=b -smbios type=11,value=x -smbios type=11,value=y',
+  );
+  t.same(line.devices.map(deviceText), [disk]);
 });

@@ -75,6 +75,7 @@ t.test('a server', async (t) => {
   t.match(vm, {
     ...{ memoryMiB: 2048, cpus: 2, machine: 'pc-q35-8.2', firmware: 'uefi', rtc: 'localtime' },
     ...{ uuid: '5b0c5d2e-0000-4000-8000-000000000001', mtu: 9000, guestAgent: true, bootOrder: ['sda'] },
+    secureBoot: true,
     uefiVariables: { path: '/nvram/ledger.fd', format: 'raw' },
     disks: [
       {
@@ -95,7 +96,6 @@ t.test('a server', async (t) => {
     "changed: NIC 1 was on bridge br0; it joins the VM's network (--bridge)",
     "changed: NIC 2 was a user interface; it joins the VM's network (--bridge)",
     'changed: all NICs get the largest MTU, 9000',
-    'dropped: Secure Boot',
     'dropped: the usb controller',
     "dropped: cpuset='4-7' in <vcpu>",
     'dropped: <hyperv>',

@@ -148,7 +148,7 @@ t.test('damage is named, and nothing is made', async (t) => {
     [(file) => rmSync(`${file}.manifest.json`), /falcon import takes images without a manifest/],
     [(file) => truncateSync(`${file}.manifest.json`, 100), /manifest\.json: /],
     [edit('"memoryMiB": 300', '"memoryMiB": 400'), /its checksum does not match/],
-    [edit('"version": 1', '"version": 4'), /use a newer Falcon/],
+    [edit('"version": 1', '"version": 5'), /use a newer Falcon/],
   ];
   for (const [damage, expected] of damages) {
     const base = temporaryDirectory(t);

@@ -15,7 +15,17 @@ export interface FilteredDomain {
 }
 
 /** These mean something else, or nothing, once an attribute is missing. */
-const indivisible = ['seclabel', 'listen', 'source', 'backingStore', 'input', 'gl'];
+const indivisible = [
+  'seclabel',
+  'listen',
+  'source',
+  'backingStore',
+  'input',
+  'gl',
+  'sysinfo',
+  'smbios',
+  'virtualport',
+];
 
 /** `own`: from this host's libvirt, if that has one. `files`: the paths that drives and the kernel may have. */
 export function filterDomain(

@@ -4,6 +4,7 @@ import { dirname } from 'node:path';
 import { DOMParser, onErrorStopParsing, XMLSerializer } from '@xmldom/xmldom';
 import type { Document, Element } from '@xmldom/xmldom';
 
+import { parsePort, portText } from '../../lib/bridge-port.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { oneLine } from '../../lib/one-line.js';
 
@@ -37,6 +38,45 @@ export function removeChildren(parent: Element, ...names: readonly string[]): vo
   for (const child of childrenOf(parent)) if (names.includes(child.tagName)) parent.removeChild(child);
 }
 
+export function remove(element: Element | undefined): void {
+  element?.parentNode?.removeChild(element);
+}
+
+/** Of a drive, like `vda`. */
+export function targetOf(drive: Element): string {
+  return attributeOf(drive, 'target', 'dev') ?? '';
+}
+
+/** What tells a drive's data from that of any other; empty without a medium. */
+export function sourceOf(drive: Element): string {
+  const [source] = childrenOf(drive, 'source');
+  const host = ['name', 'port', 'socket'].map((name) => source && attributeOf(source, 'host', name));
+  const own = ['file', 'dev', 'dir', 'path', 'pool', 'volume', 'name'].map((name) =>
+    source?.getAttribute(name),
+  );
+  return [source?.getAttribute('protocol'), ...host, ...own].filter(Boolean).join(':');
+}
+
+/** QEMU's id of a drive. Only the XML of a running domain lists those that libvirt assigns. */
+export function aliasOf(drive: Element): string {
+  const bus = attributeOf(drive, 'target', 'bus');
+  const fields = ['controller', 'bus', ...(bus === 'scsi' ? ['target'] : []), 'unit'];
+  const letters = targetOf(drive).slice(2).match(/[a-z]/g) ?? [];
+  const index = letters.reduce((sum, letter) => sum * 26 + letter.charCodeAt(0) - 96, 0) - 1;
+  const place =
+    bus === 'virtio' ? `-disk${index}` : fields.map((name) => attributeOf(drive, 'address', name)).join('-');
+  return attributeOf(drive, 'alias', 'name') ?? `${bus}${place}`;
+}
+
+/** As `nodes[].bridges` has it; null: the NIC names no bridge. */
+export function portOf(nic: Element): string | null {
+  const bridge = attributeOf(nic, 'source', 'bridge');
+  const [vlan] = childrenOf(nic, 'vlan');
+  return (
+    bridge && portText({ bridge, vlan: vlan === undefined ? null : Number(attributeOf(vlan, 'tag', 'id')) })
+  );
+}
+
 export class DomainXml {
   readonly root: Element;
   private readonly document: Document;
@@ -53,6 +93,23 @@ export class DomainXml {
 
   devices(name: string): Element[] {
     return childrenOf(childrenOf(this.root, 'devices')[0], name);
+  }
+
+  /** The first element at that path below the root. */
+  find(...path: readonly string[]): Element | undefined {
+    return path.reduce<Element | undefined>((parent, name) => childrenOf(parent, name)[0], this.root);
+  }
+
+  drive(target: string | undefined): Element | undefined {
+    return this.devices('disk').find((drive) => targetOf(drive) === target);
+  }
+
+  nic(mac: string | null): Element | undefined {
+    return this.devices('interface').find((nic) => attributeOf(nic, 'mac', 'address') === mac);
+  }
+
+  get cdroms(): Element[] {
+    return this.devices('disk').filter((drive) => drive.getAttribute('device') === 'cdrom');
   }
 
   /** Without CD-ROM and floppy drives. */
@@ -95,10 +152,36 @@ export class DomainXml {
     removeChildren(driver, 'metadata_cache');
   }
 
-  setBridge(nic: Element, bridge: string): void {
+  addDevice(tag: Tag): Element {
+    return this.append(this.find('devices') ?? this.append(this.root, ['devices']), tag);
+  }
+
+  /** `cores`: of each socket; null: libvirt's default. */
+  setCpus(count: number, cores: number | null): void {
+    this.put(this.root, ['vcpu', {}, String(count)]);
+    removeChildren(this.root, 'vcpus', 'cputune');
+    remove(this.find('cpu', 'topology'));
+    if (cores === null) return;
+    const cpu = this.find('cpu') ?? this.append(this.root, ['cpu']);
+    this.append(cpu, ['topology', { sockets: count / cores, cores, threads: 1 }]);
+  }
+
+  /** `port`: with its VLAN, if it has one. */
+  setBridge(nic: Element, port: string, isOpenVswitch = false): void {
+    const { bridge, vlan } = parsePort(port);
     nic.setAttribute('type', 'bridge');
-    removeChildren(nic, 'target');
+    removeChildren(nic, 'target', 'vlan', 'virtualport');
     this.put(nic, ['source', { bridge }]);
+    if (vlan !== null) this.append(nic, ['vlan', {}, [['tag', { id: vlan }]]]);
+    if (isOpenVswitch) this.append(nic, ['virtualport', { type: 'openvswitch' }]);
+  }
+
+  /** With drives that need no pool, server or secret. */
+  withoutImages(): DomainXml {
+    const copy = new DomainXml(this.toString());
+    for (const drive of copy.devices('disk'))
+      copy.setImage(drive, { path: `/${targetOf(drive)}`, isDevice: false });
+    return copy;
   }
 
   /** With NICs that need nothing on the host. libvirt would create their taps even to print a command line. */

@@ -54,7 +54,7 @@ const devices: Record<string, Rule> = {
       driver: { attributes: { name: /^qemu$/, type: /^raw$/, ...each(diskTuning, word) } },
       source: { attributes: { file: 'file', dev: 'file' } },
       backingStore: {},
-      ...each('target serial readonly blockio iotune', plain),
+      ...each('target serial wwn vendor product readonly blockio iotune', plain),
     },
   ),
   controller: device(each('type index model ports vectors', word), each('model target driver master', plain)),
@@ -63,6 +63,8 @@ const devices: Record<string, Rule> = {
     {
       source: { attributes: { bridge: word } },
       rom: { attributes: each('bar enabled', word) },
+      virtualport: { attributes: { type: /^openvswitch$/ } },
+      vlan: { children: { tag: { attributes: { id: word } } } },
       ...each('mac model driver mtu link bandwidth', plain),
     },
   ),
@@ -87,6 +89,16 @@ const devices: Record<string, Rule> = {
   sound: device({ model: word }, each('codec audio', plain)),
   audio: { attributes: { id: word, type: /^(none|spice)$/ } },
   watchdog: device({ model: word, action: /^(reset|shutdown|poweroff|pause|none|inject-nmi)$/ }),
+  panic: device({ model: /^isa$/ }),
+  tpm: device(
+    { model: word },
+    {
+      backend: {
+        attributes: { type: /^emulator$/, ...each('version persistent_state', word) },
+        children: { active_pcr_banks: plain },
+      },
+    },
+  ),
   memballoon: device(each('model autodeflate freePageReporting', word), { stats: plain }),
   rng: device(
     { model: word },
@@ -117,7 +129,16 @@ export const guestSettings: Rule = {
         ...each('type boot bootmenu bios', plain),
         ...each<Rule>('kernel initrd', { text: 'file' }),
         cmdline: prose,
+        loader: { attributes: each('readonly secure type', word), text: 'file' },
+        nvram: { text: 'file' },
+        smbios: { attributes: { mode: /^(sysinfo|emulate)$/ } },
       },
+    },
+    sysinfo: {
+      attributes: { type: /^smbios$/ },
+      children: each('bios system baseBoard chassis oemStrings', {
+        children: { entry: { attributes: { name: word }, text: anything } },
+      }),
     },
     devices: { children: devices },
   },

@@ -12,12 +12,16 @@ export interface Placeholder {
   readonly autostart: boolean;
   /** The directory of its first disk, or empty; null: an earlier release has not noted it. */
   readonly images: string | null;
-  /** The SHA-256 digest of the XML that it was running with; null: it was shut down, or an earlier release has not noted it. */
+  /** The SHA-256 digest of the XML that Falcon has stored; null: an earlier release has not noted it. */
   readonly digest: string | null;
   /** Those that `falcon protect` has given its NICs on this host; none: not noted. */
   readonly bridges: readonly string[];
   /** The definition to go back to; null: Falcon has the VM, and the domain's own disks are stale. */
   readonly original: string | null;
+  /** That definition once Falcon has the VM. An earlier release has noted neither this nor the next. */
+  readonly kept?: string | null;
+  /** The disks that are copied, as a list for people. */
+  readonly copied?: string | null;
 }
 
 const [tag, namespace] = ['falcon:vm', 'urn:falcon:libvirt:1'];
@@ -35,7 +39,7 @@ export function standsFor(placeholder: DomainXml, cluster: string): boolean {
 
 /** `cluster`: null until Falcon has the VM. */
 export function placeholderXml(definition: string, placeholder: Placeholder, cluster: string | null): string {
-  const { directory, autostart, images, digest, bridges, original } = placeholder;
+  const { directory, autostart, images, digest, bridges, original, kept = null, copied = null } = placeholder;
   const xml = new DomainXml(definition);
   const title = cluster === null ? 'Being moved into Falcon' : titleOf(cluster);
   const remedy =
@@ -47,6 +51,8 @@ export function placeholderXml(definition: string, placeholder: Placeholder, clu
     directory,
     images,
     digest,
+    copied,
+    kept: kept && Buffer.from(kept).toString('base64'),
     bridges: bridges.join() || null,
     autostart: autostart ? 'yes' : 'no',
   };
@@ -66,6 +72,8 @@ export function readPlaceholder(definition: string): Placeholder | null {
     images: attributeOf(metadata, tag, 'images'),
     digest: attributeOf(metadata, tag, 'digest'),
     bridges: attributeOf(metadata, tag, 'bridges')?.split(',') ?? [],
+    copied: attributeOf(metadata, tag, 'copied'),
+    kept: Buffer.from(attributeOf(metadata, tag, 'kept') ?? '', 'base64').toString() || null,
     original: Buffer.from(own.textContent ?? '', 'base64').toString() || null,
   };
 }

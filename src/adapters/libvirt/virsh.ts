@@ -1,11 +1,14 @@
 /** One libvirt domain, through virsh. No shell is involved. */
 import { spawn } from 'node:child_process';
-import { existsSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import type { Socket } from 'node:net';
+import { basename } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
-import { errnoOf, FalconError, messageOf } from '../../lib/errors.js';
+import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { syncDirectory } from '../../lib/forced-file.js';
+import { userOf } from '../../lib/processes.js';
+import { quoted } from '../../lib/shell.js';
 
 export type DomainState = 'running' | 'paused' | 'starting' | 'off';
 
@@ -55,7 +58,7 @@ export class Libvirt {
     child.stdin?.on('error', () => undefined).end(input);
     return new Promise((resolve, reject) => {
       const fail = (why: string): void =>
-        reject(new FalconError('LIBVIRT_FAILED', `virsh ${args[0]}: ${why}`));
+        reject(new FalconError('LIBVIRT_FAILED', `virsh ${args[0]?.split(' ')[0]}: ${why}`));
       child.once('error', (error) =>
         fail(errnoOf(error) === 'ENOENT' ? 'install the package libvirt-clients' : messageOf(error)),
       );
@@ -87,9 +90,48 @@ export class Libvirt {
     if (existsSync(definitions)) syncDirectory(definitions);
   }
 
+  /**
+   * Starts a transient domain whose guest never runs, reads these properties of its devices, and ends it. It also ends if virsh is
+   * killed. A property that its QEMU lacks is undefined. Errors: LIBVIRT_FAILED.
+   */
+  async readWhilePaused(name: string, xml: string, properties: readonly object[]): Promise<unknown[]> {
+    const requests = properties.map((one) => JSON.stringify({ execute: 'qom-get', arguments: one }));
+    const commands = [
+      `create ${standardInput} --paused --autodestroy`,
+      ...requests.map((request) => `qemu-monitor-command ${quoted(name)} ${quoted(request)}`),
+      `destroy ${quoted(name)}`,
+    ];
+    const answers = await this.run([commands.join('; ')], { input: xml }).catch((error: unknown) => {
+      throw new FalconError(
+        'LIBVIRT_FAILED',
+        asFalconError(error).detail.replace(/(; )+failed to get domain .*/, ''),
+      );
+    });
+    return (answers.match(/^\{.*/gm) ?? []).map((line) => (JSON.parse(line) as { return?: unknown }).return);
+  }
+
+  /** Where this process finds one of libvirt's own files. A daemon behind another socket may have its own mounts, as in a container. */
+  hostPath(path: string): string {
+    const socket = new URLSearchParams(this.uri.split('?')[1]).get('socket');
+    if (socket === null) return path;
+    const daemon = readdirSync('/proc').find((pid) => /^\d+$/.test(pid) && listensAt(Number(pid), socket));
+    return daemon === undefined ? path : `/proc/${daemon}/root${path}`;
+  }
+
   /** The command line that this libvirt would start such a domain with, quoted for a shell. */
   commandLine(xml: string): Promise<string> {
     return this.run(['domxml-to-native', 'qemu-argv', '--xml', standardInput], { input: xml });
+  }
+}
+
+function listensAt(pid: number, socket: string): boolean {
+  try {
+    if (!/^(libvirtd|virtqemud)$/m.test(readFileSync(`/proc/${pid}/comm`, 'utf8')) || userOf(pid) !== 0)
+      return false;
+    const [ours, its] = [statSync(socket), statSync(`/proc/${pid}/root/run/libvirt/${basename(socket)}`)];
+    return ours.dev === its.dev && ours.ino === its.ino;
+  } catch {
+    return false;
   }
 }
 

@@ -1,7 +1,7 @@
 /** QEMU's arguments for the devices of a libvirt domain (src/lib/domain.ts), each on a back end of Falcon's. */
-import { isDisplay, isNic } from '../../lib/domain.js';
+import { devicesOf, hostMtuOf, isDisplay, isNic } from '../../lib/domain.js';
 import type { DomainMachine, Settings } from '../../lib/domain.js';
-import { cdromNode, diskNodeArguments, vncArguments } from './qemu-devices.js';
+import { cdromNode, diskNodeArguments, escaped, tpmArguments, vncArguments } from './qemu-devices.js';
 import type { Devices } from './qemu-devices.js';
 
 interface Backend {
@@ -12,7 +12,7 @@ interface Backend {
 /** To follow another option. */
 export function optionsOf(settings: Settings): string {
   return Object.entries(settings)
-    .map(([name, value]) => `,${name}=${value}`)
+    .map(([name, value]) => `,${name}=${escaped(String(value))}`)
     .join('');
 }
 
@@ -20,22 +20,35 @@ export function optionsOf(settings: Settings): string {
 export function domainDeviceArguments(domain: DomainMachine, devices: Devices, readyPort: string): string[] {
   const console = domain.devices.find(({ driver }) => driver === 'isa-serial');
   const ready = domain.devices.find(({ name }) => name === readyPort);
-  const attached = domain.devices.flatMap((device, index) => {
+  const attached = devicesOf(domain, devices.macs).flatMap((device, index) => {
     const chardev = device === console ? 'console' : device === ready ? 'ready' : null;
     const backend =
       chardev === null
         ? backendOf(device, `back${index}`, devices)
         : { args: [], device: { ...device, chardev } };
-    return [...backend.args, '-device', JSON.stringify(backend.device)];
+    return [...backend.args, '-device', deviceText(backend.device)];
   });
   return [
-    ...Object.entries(domain.globals).flatMap(([name, value]) => ['-global', `${name}=${value}`]),
+    ...chipsetArguments(domain),
     // Every load of a checkpoint would make the guest announce itself.
     ...['-global', 'migration.announce-rounds=0'],
-    ...['-action', 'watchdog=pause'],
+    ...['-action', 'watchdog=pause,panic=pause'],
     ...attached,
     ...(domain.devices.some(isDisplay) ? vncArguments(devices) : []),
   ];
+}
+
+export function chipsetArguments(domain: DomainMachine): string[] {
+  return [
+    ...Object.entries(domain.globals).flatMap(([name, value]) => ['-global', `${name}=${value}`]),
+    ...(domain.smbios ?? []).flatMap((table) => ['-smbios', optionsOf(table).slice(1)]),
+  ];
+}
+
+/** A WWN has 64 bits, so the configuration has it as text. QEMU wants a number. */
+export function deviceText({ wwn, ...device }: Settings): string {
+  const text = JSON.stringify(device);
+  return wwn === undefined ? text : `${text.slice(0, -1)},"wwn":${BigInt(wwn)}}`;
 }
 
 /** `id`: for a back end that has no name yet. */
@@ -64,12 +77,17 @@ function nicBackend(device: Settings, { macs, netdevs, mtu }: Devices): Backend 
   const offloads = isVirtio ? ',falcon-udp-offloads=on' : '';
   return {
     args: ['-netdev', `tap,id=net${index},${netdevs[index] ?? ''}${offloads}`],
-    device: { ...device, netdev: `net${index}`, ...(isVirtio && mtu !== 1500 && { host_mtu: mtu }) },
+    device: { ...device, netdev: `net${index}`, ...(isVirtio && { host_mtu: hostMtuOf(device, mtu) }) },
   };
 }
 
 function driveBackend({ drive, ...device }: Settings, devices: Devices): Backend {
   const disk = devices.disks.find(({ name }) => name === drive);
+  if (disk?.bus === 'tpm')
+    return {
+      args: [...diskNodeArguments(disk), ...tpmArguments(devices, disk.name)],
+      device: { ...device, tpmdev: disk.name },
+    };
   if (disk !== undefined)
     return {
       args: diskNodeArguments(disk),

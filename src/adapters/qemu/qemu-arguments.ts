@@ -2,6 +2,7 @@
 import { existsSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
+import { topologyOf } from '../../lib/domain.js';
 import type { DomainMachine } from '../../lib/domain.js';
 import type { Hardware } from '../../lib/hardware.js';
 import { domainDeviceArguments, optionsOf } from './domain-arguments.js';
@@ -143,7 +144,6 @@ function ownMachine(m: QemuMachine): string[] {
     // Time of day goes by the guest's own clock, so that it is transferred with it.
     ...['-rtc', `base=${m.hardware?.rtc ?? 'utc'},clock=vm`],
     ...boardArguments(m, 'ram'),
-    ...(m.uefiVariables === undefined ? [] : uefiArguments(m.uefiVariables)),
     ...driveArguments(m),
     ...['-chardev', `${m.console},id=console`, '-serial', 'chardev:console'],
     ...serialWithoutEventfds,
@@ -168,7 +168,7 @@ function domainMachine(m: QemuMachine, domain: DomainMachine): string[] {
   return [
     ...['-machine', `${domain.machineType},memory-backend=pc.ram${optionsOf(domain.machine)}`],
     ...processorArguments({ ...m, cpuModel: `${modelOf(m)}${optionsOf(domain.cpu)}` }),
-    ...['-smp', `${m.cpus}${optionsOf(domain.topology)}`],
+    ...['-smp', `${m.cpus}${optionsOf(topologyOf(domain, m.cpus))}`],
     ...['-rtc', `clock=host${optionsOf(domain.rtc)}`],
     ...boardArguments(m, 'pc.ram', ',x-use-canonical-path-for-ramblock-id=off'),
     ...['-chardev', `${m.console},id=console`],
@@ -188,6 +188,7 @@ function boardArguments(m: QemuMachine, ramId: string, ramOptions = ''): string[
     ...(m.kernel === null || m.initrd === null
       ? []
       : ['-kernel', m.kernel, '-initrd', m.initrd, '-append', `${m.append} falcon.ip=${m.address}`]),
+    ...(m.uefiVariables === undefined ? [] : uefiArguments(m.uefiVariables, m)),
   ];
 }
 
@@ -197,6 +198,12 @@ export const uefi = {
   variables: '/usr/share/OVMF/OVMF_VARS_4M.fd',
 } as const;
 
+/** With SMM, and with Microsoft's keys enrolled. */
+export const secureUefi = {
+  code: '/usr/share/OVMF/OVMF_CODE_4M.secboot.fd',
+  variables: '/usr/share/OVMF/OVMF_VARS_4M.ms.fd',
+} as const;
+
 /** A VM that was made with the smaller build, which only Debian 12 has, keeps it: its variables fit no other. */
 const smallUefi = { code: '/usr/share/OVMF/OVMF_CODE.fd', variablesBytes: 128 * 1024 } as const;
 
@@ -204,10 +211,14 @@ export function uefiCodeFor(variables: string): string {
   return (statSync(variables).size === smallUefi.variablesBytes ? smallUefi : uefi).code;
 }
 
-function uefiArguments(variables: string): string[] {
-  const code = uefiCodeFor(variables);
+function uefiArguments(variables: string, { hardware, mediaDirectory = '' }: Devices): string[] {
+  const code =
+    hardware?.uefiCode === undefined ? uefiCodeFor(variables) : join(mediaDirectory, hardware.uefiCode);
+  const secure = ['-machine', 'smm=on', '-global', 'driver=cfi.pflash01,property=secure,value=on'];
   return [
-    ...['-drive', `if=pflash,unit=0,format=raw,readonly=on,file=${code}`],
-    ...['-drive', `if=pflash,unit=1,format=raw,file=${escaped(variables)}`],
+    ...(hardware?.secureBoot === true ? secure : []),
+    ...['-drive', `if=pflash,unit=0,format=raw,readonly=on,file=${escaped(code)}`],
+    // QEMU would otherwise open the file again after a migration, when it is no longer root.
+    ...['-drive', `if=pflash,unit=1,format=raw,auto-read-only=off,file=${escaped(variables)}`],
   ];
 }

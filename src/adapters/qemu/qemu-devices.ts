@@ -14,6 +14,8 @@ export interface Devices {
   readonly mediaDirectory?: string;
   /** QEMU's VNC server listens here if the VM has a display. */
   readonly vncSocket?: string;
+  /** QEMU's descriptor of swtpm's control channel, if the VM has a TPM. */
+  readonly tpmFd?: number;
   readonly disks: readonly DiskPlace[];
   /** Of its NICs. */
   readonly macs: readonly string[];
@@ -163,6 +165,11 @@ export function diskNodeArguments(place: DiskPlace): string[] {
   return ['-blockdev', JSON.stringify(node)];
 }
 
+/** QEMU keeps the TPM's state on the block node of the same name. */
+export function tpmArguments({ tpmFd }: Devices, disk: string): string[] {
+  return ['-chardev', `socket,id=swtpm,fd=${tpmFd}`, '-tpmdev', `emulator,id=${disk},chardev=swtpm`];
+}
+
 function diskArguments(devices: Devices, place: DiskPlace, index: number): string[] {
   const { name, bus, serial = name } = place;
   const drive = `drive=${name},serial=${escaped(serial)},werror=stop,rerror=stop,write-cache=on${bootOption(devices, name)}`;
@@ -174,6 +181,7 @@ function diskArguments(devices: Devices, place: DiskPlace, index: number): strin
       ...['-device', `scsi-hd,bus=scsi-${name}.0,${drive}`],
     ],
     sata: ['-device', `ide-hd,bus=${sataBus(devices, sataPortOf('disks', index))},${drive}`],
+    tpm: [...tpmArguments(devices, name), '-device', `tpm-crb,tpmdev=${name}`],
   };
   return [...diskNodeArguments(place), ...device[bus]];
 }

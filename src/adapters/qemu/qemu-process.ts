@@ -2,7 +2,9 @@
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { closeSync, openSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { Duplex } from 'node:stream';
+import { isTpm } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import { withoutReadAhead } from '../../lib/processes.js';
 import { SideJob } from '../../lib/side-job.js';
@@ -14,6 +16,7 @@ import { qemuArguments } from './qemu-arguments.js';
 import type { QemuMachine } from './qemu-arguments.js';
 import { escaped } from './qemu-devices.js';
 import type { SharedFiles } from './shared-file.js';
+import { spawnSwtpm, swtpmControlFd } from './swtpm.js';
 
 export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | 'console'> {
   /** Of its network cards, in their order. */
@@ -29,6 +32,8 @@ export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | '
   /** On a memory file system: the guest's memory is a file here, whose name begins with `ramName`. */
   readonly ramDirectory: string;
   readonly ramName: string;
+  /** As `user`, for the swtpm of a VM with a TPM. */
+  readonly tpmUser?: number | null;
   /** As in `nodePaths`. */
   readonly handover?: Handover;
   /** Awaited before each start of QEMU. */
@@ -54,8 +59,8 @@ export function spawnQemu(
 ): ChildProcess {
   const args = qemuArguments({
     ...options,
-
     ramPath,
+    tpmFd: childFd.taps + options.tapFds.length,
     netdevs: options.tapFds.map((_fd, card) => {
       const socket = card === 0 ? options.vmSocket : `${options.vmSocket}.${card}`;
       const { offloads = false, hardware } = options;
@@ -69,7 +74,10 @@ export function spawnQemu(
   const command = [options.binary, ...args, ...monitor, ...control, ...more];
   writeFileSync(logPath, '', { mode: 0o600 });
   const log = openSync(logPath, 'a', 0o600);
+  let swtpm: ChildProcess | null = null;
   try {
+    if (options.disks.some(isTpm))
+      swtpm = spawnSwtpm(join(options.ramDirectory, `${options.ramName}.tpm`), options.tpmUser ?? null);
     const child = withoutReadAhead(() =>
       spawn('setpriv', ['--no-new-privs', '--', ...command], {
         stdio: [
@@ -83,16 +91,33 @@ export function spawnQemu(
           core.fd,
           shared.screen.fd,
           ...options.tapFds,
+          ...(swtpm === null ? [] : [streamOf(swtpm, swtpmControlFd)]),
         ],
         // Signals to the daemon's process group are for the daemon: SIGHUP, which opens its log anew, would end QEMU.
         detached: true,
       }),
     );
-    keepLog(new SideJob('QEMU log', options.warn), [streamOf(child, 1), streamOf(child, 2)], log);
+    if (swtpm !== null) endTogether(child, swtpm);
+    const messages = [
+      streamOf(child, 1),
+      streamOf(child, 2),
+      ...(swtpm === null ? [] : [streamOf(swtpm, 2)]),
+    ];
+    keepLog(new SideJob('QEMU log', options.warn), messages, log);
     return child;
   } catch (error) {
+    swtpm?.kill('SIGKILL');
     closeSync(log);
     throw error;
+  }
+}
+
+/** A guest whose TPM is gone can be neither saved nor loaded, so it must not count as a replica. */
+function endTogether(qemu: ChildProcess, swtpm: ChildProcess): void {
+  streamOf(swtpm, swtpmControlFd).destroy();
+  for (const event of ['exit', 'error']) {
+    swtpm.once(event, () => qemu.kill('SIGTERM'));
+    qemu.once(event, () => swtpm.kill('SIGKILL'));
   }
 }
 

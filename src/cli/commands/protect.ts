@@ -12,7 +12,7 @@ const { host, witness, bridge, nodes, fabric, durability, lan } = clusterOptions
 
 const sharedOptions = {
   connect: { type: 'string', value: 'URI', fallback: 'qemu:///system', help: "this host's libvirt" },
-  check: { type: 'boolean', help: 'only list the obstacles, each with its remedy' },
+  check: { type: 'boolean', help: 'only print the plan, and each obstacle with its remedy' },
 } as const satisfies OptionSpecs;
 
 function pathOf(options: Options, name: string): string | null {
@@ -33,7 +33,16 @@ export const protect: Command = {
     ...{ host, witness },
     bridge: { ...bridge, help: `${bridge.help} [the domain's]` },
     ...sharedOptions,
-    reboot: { type: 'boolean', help: "shut the domain down and import it, with Falcon's own devices" },
+    reboot: {
+      type: 'boolean',
+      help: 'shut the domain down, and replace or drop the devices that Falcon lacks',
+    },
+    drop: {
+      type: 'string',
+      multiple: true,
+      value: 'NAME',
+      help: 'accept a loss that --check lists, such as that of the disk vdb, of nvram or of tpm',
+    },
     address: {
       type: 'string',
       value: 'ADDRESS/BITS',
@@ -43,7 +52,7 @@ export const protect: Command = {
     name: { type: 'string', value: 'NAME', help: "the VM's name in Falcon [the domain's]" },
     dir: { type: 'string', value: 'DIR', help: 'the cluster directory to make [./NAME]' },
     backups: { ...machineOptions.backups, fallback: 'passive' },
-    ...{ nodes, fabric, durability, lan, qemu: machineOptions.qemu },
+    ...{ nodes, fabric, durability, lan, qemu: machineOptions.qemu, unchecked: machineOptions.unchecked },
   },
   run(_directory, options, output) {
     const address = options.value('address');
@@ -58,7 +67,8 @@ export const protect: Command = {
         ...{ domain: options.needed('DOMAIN'), uri: options.needed('connect') },
         ...{ check: options.flag('check'), reboot: options.flag('reboot') },
         ...{ name: options.value('name'), directory: pathOf(options, 'dir') },
-        cluster: { ...clusterSpecOf(options, ''), autoAccelerator: true },
+        drop: options.all('drop').flatMap((names) => names.split(',')),
+        cluster: clusterSpecOf(options, ''),
         address: address === null ? null : parseAddress(address),
         vm,
       },
@@ -84,7 +94,7 @@ export const unprotect: Command = {
     bridge: {
       type: 'string',
       value: 'NAME',
-      help: "the domain's bridge; a comma-separated list for several NICs [this host's]",
+      help: "the domain's bridge, as br0 or br0:20; a comma-separated list for several NICs [this host's]",
     },
     accept: {
       type: 'string',

@@ -67,7 +67,7 @@ export function contentsOf(
     },
     attachments: partsOf(vm).flatMap((part): NonNullable<Attachment>[] => {
       if (part.role === 'disk') return [];
-      if (part.role === 'cdrom') return [join(mediaDirectory(directory), part.digest)];
+      if ('digest' in part) return [join(mediaDirectory(directory), part.digest)];
       return [part.role === 'uefi-vars' ? readStable(nodePaths(directory, node).uefi) : boot![part.role]];
     }),
   });
@@ -145,7 +145,7 @@ export async function writeManifest(
   for (const path of fresh) digests.set(path, await digestsOf(wholeFile(path), advance));
   const files = parts.map((part, index) => {
     const sha256 = kept?.get(index) ?? digests.get(staged[index]!)!.sha256;
-    if (part.role === 'cdrom' && part.digest !== sha256)
+    if ('digest' in part && part.digest !== sha256)
       throw new FalconError('MEDIA_INVALID', `media/${part.digest} of ${description.node} is damaged`);
     const file = { suffix: part.suffix, bytes: statSync(staged[index]!).size, sha256 };
     return part.role === 'disk' && parent !== undefined ? { ...file, parent } : file;

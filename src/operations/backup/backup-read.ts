@@ -210,7 +210,7 @@ export class LocalReplica {
         const part = parts[index]!;
         const known = base?.files.find(({ suffix }) => suffix === part.suffix);
         if (known === undefined) return one;
-        return known.sha256 === (part.role === 'cdrom' ? part.digest : await digestOf(one)) ? null : one;
+        return known.sha256 === ('digest' in part ? part.digest : await digestOf(one)) ? null : one;
       }),
     );
   }

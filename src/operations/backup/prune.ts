@@ -131,7 +131,7 @@ export class Pruner {
 }
 
 /** The suffixes that a manifest can have, for a point whose own is lost. */
-const partSuffix = /^(|\.\d{1,2}|\.kernel|\.initrd|\.uefi-vars|\.cdrom\d)$/;
+const partSuffix = /^(|\.\d{1,2}|\.kernel|\.initrd|\.uefi-(vars|code)|\.definition|\.cdrom\d)$/;
 
 /** By their exact names. The manifest and the marker go last, so that a killed deletion can be completed. */
 function deleteFiles({ file, manifest, suffixes }: Point): void {

@@ -239,10 +239,16 @@ function keyOf(part: BackupPart): string {
   return part.role === 'cdrom' ? part.digest : part.role;
 }
 
-/** A CD-ROM drive is then empty, and the UEFI variables are the firmware's defaults. */
+/** A CD-ROM drive is then empty, the firmware is the hosts' own, and the UEFI variables are its defaults. */
 function without(manifest: BackupManifest, part: BackupPart): BackupManifest {
   const { vm } = manifest;
   const files = manifest.files.filter(({ suffix }) => suffix !== part.suffix);
+  if (part.role === 'definition' && vm.domain !== undefined)
+    return { ...manifest, files, vm: { ...vm, domain: { ...vm.domain, definition: undefined } } };
+  if (part.role === 'uefi-code' && vm.hardware !== undefined) {
+    const hardware = { ...vm.hardware, uefiCode: undefined, secureBoot: undefined };
+    return { ...manifest, files, vm: { ...vm, hardware } };
+  }
   if (part.role !== 'cdrom' || vm.hardware === undefined) return { ...manifest, files };
   const cdroms = vm.hardware.cdroms.map((drive) =>
     drive.image === part.digest ? { ...drive, image: null } : drive,

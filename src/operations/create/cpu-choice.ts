@@ -1,8 +1,10 @@
 /** Chooses the CPU model of a new VM, and checks hosts against a VM's model. */
+import type { QemuVmConfig } from '../../api/vm-config.js';
 import type { CpuHost } from '../../hosts/cpu-host.js';
 import { bestModel } from '../../lib/cpu-models.js';
 import { cpuMismatch, dependsOnHost, isVcpu, mismatchAmong } from '../../lib/cpu.js';
 import type { CpuSpec, Vcpu } from '../../lib/cpu.js';
+import { withoutCpuFeatures } from '../../lib/domain.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import type { Output } from '../output.js';
 
@@ -31,6 +33,20 @@ export async function chooseCpu(
   if (mismatch !== null) output.say(`CPU_MISMATCH: ${mismatch}`);
   if (cpuModel !== null) output.say(`CPU model: ${cpuModel}`);
   return cpuModel;
+}
+
+/** A domain's features belong to its model `imported`. The VM keeps both if all hosts can provide them. Errors: HOST_UNREACHABLE. */
+export async function fitDomainCpu(
+  vm: QemuVmConfig,
+  imported: string | null,
+  hosts: readonly CpuHost[],
+  { out }: Pick<Output, 'out'>,
+): Promise<QemuVmConfig> {
+  if (vm.domain === undefined || vm.cpuModel !== null || imported === null) return vm;
+  const { problems } = await tryModel({ ...vm, cpuModel: imported }, hosts);
+  if (problems === null) return { ...vm, cpuModel: imported };
+  out(`changed: the CPU becomes the default model (${problems})`);
+  return { ...vm, domain: withoutCpuFeatures(vm.domain) };
 }
 
 async function defaultModel(

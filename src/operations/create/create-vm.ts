@@ -14,7 +14,10 @@ import { assert } from '../../lib/assert.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import type { Hardware } from '../../lib/hardware.js';
+import { tpmDisk } from '../../lib/tpm-state.js';
 import type { ClusterSpec } from './create.js';
+import { fitFlash, noFlash } from './firmware.js';
+import type { Flash } from './firmware.js';
 import { fitBoot } from './import-boot.js';
 import type { Firmware } from './import-boot.js';
 import { checkDisks, defaultMemoryMiB } from './import.js';
@@ -67,8 +70,10 @@ async function planCloudImage(
     const target = { instanceId: cluster, mac: vm.mac, address: vm.address, prefix: vm.prefix };
     return [image, ...dataMiB.map(() => null), await makeSeed(cloudInit, target, context)];
   };
-  const vm = vmSection(params, boot.firmware === 'uefi' ? 'uefi' : 'bios', disks, { bootOrder: ['disk0'] });
-  return { vm, contents, media: [], importedCpu: null };
+  const firmware = boot.firmware === 'uefi' ? 'uefi' : 'bios';
+  const { hardware, media } = await newFlash(firmware, params, context);
+  const vm = vmSection(params, firmware, disks, { ...hardware, bootOrder: ['disk0'] });
+  return { vm, contents, media, importedCpu: null };
 }
 
 async function planInstaller(path: string, params: CreateParams, context: ImportContext): Promise<VmPlan> {
@@ -77,12 +82,24 @@ async function planInstaller(path: string, params: CreateParams, context: Import
   const file = { path: resolve(path), label: path };
   await checkInstaller(file, context);
   const medium = await mediumOf(file, context);
+  const { hardware, media } = await newFlash(params.firmware, params, context);
   // The firmware skips the empty disk, so the installer boots only until there is a system.
   const vm = vmSection(params, params.firmware ?? 'bios', disksOf(params.diskSizesMiB, params), {
+    ...hardware,
     cdroms: [{ name: 'cdrom0', bus: 'sata', image: medium.digest }],
     bootOrder: ['disk0', 'cdrom0'],
   });
-  return { vm, contents: () => Promise.resolve([]), media: [medium], importedCpu: null };
+  return { vm, contents: () => Promise.resolve([]), media: [medium, ...media], importedCpu: null };
+}
+
+async function newFlash(
+  firmware: Firmware | null,
+  choices: VmChoices,
+  context: ImportContext,
+): Promise<Flash> {
+  return firmware === 'uefi'
+    ? fitFlash({ uefiCode: null, secureBoot: false }, choices, null, context)
+    : noFlash;
 }
 
 function busOf({ diskBus }: VmChoices): DiskConfig['bus'] {
@@ -107,7 +124,7 @@ function vmSection(
     memoryMiB: choices.memoryMiB ?? defaultMemoryMiB,
     cpus: choices.cpus ?? 1,
     onPoweroff: 'stop',
-    disks,
+    disks: choices.tpm ? [...disks, tpmDisk] : disks,
     // The guest may add addresses of its own, and has none while it asks for a lease.
     moreAddresses: null,
     ...(mac !== null && { mac }),

@@ -7,6 +7,7 @@ import { hasKvm, whyItDoesNotBoot } from '../../adapters/qemu/accelerator.js';
 import { realFileSystem } from '../../adapters/file-system.js';
 import { kernelFiles } from '../../adapters/qemu/guest-files.js';
 import { createHardState } from '../../adapters/hard-state.js';
+import { hasSwtpm } from '../../adapters/qemu/swtpm.js';
 import { bootDirectory, loadCluster, nodePaths, openPlace } from '../../api/cluster.js';
 import { parseConfig, vmName } from '../../api/config.js';
 import type { ClusterConfig } from '../../api/config.js';
@@ -16,11 +17,13 @@ import { deliver, handOver, holderThere } from '../../hosts/delivery.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
+import { isTpm } from '../../lib/disks.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { writeForced } from '../../lib/forced-file.js';
 import { requirePrivate } from '../../lib/private.js';
-import { chooseCpu } from './cpu-choice.js';
+import { chooseCpu, fitDomainCpu } from './cpu-choice.js';
 import { findMachines } from './machines.js';
+import type { Surveyed } from './machines.js';
 import { shortfalls } from './shortfalls.js';
 import { nameOfVm, unnamed } from '../known-vms.js';
 import type { Output } from '../output.js';
@@ -47,7 +50,7 @@ export interface ClusterSpec {
   readonly release: string | null;
   /** Use KVM if the hosts can, whatever `vm.accelerator` is. */
   readonly autoAccelerator: boolean;
-  /** Skip the duplicate address check, and only warn of CPUs that do not fit. */
+  /** Skip the checks of the address and the bridges, and only warn of CPUs that do not fit. */
   readonly unchecked: boolean;
   /** The VM itself answers for its address. */
   readonly holdsAddress?: boolean;
@@ -130,7 +133,8 @@ async function refuseTaken({ vm, nodes }: ClusterConfig): Promise<void> {
   );
 }
 
-async function withCpu(
+/** Errors: those of chooseCpu. */
+export async function withCpu(
   config: ClusterConfig,
   imported: string | null,
   spec: ClusterSpec,
@@ -139,9 +143,10 @@ async function withCpu(
   const { vm, nodes } = config;
   if (vm.kind !== 'qemu') return config;
   const remote = nodes.flatMap((node) => (node.ssh === null || !node.vm ? [] : [cpuHostAt(node.ssh)]));
-  const wish = { ...vm, imported, unchecked: spec.unchecked };
-  const cpuModel = await chooseCpu(wish, remote.length > 0 ? remote : [thisCpuHost], output);
-  return { ...config, vm: { ...vm, cpuModel } };
+  const hosts = remote.length > 0 ? remote : [thisCpuHost];
+  const fitted = await fitDomainCpu(vm, imported, hosts, output);
+  const wish = { ...fitted, imported: vm.domain === undefined ? imported : null, unchecked: spec.unchecked };
+  return { ...config, vm: { ...fitted, cpuModel: await chooseCpu(wish, hosts, output) } };
 }
 
 /** KVM, if this host can run the guest with it. */
@@ -195,9 +200,21 @@ export async function describeCluster(
         : { kind: 'none', tap: !spec.namespaces || own ? null : 'vm0' },
     ...spec.settings,
   });
+  if (config.vm.kind === 'qemu' && config.vm.disks.some(isTpm)) requireSwtpm(found.surveys);
   if (config.vm.kind === 'qemu')
     for (const line of shortfalls(config.vm, spec.bridges, found.surveys)) output.say(`warning: ${line}`);
   return config;
+}
+
+/** Errors: USAGE. */
+function requireSwtpm(hosts: readonly Surveyed[]): void {
+  const lacking = hosts.filter(({ survey }) => survey.swtpm !== true).map(({ ssh }) => ssh);
+  if (hosts.length === 0 && !hasSwtpm()) lacking.push('this machine');
+  if (lacking.length > 0)
+    throw new FalconError(
+      'USAGE',
+      `a TPM needs this release of Falcon and the package swtpm on ${lacking.join(', ')}`,
+    );
 }
 
 /** On a network that others use, too, no two VMs may have the same address, and on a host no two taps the same name. */

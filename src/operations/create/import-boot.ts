@@ -23,7 +23,7 @@ export interface FittedBoot {
 }
 
 /** Sizes of the variable stores of OVMF's 4 MiB and 2 MiB builds. */
-const variableStoreBytes = { current: 528 * 1024, small: 128 * 1024 } as const;
+export const variableStoreBytes = { current: 528 * 1024, small: 128 * 1024 } as const;
 
 /** `chosen`: by the operator. Errors: IMAGE_UNUSABLE, INTERRUPTED. */
 export async function fitBoot(

@@ -92,6 +92,6 @@ function slotOf({ pci }: SourceNic, machine: Chipset): number | null {
 }
 
 /** In QEMU's range. */
-function randomMac(): string {
+export function randomMac(): string {
   return `52:54:00${randomBytes(3).toString('hex').replaceAll(/../g, ':$&')}`;
 }

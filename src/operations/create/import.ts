@@ -15,7 +15,9 @@ import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import type { ImageFormat } from '../../lib/file-kinds.js';
+import { tpmDisk } from '../../lib/tpm-state.js';
 import type { ClusterSpec } from './create.js';
+import { fitFlash, fitTpm, noFlash } from './firmware.js';
 import { fitBoot, fitCdroms } from './import-boot.js';
 import type { Firmware } from './import-boot.js';
 import { fitDisk, fitMachine, fitNics } from './import-devices.js';
@@ -29,6 +31,9 @@ export interface VmChoices extends DeviceChoices {
   readonly memoryMiB: number | null;
   readonly cpus: number | null;
   readonly firmware: Firmware | null;
+  /** These two add to what the source has. Secure Boot comes with `uefi` and `q35`. */
+  readonly secureBoot: boolean;
+  readonly tpm: boolean;
   /** Further fields of the configuration's `vm` section. */
   readonly vm: { readonly ready: string | null };
 }
@@ -66,17 +71,6 @@ export async function importVm(directory: string, params: ImportParams, output: 
     return planned;
   };
   await makeVm(directory, params.cluster, plan, output);
-}
-
-/** With the source's own devices. `vm`: further fields of that section. Errors: as checkDisks. */
-export async function planImport(
-  source: SourceVm,
-  vm: VmChoices['vm'],
-  context: ImportContext,
-): Promise<VmPlan> {
-  const devices = { machine: null, diskBus: null, nicModel: null, mac: null };
-  const choices = { ...devices, memoryMiB: null, cpus: null, firmware: null, vm };
-  return planVm(source, await checkDisks(source, true, context), choices, context);
 }
 
 async function readSource(params: ImportParams, context: ImportContext): Promise<SourceVm> {
@@ -141,6 +135,13 @@ async function planVm(
   const { mac, moreCards, ...nics } = fitNics(source, machine, choices, differences);
   if (source.guestAgent && choices.vm.ready !== 'agent')
     differences.dropped("the guest agent's channel (--ready agent keeps it)");
+  const tpm = await fitTpm(source, choices.tpm, context);
+  const isUefi = boot.vm.firmware === 'uefi';
+  const secureBoot = (source.secureBoot || choices.secureBoot) && isUefi && machine === 'q35';
+  if (source.secureBoot && !secureBoot) differences.dropped('Secure Boot, which needs UEFI and q35');
+  const flash = isUefi
+    ? await fitFlash(source, { secureBoot, tpm: tpm.length > 0 }, boot.uefiVariables, context)
+    : noFlash;
   const hardware = newHardware('bios', {
     machine,
     ...nics,
@@ -148,7 +149,7 @@ async function planVm(
     rtc: source.rtc,
     cdroms,
     bootOrder: source.bootOrder.flatMap((name) => drives.get(name) ?? []),
-    uefiVariables: boot.uefiVariables?.digest ?? null,
+    ...flash.hardware,
   });
   const vm = {
     kind: 'qemu',
@@ -158,7 +159,7 @@ async function planVm(
     cpus: choices.cpus ?? source.cpus ?? 1,
     onPoweroff: source.onPoweroff,
     watchdog: source.watchdog,
-    disks,
+    disks: [...disks, ...tpm.map(() => tpmDisk)],
     // The guest configures its own network.
     moreAddresses: null,
     ...(mac === null ? {} : { mac }),
@@ -168,8 +169,8 @@ async function planVm(
   };
   return {
     vm,
-    contents: () => Promise.resolve(images),
-    media: [...media, ...(boot.uefiVariables === null ? [] : [boot.uefiVariables])],
+    contents: () => Promise.resolve([...images, ...tpm]),
+    media: [...media, ...flash.media],
     importedCpu: source.cpuModel,
   };
 }

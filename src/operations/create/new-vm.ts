@@ -1,6 +1,6 @@
 /** What `import` and `create` share: a cluster whose first node gets the content of the disks. */
-import { mkdirSync } from 'node:fs';
-import { dirname } from 'node:path';
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 
 import { addMedia } from '../../adapters/qemu/media.js';
 import { diskPlaces, mediaDirectory } from '../../api/cluster.js';
@@ -84,6 +84,17 @@ export async function makeVm(
 export async function mediumOf(file: NamedFile, { progress, differences }: ImportContext): Promise<Medium> {
   differences.read(file.label);
   return { path: file.path, label: file.label, digest: await digestOf(file, 'sha256', progress) };
+}
+
+/** Errors: USAGE, INTERRUPTED. */
+export async function mediumWith(
+  content: string | Uint8Array,
+  label: string,
+  { scratch, progress }: ImportContext,
+): Promise<Medium> {
+  const file = { path: join(scratch.folder(), 'medium'), label };
+  writeFileSync(file.path, content, { mode: 0o600 });
+  return { ...file, digest: await digestOf(file, 'sha256', progress) };
 }
 
 async function fillDirectory(

@@ -10,6 +10,7 @@ import { parseConfig } from '../../api/config.js';
 import type { ClusterConfig } from '../../api/config.js';
 import { pinnedHardware } from '../../api/hardware-config.js';
 import type { ClusterPlace } from '../../api/lifecycle.js';
+import { withoutCpuFeatures } from '../../lib/domain.js';
 import { FalconError } from '../../lib/errors.js';
 import { writeForced } from '../../lib/forced-file.js';
 import { Interrupt } from '../../lib/interrupt.js';
@@ -145,6 +146,7 @@ async function describeRestored(
     tap: 'vm0',
     moreCards: vm.moreCards.map((card, index) => ({ ...card, tap: `vm${index + 1}` })),
     ...(variables && { hardware: { ...pinnedHardware(vm), uefiVariables: variables.sha256 } }),
+    ...(vm.domain && machine.cpuModel !== null && { domain: withoutCpuFeatures(vm.domain) }),
     // An emulated model runs anywhere. One for KVM yields to what the new hosts support.
     cpuModel:
       machine.cpuModel ?? (vm.accelerator === 'tcg' && machine.accelerator === 'tcg' ? vm.cpuModel : null),
@@ -165,7 +167,6 @@ async function restorePart(place: ClusterPlace, source: RestoreSource, part: Bac
   }
   const path = source.locate(part);
   if (path === null) return;
-  if (part.role === 'cdrom' || part.role === 'uefi-vars')
-    await addMedia(mediaDirectory(place.directory), path);
+  if ('digest' in part || part.role === 'uefi-vars') await addMedia(mediaDirectory(place.directory), path);
   else await addBootFile(place.directory, part.role, path, source.manifest.kernelAppend);
 }

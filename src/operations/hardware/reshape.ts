@@ -28,11 +28,6 @@ import type { ShapeEdit } from './shape-edits.js';
  */
 export async function reshapeVm(directory: string, edit: ShapeEdit | null, output: Output): Promise<void> {
   const cluster = await openWhereItIs(directory, output);
-  if (qemuVmOf(cluster.config).domain !== undefined)
-    throw new FalconError(
-      'CHANGE_REFUSED',
-      'the VM has the devices of its libvirt domain: run falcon unprotect, change it there, and protect it again',
-    );
   const rows = await fetchElected(cluster);
   if (answered(rows).length > 0) await throughLog(cluster, rows, edit, output);
   else await whileDown(cluster, edit, output);

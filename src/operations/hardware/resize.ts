@@ -4,6 +4,7 @@ import { isLegacy, memberIn, verdictOf, verdictProtocol } from '../../api/protec
 import type { ReplicaStatus, StatusRow } from '../../api/status.js';
 import { boundsOf } from '../../api/timeouts.js';
 import { Progress } from '../../import/progress.js';
+import { isTpm } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
@@ -30,7 +31,7 @@ export async function resizeDisk(
 ): Promise<Resized> {
   const place = await openWhereItIs(directory, { out: () => undefined, say: () => undefined });
   const { vm } = place.config;
-  const names = vm.kind === 'qemu' ? vm.disks.map(({ name }) => name) : [];
+  const names = vm.kind === 'qemu' ? vm.disks.filter((one) => !isTpm(one)).map(({ name }) => name) : [];
   const disk = named ?? (names.length === 1 ? names[0] : undefined);
   if (disk === undefined || !names.includes(disk))
     throw new FalconError(

@@ -7,11 +7,14 @@ import type { ClusterConfig } from '../../api/config.js';
 import { pinnedHardware } from '../../api/hardware-config.js';
 import type { ClusterPlace } from '../../api/lifecycle.js';
 import { cardsOf } from '../../api/vm-config.js';
-import type { DiskConfig } from '../../api/vm-config.js';
+import type { DiskConfig, QemuVmConfig } from '../../api/vm-config.js';
 import { qemuVmOf } from '../../api/vm-shape.js';
 import { bounds } from '../../lib/bounds.js';
+import { isTpm } from '../../lib/disks.js';
+import type { DomainMachine, Settings } from '../../lib/domain.js';
 import { FalconError } from '../../lib/errors.js';
 import { slotsOf } from '../../lib/hardware.js';
+import { newDiskDevices, newNicDevices } from './domain-devices.js';
 
 /** `directory` is that of the replicas. Errors: USAGE, CONFIG_INVALID, CHANGE_REFUSED. */
 export type ShapeEdit = (place: ClusterPlace) => ClusterConfig;
@@ -24,7 +27,9 @@ export function setResources(wanted: {
   return ({ config }) => {
     const vm = qemuVmOf(config);
     const [memoryMiB, cpus] = [wanted.memoryMiB ?? vm.memoryMiB, wanted.cpus ?? vm.cpus];
-    return parseConfig({ ...config, vm: { ...vm, memoryMiB, cpus } });
+    // An earlier release cannot fit the domain's topology, and refuses a shape with `added`.
+    const domain = cpus === vm.cpus ? {} : withAdded(vm, () => []);
+    return parseConfig({ ...config, vm: { ...vm, memoryMiB, cpus, ...domain } });
   };
 }
 
@@ -48,8 +53,12 @@ export function addDisk({ sizeMiB, name, bus, paths }: NewDisk): ShapeEdit {
     for (const node of paths.keys())
       if (!nodeNamed(config, node).vm)
         throw new FalconError('USAGE', `${node} is a witness, and has no disks`);
-    const disk = { name: name ?? firstFree('disk', 0, names), sizeMiB, bus: bus ?? vm.disks.at(-1)?.bus };
-    const grown = { ...vm, disks: [...vm.disks, disk as DiskConfig], hardware: pinnedHardware(vm) };
+    const last = vm.disks.findLast((one) => !isTpm(one));
+    const disk = { name: name ?? firstFree('disk', 0, names), sizeMiB, bus: bus ?? last?.bus } as DiskConfig;
+    const grown = {
+      ...{ ...vm, disks: [...vm.disks, disk], hardware: pinnedHardware(vm) },
+      ...withAdded(vm, (domain) => newDiskDevices(domain, disk)),
+    };
     const nodes = config.nodes.map((node) => {
       if (node.disks.length === 0 && !paths.has(node.name)) return node;
       const places = diskPlaces({ directory, config: { ...config, vm: grown } }, { ...node, vm: true });
@@ -114,7 +123,12 @@ export function addNic({ mac, model, bridge, tap, address }: NewNic): ShapeEdit 
     const nicModels = [...cards.map((_card, index) => hardware.nicModels[index] ?? 'virtio-net'), model];
     return parseConfig({
       ...config,
-      vm: { ...vm, moreCards: [...vm.moreCards, card], hardware: { ...hardware, nicModels } },
+      vm: {
+        ...vm,
+        moreCards: [...vm.moreCards, card],
+        hardware: { ...hardware, nicModels },
+        ...withAdded(vm, (domain) => newNicDevices(domain, card.mac, model)),
+      },
       nodes: config.nodes.map((node) =>
         node.bridges.length === 0 ? node : { ...node, bridges: [...node.bridges, bridge] },
       ),
@@ -141,10 +155,19 @@ export function removeNic(mac: string): ShapeEdit {
         ...vm,
         moreCards: vm.moreCards.toSpliced(index - 1, 1),
         hardware: { ...hardware, slots, nicModels: hardware.nicModels.toSpliced(index, 1) },
+        ...(vm.domain && {
+          domain: { ...vm.domain, added: vm.domain.added?.filter((one) => one['mac'] !== mac) },
+        }),
       },
       nodes: config.nodes.map((node) => ({ ...node, bridges: node.bridges.toSpliced(index, 1) })),
     });
   };
+}
+
+function withAdded({ domain }: QemuVmConfig, more: (domain: DomainMachine) => Settings[]): object {
+  return domain === undefined
+    ? {}
+    : { domain: { ...domain, added: [...(domain.added ?? []), ...more(domain)] } };
 }
 
 function firstFree(prefix: string, from: number, taken: readonly string[]): string {

@@ -1,230 +1,196 @@
 /** The libvirt domain that a VM becomes, on the files of one replica. */
-import { existsSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { filterDomain } from '../../adapters/libvirt/domain-filter.js';
-import { attributeOf, childrenOf, DomainXml } from '../../adapters/libvirt/domain-xml.js';
-import type { DiskImage, Element, Tag } from '../../adapters/libvirt/domain-xml.js';
-import { guestFiles, kernelAppend } from '../../adapters/qemu/guest-files.js';
-import { machineTypeOf, uefiCodeFor } from '../../adapters/qemu/qemu-arguments.js';
+import {
+  attributeOf,
+  DomainXml,
+  removeChildren,
+  sourceOf,
+  targetOf,
+} from '../../adapters/libvirt/domain-xml.js';
+import type { DiskImage, Element } from '../../adapters/libvirt/domain-xml.js';
+import { uefiCodeFor } from '../../adapters/qemu/qemu-arguments.js';
 import { diskPlaces, mediaDirectory, nodePaths } from '../../api/cluster.js';
 import type { NodeConfig } from '../../api/config.js';
-import { pinnedHardware } from '../../api/hardware-config.js';
 import type { ClusterPlace } from '../../api/lifecycle.js';
 import { cardsOf } from '../../api/vm-config.js';
 import type { QemuVmConfig } from '../../api/vm-config.js';
 import { qemuVmOf } from '../../api/vm-shape.js';
-import { Differences } from '../../import/differences.js';
-import { readDomain } from '../../import/libvirt.js';
-import { parseXml } from '../../import/xml.js';
+import type { SourceVm } from '../../import/source-vm.js';
+import { parsePort } from '../../lib/bridge-port.js';
+import { isTpm } from '../../lib/disks.js';
+import { devicesOf, hostMtuOf } from '../../lib/domain.js';
 import { FalconError } from '../../lib/errors.js';
-import { slotsOf } from '../../lib/hardware.js';
-import type { Hardware } from '../../lib/hardware.js';
+import { DomainFiles } from './domain-files.js';
 import type { Release } from './handover.js';
+import { summaryOf } from './inspect-guest.js';
+import { newDomain } from './new-domain.js';
+import { reshapeDomain } from './reshaped-domain.js';
 
 export interface Target {
   readonly name: string;
   readonly uuid: string;
   /** One for each NIC; none: those that the domain had. */
   readonly bridges: readonly string[];
+  /** This host's bridges of Open vSwitch. */
+  readonly switches: readonly string[];
   /** Where libvirt's QEMU can reach files. */
   readonly images: string;
   /** The definition that `falcon protect` has left in this host's libvirt; null: it ran on another host. */
   readonly own: DomainXml | null;
+  /** The one before that; null: this host has not kept it. */
+  readonly original: string | null;
 }
 
 export interface Definition extends Pick<Release, 'xml' | 'links'> {
+  /** The original definition on the same files; null: it is unknown, or lacks a drive or a NIC that the guest was running with. */
+  readonly restored: string | null;
   /** What was left out of the stored domain. */
   readonly dropped: readonly string[];
+  /** The configuration has other memory, vCPUs, disks or NICs than the stored domain. */
+  readonly reshaped: boolean;
 }
 
-/** Gives the files inside the cluster's directory second names. The user's own stay where they are. */
-class Files {
-  readonly links: Release['links'][number][] = [];
-  /** All that the domain may name. */
-  readonly paths: string[] = [];
-  private readonly place: ClusterPlace;
-  private readonly images: string;
-
-  constructor(place: ClusterPlace, images: string) {
-    this.place = place;
-    this.images = images;
-  }
-
-  reach(from: string, name: string): DiskImage {
-    const isDevice = statSync(from).isBlockDevice();
-    const isInside = from.startsWith(`${this.place.directory}/`);
-    const path = isInside ? join(this.images, `${this.place.config.cluster}-${name}`) : from;
-    if (isInside) this.links.push({ from, to: path });
-    this.paths.push(path);
-    return { path, isDevice };
-  }
+interface Replica {
+  readonly place: ClusterPlace;
+  readonly node: NodeConfig;
+  readonly vm: QemuVmConfig;
+  readonly files: DomainFiles;
+  /** By the name of the VM's drive. */
+  readonly images: ReadonlyMap<string, DiskImage>;
 }
 
-/** What `falcon protect` has stored, or another host claims that it has; null: the VM did not come from a running domain. */
+/** What `falcon protect` has stored, or another host claims that it has; null: the VM did not come from libvirt that way. */
 export function storedDefinition({ directory, config }: ClusterPlace): string | null {
-  const { domain } = qemuVmOf(config);
-  return domain === undefined
-    ? null
-    : readFileSync(join(mediaDirectory(directory), domain.definition), 'utf8');
+  const digest = qemuVmOf(config).domain?.definition;
+  return digest === undefined ? null : readFileSync(join(mediaDirectory(directory), digest), 'utf8');
 }
 
-/** `place`: as the node's replica has it. `stored`: from storedDefinition. */
+/** `place`: as the node's replica has it. `stored`: from storedDefinition. Errors: MIGRATION_REFUSED. */
 export function definitionOf(
   place: ClusterPlace,
   node: NodeConfig,
   stored: string | null,
   target: Target,
 ): Definition {
-  const files = new Files(place, target.images);
-  const disks = diskPlaces(place, node).map(({ path, name }) => files.reach(path, `${name}.raw`));
-  const media = (qemuVmOf(place.config).hardware?.cdroms ?? []).map(({ name, image }) =>
-    image === null ? null : files.reach(join(mediaDirectory(place.directory), image), `${name}.iso`),
-  );
-  const xml = new DomainXml(stored ?? undefined);
-  if (stored === null) describe(xml, place, node, target, files);
-  else setBootFiles(xml, qemuVmOf(place.config), target.own, files);
-  for (const [kind, images] of [
-    ['disk', disks],
-    ['cdrom', media],
-  ] as const) {
-    const drives =
-      stored === null
-        ? xml.devices('disk').filter((one) => one.getAttribute('device') === kind)
-        : storedDrives(xml, kind);
-    for (const [index, image] of images.entries())
-      if (image !== null) xml.setImage(nth(drives, index, kind), image);
+  const vm = qemuVmOf(place.config);
+  const files = new DomainFiles(place, target.images);
+  const { links } = files;
+  const images = new Map<string, DiskImage>();
+  for (const { path, name } of diskPlaces(place, node).filter((disk) => !isTpm(disk)))
+    images.set(name, files.reach(path, `${name}.raw`));
+  for (const { name, image } of vm.hardware?.cdroms ?? [])
+    if (image !== null)
+      images.set(name, files.reach(join(mediaDirectory(place.directory), image), `${name}.iso`));
+  const replica = { place, node, vm, files, images };
+  if (stored === null) {
+    const made = newDomain(vm, files, images);
+    connect(made, replica, target);
+    return { xml: made.toString(), links, restored: null, dropped: [], reshaped: false };
   }
-  for (const [index, bridge] of target.bridges.entries())
-    xml.setBridge(nth(xml.devices('interface'), index, 'NIC'), bridge);
-  if (stored === null) return { xml: xml.toString(), links: files.links, dropped: [] };
-  // Under another identity it would replace one of this host's domains.
-  xml.put(xml.root, ['name', {}, target.name]);
-  xml.put(xml.root, ['uuid', {}, target.uuid]);
-  const filtered = filterDomain(xml, target.own, files.paths);
-  return { xml: filtered.xml.toString(), links: files.links, dropped: filtered.dropped };
+  const xml = new DomainXml(stored);
+  const before = summaryOf(xml);
+  const original = target.original === null ? null : new DomainXml(target.original);
+  const restored = original !== null && covers(original, xml) ? original : null;
+  const adapt = (domain: DomainXml): boolean => {
+    setImages(domain, replica, before);
+    setBootFiles(domain, replica, target.own);
+    const changed = reshapeDomain(domain, vm, before, images);
+    connect(domain, replica, target);
+    return changed;
+  };
+  const reshaped = adapt(xml);
+  if (restored !== null) adapt(restored);
+  setMtus(xml, vm);
+  const { xml: filtered, dropped } = filterDomain(xml, target.own, files.paths);
+  return { xml: filtered.toString(), links, restored: restored?.toString() ?? null, dropped, reshaped };
+}
+
+function covers(original: DomainXml, stored: DomainXml): boolean {
+  const partsOf = (xml: DomainXml): unknown[] => [
+    ...xml.disks.map((disk) => `${targetOf(disk)} ${sourceOf(disk)}`),
+    ...xml.cdroms.map(targetOf),
+    ...xml.devices('interface').map((nic) => attributeOf(nic, 'mac', 'address')),
+  ];
+  return partsOf(stored).every((part) => partsOf(original).includes(part));
 }
 
 /** Errors: MIGRATION_REFUSED. */
-function nth(devices: readonly Element[], index: number, kind: string): Element {
-  const device = devices[index];
+function required(device: Element | undefined, kind: string): Element {
   if (device === undefined)
     throw new FalconError('MIGRATION_REFUSED', `the stored domain lacks a ${kind} of the VM`);
   return device;
 }
 
+/** `before` has the drives in the order in which `falcon protect` has numbered them. */
+function setImages(xml: DomainXml, { vm, images }: Replica, before: SourceVm): void {
+  const added = (vm.domain?.added ?? []).map(({ drive }) => drive);
+  for (const [drives, targets] of [
+    [vm.disks, before.disks],
+    [vm.hardware?.cdroms ?? [], before.cdroms],
+  ] as const)
+    for (const [index, { name }] of drives.entries()) {
+      const image = images.get(name);
+      if (image !== undefined && !added.includes(name))
+        xml.setImage(required(xml.drive(targets[index]?.name), 'drive'), image);
+    }
+}
+
 /** The domain's own kernel is used only on the host that it came from. */
-function setBootFiles(xml: DomainXml, vm: QemuVmConfig, own: DomainXml | null, files: Files): void {
-  const osOf = (domain: DomainXml | null): Element | undefined => childrenOf(domain?.root, 'os')[0];
+function setBootFiles(xml: DomainXml, { vm, files }: Replica, own: DomainXml | null): void {
   for (const name of ['kernel', 'initrd'] as const) {
-    const [stored, here] = [xml, own].map((domain) => childrenOf(osOf(domain), name)[0]?.textContent);
+    const [stored, here] = [xml, own].map((domain) => domain?.find('os', name)?.textContent);
     const copy = vm[name];
     if (stored != null && copy !== null && !(stored === here && existsSync(stored)))
-      xml.put(osOf(xml)!, [name, {}, files.reach(copy, name).path]);
+      xml.put(xml.find('os')!, [name, {}, files.reach(copy, name).path]);
   }
 }
 
-/** In the order in which `falcon protect` has numbered them. */
-function storedDrives(xml: DomainXml, kind: 'disk' | 'cdrom'): Element[] {
-  const { disks, cdroms } = readDomain(
-    parseXml(xml.toString(), 'the stored domain'),
-    new Map(),
-    new Differences(),
-  );
-  return (kind === 'disk' ? disks : cdroms).map(({ name }) =>
-    xml.devices('disk').find((one) => attributeOf(one, 'target', 'dev') === name)!,
-  );
+/** An earlier release has told all NICs the same. */
+function setMtus(xml: DomainXml, vm: QemuVmConfig): void {
+  for (const device of devicesOf(
+    vm.domain!,
+    cardsOf(vm).map(({ mac }) => mac),
+  )) {
+    const size = device['driver'] === 'virtio-net-pci' ? hostMtuOf(device, vm.mtu) : 0;
+    if (size > 0) xml.put(required(xml.nic(String(device['mac'])), 'NIC'), ['mtu', { size }]);
+  }
 }
 
-/** For a VM that has no domain of its own to go back to. Its drives and NICs get their sources afterwards. */
-function describe(xml: DomainXml, place: ClusterPlace, node: NodeConfig, target: Target, files: Files): void {
-  const vm = qemuVmOf(place.config);
-  const hardware = pinnedHardware(vm);
-  const isKvm = vm.accelerator === 'kvm';
-  xml.root.setAttribute('type', isKvm ? 'kvm' : 'qemu');
-  const type: Tag = ['type', { arch: 'x86_64', machine: machineTypeOf(vm.hardware) }, 'hvm'];
-  const tags: Tag[] = [
-    ['name', {}, target.name],
-    ['uuid', {}, target.uuid],
-    ['memory', { unit: 'MiB' }, String(vm.memoryMiB)],
-    ['vcpu', {}, String(vm.cpus)],
-    ['os', {}, [type, ...bootTags(vm, nodePaths(place.directory, node.name).uefi, files)]],
-    ['features', {}, [['acpi'], ['apic']]],
-    // libvirt does not know QEMU's versioned models.
-    ['cpu', { mode: isKvm ? 'host-model' : 'maximum' }],
-    ['clock', { offset: hardware.rtc }],
-    ['devices', {}, [...driveTags(vm, hardware), ...nicTags(vm, hardware), ...otherTags(vm, hardware)]],
-  ];
-  for (const tag of tags) xml.append(xml.root, tag);
+/** To this host's bridges and the replica's flash. */
+function connect(xml: DomainXml, replica: Replica, { name, uuid, bridges, switches }: Target): void {
+  // Under another identity it would replace one of this host's domains.
+  xml.put(xml.root, ['name', {}, name]);
+  xml.put(xml.root, ['uuid', {}, uuid]);
+  for (const [index, port] of bridges.entries()) {
+    const nic = required(xml.nic(cardsOf(replica.vm)[index]!.mac), 'NIC');
+    xml.setBridge(nic, port, switches.includes(parsePort(port).bridge));
+  }
+  if (replica.vm.firmware === 'uefi') setFlash(xml, replica);
 }
 
-function bootTags(vm: QemuVmConfig, variables: string, files: Files): Tag[] {
-  if (vm.firmware === 'uefi')
-    return [
-      ['loader', { readonly: 'yes', type: 'pflash' }, uefiCodeFor(variables)],
-      ['nvram', {}, files.reach(variables, 'uefi-variables.fd').path],
-    ];
-  const { kernel, initrd } = guestFiles(vm);
-  if (kernel === null || initrd === null) return [];
-  return [
-    ['kernel', {}, files.reach(kernel, 'kernel').path],
-    ['initrd', {}, files.reach(initrd, 'initrd').path],
-    ['cmdline', {}, `${kernelAppend(kernel, vm.append)} falcon.ip=${vm.address}/${vm.prefix}`],
-  ];
-}
-
-function driveTags({ disks }: QemuVmConfig, { cdroms, bootOrder }: Hardware): Tag[] {
-  const drives = [
-    ...disks.map(({ name, bus, serial = name }) => ({ device: 'disk', name, bus, serial })),
-    ...cdroms.map(({ name, bus }) => ({ device: 'cdrom', name, bus, serial: null })),
-  ];
-  const order = bootOrder.length > 0 ? bootOrder : drives.map(({ name }) => name);
-  const buses = { 'virtio-blk': 'virtio', 'virtio-scsi': 'scsi', sata: 'sata' };
-  const tags = drives.map(({ device, name, bus, serial }, index): Tag => {
-    const dev = `${bus === 'virtio-blk' ? 'vd' : 'sd'}${String.fromCharCode(97 + index)}`;
-    const content: Tag[] = [
-      ['driver', { name: 'qemu', discard: device === 'disk' ? 'unmap' : null }],
-      ['target', { dev, bus: buses[bus] }],
-    ];
-    if (serial !== null) content.push(['serial', {}, serial]);
-    if (order.includes(name)) content.push(['boot', { order: order.indexOf(name) + 1 }]);
-    return ['disk', { type: 'file', device }, content];
-  });
-  const hasScsi = drives.some(({ bus }) => bus === 'virtio-scsi');
-  return hasScsi ? [...tags, ['controller', { type: 'scsi', model: 'virtio-scsi' }]] : tags;
-}
-
-/** Each keeps its PCI address, from which Linux derives its name. */
-function nicTags(vm: QemuVmConfig, hardware: Hardware): Tag[] {
-  return cardsOf(vm).map(({ mac }, index): Tag => {
-    const slot = slotsOf(hardware).get(`nic${index}`)!;
-    const content: Tag[] = [
-      ['mac', { address: mac }],
-      ['model', { type: hardware.nicModels[index] === 'e1000e' ? 'e1000e' : 'virtio' }],
-      [
-        'address',
-        { type: 'pci', ...(hardware.machine === 'q35' ? { bus: slot, slot: 0 } : { bus: 0, slot }) },
-      ],
-    ];
-    return ['interface', {}, vm.mtu === 1500 ? content : [...content, ['mtu', { size: vm.mtu }]]];
-  });
-}
-
-function otherTags({ ready, watchdog }: QemuVmConfig, { display, rng }: Hardware): Tag[] {
-  const channel = (type: string, name: string): Tag => [
-    'channel',
-    { type },
-    [['target', { type: 'virtio', name }]],
-  ];
-  const tags: Tag[] = [
-    ['serial', { type: 'pty' }],
-    ['controller', { type: 'usb', model: 'none' }],
-    ['memballoon', { model: 'none' }],
-    ready === 'agent' ? channel('unix', 'org.qemu.guest_agent.0') : channel('null', 'falcon.ready'),
-  ];
-  if (display === 'vga')
-    tags.push(['graphics', { type: 'vnc' }], ['video', {}, [['model', { type: 'vga' }]]]);
-  if (rng) tags.push(['rng', { model: 'virtio' }, [['backend', { model: 'builtin' }]]]);
-  if (watchdog) tags.push(['watchdog', { model: 'i6300esb' }]);
-  return tags;
+function setFlash(xml: DomainXml, { place, node, vm: { hardware }, files }: Replica): void {
+  const os = required(xml.find('os'), 'firmware');
+  const variables = nodePaths(place.directory, node.name).uefi;
+  const code =
+    hardware?.uefiCode === undefined
+      ? uefiCodeFor(variables)
+      : join(mediaDirectory(place.directory), hardware.uefiCode);
+  // The package's file gets its updates, so it is preferred if it is the same.
+  const named = xml.find('os', 'loader')?.textContent ?? '';
+  const isPackaged = /^\/usr\/share\/OVMF\/[\w.]+\.fd$/.test(named) && existsSync(named);
+  const from = isPackaged && readFileSync(named).equals(readFileSync(code)) ? named : code;
+  const secure = hardware?.secureBoot === true ? 'yes' : null;
+  os.removeAttribute('firmware');
+  removeChildren(os, 'firmware');
+  xml.put(os, [
+    'loader',
+    { readonly: 'yes', type: 'pflash', secure },
+    files.reach(from, 'uefi-code.fd', { isPublic: true }).path,
+  ]);
+  xml.put(os, ['nvram', {}, files.reach(variables, 'uefi-variables.fd').path]);
+  if (secure !== null && xml.find('features', 'smm') === undefined)
+    xml.append(required(xml.find('features'), 'feature'), ['smm', { state: 'on' }]);
 }

@@ -13,21 +13,26 @@ import type { NodeConfig } from '../../api/config.js';
 import type { ClusterPlace } from '../../api/lifecycle.js';
 import { isRecord } from '../../api/schema.js';
 import { hostedClusters } from '../../hosts/unit.js';
-import type { Obstacle } from '../../import/libvirt-command-line.js';
 import { FalconError } from '../../lib/errors.js';
 import { readRecord, replaceFile, syncDirectory } from '../../lib/forced-file.js';
+import { oneLine } from '../../lib/one-line.js';
 import { makePrivate } from '../../lib/private.js';
 import { quoted } from '../../lib/shell.js';
 import type { Output } from '../output.js';
+import type { Obstacle } from './findings.js';
 
 export interface Release {
   /** `releasing`: the guest may still continue under Falcon. `withdrawn`: it may have done so, and a domain's memory is stale. `released`: it never will. */
   readonly step: 'releasing' | 'withdrawn' | 'released';
   readonly uuid: string;
   readonly xml: string;
+  /** The definition for its next boot, if that differs. */
+  readonly next?: string;
+  /** A definition from before `falcon protect` that cannot be used, and the file to keep it in. */
+  readonly original?: { readonly xml: string; readonly path: string };
   readonly autostart: boolean;
-  /** Second names of the replica's files, where libvirt can reach them. */
-  readonly links: readonly { readonly from: string; readonly to: string }[];
+  /** Second names of the replica's files, where libvirt can reach them. It gives its QEMU all but the firmware, which is public. */
+  readonly links: readonly { readonly from: string; readonly to: string; readonly isPublic?: true }[];
 }
 
 /** `adopting`: the domain's own disks are the newest. Removing this record hands the VM to Falcon. */
@@ -95,7 +100,7 @@ export function lockDomain(uuid: string): Lock {
 
 /** Errors: MIGRATION_REFUSED if there are any. */
 export function refuseObstacles(obstacles: readonly Obstacle[], { out }: Output): void {
-  for (const { what, remedy } of obstacles) out(`${what}: ${remedy}`);
+  for (const { what, remedy } of obstacles) out(oneLine(`${what}: ${remedy}`));
   const { length } = obstacles;
   if (length > 0)
     throw new FalconError(

@@ -1,15 +1,19 @@
 /** What `falcon protect` needs of the hosts and the network, with or without a reboot. Nothing here changes anything. */
-import { attributeOf, childrenOf } from '../../adapters/libvirt/domain-xml.js';
-import type { DomainXml } from '../../adapters/libvirt/domain-xml.js';
+import { vlansOf } from '../../adapters/host/bridge.js';
+import { attributeOf, childrenOf, portOf } from '../../adapters/libvirt/domain-xml.js';
+import type { DomainXml, Element } from '../../adapters/libvirt/domain-xml.js';
 import type { Domain } from '../../adapters/libvirt/virsh.js';
+import { holderThere } from '../../hosts/delivery.js';
 import { isHere } from '../../hosts/launch.js';
-import type { Obstacle } from '../../import/libvirt-command-line.js';
+import { parsePort, portText } from '../../lib/bridge-port.js';
 import { asFalconError } from '../../lib/errors.js';
 import { parseAddress } from '../../lib/typed-values.js';
 import type { HostAddress } from '../../lib/typed-values.js';
 import type { ClusterSpec } from '../create/create.js';
 import { findMachines } from '../create/machines.js';
 import type { Output } from '../output.js';
+import type { Obstacle } from './findings.js';
+import { nameOf } from './fit-domain.js';
 
 export interface Hosts {
   /** With this host first, and with the bridges. */
@@ -44,26 +48,55 @@ export async function inspectHosts(
 }
 
 function bridgesOf(xml: DomainXml, obstacles: Obstacle[]): string[] {
-  return xml.devices('interface').flatMap((nic, index) => {
-    const bridge = attributeOf(nic, 'source', 'bridge');
-    if (nic.getAttribute('type') === 'bridge' && bridge !== null) return [bridge];
+  return xml.devices('interface').flatMap((nic) => {
+    const port = portOf(nic);
+    if (nic.getAttribute('type') === 'bridge' && port !== null) return [withTapsVlan(port, nic)];
     obstacles.push({
-      what: `NIC ${index + 1} is not on a bridge of the host, so other hosts may not reach its network`,
+      what: `${nameOf(nic)} is not on a bridge of the host, so other hosts may not reach its network`,
       remedy: 'name a bridge that every host has on that network with --bridge',
     });
     return [];
   });
 }
 
-/** Falcon's taps have none of what libvirt does for a NIC on the host. */
+/** Before libvirt 11, a hook had to put the tap into its VLAN. */
+function withTapsVlan(port: string, nic: Element): string {
+  const tap = attributeOf(nic, 'target', 'dev');
+  const vlan = (tap === null ? [] : vlansOf(tap)).find((one) => one !== 1);
+  return vlan === undefined || parsePort(port).vlan !== null ? port : portText({ bridge: port, vlan });
+}
+
+/** Of what libvirt does for a NIC on the host, Falcon's taps have only one untagged VLAN. */
 export function inspectNics(xml: DomainXml, obstacles: Obstacle[]): void {
-  for (const [index, nic] of xml.devices('interface').entries())
-    for (const name of ['vlan', 'virtualport', 'filterref', 'port'])
-      if (childrenOf(nic, name).length > 0)
-        obstacles.push({
-          what: `NIC ${index + 1} has <${name}>, which Falcon would not apply`,
-          remedy: 'move it to a plain bridge with virsh update-device',
-        });
+  const isRefused = (element: Element): boolean => {
+    const { tagName } = element;
+    if (tagName === 'vlan') return element.getAttribute('trunk') === 'yes' || childrenOf(element).length > 1;
+    if (tagName === 'virtualport') return element.getAttribute('type') !== 'openvswitch';
+    return tagName === 'filterref' || tagName === 'port';
+  };
+  for (const nic of xml.devices('interface'))
+    for (const { tagName } of childrenOf(nic).filter(isRefused))
+      obstacles.push({
+        what: `${nameOf(nic)} has a <${tagName}> that Falcon would not apply`,
+        remedy: 'remove that with virsh update-device',
+      });
+}
+
+/** The running guest shows whether the first bridge is one network: if it answers ARP on one host, it must on all. */
+export async function inspectLan(
+  { spec, guests }: Hosts,
+  address: string,
+  obstacles: Obstacle[],
+): Promise<void> {
+  const [bridge] = spec.bridges;
+  if (bridge === undefined || spec.unchecked) return;
+  const holders = await Promise.all(guests.map((ssh) => holderThere(ssh, { bridge, address })));
+  const apart = guests.filter((_, index) => holders[index] === null);
+  if (apart.length > 0 && apart.length < guests.length)
+    obstacles.push({
+      what: `the guest does not answer on ${bridge} of ${apart.join(', ')}, so clients would lose it in a failover`,
+      remedy: 'name a bridge that joins the hosts with --bridge, or pass --unchecked',
+    });
 }
 
 /** Of the first NIC, as the guest's agent, libvirt's DHCP server or this host's ARP table has it. */

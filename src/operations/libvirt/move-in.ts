@@ -37,8 +37,8 @@ export async function moveIn(
   const paths = nodePaths(place.directory, node.name);
   const nics = await nicsOf(domain);
   await awaitQemu(cluster, paths, report);
-  for (const [index, { path }] of diskPlaces(place, node).entries())
-    await startMirror(domain, disks[index]!, path, index);
+  for (const [index, disk] of disks.entries())
+    await startMirror(domain, disk, diskPlaces(place, node)[index]!.path, index);
   await awaitMirrors(domain, report);
   const { pid } = (await statusOf(cluster, node.name)).guest;
   try {

@@ -1,52 +1,205 @@
-/** The cluster that continues a running domain. Its disk images start empty. */
-import { writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+/** What `falcon protect` will do. `--check` prints this plan, and the real run executes it. Nothing here changes anything. */
+import { createHash } from 'node:crypto';
+import { existsSync } from 'node:fs';
 
-import { newHardware } from '../../api/hardware-config.js';
-import type { ImportContext } from '../../import/context.js';
-import { Differences } from '../../import/differences.js';
-import { isDisplay } from '../../lib/domain.js';
-import { fitCdroms } from '../create/import-boot.js';
-import { fitMachine, fitNics } from '../create/import-devices.js';
+import { DomainXml } from '../../adapters/libvirt/domain-xml.js';
+import type { Domain, DomainInfo } from '../../adapters/libvirt/virsh.js';
+import { binaryOf } from '../../adapters/qemu/guest-files.js';
+import { machineTypesOf, whyNoMachine } from '../../adapters/qemu/machine-probe.js';
+import { qemuVmOf } from '../../api/vm-shape.js';
+import type { SourceVm } from '../../import/source-vm.js';
+import type { DomainMachine } from '../../lib/domain.js';
+import { asFalconError } from '../../lib/errors.js';
+import { oneLine } from '../../lib/one-line.js';
+import type { HostAddress } from '../../lib/typed-values.js';
+import { describeCluster, withCpu } from '../create/create.js';
+import type { ClusterSpec } from '../create/create.js';
+import { foreignVm } from '../create/foreign-vm.js';
 import { nodeNamesOf } from '../create/machines.js';
-import { mediumOf } from '../create/new-vm.js';
-import type { VmPlan } from '../create/new-vm.js';
-import type { Inspection, RunningGuest } from './inspect-guest.js';
+import type { Output } from '../output.js';
+import { byReboot } from './findings.js';
+import type { Findings } from './findings.js';
+import { fitDomain } from './fit-domain.js';
+import { noteHostSettings } from './host-settings.js';
+import { inspectFlash, inspectTpm } from './inspect-firmware.js';
+import type { DomainFlash } from './inspect-firmware.js';
+import { hasAgent, inspectGuest, summaryOf } from './inspect-guest.js';
+import { findAddress, inspectHosts, inspectLan, inspectNics } from './inspect-hosts.js';
+import { compareDefinitions, inspectStorage } from './inspect-storage.js';
+import type { PlannedDisk } from './inspect-storage.js';
 
-const asItIs = { machine: null, diskBus: null, nicModel: null, mac: null };
+export interface Wishes {
+  readonly cluster: ClusterSpec;
+  /** null: libvirt is asked. */
+  readonly address: HostAddress | null;
+  /** Further fields of the configuration's `vm` section. */
+  readonly vm: { readonly qemu: string | null };
+}
 
-/** `chosen`: fields of the `vm` section. `vm.hardware` describes the VM that a restored backup becomes. */
-export async function planDomain(
-  { domain, name, source, hosts }: Inspection,
-  guest: RunningGuest,
-  chosen: object,
-  given: ImportContext,
-): Promise<VmPlan> {
-  // The guest keeps its devices, so nothing differs.
-  const context = { ...given, differences: new Differences() };
-  const { cdroms, media } = await fitCdroms(source, context);
-  const path = join(context.scratch.folder(), 'domain.xml');
-  writeFileSync(path, await domain.xml('migratable'), { mode: 0o600 });
-  const definition = await mediumOf({ path, label: "the domain's XML" }, context);
-  const chipset = fitMachine(source, asItIs, context.differences);
-  const { mac, moreCards, ...nics } = fitNics(source, chipset, asItIs, context.differences);
-  const { accelerator, cpuModel, machineType, machine, cpu, topology, rtc, globals, devices } = guest;
-  const display = devices.some(isDisplay) ? 'vga' : 'none';
-  const { directKernel, memoryMiB, cpus, onPoweroff, mtu, uuid } = source;
-  const vm = {
-    kind: 'qemu',
-    ...chosen,
-    ...(directKernel === null ? { firmware: 'bios' } : { firmware: 'kernel', ...directKernel }),
-    ...{ accelerator, cpuModel, memoryMiB, cpus, onPoweroff, mac, moreCards, mtu },
-    ready: guest.hasAgent ? 'agent' : 'started',
-    disks: guest.disks.map(({ name, sizeMiB, bus, serial }) => ({ name, sizeMiB, bus, serial })),
-    moreAddresses: null,
-    offloads: true,
-    hardware: newHardware('bios', { machine: chipset, ...nics, display, uuid, rtc: source.rtc, cdroms }),
-    domain: {
-      ...{ name, origin: nodeNamesOf(hosts.spec)[0] ?? 'h1', definition: definition.digest },
-      ...{ machineType, machine, cpu, topology, rtc, globals, devices },
+export interface ProtectPlan {
+  readonly reboots: boolean;
+  readonly spec: ClusterSpec;
+  readonly source: SourceVm;
+  readonly machine: DomainMachine;
+  /** The same machine as libvirt's XML. */
+  readonly definition: string;
+  /** Further fields of the `vm` section. */
+  readonly vm: { readonly cpuModel: string | null };
+  /** In the order of the source's. */
+  readonly disks: readonly PlannedDisk[];
+  readonly flash: DomainFlash | null;
+  /** The file with the TPM's state, if that is read after the shutdown. */
+  readonly tpmFile: string | null;
+}
+
+/** null: an obstacle leaves nothing to plan. Errors: LIBVIRT_FAILED, QMP_FAILED, IMAGE_UNUSABLE. */
+export async function planProtection(
+  domain: Domain,
+  info: DomainInfo,
+  wishes: Wishes,
+  findings: Findings,
+  output: Output,
+): Promise<ProtectPlan | null> {
+  const { reboots, obstacles } = findings;
+  const isActive = await inspectState(domain, info, findings);
+  if (!isActive && !reboots) return null;
+  const [live, next] = [new DomainXml(await domain.xml('live')), new DomainXml(await domain.xml('next'))];
+  const xml = reboots ? next : live;
+  compareDefinitions(xml, reboots ? live : next, findings);
+  const binary = binaryOf(wishes.vm, true);
+  fitDomain(xml, machineTypesOf(binary), findings);
+  const storage = await inspectStorage(domain, xml, findings);
+  inspectNics(xml, obstacles);
+  const hosts = await inspectHosts(xml, wishes.cluster, obstacles, output);
+  noteHostSettings(xml, hosts.spec.bridges, findings.differences);
+  const address = wishes.address ?? (await findAddress(domain, xml, obstacles));
+  if (isActive && obstacles.length === 0) await inspectLan(hosts, address.address, obstacles);
+  if (storage.disks.length === 0) {
+    obstacles.push({ what: 'the VM would have no disk', remedy: 'give the domain a <disk> in a file' });
+    return null;
+  }
+  const read = summaryOf(xml);
+  const cdroms = read.cdroms.map((drive) => ({ ...drive, path: storage.media.get(drive.name) ?? null }));
+  const source = { ...read, cdroms };
+  inspectKernel(source, findings);
+  const guest = await inspectGuest({ domain, xml, source, hosts, isActive, qemu: wishes.vm.qemu, findings });
+  const { line, accelerator, cpuModel } = guest;
+  const definition = reboots ? xml.toString() : await domain.xml('migratable');
+  const plan = {
+    ...{ reboots, source, definition },
+    spec: { ...hosts.spec, autoAccelerator: false, holdsAddress: isActive },
+    machine: {
+      name: info.name,
+      origin: nodeNamesOf(hosts.spec)[0] ?? 'h1',
+      definition: createHash('sha256').update(definition).digest('hex'),
+      ...guest.machine,
     },
+    vm: {
+      ...wishes.vm,
+      ...address,
+      accelerator,
+      cpuModel,
+      ready: hasAgent(live, guest.machine) ? 'agent' : 'started',
+    },
+    disks: source.disks.map(({ name }) => storage.disks.find(({ target }) => target === name)!),
+    flash: inspectFlash(domain.libvirt, line, source, findings),
+    tpmFile: reboots && source.tpm !== null ? inspectTpm(domain.libvirt, info.uuid, findings) : null,
   };
-  return { vm, contents: () => Promise.resolve([]), media: [...media, definition], importedCpu: null };
+  return obstacles.length > 0 ? plan : rehearse(plan, binary, findings);
+}
+
+/** Returns whether it has a QEMU. */
+async function inspectState(
+  domain: Domain,
+  info: DomainInfo,
+  { obstacles, reboots }: Findings,
+): Promise<boolean> {
+  const state = await domain.state();
+  if (state !== 'running' && !(reboots && state === 'off'))
+    obstacles.push({ what: `the domain is ${state}`, remedy: 'start or resume it' });
+  if (!info.persistent)
+    obstacles.push({ what: 'the domain is transient', remedy: 'give it a definition with virsh define' });
+  if (state === 'off' && (await domain.run('dominfo')).match(/^Managed save: +yes/m) !== null)
+    obstacles.push({ what: 'the domain has a saved state', remedy: 'start it' });
+  if ((await domain.run('snapshot-list', '--name')) !== '')
+    obstacles.push({
+      what: 'reverting to a snapshot would start a second instance',
+      remedy: 'remove them with virsh snapshot-delete',
+    });
+  return state !== 'off';
+}
+
+function inspectKernel({ directKernel }: SourceVm, { obstacles }: Findings): void {
+  if (directKernel?.initrd === null)
+    obstacles.push({
+      what: '<kernel> without <initrd> is not supported',
+      remedy: 'add one, or boot from a disk',
+    });
+  for (const path of [directKernel?.kernel, directKernel?.initrd])
+    if (path != null && !existsSync(path))
+      obstacles.push({ what: `the domain boots from ${path}, which is gone`, remedy: 'put the file back' });
+}
+
+/** Tries the configuration, the CPU and the machine, any of which would otherwise fail after the shutdown or the copy. */
+async function rehearse(
+  plan: ProtectPlan,
+  binary: string,
+  { obstacles, differences }: Findings,
+): Promise<ProtectPlan> {
+  const { source, machine, spec, reboots } = plan;
+  const cdroms = source.cdroms.map(
+    (_, index) => ({ name: `cdrom${index}`, bus: 'sata', image: null }) as const,
+  );
+  const vm = foreignVm(
+    source,
+    machine,
+    plan.disks.map(({ sizeMiB }) => sizeMiB),
+    { cdroms },
+  );
+  const notes = {
+    out: (line: string) => differences.changed(line.replace(/^changed: /, '')),
+    say: () => undefined,
+  };
+  try {
+    const described = await describeCluster(
+      spec,
+      { ...vm, ...plan.vm, ...(reboots && { cpuModel: null }) },
+      notes,
+    );
+    const { cpuModel, domain = machine } = qemuVmOf(await withCpu(described, plan.vm.cpuModel, spec, notes));
+    const why = whyNoMachine(binary, domain);
+    if (why !== null)
+      obstacles.push({
+        what: `Falcon's QEMU refuses the machine (${why})`,
+        remedy: 'change that device with virsh edit',
+      });
+    return { ...plan, machine: domain, vm: { ...plan.vm, cpuModel } };
+  } catch (error) {
+    const { code, detail } = asFalconError(error);
+    if (code !== 'CPU_UNSUPPORTED' || reboots) throw error;
+    obstacles.push({ what: `<cpu>: ${detail}`, remedy: byReboot });
+    return plan;
+  }
+}
+
+export function describePlan({
+  source,
+  machine,
+  disks,
+  flash,
+  spec,
+  reboots,
+  tpmFile,
+}: ProtectPlan): string[] {
+  const firmware = flash === null ? 'BIOS' : `UEFI${flash.secureBoot ? ' with Secure Boot' : ''}`;
+  return [
+    `machine: ${machine.machineType}, ${source.cpus} vCPU${source.cpus === 1 ? '' : 's'}, ${source.memoryMiB} MiB, ${firmware}`,
+    ...disks.map(({ target, label, sizeMiB }) => `copy: disk ${target}, ${sizeMiB} MiB, from ${label}`),
+    ...source.cdroms.flatMap(({ name, path }) =>
+      path === null ? [] : [`copy: the medium in ${name}, from ${path}`],
+    ),
+    ...(flash?.variables == null ? [] : ['copy: the firmware and its UEFI variables']),
+    ...(source.tpm === null || (reboots && tpmFile === null) ? [] : ['copy: the TPM and its keys']),
+    ...spec.bridges.map((port, index) => `network: ${source.nics[index]?.mac} on ${port}`),
+  ].map(oneLine);
 }

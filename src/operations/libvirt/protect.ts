@@ -6,10 +6,9 @@
  *   3. The record is removed, and Falcon's guest runs. Before this step a failure is undone; after it, the rest is repeated.
  *   4. The domain's QEMU is ended.
  */
-import { existsSync, readdirSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync, readdirSync, statSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 
-import { DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import { placeholderXml, readPlaceholder } from '../../adapters/libvirt/placeholder.js';
 import type { Placeholder } from '../../adapters/libvirt/placeholder.js';
 import { Domain, Libvirt } from '../../adapters/libvirt/virsh.js';
@@ -17,21 +16,15 @@ import type { DomainInfo } from '../../adapters/libvirt/virsh.js';
 import { qemuVmOf } from '../../api/vm-shape.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import type { ImportContext } from '../../import/context.js';
-import { Differences } from '../../import/differences.js';
-import type { Obstacle } from '../../import/libvirt-command-line.js';
-import { readDomain } from '../../import/libvirt.js';
 import { Progress } from '../../import/progress.js';
-import { parseXml } from '../../import/xml.js';
+import { assert } from '../../lib/assert.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { renameAside } from '../../lib/rename-aside.js';
 import { waitUntil } from '../../lib/time.js';
-import type { HostAddress } from '../../lib/typed-values.js';
 import { refuseUsed, withoutLinks } from '../create/create.js';
 import type { ClusterSpec } from '../create/create.js';
-import { planImport } from '../create/import.js';
 import { makeVm } from '../create/new-vm.js';
 import type { VmPlan } from '../create/new-vm.js';
 import { knownVms, rememberVm, resolveVm } from '../known-vms.js';
@@ -39,26 +32,24 @@ import { destroyVm } from '../lifecycle/destroy.js';
 import { waitForProtection } from '../lifecycle/protection.js';
 import { startCluster } from '../lifecycle/start.js';
 import type { Output } from '../output.js';
+import { Findings } from './findings.js';
 import { lockDomain, readHandover, refuseObstacles, removeHandover, writeHandover } from './handover.js';
-import { inspectGuest } from './inspect-guest.js';
-import type { Inspection, RunningGuest } from './inspect-guest.js';
-import { findAddress, inspectHosts, inspectNics } from './inspect-hosts.js';
 import { moveIn, takeBack } from './move-in.js';
-import { planDomain } from './plan.js';
+import { describePlan, planProtection } from './plan.js';
+import type { ProtectPlan, Wishes } from './plan.js';
+import { readFiles } from './read-files.js';
 
-export interface ProtectParams {
+export interface ProtectParams extends Omit<Wishes, 'cluster'> {
   readonly domain: string;
   readonly uri: string;
   readonly check: boolean;
   readonly reboot: boolean;
+  /** The losses that the operator accepts. */
+  readonly drop: readonly string[];
   /** null: as the domain's name. */
   readonly name: string | null;
   readonly directory: string | null;
   readonly cluster: Omit<ClusterSpec, 'name'>;
-  /** null: libvirt is asked. */
-  readonly address: HostAddress | null;
-  /** Further fields of the configuration's `vm` section. */
-  readonly vm: { readonly qemu: string | null };
 }
 
 interface Job {
@@ -67,12 +58,6 @@ interface Job {
   readonly directory: string;
   readonly interrupt: Interrupt;
   readonly output: Output;
-}
-
-interface Inspected extends Inspection {
-  readonly chosen: object;
-  /** null: the VM is rebooted. */
-  readonly guest: RunningGuest | null;
 }
 
 /** Returns an exit code. Errors: MIGRATION_REFUSED, MIGRATION_FAILED, LIBVIRT_FAILED, INTERRUPTED, those of makeVm. */
@@ -99,19 +84,38 @@ export async function protectDomain(params: ProtectParams, output: Output): Prom
       // Only a running domain is moved this way.
       if (!params.reboot && (await domain.state()) === 'off') await domain.run('start');
     }
-    refuseUsed(directory);
-    const inspected = await inspect(job, params, { ...params.cluster, name });
-    refuseObstacles(inspected.obstacles, output);
+    if (!hasOnlyFormerMembers(directory)) refuseUsed(directory);
+    const findings = new Findings(params.reboot, params.drop);
+    const plan = await planProtection(
+      domain,
+      info,
+      { ...params, cluster: { ...params.cluster, name } },
+      findings,
+      output,
+    );
+    for (const line of [...(plan === null ? [] : describePlan(plan)), ...findings.differences.lines()])
+      output.out(line);
+    refuseObstacles(findings.obstacles, output);
+    assert(plan !== null, 'a domain without obstacles has a plan');
     if (params.check) {
       output.out(`${info.name} can be protected${params.reboot ? ' with a reboot' : ' while it runs'}`);
       return exitCodes.ok;
     }
-    await moveOrWithdraw(job, inspected);
+    if (hasOnlyFormerMembers(directory))
+      output.say(`the data of former members is now in ${renameAside(directory, `${directory}.removed`)}`);
+    await moveOrWithdraw(job, plan);
     return await finish(job);
   } finally {
     interrupt.dispose();
     lock.release();
   }
+}
+
+/** As `falcon unprotect` leaves it when all replicas ran on this machine. */
+function hasOnlyFormerMembers(directory: string): boolean {
+  const names =
+    statSync(directory, { throwIfNoEntry: false })?.isDirectory() === true ? readdirSync(directory) : [];
+  return names.length > 0 && names.every((name) => /\.removed-\d+$/.test(name));
 }
 
 function clusterNameOf(domain: string): string {
@@ -156,45 +160,11 @@ function standingOf(
   throw new FalconError('CLUSTER_EXISTS', `${directory}; pass another --dir`);
 }
 
-async function inspect(
-  { domain, info, output }: Job,
-  params: ProtectParams,
-  spec: ClusterSpec,
-): Promise<Inspected> {
-  const obstacles: Obstacle[] = [];
-  const state = await domain.state();
-  const text = await domain.xml(params.reboot ? 'next' : 'live');
-  const xml = new DomainXml(text);
-  if (state !== 'running' && !(params.reboot && state === 'off'))
-    obstacles.push({ what: `the domain is ${state}`, remedy: 'start or resume it' });
-  if (!info.persistent)
-    obstacles.push({ what: 'the domain is transient', remedy: 'give it a definition with virsh define' });
-  if (state === 'off' && (await domain.run('dominfo')).match(/^Managed save: +yes/m) !== null)
-    obstacles.push({ what: 'the domain has a saved state', remedy: 'start it' });
-  if ((await domain.run('snapshot-list', '--name')) !== '')
-    obstacles.push({
-      what: 'reverting to a snapshot would start a second instance',
-      remedy: 'remove them with virsh snapshot-delete',
-    });
-  inspectNics(xml, obstacles);
-  const hosts = await inspectHosts(xml, spec, obstacles, output);
-  const chosen = { ...params.vm, ...(params.address ?? (await findAddress(domain, xml, obstacles))) };
-  const source = readDomain(parseXml(text, info.name), new Map(), new Differences());
-  for (const path of [source.directKernel?.kernel, source.directKernel?.initrd])
-    if (path != null && !existsSync(path))
-      obstacles.push({ what: `the domain boots from ${path}, which is gone`, remedy: 'put the file back' });
-  const inspection = { domain, name: info.name, xml, source, hosts, qemu: params.vm.qemu, obstacles };
-  const guest = params.reboot || state === 'off' ? null : await inspectGuest(inspection);
-  return { ...inspection, chosen, guest };
-}
-
-async function moveOrWithdraw(job: Job, inspected: Inspected): Promise<void> {
+async function moveOrWithdraw(job: Job, plan: ProtectPlan): Promise<void> {
   const wasRunning = (await job.domain.state()) === 'running';
   let cluster: OpenCluster;
   try {
-    cluster = await (inspected.guest === null
-      ? copyAfterShutdown(job, inspected)
-      : copyLive(job, inspected, inspected.guest));
+    cluster = await (plan.reboots ? copyAfterShutdown(job, plan) : copyLive(job, plan));
   } catch (error) {
     try {
       await withdraw(job);
@@ -208,20 +178,14 @@ async function moveOrWithdraw(job: Job, inspected: Inspected): Promise<void> {
   removeHandover(cluster, cluster.config.nodes[0]!);
 }
 
-async function copyLive(job: Job, inspected: Inspected, guest: RunningGuest): Promise<OpenCluster> {
+async function copyLive(job: Job, plan: ProtectPlan): Promise<OpenCluster> {
   const { domain, directory, interrupt, output } = job;
-  const spec = { ...inspected.hosts.spec, autoAccelerator: false, holdsAddress: true };
-  const cluster = await makeWaiting(job, spec, inspected, (context) =>
-    planDomain(inspected, guest, inspected.chosen, context),
-  );
+  const cluster = await makeWaiting(job, plan);
   if ((await startCluster(directory, { noWait: true }, { ...output, out: output.say })) !== exitCodes.ok)
     throw new FalconError('MIGRATION_FAILED', 'not all replicas have started');
-  const blocking = await blockingDefinition(job, {
-    digest: qemuVmOf(cluster.config).domain!.definition,
-    bridges: spec.bridges,
-  });
+  const blocking = await blockingDefinition(job, plan);
   const progress = new Progress(output, interrupt);
-  const sources = guest.disks.map(({ source }) => source);
+  const sources = plan.disks.flatMap(({ from }) => ('node' in from ? [from] : []));
   const pid = await moveIn(domain, sources, cluster, (line) => {
     interrupt.check();
     progress.report(line);
@@ -233,12 +197,10 @@ async function copyLive(job: Job, inspected: Inspected, guest: RunningGuest): Pr
   return cluster;
 }
 
-async function copyAfterShutdown(job: Job, inspected: Inspected): Promise<OpenCluster> {
-  const { hosts, chosen } = inspected;
+async function copyAfterShutdown(job: Job, plan: ProtectPlan): Promise<OpenCluster> {
   const { domain, info, interrupt, output } = job;
-  const definition = await domain.xml('next');
   // First, so that nobody starts it between the shutdown and the copy.
-  await domain.libvirt.define(await blockingDefinition(job, { digest: null, bridges: [] }));
+  await domain.libvirt.define(await blockingDefinition(job, plan));
   if ((await domain.state()) !== 'off') {
     output.say(`shutting ${info.name} down`);
     await domain.run('shutdown');
@@ -252,39 +214,40 @@ async function copyAfterShutdown(job: Job, inspected: Inspected): Promise<OpenCl
       'MIGRATION_FAILED',
       `${info.name} does not shut down; do that in the guest, and try again`,
     );
-  return makeWaiting(job, hosts.spec, inspected, (context) => {
-    const source = readDomain(parseXml(definition, info.name), new Map(), context.differences);
-    const vm = { ready: 'started', panicDevice: true, offloads: true, ...chosen };
-    return planImport(source, vm, context);
-  });
+  return makeWaiting(job, plan);
 }
 
-async function makeWaiting(
-  { directory, output }: Job,
-  spec: ClusterSpec,
-  { source }: Inspected,
-  plan: (context: ImportContext) => Promise<VmPlan>,
-): Promise<OpenCluster> {
+async function makeWaiting({ directory, output }: Job, plan: ProtectPlan): Promise<OpenCluster> {
   const prepare: VmPlan['prepare'] = (place) =>
     writeHandover(place, place.config.nodes[0]!, { step: 'adopting' });
-  const { kernel, initrd } = source.directKernel ?? {};
-  const more = { prepare, ...(kernel != null && initrd != null && { bootFiles: { kernel, initrd } }) };
-  await makeVm(directory, spec, async (context) => ({ ...(await plan(context)), ...more }), output);
+  await makeVm(
+    directory,
+    plan.spec,
+    async (context) => ({ ...(await readFiles(plan, context)), prepare }),
+    output,
+  );
   rememberVm(directory);
   return openCluster(directory);
 }
 
 async function blockingDefinition(
   { domain, directory, info }: Job,
-  running: Pick<Placeholder, 'digest' | 'bridges'>,
+  { disks, machine, spec }: ProtectPlan,
 ): Promise<string> {
   const original = await domain.xml('next');
-  const { images } = new DomainXml(original);
-  return placeholderXml(
-    original,
-    { directory, autostart: info.autostart, images, original, ...running },
-    null,
-  );
+  const labels = disks.map(({ label }) => label);
+  const file = labels.find((label) => /^\/(?!dev\/)/.test(label));
+  const placeholder = {
+    ...{
+      directory,
+      autostart: info.autostart,
+      original,
+      digest: machine.definition ?? null,
+      bridges: spec.bridges,
+    },
+    ...{ images: file === undefined ? '' : dirname(file), copied: labels.join(', ') },
+  };
+  return placeholderXml(original, placeholder, null);
 }
 
 /** Undoes steps 1 and 2. */
@@ -311,12 +274,14 @@ async function finish({ domain, directory, info, interrupt, output }: Job): Prom
   if (placeholder.original !== null) {
     await domain.setAutostart(false);
     await domain.libvirt.define(
-      placeholderXml(definition, { ...placeholder, original: null }, cluster.config.cluster),
+      placeholderXml(
+        definition,
+        { ...placeholder, original: null, kept: placeholder.original },
+        cluster.config.cluster,
+      ),
     );
-    const { disks } = readDomain(parseXml(placeholder.original, info.name), new Map(), new Differences());
-    output.out(
-      `${info.name} is now in Falcon; its old disks are stale: ${disks.map(({ file }) => file.path).join(', ')}`,
-    );
+    const stale = placeholder.copied == null ? '' : `; its old disks are stale: ${placeholder.copied}`;
+    output.out(`${info.name} is now in Falcon${stale}`);
   }
   return waitForProtection(cluster, interrupt, output);
 }

@@ -7,7 +7,7 @@ import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 
-import { attributeOf, DomainXml } from '../../adapters/libvirt/domain-xml.js';
+import { DomainXml, portOf } from '../../adapters/libvirt/domain-xml.js';
 import type { Placeholder } from '../../adapters/libvirt/placeholder.js';
 import { mediaDirectory } from '../../api/cluster.js';
 import { hostedClusters } from '../../hosts/unit.js';
@@ -18,6 +18,8 @@ const reviewDigits = 32;
 export interface Sources {
   /** The replica's copy of the domain; null: the domain is derived from the configuration. */
   readonly stored: string | null;
+  /** The configuration has changed its memory, vCPUs, disks or NICs. */
+  readonly reshaped?: boolean;
   /** From this host's libvirt. */
   readonly placeholder: Placeholder | null;
   /** Those that are taken from the configuration. */
@@ -25,13 +27,18 @@ export interface Sources {
 }
 
 /** null: nothing, or this host has no record. */
-export function changedPart({ stored, placeholder, bridges }: Sources): 'hardware' | 'bridges' | null {
+export function changedPart({
+  stored,
+  reshaped = false,
+  placeholder,
+  bridges,
+}: Sources): 'hardware' | 'bridges' | null {
   if (placeholder === null || placeholder.digest === null) return null;
-  if (stored === null || !wasAdoptedHere(stored, placeholder)) return 'hardware';
+  if (stored === null || reshaped || !wasAdoptedHere(stored, placeholder)) return 'hardware';
   const known =
     placeholder.bridges.length > 0
       ? placeholder.bridges
-      : new DomainXml(stored).devices('interface').map((nic) => attributeOf(nic, 'source', 'bridge'));
+      : new DomainXml(stored).devices('interface').map(portOf);
   return bridges.length === 0 || isDeepStrictEqual(bridges, known) ? null : 'bridges';
 }
 

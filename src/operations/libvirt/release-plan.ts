@@ -1,26 +1,32 @@
 /** What `falcon unprotect` will define, and what prevents that. Nothing here changes anything. */
 import { randomUUID } from 'node:crypto';
 import { existsSync, statSync } from 'node:fs';
-import { dirname } from 'node:path';
+import { dirname, join } from 'node:path';
 
-import { DomainXml } from '../../adapters/libvirt/domain-xml.js';
+import { bridgesHere } from '../../adapters/host/bridge.js';
+import { childrenOf, DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import { readPlaceholder, standsFor } from '../../adapters/libvirt/placeholder.js';
 import type { Placeholder } from '../../adapters/libvirt/placeholder.js';
 import type { Libvirt } from '../../adapters/libvirt/virsh.js';
-import type { NodeConfig } from '../../api/config.js';
+import type { ClusterConfig, NodeConfig } from '../../api/config.js';
 import { verdictOf } from '../../api/protection.js';
 import type { ReplicaStatus } from '../../api/status.js';
 import { cardsOf } from '../../api/vm-config.js';
+import type { QemuVmConfig } from '../../api/vm-config.js';
 import { qemuVmOf } from '../../api/vm-shape.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { byReboot } from '../../import/libvirt-command-line.js';
-import type { Obstacle } from '../../import/libvirt-command-line.js';
+import { devicesOf, isNic } from '../../lib/domain.js';
+import type { Settings } from '../../lib/domain.js';
 import { asFalconError } from '../../lib/errors.js';
 import { falconCommand } from '../../lib/shell.js';
 import { definitionOf, storedDefinition } from './definition.js';
+import { machineOf } from './domain-machine.js';
+import { byReboot } from './findings.js';
+import type { Obstacle } from './findings.js';
 import { replicaPlace } from './handover.js';
 import type { Release } from './handover.js';
 import { changedPart, reviewDigest, wasAdoptedHere } from './provenance.js';
+import { machineDifferences, tryDomain } from './trial.js';
 
 export interface ReleaseWishes {
   readonly reboot: boolean;
@@ -34,8 +40,8 @@ export interface ReleaseWishes {
 export interface ReleasePlan {
   readonly release: Release;
   readonly obstacles: readonly Obstacle[];
-  /** What was left out of the stored domain. */
-  readonly dropped: readonly string[];
+  /** How the domain differs from the VM, or from what it was. */
+  readonly warnings: readonly string[];
   /** The operator has to see the definition; an obstacle says why. */
   readonly needsReview: boolean;
 }
@@ -72,18 +78,31 @@ export async function planRelease(
     obstacles.push({ what: `the domain ${name} is active`, remedy: 'end it with virsh destroy' });
   const bridges = wishes.bridges.length > 0 ? wishes.bridges : node.bridges;
   const nics = cardsOf(vm).length;
-  const lacksBridges = bridges.length !== nics && (bridges.length > 0 || vm.domain === undefined);
+  const stored = storedDefinition(place);
+  const knowsBridges = stored !== null && vm.domain?.added?.some(isNic) !== true;
+  const lacksBridges = bridges.length !== nics && (bridges.length > 0 || !knowsBridges);
   if (lacksBridges)
     obstacles.push({ what: `the VM has ${nics} NICs`, remedy: 'name a bridge for each with --bridge' });
-  const stored = storedDefinition(place);
   const images = wishes.images ?? imagesOf(placeholder, stored);
-  const { xml, links, dropped } = definitionOf(place, node, stored, {
-    name,
-    uuid,
-    images,
-    own,
-    bridges: lacksBridges ? [] : bridges,
-  });
+  const target = {
+    ...{ name, uuid, images, own, original: placeholder?.kept ?? null, bridges: lacksBridges ? [] : bridges },
+    switches: bridgesHere().flatMap((bridge) => (bridge.kind === 'openvswitch' ? [bridge.name] : [])),
+  };
+  const definition = definitionOf(place, node, stored, target);
+  const { links, reshaped, restored } = definition;
+  const xml = (wishes.reboot ? restored : null) ?? definition.xml;
+  const aside = join(images, `${place.config.cluster}-original.xml`);
+  const release: Release = {
+    ...{
+      step: 'releasing',
+      uuid,
+      xml,
+      links,
+      next: restored ?? xml,
+      autostart: placeholder?.autostart ?? false,
+    },
+    ...(target.original !== null && restored === null && { original: { xml: target.original, path: aside } }),
+  };
   const device = (path: string): number | undefined => statSync(path, { throwIfNoEntry: false })?.dev;
   // On an overlay, a file has another device number than its directory.
   const apart = links.find(({ from }) => device(dirname(from)) !== device(images));
@@ -93,7 +112,7 @@ export async function planRelease(
       remedy: "name a directory there that libvirt's QEMU may enter with --images",
     });
   const configured = wishes.bridges.length > 0 ? [] : node.bridges;
-  const changed = changedPart({ stored, placeholder, bridges: configured });
+  const changed = changedPart({ stored, reshaped, placeholder, bridges: configured });
   // A random UUID differs in the next run.
   const digest = reviewDigest(uuid === vm.hardware?.uuid ? xml : xml.replace(uuid, ''));
   const needsReview = changed !== null && wishes.accept !== digest;
@@ -102,13 +121,22 @@ export async function planRelease(
       what: `the domain has other ${changed} than falcon protect recorded on this host`,
       remedy: `review the definition above, and pass --accept ${digest}`,
     });
-  else obstacles.push(...(await obstaclesInLibvirt(libvirt, xml)));
-  return {
-    release: { step: 'releasing', uuid, xml, links, autostart: placeholder?.autostart ?? false },
-    obstacles,
-    dropped,
-    needsReview,
-  };
+  const warnings = warningsOf(release, xml === restored ? [] : definition.dropped, vm);
+  const plan = { release, obstacles, warnings, needsReview };
+  return obstacles.length > 0 ? plan : askLibvirt(libvirt, plan, place.config, { ...wishes, images });
+}
+
+function warningsOf({ original }: Release, dropped: readonly string[], { domain }: QemuVmConfig): string[] {
+  const warnings: string[] = [];
+  if (dropped.length > 0)
+    warnings.push(`these settings of the domain concern the host, and are left out: ${dropped.join(', ')}`);
+  if (original !== undefined)
+    warnings.push(
+      `the domain's earlier definition lacks a drive or a NIC of the guest, so it goes to ${original.path}`,
+    );
+  if (domain !== undefined && domain.definition === undefined)
+    warnings.push('the domain gets other devices at other PCI addresses, so the guest may rename its NICs');
+  return warnings;
 }
 
 /** Root makes files there, so only this host's own `falcon protect` decides. */
@@ -120,13 +148,46 @@ function imagesOf(placeholder: Placeholder | null, stored: string | null): strin
   return existsSync(images) ? images : defaultImages;
 }
 
-function obstaclesInLibvirt(libvirt: Libvirt, xml: string): Promise<Obstacle[]> {
-  return libvirt.commandLine(new DomainXml(xml).withoutNetworks().toString()).then(
-    () => [],
-    (error: unknown) => [
-      { what: asFalconError(error).detail, remedy: 'install what the domain needs on this host' },
+async function askLibvirt(
+  libvirt: Libvirt,
+  plan: ReleasePlan,
+  config: ClusterConfig,
+  { reboot, images }: { readonly reboot: boolean; readonly images: string },
+): Promise<ReleasePlan> {
+  const { release } = plan;
+  const vm = qemuVmOf(config);
+  try {
+    const differences = reboot ? [] : await machineDifferences(libvirt, release.xml, vm);
+    const what = `libvirt's machine would differ from the running one in ${differences.join(', ')}`;
+    if (differences.length > 0) return { ...plan, obstacles: [{ what, remedy: byReboot }] };
+    if (release.next !== release.xml) await machineOf(libvirt, new DomainXml(release.next));
+    const macs = await tryDomain(libvirt, release, config.cluster, images);
+    return reboot ? plan : withoutVhost(plan, devicesOf(vm.domain!, macs).filter(isNic));
+  } catch (error) {
+    const what = `libvirt cannot start the domain (${asFalconError(error).detail})`;
+    return {
+      ...plan,
+      obstacles: [{ what, remedy: 'give this host what it lacks, or correct --bridge or --images' }],
+    };
+  }
+}
+
+/** `nics`: they cannot reset a queue under libvirt. If Falcon has offered that, the guest may rely on it, and only QEMU's own back end has it. */
+function withoutVhost(plan: ReleasePlan, nics: readonly Settings[]): ReleasePlan {
+  const xml = new DomainXml(plan.release.xml);
+  // Older machines never offer it.
+  const isOffered = !/-([1-6]\.\d+|7\.[01])$/.test(xml.find('os', 'type')?.getAttribute('machine') ?? '');
+  const macs = nics.filter((nic) => isOffered && nic['queue_reset'] !== false).map(({ mac }) => String(mac));
+  for (const nic of macs.map((mac) => xml.nic(mac)!))
+    (childrenOf(nic, 'driver')[0] ?? xml.append(nic, ['driver'])).setAttribute('name', 'qemu');
+  return {
+    ...plan,
+    release: { ...plan.release, xml: xml.toString() },
+    warnings: [
+      ...plan.warnings,
+      ...macs.map((mac) => `${mac} runs without vhost-net until the domain's next start`),
     ],
-  );
+  };
 }
 
 async function obstaclesInCluster(
@@ -151,7 +212,7 @@ async function obstaclesInCluster(
       obstacles.push({ what: 'the cluster cannot be removed', remedy: asFalconError(error).detail });
     });
   if (reboot) return obstacles;
-  if (qemuVmOf(config).domain === undefined)
+  if (qemuVmOf(config).domain?.definition === undefined)
     obstacles.push({
       what: 'the VM did not come from a running domain, so libvirt cannot continue it',
       remedy: byReboot,

@@ -1,13 +1,13 @@
 /**
  * Hands a VM back to libvirt on this host. Exactly one instance can run at each step:
  *
- *   1. This host's replica becomes the primary, and all other members are removed.
+ *   1. libvirt has started the domain on trial. This host's replica becomes the primary, and all other members are removed.
  *   2. It gets a handover record, so it boots nothing. Its images get second names, so there is no copy that could go stale.
  *   3. The guest is migrated, and both QEMUs are paused; or it is shut down. Until now a failure resumes Falcon's guest.
  *   4. The record says `released`. The domain is defined and runs, and the cluster is removed.
  */
 import { once } from 'node:events';
-import { linkSync, rmSync, statSync } from 'node:fs';
+import { chmodSync, existsSync, linkSync, mkdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { connect } from 'node:net';
 import { dirname } from 'node:path';
 
@@ -23,7 +23,7 @@ import { restoreFrom } from '../../adapters/libvirt/restore-pipe.js';
 import { Domain, Libvirt } from '../../adapters/libvirt/virsh.js';
 import type { DomainState } from '../../adapters/libvirt/virsh.js';
 import { QmpClient } from '../../adapters/qemu/qmp.js';
-import { nodePaths } from '../../api/cluster.js';
+import { diskPlaces, nodePaths } from '../../api/cluster.js';
 import type { NodeConfig } from '../../api/config.js';
 import { boundsOf } from '../../api/timeouts.js';
 import { qemuVmOf } from '../../api/vm-shape.js';
@@ -32,10 +32,13 @@ import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';
+import { isTpm } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
-import { syncDirectory } from '../../lib/forced-file.js';
+import { replaceFile, syncDirectory } from '../../lib/forced-file.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { userOf } from '../../lib/processes.js';
+import { renameAside } from '../../lib/rename-aside.js';
+import { libvirtTpmFile, swtpmFileOf } from '../../lib/tpm-state.js';
 import { destroyVm } from '../lifecycle/destroy.js';
 import { transferLeadership } from '../lifecycle/transfer-leader.js';
 import { shutDownGuest } from '../lifecycle/vm-power.js';
@@ -96,19 +99,17 @@ export async function unprotectVm(directory: string, params: UnprotectParams, ou
     }
     const primary = await requirePrimary(cluster, 'MIGRATION_REFUSED', 'there is no primary');
     const node = here.find(({ name }) => name === primary.node) ?? here[0]!;
-    const { release, obstacles, dropped, needsReview } = await planRelease(
+    const { release, obstacles, warnings, needsReview } = await planRelease(
       libvirt,
       cluster,
       node,
       primary,
       params,
     );
-    if (dropped.length > 0)
-      output.say(
-        `warning: these settings of the domain concern the host, and are left out: ${dropped.join(', ')}`,
-      );
+    for (const warning of warnings) output.say(`warning: ${warning}`);
     if (needsReview) for (const line of new DomainXml(release.xml).indented()) output.out(line);
     refuseObstacles(obstacles, output);
+    for (const { from, to } of release.links) output.out(`move: ${from} to ${to}`);
     if (params.check) return output.out(`${nameOfVm(cluster)} can be handed to libvirt`);
     const job = { libvirt, cluster: await leaveAlone(cluster, node, output), node, release, output };
     approveRelease(job.cluster, release);
@@ -136,10 +137,11 @@ function inodeOf(path: string): number | null {
 }
 
 function link({ links }: Release): void {
-  for (const { from, to } of links) {
+  for (const { from, to, isPublic } of links) {
     // An earlier run has made it, and may have removed the first name. It fails for a file of somebody else.
     const [source, target] = [from, to].map(inodeOf);
     if (target === null || (source !== null && source !== target)) linkSync(from, to);
+    if (isPublic === true) chmodSync(to, 0o444);
     syncDirectory(dirname(to));
   }
 }
@@ -228,16 +230,30 @@ async function settledState({ libvirt, release }: Job): Promise<DomainState> {
   return state;
 }
 
+/** For a domain that boots. A migration brings the state by itself. Errors: IMAGE_UNUSABLE. */
+function handOverTpm({ libvirt, cluster, node, release }: Job): void {
+  const disk = diskPlaces(replicaPlace(cluster, node), node).find(isTpm);
+  if (disk === undefined) return;
+  const state = swtpmFileOf(readFileSync(disk.path), disk.path);
+  const path = libvirt.hostPath(libvirtTpmFile(release.uuid));
+  // libvirt gives the last directory and its files to swtpm's user.
+  mkdirSync(dirname(path), { recursive: true, mode: 0o711 });
+  if (existsSync(path)) renameAside(path, `${path}.replaced`);
+  replaceFile(path, state);
+}
+
 /** Step 4. */
 async function finish(job: Job): Promise<void> {
   const { libvirt, cluster, node, release, output } = job;
   const domain = new Domain(libvirt, release.uuid);
   if (release.step === 'withdrawn' && (await settledState(job)) !== 'off') await domain.run('destroy');
+  if (release.step !== 'released' && (await settledState(job)) === 'off') handOverTpm(job);
   writeHandover(cluster, node, { ...release, step: 'released' });
   if ((await settledState(job)) === 'paused') await domain.run('resume');
   await cluster.host(node.name).stop();
   link(release);
-  await libvirt.define(release.xml);
+  if (release.original !== undefined) replaceFile(release.original.path, release.original.xml);
+  await libvirt.define(release.next ?? release.xml);
   await domain.setAutostart(release.autostart);
   const state = await domain.state();
   try {

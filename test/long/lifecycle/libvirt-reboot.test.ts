@@ -1,4 +1,7 @@
 /** The ways from and to libvirt that boot the guest. */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+
 import t from 'tap';
 
 import { Shop } from '../../support/libvirt.js';
@@ -8,24 +11,33 @@ const timeout = 900_000;
 const options = { skip: whyNoNamespaces() ?? false, timeout };
 t.setTimeout(2 * timeout);
 
-void t.test('a domain with an obstacle is imported, and becomes a domain again', options, async (t) => {
-  const shop = await Shop.start(t, '--graphics', 'none', '--video', 'cirrus');
+void t.test('a reboot replaces only the obstacle, and the domain gets it back', options, async (t) => {
+  const shop = await Shop.start(t, '--graphics', 'none', '--video', 'qxl');
+  const { domain, host } = shop;
+  const extra = join(host.images, 'extra.raw');
+  writeFileSync(extra, Buffer.alloc(1 << 20));
+  await domain.run('attach-disk', extra, 'vdb', '--live');
   await shop.remember('under libvirt');
-  t.match(await shop.protect(), { status: 8, out: /cirrus-vga.*: use --reboot/ });
-  t.match(await shop.protect(['--reboot']), { status: 0, out: /^PROTECTED/m });
-  await t.rejects(shop.domain.run('start'), /Protected by Falcon/);
+  t.match(await shop.protect(), { status: 8, out: /<model type='qxl'> of <video>.*: use --reboot/ });
+  t.match(await shop.protect(['--reboot']), { status: 8, out: /would lose <disk> vdb.*--drop vdb/ });
+  t.ok(await shop.counts(), 'without consent the guest is not stopped');
+  const { out: plan } = await shop.protect(['--reboot', '--drop', 'vdb', '--check']);
+  const ran = await shop.protect(['--reboot', '--drop', 'vdb']);
+  t.match(ran, { status: 0, out: /stale: \S*shop.qcow2\n[^]*^PROTECTED/m });
+  t.match(plan, /^changed: .*qxl.* becomes VGA[^]*^dropped: <disk> vdb/m);
+  t.ok(
+    ran.out.startsWith(plan.replace(/shop can be protected.*\n/, '')),
+    'the check has printed the same plan',
+  );
+  await t.rejects(domain.run('start'), /Protected by Falcon/);
   await shop.reconnect();
   t.equal(await shop.recall(), 'under libvirt');
 
   await shop.remember('under Falcon');
-  const where = ['--bridge', 'br0', '--images', shop.host.images];
-  t.match(await shop.unprotect(where), {
-    status: 8,
-    out: /did not come from a running domain.*: use --reboot/,
-  });
-  t.match(await shop.unprotect(['--reboot', ...where]), { status: 0, out: /shop boots under libvirt/ });
+  t.match(await shop.unprotect(['--reboot']), { status: 0, out: /shop boots under libvirt/ });
   await shop.reconnect();
   t.equal(await shop.recall(), 'under Falcon');
+  t.match(await domain.xml('live'), "type='qxl'");
 });
 
 void t.test(

@@ -1,0 +1,42 @@
+/** What `falcon protect` finds that it cannot keep. Each finding is an obstacle, or a line of the plan. */
+import { Differences } from '../../import/differences.js';
+
+export interface Obstacle {
+  readonly what: string;
+  readonly remedy: string;
+}
+
+export const byReboot = 'use --reboot';
+
+export class Findings {
+  readonly obstacles: Obstacle[] = [];
+  readonly differences = new Differences();
+  readonly reboots: boolean;
+  private readonly consented: readonly string[];
+
+  /** `consented`: the values of `--drop`. */
+  constructor(reboots: boolean, consented: readonly string[]) {
+    this.reboots = reboots;
+    this.consented = consented;
+  }
+
+  /** A running guest cannot lose it. After a reboot it has `replacement`, or nothing. */
+  unsupported(what: string, replacement: string | null = null, remedy = byReboot): void {
+    if (!this.reboots) this.obstacles.push({ what: `${what} is not supported`, remedy });
+    else if (replacement === null) this.differences.dropped(what);
+    else this.differences.changed(`${what} becomes ${replacement}`);
+  }
+
+  /** It holds data or keys, so the operator has to name it. `otherwise`: how to keep it. */
+  loss(name: string, what: string, otherwise: string | null = null): void {
+    if (this.consented.includes(name)) return this.differences.dropped(what);
+    const remedy = `${otherwise === null ? '' : `${otherwise}, or `}accept that with --drop ${name}`;
+    this.obstacles.push({ what: `the VM would lose ${what}`, remedy });
+  }
+
+  /** Both of these. */
+  unsupportedData(name: string, what: string, remedy = `${byReboot} --drop ${name}`): void {
+    if (this.reboots) this.loss(name, what);
+    else this.unsupported(what, null, remedy);
+  }
+}

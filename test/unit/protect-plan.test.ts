@@ -1,0 +1,102 @@
+/** What `falcon protect` replaces, drops and reports of a domain, and what needs consent. */
+import t from 'tap';
+
+import { aliasOf, DomainXml, portOf } from '../../src/adapters/libvirt/domain-xml.js';
+import { bridgePort } from '../../src/api/fields.js';
+import { Findings } from '../../src/operations/libvirt/findings.js';
+import { fitDomain } from '../../src/operations/libvirt/fit-domain.js';
+import { noteHostSettings } from '../../src/operations/libvirt/host-settings.js';
+import { compareDefinitions } from '../../src/operations/libvirt/inspect-storage.js';
+
+const disk = (dev: string, file: string, more = ''): string =>
+  `<disk type='file' device='disk'><source file='${file}'/><target dev='${dev}' bus='virtio'/>${more}</disk>`;
+
+function domain(devices: string, top = '', machine = 'pc-q35-7.2'): DomainXml {
+  const nic = "<interface type='bridge'><mac address='52:54:00:00:00:01'/><model type='virtio'/></interface>";
+  return new DomainXml(
+    `<domain><name>shop</name><os><type machine='${machine}'/></os>${top}<devices>${disk('vda', '/a')}${nic}${devices}</devices></domain>`,
+  );
+}
+
+function linesOf({ obstacles, differences }: Findings): string[] {
+  return [...obstacles.map(({ what, remedy }) => `${what}: ${remedy}`), ...differences.lines()];
+}
+
+function fitted(xml: DomainXml, reboots: boolean, ...drop: string[]): string[] {
+  const findings = new Findings(reboots, drop);
+  fitDomain(xml, ['pc-q35-7.2'], findings);
+  return linesOf(findings);
+}
+
+void t.test('what stops a live move is what a reboot replaces, and nothing else', async (t) => {
+  const foreign = (): DomainXml =>
+    domain("<video><model type='qxl'/></video><sound model='ich6'/><gadget/>", '', 'pc-q35-rhel9.4.0');
+  t.same(fitted(foreign(), false), [
+    "<type machine='pc-q35-rhel9.4.0'> is not supported: use --reboot",
+    '<gadget> is not supported: use --reboot',
+    "<model type='qxl'> of <video> is not supported: use --reboot",
+  ]);
+  const xml = foreign();
+  t.same(fitted(xml, true), [
+    "changed: <type machine='pc-q35-rhel9.4.0'> becomes pc-q35-7.2",
+    "changed: <model type='qxl'> of <video> becomes VGA with 16 MiB",
+    'dropped: <gadget>',
+  ]);
+  t.equal(
+    xml.toString(),
+    domain("<video><model type='vga' vram='16384'/></video><sound model='ich6'/>").toString(),
+  );
+});
+
+void t.test('data and keys are dropped only by name', async (t) => {
+  const holders = {
+    tpm: "<tpm><backend type='emulator' version='1.2'/></tpm>",
+    hostdev: "<hostdev type='pci'/>",
+    filesystem: "<filesystem type='mount'/>",
+    memory: "<memory model='nvdimm'/>",
+    fda: "<disk device='floppy'><source file='/f'/><target dev='fda' bus='fdc'/></disk>",
+  };
+  for (const [name, device] of Object.entries(holders)) {
+    t.match(fitted(domain(device), true, 'other'), [new RegExp(`^the VM would lose .*--drop ${name}$`)]);
+    t.match(fitted(domain(device), false, name), [/is not supported: use --reboot --drop/]);
+    t.match(fitted(domain(device), true, name), [/^dropped: /]);
+  }
+});
+
+void t.test('a disk of the other definition is a loss, also under a name that both have', async (t) => {
+  const findings = new Findings(false, []);
+  compareDefinitions(domain(disk('vdb', '/b')), domain(disk('vdb', '/archive')), findings);
+  t.match(linesOf(findings), { length: 1, 0: /would lose <disk> vdb \(\/archive\).*--drop vdb/ });
+});
+
+void t.test('a disk on another bus keeps its data, on SATA', async (t) => {
+  const xml = domain(`<controller type='sata' index='0'/>${disk('sda', '/b').replace('virtio', 'usb')}`);
+  t.same(fitted(xml, true), ['changed: the usb bus of <disk> sda becomes SATA']);
+  t.same(xml.disks.map(aliasOf), ['virtio-disk0', 'sata1-0-0']);
+});
+
+void t.test('settings of the host, and unknown ones, are listed', async (t) => {
+  const findings = new Findings(false, []);
+  const xml = domain(
+    `${disk('vdb', '/b', '<iotune/>')}<serial type='pty'><log file='/l'/></serial>`,
+    '<cputune/><future/>',
+  );
+  noteHostSettings(xml, [], findings.differences);
+  t.same(
+    linesOf(findings),
+    ['<cputune>', '<future>', '<log> of <serial>', '<iotune> of <disk> vdb'].map(
+      (what) => `dropped: ${what}`,
+    ),
+  );
+});
+
+void t.test('a VLAN goes into the XML and back', async (t) => {
+  const xml = domain('');
+  const nic = xml.devices('interface')[0]!;
+  for (const port of ['br0:4094', 'br0.7']) {
+    xml.setBridge(nic, bridgePort.parse(port));
+    t.equal(portOf(nic), port);
+  }
+  for (const port of ['br0:0', 'br0:4095', 'br0:', ':20', 'br0:1:2', '-x:3'])
+    t.notOk(bridgePort.safeParse(port).success, port);
+});
