@@ -1,5 +1,6 @@
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { imageFormats } from '../../lib/file-kinds.js';
+import { importProxmox } from '../../operations/create/import-proxmox.js';
 import { importVm } from '../../operations/create/import.js';
 import type { Command } from '../command.js';
 import { choiceOf, guestOptions, vmChoicesOf } from '../guest-options.js';
@@ -7,7 +8,7 @@ import { clusterOptions, clusterSpecOf, machineOptions, noteAssumptions } from '
 
 export const importImage: Command = {
   name: 'import',
-  summary: 'make a cluster for an existing VM, from disk images, an OVA or a libvirt domain',
+  summary: 'make a cluster for an existing VM, from disk images, an OVA, libvirt or Proxmox VE',
   about:
     'Makes DIR for an installed system. Each IMAGE (qcow2, vmdk, vdi, vhd, vhdx, raw) becomes a disk, and the VM boots from\n' +
     'the first. An IMAGE may be compressed or in an archive. An OVA, an OVF or a libvirt domain also gives the hardware,\n' +
@@ -18,11 +19,16 @@ export const importImage: Command = {
   creates: true,
   options: {
     libvirt: { type: 'string', value: 'FILE', help: 'a domain as virsh dumpxml writes it, instead of IMAGE' },
+    proxmox: {
+      type: 'string',
+      value: 'VMID|FILE',
+      help: 'a VM of Proxmox VE on this host, or its configuration, instead of IMAGE',
+    },
     'disk-file': {
       type: 'string',
       multiple: true,
       value: 'TARGET=FILE',
-      help: "with --libvirt: read the domain's disk TARGET (vda) from FILE",
+      help: 'with --libvirt or --proxmox: read the disk TARGET (vda, tpm; scsi0, efidisk0) from FILE',
     },
     format: { type: 'string', choices: imageFormats, help: 'the format of every IMAGE [by its content]' },
     ...clusterOptions,
@@ -39,7 +45,10 @@ export const importImage: Command = {
       cluster: clusterSpecOf(options),
     };
     noteAssumptions(options, output);
-    await importVm(directory, params, output);
+    const proxmox = options.value('proxmox');
+    await (proxmox === null
+      ? importVm(directory, params, output)
+      : importProxmox(directory, proxmox, params, output));
     return exitCodes.ok;
   },
 };

@@ -1,0 +1,224 @@
+/** Reads a Proxmox VE VM with that product's own defaults. Whatever is not taken or knowingly ignored is listed as dropped. */
+import { bounds } from '../lib/bounds.js';
+import { portText } from '../lib/bridge-port.js';
+import { ownMachineType } from '../lib/domain.js';
+import type { DomainMachine, Settings } from '../lib/domain.js';
+import { tpmDisk } from '../lib/tpm-state.js';
+import { normalizeMac } from '../lib/typed-values.js';
+import type { Differences } from './differences.js';
+import { isOn } from './proxmox-config.js';
+import type { Properties, ProxmoxConfig } from './proxmox-config.js';
+import { ProxmoxDevices } from './proxmox-devices.js';
+import { refuse } from './refusal.js';
+import { vmOfImages } from './source-vm.js';
+import type { DiskFile, SourceDisk, SourceVm } from './source-vm.js';
+import { wholeNumber } from './xml.js';
+
+export interface ProxmoxVm {
+  readonly source: SourceVm;
+  readonly machine: DomainMachine;
+  /** For each CD-ROM drive; null: it is empty. */
+  readonly media: readonly (DiskFile | null)[];
+  /** For each NIC, its bridge and VLAN; null: it has none. */
+  readonly ports: readonly (string | null)[];
+  /** Its EFI disk is for OVMF's 2 MiB build. */
+  readonly hasSmallFlash: boolean;
+}
+
+/** The file of a volume like `local:100/vm-100-disk-0.qcow2`; null: it is not on this host. */
+export type FindVolume = (key: string, volume: string, format: string | undefined) => DiskFile | null;
+
+interface Reading {
+  readonly config: ProxmoxConfig;
+  readonly devices: ProxmoxDevices;
+  readonly find: FindVolume;
+  readonly differences: Differences;
+}
+
+/** Bookkeeping, and what is already on the cloud-init drive. */
+const ignoredKeys =
+  /^(description|digest|meta|tags|parent|protection|onboot|startup|kvm|ci\w+|ipconfig\d+|sshkeys|nameserver|searchdomain)$/;
+const hostSide = ['size', 'cache', 'aio', 'discard', 'iothread', 'backup', 'replicate', 'detect_zeroes'];
+const nicModels =
+  'virtio e1000 e1000e rtl8139 vmxnet3 pcnet ne2k_pci ne2k_isa i82551 i82557b i82559er e1000-82540em e1000-82544gc e1000-82545em'.split(
+    ' ',
+  );
+const firmwareDirectory = '/usr/share/pve-edk2-firmware';
+
+/** Errors: IMAGE_UNUSABLE. */
+export function readProxmox(config: ProxmoxConfig, find: FindVolume, differences: Differences): ProxmoxVm {
+  const value = (key: string, name?: string): string | undefined => config.get(key).main(name);
+  const count = (key: string, fallback: number, name?: string): number =>
+    wholeNumber(value(key, name) ?? String(fallback), key);
+  if (config.has('rootfs')) refuse('the configuration is that of a container, not of a VM');
+  if ((value('arch') ?? 'x86_64') !== 'x86_64')
+    refuse(`the VM is for ${value('arch')}, and Falcon runs x86 guests only`);
+  if (config.has('vmstate') || config.has('lock'))
+    refuse('the VM is hibernated or locked; shut it down first');
+  const machineType = readMachineType(value('machine', 'type') ?? 'pc', differences);
+  const isQ35 = machineType.includes('q35');
+  const reading = { config, find, differences, devices: new ProxmoxDevices(config, isQ35, differences) };
+  const isWindows = value('ostype')?.startsWith('w') === true;
+  if (isWindows) differences.dropped("Hyper-V's enlightenments");
+  if (isOn(value('numa'))) differences.dropped('numa');
+  const rtc = isOn(value('localtime'), isWindows) ? 'localtime' : 'utc';
+  const topology = { sockets: count('sockets', 1), cores: count('cores', 1) };
+  const { media, ...drives } = readDrives(reading);
+  const { ports, ...nics } = readNics(reading);
+  const { hasSmallFlash, ...firmware } = readFirmware(reading, isQ35);
+  const source: SourceVm = {
+    ...{ ...vmOfImages([]), ...drives, ...nics, ...firmware, rtc, tpm: readTpm(reading) },
+    memoryMiB: count('memory', 512, 'current'),
+    cpus: count('vcpus', topology.sockets * topology.cores),
+    cpuModel: readCpu(value('cpu', 'cputype') ?? 'kvm64', differences),
+    uuid: config.get('smbios1').get('uuid') ?? null,
+  };
+  const machine = {
+    ...{
+      name: value('name') ?? 'vm',
+      machineType,
+      topology,
+      cpu: {},
+      globals: {},
+      devices: reading.devices.all,
+    },
+    machine: { usb: 'off', hpet: isWindows ? 'off' : 'on', acpi: isOn(value('acpi'), true) ? 'on' : 'off' },
+    rtc: { base: rtc, ...(isWindows && { driftfix: 'slew' }) },
+    smbios: readSmbios(config.get('smbios1')),
+  };
+  for (const what of config.unread(ignoredKeys)) differences.dropped(what);
+  for (const name of config.sections.filter((one) => !one.startsWith('special:')))
+    differences.dropped(name === 'PENDING' ? 'the pending changes' : `the snapshot ${name}`);
+  return { source, machine, media, ports, hasSmallFlash };
+}
+
+function readMachineType(given: string, differences: Differences): string {
+  const type = /^pc-(q35|i440fx)-[4-7]\.[0-2](?=$|\+)/.exec(given)?.[0] ?? ownMachineType(given);
+  if (!['pc', 'q35', type].includes(given)) differences.changed(`machine type ${given} becomes ${type}`);
+  return type;
+}
+
+function readCpu(type: string, differences: Differences): string | null {
+  // Of QEMU's models, those of real processors are capitalised.
+  if (/^[A-Z][\w-]*$/.test(type)) return type;
+  differences.changed(`CPU type ${type} becomes the best model that all hosts have`);
+  return null;
+}
+
+function readSmbios(system: Properties): Settings[] {
+  const encoding = isOn(system.get('base64')) ? 'base64' : 'utf8';
+  const strings = ['manufacturer', 'product', 'version', 'serial', 'sku', 'family'].flatMap((name) => {
+    const text = system.get(name);
+    return text === undefined ? [] : [[name, Buffer.from(text, encoding).toString()] as const];
+  });
+  return strings.length === 0 ? [] : [{ type: '1', ...Object.fromEntries(strings) }];
+}
+
+/** The older form has a letter for each kind of device. */
+function bootIndexOf(config: ProxmoxConfig, key: string, letter: 'c' | 'd' | 'n', nth: number): Settings {
+  const [boot, disk] = [config.get('boot'), config.get('bootdisk').main()];
+  const listed = boot.get('order')?.split(';').indexOf(key);
+  const position =
+    listed ?? (letter === 'c' && key !== (disk ?? key) ? -1 : (boot.main('legacy') ?? 'cdn').indexOf(letter));
+  return position < 0 ? {} : { bootindex: 100 * (position + 1) + nth };
+}
+
+function volumeOf(drive: Properties): string {
+  drive.ignore(...hostSide);
+  return drive.main('file') ?? drive.get('volume') ?? 'none';
+}
+
+/** Errors: IMAGE_UNUSABLE. */
+function requireFile(drive: Properties, { find }: Reading): DiskFile {
+  const [{ key }, volume] = [drive, volumeOf(drive)];
+  return (
+    find(key, volume, drive.get('format')) ??
+    refuse(
+      `${key} (${volume}) is no file or active device on this host; activate or copy it, and pass --disk-file ${key}=FILE`,
+    )
+  );
+}
+
+function readDrives(reading: Reading): Pick<SourceVm, 'disks'> & Pick<ProxmoxVm, 'media'> {
+  const { config, devices, find, differences } = reading;
+  const [disks, media]: [SourceDisk[], (DiskFile | null)[]] = [[], []];
+  for (const drive of ['ide', 'scsi', 'virtio', 'sata'].flatMap((bus) => config.numbered(bus))) {
+    const [{ key }, volume] = [drive, volumeOf(drive)];
+    if (drive.get('media') !== 'cdrom' && !/-cloudinit(\.\w+)?$/.test(volume)) {
+      const bus = devices.addDrive(drive, 'hd', {
+        drive: `disk${disks.length}`,
+        ...bootIndexOf(config, key, 'c', disks.length),
+      });
+      disks.push({ name: key, bus, serial: null, file: requireFile(drive, reading) });
+    } else if (media.length < bounds.guestCdromsMax) {
+      devices.addDrive(drive, 'cd', {
+        drive: `cdrom${media.length}`,
+        ...bootIndexOf(config, key, 'd', media.length),
+      });
+      const file = find(key, volume, drive.get('format'));
+      if (file === null && volume !== 'none')
+        differences.dropped(`the medium ${volume} (--disk-file ${key}=FILE keeps it)`);
+      media.push(file);
+    } else differences.dropped(`CD-ROM drive ${key}`);
+  }
+  if (disks.length === 0) refuse('the VM has no disk');
+  return { disks, media };
+}
+
+function readNics({
+  config,
+  devices,
+  differences,
+}: Reading): Pick<SourceVm, 'nics' | 'mtu'> & Pick<ProxmoxVm, 'ports'> {
+  const nics = config.numbered('net').map((nic, nth) => {
+    const given = nic.main('model') ?? nicModels.find((one) => nic.get(one) !== undefined) ?? '';
+    const mac =
+      normalizeMac(nic.get('macaddr') ?? nic.get(given) ?? '') ??
+      refuse(`${nic.key} has no valid MAC address`);
+    const model = /^(virtio|e1000e?|rtl8139)$/.test(given) ? given : 'e1000';
+    if (model !== given) differences.changed(`${nic.key}: ${given} becomes ${model}`);
+    const mtu = wholeNumber(nic.get('mtu') ?? '0', `mtu of ${nic.key}`);
+    if (mtu === 1) differences.changed(`${nic.key}: the bridge's MTU becomes 1500`);
+    devices.addNic(nic, model, { mac, ...bootIndexOf(config, nic.key, 'n', nth) }, mtu > 1 ? mtu : 0);
+    const [bridge, tag] = [nic.get('bridge'), nic.get('tag')];
+    const vlan = tag === undefined ? null : wholeNumber(tag, `tag of ${nic.key}`);
+    return {
+      mac,
+      model,
+      pci: null,
+      mtu: mtu > 1 ? mtu : 1500,
+      port: bridge === undefined ? null : portText({ bridge, vlan }),
+    };
+  });
+  if (nics.length === 0 || nics.length > bounds.guestCardsMax)
+    refuse(`the VM has ${nics.length} NICs, and needs 1 to ${bounds.guestCardsMax}`);
+  return { nics, mtu: Math.max(...nics.map(({ mtu }) => mtu)), ports: nics.map(({ port }) => port) };
+}
+
+function readFirmware(
+  reading: Reading,
+  isQ35: boolean,
+): Partial<SourceVm> & Pick<ProxmoxVm, 'hasSmallFlash'> {
+  const { config } = reading;
+  if (config.get('bios').main() !== 'ovmf') return { firmware: 'bios', hasSmallFlash: false };
+  if (!config.has('efidisk0')) return { firmware: 'uefi', hasSmallFlash: false };
+  const disk = config.get('efidisk0');
+  // The keys are among the variables.
+  disk.ignore('pre-enrolled-keys', 'ms-cert');
+  const hasSmallFlash = disk.get('efitype') !== '4m';
+  const secureBoot = isQ35 && !hasSmallFlash;
+  const uefiCode = `${firmwareDirectory}/OVMF_CODE${hasSmallFlash ? '' : '_4M'}${secureBoot ? '.secboot' : ''}.fd`;
+  return { firmware: 'uefi', uefiCode, secureBoot, hasSmallFlash, uefiVariables: requireFile(disk, reading) };
+}
+
+function readTpm(reading: Reading): SourceVm['tpm'] {
+  const { config, devices } = reading;
+  if (!config.has('tpmstate0')) return null;
+  const volume = config.get('tpmstate0');
+  if (volume.get('version') !== 'v2.0')
+    refuse(
+      'tpmstate0 is a TPM 1.2, which Falcon lacks; to do without its keys, remove that line from a copy of the configuration',
+    );
+  devices.all.push({ driver: 'tpm-tis', drive: tpmDisk.name });
+  return { state: requireFile(volume, reading) };
+}
