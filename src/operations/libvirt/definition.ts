@@ -49,7 +49,7 @@ export interface Definition extends Pick<Release, 'xml' | 'links'> {
   readonly restored: string | null;
   /** What was left out of the stored domain. */
   readonly dropped: readonly string[];
-  /** The configuration has other memory, vCPUs, disks or NICs than the stored domain. */
+  /** The configuration has other hardware than the stored domain. */
   readonly reshaped: boolean;
 }
 
@@ -88,6 +88,7 @@ export function definitionOf(
   if (stored === null) {
     const made = newDomain(vm, files, images);
     connect(made, replica, target);
+    setFlash(made, replica, '');
     return { xml: made.toString(), links, restored: null, dropped: [], reshaped: false };
   }
   const xml = new DomainXml(stored);
@@ -101,11 +102,24 @@ export function definitionOf(
     connect(domain, replica, target);
     return changed;
   };
-  const reshaped = adapt(xml);
+  const loader = xml.find('os', 'loader');
+  const reshaped = [adapt(xml), setMtus(xml, vm), hasOtherFirmware(vm, before, loader)].includes(true);
   if (restored !== null) adapt(restored);
-  setMtus(xml, vm);
+  // The flash is added after the filter, or a disk could name the host's firmware.
+  if (vm.firmware === 'uefi') removeFlash(xml);
   const { xml: filtered, dropped } = filterDomain(xml, target.own, files.paths);
+  setFlash(filtered, replica, loader?.textContent ?? '');
+  if (restored !== null) setFlash(restored, replica, restored.find('os', 'loader')?.textContent ?? '');
   return { xml: filtered.toString(), links, restored: restored?.toString() ?? null, dropped, reshaped };
+}
+
+function hasOtherFirmware(vm: QemuVmConfig, before: SourceVm, loader: Element | undefined): boolean {
+  if (vm.firmware !== 'uefi') return false;
+  const isSecure = vm.hardware?.secureBoot === true;
+  return (
+    before.firmware !== 'uefi' ||
+    (loader !== undefined && isSecure !== (loader.getAttribute('secure') === 'yes'))
+  );
 }
 
 function covers(original: DomainXml, stored: DomainXml): boolean {
@@ -148,18 +162,23 @@ function setBootFiles(xml: DomainXml, { vm, files }: Replica, own: DomainXml | n
   }
 }
 
-/** An earlier release has told all NICs the same. */
-function setMtus(xml: DomainXml, vm: QemuVmConfig): void {
+/** An earlier release has told all NICs the same. Returns whether one has changed. */
+function setMtus(xml: DomainXml, vm: QemuVmConfig): boolean {
+  let changed = false;
   for (const device of devicesOf(
     vm.domain!,
     cardsOf(vm).map(({ mac }) => mac),
   )) {
     const size = device['driver'] === 'virtio-net-pci' ? hostMtuOf(device, vm.mtu) : 0;
-    if (size > 0) xml.put(required(xml.nic(String(device['mac'])), 'NIC'), ['mtu', { size }]);
+    if (size <= 0) continue;
+    const nic = required(xml.nic(String(device['mac'])), 'NIC');
+    changed ||= attributeOf(nic, 'mtu', 'size') !== String(size);
+    xml.put(nic, ['mtu', { size }]);
   }
+  return changed;
 }
 
-/** To this host's bridges and the replica's flash. */
+/** To this host's bridges. */
 function connect(xml: DomainXml, replica: Replica, { name, uuid, bridges, switches }: Target): void {
   // Under another identity it would replace one of this host's domains.
   xml.put(xml.root, ['name', {}, name]);
@@ -168,23 +187,33 @@ function connect(xml: DomainXml, replica: Replica, { name, uuid, bridges, switch
     const nic = required(xml.nic(cardsOf(replica.vm)[index]!.mac), 'NIC');
     xml.setBridge(nic, port, switches.includes(parsePort(port).bridge));
   }
-  if (replica.vm.firmware === 'uefi') setFlash(xml, replica);
 }
 
-function setFlash(xml: DomainXml, { place, node, vm: { hardware }, files }: Replica): void {
+/** Returns the element that had it. */
+function removeFlash(xml: DomainXml): Element {
   const os = required(xml.find('os'), 'firmware');
+  os.removeAttribute('firmware');
+  removeChildren(os, 'firmware', 'loader', 'nvram');
+  return os;
+}
+
+/** `named`: the loader that the domain had. */
+function setFlash(
+  xml: DomainXml,
+  { place, node, vm: { firmware, hardware }, files }: Replica,
+  named: string,
+): void {
+  if (firmware !== 'uefi') return;
+  const os = removeFlash(xml);
   const variables = nodePaths(place.directory, node.name).uefi;
   const code =
     hardware?.uefiCode === undefined
       ? uefiCodeFor(variables)
       : join(mediaDirectory(place.directory), hardware.uefiCode);
   // The package's file gets its updates, so it is preferred if it is the same.
-  const named = xml.find('os', 'loader')?.textContent ?? '';
   const isPackaged = /^\/usr\/share\/OVMF\/[\w.]+\.fd$/.test(named) && existsSync(named);
   const from = isPackaged && readFileSync(named).equals(readFileSync(code)) ? named : code;
   const secure = hardware?.secureBoot === true ? 'yes' : null;
-  os.removeAttribute('firmware');
-  removeChildren(os, 'firmware');
   xml.put(os, [
     'loader',
     { readonly: 'yes', type: 'pflash', secure },
