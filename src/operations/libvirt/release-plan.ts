@@ -92,6 +92,8 @@ export async function planRelease(
   const { links, reshaped, restored } = definition;
   const xml = (wishes.reboot ? restored : null) ?? definition.xml;
   const aside = join(images, `${place.config.cluster}-original.xml`);
+  // A bridge replaces the NIC's own network and port settings.
+  const isAltered = restored === null || reshaped || bridges.length > 0;
   const release: Release = {
     ...{
       step: 'releasing',
@@ -101,7 +103,7 @@ export async function planRelease(
       next: restored ?? xml,
       autostart: placeholder?.autostart ?? false,
     },
-    ...(target.original !== null && restored === null && { original: { xml: target.original, path: aside } }),
+    ...(target.original !== null && isAltered && { original: { xml: target.original, path: aside } }),
   };
   const device = (path: string): number | undefined => statSync(path, { throwIfNoEntry: false })?.dev;
   // On an overlay, a file has another device number than its directory.
@@ -132,7 +134,7 @@ function warningsOf({ original }: Release, dropped: readonly string[], { domain 
     warnings.push(`these settings of the domain concern the host, and are left out: ${dropped.join(', ')}`);
   if (original !== undefined)
     warnings.push(
-      `the domain's earlier definition lacks a drive or a NIC of the guest, so it goes to ${original.path}`,
+      `the domain's earlier definition may have other hardware or networks, so it is kept in ${original.path}`,
     );
   if (domain !== undefined && domain.definition === undefined)
     warnings.push('the domain gets other devices at other PCI addresses, so the guest may rename its NICs');
