@@ -171,6 +171,7 @@ export async function describeCluster(
   output: Output,
 ): Promise<ClusterConfig> {
   const found = await findMachines(spec, output);
+  for (const line of found.isolated) output.say(`warning: ${line}`);
   const own = found.machines.length > 0;
   const count = own ? found.machines.length : spec.nodes;
   if (guest !== null && !spec.namespaces && count > 1) {

@@ -23,7 +23,7 @@ export interface Machine {
   readonly vm: boolean;
 }
 
-type Wanted = Pick<ClusterSpec, 'machines' | 'witnesses' | 'bridges'> & { readonly unchecked?: boolean };
+type Wanted = Pick<ClusterSpec, 'machines' | 'witnesses' | 'bridges'>;
 
 export interface Found {
   readonly machines: readonly Machine[];
@@ -31,6 +31,8 @@ export interface Found {
   readonly kvm: boolean;
   /** Of those that run a guest. */
   readonly surveys: readonly Surveyed[];
+  /** A sentence for each bridge that does not join the hosts. */
+  readonly isolated: readonly string[];
 }
 
 export interface Surveyed {
@@ -51,7 +53,6 @@ export async function findMachines(wanted: Wanted, output: Output): Promise<Foun
   const guests = surveyed.slice(0, given.length);
   for (const one of guests) {
     checkBridges(one, bridges);
-    if (guests.length > 1 && wanted.unchecked !== true) requireUplinks(one, bridges);
     if (one.survey.kvmTrouble !== null) output.say(`${one.ssh}: ${one.survey.kvmTrouble}`);
   }
   const taken = new Set(surveyed.flatMap(({ survey: found }) => found.ports));
@@ -68,7 +69,8 @@ export async function findMachines(wanted: Wanted, output: Output): Promise<Foun
   }));
   const kvm =
     machines.length > 0 && guests.every(({ survey: found }) => found.kvm && found.kvmTrouble === null);
-  return { machines, kvm, surveys: guests };
+  const isolated = guests.length > 1 ? guests.flatMap((one) => isolatedBridges(one, bridges)) : [];
+  return { machines, kvm, surveys: guests, isolated };
 }
 
 /** Errors: USAGE. */
@@ -79,15 +81,12 @@ function checkBridges({ ssh, survey: { bridges, networks } }: Surveyed, wanted: 
   }
 }
 
-/** A failover would put the VM on another network of the same name. Errors: USAGE. */
-function requireUplinks({ ssh, survey: { networks = [] } }: Surveyed, wanted: readonly string[]): void {
+/** A failover would put the VM on another network of the same name. */
+function isolatedBridges({ ssh, survey: { networks = [] } }: Surveyed, wanted: readonly string[]): string[] {
   const names = wanted.map((port) => parsePort(port).bridge);
-  const isolated = networks.find(({ name, hasUplink }) => names.includes(name) && !hasUplink);
-  if (isolated !== undefined)
-    throw new FalconError(
-      'USAGE',
-      `${isolated.name} on ${ssh} has no uplink, like a NAT network, so it does not join the hosts (--unchecked takes it anyway)`,
-    );
+  return networks
+    .filter(({ name, hasUplink }) => names.includes(name) && !hasUplink)
+    .map(({ name }) => `${name} on ${ssh} has no uplink, like a NAT network, so it does not join the hosts`);
 }
 
 /**

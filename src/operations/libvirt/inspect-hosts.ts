@@ -23,6 +23,8 @@ export interface Hosts {
   readonly kvm: boolean;
 }
 
+const anotherBridge = 'name a bridge that joins the hosts with --bridge, or pass --unchecked';
+
 export async function inspectHosts(
   xml: DomainXml,
   given: ClusterSpec,
@@ -32,7 +34,8 @@ export async function inspectHosts(
   if (given.machines.length === 0) return { spec: given, guests: [], kvm: true };
   const spec = { ...given, bridges: given.bridges.length > 0 ? given.bridges : bridgesOf(xml, obstacles) };
   try {
-    const { machines, kvm } = await findMachines(spec, output);
+    const { machines, kvm, isolated } = await findMachines(spec, output);
+    if (!spec.unchecked) obstacles.push(...isolated.map((what) => ({ what, remedy: anotherBridge })));
     const guests = machines.filter(({ vm }) => vm);
     const own = guests.findIndex(isHere);
     if (own < 0)
@@ -95,7 +98,7 @@ export async function inspectLan(
   if (apart.length > 0 && apart.length < guests.length)
     obstacles.push({
       what: `the guest does not answer on ${bridge} of ${apart.join(', ')}, so clients would lose it in a failover`,
-      remedy: 'name a bridge that joins the hosts with --bridge, or pass --unchecked',
+      remedy: anotherBridge,
     });
 }
 

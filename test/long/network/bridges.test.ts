@@ -55,14 +55,14 @@ void t.test('Open vSwitch', { skip, timeout }, (t) => {
   return expectVlan(t, 'openvswitch', around, { OVS_RUNDIR: place, OVS_DBDIR: place, OVS_LOGDIR: place });
 });
 
-void t.test('a bridge that does not join the hosts is refused', { skip, timeout }, async (t) => {
+void t.test('a bridge that does not join the hosts is caught', { skip, timeout }, async (t) => {
   const hosts = new FakeHosts(t);
   const directory = join(temporaryDirectory(t), 'c');
   const init = (bridge: string): ReturnType<typeof falcon> =>
     falcon('init', directory, ...hosts.options.slice(0, -1), bridge, '--address', '10.78.0.50/24');
-  t.match(await init('br1'), { status: 2, err: /br1 on h1 has no uplink/ });
   t.match(await init('br0:20'), { status: 2, err: /br0 is not VLAN-aware/ });
   t.notOk(existsSync(directory));
+  t.match(await init('br1'), { status: 0, err: /warning: br1 on h1 has no uplink/ });
 
   const obstaclesOnLan = async (): Promise<Obstacle[]> => {
     const obstacles: Obstacle[] = [];
