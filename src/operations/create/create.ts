@@ -201,6 +201,10 @@ export async function describeCluster(
         : { kind: 'none', tap: !spec.namespaces || own ? null : 'vm0' },
     ...spec.settings,
   });
+  const isNewer =
+    config.vm.kind === 'qemu' && (config.vm.domain ?? config.vm.hardware?.uefiCode) !== undefined;
+  if (isNewer && found.older.length > 0)
+    throw new FalconError('VERSION_MISMATCH', `upgrade ${found.older.join(', ')} for this VM's hardware`);
   if (config.vm.kind === 'qemu' && config.vm.disks.some(isTpm)) requireSwtpm(found.surveys);
   if (config.vm.kind === 'qemu')
     for (const line of shortfalls(config.vm, spec.bridges, found.surveys)) output.say(`warning: ${line}`);

@@ -33,6 +33,8 @@ export interface Found {
   readonly surveys: readonly Surveyed[];
   /** A sentence for each bridge that does not join the hosts. */
   readonly isolated: readonly string[];
+  /** Those with a release before 0.2.0, witnesses included. */
+  readonly older: readonly string[];
 }
 
 export interface Surveyed {
@@ -70,7 +72,8 @@ export async function findMachines(wanted: Wanted, output: Output): Promise<Foun
   const kvm =
     machines.length > 0 && guests.every(({ survey: found }) => found.kvm && found.kvmTrouble === null);
   const isolated = guests.length > 1 ? guests.flatMap((one) => isolatedBridges(one, bridges)) : [];
-  return { machines, kvm, surveys: guests, isolated };
+  const older = surveyed.filter((one) => one.survey.networks === undefined).map(({ ssh }) => ssh);
+  return { machines, kvm, surveys: guests, isolated, older };
 }
 
 /** Errors: USAGE. */
