@@ -1,3 +1,4 @@
+// Encodes pages at the end of a buffer that grows.
 #pragma once
 
 #include <vector>
