@@ -13,6 +13,7 @@ import { answered, fetchAll } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../src/lib/errors.js';
 import { Random } from '../../src/lib/random.js';
+import { waitUntil } from '../../src/lib/time.js';
 import { divergenceLines, judgeDivergence } from './divergence-report.js';
 import type { DivergenceDemoReport } from './divergence-report.js';
 import { sharedClockMs, valueOf } from './key-client.js';
@@ -24,6 +25,7 @@ import type { RemoteClient } from './remote-client.js';
 import { editConfig, limits, runProgram, Stage } from './stage.js';
 
 const second = 1000;
+const keysLeast = 64;
 const findMs = 15 * second;
 const healMs = 60 * second;
 /** Often enough to tell when, seldom enough to leave the processor to the guests. */
@@ -71,7 +73,9 @@ class DivergenceDemo {
 
     const backups = place.config.nodes.filter(({ name }) => name !== primary.node);
     const faulty = random.pick(backups).name;
-    const key = this.pickKey((await stage.ask(client, 'tally', limits.clientMs)).acked);
+    const acked = async (): Promise<number> => (await stage.ask(client, 'tally', limits.clientMs)).acked;
+    await waitUntil(async () => (await acked()) >= keysLeast, { timeoutMs: healMs, everyMs: checkMs });
+    const key = this.pickKey(await acked());
     const value = valueOf(seed, key);
     const fault = flipBit(guestMemory(cluster, faulty), value, random.below(value.length), random.below(3));
     const injectedMs = sharedClockMs();
@@ -130,7 +134,7 @@ class DivergenceDemo {
 
   /** One of the older keys, so that no buffer still holds it. Every 16th is no key: the client reads instead. */
   private pickKey(acked: number): number {
-    if (acked < 64) throw new FalconError('START_FAILED', `only ${acked} writes were acknowledged`);
+    if (acked < keysLeast) throw new FalconError('START_FAILED', `only ${acked} writes were acknowledged`);
     const key = 1 + this.random.below(acked >> 1);
     return key % 16 === 0 ? key + 1 : key;
   }
