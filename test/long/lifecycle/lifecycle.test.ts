@@ -95,7 +95,8 @@ t.test('the life of a VM', skip, async (t) => {
     });
     const exited = once(slow, 'exit');
     t.teardown(() => slow.kill('SIGKILL'));
-    const copies = (): boolean => existsSync(join(directory, node, 'backup-undo')) && readdirSync(images).length > 0;
+    const copies = (): boolean =>
+      existsSync(join(directory, node, 'backup-undo')) && readdirSync(images).length > 0;
     t.ok(await waitUntil(copies, patiently));
     slow.kill('SIGSTOP');
     const during = await save(cluster, 'during');

@@ -120,8 +120,8 @@ void t.test(
     const secrets = new Secrets(t, rig);
     writeFileSync(join(directory, 'user-data'), '#cloud-config\n');
     // mformat rounds its partition up to a whole cylinder.
-  truncateSync(join(images, 'boot.img'), 65 << 20);
-  const source = [join(images, 'boot.img'), '--user-data', join(directory, 'user-data')];
+    truncateSync(join(images, 'boot.img'), 65 << 20);
+    const source = [join(images, 'boot.img'), '--user-data', join(directory, 'user-data')];
     await rig.falcon(
       'create',
       cluster,
