@@ -60,7 +60,9 @@ export class Histories {
     while (waiting[0] !== undefined && waiting[0].op <= commitOp) {
       const sample = waiting.shift()!;
       if (this.world.forkedBoots.has(sample.bootOp)) continue;
-      agree([this.committed, this.answered], sample, `the guest of ${node.id}`);
+      agree([this.committed], sample, `the guest of ${node.id}`);
+      if (!this.isUncommittedElsewhere(node, sample))
+        agree([this.answered], sample, `the guest of ${node.id}`);
       this.committed.set(keyOf(sample), sample.digest);
     }
     this.ahead.set(node, waiting);
@@ -71,6 +73,17 @@ export class Histories {
     const known = this.world.forkedBoots.has(bootOp) ? [this.answered] : [this.answered, this.committed];
     agree(known, sample, `an answer of ${id}`);
     this.answered.set(keyOf(sample), digest);
+  }
+
+  /** A primary without backups answers before the commit. If it is partitioned then, its log is cut only when it returns. */
+  private isUncommittedElsewhere(node: SimNode, sample: Sample): boolean {
+    return [...this.ahead].some(
+      ([other, [first]]) =>
+        other !== node &&
+        first?.bootOp === sample.bootOp &&
+        first.frames <= sample.frames &&
+        this.world.progress(other).promisedView < this.world.progress(node).promisedView,
+    );
   }
 }
 
