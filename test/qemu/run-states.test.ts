@@ -41,11 +41,15 @@ async function sendOnPort(machine: Machine, bytes: number): Promise<number> {
   const [io, ring, queue] = [0xc000, 0x10_0000, 5];
   await writeConfig(machine, [SERIAL_SLOT, 0], 0x10, io);
   await writeConfig(machine, [SERIAL_SLOT, 0], 0x04, 5);
-  const setUp = [`outw ${io + 14} ${queue}`, `outl ${io + 8} ${ring / 4096}`, `outb ${io + 18} 7`];
+  await machine.qtestCommand(`outw ${io + 14} ${queue}`);
+  const entries = Number(await machine.qtestCommand(`inw ${io + 12}`));
+  const available = ring + entries * 16;
+  const used = Math.ceil((available + 6 + entries * 2) / 4096) * 4096;
+  const setUp = [`outl ${io + 8} ${ring / 4096}`, `outb ${io + 18} 7`];
   const descriptor = [`writeq ${ring} 0x200000`, `writel ${ring + 8} ${bytes}`];
-  const offer = [`writew ${ring + 128 * 16 + 2} 1`, `outw ${io + 16} ${queue}`];
+  const offer = [`writew ${available + 2} 1`, `outw ${io + 16} ${queue}`];
   for (const command of [...setUp, ...descriptor, ...offer]) await machine.qtestCommand(command);
-  return ring + 4096 + 2;
+  return used + 2;
 }
 
 void t.test('a machine that is attached to falcond', { skip: cannotRun() }, async (t) => {
