@@ -29,6 +29,7 @@
 #define falcon_add_migration_blocker migrate_add_blocker
 #define falcon_del_migration_blocker migrate_del_blocker
 #define falcon_dirty_log_start memory_global_dirty_log_start
+#define falcon_submit_work thread_pool_submit_aio
 #define falcon_kvm_put_registers(cpu, level) \
     kvm_arch_put_registers(cpu, level, NULL)
 
@@ -51,6 +52,8 @@ static inline bool falcon_migration_is_idle(void)
 #define falcon_dirty_log_sync memory_global_dirty_log_sync
 #define falcon_migration_is_idle migration_is_idle
 #define falcon_kvm_put_registers kvm_arch_put_registers
+#define falcon_submit_work(...) thread_pool_submit_aio( \
+    aio_get_thread_pool(qemu_get_aio_context()), __VA_ARGS__)
 #define bql_lock qemu_mutex_lock_iothread
 #define bql_unlock qemu_mutex_unlock_iothread
 #define bql_locked qemu_mutex_iothread_locked
