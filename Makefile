@@ -179,7 +179,7 @@ bench-stalls: ## the longest wait of a client in a trial, and in a failover besi
 	@$(PREPARE) $(FOR_BENCH) bench/services/packages
 	@node dist/bench/stalls.js
 
-bench-idle: ## CPU and memory of the daemons of idle or lightly used VMs: VMS= RATE= BACKUPS= DURATION= AGAINST=
+bench-idle: ## CPU and memory of the daemons of idle or lightly used VMs: VMS= RATE= BACKUPS= WITNESS= DURATION= AGAINST=
 	@$(PREPARE) $(FOR_BENCH) bench/services/packages
 	@node dist/bench/idle.js
 

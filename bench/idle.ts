@@ -54,7 +54,8 @@ async function withClusters(
   if (count === 0) return use([]);
   const rate = integer(process.env, 'RATE', 0, 0, 100);
   const backups = process.env['BACKUPS'] ?? 'default';
-  const deployment = { checkout, fabric: 'tcp', backups, witness: false, fsyncMs: 0 };
+  const witness = integer(process.env, 'WITNESS', 0, 0, 1) === 1;
+  const deployment = { checkout, fabric: 'tcp', lan: 'learn', backups, witness, fsyncMs: 0 };
   const create = (scratch: string): Cluster => new Cluster(scratch, setup, deployment);
   await withTarget(setup, create, async (cluster) => {
     await cluster.settle();
