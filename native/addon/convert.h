@@ -83,7 +83,8 @@ inline constexpr std::array kProgressFields = {"role",
                                                "lanAnsweredAtNs",
                                                "inputWaits",
                                                "logFault",
-                                               "logWrittenSegments"};
+                                               "logWrittenSegments",
+                                               "logDueOp"};
 void FillProgress(const PlaneSnapshot& snapshot, std::span<double> out);
 [[nodiscard]] Napi::Object CountersObject(Napi::Env env, const PlaneSnapshot& snapshot);
 [[nodiscard]] Napi::Object LatenciesObject(Napi::Env env, const PlaneSnapshot& snapshot);

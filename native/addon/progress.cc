@@ -66,7 +66,8 @@ void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
                            number(s.lan.answered_at),
                            number(s.lan.input_waits),
                            number(s.wal_fault),
-                           s.wal.written_segments};
+                           s.wal.written_segments,
+                           number(s.due_op)};
   static_assert(std::size(values) == kProgressFields.size());
   double* at = std::copy(std::begin(values), std::end(values), out.data());
   for (size_t i = 0; i < kMaxMembers; ++i) *at++ = s.acks[i] ? number(s.acked[i]) : -1.0;

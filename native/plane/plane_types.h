@@ -224,6 +224,7 @@ struct PlaneSnapshot {
   FabricCounters fabric;
   VerbsCounters verbs;  // zero on another fabric
   Wal::Counters wal;
+  Op due_op = 0;  // later entries are deferred
   WalFault wal_fault = WalFault::kNone;
   uint64_t entries_proposed = 0, frames_in = 0, frames_out = 0, frames_gated = 0, wire_errors = 0;
   uint64_t polls = 0, busy_polls = 0, doorbells = 0, records_posted = 0, mail_dropped = 0,

@@ -405,6 +405,8 @@ export interface PlaneProgress {
     readonly fault: 'full' | 'failed' | null;
     /** How much it has written since the start, in segments. */
     readonly writtenSegments: number;
+    /** The fsync of later entries is deferred. */
+    readonly dueOp: Op;
   };
   readonly stream: StreamProgress;
   readonly lan: {

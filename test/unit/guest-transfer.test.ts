@@ -37,7 +37,7 @@ class Bench {
   constructor(mode: keyof typeof bootModes) {
     const progress: PlaneProgress = {
       role: 'following',
-      log: { fault: null, writtenSegments: 0 },
+      log: { fault: null, writtenSegments: 0, dueOp: 0 },
       lan: { beaconAt: [], answeredAt: 0, inputWaits: false },
       promisedView: view,
       lastOp: 0,

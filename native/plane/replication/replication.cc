@@ -504,6 +504,7 @@ void Replication::FillSnapshot(PlaneSnapshot* s) const {
   s->heard_stretch = heard_stretch_;
   s->wal = wal_->counters();
   s->wal_fault = wal_fault_;
+  s->due_op = std::min(due_op_, log_.last_op());
   s->entries_proposed = entries_proposed_;
   s->commit_times = commit_timer_.times();
   s->records_posted = records_posted_;

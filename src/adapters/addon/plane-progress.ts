@@ -58,6 +58,7 @@ export const progressFields = [
   'inputWaits',
   'logFault',
   'logWrittenSegments',
+  'logDueOp',
 ] as const;
 export const progressMembers = 8;
 const roles = ['idle', 'leading', 'following'] as const;
@@ -120,7 +121,11 @@ export function readProgress(numbers: Float64Array): PlaneProgress {
     forced: of(at.forced) !== 0,
     voters: of(at.voters),
     left: { frames: of(at.leftFrames), heldMs: of(at.leftWaitNs) / nsPerMs },
-    log: { fault: logFaults[of(at.logFault)] ?? null, writtenSegments: of(at.logWrittenSegments) },
+    log: {
+      fault: logFaults[of(at.logFault)] ?? null,
+      writtenSegments: of(at.logWrittenSegments),
+      dueOp: of(at.logDueOp),
+    },
     stream: readStream(of),
     lan: { beaconAt, answeredAt: of(at.lanAnsweredAtNs) / nsPerMs, inputWaits: of(at.inputWaits) !== 0 },
   };

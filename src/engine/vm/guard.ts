@@ -180,19 +180,19 @@ export class Guard {
   }
 
   /** The log's writer takes one batch after the other: what it had then is behind it soon. */
-  private watchLogDisk(now: Milliseconds, { durableOp, lastOp }: PlaneProgress): void {
+  private watchLogDisk(now: Milliseconds, { durableOp, log: { dueOp } }: PlaneProgress): void {
     // A pause of this process is no fault of its disk.
     const wasPaused = now - this.watchedAt > this.pauseMs;
     this.watchedAt = now;
     if (wasPaused || durableOp >= (this.forcing?.op ?? 0)) this.forcing = null;
     if (this.forcing === null) {
-      if (lastOp > durableOp) this.forcing = { op: lastOp, since: now };
+      if (dueOp > durableOp) this.forcing = { op: dueOp, since: now };
       return;
     }
     const ms = now - this.forcing.since;
     if (this.ports.readiness.cpu.unstarvedMs('daemon', ms) < this.options.logSlowMs) return;
     // Each such time is told of once.
-    this.forcing = { op: lastOp, since: now };
+    this.forcing = { op: dueOp, since: now };
     const detail = `an fsync of the log has taken more than ${Math.round(ms)} ms`;
     this.observe(now, { source: 'log disk', scope: 'host', severity: 'recoverable', detail });
   }
