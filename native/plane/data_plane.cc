@@ -11,6 +11,9 @@ namespace {
 // The longest sleeps, for what has no deadline of its own.
 constexpr Nanoseconds kSleep = 10 * kMillisecond;
 constexpr Nanoseconds kIdleSleep = 50 * kMillisecond;
+// The longest deferrals of the log. Each commit wakes several threads on every member.
+constexpr Nanoseconds kDefer = 40 * kMillisecond;
+constexpr Nanoseconds kIdleDefer = 400 * kMillisecond;
 
 }  // namespace
 
@@ -183,7 +186,8 @@ int DataPlane::PollOnce(Nanoseconds now) {
   done += stream_.PollStandby(now);
   done += PollOutput(now);
   stream_.RequestIfDue(now);
-  replication_.Defer(port_.MayDeferLog(), now);
+  const Nanoseconds defer = gate_.idle() ? kIdleDefer : kDefer;
+  replication_.Defer(port_.MayDeferLog() ? defer : 0, now);
   if (leading() && port_.commit() != nullptr)
     done += replication_.SendDeferred(port_.commit()->AwaitedByReceipts());
   if (leading()) done += replication_.FeedPeers(false);

@@ -49,8 +49,18 @@ class Primary {
     network_.DeliverEverything();
     log_->PollPeers(clock_.now);
     CHECK(log_->peer(1).words.sequence == words_.sequence);
-    log_->Defer(true, clock_.now);
+    log_->Defer(kSecond, clock_.now);
     return log_->defers();
+  }
+
+  void Append() { CHECK(log_->AppendOwn(EntryKind::kFrame, std::array<std::byte, 60>{})); }
+
+  // How many entries are still deferred.
+  Op Wait(Nanoseconds time, Nanoseconds most) {
+    log_->Defer(most, clock_.now += time);
+    PlaneSnapshot snapshot;
+    log_->FillSnapshot(&snapshot);
+    return snapshot.last_op - snapshot.due_op;
   }
 
  private:
@@ -69,6 +79,15 @@ TEST(the_log_is_not_deferred_beside_a_member_of_protocol_11) {
   CHECK(!primary.DefersAfter(Awaits::kUnsaid));
   CHECK(primary.DefersAfter(Awaits::kCommits));
   CHECK(!primary.DefersAfter(Awaits::kUnsaid));
+}
+
+TEST(a_shorter_deferral_applies_to_entries_that_wait_already) {
+  Primary primary;
+  CHECK(primary.DefersAfter(Awaits::kCommits));
+  primary.Append();
+  CHECK(primary.Wait(kMillisecond, kSecond) == 1);
+  CHECK(primary.Wait(kSecond / 2, kSecond) == 1);
+  CHECK(primary.Wait(0, kSecond / 4) == 0);
 }
 
 }  // namespace

@@ -23,8 +23,7 @@ constexpr Nanoseconds kWalGather = kMillisecond;
 constexpr size_t kWalGatherEntries = 1024;  // far below what the writer's queue holds
 // How long a peer that takes nothing may keep entries in memory that others need the room of.
 constexpr Nanoseconds kStuckMost = 50 * kMillisecond;
-// Deferred entries wait so long at most, and take one part in so many of the log's bounds.
-constexpr Nanoseconds kDeferMost = 40 * kMillisecond;
+// Deferred entries take at most one part in so many of the log's bounds.
 constexpr size_t kDeferParts = 32;
 
 }  // namespace
@@ -250,11 +249,13 @@ void Replication::Hurry() {
   deferred_since_ = 0;
 }
 
-void Replication::Defer(bool may, Nanoseconds now) {
+void Replication::Defer(Nanoseconds most, Nanoseconds now) {
+  defer_most_ = most;
   // A backup of protocol 11 executes only committed input, and takes only committed epochs.
-  may = may && std::ranges::none_of(peers_, [](const auto& peer) {
-          return peer != nullptr && peer->feeding && peer->words.awaits == Awaits::kUnsaid;
-        });
+  const bool may =
+      most > 0 && std::ranges::none_of(peers_, [](const auto& peer) {
+        return peer != nullptr && peer->feeding && peer->words.awaits == Awaits::kUnsaid;
+      });
   if (!may || !defers_) {
     Hurry();
     wal_woken_op_ = 0;
@@ -263,7 +264,7 @@ void Replication::Defer(bool may, Nanoseconds now) {
   if (std::exchange(defers_, may) && !may && leading()) MarkWords();
   if (due_op_ == log_.last_op()) return;
   if (deferred_since_ == 0) deferred_since_ = now;
-  if (now - deferred_since_ >= kDeferMost || log_.Fills(due_op_ + 1, kDeferParts) ||
+  if (now - deferred_since_ >= defer_most_ || log_.Fills(due_op_ + 1, kDeferParts) ||
       log_.last_op() - due_op_ >= options_.inflight_entries / kDeferParts)
     Hurry();
 }
@@ -277,7 +278,7 @@ int Replication::SendDeferred(uint32_t members) {
 }
 
 Nanoseconds Replication::NextDeadline(Nanoseconds now) const {
-  return deferred_since_ == 0 ? now + kSecond : deferred_since_ + kDeferMost;
+  return deferred_since_ == 0 ? now + kSecond : deferred_since_ + defer_most_;
 }
 
 Op Replication::WalDurableOp() const {

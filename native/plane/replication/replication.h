@@ -97,9 +97,9 @@ class Replication {
            log_.last_op() - std::min(commit_op_, log_.last_op()) < options_.inflight_entries;
   }
 
-  // While nobody waits for a commit, new frames gather for up to kDeferMost before they are sent
-  // and fsynced. To be told in every round.
-  void Defer(bool may, Nanoseconds now);
+  // While nobody waits for a commit, new frames gather for up to `most` before they are sent
+  // and fsynced; 0: somebody waits. To be told in every round.
+  void Defer(Nanoseconds most, Nanoseconds now);
   [[nodiscard]] bool defers() const { return defers_; }
   // Leading: posts what has gathered to these members (bits), and leaves its fsync deferred.
   int SendDeferred(uint32_t members);
@@ -231,6 +231,7 @@ class Replication {
   WalFault wal_fault_ = WalFault::kNone;
 
   bool defers_ = false;
+  Nanoseconds defer_most_ = 0;
   Op due_op_ = 0;  // while it defers: what is sent and fsynced all the same
   Op wal_woken_op_ = 0;
   Nanoseconds deferred_since_ = 0;  // 0: nothing is

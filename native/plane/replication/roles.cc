@@ -13,7 +13,7 @@ void Replication::BecomeIdle() {
   role_ = PlaneRole::kIdle;
   pending_ = Pending::kNone;
   received_ = {};
-  Defer(false, 0);
+  Defer(0, 0);
   commit_timer_.Cancel();
   for (auto& peer : peers_) {
     if (peer != nullptr) peer->feeding = false;
