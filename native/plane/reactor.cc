@@ -226,6 +226,10 @@ int Reactor::RunCommands() {
   return ran;
 }
 
+bool Reactor::IsAttached() const {
+  return link_.attached() && std::ranges::all_of(more_links_, &VmLink::attached);
+}
+
 void Reactor::PollVm() {
   // Of the guest they say no more than the first one's.
   for (const auto& link : more_links_) {
@@ -303,14 +307,15 @@ void Reactor::Run() {
   SpinPolicy spins;
   Nanoseconds idle_since = 0;
   Nanoseconds next_vm_look = 0;
+  bool slept = false;  // since the last look, so epoll has watched the links of an attached guest
   Nanoseconds due = MonotonicNow();  // when this round could have begun
   while (!stop_.load(std::memory_order_acquire)) {
     const Nanoseconds now = MonotonicNow();
     NoteStall(now - due);
     due = now;
     if (vm_called_ || now >= next_vm_look) {
-      vm_called_ = false;
-      PollVm();
+      if (vm_called_ || !slept || !IsAttached()) PollVm();
+      vm_called_ = slept = false;
       if (verbs_ != nullptr && verbs_->Maintain(now)) PublishDescriptor();
       next_vm_look = now + kVmLookInterval;
     }
@@ -334,6 +339,7 @@ void Reactor::Run() {
       const Nanoseconds until = plane_->NextDeadline(from);
       Sleep(until);
       spins.Slept();
+      slept = true;
       due = std::min(until, MonotonicNow());
       slept_ += due - from;
     }

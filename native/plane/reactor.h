@@ -104,6 +104,7 @@ class Reactor {
   bool Due();
   int Round(Nanoseconds now);
   int RunCommands();
+  [[nodiscard]] bool IsAttached() const;
   void PollVm();
   int PollTap();
   void Publish(Nanoseconds now);

@@ -21,7 +21,7 @@ export interface Deadlines extends Activity {
 }
 
 /** Of a rest, so that every other tick surveys although some come early. */
-const everyOther = 1.5;
+const everyOther = 1.75;
 
 export class IdlePace {
   /** From the last tick to the next. */

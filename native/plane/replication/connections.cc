@@ -93,7 +93,8 @@ int Replication::ReadMail(PeerLink& peer) {
     event.peer = peer.id;
     event.op = peer.generation;
     event.bytes = peer.mail_buffer;
-    peer.words_dirty = true;
+    peer.unreported_mail += peer.mail_buffer.size();
+    if (peer.unreported_mail >= PeerLink::kUnreportedMailMost) peer.words_dirty = true;
     ++taken;
   }
   return taken;

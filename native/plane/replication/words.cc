@@ -112,6 +112,7 @@ void Replication::PostWords() {
         peer->words_ticket[slot] = fabric_->Posted(peer->id);
         ++peer->words_sent;
         peer->unreported_bytes = 0;
+        if (peer->words_dirty) peer->unreported_mail = 0;
         peer->words_dirty = peer->ack_dirty = false;
         peer->wrote = true;
       }
