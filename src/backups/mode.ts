@@ -25,6 +25,8 @@ export interface BackupPolicyOptions {
   readonly trialMaxMs: Milliseconds;
   /** A resync of an active backup reads all that was written since the last. So no trial begins above this rate, or soon after. */
   readonly trialWriteMiBPerMs: number;
+  /** Nor below this output rate: a guest on every host would cost more than the few checkpoints. */
+  readonly trialFramesPerMs: number;
 }
 
 export const defaultBackupPolicy: BackupPolicyOptions = {
@@ -35,6 +37,7 @@ export const defaultBackupPolicy: BackupPolicyOptions = {
   trialMinMs: 30_000,
   trialMaxMs: 30 * 60_000,
   trialWriteMiBPerMs: 0.002,
+  trialFramesPerMs: 0.03,
 };
 
 export type BackupObstacle =
@@ -170,7 +173,8 @@ export class BackupModePolicy {
     this.passiveMs += smoothing * (Math.min(meanMs, 2 * this.passiveMs) - this.passiveMs);
     this.passiveRate += smoothing * (rate - this.passiveRate);
     const isDue = this.windows * this.options.windowMs >= this.trialAfterMs;
-    if (!isDue || this.excessMiB > writes.toleratedMiB || canary !== 'in-sync') return;
+    const isLight = this.passiveRate < this.options.trialFramesPerMs;
+    if (!isDue || isLight || this.excessMiB > writes.toleratedMiB || canary !== 'in-sync') return;
     this.choose({ mode: 'active', reason: 'trial' });
     this.canaryBehind = 0;
   }

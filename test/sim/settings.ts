@@ -112,6 +112,7 @@ export const backupPolicy = {
   trialMinMs: 150,
   // Every record that the guest stores counts as a whole extent.
   trialWriteMiBPerMs: 10,
+  trialFramesPerMs: 0,
   trialMaxMs: 300,
 } as const;
 

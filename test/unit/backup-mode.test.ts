@@ -21,8 +21,9 @@ class Service {
     obstacle: null,
   };
 
-  /** Frames in a window with active backups; with passive ones there are 10. */
+  /** Frames in a window, with each kind of backup. */
   activeFrames = 10;
+  passiveFrames = 10;
   diskMiBPerWindow = 0;
   /** Sent for each of 1,000 dirty pages in a window. */
   bytesPerPage = 400;
@@ -42,7 +43,7 @@ class Service {
     for (let passed = windowMs; passed <= ms; passed += windowMs) {
       const { mode } = this.policy.current;
       const { now, frames, heldMs, diskMiB, pages, bytes } = this.sample;
-      const count = mode === 'active' ? this.activeFrames : 10;
+      const count = mode === 'active' ? this.activeFrames : this.passiveFrames;
       const output = cost && { frames: frames + count, heldMs: heldMs + count * cost[mode] };
       this.sample = {
         ...this.sample,
@@ -74,6 +75,14 @@ void t.test('backups that agree become active, and stay so through a single dive
   t.same(service.run(windowMs, random), []);
   t.same(service.run(60_000, deterministic), []);
   t.same(service.policy.current, { mode: 'active', reason: 'cheaper' });
+});
+
+void t.test('no trial begins under a light load', async (t) => {
+  const service = new Service();
+  service.passiveFrames = 2;
+  t.same(service.run(10 * trialMinMs, deterministic), []);
+  service.passiveFrames = 10;
+  t.equal(service.run(trialMinMs, deterministic).length, 1, 'but once it grows');
 });
 
 void t.test('no trial begins while the guest writes much to its disks', async (t) => {
