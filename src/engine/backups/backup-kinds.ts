@@ -63,7 +63,7 @@ export class BackupKinds {
   /** On a primary whose guest is the VM, before any session begins. */
   measure(now: Milliseconds, progress: PlaneProgress, peers: readonly PeerFacts[], wanted: number): void {
     const before = this.mode.mode;
-    if (!this.policy.triesCanary) this.canary = peers.findLast((peer) => this.isStreamed(peer))?.node;
+    this.followCanary(peers);
     const joins = this.ports.transfer.sessions.some(
       ({ reason }) => before === 'passive' || reason === 'fill',
     );
@@ -100,15 +100,25 @@ export class BackupKinds {
     return passive === true && this.ports.stateOf(node) === 'in-sync';
   }
 
+  private get canaryInSession(): boolean {
+    return this.ports.transfer.sessions.some(({ peer }) => peer === this.canary);
+  }
+
+  private followCanary(peers: readonly PeerFacts[]): void {
+    if (!this.policy.triesCanary) {
+      this.canary = peers.findLast((peer) => this.isStreamed(peer))?.node;
+      this.canaryRuns = false;
+    } else if (!this.canaryInSession) {
+      this.canaryRuns ||= peers.some(({ node, passive }) => node === this.canary && passive !== true);
+    }
+  }
+
   private canaryState(peers: readonly PeerFacts[], wanted: number): CanaryState {
     const canary = peers.find(({ node }) => node === this.canary);
     const others = peers.filter((peer) => peer !== canary && this.isStreamed(peer));
     if (canary === undefined || others.length < wanted) return 'needed';
     const state = this.ports.stateOf(canary.node);
-    const isResynced = this.ports.transfer.sessions.some(({ peer }) => peer === canary.node);
-    this.canaryRuns =
-      this.policy.triesCanary && (this.canaryRuns || (!isResynced && canary.passive !== true));
-    if (isResynced ? this.canaryRuns : state === 'out') return 'diverged';
+    if (this.canaryInSession ? this.canaryRuns : state === 'out') return 'diverged';
     return state === 'in-sync' ? state : 'behind';
   }
 
