@@ -16,7 +16,7 @@ constexpr Nanoseconds kFirstPageTimeMost = 200 * kMicrosecond;
 }  // namespace
 
 StandbyDisks::StandbyDisks(const TransferOptions& session, size_t batch_pages, Aside* aside)
-    : batch_pages_(batch_pages), closed_(session.disks.empty()) {
+    : batch_pages_(batch_pages), aside_(aside), closed_(session.disks.empty()) {
   if (closed_) return;
   std::vector<DiskJournal::Disk> images;
   images.reserve(session.disks.size());
@@ -47,11 +47,21 @@ void StandbyDisks::NoteWritten(Nanoseconds now) {
   page_time_ = std::min(time, page_time_ == 0 ? kFirstPageTimeMost : 2 * page_time_);
 }
 
+// Fresh memory costs a page fault for each page, so a batch is used again while writes keep coming.
+void StandbyDisks::Recycle() {
+  if (written_ == nullptr) return;
+  if (batch_ != nullptr) return spare_.swap(written_);
+  aside_->Do([written = std::move(written_), spare = std::move(spare_)] {});
+}
+
 uint64_t StandbyDisks::first_volatile() const { return writing_ != 0 ? writing_ : gathering_; }
 
 void StandbyDisks::BeginBatch(Nanoseconds now) {
   if (batch_ != nullptr) return;
-  batch_ = std::make_shared<DiskBatch>();
+  batch_ = spare_ != nullptr ? std::move(spare_) : std::make_shared<DiskBatch>();
+  batch_->pages.clear();
+  batch_->contents.clear();
+  batch_->zeroed.clear();
   batch_->contents.reserve(4 * batch_pages_ * kPageBytes);
   batch_since_ = now;
 }
@@ -87,6 +97,7 @@ Status StandbyDisks::Poll(bool closing, bool urgent, Nanoseconds now) {
   waited_ = now - moved_at_;
   if (!idle) return status;
   NoteWritten(now);
+  Recycle();
   closed_ = closing_;
   if (closed_) return Ok();
   const bool due = batch_ != nullptr && (urgent || full() || batch_->pages.size() >= window() / 2 ||
@@ -100,7 +111,8 @@ Status StandbyDisks::Poll(bool closing, bool urgent, Nanoseconds now) {
     written_pages_ = batch_->pages.size();
     written_since_ = now;
   }
-  writer_->Start(std::exchange(batch_, nullptr), closing ? Then::kClose : Then::kStayOpen);
+  written_ = std::move(batch_);
+  writer_->Start(written_, closing ? Then::kClose : Then::kStayOpen);
   return Ok();
 }
 

@@ -49,12 +49,15 @@ class StandbyDisks {
  private:
   void BeginBatch(Nanoseconds now);
   void NoteWritten(Nanoseconds now);
+  void Recycle();
   // The pages that may be unwritten before the guest is slowed.
   [[nodiscard]] size_t window() const { return batch_pages_ * 3 / 4; }
 
   size_t batch_pages_;
+  Aside* aside_;
   std::unique_ptr<JournalWriter> writer_;
-  std::shared_ptr<DiskBatch> batch_;
+  // Gathering, with the writer, and free. At most two of them exist.
+  std::shared_ptr<DiskBatch> batch_, written_, spare_;
   std::unordered_map<uint64_t, size_t> places_;
   Nanoseconds batch_since_ = 0;
   // The first epochs that wait for `batch_`, and for the record that is being written; 0: none.
