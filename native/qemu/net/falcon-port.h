@@ -33,6 +33,8 @@ typedef struct FalconBatch {
 struct FalconPort {
     NetClientState *nc;
     FalconTapPoll *tap_poll;
+    QEMUTimer *tap_pause;
+    uint64_t delivered_since_pause;
     FalconConnection conn;
     FalconRingEnd ingress;
     FalconRingEnd deliver;

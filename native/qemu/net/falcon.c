@@ -47,6 +47,9 @@
 
 /* As many frames per callback as tap_send() moves, for the same reason. */
 #define FALCON_BURST_FRAMES 50
+/* See falcon_pause_tap().  A tap's queue holds 2 ms of 500,000 frames/s. */
+#define FALCON_TAP_PAUSE_MS 2
+#define FALCON_TAP_PAUSE_FRAMES 64
 #define FALCON_EXIT_LIMIT_S 3
 
 QEMU_BUILD_BUG_ON(FALCON_FRAME_MAX_BYTES < NET_BUFSIZE);
@@ -106,7 +109,32 @@ void falcon_arm(uint32_t *waiting)
 
 static void falcon_update_tap(FalconPort *port)
 {
-    port->tap_poll(port->nc, port->running && !port->ingress_blocked);
+    port->tap_poll(port->nc, port->running && !port->ingress_blocked &&
+                             !timer_pending(port->tap_pause));
+}
+
+static void falcon_resume_tap(void *opaque)
+{
+    FalconPort *port = opaque;
+
+    timer_del(port->tap_pause);
+    falcon_update_tap(port);
+}
+
+/*
+ * The NIC has no buffers.  Under overload, reading frames that falcond will
+ * drop would keep the big QEMU lock from the guest that refills them.  The
+ * pauses of a slow guest are too rare to overflow the tap, so there falcond
+ * still chooses what to drop.
+ */
+static void falcon_pause_tap(FalconPort *port)
+{
+    if (port->delivered_since_pause >= FALCON_TAP_PAUSE_FRAMES) {
+        port->delivered_since_pause = 0;
+        timer_mod(port->tap_pause, qemu_clock_get_ns(QEMU_CLOCK_REALTIME) +
+                                   FALCON_TAP_PAUSE_MS * SCALE_MS);
+        falcon_update_tap(port);
+    }
 }
 
 static bool falcon_ingress_has_room(FalconPort *port)
@@ -169,6 +197,7 @@ static void falcon_ingress_retry(FalconPort *port)
 static void falcon_delivered(FalconPort *port)
 {
     falcon_ring_consume(&port->deliver);
+    port->delivered_since_pause++;
     falcon_wake_soon(port, &port->deliver,
                      &port->deliver.shared->producer_waiting);
 }
@@ -185,6 +214,9 @@ static void falcon_deliver_completed(NetClientState *nc, ssize_t len)
 
     assert(port && port->deliver_blocked);
     port->deliver_blocked = false;
+    if (timer_pending(port->tap_pause)) {
+        falcon_resume_tap(port);
+    }
     if (len > 0) {
         falcon_delivered(port);
     }
@@ -269,6 +301,7 @@ static void falcon_deliver(void *opaque)
         if (falcon_send_to_nic(port) == 0) {
             trace_falcon_deliver_blocked(port->nc->name, port->deliver.frames);
             port->deliver_blocked = true;
+            falcon_pause_tap(port);
             return;
         }
         falcon_delivered(port);
@@ -376,6 +409,7 @@ FalconPort *falcon_attach(NetClientState *nc, const char *path, bool offloads,
      */
     port->deliver_bh = aio_bh_new(iohandler_get_aio_context(), falcon_deliver,
                                   port);
+    port->tap_pause = timer_new_ns(QEMU_CLOCK_REALTIME, falcon_resume_tap, port);
     falcon_batch_init(port);
     falcon_clock_watch();
     falcon_freeze_init();
@@ -403,6 +437,7 @@ static void falcon_let_go(FalconPort *port)
     qemu_del_vm_change_state_handler(port->vm_state);
     qemu_bh_delete(port->deliver_bh);
     timer_free(port->batch.timer);
+    timer_free(port->tap_pause);
     QLIST_REMOVE(port, next);
     if (port->conn.staging.capacity) {
         falcon_checkpoint_detach();
