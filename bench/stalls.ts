@@ -80,7 +80,11 @@ async function main(): Promise<void> {
   for (const name of choices(process.env, 'CASES', Object.keys(cases) as CaseName[])) {
     const waits = builds.map((): number[] => []);
     for (let left = integer(process.env, 'RUNS', 1, 1, 99); left > 0; left--)
-      for (const [at, [, checkout]] of builds.entries()) waits[at]!.push(await longestWaitMs(name, checkout));
+      for (const [at, [build, checkout]] of builds.entries()) {
+        const ms = await longestWaitMs(name, checkout);
+        process.stderr.write(`bench-stalls: ${name}, ${build} build: ${ms.toFixed(0)} ms\n`);
+        waits[at]!.push(ms);
+      }
     rows.push(
       ...waits.map((ms, at) => [name, builds[at]![0], median(ms).toFixed(0), ms.map(Math.round).join(', ')]),
     );
