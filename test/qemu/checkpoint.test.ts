@@ -15,6 +15,7 @@ import { pause, until } from './lines.js';
 import { parseState } from './state-file.js';
 import { type Checkpoint, type Field, FOREVER_US, Stream } from './stream.js';
 import { PAGE_BYTES, RAM_MIB, Tiny, type TinyOptions, whyNoKvm } from './tiny.js';
+import { VirtioDevice } from './virtio-device.js';
 
 t.setTimeout(1_200_000);
 const skip = cannotRun();
@@ -285,6 +286,41 @@ void t.test('a checkpoint tells whether the guest has flushed or written through
   await machine.qtestCommand('outb 0x1f1 0x82');
   t.ok(await flushes(() => machine.qtestCommand('outb 0x1f7 0xef')), 'the write cache is turned off');
   t.ok(await flushes(write));
+});
+
+void t.test('held disks start no write while checkpoints go on, and lose none', { skip }, async (t) => {
+  const [slot, writeCache, headerBytes, sectorsApart] = [9, 1 << 9, 16, 16];
+  const stream = await Stream.start(t, peer, CAPACITY);
+  const filename = join(temporaryDirectory(t), 'disk');
+  writeFileSync(filename, Buffer.alloc(mebibyte));
+  const machine = await makeLab(t).startMachine(`tap,id=n0,${stream.tap}`, [
+    ...['-blockdev', JSON.stringify({ driver: 'file', 'node-name': 'disk', filename })],
+    ...['-device', `virtio-blk-pci,addr=${slot},drive=disk`],
+  ]);
+  const disk = new VirtioDevice(machine, slot);
+  await disk.open(writeCache, 1);
+  await machine.execute('falcon-dirty-start', { disks: ['disk'] });
+  stream.set('holdDisks', 1);
+  await stream.number(1);
+  await stream.take();
+  const contents = Array.from({ length: 8 }, () => randomBytes(PAGE_BYTES));
+  for (const [at, content] of contents.entries()) {
+    const request = Buffer.concat([Buffer.alloc(headerBytes), content]);
+    request.writeUInt32LE(1);
+    request.writeUInt32LE(at * sectorsApart, 8);
+    const [address, bytes] = [(2 + at) * mebibyte, request.length];
+    await disk.write(address, request);
+    await disk.post(0, [
+      { address, bytes },
+      { address: address + bytes, bytes: 1, deviceWrites: true },
+    ]);
+  }
+  t.equal((await stream.take()).status, 'taken');
+  t.equal(await disk.used(0), 0);
+  stream.set('holdDisks', 0);
+  await stream.peer.ring();
+  await until('the writes complete', async () => (await disk.used(0)) === contents.length);
+  t.same([...(await stream.take()).pages.values()].slice(-contents.length), contents);
 });
 
 void t.test('a request that is refused consumes nothing', { skip }, async (t) => {
