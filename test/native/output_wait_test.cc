@@ -27,6 +27,13 @@ int Run(OutputWait& wait, int epochs, Nanoseconds idle_after, bool overlaps = fa
   return waits;
 }
 
+TEST(new_pages_do_not_prolong_the_wait_for_their_own_copy) {
+  const EpochLoad hot{.pages = 9216, .rewritten = 9216};
+  const EpochLoad fresh{.pages = 9216};
+  CHECK(hot.RepeatedPartOf(10 * kPause) == 10 * kPause);
+  CHECK(fresh.RepeatedPartOf(10 * kPause) == kPause);
+}
+
 TEST(a_sequential_client_rarely_waits) {
   OutputWait wait;
   CHECK(Run(wait, 4, kSoon) == 4);

@@ -17,6 +17,13 @@ struct EpochLoad {
   size_t pages = 0;
   size_t rewritten = 0;   // those that one of the last EpochLimit::kRecentEpochs had too
   Nanoseconds began = 0;  // its pause
+
+  // What a longer epoch would save of a pause. It would copy the new pages all the same.
+  [[nodiscard]] Nanoseconds RepeatedPartOf(Nanoseconds pause) const {
+    constexpr size_t kFixedPages = 1024;  // as costly as the rest of an epoch
+    return pause * static_cast<Nanoseconds>(kFixedPages + rewritten) /
+           static_cast<Nanoseconds>(kFixedPages + pages);
+  }
 };
 
 class EpochLimit {

@@ -182,7 +182,7 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds now) {
   taken_at_ = now;
   if (output_since_ != 0) wait_.Waited(now - taken_.pause - output_since_);
   output_since_ = 0;
-  wait_.Paused(taken_.pause);
+  wait_.Paused(load.RepeatedPartOf(taken_.pause));
   ++totals_.epochs;
   totals_.pause += taken_.pause;
   return Ok();
