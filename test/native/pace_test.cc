@@ -65,6 +65,37 @@ TEST(a_burst_of_datagrams_is_cut_at_the_length_of_a_queue) {
   CHECK(!s.pace.DropsDatagram(delivered + 2));
 }
 
+TEST(a_lasting_overload_gets_a_short_queue_and_loses_no_throughput) {
+  Pace pace;
+  Nanoseconds now = kSecond;
+  Op last = 0;
+  Op delivered = 0;
+  pace.Begin(last, now);
+  // The guest takes 20 datagrams in each millisecond.
+  const auto run = [&](int milliseconds, int offered) {
+    for (; milliseconds > 0; --milliseconds) {
+      pace.Look(0, delivered, true, now += kMillisecond);
+      pace.Judge();
+      for (int sent = 0; sent < offered; ++sent) {
+        if (pace.DropsDatagram(delivered)) {
+          pace.DroppedDatagram(delivered, now);
+        } else {
+          pace.ProposedDatagram(++last);
+        }
+      }
+      pace.Proposed(last, now);
+      delivered = std::min(last, delivered + 20);
+    }
+  };
+  run(1000, 40);
+  CHECK(delivered == 20'000);
+  CHECK(last - delivered <= 160);
+  CHECK(pace.DropsDatagram(last, 256));
+  run(2000, 0);
+  run(1, 5000);
+  CHECK(last - delivered == Pace::kQueuedDatagrams - 20);
+}
+
 TEST(a_backup_holds_all_others_only_for_a_while) {
   Stream s;
   s.Run(2 * kSecond, 0, 1500);

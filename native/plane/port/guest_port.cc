@@ -184,7 +184,8 @@ bool GuestPort::TakeIngress(Frame frame, Nanoseconds now) {
     const bool datagram = leading && IsDatagram(normalised);
     if (!leading) {
       pool_->Saw(normalised, now);
-    } else if (datagram && pace_.DropsDatagram(delivered_op_)) {
+    } else if (datagram && pace_.DropsDatagram(delivered_op_, deliver_.Waiting(CardOf(frame)))) {
+      pace_.DroppedDatagram(delivered_op_, now);
       ++datagrams_dropped_;
     } else if (!ProposeAdmitted(normalised)) {
       return false;

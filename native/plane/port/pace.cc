@@ -1,6 +1,7 @@
 #include "plane/port/pace.h"
 
 #include <algorithm>
+#include <utility>
 
 namespace falcon {
 
@@ -25,6 +26,24 @@ void Pace::ProposedDatagram(Op op) {
   oldest_datagram_ = (oldest_datagram_ + 1) % kQueuedDatagrams;
 }
 
+bool Pace::HasQueued(size_t count, Op delivered) const {
+  return datagrams_[(oldest_datagram_ + kQueuedDatagrams - count) % kQueuedDatagrams] > delivered;
+}
+
+bool Pace::DropsDatagram(Op delivered, size_t untaken) const {
+  if (datagrams_wait_) return true;
+  if (short_queue_ == 0) return HasQueued(kQueuedDatagrams, delivered);
+  return untaken >= short_queue_ || HasQueued(short_queue_ - untaken, delivered);
+}
+
+void Pace::DroppedDatagram(Op delivered, Nanoseconds now) {
+  if (short_queue_ != 0 || !HasQueued(kQueuedDatagrams, delivered)) return;
+  if (now - std::exchange(overflowed_at_, now) > kOverload / 2) overflows_since_ = now;
+  if (now - overflows_since_ < kOverload) return;
+  const auto wait = static_cast<size_t>(std::max(WaitBehind(delivered, now), kShortWait));
+  short_queue_ = std::max(kQueuedDatagrams * kShortWait / wait, kShortLeast);
+}
+
 // Samples grow in both numbers. What was proposed between two of them is as old as the later one.
 Nanoseconds Pace::WaitBehind(Op delivered, Nanoseconds now) const {
   size_t low = 0, high = count_;
@@ -40,6 +59,7 @@ Nanoseconds Pace::WaitBehind(Op delivered, Nanoseconds now) const {
 }
 
 void Pace::Look(PeerId member, std::optional<Op> delivered, bool own, Nanoseconds now, bool spare) {
+  if (now - overflowed_at_ >= kShortFor) short_queue_ = 0;
   Member& one = members_[member];
   if (!delivered.has_value()) {
     one = {};

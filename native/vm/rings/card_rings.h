@@ -58,6 +58,10 @@ class CardProducer {
   void GoOn(Nanoseconds now);
   // A card that is waited for has as many frames before it as it takes in some ms.
   [[nodiscard]] bool IsFull() const;
+  // Frames that this card has yet to take.
+  [[nodiscard]] size_t Waiting(size_t card) const {
+    return card < cards_.size() ? cards_[card].ring.waiting() : 0;
+  }
   // Asks to be woken when cards have taken something; true if there is room already.
   [[nodiscard]] bool WaitForRoom();
   // Each card has taken everything, or nothing for kDeaf.
