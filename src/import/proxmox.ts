@@ -175,7 +175,7 @@ function readNics({
     const mac =
       normalizeMac(nic.get('macaddr') ?? nic.get(given) ?? '') ??
       refuse(`${nic.key} has no valid MAC address`);
-    const model = /^(virtio|e1000e?)$/.test(given) ? given : 'e1000';
+    const model = /^(virtio|e1000e?|rtl8139)$/.test(given) ? given : 'e1000';
     if (model !== given) differences.changed(`${nic.key}: ${given} becomes ${model}`);
     const mtu = wholeNumber(nic.get('mtu') ?? '0', `mtu of ${nic.key}`);
     if (mtu === 1) differences.changed(`${nic.key}: the bridge's MTU becomes 1500`);

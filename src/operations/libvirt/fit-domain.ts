@@ -168,7 +168,7 @@ function fitNics(xml: DomainXml, findings: Findings): void {
   }
   for (const nic of xml.devices('interface')) {
     const model = attributeOf(nic, 'model', 'type') ?? 'hostdev';
-    if (/^(virtio|e1000e?)$/.test(model)) continue;
+    if (/^(virtio|e1000e?|rtl8139)$/.test(model)) continue;
     const type = model.startsWith('virtio') ? 'virtio' : 'e1000e';
     findings.unsupported(`the model ${model} of ${nameOf(nic)}`, type);
     xml.put(nic, ['model', { type }]);

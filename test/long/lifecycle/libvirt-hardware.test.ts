@@ -163,10 +163,10 @@ void t.test(
   },
 );
 
-void t.test('q35 with e1000, UHCI and EHCI behind a bridge', { skip, timeout }, async (t) => {
+void t.test('q35 with rtl8139, UHCI and EHCI behind a bridge', { skip, timeout }, async (t) => {
   const rig = await HardwareDomain.prepare(t);
   await rig.start(`<os><type machine='q35'>hvm</type>${rig.kernel}</os><features><acpi/><apic/></features><devices>
-    ${disk(rig.image('sata'), 'sda', 'sata')}${nic('e1000')}<serial type='pty'/>
+    ${disk(rig.image('sata'), 'sda', 'sata')}${nic('rtl8139')}<serial type='pty'/>
     <controller type='usb' index='0' model='piix3-uhci'/><controller type='usb' index='1' model='ehci'/>
     <input type='tablet' bus='usb'/><input type='mouse' bus='usb'><address type='usb' bus='1' port='1'/></input></devices>`);
   const original = await protectUnderLoad(t, rig, 'hidraw0 hidraw1 ping1 sda');
