@@ -48,6 +48,12 @@ void t.test('what stops a live move is what a reboot replaces, and nothing else'
   );
 });
 
+void t.test('the definition has the memory that the guest boots with', async (t) => {
+  const xml = domain('', "<memory unit='KiB'>200000</memory>");
+  t.same(fitted(xml, true), []);
+  t.equal(xml.find('memory')?.textContent, String(196 * 1024));
+});
+
 void t.test('data and keys are dropped only by name', async (t) => {
   const holders = {
     tpm: "<tpm><backend type='emulator' version='1.2'/></tpm>",

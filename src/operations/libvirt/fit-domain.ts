@@ -74,11 +74,18 @@ export function fitDomain(xml: DomainXml, machineTypes: readonly string[], findi
     findings.unsupported(`<type machine='${machine}'>`, ownMachineType(machine));
     type?.setAttribute('machine', ownMachineType(machine));
   }
+  alignMemory(xml);
   fitBoard(xml, findings);
   fitDrives(xml, findings);
   removeUnsupported(xml, findings);
   fitNics(xml, findings);
   fitModels(xml, findings);
+}
+
+/** libvirt writes KiB. It rounds them up to whole MiB when it boots a domain, but not when it receives a running one. */
+function alignMemory(xml: DomainXml): void {
+  const memory = xml.find('memory');
+  if (memory !== undefined) memory.textContent = String(Math.ceil(Number(memory.textContent) / 1024) * 1024);
 }
 
 function fitBoard(xml: DomainXml, findings: Findings): void {
