@@ -5,12 +5,13 @@ import {
   aliasOf,
   attributeOf,
   childrenOf,
+  DomainXml,
   remove,
   removeChildren,
   sourceOf,
   targetOf,
 } from '../../adapters/libvirt/domain-xml.js';
-import type { DomainXml, Element } from '../../adapters/libvirt/domain-xml.js';
+import type { Element } from '../../adapters/libvirt/domain-xml.js';
 import { findDisks } from '../../adapters/libvirt/mirrors.js';
 import type { DomainDisk } from '../../adapters/libvirt/mirrors.js';
 import type { Domain } from '../../adapters/libvirt/virsh.js';
@@ -41,12 +42,12 @@ export interface Storage {
 /** Removes from `xml` what is not copied. */
 export async function inspectStorage(domain: Domain, xml: DomainXml, findings: Findings): Promise<Storage> {
   const name = quoted(xml.find('name')?.textContent ?? '');
-  const nodeOf = findings.reboots ? null : await findDisks(domain);
+  const nodeOf = findings.reboots ? null : await runningDisks(domain);
   const disks: PlannedDisk[] = [];
   for (const disk of xml.disks) {
     const [target, path] = [targetOf(disk), await pathOf(domain, disk)];
     const label = path ?? sourceOf(disk);
-    const from = nodeOf === null ? fileOf(disk, path) : nodeOf(aliasOf(disk));
+    const from = nodeOf === null ? fileOf(disk, path) : nodeOf(target);
     if (from === undefined) {
       if (nodeOf !== null)
         findings.obstacles.push({ what: `QEMU does not list ${nameOf(disk)}`, remedy: byReboot });
@@ -83,6 +84,16 @@ export async function inspectStorage(domain: Domain, xml: DomainXml, findings: F
     cdrom.setAttribute('type', 'file');
   }
   return { disks, media };
+}
+
+/** By target, since a disk that the plan moves to another bus has another alias there. */
+async function runningDisks(domain: Domain): Promise<(target: string) => DomainDisk | undefined> {
+  const live = new DomainXml(await domain.xml('live'));
+  const nodeOf = await findDisks(domain);
+  return (target) => {
+    const drive = live.drive(target);
+    return drive && nodeOf(aliasOf(drive));
+  };
 }
 
 /** A running domain has a second definition, for its next boot. `other`: the one that Falcon does not take. */

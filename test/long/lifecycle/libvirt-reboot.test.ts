@@ -16,15 +16,19 @@ void t.test('a reboot replaces only the obstacle, and the domain gets it back', 
   const { domain, host } = shop;
   const extra = join(host.images, 'extra.raw');
   writeFileSync(extra, Buffer.alloc(1 << 20));
-  await domain.run('attach-disk', extra, 'vdb', '--live');
+  await domain.run('attach-disk', extra, 'sdb', '--targetbus', 'usb', '--live');
   await shop.remember('under libvirt');
-  t.match(await shop.protect(), { status: 8, out: /<model type='qxl'> of <video>.*: use --reboot/ });
-  t.match(await shop.protect(['--reboot']), { status: 8, out: /would lose <disk> vdb.*--drop vdb/ });
+  t.match(await shop.protect(), {
+    status: 8,
+    out: /usb bus of <disk> sdb.*\n<model type='qxl'> of <video>.*: use --reboot/,
+    err: / 2 obstacles/,
+  });
+  t.match(await shop.protect(['--reboot']), { status: 8, out: /would lose <disk> sdb.*--drop sdb/ });
   t.ok(await shop.counts(), 'without consent the guest is not stopped');
-  const { out: plan } = await shop.protect(['--reboot', '--drop', 'vdb', '--check']);
-  const ran = await shop.protect(['--reboot', '--drop', 'vdb']);
+  const { out: plan } = await shop.protect(['--reboot', '--drop', 'sdb', '--check']);
+  const ran = await shop.protect(['--reboot', '--drop', 'sdb']);
   t.match(ran, { status: 0, out: /stale: \S*shop.qcow2\n[^]*^PROTECTED/m });
-  t.match(plan, /^changed: .*qxl.* becomes VGA[^]*^dropped: <disk> vdb/m);
+  t.match(plan, /^changed: .*qxl.* becomes VGA[^]*^dropped: <disk> sdb/m);
   t.ok(
     ran.out.startsWith(plan.replace(/shop can be protected.*\n/, '')),
     'the check has printed the same plan',
