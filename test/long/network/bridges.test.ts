@@ -40,8 +40,7 @@ async function expectVlan(t: Test, kind: string, around: readonly string[], env 
 void t.test('a VLAN-aware bridge', { skip, timeout }, (t) =>
   expectVlan(t, 'vlan-aware', [
     join(repositoryRoot, 'cluster/softroce/run'),
-    '--devices',
-    '1',
+    ...['--devices', '1', '--cpus', '1'],
     '--',
     'unshare',
     '--net',
