@@ -81,11 +81,11 @@ const smbios = {
 
 const placed = { driver: word, id: word, bus: word, addr: word, multifunction: flag };
 const drive = { ...placed, drive: word, bootindex: count, serial: label, 'write-cache': flag };
-const blocks = { logical_block_size: count, physical_block_size: count };
+const blocks = each('logical_block_size physical_block_size cyls heads secs', count);
 const named = { wwn: /^(0x[\da-f]{1,16}|\d{1,20})$/i, ...each('vendor product model', label) };
 const scsi = { ...drive, ...named, channel: count, 'scsi-id': count, lun: count, device_id: label };
 const ide = { ...drive, ...named, unit: count };
-const nic = { ...placed, mac: word, bootindex: count, rombar: count, romfile: /^$/ };
+const nic = { ...placed, mac: word, ...each('bootindex rombar acpi-index', count), romfile: /^$/ };
 const port = { ...placed, nr: count, name: word };
 const nicDrivers = ['virtio-net-pci', 'e1000e', 'e1000', 'rtl8139'];
 
@@ -94,7 +94,7 @@ const drivers: Readonly<Record<string, Allowed>> = {
   'pci-bridge': { ...placed, chassis_nr: count },
   ...each('pcie-pci-bridge i82801b11-bridge ahci', placed),
   ...each('qemu-xhci nec-usb-xhci', { ...placed, p2: count, p3: count }),
-  ...each('piix3-usb-uhci usb-ehci ich9-usb-ehci1 ich9-usb-ehci2', placed),
+  ...each('piix3-usb-uhci piix4-usb-uhci usb-ehci ich9-usb-ehci1 ich9-usb-ehci2', placed),
   ...each('ich9-usb-uhci1 ich9-usb-uhci2 ich9-usb-uhci3 ich9-usb-uhci4 ich9-usb-uhci5 ich9-usb-uhci6', {
     ...placed,
     masterbus: word,
@@ -105,11 +105,11 @@ const drivers: Readonly<Record<string, Allowed>> = {
   'virtio-serial-pci': { ...placed, max_ports: count, vectors: count },
   virtserialport: port,
   virtconsole: port,
-  'virtio-blk-pci': { ...drive, ...blocks, 'num-queues': count, 'queue-size': count },
-  'virtio-scsi-pci': { ...placed, num_queues: count },
+  'virtio-blk-pci': { ...drive, ...blocks, 'num-queues': count, 'queue-size': count, event_idx: flag },
+  'virtio-scsi-pci': { ...placed, ...each('num_queues cmd_per_lun max_sectors', count) },
   'scsi-hd': { ...scsi, ...blocks, rotation_rate: count },
   'scsi-cd': scsi,
-  'ide-hd': { ...ide, ...blocks, rotation_rate: count },
+  'ide-hd': { ...ide, ...blocks, rotation_rate: count, 'bios-chs-trans': word },
   'ide-cd': ide,
   'virtio-net-pci': {
     ...nic,
@@ -124,7 +124,7 @@ const drivers: Readonly<Record<string, Allowed>> = {
   'virtio-vga': { ...placed, max_outputs: count },
   VGA: { ...placed, vgamem_mb: /^(1|2|4|8|16)$/ },
   ...each('cirrus-vga intel-hda ich9-intel-hda i6300esb vmcoreinfo', placed),
-  'hda-duplex': { ...placed, cad: count },
+  ...each('hda-duplex hda-micro hda-output', { ...placed, cad: count }),
   pvpanic: { ...placed, ioport: count },
   ...each('tpm-crb tpm-tis', { ...placed, drive: word }),
 };
@@ -175,6 +175,10 @@ export function smbiosObjections(table: Settings): string[] {
 
 export function isNic({ driver }: Settings): boolean {
   return nicDrivers.includes(String(driver));
+}
+
+export function isAudioCodec({ driver }: Settings): boolean {
+  return String(driver).startsWith('hda-');
 }
 
 export function isDisplay({ driver }: Settings): boolean {

@@ -21,7 +21,7 @@ const commandMs = 300_000;
 /** What the guest knows of its hardware, one fact in each line. Names such as sda depend on the order of probing. */
 const inventory = `cd /sys; {
 grep . bus/pci/devices/*/modalias bus/virtio/devices/*/features class/dmi/id/*_* class/tpm/*/device/modalias
-grep . devices/system/clocksource/*/available* devices/system/cpu/cpu?/topology/core_cpus
+grep . bus/pci/devices/*/acpi_index devices/system/clocksource/*/available* devices/system/cpu/cpu?/topology/core_cpus
 grep -m 2 -E '^(model name|flags)' /proc/cpuinfo; cat bus/usb/devices/*/product; ls bus/acpi/devices firmware/qemu_fw_cfg/by_name/etc
 for d in block/[sv]*; do
   echo drive $(realpath $d | grep -o '0000:..:....') $(cat $d/size $d/queue/*al_block_size $d/serial $d/device/wwid $d/device/model) $(strings $d/device/vpd_pg83)

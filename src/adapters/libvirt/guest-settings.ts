@@ -42,7 +42,7 @@ function port(type: RegExp, target: RegExp): Rule {
 }
 
 const diskTuning =
-  'cache io discard detect_zeroes error_policy rerror_policy iothread ioeventfd queues queue_size';
+  'cache io discard detect_zeroes error_policy rerror_policy iothread ioeventfd event_idx queues queue_size';
 const loopback = /^(127\.0\.0\.1|::1)$/;
 
 const devices: Record<string, Rule> = {
@@ -54,7 +54,7 @@ const devices: Record<string, Rule> = {
       driver: { attributes: { name: /^qemu$/, type: /^raw$/, ...each(diskTuning, word) } },
       source: { attributes: { file: 'file', dev: 'file' } },
       backingStore: {},
-      ...each('target serial wwn vendor product readonly blockio iotune', plain),
+      ...each('target serial wwn vendor product readonly blockio geometry iotune', plain),
     },
   ),
   controller: device(each('type index model ports vectors', word), each('model target driver master', plain)),
@@ -65,7 +65,7 @@ const devices: Record<string, Rule> = {
       rom: { attributes: each('bar enabled', word) },
       virtualport: { attributes: { type: /^openvswitch$/ } },
       vlan: { children: { tag: { attributes: { id: word } } } },
-      ...each('mac model driver mtu link bandwidth', plain),
+      ...each('mac model driver mtu link bandwidth acpi', plain),
     },
   ),
   serial: port(/^(pty|null)$/, /^isa-serial$/),

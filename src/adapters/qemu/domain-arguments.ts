@@ -1,5 +1,5 @@
 /** QEMU's arguments for the devices of a libvirt domain (src/lib/domain.ts), each on a back end of Falcon's. */
-import { devicesOf, hostMtuOf, isDisplay, isNic } from '../../lib/domain.js';
+import { devicesOf, hostMtuOf, isAudioCodec, isDisplay, isNic } from '../../lib/domain.js';
 import type { DomainMachine, Settings } from '../../lib/domain.js';
 import { cdromNode, diskNodeArguments, escaped, tpmArguments, vncArguments } from './qemu-devices.js';
 import type { Devices } from './qemu-devices.js';
@@ -55,13 +55,13 @@ export function deviceText({ wwn, ...device }: Settings): string {
 function backendOf(device: Settings, id: string, devices: Devices): Backend {
   if (isNic(device)) return nicBackend(device, devices);
   if ('drive' in device) return driveBackend(device, devices);
+  if (isAudioCodec(device))
+    return { args: ['-audiodev', `none,id=${id}`], device: { ...device, audiodev: id } };
   switch (device['driver']) {
     case 'isa-serial':
     case 'virtserialport':
     case 'virtconsole':
       return { args: ['-chardev', `null,id=${id}`], device: { ...device, chardev: id } };
-    case 'hda-duplex':
-      return { args: ['-audiodev', `none,id=${id}`], device: { ...device, audiodev: id } };
     case 'virtio-vga':
       // A loaded machine kicks only the queues that have one, and a checkpoint does not hold a pending kick.
       return { args: [], device: { ...device, ioeventfd: true } };

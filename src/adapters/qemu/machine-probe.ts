@@ -2,6 +2,7 @@
 import { spawnSync } from 'node:child_process';
 
 import { bounds } from '../../lib/bounds.js';
+import { isAudioCodec } from '../../lib/domain.js';
 import type { DomainMachine, Settings } from '../../lib/domain.js';
 import { says } from '../../lib/processes.js';
 import { chipsetArguments, deviceText, optionsOf } from './domain-arguments.js';
@@ -45,6 +46,6 @@ function withoutHost(device: Settings): string[] {
   if (String(driver).startsWith('tpm-')) return [];
   return [
     ...(drive === undefined ? [] : ['-blockdev', `null-co,node-name=${drive},read-zeroes=on`]),
-    ...['-device', deviceText(driver === 'hda-duplex' ? { ...device, audiodev: 'mute' } : device)],
+    ...['-device', deviceText(isAudioCodec(device) ? { ...device, audiodev: 'mute' } : device)],
   ];
 }

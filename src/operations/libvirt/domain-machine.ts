@@ -38,10 +38,12 @@ function placeOf(xml: DomainXml, nic: Element): Settings {
     .devices('controller')
     .find((one) => one.getAttribute('type') === 'pci' && one.getAttribute('index') === String(index));
   const root = xml.find('os', 'type')?.getAttribute('machine')?.includes('q35') === true ? 'pcie.0' : 'pci.0';
+  const acpiIndex = attributeOf(nic, 'acpi', 'index');
   return {
     bus: index === 0 ? root : ((controller && attributeOf(controller, 'alias', 'name')) ?? `pci.${index}`),
     addr: `0x${number('slot').toString(16)}${number('function') === 0 ? '' : `.0x${number('function')}`}`,
     ...(attributeOf(nic, 'address', 'multifunction') === 'on' && { multifunction: true }),
+    ...(acpiIndex !== null && { 'acpi-index': Number(acpiIndex) }),
   };
 }
 

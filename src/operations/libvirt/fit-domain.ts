@@ -40,7 +40,7 @@ const supported = new Map<string, (device: Element) => boolean>([
   ['channel', (one) => all(one, 'target', 'type', /^virtio$/)],
   ['input', (one) => has(one, 'bus', /^(ps2|usb)$/)],
   ['video', (one) => childrenOf(one.parentNode as Element, 'video')[0] === one],
-  ['sound', (one) => has(one, 'model', /^ich[69]$/) && all(one, 'codec', 'type', /^duplex$/)],
+  ['sound', (one) => has(one, 'model', /^ich[69]$/)],
   ['watchdog', (one) => has(one, 'model', /^(i6300esb|itco)$/)],
   ['rng', (one) => all(one, 'backend', 'model', /^(random|builtin)$/)],
   ['panic', (one) => has(one, 'model', /^(isa|)$/)],
@@ -190,7 +190,7 @@ function fitModels(xml: DomainXml, findings: Findings): void {
   for (const device of childrenOf(xml.find('devices'))) {
     if (has(device, 'model', /transitional$/))
       replace(device, has(device, 'type', /^scsi$/) ? 'virtio-scsi' : 'virtio');
-    if (has(device, 'model', /^(piix4-uhci|vt82c686b-uhci|pci-ohci)$/)) replace(device, 'qemu-xhci');
+    if (has(device, 'model', /^(vt82c686b-uhci|pci-ohci)$/)) replace(device, 'qemu-xhci');
     if (attributeOf(device, 'model', 'name') === 'ioh3420') {
       findings.unsupported("<model name='ioh3420'>", 'pcie-root-port');
       xml.put(device, ['model', { name: 'pcie-root-port' }]);

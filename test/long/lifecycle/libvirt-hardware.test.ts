@@ -166,10 +166,13 @@ void t.test(
 void t.test('q35 with rtl8139, UHCI and EHCI behind a bridge', { skip, timeout }, async (t) => {
   const rig = await HardwareDomain.prepare(t);
   await rig.start(`<os><type machine='q35'>hvm</type>${rig.kernel}</os><features><acpi/><apic/></features><devices>
-    ${disk(rig.image('sata'), 'sda', 'sata')}${nic('rtl8139')}<serial type='pty'/>
+    ${disk(rig.image('sata'), 'sda', 'sata', "<geometry cyls='8' heads='16' secs='63'/>")}
+    ${nic('rtl8139', "<acpi index='3'/>")}<serial type='pty'/><sound model='ich6'><codec type='micro'/></sound>
+    <controller type='usb' index='2' model='piix4-uhci'/><input type='keyboard' bus='usb'><address type='usb' bus='2' port='1'/></input>
     <controller type='usb' index='0' model='piix3-uhci'/><controller type='usb' index='1' model='ehci'/>
     <input type='tablet' bus='usb'/><input type='mouse' bus='usb'><address type='usb' bus='1' port='1'/></input></devices>`);
-  const original = await protectUnderLoad(t, rig, 'hidraw0 hidraw1 ping1 sda');
+  const original = await protectUnderLoad(t, rig, 'dsp hidraw0 hidraw1 hidraw2 ping1 sda');
+  t.match(original.join('\n'), /acpi_index:3/);
   await rig.unprotect();
   await rig.protect('--reboot');
   await rig.awaitBoot();
