@@ -54,6 +54,14 @@ void t.test('the definition has the memory that the guest boots with', async (t)
   t.equal(xml.find('memory')?.textContent, String(196 * 1024));
 });
 
+void t.test('no guest migrates from or to the 32-bit emulator', async (t) => {
+  const on = (target: string): DomainXml => domain(`<emulator>/usr/bin/qemu-system-${target}</emulator>`);
+  t.same(fitted(on('i386'), false), ['<emulator> /usr/bin/qemu-system-i386 is not supported: use --reboot']);
+  const xml = on('i386');
+  fitted(xml, true);
+  t.equal(xml.toString(), on('x86_64').toString());
+});
+
 void t.test('data and keys are dropped only by name', async (t) => {
   const holders = {
     tpm: "<tpm><backend type='emulator' version='1.2'/></tpm>",

@@ -74,12 +74,22 @@ export function fitDomain(xml: DomainXml, machineTypes: readonly string[], findi
     findings.unsupported(`<type machine='${machine}'>`, ownMachineType(machine));
     type?.setAttribute('machine', ownMachineType(machine));
   }
+  fitEmulator(xml, findings);
   alignMemory(xml);
   fitBoard(xml, findings);
   fitDrives(xml, findings);
   removeUnsupported(xml, findings);
   fitNics(xml, findings);
   fitModels(xml, findings);
+}
+
+/** The 32-bit emulator saves a vCPU in another format. The 64-bit one runs the same guests. */
+function fitEmulator(xml: DomainXml, findings: Findings): void {
+  const emulator = xml.find('devices', 'emulator');
+  if (emulator?.textContent?.endsWith('-i386') !== true) return;
+  const path = emulator.textContent.replace(/i386$/, 'x86_64');
+  findings.unsupported(`<emulator> ${emulator.textContent}`, path);
+  emulator.textContent = path;
 }
 
 /** libvirt writes KiB. It rounds them up to whole MiB when it boots a domain, but not when it receives a running one. */
