@@ -58,7 +58,8 @@ export async function tryDomain(
     detach(xml, name);
     for (const [index, drive] of xml.devices('disk').entries()) {
       if (sourceOf(drive) === '') continue;
-      const path = join(folder, String(index));
+      // The AppArmor profile of virt-aa-helper knows images by their extension.
+      const path = join(folder, `${index}.raw`);
       writeFileSync(path, '', { mode: 0o600 });
       truncateSync(path, mebibyte);
       xml.setImage(drive, { path, isDevice: false });
