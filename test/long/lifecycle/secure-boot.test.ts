@@ -149,7 +149,7 @@ void t.test(
     const imported = join(directory, 'imported');
     await rig.falcon('import', imported, '--libvirt', xml, '--disk-file', `tpm=${state}`, ...local);
     t.same(swtpmFileOf(readFileSync(join(imported, 'h1/disks/tpm.raw')), 'disk'), readFileSync(state));
-    await rig.protect('--reboot');
+    t.match(await rig.protect('--reboot'), /^changed: the <cpu> of the domain's host/m);
     const { uefiCode, uefiVariables } = qemuVmOf(loadConfig(cluster)).hardware!;
     t.has(
       loadConfig(imported).vm,
@@ -162,8 +162,11 @@ void t.test(
     process.kill((await swtpmOfPrimary(rig)).swtpm, 'SIGKILL');
     await secrets.expect("the death of the primary's swtpm");
     await rig.awaitProtection();
-    await rig.unprotect();
-    await secrets.expect('unprotect');
+    await t.rejects(rig.unprotect(), /would differ from the running one in <cpu>: use --reboot/);
+    t.equal(loadConfig(cluster).nodes.length, 3, 'the refusal costs no backup');
+    await rig.unprotect('--reboot');
+    await rig.awaitBoot();
+    await secrets.expect("unprotect --reboot, which replaces libvirt's older TPM state");
   },
 );
 
