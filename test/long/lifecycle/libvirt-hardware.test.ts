@@ -33,7 +33,7 @@ for d in $(ls /sys/block | grep '^[sv]d'); do loop $d "rewrite $d oflag=direct i
 [ ! -e /dev/sr0 ] || loop sr0 'dd if=/dev/sr0 bs=16k count=1 iflag=direct | grep -q medium'
 [ ! -e /dev/fb0 ] || { echo 0 >/sys/class/vtconsole/vtcon1/bind; loop fb0 'rewrite fb0'; }
 [ ! -e /dev/dsp ] || loop dsp 'head -c 4000 /dev/zero >/dev/dsp'
-for cpu in $(seq $(nproc)); do loop ping$cpu "for try in 1 2 3 4 5; do taskset $cpu ping -c 1 -W 5 10.77.1.200; done"; done
+for cpu in $(seq $(nproc)); do loop ping$cpu "for try in 1 2 3 4 5; do taskset $cpu ping -c 1 -W 5 10.77.1.200 && break; done"; done
 for h in $(ls /dev | grep hidraw); do cat /dev/$h >rounds/$h & done`;
 
 /** `loops`: the names of all that must run. */
