@@ -173,6 +173,10 @@ void t.test('q35 with rtl8139, UHCI and EHCI behind a bridge', { skip, timeout }
     <input type='tablet' bus='usb'/><input type='mouse' bus='usb'><address type='usb' bus='1' port='1'/></input></devices>`);
   const original = await protectUnderLoad(t, rig, 'dsp hidraw0 hidraw1 hidraw2 ping1 sda');
   t.match(original.join('\n'), /acpi_index:3/);
+  const lines = Array.from({ length: 20_000 }, (_, index) => index).join('\n');
+  await rig.awaitProtection();
+  const [echoed] = await Promise.all([rig.shell(`cat <<END\n${lines}\nEND`), rig.kill('primary')]);
+  t.ok(echoed === lines, 'full segments pass both ways while the primary dies');
   await rig.unprotect();
   await rig.protect('--reboot');
   await rig.awaitBoot();
