@@ -46,7 +46,7 @@ export function ownMachineType(type: string): string {
 }
 
 const sections = {
-  machine: { usb: /^off$/, smm: flag, acpi: flag, vmport: flag, hpet: flag },
+  machine: { usb: /^off$/, smm: flag, acpi: flag, vmport: flag, hpet: flag, graphics: flag },
   topology: { sockets: count, dies: count, cores: count, threads: count },
   rtc: { base: /^(utc|localtime)$/, driftfix: /^slew$/ },
   globals: {
