@@ -62,6 +62,12 @@ void t.test('no guest migrates from or to the 32-bit emulator', async (t) => {
   t.equal(xml.toString(), on('x86_64').toString());
 });
 
+void t.test('a variable clock becomes its basis', async (t) => {
+  const xml = domain('', "<clock offset='variable' adjustment='7' basis='localtime'/>");
+  t.same(fitted(xml, true), ["changed: <clock offset='variable'> becomes localtime"]);
+  t.equal(xml.toString(), domain('', "<clock offset='localtime'/>").toString());
+});
+
 void t.test('data and keys are dropped only by name', async (t) => {
   const holders = {
     tpm: "<tpm><backend type='emulator' version='1.2'/></tpm>",

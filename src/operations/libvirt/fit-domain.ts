@@ -76,6 +76,7 @@ export function fitDomain(xml: DomainXml, machineTypes: readonly string[], findi
   }
   fitEmulator(xml, findings);
   alignMemory(xml);
+  fitClock(xml, findings);
   fitBoard(xml, findings);
   fitDrives(xml, findings);
   removeUnsupported(xml, findings);
@@ -96,6 +97,16 @@ function fitEmulator(xml: DomainXml, findings: Findings): void {
 function alignMemory(xml: DomainXml): void {
   const memory = xml.find('memory');
   if (memory !== undefined) memory.textContent = String(Math.ceil(Number(memory.textContent) / 1024) * 1024);
+}
+
+/** These offsets start the RTC at a date that libvirt computes for each boot. */
+function fitClock(xml: DomainXml, findings: Findings): void {
+  const clock = xml.find('clock');
+  if (clock === undefined || !has(clock, 'offset', /^(variable|absolute)$/)) return;
+  const offset = clock.getAttribute('basis') ?? 'utc';
+  findings.unsupported(`<clock offset='${clock.getAttribute('offset')}'>`, offset);
+  for (const { name } of [...clock.attributes]) clock.removeAttribute(name);
+  clock.setAttribute('offset', offset);
 }
 
 function fitBoard(xml: DomainXml, findings: Findings): void {
