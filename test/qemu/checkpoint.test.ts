@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
-import { truncateSync, writeFileSync } from 'node:fs';
+import { closeSync, openSync, truncateSync, writeFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 
 import t, { type Test } from 'tap';
@@ -10,6 +10,7 @@ import t, { type Test } from 'tap';
 import { mebibyte } from '../../src/lib/disks.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { run } from '../support/network.js';
+import { auditResult, startAudit } from './audit.js';
 import { buildPeer, cannotRun, makeLab, qemuBinary, RING_BYTES } from './lab.js';
 import { pause, until } from './lines.js';
 import { parseState } from './state-file.js';
@@ -321,6 +322,38 @@ void t.test('held disks start no write while checkpoints go on, and lose none', 
   await stream.peer.ring();
   await until('the writes complete', async () => (await disk.used(0)) === contents.length);
   t.same([...(await stream.take()).pages.values()].slice(-contents.length), contents);
+});
+
+/** Reaches memory that has no file, such as a ROM. */
+async function writeUnlogged(tiny: Tiny, address: number, bytes: Buffer): Promise<void> {
+  const answer = await tiny.qmp.execute('human-monitor-command', { 'command-line': `gpa2hva ${address}` });
+  const memory = openSync(`/proc/${tiny.process.pid}/mem`, 'r+');
+  writeSync(memory, bytes, 0, bytes.length, Number(/ is (0x\w+)/.exec(answer as string)![1]));
+  closeSync(memory);
+}
+
+void t.test('the audit names writes that no log has, and adds them', { skip }, async (t) => {
+  const { tiny, stream } = await start(t);
+  await startAudit(tiny.qmp, 3);
+  await stream.take();
+  await tiny.rounds(16);
+  await stream.take();
+  t.match(await auditResult(tiny.qmp), { remaining: 2, audited: 1, differences: 0 });
+
+  const planted = randomBytes(PAGE_BYTES);
+  tiny.write(0x123 * PAGE_BYTES, planted);
+  await writeUnlogged(tiny, 0xffff8000, planted);
+  t.same((await stream.take()).pages.get(0x123), planted);
+  t.ok(stream.devices.includes(planted));
+  await stream.take();
+  tiny.write(0x124 * PAGE_BYTES, planted);
+  t.same(others(await stream.take()), [], 'it ends by itself');
+  const examples = ['RAM page 0x123', 'pc.bios page 0x8'];
+  t.same(await auditResult(tiny.qmp), { remaining: 0, audited: 3, resting: 0, differences: 2, examples });
+});
+
+void t.test('the audit refuses a large guest', { skip }, async (t) => {
+  await t.rejects(startAudit(new Tiny(t, { qemu, memoryMiB: 1025 }).qmp), { code: 'GUEST_WRONG_STATE' });
 });
 
 void t.test('a request that is refused consumes nothing', { skip }, async (t) => {

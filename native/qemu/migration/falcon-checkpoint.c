@@ -39,7 +39,7 @@
 #define STALL_DIVISOR 2
 #define PRESSURE_DIVISOR 8
 
-/* No status for falcond: a resting vCPU was woken, and the save is repeated. */
+/* No status for falcond: the save is incomplete, and is repeated. */
 #define DISTURBED UINT32_MAX
 #define TRIES_WITH_RESTING_VCPUS 2
 
@@ -229,6 +229,9 @@ static uint32_t stage(Error **errp)
         return FALCON_CHECKPOINT_NOT_RUNNING;
     }
     if (kvm_enabled() && falcon_kvm_disturbed()) {
+        return DISTURBED;
+    }
+    if (falcon_audit_is_on() && !falcon_audit_memory(staging, pages)) {
         return DISTURBED;
     }
     stream.shared->device_bytes = falcon_delta_stage(

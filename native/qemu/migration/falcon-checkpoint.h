@@ -113,6 +113,30 @@ int64_t falcon_delta_save(bool all, Error **errp);
 /* Copy those pages and count them as reported.  Returns the file's size. */
 uint64_t falcon_delta_stage(uint64_t *numbers, uint8_t *pages);
 
+/* After a save: report what is stale in it, and have the next one read that. */
+void falcon_delta_audit(void);
+
+/* falcon-audit.c */
+
+bool falcon_audit_is_on(void);
+
+/* The next checkpoint does not build on the last. */
+void falcon_audit_forget(void);
+
+/* @count pages are staged.  Returns false if the save must be repeated. */
+bool falcon_audit_memory(const FalconStaging *staging, uint64_t count);
+
+void falcon_audit_report(const char *format, ...) G_GNUC_PRINTF(1, 2);
+void falcon_audit_count_resting(void);
+
+/* falcon-kvm-audit.c */
+
+typedef struct FalconVcpuCopy FalconVcpuCopy;
+
+/* Before and after the vCPU is read from KVM.  The caller frees the copy. */
+FalconVcpuCopy *falcon_vcpu_copy(CPUState *cpu);
+void falcon_vcpu_audit(CPUState *cpu, FalconVcpuCopy *copy);
+
 /* falcon-virtio.c */
 
 /* While the gate is closed, disks start no new request. */

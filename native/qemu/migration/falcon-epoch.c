@@ -64,6 +64,7 @@ void falcon_ram_logged(uint64_t first, uint64_t end)
 void falcon_epoch_forget(void)
 {
     g_clear_pointer(&epoch.pages, hbitmap_free);
+    falcon_audit_forget();
 }
 
 static void prepare(void)

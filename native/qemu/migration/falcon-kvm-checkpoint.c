@@ -133,7 +133,7 @@ static void advance_resting_tscs(const CPUX86State *fetched)
 }
 
 /* Not before all have left the guest: one could still interrupt another. */
-void falcon_kvm_before_save(void)
+static void fetch_held(void)
 {
     const CPUX86State *fetched = NULL;
     CPUState *cpu;
@@ -147,6 +147,48 @@ void falcon_kvm_before_save(void)
     }
     falcon_vcpus_wait();
     advance_resting_tscs(fetched);
+}
+
+/* Holds and reads the resting vCPUs too, and compares them with their copies. */
+static void fetch_and_audit(void)
+{
+    FalconVcpuCopy *copies[FALCON_VCPUS_MAX] = {};
+    bool woken = falcon_kvm_disturbed();
+    CPUState *cpu;
+
+    CPU_FOREACH(cpu) {
+        if (falcon_vcpu_is_exempt(cpu)) {
+            copies[cpu->cpu_index] = falcon_vcpu_copy(cpu);
+            vcpus[cpu->cpu_index].resting = false;
+            falcon_vcpu_exempt(cpu, false);
+        }
+    }
+    falcon_vcpus_hold(FALCON_HOLD_CHECKPOINT);
+    falcon_vcpus_wait();
+    CPU_FOREACH(cpu) {
+        FalconActivity seen = vcpus[cpu->cpu_index].seen;
+        FalconActivity now = falcon_kvm_activity(cpu);
+
+        woken |= copies[cpu->cpu_index] &&
+                 (now.exits != seen.exits || now.wakeups != seen.wakeups);
+    }
+    fetch_held();
+    CPU_FOREACH(cpu) {
+        g_autofree FalconVcpuCopy *copy = copies[cpu->cpu_index];
+
+        if (copy && !woken) {
+            falcon_vcpu_audit(cpu, copy);
+        }
+    }
+}
+
+void falcon_kvm_before_save(void)
+{
+    if (falcon_audit_is_on()) {
+        fetch_and_audit();
+    } else {
+        fetch_held();
+    }
 }
 
 /*

@@ -264,6 +264,44 @@ int64_t falcon_delta_save(bool all, Error **errp)
     return count;
 }
 
+static void audit_block(const RAMBlock *rb, const uint32_t *places)
+{
+    const char *saved = delta.file->data + delta.blocks_at;
+    size_t page;
+
+    for (page = 0; page < rb->used_length / PAGE_BYTES; page++) {
+        const uint8_t *now = rb->host + page * PAGE_BYTES;
+
+        if (places[page] ? memcmp(saved + places[page], now, PAGE_BYTES)
+                         : !buffer_is_zero(now, PAGE_BYTES)) {
+            falcon_audit_report("%s page 0x%zx", rb->idstr, page);
+            falcon_delta_invalidate();
+        }
+    }
+}
+
+void falcon_delta_audit(void)
+{
+    const RAMBlock *main_ram = falcon_main_ram(&error_abort);
+    const uint32_t *places = (const uint32_t *)delta.places->data;
+    const uint8_t *file = (const uint8_t *)delta.file->data;
+    RAMBlock *rb;
+
+    RCU_READ_LOCK_GUARD();
+    RAMBLOCK_FOREACH_MIGRATABLE(rb) {
+        if (rb != main_ram) {
+            audit_block(rb, places);
+            places += rb->used_length / PAGE_BYTES;
+        }
+    }
+    if ((uint32_t)ldl_le_p(file + STATE_CHECKSUM_AT) !=
+        falcon_state_checksum(file + STATE_CHECKED_FROM,
+                              delta.bytes - STATE_CHECKED_FROM)) {
+        falcon_audit_report("the device state's checksum");
+        falcon_delta_invalidate();
+    }
+}
+
 uint64_t falcon_delta_stage(uint64_t *numbers, uint8_t *pages)
 {
     size_t page;
