@@ -6,6 +6,7 @@ import type { Verdict } from '../guest/verdict.js';
 import { scopes, severities } from '../guard/types.js';
 import { dayMs, fitsDays } from '../guest/schedule.js';
 import { bounds } from '../lib/bounds.js';
+import type { AuditResult } from './audit.js';
 import { nodeSchema, timingSchema } from './cluster-config.js';
 import type { ClusterConfig } from './config.js';
 import type { EventRecord } from './events.js';
@@ -102,6 +103,21 @@ export const adminRequests = {
     description: "Compare a backup's guest with the primary's. Primary only.",
     params: z.object({ node: backup }),
     result: returns<VerifyResult>('one element of `falcon verify --json`'),
+  },
+  audit: {
+    description:
+      "Compare the stream's next checkpoints with all memory and vCPUs of a guest of up to 1 GiB, and add what they lack. Each of their pauses reads all memory. It returns at once. Primary only.",
+    params: z.object({
+      checkpoints: z
+        .int()
+        .min(0)
+        .max(bounds.auditMaxCheckpoints)
+        .optional()
+        .describe('Reset the result, and audit so many. Absent: only get the result.'),
+    }),
+    result: returns<AuditResult>(
+      '`{remaining, audited, resting, differences, examples}`: checkpoints to come and compared, idle vCPUs compared, differences, and the names of the first 16',
+    ),
   },
   divergence: {
     description: "Report where the guests' outputs differed.",

@@ -3,6 +3,7 @@ import { eventsFrom } from '../api/events.js';
 import type { AdminHandlers } from '../api/server.js';
 import { bounds } from '../lib/bounds.js';
 import { allowMigration } from './allow-migration.js';
+import { audit } from './audit.js';
 import { noteDisksEqual } from './backup-chains.js';
 import { backupHandlers } from './backup-requests.js';
 import { checkDisks } from './disk-check.js';
@@ -44,6 +45,7 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
     'transfer-leader': (params) => transferLeader(cluster, engine, params),
     sync: (params) => sync(cluster, engine, params),
     verify: (params) => verify(cluster, node, engine, params),
+    audit: (params) => audit(engine, qemu, params),
     'check-disks': (params) => checkDisks(cluster.config, engine, self, backup(cluster, engine, params)),
     boot: (params) => boot(cluster, engine, params),
     power: (params) => power(engine, params),

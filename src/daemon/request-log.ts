@@ -10,6 +10,7 @@ const actions: readonly AdminMethod[] = [
   'transfer-leader',
   'sync',
   'verify',
+  'audit',
   'check-disks',
   'member',
   'member-add',
@@ -33,6 +34,7 @@ export function withRequestLog(handlers: AdminHandlers, recorder: Pick<Recorder,
     if (method === 'restart-vm') return restarts.shown(params as AdminParams<'restart-vm'>);
     if (method === 'member-add') return { node: (params as AdminParams<'member-add'>).node.name };
     if (method === 'reshape') return (params as AdminParams<'reshape'>).step === 'commit' ? {} : null;
+    if (method === 'audit' && (params as AdminParams<'audit'>).checkpoints === undefined) return null;
     return params;
   };
   const logged = actions.flatMap((method) => {

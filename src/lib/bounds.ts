@@ -473,6 +473,8 @@ export const defaultBounds = {
   qmpLineMaxBytes: 1024 * 1024,
   /** Requests that are not answered yet. */
   qmpPendingMaxRequests: 64,
+  /** An audit slows the guest down, so it ends by itself. */
+  auditMaxCheckpoints: 1_000,
 
   // CPU models
   cpuModelMaxChars: 1024,

@@ -8,6 +8,7 @@ import { Bed, down } from '../support/steps/bed.js';
 import { lastCopy, powerCut, reboot, volumeFills } from '../support/steps/disks.js';
 import { initialSyncContinues, qemuDies, qemuHangs } from '../support/steps/failover.js';
 import {
+  auditPasses,
   backupHangs,
   dailyOperations,
   drawsSurvive,
@@ -31,6 +32,7 @@ void t.test(
     });
     await bed.run(t, {
       'output is committed by the stream, without sessions': streamCommits,
+      'checkpoints pass their audit': auditPasses,
       'every non-deterministic response survives the primary': drawsSurvive,
       'a backup that hangs leaves the in-sync set, and returns': backupHangs,
       'a burst of writes larger than the staging memory': writeBurst,

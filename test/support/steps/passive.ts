@@ -1,6 +1,7 @@
 /** Steps for a VM with a disk and two passive backups. */
 import { join } from 'node:path';
 
+import { withHosts } from '../../../src/hosts/open-cluster.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { falcon } from '../live-cluster.js';
 import { run } from '../network.js';
@@ -21,6 +22,15 @@ export const streamCommits: Step = async (t, { cluster }) => {
   t.ok(after.backups!.stream.epochs >= before.backups!.stream.epochs + 100);
   t.equal(after.sync.last.length, before.sync.last.length);
   t.match((await falcon('status', cluster.directory, '--verbose')).out, /backups are passive/);
+};
+
+export const auditPasses: Step = async (t, { cluster }) => {
+  const { node, backups } = await withPassive(cluster, 2);
+  const hosts = withHosts(cluster.place);
+  await t.rejects(hosts.host(backups!.passive[0]!).ask('audit', {}), { code: 'NOT_PRIMARY' });
+  await hosts.host(node).ask('audit', { checkpoints: 3 });
+  await redisCli(cluster, '-r', '10', 'TIME');
+  t.match(await hosts.host(node).ask('audit', {}), { remaining: 0, audited: 3, differences: 0 });
 };
 
 export const drawsSurvive: Step = async (t, { cluster, client }) => {
