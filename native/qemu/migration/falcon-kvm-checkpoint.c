@@ -18,7 +18,9 @@
 #include "qemu/osdep.h"
 #include <linux/kvm.h>
 #include "cpu.h"
+#include "hw/i386/apic_internal.h"
 #include "net/falcon-compat.h"
+#include "qemu/cutils.h"
 #include "qemu/error-report.h"
 #include "qemu/host-utils.h"
 #include "qemu/main-loop.h"
@@ -28,6 +30,8 @@
 #include "falcon-hooks.h"
 
 #define REST_POLL_US 10
+/* As Linux sets it: the vectors below 32 are those of exceptions. */
+#define TPR_MASKS_NOTHING 0x10
 
 typedef struct Vcpu {
     bool resting;
@@ -77,12 +81,32 @@ bool falcon_kvm_disturbed(void)
     return false;
 }
 
-static bool every_event_wakes(const CPUX86State *env)
+static bool takes_any_interrupt(const X86CPU *cpu)
 {
-    if (env->mp_state == KVM_MP_STATE_HALTED && !(env->eflags & IF_MASK)) {
-        return !falcon_kvm_may_post_ipis();
+    const APICCommonState *apic = APIC_COMMON(cpu->apic_state);
+
+    return (cpu->env.eflags & IF_MASK) &&
+           !(cpu->env.hflags & (HF_SMM_MASK | HF_GUEST_MASK)) &&
+           !(cpu->env.efer & MSR_EFER_SVME) && apic &&
+           apic->tpr <= TPR_MASKS_NOTHING &&
+           buffer_is_zero(apic->isr, sizeof(apic->isr));
+}
+
+/*
+ * An event that stays pending need not show in any statistic.  So a vCPU rests
+ * only if it masks none, or if its APIC is still disabled and accepts none.
+ */
+static bool may_rest(const X86CPU *cpu)
+{
+    switch (cpu->env.mp_state) {
+    case KVM_MP_STATE_UNINITIALIZED:
+    case KVM_MP_STATE_INIT_RECEIVED:
+        return true;
+    case KVM_MP_STATE_HALTED:
+        return takes_any_interrupt(cpu) && !falcon_kvm_may_post_ipis();
+    default:
+        return false;
     }
-    return env->mp_state != KVM_MP_STATE_RUNNABLE;
 }
 
 static void fetch_registers(CPUState *cpu, run_on_cpu_data data)
@@ -104,7 +128,7 @@ static void fetch_registers(CPUState *cpu, run_on_cpu_data data)
     bql_lock();
     /* The kick has shown in the statistics, if there are any. */
     vcpu->idle = now.signal_exits && now.exits == vcpu->seen.exits &&
-                 every_event_wakes(&X86_CPU(cpu)->env);
+                 may_rest(X86_CPU(cpu));
     vcpu->seen = now;
 }
 

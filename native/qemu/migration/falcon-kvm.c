@@ -123,7 +123,8 @@ bool falcon_kvm_may_post_ipis(void)
 
     if (posts < 0) {
         posts = access("/sys/module/kvm/parameters", R_OK) < 0 ||
-                parameter_is_on("/sys/module/kvm_intel/parameters/enable_ipiv");
+                parameter_is_on("/sys/module/kvm_intel/parameters/enable_ipiv") ||
+                parameter_is_on("/sys/module/kvm_amd/parameters/avic");
     }
     return posts;
 }

@@ -56,7 +56,7 @@ void falcon_clock_loaded(void);
 void falcon_kvm_advance_tsc(int64_t since);
 int falcon_kvm_advance_clock(uint64_t clock, int64_t since);
 
-/* The processor may deliver an IPI to a blocked vCPU without KVM's notice. */
+/* The processor may deliver an IPI to a blocked vCPU before KVM notices. */
 bool falcon_kvm_may_post_ipis(void);
 
 /* Make KVM forget what it derived from the former contents of the main RAM. */
