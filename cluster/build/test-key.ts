@@ -52,7 +52,9 @@ for (const one of [file, ...neighbours]) addReachable(one, found);
 const machine = [
   process.version,
   release(),
-  ...Object.entries(process.env).filter(([name]) => /^FALCON_(QEMU_SERIES|TEST_QEMU|SOFTROCE)$/.test(name)),
+  ...Object.entries(process.env).filter(([name]) =>
+    /^FALCON_(KVM|QEMU_SERIES|TEST_QEMU|SOFTROCE)$/.test(name),
+  ),
 ];
 const paths = [...found].map((path) => relative(repositoryRoot, path)).sort();
 execFileSync(join(repositoryRoot, 'cluster/build/key'), [...sources, ...paths], {

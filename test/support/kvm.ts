@@ -1,14 +1,15 @@
-/** Runs a program with KVM: directly on a host whose KVM works, otherwise in the test bed. */
-import { dirname } from 'node:path';
+/** Runs a program with KVM: directly on a host whose KVM works, otherwise in the AMD test bed. FALCON_KVM=intel selects the Intel one. */
+import { dirname, join } from 'node:path';
 
 import { hostKvmWorks } from '../../cluster/softroce/host-kvm.js';
+import { repositoryRoot } from '../../src/lib/root.js';
 import { qemuBinary } from '../qemu/lab.js';
 import { guestImage } from '../qemu/redis-guest.js';
-import { runBed, runProgram } from '../softroce/bed.js';
+import { bedScript, runProgram } from '../softroce/bed.js';
 import type { BedRun, RunOptions } from '../softroce/bed.js';
 
 export interface KvmOptions extends RunOptions {
-  /** Slows the bed's clock by this factor. `timeoutMs` goes by the host's clock. */
+  /** Slows the AMD bed's clock by this factor. `timeoutMs` goes by the host's clock. */
   readonly slow?: number;
   /** Turns nested paging off, which takes the bed on every host. */
   readonly shadowPaging?: boolean;
@@ -25,6 +26,8 @@ export const SLOW = 8;
 /** The bed reaches its own limit first, because it then prints its console. */
 const bedGraceMs = 10_000;
 
+const intelScript = join(repositoryRoot, 'cluster/intel/run');
+
 let onHost: Promise<boolean> | undefined;
 
 /**
@@ -38,17 +41,18 @@ export async function runWithKvm(command: readonly string[], options: KvmOptions
   const env = { FALCON_TEST_QEMU: binary, FALCON_TEST_GUEST: dirname(kernel), ...options.env };
   const variables = Object.entries(env).map(([name, value]) => `${name}=${value}`);
 
-  onHost ??= hostKvmWorks({ binary, kernel, initrd });
+  const intel = process.env['FALCON_KVM'] === 'intel';
+  onHost ??= intel ? Promise.resolve(false) : hostKvmWorks({ binary, kernel, initrd });
   if ((await onHost) && options.shadowPaging !== true && options.numa !== true) {
     if (out !== undefined) variables.push(`SOFTROCE_OUT=${out}`);
     return runProgram('env', [...variables, ...command], options);
   }
-  const bed = ['--kvm', '--devices', '1', '--slow', String(slow)];
-  bed.push('--limit', String(Math.ceil(timeoutMs / 1000)));
+  const bed = ['--kvm', '--limit', String(Math.ceil(timeoutMs / 1000))];
+  if (!intel) bed.push('--devices', '1', '--slow', String(slow));
   if (options.shadowPaging === true) bed.push('--shadow-paging');
   if (options.numa === true) bed.push('--numa');
   if (out !== undefined) bed.push('--out', out);
-  return runBed([...bed, '--', 'env', ...variables, ...command], {
+  return runProgram(intel ? intelScript : bedScript, [...bed, '--', 'env', ...variables, ...command], {
     ...options,
     timeoutMs: timeoutMs + bedGraceMs,
   });
