@@ -24,7 +24,7 @@ interface Test {
 }
 
 export interface TinyOptions {
-  readonly accelerator?: 'tcg,thread=multi' | 'tcg,thread=single' | 'kvm';
+  readonly accelerator?: 'tcg,thread=multi' | 'tcg,thread=single' | 'kvm' | `kvm,${string}`;
   /** The source of another guest in this folder. */
   readonly guest?: string;
   readonly more?: readonly string[];
@@ -35,6 +35,8 @@ export interface TinyOptions {
   readonly qemu?: string;
   /** QEMU gets an empty network namespace, in which it can make taps. */
   readonly ownNetwork?: boolean;
+  /** A library for LD_PRELOAD. */
+  readonly preload?: string;
 }
 
 let tinies = 0;
@@ -60,6 +62,7 @@ export class Tiny {
     const [setpriv, ...words] = [
       ...DIES_WITH_US,
       ...(options.ownNetwork === true ? ['unshare', '--net'] : []),
+      ...(options.preload === undefined ? [] : ['env', `LD_PRELOAD=${options.preload}`]),
       ...[qemu, '-L', `${dirname(qemu)}/share`, '-nodefaults', '-no-user-config', '-display', 'none', '-S'],
       ...[
         '-machine',
