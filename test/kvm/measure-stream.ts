@@ -2,7 +2,9 @@
 import { closeSync, openSync, writeFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 
+import type { AuditResult } from '../../src/api/audit.js';
 import { mebibyte } from '../../src/lib/disks.js';
+import { auditResult, startAudit } from '../qemu/audit.js';
 import type { Test } from '../qemu/host.js';
 import { pause, until } from '../qemu/lines.js';
 import { copyPages, differingPages } from '../qemu/pages.js';
@@ -16,6 +18,8 @@ import { type PairQemu, ProbeGuest, RAM_BYTES } from './probe-guest.js';
 import { step } from './progress.js';
 
 const CAPACITY_PAGES = 16384;
+const AUDITED_CHECKPOINTS = 20;
+const AUDITED_RESTS = 3;
 const PATIENCE_MS = 120_000;
 /** Of the disks that churn.c writes. */
 const BUSES = ['virtio-blk', 'virtio-scsi'] as const;
@@ -34,6 +38,7 @@ export interface StreamPlan {
 }
 
 export interface StreamReport {
+  readonly audit: AuditResult;
   /** Pages of the backup that differ, although the primary has not written them since the last checkpoint. */
   readonly missed: readonly number[];
   /** How many pages the checkpoints had of the RAM and of each disk. */
@@ -181,7 +186,9 @@ export async function measureStream(t: Test, plan: StreamPlan): Promise<StreamRe
   if (plan.source !== null) await selectSource(guest, plan.source);
   await step('join', () => mirror.join());
   const before = await observer.offset(guest);
+  await startAudit(guest.qmp, Math.min(plan.checkpoints, AUDITED_CHECKPOINTS));
   await runEpochs(primary, mirror, plan.checkpoints);
+  const audit = await auditResult(guest.qmp);
   const gains = [await observer.gain(guest, before)];
 
   // Throttled, the guest writes next to nothing after the last checkpoint.
@@ -218,6 +225,7 @@ export async function measureStream(t: Test, plan: StreamPlan): Promise<StreamRe
     devicePages: mirror.median('devicePages'),
   };
   return {
+    audit,
     missed,
     applied: mirror.applied,
     gains,
@@ -229,12 +237,26 @@ export async function measureStream(t: Test, plan: StreamPlan): Promise<StreamRe
 }
 
 export interface RestReport {
+  readonly audit: AuditResult;
   /** Checkpoints for which a vCPU was not asked. The last is one of them. */
   readonly rested: number;
   readonly missed: readonly number[];
   /** Of the backup's clock. */
   readonly gain: Interval;
   readonly backwards: number;
+}
+
+/** An audit reads every vCPU, so it ends before those that are left alone are counted. */
+async function auditRests({ qmp }: ProbeGuest, mirror: Mirror): Promise<AuditResult> {
+  await startAudit(qmp);
+  const compared = async (): Promise<boolean> => {
+    await mirror.checkpoint(0);
+    return (await auditResult(qmp)).resting >= AUDITED_RESTS;
+  };
+  await until('vCPUs rest during the audit', compared, PATIENCE_MS);
+  const result = await auditResult(qmp);
+  await startAudit(qmp, 0);
+  return result;
 }
 
 /** The guest is idle but for a question now and then, and fails over from a checkpoint in which a vCPU rested. */
@@ -246,6 +268,7 @@ export async function measureRest(t: Test, plan: StreamPlan): Promise<RestReport
   await step('boot', () => guest.boot());
   if (plan.source !== null) await selectSource(guest, plan.source);
   await step('join', () => mirror.join());
+  const audit = await step('audit', () => auditRests(guest, mirror));
   let before = await observer.offset(guest);
   let [rested, asked, answerMs] = [0, 0, 0];
   const log = join(temporaryDirectory(t), 'trace');
@@ -270,5 +293,5 @@ export async function measureRest(t: Test, plan: StreamPlan): Promise<RestReport
   await backup.guest.ask('nap');
   const gain = allowing(answerMs, await observer.gain(backup.guest, before));
   await step('load on the backup', () => churns(backup.guest));
-  return { rested, missed, gain, backwards: observer.backwards };
+  return { audit, rested, missed, gain, backwards: observer.backwards };
 }

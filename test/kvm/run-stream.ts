@@ -16,7 +16,7 @@ import { buildInitrd, near } from './run.js';
 export const timeoutMs = 900_000;
 const emulatedMs = 180_000;
 
-type Options = Omit<StreamPlan, 'initrd' | 'peer'>;
+type Options = Omit<StreamPlan, 'initrd' | 'peer'> & { readonly timeoutMs?: number };
 
 async function measure(t: Test, options: Options): Promise<unknown> {
   const directory = temporaryDirectory(t);
@@ -26,7 +26,7 @@ async function measure(t: Test, options: Options): Promise<unknown> {
   // The kernel must be that of the modules.
   const command = [`FALCON_TEST_GUEST=${dirname(image.kernel)}`, process.execPath, ...args];
   const ran = await (plan.accelerator === 'kvm'
-    ? runWithKvm(['env', ...command], { timeoutMs, slow: SLOW })
+    ? runWithKvm(['env', ...command], { timeoutMs: options.timeoutMs ?? timeoutMs, slow: SLOW })
     : runProgram('env', command, { timeoutMs: emulatedMs }));
   if (ran.ended !== 0) throw new Error(`stream-inside.js exited with ${ran.ended}:\n${ran.stderr}`);
   t.notMatch(ran.stderr, /BUG:|Oops/, 'the guests report no fault');
@@ -34,17 +34,23 @@ async function measure(t: Test, options: Options): Promise<unknown> {
 }
 
 export async function testRest(t: Test, options: Options): Promise<void> {
-  const { missed, gain, backwards } = (await measure(t, { ...options, rests: true })) as RestReport;
+  const { audit, missed, gain, backwards } = (await measure(t, { ...options, rests: true })) as RestReport;
+  t.same(audit.examples, [], `the audit of ${audit.resting} resting vCPUs finds nothing`);
   t.same(missed, [], 'the mirror equals the source');
   near(t, gain, 0, STEP_MS / 10, 'the backup');
   t.equal(backwards, 0, 'it never runs backwards');
 }
 
 export async function testStream(t: Test, options: Options): Promise<void> {
-  const { missed, applied, gains, backwards, frames, medians, loadMs } = (await measure(
+  const { audit, missed, applied, gains, backwards, frames, medians, loadMs } = (await measure(
     t,
     options,
   )) as StreamReport;
+  t.same(
+    [audit.remaining, audit.examples],
+    [0, []],
+    `the audit of ${audit.audited} checkpoints finds nothing`,
+  );
   t.ok(
     applied.every((count) => count > 4),
     `pages of the RAM and the disks: ${applied.join(', ')}`,

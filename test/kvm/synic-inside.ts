@@ -2,13 +2,16 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
+import type { AuditResult } from '../../src/api/audit.js';
 import { mebibyte } from '../../src/lib/disks.js';
+import { auditResult, startAudit } from '../qemu/audit.js';
 import type { Test } from '../qemu/host.js';
 import { copyPages, differingPages } from '../qemu/pages.js';
 import { Stream } from '../qemu/stream.js';
 import { PAGE_BYTES, RAM_MIB, Tiny } from '../qemu/tiny.js';
 
 export interface SynicReport {
+  readonly audit: AuditResult;
   /** What the backup's guest has found wrong, after each resync and after the failover. */
   readonly wrong: readonly number[];
   /** The guest's count of messages in the event page, as the main RAM beneath that page shows it. */
@@ -19,6 +22,7 @@ export interface SynicReport {
 const pages = { messages: 16, wrong: 17, held: 18, event: 21 };
 const HOLD_AT = 9 * PAGE_BYTES;
 const CAPACITY_PAGES = 4096;
+const EPOCHS = 20;
 const CPU = 'qemu64,x2apic=on,hv-time=on,hv-vpindex=on,hv-synic=on,hv-stimer=on';
 
 async function resume({ qmp }: Tiny): Promise<void> {
@@ -44,7 +48,7 @@ async function measure(t: Test, peer: string): Promise<SynicReport> {
     new Tiny(t, {
       accelerator: 'kvm',
       guest: 'synic-guest.S',
-      more: ['-cpu', CPU, ...more],
+      more: ['-smp', '2', '-cpu', CPU, ...more],
       ownNetwork: true,
     });
   const [primary, backup] = [start('-netdev', `tap,id=n0,${stream.tap}`), start()];
@@ -73,7 +77,8 @@ async function measure(t: Test, peer: string): Promise<SynicReport> {
   }
 
   await stream.number(1);
-  for (let epoch = 0; epoch < 20; epoch++) {
+  await startAudit(primary.qmp, EPOCHS - 1);
+  for (let epoch = 0; epoch < EPOCHS; epoch++) {
     await primary.rounds(pages.messages);
     await stream.take();
   }
@@ -84,7 +89,7 @@ async function measure(t: Test, peer: string): Promise<SynicReport> {
   writeFileSync(path, stream.devices);
   await load();
   wrong.push(await release(backup));
-  return { wrong, beneath: backup.counter(pages.event) };
+  return { audit: await auditResult(primary.qmp), wrong, beneath: backup.counter(pages.event) };
 }
 
 const teardowns: (() => void | Promise<void>)[] = [];

@@ -18,6 +18,7 @@ const ran = await runWithKvm([process.execPath, inside, buildPeer(temporaryDirec
   slow: SLOW,
 });
 if (ran.ended !== 0) throw new Error(`synic-inside.js exited with ${ran.ended}:\n${ran.stderr}`);
-const { wrong, beneath } = JSON.parse(ran.stdout) as SynicReport;
+const { audit, wrong, beneath } = JSON.parse(ran.stdout) as SynicReport;
+t.same([audit.remaining, audit.examples], [0, []], 'the audit finds nothing');
 t.same(wrong, [0, 0, 0], 'the timer continues after two resyncs and a failover, and no message is lost');
 t.equal(beneath, 0, "the SynIC's pages are outside of the main RAM");
