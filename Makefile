@@ -70,14 +70,19 @@ test: ## run all tests but the long ones: TYPES="unit golden" for some of them, 
 	@$(PREPARE) $(if $(TYPES_WITH_GUESTS),$(FOR_TESTS),$(FOR_FAST_TESTS))
 	@cluster/build/run-tests $(TYPES)
 
-test-long: ## run what takes hours: AREA=disks|lifecycle|network|members|hosts|packaging|demos|simulator|qemu, RESUME=folder that keeps the results
+test-long: ## run what takes hours: AREA=disks|lifecycle|network|members|hosts|packaging|demos|simulator|qemu|intel, RESUME=folder that keeps the results
 	@[[ -z $$LONG_AREA || -d test/long/$$LONG_AREA ]] || { echo "falcon: USAGE: wrong usage: AREA is one of:" $$(basename -a test/long/*/) >&2; exit 2; }
-	@$(PREPARE) $(FOR_TESTS) test/long/packages
-	@[[ $$LONG_AREA =~ ^(qemu|simulator|network)$$ ]] || test/machines/root "$$(cluster/package/build)" >/dev/null
-	@if [[ $${LONG_AREA:-qemu} == qemu ]]; then for series in 7.2 10.0; do cluster/qemu/build --series $$series >/dev/null; done; fi
+	@$(PREPARE) $(FOR_TESTS) test/long/packages cluster/intel/packages
+	@[[ $$LONG_AREA =~ ^(qemu|intel|simulator|network)$$ ]] || test/machines/root "$$(cluster/package/build)" >/dev/null
+	@if [[ $${LONG_AREA:-qemu} =~ ^(qemu|intel)$$ ]]; then for series in 7.2 10.0; do cluster/qemu/build --series $$series >/dev/null; done; fi
+	@if [[ $${LONG_AREA:-intel} == intel ]]; then cluster/intel/run --prepare; fi
 	@cluster/build/run-tests $${RESUME_DIRECTORY:+--resume "$$RESUME_DIRECTORY"} "long$${LONG_AREA:+/$$LONG_AREA}"
 	@if [[ $${LONG_AREA:-qemu} == qemu ]]; then \
 	  FALCON_QEMU_SERIES=10.0 cluster/build/run-tests $${RESUME_DIRECTORY:+--resume "$$RESUME_DIRECTORY/10.0"} qemu kvm long/qemu; \
+	fi
+	@if [[ $${LONG_AREA:-intel} == intel ]]; then \
+	  if [[ $$(cluster/qemu/build) == "$$(cluster/qemu/build --series 7.2)" ]]; then other=10.0; else other=7.2; fi; \
+	  FALCON_QEMU_SERIES=$$other cluster/build/run-tests $${RESUME_DIRECTORY:+--resume "$$RESUME_DIRECTORY/$$other"} long/intel; \
 	fi
 
 test-softroce: ## run only the tests on soft-RoCE, and skip none
