@@ -1,7 +1,7 @@
 // A Multiboot kernel for which a page, a frame or a disk request takes a few dozen instructions.
 // Even when emulated, it loads QEMU and falcond as a guest at native speed does.
+#include "../../cluster/selftest/virtio.h"
 #include "network.h"
-#include "virtio.h"
 
 enum { kPageWords = 1024, kMemoryPages = 131072, kDiskPages = 65536, kDiskDepth = 64 };
 enum {

@@ -50,7 +50,7 @@ export async function buildPrograms(folder: string): Promise<Programs> {
     ...['-fno-strict-aliasing', '-fno-stack-protector', '-mgeneral-regs-only'],
     // The emulator translates code again when its page is written, so data gets pages of its own.
     '-Wl,-n,--section-start=.init=0x100000,-Tdata=0x110000,--build-id=none',
-    ...['-o', kernel, ...['start.S', 'guest.c', 'network.c', 'virtio.c'].map(source)],
+    ...['-o', kernel, ...['start.S', 'guest.c', 'network.c', '../../cluster/selftest/virtio.c'].map(source)],
   ]);
   await outputOf(['cc', '-O2', '-o', client, source('client.c')]);
   return { kernel, client };

@@ -2,7 +2,7 @@
 
 #include <stddef.h>
 
-#include "virtio.h"
+#include "../../cluster/selftest/virtio.h"
 
 #define SWAP16 __builtin_bswap16
 #define SWAP32 __builtin_bswap32
