@@ -23,9 +23,14 @@ static uint32_t ReadPci(uint32_t address) {
   return In32(kPciData);
 }
 
-uint16_t OpenDevice(uint16_t device_id, uint32_t features) {
+static uint32_t FindDevice(uint16_t device_id) {
   uint32_t device = 1U << 31;
   while (ReadPci(device) != ((uint32_t)device_id << 16 | kVendor)) device += kPciSlot;
+  return device;
+}
+
+uint16_t OpenDevice(uint16_t device_id, uint32_t features) {
+  const uint32_t device = FindDevice(device_id);
   const uint16_t port = ReadPci(device + kPciBar) & ~3U;
   Out32(kPciAddress, device + kPciCommand);
   Out16(kPciData, kIoMemoryAndDma);
@@ -41,6 +46,27 @@ void OpenQueue(Queue* queue, uint16_t port, uint16_t number) {
   queue->no_interrupts = 1;
   Out16(port + kQueueSelect, number);
   Out32(port + kQueuePage, (uintptr_t)queue / 4096);
+}
+
+void EnableInterrupt(Queue* queue, uint16_t device_id, uint8_t vector) {
+  enum { kPciCapabilities = 0x34, kMsix = 0x11, kMsixEnable = 0x8000, kQueueVector = 22 };
+  const uint32_t device = FindDevice(device_id);
+  uint8_t capability = ReadPci(device + kPciCapabilities);
+  while ((uint8_t)ReadPci(device + capability) != kMsix)
+    capability = ReadPci(device + capability) >> 8;
+  const uint32_t table = ReadPci(device + capability + 4);
+  const uintptr_t bar = ReadPci(device + kPciBar + table % 8 * 4) & ~15U;
+  // NOLINTNEXTLINE(performance-no-int-to-ptr): the firmware has chosen the address
+  volatile uint32_t* entry = (volatile uint32_t*)(bar + (table & ~7U));
+  entry[0] = 0xfee00000;  // the first vCPU
+  entry[1] = 0;
+  entry[2] = vector;
+  entry[3] = 0;  // not masked
+  Out32(kPciAddress, device + capability);
+  Out16(kPciData + 2, kMsixEnable);
+  Out16(queue->port + kQueueSelect, queue->number);
+  Out16(queue->port + kQueueVector, 0);
+  queue->no_interrupts = 0;
 }
 
 void StartDevice(uint16_t port) { Out8(port + kStatus, kDriverReady); }

@@ -1,4 +1,4 @@
-// Legacy virtio over PCI, polled, for a 32-bit guest without paging.
+// Legacy virtio over PCI, for a 32-bit guest without paging. bench/native uses it too.
 #pragma once
 
 #include <stdint.h>
@@ -25,6 +25,8 @@ void Out8(uint16_t port, uint8_t value);
 // Returns the device's I/O port.
 uint16_t OpenDevice(uint16_t device_id, uint32_t features);
 void OpenQueue(Queue* queue, uint16_t port, uint16_t number);
+// MSI-X for one queue of the device; the others are polled. ReadConfig must come before it.
+void EnableInterrupt(Queue* queue, uint16_t device_id, uint8_t vector);
 void StartDevice(uint16_t port);
 void ReadConfig(uint16_t port, uint8_t* into, int bytes);
 
