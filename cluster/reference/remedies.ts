@@ -38,6 +38,8 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
     'The request may still take effect, so check `falcon status`. On slow hosts, raise `timeouts.adminRequestMs`.',
   DAEMON_UNREACHABLE:
     'Start the replica with `falcon up`. If it exited, `falcon status` or its log has the reason.',
+  SELFTEST_REFUSED: 'Free memory on that host. The test VM must not take it from other VMs.',
+  SELFTEST_FAILED: 'See [if a check fails](../operating/selftest.md#if-a-check-fails).',
   DESTROY_FAILED: 'Fix the cause in the detail, and run `falcon destroy` again to remove the rest.',
   DESTROY_REFUSED:
     'Nothing was removed. Remove the obstacle that the detail names, and run `falcon destroy` again.',

@@ -31,6 +31,7 @@ const tasks: Readonly<Record<string, Modules>> = {
     serves: () => import('./commands/serves.js'),
     divergence: () => import('./commands/divergence.js'),
     doctor: () => import('./commands/doctor.js'),
+    selftest: () => import('./commands/selftest.js'),
   },
   Change: {
     set: () => import('./commands/reshape.js'),

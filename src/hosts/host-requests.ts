@@ -3,7 +3,7 @@ import { z } from 'zod';
 
 import type { HostFacts } from '../adapters/host-facts.js';
 import type { EventRecord } from '../api/events.js';
-import { clusterName, file, ipv4Address, tcpPort } from '../api/fields.js';
+import { clusterName, file, ipv4Address, lowerCaseName, tcpPort } from '../api/fields.js';
 import { returns } from '../api/request-table.js';
 import type { InputOf, ParamsOf, RequestTable, ResultOf } from '../api/request-table.js';
 import { cpuSpecSchema } from '../api/vm-config.js';
@@ -15,6 +15,8 @@ import type { CpuReport } from '../lib/cpu.js';
 import type { Build, DaemonFate, NotedDisks } from './host.js';
 import type { RdmaEndpoint } from './rdma-probe.js';
 import type { HostSurvey } from './requests.js';
+import type { Platform } from './selftest/platform.js';
+import type { Relayed } from './selftest/relay.js';
 
 const none = z.object({});
 const ofCluster = z.object({ cluster: clusterName.describe("The cluster's name.") });
@@ -122,6 +124,34 @@ export const hostRequests = {
     description: 'One step of the RDMA test of `falcon doctor`.',
     params: rdmaProbeParams,
     result: returns<RdmaEndpoint | null>('the endpoint after `open`, else `null`'),
+  },
+  'selftest-open': {
+    description:
+      'Take charge of a VM that `falcon selftest` is about to make. It is removed when the session ends.',
+    params: ofCluster.extend({
+      directory: file.nullable().describe('Its directory, if all replicas run on this machine.'),
+      memoryMiB: z.int().describe('The memory that must be available.'),
+      limitMs: z.int32().positive().describe('It is removed after this long at the latest.'),
+    }),
+    result: returns<Platform>('`{version, kernel, cpu, cpus, kvm}`'),
+  },
+  'selftest-exchange': {
+    description: "Send a datagram to the session's test VM, and wait for its reply.",
+    params: z.object({ datagram: z.string().describe('In base64.') }),
+    result: returns<Relayed | null>('`{datagram, roundTripMs}`, or `null`'),
+  },
+  'selftest-kill': {
+    description: "Signal a daemon of the session's test VM.",
+    params: z.object({
+      node: lowerCaseName.describe('The replica.'),
+      step: z.enum(['freeze', 'kill']).describe('SIGSTOP or SIGKILL.'),
+    }),
+    result: done,
+  },
+  'selftest-close': {
+    description: "Remove the session's test VM and its network.",
+    params: none,
+    result: done,
   },
   facts: {
     description: 'Collect what `falcon doctor` checks.',

@@ -5,6 +5,7 @@
  */
 import { execFileSync, spawn } from 'node:child_process';
 import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { dirname } from 'node:path';
 
 import { openLastGood } from '../api/cluster.js';
 import { refuseSecondStart } from '../api/lifecycle.js';
@@ -21,6 +22,8 @@ import { clusterHere, clusterIn } from './hosted.js';
 import { prepareHost, tidyHost } from './local-host.js';
 import { arriving, hostHandlers, makeUnpacking } from './requests.js';
 import { requestedWords, requireHarmless, restrictHandlers } from './restricted.js';
+import { SelftestAgent } from './selftest/agent.js';
+import { environmentFileOf } from './unit.js';
 
 const help = `usage: falcon-host serve               answers requests on standard input, one JSON object a line
        falcon-host receive CLUSTER     unpacks a cluster's directory from standard input
@@ -31,15 +34,22 @@ const help = `usage: falcon-host serve               answers requests on standar
 
 For "falcon" on other machines, and for the unit falcond@CLUSTER. Not for people.`;
 
-/** Read by the unit. */
-const environmentFolder = '/run/falcon';
-
 const say = (line: string): void => void process.stderr.write(`${line}\n`);
 
 type Handlers = HandlersOf<typeof hostRequests>;
 
+const selftest = new SelftestAgent(say);
+
 const allHandlers: Handlers = {
   ...hostHandlers,
+  'selftest-open': (params) => {
+    // The cleanup must outlive the command that reads them.
+    for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
+    return selftest.open(params);
+  },
+  'selftest-exchange': (params) => selftest.exchange(params),
+  'selftest-kill': (params) => selftest.kill(params),
+  'selftest-close': () => selftest.close(),
   'move-member': async (params) => {
     // Loaded late: most sessions are health checks, which must start quickly.
     const { moveMember } = await import('../operations/members/move-member.js');
@@ -117,7 +127,7 @@ async function main([verb, name, ...rest]: readonly string[], restricted: boolea
   if (verb === 'restricted' && name === undefined)
     return main(requestedWords(process.env['SSH_ORIGINAL_COMMAND']), true);
   if (verb === 'serve' && name === undefined)
-    return serve(restricted ? restrictHandlers(allHandlers) : allHandlers);
+    return serve(restricted ? restrictHandlers(allHandlers) : allHandlers).finally(() => selftest.close());
   if (name === undefined || rest.length > 0) throw new FalconError('USAGE', 'see falcon-host --help');
   const cluster = clusterIn(name);
   if (verb === 'receive') return receive(cluster, restricted);
@@ -130,9 +140,9 @@ async function main([verb, name, ...rest]: readonly string[], restricted: boolea
     return tidyHost(place, node, say);
   }
   const place = await prepared(cluster);
-  mkdirSync(environmentFolder, { recursive: true, mode: 0o755 });
+  mkdirSync(dirname(environmentFileOf(cluster)), { recursive: true, mode: 0o755 });
   const lines = [`FALCON_NODE=${place.node.name}`, `FALCON_DIR=${place.directory}`, ''];
-  writeFileSync(`${environmentFolder}/${cluster}.env`, lines.join('\n'));
+  writeFileSync(environmentFileOf(cluster), lines.join('\n'));
 }
 
 try {

@@ -64,8 +64,8 @@ export interface HostSurvey extends Build {
   readonly clusters: readonly string[];
 }
 
-/** All but `move-member`, which is an operation. */
-export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member'> = {
+/** All but `move-member`, which is an operation, and those of the self-test, which belong to a session. */
+export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' | `selftest-${string}`> = {
   ask: ({ method, params, timeoutMs = bounds.adminRequestMs, ...replica }) => {
     if (!Object.hasOwn(adminRequests, method)) throw new FalconError('METHOD_UNKNOWN', method);
     // The daemon checks the parameters.

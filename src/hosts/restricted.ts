@@ -89,6 +89,9 @@ export function restrictHandlers(handlers: Handlers): Handlers {
         );
       return handlers['move-member'](params);
     },
+    'selftest-open': () => {
+      throw new FalconError('HOST_RESTRICTED', 'use your own key for falcon selftest');
+    },
     cpu: (params) => {
       requireQemu(params.qemu);
       return handlers.cpu(params);

@@ -144,13 +144,16 @@ interface Waiting {
 export class SshSession {
   readonly destination: string;
   private readonly waiting = new Map<number, Waiting>();
+  private readonly start: () => Ssh;
   private child: Ssh | null = null;
   private next = 1;
   /** Since it was opened last. */
   hasAnswered = false;
 
-  constructor(destination: string) {
+  /** `start`: another way to run `falcon-host serve`. */
+  constructor(destination: string, start = (): Ssh => startSsh(destination, ['falcon-host', 'serve'])) {
     this.destination = destination;
+    this.start = start;
   }
 
   /** `signal`: the answer is of no use any more. The session goes on. */
@@ -192,7 +195,7 @@ export class SshSession {
 
   private open(): Ssh {
     this.hasAnswered = false;
-    const child = startSsh(this.destination, ['falcon-host', 'serve']);
+    const child = this.start();
     const splitter = new LineSplitter();
     const said = keepTail(child.stderr);
     let wrong: string | null = null;

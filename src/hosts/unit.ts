@@ -1,6 +1,6 @@
 /** The systemd unit of a replica: `falcond@CLUSTER` runs the one that lives on this host, from /var/lib/falcon/CLUSTER. */
 import { execFileSync } from 'node:child_process';
-import { existsSync, realpathSync } from 'node:fs';
+import { existsSync, realpathSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { explainingText } from '../api/last-words.js';
@@ -11,14 +11,21 @@ import { says } from '../lib/processes.js';
 /** Where a host has the directories of its clusters, by their names. */
 export const hostedClusters = '/var/lib/falcon';
 
+/** Read by the unit. */
+export function environmentFileOf(cluster: string): string {
+  return `/run/falcon/${cluster}.env`;
+}
+
 const unitFiles = ['/etc/systemd/system', '/lib/systemd/system', '/usr/lib/systemd/system'];
 const journalLines = '200';
 
 export class ReplicaUnit {
   private readonly name: string;
+  private readonly environmentFile: string;
 
   private constructor(cluster: string) {
     this.name = `falcond@${cluster}.service`;
+    this.environmentFile = environmentFileOf(cluster);
   }
 
   /** null: systemd does not run replicas here, or not those of this directory. */
@@ -46,6 +53,8 @@ export class ReplicaUnit {
   /** Also after the next boot of the host. Errors: STOP_FAILED. */
   stop(): void {
     this.systemctl('STOP_FAILED', 'disable', '--quiet', '--now', this.name);
+    says('systemctl', 'reset-failed', this.name);
+    rmSync(this.environmentFile, { force: true });
   }
 
   /** Whether it runs or is to run; systemd starts one anew that has failed. */

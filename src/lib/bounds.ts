@@ -596,6 +596,26 @@ export const defaultBounds = {
   shutdownWaitMs: 6_000,
   terminateWaitMs: 3_000,
   killWaitMs: 3_000,
+  /** The shortest interval of the requests of `falcon selftest`, and how long a host waits for a reply. */
+  selftestRequestMs: 5,
+  selftestReplyMs: 20_000,
+  selftestSampleMs: 1_500,
+  /** Each has twice the dirty rate of the one before. A rate is not sustained if replies take so much longer. */
+  selftestRampSteps: 7,
+  selftestSlowerMs: 100,
+  /** Checkpoints on each host. */
+  selftestAudits: 20,
+  /** What the guest's clock may gain or lose in a leadership transfer and a failover. */
+  selftestClockMs: 500,
+  /** Memory that the guest writes in a second. */
+  selftestDirtyMinBytes: 256 * 1024,
+  selftestDirtyMaxMiB: 8192,
+  selftestLimitMaxMs: 3_600_000,
+  /** So long after the time limit, a host removes the test VM by itself. */
+  selftestExpiryMs: 120_000,
+  /** Memory that a host must have available. */
+  selftestReplicaMiB: 768,
+  selftestWitnessMiB: 256,
   pollMs: 50,
   statusWatchMs: 1_000,
   progressMs: 2_000,

@@ -93,6 +93,8 @@ export const errorTable = {
   STOP_REFUSED: { severity: 'error', exit: x.refused, text: 'the VM needs this replica' },
   DESTROY_REFUSED: { severity: 'error', exit: x.refused, text: 'the VM cannot be destroyed' },
   DESTROY_FAILED: { severity: 'error', exit: x.failure, text: 'not all files of the VM were removed' },
+  SELFTEST_REFUSED: { severity: 'error', exit: x.refused, text: 'a host has no room for the self-test' },
+  SELFTEST_FAILED: { severity: 'error', exit: x.failure, text: 'the self-test failed' },
   INTERRUPTED: { severity: 'error', exit: x.interrupted, text: 'interrupted' },
 
   // other machines

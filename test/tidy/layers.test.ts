@@ -56,6 +56,7 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
     create: ['backup', 'lifecycle'],
     members: ['create', 'lifecycle', 'observe'],
     fleet: ['create', 'lifecycle'],
+    selftest: ['create', 'lifecycle'],
     libvirt: ['create', 'lifecycle', 'members'],
   },
   'native/plane': {

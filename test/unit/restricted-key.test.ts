@@ -26,6 +26,7 @@ void t.test('a request with a path reaches the daemon only if that has a list to
   ];
   for (const request of requests)
     t.throws(() => handlers.ask({ ...replica, ...request }), refused, request.method);
+  t.throws(() => handlers['selftest-open']({} as HostParams<'selftest-open'>), refused);
   t.throws(() => handlers['check-shape']({ ...replica, shape: {} } as HostParams<'check-shape'>), refused);
   for (const method of ['status', 'fleet'])
     t.equal(handlers.ask({ ...replica, method, params: {} }), 'passed');

@@ -151,7 +151,8 @@ function isTap(name: string): boolean {
   return (says('ip', '-brief', 'link', 'show', 'dev', name, 'type', 'tun') ?? '') !== '';
 }
 
-function ip(...args: string[]): string {
+/** Errors: TAP_OPEN. */
+export function ip(...args: string[]): string {
   return run('ip', ...args);
 }
 

@@ -55,6 +55,10 @@ export function binaryOf({ qemu }: Pick<NamedFiles, 'qemu'>, aloud: boolean): st
   return qemu ?? built(aloud, 'cluster/qemu/build', '--cached');
 }
 
+export function selftestKernel(): string {
+  return built(true, 'cluster/selftest/build');
+}
+
 /** What a build script prints: where the thing is. */
 function built(aloud: boolean, script: string, ...args: string[]): string {
   return execFileSync(join(repositoryRoot, script), args, {

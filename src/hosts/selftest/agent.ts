@@ -1,0 +1,121 @@
+/**
+ * One host's part of `falcon selftest`, for the length of a session. It takes charge of a test VM before that exists, so it can
+ * never act on another VM. It also removes the VM if the command is killed or cut off.
+ */
+import { existsSync, rmSync } from 'node:fs';
+import { freemem, hostname } from 'node:os';
+import { join } from 'node:path';
+
+import { openPlace } from '../../api/cluster.js';
+import { findDaemon, stopCluster } from '../../api/lifecycle.js';
+import type { ClusterPlace, Say } from '../../api/lifecycle.js';
+import { mebibyte } from '../../lib/disks.js';
+import { FalconError, formatError } from '../../lib/errors.js';
+import { signal } from '../../lib/processes.js';
+import { repositoryRoot } from '../../lib/root.js';
+import type { HostParams } from '../host-requests.js';
+import { clusterHere } from '../hosted.js';
+import { LocalHost } from '../local-host.js';
+import { removeClusterFiles } from '../removal.js';
+import { arriving } from '../requests.js';
+import { hostedClusters } from '../unit.js';
+import { makeNetwork, openClientSocket, removeNetwork } from './network.js';
+import { thisPlatform } from './platform.js';
+import type { Platform } from './platform.js';
+import { Relay } from './relay.js';
+import type { Relayed } from './relay.js';
+import { testVm } from './test-vm.js';
+
+interface Charge {
+  readonly cluster: string;
+  readonly directory: string;
+  /** All replicas run on this machine. */
+  readonly isLocal: boolean;
+  readonly expiry: NodeJS.Timeout;
+}
+
+export class SelftestAgent {
+  private readonly say: Say;
+  private charge: Charge | null = null;
+  private relay: Promise<Relay> | null = null;
+  private readonly frozen = new Set<string>();
+
+  constructor(say: Say) {
+    this.say = say;
+  }
+
+  /** Errors: REQUEST_INVALID, CLUSTER_EXISTS, SELFTEST_REFUSED, TAP_OPEN. */
+  open({ cluster, directory: local, memoryMiB, limitMs }: HostParams<'selftest-open'>): Platform {
+    if (this.charge !== null) throw new FalconError('REQUEST_INVALID', 'this session has a test VM already');
+    const directory = local ?? join(hostedClusters, cluster);
+    if (existsSync(join(directory, 'falcon.json')) || existsSync(arriving(cluster)))
+      throw new FalconError('CLUSTER_EXISTS', directory);
+    if (freemem() < memoryMiB * mebibyte)
+      throw new FalconError(
+        'SELFTEST_REFUSED',
+        `${hostname()} has less than ${memoryMiB} MiB of memory available`,
+      );
+    const expire = (): void => void this.close().catch((error: unknown) => this.say(formatError(error)));
+    this.charge = { cluster, directory, isLocal: local !== null, expiry: setTimeout(expire, limitMs) };
+    if (local === null) makeNetwork(cluster);
+    return thisPlatform();
+  }
+
+  async exchange({ datagram }: HostParams<'selftest-exchange'>): Promise<Relayed | null> {
+    this.relay ??= openClientSocket(this.requireCharge().cluster).then((socket) => new Relay(socket));
+    return (await this.relay).exchange(Buffer.from(datagram, 'base64'));
+  }
+
+  /** Errors: DAEMON_UNREACHABLE. */
+  kill({ node, step }: HostParams<'selftest-kill'>): void {
+    const place = testVmIn(this.requireCharge());
+    if (place === null || !signalDaemon(place, node, step === 'freeze' ? 'SIGSTOP' : 'SIGKILL'))
+      throw new FalconError('DAEMON_UNREACHABLE', `the test VM has no daemon of ${node}`);
+    if (step === 'freeze') this.frozen.add(node);
+    else this.frozen.delete(node);
+  }
+
+  /** Errors: STOP_FAILED, DESTROY_FAILED, TAP_OPEN. */
+  async close(): Promise<void> {
+    const { charge, relay } = this;
+    if (charge === null) return;
+    this.charge = this.relay = null;
+    clearTimeout(charge.expiry);
+    (await relay?.catch(() => null))?.close();
+    try {
+      await this.removeVm(charge);
+    } finally {
+      if (!charge.isLocal) removeNetwork(charge.cluster);
+    }
+  }
+
+  private async removeVm(charge: Charge): Promise<void> {
+    rmSync(arriving(charge.cluster), { recursive: true, force: true });
+    const place = testVmIn(charge);
+    if (place === null) return;
+    for (const node of this.frozen) signalDaemon(place, node, 'SIGKILL');
+    if (charge.isLocal) await stopCluster(repositoryRoot, place, this.say);
+    else await new LocalHost(place, clusterHere(charge.cluster).node, this.say).stop();
+    const kept = removeClusterFiles(place);
+    if (kept.length > 0) throw new FalconError('DESTROY_FAILED', kept.join(', '));
+  }
+
+  private requireCharge(): Charge {
+    if (this.charge === null) throw new FalconError('REQUEST_INVALID', 'this session has no test VM');
+    return this.charge;
+  }
+}
+
+/** null: it has not been made, or another VM has been made in its place. */
+function testVmIn({ cluster, directory }: Charge): ClusterPlace | null {
+  if (!existsSync(join(directory, 'falcon.json'))) return null;
+  const place = openPlace(directory);
+  const { vm } = place.config;
+  return place.config.cluster === cluster && vm.kind === 'qemu' && vm.name === testVm.name ? place : null;
+}
+
+/** Its QEMU ends with it. */
+function signalDaemon({ directory }: ClusterPlace, node: string, name: NodeJS.Signals): boolean {
+  const pid = findDaemon(directory, node);
+  return pid !== null && signal(pid, name);
+}

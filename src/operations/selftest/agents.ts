@@ -1,0 +1,91 @@
+/** The sessions with the agents of a test VM (src/hosts/selftest/agent.ts): one on each host, or one on this machine. */
+import { spawn } from 'node:child_process';
+import { join } from 'node:path';
+
+import type { NodeConfig } from '../../api/config.js';
+import type { ClusterPlace } from '../../api/lifecycle.js';
+import { hasMachines } from '../../hosts/open-cluster.js';
+import type { Platform } from '../../hosts/selftest/platform.js';
+import type { Relayed } from '../../hosts/selftest/relay.js';
+import { SshSession } from '../../hosts/ssh.js';
+import type { Ssh } from '../../hosts/ssh.js';
+import { bounds } from '../../lib/bounds.js';
+import { asFalconError, FalconError } from '../../lib/errors.js';
+import { repositoryRoot } from '../../lib/root.js';
+
+export interface TestedHost extends Platform {
+  readonly nodes: readonly string[];
+}
+
+interface Agent {
+  readonly session: SshSession;
+  readonly nodes: readonly NodeConfig[];
+}
+
+/** Detached, so that no signal for the command interrupts the cleanup. */
+function serveHere(): Ssh {
+  return spawn(process.execPath, [join(repositoryRoot, 'dist/src/hosts/main.js'), 'serve'], {
+    detached: true,
+  });
+}
+
+export class Agents {
+  private readonly place: ClusterPlace;
+  private readonly all: readonly Agent[];
+
+  constructor(place: ClusterPlace) {
+    const { nodes } = place.config;
+    this.place = place;
+    this.all = hasMachines(place)
+      ? nodes.map((node) => ({ session: new SshSession(node.ssh!), nodes: [node] }))
+      : [{ session: new SshSession('this machine', serveHere), nodes }];
+  }
+
+  /** Before the VM is made. Errors: VERSION_MISMATCH, those of SelftestAgent.open. */
+  open(limitMs: number): Promise<TestedHost[]> {
+    const { cluster } = this.place.config;
+    const directory = hasMachines(this.place) ? null : this.place.directory;
+    const open = async ({ session, nodes }: Agent): Promise<TestedHost> => {
+      const memoryMiB = nodes.reduce(
+        (sum, { vm }) => sum + (vm ? bounds.selftestReplicaMiB : bounds.selftestWitnessMiB),
+        0,
+      );
+      try {
+        const params = { cluster, directory, memoryMiB, limitMs };
+        const platform = await session.request('selftest-open', params, bounds.hostFactsMs);
+        return { nodes: nodes.map(({ name }) => name), ...platform };
+      } catch (error) {
+        if (asFalconError(error).code !== 'METHOD_UNKNOWN') throw error;
+        throw new FalconError('VERSION_MISMATCH', `upgrade ${session.destination} for the self-test`);
+      }
+    };
+    return Promise.all(this.all.map(open));
+  }
+
+  /** To every host with a guest, as a switch floods a frame. */
+  send(datagram: Buffer): Promise<Relayed | null>[] {
+    const params = { datagram: datagram.toString('base64') };
+    return this.all
+      .filter(({ nodes }) => nodes.some(({ vm }) => vm))
+      .map(({ session }) => session.request('selftest-exchange', params, bounds.hostStartMs));
+  }
+
+  async kill(node: string, step: 'freeze' | 'kill'): Promise<void> {
+    const { session } = this.all.find(({ nodes }) => nodes.some(({ name }) => name === node))!;
+    await session.request('selftest-kill', { node, step }, bounds.hostFactsMs);
+  }
+
+  /** Each removes its part of the VM. Returns why some could not. */
+  async close(): Promise<string[]> {
+    const close = async ({ session }: Agent): Promise<string[]> => {
+      try {
+        await session.request('selftest-close', {}, bounds.hostStopMs);
+        return [];
+      } catch (error) {
+        const { code, message } = asFalconError(error);
+        return code === 'METHOD_UNKNOWN' ? [] : [message];
+      }
+    };
+    return (await Promise.all(this.all.map(close))).flat();
+  }
+}

@@ -1,0 +1,80 @@
+/** The acceptance test for a set of hosts. See docs/operating/selftest.md. */
+import { qemuVmOf } from '../../api/vm-shape.js';
+import { bounds } from '../../lib/bounds.js';
+import type { Output } from '../output.js';
+import { Deadline } from './deadline.js';
+import { failEachHost } from './failovers.js';
+import { examineAtRest, noteFaults, passGuest } from './guest-checks.js';
+import { compareLatencies, measureDirtyRate, measureLatencies } from './measure.js';
+import { Checks } from './report.js';
+import type { Latencies, Observations, SelftestReport } from './report.js';
+import { describeTestVm, testSpecOf, unreplicated } from './test-config.js';
+import type { TestSetup } from './test-config.js';
+import { awaitProtection, protectedPrimary, withTestVm } from './throwaway.js';
+import type { RunningVm } from './throwaway.js';
+
+export interface SelftestParams extends TestSetup {
+  /** The most that the guest writes to its memory. */
+  readonly dirtyBytesPerSecond: number;
+  readonly limitMs: number;
+}
+
+/** Of the sustainable dirty rate, during audits and failovers. It leaves room for resyncs. */
+const failoverShare = 1 / 8;
+
+/** What goes wrong once a VM is started is a failed check. Errors: INTERRUPTED, SELFTEST_REFUSED, those of making a cluster. */
+export async function runSelftest(params: SelftestParams, output: Output): Promise<SelftestReport> {
+  const spec = testSpecOf(params);
+  const config = await describeTestVm(spec, params.vm, output);
+  const seen: Observations = {
+    hosts: [],
+    vm: null,
+    latency: null,
+    dirtyRate: null,
+    failovers: [],
+    events: [],
+  };
+  const checks = new Checks();
+  const deadline = new Deadline(params.limitMs);
+  const run = { spec, deadline, checks, seen, output };
+  try {
+    output.say('measuring the test VM without replication');
+    const baseline = await withTestVm(run, unreplicated(config), ({ client }) =>
+      checks.during('load', () => measureLatencies(client)),
+    );
+    output.say(`starting ${config.cluster}`);
+    await withTestVm(run, config, (vm) =>
+      exercise(vm, baseline, params.dirtyBytesPerSecond).finally(() => noteFaults(vm.client, checks)),
+    );
+  } catch (error) {
+    if (deadline.signal !== null) deadline.check();
+    if (!checks.failed) throw error;
+  } finally {
+    deadline.dispose();
+  }
+  return { ok: checks.all.every(({ result }) => result === 'pass'), checks: checks.all, ...seen };
+}
+
+async function exercise(vm: RunningVm, baseline: Latencies, mostBytesPerSecond: number): Promise<void> {
+  const { cluster, client, checks, seen, output } = vm;
+  const { qemuVersion = null } = await checks.during('start', () => awaitProtection(vm));
+  const { accelerator, cpuModel, cpus } = qemuVmOf(cluster.config);
+  seen.vm = { fabric: cluster.config.fabric, accelerator, cpuModel, cpus, qemuVersion };
+  checks.pass('start', `protected over ${seen.vm.fabric}, with ${cpus} vCPUs under ${accelerator}`);
+
+  output.say('measuring latency and dirty rate');
+  const latencies = await checks.during('load', () => measureLatencies(client));
+  seen.latency = compareLatencies(baseline, latencies);
+  const isProtected = async (): Promise<boolean> => (await protectedPrimary(cluster)) !== null;
+  const ramp = { mostBytesPerSecond, replyMs: latencies.replyMs, isProtected };
+  seen.dirtyRate = await checks.during('load', () => measureDirtyRate(client, ramp));
+  checks.pass('load', 'the VM responded throughout the measurements');
+
+  const dirtyBytesPerSecond = Math.max(
+    failoverShare * seen.dirtyRate.bytesPerSecond,
+    bounds.selftestDirtyMinBytes,
+  );
+  await failEachHost(vm, { kind: 'write', dirtyBytesPerSecond });
+  await examineAtRest(client, checks);
+  passGuest(client, checks);
+}
