@@ -2,8 +2,9 @@
 import { z } from 'zod';
 
 import type { HostFacts } from '../adapters/host-facts.js';
+import type { HostLink } from '../adapters/host/link-speed.js';
 import type { EventRecord } from '../api/events.js';
-import { clusterName, file, ipv4Address, lowerCaseName, tcpPort } from '../api/fields.js';
+import { bridgePort, clusterName, file, ipv4Address, lowerCaseName, tcpPort } from '../api/fields.js';
 import { returns } from '../api/request-table.js';
 import type { InputOf, ParamsOf, RequestTable, ResultOf } from '../api/request-table.js';
 import { cpuSpecSchema } from '../api/vm-config.js';
@@ -190,6 +191,14 @@ export const hostRequests = {
     }),
     result: returns<string | null>('the MAC address that responds, or `null`'),
     refusal,
+  },
+  link: {
+    description: 'Report the speed of the NIC below an address of the host.',
+    params: z.object({
+      address: ipv4Address.describe('The address.'),
+      bridges: z.array(bridgePort).describe("The VM's bridges, which may share that NIC."),
+    }),
+    result: returns<HostLink | null>('`{nic, bitsPerSecond, carriesLan}`; `null`: it is unknown'),
   },
   health: {
     description: "The health check of a fleet's manager.",

@@ -7,6 +7,7 @@ import { basename, join } from 'node:path';
 import { hasKvm, whyItDoesNotBoot } from '../adapters/qemu/accelerator.js';
 import { holderOf } from '../adapters/host/address-probe.js';
 import { bridgesHere, onNetwork } from '../adapters/host/bridge.js';
+import { linkAt } from '../adapters/host/link-speed.js';
 import { probeCpu, probeOffer } from '../adapters/qemu/cpu-probe.js';
 import { sizeOf } from '../adapters/disks/disk-files.js';
 import { kernelFiles } from '../adapters/qemu/guest-files.js';
@@ -94,6 +95,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
       throw new FalconError('REQUEST_INVALID', `no bridge ${bridge}`);
     return onNetwork(bridge, (device) => holderOf(device, address));
   },
+  link: ({ address, bridges }) => linkAt(address, bridges),
   /** For the manager of a fleet. */
   health: () => ({ boot: bootId() }),
   activity: ({ address, port = defaultSshPort }) => activityOf(address, port),

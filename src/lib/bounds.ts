@@ -429,6 +429,9 @@ export const defaultBounds = {
   handoverLookMs: 5,
   /** For one request to libvirt, and for a step that should take a moment. */
   libvirtRequestMs: 60_000,
+  /** `protect --check` samples so many seconds of a domain's load, and waits so long for the result of each. */
+  loadSamples: 3,
+  loadSampleMs: 30_000,
 
   // state transfer
   transferOfferRetryMs: 100,

@@ -24,7 +24,12 @@ void t.test('protect and unprotect', { skip: whyNoNamespaces() ?? false, timeout
   const remedies = [...checked.out.matchAll(/: virsh (detach-device-alias) shop (.*)/g)];
   t.equal(remedies.length, 2, 'each USB redirection has its remedy');
   for (const [, command, options] of remedies) await domain.run(command!, ...options!.split(' '));
-  t.match(await shop.protect(['--check']), { status: 0, out: /can be protected while it runs/ });
+  const accepted = await shop.under(shop.protect(['--check']));
+  t.match(accepted, { status: 0, out: /can be protected while it runs/ });
+  t.match(
+    accepted.out,
+    /^load: .* changed, [1-9].* to disks, [1-9].* received, [1-9].* sent\nreplication: /m,
+  );
   t.equal(await domain.xml('next'), before, 'a check changes nothing');
   t.notOk(existsSync(host.cluster));
 

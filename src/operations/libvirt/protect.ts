@@ -32,6 +32,7 @@ import { destroyVm } from '../lifecycle/destroy.js';
 import { waitForProtection } from '../lifecycle/protection.js';
 import { startCluster } from '../lifecycle/start.js';
 import type { Output } from '../output.js';
+import { estimateCost } from './cost.js';
 import { Findings } from './findings.js';
 import { lockDomain, readHandover, refuseObstacles, removeHandover, writeHandover } from './handover.js';
 import { moveIn, takeBack } from './move-in.js';
@@ -98,6 +99,8 @@ export async function protectDomain(params: ProtectParams, output: Output): Prom
     refuseObstacles(findings.obstacles, output);
     assert(plan !== null, 'a domain without obstacles has a plan');
     if (params.check) {
+      for (const line of await estimateCost(domain, plan.spec)) output.out(line);
+      interrupt.check();
       output.out(`${info.name} can be protected${params.reboot ? ' with a reboot' : ' while it runs'}`);
       return exitCodes.ok;
     }
