@@ -16,7 +16,7 @@ typedef struct {
   uint32_t key;
   uint32_t pages;  // write memory until so many pages have been written since the boot
   uint32_t sweep;  // a new number orders a check of all pages
-  uint32_t unused;
+  uint32_t busy;   // one worker does not halt
 } Request;
 
 typedef struct {

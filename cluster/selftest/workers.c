@@ -10,7 +10,7 @@ enum { kPageWords = 1024, kWorkerPages = 16384, kStridePages = 67 };
 // From start.S.
 extern uint32_t memory[kWorkers][kWorkerPages][kPageWords];
 
-static volatile uint32_t ordered_writes, ordered_sweep;
+static volatile uint32_t ordered_writes, ordered_sweep, ordered_busy;
 static volatile uint32_t writes[kWorkers], sweeps[kWorkers];
 
 static uint32_t* PageOf(int worker, uint32_t write) {
@@ -36,6 +36,7 @@ void OrderWork(const Request* request) {
   const bool is_more = request->pages / kWorkers > ordered_writes;
   ordered_writes = request->pages / kWorkers;
   ordered_sweep = request->sweep;
+  ordered_busy = request->busy;
   if (is_more) WakeWorkers();
 }
 
@@ -52,12 +53,17 @@ void WakeWorkers(void) {
   for (int cpu = 1; cpu <= kWorkers; ++cpu) SendIpi(cpu);
 }
 
-void Work(int worker) {
+static void WritePages(int worker) {
   for (uint32_t write = writes[worker]; write < ordered_writes; ++write) {
     if (write >= kWorkerPages) CheckPage(worker, write - kWorkerPages);
     FillPattern(PageOf(worker, write), kPageWords, SeedOf(worker, write));
     CountWrite(worker);
   }
+}
+
+void Work(int worker) {
+  WritePages(worker);
+  while (worker == 0 && ordered_busy) WritePages(worker);
   const uint32_t sweep = ordered_sweep;
   if (sweep == sweeps[worker]) return;
   for (uint32_t age = 1; age <= kWorkerPages && age <= writes[worker]; ++age)

@@ -145,7 +145,7 @@ export const hostRequests = {
     description: "Signal a daemon of the session's test VM.",
     params: z.object({
       node: lowerCaseName.describe('The replica.'),
-      step: z.enum(['freeze', 'kill']).describe('SIGSTOP or SIGKILL.'),
+      step: z.enum(['freeze', 'kill']).describe('SIGSTOP at the next reply, or SIGKILL.'),
     }),
     result: done,
   },

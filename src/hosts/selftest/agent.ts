@@ -38,7 +38,7 @@ export class SelftestAgent {
   private readonly say: Say;
   private charge: Charge | null = null;
   private relay: Promise<Relay> | null = null;
-  private readonly frozen = new Set<string>();
+  private frozen: string | null = null;
 
   constructor(say: Say) {
     this.say = say;
@@ -62,17 +62,22 @@ export class SelftestAgent {
   }
 
   async exchange({ datagram }: HostParams<'selftest-exchange'>): Promise<Relayed | null> {
-    this.relay ??= openClientSocket(this.requireCharge().cluster).then((socket) => new Relay(socket));
-    return (await this.relay).exchange(Buffer.from(datagram, 'base64'));
+    return (await this.openRelay()).exchange(Buffer.from(datagram, 'base64'));
   }
 
-  /** Errors: DAEMON_UNREACHABLE. */
-  kill({ node, step }: HostParams<'selftest-kill'>): void {
+  /** It freezes at the worst moment, when a client has just been answered. Errors: DAEMON_UNREACHABLE, SELFTEST_FAILED. */
+  async kill({ node, step }: HostParams<'selftest-kill'>): Promise<void> {
     const place = testVmIn(this.requireCharge());
-    if (place === null || !signalDaemon(place, node, step === 'freeze' ? 'SIGSTOP' : 'SIGKILL'))
-      throw new FalconError('DAEMON_UNREACHABLE', `the test VM has no daemon of ${node}`);
-    if (step === 'freeze') this.frozen.add(node);
-    else this.frozen.delete(node);
+    const pid = place && findDaemon(place.directory, node);
+    if (pid === null) throw new FalconError('DAEMON_UNREACHABLE', `the test VM has no daemon of ${node}`);
+    if (step === 'freeze') {
+      this.frozen = node;
+      await (await this.openRelay()).atNextReply(() => signal(pid, 'SIGSTOP'));
+    } else {
+      // Its QEMU ends with it.
+      signal(pid, 'SIGKILL');
+      this.frozen = null;
+    }
   }
 
   /** Errors: STOP_FAILED, DESTROY_FAILED, TAP_OPEN. */
@@ -93,11 +98,18 @@ export class SelftestAgent {
     rmSync(arriving(charge.cluster), { recursive: true, force: true });
     const place = testVmIn(charge);
     if (place === null) return;
-    for (const node of this.frozen) signalDaemon(place, node, 'SIGKILL');
+    const frozen = this.frozen === null ? null : findDaemon(place.directory, this.frozen);
+    if (frozen !== null) signal(frozen, 'SIGKILL');
     if (charge.isLocal) await stopCluster(repositoryRoot, place, this.say);
     else await new LocalHost(place, clusterHere(charge.cluster).node, this.say).stop();
     const kept = removeClusterFiles(place);
     if (kept.length > 0) throw new FalconError('DESTROY_FAILED', kept.join(', '));
+  }
+
+  /** On one machine the network exists only once the VM has been started. */
+  private openRelay(): Promise<Relay> {
+    this.relay ??= openClientSocket(this.requireCharge().cluster).then((socket) => new Relay(socket));
+    return this.relay;
   }
 
   private requireCharge(): Charge {
@@ -112,10 +124,4 @@ function testVmIn({ cluster, directory }: Charge): ClusterPlace | null {
   const place = openPlace(directory);
   const { vm } = place.config;
   return place.config.cluster === cluster && vm.kind === 'qemu' && vm.name === testVm.name ? place : null;
-}
-
-/** Its QEMU ends with it. */
-function signalDaemon({ directory }: ClusterPlace, node: string, name: NodeJS.Signals): boolean {
-  const pid = findDaemon(directory, node);
-  return pid !== null && signal(pid, name);
 }

@@ -2,6 +2,7 @@
 import type { Socket } from 'node:dgram';
 
 import { bounds } from '../../lib/bounds.js';
+import { FalconError } from '../../lib/errors.js';
 import { monotonicMs } from '../../lib/time.js';
 import { testVm } from './test-vm.js';
 
@@ -39,6 +40,22 @@ export class Relay {
       this.socket.send(request, testVm.port, testVm.address, (error) => {
         if (error !== null) settle(null);
       });
+    });
+  }
+
+  /** Runs `action` as the next reply arrives, ahead of all else. Errors: SELFTEST_FAILED. */
+  atNextReply(action: () => void): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const act = (): void => {
+        action();
+        clearTimeout(timer);
+        resolve();
+      };
+      const timer = setTimeout(() => {
+        this.socket.off('message', act);
+        reject(new FalconError('SELFTEST_FAILED', 'the VM does not respond on the host of its primary'));
+      }, bounds.selftestReplyMs).unref();
+      this.socket.prependOnceListener('message', act);
     });
   }
 

@@ -18,6 +18,8 @@ export interface Answer extends Reply {
 export interface Load {
   readonly kind: 'status' | 'write';
   readonly dirtyBytesPerSecond: number;
+  /** One vCPU never halts. */
+  readonly busy?: true;
 }
 
 export const noLoad: Load = { kind: 'status', dirtyBytesPerSecond: 0 };
@@ -131,7 +133,8 @@ export class Client {
   private send(kind: Request['kind'], key: number): number {
     const id = ++this.lastId;
     const seenClock = this.newest?.clock ?? 0n;
-    const request = { id, kind, key, seenClock, pages: Math.floor(this.pages), sweep: this.sweep };
+    const busy = this.load.busy === true;
+    const request = { id, kind, key, seenClock, pages: Math.floor(this.pages), sweep: this.sweep, busy };
     const sentMs = monotonicMs();
     for (const exchange of this.options.send(encodeRequest(request)))
       exchange

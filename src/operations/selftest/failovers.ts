@@ -24,11 +24,13 @@ export async function failEachHost(vm: RunningVm, load: Load): Promise<void> {
     audited += await checks.during('audit', () => audit(vm, node));
     output.say(`${node}: killing the test VM's primary`);
     await checks.during('failover', async () => {
-      // The audit repairs what it finds, so the backups must get ordinary checkpoints again.
-      await sample(client, load);
+      // The audit repairs what it finds, so the backups must get ordinary checkpoints again. Those of a busy guest
+      // come well after its replies, so a reply that leaves too early is still uncovered at the kill.
+      await sample(client, { ...load, busy: true });
       await makePrimary(vm, node);
       seen.failovers.push(await killPrimary(vm, node));
     });
+    client.setLoad(load);
     await examineGuest(client, before, checks);
     await checks.during('failover', () => bringBack(vm, node));
   }

@@ -25,6 +25,7 @@ export interface Request {
   readonly key: number;
   readonly pages: number;
   readonly sweep: number;
+  readonly busy: boolean;
 }
 
 export interface Reply {
@@ -39,7 +40,7 @@ export interface Reply {
   readonly values: readonly number[];
 }
 
-export function encodeRequest({ id, kind, seenClock, key, pages, sweep }: Request): Buffer {
+export function encodeRequest({ id, kind, seenClock, key, pages, sweep, busy }: Request): Buffer {
   const bytes = Buffer.alloc(32);
   bytes.writeUInt32LE(id, 0);
   bytes.writeUInt32LE(kinds.indexOf(kind), 4);
@@ -47,6 +48,7 @@ export function encodeRequest({ id, kind, seenClock, key, pages, sweep }: Reques
   bytes.writeUInt32LE(key, 16);
   bytes.writeUInt32LE(pages, 20);
   bytes.writeUInt32LE(sweep, 24);
+  bytes.writeUInt32LE(Number(busy), 28);
   return bytes;
 }
 
