@@ -1,18 +1,21 @@
 /* The Multiboot header, the entries of the vCPUs, and handlers that count interrupts. */
         .globl  _start, apic, memory, start_page, trampoline, trampoline_end, on_nmi
         .set    apic, 0xfee00000
-        .set    memory, 64 << 20
+        .set    memory, 8 << 20
         .set    start_page, 0x8000
         .set    APIC_ID, apic + 0x20
         .set    END_OF_INTERRUPT, apic + 0xb0
         .set    CR0_PROTECTED_WITH_CACHES, 0x11
+        .set    MULTIBOOT_UPPER_KIB, 8
         .set    CR4_SSE, 0x200
         /* The stack of vCPU n is block n + 1 of 64 KiB. */
         .set    STACK_BITS, 16
 
         .section .init, "ax"
         .long   0x1badb002, 0, -0x1badb002
-_start: lgdt    table
+_start: movl    MULTIBOOT_UPPER_KIB(%ebx), %eax
+        movl    %eax, upper_kib
+        lgdt    table
         ljmp    $8, $protected
 
         /* The other vCPUs begin in a copy of this at start_page. */

@@ -5,16 +5,22 @@
 #include "pattern.h"
 
 // The stride is odd, so it reaches every page.
-enum { kPageWords = 1024, kWorkerPages = 16384, kStridePages = 67 };
+enum { kPageWords = 1024, kPageKib = 4, kStridePages = 67 };
 
 // From start.S.
-extern uint32_t memory[kWorkers][kWorkerPages][kPageWords];
+extern uint32_t memory[][kPageWords];
+uint32_t upper_kib;
 
 static volatile uint32_t ordered_writes, ordered_sweep, ordered_busy;
 static volatile uint32_t writes[kWorkers], sweeps[kWorkers];
 
+// The memory above the first MiB, rounded down to a power of two, is half of the VM's.
+static uint32_t WorkerPages(void) {
+  return (1U << (31 - __builtin_clz(upper_kib))) / kPageKib / kWorkers;
+}
+
 static uint32_t* PageOf(int worker, uint32_t write) {
-  return memory[worker][write * kStridePages % kWorkerPages];
+  return memory[worker * WorkerPages() + write * kStridePages % WorkerPages()];
 }
 
 static uint32_t SeedOf(int worker, uint32_t write) { return write * kWorkers + worker + 1; }
@@ -55,7 +61,7 @@ void WakeWorkers(void) {
 
 static void WritePages(int worker) {
   for (uint32_t write = writes[worker]; write < ordered_writes; ++write) {
-    if (write >= kWorkerPages) CheckPage(worker, write - kWorkerPages);
+    if (write >= WorkerPages()) CheckPage(worker, write - WorkerPages());
     FillPattern(PageOf(worker, write), kPageWords, SeedOf(worker, write));
     CountWrite(worker);
   }
@@ -66,7 +72,7 @@ void Work(int worker) {
   while (worker == 0 && ordered_busy) WritePages(worker);
   const uint32_t sweep = ordered_sweep;
   if (sweep == sweeps[worker]) return;
-  for (uint32_t age = 1; age <= kWorkerPages && age <= writes[worker]; ++age)
+  for (uint32_t age = 1; age <= WorkerPages() && age <= writes[worker]; ++age)
     CheckPage(worker, writes[worker] - age);
   sweeps[worker] = sweep;
 }

@@ -616,9 +616,8 @@ export const defaultBounds = {
   selftestLimitMaxMs: 3_600_000,
   /** So long after the time limit, a host removes the test VM by itself. */
   selftestExpiryMs: 120_000,
-  /** Memory that a host must have available. */
-  selftestReplicaMiB: 768,
-  selftestWitnessMiB: 256,
+  /** Memory that a host must have available for each replica, beside its guest's. */
+  selftestDaemonMiB: 256,
   pollMs: 50,
   statusWatchMs: 1_000,
   progressMs: 2_000,

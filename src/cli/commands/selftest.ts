@@ -1,7 +1,7 @@
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
-import { parseBytes, parseCount } from '../../lib/typed-values.js';
+import { parseBytes, parseCount, parseMemory } from '../../lib/typed-values.js';
 import { runSelftest } from '../../operations/selftest/selftest.js';
 import type { Command, Options } from '../command.js';
 import { clusterOptions, describeMachine, machineOptions } from '../new-cluster.js';
@@ -27,6 +27,12 @@ export const selftest: Command = {
     accelerator: machineOptions.accelerator,
     'cpu-model': machineOptions['cpu-model'],
     qemu: machineOptions.qemu,
+    memory: {
+      type: 'string',
+      choices: ['32M', '256M', '1G'],
+      fallback: '256M',
+      help: "the test VM's memory, half of which it rewrites",
+    },
     'dirty-rate': {
       type: 'string',
       value: 'SIZE',
@@ -37,7 +43,7 @@ export const selftest: Command = {
     settings: {
       type: 'string',
       value: 'FILE',
-      help: 'JSON with the sections timing, timeouts, poll, log, tcp or verbs of a falcon.json',
+      help: 'a part of a falcon.json: timing, timeouts, poll, log, tcp, verbs, and the time limits of guard',
     },
     json: { type: 'boolean', help: 'print a report to attach to a bug' },
   },
@@ -47,7 +53,7 @@ export const selftest: Command = {
       witnesses: options.all('witness'),
       fabric: options.value('fabric'),
       autoAccelerator: options.value('accelerator') === 'auto',
-      vm: describeMachine(options),
+      vm: { ...describeMachine(options), memoryMiB: parseMemory(options.needed('memory')) },
       settings: options.value('settings'),
       dirtyBytesPerSecond: dirtyRateOf(options),
       limitMs: limitOf(options),

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 
 import type { NodeConfig } from '../../api/config.js';
 import type { ClusterPlace } from '../../api/lifecycle.js';
+import { qemuVmOf } from '../../api/vm-shape.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { Platform } from '../../hosts/selftest/platform.js';
 import type { Relayed } from '../../hosts/selftest/relay.js';
@@ -45,9 +46,11 @@ export class Agents {
   open(limitMs: number): Promise<TestedHost[]> {
     const { cluster } = this.place.config;
     const directory = hasMachines(this.place) ? null : this.place.directory;
+    // A resync may stage all of it once more.
+    const guestMiB = 2 * qemuVmOf(this.place.config).memoryMiB;
     const open = async ({ session, nodes }: Agent): Promise<TestedHost> => {
       const memoryMiB = nodes.reduce(
-        (sum, { vm }) => sum + (vm ? bounds.selftestReplicaMiB : bounds.selftestWitnessMiB),
+        (sum, { vm }) => sum + bounds.selftestDaemonMiB + (vm ? guestMiB : 0),
         0,
       );
       try {

@@ -3,7 +3,6 @@ import { FalconError } from '../../lib/errors.js';
 
 export const guestLimits = {
   cpus: 4,
-  memoryMiB: 256,
   diskMiB: 128,
   keys: 2 ** 18,
   keysPerRead: 256,

@@ -7,6 +7,7 @@ import { z } from 'zod';
 import { readConfigJson } from '../../api/cluster.js';
 import { clusterSizes, configSchema } from '../../api/config.js';
 import type { ClusterConfig } from '../../api/config.js';
+import { guardSchema } from '../../api/guard-config.js';
 import { newHardware } from '../../api/hardware-config.js';
 import { parse } from '../../api/schema.js';
 import { testVm } from '../../hosts/selftest/test-vm.js';
@@ -26,10 +27,13 @@ export interface TestSetup extends Pick<ClusterSpec, 'machines' | 'fabric' | 'au
 
 /** None of them names a file, a program or a host. */
 const { timing, timeouts, poll, log, tcp, verbs } = configSchema.shape;
-const settingsSchema = z.strictObject({ timing, timeouts, poll, log, tcp, verbs });
+const guard = guardSchema
+  .pick({ hangMs: true, volumeHangMs: true, logSlowMs: true, silentMs: true })
+  .optional();
+const settingsSchema = z.strictObject({ timing, timeouts, poll, log, tcp, verbs, guard });
 
 /** Errors: USAGE, CONFIG_UNREADABLE, CONFIG_INVALID. */
-function readSettings(path: string): { readonly verbs?: object } {
+function readSettings(path: string): { readonly verbs?: object; readonly guard?: object } {
   try {
     const given = readConfigJson(dirname(path), basename(path));
     parse(settingsSchema, given);
@@ -72,19 +76,22 @@ export function testSpecOf({
     unchecked: false,
     holdsAddress: true,
     // The test VM's networks do not join the hosts, so the probe would find them cut.
-    settings: { ...given, verbs: { followAddress: true, ...given.verbs }, guard: { lanProbe: false } },
+    settings: {
+      ...given,
+      verbs: { followAddress: true, ...given.verbs },
+      guard: { ...given.guard, lanProbe: false },
+    },
   };
 }
 
 /** Surveys the hosts. Errors: those of describeCluster. */
 export function describeTestVm(spec: ClusterSpec, more: object, output: Output): Promise<ClusterConfig> {
-  const { cpus, memoryMiB, diskMiB } = guestLimits;
+  const { cpus, diskMiB } = guestLimits;
   const vm = {
     ...more,
     ...testVm,
     kind: 'qemu',
     cpus,
-    memoryMiB,
     disks: [{ name: 'disk0', sizeMiB: diskMiB }],
     hardware: newHardware('kernel'),
     ready: 'started',

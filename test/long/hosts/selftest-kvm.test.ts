@@ -12,7 +12,7 @@ import { qemuBinary } from '../../qemu/lab.js';
 import { runBed } from '../../softroce/bed.js';
 import { failuresOf, selftestCommand } from '../../support/selftest.js';
 
-const slow = 3;
+const slow = 4;
 const limitSeconds = 700 * slow;
 const timeoutMs = 1000 * (limitSeconds + 10);
 t.setTimeout(timeoutMs + 60_000);
@@ -22,12 +22,14 @@ const defaults = parseConfig({
   cluster: 'bed-00000000',
   nodes: [{ name: 'h1', address: '10.77.0.1' }],
 });
-const settings = JSON.stringify({ ...bedSettings(defaults), guard: undefined });
+// An audited checkpoint reads all memory, which takes the bed seconds.
+const guard = { hangMs: 30_000, logSlowMs: 20_000, silentMs: 30_000 };
+const settings = JSON.stringify({ ...bedSettings(defaults), guard });
 const command = [
   ...['sh', '-c', 'echo "$SETTINGS" >/tmp/settings.json && exec "$@" --settings /tmp/settings.json', 'sh'],
   ...selftestCommand,
   ...['--fabric', 'verbs', '--accelerator', 'kvm', '--cpu-model', 'Nehalem'],
-  ...['--qemu', qemuBinary(), '--dirty-rate', '16M', '--json'],
+  ...['--qemu', qemuBinary(), '--memory', '32M', '--dirty-rate', '16M', '--json'],
 ];
 const bed = [
   ...['--kvm', '--slow', String(slow), '--limit', String(limitSeconds)],

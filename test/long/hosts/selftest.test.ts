@@ -75,15 +75,15 @@ await t.test('missed pages fail it', options, async (t) => {
   await run.reaches('h1: auditing');
   const ram = await ramFileOf(run, 'h1');
   // No dirty log sees this write, and the guest does not use the page.
-  const writer = setInterval(() => overwrite(ram, 48 * mebibyte, Buffer.from(String(Date.now()))), 10);
+  const writer = setInterval(() => overwrite(ram, 192 * mebibyte, Buffer.from(String(Date.now()))), 10);
   await run.reaches('h1: killing').finally(() => clearInterval(writer));
   // As if these writes had never reached the backups. The guest rewrites at most one of the two pages before the failover.
   for (const node of ['h2', 'h3']) {
-    for (const MiB of [64, 96]) overwrite(await ramFileOf(run, node), MiB * mebibyte, Buffer.alloc(4096));
+    for (const MiB of [8, 40]) overwrite(await ramFileOf(run, node), MiB * mebibyte, Buffer.alloc(4096));
     overwrite(join(directoryOf(run), node, 'disks/disk0.raw'), 0, Buffer.alloc(4096));
   }
   t.matchOnly(failuresOf(await run.report()), {
-    audit: /h1 missed RAM page 0x3000$/,
+    audit: /h1 missed RAM page 0xc000$/,
     memory: /pages with wrong contents/,
     disk: /sectors with wrong contents/,
   });
