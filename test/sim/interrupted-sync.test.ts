@@ -6,8 +6,6 @@ import { guestRuns, sessionsOf } from './engine.js';
 import type { SimNode } from './world.js';
 
 const patienceMs = 6000;
-/** The target then stands first, and is elected just within the 400 ms that a simulated session waits for progress. */
-const stallMs = 330;
 const seeds = { dies: 5, 'hands over': 5, 'dies while the next stalls': 3 };
 
 for (const [ending, count] of Object.entries(seeds)) {
@@ -29,9 +27,8 @@ for (const [ending, count] of Object.entries(seeds)) {
       if (ending === 'hands over') void source.engine!.transfer(next.id);
       else world.kill(source, true);
       if (ending === 'dies while the next stalls') {
-        const { nowNs } = world;
         world.setFaults(next, { eventLoopHangs: true });
-        await until(() => world.nowNs > nowNs + stallMs * 1e6);
+        t.ok(await until(() => target.engine!.core.status.phase === 'asking'), 'the target stands first');
         world.setFaults(next, { eventLoopHangs: false });
         const isElected = (): boolean =>
           world.trace.some((line) => line.includes(` ${target.id} role primary`));
