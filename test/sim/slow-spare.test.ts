@@ -23,8 +23,8 @@ class Service {
   private readonly asked = new Map<number, string>();
   private writes = 0;
 
-  constructor(t: Test) {
-    this.life = new Life(t, Number(process.env['SEED'] ?? 1), 'compared', 'active');
+  constructor(t: Test, seed = Number(process.env['SEED'] ?? 1)) {
+    this.life = new Life(t, seed, 'compared', 'active');
     this.life.stepOwnClients = () => this.takeReplies();
   }
 
@@ -126,8 +126,8 @@ void t.test('output does not wait for its resync', async (t) => {
   t.equal(transfer.records.filter(({ peer }) => peer === spare.id).length, 2, 'by that resync');
 });
 
-void t.test('a planted fault is caught: it returns before it has caught up', async (t) => {
-  const service = new Service(t);
+async function returnTooSoon(t: Test, seed: number): Promise<void> {
+  const service = new Service(t, seed);
   const spare = await service.start();
   const takeOut = exchange(
     NativePlane.prototype,
@@ -142,8 +142,15 @@ void t.test('a planted fault is caught: it returns before it has caught up', asy
         };
       },
   );
-  t.teardown(takeOut);
   // Its guest takes no input either, which the checker goes by.
   const stall = (on: boolean): void => service.life.world.setFaults(spare, { hypervisorHangs: on });
-  await t.rejects(service.stutter(stall, 40), /a copy counted before it was one/);
+  await service.stutter(stall, 40).finally(takeOut);
+}
+
+void t.test('a planted fault is caught: it returns before it has caught up', async (t) => {
+  // It does harm only if the backup is behind at that moment, as in about half of the seeds.
+  const trySeeds = async (): Promise<void> => {
+    for (let seed = 1; seed <= 10; seed++) await returnTooSoon(t, seed);
+  };
+  await t.rejects(trySeeds(), /a copy counted before it was one/);
 });
