@@ -111,6 +111,45 @@ TEST(thirty_thousand_connections_are_served_and_none_is_reset) {
   CHECK(counters.evicted_idle + counters.refused_full + counters.ends_proposed == 0);
 }
 
+// Admits `count` SYNs, `apart` from each other, before the first is delivered. Then each client
+// completes its handshake. Returns how many connections the table has reset.
+uint64_t ResetsInBurst(Replica& primary, uint16_t count, Nanoseconds apart) {
+  std::vector<Bytes> log(count);
+  for (primary.port = 1; primary.port <= count; ++primary.port) {
+    primary.now += apart;
+    const Bytes syn = primary.Client(0, 0, kTcpSyn);
+    CHECK(primary.Admit(syn, &log[primary.port - 1]) == Admission::kPropose);
+  }
+  for (const Bytes& syn : log) primary.Deliver(syn);
+  for (primary.port = 1; primary.port <= count; ++primary.port) {
+    primary.SynAck();
+    Bytes ack;
+    if (primary.Admit(primary.Client(1, 7001, kTcpAck), &ack) == Admission::kPropose)
+      primary.Deliver(ack);
+  }
+  const FlowCounters counters = primary.table->counters();
+  return counters.evicted_half_open + counters.refused_full + counters.ends_proposed;
+}
+
+TEST(an_abandoned_handshake_makes_no_room_for_a_whole_burst) {
+  Replica primary(7000, FlowRole::kPrimary, Covered());
+  primary.Deliver(primary.Client(0, 0, kTcpSyn));
+  primary.now += 5 * kSecond;
+  CHECK(ResetsInBurst(primary, 4000, 0) == 1);  // the abandoned one
+}
+
+TEST(syns_that_wait_long_for_delivery_still_count) {
+  Replica primary(7000, FlowRole::kPrimary, Covered());
+  CHECK(ResetsInBurst(primary, 4000, 2 * kMillisecond) == 0);
+}
+
+TEST(a_burst_that_fills_the_table_loses_no_connection) {
+  FlowOptions options = Covered();
+  options.max_flows = options.max_half_open;
+  Replica primary(7000, FlowRole::kPrimary, options);
+  CHECK(ResetsInBurst(primary, 4000, 0) == 0);
+}
+
 TEST(a_flood_of_syns_costs_no_client_its_options) {
   Pair pair(Covered());
   for (pair.primary.port = 1; pair.primary.port < 2000; ++pair.primary.port) REQUIRE(pair.Syn());

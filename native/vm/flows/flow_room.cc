@@ -38,6 +38,9 @@ std::optional<FlowSources::Place> FlowEngine::CrowdBefore(const Address& client,
 // connections.
 bool FlowEngine::MakeRoomFor(Frame frame, const Packet& packet, Flow* flow, Nanoseconds now) {
   if (flow->has_room || live() < options_.max_flows) return true;
+  // Its SYN would have passed a full table. Pending SYNs are counted approximately, so a few flows
+  // take spare slots.
+  if (MayPass(packet.destination_port)) return true;
   const auto crowd = CrowdBefore(packet.source, now);
   Flow* idle = nullptr;
   if (crowd.has_value()) {
@@ -89,8 +92,10 @@ void FlowEngine::RefuseClient(Frame frame, const Packet& packet) {
 
 bool FlowEngine::HasHandshakeRoom(size_t most, Nanoseconds now) {
   const Flow* oldest = index_.Oldest(FlowIndex::kHalfOpen);
-  if (oldest != nullptr && now - oldest->last_heard >= kHandshakeGrace) return true;
-  return index_.count(FlowIndex::kHalfOpen) + pending_.count(now) < most;
+  const size_t opening = index_.count(FlowIndex::kHalfOpen) + pending_.count(now);
+  // An old handshake is evicted only when a SYN is delivered, so a whole burst may count on it.
+  const bool has_old = oldest != nullptr && now - oldest->last_heard >= kHandshakeGrace;
+  return opening < (has_old ? most + options_.max_half_open / 8 + 1 : most);
 }
 
 void FlowEngine::AnswerWithCookie(Frame frame, const Packet& packet, Nanoseconds now) {

@@ -40,7 +40,7 @@ class PendingSyns {
     if (count_ > 0 && now >= count_again_) {
       count_again_ = now + kSecond;
       count_ = static_cast<size_t>(std::ranges::count_if(
-          entries(), [now](const Entry& e) { return e.used && now - e.since <= kSecond; }));
+          entries(), [now](const Entry& e) { return e.used && now - e.since <= kMaxAge; }));
     }
     return count_;
   }
