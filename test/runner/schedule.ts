@@ -9,8 +9,11 @@ const simulated = /^sim\//;
 const backgroundNiceness = 13;
 /** These are short, and often wait for a timer or a disk. */
 const light = /^(unit|scenario)\//;
-/** The slowest kinds begin first, so that short files fill the cores at the end. */
-const order = [wide, /^(kvm|native|golden)\//, /^(e2e|daemon)\//, /^qemu\//, /^unit\//, /^/];
+/**
+ * The slowest kinds begin first, so that short files fill the cores at the end. The transcripts run one command at a
+ * time, and would get a fraction of a core beside the guests of a wide file.
+ */
+const order = [wide, /^(kvm|native)\//, /^(e2e|daemon)\//, /^(golden|qemu)\//, /^unit\//, /^/];
 
 function inOrder(names: readonly string[]): string[] {
   const rank = (name: string): number => order.findIndex((kind) => kind.test(name));
