@@ -4,12 +4,15 @@
  * full rate. Traffic that the data plane handles by itself is no event, unless its output is held for long.
  * In a lull (lull.ts) the rests are longer still.
  */
+import { isSlow } from '../backups/lag.js';
 import type { Milliseconds } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 import type { PlaneProgress } from '../ports/data-plane.js';
 import { Lull } from './lull.js';
 
-type Activity = Pick<PlaneProgress, 'heldSince'>;
+interface Activity extends Pick<PlaneProgress, 'heldSince'>, Partial<Pick<PlaneProgress, 'lagMs'>> {
+  readonly stream?: Pick<PlaneProgress['stream'], 'fed'>;
+}
 
 export interface Deadlines extends Activity {
   /** When this replica would stand for election; null: it waits for no heartbeat. */
@@ -59,9 +62,11 @@ export class IdlePace {
     return now <= this.restsUntil + bounds.restSlackMs;
   }
 
-  isIdle(now: Milliseconds, { heldSince }: Activity): boolean {
+  isIdle(now: Milliseconds, { heldSince, stream, lagMs = [] }: Activity): boolean {
     this.activeAt ??= now;
-    const waits = heldSince !== null && now - heldSince >= bounds.streamLateMs;
+    // Large epochs hold output for longer, and there is nothing to decide until a backup is slow.
+    const streams = (stream?.fed ?? 0) !== 0 && !lagMs.some(isSlow);
+    const waits = now - (heldSince ?? now) >= (streams ? this.reportIntervalMs : bounds.streamLateMs);
     return !waits && now - this.activeAt >= bounds.idleAfterMs;
   }
 

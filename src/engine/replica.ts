@@ -270,7 +270,8 @@ export class ReplicaEngine {
     this.step({ type: 'tick', now, slept });
     this.handover.tick(now, this.core.status.view, this.primary);
     const { leaseMs } = this.detection.waits;
-    pace.rest(now, { heldSince: progress.heldSince, electionAt: this.core.electionAt, leaseMs, starved });
+    const { heldSince, stream, lagMs } = progress;
+    pace.rest(now, { heldSince, stream, lagMs, electionAt: this.core.electionAt, leaseMs, starved });
   }
 
   /** Asks for a leadership transfer and waits for its outcome. */

@@ -63,6 +63,15 @@ void t.test('a rest ends at the election timeout, and there is none while output
   t.end();
 });
 
+void t.test('output that waits for a large epoch ends no rest, unless a backup is slow', (t) => {
+  const pace = idlePace(t);
+  const stream = { fed: 0b10 };
+  t.equal(restOf(pace, 1000, { heldSince: 950, stream, lagMs: [0, 0, 0] }), 40);
+  t.equal(restOf(pace, 1000, { heldSince: 950, stream, lagMs: [0, 0, 25] }), 5);
+  t.equal(restOf(pace, 1000, { heldSince: 900, stream, lagMs: [0, 0, 0] }), 5);
+  t.end();
+});
+
 void t.test('an event cuts a rest short, once', (t) => {
   const pace = idlePace(t);
   let wakes = 0;
