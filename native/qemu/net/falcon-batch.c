@@ -117,9 +117,12 @@ bool falcon_batch_holds(FalconPort *port, const struct iovec *iov, int iovcnt)
         batch->refused = false;
         return false;
     }
-    now = get_clock();
     exchange = exchange_of_output(port, iov, iovcnt);
-    if (!exchange || !note_output(batch, exchange, now)) {
+    if (!exchange) {
+        return false;
+    }
+    now = get_clock();
+    if (!note_output(batch, exchange, now)) {
         return false;
     }
     if (batch->suspended_for) {
