@@ -171,7 +171,7 @@ export const remedies: Readonly<Record<ErrorCode, string>> = {
   VERIFY_ABANDONED: 'Run `falcon verify` again when no resync or failover is in progress.',
   VERIFY_REFUSED: 'It needs a primary and a backup with a ready guest. The detail names what is missing.',
   VERSION_MISMATCH:
-    '[Upgrade](../operating/install.md#upgrades) through a release that both sides support, or stop the cluster, upgrade all hosts and start it.',
+    '[Upgrade](../operating/upgrade.md) through a release that both sides support, or stop the cluster, upgrade all hosts and start it.',
   VM_LINK: "Check that `vm.qemu` is the QEMU of this release, and read `qemu.log` in the node's directory.",
   WAL_FAILED: `Repair the log's disk, then run \`falcon up --node\`. ${replace}`,
   WAL_FOREIGN: "Put this node's own directory back, or replace the member with `falcon member replace`.",

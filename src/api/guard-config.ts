@@ -88,7 +88,7 @@ export const guardSchema = z.strictObject({
     .nullable()
     .default(null)
     .describe(
-      'The absolute path and the arguments of a program to run for [events](../concepts/protection.md#events-and-alerts).',
+      'The absolute path and the arguments of a program to run for [events](../operating/monitoring.md#notifications).',
     ),
   service: serviceSchema.prefault({}).describe('An active probe of the service.'),
 });

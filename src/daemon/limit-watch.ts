@@ -1,4 +1,4 @@
-/** Journals it when the guest meets a limit that plain QEMU does not have (docs/concepts/differences.md). */
+/** Journals it when the guest meets a limit that plain QEMU does not have (docs/concepts/limits.md). */
 import { bounds } from '../lib/bounds.js';
 import type { Entry } from './recorder.js';
 
