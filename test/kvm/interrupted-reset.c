@@ -2,6 +2,7 @@
 // KVM consumes entries without protecting their pages. In turn it counts all entries, or too few.
 #define _GNU_SOURCE  // NOLINT(bugprone-reserved-identifier): glibc reads it
 #include <linux/kvm.h>
+#include <signal.h>
 #include <stddef.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
@@ -40,8 +41,12 @@ int ioctl(int fd, unsigned int request, void* argument) {
   static unsigned resets;
   struct kvm_dirty_gfn* last = request == KVM_RESET_DIRTY_RINGS ? SpoilEntries() : NULL;
   if (last == NULL) return (int)syscall(SYS_ioctl, fd, request, argument);
-  if (++resets % 3 != 0) {
-    usleep(1000);
+  if (++resets % 4 != 0) {
+    if (resets % 4 == 3) {
+      kill(getpid(), SIGCONT);  // the stop has ended before the thread slept
+    } else {
+      usleep(1000);
+    }
     return (int)syscall(SYS_ioctl, fd, request, argument);
   }
   last->flags = 0;

@@ -129,7 +129,7 @@ const slots: Case = async (t, { peer, checkpoints }) => {
 
 async function expectLoggedSweeps(primary: SmpPrimary): Promise<void> {
   await primary.order(1, 'sweep');
-  for (let i = 0; i < 4; i++) {
+  for (let i = 0; i < 6; i++) {
     await primary.advances('sweeps');
     await primary.checkpoint();
   }

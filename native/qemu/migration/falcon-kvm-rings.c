@@ -96,7 +96,25 @@ static long count_sleeps(void)
     return usage.ru_nvcsw;
 }
 
-/* SIGSTOP, a debugger and the freezer cannot be blocked, but show as a sleep. */
+static sigset_t continued;
+
+/* Every thread inherits this.  The signal still continues the process. */
+static void __attribute__((constructor)) keep_sigcont_pending(void)
+{
+    sigemptyset(&continued);
+    sigaddset(&continued, SIGCONT);
+    pthread_sigmask(SIG_BLOCK, &continued, NULL);
+}
+
+static bool was_continued(void)
+{
+    return sigtimedwait(&continued, NULL, &(struct timespec) {}) == SIGCONT;
+}
+
+/*
+ * SIGSTOP, a debugger and the freezer cannot be blocked, but show as a sleep.
+ * A stop that ends before this thread sleeps shows as SIGCONT.
+ */
 bool falcon_rings_reset(uint64_t entries)
 {
     sigset_t all, before;
@@ -113,7 +131,7 @@ bool falcon_rings_reset(uint64_t entries)
 
         done += MAX(ret, 0);
     }
-    whole = attempts == 1 && count_sleeps() == sleeps;
+    whole = !was_continued() && attempts == 1 && count_sleeps() == sleeps;
     pthread_sigmask(SIG_SETMASK, &before, NULL);
     assert(done == entries);
     if (!whole) {
