@@ -45,6 +45,8 @@ find_package(PkgConfig REQUIRED)
 # Hashes of output chains and of pages; pages that are sent packed.
 pkg_check_modules(sodium REQUIRED IMPORTED_TARGET libsodium)
 pkg_check_modules(lz4 REQUIRED IMPORTED_TARGET liblz4)
+# AES-GCM for the tcp fabric.
+find_library(aes_library IPSec_MB REQUIRED)
 
 file(GLOB_RECURSE core_sources CONFIGURE_DEPENDS native/os/*.cc native/fabric/*.cc native/log/*.cc native/vm/*.cc native/pages/*.cc native/plane/*.cc)
 
@@ -67,7 +69,7 @@ if(verbs_include AND verbs_library)
 endif()
 target_include_directories(falcon_core PUBLIC native)
 target_compile_options(falcon_core PRIVATE -Wall -Wextra -Wconversion -Wshadow -Werror)
-target_link_libraries(falcon_core PUBLIC Threads::Threads PkgConfig::sodium PkgConfig::lz4)
+target_link_libraries(falcon_core PUBLIC Threads::Threads PkgConfig::sodium PkgConfig::lz4 ${aes_library})
 # operator delete(void*, size_t) frees large blocks in pieces (native/os/unmap.h).
 target_link_options(falcon_core PUBLIC LINKER:--wrap=_ZdlPvm)
 if(FALCON_SANITIZE)

@@ -1,12 +1,13 @@
 // Seals or opens the records of one direction of a tcp stream. A record's number is its nonce.
 #pragma once
 
-#include <sodium/crypto_aead_aes256gcm.h>
+#include <intel-ipsec-mb.h>
 
 #include <array>
 #include <cstddef>
 #include <cstdint>
 #include <span>
+#include <vector>
 
 namespace falcon {
 
@@ -31,12 +32,15 @@ class TcpCipher {
   [[nodiscard]] bool Open(uint64_t number, std::span<std::byte> record, size_t clear) const;
 
  private:
-  [[nodiscard]] const crypto_aead_aes256gcm_state* AesFor(uint64_t number) const;
+  // The library's header leaves the alignment to a macro of its own build.
+  struct alignas(64) AesKey : gcm_key_data {};
 
+  [[nodiscard]] const AesKey* AesFor(uint64_t number) const;
+
+  std::vector<AesKey> aes_ = std::vector<AesKey>(2);
   TcpSuite suite_ = TcpSuite::kChaCha20Poly1305;
   TcpKey key_{};
   uint64_t aes_keys_ = 0;  // derived so far; the last two are kept
-  std::array<crypto_aead_aes256gcm_state, 2> aes_{};
 };
 
 }  // namespace falcon

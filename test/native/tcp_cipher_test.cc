@@ -1,6 +1,7 @@
 // The ciphers of the tcp fabric, and how the two ends of a stream agree on one.
 #include "fabric/tcp_cipher.h"
 
+#include <sodium/crypto_aead_aes256gcm.h>
 #include <sodium/crypto_aead_chacha20poly1305.h>
 #include <sodium/crypto_kdf.h>
 
@@ -63,6 +64,20 @@ TEST(a_record_opens_only_unchanged_and_in_its_place) {
         CHECK(!At(suite, 5).Open(5, record, clear));
       }
     }
+  }
+}
+
+// Protocol 12 uses libsodium's AES.
+TEST(libsodium_opens_records_of_every_length) {
+  const TcpSuite suite = FastestTcpSuite();
+  TcpKey key = kKey;
+  if (suite == kAes) crypto_kdf_derive_from_key(key.data(), key.size(), 0, "FLONAES1", kKey.data());
+  const TcpCipher cipher = At(suite, 5);
+  for (size_t bytes = 0; bytes < 70'000; bytes += 1 + bytes / 64) {
+    Bytes record(kClear + bytes + TcpCipher::kTagBytes, std::byte{7});
+    cipher.Seal(5, record, kClear);
+    REQUIRE(OpensWithKey(suite, record, key, 0, 5));
+    REQUIRE(cipher.Open(5, record, kClear));
   }
 }
 
