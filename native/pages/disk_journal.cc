@@ -17,7 +17,7 @@ namespace {
 
 constexpr uint64_t kMagic = 0x314a4c46;            // "FLJ1"
 constexpr uint64_t kMagicWithRanges = 0x324a4c46;  // "FLJ2"
-constexpr size_t kRunBytes = 256 * kPageBytes;
+constexpr size_t kRunPages = 256;
 constexpr size_t kSyncBytes = size_t{16} << 20;  // between two fsyncs
 // The disk works on so many bytes or seeks while the next are prepared.
 constexpr size_t kWriteBackBytes = size_t{2} << 20;
@@ -25,20 +25,35 @@ constexpr size_t kWriteBackRuns = 256;
 // Freeing blocks is slow on some file systems, so it counts as progress in such steps.
 constexpr size_t kZeroPages = (size_t{64} << 20) / kPageBytes;
 
+// The pages at these positions of the batch, in one piece.
+std::span<const std::byte> Gather(const DiskBatch& batch, std::span<const size_t> positions,
+                                  std::vector<std::byte>* scratch) {
+  const std::span contents(batch.contents);
+  const auto is_gap = [](size_t one, size_t next) { return next != one + 1; };
+  if (std::ranges::adjacent_find(positions, is_gap) == positions.end())
+    return contents.subspan(positions[0] * kPageBytes, positions.size() * kPageBytes);
+  scratch->clear();
+  for (const size_t position : positions) {
+    const auto page = contents.subspan(position * kPageBytes, kPageBytes);
+    scratch->insert(scratch->end(), page.begin(), page.end());
+  }
+  return *scratch;
+}
+
 // `order`: positions in the batch, by ascending page. `first`: the number of the image's page 0.
 Status WriteRuns(const DiskBatch& batch, std::span<const size_t> order, size_t first,
                  DiskImage* image, std::atomic<uint64_t>* syncs) {
-  std::vector<std::byte> run;
+  std::vector<std::byte> gathered;
   size_t runs = 0;
   size_t bytes = 0;
   for (size_t at = 0; at < order.size();) {
     const uint64_t start = batch.pages[order[at]];
-    run.clear();
-    while (at < order.size() && run.size() < kRunBytes &&
-           batch.pages[order[at]] == start + run.size() / kPageBytes) {
-      const auto page = std::span(batch.contents).subspan(order[at++] * kPageBytes, kPageBytes);
-      run.insert(run.end(), page.begin(), page.end());
-    }
+    size_t count = 1;
+    while (at + count < order.size() && count < kRunPages &&
+           batch.pages[order[at + count]] == start + count)
+      ++count;
+    const auto run = Gather(batch, order.subspan(at, count), &gathered);
+    at += count;
     if (Status s = image->Write(start - first, run); !s.ok()) return s;
     bytes += run.size();
     const bool forces = bytes >= kSyncBytes || at == order.size();

@@ -106,6 +106,8 @@ extern "C" ssize_t pwrite(int fd, const void* bytes, size_t count, off_t at) {
 }
 extern "C" int fdatasync(int fd) { return Fails("fsync", fd) ? -1 : 0; }
 
+std::vector<std::byte> PageOf(int fill) { return {kPageBytes, static_cast<std::byte>(fill)}; }
+
 TEST(each_step_is_durable_before_the_next_begins) {
   Host host;
   REQUIRE(host.Open().ok());
@@ -142,9 +144,9 @@ TEST(epochs_of_one_batch_take_effect_in_their_order) {
   session.disks = {{host.root + "/a", "", kDiskBytes}, {host.root + "/b", "", kDiskBytes}};
   session.journal_path = host.root + "/journal";
   falcon::StandbyDisks disks(session, 100, &aside);
-  for (const uint64_t page : {9, 10, 11, 12}) std::memset(disks.Place(page, 1), 1, kPageBytes);
+  for (const uint64_t page : {9, 10, 11, 12}) disks.Write(page, PageOf(1).data(), 1);
   disks.Zero(std::vector<falcon::PageRun>{{10, 2}}, 1);
-  std::memset(disks.Place(11, 1), 2, kPageBytes);
+  disks.Write(11, PageOf(2).data(), 1);
   while (!disks.closed()) REQUIRE(disks.Poll(true, true, 1).ok());
   const std::string images = host.images();
   const auto at = [&](size_t page) { return images[page * kPageBytes]; };
@@ -180,8 +182,7 @@ falcon::StandbyDisks StandbyWithEpoch(const Host& host, falcon::Aside* aside, ui
   disks.Expect(GoldenBatch().pages.size(), 1);
   if (epoch != 0) disks.Flush(epoch);
   int fill = 0;
-  for (const uint64_t page : GoldenBatch().pages)
-    std::memset(disks.Place(page, 1), ++fill, kPageBytes);
+  for (const uint64_t page : GoldenBatch().pages) disks.Write(page, PageOf(++fill).data(), 1);
   return disks;
 }
 
@@ -232,7 +233,7 @@ TEST(a_standby_slows_the_guest_to_the_rate_of_its_disks) {
   falcon::Aside aside{false};
   falcon::StandbyDisks disks = StandbyWithEpoch(host, &aside, 0);
   const auto start_batch = [&](falcon::Nanoseconds now) {
-    for (uint64_t page = 400; !disks.full(); ++page) std::memset(disks.Place(page, now), 1, 1);
+    for (uint64_t page = 400; !disks.full(); ++page) disks.Write(page, PageOf(1).data(), now);
     CHECK(disks.Poll(false, true, now).ok());
   };
   start_batch(100 * kPage);

@@ -26,7 +26,7 @@ Standby::Standby(const StreamParts& parts, const TransferOptions& session, Op si
       shape_{session.ram_bytes / kPageBytes, session.pages()},
       state_path_(session.state_path),
       memory_(std::move(memory)),
-      disks_(session, parts.port->checkpoints().size().budget / 4 + 1, aside) {
+      disks_(session, parts.port->checkpoints().size().budget / 2 + 1, aside) {
   ReadFrom(since);
   parts.history->Begin(shape_);
 }
@@ -200,7 +200,7 @@ void Standby::Apply(Nanoseconds now) {
     if (GuestShape::IsDevice(change.page)) {
       change.ApplyTo(devices_.data() + GuestShape::DeviceIndex(change.page) * kPageBytes);
     } else if (shape_.IsDisk(change.page)) {
-      change.ApplyTo(disks_.Place(change.page - shape_.ram_pages, now));
+      disks_.Write(change.page - shape_.ram_pages, change.blocks, now);
     }
     history.Written(change.page, epoch_.header.number);
   }

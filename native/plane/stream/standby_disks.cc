@@ -62,7 +62,7 @@ void StandbyDisks::BeginBatch(Nanoseconds now) {
   batch_->pages.clear();
   batch_->contents.clear();
   batch_->zeroed.clear();
-  batch_->contents.reserve(4 * batch_pages_ * kPageBytes);
+  batch_->contents.reserve(2 * batch_pages_ * kPageBytes);
   batch_since_ = now;
 }
 
@@ -77,14 +77,15 @@ void StandbyDisks::Zero(std::span<const PageRun> ranges, Nanoseconds now) {
   batch_->zeroed.insert(batch_->zeroed.end(), ranges.begin(), ranges.end());
 }
 
-std::byte* StandbyDisks::Place(uint64_t page, Nanoseconds now) {
+void StandbyDisks::Write(uint64_t page, const std::byte* content, Nanoseconds now) {
   BeginBatch(now);
   const auto [place, added] = places_.try_emplace(page, batch_->pages.size());
   if (added) {
     batch_->pages.push_back(page);
-    batch_->contents.resize(batch_->pages.size() * kPageBytes);
+    batch_->contents.insert(batch_->contents.end(), content, content + kPageBytes);
+  } else {
+    std::memcpy(batch_->contents.data() + place->second * kPageBytes, content, kPageBytes);
   }
-  return batch_->contents.data() + place->second * kPageBytes;
 }
 
 Status StandbyDisks::Poll(bool closing, bool urgent, Nanoseconds now) {

@@ -22,8 +22,8 @@ class StandbyDisks {
   Nanoseconds Expect(size_t pages, Nanoseconds now);
   // This epoch is volatile until all pages that were expected so far are durable.
   void Flush(uint64_t epoch);
-  // Where the content of a page goes, counted through all disks. Valid until the next call.
-  [[nodiscard]] std::byte* Place(uint64_t page, Nanoseconds now);
+  // A whole page, counted through all disks.
+  void Write(uint64_t page, const std::byte* content, Nanoseconds now);
   // Ascending ranges, counted likewise.
   void Zero(std::span<const PageRun> ranges, Nanoseconds now);
   // Only between two epochs. With `closing` all is written, and the images are left to others.
