@@ -118,11 +118,11 @@ struct PeerLink {
   RecordRingWriter mail_out;
   RecordRingReader mail_in;
   std::vector<std::byte> mail_buffer;  // incoming
-  // outgoing mail is copied here until it is sent
   // Bytes of mail that were read since the last words. A reply to each report would wake its
   // sender.
   static constexpr size_t kUnreportedMailMost = 192;
   size_t unreported_mail = 0;
+  // outgoing mail is copied here until it is sent
   static constexpr size_t kMailSlots = 32;
   std::array<std::vector<std::byte>, kMailSlots> mail_slots;
   std::array<uint64_t, kMailSlots> mail_ticket{};
