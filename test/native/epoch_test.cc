@@ -63,6 +63,32 @@ TEST(a_backup_that_applies_every_epoch_equals_the_source) {
   }
 }
 
+// The encoder has sent all pages. A resync then gives a backup other contents, and the guest writes
+// the first ones again. Returns how many pages differ on the backup after the next epoch.
+size_t WrongPagesAfterResync(bool forgets) {
+  PageEncoder encoder(1, kShape.ram_pages, SIZE_MAX);  // digests stand for all pages but one
+  const Bytes content(kPageBytes, std::byte{1});
+  const auto encode_all = [&] {
+    Bytes bytes(sizeof(EpochHeader));
+    for (uint64_t page = 0; page < kShape.ram_pages; ++page)
+      AppendPages(encoder, std::array{page}, content.data(), kShape, &bytes);
+    return bytes;
+  };
+  encode_all();
+  std::vector backup(kShape.ram_pages, Bytes(kPageBytes, std::byte{2}));
+  if (forgets) encoder.Forget();
+  Bytes bytes = encode_all();
+  ParsedEpoch parsed;
+  CHECK(Parses(&bytes, &parsed));
+  for (const auto& change : parsed.changes) change.ApplyTo(backup[change.page].data());
+  return backup.size() - static_cast<size_t>(std::ranges::count(backup, content));
+}
+
+TEST(planted_digests_from_before_a_resync_leave_a_backup_wrong) {
+  CHECK(WrongPagesAfterResync(false) == kShape.ram_pages);
+  CHECK(WrongPagesAfterResync(true) == 0);
+}
+
 TEST(a_crew_encodes_the_same_bytes_as_one_thread) {
   constexpr falcon::GuestShape kLarge{900, 1000};
   falcon::Random random(2);
