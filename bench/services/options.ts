@@ -137,7 +137,7 @@ export function parseOptions(env: Environment): Options {
     machines: selectMachines(env, selected),
     replications: selectReplications(env),
     runs,
-    plainRuns: integer(env, 'PLAIN', against === null ? runs : Math.min(runs, 1), 0, runs),
+    plainRuns: integer(env, 'PLAIN', runs, 0, runs),
     kills,
     lans: choices(env, 'LANS', ['flood', 'learn']),
     against,
