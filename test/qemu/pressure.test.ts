@@ -52,7 +52,7 @@ void t.test(
   'a guest without buffers stops the deliver ring, whose head waits for the NIC',
   { skip },
   async (t) => {
-    const { peer, nic } = await start(makeLab(t), 8);
+    const { peer, machine, nic } = await start(makeLab(t), 8);
     const frames: Buffer[] = [];
     let pushed = await peer.pushMany(0, 600, SIZE);
     t.ok(pushed > 300 && pushed < 400, `the ring has taken ${pushed}`);
@@ -67,6 +67,12 @@ void t.test(
     checkNumbered(t, frames, { first: 0, count: 600, size: SIZE });
     const { head, tail } = await peer.state('deliver');
     t.equal(head, tail, 'all is consumed');
+
+    // Those frames allow a pause of the tap, which a burst that is not delivered begins. It must end by itself.
+    await machine.execute('stop');
+    t.equal(await peer.injectMany(0, 2000, SIZE), 2000);
+    await machine.execute('cont');
+    await takeNumbered(t, peer, 'ingress', { first: 0, count: 2000, size: SIZE });
   },
 );
 

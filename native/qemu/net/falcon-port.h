@@ -30,11 +30,19 @@ typedef struct FalconBatch {
     FalconExchange exchanges[256]; /* by a hash of the connection */
 } FalconBatch;
 
+typedef struct FalconOverload {
+    bool read_nothing;      /* no frame has followed falcon_ingress_ready() */
+    int surplus;            /* frames read and not taken, since that was so */
+    unsigned int taken;     /* by the NIC */
+    int64_t allowance_ns;   /* for pauses */
+    int64_t paused_at;
+    QEMUTimer *pause;       /* pending while the tap is paused */
+} FalconOverload;
+
 struct FalconPort {
     NetClientState *nc;
     FalconTapPoll *tap_poll;
-    QEMUTimer *tap_pause;
-    uint64_t delivered_since_pause;
+    FalconOverload overload;
     FalconConnection conn;
     FalconRingEnd ingress;
     FalconRingEnd deliver;

@@ -47,9 +47,13 @@
 
 /* As many frames per callback as tap_send() moves, for the same reason. */
 #define FALCON_BURST_FRAMES 50
-/* See falcon_pause_tap().  A tap's queue holds 2 ms of 500,000 frames/s. */
-#define FALCON_TAP_PAUSE_MS 2
-#define FALCON_TAP_PAUSE_FRAMES 64
+/* See falcon_tap_pauses() */
+#define FALCON_SURPLUS_MAX 1024
+#define FALCON_SURPLUS_STEP 64
+#define FALCON_SURPLUS_SHARE 16
+#define FALCON_PAUSE_FRAME_NS (40 * SCALE_US)
+#define FALCON_PAUSE_MIN_NS (2 * SCALE_MS)
+#define FALCON_PAUSE_MAX_NS (16 * SCALE_MS)
 #define FALCON_EXIT_LIMIT_S 3
 
 QEMU_BUILD_BUG_ON(FALCON_FRAME_MAX_BYTES < NET_BUFSIZE);
@@ -110,30 +114,55 @@ void falcon_arm(uint32_t *waiting)
 static void falcon_update_tap(FalconPort *port)
 {
     port->tap_poll(port->nc, port->running && !port->ingress_blocked &&
-                             !timer_pending(port->tap_pause));
+                             !timer_pending(port->overload.pause));
 }
 
 static void falcon_resume_tap(void *opaque)
 {
     FalconPort *port = opaque;
 
-    timer_del(port->tap_pause);
+    timer_del(port->overload.pause);
+    port->overload.allowance_ns -= MIN(get_clock() - port->overload.paused_at,
+                                       port->overload.allowance_ns);
     falcon_update_tap(port);
 }
 
 /*
- * The NIC has no buffers.  Under overload, reading frames that falcond will
- * drop would keep the big QEMU lock from the guest that refills them.  The
- * pauses of a slow guest are too rare to overflow the tap, so there falcond
- * still chooses what to drop.
+ * Under overload, reading frames that falcond will drop takes CPU time and the
+ * big QEMU lock from the guest.  So a tap that never runs empty is read only a
+ * little faster than the NIC takes frames, and the kernel drops the rest.
+ *
+ * Each frame that the NIC takes allows some time of pause.  A slow guest thus
+ * pauses its tap rarely, and there falcond still chooses what to drop.
  */
-static void falcon_pause_tap(FalconPort *port)
+static bool falcon_tap_pauses(FalconPort *port)
 {
-    if (port->delivered_since_pause >= FALCON_TAP_PAUSE_FRAMES) {
-        port->delivered_since_pause = 0;
-        timer_mod(port->tap_pause, qemu_clock_get_ns(QEMU_CLOCK_REALTIME) +
-                                   FALCON_TAP_PAUSE_MS * SCALE_MS);
-        falcon_update_tap(port);
+    FalconOverload *overload = &port->overload;
+
+    if (overload->read_nothing) {
+        overload->surplus = 0;
+    }
+    if (overload->surplus < FALCON_SURPLUS_MAX ||
+        overload->allowance_ns < FALCON_PAUSE_MIN_NS) {
+        return false;
+    }
+    overload->paused_at = get_clock();
+    timer_mod(overload->pause, overload->paused_at + overload->allowance_ns);
+    falcon_update_tap(port);
+    return true;
+}
+
+static void falcon_nic_took_frame(FalconPort *port)
+{
+    FalconOverload *overload = &port->overload;
+    int reads = ++overload->taken % FALCON_SURPLUS_SHARE ? 1 : 2;
+
+    overload->surplus = MAX(overload->surplus - reads, 0);
+    overload->allowance_ns = MIN(overload->allowance_ns + FALCON_PAUSE_FRAME_NS,
+                                 FALCON_PAUSE_MAX_NS);
+    if (timer_pending(overload->pause) &&
+        overload->surplus <= FALCON_SURPLUS_MAX - FALCON_SURPLUS_STEP) {
+        falcon_resume_tap(port);
     }
 }
 
@@ -147,7 +176,7 @@ static bool falcon_ingress_has_room(FalconPort *port)
     return result == FALCON_RING_DONE;
 }
 
-bool falcon_ingress_ready(FalconPort *port)
+static bool falcon_ingress_can_take(FalconPort *port)
 {
     uint32_t *waiting = &port->ingress.shared->producer_waiting;
 
@@ -168,10 +197,22 @@ bool falcon_ingress_ready(FalconPort *port)
     return false;
 }
 
+bool falcon_ingress_ready(FalconPort *port)
+{
+    if (!falcon_ingress_can_take(port) || falcon_tap_pauses(port)) {
+        return false;
+    }
+    port->overload.read_nothing = true;
+    return true;
+}
+
 void falcon_ingress(FalconPort *port, const uint8_t *buf, size_t size)
 {
     struct iovec iov = { .iov_base = (void *)buf, .iov_len = size };
 
+    port->overload.read_nothing = false;
+    port->overload.surplus = MIN(port->overload.surplus + 1,
+                                 FALCON_SURPLUS_MAX);
     /* The caller has looked for room, and room only grows. */
     if (falcon_ring_produce(&port->ingress, &iov, 1, size) !=
         FALCON_RING_DONE) {
@@ -186,7 +227,7 @@ static void falcon_ingress_retry(FalconPort *port)
     if (!port->ingress_blocked || !port->running) {
         return;
     }
-    if (falcon_ingress_ready(port)) {
+    if (falcon_ingress_can_take(port)) {
         port->ingress_blocked = false;
         falcon_update_tap(port);
     }
@@ -197,7 +238,7 @@ static void falcon_ingress_retry(FalconPort *port)
 static void falcon_delivered(FalconPort *port)
 {
     falcon_ring_consume(&port->deliver);
-    port->delivered_since_pause++;
+    falcon_nic_took_frame(port);
     falcon_wake_soon(port, &port->deliver,
                      &port->deliver.shared->producer_waiting);
 }
@@ -214,9 +255,6 @@ static void falcon_deliver_completed(NetClientState *nc, ssize_t len)
 
     assert(port && port->deliver_blocked);
     port->deliver_blocked = false;
-    if (timer_pending(port->tap_pause)) {
-        falcon_resume_tap(port);
-    }
     if (len > 0) {
         falcon_delivered(port);
     }
@@ -235,6 +273,7 @@ static size_t falcon_deliver_merge(FalconPort *port)
            falcon_ring_peek_next(&port->deliver, port->scratch, &size) ==
            FALCON_RING_DONE && falcon_gro_add(&gro, port->scratch, size)) {
         falcon_ring_include_next(&port->deliver, size);
+        falcon_nic_took_frame(port);
     }
     return falcon_gro_end(&gro, &port->hdr);
 }
@@ -301,7 +340,6 @@ static void falcon_deliver(void *opaque)
         if (falcon_send_to_nic(port) == 0) {
             trace_falcon_deliver_blocked(port->nc->name, port->deliver.frames);
             port->deliver_blocked = true;
-            falcon_pause_tap(port);
             return;
         }
         falcon_delivered(port);
@@ -409,7 +447,8 @@ FalconPort *falcon_attach(NetClientState *nc, const char *path, bool offloads,
      */
     port->deliver_bh = aio_bh_new(iohandler_get_aio_context(), falcon_deliver,
                                   port);
-    port->tap_pause = timer_new_ns(QEMU_CLOCK_REALTIME, falcon_resume_tap, port);
+    port->overload.pause = timer_new_ns(QEMU_CLOCK_REALTIME, falcon_resume_tap,
+                                        port);
     falcon_batch_init(port);
     falcon_clock_watch();
     falcon_freeze_init();
@@ -437,7 +476,7 @@ static void falcon_let_go(FalconPort *port)
     qemu_del_vm_change_state_handler(port->vm_state);
     qemu_bh_delete(port->deliver_bh);
     timer_free(port->batch.timer);
-    timer_free(port->tap_pause);
+    timer_free(port->overload.pause);
     QLIST_REMOVE(port, next);
     if (port->conn.staging.capacity) {
         falcon_checkpoint_detach();
