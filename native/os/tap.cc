@@ -5,6 +5,7 @@
 #include <net/if.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
+#include <sys/utsname.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -30,6 +31,12 @@ Status OpenTap(const std::string& name, bool gso, UniqueFd* tap) {
     return {"TAP_OPEN", ErrnoText("attach to tap " + name, errno)};
   *tap = std::move(fd);
   return Ok();
+}
+
+// A probe with TUNSETOFFLOAD could let a large frame into the tap's queue.
+bool TapsSegmentUdp() {
+  utsname system{};
+  return uname(&system) == 0 && strverscmp(system.release, "6.2") >= 0;
 }
 
 Status RaiseMtu(const std::string& name, int bytes) {

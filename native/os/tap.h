@@ -12,7 +12,7 @@ namespace falcon {
 // struct virtio_net_hdr, whose own header is no valid C++.
 struct GsoHeader {
   static constexpr uint8_t kNeedsChecksum = 1;
-  static constexpr uint8_t kTcp4 = 1, kTcp6 = 4;
+  static constexpr uint8_t kTcp4 = 1, kTcp6 = 4, kUdp = 5;
 
   uint8_t flags = 0;
   uint8_t type = 0;
@@ -26,6 +26,9 @@ struct GsoHeader {
 // Ethernet frames, not blocking. With `gso` a GsoHeader precedes each frame; those that are read
 // are still wire-sized and have their checksums. Errors: TAP_OPEN.
 Status OpenTap(const std::string& name, bool gso, UniqueFd* tap);
+
+// Whether taps take GsoHeader::kUdp, as they do since Linux 6.2.
+[[nodiscard]] bool TapsSegmentUdp();
 
 // The tap carries packets of so many bytes at least. Errors: TAP_OPEN.
 Status RaiseMtu(const std::string& name, int bytes);

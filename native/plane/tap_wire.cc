@@ -24,17 +24,35 @@ bool TapWire::Write(Frame frame) {
     return WriteLarge(frame, mss) && wrote;
   }
   if (!merges_) return WriteNow(frame);
-  if (run_.Add(frame)) return true;
+  if (AddToRun(frame)) return true;
   const bool wrote = WriteRun();
-  return (run_.Add(frame) || WriteNow(frame)) && wrote;
+  return (AddToRun(frame) || WriteNow(frame)) && wrote;
 }
 
 bool TapWire::EndBurst(bool send) {
   merges_ = false;
-  return send ? WriteRun() : run_.Take().frame.empty();
+  return send ? WriteRun() : run_.Take().frame.empty() && datagrams_.Take().frame.empty();
+}
+
+bool TapWire::AddToRun(Frame frame) {
+  return (datagrams_.empty() && run_.Add(frame)) ||
+         (merges_datagrams_ && run_.empty() && datagrams_.Add(frame));
+}
+
+bool TapWire::WriteDatagrams() {
+  const auto [frame, payload_bytes, udp_at] = datagrams_.Take();
+  if (payload_bytes == 0) return WriteNow(frame);
+  const size_t at = udp_at - (CardOf(frame) == 0 ? 0 : kCardTagBytes);
+  return WriteNow(frame, {.flags = GsoHeader::kNeedsChecksum,
+                          .type = GsoHeader::kUdp,
+                          .header_bytes = static_cast<uint16_t>(at + kUdpHeaderBytes),
+                          .segment_bytes = static_cast<uint16_t>(payload_bytes),
+                          .checksum_start = static_cast<uint16_t>(at),
+                          .checksum_offset = DatagramRun::kChecksumOffset});
 }
 
 bool TapWire::WriteRun() {
+  if (!datagrams_.empty()) return WriteDatagrams();
   const auto [frame, mss] = run_.Take();
   if (mss == 0) return frame.empty() || WriteNow(frame);
   return WriteLarge(frame, mss);

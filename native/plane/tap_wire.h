@@ -6,6 +6,7 @@
 #include "os/tap.h"
 #include "os/unique_fd.h"
 #include "plane/plane_types.h"
+#include "vm/packet/datagram_run.h"
 #include "vm/packet/segment_run.h"
 
 namespace falcon {
@@ -21,7 +22,9 @@ class TapWire final : public WireSink {
   Frame Read() override;
 
  private:
+  bool AddToRun(Frame frame);
   bool WriteRun();
+  bool WriteDatagrams();
   bool WriteLarge(Frame frame, size_t mss);
   // `payload` continues the frame.
   bool WriteNow(Frame frame, GsoHeader header = {}, Frame payload = {});
@@ -29,7 +32,10 @@ class TapWire final : public WireSink {
   const std::vector<UniqueFd>* taps_;
   size_t header_bytes_;
   bool merges_ = false;
+  bool merges_datagrams_ = TapsSegmentUdp();
+  // At most one of them has frames.
   SegmentRun run_;
+  DatagramRun datagrams_;
   size_t next_ = 0;
   std::vector<std::byte> read_, tagged_, headers_;
 };

@@ -4,6 +4,7 @@
 
 #include <linux/sockios.h>
 #include <net/if.h>
+#include <netinet/in.h>
 #include <poll.h>
 #include <sched.h>
 #include <sys/ioctl.h>
@@ -55,14 +56,16 @@ class Lan {
     CHECK(wire.EndBurst(true));
   }
 
-  // The next TCP frames that reach the client, or with `vm` the NICs.
+  // The next TCP and UDP frames that reach the client, or with `vm` the NICs.
   Frames Receive(size_t count, bool vm = false) {
     Frames frames;
     pollfd tap{(vm ? taps_ : client_)[0].get(), POLLIN, 0};
     while (frames.size() < count) {
       const Frame frame = (vm ? wire : client_wire).Read();
       if (frame.empty() && poll(&tap, 1, 10'000) != 1) break;
-      if (ParseFrame(frame).kind == PacketKind::kTcp && CardOf(frame) == 0)
+      const Packet packet = ParseFrame(frame);
+      if ((packet.kind == PacketKind::kTcp || UdpHeaderAt(frame, packet) != 0) &&
+          CardOf(frame) == 0)
         frames.emplace_back(frame.begin(), frame.end());
     }
     return frames;
@@ -206,10 +209,68 @@ TEST(what_gso_would_change_is_not_merged) {
   }
 }
 
+// A segment turned into a datagram, whose payload begins with the rest of the TCP header.
+Bytes Datagram(size_t index, const Say& say = {}, size_t bytes = 101) {
+  Bytes frame = Segment(index, say, bytes);
+  const Packet packet = ParseFrame(frame);
+  const auto length = static_cast<uint16_t>(frame.size() - packet.tcp_at);
+  frame[packet.link_bytes + (say.v6 ? 6 : 9)] = std::byte{IPPROTO_UDP};
+  Store32(frame, packet.tcp_at + 4, uint32_t{length} << 16);
+  const Frame from_addresses = Frame(frame).subspan(packet.tcp_at - (say.v6 ? 32 : 8));
+  const uint16_t sum = FoldSum(SumBytes(from_addresses) + htons(IPPROTO_UDP) + htons(length));
+  Store16(frame, packet.tcp_at + DatagramRun::kChecksumOffset, ~ntohs(sum));
+  return WithId(frame, index - 2);
+}
+
+TEST(datagrams_of_one_flow_take_one_write_for_64_or_for_64_kib) {
+  for (const Say& say : {Say{}, Say{.v6 = true}, Say{.vlan_tags = 1}}) {
+    for (const size_t bytes : {size_t{101}, kMss}) {
+      Lan lan;
+      if (Lan::missing()) return;
+      Frames frames;
+      for (size_t index = 0; index < 80; ++index) frames.push_back(Datagram(index, say, bytes));
+      lan.Burst(frames);
+      CHECK(lan.Receive(frames.size()) == frames);
+      CHECK(Lan::Writes() == (TapsSegmentUdp() ? 2 : frames.size()));
+    }
+  }
+}
+
+TEST(merged_datagrams_without_a_checksum_get_a_right_one) {
+  Lan lan;
+  if (Lan::missing()) return;
+  const Frames summed = {Datagram(0), Datagram(1)};
+  Frames frames = summed;
+  for (Bytes& frame : frames)
+    Store16(frame, UdpHeaderAt(frame, ParseFrame(frame)) + DatagramRun::kChecksumOffset, 0);
+  lan.Burst(frames);
+  CHECK(lan.Receive(2) == (TapsSegmentUdp() ? summed : frames));
+}
+
+TEST(other_datagrams_leave_one_by_one_and_in_order) {
+  Bytes damaged = Datagram(1);
+  damaged.back() ^= std::byte{1};
+  Lan lan;
+  if (Lan::missing()) return;
+  for (const Frames& frames : std::vector<Frames>{
+           {Datagram(0), damaged, Datagram(2)},
+           {Datagram(0), Datagram(2)},
+           {Datagram(0), Datagram(1, {.client_port = 1})},
+           {Datagram(0), Datagram(1, {}, 102)},
+           {Datagram(0), Segment(0), Datagram(1), Segment(1)},
+       }) {
+    const uint64_t before = Lan::Writes();
+    lan.Burst(frames);
+    CHECK(lan.Receive(frames.size()) == frames);
+    CHECK(Lan::Writes() - before == frames.size());
+  }
+}
+
 TEST(another_nic_s_segments_leave_by_its_tap) {
   Lan lan;
   if (Lan::missing()) return;
-  const Frames frames = Response(5);
+  Frames frames = Response(5);
+  frames.insert(frames.end(), {Datagram(0), Datagram(1)});
   Frames tagged;
   for (const Bytes& frame : frames) {
     Bytes& into = tagged.emplace_back(frame.size() + kCardTagBytes);
@@ -217,7 +278,7 @@ TEST(another_nic_s_segments_leave_by_its_tap) {
   }
   lan.Burst(tagged);
   CHECK(lan.Receive(frames.size()) == frames);
-  CHECK(Lan::Writes("vm1") == 1);
+  CHECK(Lan::Writes("vm1") == (TapsSegmentUdp() ? 2 : 3));
 }
 
 TEST(kept_segments_are_dropped_without_a_lease) {
@@ -228,6 +289,11 @@ TEST(kept_segments_are_dropped_without_a_lease) {
   CHECK(!lan.wire.EndBurst(false));
   lan.Burst({});
   CHECK(Lan::Writes() == 0);
+  lan.wire.BeginBurst();
+  CHECK(lan.wire.Write(Datagram(0)));
+  CHECK(lan.wire.EndBurst(false) != TapsSegmentUdp());
+  lan.Burst({});
+  CHECK(Lan::Writes() == (TapsSegmentUdp() ? 0 : 1));
 }
 
 TEST(nothing_is_kept_outside_a_burst) {

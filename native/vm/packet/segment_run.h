@@ -23,6 +23,7 @@ class SegmentRun {
   [[nodiscard]] bool Add(Frame frame);
   // Ends the run. The frame is valid until the next Add.
   [[nodiscard]] Merged Take();
+  [[nodiscard]] bool empty() const { return segments_ == 0; }
 
  private:
   [[nodiscard]] bool Continues(Frame frame, const Packet& packet) const;
