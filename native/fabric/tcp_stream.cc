@@ -5,7 +5,7 @@
 
 #include "fabric/shared_copy.h"
 #include "os/check.h"
-#include "os/crew.h"
+#include "os/worker_pool.h"
 
 namespace falcon {
 namespace {
@@ -19,7 +19,7 @@ uint32_t LengthAt(const std::byte* head) {
 // A helper's wake-up pays off from two full records on.
 template <typename Work>
 void ForEachRecord(size_t records, size_t bytes, const Work& work) {
-  if (bytes >= 2 * TcpStream::kMaxBytes) return Crew::Share(records, work);
+  if (bytes >= 2 * TcpStream::kMaxBytes) return WorkerPool::ParallelFor(records, work);
   for (size_t record = 0; record < records; ++record) work(record);
 }
 

@@ -6,7 +6,7 @@
 #include "fabric/shared_copy.h"
 #include "os/check.h"
 #include "os/crc32c.h"
-#include "os/crew.h"
+#include "os/worker_pool.h"
 
 namespace falcon {
 namespace {
@@ -198,7 +198,7 @@ size_t RecordRingReader::NextRunInto(std::span<std::byte> into) {
     bytes += header.length;
     ahead.position_ = header.position + RecordBytes(header.length);
   }
-  Crew::ForEach(count, bytes, [&](size_t index) {
+  WorkerPool::ForEach(count, bytes, [&](size_t index) {
     Found& one = run[index];
     CopyPayload(one.header, one.copy);
     one.whole = Crc32c(one.copy) == one.header.payload_tag;

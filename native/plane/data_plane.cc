@@ -189,7 +189,7 @@ int DataPlane::PollOnce(Nanoseconds now) {
   const Nanoseconds defer = gate_.idle() ? kIdleDefer : kDefer;
   replication_.Defer(port_.MayDeferLog() ? defer : 0, now);
   if (leading() && port_.commit() != nullptr)
-    done += replication_.SendDeferred(port_.commit()->AwaitedByReceipts());
+    done += replication_.SendDeferred(port_.commit()->AwaitedByAcks());
   if (leading()) done += replication_.FeedPeers(false);
   done += sessions_.Poll(now);
   sessions_.LetLeave();

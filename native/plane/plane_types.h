@@ -172,8 +172,8 @@ struct StreamTotals {
   Nanoseconds pause = 0;
 };
 
-// Active backups that output has left without (plane/output/arrears.h), as bits: they can still
-// catch up; the rule has them again, and they cover all that has left.
+// Active backups that output has left without (plane/output/output_backlog.h), as bits: they can
+// still catch up; the rule has them again, and they cover all that has left.
 struct FollowersSnapshot {
   uint32_t fed = 0, current = 0;
 };
@@ -241,7 +241,7 @@ struct PlaneSnapshot {
   uint32_t held_differing = 0;
   uint64_t held_rule = 0;                      // the last OutputRule, which that goes by
   std::array<Nanoseconds, kMaxMembers> lag{};  // as src/backups/lag.ts defines it
-  FollowersSnapshot arrears;
+  FollowersSnapshot backlog;
   std::array<uint64_t, HeldOutput::kWaits> held_waits{};
   Nanoseconds held_waited = 0;
   CommitTimes commit_times;

@@ -10,10 +10,10 @@
 #include "fabric/shm.h"
 #include "fabric/tcp.h"
 #include "os/check.h"
-#include "os/crew.h"
 #include "os/realtime.h"
 #include "os/tap.h"
 #include "os/threads.h"
+#include "os/worker_pool.h"
 #include "plane/spin_policy.h"
 #include "plane/tap_wire.h"
 
@@ -303,7 +303,7 @@ void Reactor::Publish(Nanoseconds now) {
 void Reactor::Run() {
   NameThread("falcon-reactor");
   if (options_.realtime) MakeRealtime(RealtimePriority::kDataPath);
-  const Crew crew(Crew::DefaultHelpers(), options_.realtime);
+  const WorkerPool pool(WorkerPool::DefaultWorkers(), options_.realtime);
   SpinPolicy spins;
   Nanoseconds idle_since = 0;
   Nanoseconds next_vm_look = 0;

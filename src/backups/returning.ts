@@ -40,7 +40,7 @@ function stepOfPassive(peer: NodeId, backup: Returning, need: Need, facts: Backu
 }
 
 function stepOfActive(peer: NodeId, backup: Returning, need: Need, facts: BackupsFacts): Step {
-  const { fed, current } = facts.progress.arrears;
+  const { fed, current } = facts.progress.backlog;
   const { since, at } = backup.loaded;
   if (!mayCatchUp(peer, facts)) return 'abort';
   if (!need.current) return null;

@@ -73,7 +73,7 @@ export interface BackupsFacts {
   readonly durable: readonly NodeId[];
   readonly progress: Pick<
     PlaneProgress,
-    'gate' | 'heldSince' | 'heldRule' | 'lagMs' | 'heldDiffering' | 'arrears' | 'stream'
+    'gate' | 'heldSince' | 'heldRule' | 'lagMs' | 'heldDiffering' | 'backlog' | 'stream'
   >;
   readonly peers: readonly PeerFacts[];
   /** Members that were heard from within the election timeout. */

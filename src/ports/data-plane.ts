@@ -389,7 +389,7 @@ export interface PlaneProgress {
   /** As bits: the backups of the rule whose output differs. */
   readonly heldDiffering: number;
   /** What `stream` tells of passive backups, for active ones that output has left without. It goes by `heldRule` too. */
-  readonly arrears: Followers;
+  readonly backlog: Followers;
   /** Of the service that is watched: since when this guest owes an answer and has said nothing on any connection; null: it does not. */
   readonly askedSince: number | null;
   /** Since when it was asked for connections, and has taken none; null: it takes them. */

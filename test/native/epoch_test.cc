@@ -9,8 +9,8 @@
 
 #include "append_pages.h"
 #include "check.h"
-#include "os/crew.h"
 #include "os/random.h"
+#include "os/worker_pool.h"
 #include "plane/stream/epoch_history.h"
 #include "plane/stream/epoch_memory.h"
 
@@ -89,10 +89,10 @@ TEST(planted_digests_from_before_a_resync_leave_a_backup_wrong) {
   CHECK(WrongPagesAfterResync(true) == 0);
 }
 
-TEST(a_crew_encodes_the_same_bytes_as_one_thread) {
+TEST(a_pool_encodes_the_same_bytes_as_one_thread) {
   constexpr falcon::GuestShape kLarge{900, 1000};
   falcon::Random random(2);
-  const falcon::Crew crew(3, false);
+  const falcon::WorkerPool pool(3, false);
   PageEncoder shared(601, kLarge.ram_pages, SIZE_MAX);  // pages of one call evict each other
   PageEncoder alone(601, kLarge.ram_pages, SIZE_MAX);
   std::vector<uint64_t> pages(kLarge.pages);

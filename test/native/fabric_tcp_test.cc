@@ -26,7 +26,7 @@
 #include "fabric_conformance.h"
 #include "fabric_tcp_bed.h"
 #include "os/clock.h"
-#include "os/crew.h"
+#include "os/worker_pool.h"
 #include "wait_until.h"
 
 namespace {
@@ -371,8 +371,8 @@ TEST(a_forged_record_ends_its_batch) {
   }
 }
 
-TEST(a_crew_seals_and_opens_bulk_data) {
-  const falcon::Crew crew(3, false);
+TEST(a_pool_seals_and_opens_bulk_data) {
+  const falcon::WorkerPool pool(3, false);
   const auto a = MakeMember(0);
   const auto b = MakeMember(1);
   REQUIRE(a != nullptr);

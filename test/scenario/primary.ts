@@ -190,7 +190,7 @@ export class Primary {
       plan,
       sessions,
     };
-    const progress = { gate: 'open', ...held, stream, arrears: masks } as const;
+    const progress = { gate: 'open', ...held, stream, backlog: masks } as const;
     this.step({ type: 'tick', now: ++this.now, ...facts, progress });
   }
 

@@ -137,8 +137,8 @@ async function returnTooSoon(t: Test, seed: number): Promise<void> {
         const real = progress.call(this);
         return {
           ...real,
-          lagMs: real.arrears.fed === 0 ? real.lagMs : [],
-          arrears: { ...real.arrears, current: real.arrears.fed },
+          lagMs: real.backlog.fed === 0 ? real.lagMs : [],
+          backlog: { ...real.backlog, current: real.backlog.fed },
         };
       },
   );

@@ -59,7 +59,7 @@ class Bench {
       heldRule: 0,
       lagMs: [],
       heldDiffering: 0,
-      arrears: { fed: 0, current: 0 },
+      backlog: { fed: 0, current: 0 },
       askedSince: null,
       refusesSince: null,
       forced: true,

@@ -13,9 +13,9 @@ namespace {
 
 constexpr int kFramesPerRound = 128;
 constexpr int kMarksPerRound = 1024;
-constexpr size_t kReceiptBytesMost = 1 << 20;
-// A receipt waits so long for a backup that may have stalled. Then a commit releases it.
-constexpr Nanoseconds kReceiptPatience = 4 * kMillisecond;
+constexpr size_t kAckBytesMost = 1 << 20;
+// An ACK waits so long for a backup that may have stalled. Then a commit releases it.
+constexpr Nanoseconds kAckTimeout = 4 * kMillisecond;
 // A frame without a flow that other guests have not produced after so long, they will not produce.
 // A guest that asks somebody outside picks its own ports and numbers for that.
 constexpr Nanoseconds kUnlikely = 50 * kMillisecond;
@@ -25,7 +25,7 @@ constexpr Nanoseconds kUnlikely = 50 * kMillisecond;
 OutputCommit::OutputCommit(Parts parts)
     : parts_(std::move(parts)),
       held_(parts_.options->held_bytes),
-      receipts_(std::min(parts_.options->held_bytes, kReceiptBytesMost)),
+      acks_(std::min(parts_.options->held_bytes, kAckBytesMost)),
       comparison_(parts_.options->members + parts_.options->spare_members, parts_.flows->slots()) {}
 
 void OutputCommit::SetRule(OutputRule rule) {
@@ -40,46 +40,47 @@ void OutputCommit::SetRule(OutputRule rule) {
     const Relied* before = Find(one.peer);
     if (one.covered == Relied::kAtCapture && before != nullptr && before->since == one.since)
       one.covered = before->covered;
-    if (arrears_[one.peer].since() != one.since) arrears_[one.peer].GiveUp();
+    if (backlogs_[one.peer].since() != one.since) backlogs_[one.peer].Invalidate();
   }
   for (const Relied& one : std::exchange(rule_, std::move(rule)).relied) {
-    if (!ReliesOn(one.peer) && arrears_[one.peer].since() != one.since) BeginArrears(one);
+    if (!ReliesOn(one.peer) && backlogs_[one.peer].since() != one.since) BeginBacklog(one);
   }
   may_release_ = true;
 }
 
-void OutputCommit::BeginArrears(const Relied& one) {
-  Arrears& arrears = arrears_[one.peer];
-  arrears = Arrears(one.since, one.since == captured_op_ ? captured_ : one.covered);
-  if (one.covered == Relied::kAtCapture) arrears.GiveUp();
+void OutputCommit::BeginBacklog(const Relied& one) {
+  OutputBacklog& backlog = backlogs_[one.peer];
+  backlog = OutputBacklog(one.since, one.since == captured_op_ ? captured_ : one.covered);
+  if (one.covered == Relied::kAtCapture) backlog.Invalidate();
 }
 
-void OutputCommit::NoteArrears(const HeldOutput::Waiting& one) {
+void OutputCommit::NoteBacklog(const HeldOutput::Waiting& one) {
   for (PeerId peer = 0; peer < kMaxMembers; ++peer) {
-    Arrears& arrears = arrears_[peer];
-    if (!arrears.payable() || one.number <= arrears.covered()) continue;
-    if (comparison_.HasSaid(peer, arrears.since(), one.place)) {
+    OutputBacklog& backlog = backlogs_[peer];
+    if (!backlog.valid() || one.number <= backlog.covered()) continue;
+    if (comparison_.HasSaid(peer, backlog.since(), one.place)) {
       // Its mark may have come before this guest's own.
-      arrears.Pay(one.place);
-    } else if (!comparison_.CanBeSaid(one.place) || comparison_.Differs(peer, arrears.since())) {
-      arrears.GiveUp();
+      backlog.Match(one.place);
+    } else if (!comparison_.CanBeSaid(one.place) || comparison_.Differs(peer, backlog.since())) {
+      backlog.Invalidate();
     } else if (one.place.flow == 0 || !parts_.flows->IsOver(one.place)) {
-      arrears.Owe(one.place, parts_.clock->Now());
+      backlog.Add(one.place, parts_.clock->Now());
     }
   }
 }
 
-void OutputCommit::FillArrears(PlaneSnapshot* snapshot) const {
+void OutputCommit::FillBacklog(PlaneSnapshot* snapshot) const {
   for (PeerId peer = 0; peer < kMaxMembers; ++peer) {
-    const Arrears& arrears = arrears_[peer];
-    if (!arrears.payable() || comparison_.Differs(peer, arrears.since())) continue;
+    const OutputBacklog& backlog = backlogs_[peer];
+    if (!backlog.valid() || comparison_.Differs(peer, backlog.since())) continue;
     const uint32_t bit = 1U << peer;
-    snapshot->arrears.fed |= bit;
-    snapshot->lag[peer] = arrears.Age(parts_.clock->Now());
+    snapshot->backlog.fed |= bit;
+    snapshot->lag[peer] = backlog.Age(parts_.clock->Now());
     // Frames that were released before the rule may not have left yet.
     const Relied* one = Find(peer);
-    if (one != nullptr && one->since == arrears.since() && arrears.paid() && held_.Front().empty())
-      snapshot->arrears.current |= bit;
+    if (one != nullptr && one->since == backlog.since() && backlog.caught_up() &&
+        held_.Front().empty())
+      snapshot->backlog.current |= bit;
   }
 }
 
@@ -120,16 +121,16 @@ bool OutputCommit::Executes(const Relied& one) const {
 }
 
 bool OutputCommit::NeedsCommits() const {
-  const bool receipts = receipts_.bytes() > 0;
-  if (held_.until() == HeldOutput::kAll) return receipts;
-  if (receipts && parts_.clock->Now() - receipts_.since() >= kReceiptPatience) return true;
+  const bool acks = acks_.bytes() > 0;
+  if (held_.until() == HeldOutput::kAll) return acks;
+  if (acks && parts_.clock->Now() - acks_.since() >= kAckTimeout) return true;
   return rule_.relied.empty() || std::ranges::any_of(rule_.relied, [&](const Relied& one) {
            return !Executes(one) && streamed_[one.peer].since != one.since;
          });
 }
 
-uint32_t OutputCommit::AwaitedByReceipts() const {
-  if (receipts_.bytes() == 0) return 0;
+uint32_t OutputCommit::AwaitedByAcks() const {
+  if (acks_.bytes() == 0) return 0;
   uint32_t awaited = 0;
   for (const Relied& one : rule_.relied) awaited |= 1U << one.peer;
   return awaited;
@@ -169,18 +170,17 @@ bool OutputCommit::MayTransmit() const {
 void OutputCommit::Transmit(const HeldOutput::Waiting& one) {
   FALCON_CHECK(parts_.replication->leading() && IsCovered(one));
   newest_released_ = std::max(newest_released_, one.number);
-  NoteArrears(one);
+  NoteBacklog(one);
   parts_.transmit(one.frame);
 }
 
-int OutputCommit::ReleaseReceipts(Nanoseconds now) {
+int OutputCommit::ReleaseAcks(Nanoseconds now) {
   int frames = 0;
   HeldOutput::Waiting one{};
-  for (uint64_t at = receipts_.first(); frames < kFramesPerRound && receipts_.Next(&at, &one);
-       ++frames) {
+  for (uint64_t at = acks_.first(); frames < kFramesPerRound && acks_.Next(&at, &one); ++frames) {
     if (one.input > SafeInput() || !MayTransmit()) break;
     parts_.transmit(one.frame);
-    receipts_.Remove(one.position, now);
+    acks_.Remove(one.position, now);
   }
   return frames;
 }
@@ -188,7 +188,7 @@ int OutputCommit::ReleaseReceipts(Nanoseconds now) {
 int OutputCommit::Release(Nanoseconds now) {
   if (const Op safe = SafeInput(); std::exchange(safe_input_, safe) != safe) may_release_ = true;
   // First, so that no acknowledgement follows a later one.
-  int frames = ReleaseReceipts(now);
+  int frames = ReleaseAcks(now);
   HeldOutput::Waiting one{};
   // Checkpoints cover frames in their order.
   const bool in_order = may_release_ && !WantsMarks();
@@ -232,7 +232,7 @@ void OutputCommit::NoteBehind(Nanoseconds now) {
 
 void OutputCommit::GuestEnds() {
   held_.Clear();
-  receipts_.Clear();
+  acks_.Clear();
 }
 
 void OutputCommit::GuestBegins(Op since) {
@@ -245,7 +245,7 @@ void OutputCommit::StopLeading() {
   rule_.relied.clear();
   streamed_ = {};
   executing_ = 0;
-  arrears_ = {};
+  backlogs_ = {};
   GuestEnds();
 }
 
@@ -267,11 +267,11 @@ bool OutputCommit::Take(Frame frame, Op input) {
   return true;
 }
 
-bool OutputCommit::TakeReceipt(Frame frame, Op input) {
+bool OutputCommit::TakeAck(Frame frame, Op input) {
   if (!MayTransmit()) return false;
   // Nobody releases these by number, so each is kept.
-  if (input > SafeInput() || receipts_.bytes() > 0)
-    return !receipts_.Take(frame, parts_.clock->Now(), {}, input);
+  if (input > SafeInput() || acks_.bytes() > 0)
+    return !acks_.Take(frame, parts_.clock->Now(), {}, input);
   parts_.transmit(frame);
   return true;
 }
@@ -312,8 +312,8 @@ void OutputCommit::ExpectDifference() {
 bool OutputCommit::WantsMarks() const {
   if (executing_ != 0 || rule_.relied.empty()) return true;
   for (PeerId peer = 0; peer < kMaxMembers; ++peer) {
-    const Arrears& arrears = arrears_[peer];
-    if (arrears.payable() && streamed_[peer].since != arrears.since()) return true;
+    const OutputBacklog& backlog = backlogs_[peer];
+    if (backlog.valid() && streamed_[peer].since != backlog.since()) return true;
   }
   return std::ranges::any_of(
       rule_.relied, [this](const Relied& one) { return streamed_[one.peer].since != one.since; });
@@ -357,7 +357,7 @@ int OutputCommit::PollMarks(bool running) {
     }
     output = true;
     const std::optional<OutputPlace> said = comparison_.Theirs(from, record.since, record.mark);
-    if (said.has_value() && arrears_[from].since() == record.since) arrears_[from].Pay(*said);
+    if (said.has_value() && backlogs_[from].since() == record.since) backlogs_[from].Match(*said);
   }
   // Release sees what input has become safe.
   if (!output) return 0;
@@ -372,14 +372,14 @@ int OutputCommit::PollMarks(bool running) {
 
 void OutputCommit::FillSnapshot(PlaneSnapshot* s) const {
   s->held_since = held_.since();
-  // Before the first in-sync set, no commit releases a receipt.
-  if (s->held_since == 0 && rule_.relied.empty() && !rule_.alone) s->held_since = receipts_.since();
+  // Before the first in-sync set, no commit releases an ACK.
+  if (s->held_since == 0 && rule_.relied.empty() && !rule_.alone) s->held_since = acks_.since();
   s->held_waited = held_.waited();
   s->held_bytes = held_.bytes();
-  s->held_dropped = held_.dropped() + receipts_.dropped();
+  s->held_dropped = held_.dropped() + acks_.dropped();
   std::ranges::copy(held_.waits(), s->held_waits.begin());
   s->held_rule = rule_.number;
-  FillArrears(s);
+  FillBacklog(s);
   uint64_t at = held_.first();
   HeldOutput::Waiting oldest{};
   const bool waits = held_.Next(&at, &oldest);

@@ -14,9 +14,9 @@
 #include <vector>
 
 #include "plane/gate.h"
-#include "plane/output/arrears.h"
 #include "plane/output/comparison.h"
 #include "plane/output/habits.h"
+#include "plane/output/output_backlog.h"
 #include "plane/plane_events.h"
 #include "plane/plane_types.h"
 #include "plane/replication/replication.h"
@@ -53,8 +53,8 @@ class OutputCommit {
   [[nodiscard]] bool NeedsCommits() const;
   // As bits: the backups whose guests execute the input, and so need it at once.
   [[nodiscard]] uint32_t executing() const { return executing_; }
-  // As bits: the backups that need the input now, because a receipt waits until they hold it.
-  [[nodiscard]] uint32_t AwaitedByReceipts() const;
+  // As bits: the backups that need the input now, because an ACK waits until they hold it.
+  [[nodiscard]] uint32_t AwaitedByAcks() const;
 
   // ---- this replica's guest
   // Its state dates from this entry on.
@@ -68,7 +68,7 @@ class OutputCommit {
   // it.
   [[nodiscard]] bool Take(Frame frame, Op input);
   // The same for a frame that tells only of input, such as an acknowledgement.
-  [[nodiscard]] bool TakeReceipt(Frame frame, Op input);
+  [[nodiscard]] bool TakeAck(Frame frame, Op input);
   // False on a primary whose backups are all passive.
   [[nodiscard]] bool WantsMarks() const;
   void Marked(const OutputMark& mark, uint32_t slot, uint16_t port);
@@ -106,11 +106,11 @@ class OutputCommit {
   [[nodiscard]] bool MayTransmit() const;
   // The only ways out.
   void Transmit(const HeldOutput::Waiting& one);
-  int ReleaseReceipts(Nanoseconds now);
+  int ReleaseAcks(Nanoseconds now);
   // Output stops waiting for this backup.
-  void BeginArrears(const Relied& one);
-  void NoteArrears(const HeldOutput::Waiting& one);
-  void FillArrears(PlaneSnapshot* snapshot) const;
+  void BeginBacklog(const Relied& one);
+  void NoteBacklog(const HeldOutput::Waiting& one);
+  void FillBacklog(PlaneSnapshot* snapshot) const;
   [[nodiscard]] bool Lacks(const Relied& backup, const HeldOutput::Waiting& one) const;
   void NoteBehind(Nanoseconds now);
   // Where marks tell of this frame.
@@ -132,7 +132,7 @@ class OutputCommit {
 
   Parts parts_;
   HeldOutput held_;
-  HeldOutput receipts_;
+  HeldOutput acks_;
   Comparison comparison_;
   Habits habits_;
   OutputRule rule_;
@@ -141,7 +141,7 @@ class OutputCommit {
   std::array<Given, kMaxMembers> kept_{};   // by passive ones
   uint32_t executing_ = 0;
   Given told_;  // to `listener_`, of the guest here
-  std::array<Arrears, kMaxMembers> arrears_;
+  std::array<OutputBacklog, kMaxMembers> backlogs_;
   // Since when each has lacked the oldest held frame although f others cover it; 0: it does not.
   std::array<Nanoseconds, kMaxMembers> behind_since_{};
   Op safe_input_ = 0;  // as of the last Release

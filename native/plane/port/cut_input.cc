@@ -6,11 +6,11 @@
 
 namespace falcon {
 
-void CutInput::Cut(const MemoryLog& log, Op last, Op given, Op owed) {
-  for (Op op = std::max(last, given) + 1; op <= owed; ++op) {
+void CutInput::Cut(const MemoryLog& log, Op last, Op given, Op needed) {
+  for (Op op = std::max(last, given) + 1; op <= needed; ++op) {
     const auto entry = log.Entry(op);
     const EntryHeader header = ReadEntryHeader(entry);
-    // Any other entry is owed only once it is committed.
+    // Any other entry is needed only once it is committed.
     FALCON_CHECK(header.kind == EntryKind::kFrame);
     const auto frame = entry.subspan(kEntryHeaderBytes, header.payload_length);
     // An earlier cut may have left frames behind this one.

@@ -16,9 +16,9 @@ namespace falcon {
 
 class CutInput {
  public:
-  // The log is about to be cut behind `last`. The guest has had it up to `given`, and is owed it up
-  // to `owed`.
-  void Cut(const MemoryLog& log, Op last, Op given, Op owed);
+  // The log is about to be cut behind `last`. The guest has had it up to `given`, and needs it up
+  // to `needed`.
+  void Cut(const MemoryLog& log, Op last, Op given, Op needed);
   // The frame that comes before the op behind `given`. Empty: there is none.
   [[nodiscard]] std::span<const std::byte> Next(Op given) const {
     if (empty() || frames_.front().behind > given) return {};

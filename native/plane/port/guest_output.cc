@@ -62,7 +62,7 @@ void GuestPort::ToWire(Frame frame) {
 
 void GuestPort::ToWireAtOnce(Frame frame) {
   if (!delivers_early_ || IsNeighbourTalk(frame, ParseFrame(frame))) return WriteIfLeased(frame);
-  if (!commit_->TakeReceipt(frame, input_op_)) ++frames_gated_;
+  if (!commit_->TakeAck(frame, input_op_)) ++frames_gated_;
 }
 
 bool GuestPort::IsLeased() const {

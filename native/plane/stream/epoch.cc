@@ -5,7 +5,7 @@
 #include <cstring>
 
 #include "os/check.h"
-#include "os/crew.h"
+#include "os/worker_pool.h"
 
 namespace falcon {
 namespace {
@@ -114,9 +114,9 @@ size_t PageEncoder::Encode(std::span<const uint64_t> pages, const std::byte* con
                            const GuestShape& shape, std::span<std::byte> out) {
   FALCON_CHECK(out.size() >= pages.size() * kPageBytesMax);
   masks_.resize(pages.size());
-  const size_t pieces = pages.size() >= kSharedPages ? Crew::kMostThreads : 1;
+  const size_t pieces = pages.size() >= kSharedPages ? WorkerPool::kMostThreads : 1;
   // By set, so that pages which evict each other are in one piece.
-  Crew::Share(pieces, [&](size_t piece) {
+  WorkerPool::ParallelFor(pieces, [&](size_t piece) {
     for (size_t i = 0; i < pages.size(); ++i) {
       const uint64_t page = pages[i];
       if (pieces > 1 && page % sets_ % pieces != piece) continue;
@@ -134,7 +134,7 @@ size_t PageEncoder::Encode(std::span<const uint64_t> pages, const std::byte* con
     if (mask != 0)
       total += sizeof(PageHeader) + static_cast<size_t>(std::popcount(mask)) * kBlockSize;
   }
-  Crew::ForEach(pages.size(), total, [&](size_t i) {
+  WorkerPool::ForEach(pages.size(), total, [&](size_t i) {
     if (masks_[i] != 0)
       WritePage({pages[i], masks_[i]}, contents + i * kPageBytes, &out[offsets_[i]]);
   });

@@ -4,7 +4,7 @@
 
 #include "log/record_ring.h"
 #include "os/crc32c.h"
-#include "os/crew.h"
+#include "os/worker_pool.h"
 
 namespace falcon {
 
@@ -36,8 +36,9 @@ void EpochRecords::ChecksumUntil(size_t records) {
   const size_t first = count();
   if (records <= first) return;
   checksums_.resize(records);
-  Crew::ForEach(records - first, (records - first) * record_bytes_,
-                [&](size_t index) { checksums_[first + index] = Crc32c(record(first + index)); });
+  WorkerPool::ForEach(records - first, (records - first) * record_bytes_, [&](size_t index) {
+    checksums_[first + index] = Crc32c(record(first + index));
+  });
 }
 
 }  // namespace falcon

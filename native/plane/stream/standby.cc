@@ -4,14 +4,14 @@
 #include <cstring>
 #include <utility>
 
-#include "os/crew.h"
+#include "os/worker_pool.h"
 #include "plane/transfer/transfer_parts.h"
 
 namespace falcon {
 namespace {
 
 constexpr size_t kPagesPerRound = 512;
-constexpr size_t kPagesPerPiece = kPagesPerRound / Crew::kMostThreads;
+constexpr size_t kPagesPerPiece = kPagesPerRound / WorkerPool::kMostThreads;
 // For the disks' thread, and for room in the fabric.
 constexpr Nanoseconds kLook = 200 * kMicrosecond;
 
@@ -174,7 +174,7 @@ Status Standby::Accept(Nanoseconds now) {
 
 void Standby::ApplyToMemory(std::span<const PageChange> changes) {
   const size_t pieces = std::max<size_t>(changes.size() / kPagesPerPiece, 1);
-  Crew::Share(pieces, [&](size_t piece) {
+  WorkerPool::ParallelFor(pieces, [&](size_t piece) {
     const size_t end = changes.size() * (piece + 1) / pieces;
     for (size_t at = changes.size() * piece / pieces; at < end; ++at) {
       const PageChange& change = changes[at];

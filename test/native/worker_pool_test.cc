@@ -1,5 +1,5 @@
-// Bulk work that the calling thread shares with helpers.
-#include "os/crew.h"
+// Bulk work that the calling thread shares with workers.
+#include "os/worker_pool.h"
 
 #include <array>
 #include <atomic>
@@ -9,15 +9,15 @@
 
 namespace {
 
-using falcon::Crew;
+using falcon::WorkerPool;
 
 TEST(every_piece_is_done_once_before_the_call_returns) {
-  for (const size_t helpers : {0, 1, 3}) {
-    const Crew crew(helpers, false);
+  for (const size_t workers : {0, 1, 3}) {
+    const WorkerPool pool(workers, false);
     for (size_t round = 0; round < 5000; ++round) {
       std::array<int, 7> done{};
       const size_t pieces = round % (done.size() + 1);
-      Crew::Share(pieces, [&](size_t piece) { ++done[piece]; });
+      WorkerPool::ParallelFor(pieces, [&](size_t piece) { ++done[piece]; });
       for (size_t piece = 0; piece < done.size(); ++piece)
         REQUIRE(done[piece] == (piece < pieces ? 1 : 0));
     }
@@ -25,23 +25,23 @@ TEST(every_piece_is_done_once_before_the_call_returns) {
 }
 
 TEST(pieces_run_at_the_same_time) {
-  const Crew crew(3, false);
+  const WorkerPool pool(3, false);
   std::latch all_there(4);
   std::atomic<int> passed = 0;
-  Crew::Share(4, [&](size_t /*piece*/) {
+  WorkerPool::ParallelFor(4, [&](size_t /*piece*/) {
     all_there.arrive_and_wait();
     ++passed;
   });
   CHECK(passed == 4);
 }
 
-TEST(a_thread_without_a_crew_works_alone) {
-  const Crew others(3, false);
+TEST(a_thread_without_a_pool_works_alone) {
+  const WorkerPool others(3, false);
   std::thread([] {
     const std::thread::id caller = std::this_thread::get_id();
     size_t here = 0;
-    Crew::Share(100,
-                [&](size_t /*piece*/) { here += std::this_thread::get_id() == caller ? 1 : 0; });
+    WorkerPool::ParallelFor(
+        100, [&](size_t /*piece*/) { here += std::this_thread::get_id() == caller ? 1 : 0; });
     CHECK(here == 100);
   }).join();
 }

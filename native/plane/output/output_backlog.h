@@ -1,5 +1,5 @@
 // The output that has left while nothing waited for an active backup, and that its guest has not
-// produced yet. A backup without arrears covers all that clients have seen.
+// produced yet. A backup without a backlog covers all that clients have seen.
 #pragma once
 
 #include <cstddef>
@@ -12,32 +12,33 @@
 
 namespace falcon {
 
-class Arrears {
+class OutputBacklog {
  public:
   // Connections and other frames.
   static constexpr size_t kMost = 1 << 14;
 
   // Of no backup.
-  Arrears() = default;
+  OutputBacklog() = default;
   // Its guest dates from the vm-sync `since`, and covers output up to the number `covered`.
-  Arrears(uint64_t since, uint64_t covered) : since_(since), covered_(covered), payable_(true) {}
+  OutputBacklog(uint64_t since, uint64_t covered)
+      : since_(since), covered_(covered), valid_(true) {}
 
   [[nodiscard]] uint64_t since() const { return since_; }
   [[nodiscard]] uint64_t covered() const { return covered_; }
   // False: only a resync brings the backup back.
-  [[nodiscard]] bool payable() const { return payable_; }
-  [[nodiscard]] bool paid() const { return payable_ && older_.size() == 0; }
+  [[nodiscard]] bool valid() const { return valid_; }
+  [[nodiscard]] bool caught_up() const { return valid_ && older_.size() == 0; }
   // How far the backup is behind, at least.
   [[nodiscard]] Nanoseconds Age(Nanoseconds now) const {
     return older_.size() == 0 ? 0 : now - older_.last_at;
   }
 
-  void Owe(const OutputPlace& place, Nanoseconds now);
-  void Pay(const OutputPlace& place);
-  void GiveUp();
+  void Add(const OutputPlace& place, Nanoseconds now);
+  void Match(const OutputPlace& place);
+  void Invalidate();
 
  private:
-  struct Debts {
+  struct Generation {
     std::unordered_map<uint64_t, uint64_t> flows;  // the last place of each
     std::unordered_set<uint64_t> frames;
     Nanoseconds last_at = 0;
@@ -49,9 +50,9 @@ class Arrears {
 
   uint64_t since_ = 0;
   uint64_t covered_ = 0;
-  bool payable_ = false;
-  // New debts go into `newer_`, so that a backup that keeps up empties `older_` under any load.
-  Debts older_, newer_;
+  bool valid_ = false;
+  // New output goes into `newer_`, so that a backup that keeps up empties `older_` under any load.
+  Generation older_, newer_;
 };
 
 }  // namespace falcon

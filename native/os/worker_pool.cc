@@ -1,4 +1,4 @@
-#include "os/crew.h"
+#include "os/worker_pool.h"
 
 #include <sched.h>
 
@@ -10,44 +10,45 @@
 
 namespace falcon {
 
-thread_local Crew* Crew::current_ = nullptr;
+thread_local WorkerPool* WorkerPool::current_ = nullptr;
 
-size_t Crew::DefaultHelpers() {
+size_t WorkerPool::DefaultWorkers() {
   cpu_set_t allowed;
   // It fails on a host with more CPUs than the set has room for.
   if (sched_getaffinity(0, sizeof allowed, &allowed) != 0) return kMostThreads - 1;
   return std::clamp<size_t>(static_cast<size_t>(CPU_COUNT(&allowed)), 1, kMostThreads) - 1;
 }
 
-Crew::Crew(size_t helpers, bool realtime) {
+WorkerPool::WorkerPool(size_t workers, bool realtime) {
   FALCON_CHECK(current_ == nullptr);
   current_ = this;
-  for (size_t i = 0; i < helpers; ++i)
-    helpers_.push_back(StartOrdinaryThread("falcon-crew", [this, realtime] { Help(realtime); }));
+  for (size_t i = 0; i < workers; ++i)
+    workers_.push_back(
+        StartOrdinaryThread("falcon-pool", [this, realtime] { WorkerLoop(realtime); }));
 }
 
-Crew::~Crew() {
+WorkerPool::~WorkerPool() {
   current_ = nullptr;
   {
     const std::lock_guard lock(mutex_);
     ended_ = true;
   }
   offered_.notify_all();
-  for (std::thread& helper : helpers_) helper.join();
+  for (std::thread& worker : workers_) worker.join();
 }
 
-void Crew::Run(size_t pieces, const std::function<void(size_t)>& work) {
+void WorkerPool::Run(size_t pieces, const std::function<void(size_t)>& work) {
   std::unique_lock lock(mutex_);
   work_ = &work;
   untaken_ = unfinished_ = pieces;
   lock.unlock();
-  for (size_t i = 0; i < std::min(pieces - 1, helpers_.size()); ++i) offered_.notify_one();
+  for (size_t i = 0; i < std::min(pieces - 1, workers_.size()); ++i) offered_.notify_one();
   lock.lock();
   TakePieces(lock);
   finished_.wait(lock, [this] { return unfinished_ == 0; });
 }
 
-void Crew::TakePieces(std::unique_lock<std::mutex>& lock) {
+void WorkerPool::TakePieces(std::unique_lock<std::mutex>& lock) {
   while (untaken_ > 0) {
     const size_t piece = --untaken_;
     const std::function<void(size_t)>& work = *work_;
@@ -58,7 +59,7 @@ void Crew::TakePieces(std::unique_lock<std::mutex>& lock) {
   }
 }
 
-void Crew::Help(bool realtime) {
+void WorkerPool::WorkerLoop(bool realtime) {
   if (realtime) MakeRealtime(RealtimePriority::kDataPath);
   std::unique_lock lock(mutex_);
   while (true) {

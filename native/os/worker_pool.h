@@ -13,22 +13,22 @@
 namespace falcon {
 
 // Serves the thread that makes it, until that thread destroys it.
-class Crew {
+class WorkerPool {
  public:
   static constexpr size_t kMostThreads = 4;  // with the caller
 
   // As many as the other CPUs allow.
-  [[nodiscard]] static size_t DefaultHelpers();
-  // The caller waits for a helper that has begun a piece, so a realtime caller needs `realtime`.
-  Crew(size_t helpers, bool realtime);
-  ~Crew();
-  Crew(const Crew&) = delete;
-  Crew& operator=(const Crew&) = delete;
+  [[nodiscard]] static size_t DefaultWorkers();
+  // The caller waits for a worker that has begun a piece, so a realtime caller needs `realtime`.
+  WorkerPool(size_t workers, bool realtime);
+  ~WorkerPool();
+  WorkerPool(const WorkerPool&) = delete;
+  WorkerPool& operator=(const WorkerPool&) = delete;
 
   // Calls work(0) to work(pieces - 1) in any order, and returns when all have returned. The caller
-  // takes every piece that no helper has begun, and all of them if it has no crew.
+  // takes every piece that no worker has begun, and all of them if it has no pool.
   template <typename Work>
-  static void Share(size_t pieces, const Work& work) {
+  static void ParallelFor(size_t pieces, const Work& work) {
     if (current_ != nullptr && pieces > 1) return current_->Run(pieces, std::cref(work));
     for (size_t piece = 0; piece < pieces; ++piece) work(piece);
   }
@@ -37,7 +37,7 @@ class Crew {
   template <typename Work>
   static void ForEach(size_t items, size_t bytes, const Work& work) {
     const size_t pieces = std::clamp<size_t>(bytes / kPieceBytesLeast, 1, kMostThreads);
-    Share(pieces, [&](size_t piece) {
+    ParallelFor(pieces, [&](size_t piece) {
       const size_t end = items * (piece + 1) / pieces;
       for (size_t item = items * piece / pieces; item < end; ++item) work(item);
     });
@@ -48,9 +48,9 @@ class Crew {
 
   void Run(size_t pieces, const std::function<void(size_t)>& work);
   void TakePieces(std::unique_lock<std::mutex>& lock);
-  void Help(bool realtime);
+  void WorkerLoop(bool realtime);
 
-  static thread_local Crew* current_;
+  static thread_local WorkerPool* current_;
 
   std::mutex mutex_;
   std::condition_variable offered_, finished_;
@@ -58,7 +58,7 @@ class Crew {
   size_t untaken_ = 0;
   size_t unfinished_ = 0;
   bool ended_ = false;
-  std::vector<std::thread> helpers_;
+  std::vector<std::thread> workers_;
 };
 
 }  // namespace falcon
