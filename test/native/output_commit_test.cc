@@ -1,7 +1,11 @@
-// When a primary makes marks of its own output.
+// When a primary makes marks of its own output, and a planted error for each assertion.
 #include "plane/output/output_commit.h"
 
+#include <sys/prctl.h>
+
+#include "child_process.h"
 #include "frame_builder.h"
+#include "plane_pair.h"
 
 namespace {
 
@@ -62,6 +66,55 @@ TEST(a_backup_makes_marks) {
   Primary primary;
   primary.commit.StopLeading();
   CHECK(primary.commit.WantsMarks());
+}
+
+// The message of the assertion that `action` breaks; empty if it breaks none.
+std::string BrokenBy(const std::function<void()>& action) {
+  const test::Child child([&](int, int to_parent) {
+    prctl(PR_SET_DUMPABLE, 0);
+    std::ignore = signal(SIGABRT, SIG_DFL);
+    dup2(to_parent, STDERR_FILENO);
+    action();
+    return 0;
+  });
+  return test::Hear(child.from());
+}
+
+TEST(a_rule_cannot_serve_alone_and_rely_on_a_backup) {
+  Primary primary;
+  OutputRule rule;
+  rule.alone = true;
+  const auto set = [&] { primary.commit.SetRule(rule); };
+  CHECK(BrokenBy(set).empty());
+  rule.relied = {kPassive};
+  CHECK(BrokenBy(set).ends_with("rule.relied.empty()\n"));
+}
+
+TEST(an_epoch_cannot_cover_a_future_frame) {
+  Primary primary;
+  const auto acknowledge = [&] { primary.commit.Streamed(1, kPassiveSince, 1, 0); };
+  CHECK(BrokenBy(acknowledge).ends_with("covered <= held_.last()\n"));
+}
+
+TEST(a_gate_cannot_stay_open_on_a_backup) {
+  const Primary base;
+  const test::Pair pair(1 << 16);
+  test::FixedClock clock;
+  PlaneEvents events;
+  const test::Member& member = pair.member[0];
+  Replication backup(base.options, &clock, member.fabric.get(), member.wal.get(), {}, &events);
+  Gate gate({});
+  OutputCommit commit({&base.options, &clock, &backup, &gate, base.flows.get(), &events, nullptr});
+  const std::array<std::byte, 60> frame{};
+  const auto send = [&] { std::ignore = commit.TakeAck(frame, 0); };
+  CHECK(BrokenBy(send).empty());
+  gate.Arm();
+  REQUIRE(gate.Beat(clock.now, clock.now));
+  gate.Acknowledged(gate.round());
+  REQUIRE(gate.Open(clock.now));
+  CHECK(BrokenBy(send).ends_with("leading()\n"));
+  events.Fail({"DISK_FAILED", "a fatal error ends the role at once, and has its own report"});
+  CHECK(BrokenBy(send).empty());
 }
 
 }  // namespace

@@ -164,11 +164,13 @@ bool OutputCommit::IsCovered(const HeldOutput::Waiting& one) const {
 }
 
 bool OutputCommit::MayTransmit() const {
-  return parts_.replication->leading() && parts_.gate->MayRelease(parts_.clock->Now());
+  if (!parts_.gate->open() || parts_.events->failed()) return false;
+  // Every change of role must close the gate, or two hosts would transmit.
+  FALCON_CHECK(parts_.replication->leading());
+  return parts_.gate->MayRelease(parts_.clock->Now());
 }
 
 void OutputCommit::Transmit(const HeldOutput::Waiting& one) {
-  FALCON_CHECK(parts_.replication->leading() && IsCovered(one));
   newest_released_ = std::max(newest_released_, one.number);
   NoteBacklog(one);
   parts_.transmit(one.frame);
