@@ -1,7 +1,6 @@
 #include "vm/packet/datagram_run.h"
 
 #include <netinet/ip.h>
-#include <netinet/ip6.h>
 #include <netinet/udp.h>
 
 #include <cstring>
@@ -27,13 +26,13 @@ bool DatagramRun::Add(Frame frame) {
 }
 
 bool DatagramRun::Begin(Frame frame) {
-  const Packet packet = ParseFrame(frame);
-  ip_at_ = packet.link_bytes;
-  udp_at_ = UdpHeaderAt(frame, packet);
-  if (udp_at_ != ip_at_ + (packet.version == 4 ? kIpv4HeaderBytes : kIpv6HeaderBytes)) return false;
+  first_ = ParseFrame(frame);
+  ip_at_ = first_.link_bytes;
+  udp_at_ = UdpHeaderAt(frame, first_);
+  if (udp_at_ != ip_at_ + (v4() ? kIpv4HeaderBytes : kIpv6HeaderBytes)) return false;
   if (v4() && (Load16(frame, ip_at_ + offsetof(iphdr, frag_off)) & IP_MF) != 0) return false;
   const size_t length = Load16(frame, udp_at_ + offsetof(udphdr, len));
-  if (length <= kUdpHeaderBytes || udp_at_ + length != frame.size() || packet.end != frame.size())
+  if (length <= kUdpHeaderBytes || udp_at_ + length != frame.size() || first_.end != frame.size())
     return false;
   frame_.assign(frame.begin(), frame.end());
   frame_bytes_ = frame.size();
@@ -55,31 +54,21 @@ bool DatagramRun::HasNextHeaders(Frame frame) const {
 }
 
 bool DatagramRun::IsIntact(Frame frame) const {
-  if (v4() && FoldSum(SumBytes(frame.subspan(ip_at_, kIpv4HeaderBytes))) != UINT16_MAX)
-    return false;
+  if (!IpChecksumIsRight(frame, first_)) return false;
   if (Load16(frame, udp_at_ + kChecksumOffset) == 0) return v4();
   return FoldSum(PseudoHeaderSumOf(frame) + SumBytes(frame.subspan(udp_at_))) == UINT16_MAX;
 }
 
 uint64_t DatagramRun::PseudoHeaderSumOf(Frame frame) const {
-  const size_t addresses_at = ip_at_ + (v4() ? offsetof(iphdr, saddr) : offsetof(ip6_hdr, ip6_src));
-  return SumBytes(frame.first(udp_at_).subspan(addresses_at)) + htons(IPPROTO_UDP) +
-         htons(static_cast<uint16_t>(frame.size() - udp_at_));
+  return PseudoHeaderSum(first_, IPPROTO_UDP, frame.size() - udp_at_);
 }
 
 DatagramRun::Merged DatagramRun::Take() {
   const size_t datagrams = std::exchange(datagrams_, 0);
   if (datagrams == 0) return {};
   if (datagrams == 1) return {frame_};
-  const auto length = static_cast<uint16_t>(frame_.size() - udp_at_);
-  if (v4()) {
-    Store16(frame_, ip_at_ + offsetof(iphdr, tot_len),
-            static_cast<uint16_t>(frame_.size() - ip_at_));
-    FillIpv4Checksum(frame_, ip_at_);
-  } else {
-    Store16(frame_, ip_at_ + offsetof(ip6_hdr, ip6_plen), length);
-  }
-  Store16(frame_, udp_at_ + offsetof(udphdr, len), length);
+  FillIpLength(frame_, first_);
+  Store16(frame_, udp_at_ + offsetof(udphdr, len), static_cast<uint16_t>(frame_.size() - udp_at_));
   Store16(frame_, udp_at_ + kChecksumOffset, ntohs(FoldSum(PseudoHeaderSumOf(frame_))));
   return {frame_, frame_bytes_ - udp_at_ - kUdpHeaderBytes, udp_at_};
 }

@@ -35,9 +35,10 @@ class DatagramRun {
   [[nodiscard]] bool IsIntact(Frame frame) const;
   [[nodiscard]] uint64_t PseudoHeaderSumOf(Frame frame) const;
 
-  [[nodiscard]] bool v4() const { return udp_at_ - ip_at_ == kIpv4HeaderBytes; }
+  [[nodiscard]] bool v4() const { return first_.version == 4; }
 
   std::vector<std::byte> frame_;
+  Packet first_;
   size_t ip_at_ = 0, udp_at_ = 0;
   size_t frame_bytes_ = 0;  // of each datagram
   size_t datagrams_ = 0;

@@ -1,5 +1,7 @@
 #include "vm/packet/packet.h"
 
+#include <arpa/inet.h>
+
 #include "os/check.h"
 
 namespace falcon {
@@ -75,22 +77,7 @@ void ParseIpv6(Frame frame, Packet* packet) {
 }
 
 uint64_t PseudoHeaderSum(const Packet& packet) {
-  std::array<std::byte, 40> pseudo{};
-  const size_t length = packet.end - packet.tcp_at;
-  size_t size = 40;
-  if (packet.version == 4) {
-    std::memcpy(pseudo.data(), packet.source.data() + 12, 4);
-    std::memcpy(pseudo.data() + 4, packet.destination.data() + 12, 4);
-    pseudo[9] = std::byte{kProtocolTcp};
-    Store16(pseudo, 10, static_cast<uint16_t>(length));
-    size = 12;
-  } else {
-    std::memcpy(pseudo.data(), packet.source.data(), 16);
-    std::memcpy(pseudo.data() + 16, packet.destination.data(), 16);
-    Store32(pseudo, 32, static_cast<uint32_t>(length));
-    pseudo[39] = std::byte{kProtocolTcp};
-  }
-  return SumBytes(std::span<const std::byte>(pseudo).first(size));
+  return PseudoHeaderSum(packet, kProtocolTcp, packet.end - packet.tcp_at);
 }
 
 uint16_t LoadRaw16(std::span<const std::byte> bytes, size_t at) {
@@ -224,11 +211,30 @@ bool IsNeighbourTalk(Frame frame, const Packet& packet) {
   return type >= 133 && type <= 137;  // RFC 4861
 }
 
+// The sum does not depend on the order of the words, so both versions share it.
+uint64_t PseudoHeaderSum(const Packet& packet, uint8_t protocol, size_t length) {
+  const size_t address_bytes = packet.version == 4 ? 4 : 16;
+  return SumBytes(std::as_bytes(std::span(packet.source)).last(address_bytes)) +
+         SumBytes(std::as_bytes(std::span(packet.destination)).last(address_bytes)) +
+         htons(protocol) + htonl(static_cast<uint32_t>(length));
+}
+
+bool IpChecksumIsRight(Frame frame, const Packet& packet) {
+  return packet.version != 4 ||
+         FoldSum(SumBytes(frame.subspan(packet.link_bytes, Ipv4Header(frame, packet)))) == 0xFFFF;
+}
+
+void FillIpLength(std::span<std::byte> frame, const Packet& packet) {
+  const size_t ip_at = packet.link_bytes;
+  const auto length = static_cast<uint16_t>(frame.size() - ip_at);
+  if (packet.version == 6)
+    return Store16(frame, ip_at + 4, static_cast<uint16_t>(length - kIpv6HeaderBytes));
+  Store16(frame, ip_at + 2, length);
+  FillIpv4Checksum(frame, ip_at);
+}
+
 bool TcpChecksumsAreRight(Frame frame, const Packet& packet) {
-  if (packet.version == 4 &&
-      FoldSum(SumBytes(frame.subspan(packet.link_bytes, Ipv4Header(frame, packet)))) != 0xFFFF) {
-    return false;
-  }
+  if (!IpChecksumIsRight(frame, packet)) return false;
   const auto segment = frame.subspan(packet.tcp_at, packet.end - packet.tcp_at);
   return FoldSum(PseudoHeaderSum(packet) + SumBytes(segment)) == 0xFFFF;
 }

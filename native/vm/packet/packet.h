@@ -146,6 +146,10 @@ size_t CutSegment(Frame whole, const Packet& packet, size_t from, size_t bytes,
 void ReplaceSummed(std::span<std::byte> frame, size_t checksum_at, size_t at,
                    std::span<const std::byte> bytes);
 void FillIpv4Checksum(std::span<std::byte> frame, size_t ip_at);
+// Makes the IP packet end where the frame does.
+void FillIpLength(std::span<std::byte> frame, const Packet& packet);
+[[nodiscard]] bool IpChecksumIsRight(Frame frame, const Packet& packet);
+[[nodiscard]] uint64_t PseudoHeaderSum(const Packet& packet, uint8_t protocol, size_t length);
 
 inline constexpr size_t kSeqOffset = 4, kAckOffset = 8, kWindowOffset = 14, kTcpChecksumOffset = 16,
                         kUrgentOffset = 18;

@@ -74,14 +74,7 @@ SegmentRun::Merged SegmentRun::Take() {
   const size_t segments = std::exchange(segments_, 0);
   if (segments == 0) return {};
   if (segments == 1) return {frame_};
-  const size_t ip_at = first_.link_bytes;
-  if (first_.version == 4) {
-    Store16(frame_, ip_at + kIpv4LengthOffset, static_cast<uint16_t>(frame_.size() - ip_at));
-    FillIpv4Checksum(frame_, ip_at);
-  } else {
-    Store16(frame_, ip_at + kIpv6LengthOffset,
-            static_cast<uint16_t>(frame_.size() - first_.tcp_at));
-  }
+  FillIpLength(frame_, first_);
   return {frame_, first_.PayloadBytes()};
 }
 
