@@ -121,11 +121,4 @@ void MemoryLog::PruneTable(Op op) {
   while (table_.size() > 1 && table_[1].first_op <= op) table_.erase(table_.begin());
 }
 
-View MemoryLog::ViewOf(Op op) const {
-  for (size_t i = table_.size(); i > 0; --i) {
-    if (table_[i - 1].first_op <= op) return table_[i - 1].view;
-  }
-  return 0;
-}
-
 }  // namespace falcon

@@ -53,7 +53,6 @@ class MemoryLog {
   // Drops rows of the view table that end below `op`.
   void PruneTable(Op op);
   [[nodiscard]] const std::vector<ViewTableRow>& table() const { return table_; }
-  [[nodiscard]] View ViewOf(Op op) const;
   [[nodiscard]] size_t used_bytes() const { return static_cast<size_t>(tail_ - head_); }
   // The entries from `op` on, which is there, take half of the room.
   [[nodiscard]] bool IsHalfFull(Op op) const { return Fills(op, 2); }
@@ -62,7 +61,6 @@ class MemoryLog {
     return Holds(op) && (last_op_ - op >= index_.size() / parts ||
                          tail_ - PlaceOf(op).position >= capacity_ / parts);
   }
-  [[nodiscard]] size_t capacity_bytes() const { return capacity_; }
   // All of it, for a device that sends from where entries lie.
   [[nodiscard]] std::span<std::byte> memory() { return bytes_.bytes(); }
 

@@ -77,8 +77,6 @@ class RecordRingWriter {
   // Largest payload that can be posted now; 0: none.
   [[nodiscard]] size_t Space() const;
 
-  // Bytes between what the reader has consumed and what was written.
-  [[nodiscard]] uint64_t Unconsumed() const { return position_ - consumed_; }
   [[nodiscard]] uint64_t position() const { return position_; }
   [[nodiscard]] uint64_t consumed() const { return consumed_; }
 

@@ -182,11 +182,4 @@ void GuestMemory::FillHoles(const PageSet& holes, const std::function<bool()>& w
   }
 }
 
-void GuestMemory::DropZeroPages(PageSet* resident) const {
-  FALCON_CHECK(ok() && resident->pages() == pages());
-  for (size_t page = resident->Next(0); page < pages(); page = resident->Next(page + 1)) {
-    if (IsZeroPage(base_ + page * kPageBytes)) resident->Clear(page);
-  }
-}
-
 }  // namespace falcon

@@ -58,8 +58,6 @@ class GuestMemory {
   // works: guests may need the processor.
   // `wanted` is asked now and then.
   void FillHoles(const PageSet& holes, const std::function<bool()>& wanted) const;
-  // Takes the pages that are all zero out of a set of resident ones.
-  void DropZeroPages(PageSet* resident) const;
 
  private:
   Status Map(UniqueFd fd, const std::string& path, uint64_t ram_bytes);

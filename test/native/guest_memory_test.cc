@@ -85,9 +85,7 @@ TEST(a_guest_that_used_little_takes_little) {
   CHECK(file.AllocatedBytes() == 6 * kPageBytes);
   CHECK(memory.ResidentPages(&resident).ok());
   CHECK(resident == touched);
-  memory.DropZeroPages(&resident);
-  touched.Clear(300000);
-  CHECK(resident == touched);
+  resident.Clear(300000);
   // Digesting all of it does not look at a hole.
   std::unique_ptr<falcon::Digester> digester;
   REQUIRE(falcon::Digester::Make({}, &digester).ok());
@@ -119,8 +117,6 @@ TEST(what_was_written_is_found_again) {
   }
   PageSet resident;
   CHECK(memory.ResidentPages(&resident).ok());
-  CHECK(resident == written);
-  memory.DropZeroPages(&resident);
   CHECK(resident == written);
   GuestMemory again;
   REQUIRE(GuestMemory::Open(file.path(), 64 << 20, &again).ok());
@@ -259,8 +255,8 @@ TEST(holes_are_filled_where_it_was_asked) {
   PageSet resident;
   CHECK(memory.ResidentPages(&resident).ok());
   CHECK(resident == wanted);
-  memory.DropZeroPages(&resident);
-  CHECK(resident.Count() == 1);
+  for (size_t page = wanted.Next(0); page < wanted.pages(); page = wanted.Next(page + 1))
+    CHECK(falcon::IsZeroPage(&memory.ram()[page * kPageBytes]) == (page != 78));
   CHECK(memory.ram()[78 * kPageBytes] == std::byte{1});
   // Nobody waits for the end of what is not wanted any more.
   PageSet many(1024);

@@ -158,7 +158,7 @@ TEST(full_is_not_empty) {
   CHECK(bed.writer.Space() == kRing - kHeader);
   for (uint64_t i = 0; i < 4; ++i) REQUIRE(bed.Send(Payload(i, 8)));
   CHECK(bed.writer.Space() == 0);
-  CHECK(bed.writer.Unconsumed() == kRing);
+  CHECK(bed.writer.position() - bed.writer.consumed() == kRing);
   CHECK(std::string(bed.Post(Payload(4, 1)).code()) == "RECORD_RING_FULL");
   CHECK(bed.network.Pending(0, 1) == 0);
   for (uint64_t i = 0; i < 4; ++i) CHECK(bed.Take() == Payload(i, 8));
