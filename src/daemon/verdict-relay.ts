@@ -25,6 +25,7 @@ const verdictSchema = z.object({
   serving: z.boolean(),
   tolerated: z.int(),
   designed: z.int(),
+  membershipChanging: z.literal(true).exactOptional(),
   outage: z.enum(outages).nullable(),
   members: z.array(
     z.object({

@@ -17,7 +17,8 @@ export function throughout(verdict: Verdict<NodeId>, self: NodeId, change: Trans
     const votes = votesOf(members) + change.caughtUp.filter((node) => voters.includes(node)).length;
     return Math.max(0, Math.min(votes - majorityOf(voters.length), backupsOf(members, self)));
   };
-  return { ...verdict, tolerated: Math.min(verdict.tolerated, ...change.electorates.map(under)) };
+  const tolerated = Math.min(...change.electorates.map(under));
+  return tolerated < verdict.tolerated ? { ...verdict, tolerated, membershipChanging: true } : verdict;
 }
 
 /** Why the primary `self` cannot do without the voter `node` now; null: it can. */

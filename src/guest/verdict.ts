@@ -59,6 +59,8 @@ export interface Verdict<Name> {
   readonly tolerated: number;
   /** What `tolerated` is when all members are healthy. */
   readonly designed: number;
+  /** `tolerated` is lower until all reachable members have stored a change of the membership. */
+  readonly membershipChanging?: true;
   /** Why the VM does not serve; null: it does. `held`: by `output.whenUnprotected: hold`. `stalled`: the primary's QEMU hangs, or has paused for a disk error. */
   readonly outage: (typeof outages)[number] | null;
   /** Every member in the order of the configuration, the primary included. */

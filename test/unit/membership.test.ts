@@ -151,6 +151,9 @@ void t.test('during a change the verdict holds under the membership before and a
     0,
     'the learner died',
   );
+  const lagging = throughout(healthy, 0, { electorates: [[0, 1]], caughtUp: [] });
+  t.match(lagging, { tolerated: 0, membershipChanging: true }, 'a member has not stored the third voter');
+  t.same(throughout(healthy, 0, { electorates: [[0, 1, 2]], caughtUp: [] }), healthy);
   t.end();
 });
 

@@ -59,10 +59,10 @@ export async function addMember(
     await prepareHost(place, member, primary.view);
   }
   await place.host(node.name).start();
-  const { code, text, rows } = await waitForReplica(place, member, interrupt, output);
+  const { code, text } = await waitForReplica(place, member, interrupt, output);
   const joined = await findAll(place);
   output.out(code === 0 ? `${node.name} is a voting member` : text);
-  sayProtection(joined.place, rows, output);
+  await sayProtection(joined.place, output);
   if (known.vm.kind === 'qemu' && known.output.release === 'immediate' && node.vm)
     output.say(
       'output.release is immediate, so a failover can lose output: set it to compared, and run falcon down, reload and up',

@@ -12,7 +12,7 @@ import { FalconError } from '../../lib/errors.js';
 import { changeMembers, currentPrimary, noteMembership, retireHost, sayProtection } from './membership.js';
 import { findAll, sayMoved } from '../moved.js';
 import type { Output } from '../output.js';
-import { answered, fetchAll, fetchElected } from '../replicas.js';
+import { answered, fetchElected } from '../replicas.js';
 import { whileReserved } from '../reservation.js';
 
 /** May be run again after an interruption. Errors: USAGE, CHANGE_REFUSED, TRANSFER_REFUSED, DAEMON_UNREACHABLE. */
@@ -38,5 +38,5 @@ export async function removeMember(directory: string, name: string, output: Outp
   output.out(`${name} is no longer a member`);
   const after = openCluster(directory);
   await retireHost(after, node, output);
-  sayProtection(after, await fetchAll(after), output);
+  await sayProtection(after, output);
 }

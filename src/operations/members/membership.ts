@@ -18,6 +18,7 @@ import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
 import { renameAside } from '../../lib/rename-aside.js';
 import { repositoryRoot } from '../../lib/root.js';
+import { waitUntil } from '../../lib/time.js';
 import { healthLine, healthOf } from '../observe/health.js';
 import type { Output } from '../output.js';
 import { fetchElected, primaryOf, refuseSilence } from '../replicas.js';
@@ -101,7 +102,14 @@ export async function retireHost(place: ClusterPlace, node: NodeConfig, output: 
   }
 }
 
-export function sayProtection(place: ClusterPlace, rows: readonly StatusRow[], output: Output): void {
+/** Waits for the members that have yet to store the change, since the verdict is lower until then. */
+export async function sayProtection(place: OpenCluster, output: Output): Promise<void> {
+  let rows: readonly StatusRow[] = [];
+  const isSettled = async (): Promise<boolean> => {
+    rows = await fetchElected(place);
+    return primaryOf(rows)?.protection?.membershipChanging !== true;
+  };
+  await waitUntil(isSettled, { timeoutMs: bounds.recordChangeMs, everyMs: bounds.pollMs });
   output.out(healthLine(healthOf(place, rows)));
   const { length } = place.config.nodes;
   if (length % 2 === 0 && length > 2)

@@ -111,6 +111,7 @@ function protectionText(what: string, verdict: Verdict<string>): string {
   const { tolerated, designed, members } = verdict;
   if (members.length === 2) return `${what} has two members, and needs both${because(members)}`;
   if (designed === 0) return `${what} runs on one host only`;
+  if (tolerated === 0 && verdict.membershipChanging) return `the membership is changing${because(members)}`;
   if (tolerated === 0) return faultsText(members) || 'no backup is eligible for failover';
   const tolerates = `${what} tolerates ${tolerated} host ${tolerated === 1 ? 'failure' : 'failures'}`;
   return `${tolerates}${tolerated < designed ? ` instead of ${designed}` : ''}${because(concerns(verdict))}`;
