@@ -156,7 +156,14 @@ Status DiskImage::WriteBytes(size_t at, std::span<const std::byte> from) {
 
 Status DiskImage::Force() { return AfterWriteBack(fdatasync(fd_.get())); }
 
-Status DiskImage::WriteBack() {
+Status DiskImage::WriteScattered(std::span<const PageWrite> writes) {
+  const bool full = writes.size() == kDirectWritePages;
+  if (full && has_holes_ && WriteDirectly(fd_.get(), writes.first<kDirectWritePages>()))
+    return Ok();
+  for (const auto& [page, content] : writes) {
+    if (Status s = Write(page, {content, kPageBytes}); !s.ok()) return s;
+  }
+  if (!full) return Ok();
   return AfterWriteBack(
       sync_file_range(fd_.get(), 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE));
 }

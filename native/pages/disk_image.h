@@ -1,6 +1,6 @@
 // A disk of the guest, as this host has it: a raw image or a block device that QEMU has open, too.
 //
-// Both go through the host's page cache, so each sees what the other has written. Calls wait for
+// Both read through the host's page cache, and each sees what the other has written. Calls wait for
 // the disk: not for the reactor thread.
 #pragma once
 
@@ -11,6 +11,7 @@
 
 #include "os/status.h"
 #include "os/unique_fd.h"
+#include "pages/direct_write.h"
 #include "pages/page_set.h"
 
 namespace falcon {
@@ -47,8 +48,8 @@ class DiskImage {
   Status Zero(PageRun run);
   // What was written survives a loss of power. Errors: DISK_FAILED.
   Status Force();
-  // Waits for the writeback that is under way, and starts that of the rest. Errors: as Force.
-  Status WriteBack();
+  // At most kDirectWritePages. A full set also waits for the disk. Errors: as Force.
+  Status WriteScattered(std::span<const PageWrite> writes);
 
  private:
   Status AfterWriteBack(int result);

@@ -18,10 +18,10 @@ namespace {
 constexpr uint64_t kMagic = 0x314a4c46;            // "FLJ1"
 constexpr uint64_t kMagicWithRanges = 0x324a4c46;  // "FLJ2"
 constexpr size_t kRunPages = 256;
+constexpr size_t kRunPagesLeast = 16;            // shorter ones count as scattered pages
 constexpr size_t kSyncBytes = size_t{16} << 20;  // between two fsyncs
-// The disk works on so many bytes or seeks while the next are prepared.
+// The disk works on so many bytes while the next are prepared.
 constexpr size_t kWriteBackBytes = size_t{2} << 20;
-constexpr size_t kWriteBackRuns = 256;
 // Freeing blocks is slow on some file systems, so it counts as progress in such steps.
 constexpr size_t kZeroPages = (size_t{64} << 20) / kPageBytes;
 
@@ -44,7 +44,7 @@ std::span<const std::byte> Gather(const DiskBatch& batch, std::span<const size_t
 Status WriteRuns(const DiskBatch& batch, std::span<const size_t> order, size_t first,
                  DiskImage* image, std::atomic<uint64_t>* syncs) {
   std::vector<std::byte> gathered;
-  size_t runs = 0;
+  std::vector<PageWrite> scattered;
   size_t bytes = 0;
   for (size_t at = 0; at < order.size();) {
     const uint64_t start = batch.pages[order[at]];
@@ -52,15 +52,21 @@ Status WriteRuns(const DiskBatch& batch, std::span<const size_t> order, size_t f
     while (at + count < order.size() && count < kRunPages &&
            batch.pages[order[at + count]] == start + count)
       ++count;
-    const auto run = Gather(batch, order.subspan(at, count), &gathered);
+    if (count < kRunPagesLeast && order.size() >= kDirectWritePages) {
+      count = 1;
+      scattered.push_back({start - first, &batch.contents[order[at] * kPageBytes]});
+    } else {
+      const auto run = Gather(batch, order.subspan(at, count), &gathered);
+      if (Status s = image->Write(start - first, run); !s.ok()) return s;
+    }
     at += count;
-    if (Status s = image->Write(start - first, run); !s.ok()) return s;
-    bytes += run.size();
+    bytes += count * kPageBytes;
     const bool forces = bytes >= kSyncBytes || at == order.size();
-    if (!forces && ++runs < kWriteBackRuns) continue;
-    if (Status s = forces ? image->Force() : image->WriteBack(); !s.ok()) return s;
+    if (!forces && scattered.size() < kDirectWritePages) continue;
+    if (Status s = image->WriteScattered(scattered); !s.ok()) return s;
+    if (Status s = forces ? image->Force() : Ok(); !s.ok()) return s;
     ++*syncs;
-    runs = 0;
+    scattered.clear();
     if (forces) bytes = 0;
   }
   return Ok();

@@ -3,8 +3,10 @@
 // record of test/golden/disk-journal.hex.
 #include "pages/disk_journal.h"
 
+#include <sys/resource.h>
 #include <sys/syscall.h>
 
+#include <csignal>
 #include <cstring>
 #include <filesystem>
 #include <fstream>
@@ -135,6 +137,35 @@ TEST(a_range_is_durable_in_the_record_before_it_is_zeroed) {
     const std::string record = GoldenHead("disk-journal-ranges.hex") + std::string(kPageBytes, 9);
     CHECK(Content(host.root + "/journal").starts_with(record) == cut);
   }
+}
+
+TEST(scattered_pages_replace_cached_ones_also_after_a_failed_write) {
+  constexpr size_t kPages = 2048;
+  Host host;
+  std::string image(kPages * kPageBytes, 'x');
+  for (const char* name : {"/a", "/b"}) std::ofstream(host.root + name) << image;
+  // Two full sets for direct writes, with a long run among them.
+  DiskBatch batch;
+  for (size_t page = kPages; page-- > 0;) {
+    if (page % 4 != 0 && (page < 102 || page > 126) && (page > 24 || page % 4 != 2)) continue;
+    const auto fill = static_cast<char>(page / 4);
+    batch.pages.push_back(page);
+    batch.contents.resize(batch.contents.size() + kPageBytes, static_cast<std::byte>(fill));
+    image.replace(page * kPageBytes, kPageBytes, kPageBytes, fill);
+  }
+  REQUIRE(batch.pages.size() == 2 * falcon::kDirectWritePages + 25);
+  REQUIRE(host.Open(image.size()).ok());
+  rlimit usual{};
+  getrlimit(RLIMIT_FSIZE, &usual);
+  const rlimit lower{image.size() * 3 / 4, usual.rlim_max};
+  std::ignore = signal(SIGXFSZ, SIG_IGN);
+  setrlimit(RLIMIT_FSIZE, &lower);
+  const falcon::Status failed = host.journal.Commit(batch);
+  setrlimit(RLIMIT_FSIZE, &usual);
+  CHECK(IsDiskFailure(failed));
+  CHECK(Content(host.root + "/a") != image);
+  CHECK(host.journal.Commit(batch).ok());
+  CHECK(Content(host.root + "/a") == image);
 }
 
 TEST(epochs_of_one_batch_take_effect_in_their_order) {
