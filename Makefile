@@ -20,7 +20,7 @@ PREPARE := cluster/build/prepare
 RUNTIME := cluster/runtime-packages
 FOR_DEMO := typescript addon demo
 FOR_BENCH := typescript release demo $(RUNTIME) bench/packages
-FOR_FAST_TESTS := typescript native-tests $(RUNTIME) test/packages cluster/qemu/packages
+FOR_FAST_TESTS := typescript native-tests $(RUNTIME) test/packages test/model/packages cluster/qemu/packages
 FOR_TESTS := $(FOR_FAST_TESTS) tests cluster/demo/libvirt-packages
 TYPES_WITH_GUESTS := $(filter-out golden% native% scenario% sim% tidy% unit%,$(or $(TYPES),all))
 

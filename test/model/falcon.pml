@@ -1,39 +1,36 @@
 /*
- * Falcon's protocol on top of consensus, for three members. docs/internals/model.md says what it leaves out.
+ * The rules of Falcon's protocol on top of consensus. docs/internals/model.md says what they leave out.
+ * search.pml explores them, and trace.pml checks the simulator's traces against them. Each defines MEMBERS, `each`, `act`,
+ * `require`, `planted`, and the parameters WRITES, LEASES and INPUT.
  *
  * The guest makes writes. Each is flushed to a disk extent of its own, starts a disk generation, and produces output.
  * No two guests would make the same write, so a state is a set of writes, and so is a disk. Sets are bit masks.
- * WRITES bounds their number; crashes, elections and member changes are unbounded.
- * Leases are checked in a run of their own (LEASES). In the others a primary always has one, which allows more.
- * So is input (INPUT): the write stands for a client's frame, which the guest takes before its commit, and its output for the
- * acknowledgement. That run has no member changes and no boots.
- * The actions from `inherit` to `rejoin` are the transitions of src/backups/backup.ts.
+ * With INPUT the write stands for a client's frame, which the guest takes before its commit, and its output for the acknowledgement.
  */
-#ifndef INPUT
-#define INPUT 0
-#endif
-#define NONE 3
-#define ALL 7
+#define NONE MEMBERS
+#define ALL ((1 << MEMBERS) - 1)
+#define ALL_WRITES ((1 << WRITES) - 1)
 #define bit_of(i) (1 << (i))
-#define has(set, i) (((set) & bit_of(i)) != 0)
-#define count(set) (((set) & 1) + ((set) >> 1 & 1) + ((set) >> 2 & 1))
+#define bit_in(set, i) ((set) >> (i) & 1)
+#define has(set, i) (bit_in(set, i) != 0)
+#define count(set) each(+, bit_in, set)
 #define within(part, whole) (((part) & ~(whole)) == 0)
 
-/* Hosts. An empty host has no `whole` disks, and votes only once it has the log. */
+/* Hosts. `up`: it runs, and is in the newest view. An empty host has no `whole` disks, and votes only once it has the log. */
 byte up = ALL, members = ALL, voters = ALL, whole = ALL, guests = ALL;
-byte history[3], disk[3];
+byte history[MEMBERS], disk[MEMBERS];
 
 /* Consensus: the last committed in-sync entry, and one that may follow it (0: none). */
 byte primary = 0, committed = ALL, proposed;
 /* Who may transmit, and who has promised not to vote while that lasts. */
 byte leased, bound;
 
-/* What the primary knows. `open`: it has committed a set of its own. */
+/* What the primary knows. `confirmed`: its own last proposal is committed. `open`: it has a rule for output. */
 mtype = { out, joining, in_sync, leaving, returning };
-mtype state[3] = out;
+mtype state[MEMBERS] = out;
 byte awaited, streamed, resyncing;
-byte incoming[3], covered[3];
-bool serving = true, open;
+byte incoming[MEMBERS], covered[MEMBERS];
+bool serving = true, confirmed, open;
 
 /* What clients have seen, and how many writes were made. */
 byte released, writes;
@@ -46,29 +43,30 @@ byte keepers;
 #define leads (primary != NONE && majority(up))
 #define is_backup(b) (serving && b != primary && has(members, b))
 #define is_member(b) (state[b] == in_sync || state[b] == leaving)
-#define those(s) ((state[0] == s) | (state[1] == s) << 1 | (state[2] == s) << 2)
-#define next_set (those(in_sync) | bit_of(primary))
-#define covers(b, write) (!has(awaited, b) || has(covered[b], write))
+#define bit_if_in(s, b) ((state[b] == s) << b)
+#define next_set (each(|, bit_if_in, in_sync) | bit_of(primary))
 #define successors (up & guests & committed)
-#define heirs (up & whole & committed)
 
 inline set(mask, i) { mask = mask | bit_of(i) }
 inline clear(mask, i) { mask = mask & ~bit_of(i) }
 inline forget(b) { state[b] = out; clear(awaited, b); clear(streamed, b); clear(resyncing, b); incoming[b] = 0; covered[b] = 0 }
-inline step_down() { forget(0); forget(1); forget(2); serving = false; open = false }
+
+/* A loop index. It starts where each loop leaves it, so it adds no states. */
+byte host = MEMBERS;
+inline reset() { d_step { for (host : 0 .. MEMBERS - 1) { forget(host) }; open = false } }
+inline step_down() { reset(); serving = false; confirmed = false }
 
 /* ---- Output */
 
-inline write() { set(history[primary], writes); set(disk[primary], writes); pending = INPUT << writes; writes++ }
+inline write(p) { set(history[p], writes); set(disk[p], writes); pending = INPUT << writes; writes++ }
 
 /* A primary sees only that none of its log waits for a commit. */
-#ifdef TRUSTS_INPUT
-#define is_safe(w) INPUT
-#else
-#define is_safe(w) (INPUT && !has(pending, w))
-#endif
-#define may_release(w) (serving && open && (!LEASES || has(leased, primary)) && \
-                        has(history[primary] & ~released, w) && (is_safe(w) || covers(0, w) && covers(1, w) && covers(2, w)))
+#define is_safe(w) (INPUT && (!has(pending, w) || planted(TRUSTS_INPUT)))
+#define covered_if_in(set, b) (has(set, b) -> covered[b] : ALL_WRITES)
+#define covered_by_all each(&, covered_if_in, awaited)
+#define may_transmit(p) (!LEASES || has(leased, p) || planted(IGNORES_LEASE))
+#define may_release(w) (serving && open && may_transmit(primary) && has(history[primary] & ~released, w) && \
+                        (is_safe(w) || has(covered_by_all, w)))
 
 /* An epoch arrives whole, and is on the backup's disk when it is acknowledged. An active backup gets there by itself. */
 inline epoch(b) {
@@ -77,25 +75,28 @@ inline epoch(b) {
 
 inline keep(b) { set(keepers, b); covered[b] = covered[b] | pending }
 
-/* ---- Backups */
+#define stream_actions(i) \
+  act(is_backup(i) && has(streamed, i) && (covered[i] != history[primary] || has(keepers, i)), "epoch", i, epoch(i)) \
+  act(is_backup(i) && has(streamed, i) && !within(pending, covered[i]), "keep", i, keep(i))
 
-#ifdef INHERITS_AFTER_CUT
-#define may_inherit true
-#else
-#define may_inherit ((history[primary] & cut) == 0)
-#endif
+#define output_actions \
+  act(serving && writes < WRITES, "write", writes, write(primary)) \
+  act(serving && pending != 0 && leads, "log", pending, logged = logged | pending; pending = 0; keepers = 0) \
+  act(may_release(0), "release", 0, set(released, 0)) \
+  act(may_release(1), "release", 1, set(released, 1))
+
+/* ---- Backups: the transitions of src/backups/backup.ts */
+
+#define may_inherit ((history[primary] & cut) == 0 || planted(INHERITS_AFTER_CUT))
+#define can_follow(b) within(history[b], history[primary])
 
 inline inherit(b) {
   state[b] = in_sync; set(awaited, b);
-  if :: within(history[b], history[primary]) -> set(streamed, b) :: else fi
+  if :: can_follow(b) -> set(streamed, b) :: else fi
 }
 
 /* The backup is at the very epoch from which the primary has continued, so the next one has all that it lacks. */
-#ifdef RESUMES_AHEAD
-#define may_resume(b) true
-#else
-#define may_resume(b) within(history[b], history[primary])
-#endif
+#define may_resume(b) (can_follow(b) || planted(RESUMES_AHEAD))
 
 inline resume(b) { state[b] = returning; set(streamed, b); epoch(b) }
 
@@ -105,31 +106,29 @@ inline capture(b) {
   :: is_member(b)
   :: else ->
     state[b] = joining; covered[b] = history[primary];
-#ifndef JOINS_UNAWAITED
-    set(awaited, b)
-#endif
+    if :: planted(JOINS_UNAWAITED) :: else -> set(awaited, b) fi
   fi
 }
 
 /* Only the extents of generations that the two do not share are copied. */
-#ifdef KEEPS_OWN_WRITES
-#define changed(b) (incoming[b] & ~history[b])
-#else
-#define changed(b) (incoming[b] ^ history[b])
-#endif
+#define changed(b) (planted(KEEPS_OWN_WRITES) -> incoming[b] & ~history[b] : incoming[b] ^ history[b])
 
 inline load(b) {
   disk[b] = disk[b] & ~changed(b) | incoming[b] & changed(b);
   history[b] = incoming[b]; covered[b] = incoming[b]; incoming[b] = 0;
   set(guests, b); set(whole, b); set(streamed, b); clear(resyncing, b); clear(keepers, b);
-#ifdef JOINS_UNAWAITED
-  set(awaited, b);
-#endif
+  if :: planted(JOINS_UNAWAITED) -> set(awaited, b) :: else fi;
   state[b] = (has(awaited, b) -> in_sync : returning)
 }
 
+/* An active member whose resync is aborted may continue with the guest that it had. */
 inline abort(b) {
-  if :: is_member(b) -> clear(resyncing, b); clear(streamed, b); incoming[b] = 0 :: else -> forget(b) fi
+  if
+  :: is_member(b) ->
+    if :: has(resyncing & up & guests, b) && can_follow(b) -> set(streamed, b) :: clear(streamed, b) fi;
+    clear(resyncing, b); incoming[b] = 0
+  :: else -> forget(b)
+  fi
 }
 
 inline exclude(b) {
@@ -140,127 +139,50 @@ inline exclude(b) {
   fi
 }
 
-#ifdef NARROWS_EARLY
-#define may_exclude(b) (proposed != 0 && !has(proposed, b))
-#else
-#define may_exclude(b) (open && proposed == 0 && !has(committed, b))
-#endif
+#define may_exclude(b) (planted(NARROWS_EARLY) -> proposed != 0 && !has(proposed, b) : open && proposed == 0 && !has(committed, b))
 
-/* ---- Failover */
-
-#define may_elect(p) (has(up & voters & members, p) && majority(up & ~bound))
-
-/* The promises outlast the lease, which only delays an election. */
-inline expire() { leased = 0; bound = 0 }
-
-/* The winner's log has the proposed entry, or it does not. The same goes for input. */
-inline elect(p) {
-  if :: proposed != 0 -> committed = proposed :: true fi;
-  if :: pending != 0 -> logged = logged | pending; keepers = 0 :: cut = cut | pending fi;
-#ifdef DROPS_CUT_INPUT
-  keepers = 0;
-#endif
-  pending = 0; proposed = 0; step_down(); primary = p
-}
-
-/* The guest first takes the committed input that it lacks, and what it keeps. */
-#define replayed (logged | has(keepers, primary))
-inline serve() {
-  disk[primary] = disk[primary] | replayed; history[primary] = history[primary] | replayed; clear(keepers, primary);
-  assert(within(released, history[primary]) && disk[primary] == history[primary]); serving = true
-}
-
-#define may_serve(p) has(successors, p)
-#define may_boot(p) (!INPUT && successors == 0 && has(heirs, p))
-
-inline boot() { guests = bit_of(primary); serve() }
-
-inline crash(i) {
-  clear(up, i); clear(guests, i); clear(streamed, i); clear(keepers, i);
-  if :: primary == i -> expire(); step_down(); primary = NONE :: else fi
-}
-
-inline restart(i) {
-  set(up, i);
-#ifdef FORGETS_LEASE
-  clear(bound, i)
-#endif
-}
-
-/* A change begins when the last one is complete. */
-#define may_change (!INPUT && leads && (members & voters & whole) == ALL)
-inline erase(i) { clear(voters, i); clear(whole, i); history[i] = 0; disk[i] = 0; if :: serving -> abort(i) :: else fi }
-
-/* ---- The verdict, and what it promises */
-
-#ifdef IGNORES_PROPOSAL
-#define surely_in_sync successors
-#else
-#define surely_in_sync (successors & (proposed == 0 -> ALL : proposed))
-#endif
-#define tolerates_one (serving && open && count(up & voters & members) == 3 && count(surely_in_sync) >= 2)
-
-/* No further fault happens. Whoever is elected serves, or hands over to a member that can. */
-inline come_back() {
-  expire();
-  if :: may_elect(0) -> elect(0) :: may_elect(1) -> elect(1) :: may_elect(2) -> elect(2) :: else -> assert(false) fi;
-  if
-  :: may_serve(0) || cold && may_boot(0) -> elect(0)
-  :: may_serve(1) || cold && may_boot(1) -> elect(1)
-  :: may_serve(2) || cold && may_boot(2) -> elect(2)
-  :: else -> assert(false)
-  fi;
-  serve();
-  /* All runs end in one state, which saves memory. */
-  step_down(); primary = NONE; up = 0; guests = 0; whole = 0; committed = 0; released = 0; writes = 0; logged = 0; cut = 0; keepers = 0;
-  history[0] = 0; history[1] = 0; history[2] = 0; disk[0] = 0; disk[1] = 0; disk[2] = 0
-}
-
-#define act(guard, name, i, effect) :: atomic { guard -> printf(name); printf(" %d\n", i); effect }
-
-#define actions_of(i) \
-  act(is_backup(i) && has(streamed, i) && (covered[i] != history[primary] || has(keepers, i)), "epoch", i, epoch(i)) \
-  act(is_backup(i) && has(streamed, i) && !within(pending, covered[i]), "keep", i, keep(i)) \
+#define backup_actions(i) \
   act(is_backup(i) && !open && state[i] == out && has(successors, i) && may_inherit, "inherit", i, inherit(i)) \
   act(is_backup(i) && state[i] == out && has(up & guests, i) && may_resume(i), "resume", i, resume(i)) \
-  act(is_backup(i) && has(up & ~resyncing, i) && leads, "capture", i, capture(i)) \
+  act(is_backup(i) && has(up, i) && leads, "capture", i, capture(i)) \
   act(is_backup(i) && has(up & resyncing, i), "load", i, load(i)) \
   act(is_backup(i) && has(resyncing | streamed, i), "abort", i, abort(i)) \
   act(state[i] == in_sync, "lag", i, state[i] = leaving) \
   act(state[i] == leaving, "recover", i, state[i] = in_sync) \
   act(state[i] == leaving && may_exclude(i), "exclude", i, exclude(i)) \
   act(state[i] == returning && !has(awaited, i), "expect", i, set(awaited, i)) \
-  act(!is_member(i) && has(awaited, i), "defer", i, clear(awaited, i)) \
-  act(state[i] == returning && has(awaited & streamed, i) && within(released, covered[i]), "rejoin", i, state[i] = in_sync) \
-  act(LEASES && is_backup(i) && has(up & voters, i) && leased == 0, "lease", i, \
-      set(leased, primary); bound = bit_of(primary) | bit_of(i); assert(count(leased) == 1)) \
-  act(may_elect(i), "elect", i, assert(leased == 0); elect(i)) \
-  act(has(up, i), "crash", i, crash(i)) \
-  act(has(members & ~up, i), "restart", i, restart(i)) \
-  act(may_change && !has(up, i), "replace", i, erase(i)) \
-  act(may_change && is_backup(i) && !has(committed | proposed | awaited, i), "remove", i, \
-      clear(members, i); crash(i); erase(i)) \
-  act(leads && !has(members, i), "add", i, set(members, i)) \
-  act(leads && has(up & members & ~voters, i) && bound == 0, "catch up", i, set(voters, i)) \
-  act(tolerates_one, "lose", i, crash(i); goto promise) \
-  act(tolerates_one && !INPUT, "cut all power, and lose", i, crash(0); crash(1); crash(2); up = ALL & ~bit_of(i); cold = true; goto promise)
+  act(state[i] == returning || state[i] == joining && has(awaited, i), "defer", i, clear(awaited, i)) \
+  act(state[i] == returning && has(awaited & streamed, i) && within(released, covered[i]), "rejoin", i, state[i] = in_sync)
 
-active proctype cluster() {
-  bool cold;
-end:
-  do
-  actions_of(0)
-  actions_of(1)
-  actions_of(2)
-  act(serving && writes < WRITES, "write", writes, write())
-  act(serving && leads && pending != 0, "log", pending, logged = logged | pending; pending = 0; keepers = 0)
-  act(may_release(0), "release", 0, set(released, 0))
-  act(may_release(1), "release", 1, set(released, 1))
-  act(serving && proposed == 0 && (!open || next_set != committed), "propose", next_set, proposed = next_set)
-  act(serving && leads && proposed != 0, "commit", proposed, committed = proposed; proposed = 0; open = true)
-  act(leased != 0, "expire", leased, expire())
-  act(leads && !serving && may_serve(primary), "serve", primary, serve())
-  act(leads && !serving && may_boot(primary), "boot", primary, boot())
-  od;
-  atomic { skip; promise: come_back() }
+/* ---- The in-sync set: src/backups/set-entries.ts */
+
+/* After a reset an earlier entry may still be on its way. It takes effect before the new one, or never. */
+inline propose(entry) {
+  if :: proposed != 0 -> committed = proposed :: true fi;
+  proposed = entry; confirmed = false
+}
+
+inline commit() { committed = proposed; proposed = 0; confirmed = true }
+
+#define may_open (!open && confirmed && (next_set == committed || planted(OPENS_EARLY)))
+
+/* An unchanged set is proposed to renew its entry. `reset`: the primary begins to serve again within its view. */
+#define set_actions \
+  act(serving && (proposed == 0 || !open), "propose", next_set, propose(next_set)) \
+  act(serving && proposed != 0, "repeat", proposed, skip) \
+  act(serving && proposed != 0 && leads, "commit", proposed, commit()) \
+  act(may_open, "open", committed, open = true) \
+  act(serving, "reset", primary, reset())
+
+/* ---- Serving */
+
+#define may_serve(p) has(successors, p)
+
+/* The guest first takes the committed input that it lacks, and what it keeps. */
+#define replayed (logged | has(keepers, primary))
+inline serve() {
+  disk[primary] = disk[primary] | replayed; history[primary] = history[primary] | replayed; clear(keepers, primary);
+  require("output survives", within(released, history[primary]));
+  require("disk matches guest", disk[primary] == history[primary]);
+  serving = true
 }

@@ -3,7 +3,9 @@ import t from 'tap';
 
 import { runDrill, scriptedPlan } from './drill-run.js';
 import { testDrills } from './scripted-drills.js';
+import { validateTraces } from './trace-validation.js';
 
+validateTraces();
 testDrills(['active', 'auto'], 'rotating');
 
 // A backup stores the primary's progress with each checkpoint. A deterministic service needs none, which leaves the pulse.

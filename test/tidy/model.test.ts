@@ -17,9 +17,11 @@ void t.test("the model has an action for each of the core's transitions", async 
   );
 });
 
-void t.test('the check looks for every planted error', async (t) => {
-  const searches = readFileSync(join(directory, 'check'), 'utf8')
-    .match(/^(for error|fails) .*/gm)!
-    .join();
-  for (const [, error] of model.matchAll(/^#ifdef (\w+)/gm)) t.match(searches, new RegExp(`\\b${error}\\b`));
+void t.test("the model's page lists each planted error with its property", async (t) => {
+  const page = readFileSync(join(repositoryRoot, 'docs/internals/model.md'), 'utf8');
+  const planted = readFileSync(join(directory, 'planted'), 'utf8');
+  t.same(
+    [...page.matchAll(/^\| `([A-Z_]+)` \| (.+?) \|/gm)].map((row) => row.slice(1)),
+    [...planted.matchAll(/^(\w+) +\w+ +(.+)/gm)].map((row) => row.slice(1)),
+  );
 });

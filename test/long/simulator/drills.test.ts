@@ -2,7 +2,9 @@
 
 import { testRandomDrills } from '../../sim/seeds.js';
 import { testScripts, testSteps } from '../../sim/stream-tests.js';
+import { validateTraces } from '../../sim/trace-validation.js';
 
+validateTraces();
 testSteps(/^(?!activation for a failover)/, 5);
 testScripts(5);
 testRandomDrills(7, 34);
