@@ -1,7 +1,7 @@
 /**
  * A primary's backups, as a pure core: which of them the in-sync set names, what output waits for, and who needs a resync.
  *
- * backup.ts has the states of one backup, commit.ts the rules, set-entries.ts the log entries, and resync-queue.ts starts
+ * backup.ts has the states of one backup, commit.ts the rules, set-entries.ts the log entries, and session-queue.ts starts
  * the resyncs. The rule for output widens before a set is proposed, and narrows only when one is committed.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
@@ -24,7 +24,7 @@ import {
   whyLagging,
 } from './commit.js';
 import { isSlow, lagOf } from './lag.js';
-import { isUrgent } from './resync-queue.js';
+import { isBrief, isUrgent } from './session-queue.js';
 import { stepOfReturning } from './returning.js';
 import { SetEntries } from './set-entries.js';
 import type { BackupsEffect, BackupsEvent, BackupsFacts, Capture, CommittedSet, Rule } from './types.js';
@@ -281,9 +281,7 @@ export class BackupsCore {
     // Beside a resync that takes long another backup is tried. A member of the set waits for none outside of it.
     const recent = sessions.filter(
       ({ reason, startedAt, lagMs }) =>
-        (reason === 'asked' || reason === 'turn') &&
-        !isSlow(lagMs) &&
-        now - startedAt < bounds.releaseAloneMs,
+        isBrief(reason) && !isSlow(lagMs) && now - startedAt < bounds.releaseAloneMs,
     );
     const isNamed = (peer: NodeId): boolean => committed?.members.includes(peer) ?? true;
     if (!recent.some(({ peer }) => isNamed(peer)))

@@ -6,23 +6,31 @@ import type { SessionId } from '../wire/transfer-messages.js';
 import type { Op, View } from '../wire/viewstamp.js';
 import type { BackupPlan } from './plan.js';
 
-/** Why a session is begun. */
-export type TransferReason =
+/** Why a resync is requested. Each caller has its own cause. */
+export type Cause =
   /** The target has no guest. */
   | 'fill'
-  /** Its guest says something else than the primary's. */
+  /** Its output differs from the primary's. */
   | 'diverged'
-  /** An operator asked, or output waits for it. */
-  | 'asked'
-  /** Nobody waits for it: a spare backup returns, or a backup changes its kind. `asked` comes first. */
-  | 'turn'
-  /** An operator wants its disks compared with the source's. It becomes a copy if they are sound. */
+  /** Output waits for it. */
+  | 'output'
+  /** `falcon sync`. */
+  | 'operator'
+  /** It lacks console input. */
+  | 'console'
+  /** It is the target of a leadership transfer. */
+  | 'handover'
+  /** It is out of sync, and output can leave without it. */
+  | 'spare'
+  /** It switches between active and passive. */
+  | 'mode'
+  /** An operator has its disks compared with the source's. It is resynced if they are sound. */
   | 'checked'
-  /** An operator takes the source's memory and disks for right, whatever is known to have changed. */
+  /** An operator overwrites its memory and disks, whatever is known to have changed. */
   | 'mended';
 
-/** `output` waits for the resync, which is reported as `asked`. Nobody waits for that of a `spare` backup: it is a `turn`. */
-export type Cause = TransferReason | 'output' | 'spare';
+/** The scheduling class of a cause, by its name in status and metrics. `asked`: somebody waits for it. `turn`: nobody does. */
+export type TransferReason = 'fill' | 'diverged' | 'asked' | 'turn' | 'checked' | 'mended';
 
 /** A peer as the source sees it. */
 export interface PeerFacts {

@@ -6,7 +6,7 @@ import type { NodeId } from '../consensus/types.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import { FalconError } from '../lib/errors.js';
 import { pageBytes } from '../transfer/device-state.js';
-import { damaged, unknown } from '../transfer/source.js';
+import { damaged, unknown } from '../transfer/resync-source.js';
 import type { DiskDamage, TransferRecord } from '../transfer/types.js';
 import { endBackupChains } from './backup-chains.js';
 import { copyFor, givenUp } from './requests.js';

@@ -82,7 +82,7 @@ export class Placement {
     });
     // A change of primary would abort these, or disturb a backup of the disks.
     const busy =
-      vm.transfer.verification.active ||
+      vm.transfer.verifies ||
       vm.transfer.sessions.some(({ reason }) => ['fill', 'checked', 'mended'].includes(reason)) ||
       vm.roster.survey().members.some(({ report }) => report?.conditions.includes('reserved'));
     const full = verdict.serving && verdict.tolerated === verdict.designed;

@@ -1,12 +1,12 @@
 /** Journals what this replica does: its start and stop, elections, resyncs and operators' requests. */
 import type { EventRecord, ReplicaEvent } from '../api/events.js';
+import type { Cause } from '../backups/types.js';
 import type { Activity, ElectionCause } from '../engine/activity.js';
 import type { Takeover } from '../engine/members/takeover-clock.js';
 import { bounds } from '../lib/bounds.js';
 import type { FalconError } from '../lib/errors.js';
 import { version } from '../lib/formats.js';
 import { formatBytes } from '../lib/units.js';
-import type { TransferReason } from '../backups/types.js';
 import type { TransferRecord } from '../transfer/types.js';
 import { MemberNames } from './member-names.js';
 
@@ -30,11 +30,15 @@ export interface Entry {
   readonly at?: Date;
 }
 
-const resyncReasons: Readonly<Record<TransferReason, string>> = {
+const resyncCauses: Readonly<Record<Cause, string>> = {
   fill: 'it had no guest',
   diverged: 'its output had diverged',
-  asked: 'it was out of sync, or a resync was requested',
-  turn: 'it was out of sync',
+  output: 'output was waiting for it',
+  operator: 'an operator requested it',
+  console: 'it lacked console input',
+  handover: 'leadership was being transferred to it',
+  spare: 'it was out of sync',
+  mode: 'it was switching between active and passive',
   checked: 'its disks were being verified',
   mended: 'a full resync was requested',
 };
@@ -102,12 +106,12 @@ export class Recorder {
   }
 
   private session(record: TransferRecord): void {
-    const { peer, reason, ok, why, based, continues, durationMs } = record;
+    const { peer, cause, reason, ok, why, based, continues, durationMs } = record;
     const whole = reason === 'fill' || reason === 'mended';
     // Output of a non-deterministic service waits for many incremental checkpoints a second. Those are metrics.
     const routine = ok ? based && !whole && reason !== 'diverged' : reason === 'turn';
     if (routine || continues === true) return;
-    const omitted = ok && whole ? 0 : this.admit(`${peer} ${reason} ${ok}`);
+    const omitted = ok && whole ? 0 : this.admit(`${peer} ${cause} ${ok}`);
     if (omitted === null) return;
     const what = `${reason === 'fill' ? 'initial sync' : 'resync'} of ${this.ports.names[peer]}`;
     const cost = `${formatBytes(record.bytes)}, pause ${Math.round(record.pauseMs)} ms`;
@@ -116,7 +120,7 @@ export class Recorder {
       source: 'replica',
       event: 'resync',
       detail: ok ? `${what} completed (${cost})` : `${what} aborted (${why})`,
-      reason: `${resyncReasons[reason]}${more}`,
+      reason: `${resyncCauses[cause]}${more}`,
       failed: !ok,
       durationMs,
     });

@@ -131,7 +131,7 @@ export async function verify(
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
   if (name === self.name) throw new FalconError('VERIFY_REFUSED', `${self.name} is the primary`);
   if (nodes[node]?.vm !== true) throw new FalconError('VERIFY_REFUSED', `${name} runs no guest`);
-  const outcome = lasting(await engine.vm.transfer.verification.request(node));
+  const outcome = lasting(await engine.vm.transfer.verify(node));
   if ('refused' in outcome) throw new FalconError('VERIFY_REFUSED', outcome.refused);
   if (!outcome.ok) throw givenUp('VERIFY_ABANDONED', outcome.why);
   return verifyResult(outcome, self.name, (index) => nodes[index]?.name ?? String(index));

@@ -1,4 +1,5 @@
 /** What a replica tells about itself. */
+import type { SessionDriver } from '../engine/sessions/driver.js';
 import { bounds } from '../lib/bounds.js';
 import type { BootstrapMember, Refusal, Refusals } from '../adapters/control/bootstrap.js';
 import type { NativeLink } from '../adapters/addon/native.js';
@@ -34,11 +35,9 @@ import type { GuestRunner } from '../ports/guest.js';
 import { formats, spokenFrom, version } from '../lib/formats.js';
 import { mebibyte } from '../lib/disks.js';
 import { pageBytes } from '../transfer/device-state.js';
-import type { SourceStatus } from '../transfer/source-session.js';
-import type { Verification } from '../engine/sessions/verification.js';
-import type { TransferRecord } from '../transfer/types.js';
+import type { SourceStatus } from '../transfer/resync-source.js';
+import type { TransferRecord, VerifyRecord } from '../transfer/types.js';
 import type { Verdict } from '../guest/verdict.js';
-import type { VerifyRecord } from '../transfer/verify-types.js';
 import { resyncRate } from './resync-rate.js';
 import { slowdownsOf } from './slowdowns.js';
 
@@ -247,13 +246,13 @@ function syncStatus(
   self: string,
   name: (index: number) => string,
 ): SyncStatus {
-  const { sending, receiving, records, verification } = transfer;
+  const { sending, receiving, records, verifications } = transfer;
   const last = records.slice(-bounds.statusSyncsMax).map((record) => syncRecord(record, name));
-  const verified = verification.records
+  const verified = verifications
     .slice(-bounds.statusSyncsMax)
     .map((record) => verifyResult(record, self, name));
   const queued = queuedMembers.length > 0 && { queued: queuedMembers.map(name) };
-  const rest = { last, verified, verifying: verifyingNow(verification, name), ...queued };
+  const rest = { last, verified, verifying: verifyingNow(transfer, name), ...queued };
   if (sending !== null) {
     const { phase, rounds, pages, sent } = sending;
     const disks = diskProgress(sending, clockMs());
@@ -280,9 +279,10 @@ function diskProgress({ disks, startedAt }: SourceStatus, now: number): DiskProg
 }
 
 function verifyingNow(
-  { sending, receiving }: Verification,
+  transfer: Pick<SessionDriver, 'find'>,
   name: (index: number) => string,
 ): SyncStatus['verifying'] {
+  const [sending, receiving] = [transfer.find('verify', 'source'), transfer.find('verify', 'target')];
   if (sending !== null) return { role: 'source', peer: name(sending.peer), phase: sending.phase };
   return receiving === null ? null : { role: 'target', peer: name(receiving.peer), phase: receiving.phase };
 }

@@ -6,6 +6,7 @@
  * VM's side (replicated-vm.ts). The engine
  * has no clock, no timer and no file of its own: all comes through ports, so that the simulator runs the very same code.
  */
+import type { Cause } from '../backups/types.js';
 import { Core } from '../consensus/core.js';
 import { longestWaits } from '../consensus/patience.js';
 import { ledBy, waitedFor } from '../consensus/safety.js';
@@ -16,7 +17,6 @@ import { entryKinds } from '../ports/data-plane.js';
 import type { PlaneEvent, PlaneProgress } from '../ports/data-plane.js';
 import { isStreamEvent } from '../ports/stream.js';
 import type { StreamEvent } from '../ports/stream.js';
-import type { TransferReason } from '../backups/types.js';
 import type { TransferRecord } from '../transfer/types.js';
 import { decodeGuestReport, mailTags, readinessProtocol, saysTheSame } from '../wire/engine-mail.js';
 import { hasChanged, membershipProtocol } from '../wire/membership.js';
@@ -293,8 +293,8 @@ export class ReplicaEngine {
   }
 
   /** Makes `peer` a copy of this guest, and waits for the session's end; null: leadership was lost before. */
-  sync(peer: NodeId, reason: TransferReason = 'asked', from = 0): Promise<TransferRecord | null> {
-    return this.vm.transfer.request(peer, reason, reason === 'mended' ? this.vm.repairSlices(peer) : from);
+  sync(peer: NodeId, cause: Cause = 'operator', from = 0): Promise<TransferRecord | null> {
+    return this.vm.transfer.request(peer, cause, cause === 'mended' ? this.vm.repairSlices(peer) : from);
   }
 
   /** An operator gives up the copies that these members may have, for the guest of `from`. Returns why not; null: done. */
@@ -389,7 +389,6 @@ export class ReplicaEngine {
       case 'guest-detached':
         return this.vm.guest.onDetached();
       default:
-        this.vm.lastSync?.onPlaneEvent(event);
         return this.vm.transfer.onPlaneEvent(event);
     }
   }
@@ -405,14 +404,14 @@ export class ReplicaEngine {
       if (message.type === 'timeout-now') this.elections.invite(from, message.view);
       return this.step({ type: 'mail', now, from, message });
     }
-    if (bytes[0] === mailTags.transfer) return this.vm.transfer.onMail(from, bytes.subarray(1));
+    if (bytes[0] === mailTags.transfer || bytes[0] === mailTags.lastSync)
+      return this.vm.transfer.onMail(from, bytes);
     if (bytes[0] === mailTags.output) return this.vm.outputs.onMail(from, bytes);
     if (bytes[0] === mailTags.safety) return this.safety.onMail(from, bytes);
     if (bytes[0] === mailTags.membership) return this.membership.onMail(from, bytes);
     if (bytes[0] === mailTags.guard) return this.vm.guard.onMail(now, from, bytes);
     if (bytes[0] === mailTags.record) return this.vm.record.onMail(from, bytes);
     if (bytes[0] === mailTags.anchor) return this.vm.stream.onMail(from, bytes);
-    if (bytes[0] === mailTags.lastSync) return this.vm.lastSync?.onMail(from, bytes);
     if (bytes[0] === mailTags.placement) return this.ports.placementMail?.(from, bytes);
     if (bytes[0] === mailTags.verdict) return this.ports.verdictMail?.(from, bytes);
     const report = decodeGuestReport(bytes);

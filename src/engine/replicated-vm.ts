@@ -43,8 +43,8 @@ import type { Survey } from './vm/roster.js';
 import { ShapeChange } from './vm/shape-change.js';
 import type { SharedMembership } from './members/shared-membership.js';
 import { SharedRecord } from './members/shared-record.js';
-import { branchIdOf } from './sessions/source-driver.js';
-import { StateTransfer } from './sessions/state-transfer.js';
+import { branchIdOf } from './sessions/resync-source-steps.js';
+import { SessionDriver } from './sessions/driver.js';
 import { StreamDisks } from './vm/stream-disks.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
@@ -76,7 +76,7 @@ export class ReplicatedVm {
   readonly memberChanges: MemberChanges;
   readonly boots: Boots;
   readonly power: Power;
-  readonly transfer: StateTransfer;
+  readonly transfer: SessionDriver;
   readonly stream: StreamDisks;
   readonly marks: DiskMarks;
   readonly growth: DiskGrowth;
@@ -156,10 +156,11 @@ export class ReplicatedVm {
     const verdict = (facts: LeadingFacts): Verdict<NodeId> => this.verdictOf(facts)!;
     this.memberChanges = new MemberChanges(options, { ...parts, record: this.record, verdict });
     this.power = new Power(options, { ...parts, boots: this.boots, record: this.record });
-    this.transfer = new StateTransfer(options.transfer, {
+    this.transfer = new SessionDriver(options.transfer, {
       ...parts,
       wantsPassive: (peer) => this.backups.kinds.wantsPassive(peer),
-      syncsDisks: () => this.lastSync?.target.active === true,
+      primary: () => ports.consensus().primary,
+      disksSynced: (peer) => this.lastSync?.synced(peer),
       imagesHaveRoom: (peer) => [readiness.report, ports.peers.report(peer)].every(hasImageRoom),
       captures: (capture) => this.backups.step({ type: 'captured', ...capture }),
       loads: (view) => roster.unlogged.loads(view, roster.inSync.current?.view ?? null),
@@ -457,14 +458,14 @@ export class ReplicatedVm {
     return new LastSync(this.options, queue.generations, {
       ...{ ...ports, guest: ports.guest, keeper: this.guest, disks, roster },
       primary: () => ports.consensus().primary,
-      isBusy: () => this.transfer.active,
+      transfer: this.transfer,
     });
   }
 
   private onBoot(op: Op, payload: Uint8Array, leads: boolean): void {
     this.boots.booted(payload, leads, this.ports.now());
     this.roster.inSync.booted();
-    this.lastSync?.target.abort();
+    this.lastSync?.booted();
     if (leads) this.predecessor = null;
     const outdated = this.transfer.target.bootHeard(op);
     // With `clone` the primary's guest alone boots, and the others get checkpoints of it.

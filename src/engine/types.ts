@@ -170,8 +170,3 @@ export interface TransferFacts {
   readonly holdsBack: boolean;
   readonly peers: readonly PeerFacts[];
 }
-
-/** What is told of a deed, but for the time and the session. */
-export type Answer<Event> = Event extends { readonly session: number }
-  ? Omit<Event, 'now' | 'session'>
-  : never;

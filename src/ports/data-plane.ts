@@ -211,7 +211,7 @@ export interface TransferOpen {
   readonly grant: Uint8Array;
   /** Two guests are compared: nothing but the source's inbox is opened. */
   readonly verify: boolean;
-  /** Source: see transfer/schedule.ts. Absent: the first. */
+  /** Source: see src/backups/session-queue.ts. Absent: the first. */
   readonly lane?: number;
   /** Target: stage what comes even without room for all of the memory, and fail if that runs out. Source: hold input rather than outrun the target. */
   readonly mustStage?: boolean;

@@ -6,7 +6,6 @@
 import type { NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import type { RoundFigures } from '../ports/data-plane.js';
-import { sum } from './source-session.js';
 import type { TransferRecord } from './types.js';
 
 export class RepairSlices {
@@ -42,4 +41,20 @@ export function extentsOfSlice(slice: number, sliceMiB: number, disksMiB: number
   const end = Math.min(slice * sliceMiB, disksMiB);
   for (let at = (slice - 1) * sliceMiB; at < end; at++) bits[at >> 3]! |= 1 << (at & 7);
   return bits;
+}
+
+export function sum(a: RoundFigures, b: RoundFigures): RoundFigures {
+  return {
+    pages: a.pages + b.pages,
+    equal: a.equal + b.equal,
+    sent: a.sent + b.sent,
+    partial: a.partial + b.partial,
+    found: a.found + b.found,
+    bytes: a.bytes + b.bytes,
+    overheadBytes: a.overheadBytes + b.overheadBytes,
+    digestNs: a.digestNs + b.digestNs,
+    waitNs: a.waitNs + b.waitNs,
+    refineNs: a.refineNs + b.refineNs,
+    moveNs: a.moveNs + b.moveNs,
+  };
 }

@@ -1,172 +1,229 @@
 /**
- * What a resync and a verification share. The source opens a session, repeats its offer until the target accepts, and pauses its
- * guest behind a vm-sync. Each phase has a deadline. Either side may abort, and then resumes what it has paused.
+ * The state machine of every session: a resync, a verification or a last sync. The source opens it, and repeats its offer until
+ * the target accepts. Each phase has a deadline. Either side may abort, and then resumes what it has paused and notifies the other.
+ * A kind adds the phases between the acceptance and the end.
  */
 import type { PeerFacts } from '../backups/types.js';
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
-import type { SessionId, TransferMessage } from '../wire/transfer-messages.js';
+import type { MessageOf, SessionKind, SessionMessage } from '../wire/session-mail.js';
+import type { SessionId } from '../wire/transfer-messages.js';
 import type { Op } from '../wire/viewstamp.js';
-import type { TransferOptions } from './types.js';
-
-/** The outcome of one of a session's effects. */
-export type Done<Type extends string, Fields = unknown> = Fields & {
-  readonly type: Type;
-  readonly now: Milliseconds;
-  readonly session: SessionId;
-};
-
-export type PeerEvent =
-  | {
-      readonly type: 'mail';
-      readonly now: Milliseconds;
-      readonly from: NodeId;
-      readonly message: TransferMessage;
-    }
-  /** The connection to the peer broke: what was posted on it is lost. */
-  | { readonly type: 'peer-down'; readonly now: Milliseconds; readonly peer: NodeId };
-
-export type Send = { readonly type: 'send'; readonly to: NodeId; readonly message: TransferMessage };
-
-interface Effects {
-  push(effect: Send | { readonly type: 'pause' | 'resume' | 'close'; readonly session: SessionId }): unknown;
-}
-
-interface Named {
-  readonly id: SessionId;
-  readonly peer: NodeId;
-}
+import type {
+  Answer,
+  CommonStep,
+  GuestStep,
+  Outcome,
+  SessionEffect,
+  SessionEvent,
+  SourceFacts,
+  SourceSetting,
+  TransferOptions,
+} from './types.js';
 
 export const sourceNoMore = 'this replica is no longer the source';
 
-export function concerns(s: Named, event: PeerEvent | Done<string>): boolean {
-  if ('session' in event) return event.session === s.id;
-  return event.type === 'mail'
-    ? event.from === s.peer && event.message.session === s.id
-    : event.peer === s.peer;
+/** What a session uses of the core that runs it. `now` and `out` belong to the current event. */
+export interface SessionHost {
+  readonly options: TransferOptions;
+  readonly setting: { readonly ramBytes: () => number };
+  readonly now: Milliseconds;
+  readonly out: SessionEffect[];
+  sessions: readonly Session[];
 }
 
-export function abandon({ id, peer }: Named, reason: string): Send {
-  return { type: 'send', to: peer, message: { type: 'abandon', session: id, reason } };
-}
-
-/** Why a target with this guest refuses the offer; null: it fits. */
-export function whyUnfit(
-  offer: { readonly machine: string; readonly ramBytes: number },
-  machine: string | null,
-  ramBytes: number,
-): string | null {
-  if (machine === null) return 'no guest runs here';
-  if (machine !== offer.machine) return `the machines differ: ${offer.machine}, and ${machine} here`;
-  return ramBytes === offer.ramBytes ? null : 'the sizes of memory differ';
-}
-
-/** The source's end. */
-export class SourceSession<Phase extends string, Offer extends TransferMessage> {
+export interface SessionStatus {
   readonly id: SessionId;
   readonly peer: NodeId;
-  readonly key: Uint8Array;
-  readonly startedAt: Milliseconds;
-  phase: Phase | 'opening' | 'offering' | 'pausing' = 'opening';
-  /** When it is aborted if nothing happens. */
-  deadline: Milliseconds = Infinity;
-  offer: Offer | null = null;
-  accepted = false;
-  /** Of the vm-sync; 0: delivery has not stopped behind one. */
-  op: Op = 0;
-  private offeredAt: Milliseconds = 0;
-  /** null: the guest runs. */
-  private pausedAt: Milliseconds | null = null;
-  private pauseMs: Milliseconds = 0;
-  private readonly options: TransferOptions;
+  readonly phase: string;
+}
 
-  constructor({ id, peer }: Named, key: Uint8Array, now: Milliseconds, options: TransferOptions) {
+export abstract class Session<
+  Phase extends string = string,
+  Step = unknown,
+  Host extends SessionHost = SessionHost,
+> {
+  abstract readonly kind: SessionKind;
+  abstract readonly role: 'source' | 'target';
+  readonly id: SessionId;
+  readonly peer: NodeId;
+  readonly startedAt: Milliseconds;
+  phase: Phase | 'opening' | 'pausing' = 'opening';
+  /** Of the vm-sync; 0: the session has not reached one. */
+  op: Op = 0;
+  protected readonly host: Host;
+  /** When it is aborted if nothing happens. */
+  protected deadline: Milliseconds = Infinity;
+  protected pauseMs: Milliseconds = 0;
+  /** null: the session has not paused the guest. */
+  private pausedAt: Milliseconds | null = null;
+
+  constructor(host: Host, id: SessionId, peer: NodeId) {
+    this.host = host;
     this.id = id;
     this.peer = peer;
-    this.key = key;
-    this.startedAt = now;
-    this.options = options;
+    this.startedAt = host.now;
   }
 
-  sendOffer(offer: Offer, now: Milliseconds, out: Effects): void {
-    this.phase = 'offering';
-    this.offer = offer;
-    this.offeredAt = now;
-    out.push({ type: 'send', to: this.peer, message: offer });
-  }
-
-  retryOffer(now: Milliseconds, out: Effects): void {
-    if (this.phase === 'offering') this.repeatOffer(now, this.options.offerRetryMs, out);
-  }
-
-  repeatOffer(now: Milliseconds, everyMs: Milliseconds, out: Effects): void {
-    if (this.offer === null || now < this.offeredAt + everyMs) return;
-    this.offeredAt = now;
-    out.push({ type: 'send', to: this.peer, message: this.offer });
-  }
-
-  /** Why the target has ended it; null: this event does not say so. */
-  endedBy(event: PeerEvent): string | null {
-    if (event.type === 'peer-down') return 'its connection broke';
-    const { message } = event;
-    return message.type === 'refuse' || message.type === 'abandon'
-      ? `the target aborted it: ${message.reason}`
-      : null;
-  }
-
-  /** null: it can go on. */
-  whyStuck(now: Milliseconds, peer: PeerFacts | undefined): string | null {
-    if (peer?.reachable !== true) return 'the target is unreachable';
-    return now >= this.deadline ? `nothing happened while ${this.phase}` : null;
-  }
-
-  pause(op: Op, now: Milliseconds, out: Effects): void {
-    this.phase = 'pausing';
-    this.op = op;
-    this.pausedAt = now;
-    this.deadline = now + this.options.pauseMaxMs;
-    out.push({ type: 'pause', session: this.id });
-  }
-
-  resumed(now: Milliseconds): void {
-    this.pauseMs = now - (this.pausedAt ?? now);
-    this.pausedAt = null;
+  /** Ignores events of other sessions and peers. */
+  handle(event: SessionEvent): void {
+    if (event.type === 'peer-down') {
+      if (event.peer === this.peer) this.onDisconnect();
+    } else if (event.type === 'mail') {
+      if (event.from === this.peer && event.message.session === this.id) this.onMessage(event.message);
+    } else if (event.session === this.id) {
+      if (event.type === 'failed') this.end(event.why);
+      else this.onAnswer(event);
+    }
   }
 
   /** `why`: it is aborted; null: it has succeeded. */
-  close(why: string | null, now: Milliseconds, out: Effects): Outcome {
-    assert(why !== '', 'a session is aborted for a reason');
-    const { id: session, peer, op, startedAt } = this;
+  end(why: string | null): void {
+    this.host.sessions = this.host.sessions.filter((one) => one !== this);
     if (this.pausedAt !== null) {
-      out.push({ type: 'resume', session });
-      this.resumed(now);
+      this.emit({ type: 'resume' });
+      this.resumed();
     }
-    out.push({ type: 'close', session });
-    if (why !== null && this.offer !== null) out.push(abandon(this, why));
-    return {
-      session,
-      peer,
-      ok: why === null,
-      why: why ?? '',
-      op,
-      startedAt,
-      durationMs: now - startedAt,
-      pauseMs: this.pauseMs,
-    };
+    this.emit({ type: 'close' });
+    this.onClosed?.(why);
+    if (why !== null) this.abandon(why);
+    this.onEnded(why);
   }
+
+  emit(step: CommonStep | GuestStep | Step): void {
+    const { kind, role, id: session, peer } = this;
+    this.host.out.push({ ...step, kind, role, session, peer } as SessionEffect);
+  }
+
+  pause(op: Op): void {
+    this.phase = 'pausing';
+    this.op = op;
+    this.pausedAt = this.host.now;
+    this.allow('pauseMaxMs');
+    this.emit({ type: 'pause' });
+  }
+
+  resumed(): void {
+    this.pauseMs = this.host.now - (this.pausedAt ?? this.host.now);
+    this.pausedAt = null;
+  }
+
+  /** Restarts the deadline. */
+  allow(timeout: 'offerWaitMs' | 'progressWaitMs' | 'pauseMaxMs' | 'failingMs'): void {
+    this.deadline = this.host.now + this.host.options[timeout];
+  }
+
+  /** Restarts it for a step that may read all of the memory. */
+  protected allowScan(moreBytes = 0): void {
+    this.allow('progressWaitMs');
+    this.deadline += (this.host.setting.ramBytes() + moreBytes) / this.host.options.slowestBytesPerMs;
+  }
+
+  protected get timeout(): string | null {
+    return this.host.now >= this.deadline ? `nothing happened while ${this.phase}` : null;
+  }
+
+  protected abandon(reason: string): void {
+    this.emit({ type: 'send', message: { type: 'abandon', session: this.id, reason } });
+  }
+
+  protected abstract onAnswer(answer: Answer): void;
+  protected abstract onMessage(message: SessionMessage): void;
+  protected abstract onDisconnect(): void;
+  /** Before the peer is notified. */
+  protected onClosed?(why: string | null): void;
+  protected abstract onEnded(why: string | null): void;
 }
 
-/** What became of a session, kept for operators. */
-export interface Outcome {
-  readonly session: SessionId;
-  readonly peer: NodeId;
-  readonly ok: boolean;
-  /** Why it was aborted; empty if it was not. */
-  readonly why: string;
-  /** Of the vm-sync behind which both guests were paused; 0: it did not get so far. */
-  readonly op: Op;
-  readonly startedAt: Milliseconds;
-  readonly durationMs: Milliseconds;
-  /** How long the source's guest was paused. */
-  readonly pauseMs: Milliseconds;
+export interface SourceHost extends SessionHost {
+  readonly setting: SourceSetting;
+  readonly facts: SourceFacts;
+}
+
+export abstract class SourceSession<
+  Phase extends string,
+  Step,
+  Host extends SourceHost = SourceHost,
+> extends Session<Phase | 'offering', Step, Host> {
+  readonly role = 'source';
+  protected readonly key = this.host.setting.key();
+  protected abstract offer: SessionMessage | null;
+  protected accepted = false;
+  private offeredAt: Milliseconds = -Infinity;
+
+  protected get target(): PeerFacts | undefined {
+    return this.host.facts.peers.find(({ node }) => node === this.peer);
+  }
+
+  /** Aborts the session or repeats its offer, if that is due. `objection`: the kind's own reason to abort. Returns whether it continues. */
+  protected supervise(reachable: boolean, objection: string | null = null): boolean {
+    const why = reachable ? (this.timeout ?? objection) : 'the target is unreachable';
+    if (why !== null) this.end(why);
+    else if (this.phase === 'offering') this.sendOffer();
+    return why === null;
+  }
+
+  /** At most once in `everyMs`. */
+  protected sendOffer(everyMs = this.host.options.offerRetryMs): void {
+    if (this.offer === null || this.host.now < this.offeredAt + everyMs) return;
+    this.offeredAt = this.host.now;
+    this.emit({ type: 'send', message: this.offer });
+  }
+
+  protected onMessage(message: SessionMessage): void {
+    if (message.type === 'refuse' || message.type === 'abandon')
+      return this.end(`the target aborted it${message.reason && `: ${message.reason}`}`);
+    if (message.type !== 'accept' || this.phase !== 'offering') return;
+    this.accepted = true;
+    this.onAccept(message);
+  }
+
+  protected onDisconnect(): void {
+    this.end('its connection broke');
+  }
+
+  protected override abandon(reason: string): void {
+    if (this.offer !== null) super.abandon(reason);
+  }
+
+  protected outcome(why: string | null): Outcome {
+    assert(why !== '', 'a session is aborted for a reason');
+    const { id: session, peer, op, startedAt, pauseMs } = this;
+    const durationMs = this.host.now - startedAt;
+    return { session, peer, ok: why === null, why: why ?? '', op, startedAt, durationMs, pauseMs };
+  }
+
+  protected abstract onAccept(accept: MessageOf<'accept'>): void;
+}
+
+export abstract class TargetSession<
+  Phase extends string,
+  Step,
+  Host extends SessionHost = SessionHost,
+> extends Session<Phase, Step, Host> {
+  readonly role = 'target';
+  protected accept: MessageOf<'accept'> | null = null;
+
+  /** All has arrived, so the session no longer needs its source. */
+  get hasAll(): boolean {
+    return this.phase === 'applying' || this.phase === 'loading';
+  }
+
+  /** The source no longer runs this session. */
+  interrupt(why: string): void {
+    if (!this.hasAll) this.end(why);
+  }
+
+  protected onMessage(message: SessionMessage): void {
+    if (message.type === 'abandon') this.interrupt(`the source aborted it: ${message.reason}`);
+    else if ('key' in message) this.answerOffer();
+  }
+
+  protected onDisconnect(): void {
+    this.interrupt('the connection to the source broke');
+  }
+
+  protected answerOffer(): void {
+    if (this.accept !== null) this.emit({ type: 'send', message: this.accept });
+  }
 }

@@ -3,7 +3,7 @@
  * with a sentence that says what a user would have lost.
  */
 import { assert } from '../../src/lib/assert.js';
-import type { VerifyRecord } from '../../src/transfer/verify-types.js';
+import type { VerifyRecord } from '../../src/transfer/types.js';
 import type { LogBase } from '../../src/wire/view-table.js';
 import { bootOpOf, guestWasEnded, isPassive, syncOpOf } from './engine.js';
 import { Histories } from './histories.js';

@@ -13,7 +13,7 @@ import type { SafetyState, Timing } from '../../src/consensus/safety.js';
 import type { NodeId } from '../../src/consensus/types.js';
 import { engineSettings } from '../../src/daemon/engine-settings.js';
 import { ReplicaEngine } from '../../src/engine/replica.js';
-import type { StateTransfer } from '../../src/engine/sessions/state-transfer.js';
+import type { SessionDriver } from '../../src/engine/sessions/driver.js';
 import type { ClusterRecord } from '../../src/guest/record.js';
 import type { Verdict } from '../../src/guest/verdict.js';
 import { assert } from '../../src/lib/assert.js';
@@ -22,8 +22,7 @@ import { mebibyte } from '../../src/lib/disks.js';
 import { replaceSector } from '../../src/lib/forced-file.js';
 import { formats } from '../../src/lib/formats.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
-import type { TransferRecord } from '../../src/transfer/types.js';
-import type { VerifyRecord } from '../../src/transfer/verify-types.js';
+import type { TransferRecord, VerifyRecord } from '../../src/transfer/types.js';
 import type { HostStorage } from './host-storage.js';
 import { keepMembership } from './members.js';
 import { backupPolicy, bootTimes, guard, scaled, watchfulGuard } from './settings.js';
@@ -259,7 +258,7 @@ export function syncOpOf(node: SimNode): number {
   return state?.phase === 'running' ? state.syncOp : 0;
 }
 
-export function sessionsOf(node: SimNode): StateTransfer | undefined {
+export function sessionsOf(node: SimNode): SessionDriver | undefined {
   return node.engine?.vm.transfer;
 }
 
@@ -292,14 +291,14 @@ export async function transfer(primary: SimNode, to: NodeId | null): Promise<boo
 export async function sync(
   primary: SimNode,
   to: NodeId,
-  reason: 'asked' | 'mended' | 'checked',
+  reason: 'operator' | 'mended' | 'checked',
 ): Promise<TransferRecord | null> {
   const record = await engineOf(primary).sync(to, reason);
-  return reason === 'asked' || record?.reason === reason ? record : null;
+  return reason === 'operator' || record?.reason === reason ? record : null;
 }
 
 export async function verify(primary: SimNode, to: NodeId): Promise<VerifyRecord | null> {
-  const outcome = await engineOf(primary).vm.transfer.verification.request(to);
+  const outcome = await engineOf(primary).vm.transfer.verify(to);
   return outcome !== null && 'findings' in outcome ? outcome : null;
 }
 

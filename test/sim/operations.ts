@@ -30,8 +30,8 @@ async function transfer(drill: Drill): Promise<void> {
   );
 }
 
-async function sync(drill: Drill, reason: 'asked' | 'mended' | 'checked', node?: SimNode): Promise<void> {
-  if (reason !== 'asked') drill.judge.expectIncremental(null);
+async function sync(drill: Drill, reason: 'operator' | 'mended' | 'checked', node?: SimNode): Promise<void> {
+  if (reason !== 'operator') drill.judge.expectIncremental(null);
   await ask(drill, `sync (${reason})`, async (primary) => {
     const record = await engine.sync(primary, (node ?? drill.random.pick(drill.backups)).id, reason);
     assert((record?.damage.pages ?? 0) === 0, 'verify --disks reports damage on sound disks');
@@ -60,7 +60,7 @@ async function backup(drill: Drill): Promise<void> {
   const node = drill.random.pick(drill.backups);
   const flushed = new Map(drill.ledger.acknowledged);
   await relieve(drill, node);
-  await sync(drill, 'asked', node);
+  await sync(drill, 'operator', node);
   drill.judge.checkBackup(node, flushed);
   await drill.pass(drill.random.chance(0.1) ? 1300 : 100);
 }
@@ -168,7 +168,7 @@ export const operations = {
   'long request': longRequest,
   'slow backups': slowBackups,
   transfer,
-  sync: (drill) => sync(drill, 'asked'),
+  sync: (drill) => sync(drill, 'operator'),
   'sync --whole': (drill) => sync(drill, 'mended'),
   verify,
   'verify --disks': (drill) => sync(drill, 'checked'),

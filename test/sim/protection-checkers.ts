@@ -113,7 +113,7 @@ export class ProtectionCheckers {
       this.world.options.backups !== 'active' &&
       this.world.nodes
         .map((node) => sessionsOf(node)?.receiving)
-        .some((one) => one?.session === session && one.based);
+        .some((one) => one?.id === session && one.based);
     const swept = !sinceEpoch && pages % pagesAMiB >= installedPages;
     const whole = swept || pages >= source.storage!.bytes / pageBytes;
     assert(

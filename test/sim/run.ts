@@ -348,7 +348,7 @@ function compare(world: World, checkers: Checkers, random: Random): void {
   const to = random.pick(world.nodes);
   if (primary === undefined || to === primary || !world.runsGuest(to.id)) return;
   void sessionsOf(primary)
-    ?.verification.request(to.id)
+    ?.verify(to.id)
     .then((outcome) => {
       world.log(`verify from ${primary.id} to ${to.id}: ${JSON.stringify(outcome)}`);
       if (outcome !== null && 'findings' in outcome) world.judge(() => checkers.comparison(primary, outcome));

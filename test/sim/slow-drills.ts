@@ -59,7 +59,10 @@ async function serveSlowly(drill: Drill, slowness: Slowness): Promise<void> {
 
 async function operate(drill: Drill): Promise<void> {
   const first = viewOf(drill);
-  const resync = await drill.answer('a resync', sync(await drill.primary(), drill.backups[0]!.id, 'asked'));
+  const resync = await drill.answer(
+    'a resync',
+    sync(await drill.primary(), drill.backups[0]!.id, 'operator'),
+  );
   assert(resync?.ok === true, `the resync has failed: ${resync?.why}`);
   await drill.recover();
   assert(await drill.answer('a transfer', transfer(await drill.primary(), null)), 'the transfer has failed');

@@ -441,7 +441,7 @@ export class World {
 
   /** Of a guest that is about to be compared: now and then one byte of it is another until that is over. */
   private flip(node: SimNode, path: string): void {
-    if (sessionsOf(node)?.verification.receiving?.phase !== 'looking') return;
+    if (sessionsOf(node)?.find('verify', 'target')?.phase !== 'looking') return;
     if (this.flipped.has(node.id) || !this.random.chance(0.5)) return;
     const at = this.random.below(this.pages * 4096);
     const was = exchangeByte(path, at, (value) => value ^ flippedBit);
@@ -469,7 +469,7 @@ export class World {
   private goOn(node: SimNode, image: () => GuestMemoryImage): void {
     const before = this.standing.get(node.id);
     this.standing.delete(node.id);
-    if (before !== undefined && sessionsOf(node)?.verification.active === false) this.restored++;
+    if (before !== undefined && sessionsOf(node)?.verifies === false) this.restored++;
     assert(
       before === undefined || sameImage(before, image()),
       `a session that leaves the guest of ${node.id} what it was has changed its memory or disk`,
@@ -480,7 +480,7 @@ export class World {
   private capture(node: SimNode, image: GuestMemoryImage): void {
     const op = this.progress(node).deliveredOp;
     // A verification may run beside a checkpoint.
-    if (sessionsOf(node)?.verification.active === true) this.captureOfTwo(op, node, image);
+    if (sessionsOf(node)?.verifies === true) this.captureOfTwo(op, node, image);
     if (sessionsOf(node)?.sending == null) return;
     this.captures.set(op, { node: node.id, image, ...this.sim.service(node.id) });
     // A target whose volume hangs loads its checkpoint many checkpoints later.
@@ -676,7 +676,7 @@ export class World {
       node.engine.tick();
     }
     // A session that ended early ends what was flipped for it, before the guest does anything else.
-    if (this.flipped.has(node.id) && sessionsOf(node)?.verification.receiving === null) this.unflip(node);
+    if (this.flipped.has(node.id) && sessionsOf(node)?.find('verify', 'target') === null) this.unflip(node);
     node.guest?.step();
     if (node.failure !== null) assert(false, `node ${node.id} failed: ${node.failure}`);
   }

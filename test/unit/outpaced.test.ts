@@ -3,7 +3,7 @@ import t from 'tap';
 
 import type { Cause } from '../../src/backups/types.js';
 import { bounds } from '../../src/lib/bounds.js';
-import type { SourceEffect, SourceEvent } from '../../src/transfer/types.js';
+import type { SessionEffect, SourceEvent } from '../../src/transfer/types.js';
 import { plainPeer } from '../support/peer-facts.js';
 import { sourceWith } from '../support/transfer-source.js';
 
@@ -21,7 +21,7 @@ function resyncSlow(
   fastIsReachable = true,
 ): { throttled: boolean; reason: string | undefined; outpaced: boolean } {
   const source = sourceWith({ changedSince: () => pages });
-  const effects: SourceEffect[] = [];
+  const effects: SessionEffect[] = [];
   let now = 0;
   const step = (event: object): void => source.step({ now, ...event } as SourceEvent, effects);
   const peers = [fast, slow].map((node) => ({
@@ -34,7 +34,7 @@ function resyncSlow(
   }));
   source.step({ type: 'tick', now, view: 1, able: true, peers }, effects);
   source.queue.lagged({ peer: slow, lane: 0, reason: 'asked' }, 1000);
-  step({ type: 'request', peer: slow, reason: cause });
+  step({ type: 'request', peer: slow, cause: cause });
   step({ type: 'tick', view: 1, able: true, peers });
   const { session } = source.running[0]!;
   step({ type: 'opened', session, inbox: none });
@@ -58,7 +58,7 @@ void t.test('a backup that was slow throttles nothing, even while no other is in
 
 void t.test('but not if it is the only backup left, or an operator waits', async (t) => {
   t.same(resyncSlow('output', false), { throttled: true, reason: 'asked', outpaced: false });
-  t.match(resyncSlow('asked'), { throttled: true, reason: 'asked' });
+  t.match(resyncSlow('operator'), { throttled: true, reason: 'asked' });
 });
 
 void t.test('a link that has just turned slow is noticed during the first round', async (t) => {
@@ -79,7 +79,7 @@ void t.test('a link that has just turned slow is noticed during the first round'
     step({ type: 'tick', view: 1, able: true, peers });
   };
   const begin = (peer: number): number => {
-    step({ type: 'request', peer, reason: 'output' });
+    step({ type: 'request', peer, cause: 'output' });
     const { session } = source.running.at(-1)!;
     step({ type: 'opened', session, inbox: none });
     const message = { type: 'accept', session, based: true, inbox: none, ram: none };

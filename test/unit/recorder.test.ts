@@ -3,13 +3,17 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import type { EventRecord } from '../../src/api/events.js';
+import type { Cause } from '../../src/backups/types.js';
 import { Journal } from '../../src/daemon/journal.js';
 import { Recorder } from '../../src/daemon/recorder.js';
 import { withRequestLog } from '../../src/daemon/request-log.js';
 import { ElectionWatch } from '../../src/engine/activity.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { FalconError } from '../../src/lib/errors.js';
-import type { TransferRecord } from '../../src/transfer/types.js';
+import type { SessionEffect, TransferRecord } from '../../src/transfer/types.js';
+import { reasonOf } from '../../src/backups/session-queue.js';
+import { plainPeer } from '../support/peer-facts.js';
+import { sourceWith } from '../support/transfer-source.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 class Bench {
@@ -23,9 +27,10 @@ class Bench {
     write: (event) => this.events.push(event),
   });
 
-  session(facts: Partial<TransferRecord>): void {
+  session(facts: Partial<TransferRecord> & { cause: Cause }): void {
+    const reason = reasonOf(facts.cause);
     const usual = { peer: 1, ok: true, based: true, why: '', bytes: 2048, pauseMs: 3, durationMs: 40 };
-    this.recorder.observe({ type: 'session', record: { ...usual, ...facts } as TransferRecord });
+    this.recorder.observe({ type: 'session', record: { ...usual, reason, ...facts } as TransferRecord });
   }
 
   take(): string[] {
@@ -67,18 +72,34 @@ t.test('a failover has the cause of its election, and the sum of its parts', (t)
 
 t.test('routine checkpoints and repeated resyncs do not flood the journal', (t) => {
   const bench = new Bench();
-  bench.session({ reason: 'asked' });
-  bench.session({ reason: 'turn', ok: false });
-  bench.session({ reason: 'mended', continues: true });
+  bench.session({ cause: 'output' });
+  bench.session({ cause: 'spare', ok: false });
+  bench.session({ cause: 'mended', continues: true });
   t.same(bench.take(), []);
-  for (let i = 0; i < 2; i++) bench.session({ reason: 'fill', based: false });
+  for (let i = 0; i < 2; i++) bench.session({ cause: 'fill', based: false });
   t.same(bench.take(), Array(2).fill('initial sync of h2 completed (2.0 KiB, pause 3 ms): it had no guest'));
-  for (let i = 0; i < 5; i++) bench.session({ reason: 'diverged' });
-  bench.session({ reason: 'diverged', ok: false, why: 'no reply' });
+  for (let i = 0; i < 5; i++) bench.session({ cause: 'diverged' });
+  bench.session({ cause: 'diverged', ok: false, why: 'no reply' });
   t.match(bench.take(), { length: 2, 1: 'resync of h2 aborted (no reply): its output had diverged' });
   bench.now = bounds.eventsRepeatMs;
-  bench.session({ reason: 'diverged' });
+  bench.session({ cause: 'diverged' });
   t.match(bench.take(), [/diverged \(and 4 more since/]);
+  t.end();
+});
+
+t.test('the journal names the caller of a resync', (t) => {
+  const bench = new Bench();
+  const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
+  for (const cause of ['output', 'operator', 'console', 'handover'] as const) {
+    const source = sourceWith();
+    const out: SessionEffect[] = [];
+    source.step({ type: 'tick', now: 0, view: 1, able: true, peers }, out);
+    source.step({ type: 'request', now: 0, peer: 1, cause }, out);
+    source.step({ type: 'peer-down', now: 1, peer: 1 }, out);
+    const last = out.at(-1);
+    if (last?.type === 'record' && last.kind === 'resync') bench.session(last.record);
+  }
+  t.match(bench.take(), [/output was waiting/, /an operator/, /console input/, /leadership/]);
   t.end();
 });
 

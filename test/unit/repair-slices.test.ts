@@ -2,7 +2,7 @@
 import t from 'tap';
 
 import { extentsOfSlice } from '../../src/transfer/repair-slices.js';
-import type { SourceEffect } from '../../src/transfer/types.js';
+import type { SessionEffect } from '../../src/transfer/types.js';
 import { plainPeer } from '../support/peer-facts.js';
 import { sourceWith } from '../support/transfer-source.js';
 
@@ -23,13 +23,13 @@ const figures = {
 
 function repair(slices: number) {
   const source = sourceWith({ lineageFor: () => [[1, 1, 1]] });
-  const out: SourceEffect[] = [];
+  const out: SessionEffect[] = [];
   const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
   let now = 0;
   const tick = (suspected = false) =>
     source.step({ type: 'tick', now: (now += 100), view: 1, able: true, peers, suspected }, out);
   tick();
-  source.step({ type: 'request', now, peer: 1, reason: 'mended', from: slices }, out);
+  source.step({ type: 'request', now, peer: 1, cause: 'mended', from: slices }, out);
 
   /** Runs the next session. */
   const slice = (ending: 'ok' | 'suspected' | 'failed') => {
@@ -70,7 +70,7 @@ void t.test('each slice is a checkpoint, and the last also covers all memory', a
     offer: { baseOp: 0, repairs: true },
     record: { ok: true, continues: false, pages: 40 },
   });
-  t.equal(source.requested.size, 0);
+  t.equal(source.queue.requests.size, 0);
 });
 
 void t.test('a suspicion of the guest repeats one slice', async (t) => {
@@ -83,7 +83,7 @@ void t.test('a suspicion of the guest repeats one slice', async (t) => {
 void t.test('a failed slice makes way for ordinary checkpoints', async (t) => {
   const { source, slice } = repair(2);
   t.match(slice('failed').record, { ok: false, continues: undefined });
-  t.equal(source.requested.size, 0);
+  t.equal(source.queue.requests.size, 0);
 });
 
 void t.test('the slices cover the disks once', async (t) => {

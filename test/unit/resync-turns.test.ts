@@ -5,7 +5,7 @@ import t from 'tap';
 
 import { TurnFiles } from '../../src/adapters/host/turn-files.js';
 import { HostTurn } from '../../src/backups/host-turn.js';
-import { ResyncQueue } from '../../src/backups/resync-queue.js';
+import { SessionQueue } from '../../src/backups/session-queue.js';
 import type { Cause } from '../../src/backups/types.js';
 import { ResyncTurns } from '../../src/engine/backups/resync-turns.js';
 import type { RankedMember } from '../../src/guest/rank.js';
@@ -126,16 +126,16 @@ void t.test('unprotected VMs whose resyncs cannot start do not starve a protecte
 });
 
 void t.test('a resync that output or an operator waits for takes no turn', async (t) => {
-  const causes: Cause[] = ['fill', 'spare', 'diverged', 'output', 'asked', 'checked', 'mended'];
+  const causes: Cause[] = ['fill', 'spare', 'diverged', 'output', 'operator', 'checked', 'mended'];
   const peer = { ...plainPeer, node: 1, reachable: true, ready: true, whole: false, syncOp: 1 };
   const starting = (queued: 'unless-urgent' | 'unawaited'): Cause[] =>
     causes.filter((cause) => {
-      const queue = new ResyncQueue(transferOptions(0));
+      const queue = new SessionQueue(transferOptions(0));
       queue.request(1, cause);
       return queue.next(0, [{ ...peer, queued }], []) !== null;
     });
-  t.same(starting('unless-urgent'), ['output', 'asked', 'checked', 'mended']);
-  t.same(starting('unawaited'), ['asked', 'checked', 'mended']);
+  t.same(starting('unless-urgent'), ['output', 'operator', 'checked', 'mended']);
+  t.same(starting('unawaited'), ['operator', 'checked', 'mended']);
 });
 
 void t.test('the ticket of a dead daemon expires, and an unusable directory delays nobody', async (t) => {

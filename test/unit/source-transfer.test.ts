@@ -2,20 +2,24 @@
 import t from 'tap';
 
 import { GuestQueue } from '../../src/engine/vm/guest-queue.js';
-import { StateTransfer } from '../../src/engine/sessions/state-transfer.js';
-import type { StateTransferPorts } from '../../src/engine/sessions/session-context.js';
+import { SessionDriver } from '../../src/engine/sessions/driver.js';
+import type { SessionPorts } from '../../src/engine/sessions/session-context.js';
 import type { DataPlane, RoundFigures } from '../../src/ports/data-plane.js';
 import type { GuestRunner } from '../../src/ports/guest.js';
 import type { PeerFacts } from '../../src/backups/types.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
-import { encodeTransfer, sessionId, sessionKeyBytes } from '../../src/wire/transfer-messages.js';
+import type { SessionMessage } from '../../src/wire/session-mail.js';
+import { sessionId, sessionKeyBytes } from '../../src/wire/transfer-messages.js';
+import { encodeSessionMail } from '../../src/wire/session-mail.js';
+import { reasonOf } from '../../src/backups/session-queue.js';
 import { noStream, plainPeer } from '../support/peer-facts.js';
 
 const view = 3;
 const peer = 0;
 const session = sessionId(view, 1);
 const none = new Uint8Array();
+const mail = (message: SessionMessage): Uint8Array => encodeSessionMail('resync', message);
 const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 const figures: RoundFigures = {
   ...{ pages: 0, equal: 0, sent: 0, partial: 0, found: 0, bytes: 0, overheadBytes: 0 },
@@ -25,7 +29,7 @@ const figures: RoundFigures = {
 /** Member 1 leads, and brings member 0 to a copy of its guest. */
 class Bench {
   readonly told: string[] = [];
-  readonly transfer: StateTransfer;
+  readonly transfer: SessionDriver;
   readonly keeper = {
     runs: true,
     mute: false,
@@ -57,7 +61,7 @@ class Bench {
       ramBytes: 0,
       disks: [],
     } as unknown as GuestRunner;
-    this.transfer = new StateTransfer(
+    this.transfer = new SessionDriver(
       {
         core: transferOptions(1),
         machine: 'pc',
@@ -68,7 +72,7 @@ class Bench {
       {
         plane,
         guest,
-        keeper: this.keeper as unknown as StateTransferPorts['keeper'],
+        keeper: this.keeper as unknown as SessionPorts['keeper'],
         queue: new GuestQueue(
           { plane, guest, disks: null, log: () => undefined, stuck: () => undefined },
           () => '',
@@ -79,7 +83,8 @@ class Bench {
         speaks: () => 10,
         cutOff: () => this.told.push('cut off'),
         wantsPassive: () => false,
-        syncsDisks: () => false,
+        primary: () => 1,
+        disksSynced: () => undefined,
         captures: () => undefined,
         loads: () => undefined,
         whole: () => undefined,
@@ -104,7 +109,7 @@ class Bench {
     const { transfer } = this;
     this.tick(0);
     transfer.onPlaneEvent({ type: 'transfer-opened', session, inbox: none, ram: none, beside: false });
-    transfer.onMail(peer, encodeTransfer({ type: 'accept', session, based: false, inbox: none, ram: none }));
+    transfer.onMail(peer, mail({ type: 'accept', session, based: false, inbox: none, ram: none }));
     await this.settle();
     transfer.onPlaneEvent({ type: 'transfer-round', session, figures });
     await this.settle();
@@ -132,7 +137,7 @@ void t.test('the guest goes on only when nothing of a lost session is sent any m
   await bench.untilSent();
   t.ok(bench.told.includes('transferSend'), 'the state has been posted');
   bench.told.length = 0;
-  bench.transfer.onMail(peer, encodeTransfer({ type: 'abandon', session, reason: 'of the target' }));
+  bench.transfer.onMail(peer, mail({ type: 'abandon', session, reason: 'of the target' }));
   await bench.settle();
   t.match(bench.told.slice(0, 2), ['cut off', 'transferSettle']);
   t.notOk(bench.told.includes('resume'), 'the data plane has not said that it is done');
@@ -168,12 +173,12 @@ void t.test('the rest of a verification begins when the guest has answered', asy
   const bench = new Bench();
   const { transfer } = bench;
   bench.tick(0, true);
-  void transfer.verification.request(peer);
-  const session = transfer.verification.sending?.session ?? 0;
+  void transfer.verify(peer);
+  const session = transfer.find('verify', 'source')?.id ?? 0;
   transfer.onPlaneEvent({ type: 'transfer-opened', session, inbox: none, ram: none, beside: false });
   await bench.settle();
   transfer.onPlaneEvent({ type: 'transfer-taken', session });
-  transfer.onMail(peer, encodeTransfer({ type: 'accept', session, based: false, inbox: none, ram: none }));
+  transfer.onMail(peer, mail({ type: 'accept', session, based: false, inbox: none, ram: none }));
   transfer.onPlaneEvent({ type: 'transfer-held', session, op: 5 });
   await bench.settle();
   bench.told.length = 0;
@@ -182,20 +187,20 @@ void t.test('the rest of a verification begins when the guest has answered', asy
   t.same(bench.told, ['resume']);
   await bench.settle();
   t.same(bench.told, ['resume', 'transferRelease']);
-  t.equal(transfer.verification.sending?.phase, 'comparing');
+  t.equal(transfer.find('verify', 'source')?.phase, 'comparing');
 });
 
 void t.test('a verification has its turn though copies are asked for all the time', async (t) => {
   const bench = new Bench();
   const { transfer } = bench;
   bench.tick(0);
-  const outcome = transfer.verification.request(peer);
-  t.equal(transfer.verification.sending, null);
-  transfer.onMail(peer, encodeTransfer({ type: 'abandon', session, reason: 'of the target' }));
-  void transfer.request(peer, 'asked');
+  const outcome = transfer.verify(peer);
+  t.equal(transfer.find('verify', 'source'), null);
+  transfer.onMail(peer, mail({ type: 'abandon', session, reason: 'of the target' }));
+  void transfer.request(peer, 'operator');
   t.equal(transfer.sending, null, 'another copy lets it go first');
   bench.tick(bounds.tickMs, true);
-  t.match(transfer.verification.sending, { peer });
+  t.match(transfer.find('verify', 'source'), { peer });
   t.equal(transfer.sending, null);
   transfer.onPeerDown(peer);
   t.match(await outcome, { ok: false });
@@ -207,11 +212,11 @@ void t.test('a verification is refused when a transfer takes long', async (t) =>
   const bench = new Bench();
   const { transfer } = bench;
   bench.tick(0);
-  const outcome = transfer.verification.request(peer);
-  const another = transfer.verification.request(peer);
+  const outcome = transfer.verify(peer);
+  const another = transfer.verify(peer);
   t.same(await another, { refused: 'another verification runs' });
   bench.tick(bounds.transferProgressWaitMs - 1);
-  t.equal(transfer.verification.sending, null);
+  t.equal(transfer.find('verify', 'source'), null);
   bench.tick(1);
   t.same(await outcome, { refused: 'a state transfer runs' });
 });
@@ -220,7 +225,7 @@ void t.test('what was asked for counts though the session is over', async (t) =>
   const bench = new Bench();
   await bench.untilHeld();
   for (let i = 0; i < 20; i++) await Promise.resolve();
-  bench.transfer.onMail(peer, encodeTransfer({ type: 'abandon', session, reason: 'of the target' }));
+  bench.transfer.onMail(peer, mail({ type: 'abandon', session, reason: 'of the target' }));
   await bench.settle();
   t.ok(bench.told.includes('transferCollected'), 'the changes are not lost');
   t.ok(
@@ -235,7 +240,7 @@ void t.test('a session that is lost before anything of its end was posted cuts n
   const { transfer } = bench;
   bench.tick(0);
   transfer.onPlaneEvent({ type: 'transfer-opened', session, inbox: none, ram: none, beside: false });
-  transfer.onMail(peer, encodeTransfer({ type: 'refuse', session, reason: 'no guest runs here' }));
+  transfer.onMail(peer, mail({ type: 'refuse', session, reason: 'no guest runs here' }));
   await bench.settle();
   t.notOk(bench.told.includes('cut off'));
   t.ok(bench.told.includes('transferClose'));
@@ -268,13 +273,13 @@ void t.test(
 );
 
 void t.test('a client that waits in every guest delays no resync', async (t) => {
-  for (const reason of ['asked', 'turn', 'diverged', 'checked', 'mended'] as const) {
+  for (const cause of ['operator', 'mode', 'diverged', 'checked', 'mended'] as const) {
     const bench = new Bench();
     bench.keeper.mute = true;
     bench.tick(0, true);
-    bench.transfer.ask(peer, reason);
+    bench.transfer.ask(peer, cause);
     bench.tick(bounds.tickMs, true);
-    t.match(bench.transfer.sending, { session, reason });
+    t.match(bench.transfer.sending, { session, reason: reasonOf(cause) });
     bench.keeper.suspected = true;
     bench.tick(bounds.tickMs, true, { precious: false });
     t.match(bench.transfer.sending, { session }, 'nor does a suspicion restart it');
@@ -286,7 +291,7 @@ void t.test("a suspicion frees a successor, and does not fail the operator's req
   const tick = (): void => bench.tick(bounds.tickMs, true, { precious: true });
   tick();
   let answered = false;
-  void bench.transfer.request(peer, 'asked').then(() => (answered = true));
+  void bench.transfer.request(peer, 'operator').then(() => (answered = true));
   bench.keeper.suspected = true;
   tick();
   await bench.settle();

@@ -4,7 +4,7 @@ import t from 'tap';
 import { transferOptions } from '../../src/transfer/defaults.js';
 import { TransferTarget } from '../../src/transfer/target.js';
 import type { PeerFacts } from '../../src/backups/types.js';
-import type { SourceEffect, SourceEvent, TargetEffect, TargetEvent } from '../../src/transfer/types.js';
+import type { SessionEffect, SourceEvent, TargetEvent } from '../../src/transfer/types.js';
 import { sessionId } from '../../src/wire/transfer-messages.js';
 import { plainPeer } from '../support/peer-facts.js';
 import { sourceWith } from '../support/transfer-source.js';
@@ -37,7 +37,7 @@ class Source {
     const source = new Source(peer);
     const now = 0;
     source.tick(0);
-    if (peer.whole === true) source.step({ type: 'request', now, peer: 1, reason: 'asked' });
+    if (peer.whole === true) source.step({ type: 'request', now, peer: 1, cause: 'operator' });
     source.step({ type: 'opened', now, session, inbox: none });
     const message = { type: 'accept', session, based: false, inbox: none, ram: none } as const;
     source.step({ type: 'mail', now, from: 1, message });
@@ -63,7 +63,7 @@ class Source {
   }
 
   private step(event: SourceEvent): string[] {
-    const out: SourceEffect[] = [];
+    const out: SessionEffect[] = [];
     this.core.step(event, out);
     return out.map(({ type }) => type);
   }
@@ -161,7 +161,7 @@ class Target {
   }
 
   private step(event: TargetEvent): string[] {
-    const out: TargetEffect[] = [];
+    const out: SessionEffect[] = [];
     this.core.step(event, out);
     return out.map(({ type }) => type).filter((type) => type !== 'trace');
   }
@@ -188,7 +188,7 @@ void t.test("the offer of another primary ends the target's wait", async (t) => 
   const target = new Target('none');
   target.tick(10, 2, 2);
   t.same(target.offer(2, 2), ['close', 'send', 'prepare']);
-  t.match(target.core.status, { peer: 2, session: sessionId(2, 1) });
+  t.match(target.core.status, { peer: 2, id: sessionId(2, 1) });
 });
 
 void t.test('a target with an intact guest resumes it at once, for the failover', async (t) => {

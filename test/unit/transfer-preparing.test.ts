@@ -3,8 +3,9 @@ import t from 'tap';
 
 import { transferOptions } from '../../src/transfer/defaults.js';
 import { TransferTarget } from '../../src/transfer/target.js';
-import type { SourceEffect, TargetEffect } from '../../src/transfer/types.js';
-import { decodeTransfer, encodeTransfer, sessionId } from '../../src/wire/transfer-messages.js';
+import type { SessionEffect } from '../../src/transfer/types.js';
+import { sessionId } from '../../src/wire/transfer-messages.js';
+import { decodeSessionMail, encodeSessionMail } from '../../src/wire/session-mail.js';
 import { plainPeer } from '../support/peer-facts.js';
 import { sourceWith } from '../support/transfer-source.js';
 
@@ -21,12 +22,14 @@ function abortedAt(reservesMs: number): number {
     guest: () => 'none',
     reserving: () => now < reservesMs,
   });
-  const sent = (effects: (SourceEffect | TargetEffect)[]) =>
-    effects.flatMap((one) => (one.type === 'send' ? [decodeTransfer(encodeTransfer(one.message))!] : []));
+  const sent = (effects: SessionEffect[]) =>
+    effects.flatMap((one) =>
+      one.type === 'send' ? [decodeSessionMail(encodeSessionMail(one.kind, one.message))!] : [],
+    );
   source.step({ type: 'tick', now, view: 1, able: true, peers }, []);
   source.step({ type: 'opened', now, session: sessionId(1, 1), inbox: new Uint8Array() }, []);
   for (; source.running.length > 0; now += offerRetryMs) {
-    const [offers, answers]: [SourceEffect[], TargetEffect[]] = [[], []];
+    const [offers, answers]: [SessionEffect[], SessionEffect[]] = [[], []];
     source.step({ type: 'tick', now, view: 1, able: true, peers }, offers);
     target.step({ type: 'tick', now, view: 1, primary: 0 }, answers);
     for (const message of sent(offers)) target.step({ type: 'mail', now, from: 0, message }, answers);

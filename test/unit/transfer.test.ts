@@ -5,22 +5,18 @@
  */
 import t from 'tap';
 
+import type { Cause } from '../../src/backups/types.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
-import { noDisks } from '../../src/transfer/source-session.js';
-import { damaged } from '../../src/transfer/source.js';
+import { damaged, noDisks } from '../../src/transfer/resync-source.js';
 import type { TransferSource } from '../../src/transfer/source.js';
 import { TransferTarget } from '../../src/transfer/target.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
-import type {
-  SourceEffect,
-  SourceEvent,
-  TargetEffect,
-  TargetEvent,
-  TransferRecord,
-} from '../../src/transfer/types.js';
+import type { SessionEffect, SourceEvent, TargetEvent, TransferRecord } from '../../src/transfer/types.js';
+import type { SessionMessage } from '../../src/wire/session-mail.js';
 import { decodeTransfer, encodeTransfer, sessionId } from '../../src/wire/transfer-messages.js';
 import type { SessionId, TransferMessage } from '../../src/wire/transfer-messages.js';
+import { decodeSessionMail, encodeSessionMail } from '../../src/wire/session-mail.js';
 import { plainPeer } from '../support/peer-facts.js';
 import { sourceWith } from '../support/transfer-source.js';
 
@@ -90,7 +86,7 @@ class Pair {
   }
 
   ask(): void {
-    this.toSource({ type: 'request', now: this.now, peer: 1, reason: 'asked' });
+    this.toSource({ type: 'request', now: this.now, peer: 1, cause: 'operator' });
   }
 
   disconnect(): void {
@@ -120,8 +116,8 @@ class Pair {
     });
   }
 
-  private mail(to: 'source' | 'target', message: TransferMessage): void {
-    const copy = decodeTransfer(encodeTransfer(message));
+  private mail(to: 'source' | 'target', message: SessionMessage): void {
+    const copy = decodeSessionMail(encodeSessionMail('resync', message));
     assert(copy !== null, 'a message comes through');
     if (this.random.chance(this.losing)) return;
     this.later(() => {
@@ -131,18 +127,22 @@ class Pair {
   }
 
   private readonly toSource = (event: SourceEvent): void => {
-    const out: SourceEffect[] = [];
+    const out: SessionEffect[] = [];
     this.source.step(event, out);
     for (const effect of out) this.onSource(effect);
   };
 
   private readonly toTarget = (event: TargetEvent): void => {
-    const out: TargetEffect[] = [];
+    const out: SessionEffect[] = [];
     this.target.step(event, out);
     for (const effect of out) this.onTarget(effect);
   };
 
-  private onSource(effect: SourceEffect): void {
+  private onSource(effect: SessionEffect): void {
+    assert(
+      effect.kind === 'resync' && effect.role === 'source' && effect.type !== 'trace',
+      'a step of the source',
+    );
     const say = (session: SessionId, event: object, before?: () => void): void =>
       this.answer<SourceEvent>(session, this.toSource, event, before);
     switch (effect.type) {
@@ -189,7 +189,8 @@ class Pair {
     }
   }
 
-  private onTarget(effect: TargetEffect): void {
+  private onTarget(effect: SessionEffect): void {
+    assert(effect.kind === 'resync', 'a step of a resync');
     const say = (session: SessionId, event: object, before?: () => void): void =>
       this.answer<TargetEvent>(session, this.toTarget, event, before);
     switch (effect.type) {
@@ -235,7 +236,7 @@ class Pair {
         assert(this.before === 0, 'a guest that was kept is not ended');
         this.guest = 'none';
         return this.lose();
-      case 'trace':
+      default:
         return;
     }
   }
@@ -271,17 +272,17 @@ void t.test('a target is filled, and a request fills it again', (t) => {
 void t.test('a guest that has parted is compared with all of its memory', (t) => {
   const source = sourceWith();
   const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
-  const offered = (reason: 'asked' | 'diverged', view: number): unknown => {
-    const out: SourceEffect[] = [];
+  const offered = (cause: Cause, view: number): unknown => {
+    const out: SessionEffect[] = [];
     source.step({ type: 'tick', now: 0, view, able: false, peers }, out);
-    source.step({ type: 'request', now: 0, peer: 1, reason }, out);
+    source.step({ type: 'request', now: 0, peer: 1, cause }, out);
     source.step({ type: 'tick', now: 0, view, able: true, peers }, out);
     const session = source.running[0]?.session ?? 0;
     source.step({ type: 'opened', now: 0, session, inbox: new Uint8Array() }, out);
     source.step({ type: 'failed', now: 0, session, why: 'SYNC_MEMORY it was to be' }, out);
     return out.find((effect) => effect.type === 'send')?.message;
   };
-  t.match(offered('asked', 1), { type: 'offer', baseOp: 17 });
+  t.match(offered('operator', 1), { type: 'offer', baseOp: 17 });
   t.match(offered('diverged', 2), { type: 'offer', baseOp: 0 });
   t.end();
 });
@@ -291,10 +292,10 @@ void t.test(
   (t) => {
     const first = (changed: number): string | undefined => {
       const source = sourceWith({ changedSince: () => changed });
-      const out: SourceEffect[] = [];
+      const out: SessionEffect[] = [];
       const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
       source.step({ type: 'tick', now: 0, view: 1, able: true, peers }, out);
-      source.step({ type: 'request', now: 0, peer: 1, reason: 'asked' }, out);
+      source.step({ type: 'request', now: 0, peer: 1, cause: 'operator' }, out);
       const session = source.running[0]?.session ?? 0;
       const none = new Uint8Array();
       source.step({ type: 'opened', now: 0, session, inbox: none }, out);
@@ -313,25 +314,25 @@ void t.test(
 
 void t.test('a copy that is made in its turn gives way to one that is asked for', (t) => {
   const source = sourceWith();
-  const out: SourceEffect[] = [];
+  const out: SessionEffect[] = [];
   const peers = [1, 2].map((node) => {
     return { node, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 };
   });
-  const ask = (peer: number, reason: 'asked' | 'turn', now: number): void => {
-    source.step({ type: 'request', now, peer, reason }, out);
+  const ask = (peer: number, cause: Cause, now: number): void => {
+    source.step({ type: 'request', now, peer, cause }, out);
     source.step({ type: 'tick', now, view: 1, able: true, peers }, out);
   };
   source.step({ type: 'tick', now: 0, view: 1, able: true, peers }, out);
-  ask(2, 'turn', 0);
+  ask(2, 'mode', 0);
   t.match(source.running[0], { peer: 2, reason: 'turn' });
-  ask(1, 'asked', 5);
+  ask(1, 'operator', 5);
   t.match(source.running[0], { peer: 1, reason: 'asked' });
-  t.match([...source.requested], [[1, 'asked']], 'the other has to be given its turn anew');
-  ask(2, 'asked', 10);
+  t.match([...source.queue.requests], [[1, 'asked']], 'the other has to be given its turn anew');
+  ask(2, 'operator', 10);
   t.match(source.running[0], { peer: 1 }, 'nothing else gives way');
-  ask(2, 'turn', 15);
+  ask(2, 'mode', 15);
   t.match(
-    [...source.requested],
+    [...source.queue.requests],
     [
       [1, 'asked'],
       [2, 'asked'],
@@ -343,10 +344,10 @@ void t.test('a copy that is made in its turn gives way to one that is asked for'
     out,
   );
   source.step({ type: 'tick', now: 25, view: 2, able: true, peers }, out);
-  ask(2, 'turn', 25);
-  ask(2, 'asked', 30);
+  ask(2, 'mode', 25);
+  ask(2, 'operator', 30);
   t.match(source.running[0], { peer: 2, reason: 'asked' });
-  ask(1, 'asked', 35);
+  ask(1, 'operator', 35);
   t.match(source.running[0], { peer: 2 }, 'one that is asked for meanwhile is no turn any more');
   t.end();
 });
@@ -382,7 +383,7 @@ void t.test('with failures everywhere', (t) => {
 /** A source in its first round, from 4 on. */
 function copying(ramBytes: number): Copying {
   const source = sourceWith({ ramBytes: () => ramBytes, baseOf: () => 0 });
-  const out: SourceEffect[] = [];
+  const out: SessionEffect[] = [];
   const peers = [{ node: 1, reachable: true, ready: true, whole: false, ...plainPeer, syncOp: 0 }];
   const session = sessionId(1, 1);
   const tick = (now: number): void => source.step({ type: 'tick', now, view: 1, able: true, peers }, out);
@@ -397,7 +398,7 @@ function copying(ramBytes: number): Copying {
 interface Copying {
   readonly source: TransferSource;
   readonly session: SessionId;
-  readonly out: SourceEffect[];
+  readonly out: SessionEffect[];
   readonly tick: (now: number) => void;
 }
 
@@ -456,11 +457,11 @@ void t.test('the guest resumes once its last pages are copied, however long the 
 void t.test('a backup whose disks are compared', (t) => {
   const compare = (based: boolean, pages: number): { asked: string[]; why: string | undefined } => {
     const source = sourceWith();
-    const out: SourceEffect[] = [];
+    const out: SessionEffect[] = [];
     const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
     const session = sessionId(1, 1);
     source.step({ type: 'tick', now: 1, view: 1, able: true, peers }, out);
-    source.step({ type: 'request', now: 1, peer: 1, reason: 'checked' }, out);
+    source.step({ type: 'request', now: 1, peer: 1, cause: 'checked' }, out);
     source.step({ type: 'tick', now: 2, view: 1, able: true, peers }, out);
     source.step({ type: 'opened', now: 2, session, inbox: none }, out);
     const accept = { type: 'accept', session, based, inbox: none, ram: none } as const;
@@ -487,14 +488,14 @@ void t.test('a backup whose disks are compared', (t) => {
 
 void t.test('a comparison that was given up half-way does not pass for the rest', (t) => {
   const source = sourceWith();
-  const out: SourceEffect[] = [];
+  const out: SessionEffect[] = [];
   const peers = [{ node: 1, reachable: true, ready: true, whole: true, ...plainPeer, syncOp: 17 }];
   let now = 1;
   /** Where the comparison begins that a session makes; it gets as far as window 256. */
   const begunAt = (): number | undefined => {
     out.length = 0;
     source.step({ type: 'tick', now: (now += 10_000), view: 1, able: true, peers }, out);
-    source.step({ type: 'request', now, peer: 1, reason: 'checked' }, out);
+    source.step({ type: 'request', now, peer: 1, cause: 'checked' }, out);
     source.step({ type: 'tick', now, view: 1, able: true, peers }, out);
     const session = source.running[0]?.session ?? 0;
     source.step({ type: 'opened', now, session, inbox: none }, out);
@@ -517,7 +518,7 @@ void t.test('a comparison that was given up half-way does not pass for the rest'
 
 void t.test('a disk that may be the right one is not written over', (t) => {
   const source = sourceWith();
-  const out: SourceEffect[] = [];
+  const out: SessionEffect[] = [];
   let session = 0;
   let now = 1;
   const tick = (able: boolean, whole: boolean): void => {
@@ -534,7 +535,7 @@ void t.test('a disk that may be the right one is not written over', (t) => {
     return out.find((effect) => effect.type === 'record')?.record.why;
   };
   tick(true, true);
-  source.step({ type: 'request', now, peer: 1, reason: 'checked' }, out);
+  source.step({ type: 'request', now, peer: 1, cause: 'checked' }, out);
   tick(true, true);
   t.equal(accepted(true), undefined);
   const damage = { pages: 1, first: [{ disk: 0, page: 5 }], next: 0 };
@@ -550,7 +551,7 @@ void t.test('a disk that may be the right one is not written over', (t) => {
     /no operator has chosen the correct ones/,
     'its guest is gone, and would be filled',
   );
-  source.step({ type: 'request', now, peer: 1, reason: 'mended' }, out);
+  source.step({ type: 'request', now, peer: 1, cause: 'mended' }, out);
   tick(true, false);
   t.equal(accepted(false), undefined, 'an operator has said it');
   source.step({ type: 'peer-down', now, peer: 1 }, out);
@@ -574,7 +575,7 @@ void t.test('a round of a large guest may take longer than any other step', (t) 
     ramBytes,
     guest: () => 'none',
   });
-  const taken: TargetEffect[] = [];
+  const taken: SessionEffect[] = [];
   const look = (now: number): void => target.step({ type: 'tick', now, view: 1, primary: 0 }, taken);
   look(1);
   const key = new Uint8Array(32);
@@ -592,7 +593,7 @@ void t.test('a round of a large guest may take longer than any other step', (t) 
   target.step({ type: 'mail', now: 2, from: 0, message: offer }, taken);
   target.step({ type: 'prepared', now: 3, session, based: false }, taken);
   target.step({ type: 'opened', now: 4, session, inbox: none, ram: none, beside: true }, taken);
-  target.step({ type: 'progress', now: 5, session }, taken);
+  target.step({ type: 'progress', now: 5, session, ...noDisks }, taken);
   look(60_000);
   t.equal(target.status?.phase, 'filling', 'the target waits for the pages');
   look(10 * 60_000);
@@ -668,7 +669,7 @@ void t.test('a whole guest is not given up for an offer of long ago', (t) => {
   const effects = (guest: 'none' | 'live', beside: boolean, offers: readonly number[]): string[] => {
     const setting = { machine: () => 'pc', ramBytes: () => 4096, guest: () => guest };
     const target = new TransferTarget(transferOptions(1), setting);
-    const out: TargetEffect[] = [];
+    const out: SessionEffect[] = [];
     target.step({ type: 'tick', now: 0, view: 1, primary: 0 }, out);
     target.step({ type: 'mail', now: 1, from: 0, message: offer }, out);
     target.step({ type: 'prepared', now: 2, session, based: false }, out);

@@ -8,21 +8,21 @@ import t from 'tap';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
-import { VerifySource } from '../../src/transfer/verify-source.js';
-import { VerifyTarget } from '../../src/transfer/verify-target.js';
+import { TransferTarget } from '../../src/transfer/target.js';
 import type {
-  VerifyEffect,
+  SessionEffect,
+  SourceEvent,
+  TargetEvent,
   VerifyFindings,
   VerifyRecord,
-  VerifySourceEffect,
-  VerifySourceEvent,
-  VerifyTargetEffect,
-  VerifyTargetEvent,
-} from '../../src/transfer/verify-types.js';
-import { decodeTransfer, encodeTransfer, sessionId } from '../../src/wire/transfer-messages.js';
-import type { SessionId, TransferMessage } from '../../src/wire/transfer-messages.js';
+} from '../../src/transfer/types.js';
+import type { SessionMessage } from '../../src/wire/session-mail.js';
+import { sessionId } from '../../src/wire/transfer-messages.js';
+import type { SessionId } from '../../src/wire/transfer-messages.js';
 import { decodeVerifyReport } from '../../src/wire/verify-report.js';
+import { decodeSessionMail, encodeSessionMail } from '../../src/wire/session-mail.js';
 import { plainPeer } from '../support/peer-facts.js';
+import { sourceWith } from '../support/transfer-source.js';
 
 const none = new Uint8Array();
 const findings: VerifyFindings = {
@@ -77,14 +77,16 @@ class Pair {
   readonly guests: Readonly<Record<Side, Guest>> = { source: makeGuest(), target: makeGuest() };
   private nextOp = 1;
   private readonly due: { readonly at: number; readonly run: () => void }[] = [];
-  private readonly source: VerifySource;
-  private readonly target: VerifyTarget;
+  private readonly source = sourceWith();
+  private readonly target: TransferTarget;
 
   constructor(seed: number) {
     this.random = new Random(seed);
-    const [machine, ramBytes] = [(): string => 'pc', (): number => 4096];
-    this.source = new VerifySource(transferOptions(0), { key: () => new Uint8Array(32), machine, ramBytes });
-    this.target = new VerifyTarget(transferOptions(1), { machine, ramBytes });
+    this.target = new TransferTarget(transferOptions(1), {
+      machine: () => 'pc',
+      ramBytes: () => 4096,
+      guest: () => 'busy',
+    });
   }
 
   step(ms: number): void {
@@ -93,14 +95,14 @@ class Pair {
     this.due.splice(0, this.due.length, ...this.due.filter((one) => one.at > this.now));
     for (const one of ready) one.run();
     const peers = [{ node: 1, reachable: true, ready: true, whole: this.whole, ...plainPeer, syncOp: 0 }];
-    this.toSource({ type: 'tick', now: this.now, view: this.view, able: true, peers });
-    this.toTarget({ type: 'tick', now: this.now, view: this.view, primary: 0, whole: this.whole });
+    this.toSource({ type: 'tick', now: this.now, view: this.view, able: true, peers, spared: [1] });
+    this.toTarget({ type: 'tick', now: this.now, view: this.view, primary: 0, runs: this.whole });
     for (const guest of Object.values(this.guests))
       if (guest.still) guest.longest = Math.max(guest.longest, this.now - guest.since);
   }
 
-  ask(transferring = false): void {
-    this.toSource({ type: 'request', now: this.now, peer: 1, transferring });
+  ask(): void {
+    this.toSource({ type: 'request', now: this.now, peer: 1, cause: 'verify' });
   }
 
   disconnect(): void {
@@ -124,11 +126,11 @@ class Pair {
   }
 
   get phase(): { source: string | null; target: string | null } {
-    return { source: this.source.status?.phase ?? null, target: this.target.status?.phase ?? null };
+    return { source: this.source.sessions[0]?.phase ?? null, target: this.target.sessions[0]?.phase ?? null };
   }
 
   get idle(): boolean {
-    return this.source.status === null && this.target.status === null && this.due.length === 0;
+    return this.source.sessions.length === 0 && this.target.sessions.length === 0 && this.due.length === 0;
   }
 
   private later(run: () => void): void {
@@ -137,8 +139,8 @@ class Pair {
 
   private tell(side: Side, session: SessionId, event: object): void {
     const body = { ...event, now: this.now, session };
-    if (side === 'source') this.toSource(body as unknown as VerifySourceEvent);
-    else this.toTarget(body as unknown as VerifyTargetEvent);
+    if (side === 'source') this.toSource(body as unknown as SourceEvent);
+    else this.toTarget(body as unknown as TargetEvent);
   }
 
   private answer(side: Side, session: SessionId, event: object, deed: () => void = () => undefined): void {
@@ -164,25 +166,25 @@ class Pair {
     });
   }
 
-  private readonly toSource = (event: VerifySourceEvent): void => {
-    const out: VerifySourceEffect[] = [];
+  private readonly toSource = (event: SourceEvent): void => {
+    const out: SessionEffect[] = [];
     this.source.step(event, out);
     for (const effect of out) this.onSource(effect);
   };
 
-  private readonly toTarget = (event: VerifyTargetEvent): void => {
-    const out: VerifyTargetEffect[] = [];
+  private readonly toTarget = (event: TargetEvent): void => {
+    const out: SessionEffect[] = [];
     this.target.step(event, out);
     for (const effect of out) if (effect.type !== 'trace') this.on('target', effect);
   };
 
-  private onSource(effect: VerifySourceEffect): void {
+  private onSource(effect: SessionEffect): void {
     switch (effect.type) {
       case 'refuse':
         this.refusals.push(effect.why);
         return;
       case 'record':
-        this.records.push(effect.record);
+        if (effect.kind === 'verify') this.records.push(effect.record);
         return;
       case 'propose': {
         const op = this.nextOp++;
@@ -200,17 +202,17 @@ class Pair {
     }
   }
 
-  private on(side: Side, effect: VerifyEffect): void {
+  private on(side: Side, effect: SessionEffect): void {
     const guest = this.guests[side];
     switch (effect.type) {
       case 'send': {
-        const copy = decodeTransfer(encodeTransfer(effect.message));
+        const copy = decodeSessionMail(encodeSessionMail(effect.kind, effect.message));
         assert(copy !== null, 'a message comes through');
         return this.mail(side, copy);
       }
       case 'open':
         guest.open = effect.session;
-        assert(side === 'source' || effect.grant.length === 3, 'the target is given the inbox');
+        assert(side === 'source' || effect.grant?.length === 3, 'the target is given the inbox');
         return this.answer(side, effect.session, {
           type: 'opened',
           inbox: side === 'source' ? Uint8Array.of(1, 2, 3) : none,
@@ -242,6 +244,8 @@ class Pair {
       case 'close':
         if (guest.open === effect.session) guest.open = 0;
         return;
+      default:
+        assert(false, `a verification has no step ${effect.type}`);
     }
   }
 
@@ -258,7 +262,7 @@ class Pair {
     });
   }
 
-  private mail(from: Side, message: TransferMessage): void {
+  private mail(from: Side, message: SessionMessage): void {
     if (this.random.chance(this.losing)) return;
     this.later(() => {
       if (from === 'target') this.toSource({ type: 'mail', now: this.now, from: 1, message });
@@ -292,7 +296,6 @@ void t.test('two guests are compared, and both go on', (t) => {
 
 void t.test('refusals', (t) => {
   const pair = calm(2);
-  pair.ask(true);
   pair.whole = false;
   pair.step(5);
   pair.ask();
@@ -300,26 +303,23 @@ void t.test('refusals', (t) => {
   pair.step(5);
   pair.ask();
   pair.ask();
-  t.same(pair.refusals, [
-    'a state transfer runs',
-    'its guest is not consistent',
-    'another verification runs',
-  ]);
+  t.same(pair.refusals, ['its guest is not consistent', 'another verification runs']);
   settle(pair);
   t.match(pair.records, [{ ok: true }]);
-  const source = new VerifySource(transferOptions(0), {
-    key: () => new Uint8Array(32),
-    machine: () => 'pc',
-    ramBytes: () => 4096,
-  });
-  const out: VerifySourceEffect[] = [];
-  source.step({ type: 'request', now: 0, peer: 1, transferring: false }, out);
+  const source = sourceWith();
+  const out: SessionEffect[] = [];
+  source.step({ type: 'request', now: 0, peer: 1, cause: 'verify' }, out);
   source.step({ type: 'tick', now: 0, view: 1, able: true, peers: [] }, out);
-  source.step({ type: 'request', now: 0, peer: 1, transferring: false }, out);
+  source.step({ type: 'request', now: 0, peer: 1, cause: 'verify' }, out);
   t.match(out, [
     { type: 'refuse', why: "the primary's guest does not run now" },
     { type: 'refuse', why: 'the replica is unreachable' },
   ]);
+  const peers = [{ node: 1, reachable: true, ready: false, whole: false, ...plainPeer, syncOp: 0 }];
+  source.step({ type: 'tick', now: 0, view: 1, able: true, peers }, out);
+  source.step({ type: 'request', now: 0, peer: 1, cause: 'verify' }, out);
+  source.step({ type: 'tick', now: source.options.progressWaitMs, view: 1, able: true, peers }, out);
+  t.match(out.at(-1), { type: 'refuse', why: 'a state transfer runs' });
   t.end();
 });
 

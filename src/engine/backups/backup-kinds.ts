@@ -10,11 +10,11 @@ import type { PeerFacts } from '../../backups/types.js';
 import type { HostReport } from '../../wire/engine-mail.js';
 import type { GuestQueue } from '../vm/guest-queue.js';
 import type { Survey } from '../vm/roster.js';
-import type { StateTransfer } from '../sessions/state-transfer.js';
+import type { SessionDriver } from '../sessions/driver.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
 export interface KindsPorts extends Pick<EnginePorts, 'plane' | 'log'> {
-  readonly transfer: StateTransfer;
+  readonly transfer: SessionDriver;
   readonly queue: Pick<GuestQueue, 'generations'>;
   stateOf(peer: NodeId): Backup['state'];
 }
@@ -93,7 +93,7 @@ export class BackupKinds {
     const next = this.toSwitch(peers);
     if (next === undefined || transfer.active || now < this.askAt) return;
     this.askAt = now + bounds.releaseRetryMs;
-    transfer.ask(next, 'turn');
+    transfer.ask(next, 'mode');
   }
 
   private isStreamed({ node, passive }: PeerFacts): boolean {

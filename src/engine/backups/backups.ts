@@ -27,7 +27,7 @@ import type { Peers } from '../members/peers.js';
 import type { Readiness } from '../vm/readiness.js';
 import { isHere, successors } from '../vm/roster.js';
 import type { Roster, Survey } from '../vm/roster.js';
-import type { StateTransfer } from '../sessions/state-transfer.js';
+import type { SessionDriver } from '../sessions/driver.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
 export interface BackupsPorts extends Pick<
@@ -36,7 +36,7 @@ export interface BackupsPorts extends Pick<
 > {
   readonly roster: Roster;
   readonly peers: Peers;
-  readonly transfer: StateTransfer;
+  readonly transfer: SessionDriver;
   readonly readiness: Readiness;
   readonly queue: GuestQueue;
   readonly disks: DiskRecord | null;

@@ -6,10 +6,10 @@
  */
 import type { NodeId } from '../../consensus/types.js';
 import type { Verdict } from '../../guest/verdict.js';
-import type { StateTransfer } from '../sessions/state-transfer.js';
+import type { SessionDriver } from '../sessions/driver.js';
 
 export interface BarrierPorts {
-  readonly transfer: Pick<StateTransfer, 'request'>;
+  readonly transfer: Pick<SessionDriver, 'request'>;
   /** Targets of sessions that may have captured the guest already. */
   capturedFor(): readonly NodeId[];
   /** It is reserved for a backup, or its resyncs keep failing. Only a later session can bring it in sync. */
@@ -79,7 +79,7 @@ export class InputBarrier {
   private resync(peer: NodeId, lack: Lack): void {
     const { requested } = this;
     lack.resyncing = true;
-    void this.ports.transfer.request(peer, 'asked').then((record) => {
+    void this.ports.transfer.request(peer, 'console').then((record) => {
       lack.resyncing = false;
       if (record?.ok === true) lack.passed = requested;
       if (lack.passed === this.requested) this.lacking.delete(peer);

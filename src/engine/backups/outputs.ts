@@ -1,5 +1,5 @@
 /** Joins the core of output checking to the data plane and to the other replicas. */
-import type { ResyncQueue } from '../../backups/resync-queue.js';
+import type { SessionQueue } from '../../backups/session-queue.js';
 import { OutputLedger } from '../../output/ledger.js';
 import type { LedgerEffect, LedgerEvent, LedgerOptions } from '../../output/types.js';
 import type { NodeId } from '../../consensus/types.js';
@@ -16,7 +16,7 @@ export interface OutputPorts {
   readonly clock: Clock;
   log(level: 'debug' | 'info' | 'warn' | 'error', text: string, fields?: Record<string, unknown>): void;
   fail(why: string): void;
-  resyncs(): ResyncQueue;
+  resyncs(): SessionQueue;
   readonly guard: Pick<Guard, 'contradicted'>;
 }
 

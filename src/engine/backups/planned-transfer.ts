@@ -6,7 +6,7 @@ import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
 import type { TransferOutcome } from '../members/handover.js';
 import type { Survey } from '../vm/roster.js';
-import type { StateTransfer } from '../sessions/state-transfer.js';
+import type { SessionDriver } from '../sessions/driver.js';
 
 interface Plan {
   readonly to: NodeId | null;
@@ -17,10 +17,10 @@ interface Plan {
 }
 
 export class PlannedTransfer {
-  private readonly transfer: StateTransfer;
+  private readonly transfer: SessionDriver;
   private plan: Plan | null = null;
 
-  constructor(transfer: StateTransfer) {
+  constructor(transfer: SessionDriver) {
     this.transfer = transfer;
   }
 
@@ -64,7 +64,7 @@ export class PlannedTransfer {
     if (targets.some(({ node }) => phaseOf(node) === 'confirming')) plan.loadsAt = now;
     if (now - plan.loadsAt < bounds.comparedLateMs) return true;
     if (targets.every(({ node }) => !transfer.queue.requests.has(node)))
-      transfer.ask(targets[0]!.node, 'asked');
+      transfer.ask(targets[0]!.node, 'handover');
     return false;
   }
 }

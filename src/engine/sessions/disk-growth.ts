@@ -5,12 +5,12 @@ import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import { messageOf } from '../../lib/errors.js';
 import type { GuestQueue } from '../vm/guest-queue.js';
-import type { StateTransfer } from './state-transfer.js';
+import type { SessionDriver } from './driver.js';
 import type { EnginePorts } from '../types.js';
 
 export interface GrowthPorts extends Pick<EnginePorts, 'guest' | 'log' | 'clock'> {
   readonly queue: GuestQueue;
-  readonly transfer: StateTransfer;
+  readonly transfer: SessionDriver;
 }
 
 export class DiskGrowth {

@@ -3,7 +3,7 @@
  * After a halt the primary therefore sends each backup what its disks lack, one after the other, and then names those
  * that have it in an in-sync entry: any of them can boot the VM (src/guest/heirs.ts).
  *
- * No guest runs, so a session is one round over the disks. It has a time limit, since a reboot waits for it.
+ * Each backup gets one session (src/transfer/last-sync.ts). Together they have a time limit, since a reboot waits for it.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import type { DiskGenerations } from '../../guest/generations.js';
@@ -11,20 +11,16 @@ import { countAfterHalt, encodeInSync } from '../../guest/in-sync.js';
 import { backupsWanted } from '../../guest/member-changes.js';
 import type { RankedMember } from '../../guest/rank.js';
 import { impairmentOf, impairments } from '../../health/faults.js';
-import { messageOf } from '../../lib/errors.js';
 import { entryKinds } from '../../ports/data-plane.js';
-import type { TransferPlaneEvent } from '../../ports/data-plane.js';
 import { readinessProtocol } from '../../wire/engine-mail.js';
-import { decodeLastSync, encodeLastSync } from '../../wire/last-sync-mail.js';
-import type { LastSyncMail } from '../../wire/last-sync-mail.js';
-import { sessionId, sessionsPerView } from '../../wire/transfer-messages.js';
-import type { SessionId } from '../../wire/transfer-messages.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { LeadingFacts } from '../vm/boots.js';
-import { disksOnly, LastSyncTarget, sizesOf } from './last-sync-target.js';
-import type { LastSyncPorts } from './last-sync-target.js';
-import { branchIdOf } from './source-driver.js';
-import type { EngineOptions } from '../types.js';
+import type { DiskRecord } from '../vm/disk-record.js';
+import type { GuestKeeper } from '../vm/guest-keeper.js';
+import type { Roster } from '../vm/roster.js';
+import type { SessionDriver } from './driver.js';
+import { branchIdOf } from './resync-source-steps.js';
+import type { EngineOptions, EnginePorts } from '../types.js';
 
 interface Run {
   readonly view: View;
@@ -37,30 +33,25 @@ interface Run {
   proposedAt: Milliseconds | null;
 }
 
-interface Session {
-  readonly id: SessionId;
-  readonly peer: NodeId;
-  readonly key: Uint8Array;
-  movedAt: Milliseconds;
-  /** Repeated until it is accepted. */
-  offer: { readonly mail: LastSyncMail; sendAt: Milliseconds } | null;
-  generation: number;
+export interface LastSyncPorts extends Pick<EnginePorts, 'plane' | 'log' | 'speaks'> {
+  readonly disks: DiskRecord;
+  readonly keeper: GuestKeeper;
+  readonly roster: Roster;
+  readonly transfer: SessionDriver;
+  now(): Milliseconds;
+  primary(): NodeId | null;
 }
 
 export class LastSync {
-  readonly target: LastSyncTarget;
   private readonly options: EngineOptions;
   private readonly ports: LastSyncPorts;
   private readonly generations: DiskGenerations;
   private run: Run | null = null;
-  private session: Session | null = null;
-  private sessions = { view: 0, count: 0 };
 
   constructor(options: EngineOptions, generations: DiskGenerations, ports: LastSyncPorts) {
     this.options = options;
     this.ports = ports;
     this.generations = generations;
-    this.target = new LastSyncTarget(options.transfer, generations, ports);
   }
 
   /** The VM must not boot yet, and its replicas should not stop. */
@@ -76,51 +67,46 @@ export class LastSync {
 
   /** `leading`: null unless this replica is the primary. `wanted`: the VM is to boot. */
   tick(leading: LeadingFacts | null, wanted: boolean): void {
-    this.target.tick();
+    const { transfer, roster, keeper } = this.ports;
+    this.pollTarget(
+      (peer) => this.ports.primary() === peer && roster.isHeard(peer) && keeper.state.phase === 'absent',
+    );
     const { run } = this;
     if (run === null) return;
-    if (leading?.view !== run.view || this.ports.keeper.state.phase !== 'absent') return this.finish();
+    if (leading?.view !== run.view || keeper.state.phase !== 'absent') return this.finish();
     const { now } = leading;
     if (run.proposedAt !== null) {
-      const committed = this.ports.roster.heirs.current.op > run.haltOp;
+      const committed = roster.heirs.current.op > run.haltOp;
       if (committed || now - run.proposedAt >= this.options.transfer.core.failingMs) this.finish();
       return;
     }
     const { bootMs, offMs } = this.options.lastSync;
     if (now - run.since >= (wanted ? bootMs : offMs)) return this.propose(run, now);
-    if (this.session !== null) return this.watch(this.session, leading);
+    const session = transfer.find('last-sync', 'source');
+    if (session !== null)
+      return transfer.answer(session.id, { type: 'poll', viable: roster.isHeard(session.peer) });
     // The guest's last writes are known when its hypervisor has ended.
-    if (this.ports.isBusy()) return;
+    if (transfer.active) return;
     const next = this.candidates(leading).find(({ node }) => !run.tried.includes(node));
     if (next === undefined || this.generations.lineage.length === 0) return this.propose(run, now);
-    this.open(run, next.node, now);
+    if (run.tried.length === 0) this.generations.advance(branchIdOf(this.options.transfer.key()));
+    run.tried.push(next.node);
+    transfer.ask(next.node, 'last-sync');
   }
 
-  onMail(from: NodeId, bytes: Uint8Array): void {
-    const mail = decodeLastSync(bytes);
-    if (mail === null) return this.ports.log('warn', 'malformed mail', { from });
-    const { session } = this;
-    if (session?.id !== mail.session || session.peer !== from) return this.target.onMail(from, mail);
-    if (mail.type === 'end') return this.close(mail.ok ? null : 'the target aborted it');
-    if (mail.type !== 'accept' || session.offer === null) return;
-    const { plane } = this.ports;
-    session.offer = null;
-    session.generation = mail.generation;
-    plane.transferAttach(session.id, mail.inbox, new Uint8Array());
-    plane.transferLimitDisks(session.id, this.generations.changedSince(mail.generation));
-    plane.transferRound(session.id, 1, 'resident', true);
+  synced(peer: NodeId): void {
+    this.run?.synced.push(peer);
   }
 
-  onPlaneEvent(event: TransferPlaneEvent): void {
-    const { session } = this;
-    if (session?.id !== event.session) return this.target.onPlaneEvent(event);
-    session.movedAt = this.ports.now();
-    if (event.type === 'transfer-failed') this.close(event.why);
-    if (event.type === 'transfer-round') this.sendHistory(session);
-    if (event.type !== 'transfer-opened') return;
-    const { id, key } = session;
-    const disks = { sizes: sizesOf(this.ports.guest), lineage: this.generations.lineage };
-    session.offer = { mail: { type: 'offer', session: id, ...disks, key, inbox: event.inbox }, sendAt: 0 };
+  /** A vm-boot has come through the log. */
+  booted(): void {
+    this.pollTarget(() => false);
+  }
+
+  private pollTarget(isViable: (source: NodeId) => boolean): void {
+    const { transfer } = this.ports;
+    const session = transfer.find('last-sync', 'target');
+    if (session !== null) transfer.answer(session.id, { type: 'poll', viable: isViable(session.peer) });
   }
 
   /** The heirs first: they lack the least. */
@@ -138,59 +124,8 @@ export class LastSync {
       .sort((a, b) => isHeir(b) - isHeir(a));
   }
 
-  private open(run: Run, peer: NodeId, now: Milliseconds): void {
-    const { transfer } = this.options;
-    if (run.tried.length === 0) this.generations.advance(branchIdOf(transfer.key()));
-    run.tried.push(peer);
-    // From the top of the view's numbers, which no other session reaches.
-    this.sessions = { view: run.view, count: this.sessions.view === run.view ? this.sessions.count + 1 : 1 };
-    const id = sessionId(run.view, sessionsPerView - this.sessions.count);
-    this.session = { id, peer, key: transfer.key(), movedAt: now, offer: null, generation: 0 };
-    const { key } = this.session;
-    this.ports.plane.transferOpen({
-      ...disksOnly(transfer, this.ports.guest),
-      session: id,
-      peer,
-      key,
-      role: 'source',
-    });
-  }
-
-  private watch(session: Session, { now }: LeadingFacts): void {
-    const { failingMs, offerRetryMs } = this.options.transfer.core;
-    if (!this.ports.roster.isHeard(session.peer)) return this.close('the target is unreachable');
-    if (now - session.movedAt >= failingMs) return this.close('it makes no progress');
-    if (session.offer === null || now < session.offer.sendAt) return;
-    session.offer.sendAt = now + offerRetryMs;
-    this.ports.plane.sendMail(session.peer, encodeLastSync(session.offer.mail));
-  }
-
-  private sendHistory({ id, generation }: Session): void {
-    const { state, firmware } = this.options.transfer.files;
-    try {
-      this.ports.disks.files.create(state, this.generations.export(generation), firmware);
-    } catch (error) {
-      return this.close(messageOf(error));
-    }
-    this.ports.plane.transferSend(id, state, false);
-  }
-
-  /** `why`: it was aborted; null: the target has the disks. */
-  private close(why: string | null): void {
-    const { session } = this;
-    if (session === null) return;
-    const { plane, log } = this.ports;
-    const { id, peer } = session;
-    this.session = null;
-    plane.transferClose(id);
-    plane.transferForget(null);
-    if (why === null) return void this.run?.synced.push(peer);
-    plane.sendMail(peer, encodeLastSync({ type: 'end', session: id, ok: false }));
-    log('warn', `SYNC_ABANDONED: the last sync of the disks: ${why}`, { peer });
-  }
-
   private propose(run: Run, now: Milliseconds): void {
-    this.close('it takes too long');
+    this.ports.transfer.abort('last-sync', 'source', 'it takes too long');
     const { members: heirs } = this.ports.roster.heirs.current;
     // Even if nobody was synced, the entry tells the heirs that the VM is off.
     if (run.synced.length === 0 && heirs.length === 0) return this.finish();
@@ -207,7 +142,7 @@ export class LastSync {
   }
 
   private finish(): void {
-    this.close('leadership has moved, or a guest boots');
+    this.ports.transfer.abort('last-sync', 'source', 'leadership has moved, or a guest boots');
     this.run = null;
   }
 }

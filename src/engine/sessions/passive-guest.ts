@@ -6,16 +6,18 @@ import type { Milliseconds } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
 import type { GuestRunner } from '../../ports/guest.js';
-import type { StateTransferPorts } from './session-context.js';
+import type { SessionPorts } from './session-context.js';
+
+type PassivePorts = Pick<SessionPorts, 'keeper' | 'queue' | 'now' | 'log'>;
 
 export class PassiveGuest {
   private readonly stateFile: string;
-  private readonly ports: StateTransferPorts;
+  private readonly ports: PassivePorts;
   /** When the primary paused for the session that made the guest passive. */
   private joinedAt: Milliseconds = 0;
   private queued = false;
 
-  constructor(stateFile: string, ports: StateTransferPorts) {
+  constructor(stateFile: string, ports: PassivePorts) {
     this.stateFile = stateFile;
     this.ports = ports;
   }

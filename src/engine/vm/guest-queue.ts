@@ -8,7 +8,7 @@ import { DiskGenerations } from '../../guest/generations.js';
 import { mebibyte } from '../../lib/disks.js';
 import { messageOf } from '../../lib/errors.js';
 import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
-import { lanes } from '../../backups/resync-queue.js';
+import { lanes } from '../../backups/session-queue.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
 import type { Op } from '../../wire/viewstamp.js';
 import { StreamCalls } from './stream-calls.js';

@@ -1,5 +1,5 @@
 /**
- * Which member gets a resync next, and on which lane of the data plane. No resync starts anywhere else. Those of different
+ * Which member gets a session next, and on which lane of the data plane. No session starts anywhere else. Those of different
  * members run side by side, so one that output waits for never queues behind an initial sync or a verification.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
@@ -36,6 +36,17 @@ export interface Slot {
   readonly reason: TransferReason;
 }
 
+/** A verification or a last sync. It waits until no resync has the first lane or its peer, and is refused at `until`. */
+export interface FirstLaneRequest {
+  readonly kind: 'verify' | 'last-sync';
+  readonly peer: NodeId;
+  readonly until: Milliseconds;
+}
+
+export function isBlocked({ peer }: FirstLaneRequest, resyncs: readonly Slot[]): boolean {
+  return resyncs.some((one) => one.lane === 0 || one.peer === peer);
+}
+
 export interface Pace {
   /** For each page that the rounds looked at, sent or not. */
   readonly pageMs: Milliseconds;
@@ -49,7 +60,14 @@ export function isUrgent(reason: TransferReason): boolean {
 }
 
 export function reasonOf(cause: Cause): TransferReason {
-  return cause === 'output' ? 'asked' : cause === 'spare' ? 'turn' : cause;
+  if (cause === 'output' || cause === 'operator' || cause === 'console' || cause === 'handover')
+    return 'asked';
+  return cause === 'spare' || cause === 'mode' ? 'turn' : cause;
+}
+
+/** It sends only what has changed since a recent common state. */
+export function isBrief(reason: TransferReason): boolean {
+  return reason === 'asked' || reason === 'turn';
 }
 
 export function freeLanes({ anyLane }: PeerFacts, running: readonly Slot[]): number[] {
@@ -67,7 +85,8 @@ function mayRunBeside(reason: TransferReason, running: readonly Slot[]): boolean
 }
 
 class Target {
-  request: TransferReason | null = null;
+  /** Of the pending request. */
+  cause: Cause | null = null;
   /** Only output waits for that request, so another member would do as well. */
   forOutput = false;
   /** The time that a page took in its last large round; 0: there was none. */
@@ -87,11 +106,16 @@ class Target {
   backOff = { failed: false, until: 0, ms: 0 };
   /** When the first and the last of a row of resyncs failed. */
   failures: { readonly first: Milliseconds; readonly last: Milliseconds } | null = null;
+
+  get request(): TransferReason | null {
+    return this.cause && reasonOf(this.cause);
+  }
 }
 
-export class ResyncQueue {
+export class SessionQueue {
   private readonly options: QueueOptions;
   private readonly targets = new Map<NodeId, Target>();
+  private firstLane: FirstLaneRequest[] = [];
   private chosenAt: Milliseconds = -Infinity;
 
   constructor(options: QueueOptions) {
@@ -104,19 +128,43 @@ export class ResyncQueue {
     );
   }
 
+  /** Resync requests and measurements lapse with the view. */
+  beginView(): void {
+    this.targets.clear();
+    this.chosenAt = -Infinity;
+  }
+
+  requestFirstLane(request: FirstLaneRequest): void {
+    this.firstLane.push(request);
+  }
+
+  /** These start at the next tick, so no resync may take their lane or peer. */
+  unblocked(resyncs: readonly Slot[]): FirstLaneRequest[] {
+    return this.firstLane.filter((one) => !isBlocked(one, resyncs));
+  }
+
+  /** Removes and returns the requests that are to start or be refused now. */
+  takeFirstLane(now: Milliseconds, resyncs: readonly Slot[]): FirstLaneRequest[] {
+    const due = this.firstLane.filter((one) => !isBlocked(one, resyncs) || now >= one.until);
+    this.firstLane = this.firstLane.filter((one) => !due.includes(one));
+    return due;
+  }
+
   request(peer: NodeId, cause: Cause): void {
     const target = this.of(peer);
     const reason = reasonOf(cause);
     if (reason !== 'turn')
       target.forOutput = cause === 'output' && (target.forOutput || (target.request ?? 'turn') === 'turn');
-    if (weights[reason] >= weights[target.request ?? 'turn']) target.request = reason;
+    // Within a class the first caller's cause stays.
+    if (reason !== target.request && weights[reason] >= weights[target.request ?? 'turn'])
+      target.cause = cause;
     if (cause === 'output' || cause === 'spare' || cause === 'diverged') target.asks++;
     if (isUrgent(reason) && target.backOff.failed) target.backOff = { failed: false, until: 0, ms: 0 };
   }
 
   /** Withdraws the member's request, if it has this reason. */
   cancel(peer: NodeId, reason: TransferReason): void {
-    if (this.of(peer).request === reason) this.of(peer).request = null;
+    if (this.of(peer).request === reason) this.of(peer).cause = null;
   }
 
   measured(peer: NodeId, pageMs: Milliseconds): void {
@@ -145,7 +193,7 @@ export class ResyncQueue {
   relieve(peer: NodeId): boolean {
     const target = this.of(peer);
     if (target.request !== 'asked' || !target.forOutput) return false;
-    target.request = 'turn';
+    target.cause = 'spare';
     return true;
   }
 
@@ -166,8 +214,12 @@ export class ResyncQueue {
     return Math.max(backOff.until, syncedAt + this.options.healEveryMs);
   }
 
-  /** Picks the session to begin now beside those that are `running`; null: none. */
-  next(now: Milliseconds, peers: readonly PeerFacts[], running: readonly Slot[]): Slot | null {
+  /** Picks the resync to begin now beside those that are `running`; null: none. */
+  next(
+    now: Milliseconds,
+    peers: readonly PeerFacts[],
+    running: readonly Slot[],
+  ): (Slot & { readonly cause: Cause }) | null {
     const due = peers.filter(
       (peer) => this.isDue(peer, now) && !running.some((one) => one.peer === peer.node),
     );
@@ -182,7 +234,7 @@ export class ResyncQueue {
       const lane = reason === 'asked' ? free[0] : free.at(-1);
       if (lane === undefined) continue;
       target.begunAt = now;
-      return { peer: peer.node, lane, reason };
+      return { peer: peer.node, lane, reason, cause: target.cause ?? 'fill' };
     }
     return null;
   }
@@ -194,7 +246,7 @@ export class ResyncQueue {
 
   succeeded({ peer, reason }: Slot, now: Milliseconds): void {
     const target = this.of(peer);
-    if (weights[target.request ?? 'turn'] <= Math.max(weights[reason], weights.asked)) target.request = null;
+    if (weights[target.request ?? 'turn'] <= Math.max(weights[reason], weights.asked)) target.cause = null;
     const again = target.asks > 0 && now - target.syncedAt < bounds.outputHealCalmMs;
     const ms = again ? doubled(target.backOff.ms, bounds.outputHealWaitMinMs, bounds.outputHealWaitMaxMs) : 0;
     target.backOff = { failed: false, until: now + ms, ms };

@@ -1,30 +1,27 @@
-/** Carries out what the target of a state transfer decides (src/transfer/target.ts). */
+/** Carries out the steps of a resync's target (src/transfer/resync-target.ts). */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { commonGeneration } from '../../guest/generations.js';
 import { bounds } from '../../lib/bounds.js';
 import type { TransferPlaneEvent } from '../../ports/data-plane.js';
 import type { GuestRunner } from '../../ports/guest.js';
-import { TransferTarget } from '../../transfer/target.js';
-import type { TargetSetting, TargetStatus } from '../../transfer/target.js';
-import type { TargetEffect, TargetEvent } from '../../transfer/types.js';
-import { largeGuestProtocol, verdictProtocol } from '../../wire/engine-mail.js';
+import type { TargetStatus } from '../../transfer/resync-target.js';
+import type { Answer, EffectOf, OpenStep, ResyncTargetStep, TargetSetting } from '../../transfer/types.js';
+import { verdictProtocol } from '../../wire/engine-mail.js';
 import { viewOfSession } from '../../wire/transfer-messages.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
 import type { Op } from '../../wire/viewstamp.js';
-import { machineOf } from '../vm/guest-queue.js';
-import { withGuest } from './session-context.js';
-import type { SessionContext } from './session-context.js';
-import type { Answer, StateTransferOptions } from '../types.js';
+import { PassiveGuest } from './passive-guest.js';
+import type { SessionContext, SessionPorts } from './session-context.js';
 
 const unrecorded = 'DISK_FAILED the resync cannot be recorded';
 
 /** The only errors that are known not to come from an image's writeback. */
 const refusedForRoom = /^DISK_FAILED (?!force ).*: (No space left on device|Disk quota exceeded)$/;
 
-export class TargetDriver {
-  readonly core: TransferTarget;
-  private readonly options: StateTransferOptions;
-  private readonly ports: SessionContext;
+export class ResyncTargetSteps {
+  readonly passive: PassiveGuest;
+  private readonly driver: SessionContext;
+  private readonly ports: SessionPorts;
   /** The guest had run before the session: its rings hold frames of another life. */
   private kept = false;
   /** As `imagesHaveRoom`, before the session staged anything. */
@@ -39,16 +36,10 @@ export class TargetDriver {
   /** The newest vm-sync, and when it came: about then its source has paused. */
   private lastSync: { readonly op: Op; readonly at: Milliseconds } | null = null;
 
-  /** `busy`: offers have to wait. */
-  constructor(options: StateTransferOptions, ports: SessionContext, busy: () => boolean) {
-    this.options = options;
+  constructor(driver: SessionContext, ports: SessionPorts) {
+    this.driver = driver;
     this.ports = ports;
-    this.core = new TransferTarget(options.core, {
-      machine: () => (ports.guest === null ? null : machineOf(options.machine, ports.guest)),
-      ramBytes: () => ports.guest?.ramBytes ?? 0,
-      guest: (source) => (busy() || this.stalled ? 'busy' : this.guestFor(source)),
-      reserving: (source) => ports.guest?.reserving === true && ports.speaks(source) >= largeGuestProtocol,
-    });
+    this.passive = new PassiveGuest(driver.options.files.state, ports);
   }
 
   /** A resync has just failed to write, or `cannotFlush`. The next offer waits meanwhile. */
@@ -61,22 +52,10 @@ export class TargetDriver {
     return this.unflushable !== null && this.unflushable === this.ports.guest?.ramPath;
   }
 
-  step(event: TargetEvent): void {
-    if (this.ports.stopped()) return;
-    const out: TargetEffect[] = [];
-    this.core.step(event, out);
-    for (const effect of out) this.carryOut(effect);
-  }
-
-  abort(why: string): void {
-    const session = this.core.status?.session;
-    if (session !== undefined) this.step({ type: 'failed', now: this.ports.now(), session, why });
-  }
-
   /** The data plane retries a write to the disks. The condition ends when the checkpoint is loaded. */
   onWriteRetried(why: string): void {
     if (!refusedForRoom.test(why)) this.unflushable = this.ports.guest?.ramPath ?? null;
-    if (this.core.status?.phase === 'applying') this.ports.keeper.set('disk-stalled', true);
+    if (this.driver.receiving?.phase === 'applying') this.ports.keeper.set('disk-stalled', true);
   }
 
   syncHeard(op: Op): void {
@@ -85,45 +64,31 @@ export class TargetDriver {
 
   /** A vm-boot has come through the log. Returns whether the session brings a newer state than that. */
   bootHeard(op: Op): boolean {
-    const { status } = this.core;
+    const status = this.driver.receiving;
     if (status === null) return false;
     const older = (status.phase === 'applying' || status.phase === 'loading') && this.arrived.op < op;
-    if (older) this.abort('the VM has booted again');
-    else this.step({ type: 'outrun', now: this.ports.now(), session: status.session });
+    this.driver.answer(
+      status.id,
+      older ? { type: 'failed', why: 'the VM has booted again' } : { type: 'outrun' },
+    );
     return !older;
   }
 
-  onPlaneEvent(event: TransferPlaneEvent): void {
+  observe(event: TransferPlaneEvent): void {
     const { keeper, disks } = this.ports;
     const now = this.ports.now();
     const { session } = event;
-    if (this.core.status?.session !== session) {
+    if (this.driver.receiving?.id !== session) {
       const reason = 'GUEST_BEHIND the guest has missed too much input to continue';
       if (event.type === 'transfer-outrun' && keeper.runs) keeper.send({ type: 'crashed', reason });
       return;
     }
-    switch (event.type) {
-      case 'transfer-opened':
-        return this.step({ ...event, type: 'opened', now });
-      case 'transfer-progress':
-        this.progressAt = now;
-        return this.step({ type: 'progress', now, session });
-      case 'transfer-outrun':
-        return this.step({ type: 'outrun', now, session });
-      case 'transfer-arrived':
-        this.arrived = event;
-        return this.step({ type: 'arrived', now, session, op: event.op });
-      case 'transfer-applied':
-        disks?.endApply(true);
-        return this.step({ type: 'applied', now, session });
-      case 'transfer-installed':
-        return this.guestDo(session, (guest, status) => this.resume(guest, status));
-      case 'transfer-failed':
-        if (event.code === 'DISK_FAILED') this.onDiskFailure(now);
-        return this.step({ ...event, type: 'failed', now });
-      default:
-        return;
-    }
+    if (event.type === 'transfer-progress') this.progressAt = now;
+    if (event.type === 'transfer-arrived') this.arrived = event;
+    if (event.type === 'transfer-applied') disks?.endApply(true);
+    if (event.type === 'transfer-failed' && event.code === 'DISK_FAILED') this.onDiskFailure(now);
+    if (event.type === 'transfer-installed')
+      this.guestDo(session, (guest, status) => this.resume(guest, status));
   }
 
   private onDiskFailure(now: Milliseconds): void {
@@ -134,8 +99,9 @@ export class TargetDriver {
     if (!this.kept && this.hadRoom) this.ports.disks?.spoil();
   }
 
-  private guestFor(source: NodeId): ReturnType<TargetSetting['guest']> {
+  guestFor(source: NodeId): ReturnType<TargetSetting['guest']> {
     const { keeper } = this.ports;
+    if (this.passive.activating || this.stalled) return 'busy';
     switch (keeper.state.phase) {
       case 'quarantined':
         return 'frozen';
@@ -149,11 +115,10 @@ export class TargetDriver {
     }
   }
 
-  private carryOut(effect: TargetEffect): void {
-    const { plane, keeper, queue, disks } = this.ports;
+  carryOut(effect: EffectOf<ResyncTargetStep>): void {
+    const { keeper, queue, disks } = this.ports;
+    const { session } = effect;
     switch (effect.type) {
-      case 'send':
-        return this.ports.send(effect.to, effect.message);
       case 'prepare':
         return this.prepare(effect);
       case 'open':
@@ -162,40 +127,31 @@ export class TargetDriver {
         return keeper.send({ type: 'overwritten' });
       case 'apply':
         keeper.send({ type: 'checkpoint-arrived' });
-        this.ports.loads(viewOfSession(effect.session));
-        return void this.apply(effect.session);
+        this.ports.loads(viewOfSession(session));
+        return void this.apply(session);
       case 'load':
-        return this.guestDo(effect.session, (guest, status) => this.load(guest, status));
-      case 'close':
-        return plane.transferClose(effect.session);
+        return this.guestDo(session, (guest, status) => this.load(guest, status));
       case 'restore':
         if (keeper.runs && !keeper.has('passive')) queue.enqueue((guest) => queue.resume(guest));
         return;
       case 'discard':
         disks?.endApply(false);
         return keeper.send({ type: 'dropped' });
-      case 'trace':
-        return this.ports.log('info', effect.text);
     }
   }
 
   /** The guest that runs is paused, or an empty one is made. */
-  private prepare({
-    session,
-    peer,
-    keep,
-    continues,
-    baseOp,
-  }: Extract<TargetEffect, { type: 'prepare' }>): void {
+  private prepare(effect: EffectOf<Extract<ResyncTargetStep, { type: 'prepare' }>>): void {
+    const { session, peer, keep, continues, baseOp } = effect;
     const { keeper, plane, queue, disks } = this.ports;
     this.kept = keep;
     this.hadRoom = this.ports.imagesHaveRoom(peer);
     this.progressAt = Infinity;
     if (keep) plane.transferRest(session);
     else if (!continues) keeper.send({ type: 'overwritten' });
-    this.guestDo(session, async (guest, { lineage, stream }) => {
+    this.guestDo(session, async (guest, { offer: { lineage, stream } }) => {
       if (keep) await Promise.all([guest.pause(), queue.tracking ? queue.collect(guest, session) : null]);
-      else if (!continues || !this.options.core.closesAtOnce)
+      else if (!continues || !this.driver.options.core.closesAtOnce)
         await queue.prepare(guest, keeper.callbacks(0), continues);
       await queue.stream.quiesce();
       const epoch = keep ? commonGeneration(plane.progress().stream.lineage, stream?.epochs ?? []) : 0;
@@ -211,45 +167,34 @@ export class TargetDriver {
     });
   }
 
-  private open({ session, peer, key, based, grant }: Extract<TargetEffect, { type: 'open' }>): void {
-    const { guest, plane, queue, disks } = this.ports;
-    const { inbox, state, beside } = this.options.files;
-    const { precious, generation = 0 } = this.core.status!;
+  private open(effect: EffectOf<OpenStep>): void {
+    const { guest, queue, disks } = this.ports;
+    const { offer, based, generation = 0 } = this.driver.receiving!;
     const places = guest?.disks ?? [];
-    plane.transferOpen({
-      session,
-      peer,
-      key,
+    this.driver.open(effect, {
       based,
-      grant,
-      role: 'target',
-      ram: guest?.ramPath ?? '',
-      ramBytes: guest?.ramBytes ?? 0,
       disks: this.kept || disks === null ? places : disks.toFill(places),
       diskChanges: !based && generation > 0 ? queue.generations?.changedSince(generation) : undefined,
-      inbox,
-      state,
-      beside: this.kept ? beside : '',
-      mustStage: precious,
-      pageRuns: this.ports.speaks(peer) >= largeGuestProtocol,
+      beside: this.kept ? this.driver.options.files.beside : '',
+      mustStage: offer.keep,
       journal: places[0] && `${places[0].beside}.journal`,
-      verify: false,
     });
   }
 
   private async apply(session: SessionId): Promise<void> {
     const { plane, queue, disks } = this.ports;
     const recorded = disks === null || (await disks.beginApply(this.arrived.atomic));
-    if (!this.isCurrent(session)) return;
-    if (!recorded) return this.abort(unrecorded);
+    if (!this.driver.isCurrent(session)) return;
+    if (!recorded) return this.driver.answer(session, { type: 'failed', why: unrecorded });
     // Until the checkpoint is loaded, the disks are of no generation that is known here.
     queue.generations?.forget();
     plane.transferApply(session);
   }
 
-  private async load(guest: GuestRunner, { session, lineage, stream }: TargetStatus): Promise<null> {
+  private async load(guest: GuestRunner, { id: session, offer }: TargetStatus): Promise<null> {
+    const { lineage, stream } = offer;
     const { plane, queue, disks } = this.ports;
-    const { state } = this.options.files;
+    const { state } = this.driver.options.files;
     const history = lineage === undefined ? undefined : disks?.files.detach(state);
     if (this.kept) plane.transferRings(session);
     // All at once: a guest carries out what it is told in this order.
@@ -270,36 +215,30 @@ export class TargetDriver {
   }
 
   /** Flows and rings are those of the source. */
-  private async resume(guest: GuestRunner, status: TargetStatus): Promise<Answer<TargetEvent>> {
+  private async resume(guest: GuestRunner, status: TargetStatus): Promise<Answer> {
     const { keeper, queue, disks } = this.ports;
     const { op, bootOp } = this.arrived;
     const heardAt = this.lastSync?.op === op ? this.lastSync.at : this.ports.now();
     // A guest that was kept has come to the vm-sync only when all was there.
     const since = Math.min(heardAt, this.progressAt);
-    const passive = status.stream?.passive ?? false;
-    await disks?.level(status.repairs || (!status.based && (status.generation ?? 0) === 0));
-    if (passive) this.ports.passive.joined(since);
+    const passive = status.offer.stream?.passive ?? false;
+    await disks?.level(status.offer.repairs === true || (!status.based && (status.generation ?? 0) === 0));
+    if (passive) this.passive.joined(since);
     else await guest.resume(this.ports.now() - since + bounds.guestClockAheadMs);
-    if (this.isCurrent(status.session)) {
+    if (this.driver.isCurrent(status.id)) {
       queue.bases.set(status.peer, op);
       keeper.send({ type: 'checkpoint-loaded', op, bootOp, passive });
     }
     return { type: 'loaded' };
   }
 
-  private isCurrent(session: SessionId): boolean {
-    return !this.ports.stopped() && this.core.status?.session === session;
-  }
-
   /** Work whose session has ended before its turn is left out. */
   private guestDo(
     session: SessionId,
-    work: (guest: GuestRunner, status: TargetStatus) => Promise<Answer<TargetEvent> | null>,
+    work: (guest: GuestRunner, status: TargetStatus) => Promise<Answer | null>,
   ): void {
-    withGuest(
-      this.ports.queue,
-      async (guest) => (this.isCurrent(session) ? work(guest, this.core.status!) : null),
-      (answer) => this.step({ ...answer, now: this.ports.now(), session }),
+    this.driver.withGuest(session, async (guest) =>
+      this.driver.isCurrent(session) ? work(guest, this.driver.receiving!) : null,
     );
   }
 }

@@ -1,7 +1,7 @@
 /** Who is resynced next, and how soon. */
 import t from 'tap';
 
-import { ResyncQueue } from '../../src/backups/resync-queue.js';
+import { SessionQueue } from '../../src/backups/session-queue.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { transferOptions } from '../../src/transfer/defaults.js';
 import { plainPeer } from '../support/peer-facts.js';
@@ -10,7 +10,7 @@ const options = transferOptions(0);
 const peer = { ...plainPeer, node: 1, reachable: true, ready: true, whole: true, syncOp: 1 };
 
 /** Member 1 is out of sync again right after each resync. Returns how long the next one waits. */
-function again(queue: ResyncQueue, clock: { now: number }, cause: 'spare' | 'diverged'): number {
+function again(queue: SessionQueue, clock: { now: number }, cause: 'spare' | 'diverged'): number {
   const asked = clock.now;
   while (cause === 'spare' && queue.choose([1], cause, clock.now) === null) clock.now += 100;
   queue.request(1, cause);
@@ -28,7 +28,7 @@ void t.test('the first resync begins at once, the next ones wait, and calm is re
     diverged: [0, 3000, 3000, 3000, 3000, 4000, 8000, 10_000],
   };
   for (const cause of ['spare', 'diverged'] as const) {
-    const [queue, clock] = [new ResyncQueue(options), { now: 1000 }];
+    const [queue, clock] = [new SessionQueue(options), { now: 1000 }];
     t.same(
       Array.from({ length: 8 }, () => again(queue, clock, cause)),
       expected[cause],
@@ -47,13 +47,13 @@ void t.test('the first resync begins at once, the next ones wait, and calm is re
 });
 
 void t.test('resyncs for other reasons do not count', async (t) => {
-  const queue = new ResyncQueue(options);
+  const queue = new SessionQueue(options);
   for (let now = 0; now < 5000; now += 100) queue.succeeded({ peer: 1, lane: 0, reason: 'asked' }, now);
   t.equal(queue.choose([1], 'spare', 4900), 1);
 });
 
 void t.test('the newest state is chosen first, and one that was asked in vain last', async (t) => {
-  const queue = new ResyncQueue(options);
+  const queue = new SessionQueue(options);
   for (const node of [1, 2]) queue.succeeded({ peer: node, lane: 0, reason: 'fill' }, node);
   t.equal(queue.choose([1, 2], 'output', 10), 2);
   queue.request(2, 'output');
@@ -62,7 +62,7 @@ void t.test('the newest state is chosen first, and one that was asked in vain la
 });
 
 void t.test('initial syncs run side by side, and leave a lane for output', async (t) => {
-  const queue = new ResyncQueue(options);
+  const queue = new SessionQueue(options);
   const peers = [1, 2, 3].map((node) => ({ ...peer, node, whole: false, anyLane: true }));
   const first = queue.next(0, peers, [])!;
   const running = [first, queue.next(0, peers, [first])!];

@@ -1,0 +1,388 @@
+/**
+ * The one driver of a replica's sessions. The pure cores (src/transfer) decide. It carries out the steps that all kinds share,
+ * and passes the others to the kind's `*-steps.ts`. What takes time comes back as an answer with the session's number.
+ */
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import type { SessionQueue } from '../../backups/session-queue.js';
+import type { Availability } from '../../backups/plan.js';
+import type { TransferOpen, TransferPlaneEvent } from '../../ports/data-plane.js';
+import type { GuestRunner } from '../../ports/guest.js';
+import type { SourceStatus } from '../../transfer/resync-source.js';
+import type { Cause, PeerFacts } from '../../backups/types.js';
+import type { TargetStatus } from '../../transfer/resync-target.js';
+import type { Session, SessionStatus } from '../../transfer/session.js';
+import { TransferSource } from '../../transfer/source.js';
+import { TransferTarget } from '../../transfer/target.js';
+import type {
+  Answer,
+  EffectOf,
+  OpenStep,
+  SessionEffect,
+  SessionEvent,
+  SessionRequest,
+  TransferRecord,
+  VerifyRecord,
+} from '../../transfer/types.js';
+import { damageOf } from '../../transfer/types.js';
+import { messageOf } from '../../lib/errors.js';
+import { largeGuestProtocol, verdictProtocol } from '../../wire/engine-mail.js';
+import { decodeSessionMail, encodeSessionMail, noGrant } from '../../wire/session-mail.js';
+import type { SessionKind } from '../../wire/session-mail.js';
+import type { SessionId } from '../../wire/transfer-messages.js';
+import { machineOf } from '../vm/guest-queue.js';
+import { LastSyncSteps, sizesOf } from './last-sync-steps.js';
+import { ResyncSourceSteps } from './resync-source-steps.js';
+import { ResyncTargetSteps } from './resync-target-steps.js';
+import { findingsOf, VerifySteps } from './verify-steps.js';
+import { PauseTurns } from './pause-turns.js';
+import type { SessionContext, SessionPorts } from './session-context.js';
+import type { StateTransferOptions, TransferFacts } from '../types.js';
+import type { VerifyOutcome } from './verify-steps.js';
+
+export class SessionDriver implements SessionContext {
+  readonly options: StateTransferOptions;
+  readonly turns: PauseTurns;
+  readonly target: ResyncTargetSteps;
+  private readonly source: ResyncSourceSteps;
+  private readonly verification: VerifySteps;
+  /** null: there are no disks here. */
+  private readonly lastSync: LastSyncSteps | null;
+  private readonly cores: { readonly source: TransferSource; readonly target: TransferTarget };
+  private readonly ports: SessionPorts;
+  /** Work that no session may run beside: waiting for them to end, or under way. */
+  private exclusive: ((guest: GuestRunner) => Promise<void>) | 'running' | null = null;
+  private opening: { readonly session: number; readonly since: Milliseconds } | null = null;
+  private stopped = false;
+
+  constructor(options: StateTransferOptions, ports: SessionPorts) {
+    this.options = options;
+    this.ports = ports;
+    const { plane, guest, queue, disks } = ports;
+    this.turns = new PauseTurns((session) => plane.transferSync(session));
+    this.source = new ResyncSourceSteps(this, ports);
+    this.target = new ResyncTargetSteps(this, ports);
+    this.verification = new VerifySteps(this, ports);
+    this.lastSync = disks && queue.generations && new LastSyncSteps(this, ports, disks, queue.generations);
+    const ramBytes = (): number => guest?.ramBytes ?? 0;
+    const machine = (kind: SessionKind): string | null =>
+      guest && (kind === 'verify' ? options.machine : machineOf(options.machine, guest));
+    const source = new TransferSource(options.core, {
+      key: options.key,
+      machine: (kind) => machine(kind) ?? '',
+      ramBytes,
+      baseOf: (peer) => queue.bases.get(peer) ?? 0,
+      changedSince: (peer) => queue.changedSince(peer),
+      lineageFor: (peer) =>
+        ports.speaks(peer) >= verdictProtocol ? (queue.generations?.lineage ?? null) : null,
+      streamFor: (peer) => ({ passive: ports.wantsPassive(peer), epochs: plane.progress().stream.lineage }),
+      disks: () => ({ sizes: sizesOf(guest), lineage: queue.generations?.lineage ?? [] }),
+    });
+    const target = new TransferTarget(options.core, {
+      machine,
+      ramBytes,
+      guest: (peer) =>
+        this.exclusive !== null || this.find('last-sync', 'target') ? 'busy' : this.target.guestFor(peer),
+      reserving: (peer) => guest?.reserving === true && ports.speaks(peer) >= largeGuestProtocol,
+      lastSyncBase: (peer, offer) => (this.active ? null : (this.lastSync?.baseFor(peer, offer) ?? null)),
+    });
+    this.cores = { source, target };
+  }
+
+  get verifications(): VerifyRecord[] {
+    return this.verification.records;
+  }
+
+  /** Resyncs of which this replica was the source, newest last. */
+  get records(): TransferRecord[] {
+    return this.source.records;
+  }
+
+  /** Those of which it is the source now, the oldest first. */
+  get sessions(): SourceStatus[] {
+    return this.cores.source.running;
+  }
+
+  get sending(): SourceStatus | null {
+    return this.sessions[0] ?? null;
+  }
+
+  get receiving(): TargetStatus | null {
+    return this.cores.target.status;
+  }
+
+  /** A session runs, or the guest is still being told something. */
+  get active(): boolean {
+    return this.inSession || this.ports.queue.busy;
+  }
+
+  get queue(): SessionQueue {
+    return this.cores.source.queue;
+  }
+
+  find(kind: SessionKind, role: Session['role']): SessionStatus | null {
+    return this.cores[role].sessions.find((one) => one.kind === kind) ?? null;
+  }
+
+  stop(): void {
+    this.stopped = true;
+    this.source.stop();
+    this.verification.settle(null);
+  }
+
+  /** Asks for a session with the member. One that runs already may do. */
+  ask(peer: NodeId, cause: SessionRequest['cause'], from = 0): void {
+    this.step(this.cores.source, { type: 'request', now: this.ports.now(), peer, cause, from });
+  }
+
+  /** Waits for a session that begins after this call. null: this replica is the source no more. */
+  async request(peer: NodeId, cause: Cause, from = 0): Promise<TransferRecord | null> {
+    const earlier = this.sessions.find((one) => one.peer === peer)?.session;
+    const next = (): Promise<TransferRecord | null> => {
+      const outcome = this.source.waiters.wait(peer);
+      this.ask(peer, cause, from);
+      return outcome;
+    };
+    const record = await next();
+    return record !== null && record.session === earlier ? next() : record;
+  }
+
+  /** Compares this guest with the peer's, after a resync that runs; refused if that takes longer than `progressWaitMs`. */
+  verify(peer: NodeId): Promise<VerifyOutcome> {
+    return new Promise((resolve) => {
+      if (this.stopped) return resolve(null);
+      if (this.verification.waiting !== null) return resolve({ refused: 'another verification runs' });
+      this.verification.waiting = resolve;
+      this.ask(peer, 'verify');
+    });
+  }
+
+  abort(kind: SessionKind, role: Session['role'], why: string): void {
+    for (const session of this.cores[role].sessions)
+      if (session.kind === kind) this.answer(session.id, { type: 'failed', why });
+  }
+
+  /** Ends this replica's sessions as a source, and then does `work`. Ignored while other such work is pending. */
+  betweenSessions(work: (guest: GuestRunner) => Promise<void>): void {
+    this.exclusive ??= work;
+  }
+
+  /** Makes a passive guest here run, unless a session is replacing it. */
+  activate(why: string): void {
+    if (this.receiving === null) this.target.passive.activate(why);
+  }
+
+  isFailing(peer: NodeId): boolean {
+    return this.cores.source.isFailing(peer, this.ports.now());
+  }
+
+  isOutpaced(peer: NodeId): boolean {
+    return this.cores.source.isOutpaced(peer, this.ports.now());
+  }
+
+  /** Whether output can wait for a checkpoint of this member. */
+  availability({ node, reachable, ready, reserved, anyLane }: PeerFacts): Availability {
+    const session = this.sessions.find(({ peer }) => peer === node);
+    if (!reachable || (!ready && session === undefined)) return 'failed';
+    if (this.isFailing(node)) return 'failed';
+    // A member of protocol 10 also waits for whoever has the first lane.
+    const ahead = session ?? this.sessions.find(({ lane }) => !anyLane && lane === 0);
+    const long = (ahead?.full === true && this.ports.disks !== null) || ahead?.reason === 'fill';
+    if (long && ahead.phase !== 'confirming') return 'resyncing';
+    const examined = session?.reason === 'checked' || this.find('verify', 'source')?.peer === node;
+    return reserved || examined ? 'reserved' : 'available';
+  }
+
+  /** For how long a session has been waiting for its lane to open; 0: none is. To be asked on every tick. */
+  openingMs(now: Milliseconds): Milliseconds {
+    const { source, target } = this.cores;
+    const all = [
+      ...source.resyncs,
+      target.status,
+      this.find('verify', 'source'),
+      this.find('verify', 'target'),
+    ];
+    const session = all.find((one) => one?.phase === 'opening')?.id;
+    if (session !== this.opening?.session)
+      this.opening = session === undefined ? null : { session, since: now };
+    return now - (this.opening?.since ?? now);
+  }
+
+  tick(facts: TransferFacts): void {
+    const { keeper } = this.ports;
+    const now = this.ports.now();
+    const { view, peers } = facts;
+    const runs = keeper.runs && this.exclusive === null;
+    const able = facts.leads && runs;
+    const suspected = keeper.has('suspected');
+    // Nobody else knows of the request.
+    if (!facts.leads || !keeper.runs) this.source.waiters.dismiss();
+    const primary = facts.leads ? null : facts.primary;
+    const follows = primary !== null && primary !== this.options.core.self;
+    // A guest that may hang must not replace one that does better. Beside a client that rightly waits, none does.
+    const spared = peers
+      .filter(({ ready, responsive }) =>
+        facts.holdsBack ? ready : keeper.has('quiet') && responsive === true,
+      )
+      .map(({ node }) => node);
+    const { sourceless = false } = facts;
+    this.step(this.cores.source, { type: 'tick', now, view, peers, able, runs, spared, suspected, follows });
+    this.step(this.cores.target, { type: 'tick', now, view, primary, runs, sourceless });
+    const work = this.exclusive;
+    if (typeof work !== 'function' || this.inSession) return;
+    // The work resumes the guest, which must have loaded its checkpoint by then, or be stopped.
+    if (keeper.has('passive')) return this.activate('its disks change');
+    this.exclusive = 'running';
+    this.ports.queue.enqueue((guest) => work(guest).finally(() => (this.exclusive = null)));
+  }
+
+  onMail(from: NodeId, bytes: Uint8Array): void {
+    const message = decodeSessionMail(bytes);
+    const now = this.ports.now();
+    if (message === null) return this.ports.log('warn', 'malformed mail', { from });
+    // The request is repeated.
+    if (message.type === 'verify' && this.ports.keeper.has('passive'))
+      return this.activate('it is to be verified');
+    this.dispatch({ type: 'mail', now, from, message });
+    if (this.receiving !== null) this.abort('resync', 'source', 'this replica is being resynced itself');
+  }
+
+  onPeerDown(peer: NodeId): void {
+    this.dispatch({ type: 'peer-down', now: this.ports.now(), peer });
+  }
+
+  /** The guest has ended, or another one boots. */
+  onGuestEnded(): void {
+    this.abort('resync', 'source', "the source's guest has stopped");
+    this.abort('resync', 'target', 'the guest has ended');
+    this.ports.queue.forgetBases();
+  }
+
+  onPlaneEvent(event: TransferPlaneEvent): void {
+    // The data plane has forgotten what has changed.
+    if (event.type === 'transfer-failed' && event.code === 'PAGE_SET') this.ports.queue.bases.clear();
+    for (const steps of [this.lastSync, this.source, this.target]) steps?.observe(event);
+    const answer = answerOf(event);
+    if (answer !== null) this.answer(event.session, answer);
+  }
+
+  /** A session has paused the guest here, or is about to. */
+  get pauses(): boolean {
+    const paused = this.sessions.some(({ phase }) =>
+      ['pausing', 'final', 'sending', 'resuming'].includes(phase),
+    );
+    return paused || this.receiving !== null || this.verifies;
+  }
+
+  /** A resync or a verification runs. */
+  get inSession(): boolean {
+    return this.sending !== null || this.receiving !== null || this.verifies;
+  }
+
+  get verifies(): boolean {
+    return this.find('verify', 'source') !== null || this.find('verify', 'target') !== null;
+  }
+
+  isCurrent(session: SessionId): boolean {
+    return !this.stopped && this.cores.target.sessions.some(({ id }) => id === session);
+  }
+
+  answer(session: SessionId, answer: Answer): void {
+    this.dispatch({ ...answer, now: this.ports.now(), session });
+  }
+
+  withGuest(session: SessionId, work: (guest: GuestRunner) => Promise<Answer | null>): void {
+    this.ports.queue.enqueue(async (guest) => {
+      try {
+        const answer = await work(guest);
+        if (answer !== null) this.answer(session, answer);
+      } catch (error) {
+        this.answer(session, { type: 'failed', why: messageOf(error) });
+      }
+    });
+  }
+
+  open(
+    { session, peer, role, key, grant = noGrant }: EffectOf<OpenStep>,
+    fields: Partial<TransferOpen>,
+  ): void {
+    const { plane, guest } = this.ports;
+    const { inbox, state } = this.options.files;
+    plane.transferOpen({
+      session,
+      peer,
+      role,
+      key,
+      grant,
+      ram: guest?.ramPath ?? '',
+      ramBytes: guest?.ramBytes ?? 0,
+      disks: guest?.disks ?? [],
+      inbox: fields.lane ? `${inbox}${fields.lane}` : inbox,
+      state,
+      beside: '',
+      based: false,
+      verify: false,
+      pageRuns: this.ports.speaks(peer) >= largeGuestProtocol,
+      ...fields,
+    });
+  }
+
+  private dispatch(event: SessionEvent): void {
+    this.step(this.cores.source, event);
+    this.step(this.cores.target, event);
+  }
+
+  private step<Event>(core: { step(event: Event, out: SessionEffect[]): void }, event: NoInfer<Event>): void {
+    if (this.stopped) return;
+    const effects: SessionEffect[] = [];
+    core.step(event, effects);
+    for (const effect of effects) this.carryOut(effect);
+  }
+
+  private carryOut(effect: SessionEffect): void {
+    const { plane, queue } = this.ports;
+    const { session } = effect;
+    switch (effect.type) {
+      case 'send':
+        return plane.sendMail(effect.peer, encodeSessionMail(effect.kind, effect.message));
+      case 'attach':
+        return plane.transferAttach(session, effect.inbox, effect.ram);
+      case 'limit-disks':
+        if (queue.generations === null) return;
+        return plane.transferLimitDisks(session, queue.generations.changedSince(effect.generation));
+      case 'round':
+        return plane.transferRound(session, effect.round, effect.pages, effect.final, effect.from);
+      case 'propose':
+        return this.turns.ask(session);
+      case 'close':
+        plane.transferClose(session);
+        return this.turns.end(session);
+      case 'trace':
+        return this.ports.log('info', effect.text);
+      default:
+        if (effect.kind === 'verify') return this.verification.carryOut(effect);
+        if (effect.kind === 'last-sync') return this.lastSync?.carryOut(effect);
+        return effect.role === 'source' ? this.source.carryOut(effect) : this.target.carryOut(effect);
+    }
+  }
+}
+
+/** Most events of the data plane are answers by the same name. null: no core needs it. */
+function answerOf(event: TransferPlaneEvent): Answer | null {
+  switch (event.type) {
+    case 'transfer-settled':
+    case 'transfer-installed':
+      return null;
+    case 'transfer-round':
+      return { ...event, type: 'round-done' };
+    case 'transfer-differing':
+      return { type: 'differing', damage: damageOf(event) };
+    case 'transfer-verified':
+      return { type: 'verified', findings: findingsOf(event.report) };
+    default:
+      return { ...event, type: event.type.slice('transfer-'.length) } as Unprefixed<typeof event>;
+  }
+}
+
+type Unprefixed<Event> = Event extends { readonly type: `transfer-${infer Type}` }
+  ? Omit<Event, 'type'> & { readonly type: Type }
+  : never;

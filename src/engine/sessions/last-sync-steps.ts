@@ -1,0 +1,124 @@
+/** Carries out the steps of a last sync (src/transfer/last-sync.ts). */
+import type { NodeId } from '../../consensus/types.js';
+import { commonGeneration } from '../../guest/generations.js';
+import type { DiskGenerations } from '../../guest/generations.js';
+import { mebibyte } from '../../lib/disks.js';
+import { messageOf } from '../../lib/errors.js';
+import type { TransferPlaneEvent } from '../../ports/data-plane.js';
+import type { GuestRunner } from '../../ports/guest.js';
+import type { Answer, EffectOf, LastSyncStep, OpenStep } from '../../transfer/types.js';
+import type { MessageOf } from '../../wire/session-mail.js';
+import type { SessionId } from '../../wire/transfer-messages.js';
+import type { SessionContext, SessionPorts } from './session-context.js';
+
+const notStored: Answer = { type: 'failed', why: 'the last sync cannot be stored' };
+
+export class LastSyncSteps {
+  private readonly driver: SessionContext;
+  private readonly ports: SessionPorts;
+  private readonly disks: NonNullable<SessionPorts['disks']>;
+  private readonly generations: DiskGenerations;
+  /** The session that this replica was last the target of, and whether what has arrived is applied atomically. */
+  private received = { session: 0, atomic: false };
+
+  constructor(
+    driver: SessionContext,
+    ports: SessionPorts,
+    disks: NonNullable<SessionPorts['disks']>,
+    generations: DiskGenerations,
+  ) {
+    this.driver = driver;
+    this.ports = ports;
+    this.disks = disks;
+    this.generations = generations;
+  }
+
+  /** As `TargetSetting.lastSyncBase`. */
+  baseFor(source: NodeId, { sizes, lineage }: MessageOf<'last-sync'>): number | null {
+    const { keeper, guest } = this.ports;
+    const { phase } = keeper.state;
+    // The halt may have yet to come through the log here.
+    if (source !== this.ports.primary() || (phase !== 'absent' && phase !== 'quarantined')) return null;
+    const fits =
+      phase === 'absent' && this.disks.content === 'whole' && sizes.join() === sizesOf(guest).join();
+    return fits ? commonGeneration(this.generations.lineage, lineage) : 0;
+  }
+
+  observe(event: TransferPlaneEvent): void {
+    if (event.session !== this.received.session || !this.driver.isCurrent(event.session)) return;
+    if (event.type === 'transfer-arrived') this.received = event;
+    if (event.type !== 'transfer-failed') return;
+    this.ports.log('warn', `SYNC_ABANDONED: the last sync of the disks: ${event.why}`);
+    this.disks.endApply(false);
+  }
+
+  carryOut(effect: EffectOf<LastSyncStep>): void {
+    const { session, peer } = effect;
+    switch (effect.type) {
+      case 'open':
+        return this.open(effect, effect.generation);
+      case 'send-history':
+        return this.sendHistory(session, effect.generation);
+      case 'apply':
+        return void this.apply(session);
+      case 'load':
+        return void this.load(session);
+      case 'forget':
+        return this.ports.plane.transferForget(null);
+      case 'ended':
+        if (effect.why === null) return this.ports.disksSynced(peer);
+        return this.ports.log('warn', `SYNC_ABANDONED: the last sync of the disks: ${effect.why}`, { peer });
+    }
+  }
+
+  private open(effect: EffectOf<OpenStep>, generation = 0): void {
+    const disksOnly = { ram: '', ramBytes: 0, pageRuns: false, beside: this.driver.options.files.beside };
+    if (effect.role === 'source') return this.driver.open(effect, disksOnly);
+    this.received = { session: effect.session, atomic: false };
+    const journal = `${this.ports.guest!.disks[0]!.beside}.journal`;
+    this.driver.open(effect, {
+      ...disksOnly,
+      diskChanges: this.generations.changedSince(generation),
+      journal,
+    });
+  }
+
+  private sendHistory(session: SessionId, generation: number): void {
+    const { state, firmware } = this.driver.options.files;
+    try {
+      this.disks.files.create(state, this.generations.export(generation), firmware);
+    } catch (error) {
+      return this.driver.answer(session, { type: 'failed', why: messageOf(error) });
+    }
+    this.ports.plane.transferSend(session, state, false);
+  }
+
+  private async apply(session: SessionId): Promise<void> {
+    const recorded = await this.disks.beginApply(this.received.atomic);
+    if (!this.driver.isCurrent(session)) return;
+    if (!recorded) return this.driver.answer(session, notStored);
+    this.generations.forget();
+    this.ports.plane.transferApply(session);
+  }
+
+  private async load(session: SessionId): Promise<void> {
+    const { disks, driver } = this;
+    const { state, firmware } = driver.options.files;
+    let complete = true;
+    try {
+      this.generations.adopt(disks.files.detach(state));
+      if (firmware !== undefined) await disks.files.installFirmware(state, firmware);
+    } catch (error) {
+      this.ports.log('warn', `SYNC_ABANDONED: the last sync has brought only the disks: ${messageOf(error)}`);
+      complete = false;
+    }
+    if (!driver.isCurrent(session)) return;
+    const recorded = await disks.level();
+    driver.answer(session, complete && recorded ? { type: 'loaded' } : notStored);
+  }
+}
+
+/** In MiB. */
+export function sizesOf(guest: GuestRunner | null): number[] {
+  return guest?.disks.map(({ bytes }) => bytes / mebibyte) ?? [];
+}

@@ -1,0 +1,153 @@
+/** Carries out the steps of a resync's source (src/transfer/resync-source.ts). */
+import type { NodeId } from '../../consensus/types.js';
+import { assert } from '../../lib/assert.js';
+import type { TransferPlaneEvent } from '../../ports/data-plane.js';
+import { extentsOfSlice } from '../../transfer/repair-slices.js';
+import type { Answer, EffectOf, ResyncSourceStep, TransferRecord } from '../../transfer/types.js';
+import type { SessionId } from '../../wire/transfer-messages.js';
+import type { Op } from '../../wire/viewstamp.js';
+import type { Freeze } from '../vm/guest-queue.js';
+import type { SessionContext, SessionPorts } from './session-context.js';
+import { logTransfer, TransferWaiters } from './transfer-waiters.js';
+
+/** Random bytes in the id of a branch of disk generations. */
+const branchIdBytes = 6;
+
+export function branchIdOf(random: Uint8Array): number {
+  return Buffer.from(random).readUIntLE(0, branchIdBytes);
+}
+
+export class ResyncSourceSteps {
+  /** Newest last. */
+  readonly records: TransferRecord[] = [];
+  readonly waiters: TransferWaiters;
+  private readonly driver: SessionContext;
+  private readonly ports: SessionPorts;
+  /** Of the session that paused the guest last. */
+  private freeze: Freeze | null = null;
+  /** Of the session whose state was sent last, until all of it has left. */
+  private leaving: { readonly session: SessionId; readonly peer: NodeId } | null = null;
+  private dropped: Promise<void> = Promise.resolve();
+  private settling: { readonly session: SessionId; readonly resolve: () => void } | null = null;
+
+  constructor(driver: SessionContext, ports: SessionPorts) {
+    this.driver = driver;
+    this.ports = ports;
+    this.waiters = new TransferWaiters(driver.options.recordsMax);
+  }
+
+  /** The data plane answers nothing any more. */
+  stop(): void {
+    this.settling?.resolve();
+    this.waiters.dismiss();
+  }
+
+  observe({ type, session }: TransferPlaneEvent): void {
+    if (type === 'transfer-settled' && this.settling?.session === session) this.settling.resolve();
+    if (type === 'transfer-sent' && this.leaving?.session === session) this.leaving = null;
+  }
+
+  carryOut(effect: EffectOf<ResyncSourceStep>): void {
+    const { plane, queue } = this.ports;
+    const { session } = effect;
+    switch (effect.type) {
+      case 'open':
+        return this.driver.open(effect, { lane: effect.lane, mustStage: effect.holdsInput });
+      case 'rebase':
+        return queue.rebase(effect.peer, effect.epoch);
+      case 'add-slice':
+        return plane.transferLimitDisks(
+          session,
+          extentsOfSlice(effect.slice, this.driver.options.core.sliceMiB, queue.generations?.extents ?? 0),
+        );
+      case 'throttle':
+        this.ports.log('info', 'the guest is throttled for a resync', { percent: effect.percent });
+        return queue.enqueue((guest) => guest.throttle(effect.percent));
+      case 'collect':
+        return this.driver.withGuest(session, async (guest) => {
+          const asked = this.freeze?.session === session ? this.freeze.collected : null;
+          return { type: 'collected', pages: await (asked ?? queue.collect(guest, session)) };
+        });
+      case 'pause':
+        return this.driver.withGuest(session, async (guest) => {
+          this.freeze = queue.freeze(guest, session, this.driver.options.files.state);
+          await this.freeze.paused;
+          return { type: 'paused' };
+        });
+      case 'save':
+        return this.driver.withGuest(session, () => this.save(session));
+      case 'send-state':
+        return this.sendState(effect);
+      case 'resume':
+        return this.resume(session);
+      case 'record':
+        return this.note(effect.record);
+    }
+  }
+
+  private async save(session: SessionId): Promise<Answer> {
+    assert(this.freeze?.session === session, 'a state is saved of a guest that stands still');
+    await this.freeze.saved;
+    const { generations } = this.ports.queue;
+    const common = this.driver.sessions.find((one) => one.session === session)?.generation ?? null;
+    if (generations !== null && common !== null) {
+      generations.advance(branchIdOf(this.driver.options.key()));
+      this.ports.disks?.files.attach(this.driver.options.files.state, generations.export(common));
+    }
+    return { type: 'saved' };
+  }
+
+  private sendState({ session, peer, op }: EffectOf<{ readonly op: Op }>): void {
+    const { plane, queue } = this.ports;
+    const passive = this.driver.sessions.some((one) => one.session === session && one.passive);
+    queue.bases.set(peer, op);
+    queue.copied(peer);
+    if (passive) queue.stream.begins();
+    this.leaving = { session, peer };
+    this.ports.captures({ session, peer, op, passive });
+    plane.transferSend(session, this.driver.options.files.state, passive);
+  }
+
+  private resume(session: SessionId): void {
+    const { plane, queue, keeper } = this.ports;
+    this.dropWhatIsLeaving(session);
+    this.driver.withGuest(session, async (guest) => {
+      await this.dropped;
+      const resumed = keeper.runs ? queue.resume(guest) : null;
+      // Frames need not wait for the guest's answer: they are there when it goes on.
+      plane.transferRelease(session);
+      await resumed;
+      this.driver.turns.end(session);
+      return { type: 'resumed' };
+    });
+  }
+
+  /**
+   * The guest goes on though its last pages and its state have not left: a fabric that reads a page later would make the
+   * target a copy of no moment, and the target takes over what has arrived whole without asking.
+   */
+  private dropWhatIsLeaving(session: SessionId): void {
+    const { leaving } = this;
+    if (leaving?.session !== session) return;
+    this.leaving = null;
+    this.ports.cutOff(leaving.peer, 'the guest resumed before its pages were sent');
+    // The guest's monitor is quick; the data plane may have been kept from running.
+    this.dropped = new Promise((resolve) => (this.settling = { session, resolve }));
+    this.ports.plane.transferSettle(session);
+  }
+
+  private note(record: TransferRecord): void {
+    this.records.push(record);
+    if (this.records.length > this.driver.options.recordsMax) this.records.shift();
+    if (record.continues !== true) this.waiters.tell(record);
+    if (record.ok) this.ports.whole(record);
+    // Up to the vm-sync nothing was counted anew.
+    else if (record.op !== 0) {
+      this.ports.queue.bases.delete(record.peer);
+      this.ports.plane.transferForget(record.peer);
+      this.ports.plane.streamDrop(record.peer);
+    }
+    logTransfer(this.ports, record);
+    this.ports.activity?.({ type: 'session', record });
+  }
+}

@@ -1,0 +1,497 @@
+/**
+ * The source of a resync: the primary, which makes a member's guest equal to its own.
+ *
+ *   opening -> offering -> copying (rounds, the guest runs) -> settling (few pages are left)
+ *     -> syncing (vm-sync is in the log) -> pausing -> final (both guests are paused) -> sending -> resuming -> confirming
+ */
+import { isSlow } from '../backups/lag.js';
+import { isBrief, isUrgent, reasonOf } from '../backups/session-queue.js';
+import type { SessionQueue } from '../backups/session-queue.js';
+import type { Cause, TransferReason } from '../backups/types.js';
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import type { RoundFigures, RoundPages } from '../ports/data-plane.js';
+import type { MessageOf, SessionMessage } from '../wire/session-mail.js';
+import type { SessionId } from '../wire/transfer-messages.js';
+import { delaysClients, nextRound, nextSpareRound } from './convergence.js';
+import { sum } from './repair-slices.js';
+import type { RepairSlices } from './repair-slices.js';
+import { sourceNoMore, SourceSession } from './session.js';
+import type { SourceHost } from './session.js';
+import type {
+  Answer,
+  DiskDamage,
+  DiskProgress,
+  PauseParts,
+  ResyncSourceStep,
+  TransferRecord,
+} from './types.js';
+
+type Phase = 'copying' | 'settling' | 'syncing' | 'final' | 'sending' | 'resuming' | 'confirming';
+
+const longWork: readonly TransferReason[] = ['fill', 'checked', 'mended'];
+
+const linkTooSlow = 'its link is too slow for what the guest writes';
+
+/** Why a session is given up that has compared disks. */
+export const damaged = 'its disks differ where the guest has not written';
+export const unknown = 'it is not known what has changed since its last resync';
+
+const nothing: RoundFigures = {
+  ...{ pages: 0, equal: 0, sent: 0, partial: 0, found: 0, bytes: 0, overheadBytes: 0 },
+  ...{ digestNs: 0, waitNs: 0, refineNs: 0, moveNs: 0 },
+};
+export const noDisks: DiskProgress = { passed: 0, all: 0 };
+
+/** What the resyncs of one source share. */
+export interface ResyncHost extends SourceHost {
+  readonly queue: SessionQueue;
+  readonly resyncs: readonly ResyncSource[];
+  /** Their disks differ from this host's, and no operator has chosen the correct ones, so only changes are sent. */
+  readonly differing: Set<NodeId>;
+  /** Where the requested comparison of their disks begins. */
+  readonly compareFrom: ReadonlyMap<NodeId, number>;
+  readonly slices: RepairSlices;
+  isOutpaced(peer: NodeId, now: Milliseconds): boolean;
+  lagOf(resync: ResyncSource): Milliseconds;
+}
+
+/** What an operator sees of the session that runs. */
+export interface SourceStatus {
+  readonly session: SessionId;
+  readonly peer: NodeId;
+  readonly phase: ResyncSource['phase'];
+  readonly reason: TransferReason;
+  readonly rounds: number;
+  readonly pages: number;
+  readonly sent: number;
+  readonly pendingPages: number;
+  readonly disks: DiskProgress;
+  readonly startedAt: Milliseconds;
+  readonly lagMs: Milliseconds;
+  readonly lane: number;
+  readonly generation: number | null;
+  readonly throttle: number;
+  /** The target keeps its guest until all has arrived. */
+  readonly staged: boolean;
+  /** The target joins the checkpoint stream. */
+  readonly passive: boolean;
+  /** The two have turned out to share no state, so all of the disks is compared. */
+  readonly full: boolean;
+  /** The same for the memory in use. */
+  readonly comparesAll: boolean;
+}
+
+export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncHost> {
+  readonly kind = 'resync';
+  lane = 0;
+  cause: Cause = 'fill';
+  protected offer: MessageOf<'offer'> | null = null;
+  /** When the target said last that it is preparing; null: never. */
+  private preparingAt: Milliseconds | null = null;
+  /** When the vm-sync is proposed. */
+  private proposeAt: Milliseconds = 0;
+  /** Since when an initial sync continues without a primary here that its target follows; null: there is one. */
+  private unledSince: Milliseconds | null = null;
+  private based = false;
+  /** The newest generation of the disks that both have; 0: none; null: the peer or the VM has no generations. */
+  private generation: number | null = null;
+  /** Of a repair (repair-slices.ts); 0: none. */
+  private slice = 0;
+  /** Percent that this session needs the guest to be throttled by. */
+  throttle = 0;
+  /** How long the last round took. */
+  roundMs: Milliseconds = 0;
+  slowestPageMs: Milliseconds = 0;
+  rounds = 0;
+  /** Of all rounds that have begun. */
+  begunPages = 0;
+  /** When delivery stopped behind the vm-sync. */
+  private heldAt: Milliseconds = 0;
+  /** A resync of another backup would have been done so long ago. */
+  lagMs: Milliseconds = 0;
+  private disks = noDisks;
+  /** Of disks that were compared (`checked`). */
+  private damage: DiskDamage = { pages: 0, first: [], next: 0 };
+  /** Pages of the round that runs, and changed since it was begun. */
+  roundPages = 0;
+  pendingPages = 0;
+  private parts: PauseParts = { stopMs: 0, collectMs: 0, roundMs: 0, saveMs: 0, sendMs: 0, resumeMs: 0 };
+  /** When the round, or the step of the pause, that runs was begun. */
+  private stepAt: Milliseconds = 0;
+  /** The last round needs the guest no more: it is over, or continues from a copy. */
+  private finalTaken = false;
+  private saved = false;
+  private figures = nothing;
+  private finalFigures = nothing;
+  private stateBytes = 0;
+  private covered = 0;
+  private postponed = false;
+
+  get reason(): TransferReason {
+    return reasonOf(this.cause);
+  }
+
+  /** From the vm-sync on, finishing is quicker than aborting. */
+  get mayYield(): boolean {
+    return ['opening', 'offering', 'copying', 'settling'].includes(this.phase);
+  }
+
+  get status(): SourceStatus {
+    return {
+      session: this.id,
+      peer: this.peer,
+      phase: this.phase,
+      reason: this.reason,
+      rounds: this.rounds,
+      pages: this.figures.pages,
+      sent: this.figures.sent,
+      pendingPages: this.pendingPages,
+      disks: this.disks,
+      startedAt: this.startedAt,
+      lagMs: this.lagMs,
+      lane: this.lane,
+      generation: this.generation,
+      throttle: this.throttle,
+      staged: this.offer?.keep ?? true,
+      passive: this.offer?.stream?.passive ?? false,
+      comparesAll: this.accepted && !this.based,
+      full: this.accepted && !this.based && (this.generation ?? 0) === 0,
+    };
+  }
+
+  start(lane: number, cause: Cause): void {
+    this.lane = lane;
+    this.cause = cause;
+    this.allowScan();
+    if (cause === 'mended') this.slice = this.host.slices.next(this.peer);
+    const brief = isBrief(this.reason) || cause === 'checked' || this.slice > 0;
+    this.emit({ type: 'open', lane, holdsInput: brief && this.target?.precious === true, key: this.key });
+  }
+
+  /** Whether the target's QEMU or disk hangs; null: this session does not show it. */
+  hangs(now: Milliseconds): boolean | null {
+    const { failingMs, slowestBytesPerMs } = this.host.options;
+    if (this.phase === 'offering' && now - (this.preparingAt ?? this.startedAt) > failingMs) return true;
+    if (this.phase !== 'confirming') return null;
+    return now - this.stepAt > failingMs + this.figures.bytes / slowestBytesPerMs;
+  }
+
+  tick(): void {
+    const peer = this.target;
+    if (this.outlastsElection(this.host.facts.able && peer?.reachable === true)) return;
+    // Every long request is suspected for a moment. A session waits that out, unless it is a checkpoint that pauses a successor.
+    const waits = (longWork.includes(this.reason) || peer?.precious !== true) && this.mayYield;
+    if (!this.host.facts.able && this.phase !== 'confirming') return this.end(sourceNoMore);
+    if (this.host.facts.suspected && !waits && this.phase !== 'confirming') return this.postpone();
+    // A passive target may have been activated from a later checkpoint.
+    if (this.phase === 'confirming' && peer?.reachable && peer.whole && peer.syncOp >= this.op)
+      return this.end(null);
+    if (!this.supervise(peer?.reachable === true)) return;
+    this.lagMs = this.host.lagOf(this);
+    this.propose();
+  }
+
+  /** Only the vm-sync needs leadership. So an initial sync keeps copying for a while without it, and loses nothing to an election. */
+  private outlastsElection(led: boolean): boolean {
+    const copies = this.reason === 'fill' && (this.phase === 'copying' || this.phase === 'settling');
+    if (!led) {
+      this.unledSince ??= this.host.now;
+      return (
+        copies &&
+        this.host.facts.runs === true &&
+        this.host.now - this.unledSince < this.host.options.failingMs
+      );
+    }
+    if (this.unledSince !== null && this.phase === 'settling') {
+      this.phase = 'copying';
+      this.emit({ type: 'collect' });
+    }
+    this.unledSince = null;
+    return false;
+  }
+
+  private propose(): void {
+    if (
+      this.phase !== 'settling' ||
+      this.unledSince !== null ||
+      this.host.now < this.proposeAt ||
+      this.host.facts.suspected
+    )
+      return;
+    this.phase = 'syncing';
+    this.emit({ type: 'propose' });
+  }
+
+  protected override onMessage(message: SessionMessage): void {
+    if (message.type !== 'preparing' || this.phase !== 'offering') return super.onMessage(message);
+    this.preparingAt = this.host.now;
+    this.allow('offerWaitMs');
+  }
+
+  protected onAccept(message: MessageOf<'accept'>): void {
+    const { based, generation = null } = message;
+    const knowsChanges = based || (generation ?? 0) > 0;
+    if (this.reason === 'checked' && !knowsChanges) return this.end(unknown);
+    if (this.host.differing.has(this.peer) && !knowsChanges && this.reason !== 'mended')
+      return this.end(`${damaged}, and no operator has chosen the correct ones`);
+    this.phase = 'copying';
+    this.based = based;
+    this.generation = generation;
+    this.allowScan();
+    this.emit({ type: 'attach', inbox: message.inbox, ram: message.ram });
+    if (message.epoch !== undefined) this.emit({ type: 'rebase', epoch: message.epoch });
+    if (!based && generation !== null && generation > 0) this.emit({ type: 'limit-disks', generation });
+    if (knowsChanges && this.slice > 0) this.emit({ type: 'add-slice', slice: this.slice });
+    // From here on every change counts: without a base the first round looks at all pages there are.
+    this.emit({ type: 'collect' });
+  }
+
+  protected onAnswer(answer: Answer): void {
+    switch (answer.type) {
+      case 'opened':
+        return this.onOpened(answer.inbox);
+      case 'collected':
+        return this.onCollected(answer.pages);
+      case 'round-done':
+        this.pendingPages = Math.max(this.pendingPages, answer.pending ?? 0);
+        return this.onRoundDone(answer.figures);
+      case 'copied':
+        return this.onFinalTaken();
+      case 'differing':
+        this.damage = answer.damage;
+        return;
+      case 'progress':
+        this.disks = answer;
+        return this.onProgress();
+      case 'held':
+        if (this.phase !== 'syncing') return;
+        this.stepAt = this.heldAt = this.host.now;
+        // A throttled vCPU sleeps even when paused, and the last collection would wait for it.
+        this.setThrottle(0);
+        return this.pause(answer.op);
+      case 'paused':
+        if (this.phase !== 'pausing') return;
+        this.phase = 'final';
+        this.spent('stopMs');
+        this.emit({ type: 'collect' });
+        return;
+      case 'saved':
+        this.saved = true;
+        this.parts = { ...this.parts, saveMs: this.host.now - this.stepAt };
+        return this.sendState();
+      case 'sent':
+        if (this.phase !== 'sending') return;
+        this.phase = 'resuming';
+        this.spent('sendMs');
+        this.stateBytes = answer.bytes;
+        this.covered = answer.covered;
+        this.emit({ type: 'resume' });
+        return;
+      case 'resumed':
+        if (this.phase !== 'resuming') return;
+        this.phase = 'confirming';
+        this.spent('resumeMs');
+        this.resumed();
+        return this.awaitTarget();
+      default:
+        return;
+    }
+  }
+
+  private onOpened(inbox: Uint8Array): void {
+    if (this.phase !== 'opening') return;
+    this.allow('offerWaitMs');
+    // The dirty logs know what guests wrote. What made a guest part may have been something else, a failing
+    // memory module say, so all of it is looked at.
+    const all = this.reason === 'diverged' || (this.reason === 'mended' && this.slice === 0);
+    const lineage = this.host.setting.lineageFor(this.peer);
+    this.offer = {
+      type: 'offer',
+      session: this.id,
+      view: this.host.facts.view,
+      machine: this.host.setting.machine(this.kind),
+      ramBytes: this.host.setting.ramBytes(),
+      baseOp: all || this.slice === 1 ? 0 : this.host.setting.baseOf(this.peer),
+      keep: this.reason === 'checked' || this.target?.precious === true,
+      key: this.key,
+      inbox,
+    };
+    if (lineage !== null) this.offer = { ...this.offer, lineage: all ? [] : lineage };
+    if (lineage !== null && this.slice === 1) this.offer = { ...this.offer, repairs: true };
+    const { target } = this;
+    const stream = target?.anyLane ? this.host.setting.streamFor?.(target) : undefined;
+    if (stream !== undefined)
+      this.offer = { ...this.offer, stream: all || this.slice === 1 ? { ...stream, epochs: [] } : stream };
+    this.phase = 'offering';
+    this.sendOffer();
+  }
+
+  /** The target does not see pages arrive in its memory. A repeated offer tells it that they still do. */
+  private onProgress(): void {
+    if (this.phase === 'confirming') this.awaitTarget();
+    else if (this.phase === 'copying') this.allowScan();
+    else return;
+    this.sendOffer(this.host.options.progressWaitMs / 4);
+  }
+
+  private onCollected(pages: number): void {
+    this.pendingPages += pages;
+    const outpaced = this.host.isOutpaced(this.peer, this.host.now);
+    const spare = !isUrgent(this.reason) && (outpaced || this.target?.spare === true);
+    // An initial sync would have to compare all of the guest again.
+    const dispensable = spare && this.reason !== 'fill';
+    if (this.phase === 'final') {
+      if (spare && delaysClients(this, this.host.options)) return this.end(linkTooSlow);
+      this.spent('collectMs');
+      this.round(this.rounds === 0 ? 'since-base' : 'pending', true);
+      this.emit({ type: 'save' });
+      return;
+    }
+    if (this.phase !== 'copying') return;
+    this.stepAt = this.host.now;
+    this.allowScan();
+    if (this.reason === 'checked' && this.rounds > 0 && this.check()) return;
+    const { settledPages } = this.host.options;
+    // What has changed since the last copy is little: both guests may as well stand still for it.
+    const hurry = !spare && this.based && isBrief(this.reason);
+    const brief = hurry && this.host.setting.changedSince(this.peer) <= 2 * settledPages;
+    if (this.rounds === 0 && !brief) return this.round(this.based ? 'since-base' : 'resident', false);
+    const throttle = (spare ? nextSpareRound : nextRound)(this, this.host.options);
+    if (throttle !== null) {
+      if (dispensable && this.rounds >= 2 * this.host.options.roundsMax) return this.end(linkTooSlow);
+      this.setThrottle(throttle);
+      return this.round('pending', false);
+    }
+    this.phase = 'settling';
+    // To say which pages it has changed, the guest has just been held up. It answers what it was asked meanwhile first, so
+    // that nobody waits for both. One that changes more than can be followed would only change more.
+    this.proposeAt =
+      this.host.now + (this.pendingPages <= settledPages && !brief ? this.host.options.settleMs : 0);
+    this.propose();
+  }
+
+  /**
+   * Once the changes that both know of have gone over, whatever else differs on their disks is damage, but for what is written
+   * meanwhile. The second collection behind the comparison tells surely of that. True: there is still something to do.
+   */
+  private check(): boolean {
+    const next = ([null, 'disks', 'pending', 'pending'] as const)[this.rounds];
+    if (next != null) this.round(next, false);
+    else if (this.damage.pages === 0) return false;
+    else {
+      this.host.differing.add(this.peer);
+      this.end(damaged);
+    }
+    return true;
+  }
+
+  private round(pages: RoundPages, final: boolean): void {
+    this.rounds++;
+    this.disks = noDisks;
+    if (pages !== 'disks') {
+      this.roundPages = this.pendingPages;
+      this.begunPages += pages === 'since-base' ? this.host.setting.changedSince(this.peer) : this.roundPages;
+      this.pendingPages = 0;
+    }
+    const from = pages === 'disks' ? (this.host.compareFrom.get(this.peer) ?? 0) : 0;
+    this.emit({ type: 'round', round: this.rounds, pages, final, from });
+  }
+
+  private onRoundDone(figures: RoundFigures): void {
+    this.figures = sum(this.figures, figures);
+    if (this.op !== 0) {
+      this.finalFigures = figures;
+      return this.phase === 'confirming' ? this.awaitTarget() : this.onFinalTaken();
+    }
+    if (this.phase !== 'copying') return;
+    this.roundPages = figures.pages;
+    // Neither a throttle nor further rounds would shorten the latency.
+    this.roundMs = Math.max(0, this.host.now - this.stepAt - (this.host.options.roundLatencyMs ?? 0));
+    if (figures.sent >= this.host.options.settledPages) {
+      this.slowestPageMs = Math.max(this.slowestPageMs, this.roundMs / figures.pages);
+      this.host.queue.measured(this.peer, (this.host.now - this.stepAt) / figures.pages);
+    }
+    this.allowScan();
+    this.emit({ type: 'collect' });
+  }
+
+  private onFinalTaken(): void {
+    if (this.phase !== 'final' || this.finalTaken) return;
+    this.finalTaken = true;
+    this.parts = { ...this.parts, roundMs: this.host.now - this.stepAt };
+    this.sendState();
+  }
+
+  /** What has come is put in place, and forced to disks. */
+  private awaitTarget(): void {
+    this.stepAt = this.host.now;
+    this.allowScan(this.figures.bytes);
+    this.deadline += this.host.options.confirmWaitMs;
+  }
+
+  private sendState(): void {
+    if (this.phase !== 'final' || !this.saved || !this.finalTaken) return;
+    this.phase = 'sending';
+    this.stepAt = this.host.now;
+    this.emit({ type: 'send-state', op: this.op });
+  }
+
+  private setThrottle(percent: number): void {
+    if (percent === this.throttle) return;
+    this.throttle = percent;
+    this.emit({ type: 'throttle', percent: Math.max(0, ...this.host.resyncs.map((one) => one.throttle)) });
+  }
+
+  private spent(step: keyof PauseParts): void {
+    this.parts = { ...this.parts, [step]: this.host.now - this.stepAt };
+    this.stepAt = this.host.now;
+  }
+
+  /** Output no longer waits for it. */
+  private relieve(): void {
+    this.host.queue.lagged(this, this.lagMs);
+    if (this.reason !== 'asked' || !this.host.queue.relieve(this.peer)) return;
+    this.cause = 'spare';
+    this.setThrottle(0);
+  }
+
+  /** The target has not failed, so its request stays, and another session follows. */
+  private postpone(): void {
+    this.postponed = true;
+    this.end("it is repeated once the primary's guest is no longer suspected");
+  }
+
+  protected onEnded(why: string | null): void {
+    const { queue, now } = this.host;
+    let record = this.recordOf(why);
+    if (why === null) record = this.succeed(record);
+    else if (this.postponed) record = { ...record, continues: true };
+    else {
+      queue.failed(this, now);
+      // A repair would stand in the way of the checkpoints that output waits for.
+      if (this.slice > 0) queue.cancel(this.peer, 'mended');
+    }
+    this.setThrottle(0);
+    this.emit({ type: 'record', record });
+  }
+
+  private succeed(own: TransferRecord): TransferRecord {
+    const { queue, slices, resyncs, differing, now } = this.host;
+    const record = this.slice === 0 ? own : slices.finished(own, this.slice);
+    const pageMs = (this.heldAt - this.startedAt) / Math.max(1, this.figures.pages);
+    queue.succeeded(this, now);
+    queue.paced(this, { pageMs, closingMs: now - this.heldAt });
+    queue.lagged(this, this.lagMs);
+    for (const other of resyncs) if (isSlow(other.lagMs)) other.relieve();
+    if (record.continues === true) queue.request(this.peer, 'mended');
+    else if (this.cause === 'mended') differing.delete(this.peer);
+    return record;
+  }
+
+  private recordOf(why: string | null): TransferRecord {
+    const { cause, reason, based, rounds, stateBytes, damage, covered, figures, finalFigures } = this;
+    const last = { finalPages: finalFigures.pages, finalSent: finalFigures.sent, pauseParts: this.parts };
+    const outcome = this.outcome(why);
+    return { ...figures, ...outcome, ...last, cause, reason, based, rounds, stateBytes, damage, covered };
+  }
+}
