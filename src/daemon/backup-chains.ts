@@ -14,8 +14,8 @@ export async function endBackupChains(
   engine: ReplicaEngine,
   found: { readonly disksDiffer?: boolean } = {},
 ): Promise<void> {
-  const { record, disks } = engine.vm;
-  if (disks === null) return;
+  const { record, admin } = engine.vm;
+  if (admin.status.diskNote === null) return;
   const { view } = engine.core.status;
   const diskDamageAt = Math.max(Date.now(), (record.current.schedule?.diskDamageAt ?? 0) + 1);
   let outcome: ChangeOutcome = 'busy';
@@ -34,8 +34,8 @@ export async function endBackupChains(
 
 /** A check has found the disks of all members equal. Errors: those of endBackupChains. */
 export async function noteDisksEqual(engine: ReplicaEngine): Promise<void> {
-  const { record, disks } = engine.vm;
-  disks?.foundEqual();
+  const { record, admin } = engine.vm;
+  admin.disksFoundEqual();
   if (engine.role === 'primary' && record.current.schedule?.disksDiffer === true)
     await endBackupChains(engine, { disksDiffer: false });
 }

@@ -9,11 +9,11 @@ type Handlers = Required<Pick<AdminHandlers, 'disk-mark' | 'disk-history' | 'fs-
 
 export function backupHandlers({ engine, stored, vm: { qemu } }: Parts): Handlers {
   return {
-    'disk-mark': async () => ({ lineage: await engine.vm.marks.mark(engine.role === 'primary') }),
+    'disk-mark': async () => ({ lineage: await engine.vm.admin.marks.mark(engine.role === 'primary') }),
     // It may be longer than a reply can be.
     'disk-history': async ({ since }) => {
       const path = join(stored.paths.directory, 'backup-history.json');
-      await writeFile(path, JSON.stringify(await engine.vm.marks.history(since)), { mode: 0o600 });
+      await writeFile(path, JSON.stringify(await engine.vm.admin.marks.history(since)), { mode: 0o600 });
       return { path };
     },
     'fs-freeze': async () => ({ failure: await (qemu?.agent?.freeze() ?? 'the guest has no agent') }),

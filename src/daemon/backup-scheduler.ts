@@ -110,7 +110,7 @@ export class BackupScheduler {
     const [verdict, now] = [engine.vm.verdict(), Date.now()];
     // An initial sync or a failover comes first.
     const isSettled =
-      verdict?.outage === 'stopped' || (verdict?.serving === true && !engine.vm.boots.starting);
+      verdict?.outage === 'stopped' || (verdict?.serving === true && !engine.vm.admin.status.starting);
     const since = engine.vm.record.current.schedule?.since ?? 0;
     if (running === null && isSettled && now >= dueAt(schedule, since, this.lastRun(schedule), now))
       this.run(schedule, false);

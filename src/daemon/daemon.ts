@@ -136,7 +136,7 @@ async function stop(
   const logWritten = log.replica.close();
   await engine.idle();
   await parts.stored.memory.idle();
-  if (disksWritten) await engine.seal();
+  if (disksWritten) await engine.vm.seal();
   await servers.admin?.close();
   parts.recorder.stopped(error);
   await parts.journal.close();

@@ -38,7 +38,8 @@ export async function growDisk(
     );
   // Nothing has been changed so far, on any host.
   if (step === 'room') return { sizeMiB };
-  const { record, growth } = engine.vm;
+  const { record } = engine.vm;
+  const { growth } = engine.vm.admin;
   if (step === 'commit') {
     if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
     demandDone(

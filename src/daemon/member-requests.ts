@@ -84,7 +84,7 @@ async function change({ running, engine }: MemberPorts, wanted: MemberChange): P
   // No member could store a membership that makes its configuration invalid.
   if (!isMade(before, wanted) && refusalOf(before, engine.primary!, wanted) === null)
     withMembership(running.current, changed(before, wanted, 0));
-  const outcome = await engine.vm.memberChanges.ask(wanted, engine.core.status.view);
+  const outcome = await engine.vm.admin.changeMembers(wanted);
   if (typeof outcome === 'object') throw new FalconError('CHANGE_REFUSED', outcome.refused);
   demandDone(outcome, 'CHANGE_REFUSED');
   return membershipOf(running.current);

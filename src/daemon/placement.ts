@@ -86,7 +86,7 @@ export class Placement {
       vm.transfer.sessions.some(({ reason }) => ['fill', 'checked', 'mended'].includes(reason)) ||
       vm.roster.survey().members.some(({ report }) => report?.conditions.includes('reserved'));
     const full = verdict.serving && verdict.tolerated === verdict.designed;
-    const running = vm.power.desired(core.status.view) === 'running';
+    const running = vm.admin.status.desired === 'running';
     return { view: core.status.view, own, candidates, calm: full && running && !busy };
   }
 

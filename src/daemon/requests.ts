@@ -52,9 +52,13 @@ export function boot(
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
   if (from !== null && indexOf(from) < 0)
     throw new FalconError('REQUEST_INVALID', 'a node by its name', { path: 'from' });
-  const refused = engine.giveUp(members, from === null ? null : indexOf(from));
+  const refused = engine.vm.giveUp(members, from === null ? null : indexOf(from));
   if (refused !== null) throw new FalconError('BOOT_REFUSED', refused);
-  return { waitsFor: (engine.vm.boots.wait?.members ?? []).map((member) => nameOf(cluster.config, member)) };
+  return {
+    waitsFor: (engine.vm.admin.status.bootWait?.members ?? []).map((member) =>
+      nameOf(cluster.config, member),
+    ),
+  };
 }
 
 /** The member that a request to the primary is about. */
@@ -93,7 +97,7 @@ export async function copyFor(
   from = 0,
 ): Promise<TransferRecord> {
   for (let tries = 0; tries < triesMax; tries++) {
-    const record = lasting(await engine.sync(node, reason, from));
+    const record = lasting(await engine.vm.sync(node, reason, from));
     if (record.reason === reason) return record;
   }
   const code = reason === 'checked' ? 'VERIFY_ABANDONED' : 'SYNC_ABANDONED';
@@ -112,7 +116,7 @@ export async function sync(
   if (reason?.code === 'CPU_MISMATCH') throw new FalconError(reason.code, reason.detail);
   // Also beforehand: a resync that is aborted, or loses its primary, may have repaired some blocks.
   if (params.whole) await endBackupChains(engine);
-  const record = params.whole ? await copyFor('mended', engine, node) : lasting(await engine.sync(node));
+  const record = params.whole ? await copyFor('mended', engine, node) : lasting(await engine.vm.sync(node));
   if (!record.ok) throw givenUp('SYNC_ABANDONED', record.why);
   if (params.whole) await endBackupChains(engine);
   return syncRecord(record, (index) => nodes[index]?.name ?? String(index));
@@ -143,7 +147,7 @@ export async function power(
   { desired, graceMs = bounds.guestShutdownMs }: AdminParams<'power'>,
 ): Promise<AdminResult<'power'>> {
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
-  demandDone(await engine.vm.power.order(desired, graceMs, engine.core.status.view), 'CHANGE_REFUSED');
+  demandDone(await engine.vm.admin.setPower(desired, graceMs), 'CHANGE_REFUSED');
   return {};
 }
 

@@ -34,8 +34,8 @@ export async function reshape(
     return {};
   }
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
-  if (params.base !== (engine.vm.shape.pending ?? shapeOf(place.config)).id)
+  if (params.base !== (engine.vm.admin.shape.pending ?? shapeOf(place.config)).id)
     throw new FalconError('CHANGE_REFUSED', 'another change came first; run the command again');
-  demandDone(await engine.vm.shape.stage(shape, engine.core.status.view), 'CHANGE_REFUSED');
+  demandDone(await engine.vm.admin.shape.stage(shape, engine.core.status.view), 'CHANGE_REFUSED');
   return {};
 }

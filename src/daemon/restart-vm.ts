@@ -11,14 +11,12 @@ export function restartVm(
 ): AdminResult<'restart-vm'> {
   if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
   const { vm } = engine;
-  const { view } = engine.core.status;
   const { bootOp } = vm.guest.history;
   if (params.bootOp === undefined) {
-    if (!vm.hasConsole || vm.power.desired(view) !== 'running')
+    if (!vm.hasConsole || vm.admin.status.desired !== 'running')
       throw new FalconError('GUEST_WRONG_STATE', 'the VM is not running; see falcon status');
     return { bootOp };
   }
-  if (params.bootOp === bootOp)
-    vm.power.restart({ how: params.how, view, bootOp, until: now + params.forMs });
+  if (params.bootOp === bootOp) vm.admin.restart({ how: params.how, bootOp, until: now + params.forMs });
   return { bootOp };
 }

@@ -55,7 +55,7 @@ export class ShapeFollower {
 
   get status(): ShapeStatus | undefined {
     if (this.own === undefined) return undefined;
-    const { pending: shape, order } = this.ports.engine().vm.shape;
+    const { pending: shape, order } = this.ports.engine().vm.admin.shape;
     return {
       id: this.own.id,
       earlier: order?.earlier ?? [],
@@ -90,7 +90,7 @@ export class ShapeFollower {
     const { view } = core.status;
     const hasGuest = vm.guest.state.phase !== 'absent';
     const verdict = judgeOffer(offer, { known: this.known, ownId: this.own.id, view, hasGuest });
-    if (verdict === 'supersede' && role === 'primary') void vm.shape.stage(offer.order.current, view);
+    if (verdict === 'supersede' && role === 'primary') void vm.admin.shape.stage(offer.order.current, view);
     if (verdict !== 'adopt') return;
     this.adopting = true;
     void this.changes.run(() => this.adopt(offer.order)).finally(() => (this.adopting = false));
@@ -110,7 +110,7 @@ export class ShapeFollower {
   private async changeTo(shape: Shape): Promise<void> {
     const { running, engine, log } = this.ports;
     this.paths.require(shape);
-    engine().vm.shape.retire();
+    engine().vm.admin.shape.retire();
     await running.change((config) => withShape({ directory: this.place.directory, config }, shape));
     await replaceFileAsync(this.marker, `${shape.id}\n`);
     this.written = shape.id;

@@ -11,7 +11,7 @@ export function slowdownsOf(engine: ReplicaEngine): Slowdown[] {
   const roundTripMs = engine.detection.roundTrip.ms;
   if (roundTripMs >= bounds.roundTripSlowMs)
     slowdowns.push({ code: 'LINK_SLOW', detail: `a round trip takes ${roughly(roundTripMs)} ms` });
-  const percent = engine.vm.readiness.cpu.lastingPercent;
+  const percent = engine.vm.admin.status.cpuWaitPercent;
   if (percent !== null)
     slowdowns.push({ code: 'CPU_SHORTAGE', detail: `a thread waits for a CPU ${percent} % of the time` });
   return slowdowns;

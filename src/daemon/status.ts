@@ -86,6 +86,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
   const takeover = engine.takeovers.last;
   const counters = plane.counters();
   const { state, summary, history } = engine.vm.guest;
+  const { starting, desired, lastHalt, syncing } = engine.vm.admin.status;
   const verdict = namedVerdict(sources);
   return {
     node: node.name,
@@ -109,7 +110,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     lease: { held: progress.role === 'leading' && remainingMs !== null && remainingMs > 0, remainingMs },
     gate: progress.gate,
     admitted: summary.admittedBootOp > 0,
-    starting: engine.vm.boots.starting,
+    starting,
     guest: {
       state: publicState(state),
       epoch: history.boots,
@@ -119,11 +120,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
       frozen: state.phase === 'quarantined' ? { reason: state.reason, at: wallTime(state.since, now) } : null,
     },
     protection: verdict,
-    power: {
-      desired: engine.vm.power.desired(engine.core.status.view),
-      lastHalt: engine.vm.power.lastHalt,
-      ...(engine.vm.lastSync?.running === true && { syncing: true }),
-    },
+    power: { desired, lastHalt, ...(syncing && { syncing }) },
     slowdowns: slowdownsOf(engine),
     detection: {
       leaseMs: engine.detection.adaptedLeaseMs,
@@ -143,8 +140,8 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     link: linkStatus(counters, sources.link),
     refused: { ...sources.refused },
     lan: config.lan,
-    heardInsteadBy: engine.vm.lan
-      .hearingInstead(self, now)
+    heardInsteadBy: engine.vm.admin
+      .receivingInstead(self, now)
       .map((index) => nodes[index]?.name ?? String(index)),
     recovering: engine.core.status.recovering,
     ...(engine.membership.seats.learners.includes(self) && { learner: true }),
@@ -157,7 +154,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
     release: releaseStatus(sources, counters, progress.heldSince, now),
     ...(verdict !== null && verdict.designed > 0 && backupsStatus(sources)),
     outputs: plane.outputs(),
-    healsWaiting: engine.vm.outputs
+    healsWaiting: engine.vm.admin.outputs
       .waiting(now)
       .map(({ member, inMs, why }) => ({ node: nodes[member]?.name ?? String(member), inMs, why })),
     counters,
@@ -187,11 +184,13 @@ function diskStatus({ content, levelAt, equalAt }: DiskNote): DiskStatus {
 function backupsStatus({ cluster, engine, plane }: StatusSources): Pick<ReplicaStatus, 'backups'> {
   const { vm } = cluster.config;
   if (vm.kind !== 'qemu') return {};
-  const passive = engine.vm.passiveMembers.map(
+  const passive = engine.vm.admin.passiveMembers.map(
     (member) => nodesById(cluster.config)[member]?.name ?? String(member),
   );
   const stream = plane.progress().stream.totals;
-  return { backups: { setting: vm.backups ?? 'active', ...engine.vm.backupMode, passive, stream } };
+  return {
+    backups: { setting: vm.backups ?? 'active', ...engine.vm.admin.status.backupMode, passive, stream },
+  };
 }
 
 function releaseStatus(
@@ -220,7 +219,7 @@ function bootWaitStatus(
   now: number,
 ): BootWaitStatus | null {
   const { peers } = engine;
-  const { wait, rests } = engine.vm.boots;
+  const { bootWait: wait, recentBoots } = engine.vm.admin.status;
   if (wait === null) return null;
   const time = (at: number | null): string | null => (at === null ? null : wallTime(at, now));
   return {
@@ -237,12 +236,12 @@ function bootWaitStatus(
       };
     }),
     bootAt: time(wait.bootAt),
-    boots: rests.row,
+    boots: recentBoots,
   };
 }
 
 function syncStatus(
-  { transfer, queuedMembers }: ReplicaEngine['vm'],
+  { transfer, admin: { queuedMembers } }: ReplicaEngine['vm'],
   self: string,
   name: (index: number) => string,
 ): SyncStatus {
@@ -428,7 +427,7 @@ function wallTime(at: number, now: number): string {
 
 export function divergenceReport(sources: StatusSources): DivergenceReport {
   const { cluster, node, engine, plane } = sources;
-  const { ledger, healsWanted } = engine.vm.outputs;
+  const { ledger, healsWanted } = engine.vm.admin.outputs;
   const nameOf = (member: number): string => nodesById(cluster.config)[member]?.name ?? String(member);
   return {
     node: node.name,

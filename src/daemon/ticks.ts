@@ -4,7 +4,7 @@ import { outsideJobs } from '../lib/side-job.js';
 
 /** Ticks at the engine's own pace. Returns what stops it. */
 export function startTicks(engine: ReplicaEngine): () => void {
-  const { pace } = engine.vm;
+  const { pace } = engine;
   let timer: NodeJS.Timeout | undefined;
   let stopped = false;
   const arm = (): void => {

@@ -14,9 +14,9 @@ import type { Roster } from './vm/roster.js';
 import type { EnginePorts } from './types.js';
 
 export interface EffectsPorts extends StoreJobPorts, Pick<EnginePorts, 'plane' | 'store' | 'unforcedMark'> {
-  readonly handover: Handover;
-  readonly roster: Roster;
-  readonly keeper: GuestKeeper;
+  readonly handover: Pick<Handover, 'settle'>;
+  readonly roster: Pick<Roster, 'follows'>;
+  readonly keeper: Pick<GuestKeeper, 'send'>;
   step(event: Event): void;
   passedOver(): void;
   role(effect: Extract<Effect, { type: 'role' }>): void;

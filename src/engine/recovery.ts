@@ -22,23 +22,23 @@ export function recoveryRefusal(engine: ReplicaEngine): string | null {
   )
     return `it still reaches its primary, replica ${primary}`;
   if (own.witness) return 'it is a witness, and has no replica of the VM';
-  const note = vm.disks?.note;
+  const note = vm.admin.status.diskNote;
   const incomplete = note?.content === 'partial' || (note?.content === 'empty' && note.servedView > 0);
   return incomplete ? 'its disks are not consistent' : null;
 }
 
 /** To be repeated while it is pending. */
 export function advanceRecovery(engine: ReplicaEngine): RecoveryStep {
-  const { vm, membership, core } = engine;
+  const { vm, membership } = engine;
   if (membership.isStoring) return 'pending';
   const refusal = recoveryRefusal(engine);
   if (refusal !== null) return { refused: refusal };
   // It may have heard of a view that it never joined, and has to serve in a later one.
-  if (!isRecovered(engine)) membership.recover(vm.disks?.note.servedView ?? 0);
+  if (!isRecovered(engine)) membership.recover(vm.admin.status.diskNote?.servedView ?? 0);
   if (!isRecovered(engine) || vm.verdict() === null) return 'pending';
   const { type } = vm.roster.survey().succession;
   if (type === 'guest' || type === 'boot') return 'done';
-  const refused = vm.boots.continueHere(core.status.view);
+  const refused = vm.admin.continueHere();
   return refused === null ? 'pending' : { refused };
 }
 

@@ -6,7 +6,6 @@
  * VM's side (replicated-vm.ts). The engine
  * has no clock, no timer and no file of its own: all comes through ports, so that the simulator runs the very same code.
  */
-import type { Cause } from '../backups/types.js';
 import { Core } from '../consensus/core.js';
 import { longestWaits } from '../consensus/patience.js';
 import { ledBy, waitedFor } from '../consensus/safety.js';
@@ -17,11 +16,11 @@ import { entryKinds } from '../ports/data-plane.js';
 import type { PlaneEvent, PlaneProgress } from '../ports/data-plane.js';
 import { isStreamEvent } from '../ports/stream.js';
 import type { StreamEvent } from '../ports/stream.js';
-import type { TransferRecord } from '../transfer/types.js';
 import { decodeGuestReport, mailTags, readinessProtocol, saysTheSame } from '../wire/engine-mail.js';
 import { hasChanged, membershipProtocol } from '../wire/membership.js';
 import { decodeMessage } from '../wire/messages.js';
 import { ElectionWatch } from './activity.js';
+import { IdlePace } from './idle-pace.js';
 import { Connections } from './members/connections.js';
 import { withLatencies } from './deadlines.js';
 import { Detection } from './members/detection.js';
@@ -49,6 +48,7 @@ const routineMail: readonly unknown[] = [
 export class ReplicaEngine {
   readonly core: Core;
   readonly vm: ReplicatedVm;
+  readonly pace: IdlePace;
   readonly takeovers = new TakeoverClock();
   readonly safety: SafetyChange;
   readonly detection: Detection;
@@ -76,6 +76,7 @@ export class ReplicaEngine {
     // It may have acknowledged any stretch before it restarted, so it votes only after the longest.
     const cautious = { ...given.core, ...longestWaits(given.core, given.patience.ceilingMs) };
     this.core = new Core(cautious, given.hardState, ports.clock.now(), given.tail);
+    this.pace = new IdlePace(given.reportIntervalMs);
     this.elections = new ElectionWatch(given.core.self, ports.clock.now());
     this.latency = new StorageLatency({
       ...ports,
@@ -114,6 +115,7 @@ export class ReplicaEngine {
       membership: this.membership,
       leaseMs: () => this.detection.waits.leaseMs,
       detection: this.detection,
+      pace: this.pace,
       isDurable: () =>
         [this.safety.state.inForce, this.safety.state.next].every((one) => one?.durability !== 'memory'),
       guest: options.canRunGuest ? ports.guest : null,
@@ -164,9 +166,7 @@ export class ReplicaEngine {
 
   stop(): void {
     this.stopped = true;
-    this.vm.transfer.stop();
-    this.vm.record.stop();
-    this.vm.memberChanges.stop();
+    this.vm.stop();
     this.handover.end({ ok: false, to: null, reason: 'the replica stops' });
     const { leaving } = this;
     this.leaving = null;
@@ -181,7 +181,7 @@ export class ReplicaEngine {
    */
   leave(): Promise<void> {
     return new Promise((resolve) => {
-      this.vm.pace.wake(this.ports.clock.now());
+      this.pace.wake(this.ports.clock.now());
       this.leaving = { until: this.ports.clock.now() + bounds.drainMs, resolve };
       if (this.stopped || this.vm.drain()) this.stop();
     });
@@ -190,11 +190,6 @@ export class ReplicaEngine {
   /** Resolves when no vote and no record is being stored. */
   async idle(): Promise<void> {
     for (const part of [this.effects, this.safety, this.membership, this.vm.record]) await part.idle();
-  }
-
-  /** After `leave`, when the data plane is closed: the next start resyncs only what has changed. */
-  async seal(): Promise<void> {
-    await this.vm.disks?.seal(this.vm.queue.generations?.export(0) ?? null);
   }
 
   // ---- what comes in
@@ -215,7 +210,7 @@ export class ReplicaEngine {
 
   /** The bootstrap's connection to the peer has ended: a hint, and nothing that works is given up for it. */
   onPeerDown(peer: NodeId): void {
-    this.vm.pace.wake(this.ports.clock.now());
+    this.pace.wake(this.ports.clock.now());
     this.connections.doubt(peer);
     // The peer may doubt this replica for the same reason.
     this.vm.reportSoon();
@@ -240,11 +235,11 @@ export class ReplicaEngine {
       if (isStreamEvent(event)) this.vm.onStreamEvent(event);
       else if (!this.stopped) this.onPlaneEvent(event);
     }
-    const idle = this.vm.pace.isIdle(this.ports.clock.now(), { heldSince: null });
+    const idle = this.pace.isIdle(this.ports.clock.now(), { heldSince: null });
     if (!this.stopped && (this.news || !idle)) this.vm.react();
   }
 
-  /** `vm.pace.restMs` after the last one. */
+  /** `pace.restMs` after the last one. */
   tick(): void {
     if (this.stopped) return;
     const now = this.ports.clock.now();
@@ -252,13 +247,13 @@ export class ReplicaEngine {
     this.ports.plane.tick();
     const progress = this.ports.plane.progress();
     this.observe(progress, now);
-    const { pace } = this.vm;
+    const { pace } = this;
     const slept = pace.hasRested(now);
     if (this.maySleep()) pace.lull.watch(now, progress);
     else pace.lull.end();
     // An older member grants no stretched lease.
     const starved =
-      this.vm.readiness.cpu.isShort &&
+      this.vm.isCpuShort &&
       [...this.peers.connected].every((peer) => this.ports.speaks(peer) >= readinessProtocol);
     this.detection.tick(now, progress, { load: pace.lull.load, starved, slept });
     this.latency.tick(now, this.options.core.members);
@@ -280,28 +275,8 @@ export class ReplicaEngine {
     return this.handover.ask(to, () => this.step({ type: 'transfer', now, to }));
   }
 
-  /** An operator's transfer. A target that is out of sync, or in the middle of a checkpoint, is brought in sync first. */
   plannedTransfer(to: NodeId | null): Promise<TransferOutcome> {
-    const { pace, planned, guard } = this.vm;
-    const { clock } = this.ports;
-    const refusal = (): Promise<TransferOutcome> | null => {
-      const reason = to === null ? null : guard.objection(clock.now(), to);
-      return reason === null ? null : Promise.resolve({ ok: false, to, reason, code: 'TRANSFER_REFUSED' });
-    };
-    pace.wake(clock.now());
-    return refusal() ?? planned.ask(to, () => refusal() ?? this.transfer(to));
-  }
-
-  /** Makes `peer` a copy of this guest, and waits for the session's end; null: leadership was lost before. */
-  sync(peer: NodeId, cause: Cause = 'operator', from = 0): Promise<TransferRecord | null> {
-    return this.vm.transfer.request(peer, cause, cause === 'mended' ? this.vm.repairSlices(peer) : from);
-  }
-
-  /** An operator gives up the copies that these members may have, for the guest of `from`. Returns why not; null: done. */
-  giveUp(members: readonly NodeId[], from: NodeId | null = null): string | null {
-    const refused = this.vm.boots.giveUp(members, from, this.core.status.view);
-    if (refused === null) this.vm.react();
-    return refused;
+    return this.vm.plannedTransfer(to, () => this.transfer(to));
   }
 
   /** All members are there, and know stretched leases. */
@@ -334,8 +309,8 @@ export class ReplicaEngine {
   private onPlaneEvent(event: Exclude<PlaneEvent, StreamEvent>): void {
     const now = this.ports.clock.now();
     const isSet = event.type === 'control' && event.kind === entryKinds.inSync;
-    if (isSet && this.vm.roster.inSync.isRenewedBy(event.view, event.payload)) this.vm.pace.stir();
-    else if (event.type !== 'mail') this.vm.pace.wake(now);
+    if (isSet && this.vm.roster.inSync.isRenewedBy(event.view, event.payload)) this.pace.stir();
+    else if (event.type !== 'mail') this.pace.wake(now);
     switch (event.type) {
       case 'promised':
         this.detection.heard(event.heartbeatAckedAt, event.stretch);
@@ -354,16 +329,11 @@ export class ReplicaEngine {
         if (!this.peers.isCurrent(event.from, event.generation)) return;
         return this.onMail(event.from, event.bytes, now);
       case 'control':
-        if (event.kind === entryKinds.outputCheck)
-          return this.vm.outputs.onCheck(event.view, event.op, event.payload);
+        if (event.kind === entryKinds.outputCheck) return this.vm.onEntry(event);
         this.ports.reader?.committed(event);
         if (event.kind === entryKinds.safety) this.safety.onEntry(event.payload);
         if (event.kind === entryKinds.safety) this.membership.onEntry(event.payload);
         return this.vm.onEntry(event);
-      case 'check-due':
-        return this.vm.outputs.onDue(event.bytes);
-      case 'verdicts':
-        return this.vm.outputs.onVerdicts(event.bytes);
       case 'caught-up':
         this.takeovers.caughtUp(event.at);
         return this.vm.onCaughtUp(event.view);
@@ -377,25 +347,14 @@ export class ReplicaEngine {
         return;
       case 'failed':
         return this.fail(event.why);
-      case 'storage-error':
-        if (event.why.startsWith('DISK_FAILED')) this.vm.transfer.target.onWriteRetried(event.why);
-        return this.ports.log('warn', `${event.why}; the write is retried`);
-      case 'output-waits':
-        return;
-      case 'guest-attached':
-        return this.vm.guest.onAttached();
-      case 'guest-refused':
-        return this.ports.log('warn', 'VM_LINK: a guest was refused');
-      case 'guest-detached':
-        return this.vm.guest.onDetached();
       default:
-        return this.vm.transfer.onPlaneEvent(event);
+        return this.vm.onPlaneEvent(event);
     }
   }
 
   private onMail(from: NodeId, bytes: Uint8Array, now: number): void {
     this.peers.mail(from, now);
-    if (!routineMail.includes(bytes[0])) this.vm.pace.stir();
+    if (!routineMail.includes(bytes[0])) this.pace.stir();
     if (bytes[0] === mailTags.consensus) {
       // The answer to a candidate depends on the last heartbeat, which may have come since the last tick.
       this.observe(this.ports.plane.progress(), now);
@@ -404,14 +363,9 @@ export class ReplicaEngine {
       if (message.type === 'timeout-now') this.elections.invite(from, message.view);
       return this.step({ type: 'mail', now, from, message });
     }
-    if (bytes[0] === mailTags.transfer || bytes[0] === mailTags.lastSync)
-      return this.vm.transfer.onMail(from, bytes);
-    if (bytes[0] === mailTags.output) return this.vm.outputs.onMail(from, bytes);
+    if (this.vm.onMail(from, bytes, now)) return;
     if (bytes[0] === mailTags.safety) return this.safety.onMail(from, bytes);
     if (bytes[0] === mailTags.membership) return this.membership.onMail(from, bytes);
-    if (bytes[0] === mailTags.guard) return this.vm.guard.onMail(now, from, bytes);
-    if (bytes[0] === mailTags.record) return this.vm.record.onMail(from, bytes);
-    if (bytes[0] === mailTags.anchor) return this.vm.stream.onMail(from, bytes);
     if (bytes[0] === mailTags.placement) return this.ports.placementMail?.(from, bytes);
     if (bytes[0] === mailTags.verdict) return this.ports.verdictMail?.(from, bytes);
     const report = decodeGuestReport(bytes);
@@ -432,7 +386,7 @@ export class ReplicaEngine {
       // Whoever called must not go on with a core that is broken.
       return this.fail(`INVARIANT_BROKEN ${messageOf(error)}`);
     }
-    if (effects.length > 0) this.vm.pace.wake(event.now);
+    if (effects.length > 0) this.pace.wake(event.now);
     this.effects.run(effects);
   }
 
@@ -446,7 +400,7 @@ export class ReplicaEngine {
     const activity = this.elections.roleChanged(this.ports.clock.now(), role, view, reason);
     if (activity !== null) this.detection.observe(activity, view, this.core.status.transfer !== null);
     if (activity !== null) this.ports.activity?.(activity);
-    this.vm.outputs.setPrimary(view, role === 'primary' ? this.options.core.self : primary);
+    this.vm.onPrimary(view, role === 'primary' ? this.options.core.self : primary);
   }
 
   private fail(why: string): void {

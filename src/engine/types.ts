@@ -96,44 +96,48 @@ export interface EnginePorts {
   readonly plane: DataPlane;
   readonly store: HardStateStore;
   /** Resolves when it is on disk: the next start begins with it. */
-  keepSafety(safety: SafetyState): Promise<void>;
+  readonly keepSafety: (safety: SafetyState) => Promise<void>;
   /** Resolves when it is on disk, and hosts that it has replaced are shut out. */
-  keepRecord(record: ClusterRecord): Promise<void>;
+  readonly keepRecord: (record: ClusterRecord) => Promise<void>;
   /** Resolves when it is on disk, in the turn of the event loop from which on the handshake goes by it. */
-  keepMembership(membership: Membership): Promise<void>;
+  readonly keepMembership: (membership: Membership) => Promise<void>;
   /** All of the log is on disk, which it was not when this replica ran with `durability: memory`. */
-  logIsForced(): Promise<void>;
+  readonly logIsForced: () => Promise<void>;
   /** With `durability: memory`: the stored mark that a crash may lose entries. Absent: it is never due. */
   readonly unforcedMark?: { isDue(): boolean; write(): Promise<void> };
   /** The newest version of the protocol that a peer has said it speaks. */
-  speaks(peer: NodeId): number;
+  readonly speaks: (peer: NodeId) => number;
   /** Why a peer's host cannot continue this replica's guest; null: it can. Absent: all hosts are alike. */
-  cpuMismatch?(peer: NodeId): string | null;
+  readonly cpuMismatch?: ((peer: NodeId) => string | null) | undefined;
   readonly guest: GuestRunner | null;
   /** null: the VM has no disks. */
   readonly disks: DiskNotes | null;
   /** Absent: they are not probed. */
-  readonly volumes?: VolumeProbes;
+  readonly volumes?: VolumeProbes | undefined;
   /** Absent: no thread ever waits for a CPU. */
-  readonly scheduler?: Scheduler;
+  readonly scheduler?: Scheduler | undefined;
   /** Absent: the host has no other VM. */
-  readonly turnBoard?: TurnBoard;
+  readonly turnBoard?: TurnBoard | undefined;
   readonly clock: Clock;
   readonly reader?: LogReader | null;
   /** Asks the bootstrap to make the connection to a peer anew. */
-  reconnect(peer: NodeId, why: string): void;
+  readonly reconnect: (peer: NodeId, why: string) => void;
   /** What the guard has decided, for people to read later. */
-  decided(verdict: Verdict): void;
-  announce(event: Announcement): void;
+  readonly decided: (verdict: Verdict) => void;
+  readonly announce: (event: Announcement) => void;
   /** Absent: nobody keeps a journal or metrics. */
-  activity?(activity: Activity): void;
+  readonly activity?: ((activity: Activity) => void) | undefined;
   /** Mail for leader placement. Absent: that is off here. */
-  placementMail?(from: NodeId, bytes: Uint8Array): void;
+  readonly placementMail?: ((from: NodeId, bytes: Uint8Array) => void) | undefined;
   /** Mail that asks for the verdict, or tells it. Absent: nobody asks. */
-  verdictMail?(from: NodeId, bytes: Uint8Array): void;
+  readonly verdictMail?: ((from: NodeId, bytes: Uint8Array) => void) | undefined;
   /** The replica must stop: `why` begins with a code. */
-  fail(why: string): void;
-  log(level: 'debug' | 'info' | 'warn' | 'error', text: string, fields?: Record<string, unknown>): void;
+  readonly fail: (why: string) => void;
+  readonly log: (
+    level: 'debug' | 'info' | 'warn' | 'error',
+    text: string,
+    fields?: Record<string, unknown>,
+  ) => void;
 }
 
 export interface TransferFiles {

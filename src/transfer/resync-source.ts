@@ -195,12 +195,9 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   private outlastsElection(led: boolean): boolean {
     const copies = this.reason === 'fill' && (this.phase === 'copying' || this.phase === 'settling');
     if (!led) {
-      this.unledSince ??= this.host.now;
-      return (
-        copies &&
-        this.host.facts.runs === true &&
-        this.host.now - this.unledSince < this.host.options.failingMs
-      );
+      const { now, facts, options } = this.host;
+      this.unledSince ??= now;
+      return copies && facts.runs === true && now - this.unledSince < options.failingMs;
     }
     if (this.unledSince !== null && this.phase === 'settling') {
       this.phase = 'copying';
@@ -211,12 +208,8 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   }
 
   private propose(): void {
-    if (
-      this.phase !== 'settling' ||
-      this.unledSince !== null ||
-      this.host.now < this.proposeAt ||
-      this.host.facts.suspected
-    )
+    const { now, facts } = this.host;
+    if (this.phase !== 'settling' || this.unledSince !== null || now < this.proposeAt || facts.suspected)
       return;
     this.phase = 'syncing';
     this.emit({ type: 'propose' });

@@ -59,13 +59,11 @@ export class ResyncTarget extends TargetSession<Phase, ResyncTargetStep, Host> {
       if (sourceless || this.timeout !== null) this.end('no source continues the initial sync');
       return;
     }
-    if (primary === this.peer) this.ledAt = this.host.now;
+    const { now, options } = this.host;
+    if (primary === this.peer) this.ledAt = now;
     // An initial sync has no guest to hold up, and its source may lead again. Another primary's offer ends the wait.
     const waits =
-      this.phase === 'filling' &&
-      !this.intact &&
-      !sourceless &&
-      this.host.now - this.ledAt < this.host.options.failingMs;
+      this.phase === 'filling' && !this.intact && !sourceless && now - this.ledAt < options.failingMs;
     if (primary !== this.peer && !waits) return this.end('the source is no longer primary');
     if (this.timeout !== null) this.end(this.timeout);
   }
@@ -106,17 +104,12 @@ export class ResyncTarget extends TargetSession<Phase, ResyncTargetStep, Host> {
         this.epoch = answer.epoch;
         this.allowScan();
         return this.emit({ type: 'open', key: this.offer.key, based: this.based, grant: this.offer.inbox });
-      case 'opened':
+      case 'opened': {
         if (this.phase !== 'opening') return;
         if (this.offer.keep && !answer.beside)
           return this.end('there is no room in /dev/shm to keep the guest meanwhile');
-        this.accept = {
-          type: 'accept',
-          session: this.id,
-          based: this.based,
-          inbox: answer.inbox,
-          ram: answer.ram ?? noGrant,
-        };
+        const { inbox, ram = noGrant } = answer;
+        this.accept = { type: 'accept', session: this.id, based: this.based, inbox, ram };
         if (this.generation !== undefined) this.accept = { ...this.accept, generation: this.generation };
         if (this.epoch !== undefined) this.accept = { ...this.accept, epoch: this.epoch };
         this.allowScan();
@@ -125,6 +118,7 @@ export class ResyncTarget extends TargetSession<Phase, ResyncTargetStep, Host> {
         if (this.intact && !answer.beside) return;
         this.phase = 'filling';
         return super.answerOffer();
+      }
       case 'progress':
         return this.allowScan();
       case 'outrun':

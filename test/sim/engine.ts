@@ -217,7 +217,7 @@ export function verdictOf(node: SimNode): Verdict<NodeId> | null {
 }
 
 export function syncsDisks(node: SimNode): boolean {
-  return node.engine?.vm.lastSync?.running === true;
+  return node.engine?.vm.admin.status.syncing === true;
 }
 
 export function guestRuns(node: SimNode): boolean {
@@ -243,7 +243,7 @@ export function guestIsBusy(node: SimNode): boolean {
 }
 
 export function backupModeOf(primary: SimNode): 'active' | 'passive' {
-  return engineOf(primary).vm.backupMode.mode;
+  return engineOf(primary).vm.admin.status.backupMode.mode;
 }
 
 /** 0: it has no guest. */
@@ -259,7 +259,7 @@ export function syncOpOf(node: SimNode): number {
 }
 
 export function sessionsOf(node: SimNode): SessionDriver | undefined {
-  return node.engine?.vm.transfer;
+  return node.engine?.vm['parts'].transfer;
 }
 
 /** For the trace of a failed run. */
@@ -270,7 +270,7 @@ export function describe({ engine }: SimNode): string {
   return JSON.stringify([
     engine.role,
     engine.vm.guest.summary,
-    engine.vm.disks?.note.content,
+    engine.vm.admin.status.diskNote?.content,
     ranks,
     succession,
   ]);
@@ -278,7 +278,7 @@ export function describe({ engine }: SimNode): string {
 
 /** The members without which the VM does not go on, unless an operator gives them up. */
 export function awaited(node: SimNode): readonly NodeId[] {
-  return node.engine?.vm.boots.wait?.members ?? [];
+  return node.engine?.vm.admin.status.bootWait?.members ?? [];
 }
 
 // ---- admin requests
@@ -293,7 +293,7 @@ export async function sync(
   to: NodeId,
   reason: 'operator' | 'mended' | 'checked',
 ): Promise<TransferRecord | null> {
-  const record = await engineOf(primary).sync(to, reason);
+  const record = await engineOf(primary).vm.sync(to, reason);
   return reason === 'operator' || record?.reason === reason ? record : null;
 }
 
@@ -328,8 +328,8 @@ export async function replaceMember(primary: SimNode, node: NodeId, incarnation:
 }
 
 export async function power(primary: SimNode, desired: 'running' | 'down', graceMs = 0): Promise<boolean> {
-  const { vm, core } = engineOf(primary);
-  return (await vm.power.order(desired, graceMs, core.status.view)) === 'done';
+  const { vm } = engineOf(primary);
+  return (await vm.admin.setPower(desired, graceMs)) === 'done';
 }
 
 export function discard(node: SimNode): void {
@@ -341,10 +341,10 @@ export async function leave(node: SimNode): Promise<() => Promise<void>> {
   const engine = engineOf(node);
   await engine.leave();
   await engine.vm.queue.drained;
-  return () => engine.seal();
+  return () => engine.vm.seal();
 }
 
 /** `falcon boot`. Returns why it was refused, or null. */
 export function boot(primary: SimNode, from: NodeId | null): string | null {
-  return engineOf(primary).giveUp(awaited(primary), from);
+  return engineOf(primary).vm.giveUp(awaited(primary), from);
 }

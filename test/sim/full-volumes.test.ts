@@ -18,7 +18,7 @@ async function protectedVm(t: Test): Promise<Drill> {
 }
 
 function guestsAndDisks({ hosts }: Drill): unknown[] {
-  return hosts.map(({ guest, engine }) => [guest?.ramPath, engine?.vm.disks?.note.content]);
+  return hosts.map(({ guest, engine }) => [guest?.ramPath, engine?.vm.admin.status.diskNote?.content]);
 }
 
 /** No file can be made at the path until the repair that is returned. */
@@ -67,7 +67,7 @@ for (const [file, suffix] of [
       const backup = drill.backups[0]!;
       drill.fault();
       const repair = block(`${backup.guest!.disks[0]!.beside}${suffix}`);
-      void primary.engine!.sync(backup.id);
+      void primary.engine!.vm.sync(backup.id);
       const standing = (): unknown => verdictOf(primary)?.members[backup.id]?.standing;
       await drill.until('it does not report the fault', () => standing() === 'faulty');
       await drill.pass(200);

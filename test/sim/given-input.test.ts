@@ -66,12 +66,12 @@ void t.test('while a backup stalls, acknowledgements do not wait for the deferre
   const primary = await settle(life);
   const { vm } = primary.engine!;
   // `auto` keeps switching, so this waits for the start of a passive period.
-  await life.pass(calmMs, true, () => vm.passiveMembers.length === 0);
+  await life.pass(calmMs, true, () => vm.admin.passiveMembers.length === 0);
   const arePassive = (): boolean =>
-    vm.passiveMembers.length === 2 && vm.roster.inSync.current?.members.length === 3;
+    vm.admin.passiveMembers.length === 2 && vm.roster.inSync.current?.members.length === 3;
   await life.pass(calmMs, true, arePassive);
   await life.pass(50);
-  t.equal(vm.passiveMembers.length, 2, 'the backups are passive');
+  t.equal(vm.admin.passiveMembers.length, 2, 'the backups are passive');
   world.nodes.find((node) => node !== primary)!.paused = true;
   // Their SYNs are the next input. After 20 ms the backup would leave the in-sync set.
   life.open();

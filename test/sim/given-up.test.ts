@@ -39,7 +39,7 @@ void t.test('falcon boot ends the wait', async (t) => {
     checkers.restarted(empty);
     world.start(empty);
     // Nobody becomes a copy any more.
-    lost.engine!.vm.transfer.tick = () => undefined;
+    lost.engine!.vm['parts'].transfer.tick = () => undefined;
     const alone = (): boolean => lost.engine?.vm.roster.inSync.current?.members.join() === String(lost.id);
     const before = checkers.outputs;
     t.ok(
@@ -50,17 +50,19 @@ void t.test('falcon boot ends the wait', async (t) => {
     // The bootstrap finds that out.
     for (const { engine } of [left, empty]) engine?.onPeerDown(lost.id);
     const leader = (): SimNode | undefined =>
-      world.nodes.find(({ engine }) => engine?.role === 'primary' && engine.vm.boots.wait !== null);
+      world.nodes.find(
+        ({ engine }) => engine?.role === 'primary' && engine.vm.admin.status.bootWait !== null,
+      );
     t.ok(await until(() => leader() !== undefined), 'the VM waits');
     if (!t.passing()) return t.comment(world.trace.slice(-60).join('\n'));
     await until(() => false, 500);
     t.equal(serving(), undefined, 'nobody speaks');
     const { engine, id } = leader()!;
     leaders.add(id === left.id ? 'with the guest' : 'without one');
-    t.match(engine?.vm.boots.wait, { guest: 'behind', members: [lost.id] }, 'it says for whom');
-    t.match(engine?.giveUp([lost.id], empty.id), 'no reachable guest', 'nobody goes on from nothing');
+    t.match(engine?.vm.admin.status.bootWait, { guest: 'behind', members: [lost.id] }, 'it says for whom');
+    t.match(engine?.vm.giveUp([lost.id], empty.id), 'no reachable guest', 'nobody goes on from nothing');
     checkers.giveUp(lost.id);
-    t.equal(engine?.giveUp([lost.id], seed % 2 === 0 ? left.id : null), null);
+    t.equal(engine?.vm.giveUp([lost.id], seed % 2 === 0 ? left.id : null), null);
     t.ok(await until(() => serving() === left), 'the guest that is left speaks');
     if (!t.passing()) return t.comment(world.trace.slice(-60).join('\n'));
     world.close();

@@ -10,7 +10,7 @@ import type { SimNode } from './world.js';
 const otherEthertype = [0x88, 0xb6];
 
 const sleeps = ({ engine }: SimNode): boolean =>
-  engine!.vm.pace.lull.load === 'idle' && engine!.vm.pace.restMs > bounds.tickMs;
+  engine!.pace.lull.load === 'idle' && engine!.pace.restMs > bounds.tickMs;
 const leaseMs = ({ engine }: SimNode): number => engine!.detection.waits.leaseMs;
 
 function whenIdle(name: string, script: (drill: Drill, primary: SimNode) => Promise<boolean>): void {
@@ -66,7 +66,7 @@ whenIdle(
     drill.killSilently(drill.backups[0]!);
     drill.ledger.resume();
     await drill.until('nothing is held', () => drill.world.progress(primary).heldSince !== null);
-    return drill.pass(bounds.streamLateMs + 2, () => !primary.engine!.vm.pace.lull.holds);
+    return drill.pass(bounds.streamLateMs + 2, () => !primary.engine!.pace.lull.holds);
   },
 );
 
@@ -75,7 +75,7 @@ whenIdle('frames that the guest ignores wake nobody', async (drill) => {
     const frame = requestFrame(id, 100);
     frame.set(otherEthertype, 12);
     for (const node of drill.alive) drill.world.sim.inject(node.id, frame);
-    if (await drill.pass(200, () => !drill.alive.every(({ engine }) => engine!.vm.pace.lull.holds)))
+    if (await drill.pass(200, () => !drill.alive.every(({ engine }) => engine!.pace.lull.holds)))
       return false;
   }
   return true;
@@ -83,7 +83,8 @@ whenIdle('frames that the guest ignores wake nobody', async (drill) => {
 
 whenIdle('a renewal of the in-sync set leaves the backups at their slow rate', async (drill, primary) => {
   const backup = drill.backups[0]!;
-  const { roster, pace } = backup.engine!.vm;
+  const { pace } = backup.engine!;
+  const { roster } = backup.engine!.vm;
   const before = roster.inSync.current!.count;
   const frame = requestFrame(1, 100);
   frame.set(otherEthertype, 12);

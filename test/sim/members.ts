@@ -50,7 +50,7 @@ export function shakeHands(low: SimNode, high: SimNode): boolean {
 export function changeMembers(primary: SimNode, change: MemberChange): Promise<MemberOutcome> {
   const { engine } = primary;
   assert(engine !== null, `${primary.id} is not running`);
-  return engine.vm.memberChanges.ask(change, engine.core.status.view);
+  return engine.vm.admin.changeMembers(change);
 }
 
 /** Prepares an empty host for the member that the primary has admitted. */

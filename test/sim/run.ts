@@ -227,7 +227,7 @@ async function lateBackups(world: World, checkers: Checkers, random: Random): Pr
     const late = random.chance(0.7) ? backup : null;
     world.log(`pause only ${late?.id}`);
     for (const node of world.nodes) node.paused = node === late;
-    if (random.chance(0.1) && world.runsGuest(backup.id)) void primary.engine?.sync(backup.id);
+    if (random.chance(0.1) && world.runsGuest(backup.id)) void primary.engine?.vm.sync(backup.id);
     if (random.chance(0.05)) world.break(primary.id, backup.id, true);
   }
   for (const node of world.nodes) node.paused = false;
@@ -301,7 +301,7 @@ function disturb(world: World, checkers: Checkers, random: Random, nemesis: Neme
       const to = random.pick(copies.length > 0 && random.chance(0.6) ? copies : alive);
       if (to === primary || !world.runsGuest(to.id)) return 0;
       world.log(`sync from ${primary.id} to ${to.id}`);
-      void primary.engine?.sync(to.id).then((record) => world.log(`sync: ${record?.ok} ${record?.why}`));
+      void primary.engine?.vm.sync(to.id).then((record) => world.log(`sync: ${record?.ok} ${record?.why}`));
       return 0;
     }
     case 12: {

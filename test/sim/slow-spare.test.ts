@@ -116,7 +116,7 @@ void t.test('output does not wait for its resync', async (t) => {
   await service.pass(calmMs, () => service.inSync.length === 2);
   life.checkers.restarted(spare);
   life.world.start(spare);
-  const { transfer } = life.primary()!.engine!.vm;
+  const { transfer } = life.primary()!.engine!.vm['parts'];
   t.ok(await service.pass(calmMs, () => transfer.sessions.some(({ phase }) => phase === 'confirming')));
   t.ok(
     (await service.stutter(stalls['its link'](life, spare), 1)) > 0,

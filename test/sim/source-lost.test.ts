@@ -27,7 +27,7 @@ void t.test('a guest outlives the source that was to fill it', async (t) => {
     world.kill(witness, false);
     checkers.restarted(witness);
     world.start(witness);
-    void source.engine!.sync(target.id);
+    void source.engine!.vm.sync(target.id);
     // Somewhere on the way.
     let steps = world.random.below(40);
     const underWay = (): boolean => sessionsOf(target)?.receiving != null && steps-- <= 0;

@@ -25,7 +25,7 @@ void t.test('a copy that is asked for, and one that runs', async (t) => {
     const sending = (): boolean => engine?.vm.transfer.sending != null;
     const [other] = world.nodes.filter(({ id }) => id !== leader.id);
     const before = syncOpOf(other!);
-    const copied = engine?.sync(other!.id);
+    const copied = engine?.vm.sync(other!.id);
     if (runsAlready) t.ok(await pass(100, sending), 'it runs');
     const observation = { source: 'QEMU', scope: 'guest', severity: 'fatal', detail: 'a panic' } as const;
     engine?.vm.guard.observe(world.localNs(leader) / 1e6, observation);

@@ -8,7 +8,7 @@ void t.test('a witness does not find its LAN silent', async (t) => {
   const { until, serving } = underRequests(world, checkers, 8000);
   const isSilent = (): boolean =>
     world.nodes.some(
-      (node) => node.engine!.vm.lan.hearingInstead(node.id, world.localNs(node) / 1e6).length > 0,
+      (node) => node.engine!.vm.admin.receivingInstead(node.id, world.localNs(node) / 1e6).length > 0,
     );
   t.notOk(await until(isSilent));
   t.ok(checkers.outputs > 100, `${checkers.outputs} requests were answered meanwhile`);

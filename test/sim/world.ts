@@ -671,7 +671,7 @@ export class World {
       for (const event of events) this.onPlaneEvent(node, event);
       node.engine.onPlaneEvents(events);
     }
-    if (localNs >= node.tickedNs + node.engine.vm.pace.restMs * nsPerMs) {
+    if (localNs >= node.tickedNs + node.engine.pace.restMs * nsPerMs) {
       node.tickedNs = localNs;
       node.engine.tick();
     }

@@ -25,8 +25,12 @@ function primary(): ReplicaEngine {
   return {
     role: 'primary',
     core: { status: { view: 1 } },
-    vm: { record: { current, commit }, disks: { foundEqual: () => undefined }, verdict: () => null },
-    sync: async (_node: number, reason: string) => ({ reason, ok: reason === 'checked', why: '', damage }),
+    vm: {
+      record: { current, commit },
+      admin: { status: { diskNote: {} }, disksFoundEqual: () => undefined },
+      verdict: () => null,
+      sync: async (_node: number, reason: string) => ({ reason, ok: reason === 'checked', why: '', damage }),
+    },
   } as unknown as ReplicaEngine;
 }
 

@@ -179,7 +179,7 @@ class Bench {
 
   tick(): void {
     this.now++;
-    this.engine.vm.transfer.tick({ view, primary: 0, leads: false, holdsBack: false, peers: [] });
+    this.engine.vm['parts'].transfer.tick({ view, primary: 0, leads: false, holdsBack: false, peers: [] });
   }
 
   async settle(): Promise<void> {
@@ -363,7 +363,7 @@ void t.test('changes that may have been collected and lost are counted against n
   // This one leads now, and fills member 2.
   bench.engine.onPeerUp(2, none, none);
   const peers = [{ node: 2, reachable: true, ready: true, whole: false, ...plainPeer, syncOp: 0 }];
-  bench.engine.vm.transfer.tick({ view, primary: 1, leads: true, holdsBack: false, peers });
+  bench.engine.vm['parts'].transfer.tick({ view, primary: 1, leads: true, holdsBack: false, peers });
   const session = sessionId(view, 1);
   bench.events({ type: 'transfer-opened', session, inbox: none, ram: none, beside: false });
   const accept = encodeTransfer({ type: 'accept', session, based: false, inbox: none, ram: none });
@@ -380,7 +380,7 @@ void t.test('changes that may have been collected and lost are counted against n
 
 void t.test('who has asked a replica that leads no more is told', async (t) => {
   const bench = new Bench('clone');
-  const asked = bench.engine.sync(0);
+  const asked = bench.engine.vm.sync(0);
   bench.tick();
   t.equal(await asked, null);
 });

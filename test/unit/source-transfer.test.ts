@@ -1,9 +1,11 @@
 /** The source of a state transfer as it is carried out: what the guest is told waits for what the data plane does. */
 import t from 'tap';
 
+import { LastSyncSteps } from '../../src/engine/sessions/last-sync-steps.js';
 import { GuestQueue } from '../../src/engine/vm/guest-queue.js';
 import { SessionDriver } from '../../src/engine/sessions/driver.js';
 import type { SessionPorts } from '../../src/engine/sessions/session-context.js';
+import { DiskGenerations } from '../../src/guest/generations.js';
 import type { DataPlane, RoundFigures } from '../../src/ports/data-plane.js';
 import type { GuestRunner } from '../../src/ports/guest.js';
 import type { PeerFacts } from '../../src/backups/types.js';
@@ -32,6 +34,7 @@ class Bench {
   readonly transfer: SessionDriver;
   readonly keeper = {
     runs: true,
+    state: { phase: 'running' },
     mute: false,
     suspected: false,
     has: (condition: string): boolean => (condition === 'quiet' ? this.keeper.mute : this.keeper.suspected),
@@ -87,7 +90,7 @@ class Bench {
         disksSynced: () => undefined,
         captures: () => undefined,
         loads: () => undefined,
-        whole: () => undefined,
+        resynced: () => undefined,
         now: () => this.now,
         log: () => undefined,
       },
@@ -299,4 +302,39 @@ void t.test("a suspicion frees a successor, and does not fail the operator's req
   bench.keeper.suspected = false;
   tick();
   t.match(bench.transfer.sending, { reason: 'asked' });
+});
+
+void t.test('planted: a session that has lost its turn does not pause the guest', async (t) => {
+  const bench = new Bench();
+  bench.transfer.turns.ask(session + 1);
+  await t.rejects(bench.untilHeld(), /one session at a time pauses/);
+});
+
+void t.test('planted: a source that ignores a change of the disks does not open a session', async (t) => {
+  const bench = new Bench();
+  bench.transfer.betweenSessions(nextTurn);
+  bench.tick(0, true);
+  const { source } = bench.transfer['cores'];
+  source.facts = { ...source.facts, able: true };
+  t.throws(() => bench.transfer.ask(peer, 'operator'), /while the disks change/);
+});
+
+void t.test('planted: a target that ignores an activation does not prepare its guest', async (t) => {
+  const { transfer, keeper } = new Bench();
+  transfer.tick({ view, primary: peer, leads: false, holdsBack: false, peers: [] });
+  keeper.has = (condition) => condition === 'passive';
+  transfer.activate('it is reserved');
+  keeper.has = () => false;
+  transfer.target.guestFor = () => 'live';
+  const guest = { machine: 'pc', ramBytes: 0, baseOp: 0, keep: true };
+  const offer = mail({ type: 'offer', session, view, ...guest, key: transfer.options.key(), inbox: none });
+  t.throws(() => transfer.onMail(peer, offer), /being activated/);
+});
+
+void t.test('planted: a last sync beside a running guest does not open', async (t) => {
+  const { transfer } = new Bench();
+  const disks = {} as NonNullable<SessionPorts['disks']>;
+  const steps = new LastSyncSteps(transfer, transfer['ports'], disks, new DiskGenerations([1]));
+  const open = { type: 'open', kind: 'last-sync', role: 'source', session, peer, key: none } as const;
+  t.throws(() => steps.carryOut(open), /after QEMU has stopped/);
 });

@@ -14,7 +14,7 @@ import type { SessionDriver } from '../sessions/driver.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
 export interface KindsPorts extends Pick<EnginePorts, 'plane' | 'log'> {
-  readonly transfer: SessionDriver;
+  readonly transfer: Pick<SessionDriver, 'sessions' | 'active' | 'ask' | 'isFailing'>;
   readonly queue: Pick<GuestQueue, 'generations'>;
   stateOf(peer: NodeId): Backup['state'];
 }

@@ -1,4 +1,5 @@
 /** The primary's care for its backups: it feeds state transfer and src/backups, and computes the verdict from both. */
+import type { Backup } from '../../backups/backup.js';
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { BackupsCore } from '../../backups/core.js';
 import { planBackups } from '../../backups/plan.js';
@@ -22,7 +23,6 @@ import type { GuestQueue } from '../vm/guest-queue.js';
 import { BackupKinds } from './backup-kinds.js';
 import { ResyncTurns } from './resync-turns.js';
 import type { LeadingFacts } from '../vm/boots.js';
-import type { DiskRecord } from '../vm/disk-record.js';
 import type { Peers } from '../members/peers.js';
 import type { Readiness } from '../vm/readiness.js';
 import { isHere, successors } from '../vm/roster.js';
@@ -34,12 +34,23 @@ export interface BackupsPorts extends Pick<
   EnginePorts,
   'plane' | 'log' | 'speaks' | 'cpuMismatch' | 'turnBoard'
 > {
-  readonly roster: Roster;
-  readonly peers: Peers;
-  readonly transfer: SessionDriver;
-  readonly readiness: Readiness;
-  readonly queue: GuestQueue;
-  readonly disks: DiskRecord | null;
+  readonly roster: Pick<Roster, 'inSync' | 'heirs' | 'unlogged' | 'receivesFromMajority'>;
+  readonly peers: Pick<Peers, 'lively'>;
+  readonly transfer: Pick<
+    SessionDriver,
+    | 'sessions'
+    | 'receiving'
+    | 'active'
+    | 'queue'
+    | 'ask'
+    | 'isFailing'
+    | 'isOutpaced'
+    | 'availability'
+    | 'tick'
+  >;
+  readonly readiness: Pick<Readiness, 'cut'>;
+  readonly queue: Pick<GuestQueue, 'generations'>;
+  readonly hasDisks: boolean;
   /** `durability: disk` is in force, and not about to change. */
   isDurable(): boolean;
   lackInput(): readonly NodeId[];
@@ -73,7 +84,9 @@ export class Backups {
   constructor(options: EngineOptions, ports: BackupsPorts) {
     this.options = options;
     this.ports = ports;
-    this.kinds = new BackupKinds(options, { ...ports, stateOf: (peer) => this.core?.stateOf(peer) ?? 'out' });
+    const { plane, log, transfer, queue } = ports;
+    const stateOf = (peer: NodeId): Backup['state'] => this.core?.stateOf(peer) ?? 'out';
+    this.kinds = new BackupKinds(options, { plane, log, transfer, queue, stateOf });
     this.turns = new ResyncTurns(ports.turnBoard);
     this.core = options.release === 'immediate' ? null : new BackupsCore(options.core.self);
   }
@@ -204,7 +217,7 @@ export class Backups {
   /** An older passive backup acknowledges checkpoints before they are on its disks. */
   private durable(peers: readonly PeerFacts[]): NodeId[] {
     const { holdsAllOutput, core } = this.options;
-    if (this.ports.disks === null || !holdsAllOutput || !this.ports.isDurable()) return [];
+    if (!this.ports.hasDisks || !holdsAllOutput || !this.ports.isDurable()) return [];
     return [
       core.self,
       ...peers.map(({ node }) => node).filter((node) => this.ports.speaks(node) >= readinessProtocol),

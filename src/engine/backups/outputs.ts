@@ -4,19 +4,14 @@ import { OutputLedger } from '../../output/ledger.js';
 import type { LedgerEffect, LedgerEvent, LedgerOptions } from '../../output/types.js';
 import type { NodeId } from '../../consensus/types.js';
 import { messageOf } from '../../lib/errors.js';
-import type { Clock } from '../../ports/clock.js';
 import { entryKinds } from '../../ports/data-plane.js';
-import type { DataPlane } from '../../ports/data-plane.js';
 import { decodeDue, decodeVerdicts } from '../../wire/output-check.js';
 import { decodeOutputMail, encodeOutputMail } from '../../wire/output-mail.js';
+import type { EnginePorts } from '../types.js';
 import type { Guard } from '../vm/guard.js';
 
-export interface OutputPorts {
-  readonly plane: DataPlane;
-  readonly clock: Clock;
-  log(level: 'debug' | 'info' | 'warn' | 'error', text: string, fields?: Record<string, unknown>): void;
-  fail(why: string): void;
-  resyncs(): SessionQueue;
+export interface OutputPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'log' | 'fail'> {
+  readonly resyncs: Pick<SessionQueue, 'request' | 'requests' | 'cancel' | 'divergedDueAt'>;
   readonly guard: Pick<Guard, 'contradicted'>;
 }
 
@@ -59,7 +54,7 @@ export class OutputChecks {
 
   /** The member's guest is a copy of the primary's, or was started anew. */
   healed(member: NodeId): void {
-    this.ports.resyncs().cancel(member, 'diverged');
+    this.ports.resyncs.cancel(member, 'diverged');
     this.step({ type: 'healed', member });
   }
 
@@ -71,7 +66,7 @@ export class OutputChecks {
 
   /** Members that have diverged, and whose resync is not due yet. */
   waiting(now: number): { member: NodeId; inMs: number; why: string }[] {
-    const queue = this.ports.resyncs();
+    const queue = this.ports.resyncs;
     return [...this.differences]
       .map(([member, why]) => ({ member, why, inMs: Math.round(queue.divergedDueAt(member) - now) }))
       .filter(({ member, inMs }) => queue.requests.get(member) === 'diverged' && inMs > 0);
@@ -106,7 +101,7 @@ export class OutputChecks {
           why: effect.reason,
         });
         this.differences.set(effect.member, effect.reason);
-        return this.ports.resyncs().request(effect.member, 'diverged');
+        return this.ports.resyncs.request(effect.member, 'diverged');
       case 'primary-diverged':
         this.ports.log(
           'error',
@@ -117,7 +112,7 @@ export class OutputChecks {
         );
         if (effect.yieldsTo.length === 0) return;
         // Whoever was to be made a copy of this guest may know better.
-        for (const member of this.differences.keys()) this.ports.resyncs().cancel(member, 'diverged');
+        for (const member of this.differences.keys()) this.ports.resyncs.cancel(member, 'diverged');
         void this.report(effect.yieldsTo);
         return;
       case 'divergence': {

@@ -17,10 +17,10 @@ interface Plan {
 }
 
 export class PlannedTransfer {
-  private readonly transfer: SessionDriver;
+  private readonly transfer: Pick<SessionDriver, 'sessions' | 'queue' | 'ask'>;
   private plan: Plan | null = null;
 
-  constructor(transfer: SessionDriver) {
+  constructor(transfer: Pick<SessionDriver, 'sessions' | 'queue' | 'ask'>) {
     this.transfer = transfer;
   }
 

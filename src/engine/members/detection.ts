@@ -14,7 +14,7 @@ import type { Peers } from './peers.js';
 import type { EnginePorts } from '../types.js';
 
 export interface DetectionPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'log' | 'speaks'> {
-  readonly peers: Peers;
+  readonly peers: Pick<Peers, 'connected' | 'reports'>;
   /** As the safety settings have them. */
   configured(): Waits;
   /** The lease that the data plane grants, before any stretch. */

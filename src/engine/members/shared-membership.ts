@@ -23,7 +23,7 @@ import type { StoreJobPorts } from '../store-job.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
 export interface MembershipPorts extends StoreJobPorts, Pick<EnginePorts, 'plane' | 'keepMembership'> {
-  readonly peers: Peers;
+  readonly peers: Pick<Peers, 'connected'>;
   step(event: Event): void;
   view(): View;
   /** The member is none any more: its connection ends, and its guest counts for nothing. */

@@ -28,7 +28,7 @@ export type ChangeOutcome = 'done' | 'busy' | 'timeout' | 'deposed';
 
 export interface RecordPorts extends StoreJobPorts, Pick<EnginePorts, 'plane' | 'speaks' | 'keepRecord'> {
   readonly latency: FsyncTimes;
-  readonly peers: Peers;
+  readonly peers: Pick<Peers, 'connected'>;
 }
 
 interface Change {

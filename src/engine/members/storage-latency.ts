@@ -13,7 +13,7 @@ const samplesKept = 3;
 const fsyncsPerEpoch = 1 + bounds.guestDisksMax;
 
 export interface StorageLatencyPorts extends Pick<EnginePorts, 'clock' | 'plane'> {
-  readonly peers: Peers;
+  readonly peers: Pick<Peers, 'report'>;
   isHeard(peer: NodeId): boolean;
   step(event: Event): void;
 }

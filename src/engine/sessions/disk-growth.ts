@@ -9,8 +9,8 @@ import type { SessionDriver } from './driver.js';
 import type { EnginePorts } from '../types.js';
 
 export interface GrowthPorts extends Pick<EnginePorts, 'guest' | 'log' | 'clock'> {
-  readonly queue: GuestQueue;
-  readonly transfer: SessionDriver;
+  readonly queue: Pick<GuestQueue, 'growDisk'>;
+  readonly transfer: Pick<SessionDriver, 'betweenSessions'>;
 }
 
 export class DiskGrowth {

@@ -24,6 +24,7 @@ import type {
   VerifyRecord,
 } from '../../transfer/types.js';
 import { damageOf } from '../../transfer/types.js';
+import { assert } from '../../lib/assert.js';
 import { messageOf } from '../../lib/errors.js';
 import { largeGuestProtocol, verdictProtocol } from '../../wire/engine-mail.js';
 import { decodeSessionMail, encodeSessionMail, noGrant } from '../../wire/session-mail.js';
@@ -341,6 +342,10 @@ export class SessionDriver implements SessionContext {
   private carryOut(effect: SessionEffect): void {
     const { plane, queue } = this.ports;
     const { session } = effect;
+    if (effect.type === 'open')
+      assert(this.exclusive !== 'running', 'no session opens while the disks change');
+    if (effect.type === 'pause' && effect.role === 'source')
+      assert(this.turns.has(session), 'one session at a time pauses the guest');
     switch (effect.type) {
       case 'send':
         return plane.sendMail(effect.peer, encodeSessionMail(effect.kind, effect.message));

@@ -3,6 +3,7 @@ import type { NodeId } from '../../consensus/types.js';
 import { commonGeneration } from '../../guest/generations.js';
 import type { DiskGenerations } from '../../guest/generations.js';
 import { mebibyte } from '../../lib/disks.js';
+import { assert } from '../../lib/assert.js';
 import { messageOf } from '../../lib/errors.js';
 import type { TransferPlaneEvent } from '../../ports/data-plane.js';
 import type { GuestRunner } from '../../ports/guest.js';
@@ -72,6 +73,8 @@ export class LastSyncSteps {
   }
 
   private open(effect: EffectOf<OpenStep>, generation = 0): void {
+    const { keeper, queue } = this.ports;
+    assert(keeper.state.phase === 'absent' && !queue.busy, 'a last sync starts only after QEMU has stopped');
     const disksOnly = { ram: '', ramBytes: 0, pageRuns: false, beside: this.driver.options.files.beside };
     if (effect.role === 'source') return this.driver.open(effect, disksOnly);
     this.received = { session: effect.session, atomic: false };

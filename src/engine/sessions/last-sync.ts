@@ -34,10 +34,10 @@ interface Run {
 }
 
 export interface LastSyncPorts extends Pick<EnginePorts, 'plane' | 'log' | 'speaks'> {
-  readonly disks: DiskRecord;
-  readonly keeper: GuestKeeper;
-  readonly roster: Roster;
-  readonly transfer: SessionDriver;
+  readonly disks: Pick<DiskRecord, 'servesIn'>;
+  readonly keeper: Pick<GuestKeeper, 'state'>;
+  readonly roster: Pick<Roster, 'heirs' | 'isHeard'>;
+  readonly transfer: Pick<SessionDriver, 'active' | 'find' | 'ask' | 'abort' | 'answer'>;
   now(): Milliseconds;
   primary(): NodeId | null;
 }

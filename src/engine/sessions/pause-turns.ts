@@ -10,13 +10,17 @@ export class PauseTurns {
     this.begin = begin;
   }
 
+  has(session: SessionId): boolean {
+    return this.line[0] === session;
+  }
+
   ask(session: SessionId): void {
     if (this.line.push(session) === 1) this.begin(session);
   }
 
   /** Also for a session that still waits, or never asked. */
   end(session: SessionId): void {
-    const hadTurn = this.line[0] === session;
+    const hadTurn = this.has(session);
     this.line = this.line.filter((one) => one !== session);
     if (hadTurn && this.line[0] !== undefined) this.begin(this.line[0]);
   }

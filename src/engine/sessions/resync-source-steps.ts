@@ -140,7 +140,7 @@ export class ResyncSourceSteps {
     this.records.push(record);
     if (this.records.length > this.driver.options.recordsMax) this.records.shift();
     if (record.continues !== true) this.waiters.tell(record);
-    if (record.ok) this.ports.whole(record);
+    if (record.ok) this.ports.resynced(record);
     // Up to the vm-sync nothing was counted anew.
     else if (record.op !== 0) {
       this.ports.queue.bases.delete(record.peer);

@@ -1,6 +1,7 @@
 /** Carries out the steps of a resync's target (src/transfer/resync-target.ts). */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { commonGeneration } from '../../guest/generations.js';
+import { assert } from '../../lib/assert.js';
 import { bounds } from '../../lib/bounds.js';
 import type { TransferPlaneEvent } from '../../ports/data-plane.js';
 import type { GuestRunner } from '../../ports/guest.js';
@@ -144,6 +145,7 @@ export class ResyncTargetSteps {
   private prepare(effect: EffectOf<Extract<ResyncTargetStep, { type: 'prepare' }>>): void {
     const { session, peer, keep, continues, baseOp } = effect;
     const { keeper, plane, queue, disks } = this.ports;
+    assert(!this.passive.activating, 'no resync replaces a guest that is being activated');
     this.kept = keep;
     this.hadRoom = this.ports.imagesHaveRoom(peer);
     this.progressAt = Infinity;

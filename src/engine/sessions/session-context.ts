@@ -15,9 +15,28 @@ import type { PauseTurns } from './pause-turns.js';
 import type { EnginePorts, StateTransferOptions } from '../types.js';
 
 export interface SessionPorts extends Pick<EnginePorts, 'plane' | 'guest' | 'speaks' | 'log' | 'activity'> {
-  readonly keeper: GuestKeeper;
-  readonly queue: GuestQueue;
-  readonly disks: DiskRecord | null;
+  readonly keeper: Pick<GuestKeeper, 'state' | 'runs' | 'has' | 'send' | 'set' | 'callbacks'>;
+  readonly queue: Pick<
+    GuestQueue,
+    | 'bases'
+    | 'generations'
+    | 'stream'
+    | 'busy'
+    | 'tracking'
+    | 'enqueue'
+    | 'forgetBases'
+    | 'rebase'
+    | 'prepare'
+    | 'collect'
+    | 'freeze'
+    | 'copied'
+    | 'changedSince'
+    | 'resume'
+  >;
+  readonly disks: Pick<
+    DiskRecord,
+    'note' | 'content' | 'files' | 'beginFill' | 'toFill' | 'spoil' | 'beginApply' | 'endApply' | 'level'
+  > | null;
   /** The connection to a peer is dropped, and made anew: what was posted to it is read no more. */
   cutOff(peer: NodeId, why: string): void;
   /** What a session that begins now makes of the peer. */
@@ -29,7 +48,7 @@ export interface SessionPorts extends Pick<EnginePorts, 'plane' | 'guest' | 'spe
   /** The guest here is about to become a checkpoint of the primary of `view`. */
   loads(view: View): void;
   /** A member has become a copy of this replica's guest. */
-  whole(record: TransferRecord): void;
+  resynced(record: TransferRecord): void;
   now(): Milliseconds;
   /** A last sync has brought the peer's disks up to date. */
   disksSynced(peer: NodeId): void;

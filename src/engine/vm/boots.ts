@@ -19,11 +19,11 @@ const onWord = 1;
 const briefMs = 1000;
 
 export interface BootsPorts extends Pick<EnginePorts, 'plane' | 'log' | 'announce'> {
-  readonly keeper: GuestKeeper;
-  readonly roster: Roster;
+  readonly keeper: Pick<GuestKeeper, 'state' | 'history' | 'runs' | 'send'>;
+  readonly roster: Pick<Roster, 'holders' | 'survey'>;
   /** null: the VM has no disks. */
-  readonly disks: DiskRecord | null;
-  readonly shape: ShapeChange;
+  readonly disks: Pick<DiskRecord, 'choose'> | null;
+  readonly shape: Pick<ShapeChange, 'precedesBoot'>;
 }
 
 /** Of the view that this replica leads. */

@@ -7,8 +7,8 @@ import type { GuestKeeper } from './guest-keeper.js';
 import type { GuestQueue } from './guest-queue.js';
 
 export interface DiskMarksPorts {
-  readonly keeper: GuestKeeper;
-  readonly queue: GuestQueue;
+  readonly keeper: Pick<GuestKeeper, 'state' | 'has'>;
+  readonly queue: Pick<GuestQueue, 'generations' | 'stream' | 'enqueue' | 'collect'>;
   /** Random, for a branch of generations. */
   branchId(): number;
 }

@@ -24,7 +24,7 @@ export interface DiskRecordOptions {
 }
 
 export interface DiskRecordPorts extends StoreJobPorts {
-  readonly peers: Peers;
+  readonly peers: Pick<Peers, 'reports' | 'report'>;
   /** Something that others have to hear of has been noted. */
   tell(): void;
 }

@@ -49,10 +49,13 @@ const standsLater: readonly GuestCondition[] = ['diverged', 'lagging', 'host-deg
 export type Verdict = Decided;
 
 export interface GuardPorts extends Pick<EnginePorts, 'plane' | 'guest' | 'log' | 'decided' | 'fail'> {
-  readonly peers: Peers;
-  readonly boots: Boots;
-  readonly keeper: GuestKeeper;
-  readonly queue: GuestQueue;
+  readonly peers: Pick<Peers, 'connected'>;
+  readonly boots: Pick<Boots, 'anew'>;
+  readonly keeper: Pick<
+    GuestKeeper,
+    'summary' | 'runs' | 'has' | 'send' | 'set' | 'quarantine' | 'mayGiveUp'
+  >;
+  readonly queue: Pick<GuestQueue, 'generations'>;
   readonly readiness: Pick<Readiness, 'cpu'>;
   /** Has `surveyed` called. */
   survey(): void;

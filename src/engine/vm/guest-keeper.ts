@@ -13,7 +13,7 @@ import type { GuestQueue } from './guest-queue.js';
 import type { EnginePorts } from '../types.js';
 
 export interface GuestPorts extends Pick<EnginePorts, 'plane' | 'log' | 'fail'> {
-  readonly queue: GuestQueue;
+  readonly queue: Pick<GuestQueue, 'enqueue' | 'start' | 'stop' | 'quarantine' | 'resume'>;
   now(): Milliseconds;
   leads(): boolean;
   /** The host's memory has failed under the guest, which was frozen for it. */

@@ -37,12 +37,12 @@ import type { EngineOptions, EnginePorts } from '../types.js';
 export type MemberOutcome = ChangeOutcome | { readonly refused: string };
 
 export interface MemberChangesPorts extends Pick<EnginePorts, 'clock' | 'speaks'> {
-  readonly membership: SharedMembership;
+  readonly membership: Pick<SharedMembership, 'current' | 'seats' | 'stored' | 'propose'>;
   readonly latency: FsyncTimes;
-  readonly peers: Peers;
-  readonly roster: Roster;
-  readonly record: SharedRecord;
-  readonly disks: DiskRecord | null;
+  readonly peers: Pick<Peers, 'reports' | 'reaches' | 'isHeard'>;
+  readonly roster: Pick<Roster, 'isHeard'>;
+  readonly record: Pick<SharedRecord, 'current' | 'isOnMajority'>;
+  readonly disks: Pick<DiskRecord, 'isKnown'> | null;
   verdict(facts: LeadingFacts): Verdict<NodeId>;
   /** No lease of this replica is longer. */
   leaseMs(): Milliseconds;

@@ -14,11 +14,11 @@ import type { ChangeOutcome, SharedRecord } from '../members/shared-record.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
 export interface PowerPorts extends Pick<EnginePorts, 'announce' | 'speaks'> {
-  readonly keeper: GuestKeeper;
-  readonly queue: GuestQueue;
-  readonly roster: Roster;
-  readonly boots: Boots;
-  readonly record: SharedRecord;
+  readonly keeper: Pick<GuestKeeper, 'state' | 'history' | 'send'>;
+  readonly queue: Pick<GuestQueue, 'enqueue'>;
+  readonly roster: Pick<Roster, 'holders' | 'isHeard'>;
+  readonly boots: Pick<Boots, 'expect'>;
+  readonly record: Pick<SharedRecord, 'current' | 'commit' | 'propose'>;
 }
 
 /** An operator's order to end one boot of the VM and begin the next. It lapses with the view. */

@@ -45,7 +45,7 @@ export interface ReadinessPorts extends Pick<
   EnginePorts,
   'plane' | 'guest' | 'volumes' | 'scheduler' | 'log'
 > {
-  readonly keeper: GuestKeeper;
+  readonly keeper: Pick<GuestKeeper, 'state' | 'runs' | 'has'>;
   /** A session keeps QEMU from reading its taps. */
   isPaused(): boolean;
 }

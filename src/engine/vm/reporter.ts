@@ -9,9 +9,9 @@ import type { Roster } from './roster.js';
 import type { EnginePorts } from '../types.js';
 
 export interface ReporterPorts extends Pick<EnginePorts, 'plane' | 'speaks'> {
-  readonly keeper: GuestKeeper;
-  readonly roster: Roster;
-  readonly peers: Peers;
+  readonly keeper: Pick<GuestKeeper, 'summary'>;
+  readonly roster: Pick<Roster, 'holders' | 'report'>;
+  readonly peers: Pick<Peers, 'connected'>;
   now(): Milliseconds;
   stopped(): boolean;
   faults(): GuestReport['faults'];

@@ -24,9 +24,9 @@ import type { Peers } from '../members/peers.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
 export interface RosterPorts extends Pick<EnginePorts, 'plane'> {
-  readonly keeper: GuestKeeper;
-  readonly peers: Peers;
-  readonly disks: DiskRecord | null;
+  readonly keeper: Pick<GuestKeeper, 'state' | 'history' | 'summary'>;
+  readonly peers: Pick<Peers, 'connected' | 'reports' | 'isHeard' | 'report'>;
+  readonly disks: Pick<DiskRecord, 'note' | 'content' | 'hears'> | null;
   now(): Milliseconds;
   host(): Omit<HostReport, 'reaches'>;
   consensus(): Pick<CoreStatus, 'view' | 'recovering' | 'apart'>;

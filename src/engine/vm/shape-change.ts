@@ -7,13 +7,13 @@ import type { ChangeOutcome, SharedRecord } from '../members/shared-record.js';
 export class ShapeChange {
   /** What this process runs with; null: the VM has no virtual hardware. */
   private readonly own: Shape | null;
-  private readonly record: SharedRecord;
+  private readonly record: Pick<SharedRecord, 'current' | 'commit' | 'isStoredByMajority'>;
   private orders = 0;
   /** The view in which this primary has proposed to apply the pending change. */
   private applyingIn: View | null = null;
   private replaced = false;
 
-  constructor(own: Shape | null, record: SharedRecord) {
+  constructor(own: Shape | null, record: Pick<SharedRecord, 'current' | 'commit' | 'isStoredByMajority'>) {
     this.own = own;
     this.record = record;
   }

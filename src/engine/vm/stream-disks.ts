@@ -13,9 +13,9 @@ import type { Peers } from '../members/peers.js';
 import type { EnginePorts } from '../types.js';
 
 export interface StreamDisksPorts extends Pick<EnginePorts, 'plane' | 'log'> {
-  readonly keeper: GuestKeeper;
-  readonly queue: GuestQueue;
-  readonly peers: Peers;
+  readonly keeper: Pick<GuestKeeper, 'summary' | 'runs' | 'has'>;
+  readonly queue: Pick<GuestQueue, 'generations' | 'stream' | 'collected'>;
+  readonly peers: Pick<Peers, 'connected'>;
   /** Random, for a branch of generations. */
   branchId(): number;
   stopped(): boolean;

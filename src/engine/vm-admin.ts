@@ -1,0 +1,105 @@
+/** What the daemon reads of the VM for status, and the operators' commands that it passes on. */
+import type { BackupMode } from '../backups/mode.js';
+import type { MemberChange } from '../consensus/membership.js';
+import type { Milliseconds, NodeId } from '../consensus/types.js';
+import type { DesiredState, HaltCause } from '../guest/verdict.js';
+import type { DiskNote } from '../ports/disk-notes.js';
+import type { View } from '../wire/viewstamp.js';
+import type { OutputChecks } from './backups/outputs.js';
+import type { ChangeOutcome } from './members/shared-record.js';
+import type { DiskGrowth } from './sessions/disk-growth.js';
+import type { BootWait } from './types.js';
+import type { VmParts, VmPorts } from './vm-parts.js';
+import type { DiskMarks } from './vm/disk-marks.js';
+import type { MemberOutcome } from './vm/member-changes.js';
+import type { RestartOrder } from './vm/power.js';
+import type { ShapeChange } from './vm/shape-change.js';
+
+export interface VmStatus {
+  readonly starting: boolean;
+  readonly bootWait: BootWait | null;
+  /** Boots in quick succession. */
+  readonly recentBoots: number;
+  readonly desired: DesiredState;
+  readonly lastHalt: HaltCause | null;
+  /** The last sync runs. */
+  readonly syncing: boolean;
+  /** As this replica has it while it leads. */
+  readonly backupMode: BackupMode;
+  readonly cpuWaitPercent: number | null;
+  /** null: the VM has no disks. */
+  readonly diskNote: DiskNote | null;
+}
+
+export class VmAdmin {
+  readonly shape: Pick<ShapeChange, 'pending' | 'order' | 'stage' | 'retire'>;
+  readonly growth: Pick<DiskGrowth, 'has' | 'growAlone' | 'failure'>;
+  readonly marks: Pick<DiskMarks, 'mark' | 'history'>;
+  readonly outputs: Pick<OutputChecks, 'ledger' | 'healsWanted' | 'waiting'>;
+  private readonly parts: VmParts;
+  private readonly ports: Pick<VmPorts, 'plane' | 'consensus'>;
+
+  constructor(parts: VmParts, ports: Pick<VmPorts, 'plane' | 'consensus'>) {
+    this.parts = parts;
+    this.ports = ports;
+    this.shape = parts.shape;
+    this.growth = parts.growth;
+    this.marks = parts.marks;
+    this.outputs = parts.outputs;
+  }
+
+  get status(): VmStatus {
+    const { boots, power, lastSync, backups, readiness, disks } = this.parts;
+    return {
+      starting: boots.starting,
+      bootWait: boots.wait,
+      recentBoots: boots.rests.row,
+      desired: power.desired(this.view),
+      lastHalt: power.lastHalt,
+      syncing: lastSync?.running === true,
+      backupMode: backups.kinds.mode,
+      cpuWaitPercent: readiness.cpu.lastingPercent,
+      diskNote: disks?.note ?? null,
+    };
+  }
+
+  /** Their resyncs wait for those of other VMs. */
+  get queuedMembers(): NodeId[] {
+    return this.parts.backups.queued(this.parts.roster.survey(), this.ports.plane.progress());
+  }
+
+  get passiveMembers(): NodeId[] {
+    const { members } = this.parts.roster.survey();
+    return members.filter(({ report }) => report?.conditions.includes('passive')).map(({ node }) => node);
+  }
+
+  /** The members whose taps receive frames that the tap of `member` does not. */
+  receivingInstead(member: NodeId, now: Milliseconds): readonly NodeId[] {
+    return this.parts.lan.hearingInstead(member, now);
+  }
+
+  setPower(desired: 'running' | 'down', graceMs: Milliseconds): Promise<ChangeOutcome> {
+    return this.parts.power.order(desired, graceMs, this.view);
+  }
+
+  restart(order: Omit<RestartOrder, 'view'>): void {
+    this.parts.power.restart({ ...order, view: this.view });
+  }
+
+  changeMembers(change: MemberChange): Promise<MemberOutcome> {
+    return this.parts.memberChanges.ask(change, this.view);
+  }
+
+  /** For `falcon recover`. Returns why not; null: done. */
+  continueHere(): string | null {
+    return this.parts.boots.continueHere(this.view);
+  }
+
+  disksFoundEqual(): void {
+    this.parts.disks?.foundEqual();
+  }
+
+  private get view(): View {
+    return this.ports.consensus().view;
+  }
+}

@@ -1,0 +1,247 @@
+/** Builds the parts of a replicated VM, each with what it declares. A part reaches one that is built later only through a callback. */
+import type { CoreStatus } from '../consensus/core.js';
+import type { Event, Milliseconds, NodeId } from '../consensus/types.js';
+import type { Verdict } from '../guest/verdict.js';
+import { bounds } from '../lib/bounds.js';
+import type { TransferRecord } from '../transfer/types.js';
+import type { GuestPhase, HostReport, ResyncTurn } from '../wire/engine-mail.js';
+import type { Op } from '../wire/viewstamp.js';
+import { Backups } from './backups/backups.js';
+import { InputBarrier } from './backups/input-barrier.js';
+import { OutputChecks } from './backups/outputs.js';
+import { PlannedTransfer } from './backups/planned-transfer.js';
+import type { FsyncTimes } from './deadlines.js';
+import type { IdlePace } from './idle-pace.js';
+import type { Detection } from './members/detection.js';
+import type { Peers } from './members/peers.js';
+import type { SharedMembership } from './members/shared-membership.js';
+import { SharedRecord } from './members/shared-record.js';
+import { DiskGrowth } from './sessions/disk-growth.js';
+import { SessionDriver } from './sessions/driver.js';
+import { LastSync } from './sessions/last-sync.js';
+import { branchIdOf } from './sessions/resync-source-steps.js';
+import type { EngineOptions, EnginePorts } from './types.js';
+import { Boots } from './vm/boots.js';
+import type { LeadingFacts } from './vm/boots.js';
+import { DiskMarks } from './vm/disk-marks.js';
+import { DiskRecord } from './vm/disk-record.js';
+import { Guard } from './vm/guard.js';
+import { GuestKeeper } from './vm/guest-keeper.js';
+import { GuestQueue } from './vm/guest-queue.js';
+import { LanWatch } from './vm/lan-watch.js';
+import { MemberChanges } from './vm/member-changes.js';
+import { Power } from './vm/power.js';
+import { hasImageRoom, Readiness } from './vm/readiness.js';
+import { Reporter } from './vm/reporter.js';
+import { Roster } from './vm/roster.js';
+import { ShapeChange } from './vm/shape-change.js';
+import { StreamDisks } from './vm/stream-disks.js';
+
+export interface VmPorts extends EnginePorts {
+  readonly peers: Peers;
+  readonly membership: SharedMembership;
+  readonly detection: Detection;
+  readonly pace: IdlePace;
+  readonly latency: FsyncTimes;
+  readonly leaseMs: () => Milliseconds;
+  readonly isDurable: () => boolean;
+  readonly now: () => Milliseconds;
+  readonly stopped: () => boolean;
+  readonly consensus: () => CoreStatus;
+  readonly step: (event: Event) => void;
+  /** Returns whether the member leads now. */
+  readonly transferTo: (member: NodeId) => Promise<boolean>;
+  readonly handsOver: () => boolean;
+  readonly cutOff: (peer: NodeId, why: string) => void;
+}
+
+/** What the parts need of their owner. */
+export interface VmOwner {
+  /** Not while they are being built. */
+  readonly parts: () => VmParts;
+  readonly viewStartOp: () => Op;
+  readonly entered: (phase: GuestPhase) => void;
+  readonly survey: () => void;
+  readonly verdict: () => Verdict<NodeId> | null;
+  readonly verdictOf: (facts: LeadingFacts) => Verdict<NodeId>;
+  readonly resynced: (record: TransferRecord) => void;
+}
+
+type GuestParts = ReturnType<typeof guestParts>;
+type ControlParts = ReturnType<typeof controlParts>;
+export type VmParts = Readonly<GuestParts & ControlParts & ReturnType<typeof replicationParts>>;
+
+export function buildParts(options: EngineOptions, ports: VmPorts, owner: VmOwner): VmParts {
+  const guest = guestParts(options, ports, owner);
+  const local = { ...guest, ...controlParts(options, ports, owner, guest) };
+  return { ...local, ...replicationParts(options, ports, owner, local) };
+}
+
+/** The guest and the disks here, and what this member knows and reports. */
+function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp, entered }: VmOwner) {
+  const { plane, guest, peers, volumes, scheduler, clock, now, log, fail, speaks, stopped, consensus } =
+    ports;
+  const { core, reportIntervalMs } = options;
+  const { self } = core;
+  const noted = {
+    self,
+    recoveredOp: options.tail.last.op,
+    get members() {
+      return core.members;
+    },
+  };
+  const tell = (): void => reporter.report();
+  const disks = ports.disks && new DiskRecord(noted, ports.disks, { peers, clock, log, stopped, tell });
+  const queue = new GuestQueue(
+    { plane, guest, disks: ports.disks, log, stuck: (): void => keeper.resumeFailed() },
+    options.transfer.files.dirty,
+    () => ports.membership.current.members.filter(({ witness }) => !witness).length > 1,
+  );
+  const haltedMs = bounds.settleReports * reportIntervalMs;
+  const leads = (): boolean => consensus().role === 'primary';
+  const memoryFailed = (reason: string): void => parts().guard.gaveUp(reason);
+  const panicked = (detail: string): void =>
+    void parts().guard.observe(now(), { source: 'QEMU', scope: 'guest', severity: 'fatal', detail });
+  const keeper = new GuestKeeper(
+    { hasDisks: disks !== null, outputWaits: options.release !== 'immediate', haltedMs },
+    { plane, queue, now, log, fail, leads, entered, memoryFailed, panicked },
+  );
+  const isPaused = (): boolean => parts().transfer.pauses;
+  const probed = { plane, guest, volumes, scheduler, keeper, log, isPaused };
+  const readiness = new Readiness(self, options.readiness, probed);
+  const resyncTurn = (): ResyncTurn => parts().backups.turns.report(keeper.state.phase);
+  const host = (): Omit<HostReport, 'reaches'> => ({
+    ...readiness.report,
+    ...ports.detection.report,
+    fsyncMs: ports.latency.ownMs,
+    choseActive: parts().backups.kinds.choseActive,
+    resyncTurn: resyncTurn(),
+  });
+  const roster = new Roster(options, { plane, keeper, peers, disks, now, host, consensus });
+  const faults = (): HostReport['faults'] => readiness.report.faults;
+  const reported = { plane, keeper, roster, peers, now, speaks, stopped, viewStartOp, faults, resyncTurn };
+  const reporter = new Reporter(reportIntervalMs, reported);
+  const branchId = (): number => branchIdOf(options.transfer.key());
+  const stream = new StreamDisks({ plane, keeper, queue, peers, log, stopped, branchId });
+  const marks = new DiskMarks({ keeper, queue, branchId });
+  return { disks, queue, keeper, readiness, roster, reporter, stream, marks };
+}
+
+/** Boots, power, changes of the cluster, and faults. */
+function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, built: GuestParts) {
+  const { plane, guest, peers, latency, clock, log, speaks, stopped, announce, keepRecord } = ports;
+  const { disks, queue, keeper, readiness, roster } = built;
+  const record = new SharedRecord(options, {
+    plane,
+    peers,
+    latency,
+    clock,
+    log,
+    speaks,
+    stopped,
+    keepRecord,
+  });
+  const shape = new ShapeChange(options.shape ?? null, record);
+  const boots = new Boots(options, { plane, keeper, roster, disks, shape, log, announce });
+  const power = new Power(options, { keeper, queue, roster, boots, record, announce, speaks });
+  const memberChanges = new MemberChanges(options, {
+    membership: ports.membership,
+    latency,
+    peers,
+    roster,
+    record,
+    disks,
+    clock,
+    speaks,
+    verdict: owner.verdictOf,
+    leaseMs: ports.leaseMs,
+    handsOver: ports.handsOver,
+  });
+  const guard = new Guard(options, {
+    plane,
+    guest,
+    peers,
+    boots,
+    keeper,
+    queue,
+    readiness,
+    log,
+    fail: ports.fail,
+    decided: ports.decided,
+    step: ports.step,
+    transferTo: ports.transferTo,
+    survey: owner.survey,
+    stir: () => ports.pace.stir(),
+  });
+  return { record, shape, boots, power, memberChanges, guard, lan: new LanWatch(options.lan) };
+}
+
+/** Sessions, and the parts that request them. */
+function replicationParts(
+  options: EngineOptions,
+  ports: VmPorts,
+  owner: VmOwner,
+  built: GuestParts & ControlParts,
+) {
+  const { plane, guest, peers, clock, now, log, fail, speaks } = ports;
+  const { disks, queue, keeper, readiness, roster, guard } = built;
+  const { self } = options.core;
+  const primary = (): NodeId | null => ports.consensus().primary;
+  const transfer: SessionDriver = new SessionDriver(options.transfer, {
+    plane,
+    guest,
+    keeper,
+    queue,
+    disks,
+    now,
+    log,
+    speaks,
+    primary,
+    activity: ports.activity,
+    cutOff: ports.cutOff,
+    wantsPassive: (peer) => backups.kinds.wantsPassive(peer),
+    imagesHaveRoom: (peer) => [readiness.report, peers.report(peer)].every(hasImageRoom),
+    captures: (capture) => backups.step({ type: 'captured', ...capture }),
+    loads: (view) => roster.unlogged.loads(view, roster.inSync.current?.view ?? null),
+    resynced: owner.resynced,
+    disksSynced: (peer) => lastSync?.synced(peer),
+  });
+  const barrier = new InputBarrier(self, {
+    transfer,
+    capturedFor: () =>
+      transfer.sessions
+        .filter(({ phase }) => phase === 'resuming' || phase === 'confirming')
+        .map(({ peer }) => peer),
+    isSpared: (peer) =>
+      transfer.isFailing(peer) ||
+      roster
+        .survey()
+        .members.some(({ node, report }) => node === peer && report?.conditions.includes('reserved')),
+    verdict: owner.verdict,
+  });
+  const backups = new Backups(options, {
+    plane,
+    roster,
+    peers,
+    transfer,
+    readiness,
+    queue,
+    now,
+    log,
+    speaks,
+    hasDisks: disks !== null,
+    cpuMismatch: ports.cpuMismatch,
+    turnBoard: ports.turnBoard,
+    isDurable: ports.isDurable,
+    lackInput: () => barrier.lackInput,
+  });
+  const { generations } = queue;
+  const lastSync =
+    disks &&
+    generations &&
+    new LastSync(options, generations, { plane, disks, keeper, roster, transfer, now, log, speaks, primary });
+  const growth = new DiskGrowth({ guest, queue, transfer, clock, log });
+  const resyncs = transfer.queue;
+  const outputs = new OutputChecks({ ...options.outputs, self }, { plane, guard, resyncs, clock, log, fail });
+  return { transfer, barrier, backups, lastSync, growth, outputs, planned: new PlannedTransfer(transfer) };
+}
