@@ -27,7 +27,7 @@ import type { RemoteClient } from '../cluster/demo/remote-client.js';
 import { editConfig, limits, Stage } from '../cluster/demo/stage.js';
 import { nodePaths } from '../src/api/cluster.js';
 import { callDaemon } from '../src/api/client.js';
-import type { ClusterPlace } from '../src/api/lifecycle.js';
+import type { ClusterPlace } from '../src/api/cluster.js';
 import type { SyncRecord } from '../src/api/status.js';
 import { answered, fetchAll } from '../src/operations/replicas.js';
 import { withHosts } from '../src/hosts/open-cluster.js';

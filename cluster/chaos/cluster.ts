@@ -2,8 +2,8 @@
 import { dirname, join } from 'node:path';
 
 import { loadConfig, nodePaths } from '../../src/api/cluster.js';
+import type { ClusterPlace } from '../../src/api/cluster.js';
 import { findDaemon } from '../../src/api/lifecycle.js';
-import type { ClusterPlace } from '../../src/api/lifecycle.js';
 import type { ReplicaStatus, StatusRow } from '../../src/api/status.js';
 import { fetchAll, primaryOf } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';

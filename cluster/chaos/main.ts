@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 import { writeConfig } from '../../src/api/cluster.js';
-import type { ClusterPlace } from '../../src/api/lifecycle.js';
+import type { ClusterPlace } from '../../src/api/cluster.js';
 import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../../src/lib/errors.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { unmountVolumes, whyNoVolumes } from '../faults/volumes.js';

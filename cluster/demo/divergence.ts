@@ -7,7 +7,7 @@ import { randomInt } from 'node:crypto';
 
 import { callDaemon } from '../../src/api/client.js';
 import { nodePaths } from '../../src/api/cluster.js';
-import type { ClusterPlace } from '../../src/api/lifecycle.js';
+import type { ClusterPlace } from '../../src/api/cluster.js';
 import type { DivergenceReport, DivergenceStatus, ReplicaStatus, SyncRecord } from '../../src/api/status.js';
 import { answered, fetchAll } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';

@@ -7,7 +7,7 @@ import { randomInt } from 'node:crypto';
 import { fileURLToPath } from 'node:url';
 
 import { diskPlaces, loadConfig, nodeNamed } from '../../src/api/cluster.js';
-import type { ClusterPlace } from '../../src/api/lifecycle.js';
+import type { ClusterPlace } from '../../src/api/cluster.js';
 import { verdictOf } from '../../src/api/protection.js';
 import type { ReplicaStatus } from '../../src/api/status.js';
 import { fetchAll, primaryOf } from '../../src/operations/replicas.js';

@@ -18,8 +18,8 @@ import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 
 import { loadConfig, nodePaths } from '../../src/api/cluster.js';
+import type { ClusterPlace } from '../../src/api/cluster.js';
 import { explainingLine } from '../../src/api/last-words.js';
-import type { ClusterPlace } from '../../src/api/lifecycle.js';
 import type { ReplicaStatus } from '../../src/api/status.js';
 import { fetchAll, primaryOf } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';

@@ -4,8 +4,8 @@
  */
 import { randomInt } from 'node:crypto';
 
+import type { ClusterPlace } from '../../src/api/cluster.js';
 import type { EventRecord } from '../../src/api/events.js';
-import type { ClusterPlace } from '../../src/api/lifecycle.js';
 import type { ReplicaStatus } from '../../src/api/status.js';
 import { answered, fetchAll } from '../../src/operations/replicas.js';
 import { aligned } from '../../src/cli/columns.js';

@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url';
 
 import { QmpClient } from '../../src/adapters/qemu/qmp.js';
 import { nodePaths } from '../../src/api/cluster.js';
-import type { ClusterPlace } from '../../src/api/lifecycle.js';
+import type { ClusterPlace } from '../../src/api/cluster.js';
 import type { ReplicaStatus } from '../../src/api/status.js';
 import { FalconError } from '../../src/lib/errors.js';
 import type { InputFault } from './faulty-daemon.js';

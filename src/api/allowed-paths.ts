@@ -9,8 +9,8 @@ import { readText } from '../lib/forced-file.js';
 import { formatTarget } from './backup-target.js';
 import type { BackupTarget } from './backup-target.js';
 import { bootDirectory, nodePaths } from './cluster.js';
+import type { ClusterPlace } from './cluster.js';
 import type { ClusterConfig } from './config.js';
-import type { ClusterPlace } from './lifecycle.js';
 import { requireSameRole } from './peer-config.js';
 
 export const allowedPathsFile = process.env['FALCON_ALLOWED_PATHS'] ?? '/etc/falcon/allowed-paths';

@@ -14,6 +14,7 @@ import {
   tcpPort,
   text,
 } from './fields.js';
+import type { Parsed } from './schema.js';
 
 const KiB = 1024;
 const MiB = 1024 * KiB;
@@ -78,6 +79,9 @@ export const nodeSchema = z.strictObject({
 });
 
 /** The defaults are those of VerbsOptions, native/fabric/verbs.h; a test compares. */
+
+export type NodeConfig = Parsed<typeof nodeSchema>;
+
 export const verbsSchema = z.strictObject({
   // Below 8 (1 ms) a scheduling hiccup of the peer looks like its death; above 20 (4.3 s) a lost peer holds its
   // queue for half a minute.

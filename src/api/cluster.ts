@@ -22,6 +22,14 @@ import { parseConfig } from './config.js';
 import type { ClusterConfig, NodeConfig } from './config.js';
 import { invalid, isRecord } from './schema.js';
 
+/** What stopping needs to know; a secret is not part of it. */
+export interface ClusterPlace {
+  readonly directory: string;
+  readonly config: ClusterConfig;
+  /** Why falcon.json cannot be used, if `config` is the last good one instead. */
+  readonly configError?: FalconError;
+}
+
 export interface NodePaths {
   readonly directory: string;
   readonly wal: string;

@@ -17,6 +17,7 @@ import {
   timingSchema,
   verbsSchema,
 } from './cluster-config.js';
+import type { NodeConfig } from './cluster-config.js';
 import { checkDomain } from './domain-config.js';
 import { clusterName, list, text } from './fields.js';
 import { checkGuard, guardSchema } from './guard-config.js';
@@ -103,11 +104,12 @@ export const configSchema = z.strictObject({
 });
 
 export type ClusterConfig = Parsed<typeof configSchema>;
-export type NodeConfig = Parsed<typeof nodeSchema>;
 export type RdmaConfig = Parsed<typeof rdmaSchema>;
 export type TimingConfig = Parsed<typeof timingSchema>;
 export type LogConfig = Parsed<typeof logSchema>;
 export type VerbsConfig = Parsed<typeof verbsSchema>;
+
+export type { NodeConfig };
 
 export const defaultTiming: TimingConfig = parse(timingSchema, {});
 export const defaultLog: LogConfig = parse(logSchema, {});

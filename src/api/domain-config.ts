@@ -10,9 +10,10 @@ import {
   sectionObjections,
   smbiosObjections,
 } from '../lib/domain.js';
+import type { DomainMachine } from '../lib/domain.js';
 import { lowerCaseName, text } from './fields.js';
+import type { VmDevices } from './hardware-config.js';
 import { invalid } from './schema.js';
-import type { QemuVmConfig } from './vm-config.js';
 
 const devicesMax = 256;
 
@@ -42,7 +43,8 @@ export const domainCpuSchema = z.strictObject({
 });
 
 /** Errors: CONFIG_INVALID. */
-export function checkDomain({ domain, disks, hardware, mac, moreCards }: QemuVmConfig): void {
+export function checkDomain(vm: VmDevices & { readonly domain?: DomainMachine | undefined }): void {
+  const { domain, disks, hardware, mac, moreCards } = vm;
   if (domain === undefined) return;
   if (hardware === undefined) invalid('vm.domain', 'needs the section vm.hardware');
   for (const section of sectionNames)

@@ -22,7 +22,6 @@ import {
 import type { Hardware } from '../lib/hardware.js';
 import { lowerCaseName as driveName } from './fields.js';
 import { invalid, parse } from './schema.js';
-import type { QemuVmConfig } from './vm-config.js';
 
 const sha256 = z.string().regex(/^[0-9a-f]{64}$/, 'must be a SHA-256 digest in lower-case hex');
 
@@ -90,17 +89,28 @@ export function checkHardware(value: unknown, path: string): Hardware {
  * The hardware of a new VM, with a new UUID; `wishes` override it. A guest that boots a kernel directly gets
  * neither a display nor virtio-rng, which would only slow its boot. Errors: CONFIG_INVALID.
  */
-export function newHardware(firmware: QemuVmConfig['firmware'], wishes: Partial<Hardware> = {}): Hardware {
+export function newHardware(firmware: string, wishes: Partial<Hardware> = {}): Hardware {
   const installed = firmware !== 'kernel';
   const defaults = { display: installed ? 'vga' : 'none', rng: installed, uuid: randomUUID() };
   return checkHardware({ ...defaults, ...wishes }, 'vm.hardware');
+}
+
+/** The fields of `vm` that its devices follow from. */
+export interface VmDevices {
+  readonly firmware: string;
+  readonly hardware?: Hardware | undefined;
+  readonly disks: readonly { readonly name: string; readonly bus: string }[];
+  readonly mac: string;
+  readonly moreCards: readonly { readonly mac: string }[];
+  readonly panicDevice: boolean;
+  readonly watchdog: boolean;
 }
 
 /**
  * The VM's hardware. For a VM without the section, a section that keeps each device in the slot that it has now:
  * store it before a disk or a NIC is added.
  */
-export function pinnedHardware(vm: QemuVmConfig): Hardware {
+export function pinnedHardware(vm: VmDevices): Hardware {
   if (vm.hardware !== undefined) return vm.hardware;
   const devices = [
     ...vm.disks.map((_, index) => `disk${index}`),
@@ -116,7 +126,7 @@ export function pinnedHardware(vm: QemuVmConfig): Hardware {
 }
 
 /** What the section and the rest of the VM must agree on. Errors: CONFIG_INVALID. */
-export function checkDevices(vm: QemuVmConfig): void {
+export function checkDevices(vm: VmDevices): void {
   const { hardware } = vm;
   if (hardware === undefined) {
     const index = vm.disks.findIndex(({ bus }) => bus === 'sata' || bus === 'tpm');
@@ -135,7 +145,7 @@ export function checkDevices(vm: QemuVmConfig): void {
   checkSlots(hardware);
 }
 
-function checkDrives({ disks }: QemuVmConfig, { cdroms, bootOrder }: Hardware): void {
+function checkDrives({ disks }: VmDevices, { cdroms, bootOrder }: Hardware): void {
   const names = disks.map(({ name }) => name);
   for (const [index, { name }] of cdroms.entries()) {
     if (names.includes(name)) invalid(`vm.hardware.cdroms[${index}].name`, 'is that of another drive', name);

@@ -16,17 +16,10 @@ import { waitUntil } from '../lib/time.js';
 import { refuseElsewhere } from './claim.js';
 import { callDaemon, someoneListens } from './client.js';
 import { nodePaths, openLastGood, shmDirectory } from './cluster.js';
+import type { ClusterPlace } from './cluster.js';
 import type { ClusterConfig, NodeConfig } from './config.js';
 import { isRecord } from './schema.js';
 import { boundsOf, timeoutOf } from './timeouts.js';
-
-/** What stopping needs to know; a secret is not part of it. */
-export interface ClusterPlace {
-  readonly directory: string;
-  readonly config: ClusterConfig;
-  /** Why falcon.json cannot be used, if `config` is the last good one instead. */
-  readonly configError?: FalconError;
-}
 
 export type Say = (line: string) => void;
 

@@ -1,9 +1,10 @@
 /** The `metrics` section of the configuration. */
 import { z } from 'zod';
 
-import type { ClusterConfig, NodeConfig } from './config.js';
+import type { NodeConfig } from './cluster-config.js';
 import { ipv4Address, tcpPort } from './fields.js';
 import { invalid } from './schema.js';
+import type { Parsed } from './schema.js';
 
 export const metricsSchema = z.strictObject({
   port: tcpPort.describe('The TCP port of `/metrics`. Replicas that share an address use consecutive ports.'),
@@ -12,9 +13,15 @@ export const metricsSchema = z.strictObject({
     .describe("The address to listen on, such as `127.0.0.1` or `0.0.0.0`. Absent: each node's `address`."),
 });
 
+interface Sections {
+  readonly metrics?: Parsed<typeof metricsSchema> | undefined;
+  readonly membership?: { readonly ids: Readonly<Record<string, number>> } | undefined;
+  readonly nodes: readonly NodeConfig[];
+}
+
 /** Where a replica serves its metrics; null: nowhere. */
 export function metricsEndpoint(
-  { metrics, nodes, membership }: ClusterConfig,
+  { metrics, nodes, membership }: Sections,
   node: NodeConfig,
 ): { readonly address: string; readonly port: number } | null {
   if (metrics === undefined) return null;
@@ -26,7 +33,7 @@ export function metricsEndpoint(
 }
 
 /** Metrics must never take the port at which a replica meets its peers. */
-export function checkMetrics(config: ClusterConfig): void {
+export function checkMetrics(config: Sections): void {
   for (const node of config.nodes) {
     const port = metricsEndpoint(config, node)?.port ?? 0;
     if (port > 65535) invalid('metrics.port', `leaves no port for ${node.name}`, config.metrics?.port);

@@ -2,9 +2,10 @@
 import { z } from 'zod';
 
 import type { PlacementOptions } from '../guest/leader-placement.js';
-import type { ClusterConfig } from './config.js';
+import type { NodeConfig } from './cluster-config.js';
 import { integer, milliseconds } from './fields.js';
 import { invalid } from './schema.js';
+import type { Parsed } from './schema.js';
 
 const second = 1000;
 const day = 24 * 3600 * second;
@@ -26,14 +27,19 @@ export const placementSchema = z.strictObject({
     .describe("CPU use by everything but this VM's replica. Absent: load does not count."),
 });
 
+interface Sections {
+  readonly placement?: Parsed<typeof placementSchema> | undefined;
+  readonly nodes: readonly NodeConfig[];
+}
+
 /** null: leader placement is off. */
-export function placementOf({ placement, nodes }: ClusterConfig): PlacementOptions | null {
+export function placementOf({ placement, nodes }: Sections): PlacementOptions | null {
   if (placement === undefined && nodes.every(({ priority }) => priority === undefined)) return null;
   const { sustainMs, cooldownMs, load = null } = placement ?? placementSchema.parse({});
   return { sustainMs, cooldownMs, load };
 }
 
-export function checkPlacement({ placement, nodes }: ClusterConfig): void {
+export function checkPlacement({ placement, nodes }: Sections): void {
   const load = placement?.load;
   if (load !== undefined && load.lowPercent >= load.highPercent)
     invalid('placement.load.lowPercent', 'must be less than placement.load.highPercent', load.lowPercent);

@@ -6,7 +6,7 @@ import type { Shape, ShapeOrder } from '../guest/shape.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { readRecord } from '../lib/forced-file.js';
 import { diskPlaces, nodeNamed, nodePaths, shmDirectory } from './cluster.js';
-import type { ClusterPlace } from './lifecycle.js';
+import type { ClusterPlace } from './cluster.js';
 import { qemuVmOf, withShape } from './vm-shape.js';
 
 interface Needs {

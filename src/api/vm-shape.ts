@@ -10,9 +10,9 @@ import { FalconError } from '../lib/errors.js';
 import { slotsOf } from '../lib/hardware.js';
 import type { Hardware } from '../lib/hardware.js';
 import { diskPlaces } from './cluster.js';
+import type { ClusterPlace } from './cluster.js';
 import { parseConfig } from './config.js';
 import type { ClusterConfig, NodeConfig } from './config.js';
-import type { ClusterPlace } from './lifecycle.js';
 import { cardsOf } from './vm-config.js';
 import type { QemuVmConfig } from './vm-config.js';
 

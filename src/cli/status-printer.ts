@@ -1,6 +1,6 @@
 /** The output of `falcon status --verbose`. */
+import type { ClusterPlace } from '../api/cluster.js';
 import type { ClusterConfig } from '../api/config.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
 import type {
   OutputStatus,
   PeerStatus,

@@ -1,5 +1,5 @@
 /** The output of `falcon status`: for each host its role, whether it could take over, and what is wrong. */
-import type { ClusterPlace } from '../api/lifecycle.js';
+import type { ClusterPlace } from '../api/cluster.js';
 import { memberIn, verdictOf } from '../api/protection.js';
 import type { GuestState, ReplicaStatus, StatusRow } from '../api/status.js';
 import type { MemberStanding, MemberVerdict } from '../guest/verdict.js';

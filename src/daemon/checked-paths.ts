@@ -6,7 +6,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { addedPaths, requireAllowedChange } from '../api/allowed-paths.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
+import type { ClusterPlace } from '../api/cluster.js';
 import { withShape } from '../api/vm-shape.js';
 import type { Shape } from '../guest/shape.js';
 import { readRecord, replaceFile, replaceFileAsync } from '../lib/forced-file.js';

@@ -2,7 +2,7 @@
 import type { QemuGuest } from '../adapters/qemu/qemu.js';
 import type { ReplicatedVm } from '../engine/replicated-vm.js';
 import { inEngine } from '../lib/side-job.js';
-import type { ConsoleGuest } from './console-server.js';
+import type { ConsoleGuest } from './console-session.js';
 
 /** `qemu`: null on a witness, and for a cluster without a VM. */
 export function consoleGuest(vm: ReplicatedVm, qemu: Pick<QemuGuest, 'console'> | null): ConsoleGuest {

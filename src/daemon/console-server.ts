@@ -4,7 +4,6 @@ import { chmodSync, rmSync } from 'node:fs';
 import { createServer } from 'node:net';
 import type { Socket } from 'node:net';
 
-import type { QemuConsole } from '../adapters/qemu/qemu-console.js';
 import { parseConsoleRequest } from '../api/console.js';
 import type { ConsoleReply } from '../api/console.js';
 import { errorReply, formatLine } from '../api/protocol.js';
@@ -14,19 +13,7 @@ import { FalconError } from '../lib/errors.js';
 import { SideJob } from '../lib/side-job.js';
 import type { Warn } from '../lib/side-job.js';
 import { ConsoleSession, InputLedger } from './console-session.js';
-
-/** What the console needs of the replica. */
-export interface ConsoleGuest {
-  /** Of the QEMU that runs here; null: none does. */
-  current(): QemuConsole | null;
-  /** This replica is the primary, and its guest is the VM or is booting to be it. */
-  isVm(): boolean;
-  bootOp(): number;
-  /** See InputBarrier. */
-  barrier(): Promise<boolean>;
-  /** No checkpoint pauses the guest while `work` runs. */
-  betweenPauses<T>(work: () => Promise<T>): Promise<T>;
-}
+import type { ConsoleGuest } from './console-session.js';
 
 export interface ConsoleServer {
   close(): void;

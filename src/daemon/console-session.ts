@@ -13,7 +13,19 @@ import { FalconError } from '../lib/errors.js';
 import { clientMessages, isInput, readClientMessage } from '../lib/rfb.js';
 import type { SideJob } from '../lib/side-job.js';
 import { sleep } from '../lib/time.js';
-import type { ConsoleGuest } from './console-server.js';
+
+/** What the console needs of the replica. */
+export interface ConsoleGuest {
+  /** Of the QEMU that runs here; null: none does. */
+  current(): QemuConsole | null;
+  /** This replica is the primary, and its guest is the VM or is booting to be it. */
+  isVm(): boolean;
+  bootOp(): number;
+  /** See InputBarrier. */
+  barrier(): Promise<boolean>;
+  /** No checkpoint pauses the guest while `work` runs. */
+  betweenPauses<T>(work: () => Promise<T>): Promise<T>;
+}
 
 /** The input of all sessions of a replica. */
 export class InputLedger {

@@ -2,7 +2,7 @@
 import { requireNeeds } from '../adapters/shape-needs.js';
 import type { AdminParams } from '../api/admin-requests.js';
 import { requireAllowedChange } from '../api/allowed-paths.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
+import type { ClusterPlace } from '../api/cluster.js';
 import { needsOf } from '../api/shape-needs.js';
 import { qemuVmOf, shapeOf, withShape } from '../api/vm-shape.js';
 import type { ReplicaEngine } from '../engine/replica.js';

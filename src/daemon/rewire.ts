@@ -1,9 +1,9 @@
 /** Gives a host the taps of the VM's new NICs, between two runs of its replica. */
 import { joinBridges, leaveBridges } from '../adapters/host/bridge.js';
 import { nodeNamed } from '../api/cluster.js';
+import type { ClusterPlace } from '../api/cluster.js';
 import type { ClusterConfig } from '../api/config.js';
 import { runHostScript } from '../api/lifecycle.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
 import { tapsOf } from '../api/taps.js';
 import { cardsOf } from '../api/vm-config.js';
 import { FalconError } from '../lib/errors.js';

@@ -2,9 +2,9 @@
 import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 
+import type { ClusterPlace } from '../api/cluster.js';
 import { describeChanges, qemuVmOf, shapeOf, withShape } from '../api/vm-shape.js';
 import type { ShapeStatus } from '../api/vm-shape.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import { followsOrder, judgeOffer } from '../guest/shape.js';
 import type { Shape, ShapeOffer, ShapeOrder } from '../guest/shape.js';

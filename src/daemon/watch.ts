@@ -9,9 +9,10 @@ import type { AdminParams } from '../api/admin-requests.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import type { EventRecord } from '../api/events.js';
 import { cardsOf } from '../api/vm-config.js';
-import type { EngineGuardOptions, Verdict } from '../engine/vm/guard.js';
 import type { ReplicaEngine } from '../engine/replica.js';
+import type { EngineGuardOptions } from '../engine/types.js';
 import type { Observation } from '../guard/types.js';
+import type { Decided } from '../health/types.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import { inEngine } from '../lib/side-job.js';
@@ -99,7 +100,7 @@ function shortened(text: string): string {
 }
 
 export function eventOf(
-  { decision, because, reason, afterMs }: Verdict,
+  { decision, because, reason, afterMs }: Decided,
   node: string,
   view: number,
 ): EventRecord {

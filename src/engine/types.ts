@@ -8,6 +8,7 @@ import type { BootPolicyOptions } from '../guest/boot-policy.js';
 import type { LoggedEntry } from '../guest/heirs.js';
 import type { ClusterRecord } from '../guest/record.js';
 import type { Shape } from '../guest/shape.js';
+import type { Decided, HealthOptions } from '../health/types.js';
 import type { BackupSetting, ReleaseMode } from '../lib/release-mode.js';
 import type { LedgerOptions } from '../output/types.js';
 import type { Clock } from '../ports/clock.js';
@@ -24,9 +25,7 @@ import type { Membership } from '../wire/membership.js';
 import type { LogTail } from '../wire/view-table.js';
 import type { View } from '../wire/viewstamp.js';
 import type { Activity } from './activity.js';
-import type { EngineGuardOptions, Verdict } from './vm/guard.js';
 import type { LanWatchOptions } from './vm/lan-watch.js';
-import type { ReadinessOptions } from './vm/readiness.js';
 
 export interface EngineOptions {
   /** Its times are those that `safety` has one wait for. In the engine's parts its members follow the membership: read them at each use. */
@@ -71,6 +70,26 @@ export interface EngineOptions {
   /** As the configuration has them; absent: `serve` and `restart`. */
   readonly whenUnprotected?: 'serve' | 'hold' | undefined;
   readonly onPoweroff?: 'stop' | 'restart' | undefined;
+}
+
+export interface EngineGuardOptions extends Omit<HealthOptions, 'discardAfterMs' | 'servedMs'> {
+  /** A service that owes an answer for so long hangs. */
+  readonly silentMs: Milliseconds;
+  /** One that owes it for so long may hang: nobody is made a copy of it until it answers. */
+  readonly muteMs: Milliseconds;
+  /** Entries that have to be forced for so long tell of a slow disk. */
+  readonly logSlowMs: Milliseconds;
+}
+
+export interface ReadinessOptions {
+  readonly pingMs: Milliseconds;
+  readonly hangMs: Milliseconds;
+  /** A QEMU that hangs for so long is ended, if nothing is lost by that. */
+  readonly restartMs: Milliseconds;
+  readonly volumeProbeMs: Milliseconds;
+  readonly volumeHangMs: Milliseconds;
+  readonly linkSilentMs: Milliseconds;
+  readonly probesLan: boolean;
 }
 
 /** Why a primary without a guest boots none, or does not let the one speak that it has. */
@@ -123,7 +142,7 @@ export interface EnginePorts {
   /** Asks the bootstrap to make the connection to a peer anew. */
   readonly reconnect: (peer: NodeId, why: string) => void;
   /** What the guard has decided, for people to read later. */
-  readonly decided: (verdict: Verdict) => void;
+  readonly decided: (verdict: Decided) => void;
   readonly announce: (event: Announcement) => void;
   /** Absent: nobody keeps a journal or metrics. */
   readonly activity?: ((activity: Activity) => void) | undefined;

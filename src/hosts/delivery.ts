@@ -7,16 +7,16 @@ import { pipeline } from 'node:stream';
 import { usedBytes } from '../adapters/host-facts.js';
 import { MediaCheck } from '../adapters/qemu/media.js';
 import { bootDirectory, mediaDirectory, nodePaths } from '../api/cluster.js';
+import type { ClusterPlace } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { formats, includes, rangeText, version } from '../lib/formats.js';
 import { mediaOf } from '../lib/hardware.js';
 import { keepTail } from '../lib/processes.js';
 import type { Reading } from '../lib/step-status.js';
+import type { HostSurvey } from './host-requests.js';
 import { arriving } from './requests.js';
-import type { HostSurvey } from './requests.js';
 import { endOfSsh, SshSession, startSsh } from './ssh.js';
 
 /** Errors: HOST_UNREACHABLE, VERSION_MISMATCH if Falcon there could not read what is made here. */

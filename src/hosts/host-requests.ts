@@ -11,13 +11,36 @@ import { cpuSpecSchema } from '../api/vm-config.js';
 import { shapeSchema } from '../api/vm-shape.js';
 import type { ShapeOrder } from '../api/vm-shape.js';
 import type { Activity } from '../fleet/types.js';
+import type { Bridge } from '../lib/bridge-port.js';
 import type { CpuOffer } from '../lib/cpu-models.js';
 import type { CpuReport } from '../lib/cpu.js';
 import type { Build, DaemonFate, NotedDisks } from './host.js';
 import type { RdmaEndpoint } from './rdma-probe.js';
-import type { HostSurvey } from './requests.js';
 import type { Platform } from './selftest/platform.js';
 import type { Relayed } from './selftest/relay.js';
+
+/** What a new cluster needs to know of a machine. */
+export interface HostSurvey extends Build {
+  readonly kvm: boolean;
+  /** Why KVM is not used although it is there; null: it can run guests, or is not there. */
+  readonly kvmTrouble: string | null;
+  readonly bridges: readonly string[];
+  readonly memoryMiB: number;
+  /** Guests live there. */
+  readonly sharedMemoryMiB: number;
+  /** These four are absent in earlier releases. */
+  readonly networks?: readonly Bridge[];
+  readonly swtpm?: boolean;
+  readonly cpus?: number;
+  /** Free, where clusters are kept, with what those there have taken already. */
+  readonly diskMiB?: number;
+  /** The address at which the session came in; null: it tells none. */
+  readonly address: string | null;
+  /** Of the replicas that live there. */
+  readonly ports: readonly number[];
+  /** Names of the clusters that it has a part of. */
+  readonly clusters: readonly string[];
+}
 
 const none = z.object({});
 const ofCluster = z.object({ cluster: clusterName.describe("The cluster's name.") });

@@ -2,9 +2,9 @@
 import { join } from 'node:path';
 
 import { openPlace } from '../api/cluster.js';
+import type { ClusterPlace } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
 import { clusterName } from '../api/fields.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
 import { parse } from '../api/schema.js';
 import { FalconError } from '../lib/errors.js';
 import { isHere } from './launch.js';

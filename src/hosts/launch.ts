@@ -15,6 +15,7 @@ import type { Lock } from '../adapters/lock.js';
 import { claimCluster, launchLock } from '../api/claim.js';
 import { fetchStatus } from '../api/client.js';
 import { loadCluster, nodeNamed, nodePaths } from '../api/cluster.js';
+import type { ClusterPlace } from '../api/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config.js';
 import { explainingLine, startRecord } from '../api/last-words.js';
 import {
@@ -25,7 +26,7 @@ import {
   stopDaemons,
   usesNamespaces,
 } from '../api/lifecycle.js';
-import type { ClusterPlace, Say } from '../api/lifecycle.js';
+import type { Say } from '../api/lifecycle.js';
 import { tapsOf } from '../api/taps.js';
 import { boundsOf } from '../api/timeouts.js';
 import { bounds } from '../lib/bounds.js';

@@ -4,8 +4,8 @@ import { join } from 'node:path';
 
 import type { CallOptions } from '../api/client.js';
 import { keepLastGood, nodeNamed, openLastGood, openPlace } from '../api/cluster.js';
+import type { ClusterPlace } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
 import type { ReplicaStatus } from '../api/status.js';
 import { boundsOf } from '../api/timeouts.js';
 import { FalconError } from '../lib/errors.js';

@@ -5,8 +5,8 @@
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 
 import { diskPlaces, nodePaths, permitPath } from '../api/cluster.js';
+import type { ClusterPlace } from '../api/cluster.js';
 import type { NodeConfig } from '../api/config.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
 import { bootId } from '../lib/boot-id.js';
 import { FalconError } from '../lib/errors.js';
 import { replaceFile } from '../lib/forced-file.js';

@@ -6,7 +6,7 @@ import { existsSync, lstatSync, readdirSync, realpathSync, rmdirSync, rmSync } f
 import { basename, dirname, join } from 'node:path';
 
 import { bootDirectory, diskPlaces, mediaDirectory } from '../api/cluster.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
+import type { ClusterPlace } from '../api/cluster.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 
 /** What replicas of any release make in their directory. */

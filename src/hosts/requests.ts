@@ -17,23 +17,21 @@ import { hasSwtpm } from '../adapters/qemu/swtpm.js';
 import { adminRequests } from '../api/admin-requests.js';
 import type { AdminInput, AdminMethod } from '../api/admin-requests.js';
 import { diskPlaces, nodeNamed, openLastGood, writeConfig } from '../api/cluster.js';
+import type { ClusterPlace } from '../api/cluster.js';
 import { parseConfig } from '../api/config.js';
 import type { NodeConfig } from '../api/config.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
 import { isRemovedBy } from '../api/membership.js';
 import type { HandlersOf } from '../api/request-table.js';
 import { bootId } from '../lib/boot-id.js';
 import { bounds } from '../lib/bounds.js';
 import { whyNoPort } from '../lib/bridge-port.js';
-import type { Bridge } from '../lib/bridge-port.js';
 import { dependsOnHost } from '../lib/cpu.js';
 import { mebibyte } from '../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { formats, version } from '../lib/formats.js';
 import { makePrivate } from '../lib/private.js';
 import { renameAside } from '../lib/rename-aside.js';
-import type { HostParams, hostRequests } from './host-requests.js';
-import type { Build } from './host.js';
+import type { HostParams, hostRequests, HostSurvey } from './host-requests.js';
 import { clusterHere } from './hosted.js';
 import { LocalHost } from './local-host.js';
 import { activityOf } from './neighbour.js';
@@ -41,29 +39,6 @@ import { Permit } from './permit.js';
 import { defaultSshPort } from './ssh.js';
 import { obey } from './token.js';
 import { hostedClusters } from './unit.js';
-
-/** What a new cluster needs to know of a machine. */
-export interface HostSurvey extends Build {
-  readonly kvm: boolean;
-  /** Why KVM is not used although it is there; null: it can run guests, or is not there. */
-  readonly kvmTrouble: string | null;
-  readonly bridges: readonly string[];
-  readonly memoryMiB: number;
-  /** Guests live there. */
-  readonly sharedMemoryMiB: number;
-  /** These four are absent in earlier releases. */
-  readonly networks?: readonly Bridge[];
-  readonly swtpm?: boolean;
-  readonly cpus?: number;
-  /** Free, where clusters are kept, with what those there have taken already. */
-  readonly diskMiB?: number;
-  /** The address at which the session came in; null: it tells none. */
-  readonly address: string | null;
-  /** Of the replicas that live there. */
-  readonly ports: readonly number[];
-  /** Names of the clusters that it has a part of. */
-  readonly clusters: readonly string[];
-}
 
 /** All but `move-member`, which is an operation, and those of the self-test, which belong to a session. */
 export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' | `selftest-${string}`> = {

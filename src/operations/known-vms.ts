@@ -10,7 +10,7 @@ import { homedir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 
 import { openPlace } from '../api/cluster.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
+import type { ClusterPlace } from '../api/cluster.js';
 import { hostedClusters } from '../hosts/unit.js';
 import { FalconError } from '../lib/errors.js';
 

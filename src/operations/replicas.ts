@@ -1,6 +1,6 @@
 /** Asking all replicas of a cluster at once. */
 import { refuseElsewhere } from '../api/claim.js';
-import type { ClusterPlace } from '../api/lifecycle.js';
+import type { ClusterPlace } from '../api/cluster.js';
 import { isHeard, isServing } from '../api/status.js';
 import type { ReplicaStatus, StatusRow } from '../api/status.js';
 import { boundsOf } from '../api/timeouts.js';

@@ -1,5 +1,5 @@
 /** Which builds of Falcon get on with each other. */
-import type { ClusterPlace } from '../api/lifecycle.js';
+import type { ClusterPlace } from '../api/cluster.js';
 import { isHeard } from '../api/status.js';
 import type { ReplicaStatus } from '../api/status.js';
 import { boundsOf } from '../api/timeouts.js';

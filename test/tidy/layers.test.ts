@@ -176,6 +176,33 @@ for (const [parent, table] of Object.entries(subfolders)) {
   });
 }
 
+/** A path that ends where it has been before; empty: the graph has no cycle. */
+function cycleIn(graph: ReadonlyMap<string, readonly string[]>): string[] {
+  const acyclic = new Set<string>();
+  const visit = (nodes: Iterable<string>, path: readonly string[]): string[] => {
+    for (const node of nodes) {
+      if (acyclic.has(node)) continue;
+      if (path.includes(node)) return [...path.slice(path.indexOf(node)), node];
+      const cycle = visit(graph.get(node) ?? [], [...path, node]);
+      if (cycle.length > 0) return cycle;
+      acyclic.add(node);
+    }
+    return [];
+  };
+  return visit(graph.keys(), []);
+}
+
+void t.test('src has no import cycle, of types either', (t) => {
+  const targetsOf = (path: string): string[] =>
+    importsOf(path).map(({ specifier }) => join(dirname(path), specifier).replace(/\.js$/, '.ts'));
+  const graph = new Map(files.map((path) => [path, targetsOf(path)]));
+  t.same(cycleIn(graph), []);
+  // The first imports only types of the second.
+  const [user, types] = [join(repositoryRoot, 'src/engine/activity.ts'), join(repositoryRoot, vocabulary)];
+  t.ok(cycleIn(graph.set(types, [user])).includes(user), 'a planted cycle is found');
+  t.end();
+});
+
 void t.test('the cores are pure', (t) => {
   for (const path of files.filter((file) => pure.includes(layerOf(file) ?? ''))) {
     const text = withoutComments(readFileSync(path, 'utf8')).replaceAll(/'[^'\n]*'(?!;)|`[^`]*`/g, "''");

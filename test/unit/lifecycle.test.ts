@@ -10,9 +10,9 @@ import t from 'tap';
 
 import { claimCluster, launchLock, refuseElsewhere } from '../../src/api/claim.js';
 import { nodePaths, shmDirectory } from '../../src/api/cluster.js';
+import type { ClusterPlace } from '../../src/api/cluster.js';
 import { parseConfig } from '../../src/api/config.js';
 import { stopCluster, stopDaemons } from '../../src/api/lifecycle.js';
-import type { ClusterPlace } from '../../src/api/lifecycle.js';
 import { commandLine } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';

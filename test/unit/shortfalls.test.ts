@@ -2,7 +2,7 @@
 import t from 'tap';
 
 import { qemuVmOf } from '../../src/api/vm-shape.js';
-import type { HostSurvey } from '../../src/hosts/requests.js';
+import type { HostSurvey } from '../../src/hosts/host-requests.js';
 import { shortfalls } from '../../src/operations/create/shortfalls.js';
 import { threeHosts } from '../support/verdicts.js';
 

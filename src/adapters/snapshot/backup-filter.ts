@@ -7,7 +7,11 @@ import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';
 import type { QmpClient } from '../qemu/qmp.js';
-import type { Range } from './backup-stream.js';
+
+export interface Range {
+  readonly start: number;
+  readonly length: number;
+}
 
 type Monitor = Pick<QmpClient, 'execute'>;
 

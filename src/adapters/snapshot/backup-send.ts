@@ -9,12 +9,12 @@ import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import type { Writable } from 'node:stream';
 
+import type { Range } from './backup-filter.js';
 import { asBackupError } from './disk-backup.js';
 import { clusterBytes } from './backup-filter.js';
 import { BackupSnapshot, mapImage } from './backup-snapshot.js';
 import type { BackupSource, WhileStill } from './backup-snapshot.js';
 import { BackupSender } from './backup-stream.js';
-import type { Range } from './backup-stream.js';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';

@@ -21,8 +21,7 @@ import {
   releaseRange,
   removeFilters,
 } from './backup-filter.js';
-import type { FilteredDisk, GuestDisk } from './backup-filter.js';
-import type { Range } from './backup-stream.js';
+import type { FilteredDisk, GuestDisk, Range } from './backup-filter.js';
 import { BackupTool, serveImage } from './backup-tool.js';
 import { SnapshotFiles } from './snapshot-files.js';
 import { QmpClient } from '../qemu/qmp.js';

@@ -12,6 +12,7 @@ import { z } from 'zod';
 
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
+import type { Range } from './backup-filter.js';
 import type { ImageWriter } from './image-writer.js';
 
 const marker = Buffer.from('\nfalcon-backup-stream 1\n');
@@ -21,11 +22,6 @@ const headerBytes = 16;
 const frameTypes = { begin: 1, data: 2, zeros: 3, end: 4 } as const;
 const chunkBytes = mebibyte;
 const zeros = Buffer.alloc(chunkBytes);
-
-export interface Range {
-  readonly start: number;
-  readonly length: number;
-}
 
 /** Releases before protocol 12 send the first two alone. */
 const headSchema = z.object({

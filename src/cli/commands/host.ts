@@ -4,7 +4,7 @@ import { resolve } from 'node:path';
 import type { Capacity, HostSpec } from '../../fleet/types.js';
 import { cpuHostAt } from '../../hosts/cpu-host.js';
 import { surveyHost } from '../../hosts/delivery.js';
-import type { HostSurvey } from '../../hosts/requests.js';
+import type { HostSurvey } from '../../hosts/host-requests.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { waitUntil } from '../../lib/time.js';

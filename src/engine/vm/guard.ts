@@ -4,7 +4,7 @@ import type { Observation } from '../../guard/types.js';
 import { HealthCore } from '../../health/core.js';
 import { announcedFaults } from '../../health/faults.js';
 import type { Fault } from '../../health/faults.js';
-import type { Cluster, Decided, HealthEffect, HealthEvent, HealthOptions } from '../../health/types.js';
+import type { Cluster, Decided, HealthEffect, HealthEvent } from '../../health/types.js';
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
 import type { PlaneProgress } from '../../ports/data-plane.js';
@@ -18,16 +18,7 @@ import type { Peers } from '../members/peers.js';
 import type { Readiness } from './readiness.js';
 import { successors } from './roster.js';
 import type { Survey } from './roster.js';
-import type { EngineOptions, EnginePorts } from '../types.js';
-
-export interface EngineGuardOptions extends Omit<HealthOptions, 'discardAfterMs' | 'servedMs'> {
-  /** A service that owes an answer for so long hangs. */
-  readonly silentMs: Milliseconds;
-  /** One that owes it for so long may hang: nobody is made a copy of it until it answers. */
-  readonly muteMs: Milliseconds;
-  /** Entries that have to be forced for so long tell of a slow disk. */
-  readonly logSlowMs: Milliseconds;
-}
+import type { EngineGuardOptions, EngineOptions, EnginePorts } from '../types.js';
 
 /** For replicas that nobody watches. */
 export const unguarded: EngineGuardOptions = {
@@ -45,8 +36,6 @@ export const unguarded: EngineGuardOptions = {
 
 /** With one of these a member lets the others stand for election first. */
 const standsLater: readonly GuestCondition[] = ['diverged', 'lagging', 'host-degraded', 'reserved'];
-
-export type Verdict = Decided;
 
 export interface GuardPorts extends Pick<EnginePorts, 'plane' | 'guest' | 'log' | 'decided' | 'fail'> {
   readonly peers: Pick<Peers, 'connected'>;
@@ -278,7 +267,7 @@ export class Guard {
     for (const peer of this.ports.peers.connected) this.ports.plane.sendMail(peer, message);
   }
 
-  private apply(verdict: Verdict, now: Milliseconds): void {
+  private apply(verdict: Decided, now: Milliseconds): void {
     const { decision, because, reason } = verdict;
     const text = `${because.source}: ${because.detail}`;
     const { keeper, boots, log } = this.ports;

@@ -17,18 +17,7 @@ import { CpuShortage } from './cpu-shortage.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import { RepeatedProbe } from './repeated-probe.js';
 import type { Survey } from './roster.js';
-import type { EnginePorts } from '../types.js';
-
-export interface ReadinessOptions {
-  readonly pingMs: Milliseconds;
-  readonly hangMs: Milliseconds;
-  /** A QEMU that hangs for so long is ended, if nothing is lost by that. */
-  readonly restartMs: Milliseconds;
-  readonly volumeProbeMs: Milliseconds;
-  readonly volumeHangMs: Milliseconds;
-  readonly linkSilentMs: Milliseconds;
-  readonly probesLan: boolean;
-}
+import type { EnginePorts, ReadinessOptions } from '../types.js';
 
 /** For replicas that are taken to be ready. */
 export const unprobed: ReadinessOptions = {

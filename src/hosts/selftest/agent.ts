@@ -7,8 +7,9 @@ import { freemem, hostname } from 'node:os';
 import { join } from 'node:path';
 
 import { openPlace } from '../../api/cluster.js';
+import type { ClusterPlace } from '../../api/cluster.js';
 import { findDaemon, stopCluster } from '../../api/lifecycle.js';
-import type { ClusterPlace, Say } from '../../api/lifecycle.js';
+import type { Say } from '../../api/lifecycle.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError, formatError } from '../../lib/errors.js';
 import { signal } from '../../lib/processes.js';

@@ -21,7 +21,7 @@ import type {
   ManifestFile,
 } from '../../api/backup-manifest.js';
 import { mediaDirectory, nodePaths } from '../../api/cluster.js';
-import type { ClusterPlace } from '../../api/lifecycle.js';
+import type { ClusterPlace } from '../../api/cluster.js';
 import { isRecord } from '../../api/schema.js';
 import type { QemuVmConfig } from '../../api/vm-config.js';
 import { bounds } from '../../lib/bounds.js';

@@ -4,7 +4,7 @@
  */
 import { basename, join } from 'node:path';
 
-import type { Range } from '../../adapters/snapshot/backup-stream.js';
+import type { Range } from '../../adapters/snapshot/backup-filter.js';
 import { BackupTool } from '../../adapters/snapshot/backup-tool.js';
 import { hiddenRanges, overlap } from '../../adapters/snapshot/qcow2-chain.js';
 import { withLayers } from '../../adapters/snapshot/qcow2-layer.js';

@@ -3,7 +3,7 @@ import { readdirSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
 import { clusterBytes } from '../../adapters/snapshot/backup-filter.js';
-import type { Range } from '../../adapters/snapshot/backup-stream.js';
+import type { Range } from '../../adapters/snapshot/backup-filter.js';
 import { appendRange, doubtfulRanges, mergeLayers } from '../../adapters/snapshot/qcow2-chain.js';
 import type { DamagedLayer } from '../../adapters/snapshot/qcow2-chain.js';
 import { Qcow2Layer } from '../../adapters/snapshot/qcow2-layer.js';

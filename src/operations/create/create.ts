@@ -23,7 +23,7 @@ import { writeForced } from '../../lib/forced-file.js';
 import { requirePrivate } from '../../lib/private.js';
 import { chooseCpu, fitDomainCpu } from './cpu-choice.js';
 import { findMachines } from './machines.js';
-import type { Surveyed } from './machines.js';
+import type { MachinesSpec, Surveyed } from './machines.js';
 import { shortfalls } from './shortfalls.js';
 import { nameOfVm, unnamed } from '../known-vms.js';
 import type { Output } from '../output.js';
@@ -31,15 +31,9 @@ import type { Output } from '../output.js';
 const localPortBase = 7400;
 const defaultPort = 6379;
 
-export interface ClusterSpec {
+export interface ClusterSpec extends MachinesSpec {
   /** First part of the cluster's name. */
   readonly name: string;
-  /** A machine for each replica, as `HOST[=ADDRESS]`; empty: all replicas run on this one. */
-  readonly machines: readonly string[];
-  /** Further machines, which vote and store the log but run no guest. */
-  readonly witnesses?: readonly string[];
-  /** The machines' bridges, one for each NIC. */
-  readonly bridges: readonly string[];
   /** Without machines: how many replicas, and whether each gets a network namespace. */
   readonly nodes: number;
   readonly namespaces: boolean;

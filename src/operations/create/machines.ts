@@ -4,12 +4,11 @@ import { join } from 'node:path';
 import type { NodeConfig } from '../../api/config.js';
 import { lowerCaseName } from '../../api/fields.js';
 import { surveyHost } from '../../hosts/delivery.js';
-import type { HostSurvey } from '../../hosts/requests.js';
+import type { HostSurvey } from '../../hosts/host-requests.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { parsePort, whyNoPort } from '../../lib/bridge-port.js';
 import { FalconError } from '../../lib/errors.js';
 import { parseDestination } from '../../lib/ssh-destination.js';
-import type { ClusterSpec } from './create.js';
 import type { Output } from '../output.js';
 
 /** A node of the configuration. */
@@ -23,7 +22,14 @@ export interface Machine {
   readonly vm: boolean;
 }
 
-type Wanted = Pick<ClusterSpec, 'machines' | 'witnesses' | 'bridges'>;
+export interface MachinesSpec {
+  /** A machine for each replica, as `HOST[=ADDRESS]`; empty: all replicas run on this one. */
+  readonly machines: readonly string[];
+  /** Further machines, which vote and store the log but run no guest. */
+  readonly witnesses?: readonly string[];
+  /** The machines' bridges, one for each NIC. */
+  readonly bridges: readonly string[];
+}
 
 export interface Found {
   readonly machines: readonly Machine[];
@@ -47,7 +53,7 @@ export interface Surveyed {
 const firstPort = 7400;
 
 /** Those that run a guest come first. Errors: USAGE, HOST_UNREACHABLE, VERSION_MISMATCH. */
-export async function findMachines(wanted: Wanted, output: Output): Promise<Found> {
+export async function findMachines(wanted: MachinesSpec, output: Output): Promise<Found> {
   const { machines: given, witnesses = [], bridges } = wanted;
   if (given.length === 0 && bridges.length > 0) throw new FalconError('USAGE', '--bridge is for --host');
   if (given.length === 0 && witnesses.length > 0) throw new FalconError('USAGE', '--witness needs --host');
@@ -134,7 +140,7 @@ async function survey(host: string): Promise<Surveyed> {
   return { ssh, address, survey: await surveyHost(ssh) };
 }
 
-export function nodeNamesOf({ machines, witnesses = [] }: Wanted): string[] {
+export function nodeNamesOf({ machines, witnesses = [] }: MachinesSpec): string[] {
   return nodeNames([...machines, ...witnesses].map((host) => split(host)[0]));
 }
 

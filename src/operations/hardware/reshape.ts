@@ -3,9 +3,9 @@ import { join } from 'node:path';
 
 import { addedPaths, allowedPathsFile } from '../../api/allowed-paths.js';
 import { writeConfig } from '../../api/cluster.js';
+import type { ClusterPlace } from '../../api/cluster.js';
 import { parseConfig } from '../../api/config.js';
 import type { ClusterConfig } from '../../api/config.js';
-import type { ClusterPlace } from '../../api/lifecycle.js';
 import { memberIn, verdictOf, verdictProtocol } from '../../api/protection.js';
 import type { StatusRow } from '../../api/status.js';
 import { boundsOf } from '../../api/timeouts.js';

@@ -2,10 +2,10 @@
 import { randomBytes } from 'node:crypto';
 
 import { diskPlaces, nodeNamed } from '../../api/cluster.js';
+import type { ClusterPlace } from '../../api/cluster.js';
 import { parseConfig } from '../../api/config.js';
 import type { ClusterConfig } from '../../api/config.js';
 import { pinnedHardware } from '../../api/hardware-config.js';
-import type { ClusterPlace } from '../../api/lifecycle.js';
 import { cardsOf } from '../../api/vm-config.js';
 import type { DiskConfig, QemuVmConfig } from '../../api/vm-config.js';
 import { qemuVmOf } from '../../api/vm-shape.js';

@@ -13,8 +13,8 @@ import {
 import type { DiskImage, Element } from '../../adapters/libvirt/domain-xml.js';
 import { uefiCodeFor } from '../../adapters/qemu/qemu-arguments.js';
 import { diskPlaces, mediaDirectory, nodePaths } from '../../api/cluster.js';
+import type { ClusterPlace } from '../../api/cluster.js';
 import type { NodeConfig } from '../../api/config.js';
-import type { ClusterPlace } from '../../api/lifecycle.js';
 import { cardsOf } from '../../api/vm-config.js';
 import type { QemuVmConfig } from '../../api/vm-config.js';
 import { qemuVmOf } from '../../api/vm-shape.js';

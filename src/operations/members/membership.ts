@@ -3,9 +3,9 @@ import { existsSync } from 'node:fs';
 
 import type { AdminInput } from '../../api/admin-requests.js';
 import { loadConfig, nodePaths, writeConfig } from '../../api/cluster.js';
+import type { ClusterPlace } from '../../api/cluster.js';
 import type { NodeConfig } from '../../api/config.js';
 import { runHostScript, stopDaemons } from '../../api/lifecycle.js';
-import type { ClusterPlace } from '../../api/lifecycle.js';
 import { withMembership } from '../../api/membership.js';
 import type { Membership } from '../../api/membership.js';
 import { isRunning, verdictOf } from '../../api/protection.js';

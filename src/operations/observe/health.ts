@@ -1,8 +1,8 @@
 /** Whether the VM is protected, why not, and what to run. It words the primary's verdict and judges nothing itself. */
 import { refuseElsewhere } from '../../api/claim.js';
+import type { ClusterPlace } from '../../api/cluster.js';
 import { healthStateOf } from '../../api/health.js';
 import type { HealthState } from '../../api/health.js';
-import type { ClusterPlace } from '../../api/lifecycle.js';
 import { verdictOf } from '../../api/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/status.js';
 import { majorityOf } from '../../guest/protection.js';

@@ -2,8 +2,8 @@
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 
+import type { ClusterPlace } from '../../api/cluster.js';
 import type { NodeConfig } from '../../api/config.js';
-import type { ClusterPlace } from '../../api/lifecycle.js';
 import { qemuVmOf } from '../../api/vm-shape.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { Platform } from '../../hosts/selftest/platform.js';
