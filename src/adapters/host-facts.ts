@@ -8,7 +8,6 @@ import {
   lstatSync,
   openSync,
   readdirSync,
-  readFileSync,
   rmSync,
   statfsSync,
   writeSync,
@@ -17,6 +16,7 @@ import { release } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 
 import { version } from '../lib/formats.js';
+import { readTrimmed } from '../lib/optional-file.js';
 import { says } from '../lib/processes.js';
 import { monotonicMs } from '../lib/time.js';
 import { bridgesHere } from './host/bridge.js';
@@ -95,10 +95,10 @@ export function hostFacts(wanted: string, vm: ConfiguredVm | null = null): HostF
     diskFreeBytes: freeBytes(directory),
     diskUsedBytes: usedBytes(wanted),
     forcesMs: measureForces(directory),
-    clockSource: word('/sys/devices/system/clocksource/clocksource0/current_clocksource') ?? 'unknown',
+    clockSource: readTrimmed('/sys/devices/system/clocksource/clocksource0/current_clocksource') ?? 'unknown',
     clockSynchronised: synchronised(),
     clockDriftPpm: clockDrift(),
-    bridgeFiltered: word('/proc/sys/net/bridge/bridge-nf-call-iptables') === '1',
+    bridgeFiltered: readTrimmed('/proc/sys/net/bridge/bridge-nf-call-iptables') === '1',
     forwarding: rules === null ? null : rules.forwarded ? 'accepted' : 'dropped',
     bridgeDrops: rules?.bridged === false,
     rdmaPorts: rdmaPorts(),
@@ -119,22 +119,14 @@ function may(deed: () => unknown): boolean {
   }
 }
 
-function word(path: string): string | null {
-  try {
-    return readFileSync(path, 'utf8').trim();
-  } catch {
-    return null;
-  }
-}
-
 export function numaFacts(): NonNullable<HostFacts['numa']> {
   const folder = '/sys/devices/system/node';
   const nodes = existsSync(folder) ? readdirSync(folder).filter((name) => /^node\d+$/.test(name)).length : 1;
-  return { nodes, balancing: (word('/proc/sys/kernel/numa_balancing') ?? '0') !== '0' };
+  return { nodes, balancing: (readTrimmed('/proc/sys/kernel/numa_balancing') ?? '0') !== '0' };
 }
 
 function memlock(): number | null {
-  const limit = /^Max locked memory\s+(\S+)/m.exec(word('/proc/self/limits') ?? '')?.[1];
+  const limit = /^Max locked memory\s+(\S+)/m.exec(readTrimmed('/proc/self/limits') ?? '')?.[1];
   return limit === undefined || limit === 'unlimited' ? null : Number(limit);
 }
 
@@ -211,7 +203,9 @@ function rdmaPorts(): RdmaPort[] {
   if (!existsSync(devices)) return [];
   return readdirSync(devices).flatMap((device) =>
     readdirSync(join(devices, device, 'ports'))
-      .filter((port) => word(join(devices, device, 'ports', port, 'state'))?.includes('ACTIVE') === true)
+      .filter(
+        (port) => readTrimmed(join(devices, device, 'ports', port, 'state'))?.includes('ACTIVE') === true,
+      )
       .map((port) => ({ device, port: Number(port), gids: gidKinds(join(devices, device, 'ports', port)) })),
   );
 }
@@ -221,5 +215,5 @@ function gidKinds(port: string): string[] {
   const types = join(port, 'gid_attrs/types');
   if (!existsSync(types)) return [];
   // Reading an entry that is not used fails.
-  return [...new Set(readdirSync(types).flatMap((index) => word(join(types, index)) ?? []))];
+  return [...new Set(readdirSync(types).flatMap((index) => readTrimmed(join(types, index)) ?? []))];
 }

@@ -7,21 +7,10 @@ import { whyNoPort } from '../lib/bridge-port.js';
 import { mebibyte } from '../lib/disks.js';
 import type { DiskPlace } from '../lib/disks.js';
 import { FalconError, messageOf } from '../lib/errors.js';
+import type { ShapeNeeds } from '../lib/hardware.js';
 import { bridgesHere } from './host/bridge.js';
 import { beginsEmpty, sizeOf } from './disks/disk-files.js';
 import { whyNotCreated } from './disks/missing-image.js';
-
-export interface ShapeNeeds {
-  /** Where guests have their memory. */
-  readonly sharedDirectory: string;
-  /** Of all the VM's guests on this machine: what they will need, and by how much that exceeds what they have. */
-  readonly memoryMiB: number;
-  readonly moreMemoryMiB: number;
-  /** These are new. */
-  readonly disks: readonly DiskPlace[];
-  readonly bridges: readonly string[];
-  readonly taps: readonly string[];
-}
 
 /** `node`: for messages. Changes nothing. Errors: CHANGE_REFUSED. */
 export function requireNeeds(node: string, needs: ShapeNeeds): void {

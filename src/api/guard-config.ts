@@ -94,7 +94,6 @@ export const guardSchema = z.strictObject({
 });
 
 export type GuardConfig = Parsed<typeof guardSchema>;
-export type ServiceGuardConfig = Parsed<typeof serviceSchema>;
 
 export function checkGuard({ service, notify }: GuardConfig): void {
   if (service.probe === 'command' && service.command === null)

@@ -3,23 +3,14 @@ import { join } from 'node:path';
 
 import { isRecordEntry } from '../guest/record.js';
 import type { Shape, ShapeOrder } from '../guest/shape.js';
-import type { DiskPlace } from '../lib/disks.js';
 import { readRecord } from '../lib/forced-file.js';
+import type { ShapeNeeds } from '../lib/hardware.js';
 import { diskPlaces, nodeNamed, nodePaths, shmDirectory } from './cluster.js';
 import type { ClusterPlace } from './cluster.js';
 import { qemuVmOf, withShape } from './vm-shape.js';
 
-interface Needs {
-  readonly sharedDirectory: string;
-  readonly memoryMiB: number;
-  readonly moreMemoryMiB: number;
-  readonly disks: readonly DiskPlace[];
-  readonly bridges: readonly string[];
-  readonly taps: readonly string[];
-}
-
 /** `running`: the guests hold their present memory. Errors: those of withShape. */
-export function needsOf(place: ClusterPlace, name: string, shape: Shape, running: boolean): Needs {
+export function needsOf(place: ClusterPlace, name: string, shape: Shape, running: boolean): ShapeNeeds {
   const config = withShape(place, shape);
   const [before, after] = [qemuVmOf(place.config), qemuVmOf(config)];
   const node = nodeNamed(config, name);

@@ -7,6 +7,7 @@ import type { Vcpu } from '../lib/cpu.js';
 import type { DiskContent } from '../lib/disks.js';
 import type { Formats } from '../lib/formats.js';
 import type { ReleaseMode } from '../lib/release-mode.js';
+import type { OutputApplication } from '../wire/output-check.js';
 import type { BackupsStatus } from './backups.js';
 import type { ShapeStatus } from './vm-shape.js';
 
@@ -250,23 +251,6 @@ export interface LinkStatus {
   readonly rdma: RdmaStatus | null;
 }
 
-/** What one application (a port of the guest) has said, and this replica's verdicts on it. */
-export interface OutputStatus {
-  readonly port: number;
-  readonly flowsEnded: number;
-  readonly flowsCut: number;
-  readonly bytes: number;
-  readonly datagrams: number;
-  readonly datagramBytes: number;
-  readonly agreed: number;
-  readonly late: number;
-  readonly diverged: number;
-  readonly skipped: number;
-  readonly unchecked: number;
-  /** Over all ended connections: equal on replicas whose guests said the same, unless all backups were passive meanwhile. */
-  readonly summary: string;
-}
-
 /** One place where a guest said something else than the primary's. */
 export interface DivergenceStatus {
   readonly view: number;
@@ -294,7 +278,7 @@ export interface DivergenceReport {
   readonly node: string;
   readonly role: ReplicaStatus['role'];
   readonly checks: number;
-  readonly applications: readonly OutputStatus[];
+  readonly applications: readonly OutputApplication[];
   /** On a primary: verdicts that the others have reported. */
   readonly members: readonly {
     readonly node: string;
@@ -450,7 +434,7 @@ export interface ReplicaStatus {
   readonly release: ReleaseStatus;
   /** Of a primary with a VM and backups for it, from protocol 11. */
   readonly backups?: BackupsStatus;
-  readonly outputs: readonly OutputStatus[];
+  readonly outputs: readonly OutputApplication[];
   /** Members that say something else again and again, and wait for their next copy: it stops the VM for a moment. */
   readonly healsWaiting: readonly { readonly node: string; readonly inMs: number; readonly why: string }[];
   readonly counters: Readonly<Record<string, number>>;

@@ -1,14 +1,7 @@
 /** The output of `falcon status --verbose`. */
 import type { ClusterPlace } from '../api/cluster.js';
 import type { ClusterConfig } from '../api/config.js';
-import type {
-  OutputStatus,
-  PeerStatus,
-  RdmaStatus,
-  ReplicaStatus,
-  StatusRow,
-  SyncRecord,
-} from '../api/status.js';
+import type { PeerStatus, RdmaStatus, ReplicaStatus, StatusRow, SyncRecord } from '../api/status.js';
 import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
 import { falconCommand } from '../lib/shell.js';
@@ -17,6 +10,7 @@ import { reachLines } from '../operations/lifecycle/reach.js';
 import { answered, endLines, primaryOf } from '../operations/replicas.js';
 import { serves } from '../operations/observe/survival.js';
 import { bootWaitLines, diskProgressText } from '../operations/observe/wait-reasons.js';
+import type { OutputApplication } from '../wire/output-check.js';
 import { backupsLines } from './backups-printer.js';
 import { aligned } from './columns.js';
 import { verifyLine } from './verify-printer.js';
@@ -294,7 +288,7 @@ export function waitingHeals({ healsWaiting }: ReplicaStatus): string[] {
   );
 }
 
-export function outputTable(replicas: readonly (readonly OutputStatus[])[]): string[] {
+export function outputTable(replicas: readonly (readonly OutputApplication[])[]): string[] {
   const ports = [...new Set(replicas.flat().map(({ port }) => port))].sort((a, b) => a - b);
   if (ports.length === 0) return [];
   const rows = ports.map((port) => {

@@ -121,7 +121,6 @@ export function onViewState(s: State, from: NodeId, message: MessageOf<'view-sta
   resetReplication(peer);
   peer.stage = 'known';
   peer.tail = message.tail;
-  peer.tailAt = s.now;
   peer.retryAt = s.now + s.options.retryMs;
 }
 

@@ -174,7 +174,6 @@ export function onVoteReply(s: State, from: NodeId, reply: MessageOf<'vote-reply
     candidacy.refused.delete(from);
     candidacy.granted.add(from);
     peer.tail = reply.tail;
-    peer.tailAt = s.now;
     winIfElected(s, candidacy);
     return;
   }

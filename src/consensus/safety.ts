@@ -8,6 +8,7 @@
  * either says so); `adopt` is proposed when all members have said that they do. `keep` gives the change up, whoever has come how far.
  * So once an `adopt` that asks for disks is committed, every member has on its disk what it has acknowledged.
  */
+import { areCounts } from '../wire/disk-history.js';
 import type { CoreOptions, Milliseconds } from './types.js';
 
 export interface Timing {
@@ -143,7 +144,7 @@ export function encodeSafetyEntry(entry: SafetyEntry): number[] {
 
 /** null: it is none. `durability`: what is in force here, for an entry that says nothing of it. */
 export function decodeSafetyEntry(value: unknown, durability: Durability): SafetyEntry | null {
-  if (!isNumbers(value)) return null;
+  if (!areCounts(value)) return null;
   const [code = -1, count = 0, ...rest] = value;
   const step = steps[code];
   if (step === undefined || count === 0) return null;
@@ -167,7 +168,7 @@ export function encodeSafetyState({ count, inForce, next, version }: SafetyState
 
 /** null: it is none. `durability`: what is in force here, for a state that says nothing of it. */
 export function decodeSafetyState(value: unknown, durability: Durability): SafetyState | null {
-  if (!isNumbers(value)) return null;
+  if (!areCounts(value)) return null;
   const [count = 0, ...rest] = value;
   const sets = Math.floor(rest.length / timingKeys.length);
   const [version = 0, ...kinds] = rest.slice(sets * timingKeys.length);
@@ -203,8 +204,4 @@ function safetyFrom(numbers: readonly number[], durability: Durability): Safety 
     electionTimeoutMaxMs = 0,
   ] = numbers;
   return { heartbeatMs, leaseMs, driftMarginMs, electionTimeoutMinMs, electionTimeoutMaxMs, durability };
-}
-
-function isNumbers(value: unknown): value is number[] {
-  return Array.isArray(value) && value.every((one) => Number.isSafeInteger(one) && (one as number) >= 0);
 }

@@ -37,7 +37,6 @@ export interface Peer {
   /** At the primary. unknown: asks for its log; known: log known, not fed yet; fed: `follow` repeated until it answers; apart: cannot be fed. */
   stage: 'unknown' | 'known' | 'fed' | 'following' | 'apart';
   tail: LogTail | null;
-  tailAt: Milliseconds;
   agreeOp: Op;
   /** Fed over this connection, and cannot be again. */
   feedLost: boolean;
@@ -268,7 +267,6 @@ function newPeer(): Peer {
     guestUntold: false,
     stage: 'unknown',
     tail: null,
-    tailAt: 0,
     agreeOp: 0,
     base: null,
     feedLost: false,

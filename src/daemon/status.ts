@@ -29,6 +29,7 @@ import type { ReplicaEngine } from '../engine/replica.js';
 import type { Takeover } from '../engine/members/takeover-clock.js';
 import type { GuestState } from '../guest/state.js';
 import type { Vcpu } from '../lib/cpu.js';
+import { tenths } from '../lib/units.js';
 import type { DataPlane } from '../ports/data-plane.js';
 import type { DiskNote, DiskNotes } from '../ports/disk-notes.js';
 import type { GuestRunner } from '../ports/guest.js';
@@ -292,18 +293,17 @@ export function verifyResult(
   name: (index: number) => string,
 ): VerifyResult {
   const { peer, reason, ok, why, view, op, findings } = record;
-  const ms = (value: number): number => Math.round(value * 10) / 10;
   return {
     ...{ source, target: name(peer), reason, ok, why, view, op },
-    durationMs: ms(record.durationMs),
-    pauseMs: ms(record.pauseMs),
+    durationMs: tenths(record.durationMs),
+    pauseMs: tenths(record.pauseMs),
     findings:
       findings === null
         ? null
         : {
             ...findings,
             equal: findings.pages - findings.differing,
-            targetPauseMs: ms(findings.targetPauseMs),
+            targetPauseMs: tenths(findings.targetPauseMs),
           },
   };
 }
@@ -320,24 +320,23 @@ export function syncRecord(record: TransferRecord, name: (index: number) => stri
     stateBytes,
     pauseParts: parts,
   } = record;
-  const ms = (value: number): number => Math.round(value * 10) / 10;
   return {
     ...{ target: name(record.peer), at: wallTime(record.startedAt, clockMs()) },
     ...{ reason, ok, why, op, based, rounds, pages, equal, sent },
     ...{ partial, found, bytes, overheadBytes, finalPages, finalSent, stateBytes },
-    digestMs: ms(record.digestNs / 1e6),
-    waitMs: ms(record.waitNs / 1e6),
-    refineMs: ms(record.refineNs / 1e6),
-    moveMs: ms(record.moveNs / 1e6),
-    durationMs: ms(record.durationMs),
-    pauseMs: ms(record.pauseMs),
+    digestMs: tenths(record.digestNs / 1e6),
+    waitMs: tenths(record.waitNs / 1e6),
+    refineMs: tenths(record.refineNs / 1e6),
+    moveMs: tenths(record.moveNs / 1e6),
+    durationMs: tenths(record.durationMs),
+    pauseMs: tenths(record.pauseMs),
     pauseParts: {
-      stopMs: ms(parts.stopMs),
-      collectMs: ms(parts.collectMs),
-      roundMs: ms(parts.roundMs),
-      saveMs: ms(parts.saveMs),
-      sendMs: ms(parts.sendMs),
-      resumeMs: ms(parts.resumeMs),
+      stopMs: tenths(parts.stopMs),
+      collectMs: tenths(parts.collectMs),
+      roundMs: tenths(parts.roundMs),
+      saveMs: tenths(parts.saveMs),
+      sendMs: tenths(parts.sendMs),
+      resumeMs: tenths(parts.resumeMs),
     },
   };
 }
@@ -446,13 +445,12 @@ export function divergenceReport(sources: StatusSources): DivergenceReport {
 
 function takeoverStatus(takeover: Takeover, now: number): TakeoverStatus {
   const { view, detectMs, electMs, catchUpMs, gateMs } = takeover;
-  const rounded = (ms: number): number => Math.round(ms * 10) / 10;
   return {
     view,
     at: wallTime(takeover.openedAt, now),
-    detectMs: rounded(detectMs),
-    electMs: rounded(electMs),
-    catchUpMs: rounded(catchUpMs),
-    gateMs: rounded(gateMs),
+    detectMs: tenths(detectMs),
+    electMs: tenths(electMs),
+    catchUpMs: tenths(catchUpMs),
+    gateMs: tenths(gateMs),
   };
 }

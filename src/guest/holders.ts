@@ -8,17 +8,11 @@
  */
 import type { NodeId } from '../consensus/types.js';
 import { entryKinds } from '../ports/data-plane.js';
-import type { EntryKind } from '../ports/data-plane.js';
 import type { GuestReport } from '../wire/engine-mail.js';
 import { firstVerification, sessionsPerView } from '../wire/transfer-messages.js';
 import type { Op } from '../wire/viewstamp.js';
 import { bootModes } from './boot-policy.js';
-
-interface ControlEntry {
-  readonly kind: EntryKind;
-  readonly op: Op;
-  readonly payload: Uint8Array;
-}
+import type { LoggedEntry } from './heirs.js';
 
 /** A vm-sync names its session and its target (native/plane/transfer/transfer.h: VmSyncPayload). */
 const vmSyncBytes = 16;
@@ -56,7 +50,7 @@ export class Holders {
   }
 
   /** An entry has come through the log. `proposer`: who led its view; null: not known. */
-  told({ kind, op, payload }: ControlEntry, proposer: NodeId | null): void {
+  told({ kind, op, payload }: LoggedEntry, proposer: NodeId | null): void {
     this.toldOp = op;
     if (kind === entryKinds.vmBoot) {
       const alone = payload[0] === bootModes.clone ? proposer : null;

@@ -6,6 +6,7 @@
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { areCounts } from '../wire/disk-history.js';
+import { fieldsOf } from '../wire/unpacked.js';
 import type { View } from '../wire/viewstamp.js';
 import { isBackupRun, isScheduleOrder, later } from './schedule.js';
 import type { BackupRun, ScheduleOrder } from './schedule.js';
@@ -122,8 +123,4 @@ function isHost(value: unknown): boolean {
 function isDiskSize(value: unknown): boolean {
   const { name, sizeMiB } = fieldsOf<DiskSize>(value);
   return typeof name === 'string' && areCounts([sizeMiB]);
-}
-
-function fieldsOf<T>(value: unknown): Partial<Record<keyof T, unknown>> {
-  return typeof value === 'object' && value !== null ? value : {};
 }

@@ -39,3 +39,12 @@ export function whyNoPort(bridges: readonly Pick<Bridge, 'name' | 'kind'>[], por
     ? `cannot tag VLAN ${vlan}: ${bridge} is not VLAN-aware`
     : null;
 }
+
+export interface JoinedTap {
+  readonly tap: string;
+  /** With its VLAN, if it has one. */
+  readonly bridge: string;
+  readonly mtu: number;
+  /** Whether the bridge learns from the guest where the VM is; no: every host's guest is to hear what is sent to it. */
+  readonly learning: boolean;
+}

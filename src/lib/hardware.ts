@@ -1,5 +1,6 @@
 /** The virtual hardware of a VM beyond its vCPUs and memory, and the PCI slot of each device. */
 import { bounds } from './bounds.js';
+import type { DiskPlace } from './disks.js';
 
 export const chipsets = ['i440fx', 'q35'] as const;
 export const displays = ['none', 'vga'] as const;
@@ -111,4 +112,16 @@ export function mediaOf({
     domain?.definition ?? null,
   ];
   return [...new Set(digests.filter((digest) => digest !== null))];
+}
+
+export interface ShapeNeeds {
+  /** Where guests have their memory. */
+  readonly sharedDirectory: string;
+  /** Of all the VM's guests on this machine: what they will need, and by how much that exceeds what they have. */
+  readonly memoryMiB: number;
+  readonly moreMemoryMiB: number;
+  /** These are new. */
+  readonly disks: readonly DiskPlace[];
+  readonly bridges: readonly string[];
+  readonly taps: readonly string[];
 }

@@ -11,6 +11,7 @@ import type { Readable } from 'node:stream';
 
 import { bounds } from './bounds.js';
 import { errnoOf } from './errors.js';
+import { orNull, readTrimmed } from './optional-file.js';
 
 /** The arguments of a live process; null if there is none, or only its remains. */
 export function commandLine(pid: number): string[] | null {
@@ -70,11 +71,7 @@ export function hasOpen(pid: number, path: string): boolean {
       return false;
     }
   };
-  try {
-    return readdirSync(`/proc/${pid}/fd`).some(isIt);
-  } catch {
-    return false;
-  }
+  return orNull(() => readdirSync(`/proc/${pid}/fd`).some(isIt)) ?? false;
 }
 
 /** Sends a signal; false if the process is gone. */
@@ -90,12 +87,8 @@ export function signal(pid: number, name: NodeJS.Signals): boolean {
 
 /** The pid in a file, or null if the file is missing or holds no pid. */
 export function readPidFile(path: string): number | null {
-  try {
-    const text = readFileSync(path, 'utf8').trim();
-    return /^[1-9][0-9]{0,9}$/.test(text) ? Number(text) : null;
-  } catch {
-    return null;
-  }
+  const text = readTrimmed(path) ?? '';
+  return /^[1-9][0-9]{0,9}$/.test(text) ? Number(text) : null;
 }
 
 /** What a program prints; null: it cannot be asked. */

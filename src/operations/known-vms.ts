@@ -5,7 +5,7 @@
  * its directory holds that cluster, and a registry that cannot be written costs nothing but the names.
  */
 import { createHash } from 'node:crypto';
-import { existsSync, mkdirSync, readdirSync, readFileSync, readlinkSync, rmSync, symlinkSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, readlinkSync, rmSync, symlinkSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 
@@ -13,6 +13,7 @@ import { openPlace } from '../api/cluster.js';
 import type { ClusterPlace } from '../api/cluster.js';
 import { hostedClusters } from '../hosts/unit.js';
 import { FalconError } from '../lib/errors.js';
+import { namesIn } from '../lib/optional-file.js';
 
 export interface KnownVm {
   readonly cluster: string;
@@ -116,13 +117,5 @@ function configText(directory: string): string {
     return readFileSync(join(directory, 'falcon.json'), 'utf8');
   } catch {
     return '';
-  }
-}
-
-function namesIn(directory: string): string[] {
-  try {
-    return readdirSync(directory);
-  } catch {
-    return [];
   }
 }

@@ -5,6 +5,7 @@
  */
 import type { NodeId } from '../consensus/types.js';
 import type { DiskPlace } from '../lib/disks.js';
+import type { OutputApplication } from '../wire/output-check.js';
 import type { LogBase, LogTail } from '../wire/view-table.js';
 import type { SessionId } from '../wire/transfer-messages.js';
 import type { VerifyReport } from '../wire/verify-report.js';
@@ -142,26 +143,6 @@ export interface DataPlane extends StreamCommands {
   counters(): Record<string, number>;
   /** What the guest's applications have said, and how comparing it went. */
   outputs(): readonly OutputApplication[];
-}
-
-/** One application's output: a port of the guest (0: all that have no row of their own). */
-export interface OutputApplication {
-  readonly port: number;
-  /** Connections whose output ended, and those that a reset cut short. */
-  readonly flowsEnded: number;
-  readonly flowsCut: number;
-  readonly bytes: number;
-  readonly datagrams: number;
-  readonly datagramBytes: number;
-  /** Verdicts of this replica. A check that was late may agree or diverge afterwards. */
-  readonly agreed: number;
-  readonly late: number;
-  readonly diverged: number;
-  readonly skipped: number;
-  /** Connections that were forgotten before their end was checked. */
-  readonly unchecked: number;
-  /** Over all ended connections, in any order: equal on replicas whose guests said the same. */
-  readonly summary: string;
 }
 
 /** One round of comparing and moving; durations in ns. */

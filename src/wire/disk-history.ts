@@ -1,4 +1,5 @@
 /** The history of a member's disks (src/guest/generations.ts), as checkpoints carry it and a clean stop stores it. */
+import { isCount } from './unpacked.js';
 
 export type Branch = readonly [id: number, first: number, last: number];
 /** Neighbouring extents of 1 MiB, numbered through all disks. */
@@ -26,5 +27,5 @@ export function areTriples(value: unknown): value is readonly Branch[] {
 }
 
 export function areCounts(value: unknown): value is readonly number[] {
-  return Array.isArray(value) && value.every((one) => Number.isSafeInteger(one) && (one as number) >= 0);
+  return Array.isArray(value) && value.every(isCount);
 }

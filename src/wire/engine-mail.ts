@@ -2,10 +2,11 @@
  * What the engines of two replicas tell each other beside consensus: how their guests are. Mail carries one
  * tag byte (consensus or engine) and a msgpackr record.
  */
-import { pack, unpack } from 'msgpackr';
+import { pack } from 'msgpackr';
 
 import { diskContents } from '../lib/disks.js';
 import type { DiskContent } from '../lib/disks.js';
+import { isCount, unpacked } from './unpacked.js';
 
 export const mailTags = {
   consensus: 1,
@@ -222,18 +223,14 @@ export function encodeGuestReport(report: GuestReport, protocol: number = readin
 /** null: malformed. */
 export function decodeGuestReport(bytes: Uint8Array): GuestReport | null {
   if (bytes.length < 2 || bytes.length > reportBytesMax || bytes[0] !== mailTags.engine) return null;
-  let value: unknown;
-  try {
-    value = unpack(bytes.subarray(1));
-  } catch {
-    return null;
-  }
+  const value = unpacked(bytes.subarray(1));
   if (!Array.isArray(value)) return null;
   const report = decodeBase(value);
   if (report === null || value.length === baseFields) return report;
   const [index, mask, recovering, servedOp] = value.slice(baseFields) as unknown[];
-  const phase = isOp(index) ? guestPhases[index] : undefined;
-  if (phase === undefined || !isOp(mask) || typeof recovering !== 'boolean' || !isOp(servedOp)) return null;
+  const phase = isCount(index) ? guestPhases[index] : undefined;
+  if (phase === undefined || !isCount(mask) || typeof recovering !== 'boolean' || !isCount(servedOp))
+    return null;
   const extended = { ...report, phase, conditions: namesOf(mask, guestConditions), recovering, servedOp };
   const rest = value.slice(baseFields + verdictFields);
   return rest.length === 0 ? extended : withHost(extended, rest);
@@ -243,8 +240,8 @@ function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport 
   const [faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind, lanProven] = fields;
   // Earlier releases of the protocol end before these.
   const [turn, fsyncMs] = fields.slice(8);
-  if (!isOp(faults) || !isOp(wantsStretch) || !isOp(electedView)) return null;
-  if (![reaches, missesBeacons].every((mask) => mask === -1 || isOp(mask))) return null;
+  if (!isCount(faults) || !isCount(wantsStretch) || !isCount(electedView)) return null;
+  if (![reaches, missesBeacons].every((mask) => mask === -1 || isCount(mask))) return null;
   if (typeof choseActive !== 'boolean' || typeof behind !== 'boolean' || typeof lanProven !== 'boolean')
     return null;
   return {
@@ -252,13 +249,13 @@ function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport 
     lanProven,
     resyncTurn: resyncTurns.find((_one, index) => index === turn) ?? 'none',
     faults: namesOf(faults, memberFaults),
-    reaches: isOp(reaches) ? reaches : null,
-    missesBeacons: isOp(missesBeacons) ? missesBeacons : null,
+    reaches: isCount(reaches) ? reaches : null,
+    missesBeacons: isCount(missesBeacons) ? missesBeacons : null,
     wantsStretch,
     electedView,
     choseActive,
     behind,
-    fsyncMs: isOp(fsyncMs) ? fsyncMs : 0,
+    fsyncMs: isCount(fsyncMs) ? fsyncMs : 0,
   };
 }
 
@@ -274,9 +271,11 @@ function decodeBase(fields: readonly unknown[]): GuestReport | null {
   const [bootOp, ready, admittedBootOp, syncOp, filling, asOf, behind, inSync, heard, ...more] = fields;
   const [view, servedView, server, content, levelAt, chosen, count, stuck] = more;
   if (![ready, filling, behind, chosen, stuck].every((flag) => typeof flag === 'boolean')) return null;
-  if (!isOp(bootOp) || !isOp(admittedBootOp) || !isOp(syncOp) || !isOp(asOf) || !isOp(heard)) return null;
-  if (!isOp(view) || !isOp(servedView) || !isOp(server) || !isOp(content) || !isOp(levelAt)) return null;
-  if (!isOp(count)) return null;
+  if (!isCount(bootOp) || !isCount(admittedBootOp) || !isCount(syncOp) || !isCount(asOf) || !isCount(heard))
+    return null;
+  if (!isCount(view) || !isCount(servedView) || !isCount(server) || !isCount(content) || !isCount(levelAt))
+    return null;
+  if (!isCount(count)) return null;
   const disks = diskContents[content];
   if (disks === undefined) return null;
   if (!Number.isInteger(inSync) || (inSync as number) < -1 || (inSync as number) >= 2 ** 32) return null;
@@ -305,10 +304,6 @@ function decodeBase(fields: readonly unknown[]): GuestReport | null {
     behind: false,
     ...noHostReport,
   };
-}
-
-function isOp(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0;
 }
 
 /** Apart from the counters that grow with traffic. */

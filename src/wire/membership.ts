@@ -4,6 +4,7 @@
  */
 import { bounds } from '../lib/bounds.js';
 import { areCounts } from './disk-history.js';
+import { fieldsOf } from './unpacked.js';
 
 /** The first version of the protocol whose members can change the membership. */
 export const membershipProtocol = 11;
@@ -69,8 +70,4 @@ function isMember(value: unknown): value is Member {
     typeof host === 'object' &&
     host !== null
   );
-}
-
-function fieldsOf<T>(value: unknown): Partial<Record<keyof T, unknown>> {
-  return typeof value === 'object' && value !== null ? value : {};
 }

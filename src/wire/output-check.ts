@@ -128,3 +128,23 @@ function addressText(bytes: Uint8Array): string {
   );
   return `[${groups.join(':')}]`;
 }
+
+/** One application's output: a port of the guest (0: all that have no row of their own). Status reports it as it is. */
+export interface OutputApplication {
+  readonly port: number;
+  /** Connections whose output ended, and those that a reset cut short. */
+  readonly flowsEnded: number;
+  readonly flowsCut: number;
+  readonly bytes: number;
+  readonly datagrams: number;
+  readonly datagramBytes: number;
+  /** Verdicts of this replica. A check that was late may agree or diverge afterwards. */
+  readonly agreed: number;
+  readonly late: number;
+  readonly diverged: number;
+  readonly skipped: number;
+  /** Connections that were forgotten before their end was checked. */
+  readonly unchecked: number;
+  /** Over all ended connections, in any order: equal on replicas whose guests said the same, unless all backups were passive meanwhile. */
+  readonly summary: string;
+}

@@ -1,8 +1,9 @@
 /** What replicas tell each other about outputs: a replica its verdicts on one check, and the primary that it has them. */
-import { pack, unpack } from 'msgpackr';
+import { pack } from 'msgpackr';
 
 import { mailTags } from './engine-mail.js';
 import { maxCheckItems, maxTailBytes } from './output-check.js';
+import { isCount, unpacked } from './unpacked.js';
 
 /** Where a guest said something else. */
 export interface DivergedItem {
@@ -53,12 +54,7 @@ export function encodeOutputMail(mail: OutputMail): Uint8Array {
 /** null: malformed. */
 export function decodeOutputMail(bytes: Uint8Array): OutputMail | null {
   if (bytes.length < 2 || bytes.length > 16 * 1024 || bytes[0] !== mailTags.output) return null;
-  let value: unknown;
-  try {
-    value = unpack(bytes.subarray(1));
-  } catch {
-    return null;
-  }
+  const value = unpacked(bytes.subarray(1));
   if (!Array.isArray(value)) return null;
   const [op, version, verdicts, diverged] = value as unknown[];
   if (!isCount(op) || !isCount(version)) return null;
@@ -78,8 +74,4 @@ function divergedItem(value: unknown): DivergedItem | null {
   if (typeof hash !== 'string' || !/^[0-9a-f]{64}$/.test(hash)) return null;
   if (!(tail instanceof Uint8Array) || tail.length > maxTailBytes) return null;
   return { index, position, agreed, cause, hash, tail };
-}
-
-function isCount(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0;
 }

@@ -2,11 +2,12 @@
  * What source and target of a state transfer say to each other beside the pages: msgpack, checked strictly on
  * the way in. Every message may be lost or repeated; a session's number makes late ones harmless.
  */
-import { pack, unpack } from 'msgpackr';
+import { pack } from 'msgpackr';
 
 import { assert } from '../lib/assert.js';
 import { areTriples } from './disk-history.js';
 import type { Branch } from './disk-history.js';
+import { isCount, unpacked } from './unpacked.js';
 import type { Op, View } from './viewstamp.js';
 
 /** Longest message, in bytes: two grants and the words around them. */
@@ -125,12 +126,7 @@ export function encodeTransfer(message: TransferMessage): Uint8Array {
 /** null: malformed. */
 export function decodeTransfer(bytes: Uint8Array): TransferMessage | null {
   if (bytes.length === 0 || bytes.length > maxTransferMessageBytes) return null;
-  let value: unknown;
-  try {
-    value = unpack(bytes);
-  } catch {
-    return null;
-  }
+  const value = unpacked(bytes);
   if (!Array.isArray(value)) return null;
   const [index, session, ...rest] = value as unknown[];
   const type = types[index as number];
@@ -201,10 +197,6 @@ function withOptional(offer: Offer, fields: readonly unknown[]): Offer | null {
   return typeof passive === 'boolean' && areTriples(epochs)
     ? { ...disks, stream: { passive, epochs } }
     : null;
-}
-
-function isCount(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0;
 }
 
 function isText(value: unknown): value is string {

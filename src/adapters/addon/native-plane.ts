@@ -1,5 +1,6 @@
 /** The data plane port over the addon: units and names change here, nothing else. */
 import type { NodeId } from '../../consensus/types.js';
+import type { OutputApplication } from '../../wire/output-check.js';
 import { noBase } from '../../wire/view-table.js';
 import type { LogBase } from '../../wire/view-table.js';
 import { assert } from '../../lib/assert.js';
@@ -8,7 +9,6 @@ import type {
   DataPlane,
   EntryKind,
   GuestMode,
-  OutputApplication,
   PlaneEvent,
   PlaneProgress,
   Relied,

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { FalconError, messageOf, remoteError } from '../../lib/errors.js';
 import type { Latencies } from '../../lib/latencies.js';
 import { repositoryRoot } from '../../lib/root.js';
-import type { OutputApplication } from '../../ports/data-plane.js';
+import type { OutputApplication } from '../../wire/output-check.js';
 
 export interface NativeEvent {
   readonly type: string;

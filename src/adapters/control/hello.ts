@@ -6,7 +6,7 @@
  */
 import { isIPv4 } from 'node:net';
 
-import { pack, unpack } from 'msgpackr';
+import { pack } from 'msgpackr';
 
 import { isShapeOffer } from '../../guest/shape.js';
 import type { ShapeOffer } from '../../guest/shape.js';
@@ -17,6 +17,7 @@ import { common, formats } from '../../lib/formats.js';
 import type { Range } from '../../lib/formats.js';
 import { isMembership } from '../../wire/membership.js';
 import type { Membership } from '../../wire/membership.js';
+import { isCount, unpacked } from '../../wire/unpacked.js';
 
 export const nonceBytes = 16;
 export const connectionBytes = 8;
@@ -171,12 +172,8 @@ function parseAbout(body: Uint8Array): About | null {
 }
 
 function listOf(body: Uint8Array): unknown[] | null {
-  try {
-    const value: unknown = unpack(body);
-    return Array.isArray(value) ? value : null;
-  } catch {
-    return null;
-  }
+  const value = unpacked(body);
+  return Array.isArray(value) ? value : null;
 }
 
 function isListOf<T>(value: unknown, check: (one: unknown) => one is T): value is T[];
@@ -195,10 +192,6 @@ function isPlace(value: unknown): value is [incarnation: number, address: string
   return (
     isCount(incarnation) && typeof address === 'string' && isIPv4(address) && isCount(port) && port < 65536
   );
-}
-
-function isCount(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0;
 }
 
 function isBytes(value: unknown, least: number, most: number): value is Uint8Array {

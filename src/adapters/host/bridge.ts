@@ -3,18 +3,9 @@ import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 
 import { parsePort, whyNoPort } from '../../lib/bridge-port.js';
-import type { Bridge } from '../../lib/bridge-port.js';
+import type { Bridge, JoinedTap } from '../../lib/bridge-port.js';
 import { errnoOf, FalconError } from '../../lib/errors.js';
 import { says } from '../../lib/processes.js';
-
-export interface JoinedTap {
-  readonly tap: string;
-  /** With its VLAN, if it has one. */
-  readonly bridge: string;
-  readonly mtu: number;
-  /** Whether the bridge learns from the guest where the VM is; no: every host's guest is to hear what is sent to it. */
-  readonly learning: boolean;
-}
 
 interface Link {
   readonly ifname: string;

@@ -2,8 +2,10 @@
  * The devices that a replica depends on, by the names that the kernel logs. sysfs leads from a volume or a bridge down to disks and NICs, and
  * the path of each of those names its controller and the PCIe ports above it.
  */
-import { existsSync, readdirSync, readFileSync, realpathSync, statfsSync, statSync } from 'node:fs';
+import { existsSync, realpathSync, statfsSync, statSync } from 'node:fs';
 import { basename, dirname, join, relative } from 'node:path';
+
+import { namesIn, orNull, readTrimmed } from '../../lib/optional-file.js';
 
 export interface UsedDevices {
   /** Block devices, as MAJOR:MINOR. One that sysfs does not list (btrfs, ZFS) stands for every fixed disk. */
@@ -34,7 +36,7 @@ export function deviceNumber(device: bigint): string {
 export function deviceNames({ volumes, interfaces, rdma }: UsedDevices, sysfs = '/sys'): Set<string> {
   const found = new Set<string>();
   const visit = (link: string): void => {
-    const path = unlessGone(() => realpathSync(link));
+    const path = orNull(() => realpathSync(link));
     if (path === null || found.has(path)) return;
     found.add(path);
     lowerDevices(path, sysfs).forEach(visit);
@@ -61,21 +63,11 @@ function lowerDevices(path: string, sysfs: string): string[] {
 }
 
 function fixedDisks(sysfs: string): string[] {
-  const isFixed = (disk: string): boolean =>
-    unlessGone(() => readFileSync(join(disk, 'removable'), 'utf8').trim()) === '0';
+  const isFixed = (disk: string): boolean => readTrimmed(join(disk, 'removable')) === '0';
   return entries(join(sysfs, 'block')).filter((disk) => existsSync(join(disk, 'device')) && isFixed(disk));
 }
 
 function entries(directory: string, pattern = /^/): string[] {
-  const names = unlessGone(() => readdirSync(directory)) ?? [];
+  const names = namesIn(directory);
   return names.filter((name) => pattern.test(name)).map((name) => join(directory, name));
-}
-
-/** Devices come and go during the walk. */
-function unlessGone<T>(read: () => T): T | null {
-  try {
-    return read();
-  } catch {
-    return null;
-  }
 }

@@ -1,9 +1,10 @@
 /** The nominal speed of the NIC below an address, through bridges, VLANs and bonds. */
-import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs';
+import { existsSync, readdirSync, realpathSync } from 'node:fs';
 import { networkInterfaces } from 'node:os';
 import { basename, join } from 'node:path';
 
 import { parsePort } from '../../lib/bridge-port.js';
+import { readTrimmed } from '../../lib/optional-file.js';
 
 export interface HostLink {
   readonly nic: string;
@@ -38,9 +39,5 @@ function nicsBelow(path: string): string[] {
 
 /** Not positive if it is down, or has none. */
 function speedOf(nic: string): number {
-  try {
-    return 1e6 * Number(readFileSync(join(nic, 'speed'), 'utf8'));
-  } catch {
-    return 0;
-  }
+  return 1e6 * Number(readTrimmed(join(nic, 'speed')) ?? 0);
 }

@@ -2,8 +2,9 @@
  * What an RDMA device counts of repeats and refusals, from sysfs. Each driver has names of its own; those that
  * are known here to mean "said again" or "not taken" are picked out.
  */
-import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+
+import { namesIn, readTrimmed } from '../../lib/optional-file.js';
 
 const known = new Set([
   // soft RoCE
@@ -38,7 +39,7 @@ export function readRdmaRetries(
     join(root, device, 'ports', String(port), 'hw_counters'),
     join(root, device, 'hw_counters'),
   ]) {
-    for (const name of namesIn(directory)) {
+    for (const name of namesIn(directory).sort()) {
       const count = known.has(name) ? readCount(join(directory, name)) : null;
       if (count !== null) found[name] ??= count;
     }
@@ -46,20 +47,8 @@ export function readRdmaRetries(
   return Object.keys(found).length === 0 ? null : found;
 }
 
-function namesIn(directory: string): string[] {
-  try {
-    return readdirSync(directory).sort();
-  } catch {
-    return [];
-  }
-}
-
 /** null: gone, or no number. */
 function readCount(file: string): number | null {
-  try {
-    const text = readFileSync(file, 'utf8').trim();
-    return /^\d{1,20}$/.test(text) ? Number(text) : null;
-  } catch {
-    return null;
-  }
+  const text = readTrimmed(file) ?? '';
+  return /^\d{1,20}$/.test(text) ? Number(text) : null;
 }

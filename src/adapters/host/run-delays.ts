@@ -1,7 +1,8 @@
 /** How long threads wait for a CPU, from schedstat and stat in proc(5). Reading these waits for no storage. */
-import { readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 
 import { bounds } from '../../lib/bounds.js';
+import { namesIn, orNull } from '../../lib/optional-file.js';
 import type { Scheduler, Starvation } from '../../ports/scheduler.js';
 
 interface ThreadTimes {
@@ -39,19 +40,11 @@ export class RunDelays implements Scheduler {
     const threads = new Map<string, ThreadTimes>();
     if (pid === null) return threads;
     const tasks = `${this.proc}/${pid}/task`;
-    for (const id of unlessGone(() => readdirSync(tasks)) ?? []) {
-      const times = unlessGone(() => timesOf(`${tasks}/${id}`));
+    for (const id of namesIn(tasks)) {
+      const times = orNull(() => timesOf(`${tasks}/${id}`));
       if (times !== null) threads.set(id, times);
     }
     return threads;
-  }
-}
-
-function unlessGone<Value>(read: () => Value): Value | null {
-  try {
-    return read();
-  } catch {
-    return null;
   }
 }
 

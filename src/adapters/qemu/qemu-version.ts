@@ -1,7 +1,7 @@
 /** The version of Debian's source package from which a QEMU was built, and whether Debian has a newer one. */
-import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
+import { readTrimmed } from '../../lib/optional-file.js';
 import { says } from '../../lib/processes.js';
 import { repositoryRoot } from '../../lib/root.js';
 
@@ -13,11 +13,7 @@ export interface ConfiguredVm {
 
 /** Without the epoch, as in `7.2+dfsg-7+deb12u18`. null: cluster/qemu/build did not make this binary. */
 export function qemuVersionOf(binary: string): string | null {
-  try {
-    return readFileSync(join(dirname(binary), 'source-version'), 'utf8').trim();
-  } catch {
-    return null;
-  }
+  return readTrimmed(join(dirname(binary), 'source-version'));
 }
 
 /** Of the QEMU that a daemon started now would use. Builds nothing. */

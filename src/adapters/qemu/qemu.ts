@@ -13,6 +13,7 @@ import { join } from 'node:path';
 import { bounds } from '../../lib/bounds.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
+import { Serial } from '../../lib/serial.js';
 import { SideJob } from '../../lib/side-job.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
@@ -73,7 +74,7 @@ export class QemuGuest implements GuestRunner {
   private places: readonly DiskPlace[];
   private machine: Machine | null = null;
   /** The start before. */
-  private last: Promise<void> = Promise.resolve();
+  private readonly serial = new Serial();
   /** Of the memory of the machine before. */
   private removal: Promise<void> = Promise.resolve();
 
@@ -130,7 +131,7 @@ export class QemuGuest implements GuestRunner {
   }
 
   start(callbacks: GuestCallbacks, logDirty = false): Promise<void> {
-    return this.afterLast(async () => {
+    return this.serial.run(async () => {
       const { handover } = this.options;
       if (handover !== undefined && existsSync(handover.file))
         return this.receive(handover, callbacks, logDirty);
@@ -181,7 +182,7 @@ export class QemuGuest implements GuestRunner {
   }
 
   prepare(callbacks: GuestCallbacks, inherits = false): Promise<void> {
-    return this.afterLast(async () => {
+    return this.serial.run(async () => {
       const old =
         inherits && this.ramPath !== null ? await holdRamFile(this.ramPath).catch(() => null) : null;
       try {
@@ -212,12 +213,6 @@ export class QemuGuest implements GuestRunner {
       throw new FalconError('QEMU_FAILED', `${why}; see ${this.logPath}`, { cause: error });
     }
     machine.announced = true;
-  }
-
-  private afterLast(begin: () => Promise<void>): Promise<void> {
-    const started = this.last.then(begin);
-    this.last = started.catch(() => undefined);
-    return started;
   }
 
   private async launch(
@@ -334,7 +329,7 @@ export class QemuGuest implements GuestRunner {
   /** What runs ends at once, and whatever a start that is under way makes ends after it; the next start waits for both. */
   stop(): Promise<void> {
     const ended = this.end();
-    return this.afterLast(async () => {
+    return this.serial.run(async () => {
       await ended;
       await this.end();
     });

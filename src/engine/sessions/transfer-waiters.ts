@@ -1,5 +1,6 @@
 /** Those who have asked for a member to be made a copy, and wait for what becomes of it. */
 import type { NodeId } from '../../consensus/types.js';
+import { tenths } from '../../lib/units.js';
 import type { TransferRecord } from '../../transfer/types.js';
 import type { EnginePorts } from '../types.js';
 
@@ -41,8 +42,7 @@ export class TransferWaiters {
 
 export function logTransfer(ports: Pick<EnginePorts, 'log'>, record: TransferRecord): void {
   const { peer, reason, rounds, pages, equal, sent, op, ok, why } = record;
-  const ms = (value: number): number => Math.round(value * 10) / 10;
-  const times = { ms: ms(record.durationMs), pause: ms(record.pauseMs) };
+  const times = { ms: tenths(record.durationMs), pause: tenths(record.pauseMs) };
   const fields = { peer, reason, rounds, pages, equal, sent, op, ...times };
   // With output that waits for them there are many a second.
   if (ok)

@@ -14,7 +14,6 @@ import { decideSuccession } from '../../guest/succession.js';
 import type { Succession } from '../../guest/succession.js';
 import { UnloggedInput } from '../../guest/unlogged-input.js';
 import { bounds } from '../../lib/bounds.js';
-import type { EntryKind } from '../../ports/data-plane.js';
 import { noGuest } from '../../wire/engine-mail.js';
 import type { GuestReport, HostReport } from '../../wire/engine-mail.js';
 import type { Op } from '../../wire/viewstamp.js';
@@ -76,7 +75,7 @@ export class Roster {
   }
 
   /** An entry has come through the log. `proposer`: who led its view; null: not known. */
-  told(entry: LoggedEntry & { readonly kind: EntryKind }, proposer: NodeId | null): void {
+  told(entry: LoggedEntry, proposer: NodeId | null): void {
     const before = this.heirs.neededOp;
     this.holders.told(entry, proposer);
     this.heirs.told(entry);

@@ -1,8 +1,8 @@
 /** What a bug report needs to know of a host. */
-import { readFileSync } from 'node:fs';
 import { availableParallelism, cpus, release } from 'node:os';
 
 import { version } from '../../lib/formats.js';
+import { readTrimmed } from '../../lib/optional-file.js';
 
 export interface Platform {
   readonly version: string;
@@ -20,11 +20,8 @@ const kvmParameters = {
 };
 
 function parameterOf(module: string, name: string): [name: string, value: string][] {
-  try {
-    return [[`${module}.${name}`, readFileSync(`/sys/module/${module}/parameters/${name}`, 'utf8').trim()]];
-  } catch {
-    return [];
-  }
+  const value = readTrimmed(`/sys/module/${module}/parameters/${name}`);
+  return value === null ? [] : [[`${module}.${name}`, value]];
 }
 
 export function thisPlatform(): Platform {

@@ -8,9 +8,10 @@ import { chmodSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import t from 'tap';
 
-import type { DivergenceReport, OutputStatus } from '../../../src/api/status.js';
+import type { DivergenceReport } from '../../../src/api/status.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { sleep, waitUntil } from '../../../src/lib/time.js';
+import type { OutputApplication } from '../../../src/wire/output-check.js';
 import { temporaryDirectory } from '../../support/directory.js';
 import { falcon, LiveCluster, runLong } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
@@ -46,7 +47,7 @@ async function reports(cluster: LiveCluster): Promise<DivergenceReport[]> {
   );
 }
 
-const outputOf = (report: DivergenceReport, port: number): OutputStatus | undefined =>
+const outputOf = (report: DivergenceReport, port: number): OutputApplication | undefined =>
   report.applications.find((one) => one.port === port);
 
 /** Nobody has found anything, nobody was healed, and at least `members` have compared. */
@@ -96,7 +97,7 @@ async function trafficWithKill(
  * resets has ended before depends on how fast the guest was, so they can differ where nothing has diverged.
  */
 async function settle(t: Test, cluster: LiveCluster, port: number): Promise<void> {
-  let last: (OutputStatus | undefined)[] = [];
+  let last: (OutputApplication | undefined)[] = [];
   const equal = await waitUntil(
     async () => {
       last = (await reports(cluster)).map((report) => outputOf(report, port));
