@@ -16,7 +16,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 import { oneEmulated, qemuArguments } from '../src/adapters/qemu/qemu-arguments.js';
-import { loadConfig } from '../src/api/cluster.js';
+import { loadConfig } from '../src/api/directory/cluster.js';
 import { Interrupt } from '../src/lib/interrupt.js';
 import { repositoryRoot } from '../src/lib/root.js';
 import { sleep } from '../src/lib/time.js';

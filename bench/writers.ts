@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs';
 
 import type { Session } from '../cluster/chaos/programs.js';
 import { table } from '../cluster/reference/markdown.js';
-import { nodePaths } from '../src/api/cluster.js';
+import { nodePaths } from '../src/api/directory/cluster.js';
 import { FalconError } from '../src/lib/errors.js';
 import { Interrupt } from '../src/lib/interrupt.js';
 import { monotonicMs } from '../src/lib/time.js';

@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline';
 
 import { outputOf } from '../../cluster/chaos/programs.js';
 import { table } from '../../cluster/reference/markdown.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { Interrupt } from '../../src/lib/interrupt.js';
 import { repositoryRoot } from '../../src/lib/root.js';

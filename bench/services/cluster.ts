@@ -4,9 +4,9 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { outputOf } from '../../cluster/chaos/programs.js';
-import { fetchStatus } from '../../src/api/client.js';
-import { clientNamespace, nodePaths } from '../../src/api/cluster.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import { fetchStatus } from '../../src/api/admin/client.js';
+import { clientNamespace, nodePaths } from '../../src/api/directory/cluster.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';

@@ -1,5 +1,5 @@
 /** One run of one load, and one host death. */
-import type { TakeoverStatus } from '../../src/api/status.js';
+import type { TakeoverStatus } from '../../src/api/admin/status.js';
 import type { Load } from './catalog.js';
 import type { Cluster } from './cluster.js';
 import { limits } from './constants.js';

@@ -1,6 +1,6 @@
 /** What a cluster does during one load, from the replicas' status. */
-import { verdictOf } from '../../src/api/protection.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import { verdictOf } from '../../src/api/admin/protection.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { monotonicMs, sleep } from '../../src/lib/time.js';
 import type { StreamTotals } from '../../src/lib/stream-totals.js';
 import { limits } from './constants.js';

@@ -2,8 +2,8 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { writeConfig } from '../../src/api/cluster.js';
-import type { DiskCheckResult } from '../../src/api/status.js';
+import { writeConfig } from '../../src/api/directory/cluster.js';
+import type { DiskCheckResult } from '../../src/api/admin/status.js';
 import { answered } from '../../src/operations/replicas.js';
 import { exitCodes } from '../../src/lib/errors.js';
 import { backup } from './backup.js';

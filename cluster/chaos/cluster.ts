@@ -1,10 +1,10 @@
 /** The cluster under test: its CLI, its status, and the links and processes of its hosts. */
 import { dirname, join } from 'node:path';
 
-import { loadConfig, nodePaths } from '../../src/api/cluster.js';
-import type { ClusterPlace } from '../../src/api/cluster.js';
-import { findDaemon } from '../../src/api/lifecycle.js';
-import type { ReplicaStatus, StatusRow } from '../../src/api/status.js';
+import { loadConfig, nodePaths } from '../../src/api/directory/cluster.js';
+import type { ClusterPlace } from '../../src/api/directory/cluster.js';
+import { findDaemon } from '../../src/api/host/lifecycle.js';
+import type { ReplicaStatus, StatusRow } from '../../src/api/admin/status.js';
 import { fetchAll, primaryOf } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { signal } from '../../src/lib/processes.js';

@@ -2,9 +2,9 @@
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 
-import { nodePaths } from '../../src/api/cluster.js';
-import type { NodePaths } from '../../src/api/cluster.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import { nodePaths } from '../../src/api/directory/cluster.js';
+import type { NodePaths } from '../../src/api/directory/cluster.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { assert } from '../../src/lib/assert.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { answered } from '../../src/operations/replicas.js';

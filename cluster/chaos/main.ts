@@ -3,8 +3,8 @@ import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
-import { writeConfig } from '../../src/api/cluster.js';
-import type { ClusterPlace } from '../../src/api/cluster.js';
+import { writeConfig } from '../../src/api/directory/cluster.js';
+import type { ClusterPlace } from '../../src/api/directory/cluster.js';
 import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../../src/lib/errors.js';
 import { monotonicMs } from '../../src/lib/time.js';
 import { unmountVolumes, whyNoVolumes } from '../faults/volumes.js';

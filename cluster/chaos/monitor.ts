@@ -1,5 +1,5 @@
 /** Samples the primary's status for the checker, and writes each change of protection to the timeline. */
-import type { ReplicaStatus } from '../../src/api/status.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { primaryOf } from '../../src/operations/replicas.js';
 import { messageOf } from '../../src/lib/errors.js';
 import { monotonicMs, sleep } from '../../src/lib/time.js';

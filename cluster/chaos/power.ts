@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { nodePaths } from '../../src/api/cluster.js';
+import { nodePaths } from '../../src/api/directory/cluster.js';
 import { assert } from '../../src/lib/assert.js';
 import type { Cluster } from './cluster.js';
 import type { Step } from './step.js';

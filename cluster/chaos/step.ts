@@ -1,5 +1,5 @@
 /** What the operator's actions work with. */
-import type { ReplicaStatus } from '../../src/api/status.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import type { Random } from '../../src/lib/random.js';
 import type { Clients } from './clients.js';
 import type { Cluster } from './cluster.js';

@@ -5,7 +5,7 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 
-import type { ClusterPlace } from '../../src/api/cluster.js';
+import type { ClusterPlace } from '../../src/api/directory/cluster.js';
 import { answered, fetchAll } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { messageOf } from '../../src/lib/errors.js';

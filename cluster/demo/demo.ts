@@ -5,7 +5,7 @@
  */
 import { randomInt } from 'node:crypto';
 
-import type { ClusterPlace } from '../../src/api/cluster.js';
+import type { ClusterPlace } from '../../src/api/directory/cluster.js';
 import { Random } from '../../src/lib/random.js';
 import { demoHelp, demoOptions } from './options.js';
 import type { DemoOptions } from './options.js';

@@ -1,5 +1,5 @@
 /** What the demo of a divergence found, for people and as JSON. */
-import type { DivergenceStatus, SyncRecord } from '../../src/api/status.js';
+import type { DivergenceStatus, SyncRecord } from '../../src/api/admin/status.js';
 import type { Gap, Tally } from './key-client.js';
 import type { MemoryFault } from './memory-fault.js';
 

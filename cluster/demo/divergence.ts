@@ -5,10 +5,15 @@
  */
 import { randomInt } from 'node:crypto';
 
-import { callDaemon } from '../../src/api/client.js';
-import { nodePaths } from '../../src/api/cluster.js';
-import type { ClusterPlace } from '../../src/api/cluster.js';
-import type { DivergenceReport, DivergenceStatus, ReplicaStatus, SyncRecord } from '../../src/api/status.js';
+import { callDaemon } from '../../src/api/admin/client.js';
+import { nodePaths } from '../../src/api/directory/cluster.js';
+import type { ClusterPlace } from '../../src/api/directory/cluster.js';
+import type {
+  DivergenceReport,
+  DivergenceStatus,
+  ReplicaStatus,
+  SyncRecord,
+} from '../../src/api/admin/status.js';
 import { answered, fetchAll } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../src/lib/errors.js';

@@ -7,7 +7,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
-import type { FleetEvent, FleetHost, FleetVm } from '../../src/api/fleet.js';
+import type { FleetEvent, FleetHost, FleetVm } from '../../src/api/admin/fleet.js';
 import { aligned } from '../../src/cli/columns.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { repositoryRoot } from '../../src/lib/root.js';

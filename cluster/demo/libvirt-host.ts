@@ -11,7 +11,7 @@ import { basename, join } from 'node:path';
 import { promisify } from 'node:util';
 
 import { Domain, Libvirt } from '../../src/adapters/libvirt/virsh.js';
-import { loadConfig } from '../../src/api/cluster.js';
+import { loadConfig } from '../../src/api/directory/cluster.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';

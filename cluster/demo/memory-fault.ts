@@ -8,7 +8,7 @@
 import { closeSync, openSync, readdirSync, readSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { shmDirectory } from '../../src/api/cluster.js';
+import { shmDirectory } from '../../src/api/directory/cluster.js';
 import { FalconError } from '../../src/lib/errors.js';
 
 const chunkBytes = 4 * 1024 * 1024;

@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 
-import type { ClusterConfig } from '../../src/api/config.js';
+import type { ClusterConfig } from '../../src/api/config/config.js';
 import { FalconError, messageOf } from '../../src/lib/errors.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import type { RdmaDemoOptions } from './options.js';

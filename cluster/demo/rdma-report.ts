@@ -1,5 +1,5 @@
 /** The result of the RDMA demo, as text and as JSON. It has counts and no times, which mean nothing in the test bed. */
-import type { ReplicaStatus } from '../../src/api/status.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import type { Tally } from './key-client.js';
 
 export interface Observed {

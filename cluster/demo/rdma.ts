@@ -6,10 +6,10 @@ import { execFileSync } from 'node:child_process';
 import { randomInt } from 'node:crypto';
 import { fileURLToPath } from 'node:url';
 
-import { diskPlaces, loadConfig, nodeNamed } from '../../src/api/cluster.js';
-import type { ClusterPlace } from '../../src/api/cluster.js';
-import { verdictOf } from '../../src/api/protection.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import { diskPlaces, loadConfig, nodeNamed } from '../../src/api/directory/cluster.js';
+import type { ClusterPlace } from '../../src/api/directory/cluster.js';
+import { verdictOf } from '../../src/api/admin/protection.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { fetchAll, primaryOf } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { FalconError } from '../../src/lib/errors.js';

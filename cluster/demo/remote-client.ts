@@ -4,7 +4,7 @@ import type { ChildProcess } from 'node:child_process';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 
-import { ownGarbage } from '../../src/api/lifecycle.js';
+import { ownGarbage } from '../../src/api/host/lifecycle.js';
 import type { Tally as KeyTally } from './key-client.js';
 import type { SharedTally } from './sharing-clients.js';
 

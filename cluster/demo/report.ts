@@ -1,5 +1,5 @@
 /** What the demo found, for people and as JSON. */
-import type { TakeoverStatus } from '../../src/api/status.js';
+import type { TakeoverStatus } from '../../src/api/admin/status.js';
 import type { DemoOptions } from './options.js';
 import type { Gap } from './key-client.js';
 import type { Tally } from './remote-client.js';

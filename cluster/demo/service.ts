@@ -8,7 +8,7 @@ import { randomInt } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import type { ClusterPlace } from '../../src/api/cluster.js';
+import type { ClusterPlace } from '../../src/api/directory/cluster.js';
 import { Random } from '../../src/lib/random.js';
 import { proveDatabase, startDatabase } from './database.js';
 import type { Proof } from './database.js';

@@ -17,10 +17,10 @@ import {
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 
-import { loadConfig, nodePaths } from '../../src/api/cluster.js';
-import type { ClusterPlace } from '../../src/api/cluster.js';
-import { explainingLine } from '../../src/api/last-words.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import { loadConfig, nodePaths } from '../../src/api/directory/cluster.js';
+import type { ClusterPlace } from '../../src/api/directory/cluster.js';
+import { explainingLine } from '../../src/api/host/last-words.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { fetchAll, primaryOf } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { asFalconError, FalconError, formatError, messageOf } from '../../src/lib/errors.js';

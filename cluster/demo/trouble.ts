@@ -4,9 +4,9 @@
  */
 import { randomInt } from 'node:crypto';
 
-import type { ClusterPlace } from '../../src/api/cluster.js';
-import type { EventRecord } from '../../src/api/events.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import type { ClusterPlace } from '../../src/api/directory/cluster.js';
+import type { EventRecord } from '../../src/api/admin/events.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { answered, fetchAll } from '../../src/operations/replicas.js';
 import { aligned } from '../../src/cli/columns.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';

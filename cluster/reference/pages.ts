@@ -1,7 +1,7 @@
 /** The pages of docs/reference, from the tables that the program itself uses. */
-import { adminRequests } from '../../src/api/admin-requests.js';
-import { configSchema } from '../../src/api/config.js';
-import type { RequestTable } from '../../src/api/request-table.js';
+import { adminRequests } from '../../src/api/admin/admin-requests.js';
+import { configSchema } from '../../src/api/config/config.js';
+import type { RequestTable } from '../../src/api/admin/request-table.js';
 import { optionHelp, optionLabel, synopsis } from '../../src/cli/command.js';
 import type { Command } from '../../src/cli/command.js';
 import { loadGroups } from '../../src/cli/commands.js';

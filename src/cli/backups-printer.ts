@@ -1,6 +1,6 @@
 /** The line of `falcon status` on which kind of backup applies, and why. */
-import type { BackupsStatus } from '../api/backups.js';
-import type { ReplicaStatus } from '../api/status.js';
+import type { BackupsStatus } from '../api/config/backups.js';
+import type { ReplicaStatus } from '../api/admin/status.js';
 
 export function backupsLines({ backups, release }: ReplicaStatus): string[] {
   if (backups === undefined || release.mode === 'immediate') return [];

@@ -1,5 +1,5 @@
 /** What `falcon divergence` prints. */
-import type { DivergenceReport, DivergenceStatus } from '../api/status.js';
+import type { DivergenceReport, DivergenceStatus } from '../api/admin/status.js';
 import { aligned } from './columns.js';
 import { outputTable } from './status-printer.js';
 

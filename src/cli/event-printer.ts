@@ -1,5 +1,5 @@
 /** The timeline as a table. Its columns have fixed widths, so that lines printed later fit under the heading. */
-import type { EventRecord } from '../api/events.js';
+import type { EventRecord } from '../api/admin/events.js';
 import { oneLine } from '../lib/one-line.js';
 import { formatDuration } from '../lib/units.js';
 import { aligned } from './columns.js';

@@ -1,5 +1,5 @@
 /** The fleet as tables for people. */
-import type { FleetEvent, FleetHost, FleetVm } from '../api/fleet.js';
+import type { FleetEvent, FleetHost, FleetVm } from '../api/admin/fleet.js';
 import { formatDuration } from '../lib/units.js';
 import { aligned } from './columns.js';
 

@@ -1,5 +1,5 @@
 /** The options that `import` and `create` share. */
-import { readinesses } from '../api/vm-config.js';
+import { readinesses } from '../api/config/vm-config.js';
 import { diskBuses } from '../lib/disks.js';
 import { FalconError } from '../lib/errors.js';
 import { chipsets, nicModels } from '../lib/hardware.js';

@@ -1,8 +1,8 @@
 /** The options of the commands that make a cluster, and what they mean to the operations. */
 import { resolve } from 'node:path';
 
-import { clusterSizes, fabrics } from '../api/config.js';
-import { accelerators, checkCpuModel } from '../api/vm-config.js';
+import { clusterSizes, fabrics } from '../api/config/config.js';
+import { accelerators, checkCpuModel } from '../api/config/vm-config.js';
 import { isPassthrough } from '../lib/cpu-models.js';
 import { FalconError } from '../lib/errors.js';
 import { backupSettings } from '../lib/release-mode.js';

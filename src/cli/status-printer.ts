@@ -1,7 +1,7 @@
 /** The output of `falcon status --verbose`. */
-import type { ClusterPlace } from '../api/cluster.js';
-import type { ClusterConfig } from '../api/config.js';
-import type { PeerStatus, RdmaStatus, ReplicaStatus, StatusRow, SyncRecord } from '../api/status.js';
+import type { ClusterPlace } from '../api/directory/cluster.js';
+import type { ClusterConfig } from '../api/config/config.js';
+import type { PeerStatus, RdmaStatus, ReplicaStatus, StatusRow, SyncRecord } from '../api/admin/status.js';
 import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
 import { falconCommand } from '../lib/shell.js';

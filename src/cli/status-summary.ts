@@ -1,7 +1,7 @@
 /** The output of `falcon status`: for each host its role, whether it could take over, and what is wrong. */
-import type { ClusterPlace } from '../api/cluster.js';
-import { memberIn, verdictOf } from '../api/protection.js';
-import type { GuestState, ReplicaStatus, StatusRow } from '../api/status.js';
+import type { ClusterPlace } from '../api/directory/cluster.js';
+import { memberIn, verdictOf } from '../api/admin/protection.js';
+import type { GuestState, ReplicaStatus, StatusRow } from '../api/admin/status.js';
 import type { MemberStanding, MemberVerdict } from '../guest/verdict.js';
 import { scheduleLines } from '../operations/observe/schedule-text.js';
 import { diskProgressText } from '../operations/observe/wait-reasons.js';

@@ -1,5 +1,5 @@
 /** What comparing two guests has shown, for people. */
-import type { VerifyResult } from '../api/status.js';
+import type { VerifyResult } from '../api/admin/status.js';
 
 /** One session in a line, for the status. */
 export function verifyLine(r: VerifyResult): string {

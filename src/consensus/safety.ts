@@ -27,7 +27,7 @@ export const timingKeys = [
   'electionTimeoutMaxMs',
 ] as const satisfies readonly (keyof Timing)[];
 
-/** As src/api/config.ts has it. */
+/** As src/api/config/config.ts has it. */
 export type Durability = 'disk' | 'memory';
 
 export interface Safety extends Timing {

@@ -3,12 +3,12 @@ import { join } from 'node:path';
 import type { Logger } from 'pino';
 
 import type { NativeReplica } from '../adapters/addon/native.js';
-import type { AdminParams } from '../api/admin-requests.js';
-import { nodePaths } from '../api/cluster.js';
-import type { Cluster } from '../api/cluster.js';
-import type { NodeConfig } from '../api/config.js';
-import type { FleetEvent, FleetStatus } from '../api/fleet.js';
-import type { AdminHandlers } from '../api/server.js';
+import type { AdminParams } from '../api/admin/admin-requests.js';
+import { nodePaths } from '../api/directory/cluster.js';
+import type { Cluster } from '../api/directory/cluster.js';
+import type { NodeConfig } from '../api/config/config.js';
+import type { FleetEvent, FleetStatus } from '../api/admin/fleet.js';
+import type { AdminHandlers } from '../api/admin/server.js';
 import type { ReplicaEngine } from '../engine/replica.js';
 import type { LogReader } from '../engine/types.js';
 import { outlook } from '../fleet/outlook.js';
@@ -29,7 +29,7 @@ import { entryKinds } from '../ports/data-plane.js';
 import type { DataPlane, PlaneEvent } from '../ports/data-plane.js';
 import { verdictProtocol } from '../wire/engine-mail.js';
 import { decodeEntry } from '../wire/entry.js';
-import { Journal } from './journal.js';
+import { Journal } from './observe/journal.js';
 
 export interface FleetPorts {
   readonly replica: NativeReplica;

@@ -6,8 +6,8 @@ import { bounds } from '../lib/bounds.js';
 import { spokenFrom } from '../lib/formats.js';
 import { sleep } from '../lib/time.js';
 import type { Parts } from './parts.js';
-import type { Memory } from './remembered.js';
-import { termsOf } from './terms.js';
+import type { Memory } from './state/remembered.js';
+import { termsOf } from './setup/terms.js';
 
 export async function joinPeers({
   stored,

@@ -6,15 +6,15 @@ import { pino } from 'pino';
 import type { Logger } from 'pino';
 
 import { loadNative } from '../adapters/addon/native.js';
-import { keepLastGood, loadCluster, nodeNamed } from '../api/cluster.js';
-import type { Cluster } from '../api/cluster.js';
-import { useTimeouts } from '../api/timeouts.js';
+import { keepLastGood, loadCluster, nodeNamed } from '../api/directory/cluster.js';
+import type { Cluster } from '../api/directory/cluster.js';
+import { useTimeouts } from '../api/config/timeouts.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../lib/errors.js';
 import { BoundedLog } from '../lib/log-file.js';
 import { routeUncaughtErrors } from '../lib/side-job.js';
 import { startDaemon } from './daemon.js';
-import { rewire } from './rewire.js';
+import { rewire } from './setup/rewire.js';
 import { Signals } from './signals.js';
 
 const help = `usage: falcond --dir DIR --node NAME

@@ -1,17 +1,17 @@
 /** Starts the side jobs that run by timers or on the host's events. */
 import { loadNative } from '../adapters/addon/native.js';
 import { giveSigns } from '../adapters/host/alive.js';
-import { diskPlaces } from '../api/cluster.js';
+import { diskPlaces } from '../api/directory/cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { messageOf } from '../lib/errors.js';
 import { SideJob } from '../lib/side-job.js';
-import { LimitWatch } from './limit-watch.js';
-import { startMetrics } from './metrics.js';
+import { LimitWatch } from './observe/limit-watch.js';
+import { startMetrics } from './observe/metrics.js';
 import type { Parts } from './parts.js';
-import { logRdmaLink } from './rdma-link.js';
-import { watchSnapshots } from './snapshot-watch.js';
-import { probeService, watchHost } from './watch.js';
-import type { WatchPorts } from './watch.js';
+import { logRdmaLink } from './observe/rdma-link.js';
+import { watchSnapshots } from './archive/snapshot-watch.js';
+import { probeService, watchHost } from './observe/watch.js';
+import type { WatchPorts } from './observe/watch.js';
 
 export function startPeriodicJobs(parts: Parts): SideJob[] {
   const { config, node, paths } = parts.stored;

@@ -15,7 +15,7 @@ import { verdictProtocol } from '../wire/engine-mail.js';
 import { decodeOffer, encodeOffer } from '../wire/placement-mail.js';
 import type { HostOffer } from '../wire/placement-mail.js';
 import { MemberNames } from './member-names.js';
-import type { Recorder } from './recorder.js';
+import type { Recorder } from './observe/recorder.js';
 
 export interface PlacementPorts {
   readonly engine: ReplicaEngine;

@@ -11,7 +11,7 @@ interface Ordered {
 
 export interface Schedule {
   readonly everyMs: number;
-  /** As src/api/backup-target.ts has it, and the id of the repository there. */
+  /** As src/api/archive/target.ts has it, and the id of the repository there. */
   readonly target: string;
   readonly repository: string;
   readonly keepDaily: number;
@@ -40,7 +40,7 @@ export interface ScheduleOrder extends Ordered {
   readonly disksDiffer?: boolean;
 }
 
-/** A point builds only on one with the same origin. See src/daemon/backup-chains.ts. */
+/** A point builds only on one with the same origin. See src/daemon/archive/chains.ts. */
 export interface DiskOrigin {
   readonly diskDamageAt?: number | undefined;
   /** The member that was read, while the members' disks differ. */

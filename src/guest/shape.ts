@@ -10,7 +10,7 @@ import type { View } from '../wire/viewstamp.js';
 export interface Shape {
   /** Equal for members whose guests have the same devices. */
   readonly id: string;
-  /** Opaque here; see src/api/vm-shape.ts. */
+  /** Opaque here; see src/api/directory/vm-shape.ts. */
   readonly spec: string;
 }
 

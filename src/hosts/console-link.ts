@@ -3,8 +3,8 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import { Duplex } from 'node:stream';
 
-import { nodePaths } from '../api/cluster.js';
-import { errorReply, formatLine } from '../api/protocol.js';
+import { nodePaths } from '../api/directory/cluster.js';
+import { errorReply, formatLine } from '../api/admin/protocol.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { keepTail } from '../lib/processes.js';
 import { clusterHere } from './hosted.js';

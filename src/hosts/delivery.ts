@@ -6,9 +6,9 @@ import { pipeline } from 'node:stream';
 
 import { usedBytes } from '../adapters/host-facts.js';
 import { MediaCheck } from '../adapters/qemu/media.js';
-import { bootDirectory, mediaDirectory, nodePaths } from '../api/cluster.js';
-import type { ClusterPlace } from '../api/cluster.js';
-import type { NodeConfig } from '../api/config.js';
+import { bootDirectory, mediaDirectory, nodePaths } from '../api/directory/cluster.js';
+import type { ClusterPlace } from '../api/directory/cluster.js';
+import type { NodeConfig } from '../api/config/config.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError, messageOf } from '../lib/errors.js';
 import { formats, includes, rangeText, version } from '../lib/formats.js';

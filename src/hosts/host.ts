@@ -1,11 +1,11 @@
 /** The machine of one replica, wherever the process that asks is. */
 import type { HostFacts } from '../adapters/host-facts.js';
-import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
-import type { CallOptions } from '../api/client.js';
-import type { ClusterConfig } from '../api/config.js';
-import type { ConsoleConnection, ConsoleRequest } from '../api/console.js';
-import type { EventRecord } from '../api/events.js';
-import type { Shape, ShapeOrder } from '../api/vm-shape.js';
+import type { AdminInput, AdminMethod, AdminResult } from '../api/admin/admin-requests.js';
+import type { CallOptions } from '../api/admin/client.js';
+import type { ClusterConfig } from '../api/config/config.js';
+import type { ConsoleConnection, ConsoleRequest } from '../api/admin/console.js';
+import type { EventRecord } from '../api/admin/events.js';
+import type { Shape, ShapeOrder } from '../api/directory/vm-shape.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import type { DiskContent } from '../lib/disks.js';
 import type { Formats } from '../lib/formats.js';

@@ -1,9 +1,9 @@
 /** The clusters that this machine has a part of. */
 import { join } from 'node:path';
 
-import { openPlace } from '../api/cluster.js';
-import type { ClusterPlace } from '../api/cluster.js';
-import type { NodeConfig } from '../api/config.js';
+import { openPlace } from '../api/directory/cluster.js';
+import type { ClusterPlace } from '../api/directory/cluster.js';
+import type { NodeConfig } from '../api/config/config.js';
 import { clusterName } from '../api/fields.js';
 import { parse } from '../api/schema.js';
 import { FalconError } from '../lib/errors.js';

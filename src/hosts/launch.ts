@@ -12,12 +12,12 @@ import { joinBridges } from '../adapters/host/bridge.js';
 import { guestFiles } from '../adapters/qemu/guest-files.js';
 import { takeLock } from '../adapters/lock.js';
 import type { Lock } from '../adapters/lock.js';
-import { claimCluster, launchLock } from '../api/claim.js';
-import { fetchStatus } from '../api/client.js';
-import { loadCluster, nodeNamed, nodePaths } from '../api/cluster.js';
-import type { ClusterPlace } from '../api/cluster.js';
-import type { ClusterConfig, NodeConfig } from '../api/config.js';
-import { explainingLine, startRecord } from '../api/last-words.js';
+import { claimCluster, launchLock } from '../api/host/claim.js';
+import { fetchStatus } from '../api/admin/client.js';
+import { loadCluster, nodeNamed, nodePaths } from '../api/directory/cluster.js';
+import type { ClusterPlace } from '../api/directory/cluster.js';
+import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
+import { explainingLine, startRecord } from '../api/host/last-words.js';
 import {
   daemonCommand,
   refuseSecondStart,
@@ -25,10 +25,10 @@ import {
   stopCluster,
   stopDaemons,
   usesNamespaces,
-} from '../api/lifecycle.js';
-import type { Say } from '../api/lifecycle.js';
-import { tapsOf } from '../api/taps.js';
-import { boundsOf } from '../api/timeouts.js';
+} from '../api/host/lifecycle.js';
+import type { Say } from '../api/host/lifecycle.js';
+import { tapsOf } from '../api/config/taps.js';
+import { boundsOf } from '../api/config/timeouts.js';
 import { bounds } from '../lib/bounds.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 import type { Interrupt } from '../lib/interrupt.js';

@@ -7,12 +7,12 @@ import { execFileSync, spawn } from 'node:child_process';
 import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 
-import { openLastGood } from '../api/cluster.js';
-import { refuseSecondStart } from '../api/lifecycle.js';
-import { errorReply, formatLine, LineSplitter, parseRequest } from '../api/protocol.js';
-import type { Reply } from '../api/protocol.js';
-import { dispatch } from '../api/request-table.js';
-import type { HandlersOf } from '../api/request-table.js';
+import { openLastGood } from '../api/directory/cluster.js';
+import { refuseSecondStart } from '../api/host/lifecycle.js';
+import { errorReply, formatLine, LineSplitter, parseRequest } from '../api/admin/protocol.js';
+import type { Reply } from '../api/admin/protocol.js';
+import { dispatch } from '../api/admin/request-table.js';
+import type { HandlersOf } from '../api/admin/request-table.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '../lib/errors.js';
 import { monotonicMs, sleep } from '../lib/time.js';

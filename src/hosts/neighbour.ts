@@ -3,10 +3,10 @@ import { readdirSync } from 'node:fs';
 import { connect } from 'node:net';
 
 import { givesSigns } from '../adapters/host/alive.js';
-import { fetchStatus } from '../api/client.js';
-import { nodePaths } from '../api/cluster.js';
-import { isHeard } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
+import { fetchStatus } from '../api/admin/client.js';
+import { nodePaths } from '../api/directory/cluster.js';
+import { isHeard } from '../api/admin/status.js';
+import { boundsOf } from '../api/config/timeouts.js';
 import type { Activity } from '../fleet/types.js';
 import { bounds } from '../lib/bounds.js';
 import { errnoOf } from '../lib/errors.js';

@@ -2,12 +2,12 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
-import type { CallOptions } from '../api/client.js';
-import { keepLastGood, nodeNamed, openLastGood, openPlace } from '../api/cluster.js';
-import type { ClusterPlace } from '../api/cluster.js';
-import type { NodeConfig } from '../api/config.js';
-import type { ReplicaStatus } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
+import type { CallOptions } from '../api/admin/client.js';
+import { keepLastGood, nodeNamed, openLastGood, openPlace } from '../api/directory/cluster.js';
+import type { ClusterPlace } from '../api/directory/cluster.js';
+import type { NodeConfig } from '../api/config/config.js';
+import type { ReplicaStatus } from '../api/admin/status.js';
+import { boundsOf } from '../api/config/timeouts.js';
 import { FalconError } from '../lib/errors.js';
 import { escapeControls } from '../lib/one-line.js';
 import type { Host } from './host.js';

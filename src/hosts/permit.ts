@@ -4,9 +4,9 @@
  */
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 
-import { diskPlaces, nodePaths, permitPath } from '../api/cluster.js';
-import type { ClusterPlace } from '../api/cluster.js';
-import type { NodeConfig } from '../api/config.js';
+import { diskPlaces, nodePaths, permitPath } from '../api/directory/cluster.js';
+import type { ClusterPlace } from '../api/directory/cluster.js';
+import type { NodeConfig } from '../api/config/config.js';
 import { bootId } from '../lib/boot-id.js';
 import { FalconError } from '../lib/errors.js';
 import { replaceFile } from '../lib/forced-file.js';

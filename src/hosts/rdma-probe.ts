@@ -7,7 +7,7 @@ import { randomBytes } from 'node:crypto';
 import { loadNative, withNativeErrors } from '../adapters/addon/native.js';
 import type { NativeLink, NativeRdmaProbe } from '../adapters/addon/native.js';
 import { verbsOptions } from '../adapters/addon/verbs-options.js';
-import type { ClusterConfig, NodeConfig } from '../api/config.js';
+import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 

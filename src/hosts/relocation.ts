@@ -6,8 +6,8 @@ import { join } from 'node:path';
 
 import { realFileSystem } from '../adapters/file-system.js';
 import { createHardState } from '../adapters/hard-state.js';
-import { nodePaths, writeConfig } from '../api/cluster.js';
-import type { ClusterConfig } from '../api/config.js';
+import { nodePaths, writeConfig } from '../api/directory/cluster.js';
+import type { ClusterConfig } from '../api/config/config.js';
 import { bounds } from '../lib/bounds.js';
 import { deliver, handOver } from './delivery.js';
 import { Permit } from './permit.js';

@@ -1,13 +1,13 @@
 /** Another machine, as that of one replica: what is asked of it is done there by `falcon-host`. */
 import type { HostFacts } from '../adapters/host-facts.js';
-import type { AdminInput, AdminMethod, AdminResult } from '../api/admin-requests.js';
-import type { CallOptions } from '../api/client.js';
-import { parseConfig } from '../api/config.js';
-import type { ClusterConfig } from '../api/config.js';
-import { requestConsole } from '../api/console.js';
-import type { ConsoleConnection, ConsoleRequest } from '../api/console.js';
-import type { EventRecord } from '../api/events.js';
-import type { Shape, ShapeOrder } from '../api/vm-shape.js';
+import type { AdminInput, AdminMethod, AdminResult } from '../api/admin/admin-requests.js';
+import type { CallOptions } from '../api/admin/client.js';
+import { parseConfig } from '../api/config/config.js';
+import type { ClusterConfig } from '../api/config/config.js';
+import { requestConsole } from '../api/admin/console.js';
+import type { ConsoleConnection, ConsoleRequest } from '../api/admin/console.js';
+import type { EventRecord } from '../api/admin/events.js';
+import type { Shape, ShapeOrder } from '../api/directory/vm-shape.js';
 import { bounds } from '../lib/bounds.js';
 import type { Bounds } from '../lib/bounds.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';

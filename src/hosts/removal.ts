@@ -5,8 +5,8 @@
 import { existsSync, lstatSync, readdirSync, realpathSync, rmdirSync, rmSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
-import { bootDirectory, diskPlaces, mediaDirectory } from '../api/cluster.js';
-import type { ClusterPlace } from '../api/cluster.js';
+import { bootDirectory, diskPlaces, mediaDirectory } from '../api/directory/cluster.js';
+import type { ClusterPlace } from '../api/directory/cluster.js';
 import { errnoOf, FalconError, messageOf } from '../lib/errors.js';
 
 /** What replicas of any release make in their directory. */

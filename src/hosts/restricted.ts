@@ -5,14 +5,20 @@
 import { existsSync, lstatSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 
-import type { AdminMethod } from '../api/admin-requests.js';
-import { AllowedPaths, allowedPathsFile } from '../api/allowed-paths.js';
-import { bootDirectory, loadConfig, mediaDirectory, nodePaths, openLastGood } from '../api/cluster.js';
-import { parseConfig } from '../api/config.js';
-import type { ClusterConfig } from '../api/config.js';
-import type { HandlersOf } from '../api/request-table.js';
+import type { AdminMethod } from '../api/admin/admin-requests.js';
+import { AllowedPaths, allowedPathsFile } from '../api/host/allowed-paths.js';
+import {
+  bootDirectory,
+  loadConfig,
+  mediaDirectory,
+  nodePaths,
+  openLastGood,
+} from '../api/directory/cluster.js';
+import { parseConfig } from '../api/config/config.js';
+import type { ClusterConfig } from '../api/config/config.js';
+import type { HandlersOf } from '../api/admin/request-table.js';
 import { isRecord } from '../api/schema.js';
-import { withShape } from '../api/vm-shape.js';
+import { withShape } from '../api/directory/vm-shape.js';
 import { FalconError } from '../lib/errors.js';
 import { readRecord } from '../lib/forced-file.js';
 import type { hostRequests } from './host-requests.js';

@@ -7,7 +7,7 @@ import type { ChildProcessByStdio } from 'node:child_process';
 import { Socket } from 'node:net';
 import type { Readable, Writable } from 'node:stream';
 
-import { errorFrom, formatLine, LineSplitter, parseReply } from '../api/protocol.js';
+import { errorFrom, formatLine, LineSplitter, parseReply } from '../api/admin/protocol.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../lib/errors.js';
 import { keepTail } from '../lib/processes.js';

@@ -3,8 +3,8 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, realpathSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
-import type { ClusterPlace } from '../api/cluster.js';
-import { explainingText } from '../api/last-words.js';
+import type { ClusterPlace } from '../api/directory/cluster.js';
+import { explainingText } from '../api/host/last-words.js';
 import { FalconError } from '../lib/errors.js';
 import { says } from '../lib/processes.js';
 

@@ -2,7 +2,7 @@
  * Every bound of the TypeScript side, with its unit in its name.
  *
  * What a bound is for stands beside it; how bounds depend on each other is checked when this file loads, so a
- * change that breaks a relation fails in the first test that runs. A cluster's `timeouts` (api/timeouts.ts)
+ * change that breaks a relation fails in the first test that runs. A cluster's `timeouts` (api/config/timeouts.ts)
  * override some durations after that, so read a duration where it is used, not when a module loads.
  */
 import assert from 'node:assert/strict';

@@ -4,8 +4,8 @@
  */
 import { join } from 'node:path';
 
-import { parseConfig } from '../api/config.js';
-import type { ReplicaStatus } from '../api/status.js';
+import { parseConfig } from '../api/config/config.js';
+import type { ReplicaStatus } from '../api/admin/status.js';
 import type { Activity, HostRecord, VmAction, VmPlace, VmRecord } from '../fleet/types.js';
 import type { HostInput } from '../hosts/host-requests.js';
 import { relocate } from '../hosts/relocation.js';

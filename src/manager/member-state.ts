@@ -1,6 +1,6 @@
 /** A VM's protection verdict in the fleet's terms. */
-import { isRunning, memberIn, verdictOf } from '../api/protection.js';
-import type { ReplicaStatus } from '../api/status.js';
+import { isRunning, memberIn, verdictOf } from '../api/admin/protection.js';
+import type { ReplicaStatus } from '../api/admin/status.js';
 import type { MemberState } from '../fleet/types.js';
 
 /** A primary whose VM runs or is deliberately stopped. Any other may be about to be deposed. */

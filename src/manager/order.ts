@@ -1,9 +1,9 @@
 /** Completes the checks of an operator's order, and seals its password, before it gets into the log of all members. */
 import type { z } from 'zod';
 
-import { AllowedPaths } from '../api/allowed-paths.js';
+import { AllowedPaths } from '../api/host/allowed-paths.js';
 import { file, sshDestination } from '../api/fields.js';
-import type { hostSchema, orderSchema } from '../api/fleet-order.js';
+import type { hostSchema, orderSchema } from '../api/admin/fleet-order.js';
 import { parse } from '../api/schema.js';
 import type { Parsed } from '../api/schema.js';
 import type { HostSpec, Order, Provider } from '../fleet/types.js';

@@ -1,6 +1,6 @@
 /** Every metric, and how it is read from a sample. What a replica does not know is absent, never zero. */
-import { healthStateOf, healthStates } from '../api/health.js';
-import { isServing } from '../api/status.js';
+import { healthStateOf, healthStates } from '../api/admin/health.js';
+import { isServing } from '../api/admin/status.js';
 import { hasWarning, scheduleStates } from '../guest/schedule.js';
 import type { MemberStanding } from '../guest/verdict.js';
 import type { LatencyHistogram } from '../lib/latencies.js';

@@ -1,5 +1,5 @@
 /** What the metrics are made of: plain data that the daemon's event loop hands to the metrics thread. */
-import type { ReplicaStatus } from '../api/status.js';
+import type { ReplicaStatus } from '../api/admin/status.js';
 import type { HostState } from '../fleet/host-states.js';
 import type { MemberState } from '../fleet/types.js';
 import type { Latencies } from '../lib/latencies.js';

@@ -1,10 +1,10 @@
 /** Replicas that live on other machines than a cluster directory says: a fleet moves them, and other operators do. */
-import { writeConfig } from '../api/cluster.js';
-import { parseConfig } from '../api/config.js';
-import type { ClusterConfig } from '../api/config.js';
-import { membershipOf, withMembership } from '../api/membership.js';
-import { adoptFromPeer } from '../api/peer-config.js';
-import type { StatusRow } from '../api/status.js';
+import { writeConfig } from '../api/directory/cluster.js';
+import { parseConfig } from '../api/config/config.js';
+import type { ClusterConfig } from '../api/config/config.js';
+import { membershipOf, withMembership } from '../api/config/membership.js';
+import { adoptFromPeer } from '../api/config/peer-config.js';
+import type { StatusRow } from '../api/admin/status.js';
 import { hasMachines, openCluster, withHosts } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import type { Output } from './output.js';

@@ -1,9 +1,9 @@
 /** Asking all replicas of a cluster at once. */
-import { refuseElsewhere } from '../api/claim.js';
-import type { ClusterPlace } from '../api/cluster.js';
-import { isHeard, isServing } from '../api/status.js';
-import type { ReplicaStatus, StatusRow } from '../api/status.js';
-import { boundsOf } from '../api/timeouts.js';
+import { refuseElsewhere } from '../api/host/claim.js';
+import type { ClusterPlace } from '../api/directory/cluster.js';
+import { isHeard, isServing } from '../api/admin/status.js';
+import type { ReplicaStatus, StatusRow } from '../api/admin/status.js';
+import { boundsOf } from '../api/config/timeouts.js';
 import { hasMachines, statusOf } from '../hosts/open-cluster.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';

@@ -1,6 +1,6 @@
 /** Reserving a backup: the primary moves protection to other members, and sends this one no checkpoints. */
-import { isLegacy } from '../api/protection.js';
-import type { ReplicaStatus } from '../api/status.js';
+import { isLegacy } from '../api/admin/protection.js';
+import type { ReplicaStatus } from '../api/admin/status.js';
 import type { OpenCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 

@@ -1,5 +1,5 @@
 /** Latency over time, from the primary's totals, which count since its start. */
-import type { Latencies, LatencyTotal } from '../api/latencies.js';
+import type { Latencies, LatencyTotal } from '../api/admin/latencies.js';
 import { bounds } from '../lib/bounds.js';
 import type { LatencyPoint, Problem } from './schemas.js';
 

@@ -1,5 +1,5 @@
 /** The end of a VM's timeline. Each journal is read by itself, so a host that is gone does not delay news of its failure. */
-import type { EventRecord } from '../api/events.js';
+import type { EventRecord } from '../api/admin/events.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError } from '../lib/errors.js';
 import type { Timeline } from '../operations/observe/timeline.js';

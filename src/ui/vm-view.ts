@@ -1,7 +1,7 @@
 /** A VM and its hosts as the API reports them, from the replicas' status. */
-import type { ClusterConfig, NodeConfig } from '../api/config.js';
-import { memberIn, verdictOf } from '../api/protection.js';
-import type { StatusRow } from '../api/status.js';
+import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
+import { memberIn, verdictOf } from '../api/admin/protection.js';
+import type { StatusRow } from '../api/admin/status.js';
 import type { Verdict } from '../guest/verdict.js';
 import type { Health } from '../operations/observe/health.js';
 import { scheduleLines } from '../operations/observe/schedule-text.js';

@@ -4,8 +4,8 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
-import type { FleetEvent, FleetHost, FleetVm } from '../../src/api/fleet.js';
-import type { StatusRow } from '../../src/api/status.js';
+import type { FleetEvent, FleetHost, FleetVm } from '../../src/api/admin/fleet.js';
+import type { StatusRow } from '../../src/api/admin/status.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { signal } from '../../src/lib/processes.js';
 import { waitUntil } from '../../src/lib/time.js';

@@ -4,8 +4,8 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { nodePaths } from '../../src/api/cluster.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import { nodePaths } from '../../src/api/directory/cluster.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { signal } from '../../src/lib/processes.js';
 import { sleep, waitUntil } from '../../src/lib/time.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';

@@ -1,9 +1,9 @@
 /** Faults in the side jobs of real daemons. long/lifecycle/guest-channels adds those that need a guest. */
 import t from 'tap';
 
-import { callDaemon } from '../../src/api/client.js';
-import { nodePaths } from '../../src/api/cluster.js';
-import { endOfDaemon } from '../../src/api/last-words.js';
+import { callDaemon } from '../../src/api/admin/client.js';
+import { nodePaths } from '../../src/api/directory/cluster.js';
+import { endOfDaemon } from '../../src/api/host/last-words.js';
 import { commandLine } from '../../src/lib/processes.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { daemonJobs, expectContained, faultyDaemon, inject } from '../support/job-faults.js';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import type { PeerStatus, ReplicaStatus } from '../../src/api/status.js';
+import type { PeerStatus, ReplicaStatus } from '../../src/api/admin/status.js';
 import { signal } from '../../src/lib/processes.js';
 import { FabricCluster, fabricSteps } from '../support/fabric-cluster.js';
 import type { FabricBed } from '../support/fabric-cluster.js';

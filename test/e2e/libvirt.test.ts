@@ -5,8 +5,8 @@ import t from 'tap';
 
 import { filterDomain } from '../../src/adapters/libvirt/domain-filter.js';
 import { DomainXml } from '../../src/adapters/libvirt/domain-xml.js';
-import { loadConfig, mediaDirectory, nodePaths } from '../../src/api/cluster.js';
-import { qemuVmOf } from '../../src/api/vm-shape.js';
+import { loadConfig, mediaDirectory, nodePaths } from '../../src/api/directory/cluster.js';
+import { qemuVmOf } from '../../src/api/directory/vm-shape.js';
 import { Shop } from '../support/libvirt.js';
 import { whyNoNamespaces } from '../support/network.js';
 

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { loadConfig, writeConfig } from '../../src/api/cluster.js';
+import { loadConfig, writeConfig } from '../../src/api/directory/cluster.js';
 import { signal } from '../../src/lib/processes.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { falcon, LiveCluster } from '../support/live-cluster.js';

@@ -7,8 +7,8 @@ import { appendFileSync, existsSync, readdirSync, readFileSync, rmSync, writeFil
 import { join } from 'node:path';
 import t from 'tap';
 
-import { findDaemon } from '../../src/api/lifecycle.js';
-import { nodePaths, shmDirectory } from '../../src/api/cluster.js';
+import { findDaemon } from '../../src/api/host/lifecycle.js';
+import { nodePaths, shmDirectory } from '../../src/api/directory/cluster.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { temporaryDirectory } from '../support/directory.js';

@@ -5,8 +5,8 @@ import { join } from 'node:path';
 
 import { guestAddress, LibvirtHost } from '../../cluster/demo/libvirt-host.js';
 import { bedSettings } from '../../cluster/demo/rdma-bed.js';
-import { loadConfig } from '../../src/api/cluster.js';
-import type { ClusterConfig } from '../../src/api/config.js';
+import { loadConfig } from '../../src/api/directory/cluster.js';
+import type { ClusterConfig } from '../../src/api/config/config.js';
 import type { Settings } from '../../src/lib/domain.js';
 import { protectDomain } from '../../src/operations/libvirt/protect.js';
 import { unprotectVm } from '../../src/operations/libvirt/unprotect.js';

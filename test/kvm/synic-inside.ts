@@ -2,7 +2,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import type { AuditResult } from '../../src/api/audit.js';
+import type { AuditResult } from '../../src/api/admin/audit.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { auditResult, startAudit } from '../qemu/audit.js';
 import type { Test } from '../qemu/host.js';

@@ -1,6 +1,6 @@
 // QEMU's audit of checkpoints.
 import type { QmpClient } from '../../src/adapters/qemu/qmp.js';
-import { type AuditResult, auditResultSchema } from '../../src/api/audit.js';
+import { type AuditResult, auditResultSchema } from '../../src/api/admin/audit.js';
 
 /** More than any test takes. */
 const ALL_CHECKPOINTS = 1_000_000;

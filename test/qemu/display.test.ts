@@ -6,10 +6,10 @@ import { Duplex, PassThrough } from 'node:stream';
 
 import t from 'tap';
 
-import { requestConsole } from '../../src/api/console.js';
-import type { ConsoleConnection, ConsoleRequest } from '../../src/api/console.js';
-import { newHardware } from '../../src/api/hardware-config.js';
-import { startConsoleServer } from '../../src/daemon/console-server.js';
+import { requestConsole } from '../../src/api/admin/console.js';
+import type { ConsoleConnection, ConsoleRequest } from '../../src/api/admin/console.js';
+import { newHardware } from '../../src/api/config/hardware-config.js';
+import { startConsoleServer } from '../../src/daemon/console/console-server.js';
 import { ByteReader } from '../../src/lib/byte-reader.js';
 import { VncRelay } from '../../src/operations/observe/console-relay.js';
 import { Viewer } from '../support/consoles.js';

@@ -11,7 +11,7 @@ import { memberNamed, seatsOf } from '../../src/consensus/membership.js';
 import { forces, safetyOf, waitedFor } from '../../src/consensus/safety.js';
 import type { SafetyState, Timing } from '../../src/consensus/safety.js';
 import type { NodeId } from '../../src/consensus/types.js';
-import { engineSettings } from '../../src/daemon/engine-settings.js';
+import { engineSettings } from '../../src/daemon/setup/engine-settings.js';
 import { ReplicaEngine } from '../../src/engine/replica.js';
 import type { SessionDriver } from '../../src/engine/sessions/driver.js';
 import type { ClusterRecord } from '../../src/guest/record.js';

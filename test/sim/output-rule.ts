@@ -3,7 +3,7 @@
  * wire, and by what guests held when they were copied, or with `compared` have taken since. Whoever may take over has the state that
  * clients have been told of.
  */
-import { hasStream } from '../../src/api/backups.js';
+import { hasStream } from '../../src/api/config/backups.js';
 import { assert } from '../../src/lib/assert.js';
 import { entryKinds } from '../../src/ports/data-plane.js';
 import { guestRuns } from './engine.js';

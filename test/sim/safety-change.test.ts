@@ -6,7 +6,7 @@ import t from 'tap';
 import type { Test } from 'tap';
 
 import { NativePlane } from '../../src/adapters/addon/native-plane.js';
-import { defaultTiming } from '../../src/api/config.js';
+import { defaultTiming } from '../../src/api/config/config.js';
 import { Core } from '../../src/consensus/core.js';
 import { encodeSafetyState, safetyOf } from '../../src/consensus/safety.js';
 import { messageOf } from '../../src/lib/errors.js';

@@ -2,12 +2,12 @@
 import type { NativePlaneOptions } from '../../src/adapters/addon/native.js';
 import { firstDifference } from '../../src/adapters/control/hello.js';
 import type { Terms } from '../../src/adapters/control/hello.js';
-import { defaultTiming, parseConfig } from '../../src/api/config.js';
-import type { ClusterConfig } from '../../src/api/config.js';
+import { defaultTiming, parseConfig } from '../../src/api/config/config.js';
+import type { ClusterConfig } from '../../src/api/config/config.js';
 import { machineOptions } from '../../src/cli/new-cluster.js';
 import type { Timing } from '../../src/consensus/safety.js';
-import type { EngineSettings } from '../../src/daemon/engine-settings.js';
-import { termsOf } from '../../src/daemon/terms.js';
+import type { EngineSettings } from '../../src/daemon/setup/engine-settings.js';
+import { termsOf } from '../../src/daemon/setup/terms.js';
 import type { SimNode, WorldOptions } from './world.js';
 
 const nodes = [1, 2, 3].map((n) => ({ name: `h${n}`, address: `10.0.0.${n}` }));

@@ -1,8 +1,8 @@
 /** Storage or links are slow on all hosts. With the daemon's own deadlines the VM serves, moves and fails over, and never boots again. */
 import t from 'tap';
 
-import type { Slowdown } from '../../src/api/status.js';
-import { slowdownsOf } from '../../src/daemon/slowdowns.js';
+import type { Slowdown } from '../../src/api/admin/status.js';
+import { slowdownsOf } from '../../src/daemon/observe/slowdowns.js';
 import { assert } from '../../src/lib/assert.js';
 import { scriptedPlan } from './drill-run.js';
 import { Drill } from './drill.js';

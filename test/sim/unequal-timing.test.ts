@@ -1,7 +1,7 @@
 /** One host's lease is five times as long as that of the others: it is refused, two gates are never open, and it is let in when it is mended. */
 import t from 'tap';
 
-import { defaultTiming } from '../../src/api/config.js';
+import { defaultTiming } from '../../src/api/config/config.js';
 import { shareOf } from '../support/rounds.js';
 import { calmWorld, stepsPerMs } from './calm-world.js';
 import { requestFrame } from './run.js';

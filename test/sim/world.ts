@@ -12,13 +12,13 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 
 import { convertEvent } from '../../src/adapters/addon/native-plane.js';
 import { progressBuffer, readProgress } from '../../src/adapters/addon/plane-progress.js';
-import { defaultTiming } from '../../src/api/config.js';
-import type { ClusterConfig, TimingConfig } from '../../src/api/config.js';
+import { defaultTiming } from '../../src/api/config/config.js';
+import type { ClusterConfig, TimingConfig } from '../../src/api/config/config.js';
 import type { HardState, NodeId } from '../../src/consensus/types.js';
 import type { EngineOptions, TransferFiles } from '../../src/engine/types.js';
 import { forces, safetyAtStart, safetyOf } from '../../src/consensus/safety.js';
 import type { Durability, SafetyState } from '../../src/consensus/safety.js';
-import { planeOptions } from '../../src/daemon/native-options.js';
+import { planeOptions } from '../../src/daemon/setup/native-options.js';
 import type { ReplicaEngine } from '../../src/engine/replica.js';
 import { assert } from '../../src/lib/assert.js';
 import { Random } from '../../src/lib/random.js';

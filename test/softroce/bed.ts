@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 
-import type { TimingConfig } from '../../src/api/config.js';
+import type { TimingConfig } from '../../src/api/config/config.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 
 export const bedScript = join(repositoryRoot, 'cluster/softroce/run');

@@ -18,9 +18,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 import { readRdmaRetries } from '../../src/adapters/host/rdma-retries.js';
-import { callDaemon } from '../../src/api/client.js';
-import { nodePaths } from '../../src/api/cluster.js';
-import type { PeerStatus, ReplicaStatus } from '../../src/api/status.js';
+import { callDaemon } from '../../src/api/admin/client.js';
+import { nodePaths } from '../../src/api/directory/cluster.js';
+import type { PeerStatus, ReplicaStatus } from '../../src/api/admin/status.js';
 import type { Finding } from '../../src/operations/check/host-findings.js';
 import { messageOf } from '../../src/lib/errors.js';
 import { signal } from '../../src/lib/processes.js';

@@ -7,10 +7,10 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { callDaemon } from '../../src/api/client.js';
-import { nodePaths } from '../../src/api/cluster.js';
-import type { EventRecord } from '../../src/api/events.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import { callDaemon } from '../../src/api/admin/client.js';
+import { nodePaths } from '../../src/api/directory/cluster.js';
+import type { EventRecord } from '../../src/api/admin/events.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { messageOf } from '../../src/lib/errors.js';
 import { signal } from '../../src/lib/processes.js';
 import { waitUntil } from '../../src/lib/time.js';

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import type t from 'tap';
 
 import type { Service } from '../../cluster/demo/options.js';
-import { loadConfig } from '../../src/api/cluster.js';
+import { loadConfig } from '../../src/api/directory/cluster.js';
 import { findProcesses } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { temporaryDirectory } from './directory.js';

@@ -8,11 +8,11 @@ import { spawn } from 'node:child_process';
 import { closeSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { callDaemon } from '../../src/api/client.js';
-import { nodePaths, loadConfig } from '../../src/api/cluster.js';
-import type { ClusterConfig, TimingConfig } from '../../src/api/config.js';
-import { daemonCommand } from '../../src/api/lifecycle.js';
-import type { ReplicaStatus, SyncRecord, VerifyResult } from '../../src/api/status.js';
+import { callDaemon } from '../../src/api/admin/client.js';
+import { nodePaths, loadConfig } from '../../src/api/directory/cluster.js';
+import type { ClusterConfig, TimingConfig } from '../../src/api/config/config.js';
+import { daemonCommand } from '../../src/api/host/lifecycle.js';
+import type { ReplicaStatus, SyncRecord, VerifyResult } from '../../src/api/admin/status.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { asFalconError } from '../../src/lib/errors.js';
 import { signal } from '../../src/lib/processes.js';

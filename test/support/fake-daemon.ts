@@ -5,17 +5,17 @@
 import { rmSync, writeFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 
-import { loadCluster, nodePaths } from '../../src/api/cluster.js';
+import { loadCluster, nodePaths } from '../../src/api/directory/cluster.js';
 import { formats } from '../../src/lib/formats.js';
-import { findDaemon } from '../../src/api/lifecycle.js';
-import { startAdminServer } from '../../src/api/server.js';
+import { findDaemon } from '../../src/api/host/lifecycle.js';
+import { startAdminServer } from '../../src/api/admin/server.js';
 import type {
   BootWaitStatus,
   DivergenceReport,
   RdmaStatus,
   ReplicaStatus,
   VerifyResult,
-} from '../../src/api/status.js';
+} from '../../src/api/admin/status.js';
 import type { Verdict } from '../../src/guest/verdict.js';
 import { FalconError, formatError } from '../../src/lib/errors.js';
 

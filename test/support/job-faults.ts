@@ -5,8 +5,8 @@ import { fileURLToPath } from 'node:url';
 
 import type { Test } from 'tap';
 
-import { nodePaths } from '../../src/api/cluster.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import { nodePaths } from '../../src/api/directory/cluster.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { signal } from '../../src/lib/processes.js';
 import { waitUntil } from '../../src/lib/time.js';
 import type { JobFault } from './job-faults-daemon.js';

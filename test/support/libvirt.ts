@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { Session } from '../../cluster/chaos/programs.js';
 import { guestAddress, LibvirtHost } from '../../cluster/demo/libvirt-host.js';
 import type { Domain } from '../../src/adapters/libvirt/virsh.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { openCluster } from '../../src/hosts/open-cluster.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';

@@ -7,11 +7,11 @@ import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { RemoteClient } from '../../cluster/demo/remote-client.js';
-import { loadConfig, shmDirectory, writeConfig } from '../../src/api/cluster.js';
-import type { ClusterPlace } from '../../src/api/cluster.js';
-import { parseConfig } from '../../src/api/config.js';
-import type { ClusterConfig } from '../../src/api/config.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import { loadConfig, shmDirectory, writeConfig } from '../../src/api/directory/cluster.js';
+import type { ClusterPlace } from '../../src/api/directory/cluster.js';
+import { parseConfig } from '../../src/api/config/config.js';
+import type { ClusterConfig } from '../../src/api/config/config.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { answered, fetchAll } from '../../src/operations/replicas.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { findProcesses, signal } from '../../src/lib/processes.js';

@@ -1,6 +1,6 @@
 /** Time limits for tests that share the machine with other work. */
-import { defaultTiming } from '../../src/api/config.js';
-import type { TimingConfig } from '../../src/api/config.js';
+import { defaultTiming } from '../../src/api/config/config.js';
+import type { TimingConfig } from '../../src/api/config/config.js';
 
 /**
  * For tests that expect the primary to stay. With the defaults, a scheduling delay of 60 ms rightly starts an

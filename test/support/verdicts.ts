@@ -1,6 +1,6 @@
 /** Statuses with a given verdict, and a cluster whose daemons are a function, for tests of what reads the verdict. */
-import { parseConfig } from '../../src/api/config.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import { parseConfig } from '../../src/api/config/config.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import type { MemberStanding, MemberVerdict, Verdict } from '../../src/guest/verdict.js';
 import type { Host } from '../../src/hosts/host.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';

@@ -38,6 +38,21 @@ const layers: Readonly<Record<string, readonly string[]>> = {
 /** Which sibling folders each subfolder may use. The files beside them join the parts, or are shared by all. */
 const subfolders: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>> = {
   'src/engine': { members: [], vm: [], sessions: ['vm'], backups: ['vm'] },
+  'src/api': {
+    config: [],
+    directory: ['config'],
+    archive: ['config'],
+    admin: ['config', 'directory'],
+    host: ['admin', 'archive', 'config', 'directory'],
+  },
+  'src/daemon': {
+    observe: [],
+    console: [],
+    setup: ['observe'],
+    state: ['setup'],
+    archive: ['state'],
+    admin: ['archive', 'observe', 'state'],
+  },
   'src/adapters': {
     addon: [],
     control: [],

@@ -5,7 +5,7 @@ import t from 'tap';
 
 import { fieldsOf } from '../../cluster/reference/fields.js';
 import { referencePages } from '../../cluster/reference/pages.js';
-import { configSchema } from '../../src/api/config.js';
+import { configSchema } from '../../src/api/config/config.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 
 const pages = Object.entries(await referencePages());

@@ -5,10 +5,10 @@ import { connect, createServer } from 'node:net';
 import type { Socket } from 'node:net';
 import { join } from 'node:path';
 
-import { callDaemon } from '../../src/api/client.js';
-import { errorFrom, LineSplitter } from '../../src/api/protocol.js';
-import { startAdminServer } from '../../src/api/server.js';
-import type { AdminHandlers } from '../../src/api/server.js';
+import { callDaemon } from '../../src/api/admin/client.js';
+import { errorFrom, LineSplitter } from '../../src/api/admin/protocol.js';
+import { startAdminServer } from '../../src/api/admin/server.js';
+import type { AdminHandlers } from '../../src/api/admin/server.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { sleep, waitUntil } from '../../src/lib/time.js';

@@ -3,8 +3,8 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { AllowedPaths } from '../../src/api/allowed-paths.js';
-import { parseConfig } from '../../src/api/config.js';
+import { AllowedPaths } from '../../src/api/host/allowed-paths.js';
+import { parseConfig } from '../../src/api/config/config.js';
 import { requestedWords } from '../../src/hosts/restricted.js';
 
 const directory = '/var/lib/falcon/shop-0a1b2c3d';

@@ -1,6 +1,6 @@
 import t from 'tap';
 
-import type { CallOptions } from '../../src/api/client.js';
+import type { CallOptions } from '../../src/api/admin/client.js';
 import { askPrimary, fetchAll, primaryOver } from '../../src/operations/replicas.js';
 import type { OpenCluster } from '../../src/hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../src/lib/errors.js';

@@ -1,9 +1,9 @@
 /** Which checks and repairs of the disks end a chain of backups. */
 import t from 'tap';
 
-import { noteDisksEqual } from '../../src/daemon/backup-chains.js';
-import { checkDisks } from '../../src/daemon/disk-check.js';
-import { sync } from '../../src/daemon/requests.js';
+import { noteDisksEqual } from '../../src/daemon/archive/chains.js';
+import { checkDisks } from '../../src/daemon/admin/disk-check.js';
+import { sync } from '../../src/daemon/admin/requests.js';
 import type { ReplicaEngine } from '../../src/engine/replica.js';
 import { diskOrigin } from '../../src/guest/schedule.js';
 import type { DiskOrigin } from '../../src/guest/schedule.js';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { startBackupJob } from '../../src/daemon/backup-job.js';
+import { startBackupJob } from '../../src/daemon/archive/job.js';
 import { overrideBounds } from '../../src/lib/bounds.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { temporaryDirectory } from '../support/directory.js';

@@ -6,7 +6,7 @@ import { parseOptions } from '../../bench/services/options.js';
 import { summarize, summarizeOutages } from '../../bench/services/results.js';
 import { schedule } from '../../bench/services/schedule.js';
 import { watchCluster } from '../../bench/services/watch.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 
 void t.test('loads select their services, and lists multiply', async (t) => {
   const options = parseOptions({ LOADS: 'set-1,oltp-8', MEMORY: '512 5120', FABRICS: '' });

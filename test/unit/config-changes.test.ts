@@ -1,10 +1,10 @@
 /** What it takes to change each setting. */
 import t from 'tap';
 
-import { changesOf } from '../../src/api/config-changes.js';
-import { parseConfig } from '../../src/api/config.js';
-import type { ClusterConfig } from '../../src/api/config.js';
-import { termsOf } from '../../src/daemon/terms.js';
+import { changesOf } from '../../src/api/config/config-changes.js';
+import { parseConfig } from '../../src/api/config/config.js';
+import type { ClusterConfig } from '../../src/api/config/config.js';
+import { termsOf } from '../../src/daemon/setup/terms.js';
 
 const base = {
   version: 1,

@@ -4,9 +4,9 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { loadCluster, loadConfig } from '../../src/api/cluster.js';
-import { defaultLog, defaultTiming, defaultVerbs, parseConfig } from '../../src/api/config.js';
-import { defaultOutput } from '../../src/api/output-config.js';
+import { loadCluster, loadConfig } from '../../src/api/directory/cluster.js';
+import { defaultLog, defaultTiming, defaultVerbs, parseConfig } from '../../src/api/config/config.js';
+import { defaultOutput } from '../../src/api/config/output-config.js';
 import { FalconError } from '../../src/lib/errors.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { temporaryDirectory } from '../support/directory.js';

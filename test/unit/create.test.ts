@@ -5,7 +5,7 @@ import { gzipSync } from 'node:zlib';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { loadConfig } from '../../src/api/cluster.js';
+import { loadConfig } from '../../src/api/directory/cluster.js';
 import { seedFiles } from '../../src/import/cloud-init-seed.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { cloudInitOf } from '../../src/operations/create/cloud-init.js';

@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { daemonCommand } from '../../src/api/lifecycle.js';
+import { daemonCommand } from '../../src/api/host/lifecycle.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 
 const program = '/usr/lib/falcon/dist/src/daemon/main.js';

@@ -3,9 +3,9 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Test } from 'tap';
 
-import { keepLastGood, loadConfig, openLastGood, writeConfig } from '../../src/api/cluster.js';
-import { parseConfig } from '../../src/api/config.js';
-import { keepAddressesUnfiltered } from '../../src/api/old-config.js';
+import { keepLastGood, loadConfig, openLastGood, writeConfig } from '../../src/api/directory/cluster.js';
+import { parseConfig } from '../../src/api/config/config.js';
+import { keepAddressesUnfiltered } from '../../src/api/directory/old-config.js';
 import type { Host } from '../../src/hosts/host.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { FalconError } from '../../src/lib/errors.js';

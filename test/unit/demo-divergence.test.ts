@@ -8,7 +8,7 @@ import { divergenceLines, judgeDivergence } from '../../cluster/demo/divergence-
 import { valueOf } from '../../cluster/demo/key-client.js';
 import { findValue, flipBit } from '../../cluster/demo/memory-fault.js';
 import { divergenceDemoOptions } from '../../cluster/demo/options.js';
-import type { DivergenceStatus, SyncRecord } from '../../src/api/status.js';
+import type { DivergenceStatus, SyncRecord } from '../../src/api/admin/status.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 t.test('what the demo of a divergence is asked for', async (t) => {

@@ -4,7 +4,7 @@ import t from 'tap';
 import { rdmaDemoOptions } from '../../cluster/demo/options.js';
 import { makeRdmaReport } from '../../cluster/demo/rdma-report.js';
 import type { Observed } from '../../cluster/demo/rdma-report.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 
 function primaries(accelerator: string, rdma: { posted: number } | null): Observed['primaries'] {
   const status = { node: 'h1', hardware: { accelerator }, link: { rdma } } as ReplicaStatus;

@@ -1,7 +1,7 @@
 /** Whose disk is damaged. */
 import t from 'tap';
 
-import type { DiskCheckResult } from '../../src/api/status.js';
+import type { DiskCheckResult } from '../../src/api/admin/status.js';
 import { judgeDisks } from '../../src/operations/check/disk-verdict.js';
 
 function result(target: string, places: readonly number[], pages = places.length): DiskCheckResult {

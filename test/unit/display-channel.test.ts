@@ -9,9 +9,9 @@ import type { Test } from 'tap';
 
 import { QemuConsole } from '../../src/adapters/qemu/qemu-console.js';
 import type { ConsoleParts } from '../../src/adapters/qemu/qemu-console.js';
-import { requestConsole } from '../../src/api/console.js';
-import { startConsoleServer } from '../../src/daemon/console-server.js';
-import { InputLedger } from '../../src/daemon/console-session.js';
+import { requestConsole } from '../../src/api/admin/console.js';
+import { startConsoleServer } from '../../src/daemon/console/console-server.js';
+import { InputLedger } from '../../src/daemon/console/console-session.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { ByteReader } from '../../src/lib/byte-reader.js';
 import { greetViewer } from '../../src/lib/rfb.js';

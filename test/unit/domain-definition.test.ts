@@ -5,8 +5,8 @@ import { dirname } from 'node:path';
 import t from 'tap';
 
 import { uefiCodeFor } from '../../src/adapters/qemu/qemu-arguments.js';
-import { diskPlaces, nodePaths } from '../../src/api/cluster.js';
-import { parseConfig } from '../../src/api/config.js';
+import { diskPlaces, nodePaths } from '../../src/api/directory/cluster.js';
+import { parseConfig } from '../../src/api/config/config.js';
 import { definitionOf } from '../../src/operations/libvirt/definition.js';
 import { temporaryDirectory } from '../support/directory.js';
 

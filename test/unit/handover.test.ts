@@ -1,7 +1,7 @@
 /** What an operator hears of a planned transfer is what happened. */
 import t from 'tap';
 
-import { transferWithRetries } from '../../src/daemon/repeated-transfer.js';
+import { transferWithRetries } from '../../src/daemon/admin/repeated-transfer.js';
 import { Handover } from '../../src/engine/members/handover.js';
 import type { TransferOutcome } from '../../src/engine/members/handover.js';
 

@@ -7,12 +7,12 @@ import t from 'tap';
 import { firstDifference } from '../../src/adapters/control/hello.js';
 import { addMedia, MediaCheck } from '../../src/adapters/qemu/media.js';
 import { oneEmulated, qemuArguments } from '../../src/adapters/qemu/qemu-arguments.js';
-import { parseConfig } from '../../src/api/config.js';
-import type { ClusterConfig } from '../../src/api/config.js';
-import { newHardware, pinnedHardware } from '../../src/api/hardware-config.js';
-import { cardsOf } from '../../src/api/vm-config.js';
-import type { QemuVmConfig } from '../../src/api/vm-config.js';
-import { termsOf } from '../../src/daemon/terms.js';
+import { parseConfig } from '../../src/api/config/config.js';
+import type { ClusterConfig } from '../../src/api/config/config.js';
+import { newHardware, pinnedHardware } from '../../src/api/config/hardware-config.js';
+import { cardsOf } from '../../src/api/config/vm-config.js';
+import type { QemuVmConfig } from '../../src/api/config/vm-config.js';
+import { termsOf } from '../../src/daemon/setup/terms.js';
 import { chipsets, isBehindRootPort, slotNames, slotsOf, usableSlots } from '../../src/lib/hardware.js';
 import { temporaryDirectory } from '../support/directory.js';
 

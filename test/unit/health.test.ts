@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import t from 'tap';
 
-import type { StatusRow } from '../../src/api/status.js';
+import type { StatusRow } from '../../src/api/admin/status.js';
 import { unreadyTexts } from '../../src/health/faults.js';
 import type { UnreadyCode } from '../../src/health/faults.js';
 import type { Host } from '../../src/hosts/host.js';

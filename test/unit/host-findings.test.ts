@@ -5,7 +5,7 @@ import t from 'tap';
 
 import { hostFacts } from '../../src/adapters/host-facts.js';
 import type { HostFacts } from '../../src/adapters/host-facts.js';
-import { parseConfig } from '../../src/api/config.js';
+import { parseConfig } from '../../src/api/config/config.js';
 import { compareHosts, findingsOf } from '../../src/operations/check/host-findings.js';
 import { temporaryDirectory } from '../support/directory.js';
 

@@ -4,7 +4,7 @@ import { chmodSync, existsSync, readdirSync, readFileSync, statSync, writeFileSy
 import { join } from 'node:path';
 import t from 'tap';
 
-import { loadConfig } from '../../src/api/cluster.js';
+import { loadConfig } from '../../src/api/directory/cluster.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { biosDisk, shell, uefiDisk } from '../support/disk-images.js';

@@ -12,8 +12,8 @@ import {
 import { dirname, join } from 'node:path';
 import t from 'tap';
 
-import { openPlace, writeConfig } from '../../src/api/cluster.js';
-import { parseConfig } from '../../src/api/config.js';
+import { openPlace, writeConfig } from '../../src/api/directory/cluster.js';
+import { parseConfig } from '../../src/api/config/config.js';
 import { removeClusterFiles } from '../../src/hosts/removal.js';
 import { knownVms, rememberVm, resolveVm } from '../../src/operations/known-vms.js';
 import { listVms } from '../../src/operations/observe/list.js';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { endOfDaemon, explainingLine } from '../../src/api/last-words.js';
+import { endOfDaemon, explainingLine } from '../../src/api/host/last-words.js';
 import { MemberNames } from '../../src/daemon/member-names.js';
 import { temporaryDirectory } from '../support/directory.js';
 

@@ -4,10 +4,10 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { HostLoad } from '../../src/adapters/host/host-load.js';
-import { changesOf } from '../../src/api/config-changes.js';
-import { parseConfig } from '../../src/api/config.js';
-import type { ClusterConfig } from '../../src/api/config.js';
-import { placementOf } from '../../src/api/placement-config.js';
+import { changesOf } from '../../src/api/config/config-changes.js';
+import { parseConfig } from '../../src/api/config/config.js';
+import type { ClusterConfig } from '../../src/api/config/config.js';
+import { placementOf } from '../../src/api/config/placement-config.js';
 import { LeaderPlacement } from '../../src/guest/leader-placement.js';
 import type { Candidate, PlacementFacts } from '../../src/guest/leader-placement.js';
 import { Random } from '../../src/lib/random.js';

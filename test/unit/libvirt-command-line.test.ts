@@ -2,7 +2,7 @@
 import t from 'tap';
 
 import { chipsetArguments, deviceText } from '../../src/adapters/qemu/domain-arguments.js';
-import { parseConfig } from '../../src/api/config.js';
+import { parseConfig } from '../../src/api/config/config.js';
 import { readCommandLine, splitWords } from '../../src/import/libvirt-command-line.js';
 import { quoted } from '../../src/lib/shell.js';
 

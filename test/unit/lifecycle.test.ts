@@ -8,11 +8,11 @@ import { randomBytes } from 'node:crypto';
 
 import t from 'tap';
 
-import { claimCluster, launchLock, refuseElsewhere } from '../../src/api/claim.js';
-import { nodePaths, shmDirectory } from '../../src/api/cluster.js';
-import type { ClusterPlace } from '../../src/api/cluster.js';
-import { parseConfig } from '../../src/api/config.js';
-import { stopCluster, stopDaemons } from '../../src/api/lifecycle.js';
+import { claimCluster, launchLock, refuseElsewhere } from '../../src/api/host/claim.js';
+import { nodePaths, shmDirectory } from '../../src/api/directory/cluster.js';
+import type { ClusterPlace } from '../../src/api/directory/cluster.js';
+import { parseConfig } from '../../src/api/config/config.js';
+import { stopCluster, stopDaemons } from '../../src/api/host/lifecycle.js';
 import { commandLine } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';

@@ -1,7 +1,7 @@
 /** Events for the limits that a guest meets. */
 import t from 'tap';
 
-import { LimitWatch } from '../../src/daemon/limit-watch.js';
+import { LimitWatch } from '../../src/daemon/observe/limit-watch.js';
 import { bounds } from '../../src/lib/bounds.js';
 
 void t.test('the primary reports a limit at once, and then at intervals with a count', async (t) => {

@@ -1,7 +1,7 @@
 /** The rules for changing the membership, its form in falcon.json, and what a change means for the verdict. */
 import t from 'tap';
 
-import { parseConfig } from '../../src/api/config.js';
+import { parseConfig } from '../../src/api/config/config.js';
 import {
   formerNodes,
   idOf,
@@ -9,7 +9,7 @@ import {
   nodesById,
   whyFixedSize,
   withMembership,
-} from '../../src/api/membership.js';
+} from '../../src/api/config/membership.js';
 import {
   adopts,
   changed,
@@ -20,7 +20,7 @@ import {
   seatsOf,
 } from '../../src/consensus/membership.js';
 import type { MemberChange } from '../../src/consensus/membership.js';
-import { Memory } from '../../src/daemon/remembered.js';
+import { Memory } from '../../src/daemon/state/remembered.js';
 import { removalObstacle, throughout } from '../../src/guest/member-changes.js';
 import type { MemberStanding, Verdict } from '../../src/guest/verdict.js';
 import { isMembership } from '../../src/wire/membership.js';

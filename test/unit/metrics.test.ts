@@ -4,11 +4,11 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { changesOf } from '../../src/api/config-changes.js';
-import { parseConfig } from '../../src/api/config.js';
-import { metricsEndpoint } from '../../src/api/metrics-config.js';
-import type { ReplicaStatus } from '../../src/api/status.js';
-import { fleetCounts, Tally } from '../../src/daemon/metrics.js';
+import { changesOf } from '../../src/api/config/config-changes.js';
+import { parseConfig } from '../../src/api/config/config.js';
+import { metricsEndpoint } from '../../src/api/config/metrics-config.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
+import { fleetCounts, Tally } from '../../src/daemon/observe/metrics.js';
 import type { FleetState } from '../../src/fleet/state.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';

@@ -1,8 +1,8 @@
 import t from 'tap';
 
-import { parseConfig } from '../../src/api/config.js';
+import { parseConfig } from '../../src/api/config/config.js';
 import { safetyOf } from '../../src/consensus/safety.js';
-import { nativeOptions } from '../../src/daemon/native-options.js';
+import { nativeOptions } from '../../src/daemon/setup/native-options.js';
 
 function tapGso(vm: object): boolean | undefined {
   const config = parseConfig({

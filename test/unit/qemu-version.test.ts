@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { installedQemuVersion, newerQemuVersion } from '../../src/adapters/qemu/qemu-version.js';
-import { parseConfig } from '../../src/api/config.js';
+import { parseConfig } from '../../src/api/config/config.js';
 import { isOutdated } from '../../src/operations/versions.js';
 import { temporaryDirectory } from '../support/directory.js';
 

@@ -2,10 +2,10 @@
 import t from 'tap';
 
 import { verbsOptions } from '../../src/adapters/addon/verbs-options.js';
-import { parseConfig } from '../../src/api/config.js';
-import type { ClusterConfig } from '../../src/api/config.js';
+import { parseConfig } from '../../src/api/config/config.js';
+import type { ClusterConfig } from '../../src/api/config/config.js';
 import { rdmaFindings } from '../../src/operations/check/rdma-findings.js';
-import { dispatch } from '../../src/api/request-table.js';
+import { dispatch } from '../../src/api/admin/request-table.js';
 import { hostRequests } from '../../src/hosts/host-requests.js';
 import { runRdmaProbeStep } from '../../src/hosts/rdma-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from '../../src/hosts/rdma-probe.js';

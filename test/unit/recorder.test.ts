@@ -2,11 +2,11 @@
 import { join } from 'node:path';
 import t from 'tap';
 
-import type { EventRecord } from '../../src/api/events.js';
+import type { EventRecord } from '../../src/api/admin/events.js';
 import type { Cause } from '../../src/backups/types.js';
-import { Journal } from '../../src/daemon/journal.js';
-import { Recorder } from '../../src/daemon/recorder.js';
-import { withRequestLog } from '../../src/daemon/request-log.js';
+import { Journal } from '../../src/daemon/observe/journal.js';
+import { Recorder } from '../../src/daemon/observe/recorder.js';
+import { withRequestLog } from '../../src/daemon/observe/request-log.js';
 import { ElectionWatch } from '../../src/engine/activity.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { FalconError } from '../../src/lib/errors.js';

@@ -3,9 +3,9 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { parseConfig } from '../../src/api/config.js';
-import { Memory } from '../../src/daemon/remembered.js';
-import { termsOf } from '../../src/daemon/terms.js';
+import { parseConfig } from '../../src/api/config/config.js';
+import { Memory } from '../../src/daemon/state/remembered.js';
+import { termsOf } from '../../src/daemon/setup/terms.js';
 
 const nodes = ['h1', 'h2', 'h3'];
 const place = (incarnation: number): { incarnation: number; address: string; port: number } => ({

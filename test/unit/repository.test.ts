@@ -19,7 +19,7 @@ import type { Test } from 'tap';
 
 import { qcow2Writer } from '../../src/adapters/snapshot/image-writer.js';
 import { Qcow2Builder } from '../../src/adapters/snapshot/qcow2-builder.js';
-import { formatManifest } from '../../src/api/backup-manifest.js';
+import { formatManifest } from '../../src/api/archive/manifest.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { squashedOwner, whyNotPrivate } from '../../src/lib/private.js';

@@ -17,10 +17,10 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { BackupStaging } from '../../src/adapters/snapshot/backup-staging.js';
-import { checkDescription, formatManifest, partsOf } from '../../src/api/backup-manifest.js';
-import type { ImageFormat } from '../../src/api/backup-manifest.js';
-import { loadConfig } from '../../src/api/cluster.js';
-import type { QemuVmConfig } from '../../src/api/vm-config.js';
+import { checkDescription, formatManifest, partsOf } from '../../src/api/archive/manifest.js';
+import type { ImageFormat } from '../../src/api/archive/manifest.js';
+import { loadConfig } from '../../src/api/directory/cluster.js';
+import type { QemuVmConfig } from '../../src/api/config/vm-config.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { freeTargets, readManifest, writeManifest } from '../../src/operations/backup/backup-files.js';
 import { Work } from '../../src/operations/backup/work.js';

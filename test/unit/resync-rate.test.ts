@@ -1,7 +1,7 @@
 /** `release.copies` in the status describes the current load. */
 import t from 'tap';
 
-import { resyncRate } from '../../src/daemon/resync-rate.js';
+import { resyncRate } from '../../src/daemon/observe/resync-rate.js';
 
 const resync = { ok: true, pauseMs: 12, bytes: 100, overheadBytes: 10, stateBytes: 1 };
 /** 25 a second, until 2,000 ms. */

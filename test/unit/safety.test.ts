@@ -1,7 +1,7 @@
 /** What the log and members say of lease times and durability, as earlier releases said it and as they do not know it. */
 import t from 'tap';
 
-import { defaultTiming } from '../../src/api/config.js';
+import { defaultTiming } from '../../src/api/config/config.js';
 import {
   applied,
   decodeSafetyEntry,

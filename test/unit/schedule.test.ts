@@ -1,10 +1,10 @@
 /** When scheduled backups run, and how their troubles show. */
 import t from 'tap';
 
-import { AllowedPaths } from '../../src/api/allowed-paths.js';
-import { parseTarget } from '../../src/api/backup-target.js';
+import { AllowedPaths } from '../../src/api/host/allowed-paths.js';
+import { parseTarget } from '../../src/api/archive/target.js';
 import { parseTimeOfDay } from '../../src/cli/time-of-day.js';
-import { reportedOutcome } from '../../src/daemon/backup-job.js';
+import { reportedOutcome } from '../../src/daemon/archive/job.js';
 import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../src/guest/record.js';
 import { dueAt, hasWarning, stateOf } from '../../src/guest/schedule.js';
 import { bounds } from '../../src/lib/bounds.js';

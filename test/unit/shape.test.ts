@@ -4,12 +4,12 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { requireNeeds } from '../../src/adapters/shape-needs.js';
-import { loadConfig, writeConfig } from '../../src/api/cluster.js';
-import { parseConfig } from '../../src/api/config.js';
-import type { ClusterConfig } from '../../src/api/config.js';
-import { needsOf } from '../../src/api/shape-needs.js';
-import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../src/api/vm-shape.js';
-import { termsOf } from '../../src/daemon/terms.js';
+import { loadConfig, writeConfig } from '../../src/api/directory/cluster.js';
+import { parseConfig } from '../../src/api/config/config.js';
+import type { ClusterConfig } from '../../src/api/config/config.js';
+import { needsOf } from '../../src/api/directory/shape-needs.js';
+import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../src/api/directory/vm-shape.js';
+import { termsOf } from '../../src/daemon/setup/terms.js';
 import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../src/guest/record.js';
 import { followsOrder, judgeOffer, orderBeforeBoot, orderOf, pendingShape } from '../../src/guest/shape.js';
 import type { Shape, ShapeOrder } from '../../src/guest/shape.js';

@@ -1,7 +1,7 @@
 /** The warnings of a new VM that its hosts cannot run. */
 import t from 'tap';
 
-import { qemuVmOf } from '../../src/api/vm-shape.js';
+import { qemuVmOf } from '../../src/api/directory/vm-shape.js';
 import type { HostSurvey } from '../../src/hosts/host-requests.js';
 import { shortfalls } from '../../src/operations/create/shortfalls.js';
 import { threeHosts } from '../support/verdicts.js';

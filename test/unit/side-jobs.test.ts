@@ -7,10 +7,10 @@ import t from 'tap';
 import type { Test } from 'tap';
 
 import { HostWatch } from '../../src/adapters/host/host-watch.js';
-import { callDaemon } from '../../src/api/client.js';
-import type { EventRecord } from '../../src/api/events.js';
-import { startAdminServer } from '../../src/api/server.js';
-import { Notifier } from '../../src/daemon/notifier.js';
+import { callDaemon } from '../../src/api/admin/client.js';
+import type { EventRecord } from '../../src/api/admin/events.js';
+import { startAdminServer } from '../../src/api/admin/server.js';
+import { Notifier } from '../../src/daemon/observe/notifier.js';
 import type { Observation } from '../../src/guard/types.js';
 import { dueAt } from '../../src/guest/schedule.js';
 import type { BackupRun, Schedule } from '../../src/guest/schedule.js';

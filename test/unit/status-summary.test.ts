@@ -1,7 +1,7 @@
 /** The table of `falcon status`. */
 import t from 'tap';
 
-import type { ReplicaStatus } from '../../src/api/status.js';
+import type { ReplicaStatus } from '../../src/api/admin/status.js';
 import { statusSummary } from '../../src/cli/status-summary.js';
 import { rowsOf, threeHosts } from '../support/verdicts.js';
 import type { Situation } from '../support/verdicts.js';

@@ -1,8 +1,8 @@
 /** The protection verdict as an operator and the fleet read it. */
 import t from 'tap';
 
-import { verdictOf } from '../../src/api/protection.js';
-import type { AwaitedMember } from '../../src/api/status.js';
+import { verdictOf } from '../../src/api/admin/protection.js';
+import type { AwaitedMember } from '../../src/api/admin/status.js';
 import { bootWaitLines } from '../../src/operations/observe/wait-reasons.js';
 import { speaksForAll, stateOf } from '../../src/manager/member-state.js';
 import { rowsOf } from '../support/verdicts.js';

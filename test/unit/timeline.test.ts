@@ -1,8 +1,8 @@
 /** Merging and following the journals of replicas. */
 import t from 'tap';
 
-import { eventsFrom } from '../../src/api/events.js';
-import type { EventRecord } from '../../src/api/events.js';
+import { eventsFrom } from '../../src/api/admin/events.js';
+import type { EventRecord } from '../../src/api/admin/events.js';
 import { eventTable } from '../../src/cli/event-printer.js';
 import { parseSince } from '../../src/cli/since.js';
 import type { Host } from '../../src/hosts/host.js';

@@ -5,12 +5,18 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { firstDifference } from '../../src/adapters/control/hello.js';
-import { loadConfig, nodePaths, writeConfig } from '../../src/api/cluster.js';
-import { changesOf } from '../../src/api/config-changes.js';
-import { parseConfig } from '../../src/api/config.js';
-import type { ClusterConfig } from '../../src/api/config.js';
-import { boundsOf, timeoutNames, timeoutOf, timeoutSettings, useTimeouts } from '../../src/api/timeouts.js';
-import { termsOf } from '../../src/daemon/terms.js';
+import { loadConfig, nodePaths, writeConfig } from '../../src/api/directory/cluster.js';
+import { changesOf } from '../../src/api/config/config-changes.js';
+import { parseConfig } from '../../src/api/config/config.js';
+import type { ClusterConfig } from '../../src/api/config/config.js';
+import {
+  boundsOf,
+  timeoutNames,
+  timeoutOf,
+  timeoutSettings,
+  useTimeouts,
+} from '../../src/api/config/timeouts.js';
+import { termsOf } from '../../src/daemon/setup/terms.js';
 import { withHosts } from '../../src/hosts/open-cluster.js';
 import { bounds, defaultBounds } from '../../src/lib/bounds.js';
 import { repositoryRoot } from '../../src/lib/root.js';

@@ -1,7 +1,7 @@
 /** What `falcon ui` makes of latency totals and journals. */
 import t from 'tap';
 
-import type { EventRecord } from '../../src/api/events.js';
+import type { EventRecord } from '../../src/api/admin/events.js';
 import { bounds } from '../../src/lib/bounds.js';
 import type { Timeline, TimelinePage } from '../../src/operations/observe/timeline.js';
 import { LatencySeries } from '../../src/ui/latency-series.js';

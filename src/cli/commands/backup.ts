@@ -1,7 +1,7 @@
 import { resolve } from 'node:path';
 import { json } from 'node:stream/consumers';
 
-import { parseTarget } from '../../api/backup-target.js';
+import { parseTarget } from '../../api/archive/target.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { backUp } from '../../operations/backup/backup.js';

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { loadConfig } from '../../api/cluster.js';
-import { predatesAddressFilter } from '../../api/old-config.js';
+import { loadConfig } from '../../api/directory/cluster.js';
+import { predatesAddressFilter } from '../../api/directory/old-config.js';
 import { exitCodes } from '../../lib/errors.js';
 import type { Command } from '../command.js';
 

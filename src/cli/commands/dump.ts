@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { copyFile } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 
-import { nodeNamed } from '../../api/cluster.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
 import { isHere } from '../../hosts/launch.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { runThere } from '../../hosts/ssh.js';

@@ -1,4 +1,4 @@
-import type { HealthState } from '../../api/health.js';
+import type { HealthState } from '../../api/admin/health.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { asFalconError } from '../../lib/errors.js';
 import { checkHealth, healthLine } from '../../operations/observe/health.js';

@@ -1,6 +1,6 @@
 import { resolve } from 'node:path';
 
-import { newHardware } from '../../api/hardware-config.js';
+import { newHardware } from '../../api/config/hardware-config.js';
 import { exitCodes } from '../../lib/errors.js';
 import { parseMemory, parseSize } from '../../lib/typed-values.js';
 import { createCluster } from '../../operations/create/create.js';

@@ -1,7 +1,7 @@
 import { existsSync, realpathSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import { parseTarget } from '../../api/backup-target.js';
+import { parseTarget } from '../../api/archive/target.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { formatBytes } from '../../lib/units.js';

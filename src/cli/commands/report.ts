@@ -1,5 +1,5 @@
-import type { AdminInput } from '../../api/admin-requests.js';
-import { nodeNamed } from '../../api/cluster.js';
+import type { AdminInput } from '../../api/admin/admin-requests.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { exitCodes } from '../../lib/errors.js';
 import type { Command } from '../command.js';

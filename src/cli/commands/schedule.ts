@@ -1,4 +1,4 @@
-import { parseTarget } from '../../api/backup-target.js';
+import { parseTarget } from '../../api/archive/target.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';

@@ -1,8 +1,8 @@
 import { hostname } from 'node:os';
 
-import { nodeNamed } from '../../api/cluster.js';
-import type { ClusterConfig } from '../../api/config.js';
-import { verdictOf } from '../../api/protection.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import type { ClusterConfig } from '../../api/config/config.js';
+import { verdictOf } from '../../api/admin/protection.js';
 import { isHere } from '../../hosts/launch.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';

@@ -1,4 +1,4 @@
-import type { StatusRow } from '../../api/status.js';
+import type { StatusRow } from '../../api/admin/status.js';
 import { openDespiteTypo } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';

@@ -1,5 +1,5 @@
-import { nodeNamed } from '../../api/cluster.js';
-import type { SyncRecord } from '../../api/status.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import type { SyncRecord } from '../../api/admin/status.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes } from '../../lib/errors.js';

@@ -1,4 +1,4 @@
-import { nodeNamed } from '../../api/cluster.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import { exitCodes } from '../../lib/errors.js';
 import { transferLeadership } from '../../operations/lifecycle/transfer-leader.js';

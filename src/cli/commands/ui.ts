@@ -1,4 +1,4 @@
-import { openPlace } from '../../api/cluster.js';
+import { openPlace } from '../../api/directory/cluster.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';

@@ -1,4 +1,4 @@
-import type { DiskCheckResult, VerifyResult } from '../../api/status.js';
+import type { DiskCheckResult, VerifyResult } from '../../api/admin/status.js';
 import { exitCodes } from '../../lib/errors.js';
 import { verifyDisks, verifyGuests } from '../../operations/check/verify.js';
 import type { Command, Output } from '../command.js';

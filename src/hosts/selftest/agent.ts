@@ -6,10 +6,10 @@ import { existsSync, rmSync } from 'node:fs';
 import { freemem, hostname } from 'node:os';
 import { join } from 'node:path';
 
-import { openPlace } from '../../api/cluster.js';
-import type { ClusterPlace } from '../../api/cluster.js';
-import { findDaemon, stopCluster } from '../../api/lifecycle.js';
-import type { Say } from '../../api/lifecycle.js';
+import { openPlace } from '../../api/directory/cluster.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { findDaemon, stopCluster } from '../../api/host/lifecycle.js';
+import type { Say } from '../../api/host/lifecycle.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError, formatError } from '../../lib/errors.js';
 import { signal } from '../../lib/processes.js';

@@ -4,7 +4,7 @@ import type { Socket } from 'node:dgram';
 import { fileURLToPath } from 'node:url';
 
 import { ip } from '../../adapters/host/bridge.js';
-import { clientNamespace } from '../../api/cluster.js';
+import { clientNamespace } from '../../api/directory/cluster.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { keepTail, says } from '../../lib/processes.js';
 import { testBridgeOf, testClient, testVm } from './test-vm.js';

@@ -13,17 +13,17 @@ import {
   parseManifest,
   partsOf,
   portableVm,
-} from '../../api/backup-manifest.js';
+} from '../../api/archive/manifest.js';
 import type {
   BackupDescription,
   BackupManifest,
   ImageFormat,
   ManifestFile,
-} from '../../api/backup-manifest.js';
-import { mediaDirectory, nodePaths } from '../../api/cluster.js';
-import type { ClusterPlace } from '../../api/cluster.js';
+} from '../../api/archive/manifest.js';
+import { mediaDirectory, nodePaths } from '../../api/directory/cluster.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { isRecord } from '../../api/schema.js';
-import type { QemuVmConfig } from '../../api/vm-config.js';
+import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';

@@ -9,13 +9,13 @@ import { sha256Of } from '../../adapters/qemu/media.js';
 import { sendBackup } from '../../adapters/snapshot/backup-send.js';
 import type { Attachment, SendPlan } from '../../adapters/snapshot/backup-send.js';
 import type { BackupSource } from '../../adapters/snapshot/backup-snapshot.js';
-import { partsOf } from '../../api/backup-manifest.js';
-import type { Consistency } from '../../api/backup-manifest.js';
-import { nodeNamed, openPlace } from '../../api/cluster.js';
-import type { ClusterPlace } from '../../api/cluster.js';
-import { parseConfig } from '../../api/config.js';
-import { storedRecord } from '../../api/stored-record.js';
-import type { QemuVmConfig } from '../../api/vm-config.js';
+import { partsOf } from '../../api/archive/manifest.js';
+import type { Consistency } from '../../api/archive/manifest.js';
+import { nodeNamed, openPlace } from '../../api/directory/cluster.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { parseConfig } from '../../api/config/config.js';
+import { storedRecord } from '../../api/directory/stored-record.js';
+import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import { baseGeneration, changesSince, isDiskHistory, unknownHistory } from '../../guest/disk-changes.js';
 import type { Branch, DiskChanges, DiskHistory } from '../../guest/disk-changes.js';
 import { diskOrigin } from '../../guest/schedule.js';
@@ -44,7 +44,7 @@ export interface Reading {
   readonly say: (line: string) => void;
 }
 
-/** As a point keeps it. See src/daemon/backup-chains.ts. */
+/** As a point keeps it. See src/daemon/archive/chains.ts. */
 type PointHistory = DiskHistory & DiskOrigin;
 
 export class LocalReplica {

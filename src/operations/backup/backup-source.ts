@@ -1,7 +1,7 @@
 /** Which replica a backup reads, and how its disks come to hold every write that the guest has flushed. */
-import { hasReadyGuest, isLegacy, isRunning, memberIn, verdictOf } from '../../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../../api/status.js';
-import { boundsOf } from '../../api/timeouts.js';
+import { hasReadyGuest, isLegacy, isRunning, memberIn, verdictOf } from '../../api/admin/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import { statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';

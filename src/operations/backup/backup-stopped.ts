@@ -1,7 +1,7 @@
 /** Which replica has the newest disks of a VM that is off. */
-import { nodesById } from '../../api/membership.js';
-import { verdictOf } from '../../api/protection.js';
-import type { StatusRow } from '../../api/status.js';
+import { nodesById } from '../../api/config/membership.js';
+import { verdictOf } from '../../api/admin/protection.js';
+import type { StatusRow } from '../../api/admin/status.js';
 import { majorityOf } from '../../guest/protection.js';
 import type { NotedDisks } from '../../hosts/host.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';

@@ -10,13 +10,13 @@ import type { StreamHead } from '../../adapters/snapshot/backup-stream.js';
 import { asBackupError } from '../../adapters/snapshot/disk-backup.js';
 import { rawWriter } from '../../adapters/snapshot/image-writer.js';
 import type { ImageWriter, qcow2Writer } from '../../adapters/snapshot/image-writer.js';
-import { checkDescription, historySuffix, partsOf } from '../../api/backup-manifest.js';
+import { checkDescription, historySuffix, partsOf } from '../../api/archive/manifest.js';
 import type {
   BackupDescription,
   BackupManifest,
   Consistency,
   ImageFormat,
-} from '../../api/backup-manifest.js';
+} from '../../api/archive/manifest.js';
 import { freeTargets, writeManifest } from './backup-files.js';
 import type { PointFields } from './backup-files.js';
 import type { Digests } from './digests.js';

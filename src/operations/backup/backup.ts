@@ -4,11 +4,11 @@ import type { Writable } from 'node:stream';
 
 import { lockBackup } from '../../adapters/snapshot/disk-backup.js';
 import { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
-import type { Consistency, ImageFormat } from '../../api/backup-manifest.js';
-import type { BackupTarget } from '../../api/backup-target.js';
-import { nodeNamed } from '../../api/cluster.js';
-import { verdictProtocol } from '../../api/protection.js';
-import type { ReplicaStatus } from '../../api/status.js';
+import type { Consistency, ImageFormat } from '../../api/archive/manifest.js';
+import type { BackupTarget } from '../../api/archive/target.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import { verdictProtocol } from '../../api/admin/protection.js';
+import type { ReplicaStatus } from '../../api/admin/status.js';
 import { isHere } from '../../hosts/launch.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';

@@ -3,8 +3,8 @@ import { lstatSync, readdirSync } from 'node:fs';
 import type { Stats } from 'node:fs';
 import { join } from 'node:path';
 
-import { manifestSuffix } from '../../api/backup-manifest.js';
-import type { BackupManifest } from '../../api/backup-manifest.js';
+import { manifestSuffix } from '../../api/archive/manifest.js';
+import type { BackupManifest } from '../../api/archive/manifest.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { sectorBytes } from '../../lib/file-kinds.js';
 import { byName, checksumFault, sizeFault } from './backup-files.js';

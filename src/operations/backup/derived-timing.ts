@@ -2,7 +2,7 @@
  * The timing (retention.ts) of points from earlier releases, which record none. It is derived at each reading from the points that
  * are left, so it is fitted between the recorded timings: pruning must not change the order.
  */
-import type { Timing } from '../../api/backup-manifest.js';
+import type { Timing } from '../../api/archive/manifest.js';
 import { bounds } from '../../lib/bounds.js';
 import { repositoryTime, timingAfter } from './retention.js';
 import type { Timed } from './retention.js';

@@ -8,7 +8,7 @@ import { closeSync, openSync, readSync, statSync } from 'node:fs';
 import type { Range } from '../../adapters/snapshot/backup-filter.js';
 import { overlap } from '../../adapters/snapshot/qcow2-chain.js';
 import type { Advance } from '../../adapters/snapshot/qcow2-chain.js';
-import type { FileDigest } from '../../api/backup-manifest.js';
+import type { FileDigest } from '../../api/archive/manifest.js';
 import { mebibyte } from '../../lib/disks.js';
 import { errnoOf } from '../../lib/errors.js';
 

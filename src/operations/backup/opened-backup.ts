@@ -17,7 +17,7 @@ import type { Stats } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 
-import type { ImageFormat } from '../../api/backup-manifest.js';
+import type { ImageFormat } from '../../api/archive/manifest.js';
 import type { ImageFile } from '../../import/qemu-image.js';
 import { errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { sectorBytes } from '../../lib/file-kinds.js';

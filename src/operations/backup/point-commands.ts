@@ -6,7 +6,7 @@ import { text } from 'node:stream/consumers';
 import { z } from 'zod';
 
 import { recoverStaging } from '../../adapters/snapshot/backup-staging.js';
-import type { BackupTarget } from '../../api/backup-target.js';
+import type { BackupTarget } from '../../api/archive/target.js';
 import { startSsh, startSshAsUser } from '../../hosts/ssh.js';
 import { FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';

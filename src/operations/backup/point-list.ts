@@ -1,7 +1,7 @@
 /** What is reported of the points of a repository. */
 import { z } from 'zod';
 
-import { consistencies } from '../../api/backup-manifest.js';
+import { consistencies } from '../../api/archive/manifest.js';
 import type { Catalog, Point, PointFile } from './catalog.js';
 
 /** The fields with a default are absent from the reports of earlier releases. */

@@ -9,8 +9,8 @@ import { basename, dirname, join } from 'node:path';
 
 import { mergedBytes, mergeLayers } from '../../adapters/snapshot/qcow2-chain.js';
 import { withLayers } from '../../adapters/snapshot/qcow2-layer.js';
-import { formatManifest, manifestSuffix } from '../../api/backup-manifest.js';
-import type { ManifestFile } from '../../api/backup-manifest.js';
+import { formatManifest, manifestSuffix } from '../../api/archive/manifest.js';
+import type { ManifestFile } from '../../api/archive/manifest.js';
 import { forceFile, syncDirectory } from '../../lib/forced-file.js';
 import type { Catalog, Point, PointFile } from './catalog.js';
 import { digestsOf, wholeFile } from './digests.js';

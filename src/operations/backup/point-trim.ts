@@ -8,7 +8,7 @@ import type { Range } from '../../adapters/snapshot/backup-filter.js';
 import { BackupTool } from '../../adapters/snapshot/backup-tool.js';
 import { hiddenRanges, overlap } from '../../adapters/snapshot/qcow2-chain.js';
 import { withLayers } from '../../adapters/snapshot/qcow2-layer.js';
-import { historySuffix, manifestSuffix } from '../../api/backup-manifest.js';
+import { historySuffix, manifestSuffix } from '../../api/archive/manifest.js';
 import { bounds } from '../../lib/bounds.js';
 import { syncDirectory } from '../../lib/forced-file.js';
 import type { Catalog, Point, PointFile } from './catalog.js';

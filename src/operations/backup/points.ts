@@ -6,8 +6,8 @@ import { closeSync, openSync, readSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
 import { field } from '../../adapters/snapshot/qcow2-layer.js';
-import { manifestSuffix } from '../../api/backup-manifest.js';
-import type { BackupManifest, ManifestFile } from '../../api/backup-manifest.js';
+import { manifestSuffix } from '../../api/archive/manifest.js';
+import type { BackupManifest, ManifestFile } from '../../api/archive/manifest.js';
 import { FalconError } from '../../lib/errors.js';
 import { byName, readManifest } from './backup-files.js';
 import type { ExpectedFile } from './backup-files.js';

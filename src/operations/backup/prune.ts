@@ -4,7 +4,7 @@
  */
 import { lstatSync, rmSync } from 'node:fs';
 
-import { historySuffix, manifestSuffix } from '../../api/backup-manifest.js';
+import { historySuffix, manifestSuffix } from '../../api/archive/manifest.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { syncDirectory } from '../../lib/forced-file.js';
 import { formatBytes } from '../../lib/units.js';

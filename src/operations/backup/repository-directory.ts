@@ -16,7 +16,7 @@ import { z } from 'zod';
 
 import { takeLock } from '../../adapters/lock.js';
 import type { Lock } from '../../adapters/lock.js';
-import { manifestSuffix } from '../../api/backup-manifest.js';
+import { manifestSuffix } from '../../api/archive/manifest.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { syncDirectory, writeForced } from '../../lib/forced-file.js';

@@ -10,8 +10,8 @@ import { z } from 'zod';
 
 import { requireBackupTools } from '../../adapters/snapshot/backup-tool.js';
 import { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
-import { consistencies } from '../../api/backup-manifest.js';
-import type { BackupTarget } from '../../api/backup-target.js';
+import { consistencies } from '../../api/archive/manifest.js';
+import type { BackupTarget } from '../../api/archive/target.js';
 import { startSshAsUser } from '../../hosts/ssh.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';

@@ -8,7 +8,7 @@ import { z } from 'zod';
 import type { Lock } from '../../adapters/lock.js';
 import { recoverStaging } from '../../adapters/snapshot/backup-staging.js';
 import type { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
-import { historySuffix } from '../../api/backup-manifest.js';
+import { historySuffix } from '../../api/archive/manifest.js';
 import { isDiskHistory } from '../../guest/disk-changes.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
 import { bounds } from '../../lib/bounds.js';

@@ -5,7 +5,7 @@ import { basename, dirname, resolve } from 'node:path';
 import { mergeLayers } from '../../adapters/snapshot/qcow2-chain.js';
 import type { Advance } from '../../adapters/snapshot/qcow2-chain.js';
 import { withLayers } from '../../adapters/snapshot/qcow2-layer.js';
-import type { BackupManifest, BackupPart, ImageFormat } from '../../api/backup-manifest.js';
+import type { BackupManifest, BackupPart, ImageFormat } from '../../api/archive/manifest.js';
 import { Progress } from '../../import/progress.js';
 import { convertImage, imageInfo } from '../../import/qemu-image.js';
 import type { ImageFile } from '../../import/qemu-image.js';

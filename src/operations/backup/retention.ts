@@ -4,7 +4,7 @@
  * A repository has a time of its own, which follows the points' clocks but stands still across a jump. It orders the points, and
  * gives their ages. A long pause looks like a jump, and is treated as one.
  */
-import type { Timing } from '../../api/backup-manifest.js';
+import type { Timing } from '../../api/archive/manifest.js';
 import { bounds } from '../../lib/bounds.js';
 
 export interface Retention {

@@ -8,8 +8,8 @@ import { appendRange, doubtfulRanges, mergeLayers } from '../../adapters/snapsho
 import type { DamagedLayer } from '../../adapters/snapshot/qcow2-chain.js';
 import { Qcow2Layer } from '../../adapters/snapshot/qcow2-layer.js';
 import type { Geometry } from '../../adapters/snapshot/qcow2-layer.js';
-import { partsOf } from '../../api/backup-manifest.js';
-import type { BackupManifest, BackupPart, ManifestFile } from '../../api/backup-manifest.js';
+import { partsOf } from '../../api/archive/manifest.js';
+import type { BackupManifest, BackupPart, ManifestFile } from '../../api/archive/manifest.js';
 import { Progress } from '../../import/progress.js';
 import { convertImage } from '../../import/qemu-image.js';
 import { bounds } from '../../lib/bounds.js';

@@ -1,12 +1,12 @@
-/** Setting a VM's backup schedule, and running it at once. The primary's daemon does the rest (src/daemon/backup-scheduler.ts). */
+/** Setting a VM's backup schedule, and running it at once. The primary's daemon does the rest (src/daemon/archive/scheduler.ts). */
 import { join } from 'node:path';
 
-import { formatTarget, parseTarget } from '../../api/backup-target.js';
-import type { BackupTarget } from '../../api/backup-target.js';
-import { nodeNamed, nodePaths } from '../../api/cluster.js';
-import type { ReplicaStatus, ScheduleStatus } from '../../api/status.js';
-import { storedRecord } from '../../api/stored-record.js';
-import { boundsOf } from '../../api/timeouts.js';
+import { formatTarget, parseTarget } from '../../api/archive/target.js';
+import type { BackupTarget } from '../../api/archive/target.js';
+import { nodeNamed, nodePaths } from '../../api/directory/cluster.js';
+import type { ReplicaStatus, ScheduleStatus } from '../../api/admin/status.js';
+import { storedRecord } from '../../api/directory/stored-record.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import { fitsDays, later } from '../../guest/schedule.js';
 import type { Schedule } from '../../guest/schedule.js';
 import { isHere } from '../../hosts/launch.js';

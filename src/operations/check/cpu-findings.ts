@@ -1,6 +1,6 @@
 /** What `falcon doctor` reports about the VM's CPU model. */
 import { modelOf } from '../../adapters/qemu/qemu-arguments.js';
-import type { VmConfig } from '../../api/vm-config.js';
+import type { VmConfig } from '../../api/config/vm-config.js';
 import type { CpuHost } from '../../hosts/cpu-host.js';
 import { isPassthrough } from '../../lib/cpu-models.js';
 import { dependsOnHost, isVcpu, mismatchAmong } from '../../lib/cpu.js';

@@ -1,8 +1,8 @@
 /** `falcon verify --disks`: finds damaged places of the hosts' copies, and mends them where it is known which copy is right. */
-import type { AdminInput, AdminMethod, AdminResult } from '../../api/admin-requests.js';
-import { verdictOf } from '../../api/protection.js';
-import type { DiskCheckResult } from '../../api/status.js';
-import { boundsOf } from '../../api/timeouts.js';
+import type { AdminInput, AdminMethod, AdminResult } from '../../api/admin/admin-requests.js';
+import { verdictOf } from '../../api/admin/protection.js';
+import type { DiskCheckResult } from '../../api/admin/status.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';

@@ -4,7 +4,7 @@
  * Damage spreads: whoever is made a copy of a host with a damaged page has that page, too. So that two copies say the same tells only something if
  * neither can have it from the other since the page was damaged.
  */
-import type { DiskCheckResult } from '../../api/status.js';
+import type { DiskCheckResult } from '../../api/admin/status.js';
 
 export interface DiskVerdict {
   /** Hosts that are damaged somewhere where others are not. */

@@ -1,7 +1,7 @@
 /** What a host lacks for a replica, and what helps. */
 import type { HostFacts } from '../../adapters/host-facts.js';
-import { logBytesOf } from '../../api/cluster-config.js';
-import type { ClusterConfig, NodeConfig } from '../../api/config.js';
+import { logBytesOf } from '../../api/config/cluster-config.js';
+import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
 import { parsePort } from '../../lib/bridge-port.js';
 import { mebibyte } from '../../lib/disks.js';
 import { formatBytes } from '../../lib/units.js';

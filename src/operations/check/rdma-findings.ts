@@ -1,7 +1,7 @@
 /** The RDMA test of `falcon doctor`: every host writes into the memory of every other, and reads the data back. */
 import { randomInt } from 'node:crypto';
 
-import type { ClusterConfig } from '../../api/config.js';
+import type { ClusterConfig } from '../../api/config/config.js';
 import type { Host } from '../../hosts/host.js';
 import type { RdmaEndpoint } from '../../hosts/rdma-probe.js';
 import { bounds } from '../../lib/bounds.js';

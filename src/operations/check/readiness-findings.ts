@@ -1,6 +1,6 @@
 /** The findings of `falcon doctor` on running members that the primary does not count on. */
-import { verdictOf } from '../../api/protection.js';
-import type { StatusRow } from '../../api/status.js';
+import { verdictOf } from '../../api/admin/protection.js';
+import type { StatusRow } from '../../api/admin/status.js';
 import type { UnreadyCode } from '../../health/faults.js';
 import type { Finding } from './host-findings.js';
 import { primaryOf } from '../replicas.js';

@@ -1,8 +1,8 @@
 /** Comparing the backups' guests or disks with the primary's. */
-import { nodeNamed } from '../../api/cluster.js';
-import { hasReadyGuest, verdictOf } from '../../api/protection.js';
-import type { ReplicaStatus, VerifyResult } from '../../api/status.js';
-import { boundsOf } from '../../api/timeouts.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import { hasReadyGuest, verdictOf } from '../../api/admin/protection.js';
+import type { ReplicaStatus, VerifyResult } from '../../api/admin/status.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';

@@ -1,5 +1,5 @@
 /** Chooses the CPU model of a new VM, and checks hosts against a VM's model. */
-import type { QemuVmConfig } from '../../api/vm-config.js';
+import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import type { CpuHost } from '../../hosts/cpu-host.js';
 import { bestModel } from '../../lib/cpu-models.js';
 import { cpuMismatch, dependsOnHost, isVcpu, mismatchAmong } from '../../lib/cpu.js';

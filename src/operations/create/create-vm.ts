@@ -1,9 +1,9 @@
 /** Creating a cluster for a new VM, from a cloud image with cloud-init or from an installer's ISO image. */
 import { resolve } from 'node:path';
 
-import { newHardware } from '../../api/hardware-config.js';
-import type { ClusterConfig } from '../../api/config.js';
-import type { DiskConfig } from '../../api/vm-config.js';
+import { newHardware } from '../../api/config/hardware-config.js';
+import type { ClusterConfig } from '../../api/config/config.js';
+import type { DiskConfig } from '../../api/config/vm-config.js';
 import { makeSeed, seedMiB } from '../../import/cloud-init-seed.js';
 import type { CloudInit } from '../../import/cloud-init-seed.js';
 import type { ImportContext } from '../../import/context.js';

@@ -1,5 +1,5 @@
 /** The `vm` section of a VM that keeps the machine of its source (src/lib/domain.ts). */
-import { newHardware } from '../../api/hardware-config.js';
+import { newHardware } from '../../api/config/hardware-config.js';
 import type { SourceVm } from '../../import/source-vm.js';
 import { diskBuses } from '../../lib/disks.js';
 import { isDisplay } from '../../lib/domain.js';

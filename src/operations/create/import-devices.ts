@@ -2,8 +2,8 @@
 import { randomBytes } from 'node:crypto';
 
 import { machineTypeOf } from '../../adapters/qemu/qemu-arguments.js';
-import { newHardware } from '../../api/hardware-config.js';
-import type { DiskConfig } from '../../api/vm-config.js';
+import { newHardware } from '../../api/config/hardware-config.js';
+import type { DiskConfig } from '../../api/config/vm-config.js';
 import type { Differences } from '../../import/differences.js';
 import type { SourceDisk, SourceNic, SourceVm } from '../../import/source-vm.js';
 import { bounds } from '../../lib/bounds.js';

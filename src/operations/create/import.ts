@@ -1,7 +1,7 @@
 /** Creating a cluster for an existing VM, from disk images, an OVA or a libvirt domain. */
 import { existsSync } from 'node:fs';
 
-import { newHardware } from '../../api/hardware-config.js';
+import { newHardware } from '../../api/config/hardware-config.js';
 import type { ImportContext } from '../../import/context.js';
 import { checkImage, cutInPartitions } from '../../import/image-check.js';
 import type { CheckedImage } from '../../import/image-check.js';

@@ -1,7 +1,7 @@
 /** `--host`: the machines on which the replicas of a new cluster are to live. */
 import { join } from 'node:path';
 
-import type { NodeConfig } from '../../api/config.js';
+import type { NodeConfig } from '../../api/config/config.js';
 import { lowerCaseName } from '../../api/fields.js';
 import { surveyHost } from '../../hosts/delivery.js';
 import type { HostSurvey } from '../../hosts/host-requests.js';

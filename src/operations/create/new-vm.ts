@@ -3,9 +3,9 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import { addMedia } from '../../adapters/qemu/media.js';
-import { diskPlaces, mediaDirectory } from '../../api/cluster.js';
-import type { ClusterPlace } from '../../api/cluster.js';
-import type { ClusterConfig } from '../../api/config.js';
+import { diskPlaces, mediaDirectory } from '../../api/directory/cluster.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
+import type { ClusterConfig } from '../../api/config/config.js';
 import type { ImportContext } from '../../import/context.js';
 import { Differences } from '../../import/differences.js';
 import { digestOf } from '../../import/digest.js';

@@ -1,5 +1,5 @@
 /** What would keep a new VM from running on its hosts. Each can be mended before `falcon up`, so none is an error. */
-import type { QemuVmConfig } from '../../api/vm-config.js';
+import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import { mebibyte } from '../../lib/disks.js';
 import { formatBytes } from '../../lib/units.js';
 import type { Surveyed } from './machines.js';

@@ -1,7 +1,7 @@
 /** CPUs in a fleet. Hosts are probed when it matters, because microcode, kernel and QEMU updates change what they support. */
-import { parseConfig } from '../../api/config.js';
-import type { FleetStatus, FleetVm } from '../../api/fleet.js';
-import type { ReplicaStatus } from '../../api/status.js';
+import { parseConfig } from '../../api/config/config.js';
+import type { FleetStatus, FleetVm } from '../../api/admin/fleet.js';
+import type { ReplicaStatus } from '../../api/admin/status.js';
 import type { CpuHost } from '../../hosts/cpu-host.js';
 import { SshSession } from '../../hosts/ssh.js';
 import { bounds } from '../../lib/bounds.js';

@@ -1,7 +1,7 @@
 /** What a replica of a VM takes from its host besides the guest's memory. */
-import { stagingMiBOf } from '../../api/backups.js';
-import { logBytesOf } from '../../api/cluster-config.js';
-import type { ClusterConfig } from '../../api/config.js';
+import { stagingMiBOf } from '../../api/config/backups.js';
+import { logBytesOf } from '../../api/config/cluster-config.js';
+import type { ClusterConfig } from '../../api/config/config.js';
 import type { Needs } from '../../fleet/types.js';
 import { mebibyte } from '../../lib/disks.js';
 

@@ -1,9 +1,9 @@
 /** Handing a VM over to a fleet, and taking it back. */
 import { sharedStorage } from '../../adapters/host/alive.js';
-import { logSchema } from '../../api/cluster-config.js';
-import type { ClusterConfig, NodeConfig } from '../../api/config.js';
-import type { FleetHost, FleetVm } from '../../api/fleet.js';
-import { boundsOf } from '../../api/timeouts.js';
+import { logSchema } from '../../api/config/cluster-config.js';
+import type { ClusterConfig, NodeConfig } from '../../api/config/config.js';
+import type { FleetHost, FleetVm } from '../../api/admin/fleet.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import type { Demand } from '../../fleet/room.js';
 import type { VmPlace, VmSpec } from '../../fleet/types.js';
 import { cpuHostAt } from '../../hosts/cpu-host.js';

@@ -1,9 +1,9 @@
 /** Requests to the manager of a fleet. */
 import { randomUUID } from 'node:crypto';
 
-import type { AdminInput, AdminMethod, AdminResult } from '../../api/admin-requests.js';
-import type { FleetStatus } from '../../api/fleet.js';
-import { boundsOf } from '../../api/timeouts.js';
+import type { AdminInput, AdminMethod, AdminResult } from '../../api/admin/admin-requests.js';
+import type { FleetStatus } from '../../api/admin/fleet.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import type { Order } from '../../fleet/types.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';

@@ -1,5 +1,5 @@
 /** The devices for a new disk or NIC of a VM with a domain's machine. They go behind the others, so the guest renames nothing. */
-import type { DiskConfig } from '../../api/vm-config.js';
+import type { DiskConfig } from '../../api/config/vm-config.js';
 import type { DomainMachine, Settings } from '../../lib/domain.js';
 import { FalconError } from '../../lib/errors.js';
 

@@ -1,15 +1,15 @@
 /** Changing the VM's memory, vCPUs, disks and NICs for its next boot (src/guest/shape.ts). */
 import { join } from 'node:path';
 
-import { addedPaths, allowedPathsFile } from '../../api/allowed-paths.js';
-import { writeConfig } from '../../api/cluster.js';
-import type { ClusterPlace } from '../../api/cluster.js';
-import { parseConfig } from '../../api/config.js';
-import type { ClusterConfig } from '../../api/config.js';
-import { memberIn, verdictOf, verdictProtocol } from '../../api/protection.js';
-import type { StatusRow } from '../../api/status.js';
-import { boundsOf } from '../../api/timeouts.js';
-import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../api/vm-shape.js';
+import { addedPaths, allowedPathsFile } from '../../api/host/allowed-paths.js';
+import { writeConfig } from '../../api/directory/cluster.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { parseConfig } from '../../api/config/config.js';
+import type { ClusterConfig } from '../../api/config/config.js';
+import { memberIn, verdictOf, verdictProtocol } from '../../api/admin/protection.js';
+import type { StatusRow } from '../../api/admin/status.js';
+import { boundsOf } from '../../api/config/timeouts.js';
+import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../api/directory/vm-shape.js';
 import { isLaterOrder, pendingShape } from '../../guest/shape.js';
 import type { Shape, ShapeOrder } from '../../guest/shape.js';
 import { hasMachines } from '../../hosts/open-cluster.js';

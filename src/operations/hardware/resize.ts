@@ -1,8 +1,8 @@
 /** Growing a disk of a running VM. */
-import type { AdminParams } from '../../api/admin-requests.js';
-import { isLegacy, memberIn, verdictOf, verdictProtocol } from '../../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../../api/status.js';
-import { boundsOf } from '../../api/timeouts.js';
+import type { AdminParams } from '../../api/admin/admin-requests.js';
+import { isLegacy, memberIn, verdictOf, verdictProtocol } from '../../api/admin/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import { Progress } from '../../import/progress.js';
 import { isTpm } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';

@@ -1,14 +1,14 @@
 /** The changes that an operator can make to a VM's shape, each as a function of its configuration. */
 import { randomBytes } from 'node:crypto';
 
-import { diskPlaces, nodeNamed } from '../../api/cluster.js';
-import type { ClusterPlace } from '../../api/cluster.js';
-import { parseConfig } from '../../api/config.js';
-import type { ClusterConfig } from '../../api/config.js';
-import { pinnedHardware } from '../../api/hardware-config.js';
-import { cardsOf } from '../../api/vm-config.js';
-import type { DiskConfig, QemuVmConfig } from '../../api/vm-config.js';
-import { qemuVmOf } from '../../api/vm-shape.js';
+import { diskPlaces, nodeNamed } from '../../api/directory/cluster.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { parseConfig } from '../../api/config/config.js';
+import type { ClusterConfig } from '../../api/config/config.js';
+import { pinnedHardware } from '../../api/config/hardware-config.js';
+import { cardsOf } from '../../api/config/vm-config.js';
+import type { DiskConfig, QemuVmConfig } from '../../api/config/vm-config.js';
+import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { bounds } from '../../lib/bounds.js';
 import { isTpm } from '../../lib/disks.js';
 import type { DomainMachine, Settings } from '../../lib/domain.js';

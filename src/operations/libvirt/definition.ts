@@ -12,12 +12,12 @@ import {
 } from '../../adapters/libvirt/domain-xml.js';
 import type { DiskImage, Element } from '../../adapters/libvirt/domain-xml.js';
 import { uefiCodeFor } from '../../adapters/qemu/qemu-arguments.js';
-import { diskPlaces, mediaDirectory, nodePaths } from '../../api/cluster.js';
-import type { ClusterPlace } from '../../api/cluster.js';
-import type { NodeConfig } from '../../api/config.js';
-import { cardsOf } from '../../api/vm-config.js';
-import type { QemuVmConfig } from '../../api/vm-config.js';
-import { qemuVmOf } from '../../api/vm-shape.js';
+import { diskPlaces, mediaDirectory, nodePaths } from '../../api/directory/cluster.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
+import type { NodeConfig } from '../../api/config/config.js';
+import { cardsOf } from '../../api/config/vm-config.js';
+import type { QemuVmConfig } from '../../api/config/vm-config.js';
+import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { SourceVm } from '../../import/source-vm.js';
 import { parsePort } from '../../lib/bridge-port.js';
 import { isTpm } from '../../lib/disks.js';

@@ -3,7 +3,7 @@ import { statSync } from 'node:fs';
 import { join } from 'node:path';
 
 import type { DiskImage } from '../../adapters/libvirt/domain-xml.js';
-import type { ClusterPlace } from '../../api/cluster.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
 import type { Release } from './handover.js';
 
 export class DomainFiles {

@@ -8,9 +8,9 @@ import { isDeepStrictEqual } from 'node:util';
 
 import { takeLock } from '../../adapters/lock.js';
 import type { Lock } from '../../adapters/lock.js';
-import { nodePaths } from '../../api/cluster.js';
-import type { ClusterPlace } from '../../api/cluster.js';
-import type { NodeConfig } from '../../api/config.js';
+import { nodePaths } from '../../api/directory/cluster.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
+import type { NodeConfig } from '../../api/config/config.js';
 import { isRecord } from '../../api/schema.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { FalconError } from '../../lib/errors.js';

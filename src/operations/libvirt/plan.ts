@@ -6,7 +6,7 @@ import { DomainXml } from '../../adapters/libvirt/domain-xml.js';
 import type { Domain, DomainInfo } from '../../adapters/libvirt/virsh.js';
 import { binaryOf } from '../../adapters/qemu/guest-files.js';
 import { machineTypesOf, whyNoMachine } from '../../adapters/qemu/machine-probe.js';
-import { qemuVmOf } from '../../api/vm-shape.js';
+import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import type { SourceVm } from '../../import/source-vm.js';
 import type { DomainMachine } from '../../lib/domain.js';
 import { asFalconError } from '../../lib/errors.js';

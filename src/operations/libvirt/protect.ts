@@ -13,7 +13,7 @@ import { placeholderXml, readPlaceholder } from '../../adapters/libvirt/placehol
 import type { Placeholder } from '../../adapters/libvirt/placeholder.js';
 import { Domain, Libvirt } from '../../adapters/libvirt/virsh.js';
 import type { DomainInfo } from '../../adapters/libvirt/virsh.js';
-import { qemuVmOf } from '../../api/vm-shape.js';
+import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { Progress } from '../../import/progress.js';

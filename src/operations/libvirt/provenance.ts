@@ -9,7 +9,7 @@ import { isDeepStrictEqual } from 'node:util';
 
 import { DomainXml, portOf } from '../../adapters/libvirt/domain-xml.js';
 import type { Placeholder } from '../../adapters/libvirt/placeholder.js';
-import { mediaDirectory } from '../../api/cluster.js';
+import { mediaDirectory } from '../../api/directory/cluster.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { whyNotPrivate } from '../../lib/private.js';
 

@@ -1,8 +1,8 @@
 /** Applies to a domain's XML what `falcon set`, `disk add`, `nic add` and `nic remove` have done to its VM. */
 import { attributeOf, childrenOf, remove, targetOf } from '../../adapters/libvirt/domain-xml.js';
 import type { DiskImage, DomainXml, Element, Tag } from '../../adapters/libvirt/domain-xml.js';
-import { cardsOf } from '../../api/vm-config.js';
-import type { QemuVmConfig } from '../../api/vm-config.js';
+import { cardsOf } from '../../api/config/vm-config.js';
+import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import type { SourceVm } from '../../import/source-vm.js';
 import { isNic, topologyOf } from '../../lib/domain.js';
 import type { Settings } from '../../lib/domain.js';

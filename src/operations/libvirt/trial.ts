@@ -11,8 +11,8 @@ import {
   sourceOf,
 } from '../../adapters/libvirt/domain-xml.js';
 import type { Libvirt } from '../../adapters/libvirt/virsh.js';
-import { cardsOf } from '../../api/vm-config.js';
-import type { QemuVmConfig } from '../../api/vm-config.js';
+import { cardsOf } from '../../api/config/vm-config.js';
+import type { QemuVmConfig } from '../../api/config/vm-config.js';
 import { isPassthrough } from '../../lib/cpu-models.js';
 import { mebibyte } from '../../lib/disks.js';
 import { devicesOf } from '../../lib/domain.js';

@@ -1,6 +1,6 @@
 /** Ending the VM's wait for members that may have its newest state. Their state is discarded. */
-import { nodeNamed } from '../../api/cluster.js';
-import type { AwaitedMember, ReplicaStatus, StatusRow } from '../../api/status.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import type { AwaitedMember, ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
 import type { Output } from '../output.js';

@@ -2,10 +2,10 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { refuseElsewhere } from '../../api/claim.js';
-import { nodeNamed } from '../../api/cluster.js';
-import type { NodeConfig } from '../../api/config.js';
-import { stopCluster } from '../../api/lifecycle.js';
+import { refuseElsewhere } from '../../api/host/claim.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import type { NodeConfig } from '../../api/config/config.js';
+import { stopCluster } from '../../api/host/lifecycle.js';
 import { isHere } from '../../hosts/launch.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';

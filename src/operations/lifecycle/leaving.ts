@@ -1,9 +1,9 @@
 /** The planned stop of one replica, while the others keep the VM running. */
-import { refuseElsewhere } from '../../api/claim.js';
-import type { NodeConfig } from '../../api/config.js';
-import { isLegacy, memberIn, verdictOf } from '../../api/protection.js';
-import type { ReplicaStatus } from '../../api/status.js';
-import { boundsOf } from '../../api/timeouts.js';
+import { refuseElsewhere } from '../../api/host/claim.js';
+import type { NodeConfig } from '../../api/config/config.js';
+import { isLegacy, memberIn, verdictOf } from '../../api/admin/protection.js';
+import type { ReplicaStatus } from '../../api/admin/status.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import type { Verdict } from '../../guest/verdict.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';

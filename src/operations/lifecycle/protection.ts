@@ -1,6 +1,6 @@
 /** Bringing a cluster whose VM must not be disturbed to full protection. */
-import { verdictOf } from '../../api/protection.js';
-import { boundsOf } from '../../api/timeouts.js';
+import { verdictOf } from '../../api/admin/protection.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { Progress } from '../../import/progress.js';
 import { exitCodes } from '../../lib/errors.js';

@@ -1,9 +1,9 @@
 /** Where clients find the VM, and how to be one of them on this machine. */
 import { spawn } from 'node:child_process';
 
-import { clientNamespace } from '../../api/cluster.js';
-import type { ClusterConfig } from '../../api/config.js';
-import { usesNamespaces } from '../../api/lifecycle.js';
+import { clientNamespace } from '../../api/directory/cluster.js';
+import type { ClusterConfig } from '../../api/config/config.js';
+import { usesNamespaces } from '../../api/host/lifecycle.js';
 
 /** Whether the VM's port takes a connection of a client. */
 export async function portAnswers(config: ClusterConfig): Promise<boolean> {

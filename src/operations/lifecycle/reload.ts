@@ -1,10 +1,10 @@
 /** Applying an edited falcon.json to all hosts. */
-import { loadConfig, writeConfig } from '../../api/cluster.js';
-import { changesOf } from '../../api/config-changes.js';
-import type { Change } from '../../api/config-changes.js';
-import { parseConfig } from '../../api/config.js';
-import type { ClusterConfig } from '../../api/config.js';
-import { boundsOf } from '../../api/timeouts.js';
+import { loadConfig, writeConfig } from '../../api/directory/cluster.js';
+import { changesOf } from '../../api/config/config-changes.js';
+import type { Change } from '../../api/config/config-changes.js';
+import { parseConfig } from '../../api/config/config.js';
+import type { ClusterConfig } from '../../api/config/config.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';

@@ -1,7 +1,7 @@
 /** Rebooting and resetting the VM, through whichever member is primary. */
-import type { AdminInput } from '../../api/admin-requests.js';
-import { verdictOf } from '../../api/protection.js';
-import { boundsOf } from '../../api/timeouts.js';
+import type { AdminInput } from '../../api/admin/admin-requests.js';
+import { verdictOf } from '../../api/admin/protection.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { Progress } from '../../import/progress.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';

@@ -1,7 +1,7 @@
 /** Rolling restart: one replica after the other, while the VM serves. */
-import { nodeNamed } from '../../api/cluster.js';
-import { verdictOf } from '../../api/protection.js';
-import { boundsOf } from '../../api/timeouts.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import { verdictOf } from '../../api/admin/protection.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import type { MemberStanding } from '../../guest/verdict.js';
 import type { Build } from '../../hosts/host.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';

@@ -1,10 +1,10 @@
 /** Starting all replicas of a cluster, or one. */
 
-import { keepLastGood, loadCluster, nodeNamed } from '../../api/cluster.js';
-import { changesOf } from '../../api/config-changes.js';
-import type { NodeConfig } from '../../api/config.js';
-import { findDaemon, refuseSecondStart } from '../../api/lifecycle.js';
-import { keepAddressesUnfiltered } from '../../api/old-config.js';
+import { keepLastGood, loadCluster, nodeNamed } from '../../api/directory/cluster.js';
+import { changesOf } from '../../api/config/config-changes.js';
+import type { NodeConfig } from '../../api/config/config.js';
+import { findDaemon, refuseSecondStart } from '../../api/host/lifecycle.js';
+import { keepAddressesUnfiltered } from '../../api/directory/old-config.js';
 import { launch, takeBack } from '../../hosts/launch.js';
 import { hasMachines, withHosts } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';

@@ -1,7 +1,7 @@
 /** Stopping all replicas of a cluster, or one. */
-import { refuseElsewhere } from '../../api/claim.js';
-import { nodeNamed } from '../../api/cluster.js';
-import { findDaemon, stopCluster } from '../../api/lifecycle.js';
+import { refuseElsewhere } from '../../api/host/claim.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import { findDaemon, stopCluster } from '../../api/host/lifecycle.js';
 import { hasMachines, openDespiteTypo } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { asFalconError, formatError } from '../../lib/errors.js';

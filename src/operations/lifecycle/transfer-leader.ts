@@ -1,6 +1,6 @@
 /** Planned change of the primary. */
-import { nodeNamed } from '../../api/cluster.js';
-import { boundsOf } from '../../api/timeouts.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { Progress } from '../../import/progress.js';
 import type { ProgressOutput } from '../../lib/step-status.js';

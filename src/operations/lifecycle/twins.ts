@@ -3,9 +3,9 @@ import { join } from 'node:path';
 
 import { z } from 'zod';
 
-import { loadConfig } from '../../api/cluster.js';
-import type { ClusterPlace } from '../../api/cluster.js';
-import { usesNamespaces } from '../../api/lifecycle.js';
+import { loadConfig } from '../../api/directory/cluster.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { usesNamespaces } from '../../api/host/lifecycle.js';
 import { holderThere } from '../../hosts/delivery.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';

@@ -1,8 +1,8 @@
 /** Powering the VM on and shutting it down, through whichever member is primary. */
-import type { AdminInput } from '../../api/admin-requests.js';
-import { isLegacy, verdictOf } from '../../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../../api/status.js';
-import { boundsOf } from '../../api/timeouts.js';
+import type { AdminInput } from '../../api/admin/admin-requests.js';
+import { isLegacy, verdictOf } from '../../api/admin/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { Progress } from '../../import/progress.js';
 import { bounds } from '../../lib/bounds.js';

@@ -1,8 +1,8 @@
 /** Waiting until a cluster serves, or until one replica is a full copy, with a word about how far it is now and then. */
-import type { NodeConfig } from '../../api/config.js';
-import { hasReadyGuest, memberIn, verdictOf } from '../../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../../api/status.js';
-import { boundsOf } from '../../api/timeouts.js';
+import type { NodeConfig } from '../../api/config/config.js';
+import { hasReadyGuest, memberIn, verdictOf } from '../../api/admin/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { Progress } from '../../import/progress.js';

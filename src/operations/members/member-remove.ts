@@ -1,10 +1,10 @@
 /** Removing a member from a running cluster, whether its host runs or is lost. */
 import { join } from 'node:path';
 
-import { nodeNamed } from '../../api/cluster.js';
-import { formerNodes } from '../../api/membership.js';
-import type { Membership } from '../../api/membership.js';
-import { boundsOf } from '../../api/timeouts.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import { formerNodes } from '../../api/config/membership.js';
+import type { Membership } from '../../api/config/membership.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import { isHere } from '../../hosts/launch.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { hostedClusters } from '../../hosts/unit.js';

@@ -1,16 +1,16 @@
 /** What adding members, removing them and recovering have in common. */
 import { existsSync } from 'node:fs';
 
-import type { AdminInput } from '../../api/admin-requests.js';
-import { loadConfig, nodePaths, writeConfig } from '../../api/cluster.js';
-import type { ClusterPlace } from '../../api/cluster.js';
-import type { NodeConfig } from '../../api/config.js';
-import { runHostScript, stopDaemons } from '../../api/lifecycle.js';
-import { withMembership } from '../../api/membership.js';
-import type { Membership } from '../../api/membership.js';
-import { isRunning, verdictOf } from '../../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../../api/status.js';
-import { boundsOf } from '../../api/timeouts.js';
+import type { AdminInput } from '../../api/admin/admin-requests.js';
+import { loadConfig, nodePaths, writeConfig } from '../../api/directory/cluster.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
+import type { NodeConfig } from '../../api/config/config.js';
+import { runHostScript, stopDaemons } from '../../api/host/lifecycle.js';
+import { withMembership } from '../../api/config/membership.js';
+import type { Membership } from '../../api/config/membership.js';
+import { isRunning, verdictOf } from '../../api/admin/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { SshSession } from '../../hosts/ssh.js';
 import { Progress } from '../../import/progress.js';

@@ -1,8 +1,8 @@
 /** Moving a member on the order of a fleet's manager. It runs on another host of the same VM. */
 import { join } from 'node:path';
 
-import { AllowedPaths } from '../../api/allowed-paths.js';
-import { openPlace } from '../../api/cluster.js';
+import { AllowedPaths } from '../../api/host/allowed-paths.js';
+import { openPlace } from '../../api/directory/cluster.js';
 import type { HostParams } from '../../hosts/host-requests.js';
 import { obey } from '../../hosts/token.js';
 import { hostedClusters } from '../../hosts/unit.js';

@@ -1,10 +1,10 @@
 /** Continuing from one survivor when a majority of the members is lost for good. */
-import { nodeNamed } from '../../api/cluster.js';
-import type { ClusterConfig } from '../../api/config.js';
-import { formerNodes, whyFixedSize } from '../../api/membership.js';
-import type { SurvivorState } from '../../api/membership.js';
-import type { ReplicaStatus, StatusRow } from '../../api/status.js';
-import { boundsOf } from '../../api/timeouts.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import type { ClusterConfig } from '../../api/config/config.js';
+import { formerNodes, whyFixedSize } from '../../api/config/membership.js';
+import type { SurvivorState } from '../../api/config/membership.js';
+import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import { majorityOf } from '../../guest/protection.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';

@@ -3,11 +3,11 @@ import { existsSync, mkdirSync, renameSync } from 'node:fs';
 
 import { realFileSystem } from '../../adapters/file-system.js';
 import { createHardState, readmittedState } from '../../adapters/hard-state.js';
-import { nodeNamed, nodePaths, replacedConfig, writeConfig } from '../../api/cluster.js';
-import { findDaemon } from '../../api/lifecycle.js';
-import { isRunning, memberIn, verdictOf } from '../../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../../api/status.js';
-import { boundsOf } from '../../api/timeouts.js';
+import { nodeNamed, nodePaths, replacedConfig, writeConfig } from '../../api/directory/cluster.js';
+import { findDaemon } from '../../api/host/lifecycle.js';
+import { isRunning, memberIn, verdictOf } from '../../api/admin/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import { cpuHostAt } from '../../hosts/cpu-host.js';
 import { deliver, handOver } from '../../hosts/delivery.js';
 import { openCluster } from '../../hosts/open-cluster.js';

@@ -1,9 +1,9 @@
 /** Making the members agree that another host has taken one member's place. */
-import { nodeNamed } from '../../api/cluster.js';
-import type { NewPlace } from '../../api/cluster.js';
-import { isLegacy } from '../../api/protection.js';
-import type { ReplicaStatus } from '../../api/status.js';
-import { boundsOf } from '../../api/timeouts.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import type { NewPlace } from '../../api/directory/cluster.js';
+import { isLegacy } from '../../api/admin/protection.js';
+import type { ReplicaStatus } from '../../api/admin/status.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import { statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';

@@ -2,9 +2,9 @@
 import { Duplex, PassThrough } from 'node:stream';
 import { setTimeout as setTimeoutPromise } from 'node:timers/promises';
 
-import { nodeNamed } from '../../api/cluster.js';
-import type { ConsoleConnection } from '../../api/console.js';
-import { boundsOf } from '../../api/timeouts.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import type { ConsoleConnection } from '../../api/admin/console.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { ByteReader } from '../../lib/byte-reader.js';

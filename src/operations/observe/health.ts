@@ -1,10 +1,10 @@
 /** Whether the VM is protected, why not, and what to run. It words the primary's verdict and judges nothing itself. */
-import { refuseElsewhere } from '../../api/claim.js';
-import type { ClusterPlace } from '../../api/cluster.js';
-import { healthStateOf } from '../../api/health.js';
-import type { HealthState } from '../../api/health.js';
-import { verdictOf } from '../../api/protection.js';
-import type { ReplicaStatus, StatusRow } from '../../api/status.js';
+import { refuseElsewhere } from '../../api/host/claim.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { healthStateOf } from '../../api/admin/health.js';
+import type { HealthState } from '../../api/admin/health.js';
+import { verdictOf } from '../../api/admin/protection.js';
+import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
 import { majorityOf } from '../../guest/protection.js';
 import type { MemberVerdict, Verdict } from '../../guest/verdict.js';
 import { hasMachines } from '../../hosts/open-cluster.js';

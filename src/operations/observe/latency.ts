@@ -1,5 +1,5 @@
 /** A replica's latency totals. */
-import type { Latencies } from '../../api/latencies.js';
+import type { Latencies } from '../../api/admin/latencies.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 
 /** Errors: those of Host.ask; METHOD_UNKNOWN from an older release. */

@@ -1,7 +1,7 @@
 /** The state of each VM known on this machine. */
-import { verdictOf } from '../../api/protection.js';
-import { isHeard } from '../../api/status.js';
-import type { StatusRow } from '../../api/status.js';
+import { verdictOf } from '../../api/admin/protection.js';
+import { isHeard } from '../../api/admin/status.js';
+import type { StatusRow } from '../../api/admin/status.js';
 import type { Verdict } from '../../guest/verdict.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { asFalconError } from '../../lib/errors.js';

@@ -1,6 +1,6 @@
 /** Tells the operator what a slow request about one member waits for. */
-import { memberIn, verdictOf } from '../../api/protection.js';
-import type { ReplicaStatus } from '../../api/status.js';
+import { memberIn, verdictOf } from '../../api/admin/protection.js';
+import type { ReplicaStatus } from '../../api/admin/status.js';
 import { statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { Progress } from '../../import/progress.js';

@@ -1,5 +1,5 @@
 /** A backup schedule and its troubles, in words. */
-import type { ScheduleStatus, StatusRow } from '../../api/status.js';
+import type { ScheduleStatus, StatusRow } from '../../api/admin/status.js';
 import { falconCommand } from '../../lib/shell.js';
 import { formatDuration } from '../../lib/units.js';
 import { answered } from '../replicas.js';

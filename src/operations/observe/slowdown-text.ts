@@ -1,5 +1,5 @@
 /** Words what slows the replicas down. */
-import type { ReplicaStatus, Slowdown } from '../../api/status.js';
+import type { ReplicaStatus, Slowdown } from '../../api/admin/status.js';
 
 const causes: Readonly<Record<Slowdown['code'], string>> = {
   CPU_SHORTAGE: 'CPU shortage',

@@ -1,6 +1,6 @@
 /** Whether the VM serves, and which members are not healthy. */
-import { verdictOf } from '../../api/protection.js';
-import type { StatusRow } from '../../api/status.js';
+import { verdictOf } from '../../api/admin/protection.js';
+import type { StatusRow } from '../../api/admin/status.js';
 import type { MemberStanding, MemberVerdict } from '../../guest/verdict.js';
 import { primaryOf } from '../replicas.js';
 

@@ -1,10 +1,10 @@
 /** One timeline from the journals of all replicas, read once or again and again. */
 import { isDeepStrictEqual } from 'node:util';
 
-import { refuseElsewhere } from '../../api/claim.js';
-import { nodeNamed } from '../../api/cluster.js';
-import type { EventRecord } from '../../api/events.js';
-import type { FleetEvent } from '../../api/fleet.js';
+import { refuseElsewhere } from '../../api/host/claim.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import type { EventRecord } from '../../api/admin/events.js';
+import type { FleetEvent } from '../../api/admin/fleet.js';
 import { hasMachines, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';

@@ -1,6 +1,11 @@
 /** What the VM or a replica is waiting for, as text for progress reports and status. */
-import { memberIn } from '../../api/protection.js';
-import type { AwaitedMember, BootWaitStatus, DiskProgressStatus, ReplicaStatus } from '../../api/status.js';
+import { memberIn } from '../../api/admin/protection.js';
+import type {
+  AwaitedMember,
+  BootWaitStatus,
+  DiskProgressStatus,
+  ReplicaStatus,
+} from '../../api/admin/status.js';
 import { falconCommand } from '../../lib/shell.js';
 import type { StepStatus } from '../../lib/step-status.js';
 import { formatBytes, formatDuration } from '../../lib/units.js';

@@ -2,9 +2,9 @@
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 
-import type { ClusterPlace } from '../../api/cluster.js';
-import type { NodeConfig } from '../../api/config.js';
-import { qemuVmOf } from '../../api/vm-shape.js';
+import type { ClusterPlace } from '../../api/directory/cluster.js';
+import type { NodeConfig } from '../../api/config/config.js';
+import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { Platform } from '../../hosts/selftest/platform.js';
 import type { Relayed } from '../../hosts/selftest/relay.js';

@@ -1,6 +1,6 @@
 /** Makes each host the primary in turn, audits its checkpoints, and kills it under load. */
-import { nodeNamed } from '../../api/cluster.js';
-import { isServing } from '../../api/status.js';
+import { nodeNamed } from '../../api/directory/cluster.js';
+import { isServing } from '../../api/admin/status.js';
 import { bounds } from '../../lib/bounds.js';
 import { transferLeadership } from '../lifecycle/transfer-leader.js';
 import { waitForReplica } from '../lifecycle/waiting.js';

@@ -1,5 +1,5 @@
 /** The result of the self-test. It is put together field by field, so no secret or configuration gets into it. */
-import type { EventRecord } from '../../api/events.js';
+import type { EventRecord } from '../../api/admin/events.js';
 import { asFalconError } from '../../lib/errors.js';
 import type { TestedHost } from './agents.js';
 import { faultKinds } from './protocol.js';

@@ -1,5 +1,5 @@
 /** The acceptance test for a set of hosts. See docs/operating/selftest.md. */
-import { qemuVmOf } from '../../api/vm-shape.js';
+import { qemuVmOf } from '../../api/directory/vm-shape.js';
 import { bounds } from '../../lib/bounds.js';
 import type { Output } from '../output.js';
 import { Deadline } from './deadline.js';

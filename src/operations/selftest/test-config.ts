@@ -4,11 +4,11 @@ import { dirname, basename } from 'node:path';
 
 import { z } from 'zod';
 
-import { readConfigJson } from '../../api/cluster.js';
-import { clusterSizes, configSchema } from '../../api/config.js';
-import type { ClusterConfig } from '../../api/config.js';
-import { guardSchema } from '../../api/guard-config.js';
-import { newHardware } from '../../api/hardware-config.js';
+import { readConfigJson } from '../../api/directory/cluster.js';
+import { clusterSizes, configSchema } from '../../api/config/config.js';
+import type { ClusterConfig } from '../../api/config/config.js';
+import { guardSchema } from '../../api/config/guard-config.js';
+import { newHardware } from '../../api/config/hardware-config.js';
 import { parse } from '../../api/schema.js';
 import { testVm } from '../../hosts/selftest/test-vm.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';

@@ -3,11 +3,11 @@ import { existsSync, mkdirSync, realpathSync, rmdirSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { selftestKernel } from '../../adapters/qemu/guest-files.js';
-import type { ClusterConfig } from '../../api/config.js';
-import type { EventRecord } from '../../api/events.js';
-import { verdictOf } from '../../api/protection.js';
-import type { ReplicaStatus } from '../../api/status.js';
-import { boundsOf } from '../../api/timeouts.js';
+import type { ClusterConfig } from '../../api/config/config.js';
+import type { EventRecord } from '../../api/admin/events.js';
+import { verdictOf } from '../../api/admin/protection.js';
+import type { ReplicaStatus } from '../../api/admin/status.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { testBridgeOf } from '../../hosts/selftest/test-vm.js';

@@ -7,8 +7,8 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import type { RemoteClient } from '../../../cluster/demo/remote-client.js';
-import type { VmConfig } from '../../../src/api/vm-config.js';
-import type { ReplicaStatus } from '../../../src/api/status.js';
+import type { VmConfig } from '../../../src/api/config/vm-config.js';
+import type { ReplicaStatus } from '../../../src/api/admin/status.js';
 import { assert } from '../../../src/lib/assert.js';
 import { mebibyte } from '../../../src/lib/disks.js';
 import { sleep } from '../../../src/lib/time.js';

@@ -5,7 +5,7 @@ import t from 'tap';
 import type { Test } from 'tap';
 
 import { fillVolume, mountVolume, whyNoVolumes } from '../../../cluster/faults/volumes.js';
-import { shmDirectory } from '../../../src/api/cluster.js';
+import { shmDirectory } from '../../../src/api/directory/cluster.js';
 import { mebibyte } from '../../../src/lib/disks.js';
 import { fillUp, ownMemoryFileSystem } from '../../support/memory-file-system.js';
 import { whyNoNamespaces } from '../../support/network.js';

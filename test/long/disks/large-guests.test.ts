@@ -3,7 +3,7 @@ import { statfsSync } from 'node:fs';
 import { freemem } from 'node:os';
 import t from 'tap';
 
-import type { ReplicaStatus, SyncRecord, VerifyResult } from '../../../src/api/status.js';
+import type { ReplicaStatus, SyncRecord, VerifyResult } from '../../../src/api/admin/status.js';
 import { falcon, LiveCluster } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { served } from '../../support/serving.js';

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import type { RemoteClient } from '../../../cluster/demo/remote-client.js';
-import type { ReplicaStatus } from '../../../src/api/status.js';
+import type { ReplicaStatus } from '../../../src/api/admin/status.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { LiveCluster, falcon } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';

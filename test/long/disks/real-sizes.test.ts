@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { shmDirectory } from '../../../src/api/cluster.js';
+import { shmDirectory } from '../../../src/api/directory/cluster.js';
 import { temporaryDirectory } from '../../support/directory.js';
 import { LiveCluster } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { binaryOf } from '../../../src/adapters/qemu/guest-files.js';
-import { loadConfig } from '../../../src/api/cluster.js';
+import { loadConfig } from '../../../src/api/directory/cluster.js';
 import { bootsOn, writeBootCounter } from '../../support/boot-counter.js';
 import { temporaryDirectory } from '../../support/directory.js';
 import { FakeHosts } from '../../support/fake-hosts.js';

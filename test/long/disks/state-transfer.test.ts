@@ -7,9 +7,9 @@ import { mkdirSync, rmSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { callDaemon, fetchStatus } from '../../../src/api/client.js';
-import { nodePaths, shmDirectory } from '../../../src/api/cluster.js';
-import type { ReplicaStatus, SyncRecord } from '../../../src/api/status.js';
+import { callDaemon, fetchStatus } from '../../../src/api/admin/client.js';
+import { nodePaths, shmDirectory } from '../../../src/api/directory/cluster.js';
+import type { ReplicaStatus, SyncRecord } from '../../../src/api/admin/status.js';
 import { messageOf } from '../../../src/lib/errors.js';
 import { monotonicMs, sleep, waitUntil } from '../../../src/lib/time.js';
 import { LiveCluster, falcon } from '../../support/live-cluster.js';

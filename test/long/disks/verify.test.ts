@@ -6,9 +6,9 @@ import { closeSync, openSync, readdirSync, readSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { callDaemon, fetchStatus } from '../../../src/api/client.js';
-import { nodePaths, shmDirectory } from '../../../src/api/cluster.js';
-import type { ReplicaStatus, SyncRecord, VerifyResult } from '../../../src/api/status.js';
+import { callDaemon, fetchStatus } from '../../../src/api/admin/client.js';
+import { nodePaths, shmDirectory } from '../../../src/api/directory/cluster.js';
+import type { ReplicaStatus, SyncRecord, VerifyResult } from '../../../src/api/admin/status.js';
 import { asFalconError } from '../../../src/lib/errors.js';
 import { monotonicMs } from '../../../src/lib/time.js';
 import { LiveCluster, falcon } from '../../support/live-cluster.js';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { shmDirectory } from '../../../src/api/cluster.js';
+import { shmDirectory } from '../../../src/api/directory/cluster.js';
 import { falcon, LiveCluster } from '../../support/live-cluster.js';
 import { run, whyNoNamespaces } from '../../support/network.js';
 import { temporaryDirectory } from '../../support/directory.js';

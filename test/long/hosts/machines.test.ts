@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { RemoteClient } from '../../../cluster/demo/remote-client.js';
-import type { ReplicaStatus, StatusRow } from '../../../src/api/status.js';
+import type { ReplicaStatus, StatusRow } from '../../../src/api/admin/status.js';
 import { formats } from '../../../src/lib/formats.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { waitUntil } from '../../../src/lib/time.js';

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import t from 'tap';
 
-import { loadConfig } from '../../../src/api/cluster.js';
+import { loadConfig } from '../../../src/api/directory/cluster.js';
 import { commandThere, SshSession, startSsh } from '../../../src/hosts/ssh.js';
 import { temporaryDirectory } from '../../support/directory.js';
 import { FakeHosts } from '../../support/fake-hosts.js';

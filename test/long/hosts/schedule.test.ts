@@ -4,7 +4,7 @@ import { chmodSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
-import type { ScheduleStatus } from '../../../src/api/status.js';
+import type { ScheduleStatus } from '../../../src/api/admin/status.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { writeBootCounter } from '../../support/boot-counter.js';

@@ -5,7 +5,7 @@ import t from 'tap';
 
 import { bedSettings } from '../../../cluster/demo/rdma-bed.js';
 import { selftestKernel } from '../../../src/adapters/qemu/guest-files.js';
-import { parseConfig } from '../../../src/api/config.js';
+import { parseConfig } from '../../../src/api/config/config.js';
 import { selftestLines } from '../../../src/cli/selftest-printer.js';
 import type { SelftestReport } from '../../../src/operations/selftest/report.js';
 import { qemuBinary } from '../../qemu/lab.js';

@@ -9,7 +9,7 @@ import { existsSync, mkdirSync, readFileSync, truncateSync, writeFileSync } from
 import { join } from 'node:path';
 import t from 'tap';
 
-import type { FleetVm } from '../../../src/api/fleet.js';
+import type { FleetVm } from '../../../src/api/admin/fleet.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { IpmiBmc } from '../../support/bmc.js';

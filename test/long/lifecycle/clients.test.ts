@@ -1,7 +1,7 @@
 /** Clients that reach the VM by other ways than over a LAN with IPv4: their connections survive its host as well. */
 import t from 'tap';
 
-import type { ReplicaStatus } from '../../../src/api/status.js';
+import type { ReplicaStatus } from '../../../src/api/admin/status.js';
 import { sleep } from '../../../src/lib/time.js';
 import { LiveCluster } from '../../support/live-cluster.js';
 import { run, whyNoNamespaces } from '../../support/network.js';

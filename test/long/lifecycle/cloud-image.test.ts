@@ -11,8 +11,8 @@ import type { Test } from 'tap';
 
 import { execute, Session } from '../../../cluster/chaos/programs.js';
 import type { Argv } from '../../../cluster/chaos/programs.js';
-import { clientNamespace } from '../../../src/api/cluster.js';
-import { verdictOf } from '../../../src/api/protection.js';
+import { clientNamespace } from '../../../src/api/directory/cluster.js';
+import { verdictOf } from '../../../src/api/admin/protection.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { temporaryDirectory } from '../../support/directory.js';

@@ -10,7 +10,7 @@ import { inBackground, soon } from '../../support/network-suite/scenario.js';
 import { Site } from '../../support/network-suite/site.js';
 import { whyNoNamespaces } from '../../support/network.js';
 import { withProtection } from '../../support/steps/bed.js';
-import { loadConfig, writeConfig } from '../../../src/api/cluster.js';
+import { loadConfig, writeConfig } from '../../../src/api/directory/cluster.js';
 import { steadyTiming } from '../../support/timing.js';
 
 const timeout = 900_000;

@@ -7,8 +7,8 @@ import { join } from 'node:path';
 import t, { type Test } from 'tap';
 
 import { addMedia } from '../../../src/adapters/qemu/media.js';
-import { clientNamespace, mediaDirectory, nodePaths } from '../../../src/api/cluster.js';
-import { newHardware } from '../../../src/api/hardware-config.js';
+import { clientNamespace, mediaDirectory, nodePaths } from '../../../src/api/directory/cluster.js';
+import { newHardware } from '../../../src/api/config/hardware-config.js';
 import type { Hardware } from '../../../src/lib/hardware.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { untilProtected } from '../../support/console-cases.js';

@@ -5,7 +5,7 @@
 import t from 'tap';
 
 import type { RemoteClient } from '../../../cluster/demo/remote-client.js';
-import type { ReplicaStatus } from '../../../src/api/status.js';
+import type { ReplicaStatus } from '../../../src/api/admin/status.js';
 import { bounds } from '../../../src/lib/bounds.js';
 import { sleep } from '../../../src/lib/time.js';
 import { LiveCluster, falcon, runLong } from '../../support/live-cluster.js';

@@ -8,7 +8,7 @@ import t from 'tap';
 import type { Test } from 'tap';
 
 import { QmpClient } from '../../../src/adapters/qemu/qmp.js';
-import { nodePaths } from '../../../src/api/cluster.js';
+import { nodePaths } from '../../../src/api/directory/cluster.js';
 import { openCluster } from '../../../src/hosts/open-cluster.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { requirePrimary } from '../../../src/operations/replicas.js';

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { loadConfig } from '../../../src/api/cluster.js';
+import { loadConfig } from '../../../src/api/directory/cluster.js';
 import { openCluster } from '../../../src/hosts/open-cluster.js';
 import { signal } from '../../../src/lib/processes.js';
 import { waitUntil } from '../../../src/lib/time.js';

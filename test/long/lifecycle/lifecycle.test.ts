@@ -5,9 +5,9 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, statSync } from 'node
 import { join } from 'node:path';
 import t from 'tap';
 
-import { clientNamespace } from '../../../src/api/cluster.js';
-import type { EventRecord } from '../../../src/api/events.js';
-import { hasReadyGuest } from '../../../src/api/protection.js';
+import { clientNamespace } from '../../../src/api/directory/cluster.js';
+import type { EventRecord } from '../../../src/api/admin/events.js';
+import { hasReadyGuest } from '../../../src/api/admin/protection.js';
 import { primaryOf } from '../../../src/operations/replicas.js';
 import type { Verdict } from '../../../src/guest/verdict.js';
 import { repositoryRoot } from '../../../src/lib/root.js';

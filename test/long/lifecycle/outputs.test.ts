@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { withFaultyInput } from '../../../cluster/demo/troubles.js';
-import type { DivergenceReport } from '../../../src/api/status.js';
+import type { DivergenceReport } from '../../../src/api/admin/status.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { falcon, LiveCluster, runLong } from '../../support/live-cluster.js';

@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { QmpClient } from '../../../src/adapters/qemu/qmp.js';
-import { nodePaths } from '../../../src/api/cluster.js';
-import type { ReplicaStatus } from '../../../src/api/status.js';
+import { nodePaths } from '../../../src/api/directory/cluster.js';
+import type { ReplicaStatus } from '../../../src/api/admin/status.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { bootsOn, writeBootCounter } from '../../support/boot-counter.js';
 import { temporaryDirectory } from '../../support/directory.js';

@@ -7,8 +7,8 @@ import t from 'tap';
 import type { Test } from 'tap';
 
 import { secureUefi } from '../../../src/adapters/qemu/qemu-arguments.js';
-import { loadConfig, nodePaths } from '../../../src/api/cluster.js';
-import { qemuVmOf } from '../../../src/api/vm-shape.js';
+import { loadConfig, nodePaths } from '../../../src/api/directory/cluster.js';
+import { qemuVmOf } from '../../../src/api/directory/vm-shape.js';
 import { openCluster } from '../../../src/hosts/open-cluster.js';
 import { userOf } from '../../../src/lib/processes.js';
 import { libvirtTpmFile, swtpmFileOf } from '../../../src/lib/tpm-state.js';

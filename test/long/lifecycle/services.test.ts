@@ -8,7 +8,7 @@ import { chmodSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import t from 'tap';
 
-import type { DivergenceReport } from '../../../src/api/status.js';
+import type { DivergenceReport } from '../../../src/api/admin/status.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { sleep, waitUntil } from '../../../src/lib/time.js';
 import type { OutputApplication } from '../../../src/wire/output-check.js';

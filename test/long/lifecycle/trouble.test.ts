@@ -15,8 +15,8 @@ import {
   panicsOnNmi,
   slowLogDisk,
 } from '../../../cluster/demo/troubles.js';
-import { nodePaths } from '../../../src/api/cluster.js';
-import type { EventRecord } from '../../../src/api/events.js';
+import { nodePaths } from '../../../src/api/directory/cluster.js';
+import type { EventRecord } from '../../../src/api/admin/events.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { temporaryDirectory } from '../../support/directory.js';

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { loadConfig, writeConfig } from '../../../src/api/cluster.js';
+import { loadConfig, writeConfig } from '../../../src/api/directory/cluster.js';
 import { sleep, waitUntil } from '../../../src/lib/time.js';
 import { expectInputSurvives, untilProtected } from '../../support/console-cases.js';
 import { startConsole } from '../../support/consoles.js';

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path';
 
 import t from 'tap';
 
-import { memberIn, verdictOf } from '../../../src/api/protection.js';
+import { memberIn, verdictOf } from '../../../src/api/admin/protection.js';
 import { qemuBinary } from '../../qemu/lab.js';
 import { temporaryDirectory } from '../../support/directory.js';
 import { falcon, LiveCluster } from '../../support/live-cluster.js';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import type { SyncRecord } from '../../../src/api/status.js';
+import type { SyncRecord } from '../../../src/api/admin/status.js';
 import { inBackground } from '../../support/network-suite/scenario.js';
 import { guestAddress, Site } from '../../support/network-suite/site.js';
 import { writers } from '../../support/network-suite/writers.js';

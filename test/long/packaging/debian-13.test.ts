@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { RemoteClient } from '../../../cluster/demo/remote-client.js';
-import type { StatusRow } from '../../../src/api/status.js';
+import type { StatusRow } from '../../../src/api/admin/status.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { answered, primaryOf } from '../../../src/operations/replicas.js';

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import t from 'tap';
 
-import { loadConfig, writeConfig } from '../../../src/api/cluster.js';
+import { loadConfig, writeConfig } from '../../../src/api/directory/cluster.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { temporaryDirectory } from '../../support/directory.js';

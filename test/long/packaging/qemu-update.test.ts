@@ -6,7 +6,7 @@ import { basename, dirname, join } from 'node:path';
 import t from 'tap';
 
 import { RemoteClient } from '../../../cluster/demo/remote-client.js';
-import type { ReplicaStatus, StatusRow } from '../../../src/api/status.js';
+import type { ReplicaStatus, StatusRow } from '../../../src/api/admin/status.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { answered } from '../../../src/operations/replicas.js';
 import { qemuBinary } from '../../qemu/lab.js';

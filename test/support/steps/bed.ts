@@ -10,7 +10,7 @@ import { redis } from '../../../cluster/chaos/workloads.js';
 import type { RemoteClient } from '../../../cluster/demo/remote-client.js';
 import { reach } from '../../../cluster/demo/stage.js';
 import { mountVolume, unmountVolumes } from '../../../cluster/faults/volumes.js';
-import type { ReplicaStatus } from '../../../src/api/status.js';
+import type { ReplicaStatus } from '../../../src/api/admin/status.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { keepLogs } from '../directory.js';
 import { falcon, LiveCluster } from '../live-cluster.js';

@@ -1,0 +1,68 @@
+/** The protection verdict as tools read it from a replica's status. */
+import type { MemberStanding, MemberVerdict, Verdict } from '../../guest/verdict.js';
+import { isHeard, isServing } from './status.js';
+import type { PeerStatus, ReplicaStatus } from './status.js';
+
+export { verdictProtocol } from '../../wire/engine-mail.js';
+
+/**
+ * The verdict that a primary publishes. A status without one (protocol 10 or older, or a backup whose primary cannot be
+ * asked) yields an estimate from its peer list.
+ */
+export function verdictOf(status: ReplicaStatus): Verdict<string> {
+  return status.protection ?? estimate(status);
+}
+
+export function memberIn({ members }: Verdict<string>, node: string): MemberVerdict<string> {
+  const found = members.find((member) => member.node === node);
+  return found ?? { node, standing: 'unreachable', votes: false, neededFor: null };
+}
+
+/** Its guest is consistent, and at most one checkpoint away from being in sync. */
+export function hasReadyGuest({ standing }: MemberVerdict<string>): boolean {
+  return standing === 'in-sync' || standing === 'out-of-sync';
+}
+
+/** The primary's guest runs with the newest state, whether or not its output is held. */
+export function isRunning({ serving, outage }: Verdict<string>): boolean {
+  return serving || outage === 'held';
+}
+
+/** It speaks protocol 10 or older: it knows neither `power` nor `reserve`, and learns no membership from the log. */
+export function isLegacy({ power }: ReplicaStatus): boolean {
+  return power === undefined;
+}
+
+function estimate(status: ReplicaStatus): Verdict<string> {
+  const serving = isServing(status);
+  const voters = status.peers.filter(({ learner }) => learner !== true);
+  const peers = voters.map((peer) => ({
+    node: peer.name,
+    standing: peerStanding(status, peer),
+    votes: isHeard(peer) && peer.state === 'up',
+  }));
+  const own = serving || status.guest.state === 'ready' ? 'in-sync' : 'no-guest';
+  const members = peers.toSpliced(status.index, 0, {
+    node: status.node,
+    standing: own,
+    votes: status.learner !== true,
+  });
+  const majority = Math.floor(members.length / 2) + 1;
+  const spareVotes = members.filter(({ votes }) => votes).length - majority;
+  const inSync = peers.filter(({ standing }) => standing === 'in-sync').length;
+  const outage = (status.bootWait?.members.length ?? 0) > 0 ? 'waiting' : 'booting';
+  return {
+    serving,
+    tolerated: serving ? Math.max(0, Math.min(spareVotes, inSync)) : 0,
+    designed: Math.min(members.length - majority, voters.filter(({ witness }) => !witness).length),
+    outage: serving ? null : outage,
+    members: members.map((one) => ({ ...one, neededFor: one.votes && spareVotes <= 0 ? 'quorum' : null })),
+  };
+}
+
+function peerStanding({ release }: ReplicaStatus, peer: PeerStatus): MemberStanding {
+  if (!isHeard(peer)) return 'unreachable';
+  if (peer.witness) return 'witness';
+  if (!peer.guest) return 'no-guest';
+  return (release.inSync?.includes(peer.name) ?? true) ? 'in-sync' : 'out-of-sync';
+}

@@ -1,0 +1,472 @@
+/** What a replica tells about itself: the answer to `status` on the admin socket. */
+import type { BackupFindings, Schedule, ScheduleState } from '../../guest/schedule.js';
+import type { DesiredState, HaltCause, Verdict } from '../../guest/verdict.js';
+import { bounds } from '../../lib/bounds.js';
+import type { Bounds } from '../../lib/bounds.js';
+import type { Vcpu } from '../../lib/cpu.js';
+import type { DiskContent } from '../../lib/disks.js';
+import type { Formats } from '../../lib/formats.js';
+import type { ReleaseMode } from '../../lib/release-mode.js';
+import type { OutputApplication } from '../../wire/output-check.js';
+import type { BackupsStatus } from '../config/backups.js';
+import type { ShapeStatus } from '../directory/vm-shape.js';
+
+export type GuestState = 'none' | 'booting' | 'ready' | 'filling' | 'frozen' | 'lost';
+
+export interface PeerStatus {
+  readonly name: string;
+  /** Of the host that has its place now. */
+  readonly address: string;
+  readonly connected: boolean;
+  /** How long it has been silent; members say something all the time. null: it was not heard since this replica's start. */
+  readonly silentMs: number | null;
+  /** `lost`: this primary cannot feed it. */
+  readonly state: 'up' | 'down' | 'lost';
+  /** Why it is not up, or was not when it last was not. */
+  readonly trouble: {
+    readonly code: string;
+    readonly detail: string;
+    /** ISO 8601, for people to read. */
+    readonly at: string;
+  } | null;
+  /** Why it was not let in when it was met last; null: it was. It lives, and comes in once that is mended. */
+  readonly refused: { readonly code: string; readonly detail: string; readonly at: string } | null;
+  /** How often its connection has broken since this replica started. */
+  readonly breaks: number;
+  /** The highest op that the peer has acknowledged as durable; null: not known here. */
+  readonly ackedOp: number | null;
+  /** Its log ended before this primary's and began anew at this op when it was connected last; null: it went on. */
+  readonly anewFromOp: number | null;
+  /** Whether the peer has a guest that could take over. */
+  readonly guest: boolean;
+  /** It votes and stores, and runs no guest. */
+  readonly witness: boolean;
+  /** It is joining, and does not vote yet. */
+  readonly learner?: true;
+}
+
+/** A member that may have the last whole copy of the guest, and cannot be asked. */
+export interface AwaitedMember {
+  readonly name: string;
+  readonly connected: boolean;
+  /** Why there is no connection to it, and since when; null: it was not met since this replica's start. */
+  readonly trouble: PeerStatus['trouble'];
+  /** When it said last that its guest is whole (ISO 8601); null: not since this replica's start. */
+  readonly wholeAt: string | null;
+  /** What its copies of the VM's disks hold; null: it does not say, or the VM has none. */
+  readonly disks: DiskContent | null;
+}
+
+/** A primary that knows of no guest. */
+export interface BootWaitStatus {
+  /** behind: there is one, and it lacks something that clients know. */
+  readonly guest: 'none' | 'behind';
+  readonly since: string;
+  /** No guest is booted before they are heard or given up (`falcon boot`): that would end the last copy. */
+  readonly members: readonly AwaitedMember[];
+  /** When guests are booted; null: it waits for `members`. */
+  readonly bootAt: string | null;
+  /** Boots in a row, each soon after the one before. */
+  readonly boots: number;
+}
+
+export interface TakeoverStatus {
+  readonly view: number;
+  /** ISO 8601, for people to read. */
+  readonly at: string;
+  readonly detectMs: number;
+  readonly electMs: number;
+  readonly catchUpMs: number;
+  readonly gateMs: number;
+}
+
+/** A session of state transfer that is over, as its source saw it. */
+export interface SyncRecord {
+  readonly target: string;
+  /** When it began. */
+  readonly at: string;
+  readonly reason: 'fill' | 'diverged' | 'asked' | 'turn' | 'checked' | 'mended';
+  readonly ok: boolean;
+  /** Why it was given up; empty if it was not. */
+  readonly why: string;
+  /** Op of the vm-sync entry behind which both guests were equal; 0: it did not come so far. */
+  readonly op: number;
+  /** Only pages changed since an earlier session were looked at. */
+  readonly based: boolean;
+  readonly rounds: number;
+  /** Pages of 4096 bytes, in all rounds: looked at = equal + sent + found. */
+  readonly pages: number;
+  readonly equal: number;
+  readonly sent: number;
+  /** Of those sent: only the blocks that differ. */
+  readonly partial: number;
+  /** Differed, and the target had their contents at other places of its memory. */
+  readonly found: number;
+  /** Of contents sent. */
+  readonly bytes: number;
+  /** Of page sets and digests, both ways. */
+  readonly overheadBytes: number;
+  /** Of the last round, while both guests stood still. */
+  readonly finalPages: number;
+  readonly finalSent: number;
+  readonly stateBytes: number;
+  readonly digestMs: number;
+  readonly waitMs: number;
+  readonly refineMs: number;
+  readonly moveMs: number;
+  readonly durationMs: number;
+  /** How long the source's guest stood still. */
+  readonly pauseMs: number;
+  /** What the pause went to. The last round runs while the state is saved; `send` begins when both are done. */
+  readonly pauseParts: {
+    readonly stopMs: number;
+    readonly collectMs: number;
+    readonly roundMs: number;
+    readonly saveMs: number;
+    readonly sendMs: number;
+    readonly resumeMs: number;
+  };
+}
+
+/** Two guests compared at one viewstamp, as the source saw it. Nothing was changed. */
+export interface VerifyResult {
+  readonly source: string;
+  readonly target: string;
+  readonly reason: 'verify';
+  readonly ok: boolean;
+  /** Why it was given up; empty if it was not. */
+  readonly why: string;
+  /** The viewstamp of the vm-sync entry behind which both guests stood; op 0: it did not come so far. */
+  readonly view: number;
+  readonly op: number;
+  readonly durationMs: number;
+  /** How long the source's guest stood still. */
+  readonly pauseMs: number;
+  /** null: it was given up. */
+  readonly findings: {
+    /** Pages of 4096 bytes that are not empty on both sides; and the numbers of the first that differ. */
+    readonly pages: number;
+    readonly equal: number;
+    readonly differing: number;
+    readonly firstPages: readonly number[];
+    /** Devices, and memories beside the main one, that either side has. `trouble`: why they could not be told apart. */
+    readonly devices: {
+      readonly parts: number;
+      readonly differing: readonly { readonly name: string; readonly bytes: number; readonly of: number }[];
+      readonly trouble: string | null;
+    };
+    /** The service of `vm: none`; null: there is none. */
+    readonly service: 'equal' | 'different' | null;
+    /** Open connections, and those that only one side has, or that have come further on one. */
+    readonly flows: number;
+    readonly flowsDiffering: number;
+    /** Frames that the guests had not taken yet. */
+    readonly framesWaiting: { readonly source: number; readonly target: number };
+    /** How long delivery stood at the target. */
+    readonly targetPauseMs: number;
+  } | null;
+}
+
+/** How much of the disks was looked at. What both sides have already does not go over. */
+export interface DiskProgressStatus {
+  readonly bytes: number;
+  readonly ofBytes: number;
+  readonly leftMs: number;
+}
+
+export interface SyncStatus {
+  /** On the primary: members whose resync waits for those of other VMs. Absent: none. */
+  readonly queued?: readonly string[];
+  /** The session that runs; null: none. */
+  readonly active: {
+    readonly role: 'source' | 'target';
+    readonly peer: string;
+    readonly phase: string;
+    readonly rounds: number;
+    readonly pages: number;
+    readonly sent: number;
+    /** Of the round that runs; null: it is not at the disks. */
+    readonly disks: DiskProgressStatus | null;
+  } | null;
+  /** Sessions of this replica as the source, newest last. */
+  readonly last: readonly SyncRecord[];
+  /** The guest is being compared with a peer's; null: it is not. */
+  readonly verifying: {
+    readonly role: 'source' | 'target';
+    readonly peer: string;
+    readonly phase: string;
+  } | null;
+  readonly verified: readonly VerifyResult[];
+}
+
+/** What comparing a backup's disks with the primary's has shown: places that differ though nobody has written there. */
+export interface DiskCheckResult {
+  readonly source: string;
+  readonly target: string;
+  /** Of 4096 bytes. */
+  readonly pages: number;
+  /** The first of them. */
+  readonly first: readonly { readonly disk: string; readonly byte: number }[];
+  readonly durationMs: number;
+}
+
+/** The RDMA port of a replica, and what its queue pairs did. */
+export interface RdmaStatus {
+  readonly device: string;
+  readonly port: number;
+  /** Why the port cannot be used now; absent while it can. */
+  readonly down?: string;
+  /** null: none is used, the LID is the address. */
+  readonly gid: string | null;
+  readonly gidIndex: number | null;
+  readonly linkLayer: string;
+  readonly mtuBytes: number;
+  /** What the device granted. */
+  readonly inlineBytes: number;
+  /** Work requests, the fabric's own included, and how many of them asked for a completion. */
+  readonly posted: number;
+  readonly signaled: number;
+  readonly signaledFraction: number;
+  /** Of the writes: copied into the work request; copied into registered memory first. */
+  readonly inlined: number;
+  readonly inlineFraction: number;
+  readonly staged: number;
+  readonly stagedFraction: number;
+  /** Reads of a word, made only to learn of the completion of others. */
+  readonly probes: number;
+  /** The device's own counters of repeats, by its names, for all that use the port; null: it tells none. */
+  readonly retries: Readonly<Record<string, number>> | null;
+}
+
+/** What crossed the fabric since the start. */
+export interface LinkStatus {
+  readonly writes: number;
+  readonly writtenBytes: number;
+  readonly reads: number;
+  readonly wakesSent: number;
+  readonly wakesReceived: number;
+  /** Operations refused or failed. */
+  readonly errors: number;
+  /** null: the fabric is not verbs. */
+  readonly rdma: RdmaStatus | null;
+}
+
+/** One place where a guest said something else than the primary's. */
+export interface DivergenceStatus {
+  readonly view: number;
+  readonly op: number;
+  readonly index: number;
+  readonly member: string;
+  readonly client: string;
+  /** Tells connections on the same ports apart. */
+  readonly clientIss: number;
+  readonly port: number;
+  /** This much of the connection's output was compared, and this much had been equal before. */
+  readonly position: number;
+  readonly agreed: number;
+  /** Why the replica had lost the connection before; empty: it had not. */
+  readonly cause: string;
+  readonly firstDifferent: number | null;
+  /** Hexadecimal, from position `from` on; null: this replica does not know. */
+  readonly expected: string | null;
+  readonly found: string;
+  readonly from: number;
+}
+
+/** The answer to `divergence` on the admin socket. */
+export interface DivergenceReport {
+  readonly node: string;
+  readonly role: ReplicaStatus['role'];
+  readonly checks: number;
+  readonly applications: readonly OutputApplication[];
+  /** On a primary: verdicts that the others have reported. */
+  readonly members: readonly {
+    readonly node: string;
+    readonly agreed: number;
+    readonly late: number;
+    readonly diverged: number;
+    readonly skipped: number;
+  }[];
+  readonly healsWanted: number;
+  /** The first that were seen, and the newest. */
+  readonly divergences: readonly DivergenceStatus[];
+}
+
+/** When output leaves. The rest is null, or as at the start, with `immediate`. */
+export interface ReleaseStatus {
+  readonly mode: ReleaseMode;
+  /** Members whose guests have the state that clients know of; null: nothing has left since the VM was booted, or it is not known. */
+  readonly inSync: readonly string[] | null;
+  /** For how long the oldest output waits; null: none does. */
+  readonly waitsMs: number | null;
+  /** Of all output of this replica that has left: so long it waited at most, up to the next power of two. */
+  readonly waitP50Ms: number;
+  readonly waitP99Ms: number;
+  /** Resyncs of the last ten seconds: their rate, and the mean pause and size. null: fewer than two. */
+  readonly copies: { readonly perSecond: number; readonly pauseMs: number; readonly bytes: number } | null;
+}
+
+/** Of the emulated machine. */
+export interface HardwareStatus {
+  readonly accelerator: 'kvm' | 'tcg';
+  readonly cpus: number;
+  readonly memoryMiB: number;
+  /** Sizes in MiB. */
+  readonly disks: readonly number[];
+}
+
+/** A replica's copy of the VM's disks. */
+export interface DiskStatus {
+  readonly content: DiskContent;
+  /** When it was last known to hold what clients knew; null: never. */
+  readonly levelAt: string | null;
+  /** When all of them were last made, or found, equal to another member's; null: never. */
+  readonly equalAt: string | null;
+}
+
+export interface ScheduleStatus extends Schedule {
+  readonly state: ScheduleState;
+  /** This host would run it as the primary: it has checked the target, or allows it. */
+  readonly accepted: boolean;
+  /** Times are ISO 8601. When the backup began that runs on this host; null: none does. */
+  readonly runningSince: string | null;
+  readonly dueAt: string;
+  /** When the last backup began that succeeded. */
+  readonly succeededAt: string | null;
+  /** Of that backup. */
+  readonly findings?: BackupFindings;
+  readonly last: { readonly startedAt: string; readonly ok: boolean; readonly detail: string } | null;
+}
+
+export interface ReplicaStatus {
+  readonly node: string;
+  readonly index: number;
+  readonly pid: number;
+  readonly uptimeMs: number;
+  readonly version: string;
+  /** Debian's source version of the QEMU that runs the guest; null on a witness, or if unknown. Older releases omit it. */
+  readonly qemuVersion?: string | null;
+  /** What this daemon speaks and writes. */
+  readonly formats: Formats;
+  /** The version of the protocol in which this cluster writes: the newest that all members know. */
+  readonly spoken: number;
+  readonly cluster: string;
+  readonly role: 'primary' | 'backup' | 'candidate' | 'witness';
+  readonly view: number;
+  /** Name of the primary of `view`; null: not known. */
+  readonly primary: string | null;
+  /** The first op that the log on disk still holds. */
+  readonly firstOp: number;
+  readonly lastOp: number;
+  readonly durableOp: number;
+  readonly commitOp: number;
+  readonly deliveredOp: number;
+  /** Committed ops that this replica's guest has not been given yet. */
+  readonly lagOps: number;
+  readonly lease: { readonly held: boolean; readonly remainingMs: number | null };
+  /** `armed`: open as far as the election goes, and waiting for the guest or the lease. */
+  readonly gate: 'open' | 'closed' | 'armed';
+  /** As a primary it lets input in. */
+  readonly admitted: boolean;
+  /** It has booted the VM, and the initial sync is under way, for `timeouts.initialSyncMs` at most. Absent before protocol 12. */
+  readonly starting?: boolean;
+  readonly guest: {
+    readonly state: GuestState;
+    /** Counts the boots of this replica's guest. */
+    readonly epoch: number;
+    readonly pid: number | null;
+    /** Op of the vm-sync entry by which it became a copy of another; 0: it was booted here, or there is none. */
+    readonly syncOp: number;
+    /** It is paused, and receives checkpoints. Absent: it is not. */
+    readonly passive?: true;
+    /** It stands for good, and is kept to be examined; null: it is not. */
+    readonly frozen: { readonly reason: string; readonly at: string } | null;
+  };
+  /** null: a witness, or a cluster without a VM. */
+  readonly hardware: HardwareStatus | null;
+  /** Absent: no backups are scheduled. */
+  readonly schedule?: ScheduleStatus;
+  /** Absent: an older release, or no virtual hardware. */
+  readonly shape?: ShapeStatus | undefined;
+  /** The vCPU of this replica's guest. Absent: it does not depend on the host, or is not known. */
+  readonly cpu?: Vcpu;
+  /** null: the VM has none, or runs no guest here. */
+  readonly disks: DiskStatus | null;
+  /** null: a guest is known, or this replica does not lead. */
+  readonly bootWait: BootWaitStatus | null;
+  /** null: this replica is not the primary. Absent: it speaks protocol 10 or older. */
+  readonly protection?: Verdict<string> | null;
+  /** As this replica has it from the log. `lastHalt` is null if this process has seen no halt. Absent as `protection` is. */
+  readonly power?: {
+    readonly desired: DesiredState;
+    readonly lastHalt: HaltCause | null;
+    /** The guest has halted, and this primary is still sending its last disk writes to the backups. */
+    readonly syncing?: true;
+  };
+  /** What slows this replica without making it unready. Absent: it runs an older release. */
+  readonly slowdowns?: readonly Slowdown[];
+  /** Failure detection as it has adapted. Absent: the replica runs an older release. */
+  readonly detection?: {
+    readonly leaseMs: number;
+    readonly configuredLeaseMs: number;
+    /** Unplanned elections that this replica has seen in the last 15 minutes. */
+    readonly recentElections: number;
+  };
+  readonly durability: 'disk' | 'memory';
+  readonly fabric: string;
+  readonly link: LinkStatus;
+  /** Who was not let in: wrong secret, wrong version, anything else wrong, gone before a hello was said. */
+  readonly refused: {
+    readonly secret: number;
+    readonly version: number;
+    readonly other: number;
+    readonly unfinished: number;
+  };
+  readonly lan: 'flood' | 'learn';
+  /** Members whose taps show frames for the VM while this one's has not for a while: a cable, or a firewall. */
+  readonly heardInsteadBy: readonly string[];
+  /** The log lost entries that may have been acknowledged: the replica does not vote until it has caught up. */
+  readonly recovering: boolean;
+  /** It is joining, and does not vote yet. */
+  readonly learner?: true;
+  readonly peers: readonly PeerStatus[];
+  readonly sync: SyncStatus;
+  readonly release: ReleaseStatus;
+  /** Of a primary with a VM and backups for it, from protocol 11. */
+  readonly backups?: BackupsStatus;
+  readonly outputs: readonly OutputApplication[];
+  /** Members that say something else again and again, and wait for their next copy: it stops the VM for a moment. */
+  readonly healsWaiting: readonly { readonly node: string; readonly inMs: number; readonly why: string }[];
+  readonly counters: Readonly<Record<string, number>>;
+  readonly lastTakeover?: TakeoverStatus;
+}
+
+/** Clients hear this replica, as far as it knows. */
+export function isServing({
+  role,
+  gate,
+  protection,
+}: Pick<ReplicaStatus, 'role' | 'gate' | 'protection'>): boolean {
+  return protection?.serving ?? (role === 'primary' && gate === 'open');
+}
+
+/** Its connections may take longer to end. */
+export function isHeard({ connected, silentMs }: Partial<PeerStatus>, own: Bounds = bounds): boolean {
+  return connected === true && (silentMs ?? 0) < own.replicaSilentMs;
+}
+
+/** A row of `falcon status`: a replica's answer, or why there is none. */
+export type StatusRow =
+  | ReplicaStatus
+  | {
+      readonly node: string;
+      readonly error: { readonly code: string; readonly message: string };
+      /** What ended its daemon, by the log on this machine; null: it lives, was stopped or killed, or is elsewhere. */
+      readonly ended: string | null;
+    };
+
+export interface Slowdown {
+  readonly code: 'STORAGE_SLOW' | 'LINK_SLOW' | 'CPU_SHORTAGE';
+  /** Like `an fsync takes 100 ms`. */
+  readonly detail: string;
+}

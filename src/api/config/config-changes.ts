@@ -1,0 +1,88 @@
+/** What it takes to change a setting of a cluster that runs. */
+import type { ClusterConfig } from './config.js';
+import { isRecord } from '../schema.js';
+import { timeoutNames, timeoutOf } from './timeouts.js';
+
+export const reaches = ['now', 'log', 'restart', 'together', 'command'] as const;
+
+/**
+ * now: nothing that runs reads it. log: all members take it over together, as the log tells them. restart: a replica reads it when it starts, whatever the others have. together: votes, leases and
+ * copies rest on it, so all members have the same, always. command: it goes through the log or to all members by a command of its own.
+ */
+export type Reach = (typeof reaches)[number];
+
+export interface Change {
+  /** As errors name it: `nodes[1].bridges`. */
+  readonly path: string;
+  readonly reach: Reach;
+  /** The command, or why. */
+  readonly remark: string;
+}
+
+const together = 'all members must have the same';
+const atStart = 'a replica reads it when it starts';
+
+/** The first pattern that fits a path counts. */
+const table: readonly (readonly [pattern: RegExp, reach: Reach, remark: string])[] = [
+  [/^(version|cluster|fleet)$/, 'command', 'it is what the cluster is'],
+  [/^(nodes|membership)$/, 'command', 'falcon member add and remove change the members'],
+  [/^nodes\[\d+\]\.(name|vm)$/, 'command', 'members stay who they are'],
+  [/^nodes\[\d+\]\.(address|port|incarnation|netns)$/, 'command', 'falcon member replace moves a member'],
+  [/^vm\.disks$/, 'command', 'falcon disk resize makes a disk larger, and falcon disk add adds one'],
+  [/^(vmName|nodes\[\d+\]\.ssh)$/, 'now', ''],
+  [/^vm\.(port|name)$/, 'now', ''],
+  [/^nodes\[\d+\]\.(rdma|disks|bridges|priority)$/, 'restart', atStart],
+  [/^(poll|verbs|lan|metrics|placement)$/, 'restart', atStart],
+  [/^log\.(memoryBytes|segmentBytes|retainBytes)$/, 'restart', atStart],
+  [/^guard\./, 'restart', atStart],
+  [/^timeouts\.(daemonStartMs|servingMs)$/, 'now', ''],
+  [/^timeouts\.(?!reportMs$)/, 'restart', atStart],
+  [/^timing\.(retryMs|stallMs)$/, 'restart', atStart],
+  [/^(timing\.|durability$)/, 'log', 'all members apply it together'],
+  [/^output\.(compareEvery|checkMs|waitMs|primaryDiverged|whenUnprotected)$/, 'restart', atStart],
+  [
+    /^vm\.(qemu|kernel|initrd|append|tap|ready|readyAfterMs|readyTimeoutMs|quorumReadyWaitMs|onPoweroff|backups)$/,
+    'restart',
+    atStart,
+  ],
+  // The rest is compared when members meet, or makes guests what they are.
+  [/./, 'together', together],
+];
+
+/** What is compared as a whole: its parts have one fate. */
+const whole =
+  /^((nodes\[\d+\]|vm|timing|timeouts|log|output|guard)\.\w+|(?!(nodes|vm|timing|timeouts|log|output|guard)$)\w+)$/;
+
+/** In the order of the file. */
+export function changesOf(before: ClusterConfig, after: ClusterConfig): Change[] {
+  return pathsThatDiffer(comparable(before), comparable(after), '').map((path) => {
+    if (path === 'vm.disks' && onlyAddsDisks(before, after))
+      return { path, reach: 'together', remark: together };
+    const [, reach, remark] = table.find(([pattern]) => pattern.test(path))!;
+    return { path, reach, remark };
+  });
+}
+
+function onlyAddsDisks({ vm: before }: ClusterConfig, { vm: after }: ClusterConfig): boolean {
+  if (before.kind !== 'qemu' || after.kind !== 'qemu') return false;
+  return JSON.stringify(after.disks.slice(0, before.disks.length)) === JSON.stringify(before.disks);
+}
+
+/** Each host lists the former members that it has known. */
+function comparable(config: ClusterConfig): ClusterConfig {
+  return {
+    ...config,
+    membership: config.membership && { ...config.membership, former: [] },
+    timeouts: Object.fromEntries(timeoutNames.map((name) => [name, timeoutOf(config, name)])),
+  };
+}
+
+function pathsThatDiffer(a: unknown, b: unknown, path: string): string[] {
+  if (JSON.stringify(a) === JSON.stringify(b)) return [];
+  if (path !== '' && whole.test(path)) return [path];
+  if (Array.isArray(a) && Array.isArray(b) && a.length === b.length)
+    return a.flatMap((item, i) => pathsThatDiffer(item, b[i], `${path}[${i}]`));
+  if (!isRecord(a) || !isRecord(b)) return [path];
+  const keys = new Set([...Object.keys(a), ...Object.keys(b)]);
+  return [...keys].flatMap((key) => pathsThatDiffer(a[key], b[key], path === '' ? key : `${path}.${key}`));
+}

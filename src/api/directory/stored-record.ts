@@ -1,0 +1,15 @@
+/** The cluster record (src/guest/record.ts) as a replica has stored it. It can be read while the daemon is stopped. */
+import { join } from 'node:path';
+
+import { emptyRecord, isRecordEntry } from '../../guest/record.js';
+import type { ClusterRecord } from '../../guest/record.js';
+import { readRecord } from '../../lib/forced-file.js';
+
+export function recordFile(nodeDirectory: string): string {
+  return join(nodeDirectory, 'cluster-record.json');
+}
+
+/** Errors: CONFIG_UNREADABLE. */
+export function storedRecord(nodeDirectory: string): ClusterRecord {
+  return readRecord(recordFile(nodeDirectory), isRecordEntry) ?? emptyRecord;
+}

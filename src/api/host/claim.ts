@@ -1,0 +1,73 @@
+/**
+ * What a cluster has outside its directory goes by its name: shared memory, and the hosts' namespaces. A copy of the
+ * directory has the same name. So the shared folder says which directory runs the cluster on this machine, and a
+ * command on any other leaves all of it alone for as long as a process of that one lives.
+ */
+import {
+  lstatSync,
+  readFileSync,
+  readlinkSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
+import { join } from 'node:path';
+
+import { errnoOf, FalconError } from '../../lib/errors.js';
+import { makePrivate } from '../../lib/private.js';
+import { findProcesses, hasOpen } from '../../lib/processes.js';
+import { shmDirectory } from '../directory/cluster.js';
+
+interface Claimant {
+  /** Absolute, with symbolic links resolved. */
+  readonly directory: string;
+  readonly config: { readonly cluster: string };
+}
+
+/** Errors: CLUSTER_ELSEWHERE if the cluster runs from another directory. */
+export function refuseElsewhere({ directory, config }: Claimant): void {
+  const owner = ownerOf(config.cluster);
+  if (owner === null || owner === directory || !runsFrom(owner)) return;
+  throw new FalconError('CLUSTER_ELSEWHERE', `${config.cluster} runs from ${owner}, not ${directory}`);
+}
+
+/** Whatever the cluster makes outside its directory from now on belongs to this one. Errors: CLUSTER_ELSEWHERE, NOT_PRIVATE. */
+export function claimCluster(place: Claimant): void {
+  refuseElsewhere(place);
+  const folder = shmDirectory(place.config.cluster);
+  makePrivate(folder);
+  const unfinished = join(folder, `owner.${process.pid}`);
+  try {
+    writeFileSync(unfinished, place.directory, { mode: 0o600 });
+  } catch (error) {
+    if (errnoOf(error) !== 'ENOSPC') throw error;
+    // A link takes no block of a full tmpfs. It is not the rule, because older versions cannot read it.
+    rmSync(unfinished, { force: true });
+    symlinkSync(place.directory, unfinished);
+  }
+  renameSync(unfinished, join(folder, 'owner'));
+}
+
+function ownerOf(cluster: string): string | null {
+  try {
+    const path = join(shmDirectory(cluster), 'owner');
+    return lstatSync(path).isSymbolicLink() ? readlinkSync(path) : readFileSync(path, 'utf8');
+  } catch (error) {
+    if (errnoOf(error) === 'ENOENT') return null;
+    throw error;
+  }
+}
+
+/** Whether a daemon of that directory lives, or is being started. A directory that has moved leaves neither. */
+function runsFrom(directory: string): boolean {
+  const isDaemon = (args: readonly string[]): boolean =>
+    args.some((arg, i) => arg === directory && args[i - 1] === '--dir');
+  const isLauncher = (pid: number): boolean => hasOpen(pid, launchLock(directory));
+  return findProcesses('node', isDaemon).length > 0 || findProcesses('node', () => true).some(isLauncher);
+}
+
+/** Held while daemons are started. */
+export function launchLock(directory: string): string {
+  return join(directory, 'launch.lock');
+}

@@ -1,0 +1,226 @@
+/**
+ * Starting and stopping the daemons of a cluster on this machine, for the launch script and the command
+ * line. Both must leave nothing behind, and must touch nothing that is not theirs: a daemon is recognised by
+ * the `--dir` and `--node` that it was started with.
+ */
+import { spawn } from 'node:child_process';
+import { existsSync, lstatSync, readdirSync, rmdirSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { bounds } from '../../lib/bounds.js';
+import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
+import { whyNotPrivate } from '../../lib/private.js';
+import { findProcesses, hasWords, keepTail, readPidFile, runsWith, signal } from '../../lib/processes.js';
+import { falconCommand } from '../../lib/shell.js';
+import { waitUntil } from '../../lib/time.js';
+import { refuseElsewhere } from './claim.js';
+import { callDaemon, someoneListens } from '../admin/client.js';
+import { nodePaths, openLastGood, shmDirectory } from '../directory/cluster.js';
+import type { ClusterPlace } from '../directory/cluster.js';
+import type { ClusterConfig, NodeConfig } from '../config/config.js';
+import { isRecord } from '../schema.js';
+import { boundsOf, timeoutOf } from '../config/timeouts.js';
+
+export type Say = (line: string) => void;
+
+/** The arguments by which the daemon of a node is started, and recognised. */
+function daemonArguments(directory: string, node: string): readonly string[] {
+  return ['--dir', directory, '--node', node];
+}
+
+/** An option of node. */
+export const ownGarbage = '--single-threaded-gc';
+
+/** A failover runs code that has never run in this process. V8 compiles it at the start, and keeps it. */
+const compiledAhead: readonly string[] = ['--no-lazy', '--no-flush-bytecode'];
+
+/**
+ * What starts it. V8 collects garbage on the event loop's thread alone: that is a realtime one, and while it waits for V8's
+ * own threads, which are not, it asks in a loop and takes their processor away.
+ */
+export function daemonCommand(program: string, directory: string, node: string): readonly string[] {
+  return [process.execPath, ownGarbage, ...compiledAhead, program, ...daemonArguments(directory, node)];
+}
+
+/** The pid of the live daemon of a node, or null. */
+export function findDaemon(directory: string, node: string): number | null {
+  const words = daemonArguments(directory, node);
+  const recorded = readPidFile(nodePaths(directory, node).pidFile);
+  if (recorded !== null && runsWith(recorded, words)) return recorded;
+  // A daemon that was started and killed around may have left no file: look for it.
+  return findProcesses('node', (args) => hasWords(args, words))[0] ?? null;
+}
+
+/** Errors: ALREADY_RUNNING if a daemon of one of `nodes` lives, CLUSTER_ELSEWHERE if one of another directory does. */
+export async function refuseSecondStart(place: ClusterPlace, nodes: readonly NodeConfig[]): Promise<void> {
+  refuseElsewhere(place);
+  for (const { name } of nodes) {
+    const pid = findDaemon(place.directory, name);
+    if (pid !== null)
+      throw new FalconError('ALREADY_RUNNING', `${name} is process ${pid}${othersDown(place, nodes)}`);
+    const { adminSocket } = nodePaths(place.directory, name);
+    if (existsSync(adminSocket) && (await someoneListens(adminSocket))) {
+      throw new FalconError('ALREADY_RUNNING', `a daemon answers on ${adminSocket}`);
+    }
+  }
+}
+
+/** What to do about those that do not run beside one that does. */
+function othersDown(place: ClusterPlace, nodes: readonly NodeConfig[]): string {
+  const down = nodes.filter(({ name }) => findDaemon(place.directory, name) === null);
+  if (down.length === 0) return '';
+  const names = down.map(({ name }) => name);
+  const commands = names.map((name) => falconCommand('up', place.directory, '--node', name));
+  return `; ${names.join(' and ')} not: ${commands.join(', then ')}`;
+}
+
+/**
+ * Stops the daemons of `nodes`, asking first and killing at last, with their QEMUs, and removes what they
+ * leave in the file system. Errors: STOP_FAILED if a process outlives SIGKILL.
+ */
+export async function stopDaemons(
+  place: ClusterPlace,
+  nodes: readonly NodeConfig[],
+  say: Say,
+): Promise<void> {
+  const results = await Promise.allSettled(nodes.map((node) => stopDaemon(place, node.name, say)));
+  const failed = results.find((result) => result.status === 'rejected');
+  if (failed !== undefined) throw asFalconError(failed.reason);
+  if (nodes.length === place.config.nodes.length) {
+    removeShared(place.config.cluster, say);
+  }
+}
+
+/**
+ * What the cluster has in shared memory. A folder on which an operator has mounted a file system of its own stays, empty. What
+ * somebody else has put in its place is left alone.
+ */
+export function removeShared(cluster: string, say: Say): void {
+  const directory = shmDirectory(cluster);
+  if (lstatSync(directory, { throwIfNoEntry: false }) === undefined) return;
+  const why = whyNotPrivate(directory);
+  if (why !== null) return say(`NOT_PRIVATE: it stays: ${why}`);
+  for (const name of readdirSync(directory)) rmSync(join(directory, name), { recursive: true, force: true });
+  try {
+    rmdirSync(directory);
+  } catch (error) {
+    if (errnoOf(error) !== 'EBUSY') throw error;
+  }
+}
+
+async function stopDaemon({ directory, config }: ClusterPlace, node: string, say: Say): Promise<void> {
+  const paths = nodePaths(directory, node);
+  const pid = findDaemon(directory, node);
+  let waitMs = timeoutOf(config, 'daemonStopMs');
+  if (pid !== null) {
+    try {
+      const timeoutMs = timeoutOf(config, 'adminRequestMs');
+      const said = await callDaemon(paths.adminSocket, 'shutdown', {}, { timeoutMs });
+      if (isRecord(said) && said.keepsMemory === true) {
+        say(`${node}: the memory of its frozen guest is kept as a core`);
+        waitMs += bounds.coreAtBootMs;
+      }
+    } catch (error) {
+      // One that has not come to listening yet is stopped without a word.
+      const { code } = asFalconError(error);
+      if (code !== 'DAEMON_UNREACHABLE') say(`${node}: ${code}, sending SIGTERM`);
+      signal(pid, 'SIGTERM');
+    }
+    await endProcess(directory, node, pid, waitMs, say);
+  }
+  await endGuests(paths.vmSocket, node, say);
+  const { adminSocket, vmSocket, qmpSocket, readySocket, vncSocket, consoleSocket, pidFile } = paths;
+  for (const path of [adminSocket, vmSocket, qmpSocket, readySocket, vncSocket, consoleSocket, pidFile])
+    rmSync(path, { force: true });
+}
+
+async function endProcess(
+  directory: string,
+  node: string,
+  pid: number,
+  waitMs: number,
+  say: Say,
+): Promise<void> {
+  const words = daemonArguments(directory, node);
+  const gone = (timeoutMs: number): Promise<boolean> =>
+    waitUntil(() => !runsWith(pid, words), { timeoutMs, everyMs: bounds.pollMs });
+  if (await gone(waitMs)) return;
+  say(`${node}: process ${pid} is still there, sending SIGTERM`);
+  signal(pid, 'SIGTERM');
+  if (await gone(bounds.terminateWaitMs)) return;
+  say(`${node}: process ${pid} is still there, sending SIGKILL`);
+  signal(pid, 'SIGKILL');
+  if (await gone(bounds.killWaitMs)) return;
+  throw new FalconError('STOP_FAILED', `${node}: process ${pid} outlived SIGKILL`);
+}
+
+/** QEMU ends with its falcond; one that does not is recognised by the socket that -netdev gives it, all of its path. */
+async function endGuests(vmSocket: string, node: string, say: Say): Promise<void> {
+  const socket = `,falcon=${vmSocket}`;
+  const left = (): number[] => findProcesses('qemu', (args) => args.some((arg) => arg.endsWith(socket)));
+  const gone = (timeoutMs: number): Promise<boolean> =>
+    waitUntil(() => left().length === 0, { timeoutMs, everyMs: bounds.pollMs });
+  if (left().length === 0 || (await gone(bounds.terminateWaitMs))) return;
+  for (const pid of left()) {
+    say(`${node}: QEMU ${pid} is still there, sending SIGKILL`);
+    signal(pid, 'SIGKILL');
+  }
+  if (!(await gone(bounds.killWaitMs)))
+    throw new FalconError('STOP_FAILED', `${node}: QEMU outlived SIGKILL`);
+}
+
+/** Whether the nodes live in network namespaces of this machine. */
+export function usesNamespaces(config: ClusterConfig): boolean {
+  return config.nodes.some((node) => node.netns !== null);
+}
+
+/**
+ * Makes or removes the hosts' network namespaces: `<root>/cluster/hosts/net <verb> <directory> <nodes>`.
+ * Errors: START_FAILED, STOP_FAILED with what the script said last.
+ */
+export async function runHostScript(
+  root: string,
+  verb: 'up' | 'down' | 'rewire' | 'add' | 'remove',
+  directory: string,
+  ...nodes: readonly string[]
+): Promise<void> {
+  const script = join(root, 'cluster/hosts/net');
+  const place = openLastGood(directory);
+  const child = spawn(script, [verb, directory, ...nodes], {
+    stdio: ['ignore', 'pipe', 'pipe'],
+    env: { ...process.env, FALCON_NET_CONFIG: JSON.stringify(place.config) },
+    timeout: boundsOf(place).hostScriptMs,
+  });
+  const said = keepTail(child.stdout, child.stderr);
+  const code = verb === 'down' || verb === 'remove' ? 'STOP_FAILED' : 'START_FAILED';
+  await new Promise<void>((resolve, reject) => {
+    child.once('error', (error) =>
+      reject(new FalconError(code, `${script}: ${messageOf(error)}`, { cause: error })),
+    );
+    child.once('close', (status, by) => {
+      if (status === 0) resolve();
+      else
+        reject(
+          new FalconError(code, `${script} ${verb}: ${lastLine(said()) ?? `ended with ${status ?? by}`}`),
+        );
+    });
+  });
+}
+
+/**
+ * Stops all daemons and takes the host namespaces down; `root` is where Falcon's own files are. Errors: CLUSTER_ELSEWHERE,
+ * and nothing was touched.
+ */
+export async function stopCluster(root: string, place: ClusterPlace, say: Say): Promise<void> {
+  refuseElsewhere(place);
+  try {
+    await stopDaemons(place, place.config.nodes, say);
+  } finally {
+    if (usesNamespaces(place.config)) await runHostScript(root, 'down', place.directory);
+  }
+}
+
+function lastLine(text: string): string | null {
+  const line = text.split('\n').findLast((candidate) => candidate.trim() !== '');
+  return line?.trim().slice(0, bounds.logLineMaxChars) ?? null;
+}

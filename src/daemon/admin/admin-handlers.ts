@@ -1,0 +1,78 @@
+/** Which part of a daemon answers which admin request. */
+import { eventsFrom } from '../../api/admin/events.js';
+import type { AdminHandlers } from '../../api/admin/server.js';
+import { bounds } from '../../lib/bounds.js';
+import { allowMigration } from './allow-migration.js';
+import { audit } from './audit.js';
+import { noteDisksEqual } from '../archive/chains.js';
+import { backupHandlers } from '../archive/requests.js';
+import { checkDisks } from './disk-check.js';
+import { growDisk } from './disk-growth.js';
+import { replaceMember } from './member-replace.js';
+import { memberHandlers } from './member-requests.js';
+import type { Parts } from '../parts.js';
+import {
+  backup,
+  boot,
+  changeSafety,
+  discardGuest,
+  dumpGuest,
+  power,
+  sync,
+  transferLeader,
+  verify,
+} from './requests.js';
+import { latenciesOf } from '../observe/latencies.js';
+import { restartVm } from './restart-vm.js';
+import { reshape } from './reshape.js';
+import { divergenceReport, replicaStatus } from '../observe/status.js';
+import { report } from '../observe/watch.js';
+
+export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers {
+  const { engine, plane, shapes, journal, names, manager, sources, speaks, now } = parts;
+  const { cluster, node, paths, running } = parts.stored;
+  const { guest, qemu = null } = parts.vm;
+  const self = parts.members.self.index;
+  return {
+    status: () => ({ ...replicaStatus(sources()), shape: shapes.status }),
+    verdict: async () => ({ verdict: await parts.relay.ask() }),
+    shutdown: () => {
+      shutDown();
+      return { stopping: true, keepsMemory: engine.vm.guest.keepsMemory };
+    },
+    latencies: () => latenciesOf(plane.progress()),
+    divergence: () => divergenceReport(sources()),
+    'transfer-leader': (params) => transferLeader(cluster, engine, params),
+    sync: (params) => sync(cluster, engine, params),
+    verify: (params) => verify(cluster, node, engine, params),
+    audit: (params) => audit(engine, qemu, params),
+    'check-disks': (params) => checkDisks(cluster.config, engine, self, backup(cluster, engine, params)),
+    boot: (params) => boot(cluster, engine, params),
+    power: (params) => power(engine, params),
+    'restart-vm': (params) => restartVm(engine, params, now()),
+    'allow-migration': (params) => allowMigration(running.current, engine, qemu, params),
+    reserve: () => ({ reserved: engine.vm.guest.reserve(bounds.backupKeepMs) }),
+    'keep-disks': () => ({ kept: engine.vm.guest.reserve(bounds.backupKeepMs) }),
+    'disks-equal': async () => {
+      await noteDisksEqual(engine);
+      return {};
+    },
+    'grow-disk': (params) => growDisk({ cluster, running, node, engine, qemu }, params),
+    reshape: (params) =>
+      reshape({ ...cluster, config: running.current }, node.name, engine, shapes.paths, params),
+    events: ({ from }) => eventsFrom(journal.read(), from),
+    report: (params) => {
+      report(engine, params, now());
+      return {};
+    },
+    dump: (params) => dumpGuest(engine, guest, params),
+    discard: () => discardGuest(engine, now()),
+    config: () => running.current,
+    'change-safety': (params) => changeSafety(running, engine, params),
+    member: (params) => replaceMember({ running, node, engine, speaks }, params),
+    ...memberHandlers({ running, engine, names, plane, now, directory: paths.directory }),
+    ...backupHandlers(parts),
+    ...parts.scheduler.handlers,
+    ...manager?.handlers,
+  };
+}

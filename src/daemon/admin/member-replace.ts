@@ -1,0 +1,86 @@
+/** The admin request `member`: another host takes a member's place, through the log. */
+import type { AdminParams, AdminResult } from '../../api/admin/admin-requests.js';
+import { replacedConfig } from '../../api/directory/cluster.js';
+import type { NodeConfig } from '../../api/config/config.js';
+import { nameOf, nodesById } from '../../api/config/membership.js';
+import type { ReplicaEngine } from '../../engine/replica.js';
+import type { MemberHost } from '../../guest/record.js';
+import { bounds } from '../../lib/bounds.js';
+import { FalconError } from '../../lib/errors.js';
+import { waitUntil } from '../../lib/time.js';
+import { verdictProtocol } from '../../wire/engine-mail.js';
+import { demandDone } from '../state/cluster-record.js';
+import type { RunningConfig } from '../state/running-config.js';
+
+export interface ReplacePorts {
+  readonly running: RunningConfig;
+  readonly node: NodeConfig;
+  readonly engine: ReplicaEngine;
+  speaks(member: number): number;
+}
+
+/** Errors: USAGE, MEMBER_REFUSED, LEADERSHIP_LOST. */
+export async function replaceMember(
+  ports: ReplacePorts,
+  params: AdminParams<'member'>,
+): Promise<AdminResult<'member'>> {
+  const { running, engine } = ports;
+  const { node: name, address, port, incarnation, ssh, alsoTells } = params;
+  if (name === ports.node.name) throw new FalconError('MEMBER_REFUSED', `${name} runs`);
+  // What the lost one has said counts until then.
+  if (engine.safety.state.next !== null)
+    throw new FalconError('MEMBER_REFUSED', 'safety settings are being changed; try again in some seconds');
+  const place = { address, incarnation, ssh };
+  const nodes = nodesById(
+    replacedConfig(running.current, name, port === undefined ? place : { ...place, port }),
+  );
+  const node = nodes.findIndex((candidate) => candidate?.name === name);
+  const host: MemberHost = { ...place, node, port: nodes[node]!.port };
+  if (engine.role === 'primary') {
+    // A tool of the release before tells every member that it reaches.
+    const told = (member: number): boolean =>
+      alsoTells?.includes(nameOf(running.current, member)) ?? engine.vm.roster.isHeard(member);
+    const vouched = [...nodes.keys()].filter(
+      (member) => ports.speaks(member) < verdictProtocol && told(member),
+    );
+    await commit(engine, name, host, vouched);
+  } else await learn(ports, host);
+  return { node: name, incarnation };
+}
+
+async function commit(
+  engine: ReplicaEngine,
+  name: string,
+  host: MemberHost,
+  vouched: readonly number[],
+): Promise<void> {
+  const { roster, record } = engine.vm;
+  if (!(await soon(() => !roster.isHeard(host.node))))
+    throw new FalconError(
+      'MEMBER_REFUSED',
+      `${name} is still connected to the primary: stop it first, or pass --stop`,
+    );
+  demandDone(await record.commit({ hosts: [host] }, engine.core.status.view, vouched), 'MEMBER_REFUSED');
+}
+
+async function learn(ports: ReplacePorts, host: MemberHost): Promise<void> {
+  const { engine, running } = ports;
+  // Such a primary writes no entry: the request is all that there is.
+  if (engine.primary !== null && ports.speaks(engine.primary) < verdictProtocol) engine.vm.record.adopt(host);
+  const incarnation = (): number => nodesById(running.current)[host.node]?.incarnation ?? 0;
+  const isStored = (): boolean => incarnation() >= host.incarnation;
+  const isLogged = (): boolean =>
+    engine.vm.record.current.hosts.some(
+      (one) => one.node === host.node && one.incarnation >= host.incarnation,
+    );
+  if (!(await soon(() => isStored() || isLogged())))
+    throw new FalconError('MEMBER_REFUSED', 'the log has no such replacement: ask the primary first');
+  if (!(await waitUntil(isStored, { timeoutMs: bounds.recordChangeMs, everyMs: bounds.pollMs })))
+    throw new FalconError('MEMBER_REFUSED', 'the replacement is not stored here yet; run the command again');
+}
+
+/** Within twice the time that a host takes to count as silent. */
+function soon(holds: () => boolean): Promise<boolean> {
+  const timeoutMs = 2 * bounds.silentReports * bounds.guestReportMs;
+  return waitUntil(() => Promise.resolve(holds()), { timeoutMs, everyMs: bounds.pollMs });
+}

@@ -1,0 +1,240 @@
+/**
+ * Runs the scheduled backups while this replica is the primary. The schedule and each outcome are in the cluster record, so the next
+ * primary goes on where this one stops.
+ *
+ * The record comes from other members. So a host writes only to a target that its list of allowed paths names or, without a list,
+ * that an operator's command has checked on it.
+ */
+import { join } from 'node:path';
+
+import type { AdminParams } from '../../api/admin/admin-requests.js';
+import { AllowedPaths, allowedPathsFile } from '../../api/host/allowed-paths.js';
+import { parseTarget } from '../../api/archive/target.js';
+import type { AdminHandlers } from '../../api/admin/server.js';
+import type { ScheduleStatus } from '../../api/admin/status.js';
+import type { ReplicaEngine } from '../../engine/replica.js';
+import { dueAt, lastRunOf, later, stateOf } from '../../guest/schedule.js';
+import type { BackupRun, Schedule } from '../../guest/schedule.js';
+import { bounds } from '../../lib/bounds.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
+import { readRecord, replaceFileAsync } from '../../lib/forced-file.js';
+import { Serial } from '../../lib/serial.js';
+import { inEngine, SideJob } from '../../lib/side-job.js';
+import type { Warn } from '../../lib/side-job.js';
+import { scheduleProtocol } from '../../wire/engine-mail.js';
+import { refusedJob, startBackupJob } from './job.js';
+import type { BackupJob, JobOutcome } from './job.js';
+import { demandDone } from '../state/cluster-record.js';
+import type { Recorder } from '../observe/recorder.js';
+
+export interface SchedulerPorts {
+  readonly engine: ReplicaEngine;
+  readonly recorder: Pick<Recorder, 'record'>;
+  /** The cluster's directory, this node, and its directory. */
+  readonly directory: string;
+  readonly node: string;
+  readonly nodeDirectory: string;
+  readonly warn: Warn;
+  /** The newest protocol that all members speak. */
+  spoken(): number;
+}
+
+export class BackupScheduler {
+  private readonly writes = new Serial();
+  private readonly ports: SchedulerPorts;
+  private readonly checkedFile: string;
+  /** Of the backup processes, which admin requests start too. */
+  private readonly processes: SideJob;
+  private checks = 0;
+  private running: {
+    readonly job: BackupJob;
+    readonly startedAt: number;
+    readonly repository: string;
+  } | null = null;
+  /** This replica's last outcome. A proposal may be dropped, so it is repeated until the record has it. */
+  private outcome: BackupRun | undefined;
+  /** Why this host refuses a target, as of the last look at its files. */
+  private refusal: { readonly target: string; readonly why: string | null } | null = null;
+
+  readonly handlers: AdminHandlers = {
+    'backup-target': ({ target }) => this.check(target),
+    'backup-schedule': (params) => this.set(params),
+    'backup-now': ({ full }) => ({ startedAt: new Date(this.runNow(full)).toISOString() }),
+  };
+
+  constructor(ports: SchedulerPorts) {
+    this.ports = ports;
+    this.processes = new SideJob('backup', ports.warn);
+    this.checkedFile = join(ports.nodeDirectory, 'backup-targets.json');
+  }
+
+  /** null: there is no schedule. */
+  get status(): ScheduleStatus | null {
+    const { schedule = null, since = 0 } = this.ports.engine.vm.record.current.schedule ?? {};
+    if (schedule === null) return null;
+    const [run, now] = [this.lastRun(schedule), Date.now()];
+    const time = (at: number): string => new Date(at).toISOString();
+    if (this.refusal?.target !== schedule.target) this.whyRefused(schedule.target);
+    return {
+      ...schedule,
+      state: stateOf(schedule, since, run, now),
+      accepted: this.refusal?.why === null,
+      runningSince: this.running && time(this.running.startedAt),
+      dueAt: time(dueAt(schedule, since, run, now)),
+      succeededAt: run === null || run.succeededAt === 0 ? null : time(run.succeededAt),
+      ...(run?.findings && { findings: run.findings }),
+      last: run && { startedAt: time(run.startedAt), ok: run.ok, detail: run.detail },
+    };
+  }
+
+  start(job: SideJob): void {
+    job.every(bounds.schedulePollMs, () => this.poll());
+    job.defer(() => this.running?.job.abort());
+  }
+
+  private get schedule(): Schedule | null {
+    return this.ports.engine.vm.record.current.schedule?.schedule ?? null;
+  }
+
+  private lastRun(schedule: Schedule): BackupRun | null {
+    return lastRunOf(schedule, later(this.ports.engine.vm.record.current.backupRun, this.outcome));
+  }
+
+  private poll(): void {
+    const { engine } = this.ports;
+    const { schedule, running } = this;
+    const leads = engine.role === 'primary';
+    if (!leads || running?.repository !== schedule?.repository) running?.job.abort();
+    if (!leads || schedule === null) return;
+    this.publish();
+    const [verdict, now] = [engine.vm.verdict(), Date.now()];
+    // An initial sync or a failover comes first.
+    const isSettled =
+      verdict?.outage === 'stopped' || (verdict?.serving === true && !engine.vm.admin.status.starting);
+    const since = engine.vm.record.current.schedule?.since ?? 0;
+    if (running === null && isSettled && now >= dueAt(schedule, since, this.lastRun(schedule), now))
+      this.run(schedule, false);
+  }
+
+  private publish(): void {
+    const { record } = this.ports.engine.vm;
+    const backupRun = later(record.current.backupRun, this.outcome);
+    if (backupRun !== undefined && backupRun !== record.current.backupRun)
+      inEngine(() => record.propose({ backupRun }));
+  }
+
+  /** Errors: NOT_PRIMARY, BACKUP_REFUSED. */
+  private runNow(full: boolean): number {
+    const { schedule, running } = this;
+    if (this.ports.engine.role !== 'primary')
+      throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
+    if (schedule === null) throw new FalconError('BACKUP_REFUSED', 'the VM has no schedule');
+    if (running !== null) throw new FalconError('BACKUP_REFUSED', 'the scheduled backup is running');
+    return this.run(schedule, full);
+  }
+
+  private run(schedule: Schedule, full: boolean): number {
+    const { engine, directory, node } = this.ports;
+    const { target, repository, keepDaily, keepWeekly, rateMiBPerSecond } = schedule;
+    const [startedAt, view] = [Date.now(), engine.core.status.view];
+    const why = this.whyRefused(target);
+    const words = [
+      ...[directory, '--json', `--repository=${target}`, `--repository-id=${repository}`],
+      ...[`--keep-daily=${keepDaily}`, `--keep-weekly=${keepWeekly}`],
+      ...(rateMiBPerSecond === undefined ? [] : [`--rate=${rateMiBPerSecond}M`]),
+      // Hosts need no ssh access to each other.
+      ...(engine.vm.verdict()?.outage === 'stopped' ? [] : ['--node', node]),
+      ...(full ? ['--full'] : []),
+    ];
+    const job = why === null ? startBackupJob(this.processes, words) : refusedJob(why);
+    this.running = { job, startedAt, repository };
+    this.processes.run(async () => this.ended(schedule, { startedAt, view }, await job.ended));
+    return startedAt;
+  }
+
+  private ended(
+    schedule: Schedule,
+    { startedAt, view }: Pick<BackupRun, 'startedAt' | 'view'>,
+    { ok, detail, findings = this.lastRun(schedule)?.findings }: JobOutcome,
+  ): void {
+    const { engine, recorder } = this.ports;
+    const endedAt = Date.now();
+    this.running = null;
+    const summary = `the scheduled backup ${ok ? 'is stored' : 'has failed'}`;
+    recorder.record({
+      source: 'replica',
+      event: 'backup',
+      detail: summary,
+      reason: detail,
+      failed: !ok,
+      durationMs: endedAt - startedAt,
+    });
+    // The next primary makes up for it.
+    if (engine.role !== 'primary' || engine.core.status.view !== view) return;
+    const count = (later(engine.vm.record.current.backupRun, this.outcome)?.count ?? 0) + 1;
+    const succeededAt = ok ? startedAt : (this.lastRun(schedule)?.succeededAt ?? 0);
+    this.outcome = {
+      view,
+      count,
+      repository: schedule.repository,
+      startedAt,
+      endedAt,
+      ok,
+      detail,
+      succeededAt,
+      ...(findings && { findings }),
+    };
+    this.publish();
+  }
+
+  private checkedTargets(): readonly unknown[] {
+    return readRecord(this.checkedFile, Array.isArray) ?? [];
+  }
+
+  private whyRefused(target: string): string | null {
+    const { node } = this.ports;
+    let why: string | null;
+    try {
+      const list = AllowedPaths.read();
+      const isAccepted = list?.allowsTarget(parseTarget(target)) ?? this.checkedTargets().includes(target);
+      const remedy = list === null ? `run falcon schedule --to again` : `add it to ${allowedPathsFile} there`;
+      why = isAccepted ? null : `${node} has not accepted the target ${target}; ${remedy}`;
+    } catch (error) {
+      why = messageOf(error);
+    }
+    this.refusal = { target, why };
+    return why;
+  }
+
+  /** From here, because the unit's sandbox decides what the job can reach. Errors: HOST_RESTRICTED, BACKUP_REFUSED, USAGE. */
+  private async check(target: string): Promise<{ repository: string }> {
+    if (AllowedPaths.read()?.allowsTarget(parseTarget(target)) === false)
+      throw new FalconError('HOST_RESTRICTED', `${target} is not in ${allowedPathsFile}`);
+    if (this.checks >= bounds.backupChecksMax)
+      throw new FalconError('BACKUP_REFUSED', `${this.checks} earlier checks of a target have not ended`);
+    this.checks++;
+    const words = [this.ports.directory, `--repository=${target}`, '--check'];
+    const { ok, detail } = await startBackupJob(this.processes, words).ended;
+    this.checks--;
+    if (!ok) throw new FalconError('BACKUP_REFUSED', detail.replace(/^BACKUP_REFUSED: [^:]*: /, ''));
+    // That of the schedule stays accepted, since this one may never be set.
+    const kept = this.checkedTargets().filter((one) => one === this.schedule?.target && one !== target);
+    await this.writes.run(() => replaceFileAsync(this.checkedFile, JSON.stringify([...kept, target])));
+    this.refusal = null;
+    return { repository: detail };
+  }
+
+  /** Errors: NOT_PRIMARY, CHANGE_REFUSED, LEADERSHIP_LOST. */
+  private async set({ schedule }: AdminParams<'backup-schedule'>): Promise<object> {
+    const { engine } = this.ports;
+    if (engine.role !== 'primary') throw new FalconError('NOT_PRIMARY', 'this node is not the primary');
+    if (this.ports.spoken() < scheduleProtocol)
+      throw new FalconError('CHANGE_REFUSED', 'a member runs an older release, or has not been heard from');
+    const { view } = engine.core.status;
+    const before = engine.vm.record.current.schedule;
+    const since = before?.schedule?.repository === schedule?.repository ? (before?.since ?? 0) : Date.now();
+    const order = { ...before, view, count: (before?.count ?? 0) + 1, schedule, since };
+    demandDone(await engine.vm.record.commit({ schedule: order }, view), 'CHANGE_REFUSED');
+    return {};
+  }
+}

@@ -1,0 +1,62 @@
+/** The wording of failovers, boots, halts and changes of protection, for the journal and `guard.notify`. */
+import type { EventRecord } from '../../api/admin/events.js';
+import type { NodeId } from '../../consensus/types.js';
+import type { Announcement } from '../../guest/announcements.js';
+import type { HaltCause, Verdict } from '../../guest/verdict.js';
+
+const halts: Readonly<Record<HaltCause, string>> = {
+  reset: 'the guest is rebooting',
+  poweroff: 'the guest has powered off',
+  cut: 'its power was cut',
+};
+
+export function clusterEvent(
+  event: Announcement,
+  names: readonly string[],
+  self: NodeId,
+  view: number,
+): EventRecord {
+  const node = names[self] ?? '';
+  const [detail, reason] = wording(event, names, node);
+  const alarming = event.type === 'unprotected' || event.type === 'degraded';
+  return {
+    at: new Date().toISOString(),
+    node,
+    view,
+    source: 'cluster',
+    scope: 'service',
+    severity: alarming ? 'recoverable' : 'corrected',
+    detail,
+    decision: event.type,
+    reason,
+    afterMs: 0,
+  };
+}
+
+function wording(
+  event: Announcement,
+  names: readonly string[],
+  node: string,
+): [detail: string, reason: string] {
+  switch (event.type) {
+    case 'failover':
+      return [`${node} serves the VM`, `it took over from ${names[event.from]}`];
+    case 'boot':
+      return [`the VM boots on ${node}`, event.reason];
+    case 'halt':
+      return ['the VM has halted', halts[event.cause]];
+    default: {
+      const count = event.verdict?.tolerated ?? 0;
+      const detail = `the VM tolerates ${count === 0 ? 'no' : count} host failure${count > 1 ? 's' : ''}`;
+      return [
+        detail,
+        event.verdict === null ? `${node} reaches no primary` : standings(event.verdict, names),
+      ];
+    }
+  }
+}
+
+function standings({ members, outage }: Verdict<NodeId>, names: readonly string[]): string {
+  const all = members.map(({ node, standing }) => `${names[node]} ${standing}`).join(', ');
+  return outage === null ? all : `${all}; not serving (${outage})`;
+}

@@ -1,0 +1,153 @@
+/** Journals what this replica does: its start and stop, elections, resyncs and operators' requests. */
+import type { EventRecord, ReplicaEvent } from '../../api/admin/events.js';
+import type { Cause } from '../../backups/types.js';
+import type { Activity, ElectionCause } from '../../engine/activity.js';
+import type { Takeover } from '../../engine/members/takeover-clock.js';
+import { bounds } from '../../lib/bounds.js';
+import type { FalconError } from '../../lib/errors.js';
+import { version } from '../../lib/formats.js';
+import { formatBytes } from '../../lib/units.js';
+import type { TransferRecord } from '../../transfer/types.js';
+import { MemberNames } from '../member-names.js';
+
+export interface RecorderPorts {
+  readonly node: string;
+  /** Of all members, by their index. */
+  readonly names: readonly string[];
+  view(): number;
+  now(): number;
+  write(event: EventRecord): void;
+}
+
+export interface Entry {
+  readonly source: 'replica' | 'operator' | 'placement';
+  readonly event: ReplicaEvent;
+  readonly detail: string;
+  readonly reason: string;
+  readonly failed?: boolean;
+  readonly durationMs?: number;
+  /** Absent: now. */
+  readonly at?: Date;
+}
+
+const resyncCauses: Readonly<Record<Cause, string>> = {
+  fill: 'it had no guest',
+  diverged: 'its output had diverged',
+  output: 'output was waiting for it',
+  operator: 'an operator requested it',
+  console: 'it lacked console input',
+  handover: 'leadership was being transferred to it',
+  spare: 'it was out of sync',
+  mode: 'it was switching between active and passive',
+  checked: 'its disks were being verified',
+  mended: 'a full resync was requested',
+};
+
+export class Recorder {
+  private readonly ports: RecorderPorts;
+  /** Resyncs that can repeat without end, by target and kind. */
+  private readonly repeats = new Map<string, { readonly until: number; omitted: number }>();
+  private lastElection = '';
+
+  constructor(ports: RecorderPorts) {
+    this.ports = ports;
+  }
+
+  record({ source, event, detail, reason, failed = false, durationMs, at = new Date() }: Entry): void {
+    const { ports } = this;
+    ports.write({
+      at: at.toISOString(),
+      node: ports.node,
+      view: ports.view(),
+      source,
+      scope: 'service',
+      severity: failed ? 'recoverable' : 'corrected',
+      detail: detail.slice(0, bounds.logLineMaxChars),
+      decision: event,
+      reason: reason.slice(0, bounds.logLineMaxChars),
+      afterMs: 0,
+      ...(durationMs !== undefined && { durationMs: Math.round(durationMs) }),
+    });
+  }
+
+  /** `previous`: the journal's last event. */
+  started(previous: EventRecord | undefined): void {
+    const crashed = previous?.decision !== 'stop' ? '; no stop of its last run is recorded' : '';
+    const reason = `version ${version}${previous === undefined ? '' : crashed}`;
+    this.record({ source: 'replica', event: 'start', detail: `${this.ports.node} started`, reason });
+  }
+
+  stopped(error: FalconError | null): void {
+    const reason = error === null ? 'on request' : `${error.code}: ${error.message}`;
+    const detail = `${this.ports.node} stopped`;
+    this.record({ source: 'replica', event: 'stop', detail, reason, failed: error !== null });
+  }
+
+  observe(activity: Activity): void {
+    const { node, names } = this.ports;
+    if (activity.type === 'session') return this.session(activity.record);
+    if (activity.type === 'elected') {
+      this.lastElection = causeText(activity.cause, names);
+      const detail = `${node} is primary of view ${this.ports.view()}`;
+      const { durationMs } = activity;
+      this.record({ source: 'replica', event: 'election', detail, reason: this.lastElection, durationMs });
+    } else if (activity.type === 'stepped-down') {
+      const reason = new MemberNames(names).in(activity.reason);
+      this.record({ source: 'replica', event: 'step-down', detail: `${node} is no longer primary`, reason });
+    }
+  }
+
+  /** A failover with its cause and duration, which runs from the old primary's last heartbeat to the open gate. */
+  explainFailover(event: EventRecord, takeover: Takeover | null): EventRecord {
+    if (event.decision !== 'failover' || takeover?.view !== event.view) return event;
+    const { detectMs, electMs, catchUpMs, gateMs } = takeover;
+    const durationMs = Math.round(detectMs + electMs + catchUpMs + gateMs);
+    return { ...event, reason: `${event.reason} (${this.lastElection})`, durationMs };
+  }
+
+  private session(record: TransferRecord): void {
+    const { peer, cause, reason, ok, why, based, continues, durationMs } = record;
+    const whole = reason === 'fill' || reason === 'mended';
+    // Output of a non-deterministic service waits for many incremental checkpoints a second. Those are metrics.
+    const routine = ok ? based && !whole && reason !== 'diverged' : reason === 'turn';
+    if (routine || continues === true) return;
+    const omitted = ok && whole ? 0 : this.admit(`${peer} ${cause} ${ok}`);
+    if (omitted === null) return;
+    const what = `${reason === 'fill' ? 'initial sync' : 'resync'} of ${this.ports.names[peer]}`;
+    const cost = `${formatBytes(record.bytes)}, pause ${Math.round(record.pauseMs)} ms`;
+    const more = omitted === 0 ? '' : ` (and ${omitted} more since the last such event)`;
+    this.record({
+      source: 'replica',
+      event: 'resync',
+      detail: ok ? `${what} completed (${cost})` : `${what} aborted (${why})`,
+      reason: `${resyncCauses[cause]}${more}`,
+      failed: !ok,
+      durationMs,
+    });
+  }
+
+  /** How many of this kind were omitted before; null: this one is omitted too. */
+  private admit(kind: string): number | null {
+    const now = this.ports.now();
+    const last = this.repeats.get(kind);
+    if (last !== undefined && now < last.until) {
+      last.omitted += 1;
+      return null;
+    }
+    this.repeats.set(kind, { until: now + bounds.eventsRepeatMs, omitted: 0 });
+    return last?.omitted ?? 0;
+  }
+}
+
+function causeText(cause: ElectionCause, names: readonly string[]): string {
+  switch (cause.type) {
+    case 'startup':
+      return 'there was no primary after its start';
+    case 'transfer':
+      return `${names[cause.from]} transferred leadership`;
+    case 'timeout':
+      return `the heartbeats of ${names[cause.of]} stopped`;
+    case 'regained':
+      return 'it had stepped down, and no other member was elected';
+  }
+}

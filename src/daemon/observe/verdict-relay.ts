@@ -1,0 +1,90 @@
+/** Fetches the primary's verdict over the replication link, for a command on a host that cannot reach the primary by ssh. */
+import { pack, unpack } from 'msgpackr';
+import { z } from 'zod';
+
+import type { NodeId } from '../../consensus/types.js';
+import { memberStandings, outages } from '../../guest/verdict.js';
+import type { Verdict } from '../../guest/verdict.js';
+import { bounds } from '../../lib/bounds.js';
+import { mailTags, memberFaults, relayProtocol } from '../../wire/engine-mail.js';
+
+export interface RelayPorts {
+  /** null: this replica does not lead. */
+  own(): Verdict<string> | null;
+  primary(): NodeId | null;
+  speaks(peer: NodeId): number;
+  send(peer: NodeId, bytes: Uint8Array): void;
+}
+
+const reasonSchema = z.object({
+  code: z.enum(['CPU_MISMATCH', 'PEER_LINK_DOWN', ...memberFaults]),
+  detail: z.string(),
+});
+
+const verdictSchema = z.object({
+  serving: z.boolean(),
+  tolerated: z.int(),
+  designed: z.int(),
+  membershipChanging: z.literal(true).exactOptional(),
+  outage: z.enum(outages).nullable(),
+  members: z.array(
+    z.object({
+      node: z.string(),
+      standing: z.enum(memberStandings),
+      reason: reasonSchema.exactOptional(),
+      votes: z.boolean(),
+      neededFor: z.enum(['quorum', 'state', 'protection']).nullable(),
+    }),
+  ),
+});
+
+/** Without `verdict` it is a question. */
+const mailSchema = z.object({ id: z.int(), verdict: verdictSchema.nullable().optional() });
+type Mail = z.infer<typeof mailSchema>;
+
+export class VerdictRelay {
+  private readonly ports: RelayPorts;
+  private readonly waiting = new Map<number, (verdict: Verdict<string> | null) => void>();
+  private lastId = 0;
+
+  constructor(ports: RelayPorts) {
+    this.ports = ports;
+  }
+
+  /** null: no primary has answered. Nothing is cached, so an answer is never older than its question. */
+  ask(): Promise<Verdict<string> | null> {
+    const [own, primary] = [this.ports.own(), this.ports.primary()];
+    if (own !== null || primary === null || this.ports.speaks(primary) < relayProtocol)
+      return Promise.resolve(own);
+    const id = ++this.lastId;
+    return new Promise((resolve) => {
+      const end = (verdict: Verdict<string> | null): void => {
+        clearTimeout(timer);
+        this.waiting.delete(id);
+        resolve(verdict);
+      };
+      const timer = setTimeout(end, bounds.verdictRelayMs, null);
+      this.waiting.set(id, end);
+      this.send(primary, { id });
+    });
+  }
+
+  onMail(from: NodeId, bytes: Uint8Array): void {
+    const mail = decode(bytes);
+    if (mail === null) return;
+    if (mail.verdict === undefined) this.send(from, { id: mail.id, verdict: this.ports.own() });
+    else if (from === this.ports.primary()) this.waiting.get(mail.id)?.(mail.verdict);
+  }
+
+  private send(peer: NodeId, mail: { readonly id: number; readonly verdict?: Verdict<string> | null }): void {
+    this.ports.send(peer, Uint8Array.of(mailTags.verdict, ...pack(mail)));
+  }
+}
+
+function decode(bytes: Uint8Array): Mail | null {
+  try {
+    return mailSchema.parse(unpack(bytes.subarray(1)));
+  } catch {
+    return null;
+  }
+}

@@ -1,0 +1,127 @@
+/** The guest of a node, as the configuration and this host have it. */
+import { createHash } from 'node:crypto';
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { BuiltinGuest } from '../../adapters/addon/builtin-guest.js';
+import { probeCpu } from '../../adapters/qemu/cpu-probe.js';
+import { guestFiles, kernelAppend } from '../../adapters/qemu/guest-files.js';
+import { guestUser } from '../../adapters/qemu/guest-user.js';
+import { KvmGuest } from '../../adapters/qemu/kvm-guest.js';
+import { MediaCheck } from '../../adapters/qemu/media.js';
+import type { NativeReplica } from '../../adapters/addon/native.js';
+import { uefi, machineTypeOf, modelOf } from '../../adapters/qemu/qemu-arguments.js';
+import { QemuGuest } from '../../adapters/qemu/qemu.js';
+import { diskPlaces, mediaDirectory, nodePaths, shmDirectory } from '../../api/directory/cluster.js';
+import type { Cluster } from '../../api/directory/cluster.js';
+import type { NodeConfig } from '../../api/config/config.js';
+import { cardsOf } from '../../api/config/vm-config.js';
+import type { HardwareStatus } from '../../api/admin/status.js';
+import { dependsOnHost } from '../../lib/cpu.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
+import { replaceFileAsync } from '../../lib/forced-file.js';
+import { mediaOf } from '../../lib/hardware.js';
+import type { Warn } from '../../lib/side-job.js';
+import type { GuestRunner } from '../../ports/guest.js';
+import type { CpuSource } from './member-cpus.js';
+
+export interface NodeGuest {
+  /** null: a witness. */
+  readonly guest: GuestRunner | null;
+  /** What the guests of two replicas must have in common for one to become the other. */
+  readonly machine: string;
+  /** null: there is no emulated machine. */
+  readonly hardware: Omit<HardwareStatus, 'disks'> | null;
+  /** What a disk that grows is told to, and what has the console. */
+  readonly qemu?: Pick<QemuGuest, 'agent' | 'canGrow' | 'console' | 'allowMigration' | 'disks' | 'execute'>;
+  /** Absent: the vCPU is the same on every host. */
+  readonly cpu?: CpuSource;
+}
+
+/** Errors: QEMU_FAILED. */
+export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeReplica, warn: Warn): NodeGuest {
+  const { vm } = cluster.config;
+  if (!node.vm) return { guest: null, machine: 'none', hardware: null };
+  if (vm.kind === 'none') return { guest: new BuiltinGuest(), machine: 'none', hardware: null };
+  const files = guestFiles(vm);
+  const { accelerator, cpus, cpuModel, memoryMiB, hardware } = vm;
+  const macs = cardsOf(vm).map(({ mac }) => mac);
+  const paths = nodePaths(cluster.directory, node.name);
+  const media = mediaDirectory(cluster.directory);
+  const check = new MediaCheck(media);
+  const template = hardware?.uefiVariables == null ? uefi.variables : join(media, hardware.uefiVariables);
+  const Guest = accelerator === 'kvm' ? KvmGuest : QemuGuest;
+  const guest = new Guest({
+    ...files,
+    ...{ accelerator, cpus, cpuModel, memoryMiB },
+    disks: diskPlaces(cluster, node),
+    append: kernelAppend(files.kernel ?? '', vm.append),
+    ready: vm.ready,
+    panicDevice: vm.panicDevice,
+    watchdog: vm.watchdog,
+    offloads: vm.offloads ?? false,
+    readyAfterMs: vm.readyAfterMs,
+    ...(vm.firmware === 'uefi' ? { uefiVariables: paths.uefi } : {}),
+    hardware,
+    domain: vm.domain,
+    handover: { file: paths.handover, socket: paths.incomingSocket },
+    mediaDirectory: media,
+    vncSocket: paths.vncSocket,
+    prepareFiles: async () => {
+      await check.verify(mediaOf(vm));
+      if (vm.firmware === 'uefi') await createUefiVariables(paths.uefi, template);
+    },
+    macs,
+    mtu: vm.mtu,
+    address: `${vm.address}/${vm.prefix}`,
+    tapFds: replica.tapFds(),
+    vmSocket: paths.vmSocket,
+    qmpSocket: paths.qmpSocket,
+    readySocket: paths.readySocket,
+    directory: paths.directory,
+    ramDirectory: shmDirectory(cluster.config.cluster),
+    ramName: node.name,
+    user: guestUser(`${cluster.config.cluster}/${node.name}`),
+    tpmUser: guestUser(`${cluster.config.cluster}/${node.name}/tpm`),
+    readyTimeoutMs: vm.readyTimeoutMs,
+    warn,
+  });
+  if (
+    vm.firmware === 'uefi' &&
+    hardware?.uefiCode === undefined &&
+    !existsSync(uefi.code) &&
+    !existsSync(paths.uefi)
+  )
+    throw new FalconError('QEMU_FAILED', `UEFI needs Debian's package ovmf: there is no ${uefi.code}`);
+  // A mail has no room for a long list of features.
+  const model = digestOf(modelOf(vm));
+  // Nothing for those that there were before.
+  const devices = `${vm.panicDevice ? ', panic' : ''}${vm.watchdog ? ', watchdog' : ''}`;
+  const machine = `${accelerator} ${machineTypeOf(hardware)} ${model} ${memoryMiB} MiB ${macs.join(' ')} ${vm.connectionsMax} connections${devices}`;
+  const cpu: CpuSource = {
+    probe: () => probeCpu({ ...vm, qemu: files.binary }),
+    loadedTscKhz: () => (guest instanceof KvmGuest ? guest.loadedTscKhz : null),
+  };
+  return {
+    guest,
+    machine,
+    hardware: { accelerator, cpus, memoryMiB },
+    qemu: guest,
+    ...(dependsOnHost(vm) ? { cpu } : {}),
+  };
+}
+
+function digestOf(text: string): string {
+  return createHash('sha256').update(text).digest('hex').slice(0, 12);
+}
+
+/** As a new machine has them, unless the VM has run here. Errors: QEMU_FAILED. */
+async function createUefiVariables(path: string, template: string): Promise<void> {
+  try {
+    if (!existsSync(path)) await replaceFileAsync(path, readFileSync(template));
+  } catch (error) {
+    throw new FalconError('QEMU_FAILED', `cannot create the UEFI variable store: ${messageOf(error)}`, {
+      cause: error,
+    });
+  }
+}

@@ -1,0 +1,105 @@
+/** What all members of a cluster must have in common before they may rely on each other. */
+import { createHash } from 'node:crypto';
+
+import { either, span } from '../../adapters/control/hello.js';
+import type { Terms } from '../../adapters/control/hello.js';
+import { hasStream } from '../../api/config/backups.js';
+import type { ClusterConfig } from '../../api/config/config.js';
+import { timeoutOf } from '../../api/config/timeouts.js';
+import { cardsOf } from '../../api/config/vm-config.js';
+import type { QemuVmConfig } from '../../api/config/vm-config.js';
+import { safetyOf, timingKeys } from '../../consensus/safety.js';
+import type { SafetyState } from '../../consensus/safety.js';
+import { slotsOf } from '../../lib/hardware.js';
+import { policyOf } from '../../lib/release-mode.js';
+
+/**
+ * By the paths of the configuration. Leases and elections rest on times that all keep, a commit on a disk that all force; rings
+ * are written by one member and read by another; a guest becomes a copy only of one that is built alike; and outputs are compared
+ * by hashes of the same bytes. What a member does for itself alone is not here, nor addresses, which change when a member moves.
+ */
+export function termsOf(
+  config: ClusterConfig,
+  safety: SafetyState = { count: 0, inForce: safetyOf(config), next: null, version: 0 },
+): Terms {
+  const { vm, output, nodes } = config;
+  const witnesses = nodes.filter((node) => !node.vm).map(({ name }) => name);
+  const reportMs = timeoutOf(config, 'reportMs');
+  return {
+    witnesses: witnesses.length === 0 ? 'none' : witnesses.join(' '),
+    durability: either(safety.inForce.durability, (safety.next ?? safety.inForce).durability),
+    ...timesOf(safety),
+    // A member that reports less often than its peers expect would count as silent.
+    ...(reportMs === timeoutOf({}, 'reportMs') ? {} : { 'timeouts.reportMs': String(reportMs) }),
+    'log.ringBytes': String(config.log.ringBytes),
+    firstBoot: config.firstBoot,
+    'vm.kind': vm.kind,
+    ...(config.fleet ? { fleet: 'true' } : {}),
+    'vm.memoryMiB': vm.kind === 'qemu' ? String(vm.memoryMiB) : 'none',
+    'vm.cpus': vm.kind === 'qemu' ? String(vm.cpus) : 'none',
+    'vm.firmware': vm.kind === 'qemu' ? vm.firmware : 'none',
+    'vm.disks': vm.kind === 'qemu' ? disksOf(vm) : 'none',
+    'vm.accelerator': vm.kind === 'qemu' ? vm.accelerator : 'none',
+    'vm.cpuModel': vm.kind === 'qemu' ? (vm.cpuModel ?? 'any') : 'none',
+    // Members of an earlier release do not know of them.
+    ...(vm.kind === 'qemu' && vm.panicDevice ? { 'vm.panicDevice': 'true' } : {}),
+    ...(vm.kind === 'qemu' && vm.watchdog ? { 'vm.watchdog': 'true' } : {}),
+    ...(vm.kind === 'qemu' && vm.offloads === true ? { 'vm.offloads': 'true' } : {}),
+    ...(vm.kind === 'qemu' ? hardwareTerms(vm) : {}),
+    'vm.mac': vm.mac,
+    'vm.address': vm.kind === 'qemu' ? `${vm.address}/${vm.prefix}` : vm.address,
+    'vm.moreCards':
+      cardsOf(vm)
+        .slice(1)
+        .map(({ mac, address }) => `${mac} ${address ?? 'any address'}`)
+        .join(', ') || 'none',
+    'vm.mtu': vm.kind === 'qemu' ? String(vm.mtu) : 'none',
+    'vm.moreAddresses':
+      vm.kind === 'none' || vm.moreAddresses === null ? 'any' : vm.moreAddresses.join(' ') || 'none',
+    'tcp.encrypt': String(config.tcp.encrypt),
+    'output.release': output.release,
+    ...(hasStream(config) && policyOf(output) !== 'compared' ? { 'vm.backups': 'passive' } : {}),
+    'output.ports': output.ports.map(({ port, release }) => `${port}: ${release}`).join(', ') || 'none',
+    'output.queueBytes': String(output.queueBytes),
+    'output.masks': masksOf(output.masks),
+  };
+}
+
+/** While they change, a member says what it has and what comes. */
+function timesOf({ inForce, next }: SafetyState): Terms {
+  return Object.fromEntries(
+    timingKeys.map((key) => {
+      const [now, then] = [inForce[key], (next ?? inForce)[key]];
+      return [`timing.${key}`, now === then ? String(now) : span(Math.min(now, then), Math.max(now, then))];
+    }),
+  );
+}
+
+/** A disk may be growing: members whose disks have other sizes vote together, and make no copies of each other's. */
+function disksOf({ disks }: QemuVmConfig): string {
+  return disks.map(({ name, bus }) => `${name} ${bus}`).join(', ') || 'none';
+}
+
+/** One term for each field, so that a refusal names what differs. A VM of an earlier release has none. */
+function hardwareTerms({ hardware, disks, domain }: QemuVmConfig): Terms {
+  const serials = disks.map(({ serial }) => serial ?? null);
+  const fields = {
+    ...(hardware === undefined ? {} : { ...hardware, slots: [...slotsOf(hardware)].sort() }),
+    ...(serials.some((serial) => serial !== null) ? { diskSerials: serials } : {}),
+    ...(domain && { domain }),
+  };
+  return Object.fromEntries(
+    Object.entries(fields).map(([field, value]) => {
+      const json = JSON.stringify(value);
+      const digest = createHash('sha256').update(json).digest('hex').slice(0, 12);
+      return [`vm.hardware.${field}`, json.length <= 40 ? json : `digest ${digest}`];
+    }),
+  );
+}
+
+/** They may be long: a digest tells whether they are the same. */
+function masksOf(masks: ClusterConfig['output']['masks']): string {
+  if (masks.length === 0) return 'none';
+  const digest = createHash('sha256').update(JSON.stringify(masks)).digest('hex').slice(0, 12);
+  return `for ${masks.length} ports, digest ${digest}`;
+}

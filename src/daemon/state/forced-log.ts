@@ -1,0 +1,86 @@
+/**
+ * Whether all of the log is on disk. With `durability: memory` it is written and not forced, so after a crash it may lack
+ * what was acknowledged. A word beside the log says so, from before the first such write until a clean stop has forced
+ * all of it. It tells how the log was written, whatever the configuration says by the next start.
+ */
+import { closeSync, existsSync, fsyncSync, openSync, readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { errnoOf } from '../../lib/errors.js';
+import { replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
+import { Serial } from '../../lib/serial.js';
+
+const words = { forced: 'forced\n', written: 'written\n' } as const;
+
+export class ForcedLog {
+  /** Whether the log had been forced when its last writer ended, however that was. */
+  readonly whole: boolean;
+  private readonly directory: string;
+  private readonly path: string;
+  private readonly changes = new Serial();
+  private said: string | null;
+
+  /** `otherwise`: what holds for a log without the word: a new node's, or one that an earlier version wrote. */
+  constructor(walDirectory: string, otherwise: () => boolean) {
+    this.directory = walDirectory;
+    this.path = join(walDirectory, 'forced');
+    this.said = this.read();
+    this.whole = this.said === null ? otherwise() : this.said === words.forced;
+  }
+
+  get isMarkedUnforced(): boolean {
+    return this.said === words.written;
+  }
+
+  /** Entries are written and not forced from now on. */
+  writes(): Promise<void> {
+    return this.say(words.written);
+  }
+
+  /** Somebody else has forced what was written, and forces all that comes. */
+  isForced(): Promise<void> {
+    return this.say(words.forced);
+  }
+
+  /** Forces what was written. Only while nobody writes, and after a loss is remembered in the vote file. */
+  force(): void {
+    if (this.said === words.forced) return;
+    for (const file of readdirSync(this.directory)) force(join(this.directory, file));
+    replaceFile(this.path, words.forced);
+    this.said = words.forced;
+  }
+
+  private read(): string | null {
+    try {
+      return readFileSync(this.path, 'utf8');
+    } catch (error) {
+      if (errnoOf(error) === 'ENOENT') return null;
+      throw error;
+    }
+  }
+
+  /** It is the old word or the new one at any instant. */
+  private say(word: string): Promise<void> {
+    return this.changes.run(async () => {
+      if (this.said === word) return;
+      // After a failure it may be either.
+      this.said = null;
+      await replaceFileAsync(this.path, word);
+      this.said = word;
+    });
+  }
+}
+
+/** What versions before this word left at a clean stop with `durability: memory`. */
+export function hadCleanStop(nodeDirectory: string): boolean {
+  return existsSync(join(nodeDirectory, 'clean-stop'));
+}
+
+function force(path: string): void {
+  const file = openSync(path, 'r');
+  try {
+    fsyncSync(file);
+  } finally {
+    closeSync(file);
+  }
+}

@@ -1,0 +1,166 @@
+/**
+ * What a node must not forget when it stops: which members were replaced by other hosts, with whom it has shared a log,
+ * for how long a heartbeat that it acknowledged may bind it, and what the log has made of that. One small file in the node's directory, written anew and
+ * forced before anything relies on it.
+ */
+import { join } from 'node:path';
+
+import type { Place } from '../../adapters/control/hello.js';
+import { longestWaits } from '../../consensus/patience.js';
+import { decodeSafetyState, encodeSafetyState, waitedFor } from '../../consensus/safety.js';
+import type { Durability, SafetyState } from '../../consensus/safety.js';
+import { bounds } from '../../lib/bounds.js';
+import { FalconError } from '../../lib/errors.js';
+import { readRecord, replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
+import { Serial } from '../../lib/serial.js';
+import { compareVersions, firstVersion, isMembership } from '../../wire/membership.js';
+import type { Membership } from '../../wire/membership.js';
+
+const fileName = 'remembered.json';
+
+interface Remembered {
+  /** Names of all members, in their order. Votes are counted by it. */
+  readonly nodes: readonly string[];
+  /** Absent: it has never changed. */
+  readonly membership?: Membership;
+  /** The VM was recovered without this node. */
+  readonly retired?: true;
+  /** By name: the newest host in its place that was met, or told of. */
+  readonly places: Readonly<Record<string, Place>>;
+  /** A lease with its drift margin: the longest that a heartbeat acknowledged before may bind. */
+  readonly boundMs: number;
+  /** Safety settings as the log had changed them, by consensus/safety.ts; absent: it has not. */
+  readonly safety?: readonly number[];
+  /** Where earlier releases have them. If both are there, such a release has run since. */
+  readonly timing?: readonly number[];
+}
+
+export class Memory {
+  private readonly path: string;
+  private readonly writes = new Serial();
+  private state: Remembered;
+
+  private constructor(path: string, state: Remembered) {
+    this.path = path;
+    this.state = state;
+  }
+
+  /** null: it has never changed here. Errors: CONFIG_UNREADABLE. */
+  static membership(directory: string): Membership | null {
+    return readRecord(join(directory, fileName), isRemembered)?.membership ?? null;
+  }
+
+  /**
+   * `nodes`, `membership`: as the configuration has them. Errors: CONFIG_INVALID if this node has run with others, MEMBER_REMOVED,
+   * CONFIG_UNREADABLE if the file is damaged.
+   */
+  static open(directory: string, nodes: readonly string[], membership?: Membership): Memory {
+    const path = join(directory, fileName);
+    const known = readRecord(path, isRemembered);
+    const stored = known?.membership ?? firstVersion;
+    if (known !== null && (known.retired === true || (membership?.recoveries ?? 0) > stored.recoveries))
+      throw new FalconError('MEMBER_REMOVED', 'the VM was recovered without it');
+    if (membership !== undefined && compareVersions(membership, stored) > 0) {
+      const state = withMembers(known ?? { nodes, places: {}, boundMs: 0 }, membership);
+      replaceFile(path, `${JSON.stringify(state)}\n`);
+      return new Memory(path, state);
+    }
+    if (known !== null && known.nodes.join(' ') !== nodes.join(' ')) {
+      const text = `this node has run in a cluster of ${known.nodes.join(' ')}; now there are ${nodes.join(' ')}`;
+      throw new FalconError('CONFIG_INVALID', text, { path: 'nodes' });
+    }
+    return new Memory(path, known ?? { nodes, places: {}, boundMs: 0 });
+  }
+
+  get boundMs(): number {
+    return this.state.boundMs;
+  }
+
+  /** null: the log has not changed them. `durability`: as the configuration has it. */
+  safety(durability: Durability): SafetyState | null {
+    return decodeSafetyState(this.state.timing ?? this.state.safety, durability);
+  }
+
+  /** Resolves when it is on disk. */
+  keepSafety(safety: SafetyState): Promise<void> {
+    const { leaseMs, driftMarginMs } = longestWaits(waitedFor(safety), bounds.leaseCeilingMs);
+    return this.write(({ nodes, places, membership, boundMs, retired }) => ({
+      nodes,
+      places,
+      ...(membership && { membership }),
+      ...(retired && { retired }),
+      boundMs: Math.max(boundMs, leaseMs + driftMarginMs),
+      safety: encodeSafetyState(safety),
+    }));
+  }
+
+  /** Resolves when it is on disk. */
+  keepMembership(membership: Membership): Promise<void> {
+    return this.write((state) => withMembers(state, membership));
+  }
+
+  /** Resolves when it is on disk that this node never starts again. */
+  retire(): Promise<void> {
+    return this.write((state) => ({ ...state, retired: true }));
+  }
+
+  /** The member as `known` has it, or as it was met since. */
+  newest<Known extends Place>(name: string, known: Known): Known {
+    const place = this.state.places[name];
+    return place !== undefined && place.incarnation > known.incarnation ? { ...known, ...place } : known;
+  }
+
+  /** Resolves when it is on disk. */
+  learn(name: string, { incarnation, address, port }: Place): Promise<void> {
+    const place = { incarnation, address, port };
+    return this.write((state) =>
+      this.knows(name, place) ? state : { ...state, places: { ...state.places, [name]: place } },
+    );
+  }
+
+  private knows(name: string, { incarnation }: Place): boolean {
+    return incarnation <= (this.state.places[name]?.incarnation ?? 0);
+  }
+
+  /** Resolves when it is on disk. A shorter time may be noted only when the one before has passed. */
+  bind(boundMs: number): Promise<void> {
+    return this.write((state) => (boundMs === state.boundMs ? state : { ...state, boundMs }));
+  }
+
+  /** Resolves when the writes so far have ended. */
+  idle(): Promise<void> {
+    return this.writes.run(() => undefined);
+  }
+
+  private write(change: (state: Remembered) => Remembered): Promise<void> {
+    return this.writes.run(async () => {
+      const state = change(this.state);
+      if (state !== this.state) await replaceFileAsync(this.path, `${JSON.stringify(state)}\n`);
+      this.state = state;
+    });
+  }
+}
+
+function withMembers(state: Remembered, membership: Membership): Remembered {
+  return { ...state, nodes: membership.members.map(({ name }) => name), membership };
+}
+
+function isRemembered(value: unknown): value is Remembered {
+  if (typeof value !== 'object' || value === null) return false;
+  const { nodes, membership, places, boundMs, safety, timing } = value as Partial<
+    Record<keyof Remembered, unknown>
+  >;
+  const isNumber = (one: unknown): boolean => typeof one === 'number' && one >= 0;
+  return (
+    Array.isArray(nodes) &&
+    nodes.every((name) => typeof name === 'string') &&
+    typeof places === 'object' &&
+    places !== null &&
+    Object.values(places as Record<string, Partial<Place> | null>).every(
+      (place) => isNumber(place?.incarnation) && isNumber(place?.port) && typeof place?.address === 'string',
+    ) &&
+    isNumber(boundMs) &&
+    (membership === undefined || isMembership(membership)) &&
+    [safety, timing].every((one) => one === undefined || decodeSafetyState(one, 'disk') !== null)
+  );
+}

@@ -1,0 +1,120 @@
+/** Writes a new shape of the VM into this host's configuration, and has the replica restart with it (src/guest/shape.ts). */
+import { existsSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+
+import type { ClusterPlace } from '../../api/directory/cluster.js';
+import { describeChanges, qemuVmOf, shapeOf, withShape } from '../../api/directory/vm-shape.js';
+import type { ShapeStatus } from '../../api/directory/vm-shape.js';
+import type { ReplicaEngine } from '../../engine/replica.js';
+import { followsOrder, judgeOffer } from '../../guest/shape.js';
+import type { Shape, ShapeOffer, ShapeOrder } from '../../guest/shape.js';
+import { messageOf } from '../../lib/errors.js';
+import { replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
+import { Serial } from '../../lib/serial.js';
+import { CheckedPaths } from './checked-paths.js';
+import type { RunningConfig } from './running-config.js';
+
+export interface ShapePorts {
+  readonly running: RunningConfig;
+  readonly engine: () => ReplicaEngine;
+  /** Stops the replica cleanly. */
+  readonly stop: () => void;
+  readonly log: (level: 'info' | 'error', text: string) => void;
+}
+
+export class ShapeFollower {
+  /** undefined: the VM has no virtual hardware. */
+  readonly own: Shape | undefined;
+  /** The process before this one stopped for a change of the shape. */
+  readonly reshaped: boolean;
+  readonly paths: CheckedPaths;
+  private readonly place: ClusterPlace;
+  private readonly marker: string;
+  private readonly ports: ShapePorts;
+  private readonly changes = new Serial();
+  private adopting = false;
+  private known: ShapeOrder | undefined;
+  /** Id of the shape in falcon.json, once that has changed. */
+  private written: string | null = null;
+
+  constructor(place: ClusterPlace, node: string, known: ShapeOrder | undefined, ports: ShapePorts) {
+    this.place = place;
+    this.ports = ports;
+    this.known = known;
+    this.own = place.config.vm.kind === 'qemu' ? shapeOf(place.config) : undefined;
+    this.paths = new CheckedPaths(place, node, known?.next ?? null);
+    this.marker = join(place.directory, node, 'reshaped');
+    this.reshaped = existsSync(this.marker) && statSync(this.marker).size > 0;
+    // Durably, before the log grows: it must not speak for entries of the new shape.
+    if (this.reshaped) replaceFile(this.marker, '');
+  }
+
+  get restarts(): boolean {
+    return this.written !== null;
+  }
+
+  get status(): ShapeStatus | undefined {
+    if (this.own === undefined) return undefined;
+    const { pending: shape, order } = this.ports.engine().vm.admin.shape;
+    return {
+      id: this.own.id,
+      earlier: order?.earlier ?? [],
+      pending: shape && { shape, changes: describeChanges(qemuVmOf(this.place.config), shape) },
+    };
+  }
+
+  /** `store` stores the order. It comes second, so that a crash in between repeats the change. Errors: its own, those of RunningConfig.change. */
+  learn(order: ShapeOrder | undefined, store: () => Promise<void>): Promise<void> {
+    return this.changes.run(async () => {
+      if (this.own === undefined || order === undefined) return store();
+      if (followsOrder(this.known, order, this.written ?? this.own.id)) await this.changeTo(order.current);
+      this.known = order;
+      await store().finally(() => {
+        // After the engine has reported that the order is stored.
+        if (this.restarts) setImmediate(this.ports.stop);
+      });
+    });
+  }
+
+  /** For the hello. */
+  offer(): ShapeOffer | null {
+    const { known: order } = this;
+    if (order === undefined || order.current.id !== this.own?.id || this.restarts) return null;
+    return { order, view: this.ports.engine().core.status.view };
+  }
+
+  /** From the hello of a member that is refused for its settings. */
+  offered(offer: ShapeOffer): void {
+    if (this.own === undefined || this.restarts || this.adopting) return;
+    const { vm, core, role } = this.ports.engine();
+    const { view } = core.status;
+    const hasGuest = vm.guest.state.phase !== 'absent';
+    const verdict = judgeOffer(offer, { known: this.known, ownId: this.own.id, view, hasGuest });
+    if (verdict === 'supersede' && role === 'primary') void vm.admin.shape.stage(offer.order.current, view);
+    if (verdict !== 'adopt') return;
+    this.adopting = true;
+    void this.changes.run(() => this.adopt(offer.order)).finally(() => (this.adopting = false));
+  }
+
+  private async adopt(order: ShapeOrder): Promise<void> {
+    if (this.restarts) return;
+    try {
+      await this.changeTo(order.current);
+      this.ports.engine().vm.record.adoptShape(order);
+      this.ports.stop();
+    } catch (error) {
+      this.ports.log('error', `CHANGE_REFUSED: the VM's new shape cannot be stored: ${messageOf(error)}`);
+    }
+  }
+
+  private async changeTo(shape: Shape): Promise<void> {
+    const { running, engine, log } = this.ports;
+    this.paths.require(shape);
+    engine().vm.admin.shape.retire();
+    await running.change((config) => withShape({ directory: this.place.directory, config }, shape));
+    await replaceFileAsync(this.marker, `${shape.id}\n`);
+    this.written = shape.id;
+    const changes = describeChanges(qemuVmOf(this.place.config), shape);
+    log('info', `the replica restarts with the VM's new shape: ${changes.join(', ')}`);
+  }
+}
