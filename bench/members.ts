@@ -166,7 +166,7 @@ function startMember(index: number, place: Place, c: LoadCase, broken: (why: str
       outputs: { waitMs: 1000, primaryDiverged: 'heal-backups' },
       release: 'immediate',
       guard: unguarded,
-      patience: { ceilingMs: 0, falseAlarmMs: 0, calmMs: 0 },
+      adaptiveLease: { ceilingMs: 0, falseAlarmMs: 0, decayMs: 0 },
       readiness: unprobed,
       lastSync: { bootMs: 0, offMs: 0 },
       setRenewalEntries: Infinity,

@@ -114,7 +114,7 @@ export function hasWaitedLong(facts: BackupsFacts): boolean {
 }
 
 /** Every backup that could join the set has all its memory compared first, which takes seconds for each GiB. */
-export function waitsInVain(backups: Backups, facts: BackupsFacts): boolean {
+export function isWaitFutile(backups: Backups, facts: BackupsFacts): boolean {
   const missing = candidatesOf(facts).filter((peer) => backups.get(peer)?.state !== 'in-sync');
   const comparesAll = (peer: NodeId): boolean =>
     facts.sessions.some((one) => one.peer === peer && one.comparesAll);

@@ -20,7 +20,7 @@ import {
   maySettle,
   neededOf,
   ruleOf,
-  waitsInVain,
+  isWaitFutile,
   whyLagging,
 } from './commit.js';
 import { isSlow, lagOf } from './lag.js';
@@ -136,15 +136,15 @@ export class BackupsCore {
     }
     for (const [peer, backup] of this.backups) if (isMember(backup)) this.judge(peer, backup, facts);
     this.resume(facts);
-    this.tendReturning(facts);
+    this.updateReturning(facts);
     this.limitWaiting(facts);
     this.settle(facts);
     this.publishRule();
-    this.askForResync(facts);
+    this.requestResync(facts);
   }
 
   /** The members of the last set cover all that has left, as this guest does. One that has handed over will follow in a moment. */
-  private begin(serves: boolean, { view, committed, unlogged, peers, lively }: BackupsFacts): void {
+  private begin(serves: boolean, { view, committed, unlogged, peers, recentlySeen }: BackupsFacts): void {
     this.view = serves ? view : null;
     this.entries.begin(view);
     this.backups.clear();
@@ -152,7 +152,7 @@ export class BackupsCore {
     this.rule = null;
     if (!serves || unlogged || committed?.members.includes(this.self) !== true) return;
     for (const { node, reachable, whole, syncOp, passive = false } of peers) {
-      const runs = (reachable || lively.includes(node)) && whole && syncOp > 0 && !passive;
+      const runs = (reachable || recentlySeen.includes(node)) && whole && syncOp > 0 && !passive;
       if (runs && committed.members.includes(node))
         this.move('inherit', node, this.inSync({ since: syncOp, covered: 0, kind: 'active' }));
     }
@@ -209,7 +209,7 @@ export class BackupsCore {
     }
   }
 
-  private tendReturning(facts: BackupsFacts): void {
+  private updateReturning(facts: BackupsFacts): void {
     const urgent = this.peersIn('in-sync').length < neededOf(facts);
     const current = facts.progress.heldRule === this.ruleNumber;
     for (const [peer, backup] of this.backups) {
@@ -243,7 +243,7 @@ export class BackupsCore {
   private settle(facts: BackupsFacts): void {
     const inSync = this.peersIn('in-sync');
     const wasAlone = this.named?.length === 0 && ![...this.backups.values()].some(isMember);
-    const needsNoWait = wasAlone || (this.named === null && waitsInVain(this.backups, facts));
+    const needsNoWait = wasAlone || (this.named === null && isWaitFutile(this.backups, facts));
     if (!maySettle(inSync.length, this.backups, needsNoWait, facts)) return;
     assert(inSync.length >= facts.plan.least, 'only failures make the in-sync set smaller');
     if (this.named !== null) this.named = [...new Set([...this.named, ...inSync])];
@@ -261,7 +261,7 @@ export class BackupsCore {
     else this.move('exclude', peer, out);
   }
 
-  private askForResync(facts: BackupsFacts): void {
+  private requestResync(facts: BackupsFacts): void {
     const { now, sessions, peers, committed } = facts;
     const inSync = this.peersIn('in-sync');
     const others = candidatesOf(facts).filter((peer) => !inSync.includes(peer));

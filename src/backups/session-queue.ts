@@ -96,7 +96,7 @@ class Target {
   /** Its last resync that output has waited for was slow, or a later one was. */
   wasSlow = false;
   /** Since its last resync: how often it was asked for because it was out of sync. */
-  asks = 0;
+  attempts = 0;
   begunAt: Milliseconds = 0;
   syncedAt: Milliseconds = -Infinity;
   /**
@@ -158,7 +158,7 @@ export class SessionQueue {
     // Within a class the first caller's cause stays.
     if (reason !== target.request && weights[reason] >= weights[target.request ?? 'turn'])
       target.cause = cause;
-    if (cause === 'output' || cause === 'spare' || cause === 'diverged') target.asks++;
+    if (cause === 'output' || cause === 'spare' || cause === 'diverged') target.attempts++;
     if (isUrgent(reason) && target.backOff.failed) target.backOff = { failed: false, until: 0, ms: 0 };
   }
 
@@ -190,7 +190,7 @@ export class SessionQueue {
   }
 
   /** Makes a request that only output waits for one that nobody does. False: there is none. */
-  relieve(peer: NodeId): boolean {
+  demote(peer: NodeId): boolean {
     const target = this.of(peer);
     if (target.request !== 'asked' || !target.forOutput) return false;
     target.cause = 'spare';
@@ -202,8 +202,8 @@ export class SessionQueue {
     if (now - this.chosenAt < bounds.releaseRetryMs) return null;
     const due = candidates.filter((peer) => cause === 'output' || this.of(peer).backOff.until <= now);
     const isNewer = (a: NodeId, b: NodeId): number => Number(this.of(a).syncedAt > this.of(b).syncedAt);
-    const letDown = (peer: NodeId): number => this.of(peer).asks + Number(this.wasSlow(peer));
-    const [next = null] = due.sort((a, b) => letDown(a) - letDown(b) || isNewer(b, a) - isNewer(a, b));
+    const penalty = (peer: NodeId): number => this.of(peer).attempts + Number(this.wasSlow(peer));
+    const [next = null] = due.sort((a, b) => penalty(a) - penalty(b) || isNewer(b, a) - isNewer(a, b));
     if (next !== null) this.chosenAt = now;
     return next;
   }
@@ -247,11 +247,11 @@ export class SessionQueue {
   succeeded({ peer, reason }: Slot, now: Milliseconds): void {
     const target = this.of(peer);
     if (weights[target.request ?? 'turn'] <= Math.max(weights[reason], weights.asked)) target.cause = null;
-    const again = target.asks > 0 && now - target.syncedAt < bounds.outputHealCalmMs;
+    const again = target.attempts > 0 && now - target.syncedAt < bounds.outputHealCalmMs;
     const ms = again ? doubled(target.backOff.ms, bounds.outputHealWaitMinMs, bounds.outputHealWaitMaxMs) : 0;
     target.backOff = { failed: false, until: now + ms, ms };
     target.syncedAt = now;
-    target.asks = 0;
+    target.attempts = 0;
     target.failures = null;
     this.chosenAt = -Infinity;
   }

@@ -45,7 +45,7 @@ export interface PeerFacts {
   /** The vm-sync by which its guest became what it is; 0: none. */
   readonly syncOp: Op;
   /** Protection rests on its guest, which must not be overwritten in place. */
-  readonly precious: boolean;
+  readonly mustStage: boolean;
   /** It is out of sync, and the VM is fully protected without it. */
   readonly spare?: boolean;
   /** It gets only sessions that somebody waits for. */
@@ -85,7 +85,7 @@ export interface BackupsFacts {
   >;
   readonly peers: readonly PeerFacts[];
   /** Members that were heard from within the election timeout. */
-  readonly lively: readonly NodeId[];
+  readonly recentlySeen: readonly NodeId[];
   /** They lack console input, which reaches an active backup only by a resync. */
   readonly lackInput: readonly NodeId[];
   readonly plan: BackupPlan;

@@ -4,9 +4,9 @@ import { basename } from 'node:path';
 import { mebibyte } from '../lib/disks.js';
 import { FalconError } from '../lib/errors.js';
 import { parseBytes } from '../lib/typed-values.js';
-import { pointOfName } from '../operations/backup/points.js';
-import type { PointChoice } from '../operations/backup/points.js';
-import type { RepositoryOrder } from '../operations/backup/repository.js';
+import { pointOfName } from '../operations/archive/points.js';
+import type { PointChoice } from '../operations/archive/points.js';
+import type { RepositoryOrder } from '../operations/archive/repository.js';
 import type { Options, OptionSpecs, Output } from './command.js';
 import { isLocalTime, parseSince } from './since.js';
 

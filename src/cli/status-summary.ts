@@ -28,17 +28,18 @@ const problemTexts: Readonly<Partial<Record<MemberStanding, string>>> = {
   unreachable: 'the primary does not hear it',
 };
 
-/** `bearer`: the status that has the primary's verdict; null: there is none. */
+/** `verdictSource`: the status that has the primary's verdict; null: there is none. */
 export function statusSummary(
   { config, directory }: ClusterPlace,
   rows: readonly StatusRow[],
-  bearer: ReplicaStatus | null,
+  verdictSource: ReplicaStatus | null,
 ): string[] {
-  const cells = rows.map((row) => cellsOf(row, bearer));
+  const cells = rows.map((row) => cellsOf(row, verdictSource));
   const table = aligned([titles, ...cells]);
   const isLong = (index: number): boolean => table[index + 1]!.length > widthMax;
   const fitted = cells.map((row, index) => (isLong(index) ? row.with(-1, 'see below') : row));
-  const backups = bearer?.schedule === undefined ? [] : scheduleLines(bearer.schedule).slice(0, 1);
+  const backups =
+    verdictSource?.schedule === undefined ? [] : scheduleLines(verdictSource.schedule).slice(0, 1);
   return [
     ...[...headLines(config, rows).slice(0, -1), ...backups, ''].flatMap(folded),
     ...aligned([titles, ...fitted]),
@@ -70,16 +71,16 @@ function splitWords(text: string): string[] {
   return text.split(/ (?!(?:\S+ )?primary(?: |$))/);
 }
 
-function cellsOf(row: StatusRow, bearer: ReplicaStatus | null): string[] {
+function cellsOf(row: StatusRow, verdictSource: ReplicaStatus | null): string[] {
   const [role, guest] = 'error' in row ? [row.error.code, '-'] : [roleCell(row), guestCell(row)];
-  if (bearer === null) return [row.node, role, '?', '?', guest, 'no primary responds'];
-  const verdict = verdictOf(bearer);
+  if (verdictSource === null) return [row.node, role, '?', '?', guest, 'no primary responds'];
+  const verdict = verdictOf(verdictSource);
   const member = memberIn(verdict, row.node);
   const { standing, votes, reason } = member;
   const inSync = standing === 'witness' ? '-' : yesOrNo(standing === 'in-sync');
   const ready = yesOrNo(votes && reason === undefined && standing !== 'faulty');
   const isStopped = verdict.outage === 'stopped' && standing === 'no-guest';
-  return [row.node, role, inSync, ready, guest, isStopped ? '-' : problemOf(member, bearer)];
+  return [row.node, role, inSync, ready, guest, isStopped ? '-' : problemOf(member, verdictSource)];
 }
 
 function yesOrNo(holds: boolean): string {

@@ -1,6 +1,6 @@
 /** The step of a daemon's start in which it meets the other members. */
 import { Bootstrap } from '../adapters/control/bootstrap.js';
-import { longestWaits } from '../consensus/patience.js';
+import { longestWaits } from '../consensus/adaptive-lease.js';
 import { waitedFor } from '../consensus/safety.js';
 import { bounds } from '../lib/bounds.js';
 import { spokenFrom } from '../lib/formats.js';

@@ -30,7 +30,7 @@ import { Random } from '../lib/random.js';
 import { SideJob } from '../lib/side-job.js';
 import { transferOptions } from '../transfer/defaults.js';
 import { sessionKeyBytes } from '../wire/transfer-messages.js';
-import { BackupScheduler } from './archive/scheduler.js';
+import { ArchiveScheduler } from './archive/scheduler.js';
 import { clusterEvent } from './observe/cluster-events.js';
 import { engineSettings } from './setup/engine-settings.js';
 import { FleetMember } from './fleet.js';
@@ -75,7 +75,7 @@ export class Parts {
   readonly manager: FleetMember | null;
   readonly engine: ReplicaEngine;
   readonly placement: Placement | null;
-  readonly scheduler: BackupScheduler;
+  readonly scheduler: ArchiveScheduler;
   readonly tally = new Tally();
   /** null until the peers are joined. */
   bootstrap: Bootstrap | null = null;
@@ -257,11 +257,11 @@ export class Parts {
     this.notifier.notify(event);
   }
 
-  private makeScheduler(): BackupScheduler {
+  private makeScheduler(): ArchiveScheduler {
     const { engine, recorder, spoken, warn } = this;
     const { cluster, node, paths } = this.stored;
     const own = { directory: cluster.directory, node: node.name, nodeDirectory: paths.directory };
-    return new BackupScheduler({ engine, recorder, spoken, warn, ...own });
+    return new ArchiveScheduler({ engine, recorder, spoken, warn, ...own });
   }
 
   private makePlacement(): Placement | null {

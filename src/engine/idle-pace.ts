@@ -2,13 +2,13 @@
  * Lets a replica to which nothing happens tick and survey its guests less often. Each tick preempts a guest on the same CPU,
  * and the survey is the largest part of its CPU time. A rest never passes the election timeout, and any event restores the
  * full rate. Traffic that the data plane handles by itself is no event, unless its output is held for long.
- * In a lull (lull.ts) the rests are longer still.
+ * Under low load (load-detector.ts) the rests are longer still.
  */
 import { isSlow } from '../backups/lag.js';
 import type { Milliseconds } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
 import type { PlaneProgress } from '../ports/data-plane.js';
-import { Lull } from './lull.js';
+import { LoadDetector } from './load-detector.js';
 
 interface Activity extends Pick<PlaneProgress, 'heldSince'>, Partial<Pick<PlaneProgress, 'lagMs'>> {
   readonly stream?: Pick<PlaneProgress['stream'], 'fed'>;
@@ -31,7 +31,7 @@ export class IdlePace {
   restMs: Milliseconds = bounds.tickMs;
   /** Called when an event cuts a rest short. */
   onWake: () => void = () => undefined;
-  readonly lull: Lull;
+  readonly loadDetector: LoadDetector;
   private readonly reportIntervalMs: Milliseconds;
   private busyRestMs: Milliseconds = bounds.tickMs;
   private restsUntil: Milliseconds = -Infinity;
@@ -40,7 +40,7 @@ export class IdlePace {
 
   constructor(reportIntervalMs: Milliseconds) {
     this.reportIntervalMs = reportIntervalMs;
-    this.lull = new Lull(reportIntervalMs);
+    this.loadDetector = new LoadDetector(reportIntervalMs);
   }
 
   wake(now: Milliseconds): void {
@@ -48,9 +48,9 @@ export class IdlePace {
     this.stir();
   }
 
-  /** Something has come that the next tick may act on. It ends this rest and a lull, but not the slow rate. */
+  /** Something has come that the next tick may act on. It ends this rest and a low-load period, but not the slow rate. */
   stir(): void {
-    this.lull.end();
+    this.loadDetector.reset();
     this.ranAt = -Infinity;
     if (this.restMs <= this.busyRestMs) return;
     this.restMs = 0;
@@ -72,7 +72,7 @@ export class IdlePace {
 
   /** Whether this tick is to survey. `urgent`: it has to, but the replica stays idle. */
   isDue(now: Milliseconds, activity: Activity, urgent: boolean): boolean {
-    const intervalMs = this.lull.holds ? everyOther * this.longestMs : this.reportIntervalMs;
+    const intervalMs = this.loadDetector.isLow ? everyOther * this.longestMs : this.reportIntervalMs;
     if (this.isIdle(now, activity) && !urgent && now - this.ranAt < intervalMs) return false;
     this.ranAt = now;
     return true;
@@ -89,6 +89,6 @@ export class IdlePace {
   }
 
   private get longestMs(): Milliseconds {
-    return (this.lull.holds ? bounds.sleepReports : bounds.restReports) * this.reportIntervalMs;
+    return (this.loadDetector.isLow ? bounds.sleepReports : bounds.restReports) * this.reportIntervalMs;
   }
 }

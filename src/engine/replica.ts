@@ -7,7 +7,7 @@
  * has no clock, no timer and no file of its own: all comes through ports, so that the simulator runs the very same code.
  */
 import { Core } from '../consensus/core.js';
-import { longestWaits } from '../consensus/patience.js';
+import { longestWaits } from '../consensus/adaptive-lease.js';
 import { ledBy, waitedFor } from '../consensus/safety.js';
 import type { Effect, Event, NodeId, Role } from '../consensus/types.js';
 import { bounds } from '../lib/bounds.js';
@@ -74,7 +74,7 @@ export class ReplicaEngine {
   constructor(given: EngineOptions, ports: EnginePorts) {
     this.ports = ports;
     // It may have acknowledged any stretch before it restarted, so it votes only after the longest.
-    const cautious = { ...given.core, ...longestWaits(given.core, given.patience.ceilingMs) };
+    const cautious = { ...given.core, ...longestWaits(given.core, given.adaptiveLease.ceilingMs) };
     this.core = new Core(cautious, given.hardState, ports.clock.now(), given.tail);
     this.pace = new IdlePace(given.reportIntervalMs);
     this.elections = new ElectionWatch(given.core.self, ports.clock.now());
@@ -104,7 +104,7 @@ export class ReplicaEngine {
       () => this.detection.roundTrip.ms,
     );
     this.options = options;
-    this.detection = new Detection(given.patience, {
+    this.detection = new Detection(given.adaptiveLease, {
       ...shared,
       peers: this.peers,
       grantedLeaseMs: () => ledBy(this.safety.state).leaseMs,
@@ -249,13 +249,13 @@ export class ReplicaEngine {
     this.observe(progress, now);
     const { pace } = this;
     const slept = pace.hasRested(now);
-    if (this.maySleep()) pace.lull.watch(now, progress);
-    else pace.lull.end();
+    if (this.maySleep()) pace.loadDetector.watch(now, progress);
+    else pace.loadDetector.reset();
     // An older member grants no stretched lease.
     const starved =
       this.vm.isCpuShort &&
       [...this.peers.connected].every((peer) => this.ports.speaks(peer) >= readinessProtocol);
-    this.detection.tick(now, progress, { load: pace.lull.load, starved, slept });
+    this.detection.tick(now, progress, { load: pace.loadDetector.load, starved, slept });
     this.latency.tick(now, this.options.core.members);
     this.connections.tick(now, progress);
     const leads = progress.role === 'leading' ? this.leadingView : null;
@@ -314,7 +314,7 @@ export class ReplicaEngine {
     switch (event.type) {
       case 'promised':
         this.detection.heard(event.heartbeatAckedAt, event.stretch);
-        this.vm.roster.heirs.committed(event.tail.commitOp);
+        this.vm.roster.bootable.committed(event.tail.commitOp);
         return this.step({ ...event, now });
       case 'following':
       case 'input-held':

@@ -42,7 +42,7 @@ export class ReplicatedVm {
     'state' | 'summary' | 'history' | 'runs' | 'has' | 'keepsMemory' | 'send' | 'reserve' | 'saveEvidence'
   >;
   readonly queue: Pick<GuestQueue, 'enqueue' | 'busy' | 'drained' | 'untrack'>;
-  readonly roster: Pick<Roster, 'survey' | 'isHeard' | 'follows' | 'inSync' | 'holders' | 'heirs'>;
+  readonly roster: Pick<Roster, 'survey' | 'isHeard' | 'follows' | 'inSync' | 'holders' | 'bootable'>;
   readonly record: Pick<
     SharedRecord,
     'current' | 'commit' | 'propose' | 'adopt' | 'adoptShape' | 'onPeerUp' | 'idle'
@@ -51,7 +51,7 @@ export class ReplicatedVm {
     SessionDriver,
     'sessions' | 'sending' | 'receiving' | 'records' | 'find' | 'verify' | 'verifies' | 'verifications'
   >;
-  readonly guard: Pick<Guard, 'observe' | 'probeFailed' | 'recovered' | 'mended' | 'objection'>;
+  readonly guard: Pick<Guard, 'observe' | 'probeFailed' | 'recovered' | 'repaired' | 'objection'>;
   private readonly parts: VmParts;
   private readonly options: EngineOptions;
   private readonly ports: VmPorts;
@@ -171,7 +171,7 @@ export class ReplicatedVm {
   /** The replica stops. It tells the others that its guest is gone, so that no boot waits for it. */
   leave(): void {
     this.parts.keeper.send({ type: 'dropped' });
-    this.parts.reporter.farewell();
+    this.parts.reporter.reportStop();
   }
 
   /** The guest here has taken input from its console. See `InputBarrier.request`. */
@@ -304,7 +304,7 @@ export class ReplicatedVm {
     const progress = this.ports.plane.progress();
     const { survey, speaks } = this.decide(progress);
     // Output may wait for what has come: the next tick would be late.
-    if (this.parts.roster.inSync.synchronised) this.tendBackups(progress, survey, speaks);
+    if (this.parts.roster.inSync.synchronised) this.updateBackups(progress, survey, speaks);
   }
 
   tick(now: Milliseconds, progress: PlaneProgress): void {
@@ -313,7 +313,7 @@ export class ReplicatedVm {
     // A resync may wait for room for hours.
     const resyncs = transfer.inSession && hasImageRoom(readiness.report);
     if (resyncs || lastSync?.running === true) this.ports.pace.wake(now);
-    const reports = this.ports.pace.lull.holds ? reporter.hasNews : reporter.isDue(now);
+    const reports = this.ports.pace.loadDetector.isLow ? reporter.hasChanges : reporter.isDue(now);
     if (!this.ports.pace.isDue(now, progress, reports)) return;
     keeper.set('failing-over', progress.role === 'leading' && progress.gate !== 'open');
     keeper.set('diverged', outputs.ledger.doubtful);
@@ -329,7 +329,7 @@ export class ReplicatedVm {
     // A witness has no tap.
     if (this.options.canRunGuest) this.parts.lan.heard(this.options.core.self, progress.framesHeard, now);
     const { survey, leading, speaks } = this.decide(progress);
-    this.tendBackups(progress, survey, speaks);
+    this.updateBackups(progress, survey, speaks);
     readiness.tick(now, progress, survey);
     lastSync?.tick(leading, leading !== null && this.parts.power.desired(leading.view) === 'running');
     if (transfer.openingMs(now) > this.options.reportIntervalMs) this.cutOffSilent();
@@ -375,7 +375,7 @@ export class ReplicatedVm {
     return { survey, leading, speaks: leading !== null && this.lead(leading) };
   }
 
-  private tendBackups(progress: PlaneProgress, survey: Survey, speaks: boolean): void {
+  private updateBackups(progress: PlaneProgress, survey: Survey, speaks: boolean): void {
     const { planned, roster, backups } = this.parts;
     const now = this.ports.now();
     const { view, primary } = this.ports.consensus();

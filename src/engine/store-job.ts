@@ -9,15 +9,15 @@ export interface StoreJobPorts extends Pick<EnginePorts, 'clock' | 'log'> {
 }
 
 export class StoreJob {
-  private readonly complaint: string;
+  private readonly failureText: string;
   private readonly ports: StoreJobPorts;
   private running: Promise<void> | null = null;
   private backOffMs: Milliseconds = 0;
   private retryAt: Milliseconds = -Infinity;
 
-  /** `complaint` is logged with the first error of a series. */
-  constructor(complaint: string, ports: StoreJobPorts) {
-    this.complaint = complaint;
+  /** `failureText` is logged with the first error of a series. */
+  constructor(failureText: string, ports: StoreJobPorts) {
+    this.failureText = failureText;
     this.ports = ports;
   }
 
@@ -57,7 +57,7 @@ export class StoreJob {
   }
 
   private backOff(error: unknown): void {
-    if (!this.failing) this.ports.log('error', `${this.complaint}: ${messageOf(error)}`);
+    if (!this.failing) this.ports.log('error', `${this.failureText}: ${messageOf(error)}`);
     this.running = null;
     this.backOffMs = Math.min(Math.max(2 * this.backOffMs, bounds.storeRetryMinMs), bounds.storeRetryMaxMs);
     this.retryAt = this.ports.clock.now() + this.backOffMs;

@@ -1,11 +1,11 @@
 /** What the engine of a replica, and its part that carries out state transfers, are made with. */
-import type { PatienceOptions } from '../consensus/patience.js';
+import type { AdaptiveLeaseOptions } from '../consensus/adaptive-lease.js';
 import type { SafetyState } from '../consensus/safety.js';
 import type { CoreOptions, HardState, Milliseconds, NodeId } from '../consensus/types.js';
 import type { Announcement } from '../guest/announcements.js';
 import type { BackupPolicyOptions } from '../backups/mode.js';
 import type { BootPolicyOptions } from '../guest/boot-policy.js';
-import type { LoggedEntry } from '../guest/heirs.js';
+import type { LoggedEntry } from '../guest/bootable-set.js';
 import type { ClusterRecord } from '../guest/record.js';
 import type { Shape } from '../guest/shape.js';
 import type { Decided, HealthOptions } from '../health/types.js';
@@ -38,7 +38,7 @@ export interface EngineOptions {
   readonly tail: LogTail;
   /** The last in-sync and vm-boot entries of that log. Absent: it has none. */
   readonly setEntries?: readonly LoggedEntry[];
-  readonly patience: PatienceOptions;
+  readonly adaptiveLease: AdaptiveLeaseOptions;
   readonly readiness: ReadinessOptions;
   readonly lastSync: { readonly bootMs: Milliseconds; readonly offMs: Milliseconds };
   /** As `bounds.setRenewalEntries`. */

@@ -90,8 +90,8 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
       return core.members;
     },
   };
-  const tell = (): void => reporter.report();
-  const disks = ports.disks && new DiskRecord(noted, ports.disks, { peers, clock, log, stopped, tell });
+  const sendReport = (): void => reporter.report();
+  const disks = ports.disks && new DiskRecord(noted, ports.disks, { peers, clock, log, stopped, sendReport });
   const queue = new GuestQueue(
     { plane, guest, disks: ports.disks, log, stuck: (): void => keeper.resumeFailed() },
     options.transfer.files.dirty,
@@ -99,7 +99,7 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
   );
   const haltedMs = bounds.settleReports * reportIntervalMs;
   const leads = (): boolean => consensus().role === 'primary';
-  const memoryFailed = (reason: string): void => parts().guard.gaveUp(reason);
+  const memoryFailed = (reason: string): void => parts().guard.onMemoryFailure(reason);
   const panicked = (detail: string): void =>
     void parts().guard.observe(now(), { source: 'QEMU', scope: 'guest', severity: 'fatal', detail });
   const keeper = new GuestKeeper(

@@ -1,17 +1,17 @@
 /**
  * Whose disks a cold boot starts from. What clients were told last is on the disks of the member that served last, and
- * on those of its heirs (heirs.ts).
+ * on those of the bootable members (bootable-set.ts).
  *
  * A primary serves only after a majority has noted it as the server of its view, so any later majority finds the
  * newest such note. While it serves, the note also follows its durable log position. The server is always the first to
  * know a note that names it. If it learns a newer one from others, its storage has been put back in time.
- * That position is one that the whole in-sync set had reached, so an heir whose log ends earlier was put back too.
+ * That position is one that the whole in-sync set had reached, so a bootable member whose log ends earlier was put back too.
  */
 import type { NodeId } from '../consensus/types.js';
 import type { DiskNote } from '../ports/disk-notes.js';
 import type { GuestReport } from '../wire/engine-mail.js';
 import type { Op, View } from '../wire/viewstamp.js';
-import type { HeirSet } from './heirs.js';
+import type { BootableSet } from './bootable-set.js';
 import { majorityOf } from './protection.js';
 import type { MemberFacts } from './rank.js';
 import { impairmentOf } from '../health/faults.js';
@@ -74,7 +74,7 @@ export function diskOrigin(
   self: NodeId,
   view: View,
   members: readonly Pick<MemberFacts, 'node' | 'witness' | 'report' | 'overdue'>[],
-  heirs: HeirSet,
+  bootable: BootableSet,
   firstHost?: NodeId,
 ): DiskOrigin {
   const heard = new Map<NodeId, GuestReport>();
@@ -91,8 +91,9 @@ export function diskOrigin(
     const usable = server?.disks === 'whole' || (server?.disks === 'outdated' && hosts.length === 1);
     const proven = usable && !notes.some((note) => isNewer(note, server));
     const overdue = members.every(({ node, overdue }) => node !== last.server || overdue);
-    const heir = last.chosen ? null : bestHeir(self, heirs, heard, last);
-    if (heir !== null && yields(server, overdue, heard.get(heir)!, heirs)) return from(heir);
+    const candidate = last.chosen ? null : bestBootable(self, bootable, heard, last);
+    if (candidate !== null && yields(server, overdue, heard.get(candidate)!, bootable))
+      return from(candidate);
     return proven ? from(last.server) : waitFor([last.server]);
   }
   if (firstHost !== undefined) return heard.has(firstHost) ? from(firstHost) : waitFor([firstHost]);
@@ -103,9 +104,9 @@ export function diskOrigin(
 }
 
 /** The one that is fittest to run the VM; of equals, `self`. `last`: the newest note. */
-function bestHeir(
+function bestBootable(
   self: NodeId,
-  { members }: HeirSet,
+  { members }: BootableSet,
   heard: ReadonlyMap<NodeId, GuestReport>,
   last: GuestReport,
 ): NodeId | null {
@@ -121,17 +122,17 @@ function bestHeir(
   return candidates.sort(order)[0] ?? null;
 }
 
-/** Whether an heir boots in the server's place. `server`: its report, if it is heard. */
+/** Whether a bootable member boots in the server's place. `server`: its report, if it is heard. */
 function yields(
   server: GuestReport | undefined,
   overdue: boolean,
-  heir: GuestReport,
-  heirs: HeirSet,
+  candidate: GuestReport,
+  bootable: BootableSet,
 ): boolean {
   if (server === undefined) return overdue;
-  if (server.disks === 'whole') return impairmentOf(heir) < impairmentOf(server);
+  if (server.disks === 'whole') return impairmentOf(candidate) < impairmentOf(server);
   // An image that was replaced while the VM was off is what an operator may want to boot.
-  return !(server.disks === 'outdated' && heirs.halted);
+  return !(server.disks === 'outdated' && bootable.halted);
 }
 
 function from(member: NodeId): DiskOrigin {

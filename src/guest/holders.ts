@@ -12,7 +12,7 @@ import type { GuestReport } from '../wire/engine-mail.js';
 import { firstVerification, sessionsPerView } from '../wire/transfer-messages.js';
 import type { Op } from '../wire/viewstamp.js';
 import { bootModes } from './boot-policy.js';
-import type { LoggedEntry } from './heirs.js';
+import type { LoggedEntry } from './bootable-set.js';
 
 /** A vm-sync names its session and its target (native/plane/transfer/transfer.h: VmSyncPayload). */
 const vmSyncBytes = 16;

@@ -13,7 +13,7 @@ import type { Op, View } from '../wire/viewstamp.js';
 export interface InSyncEntry {
   readonly members: readonly NodeId[];
   readonly count: number;
-  /** The disks of each member hold every flushed write that is acknowledged while this is the set (heirs.ts). */
+  /** The disks of each member hold every flushed write that is acknowledged while this is the set (bootable-set.ts). */
   readonly bootable?: true;
 }
 

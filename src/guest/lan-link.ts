@@ -32,7 +32,7 @@ export interface LanFacts {
 export class LanLink {
   /** As bits: the members whose beacons are missing. */
   misses = 0;
-  inDoubt = false;
+  suspected = false;
   isDown = false;
   /** The LAN has carried a beacon or an ARP reply to some member. One that filters them tells nothing by silence. */
   proven = false;
@@ -58,25 +58,26 @@ export class LanLink {
     this.misses = maskOf(silent.map(({ node }) => node));
 
     const listeners = peers.filter(({ misses }) => misses !== null);
-    const deaf = peers.length > 0 && silent.length === peers.length && !loaded;
-    const unheard = listeners.length > 0 && listeners.every(({ misses }) => hasMember(misses!, this.self));
-    this.inDoubt = deaf || unheard;
+    const receivesNothing = peers.length > 0 && silent.length === peers.length && !loaded;
+    const sendsNothing =
+      listeners.length > 0 && listeners.every(({ misses }) => hasMember(misses!, this.self));
+    this.suspected = receivesNothing || sendsNothing;
 
     const beaconsCame = peers.some(({ beaconAt }) => beaconAt > 0);
     this.proven ||= beaconsCame || answeredAt > 0 || peers.some(({ proven }) => proven);
 
     // The neighbour that replies may be another VM of this host.
-    const alone = hearEachOther(listeners) && (beaconsCame || unheard);
+    const alone = reachEachOther(listeners) && (beaconsCame || sendsNothing);
     const answered = answeredAt !== this.answeredAt && !alone;
     this.answeredAt = answeredAt;
-    this.unansweredMs = this.inDoubt && !answered ? this.unansweredMs + listenedMs : 0;
+    this.unansweredMs = this.suspected && !answered ? this.unansweredMs + listenedMs : 0;
     // Where both ends find a fault, the backup's must be known first, or the primary would hand over to it.
     const limitMs = leads && !alone ? this.silentMs : this.silentMs / 2;
     this.isDown = this.proven && this.unansweredMs >= (this.isDown ? 1 : limitMs);
   }
 }
 
-function hearEachOther(listeners: readonly LanPeer[]): boolean {
+function reachEachOther(listeners: readonly LanPeer[]): boolean {
   const all = maskOf(listeners.map(({ node }) => node));
   return listeners.length >= 2 && listeners.every(({ misses }) => (misses! & all) === 0);
 }

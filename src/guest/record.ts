@@ -8,8 +8,8 @@ import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { areCounts } from '../wire/disk-history.js';
 import { fieldsOf } from '../wire/unpacked.js';
 import type { View } from '../wire/viewstamp.js';
-import { isBackupRun, isScheduleOrder, later } from './schedule.js';
-import type { BackupRun, ScheduleOrder } from './schedule.js';
+import { isArchiveRun, isScheduleOrder, later } from './schedule.js';
+import type { ArchiveRun, ScheduleOrder } from './schedule.js';
 import { isLaterOrder, isShapeOrder } from './shape.js';
 import type { ShapeOrder } from './shape.js';
 import { desiredStates, haltCauses } from './verdict.js';
@@ -44,7 +44,7 @@ export interface ClusterRecord {
   readonly disks: readonly DiskSize[];
   readonly shape?: ShapeOrder;
   readonly schedule?: ScheduleOrder;
-  readonly backupRun?: BackupRun;
+  readonly backupRun?: ArchiveRun;
 }
 
 /** An entry of the log: a record to merge. With `halt` it also ends every guest. */
@@ -103,7 +103,7 @@ export function isRecordEntry(value: unknown): value is RecordEntry {
     (halt === undefined || haltCauses.some((one) => one === halt)) &&
     (shape === undefined || isShapeOrder(shape)) &&
     (schedule === undefined || isScheduleOrder(schedule)) &&
-    (backupRun === undefined || isBackupRun(backupRun)) &&
+    (backupRun === undefined || isArchiveRun(backupRun)) &&
     Array.isArray(hosts) &&
     hosts.every(isHost) &&
     Array.isArray(disks) &&

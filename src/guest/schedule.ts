@@ -52,7 +52,7 @@ export function diskOrigin(order: ScheduleOrder | undefined, node: string): Disk
 }
 
 /** What a backup that was stored has to report besides. */
-export interface BackupFindings {
+export interface ArchiveFindings {
   /** Such as a pruning that has failed. */
   readonly warnings: readonly string[];
   /** Why the point is only crash-consistent despite a guest agent. */
@@ -63,7 +63,7 @@ export interface BackupFindings {
   readonly verifiedAt: string | null;
 }
 
-export interface BackupRun extends Ordered {
+export interface ArchiveRun extends Ordered {
   readonly repository: string;
   readonly startedAt: number;
   readonly endedAt: number;
@@ -73,7 +73,7 @@ export interface BackupRun extends Ordered {
   /** When the last run began that succeeded; 0: none has. */
   readonly succeededAt: number;
   /** Of that run. Earlier releases record none. */
-  readonly findings?: BackupFindings;
+  readonly findings?: ArchiveFindings;
 }
 
 export const scheduleStates = ['ok', 'failed', 'overdue'] as const;
@@ -85,12 +85,12 @@ export function later<T extends Ordered>(known: T | undefined, other: T | undefi
 }
 
 /** Runs to an earlier repository do not count. */
-export function lastRunOf({ repository }: Schedule, run: BackupRun | undefined): BackupRun | null {
+export function lastRunOf({ repository }: Schedule, run: ArchiveRun | undefined): ArchiveRun | null {
   return run?.repository === repository ? run : null;
 }
 
 /** A time that seems to lie in the future was stamped by a wrong clock, and delays nothing. */
-export function dueAt(schedule: Schedule, since: number, run: BackupRun | null, now: number): number {
+export function dueAt(schedule: Schedule, since: number, run: ArchiveRun | null, now: number): number {
   const { timeOfDayMs } = schedule;
   // An earlier release may have stored an interval that ends beyond any date.
   const everyMs = Math.min(schedule.everyMs, bounds.scheduleEveryMaxMs);
@@ -106,14 +106,14 @@ export function dueAt(schedule: Schedule, since: number, run: BackupRun | null, 
 export function stateOf(
   schedule: Schedule,
   since: number,
-  run: BackupRun | null,
+  run: ArchiveRun | null,
   now: number,
 ): ScheduleState {
   if (now - Math.max(since, run?.succeededAt ?? 0) > 2 * schedule.everyMs) return 'overdue';
   return run?.ok === false ? 'failed' : 'ok';
 }
 
-export function hasWarning(findings: BackupFindings | undefined): boolean {
+export function hasWarning(findings: ArchiveFindings | undefined): boolean {
   const { warnings = [], crashReason = null, damaged = 0 } = findings ?? {};
   return warnings.length > 0 || crashReason !== null || damaged > 0;
 }
@@ -148,8 +148,8 @@ export function isScheduleOrder(value: unknown): value is ScheduleOrder {
   );
 }
 
-export function isBackupRun(value: unknown): value is BackupRun {
-  const run = (value ?? {}) as Record<keyof BackupRun, unknown>;
+export function isArchiveRun(value: unknown): value is ArchiveRun {
+  const run = (value ?? {}) as Record<keyof ArchiveRun, unknown>;
   return (
     areCounts([run.view, run.count]) &&
     areTimes([run.startedAt, run.endedAt, run.succeededAt]) &&
@@ -161,7 +161,7 @@ export function isBackupRun(value: unknown): value is BackupRun {
 
 function areFindings(value: unknown): boolean {
   const { warnings, crashReason, damaged, verifiedAt } = (value ?? {}) as Record<
-    keyof BackupFindings,
+    keyof ArchiveFindings,
     unknown
   >;
   const texts = [crashReason, verifiedAt].filter((one) => one !== null);

@@ -89,7 +89,7 @@ export class HealthCore {
         this.guest.recovered(event.source);
         break;
       case 'mended':
-        this.host.mend(this.begin(now, out));
+        this.host.repair(this.begin(now, out));
         break;
       case 'tick':
         for (const rules of [this.host, this.guest, this.stalls]) rules.tick(this.begin(now, out));

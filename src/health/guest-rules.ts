@@ -19,7 +19,7 @@ interface Suspicion extends Incident {
 interface Evidence {
   eligibleSince: Milliseconds | null;
   illAt: Milliseconds;
-  owedAt: Milliseconds;
+  pendingAt: Milliseconds;
   /** It has owed nothing at some moment of the suspicion here, so its later requests are other ones. */
   responded: boolean;
 }
@@ -33,7 +33,7 @@ export class GuestRules {
   private suspicion: Suspicion | null = null;
   private readonly evidence = new Map<NodeId, Evidence>();
   /** When a fault outside the guest last kept it from serving. */
-  private hinderedAt: Milliseconds = -Infinity;
+  private impairedAt: Milliseconds = -Infinity;
   private boots: Milliseconds[] = [];
 
   constructor(options: HealthOptions) {
@@ -83,7 +83,7 @@ export class GuestRules {
     const { now, own, others } = step;
     for (const member of others) this.gather(now, member);
     const outside = own.faults.filter((fault) => fault !== 'GUEST_UNRESPONSIVE');
-    if (impairmentOf({ faults: outside }) > impairments.none) this.hinderedAt = now;
+    if (impairmentOf({ faults: outside }) > impairments.none) this.impairedAt = now;
     if (own.phase !== 'running') this.suspicion = null;
     const { suspicion } = this;
     if (suspicion === null || now < suspicion.decideAt) return;
@@ -92,14 +92,14 @@ export class GuestRules {
   }
 
   private gather(now: Milliseconds, member: Member): void {
-    const fresh: Evidence = { eligibleSince: null, illAt: -Infinity, owedAt: -Infinity, responded: false };
+    const fresh: Evidence = { eligibleSince: null, illAt: -Infinity, pendingAt: -Infinity, responded: false };
     const known = this.evidence.get(member.node) ?? fresh;
     this.evidence.set(member.node, known);
     const eligible = isEligible(member);
     known.eligibleSince = eligible ? (known.eligibleSince ?? now) : null;
     known.responded = this.suspicion !== null && (known.responded || (eligible && !member.owesResponse));
     if (isIll(member)) known.illAt = now;
-    if (member.owesResponse && !known.responded) known.owedAt = now;
+    if (member.owesResponse && !known.responded) known.pendingAt = now;
   }
 
   /** A response leaves only when passive backups hold the state that gave it, so theirs would be as wrong. */
@@ -115,9 +115,9 @@ export class GuestRules {
   /** If its guest had the fault too, that would be known by now. */
   private isProven({ node }: Member, now: Milliseconds, source: string): boolean {
     const { provenMs, graceMs } = this.options;
-    const { eligibleSince, illAt, owedAt } = this.evidence.get(node)!;
+    const { eligibleSince, illAt, pendingAt } = this.evidence.get(node)!;
     // After a long request one guest responds first. The others get as long as for any request.
-    const provenAt = source === 'replies' ? Math.max(illAt, owedAt) + provenMs : illAt + graceMs;
+    const provenAt = source === 'replies' ? Math.max(illAt, pendingAt) + provenMs : illAt + graceMs;
     return now >= Math.max(provenAt, (eligibleSince ?? now) + provenMs);
   }
 
@@ -159,7 +159,7 @@ export class GuestRules {
       decide('note', suspicion, reason);
     };
     if (suspicion.because.source === 'replies') return wait('no guest answers, and perhaps none has to');
-    if (now < this.hinderedAt + provenMs) return this.postpone(suspicion, now + provenMs);
+    if (now < this.impairedAt + provenMs) return this.postpone(suspicion, now + provenMs);
     if (
       others.some((member) => member.mayHaveGuest && !hasNoState(member) && !this.sharesFault(member, step))
     )

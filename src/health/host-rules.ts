@@ -45,7 +45,7 @@ export class HostRules {
     this.tick(step);
   }
 
-  mend({ now, decide }: Step): void {
+  repair({ now, decide }: Step): void {
     this.corrected = [];
     this.failing = this.degraded = null;
     this.faultyUntil = -Infinity;
@@ -57,7 +57,7 @@ export class HostRules {
   tick(step: Step): void {
     const { failing } = this;
     if (failing !== null && step.now >= failing.decideAt) return this.decideFailing(step, failing);
-    this.excuseSharedSlowness(step);
+    this.ignoreSharedSlowness(step);
     if (step.now >= (this.degraded?.until ?? Infinity)) this.degraded = null;
     if (!step.own.serves) return;
     if (step.own.faults.includes('LAN_SILENT')) this.leaveSilentLan(step);
@@ -65,7 +65,7 @@ export class HostRules {
   }
 
   /** Slow storage on several hosts does not single this one out, so it is forgotten soon after it ends. */
-  private excuseSharedSlowness({ now, others }: Step): void {
+  private ignoreSharedSlowness({ now, others }: Step): void {
     const { degraded } = this;
     if (degraded === null || !others.some(({ faults }) => faults.includes('HOST_DEGRADED'))) return;
     const soon = now + 3 * slowDiskGraces * this.options.graceMs;

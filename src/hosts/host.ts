@@ -54,7 +54,7 @@ export interface Host {
   /** Stops the daemon and removes what it leaves outside its directory; false: it did not run. Errors: HOST_UNREACHABLE, STOP_FAILED. */
   stop(): Promise<boolean>;
   /** Removes what a killed `falcon backup` has left at the replica; false: one is running there. */
-  clearBackup(): Promise<boolean>;
+  clearArchive(): Promise<boolean>;
   /** Errors: METHOD_UNKNOWN from an older release. */
   disks(): Promise<NotedDisks>;
   /**

@@ -2,10 +2,10 @@
 import { existsSync } from 'node:fs';
 import { connect } from 'node:net';
 
-import type { BackupSource } from '../adapters/snapshot/backup-snapshot.js';
+import type { ArchiveSource } from '../adapters/snapshot/archive-snapshot.js';
 import { joinBridges, leaveBridges } from '../adapters/host/bridge.js';
 import { probeCpu } from '../adapters/qemu/cpu-probe.js';
-import { clearBackup } from '../adapters/snapshot/disk-backup.js';
+import { clearArchive } from '../adapters/snapshot/disk-archive.js';
 import { readNote, requireStorage } from '../adapters/disks/disk-files.js';
 import { DiskPulse } from '../adapters/disks/disk-pulse.js';
 import { examineStopped } from '../adapters/disks/stopped-disks.js';
@@ -160,8 +160,8 @@ export class LocalHost implements Host {
     return running;
   }
 
-  clearBackup(): Promise<boolean> {
-    return clearBackup(backupSource(this.place, this.node.name));
+  clearArchive(): Promise<boolean> {
+    return clearArchive(backupSource(this.place, this.node.name));
   }
 
   async disks(): Promise<NotedDisks> {
@@ -230,7 +230,7 @@ export class LocalHost implements Host {
 }
 
 /** A replica of this machine, as a backup reads it. */
-export function backupSource(place: ClusterPlace, node: string): BackupSource {
+export function backupSource(place: ClusterPlace, node: string): ArchiveSource {
   const { directory, qmpSocket } = nodePaths(place.directory, node);
   const disks = diskPlaces(place, nodeNamed(place.config, node));
   return { directory, qmpSocket, disks, user: guestUser(`${place.config.cluster}/${node}`) };

@@ -65,7 +65,7 @@ export class RemoteHost implements Host {
     return this.request('stop', this.replica, this.bounds.hostStopMs);
   }
 
-  async clearBackup(): Promise<boolean> {
+  async clearArchive(): Promise<boolean> {
     try {
       return await this.request('clear-backup', this.replica, this.bounds.hostStopMs);
     } catch (error) {

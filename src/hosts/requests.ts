@@ -54,7 +54,7 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
   stop: (params) => hostIn(params).stop(),
   config: (params) => hostIn(params).config(),
   configure: (params) => hostIn(params).configure(parseConfig(params.config)),
-  'clear-backup': (params) => hostIn(params).clearBackup(),
+  'clear-backup': (params) => hostIn(params).clearArchive(),
   disks: (params) => hostIn(params).disks(),
   destroy: (params) => hostIn(params).destroy(params.step),
   'check-shape': (params) => hostIn(params).checkShape(params.shape),

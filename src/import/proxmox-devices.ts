@@ -43,12 +43,12 @@ export class ProxmoxDevices {
     const identity = names.flatMap((name) =>
       drive.get(name) === undefined ? [] : [[name, unescape(drive.get(name)!)] as const],
     );
-    const isSolid = !isVirtio && kind === 'hd' && isOn(drive.get('ssd'));
+    const isSsd = !isVirtio && kind === 'hd' && isOn(drive.get('ssd'));
     this.all.push({
       ...{ ...place, id: drive.key, ...more, ...Object.fromEntries(identity) },
       // QEMU identifies a disk without a serial by the name of its back end.
       ...(isScsi && drive.get('serial') === undefined && { device_id: `drive-${drive.key}` }),
-      ...(isSolid && { rotation_rate: 1 }),
+      ...(isSsd && { rotation_rate: 1 }),
     });
     return isVirtio ? 'virtio-blk' : isScsi ? 'virtio-scsi' : 'sata';
   }

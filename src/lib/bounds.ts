@@ -79,9 +79,9 @@ export const defaultBounds = {
   restReports: 0.5,
   /** A rest that ends later than this was a stall. */
   restSlackMs: 10,
-  /** A VM is lightly used after so many report intervals with fewer than `lullEntries` frames in each direction. */
-  lullReports: 10,
-  lullEntries: 50,
+  /** A VM is lightly used after so many report intervals with fewer than `lowLoadEntries` frames in each direction. */
+  lowLoadReports: 10,
+  lowLoadEntries: 50,
   /** The lease of an idle VM is stretched up to this, and its replicas then tick once in `sleepReports` report intervals. */
   idleLeaseMs: 160,
   sleepReports: 1.5,
@@ -270,7 +270,7 @@ export const defaultBounds = {
   lanProbeMs: 250,
   /** Beacons, or a member's reports, that are missing for so long tell of a dead link. */
   linkSilentMs: 2_000,
-  /** The lease is stretched up to this; a long `timing.leaseMs` further (consensus/patience.ts). */
+  /** The lease is stretched up to this; a long `timing.leaseMs` further (consensus/adaptive-lease.ts). */
   leaseCeilingMs: 640,
   /** A deposed primary that is back within so long was a false alarm. */
   falseAlarmMs: 3_000,

@@ -321,7 +321,7 @@ export type PlaneEvent =
   | { readonly type: 'check-due'; readonly view: View; readonly bytes: Uint8Array }
   /** What comparing has shown here (wire/output-check: decodeVerdicts). */
   | { readonly type: 'verdicts'; readonly bytes: Uint8Array }
-  /** Output of this primary's guest may wait for a decision: it is the first under a rule, it is held for long in a lull, or a backup differs or is late. */
+  /** Output of this primary's guest may wait for a decision: it is the first under a rule, it is held for long under low load, or a backup differs or is late. */
   | { readonly type: 'output-waits' }
   | { readonly type: 'guest-attached' }
   | { readonly type: 'guest-detached' }

@@ -165,7 +165,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     this.allowScan();
     if (cause === 'mended') this.slice = this.host.slices.next(this.peer);
     const brief = isBrief(this.reason) || cause === 'checked' || this.slice > 0;
-    this.emit({ type: 'open', lane, holdsInput: brief && this.target?.precious === true, key: this.key });
+    this.emit({ type: 'open', lane, holdsInput: brief && this.target?.mustStage === true, key: this.key });
   }
 
   /** Whether the target's QEMU or disk hangs; null: this session does not show it. */
@@ -180,7 +180,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     const peer = this.target;
     if (this.outlastsElection(this.host.facts.able && peer?.reachable === true)) return;
     // Every long request is suspected for a moment. A session waits that out, unless it is a checkpoint that pauses a successor.
-    const waits = (longWork.includes(this.reason) || peer?.precious !== true) && this.mayYield;
+    const waits = (longWork.includes(this.reason) || peer?.mustStage !== true) && this.mayYield;
     if (!this.host.facts.able && this.phase !== 'confirming') return this.end(sourceNoMore);
     if (this.host.facts.suspected && !waits && this.phase !== 'confirming') return this.postpone();
     // A passive target may have been activated from a later checkpoint.
@@ -305,7 +305,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
       machine: this.host.setting.machine(this.kind),
       ramBytes: this.host.setting.ramBytes(),
       baseOp: all || this.slice === 1 ? 0 : this.host.setting.baseOf(this.peer),
-      keep: this.reason === 'checked' || this.target?.precious === true,
+      keep: this.reason === 'checked' || this.target?.mustStage === true,
       key: this.key,
       inbox,
     };
@@ -441,9 +441,9 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
   }
 
   /** Output no longer waits for it. */
-  private relieve(): void {
+  private demote(): void {
     this.host.queue.lagged(this, this.lagMs);
-    if (this.reason !== 'asked' || !this.host.queue.relieve(this.peer)) return;
+    if (this.reason !== 'asked' || !this.host.queue.demote(this.peer)) return;
     this.cause = 'spare';
     this.setThrottle(0);
   }
@@ -475,7 +475,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     queue.succeeded(this, now);
     queue.paced(this, { pageMs, closingMs: now - this.heldAt });
     queue.lagged(this, this.lagMs);
-    for (const other of resyncs) if (isSlow(other.lagMs)) other.relieve();
+    for (const other of resyncs) if (isSlow(other.lagMs)) other.demote();
     if (record.continues === true) queue.request(this.peer, 'mended');
     else if (this.cause === 'mended') differing.delete(this.peer);
     return record;

@@ -2,7 +2,7 @@
 import { openCluster } from '../hosts/open-cluster.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, exitCodes, FalconError } from '../lib/errors.js';
-import { runScheduled } from '../operations/backup/schedule.js';
+import { runScheduled } from '../operations/archive/schedule.js';
 import { restartVm } from '../operations/lifecycle/restart-vm.js';
 import { startCluster } from '../operations/lifecycle/start.js';
 import { stopReplicas } from '../operations/lifecycle/stop.js';

@@ -15,12 +15,12 @@ import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import t from 'tap';
 
-import { findDisks, removeFilters } from '../../src/adapters/snapshot/backup-filter.js';
-import { sendBackup } from '../../src/adapters/snapshot/backup-send.js';
-import type { SendOptions } from '../../src/adapters/snapshot/backup-send.js';
-import { BackupStaging } from '../../src/adapters/snapshot/backup-staging.js';
-import { receiveBackup } from '../../src/adapters/snapshot/backup-stream.js';
-import { clearBackup, lockBackup } from '../../src/adapters/snapshot/disk-backup.js';
+import { findDisks, removeFilters } from '../../src/adapters/snapshot/archive-filter.js';
+import { sendArchive } from '../../src/adapters/snapshot/archive-send.js';
+import type { SendOptions } from '../../src/adapters/snapshot/archive-send.js';
+import { BackupStaging } from '../../src/adapters/snapshot/archive-staging.js';
+import { receiveBackup } from '../../src/adapters/snapshot/archive-stream.js';
+import { clearArchive, lockArchive } from '../../src/adapters/snapshot/disk-archive.js';
 import { qcow2Writer, rawWriter } from '../../src/adapters/snapshot/image-writer.js';
 import { SnapshotFiles } from '../../src/adapters/snapshot/snapshot-files.js';
 import { SnapshotGuard } from '../../src/adapters/snapshot/snapshot-guard.js';
@@ -29,7 +29,7 @@ import { QmpClient } from '../../src/adapters/qemu/qmp.js';
 import { diskBuses, mebibyte } from '../../src/lib/disks.js';
 import { findProcesses } from '../../src/lib/processes.js';
 import { waitUntil } from '../../src/lib/time.js';
-import { pump } from '../../src/operations/backup/backup-store.js';
+import { pump } from '../../src/operations/archive/archive-store.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { cannotRun, qemuBinary } from './lab.js';
 
@@ -98,7 +98,7 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
         : qcow2Writer(staging.images[file]!, size, null);
     const plan = (): ReturnType<SendOptions['plan']> => Promise.resolve({ description: {}, attachments: [] });
     await pump(
-      (sink) => sendBackup(source, sink, { plan, checkSource }),
+      (sink) => sendArchive(source, sink, { plan, checkSource }),
       (stream) =>
         receiveBackup(stream, { begin: () => undefined, open, onProgress: () => undefined }).then(() =>
           staging.publish(),
@@ -146,7 +146,7 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
     const plan = (): ReturnType<SendOptions['plan']> =>
       Promise.resolve({ description: {}, attachments: [attachment] });
     await Promise.all([
-      sendBackup(source, stream, { plan, checkSource }),
+      sendArchive(source, stream, { plan, checkSource }),
       receiveBackup(stream, {
         begin: () => undefined,
         open: (file, size) => rawWriter(files[file]!, size),
@@ -160,7 +160,7 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
 
     const lost = (): Promise<void> => (checks++ > 0 ? Promise.reject(new Error('lost')) : Promise.resolve());
     checks = 0;
-    const stalled = sendBackup(source, new PassThrough(), { plan, checkSource: lost });
+    const stalled = sendArchive(source, new PassThrough(), { plan, checkSource: lost });
     await t.rejects(stalled, { code: 'BACKUP_FAILED' }, 'the source is watched while the receiver stalls');
     t.equal(await nodeCount(), ownNodes);
   });
@@ -220,7 +220,7 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
       return { ...image, write };
     };
     await pump(
-      (sink) => sendBackup(source, sink, { plan, checkSource }),
+      (sink) => sendArchive(source, sink, { plan, checkSource }),
       (stream) => receiveBackup(stream, { begin: () => undefined, open, onProgress: () => undefined }),
     );
     t.same(received.slice(0, 5), [1, 2, 3, 4, 6]);
@@ -255,9 +255,9 @@ t.test('backups of two disks', { skip: cannotRun(), timeout: 120_000 }, async (t
   });
 
   await t.test('another backup leaves a running one alone', async (t) => {
-    const lock = lockBackup(source);
+    const lock = lockArchive(source);
     await backUp('shared', 'raw', async () => {
-      t.equal(await clearBackup(source), false);
+      t.equal(await clearArchive(source), false);
       new BackupStaging([join(directory, 'shared/other')]).close();
     });
     lock?.release();

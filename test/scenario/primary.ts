@@ -3,7 +3,7 @@
  * separated by semicolons, and is followed by a tick.
  *
  *   members N                      whenUnprotected serve|hold    fed|continued|late|current MEMBER...
- *   inherits MEMBER...             guests MEMBER=OP...           away|lively|failing|differ|lacks|overdue MEMBER...
+ *   inherits MEMBER...             guests MEMBER=OP...           away|seen|failing|differ|lacks|overdue MEMBER...
  *   capture MEMBER OP [passive] [turn]     load MEMBER COVERED   compare|abort|relieve MEMBER
  *   output waits|leaves            commit                        pass MS        unlogged
  *   settled [passive]              all backups are in sync, member m since op 10m with output m covered
@@ -19,7 +19,7 @@ const viewStartOp = 100;
 const slowMs = 21;
 const lists = [
   'away',
-  'lively',
+  'seen',
   'failing',
   'differ',
   'lacks',
@@ -134,7 +134,7 @@ export class Primary {
   }
 
   private tick(): void {
-    const { away, failing, lively, differ, fed, continued, late, current } = this.facts;
+    const { away, failing, seen, differ, fed, continued, late, current } = this.facts;
     const { committed, unlogged, whenUnprotected, heldSince } = this;
     const peers = this.backups.map((node): PeerFacts => {
       const { op = 0, passive = false } = this.guests.get(node) ?? {};
@@ -186,7 +186,7 @@ export class Primary {
       durable: [],
       lackInput: this.facts.lacks,
       peers,
-      lively,
+      recentlySeen: seen,
       plan,
       sessions,
     };

@@ -138,7 +138,7 @@ export const coreFaults: readonly CoreFault[] = [
   },
   {
     name: 'only the disk that served last may boot',
-    module: 'heirs',
+    module: 'bootable-set',
     right: 'entry?.bootable === true',
     wrong: 'false',
     episode: { mishap: 'host is lost after a clean stop', deaths: 'none' },

@@ -10,7 +10,7 @@ import type { SimNode } from './world.js';
 const otherEthertype = [0x88, 0xb6];
 
 const sleeps = ({ engine }: SimNode): boolean =>
-  engine!.pace.lull.load === 'idle' && engine!.pace.restMs > bounds.tickMs;
+  engine!.pace.loadDetector.load === 'idle' && engine!.pace.restMs > bounds.tickMs;
 const leaseMs = ({ engine }: SimNode): number => engine!.detection.waits.leaseMs;
 
 function whenIdle(name: string, script: (drill: Drill, primary: SimNode) => Promise<boolean>): void {
@@ -66,7 +66,7 @@ whenIdle(
     drill.killSilently(drill.backups[0]!);
     drill.ledger.resume();
     await drill.until('nothing is held', () => drill.world.progress(primary).heldSince !== null);
-    return drill.pass(bounds.streamLateMs + 2, () => !primary.engine!.pace.lull.holds);
+    return drill.pass(bounds.streamLateMs + 2, () => !primary.engine!.pace.loadDetector.isLow);
   },
 );
 
@@ -75,7 +75,7 @@ whenIdle('frames that the guest ignores wake nobody', async (drill) => {
     const frame = requestFrame(id, 100);
     frame.set(otherEthertype, 12);
     for (const node of drill.alive) drill.world.sim.inject(node.id, frame);
-    if (await drill.pass(200, () => !drill.alive.every(({ engine }) => engine!.pace.lull.holds)))
+    if (await drill.pass(200, () => !drill.alive.every(({ engine }) => engine!.pace.loadDetector.isLow)))
       return false;
   }
   return true;

@@ -47,7 +47,7 @@ export const bootTimes = {
 /** The daemon's intervals are so many times the simulator's. */
 export const timeScale = 5;
 
-export function scaled({ readiness, patience, lastSync }: EngineSettings): Partial<EngineSettings> {
+export function scaled({ readiness, adaptiveLease, lastSync }: EngineSettings): Partial<EngineSettings> {
   const shorter = <Times extends object>(times: Times): Times =>
     Object.fromEntries(
       Object.entries(times).map(([key, value]) => [key, key.endsWith('Ms') ? value / timeScale : value]),
@@ -56,7 +56,7 @@ export function scaled({ readiness, patience, lastSync }: EngineSettings): Parti
     readiness: shorter(readiness),
     lastSync: shorter(lastSync),
     // The lease is not scaled. Every start waits for this ceiling, which is enough for the stalls of `limits`.
-    patience: { ...shorter(patience), ceilingMs: 4 * defaultTiming.leaseMs },
+    adaptiveLease: { ...shorter(adaptiveLease), ceilingMs: 4 * defaultTiming.leaseMs },
     setRenewalEntries: 256,
   };
 }

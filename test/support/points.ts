@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { assert } from '../../src/lib/assert.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { repositoryRoot } from '../../src/lib/root.js';
-import type { PointReport } from '../../src/operations/backup/point-list.js';
+import type { PointReport } from '../../src/operations/archive/point-list.js';
 import { temporaryDirectory } from './directory.js';
 import { falcon } from './live-cluster.js';
 

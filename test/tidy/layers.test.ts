@@ -65,10 +65,10 @@ const subfolders: Readonly<Record<string, Readonly<Record<string, readonly strin
   'src/operations': {
     observe: [],
     hardware: [],
-    backup: ['observe'],
+    archive: ['observe'],
     check: ['observe'],
     lifecycle: ['hardware', 'observe'],
-    create: ['backup', 'lifecycle'],
+    create: ['archive', 'lifecycle'],
     members: ['create', 'lifecycle', 'observe'],
     fleet: ['create', 'lifecycle'],
     selftest: ['create', 'lifecycle'],

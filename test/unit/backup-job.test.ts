@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 import t from 'tap';
 
-import { startBackupJob } from '../../src/daemon/archive/job.js';
+import { startArchiveJob } from '../../src/daemon/archive/job.js';
 import { overrideBounds } from '../../src/lib/bounds.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { temporaryDirectory } from '../support/directory.js';
@@ -14,12 +14,12 @@ const children = (): string[] =>
   readFileSync(`/proc/${process.pid}/task/${process.pid}/children`, 'utf8').split(' ').filter(Boolean);
 
 void t.test('one that fails says why', async (t) => {
-  const { ended } = startBackupJob(testJob(t), [temporaryDirectory(t), '--no-such-option']);
+  const { ended } = startArchiveJob(testJob(t), [temporaryDirectory(t), '--no-such-option']);
   t.match(await ended, { ok: false, detail: /^USAGE: .*no-such-option/ });
 });
 
 void t.test('a stored target with a NUL is a backup that fails', async (t) => {
-  const { ended } = startBackupJob(testJob(t), [temporaryDirectory(t), '--repository=vault\0']);
+  const { ended } = startArchiveJob(testJob(t), [temporaryDirectory(t), '--repository=vault\0']);
   t.match(await ended, { ok: false, detail: /null bytes/ });
 });
 
@@ -27,7 +27,7 @@ void t.test('one that reports nothing is ended, even if it ignores SIGTERM', asy
   const directory = temporaryDirectory(t);
   overrideBounds({ backupHangMs: 1000, backupAbortMs: 100 });
   const before = children();
-  const { ended } = startBackupJob(testJob(t), [directory, `--repository=${join(directory, 'points')}`]);
+  const { ended } = startArchiveJob(testJob(t), [directory, `--repository=${join(directory, 'points')}`]);
   const pid = children().find((one) => !before.includes(one))!;
   process.kill(Number(pid), 'SIGSTOP');
   t.same(await ended, { ok: false, detail: 'it hangs: check the target' });

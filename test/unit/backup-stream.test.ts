@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { Readable, Writable } from 'node:stream';
 import t from 'tap';
 
-import { BackupSender, receiveBackup } from '../../src/adapters/snapshot/backup-stream.js';
+import { BackupSender, receiveBackup } from '../../src/adapters/snapshot/archive-stream.js';
 import { rawWriter } from '../../src/adapters/snapshot/image-writer.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { temporaryDirectory } from '../support/directory.js';

@@ -70,7 +70,7 @@ class Members {
     return new DiskRecord(options, this.notes[self]!, {
       peers: this.peers[self]!,
       clock: this.notes[self]!,
-      tell: () => this.tell(self),
+      sendReport: () => this.sendReport(self),
       log: () => undefined,
       stopped: () => false,
     });
@@ -80,7 +80,7 @@ class Members {
   follow(view: number): void {
     const up = [...this.views.keys()].filter((member) => !this.down.has(member));
     for (const member of up) this.views[member] = view;
-    for (const member of this.views.keys()) this.tell(member);
+    for (const member of this.views.keys()) this.sendReport(member);
   }
 
   origin(self: number, view: number) {
@@ -99,12 +99,12 @@ class Members {
     return { ...noGuest, ...note, disks: note.content, view: this.views[member]! };
   }
 
-  tell(from: number): void {
+  sendReport(from: number): void {
     for (const [to, peers] of this.peers.entries()) {
       if (to === from || this.down.has(from) || this.down.has(to)) continue;
       const report = this.report(from);
       peers.reported(from, report, 1);
-      this.records[to]!.hears(report);
+      this.records[to]!.onReport(report);
     }
   }
 
@@ -140,7 +140,7 @@ t.test('nobody is heard before a majority knows', async (t) => {
   await stored();
   t.notOk(members.records[2]!.isKnown(1));
   members.down.delete(0);
-  members.tell(2);
+  members.sendReport(2);
   await stored();
   t.ok(members.records[2]!.isKnown(1));
 });
@@ -192,7 +192,7 @@ t.test("an operator's word", async (t) => {
   t.equal(members.records[1]!.choose(2, 2), null);
   await stored();
   t.equal(members.origin(1, 2).member, 2);
-  members.records[2]!.spoil();
+  members.records[2]!.invalidate();
   await stored();
   t.match(members.records[1]!.choose(2, 3), /not consistent/);
   members.notes[2]!.at = 9000;
@@ -301,7 +301,7 @@ t.test('a claim counts once it is stored, and damage at once', async (t) => {
   const record = new Members(['whole']).records[0]!;
   record.claim(1);
   t.same([record.note.servedView, record.isKnown(1)], [0, false]);
-  record.spoil();
+  record.invalidate();
   t.equal(record.content, 'partial');
   const places = [{ name: 'a', path: 'a', beside: 'a.copy', bytes: 0, bus: 'virtio-blk' } as const];
   t.same(record.toFill(places), places, 'nothing is written in place yet');

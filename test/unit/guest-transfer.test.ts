@@ -145,7 +145,7 @@ class Bench {
         outputs: { waitMs: 1, primaryDiverged: 'heal-backups' },
         release: 'immediate',
         guard: unguarded,
-        patience: { ceilingMs: 0, falseAlarmMs: 0, calmMs: 0 },
+        adaptiveLease: { ceilingMs: 0, falseAlarmMs: 0, decayMs: 0 },
         readiness: unprobed,
         lastSync: { bootMs: 0, offMs: 0 },
         setRenewalEntries: Infinity,

@@ -83,14 +83,14 @@ void t.test('an event cuts a rest short, once', (t) => {
   t.end();
 });
 
-function inLull(t: Test): IdlePace {
+function underLowLoad(t: Test): IdlePace {
   const pace = idlePace(t);
-  for (const now of [0, 1000]) pace.lull.watch(now, { guestFrames: 0, heldSince: null, lastOp: 0 });
+  for (const now of [0, 1000]) pace.loadDetector.watch(now, { guestFrames: 0, heldSince: null, lastOp: 0 });
   return pace;
 }
 
-void t.test('in a lull it rests longer if the lease allows, and surveys on every other tick', (t) => {
-  const pace = inLull(t);
+void t.test('under low load it rests longer if the lease allows, and surveys on every other tick', (t) => {
+  const pace = underLowLoad(t);
   t.equal(restOf(pace, 1000), 40);
   t.equal(restOf(pace, 1000, { leaseMs: 160, electionAt: 1146 }), 146);
   t.equal(restOf(pace, 1000, { leaseMs: 160 }), 150);
@@ -99,8 +99,8 @@ void t.test('in a lull it rests longer if the lease allows, and surveys on every
   t.end();
 });
 
-void t.test('mail ends a lull and brings a survey, but leaves the slow rate', (t) => {
-  const pace = inLull(t);
+void t.test('mail ends a low-load period and brings a survey, but leaves the slow rate', (t) => {
+  const pace = underLowLoad(t);
   restOf(pace, 1000, { leaseMs: 160 });
   pace.stir();
   t.same([pace.restMs, pace.isDue(1001, quiet, false), restOf(pace, 1001, { leaseMs: 160 })], [0, true, 50]);

@@ -50,8 +50,8 @@ class Lan {
   }
 }
 
-const up = { isDown: false, inDoubt: false };
-const stateOf = ({ isDown, inDoubt }: LanLink): typeof up => ({ isDown, inDoubt });
+const up = { isDown: false, suspected: false };
+const stateOf = ({ isDown, suspected }: LanLink): typeof up => ({ isDown, suspected });
 
 void t.test('a guest that sends and receives nothing is no fault', async (t) => {
   const link = new Lan().run(longMs, [healthy, healthy]);
@@ -64,7 +64,7 @@ void t.test('the link is down when all peers are silent, until a beacon arrives'
   const lan = new Lan();
   lan.run(stepMs, [healthy, healthy]);
   t.same(stateOf(lan.run(silentMs - stepMs, [silent, silent])), up, 'a short gap is tolerated');
-  t.same(stateOf(lan.run(stepMs, [silent, silent])), { isDown: false, inDoubt: true });
+  t.same(stateOf(lan.run(stepMs, [silent, silent])), { isDown: false, suspected: true });
   t.equal(lan.run(silentMs / 2, [silent, silent]).isDown, true);
   t.equal(lan.link.misses, maskOf([1, 2]));
   t.same(stateOf(lan.run(stepMs, [silent, healthy])), up);

@@ -1,7 +1,7 @@
 /** Which requests planned operations send, and in which order. */
 import t from 'tap';
 
-import { chooseSource, requireUntouched, whileCurrent } from '../../src/operations/backup/backup-source.js';
+import { chooseSource, requireUntouched, whileCurrent } from '../../src/operations/archive/archive-source.js';
 import { letGo } from '../../src/operations/lifecycle/leaving.js';
 import { commitReplacement } from '../../src/operations/members/replacement.js';
 import { memberWaitStatus } from '../../src/operations/observe/member-wait.js';

@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { Test } from 'tap';
 
-import { Catalog } from '../../src/operations/backup/catalog.js';
-import { removePoints } from '../../src/operations/backup/point-commands.js';
+import { Catalog } from '../../src/operations/archive/catalog.js';
+import { removePoints } from '../../src/operations/archive/point-commands.js';
 import { roomUsed, withFaults } from '../support/repository/faulty-files.js';
 import { events, Life } from '../support/repository/life.js';
 import { day, quiet, start } from '../support/repository/model-vm.js';

@@ -24,16 +24,16 @@ import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';
 import { squashedOwner, whyNotPrivate } from '../../src/lib/private.js';
 import { repositoryRoot } from '../../src/lib/root.js';
-import { Catalog } from '../../src/operations/backup/catalog.js';
-import { removePoints, verifyPoints } from '../../src/operations/backup/point-commands.js';
-import { describePoints } from '../../src/operations/backup/point-list.js';
-import { nameAt } from '../../src/operations/backup/points.js';
-import { openTarget } from '../../src/operations/backup/repository-link.js';
-import type { RepositoryOrder } from '../../src/operations/backup/repository.js';
-import type { Doubt } from '../../src/operations/backup/salvage.js';
-import { Verifier } from '../../src/operations/backup/verifier.js';
-import { Work } from '../../src/operations/backup/work.js';
-import { restoreVm, verifyBackup } from '../../src/operations/create/restore.js';
+import { Catalog } from '../../src/operations/archive/catalog.js';
+import { removePoints, verifyPoints } from '../../src/operations/archive/point-commands.js';
+import { describePoints } from '../../src/operations/archive/point-list.js';
+import { nameAt } from '../../src/operations/archive/points.js';
+import { openTarget } from '../../src/operations/archive/repository-link.js';
+import type { RepositoryOrder } from '../../src/operations/archive/repository.js';
+import type { Doubt } from '../../src/operations/archive/salvage.js';
+import { Verifier } from '../../src/operations/archive/verifier.js';
+import { Work } from '../../src/operations/archive/work.js';
+import { restoreVm, verifyArchive } from '../../src/operations/create/restore.js';
 import type { RestoreParams } from '../../src/operations/create/restore.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { falcon } from '../support/live-cluster.js';
@@ -126,8 +126,8 @@ void t.test('points are a standard, compressed chain, also after merging and tri
   t.ok(statSync(first!.file).size < 2.2 * mebibyte);
   t.equal(statSync(third!.file).mode & 0o777, 0o600);
   for (const choice of [start + 2.5 * day, third!.name])
-    t.match(await verifyBackup(vm.repository, quiet, choice), { kernelAppend: '2' });
-  t.match(await refusal(verifyBackup(vm.repository, quiet, start - 1)), /^USAGE .*oldest point/);
+    t.match(await verifyArchive(vm.repository, quiet, choice), { kernelAppend: '2' });
+  t.match(await refusal(verifyArchive(vm.repository, quiet, start - 1)), /^USAGE .*oldest point/);
 
   const remove = (...names: string[]) =>
     removePoints(vm.repository, { which: { names, force: false }, dryRun: false }, quiet);
@@ -189,7 +189,7 @@ void t.test('an overlay stores only the clusters that differ, in whatever order 
 void t.test('damage ends the chain, whatever finds it', async (t) => {
   const finders: Record<string, (vm: ModelVm) => Promise<unknown>> = {
     verify: (vm) => verifyPoints(vm.repository, {}, quiet),
-    restore: (vm) => refusal(verifyBackup(vm.repository, quiet)),
+    restore: (vm) => refusal(verifyArchive(vm.repository, quiet)),
     prune: (vm) =>
       removePoints(vm.repository, { which: { names: [nameAt(start)], force: false }, dryRun: false }, quiet),
     mtime: async (vm) => utimesSync(`${vm.points[0]!.file}.1`, 2, 2),

@@ -16,15 +16,15 @@ import {
 import { join } from 'node:path';
 import t from 'tap';
 
-import { BackupStaging } from '../../src/adapters/snapshot/backup-staging.js';
+import { BackupStaging } from '../../src/adapters/snapshot/archive-staging.js';
 import { checkDescription, formatManifest, partsOf } from '../../src/api/archive/manifest.js';
 import type { ImageFormat } from '../../src/api/archive/manifest.js';
 import { loadConfig } from '../../src/api/directory/cluster.js';
 import type { QemuVmConfig } from '../../src/api/config/vm-config.js';
 import { mebibyte } from '../../src/lib/disks.js';
-import { freeTargets, readManifest, writeManifest } from '../../src/operations/backup/backup-files.js';
-import { Work } from '../../src/operations/backup/work.js';
-import { restoreVm, verifyBackup } from '../../src/operations/create/restore.js';
+import { freeTargets, readManifest, writeManifest } from '../../src/operations/archive/archive-files.js';
+import { Work } from '../../src/operations/archive/work.js';
+import { restoreVm, verifyArchive } from '../../src/operations/create/restore.js';
 import type { RestoreParams } from '../../src/operations/create/restore.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { codeOf } from '../support/error-code.js';
@@ -169,7 +169,7 @@ t.test('a check refuses what a restore would', async (t) => {
   const bytes = readFileSync(file);
   const files = manifest.files.with(0, { suffix: '', bytes: bytes.length, sha256: sha256(bytes) });
   writeFileSync(`${file}.manifest.json`, formatManifest({ ...manifest, files }));
-  t.match(await refusal(verifyBackup(file, quiet)), /^BACKUP_INVALID.* not a self-contained image/);
+  t.match(await refusal(verifyArchive(file, quiet)), /^BACKUP_INVALID.* not a self-contained image/);
   t.match(await refusal(restore(join(base, 'c'), file)), /^BACKUP_INVALID.* not a self-contained image/);
 });
 
@@ -241,7 +241,7 @@ t.test('a backup may be renamed', async (t) => {
   await makeBackup(base, 'raw', {});
   for (const name of readdirSync(base))
     renameSync(join(base, name), join(base, name.replace('backup', 'monday')));
-  t.match(await verifyBackup(join(base, 'monday'), quiet), { cluster: 'shop-0a1b2c3d' });
+  t.match(await verifyArchive(join(base, 'monday'), quiet), { cluster: 'shop-0a1b2c3d' });
 });
 
 t.test("a name is free again once its images are removed, and nobody else's file is replaced", async (t) => {

@@ -3,11 +3,11 @@ import t from 'tap';
 
 import { bounds } from '../../src/lib/bounds.js';
 import { mebibyte } from '../../src/lib/disks.js';
-import { bytesOf, dueMerges, unneeded } from '../../src/operations/backup/prune-plan.js';
-import type { Layer } from '../../src/operations/backup/prune-plan.js';
-import { expired, timingAfter } from '../../src/operations/backup/retention.js';
-import type { Timed } from '../../src/operations/backup/retention.js';
-import { RateLimit } from '../../src/operations/backup/work.js';
+import { bytesOf, dueMerges, unneeded } from '../../src/operations/archive/prune-plan.js';
+import type { Layer } from '../../src/operations/archive/prune-plan.js';
+import { expired, timingAfter } from '../../src/operations/archive/retention.js';
+import type { Timed } from '../../src/operations/archive/retention.js';
+import { RateLimit } from '../../src/operations/archive/work.js';
 
 const [hour, day] = [3_600_000, 86_400_000];
 const monday = Date.parse('2026-01-05T00:30:00Z');

@@ -8,7 +8,7 @@ import { reportedOutcome } from '../../src/daemon/archive/job.js';
 import { covers, emptyRecord, isRecordEntry, mergeRecords } from '../../src/guest/record.js';
 import { dueAt, hasWarning, stateOf } from '../../src/guest/schedule.js';
 import { bounds } from '../../src/lib/bounds.js';
-import { scheduleTrouble } from '../../src/operations/observe/schedule-text.js';
+import { scheduleProblem } from '../../src/operations/observe/schedule-text.js';
 import { codeOf } from '../support/error-code.js';
 
 const hour = 3_600_000;
@@ -74,7 +74,7 @@ void t.test('what a stored backup has found shows in health, and causes no retry
     const state = stateOf(schedule, 0, run, run.endedAt);
     const times = { runningSince: null, dueAt: '', succeededAt: null, last: null };
     const status = { ...schedule, ...times, state, accepted: true, findings: run.findings! };
-    t.equal(scheduleTrouble('/vm', [], status)?.text, text);
+    t.equal(scheduleProblem('/vm', [], status)?.text, text);
     t.same([state, hasWarning(run.findings)], ['ok', text !== undefined]);
     t.equal(dueAt(schedule, 0, run, run.endedAt), 11 * hour);
     t.ok(isRecordEntry({ ...emptyRecord, backupRun: run }));

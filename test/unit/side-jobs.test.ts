@@ -13,7 +13,7 @@ import { startAdminServer } from '../../src/api/admin/server.js';
 import { Notifier } from '../../src/daemon/observe/notifier.js';
 import type { Observation } from '../../src/guard/types.js';
 import { dueAt } from '../../src/guest/schedule.js';
-import type { BackupRun, Schedule } from '../../src/guest/schedule.js';
+import type { ArchiveRun, Schedule } from '../../src/guest/schedule.js';
 import { bounds } from '../../src/lib/bounds.js';
 import { runProgram } from '../../src/lib/job-program.js';
 import { commandLine, readPidFile } from '../../src/lib/processes.js';
@@ -193,5 +193,5 @@ await t.test('host watch: a source that floods is closed, and read again later',
 
 await t.test('a stored schedule with an endless interval is due at a valid date', async (t) => {
   const schedule = { everyMs: Number.MAX_SAFE_INTEGER } as Schedule;
-  t.equal(dueAt(schedule, 0, { ok: true, startedAt: 0 } as BackupRun, 0), bounds.scheduleEveryMaxMs);
+  t.equal(dueAt(schedule, 0, { ok: true, startedAt: 0 } as ArchiveRun, 0), bounds.scheduleEveryMaxMs);
 });

@@ -284,14 +284,14 @@ void t.test('a client that waits in every guest delays no resync', async (t) => 
     bench.tick(bounds.tickMs, true);
     t.match(bench.transfer.sending, { session, reason: reasonOf(cause) });
     bench.keeper.suspected = true;
-    bench.tick(bounds.tickMs, true, { precious: false });
+    bench.tick(bounds.tickMs, true, { mustStage: false });
     t.match(bench.transfer.sending, { session }, 'nor does a suspicion restart it');
   }
 });
 
 void t.test("a suspicion frees a successor, and does not fail the operator's request", async (t) => {
   const bench = new Bench();
-  const tick = (): void => bench.tick(bounds.tickMs, true, { precious: true });
+  const tick = (): void => bench.tick(bounds.tickMs, true, { mustStage: true });
   tick();
   let answered = false;
   void bench.transfer.request(peer, 'operator').then(() => (answered = true));

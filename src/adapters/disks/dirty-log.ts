@@ -18,7 +18,7 @@ export function dirtyExtentsOf(log: Buffer, ramBytes: number, diskBytes: number)
   const add = (word: number, count: number): void => {
     const [from, until] = [Math.max(word - ramWords, 0), word + count - ramWords];
     if (until <= 0) return;
-    if (until > diskWords) throw misfit();
+    if (until > diskWords) throw sizeMismatch();
     const [first, end] = [Math.floor(from / wordsPerExtent), Math.ceil(until / wordsPerExtent)];
     const last = runs.at(-1);
     if (last !== undefined && first >= last[0] && first <= last[0] + last[1])
@@ -26,17 +26,18 @@ export function dirtyExtentsOf(log: Buffer, ramBytes: number, diskBytes: number)
     else runs.push([first, end - first]);
   };
   if (log.length % wordBytes === 0) {
-    if (log.length !== (ramWords + diskWords) * wordBytes) throw misfit();
+    if (log.length !== (ramWords + diskWords) * wordBytes) throw sizeMismatch();
     for (let at = ramWords * wordBytes; at < log.length; at += wordBytes / 2)
       if (log.readUInt32LE(at) !== 0) add(Math.floor(at / wordBytes), 1);
   } else {
-    if (log.length < countBytes || log.length !== countBytes + log.readUInt32LE(0) * runBytes) throw misfit();
+    if (log.length < countBytes || log.length !== countBytes + log.readUInt32LE(0) * runBytes)
+      throw sizeMismatch();
     for (let at = countBytes; at < log.length; at += runBytes)
       add(log.readUInt32LE(at), log.readUInt32LE(at + 4));
   }
   return runs;
 }
 
-function misfit(): FalconError {
+function sizeMismatch(): FalconError {
   return new FalconError('GUEST_STATE_INVALID', 'the dirty log does not cover the disks');
 }

@@ -151,8 +151,8 @@ function run(program: string, ...args: string[]): string {
   try {
     return execFileSync(program, args, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] });
   } catch (error) {
-    const said = (error as { stderr?: string }).stderr?.trim();
-    const why = said || (errnoOf(error) ?? 'it failed');
+    const stderr = (error as { stderr?: string }).stderr?.trim();
+    const why = stderr || (errnoOf(error) ?? 'it failed');
     throw new FalconError('TAP_OPEN', `${program} ${args.join(' ')}: ${why}`, { cause: error });
   }
 }

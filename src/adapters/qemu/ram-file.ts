@@ -108,12 +108,13 @@ function runOn(fds: readonly number[], program: string, args: readonly string[])
       stdio: ['ignore', 'ignore', 'pipe', ...fds],
       env: { ...process.env, LC_ALL: 'C' },
     });
-    let said = '';
-    child.stderr?.setEncoding('utf8').on('data', (text: string) => (said = (said + text).slice(-1000)));
+    let stderr = '';
+    child.stderr?.setEncoding('utf8').on('data', (text: string) => (stderr = (stderr + text).slice(-1000)));
     child.once('error', reject);
     child.once('close', (code, signal) => {
       if (code === 0) resolve();
-      else reject(new Error(said.trim() === '' ? `${program} ended with ${code ?? signal}` : said.trim()));
+      else
+        reject(new Error(stderr.trim() === '' ? `${program} ended with ${code ?? signal}` : stderr.trim()));
     });
   });
 }

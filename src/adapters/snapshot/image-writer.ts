@@ -2,8 +2,8 @@
 import { open } from 'node:fs/promises';
 import { basename } from 'node:path';
 
-import { clusterBytes } from './backup-filter.js';
-import { BackupTool } from './backup-tool.js';
+import { clusterBytes } from './archive-filter.js';
+import { BackupTool } from './archive-tool.js';
 import { NbdImage } from './nbd-image.js';
 
 export interface ImageWriter {

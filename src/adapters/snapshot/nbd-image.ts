@@ -7,8 +7,8 @@ import { join } from 'node:path';
 
 import { ByteReader } from '../../lib/byte-reader.js';
 import { FalconError } from '../../lib/errors.js';
-import { serveImage } from './backup-tool.js';
-import type { BackupTool } from './backup-tool.js';
+import { serveImage } from './archive-tool.js';
+import type { BackupTool } from './archive-tool.js';
 
 const commands = { read: 0, write: 1, disconnect: 2, flush: 3, writeZeroes: 6 } as const;
 const errnoNames: Readonly<Record<number, string>> = { 5: 'an I/O error', 28: 'no space left' };
@@ -22,8 +22,8 @@ export class NbdImage {
 
   /** Errors: BACKUP_FAILED, as of all methods. */
   static async open(image: string, format: string, options: readonly string[]): Promise<NbdImage> {
-    const meeting = mkdtempSync(join('/dev/shm', '.falcon-backup-'));
-    const socket = join(meeting, 'nbd');
+    const socketDirectory = mkdtempSync(join('/dev/shm', '.falcon-backup-'));
+    const socket = join(socketDirectory, 'nbd');
     let client: NbdImage | null = null;
     try {
       client = new NbdImage(await serveImage(image, socket, options, format), connect(socket));
@@ -33,7 +33,7 @@ export class NbdImage {
       await client?.destroy();
       throw error;
     } finally {
-      rmSync(meeting, { recursive: true, force: true });
+      rmSync(socketDirectory, { recursive: true, force: true });
     }
   }
 

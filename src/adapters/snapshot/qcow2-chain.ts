@@ -4,7 +4,7 @@
  * qemu-img cannot merge a part of a chain and keep it compressed, and its chains have a limited depth. Here clusters are copied as they are stored.
  */
 import { sectorBytes } from '../../lib/file-kinds.js';
-import type { Range } from './backup-filter.js';
+import type { Range } from './archive-filter.js';
 import { Qcow2Builder } from './qcow2-builder.js';
 import type { Layout } from './qcow2-builder.js';
 import { field, qcow2, tableCount } from './qcow2-layer.js';

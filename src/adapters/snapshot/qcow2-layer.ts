@@ -6,7 +6,7 @@ import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { sectorBytes } from '../../lib/file-kinds.js';
-import type { Range } from './backup-filter.js';
+import type { Range } from './archive-filter.js';
 
 /** The offsets of the header's fields. */
 export const field = {

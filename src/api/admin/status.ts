@@ -1,5 +1,5 @@
 /** What a replica tells about itself: the answer to `status` on the admin socket. */
-import type { BackupFindings, Schedule, ScheduleState } from '../../guest/schedule.js';
+import type { ArchiveFindings, Schedule, ScheduleState } from '../../guest/schedule.js';
 import type { DesiredState, HaltCause, Verdict } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
 import type { Bounds } from '../../lib/bounds.js';
@@ -334,7 +334,7 @@ export interface ScheduleStatus extends Schedule {
   /** When the last backup began that succeeded. */
   readonly succeededAt: string | null;
   /** Of that backup. */
-  readonly findings?: BackupFindings;
+  readonly findings?: ArchiveFindings;
   readonly last: { readonly startedAt: string; readonly ok: boolean; readonly detail: string } | null;
 }
 

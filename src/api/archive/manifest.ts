@@ -69,7 +69,7 @@ export interface ManifestFile extends FileDigest {
   readonly replaces?: readonly string[];
 }
 
-/** How a point's time relates to that of its repository (src/operations/backup/retention.ts). */
+/** How a point's time relates to that of its repository (src/operations/archive/retention.ts). */
 export interface Timing {
   /** Since the point that was the newest when it was made. */
   readonly gapMs: number;

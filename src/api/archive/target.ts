@@ -4,7 +4,7 @@ import { resolve } from 'node:path';
 import { FalconError } from '../../lib/errors.js';
 import { parseDestination } from '../../lib/ssh-destination.js';
 
-export interface BackupTarget {
+export interface ArchiveTarget {
   /** null: this machine. */
   readonly ssh: string | null;
   /** Absolute. */
@@ -12,7 +12,7 @@ export interface BackupTarget {
 }
 
 /** A relative directory is taken from the current one. Errors: USAGE. */
-export function parseTarget(text: string): BackupTarget {
+export function parseTarget(text: string): ArchiveTarget {
   const [, ssh, directory] = /^([^/]+):(\/.*)$/s.exec(text) ?? [];
   if (ssh !== undefined && parseDestination(ssh) !== null) return { ssh, directory: resolve(directory!) };
   if (text !== '' && !/^[^/]*:/.test(text)) return { ssh: null, directory: resolve(text) };
@@ -22,6 +22,6 @@ export function parseTarget(text: string): BackupTarget {
   );
 }
 
-export function formatTarget({ ssh, directory }: BackupTarget): string {
+export function formatTarget({ ssh, directory }: ArchiveTarget): string {
   return ssh === null ? directory : `${ssh}:${directory}`;
 }

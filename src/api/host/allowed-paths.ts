@@ -7,7 +7,7 @@ import { dirname, isAbsolute, resolve } from 'node:path';
 import { FalconError } from '../../lib/errors.js';
 import { readText } from '../../lib/forced-file.js';
 import { formatTarget } from '../archive/target.js';
-import type { BackupTarget } from '../archive/target.js';
+import type { ArchiveTarget } from '../archive/target.js';
 import { bootDirectory, nodePaths } from '../directory/cluster.js';
 import type { ClusterPlace } from '../directory/cluster.js';
 import type { ClusterConfig } from '../config/config.js';
@@ -56,7 +56,7 @@ export class AllowedPaths {
   }
 
   /** Of backups. One on another machine is listed as it is given, such as `backup@vault:/srv/falcon/`. */
-  allowsTarget(target: BackupTarget): boolean {
+  allowsTarget(target: ArchiveTarget): boolean {
     const text = formatTarget(target);
     return this.entries.some((entry) => (entry.endsWith('/') ? text.startsWith(entry) : text === entry));
   }

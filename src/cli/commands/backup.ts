@@ -4,12 +4,12 @@ import { json } from 'node:stream/consumers';
 import { parseTarget } from '../../api/archive/target.js';
 import { openCluster } from '../../hosts/open-cluster.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
-import { backUp } from '../../operations/backup/backup.js';
-import type { BackupDestination, BackupParams } from '../../operations/backup/backup.js';
-import { openTarget } from '../../operations/backup/repository-link.js';
-import { baseSchema } from '../../operations/backup/repository.js';
-import { runScheduled } from '../../operations/backup/schedule.js';
-import { Work } from '../../operations/backup/work.js';
+import { backUp } from '../../operations/archive/archive.js';
+import type { ArchiveDestination, ArchiveParams } from '../../operations/archive/archive.js';
+import { openTarget } from '../../operations/archive/repository-link.js';
+import { baseSchema } from '../../operations/archive/repository.js';
+import { runScheduled } from '../../operations/archive/schedule.js';
+import { Work } from '../../operations/archive/work.js';
 import type { Command, Options } from '../command.js';
 import { rateOf, rateOption, repositoryOptions, repositoryOrderOf } from '../repository-options.js';
 
@@ -86,7 +86,7 @@ function destinationOf(options: Options): string | null {
 }
 
 /** Errors: USAGE. */
-function sourceOf(options: Options): Omit<BackupParams, 'to'> {
+function sourceOf(options: Options): Omit<ArchiveParams, 'to'> {
   const node = options.value('node');
   if (options.flag('stopped') && node === null) throw new FalconError('USAGE', '--stopped needs --node');
   return {
@@ -97,7 +97,7 @@ function sourceOf(options: Options): Omit<BackupParams, 'to'> {
 }
 
 /** Errors: USAGE. */
-async function destination(kind: string, options: Options): Promise<BackupDestination> {
+async function destination(kind: string, options: Options): Promise<ArchiveDestination> {
   if (kind === 'repository')
     return {
       kind,

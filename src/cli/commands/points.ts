@@ -10,12 +10,12 @@ import {
   listPoints,
   removePoints,
   verifyPoints,
-} from '../../operations/backup/point-commands.js';
-import type { RemoveParams, RepositoryPlace } from '../../operations/backup/point-commands.js';
-import type { PointReport } from '../../operations/backup/point-list.js';
-import { nameAt } from '../../operations/backup/points.js';
-import { repositoryWords, serveRepository } from '../../operations/backup/repository-link.js';
-import { readSchedule, scheduledTarget } from '../../operations/backup/schedule.js';
+} from '../../operations/archive/point-commands.js';
+import type { RemoveParams, RepositoryPlace } from '../../operations/archive/point-commands.js';
+import type { PointReport } from '../../operations/archive/point-list.js';
+import { nameAt } from '../../operations/archive/points.js';
+import { repositoryWords, serveRepository } from '../../operations/archive/repository-link.js';
+import { readSchedule, scheduledTarget } from '../../operations/archive/schedule.js';
 import { aligned } from '../columns.js';
 import type { Command, Options, Output } from '../command.js';
 import {

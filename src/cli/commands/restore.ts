@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 
 import { exitCodes, FalconError } from '../../lib/errors.js';
-import { restoreVm, verifyBackup } from '../../operations/create/restore.js';
+import { restoreVm, verifyArchive } from '../../operations/create/restore.js';
 import type { Command } from '../command.js';
 import { clusterOptions, clusterSpecOf, describeMachine, machineOptions } from '../new-cluster.js';
 import { atOption, choiceOf } from '../repository-options.js';
@@ -39,7 +39,7 @@ export const restore: Command = {
     if (options.flag('check')) {
       if (options.value('FILE') !== null) throw new FalconError('USAGE', '--check takes FILE alone');
       if (options.flag('salvage')) throw new FalconError('USAGE', '--salvage does not go with --check');
-      await verifyBackup(requireHere(directory), output, choiceOf(options, output));
+      await verifyArchive(requireHere(directory), output, choiceOf(options, output));
       return exitCodes.ok;
     }
     const { qemu, accelerator, cpuModel } = describeMachine(options);

@@ -7,8 +7,8 @@ import {
   readSchedule,
   scheduleDefaults,
   setSchedule,
-} from '../../operations/backup/schedule.js';
-import type { ScheduleChange } from '../../operations/backup/schedule.js';
+} from '../../operations/archive/schedule.js';
+import type { ScheduleChange } from '../../operations/archive/schedule.js';
 import { scheduleLines } from '../../operations/observe/schedule-text.js';
 import type { Command, Options } from '../command.js';
 import { countOf, rateOf, rateOption, retentionOptions } from '../repository-options.js';

@@ -5,7 +5,7 @@ import { bounds } from '../../lib/bounds.js';
 import { allowMigration } from './allow-migration.js';
 import { audit } from './audit.js';
 import { noteDisksEqual } from '../archive/chains.js';
-import { backupHandlers } from '../archive/requests.js';
+import { archiveHandlers } from '../archive/requests.js';
 import { checkDisks } from './disk-check.js';
 import { growDisk } from './disk-growth.js';
 import { replaceMember } from './member-replace.js';
@@ -71,7 +71,7 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
     'change-safety': (params) => changeSafety(running, engine, params),
     member: (params) => replaceMember({ running, node, engine, speaks }, params),
     ...memberHandlers({ running, engine, names, plane, now, directory: paths.directory }),
-    ...backupHandlers(parts),
+    ...archiveHandlers(parts),
     ...parts.scheduler.handlers,
     ...manager?.handlers,
   };

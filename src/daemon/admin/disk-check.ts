@@ -8,7 +8,7 @@ import { FalconError } from '../../lib/errors.js';
 import { pageBytes } from '../../transfer/device-state.js';
 import { damaged, unknown } from '../../transfer/resync-source.js';
 import type { DiskDamage, TransferRecord } from '../../transfer/types.js';
-import { endBackupChains } from '../archive/chains.js';
+import { endArchiveChains } from '../archive/chains.js';
 import { copyFor, givenUp } from './requests.js';
 
 /** Errors: VERIFY_REFUSED, VERIFY_ABANDONED, LEADERSHIP_LOST, CHANGE_REFUSED. */
@@ -31,7 +31,7 @@ export async function checkDisks(
     const record = await copyFor('checked', engine, node, from);
     refuseTrouble(record, source, target);
     if (record.damage.pages > 0 && found.every(({ pages }) => pages === 0))
-      await endBackupChains(engine, { disksDiffer: true });
+      await endArchiveChains(engine, { disksDiffer: true });
     found.push(record.damage);
     durationMs += record.durationMs;
     from = record.damage.next;

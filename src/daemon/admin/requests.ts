@@ -14,7 +14,7 @@ import { monotonicMs, sleep, waitUntil } from '../../lib/time.js';
 import type { GuestRunner } from '../../ports/guest.js';
 import { sourceNoMore } from '../../transfer/session.js';
 import type { TransferRecord } from '../../transfer/types.js';
-import { endBackupChains } from '../archive/chains.js';
+import { endArchiveChains } from '../archive/chains.js';
 import { demandDone } from '../state/cluster-record.js';
 import { MemberNames } from '../member-names.js';
 import { transferWithRetries } from './repeated-transfer.js';
@@ -115,10 +115,10 @@ export async function sync(
   const reason = engine.vm.verdict()?.members.find((member) => member.node === node)?.reason;
   if (reason?.code === 'CPU_MISMATCH') throw new FalconError(reason.code, reason.detail);
   // Also beforehand: a resync that is aborted, or loses its primary, may have repaired some blocks.
-  if (params.whole) await endBackupChains(engine);
+  if (params.whole) await endArchiveChains(engine);
   const record = params.whole ? await copyFor('mended', engine, node) : lasting(await engine.vm.sync(node));
   if (!record.ok) throw givenUp('SYNC_ABANDONED', record.why);
-  if (params.whole) await endBackupChains(engine);
+  if (params.whole) await endArchiveChains(engine);
   return syncRecord(record, (index) => nodes[index]?.name ?? String(index));
 }
 
@@ -212,7 +212,7 @@ export async function dumpGuest(
 export function discardGuest(engine: ReplicaEngine, now: number): object {
   demandFrozen(engine);
   engine.vm.guest.send({ type: 'discard' });
-  engine.vm.guard.mended(now);
+  engine.vm.guard.repaired(now);
   return {};
 }
 

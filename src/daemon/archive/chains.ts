@@ -10,7 +10,7 @@ import { waitUntil } from '../../lib/time.js';
 import { demandDone } from '../state/cluster-record.js';
 
 /** On the primary. Errors: CHANGE_REFUSED, LEADERSHIP_LOST. */
-export async function endBackupChains(
+export async function endArchiveChains(
   engine: ReplicaEngine,
   found: { readonly disksDiffer?: boolean } = {},
 ): Promise<void> {
@@ -32,10 +32,10 @@ export async function endBackupChains(
   if (record.current.schedule?.diskDamageAt !== diskDamageAt) demandDone(outcome, 'CHANGE_REFUSED');
 }
 
-/** A check has found the disks of all members equal. Errors: those of endBackupChains. */
+/** A check has found the disks of all members equal. Errors: those of endArchiveChains. */
 export async function noteDisksEqual(engine: ReplicaEngine): Promise<void> {
   const { record, admin } = engine.vm;
   admin.disksFoundEqual();
   if (engine.role === 'primary' && record.current.schedule?.disksDiffer === true)
-    await endBackupChains(engine, { disksDiffer: false });
+    await endArchiveChains(engine, { disksDiffer: false });
 }

@@ -5,7 +5,7 @@ import type { Readable } from 'node:stream';
 
 import { z } from 'zod';
 
-import type { BackupFindings } from '../../guest/schedule.js';
+import type { ArchiveFindings } from '../../guest/schedule.js';
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
 import { withoutReadAhead } from '../../lib/processes.js';
@@ -16,7 +16,7 @@ export interface JobOutcome {
   readonly ok: boolean;
   /** Its last line, or with `--json` its summary. */
   readonly detail: string;
-  readonly findings?: BackupFindings;
+  readonly findings?: ArchiveFindings;
 }
 
 const shortText = z.string().transform((text) => text.slice(0, bounds.logLineMaxChars));
@@ -43,17 +43,17 @@ export function reportedOutcome(json: string): JobOutcome {
   }
 }
 
-export interface BackupJob {
+export interface ArchiveJob {
   readonly ended: Promise<JobOutcome>;
   abort(): void;
 }
 
-export function refusedJob(detail: string): BackupJob {
+export function refusedJob(detail: string): ArchiveJob {
   return { ended: Promise.resolve({ ok: false, detail }), abort: () => undefined };
 }
 
 /** A process that cannot be started is a backup that has failed. `job` reads its output. */
-export function startBackupJob(job: SideJob, words: readonly string[]): BackupJob {
+export function startArchiveJob(job: SideJob, words: readonly string[]): ArchiveJob {
   try {
     return spawnBackup(job, words);
   } catch (error) {
@@ -67,7 +67,7 @@ function tailOf(job: SideJob, stream: Readable, maxChars: number): () => string 
   return () => tail;
 }
 
-function spawnBackup(job: SideJob, words: readonly string[]): BackupJob {
+function spawnBackup(job: SideJob, words: readonly string[]): ArchiveJob {
   const falcon = [process.execPath, join(repositoryRoot, 'dist/src/cli/main.js')];
   // Unlike the daemon it is the first to go when memory runs out.
   const launcher = ['--pdeathsig', 'KILL', 'choom', '-n', '0', '--'];

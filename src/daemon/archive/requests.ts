@@ -7,7 +7,7 @@ import type { Parts } from '../parts.js';
 
 type Handlers = Required<Pick<AdminHandlers, 'disk-mark' | 'disk-history' | 'fs-freeze' | 'fs-thaw'>>;
 
-export function backupHandlers({ engine, stored, vm: { qemu } }: Parts): Handlers {
+export function archiveHandlers({ engine, stored, vm: { qemu } }: Parts): Handlers {
   return {
     'disk-mark': async () => ({ lineage: await engine.vm.admin.marks.mark(engine.role === 'primary') }),
     // It may be longer than a reply can be.

@@ -14,7 +14,7 @@ import type { AdminHandlers } from '../../api/admin/server.js';
 import type { ScheduleStatus } from '../../api/admin/status.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
 import { dueAt, lastRunOf, later, stateOf } from '../../guest/schedule.js';
-import type { BackupRun, Schedule } from '../../guest/schedule.js';
+import type { ArchiveRun, Schedule } from '../../guest/schedule.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { readRecord, replaceFileAsync } from '../../lib/forced-file.js';
@@ -22,8 +22,8 @@ import { Serial } from '../../lib/serial.js';
 import { inEngine, SideJob } from '../../lib/side-job.js';
 import type { Warn } from '../../lib/side-job.js';
 import { scheduleProtocol } from '../../wire/engine-mail.js';
-import { refusedJob, startBackupJob } from './job.js';
-import type { BackupJob, JobOutcome } from './job.js';
+import { refusedJob, startArchiveJob } from './job.js';
+import type { ArchiveJob, JobOutcome } from './job.js';
 import { demandDone } from '../state/cluster-record.js';
 import type { Recorder } from '../observe/recorder.js';
 
@@ -39,7 +39,7 @@ export interface SchedulerPorts {
   spoken(): number;
 }
 
-export class BackupScheduler {
+export class ArchiveScheduler {
   private readonly writes = new Serial();
   private readonly ports: SchedulerPorts;
   private readonly checkedFile: string;
@@ -47,12 +47,12 @@ export class BackupScheduler {
   private readonly processes: SideJob;
   private checks = 0;
   private running: {
-    readonly job: BackupJob;
+    readonly job: ArchiveJob;
     readonly startedAt: number;
     readonly repository: string;
   } | null = null;
   /** This replica's last outcome. A proposal may be dropped, so it is repeated until the record has it. */
-  private outcome: BackupRun | undefined;
+  private outcome: ArchiveRun | undefined;
   /** Why this host refuses a target, as of the last look at its files. */
   private refusal: { readonly target: string; readonly why: string | null } | null = null;
 
@@ -96,7 +96,7 @@ export class BackupScheduler {
     return this.ports.engine.vm.record.current.schedule?.schedule ?? null;
   }
 
-  private lastRun(schedule: Schedule): BackupRun | null {
+  private lastRun(schedule: Schedule): ArchiveRun | null {
     return lastRunOf(schedule, later(this.ports.engine.vm.record.current.backupRun, this.outcome));
   }
 
@@ -146,7 +146,7 @@ export class BackupScheduler {
       ...(engine.vm.verdict()?.outage === 'stopped' ? [] : ['--node', node]),
       ...(full ? ['--full'] : []),
     ];
-    const job = why === null ? startBackupJob(this.processes, words) : refusedJob(why);
+    const job = why === null ? startArchiveJob(this.processes, words) : refusedJob(why);
     this.running = { job, startedAt, repository };
     this.processes.run(async () => this.ended(schedule, { startedAt, view }, await job.ended));
     return startedAt;
@@ -154,7 +154,7 @@ export class BackupScheduler {
 
   private ended(
     schedule: Schedule,
-    { startedAt, view }: Pick<BackupRun, 'startedAt' | 'view'>,
+    { startedAt, view }: Pick<ArchiveRun, 'startedAt' | 'view'>,
     { ok, detail, findings = this.lastRun(schedule)?.findings }: JobOutcome,
   ): void {
     const { engine, recorder } = this.ports;
@@ -214,7 +214,7 @@ export class BackupScheduler {
       throw new FalconError('BACKUP_REFUSED', `${this.checks} earlier checks of a target have not ended`);
     this.checks++;
     const words = [this.ports.directory, `--repository=${target}`, '--check'];
-    const { ok, detail } = await startBackupJob(this.processes, words).ended;
+    const { ok, detail } = await startArchiveJob(this.processes, words).ended;
     this.checks--;
     if (!ok) throw new FalconError('BACKUP_REFUSED', detail.replace(/^BACKUP_REFUSED: [^:]*: /, ''));
     // That of the schedule stays accepted, since this one may never be set.

@@ -1,7 +1,7 @@
 /** The side job that guards the snapshot of any backup that reads this replica. */
 import { setTimeout as delay } from 'node:timers/promises';
 
-import { removeFilters } from '../../adapters/snapshot/backup-filter.js';
+import { removeFilters } from '../../adapters/snapshot/archive-filter.js';
 import { SnapshotFiles } from '../../adapters/snapshot/snapshot-files.js';
 import { SnapshotGuard } from '../../adapters/snapshot/snapshot-guard.js';
 import { bounds } from '../../lib/bounds.js';

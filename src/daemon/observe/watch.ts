@@ -87,7 +87,7 @@ export function report({ vm: { guard } }: ReplicaEngine, params: AdminParams<'re
   if (severity === 'mended') {
     if (scope !== 'host')
       throw new FalconError('REQUEST_INVALID', 'mended is for the scope host', { path: 'severity' });
-    return guard.mended(now);
+    return guard.repaired(now);
   }
   if (source === undefined || detail === undefined)
     throw new FalconError('REQUEST_INVALID', 'source and detail must be texts');

@@ -27,10 +27,10 @@ export function engineSettings(config: ClusterConfig, node: Pick<NodeConfig, 'vm
       againMinMs: bounds.bootAgainMinMs,
       againMaxMs: bounds.bootAgainMaxMs,
     },
-    patience: {
+    adaptiveLease: {
       ceilingMs: bounds.leaseCeilingMs,
       falseAlarmMs: bounds.falseAlarmMs,
-      calmMs: bounds.leaseCalmMs,
+      decayMs: bounds.leaseCalmMs,
     },
     readiness: {
       pingMs: bounds.qemuPingMs,

@@ -6,7 +6,7 @@
 import { join } from 'node:path';
 
 import type { Place } from '../../adapters/control/hello.js';
-import { longestWaits } from '../../consensus/patience.js';
+import { longestWaits } from '../../consensus/adaptive-lease.js';
 import { decodeSafetyState, encodeSafetyState, waitedFor } from '../../consensus/safety.js';
 import type { Durability, SafetyState } from '../../consensus/safety.js';
 import { bounds } from '../../lib/bounds.js';

@@ -26,7 +26,7 @@ export class BackupKinds {
   private canary: NodeId | undefined;
   /** It has become active, so any further resync shows that it has failed. */
   private canaryRuns = false;
-  private askAt: Milliseconds = 0;
+  private requestAt: Milliseconds = 0;
   /** Of the last primary, which may be this replica. Backups that merely run are no such choice. */
   private primaryChoseActive = false;
 
@@ -82,7 +82,7 @@ export class BackupKinds {
   }
 
   /** One at a time, so that the others keep committing output. */
-  tend(now: Milliseconds, { stream }: PlaneProgress, peers: readonly PeerFacts[]): void {
+  switchNext(now: Milliseconds, { stream }: PlaneProgress, peers: readonly PeerFacts[]): void {
     const { plane, transfer } = this.ports;
     const hangs = (node: NodeId): boolean =>
       transfer.isFailing(node) &&
@@ -91,8 +91,8 @@ export class BackupKinds {
     for (const { node, reachable } of peers)
       if (hasMember(stream.fed, node) && (!reachable || hangs(node))) plane.streamDrop(node);
     const next = this.toSwitch(peers);
-    if (next === undefined || transfer.active || now < this.askAt) return;
-    this.askAt = now + bounds.releaseRetryMs;
+    if (next === undefined || transfer.active || now < this.requestAt) return;
+    this.requestAt = now + bounds.releaseRetryMs;
     transfer.ask(next, 'mode');
   }
 

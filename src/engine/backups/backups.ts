@@ -34,7 +34,7 @@ export interface BackupsPorts extends Pick<
   EnginePorts,
   'plane' | 'log' | 'speaks' | 'cpuMismatch' | 'turnBoard'
 > {
-  readonly roster: Pick<Roster, 'inSync' | 'heirs' | 'unlogged' | 'receivesFromMajority'>;
+  readonly roster: Pick<Roster, 'inSync' | 'bootable' | 'unlogged' | 'receivesFromMajority'>;
   readonly peers: Pick<Peers, 'lively'>;
   readonly transfer: Pick<
     SessionDriver,
@@ -117,7 +117,7 @@ export class Backups {
       availability: this.availability(peer, hosts[at]!.report ?? noGuest, progress),
     }));
     const committed = roster.inSync.current;
-    // Before input is admitted no client waits, and serving alone would end the claim of the heirs. A primary that only
+    // Before input is admitted no client waits, and serving alone would end the claim of the bootable members. A primary that only
     // sends would make its backups stale: its successor commits the entry.
     const mayServeAlone = survey.own.report!.admittedBootOp !== 0 && roster.receivesFromMajority();
     const plan = planBackups({
@@ -126,10 +126,10 @@ export class Backups {
       inSync: committed?.members ?? [],
       backups,
     });
-    if (leads) this.renewHeirs(progress);
-    const lively = this.ports.peers.lively(now, core.electionTimeoutMinMs);
+    if (leads) this.renewBootableEntry(progress);
+    const recentlySeen = this.ports.peers.lively(now, core.electionTimeoutMinMs);
     const unlogged = roster.unlogged.isPossible;
-    const facts = { now, view, leads, wanted, committed, unlogged, progress, peers, lively, plan };
+    const facts = { now, view, leads, wanted, committed, unlogged, progress, peers, recentlySeen, plan };
     const lackInput = this.ports.lackInput();
     this.step({
       type: 'tick',
@@ -138,7 +138,7 @@ export class Backups {
       durable: this.durable(peers),
       sessions: transfer.sessions,
     });
-    if (leads && progress.gate === 'open') this.kinds.tend(now, progress, peers);
+    if (leads && progress.gate === 'open') this.kinds.switchNext(now, progress, peers);
   }
 
   verdict(facts: LeadingFacts, desired: DesiredState, transition: Transition | null): Verdict<NodeId> {
@@ -225,10 +225,10 @@ export class Backups {
   }
 
   /** The entry is repeated for a member whose log may have begun anew behind it, and before it holds back much of the log. */
-  private renewHeirs({ commitOp, acked, log }: PlaneProgress): void {
+  private renewBootableEntry({ commitOp, acked, log }: PlaneProgress): void {
     const before = this.following;
     this.following = maskOf([...acked.keys()].filter((node) => acked[node] !== null));
-    const { op, members } = this.ports.roster.heirs.current;
+    const { op, members } = this.ports.roster.bootable.current;
     if (op !== this.retained.op) this.retained = { op, writtenSegments: log.writtenSegments };
     const due =
       (this.following & ~before) !== 0 ||
@@ -283,7 +283,7 @@ export class Backups {
         ready && rank !== 'none' && !conditions.includes('stale') && !conditions.includes('unresponsive'),
       booting: phase === 'booting' || phase === 'halted',
       syncOp,
-      precious:
+      mustStage:
         needed &&
         (ready || phase === 'applying') &&
         (member.set === 'in' || joins) &&

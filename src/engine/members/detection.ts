@@ -1,6 +1,6 @@
-/** Joins adaptive failure detection (src/consensus/patience.ts) to the core and the data plane, and counts unplanned elections. */
-import { highestStretch, idleStretch, Patience, stretched } from '../../consensus/patience.js';
-import type { PatienceOptions, Waits } from '../../consensus/patience.js';
+/** Joins adaptive failure detection (src/consensus/adaptive-lease.ts) to the core and the data plane, and counts unplanned elections. */
+import { highestStretch, idleStretch, AdaptiveLease, stretched } from '../../consensus/adaptive-lease.js';
+import type { AdaptiveLeaseOptions, Waits } from '../../consensus/adaptive-lease.js';
 import { RoundTrip } from '../../consensus/round-trip.js';
 import type { Event, Milliseconds } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
@@ -9,7 +9,7 @@ import { readinessProtocol } from '../../wire/engine-mail.js';
 import type { HostReport } from '../../wire/engine-mail.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { Activity } from '../activity.js';
-import type { Load } from '../lull.js';
+import type { Load } from '../load-detector.js';
 import type { Peers } from './peers.js';
 import type { EnginePorts } from '../types.js';
 
@@ -32,9 +32,9 @@ export interface Rest {
 
 export class Detection {
   readonly roundTrip = new RoundTrip();
-  private readonly options: PatienceOptions;
+  private readonly options: AdaptiveLeaseOptions;
   private readonly ports: DetectionPorts;
-  private readonly patience: Patience;
+  private readonly adaptiveLease: AdaptiveLease;
   private heardAt: Milliseconds = -Infinity;
   private electedView: View = 0;
   /** When this replica learnt of each unplanned election. */
@@ -42,23 +42,23 @@ export class Detection {
   private newestElection: View = 0;
   private idle = false;
 
-  constructor(options: PatienceOptions, ports: DetectionPorts) {
+  constructor(options: AdaptiveLeaseOptions, ports: DetectionPorts) {
     this.options = options;
     this.ports = ports;
-    this.patience = new Patience(options);
+    this.adaptiveLease = new AdaptiveLease(options);
   }
 
   get waits(): Waits {
-    return stretched(this.ports.configured(), this.patience.stretch);
+    return stretched(this.ports.configured(), this.adaptiveLease.stretch);
   }
 
   /** Without the stretch of an idle VM. */
   get adaptedLeaseMs(): Milliseconds {
-    return this.patience.adapted * this.ports.configured().leaseMs;
+    return this.adaptiveLease.adapted * this.ports.configured().leaseMs;
   }
 
   get report(): Pick<HostReport, 'wantsStretch' | 'electedView'> {
-    return { wantsStretch: this.patience.wanted(this.ports.clock.now()), electedView: this.electedView };
+    return { wantsStretch: this.adaptiveLease.wanted(this.ports.clock.now()), electedView: this.electedView };
   }
 
   /** Unplanned ones, within `electionsWindowMs`. */
@@ -71,17 +71,18 @@ export class Detection {
   heard(at: Milliseconds | null, stretch: number): void {
     if (at === null || at <= this.heardAt) return;
     this.heardAt = at;
-    const before = this.patience.stretch;
+    const before = this.adaptiveLease.stretch;
     // Unless a member has asked for it, this stretch is that of a light load, which a successor does not inherit.
     const isLight =
-      stretch === this.stretchFor('light') && stretch > Math.max(this.askedStretch, this.patience.wanted(at));
-    this.patience.follow(stretch, isLight ? stretch : this.stretchFor('idle'));
+      stretch === this.stretchFor('light') &&
+      stretch > Math.max(this.requestedStretch, this.adaptiveLease.wanted(at));
+    this.adaptiveLease.follow(stretch, isLight ? stretch : this.stretchFor('idle'));
     if (stretch !== before) this.apply();
   }
 
   /** `planned`: a leadership transfer was under way. */
   observe(activity: Activity, view: View, planned: boolean): void {
-    if (activity.type === 'stepped-down' && !planned) this.patience.deposed(this.ports.clock.now());
+    if (activity.type === 'stepped-down' && !planned) this.adaptiveLease.deposed(this.ports.clock.now());
     if (activity.type !== 'elected' || !['timeout', 'regained'].includes(activity.cause.type)) return;
     this.electedView = view;
     this.count(view);
@@ -97,10 +98,10 @@ export class Detection {
     if (idle !== this.idle) this.ports.plane.setIdle((this.idle = idle));
     this.measure(now, role === 'leading' ? leaseEndsAt : null);
     if (role !== 'leading') return;
-    const { stretch, adapted } = this.patience;
-    const wanted = Math.max(this.roundTrip.stretchFor(this.ports.grantedLeaseMs()), this.askedStretch);
+    const { stretch, adapted } = this.adaptiveLease;
+    const wanted = Math.max(this.roundTrip.stretchFor(this.ports.grantedLeaseMs()), this.requestedStretch);
     const { leaseMs } = this.ports.configured();
-    this.patience.lead({
+    this.adaptiveLease.lead({
       now,
       leaseMs,
       leaseEndsAt,
@@ -108,15 +109,15 @@ export class Detection {
       idle: this.stretchFor(starved ? 'idle' : load),
       slept,
     });
-    if (this.patience.stretch !== stretch) this.apply();
-    if (this.patience.adapted !== adapted)
+    if (this.adaptiveLease.stretch !== stretch) this.apply();
+    if (this.adaptiveLease.adapted !== adapted)
       this.ports.log('info', 'failure detection adapts', { leaseMs: this.adaptedLeaseMs });
   }
 
   /** Also when the configured times have changed. */
   apply(): void {
     const highest = highestStretch(this.ports.configured().leaseMs, this.options.ceilingMs);
-    this.ports.plane.setStretch(Math.min(this.patience.stretch, highest));
+    this.ports.plane.setStretch(Math.min(this.adaptiveLease.stretch, highest));
     this.ports.step({ type: 'timing', now: this.ports.clock.now(), timing: this.waits });
   }
 
@@ -126,15 +127,16 @@ export class Detection {
     const known =
       leaseEndsAt !== null &&
       [...this.ports.peers.connected].every((peer) => this.ports.speaks(peer) >= readinessProtocol);
-    const sentAt = known ? leaseEndsAt - this.patience.stretch * leaseMs : null;
+    const sentAt = known ? leaseEndsAt - this.adaptiveLease.stretch * leaseMs : null;
     this.roundTrip.observe({ now, sentAt, intervalMs: leaseMs });
   }
 
   /** By the other members. */
-  private get askedStretch(): number {
-    let asked = 1;
-    for (const { wantsStretch } of this.ports.peers.reports.values()) asked = Math.max(asked, wantsStretch);
-    return asked;
+  private get requestedStretch(): number {
+    let requested = 1;
+    for (const { wantsStretch } of this.ports.peers.reports.values())
+      requested = Math.max(requested, wantsStretch);
+    return requested;
   }
 
   private stretchFor(load: Load): number {

@@ -1,7 +1,7 @@
 /**
  * The last sync of the disks. What a guest writes while it shuts down reaches no client, so no checkpoint has to carry it.
  * After a halt the primary therefore sends each backup what its disks lack, one after the other, and then names those
- * that have it in an in-sync entry: any of them can boot the VM (src/guest/heirs.ts).
+ * that have it in an in-sync entry: any of them can boot the VM (src/guest/bootable-set.ts).
  *
  * Each backup gets one session (src/transfer/last-sync.ts). Together they have a time limit, since a reboot waits for it.
  */
@@ -36,7 +36,7 @@ interface Run {
 export interface LastSyncPorts extends Pick<EnginePorts, 'plane' | 'log' | 'speaks'> {
   readonly disks: Pick<DiskRecord, 'servesIn'>;
   readonly keeper: Pick<GuestKeeper, 'state'>;
-  readonly roster: Pick<Roster, 'heirs' | 'isHeard'>;
+  readonly roster: Pick<Roster, 'bootable' | 'isHeard'>;
   readonly transfer: Pick<SessionDriver, 'active' | 'find' | 'ask' | 'abort' | 'answer'>;
   now(): Milliseconds;
   primary(): NodeId | null;
@@ -76,7 +76,7 @@ export class LastSync {
     if (leading?.view !== run.view || keeper.state.phase !== 'absent') return this.finish();
     const { now } = leading;
     if (run.proposedAt !== null) {
-      const committed = roster.heirs.current.op > run.haltOp;
+      const committed = roster.bootable.current.op > run.haltOp;
       if (committed || now - run.proposedAt >= this.options.transfer.core.failingMs) this.finish();
       return;
     }
@@ -109,10 +109,10 @@ export class LastSync {
     if (session !== null) transfer.answer(session.id, { type: 'poll', viable: isViable(session.peer) });
   }
 
-  /** The heirs first: they lack the least. */
+  /** The bootable members first: they lack the least. */
   private candidates({ survey, progress }: LeadingFacts): RankedMember[] {
-    const isHeir = ({ node }: RankedMember): number =>
-      Number(this.ports.roster.heirs.current.members.includes(node));
+    const isBootable = ({ node }: RankedMember): number =>
+      Number(this.ports.roster.bootable.current.members.includes(node));
     return survey.others
       .filter(({ node, witness, report }) => {
         if (witness || report === null || progress.acked[node] === null) return false;
@@ -121,17 +121,17 @@ export class LastSync {
           usable && this.ports.speaks(node) >= readinessProtocol && impairmentOf(report) < impairments.blocked
         );
       })
-      .sort((a, b) => isHeir(b) - isHeir(a));
+      .sort((a, b) => isBootable(b) - isBootable(a));
   }
 
   private propose(run: Run, now: Milliseconds): void {
     this.ports.transfer.abort('last-sync', 'source', 'it takes too long');
-    const { members: heirs } = this.ports.roster.heirs.current;
-    // Even if nobody was synced, the entry tells the heirs that the VM is off.
-    if (run.synced.length === 0 && heirs.length === 0) return this.finish();
+    const { members: earlier } = this.ports.roster.bootable.current;
+    // Even if nobody was synced, the entry tells the bootable members that the VM is off.
+    if (run.synced.length === 0 && earlier.length === 0) return this.finish();
     const { self, members: voters } = this.options.core;
-    // Heirs that lack the last writes still have all that was acknowledged. They stay if there are too few without them.
-    const others = run.synced.length >= Math.max(1, backupsWanted(voters.length)) ? [] : heirs;
+    // Bootable members that lack the last writes still have all that was acknowledged. They stay if there are too few without them.
+    const others = run.synced.length >= Math.max(1, backupsWanted(voters.length)) ? [] : earlier;
     const members = [self, ...run.synced, ...others];
     run.proposedAt = now;
     this.ports.log('info', 'the last sync of the disks is done', { members: [self, ...run.synced] });

@@ -97,7 +97,7 @@ export class ResyncTargetSteps {
     this.ports.keeper.send({ type: 'condition', condition: 'disk-stalled', until: this.stalledUntil });
     // There may be room for the disks, but not to stage them. Without a guest here, the next session writes them in place.
     // On a full volume that would fail too, and only cost consistent disks.
-    if (!this.kept && this.hadRoom) this.ports.disks?.spoil();
+    if (!this.kept && this.hadRoom) this.ports.disks?.invalidate();
   }
 
   guestFor(source: NodeId): ReturnType<TargetSetting['guest']> {

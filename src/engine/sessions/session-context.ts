@@ -35,7 +35,7 @@ export interface SessionPorts extends Pick<EnginePorts, 'plane' | 'guest' | 'spe
   >;
   readonly disks: Pick<
     DiskRecord,
-    'note' | 'content' | 'files' | 'beginFill' | 'toFill' | 'spoil' | 'beginApply' | 'endApply' | 'level'
+    'note' | 'content' | 'files' | 'beginFill' | 'toFill' | 'invalidate' | 'beginApply' | 'endApply' | 'level'
   > | null;
   /** The connection to a peer is dropped, and made anew: what was posted to it is read no more. */
   cutOff(peer: NodeId, why: string): void;

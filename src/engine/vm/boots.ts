@@ -1,7 +1,7 @@
 /** Carries out the succession (src/guest/succession.ts) on a primary: it proposes cold boots, admits input, and takes an operator's word. */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { bootModes, BootRests, decideBoot } from '../../guest/boot-policy.js';
-import { keepsHeirsAt } from '../../guest/heirs.js';
+import { keepsBootableAt } from '../../guest/bootable-set.js';
 import { countOnWord, encodeInSync } from '../../guest/in-sync.js';
 import type { Succession } from '../../guest/succession.js';
 import { entryKinds } from '../../ports/data-plane.js';
@@ -130,7 +130,7 @@ export class Boots {
     this.ports.log('info', 'guests are booted', { reason });
     const [mode, word] = [bootModes[this.options.boot.mode], reason === operatorsWord ? onWord : 0];
     const payload = Uint8Array.of(mode, word, 0, 0, 0, 0, 0, 0);
-    payload[keepsHeirsAt] = Number(this.options.holdsAllOutput && word !== onWord);
+    payload[keepsBootableAt] = Number(this.options.holdsAllOutput && word !== onWord);
     this.ports.plane.propose(entryKinds.vmBoot, payload);
   }
 

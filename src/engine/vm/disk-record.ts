@@ -26,7 +26,7 @@ export interface DiskRecordOptions {
 export interface DiskRecordPorts extends StoreJobPorts {
   readonly peers: Pick<Peers, 'reports' | 'report'>;
   /** Something that others have to hear of has been noted. */
-  tell(): void;
+  sendReport(): void;
 }
 
 export class DiskRecord {
@@ -44,7 +44,7 @@ export class DiskRecord {
   /** The disks have been in sync since this process started. */
   private synced = false;
   private applying = false;
-  private beaten = { at: -Infinity, op: 0 };
+  private lastPulse = { at: -Infinity, op: 0 };
 
   constructor(options: DiskRecordOptions, notes: DiskNotes, ports: DiskRecordPorts) {
     this.options = options;
@@ -69,7 +69,7 @@ export class DiskRecord {
   }
 
   /** A member has said what it has noted. */
-  hears(report: GuestReport): void {
+  onReport(report: GuestReport): void {
     const { self, recoveredOp } = this.options;
     const before = this.latest;
     const note = learnNote(before, report, self, recoveredOp, this.synced);
@@ -118,7 +118,7 @@ export class DiskRecord {
     // At once, or other disks could boot meanwhile. No guest serves before a later note is stored.
     this.current = { ...note, ...choice };
     this.write(choice);
-    this.ports.tell();
+    this.ports.sendReport();
     return null;
   }
 
@@ -133,7 +133,7 @@ export class DiskRecord {
   }
 
   /** The disks may hold anything. */
-  spoil(): void {
+  invalidate(): void {
     this.applying = false;
     if (this.latest.content !== 'partial') this.write({ content: 'partial' });
   }
@@ -147,7 +147,7 @@ export class DiskRecord {
   /** Without effect unless an atomic apply is under way. One that was aborted may have left anything. */
   endApply(complete: boolean): void {
     if (complete) this.applying = false;
-    else if (this.applying) this.spoil();
+    else if (this.applying) this.invalidate();
   }
 
   /**
@@ -184,8 +184,9 @@ export class DiskRecord {
   /** Progress is recorded as often as it is reported; the mere fact that the replica runs, less often. */
   beat(now: Milliseconds, reportIntervalMs: Milliseconds, written: LastWritten): void {
     const { servedOp } = this.note;
-    if (now - this.beaten.at < (servedOp === this.beaten.op ? bounds.diskPulseMs : reportIntervalMs)) return;
-    this.beaten = { at: now, op: servedOp };
+    if (now - this.lastPulse.at < (servedOp === this.lastPulse.op ? bounds.diskPulseMs : reportIntervalMs))
+      return;
+    this.lastPulse = { at: now, op: servedOp };
     this.notes.beat(this.note, written);
   }
 
@@ -227,7 +228,7 @@ export class DiskRecord {
   /** After a failure nothing is written to the disks, so they remain what they were. */
   private async markPartial(): Promise<boolean> {
     const { content } = this.latest;
-    this.spoil();
+    this.invalidate();
     if (await this.flush()) return true;
     this.write({ content });
     return false;
@@ -250,7 +251,7 @@ export class DiskRecord {
 
   private write(change: Partial<DiskNote>): void {
     this.latest = { ...this.latest, ...change };
-    this.current = withDoubtsOf(this.current, this.latest);
+    this.current = withDefectsOf(this.current, this.latest);
     this.changes.made++;
     this.store();
   }
@@ -263,16 +264,16 @@ export class DiskRecord {
       () => this.notes.write(latest),
       () => {
         changes.stored = made;
-        this.current = withDoubtsOf(withNewerTerm(latest, this.current), this.latest);
+        this.current = withDefectsOf(withNewerTerm(latest, this.current), this.latest);
         this.store();
-        this.ports.tell();
+        this.ports.sendReport();
       },
     );
   }
 }
 
 /** What speaks against the disks counts before it is stored. */
-function withDoubtsOf(note: DiskNote, { content, behind }: DiskNote): DiskNote {
+function withDefectsOf(note: DiskNote, { content, behind }: DiskNote): DiskNote {
   return { ...note, ...(content !== 'whole' && { content }), ...(behind === true && { behind }) };
 }
 

@@ -62,7 +62,7 @@ export class Guard {
   private readonly core: HealthCore;
   /** The outcome of the last one. */
   private handover = Promise.resolve(false);
-  private doubtful = false;
+  private defersElection = false;
   /** The guest knows whether it may give up for a memory error. */
   private expendable: { readonly guest: string; readonly is: boolean } | null = null;
   private announced: Fault | null = null;
@@ -73,7 +73,7 @@ export class Guard {
   private readonly pauseMs: Milliseconds;
   private silent = false;
   /** Somebody has asked the service, and has no answer. */
-  private owes = false;
+  private responsePending = false;
 
   constructor({ guard, readiness, core, reportIntervalMs }: EngineOptions, ports: GuardPorts) {
     const { pingMs, hangMs, restartMs } = readiness;
@@ -93,9 +93,10 @@ export class Guard {
 
   surveyed(now: Milliseconds, cluster: Cluster): void {
     this.step(now, { type: 'surveyed', cluster });
-    const doubtful = standsLater.some((one) => this.ports.keeper.has(one));
-    if (doubtful !== this.doubtful) this.ports.step({ type: 'doubt', now, doubtful });
-    this.doubtful = doubtful;
+    const defersElection = standsLater.some((one) => this.ports.keeper.has(one));
+    if (defersElection !== this.defersElection)
+      this.ports.step({ type: 'doubt', now, doubtful: defersElection });
+    this.defersElection = defersElection;
   }
 
   observe(now: Milliseconds, observation: Observation): void {
@@ -117,13 +118,13 @@ export class Guard {
     const because = { source: 'probe', scope: 'service', severity, detail } as const;
     // Others need as long to notice the same.
     if (answered || this.silent) return this.observe(now, because);
-    if (this.owes) return;
+    if (this.responsePending) return;
     const reason = 'the guest has no open request: the probe does not reach it';
     this.carryOut({ type: 'decided', decision: 'note', because, reason, afterMs: 0 }, now);
   }
 
   /** QEMU has frozen the guest by itself: the memory under it has failed. */
-  gaveUp(detail: string): void {
+  onMemoryFailure(detail: string): void {
     const because = { source: 'QEMU', scope: 'host', severity: 'fatal', detail } as const;
     const reason = 'another member has the same guest';
     this.ports.decided({ type: 'decided', decision: 'freeze', because, reason, afterMs: 0 });
@@ -135,7 +136,7 @@ export class Guard {
   }
 
   /** An operator has seen to the host. */
-  mended(now: Milliseconds): void {
+  repaired(now: Milliseconds): void {
     this.ports.survey();
     this.step(now, { type: 'mended' });
   }
@@ -160,12 +161,12 @@ export class Guard {
     this.watchReplies(now, progress, whole);
     // Each copy may run in a QEMU of its own.
     const { bootOp, syncOp } = keeper.summary;
-    if (whole) this.tellExpendable(`${bootOp}/${syncOp}`, successors(survey).length > 0);
-    if (this.announced !== null && now >= this.nextAt) this.tell(now);
+    if (whole) this.setExpendable(`${bootOp}/${syncOp}`, successors(survey).length > 0);
+    if (this.announced !== null && now >= this.nextAt) this.broadcast(now);
   }
 
   /** A memory error of the host can be the guest's own affair, if nobody else has it. */
-  private tellExpendable(guest: string, is: boolean): void {
+  private setExpendable(guest: string, is: boolean): void {
     if (this.expendable?.guest === guest && this.expendable.is === is) return;
     this.expendable = { guest, is };
     this.ports.keeper.mayGiveUp(is);
@@ -192,14 +193,14 @@ export class Guard {
   private watchReplies(now: Milliseconds, progress: PlaneProgress, whole: boolean): void {
     const { askedSince, refusesSince, heldSince } = progress;
     const since = Math.min(askedSince ?? Infinity, refusesSince ?? Infinity);
-    this.owes = since !== Infinity;
-    const owedMs = this.silent ? now - since : this.ports.readiness.cpu.unstarvedMs('qemu', now - since);
+    this.responsePending = since !== Infinity;
+    const pendingMs = this.silent ? now - since : this.ports.readiness.cpu.unstarvedMs('qemu', now - since);
     // A passive guest is paused. What it owes is its primary's debt, as of the last checkpoint.
-    const silent = whole && !this.ports.keeper.has('passive') && owedMs >= this.options.silentMs;
+    const silent = whole && !this.ports.keeper.has('passive') && pendingMs >= this.options.silentMs;
     // What it has said may wait for a copy, which then cannot wait for it. After that, what the guard decides counts. A service may owe no answer.
-    const patienceMs = Math.min(this.options.silentMs, bounds.guestMuteMaxMs);
-    const mute = now - since >= this.options.muteMs && now - since < patienceMs;
-    this.ports.keeper.set('quiet', (mute || this.core.mustNotSpread(now)) && heldSince === null);
+    const timeoutMs = Math.min(this.options.silentMs, bounds.guestMuteMaxMs);
+    const quiet = now - since >= this.options.muteMs && now - since < timeoutMs;
+    this.ports.keeper.set('quiet', (quiet || this.core.mustNotSpread(now)) && heldSince === null);
     this.ports.keeper.set(
       'owes-response',
       now - since >= Math.min(this.options.graceMs, this.options.silentMs),
@@ -231,7 +232,7 @@ export class Guard {
         return this.apply(effect, now);
       case 'announce':
         this.announced = effect.fault;
-        return this.tell(now);
+        return this.broadcast(now);
       case 'may-lead':
         if (effect.node === this.self) return ports.step({ type: 'guest', now, whole: effect.may === true });
         return ports.step({ type: 'peer-guest', now, node: effect.node, whole: effect.may });
@@ -261,7 +262,7 @@ export class Guard {
     if (cause === 'QEMU_HUNG') void guest?.stop();
   }
 
-  private tell(now: Milliseconds): void {
+  private broadcast(now: Milliseconds): void {
     this.nextAt = now + bounds.guardTellMs;
     const message = Uint8Array.of(mailTags.guard, announcedFaults.indexOf(this.announced));
     for (const peer of this.ports.peers.connected) this.ports.plane.sendMail(peer, message);

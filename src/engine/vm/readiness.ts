@@ -170,7 +170,7 @@ export class Readiness {
       leads,
     });
 
-    const next = { members: maskOf(peers.map(({ node }) => node)), asks: this.lan.inDoubt };
+    const next = { members: maskOf(peers.map(({ node }) => node)), asks: this.lan.suspected };
     if (next.members !== this.probed.members || next.asks !== this.probed.asks)
       plane.probeLan(next.members, next.asks);
     this.probed = next;

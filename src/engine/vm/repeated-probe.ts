@@ -7,30 +7,30 @@ export class RepeatedProbe<Result> {
   /** As far as `tick` has counted it. */
   silentMs: Milliseconds = 0;
   private readonly intervalMs: Milliseconds;
-  private readonly ask: () => Promise<Result> | undefined;
+  private readonly probe: () => Promise<Result> | undefined;
   /** null: no answer is outstanding. */
-  private askedAt: Milliseconds | null = null;
+  private sentAt: Milliseconds | null = null;
   private nextAt: Milliseconds = 0;
 
-  /** `ask` never rejects; undefined: there is nothing to ask. */
-  constructor(intervalMs: Milliseconds, ask: () => Promise<Result> | undefined) {
+  /** `probe` never rejects; undefined: there is nothing to ask. */
+  constructor(intervalMs: Milliseconds, probe: () => Promise<Result> | undefined) {
     this.intervalMs = intervalMs;
-    this.ask = ask;
+    this.probe = probe;
   }
 
   outstandingMs(now: Milliseconds): Milliseconds {
-    return now - (this.askedAt ?? now);
+    return now - (this.sentAt ?? now);
   }
 
   tick(now: Milliseconds, elapsedMs: Milliseconds): void {
-    if (this.askedAt !== null) this.silentMs += elapsedMs;
-    if (this.askedAt !== null || now < this.nextAt) return;
+    if (this.sentAt !== null) this.silentMs += elapsedMs;
+    if (this.sentAt !== null || now < this.nextAt) return;
     this.nextAt = now + this.intervalMs;
-    const answer = this.ask();
-    if (answer !== undefined) this.askedAt = now;
+    const answer = this.probe();
+    if (answer !== undefined) this.sentAt = now;
     void answer?.then((result) => {
       this.result = result;
-      this.askedAt = null;
+      this.sentAt = null;
       this.silentMs = 0;
     });
   }

@@ -31,10 +31,10 @@ export class Reporter {
   }
 
   isDue(now: Milliseconds): boolean {
-    return now >= this.reported.at + this.intervalMs || this.hasNews;
+    return now >= this.reported.at + this.intervalMs || this.hasChanges;
   }
 
-  get hasNews(): boolean {
+  get hasChanges(): boolean {
     return this.digest !== this.reported.digest;
   }
 
@@ -51,7 +51,7 @@ export class Reporter {
   }
 
   /** Only a later entry can give a guest to this replica's next process, and this one votes no more. */
-  farewell(): void {
+  reportStop(): void {
     const { commitOp, framesHeard } = this.ports.plane.progress();
     this.send({ ...this.ports.roster.report(commitOp, framesHeard), recovering: true });
   }

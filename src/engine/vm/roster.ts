@@ -3,8 +3,8 @@ import type { CoreStatus } from '../../consensus/core.js';
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { diskOrigin } from '../../guest/disk-origin.js';
 import type { DiskOrigin } from '../../guest/disk-origin.js';
-import { Heirs } from '../../guest/heirs.js';
-import type { LoggedEntry } from '../../guest/heirs.js';
+import { BootableSets } from '../../guest/bootable-set.js';
+import type { LoggedEntry } from '../../guest/bootable-set.js';
 import { Holders } from '../../guest/holders.js';
 import { hasMember, InSyncSet, maskOf } from '../../guest/in-sync.js';
 import { majorityOf } from '../../guest/protection.js';
@@ -25,7 +25,7 @@ import type { EngineOptions, EnginePorts } from '../types.js';
 export interface RosterPorts extends Pick<EnginePorts, 'plane'> {
   readonly keeper: Pick<GuestKeeper, 'state' | 'history' | 'summary'>;
   readonly peers: Pick<Peers, 'connected' | 'reports' | 'isHeard' | 'report'>;
-  readonly disks: Pick<DiskRecord, 'note' | 'content' | 'hears'> | null;
+  readonly disks: Pick<DiskRecord, 'note' | 'content' | 'onReport'> | null;
   now(): Milliseconds;
   host(): Omit<HostReport, 'reaches'>;
   consensus(): Pick<CoreStatus, 'view' | 'recovering' | 'apart'>;
@@ -44,7 +44,7 @@ export interface Survey {
 export class Roster {
   readonly holders: Holders;
   readonly inSync: InSyncSet;
-  readonly heirs: Heirs;
+  readonly bootable: BootableSets;
   readonly unlogged = new UnloggedInput();
   /** When each member last had a report that counts, and since when this process has been part of a majority without a pause. */
   private readonly countedAt = new Map<NodeId, Milliseconds>();
@@ -60,9 +60,9 @@ export class Roster {
     this.holders = new Holders(others, options.tail.last.op);
     if (options.reshaped === true) this.holders.halted(options.tail.last.op);
     this.inSync = new InSyncSet(options.release !== 'immediate', options.tail.last.op);
-    this.heirs = new Heirs(options.setEntries ?? []);
+    this.bootable = new BootableSets(options.setEntries ?? []);
     this.watch = { since: ports.now(), at: ports.now() };
-    this.keepHeirs();
+    this.retainBootableEntry();
   }
 
   /** The log goes on behind `agreeOp`, or begins anew behind it. */
@@ -70,22 +70,22 @@ export class Roster {
     if (anew) this.inSync.passedOver(agreeOp);
     if (agreeOp < this.ports.plane.progress().lastOp) this.unlogged.logCut();
     this.holders.follows(agreeOp, anew);
-    this.heirs.follows(agreeOp, anew);
-    this.keepHeirs();
+    this.bootable.follows(agreeOp, anew);
+    this.retainBootableEntry();
   }
 
   /** An entry has come through the log. `proposer`: who led its view; null: not known. */
   told(entry: LoggedEntry, proposer: NodeId | null): void {
-    const before = this.heirs.neededOp;
+    const before = this.bootable.neededOp;
     this.holders.told(entry, proposer);
-    this.heirs.told(entry);
-    if (this.heirs.neededOp !== before) this.keepHeirs();
+    this.bootable.onEntry(entry);
+    if (this.bootable.neededOp !== before) this.retainBootableEntry();
   }
 
   hears(member: NodeId, report: GuestReport): void {
     this.holders.said(member, report);
     this.inSync.hears(report);
-    this.ports.disks?.hears(report);
+    this.ports.disks?.onReport(report);
   }
 
   /** Its link works in both directions. */
@@ -168,7 +168,7 @@ export class Roster {
     const origin =
       disks === null
         ? null
-        : diskOrigin(self, consensus.view, members, this.heirs.current, this.options.firstHost);
+        : diskOrigin(self, consensus.view, members, this.bootable.current, this.options.firstHost);
     const expendable = this.options.boot.expendable === true;
     return {
       members,
@@ -184,8 +184,8 @@ export class Roster {
     return members.filter((node) => node === self || counts(node)).length >= majorityOf(members.length);
   }
 
-  private keepHeirs(): void {
-    if (this.ports.disks !== null) this.ports.plane.keepLogFrom(this.heirs.neededOp);
+  private retainBootableEntry(): void {
+    if (this.ports.disks !== null) this.ports.plane.keepLogFrom(this.bootable.neededOp);
   }
 }
 

@@ -48,10 +48,10 @@ export async function openClientSocket(cluster: string): Promise<Socket> {
   const child = spawn('ip', ['netns', 'exec', netns, process.execPath, program], {
     stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
   });
-  const said = keepTail(child.stderr!);
+  const stderr = keepTail(child.stderr!);
   return new Promise((resolve, reject) => {
     child.once('message', (_message, socket) => resolve(socket as Socket));
     child.once('error', (error) => reject(new FalconError('TAP_OPEN', messageOf(error), { cause: error })));
-    child.once('close', () => reject(new FalconError('TAP_OPEN', `no socket in ${netns}: ${said()}`)));
+    child.once('close', () => reject(new FalconError('TAP_OPEN', `no socket in ${netns}: ${stderr()}`)));
   });
 }

@@ -14,14 +14,14 @@ import { withoutCpuFeatures } from '../../lib/domain.js';
 import { FalconError } from '../../lib/errors.js';
 import { writeForced } from '../../lib/forced-file.js';
 import { Interrupt } from '../../lib/interrupt.js';
-import { Catalog } from '../backup/catalog.js';
-import { OpenedBackup } from '../backup/opened-backup.js';
-import { manifestOf } from '../backup/points.js';
-import type { PointChoice } from '../backup/points.js';
-import { whileUnpruned } from '../backup/repository-directory.js';
-import { verifiedSource } from '../backup/restore-source.js';
-import type { Reader, RestoreSource } from '../backup/restore-source.js';
-import { salvagedSource } from '../backup/salvage.js';
+import { Catalog } from '../archive/catalog.js';
+import { OpenedArchive } from '../archive/opened-archive.js';
+import { manifestOf } from '../archive/points.js';
+import type { PointChoice } from '../archive/points.js';
+import { whileUnpruned } from '../archive/repository-directory.js';
+import { verifiedSource } from '../archive/restore-source.js';
+import type { Reader, RestoreSource } from '../archive/restore-source.js';
+import { salvagedSource } from '../archive/salvage.js';
 import { addBootFile, withOwnBootFiles } from './boot-files.js';
 import { describeCluster, makeCluster, refuseUsed } from './create.js';
 import type { ClusterSpec } from './create.js';
@@ -52,7 +52,7 @@ export interface RestoreParams {
 const salvageReport = 'salvage.json';
 
 /** Reads all of a backup. In a repository it records the damage that it finds. Errors: BACKUP_INVALID, INTERRUPTED. */
-export function verifyBackup(given: string, output: Output, at?: PointChoice): Promise<BackupManifest> {
+export function verifyArchive(given: string, output: Output, at?: PointChoice): Promise<BackupManifest> {
   return withBackup(given, at, output, async (reader) => (await verifiedSource(reader)).manifest);
 }
 
@@ -74,7 +74,7 @@ async function withBackup<T>(
   const interrupt = new Interrupt();
   const read = async (): Promise<T> => {
     const file = isRepository ? new Catalog(path).choose(at).file : path;
-    const opened = new OpenedBackup(dirname(file));
+    const opened = new OpenedArchive(dirname(file));
     try {
       return await work({ file, opened, interrupt, output });
     } finally {

@@ -60,7 +60,7 @@ export async function resizeDisk(
     );
   for (const { node } of nodes) {
     // QEMU cannot resize a disk under a backup's snapshot.
-    if (!(await place.host(node).clearBackup()))
+    if (!(await place.host(node).clearArchive()))
       throw new FalconError('DISK_FAILED', `a backup is reading the disks of ${node}; try again after it`);
     await ask(node, 'room');
   }

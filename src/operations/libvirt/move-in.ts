@@ -105,7 +105,9 @@ async function connected(path: string): Promise<Socket> {
 function withQemusReason(error: unknown, { directory }: NodePaths): unknown {
   const { code, detail } = asFalconError(error);
   const log = join(directory, 'qemu.log');
-  const said =
+  const stderr =
     code === 'MIGRATION_FAILED' && existsSync(log) ? readFileSync(log, 'utf8').trim().slice(-1000) : '';
-  return said === '' ? error : new FalconError(code, `${detail}; Falcon's QEMU: ${said}`, { cause: error });
+  return stderr === ''
+    ? error
+    : new FalconError(code, `${detail}; Falcon's QEMU: ${stderr}`, { cause: error });
 }

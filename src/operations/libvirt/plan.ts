@@ -28,7 +28,7 @@ import { findAddress, inspectHosts, inspectLan, inspectNics } from './inspect-ho
 import { compareDefinitions, inspectStorage } from './inspect-storage.js';
 import type { PlannedDisk } from './inspect-storage.js';
 
-export interface Wishes {
+export interface ProtectChoices {
   readonly cluster: ClusterSpec;
   /** null: libvirt is asked. */
   readonly address: HostAddress | null;
@@ -56,7 +56,7 @@ export interface ProtectPlan {
 export async function planProtection(
   domain: Domain,
   info: DomainInfo,
-  wishes: Wishes,
+  choices: ProtectChoices,
   findings: Findings,
   output: Output,
 ): Promise<ProtectPlan | null> {
@@ -66,13 +66,13 @@ export async function planProtection(
   const [live, next] = [new DomainXml(await domain.xml('live')), new DomainXml(await domain.xml('next'))];
   const xml = reboots ? next : live;
   compareDefinitions(xml, reboots ? live : next, findings);
-  const binary = binaryOf(wishes.vm, true);
+  const binary = binaryOf(choices.vm, true);
   fitDomain(xml, machineTypesOf(binary), findings);
   const storage = await inspectStorage(domain, xml, findings);
   inspectNics(xml, obstacles);
-  const hosts = await inspectHosts(xml, wishes.cluster, obstacles, output);
+  const hosts = await inspectHosts(xml, choices.cluster, obstacles, output);
   noteHostSettings(xml, hosts.spec.bridges, findings.differences);
-  const address = wishes.address ?? (await findAddress(domain, xml, obstacles));
+  const address = choices.address ?? (await findAddress(domain, xml, obstacles));
   if (isActive && obstacles.length === 0) await inspectLan(hosts, address.address, obstacles);
   if (storage.disks.length === 0) {
     obstacles.push({ what: 'the VM would have no disk', remedy: 'give the domain a <disk> in a file' });
@@ -82,7 +82,7 @@ export async function planProtection(
   const cdroms = read.cdroms.map((drive) => ({ ...drive, path: storage.media.get(drive.name) ?? null }));
   const source = { ...read, cdroms };
   inspectKernel(source, findings);
-  const guest = await inspectGuest({ domain, xml, source, hosts, isActive, qemu: wishes.vm.qemu, findings });
+  const guest = await inspectGuest({ domain, xml, source, hosts, isActive, qemu: choices.vm.qemu, findings });
   const { line, accelerator, cpuModel } = guest;
   const definition = reboots ? xml.toString() : await domain.xml('migratable');
   const plan = {
@@ -95,7 +95,7 @@ export async function planProtection(
       ...guest.machine,
     },
     vm: {
-      ...wishes.vm,
+      ...choices.vm,
       ...address,
       accelerator,
       cpuModel,
@@ -105,7 +105,7 @@ export async function planProtection(
     flash: inspectFlash(domain.libvirt, line, source, findings),
     tpmFile: reboots && source.tpm !== null ? inspectTpm(domain.libvirt, info.uuid, findings) : null,
   };
-  return obstacles.length > 0 ? plan : rehearse(plan, binary, findings);
+  return obstacles.length > 0 ? plan : tryOut(plan, binary, findings);
 }
 
 /** Returns whether it has a QEMU. */
@@ -141,7 +141,7 @@ function inspectKernel({ directKernel }: SourceVm, { obstacles }: Findings): voi
 }
 
 /** Tries the configuration, the CPU and the machine, any of which would otherwise fail after the shutdown or the copy. */
-async function rehearse(
+async function tryOut(
   plan: ProtectPlan,
   binary: string,
   { obstacles, differences }: Findings,

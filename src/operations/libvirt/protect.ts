@@ -37,10 +37,10 @@ import { Findings } from './findings.js';
 import { lockDomain, readHandover, refuseObstacles, removeHandover, writeHandover } from './handover.js';
 import { moveIn, takeBack } from './move-in.js';
 import { describePlan, planProtection } from './plan.js';
-import type { ProtectPlan, Wishes } from './plan.js';
+import type { ProtectPlan, ProtectChoices } from './plan.js';
 import { readFiles } from './read-files.js';
 
-export interface ProtectParams extends Omit<Wishes, 'cluster'> {
+export interface ProtectParams extends Omit<ProtectChoices, 'cluster'> {
   readonly domain: string;
   readonly uri: string;
   readonly check: boolean;

@@ -28,7 +28,7 @@ import type { Release } from './handover.js';
 import { changedPart, reviewDigest, wasAdoptedHere } from './provenance.js';
 import { machineDifferences, tryDomain } from './trial.js';
 
-export interface ReleaseWishes {
+export interface ReleaseChoices {
   readonly reboot: boolean;
   readonly bridges: readonly string[];
   /** null: where the domain had its first disk on this host, else libvirt's default. */
@@ -53,11 +53,11 @@ export async function planRelease(
   cluster: OpenCluster,
   node: NodeConfig,
   primary: ReplicaStatus,
-  wishes: ReleaseWishes,
+  choices: ReleaseChoices,
 ): Promise<ReleasePlan> {
   const place = replicaPlace(cluster, node);
   const vm = qemuVmOf(place.config);
-  const obstacles = await obstaclesInCluster(cluster, node, primary, wishes);
+  const obstacles = await obstaclesInCluster(cluster, node, primary, choices);
   const uuid = vm.hardware?.uuid ?? randomUUID();
   const domain = await libvirt.find(uuid);
   const defined = domain && new DomainXml(await domain.xml('next'));
@@ -76,22 +76,22 @@ export async function planRelease(
     });
   if (domain !== null && (await domain.state()) !== 'off')
     obstacles.push({ what: `the domain ${name} is active`, remedy: 'end it with virsh destroy' });
-  const bridges = wishes.bridges.length > 0 ? wishes.bridges : node.bridges;
+  const bridges = choices.bridges.length > 0 ? choices.bridges : node.bridges;
   const nics = cardsOf(vm).length;
   const stored = storedDefinition(place);
   const knowsBridges = stored !== null && vm.domain?.added?.some(isNic) !== true;
   const lacksBridges = bridges.length !== nics && (bridges.length > 0 || !knowsBridges);
   if (lacksBridges)
     obstacles.push({ what: `the VM has ${nics} NICs`, remedy: 'name a bridge for each with --bridge' });
-  const images = wishes.images ?? imagesOf(placeholder, stored);
+  const images = choices.images ?? imagesOf(placeholder, stored);
   const target = {
     ...{ name, uuid, images, own, original: placeholder?.kept ?? null, bridges: lacksBridges ? [] : bridges },
     switches: bridgesHere().flatMap((bridge) => (bridge.kind === 'openvswitch' ? [bridge.name] : [])),
   };
   const definition = definitionOf(place, node, stored, target);
   const { links, reshaped, restored } = definition;
-  const xml = (wishes.reboot ? restored : null) ?? definition.xml;
-  const aside = join(images, `${place.config.cluster}-original.xml`);
+  const xml = (choices.reboot ? restored : null) ?? definition.xml;
+  const savedPath = join(images, `${place.config.cluster}-original.xml`);
   // A bridge replaces the NIC's own network and port settings.
   const isAltered = restored === null || reshaped || bridges.length > 0;
   const release: Release = {
@@ -103,7 +103,7 @@ export async function planRelease(
       next: restored ?? xml,
       autostart: placeholder?.autostart ?? false,
     },
-    ...(target.original !== null && isAltered && { original: { xml: target.original, path: aside } }),
+    ...(target.original !== null && isAltered && { original: { xml: target.original, path: savedPath } }),
   };
   const device = (path: string): number | undefined => statSync(path, { throwIfNoEntry: false })?.dev;
   // On an overlay, a file has another device number than its directory.
@@ -113,11 +113,11 @@ export async function planRelease(
       what: `${images} is missing, or not on the file system of ${apart.from}`,
       remedy: "name a directory there that libvirt's QEMU may enter with --images",
     });
-  const configured = wishes.bridges.length > 0 ? [] : node.bridges;
+  const configured = choices.bridges.length > 0 ? [] : node.bridges;
   const changed = changedPart({ stored, reshaped, placeholder, bridges: configured });
   // A random UUID differs in the next run.
   const digest = reviewDigest(uuid === vm.hardware?.uuid ? xml : xml.replace(uuid, ''));
-  const needsReview = changed !== null && wishes.accept !== digest;
+  const needsReview = changed !== null && choices.accept !== digest;
   if (needsReview)
     obstacles.push({
       what: `the domain has other ${changed} than falcon protect recorded on this host`,
@@ -125,7 +125,7 @@ export async function planRelease(
     });
   const warnings = warningsOf(release, xml === restored ? [] : definition.dropped, vm);
   const plan = { release, obstacles, warnings, needsReview };
-  return obstacles.length > 0 ? plan : askLibvirt(libvirt, plan, place.config, { ...wishes, images });
+  return obstacles.length > 0 ? plan : askLibvirt(libvirt, plan, place.config, { ...choices, images });
 }
 
 function warningsOf({ original }: Release, dropped: readonly string[], { domain }: QemuVmConfig): string[] {
@@ -196,7 +196,7 @@ async function obstaclesInCluster(
   cluster: OpenCluster,
   node: NodeConfig,
   primary: ReplicaStatus,
-  { reboot }: ReleaseWishes,
+  { reboot }: ReleaseChoices,
 ): Promise<Obstacle[]> {
   const { directory, config } = cluster;
   const obstacles: Obstacle[] = [];

@@ -60,9 +60,9 @@ import {
 } from './handover.js';
 import type { Release } from './handover.js';
 import { planRelease } from './release-plan.js';
-import type { ReleaseWishes } from './release-plan.js';
+import type { ReleaseChoices } from './release-plan.js';
 
-export interface UnprotectParams extends ReleaseWishes {
+export interface UnprotectParams extends ReleaseChoices {
   readonly uri: string;
   readonly check: boolean;
 }

@@ -13,7 +13,7 @@ import { bounds } from '../../lib/bounds.js';
 import { oneLine } from '../../lib/one-line.js';
 import { falconCommand } from '../../lib/shell.js';
 import { answered, endLines, primaryOf, verdictBearer } from '../replicas.js';
-import { scheduleTrouble, verificationText } from './schedule-text.js';
+import { scheduleProblem, verificationText } from './schedule-text.js';
 import { slowdownTexts } from './slowdown-text.js';
 import { faultsText } from './survival.js';
 import { queuedText } from './wait-reasons.js';
@@ -66,7 +66,7 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
   const what = place.config.vm.kind === 'none' ? 'the service' : 'the VM';
   const reason = verdict.outage === null ? protectionText(what, verdict) : outageText(what, primary, verdict);
   const elections = electionsText(rows, primary);
-  const backups = scheduleTrouble(place.directory, rows, primary.schedule);
+  const backups = scheduleProblem(place.directory, rows, primary.schedule);
   return {
     state: healthStateOf(verdict),
     reason: [

@@ -4,7 +4,7 @@ import { falconCommand } from '../../lib/shell.js';
 import { formatDuration } from '../../lib/units.js';
 import { answered } from '../replicas.js';
 
-export interface ScheduleTrouble {
+export interface ScheduleProblem {
   readonly text: string;
   readonly remedy: string;
 }
@@ -34,11 +34,11 @@ export function verificationText(schedule: ScheduleStatus | undefined): string |
 }
 
 /** null: there is none. `schedule`: as the primary has it. */
-export function scheduleTrouble(
+export function scheduleProblem(
   directory: string,
   rows: readonly StatusRow[],
   schedule: ScheduleStatus | undefined,
-): ScheduleTrouble | null {
+): ScheduleProblem | null {
   if (schedule === undefined) return null;
   const { state, last, target } = schedule;
   const found = findingTexts(schedule);

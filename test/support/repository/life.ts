@@ -16,10 +16,10 @@ import {
 import { join } from 'node:path';
 
 import { Random } from '../../../src/lib/random.js';
-import type { Point } from '../../../src/operations/backup/catalog.js';
-import { removePoints, verifyPoints } from '../../../src/operations/backup/point-commands.js';
-import { chainOf, nameAt } from '../../../src/operations/backup/points.js';
-import type { Retention } from '../../../src/operations/backup/retention.js';
+import type { Point } from '../../../src/operations/archive/catalog.js';
+import { removePoints, verifyPoints } from '../../../src/operations/archive/point-commands.js';
+import { chainOf, nameAt } from '../../../src/operations/archive/points.js';
+import type { Retention } from '../../../src/operations/archive/retention.js';
 import { roomUsed, withFaults } from './faulty-files.js';
 import type { Faults } from './faulty-files.js';
 import { day, hour, quiet, start } from './model-vm.js';

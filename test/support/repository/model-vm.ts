@@ -1,15 +1,15 @@
 /** A VM whose disks are buffers. It sends real backup streams, and remembers what each one held. */
 import type { Writable } from 'node:stream';
 
-import { BackupSender } from '../../../src/adapters/snapshot/backup-stream.js';
+import { BackupSender } from '../../../src/adapters/snapshot/archive-stream.js';
 import { qcow2Writer } from '../../../src/adapters/snapshot/image-writer.js';
 import { unknownHistory } from '../../../src/guest/disk-changes.js';
-import { pump } from '../../../src/operations/backup/backup-store.js';
-import { Catalog } from '../../../src/operations/backup/catalog.js';
-import type { Point } from '../../../src/operations/backup/catalog.js';
-import { addPoint, openRepository } from '../../../src/operations/backup/repository.js';
-import type { Base, Received, RepositoryOrder } from '../../../src/operations/backup/repository.js';
-import { Work } from '../../../src/operations/backup/work.js';
+import { pump } from '../../../src/operations/archive/archive-store.js';
+import { Catalog } from '../../../src/operations/archive/catalog.js';
+import type { Point } from '../../../src/operations/archive/catalog.js';
+import { addPoint, openRepository } from '../../../src/operations/archive/repository.js';
+import type { Base, Received, RepositoryOrder } from '../../../src/operations/archive/repository.js';
+import { Work } from '../../../src/operations/archive/work.js';
 import { mebibyte } from '../../../src/lib/disks.js';
 
 export const quiet = { out: (): void => undefined, say: (): void => undefined };

@@ -5,7 +5,7 @@ import { basename, dirname, join } from 'node:path';
 
 import type { qcow2Writer } from '../../../src/adapters/snapshot/image-writer.js';
 import { Qcow2Builder } from '../../../src/adapters/snapshot/qcow2-builder.js';
-import type { Point } from '../../../src/operations/backup/catalog.js';
+import type { Point } from '../../../src/operations/archive/catalog.js';
 import { ModelVm } from './model-vm.js';
 
 export const clusterBytes = 4096;

@@ -6,9 +6,9 @@ import type { Writable } from 'node:stream';
 
 import { examineStopped } from '../../adapters/disks/stopped-disks.js';
 import { sha256Of } from '../../adapters/qemu/media.js';
-import { sendBackup } from '../../adapters/snapshot/backup-send.js';
-import type { Attachment, SendPlan } from '../../adapters/snapshot/backup-send.js';
-import type { BackupSource } from '../../adapters/snapshot/backup-snapshot.js';
+import { sendArchive } from '../../adapters/snapshot/archive-send.js';
+import type { Attachment, SendPlan } from '../../adapters/snapshot/archive-send.js';
+import type { ArchiveSource } from '../../adapters/snapshot/archive-snapshot.js';
 import { partsOf } from '../../api/archive/manifest.js';
 import type { Consistency } from '../../api/archive/manifest.js';
 import { nodeNamed, openPlace } from '../../api/directory/cluster.js';
@@ -28,12 +28,12 @@ import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
-import { contentsOf } from './backup-files.js';
-import { patience, patientStatus, requireUntouched, settledStatus } from './backup-source.js';
+import { contentsOf } from './archive-files.js';
+import { patience, patientStatus, requireUntouched, settledStatus } from './archive-source.js';
 import type { Base } from './repository.js';
 
 /** `base`: of a repository, which also gets the disks' history. undefined: the stream is for a single backup. */
-export type SendBackup = (sink: Writable, base: Base | null | undefined) => Promise<void>;
+export type SendArchive = (sink: Writable, base: Base | null | undefined) => Promise<void>;
 
 export interface Reading {
   readonly place: OpenCluster;
@@ -48,7 +48,7 @@ export interface Reading {
 type PointHistory = DiskHistory & DiskOrigin;
 
 export class LocalReplica {
-  readonly source: BackupSource;
+  readonly source: ArchiveSource;
   readonly vm: QemuVmConfig;
   private readonly reading: Reading;
   private readonly own: ClusterPlace;
@@ -86,12 +86,12 @@ export class LocalReplica {
     this.sealed = hasDaemon ? null : (examineStopped(directory, disks).history ?? unknown);
   }
 
-  /** The caller holds `lockBackup`. Errors: BACKUP_FAILED, SourceLostError, INTERRUPTED. */
-  readonly send: SendBackup = async (sink, base) => {
+  /** The caller holds `lockArchive`. Errors: BACKUP_FAILED, SourceLostError, INTERRUPTED. */
+  readonly send: SendArchive = async (sink, base) => {
     const { stopped, interrupt } = this.reading;
     const requireSame = await (stopped ? this.watchStopped() : this.watchRunning());
     const mark = base === undefined ? () => Promise.resolve() : () => this.mark();
-    await sendBackup(this.source, sink, {
+    await sendArchive(this.source, sink, {
       stopped,
       whileStill: (attach) => this.whileFrozen(() => mark().then(attach)),
       plan: (sizes) => this.plan(sizes, base),

@@ -8,10 +8,10 @@ import type { Readable, Writable } from 'node:stream';
 
 import { z } from 'zod';
 
-import { requireBackupTools } from '../../adapters/snapshot/backup-tool.js';
+import { requireBackupTools } from '../../adapters/snapshot/archive-tool.js';
 import { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
 import { consistencies } from '../../api/archive/manifest.js';
-import type { BackupTarget } from '../../api/archive/target.js';
+import type { ArchiveTarget } from '../../api/archive/target.js';
 import { startSshAsUser } from '../../hosts/ssh.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError } from '../../lib/errors.js';
@@ -19,7 +19,7 @@ import { Interrupt } from '../../lib/interrupt.js';
 import { monotonicMs } from '../../lib/time.js';
 import type { Output } from '../output.js';
 import type { StepProgress } from '../progress.js';
-import { endOfCommand } from './backup-remote.js';
+import { endOfCommand } from './archive-remote.js';
 import { baseSchema, openRepository } from './repository.js';
 import type { OpenRepository, Received, RepositoryOrder } from './repository.js';
 import type { Context } from './verifier.js';
@@ -55,7 +55,7 @@ type Message = z.infer<typeof messageSchema>;
 
 /** Errors: those of openRepository, HOST_UNREACHABLE. */
 export async function openTarget(
-  { ssh, directory }: BackupTarget,
+  { ssh, directory }: ArchiveTarget,
   order: RepositoryOrder,
   { work, warn }: Context,
   interrupt?: Interrupt,
@@ -131,32 +131,32 @@ export async function serveRepository(
   input: Readable,
   output: Output,
 ): Promise<void> {
-  const tell = (message: Message): void => output.out(`${prefix}${JSON.stringify(message)}`);
+  const sendMessage = (message: Message): void => output.out(`${prefix}${JSON.stringify(message)}`);
   let repository: OpenRepository | null = null;
   const interrupt = new Interrupt();
   let silence: NodeJS.Timeout | undefined;
-  let tellAt = 0;
+  let reportAt = 0;
   const onProgress: StepProgress = (step, bytes, ofBytes) => {
     interrupt.check();
     silence?.refresh();
-    if (monotonicMs() < tellAt) return;
-    tellAt = monotonicMs() + bounds.statusWatchMs;
-    tell({ progress: { step, bytes, ofBytes } });
+    if (monotonicMs() < reportAt) return;
+    reportAt = monotonicMs() + bounds.statusWatchMs;
+    sendMessage({ progress: { step, bytes, ofBytes } });
   };
   try {
     repository = await openHere(directory, order, {
       work: new Work(onProgress),
-      warn: (warning) => tell({ warning }),
+      warn: (warning) => sendMessage({ warning }),
     });
     silence = setTimeout(
       () => input.destroy(new FalconError('BACKUP_FAILED', 'the sender is silent')),
       bounds.backupSilenceMs,
     );
-    tell({ opened: { id: repository.id, base: repository.base, hasFreed: repository.hasFreed } });
+    sendMessage({ opened: { id: repository.id, base: repository.base, hasFreed: repository.hasFreed } });
     await Promise.race([once(input, 'readable'), once(input, 'end')]);
     if (input.readableLength === 0) return;
     const received = await repository.receive(input);
-    tell({ received: { ...received, files: [...received.files] } });
+    sendMessage({ received: { ...received, files: [...received.files] } });
   } finally {
     clearTimeout(silence);
     input.destroy();

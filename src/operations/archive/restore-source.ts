@@ -15,11 +15,11 @@ import { FalconError } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import type { Output } from '../output.js';
 import { stepProgress } from '../progress.js';
-import { checksumFault, sizeFault } from './backup-files.js';
-import type { ExpectedFile } from './backup-files.js';
+import { checksumFault, sizeFault } from './archive-files.js';
+import type { ExpectedFile } from './archive-files.js';
 import { markDamaged } from './damage-markers.js';
 import { digestsOf, unlessUnreadable } from './digests.js';
-import type { OpenedBackup } from './opened-backup.js';
+import type { OpenedArchive } from './opened-archive.js';
 import { unrecordedWarning } from './point-records.js';
 import { backingOf, chainOf, manifestOf, pointOfName } from './points.js';
 import { bytesOf } from './prune-plan.js';
@@ -28,7 +28,7 @@ import { Work } from './work.js';
 export interface Reader {
   /** The backup's first image. */
   readonly file: string;
-  readonly opened: OpenedBackup;
+  readonly opened: OpenedArchive;
   readonly interrupt: Interrupt;
   readonly output: Output;
 }

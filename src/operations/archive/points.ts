@@ -9,8 +9,8 @@ import { field } from '../../adapters/snapshot/qcow2-layer.js';
 import { manifestSuffix } from '../../api/archive/manifest.js';
 import type { BackupManifest, ManifestFile } from '../../api/archive/manifest.js';
 import { FalconError } from '../../lib/errors.js';
-import { byName, readManifest } from './backup-files.js';
-import type { ExpectedFile } from './backup-files.js';
+import { byName, readManifest } from './archive-files.js';
+import type { ExpectedFile } from './archive-files.js';
 
 /** The manifest that a point will have once pruning has replaced one of its images. */
 export const nextManifestSuffix = `${manifestSuffix}.next`;

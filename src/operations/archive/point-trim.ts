@@ -4,8 +4,8 @@
  */
 import { basename, join } from 'node:path';
 
-import type { Range } from '../../adapters/snapshot/backup-filter.js';
-import { BackupTool } from '../../adapters/snapshot/backup-tool.js';
+import type { Range } from '../../adapters/snapshot/archive-filter.js';
+import { BackupTool } from '../../adapters/snapshot/archive-tool.js';
 import { hiddenRanges, overlap } from '../../adapters/snapshot/qcow2-chain.js';
 import { withLayers } from '../../adapters/snapshot/qcow2-layer.js';
 import { historySuffix, manifestSuffix } from '../../api/archive/manifest.js';

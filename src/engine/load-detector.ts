@@ -11,20 +11,20 @@ export type Traffic = Pick<PlaneProgress, 'guestFrames' | 'heldSince' | 'lastOp'
 /** `idle`: it has sent nothing, so no client would wait for a failover. */
 export type Load = 'busy' | 'light' | 'idle';
 
-export class Lull {
+export class LoadDetector {
   load: Load = 'busy';
   private readonly windowMs: Milliseconds;
   private window: (Traffic & { readonly since: Milliseconds }) | null = null;
 
   constructor(reportIntervalMs: Milliseconds) {
-    this.windowMs = bounds.lullReports * reportIntervalMs;
+    this.windowMs = bounds.lowLoadReports * reportIntervalMs;
   }
 
-  get holds(): boolean {
+  get isLow(): boolean {
     return this.load !== 'busy';
   }
 
-  end(): void {
+  reset(): void {
     this.load = 'busy';
     this.window = null;
   }
@@ -35,8 +35,8 @@ export class Lull {
     if (window !== null) {
       const sent = guestFrames - window.guestFrames;
       const waits = heldSince !== null && now - heldSince >= bounds.streamLateMs;
-      const busy = waits || Math.max(sent, lastOp - window.lastOp) >= bounds.lullEntries;
-      if (sent !== 0 && this.holds) this.load = 'light';
+      const busy = waits || Math.max(sent, lastOp - window.lastOp) >= bounds.lowLoadEntries;
+      if (sent !== 0 && this.isLow) this.load = 'light';
       if (!busy && now - window.since < this.windowMs) return;
       this.load = busy ? 'busy' : sent === 0 ? 'idle' : 'light';
     }

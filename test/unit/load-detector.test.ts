@@ -1,14 +1,14 @@
 import t from 'tap';
 
-import { Lull } from '../../src/engine/lull.js';
-import type { Traffic } from '../../src/engine/lull.js';
+import { LoadDetector } from '../../src/engine/load-detector.js';
+import type { Traffic } from '../../src/engine/load-detector.js';
 
 /** For how many of the ticks in 3 s the VM is lightly used, and for how many idle. */
 function idleTicks(traffic: (now: number) => Partial<Traffic>): number[] {
-  const lull = new Lull(100);
+  const loadDetector = new LoadDetector(100);
   const loads = Array.from({ length: 300 }, (_, tick) => 10 * tick).map((now) => {
-    lull.watch(now, { guestFrames: 0, heldSince: null, lastOp: 0, ...traffic(now) });
-    return lull.load;
+    loadDetector.watch(now, { guestFrames: 0, heldSince: null, lastOp: 0, ...traffic(now) });
+    return loadDetector.load;
   });
   return ['light', 'idle'].map((load) => loads.filter((one) => one === load).length);
 }

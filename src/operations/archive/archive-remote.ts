@@ -30,21 +30,21 @@ export async function readThere(
 
 /** Resolves with why a `falcon` command over ssh has failed, or null. */
 export function endOfCommand(ssh: string, child: Ssh): Promise<FalconError | null> {
-  const said = keepTail(child.stderr);
+  const stderr = keepTail(child.stderr);
   return new Promise((resolve) => {
     child.once('error', (error) => resolve(new FalconError('HOST_UNREACHABLE', messageOf(error))));
-    child.once('close', (code) => resolve(code === 0 ? null : failureThere(ssh, code, said())));
+    child.once('close', (code) => resolve(code === 0 ? null : failureThere(ssh, code, stderr())));
   });
 }
 
-function failureThere(ssh: string, code: number | null, said: string): FalconError {
-  if (code === exitCodes.usage && /--help lists/.test(said))
+function failureThere(ssh: string, code: number | null, stderr: string): FalconError {
+  if (code === exitCodes.usage && /--help lists/.test(stderr))
     return new FalconError(
       'BACKUP_REFUSED',
       `Falcon on ${ssh} is too old for this kind of backup; upgrade it`,
     );
-  const [, name, message = ''] = /^falcon: ([A-Z_]+): (.*)$/m.exec(said) ?? [];
-  if (name === undefined) return endOfSsh(ssh, code, said);
+  const [, name, message = ''] = /^falcon: ([A-Z_]+): (.*)$/m.exec(stderr) ?? [];
+  if (name === undefined) return endOfSsh(ssh, code, stderr);
   const { code: own, detail } = remoteError(name, message);
   const otherwise = code === exitCodes.failure ? 'BACKUP_FAILED' : 'BACKUP_REFUSED';
   return new FalconError(own === 'BACKUP_INVALID' || own === 'USAGE' ? own : otherwise, `${ssh}: ${detail}`);

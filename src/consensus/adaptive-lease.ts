@@ -1,6 +1,6 @@
 /**
  * Adaptive failure detection. A needless failover costs clients more than a short stall, so the configured times are
- * only the fastest: each false alarm doubles the lease, and calm halves it again.
+ * only the fastest: each false alarm doubles the lease, and a stable period halves it again.
  *
  * The factor, the stretch, travels in every heartbeat and its echo. The primary uses a stretched lease only when a majority
  * has echoed it (native/plane/gate.h), and a member waits by the stretch that it acknowledged last. A member that has
@@ -15,12 +15,12 @@ export type Waits = Pick<
   'leaseMs' | 'driftMarginMs' | 'electionTimeoutMinMs' | 'electionTimeoutMaxMs'
 >;
 
-export interface PatienceOptions {
+export interface AdaptiveLeaseOptions {
   /** A stretched lease is no longer, unless the configured one is long itself. The same on all members. */
   readonly ceilingMs: Milliseconds;
   /** A deposed primary that is back within so long was a false alarm. It asks for a longer lease for as long. */
   readonly falseAlarmMs: Milliseconds;
-  readonly calmMs: Milliseconds;
+  readonly decayMs: Milliseconds;
 }
 
 /** A long lease may grow by this factor, up to so many ceilings. */
@@ -67,18 +67,18 @@ export function idleStretch(leaseMs: Milliseconds, idleLeaseMs: Milliseconds): n
   return 2 ** Math.floor(Math.log2(Math.max(idleLeaseMs / leaseMs, 1)));
 }
 
-export class Patience {
+export class AdaptiveLease {
   /** What this replica leads by, or has acknowledged last. */
   stretch = 1;
   /** The stretch that false alarms have led to. It is lower only while the VM is idle. */
   adapted = 1;
-  private readonly options: PatienceOptions;
+  private readonly options: AdaptiveLeaseOptions;
   private alarm = { stretch: 1, until: -Infinity };
-  private calmSince: Milliseconds | null = null;
+  private stableSince: Milliseconds | null = null;
   /** When this replica was last seen to hold a lease, and when that was to end. */
   private held = { at: -Infinity, endsAt: -Infinity };
 
-  constructor(options: PatienceOptions) {
+  constructor(options: AdaptiveLeaseOptions) {
     this.options = options;
   }
 
@@ -91,7 +91,7 @@ export class Patience {
   follow(stretch: number, idle: number): void {
     this.stretch = stretch;
     this.adapted = stretch === idle ? Math.min(this.adapted, stretch) : stretch;
-    this.calmSince = null;
+    this.stableSince = null;
   }
 
   /** This replica has lost its leadership without having handed it over. */
@@ -108,11 +108,11 @@ export class Patience {
     // By the lease as it was at the last tick, so that a stall of this host counts.
     const closeCall = !slept && this.held.endsAt - now < (before * leaseMs) / 2;
     if (leaseEndsAt !== null && leaseEndsAt > now) this.held = { at: now, endsAt: leaseEndsAt };
-    if (closeCall || this.calmSince === null) this.calmSince = now;
-    const eased = now - this.calmSince >= this.options.calmMs ? before / 2 : before;
+    if (closeCall || this.stableSince === null) this.stableSince = now;
+    const decayed = now - this.stableSince >= this.options.decayMs ? before / 2 : before;
     const highest = highestStretch(leaseMs, this.options.ceilingMs);
-    this.adapted = Math.min(Math.max(eased, wanted, this.wanted(now)), highest);
-    if (this.adapted !== before) this.calmSince = now;
+    this.adapted = Math.min(Math.max(decayed, wanted, this.wanted(now)), highest);
+    if (this.adapted !== before) this.stableSince = now;
     const next = Math.min(Math.max(this.adapted, idle), highest);
     // A lower stretch shortens the lease at once. None of it would be left until the heartbeats are fast again.
     const lapses = leaseEndsAt !== null && leaseEndsAt - now < (this.stretch - next + 1 / 2) * leaseMs;

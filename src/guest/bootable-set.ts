@@ -1,5 +1,5 @@
 /**
- * The heirs: members whose disks may boot the VM in place of those that served last. They are the members of the last
+ * The bootable set: members whose disks may boot the VM in place of those that served last. They are the members of the last
  * in-sync entry in the log, if its primary has marked it as bootable.
  *
  * No output leaves that a member of the committed set lacks, and an entry is proposed only when all that it names have what
@@ -12,7 +12,7 @@ import type { Op } from '../wire/viewstamp.js';
 import { countAfterHalt, decodeInSync } from './in-sync.js';
 
 /** The byte of a vm-boot that is 1 for that promise. */
-export const keepsHeirsAt = 2;
+export const keepsBootableAt = 2;
 
 export interface LoggedEntry {
   readonly kind: number;
@@ -20,7 +20,7 @@ export interface LoggedEntry {
   readonly payload: Uint8Array;
 }
 
-export interface HeirSet {
+export interface BootableSet {
   /** Of the in-sync entry. */
   readonly op: Op;
   /** Empty: only the disks that served last may boot. */
@@ -29,11 +29,11 @@ export interface HeirSet {
   readonly halted: boolean;
 }
 
-const nobody: HeirSet = { op: 0, members: [], halted: false };
+const nobody: BootableSet = { op: 0, members: [], halted: false };
 
-export class Heirs {
+export class BootableSets {
   /** Ascending. More than one only while entries from before this replica's start may still be cut. */
-  private sets: { readonly from: Op; readonly set: HeirSet }[] = [];
+  private sets: { readonly from: Op; readonly set: BootableSet }[] = [];
   private commitOp: Op = 0;
 
   /** `recovered`: the last in-sync and vm-boot entries that the log had at the start. */
@@ -42,7 +42,7 @@ export class Heirs {
   }
 
   /** Binding only on a primary whose first entry is committed. */
-  get current(): HeirSet {
+  get current(): BootableSet {
     return this.sets.at(-1)?.set ?? nobody;
   }
 
@@ -62,7 +62,7 @@ export class Heirs {
   }
 
   /** An entry has come through the log. */
-  told(entry: LoggedEntry): void {
+  onEntry(entry: LoggedEntry): void {
     this.committed(entry.op);
     this.add(entry);
     this.sets = this.sets.slice(-1);
@@ -70,7 +70,7 @@ export class Heirs {
 
   private add({ kind, op, payload }: LoggedEntry): void {
     if (kind === entryKinds.vmBoot) {
-      const set = payload[keepsHeirsAt] === 1 ? { ...this.current, halted: false } : nobody;
+      const set = payload[keepsBootableAt] === 1 ? { ...this.current, halted: false } : nobody;
       this.sets.push({ from: op, set });
     } else if (kind === entryKinds.inSync) {
       const entry = decodeInSync(payload);

@@ -4,10 +4,10 @@ import { basename } from 'node:path';
 import { PassThrough } from 'node:stream';
 import type { Readable, Writable } from 'node:stream';
 
-import { BackupStaging } from '../../adapters/snapshot/backup-staging.js';
-import { receiveBackup } from '../../adapters/snapshot/backup-stream.js';
-import type { StreamHead } from '../../adapters/snapshot/backup-stream.js';
-import { asBackupError } from '../../adapters/snapshot/disk-backup.js';
+import { BackupStaging } from '../../adapters/snapshot/archive-staging.js';
+import { receiveBackup } from '../../adapters/snapshot/archive-stream.js';
+import type { StreamHead } from '../../adapters/snapshot/archive-stream.js';
+import { asArchiveError } from '../../adapters/snapshot/disk-archive.js';
 import { rawWriter } from '../../adapters/snapshot/image-writer.js';
 import type { ImageWriter, qcow2Writer } from '../../adapters/snapshot/image-writer.js';
 import { checkDescription, historySuffix, partsOf } from '../../api/archive/manifest.js';
@@ -17,8 +17,8 @@ import type {
   Consistency,
   ImageFormat,
 } from '../../api/archive/manifest.js';
-import { freeTargets, writeManifest } from './backup-files.js';
-import type { PointFields } from './backup-files.js';
+import { freeTargets, writeManifest } from './archive-files.js';
+import type { PointFields } from './archive-files.js';
 import type { Digests } from './digests.js';
 import { checkOfFile, readChecks, updateChecks } from './point-records.js';
 import type { Check } from './point-records.js';
@@ -52,7 +52,7 @@ export interface Stored {
 }
 
 /** Errors: BACKUP_REFUSED, BACKUP_FAILED, NOT_PRIVATE, those of the stream and of `work`; no file is left then. */
-export async function storeBackup(
+export async function storeArchive(
   stream: AsyncIterable<Buffer>,
   destination: Destination,
   work: Work,
@@ -66,7 +66,7 @@ export async function storeBackup(
     });
     return await arrival!.complete(work);
   } catch (error) {
-    throw asBackupError(error);
+    throw asArchiveError(error);
   } finally {
     arrival?.staging.close();
   }

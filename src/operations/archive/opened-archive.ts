@@ -38,7 +38,7 @@ const qcow2 = {
   externalDataFile: 4n,
 } as const;
 
-export class OpenedBackup {
+export class OpenedArchive {
   private readonly directory: number;
   private readonly files = new Map<string, OpenFile>();
   private scratch: string | null = null;

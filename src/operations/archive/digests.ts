@@ -5,7 +5,7 @@
 import { createHash } from 'node:crypto';
 import { closeSync, openSync, readSync, statSync } from 'node:fs';
 
-import type { Range } from '../../adapters/snapshot/backup-filter.js';
+import type { Range } from '../../adapters/snapshot/archive-filter.js';
 import { overlap } from '../../adapters/snapshot/qcow2-chain.js';
 import type { Advance } from '../../adapters/snapshot/qcow2-chain.js';
 import type { FileDigest } from '../../api/archive/manifest.js';

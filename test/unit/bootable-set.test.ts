@@ -1,9 +1,9 @@
-/** Whose disks may boot the VM in place of those that served last: the heirs in the log, and the choice among them. */
+/** Whose disks may boot the VM in place of those that served last: the bootable members in the log, and the choice among them. */
 import t from 'tap';
 
 import { diskOrigin, learnNote } from '../../src/guest/disk-origin.js';
-import { Heirs, keepsHeirsAt } from '../../src/guest/heirs.js';
-import type { HeirSet, LoggedEntry } from '../../src/guest/heirs.js';
+import { BootableSets, keepsBootableAt } from '../../src/guest/bootable-set.js';
+import type { BootableSet, LoggedEntry } from '../../src/guest/bootable-set.js';
 import { countAfterHalt, countOnWord, encodeInSync } from '../../src/guest/in-sync.js';
 import type { InSyncEntry } from '../../src/guest/in-sync.js';
 import { entryKinds } from '../../src/ports/data-plane.js';
@@ -19,18 +19,18 @@ function bootable(op: number, members: number[], count = 1): LoggedEntry {
   return inSync(op, { members, count, bootable: true });
 }
 
-function boot(op: number, keepsHeirs: boolean): LoggedEntry {
-  const payload = new Uint8Array(keepsHeirsAt + 1).with(keepsHeirsAt, Number(keepsHeirs));
+function boot(op: number, keepsBootable: boolean): LoggedEntry {
+  const payload = new Uint8Array(keepsBootableAt + 1).with(keepsBootableAt, Number(keepsBootable));
   return { kind: entryKinds.vmBoot, op, payload };
 }
 
-function after(...entries: LoggedEntry[]): Heirs {
-  const heirs = new Heirs([]);
-  for (const entry of entries) heirs.told(entry);
-  return heirs;
+function after(...entries: LoggedEntry[]): BootableSets {
+  const sets = new BootableSets([]);
+  for (const entry of entries) sets.onEntry(entry);
+  return sets;
 }
 
-void t.test('the heirs are the members of the last in-sync entry, if it is bootable', async (t) => {
+void t.test('the set is that of the last in-sync entry, if it is bootable', async (t) => {
   const all = bootable(5, [0, 1, 2]);
   t.same(after().current.members, []);
   t.same(after(all, bootable(9, [0, 2])).current, { op: 9, members: [0, 2], halted: false });
@@ -43,7 +43,7 @@ void t.test('the heirs are the members of the last in-sync entry, if it is boota
     t.same(after(all, entry).current.members, [], name);
 });
 
-void t.test('a boot leaves no heirs, unless it holds output until the next in-sync entry', async (t) => {
+void t.test('a boot empties the set, unless it holds output until the next in-sync entry', async (t) => {
   const halt = bootable(5, [0, 1], countAfterHalt);
   t.equal(after(halt).current.halted, true);
   t.same(after(halt, boot(6, true)).current, { op: 5, members: [0, 1], halted: false });
@@ -55,19 +55,19 @@ void t.test('a boot leaves no heirs, unless it holds output until the next in-sy
   );
 });
 
-void t.test('the log is kept from the entry that names the heirs', async (t) => {
+void t.test('the log is kept from the entry that names the bootable members', async (t) => {
   t.equal(after(bootable(5, [0, 1]), boot(6, true)).neededOp, 5);
   t.equal(after(bootable(5, [0, 1]), bootable(9, [0, 1])).neededOp, 9);
   t.equal(after(bootable(5, [0, 1]), boot(6, false)).neededOp, 0);
 });
 
 void t.test('after a restart the last entry holds, unless a new primary truncates it', async (t) => {
-  const recovered = (): Heirs => new Heirs([bootable(5, [0, 1]), bootable(9, [0, 2])]);
+  const recovered = (): BootableSets => new BootableSets([bootable(5, [0, 1]), bootable(9, [0, 2])]);
   const following = (agreeOp: number, anew: boolean, commitOp = 0): readonly number[] => {
-    const heirs = recovered();
-    heirs.committed(commitOp);
-    heirs.follows(agreeOp, anew);
-    return heirs.current.members;
+    const sets = recovered();
+    sets.committed(commitOp);
+    sets.follows(agreeOp, anew);
+    return sets.current.members;
   };
   t.same(recovered().current.members, [0, 2]);
   t.equal(recovered().neededOp, 5, 'the entry before may be needed again');
@@ -85,7 +85,7 @@ const served = { servedView: 3, count: 1, servedOp: 50, server: 0 };
 type Member = Partial<GuestReport> | 'silent' | 'overdue';
 
 /** The member that boots, or those that are waited for. The last member is the primary. */
-function origin(members: readonly Member[], heirs: Partial<HeirSet> = {}): number | readonly number[] {
+function origin(members: readonly Member[], bootable: Partial<BootableSet> = {}): number | readonly number[] {
   const facts = members.map((member, node) => ({
     node,
     witness: false,
@@ -95,12 +95,12 @@ function origin(members: readonly Member[], heirs: Partial<HeirSet> = {}): numbe
         ? null
         : { ...noGuest, ...served, view, disks: 'whole' as const, levelAt: 1000, ...member },
   }));
-  const set = { op: 40, members: [...members.keys()], halted: false, ...heirs };
+  const set = { op: 40, members: [...members.keys()], halted: false, ...bootable };
   const { member, awaited } = diskOrigin(members.length - 1, view, facts, set);
   return member ?? awaited;
 }
 
-void t.test('an heir boots once the member that served last is overdue', async (t) => {
+void t.test('a bootable member boots once the member that served last is overdue', async (t) => {
   t.strictSame(origin([{}, {}, {}]), 0);
   t.strictSame(origin(['silent', {}, {}]), [0], 'it may be about to return');
   t.strictSame(origin(['overdue', {}, {}]), 2, 'of equals, the primary');
@@ -114,13 +114,13 @@ void t.test('a primary that served alone is waited for, however long', async (t)
   t.strictSame(origin([{ disks: 'empty' }, {}, {}], { members: [0] }), [0], 'also if it has lost its disks');
 });
 
-void t.test("no heir boots without a majority, or against an operator's choice", async (t) => {
+void t.test("no bootable member boots without a majority, or against an operator's choice", async (t) => {
   t.strictSame(origin(['overdue', 'overdue', {}]), [0, 1]);
   t.strictSame(origin(['overdue', { view: view - 1 }, {}]), [0, 1], 'a report of an earlier view is no vote');
   t.strictSame(origin(['overdue', { chosen: true }, { chosen: true }]), [0]);
 });
 
-void t.test('an heir whose disks are not proven to be current does not boot', async (t) => {
+void t.test('a bootable member whose disks are not proven to be current does not boot', async (t) => {
   const unproven: readonly Partial<GuestReport>[] = [
     { disks: 'empty' },
     { disks: 'partial' },
@@ -142,11 +142,11 @@ void t.test('the least impaired member boots', async (t) => {
   t.strictSame(origin([failed, {}, full]), 1);
   t.strictSame(origin([failed, failed, full]), 2);
   t.strictSame(origin([full, full, full]), 0, 'of equals, the one that served last');
-  t.strictSame(origin([failed, {}, {}], { members: [0] }), 0, 'a fault makes nobody an heir');
+  t.strictSame(origin([failed, {}, {}], { members: [0] }), 0, 'a fault makes nobody a bootable member');
 });
 
 void t.test(
-  'an heir replaces lost disks, but not an image that was swapped while the VM was off',
+  'a bootable member replaces lost disks, but not an image that was swapped while the VM was off',
   async (t) => {
     t.strictSame(origin([{ disks: 'empty' }, {}, {}], { halted: true }), 2);
     t.strictSame(origin([{ disks: 'outdated' }, {}, {}]), 2);

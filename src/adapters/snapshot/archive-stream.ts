@@ -12,7 +12,7 @@ import { z } from 'zod';
 
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
-import type { Range } from './backup-filter.js';
+import type { Range } from './archive-filter.js';
 import type { ImageWriter } from './image-writer.js';
 
 const marker = Buffer.from('\nfalcon-backup-stream 1\n');

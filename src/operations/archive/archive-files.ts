@@ -3,8 +3,8 @@ import { existsSync, lstatSync, readFileSync, rmSync, statSync, writeFileSync } 
 import type { Stats } from 'node:fs';
 import { dirname, join } from 'node:path';
 
-import type { Attachment } from '../../adapters/snapshot/backup-send.js';
-import { refuseExisting } from '../../adapters/snapshot/backup-staging.js';
+import type { Attachment } from '../../adapters/snapshot/archive-send.js';
+import { refuseExisting } from '../../adapters/snapshot/archive-staging.js';
 import { kernelFiles } from '../../adapters/qemu/guest-files.js';
 import { sha256Of } from '../../adapters/qemu/media.js';
 import {
@@ -31,7 +31,7 @@ import { digestsOf, wholeFile } from './digests.js';
 import type { Digests } from './digests.js';
 import type { Work } from './work.js';
 
-export interface BackupContents {
+export interface ArchiveContents {
   readonly description: BackupDescription;
   /** For the parts behind the disks, in their order. */
   readonly attachments: readonly NonNullable<Attachment>[];
@@ -49,7 +49,7 @@ export function contentsOf(
   { directory, config }: ClusterPlace,
   vm: QemuVmConfig,
   node: string,
-): (sizes: readonly number[]) => BackupContents {
+): (sizes: readonly number[]) => ArchiveContents {
   const boot = vm.firmware === 'kernel' ? kernelFiles(vm) : null;
   return (sizes) => ({
     description: {

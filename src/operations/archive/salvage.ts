@@ -2,8 +2,8 @@
 import { readdirSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 
-import { clusterBytes } from '../../adapters/snapshot/backup-filter.js';
-import type { Range } from '../../adapters/snapshot/backup-filter.js';
+import { clusterBytes } from '../../adapters/snapshot/archive-filter.js';
+import type { Range } from '../../adapters/snapshot/archive-filter.js';
 import { appendRange, doubtfulRanges, mergeLayers } from '../../adapters/snapshot/qcow2-chain.js';
 import type { DamagedLayer } from '../../adapters/snapshot/qcow2-chain.js';
 import { Qcow2Layer } from '../../adapters/snapshot/qcow2-layer.js';
@@ -15,8 +15,8 @@ import { convertImage } from '../../import/qemu-image.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError } from '../../lib/errors.js';
 import { formatBytes } from '../../lib/units.js';
-import { checksumFault } from './backup-files.js';
-import type { ExpectedFile } from './backup-files.js';
+import { checksumFault } from './archive-files.js';
+import type { ExpectedFile } from './archive-files.js';
 import { partDigest, partRanges, unlessUnreadable } from './digests.js';
 import { readChecks } from './point-records.js';
 import { backingOf, manifestOf, pointOfName } from './points.js';

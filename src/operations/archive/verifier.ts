@@ -2,7 +2,7 @@
 import { basename, join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
-import { sizeFault } from './backup-files.js';
+import { sizeFault } from './archive-files.js';
 import type { Catalog, PointFile } from './catalog.js';
 import { markDamaged } from './damage-markers.js';
 import { digestsOf, partDigest, partRanges, unlessUnreadable } from './digests.js';

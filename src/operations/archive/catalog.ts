@@ -7,8 +7,8 @@ import { manifestSuffix } from '../../api/archive/manifest.js';
 import type { BackupManifest } from '../../api/archive/manifest.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
 import { sectorBytes } from '../../lib/file-kinds.js';
-import { byName, checksumFault, sizeFault } from './backup-files.js';
-import type { ExpectedFile } from './backup-files.js';
+import { byName, checksumFault, sizeFault } from './archive-files.js';
+import type { ExpectedFile } from './archive-files.js';
 import { deriveTimings } from './derived-timing.js';
 import { damagedSuffix, expiredSuffix, readChecks } from './point-records.js';
 import type { Check, Checks } from './point-records.js';
@@ -198,11 +198,11 @@ export class Catalog {
     const named =
       point.manifest === null ? parentsByHeaders(point) : point.files.flatMap(({ parent }) => parent ?? []);
     const isAway = (name: string): boolean => this.found.get(name)?.manifest == null;
-    const nearness = (name: string): number =>
+    const proximity = (name: string): number =>
       isAway(name) ? Number.MAX_VALUE : repositoryTime(this.found.get(name)!);
     const isUnknown = point.manifest === null && !point.foreign && named.length === 0;
     const assumed = previous !== undefined && (isUnknown || named.some(isAway)) ? [previous.name] : [];
-    return [...new Set([...named, ...assumed])].sort((a, b) => nearness(b) - nearness(a));
+    return [...new Set([...named, ...assumed])].sort((a, b) => proximity(b) - proximity(a));
   }
 }
 

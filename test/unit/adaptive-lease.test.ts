@@ -5,33 +5,33 @@ import {
   highestStretch,
   idleStretch,
   longestWaits,
-  Patience,
+  AdaptiveLease,
   stretched,
-} from '../../src/consensus/patience.js';
+} from '../../src/consensus/adaptive-lease.js';
 
-const options = { ceilingMs: 640, falseAlarmMs: 3000, calmMs: 60_000 };
-const { ceilingMs, falseAlarmMs, calmMs } = options;
+const options = { ceilingMs: 640, falseAlarmMs: 3000, decayMs: 60_000 };
+const { ceilingMs, falseAlarmMs, decayMs } = options;
 const waits = { leaseMs: 80, driftMarginMs: 10, electionTimeoutMinMs: 100, electionTimeoutMaxMs: 150 };
 const tickMs = 10;
 
 class Primary {
-  readonly patience = new Patience(options);
+  readonly adaptiveLease = new AdaptiveLease(options);
   now = 0;
 
   /** Renews its lease on every tick for `ms`, and returns the lease then. `wanted`: by another member. */
   lead(ms: number, wanted = 1): number {
-    const { patience } = this;
+    const { adaptiveLease } = this;
     for (let passed = 0; passed < ms; passed += tickMs) {
       const now = (this.now += tickMs);
-      const leaseEndsAt = now + patience.stretch * waits.leaseMs;
-      patience.lead({ now, leaseMs: waits.leaseMs, leaseEndsAt, wanted, idle: 1, slept: false });
+      const leaseEndsAt = now + adaptiveLease.stretch * waits.leaseMs;
+      adaptiveLease.lead({ now, leaseMs: waits.leaseMs, leaseEndsAt, wanted, idle: 1, slept: false });
     }
-    return stretched(waits, patience.stretch).leaseMs;
+    return stretched(waits, adaptiveLease.stretch).leaseMs;
   }
 
   /** Stalls for `ms`, and then finds itself deposed. */
   depose(ms: number): void {
-    this.patience.deposed((this.now += ms));
+    this.adaptiveLease.deposed((this.now += ms));
   }
 }
 
@@ -49,9 +49,9 @@ void t.test('a deposed primary asks its successor for a longer lease, for a limi
   const primary = new Primary();
   primary.lead(1000);
   primary.depose(200);
-  const { patience, now } = primary;
-  t.equal(patience.wanted(now + falseAlarmMs - 1), 2);
-  t.equal(patience.wanted(now + falseAlarmMs), 1);
+  const { adaptiveLease, now } = primary;
+  t.equal(adaptiveLease.wanted(now + falseAlarmMs - 1), 2);
+  t.equal(adaptiveLease.wanted(now + falseAlarmMs), 1);
 
   const successor = new Primary();
   t.equal(successor.lead(falseAlarmMs, 2), 160, 'a repeated request doubles the lease once');
@@ -65,19 +65,19 @@ void t.test('a failover that was needed does not stretch the lease', async (t) =
   primary.depose(falseAlarmMs);
   t.equal(primary.lead(1000), 80, 'it was away for long');
 
-  const patience = new Patience(options);
-  patience.lead({ now: 10, leaseMs: 80, leaseEndsAt: null, wanted: 1, idle: 1, slept: false });
-  patience.deposed(20);
-  t.equal(patience.wanted(20), 1, 'it never held a lease');
+  const adaptiveLease = new AdaptiveLease(options);
+  adaptiveLease.lead({ now: 10, leaseMs: 80, leaseEndsAt: null, wanted: 1, idle: 1, slept: false });
+  adaptiveLease.deposed(20);
+  t.equal(adaptiveLease.wanted(20), 1, 'it never held a lease');
 });
 
 void t.test('each period of calm halves the lease, down to the configured one', async (t) => {
   const primary = new Primary();
   primary.lead(tickMs, 8);
-  t.equal(primary.lead(calmMs - 1000), 640);
+  t.equal(primary.lead(decayMs - 1000), 640);
   t.equal(primary.lead(2000), 320);
   t.same(
-    Array.from({ length: 4 }, () => primary.lead(calmMs)),
+    Array.from({ length: 4 }, () => primary.lead(decayMs)),
     [160, 80, 80, 80],
   );
 });
@@ -86,9 +86,9 @@ void t.test('a stall that uses most of the lease restarts the period of calm', a
   const leaseAfter = (stallMs: number): number => {
     const primary = new Primary();
     primary.lead(tickMs, 8);
-    primary.lead(calmMs / 2);
+    primary.lead(decayMs / 2);
     primary.now += stallMs;
-    return primary.lead(calmMs - 1000);
+    return primary.lead(decayMs - 1000);
   };
   t.equal(leaseAfter(100), 320);
   t.equal(leaseAfter(500), 640);
@@ -97,9 +97,9 @@ void t.test('a stall that uses most of the lease restarts the period of calm', a
 void t.test('a new primary keeps the lease that it acknowledged as a backup', async (t) => {
   const primary = new Primary();
   primary.lead(1000);
-  primary.patience.follow(4, 2);
-  primary.now += 10 * calmMs;
-  t.equal(primary.lead(calmMs), 320, 'time as a backup does not count as calm');
+  primary.adaptiveLease.follow(4, 2);
+  primary.now += 10 * decayMs;
+  t.equal(primary.lead(decayMs), 320, 'time as a backup does not count as calm');
   t.equal(primary.lead(tickMs), 160);
 });
 
@@ -133,10 +133,10 @@ void t.test('an idle VM has a longer lease, until its heartbeats are fast again'
     [5, 40, 80, 100, 1000].map((leaseMs) => idleStretch(leaseMs, 160)),
     [32, 4, 2, 1, 1],
   );
-  const patience = new Patience(options);
+  const adaptiveLease = new AdaptiveLease(options);
   const tick = (now: number, idle: number, leftMs: number): number[] => {
-    patience.lead({ now, leaseMs: 40, leaseEndsAt: now + leftMs, wanted: 1, idle, slept: false });
-    return [patience.stretch, patience.adapted];
+    adaptiveLease.lead({ now, leaseMs: 40, leaseEndsAt: now + leftMs, wanted: 1, idle, slept: false });
+    return [adaptiveLease.stretch, adaptiveLease.adapted];
   };
   t.same(tick(0, 4, 38), [4, 1]);
   t.same(tick(10, 1, 125), [4, 1], 'the lease would lapse');
@@ -146,9 +146,16 @@ void t.test('an idle VM has a longer lease, until its heartbeats are fast again'
 void t.test('a successor inherits the stretch of false alarms, and not that of idleness', async (t) => {
   const inherited = (...heard: number[]): number => {
     const successor = new Primary();
-    for (const stretch of heard) successor.patience.follow(stretch, 4);
-    successor.patience.lead({ now: 0, leaseMs: 40, leaseEndsAt: null, wanted: 1, idle: 1, slept: false });
-    return successor.patience.stretch;
+    for (const stretch of heard) successor.adaptiveLease.follow(stretch, 4);
+    successor.adaptiveLease.lead({
+      now: 0,
+      leaseMs: 40,
+      leaseEndsAt: null,
+      wanted: 1,
+      idle: 1,
+      slept: false,
+    });
+    return successor.adaptiveLease.stretch;
   };
   t.same([inherited(1, 4), inherited(2, 4), inherited(8), inherited(8, 4)], [1, 2, 8, 4]);
 });

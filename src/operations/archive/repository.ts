@@ -6,16 +6,16 @@ import { basename, join } from 'node:path';
 import { z } from 'zod';
 
 import type { Lock } from '../../adapters/lock.js';
-import { recoverStaging } from '../../adapters/snapshot/backup-staging.js';
+import { recoverStaging } from '../../adapters/snapshot/archive-staging.js';
 import type { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
 import { historySuffix } from '../../api/archive/manifest.js';
 import { isDiskHistory } from '../../guest/disk-changes.js';
 import type { DiskHistory } from '../../guest/disk-changes.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
-import { byName } from './backup-files.js';
-import { storeBackup } from './backup-store.js';
-import type { Destination, Stored } from './backup-store.js';
+import { byName } from './archive-files.js';
+import { storeArchive } from './archive-store.js';
+import type { Destination, Stored } from './archive-store.js';
 import { Catalog } from './catalog.js';
 import type { Point } from './catalog.js';
 import { damagedChainFile } from './damage-markers.js';
@@ -70,7 +70,7 @@ export interface OpenRepository {
   readonly base: Base | null;
   /** Pruning has freed room while it was opened. */
   readonly hasFreed: boolean;
-  /** Once. Errors: those of storeBackup; BACKUP_INVALID if the new point turns out to build on damage. */
+  /** Once. Errors: those of storeArchive; BACKUP_INVALID if the new point turns out to build on damage. */
   receive(stream: AsyncIterable<Buffer>): Promise<Received>;
   close(): void;
 }
@@ -186,7 +186,7 @@ class LocalRepository implements OpenRepository {
   async receive(stream: AsyncIterable<Buffer>): Promise<Received> {
     let isBaseSuspect = false;
     const destination = this.destination(() => (isBaseSuspect = true));
-    const stored = await storeBackup(stream, destination, this.context.work).catch((error: unknown) => {
+    const stored = await storeArchive(stream, destination, this.context.work).catch((error: unknown) => {
       if (!isLackOfRoom(error)) throw error;
       setMarker(join(this.directory, fullMarker));
       throw new FalconError('BACKUP_FAILED', `no space left in ${this.directory}; see falcon points prune`, {

@@ -5,8 +5,8 @@ import { text } from 'node:stream/consumers';
 
 import { z } from 'zod';
 
-import { recoverStaging } from '../../adapters/snapshot/backup-staging.js';
-import type { BackupTarget } from '../../api/archive/target.js';
+import { recoverStaging } from '../../adapters/snapshot/archive-staging.js';
+import type { ArchiveTarget } from '../../api/archive/target.js';
 import { startSsh, startSshAsUser } from '../../hosts/ssh.js';
 import { FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
@@ -14,7 +14,7 @@ import { oneLine } from '../../lib/one-line.js';
 import { formatBytes } from '../../lib/units.js';
 import type { Output } from '../output.js';
 import { stepProgress } from '../progress.js';
-import { endOfCommand } from './backup-remote.js';
+import { endOfCommand } from './archive-remote.js';
 import { Catalog } from './catalog.js';
 import type { Point } from './catalog.js';
 import { describePoints, reportSchema, usedBytes } from './point-list.js';
@@ -27,7 +27,7 @@ import { Verifier } from './verifier.js';
 import { Work } from './work.js';
 
 export interface RepositoryPlace {
-  readonly target: BackupTarget;
+  readonly target: ArchiveTarget;
   /** The ssh destination of a host that mounts the directory; null: none is needed. */
   readonly host: string | null;
 }

@@ -20,13 +20,13 @@ import {
   findDisks,
   releaseRange,
   removeFilters,
-} from './backup-filter.js';
-import type { FilteredDisk, GuestDisk, Range } from './backup-filter.js';
-import { BackupTool, serveImage } from './backup-tool.js';
+} from './archive-filter.js';
+import type { FilteredDisk, GuestDisk, Range } from './archive-filter.js';
+import { BackupTool, serveImage } from './archive-tool.js';
 import { SnapshotFiles } from './snapshot-files.js';
 import { QmpClient } from '../qemu/qmp.js';
 
-export interface BackupSource {
+export interface ArchiveSource {
   /** The replica's directory. */
   readonly directory: string;
   /** Of the guest's monitor. */
@@ -42,16 +42,16 @@ export type WhileStill = <T>(attach: () => Promise<T>) => Promise<T>;
 const attemptsMax = 50;
 
 /** The caller holds the replica's backup lock. */
-export class BackupSnapshot {
+export class ArchiveSnapshot {
   readonly files: SnapshotFiles;
-  private readonly source: BackupSource;
+  private readonly source: ArchiveSource;
   private readonly names: readonly string[];
   private readonly monitor: QmpClient;
   private servers: BackupTool[] = [];
   /** Empty before `begin` and after `end`. */
   private attached: readonly FilteredDisk[] = [];
 
-  constructor(source: BackupSource) {
+  constructor(source: ArchiveSource) {
     this.source = source;
     this.names = source.disks.map(({ name }) => name);
     this.files = new SnapshotFiles(source.directory);
@@ -153,18 +153,18 @@ export class BackupSnapshot {
     const layout = ['-f', 'qcow2', '-o', `cluster_size=${clusterBytes}`];
     await new BackupTool('qemu-img', ['create', '-q', ...layout, image, String(disk.bytes)]).finish();
     // Under systemd QEMU has a private /tmp, but it shares /dev/shm.
-    const meeting = mkdtempSync('/dev/shm/.falcon-backup-');
-    const socket = join(meeting, 'nbd');
+    const socketDirectory = mkdtempSync('/dev/shm/.falcon-backup-');
+    const socket = join(socketDirectory, 'nbd');
     try {
       this.servers.push(await serveImage(image, socket, ['--cache=unsafe']));
       const { user } = this.source;
       chmodSync(socket, 0o600);
       if (user !== null) chownSync(socket, user, user);
-      chmodSync(meeting, 0o711);
+      chmodSync(socketDirectory, 0o711);
       const discards = !statSync(this.source.disks[disk.index]!.path).isBlockDevice();
       return await addFilter(this.monitor, disk, { socket, discards });
     } finally {
-      rmSync(meeting, { recursive: true, force: true });
+      rmSync(socketDirectory, { recursive: true, force: true });
     }
   }
 }

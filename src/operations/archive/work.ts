@@ -10,7 +10,7 @@ import type { StepProgress } from '../progress.js';
 /** A leaky bucket. An idle time earns only a short burst. */
 export class RateLimit {
   private readonly bytesPerMs: number;
-  private paidUntilMs = -Infinity;
+  private throttledUntilMs = -Infinity;
 
   constructor(mibPerSecond: number) {
     this.bytesPerMs = (mibPerSecond * mebibyte) / 1000;
@@ -18,8 +18,9 @@ export class RateLimit {
 
   /** How long to wait after `bytes`. */
   delayMs(bytes: number, nowMs: number): number {
-    this.paidUntilMs = Math.max(this.paidUntilMs, nowMs - bounds.backupBurstMs) + bytes / this.bytesPerMs;
-    return Math.max(this.paidUntilMs - nowMs, 0);
+    this.throttledUntilMs =
+      Math.max(this.throttledUntilMs, nowMs - bounds.backupBurstMs) + bytes / this.bytesPerMs;
+    return Math.max(this.throttledUntilMs - nowMs, 0);
   }
 }
 

@@ -2,10 +2,10 @@
 import { join } from 'node:path';
 import type { Writable } from 'node:stream';
 
-import { lockBackup } from '../../adapters/snapshot/disk-backup.js';
+import { lockArchive } from '../../adapters/snapshot/disk-archive.js';
 import { qcow2Writer } from '../../adapters/snapshot/image-writer.js';
 import type { Consistency, ImageFormat } from '../../api/archive/manifest.js';
-import type { BackupTarget } from '../../api/archive/target.js';
+import type { ArchiveTarget } from '../../api/archive/target.js';
 import { nodeNamed } from '../../api/directory/cluster.js';
 import { verdictProtocol } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
@@ -17,14 +17,14 @@ import { hostedClusters } from '../../hosts/unit.js';
 import { exitCodes, FalconError } from '../../lib/errors.js';
 import { Interrupt } from '../../lib/interrupt.js';
 import { formatBytes } from '../../lib/units.js';
-import { freeTargets } from './backup-files.js';
-import { LocalReplica } from './backup-read.js';
-import type { SendBackup } from './backup-read.js';
-import { readThere } from './backup-remote.js';
-import { chooseSource, runningPrimary, SourceLostError, whileCurrent } from './backup-source.js';
-import { mayBeStopped, newestDisks } from './backup-stopped.js';
-import { pump, storeBackup } from './backup-store.js';
-import type { Stored } from './backup-store.js';
+import { freeTargets } from './archive-files.js';
+import { LocalReplica } from './archive-read.js';
+import type { SendArchive } from './archive-read.js';
+import { readThere } from './archive-remote.js';
+import { chooseSource, runningPrimary, SourceLostError, whileCurrent } from './archive-source.js';
+import { mayBeStopped, newestDisks } from './archive-stopped.js';
+import { pump, storeArchive } from './archive-store.js';
+import type { Stored } from './archive-store.js';
 import { openTarget } from './repository-link.js';
 import { addPoint } from './repository.js';
 import type { Base, RepositoryOrder } from './repository.js';
@@ -33,19 +33,19 @@ import type { Output } from '../output.js';
 import { stepProgress } from '../progress.js';
 import { answered, fetchElected, refuseSilence } from '../replicas.js';
 
-export type BackupDestination =
+export type ArchiveDestination =
   /** `download`: `path` is on this machine, and not on the host of the replica that is read. */
   | { readonly kind: 'file'; readonly path: string; readonly format: ImageFormat; readonly download: boolean }
   /** `json`: the result is a line of JSON. */
-  | ({ readonly kind: 'repository'; readonly target: BackupTarget; readonly json: boolean } & Omit<
+  | ({ readonly kind: 'repository'; readonly target: ArchiveTarget; readonly json: boolean } & Omit<
       RepositoryOrder,
       'cluster'
     >)
-  /** For the machine that stores the backup. `base`: as `SendBackup` takes it. */
+  /** For the machine that stores the backup. `base`: as `SendArchive` takes it. */
   | { readonly kind: 'stream'; readonly sink: Writable; readonly base: Base | null | undefined };
 
-export interface BackupParams {
-  readonly to: BackupDestination;
+export interface ArchiveParams {
+  readonly to: ArchiveDestination;
   /** The replica to read; null: a spare backup, else the primary. */
   readonly node: string | null;
   /** `as-is`: the disks of a running guest, which may lack acknowledged writes. `stopped`: the same without a guest. */
@@ -64,7 +64,7 @@ interface Source {
 
 interface Job {
   readonly place: OpenCluster;
-  readonly to: BackupDestination;
+  readonly to: ArchiveDestination;
   readonly rate: number | null;
   readonly output: Output;
 }
@@ -76,7 +76,7 @@ const consistencyTexts: Readonly<Record<Consistency, string>> = {
 };
 
 /** Returns an exit code: that of the other host, if the images are written there. Errors: BACKUP_REFUSED, BACKUP_FAILED, INTERRUPTED. */
-export async function backUp(directory: string, params: BackupParams, output: Output): Promise<number> {
+export async function backUp(directory: string, params: ArchiveParams, output: Output): Promise<number> {
   const place = openCluster(directory);
   if (params.node !== null) nodeNamed(place.config, params.node);
   const job: Job = { place, to: params.to, rate: params.rate, output };
@@ -90,7 +90,7 @@ export async function backUp(directory: string, params: BackupParams, output: Ou
   }
 }
 
-async function findSource(place: OpenCluster, { node, disks }: BackupParams): Promise<Source> {
+async function findSource(place: OpenCluster, { node, disks }: ArchiveParams): Promise<Source> {
   const { vm } = place.config;
   const rows = disks === 'stopped' ? [] : await fetchElected(place);
   if (vm.kind !== 'qemu' || vm.disks.length === 0) {
@@ -109,7 +109,7 @@ async function findSource(place: OpenCluster, { node, disks }: BackupParams): Pr
   refuseSilence(place, rows);
   const primary = disks === 'newest' ? runningPrimary(rows) : null;
   const replica = chooseSource(rows, node);
-  for (const row of answered(rows)) if (!(await place.host(row.node).clearBackup())) throw busy(row.node);
+  for (const row of answered(rows)) if (!(await place.host(row.node).clearArchive())) throw busy(row.node);
   return { node: replica.node, replica, primary };
 }
 
@@ -136,7 +136,7 @@ async function backUpFrom(job: Job, { node, replica, primary }: Source): Promise
     return current(() => runThere(ssh, [...words, '--to', to.path, '--format', to.format, ...more]));
   }
   const interrupt = new Interrupt();
-  const sendThere: SendBackup = (sink, base) => {
+  const sendThere: SendArchive = (sink, base) => {
     const stream = ['falcon', ...words, asIs, '--stream', ...(base === undefined ? [] : ['--incremental'])];
     return readThere(
       { ssh: ssh!, words: stream, input: base === undefined ? '' : JSON.stringify(base) },
@@ -144,14 +144,14 @@ async function backUpFrom(job: Job, { node, replica, primary }: Source): Promise
       interrupt,
     );
   };
-  let lock: ReturnType<typeof lockBackup> = null;
+  let lock: ReturnType<typeof lockArchive> = null;
   try {
     const local =
       ssh === null
         ? await LocalReplica.open({ place, node, stopped: replica === null, interrupt, say: output.say })
         : null;
     // Before the sync, which would spoil another backup's snapshot.
-    if (local !== null && (lock = lockBackup(local.source)) === null) throw busy(node);
+    if (local !== null && (lock = lockArchive(local.source)) === null) throw busy(node);
     await deliver(job, (sink, base) => current(() => (local?.send ?? sendThere)(sink, base)), interrupt);
     return exitCodes.ok;
   } finally {
@@ -163,7 +163,7 @@ async function backUpFrom(job: Job, { node, replica, primary }: Source): Promise
 /** What is wrong with the destination shows before anything is read. */
 async function deliver(
   { place, to, rate, output }: Job,
-  send: SendBackup,
+  send: SendArchive,
   interrupt: Interrupt,
 ): Promise<void> {
   if (to.kind === 'stream') return send(to.sink, to.base);
@@ -174,7 +174,7 @@ async function deliver(
     const destination = { format: to.format, openImage: qcow2Writer, fileOf: () => to.path };
     const stored = await pump(
       (sink) => send(sink, undefined),
-      (stream) => storeBackup(stream, destination, work),
+      (stream) => storeArchive(stream, destination, work),
     );
     output.out(storedLine(stored));
     return output.say(`keep with it, for falcon restore: ${stored.files.slice(1).join(', ')}`);

@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 
 import { formatTarget, parseTarget } from '../../api/archive/target.js';
-import type { BackupTarget } from '../../api/archive/target.js';
+import type { ArchiveTarget } from '../../api/archive/target.js';
 import { nodeNamed, nodePaths } from '../../api/directory/cluster.js';
 import type { ReplicaStatus, ScheduleStatus } from '../../api/admin/status.js';
 import { storedRecord } from '../../api/directory/stored-record.js';
@@ -19,11 +19,11 @@ import { Interrupt } from '../../lib/interrupt.js';
 import { findingTexts } from '../observe/schedule-text.js';
 import type { Output } from '../output.js';
 import { answered, fetchAll, refuseSilence, requirePrimary } from '../replicas.js';
-import { patientStatus } from './backup-source.js';
+import { patientStatus } from './archive-source.js';
 
 /** null: as it is, or the default. */
 export interface ScheduleChange {
-  readonly target: BackupTarget | null;
+  readonly target: ArchiveTarget | null;
   readonly everyMs: number | null;
   readonly keepDaily: number | null;
   readonly keepWeekly: number | null;
@@ -89,7 +89,7 @@ export async function endSchedule(place: OpenCluster): Promise<void> {
 /** Each host that may become the primary has to find the same repository there. One at a time, since the first makes it. */
 async function checkTarget(
   place: OpenCluster,
-  given: BackupTarget,
+  given: ArchiveTarget,
   output: Output,
 ): Promise<Pick<Schedule, 'target' | 'repository'>> {
   const target = formatTarget(given);
@@ -148,7 +148,7 @@ function storedSchedule({ directory, config }: OpenCluster): (Schedule & { reado
 /** `host`: the ssh destination of a host that has the directory; null: this machine has. Errors: USAGE, DAEMON_UNREACHABLE. */
 export async function scheduledTarget(
   place: OpenCluster,
-): Promise<{ target: BackupTarget; host: string | null }> {
+): Promise<{ target: ArchiveTarget; host: string | null }> {
   const schedule = await readSchedule(place).catch((error: unknown) => {
     const stored = asFalconError(error).code === 'DAEMON_UNREACHABLE' ? storedSchedule(place) : null;
     if (stored === null) throw error;

@@ -1,5 +1,5 @@
 /**
- * Sends the disks of a replica as a backup stream (backup-stream.ts). Those of a running guest are read while it writes to them, and
+ * Sends the disks of a replica as a backup stream (archive-stream.ts). Those of a running guest are read while it writes to them, and
  * the snapshot's undo images then roll the result back to the instant at which it began.
  *
  * The guest's QEMU never touches the target. Each checkpoint drains all of QEMU's I/O, so a block job with a slow target would stall the VM.
@@ -9,12 +9,12 @@ import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import type { Writable } from 'node:stream';
 
-import type { Range } from './backup-filter.js';
-import { asBackupError } from './disk-backup.js';
-import { clusterBytes } from './backup-filter.js';
-import { BackupSnapshot, mapImage } from './backup-snapshot.js';
-import type { BackupSource, WhileStill } from './backup-snapshot.js';
-import { BackupSender } from './backup-stream.js';
+import type { Range } from './archive-filter.js';
+import { asArchiveError } from './disk-archive.js';
+import { clusterBytes } from './archive-filter.js';
+import { ArchiveSnapshot, mapImage } from './archive-snapshot.js';
+import type { ArchiveSource, WhileStill } from './archive-snapshot.js';
+import { BackupSender } from './archive-stream.js';
 import { bounds } from '../../lib/bounds.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
@@ -43,9 +43,13 @@ export interface SendOptions {
 /** Zeros are sent in steps, each of which counts as progress. */
 const zeroStepBytes = 64 * mebibyte;
 
-/** The caller holds `lockBackup`. Errors: BACKUP_FAILED, those of QMP and of the callbacks. */
-export async function sendBackup(source: BackupSource, sink: Writable, options: SendOptions): Promise<void> {
-  const snapshot = options.stopped === true ? null : new BackupSnapshot(source);
+/** The caller holds `lockArchive`. Errors: BACKUP_FAILED, those of QMP and of the callbacks. */
+export async function sendArchive(
+  source: ArchiveSource,
+  sink: Writable,
+  options: SendOptions,
+): Promise<void> {
+  const snapshot = options.stopped === true ? null : new ArchiveSnapshot(source);
   const sender = new BackupSender(sink);
   try {
     const disks = new DiskSender(source, snapshot, sender, options);
@@ -54,14 +58,14 @@ export async function sendBackup(source: BackupSource, sink: Writable, options: 
       if (one !== null) await sendAttachment(sender, source.disks.length + index, one);
     await sender.end();
   } catch (error) {
-    throw asBackupError(error);
+    throw asArchiveError(error);
   }
 }
 
 /** The part of a backup that needs the snapshot. */
 class DiskSender {
-  private readonly source: BackupSource;
-  private readonly snapshot: BackupSnapshot | null;
+  private readonly source: ArchiveSource;
+  private readonly snapshot: ArchiveSnapshot | null;
   private readonly sender: BackupSender;
   private readonly options: SendOptions;
   /** For each disk, up to which byte it has been read, and released from the snapshot. */
@@ -71,8 +75,8 @@ class DiskSender {
   private aborted = false;
 
   constructor(
-    source: BackupSource,
-    snapshot: BackupSnapshot | null,
+    source: ArchiveSource,
+    snapshot: ArchiveSnapshot | null,
     sender: BackupSender,
     options: SendOptions,
   ) {
@@ -150,7 +154,7 @@ class DiskSender {
     }
   }
 
-  private async rollBack({ files }: BackupSnapshot): Promise<void> {
+  private async rollBack({ files }: ArchiveSnapshot): Promise<void> {
     for (const index of this.source.disks.keys()) {
       const image = files.undoImage(index);
       const extents = (await mapImage(image, 'qcow2')).filter(({ present }) => present);

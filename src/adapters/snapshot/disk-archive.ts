@@ -3,28 +3,28 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { FalconError, messageOf } from '../../lib/errors.js';
-import { BackupSnapshot } from './backup-snapshot.js';
-import type { BackupSource } from './backup-snapshot.js';
+import { ArchiveSnapshot } from './archive-snapshot.js';
+import type { ArchiveSource } from './archive-snapshot.js';
 import { SnapshotFiles } from './snapshot-files.js';
 import { takeLock } from '../lock.js';
 import type { Lock } from '../lock.js';
 
 /** null: another backup reads this replica. */
-export function lockBackup({ directory }: BackupSource): Lock | null {
+export function lockArchive({ directory }: ArchiveSource): Lock | null {
   return takeLock(join(directory, 'backup.lock'));
 }
 
 /** Removes what a killed backup has left at this replica. Returns false, and removes nothing, while a backup runs. */
-export async function clearBackup(source: BackupSource): Promise<boolean> {
+export async function clearArchive(source: ArchiveSource): Promise<boolean> {
   if (!existsSync(new SnapshotFiles(source.directory).directory)) return true;
-  const lock = lockBackup(source);
+  const lock = lockArchive(source);
   if (lock === null) return false;
-  await new BackupSnapshot(source).close();
+  await new ArchiveSnapshot(source).close();
   lock.release();
   return true;
 }
 
-export function asBackupError(error: unknown): FalconError {
+export function asArchiveError(error: unknown): FalconError {
   if (error instanceof FalconError) return error;
   return new FalconError('BACKUP_FAILED', messageOf(error), { cause: error });
 }
