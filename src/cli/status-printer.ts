@@ -1,7 +1,14 @@
 /** The output of `falcon status --verbose`. */
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import type { ClusterConfig } from '../api/config/config.js';
-import type { PeerStatus, RdmaStatus, ReplicaStatus, StatusRow, SyncRecord } from '../api/admin/status.js';
+import type {
+  OutputStatus,
+  PeerStatus,
+  RdmaStatus,
+  ReplicaStatus,
+  StatusRow,
+  SyncRecord,
+} from '../api/admin/status.js';
 import { bounds } from '../lib/bounds.js';
 import { mebibyte } from '../lib/disks.js';
 import { falconCommand } from '../lib/shell.js';
@@ -10,7 +17,6 @@ import { reachLines } from '../operations/lifecycle/reach.js';
 import { answered, endLines, primaryOf } from '../operations/replicas.js';
 import { serves } from '../operations/observe/survival.js';
 import { bootWaitLines, diskProgressText } from '../operations/observe/wait-reasons.js';
-import type { OutputApplication } from '../wire/output-check.js';
 import { backupsLines } from './backups-printer.js';
 import { aligned } from './columns.js';
 import { verifyLine } from './verify-printer.js';
@@ -288,7 +294,7 @@ export function waitingHeals({ healsWaiting }: ReplicaStatus): string[] {
   );
 }
 
-export function outputTable(replicas: readonly (readonly OutputApplication[])[]): string[] {
+export function outputTable(replicas: readonly (readonly OutputStatus[])[]): string[] {
   const ports = [...new Set(replicas.flat().map(({ port }) => port))].sort((a, b) => a - b);
   if (ports.length === 0) return [];
   const rows = ports.map((port) => {

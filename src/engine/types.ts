@@ -27,6 +27,8 @@ import type { View } from '../wire/viewstamp.js';
 import type { Activity } from './activity.js';
 import type { LanWatchOptions } from './vm/lan-watch.js';
 
+export type { Decided };
+
 export interface EngineOptions {
   /** Its times are those that `safety` has one wait for. In the engine's parts its members follow the membership: read them at each use. */
   readonly core: CoreOptions;

@@ -9,7 +9,7 @@ import { LastSyncSource } from './last-sync.js';
 import { RepairSlices } from './repair-slices.js';
 import { ResyncSource } from './resync-source.js';
 import type { ResyncHost, SourceStatus } from './resync-source.js';
-import { Session } from './session.js';
+import type { Session } from './session.js';
 import type {
   SessionEffect,
   SessionRequest,

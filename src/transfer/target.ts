@@ -5,8 +5,7 @@ import type { SessionId } from '../wire/transfer-messages.js';
 import { LastSyncTarget } from './last-sync.js';
 import { ResyncTarget } from './resync-target.js';
 import type { TargetStatus } from './resync-target.js';
-import { Session } from './session.js';
-import type { SessionHost } from './session.js';
+import type { Session, SessionHost } from './session.js';
 import type { SessionEffect, TargetEvent, TargetFacts, TargetSetting, TransferOptions } from './types.js';
 import { VerifyTarget } from './verify.js';
 

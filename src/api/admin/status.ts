@@ -251,6 +251,9 @@ export interface LinkStatus {
   readonly rdma: RdmaStatus | null;
 }
 
+/** What one application (a port of the guest) has said, and this replica's verdicts on it. */
+export type OutputStatus = OutputApplication;
+
 /** One place where a guest said something else than the primary's. */
 export interface DivergenceStatus {
   readonly view: number;
@@ -278,7 +281,7 @@ export interface DivergenceReport {
   readonly node: string;
   readonly role: ReplicaStatus['role'];
   readonly checks: number;
-  readonly applications: readonly OutputApplication[];
+  readonly applications: readonly OutputStatus[];
   /** On a primary: verdicts that the others have reported. */
   readonly members: readonly {
     readonly node: string;
@@ -434,7 +437,7 @@ export interface ReplicaStatus {
   readonly release: ReleaseStatus;
   /** Of a primary with a VM and backups for it, from protocol 11. */
   readonly backups?: BackupsStatus;
-  readonly outputs: readonly OutputApplication[];
+  readonly outputs: readonly OutputStatus[];
   /** Members that say something else again and again, and wait for their next copy: it stops the VM for a moment. */
   readonly healsWaiting: readonly { readonly node: string; readonly inMs: number; readonly why: string }[];
   readonly counters: Readonly<Record<string, number>>;

@@ -14,6 +14,7 @@ import { Progress } from '../../import/progress.js';
 import { convertImage } from '../../import/qemu-image.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError } from '../../lib/errors.js';
+import { orNull } from '../../lib/optional-file.js';
 import { formatBytes } from '../../lib/units.js';
 import { checksumFault } from './archive-files.js';
 import type { ExpectedFile } from './archive-files.js';
@@ -130,7 +131,7 @@ class Salvage implements SalvagedSource {
   /** qemu-img refuses damaged metadata, so it reads a merged copy. */
   private async writeQcow2(images: readonly Examined[], target: DiskTarget): Promise<Range[]> {
     const opened = images.map(({ source }) =>
-      source === null ? null : attempt(() => new Qcow2Layer(source, { salvage: true })),
+      source === null ? null : orNull(() => new Qcow2Layer(source, { salvage: true })),
     );
     const trusted = opened.find((_layer, depth) => images[depth]!.damaged.every(({ start }) => start > 0));
     const disk: Geometry = { bytes: target.bytes, clusterBytes: trusted?.clusterBytes ?? clusterBytes };
@@ -174,7 +175,7 @@ class Salvage implements SalvagedSource {
       const guess = (): string | null | undefined =>
         source === null
           ? this.points.findLast((other) => other < point)
-          : pointOfName(attempt(() => backingOf(source)) ?? '');
+          : pointOfName(orNull(() => backingOf(source)) ?? '');
       const parent = entry === undefined ? guess() : entry.parent;
       if (parent != null) points.add(join(dirname(point), basename(parent)));
     }
@@ -210,11 +211,11 @@ class Salvage implements SalvagedSource {
   }
 
   private manifestAt(point: string): BackupManifest | null {
-    return attempt(() => manifestOf(point, this.reader.opened.locate));
+    return orNull(() => manifestOf(point, this.reader.opened.locate));
   }
 
   private sourceOf(path: string): string | null {
-    return attempt(() => this.reader.opened.locate(path));
+    return orNull(() => this.reader.opened.locate(path));
   }
 
   private doubt(doubt: Doubt): void {
@@ -254,13 +255,4 @@ function without(manifest: BackupManifest, part: BackupPart): BackupManifest {
     drive.image === part.digest ? { ...drive, image: null } : drive,
   );
   return { ...manifest, files, vm: { ...vm, hardware: { ...vm.hardware, cdroms } } };
-}
-
-/** null: the file that it reads is unusable. */
-function attempt<T>(read: () => T): T | null {
-  try {
-    return read();
-  } catch {
-    return null;
-  }
 }
