@@ -35,7 +35,7 @@ enum class EntryKind : uint8_t {
   kNoop = 7,
   kReleased =
       8,  // how far output had left when the input behind it was taken (vm/flows/flow_table.h)
-  kInSync = 9,    // whose guests may take over (src/engine/in-sync.ts)
+  kInSync = 9,    // whose guests may take over (src/guest/in-sync.ts)
   kCommand = 10,  // what a fleet is told (src/manager/fleet-log.ts)
 };
 

@@ -137,7 +137,7 @@ void DataPlane::PollGate(Nanoseconds now) {
   event.at = now;
 }
 
-// The control plane sleeps in a lull, and output that is held for long may need it.
+// The control plane sleeps under light load, and output that is held for long may need it.
 Nanoseconds DataPlane::IdleEndsAt() const {
   const bool sleeps = gate_.idle() && port_.commit() != nullptr;
   return sleeps ? port_.commit()->LateAt() : INT64_MAX;

@@ -439,7 +439,7 @@ void GuestPort::DeliverControl(const EntryHeader& header, std::span<const std::b
   }
   if (header.kind == EntryKind::kVmBoot && rings_ != nullptr) {
     flows_->Reset();
-    // Byte 0 is how guests are booted (src/engine/boot-policy.ts): each, or only the primary's.
+    // Byte 0 is how guests are booted (src/guest/boot-policy.ts): each, or only the primary's.
     const bool clone = !payload.empty() && payload[0] == std::byte{1};
     const bool here = replication_->leading() && header.view == replication_->view();
     guest_ = clone && !here ? GuestMode::kNone : GuestMode::kBooting;
