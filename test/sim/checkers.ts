@@ -88,6 +88,7 @@ export class Checkers {
     // A view that was promised and not yet forced to disk bound nobody: no vote had left.
     this.viewOf[node.id] = node.hard.view;
     this.syncOf[node.id] = 0;
+    this.wholeOf[node.id] = 0;
     this.passive.forget(node);
     this.histories.forget(node);
   }
