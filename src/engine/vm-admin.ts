@@ -95,6 +95,11 @@ export class VmAdmin {
     return this.parts.boots.continueHere(this.view);
   }
 
+  /** Its successor starts with an empty disk note, so a majority must have the newest one without it. */
+  isReplaceable(member: NodeId): boolean {
+    return this.parts.disks?.isOnMajority(member) ?? true;
+  }
+
   disksFoundEqual(): void {
     this.parts.disks?.foundEqual();
   }

@@ -322,7 +322,7 @@ export async function growDisk(primary: SimNode, sizeMiB: number): Promise<boole
 
 export async function replaceMember(primary: SimNode, node: NodeId, incarnation: number): Promise<boolean> {
   const { vm, core } = engineOf(primary);
-  if (vm.roster.isHeard(node)) return false;
+  if (vm.roster.isHeard(node) || !vm.admin.isReplaceable(node)) return false;
   const host = { node, incarnation, address: `host${node}`, port: 1, ssh: null };
   return (await vm.record.commit({ hosts: [host] }, core.status.view)) === 'done';
 }

@@ -145,6 +145,22 @@ t.test('nobody is heard before a majority knows', async (t) => {
   t.ok(members.records[2]!.isKnown(1));
 });
 
+t.test('a member that is to be replaced does not count among those with the newest note', async (t) => {
+  const members = new Members(['whole', 'whole', 'whole']);
+  const primary = members.records[2]!;
+  members.follow(1);
+  await stored();
+  t.ok(primary.isOnMajority(0), 'the VM need not have served');
+  members.down.add(1);
+  primary.claim(1);
+  await stored();
+  t.same([primary.isOnMajority(0), primary.isOnMajority(1)], [false, true]);
+  members.down.delete(1);
+  members.sendReport(2);
+  await stored();
+  t.ok(primary.isOnMajority(0));
+});
+
 t.test('what was said before the view counts for nothing', async (t) => {
   const members = new Members(['whole', 'whole', 'whole']);
   members.follow(1);

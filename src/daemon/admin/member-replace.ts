@@ -54,11 +54,16 @@ async function commit(
   host: MemberHost,
   vouched: readonly number[],
 ): Promise<void> {
-  const { roster, record } = engine.vm;
+  const { roster, record, admin } = engine.vm;
   if (!(await soon(() => !roster.isHeard(host.node))))
     throw new FalconError(
       'MEMBER_REFUSED',
       `${name} is still connected to the primary: stop it first, or pass --stop`,
+    );
+  if (!(await soon(() => admin.isReplaceable(host.node))))
+    throw new FalconError(
+      'MEMBER_REFUSED',
+      'too few of the other members have recorded whose disks are the newest; try again in some seconds',
     );
   demandDone(await record.commit({ hosts: [host] }, engine.core.status.view, vouched), 'MEMBER_REFUSED');
 }

@@ -100,11 +100,16 @@ export class DiskRecord {
 
   /** A majority has noted that this replica serves in `view`. */
   isKnown(view: View): boolean {
+    return this.servesIn(view) && this.isOnMajority();
+  }
+
+  /** A majority has stored this replica's note, not counting `without`. */
+  isOnMajority(without?: NodeId): boolean {
     const { members } = this.options;
     const same = [...this.ports.peers.reports].filter(
-      ([node, report]) => members.includes(node) && compareTerms(report, this.note) === 0,
+      ([node, report]) => node !== without && members.includes(node) && compareTerms(report, this.note) === 0,
     );
-    return this.servesIn(view) && same.length + 1 >= majorityOf(members.length);
+    return same.length + 1 >= majorityOf(members.length);
   }
 
   /** An operator says that the VM goes on with the disks of this member. Returns why not; null: it does. */
