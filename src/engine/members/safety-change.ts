@@ -130,7 +130,9 @@ export class SafetyChange {
     // Whoever has gone on to another view may have voted by the old times. Of an earlier one it may lead, by itself.
     const all = this.others.every((member) => {
       const said = this.told.get(member);
-      return said?.state.count === count && said.view === leads;
+      if (said?.state.count !== count || said.view !== leads) return false;
+      // A member that restarts does not replay its log, so it can miss an announcement and accept another with that count.
+      return said.state.next !== null && sameSafety(said.state.next, next);
     });
     if (all && !this.isForcing) this.propose({ step: 'adopt', count });
     else if (now > this.since + changeTimeoutMs(bounds.safetyChangeMs, this.ports.latency))

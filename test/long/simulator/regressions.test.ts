@@ -28,3 +28,4 @@ void t.test('a witness with the newer log does not wait for the member that it r
 
 void t.test('a log reports the same damage at two starts', (t) => t.resolves(runSeed(9241956)));
 void t.test('a primary without backups is partitioned after an answer', (t) => t.resolves(runSeed(9350276)));
+void t.test('two changes of the lease have one count', (t) => t.resolves(runSeed(9501612)));
