@@ -115,6 +115,8 @@ t.test("removal keeps a user's files wherever they are", async (t) => {
       'h1/wal/1',
       'h1/falcond.log.1',
       'h1/disks.json.new-12',
+      'h1/backup-targets.json',
+      'h1/backup-history.json',
       'h1/core-20260101T120000',
       'h2/disks/a.raw',
       'h3/disks/b.raw',
