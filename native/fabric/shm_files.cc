@@ -3,7 +3,6 @@
 #include <dirent.h>
 #include <fcntl.h>
 #include <sys/file.h>
-#include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
@@ -17,7 +16,6 @@
 #include <utility>
 
 #include "os/private_file.h"
-#include "os/unmap.h"
 
 namespace falcon {
 namespace {
@@ -108,34 +106,10 @@ Status OpenLent(const std::string& path, uint64_t bytes, UniqueFd* fd) {
 
 }  // namespace
 
-ShmMapping::ShmMapping(ShmMapping&& other) noexcept
-    : base_(other.base_), body_bytes_(other.body_bytes_) {
-  other.base_ = nullptr;
-  other.body_bytes_ = 0;
-}
-
-ShmMapping& ShmMapping::operator=(ShmMapping&& other) noexcept {
-  if (this != &other) {
-    Unmap();
-    std::swap(base_, other.base_);
-    std::swap(body_bytes_, other.body_bytes_);
-  }
-  return *this;
-}
-
-void ShmMapping::Unmap() {
-  if (base_ != nullptr) munmap(base_, kShmHeaderBytes + body_bytes_);
-  base_ = nullptr;
-  body_bytes_ = 0;
-}
-
 Status ShmMapping::Map(int fd, const std::string& path, size_t body_bytes) {
   Unmap();
-  void* at = mmap(nullptr, kShmHeaderBytes + body_bytes, PROT_READ | PROT_WRITE,
-                  MAP_SHARED | MAP_POPULATE, fd, 0);
-  if (at == MAP_FAILED) return Errno("mmap", path);
-  base_ = static_cast<std::byte*>(at);
-  body_bytes_ = body_bytes;
+  if (!memory_.Map(kShmHeaderBytes + body_bytes, MAP_SHARED | MAP_POPULATE, fd))
+    return Errno("mmap", path);
   return Ok();
 }
 
@@ -152,10 +126,11 @@ Status ShmMapping::Create(const std::string& path, const ShmFileHeader& header,
     unlink(path.c_str());
     return status;
   }
-  std::memcpy(mapping->base_, &header, sizeof header);
-  new (mapping->base_ + kShmSleepingOffset) std::atomic<uint64_t>(0);
+  std::memcpy(mapping->memory_.data(), &header, sizeof header);
+  new (mapping->memory_.data() + kShmSleepingOffset) std::atomic<uint64_t>(0);
   for (RegionId region = 0; region < kMaxRegions; ++region)
-    new (mapping->base_ + kShmOpenOffset + region * kShmOpenStride) std::atomic<uint64_t>(0);
+    new (mapping->memory_.data() + kShmOpenOffset + region * kShmOpenStride)
+        std::atomic<uint64_t>(0);
   return Ok();
 }
 
@@ -169,7 +144,7 @@ Status ShmMapping::Open(const std::string& path, const ShmFileHeader& expected,
   Status status = mapping->Map(fd.get(), path, expected.bytes);
   if (!status.ok()) return status;
   ShmFileHeader found{};
-  std::memcpy(&found, mapping->base_, sizeof found);
+  std::memcpy(&found, mapping->memory_.data(), sizeof found);
   found.owner_pid = expected.owner_pid;
   if (std::memcmp(&found, &expected, sizeof found) != 0) {
     mapping->Unmap();
@@ -180,11 +155,7 @@ Status ShmMapping::Open(const std::string& path, const ShmFileHeader& expected,
 
 std::atomic<uint64_t>& ShmMapping::Word(size_t offset) const {
   static_assert(std::atomic<uint64_t>::is_always_lock_free);
-  return *std::launder(reinterpret_cast<std::atomic<uint64_t>*>(base_ + offset));
-}
-
-ShmLentFile::~ShmLentFile() {
-  if (!bytes_.empty()) Unmap(bytes_);
+  return *std::launder(reinterpret_cast<std::atomic<uint64_t>*>(memory_.data() + offset));
 }
 
 Status ShmLentFile::Check(const std::string& path, uint64_t bytes) {
@@ -196,12 +167,7 @@ Status ShmLentFile::Open(const std::string& path, uint64_t bytes, ShmLentFile* f
   UniqueFd fd;
   Status status = OpenLent(path, bytes, &fd);
   if (!status.ok()) return status;
-  void* at = mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, fd.get(), 0);
-  if (at == MAP_FAILED) return Errno("mmap", path);
-  ShmLentFile opened;
-  opened.bytes_ = {static_cast<std::byte*>(at), bytes};
-  *file = std::move(opened);
-  return status;
+  return file->memory_.Map(bytes, MAP_SHARED, fd.get()) ? Ok() : Errno("mmap", path);
 }
 
 std::string ShmMember::Path(std::string_view what) const {

@@ -10,11 +10,12 @@
 #include <span>
 #include <string>
 #include <string_view>
-#include <utility>
 
 #include "fabric/fabric.h"
 #include "os/status.h"
 #include "os/unique_fd.h"
+#include "os/unique_mapping.h"
+#include "os/unmap.h"
 
 namespace falcon {
 
@@ -49,53 +50,41 @@ static_assert(kShmOpenOffset + kMaxRegions * kShmOpenStride <= kShmHeaderBytes);
 // A shared mapping of one such file.
 class ShmMapping {
  public:
-  ShmMapping() = default;
-  ShmMapping(ShmMapping&& other) noexcept;
-  ShmMapping& operator=(ShmMapping&& other) noexcept;
-  ~ShmMapping() { Unmap(); }
-
   // Makes the file anew (mode 0600) and maps it with all its pages present. Errors: errno in words.
   static Status Create(const std::string& path, const ShmFileHeader& header, ShmMapping* mapping);
   // Maps a file of this user that must exist and carry `expected` (its owner_pid is not compared).
   static Status Open(const std::string& path, const ShmFileHeader& expected, ShmMapping* mapping);
 
-  [[nodiscard]] bool ok() const { return base_ != nullptr; }
-  [[nodiscard]] std::span<std::byte> body() const { return {base_ + kShmHeaderBytes, body_bytes_}; }
+  [[nodiscard]] bool ok() const { return memory_.data() != nullptr; }
+  [[nodiscard]] std::span<std::byte> body() const {
+    return ok() ? memory_.bytes().subspan(kShmHeaderBytes) : std::span<std::byte>();
+  }
   [[nodiscard]] std::atomic<uint64_t>& sleeping() const { return Word(kShmSleepingOffset); }
   [[nodiscard]] std::atomic<uint64_t>& opened(RegionId region) const {
     return Word(kShmOpenOffset + region * kShmOpenStride);
   }
-  void Unmap();
+  void Unmap() { memory_ = {}; }
 
  private:
   [[nodiscard]] std::atomic<uint64_t>& Word(size_t offset) const;
   Status Map(int fd, const std::string& path, size_t body_bytes);
-  std::byte* base_ = nullptr;
-  size_t body_bytes_ = 0;
+  UniqueMapping<> memory_;
 };
 
 // The mapping of a file that a peer lends for a while. Its pages come as they are touched: most of
 // a guest's memory may never have been used.
 class ShmLentFile {
  public:
-  ShmLentFile() = default;
-  ShmLentFile(ShmLentFile&& other) noexcept : bytes_(std::exchange(other.bytes_, {})) {}
-  ShmLentFile& operator=(ShmLentFile&& other) noexcept {
-    std::swap(bytes_, other.bytes_);
-    return *this;
-  }
-  ~ShmLentFile();
-
   // Whether `path` can be lent: a private file of this user with at least so many bytes. Errors:
   // errno or the reason in words.
   static Status Check(const std::string& path, uint64_t bytes);
   // Maps the first `bytes` of it.
   static Status Open(const std::string& path, uint64_t bytes, ShmLentFile* file);
 
-  [[nodiscard]] std::span<std::byte> bytes() const { return bytes_; }
+  [[nodiscard]] std::span<std::byte> bytes() const { return memory_.bytes(); }
 
  private:
-  std::span<std::byte> bytes_;
+  UniqueMapping<Unmap> memory_;
 };
 
 // Everything a peer must know of a member.

@@ -46,7 +46,8 @@ Status TcpFabric::AddRegion(RegionId region, size_t bytes) {
     return {"FABRIC_REGION", number + " of " + std::to_string(bytes) + " bytes is out of range"};
   if (!regions_[region].bytes().empty()) return {"FABRIC_REGION", number + " was made before"};
   if (connected_once_) return {"FABRIC_REGION", number + " comes after the first connection"};
-  if (Status s = regions_[region].Make(bytes); !s.ok()) return s;
+  if (!regions_[region].Map(bytes, MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE))
+    return {"FABRIC_REGION", ErrnoText("mmap", errno)};
   own_.regions[region] = regions_[region].bytes();
   member_.region_bytes[region] = bytes;
   return Ok();

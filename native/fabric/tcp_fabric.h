@@ -2,8 +2,6 @@
 // tcp_guests.cc (those who dial us) and tcp_exposure.cc (memory lent to a peer).
 #pragma once
 
-#include <sys/mman.h>
-
 #include <array>
 #include <cerrno>
 #include <cstring>
@@ -15,6 +13,7 @@
 #include "fabric/tcp_socket.h"
 #include "fabric/tcp_wire.h"
 #include "os/check.h"
+#include "os/unique_mapping.h"
 
 namespace falcon {
 
@@ -29,27 +28,6 @@ inline constexpr uint64_t kTcpSerialMask = (1ull << 48) - 1;
   return static_cast<uint64_t>(place) << 56 | static_cast<uint64_t>(index) << 48 |
          (serial & kTcpSerialMask);
 }
-
-class TcpMemory {
- public:
-  TcpMemory() = default;
-  ~TcpMemory() {
-    if (!bytes_.empty()) munmap(bytes_.data(), bytes_.size());
-  }
-  TcpMemory(const TcpMemory&) = delete;
-  TcpMemory& operator=(const TcpMemory&) = delete;
-  Status Make(size_t bytes) {
-    void* at = mmap(nullptr, bytes, PROT_READ | PROT_WRITE,
-                    MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE, -1, 0);
-    if (at == MAP_FAILED) return {"FABRIC_REGION", ErrnoText("mmap", errno)};
-    bytes_ = {static_cast<std::byte*>(at), bytes};
-    return Ok();
-  }
-  [[nodiscard]] std::span<std::byte> bytes() const { return bytes_; }
-
- private:
-  std::span<std::byte> bytes_;
-};
 
 class TcpFabric final : public Fabric {
  public:
@@ -160,7 +138,7 @@ class TcpFabric final : public Fabric {
   TcpFabricOptions options_;
   TcpMember member_;
   TcpReach own_;  // what every peer may reach
-  std::array<TcpMemory, kMaxRegions> regions_;
+  std::array<UniqueMapping<>, kMaxRegions> regions_;
   bool connected_once_ = false;
   FabricCounters counters_;
   int done_ = 0;        // things that happened since the last Poll returned

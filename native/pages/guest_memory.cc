@@ -14,7 +14,6 @@
 #include "os/private_file.h"
 #include "os/realtime.h"
 #include "os/threads.h"
-#include "os/unmap.h"
 
 namespace falcon {
 namespace {
@@ -40,28 +39,8 @@ bool IsZeroPage(const std::byte* page) {
   return first == 0 && std::memcmp(page, page + sizeof first, kPageBytes - sizeof first) == 0;
 }
 
-GuestMemory::GuestMemory(GuestMemory&& other) noexcept { *this = std::move(other); }
-
-GuestMemory& GuestMemory::operator=(GuestMemory&& other) noexcept {
-  if (this == &other) return *this;
-  Close();
-  fd_ = std::move(other.fd_);
-  path_ = std::exchange(other.path_, {});
-  base_ = std::exchange(other.base_, nullptr);
-  ram_bytes_ = std::exchange(other.ram_bytes_, 0);
-  return *this;
-}
-
-void GuestMemory::Close() {
-  if (base_ != nullptr) Unmap(all());
-  base_ = nullptr;
-  ram_bytes_ = 0;
-  path_.clear();
-  fd_.Reset();
-}
-
 bool GuestMemory::IsFile(const std::string& path, uint64_t ram_bytes) const {
-  return ok() && path == path_ && ram_bytes == ram_bytes_ && IsFileOf(path, fd_.get());
+  return ok() && path == path_ && ram_bytes == ram().size() && IsFileOf(path, fd_.get());
 }
 
 Status GuestMemory::Create(const std::string& path, uint64_t ram_bytes, GuestMemory* memory) {
@@ -106,20 +85,18 @@ Status GuestMemory::Open(const std::string& path, uint64_t ram_bytes, GuestMemor
 // own.
 Status GuestMemory::Map(UniqueFd fd, const std::string& path, uint64_t ram_bytes) {
   const size_t bytes = ram_bytes + kPageBytes;
-  void* at = mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, fd.get(), 0);
-  if (at == MAP_FAILED) return Failed("map", path, errno);
+  if (!memory_.Map(bytes, MAP_SHARED, fd.get())) return Failed("map", path, errno);
   fd_ = std::move(fd);
   path_ = path;
-  base_ = static_cast<std::byte*>(at);
-  ram_bytes_ = ram_bytes;
-  if (madvise(at, bytes, MADV_DONTFORK) != 0) return Failed("keep from children", path, errno);
+  if (madvise(memory_.data(), bytes, MADV_DONTFORK) != 0)
+    return Failed("keep from children", path, errno);
   return Ok();
 }
 
 Status GuestMemory::ResidentPages(PageSet* resident) const {
   if (!ok()) return {"GUEST_MEMORY", "the memory is closed"};
   PageSet found(pages());
-  const auto end = static_cast<off_t>(ram_bytes_);
+  const auto end = static_cast<off_t>(ram().size());
   for (off_t at = 0; at < end;) {
     const off_t data = lseek(fd_.get(), at, SEEK_DATA);
     if (data < 0 && errno == ENXIO) break;  // holes to the end
@@ -143,7 +120,7 @@ Status GuestMemory::HasRoom() const {
   struct stat file {};
   if (fstat(fd_.get(), &file) != 0) return Failed("look for room for", path_, errno);
   const uint64_t taken = static_cast<uint64_t>(file.st_blocks) * 512;
-  const uint64_t needed = ram_bytes_ - std::min<uint64_t>(taken, ram_bytes_);
+  const uint64_t needed = ram().size() - std::min<uint64_t>(taken, ram().size());
   const uint64_t free = RoomOf(fd_.get());
   if (free >= needed) return Ok();
   return {"GUEST_MEMORY", path_ + " may need " + std::to_string(needed) + " bytes more, " +
@@ -176,7 +153,7 @@ void GuestMemory::FillHoles(const PageSet& holes, const std::function<bool()>& w
   for (PageRun run = holes.NextRun(0, kPagesAtOnce); run.count > 0;
        run = holes.NextRun(run.first + run.count, kPagesAtOnce)) {
     // Before Linux 5.14 there is no such advice.
-    if (madvise(base_ + run.first * kPageBytes, run.count * kPageBytes, MADV_POPULATE_WRITE) != 0)
+    if (madvise(&ram()[run.first * kPageBytes], run.count * kPageBytes, MADV_POPULATE_WRITE) != 0)
       return;
     if (rests.Did(run.count) && !wanted()) return;
   }

@@ -11,6 +11,8 @@
 
 #include "os/status.h"
 #include "os/unique_fd.h"
+#include "os/unique_mapping.h"
+#include "os/unmap.h"
 #include "pages/page_set.h"
 
 namespace falcon {
@@ -19,11 +21,6 @@ namespace falcon {
 
 class GuestMemory {
  public:
-  GuestMemory() = default;
-  GuestMemory(GuestMemory&& other) noexcept;
-  GuestMemory& operator=(GuestMemory&& other) noexcept;
-  ~GuestMemory() { Close(); }
-
   // Makes a file (mode 0600, which must not exist yet) for a guest of `ram_bytes`, a whole number
   // of pages, and maps it. No page of it takes room before it is touched. Errors: GUEST_MEMORY.
   static Status Create(const std::string& path, uint64_t ram_bytes, GuestMemory* memory);
@@ -33,16 +30,18 @@ class GuestMemory {
 
   // Idempotent. Nobody may use the memory any more: no digest runs, nothing of it is exposed, a
   // source of a fabric or on its way. The file stays.
-  void Close();
+  void Close() { *this = {}; }
 
-  [[nodiscard]] bool ok() const { return base_ != nullptr; }
+  [[nodiscard]] bool ok() const { return memory_.data() != nullptr; }
   // This is still the file of that name, with memory of that size.
   [[nodiscard]] bool IsFile(const std::string& path, uint64_t ram_bytes) const;
   [[nodiscard]] const std::string& path() const { return path_; }
-  [[nodiscard]] size_t pages() const { return ram_bytes_ / kPageBytes; }
-  [[nodiscard]] std::span<std::byte> ram() const { return {base_, ram_bytes_}; }
-  [[nodiscard]] std::span<std::byte> trailer() const { return {base_ + ram_bytes_, kPageBytes}; }
-  [[nodiscard]] std::span<std::byte> all() const { return {base_, ram_bytes_ + kPageBytes}; }
+  [[nodiscard]] size_t pages() const { return ram().size() / kPageBytes; }
+  [[nodiscard]] std::span<std::byte> ram() const {
+    return ok() ? all().first(all().size() - kPageBytes) : all();
+  }
+  [[nodiscard]] std::span<std::byte> trailer() const { return all().subspan(ram().size()); }
+  [[nodiscard]] std::span<std::byte> all() const { return memory_.bytes(); }
 
   // The pages that are no holes of the file. The others are zero, and must not even be read: a
   // look at a hole through a mapping allocates it. Errors: GUEST_MEMORY (also: it is closed).
@@ -64,8 +63,7 @@ class GuestMemory {
 
   UniqueFd fd_;
   std::string path_;
-  std::byte* base_ = nullptr;
-  size_t ram_bytes_ = 0;
+  UniqueMapping<Unmap> memory_;
 };
 
 }  // namespace falcon
