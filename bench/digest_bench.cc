@@ -8,9 +8,9 @@
 //   blake2b   a keyed BLAKE2b-128 of each page: what was not taken
 //
 // Each is the best of several rounds, in GB/s.
-#include <poll.h>
 #include <sodium/crypto_generichash.h>
 #include <sodium/randombytes.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cstdio>
@@ -81,10 +81,7 @@ int main() {
     job.key = key;
     job.digests = digests;
     digester->Start(std::move(job));
-    while (!digester->Finished()) {
-      pollfd wait{digester->event_fd(), POLLIN, 0};
-      poll(&wait, 1, -1);
-    }
+    while (!digester->Finished()) usleep(100);
   });
   std::printf(
       "{\"copyGBs\":%.2f,\"digestGBs\":%.2f,\"zeroGBs\":%.2f,\"workersGBs\":%.2f,\"workers\":%zu,"

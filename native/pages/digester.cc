@@ -1,10 +1,6 @@
 #include "pages/digester.h"
 
-#include <sys/eventfd.h>
-#include <unistd.h>
-
 #include <algorithm>
-#include <cerrno>
 #include <utility>
 
 #include "os/check.h"
@@ -28,8 +24,6 @@ Status Digester::Make(const DigesterOptions& options, std::unique_ptr<Digester>*
   if (Status status = StartDigests(); !status.ok()) return status;
   std::unique_ptr<Digester> made(new Digester());
   made->inline_pages_ = options.inline_pages;
-  made->event_.Reset(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK));
-  if (!made->event_.valid()) return {"START_FAILED", ErrnoText("digester: eventfd", errno)};
   const int threads =
       options.threads == DigesterOptions::kAuto ? DefaultThreads() : options.threads;
   for (int i = 0; i < threads; ++i)
@@ -70,11 +64,6 @@ void Digester::Start(DigestJob job) {
   progress_.store(0, std::memory_order_relaxed);
   ++started_;
   lock.unlock();
-  if (count == 0) {  // no worker will say that it is done
-    const uint64_t one = 1;
-    FALCON_CHECK(write(event_.get(), &one, sizeof one) == sizeof one);
-    return;
-  }
   if (threads_.empty() || count <= inline_pages_) return Work(nullptr);
   work_.notify_all();
 }
@@ -105,13 +94,6 @@ void Digester::PutDown() {
   job_.memory = {};
   job_.stage = nullptr;
   job_.digests = {};
-  DrainEvent();
-}
-
-void Digester::DrainEvent() {
-  uint64_t count = 0;
-  // It fails only if nothing is there.
-  static_cast<void>(read(event_.get(), &count, sizeof count) == sizeof count);
 }
 
 void Digester::Run() {
@@ -152,10 +134,7 @@ void Digester::Work(Rests* rests) {
     if (pages.empty()) return;
     DigestPiece(pages, rank, rests);
     if (cancelled_.load(std::memory_order_relaxed)) return;
-    // Who does the last one has seen, by this order, what the others did.
-    if (pages_left_.fetch_sub(pages.size(), std::memory_order_acq_rel) != pages.size()) continue;
-    const uint64_t one = 1;
-    FALCON_CHECK(write(event_.get(), &one, sizeof one) == sizeof one);
+    pages_left_.fetch_sub(pages.size(), std::memory_order_release);
   }
 }
 

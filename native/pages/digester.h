@@ -17,7 +17,6 @@
 
 #include "os/status.h"
 #include "os/threads.h"
-#include "os/unique_fd.h"
 #include "pages/digest.h"
 #include "pages/page_set.h"
 #include "pages/page_stage.h"
@@ -61,12 +60,10 @@ class Digester {
   void Start(DigestJob job);
   // A job is running until the owner has seen the end of it in Finished, or cancelled it.
   [[nodiscard]] bool running() const { return running_; }
-  // True once all digests are there; the job is over then, and the event taken. Does not wait.
+  // True once all digests are there; the job is over then. Does not wait.
   [[nodiscard]] bool Finished();
   // Pages digested so far, of the job that runs or ran last.
   [[nodiscard]] uint64_t progress() const { return progress_.load(std::memory_order_relaxed); }
-  // Readable when the job is done.
-  [[nodiscard]] int event_fd() const { return event_.get(); }
   // Ends the job; idempotent. When it returns, no worker touches memory or digests any more. It
   // waits for the page that each is at: microseconds of work or a rest of a tenth of a millisecond,
   // and on a busy machine the worker's turn to do it.
@@ -83,9 +80,7 @@ class Digester {
   size_t TakePiece(std::vector<size_t>* pages);
   void DigestPiece(std::span<const size_t> pages, size_t rank, Rests* rests);
   void PutDown();
-  void DrainEvent();
 
-  UniqueFd event_;
   bool running_ = false;  // as the owner sees it
 
   std::mutex mutex_;

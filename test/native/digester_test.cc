@@ -3,7 +3,6 @@
 #include "pages/digester.h"
 
 #include <dirent.h>
-#include <poll.h>
 #include <sched.h>
 #include <sys/mman.h>
 #include <unistd.h>
@@ -62,17 +61,12 @@ DigestJob Job(const Bytes& memory, const PageSet& pages, const DigestKey& key,
   return {memory, pages, nullptr, key, *digests};
 }
 
-bool AwaitEvent(const Digester& digester, int milliseconds = 20000) {
-  pollfd wait{digester.event_fd(), POLLIN, 0};
-  return poll(&wait, 1, milliseconds) == 1;
-}
-
-// By the event, as a reactor would.
+// Polls, as the reactor does.
 bool Await(Digester* digester) {
   const falcon::Nanoseconds give_up = falcon::MonotonicNow() + 60 * falcon::kSecond;
   while (falcon::MonotonicNow() < give_up) {
-    if (!AwaitEvent(*digester)) return false;
     if (digester->Finished()) return true;
+    usleep(100);
   }
   return false;
 }
@@ -270,7 +264,6 @@ TEST(nothing_to_do_is_done_at_once) {
     CHECK(Await(digester.get()));
   }
   CHECK(!digester->Finished());
-  CHECK(!AwaitEvent(*digester, 0));
   digester->Cancel();
   CHECK(digester->TryCancel());
 }
