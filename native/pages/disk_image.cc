@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "os/check.h"
+#include "pages/file_io.h"
 
 namespace falcon {
 namespace {
@@ -53,22 +54,8 @@ Status DiskImage::UsedPages(PageSet* used) const {
   PageSet found(pages_);
   if (!has_holes_) {
     found.SetAll();
-    *used = std::move(found);
-    return Ok();
-  }
-  const auto end = static_cast<off_t>(pages_ * kPageBytes);
-  for (off_t at = 0; at < end;) {
-    const off_t data = lseek(fd_.get(), at, SEEK_DATA);
-    if (data < 0 && errno == ENXIO) break;  // holes to the end
-    if (data < 0) return Failed("look for data in", errno);
-    if (data >= end) break;
-    off_t hole = lseek(fd_.get(), data, SEEK_HOLE);
-    if (hole < 0) return Failed("look for holes in", errno);
-    // The guest may have given the page back between the two looks.
-    hole = std::clamp(hole, data + 1, end);
-    const size_t first = static_cast<size_t>(data) / kPageBytes;
-    found.SetRun({first, (static_cast<size_t>(hole) - 1) / kPageBytes - first + 1});
-    at = hole;
+  } else if (const int error = FindDataPages(fd_.get(), &found)) {
+    return Failed("look for data in", error);
   }
   *used = std::move(found);
   return Ok();
@@ -87,14 +74,8 @@ void DiskImage::Forget(size_t page, size_t count) const {
 
 Status DiskImage::Read(size_t page, std::span<std::byte> into) const {
   FALCON_CHECK(into.size() % kPageBytes == 0 && page + into.size() / kPageBytes <= pages_);
-  for (size_t got = 0; got < into.size();) {
-    const ssize_t n = pread(fd_.get(), into.data() + got, into.size() - got,
-                            static_cast<off_t>(page * kPageBytes + got));
-    if (n < 0 && errno == EINTR) continue;
-    if (n <= 0) return Failed("read", n < 0 ? errno : EIO);
-    got += static_cast<size_t>(n);
-  }
-  return Ok();
+  const int error = ReadOrWriteAll(pread, fd_.get(), page * kPageBytes, into);
+  return error == 0 ? Ok() : Failed("read", error);
 }
 
 Status DiskImage::Write(size_t page, std::span<const std::byte> from) {
@@ -144,14 +125,8 @@ bool DiskImage::MakeHole(size_t at, size_t bytes) {
 }
 
 Status DiskImage::WriteBytes(size_t at, std::span<const std::byte> from) {
-  for (size_t put = 0; put < from.size();) {
-    const ssize_t n =
-        pwrite(fd_.get(), from.data() + put, from.size() - put, static_cast<off_t>(at + put));
-    if (n < 0 && errno == EINTR) continue;
-    if (n <= 0) return Failed("write", n < 0 ? errno : EIO);
-    put += static_cast<size_t>(n);
-  }
-  return Ok();
+  const int error = ReadOrWriteAll(pwrite, fd_.get(), at, from);
+  return error == 0 ? Ok() : Failed("write", error);
 }
 
 Status DiskImage::Force() { return AfterWriteBack(fdatasync(fd_.get())); }

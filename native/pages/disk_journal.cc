@@ -11,6 +11,7 @@
 #include "os/check.h"
 #include "os/crc32c.h"
 #include "os/private_file.h"
+#include "pages/file_io.h"
 
 namespace falcon {
 namespace {
@@ -203,14 +204,8 @@ Status DiskJournal::InvalidateRecord() {
 }
 
 Status DiskJournal::Write(size_t at, std::span<const std::byte> bytes) {
-  for (size_t put = 0; put < bytes.size();) {
-    const ssize_t n =
-        pwrite(fd_.get(), bytes.data() + put, bytes.size() - put, static_cast<off_t>(at + put));
-    if (n < 0 && errno == EINTR) continue;
-    if (n <= 0) return Failed("write", n < 0 ? errno : EIO);
-    put += static_cast<size_t>(n);
-  }
-  return Ok();
+  const int error = ReadOrWriteAll(pwrite, fd_.get(), at, bytes);
+  return error == 0 ? Ok() : Failed("write", error);
 }
 
 Status DiskJournal::Sync() {

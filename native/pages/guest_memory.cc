@@ -14,6 +14,7 @@
 #include "os/private_file.h"
 #include "os/realtime.h"
 #include "os/threads.h"
+#include "pages/file_io.h"
 
 namespace falcon {
 namespace {
@@ -96,21 +97,8 @@ Status GuestMemory::Map(UniqueFd fd, const std::string& path, uint64_t ram_bytes
 Status GuestMemory::ResidentPages(PageSet* resident) const {
   if (!ok()) return {"GUEST_MEMORY", "the memory is closed"};
   PageSet found(pages());
-  const auto end = static_cast<off_t>(ram().size());
-  for (off_t at = 0; at < end;) {
-    const off_t data = lseek(fd_.get(), at, SEEK_DATA);
-    if (data < 0 && errno == ENXIO) break;  // holes to the end
-    if (data < 0) return Failed("look for data in", path_, errno);
-    if (data >= end) break;
-    off_t hole = lseek(fd_.get(), data, SEEK_HOLE);
-    if (hole < 0) return Failed("look for holes in", path_, errno);
-    // A page that was given back between the two looks is still reported.
-    hole = std::clamp(hole, data + 1, end);
-    const size_t first = static_cast<size_t>(data) / kPageBytes;
-    const size_t last = (static_cast<size_t>(hole) - 1) / kPageBytes;
-    found.SetRun({first, last - first + 1});
-    at = hole;
-  }
+  if (const int error = FindDataPages(fd_.get(), &found))
+    return Failed("look for data in", path_, error);
   *resident = std::move(found);
   return Ok();
 }

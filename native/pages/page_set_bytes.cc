@@ -12,6 +12,7 @@
 #include "os/check.h"
 #include "os/memory_file.h"
 #include "os/unique_fd.h"
+#include "pages/file_io.h"
 #include "pages/page_set.h"
 #include "pages/page_set_layout.h"
 
@@ -120,12 +121,8 @@ Status PageSet::LoadFile(const std::string& path) {
   Status misfit{"PAGE_SET", path + " is not a set of " + std::to_string(pages_) + " pages"};
   if (!S_ISREG(file.st_mode) || std::cmp_greater(file.st_size, MostBytes(pages_))) return misfit;
   std::vector<std::byte> bytes(static_cast<size_t>(file.st_size));
-  for (size_t at = 0; at < bytes.size();) {
-    const ssize_t got = read(fd.get(), bytes.data() + at, bytes.size() - at);
-    if (got < 0 && errno == EINTR) continue;
-    if (got <= 0) return {"PAGE_SET", ErrnoText("read " + path, got < 0 ? errno : EIO)};
-    at += static_cast<size_t>(got);
-  }
+  if (const int error = ReadOrWriteAll(pread, fd.get(), 0, std::span(bytes)))
+    return {"PAGE_SET", ErrnoText("read " + path, error)};
   if (bytes.size() % sizeof(uint64_t) == 0) return Load(bytes);
   PageSet loaded(pages_);
   std::span<const std::byte> rest = bytes;

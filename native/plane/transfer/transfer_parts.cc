@@ -12,6 +12,7 @@
 #include "os/crc32c.h"
 #include "os/memory_file.h"
 #include "os/unique_fd.h"
+#include "pages/file_io.h"
 #include "plane/transfer/refinement.h"
 
 namespace falcon {
@@ -102,24 +103,16 @@ Status ReadFile(const std::string& path, size_t most, std::vector<std::byte>* in
   if (status.st_size < 0 || static_cast<uint64_t>(status.st_size) > most)
     return {"SYNC_MEMORY", path + " is too long"};
   into->resize(static_cast<size_t>(status.st_size));
-  for (size_t got = 0; got < into->size();) {
-    const ssize_t n = read(fd.get(), into->data() + got, into->size() - got);
-    if (n < 0 && errno == EINTR) continue;
-    if (n <= 0) return {"SYNC_MEMORY", ErrnoText("read " + path, n < 0 ? errno : EIO)};
-    got += static_cast<size_t>(n);
-  }
+  if (const int error = ReadOrWriteAll(pread, fd.get(), 0, std::span(*into)))
+    return {"SYNC_MEMORY", ErrnoText("read " + path, error)};
   return Ok();
 }
 
 Status WriteFile(const std::string& path, std::span<const std::byte> bytes) {
   const UniqueFd fd = OpenMemoryFile(path, O_WRONLY | O_CREAT | O_TRUNC);
   if (!fd.valid()) return {"SYNC_MEMORY", ErrnoText("open " + path, errno)};
-  while (!bytes.empty()) {
-    const ssize_t n = write(fd.get(), bytes.data(), bytes.size());
-    if (n < 0 && errno == EINTR) continue;
-    if (n <= 0) return {"SYNC_MEMORY", ErrnoText("write " + path, errno)};
-    bytes = bytes.subspan(static_cast<size_t>(n));
-  }
+  if (const int error = ReadOrWriteAll(pwrite, fd.get(), 0, bytes))
+    return {"SYNC_MEMORY", ErrnoText("write " + path, error)};
   return Ok();
 }
 
