@@ -39,10 +39,7 @@ Napi::Value ShareBudget(const Napi::CallbackInfo& info) {
 // gives the lock back when the file is closed, so when the process ends, too.
 Napi::Value LockFile(const Napi::CallbackInfo& info) {
   const int fd = info[0].As<Napi::Number>().Int32Value();
-  int result = 0;
-  do {
-    result = ::flock(fd, LOCK_EX | LOCK_NB);
-  } while (result != 0 && errno == EINTR);
+  const auto result = TEMP_FAILURE_RETRY(::flock(fd, LOCK_EX | LOCK_NB));
   return Napi::Number::New(info.Env(), result == 0 ? 0 : errno);
 }
 

@@ -116,10 +116,7 @@ UniqueFd AcceptTcp(int listener, const TcpTuning& tuning, bool* no_room) {
 }
 
 TcpMoved ReceiveTcp(int fd, std::span<std::byte> into, size_t* bytes) {
-  ssize_t got = 0;
-  do {
-    got = recv(fd, into.data(), into.size(), MSG_DONTWAIT);
-  } while (got < 0 && errno == EINTR);
+  const auto got = TEMP_FAILURE_RETRY(recv(fd, into.data(), into.size(), MSG_DONTWAIT));
   *bytes = got > 0 ? static_cast<size_t>(got) : 0;
   if (got > 0) return TcpMoved::kSome;
   return got < 0 && (errno == EAGAIN || errno == EWOULDBLOCK) ? TcpMoved::kLater : TcpMoved::kEnded;
@@ -129,10 +126,7 @@ TcpMoved SendTcp(int fd, iovec* pieces, size_t count, size_t* bytes) {
   msghdr message{};
   message.msg_iov = pieces;
   message.msg_iovlen = count;
-  ssize_t sent = 0;
-  do {
-    sent = sendmsg(fd, &message, MSG_DONTWAIT | MSG_NOSIGNAL);
-  } while (sent < 0 && errno == EINTR);
+  const auto sent = TEMP_FAILURE_RETRY(sendmsg(fd, &message, MSG_DONTWAIT | MSG_NOSIGNAL));
   *bytes = sent > 0 ? static_cast<size_t>(sent) : 0;
   if (sent >= 0) return TcpMoved::kSome;
   return errno == EAGAIN || errno == EWOULDBLOCK ? TcpMoved::kLater : TcpMoved::kEnded;

@@ -37,14 +37,14 @@ class PosixStorage final : public Storage {
   }
 
   int64_t WriteAt(Handle handle, std::span<const std::byte> data, uint64_t offset) override {
-    const ssize_t written = RetryInterrupted(
-        [&] { return ::pwrite(handle, data.data(), data.size(), static_cast<off_t>(offset)); });
+    const ssize_t written =
+        TEMP_FAILURE_RETRY(::pwrite(handle, data.data(), data.size(), static_cast<off_t>(offset)));
     return written < 0 ? -errno : written;
   }
 
   int64_t ReadAt(Handle handle, std::span<std::byte> into, uint64_t offset) override {
-    const ssize_t got = RetryInterrupted(
-        [&] { return ::pread(handle, into.data(), into.size(), static_cast<off_t>(offset)); });
+    const ssize_t got =
+        TEMP_FAILURE_RETRY(::pread(handle, into.data(), into.size(), static_cast<off_t>(offset)));
     return got < 0 ? -errno : got;
   }
 
@@ -86,16 +86,6 @@ class PosixStorage final : public Storage {
     if (::statvfs(directory.c_str(), &volume) < 0 || volume.f_blocks == 0) return UINT64_MAX;
     // Root may use the reserved blocks too.
     return uint64_t{::geteuid() == 0 ? volume.f_bfree : volume.f_bavail} * volume.f_frsize;
-  }
-
- private:
-  template <typename Call>
-  static ssize_t RetryInterrupted(Call call) {
-    ssize_t returned = 0;
-    do {
-      returned = call();
-    } while (returned < 0 && errno == EINTR);
-    return returned;
   }
 };
 

@@ -80,10 +80,7 @@ bool TapWire::WriteNow(Frame frame, GsoHeader header, Frame payload) {
                           {const_cast<std::byte*>(macs.data()), macs.size()},
                           {const_cast<std::byte*>(rest.data()), rest.size()},
                           {const_cast<std::byte*>(payload.data()), payload.size()}};
-  ssize_t wrote = 0;
-  do {
-    wrote = writev((*taps_)[card].get(), pieces, std::size(pieces));
-  } while (wrote < 0 && errno == EINTR);
+  const auto wrote = TEMP_FAILURE_RETRY(writev((*taps_)[card].get(), pieces, std::size(pieces)));
   return wrote == static_cast<ssize_t>(header_bytes_ + macs.size() + rest.size() + payload.size());
 }
 
