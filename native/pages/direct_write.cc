@@ -58,12 +58,14 @@ class AioQueue {
 
 }  // namespace
 
-bool WriteDirectly(int fd, std::span<const PageWrite, kDirectWritePages> writes) {
+bool AllowsDirectWrites(int fd) {
   // These invalidate the page cache, which QEMU reads, both before and after a direct write.
   struct statfs volume {};
-  if (fstatfs(fd, &volume) != 0 ||
-      (volume.f_type != EXT4_SUPER_MAGIC && volume.f_type != XFS_SUPER_MAGIC))
-    return false;
+  return fstatfs(fd, &volume) == 0 &&
+         (volume.f_type == EXT4_SUPER_MAGIC || volume.f_type == XFS_SUPER_MAGIC);
+}
+
+bool WriteDirectly(int fd, std::span<const PageWrite, kDirectWritePages> writes) {
   const int flags = fcntl(fd, F_GETFL);
   if (fcntl(fd, F_SETFL, flags | O_DIRECT) != 0) return false;
   // Destroying one waits for RCU, which must not delay a failover.

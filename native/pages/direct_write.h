@@ -14,6 +14,8 @@ struct PageWrite {
 
 inline constexpr size_t kDirectWritePages = 256;
 
+[[nodiscard]] bool AllowsDirectWrites(int fd);
+
 // Returns when no write is in flight. False: any of them may be missing or torn.
 [[nodiscard]] bool WriteDirectly(int fd, std::span<const PageWrite, kDirectWritePages> writes);
 

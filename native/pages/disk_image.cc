@@ -39,6 +39,7 @@ Status DiskImage::Open(const std::string& path, DiskImage* image) {
   opened.has_holes_ = S_ISREG(file.st_mode);
   if (!opened.has_holes_ && !S_ISBLK(file.st_mode))
     return {"DISK_FAILED", path + " is neither a file nor a block device"};
+  opened.writes_directly_ = opened.has_holes_ && AllowsDirectWrites(opened.fd_.get());
   const off_t bytes = lseek(opened.fd_.get(), 0, SEEK_END);
   if (bytes < 0) return opened.Failed("measure", errno);
   if (bytes == 0 || static_cast<uint64_t>(bytes) % kDiskUnitBytes != 0) {
@@ -133,7 +134,7 @@ Status DiskImage::Force() { return AfterWriteBack(fdatasync(fd_.get())); }
 
 Status DiskImage::WriteScattered(std::span<const PageWrite> writes) {
   const bool full = writes.size() == kDirectWritePages;
-  if (full && has_holes_ && WriteDirectly(fd_.get(), writes.first<kDirectWritePages>()))
+  if (full && writes_directly_ && WriteDirectly(fd_.get(), writes.first<kDirectWritePages>()))
     return Ok();
   for (const auto& [page, content] : writes) {
     if (Status s = Write(page, {content, kPageBytes}); !s.ok()) return s;

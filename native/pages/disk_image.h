@@ -50,6 +50,7 @@ class DiskImage {
   Status Force();
   // At most kDirectWritePages. A full set also waits for the disk. Errors: as Force.
   Status WriteScattered(std::span<const PageWrite> writes);
+  [[nodiscard]] bool writes_directly() const { return writes_directly_; }
 
  private:
   Status AfterWriteBack(int result);
@@ -61,6 +62,7 @@ class DiskImage {
   std::string path_;
   size_t pages_ = 0;
   bool has_holes_ = false;
+  bool writes_directly_ = false;
 };
 
 }  // namespace falcon

@@ -19,7 +19,7 @@ namespace {
 constexpr uint64_t kMagic = 0x314a4c46;            // "FLJ1"
 constexpr uint64_t kMagicWithRanges = 0x324a4c46;  // "FLJ2"
 constexpr size_t kRunPages = 256;
-constexpr size_t kRunPagesLeast = 16;            // shorter ones count as scattered pages
+constexpr size_t kDirectRunPages = 15;           // longer runs go through the page cache
 constexpr size_t kSyncBytes = size_t{16} << 20;  // between two fsyncs
 // The disk works on so many bytes while the next are prepared.
 constexpr size_t kWriteBackBytes = size_t{2} << 20;
@@ -44,6 +44,7 @@ std::span<const std::byte> Gather(const DiskBatch& batch, std::span<const size_t
 // `order`: positions in the batch, by ascending page. `first`: the number of the image's page 0.
 Status WriteRuns(const DiskBatch& batch, std::span<const size_t> order, size_t first,
                  DiskImage* image, std::atomic<uint64_t>* syncs) {
+  const size_t scattered_run = image->writes_directly() ? kDirectRunPages : 1;
   std::vector<std::byte> gathered;
   std::vector<PageWrite> scattered;
   size_t bytes = 0;
@@ -53,7 +54,7 @@ Status WriteRuns(const DiskBatch& batch, std::span<const size_t> order, size_t f
     while (at + count < order.size() && count < kRunPages &&
            batch.pages[order[at + count]] == start + count)
       ++count;
-    if (count < kRunPagesLeast && order.size() >= kDirectWritePages) {
+    if (count <= scattered_run && order.size() >= kDirectWritePages) {
       count = 1;
       scattered.push_back({start - first, &batch.contents[order[at] * kPageBytes]});
     } else {

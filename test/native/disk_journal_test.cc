@@ -72,7 +72,8 @@ std::string ImagesAfter() {
 }
 
 struct Host {
-  Host() {
+  explicit Host(const fs::path& parent = fs::temp_directory_path())
+      : root(parent / "falcon-journal-XXXXXX") {
     CHECK(mkdtemp(root.data()) != nullptr);
     for (const char* name : {"/a", "/b"}) std::ofstream(root + name) << std::string(kDiskBytes, 0);
     calls.clear();
@@ -86,7 +87,7 @@ struct Host {
   std::string images() const { return Content(root + "/a") + Content(root + "/b"); }
   bool has_record() const { return Content(root + "/journal") == GoldenRecord(); }
 
-  std::string root = fs::temp_directory_path() / "falcon-journal-XXXXXX";
+  std::string root;
   DiskJournal journal;
 };
 
@@ -166,6 +167,19 @@ TEST(scattered_pages_replace_cached_ones_also_after_a_failed_write) {
   CHECK(Content(host.root + "/a") != image);
   CHECK(host.journal.Commit(batch).ok());
   CHECK(Content(host.root + "/a") == image);
+}
+
+TEST(a_short_run_is_one_write_on_a_file_system_without_direct_writes) {
+  constexpr size_t kPages = 1024;
+  Host host("/dev/shm");
+  for (const char* name : {"/a", "/b"}) fs::resize_file(host.root + name, kPages * kPageBytes);
+  DiskBatch batch;
+  for (size_t page = 0; page < kPages; page += 4)
+    batch.pages.insert(batch.pages.end(), {page, page + 1});
+  batch.contents.resize(batch.pages.size() * kPageBytes, std::byte{1});
+  REQUIRE(host.Open(kPages * kPageBytes).ok());
+  CHECK(host.journal.Commit(batch).ok());
+  CHECK(std::ranges::count(calls, "write a") == kPages / 4);
 }
 
 TEST(epochs_of_one_batch_take_effect_in_their_order) {
