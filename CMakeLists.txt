@@ -13,8 +13,13 @@ endif()
 set(FALCON_SANITIZE "" CACHE STRING "Sanitizers for all native code, as -fsanitize= takes them")
 
 option(FALCON_RELEASE "Link-time optimisation and debug information, for packages and benchmarks" OFF)
-if(NOT FALCON_RELEASE AND NOT FALCON_SANITIZE)
+# libFuzzer's build has options for single files.
+if(NOT FALCON_RELEASE AND NOT FALCON_SANITIZE MATCHES fuzzer)
   set(quick_build ON)
+endif()
+if(FALCON_SANITIZE)
+  add_compile_options(-O1 -g1)
+elseif(quick_build)
   add_compile_options(-g0)
 endif()
 
@@ -75,7 +80,7 @@ target_link_options(falcon_core PUBLIC LINKER:--wrap=_ZdlPvm)
 if(FALCON_SANITIZE)
   # The library's assertions check the bounds of a span, which may lie inside a larger allocation.
   target_compile_options(falcon_core PUBLIC -fsanitize=${FALCON_SANITIZE} -fno-sanitize-recover=all
-    -fno-omit-frame-pointer -O1 -g1 -D_GLIBCXX_ASSERTIONS)
+    -fno-omit-frame-pointer -D_GLIBCXX_ASSERTIONS)
   # The build without sanitizers judges warnings. With them GCC reports false ones.
   target_compile_options(falcon_core PUBLIC -w)
   target_link_options(falcon_core PUBLIC -fsanitize=${FALCON_SANITIZE})
