@@ -3,17 +3,20 @@
  * on disk, however long that takes. The core gets no tick and no mail meanwhile, so few effects can gather.
  */
 import type { Effect, Event, Message, NodeId } from '../consensus/types.js';
+import type { DataPlane } from '../ports/data-plane.js';
 import { mailTags } from '../wire/engine-mail.js';
 import { encodeMessage } from '../wire/messages.js';
 import type { GuestKeeper } from './vm/guest-keeper.js';
 import type { Handover } from './members/handover.js';
 import { command } from './plane-commands.js';
+import type { PlaneCommand } from './plane-commands.js';
 import { StoreJob } from './store-job.js';
 import type { StoreJobPorts } from './store-job.js';
 import type { Roster } from './vm/roster.js';
 import type { EnginePorts } from './types.js';
 
-export interface EffectsPorts extends StoreJobPorts, Pick<EnginePorts, 'plane' | 'store' | 'unforcedMark'> {
+export interface EffectsPorts extends StoreJobPorts, Pick<EnginePorts, 'store' | 'unforcedMark'> {
+  readonly plane: Pick<DataPlane, 'follow' | 'resign' | 'sendMail' | PlaneCommand>;
   readonly handover: Pick<Handover, 'settle'>;
   readonly roster: Pick<Roster, 'follows'>;
   readonly keeper: Pick<GuestKeeper, 'send'>;

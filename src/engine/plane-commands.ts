@@ -9,7 +9,10 @@ export type PlaneEffect = Extract<
   }
 >;
 
-export function command(plane: DataPlane, effect: PlaneEffect): void {
+export type PlaneCommand =
+  'promise' | 'lead' | 'feed' | 'holdInput' | 'releaseInput' | 'surrender' | 'reclaim';
+
+export function command(plane: Pick<DataPlane, PlaneCommand>, effect: PlaneEffect): void {
   switch (effect.type) {
     case 'promise':
       return plane.promise(effect.view);

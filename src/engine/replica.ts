@@ -35,6 +35,7 @@ import { TakeoverClock } from './members/takeover-clock.js';
 import { SafetyChange } from './members/safety-change.js';
 import { SharedMembership } from './members/shared-membership.js';
 import { StorageLatency } from './members/storage-latency.js';
+import type { StoreJobPorts } from './store-job.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 
 /** It comes at intervals, and no tick has to follow it. */
@@ -78,24 +79,21 @@ export class ReplicaEngine {
     this.core = new Core(cautious, given.hardState, ports.clock.now(), given.tail);
     this.pace = new IdlePace(given.reportIntervalMs);
     this.elections = new ElectionWatch(given.core.self, ports.clock.now());
-    this.latency = new StorageLatency({
-      ...ports,
-      peers: this.peers,
-      isHeard: (peer) => this.vm.roster.isHeard(peer),
-      step: (event) => this.step(event),
-    });
-    const shared = {
-      ...ports,
-      ...(ports.volumes && { volumes: this.latency.timed(ports.volumes) }),
-      latency: this.latency,
-      fail: (why: string): void => this.fail(why),
-      step: (event: Event): void => this.step(event),
-      stopped: (): boolean => this.stopped,
-    };
+    const { plane, clock, log, speaks, store, unforcedMark } = ports;
+    const { peers } = this;
+    const step = (event: Event): void => this.step(event);
+    const stopped = (): boolean => this.stopped;
+    const view = (): number => this.core.status.view;
+    const isHeard = (peer: NodeId): boolean => this.vm.roster.isHeard(peer);
+    const storing: StoreJobPorts = { clock, log, stopped };
+    this.latency = new StorageLatency({ plane, clock, peers, isHeard, step });
     this.membership = new SharedMembership(given, {
-      ...shared,
-      peers: this.peers,
-      view: () => this.core.status.view,
+      ...storing,
+      plane,
+      peers,
+      step,
+      view,
+      keepMembership: ports.keepMembership,
       left: (member) => this.shutOut(member, 'MEMBER_REMOVED', 'it is no longer a member'),
     });
     const options = withLatencies(
@@ -105,41 +103,42 @@ export class ReplicaEngine {
     );
     this.options = options;
     this.detection = new Detection(given.adaptiveLease, {
-      ...shared,
-      peers: this.peers,
+      plane,
+      clock,
+      log,
+      speaks,
+      peers,
+      step,
       grantedLeaseMs: () => ledBy(this.safety.state).leaseMs,
       configured: () => waitedFor(this.safety.state),
     });
-    this.vm = new ReplicatedVm(options, {
-      ...shared,
-      membership: this.membership,
-      leaseMs: () => this.detection.waits.leaseMs,
-      detection: this.detection,
-      pace: this.pace,
-      isDurable: () =>
-        [this.safety.state.inForce, this.safety.state.next].every((one) => one?.durability !== 'memory'),
-      guest: options.canRunGuest ? ports.guest : null,
-      peers: this.peers,
-      now: () => ports.clock.now(),
-      consensus: () => this.core.status,
-      transferTo: async (member) => (await this.transfer(member)).ok,
-      handsOver: () => this.handover.running,
-      cutOff: (peer, why) => this.connections.renew(peer, 'SYNC_ABANDONED', why),
-    });
+    this.vm = this.buildVm();
     this.safety = new SafetyChange(options, {
-      ...shared,
+      ...storing,
+      plane,
+      speaks,
+      peers,
+      view,
+      latency: this.latency,
+      keepSafety: ports.keepSafety,
+      logIsForced: ports.logIsForced,
       retimed: () => this.detection.apply(),
-      connected: () => this.peers.connected,
-      reaches: (peer) => this.peers.reaches(peer),
-      view: () => this.core.status.view,
     });
-    this.connections = new Connections(options, this.peers, {
-      ...shared,
+    this.connections = new Connections(options, peers, {
+      plane,
+      clock,
+      log,
+      step,
+      reconnect: ports.reconnect,
       suspect: (peer, at) => this.takeovers.suspect(peer === this.primary, at),
       withoutGuest: (peer) => this.vm.onPeerLost(peer),
     });
     this.effects = new Effects({
-      ...shared,
+      ...storing,
+      plane,
+      store,
+      unforcedMark,
+      step,
       handover: this.handover,
       roster: this.vm.roster,
       keeper: this.vm.guest,
@@ -277,6 +276,31 @@ export class ReplicaEngine {
 
   plannedTransfer(to: NodeId | null): Promise<TransferOutcome> {
     return this.vm.plannedTransfer(to, () => this.transfer(to));
+  }
+
+  private buildVm(): ReplicatedVm {
+    const { options, ports } = this;
+    return new ReplicatedVm(options, {
+      ...ports,
+      guest: options.canRunGuest ? ports.guest : null,
+      volumes: ports.volumes && this.latency.timed(ports.volumes),
+      peers: this.peers,
+      membership: this.membership,
+      detection: this.detection,
+      pace: this.pace,
+      latency: this.latency,
+      leaseMs: () => this.detection.waits.leaseMs,
+      isDurable: () =>
+        [this.safety.state.inForce, this.safety.state.next].every((one) => one?.durability !== 'memory'),
+      now: () => ports.clock.now(),
+      stopped: () => this.stopped,
+      consensus: () => this.core.status,
+      step: (event) => this.step(event),
+      fail: (why) => this.fail(why),
+      transferTo: async (member) => (await this.transfer(member)).ok,
+      handsOver: () => this.handover.running,
+      cutOff: (peer, why) => this.connections.renew(peer, 'SYNC_ABANDONED', why),
+    });
   }
 
   /** All members are there, and know stretched leases. */

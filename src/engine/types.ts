@@ -125,7 +125,7 @@ export interface EnginePorts {
   /** All of the log is on disk, which it was not when this replica ran with `durability: memory`. */
   readonly logIsForced: () => Promise<void>;
   /** With `durability: memory`: the stored mark that a crash may lose entries. Absent: it is never due. */
-  readonly unforcedMark?: { isDue(): boolean; write(): Promise<void> };
+  readonly unforcedMark?: { isDue(): boolean; write(): Promise<void> } | undefined;
   /** The newest version of the protocol that a peer has said it speaks. */
   readonly speaks: (peer: NodeId) => number;
   /** Why a peer's host cannot continue this replica's guest; null: it can. Absent: all hosts are alike. */

@@ -37,10 +37,13 @@ import { Roster } from './vm/roster.js';
 import { ShapeChange } from './vm/shape-change.js';
 import { StreamDisks } from './vm/stream-disks.js';
 
-export interface VmPorts extends EnginePorts {
+type ConsensusStorage = 'store' | 'keepSafety' | 'keepMembership' | 'logIsForced' | 'unforcedMark';
+type Routing = 'reader' | 'reconnect' | 'placementMail' | 'verdictMail';
+
+export interface VmPorts extends Omit<EnginePorts, ConsensusStorage | Routing> {
   readonly peers: Peers;
   readonly membership: SharedMembership;
-  readonly detection: Detection;
+  readonly detection: Pick<Detection, 'report'>;
   readonly pace: IdlePace;
   readonly latency: FsyncTimes;
   readonly leaseMs: () => Milliseconds;

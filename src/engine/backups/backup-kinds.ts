@@ -5,7 +5,7 @@ import type { BackupMode, BackupObstacle, CanaryState } from '../../backups/mode
 import type { Backup } from '../../backups/backup.js';
 import { hasMember } from '../../guest/in-sync.js';
 import { bounds } from '../../lib/bounds.js';
-import type { PlaneProgress } from '../../ports/data-plane.js';
+import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { PeerFacts } from '../../backups/types.js';
 import type { HostReport } from '../../wire/engine-mail.js';
 import type { GuestQueue } from '../vm/guest-queue.js';
@@ -13,7 +13,8 @@ import type { Survey } from '../vm/roster.js';
 import type { SessionDriver } from '../sessions/driver.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
-export interface KindsPorts extends Pick<EnginePorts, 'plane' | 'log'> {
+export interface KindsPorts extends Pick<EnginePorts, 'log'> {
+  readonly plane: Pick<DataPlane, 'streamDrop'>;
   readonly transfer: Pick<SessionDriver, 'sessions' | 'active' | 'ask' | 'isFailing'>;
   readonly queue: Pick<GuestQueue, 'generations'>;
   stateOf(peer: NodeId): Backup['state'];

@@ -14,7 +14,7 @@ import { faultsOf, impairmentOf, impairments, stallOf } from '../../health/fault
 import type { DesiredState, Verdict } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
-import type { PlaneProgress } from '../../ports/data-plane.js';
+import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { BackupsEffect, BackupsEvent, PeerFacts } from '../../backups/types.js';
 import { noGuest, readinessProtocol, verdictProtocol } from '../../wire/engine-mail.js';
 import type { GuestReport } from '../../wire/engine-mail.js';
@@ -30,10 +30,8 @@ import type { Roster, Survey } from '../vm/roster.js';
 import type { SessionDriver } from '../sessions/driver.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
-export interface BackupsPorts extends Pick<
-  EnginePorts,
-  'plane' | 'log' | 'speaks' | 'cpuMismatch' | 'turnBoard'
-> {
+export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'speaks' | 'cpuMismatch' | 'turnBoard'> {
+  readonly plane: Pick<DataPlane, 'propose' | 'releaseOutput' | 'streamDrop'>;
   readonly roster: Pick<Roster, 'inSync' | 'bootable' | 'unlogged' | 'receivesFromMajority'>;
   readonly peers: Pick<Peers, 'lively'>;
   readonly transfer: Pick<

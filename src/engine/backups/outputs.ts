@@ -5,12 +5,14 @@ import type { LedgerEffect, LedgerEvent, LedgerOptions } from '../../output/type
 import type { NodeId } from '../../consensus/types.js';
 import { messageOf } from '../../lib/errors.js';
 import { entryKinds } from '../../ports/data-plane.js';
+import type { DataPlane } from '../../ports/data-plane.js';
 import { decodeDue, decodeVerdicts } from '../../wire/output-check.js';
 import { decodeOutputMail, encodeOutputMail } from '../../wire/output-mail.js';
 import type { EnginePorts } from '../types.js';
 import type { Guard } from '../vm/guard.js';
 
-export interface OutputPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'log' | 'fail'> {
+export interface OutputPorts extends Pick<EnginePorts, 'clock' | 'log' | 'fail'> {
+  readonly plane: Pick<DataPlane, 'propose' | 'sendMail'>;
   readonly resyncs: Pick<SessionQueue, 'request' | 'requests' | 'cancel' | 'divergedDueAt'>;
   readonly guard: Pick<Guard, 'contradicted'>;
 }

@@ -6,7 +6,7 @@
  * it was. A connection is given up only when it broke, when nothing gets through, or when another one is to be made.
  */
 import type { Event, NodeId } from '../../consensus/types.js';
-import type { PlaneEvent, PlaneProgress } from '../../ports/data-plane.js';
+import type { DataPlane, PlaneEvent, PlaneProgress } from '../../ports/data-plane.js';
 import type { Peers, PeerTrouble } from './peers.js';
 import type { EnginePorts } from '../types.js';
 
@@ -20,7 +20,8 @@ export interface ConnectionsOptions {
   readonly mailSilenceMs: number;
 }
 
-export interface ConnectionsPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'reconnect' | 'log'> {
+export interface ConnectionsPorts extends Pick<EnginePorts, 'clock' | 'reconnect' | 'log'> {
+  readonly plane: Pick<DataPlane, 'connect' | 'disconnect'>;
   step(event: Event): void;
   /** The peer may have ended. */
   suspect(peer: NodeId, now: number): void;

@@ -4,7 +4,7 @@ import type { AdaptiveLeaseOptions, Waits } from '../../consensus/adaptive-lease
 import { RoundTrip } from '../../consensus/round-trip.js';
 import type { Event, Milliseconds } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
-import type { PlaneProgress } from '../../ports/data-plane.js';
+import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import { readinessProtocol } from '../../wire/engine-mail.js';
 import type { HostReport } from '../../wire/engine-mail.js';
 import type { View } from '../../wire/viewstamp.js';
@@ -13,7 +13,8 @@ import type { Load } from '../load-detector.js';
 import type { Peers } from './peers.js';
 import type { EnginePorts } from '../types.js';
 
-export interface DetectionPorts extends Pick<EnginePorts, 'plane' | 'clock' | 'log' | 'speaks'> {
+export interface DetectionPorts extends Pick<EnginePorts, 'clock' | 'log' | 'speaks'> {
+  readonly plane: Pick<DataPlane, 'setIdle' | 'setStretch'>;
   readonly peers: Pick<Peers, 'connected' | 'reports'>;
   /** As the safety settings have them. */
   configured(): Waits;

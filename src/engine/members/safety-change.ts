@@ -20,6 +20,7 @@ import type { Safety, SafetyEntry, SafetyState } from '../../consensus/safety.js
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
+import type { DataPlane } from '../../ports/data-plane.js';
 import { mailTags } from '../../wire/engine-mail.js';
 import { unpacked } from '../../wire/unpacked.js';
 import type { View } from '../../wire/viewstamp.js';
@@ -28,14 +29,15 @@ import type { FsyncTimes } from '../deadlines.js';
 import { StoreJob } from '../store-job.js';
 import type { StoreJobPorts } from '../store-job.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
+import type { Peers } from './peers.js';
 
 export interface SafetyPorts
-  extends StoreJobPorts, Pick<EnginePorts, 'plane' | 'keepSafety' | 'logIsForced' | 'speaks'> {
+  extends StoreJobPorts, Pick<EnginePorts, 'keepSafety' | 'logIsForced' | 'speaks'> {
+  readonly plane: Pick<DataPlane, 'propose' | 'sendMail' | 'setForce' | 'setTimes'>;
+  readonly peers: Pick<Peers, 'connected' | 'reaches'>;
   readonly latency: FsyncTimes;
   /** The times to wait for have changed. */
   retimed(): void;
-  connected(): Iterable<NodeId>;
-  reaches(peer: NodeId): boolean;
   view(): View;
 }
 
@@ -76,7 +78,7 @@ export class SafetyChange {
     const version = versionFor(from, to);
     const missing = this.others.filter(
       (member) =>
-        !this.ports.reaches(member) || !this.told.has(member) || this.ports.speaks(member) < version,
+        !this.ports.peers.reaches(member) || !this.told.has(member) || this.ports.speaks(member) < version,
     );
     if (missing.length === 0 && !sameSafety(from, to))
       this.propose({ step: 'announce', count: count + 1, from, to });
@@ -146,7 +148,7 @@ export class SafetyChange {
 
   /** One that runs an older release never answers. */
   private askSilent(): void {
-    for (const peer of this.ports.connected()) {
+    for (const peer of this.ports.peers.connected) {
       const times = this.asked.get(peer) ?? 0;
       if (this.told.has(peer) || times >= bounds.safetyAsks) continue;
       this.asked.set(peer, times + 1);
@@ -196,7 +198,7 @@ export class SafetyChange {
   }
 
   private tellAll(): void {
-    for (const peer of this.ports.connected()) this.tell(peer);
+    for (const peer of this.ports.peers.connected) this.tell(peer);
   }
 
   private tell(peer: NodeId): void {

@@ -11,6 +11,7 @@ import type { Stored } from '../../consensus/membership.js';
 import type { CoreOptions, Event, Milliseconds, NodeId, Seats } from '../../consensus/types.js';
 import { maskOf } from '../../guest/in-sync.js';
 import { entryKinds } from '../../ports/data-plane.js';
+import type { DataPlane } from '../../ports/data-plane.js';
 import { areCounts } from '../../wire/disk-history.js';
 import { mailTags } from '../../wire/engine-mail.js';
 import { compareVersions, firstVersion, hasChanged, isMembership } from '../../wire/membership.js';
@@ -22,7 +23,8 @@ import { StoreJob } from '../store-job.js';
 import type { StoreJobPorts } from '../store-job.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
-export interface MembershipPorts extends StoreJobPorts, Pick<EnginePorts, 'plane' | 'keepMembership'> {
+export interface MembershipPorts extends StoreJobPorts, Pick<EnginePorts, 'keepMembership'> {
+  readonly plane: Pick<DataPlane, 'propose' | 'sendMail' | 'setMembers'>;
   readonly peers: Pick<Peers, 'connected'>;
   step(event: Event): void;
   view(): View;

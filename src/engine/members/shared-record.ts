@@ -13,6 +13,7 @@ import type { ClusterRecord, MemberHost, RecordEntry } from '../../guest/record.
 import type { ShapeOrder } from '../../guest/shape.js';
 import { bounds } from '../../lib/bounds.js';
 import { entryKinds } from '../../ports/data-plane.js';
+import type { DataPlane } from '../../ports/data-plane.js';
 import { mailTags, verdictProtocol } from '../../wire/engine-mail.js';
 import { unpacked } from '../../wire/unpacked.js';
 import type { View } from '../../wire/viewstamp.js';
@@ -26,7 +27,8 @@ import type { EngineOptions, EnginePorts } from '../types.js';
 /** `busy`: another change is under way. After `timeout` or `deposed` the change may still take effect. */
 export type ChangeOutcome = 'done' | 'busy' | 'timeout' | 'deposed';
 
-export interface RecordPorts extends StoreJobPorts, Pick<EnginePorts, 'plane' | 'speaks' | 'keepRecord'> {
+export interface RecordPorts extends StoreJobPorts, Pick<EnginePorts, 'speaks' | 'keepRecord'> {
+  readonly plane: Pick<DataPlane, 'propose' | 'sendMail'>;
   readonly latency: FsyncTimes;
   readonly peers: Pick<Peers, 'connected'>;
 }

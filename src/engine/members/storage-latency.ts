@@ -4,6 +4,7 @@
  */
 import type { Event, Milliseconds, NodeId } from '../../consensus/types.js';
 import { bounds } from '../../lib/bounds.js';
+import type { DataPlane } from '../../ports/data-plane.js';
 import type { VolumeProbes } from '../../ports/volumes.js';
 import type { EnginePorts } from '../types.js';
 import type { Peers } from './peers.js';
@@ -12,7 +13,8 @@ const samplesKept = 3;
 /** Between two acknowledgements a passive backup fsyncs its journal and each disk. */
 const fsyncsPerEpoch = 1 + bounds.guestDisksMax;
 
-export interface StorageLatencyPorts extends Pick<EnginePorts, 'clock' | 'plane'> {
+export interface StorageLatencyPorts extends Pick<EnginePorts, 'clock'> {
+  readonly plane: Pick<DataPlane, 'streamAllow'>;
   readonly peers: Pick<Peers, 'report'>;
   isHeard(peer: NodeId): boolean;
   step(event: Event): void;

@@ -12,6 +12,7 @@ import { backupsWanted } from '../../guest/member-changes.js';
 import type { RankedMember } from '../../guest/rank.js';
 import { impairmentOf, impairments } from '../../health/faults.js';
 import { entryKinds } from '../../ports/data-plane.js';
+import type { DataPlane } from '../../ports/data-plane.js';
 import { readinessProtocol } from '../../wire/engine-mail.js';
 import type { Op, View } from '../../wire/viewstamp.js';
 import type { LeadingFacts } from '../vm/boots.js';
@@ -33,7 +34,8 @@ interface Run {
   proposedAt: Milliseconds | null;
 }
 
-export interface LastSyncPorts extends Pick<EnginePorts, 'plane' | 'log' | 'speaks'> {
+export interface LastSyncPorts extends Pick<EnginePorts, 'log' | 'speaks'> {
+  readonly plane: Pick<DataPlane, 'propose'>;
   readonly disks: Pick<DiskRecord, 'servesIn'>;
   readonly keeper: Pick<GuestKeeper, 'state'>;
   readonly roster: Pick<Roster, 'bootable' | 'isHeard'>;

@@ -1,7 +1,7 @@
 /** What sessions use of the engine, and what the driver offers to the steps of each kind. */
 import type { Capture, PeerFacts } from '../../backups/types.js';
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
-import type { TransferOpen } from '../../ports/data-plane.js';
+import type { DataPlane, TransferOpen } from '../../ports/data-plane.js';
 import type { GuestRunner } from '../../ports/guest.js';
 import type { SourceStatus } from '../../transfer/resync-source.js';
 import type { TargetStatus } from '../../transfer/resync-target.js';
@@ -14,7 +14,11 @@ import type { GuestQueue } from '../vm/guest-queue.js';
 import type { PauseTurns } from './pause-turns.js';
 import type { EnginePorts, StateTransferOptions } from '../types.js';
 
-export interface SessionPorts extends Pick<EnginePorts, 'plane' | 'guest' | 'speaks' | 'log' | 'activity'> {
+export interface SessionPorts extends Pick<EnginePorts, 'guest' | 'speaks' | 'log' | 'activity'> {
+  readonly plane: Pick<
+    DataPlane,
+    Extract<keyof DataPlane, `transfer${string}`> | 'progress' | 'sendMail' | 'streamDrop'
+  >;
   readonly keeper: Pick<GuestKeeper, 'state' | 'runs' | 'has' | 'send' | 'set' | 'callbacks'>;
   readonly queue: Pick<
     GuestQueue,

@@ -5,7 +5,7 @@ import { keepsBootableAt } from '../../guest/bootable-set.js';
 import { countOnWord, encodeInSync } from '../../guest/in-sync.js';
 import type { Succession } from '../../guest/succession.js';
 import { entryKinds } from '../../ports/data-plane.js';
-import type { PlaneProgress } from '../../ports/data-plane.js';
+import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { View } from '../../wire/viewstamp.js';
 import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
@@ -18,7 +18,8 @@ const onWord = 1;
 /** A wait that is over sooner is none to be told of. */
 const briefMs = 1000;
 
-export interface BootsPorts extends Pick<EnginePorts, 'plane' | 'log' | 'announce'> {
+export interface BootsPorts extends Pick<EnginePorts, 'log' | 'announce'> {
+  readonly plane: Pick<DataPlane, 'propose'>;
   readonly keeper: Pick<GuestKeeper, 'state' | 'history' | 'runs' | 'send'>;
   readonly roster: Pick<Roster, 'holders' | 'survey'>;
   /** null: the VM has no disks. */

@@ -7,7 +7,7 @@ import type { Fault } from '../../health/faults.js';
 import type { Cluster, Decided, HealthEffect, HealthEvent } from '../../health/types.js';
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
-import type { PlaneProgress } from '../../ports/data-plane.js';
+import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import { mailTags } from '../../wire/engine-mail.js';
 import type { GuestCondition } from '../../wire/engine-mail.js';
 import type { Boots } from './boots.js';
@@ -37,7 +37,8 @@ export const unguarded: EngineGuardOptions = {
 /** With one of these a member lets the others stand for election first. */
 const standsLater: readonly GuestCondition[] = ['diverged', 'lagging', 'host-degraded', 'reserved'];
 
-export interface GuardPorts extends Pick<EnginePorts, 'plane' | 'guest' | 'log' | 'decided' | 'fail'> {
+export interface GuardPorts extends Pick<EnginePorts, 'guest' | 'log' | 'decided' | 'fail'> {
+  readonly plane: Pick<DataPlane, 'sendMail'>;
   readonly peers: Pick<Peers, 'connected'>;
   readonly boots: Pick<Boots, 'anew'>;
   readonly keeper: Pick<

@@ -6,13 +6,15 @@ import type { GuestState, Quarantined } from '../../guest/state.js';
 import type { GuestEffect, GuestEvent, GuestOptions } from '../../guest/types.js';
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
+import type { DataPlane } from '../../ports/data-plane.js';
 import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
 import type { GuestCondition, GuestPhase } from '../../wire/engine-mail.js';
 import type { Op } from '../../wire/viewstamp.js';
 import type { GuestQueue } from './guest-queue.js';
 import type { EnginePorts } from '../types.js';
 
-export interface GuestPorts extends Pick<EnginePorts, 'plane' | 'log' | 'fail'> {
+export interface GuestPorts extends Pick<EnginePorts, 'log' | 'fail'> {
+  readonly plane: Pick<DataPlane, 'admitInput' | 'expectGuest' | 'setGuest'>;
   readonly queue: Pick<GuestQueue, 'enqueue' | 'start' | 'stop' | 'quarantine' | 'resume'>;
   now(): Milliseconds;
   leads(): boolean;

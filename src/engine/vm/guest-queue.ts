@@ -7,6 +7,7 @@ import type { NodeId } from '../../consensus/types.js';
 import { DiskGenerations } from '../../guest/generations.js';
 import { mebibyte } from '../../lib/disks.js';
 import { messageOf } from '../../lib/errors.js';
+import type { DataPlane } from '../../ports/data-plane.js';
 import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
 import { lanes } from '../../backups/session-queue.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
@@ -23,7 +24,11 @@ export interface Freeze {
   readonly saved: Promise<unknown>;
 }
 
-export interface QueuePorts extends Pick<EnginePorts, 'plane' | 'guest' | 'disks' | 'log'> {
+export interface QueuePorts extends Pick<EnginePorts, 'guest' | 'disks' | 'log'> {
+  readonly plane: Pick<
+    DataPlane,
+    'progress' | 'transferCollected' | 'transferForget' | 'transferRebase' | 'streamActivate' | 'streamSettle'
+  >;
   /** The guest cannot be resumed. */
   stuck(): void;
 }

@@ -9,7 +9,7 @@ import { cutMembers, deadLinks } from '../../guest/peer-links.js';
 import type { DeadLink } from '../../guest/peer-links.js';
 import { unreadyTexts } from '../../health/faults.js';
 import { bounds } from '../../lib/bounds.js';
-import type { PlaneProgress } from '../../ports/data-plane.js';
+import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { VolumeState } from '../../ports/volumes.js';
 import { memberFaults } from '../../wire/engine-mail.js';
 import type { HostReport, MemberFault } from '../../wire/engine-mail.js';
@@ -30,10 +30,8 @@ export const unprobed: ReadinessOptions = {
   probesLan: false,
 };
 
-export interface ReadinessPorts extends Pick<
-  EnginePorts,
-  'plane' | 'guest' | 'volumes' | 'scheduler' | 'log'
-> {
+export interface ReadinessPorts extends Pick<EnginePorts, 'guest' | 'volumes' | 'scheduler' | 'log'> {
+  readonly plane: Pick<DataPlane, 'probeLan'>;
   readonly keeper: Pick<GuestKeeper, 'state' | 'runs' | 'has'>;
   /** A session keeps QEMU from reading its taps. */
   isPaused(): boolean;

@@ -1,5 +1,6 @@
 /** Sends this replica's report to the other members: at intervals, and at once when something changes that they act on. */
 import type { Milliseconds } from '../../consensus/types.js';
+import type { DataPlane } from '../../ports/data-plane.js';
 import { encodeGuestReport } from '../../wire/engine-mail.js';
 import type { GuestReport } from '../../wire/engine-mail.js';
 import type { Op } from '../../wire/viewstamp.js';
@@ -8,7 +9,8 @@ import type { Peers } from '../members/peers.js';
 import type { Roster } from './roster.js';
 import type { EnginePorts } from '../types.js';
 
-export interface ReporterPorts extends Pick<EnginePorts, 'plane' | 'speaks'> {
+export interface ReporterPorts extends Pick<EnginePorts, 'speaks'> {
+  readonly plane: Pick<DataPlane, 'progress' | 'sendMail'>;
   readonly keeper: Pick<GuestKeeper, 'summary'>;
   readonly roster: Pick<Roster, 'holders' | 'report'>;
   readonly peers: Pick<Peers, 'connected'>;

@@ -14,15 +14,17 @@ import { decideSuccession } from '../../guest/succession.js';
 import type { Succession } from '../../guest/succession.js';
 import { UnloggedInput } from '../../guest/unlogged-input.js';
 import { bounds } from '../../lib/bounds.js';
+import type { DataPlane } from '../../ports/data-plane.js';
 import { noGuest } from '../../wire/engine-mail.js';
 import type { GuestReport, HostReport } from '../../wire/engine-mail.js';
 import type { Op } from '../../wire/viewstamp.js';
 import type { DiskRecord } from './disk-record.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import type { Peers } from '../members/peers.js';
-import type { EngineOptions, EnginePorts } from '../types.js';
+import type { EngineOptions } from '../types.js';
 
-export interface RosterPorts extends Pick<EnginePorts, 'plane'> {
+export interface RosterPorts {
+  readonly plane: Pick<DataPlane, 'keepLogFrom' | 'progress'>;
   readonly keeper: Pick<GuestKeeper, 'state' | 'history' | 'summary'>;
   readonly peers: Pick<Peers, 'connected' | 'reports' | 'isHeard' | 'report'>;
   readonly disks: Pick<DiskRecord, 'note' | 'content' | 'onReport'> | null;

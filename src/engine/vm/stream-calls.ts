@@ -3,11 +3,11 @@ import { assert } from '../../lib/assert.js';
 import type { EpochSettled, StreamCommands } from '../../ports/stream.js';
 
 export class StreamCalls {
-  private readonly plane: StreamCommands;
+  private readonly plane: Pick<StreamCommands, 'streamSettle' | 'streamActivate'>;
   private resolve: ((answer: EpochSettled) => void) | null = null;
   private used = false;
 
-  constructor(plane: StreamCommands) {
+  constructor(plane: StreamCalls['plane']) {
     this.plane = plane;
   }
 

@@ -4,6 +4,7 @@
  */
 import type { NodeId } from '../../consensus/types.js';
 import { hasMember } from '../../guest/in-sync.js';
+import type { DataPlane } from '../../ports/data-plane.js';
 import type { StreamEvent } from '../../ports/stream.js';
 import { decodeAnchor, encodeAnchor } from '../../wire/anchor-mail.js';
 import type { Anchor } from '../../wire/anchor-mail.js';
@@ -12,7 +13,8 @@ import type { GuestQueue } from './guest-queue.js';
 import type { Peers } from '../members/peers.js';
 import type { EnginePorts } from '../types.js';
 
-export interface StreamDisksPorts extends Pick<EnginePorts, 'plane' | 'log'> {
+export interface StreamDisksPorts extends Pick<EnginePorts, 'log'> {
+  readonly plane: Pick<DataPlane, 'progress' | 'sendMail'>;
   readonly keeper: Pick<GuestKeeper, 'summary' | 'runs' | 'has'>;
   readonly queue: Pick<GuestQueue, 'generations' | 'stream' | 'collected'>;
   readonly peers: Pick<Peers, 'connected'>;
