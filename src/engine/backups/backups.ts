@@ -1,4 +1,5 @@
 /** The primary's care for its backups: it feeds state transfer and src/backups, and computes the verdict from both. */
+import { availabilityOf } from '../../backups/availability.js';
 import type { Backup } from '../../backups/backup.js';
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { BackupsCore } from '../../backups/core.js';
@@ -36,15 +37,7 @@ export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'speaks' | 'cpuM
   readonly peers: Pick<Peers, 'lively'>;
   readonly transfer: Pick<
     SessionDriver,
-    | 'sessions'
-    | 'receiving'
-    | 'active'
-    | 'queue'
-    | 'ask'
-    | 'isFailing'
-    | 'isOutpaced'
-    | 'availability'
-    | 'tick'
+    'sessions' | 'receiving' | 'active' | 'queue' | 'ask' | 'isFailing' | 'isOutpaced' | 'find' | 'tick'
   >;
   readonly readiness: Pick<Readiness, 'cut'>;
   readonly queue: Pick<GuestQueue, 'generations'>;
@@ -208,8 +201,10 @@ export class Backups {
       blocked === impairments.blocked
     )
       return 'failed';
-    const usual = this.ports.transfer.availability({ ...peer, ready: peer.ready || phase === 'applying' });
-    return usual === 'available' && peer.unready === true ? 'reserved' : usual;
+    const { transfer, hasDisks } = this.ports;
+    const verifying = transfer.find('verify', 'source')?.peer === peer.node;
+    const facts = { resyncs: transfer.sessions, failing: transfer.isFailing(peer.node), verifying, hasDisks };
+    return availabilityOf({ ...peer, ready: peer.ready || phase === 'applying' }, facts);
   }
 
   /** An older passive backup acknowledges checkpoints before they are on its disks. */

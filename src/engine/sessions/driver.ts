@@ -4,11 +4,10 @@
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import type { SessionQueue } from '../../backups/session-queue.js';
-import type { Availability } from '../../backups/plan.js';
 import type { TransferOpen, TransferPlaneEvent } from '../../ports/data-plane.js';
 import type { GuestRunner } from '../../ports/guest.js';
 import type { SourceStatus } from '../../transfer/resync-source.js';
-import type { Cause, PeerFacts } from '../../backups/types.js';
+import type { Cause } from '../../backups/types.js';
 import type { TargetStatus } from '../../transfer/resync-target.js';
 import type { Session, SessionStatus } from '../../transfer/session.js';
 import { TransferSource } from '../../transfer/source.js';
@@ -178,19 +177,6 @@ export class SessionDriver implements SessionContext {
 
   isOutpaced(peer: NodeId): boolean {
     return this.cores.source.isOutpaced(peer, this.ports.now());
-  }
-
-  /** Whether output can wait for a checkpoint of this member. */
-  availability({ node, reachable, ready, reserved, anyLane }: PeerFacts): Availability {
-    const session = this.sessions.find(({ peer }) => peer === node);
-    if (!reachable || (!ready && session === undefined)) return 'failed';
-    if (this.isFailing(node)) return 'failed';
-    // A member of protocol 10 also waits for whoever has the first lane.
-    const ahead = session ?? this.sessions.find(({ lane }) => !anyLane && lane === 0);
-    const long = (ahead?.full === true && this.ports.disks !== null) || ahead?.reason === 'fill';
-    if (long && ahead.phase !== 'confirming') return 'resyncing';
-    const examined = session?.reason === 'checked' || this.find('verify', 'source')?.peer === node;
-    return reserved || examined ? 'reserved' : 'available';
   }
 
   /** For how long a session has been waiting for its lane to open; 0: none is. To be asked on every tick. */
