@@ -52,11 +52,16 @@ UniqueFd MakeAnonymousFile(const std::string& name) {
   return fd;
 }
 
+bool NeedsMemfd(int fd, uint64_t bytes) {
+  struct statvfs volume {};
+  if (fstatvfs(fd, &volume) == 0 && volume.f_blocks == 0) return false;
+  const uint64_t room = uint64_t{volume.f_bavail} * volume.f_frsize;
+  return room < bytes && room < SpareMemoryBytes();
+}
+
 UniqueFd MakeMemoryFile(const std::string& path, uint64_t bytes, std::string* why) {
   UniqueFd plain = MakePrivateFile(path, why);
-  if (!plain.valid()) return plain;
-  const uint64_t room = RoomOf(plain.get());
-  if (room >= bytes || room >= SpareMemoryBytes()) return plain;
+  if (!plain.valid() || !NeedsMemfd(plain.get(), bytes)) return plain;
   UniqueFd fd = MakeAnonymousFile(FileNameOf(path));
   if (!fd.valid()) return plain;
   plain.Reset();

@@ -17,8 +17,10 @@ namespace falcon {
 // Private to this user. Its path is /proc/self/fd/N. Invalid: see errno.
 [[nodiscard]] UniqueFd MakeAnonymousFile(const std::string& name);
 
-// As MakePrivateFile, for a file that may grow to `bytes`. It is a link to a memfd if its file
-// system has less room than that, and the host's memory has more.
+// The file's file system has less room than `bytes`, and the host's memory has more.
+[[nodiscard]] bool NeedsMemfd(int fd, uint64_t bytes);
+
+// As MakePrivateFile, for a file that may grow to `bytes`. It is a link to a memfd if it needs one.
 [[nodiscard]] UniqueFd MakeMemoryFile(const std::string& path, uint64_t bytes, std::string* why);
 
 // By how much such a file can grow.

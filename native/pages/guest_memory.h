@@ -36,6 +36,7 @@ class GuestMemory {
   // This is still the file of that name, with memory of that size.
   [[nodiscard]] bool IsFile(const std::string& path, uint64_t ram_bytes) const;
   [[nodiscard]] const std::string& path() const { return path_; }
+  [[nodiscard]] int fd() const { return fd_.get(); }
   [[nodiscard]] size_t pages() const { return ram().size() / kPageBytes; }
   [[nodiscard]] std::span<std::byte> ram() const {
     return ok() ? all().first(all().size() - kPageBytes) : all();

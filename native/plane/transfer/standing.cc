@@ -3,7 +3,8 @@
 #include <unistd.h>
 
 #include <cstring>
-#include <utility>
+
+#include "os/memory_file.h"
 
 namespace falcon {
 namespace {
@@ -14,7 +15,8 @@ constexpr size_t kPagesKept = 4096;
 }  // namespace
 
 bool Beside::Make(const std::string& path, size_t ram_bytes, bool for_all) {
-  if (memory_.IsFile(path, ram_bytes)) return true;
+  const bool must_move = ok() && NeedsMemfd(memory_.fd(), ram_bytes) && !memory_.HasRoom().ok();
+  if (!must_move && memory_.IsFile(path, ram_bytes)) return true;
   Remove();
   unlink(path.c_str());
   if (!GuestMemory::Create(path, ram_bytes, &memory_).ok()) return false;
