@@ -1,5 +1,6 @@
 /** A running VM gets more memory, vCPUs, a disk and a NIC at its next boot, while a member is cut off with its old guest. */
 import { connect } from 'node:net';
+import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 
@@ -97,8 +98,9 @@ t.test('a change at the next boot', { skip: whyNoNamespaces() ?? false }, async 
   const backup = join(directory, '../backup');
   t.match(await falcon('backup', directory, '--to', backup, '--format', 'raw'), {
     status: 0,
-    out: /backup and .*backup\.1: /,
+    out: /backup: full backup/,
   });
+  t.ok(existsSync(`${backup}.1`), 'the added disk is saved too');
   t.match(await falcon('restore', backup, '--check'), { status: 0, out: /is intact \(3 files\)/ });
   t.equal(await bootsOn(backup, 2), 2);
 });
