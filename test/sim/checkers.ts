@@ -6,6 +6,7 @@ import { assert } from '../../src/lib/assert.js';
 import type { VerifyRecord } from '../../src/transfer/types.js';
 import type { LogBase } from '../../src/wire/view-table.js';
 import { bootOpOf, guestWasEnded, isPassive, syncOpOf } from './engine.js';
+import { checkParts } from './engine-invariants.js';
 import { Histories } from './histories.js';
 import { OutputRule } from './output-rule.js';
 import { PassiveChecker } from './passive-checker.js';
@@ -101,6 +102,7 @@ export class Checkers {
       this.wholeCopies(node);
       this.histories.look(node);
       if (node.seen.outputs > 0) this.collect(node);
+      if (node.engine) checkParts(node.engine, node.id, node.seen.gateOpen);
     }
     this.outputRule?.check();
   }

@@ -1,5 +1,5 @@
 /**
- * A module hook that loads src/guest, src/backups and src/health with all faults of core-faults.ts in it. Each lies dormant until
+ * A module hook that loads the cores and the engine with all faults of core-faults.ts in it. Each lies dormant until
  * `globalThis.plantedFault` is its index. The core is mostly free functions, which a test cannot replace otherwise.
  */
 import type { LoadHook } from 'node:module';
@@ -9,7 +9,7 @@ import { coreFaults } from './core-faults.js';
 
 export const load: LoadHook = async (url, context, nextLoad) => {
   const loaded = await nextLoad(url, context);
-  if (!/\/src\/(guest|backups|health)\//.test(url)) return loaded;
+  if (!/\/src\/(guest|backups|health|engine)\//.test(url)) return loaded;
   let source = typeof loaded.source === 'string' ? loaded.source : new TextDecoder().decode(loaded.source);
   for (const [index, { module, right, wrong }] of coreFaults.entries()) {
     if (!url.endsWith(`/${module}.js`)) continue;

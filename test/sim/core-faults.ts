@@ -89,6 +89,14 @@ export const coreFaults: readonly CoreFault[] = [
     finds: /only a failure costs protection/,
   },
   {
+    name: 'a new primary keeps the disk note of the old one',
+    module: 'disk-record',
+    right: 'servedView === view && server === this.options.self',
+    wrong: 'servedView > 0',
+    episode: { mishap: 'deaths in a row', deaths: 'none' },
+    finds: /its disk note names another member/,
+  },
+  {
     name: 'a resync skips changed extents',
     module: 'generations',
     right: 'this.stamps.runsAfter(generation)',
