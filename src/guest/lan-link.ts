@@ -12,7 +12,7 @@ export interface LanPeer {
   readonly node: NodeId;
   /** When its beacon came last. */
   readonly beaconAt: Milliseconds;
-  /** As bits, the members whose beacons it misses; null: it has no guest to read its taps. */
+  /** As bits, the members whose beacons it misses; null: it does not read its taps. */
   readonly misses: number | null;
   /** As `LanLink.proven`. */
   readonly proven: boolean;

@@ -66,7 +66,7 @@ function isNamed({ judge: { server } }: Drill, { id }: SimNode): boolean {
   return member != null && (member.reason !== undefined || member.standing === 'unreachable');
 }
 
-async function suffer(drill: Drill, name: GrayName, node: SimNode): Promise<void> {
+export async function suffer(drill: Drill, name: GrayName, node: SimNode): Promise<void> {
   const { judge } = drill;
   const { replacedMs, strike } = grayFaults[name];
   const led = node === judge.server;

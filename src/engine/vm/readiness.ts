@@ -7,12 +7,12 @@ import { maskOf } from '../../guest/in-sync.js';
 import { LanLink } from '../../guest/lan-link.js';
 import { cutMembers, deadLinks } from '../../guest/peer-links.js';
 import type { DeadLink } from '../../guest/peer-links.js';
-import { unreadyTexts } from '../../health/faults.js';
+import { faultsOf, stallOf, unreadyTexts } from '../../health/faults.js';
 import { bounds } from '../../lib/bounds.js';
 import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { VolumeState } from '../../ports/volumes.js';
 import { memberFaults } from '../../wire/engine-mail.js';
-import type { HostReport, MemberFault } from '../../wire/engine-mail.js';
+import type { GuestReport, HostReport, MemberFault } from '../../wire/engine-mail.js';
 import { CpuShortage } from './cpu-shortage.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import { RepeatedProbe } from './repeated-probe.js';
@@ -42,6 +42,13 @@ const loadedEntries = 200;
 
 export function hasImageRoom({ faults }: Pick<HostReport, 'faults'>): boolean {
   return !faults.includes('IMAGE_VOLUME_FULL') && !faults.includes('IMAGE_VOLUME_FAILED');
+}
+
+/** A stalled QEMU reports no beacon as missing, although it has received none. */
+function readsTaps(report: GuestReport): boolean {
+  const faults = faultsOf(report);
+  const stalled = stallOf({ faults }) !== undefined || faults.includes('IMAGE_VOLUME_FAILED');
+  return report.phase === 'running' && (!stalled || report.conditions.includes('passive'));
 }
 
 export class Readiness {
@@ -143,7 +150,7 @@ export class Readiness {
     const { pingMs, linkSilentMs } = this.options;
     const peers = others.flatMap(({ node, report }) => {
       if (report === null || report.missesBeacons === null) return [];
-      const misses = report.phase === 'running' ? report.missesBeacons : null;
+      const misses = readsTaps(report) ? report.missesBeacons : null;
       return [{ node, beaconAt: progress.lan.beaconAt[node] ?? 0, misses, proven: report.lanProven }];
     });
     const qemuReads =

@@ -1,0 +1,27 @@
+/** A fault is detected in time although a backup has another one. */
+import t from 'tap';
+import type { Test } from 'tap';
+
+import { scriptedPlan } from './drill-run.js';
+import { Drill } from './drill.js';
+import { suffer } from './gray-faults.js';
+
+async function protectedVm(t: Test): Promise<Drill> {
+  const drill = new Drill(scriptedPlan(1, [], { backups: 'active', lan: 'learn' }).world);
+  t.teardown(() => drill.world.close());
+  drill.ledger.quiet = true;
+  await drill.until('the VM does not boot', () => drill.tolerated > 0);
+  await drill.recover();
+  return drill;
+}
+
+for (const first of ['QEMU hangs', 'image volume is full', 'image volume hangs'] as const) {
+  void t.test(`the primary's LAN link fails while a backup's ${first}`, async (t) => {
+    const drill = await protectedVm(t);
+    const primary = await drill.primary();
+    const [faulty, healthy] = drill.backups;
+    await suffer(drill, first, faulty!);
+    await suffer(drill, 'LAN link does not transmit', primary);
+    t.equal(drill.judge.server?.id, healthy!.id);
+  });
+}
