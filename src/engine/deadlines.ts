@@ -14,7 +14,7 @@ export function withLatencies(
   options: EngineOptions,
   latency: FsyncTimes,
   roundTripMs: () => Milliseconds,
-): EngineOptions {
+): EngineOptions & { readonly ackSilenceMs: Milliseconds } {
   const own = (): Milliseconds => latency.ownMs;
   const slowest = (): Milliseconds => latency.slowestMs;
   // A target commits the vm-sync, and writes its staged pages, its journal, its images and its note.
@@ -31,8 +31,8 @@ export function withLatencies(
     readiness: lengthened(options.readiness, { hangMs: 3 }, own),
     guard: lengthened(options.guard, { silentMs: 4 }, own),
   };
-  // A follower acknowledges nothing while it starts a segment.
-  return lengthened(parts, { mailSilenceMs: 4 }, slowest);
+  // A follower acknowledges nothing while it starts a segment. Its mail waits for no disk.
+  return lengthened({ ...parts, ackSilenceMs: options.mailSilenceMs }, { ackSilenceMs: 4 }, slowest);
 }
 
 /** For one step of a change that members store: of the cluster record, the membership or the safety settings. */

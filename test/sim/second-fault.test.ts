@@ -25,3 +25,14 @@ for (const first of ['QEMU hangs', 'image volume is full', 'image volume hangs']
     t.equal(drill.judge.server?.id, healthy!.id);
   });
 }
+
+void t.test('the event loop of a backup with slow storage hangs', async (t) => {
+  const drill = await protectedVm(t);
+  const { latency } = (await drill.primary()).engine!;
+  const backup = drill.backups[0]!;
+  drill.fault();
+  drill.world.setFsync(backup, 700);
+  await drill.until('slow storage is not reported', () => latency.slowestMs >= 700);
+  await suffer(drill, 'event loop hangs', backup);
+  t.equal(drill.tolerated, 0);
+});

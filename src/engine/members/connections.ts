@@ -18,6 +18,7 @@ export interface ConnectionsOptions {
   readonly core: { readonly leaseMs: number };
   readonly reportIntervalMs: number;
   readonly mailSilenceMs: number;
+  readonly ackSilenceMs: number;
 }
 
 export interface ConnectionsPorts extends Pick<EnginePorts, 'clock' | 'reconnect' | 'log'> {
@@ -101,8 +102,8 @@ export class Connections {
   }
 
   tick(now: number, progress: PlaneProgress): void {
-    const { mailSilenceMs, core, reportIntervalMs } = this.options;
-    for (const peer of this.peers.silent(now, mailSilenceMs, progress)) {
+    const { mailSilenceMs, ackSilenceMs, core, reportIntervalMs } = this.options;
+    for (const peer of this.peers.silent(now, mailSilenceMs, progress, ackSilenceMs)) {
       const why = `the peer is up, but no message or entry got through for ${mailSilenceMs} ms`;
       this.renew(peer, 'FABRIC_DOWN', why);
     }

@@ -146,10 +146,10 @@ export class Peers {
 
   /**
    * Connected members that live and to whom, or from whom, something does not get through for longer than `silenceMs`:
-   * mail, which all send at short intervals, or committed entries. A record that was damaged in a ring, by a late write
+   * mail, which all send at short intervals, or committed entries (`ackMs`). A record that was damaged in a ring, by a late write
    * of an earlier connection say, is waited for for ever: only a new connection has an end of it.
    */
-  silent(now: Milliseconds, silenceMs: Milliseconds, progress: LinkProgress): NodeId[] {
+  silent(now: Milliseconds, silenceMs: Milliseconds, progress: LinkProgress, ackMs = silenceMs): NodeId[] {
     const { heard, acked, wordsAt, commitOp } = progress;
     if (heard !== null) this.lifeAt.set(heard.from, Math.max(heard.at, this.lifeAt.get(heard.from) ?? 0));
     for (const peer of this.connected) {
@@ -170,7 +170,7 @@ export class Peers {
       (peer) =>
         (this.lifeAt.get(peer) ?? 0) - (this.mailAt.get(peer) ?? 0) > silenceMs ||
         // By its mail it lives; one that is paused is none of this.
-        (this.mailAt.get(peer) ?? 0) - (this.levelAt.get(peer) ?? 0) > silenceMs,
+        (this.mailAt.get(peer) ?? 0) - (this.levelAt.get(peer) ?? 0) > ackMs,
     );
   }
 
