@@ -6,7 +6,6 @@ import type { Peers } from '../../src/engine/members/peers.js';
 import { ShapeChange } from '../../src/engine/vm/shape-change.js';
 import { SharedRecord } from '../../src/engine/members/shared-record.js';
 import type { EngineOptions } from '../../src/engine/types.js';
-import type { DataPlane } from '../../src/ports/data-plane.js';
 import { mailTags, verdictProtocol } from '../../src/wire/engine-mail.js';
 
 const view = 4;
@@ -26,7 +25,7 @@ t.test(
     const record = new SharedRecord(
       { core: { self: 0, members: [0, 1, 2] }, reportIntervalMs: 0 } as unknown as EngineOptions,
       {
-        plane: plane as unknown as DataPlane,
+        plane,
         peers: { connected: [] } as unknown as Peers,
         clock: { now: () => 0 },
         log: () => undefined,
