@@ -75,14 +75,15 @@ export class Histories {
     this.answered.set(keyOf(sample), digest);
   }
 
-  /** A primary without backups answers before the commit. If it is partitioned then, its log is cut only when it returns. */
+  /** A primary without backups answers before the commit. If it is partitioned then, its log is cut only when it follows again. */
   private isUncommittedElsewhere(node: SimNode, sample: Sample): boolean {
     return [...this.ahead].some(
       ([other, [first]]) =>
         other !== node &&
         first?.bootOp === sample.bootOp &&
         first.frames <= sample.frames &&
-        this.world.progress(other).promisedView < this.world.progress(node).promisedView,
+        (this.world.progress(other).role === 'idle' ||
+          this.world.progress(other).promisedView < this.world.progress(node).promisedView),
     );
   }
 }
