@@ -9,7 +9,7 @@ import { expectNothingLost } from '../../support/serving.js';
 
 t.setTimeout(400_000);
 
-void t.test('a backup becomes active, and passive again', { skip: whyNoNamespaces() ?? false }, async (t) => {
+void t.test('backups become active, and passive again', { skip: whyNoNamespaces() ?? false }, async (t) => {
   const cluster = await LiveCluster.init(t);
   t.match(await cluster.up(), { status: 0 });
   t.match((await withPassive(cluster, 2)).backups, { setting: 'auto', mode: 'passive' });
@@ -27,8 +27,7 @@ void t.test('a backup becomes active, and passive again', { skip: whyNoNamespace
   const client = await cluster.client(72, 1);
   t.teardown(() => client.stop());
   await client.say('write', 40_000);
-  // Whether the second backup follows depends on the machine's spare CPU time; unit/backup-mode has both outcomes.
-  t.ok(await becomes(1), 'a trial begins with one backup');
+  t.ok(await becomes(0), 'for responses that are equal');
   const asked = redisCli(cluster, '-r', '500', 'TIME');
   t.ok(await becomes(2), 'for responses that differ');
   await asked;
