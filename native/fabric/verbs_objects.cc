@@ -42,24 +42,10 @@ Status StepFailed(const ibv_qp* pair, const char* step, int error) {
 
 }  // namespace
 
-VerbsBuffer::VerbsBuffer(VerbsBuffer&& other) noexcept
-    : base_(std::exchange(other.base_, nullptr)),
-      bytes_(std::exchange(other.bytes_, 0)),
-      key_(std::move(other.key_)) {}
-
 VerbsBuffer& VerbsBuffer::operator=(VerbsBuffer&& other) noexcept {
-  if (this == &other) return *this;
-  Free();
-  base_ = std::exchange(other.base_, nullptr);
-  bytes_ = std::exchange(other.bytes_, 0);
   key_ = std::move(other.key_);
+  mapping_ = std::move(other.mapping_);
   return *this;
-}
-
-void VerbsBuffer::Free() {
-  key_.reset();
-  if (base_ != nullptr) munmap(base_, bytes_);
-  base_ = nullptr;
 }
 
 Status VerbsBuffer::Make(const VerbsDevice& device, size_t bytes, VerbsBuffer* buffer) {
@@ -71,13 +57,10 @@ Status VerbsBuffer::Make(const VerbsDevice& device, size_t bytes, VerbsBuffer* b
 }
 
 Status VerbsBuffer::Map(size_t bytes, VerbsBuffer* buffer) {
-  void* base = mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-  if (base == MAP_FAILED)
-    return {"FABRIC_REGION", ErrnoText("map " + std::to_string(bytes) + " bytes", errno)};
   VerbsBuffer made;
-  made.base_ = static_cast<std::byte*>(base);
-  made.bytes_ = bytes;
-  if (madvise(base, bytes, MADV_DONTFORK) != 0)
+  if (!made.mapping_.Map(bytes, MAP_PRIVATE | MAP_ANONYMOUS))
+    return {"FABRIC_REGION", ErrnoText("map " + std::to_string(bytes) + " bytes", errno)};
+  if (madvise(made.mapping_.data(), bytes, MADV_DONTFORK) != 0)
     return {"FABRIC_REGION", ErrnoText("keep memory from children", errno)};
   *buffer = std::move(made);
   return Ok();
@@ -90,7 +73,7 @@ Status VerbsBuffer::Register(const VerbsDevice& device) {
 }
 
 VerbsMemory VerbsBuffer::memory() const {
-  return {reinterpret_cast<uint64_t>(base_), bytes_, key_->rkey, 0};
+  return {reinterpret_cast<uint64_t>(mapping_.data()), bytes().size(), key_->rkey, 0};
 }
 
 Status RegisterVerbsMemory(const VerbsDevice& device, std::span<std::byte> memory, int access,

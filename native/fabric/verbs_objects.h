@@ -12,6 +12,7 @@
 #include "fabric/verbs.h"
 #include "fabric/verbs_descriptor.h"
 #include "os/status.h"
+#include "os/unique_mapping.h"
 
 namespace falcon {
 
@@ -56,9 +57,8 @@ struct VerbsPort {
 class VerbsBuffer {
  public:
   VerbsBuffer() = default;
-  VerbsBuffer(VerbsBuffer&& other) noexcept;
+  VerbsBuffer(VerbsBuffer&& other) noexcept = default;
   VerbsBuffer& operator=(VerbsBuffer&& other) noexcept;
-  ~VerbsBuffer() { Free(); }
 
   // Errors: FABRIC_REGION.
   static Status Make(const VerbsDevice& device, size_t bytes, VerbsBuffer* buffer);
@@ -67,17 +67,14 @@ class VerbsBuffer {
   Status Register(const VerbsDevice& device);
   void Unregister() { key_.reset(); }
 
-  [[nodiscard]] bool ok() const { return base_ != nullptr; }
-  [[nodiscard]] std::span<std::byte> bytes() const { return {base_, bytes_}; }
+  [[nodiscard]] bool ok() const { return mapping_.data() != nullptr; }
+  [[nodiscard]] std::span<std::byte> bytes() const { return mapping_.bytes(); }
   [[nodiscard]] uint32_t lkey() const { return key_->lkey; }
   [[nodiscard]] VerbsMemory memory() const;
 
  private:
-  void Free();
-
-  std::byte* base_ = nullptr;
-  size_t bytes_ = 0;
-  VerbsKey key_;
+  UniqueMapping<> mapping_;
+  VerbsKey key_;  // released before its memory
 };
 
 // Registers memory that somebody else owns. Errors: FABRIC_REGION.
