@@ -186,7 +186,9 @@ int DataPlane::PollOnce(Nanoseconds now) {
   done += stream_.PollStandby(now);
   done += PollOutput(now);
   stream_.RequestIfDue(now);
-  const Nanoseconds defer = gate_.idle() ? kIdleDefer : kDefer;
+  // Only the log's progress exposes a rollback of the primary, so it must follow a flush soon.
+  const bool lazy = gate_.idle() && stream_.ShowsNoFlushSince(now - kIdleDefer);
+  const Nanoseconds defer = lazy ? kIdleDefer : kDefer;
   replication_.Defer(port_.MayDeferLog() ? defer : 0, now);
   if (leading() && port_.commit() != nullptr)
     done += replication_.SendDeferred(port_.commit()->AwaitedByAcks());

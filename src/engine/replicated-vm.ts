@@ -309,7 +309,9 @@ export class ReplicatedVm {
 
   tick(now: Milliseconds, progress: PlaneProgress): void {
     const { transfer, readiness, lastSync, reporter, keeper, outputs, record, disks } = this.parts;
+    const { queue } = this.parts;
     this.parts.barrier.tick();
+    disks?.beat(now, this.options.reportIntervalMs, (disk) => queue.generations?.lastWritten(disk) ?? []);
     // A resync may wait for room for hours.
     const resyncs = transfer.inSession && hasImageRoom(readiness.report);
     if (resyncs || lastSync?.running === true) this.ports.pace.wake(now);
@@ -339,11 +341,6 @@ export class ReplicatedVm {
       survey.own.rank === 'eligible',
       leading?.view ?? -1,
       this.parts.backups.sharedOp(progress),
-    );
-    disks?.beat(
-      now,
-      this.options.reportIntervalMs,
-      (disk) => this.parts.queue.generations?.lastWritten(disk) ?? [],
     );
     record.tick(now, leading?.view ?? null);
     this.parts.memberChanges.tick(now, progress, leading);

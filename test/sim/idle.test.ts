@@ -4,6 +4,7 @@ import t from 'tap';
 import { bounds } from '../../src/lib/bounds.js';
 import { scriptedPlan } from './drill-run.js';
 import { Drill } from './drill.js';
+import { mishaps } from './mishaps.js';
 import { requestFrame } from './run.js';
 import type { SimNode } from './world.js';
 
@@ -69,6 +70,13 @@ whenIdle(
     return drill.pass(bounds.streamLateMs + 2, () => !primary.engine!.pace.loadDetector.isLow);
   },
 );
+
+whenIdle('a rollback of the primary is noticed as soon as under load', async (drill) => {
+  const { boots } = drill.judge;
+  await mishaps['primary is rolled back after a crash'](drill);
+  await drill.served();
+  return drill.judge.boots > boots;
+});
 
 whenIdle('frames that the guest ignores wake nobody', async (drill) => {
   for (let id = 1; id <= 5; id++) {

@@ -165,7 +165,10 @@ Status Standby::Accept(Nanoseconds now) {
   const size_t writes =
       epoch_.zeroed.size() + static_cast<size_t>(std::ranges::count_if(epoch_.changes, on_disk));
   if (writes > 0) ack_.disk_wait = static_cast<uint64_t>(disks_.Expect(writes, now));
-  if (header.unflushed == 0) disks_.Flush(accepted_);
+  if (header.unflushed == 0) {
+    disks_.Flush(accepted_);
+    flushed_at_ = now;
+  }
   ack_.consumed = ring_.consumed();
   applying_ = true;
   applied_ = 0;

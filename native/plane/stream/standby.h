@@ -35,6 +35,7 @@ class Standby {
   }
   // When the last epoch began to arrive; 0: none has, so QEMU has the device state already.
   [[nodiscard]] Nanoseconds epoch_at() const { return epoch_at_; }
+  [[nodiscard]] Nanoseconds flushed_at() const { return flushed_at_; }
   // For falcon-load-state. Errors: SYNC_MEMORY.
   [[nodiscard]] Status WriteDevices() const;
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
@@ -78,6 +79,7 @@ class Standby {
   std::vector<std::byte> devices_;  // whole pages; it never shrinks
   size_t device_bytes_ = 0;
   Nanoseconds epoch_at_ = 0;
+  Nanoseconds flushed_at_ = 0;  // when the last epoch with a flush was accepted
 };
 
 }  // namespace falcon

@@ -47,6 +47,11 @@ class Stream {
   // Most epochs are sent from here.
   [[nodiscard]] std::span<std::byte> memory() const { return sender_.memory(); }
   [[nodiscard]] bool active() const { return sender_.streaming() || standby_ != nullptr; }
+  // False also without epochs, since nothing else tells whether the guest has flushed a disk.
+  [[nodiscard]] bool ShowsNoFlushSince(Nanoseconds at) const {
+    if (sender_.streaming()) return sender_.flushed_at() < at;
+    return standby_ != nullptr && standby_->flushed_at() < at;
+  }
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
   // After the port has.
   void FillSnapshot(PlaneSnapshot* plane) const;

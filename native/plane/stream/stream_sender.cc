@@ -158,6 +158,7 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds now) {
   if (anchor) anchored_at_ = now;
   const bool unflushed =
       (taken_.unflushed || parts_.options->ignores_flushes) && AllFeeds(&StreamFeed::paces);
+  if (!unflushed) flushed_at_ = now;
   op_ = port.delivered_op();
   header_ = {.bytes = 0,
              .branch = branch_,

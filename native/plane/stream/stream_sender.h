@@ -30,6 +30,7 @@ class StreamSender {
   void RequestIfDue(Nanoseconds now);
   [[nodiscard]] std::span<std::byte> memory() const { return memory_.mapping(); }
   [[nodiscard]] bool streaming() const { return branch_ != 0; }
+  [[nodiscard]] Nanoseconds flushed_at() const { return flushed_at_; }
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
   void FillSnapshot(PlaneSnapshot* plane, Nanoseconds now) const;
 
@@ -79,6 +80,7 @@ class StreamSender {
   Nanoseconds holds_disks_until_ = 0;
   Nanoseconds retry_at_ = 0;
   Nanoseconds anchored_at_ = 0;
+  Nanoseconds flushed_at_ = 0;  // when the last epoch with a flush was taken
   OutputWait wait_;
   StreamTotals totals_;
 };
