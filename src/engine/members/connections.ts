@@ -104,7 +104,7 @@ export class Connections {
   tick(now: number, progress: PlaneProgress): void {
     const { mailSilenceMs, ackSilenceMs, core, reportIntervalMs } = this.options;
     for (const peer of this.peers.silent(now, mailSilenceMs, progress, ackSilenceMs)) {
-      const why = `the peer is up, but no message or entry got through for ${mailSilenceMs} ms`;
+      const why = `the peer is up, but no message or entry got through for over ${mailSilenceMs} ms`;
       this.renew(peer, 'FABRIC_DOWN', why);
     }
     for (const [peer, lives] of this.peers.settleDoubts(
