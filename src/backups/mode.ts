@@ -73,7 +73,7 @@ export interface CostSample {
 }
 
 /** Active backups are given up when so many of the last windows with output cost so much more. */
-const costly = { windows: 3, of: 5, factor: 1.25, factorWhileCold: 5 } as const;
+const costly = { windows: 3, of: 5, factor: 1.25, factorInWarmUp: 5 } as const;
 /** A trial fails below this share of the output rate: active backups may take CPU time from the primary. */
 const rateKept = 0.9;
 /** The canary may be out of sync for so many times `trialWindows`. */
@@ -181,12 +181,13 @@ export class BackupModePolicy {
 
   private judgeTrial(meanMs: Milliseconds, rate: number): void {
     const { trialWindows } = this.options;
-    const cold = this.windows <= trialWindows;
-    if (this.isCostly(meanMs, cold ? costly.factorWhileCold : costly.factor)) return this.giveUpActive();
-    if (!cold) this.trialRate += rate / trialWindows;
+    // Beside the canary, output pays for both kinds of backup, so its cost says little about active ones.
+    const measures = this.windows > trialWindows && !this.triesCanary;
+    if (this.isCostly(meanMs, measures ? costly.factor : costly.factorInWarmUp)) return this.giveUpActive();
+    if (measures) this.trialRate += rate / trialWindows;
     if (this.windows < 2 * trialWindows) return;
-    if (this.trialRate < rateKept * this.passiveRate) return this.giveUpActive();
-    this.choose({ mode: 'active', reason: this.triesCanary ? 'trial' : 'cheaper' });
+    if (measures && this.trialRate < rateKept * this.passiveRate) return this.giveUpActive();
+    this.choose({ mode: 'active', reason: measures ? 'cheaper' : 'trial' });
   }
 
   private isCostly(meanMs: Milliseconds, factor: number): boolean {

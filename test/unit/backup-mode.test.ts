@@ -131,6 +131,23 @@ void t.test('the other backups are tried only after the canary has passed', asyn
     t.same(failed, ['cheaper', 'passive', false]);
 });
 
+void t.test('the canary is not failed for the checkpoints that the other backups still need', async (t) => {
+  const service = new Service();
+  service.run(trialMinMs, deterministic);
+  service.activeFrames = 5;
+  service.run(2100, { ...deterministic, active: 2 * deterministic.passive });
+  service.activeFrames = 10;
+  service.run(3000, deterministic);
+  t.same(service.policy.current, { mode: 'active', reason: 'cheaper' });
+});
+
+void t.test('a canary that delays output many times over ends the trial', async (t) => {
+  const service = new Service();
+  service.run(trialMinMs + 1500, deterministic);
+  t.equal(service.policy.triesCanary, true);
+  t.same(service.run(1000, random), [3 * windowMs]);
+});
+
 void t.test('an idle VM has no trials', async (t) => {
   t.same(new Service().run(10 * trialMinMs, null), []);
 });

@@ -1,6 +1,7 @@
 /** `vm.backups: auto`, the default, follows the service, and the VM is protected at every moment of a switch. */
 import t from 'tap';
 
+import { slowDown } from '../../../cluster/faults/gray-faults.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { LiveCluster } from '../../support/live-cluster.js';
 import { whyNoNamespaces } from '../../support/network.js';
@@ -10,7 +11,7 @@ import { expectNothingLost } from '../../support/serving.js';
 t.setTimeout(400_000);
 
 void t.test('backups become active, and passive again', { skip: whyNoNamespaces() ?? false }, async (t) => {
-  const cluster = await LiveCluster.init(t);
+  const cluster = await LiveCluster.init(t, '--fabric', 'tcp');
   t.match(await cluster.up(), { status: 0 });
   t.match((await withPassive(cluster, 2)).backups, { setting: 'auto', mode: 'passive' });
   const tolerated = new Set<number | undefined>();
@@ -19,14 +20,21 @@ void t.test('backups become active, and passive again', { skip: whyNoNamespaces(
       async () => {
         const { backups, protection } = await cluster.primary();
         tolerated.add(protection?.tolerated);
-        return backups?.passive.length === passive;
+        return backups?.passive.length === passive && backups.reason === 'cheaper';
       },
       { timeoutMs: 150_000, everyMs: 20 },
     );
 
+  // On fast links the machine's spare cores would decide which kind is cheaper.
+  const { cluster: name, nodes } = cluster.place.config;
+  for (const node of nodes)
+    slowDown({ clusterId: name.slice(-8), node: node.name, network: 'rep0' }, '20mbit');
   const client = await cluster.client(72, 1);
   t.teardown(() => client.stop());
   await client.say('write', 40_000);
+  // Until then, failure detection adapts to the links.
+  const tries = async (): Promise<boolean> => (await cluster.primary()).backups?.reason === 'trial';
+  t.ok(await waitUntil(tries, { timeoutMs: 150_000, everyMs: 20 }), 'a trial begins');
   t.ok(await becomes(0), 'for responses that are equal');
   const asked = redisCli(cluster, '-r', '500', 'TIME');
   t.ok(await becomes(2), 'for responses that differ');
