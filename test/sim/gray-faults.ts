@@ -61,9 +61,9 @@ export function canStrike(name: GrayName, victim: GrayVictim): boolean {
 }
 
 /** The primary's verdict does not count this member as one that is ready. */
-function isNamed({ judge: { server } }: Drill, { id }: SimNode): boolean {
+function isNamed({ judge: { server } }: Drill, { id }: SimNode, maySilence = true): boolean {
   const member = server && engine.verdictOf(server)?.members.find(({ node }) => node === id);
-  return member != null && (member.reason !== undefined || member.standing === 'unreachable');
+  return member != null && (member.reason !== undefined || (maySilence && member.standing === 'unreachable'));
 }
 
 export async function suffer(drill: Drill, name: GrayName, node: SimNode): Promise<void> {
@@ -73,9 +73,11 @@ export async function suffer(drill: Drill, name: GrayName, node: SimNode): Promi
   drill.fault();
   drill.world.log(`${name} on ${node.id}`);
   strike(drill, node);
+  // Just after a handover, the old primary is unreachable whatever its fault is.
+  const maySilence = canStrike(name, 'witness');
   // The fault may end with its process, which is then as good as named.
   const { ramPath } = node.guest ?? {};
-  const named = (): boolean => isNamed(drill, node) || node.guest?.ramPath !== ramPath;
+  const named = (): boolean => isNamed(drill, node, maySilence) || node.guest?.ramPath !== ramPath;
   const replaced = (): boolean => judge.server !== null && judge.server !== node;
   const startMs = drill.nowMs;
   if (led) assert(await drill.pass(replacedMs, replaced), `P13: ${name}, and the primary is not replaced`);

@@ -81,6 +81,7 @@ export class SimGuest implements GuestRunner {
   private onDiskError: GuestCallbacks['onDiskError'];
   private diskRetryAtNs = 0;
   private halted = false;
+  private delayedUntilNs = 0;
   /** When it obeys the power button; null: that was not pressed. */
   private offAtNs: number | null = null;
   /** The share of steps in which it does not run. */
@@ -119,7 +120,13 @@ export class SimGuest implements GuestRunner {
 
   /** Its hypervisor answers no command for so long, as on an overloaded host. */
   delayCommands(ms: number): void {
-    this.deeds.push({ dueNs: this.world.nowNs + ms * nsPerMs, run: () => undefined });
+    const dueNs = this.world.nowNs + ms * nsPerMs;
+    this.delayedUntilNs = Math.max(this.delayedUntilNs, dueNs);
+    this.deeds.push({ dueNs, run: () => undefined });
+  }
+
+  get isDelayed(): boolean {
+    return this.world.nowNs < this.delayedUntilNs;
   }
 
   /** It resets or powers off. False: it does not run. */

@@ -26,6 +26,14 @@ void t.test('a witness with the newer log does not wait for the member that it r
   return t.resolves(runDrill({ ...plan, episodes: plan.episodes.slice(0, 2) }));
 });
 
+void t.test('a delay of QEMU does not reach into the next episode', (t) =>
+  t.resolves(runDrill(randomPlan(9710061))),
+);
+
+void t.test('a hung volume is named before the tolerated hosts die', (t) =>
+  t.resolves(runDrill(randomPlan(9710549))),
+);
+
 void t.test('a log reports the same damage at two starts', (t) => t.resolves(runSeed(9241956)));
 void t.test('a primary without backups is partitioned after an answer', (t) => t.resolves(runSeed(9350276)));
 void t.test('two changes of the lease have one count', (t) => t.resolves(runSeed(9501612)));
