@@ -112,6 +112,9 @@ TEST(a_service_owes_answers_to_data_and_to_nothing_else) {
   CHECK(r.table->counters().asked_since == r.now);
   r.FromGuest(r.Guest(1, 6, kTcpAck | kTcpPsh, "v"));
   CHECK(r.table->counters().asked_since == 0);
+  // The response is held, so the client repeats its request.
+  r.Deliver(r.Client(1, 7001, kTcpAck | kTcpPsh, "GET k"));
+  CHECK(r.table->counters().asked_since == 0);
   // The client ends its side, and the service has no more to say.
   r.Deliver(r.Client(6, 7002, kTcpAck | kTcpFin));
   CHECK(r.table->counters().asked_since == 0);

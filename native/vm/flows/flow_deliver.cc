@@ -267,7 +267,8 @@ void FlowEngine::DeliverData(Frame frame, const Packet& packet, Flow* flow, Nano
       OweAck(flow);
     } else if (!pure_ack) {
       input.MarkOffered(packet.seq, end_with_fin);
-      NoteAsked(flow, !payload.empty());
+      // A request that the guest has acknowledged has been answered, or is owed already.
+      NoteAsked(flow, !payload.empty() && SeqBefore(input.acked(), end));
     }
   } else {
     ++counters_.held;
