@@ -166,9 +166,6 @@ export async function runDrill(plan: DrillPlan): Promise<DrillResult> {
       if (plan.world.backups === 'auto') await drill.pass(drill.random.below(300));
       world.log(`episode ${JSON.stringify(episode)}`);
       await play(drill, episode);
-      // An interrupted episode must not leave its fault to the next.
-      const isDelayed = (): boolean => drill.hosts.some(({ guest }) => guest?.isDelayed === true);
-      if (isDelayed()) await drill.until('an injected delay does not end', () => !isDelayed());
       await drill.recover();
     }
     return {

@@ -106,7 +106,17 @@ export function mend({ world }: Drill, nodes: readonly SimNode[] = world.nodes):
   }
 }
 
+/** An interrupted episode leaves its delays running, and a disk error counts until its retries have passed. */
+function hasEarlierFault(node: SimNode): boolean {
+  return node.guest?.isDelayed === true || node.engine!.vm.guest.has('disk-stalled');
+}
+
 export async function grayFault(drill: Drill, name: GrayName, victim: GrayVictim): Promise<void> {
+  // The deadlines are those of a single fault.
+  if (drill.hosts.some(hasEarlierFault)) {
+    await drill.until('an earlier fault does not end', () => !drill.hosts.some(hasEarlierFault));
+    await drill.recover();
+  }
   const primary = await drill.primary();
   const witnesses = drill.alive.filter((node) => !drill.hosts.includes(node));
   const node = drill.random.pick({ primary: [primary], backup: drill.backups, witness: witnesses }[victim]);

@@ -26,8 +26,13 @@ void t.test('a witness with the newer log does not wait for the member that it r
   return t.resolves(runDrill({ ...plan, episodes: plan.episodes.slice(0, 2) }));
 });
 
-void t.test('a delay of QEMU does not reach into the next episode', (t) =>
-  t.resolves(runDrill(randomPlan(9710061))),
+for (const seed of [9710061, 9710978])
+  void t.test(`a gray fault follows an episode whose own fault lasts, seed ${seed}`, (t) =>
+    t.resolves(runDrill(randomPlan(seed))),
+  );
+
+void t.test('a client that repeats its request causes no failover', (t) =>
+  t.resolves(runDrill(randomPlan(9711362))),
 );
 
 void t.test('a hung volume is named before the tolerated hosts die', (t) =>
