@@ -71,7 +71,7 @@ whenIdle(
   },
 );
 
-whenIdle('a rollback of the primary is noticed as soon as under load', async (drill) => {
+whenIdle('a rollback of the primary is noticed under a light load too', async (drill) => {
   const { boots } = drill.judge;
   await mishaps['primary is rolled back after a crash'](drill);
   await drill.served();
