@@ -144,7 +144,7 @@ const std::unordered_map<std::string, Reader> kCommands = {
     {"setTimes", [](In f) {
        return Call(&Plane::SetTimes, f.Number<int64_t>("heartbeatNs"), f.Number<int64_t>("leaseNs")); }},
     {"setStretch", [](In f) { return Call(&Plane::SetStretch, f.Number<uint32_t>("stretch")); }},
-    {"setIdle", [](In f) { return Call(&Plane::SetIdle, f.Flag("idle")); }},
+    {"setIdle", [](In f) { return Call(&Plane::SetIdle, f.Number<int64_t>("sleepNs")); }},
     {"keepLogFrom", [](In f) { return Call(&Plane::KeepLogFrom, f.Number("op")); }},
     {"probeLan", [](In f) -> Command {
        return [members = f.Number<uint32_t>("members"), asks = f.Flag("asks")](Plane& p) {

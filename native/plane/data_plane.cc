@@ -137,17 +137,20 @@ void DataPlane::PollGate(Nanoseconds now) {
   event.at = now;
 }
 
-// The control plane sleeps under light load, and output that is held for long may need it.
+// The control plane sleeps under light load. It is needed when the lease ends, on either side, and
+// when output is held for long.
 Nanoseconds DataPlane::IdleEndsAt() const {
-  const bool sleeps = gate_.idle() && port_.commit() != nullptr;
-  return sleeps ? port_.commit()->LateAt() : INT64_MAX;
+  if (!gate_.idle()) return INT64_MAX;
+  if (!leading()) return replication_.GrantEndsAt(gate_.unstretched_lease());
+  const Nanoseconds late = port_.commit() != nullptr ? port_.commit()->LateAt() : INT64_MAX;
+  return std::min(late, gate_.lease_end());
 }
 
 int DataPlane::PollOutput(Nanoseconds now) {
   const int done = port_.PollEgress(now);
-  if (now >= IdleEndsAt()) {
-    gate_.SetIdle(false);
-    events_.Emit(PlaneEvent::Kind::kOutputWaits);
+  if (const Nanoseconds due = IdleEndsAt(); now >= due) {
+    gate_.SetIdle(0);
+    events_.Emit(PlaneEvent::Kind::kOverdue).at = due;
   }
   return done;
 }

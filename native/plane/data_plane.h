@@ -63,8 +63,9 @@ class DataPlane final {
     gate_.SetTimes(heartbeat_interval, lease);
   }
   void SetStretch(uint32_t stretch) { gate_.SetStretch(stretch); }
-  // Fewer wake-ups. The primary's next output ends that, with the event kOutputWaits.
-  void SetIdle(bool idle) { gate_.SetIdle(idle); }
+  // Fewer wake-ups, while the deciding thread sleeps for `sleep` between ticks; 0: it does not.
+  // Late output or a lease that is not renewed ends that, with the event kOverdue.
+  void SetIdle(Nanoseconds sleep) { gate_.SetIdle(sleep); }
   // The log on disk keeps this entry and all later ones; 0: none in particular.
   void KeepLogFrom(Op op) { kept_op_ = op == 0 ? UINT64_MAX : op - 1; }
   void SetForce(bool force) { replication_.SetForce(force); }

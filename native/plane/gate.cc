@@ -5,8 +5,8 @@
 namespace falcon {
 namespace {
 
-// The deciding thread rests between two ticks for one lease at most, and never for longer than
-// this.
+// Unless the VM is idle, the deciding thread rests between two ticks for one lease at most, and
+// never for longer than this.
 constexpr Nanoseconds kLongestRest = 160 * kMillisecond;
 
 // Heartbeats are most of the work for a lightly used VM, and a stretched lease needs fewer. Unless
@@ -46,9 +46,9 @@ void Gate::SetStretch(uint32_t stretch) {
   Restart();
 }
 
-void Gate::SetIdle(bool idle) {
-  if (idle_ && !idle) next_heartbeat_ = 0;
-  idle_ = idle;
+void Gate::SetIdle(Nanoseconds sleep) {
+  if (idle() && sleep == 0) next_heartbeat_ = 0;
+  sleep_ = sleep;
 }
 
 // Peers may wait by the new times as soon as they hear the next round.
@@ -68,8 +68,8 @@ void Gate::Reclaim() {
 bool Gate::Beat(Nanoseconds now, Nanoseconds decider_at) {
   if (surrendered_ || now < next_heartbeat_) return false;
   const uint32_t granted = now < lease_end_ ? lease_stretch_ : 1;
-  next_heartbeat_ = now + HeartbeatInterval(options_, granted, idle_);
-  const Nanoseconds rest = std::min(stretch_ * options_.lease, kLongestRest);
+  next_heartbeat_ = now + HeartbeatInterval(options_, granted, idle());
+  const Nanoseconds rest = idle() ? sleep_ : std::min(stretch_ * options_.lease, kLongestRest);
   sleeps_until_ = std::max(sleeps_until_, decider_at + rest);
   if (now - sleeps_until_ >= options_.decider_stall) return false;
   ++round_;

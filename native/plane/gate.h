@@ -37,8 +37,9 @@ class Gate {
   void SetTimes(Nanoseconds heartbeat_interval, Nanoseconds lease);
   // Heartbeats ask peers to wait so many leases. A lower factor also shortens the current lease.
   void SetStretch(uint32_t stretch);
-  // While the VM is idle, a stretched lease is renewed only once per unstretched one.
-  void SetIdle(bool idle);
+  // While the VM is idle, a stretched lease is renewed only once per unstretched one, and the
+  // deciding thread may sleep for `sleep`. 0: it is not idle.
+  void SetIdle(Nanoseconds sleep);
 
   // The gate may open as soon as there is a lease.
   void Arm() { armed_ = true; }
@@ -62,9 +63,10 @@ class Gate {
 
   [[nodiscard]] uint64_t round() const { return round_; }
   [[nodiscard]] uint32_t stretch() const { return stretch_; }
+  [[nodiscard]] Nanoseconds unstretched_lease() const { return options_.lease; }
   [[nodiscard]] Nanoseconds lease_end() const { return lease_end_; }
   [[nodiscard]] Nanoseconds next_heartbeat() const { return next_heartbeat_; }
-  [[nodiscard]] bool idle() const { return idle_; }
+  [[nodiscard]] bool idle() const { return sleep_ != 0; }
   [[nodiscard]] bool open() const { return open_; }
   [[nodiscard]] bool armed() const { return armed_; }
   [[nodiscard]] bool surrendered() const { return surrendered_; }
@@ -77,11 +79,12 @@ class Gate {
   GateOptions options_;
   uint32_t stretch_ = 1;
   uint32_t lease_stretch_ = 1;  // that the current lease was granted with
-  bool armed_ = false, open_ = false, surrendered_ = false, idle_ = false;
+  bool armed_ = false, open_ = false, surrendered_ = false;
   uint64_t round_ = 0;
   uint64_t first_countable_round_ = 1;
   std::array<Nanoseconds, kRounds> round_sent_at_{};
   Nanoseconds next_heartbeat_ = 0;
+  Nanoseconds sleep_ = 0;
   Nanoseconds sleeps_until_ = 0;  // the deciding thread, at most
   Nanoseconds lease_end_ = 0;     // 0: none
   Nanoseconds lease_from_ = 0;    // when the round was sent that it comes from

@@ -121,6 +121,7 @@ struct PlaneEvent {
                     // what was said before each of its positions
     kVerdicts,      // bytes = VerdictRecords (vm/flows/checks/output_check.h)
     kOutputWaits,   // leader: a backup will not match it (output_commit.h)
+    kOverdue,       // ends the deciding thread's sleep (DataPlane::SetIdle); at = since when
     // State transfer; op = session.
     kTransferOpened,     // bytes = length of the first grant (u16), inbox grant, memory grant;
                          // numbers[0] = 1: the guest stays what it is until kTransferArrived

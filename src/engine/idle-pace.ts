@@ -2,7 +2,7 @@
  * Lets a replica to which nothing happens tick and survey its guests less often. Each tick preempts a guest on the same CPU,
  * and the survey is the largest part of its CPU time. A rest never passes the election timeout, and any event restores the
  * full rate. Traffic that the data plane handles by itself is no event, unless its output is held for long.
- * Under low load (load-detector.ts) the rests are longer still.
+ * Under low load (load-detector.ts) a replica sleeps until its next report, and the data plane watches the lease for it.
  */
 import { isSlow } from '../backups/lag.js';
 import type { Milliseconds } from '../consensus/types.js';
@@ -23,9 +23,6 @@ export interface Deadlines extends Activity {
   readonly starved?: boolean;
 }
 
-/** Of a rest, so that every other tick surveys although some come early. */
-const everyOther = 1.75;
-
 export class IdlePace {
   /** From the last tick to the next. */
   restMs: Milliseconds = bounds.tickMs;
@@ -43,6 +40,12 @@ export class IdlePace {
     this.loadDetector = new LoadDetector(reportIntervalMs);
   }
 
+  /** From one tick to the next under low load; 0: the load is not low. */
+  get sleepMs(): Milliseconds {
+    if (!this.loadDetector.isLow) return 0;
+    return Math.min(bounds.sleepReports * this.reportIntervalMs, bounds.sleepMaxMs);
+  }
+
   wake(now: Milliseconds): void {
     this.activeAt = now;
     this.stir();
@@ -55,6 +58,11 @@ export class IdlePace {
     if (this.restMs <= this.busyRestMs) return;
     this.restMs = 0;
     this.onWake();
+  }
+
+  /** The data plane has ended a sleep. A tick that is much later than `at` was stalled. */
+  wasDue(at: Milliseconds): void {
+    this.restsUntil = Math.min(this.restsUntil, at);
   }
 
   /** The time since the last tick was a rest that has ended on time, and no stall. */
@@ -72,8 +80,7 @@ export class IdlePace {
 
   /** Whether this tick is to survey. `urgent`: it has to, but the replica stays idle. */
   isDue(now: Milliseconds, activity: Activity, urgent: boolean): boolean {
-    const intervalMs = this.loadDetector.isLow ? everyOther * this.longestMs : this.reportIntervalMs;
-    if (this.isIdle(now, activity) && !urgent && now - this.ranAt < intervalMs) return false;
+    if (this.isIdle(now, activity) && !urgent && now - this.ranAt < this.reportIntervalMs) return false;
     this.ranAt = now;
     return true;
   }
@@ -81,14 +88,12 @@ export class IdlePace {
   /** At the end of a tick: sets `restMs`. */
   rest(now: Milliseconds, deadlines: Deadlines): void {
     const { electionAt, leaseMs } = deadlines;
-    const wantedMs = Math.ceil(Math.min(this.longestMs, leaseMs, (electionAt ?? Infinity) - now));
+    const longestMs = bounds.restReports * this.reportIntervalMs;
+    const wantedMs = Math.ceil(Math.min(longestMs, leaseMs, (electionAt ?? Infinity) - now));
     const busyMs = deadlines.starved === true ? Math.min(wantedMs, bounds.shortageTickMs) : 0;
-    this.restMs = Math.max(bounds.tickMs, this.isIdle(now, deadlines) ? wantedMs : busyMs);
+    const idleMs = Math.max(this.sleepMs, wantedMs);
+    this.restMs = Math.max(bounds.tickMs, this.isIdle(now, deadlines) ? idleMs : busyMs);
     this.busyRestMs = Math.max(bounds.tickMs, busyMs);
     this.restsUntil = this.restMs > bounds.tickMs ? now + this.restMs : -Infinity;
-  }
-
-  private get longestMs(): Milliseconds {
-    return (this.loadDetector.isLow ? bounds.sleepReports : bounds.restReports) * this.reportIntervalMs;
   }
 }

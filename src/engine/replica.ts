@@ -254,7 +254,12 @@ export class ReplicaEngine {
     const starved =
       this.vm.isCpuShort &&
       [...this.peers.connected].every((peer) => this.ports.speaks(peer) >= readinessProtocol);
-    this.detection.tick(now, progress, { load: pace.loadDetector.load, starved, slept });
+    this.detection.tick(now, progress, {
+      load: pace.loadDetector.load,
+      sleepMs: pace.sleepMs,
+      starved,
+      slept,
+    });
     this.latency.tick(now, this.options.core.members);
     this.connections.tick(now, progress);
     const leads = progress.role === 'leading' ? this.leadingView : null;
@@ -369,6 +374,8 @@ export class ReplicaEngine {
       case 'feed-lost':
         if (this.peers.isCurrent(event.peer, event.generation)) this.connections.onBroken(event);
         return;
+      case 'overdue':
+        return this.pace.wasDue(event.at);
       case 'failed':
         return this.fail(event.why);
       default:

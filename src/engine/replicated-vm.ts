@@ -256,7 +256,9 @@ export class ReplicatedVm {
     roster.hears(from, report);
     keeper.send({ type: 'admitted', bootOp: report.admittedBootOp });
     lan.heard(from, report.heard, now);
-    if (from === this.ports.consensus().primary) backups.kinds.follow(report);
+    if (from !== this.ports.consensus().primary) return;
+    backups.kinds.follow(report);
+    this.recordProgress(now);
   }
 
   /** The peer's connection has ended or begun: nothing is known of its guest. */
@@ -309,14 +311,11 @@ export class ReplicatedVm {
 
   tick(now: Milliseconds, progress: PlaneProgress): void {
     const { transfer, readiness, lastSync, reporter, keeper, outputs, record, disks } = this.parts;
-    const { queue } = this.parts;
     this.parts.barrier.tick();
-    disks?.beat(now, this.options.reportIntervalMs, (disk) => queue.generations?.lastWritten(disk) ?? []);
     // A resync may wait for room for hours.
     const resyncs = transfer.inSession && hasImageRoom(readiness.report);
     if (resyncs || lastSync?.running === true) this.ports.pace.wake(now);
-    const reports = this.ports.pace.loadDetector.isLow ? reporter.hasChanges : reporter.isDue(now);
-    if (!this.ports.pace.isDue(now, progress, reports)) return;
+    if (!this.ports.pace.isDue(now, progress, reporter.isDue(now))) return;
     keeper.set('failing-over', progress.role === 'leading' && progress.gate !== 'open');
     keeper.set('diverged', outputs.ledger.doubtful);
     keeper.set(
@@ -358,6 +357,12 @@ export class ReplicatedVm {
     if (successors(survey).some(({ node }) => node === primary)) this.predecessor = primary;
     this.announceProtection(now, leading, primary);
     if (reporter.isDue(now)) reporter.report();
+    this.recordProgress(now);
+  }
+
+  private recordProgress(now: Milliseconds): void {
+    const { disks, queue } = this.parts;
+    disks?.beat(now, this.options.reportIntervalMs, (disk) => queue.generations?.lastWritten(disk) ?? []);
   }
 
   private decide(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null; speaks: boolean } {

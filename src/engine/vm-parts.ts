@@ -107,7 +107,7 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
     void parts().guard.observe(now(), { source: 'QEMU', scope: 'guest', severity: 'fatal', detail });
   const keeper = new GuestKeeper(
     { hasDisks: disks !== null, outputWaits: options.release !== 'immediate', haltedMs },
-    { plane, queue, now, log, fail, leads, entered, memoryFailed, panicked },
+    { plane, queue, now, log, fail, leads, entered, memoryFailed, panicked, stir: () => ports.pace.stir() },
   );
   const isPaused = (): boolean => parts().transfer.pauses;
   const probed = { plane, guest, volumes, scheduler, keeper, log, isPaused };

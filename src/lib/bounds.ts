@@ -82,9 +82,11 @@ export const defaultBounds = {
   /** A VM is lightly used after so many report intervals with fewer than `lowLoadEntries` frames in each direction. */
   lowLoadReports: 10,
   lowLoadEntries: 50,
-  /** The lease of an idle VM is stretched up to this, and its replicas then tick once in `sleepReports` report intervals. */
+  /** Its replicas tick once in so many report intervals, and at least once in `sleepMaxMs`. */
+  sleepReports: 3,
+  sleepMaxMs: 300,
+  /** The lease of an idle VM is stretched up to this. */
   idleLeaseMs: 160,
-  sleepReports: 1.5,
   /** The same for a lightly used one. */
   lightLeaseMs: 80,
   /** A member that shows no sign of life for so many reports is silent: it counts for nothing. */

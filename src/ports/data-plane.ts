@@ -58,8 +58,8 @@ export interface DataPlane extends StreamCommands {
   setTimes(heartbeatMs: number, leaseMs: number): void;
   /** Heartbeats ask peers to wait so many leases. The lease is that long once a majority has agreed. */
   setStretch(stretch: number): void;
-  /** Fewer heartbeats under a stretched lease, and longer sleeps. The primary's next output ends that, with `output-waits`. */
-  setIdle(idle: boolean): void;
+  /** Fewer heartbeats under a stretched lease, while the engine ticks once in `sleepMs`; 0: it is awake. `overdue` ends that. */
+  setIdle(sleepMs: number): void;
   /** For slow storage: a passive backup may take so much longer to acknowledge a checkpoint. */
   streamAllow(extraMs: number): void;
   /** The log on disk keeps this entry and all later ones; 0: none in particular. */
@@ -321,8 +321,10 @@ export type PlaneEvent =
   | { readonly type: 'check-due'; readonly view: View; readonly bytes: Uint8Array }
   /** What comparing has shown here (wire/output-check: decodeVerdicts). */
   | { readonly type: 'verdicts'; readonly bytes: Uint8Array }
-  /** Output of this primary's guest may wait for a decision: it is the first under a rule, it is held for long under low load, or a backup differs or is late. */
+  /** Output of this primary's guest may wait for a decision: it is the first under a rule, or a backup differs or is late. */
   | { readonly type: 'output-waits' }
+  /** After `setIdle`: since `at` output is late, or the lease that this replica held or granted has ended. */
+  | { readonly type: 'overdue'; readonly at: number }
   | { readonly type: 'guest-attached' }
   | { readonly type: 'guest-detached' }
   | { readonly type: 'guest-refused' };

@@ -35,6 +35,8 @@ TEST(the_lease_counts_from_when_the_round_was_sent) {
   CHECK(!l.gate.MayRelease(l.gate.lease_end()));
 }
 
+constexpr Nanoseconds kSleep = 300 * kMillisecond;
+
 TEST(an_idle_primary_beats_slowly_only_under_a_stretched_lease) {
   Leader l;
   const auto interval = [&](uint32_t echoed) {
@@ -44,11 +46,11 @@ TEST(an_idle_primary_beats_slowly_only_under_a_stretched_lease) {
     return l.gate.next_heartbeat() - l.now;
   };
   l.gate.SetStretch(4);
-  l.gate.SetIdle(true);
+  l.gate.SetIdle(kSleep);
   CHECK(interval(1) == kOptions.heartbeat_interval);
   CHECK(interval(4) == kOptions.heartbeat_interval);
   CHECK(interval(4) == kOptions.lease);
-  l.gate.SetIdle(false);
+  l.gate.SetIdle(0);
   CHECK(l.gate.next_heartbeat() <= l.now);
   CHECK(interval(4) == std::min(4 * kOptions.heartbeat_interval, kOptions.lease / 2));
   l.gate.SetStretch(1);
@@ -58,8 +60,8 @@ TEST(an_idle_primary_beats_slowly_only_under_a_stretched_lease) {
 TEST(a_sleeping_decider_is_given_its_sleep_and_no_more) {
   Leader l;
   l.gate.SetStretch(4);
-  l.gate.SetIdle(true);
-  const Nanoseconds stalled = l.now + 4 * kOptions.lease + kOptions.decider_stall;
+  l.gate.SetIdle(kSleep);
+  const Nanoseconds stalled = l.now + kSleep + kOptions.decider_stall;
   CHECK(l.gate.Beat(stalled - kOptions.lease, l.now));
   CHECK(!l.gate.Beat(stalled, l.now));
 }

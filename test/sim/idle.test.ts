@@ -14,10 +14,12 @@ const sleeps = ({ engine }: SimNode): boolean =>
   engine!.pace.loadDetector.load === 'idle' && engine!.pace.restMs > bounds.tickMs;
 const leaseMs = ({ engine }: SimNode): number => engine!.detection.waits.leaseMs;
 
-function whenIdle(name: string, script: (drill: Drill, primary: SimNode) => Promise<boolean>): void {
+type Script = (drill: Drill, primary: SimNode) => Promise<boolean>;
+
+function whenIdle(name: string, script: Script, productionTiming = false): void {
   void t.test(name, async (t) => {
     for (const backups of ['passive', 'active'] as const) {
-      const drill = new Drill(scriptedPlan(1, [], { backups }).world);
+      const drill = new Drill(scriptedPlan(1, [], { backups, productionTiming }).world);
       try {
         await drill.until('the VM does not boot', () => drill.tolerated > 0);
         await drill.recover();
@@ -37,10 +39,15 @@ whenIdle('a request shortens the lease, which never lapses', async (drill, prima
   const idleMs = leaseMs(primary);
   drill.ledger.resume();
   const lapsed = await drill.pass(100, () => !world.sim.mayRelease(primary.id, world.localNs(primary)));
-  return !lapsed && idleMs === bounds.idleLeaseMs && drill.alive.every((node) => leaseMs(node) < idleMs);
+  if (lapsed || idleMs !== bounds.idleLeaseMs || leaseMs(primary) >= idleMs) return false;
+  // Their data planes watch the new lease at once, and their engines read it at the next tick.
+  return drill.pass(60, () => drill.alive.every((node) => leaseMs(node) < idleMs));
 });
 
-whenIdle('a stall of 120 ms causes no election', async (drill, primary) => {
+/** Only with production timing is a sleep longer than the lease. */
+const whenAsleep = (name: string, script: Script): void => whenIdle(name, script, true);
+
+whenAsleep('a stall of 120 ms causes no election', async (drill, primary) => {
   primary.paused = true;
   drill.fault();
   await drill.pass(120);
@@ -48,7 +55,7 @@ whenIdle('a stall of 120 ms causes no election', async (drill, primary) => {
   return !(await drill.pass(500, () => primary.engine!.role !== 'primary'));
 });
 
-whenIdle(
+whenAsleep(
   "the primary's death is noticed without a client, and its lease is not inherited",
   async (drill, primary) => {
     const configuredMs = primary.engine!.detection.adaptedLeaseMs;
@@ -58,6 +65,45 @@ whenIdle(
     );
     await drill.served();
     return replaced && leaseMs(await drill.primary()) === configuredMs;
+  },
+);
+
+/** Whether the data plane wakes all survivors when the lease ends, and no earlier. */
+async function leaseEndWakes(drill: Drill, victims: readonly SimNode[]): Promise<boolean> {
+  const heartbeatMs = drill.alive[0]!.engine!.detection.adaptedLeaseMs;
+  const isAwake = (node: SimNode): boolean =>
+    !node.engine!.pace.isIdle(drill.world.localNs(node) / 1e6, { heldSince: null });
+  // Until the longer lease is granted.
+  await drill.pass(heartbeatMs);
+  for (const victim of victims) drill.killSilently(victim);
+  const early = await drill.pass(bounds.idleLeaseMs - heartbeatMs - 2, () => drill.alive.some(isAwake));
+  return !early && drill.pass(heartbeatMs + 4, () => drill.alive.every(isAwake));
+}
+
+whenAsleep('backups wake before their election timeout', (drill, primary) => leaseEndWakes(drill, [primary]));
+
+whenAsleep('a stall of all hosts past the election timeout causes no election', async (drill, primary) => {
+  // It begins with a backup's sleep, and is shorter.
+  const sleeper = drill.backups[0]!;
+  const { tickedNs } = sleeper;
+  await drill.until('it does not tick', () => sleeper.tickedNs !== tickedNs);
+  for (const node of drill.alive) node.paused = true;
+  drill.fault();
+  await drill.pass(280);
+  for (const node of drill.alive) node.paused = node === primary;
+  await drill.pass(60);
+  primary.paused = false;
+  return !(await drill.pass(500, () => primary.engine!.role !== 'primary'));
+});
+
+whenAsleep('a primary wakes when its lease ends', (drill) => leaseEndWakes(drill, drill.backups));
+
+whenAsleep(
+  'a condition of the guest is reported without waiting for the next tick',
+  async (drill, primary) => {
+    const backup = drill.backups[0]!;
+    backup.engine!.vm.guest.reserve(100);
+    return drill.pass(3, () => primary.engine!.peers.report(backup.id).conditions.includes('reserved'));
   },
 );
 

@@ -32,6 +32,7 @@ class Bench {
         now: () => this.now,
         leads: () => false,
         entered: nothing,
+        stir: nothing,
         panicked: nothing,
         memoryFailed: nothing,
       },

@@ -89,13 +89,29 @@ function underLowLoad(t: Test): IdlePace {
   return pace;
 }
 
-void t.test('under low load it rests longer if the lease allows, and surveys on every other tick', (t) => {
+void t.test(
+  'under low load it sleeps past the lease and the election timeout, and each tick surveys',
+  (t) => {
+    const pace = underLowLoad(t);
+    t.same([pace.sleepMs, restOf(pace, 1000, { electionAt: 1146 })], [300, 300]);
+    t.ok([1300, 1599].every((now) => pace.isDue(now, quiet, false)));
+    t.end();
+  },
+);
+
+void t.test('rare reports lengthen no sleep', (t) => {
+  const pace = new IdlePace(2000);
+  for (const now of [0, 20_000]) pace.loadDetector.watch(now, { guestFrames: 0, heldSince: null, lastOp: 0 });
+  t.equal(pace.sleepMs, 300);
+  t.end();
+});
+
+void t.test('a tick that comes long after the data plane has ended a sleep was stalled', (t) => {
   const pace = underLowLoad(t);
-  t.equal(restOf(pace, 1000), 40);
-  t.equal(restOf(pace, 1000, { leaseMs: 160, electionAt: 1146 }), 146);
-  t.equal(restOf(pace, 1000, { leaseMs: 160 }), 150);
-  const due = [1300, 1450, 1596, 1746, 1892].map((now) => pace.isDue(now, quiet, false));
-  t.same(due, [true, false, true, false, true]);
+  restOf(pace, 1000);
+  t.ok(pace.hasRested(1200));
+  pace.wasDue(1080);
+  t.same([pace.hasRested(1085), pace.hasRested(1200)], [true, false]);
   t.end();
 });
 

@@ -78,6 +78,10 @@ class Replication {
   [[nodiscard]] bool leading() const { return role_ == PlaneRole::kLeading; }
   [[nodiscard]] bool about_to_lead() const { return pending_ == Pending::kLead; }
   [[nodiscard]] View view() const { return promised_view_; }
+  // When the lease ends that this replica granted last. No election timeout is earlier.
+  [[nodiscard]] Nanoseconds GrantEndsAt(Nanoseconds lease) const {
+    return heard_at_ + heard_stretch_ * lease;
+  }
   [[nodiscard]] PeerId primary() const { return primary_; }  // following
 
   // ---- the log

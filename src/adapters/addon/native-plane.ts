@@ -41,7 +41,7 @@ export interface PlaneCommands extends OfView, OfSession {
   setTimes: Numbers<'heartbeatNs' | 'leaseNs'>;
   setStretch: Numbers<'stretch'>;
   streamAllow: { extraNs: number };
-  setIdle: { idle: boolean };
+  setIdle: Numbers<'sleepNs'>;
   keepLogFrom: Numbers<'op'>;
   probeLan: { members: number; asks: boolean };
   setForce: { force: boolean };
@@ -138,8 +138,8 @@ export class NativePlane implements DataPlane {
   streamAllow(extraMs: number): void {
     this.command('streamAllow', { extraNs: extraMs * nsPerMs });
   }
-  setIdle(idle: boolean): void {
-    this.command('setIdle', { idle });
+  setIdle(sleepMs: number): void {
+    this.command('setIdle', { sleepNs: sleepMs * nsPerMs });
   }
   keepLogFrom(op: number): void {
     this.command('keepLogFrom', { op });
@@ -333,6 +333,8 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
       return { type: 'verdicts', bytes: event.bytes ?? new Uint8Array() };
     case 'output-waits':
       return { type: 'output-waits' };
+    case 'overdue':
+      return { type: 'overdue', at: event.atNs / nsPerMs };
     case 'vm-attached':
       return { type: 'guest-attached' };
     case 'vm-detached':

@@ -27,7 +27,7 @@ export const timeoutSettings = {
     min: 1,
     max: 100,
     description:
-      'Interval at which a daemon checks its timers. A longer tick saves idle CPU and delays failover. An idle daemon ticks up to four times less often; elections are not affected.',
+      'Interval at which a daemon checks its timers. A longer tick saves idle CPU and delays failover. An idle daemon ticks less often; elections are not affected.',
   },
   reportMs: {
     bound: 'guestReportMs',

@@ -25,6 +25,8 @@ export interface DetectionPorts extends Pick<EnginePorts, 'clock' | 'log' | 'spe
 
 export interface Rest {
   readonly load: Load;
+  /** As `IdlePace` has it. */
+  readonly sleepMs: Milliseconds;
   /** Its host is short of CPU, so heartbeats should be rarer and may be late. */
   readonly starved: boolean;
   /** The time since the last tick was planned. */
@@ -41,7 +43,7 @@ export class Detection {
   /** When this replica learnt of each unplanned election. */
   private readonly elections = new Map<View, Milliseconds>();
   private newestElection: View = 0;
-  private idle = false;
+  private sleepMs: Milliseconds = 0;
 
   constructor(options: AdaptiveLeaseOptions, ports: DetectionPorts) {
     this.options = options;
@@ -94,9 +96,12 @@ export class Detection {
     if (electedView >= view) this.count(electedView);
   }
 
-  tick(now: Milliseconds, { role, leaseEndsAt }: PlaneProgress, { load, starved, slept }: Rest): void {
-    const idle = load !== 'busy';
-    if (idle !== this.idle) this.ports.plane.setIdle((this.idle = idle));
+  tick(
+    now: Milliseconds,
+    { role, leaseEndsAt }: PlaneProgress,
+    { load, sleepMs, starved, slept }: Rest,
+  ): void {
+    if (sleepMs !== this.sleepMs) this.ports.plane.setIdle((this.sleepMs = sleepMs));
     this.measure(now, role === 'leading' ? leaseEndsAt : null);
     if (role !== 'leading') return;
     const { stretch, adapted } = this.adaptiveLease;

@@ -23,6 +23,8 @@ export interface GuestPorts extends Pick<EnginePorts, 'log' | 'fail'> {
   /** The guest stands still, and does so by itself. */
   panicked(reason: string): void;
   entered(phase: GuestPhase): void;
+  /** A condition was set or cleared, which the next tick has to report. */
+  stir(): void;
 }
 
 /** A fault has ended when it does not recur within the time of so many retries. */
@@ -75,6 +77,7 @@ export class GuestKeeper {
       return this.ports.fail(`INVARIANT_BROKEN ${messageOf(error)}`);
     }
     for (const effect of effects) this.carryOut(effect);
+    if (event.type === 'condition') this.ports.stir();
   }
 
   set(condition: GuestCondition, holds: boolean): void {

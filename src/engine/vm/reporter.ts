@@ -33,11 +33,7 @@ export class Reporter {
   }
 
   isDue(now: Milliseconds): boolean {
-    return now >= this.reported.at + this.intervalMs || this.hasChanges;
-  }
-
-  get hasChanges(): boolean {
-    return this.digest !== this.reported.digest;
+    return now >= this.reported.at + this.intervalMs || this.digest !== this.reported.digest;
   }
 
   soon(): void {
