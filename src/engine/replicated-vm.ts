@@ -105,7 +105,9 @@ export class ReplicatedVm {
 
   /** null: this replica is not the primary. */
   verdict(): Verdict<NodeId> | null {
-    return this.verdictOf(this.leading(this.ports.plane.progress(), this.parts.roster.survey()));
+    const progress = this.ports.plane.progress();
+    this.ports.peers.noteLife(progress);
+    return this.verdictOf(this.leading(progress, this.parts.roster.survey()));
   }
 
   /**
@@ -427,6 +429,7 @@ export class ReplicatedVm {
     const { keeper, roster, transfer, readiness, lan, guard } = this.parts;
     // The guest that clients hear lacks nothing that they know.
     if (progress.behind && progress.gate === 'closed') keeper.set('stale', true);
+    this.ports.peers.noteLife(progress);
     const survey = roster.survey();
     const leading = this.leading(progress, survey);
     const now = this.ports.now();

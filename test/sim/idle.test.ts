@@ -107,6 +107,15 @@ whenAsleep(
   },
 );
 
+whenAsleep('what happens between two ticks is judged by the latest signs of life', async (drill, primary) => {
+  const { peers, vm } = primary.engine!;
+  return !(await drill.pass(400, () => {
+    vm.react();
+    const since = drill.world.localNs(primary) / 1e6 - 100;
+    return !drill.backups.every(({ id }) => peers.isHeard(id, since));
+  }));
+});
+
 whenIdle(
   'a response that is held wakes the primary, so that it does not wait for a dead backup',
   async (drill, primary) => {

@@ -86,6 +86,13 @@ export class Peers {
     return this.reaches(peer) && Math.max(this.lifeAt.get(peer) ?? 0, this.mailAt.get(peer) ?? 0) > since;
   }
 
+  /** Before `isHeard` is asked between two ticks, which may be far apart. */
+  noteLife({ heard, wordsAt }: LinkProgress): void {
+    if (heard !== null) this.lifeAt.set(heard.from, Math.max(heard.at, this.lifeAt.get(heard.from) ?? 0));
+    for (const peer of this.connected)
+      this.lifeAt.set(peer, Math.max(wordsAt[peer] ?? 0, this.lifeAt.get(peer) ?? 0));
+  }
+
   /** The peer may have ended: from now on the fabric is watched for signs of its life. False: it is not connected. */
   doubt(peer: NodeId, now: Milliseconds): boolean {
     if (this.connected.has(peer)) this.doubts.set(peer, { since: now, lives: null });
@@ -150,12 +157,11 @@ export class Peers {
    * of an earlier connection say, is waited for for ever: only a new connection has an end of it.
    */
   silent(now: Milliseconds, silenceMs: Milliseconds, progress: LinkProgress, ackMs = silenceMs): NodeId[] {
-    const { heard, acked, wordsAt, commitOp } = progress;
-    if (heard !== null) this.lifeAt.set(heard.from, Math.max(heard.at, this.lifeAt.get(heard.from) ?? 0));
+    const { acked, commitOp } = progress;
+    this.noteLife(progress);
     for (const peer of this.connected) {
       const op = acked[peer] ?? null;
       const moved = op !== this.ackedOp.get(peer);
-      this.lifeAt.set(peer, Math.max(wordsAt[peer] ?? 0, this.lifeAt.get(peer) ?? 0));
       if (op !== null && moved) this.lifeAt.set(peer, now);
       if (op === null || op >= commitOp || moved) this.levelAt.set(peer, now);
       this.ackedOp.set(peer, op);
