@@ -11,6 +11,7 @@ class Bench {
   now = 1000;
   readonly queue: GuestQueue;
   failure: string | null = null;
+  stirs = 0;
   readonly keeper: GuestKeeper;
 
   constructor(...events: GuestEvent[]) {
@@ -32,7 +33,7 @@ class Bench {
         now: () => this.now,
         leads: () => false,
         entered: nothing,
-        stir: nothing,
+        stir: () => void this.stirs++,
         panicked: nothing,
         memoryFailed: nothing,
       },
@@ -136,4 +137,11 @@ void t.test('a guest that does not resume is kept, and tried again', async (t) =
     return enqueued().length;
   };
   t.same([0, 1000, 1000].map(triesAfter), [0, 1, 0]);
+});
+
+void t.test('a condition that no guest can have ends no sleep', (t) => {
+  const bench = new Bench();
+  bench.keeper.set('diverged', true);
+  t.equal(bench.stirs, 0);
+  t.end();
 });

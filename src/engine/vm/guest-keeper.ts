@@ -71,13 +71,14 @@ export class GuestKeeper {
 
   send(event: GuestEvent): void {
     const effects: GuestEffect[] = [];
+    const had = event.type === 'condition' && this.has(event.condition);
     try {
       this.core.step(this.ports.now(), event, effects);
     } catch (error) {
       return this.ports.fail(`INVARIANT_BROKEN ${messageOf(error)}`);
     }
     for (const effect of effects) this.carryOut(effect);
-    if (event.type === 'condition') this.ports.stir();
+    if (event.type === 'condition' && this.has(event.condition) !== had) this.ports.stir();
   }
 
   set(condition: GuestCondition, holds: boolean): void {
