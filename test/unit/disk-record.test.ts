@@ -18,7 +18,8 @@ class Notes implements DiskNotes {
   full = false;
   readonly sealed = null;
   readonly files = checkpointFiles;
-  readonly beat = (): void => undefined;
+  readonly pulses: number[] = [];
+  readonly beat = ({ servedOp }: DiskNote): void => void this.pulses.push(servedOp);
   readonly seal = (): Promise<void> => Promise.resolve();
   constructor(content: DiskContent) {
     this.note = {
@@ -326,4 +327,21 @@ t.test('a claim counts once it is stored, and damage at once', async (t) => {
   const levelled = record.level();
   t.equal(record.content, 'partial');
   t.same([await levelled, record.content], [true, 'whole']);
+});
+
+void t.test('progress is recorded once per report, also just after a pulse without any', async (t) => {
+  const { notes, records } = new Members(['whole']);
+  const record = records[0]!;
+  record.claim(1);
+  await stored();
+  for (const [now, op] of [
+    [0, 0],
+    [10, 5],
+    [20, 6],
+    [110, 7],
+  ] as const) {
+    record.served(1, op);
+    record.beat(now, 100, () => []);
+  }
+  t.same(notes[0]!.pulses, [0, 5, 7]);
 });

@@ -44,7 +44,7 @@ export class DiskRecord {
   /** The disks have been in sync since this process started. */
   private synced = false;
   private applying = false;
-  private lastPulse = { at: -Infinity, op: 0 };
+  private lastPulse = { at: -Infinity, op: 0, progressAt: -Infinity };
 
   constructor(options: DiskRecordOptions, notes: DiskNotes, ports: DiskRecordPorts) {
     this.options = options;
@@ -189,9 +189,10 @@ export class DiskRecord {
   /** Progress is recorded as often as it is reported; the mere fact that the replica runs, less often. */
   beat(now: Milliseconds, reportIntervalMs: Milliseconds, written: LastWritten): void {
     const { servedOp } = this.note;
-    if (now - this.lastPulse.at < (servedOp === this.lastPulse.op ? bounds.diskPulseMs : reportIntervalMs))
-      return;
-    this.lastPulse = { at: now, op: servedOp };
+    const { at, op, progressAt } = this.lastPulse;
+    const progresses = servedOp !== op;
+    if (now < (progresses ? progressAt + reportIntervalMs : at + bounds.diskPulseMs)) return;
+    this.lastPulse = { at: now, op: servedOp, progressAt: progresses ? now : progressAt };
     this.notes.beat(this.note, written);
   }
 
