@@ -3,6 +3,7 @@
 
 #include <poll.h>
 
+#include <algorithm>
 #include <array>
 #include <atomic>
 #include <cstdio>
@@ -77,6 +78,11 @@ class Sleepers {
   // Round `i`: each sleeps until the word at `offset` of its region is `i`. False: somebody was not
   // woken.
   bool Round(uint64_t i, size_t offset) {
+    // On a busy machine the writer may always be late, so it gets a lead until it wins some races.
+    const bool loses = never_slept * 100 < woken;
+    writers_lead_ = loses ? std::min(2 * writers_lead_ + kMicrosecond, kLeadMost) : 0;
+    for (const Nanoseconds end = MonotonicNow() + writers_lead_; loses && MonotonicNow() < end;)
+      std::this_thread::yield();
     for (uint64_t turn = 0; turn < kCount; ++turn) {
       Linger((i * 31 + turn * 67) % 251);
       Sleep(Member(i, turn), i, offset);
@@ -101,6 +107,8 @@ class Sleepers {
   uint64_t woken_early = 0;  // and slept again
 
  private:
+  static constexpr Nanoseconds kLeadMost = 10 * kMillisecond;
+
   void Sleep(PeerId member, uint64_t word, size_t offset) {
     Fabric& fabric = bed_.at(member);
     fabric.ArmWake();
@@ -124,6 +132,7 @@ class Sleepers {
   FabricBed& bed_;
   std::array<pollfd, kMaxMembers> waits_{};  // by member; descriptor -1: awake
   size_t waiting_ = 0;
+  Nanoseconds writers_lead_ = 0;
 };
 
 // Sleepers and writer meet, awake, before each round. Then they go to sleep one after the other,
