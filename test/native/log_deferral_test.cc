@@ -16,6 +16,7 @@ class Primary {
     options_.members = 3;
     options_.log_bytes = 1 << 20;
     options_.log_entries = 1 << 12;
+    options_.inflight_entries = 256;
     WalOptions wal;
     wal.directory = "/wal";
     wal.cluster = "test";
@@ -88,6 +89,15 @@ TEST(a_shorter_deferral_applies_to_entries_that_wait_already) {
   CHECK(primary.Wait(kMillisecond, kSecond) == 1);
   CHECK(primary.Wait(kSecond / 2, kSecond) == 1);
   CHECK(primary.Wait(0, kSecond / 4) == 0);
+}
+
+TEST(a_deferral_leaves_room_for_what_arrives_during_its_commit) {
+  Primary primary;
+  CHECK(primary.DefersAfter(Awaits::kCommits));
+  for (int i = 0; i < 63; ++i) primary.Append();
+  CHECK(primary.Wait(kMillisecond, kSecond) == 63);
+  primary.Append();
+  CHECK(primary.Wait(0, kSecond) == 0);
 }
 
 }  // namespace

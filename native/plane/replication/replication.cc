@@ -23,8 +23,10 @@ constexpr Nanoseconds kWalGather = kMillisecond;
 constexpr size_t kWalGatherEntries = 1024;  // far below what the writer's queue holds
 // How long a peer that takes nothing may keep entries in memory that others need the room of.
 constexpr Nanoseconds kStuckMost = 50 * kMillisecond;
-// Deferred entries take at most one part in so many of the log's bounds.
+// Deferred entries take at most one part in so many of the log's memory, and of the entries that
+// may wait for their commit. The rest of those is for what arrives during the commit.
 constexpr size_t kDeferParts = 32;
+constexpr size_t kDeferInflightParts = 4;
 
 }  // namespace
 
@@ -265,7 +267,7 @@ void Replication::Defer(Nanoseconds most, Nanoseconds now) {
   if (due_op_ == log_.last_op()) return;
   if (deferred_since_ == 0) deferred_since_ = now;
   if (now - deferred_since_ >= defer_most_ || log_.Fills(due_op_ + 1, kDeferParts) ||
-      log_.last_op() - due_op_ >= options_.inflight_entries / kDeferParts)
+      log_.last_op() - due_op_ >= options_.inflight_entries / kDeferInflightParts)
     Hurry();
 }
 
