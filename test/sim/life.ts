@@ -21,7 +21,15 @@ export class Life {
   private opened = false;
   /** Runs before the checkers take what has left. */
   stepOwnClients = (): void => undefined;
-  seen: SimClients = { waiting: [], troubles: [], transferred: 0, echoed: 0, forwarded: 0, connections: 0 };
+  seen: SimClients = {
+    waiting: [],
+    troubles: [],
+    transferred: 0,
+    echoed: 0,
+    forwarded: 0,
+    echoArrived: 0,
+    connections: 0,
+  };
 
   constructor(
     t: Test,

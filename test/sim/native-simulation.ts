@@ -28,6 +28,8 @@ export interface SimClients {
   /** Of those, on connections that the guest has opened, and that it has forwarded. */
   readonly echoed: number;
   readonly forwarded: number;
+  /** Bytes of the echo server that have reached the taps in this step. */
+  readonly echoArrived: number;
   /** That were opened so far. */
   readonly connections: number;
 }

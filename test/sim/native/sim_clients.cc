@@ -94,6 +94,16 @@ void SimClients::Step(Nanoseconds now, bool ask) {
   take(&up_, [this](sim::Bytes frame) { arrived_.push_back(std::move(frame)); });
 }
 
+size_t SimClients::EchoArrived() const {
+  size_t bytes = 0;
+  for (const sim::Bytes& frame : arrived_) {
+    const Packet packet = ParseFrame(frame);
+    if (packet.kind == PacketKind::kTcp && packet.source_port == SimEcho::kPort)
+      bytes += packet.SeqLength();
+  }
+  return bytes;
+}
+
 void SimClients::Turn(Client* client, Nanoseconds now, bool ask) {
   client->tcp->Tick(now);
   if (client->tcp->reset()) {

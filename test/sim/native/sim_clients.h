@@ -50,6 +50,8 @@ class SimClients {
   // Of those, on connections that the guest has opened, and that it has forwarded.
   [[nodiscard]] uint64_t echoed() const { return echoed_; }
   [[nodiscard]] uint64_t forwarded() const { return forwarded_; }
+  // Bytes of the echo server that have reached the cluster's taps in the last step.
+  [[nodiscard]] size_t EchoArrived() const;
   [[nodiscard]] uint64_t connections() const { return next_port_ - kFirstPort; }
 
  private:

@@ -293,6 +293,7 @@ Napi::Value Simulation::StepClients(const Napi::CallbackInfo& info) {
   known.Set("transferred", static_cast<double>(clients_->transferred()));
   known.Set("echoed", static_cast<double>(clients_->echoed()));
   known.Set("forwarded", static_cast<double>(clients_->forwarded()));
+  known.Set("echoArrived", static_cast<double>(clients_->EchoArrived()));
   known.Set("connections", static_cast<double>(clients_->connections()));
   return known;
 }
