@@ -77,7 +77,7 @@ Status WriteRuns(const DiskBatch& batch, std::span<const size_t> order, size_t f
 }  // namespace
 
 Status DiskJournal::Open(const std::string& path, const std::vector<Disk>& disks) {
-  FALCON_CHECK(records() == 0);
+  FALCON_CHECK(durable() == 0);
   path_ = path;
   images_.clear();
   pages_ = 0;
@@ -88,10 +88,20 @@ Status DiskJournal::Open(const std::string& path, const std::vector<Disk>& disks
 Status DiskJournal::Commit(const DiskBatch& batch) {
   if (batch.pages.empty() && batch.zeroed.empty()) return Ok();
   FALCON_CHECK(fd_.valid() && batch.contents.size() == batch.pages.size() * kPageBytes);
+  const auto is_beyond = [this](uint64_t page) { return page >= pages_; };
+  const auto last_of = [](PageRun range) { return range.first + range.count - 1; };
+  if (std::ranges::any_of(batch.pages, is_beyond) ||
+      std::ranges::any_of(batch.zeroed, is_beyond, last_of))
+    return {"DISK_FAILED", "a checkpoint has a page beyond the end of the disks"};
+  return batch.atomic ? CommitAtomically(batch) : CommitInPlace(batch);
+}
+
+Status DiskJournal::CommitAtomically(const DiskBatch& batch) {
   if (!recorded_) {
+    may_replay_ = true;
     if (Status s = WriteRecord(batch); !s.ok()) return s;
     recorded_ = true;
-    ++records_;
+    ++durable_;
   }
   if (Status s = ZeroImages(batch); !s.ok()) return s;
   if (Status s = WriteImages(batch); !s.ok()) return s;
@@ -100,12 +110,17 @@ Status DiskJournal::Commit(const DiskBatch& batch) {
   return Ok();
 }
 
+Status DiskJournal::CommitInPlace(const DiskBatch& batch) {
+  if (Status s = PreventReplay(); !s.ok()) return s;
+  if (Status s = ZeroImages(batch); !s.ok()) return s;
+  if (Status s = WriteImages(batch); !s.ok()) return s;
+  ++durable_;
+  return Ok();
+}
+
 Status DiskJournal::Close() {
   FALCON_CHECK(!recorded_);
-  if (fd_.valid() && records() > 0) {
-    if (Status s = InvalidateRecord(); !s.ok()) return s;
-    if (Status s = Sync(); !s.ok()) return s;
-  }
+  if (Status s = PreventReplay(); !s.ok()) return s;
   fd_.Reset();
   images_.clear();
   return Ok();
@@ -136,11 +151,6 @@ Status DiskJournal::CreateFile() {
 }
 
 Status DiskJournal::WriteRecord(const DiskBatch& batch) {
-  const auto is_beyond = [this](uint64_t page) { return page >= pages_; };
-  const auto last_of = [](PageRun range) { return range.first + range.count - 1; };
-  if (std::ranges::any_of(batch.pages, is_beyond) ||
-      std::ranges::any_of(batch.zeroed, is_beyond, last_of))
-    return {"DISK_FAILED", "a checkpoint has a page beyond the end of the disks"};
   std::vector<uint64_t> words{0, images_.size() | batch.pages.size() << 32};
   for (const DiskImage& image : images_) words.push_back(image.pages());
   words.insert(words.end(), batch.pages.begin(), batch.pages.end());
@@ -202,6 +212,15 @@ Status DiskJournal::WriteImages(const DiskBatch& batch) {
 Status DiskJournal::InvalidateRecord() {
   const uint64_t zero = 0;
   return Write(0, std::as_bytes(std::span(&zero, 1)));
+}
+
+// The replay of an old record would undo later writes that have none.
+Status DiskJournal::PreventReplay() {
+  if (!may_replay_) return Ok();
+  if (Status s = InvalidateRecord(); !s.ok()) return s;
+  if (Status s = Sync(); !s.ok()) return s;
+  may_replay_ = false;
+  return Ok();
 }
 
 Status DiskJournal::Write(size_t at, std::span<const std::byte> bytes) {

@@ -3,6 +3,7 @@
 // A batch goes to a redo record first, and then to the images. Replaying the record is harmless
 // until somebody else writes the images, who is safe from it after a successful Close. A failed
 // call may leave it valid. src/adapters/disks/disk-journal.ts replays or removes it.
+// A batch that need not be atomic gets no record, which halves the bytes written.
 //
 // The record, little-endian (test/golden/disk-journal.hex):
 //   u32 magic, u32 CRC32C of all that follows, u32 disks, u32 pages,
@@ -31,6 +32,7 @@ struct DiskBatch {
   std::vector<uint64_t> pages;
   std::vector<std::byte> contents;
   std::vector<PageRun> zeroed;  // before the pages are written
+  bool atomic = true;           // false: a power cut may leave any part of it
 };
 
 class DiskJournal {
@@ -51,16 +53,19 @@ class DiskJournal {
   Status Close();
   // For any thread. It grows with every few MiB, so a slow disk can be told from a hung one.
   [[nodiscard]] uint64_t syncs() const { return syncs_.load(std::memory_order_relaxed); }
-  // For any thread: batches that survive a power cut. It grows before their Commit returns.
-  [[nodiscard]] uint64_t records() const { return records_.load(std::memory_order_acquire); }
+  // For any thread: batches that survive a power cut. An atomic one counts from its record on.
+  [[nodiscard]] uint64_t durable() const { return durable_.load(std::memory_order_acquire); }
 
  private:
   Status OpenImages(const std::vector<Disk>& disks);
   Status CreateFile();
+  Status CommitAtomically(const DiskBatch& batch);
+  Status CommitInPlace(const DiskBatch& batch);
   Status WriteRecord(const DiskBatch& batch);
   Status ZeroImages(const DiskBatch& batch);
   Status WriteImages(const DiskBatch& batch);
   Status InvalidateRecord();
+  Status PreventReplay();
   Status Write(size_t at, std::span<const std::byte> bytes);
   Status Sync();
   [[nodiscard]] Status Failed(const char* what, int error) const;
@@ -69,9 +74,10 @@ class DiskJournal {
   UniqueFd fd_;
   std::vector<DiskImage> images_;
   size_t pages_ = 0;
-  bool recorded_ = false;  // the record is durable, and the images may be torn
+  bool recorded_ = false;    // the record is durable, and the images may be torn
+  bool may_replay_ = false;  // a power cut may leave a valid record
   std::atomic<uint64_t> syncs_{0};
-  std::atomic<uint64_t> records_{0};
+  std::atomic<uint64_t> durable_{0};
 };
 
 }  // namespace falcon

@@ -30,7 +30,7 @@ class JournalWriter {
   [[nodiscard]] bool failing() const { return back_off_.failing(); }
   // As DiskJournal's.
   [[nodiscard]] uint64_t syncs() const { return work_->journal.syncs(); }
-  [[nodiscard]] uint64_t records() const { return work_->journal.records(); }
+  [[nodiscard]] uint64_t durable() const { return work_->journal.durable(); }
 
  private:
   // The other thread's, while an attempt runs.

@@ -209,7 +209,7 @@ TEST(a_failure_at_any_step_leaves_a_batch_boundary_or_the_record) {
     failing_call = step;
     const bool closing = step >= kCommitCalls.size() - 1;
     CHECK(IsDiskFailure(host.journal.Commit(GoldenBatch())) != closing);
-    CHECK(host.journal.records() == (step > kRecordCalls ? 1 : 0));
+    CHECK(host.journal.durable() == (step > kRecordCalls ? 1 : 0));
     if (closing) CHECK(IsDiskFailure(host.journal.Close()));
     CHECK(calls.size() == step);
     if (host.images() == ImagesBefore() || host.images() == ImagesAfter()) continue;
@@ -269,6 +269,47 @@ TEST(a_flush_waits_for_the_pages_of_earlier_epochs) {
     CHECK(disks.Poll(false, true, falcon::kSecond).ok());
     disks.Flush(9);
     CHECK(disks.first_volatile() == 0);
+  }
+}
+
+TEST(a_batch_without_a_flush_is_written_once_and_no_older_record_can_undo_it) {
+  Host host;
+  falcon::Aside aside{false};
+  falcon::StandbyDisks disks = StandbyWithEpoch(host, &aside, 5);
+  const auto write_batch = [&](uint64_t flushing_epoch) {
+    calls.clear();
+    disks.Write(3, PageOf(7).data(), 1);
+    if (flushing_epoch != 0) disks.Flush(flushing_epoch);
+    CHECK(disks.Poll(false, true, 1).ok());
+    return calls;
+  };
+  using Calls = std::vector<std::string>;
+  const Calls journaled{"write journal", "write journal", "fsync journal",
+                        "write a",       "fsync a",       "write journal"};
+  const Calls after_a_record{"write journal", "fsync journal", "write a", "fsync a"};
+  CHECK(disks.Poll(false, true, 1).ok());
+  CHECK(write_batch(0) == after_a_record);
+  CHECK((write_batch(0) == Calls{"write a", "fsync a"}));
+  CHECK(write_batch(6) == journaled);
+  CHECK(write_batch(0) == after_a_record);
+  CHECK(host.images()[3 * kPageBytes] == 7);
+}
+
+TEST(a_flush_waits_until_a_batch_without_a_record_is_in_the_images) {
+  const size_t steps = 5;  // two writes and an fsync for the first disk, and one each for the other
+  for (size_t step = 1; step <= steps; ++step) {
+    Host host;
+    falcon::Aside aside{false};
+    falcon::StandbyDisks disks = StandbyWithEpoch(host, &aside, 0);
+    failing_call = step;
+    CHECK(disks.Poll(false, true, 1).ok());
+    disks.Flush(7);
+    CHECK(IsDiskFailure(disks.Poll(false, true, 1)));
+    CHECK(disks.first_volatile() == 7);
+    CHECK(disks.Poll(false, true, falcon::kSecond).ok());
+    CHECK(disks.first_volatile() == 0);
+    CHECK(calls.size() == step + steps);
+    CHECK(host.images() == ImagesAfter());
   }
 }
 

@@ -34,7 +34,7 @@ Nanoseconds StandbyDisks::Expect(size_t pages, Nanoseconds now) {
 }
 
 void StandbyDisks::Flush(uint64_t epoch) {
-  if (batch_ == nullptr && (closed_ || writer_->records() == batches_)) return;
+  if (batch_ == nullptr && (closed_ || writer_->durable() == batches_)) return;
   uint64_t& first = batch_ != nullptr ? gathering_ : writing_;
   if (first == 0) first = epoch;
 }
@@ -92,7 +92,7 @@ Status StandbyDisks::Poll(bool closing, bool urgent, Nanoseconds now) {
   if (closed_) return Ok();
   Status status = writer_->Poll(now);
   const bool idle = writer_->idle();
-  if (writer_->records() == batches_) writing_ = 0;
+  if (writer_->durable() == batches_) writing_ = 0;
   const uint64_t before = std::exchange(syncs_, writer_->syncs());
   if (idle || syncs_ != before || moved_at_ == 0) moved_at_ = now;
   waited_ = now - moved_at_;
@@ -108,6 +108,7 @@ Status StandbyDisks::Poll(bool closing, bool urgent, Nanoseconds now) {
   places_.clear();
   writing_ = std::exchange(gathering_, 0);
   if (batch_ != nullptr) {
+    batch_->atomic = writing_ != 0;
     ++batches_;
     written_pages_ = batch_->pages.size();
     written_since_ = now;

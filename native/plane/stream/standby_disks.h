@@ -1,5 +1,8 @@
 // The disks of a passive backup. Pages of whole epochs gather in memory, and go to the images in
-// batches through a journal, on a thread of their own.
+// batches, on a thread of their own.
+//
+// A batch in which the guest has flushed goes through a journal, so that no write from after the
+// flush survives a power cut without those before it. Between two flushes a disk promises no order.
 #pragma once
 
 #include <memory>
@@ -60,7 +63,7 @@ class StandbyDisks {
   std::shared_ptr<DiskBatch> batch_, written_, spare_;
   std::unordered_map<uint64_t, size_t> places_;
   Nanoseconds batch_since_ = 0;
-  // The first epochs that wait for `batch_`, and for the record that is being written; 0: none.
+  // The first epochs that wait for `batch_`, and for the batch that is being written; 0: none.
   uint64_t gathering_ = 0, writing_ = 0;
   uint64_t batches_ = 0;
   size_t written_pages_ = 0;  // of the batch that is being written
