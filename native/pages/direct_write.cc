@@ -11,6 +11,7 @@
 #include <array>
 #include <cerrno>
 #include <cstring>
+#include <utility>
 
 #include "os/check.h"
 #include "os/mapped_memory.h"
@@ -30,16 +31,21 @@ class AioQueue {
   bool Write(int fd, std::span<const PageWrite> writes) {
     std::array<iocb, kDirectWritePages> requests{};
     std::array<iocb*, kDirectWritePages> list{};
+    size_t count = 0;
     for (size_t i = 0; i < writes.size(); ++i) {
       void* aligned = std::memcpy(buffer_.data() + i * kPageBytes, writes[i].content, kPageBytes);
-      requests[i].aio_lio_opcode = IOCB_CMD_PWRITE;
-      requests[i].aio_fildes = static_cast<uint32_t>(fd);
-      requests[i].aio_buf = reinterpret_cast<uintptr_t>(aligned);
-      requests[i].aio_nbytes = kPageBytes;
-      requests[i].aio_offset = static_cast<int64_t>(writes[i].page * kPageBytes);
-      list[i] = &requests[i];
+      if (i == 0 || writes[i].page != writes[i - 1].page + 1) {
+        iocb& request = requests[count];
+        request.aio_lio_opcode = IOCB_CMD_PWRITE;
+        request.aio_fildes = static_cast<uint32_t>(fd);
+        request.aio_buf = reinterpret_cast<uintptr_t>(aligned);
+        request.aio_offset = static_cast<int64_t>(writes[i].page * kPageBytes);
+        request.aio_data = count;
+        list[count++] = &request;
+      }
+      requests[count - 1].aio_nbytes += kPageBytes;
     }
-    const int64_t submitted = syscall(SYS_io_submit, context_, list.size(), list.data());
+    const int64_t submitted = syscall(SYS_io_submit, context_, count, list.data());
     std::array<io_event, kDirectWritePages> events{};
     for (int64_t done = 0; done < submitted;) {
       const int64_t left = submitted - done;
@@ -48,7 +54,11 @@ class AioQueue {
       FALCON_CHECK(got >= 0 || errno == EINTR);
       done += std::max<int64_t>(got, 0);
     }
-    return std::ranges::all_of(events, [](const io_event& one) { return one.res == kPageBytes; });
+    const auto is_whole = [&requests](const io_event& one) {
+      return std::cmp_equal(one.res, requests[one.data].aio_nbytes);
+    };
+    // The event of a request that was not submitted is empty.
+    return std::ranges::all_of(std::span(events).first(count), is_whole);
   }
 
  private:

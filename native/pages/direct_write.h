@@ -16,6 +16,7 @@ inline constexpr size_t kDirectWritePages = 256;
 
 [[nodiscard]] bool AllowsDirectWrites(int fd);
 
+// Adjacent pages share a request.
 // Returns when no write is in flight. False: any of them may be missing or torn.
 [[nodiscard]] bool WriteDirectly(int fd, std::span<const PageWrite, kDirectWritePages> writes);
 
