@@ -186,8 +186,9 @@ struct StreamSnapshot {
   uint32_t fed = 0, current = 0;
   uint32_t continued = 0;  // those that are fed since the view's start, without a session
   Op view_start = 0;
-  bool must_replay = false;  // the log has little room left for the input of this passive guest
-  bool disks_hang = false;   // this passive guest cannot be activated until they take writes
+  bool must_replay = false;   // the log has little room left for the input of this passive guest
+  bool disks_hang = false;    // this passive guest cannot be activated until they take writes
+  Nanoseconds unflushed = 0;  // for so long the epochs from here have shown no flush of a disk
   EpochLineage lineage{};
   StreamTotals totals;
 };

@@ -260,7 +260,7 @@ export class ReplicatedVm {
     lan.heard(from, report.heard, now);
     if (from !== this.ports.consensus().primary) return;
     backups.kinds.follow(report);
-    this.recordProgress(now);
+    this.recordProgress(now, 0);
   }
 
   /** The peer's connection has ended or begun: nothing is known of its guest. */
@@ -359,12 +359,15 @@ export class ReplicatedVm {
     if (successors(survey).some(({ node }) => node === primary)) this.predecessor = primary;
     this.announceProtection(now, leading, primary);
     if (reporter.isDue(now)) reporter.report();
-    this.recordProgress(now);
+    this.recordProgress(now, progress.stream.unflushedMs);
   }
 
-  private recordProgress(now: Milliseconds): void {
+  private recordProgress(now: Milliseconds, unflushedMs: Milliseconds): void {
     const { disks, queue } = this.parts;
-    disks?.beat(now, this.options.reportIntervalMs, (disk) => queue.generations?.lastWritten(disk) ?? []);
+    disks?.beat(now, this.options.reportIntervalMs, {
+      lastWritten: (disk) => queue.generations?.lastWritten(disk) ?? [],
+      unflushedMs,
+    });
   }
 
   private decide(progress: PlaneProgress): { survey: Survey; leading: LeadingFacts | null; speaks: boolean } {

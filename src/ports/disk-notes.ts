@@ -26,12 +26,18 @@ export interface DiskNote {
 /** The extents of 1 MiB that changed last on a disk, as far as checkpoints have shown. */
 export type LastWritten = (disk: number) => readonly number[];
 
+export interface GuestWrites {
+  readonly lastWritten: LastWritten;
+  /** The guest is known not to have flushed a disk for so long. */
+  readonly unflushedMs: number;
+}
+
 export interface DiskNotes {
   readonly note: DiskNote;
   /** Resolves when it is on disk, and needs no free space. One write at a time. Errors: those of the file system. */
   write(note: DiskNote): Promise<void>;
   /** Records in the background that the replica runs, the note's `servedOp`, and how new the images are. */
-  beat(note: DiskNote, written: LastWritten): void;
+  beat(note: DiskNote, writes: GuestWrites): void;
   /** Milliseconds since 1970. */
   now(): number;
   /** As a clean stop has sealed it; null: the disks may have changed since. */

@@ -51,6 +51,8 @@ export interface StreamProgress {
   readonly mustReplay: boolean;
   /** It cannot be activated until its disks respond. */
   readonly disksHang: boolean;
+  /** For so long the epochs from here have shown no flush of a disk. 0 without a stream. */
+  readonly unflushedMs: number;
   /** The epochs that this guest descends from, and since which its changes are known. */
   readonly lineage: readonly Branch[];
   readonly totals: StreamTotals;

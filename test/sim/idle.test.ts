@@ -44,6 +44,15 @@ whenIdle('a request shortens the lease, which never lapses', async (drill, prima
   return drill.pass(60, () => drill.alive.every((node) => leaseMs(node) < idleMs));
 });
 
+whenIdle('only checkpoints without a flush let the images go unrecorded', async (drill, primary) => {
+  const unflushedMs = (node: SimNode): number => drill.world.progress(node).stream.unflushedMs;
+  await drill.pass(300);
+  const streams = drill.world.options.backups === 'passive';
+  if (!drill.alive.every((node) => unflushedMs(node) >= 300 === (streams && node === primary))) return false;
+  drill.ledger.resume();
+  return drill.pass(300, () => unflushedMs(primary) < 50);
+});
+
 /** Only with production timing is a sleep longer than the lease. */
 const whenAsleep = (name: string, script: Script): void => whenIdle(name, script, true);
 

@@ -11,6 +11,7 @@ export const noStream: StreamProgress = {
   continued: 0,
   viewStartOp: 0,
   mustReplay: false,
+  unflushedMs: 0,
   disksHang: false,
   lineage: [],
   totals: { epochs: 0, pages: 0, bytes: 0, pauseMs: 0 },

@@ -67,7 +67,10 @@ class Member {
     for (let round = 0; round < count; round++) {
       work();
       this.generations.extend(() => 9);
-      await this.identity.advance((disk) => this.generations.lastWritten(disk));
+      await this.identity.advance({
+        lastWritten: (disk) => this.generations.lastWritten(disk),
+        unflushedMs: 3_600_000,
+      });
     }
   }
 

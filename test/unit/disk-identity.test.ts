@@ -16,9 +16,13 @@ import t from 'tap';
 import type { Test } from 'tap';
 
 import { DiskNoteFile } from '../../src/adapters/disks/disk-files.js';
+import { DiskIdentity } from '../../src/adapters/disks/disk-identity.js';
 import { DiskPulse } from '../../src/adapters/disks/disk-pulse.js';
+import type { DiskPlace } from '../../src/lib/disks.js';
 
 const history = { sizes: [2], lineage: [[7, 1, 3]], since: 0, runs: [[1, 1, 3]] } as const;
+
+const writes = (unflushedMs = 0) => ({ lastWritten: () => [], unflushedMs });
 
 function start(directory: string, isOnlyHost = false): DiskNoteFile {
   const path = join(directory, 'disk.raw');
@@ -86,7 +90,7 @@ for (const ending of ['stop', 'crash'] as const) {
 async function crashedWithPulse(test: Test, agoMs: number, change = {}) {
   const member = await served(test, 'crash');
   const pulse = join(member.directory, 'disk-pulse');
-  member.notes.beat({ ...member.notes.note, servedOp: 77 }, () => []);
+  member.notes.beat({ ...member.notes.note, servedOp: 77 }, writes());
   while (!existsSync(pulse) || readFileSync(pulse).length === 0) await sleep(5);
   const atMs = Math.round(Date.now() - agoMs);
   const written = JSON.parse(readFileSync(pulse, 'utf8')) as object;
@@ -118,9 +122,26 @@ void t.test('an image is restored in place seconds after a crash', async (t) => 
   t.equal(start(directory).note.content, 'outdated');
 });
 
+void t.test("an image's time is recorded after a flush, and not for unflushed writes", async (t) => {
+  const directory = t.testdir({ 'disk.raw': '' });
+  const path = join(directory, 'disk.raw');
+  const identity = new DiskIdentity(directory, [{ name: 'disk', path, bytes: 0 } as DiskPlace]);
+  identity.open();
+  const recordsWrite = async (atSeconds: number, unflushedMs: number) => {
+    utimesSync(path, atSeconds, atSeconds);
+    await identity.advance(writes(unflushedMs));
+    return readFileSync(join(directory, 'disk-identity.json'), 'utf8').includes(`:${atSeconds * 1000}}`);
+  };
+  t.ok(await recordsWrite(1, 60_000), 'a flush before the first record');
+  t.notOk(await recordsWrite(2, 60_000), 'none since');
+  await sleep(20);
+  t.ok(await recordsWrite(3, 10), 'one since the last look');
+  t.ok(await recordsWrite(4, 0), 'no checkpoints that could tell');
+});
+
 function beatMuchLater(test: Test, notes: DiskNoteFile): void {
   const clock = test.capture(performance, 'now', () => Number.MAX_SAFE_INTEGER);
-  notes.beat(notes.note, () => []);
+  notes.beat(notes.note, writes());
   clock.restore();
 }
 

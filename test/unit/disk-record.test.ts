@@ -341,7 +341,7 @@ void t.test('progress is recorded once per report, also just after a pulse witho
     [110, 7],
   ] as const) {
     record.served(1, op);
-    record.beat(now, 100, () => []);
+    record.beat(now, 100, { lastWritten: () => [], unflushedMs: 0 });
   }
   t.same(notes[0]!.pulses, [0, 5, 7]);
 });

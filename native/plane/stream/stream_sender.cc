@@ -121,8 +121,9 @@ void StreamSender::DropAll(const Status& why) {
 
 int StreamSender::TakeAnswer(Nanoseconds now) {
   const Replication& replication = *parts_.replication;
-  if (streaming() &&
-      !(replication.leading() && replication.view() == view_ && parts_.port->running()))
+  const bool serves = replication.leading() && parts_.port->running();
+  if (!serves) flushed_at_ = now;
+  if (streaming() && !(serves && replication.view() == view_))
     DropAll({"LEADERSHIP_LOST", "the guest here is no longer the primary's"});
   if (!channel().Answered()) return 0;
   channel().Take(&taken_);
@@ -130,6 +131,7 @@ int StreamSender::TakeAnswer(Nanoseconds now) {
     retry_at_ = now + kRetry;
     return 1;
   }
+  if (!taken_.unflushed) flushed_at_ = now;
   EpochHistory& history = *parts_.history;
   EpochLoad load{.pages = taken_.pages.size(), .began = now - taken_.pause};
   for (const uint64_t page : taken_.pages) {
@@ -158,7 +160,6 @@ Status StreamSender::BeginEpoch(const EpochLoad& load, Nanoseconds now) {
   if (anchor) anchored_at_ = now;
   const bool unflushed =
       (taken_.unflushed || parts_.options->ignores_flushes) && AllFeeds(&StreamFeed::paces);
-  if (!unflushed) flushed_at_ = now;
   op_ = port.delivered_op();
   header_ = {.bytes = 0,
              .branch = branch_,
@@ -328,6 +329,7 @@ void StreamSender::FillSnapshot(PlaneSnapshot* plane, Nanoseconds now) const {
   StreamSnapshot* snapshot = &plane->stream;
   snapshot->supported = channel().supported() && parts_.options->stream_ring_bytes > 0;
   snapshot->totals = totals_;
+  snapshot->unflushed = streaming() ? now - flushed_at_ : 0;
   snapshot->fed = Fed();
   snapshot->view_start = parts_.port->view_start();
   for (const StreamFeed& feed : feeds_) {

@@ -80,7 +80,7 @@ class StreamSender {
   Nanoseconds holds_disks_until_ = 0;
   Nanoseconds retry_at_ = 0;
   Nanoseconds anchored_at_ = 0;
-  Nanoseconds flushed_at_ = 0;  // when the last epoch with a flush was taken
+  Nanoseconds flushed_at_ = 0;  // the last epoch with a flush, or when the guest began to serve
   OutputWait wait_;
   StreamTotals totals_;
 };

@@ -43,6 +43,7 @@ export const progressFields = [
   'viewStartOp',
   'mustReplay',
   'disksHang',
+  'unflushedNs',
   'epochs',
   'epochPages',
   'epochBytes',
@@ -144,6 +145,7 @@ function readStream(of: (index: number) => number): PlaneProgress['stream'] {
     viewStartOp: of(at.viewStartOp),
     mustReplay: of(at.mustReplay) !== 0,
     disksHang: of(at.disksHang) !== 0,
+    unflushedMs: of(at.unflushedNs) / nsPerMs,
     lineage: branches.filter((branch) => branch[0] !== 0),
     totals: {
       epochs: of(at.epochs),

@@ -21,7 +21,7 @@ import type { DiskPlace } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { identifyFile } from '../../lib/file-kinds.js';
 import { readRecord, replaceSector, replaceSectorAsync } from '../../lib/forced-file.js';
-import type { DiskNote, DiskNotes, LastWritten } from '../../ports/disk-notes.js';
+import type { DiskNote, DiskNotes, GuestWrites } from '../../ports/disk-notes.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
 import { checkpointFiles } from './checkpoint-files.js';
 import { DiskIdentity } from './disk-identity.js';
@@ -177,12 +177,12 @@ export class DiskNoteFile implements DiskNotes {
     await this.dropStaleJournal();
   }
 
-  beat(note: DiskNote, written: LastWritten): void {
+  beat(note: DiskNote, writes: GuestWrites): void {
     this.pulse.beat(note);
     if (note.content !== 'whole' || performance.now() < this.advanceAtMs) return;
     this.advanceAtMs = Infinity;
     void this.identity
-      .advance(written)
+      .advance(writes)
       .catch((error: unknown) =>
         this.warn(`DISK_FAILED: cannot record how new the images are: ${messageOf(error)}`),
       )

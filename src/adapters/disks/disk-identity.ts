@@ -20,7 +20,7 @@ import type { DiskPlace } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { forceFile, readRecord, replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
 import { Serial } from '../../lib/serial.js';
-import type { DiskNote, LastWritten } from '../../ports/disk-notes.js';
+import type { DiskNote, GuestWrites } from '../../ports/disk-notes.js';
 import { isDiskHistory } from '../../wire/disk-history.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
 import { areSamples, DeviceSampler, holdsSample, lacksNewest } from './device-samples.js';
@@ -57,6 +57,8 @@ export class DiskIdentity {
   private readonly samplers: readonly DeviceSampler[];
   private readonly writes = new Serial();
   private stored: Identity | null = null;
+  /** All that the guest had flushed by then is recorded. */
+  private advancedAtMs = -Infinity;
 
   constructor(directory: string, disks: readonly DiskPlace[]) {
     this.directory = directory;
@@ -117,21 +119,27 @@ export class DiskIdentity {
   /**
    * Records how new the images are while they are in use. Storage that is rolled back to a snapshot keeps its inodes and
    * ids, and only this shows it.
+   *
+   * A file's time is durable only after an fsync, which writes back all that the guest has left in the cache. So it is
+   * recorded only after a flush. Until then a rollback loses no more than a power cut.
    */
-  async advance(written: LastWritten): Promise<void> {
+  async advance({ lastWritten, unflushedMs }: GuestWrites): Promise<void> {
     const { stored } = this;
     if (stored?.seal !== null) return;
+    const now = performance.now();
+    const flushed = now - unflushedMs >= this.advancedAtMs;
     const images = await Promise.all(
-      stored.images.map(async (image, at) =>
-        image.samples === undefined
-          ? timed(image, this.disks[at]!.path)
-          : { ...image, samples: await this.samplers[at]!.next(image.samples, written(at)) },
-      ),
+      stored.images.map(async (image, at) => {
+        if (image.samples === undefined) return flushed ? timed(image, this.disks[at]!.path) : image;
+        return { ...image, samples: await this.samplers[at]!.next(image.samples, lastWritten(at)) };
+      }),
     );
     const changed = this.disks.filter((_, at) => !isDeepStrictEqual(images[at], stored.images[at]));
     for (const { path } of changed) await forceFile(path);
     await this.writes.run(async () => {
-      if (changed.length > 0 && this.stored === stored) await this.store({ ...stored, images });
+      if (this.stored !== stored) return;
+      if (changed.length > 0) await this.store({ ...stored, images });
+      this.advancedAtMs = now;
     });
   }
 

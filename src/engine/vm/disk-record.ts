@@ -8,7 +8,7 @@ import { majorityOf } from '../../guest/protection.js';
 import { bounds } from '../../lib/bounds.js';
 import type { DiskContent, DiskPlace } from '../../lib/disks.js';
 import { messageOf } from '../../lib/errors.js';
-import type { CheckpointFiles, DiskNote, DiskNotes, LastWritten } from '../../ports/disk-notes.js';
+import type { CheckpointFiles, DiskNote, DiskNotes, GuestWrites } from '../../ports/disk-notes.js';
 import type { DiskHistory } from '../../wire/disk-history.js';
 import type { GuestReport } from '../../wire/engine-mail.js';
 import type { Op, View } from '../../wire/viewstamp.js';
@@ -187,13 +187,13 @@ export class DiskRecord {
   }
 
   /** Progress is recorded as often as it is reported; the mere fact that the replica runs, less often. */
-  beat(now: Milliseconds, reportIntervalMs: Milliseconds, written: LastWritten): void {
+  beat(now: Milliseconds, reportIntervalMs: Milliseconds, writes: GuestWrites): void {
     const { servedOp } = this.note;
     const { at, op, progressAt } = this.lastPulse;
     const progresses = servedOp !== op;
     if (now < (progresses ? progressAt + reportIntervalMs : at + bounds.diskPulseMs)) return;
     this.lastPulse = { at: now, op: servedOp, progressAt: progresses ? now : progressAt };
-    this.notes.beat(this.note, written);
+    this.notes.beat(this.note, writes);
   }
 
   /** At a clean stop. `history`: null on a witness. */
