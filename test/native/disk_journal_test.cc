@@ -11,6 +11,7 @@
 #include <filesystem>
 #include <fstream>
 #include <sstream>
+#include <utility>
 
 #include "check.h"
 #include "plane/stream/standby_disks.h"
@@ -167,6 +168,30 @@ TEST(scattered_pages_replace_cached_ones_also_after_a_failed_write) {
   CHECK(Content(host.root + "/a") != image);
   CHECK(host.journal.Commit(batch).ok());
   CHECK(Content(host.root + "/a") == image);
+}
+
+TEST(short_runs_are_written_whole_also_across_two_direct_writes) {
+  constexpr size_t kPages = 2048;
+  Host host;
+  std::string image(kPages * kPageBytes, 'x');
+  for (const char* name : {"/a", "/b"}) std::ofstream(host.root + name) << image;
+  DiskBatch batch;
+  for (size_t run = 0; run < 100; ++run) {
+    for (size_t page = 16 * run; page <= 16 * run + run % 15; ++page) {
+      batch.pages.push_back(page);
+      batch.contents.resize(batch.contents.size() + kPageBytes, static_cast<std::byte>(page % 251));
+      image.replace(page * kPageBytes, kPageBytes, kPageBytes, static_cast<char>(page % 251));
+    }
+  }
+  REQUIRE(batch.pages[falcon::kDirectWritePages] == batch.pages[falcon::kDirectWritePages - 1] + 1);
+  REQUIRE(host.Open(image.size()).ok());
+  CHECK(host.journal.Commit(batch).ok());
+  CHECK(Content(host.root + "/a") == image);
+  falcon::DiskImage opened;
+  REQUIRE(falcon::DiskImage::Open(host.root + "/a", &opened).ok());
+  const size_t rest = batch.pages.size() % falcon::kDirectWritePages;
+  CHECK(
+      std::cmp_equal(std::ranges::count(calls, "write a"), opened.writes_directly() ? rest : 100));
 }
 
 TEST(a_short_run_is_one_write_on_a_file_system_without_direct_writes) {
