@@ -28,7 +28,7 @@ export type LastWritten = (disk: number) => readonly number[];
 
 export interface GuestWrites {
   readonly lastWritten: LastWritten;
-  /** The guest is known not to have flushed a disk for so long. */
+  /** For so long checkpoints have shown no flush of a disk. 0 without checkpoints. */
   readonly unflushedMs: number;
 }
 

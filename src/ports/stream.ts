@@ -51,7 +51,7 @@ export interface StreamProgress {
   readonly mustReplay: boolean;
   /** It cannot be activated until its disks respond. */
   readonly disksHang: boolean;
-  /** For so long the epochs from here have shown no flush of a disk. 0 without a stream. */
+  /** For so long the epochs from here have shown no flush of a disk. 0 without recent epochs. */
   readonly unflushedMs: number;
   /** The epochs that this guest descends from, and since which its changes are known. */
   readonly lineage: readonly Branch[];

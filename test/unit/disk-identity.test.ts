@@ -134,9 +134,12 @@ void t.test("an image's time is recorded after a flush, and not for unflushed wr
   };
   t.ok(await recordsWrite(1, 60_000), 'a flush before the first record');
   t.notOk(await recordsWrite(2, 60_000), 'none since');
-  await sleep(20);
-  t.ok(await recordsWrite(3, 10), 'one since the last look');
-  t.ok(await recordsWrite(4, 0), 'no checkpoints that could tell');
+  await sleep(40);
+  t.ok(await recordsWrite(3, 20), 'one since the last record');
+  await sleep(40);
+  t.notOk(await recordsWrite(4, 60_000));
+  t.ok(await recordsWrite(4, 20), 'one before the last look, which was reported only after it');
+  t.ok(await recordsWrite(5, 0), 'no checkpoints that could tell');
 });
 
 function beatMuchLater(test: Test, notes: DiskNoteFile): void {

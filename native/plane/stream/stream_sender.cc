@@ -329,7 +329,9 @@ void StreamSender::FillSnapshot(PlaneSnapshot* plane, Nanoseconds now) const {
   StreamSnapshot* snapshot = &plane->stream;
   snapshot->supported = channel().supported() && parts_.options->stream_ring_bytes > 0;
   snapshot->totals = totals_;
-  snapshot->unflushed = streaming() ? now - flushed_at_ : 0;
+  // Epochs cease while only a backup that is far behind gets them.
+  const bool recent = streaming() && now - taken_at_ < 2 * kEpochIdle;
+  snapshot->unflushed = recent ? now - flushed_at_ : 0;
   snapshot->fed = Fed();
   snapshot->view_start = parts_.port->view_start();
   for (const StreamFeed& feed : feeds_) {

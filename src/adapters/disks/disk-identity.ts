@@ -139,7 +139,7 @@ export class DiskIdentity {
     await this.writes.run(async () => {
       if (this.stored !== stored) return;
       if (changed.length > 0) await this.store({ ...stored, images });
-      this.advancedAtMs = now;
+      if (flushed) this.advancedAtMs = now;
     });
   }
 
