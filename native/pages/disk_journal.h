@@ -1,9 +1,9 @@
-// Writes batches of pages to the guest's disk images, atomically across a power cut.
+// Writes batches of pages to the guest's disk images, durably.
 //
-// A batch goes to a redo record first, and then to the images. Replaying the record is harmless
-// until somebody else writes the images, who is safe from it after a successful Close. A failed
-// call may leave it valid. src/adapters/disks/disk-journal.ts replays or removes it.
-// A batch that need not be atomic gets no record, which halves the bytes written.
+// An atomic batch goes to a redo record first, and then to the images. Replaying the record is
+// harmless until somebody else writes the images, who is safe from it after a successful Close. A
+// failed call may leave it valid. src/adapters/disks/disk-journal.ts replays or removes it. Any
+// other batch gets no record, which halves the bytes written.
 //
 // The record, little-endian (test/golden/disk-journal.hex):
 //   u32 magic, u32 CRC32C of all that follows, u32 disks, u32 pages,

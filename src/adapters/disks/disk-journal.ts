@@ -24,7 +24,7 @@ export type PageWrite = { readonly offset: number } & (
 /** The writes of one batch in their order, for each disk that the VM had then. */
 export type JournalRecord = readonly (readonly PageWrite[])[];
 
-/** null: no complete record, so the images are not torn. Errors: DISK_FAILED. */
+/** null: no complete record, so the images hold no part of an atomic batch. Errors: DISK_FAILED. */
 export function readJournal(firstDisk: DiskPlace): JournalRecord | null {
   const path = journalOf(firstDisk);
   return existsSync(path) ? decode(withFile(path, 'r', (file) => readFileSync(file))) : null;
