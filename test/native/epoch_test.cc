@@ -158,6 +158,21 @@ TEST(the_history_has_all_of_a_range) {
   CHECK(history.ChangedSince(1).value_or(PageSet()).Count() == size_t{6} * 64);
 }
 
+TEST(only_memory_that_the_last_epoch_wrote_counts_as_rewritten) {
+  falcon::PlaneEvents events;
+  falcon::Aside aside(false);
+  EpochHistory history(&events, &aside);
+  history.Begin(kShape);
+  history.Written(1, 1);
+  history.Complete(HeaderOf(1, 1));
+  history.Written(2, 2);
+  history.Written(kShape.ram_pages, 2);
+  history.Complete(HeaderOf(1, 2));
+  CHECK(history.InLastEpoch(2));
+  CHECK(!history.InLastEpoch(1));
+  CHECK(!history.InLastEpoch(kShape.ram_pages));
+}
+
 TEST(the_history_of_the_largest_guest_costs_what_was_written) {
   constexpr size_t kRam = size_t{1} << 28;
   constexpr size_t kDisk = size_t{1} << 34;

@@ -88,8 +88,8 @@ std::optional<PageSet> EpochHistory::TakeUnreported() {
   return std::exchange(unreported_, std::nullopt);
 }
 
-bool EpochHistory::IsRecent(uint64_t page, uint64_t epochs) const {
-  return stamps_ != nullptr && page < shape_.ram_pages && stamps_->At(page) + epochs > last();
+bool EpochHistory::InLastEpoch(uint64_t page) const {
+  return stamps_ != nullptr && page < shape_.ram_pages && stamps_->At(page) >= last();
 }
 
 std::optional<PageSet> EpochHistory::ChangedSince(uint64_t epoch) const {

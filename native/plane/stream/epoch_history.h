@@ -42,8 +42,8 @@ class EpochHistory {
   [[nodiscard]] size_t unreported_pages() const {
     return unreported_.has_value() ? unreported_->Count() : 0;
   }
-  // A page of memory that one of the last so many epochs has written.
-  [[nodiscard]] bool IsRecent(uint64_t page, uint64_t epochs) const;
+  // False for a page that is not of memory.
+  [[nodiscard]] bool InLastEpoch(uint64_t page) const;
   // Nothing: that epoch is not in the lineage.
   [[nodiscard]] std::optional<PageSet> ChangedSince(uint64_t epoch) const;
 

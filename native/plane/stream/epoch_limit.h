@@ -2,7 +2,8 @@
 // writes faster than the stream carries is stalled, so that its clients are not.
 //
 // A stall helps only against new pages. Those that the guest keeps rewriting are in every epoch
-// however short it is, so they come on top of the limit.
+// however short it is, so most of them come on top of the limit. Not all: a longer epoch has more
+// such pages, so the limit would grow until it covers the working set.
 #pragma once
 
 #include <algorithm>
@@ -15,7 +16,7 @@ namespace falcon {
 
 struct EpochLoad {
   size_t pages = 0;
-  size_t rewritten = 0;   // those that one of the last EpochLimit::kRecentEpochs had too
+  size_t rewritten = 0;   // those that the epoch before had too
   Nanoseconds began = 0;  // its pause
 
   // What a longer epoch would save of a pause. It would copy the new pages all the same.
@@ -32,7 +33,8 @@ class EpochLimit {
   static constexpr Nanoseconds kDelay = 6 * kMillisecond;
   static constexpr Nanoseconds kFixedDelays = 4;
   static constexpr size_t kPagesLeast = 512;
-  static constexpr uint64_t kRecentEpochs = 8;
+  // Rewritten pages multiply the limit by so much at most.
+  static constexpr size_t kGrowthMost = 8;
 
   // The first backup has now been sent all of the epoch.
   void Sent(const EpochLoad& epoch, Nanoseconds now) {
@@ -41,7 +43,8 @@ class EpochLimit {
     if (epoch.pages < kPagesLeast) return;
     const Nanoseconds delay = std::max(kDelay, kFixedDelays * fixed_);
     const size_t fit = epoch.pages * static_cast<size_t>(delay) / static_cast<size_t>(took);
-    const size_t wanted = std::max(fit, kPagesLeast) + epoch.rewritten;
+    const size_t exempt = epoch.rewritten - epoch.rewritten / kGrowthMost;
+    const size_t wanted = std::max(fit, kPagesLeast) + exempt;
     pages_ = ((kEpochsInMean - 1) * pages_ + wanted) / kEpochsInMean;
   }
 

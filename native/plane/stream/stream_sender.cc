@@ -135,7 +135,7 @@ int StreamSender::TakeAnswer(Nanoseconds now) {
   EpochHistory& history = *parts_.history;
   EpochLoad load{.pages = taken_.pages.size(), .began = now - taken_.pause};
   for (const uint64_t page : taken_.pages) {
-    if (history.IsRecent(page, EpochLimit::kRecentEpochs)) ++load.rewritten;
+    if (history.InLastEpoch(page)) ++load.rewritten;
     history.Written(page, history.last() + 1);
   }
   zeroed_ = RangesOf(taken_, history.shape());
