@@ -29,8 +29,8 @@
 #include "falcon-hooks.h"
 
 #define PRESSURE_PERIOD_NS (10 * SCALE_MS)
-/* After an epoch that ended in a stall. */
-#define STALL_PERIOD_NS SCALE_MS
+/* After an epoch with at least half of the pages that stall the vCPUs. */
+#define NEAR_STALL_PERIOD_NS SCALE_MS
 #define RETRY_MS 10
 #define KVM_IDLE_POLL_MIN_NS (50 * SCALE_US)
 #define KVM_IDLE_POLL_MAX_NS SCALE_MS
@@ -53,7 +53,7 @@ static struct {
     bool pressure;
     bool stalled;
     int64_t look_at;            /* for pressure; 0 while the guest is idle */
-    bool was_stalled;
+    uint64_t last_pages;        /* of the last epoch */
     uint64_t requested;
     bool waiting;               /* that request is not answered yet */
     bool due;                   /* and waits only for the disks */
@@ -95,13 +95,19 @@ static uint64_t gather(void)
     return falcon_epoch_gather(qatomic_read(&stream.shared->zero_ranges));
 }
 
+static uint64_t stall_pages(void)
+{
+    uint64_t limit = qatomic_read(&stream.shared->page_limit);
+
+    return MIN_NON_ZERO(limit, stream.conn->staging.budget / STALL_DIVISOR);
+}
+
 static void look_for_pressure(void)
 {
     uint64_t budget = stream.conn->staging.budget;
-    uint64_t limit = qatomic_read(&stream.shared->page_limit);
     uint64_t pages = gather();
 
-    if (pages >= MIN_NON_ZERO(limit, budget / STALL_DIVISOR)) {
+    if (pages >= stall_pages()) {
         stream.stalled = true;
         falcon_vcpus_hold(FALCON_HOLD_PRESSURE);
         /* A request that waits is due now. */
@@ -132,8 +138,10 @@ static void poll_pressure(uint32_t *timeout_ms)
     }
     /* Only the main loop can wake an emulated guest. */
     if (!stream.look_at && (kvm_enabled() || !falcon_vcpus_idle())) {
+        bool near_stall = stream.last_pages >= stall_pages() / 2;
+
         stream.look_at = now +
-            (stream.was_stalled ? STALL_PERIOD_NS : PRESSURE_PERIOD_NS);
+            (near_stall ? NEAR_STALL_PERIOD_NS : PRESSURE_PERIOD_NS);
     }
     if (stream.look_at) {
         *timeout_ms = MIN(*timeout_ms,
@@ -241,7 +249,7 @@ static uint32_t stage(Error **errp)
     stream.shared->unflushed = !falcon_disks_take_flushed();
     falcon_publish_ring_positions();
     falcon_epoch_end();
-    stream.was_stalled = stream.stalled;
+    stream.last_pages = pages;
     end_pressure();
     return FALCON_CHECKPOINT_TAKEN;
 }
