@@ -3,7 +3,8 @@
 #include "../../cluster/selftest/virtio.h"
 #include "network.h"
 
-enum { kPageWords = 1024, kMemoryPages = 131072, kDiskPages = 65536, kDiskDepth = 64 };
+enum { kPageWords = 1024, kMemoryPages = 131072, kHotSetPages = 8192 };
+enum { kDiskPages = 65536, kDiskDepth = 64 };
 enum {
   kApicEnable = 0xf0 / 4,
   kApicTimer = 0x320 / 4,
@@ -68,9 +69,9 @@ static void FillDisk(void) {
 static bool Work(uint32_t work) {
   if (work == kFrames) return SendUnansweredFrame();
   if (work == kDiskWrites) return WriteDisk(Random(kDiskPages), 1);
-  uint32_t* page = memory[Random(kMemoryPages)];
+  uint32_t* page = memory[Random(work == kHotPages ? kHotSetPages : kMemoryPages)];
   if (work == kWords) ++page[Random(kPageWords)];
-  if (work == kPages) FillPage(page);
+  if (work == kPages || work == kHotPages) FillPage(page);
   return true;
 }
 
