@@ -5,6 +5,7 @@
 #include <cstring>
 
 #include "os/check.h"
+#include "os/prefetch.h"
 #include "os/worker_pool.h"
 
 namespace falcon {
@@ -19,6 +20,8 @@ constexpr size_t kWays = 8;
 // leaves the hot pages cached.
 constexpr uint8_t kMissesPerEviction = 16;
 constexpr size_t kSharedPages = 256;  // fewer are not worth a helper's wake-up
+// Of a page. The processor's own prefetcher follows a longer copy.
+constexpr size_t kPrefetchedBlocks = 8;
 
 struct PageHeader {
   uint64_t page;
@@ -86,8 +89,18 @@ void PageEncoder::AppendRange(PageRun range, std::vector<std::byte>* out) {
   out->insert(out->end(), bytes.begin(), bytes.end());
 }
 
+std::span<PageEncoder::Way> PageEncoder::SetOf(uint64_t page) {
+  return std::span(cached_).subspan(page % sets_ * ways_, ways_);
+}
+
+void PageEncoder::Prefetch(uint64_t page) {
+  const std::span<Way> set = SetOf(page);
+  for (const size_t way : {size_t{0}, ways_ / 2, ways_ - 1}) PrefetchLine(&set[way]);
+  if (digests_.Has(page)) digests_.Prefetch(page);
+}
+
 uint64_t PageEncoder::Refresh(uint64_t page, const std::byte* content) {
-  const std::span<Way> set = std::span(cached_).subspan(page % sets_ * ways_, ways_);
+  const std::span<Way> set = SetOf(page);
   // The page's own way, or else the least recently used.
   const auto way = std::ranges::find(set.begin(), set.end() - 1, page, &Way::page);
   std::byte* before = way->content;
@@ -117,9 +130,13 @@ size_t PageEncoder::Encode(std::span<const uint64_t> pages, const std::byte* con
   const size_t pieces = pages.size() >= kSharedPages ? WorkerPool::kMostThreads : 1;
   // By set, so that pages which evict each other are in one piece.
   WorkerPool::ParallelFor(pieces, [&](size_t piece) {
+    const auto mine = [&](uint64_t page) { return pieces == 1 || page % sets_ % pieces == piece; };
+    for (const uint64_t page : pages) {
+      if (mine(page)) Prefetch(page);
+    }
     for (size_t i = 0; i < pages.size(); ++i) {
       const uint64_t page = pages[i];
-      if (pieces > 1 && page % sets_ % pieces != piece) continue;
+      if (!mine(page)) continue;
       if (GuestShape::IsRange(page)) {
         masks_[i] = 0;
       } else {
@@ -139,6 +156,12 @@ size_t PageEncoder::Encode(std::span<const uint64_t> pages, const std::byte* con
       WritePage({pages[i], masks_[i]}, contents + i * kPageBytes, &out[offsets_[i]]);
   });
   return total;
+}
+
+void PageChange::Prefetch(const std::byte* content) const {
+  uint64_t rest = mask;
+  for (size_t count = 0; count < kPrefetchedBlocks && rest != 0; ++count, rest &= rest - 1)
+    PrefetchLine(content + static_cast<size_t>(std::countr_zero(rest)) * kBlockSize);
 }
 
 void PageChange::ApplyTo(std::byte* content) const {

@@ -86,6 +86,9 @@ class PageEncoder {
     std::byte* content;
   };
 
+  [[nodiscard]] std::span<Way> SetOf(uint64_t page);
+  // What Refresh looks up. For scattered pages, each lookup would be a cache miss.
+  void Prefetch(uint64_t page);
   // The blocks in which the page may differ from what was sent last.
   uint64_t Refresh(uint64_t page, const std::byte* content);
 
@@ -103,6 +106,8 @@ struct PageChange {
   uint64_t mask;
   const std::byte* blocks;
 
+  // The first blocks that ApplyTo writes.
+  void Prefetch(const std::byte* content) const;
   void ApplyTo(std::byte* content) const;
 };
 

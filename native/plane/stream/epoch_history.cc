@@ -50,6 +50,10 @@ void EpochHistory::Written(PageRun run, uint64_t epoch) {
   new_extents_.SetRun({first, last + 1 - first});
 }
 
+void EpochHistory::Prefetch(uint64_t page) const {
+  if (stamps_ != nullptr && page < shape_.pages) stamps_->Prefetch(StampOf(page));
+}
+
 void EpochHistory::ReportExtents() {
   PageSet extents = std::exchange(new_extents_, PageSet(reported_.pages()));
   extents.Subtract(reported_);

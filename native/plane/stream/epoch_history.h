@@ -29,6 +29,8 @@ class EpochHistory {
   void Written(uint64_t page, uint64_t epoch) { Written(PageRun{page, 1}, epoch); }
   // A longer run lies on the disks.
   void Written(PageRun run, uint64_t epoch);
+  // Written will soon be called for it.
+  void Prefetch(uint64_t page) const;
   // After Written: emits the disk extents that are new.
   void ReportExtents();
   // After ReportExtents: the guest here has had this epoch.

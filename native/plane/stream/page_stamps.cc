@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "os/check.h"
+#include "os/prefetch.h"
 
 namespace falcon {
 
@@ -33,6 +34,11 @@ void PageStamps::Stamp(PageRun places, uint64_t epoch) {
 uint64_t PageStamps::At(size_t place) const {
   const Group& group = groups_[place / kGroupPlaces];
   return std::max(group.oldest, group.stamps.empty() ? 0 : group.stamps[place % kGroupPlaces]);
+}
+
+void PageStamps::Prefetch(size_t place) const {
+  const Group& group = groups_[place / kGroupPlaces];
+  if (!group.stamps.empty()) PrefetchLine(&group.stamps[place % kGroupPlaces]);
 }
 
 void PageStamps::ForEachAfter(uint64_t epoch, const std::function<void(PageRun)>& each) const {

@@ -18,6 +18,7 @@ class PageStamps {
   // Calls `each` with the runs of places that have a later stamp, in ascending order.
   void ForEachAfter(uint64_t epoch, const std::function<void(PageRun)>& each) const;
   [[nodiscard]] uint64_t At(size_t place) const;
+  void Prefetch(size_t place) const;
 
  private:
   static constexpr size_t kGroupPlaces = 4096;

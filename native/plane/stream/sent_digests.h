@@ -11,6 +11,7 @@
 #include <cstdint>
 
 #include "os/mapped_memory.h"
+#include "os/prefetch.h"
 #include "pages/digest.h"
 
 namespace falcon {
@@ -24,6 +25,9 @@ class SentDigests {
   // Every page counts as changed.
   void Forget();
   [[nodiscard]] bool Has(uint64_t page) const { return page < pages_; }
+  void Prefetch(uint64_t page) const {
+    PrefetchLine(digests_.data() + page * parts_ * sizeof(uint64_t));
+  }
   // Returns the blocks of the parts that differ from the last call for this page. Calls for
   // different pages may run in parallel.
   BlockMask Update(uint64_t page, const std::byte* content);

@@ -12,6 +12,7 @@ namespace {
 
 constexpr size_t kPagesPerRound = 512;
 constexpr size_t kPagesPerPiece = kPagesPerRound / WorkerPool::kMostThreads;
+constexpr size_t kPrefetchAhead = 4;  // pages
 // For the disks' thread, and for room in the fabric.
 constexpr Nanoseconds kLook = 200 * kMicrosecond;
 
@@ -180,6 +181,9 @@ void Standby::ApplyToMemory(std::span<const PageChange> changes) {
   WorkerPool::ParallelFor(pieces, [&](size_t piece) {
     const size_t end = changes.size() * (piece + 1) / pieces;
     for (size_t at = changes.size() * piece / pieces; at < end; ++at) {
+      const PageChange& ahead = changes[std::min(at + kPrefetchAhead, end - 1)];
+      if (ahead.page < shape_.ram_pages)
+        ahead.Prefetch(memory_.ram().data() + ahead.page * kPageBytes);
       const PageChange& change = changes[at];
       if (change.page < shape_.ram_pages)
         change.ApplyTo(memory_.ram().data() + change.page * kPageBytes);
@@ -197,7 +201,9 @@ void Standby::Apply(Nanoseconds now) {
   }
   if (!zeroed.empty()) disks_.Zero(zeroed, now);
   const size_t until = std::min(applied_ + kPagesPerRound, epoch_.changes.size());
-  ApplyToMemory(std::span(epoch_.changes).subspan(applied_, until - applied_));
+  const auto changes = std::span(epoch_.changes).subspan(applied_, until - applied_);
+  ApplyToMemory(changes);
+  for (const PageChange& change : changes) history.Prefetch(change.page);
   for (; applied_ < until; ++applied_) {
     const PageChange& change = epoch_.changes[applied_];
     if (GuestShape::IsDevice(change.page)) {

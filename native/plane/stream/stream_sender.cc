@@ -134,6 +134,7 @@ int StreamSender::TakeAnswer(Nanoseconds now) {
   if (!taken_.unflushed) flushed_at_ = now;
   EpochHistory& history = *parts_.history;
   EpochLoad load{.pages = taken_.pages.size(), .began = now - taken_.pause};
+  for (const uint64_t page : taken_.pages) history.Prefetch(page);
   for (const uint64_t page : taken_.pages) {
     if (history.InLastEpoch(page)) ++load.rewritten;
     history.Written(page, history.last() + 1);
