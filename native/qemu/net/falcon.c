@@ -21,7 +21,7 @@
  * Without its falcond a replica must be silent: QEMU exits when the socket
  * ends, and when the shared memory is not what it should be.
  *
- * Everything here runs under the big QEMU lock.
+ * Everything here but the read of the tap runs under the big QEMU lock.
  */
 
 #include "qemu/osdep.h"
@@ -39,10 +39,12 @@
 #include "qemu/timer.h"
 #include "system/runstate.h"
 #include "falcon.h"
+#include "falcon-compat.h"
 #include "falcon-connect.h"
 #include "falcon-guard.h"
 #include "falcon-port.h"
 #include "falcon-ring.h"
+#include "tap_int.h"
 #include "trace.h"
 
 /* As many frames per callback as tap_send() moves, for the same reason. */
@@ -199,11 +201,24 @@ static bool falcon_ingress_can_take(FalconPort *port)
 
 bool falcon_ingress_ready(FalconPort *port)
 {
-    if (!falcon_ingress_can_take(port) || falcon_tap_pauses(port)) {
+    /* The migration thread may have stopped the guest during the last read. */
+    if (!port->running || !falcon_ingress_can_take(port) ||
+        falcon_tap_pauses(port)) {
         return false;
     }
     port->overload.read_nothing = true;
     return true;
+}
+
+/* Reads are the main loop's largest cost under load, and need no lock. */
+ssize_t falcon_read_tap(int fd, uint8_t *buf, int size)
+{
+    ssize_t len;
+
+    bql_unlock();
+    len = tap_read_packet(fd, buf, size);
+    bql_lock();
+    return len;
 }
 
 void falcon_ingress(FalconPort *port, const uint8_t *buf, size_t size)

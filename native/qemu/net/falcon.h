@@ -43,6 +43,13 @@ void falcon_detach(FalconPort *port);
 bool falcon_ingress_ready(FalconPort *port);
 
 /*
+ * Read one frame from the tap @fd.  The big QEMU lock is released meanwhile, so
+ * a vCPU or the migration thread may run.  Neither frees a port that is
+ * reading, and neither takes room in its ingress ring.
+ */
+ssize_t falcon_read_tap(int fd, uint8_t *buf, int size);
+
+/*
  * Pass a frame that the network sent to falcond.  Only allowed after
  * falcon_ingress_ready() has returned true.
  */
