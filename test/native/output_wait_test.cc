@@ -79,21 +79,11 @@ TEST(a_slow_link_does_not_stall_a_guest_that_rewrites_the_same_pages) {
   CHECK(LimitAfter({}, {.pages = 3000, .rewritten = 3000}, falcon::kSecond) > 30);
 }
 
-TEST(rewritten_pages_do_not_raise_the_limit_without_bound) {
-  constexpr Nanoseconds kPerPage = 6 * kMicrosecond;
-  constexpr size_t kWorkingSet = 16'384;
-  // Either before or after the guest has rewritten all of its working set in one epoch.
-  for (const size_t first : {EpochLimit::kPagesLeast, kWorkingSet}) {
-    EpochLimit limit;
-    Nanoseconds now = 0;
-    Nanoseconds took = 0;
-    for (int epoch = 0; epoch < 400; ++epoch) {
-      const size_t pages = epoch < 100 ? first : std::min(limit.pages(), kWorkingSet);
-      took = static_cast<Nanoseconds>(pages) * kPerPage;
-      limit.Sent({.pages = pages, .rewritten = pages}, now += took);
-    }
-    CHECK(took < 50 * kMillisecond);
-  }
+TEST(rewritten_pages_raise_the_limit_eightfold_at_most) {
+  const Nanoseconds took = 20 * EpochLimit::kDelay;
+  CHECK(LimitAfter({}, {.pages = 20'100}, took) == 10);
+  CHECK(LimitAfter({}, {.pages = 20'100, .rewritten = 2000}, took) == 30);
+  CHECK(LimitAfter({}, {.pages = 20'100, .rewritten = 20'100}, took) == 80);
 }
 
 TEST(a_long_round_trip_raises_the_page_limit_and_a_large_epoch_does_not) {

@@ -2,7 +2,7 @@
 // writes faster than the stream carries is stalled, so that its clients are not.
 //
 // A stall helps only against new pages. Those that the guest keeps rewriting are in every epoch
-// however short it is, so most of them come on top of the limit. Not all: a longer epoch has more
+// however short it is, so they come on top of the limit, up to a bound: a longer epoch has more
 // such pages, so the limit would grow until it covers the working set.
 #pragma once
 
@@ -43,8 +43,8 @@ class EpochLimit {
     if (epoch.pages < kPagesLeast) return;
     const Nanoseconds delay = std::max(kDelay, kFixedDelays * fixed_);
     const size_t fit = epoch.pages * static_cast<size_t>(delay) / static_cast<size_t>(took);
-    const size_t exempt = epoch.rewritten - epoch.rewritten / kGrowthMost;
-    const size_t wanted = std::max(fit, kPagesLeast) + exempt;
+    const size_t fresh = std::max(fit, kPagesLeast);
+    const size_t wanted = std::min(fresh + epoch.rewritten, kGrowthMost * fresh);
     pages_ = ((kEpochsInMean - 1) * pages_ + wanted) / kEpochsInMean;
   }
 
