@@ -82,7 +82,9 @@ static void freeze_for_memory(void *opaque)
 void falcon_freeze_init(void)
 {
     if (!freeze_bh) {
-        freeze_bh = aio_bh_new(qemu_get_aio_context(), freeze_for_memory, NULL);
+        /* Block code polls the main context, and must not be re-entered. */
+        freeze_bh = aio_bh_new(iohandler_get_aio_context(), freeze_for_memory,
+                               NULL);
     }
 }
 
