@@ -137,3 +137,87 @@ void t.test('a loaded AHCI command waits until the guest runs', { skip }, async 
   await until('the write ends', async () => !(await isPending(machine)));
   t.equal(readFileSync(image)[0], 0x5a);
 });
+
+/** Runs the command in slot 0. `fis`: its first word. */
+async function runAta(machine: Machine, fis: number): Promise<void> {
+  await machine.qtestCommand(`writel ${ram.table} ${fis}`);
+  await issue(machine);
+  await until('the command ends', async () => !(await isPending(machine)));
+}
+
+const [setFeatures, disableWriteCache] = [0xef, 0x82];
+const ata = {
+  write: 0x8027 + (0xca << 16),
+  cacheOff: 0x8027 + (setFeatures << 16) + disableWriteCache * 2 ** 24,
+} as const;
+
+/** Whether the checkpoint after a write tells the backups to make it durable. */
+async function writesThrough({ machine, stream }: Awaited<ReturnType<typeof start>>): Promise<boolean> {
+  await machine.execute('falcon-dirty-start', { disks: ['disk'] });
+  await stream.take();
+  await runAta(machine, ata.write);
+  await stream.take();
+  return stream.get('unflushed') === 0;
+}
+
+for (const cacheOff of [false, true]) {
+  void t.test(
+    `a write cache that is ${cacheOff ? 'off' : 'on'} stays so in another QEMU`,
+    { skip },
+    async (t) => {
+      const [source, target] = [await startAhci(t), await startAhci(t)];
+      const path = join(temporaryDirectory(t), 'state');
+      if (cacheOff) await runAta(source.machine, ata.cacheOff);
+      for (const { machine } of [source, target]) await machine.execute('stop');
+      await source.machine.execute('falcon-save-state', { path });
+      await target.machine.execute('falcon-load-state', { path });
+      await target.machine.execute('cont');
+      t.match(await target.machine.execute('query-block'), [
+        { inserted: { cache: { writeback: !cacheOff } } },
+      ]);
+      t.equal(await writesThrough(target), cacheOff);
+    },
+  );
+}
+
+void t.test('a state of 0.2.0 lacks the write cache, so the disk writes through', { skip }, async (t) => {
+  const rig = await startAhci(t);
+  const path = join(temporaryDirectory(t), 'state');
+  await rig.machine.execute('stop');
+  await rig.machine.execute('falcon-save-state', { path });
+  const state = parseState(readFileSync(path));
+  writeFileSync(
+    path,
+    composeState({ ...state, devices: state.devices.subarray(0, state.devices.lastIndexOf('FMOR')) }),
+  );
+  await rig.machine.execute('falcon-load-state', { path });
+  await rig.machine.execute('cont');
+  t.ok(await writesThrough(rig));
+});
+
+void t.test('a test load finds a state that does not fit, and runs no command', { skip }, async (t) => {
+  const { machine, image } = await startAhci(t);
+  const [path, wrong] = ['state', 'wrong'].map((name) => join(temporaryDirectory(t), name)) as [
+    string,
+    string,
+  ];
+  await machine.execute('stop');
+  await issue(machine);
+  await machine.execute('falcon-save-state', { path });
+  await t.rejects(machine.execute('falcon-test-state', { path }), /not passive/);
+  await machine.execute('falcon-load-state', { path });
+  const state = parseState(readFileSync(path));
+  for (const damaged of [
+    { sections: state.sections.slice(1) },
+    { devices: state.devices.subarray(0, 2000) },
+  ]) {
+    writeFileSync(wrong, composeState({ ...state, ...damaged }));
+    await t.rejects(machine.execute('falcon-test-state', { path: wrong }), /GUEST_STATE_INVALID/);
+    await machine.execute('falcon-test-state', { path });
+  }
+  t.equal(readFileSync(image)[0], 0);
+  await machine.execute('falcon-load-state', { path });
+  await machine.execute('cont');
+  await until('the write ends', async () => !(await isPending(machine)));
+  t.equal(readFileSync(image)[0], 0x5a, 'the guest can still be activated');
+});

@@ -136,21 +136,14 @@ void t.test('a full egress ring takes all segments of a frame or none', { skip }
   t.same(await sent(frames.length), hex(frames));
 });
 
-void t.test('a NIC that is ejected while frames wait leaves none behind', { skip }, async (t) => {
-  const { nic, peer, machine, sent } = await start(t);
-  const bytes = 40 * MSS;
-  for (let seq = 0; seq < RING_BYTES + 3 * bytes; seq += bytes)
-    await nic.send(offloaded({ seq, bytes }, MSS));
-  await until('QEMU waits for room', async () => (await peer.state('egress')).producerWaiting);
-  const { produced } = await peer.state('egress');
+void t.test('a guest cannot eject its NIC', { skip }, async (t) => {
+  const { nic, machine, sent } = await start(t);
+  const before = await machine.execute('query-pci');
   await nic.eject();
-  await until('the NIC is gone', async () => {
-    await machine.execute('query-status');
-    return machine.events.includes('DEVICE_DELETED');
-  });
-  await sent(produced);
-  t.match(await machine.execute('query-status'), { running: true });
-  t.equal((await peer.state('egress')).produced, produced);
+  t.same(await machine.execute('query-pci'), before);
+  const segment = { seq: 0, bytes: 2 * MSS };
+  await nic.send(offloaded(segment, MSS));
+  t.same(await sent(2), hex(cut(segment, MSS)));
 });
 
 void t.test('consecutive segments reach the guest as one frame', { skip }, async (t) => {

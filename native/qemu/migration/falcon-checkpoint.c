@@ -419,6 +419,7 @@ void falcon_checkpoint_attach(const FalconConnection *conn)
     assert(!stream.conn);
     if (runstate_check(RUN_STATE_INMIGRATE)) {
         falcon_disks_loaded();
+        falcon_omitted_expect_migration();
     }
     stream.conn = conn;
     stream.shared = conn->checkpoint;

@@ -47,18 +47,11 @@ typedef struct Disk {
      */
     HBitmap *got_data;
     HBitmap *zeroed;
-    /*
-     * A device's state lacks whether the guest has turned the write cache off.
-     * So after a load each write counts as written through, until a flush shows
-     * that the guest relies on flushes.
-     */
-    bool cache_unknown;
 } Disk;
 
 static GArray *disks;
 static bool written_outside;
 static bool flushed;
-static bool was_loaded;
 
 void falcon_disks_stop(void)
 {
@@ -96,7 +89,6 @@ static bool start_disk(const char *name, Disk *disk, Error **errp)
         return false;
     }
     bdrv_ref(disk->bs);
-    disk->cache_unknown = was_loaded;
     disk->got_data = hbitmap_alloc(disk->words, 0);
     disk->zeroed = hbitmap_alloc(disk->words, 0);
     return true;
@@ -245,7 +237,6 @@ void falcon_disk_written(BlockDriverState *bs, int64_t offset, int64_t bytes,
 
         if (disk->bs == bs) {
             note_write(disk, offset, offset + bytes, zeroes);
-            through |= disk->cache_unknown;
         }
     }
     /* On any node, because a filter above the disk may not pass it on. */
@@ -396,24 +387,17 @@ void falcon_disks_loaded(void)
 {
     guint i;
 
-    written_outside = was_loaded = true;
+    written_outside = true;
     for (i = 0; disks && i < disks->len; i++) {
         forget_writes(&g_array_index(disks, Disk, i));
-        g_array_index(disks, Disk, i).cache_unknown = true;
     }
 }
 
-void falcon_before_guest_flush(BlockDriverState *node)
+void falcon_before_guest_flush(void)
 {
     BlockDriverState *bs = NULL;
-    guint i;
 
     qatomic_set(&flushed, true);
-    for (i = 0; node && bql_locked() && disks && i < disks->len; i++) {
-        Disk *disk = &g_array_index(disks, Disk, i);
-
-        disk->cache_unknown &= image_fd(disk->bs) != image_fd(node);
-    }
     /* QEMU skips the fsync of a node that it has not written since the last. */
     if (written_outside && bql_locked()) {
         written_outside = false;

@@ -49,7 +49,27 @@ bool falcon_notifies_directly(void);
 /* A state was loaded, and the guest has not run since. */
 bool falcon_is_dormant(void);
 
-void falcon_before_guest_flush(struct BlockDriverState *node);
+/* The state that is being loaded is only tested: no file may change. */
+bool falcon_is_test_load(void);
+
+/* The guest must keep all of its devices, vCPUs and memory. */
+bool falcon_refuses_unplug(void);
+
+void falcon_before_guest_flush(void);
+
+/*
+ * Make the file of a flash equal to @content, and durable.  An error stops the
+ * guest, and the write is repeated when that is resumed.
+ */
+void falcon_flash_store(BlockBackend *blk, const void *content, size_t bytes);
+
+/*
+ * The state of a migration, or of an earlier release, lacks whether the guest
+ * has turned a write cache off.  Then every write is durable, until a flush
+ * shows that the guest relies on flushes (block/block-backend.c).
+ */
+bool blk_cache_is_unknown(BlockBackend *blk);
+void blk_set_cache_unknown(BlockBackend *blk, bool unknown);
 
 /*
  * A write to a node has ended.  @zeroes: it was a successful zero write.

@@ -337,6 +337,9 @@ static bool load_devices(const uint8_t *buf, size_t size, Error **errp)
     f = qemu_file_new_input(QIO_CHANNEL(ioc));
     object_unref(OBJECT(ioc));
     ret = qemu_load_device_state(f);
+    if (ret >= 0) {
+        ret = falcon_omitted_load(f);
+    }
     qemu_fclose(f);
     if (ret < 0) {
         error_setg(errp, FALCON_STATE_INVALID "the state of a device was "
@@ -413,7 +416,9 @@ bool falcon_state_unpack(const uint8_t *buf, size_t size, bool *touched,
     const uint8_t *devices;
     size_t device_bytes;
 
-    *touched = false;
+    if (touched) {
+        *touched = false;
+    }
     if (!check_header(buf, size, errp)) {
         return false;
     }
@@ -423,8 +428,8 @@ bool falcon_state_unpack(const uint8_t *buf, size_t size, bool *touched,
         return false;
     }
     devices = get_devices(&in, &device_bytes, errp);
-    if (!devices) {
-        return false;
+    if (!devices || !touched) {
+        return devices != NULL;
     }
     *touched = true;
     return load_all(blocks, devices, device_bytes, errp);

@@ -17,7 +17,8 @@
  *   sections        u32, then of each: string idstr, u32 instance, u32 version
  *   blocks          u32, then of each: string idstr, u64 bytes, u32 pages,
  *                   then of each page: u32 index, its bytes
- *   devices         u64, then as many bytes: QEMU's own device state
+ *   devices         u64, then as many bytes: QEMU's own device state, and what
+ *                   that omits (falcon-omitted.c)
  *
  * A string is u32 and as many bytes.  Pages that are not listed are zero.
  * Blocks go by name: hosts may list them in different order.  The sections say
@@ -176,6 +177,9 @@ void falcon_state_put_blocks(GByteArray *out, const RAMBlock *main_ram,
     stl_le_p(out->data + at, count);
 }
 
+/* Of QEMU's device state: the last section's footer, and the end mark. */
+#define END_BYTES 6
+
 bool falcon_state_put_devices(GByteArray *out, Error **errp)
 {
     /* Kept, because fresh memory costs more than filling it. */
@@ -193,6 +197,12 @@ bool falcon_state_put_devices(GByteArray *out, Error **errp)
     ret = qemu_save_device_state(f);
     qemu_fflush(f);
     if (!ret) {
+        uint8_t end[END_BYTES];
+
+        memcpy(end, ioc->data + ioc->usage - END_BYTES, END_BYTES);
+        falcon_omitted_save(f);
+        qemu_put_buffer(f, end, END_BYTES);
+        qemu_fflush(f);
         ret = qemu_file_get_error(f);
     }
     if (ret) {

@@ -34,4 +34,8 @@ void falcon_state_put_blocks(GByteArray *out, const RAMBlock *main_ram,
                              GArray *places);
 bool falcon_state_put_devices(GByteArray *out, Error **errp);
 
+/* falcon-omitted.c: behind QEMU's device state.  Loading returns 0 or -errno. */
+void falcon_omitted_save(QEMUFile *f);
+int falcon_omitted_load(QEMUFile *f);
+
 #endif /* MIGRATION_FALCON_STATE_H */

@@ -16,6 +16,7 @@
 #include "qemu/rcu.h"
 #include "qemu/units.h"
 #include "falcon.h"
+#include "falcon-hooks.h"
 #include "ram.h"
 #include "savevm.h"
 #include "trace.h"
@@ -171,6 +172,25 @@ FalconStateSize *qmp_falcon_load_state(const char *path, Error **errp)
     falcon_clock_loaded();
     falcon_disks_loaded();
     trace_falcon_state_loaded(size);
+    return state_size(size);
+}
+
+FalconStateSize *qmp_falcon_test_state(const char *path, Error **errp)
+{
+    g_autofree uint8_t *buf = NULL;
+    size_t size;
+
+    if (!falcon_check_paused(errp)) {
+        return NULL;
+    }
+    if (!falcon_is_dormant()) {
+        error_setg(errp, FALCON_WRONG_STATE "the guest is not passive");
+        return NULL;
+    }
+    buf = falcon_read_file(path, STATE_LIMIT_BYTES, &size, errp);
+    if (!buf || !falcon_state_test(buf, size, errp)) {
+        return NULL;
+    }
     return state_size(size);
 }
 

@@ -80,9 +80,15 @@ GByteArray *falcon_state_pack(Error **errp);
 /*
  * Examine all of @buf before the machine is touched, then load it.  Returns
  * false with @errp set if it was refused; *@touched says whether the machine
- * has been changed by then.
+ * has been changed by then.  With @touched NULL it is only examined.
  */
 bool falcon_state_unpack(const uint8_t *buf, size_t size, bool *touched,
                          Error **errp);
+
+/* The same, but neither the main RAM nor a file is written. */
+bool falcon_state_test(const uint8_t *buf, size_t size, Error **errp);
+
+/* The machine waits for a migration, which has only QEMU's own device state. */
+void falcon_omitted_expect_migration(void);
 
 #endif /* MIGRATION_FALCON_H */

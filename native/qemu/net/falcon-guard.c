@@ -7,6 +7,7 @@
  */
 
 #include "qemu/osdep.h"
+#include "migration/falcon-hooks.h"
 #include "qapi/error.h"
 #include "qapi/qapi-commands-falcon.h"
 #include "qemu/atomic.h"
@@ -75,6 +76,12 @@ bool falcon_refuses(const char *what, Error **errp)
     error_setg(errp, FALCON_PROTECTED "no %s while the guest is attached to "
                "falcond", what);
     return true;
+}
+
+/* The backups have the device, and could load no checkpoint without it. */
+bool falcon_refuses_unplug(void)
+{
+    return guarded_ports > 0;
 }
 
 static int frozen;
