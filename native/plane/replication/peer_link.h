@@ -12,6 +12,7 @@
 #include "log/record_ring.h"
 #include "os/clock.h"
 #include "os/hash.h"
+#include "plane/replication/feed_window.h"
 #include "plane/replication/mark_ring.h"
 
 namespace falcon {
@@ -140,6 +141,7 @@ struct PeerLink {
   Op next_op = 0;
   Op send_op = 0;  // sent although the log is deferred
   RecordRingWriter entries_out;
+  FeedWindow window;
   std::vector<std::byte> disk_chunk;  // catch-up from the WAL
   uint64_t disk_ticket = 0;
   // posts out of the log's memory that may not have left it yet: they may not be evicted

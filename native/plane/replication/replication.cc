@@ -115,6 +115,8 @@ int Replication::PollPeers(Nanoseconds now) {
     done += ReadMail(*peer);
     // Fed or not: what was posted holds the log's memory until it has left.
     NoteSent(*peer);
+    if (peer->feeding && !peer->feed_waits)
+      peer->window.Observe(peer->entries_out.position(), peer->entries_out.consumed(), now);
   }
   return done;
 }
@@ -165,8 +167,8 @@ bool Replication::CopyRecord(PeerLink& peer) {
   // The acknowledgement after the fsync reports the free space too, so one is usually enough.
   peer.unreported_bytes += copy.size();
   const bool repeated = ReadEntryHeader(copy).op <= log_.last_op();
-  if (!options_.force || repeated || peer.unreported_bytes >= options_.ring_bytes / 8)
-    peer.ack_dirty = true;
+  const size_t due = std::min(options_.ring_bytes / 8, FeedWindow::kReportedBytes);
+  if (!options_.force || repeated || peer.unreported_bytes >= due) peer.ack_dirty = true;
   return true;
 }
 
@@ -364,6 +366,7 @@ bool Replication::StartFeed(PeerLink& peer) {
   const RegionLayout layout{options_.ring_bytes};
   peer.entries_out.Reset(peer.connection, peer.feed_view, options_.ring_bytes,
                          {0, layout.RingAt(options_.self)});
+  peer.window = {};
   peer.sent_head = peer.sent_tail = 0;
   peer.feed_waits = false;
   return true;
@@ -376,13 +379,16 @@ int Replication::FeedPeers(bool disk) {
     if (peer->feed_waits && !StartFeed(*peer)) continue;
     const Op until = defers_ ? std::max(due_op_, peer->send_op) : log_.last_op();
     for (int i = 0; i < kRecordsPerRound && peer->next_op <= until; ++i) {
+      const size_t room =
+          peer->window.Room(peer->entries_out.position(), peer->entries_out.consumed());
+      if (room == 0) break;
       if (peer->next_op < log_.first_op()) {
-        if (disk) posted += FeedFromDisk(*peer);
+        if (disk) posted += FeedFromDisk(*peer, room);
         break;
       }
       const size_t space = peer->entries_out.Space();
       size_t count = 0;
-      const auto run = log_.Run(peer->next_op, std::min(space, kRecordBytesMax), &count);
+      const auto run = log_.Run(peer->next_op, std::min({space, room, kRecordBytesMax}), &count);
       if (run.size() > space) break;
       const uint32_t last = ReadEntryHeader(log_.Entry(peer->next_op + count - 1)).checksum;
       if (!PostRecord(*peer, run, peer->next_op, count, last, true)) break;
@@ -406,17 +412,20 @@ bool Replication::PostRecord(PeerLink& peer, std::span<const std::byte> entries,
   }
   peer.next_op = first_op + count;
   peer.wrote = true;
+  const RecordRingWriter& ring = peer.entries_out;
+  if (ring.position() - ring.consumed() >= FeedWindow::kReportedBytes)
+    peer.window.Observe(ring.position(), ring.consumed(), clock_->Now());
   ++records_posted_;
   return true;
 }
 
-int Replication::FeedFromDisk(PeerLink& peer) {
+int Replication::FeedFromDisk(PeerLink& peer, size_t room) {
   if (!HasLeft(peer.id, peer.disk_ticket)) return 0;
   const size_t space = peer.entries_out.Space();
   peer.disk_chunk.clear();
   const Op until = std::min(log_.first_op(), wal_durable_op_ + 1);
   const Status s =
-      wal_->Read(peer.next_op, until, std::min(space, kDiskChunkBytes), &peer.disk_chunk);
+      wal_->Read(peer.next_op, until, std::min({space, room, kDiskChunkBytes}), &peer.disk_chunk);
   if (!s.ok()) {
     peer.feeding = false;
     PlaneEvent& event = events_->Emit(PlaneEvent::Kind::kFeedLost);

@@ -170,7 +170,7 @@ class Replication {
   [[gnu::cold, gnu::noinline]] void AskForRoom();
   bool AppendReceived(std::span<const std::byte> entry);
   [[gnu::cold, gnu::noinline]] void StreamBroken(PeerId peer, const Status& why);
-  [[gnu::noinline]] int FeedFromDisk(PeerLink& peer);
+  [[gnu::noinline]] int FeedFromDisk(PeerLink& peer, size_t room);
   [[nodiscard]] Op WalDurableOp() const;
   void TakeWords(PeerLink& peer, const PeerWords& words);
   void NoteSent(PeerLink& peer);
