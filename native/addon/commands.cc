@@ -118,6 +118,7 @@ Command TransferOpen(const Fields& f) {
   o.set_format = f.Flag("pageRuns") ? SetFormat::kRuns : SetFormat::kBitmap;
   if (auto changes = f.Bytes("diskChanges"); !changes.empty()) o.disk_changes = std::move(changes);
   o.journal_path = f.Text("journal");
+  o.variables = {f.Text("variablesPath"), f.Number("variablesBytes")};
   for (const Fields& disk : f.List("disks"))
     o.disks.push_back({disk.Text("path"), disk.Text("beside"), disk.Number("bytes")});
   return [o](DataPlane& plane) { plane.sessions().Open(o); };
@@ -194,6 +195,9 @@ const std::unordered_map<std::string, Reader> kCommands = {
     {"streamAllow", [](In f) -> Command {
        return [extra = f.Number<int64_t>("extraNs")](Plane& p) { p.stream().Allow(extra); }; }},
     {"streamActivate", [](In) -> Command { return [](Plane& p) { p.stream().Activate(); }; }},
+    {"streamHold", [](In f) -> Command {
+       return [patient = f.Flag("patient")](Plane& p) { p.stream().Hold(patient); }; }},
+    {"streamRelease", [](In) -> Command { return [](Plane& p) { p.stream().Release(); }; }},
 };
 // clang-format on
 

@@ -61,7 +61,8 @@ constexpr const char* kEventNames[] = {"promised",
                                        "epoch-feed-ended",
                                        "epoch-continued",
                                        "storage-error",
-                                       "epoch-settled"};
+                                       "epoch-settled",
+                                       "epoch-devices-changed"};
 
 template <typename T>
 void Put(Napi::Object& into, const char* key, T value) {

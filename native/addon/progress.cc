@@ -53,6 +53,7 @@ void FillProgress(const PlaneSnapshot& s, std::span<double> out) {
                            number(s.stream.must_replay),
                            number(s.stream.disks_hang),
                            number(s.stream.unflushed),
+                           number(s.stream.requested_at),
                            number(s.stream.totals.epochs),
                            number(s.stream.totals.pages),
                            number(s.stream.totals.bytes),

@@ -29,7 +29,7 @@ Status DiskImage::Failed(const char* what, int error) const {
   return {"DISK_FAILED", ErrnoText(std::string(what) + " " + path_, error)};
 }
 
-Status DiskImage::Open(const std::string& path, DiskImage* image) {
+Status DiskImage::Open(const std::string& path, DiskImage* image, size_t unit_bytes) {
   DiskImage opened;
   opened.path_ = path;
   opened.fd_ = UniqueFd(open(path.c_str(), O_RDWR | O_CLOEXEC | O_NONBLOCK));
@@ -42,9 +42,9 @@ Status DiskImage::Open(const std::string& path, DiskImage* image) {
   opened.writes_directly_ = opened.has_holes_ && AllowsDirectWrites(opened.fd_.get());
   const off_t bytes = lseek(opened.fd_.get(), 0, SEEK_END);
   if (bytes < 0) return opened.Failed("measure", errno);
-  if (bytes == 0 || static_cast<uint64_t>(bytes) % kDiskUnitBytes != 0) {
+  if (bytes == 0 || static_cast<uint64_t>(bytes) % unit_bytes != 0) {
     return {"DISK_FAILED", path + " has " + std::to_string(bytes) + " bytes, no multiple of " +
-                               std::to_string(kDiskUnitBytes)};
+                               std::to_string(unit_bytes)};
   }
   opened.pages_ = static_cast<size_t>(bytes) / kPageBytes;
   *image = std::move(opened);

@@ -22,8 +22,8 @@ inline constexpr size_t kDiskUnitBytes = 64 * kPageBytes;
 class DiskImage {
  public:
   // Errors: DISK_FAILED (also: it is neither a file nor a block device, or no multiple of
-  // kDiskUnitBytes).
-  static Status Open(const std::string& path, DiskImage* image);
+  // `unit_bytes`).
+  static Status Open(const std::string& path, DiskImage* image, size_t unit_bytes = kDiskUnitBytes);
 
   [[nodiscard]] const std::string& path() const { return path_; }
   [[nodiscard]] size_t pages() const { return pages_; }

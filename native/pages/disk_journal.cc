@@ -129,7 +129,7 @@ Status DiskJournal::Close() {
 Status DiskJournal::OpenImages(const std::vector<Disk>& disks) {
   for (const Disk& disk : disks) {
     DiskImage& image = images_.emplace_back();
-    if (Status s = DiskImage::Open(disk.path, &image); !s.ok()) return s;
+    if (Status s = DiskImage::Open(disk.path, &image, kPageBytes); !s.ok()) return s;
     if (image.pages() * kPageBytes < disk.bytes)
       return {"DISK_FAILED", disk.path + " is smaller than the VM's disk"};
     image.Limit(disk.bytes / kPageBytes);

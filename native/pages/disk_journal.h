@@ -10,6 +10,7 @@
 //   u64[disks] their sizes in pages, u64[pages] page numbers, the contents of the pages.
 // A batch with zero ranges has the magic FLJ2, and behind its page numbers:
 //   u64 ranges, (u64 first page, u64 count)[ranges].
+// The file of the UEFI variables counts as one more disk, behind the VM's.
 //
 // Calls wait for the disk: not for the reactor thread.
 #pragma once

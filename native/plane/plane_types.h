@@ -147,6 +147,7 @@ struct PlaneEvent {
                       // start
     kStorageError,    // a write has failed, and is retried: bytes = "CODE detail"
     kEpochSettled,    // op, at = of the last epoch (0: none); bytes = "CODE detail" if it failed
+    kEpochDevicesChanged,  // the passive guest's epoch is its first, or has another set of devices
   };
   Kind kind;
   PeerId peer = 0;
@@ -186,9 +187,10 @@ struct StreamSnapshot {
   uint32_t fed = 0, current = 0;
   uint32_t continued = 0;  // those that are fed since the view's start, without a session
   Op view_start = 0;
-  bool must_replay = false;   // the log has little room left for the input of this passive guest
-  bool disks_hang = false;    // this passive guest cannot be activated until they take writes
-  Nanoseconds unflushed = 0;  // for so long the epochs from here have shown no flush of a disk
+  bool must_replay = false;      // the log has little room left for the input of this passive guest
+  bool disks_hang = false;       // this passive guest cannot be activated until they take writes
+  Nanoseconds unflushed = 0;     // for so long the epochs from here have shown no flush of a disk
+  Nanoseconds requested_at = 0;  // since when the guest here owes a checkpoint; 0: it does not
   EpochLineage lineage{};
   StreamTotals totals;
 };

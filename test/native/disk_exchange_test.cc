@@ -100,6 +100,13 @@ struct Pair {
     return true;
   }
 
+  [[nodiscard]] falcon::TransferOptions WithJournal(const std::string& path) const {
+    falcon::TransferOptions options;
+    options.disks = Places("target", true);
+    options.journal_path = path;
+    return options;
+  }
+
   [[nodiscard]] std::vector<falcon::DiskPlace> Places(const std::string& side, bool keep) const {
     std::vector<falcon::DiskPlace> places;
     for (size_t disk = 0; disk < disk_pages.size(); ++disk)
@@ -235,7 +242,7 @@ TEST(staged_pages_go_through_the_journal_only_if_it_has_room) {
     REQUIRE(pair.Open(true).ok());
     // procfs has no free blocks.
     const std::string journal = (room ? pair.directory : "/proc") + "/journal";
-    pair.target->UseJournal(journal);
+    pair.target->UseJournal(pair.WithJournal(journal));
     REQUIRE(pair.Sweep().ok());
     CHECK(pair.target->IsAtomic() == room);
     pair.Apply();
@@ -262,7 +269,7 @@ TEST(a_resync_whose_journal_cannot_be_written_is_applied_later) {
   pair.Write(pair.sources, 0, 10, 77);
   REQUIRE(pair.Open(true).ok());
   const std::string journal = pair.directory + "/journal";
-  pair.target->UseJournal(journal);
+  pair.target->UseJournal(pair.WithJournal(journal));
   REQUIRE(pair.Sweep().ok());
   REQUIRE(mkdir(journal.c_str(), 0700) == 0);
   bool done = false;

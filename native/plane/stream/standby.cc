@@ -4,15 +4,11 @@
 #include <cstring>
 #include <utility>
 
-#include "os/worker_pool.h"
-#include "plane/transfer/transfer_parts.h"
-
 namespace falcon {
 namespace {
 
 constexpr size_t kPagesPerRound = 512;
-constexpr size_t kPagesPerPiece = kPagesPerRound / WorkerPool::kMostThreads;
-constexpr size_t kPrefetchAhead = 4;  // pages
+constexpr Nanoseconds kHoldPatience = 500 * kMillisecond;
 // For the disks' thread, and for room in the fabric.
 constexpr Nanoseconds kLook = 200 * kMicrosecond;
 
@@ -25,9 +21,9 @@ Standby::Standby(const StreamParts& parts, const TransferOptions& session, Op si
       primary_{session.peer, parts.replication->peer(session.peer).generation},
       view_(parts.replication->view()),
       shape_{session.ram_bytes / kPageBytes, session.pages()},
-      state_path_(session.state_path),
       memory_(std::move(memory)),
-      disks_(session, parts.port->checkpoints().size().budget / 2 + 1, aside) {
+      disks_(session, parts.port->checkpoints().size().budget / 2 + 1, aside),
+      devices_(session.state_path, session.variables.bytes / kPageBytes) {
   ReadFrom(since);
   parts.history->Begin(shape_);
 }
@@ -79,6 +75,7 @@ int Standby::Poll(Nanoseconds now) {
     ++done;
     if (applying_) return done;
   }
+  if (memory_.Drain(kPagesPerRound) > 0) ++done;
   // Without a primary this guest may be activated, which waits for the disks.
   const bool urgent = (parts_.replication->forces() && disks_.flushed()) || ack_.ended != 0;
   if (const Status status = disks_.Poll(closing_, urgent, now); !status.ok())
@@ -143,7 +140,27 @@ Status Standby::Receive(Nanoseconds now, int* done) {
     ack_.consumed = ring_.consumed();
   // The replay begins behind the epoch's op, so the log here has to reach that far.
   if (!HasWholeEpoch() || parts_.port->delivered_op() < ReceivedHeader().op) return Ok();
-  return disks_.full() || parts_.events->full() ? Ok() : Accept(now);
+  return disks_.full() || parts_.events->full() || WaitsForHold(now) ? Ok() : Accept(now);
+}
+
+Status Standby::Hold(bool patient, Nanoseconds now) {
+  // Only a session writes the file too, and that ends the standby first.
+  if (Status s = devices_.WriteFile(closing_); !s.ok()) return s;
+  memory_.Hold();
+  patient_until_ = patient ? now + kHoldPatience : 0;
+  return Ok();
+}
+
+bool Standby::Release() {
+  const bool held = memory_.held();
+  memory_.Release();
+  return held;
+}
+
+bool Standby::WaitsForHold(Nanoseconds now) {
+  if (!memory_.held() || memory_.copies() < parts_.port->checkpoints().size().budget) return false;
+  if (now >= patient_until_) memory_.Release();
+  return memory_.held();
 }
 
 Status Standby::Accept(Nanoseconds now) {
@@ -152,9 +169,7 @@ Status Standby::Accept(Nanoseconds now) {
   const EpochHeader& header = epoch_.header;
   if (accepted_ != 0 && header.number != accepted_ + 1) return {"SYNC_PEER", "an epoch is missing"};
   if (Status s = parts_.port->KeepEpoch(header.op, epoch_.port_state, now); !s.ok()) return s;
-  device_bytes_ = header.device_bytes;
-  const size_t whole_pages = (device_bytes_ + kPageBytes - 1) / kPageBytes * kPageBytes;
-  devices_.resize(std::max(devices_.size(), whole_pages));
+  if (devices_.Apply(epoch_)) parts_.events->Emit(PlaneEvent::Kind::kEpochDevicesChanged);
   epoch_at_ = receiving_since_;
   accepted_ = header.number;
   if (std::exchange(inherited_, false)) {
@@ -167,6 +182,9 @@ Status Standby::Accept(Nanoseconds now) {
       epoch_.zeroed.size() + static_cast<size_t>(std::ranges::count_if(epoch_.changes, on_disk));
   if (writes > 0) ack_.disk_wait = static_cast<uint64_t>(disks_.Expect(writes, now));
   if (header.unflushed == 0) {
+    devices_.TakeVariables([&](size_t page, const std::byte* content) {
+      disks_.Write(shape_.pages - shape_.ram_pages + page, content, now);
+    });
     disks_.Flush(accepted_);
     flushed_at_ = now;
   }
@@ -174,21 +192,6 @@ Status Standby::Accept(Nanoseconds now) {
   applying_ = true;
   applied_ = 0;
   return Ok();
-}
-
-void Standby::ApplyToMemory(std::span<const PageChange> changes) {
-  const size_t pieces = std::max<size_t>(changes.size() / kPagesPerPiece, 1);
-  WorkerPool::ParallelFor(pieces, [&](size_t piece) {
-    const size_t end = changes.size() * (piece + 1) / pieces;
-    for (size_t at = changes.size() * piece / pieces; at < end; ++at) {
-      const PageChange& ahead = changes[std::min(at + kPrefetchAhead, end - 1)];
-      if (ahead.page < shape_.ram_pages)
-        ahead.Prefetch(memory_.ram().data() + ahead.page * kPageBytes);
-      const PageChange& change = changes[at];
-      if (change.page < shape_.ram_pages)
-        change.ApplyTo(memory_.ram().data() + change.page * kPageBytes);
-    }
-  });
 }
 
 void Standby::Apply(Nanoseconds now) {
@@ -202,15 +205,12 @@ void Standby::Apply(Nanoseconds now) {
   if (!zeroed.empty()) disks_.Zero(zeroed, now);
   const size_t until = std::min(applied_ + kPagesPerRound, epoch_.changes.size());
   const auto changes = std::span(epoch_.changes).subspan(applied_, until - applied_);
-  ApplyToMemory(changes);
+  memory_.Apply(changes);
   for (const PageChange& change : changes) history.Prefetch(change.page);
   for (; applied_ < until; ++applied_) {
     const PageChange& change = epoch_.changes[applied_];
-    if (GuestShape::IsDevice(change.page)) {
-      change.ApplyTo(devices_.data() + GuestShape::DeviceIndex(change.page) * kPageBytes);
-    } else if (shape_.IsDisk(change.page)) {
+    if (shape_.IsDisk(change.page))
       disks_.Write(change.page - shape_.ram_pages, change.blocks, now);
-    }
     history.Written(change.page, epoch_.header.number);
   }
   if (applied_ < epoch_.changes.size()) return;
@@ -223,14 +223,11 @@ void Standby::Apply(Nanoseconds now) {
   applying_ = false;
 }
 
-Status Standby::WriteDevices() const {
-  return WriteFile(state_path_, std::span(devices_).first(device_bytes_));
-}
-
 Nanoseconds Standby::NextDeadline(Nanoseconds now) const {
   if (disks_hang()) return now + BackOff::kFirstDelay;
   const bool waits =
-      ack_waits_ || (closing_ ? !settled() : disks_.full() || ack_.epoch < accepted_);
+      ack_waits_ || (memory_.held() && HasWholeEpoch()) ||
+      (closing_ ? !settled() && !memory_.held() : disks_.full() || ack_.epoch < accepted_);
   return now + (waits ? kLook : kSecond);
 }
 

@@ -6,12 +6,13 @@
 
 #include <memory>
 #include <optional>
-#include <string>
 #include <vector>
 
 #include "log/record_ring.h"
 #include "pages/guest_memory.h"
+#include "plane/stream/standby_devices.h"
 #include "plane/stream/standby_disks.h"
+#include "plane/stream/standby_memory.h"
 #include "plane/stream/stream_link.h"
 
 namespace falcon {
@@ -29,7 +30,16 @@ class Standby {
     ack_.ended = 1;
   }
   // It has ended, and memory and disks are those of its last epoch.
-  [[nodiscard]] bool settled() const { return closing_ && !applying_ && disks_.closed(); }
+  [[nodiscard]] bool settled() const { return closing_ && in_place() && disks_.closed(); }
+  // The memory is that of its last epoch.
+  [[nodiscard]] bool in_place() const { return !applying_ && memory_.copies() == 0; }
+  // While in_place(): the memory stays so until Release, and the file has the devices of the same
+  // epoch. If more pages change than fit beside it, the hold is broken, or with `patient` epochs
+  // wait for a while. Errors: SYNC_MEMORY.
+  [[nodiscard]] Status Hold(bool patient, Nanoseconds now);
+  // Returns whether the memory was held until now.
+  bool Release();
+  [[nodiscard]] const StandbyMemory& memory() const { return memory_; }
   [[nodiscard]] bool disks_hang() const {
     return disks_.failing() || disks_.waited() > parts_.options->stream_stuck;
   }
@@ -37,7 +47,7 @@ class Standby {
   [[nodiscard]] Nanoseconds epoch_at() const { return epoch_at_; }
   [[nodiscard]] Nanoseconds flushed_at() const { return flushed_at_; }
   // For falcon-load-state. Errors: SYNC_MEMORY.
-  [[nodiscard]] Status WriteDevices() const;
+  [[nodiscard]] Status WriteDevices() { return devices_.WriteFile(true); }
   [[nodiscard]] Nanoseconds NextDeadline(Nanoseconds now) const;
 
  private:
@@ -49,7 +59,7 @@ class Standby {
   [[nodiscard]] std::span<std::byte> RoomFor(size_t bytes);
   Status Receive(Nanoseconds now, int* done);
   Status Accept(Nanoseconds now);
-  void ApplyToMemory(std::span<const PageChange> changes);
+  [[nodiscard]] bool WaitsForHold(Nanoseconds now);
   void Apply(Nanoseconds now);
   void Acknowledge();
 
@@ -58,7 +68,6 @@ class Standby {
   StreamConnection primary_;
   View view_;
   GuestShape shape_;
-  std::string state_path_;
 
   RecordRingReader ring_;
   std::vector<std::byte> record_, received_;
@@ -74,10 +83,10 @@ class Standby {
   bool inherited_ = false;            // the last epoch is of an earlier primary
   bool ack_waits_ = false;
 
-  GuestMemory memory_;
+  StandbyMemory memory_;
+  Nanoseconds patient_until_ = 0;  // of the hold
   StandbyDisks disks_;
-  std::vector<std::byte> devices_;  // whole pages; it never shrinks
-  size_t device_bytes_ = 0;
+  StandbyDevices devices_;
   Nanoseconds epoch_at_ = 0;
   Nanoseconds flushed_at_ = 0;  // when the last epoch with a flush was accepted
 };

@@ -18,10 +18,7 @@ constexpr Nanoseconds kFirstPageTimeMost = 200 * kMicrosecond;
 StandbyDisks::StandbyDisks(const TransferOptions& session, size_t batch_pages, Aside* aside)
     : batch_pages_(batch_pages), aside_(aside), closed_(session.disks.empty()) {
   if (closed_) return;
-  std::vector<DiskJournal::Disk> images;
-  images.reserve(session.disks.size());
-  for (const DiskPlace& disk : session.disks) images.push_back({disk.path, disk.bytes});
-  writer_ = std::make_unique<JournalWriter>(session.journal_path, std::move(images), aside);
+  writer_ = std::make_unique<JournalWriter>(session.journal_path, session.JournaledFiles(), aside);
   writer_->Start(nullptr, Then::kStayOpen);
 }
 

@@ -25,7 +25,7 @@ class StandbyDisks {
   Nanoseconds Expect(size_t pages, Nanoseconds now);
   // This epoch is volatile until all pages that were expected so far are durable.
   void Flush(uint64_t epoch);
-  // A whole page, counted through all disks.
+  // A whole page, counted through all disks and then the UEFI variables.
   void Write(uint64_t page, const std::byte* content, Nanoseconds now);
   // Ascending ranges, counted likewise.
   void Zero(std::span<const PageRun> ranges, Nanoseconds now);

@@ -65,6 +65,16 @@ void Stream::Activate() {
   Answer(parts_.port->Activate(clock_->Now()));
 }
 
+void Stream::Hold(bool patient) {
+  FALCON_CHECK(!holding_.has_value());
+  holding_ = patient;
+}
+
+void Stream::Release() {
+  const bool held = standby_ != nullptr && standby_->Release();
+  Answer(held ? Ok() : Status{"SYNC_MEMORY", "too many pages have changed during the test"});
+}
+
 void Stream::Answer(const Status& status) {
   PlaneEvent& event = parts_.events->Emit(PlaneEvent::Kind::kEpochSettled);
   event.op = parts_.port->kept_since();
@@ -77,6 +87,11 @@ int Stream::PollStandby(Nanoseconds now) {
   if (!parts_.port->passive() && parts_.replication->role() == PlaneRole::kFollowing)
     history_.SetExact(false);
   const int done = standby_ == nullptr ? 0 : standby_->Poll(now);
+  if (holding_.has_value() && (standby_ == nullptr || standby_->in_place())) {
+    const bool has_epoch = standby_ != nullptr && standby_->epoch_at() != 0;
+    Answer(has_epoch ? standby_->Hold(*holding_, now) : Ok());
+    holding_.reset();
+  }
   if (standby_ != nullptr && !standby_->settled()) return done;
   if (const std::optional<bool> with_devices = std::exchange(settling_, std::nullopt))
     Answer(*with_devices && standby_ != nullptr ? standby_->WriteDevices() : Ok());

@@ -39,6 +39,11 @@ class Stream {
   void Settle(bool with_devices);
   // After Settle: the guest replays the log from its checkpoint. Answered by kEpochSettled.
   void Activate();
+  // As Standby::Hold, for a test of the checkpoint. Answered by kEpochSettled, without a time if
+  // there is none to test.
+  void Hold(bool patient);
+  // Answered by kEpochSettled, which fails if the hold was broken.
+  void Release();
 
   int PollSender(Nanoseconds now) { return sender_.Poll(now); }
   // Also in a plane that has failed: stopping the guest waits for the answer to Settle.
@@ -47,6 +52,8 @@ class Stream {
   // Most epochs are sent from here.
   [[nodiscard]] std::span<std::byte> memory() const { return sender_.memory(); }
   [[nodiscard]] bool active() const { return sender_.streaming() || standby_ != nullptr; }
+  // Null unless the guest here is passive.
+  [[nodiscard]] const Standby* standby() const { return standby_.get(); }
   // False also without epochs, since nothing else tells whether the guest has flushed a disk.
   [[nodiscard]] bool ShowsNoFlushSince(Nanoseconds at) const {
     if (sender_.streaming()) return sender_.flushed_at() < at;
@@ -69,6 +76,7 @@ class Stream {
   StreamAckWriter acks_;
   std::unique_ptr<Standby> standby_;
   std::optional<bool> settling_;  // as Settle was given it
+  std::optional<bool> holding_;   // as Hold was
 };
 
 }  // namespace falcon

@@ -125,12 +125,15 @@ int StreamSender::TakeAnswer(Nanoseconds now) {
   if (!serves) flushed_at_ = now;
   if (streaming() && !(serves && replication.view() == view_))
     DropAll({"LEADERSHIP_LOST", "the guest here is no longer the primary's"});
+  // A guest that a session pauses owes nothing.
+  if (!channel().outstanding() && (!streaming() || parts_.port->held_op() != 0)) requested_at_ = 0;
   if (!channel().Answered()) return 0;
   channel().Take(&taken_);
   if (taken_.status == FALCON_CHECKPOINT_NOT_RUNNING) {
     retry_at_ = now + kRetry;
     return 1;
   }
+  requested_at_ = 0;
   if (!taken_.unflushed) flushed_at_ = now;
   EpochHistory& history = *parts_.history;
   EpochLoad load{.pages = taken_.pages.size(), .began = now - taken_.pause};
@@ -316,6 +319,7 @@ void StreamSender::RequestIfDue(Nanoseconds now) {
   const Nanoseconds waited = output_since_ == 0 ? 0 : now - output_since_;
   const Nanoseconds wait = channel().under_pressure() ? 0 : wait_.next() - waited;
   channel().AllowZeroRanges(AllFeeds(&StreamFeed::takes_ranges));
+  if (requested_at_ == 0) requested_at_ = now;
   channel().Request(std::max<Nanoseconds>(wait, 0), newcomer_);
 }
 
@@ -330,6 +334,7 @@ void StreamSender::FillSnapshot(PlaneSnapshot* plane, Nanoseconds now) const {
   StreamSnapshot* snapshot = &plane->stream;
   snapshot->supported = channel().supported() && parts_.options->stream_ring_bytes > 0;
   snapshot->totals = totals_;
+  snapshot->requested_at = requested_at_;
   // Epochs cease while only a backup that is far behind gets them.
   const bool recent = streaming() && now - taken_at_ < 2 * kEpochIdle;
   snapshot->unflushed = recent ? now - flushed_at_ : 0;

@@ -79,6 +79,7 @@ class StreamSender {
   Nanoseconds limits_until_ = 0;
   Nanoseconds holds_disks_until_ = 0;
   Nanoseconds retry_at_ = 0;
+  Nanoseconds requested_at_ = 0;  // first, of the checkpoint that QEMU owes; 0: it owes none
   Nanoseconds anchored_at_ = 0;
   Nanoseconds flushed_at_ = 0;  // the last epoch with a flush, or when the guest began to serve
   OutputWait wait_;

@@ -175,7 +175,10 @@ class DiskTarget {
   // nothing of the disk.
   void ReadAnew() { anew_ = true; }
   // Staged pages may go through this journal (pages/disk_journal.h).
-  void UseJournal(std::string path) { journal_path_ = std::move(path); }
+  void UseJournal(const TransferOptions& options);
+  // Before Apply: the UEFI variables of this device state go through the journal too. Otherwise
+  // QEMU writes them when it loads the state.
+  void AddVariables(std::span<const std::byte> state);
   // Once all has arrived: a power cut during Apply leaves the disks as they were, or complete.
   [[nodiscard]] bool IsAtomic() const;
   // Once, aside. Errors: DISK_FAILED.
@@ -197,6 +200,7 @@ class DiskTarget {
   [[nodiscard]] size_t StagedPages() const;
   Status PutInPlace();
   Status ReadStaged();
+  Status AppendVariables(DiskBatch* batch, size_t first) const;
   bool PutThroughJournal(Nanoseconds now);
   Status ListWindows(DiskAdds adds);
   void FindUnreadable(const DiskStage& disk, size_t window, const PageSet& pages,
@@ -209,6 +213,8 @@ class DiskTarget {
   std::vector<DiskImage> images_;
   std::vector<DiskStage> disks_;
   std::string journal_path_;
+  std::vector<DiskJournal::Disk> journaled_;
+  std::vector<std::byte> variables_;
   bool journal_fits_ = true;
   std::shared_ptr<DiskBatch> batch_;  // until the journal has it
   Status retried_error_;

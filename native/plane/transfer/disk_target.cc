@@ -3,6 +3,8 @@
 #include <filesystem>
 #include <utility>
 
+#include "os/bytes.h"
+#include "pages/device_state.h"
 #include "pages/packed_pages.h"
 #include "pages/page_stage.h"
 #include "plane/transfer/disk_exchange.h"
@@ -32,7 +34,7 @@ std::unique_ptr<DiskTarget> DiskTarget::Make(const TransferOptions& options, Asi
   const DiskSession session{options.session, aside, &options.parts->inbox, writer, options.key};
   auto target = std::make_unique<DiskTarget>(session, options.disks);
   if (options.beside_path.empty()) target->ReadAnew();
-  target->UseJournal(options.journal_path);
+  target->UseJournal(options);
   return target;
 }
 
@@ -42,6 +44,17 @@ DiskTarget::DiskTarget(const DiskSession& session, std::vector<DiskPlace> places
       disks_(places_.size()),
       changed_(NoPages(places_)),
       hasher_(session.key) {}
+
+void DiskTarget::UseJournal(const TransferOptions& options) {
+  journal_path_ = options.journal_path;
+  journaled_ = options.JournaledFiles();
+}
+
+void DiskTarget::AddVariables(std::span<const std::byte> state) {
+  if (journaled_.size() <= places_.size()) return;
+  for (const std::byte* page : VariablesOf(state, journaled_.back().bytes / kPageBytes))
+    Append(&variables_, {page, kPageBytes});
+}
 
 void DiskTarget::Since(const PageSet& guest, size_t first) {
   UniteDisks(&changed_, guest, first);
@@ -93,18 +106,33 @@ Status DiskTarget::ReadStaged() {
     if (Status s = disk.AppendTo(&batch, first); !s.ok()) return s;
     first += disk.pages();
   }
+  if (Status s = AppendVariables(&batch, first); !s.ok()) return s;
   if (batch.pages.empty()) return Ok();
   batch_ = std::make_shared<DiskBatch>(std::move(batch));
+  return Ok();
+}
+
+// The pages that differ from the file. `first`: the number of its page 0.
+Status DiskTarget::AppendVariables(DiskBatch* batch, size_t first) const {
+  if (variables_.empty()) return Ok();
+  DiskImage file;
+  std::vector<std::byte> stored(variables_.size());
+  if (Status s = DiskImage::Open(journaled_.back().path, &file, kPageBytes); !s.ok()) return s;
+  if (file.pages() * kPageBytes < stored.size())
+    return {"DISK_FAILED", file.path() + " is smaller than the VM's UEFI variables"};
+  if (Status s = file.Read(0, stored); !s.ok()) return s;
+  for (size_t at = 0; at < stored.size(); at += kPageBytes) {
+    if (std::memcmp(&stored[at], &variables_[at], kPageBytes) == 0) continue;
+    batch->pages.push_back(first + at / kPageBytes);
+    Append(&batch->contents, std::span(variables_).subspan(at, kPageBytes));
+  }
   return Ok();
 }
 
 // True once the images have the batch, and the journal is gone.
 bool DiskTarget::PutThroughJournal(Nanoseconds now) {
   if (journal_ == nullptr) {
-    std::vector<DiskJournal::Disk> images;
-    images.reserve(places_.size());
-    for (const DiskPlace& place : places_) images.push_back({place.path, place.bytes});
-    journal_ = std::make_unique<JournalWriter>(journal_path_, std::move(images), session_.aside);
+    journal_ = std::make_unique<JournalWriter>(journal_path_, journaled_, session_.aside);
     journal_->Start(std::exchange(batch_, nullptr), JournalWriter::Then::kRemove);
   }
   retried_error_ = journal_->Poll(now);

@@ -30,6 +30,7 @@
 #include "os/status.h"
 #include "pages/digest.h"
 #include "pages/digester.h"
+#include "pages/disk_journal.h"
 #include "pages/page_set.h"
 #include "plane/transfer/standing.h"
 
@@ -86,7 +87,11 @@ struct TransferOptions {
   std::string grant;                     // target: of the source's inbox
   std::shared_ptr<StandingParts> parts;  // of sessions before; null: there were none
   std::vector<DiskPlace> disks;
+  // Target: the file of the UEFI variables, if the guest has them. They come in the device state,
+  // and are journaled behind the disks.
+  DiskJournal::Disk variables{};
 
+  [[nodiscard]] std::vector<DiskJournal::Disk> JournaledFiles() const;
   // What a dirty log tells of: pages of memory, and those of the disks behind them, in their order.
   [[nodiscard]] size_t pages() const;
   // The pages of the disks that such a bitmap names. What it does not cover counts as changed.

@@ -40,6 +40,14 @@ size_t TransferOptions::pages() const {
   return pages;
 }
 
+std::vector<DiskJournal::Disk> TransferOptions::JournaledFiles() const {
+  std::vector<DiskJournal::Disk> files;
+  files.reserve(disks.size() + 1);
+  for (const DiskPlace& disk : disks) files.push_back({disk.path, disk.bytes});
+  if (variables.bytes > 0) files.push_back(variables);
+  return files;
+}
+
 PageSet TransferOptions::DiskPages(std::span<const std::byte> changes) const {
   constexpr size_t kExtentPages = (size_t{1} << 20) / kPageBytes;
   PageSet set(pages() - ram_bytes / kPageBytes);

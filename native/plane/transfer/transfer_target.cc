@@ -343,6 +343,7 @@ class Target final : public TransferTarget {
     const auto devices = rest.first(record.device_bytes);
     const auto plane = rest.subspan(record.device_bytes);
     plane_state_.assign(plane.begin(), plane.end());
+    if (disks_ != nullptr) disks_->AddVariables(devices);
     return WriteFile(options_.state_path, devices);
   }
 

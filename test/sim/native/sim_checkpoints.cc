@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <string_view>
 #include <utility>
 
 #include "pages/page_set.h"
@@ -14,6 +15,10 @@ constexpr uint64_t kSlowEvery = 16;
 constexpr uint64_t kSlowUs = 6000;
 constexpr uint64_t kPauseNsMax = 500'000;
 constexpr uint64_t kResizeEvery = 32;
+// Of a state with one nameless device, in the format of falcon-save-state. As test/sim/guest.ts.
+constexpr std::string_view kMagic = "FALCVMST";
+constexpr size_t kDeviceCountAt = 40;
+constexpr size_t kHeadBytes = 56;
 
 }  // namespace
 
@@ -62,10 +67,11 @@ void SimCheckpoints::Answer(uint32_t status) {
   due_at_ = 0;
 }
 
-void SimCheckpoints::Take(const Pages& pages, bool flushed, const PageReader& read) {
+void SimCheckpoints::Take(const Pages& pages, bool flushed, bool device_removed,
+                          const PageReader& read) {
   shared_->pages = 0;
   shared_->unflushed = flushed ? 0 : 1;
-  ChangeDevices();
+  ChangeDevices(device_removed);
   StageDevices();
   std::vector<size_t> order(pages.begin(), pages.end());
   std::ranges::shuffle(order, random_);
@@ -78,12 +84,15 @@ void SimCheckpoints::Take(const Pages& pages, bool flushed, const PageReader& re
   Answer(FALCON_CHECKPOINT_TAKEN);
 }
 
-void SimCheckpoints::ChangeDevices() {
+void SimCheckpoints::ChangeDevices(bool device_removed) {
   if (devices_.empty() || random_() % kResizeEvery == 0) {
     const auto fill = static_cast<std::byte>(random_());
-    devices_.resize(1 + random_() % (kDevicePagesMax * kPageBytes), fill);
+    devices_.resize(kHeadBytes + random_() % (kDevicePagesMax * kPageBytes - kHeadBytes), fill);
   }
   devices_[random_() % devices_.size()] = static_cast<std::byte>(random_());
+  std::fill_n(devices_.begin(), kHeadBytes, std::byte{0});
+  std::ranges::copy(std::as_bytes(std::span(kMagic)), devices_.begin());
+  devices_[kDeviceCountAt] = device_removed ? std::byte{0} : std::byte{1};
 }
 
 void SimCheckpoints::StageDevices() {

@@ -19,6 +19,11 @@ class SimCheckpoints {
   using PageReader = std::function<void(size_t page, std::byte* into)>;
   static constexpr size_t kDevicePagesMax = 3;
 
+  struct Faults {
+    bool hang = false;            // no request is answered, as behind a disk request that hangs
+    bool device_removed = false;  // the state lists no device
+  };
+
   SimCheckpoints(VmRings* rings, uint64_t seed);
 
   // The dirty log has reported these pages to a session.
@@ -35,13 +40,13 @@ class SimCheckpoints {
   [[nodiscard]] bool Fits(size_t pages) const;
   void Answer(uint32_t status);
   // Stages the pages and a new device state, and answers.
-  void Take(const Pages& pages, bool flushed, const PageReader& read);
+  void Take(const Pages& pages, bool flushed, bool device_removed, const PageReader& read);
   // Of the last checkpoint.
   [[nodiscard]] std::span<const std::byte> devices() const { return devices_; }
 
  private:
   void FollowStream();
-  void ChangeDevices();
+  void ChangeDevices(bool device_removed);
   void StageDevices();
   std::byte* Stage(uint64_t page);
 

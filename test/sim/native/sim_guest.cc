@@ -87,19 +87,30 @@ void SimGuest::WriteBurst(size_t pages) {
   }
 }
 
-SimGuest::Head SimGuest::ReadHead() {
+SimGuest::Head SimGuest::ReadHead(const StandbyMemory* standby) {
   Head head{};
-  if (checkpoints_) std::memcpy(&head, memory_.ram().data(), sizeof head);
+  const std::byte* copy = standby == nullptr ? nullptr : standby->CopyOf(kStatePage);
+  if (checkpoints_) std::memcpy(&head, copy == nullptr ? memory_.ram().data() : copy, sizeof head);
   return head;
 }
 
-SimGuest::State SimGuest::CurrentState() {
-  return {service_.frames(), service_.digest(), Crc32c(memory_.ram()), service_.disk().Checksum(),
+SimGuest::State SimGuest::CurrentState(const StandbyMemory* standby) {
+  std::span<const std::byte> ram = memory_.ram();
+  std::vector<std::byte> newest;
+  if (standby != nullptr && standby->copies() > 0) {
+    newest.assign(ram.begin(), ram.end());
+    for (size_t page = 0; page < memory_.pages(); ++page) {
+      if (const std::byte* copy = standby->CopyOf(page))
+        std::memcpy(&newest[page * kPageBytes], copy, kPageBytes);
+    }
+    ram = newest;
+  }
+  return {service_.frames(), service_.digest(), Crc32c(ram), service_.disk().Checksum(),
           checkpoints_ ? Crc32c(checkpoints_->devices()) : 0};
 }
 
 bool SimGuest::PollCheckpoints(SimCheckpoints& checkpoints, Nanoseconds now) {
-  if (checkpoints.IsDue(now)) AnswerRequest(checkpoints);
+  if (!faults_.hang && checkpoints.IsDue(now)) AnswerRequest(checkpoints);
   const size_t dirty = checkpoints.streaming() ? checkpoints.WithCollected(DirtyPages()).size() : 0;
   const bool stalls = checkpoints.Throttle(dirty);
   if (stalls) ++history_->stalls;
@@ -121,11 +132,13 @@ void SimGuest::AnswerRequest(SimCheckpoints& checkpoints) {
   WritePage(kStatePage, 2, history_->taken.size() + 1);
   ClearDirty();
   service_.Checkpoint();
-  checkpoints.Take(pages, service_.disk().TakeFlushed(), [this](size_t page, std::byte* into) {
-    if (page >= memory_.pages()) return service_.disk().ReadPage(page - memory_.pages(), into);
-    std::memcpy(into, memory_.ram().data() + page * kPageBytes, kPageBytes);
-  });
-  history_->taken.push_back(CurrentState());
+  checkpoints.Take(pages, service_.disk().TakeFlushed(), faults_.device_removed,
+                   [this](size_t page, std::byte* into) {
+                     if (page >= memory_.pages())
+                       return service_.disk().ReadPage(page - memory_.pages(), into);
+                     std::memcpy(into, memory_.ram().data() + page * kPageBytes, kPageBytes);
+                   });
+  history_->taken.push_back(CurrentState(nullptr));
 }
 
 uint64_t SimGuest::Noise() { return Mix(noise_ += 0x9E3779B97F4A7C15); }

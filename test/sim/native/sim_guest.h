@@ -12,6 +12,7 @@
 #include "os/status.h"
 #include "pages/guest_memory.h"
 #include "pages/page_set.h"
+#include "plane/stream/standby_memory.h"
 #include "sim/native/sim_checkpoints.h"
 #include "sim/native/sim_service.h"
 
@@ -45,6 +46,8 @@ class SimGuest {
   // While it stands still it takes no frame and writes no page. Pausing flushes its disk, as QEMU's
   // `stop` does.
   void Run(bool run);
+  // They outlast the guest.
+  void SetFaults(SimCheckpoints::Faults faults) { faults_ = faults; }
   // What happens in one step. Returns frames taken.
   int Poll(Nanoseconds now);
 
@@ -55,8 +58,9 @@ class SimGuest {
   // Writes so many pages at once, as DMA does: no stall holds it back.
   void WriteBurst(size_t pages);
 
-  [[nodiscard]] Head ReadHead();
-  [[nodiscard]] State CurrentState();
+  // With the pages that `standby` keeps beside the RAM, unless it is null.
+  [[nodiscard]] Head ReadHead(const StandbyMemory* standby);
+  [[nodiscard]] State CurrentState(const StandbyMemory* standby);
   [[nodiscard]] bool checkpoint_requested() const {
     return checkpoints_ && checkpoints_->requested();
   }
@@ -74,6 +78,7 @@ class SimGuest {
   GuestMemory memory_;
   PageSet dirty_;
   std::optional<SimCheckpoints> checkpoints_;
+  SimCheckpoints::Faults faults_;
   History* history_ = nullptr;
   bool logging_ = false;
   bool running_ = false;

@@ -13,6 +13,7 @@ Napi::Value Simulation::SetFaults(const Napi::CallbackInfo& info) {
   node.receives = !Flag(faults, "lanDropsInput");
   node.wire.transmits = !Flag(faults, "lanDropsOutput");
   node.guest.service().DisableNic(Flag(faults, "nicDisabled"));
+  node.guest.SetFaults({Flag(faults, "checkpointsHang"), Flag(faults, "deviceRemoved")});
   node.storage->SetCapacity(Flag(faults, "logFull") ? 0 : UINT64_MAX);
   node.storage->FailForces(Flag(faults, "logFails") ? EIO : 0);
   return info.Env().Undefined();

@@ -19,6 +19,11 @@ Napi::Object StateObject(Napi::Env env, const SimGuest::State& state) {
   return object;
 }
 
+const StandbyMemory* StandbyMemoryOf(DataPlane* plane) {
+  const Standby* standby = plane == nullptr ? nullptr : plane->stream().standby();
+  return standby == nullptr ? nullptr : &standby->memory();
+}
+
 }  // namespace
 
 Napi::Value Simulation::Observe(const Napi::CallbackInfo& info) {
@@ -32,7 +37,7 @@ Napi::Value Simulation::Observe(const Napi::CallbackInfo& info) {
     row[2] = static_cast<double>(node.guest.service().frames());
     row[3] = node.guest.service().digest();
     row[4] = static_cast<double>(node.wire.outputs.size());
-    const SimGuest::Head head = node.guest.ReadHead();
+    const SimGuest::Head head = node.guest.ReadHead(StandbyMemoryOf(node.plane.get()));
     row[5] = static_cast<double>(head.frames);
     row[6] = static_cast<double>(head.digest);
     row[7] = static_cast<double>(head.stamp);
@@ -42,7 +47,8 @@ Napi::Value Simulation::Observe(const Napi::CallbackInfo& info) {
 }
 
 Napi::Value Simulation::GuestState(const Napi::CallbackInfo& info) {
-  return StateObject(info.Env(), At(info).guest.CurrentState());
+  Node& node = At(info);
+  return StateObject(info.Env(), node.guest.CurrentState(StandbyMemoryOf(node.plane.get())));
 }
 
 Napi::Value Simulation::CheckpointState(const Napi::CallbackInfo& info) {
