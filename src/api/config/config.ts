@@ -58,7 +58,7 @@ export const configSchema = z.strictObject({
     .enum(['disk', 'memory'])
     .default('disk')
     .describe(
-      '`disk`: input is committed once f+1 hosts have fsynced it. `memory`: once it is in their memory; it is in their files a millisecond later.',
+      '`disk`: input is committed once f+1 hosts have fsynced it. `memory`: once it is in their memory; it is in their files within 400 ms.',
     ),
   lan: z
     .enum(['flood', 'learn'])

@@ -1,19 +1,25 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { loadConfig } from '../../api/directory/cluster.js';
+import { lastGoodConfig, loadConfig } from '../../api/directory/cluster.js';
 import { predatesAddressFilter } from '../../api/directory/old-config.js';
 import { exitCodes } from '../../lib/errors.js';
+import { configWarnings } from '../../operations/check/config-warnings.js';
 import type { Command } from '../command.js';
 
 export const configCheck: Command = {
   name: 'config check',
   summary: 'validate falcon.json',
-  about: 'Reads DIR/falcon.json as a daemon would, and changes nothing.',
+  about:
+    'Reads DIR/falcon.json as a daemon would, and changes nothing. Warns of settings that switch a guarantee\n' +
+    'off, and of fields whose removal changes their value.',
   options: {},
   run(directory, _options, output) {
-    const { cluster, nodes } = loadConfig(directory);
+    const config = loadConfig(directory);
+    const { cluster, nodes } = config;
     output.out(`${join(directory, 'falcon.json')} is right: ${cluster}, ${nodes.length} nodes`);
+    const before = lastGoodConfig(directory) ?? config;
+    for (const warning of configWarnings(directory, config, [before])) output.say(warning);
     if (predatesAddressFilter(directory))
       output.say(
         'warning: it predates the source address filter. falcon up sets vm.moreAddresses to null (no filter) when it starts the cluster; set it to [] to filter',

@@ -1,5 +1,5 @@
 /** Applying an edited falcon.json to all hosts. */
-import { loadConfig, writeConfig } from '../../api/directory/cluster.js';
+import { lastGoodConfig, loadConfig, writeConfig } from '../../api/directory/cluster.js';
 import { changesOf } from '../../api/config/config-changes.js';
 import type { Change } from '../../api/config/config-changes.js';
 import { parseConfig } from '../../api/config/config.js';
@@ -8,6 +8,7 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
+import { configWarnings } from '../check/config-warnings.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { fetchElected, primaryOf, refuseSilence } from '../replicas.js';
@@ -25,6 +26,8 @@ export async function reloadConfig(
   { restart }: ReloadParams,
   output: Output,
 ): Promise<void> {
+  // Stopped replicas on this machine have no other record of what they ran with.
+  const lastUsed = lastGoodConfig(directory);
   const cluster = await openWhereItIs(directory, output);
   if (await pinSlots(cluster)) output.out('vm.hardware is added, so that the NICs keep their PCI slots');
   const wanted = loadConfig(directory);
@@ -33,12 +36,15 @@ export async function reloadConfig(
       const host = cluster.host(name);
       // Errors: a host that is not asked could start later with what it has.
       const { running } = await host.fate();
-      const kept = changesOf(await host.config(), wanted);
-      if (!running) return { name, running, changes: kept };
-      const lived = changesOf(parseConfig(await host.ask('config')), wanted);
-      return { name, running, changes: changesFrom(lived, kept) };
+      const stored = await host.config();
+      const kept = changesOf(stored, wanted);
+      if (!running) return { name, running, config: stored, changes: kept };
+      const config = parseConfig(await host.ask('config'));
+      return { name, running, config, changes: changesFrom(changesOf(config, wanted), kept) };
     }),
   );
+  const earlier = [lastUsed ?? wanted, ...replicas.map(({ config }) => config)];
+  for (const warning of configWarnings(directory, wanted, earlier)) output.say(warning);
   const changes = distinct(replicas.flatMap((replica) => replica.changes));
   if (changes.length === 0) {
     output.out('all hosts have this configuration');
@@ -70,6 +76,8 @@ export async function reloadConfig(
 interface Replica {
   readonly name: string;
   readonly running: boolean;
+  /** What it runs with, or would start with. */
+  readonly config: ClusterConfig;
   readonly changes: readonly Change[];
 }
 

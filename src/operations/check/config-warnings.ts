@@ -1,0 +1,45 @@
+/** What an edit of falcon.json means beyond what it says. An absent field has the oldest release's value, and not that of `falcon init`. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { changesOf } from '../../api/config/config-changes.js';
+import type { ClusterConfig } from '../../api/config/config.js';
+import { weakSettingsOf } from '../../api/config/weak-settings.js';
+import { isRecord } from '../../api/schema.js';
+
+/** What a field means that stays absent in a parsed configuration. */
+const absentValues: Readonly<Record<string, string>> = {
+  'output.whenUnprotected': 'serve',
+  'vm.backups': 'active',
+  'vm.onPoweroff': 'restart',
+};
+
+/** `config`: of DIR/falcon.json. `earlier`: the configurations that it replaces, as far as they are known. */
+export function configWarnings(
+  directory: string,
+  config: ClusterConfig,
+  earlier: readonly ClusterConfig[],
+): string[] {
+  const file: unknown = JSON.parse(readFileSync(join(directory, 'falcon.json'), 'utf8'));
+  const removals = earlier.flatMap((before) =>
+    changesOf(before, config).flatMap(({ path }) => {
+      const [was, is] = [shown(before, path), shown(config, path)];
+      if (valueAt(file, path) !== undefined || was === is) return [];
+      return [`${path} is absent, so it changes from ${was} to ${is}`];
+    }),
+  );
+  return [...new Set(removals), ...weakSettingsOf(config)].map((text) => `warning: ${text}`);
+}
+
+function shown(config: ClusterConfig, path: string): string {
+  const value = valueAt(config, path) ?? absentValues[path] ?? 'its default';
+  return typeof value === 'string' ? value : JSON.stringify(value);
+}
+
+/** `path`: like `nodes[1].bridges`. */
+function valueAt(root: unknown, path: string): unknown {
+  let value = root;
+  for (const key of path.match(/\w+/g) ?? [])
+    value = Array.isArray(value) ? value[Number(key)] : isRecord(value) ? value[key] : undefined;
+  return value;
+}
