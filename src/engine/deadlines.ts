@@ -28,7 +28,11 @@ export function withLatencies(
     transfer: { ...options.transfer, core: lengthened(core, rounds, slowLink) },
     lastSync: lengthened(options.lastSync, { bootMs: 20, offMs: 20 }, slowest),
     // QEMU's main loop waits while it drains and flushes its disks, and a service for its own fsyncs.
-    readiness: lengthened(options.readiness, { hangMs: 3 }, own),
+    readiness: lengthened(
+      lengthened(options.readiness, { hangMs: 3, checkpointMs: 4 }, own),
+      { outputWaitMs: 4 },
+      slowest,
+    ),
     guard: lengthened(options.guard, { silentMs: 4 }, own),
   };
   // A follower acknowledges nothing while it starts a segment. Its mail waits for no disk.

@@ -336,6 +336,8 @@ export class ReplicaEngine {
   }
 
   private onPlaneEvent(event: Exclude<PlaneEvent, StreamEvent>): void {
+    // It has done its work by being stored.
+    if (event.type === 'control' && event.kind === entryKinds.noop) return;
     const now = this.ports.clock.now();
     const isSet = event.type === 'control' && event.kind === entryKinds.inSync;
     if (isSet && this.vm.roster.inSync.isRenewedBy(event.view, event.payload)) this.pace.stir();

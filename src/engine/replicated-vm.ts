@@ -189,6 +189,7 @@ export class ReplicatedVm {
   onLeading(view: View, startOp: Op): void {
     this.led = { view, startOp, since: this.ports.now() };
     this.parts.boots.reset();
+    this.parts.voters.onLeading(startOp, this.led.since);
     this.parts.backups.kinds.lead(this.parts.roster.survey());
   }
 
@@ -243,7 +244,11 @@ export class ReplicatedVm {
   }
 
   onStreamEvent(event: StreamEvent): void {
-    const { stream, roster, keeper, reporter } = this.parts;
+    const { stream, roster, keeper, reporter, readiness } = this.parts;
+    if (event.type === 'epoch-devices-changed') {
+      readiness.onDevicesChanged();
+      return this.ports.pace.wake(this.ports.now());
+    }
     if (event.type !== 'epoch-continued') return stream.onEvent(event);
     roster.unlogged.loads(event.view, roster.inSync.current?.view ?? null);
     keeper.send({ type: 'continued', op: event.op });
@@ -260,6 +265,8 @@ export class ReplicatedVm {
     lan.heard(from, report.heard, now);
     if (from !== this.ports.consensus().primary) return;
     backups.kinds.follow(report);
+    const { recheckedFor } = this.parts.readiness.report;
+    if (report.faultAt !== 0 && report.faultAt !== recheckedFor) this.ports.pace.wake(now);
     this.recordProgress(now, 0);
   }
 
@@ -329,6 +336,8 @@ export class ReplicatedVm {
     else if (transfer.target.cannotFlush && progress.role !== 'leading')
       keeper.send({ type: 'condition', condition: 'disk-stalled', until: now + bounds.diskRetryMs });
     this.parts.growth.tick(now, record.current);
+    // What the taps received while no gate was open says nothing about a new primary's.
+    if (progress.role === 'leading' && progress.gate !== 'open') this.parts.lan.gone(this.options.core.self);
     // A witness has no tap.
     if (this.options.canRunGuest) this.parts.lan.heard(this.options.core.self, progress.framesHeard, now);
     const { survey, leading, speaks } = this.decide(progress);
@@ -345,6 +354,7 @@ export class ReplicatedVm {
     );
     record.tick(now, leading?.view ?? null);
     this.parts.memberChanges.tick(now, progress, leading);
+    if (leading !== null) this.parts.voters.tick(leading);
     this.parts.guard.tick(now, progress, survey);
     if (!transfer.active) keeper.retryResume();
     const targets = transfer.sessions.map(({ peer }) => peer);

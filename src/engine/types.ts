@@ -79,8 +79,6 @@ export interface EngineGuardOptions extends Omit<HealthOptions, 'discardAfterMs'
   readonly silentMs: Milliseconds;
   /** One that owes it for so long may hang: nobody is made a copy of it until it answers. */
   readonly muteMs: Milliseconds;
-  /** Entries that have to be forced for so long tell of a slow disk. */
-  readonly logSlowMs: Milliseconds;
 }
 
 export interface ReadinessOptions {
@@ -92,6 +90,15 @@ export interface ReadinessOptions {
   readonly volumeHangMs: Milliseconds;
   readonly linkSilentMs: Milliseconds;
   readonly probesLan: boolean;
+  /** Between two tests of a passive guest's checkpoint. */
+  readonly checkpointTestMs: Milliseconds;
+  /** A checkpoint that takes so long is overdue. */
+  readonly checkpointMs: Milliseconds;
+  /** While output has waited for so long, the VM does not count as serving. */
+  readonly outputWaitMs: Milliseconds;
+  /** As in `bounds`. */
+  readonly voteLagMs: Milliseconds;
+  readonly idleEntryMs: Milliseconds;
 }
 
 /** Why a primary without a guest boots none, or does not let the one speak that it has. */

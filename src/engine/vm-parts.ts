@@ -4,7 +4,7 @@ import type { Event, Milliseconds, NodeId } from '../consensus/types.js';
 import type { Verdict } from '../guest/verdict.js';
 import { bounds } from '../lib/bounds.js';
 import type { TransferRecord } from '../transfer/types.js';
-import type { GuestPhase, HostReport, ResyncTurn } from '../wire/engine-mail.js';
+import type { GuestPhase, HostReport } from '../wire/engine-mail.js';
 import type { Op } from '../wire/viewstamp.js';
 import { Backups } from './backups/backups.js';
 import { InputBarrier } from './backups/input-barrier.js';
@@ -23,6 +23,7 @@ import { branchIdOf } from './sessions/resync-source-steps.js';
 import type { EngineOptions, EnginePorts } from './types.js';
 import { Boots } from './vm/boots.js';
 import type { LeadingFacts } from './vm/boots.js';
+import { CheckpointTest } from './vm/checkpoint-test.js';
 import { DiskMarks } from './vm/disk-marks.js';
 import { DiskRecord } from './vm/disk-record.js';
 import { Guard } from './vm/guard.js';
@@ -36,6 +37,7 @@ import { Reporter } from './vm/reporter.js';
 import { Roster } from './vm/roster.js';
 import { ShapeChange } from './vm/shape-change.js';
 import { StreamDisks } from './vm/stream-disks.js';
+import { Voters } from './vm/voters.js';
 
 type ConsensusStorage = 'store' | 'keepSafety' | 'keepMembership' | 'logIsForced' | 'unforcedMark';
 type Routing = 'reader' | 'reconnect' | 'placementMail' | 'verdictMail';
@@ -110,19 +112,21 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
     { plane, queue, now, log, fail, leads, entered, memoryFailed, panicked, stir: () => ports.pace.stir() },
   );
   const isPaused = (): boolean => parts().transfer.pauses;
-  const probed = { plane, guest, volumes, scheduler, keeper, log, isPaused };
+  const isResyncing = (): boolean => parts().transfer.receiving !== null;
+  const checkpoints = new CheckpointTest(options.transfer.files.state, { keeper, queue, log, isResyncing });
+  const primary = (): NodeId | null => consensus().primary;
+  const probed = { plane, guest, volumes, scheduler, keeper, checkpoints, log, primary, isPaused };
   const readiness = new Readiness(self, options.readiness, probed);
-  const resyncTurn = (): ResyncTurn => parts().backups.turns.report(keeper.state.phase);
   const host = (): Omit<HostReport, 'reaches'> => ({
     ...readiness.report,
     ...ports.detection.report,
     fsyncMs: ports.latency.ownMs,
     choseActive: parts().backups.kinds.choseActive,
-    resyncTurn: resyncTurn(),
+    resyncTurn: parts().backups.turns.report(keeper.state.phase),
+    faultAt: parts().guard.faultAt,
   });
   const roster = new Roster(options, { plane, keeper, peers, disks, now, host, consensus });
-  const faults = (): HostReport['faults'] => readiness.report.faults;
-  const reported = { plane, keeper, roster, peers, now, speaks, stopped, viewStartOp, faults, resyncTurn };
+  const reported = { plane, keeper, roster, peers, now, speaks, stopped, viewStartOp, host };
   const reporter = new Reporter(reportIntervalMs, reported);
   const branchId = (): number => branchIdOf(options.transfer.key());
   const stream = new StreamDisks({ plane, keeper, queue, peers, log, stopped, branchId });
@@ -176,7 +180,8 @@ function controlParts(options: EngineOptions, ports: VmPorts, owner: VmOwner, bu
     survey: owner.survey,
     stir: () => ports.pace.stir(),
   });
-  return { record, shape, boots, power, memberChanges, guard, lan: new LanWatch(options.lan) };
+  const voters = new Voters(options.readiness, { plane, log, handsOver: ports.handsOver });
+  return { record, shape, boots, power, memberChanges, guard, voters, lan: new LanWatch(options.lan) };
 }
 
 /** Sessions, and the parts that request them. */
@@ -187,7 +192,7 @@ function replicationParts(
   built: GuestParts & ControlParts,
 ) {
   const { plane, guest, peers, clock, now, log, fail, speaks } = ports;
-  const { disks, queue, keeper, readiness, roster, guard } = built;
+  const { disks, queue, keeper, readiness, roster, guard, voters } = built;
   const { self } = options.core;
   const primary = (): NodeId | null => ports.consensus().primary;
   const transfer: SessionDriver = new SessionDriver(options.transfer, {
@@ -228,6 +233,7 @@ function replicationParts(
     peers,
     transfer,
     readiness,
+    voters,
     queue,
     now,
     log,

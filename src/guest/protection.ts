@@ -2,7 +2,7 @@
  * Computes the verdict (verdict.ts). After any n hosts have died, a majority must still vote and one in-sync guest
  * must be left, so n is the smaller of the spare votes and the spare in-sync guests. Only members that are ready count.
  */
-import type { NodeId } from '../consensus/types.js';
+import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import type { GuestCondition, MemberFault } from '../wire/engine-mail.js';
 import type { RankedMember } from './rank.js';
@@ -20,6 +20,10 @@ export interface ProtectionFacts {
   readonly cpuMismatch?: (node: NodeId) => string | null;
   /** Members that others do not receive from (peer-links.ts). */
   readonly cut?: readonly NodeId[];
+  /** Voters that could not commit a new view promptly (vote-lag.ts). */
+  readonly lags?: ReadonlyMap<NodeId, Milliseconds>;
+  /** The oldest output has waited for too long, for whatever reason. */
+  readonly outputBlocked?: boolean;
   /** An in-sync set that is proposed, and may be committed at any moment; null: none is. */
   readonly proposed: readonly NodeId[] | null;
   /** Why the primary's guest does not serve, apart from `whenUnprotected`. */
@@ -40,7 +44,7 @@ export function protection(facts: ProtectionFacts): Verdict<NodeId> {
   const all = facts.members.map((member) => ({
     node: member.node,
     ...judge(member, facts),
-    votes: canVote(member) && follows(member.node, facts),
+    votes: canVote(member) && follows(member.node, facts) && facts.lags?.has(member.node) !== true,
   }));
   const backups = all.filter(({ node, standing }) => node !== self && standing === 'in-sync').length;
   const spareVotes = all.filter(({ votes }) => votes).length - majority;
@@ -50,7 +54,7 @@ export function protection(facts: ProtectionFacts): Verdict<NodeId> {
   const held =
     facts.whenUnprotected === 'hold' &&
     !facts.members.some((one) => one.node !== self && holdsState(one, facts));
-  const outage = facts.outage ?? (held ? 'held' : null);
+  const outage = facts.outage ?? (held ? 'held' : whyUnreachable(facts));
   const promised = Math.min(readyVotes, spareGuests, proposed === null ? Infinity : proposed.length - 1);
   const tolerated = outage === null ? Math.max(0, promised) : 0;
   const hosts = facts.members.filter(({ witness }) => !witness).length;
@@ -63,6 +67,13 @@ export function protection(facts: ProtectionFacts): Verdict<NodeId> {
   return { serving: outage === null, tolerated, designed, outage, members };
 }
 
+/** The guest runs and its gate is open, and yet no client gets a response. */
+function whyUnreachable({ self, members, outputBlocked }: ProtectionFacts): Verdict<NodeId>['outage'] {
+  const own = members.find(({ node }) => node === self)?.report;
+  if (own?.faults.includes('LAN_LINK_DOWN') === true) return 'disconnected';
+  return outputBlocked === true ? 'blocked' : null;
+}
+
 function canVote({ report }: RankedMember): boolean {
   return report?.recovering === false && !report.faults.some((fault) => logFaults.includes(fault));
 }
@@ -71,7 +82,7 @@ function follows(node: NodeId, { self, following }: ProtectionFacts): boolean {
   return node === self || following.includes(node);
 }
 
-function judge(member: RankedMember, facts: ProtectionFacts): Pick<Member, 'standing' | 'reason'> {
+function judge(member: RankedMember, facts: ProtectionFacts): Pick<Member, 'standing' | 'reason' | 'lagMs'> {
   const standing = standingOf(member, facts);
   if (standing === 'unreachable') return { standing };
   const code =
@@ -79,8 +90,14 @@ function judge(member: RankedMember, facts: ProtectionFacts): Pick<Member, 'stan
     (facts.cut?.includes(member.node) === true ? 'PEER_LINK_DOWN' : null);
   if (code !== null) return { standing: 'faulty', reason: { code, detail: unreadyTexts[code] } };
   const detail = facts.cpuMismatch?.(member.node) ?? null;
-  if (detail === null) return { standing };
-  return { standing: 'incompatible', reason: { code: 'CPU_MISMATCH', detail } };
+  if (detail !== null) return { standing: 'incompatible', reason: { code: 'CPU_MISMATCH', detail } };
+  const lagMs = facts.lags?.get(member.node) ?? 0;
+  if (lagMs === 0) return { standing };
+  return {
+    standing: standing === 'in-sync' || standing === 'witness' ? 'faulty' : standing,
+    reason: { code: 'LOG_LAGGING', detail: `${unreadyTexts.LOG_LAGGING} by ${(lagMs / 1000).toFixed(1)} s` },
+    lagMs: Math.round(lagMs),
+  };
 }
 
 /** The first fault, unless that follows from another. */
@@ -102,7 +119,8 @@ function standingOf(
   const { phase, conditions } = report;
   const target = facts.targets.get(node);
   if (phase === 'quarantined' || conditions.some((one) => faults.includes(one))) return 'faulty';
-  if (phase === 'applying' && set === 'in') return 'in-sync';
+  // One that had no guest before has yet to show that it can load one.
+  if (phase === 'applying' && set === 'in') return report.bootOp === 0 ? 'syncing' : 'in-sync';
   if (phase === 'applying') return 'out-of-sync';
   if (phase === 'booting' || phase === 'receiving') return 'syncing';
   if (phase !== 'running' || rank === 'none') return 'no-guest';

@@ -35,14 +35,29 @@ export const memberStandings = [
 ] as const;
 export type MemberStanding = (typeof memberStandings)[number];
 
-export const outages = ['stopped', 'booting', 'waiting', 'failover', 'held', 'stalled'] as const;
+export const outages = [
+  'stopped',
+  'booting',
+  'waiting',
+  'failover',
+  /** By `output.whenUnprotected: hold`. */
+  'held',
+  /** The primary's QEMU hangs, completes no checkpoint, or has paused for a disk error. */
+  'stalled',
+  /** Output has waited for `guard.hangMs`. */
+  'blocked',
+  /** The primary's link to the VM's LAN is down. */
+  'disconnected',
+] as const;
 
 export interface MemberVerdict<Name> {
   readonly node: Name;
   readonly standing: MemberStanding;
   /** Why it is `incompatible`, or not ready. */
   readonly reason?: { readonly code: 'CPU_MISMATCH' | UnreadyCode; readonly detail: string };
-  /** It follows the log, and could vote in an election now. */
+  /** With `LOG_LAGGING`: the age of the oldest entry that it has not stored. */
+  readonly lagMs?: number;
+  /** It follows the log, and could elect a primary and commit its view now. */
   readonly votes: boolean;
   /**
    * What stopping it now would cost. `quorum`: the others are no majority. `state`: no other member is in sync.
@@ -61,8 +76,13 @@ export interface Verdict<Name> {
   readonly designed: number;
   /** `tolerated` is lower until all reachable members have stored a change of the membership. */
   readonly membershipChanging?: true;
-  /** Why the VM does not serve; null: it does. `held`: by `output.whenUnprotected: hold`. `stalled`: the primary's QEMU hangs, or has paused for a disk error. */
+  /** Why the VM does not serve; null: it does. */
   readonly outage: (typeof outages)[number] | null;
   /** Every member in the order of the configuration, the primary included. */
   readonly members: readonly MemberVerdict<Name>[];
+}
+
+/** The primary's guest runs with the newest state, whether or not its output reaches clients. */
+export function isRunning({ serving, outage }: Verdict<unknown>): boolean {
+  return serving || outage === 'held' || outage === 'blocked' || outage === 'disconnected';
 }

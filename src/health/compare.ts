@@ -9,6 +9,11 @@ export function isEligible(member: Member): boolean {
   return member.inSync && impairmentOf(member) === impairments.none;
 }
 
+/** Its faults are those that it found after the primary's newest one. A member of an earlier release does not say, and is trusted. */
+export function isRechecked({ recheckedFor }: Member, faultAt: number): boolean {
+  return recheckedFor === null || recheckedFor === faultAt;
+}
+
 /** Nothing is lost with its guest. */
 export function hasNoState({ phase }: Member): boolean {
   return phase === 'absent' || phase === 'booting' || phase === 'receiving';
@@ -31,14 +36,21 @@ export function successorFor(cause: Fault, own: Member, among: readonly Member[]
 }
 
 /** For each member, as in the effect `may-lead`. */
-export function whoMayLead({ own, others, leads, vmHalted, bootsOn }: Cluster): Map<NodeId, boolean | null> {
-  const best = leastImpaired([own, ...others].filter(({ inSync }) => inSync));
+export function whoMayLead(cluster: Cluster, faultAt: number): Map<NodeId, boolean | null> {
+  const { own, others, leads, vmHalted, bootsOn } = cluster;
+  // A primary that has the VM's state gives it up only for evidence that is newer than its fault.
+  const needsEvidence = leads && own.inSync && impairmentOf(own) > impairments.none;
+  const unproven = others.filter((member) => needsEvidence && !isRechecked(member, faultAt));
+  const best = leastImpaired(
+    [own, ...others].filter((member) => member.inSync && !unproven.includes(member)),
+  );
   const stays = vmHalted || best.includes(own);
   const next = leads && !stays ? (best[0]?.node ?? bootsOn) : null;
   const hasChoice = others.some((member) => isEligible(member) && !member.resyncing);
   const mayLead = (member: Member): boolean | null => {
     const { node, phase, resyncing, mayHaveGuest } = member;
     if (resyncing && hasChoice) return null;
+    if (!stays && member.inSync && unproven.includes(member)) return null;
     if (node === next || isEligible(member)) return true;
     if (!mayHaveGuest || bootsOn !== null) return false;
     return phase === null || phase === 'running' || phase === 'applying' ? null : false;
@@ -51,7 +63,7 @@ const handsBack: readonly Fault[] = ['HOST_DEGRADED', 'HOST_FAILING', 'GUEST_PAN
 
 /** Why a planned transfer must not go to this member; null: it may. */
 export function objectionTo({ node, faults, owesResponse }: Member, own: Member): string | null {
-  const unready = faults.find((fault): fault is UnreadyCode => fault in unreadyTexts);
+  const unready = faults.find((fault): fault is Fault & UnreadyCode => fault in unreadyTexts);
   if (unready !== undefined) return `${unready}: replica ${node} is not ready: ${unreadyTexts[unready]}`;
   if (faults.includes('LAN_SILENT')) return "LAN_SILENT: the VM's network does not reach it";
   // An open request may be a client that rightly waits.

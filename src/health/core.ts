@@ -7,6 +7,8 @@
  *   a volume or the LAN link   that member leads                              nothing changes
  *   QEMU hangs, a disk fails   that member leads; once it has served, the     the VM pauses until the fault ends
  *                              guest here is discarded
+ *   a checkpoint is overdue    the same                                       the same
+ *   one cannot be loaded       the guest is discarded if that lasts           the guest is kept
  *   a checkpoint is stalled    out of sync, it is discarded before its input  the guest is kept
  *                              fills the log
  *   corrected host error       noted; a series of them degrades the host      noted
@@ -18,11 +20,13 @@
  *   service responds wrongly   handover, so that its guest is asked too       no fault of the host explains it
  *
  * One cause often strikes all members. So each announces its fault, and gives the others time to announce theirs. Only a
- * primary with a fatal host error acts at once; the others wait for it.
+ * primary with a fatal host error acts at once; the others wait for it. A member is better off only if it has repeated its
+ * probes since the primary found its fault.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
 import { hasNoState, isEligible, objectionTo, successorFor, whoMayLead } from './compare.js';
+import { impairmentOf, impairments } from './faults.js';
 import type { Fault } from './faults.js';
 import { GuestRules } from './guest-rules.js';
 import { HostRules } from './host-rules.js';
@@ -39,6 +43,8 @@ export class HealthCore {
   private readonly stalls: StallRules;
   private cluster: Cluster | null = null;
   private mayLead = new Map<NodeId, boolean | null>();
+  private ownFaults: readonly Fault[] = [];
+  private newestFaultAt = 0;
   private announced: Fault | null = null;
   private readonly announcements = new Map<NodeId, { fault: Fault | null; until: Milliseconds }>();
 
@@ -51,6 +57,11 @@ export class HealthCore {
 
   get isDegraded(): boolean {
     return this.host.fault !== null;
+  }
+
+  /** When this member found its newest fault that could move leadership; 0: it has none. No value is used twice. */
+  get faultAt(): number {
+    return this.ownFaults.length > 0 ? this.newestFaultAt : 0;
   }
 
   /** The guest here is suspected, and nothing has been decided yet. */
@@ -73,7 +84,7 @@ export class HealthCore {
   step(now: Milliseconds, event: HealthEvent, out: HealthEffect[]): void {
     switch (event.type) {
       case 'surveyed':
-        return this.survey(event.cluster, out);
+        return this.survey(now, event.cluster, out);
       case 'announced': {
         const until = now + announcementGraces * this.options.graceMs;
         return void this.announcements.set(event.node, { fault: event.fault, until });
@@ -83,6 +94,7 @@ export class HealthCore {
       case 'observed': {
         const rules = event.observation.scope === 'host' ? this.host : this.guest;
         rules.observe(this.begin(now, out), event.observation);
+        if (rules === this.host) this.host.tick(this.begin(now, out));
         break;
       }
       case 'recovered':
@@ -99,17 +111,27 @@ export class HealthCore {
     this.announced = fault;
   }
 
-  private survey(cluster: Cluster, out: HealthEffect[]): void {
+  private survey(now: Milliseconds, cluster: Cluster, out: HealthEffect[]): void {
     const before = this.mayLead;
     this.cluster = cluster;
-    this.mayLead = whoMayLead(cluster);
+    this.noteFaults(now, cluster.own);
+    this.mayLead = whoMayLead(cluster, this.faultAt);
     for (const [node, may] of this.mayLead)
       if (may !== before.get(node)) out.push({ type: 'may-lead', node, may });
+  }
+
+  private noteFaults(now: Milliseconds, own: Member): void {
+    const faults = own.faults.filter((fault) => impairmentOf({ faults: [fault] }) > impairments.none);
+    if (this.host.fault === 'HOST_DEGRADED') faults.push('HOST_DEGRADED');
+    if (faults.some((fault) => !this.ownFaults.includes(fault)))
+      this.newestFaultAt = Math.max(Math.ceil(now), this.newestFaultAt + 1);
+    this.ownFaults = faults;
   }
 
   private begin(now: Milliseconds, out: HealthEffect[]): Step {
     const { cluster } = this;
     assert(cluster !== null, 'the first event is a survey');
+    this.noteFaults(now, cluster.own);
     const own = withFault(withFault(cluster.own, this.host.fault), this.guest.fault);
     const others = cluster.others.map((member) => {
       const { fault = null, until = now } = this.announcements.get(member.node) ?? {};
@@ -123,7 +145,7 @@ export class HealthCore {
     };
     const decide: Step['decide'] = (decision, { because, since }, reason) =>
       emit({ type: 'decided', decision, because, reason, afterMs: now - since });
-    return { ...cluster, own, others, now, emit, decide };
+    return { ...cluster, own, others, now, faultAt: this.faultAt, emit, decide };
   }
 }
 

@@ -26,6 +26,10 @@ const table = {
   LAN_LINK_DOWN: impairments.cutOff,
   /** It is passive, and cannot write its checkpoint. */
   CHECKPOINT_STALLED: impairments.blocked,
+  /** It is passive, and its QEMU refuses the checkpoint. */
+  CHECKPOINT_UNLOADABLE: impairments.blocked,
+  /** Its QEMU has not taken the checkpoint that the stream asked for, and no other fault explains that. */
+  CHECKPOINT_OVERDUE: impairments.blocked,
   GUEST_UNRESPONSIVE: impairments.blocked,
   GUEST_HALTED: impairments.blocked,
   IMAGE_VOLUME_FAILED: impairments.blocked,
@@ -49,7 +53,7 @@ export function impairmentOf({ faults }: Faulty): number {
 }
 
 /** While it has one of these, a guest neither runs nor takes a resync. */
-const stoppingFaults = ['QEMU_HUNG', 'DISK_FAILED'] as const;
+const stoppingFaults = ['QEMU_HUNG', 'DISK_FAILED', 'CHECKPOINT_OVERDUE', 'CHECKPOINT_UNLOADABLE'] as const;
 export type StoppingFault = (typeof stoppingFaults)[number];
 
 export function stallOf({ faults }: Faulty): StoppingFault | undefined {
@@ -57,7 +61,7 @@ export function stallOf({ faults }: Faulty): StoppingFault | undefined {
 }
 
 /** The faults that a verdict names. */
-export type UnreadyCode = MemberFault | 'PEER_LINK_DOWN';
+export type UnreadyCode = MemberFault | 'PEER_LINK_DOWN' | 'LOG_LAGGING';
 
 export const unreadyTexts: Readonly<Record<UnreadyCode, string>> = {
   QEMU_HUNG: 'its QEMU does not respond',
@@ -66,7 +70,10 @@ export const unreadyTexts: Readonly<Record<UnreadyCode, string>> = {
   LAN_LINK_DOWN: "its link to the VM's LAN is down",
   IMAGE_VOLUME_FULL: 'a volume of its disk images is full',
   LOG_VOLUME_FULL: 'the volume of its log is full',
+  CHECKPOINT_OVERDUE: 'its QEMU completes no checkpoint',
+  CHECKPOINT_UNLOADABLE: 'its QEMU cannot load the checkpoint',
   PEER_LINK_DOWN: 'another member does not receive from it',
+  LOG_LAGGING: 'its log lags',
 };
 
 /** These travel in a message of their own, as an index into this list. A member announces the last one that it has. */

@@ -2,7 +2,8 @@
 import type { Milliseconds } from '../consensus/types.js';
 import { ErrorTally } from '../guard/error-tally.js';
 import type { Observation } from '../guard/types.js';
-import { isEligible, successorFor } from './compare.js';
+import { fsyncsPerEntry } from '../guest/vote-lag.js';
+import { isEligible, isRechecked, successorFor } from './compare.js';
 import type { Fault } from './faults.js';
 import { isIll, retryGraces } from './guest-rules.js';
 import type { HealthOptions, Incident, Member, Step } from './types.js';
@@ -42,7 +43,6 @@ export class HostRules {
     else if (fresh === 0) return;
     else if (because.severity === 'corrected') this.count(step, incident, fresh);
     else this.degradeAndNote(step, incident);
-    this.tick(step);
   }
 
   repair({ now, decide }: Step): void {
@@ -80,10 +80,15 @@ export class HostRules {
     emit({ type: 'hand-over', to, cause: 'LAN_SILENT' });
   }
 
-  private leaveDegradedHost({ now, own, others, emit, decide }: Step): void {
+  private leaveDegradedHost({ now, own, others, faultAt, emit, decide }: Step): void {
     const { degraded } = this;
     if (degraded === null || now < degraded.leaveAt) return;
-    const to = successorFor('HOST_DEGRADED', own, others);
+    // A member whose storage is about as slow would find the same fault under the primary's load.
+    const slowMs = now < this.faultyUntil ? Infinity : Math.max(this.options.logSlowMs, own.fsyncMs);
+    const among = others.filter(
+      (member) => isRechecked(member, faultAt) && fsyncsPerEntry * member.fsyncMs < slowMs,
+    );
+    const to = successorFor('HOST_DEGRADED', own, among);
     if (to === null) return;
     degraded.leaveAt = now + retryGraces * this.options.graceMs;
     decide('leave', degraded, 'a healthy host becomes primary');

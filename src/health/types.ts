@@ -21,6 +21,8 @@ export interface HealthOptions {
   readonly discardAfterMs: Readonly<Record<StoppingFault, Milliseconds>>;
   /** Before that, another member must have served for so long. By then it would show the same fault. */
   readonly servedMs: Milliseconds;
+  /** An entry that waits so long for its fsync shows a slow log disk. */
+  readonly logSlowMs: Milliseconds;
 }
 
 export interface Member extends Faulty {
@@ -38,6 +40,9 @@ export interface Member extends Faulty {
   readonly owesResponse: boolean;
   /** This member is sending it a checkpoint. */
   readonly resyncing: boolean;
+  /** As in its report. */
+  readonly fsyncMs: Milliseconds;
+  readonly recheckedFor: number | null;
 }
 
 export interface Cluster {
@@ -105,6 +110,8 @@ export interface Incident {
 /** What the core gives its rules in each step. The members' faults include the announced ones. */
 export interface Step extends Cluster {
   readonly now: Milliseconds;
+  /** As `HealthCore.faultAt`. */
+  readonly faultAt: number;
   readonly emit: (effect: HealthEffect) => void;
   readonly decide: (decision: Decision, incident: Incident, reason: string) => void;
 }

@@ -267,6 +267,12 @@ export const defaultBounds = {
   qemuHangMs: 3_000,
   volumeHangMs: 7_000,
   volumeProbeMs: 2_000,
+  /** A passive backup loads its checkpoint so often. */
+  checkpointTestMs: 5_000,
+  /** A member whose log lags by so much, beyond the time of its fsyncs, does not count as a voter. */
+  voteLagMs: 1_000,
+  /** A log that has not grown for so long gets an empty entry, which shows that the members still store entries. */
+  idleEntryMs: 5_000,
   /** A volume counts as full below this: a checkpoint's journal and the replica's records need room. */
   volumeReserveBytes: 8 * 1024 * 1024,
   lanProbeMs: 250,

@@ -3,6 +3,9 @@
 /** In bytes; sizes of disks are multiples of it. */
 export const mebibyte = 1024 * 1024;
 
+/** In a node's directory. */
+export const uefiVariablesName = 'uefi-variables.fd';
+
 /** What a disk is to the guest: a device of its own, or one of a SCSI or AHCI controller. */
 export const diskBuses = ['virtio-blk', 'virtio-scsi', 'sata'] as const;
 

@@ -55,6 +55,11 @@ const protection: readonly Metric[] = [
       oneHot('standing', Object.keys(standings), standing, { member: node }),
     ),
   ),
+  gauge(
+    'falcon_member_log_lag_seconds',
+    "How far each member's log lags, if it is too far for the member to count as a voter, and otherwise 0. Primary only.",
+    ({ status }) => status.protection?.members.map(({ node, lagMs = 0 }) => [{ member: node }, lagMs / 1000]),
+  ),
 ];
 
 const consensus: readonly Metric[] = [

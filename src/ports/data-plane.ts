@@ -202,6 +202,8 @@ export interface TransferOpen {
   readonly diskChanges?: Uint8Array | undefined;
   /** Target: the file through which staged pages and epochs reach its disks. */
   readonly journal?: string | undefined;
+  /** Target: the file of the guest's UEFI variables, which is written together with the disks. */
+  readonly variables?: Pick<DiskPlace, 'path' | 'bytes'> | undefined;
 }
 
 export type PlaneEvent =

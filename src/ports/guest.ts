@@ -57,6 +57,11 @@ export interface GuestMemory {
    */
   loadState(path: string): Promise<{ readonly bytes: number }>;
   /**
+   * As `loadState`, for a guest that has not run since one, and only to see that it works: neither the memory nor a file is
+   * written. The guest needs `loadState` again before it runs.
+   */
+  testState(path: string): Promise<void>;
+  /**
    * Deliver and egress ring were made empty under a guest that stands still: it takes them up from their beginnings.
    * Errors: GUEST_WRONG_STATE if the guest is not paused.
    */
@@ -66,6 +71,8 @@ export interface GuestMemory {
   /** Size of the main memory, without the trailer. */
   readonly ramBytes: number;
   readonly disks: readonly DiskPlace[];
+  /** The file of its UEFI variables. Absent: it has none, or has never been started. */
+  readonly variables?: Pick<DiskPlace, 'path' | 'bytes'> | undefined;
 }
 
 /** The guest of a replica: QEMU, or the built-in service. */

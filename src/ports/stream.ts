@@ -15,6 +15,14 @@ export interface StreamCommands {
   streamSettle(withDevices: boolean): void;
   /** After that: loads the flows, and replays the log from the checkpoint. Answered by `epoch-settled`. */
   streamActivate(): void;
+  /**
+   * Keeps a passive guest's memory at its newest epoch, and puts that epoch's device state into the sessions' file. Later
+   * epochs are acknowledged, and wait in memory. If they outgrow the staging budget the hold is broken, or with `patient`
+   * they are not accepted for a while. Answered by `epoch-settled`; nothing is held if that has a failure, or no `at`.
+   */
+  streamHold(patient: boolean): void;
+  /** Answered by `epoch-settled`, with a failure if the hold was broken. */
+  streamRelease(): void;
 }
 
 export interface EpochSettled {
@@ -35,6 +43,8 @@ export type StreamEvent =
   | { readonly type: 'epoch-feed-ended'; readonly peer: NodeId; readonly why: string }
   /** The passive guest here holds its first epoch of the primary of `view`, which began at `op`. */
   | { readonly type: 'epoch-continued'; readonly view: View; readonly op: Op }
+  /** The passive guest here holds its first epoch, or one with another set of devices than the last. */
+  | { readonly type: 'epoch-devices-changed' }
   | EpochSettled;
 
 export interface StreamProgress {
@@ -53,6 +63,8 @@ export interface StreamProgress {
   readonly disksHang: boolean;
   /** For so long the epochs from here have shown no flush of a disk. 0 without recent epochs. */
   readonly unflushedMs: number;
+  /** Since when the guest here owes the stream a checkpoint; null: it owes none. */
+  readonly requestedAt: Milliseconds | null;
   /** The epochs that this guest descends from, and since which its changes are known. */
   readonly lineage: readonly Branch[];
   readonly totals: StreamTotals;

@@ -30,7 +30,7 @@ type Phase = 'copying' | 'settling' | 'syncing' | 'final' | 'sending' | 'resumin
 
 const longWork: readonly TransferReason[] = ['fill', 'checked', 'mended'];
 
-const linkTooSlow = 'its link is too slow for what the guest writes';
+const tooSlow = 'it does not keep up with what the guest writes';
 
 /** Why a session is given up that has compared disks. */
 export const damaged = 'its disks differ where the guest has not written';
@@ -334,7 +334,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     // An initial sync would have to compare all of the guest again.
     const dispensable = spare && this.reason !== 'fill';
     if (this.phase === 'final') {
-      if (spare && delaysClients(this, this.host.options)) return this.end(linkTooSlow);
+      if (spare && delaysClients(this, this.host.options)) return this.end(tooSlow);
       this.spent('collectMs');
       this.round(this.rounds === 0 ? 'since-base' : 'pending', true);
       this.emit({ type: 'save' });
@@ -351,7 +351,7 @@ export class ResyncSource extends SourceSession<Phase, ResyncSourceStep, ResyncH
     if (this.rounds === 0 && !brief) return this.round(this.based ? 'since-base' : 'resident', false);
     const throttle = (spare ? nextSpareRound : nextRound)(this, this.host.options);
     if (throttle !== null) {
-      if (dispensable && this.rounds >= 2 * this.host.options.roundsMax) return this.end(linkTooSlow);
+      if (dispensable && this.rounds >= 2 * this.host.options.roundsMax) return this.end(tooSlow);
       this.setThrottle(throttle);
       return this.round('pending', false);
     }

@@ -46,6 +46,8 @@ export const memberFaults = [
   'LAN_LINK_DOWN',
   'IMAGE_VOLUME_FULL',
   'LOG_VOLUME_FULL',
+  'CHECKPOINT_OVERDUE',
+  'CHECKPOINT_UNLOADABLE',
 ] as const;
 export type MemberFault = (typeof memberFaults)[number];
 
@@ -114,6 +116,10 @@ export interface HostReport {
   readonly resyncTurn: ResyncTurn;
   /** How long an fsync takes there; 0: too short to matter, or it does not say. */
   readonly fsyncMs: number;
+  /** When it found its newest fault, in whole milliseconds of its own clock; 0: it has none. */
+  readonly faultAt: number;
+  /** The primary's `faultAt`, once it has repeated all its probes after learning of that; null: it does not say. */
+  readonly recheckedFor: number | null;
 }
 
 export const noHostReport: HostReport = {
@@ -126,6 +132,8 @@ export const noHostReport: HostReport = {
   choseActive: false,
   resyncTurn: 'none',
   fsyncMs: 0,
+  faultAt: 0,
+  recheckedFor: null,
 };
 
 export interface GuestReport extends HostReport {
@@ -216,6 +224,7 @@ export function encodeGuestReport(report: GuestReport, protocol: number = readin
     fields.push(bitsOf(report.faults, memberFaults), report.reaches ?? -1, report.missesBeacons ?? -1);
     fields.push(report.wantsStretch, report.electedView, report.choseActive, report.behind, report.lanProven);
     fields.push(resyncTurns.indexOf(report.resyncTurn), report.fsyncMs);
+    fields.push(report.faultAt, report.recheckedFor ?? -1);
   }
   return Uint8Array.from([mailTags.engine, ...pack(fields)]);
 }
@@ -239,7 +248,7 @@ export function decodeGuestReport(bytes: Uint8Array): GuestReport | null {
 function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport | null {
   const [faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind, lanProven] = fields;
   // Earlier releases of the protocol end before these.
-  const [turn, fsyncMs] = fields.slice(8);
+  const [turn, fsyncMs, faultAt, recheckedFor] = fields.slice(8);
   if (!isCount(faults) || !isCount(wantsStretch) || !isCount(electedView)) return null;
   if (![reaches, missesBeacons].every((mask) => mask === -1 || isCount(mask))) return null;
   if (typeof choseActive !== 'boolean' || typeof behind !== 'boolean' || typeof lanProven !== 'boolean')
@@ -256,6 +265,8 @@ function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport 
     choseActive,
     behind,
     fsyncMs: isCount(fsyncMs) ? fsyncMs : 0,
+    faultAt: isCount(faultAt) ? faultAt : 0,
+    recheckedFor: isCount(recheckedFor) ? recheckedFor : null,
   };
 }
 

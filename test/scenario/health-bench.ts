@@ -17,8 +17,13 @@ import type { Cluster, HealthEffect, HealthEvent, HealthOptions, Member } from '
 
 export const healthOptions: HealthOptions = {
   ...{ correctedMax: 3, correctedWindowMs: 60_000, graceMs: 500, provenMs: 700, forgetMs: 10_000 },
-  ...{ restarts: 1, restartWindowMs: 60_000, servedMs: 3000 },
-  discardAfterMs: { QEMU_HUNG: 7000, DISK_FAILED: 4000 },
+  ...{ restarts: 1, restartWindowMs: 60_000, servedMs: 3000, logSlowMs: 1000 },
+  discardAfterMs: {
+    QEMU_HUNG: 7000,
+    DISK_FAILED: 4000,
+    CHECKPOINT_OVERDUE: 7000,
+    CHECKPOINT_UNLOADABLE: 10_000,
+  },
 };
 
 export function clusterFrom(words: readonly string[], faults: readonly Fault[][] = []): Cluster {
@@ -43,6 +48,8 @@ export function clusterFrom(words: readonly string[], faults: readonly Fault[][]
       serves: is('serving'),
       owesResponse: is('owing'),
       resyncing: false,
+      fsyncMs: is('slow') ? 700 : 0,
+      recheckedFor: is('unchecked') ? 0 : null,
     };
   };
   const phases = { whole: 'running', booting: 'booting', frozen: 'quarantined' } as const;

@@ -13,6 +13,7 @@ export const noStream: StreamProgress = {
   mustReplay: false,
   unflushedMs: 0,
   disksHang: false,
+  requestedAt: null,
   lineage: [],
   totals: { epochs: 0, pages: 0, bytes: 0, pauseMs: 0 },
 };

@@ -41,11 +41,13 @@ function faultsOf(silent: 'qemu' | 'volumes', starvation: Starvation): readonly 
     ...(silent === 'qemu' ? { guest: { ping: never } } : { volumes: { log: never, images: never } }),
     scheduler: { starvation: () => starvation },
     keeper: { state: { phase: 'running' }, has: () => false },
+    checkpoints: { run: () => undefined, hasFailed: false },
+    primary: () => null,
     log: () => undefined,
   };
   const options = { ...unprobed, pingMs: 500, hangMs: 3000, volumeProbeMs: 2000, volumeHangMs: 7000 };
   const readiness = new Readiness(0, options, ports as unknown as ReadinessPorts);
-  const progress = { heldSince: null, log: { fault: null } } as PlaneProgress;
+  const progress = { heldSince: null, log: { fault: null }, stream: { requestedAt: null } } as PlaneProgress;
   for (let now = 0; now < 60_000; now += 100)
     readiness.tick(now, progress, { others: [] } as unknown as Survey);
   return readiness.report.faults;

@@ -157,3 +157,15 @@ void t.test('disks do not become consistent while such a record cannot be remove
     await t.rejects(notes.write({ ...notes.note, content }));
   t.equal(notes.note.content, 'partial');
 });
+
+void t.test('the file behind the disks is that of the UEFI variables', async (t) => {
+  const directory = t.testdir();
+  const [path, variables] = [join(directory, 'a'), join(directory, 'uefi-variables.fd')];
+  const places = [{ name: 'a', path, beside: `${path}.copy`, bytes: mebibyte, bus: 'virtio-blk' as const }];
+  const notes = new DiskNoteFile(directory, places);
+  await notes.write({ ...notes.note, content: 'whole', servedView: 3, levelAt: 5 });
+  fs.writeFileSync(variables, Buffer.alloc(mebibyte));
+  fs.writeFileSync(`${path}.copy.journal`, record);
+  t.equal(new DiskNoteFile(directory, places).note.content, 'whole');
+  t.ok(Buffer.concat([fs.readFileSync(path), fs.readFileSync(variables)]).equals(imagesWith(pages.length)));
+});

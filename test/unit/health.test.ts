@@ -167,3 +167,15 @@ t.test('a directory stays one word, and the line stays one line', (t) => {
   t.equal(healthLine({ state: 'DOWN', reason: 'a\n\x1b[Jb', remedy: null }), 'DOWN: a [Jb');
   t.end();
 });
+
+t.test('a setting that switches a guarantee off is named', (t) => {
+  const rows = rowsOf({}).map((row) => ({ ...row, release: { ...row.release, mode: 'immediate' as const } }));
+  t.match(healthLine(healthOf(place, rows)), /^PROTECTED: .*; output.release is immediate, so/);
+  t.end();
+});
+
+t.test('a VM that no client reaches is down', (t) => {
+  t.match(line({ tolerated: 0, outage: 'blocked' }), /^DOWN: the VM runs, but its output has waited/);
+  t.match(line({ tolerated: 0, outage: 'disconnected' }), /^DOWN: .* cut off from the LAN/);
+  t.end();
+});

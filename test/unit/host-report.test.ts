@@ -30,7 +30,9 @@ const decodeWith = (fields: readonly unknown[]): GuestReport | null =>
   decodeGuestReport(Uint8Array.of(mailTags.engine, ...pack([...older, ...fields])));
 
 void t.test('protocol 12 appends its fields to those of protocol 11', async (t) => {
-  t.strictSame(fieldsOf(report, 12), [...older, ...host, 0, 100]);
+  t.strictSame(fieldsOf(report, 12), [...older, ...host, 0, 100, 0, -1]);
+  t.hasStrict(decodeWith([...host, 0, 100]), { faultAt: 0, recheckedFor: null }, 'as 0.2.0 sends it');
+  t.hasStrict(decodeWith([...host, 0, 100, 7, 0]), { faultAt: 7, recheckedFor: 0 });
   t.strictSame(decodeWith(host), { ...report, fsyncMs: 0 }, 'the fsync time is optional');
   t.strictSame(
     [0, 1, 2, 3, 4, 5].flatMap((bit) => decodeWith(host.with(0, 1 << bit))?.faults),

@@ -96,6 +96,10 @@ export class BuiltinGuest implements GuestRunner {
     return nextTurn({ bytes: 0 });
   }
 
+  testState(): Promise<void> {
+    return Promise.resolve();
+  }
+
   restartRings(): Promise<void> {
     return nextTurn();
   }

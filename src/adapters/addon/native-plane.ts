@@ -53,7 +53,7 @@ export interface PlaneCommands extends OfView, OfSession {
   disconnect: Numbers<'peer'>;
   sendMail: { peer: number; message: Uint8Array };
   propose: { kind: EntryKind; payload: Uint8Array };
-  transferOpen: Required<TransferOpen>;
+  transferOpen: Required<Omit<TransferOpen, 'variables'>> & { variablesPath: string; variablesBytes: number };
   transferAttach: Session & { inbox: Uint8Array; ram: Uint8Array };
   transferLimitDisks: Session & { changes: Uint8Array };
   transferCollected: Session & { file: string };
@@ -66,6 +66,8 @@ export interface PlaneCommands extends OfView, OfSession {
   streamDrop: Numbers<'peer'>;
   streamSettle: { withDevices: boolean };
   streamActivate: object;
+  streamHold: { patient: boolean };
+  streamRelease: object;
 }
 
 /** What a data plane is reached through: a real replica, or one in a simulated world. */
@@ -172,7 +174,8 @@ export class NativePlane implements DataPlane {
 
   transferOpen(o: TransferOpen): void {
     const { lane = 0, mustStage = false, pageRuns = false, diskChanges = new Uint8Array(), journal = '' } = o;
-    this.command('transferOpen', { ...o, lane, mustStage, pageRuns, diskChanges, journal });
+    const variables = { variablesPath: o.variables?.path ?? '', variablesBytes: o.variables?.bytes ?? 0 };
+    this.command('transferOpen', { ...o, ...variables, lane, mustStage, pageRuns, diskChanges, journal });
   }
   releaseOutput(view: number, rule: number, alone: boolean, members: readonly Relied[]): void {
     const relied = members.map((one) => ({ ...one, covered: one.covered ?? -1 }));
@@ -238,6 +241,12 @@ export class NativePlane implements DataPlane {
   }
   streamActivate(): void {
     this.command('streamActivate', {});
+  }
+  streamHold(patient: boolean): void {
+    this.command('streamHold', { patient });
+  }
+  streamRelease(): void {
+    this.command('streamRelease', {});
   }
 
   tick(): void {
@@ -323,6 +332,8 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
       return { type: event.type, peer, why: text() };
     case 'epoch-continued':
       return { type: event.type, view, op };
+    case 'epoch-devices-changed':
+      return { type: event.type };
     case 'storage-error':
       return { type: event.type, why: text() };
     case 'epoch-settled':

@@ -44,6 +44,7 @@ export const progressFields = [
   'mustReplay',
   'disksHang',
   'unflushedNs',
+  'checkpointRequestedAtNs',
   'epochs',
   'epochPages',
   'epochBytes',
@@ -146,6 +147,7 @@ function readStream(of: (index: number) => number): PlaneProgress['stream'] {
     mustReplay: of(at.mustReplay) !== 0,
     disksHang: of(at.disksHang) !== 0,
     unflushedMs: of(at.unflushedNs) / nsPerMs,
+    requestedAt: timeOf(of(at.checkpointRequestedAtNs)),
     lineage: branches.filter((branch) => branch[0] !== 0),
     totals: {
       epochs: of(at.epochs),

@@ -16,7 +16,7 @@ import {
 import { dirname, join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
-import { diskContents, mebibyte } from '../../lib/disks.js';
+import { diskContents, mebibyte, uefiVariablesName } from '../../lib/disks.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { identifyFile } from '../../lib/file-kinds.js';
@@ -219,6 +219,8 @@ export class DiskNoteFile implements DiskNotes {
     const touchNote = (): void => utimesSync(this.path, new Date(), new Date());
     for (const [index, disk] of disks.entries())
       if (disk !== undefined) replayWrites(disk, record[index] ?? [], touchNote);
+    const variables = { path: join(dirname(this.path), uefiVariablesName) };
+    if (existsSync(variables.path)) replayWrites(variables, record[names.length] ?? [], touchNote);
     return true;
   }
 }

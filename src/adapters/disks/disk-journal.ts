@@ -21,7 +21,7 @@ export type PageWrite = { readonly offset: number } & (
   { readonly content: Uint8Array } | { readonly zeros: number }
 );
 
-/** The writes of one batch in their order, for each disk that the VM had then. */
+/** The writes of one batch in their order, for each disk that the VM had then. Those to the UEFI variables may follow. */
 export type JournalRecord = readonly (readonly PageWrite[])[];
 
 /** null: no complete record, so the images hold no part of an atomic batch. Errors: DISK_FAILED. */
@@ -31,7 +31,11 @@ export function readJournal(firstDisk: DiskPlace): JournalRecord | null {
 }
 
 /** Idempotent, and durable when it returns. Errors: DISK_FAILED. */
-export function replayWrites(disk: DiskPlace, writes: readonly PageWrite[], beforeWrite: () => void): void {
+export function replayWrites(
+  disk: Pick<DiskPlace, 'path'>,
+  writes: readonly PageWrite[],
+  beforeWrite: () => void,
+): void {
   withFile(disk.path, 'r+', (file) => {
     for (const write of writes) {
       beforeWrite();

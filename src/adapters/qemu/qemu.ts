@@ -17,7 +17,7 @@ import { Serial } from '../../lib/serial.js';
 import { SideJob } from '../../lib/side-job.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
-import { growImage } from '../disks/disk-files.js';
+import { growImage, sizeOf } from '../disks/disk-files.js';
 import { DiskRetry } from './disk-retry.js';
 import { listenToGuest } from './guest-channel.js';
 import type { GuestChannel } from './guest-channel.js';
@@ -31,7 +31,7 @@ import { dispatchEvent, handledEvents } from './qemu-events.js';
 import { childFd, spawnQemu, streamOf } from './qemu-process.js';
 import { qemuVersionOf } from './qemu-version.js';
 import type { QemuOptions } from './qemu-process.js';
-import { QmpClient } from './qmp.js';
+import { isUnknownCommand, QmpClient } from './qmp.js';
 import { handlingOf } from './run-states.js';
 import { SharedFiles } from './shared-file.js';
 import {
@@ -70,6 +70,7 @@ interface Machine {
 export class QemuGuest implements GuestRunner {
   qemuVersion: string | null;
   reserving = false;
+  variables: GuestRunner['variables'];
   private readonly options: QemuOptions;
   private places: readonly DiskPlace[];
   private machine: Machine | null = null;
@@ -224,7 +225,8 @@ export class QemuGuest implements GuestRunner {
     this.held = false;
     callbacks.onEmpty();
     await this.options.prepareFiles?.();
-    const { directory, readySocket, ready, warn } = this.options;
+    const { directory, readySocket, ready, warn, uefiVariables } = this.options;
+    if (uefiVariables !== undefined) this.variables = { path: uefiVariables, bytes: sizeOf(uefiVariables) };
     const ramPath = await this.makeMemory(reserve);
     let readiness: GuestChannel | null = null;
     let child: ChildProcess;
@@ -471,6 +473,16 @@ export class QemuGuest implements GuestRunner {
   async loadState(path: string): Promise<{ readonly bytes: number }> {
     this.running.shared.state.loadFrom(path);
     return { bytes: await this.count('falcon-load-state', childFd.state, 'bytes') };
+  }
+
+  async testState(path: string): Promise<void> {
+    this.running.shared.state.loadFrom(path);
+    try {
+      await this.count('falcon-test-state', childFd.state, 'bytes');
+    } catch (error) {
+      // `vm.qemu` may name the build of an earlier release.
+      if (!isUnknownCommand(error)) throw error;
+    }
   }
 
   async restartRings(): Promise<void> {

@@ -158,7 +158,7 @@ export class QmpClient {
     this.pending.delete(id);
     clearTimeout(request.timer);
     if (message.error === undefined) request.resolve(message.return);
-    else request.reject(refusal(request.command, message.error.desc));
+    else request.reject(refusal(request.command, message.error));
   }
 
   private end(why: string): void {
@@ -184,9 +184,15 @@ function eventsOtherThan(names: readonly string[]): RegExp {
 }
 
 /** Our own commands begin their messages with falcon, a code and the reason. */
-function refusal(command: string, description: unknown): FalconError {
-  const text = typeof description === 'string' ? description : 'no reason given';
+function refusal(command: string, cause: { readonly desc?: unknown }): FalconError {
+  const text = typeof cause.desc === 'string' ? cause.desc : 'no reason given';
   const [, code, detail] = /^falcon: ([A-Z_]+): ([^]*)$/.exec(text) ?? [];
   if (isErrorCode(code)) return new FalconError(code, detail);
-  return new FalconError('QMP_FAILED', `${command}: ${text}`);
+  return new FalconError('QMP_FAILED', `${command}: ${text}`, { cause });
+}
+
+export function isUnknownCommand(error: unknown): boolean {
+  return (
+    error instanceof FalconError && (error.cause as { class?: unknown } | null)?.class === 'CommandNotFound'
+  );
 }

@@ -3,6 +3,7 @@ import type { MemberStanding, MemberVerdict, Verdict } from '../../guest/verdict
 import { isHeard, isServing } from './status.js';
 import type { PeerStatus, ReplicaStatus } from './status.js';
 
+export { isRunning } from '../../guest/verdict.js';
 export { verdictProtocol } from '../../wire/engine-mail.js';
 
 /**
@@ -21,11 +22,6 @@ export function memberIn({ members }: Verdict<string>, node: string): MemberVerd
 /** Its guest is consistent, and at most one checkpoint away from being in sync. */
 export function hasReadyGuest({ standing }: MemberVerdict<string>): boolean {
   return standing === 'in-sync' || standing === 'out-of-sync';
-}
-
-/** The primary's guest runs with the newest state, whether or not its output is held. */
-export function isRunning({ serving, outage }: Verdict<string>): boolean {
-  return serving || outage === 'held';
 }
 
 /** It speaks protocol 10 or older: it knows neither `power` nor `reserve`, and learns no membership from the log. */

@@ -12,7 +12,7 @@ import { closeSync, existsSync, fstatSync, openSync, readFileSync, readSync, rea
 import { dirname, join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
-import { mebibyte } from '../../lib/disks.js';
+import { mebibyte, uefiVariablesName } from '../../lib/disks.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { replaceFile, replaceFileAsync } from '../../lib/forced-file.js';
@@ -77,7 +77,7 @@ export function nodePaths(clusterDirectory: string, node: string): NodePaths {
     handover: join(directory, 'handover.json'),
     incomingSocket: join(directory, 'in.sock'),
     disks: join(directory, 'disks'),
-    uefi: join(directory, 'uefi-variables.fd'),
+    uefi: join(directory, uefiVariablesName),
     events: join(directory, 'events.jsonl'),
   };
 }
@@ -158,11 +158,18 @@ export function openLastGood(
     if (configError.code !== 'CONFIG_INVALID' && configError.code !== 'CONFIG_UNREADABLE') throw error;
     const real = resolved(directory);
     requirePrivate(real);
-    try {
-      return { directory: real, config: loadFrom(real, lastGoodName), configError };
-    } catch {
-      throw configError;
-    }
+    const config = lastGoodConfig(real);
+    if (config === null) throw configError;
+    return { directory: real, config, configError };
+  }
+}
+
+/** The configuration that a command or a daemon used last; null: none was kept. */
+export function lastGoodConfig(directory: string): ClusterConfig | null {
+  try {
+    return loadFrom(directory, lastGoodName);
+  } catch {
+    return null;
   }
 }
 

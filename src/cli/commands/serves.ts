@@ -2,7 +2,7 @@ import { hostname } from 'node:os';
 
 import { nodeNamed } from '../../api/directory/cluster.js';
 import type { ClusterConfig } from '../../api/config/config.js';
-import { verdictOf } from '../../api/admin/protection.js';
+import { isRunning, verdictOf } from '../../api/admin/protection.js';
 import { isHere } from '../../hosts/launch.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
@@ -15,7 +15,7 @@ export const serves: Command = {
   about:
     'Queries one replica and prints one word: `serves`; `waits` for a backup, whether in sync or not;\n' +
     '`frozen` if its guest was frozen after a fault. A primary prints `stopped` while the VM is powered off,\n' +
-    'and `held` while output.whenUnprotected holds its output.',
+    'and `held` while its guest runs but no output reaches clients, as with output.whenUnprotected hold.',
   options: {
     node: { type: 'string', value: 'NODE', help: 'the replica [that of this host]' },
     probe: { type: 'boolean', help: "print the replica's name first, and `down` if its daemon does not run" },
@@ -42,9 +42,10 @@ function ownNode({ nodes }: ClusterConfig): string | undefined {
 
 async function stateOf(cluster: OpenCluster, name: string): Promise<string> {
   const status = await statusOf(cluster, name);
-  const { serving, outage } = verdictOf(status);
-  if (serving) return 'serves';
-  if (outage === 'stopped' || outage === 'held') return outage;
+  const verdict = verdictOf(status);
+  if (verdict.serving) return 'serves';
+  if (verdict.outage === 'stopped') return 'stopped';
+  if (isRunning(verdict)) return 'held';
   return status.guest.state === 'frozen' ? 'frozen' : 'waits';
 }
 

@@ -15,6 +15,7 @@ import type { ScheduleStatus } from '../../api/admin/status.js';
 import type { ReplicaEngine } from '../../engine/replica.js';
 import { dueAt, lastRunOf, later, stateOf } from '../../guest/schedule.js';
 import type { ArchiveRun, Schedule } from '../../guest/schedule.js';
+import { isRunning } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
 import { FalconError, messageOf } from '../../lib/errors.js';
 import { readRecord, replaceFileAsync } from '../../lib/forced-file.js';
@@ -110,7 +111,8 @@ export class ArchiveScheduler {
     const [verdict, now] = [engine.vm.verdict(), Date.now()];
     // An initial sync or a failover comes first.
     const isSettled =
-      verdict?.outage === 'stopped' || (verdict?.serving === true && !engine.vm.admin.status.starting);
+      verdict?.outage === 'stopped' ||
+      (verdict !== null && isRunning(verdict) && !engine.vm.admin.status.starting);
     const since = engine.vm.record.current.schedule?.since ?? 0;
     if (running === null && isSettled && now >= dueAt(schedule, since, this.lastRun(schedule), now))
       this.run(schedule, false);

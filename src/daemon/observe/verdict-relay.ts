@@ -17,7 +17,7 @@ export interface RelayPorts {
 }
 
 const reasonSchema = z.object({
-  code: z.enum(['CPU_MISMATCH', 'PEER_LINK_DOWN', ...memberFaults]),
+  code: z.enum(['CPU_MISMATCH', 'PEER_LINK_DOWN', 'LOG_LAGGING', ...memberFaults]),
   detail: z.string(),
 });
 
@@ -32,6 +32,7 @@ const verdictSchema = z.object({
       node: z.string(),
       standing: z.enum(memberStandings),
       reason: reasonSchema.exactOptional(),
+      lagMs: z.int().exactOptional(),
       votes: z.boolean(),
       neededFor: z.enum(['quorum', 'state', 'protection']).nullable(),
     }),

@@ -39,6 +39,12 @@ export function engineSettings(config: ClusterConfig, node: Pick<NodeConfig, 'vm
       volumeProbeMs: bounds.volumeProbeMs,
       volumeHangMs: guard.volumeHangMs ?? bounds.volumeHangMs,
       linkSilentMs: bounds.linkSilentMs,
+      checkpointTestMs: bounds.checkpointTestMs,
+      // It waits for the guest's disk requests.
+      checkpointMs: guard.volumeHangMs ?? bounds.volumeHangMs,
+      outputWaitMs: guard.hangMs ?? bounds.qemuHangMs,
+      voteLagMs: bounds.voteLagMs,
+      idleEntryMs: bounds.idleEntryMs,
       probesLan: vm.kind === 'qemu' && node.vm && (guard.lanProbe ?? true),
     },
     lastSync: { bootMs: bounds.lastSyncMs, offMs: bounds.lastSyncOffMs },

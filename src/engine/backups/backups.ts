@@ -28,6 +28,7 @@ import type { Peers } from '../members/peers.js';
 import type { Readiness } from '../vm/readiness.js';
 import { isHere, successors } from '../vm/roster.js';
 import type { Roster, Survey } from '../vm/roster.js';
+import type { Voters } from '../vm/voters.js';
 import type { SessionDriver } from '../sessions/driver.js';
 import type { EngineOptions, EnginePorts } from '../types.js';
 
@@ -40,6 +41,7 @@ export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'speaks' | 'cpuM
     'sessions' | 'receiving' | 'active' | 'queue' | 'ask' | 'isFailing' | 'isOutpaced' | 'find' | 'tick'
   >;
   readonly readiness: Pick<Readiness, 'cut'>;
+  readonly voters: Pick<Voters, 'lagsOf'>;
   readonly queue: Pick<GuestQueue, 'generations'>;
   readonly hasDisks: boolean;
   /** `durability: disk` is in force, and not about to change. */
@@ -145,8 +147,10 @@ export class Backups {
       // A primary without a guest has none to compare with.
       cpuMismatch: (node) => (survey.own.report?.phase === 'running' ? this.cpuMismatch(node) : null),
       cut: this.ports.readiness.cut,
+      lags: this.ports.voters.lagsOf(facts),
       proposed: this.proposed?.filter(stays) ?? null,
       outage: outageOf(facts, desired),
+      outputBlocked: facts.now - (progress.heldSince ?? facts.now) >= this.options.readiness.outputWaitMs,
       whenUnprotected: this.options.whenUnprotected ?? 'serve',
     });
     return transition === null ? verdict : throughout(verdict, survey.own.node, transition);

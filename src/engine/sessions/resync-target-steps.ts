@@ -180,6 +180,7 @@ export class ResyncTargetSteps {
       beside: this.kept ? this.driver.options.files.beside : '',
       mustStage: offer.keep,
       journal: places[0] && `${places[0].beside}.journal`,
+      variables: places[0] && guest?.variables,
     });
   }
 

@@ -86,10 +86,16 @@ export class Guard {
       ...guard,
       discardAfterMs: {
         QEMU_HUNG: Math.max(restartMs - hangMs, pingMs),
+        CHECKPOINT_OVERDUE: Math.max(restartMs - hangMs, pingMs),
+        CHECKPOINT_UNLOADABLE: restartMs,
         DISK_FAILED: (lapseRetries + 1) * bounds.diskRetryMs,
       },
       servedMs: Math.min(hangMs, restartMs),
     });
+  }
+
+  get faultAt(): number {
+    return this.core.faultAt;
   }
 
   surveyed(now: Milliseconds, cluster: Cluster): void {
@@ -260,7 +266,7 @@ export class Guard {
     }
     if (cause === 'DISK_FAILED') queue.generations?.forget();
     // Past the guest's queue, which waits for this very process.
-    if (cause === 'QEMU_HUNG') void guest?.stop();
+    if (cause === 'QEMU_HUNG' || cause === 'CHECKPOINT_OVERDUE') void guest?.stop();
   }
 
   private broadcast(now: Milliseconds): void {

@@ -9,6 +9,7 @@ import { mebibyte } from '../../lib/disks.js';
 import { messageOf } from '../../lib/errors.js';
 import type { DataPlane } from '../../ports/data-plane.js';
 import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
+import type { StreamCommands } from '../../ports/stream.js';
 import { lanes } from '../../backups/session-queue.js';
 import type { SessionId } from '../../wire/transfer-messages.js';
 import type { Op } from '../../wire/viewstamp.js';
@@ -25,10 +26,8 @@ export interface Freeze {
 }
 
 export interface QueuePorts extends Pick<EnginePorts, 'guest' | 'disks' | 'log'> {
-  readonly plane: Pick<
-    DataPlane,
-    'progress' | 'transferCollected' | 'transferForget' | 'transferRebase' | 'streamActivate' | 'streamSettle'
-  >;
+  readonly plane: Pick<DataPlane, 'progress' | 'transferCollected' | 'transferForget' | 'transferRebase'> &
+    Omit<StreamCommands, 'streamDrop'>;
   /** The guest cannot be resumed. */
   stuck(): void;
 }

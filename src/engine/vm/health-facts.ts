@@ -58,6 +58,8 @@ function memberOf(member: RankedMember, { primary, targets, cut, receivingInstea
     serves: node === primary && runsAsVm(node, report),
     owesResponse: conditions.includes('owes-response') || conditions.includes('lagging'),
     resyncing: targets.includes(node),
+    fsyncMs: report.fsyncMs,
+    recheckedFor: report.recheckedFor,
   };
 }
 

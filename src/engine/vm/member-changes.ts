@@ -17,6 +17,7 @@ import { maskOf } from '../../guest/in-sync.js';
 import { removalObstacle } from '../../guest/member-changes.js';
 import type { Transition } from '../../guest/member-changes.js';
 import { majorityOf } from '../../guest/protection.js';
+import { isRunning } from '../../guest/verdict.js';
 import type { Verdict } from '../../guest/verdict.js';
 import { bounds } from '../../lib/bounds.js';
 import type { PlaneProgress } from '../../ports/data-plane.js';
@@ -203,7 +204,7 @@ export class MemberChanges {
     const { id, role } = memberNamed(membership.current, change.name)!;
     if (change.type === 'remove' && role === 'learner') return null;
     const verdict = this.ports.verdict(facts);
-    if (!verdict.serving && verdict.outage !== 'held') return 'the VM is not running';
+    if (!isRunning(verdict)) return 'the VM is not running';
     // Both live on a majority, outside of the log. Each majority has to pass them on to the next.
     if (disks?.isKnown(facts.view) === false) return 'no majority has noted whose disks are the newest';
     if (!record.isOnMajority) return 'no majority has stored the cluster record';

@@ -1,6 +1,6 @@
 /**
- * Proves continuously that this member could serve: its QEMU responds, its volumes take writes, and its link to the VM's
- * LAN works. What follows from a fault is decided in src/health.
+ * Proves continuously that this member could serve: it takes or loads checkpoints, its QEMU responds, its volumes take
+ * writes, and its link to the VM's LAN works. What follows from a fault is decided in src/health.
  */
 import type { Milliseconds, NodeId } from '../../consensus/types.js';
 import { maskOf } from '../../guest/in-sync.js';
@@ -13,6 +13,7 @@ import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { VolumeState } from '../../ports/volumes.js';
 import { memberFaults } from '../../wire/engine-mail.js';
 import type { GuestReport, HostReport, MemberFault } from '../../wire/engine-mail.js';
+import type { CheckpointTest } from './checkpoint-test.js';
 import { CpuShortage } from './cpu-shortage.js';
 import type { GuestKeeper } from './guest-keeper.js';
 import { RepeatedProbe } from './repeated-probe.js';
@@ -28,11 +29,18 @@ export const unprobed: ReadinessOptions = {
   volumeHangMs: Infinity,
   linkSilentMs: Infinity,
   probesLan: false,
+  checkpointTestMs: Infinity,
+  checkpointMs: Infinity,
+  outputWaitMs: Infinity,
+  voteLagMs: Infinity,
+  idleEntryMs: Infinity,
 };
 
 export interface ReadinessPorts extends Pick<EnginePorts, 'guest' | 'volumes' | 'scheduler' | 'log'> {
   readonly plane: Pick<DataPlane, 'probeLan'>;
   readonly keeper: Pick<GuestKeeper, 'state' | 'runs' | 'has'>;
+  readonly checkpoints: Pick<CheckpointTest, 'run' | 'hasFailed'>;
+  primary(): NodeId | null;
   /** A session keeps QEMU from reading its taps. */
   isPaused(): boolean;
 }
@@ -52,7 +60,7 @@ function readsTaps(report: GuestReport): boolean {
 }
 
 export class Readiness {
-  report: Pick<HostReport, 'faults' | 'missesBeacons' | 'lanProven'>;
+  report: Pick<HostReport, 'faults' | 'missesBeacons' | 'lanProven' | 'recheckedFor'>;
   /** Members that other members have not received from for a while. */
   cut: readonly NodeId[] = [];
   readonly cpu: CpuShortage;
@@ -62,6 +70,15 @@ export class Readiness {
   private readonly qemu: RepeatedProbe<void>;
   private readonly logVolume: RepeatedProbe<VolumeState>;
   private readonly imageVolumes: RepeatedProbe<VolumeState>;
+  private readonly checkpoint: RepeatedProbe<void>;
+  /** The primary's fault for which the probes are repeated, and since when; null: they have been. */
+  private recheck: { readonly faultAt: number; readonly since: Milliseconds } | null = null;
+  private recheckedFor = 0;
+  /** The request for a checkpoint, and for how long nothing has explained that it is not answered. */
+  private owed: { readonly requestedAt: Milliseconds | null; readonly ms: Milliseconds } = {
+    requestedAt: null,
+    ms: 0,
+  };
   private lan: LanLink;
   private probed = { members: 0, asks: false };
   private load = { at: 0, commitOp: 0, loaded: false };
@@ -75,12 +92,22 @@ export class Readiness {
     this.self = self;
     this.options = options;
     this.ports = ports;
-    this.report = { faults: [], missesBeacons: options.probesLan ? 0 : null, lanProven: false };
+    this.report = {
+      faults: [],
+      missesBeacons: options.probesLan ? 0 : null,
+      lanProven: false,
+      recheckedFor: 0,
+    };
     this.cpu = new CpuShortage(ports.scheduler);
     this.qemu = new RepeatedProbe(options.pingMs, () => guest?.ping());
     this.logVolume = new RepeatedProbe(options.volumeProbeMs, () => volumes?.log());
     this.imageVolumes = new RepeatedProbe(options.volumeProbeMs, () => volumes?.images());
+    this.checkpoint = new RepeatedProbe(options.checkpointTestMs, () => ports.checkpoints.run());
     this.lan = new LanLink(self, options.linkSilentMs);
+  }
+
+  onDevicesChanged(): void {
+    this.checkpoint.repeat();
   }
 
   tick(now: Milliseconds, progress: PlaneProgress, survey: Survey): void {
@@ -89,8 +116,11 @@ export class Readiness {
     this.tickedAt = now;
     this.watchCpu(now, progress);
     const ownMs = this.cpu.unstarvedMs('daemon', elapsedMs);
-    this.qemu.tick(now, this.cpu.unstarvedMs('qemu', elapsedMs));
-    for (const probe of [this.logVolume, this.imageVolumes]) probe.tick(now, ownMs);
+    const qemuMs = this.cpu.unstarvedMs('qemu', elapsedMs);
+    this.beginRecheck(now, survey);
+    this.qemu.tick(now, qemuMs);
+    for (const probe of [this.logVolume, this.imageVolumes, this.checkpoint]) probe.tick(now, ownMs);
+    this.watchCheckpoint(qemuMs, progress.stream.requestedAt);
     if (this.options.probesLan) this.probeLan(now, this.cpu.unstarvedMs('qemu', ownMs), progress, survey);
     this.watchLinks(ownMs, survey);
 
@@ -99,7 +129,40 @@ export class Readiness {
     this.logChanges(faults);
 
     const missesBeacons = this.options.probesLan ? this.lan.misses : null;
-    this.report = { faults, missesBeacons, lanProven: this.lan.proven };
+    this.endRecheck(progress);
+    this.report = { faults, missesBeacons, lanProven: this.lan.proven, recheckedFor: this.recheckedFor };
+  }
+
+  private get probes(): RepeatedProbe<unknown>[] {
+    return [this.qemu, this.logVolume, this.imageVolumes, this.checkpoint];
+  }
+
+  /** The primary's fault may have struck this member too, after its last probes. */
+  private beginRecheck(now: Milliseconds, { others }: Survey): void {
+    const primary = this.ports.primary();
+    const faultAt = others.find(({ node }) => node === primary)?.report?.faultAt ?? 0;
+    if (faultAt === (this.recheck?.faultAt ?? this.recheckedFor)) return;
+    this.recheckedFor = 0;
+    this.recheck = faultAt === 0 ? null : { faultAt, since: now };
+    if (faultAt !== 0) for (const probe of this.probes) probe.repeat();
+  }
+
+  private endRecheck({ lan }: PlaneProgress): void {
+    const { recheck } = this;
+    if (recheck === null || !this.probes.every((probe) => probe.isRepeated)) return;
+    const expectsFrame = this.probed.members !== 0 && this.lan.proven && !this.lan.isDown;
+    if (expectsFrame && Math.max(lan.answeredAt, ...lan.beaconAt) < recheck.since) return;
+    this.recheckedFor = recheck.faultAt;
+    this.recheck = null;
+  }
+
+  /** A fault that stops the guest has a name and a rank of its own. */
+  private watchCheckpoint(elapsedMs: Milliseconds, requestedAt: Milliseconds | null): void {
+    const { keeper } = this.ports;
+    const isStopped = !keeper.runs || keeper.has('disk-stalled') || keeper.has('resume-failed');
+    const hangs = [this.qemu, this.imageVolumes].some(({ silentMs }) => silentMs >= this.options.hangMs);
+    const goesOn = requestedAt !== null && requestedAt === this.owed.requestedAt && !isStopped && !hangs;
+    this.owed = { requestedAt, ms: goesOn ? this.owed.ms + elapsedMs : 0 };
   }
 
   private watchCpu(now: Milliseconds, { heldSince }: PlaneProgress): void {
@@ -129,6 +192,8 @@ export class Readiness {
       LAN_LINK_DOWN: this.lan.isDown,
       IMAGE_VOLUME_FULL: images === 'full',
       LOG_VOLUME_FULL: log === 'full' || writer === 'full',
+      CHECKPOINT_OVERDUE: this.owed.ms >= this.options.checkpointMs,
+      CHECKPOINT_UNLOADABLE: this.ports.checkpoints.hasFailed,
     };
     return memberFaults.filter((fault) => holds[fault]);
   }

@@ -16,8 +16,7 @@ export interface ReporterPorts extends Pick<EnginePorts, 'speaks'> {
   readonly peers: Pick<Peers, 'connected'>;
   now(): Milliseconds;
   stopped(): boolean;
-  faults(): GuestReport['faults'];
-  resyncTurn(): GuestReport['resyncTurn'];
+  host(): Pick<GuestReport, 'faults' | 'resyncTurn' | 'faultAt' | 'recheckedFor'>;
   /** The newest view-start that has come through the log. */
   viewStartOp(): Op;
 }
@@ -57,7 +56,10 @@ export class Reporter {
   private get digest(): string {
     const { conditions, admittedBootOp } = this.ports.keeper.summary;
     const urgent = conditions.filter((one) => one !== 'lagging');
-    return `${this.ports.viewStartOp()} ${admittedBootOp} ${urgent.join()} ${this.ports.faults().join()} ${this.ports.resyncTurn()}`;
+    const { faults, resyncTurn, faultAt, recheckedFor } = this.ports.host();
+    return [this.ports.viewStartOp(), admittedBootOp, urgent, faults, resyncTurn, faultAt, recheckedFor].join(
+      ' ',
+    );
   }
 
   private send(report: GuestReport): void {

@@ -3,7 +3,7 @@ import { assert } from '../../lib/assert.js';
 import type { EpochSettled, StreamCommands } from '../../ports/stream.js';
 
 export class StreamCalls {
-  private readonly plane: Pick<StreamCommands, 'streamSettle' | 'streamActivate'>;
+  private readonly plane: Omit<StreamCommands, 'streamDrop'>;
   private resolve: ((answer: EpochSettled) => void) | null = null;
   private used = false;
 
@@ -34,6 +34,19 @@ export class StreamCalls {
 
   activate(): Promise<EpochSettled> {
     return this.ask(() => this.plane.streamActivate());
+  }
+
+  /** Returns whether the memory is held. Otherwise there is no epoch. */
+  async hold(patient: boolean): Promise<boolean> {
+    return (await this.ask(() => this.plane.streamHold(patient))).at !== null;
+  }
+
+  /** Returns whether the memory was held until now. */
+  release(): Promise<boolean> {
+    return this.ask(() => this.plane.streamRelease()).then(
+      () => true,
+      () => false,
+    );
   }
 
   answered(answer: EpochSettled): void {

@@ -37,7 +37,7 @@ export class StreamDisks {
   }
 
   /** Also while the replica stops: it seals its generations then. */
-  onEvent(event: Exclude<StreamEvent, { type: 'epoch-continued' }>): void {
+  onEvent(event: Exclude<StreamEvent, { type: 'epoch-continued' | 'epoch-devices-changed' }>): void {
     const { queue, log } = this.ports;
     switch (event.type) {
       case 'epoch-settled':

@@ -12,6 +12,12 @@ const remedies: Readonly<Record<UnreadyCode, string>> = {
   LAN_LINK_DOWN: "check the host's bridge, its NIC and the switch port on the VM's LAN",
   IMAGE_VOLUME_FULL: 'free space on the file system of its disk images',
   LOG_VOLUME_FULL: 'free space on the file system of its node directory',
+  CHECKPOINT_OVERDUE:
+    "a disk request or the guest's swtpm hangs, or QEMU was stopped through its monitor; see its qemu.log",
+  CHECKPOINT_UNLOADABLE:
+    'its falcond.log has the reason. Falcon resyncs it; if that fails on all backups, run falcon reboot',
+  LOG_LAGGING:
+    "its replication link or its log's disk is too slow for the VM's input; it counts again once it has caught up",
   PEER_LINK_DOWN: "check the host's NIC, switch port and firewall on the replication network",
 };
 

@@ -5,6 +5,7 @@ import { healthStateOf } from '../../api/admin/health.js';
 import type { HealthState } from '../../api/admin/health.js';
 import { verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus, StatusRow } from '../../api/admin/status.js';
+import { weakSettingsOf } from '../../api/config/weak-settings.js';
 import { majorityOf } from '../../guest/protection.js';
 import type { MemberVerdict, Verdict } from '../../guest/verdict.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
@@ -25,6 +26,8 @@ export interface Health {
   readonly remedy: string | null;
   /** What is wrong with the scheduled backups, as `reason` says too. Absent: nothing. */
   readonly backups?: string;
+  /** The settings that switch a guarantee off, as `reason` says too. Absent: none. */
+  readonly weakSettings?: readonly string[];
 }
 
 type Member = MemberVerdict<string>;
@@ -67,10 +70,16 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
   const reason = verdict.outage === null ? protectionText(what, verdict) : outageText(what, primary, verdict);
   const elections = electionsText(rows, primary);
   const backups = scheduleProblem(place.directory, rows, primary.schedule);
+  const weakSettings = weakSettingsOf({
+    ...place.config,
+    durability: primary.durability,
+    output: { ...place.config.output, release: primary.release.mode },
+  });
   return {
     state: healthStateOf(verdict),
     reason: [
       reason,
+      ...weakSettings,
       ...slowdownTexts(answered(rows)),
       queuedText(primary),
       elections,
@@ -83,6 +92,7 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
       backups?.remedy ??
       (elections === null ? null : falconCommand('events', place.directory)),
     ...(backups && { backups: backups.text }),
+    ...(weakSettings.length > 0 && { weakSettings }),
   };
 }
 
@@ -134,6 +144,12 @@ function outageText(what: string, primary: ReplicaStatus, { outage, members }: V
   if (outage === 'booting') return `${what} is starting${because(members)}`;
   if (outage === 'failover') return `a failover is in progress${because(members)}`;
   if (outage === 'stalled') return `${what} hangs, and no backup can take its place${because(members)}`;
+  if (outage === 'blocked') {
+    const seconds = Math.round((primary.release.waitsMs ?? 0) / 1000);
+    return `${what} runs, but its output has waited ${seconds} s for a checkpoint or a commit${because(members)}`;
+  }
+  if (outage === 'disconnected')
+    return `${what} runs, but its host is cut off from the LAN${because(members)}`;
   const names = awaited(primary);
   if (names.length === 0) return `${what} waits for a member with the newest state${because(members)}`;
   return `${what} waits for the newest state, last known on ${names.join(' and ')}`;
@@ -144,6 +160,7 @@ function remedyOf(place: ClusterPlace, rows: readonly StatusRow[], primary: Repl
   const { outage, members } = verdict;
   if (outage === 'stopped') return falconCommand('up', place.directory);
   if (outage === 'booting' || outage === 'failover') return watch(place);
+  if (outage === 'blocked') return repair(place, rows, members) ?? watch(place);
   if (outage !== 'waiting') return repair(place, rows, concerns(verdict));
   // `falcon boot` would end the wait too, but can lose writes. Status explains that choice.
   const away = members.filter(

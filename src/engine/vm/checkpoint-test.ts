@@ -1,0 +1,76 @@
+/**
+ * Shows that the passive guest here could be activated, by loading the device state of its newest checkpoint into QEMU.
+ * The data plane holds the guest's memory at that checkpoint meanwhile, and goes on acknowledging later ones.
+ */
+import { messageOf } from '../../lib/errors.js';
+import type { GuestRunner } from '../../ports/guest.js';
+import type { EnginePorts } from '../types.js';
+import type { GuestKeeper } from './guest-keeper.js';
+import type { GuestQueue } from './guest-queue.js';
+
+export interface CheckpointTestPorts extends Pick<EnginePorts, 'log'> {
+  readonly keeper: Pick<GuestKeeper, 'has' | 'summary'>;
+  readonly queue: Pick<GuestQueue, 'enqueue' | 'stream'>;
+  /** A session is replacing the guest. It uses the same file, and ends with a load of its own. */
+  isResyncing(): boolean;
+}
+
+/** `inconclusive`: the load has failed, but the memory had moved on. */
+type Outcome = 'loaded' | 'failed' | 'inconclusive';
+
+export class CheckpointTest {
+  private readonly stateFile: string;
+  private readonly ports: CheckpointTestPorts;
+  /** The guest whose last test has failed, by its `syncOp`. */
+  private failedFor: number | null = null;
+
+  constructor(stateFile: string, ports: CheckpointTestPorts) {
+    this.stateFile = stateFile;
+    this.ports = ports;
+  }
+
+  get hasFailed(): boolean {
+    const { keeper } = this.ports;
+    return keeper.has('passive') && keeper.summary.syncOp === this.failedFor;
+  }
+
+  /** It never rejects. undefined: there is nothing to test. */
+  run(): Promise<void> | undefined {
+    if (!this.isPossible()) return undefined;
+    return new Promise((resolve) => this.ports.queue.enqueue((guest) => this.test(guest).finally(resolve)));
+  }
+
+  private isPossible(): boolean {
+    return this.ports.keeper.has('passive') && !this.ports.isResyncing();
+  }
+
+  /** Only the second attempt may make output wait, and only beside a guest that writes very much memory. */
+  private async test(guest: GuestRunner): Promise<void> {
+    for (const patient of [false, true]) {
+      if (!this.isPossible()) return;
+      const { syncOp } = this.ports.keeper.summary;
+      const outcome = await this.load(guest, patient);
+      if (outcome === 'inconclusive') continue;
+      this.failedFor = outcome === 'failed' ? syncOp : null;
+      return;
+    }
+  }
+
+  private async load(guest: GuestRunner, patient: boolean): Promise<Outcome> {
+    const { stream } = this.ports.queue;
+    let isConclusive = true;
+    try {
+      // Without an epoch, the checkpoint is the one that the resync has loaded.
+      if (!(await stream.hold(patient))) return 'loaded';
+      await guest.testState(this.stateFile).finally(async () => {
+        isConclusive = await stream.release();
+      });
+      return 'loaded';
+    } catch (error) {
+      if (!isConclusive) return 'inconclusive';
+      if (this.isPossible() && !this.hasFailed)
+        this.ports.log('error', `the checkpoint cannot be loaded: ${messageOf(error)}`);
+      return 'failed';
+    }
+  }
+}

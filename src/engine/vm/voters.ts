@@ -1,0 +1,63 @@
+/** The primary's evidence that each voter stores new entries promptly (src/guest/vote-lag.ts). An idle log gets an entry for that. */
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { VoteLags } from '../../guest/vote-lag.js';
+import type { Voter } from '../../guest/vote-lag.js';
+import { entryKinds } from '../../ports/data-plane.js';
+import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
+import type { Op } from '../../wire/viewstamp.js';
+import type { EnginePorts, ReadinessOptions } from '../types.js';
+import type { LeadingFacts } from './boots.js';
+
+export interface VotersPorts extends Pick<EnginePorts, 'log'> {
+  readonly plane: Pick<DataPlane, 'propose'>;
+  /** A leadership transfer waits for its target to have the whole log. */
+  handsOver(): boolean;
+}
+
+export class Voters {
+  private readonly options: Pick<ReadinessOptions, 'voteLagMs' | 'idleEntryMs'>;
+  private readonly ports: VotersPorts;
+  private lags = new VoteLags(Infinity, 0, 0);
+  private late: readonly NodeId[] = [];
+  private lastEntry = { op: 0, at: 0 };
+
+  constructor(options: Voters['options'], ports: VotersPorts) {
+    this.options = options;
+    this.ports = ports;
+  }
+
+  onLeading(startOp: Op, now: Milliseconds): void {
+    this.lags = new VoteLags(this.options.voteLagMs, startOp, now);
+    this.late = [];
+  }
+
+  /** As `VoteLags.update`. */
+  lagsOf({ now, progress, survey }: LeadingFacts): ReadonlyMap<NodeId, Milliseconds> {
+    const voters = survey.members.flatMap(({ node, report }): Voter[] => {
+      const storedOp = node === survey.own.node ? progress.durableOp : progress.acked[node];
+      if (storedOp == null || report === null) return [];
+      return [{ node, storedOp, fsyncMs: report.fsyncMs }];
+    });
+    // Entries whose fsync is deferred are nobody's debt yet.
+    const storedOp = Math.max(progress.commitOp, Math.min(progress.durableOp, progress.log.dueOp));
+    return this.lags.update(now, storedOp, voters);
+  }
+
+  tick(facts: LeadingFacts): void {
+    const late = [...this.lagsOf(facts)].filter(([, lagMs]) => lagMs > 0).map(([node]) => node);
+    for (const peer of late.filter((node) => !this.late.includes(node)))
+      this.ports.log('warn', 'LOG_LAGGING: a member stores the log too late to count as a voter', { peer });
+    this.late = late;
+    this.probe(facts.now, facts.progress);
+  }
+
+  private probe(now: Milliseconds, { lastOp, acked, gate }: PlaneProgress): void {
+    if (lastOp !== this.lastEntry.op) this.lastEntry = { op: lastOp, at: now };
+    // A voter that has caught up counts again with its next entry.
+    const { idleEntryMs, voteLagMs } = this.options;
+    const idleMs = this.late.some((node) => acked[node] === lastOp) ? voteLagMs / 10 : idleEntryMs;
+    if (now - this.lastEntry.at < idleMs || gate !== 'open' || this.ports.handsOver()) return;
+    this.lastEntry.at = now;
+    this.ports.plane.propose(entryKinds.noop, new Uint8Array());
+  }
+}
