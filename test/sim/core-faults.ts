@@ -1,5 +1,6 @@
 /** Faults to plant in src/guest, each with the drill that exposes it and the checker that must catch it. */
 import type { Episode } from './drill-run.js';
+import type { WorldOptions } from './world.js';
 
 export interface CoreFault {
   readonly name: string;
@@ -9,11 +10,15 @@ export interface CoreFault {
   readonly right: string;
   readonly wrong: string;
   readonly episode: Episode;
+  /** Absent: three hosts with active backups. */
+  readonly world?: Partial<WorldOptions>;
   readonly finds: RegExp;
 }
 
 const rollback = /P11: \d serves without \d+ of \d+ acknowledged records/;
 const outage = /P10: \d tolerated hosts died, and clients are not served/;
+
+const passive = { backups: 'passive' } as const;
 
 export const coreFaults: readonly CoreFault[] = [
   {
@@ -151,5 +156,86 @@ export const coreFaults: readonly CoreFault[] = [
     wrong: 'false',
     episode: { mishap: 'host is lost after a clean stop', deaths: 'none' },
     finds: /P12/,
+  },
+  {
+    name: 'a failed test of the checkpoint is no fault',
+    module: 'readiness',
+    right: 'this.ports.checkpoints.hasFailed',
+    wrong: 'false',
+    episode: { evidence: 'a backup cannot load' },
+    world: passive,
+    finds: /P17: .* cannot load its checkpoint, and counts/,
+  },
+  {
+    name: 'a change of the devices waits for the next test',
+    module: 'readiness',
+    right: 'this.checkpoint.repeat()',
+    wrong: 'undefined',
+    episode: { evidence: 'the guest loses a device' },
+    world: passive,
+    finds: /P17: no backup can load the checkpoint, and the VM counts as protected/,
+  },
+  {
+    name: 'a lagging voter counts',
+    module: 'backups',
+    right: 'this.ports.voters.lagsOf(facts)',
+    wrong: 'new Map()',
+    episode: { evidence: 'a voter lags' },
+    world: { ...passive, witness: true },
+    finds: /P17: .* lags, and counts as a voter/,
+  },
+  {
+    name: 'a voter counts again as soon as it has caught up',
+    module: 'vote-lag',
+    right: 'op > last.op',
+    wrong: 'true',
+    episode: { evidence: 'a voter lags' },
+    world: { ...passive, witness: true },
+    finds: /P17: .* lags, and counts as a voter/,
+  },
+  {
+    name: 'an overdue checkpoint is no fault',
+    module: 'readiness',
+    right: 'this.owed.ms >= this.options.checkpointMs',
+    wrong: 'false',
+    episode: { evidence: 'checkpoints hang' },
+    world: passive,
+    finds: /P17: checkpoints hang, and the primary is not replaced/,
+  },
+  {
+    name: 'a VM whose output waits counts as serving',
+    module: 'protection',
+    right: 'outputBlocked === true',
+    wrong: 'false',
+    episode: { evidence: 'checkpoints hang' },
+    world: passive,
+    finds: /P17: no client is answered, and the VM counts as serving/,
+  },
+  {
+    name: 'a VM without a LAN counts as serving',
+    module: 'protection',
+    right: "own?.faults.includes('LAN_LINK_DOWN') === true",
+    wrong: 'false',
+    episode: { evidence: 'no host reaches the LAN' },
+    world: passive,
+    finds: /P17: no client is answered, and the VM counts as serving/,
+  },
+  {
+    name: 'a successor is judged by its probes from before the fault',
+    module: 'compare',
+    right: 'recheckedFor === null || recheckedFor === faultAt',
+    wrong: 'true',
+    episode: { evidence: 'all volumes fill at once' },
+    world: passive,
+    finds: /P17: .* on all hosts, and leadership has moved/,
+  },
+  {
+    name: "a successor's slow storage is ignored",
+    module: 'host-rules',
+    right: 'fsyncsPerEntry * member.fsyncMs < slowMs',
+    wrong: 'true',
+    episode: { evidence: 'all storage is slow' },
+    world: passive,
+    finds: /P17: .* on all hosts, and leadership has moved/,
   },
 ];

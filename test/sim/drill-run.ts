@@ -3,12 +3,15 @@ import { Random } from '../../src/lib/random.js';
 import type { BackupSetting } from '../../src/lib/release-mode.js';
 import { Drill } from './drill.js';
 import { describe } from './engine.js';
+import { evidenceFaults, evidenceNames } from './evidence-faults.js';
+import type { EvidenceName } from './evidence-faults.js';
 import { canStrike, grayFault, grayNames, grayVictims } from './gray-faults.js';
 import type { GrayName, GrayVictim } from './gray-faults.js';
 import { killAny, killTolerated, mishaps } from './mishaps.js';
 import type { CheckpointCounts } from './native-simulation.js';
 import { operations } from './operations.js';
 import { mostlyDefaults, SeedFailure } from './run.js';
+import { limits } from './settings.js';
 import { sharedDurationsMs, sharedFault, sharedNames } from './shared-faults.js';
 import type { SharedName } from './shared-faults.js';
 import { killAtStep, streamSteps, victims } from './stream-steps.js';
@@ -26,6 +29,7 @@ export type Episode =
   | { readonly mishap: Mishap; readonly deaths: 'none' | 'any' }
   | { readonly gray: GrayName; readonly victim: GrayVictim }
   | { readonly shared: SharedName; readonly forMs: number }
+  | { readonly evidence: EvidenceName }
   | { readonly step: StreamStep; readonly victim: Victim };
 
 export interface DrillPlan {
@@ -72,6 +76,12 @@ function sharedEpisodes(seed: number): Episode[] {
     : [];
 }
 
+/** As `sharedEpisodes`. */
+function evidenceEpisodes(seed: number): Episode[] {
+  const random = new Random(seed + 12_000_017);
+  return random.chance(0.25) ? [{ evidence: random.pick(evidenceNames) }] : [];
+}
+
 export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
   const random = new Random(seed);
   const witness = random.chance(0.15);
@@ -92,6 +102,7 @@ export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
     episodes: [
       ...Array.from({ length: episodesADrill }, () => randomEpisode(random, witness)),
       ...sharedEpisodes(seed),
+      ...evidenceEpisodes(seed),
     ],
   };
   const steps = streamSteps.filter(
@@ -131,6 +142,10 @@ async function play(drill: Drill, episode: Episode): Promise<void> {
   const { judge, random } = drill;
   if ('gray' in episode) return grayFault(drill, episode.gray, episode.victim);
   if ('shared' in episode) return sharedFault(drill, episode.shared, episode.forMs);
+  if ('evidence' in episode) {
+    judge.expectIncremental(null);
+    return evidenceFaults[episode.evidence](drill);
+  }
   if ('step' in episode) {
     judge.expectProtection(episode.step.name);
     judge.expectIncremental(null);
@@ -164,6 +179,11 @@ export async function runDrill(plan: DrillPlan): Promise<DrillResult> {
     for (const episode of plan.episodes) {
       // So that it meets backups of either kind, or a switch.
       if (plan.world.backups === 'auto') await drill.pass(drill.random.below(300));
+      // So that no fault of the episode before explains what happens.
+      if ('evidence' in episode && episode !== plan.episodes[0]) {
+        await drill.pass(limits.namedMs);
+        await drill.recover();
+      }
       world.log(`episode ${JSON.stringify(episode)}`);
       await play(drill, episode);
       await drill.recover();

@@ -61,15 +61,21 @@ export function canStrike(name: GrayName, victim: GrayVictim): boolean {
 }
 
 /** The primary's verdict does not count this member as one that is ready. */
-function isNamed({ judge: { server } }: Drill, { id }: SimNode, maySilence = true): boolean {
+export function isNamed({ judge: { server } }: Drill, { id }: SimNode, maySilence = true): boolean {
   const member = server && engine.verdictOf(server)?.members.find(({ node }) => node === id);
   return member != null && (member.reason !== undefined || (maySilence && member.standing === 'unreachable'));
+}
+
+/** An interrupted episode leaves its delays running, and a disk error counts until its retries have passed. */
+function hasEarlierFault(node: SimNode): boolean {
+  return node.guest?.isDelayed === true || node.engine?.vm.guest.has('disk-stalled') === true;
 }
 
 export async function suffer(drill: Drill, name: GrayName, node: SimNode): Promise<void> {
   const { judge } = drill;
   const { replacedMs, strike } = grayFaults[name];
   const led = node === judge.server;
+  let overlapping = drill.hosts.filter(hasEarlierFault);
   drill.fault();
   drill.world.log(`${name} on ${node.id}`);
   strike(drill, node);
@@ -79,6 +85,12 @@ export async function suffer(drill: Drill, name: GrayName, node: SimNode): Promi
   const { ramPath } = node.guest ?? {};
   const named = (): boolean => isNamed(drill, node, maySilence) || node.guest?.ramPath !== ramPath;
   const replaced = (): boolean => judge.server !== null && judge.server !== node;
+  // The deadlines are those of a single fault. The new one may prolong a disk error of its own host.
+  const hasEnded = (): boolean => {
+    overlapping = overlapping.filter((one) => hasEarlierFault(one) && !(one === node && named()));
+    return overlapping.length === 0;
+  };
+  if (!hasEnded()) await drill.until('an earlier fault does not end', hasEnded);
   const startMs = drill.nowMs;
   if (led) assert(await drill.pass(replacedMs, replaced), `P13: ${name}, and the primary is not replaced`);
   const leftMs = Math.max(startMs + limits.namedMs - drill.nowMs, limits.verdictMs);
@@ -87,7 +99,7 @@ export async function suffer(drill: Drill, name: GrayName, node: SimNode): Promi
 }
 
 /** Takes the verdict at its word: kills the hosts that the VM needs most. */
-async function spendTolerance(drill: Drill, faulty: readonly SimNode[]): Promise<void> {
+export async function spendTolerance(drill: Drill, faulty: readonly SimNode[]): Promise<void> {
   await drill.pass(limits.verdictMs);
   const count = drill.tolerated;
   const healthy = drill.alive.filter((node) => !faulty.includes(node));
@@ -106,17 +118,7 @@ export function mend({ world }: Drill, nodes: readonly SimNode[] = world.nodes):
   }
 }
 
-/** An interrupted episode leaves its delays running, and a disk error counts until its retries have passed. */
-function hasEarlierFault(node: SimNode): boolean {
-  return node.guest?.isDelayed === true || node.engine!.vm.guest.has('disk-stalled');
-}
-
 export async function grayFault(drill: Drill, name: GrayName, victim: GrayVictim): Promise<void> {
-  // The deadlines are those of a single fault.
-  if (drill.hosts.some(hasEarlierFault)) {
-    await drill.until('an earlier fault does not end', () => !drill.hosts.some(hasEarlierFault));
-    await drill.recover();
-  }
   const primary = await drill.primary();
   const witnesses = drill.alive.filter((node) => !drill.hosts.includes(node));
   const node = drill.random.pick({ primary: [primary], backup: drill.backups, witness: witnesses }[victim]);

@@ -15,6 +15,8 @@ import type { HostFaults } from './host-faults.js';
 
 const pageBytes = 4096;
 const nsPerMs = 1e6;
+/** In a device state. As native/sim_checkpoints.cc. */
+const deviceCountAt = 40;
 
 export interface GuestWorld {
   readonly nowNs: number;
@@ -292,7 +294,7 @@ export class SimGuest implements GuestRunner {
 
   saveState(path: string): Promise<{ bytes: number }> {
     return this.stopped(() => {
-      writeFileSync(path, '');
+      writeFileSync(path, this.world.faults().deviceRemoved ? new Uint8Array(deviceCountAt + 1) : '');
       this.world.captured(this.image()!);
       return { bytes: 0 };
     });
@@ -300,14 +302,25 @@ export class SimGuest implements GuestRunner {
 
   loadState(path: string): Promise<{ bytes: number }> {
     return this.stopped(() => {
-      this.devices = readFileSync(path);
+      this.devices = this.readState(path);
       this.world.loaded();
       return { bytes: 0 };
     });
   }
 
+  testState(path: string): Promise<void> {
+    return this.stopped(() => void this.readState(path));
+  }
+
   restartRings(): Promise<void> {
     return this.stopped(() => undefined);
+  }
+
+  private readState(path: string): Uint8Array {
+    const state = readFileSync(path);
+    if (this.world.faults().loadsFail || state[deviceCountAt] === 0)
+      throw new FalconError('GUEST_STATE_INVALID', 'it is of another machine');
+    return state;
   }
 
   private fresh(onEmpty: () => void): void {

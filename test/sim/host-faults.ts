@@ -9,6 +9,8 @@ export interface HostFaults extends Omit<NativeFaults, 'logFull' | 'logFails'> {
   /** Of the node's directory and the log. `failed`: the log's fsyncs fail, and no probe notices. */
   readonly logVolume: VolumeFault | 'failed';
   readonly imageVolume: VolumeFault;
+  /** The hypervisor refuses every device state. */
+  readonly loadsFail: boolean;
 }
 
 export const noFaults: HostFaults = {
@@ -19,6 +21,9 @@ export const noFaults: HostFaults = {
   lanDropsInput: false,
   lanDropsOutput: false,
   nicDisabled: false,
+  checkpointsHang: false,
+  deviceRemoved: false,
+  loadsFail: false,
 };
 
 export function noSpace(): Error {

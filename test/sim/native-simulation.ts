@@ -55,6 +55,10 @@ export interface NativeFaults {
   readonly lanDropsOutput: boolean;
   /** The guest runs, and takes no frame. */
   readonly nicDisabled: boolean;
+  /** The guest runs, and no checkpoint of it is taken. */
+  readonly checkpointsHang: boolean;
+  /** The guest's checkpoints lack a device that every new hypervisor has. */
+  readonly deviceRemoved: boolean;
   /** The log can start no further segment. */
   readonly logFull: boolean;
   readonly logFails: boolean;

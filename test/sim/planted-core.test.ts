@@ -5,7 +5,7 @@ import t from 'tap';
 
 import { messageOf } from '../../src/lib/errors.js';
 import { coreFaults } from './core-faults.js';
-import type { Episode } from './drill-run.js';
+import type { CoreFault } from './core-faults.js';
 
 register('./core-fault-hooks.js', import.meta.url);
 const { runDrill, scriptedPlan } = await import('./drill-run.js');
@@ -14,18 +14,23 @@ const { runDrill, scriptedPlan } = await import('./drill-run.js');
 const seedsMax = 30;
 
 /** Why the drill fails with this fault; null: it passes. */
-function failureOf(seed: number, episode: Episode, fault: number | null): Promise<string | null> {
+function failureOf(
+  seed: number,
+  { episode, world }: CoreFault,
+  fault: number | null,
+): Promise<string | null> {
   Object.assign(globalThis, { plantedFault: fault });
-  return runDrill(scriptedPlan(seed, [episode], { backups: 'active' })).then(() => null, messageOf);
+  return runDrill(scriptedPlan(seed, [episode], { backups: 'active', ...world })).then(() => null, messageOf);
 }
 
-for (const [index, { name, episode, finds }] of coreFaults.entries()) {
+for (const [index, planted] of coreFaults.entries()) {
+  const { name, finds } = planted;
   void t.test(name, async (t) => {
     for (let seed = 1; seed <= seedsMax; seed++) {
-      const failure = await failureOf(seed, episode, index);
+      const failure = await failureOf(seed, planted, index);
       if (failure === null) continue;
       t.match(failure, finds, failure);
-      t.equal(await failureOf(seed, episode, null), null, 'the same drill passes without the fault');
+      t.equal(await failureOf(seed, planted, null), null, 'the same drill passes without the fault');
       return;
     }
     t.fail(`no checker catches it in ${seedsMax} seeds`);
