@@ -5,6 +5,7 @@ import {
   mkdirSync,
   mkdtempSync,
   readFileSync,
+  renameSync,
   rmdirSync,
   rmSync,
   statfsSync,
@@ -90,8 +91,8 @@ export function cutVolumePower(path: string, image: string): Repair {
   const left = `${image}.left`;
   execFileSync('cp', ['--sparse=always', image, left]);
   execFileSync('umount', ['--lazy', path]);
-  rmSync(image);
-  return () => mountImage(left, path);
+  renameSync(left, image);
+  return () => mountImage(image, path);
 }
 
 /** Keeps a fault off the machine's own file systems. */

@@ -1,19 +1,14 @@
 /** A real cluster with a client that writes over one connection, and one that waits for a queue. Steps take it, so that they share one boot. */
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { dirname, join } from 'node:path';
-
 import type { Test } from 'tap';
 
 import { WaitingClient } from '../../../cluster/chaos/waiting-client.js';
 import { redis } from '../../../cluster/chaos/workloads.js';
 import type { RemoteClient } from '../../../cluster/demo/remote-client.js';
 import { reach } from '../../../cluster/demo/stage.js';
-import { mountVolume, unmountVolumes } from '../../../cluster/faults/volumes.js';
 import type { ReplicaStatus } from '../../../src/api/admin/status.js';
 import { waitUntil } from '../../../src/lib/time.js';
-import { keepLogs } from '../directory.js';
 import { falcon, LiveCluster } from '../live-cluster.js';
+import { mountVolumes } from '../power-cut.js';
 import { expectNothingLost, expectServed } from '../serving.js';
 
 export const answerMs = 40_000;
@@ -48,7 +43,7 @@ interface BedOptions {
 export class Bed {
   readonly cluster: LiveCluster;
   /** Of the hosts that have a file system of their own. */
-  readonly images = new Map<string, string>();
+  images = new Map<string, string>();
   private readonly thinkMs: number;
   private writer: RemoteClient | null = null;
   private waiter: WaitingClient | null = null;
@@ -67,17 +62,7 @@ export class Bed {
   ): Promise<Bed> {
     const bed = new Bed(await LiveCluster.init(t, ...args), thinkMs);
     const { cluster } = bed;
-    if (volumes) {
-      const store = mkdtempSync(join(tmpdir(), 'falcon-volumes-'));
-      t.teardown(() => {
-        cluster.clear();
-        keepLogs(dirname(cluster.directory));
-        unmountVolumes(dirname(cluster.directory));
-        rmSync(store, { recursive: true });
-      });
-      for (const { name } of cluster.place.config.nodes)
-        bed.images.set(name, mountVolume(join(cluster.directory, name), store));
-    }
+    if (volumes) bed.images = mountVolumes(t, cluster);
     prepare?.(cluster);
     t.teardown(() => Promise.all([bed.writer?.stop(), bed.waiter?.close()]));
     t.match(await cluster.up(), { status: 0 });

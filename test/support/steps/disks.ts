@@ -1,16 +1,18 @@
 /** Steps for a VM with a disk whose hosts have file systems of their own. No acknowledged write may be lost. */
+import { execFileSync } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { Session } from '../../../cluster/chaos/programs.js';
 import { reach } from '../../../cluster/demo/stage.js';
 import { hang } from '../../../cluster/faults/gray-faults.js';
-import { cutVolumePower, fillVolume } from '../../../cluster/faults/volumes.js';
+import { fillVolume } from '../../../cluster/faults/volumes.js';
 import { bounds } from '../../../src/lib/bounds.js';
 import { sleep, waitUntil } from '../../../src/lib/time.js';
 import { falcon } from '../live-cluster.js';
 import type { LiveCluster } from '../live-cluster.js';
 import { redisCli } from '../passive.js';
+import { cutPower } from '../power-cut.js';
 import { answerMs, fillMs } from './bed.js';
 import type { Step } from './bed.js';
 import { draw } from './passive.js';
@@ -98,7 +100,6 @@ export const powerCut: Step = async (t, bed) => {
   const { cluster } = bed;
   await bed.disconnect(t);
   const primary = await bed.protected();
-  const hosts = await cluster.replicas();
   const { netns, host: address } = reach(cluster.place);
   const session = new Session(['ip', 'netns', 'exec', netns, 'redis-cli', '-h', address]);
   const acknowledged: string[] = [];
@@ -107,21 +108,15 @@ export const powerCut: Step = async (t, bed) => {
   })().catch(() => undefined);
   t.ok(await waitUntil(() => acknowledged.length >= 100, { timeoutMs: answerMs, everyMs: 5 }));
 
-  for (const host of hosts) cluster.signalHost(host, 'SIGSTOP');
-  const powerOn = new Map(
-    [...bed.images].map(([node, image]) => [node, cutVolumePower(join(cluster.directory, node), image)]),
-  );
+  await cutPower(t, cluster, bed.images);
   await session.close();
   await writing;
-  for (const host of hosts) cluster.signalHost(host, 'SIGKILL');
-  t.ok(await waitUntil(() => cluster.processes().length === 0, { timeoutMs: answerMs, everyMs: 50 }));
-  rmSync(join(cluster.directory, primary.node), { recursive: true });
-  powerOn.delete(primary.node);
+  const destroyed = join(cluster.directory, primary.node);
+  execFileSync('umount', ['--lazy', destroyed]);
+  rmSync(destroyed, { recursive: true });
 
-  for (const [node, repair] of powerOn) {
-    repair();
-    t.match(await cluster.launch(node), { status: 0 });
-  }
+  for (const node of bed.images.keys())
+    if (node !== primary.node) t.match(await cluster.launch(node), { status: 0 });
   await awaitRedis(cluster);
   const found = new Set(await stored(cluster));
   t.same(

@@ -1,0 +1,3 @@
+import { testPowerCuts } from '../../support/power-cut-rows.js';
+
+testPowerCuts('7.2');
