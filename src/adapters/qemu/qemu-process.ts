@@ -2,7 +2,6 @@
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { closeSync, openSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { Duplex } from 'node:stream';
 import { isTpm } from '../../lib/disks.js';
 import { FalconError } from '../../lib/errors.js';
@@ -76,8 +75,7 @@ export function spawnQemu(
   const log = openSync(logPath, 'a', 0o600);
   let swtpm: ChildProcess | null = null;
   try {
-    if (options.disks.some(isTpm))
-      swtpm = spawnSwtpm(join(options.ramDirectory, `${options.ramName}.tpm`), options.tpmUser ?? null);
+    if (options.disks.some(isTpm)) swtpm = spawnSwtpm(options.tpmUser ?? null);
     const child = withoutReadAhead(() =>
       spawn('setpriv', ['--no-new-privs', '--', ...command], {
         stdio: [
