@@ -16,10 +16,8 @@ export interface RelayPorts {
   send(peer: NodeId, bytes: Uint8Array): void;
 }
 
-const reasonSchema = z.object({
-  code: z.enum(['CPU_MISMATCH', 'PEER_LINK_DOWN', 'LOG_LAGGING', ...memberFaults]),
-  detail: z.string(),
-});
+const reasonCodes = ['CPU_MISMATCH', 'PEER_LINK_DOWN', 'LOG_LAGGING', ...memberFaults] as const;
+const reasonSchema = z.object({ code: z.enum(reasonCodes), detail: z.string() });
 
 const verdictSchema = z.object({
   serving: z.boolean(),
@@ -39,9 +37,28 @@ const verdictSchema = z.object({
   ),
 });
 
-/** Without `verdict` it is a question. */
-const mailSchema = z.object({ id: z.int(), verdict: verdictSchema.nullable().optional() });
+/** Without `verdict` it is a question. `knows`: the reasons and outages that the asker can read. */
+const mailSchema = z.object({
+  id: z.int(),
+  knows: z.array(z.string()).optional(),
+  verdict: verdictSchema.nullable().optional(),
+});
 type Mail = z.infer<typeof mailSchema>;
+
+/** 0.2.0 does not say what it knows, and drops a verdict with one of these. */
+const newerWords = ['LOG_LAGGING', 'CHECKPOINT_OVERDUE', 'CHECKPOINT_UNLOADABLE', 'blocked', 'disconnected'];
+
+function toldTo({ knows }: Mail, verdict: Verdict<string> | null): Verdict<string> | null {
+  if (verdict === null) return null;
+  const isKnown = (word: string): boolean => knows?.includes(word) ?? !newerWords.includes(word);
+  return {
+    ...verdict,
+    outage: verdict.outage === null || isKnown(verdict.outage) ? verdict.outage : 'stalled',
+    members: verdict.members.map(({ reason, ...member }) =>
+      reason !== undefined && isKnown(reason.code) ? { ...member, reason } : member,
+    ),
+  };
+}
 
 export class VerdictRelay {
   private readonly ports: RelayPorts;
@@ -66,18 +83,21 @@ export class VerdictRelay {
       };
       const timer = setTimeout(end, bounds.verdictRelayMs, null);
       this.waiting.set(id, end);
-      this.send(primary, { id });
+      this.send(primary, { id, knows: [...reasonCodes, ...outages] });
     });
   }
 
   onMail(from: NodeId, bytes: Uint8Array): void {
     const mail = decode(bytes);
     if (mail === null) return;
-    if (mail.verdict === undefined) this.send(from, { id: mail.id, verdict: this.ports.own() });
+    if (mail.verdict === undefined) this.send(from, { id: mail.id, verdict: toldTo(mail, this.ports.own()) });
     else if (from === this.ports.primary()) this.waiting.get(mail.id)?.(mail.verdict);
   }
 
-  private send(peer: NodeId, mail: { readonly id: number; readonly verdict?: Verdict<string> | null }): void {
+  private send(
+    peer: NodeId,
+    mail: Omit<Mail, 'verdict'> & { readonly verdict?: Verdict<string> | null },
+  ): void {
     this.ports.send(peer, Uint8Array.of(mailTags.verdict, ...pack(mail)));
   }
 }
