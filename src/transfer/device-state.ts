@@ -178,7 +178,9 @@ function split(stream: Buffer, listed: readonly Section[]): Map<string, Uint8Arr
   const footer = stream.length - 6;
   if (footer < from || !isFooter(stream, footer, before.id) || stream.at(-1) !== endOfStream)
     throw new Unreadable(`the end of ${before.name} is not found`);
-  close(footer);
+  // What QEMU's migration omits follows its state, and ends like it (native/qemu/migration/falcon-omitted.c).
+  const omitted = stream.lastIndexOf(Buffer.concat([stream.subarray(footer), Buffer.from('FMOR')]));
+  close(omitted < from ? footer : omitted);
   return sections;
 }
 

@@ -120,3 +120,10 @@ void t.test('bytes that anybody made up', (t) => {
   t.ok(read > 100 && unread > 100, `${read} were read, ${unread} were not, none did harm`);
   t.end();
 });
+
+void t.test('the state that migration omits belongs to no device of an earlier release', (t) => {
+  const stream = streamOf(devices);
+  const omitted = Buffer.concat([stream, Buffer.from('FMOR\0\0\0\0'), stream.subarray(-6)]);
+  t.same(compareDeviceStates(stateOf(devices), stateOf(devices, { devices: omitted })).differing, []);
+  t.end();
+});
