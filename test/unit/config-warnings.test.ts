@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import t from 'tap';
 
 import { parseConfig } from '../../src/api/config/config.js';
-import { configWarnings } from '../../src/operations/check/config-warnings.js';
+import { configWarnings } from '../../src/api/directory/config-warnings.js';
 import { temporaryDirectory } from '../support/directory.js';
 
 const directory = temporaryDirectory(t);

@@ -2,9 +2,9 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { lastGoodConfig, loadConfig } from '../../api/directory/cluster.js';
+import { configWarnings } from '../../api/directory/config-warnings.js';
 import { predatesAddressFilter } from '../../api/directory/old-config.js';
 import { exitCodes } from '../../lib/errors.js';
-import { configWarnings } from '../../operations/check/config-warnings.js';
 import type { Command } from '../command.js';
 
 export const configCheck: Command = {

@@ -1,5 +1,6 @@
 /** Applying an edited falcon.json to all hosts. */
 import { lastGoodConfig, loadConfig, writeConfig } from '../../api/directory/cluster.js';
+import { configWarnings } from '../../api/directory/config-warnings.js';
 import { changesOf } from '../../api/config/config-changes.js';
 import type { Change } from '../../api/config/config-changes.js';
 import { parseConfig } from '../../api/config/config.js';
@@ -8,7 +9,6 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
-import { configWarnings } from '../check/config-warnings.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { fetchElected, primaryOf, refuseSilence } from '../replicas.js';

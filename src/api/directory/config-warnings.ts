@@ -2,10 +2,10 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { changesOf } from '../../api/config/config-changes.js';
-import type { ClusterConfig } from '../../api/config/config.js';
-import { weakSettingsOf } from '../../api/config/weak-settings.js';
-import { isRecord } from '../../api/schema.js';
+import { changesOf } from '../config/config-changes.js';
+import type { ClusterConfig } from '../config/config.js';
+import { weakSettingsOf } from '../config/weak-settings.js';
+import { isRecord } from '../schema.js';
 
 /** What a field means that stays absent in a parsed configuration. */
 const absentValues: Readonly<Record<string, string>> = {
