@@ -170,9 +170,11 @@ export function makeEngine(
   );
 }
 
+/** The frames may have been taken by a guest that has ended since. */
 function noteCut(world: World, node: SimNode, agreeOp: number): void {
-  if (world.options.release !== 'immediate' && bootOpOf(node) !== 0 && agreeOp < world.progress(node).lastOp)
-    world.forkedBoots.add(bootOpOf(node));
+  const bootOp = bootOpOf(node) || node.lastBootOp;
+  if (world.options.release !== 'immediate' && bootOp !== 0 && agreeOp < world.progress(node).lastOp)
+    world.forkedBoots.add(bootOp);
 }
 
 function keepRecord(node: SimNode, record: ClusterRecord): void {

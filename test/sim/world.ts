@@ -121,6 +121,8 @@ export interface SimNode {
   readonly storageTime: StorageTime;
   /** Op of the vm-boot that the running guest was started by; 0: none. */
   bootOp: number;
+  /** Likewise of its last guest, which may have ended. */
+  lastBootOp: number;
   guest: SimGuest | null;
   failure: string | null;
   /** World time of its death. */
@@ -220,6 +222,7 @@ export class World {
         diskSpeed: 0.7,
         storageTime: new StorageTime(storageRandom.pick(fileFsyncsMs)),
         bootOp: 0,
+        lastBootOp: 0,
         guest: null,
         failure: null,
         diedAtNs: 0,
@@ -689,6 +692,7 @@ export class World {
       const { id, seen } = node;
       // While it boots, what the service says is of the guest before.
       node.bootOp = guestRuns(node) ? bootOpOf(node) : 0;
+      node.lastBootOp = node.bootOp || node.lastBootOp;
       const row = id * observedFields;
       seen.gateOpen = observed[row + 1] === 1;
       // A passive guest's service is not loaded, but its memory shows how far that is.
