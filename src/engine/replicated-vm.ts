@@ -251,6 +251,7 @@ export class ReplicatedVm {
     }
     if (event.type !== 'epoch-continued') return stream.onEvent(event);
     roster.unlogged.loads(event.view, roster.inSync.current?.view ?? null);
+    readiness.onContinued(event.op);
     keeper.send({ type: 'continued', op: event.op });
     this.ports.log('info', 'the checkpoint stream continues', { view: event.view });
     reporter.report();

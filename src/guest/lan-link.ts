@@ -34,6 +34,8 @@ export class LanLink {
   misses = 0;
   suspected = false;
   isDown = false;
+  /** Nothing shows that the link is at fault here, and not at its only peer. */
+  mayBePeers = false;
   /** The LAN has carried a beacon or an ARP reply to some member. One that filters them tells nothing by silence. */
   proven = false;
   private readonly self: NodeId;
@@ -70,6 +72,7 @@ export class LanLink {
     const alone = reachEachOther(listeners) && (beaconsCame || sendsNothing);
     const answered = answeredAt !== this.answeredAt && !alone;
     this.answeredAt = answeredAt;
+    this.mayBePeers = !alone && silent.length === peers.length;
     this.unansweredMs = this.suspected && !answered ? this.unansweredMs + listenedMs : 0;
     // Where both ends find a fault, the backup's must be known first, or the primary would hand over to it.
     const limitMs = leads && !alone ? this.silentMs : this.silentMs / 2;

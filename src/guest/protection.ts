@@ -22,6 +22,8 @@ export interface ProtectionFacts {
   readonly cut?: readonly NodeId[];
   /** Voters that could not commit a new view promptly (vote-lag.ts). */
   readonly lags?: ReadonlyMap<NodeId, Milliseconds>;
+  /** The primary is cut off from the VM's LAN. */
+  readonly disconnected?: boolean;
   /** The oldest output has waited for too long, for whatever reason. */
   readonly outputBlocked?: boolean;
   /** An in-sync set that is proposed, and may be committed at any moment; null: none is. */
@@ -68,9 +70,8 @@ export function protection(facts: ProtectionFacts): Verdict<NodeId> {
 }
 
 /** The guest runs and its gate is open, and yet no client gets a response. */
-function whyUnreachable({ self, members, outputBlocked }: ProtectionFacts): Verdict<NodeId>['outage'] {
-  const own = members.find(({ node }) => node === self)?.report;
-  if (own?.faults.includes('LAN_LINK_DOWN') === true) return 'disconnected';
+function whyUnreachable({ disconnected, outputBlocked }: ProtectionFacts): Verdict<NodeId>['outage'] {
+  if (disconnected === true) return 'disconnected';
   return outputBlocked === true ? 'blocked' : null;
 }
 
@@ -92,10 +93,14 @@ function judge(member: RankedMember, facts: ProtectionFacts): Pick<Member, 'stan
   const detail = facts.cpuMismatch?.(member.node) ?? null;
   if (detail !== null) return { standing: 'incompatible', reason: { code: 'CPU_MISMATCH', detail } };
   const lagMs = facts.lags?.get(member.node) ?? 0;
-  if (lagMs === 0) return { standing };
+  return lagMs === 0 ? { standing } : lagging(standing, lagMs);
+}
+
+function lagging(standing: MemberStanding, lagMs: Milliseconds): ReturnType<typeof judge> {
+  const code = 'LOG_LAGGING';
   return {
     standing: standing === 'in-sync' || standing === 'witness' ? 'faulty' : standing,
-    reason: { code: 'LOG_LAGGING', detail: `${unreadyTexts.LOG_LAGGING} by ${(lagMs / 1000).toFixed(1)} s` },
+    reason: { code, detail: `${unreadyTexts[code]} by ${(lagMs / 1000).toFixed(1)} s` },
     lagMs: Math.round(lagMs),
   };
 }

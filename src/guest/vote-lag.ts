@@ -6,10 +6,8 @@
  * Having caught up does not end it: the member must store a later entry in time.
  */
 import type { Milliseconds, NodeId } from '../consensus/types.js';
+import { bounds } from '../lib/bounds.js';
 import type { Op } from '../wire/viewstamp.js';
-
-/** An entry waits for the fsync that is under way and for its own, and two more when a segment begins. */
-export const fsyncsPerEntry = 4;
 
 /** Beyond this the samples are thinned. */
 const samplesMax = 256;
@@ -49,7 +47,7 @@ export class VoteLags {
     this.record(now, storedOp);
     // Storage that is slow for most members delays every commit, and singles out nobody.
     const fsyncsMs = voters.map(({ fsyncMs }) => fsyncMs).sort((a, b) => a - b);
-    const limitMs = this.limitMs + fsyncsPerEntry * (fsyncsMs[Math.floor(voters.length / 2)] ?? 0);
+    const limitMs = this.limitMs + bounds.fsyncsPerEntry * (fsyncsMs[Math.floor(voters.length / 2)] ?? 0);
     const lags = new Map<NodeId, Milliseconds>();
     for (const { node, storedOp: op } of voters) {
       const lagMs = now - (this.samples.find((sample) => sample.op > op)?.at ?? now);

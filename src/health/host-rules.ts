@@ -2,7 +2,7 @@
 import type { Milliseconds } from '../consensus/types.js';
 import { ErrorTally } from '../guard/error-tally.js';
 import type { Observation } from '../guard/types.js';
-import { fsyncsPerEntry } from '../guest/vote-lag.js';
+import { bounds } from '../lib/bounds.js';
 import { isEligible, isRechecked, successorFor } from './compare.js';
 import type { Fault } from './faults.js';
 import { isIll, retryGraces } from './guest-rules.js';
@@ -86,7 +86,7 @@ export class HostRules {
     // A member whose storage is about as slow would find the same fault under the primary's load.
     const slowMs = now < this.faultyUntil ? Infinity : Math.max(this.options.logSlowMs, own.fsyncMs);
     const among = others.filter(
-      (member) => isRechecked(member, faultAt) && fsyncsPerEntry * member.fsyncMs < slowMs,
+      (member) => isRechecked(member, faultAt) && bounds.fsyncsPerEntry * member.fsyncMs < slowMs,
     );
     const to = successorFor('HOST_DEGRADED', own, among);
     if (to === null) return;

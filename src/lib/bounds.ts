@@ -271,6 +271,8 @@ export const defaultBounds = {
   checkpointTestMs: 5_000,
   /** A member whose log lags by so much, beyond the time of its fsyncs, does not count as a voter. */
   voteLagMs: 1_000,
+  /** An entry waits for the fsync that is under way and for its own, and two more when a segment begins. */
+  fsyncsPerEntry: 4,
   /** A log that has not grown for so long gets an empty entry, which shows that the members still store entries. */
   idleEntryMs: 5_000,
   /** A volume counts as full below this: a checkpoint's journal and the replica's records need room. */

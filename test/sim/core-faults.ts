@@ -214,7 +214,7 @@ export const coreFaults: readonly CoreFault[] = [
   {
     name: 'a VM without a LAN counts as serving',
     module: 'protection',
-    right: "own?.faults.includes('LAN_LINK_DOWN') === true",
+    right: 'disconnected === true',
     wrong: 'false',
     episode: { evidence: 'no host reaches the LAN' },
     world: passive,
@@ -232,7 +232,7 @@ export const coreFaults: readonly CoreFault[] = [
   {
     name: "a successor's slow storage is ignored",
     module: 'host-rules',
-    right: 'fsyncsPerEntry * member.fsyncMs < slowMs',
+    right: 'bounds.fsyncsPerEntry * member.fsyncMs < slowMs',
     wrong: 'true',
     episode: { evidence: 'all storage is slow' },
     world: passive,

@@ -128,9 +128,11 @@ export const evidenceFaults = {
     keepsLeadership(drill, 'the image volume is full', (node) =>
       drill.world.setFaults(node, { imageVolume: 'full' }),
     ),
-  // Only an entry that waits for two fsyncs shows a slow disk, so the members notice at different times.
+  // The backups' entries wait just too briefly for them to notice.
   'all storage is slow': (drill) =>
-    keepsLeadership(drill, 'storage is slow', (node) => drill.world.setFsync(node, 0.7 * guard.logSlowMs)),
+    keepsLeadership(drill, 'storage is slow', (node) =>
+      drill.world.setFsync(node, (node === drill.judge.server ? 1.7 : 0.48) * guard.logSlowMs),
+    ),
 } as const satisfies Record<string, (drill: Drill) => Promise<void>>;
 
 export type EvidenceName = keyof typeof evidenceFaults;

@@ -79,12 +79,12 @@ void t.test('an older member has no faults, and takes no part in the probes', as
 });
 
 void t.test('a resync turn follows the fields that every member of protocol 12 reads', async (t) => {
-  t.strictSame(fieldsOf({ ...report, resyncTurn: 'waiting' }, 12), [...older, ...host, 1, 100]);
+  t.strictSame(fieldsOf({ ...report, resyncTurn: 'waiting' }, 12), [...older, ...host, 1, 100, 0, -1]);
   t.equal(decodeWith([...host, 2])?.resyncTurn, 'granted');
 });
 
 void t.test('fields of a newer protocol are ignored', async (t) => {
-  t.strictSame(decodeWith([...host, 0, 100, 'more', 1]), report);
+  t.strictSame(decodeWith([...host, 0, 100, 0, -1, 'more', 1]), report);
 });
 
 void t.test('a malformed report is refused as a whole', async (t) => {

@@ -40,8 +40,11 @@ export function engineSettings(config: ClusterConfig, node: Pick<NodeConfig, 'vm
       volumeHangMs: guard.volumeHangMs ?? bounds.volumeHangMs,
       linkSilentMs: bounds.linkSilentMs,
       checkpointTestMs: bounds.checkpointTestMs,
-      // It waits for the guest's disk requests.
-      checkpointMs: guard.volumeHangMs ?? bounds.volumeHangMs,
+      // It waits for the guest's disk requests. A hung QEMU or volume must be found first.
+      checkpointMs: Math.max(
+        guard.volumeHangMs ?? bounds.volumeHangMs,
+        (guard.hangMs ?? bounds.qemuHangMs) + 2 * bounds.volumeProbeMs,
+      ),
       outputWaitMs: guard.hangMs ?? bounds.qemuHangMs,
       voteLagMs: bounds.voteLagMs,
       idleEntryMs: bounds.idleEntryMs,

@@ -40,7 +40,7 @@ export interface BackupsPorts extends Pick<EnginePorts, 'log' | 'speaks' | 'cpuM
     SessionDriver,
     'sessions' | 'receiving' | 'active' | 'queue' | 'ask' | 'isFailing' | 'isOutpaced' | 'find' | 'tick'
   >;
-  readonly readiness: Pick<Readiness, 'cut'>;
+  readonly readiness: Pick<Readiness, 'cut' | 'isDisconnected'>;
   readonly voters: Pick<Voters, 'lagsOf'>;
   readonly queue: Pick<GuestQueue, 'generations'>;
   readonly hasDisks: boolean;
@@ -150,6 +150,7 @@ export class Backups {
       lags: this.ports.voters.lagsOf(facts),
       proposed: this.proposed?.filter(stays) ?? null,
       outage: outageOf(facts, desired),
+      disconnected: this.ports.readiness.isDisconnected,
       outputBlocked: facts.now - (progress.heldSince ?? facts.now) >= this.options.readiness.outputWaitMs,
       whenUnprotected: this.options.whenUnprotected ?? 'serve',
     });

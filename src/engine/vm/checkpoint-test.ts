@@ -34,6 +34,11 @@ export class CheckpointTest {
     return keeper.has('passive') && keeper.summary.syncOp === this.failedFor;
   }
 
+  /** Before the guest's `syncOp` becomes `op`, without a load. */
+  onContinued(op: number): void {
+    if (this.hasFailed) this.failedFor = op;
+  }
+
   /** It never rejects. undefined: there is nothing to test. */
   run(): Promise<void> | undefined {
     if (!this.isPossible()) return undefined;

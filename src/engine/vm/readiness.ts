@@ -13,6 +13,7 @@ import type { DataPlane, PlaneProgress } from '../../ports/data-plane.js';
 import type { VolumeState } from '../../ports/volumes.js';
 import { memberFaults } from '../../wire/engine-mail.js';
 import type { GuestReport, HostReport, MemberFault } from '../../wire/engine-mail.js';
+import type { Op } from '../../wire/viewstamp.js';
 import type { CheckpointTest } from './checkpoint-test.js';
 import { CpuShortage } from './cpu-shortage.js';
 import type { GuestKeeper } from './guest-keeper.js';
@@ -39,7 +40,7 @@ export const unprobed: ReadinessOptions = {
 export interface ReadinessPorts extends Pick<EnginePorts, 'guest' | 'volumes' | 'scheduler' | 'log'> {
   readonly plane: Pick<DataPlane, 'probeLan'>;
   readonly keeper: Pick<GuestKeeper, 'state' | 'runs' | 'has'>;
-  readonly checkpoints: Pick<CheckpointTest, 'run' | 'hasFailed'>;
+  readonly checkpoints: Pick<CheckpointTest, 'run' | 'hasFailed' | 'onContinued'>;
   primary(): NodeId | null;
   /** A session keeps QEMU from reading its taps. */
   isPaused(): boolean;
@@ -47,6 +48,8 @@ export interface ReadinessPorts extends Pick<EnginePorts, 'guest' | 'volumes' | 
 
 /** So many entries within `linkSilentMs` are clients' frames. */
 const loadedEntries = 200;
+/** The replicas' own entries are fewer in that time. */
+const clientEntries = 8;
 
 export function hasImageRoom({ faults }: Pick<HostReport, 'faults'>): boolean {
   return !faults.includes('IMAGE_VOLUME_FULL') && !faults.includes('IMAGE_VOLUME_FAILED');
@@ -81,7 +84,7 @@ export class Readiness {
   };
   private lan: LanLink;
   private probed = { members: 0, asks: false };
-  private load = { at: 0, commitOp: 0, loaded: false };
+  private load = { at: 0, commitOp: 0, entries: 0 };
   private deadMs = new Map<string, Milliseconds>();
   private logBlockedMs: Milliseconds = 0;
   private unreadMs: Milliseconds = 0;
@@ -104,6 +107,15 @@ export class Readiness {
     this.imageVolumes = new RepeatedProbe(options.volumeProbeMs, () => volumes?.images());
     this.checkpoint = new RepeatedProbe(options.checkpointTestMs, () => ports.checkpoints.run());
     this.lan = new LanLink(self, options.linkSilentMs);
+  }
+
+  /** No client reaches the guest here. */
+  get isDisconnected(): boolean {
+    return this.lan.isDown && !(this.lan.mayBePeers && this.load.entries >= clientEntries);
+  }
+
+  onContinued(op: Op): void {
+    this.ports.checkpoints.onContinued(op);
   }
 
   onDevicesChanged(): void {
@@ -223,8 +235,8 @@ export class Readiness {
     const listens = keeper.runs && !progress.lan.inputWaits && (keeper.has('passive') || qemuReads);
     const leads = progress.role === 'leading';
     if (now - this.load.at >= linkSilentMs) {
-      const loaded = leads && progress.commitOp - this.load.commitOp >= loadedEntries;
-      this.load = { at: now, commitOp: progress.commitOp, loaded };
+      const entries = leads ? progress.commitOp - this.load.commitOp : 0;
+      this.load = { at: now, commitOp: progress.commitOp, entries };
     }
     // Without a guest nothing reads the taps, so nothing could clear an old finding.
     if (keeper.state.phase === 'absent') this.lan = new LanLink(this.self, linkSilentMs);
@@ -236,7 +248,7 @@ export class Readiness {
       listenedMs,
       peers,
       answeredAt,
-      loaded: this.load.loaded,
+      loaded: this.load.entries >= loadedEntries,
       leads,
     });
 

@@ -53,10 +53,12 @@ export class Voters {
 
   private probe(now: Milliseconds, { lastOp, acked, gate }: PlaneProgress): void {
     if (lastOp !== this.lastEntry.op) this.lastEntry = { op: lastOp, at: now };
-    // A voter that has caught up counts again with its next entry.
     const { idleEntryMs, voteLagMs } = this.options;
-    const idleMs = this.late.some((node) => acked[node] === lastOp) ? voteLagMs / 10 : idleEntryMs;
-    if (now - this.lastEntry.at < idleMs || gate !== 'open' || this.ports.handsOver()) return;
+    const idleMs = now - this.lastEntry.at;
+    // A voter that has caught up counts again with its next entry, also while the VM is off.
+    const awaitsEntry = this.late.some((node) => acked[node] === lastOp);
+    const isDue = awaitsEntry ? idleMs >= voteLagMs / 10 : idleMs >= idleEntryMs && gate === 'open';
+    if (!isDue || this.ports.handsOver()) return;
     this.lastEntry.at = now;
     this.ports.plane.propose(entryKinds.noop, new Uint8Array());
   }
