@@ -74,12 +74,16 @@ const port = { list: 0x100, fis: 0x108, command: 0x118, issue: 0x138 } as const;
 const ram = { list: 0x10_0000, fis: 0x10_1000, table: 0x10_2000, data: 0x10_3000 } as const;
 
 /** A SATA disk whose command slot 0 holds a write of its first sector. */
-async function startAhci(t: Test): Promise<Awaited<ReturnType<typeof start>> & { image: string }> {
+async function startAhci(
+  t: Test,
+  more: string[] = [],
+): Promise<Awaited<ReturnType<typeof start>> & { image: string }> {
   const image = join(temporaryDirectory(t), 'disk');
   writeFileSync(image, Buffer.alloc(mebibyte));
   const rig = await start(t, 5, [
     ...['-blockdev', `driver=raw,node-name=disk,file.driver=file,file.filename=${image}`],
     ...['-device', `ich9-ahci,id=sata,addr=${SLOT}`, '-device', 'ide-hd,bus=sata.0,drive=disk'],
+    ...more,
   ]);
   const [registerFis, writeDma, lba, oneRegion, writes, fisWords, startAndReceive] = [
     0x8027,
@@ -196,7 +200,9 @@ void t.test('a state of 0.2.0 lacks the write cache, so the disk writes through'
 });
 
 void t.test('a test load finds a state that does not fit, and runs no command', { skip }, async (t) => {
-  const { machine, image } = await startAhci(t);
+  const { machine, image } = await startAhci(t, [
+    ...['-object', 'memory-backend-memfd,id=ram,size=64M,share=on', '-machine', 'memory-backend=ram'],
+  ]);
   const [path, wrong] = ['state', 'wrong'].map((name) => join(temporaryDirectory(t), name)) as [
     string,
     string,

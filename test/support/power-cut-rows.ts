@@ -18,9 +18,10 @@ import type { NodePaths } from '../../src/api/directory/cluster.js';
 import { qemuVmOf } from '../../src/api/directory/vm-shape.js';
 import { diskBuses } from '../../src/lib/disks.js';
 import { repositoryRoot } from '../../src/lib/root.js';
+import { waitUntil } from '../../src/lib/time.js';
 import { qemuOfSeries } from '../qemu/lab.js';
 import { startProgram } from './consoles.js';
-import { falcon, LiveCluster } from './live-cluster.js';
+import { falcon, LiveCluster, runLong } from './live-cluster.js';
 import { whyNoNamespaces } from './network.js';
 import { cutPower, mountVolumes } from './power-cut.js';
 import { withProtection } from './steps/bed.js';
@@ -36,8 +37,7 @@ interface Row {
   files(paths: NodePaths): string[];
 }
 
-/** vda is the boot disk. */
-const disks = '/dev/vdb /dev/sda /dev/sdb';
+const disks = '/dev/vda /dev/sda /dev/sdb';
 const markBytes = 16;
 
 function diskRow(mode: string): Row {
@@ -53,14 +53,17 @@ const variable = (name: string): string =>
   `/sys/firmware/efi/efivars/${name}-12345678-1234-1234-1234-123456789abc`;
 const tpm = 'TPM2TOOLS_TCTI=device:/dev/tpmrm0 tpm2';
 
-const rows: Record<string, Row> = {
+const diskRows: Record<string, Row> = {
   'flushed writes': diskRow('flush'),
   'writes with FUA': diskRow('fua'),
   'writes with the write cache off': {
     ...diskRow('plain'),
-    prepare: `for cache in /sys/block/vdb/cache_type /sys/class/scsi_disk/*/cache_type; do
+    prepare: `for cache in /sys/block/vda/cache_type /sys/class/scsi_disk/*/cache_type; do
       echo write through >$cache; grep -v 'write through' $cache; done`,
   },
+};
+
+const firmwareRows: Record<string, Row> = {
   'a UEFI variable': {
     // Its attributes come first.
     write: (mark) => `printf '\\007\\000\\000\\000${mark}' >${variable(mark)}`,
@@ -75,28 +78,33 @@ const rows: Record<string, Row> = {
   },
 };
 
-async function makeCluster(t: Test, qemu: string): Promise<LiveCluster> {
-  const guest = execFileSync(join(repositoryRoot, 'test/hardware/build'), { encoding: 'utf8' }).trim();
-  const cluster = await LiveCluster.initBy(
-    (_init, directory, ...args) => falcon('import', directory, join(guest, 'boot.img'), ...args),
-    t,
-    ...['--accelerator', 'tcg', '--fabric', 'tcp', '--lan', 'learn', '--memory', '384M'],
-    ...['--firmware', 'uefi', '--tpm', '--ready', 'service'],
-  );
-  cluster.configure((config) => {
-    const vm = qemuVmOf(config);
-    const disks = [...vm.disks, ...diskBuses.map((bus) => ({ name: bus, bus, sizeMiB: 1 }))];
-    return {
-      nodes: config.nodes.map((node, index) => ({ ...node, vm: index < 2 })),
-      vm: { ...vm, qemu, port: 23, disks },
-    };
-  });
+const common = ['--accelerator', 'tcg', '--fabric', 'tcp', '--lan', 'learn', '--memory', '384M'];
+
+/** Without firmware, which makes each boot several times as long. */
+async function withDisks(t: Test, guest: string): Promise<LiveCluster> {
+  const files = ['--kernel', join(guest, 'vmlinuz'), '--initrd', join(guest, 'initrd')];
+  const cluster = await LiveCluster.init(t, ...common, ...files);
+  const disks = diskBuses.map((bus) => ({ name: bus, bus, sizeMiB: 1 }));
+  cluster.configure((config) => ({ vm: { ...qemuVmOf(config), disks } }));
   return cluster;
 }
 
+function withFirmware(t: Test, guest: string): Promise<LiveCluster> {
+  return LiveCluster.initBy(
+    (_init, directory, ...args) => falcon('import', directory, join(guest, 'boot.img'), ...args),
+    t,
+    ...[...common, '--firmware', 'uefi', '--tpm', '--ready', 'service', '--format', 'raw'],
+  );
+}
+
+/** The guest reports that it is ready just before its shell listens. */
 async function shell(t: Test, cluster: LiveCluster, line: string): Promise<string> {
   const { netns, host } = reach(cluster.place);
-  const session = startProgram(t, 'ip', ['netns', 'exec', netns, 'busybox', 'nc', host, '23']);
+  const inside = ['netns', 'exec', netns];
+  const listens = async (): Promise<boolean> =>
+    (await runLong('ip', [...inside, 'timeout', '5', 'bash', '-c', `</dev/tcp/${host}/23`])).status === 0;
+  if (!(await waitUntil(listens, { timeoutMs: 60_000, everyMs: 200 }))) throw new Error('no shell listens');
+  const session = startProgram(t, 'ip', [...inside, 'busybox', 'nc', host, '23']);
   session.input.write(`{ ${line}\n} 2>&1; echo =end=\n`);
   const said = await session.out.expect(/^([^]*?)=end=\n/);
   session.stop();
@@ -138,16 +146,26 @@ export function testPowerCuts(series: string): void {
   const whyNoQemu = qemu === null && `needs cluster/qemu/build --series ${series}`;
   const skip = whyNoNamespaces() ?? whyNoVolumes() ?? whyNoQemu;
   t.setTimeout(timeout);
-  void t.test(`power cuts with QEMU ${series}`, { skip, timeout }, async (t) => {
-    const cluster = await makeCluster(t, qemu!);
-    const rig = { cluster, images: mountVolumes(t, cluster) };
-    t.match(await cluster.up(), { status: 0 });
-    for (const afterFailover of [true, false]) {
-      for (const [name, row] of Object.entries(rows)) {
-        const when = afterFailover ? 'after' : 'before';
-        await t.test(`${name} ${when} a failover`, { timeout }, (t) => testRow(t, rig, row, afterFailover));
-        if (!t.passing()) return;
+  for (const [what, makeCluster, rows] of [
+    ['disks', withDisks, diskRows],
+    ['UEFI and TPM', withFirmware, firmwareRows],
+  ] as const) {
+    void t.test(`${what} with QEMU ${series}`, { skip, timeout }, async (t) => {
+      const guest = execFileSync(join(repositoryRoot, 'test/hardware/build'), { encoding: 'utf8' }).trim();
+      const cluster = await makeCluster(t, guest);
+      cluster.configure((config) => ({
+        nodes: config.nodes.map((node, index) => ({ ...node, vm: index < 2 })),
+        vm: { ...qemuVmOf(config), qemu, port: 23 },
+      }));
+      const rig = { cluster, images: mountVolumes(t, cluster) };
+      t.match(await cluster.up(), { status: 0 });
+      for (const afterFailover of [true, false]) {
+        for (const [name, row] of Object.entries(rows)) {
+          const when = afterFailover ? 'after' : 'before';
+          await t.test(`${name} ${when} a failover`, { timeout }, (t) => testRow(t, rig, row, afterFailover));
+          if (!t.passing()) return;
+        }
       }
-    }
-  });
+    });
+  }
 }
