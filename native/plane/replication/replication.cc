@@ -381,11 +381,11 @@ int Replication::FeedPeers(bool disk) {
     for (int i = 0; i < kRecordsPerRound && peer->next_op <= until; ++i) {
       const size_t room =
           peer->window.Room(peer->entries_out.position(), peer->entries_out.consumed());
-      if (room == 0) break;
       if (peer->next_op < log_.first_op()) {
         if (disk) posted += FeedFromDisk(*peer, room);
         break;
       }
+      if (room == 0) break;
       const size_t space = peer->entries_out.Space();
       size_t count = 0;
       const auto run = log_.Run(peer->next_op, std::min({space, room, kRecordBytesMax}), &count);
@@ -423,7 +423,8 @@ int Replication::FeedFromDisk(PeerLink& peer, size_t room) {
   if (!HasLeft(peer.id, peer.disk_ticket)) return 0;
   const size_t space = peer.entries_out.Space();
   peer.disk_chunk.clear();
-  const Op until = std::min(log_.first_op(), wal_durable_op_ + 1);
+  // Without room, it only finds out whether the WAL still has the entry.
+  const Op until = room == 0 ? peer.next_op : std::min(log_.first_op(), wal_durable_op_ + 1);
   const Status s =
       wal_->Read(peer.next_op, until, std::min({space, room, kDiskChunkBytes}), &peer.disk_chunk);
   if (!s.ok()) {
