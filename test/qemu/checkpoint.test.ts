@@ -281,7 +281,7 @@ void t.test('a checkpoint tells whether the guest has flushed or written through
   await machine.execute('falcon-save-state', { path });
   await machine.execute('falcon-load-state', { path });
   await machine.execute('cont');
-  t.ok(await flushes(write), 'the guest of a loaded state may have turned the write cache off');
+  t.notOk(await flushes(write), 'a loaded state says that the write cache is on');
   t.ok(await flushes(() => machine.qtestCommand('outb 0x1f7 0xe7')), 'FLUSH CACHE');
   t.notOk(await flushes(write));
   await machine.qtestCommand('outb 0x1f1 0x82');
