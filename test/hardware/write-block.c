@@ -3,7 +3,7 @@
 //   plain   and does nothing else
 //   flush   and flushes the disk
 //   fua     with Force Unit Access. virtio-blk has none, so Linux sends a flush there
-#define _GNU_SOURCE
+#define _GNU_SOURCE  // NOLINT(bugprone-reserved-identifier)
 #include <fcntl.h>
 #include <scsi/sg.h>
 #include <stdbool.h>
@@ -48,9 +48,10 @@ int main(int count, char** words) {
   const char* device = words[2];
   const long index = strtol(words[3], NULL, 10);
   const bool fua = strcmp(mode, "fua") == 0;
-  const bool written = fua && strstr(device, "/sd") != NULL
-                           ? write_scsi_fua(device, index)
-                           : write_block(device, fua ? O_DSYNC : 0, index, strcmp(mode, "flush") == 0);
+  const bool written =
+      fua && strstr(device, "/sd") != NULL
+          ? write_scsi_fua(device, index)
+          : write_block(device, fua ? O_DSYNC : 0, index, strcmp(mode, "flush") == 0);
   if (!written) perror(device);
   return written ? 0 : 1;
 }
