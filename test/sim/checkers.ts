@@ -120,6 +120,9 @@ export class Checkers {
     this.mayEnd(member);
     this.outputRule?.givenUp();
     this.histories.givenUp();
+    // The guest that is left may lack what was answered before its commit.
+    if (this.world.options.release !== 'immediate')
+      for (const bootOp of this.lastAnswer.keys()) this.lastAnswer.set(bootOp, 0);
   }
 
   /** Its guest is given up with it. */
