@@ -215,12 +215,12 @@ const wrongFiles: readonly (readonly [what: string, says: RegExp, make: (file: B
   [
     'a wrong last section',
     /a device was refused/,
-    composed((state) => flip(state.devices, state.devices.length - 1)),
+    composed((state) => flip(state.devices, state.devices.lastIndexOf('FMOR') - 1)),
   ],
   [
     'a stream without an end',
     /a device was refused/,
-    composed((state) => (state.devices = state.devices.subarray(0, -1))),
+    composed((state) => (state.devices = state.devices.subarray(0, state.devices.lastIndexOf('FMOR') - 1))),
   ],
 ];
 
