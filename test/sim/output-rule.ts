@@ -110,9 +110,13 @@ export class OutputRule {
   }
 
   read(): void {
-    for (const node of this.world.nodes) {
-      if (!node.alive) continue;
-      const { commitOp, base } = this.world.progress(node);
+    // The longest log first, so that only what no member keeps is skipped.
+    const logs = this.world.nodes
+      .filter(({ alive }) => alive)
+      .map((node) => ({ node, progress: this.world.progress(node) }))
+      .sort((a, b) => a.progress.base.op - b.progress.base.op);
+    for (const { node, progress } of logs) {
+      const { commitOp, base } = progress;
       this.readOp = Math.max(this.readOp, Math.min(base.op, commitOp));
       while (this.readOp < commitOp) {
         const until = Math.min(commitOp + 1, this.readOp + 1 + entriesARead);

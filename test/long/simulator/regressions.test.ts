@@ -43,3 +43,4 @@ void t.test('a log reports the same damage at two starts', (t) => t.resolves(run
 void t.test('a primary without backups is partitioned after an answer', (t) => t.resolves(runSeed(9350276)));
 void t.test('two changes of the lease have one count', (t) => t.resolves(runSeed(9501612)));
 void t.test('an operator gives up answers that were never committed', (t) => t.resolves(runSeed(8620280)));
+void t.test('the primary releases an in-sync entry at once', (t) => t.resolves(runSeed(8620744)));
