@@ -184,6 +184,55 @@ for (const cacheOff of [false, true]) {
   );
 }
 
+/** Returns the saved state. The target runs then. */
+async function move(t: Test, source: Machine, target: Machine): Promise<Buffer> {
+  const path = join(temporaryDirectory(t), 'state');
+  for (const machine of [source, target]) await machine.execute('stop');
+  await source.execute('falcon-save-state', { path });
+  await target.execute('falcon-load-state', { path });
+  await target.execute('cont');
+  return readFileSync(path);
+}
+
+void t.test("a disk's SMART log is the same in another QEMU", { skip }, async (t) => {
+  const [{ machine: source }, { machine: target }] = [await startAhci(t), await startAhci(t)];
+  const [smart, selfTest, readLog, short, selfTestLog, signature] = [0xb0, 0xd4, 0xd5, 1, 6, 0x40c24f00];
+  const run = async (machine: Machine, feature: number, subject: number): Promise<void> => {
+    await machine.qtestCommand(`writel ${ram.list} ${(1 << 16) + 5}`);
+    await machine.qtestCommand(`writel ${ram.table + 4} ${signature + subject}`);
+    await runAta(machine, 0x8027 + (smart << 16) + feature * 2 ** 24);
+  };
+  await run(source, selfTest, short);
+  await move(t, source, target);
+  await run(target, readLog, selfTestLog);
+  const newestEntry = 508;
+  t.equal(Number(await target.qtestCommand(`readb ${ram.data + newestEntry}`)), 1);
+});
+
+void t.test('a Cirrus blit that is under way ends in another QEMU', { skip }, async (t) => {
+  const card = ['-device', `cirrus-vga,addr=${SLOT}`];
+  const [{ machine: source }, { machine: target }] = [await start(t, 0, card), await start(t, 0, card)];
+  const register = { width: 0x20, height: 0x22, pitch: 0x24, mode: 0x30, status: 0x31, operation: 0x32 };
+  const [fromCpu, copy, go, busy] = [4, 0x0d, 2, 1];
+  for (const [index, value] of [
+    [register.width, 7],
+    [register.height, 1],
+    [register.pitch, 16],
+    [register.mode, fromCpu],
+    [register.operation, copy],
+    [register.status, go],
+  ] as const)
+    await source.qtestCommand(`outw 0x3ce ${index + (value << 8)}`);
+  for (const word of [1, 2, 3]) await source.qtestCommand(`writel ${BAR_AT} ${word}`);
+  await move(t, source, target);
+  await target.qtestCommand(`writel ${BAR_AT} 4`);
+  await target.qtestCommand(`outb 0x3ce ${register.status}`);
+  t.equal(Number(await target.qtestCommand('inb 0x3cf')) & busy, 0);
+  const read = async (at: number): Promise<number> =>
+    Number(await target.qtestCommand(`readl ${BAR_AT + at}`));
+  t.same([await read(0), await read(4), await read(16), await read(20)], [1, 2, 3, 4]);
+});
+
 void t.test('a state of 0.2.0 lacks the write cache, so the disk writes through', { skip }, async (t) => {
   const rig = await startAhci(t);
   const path = join(temporaryDirectory(t), 'state');

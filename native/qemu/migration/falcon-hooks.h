@@ -99,4 +99,18 @@ bool blk_devices_busy(void);
 /* The descriptor of a file or host_device node, or -1 (block/file-posix.c). */
 int bdrv_posix_fd(struct BlockDriverState *bs);
 
+/*
+ * Device state that migration omits (falcon-omitted.c).  The same calls save
+ * and load it: falcon_word() returns the loaded value, or else @value.
+ */
+typedef struct FalconWords FalconWords;
+
+uint32_t falcon_word(FalconWords *words, uint32_t value);
+void falcon_word_bytes(FalconWords *words, uint8_t *bytes, size_t count);
+bool falcon_words_load(const FalconWords *words);
+
+/* Of devices whose state is private to their files. */
+void falcon_cirrus_words(FalconWords *words, Object *device);
+void falcon_rtl8139_words(FalconWords *words, Object *device);
+
 #endif /* MIGRATION_FALCON_HOOKS_H */

@@ -11,7 +11,7 @@
  *
  *   magic    u32
  *   records  u32, then of each: u8 and as many bytes, the device's QOM path;
- *            u8 and as many u32, its words
+ *            u32 and as many u32, its words
  *   end      the footer of QEMU's last section and the end mark, repeated for
  *            readers that look for them (src/transfer/device-state.ts)
  *
@@ -24,6 +24,7 @@
 #include "hw/usb.h"
 #include "hw/usb/desc.h"
 #include "hw/virtio/virtio-blk.h"
+#include "hw/virtio/virtio-gpu.h"
 #include "hw/virtio/virtio-scsi.h"
 #include "net/falcon-compat.h"
 #include "qapi/error.h"
@@ -41,15 +42,21 @@
 #endif
 
 #define MAGIC 0x464d4f52        /* "FMOR" */
-#define WORDS_MAX UINT8_MAX
+/* Room for the largest frame of a NIC. */
+#define WORDS_MAX 32768
+#define SMART_LOG_BYTES 512
+#define SMART_LOG_ENTRIES 21
 
 /* One function for each kind of device both saves and loads its words. */
-typedef struct Words {
+struct FalconWords {
     bool loading;
     unsigned int count;         /* when loading: how many the record has */
     unsigned int next;
-    uint32_t values[WORDS_MAX];
-} Words;
+    uint32_t *values;
+};
+typedef FalconWords Words;
+
+static uint32_t record_values[WORDS_MAX];
 
 /* Saves @value and returns it, or returns the loaded one. */
 static uint32_t word(Words *words, uint32_t value)
@@ -57,12 +64,37 @@ static uint32_t word(Words *words, uint32_t value)
     unsigned int at = words->next++;
 
     if (!words->loading) {
+        assert(at < WORDS_MAX);
         words->values[at] = value;
     }
     return words->loading && at >= words->count ? value : words->values[at];
 }
 
-#define FIELD(words, field) ((field) = word(words, field))
+uint32_t falcon_word(FalconWords *words, uint32_t value)
+{
+    return word(words, value);
+}
+
+void falcon_word_bytes(FalconWords *words, uint8_t *bytes, size_t count)
+{
+    size_t at;
+
+    for (at = 0; at < count; at += sizeof(uint32_t)) {
+        size_t length = MIN(count - at, sizeof(uint32_t));
+        uint8_t piece[sizeof(uint32_t)] = {};
+
+        memcpy(piece, bytes + at, length);
+        stl_be_p(piece, word(words, ldl_be_p(piece)));
+        memcpy(bytes + at, piece, length);
+    }
+}
+
+bool falcon_words_load(const FalconWords *words)
+{
+    return words->loading;
+}
+
+#define PASS_FIELD(words, field) ((field) = word(words, field))
 
 static void write_cache(Words *words, BlockBackend *blk)
 {
@@ -116,6 +148,18 @@ static void atapi_position(Words *words, IDEState *s)
     }
 }
 
+static void smart_log(Words *words, IDEState *s)
+{
+    uint32_t entries = word(words, s->smart_selftest_count);
+
+    s->smart_selftest_count = MIN(entries, SMART_LOG_ENTRIES);
+    if (entries) {
+        falcon_word_bytes(words, s->smart_selftest_data, SMART_LOG_BYTES);
+    } else {
+        memset(s->smart_selftest_data, 0, SMART_LOG_BYTES);
+    }
+}
+
 static void ide_words(Words *words, Object *device)
 {
     IDEDevice *dev = IDE_DEVICE(device);
@@ -123,16 +167,18 @@ static void ide_words(Words *words, Object *device)
     IDEState *s = &bus->ifs[dev->unit];
 
     write_cache(words, s->blk);
-    FIELD(words, s->heads);
-    FIELD(words, s->sectors);
-    FIELD(words, s->reset_reverts);
-    FIELD(words, s->smart_enabled);
-    FIELD(words, s->smart_autosave);
+    PASS_FIELD(words, s->heads);
+    PASS_FIELD(words, s->sectors);
+    PASS_FIELD(words, s->reset_reverts);
+    PASS_FIELD(words, s->smart_enabled);
+    PASS_FIELD(words, s->smart_autosave);
     /* QEMU saves these only while they are set, and no reset clears them. */
-    FIELD(words, s->events.new_media);
-    FIELD(words, s->events.eject_request);
+    PASS_FIELD(words, s->events.new_media);
+    PASS_FIELD(words, s->events.eject_request);
     if (s->drive_kind == IDE_CD) {
         atapi_position(words, s);
+    } else {
+        smart_log(words, s);
     }
 }
 
@@ -149,6 +195,56 @@ static void usb_words(Words *words, Object *device)
     }
 }
 
+static void unref_image(pixman_image_t *rectangle, void *image)
+{
+    pixman_image_unref(image);
+}
+
+static void show_rectangle(struct virtio_gpu_scanout *scanout,
+                           pixman_image_t *image)
+{
+    pixman_format_code_t format = pixman_image_get_format(image);
+    uint64_t x = (uint32_t)scanout->x, y = (uint32_t)scanout->y;
+    int width = pixman_image_get_width(image);
+    int height = pixman_image_get_height(image);
+    int stride = pixman_image_get_stride(image);
+    uint8_t *bits = (uint8_t *)pixman_image_get_data(image);
+    pixman_image_t *rectangle;
+
+    if (!scanout->width || x + scanout->width > width ||
+        !scanout->height || y + scanout->height > height ||
+        (scanout->width == width && scanout->height == height)) {
+        return;
+    }
+    bits += y * stride + x * DIV_ROUND_UP(PIXMAN_FORMAT_BPP(format), 8);
+    rectangle = pixman_image_create_bits(format, scanout->width,
+                                         scanout->height, (uint32_t *)bits,
+                                         stride);
+    pixman_image_set_destroy_function(rectangle, unref_image,
+                                      pixman_image_ref(image));
+    scanout->ds = qemu_create_displaysurface_pixman(rectangle);
+    pixman_image_unref(rectangle);
+    dpy_gfx_replace_surface(scanout->con, scanout->ds);
+}
+
+/* QEMU saves the rectangle of a scanout, but shows the whole resource. */
+static void virtio_gpu_words(Words *words, Object *device)
+{
+    VirtIOGPU *g = VIRTIO_GPU(device);
+    struct virtio_gpu_simple_resource *res;
+    uint32_t i;
+
+    for (i = 0; words->loading && i < g->parent_obj.conf.max_outputs; i++) {
+        struct virtio_gpu_scanout *scanout = &g->parent_obj.scanout[i];
+
+        QTAILQ_FOREACH(res, &g->reslist, next) {
+            if (res->resource_id == scanout->resource_id && res->image) {
+                show_rectangle(scanout, res->image);
+            }
+        }
+    }
+}
+
 typedef struct Kind {
     const char *type;
     void (*words)(Words *words, Object *device);
@@ -160,6 +256,9 @@ static const Kind kinds[] = {
     { "scsi-disk-base", scsi_words },
     { TYPE_IDE_DEVICE, ide_words },
     { TYPE_USB_DEVICE, usb_words },
+    { TYPE_VIRTIO_GPU, virtio_gpu_words },
+    { "cirrus-vga", falcon_cirrus_words },
+    { "rtl8139", falcon_rtl8139_words },
 };
 
 typedef struct Record {
@@ -227,11 +326,11 @@ void falcon_omitted_save(QEMUFile *f)
     qemu_put_be32(f, records->len);
     for (i = 0; i < records->len; i++) {
         const Record *record = &g_array_index(records, Record, i);
-        Words words = {};
+        Words words = { .values = record_values };
 
         record->kind->words(&words, record->device);
         qemu_put_counted_string(f, record->path);
-        qemu_put_byte(f, words.next);
+        qemu_put_be32(f, words.next);
         for (at = 0; at < words.next; at++) {
             qemu_put_be32(f, words.values[at]);
         }
@@ -262,7 +361,7 @@ void falcon_omitted_expect_migration(void)
 
 static void load_record(QEMUFile *f)
 {
-    Words words = { .loading = true };
+    Words words = { .loading = true, .values = record_values };
     char path[256];
     Record key = { .path = path };
     const Record *record;
@@ -272,7 +371,11 @@ static void load_record(QEMUFile *f)
         qemu_file_set_error(f, -EINVAL);
         return;
     }
-    words.count = qemu_get_byte(f);
+    words.count = qemu_get_be32(f);
+    if (words.count > WORDS_MAX) {
+        qemu_file_set_error(f, -EINVAL);
+        return;
+    }
     for (at = 0; at < words.count; at++) {
         words.values[at] = qemu_get_be32(f);
     }
