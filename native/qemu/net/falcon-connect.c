@@ -410,28 +410,48 @@ static int take_over(FalconConnection *conn, const FalconWelcome *welcome,
     return 0;
 }
 
-int falcon_connect(FalconConnection *conn, const char *path, Error **errp)
+static int64_t handshake_deadline(void)
 {
-    int64_t deadline = qemu_clock_get_ms(QEMU_CLOCK_REALTIME) +
-                       HANDSHAKE_LIMIT_MS;
+    return qemu_clock_get_ms(QEMU_CLOCK_REALTIME) + HANDSHAKE_LIMIT_MS;
+}
+
+static int shake_hands(FalconConnection *conn, int sock, const char *path,
+                       int64_t deadline, Error **errp)
+{
     FalconWelcome welcome;
     int fds[WELCOME_FDS];
     int nfds = 0;
-    int sock = open_socket(path, deadline, errp);
 
-    if (sock < 0) {
-        return -1;
-    }
     if (send_hello(sock, path, errp) < 0 ||
         receive_welcome(sock, path, deadline, &welcome, fds, &nfds,
                         errp) < 0 ||
         check_welcome(&welcome, path, nfds, errp) < 0 ||
         take_over(conn, &welcome, fds, path, errp) < 0) {
         close_fds(fds, nfds);
-        close(sock);
         return -1;
     }
     conn->sock = sock;
+    return 0;
+}
+
+int falcon_handshake(FalconConnection *conn, int sock, const char *name,
+                     Error **errp)
+{
+    return shake_hands(conn, sock, name, handshake_deadline(), errp);
+}
+
+int falcon_connect(FalconConnection *conn, const char *path, Error **errp)
+{
+    int64_t deadline = handshake_deadline();
+    int sock = open_socket(path, deadline, errp);
+
+    if (sock < 0) {
+        return -1;
+    }
+    if (shake_hands(conn, sock, path, deadline, errp) < 0) {
+        close(sock);
+        return -1;
+    }
     return 0;
 }
 

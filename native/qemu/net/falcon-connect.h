@@ -41,6 +41,10 @@ typedef struct FalconConnection {
  */
 int falcon_connect(FalconConnection *conn, const char *path, Error **errp);
 
+/* The same on a connected socket, which the caller keeps after an error. */
+int falcon_handshake(FalconConnection *conn, int sock, const char *name,
+                     Error **errp);
+
 void falcon_disconnect(FalconConnection *conn);
 
 #endif /* NET_FALCON_CONNECT_H */

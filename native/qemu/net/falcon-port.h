@@ -69,6 +69,15 @@ extern FalconPorts falcon_ports;
 G_NORETURN void falcon_exit(void);
 G_NORETURN void falcon_corrupt(FalconPort *port, const FalconRingEnd *end);
 
+/* falcond has had QEMU keep its descriptors (falcon-adopt.c). */
+bool falcon_outlives_falcond(void);
+
+/* Pause the guest until falcon_reattach().  Idempotent. */
+void falcon_lose_falcond(void);
+
+/* Give the ports these connections, in the order of their creation. */
+void falcon_reattach(const FalconConnection *conns, int count);
+
 /* Before a second look at a ring and going to sleep. */
 void falcon_arm(uint32_t *waiting);
 

@@ -18,8 +18,9 @@
  * the NIC has accepted the frame; so head == tail tells falcond that the guest
  * has been given everything.
  *
- * Without its falcond a replica must be silent: QEMU exits when the socket
- * ends, and when the shared memory is not what it should be.
+ * Without its falcond a replica is silent, since only falcond writes to the tap.
+ * When the socket ends the guest pauses until the next falcond adopts it.  QEMU
+ * exits when the shared memory is not what it should be.
  *
  * Everything here but the read of the tap runs under the big QEMU lock.
  */
@@ -62,6 +63,9 @@ QEMU_BUILD_BUG_ON(FALCON_FRAME_MAX_BYTES < NET_BUFSIZE);
 QEMU_BUILD_BUG_ON(endof(FalconPort, hdr) != offsetof(FalconPort, frame));
 
 FalconPorts falcon_ports = QLIST_HEAD_INITIALIZER(falcon_ports);
+
+/* falcond is gone.  The ports keep its rings mapped until the next one comes. */
+static bool orphaned;
 
 static FalconPort *falcon_find(NetClientState *nc)
 {
@@ -391,6 +395,12 @@ static void falcon_socket_event(void *opaque)
         return;
     }
     trace_falcon_gone(port->nc->name, len);
+    if (len <= 0 && falcon_outlives_falcond() && !falcon_is_frozen()) {
+        warn_report("falcon: falcond is gone, the guest pauses until the next "
+                    "one adopts it");
+        falcon_lose_falcond();
+        return;
+    }
     error_report("falcon: netdev '%s': falcond %s, exiting", port->nc->name,
                  len > 0 ? "broke the protocol" : "is gone");
     falcon_exit();
@@ -412,7 +422,12 @@ static void falcon_set_running(FalconPort *port, bool running)
 static void falcon_vm_state(void *opaque, bool running, RunState state)
 {
     falcon_end_bursts();
-    falcon_set_running(opaque, running);
+    /* The monitor may still have had a cont of the last falcond. */
+    if (running && orphaned) {
+        qemu_system_vmstop_request_prepare();
+        qemu_system_vmstop_request(RUN_STATE_PAUSED);
+    }
+    falcon_set_running(opaque, running && !orphaned);
 }
 
 /* Life */
@@ -427,6 +442,62 @@ static void falcon_init_ring(FalconPort *port, FalconRingEnd *end, int index,
                      conn->capacity[index],
                      producer ? conn->tail[index] : conn->head[index],
                      producer);
+}
+
+static void falcon_use_connection(FalconPort *port)
+{
+    falcon_init_ring(port, &port->ingress, FALCON_RING_INGRESS, "ingress",
+                     true);
+    falcon_init_ring(port, &port->deliver, FALCON_RING_DELIVER, "deliver",
+                     false);
+    falcon_init_ring(port, &port->egress, FALCON_RING_EGRESS, "egress", true);
+    if (port->conn.staging.capacity) {
+        falcon_checkpoint_attach(&port->conn);
+    }
+    qemu_set_fd_handler(port->conn.to_qemu, falcon_doorbell, NULL, port);
+    qemu_set_fd_handler(port->conn.sock, falcon_socket_event, NULL, port);
+}
+
+static void falcon_ignore_connection(FalconPort *port)
+{
+    qemu_set_fd_handler(port->conn.sock, NULL, NULL, NULL);
+    qemu_set_fd_handler(port->conn.to_qemu, NULL, NULL, NULL);
+    if (port->conn.staging.capacity) {
+        falcon_checkpoint_detach();
+        port->conn.staging.capacity = 0;
+    }
+}
+
+void falcon_lose_falcond(void)
+{
+    FalconPort *port;
+
+    if (!orphaned) {
+        orphaned = true;
+        QLIST_FOREACH(port, &falcon_ports, next) {
+            falcon_ignore_connection(port);
+        }
+    }
+    if (runstate_is_running()) {
+        vm_stop(RUN_STATE_PAUSED);
+    }
+}
+
+void falcon_reattach(const FalconConnection *conns, int count)
+{
+    FalconPort *port;
+
+    /* The list has the newest first. */
+    QLIST_FOREACH(port, &falcon_ports, next) {
+        assert(orphaned && !port->running && count > 0);
+        /* Its completion would take a frame out of the new ring. */
+        qemu_purge_queued_packets(port->nc);
+        falcon_disconnect(&port->conn);
+        port->conn = conns[--count];
+        port->ingress_blocked = false;
+        falcon_use_connection(port);
+    }
+    orphaned = false;
 }
 
 FalconPort *falcon_attach(NetClientState *nc, const char *path, bool offloads,
@@ -449,11 +520,6 @@ FalconPort *falcon_attach(NetClientState *nc, const char *path, bool offloads,
     if (offloads) {
         falcon_offloads_enable(&port->offloads, nc, udp_offloads);
     }
-    falcon_init_ring(port, &port->ingress, FALCON_RING_INGRESS, "ingress",
-                     true);
-    falcon_init_ring(port, &port->deliver, FALCON_RING_DELIVER, "deliver",
-                     false);
-    falcon_init_ring(port, &port->egress, FALCON_RING_EGRESS, "egress", true);
     QLIST_INSERT_HEAD(&falcon_ports, port, next);
 
     /*
@@ -468,12 +534,8 @@ FalconPort *falcon_attach(NetClientState *nc, const char *path, bool offloads,
     falcon_clock_watch();
     falcon_freeze_init();
     falcon_watch_main_loop();
-    if (port->conn.staging.capacity) {
-        falcon_checkpoint_attach(&port->conn);
-    }
+    falcon_use_connection(port);
     port->vm_state = qemu_add_vm_change_state_handler(falcon_vm_state, port);
-    qemu_set_fd_handler(port->conn.to_qemu, falcon_doorbell, NULL, port);
-    qemu_set_fd_handler(port->conn.sock, falcon_socket_event, NULL, port);
 
     trace_falcon_attached(nc->name, path, port->conn.shm_bytes);
     falcon_set_running(port, runstate_is_running());
@@ -486,16 +548,12 @@ static void falcon_let_go(FalconPort *port)
     qemu_purge_queued_packets(port->nc);
     port->released = true;
     port->tap_poll(port->nc, false);
-    qemu_set_fd_handler(port->conn.sock, NULL, NULL, NULL);
-    qemu_set_fd_handler(port->conn.to_qemu, NULL, NULL, NULL);
     qemu_del_vm_change_state_handler(port->vm_state);
     qemu_bh_delete(port->deliver_bh);
     timer_free(port->batch.timer);
     timer_free(port->overload.pause);
     QLIST_REMOVE(port, next);
-    if (port->conn.staging.capacity) {
-        falcon_checkpoint_detach();
-    }
+    falcon_ignore_connection(port);
     falcon_disconnect(&port->conn);
     falcon_guard_remove();
 }

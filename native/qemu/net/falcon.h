@@ -24,7 +24,8 @@ typedef void FalconTapPoll(NetClientState *nc, bool enable);
  * @offloads the NIC is offered checksum and TCP segmentation offloads.
  *
  * Returns NULL with @errp set if there is no usable falcond.  If falcond goes
- * away later, the guest is stopped and QEMU exits with status 1.
+ * away later, the guest is stopped.  QEMU then waits for the next falcond, or
+ * without falcon-keep-descriptors exits with status 1.
  */
 FalconPort *falcon_attach(NetClientState *nc, const char *path, bool offloads,
                           bool udp_offloads, FalconTapPoll *tap_poll,
