@@ -9,6 +9,7 @@
 #include <cerrno>
 
 #include "addon/convert.h"
+#include "addon/descriptors.h"
 #include "addon/host_watcher.h"
 #include "addon/rdma_probe.h"
 #include "addon/replica.h"
@@ -99,6 +100,7 @@ void KeepFreedMemory() {
 
 Napi::Object Init(Napi::Env env, Napi::Object exports) {
   KeepFreedMemory();
+  ExportDescriptors(env, exports);
   exports.Set("Replica", Replica::Define(env));
   exports.Set("RdmaProbe", RdmaProbe::Define(env));
   exports.Set("HostWatcher", HostWatcher::Define(env));

@@ -157,8 +157,11 @@ const std::unordered_map<std::string, Reader> kCommands = {
     {"admitInput", [](In f) { return Call(&Plane::AdmitInput, f.Flag("admit")); }},
     {"setGuest", [](In f) {
        return Call(&Plane::SetGuest, f.Number<GuestMode>("mode"), f.Number("bootOp")); }},
+    {"adoptGuest", [](In f) { return Call(&Plane::AdoptGuest, f.Number("bootOp"), f.Number("op")); }},
     {"disconnect", [](In f) { return Call(&Plane::Disconnect, f.peer()); }},
     {"sendMail", [](In f) { return Call(&Plane::SendMail, f.peer(), f.Bytes("message")); }},
+    {"sendUrgent", [](In f) { return Call(&Plane::SendUrgent, f.peer(), f.Bytes("message")); }},
+    {"takeBeat", [](In f) { return Call(&Plane::TakeBeat, f.peer(), f.Bytes("message")); }},
     {"propose", [](In f) {
        return Call(&Plane::Propose, f.Number<EntryKind>("kind"), f.Bytes("payload")); }},
 

@@ -62,7 +62,8 @@ constexpr const char* kEventNames[] = {"promised",
                                        "epoch-continued",
                                        "storage-error",
                                        "epoch-settled",
-                                       "epoch-devices-changed"};
+                                       "epoch-devices-changed",
+                                       "urgent"};
 
 template <typename T>
 void Put(Napi::Object& into, const char* key, T value) {
@@ -351,6 +352,7 @@ Napi::Object EventObject(Napi::Env env, const PlaneEvent& event) {
     case PlaneEvent::Kind::kEpochFeedEnded:
     case PlaneEvent::Kind::kStorageError:
     case PlaneEvent::Kind::kEpochSettled:
+    case PlaneEvent::Kind::kUrgent:
     case PlaneEvent::Kind::kVerdicts:
       o.Set("bytes", Bytes(env, event.bytes));
       break;

@@ -2,6 +2,7 @@
 
 #include "addon/commands.h"
 #include "addon/convert.h"
+#include "addon/descriptors.h"
 
 namespace falcon::addon {
 namespace {
@@ -18,6 +19,7 @@ ReactorOptions ReadOptions(const Napi::Object& from) {
   o.wal.retain_bytes = static_cast<uint64_t>(Number(from, "retainBytes"));
   o.fabric = Text(from, "fabric");
   o.fabric_address = Text(from, "fabricAddress");
+  if (from.Has("fabricPort")) o.fabric_port = static_cast<uint16_t>(Number(from, "fabricPort"));
   o.fabric_encrypts = Flag(from, "fabricEncrypts");
   o.verbs = ReadVerbsOptions(from.Get("verbs"));
   o.shm_directory = Text(from, "shmDirectory");
@@ -30,6 +32,8 @@ ReactorOptions ReadOptions(const Napi::Object& from) {
   if (from.Has("stagedPages")) o.staging = ReadStagingSize(from);
   const auto taps = from.Get("taps").As<Napi::Array>();
   for (uint32_t i = 0; i < taps.Length(); ++i) o.taps.push_back(taps.Get(i).ToString().Utf8Value());
+  if (from.Has("openTaps")) o.open_taps = DescriptorsOf(from.Get("openTaps"));
+  if (from.Has("flowRecord")) o.flow_record = static_cast<int>(Number(from, "flowRecord"));
   o.busy = Flag(from, "busy");
   o.spin = static_cast<Nanoseconds>(Number(from, "spinNs"));
   o.realtime = Flag(from, "realtime");
@@ -52,6 +56,8 @@ Napi::Function Replica::Define(Napi::Env env, ReadMore read_more) {
        InstanceMethod("readLog", &Replica::ReadLog),
        InstanceMethod("descriptor", &Replica::Descriptor), InstanceMethod("link", &Replica::Link),
        InstanceMethod("tapFds", &Replica::TapFds), InstanceMethod("expectVm", &Replica::ExpectVm),
+       InstanceMethod("takeStream", &Replica::TakeStream),
+       InstanceMethod("restoreTaps", &Replica::RestoreTaps),
        InstanceMethod("startLoad", &Replica::StartLoad), InstanceMethod("close", &Replica::Close)},
       reinterpret_cast<void*>(read_more));
 }
@@ -202,9 +208,25 @@ Napi::Value Replica::TapFds(const Napi::CallbackInfo& info) {
   return fds;
 }
 
+// expectVm(links?): the descriptors stay the caller's.
 Napi::Value Replica::ExpectVm(const Napi::CallbackInfo& info) {
-  if (reactor_ != nullptr) reactor_->ExpectVm();
+  std::vector<UniqueFd> links;
+  for (const int fd : DescriptorsOf(info[0])) links.push_back(Duplicate(fd));
+  if (reactor_ != nullptr) reactor_->ExpectVm(std::move(links));
   return info.Env().Undefined();
+}
+
+// takeStream(fd, head): the descriptor stays the caller's.
+Napi::Value Replica::TakeStream(const Napi::CallbackInfo& info) {
+  UniqueFd stream = Duplicate(info[0].ToNumber().Int32Value());
+  const auto head = BytesOf(info[1]);
+  if (reactor_ != nullptr && stream.valid())
+    reactor_->TakeStream(std::move(stream), {head.begin(), head.end()});
+  return info.Env().Undefined();
+}
+
+Napi::Value Replica::RestoreTaps(const Napi::CallbackInfo& info) {
+  return Napi::Number::New(info.Env(), reactor_ == nullptr ? 0 : reactor_->RestoreTaps());
 }
 
 Napi::Value Replica::StartLoad(const Napi::CallbackInfo& info) {

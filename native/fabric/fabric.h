@@ -22,6 +22,7 @@
 #include <string_view>
 
 #include "os/status.h"
+#include "os/unique_fd.h"
 
 namespace falcon {
 
@@ -88,6 +89,8 @@ class Fabric {
   // with the same number. Errors: FABRIC_CONNECT.
   virtual Status Connect(PeerId peer, uint64_t connection, std::string_view descriptor) = 0;
   virtual void Disconnect(PeerId peer) = 0;  // idempotent
+  // A stream that a peer has dialled to the member's port, and what was read from it already.
+  virtual void TakeStream(UniqueFd /*stream*/, std::span<const std::byte> /*head*/) {}
   // kBroken stays until Disconnect or Connect.
   [[nodiscard]] virtual PeerState State(PeerId peer) const = 0;
   // Why the peer is kBroken, in words, where the fabric knows; empty: it does not, or it is not.

@@ -28,14 +28,18 @@ Status TcpFabric::Start() {
   if (Status s = ParseTcpAddress(advertised, 0, &address); !s.ok()) return s;
   if (address.wildcard) return {"FABRIC_CONNECT", "peers cannot dial the wildcard " + advertised};
   if (Status s = ParseTcpAddress(options_.address, options_.port, &address); !s.ok()) return s;
-  if (Status s = ListenTcp(address, Tuning(), &listener_, &member_.port); !s.ok()) return s;
+  member_.port = options_.port;
+  if (options_.listens) {
+    if (Status s = ListenTcp(address, Tuning(), &listener_, &member_.port); !s.ok()) return s;
+  }
   member_.address = advertised;
   if (getrandom(member_.token.data(), member_.token.size(), 0) !=
       static_cast<ssize_t>(member_.token.size()))
     return {"FABRIC_CONNECT", ErrnoText("getrandom", errno)};
   events_.Reset(epoll_create1(EPOLL_CLOEXEC));
   if (!events_.valid() ||
-      !Watch(listener_.get(), EPOLLIN, TcpEventKey(TcpPlace::kListener, 0, 0), true))
+      (options_.listens &&
+       !Watch(listener_.get(), EPOLLIN, TcpEventKey(TcpPlace::kListener, 0, 0), true)))
     return {"FABRIC_CONNECT", ErrnoText("epoll", errno)};
   return Ok();
 }

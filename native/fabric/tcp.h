@@ -44,6 +44,7 @@ namespace falcon {
 struct TcpFabricOptions {
   std::string address;    // numeric IPv4 or IPv6, listened on
   uint16_t port = 0;      // 0: any
+  bool listens = true;    // false: the owner listens on `port`, and calls TakeStream
   std::string advertise;  // what peers dial; empty: `address`, which must not be a wildcard then
   bool encrypt = true;    // the same at both ends
   size_t queue_operations = 1024;          // posted and not completed, per peer

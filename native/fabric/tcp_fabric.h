@@ -45,6 +45,7 @@ class TcpFabric final : public Fabric {
   [[nodiscard]] std::string Descriptor() const override { return member_.Descriptor(); }
   Status Connect(PeerId peer, uint64_t connection, std::string_view descriptor) override;
   void Disconnect(PeerId peer) override;
+  void TakeStream(UniqueFd stream, std::span<const std::byte> head) override;
   [[nodiscard]] PeerState State(PeerId peer) const override;
   Status Write(PeerId peer, RemoteAddress to,
                std::span<const std::span<const std::byte>> pieces) override;
@@ -127,7 +128,7 @@ class TcpFabric final : public Fabric {
   void Dispatch(uint64_t key);
 
   void Accept();
-  void TakeGuest(UniqueFd fd);
+  void TakeGuest(UniqueFd fd, std::span<const std::byte> head = {});
   void HearGuest(size_t index);
   bool HearHello(Guest* guest);
   bool HearProof(Guest* guest);

@@ -29,9 +29,18 @@ void TcpFabric::Accept() {
   }
 }
 
+// A dialler sends nothing behind its hello before it has been challenged.
+void TcpFabric::TakeStream(UniqueFd stream, std::span<const std::byte> head) {
+  if (head.size() <= sizeof(TcpHello) && TuneTcp(stream.get(), Tuning())) {
+    TakeGuest(std::move(stream), head);
+  } else {
+    ++counters_.errors;
+  }
+}
+
 // With all places taken, one who has said the least leaves; of several, the one who must leave
 // first. So who has no token cannot send a member away that is on its way in.
-void TcpFabric::TakeGuest(UniqueFd fd) {
+void TcpFabric::TakeGuest(UniqueFd fd, std::span<const std::byte> head) {
   const auto rank = [](const Guest& guest) {
     return std::tuple(guest.here(), guest.phase, guest.leave_by);
   };
@@ -45,7 +54,8 @@ void TcpFabric::TakeGuest(UniqueFd fd) {
   guest.phase = Guest::Phase::kHello;
   guest.serial = ++serials_ & kTcpSerialMask;
   guest.leave_by = MonotonicNow() + options_.greet_within;
-  guest.count = 0;
+  std::ranges::copy(head, guest.bytes.begin());
+  guest.count = head.size();
   ++guest_count_;
   ++done_;
   if (!Watch(guest.stream.fd(), EPOLLIN, TcpEventKey(TcpPlace::kGuest, index, guest.serial), true))
@@ -72,11 +82,13 @@ void TcpFabric::HearGuest(size_t index) {
 
 // False: it is no member, or has left.
 bool TcpFabric::HearHello(Guest* guest) {
-  size_t got = 0;
-  const TcpMoved moved =
-      ReceiveTcp(guest->stream.fd(), std::span(guest->bytes).subspan(guest->count), &got);
-  if (moved != TcpMoved::kSome) return moved == TcpMoved::kLater;
-  guest->count += got;
+  if (guest->count < sizeof(TcpHello)) {
+    size_t got = 0;
+    const TcpMoved moved =
+        ReceiveTcp(guest->stream.fd(), std::span(guest->bytes).subspan(guest->count), &got);
+    if (moved != TcpMoved::kSome) return moved == TcpMoved::kLater;
+    guest->count += got;
+  }
   if (guest->count < sizeof(TcpHello)) return true;
   const TcpHello hello = guest->hello();
   if (!IsSound(hello, member_.self, options_.encrypt, member_.token) ||

@@ -104,6 +104,8 @@ int TcpError(int fd) {
   return getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &length) == 0 ? error : errno;
 }
 
+bool TuneTcp(int fd, const TcpTuning& tuning) { return Tune(fd, tuning); }
+
 UniqueFd AcceptTcp(int listener, const TcpTuning& tuning, bool* no_room) {
   *no_room = false;
   UniqueFd fd(accept4(listener, nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));

@@ -34,6 +34,8 @@ Status ListenTcp(const TcpAddress& address, const TcpTuning& tuning, UniqueFd* l
 Status DialTcp(const TcpAddress& address, const TcpTuning& tuning, UniqueFd* fd);
 // What is pending on a dialled socket that has become writable: 0 or an errno.
 [[nodiscard]] int TcpError(int fd);
+// For a socket that somebody else has accepted.
+[[nodiscard]] bool TuneTcp(int fd, const TcpTuning& tuning);
 // The next one who dialled us. Invalid: nobody, or `*no_room` for another descriptor.
 UniqueFd AcceptTcp(int listener, const TcpTuning& tuning, bool* no_room);
 

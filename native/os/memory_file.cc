@@ -24,13 +24,15 @@ constexpr const char* kOwnDescriptors = "/proc/self/fd/";
 
 std::string FileNameOf(const std::string& path) { return path.substr(path.rfind('/') + 1); }
 
-// A link outlives a killed process, whose pid may be reused. So the memfd has the link's name.
+// A link outlives a killed process, whose pid may be reused. So the memfd has the link's name, and
+// so had a file that somebody has removed.
 bool IsMemfdOf(const std::string& path, const std::string& descriptor) {
   std::error_code error;
   const std::string target = std::filesystem::read_symlink(descriptor, error);
   const std::string prefix = std::string("/memfd:") + kMemfdPrefix;
   if (path.starts_with(kOwnDescriptors)) return target.starts_with(prefix);
-  return target == prefix + FileNameOf(path) + " (deleted)";
+  const std::string name = FileNameOf(path) + " (deleted)";
+  return target == prefix + name || FileNameOf(target) == name;
 }
 
 }  // namespace

@@ -15,20 +15,30 @@
 
 namespace falcon {
 
-Status OpenTap(const std::string& name, bool gso, UniqueFd* tap) {
+std::string TapNameOf(int tap) {
+  ifreq request{};
+  return ioctl(tap, TUNGETIFF, &request) == 0 ? request.ifr_name : "";
+}
+
+Status AttachTap(int tap, const std::string& name, bool gso) {
   ifreq request{};
   if (name.empty() || name.size() >= sizeof request.ifr_name)
     return {"TAP_OPEN", "bad tap name: " + name};
-  UniqueFd fd(open("/dev/net/tun", O_RDWR | O_NONBLOCK | O_CLOEXEC));
-  if (!fd.valid()) return {"TAP_OPEN", ErrnoText("open /dev/net/tun", errno)};
+  if (TapNameOf(tap) == name) return Ok();
   request.ifr_flags = gso ? IFF_TAP | IFF_NO_PI | IFF_VNET_HDR : IFF_TAP | IFF_NO_PI;
   std::memcpy(request.ifr_name, name.c_str(), name.size() + 1);
   // A persistent tap keeps the header size and the offloads of its last user.
   const int header_bytes = sizeof(GsoHeader);
-  if (ioctl(fd.get(), TUNSETIFF, &request) != 0 ||
-      ioctl(fd.get(), TUNSETVNETHDRSZ, &header_bytes) != 0 ||
-      ioctl(fd.get(), TUNSETOFFLOAD, 0UL) != 0)
+  if (ioctl(tap, TUNSETIFF, &request) != 0 || ioctl(tap, TUNSETVNETHDRSZ, &header_bytes) != 0 ||
+      ioctl(tap, TUNSETOFFLOAD, 0UL) != 0)
     return {"TAP_OPEN", ErrnoText("attach to tap " + name, errno)};
+  return Ok();
+}
+
+Status OpenTap(const std::string& name, bool gso, UniqueFd* tap) {
+  UniqueFd fd(open("/dev/net/tun", O_RDWR | O_NONBLOCK | O_CLOEXEC));
+  if (!fd.valid()) return {"TAP_OPEN", ErrnoText("open /dev/net/tun", errno)};
+  if (Status s = AttachTap(fd.get(), name, gso); !s.ok()) return s;
   *tap = std::move(fd);
   return Ok();
 }

@@ -26,6 +26,10 @@ struct GsoHeader {
 // Ethernet frames, not blocking. With `gso` a GsoHeader precedes each frame; those that are read
 // are still wire-sized and have their checksums. Errors: TAP_OPEN.
 Status OpenTap(const std::string& name, bool gso, UniqueFd* tap);
+// The same for an open /dev/net/tun. One that is attached to this tap stays as it is.
+Status AttachTap(int tap, const std::string& name, bool gso);
+// Empty: it is attached to none, as after the tap was deleted.
+[[nodiscard]] std::string TapNameOf(int tap);
 
 // Whether taps take GsoHeader::kUdp, as they do since Linux 6.2.
 [[nodiscard]] bool TapsSegmentUdp();

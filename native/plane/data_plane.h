@@ -75,9 +75,17 @@ class DataPlane final {
   bool SendMail(PeerId peer, std::span<const std::byte> message) {
     return replication_.SendMail(peer, message);
   }
+  void SendUrgent(PeerId peer, std::span<const std::byte> message) {
+    replication_.SendUrgent(peer, message);
+  }
+  void TakeBeat(PeerId peer, std::span<const std::byte> message) {
+    replication_.TakeBeat(peer, message);
+    BeDue();
+  }
   // Proposes a control entry. False: not leading, or no space.
   bool Propose(EntryKind kind, std::span<const std::byte> payload);
   void SetGuest(GuestMode mode, Op boot_op);
+  void AdoptGuest(Op boot_op, Op since) { port_.AdoptGuest(boot_op, since); }
   void AttachRings() { port_.AttachRings(); }
   void SetGuestProcess(pid_t process) { port_.SetProcess(process); }
   void SetBuiltin(BuiltinService* builtin) { port_.SetBuiltin(builtin); }

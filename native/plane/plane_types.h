@@ -45,6 +45,7 @@ struct PlaneOptions {
   size_t inflight_entries = 1 << 14;  // most that wait for commit before the tap is held back
   GateOptions gate;
   FlowOptions flows;
+  std::span<std::byte> flow_record;  // of FlowRecordBytes(flows), or empty: see FlowTable::Inherit
   IngressPoolOptions pool;
   LanProbeOptions lan_probe;
   bool keep_unproposed = true;  // lan: flood
@@ -148,6 +149,7 @@ struct PlaneEvent {
     kStorageError,    // a write has failed, and is retried: bytes = "CODE detail"
     kEpochSettled,    // op, at = of the last epoch (0: none); bytes = "CODE detail" if it failed
     kEpochDevicesChanged,  // the passive guest's epoch is its first, or has another set of devices
+    kUrgent,               // peer, bytes: for the side channel (replication/side_channel.cc)
   };
   Kind kind;
   PeerId peer = 0;

@@ -1,7 +1,10 @@
 #include "plane/reactor.h"
 
+#include <fcntl.h>
+#include <net/if.h>
 #include <sched.h>
 #include <sys/eventfd.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -62,9 +65,10 @@ Status Reactor::Open(const ReactorOptions& options) {
   if (Status s = OpenFabric(); !s.ok()) return s;
   if (Status s = fabric_->AddRegion(0, DataPlane::RegionBytes(options.plane)); !s.ok()) return s;
   if (Status s = OpenCards(); !s.ok()) return s;
+  if (Status s = MapFlowRecord(); !s.ok()) return s;
   clock_ = std::make_unique<MonotonicClock>();
   wire_ = std::make_unique<TapWire>(&taps_, options.tap_gso);
-  plane_ = std::make_unique<DataPlane>(options.plane, clock_.get(), fabric_.get(), wal_.get(),
+  plane_ = std::make_unique<DataPlane>(options_.plane, clock_.get(), fabric_.get(), wal_.get(),
                                        recovered_, options.vm ? &rings_ : nullptr, wire_.get());
   if (verbs_ != nullptr) {
     if (Status s = verbs_->AddSource(plane_->log_memory()); !s.ok()) return s;
@@ -106,7 +110,13 @@ Status Reactor::Open(const ReactorOptions& options) {
 // Where the network is, and where the guest will be.
 Status Reactor::OpenCards() {
   for (const std::string& name : options_.taps) {
-    if (Status s = OpenTap(name, options_.tap_gso, &taps_.emplace_back()); !s.ok()) return s;
+    const size_t card = taps_.size();
+    UniqueFd& tap = taps_.emplace_back();
+    if (card < options_.open_taps.size())
+      tap.Reset(fcntl(options_.open_taps[card], F_DUPFD_CLOEXEC, 0));
+    if (!tap.valid() || !AttachTap(tap.get(), name, options_.tap_gso).ok()) {
+      if (Status s = OpenTap(name, options_.tap_gso, &tap); !s.ok()) return s;
+    }
     if (Status s = RaiseMtu(name, options_.mtu); !s.ok()) return s;
   }
   if (!options_.vm) return Ok();
@@ -121,6 +131,27 @@ Status Reactor::OpenCards() {
   return link_.Listen(options_.vm_socket, &rings_);
 }
 
+int Reactor::RestoreTaps() {
+  int restored = 0;
+  for (size_t card = 0; card < taps_.size(); ++card) {
+    const std::string& name = options_.taps[card];
+    // Otherwise a daemon that may make taps would make one that ends with it.
+    if (!TapNameOf(taps_[card].get()).empty() || if_nametoindex(name.c_str()) == 0) continue;
+    if (AttachTap(taps_[card].get(), name, options_.tap_gso).ok()) ++restored;
+  }
+  return restored;
+}
+
+Status Reactor::MapFlowRecord() {
+  if (options_.flow_record < 0) return Ok();
+  const size_t bytes = FlowRecordBytes(options_.plane.flows);
+  if (ftruncate(options_.flow_record, static_cast<off_t>(bytes)) != 0 ||
+      !flow_record_.Map(bytes, MAP_SHARED, options_.flow_record))
+    return {"GUEST_MEMORY", ErrnoText("map the record of flows", errno)};
+  options_.plane.flow_record = flow_record_.bytes();
+  return Ok();
+}
+
 Status Reactor::OpenFabric() {
   const PeerId self = options_.plane.self;
   if (options_.fabric == "shm")
@@ -128,6 +159,8 @@ Status Reactor::OpenFabric() {
   if (options_.fabric == "tcp") {
     TcpFabricOptions tcp;
     tcp.address = options_.fabric_address;
+    tcp.port = options_.fabric_port;
+    tcp.listens = options_.fabric_port == 0;
     tcp.encrypt = options_.fabric_encrypts;
     return MakeTcpFabric(tcp, self, &fabric_);
   }
@@ -194,19 +227,27 @@ void Reactor::Post(std::function<void(DataPlane&)> command) {
   if (sleeping_.load(std::memory_order_seq_cst)) RingDoorbell(command_bell_.get());
 }
 
-void Reactor::ExpectVm() {
-  Post([this](DataPlane& plane) {
-    rings_.Reset();
-    plane.AttachRings();
-    if (options_.builtin) {
-      builtin_.Attach(&rings_);
-      tap_ingress_.Attach(rings_, FALCON_RING_INGRESS, rings_.to_falcond_fd());
-    } else {
-      for (const UniqueFd& tap : taps_) DropFrames(tap);
-      for (const auto& link : more_links_) link->Expect(true);
-      link_.Expect(true);
-    }
-  });
+void Reactor::TakeStream(UniqueFd stream, std::vector<std::byte> head) {
+  Post([this, shared = std::make_shared<UniqueFd>(std::move(stream)),
+        head = std::move(head)](DataPlane&) { fabric_->TakeStream(std::move(*shared), head); });
+}
+
+void Reactor::ExpectVm(std::vector<UniqueFd> links) {
+  Post(
+      [this, shared = std::make_shared<std::vector<UniqueFd>>(std::move(links))](DataPlane& plane) {
+        rings_.Reset();
+        plane.AttachRings();
+        if (options_.builtin) {
+          builtin_.Attach(&rings_);
+          tap_ingress_.Attach(rings_, FALCON_RING_INGRESS, rings_.to_falcond_fd());
+        } else {
+          for (const UniqueFd& tap : taps_) DropFrames(tap);
+          for (const auto& link : more_links_) link->Expect(true);
+          link_.Expect(true);
+          for (size_t card = 0; card < std::min(shared->size(), more_links_.size() + 1); ++card)
+            (card == 0 ? link_ : *more_links_[card - 1]).Take(std::move((*shared)[card]));
+        }
+      });
 }
 
 void Reactor::StartLoad(const LoadOptions& load) {

@@ -20,6 +20,7 @@
 #include "os/inheriting_mutex.h"
 #include "os/status.h"
 #include "os/unique_fd.h"
+#include "os/unique_mapping.h"
 #include "plane/connector.h"
 #include "plane/data_plane.h"
 #include "plane/load.h"
@@ -35,6 +36,7 @@ struct ReactorOptions {
   std::string shm_directory;
   std::string shm_name;
   std::string fabric_address;   // tcp: where peers reach this replica
+  uint16_t fabric_port = 0;     // tcp: the owner listens there; 0: the fabric does, on any port
   bool fabric_encrypts = true;  // tcp
   VerbsOptions verbs;
   bool vm = true;         // false: a witness
@@ -43,6 +45,10 @@ struct ReactorOptions {
   // One for each of the VM's network cards; none: frames come from tests only. QEMU attaches the
   // cards behind the first at `vm_socket`.1 and so on.
   std::vector<std::string> taps;
+  // Descriptors that stay the caller's. The taps that the last daemon's QEMU has open, and a file
+  // for PlaneOptions::flow_record; -1: none.
+  std::vector<int> open_taps;
+  int flow_record = -1;
   bool tap_gso = false;  // not with `builtin`
   int mtu = 0;           // what the taps carry at least
   uint64_t vm_ring_bytes = 1 << 20;
@@ -86,8 +92,12 @@ class Reactor {
   void Post(std::function<void(DataPlane&)> command);
   // The deciding thread is alive.
   void Tick() { tick_at_.store(MonotonicNow(), std::memory_order_relaxed); }
-  // Lets one QEMU attach to rings made empty.
-  void ExpectVm();
+  // Lets one QEMU attach to rings made empty. `links`: it is connected already, for each card.
+  void ExpectVm(std::vector<UniqueFd> links = {});
+  // Fabric::TakeStream, on the reactor thread.
+  void TakeStream(UniqueFd stream, std::vector<std::byte> head);
+  // Attaches to the taps that were deleted and made anew. Returns how many.
+  int RestoreTaps();
   void StartLoad(const LoadOptions& load);
 
   // Takes what has happened since the last call.
@@ -98,6 +108,7 @@ class Reactor {
   class MonotonicClock;
 
   Status OpenCards();
+  Status MapFlowRecord();
   Status OpenFabric();
   Status OpenVerbs();
   void Run();
@@ -121,6 +132,7 @@ class Reactor {
   std::unique_ptr<Clock> clock_;
   std::unique_ptr<WireSink> wire_;
   std::vector<UniqueFd> taps_;
+  UniqueMapping<> flow_record_;
   VmRings rings_;
   VmLink link_;
   std::vector<std::unique_ptr<VmLink>> more_links_;  // of the cards behind the first

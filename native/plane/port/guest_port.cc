@@ -43,6 +43,7 @@ GuestPort::GuestPort(const PlaneOptions& options, Clock* clock, Replication* rep
   if (rings_ == nullptr) return;
   normalised_.resize(FALCON_FRAME_MAX_BYTES);
   flows_ = MakeFlowTable(options.flows, this);
+  if (!options.flow_record.empty()) flows_->Inherit(options.flow_record, clock->Now());
   pool_ = MakeIngressPool(options.pool);
   if (options.flows.synchronised) {
     commit_ = std::make_unique<OutputCommit>(
@@ -75,6 +76,14 @@ void GuestPort::SetGuest(GuestMode mode, Op boot_op) {
   guest_ = mode;
   next_flow_tick_ = 0;
   if (commit_ != nullptr && mode != GuestMode::kRunning) commit_->GuestEnds();
+}
+
+void GuestPort::AdoptGuest(Op boot_op, Op since) {
+  if (rings_ == nullptr || guest_ != GuestMode::kNone || boot_op < boot_op_) return;
+  boot_op_ = boot_op;
+  guest_ = GuestMode::kRunning;
+  next_flow_tick_ = 0;
+  SpeaksSince(since);
 }
 
 void GuestPort::LogCut(Op last) {

@@ -55,6 +55,8 @@ class GuestPort final : private FlowSink {
   // ---- what the guest is
   // `boot_op`: the vm-boot that the guest was started by.
   void SetGuest(GuestMode mode, Op boot_op);
+  // The last daemon's guest takes the log from here on. `since`: the entry that allows it.
+  void AdoptGuest(Op boot_op, Op since);
   // The rings were made empty for a new guest.
   void AttachRings();
   // The guest is the built-in service: its state is captured and installed with the rest.

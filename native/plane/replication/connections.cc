@@ -53,6 +53,7 @@ void Replication::Disconnect(PeerId id) {
   peer.sent_head = peer.sent_tail = 0;  // the fabric sends nothing any more
   peer.connection = 0;
   peer.words = {};
+  peer.side_echo = {};
   if (role_ == PlaneRole::kFollowing && primary_ == id) BecomeIdle();
 }
 

@@ -84,6 +84,13 @@ struct RegionLayout {
   [[nodiscard]] size_t Bytes(size_t members) const { return RingAt(static_cast<PeerId>(members)); }
 };
 
+// A heartbeat that a peer has acknowledged.
+struct Echo {
+  View view = 0;
+  uint64_t round = 0;
+  uint16_t stretch = 0;
+};
+
 struct PeerLink {
   explicit PeerLink(PeerId peer) : id(peer) {
     words_slab.resize(kWordsSlab);
@@ -101,6 +108,7 @@ struct PeerLink {
   Nanoseconds words_at = 0;  // when they came; 0: none have, over this connection
   uint64_t seen_sequence = 0;
   uint64_t seen_ack = 0;  // its mark
+  Echo side_echo;         // the newest that came by the side channel
 
   // ours to them: each write keeps its source until the fabric has sent it
   // A fabric may tell of completions only every so many writes (verbs: a quarter of its send

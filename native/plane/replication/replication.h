@@ -48,6 +48,12 @@ class Replication {
   bool HasLeft(PeerId peer, uint64_t ticket);
   [[nodiscard]] const PeerLink& peer(PeerId id) const { return *peers_[id]; }
 
+  // ---- side_channel.cc
+  // As SendMail, and by the side channel too while the fabric is busy.
+  void SendUrgent(PeerId peer, std::span<const std::byte> message);
+  // A heartbeat, or its echo, has come by the side channel.
+  void TakeBeat(PeerId peer, std::span<const std::byte> message);
+
   // ---- roles.cc
   // False: not of the view that was promised, and nothing has changed.
   bool Promise(View view);
@@ -173,6 +179,8 @@ class Replication {
   [[gnu::noinline]] int FeedFromDisk(PeerLink& peer, size_t room);
   [[nodiscard]] Op WalDurableOp() const;
   void TakeWords(PeerLink& peer, const PeerWords& words);
+  // False: it is not acknowledged, or has been already.
+  bool TakeHeartbeat(PeerLink& peer, View view, uint64_t round, uint16_t stretch);
   void NoteSent(PeerLink& peer);
   // Nothing that the log has now is deferred.
   [[gnu::noinline]] void Hurry();
@@ -181,6 +189,13 @@ class Replication {
   static constexpr size_t kTableRowsMax = 512;
   [[gnu::noinline]] void FillWords(const PeerLink& peer, PeerWords* words) const;
   void FillAck(const PeerLink& peer, PeerAck* ack) const;
+
+  // side_channel.cc
+  struct Beat;
+  [[nodiscard]] bool IsBusy(Nanoseconds now);
+  void RepeatRound();
+  void EmitBeat(const PeerLink& peer, bool is_echo, uint64_t round, uint16_t stretch);
+  void EmitUrgent(PeerId peer, std::span<const std::byte> message);
 
   // roles.cc
   void FinishPromise();
@@ -254,6 +269,14 @@ class Replication {
   Nanoseconds heard_at_ = -1;
   uint64_t heard_round_ = 0;
   uint16_t heard_stretch_ = 1;
+
+  // What the fabric had taken when the present window began.
+  struct FabricLoad {
+    Nanoseconds since = 0;
+    uint64_t written_bytes = 0;
+    Nanoseconds busy_until = 0;
+  } load_;
+  Nanoseconds next_repeat_ = 0;
 
   uint64_t entries_proposed_ = 0, records_posted_ = 0, mail_dropped_ = 0;
 };

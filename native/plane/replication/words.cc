@@ -66,18 +66,21 @@ void Replication::TakeWords(PeerLink& peer, const PeerWords& words) {
       words.following_view == peer.feed_view) {
     peer.entries_out.SetConsumed(words.entries_consumed);
   }
-  // A heartbeat is acknowledged only if it is of the very view that was promised: after promise(v)
-  // a lower primary's lease is never extended from here.
-  const bool heartbeat = words.leading_view != 0 && words.leading_view == promised_view_ &&
-                         role_ != PlaneRole::kLeading;
-  if (!heartbeat) return;
-  if (heard_view_ == words.leading_view && words.heartbeat_round <= heard_round_) return;
-  heard_view_ = words.leading_view;
+  TakeHeartbeat(peer, words.leading_view, words.heartbeat_round, words.stretch);
+}
+
+// A heartbeat is acknowledged only if it is of the very view that was promised: after promise(v) a
+// lower primary's lease is never extended from here.
+bool Replication::TakeHeartbeat(PeerLink& peer, View view, uint64_t round, uint16_t stretch) {
+  if (view == 0 || view != promised_view_ || role_ == PlaneRole::kLeading) return false;
+  if (heard_view_ == view && round <= heard_round_) return false;
+  heard_view_ = view;
   heard_from_ = peer.id;
-  heard_round_ = words.heartbeat_round;
-  heard_stretch_ = std::max<uint16_t>(words.stretch, 1);
+  heard_round_ = round;
+  heard_stretch_ = std::max<uint16_t>(stretch, 1);
   heard_at_ = clock_->Now();
   peer.words_dirty = true;
+  return true;
 }
 
 void Replication::MarkWords() {
@@ -173,6 +176,7 @@ void Replication::TellRound(uint64_t round, uint32_t stretch) {
   round_ = round;
   stretch_ = static_cast<uint16_t>(stretch);
   MarkWords();
+  RepeatRound();
 }
 
 uint64_t Replication::AcknowledgedRound(uint32_t stretch) const {
@@ -182,9 +186,12 @@ uint64_t Replication::AcknowledgedRound(uint32_t stretch) const {
     const PeerLink* peer = peers_[i].get();
     if (peer == nullptr) {
       echoed[i] = round_;
-    } else if (peer->up && peer->words.echo_view == promised_view_ &&
-               std::max<uint32_t>(peer->words.stretch, 1) >= stretch) {
-      echoed[i] = std::min(peer->words.echo_round, round_);
+    } else if (peer->up) {
+      const Echo in_words{peer->words.echo_view, peer->words.echo_round, peer->words.stretch};
+      for (const Echo& echo : {in_words, peer->side_echo}) {
+        if (echo.view == promised_view_ && std::max<uint32_t>(echo.stretch, 1) >= stretch)
+          echoed[i] = std::max(echoed[i], std::min(echo.round, round_));
+      }
     }
   }
   return ReachedBy(echoed, members(), quorum_);

@@ -143,6 +143,10 @@ struct Flow {
     return client_reset || (input.finished() && output.finished());
   }
   [[nodiscard]] bool diverged() const { return divergence != FlowDivergence::kNone; }
+  // Its segments must not pass unchanged.
+  [[nodiscard]] bool NeedsTable() const {
+    return defined && (diverged() || !guest_iss_known || Delta() != 0);
+  }
   [[nodiscard]] bool Scaled() const {
     return client_options.scale != kNoScale &&
            (!guest_iss_known || guest_options.scale != kNoScale);

@@ -132,6 +132,7 @@ bool FlowEngine::Awaits(Flow* flow, Seq position, Nanoseconds now) {
       flow->output.ClientAcknowledged(retained_, position);
       flow->open_by = position - said;
       flow->short_by += flow->open_by;
+      Record(*flow);
       ++counters_.answers_shorter;
       return false;
     }
@@ -181,6 +182,7 @@ bool FlowEngine::HasRested(Nanoseconds from, Nanoseconds now) {
 void FlowEngine::TakeBackShorter(Flow* flow, Seq more) {
   const Seq back = std::min(more, flow->open_by);
   flow->short_by -= back;
+  Record(*flow);
   flow->open_by -= back;
   if (flow->open_by == 0) --counters_.answers_shorter;
 }

@@ -161,6 +161,7 @@ void FlowEngine::Define(const Packet& packet, Flow* flow, Nanoseconds now) {
   flow->window_seq = packet.seq;
   flow->output.Open(packet.ack);
   book_.Open(*flow, packet.ack);
+  Record(*flow);
   index_.MoveTo(flow, flow->closed ? FlowIndex::kClosed : FlowIndex::kNoList);
   if (flow->guest_iss_known) return;
   // A guest whose service was late and refused the SYN gets another chance.

@@ -33,7 +33,11 @@ void FlowEngine::TakeFromGuest(Frame frame, const Packet& packet, Nanoseconds no
   flow->to_wire.Set(frame, packet);
   if (flow->diverged()) {
     // A primary's client has been told that this connection is over.
-    if (role_ == FlowRole::kBackup) ToWire(frame);
+    if (role_ == FlowRole::kBackup) {
+      ToWire(frame);
+    } else if (packet.Has(kTcpAck) && !packet.Has(kTcpRst) && !SendResetToGuest(flow, packet.ack)) {
+      ++counters_.dropped_to_guest;
+    }
   } else if (packet.Has(kTcpSyn) && packet.Has(kTcpAck)) {
     EmitSynAck(frame, packet, flow, now);
   } else if (packet.Has(kTcpSyn)) {
@@ -82,6 +86,7 @@ void FlowEngine::EmitSynAck(Frame frame, const Packet& packet, Flow* flow, Nanos
     flow->handshake.Set(frame);
     flow->syn_offer_at = flow->hold_until = 0;
     flow->guest_reset_at = 0;
+    Record(*flow);
   }
   flow->guest_window = packet.window;
   flow->input.GuestAcknowledged(held_, packet.ack, packet.window);
@@ -131,6 +136,8 @@ void FlowEngine::LearnFromGuest(const Packet& packet, Flow* flow, Frame frame, N
       flow->reoffer_at = 0;
       roomless_since_ = 0;  // room comes back, or will
       ArmReoffer(flow, now);
+      if (flow->input.acked() == flow->input.next() && !flow->NeedsTable())
+        record_.Remove(flow->index);
     }
   }
   const Seq end = packet.seq + packet.SeqLength();

@@ -8,6 +8,7 @@
 //   flow_timer.cc    what time and changes of role bring: re-offers, holds that end, expiry
 //   flow_pass.cc     connections that pass without a flow
 //   flow_room.cc     who makes room in a full table, and connections that nobody has any more
+//   flow_inherit.cc  the record of flows that outlives this process
 //   flow_table.cc    opening and ending flows; what the others share
 // FlowSaver, FlowDeltaWriter and FlowLoader copy its state to another replica.
 #pragma once
@@ -25,6 +26,7 @@
 #include "vm/flows/recent_segments.h"
 #include "vm/flows/slot_line.h"
 #include "vm/flows/state/flow_delta.h"
+#include "vm/flows/state/flow_record.h"
 #include "vm/flows/state/flow_state.h"
 #include "vm/flows/syn_cookies.h"
 #include "vm/lan/address_guard.h"
@@ -41,6 +43,12 @@ class FlowEngine final : public FlowTable {
  public:
   FlowEngine(const FlowOptions& options, FlowSink* sink);
 
+  // A backup may know for a while longer what is over on the primary.
+  [[nodiscard]] static size_t SlotsFor(const FlowOptions& options) {
+    return options.max_flows + options.max_half_open + options.max_half_open / 4;
+  }
+
+  void Inherit(std::span<std::byte> record, Nanoseconds now) override;
   Admission Admit(Frame frame, std::span<std::byte> normalised, size_t* length,
                   Nanoseconds now) override;
   [[nodiscard]] size_t TakeProposal(std::span<std::byte> into) override;
@@ -262,6 +270,10 @@ class FlowEngine final : public FlowTable {
   void ResendRetained(Flow* flow);
   void AbortToClient(Flow* flow);
 
+  // ---- flow_inherit.cc
+  void Record(const Flow& flow);
+  void RecordStations(Nanoseconds now);
+
   // ---- flow_table.cc
   [[nodiscard]] FlowState state();
   [[nodiscard]] Flow* Open(const FlowKey& key, Nanoseconds now);
@@ -348,6 +360,8 @@ class FlowEngine final : public FlowTable {
   Nanoseconds roomless_since_ =
       0;  // since when there has been no room for the next frame; 0: there is
   AdmissionState admission_;
+  FlowRecord record_;
+  Nanoseconds record_stations_at_ = 0;
   Fragments fragments_, guest_fragments_;  // of the network, and of this guest
   FlowDeltaWriter deltas_{state()};
   std::unique_ptr<std::byte[]> scratch_;

@@ -14,9 +14,7 @@ FlowEngine::FlowEngine(const FlowOptions& options, FlowSink* sink)
       sink_(sink),
       macs_(options.vm_mac, options.more_macs),
       guard_(macs_, options.vm_addresses, options.any_address),
-      // A backup may know for a while longer what is over on the primary.
-      index_(options.max_flows + options.max_half_open + options.max_half_open / 4,
-             options.hash_seed),
+      index_(SlotsFor(options), options.hash_seed),
       neighbours_(options.max_neighbours, options.hash_seed, macs_),
       held_(options.hold_bytes),
       retained_(options.retain_bytes),
@@ -113,6 +111,7 @@ void FlowEngine::Remove(Flow* flow) {
   book_.Close(*flow, role_ == FlowRole::kPrimary);
   flow->input.Close(held_);
   flow->output.Close(retained_);
+  record_.Remove(flow->index);
   index_.Remove(flow);
 }
 
@@ -139,6 +138,7 @@ void FlowEngine::CheckFinished(Flow* flow) {
 void FlowEngine::Diverge(Flow* flow, FlowDivergence why) {
   flow->divergence = why;
   ++counters_.diverged;
+  Record(*flow);
   book_.Lose(*flow, why);
   index_.MoveTo(flow, FlowIndex::kClosed);  // it must not keep others out of the table
   flow->input.Close(held_);
@@ -194,8 +194,10 @@ Status FlowEngine::Load(std::span<const std::byte> saved, Nanoseconds now) {
   if (Status status = loader.Check(); !status.ok()) return status;
   Reset();
   loader.Apply();
-  for (const uint32_t slot : index_.deadlines.order())
+  for (const uint32_t slot : index_.deadlines.order()) {
     counters_.flows_opened += !index_.at(slot).closed;
+    Record(index_.at(slot));
+  }
   if (!serving_) {
     admission_.proposal_count = 0;
     for (uint32_t slot = 0; slot < index_.slots(); ++slot) {

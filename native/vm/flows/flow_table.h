@@ -135,6 +135,10 @@ class FlowTable {
  public:
   virtual ~FlowTable() = default;
 
+  // Before anything else, or never: from now on `record`, of FlowRecordBytes, lists the connections
+  // that cannot go on without this table. Those that an earlier table has listed there are reset.
+  virtual void Inherit(std::span<std::byte> record, Nanoseconds now) = 0;
+
   // ---- primary, before a frame is proposed
   // Looks at a frame from the network. On kPropose the frame to propose is in `normalised`
   // (capacity at least frame.size(), and kMaxFrameBytes for segments that come as fragments; its
@@ -250,5 +254,6 @@ class FlowTable {
 };
 
 std::unique_ptr<FlowTable> MakeFlowTable(const FlowOptions& options, FlowSink* sink);
+[[nodiscard]] size_t FlowRecordBytes(const FlowOptions& options);
 
 }  // namespace falcon

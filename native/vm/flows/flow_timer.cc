@@ -9,6 +9,7 @@ Nanoseconds FlowEngine::Tick(Nanoseconds now) {
   now_ = now;
   Unblock(now);
   book_.Tick(now);
+  RecordStations(now);
   for (int i = 0; i < kTickFlows; ++i) {
     if (index_.deadlines.empty() || index_.deadlines.first_time() > now) break;
     OnDeadline(&index_.Edit(index_.deadlines.first()), now);
@@ -154,6 +155,8 @@ void FlowEngine::TakeOver(Nanoseconds now) {
         ToWire(flow.handshake.view(), true);
       }
     } else if (flow.ready() && !flow.client_reset) {
+      // The client may not repeat what another guest has acknowledged.
+      if (flow.input.acked() != flow.input.next()) record_.Add(flow);
       ResendRetained(&flow);
     }
     Reschedule(&flow, now);

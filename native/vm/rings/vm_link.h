@@ -5,6 +5,7 @@
 #include <sys/types.h>
 
 #include <string>
+#include <utility>
 
 #include "os/status.h"
 #include "os/unique_fd.h"
@@ -23,6 +24,8 @@ class VmLink {
   Happened Poll();
   // Lets one QEMU attach, or none. A QEMU that comes while none is expected is refused as busy.
   void Expect(bool expected) { expected_ = expected; }
+  // In place of accepting a QEMU's connection, while none is attached.
+  void Take(UniqueFd connection) { connection_ = std::move(connection); }
   [[nodiscard]] bool attached() const { return attached_; }
   [[nodiscard]] int listen_fd() const { return listener_.get(); }
   // The process that is attached; 0: none, or not known.

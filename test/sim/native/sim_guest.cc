@@ -35,15 +35,29 @@ Status SimGuest::Start(const std::string& path, size_t pages, uint64_t seed, VmR
   dirty_ = PageSet(pages);
   noise_ = seed;
   service_.Begin(seed);
-  checkpoints_.emplace(rings, seed);
+  Reattach(rings, seed);
   history_ = history;
-  running_ = logging_ = false;
+  running_ = false;
   return Ok();
+}
+
+void SimGuest::Reattach(VmRings* rings, uint64_t seed) {
+  checkpoints_.emplace(rings, seed);
+  rings_ = rings;
+  logging_ = false;
+}
+
+void SimGuest::AttachService(VmRings* rings, bool is_adopted) {
+  std::vector<std::byte> facts;
+  service_.SaveFacts(&facts);
+  service_.Attach(rings);
+  if (is_adopted) FALCON_CHECK(service_.BuiltinService::Load(facts));
 }
 
 void SimGuest::Stop() {
   running_ = false;
   checkpoints_.reset();
+  rings_ = nullptr;
   memory_.Close();
   service_.disk().Close();
 }

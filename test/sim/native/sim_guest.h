@@ -41,6 +41,11 @@ class SimGuest {
   // A new guest with a new memory, in a file that must not exist. Errors: GUEST_MEMORY.
   Status Start(const std::string& path, size_t pages, uint64_t seed, VmRings* rings,
                History* history);
+  // It has outlived its daemon, and takes the rings of the next one.
+  void Reattach(VmRings* rings, uint64_t seed);
+  // `is_adopted`: it goes on counting its frames.
+  void AttachService(VmRings* rings, bool is_adopted);
+  [[nodiscard]] bool IsOn(const VmRings& rings) const { return rings_ == &rings; }
   // No guest is there; its file is left to whoever named it.
   void Stop();
   // While it stands still it takes no frame and writes no page. Pausing flushes its disk, as QEMU's
@@ -79,6 +84,7 @@ class SimGuest {
   PageSet dirty_;
   std::optional<SimCheckpoints> checkpoints_;
   SimCheckpoints::Faults faults_;
+  const VmRings* rings_ = nullptr;
   History* history_ = nullptr;
   bool logging_ = false;
   bool running_ = false;

@@ -49,6 +49,7 @@ Napi::Function Simulation::Define(Napi::Env env) {
                       InstanceMethod("observe", &Simulation::Observe),
                       InstanceMethod("service", &Simulation::Service),
                       InstanceMethod("startGuest", &Simulation::StartGuest),
+                      InstanceMethod("reattachGuest", &Simulation::ReattachGuest),
                       InstanceMethod("stopGuest", &Simulation::StopGuest),
                       InstanceMethod("runGuest", &Simulation::RunGuest),
                       InstanceMethod("hangGuest", &Simulation::HangGuest),
@@ -100,6 +101,9 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
   options.trusts_input = from.Get("trustsInput").ToBoolean();
   options.drops_cut_input = from.Get("dropsCutInput").ToBoolean();
   options.ignores_flushes = from.Get("ignoresFlushes").ToBoolean();
+  if (!from.Get("keepsFlowRecord").ToBoolean()) node.flow_record.clear();
+  node.flow_record.resize(FlowRecordBytes(options.flows));
+  options.flow_record = node.flow_record;
   node.options = options;
   WalOptions wal;
   wal.directory = kWalDirectory;
@@ -119,7 +123,7 @@ Napi::Value Simulation::Start(const Napi::CallbackInfo& info) {
     node.rings = std::make_unique<VmRings>();
     if (Throw(info.Env(), node.rings->Make(kSimRingBytes, 1, ReadStagingSize(from))))
       return info.Env().Null();
-    node.guest.service().Attach(node.rings.get());
+    node.guest.AttachService(node.rings.get(), from.Get("keepsFlowRecord").ToBoolean());
     node.tap.Attach(*node.rings, FALCON_RING_INGRESS, node.rings->to_falcond_fd());
   }
   node.plane = std::make_unique<DataPlane>(options, &node.clock, node.fabric.get(), node.wal.get(),
@@ -136,8 +140,14 @@ Napi::Value Simulation::Kill(const Napi::CallbackInfo& info) {
   node.plane.reset();
   node.wal.reset();
   node.fabric.reset();
+  if (info[3].ToBoolean().Value()) {
+    node.guest.Run(false);
+    if (node.rings != nullptr && node.guest.IsOn(*node.rings))
+      node.lost_rings = std::move(node.rings);
+  } else {
+    node.guest.Stop();
+  }
   node.rings.reset();
-  node.guest.Stop();
   if (info[1].ToBoolean().Value()) {
     node.storage->LosePower();
   } else {
@@ -235,7 +245,7 @@ Napi::Value Simulation::ExpectVm(const Napi::CallbackInfo& info) {
   if (node.plane == nullptr || node.rings == nullptr) return info.Env().Undefined();
   node.rings->Reset();
   node.plane->AttachRings();
-  node.guest.service().Attach(node.rings.get());
+  node.guest.AttachService(node.rings.get(), info[1].ToBoolean());
   node.tap.Attach(*node.rings, FALCON_RING_INGRESS, node.rings->to_falcond_fd());
   return info.Env().Undefined();
 }
@@ -368,6 +378,12 @@ Napi::Value Simulation::StartGuest(const Napi::CallbackInfo& info) {
   const uint32_t seed = info[3].ToNumber().Uint32Value();
   Node& node = At(info);
   Throw(info.Env(), node.guest.Start(path, pages, seed, node.rings.get(), &history_));
+  return info.Env().Undefined();
+}
+
+Napi::Value Simulation::ReattachGuest(const Napi::CallbackInfo& info) {
+  Node& node = At(info);
+  node.guest.Reattach(node.rings.get(), info[1].ToNumber().Uint32Value());
   return info.Env().Undefined();
 }
 

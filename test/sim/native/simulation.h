@@ -53,6 +53,8 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
     NodeClock clock;
     Recorder wire;
     std::unique_ptr<VmRings> rings;
+    std::unique_ptr<VmRings> lost_rings;  // a guest that outlives its daemon still has them
+    std::vector<std::byte> flow_record;
     RingProducer tap;  // what the network sends
     SimGuest guest;
     std::unique_ptr<Fabric> fabric;
@@ -72,7 +74,7 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
 
   // All take the node's index first.
   Napi::Value Start(const Napi::CallbackInfo& info);  // (node, options, vm) -> recovered
-  Napi::Value Kill(const Napi::CallbackInfo& info);   // (node, losePower, keepWire)
+  Napi::Value Kill(const Napi::CallbackInfo& info);   // (node, losePower, keepWire, keepGuest)
   Napi::Value LoseDisk(const Napi::CallbackInfo& info);
   Napi::Value SnapshotLog(const Napi::CallbackInfo& info);
   Napi::Value RestoreLog(const Napi::CallbackInfo& info);
@@ -102,7 +104,8 @@ class Simulation : public Napi::ObjectWrap<Simulation> {
   Napi::Value Observe(const Napi::CallbackInfo& info);
   Napi::Value Service(const Napi::CallbackInfo& info);  // (node) -> {frames, digest}
   // The guest: (node, ...)
-  Napi::Value StartGuest(const Napi::CallbackInfo& info);  // (node, path, pages, seed)
+  Napi::Value StartGuest(const Napi::CallbackInfo& info);     // (node, path, pages, seed)
+  Napi::Value ReattachGuest(const Napi::CallbackInfo& info);  // (node, seed)
   Napi::Value StopGuest(const Napi::CallbackInfo& info);
   Napi::Value RunGuest(const Napi::CallbackInfo& info);  // (node, run)
   Napi::Value HangGuest(const Napi::CallbackInfo& info);

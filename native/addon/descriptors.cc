@@ -1,0 +1,110 @@
+#include "addon/descriptors.h"
+
+#include <fcntl.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
+#include <sys/un.h>
+#include <unistd.h>
+
+#include <array>
+#include <cerrno>
+#include <cstring>
+#include <string>
+
+#include "addon/convert.h"
+
+namespace falcon::addon {
+namespace {
+
+constexpr size_t kDescriptorsMax = 64;  // as native/qemu/net/falcon-adopt.c
+constexpr int kBacklog = 4;
+
+Napi::Value Refuse(Napi::Env env, const std::string& what) {
+  Throw(env, {"VM_LINK", ErrnoText(what, errno)});
+  return env.Null();
+}
+
+Napi::Array ArrayOf(Napi::Env env, std::span<const int> fds) {
+  Napi::Array array = Napi::Array::New(env, fds.size());
+  for (uint32_t i = 0; i < fds.size(); ++i) array.Set(i, fds[i]);
+  return array;
+}
+
+// Binds or connects a new socket. Invalid: see errno.
+UniqueFd SocketAt(const std::string& path, int (*place)(int, const sockaddr*, socklen_t),
+                  const timeval& limit = {}) {
+  sockaddr_un address{};
+  address.sun_family = AF_UNIX;
+  if (path.size() >= sizeof address.sun_path) {
+    errno = ENAMETOOLONG;
+    return {};
+  }
+  std::memcpy(address.sun_path, path.c_str(), path.size() + 1);
+  UniqueFd fd(socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0));
+  // The socket's file gets this mode.
+  const bool made = fd.valid() && fchmod(fd.get(), 0600) == 0 &&
+                    setsockopt(fd.get(), SOL_SOCKET, SO_SNDTIMEO, &limit, sizeof limit) == 0 &&
+                    setsockopt(fd.get(), SOL_SOCKET, SO_RCVTIMEO, &limit, sizeof limit) == 0 &&
+                    place(fd.get(), reinterpret_cast<sockaddr*>(&address), sizeof address) == 0;
+  return made ? std::move(fd) : UniqueFd();
+}
+
+// socketPair(): two descriptors.
+Napi::Value SocketPair(const Napi::CallbackInfo& info) {
+  std::array<int, 2> fds{};
+  if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, fds.data()) != 0)
+    return Refuse(info.Env(), "socketpair");
+  return ArrayOf(info.Env(), fds);
+}
+
+// listenAt(path): a descriptor.
+Napi::Value ListenAt(const Napi::CallbackInfo& info) {
+  const std::string path = info[0].As<Napi::String>();
+  UniqueFd fd = SocketAt(path, bind);
+  if (!fd.valid() || listen(fd.get(), kBacklog) != 0) return Refuse(info.Env(), "listen " + path);
+  return Napi::Number::New(info.Env(), fd.Release());
+}
+
+// receiveDescriptors(path, limitMs): those of the first message; null if nobody listens.
+Napi::Value ReceiveDescriptors(const Napi::CallbackInfo& info) {
+  const std::string path = info[0].As<Napi::String>();
+  const int64_t limit_ms = info[1].ToNumber().Int64Value();
+  const UniqueFd fd = SocketAt(path, connect, {limit_ms / 1000, limit_ms % 1000 * 1000});
+  if (!fd.valid() && (errno == ENOENT || errno == ECONNREFUSED)) return info.Env().Null();
+  char byte = 0;
+  iovec piece{&byte, sizeof byte};
+  alignas(cmsghdr) std::array<char, CMSG_SPACE(sizeof(int) * kDescriptorsMax)> control{};
+  msghdr message{};
+  message.msg_iov = &piece;
+  message.msg_iovlen = 1;
+  message.msg_control = control.data();
+  message.msg_controllen = control.size();
+  if (!fd.valid() || TEMP_FAILURE_RETRY(recvmsg(fd.get(), &message, MSG_CMSG_CLOEXEC)) < 0)
+    return Refuse(info.Env(), "receive from " + path);
+  const cmsghdr* header = CMSG_FIRSTHDR(&message);
+  if (header == nullptr || header->cmsg_type != SCM_RIGHTS) return ArrayOf(info.Env(), {});
+  std::vector<int> fds((header->cmsg_len - CMSG_LEN(0)) / sizeof(int));
+  std::memcpy(fds.data(), CMSG_DATA(header), fds.size() * sizeof(int));
+  return ArrayOf(info.Env(), fds);
+}
+
+}  // namespace
+
+void ExportDescriptors(Napi::Env env, Napi::Object exports) {
+  exports.Set("socketPair", Napi::Function::New(env, SocketPair, "socketPair"));
+  exports.Set("listenAt", Napi::Function::New(env, ListenAt, "listenAt"));
+  exports.Set("receiveDescriptors",
+              Napi::Function::New(env, ReceiveDescriptors, "receiveDescriptors"));
+}
+
+std::vector<int> DescriptorsOf(const Napi::Value& value) {
+  std::vector<int> fds;
+  if (!value.IsArray()) return fds;
+  const auto array = value.As<Napi::Array>();
+  for (uint32_t i = 0; i < array.Length(); ++i) fds.push_back(array.Get(i).ToNumber().Int32Value());
+  return fds;
+}
+
+UniqueFd Duplicate(int fd) { return UniqueFd(fcntl(fd, F_DUPFD_CLOEXEC, 0)); }
+
+}  // namespace falcon::addon
