@@ -56,7 +56,7 @@ inline release_late(w) { set(released, w); require("late output survives", !serv
 #define has_in_sync_disks(p) has(whole & committed, p)
 #define may_boot(p) (!INPUT && successors == 0 && has(up, p) && (RECORDS -> records_allow(p) : has_in_sync_disks(p)))
 
-inline boot() { require("in-sync disks boot", has_in_sync_disks(primary)); guests = bit_of(primary) }
+inline boot() { require("in-sync disks boot", has_in_sync_disks(primary)); guests = bit_of(primary); marked = 0 }
 
 inline crash(i) {
   clear(up, i); clear(guests, i); clear(streamed, i); clear(keepers, i); clear(leased, i);
@@ -74,7 +74,7 @@ inline restart(i) {
                        (!RECORDS || is_current((i + 1) % 3) && is_current((i + 2) % 3)))
 
 inline erase(i) {
-  clear(voters, i); clear(whole, i); history[i] = 0; disk[i] = 0;
+  clear(voters, i); clear(whole, i); clear(orphans, i); history[i] = 0; disk[i] = 0;
   if :: serving -> abort(i) :: else fi;
   if :: RECORDS -> erase_records(i) :: else fi
 }

@@ -10,10 +10,11 @@
 #define require(property, condition) \
   if :: !(condition) && is_checked(property) -> printf("violates: "); printf(property); printf("\n"); assert(false) :: else fi
 
-byte WRITES, LEASES, INPUT, OVERLAP, RECORDS, SYMMETRY, PLANTED;
+byte WRITES, LEASES, INPUT, OVERLAP, RECORDS, ADOPTION, SYMMETRY, PLANTED;
 
 #include "falcon.pml"
 #include "records.pml"
+#include "adoption.pml"
 #include "failover.pml"
 #include "symmetry.pml"
 
@@ -27,18 +28,19 @@ byte WRITES, LEASES, INPUT, OVERLAP, RECORDS, SYMMETRY, PLANTED;
 active proctype cluster() {
   bool power_cut;
   read_parameter(WRITES); read_parameter(LEASES); read_parameter(INPUT); read_parameter(OVERLAP);
-  read_parameter(RECORDS); read_parameter(SYMMETRY); read_parameter(PLANTED);
+  read_parameter(RECORDS); read_parameter(ADOPTION); read_parameter(SYMMETRY); read_parameter(PLANTED);
   do
   :: atomic {
       if
       :: !RECORDS && serving -> if of_all(stream_actions) of_all(backup_actions) set_actions output_actions :: else fi
       :: RECORDS -> if record_actions :: else fi
       :: LEASES -> if of_all(lease_actions) :: else fi
+      :: ADOPTION -> if of_all(adoption_actions) :: else fi
       overlap_actions
       of_all(host_actions)
       of_all(verdict_actions)
       fi;
-      d_step { if :: SYMMETRY -> sort_members() :: else fi; skip }
+      d_step { if :: ADOPTION -> follow_marks() :: else fi; if :: SYMMETRY -> sort_members() :: else fi; skip }
     }
   od;
   atomic { skip; promise: come_back(power_cut) }

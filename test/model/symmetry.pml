@@ -8,7 +8,7 @@ byte swapped;
 inline swap(a, b) {
   swap_bits(up); swap_bits(members); swap_bits(voters); swap_bits(whole); swap_bits(guests);
   swap_bits(committed); swap_bits(proposed); swap_bits(leased); swap_bits(bound);
-  swap_bits(awaited); swap_bits(streamed); swap_bits(resyncing); swap_bits(keepers);
+  swap_bits(awaited); swap_bits(streamed); swap_bits(resyncing); swap_bits(keepers); swap_bits(orphans); swap_bits(marked);
   swap_id(primary); swap_id(deposed);
   swap_items(history); swap_items(disk); swap_items(state); swap_items(incoming); swap_items(covered);
   if
