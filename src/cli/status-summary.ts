@@ -19,6 +19,7 @@ const guestTexts: Readonly<Record<GuestState, string>> = {
   filling: 'syncing',
   frozen: 'frozen',
   lost: 'lost',
+  adopted: 'adopted',
 };
 
 const problemTexts: Readonly<Partial<Record<MemberStanding, string>>> = {

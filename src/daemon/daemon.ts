@@ -15,7 +15,7 @@ import type { AdminHandlers, AdminServer } from '../api/admin/server.js';
 import { bounds } from '../lib/bounds.js';
 import { FalconError } from '../lib/errors.js';
 import type { SideJob } from '../lib/side-job.js';
-import { sleep } from '../lib/time.js';
+import { monotonicMs, sleep } from '../lib/time.js';
 import type { GuestRunner } from '../ports/guest.js';
 import { adminHandlers } from './admin/admin-handlers.js';
 import { consoleGuest } from './console/console-guest.js';
@@ -25,6 +25,7 @@ import { joinPeers } from './join-peers.js';
 import { Parts } from './parts.js';
 import { startPeriodicJobs } from './periodic-jobs.js';
 import { withRequestLog } from './observe/request-log.js';
+import { inherit } from './setup/guest.js';
 import { readStorage } from './state/storage.js';
 import { startTicks } from './ticks.js';
 
@@ -57,7 +58,8 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
 
   const lock = lockNode(given, node);
   const stored = readStorage(given, node);
-  const parts = new Parts(stored, logger, end);
+  const inherited = await inherit(stored.cluster, node, (text) => logger.warn(text));
+  const parts = new Parts(stored, inherited, logger, end);
   const servers = await goOnline(parts, adminHandlers(parts, shutDown));
   const endTicks = startTicks(parts.engine);
   parts.manager?.start(parts.engine, parts.plane, parts.now);
@@ -65,7 +67,11 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
   announceStart(parts);
 
   const finished = ended.then(async (error) => {
-    await stop(parts, servers, { jobs, endTicks }, error);
+    // After a signal or an error another daemon may adopt the guest.
+    const { keepsMemory, mark } = parts.engine.vm.guest;
+    const isSpare = parts.departure.isFinal && mark === null;
+    const keepsGuest = !stopWanted && !parts.shapes.restarts && !keepsMemory && !isSpare;
+    await stop(parts, servers, { jobs, endTicks }, { error, keepsGuest });
     if (parts.shapes.restarts) lock.release();
     return error;
   });
@@ -120,19 +126,21 @@ async function stop(
   parts: Parts,
   servers: Servers,
   { jobs, endTicks }: Timers,
-  error: FalconError | null,
+  { error, keepsGuest }: { readonly error: FalconError | null; readonly keepsGuest: boolean },
 ): Promise<void> {
   const { engine, log } = parts;
+  if (keepsGuest) parts.vm.qemu?.leaveToNextDaemon();
   if (error !== null) engine.stop();
   for (const job of jobs) job.stop();
   parts.manager?.stop();
   servers.consoles?.close();
-  await engine.leave();
+  await engine.leave(keepsGuest);
   endTicks();
   parts.volumes.close();
   await sleep(bounds.farewellMs);
   await parts.bootstrap?.close();
   const disksWritten = parts.vm.guest === null || (await endGuest(parts, parts.vm.guest));
+  await parts.vm.qemu?.close();
   const logWritten = log.replica.close();
   await engine.idle();
   await parts.stored.memory.idle();
@@ -151,10 +159,16 @@ async function stop(
 async function endGuest({ engine: { vm }, plane }: Parts, guest: GuestRunner): Promise<boolean> {
   const { state } = vm.guest;
   if (state.phase === 'quarantined' && !state.dumped) await vm.guest.saveEvidence(guest, state.reason);
-  const timer = setTimeout(() => void guest.stop(), bounds.guestStopMs);
-  while (vm.queue.busy && !plane.progress().stream.disksHang)
-    await Promise.race([vm.queue.drained, sleep(bounds.farewellMs)]);
-  clearTimeout(timer);
+  const drain = async (): Promise<void> => {
+    const until = monotonicMs() + bounds.guestStopMs;
+    // Once QEMU is gone, the queue waits only for the disks.
+    const waits = (): boolean => monotonicMs() < until || guest.pid === null;
+    while (vm.queue.busy && waits() && !plane.progress().stream.disksHang)
+      await Promise.race([vm.queue.drained, sleep(bounds.farewellMs)]);
+  };
+  await drain();
+  await guest.stop();
+  await drain();
   await guest.stop();
   return !vm.queue.busy;
 }

@@ -1,5 +1,6 @@
 /** The step of a daemon's start in which it meets the other members. */
 import { Bootstrap } from '../adapters/control/bootstrap.js';
+import { acceptedSecrets } from '../api/directory/secret.js';
 import { longestWaits } from '../consensus/adaptive-lease.js';
 import { waitedFor } from '../consensus/safety.js';
 import { bounds } from '../lib/bounds.js';
@@ -25,6 +26,7 @@ export async function joinPeers({
   return Bootstrap.start({
     cluster: config.cluster,
     secret: cluster.secret,
+    alsoAccepted: acceptedSecrets(cluster.directory),
     self: members.self,
     members: members.all,
     membership: {
@@ -39,6 +41,12 @@ export async function joinPeers({
     versions: () => spokenFrom(engine.protocolNeeded),
     descriptor: () => log.replica.descriptor(),
     remember: (member) => members.remember(member),
+    lastMet: {
+      get: (member) => memory.lastMet(member.name, member.incarnation),
+      set: (member) => members.dialled(member),
+    },
+    takeStream: (fd, head) => log.replica.takeStream(fd, head),
+    onUrgent: (peer, message) => engine.onUrgent(peer, message),
     onPeerUp: (peer, connection, descriptor) => {
       logger.info({ peer: members.names[peer] }, 'peer connected');
       engine.onPeerUp(peer, connection, descriptor);

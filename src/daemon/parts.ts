@@ -35,13 +35,14 @@ import { clusterEvent } from './observe/cluster-events.js';
 import { engineSettings } from './setup/engine-settings.js';
 import { FleetMember } from './fleet.js';
 import { makeGuest } from './setup/guest.js';
-import type { NodeGuest } from './setup/guest.js';
+import type { Inherited, NodeGuest } from './setup/guest.js';
 import { MemberCpus } from './setup/member-cpus.js';
 import { MemberNames } from './member-names.js';
 import { Members } from './state/members.js';
 import { Tally } from './observe/metrics.js';
 import { nsPerMs } from './setup/native-options.js';
 import { Notifier } from './observe/notifier.js';
+import { DepartureDriver } from './admin/departure.js';
 import { withSafety } from './admin/requests.js';
 import { Journal } from './observe/journal.js';
 import { Placement } from './placement.js';
@@ -77,6 +78,7 @@ export class Parts {
   readonly placement: Placement | null;
   readonly scheduler: ArchiveScheduler;
   readonly tally = new Tally();
+  readonly departure: DepartureDriver = new DepartureDriver(this);
   /** null until the peers are joined. */
   bootstrap: Bootstrap | null = null;
   private readonly startedAt = performance.now();
@@ -91,7 +93,7 @@ export class Parts {
   private readonly reporting = new SideJob('reporting', this.warn);
   private readonly notifier: Notifier;
 
-  constructor(stored: Stored, logger: Logger, end: Parts['end']) {
+  constructor(stored: Stored, inherited: Inherited, logger: Logger, end: Parts['end']) {
     const { node, paths, config, cluster, running, memory } = stored;
     const { now, warn, spoken } = this;
     this.stored = stored;
@@ -104,7 +106,7 @@ export class Parts {
       record: () => this.engine.vm.record.current,
     });
     const { names } = this.members;
-    this.log = recoverLog(stored, this.members.self.index, logger);
+    this.log = recoverLog(stored, this.members.self.index, inherited, logger);
     const { replica } = this.log;
     this.shaped = { ...cluster, config: running.current };
     this.shapes = new ShapeFollower(this.shaped, node.name, stored.record.shape, {
@@ -113,10 +115,11 @@ export class Parts {
     });
     const hasDisks = config.vm.kind === 'qemu' && config.vm.disks.length > 0;
     const isOnlyHost = config.nodes.filter(({ vm }) => vm).length === 1;
+    const facts = { isOnlyHost, hasOrphan: inherited.orphan !== null };
     this.disks = hasDisks
-      ? new DiskNoteFile(paths.directory, diskPlaces(this.shaped, node), warn, undefined, isOnlyHost)
+      ? new DiskNoteFile(paths.directory, diskPlaces(this.shaped, node), warn, undefined, facts)
       : null;
-    this.vm = makeGuest(this.shaped, node, replica, warn);
+    this.vm = makeGuest(this.shaped, node, replica, inherited, warn);
     this.volumes = new HostVolumes({
       logDirectories: [paths.directory, paths.wal],
       disks: this.vm.guest?.disks ?? [],
@@ -185,6 +188,7 @@ export class Parts {
       hardState,
       tail: { last: { view: recovered.lastView, op: recovered.lastOp }, commitOp: 0, table: recovered.table },
       setEntries: recovered.setEntries,
+      baseView: recovered.baseView,
       transfer: {
         core: transferOptions(self, config.fabric),
         machine,
@@ -226,6 +230,7 @@ export class Parts {
         logger.debug({ peer, why }, 'reconnects');
         this.bootstrap?.reset(peer);
       },
+      sendUrgent: (peer, bytes) => this.bootstrap?.send(peer, bytes),
       fail: (why) => this.end(failure(names.in(why))),
       decided: (verdict) => reporting.run(() => this.publish(eventOf(verdict, node.name, view()))),
       announce: (event) =>

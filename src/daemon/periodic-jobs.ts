@@ -40,6 +40,10 @@ export function startPeriodicJobs(parts: Parts): SideJob[] {
     'limit events': (job) => job.every(bounds.limitLookMs, () => limits.look(now())),
     metrics: (job) => startMetrics(job, { tally, logger, sources, replica, manager, now }),
     'RDMA link log': (job) => logRdmaLink(job, replica, logger),
+    'tap watch': (job) =>
+      job.every(bounds.tapRestoreMs, () => {
+        if (replica.restoreTaps() > 0) warn('a tap was deleted and made anew, and is attached again');
+      }),
     'storage heartbeat': (job) => job.defer(giveSigns(node, heartbeatFailed)),
   };
   return Object.entries(jobs).map(([name, begin]) => new SideJob(name, warn).start(begin));

@@ -16,7 +16,7 @@ import type { Roster } from './vm/roster.js';
 import type { EnginePorts } from './types.js';
 
 export interface EffectsPorts extends StoreJobPorts, Pick<EnginePorts, 'store' | 'unforcedMark'> {
-  readonly plane: Pick<DataPlane, 'follow' | 'resign' | 'sendMail' | PlaneCommand>;
+  readonly plane: Pick<DataPlane, 'follow' | 'resign' | 'sendMail' | 'sendUrgent' | PlaneCommand>;
   readonly handover: Pick<Handover, 'settle'>;
   readonly roster: Pick<Roster, 'follows'>;
   readonly keeper: Pick<GuestKeeper, 'send'>;
@@ -24,6 +24,9 @@ export interface EffectsPorts extends StoreJobPorts, Pick<EnginePorts, 'store' |
   passedOver(): void;
   role(effect: Extract<Effect, { type: 'role' }>): void;
 }
+
+/** They must not wait behind bulk data, and do no harm twice or out of order. */
+const ofElections: readonly Message['type'][] = ['pre-vote', 'pre-vote-reply', 'vote', 'vote-reply'];
 
 export class Effects {
   private readonly ports: EffectsPorts;
@@ -127,6 +130,8 @@ export class Effects {
   }
 
   private send(to: NodeId, message: Message): void {
-    this.ports.plane.sendMail(to, Uint8Array.of(mailTags.consensus, ...encodeMessage(message)));
+    const bytes = Uint8Array.of(mailTags.consensus, ...encodeMessage(message));
+    if (ofElections.includes(message.type)) this.ports.plane.sendUrgent(to, bytes);
+    else this.ports.plane.sendMail(to, bytes);
   }
 }

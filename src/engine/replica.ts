@@ -69,7 +69,7 @@ export class ReplicaEngine {
   /** The present batch of events is more than reports that differ only in their counters. */
   private news = false;
   private readonly handover = new Handover(bounds.handoverOutcomeMs);
-  private leaving: { readonly until: number; readonly resolve: () => void } | null = null;
+  private leaving: { readonly until: number; readonly keepsGuest: boolean; resolve(): void } | null = null;
   private stopped = false;
 
   constructor(given: EngineOptions, ports: EnginePorts) {
@@ -146,6 +146,7 @@ export class ReplicaEngine {
       role: (effect) => this.setRole(effect),
     });
     this.detection.apply();
+    this.vm.start();
   }
 
   peerState(peer: NodeId): 'up' | 'down' | 'lost' {
@@ -170,18 +171,18 @@ export class ReplicaEngine {
     const { leaving } = this;
     this.leaving = null;
     if (leaving === null) return;
-    this.vm.leave();
+    this.vm.leave(leaving.keepsGuest);
     leaving.resolve();
   }
 
   /**
    * A clean stop. Ticks must go on until it resolves: for a while it waits for a moment at which the stop costs nothing.
-   * Then the others are told, and the guest is told to end unless it is quarantined.
+   * Then the others are told, and the guest is told to end unless it is quarantined, or `keepsGuest` and it is marked.
    */
-  leave(): Promise<void> {
+  leave(keepsGuest = false): Promise<void> {
     return new Promise((resolve) => {
       this.pace.wake(this.ports.clock.now());
-      this.leaving = { until: this.ports.clock.now() + bounds.drainMs, resolve };
+      this.leaving = { until: this.ports.clock.now() + bounds.drainMs, keepsGuest, resolve };
       if (this.stopped || this.vm.drain()) this.stop();
     });
   }
@@ -226,11 +227,18 @@ export class ReplicaEngine {
       this.peers.refused(peer, { code, detail, at: this.ports.clock.now() });
   }
 
+  /** By the side channel. It does not show that the fabric works, so the peer does not count as heard. */
+  onUrgent(from: NodeId, bytes: Uint8Array): void {
+    if (this.stopped || !this.peers.connected.has(from)) return;
+    if (bytes[0] === mailTags.beat) this.ports.plane.takeBeat(from, bytes);
+    else if (bytes[0] === mailTags.consensus) this.onConsensusMail(from, bytes, this.ports.clock.now());
+  }
+
   onPlaneEvents(events: readonly PlaneEvent[]): void {
     this.news = false;
     for (const event of events) {
       const isReport = event.type === 'mail' && event.bytes[0] === mailTags.engine;
-      if (!isReport && event.type !== 'epoch-wrote') this.news = true;
+      if (!isReport && event.type !== 'epoch-wrote' && event.type !== 'urgent') this.news = true;
       if (isStreamEvent(event)) this.vm.onStreamEvent(event);
       else if (!this.stopped) this.onPlaneEvent(event);
     }
@@ -336,6 +344,7 @@ export class ReplicaEngine {
   }
 
   private onPlaneEvent(event: Exclude<PlaneEvent, StreamEvent>): void {
+    if (event.type === 'urgent') return this.ports.sendUrgent?.(event.peer, event.bytes);
     // It has done its work by being stored.
     if (event.type === 'control' && event.kind === entryKinds.noop) return;
     const now = this.ports.clock.now();
@@ -388,14 +397,7 @@ export class ReplicaEngine {
   private onMail(from: NodeId, bytes: Uint8Array, now: number): void {
     this.peers.mail(from, now);
     if (!routineMail.includes(bytes[0])) this.pace.stir();
-    if (bytes[0] === mailTags.consensus) {
-      // The answer to a candidate depends on the last heartbeat, which may have come since the last tick.
-      this.observe(this.ports.plane.progress(), now);
-      const message = decodeMessage(bytes.subarray(1));
-      if (message.type === 'malformed') return this.ports.log('warn', 'malformed mail', { from });
-      if (message.type === 'timeout-now') this.elections.invite(from, message.view);
-      return this.step({ type: 'mail', now, from, message });
-    }
+    if (bytes[0] === mailTags.consensus) return this.onConsensusMail(from, bytes, now);
     if (this.vm.onMail(from, bytes, now)) return;
     if (bytes[0] === mailTags.safety) return this.safety.onMail(from, bytes);
     if (bytes[0] === mailTags.membership) return this.membership.onMail(from, bytes);
@@ -406,6 +408,15 @@ export class ReplicaEngine {
     if (!saysTheSame(report, this.peers.reports.get(from))) this.news = true;
     this.detection.onReport(report, this.core.status.view);
     this.vm.onReport(from, report);
+  }
+
+  private onConsensusMail(from: NodeId, bytes: Uint8Array, now: number): void {
+    // The answer to a candidate depends on the last heartbeat, which may have come since the last tick.
+    this.observe(this.ports.plane.progress(), now);
+    const message = decodeMessage(bytes.subarray(1));
+    if (message.type === 'malformed') return this.ports.log('warn', 'malformed mail', { from });
+    if (message.type === 'timeout-now') this.elections.invite(from, message.view);
+    this.step({ type: 'mail', now, from, message });
   }
 
   // ---- the core and its effects

@@ -39,7 +39,16 @@ export class ReplicatedVm {
   /** What the consensus side and the daemon use directly. */
   readonly guest: Pick<
     GuestKeeper,
-    'state' | 'summary' | 'history' | 'runs' | 'has' | 'keepsMemory' | 'send' | 'reserve' | 'saveEvidence'
+    | 'state'
+    | 'summary'
+    | 'history'
+    | 'mark'
+    | 'runs'
+    | 'has'
+    | 'keepsMemory'
+    | 'send'
+    | 'reserve'
+    | 'saveEvidence'
   >;
   readonly queue: Pick<GuestQueue, 'enqueue' | 'busy' | 'drained' | 'untrack'>;
   readonly roster: Pick<Roster, 'survey' | 'isHeard' | 'follows' | 'inSync' | 'holders' | 'bootable'>;
@@ -170,10 +179,20 @@ export class ReplicatedVm {
     await this.parts.disks?.seal(this.parts.queue.generations?.export(0) ?? null);
   }
 
-  /** The replica stops. It tells the others that its guest is gone, so that no boot waits for it. */
-  leave(): void {
-    this.parts.keeper.send({ type: 'dropped' });
-    this.parts.reporter.reportStop();
+  /** Once, before any event. */
+  start(): void {
+    this.parts.adoption.start();
+  }
+
+  /**
+   * The replica stops. It tells the others that its guest is gone, so that no boot waits for it. `keepsGuest`: the next daemon
+   * may adopt a guest that is marked.
+   */
+  leave(keepsGuest: boolean): void {
+    const { keeper, queue, reporter } = this.parts;
+    if (keepsGuest && keeper.mark !== null) return queue.enqueue((guest) => queue.leave(guest));
+    keeper.send({ type: 'dropped' });
+    reporter.reportStop();
   }
 
   /** The guest here has taken input from its console. See `InputBarrier.request`. */
@@ -296,6 +315,7 @@ export class ReplicatedVm {
       case entryKinds.vmBoot:
         return this.onBoot(op, payload, leads);
       case entryKinds.inSync:
+        if (!this.parts.adoption.onEntry(event, leads)) return;
         inSync.changes(view, payload);
         roster.unlogged.setCommitted(view, leads);
         return keeper.send({ type: 'set-changed', chosen: inSync.isChosen(self) });
@@ -471,13 +491,19 @@ export class ReplicatedVm {
 
   /** What only a primary does. Returns whether its guest is the VM, and a majority knows whose disks those are. */
   private lead(facts: LeadingFacts): boolean {
-    const { boots, power, lastSync, keeper, disks, backups } = this.parts;
-    const { view, committed, progress, survey } = facts;
-    boots.decide(facts, power.desired(view) === 'running' && lastSync?.running !== true);
+    const { boots, power, lastSync, keeper, disks, backups, adoption } = this.parts;
+    const { now, view, committed, progress, survey } = facts;
+    const isWanted = power.desired(view) === 'running' && !power.isDeparting(now);
+    boots.decide(facts, isWanted && lastSync?.running !== true);
     const here = committed && isHere(survey);
+    if (keeper.state.phase === 'adopted') {
+      if (here) adoption.resume(facts);
+      return false;
+    }
     if (here && (this.gateView !== 0 || keeper.state.phase === 'halted')) disks?.claim(view);
     const speaks = here && (disks?.isKnown(view) ?? true);
-    if (speaks && this.gateView !== 0) {
+    const mayServe = here && adoption.serve(facts, this.gateView !== 0 || progress.gate !== 'closed');
+    if (speaks && mayServe && this.gateView !== 0) {
       this.ports.plane.openGate(this.gateView);
       this.gateView = 0;
     }

@@ -40,6 +40,8 @@ export interface EngineOptions {
   readonly tail: LogTail;
   /** The last in-sync and vm-boot entries of that log. Absent: it has none. */
   readonly setEntries?: readonly LoggedEntry[];
+  /** The view of the last entry that it no longer has. Absent: it has all. */
+  readonly baseView?: View;
   readonly adaptiveLease: AdaptiveLeaseOptions;
   readonly readiness: ReadinessOptions;
   readonly lastSync: { readonly bootMs: Milliseconds; readonly offMs: Milliseconds };
@@ -150,6 +152,8 @@ export interface EnginePorts {
   readonly reader?: LogReader | null;
   /** Asks the bootstrap to make the connection to a peer anew. */
   readonly reconnect: (peer: NodeId, why: string) => void;
+  /** Sends by the side channel, whose other end calls `onUrgent`. Absent: there is none. */
+  readonly sendUrgent?: ((peer: NodeId, bytes: Uint8Array) => void) | undefined;
   /** What the guard has decided, for people to read later. */
   readonly decided: (verdict: Decided) => void;
   readonly announce: (event: Announcement) => void;

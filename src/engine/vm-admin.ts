@@ -12,7 +12,7 @@ import type { BootWait } from './types.js';
 import type { VmParts, VmPorts } from './vm-parts.js';
 import type { DiskMarks } from './vm/disk-marks.js';
 import type { MemberOutcome } from './vm/member-changes.js';
-import type { RestartOrder } from './vm/power.js';
+import type { Power, RestartOrder } from './vm/power.js';
 import type { ShapeChange } from './vm/shape-change.js';
 
 export interface VmStatus {
@@ -34,6 +34,7 @@ export interface VmStatus {
 export class VmAdmin {
   readonly shape: Pick<ShapeChange, 'pending' | 'order' | 'stage' | 'retire'>;
   readonly growth: Pick<DiskGrowth, 'has' | 'growAlone' | 'failure'>;
+  readonly power: Pick<Power, 'depart' | 'press'>;
   readonly marks: Pick<DiskMarks, 'mark' | 'history'>;
   readonly outputs: Pick<OutputChecks, 'ledger' | 'healsWanted' | 'waiting'>;
   private readonly parts: VmParts;
@@ -44,6 +45,7 @@ export class VmAdmin {
     this.ports = ports;
     this.shape = parts.shape;
     this.growth = parts.growth;
+    this.power = parts.power;
     this.marks = parts.marks;
     this.outputs = parts.outputs;
   }

@@ -21,6 +21,7 @@ import { SessionDriver } from './sessions/driver.js';
 import { LastSync } from './sessions/last-sync.js';
 import { branchIdOf } from './sessions/resync-source-steps.js';
 import type { EngineOptions, EnginePorts } from './types.js';
+import { Adoption } from './vm/adoption.js';
 import { Boots } from './vm/boots.js';
 import type { LeadingFacts } from './vm/boots.js';
 import { CheckpointTest } from './vm/checkpoint-test.js';
@@ -40,7 +41,7 @@ import { StreamDisks } from './vm/stream-disks.js';
 import { Voters } from './vm/voters.js';
 
 type ConsensusStorage = 'store' | 'keepSafety' | 'keepMembership' | 'logIsForced' | 'unforcedMark';
-type Routing = 'reader' | 'reconnect' | 'placementMail' | 'verdictMail';
+type Routing = 'reader' | 'reconnect' | 'sendUrgent' | 'placementMail' | 'verdictMail';
 
 export interface VmPorts extends Omit<EnginePorts, ConsensusStorage | Routing> {
   readonly peers: Peers;
@@ -109,8 +110,13 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
     void parts().guard.observe(now(), { source: 'QEMU', scope: 'guest', severity: 'fatal', detail });
   const keeper = new GuestKeeper(
     { hasDisks: disks !== null, outputWaits: options.release !== 'immediate', haltedMs },
-    { plane, queue, now, log, fail, leads, entered, memoryFailed, panicked, stir: () => ports.pace.stir() },
+    {
+      ...{ plane, queue, now, log, fail, leads, entered, memoryFailed, panicked },
+      stir: () => ports.pace.stir(),
+      mark: (mark) => guest?.survival?.mark(mark),
+    },
   );
+  const adoption = new Adoption(options, { plane, guest, keeper, queue, peers, disks, log, speaks });
   const isPaused = (): boolean => parts().transfer.pauses;
   const isResyncing = (): boolean => parts().transfer.receiving !== null;
   const checkpoints = new CheckpointTest(options.transfer.files.state, { keeper, queue, log, isResyncing });
@@ -124,6 +130,7 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
     choseActive: parts().backups.kinds.choseActive,
     resyncTurn: parts().backups.turns.report(keeper.state.phase),
     faultAt: parts().guard.faultAt,
+    departing: parts().power.isDeparting(now()),
   });
   const roster = new Roster(options, { plane, keeper, peers, disks, now, host, consensus });
   const reported = { plane, keeper, roster, peers, now, speaks, stopped, viewStartOp, host };
@@ -131,7 +138,7 @@ function guestParts(options: EngineOptions, ports: VmPorts, { parts, viewStartOp
   const branchId = (): number => branchIdOf(options.transfer.key());
   const stream = new StreamDisks({ plane, keeper, queue, peers, log, stopped, branchId });
   const marks = new DiskMarks({ keeper, queue, branchId });
-  return { disks, queue, keeper, readiness, roster, reporter, stream, marks };
+  return { disks, queue, keeper, adoption, readiness, roster, reporter, stream, marks };
 }
 
 /** Boots, power, changes of the cluster, and faults. */

@@ -7,8 +7,9 @@
  */
 import type { Milliseconds } from '../consensus/types.js';
 import { assert } from '../lib/assert.js';
+import type { GuestMark } from '../ports/guest.js';
 import type { GuestCondition, GuestReport } from '../wire/engine-mail.js';
-import type { Op } from '../wire/viewstamp.js';
+import type { Op, View } from '../wire/viewstamp.js';
 import { assertTransition } from './state.js';
 import type { Conditions, GuestState, Running } from './state.js';
 import type { GuestEffect, GuestEvent, GuestOptions } from './types.js';
@@ -37,6 +38,7 @@ export class GuestCore {
   private readonly options: GuestOptions;
   private current: GuestState = { phase: 'absent', crashed: false };
   private vm: VmHistory = { bootOp: 0, endedOp: 0, admittedBootOp: 0, ranBootOp: 0, boots: 0 };
+  private marked: GuestMark | null = null;
   private out: GuestEffect[] = [];
 
   constructor(options: GuestOptions) {
@@ -49,6 +51,10 @@ export class GuestCore {
 
   get history(): VmHistory {
     return this.vm;
+  }
+
+  get mark(): GuestMark | null {
+    return this.marked;
   }
 
   get summary(): GuestSummary {
@@ -76,6 +82,14 @@ export class GuestCore {
         return this.endRun(event.op);
       case 'set-changed':
         return this.onSetChanged(now, event.chosen);
+      case 'served':
+        return this.onServed(event.view);
+      case 'adoption':
+        return this.onAdoption(now, event);
+      case 'leads':
+        return this.onLeads(event.view);
+      case 'found':
+        return this.onFound(event.mark);
       case 'admitted':
         return this.onAdmitted(event.bootOp);
       case 'gate-opened':
@@ -118,6 +132,7 @@ export class GuestCore {
   private onBoot(op: Op, here: boolean): void {
     assert(op >= this.vm.endedOp, 'boots and halts come in the order of the log');
     const state = this.current;
+    this.setMark(null);
     this.vm = { ...this.vm, bootOp: op, endedOp: op, boots: this.vm.boots + Number(here) };
     if (!here) {
       // The data plane may take the entry for a boot here, and would wait for that guest.
@@ -143,6 +158,44 @@ export class GuestCore {
       this.setCondition(now, 'stale', Infinity);
   }
 
+  private onFound(mark: GuestMark): void {
+    const { bootOp } = mark;
+    this.marked = mark;
+    this.vm = { ...this.vm, bootOp, endedOp: bootOp, admittedBootOp: bootOp, ranBootOp: bootOp };
+    this.trace('info', 'the guest has outlived its daemon, and is adopted');
+    this.out.push({ type: 'adopt', bootOp });
+    this.enter({ phase: 'adopted', bootOp, attached: false });
+  }
+
+  private onLeads(view: View): void {
+    const state = this.current;
+    const runs = state.phase === 'running' && state.admitted && !this.has('passive') && !this.has('stale');
+    if (runs || (state.phase === 'adopted' && state.attached)) this.setMark({ view, bootOp: state.bootOp });
+  }
+
+  private onServed(view: View): void {
+    if (this.marked === null || view <= this.marked.view) return;
+    this.setMark(null);
+    if (this.current.phase !== 'adopted') return;
+    this.trace('info', 'the adopted guest is stale: another one has served since');
+    this.stop();
+  }
+
+  private onAdoption(now: Milliseconds, { op, view, own }: Extract<GuestEvent, { type: 'adoption' }>): void {
+    const state = this.current;
+    if (view !== this.marked?.view) return this.setCondition(now, 'stale', Infinity);
+    if (!own || state.phase !== 'adopted' || !state.attached) return;
+    this.trace('info', 'the adopted guest continues');
+    this.out.push({ type: 'resume', bootOp: state.bootOp, op });
+    this.run({ bootOp: state.bootOp, syncOp: op, since: now, basis: 'served' });
+  }
+
+  private setMark(mark: GuestMark | null): void {
+    if (mark?.view === this.marked?.view) return;
+    this.marked = mark;
+    this.out.push({ type: 'mark', mark });
+  }
+
   /** From here on this guest's state is the VM's. */
   private vouch(basis: 'operator' | 'served'): void {
     if (this.current.phase !== 'running') return;
@@ -160,6 +213,7 @@ export class GuestCore {
   }
 
   private onReady(now: Milliseconds, bootOp: Op): void {
+    if (this.current.phase === 'adopted') this.current = { ...this.current, attached: true };
     if (this.current.phase !== 'booting' || this.current.bootOp !== bootOp) return;
     this.trace('info', 'the guest is ready');
     this.out.push({ type: 'deliver', mode: 'running', bootOp });
@@ -227,6 +281,7 @@ export class GuestCore {
     { reason, fault }: Extract<GuestEvent, { type: 'quarantine' }>,
   ): void {
     if (this.current.phase !== 'running') return;
+    this.setMark(null);
     this.trace('error', reason);
     this.out.push({ type: 'freeze' });
     this.leave({ phase: 'quarantined', reason, since: now, fault, dumped: false });
@@ -241,6 +296,7 @@ export class GuestCore {
     if (condition === 'stale') {
       assert(until === Infinity, 'a stale guest does not recover by itself');
       if (this.has('stale') || (state.phase === 'running' && state.basis === 'operator')) return;
+      this.setMark(null);
       this.trace('warn', 'GUEST_BEHIND: the guest lacks state that clients have seen');
     }
     const conditions = new Map(state.conditions);
@@ -257,12 +313,14 @@ export class GuestCore {
   }
 
   private stop(crashed = false): void {
+    this.setMark(null);
     this.out.push({ type: 'stop' });
     this.leave({ phase: 'absent', crashed });
   }
 
   /** To a state in which no guest executes the log. */
   private leave(next: GuestState): void {
+    this.setMark(null);
     this.out.push({ type: 'admit', admit: false }, { type: 'deliver', mode: 'none', bootOp: this.vm.bootOp });
     this.enter(next);
   }

@@ -54,6 +54,12 @@ export const countOnWord = 2 ** 32 - 1;
 /** An entry with this number follows the last sync of the disks, when no guest runs. */
 export const countAfterHalt = 0;
 
+/** An entry with this number lets the primary's adopted guest continue. That has missed input, so all others are stale. */
+export const countOnAdoption = bootableBit - 1;
+
+/** An entry with this number changes no set. It precedes output that would not wait for one (adoption.ts). */
+export const countOnClaim = bootableBit - 2;
+
 export type SetMembership = 'in' | 'out' | 'unknown';
 
 export class InSyncSet {

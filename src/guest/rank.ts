@@ -47,6 +47,8 @@ export function failoverRank({ report, set, mayHoldSince, apart }: MemberFacts, 
     return set === 'out' && impairmentOf(report) === impairments.blocked ? unproven : 'pending';
   if (phase === 'absent' || phase === 'quarantined' || Math.max(bootOp, syncOp) < endedOp) return unproven;
   if (phase === 'booting') return 'pending';
+  // It needs no known set: as a primary its member reads the whole log, and drops the guest if that is stale.
+  if (phase === 'adopted') return set === 'out' ? unproven : 'last-resort';
   if (set === 'in' && !conditions.includes('stale'))
     return impairmentOf({ faults: faultsOf(report) }) > impairments.none ? 'last-resort' : 'eligible';
   if (phase === 'halted') return 'pending';

@@ -42,6 +42,14 @@ export interface Quarantined {
   readonly dumped: boolean;
 }
 
+/** It has outlived the last daemon, and may be the VM's newest state (adoption.ts). It is paused, and takes no input. */
+export interface Adopted {
+  readonly phase: 'adopted';
+  readonly bootOp: Op;
+  /** Its hypervisor is attached to this daemon, and could resume it. */
+  readonly attached: boolean;
+}
+
 export type GuestState =
   /** `crashed`: the last guest ended without having been told to. */
   | { readonly phase: 'absent'; readonly crashed: boolean }
@@ -52,17 +60,19 @@ export type GuestState =
   /** It holds a complete checkpoint, and needs no other member to load it. */
   | { readonly phase: 'applying'; readonly conditions: Conditions }
   | Halted
-  | Quarantined;
+  | Quarantined
+  | Adopted;
 
 /** The log can boot a guest in any state. */
 const transitions: Readonly<Record<GuestPhase, readonly GuestPhase[]>> = {
-  absent: ['booting', 'receiving'],
+  absent: ['booting', 'receiving', 'adopted'],
   booting: ['booting', 'absent', 'running', 'halted'],
   running: ['booting', 'absent', 'receiving', 'applying', 'halted', 'quarantined'],
   receiving: ['booting', 'absent', 'applying'],
   applying: ['booting', 'absent', 'running'],
   halted: ['booting', 'absent'],
   quarantined: ['booting', 'absent'],
+  adopted: ['booting', 'absent', 'running', 'receiving'],
 };
 
 export function assertTransition(from: GuestPhase, to: GuestPhase): void {

@@ -1,7 +1,8 @@
 /** What goes into the guest core (core.ts), and what comes out. Effects are carried out in their order. */
 import type { Milliseconds } from '../consensus/types.js';
+import type { GuestMark } from '../ports/guest.js';
 import type { GuestCondition, GuestPhase } from '../wire/engine-mail.js';
-import type { Op } from '../wire/viewstamp.js';
+import type { Op, View } from '../wire/viewstamp.js';
 import type { Halted, Quarantined } from './state.js';
 
 export interface GuestOptions {
@@ -20,10 +21,18 @@ export type GuestEvent =
   | { readonly type: 'vm-halt'; readonly op: Op }
   /** An in-sync entry. `chosen`: by it an operator has picked this guest. */
   | { readonly type: 'set-changed'; readonly chosen: boolean }
+  /** Any in-sync entry: the primary of `view` may serve from here on. */
+  | { readonly type: 'served'; readonly view: View }
+  /** The entry by which the adopted guest of the primary of `view` continues. `own`: this replica leads that view. */
+  | { readonly type: 'adoption'; readonly op: Op; readonly view: View; readonly own: boolean }
+  /** This replica leads `view`, and its guest is the VM. */
+  | { readonly type: 'leads'; readonly view: View }
   /** The cluster takes input since this vm-boot. */
   | { readonly type: 'admitted'; readonly bootOp: Op }
   | { readonly type: 'gate-opened' }
   // ---- from the hypervisor
+  /** At the daemon's start: a guest has outlived the last one, and the recovered log does not rule it out. */
+  | { readonly type: 'found'; readonly mark: GuestMark }
   | { readonly type: 'ready'; readonly bootOp: Op }
   | { readonly type: 'halted'; readonly cause: Halted['cause']; readonly as: Halted['as'] }
   /** `reason` begins with a code. */
@@ -49,6 +58,12 @@ export type GuestEvent =
 export type GuestEffect =
   /** `evidence`: the guest before was quarantined for this, and its memory is to be saved first. */
   | { readonly type: 'start'; readonly bootOp: Op; readonly evidence: string | null }
+  /** Attaches to the guest that was found. It is `ready` then, and stays paused. */
+  | { readonly type: 'adopt'; readonly bootOp: Op }
+  /** The adopted guest resumes behind the entry `op`. */
+  | { readonly type: 'resume'; readonly bootOp: Op; readonly op: Op }
+  /** What the next daemon would find. It must be stored before any later effect is carried out. */
+  | { readonly type: 'mark'; readonly mark: GuestMark | null }
   | { readonly type: 'stop' }
   | { readonly type: 'freeze' }
   /** For the data plane: whether entries go to a guest. It ignores this if it has seen a vm-boot after `bootOp`. */

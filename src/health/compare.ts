@@ -53,7 +53,7 @@ export function whoMayLead(cluster: Cluster, faultAt: number): Map<NodeId, boole
     if (!stays && member.inSync && unproven.includes(member)) return null;
     if (node === next || isEligible(member)) return true;
     if (!mayHaveGuest || bootsOn !== null) return false;
-    return phase === null || phase === 'running' || phase === 'applying' ? null : false;
+    return phase === null || ['running', 'applying', 'adopted'].includes(phase) ? null : false;
   };
   return new Map([[own.node, stays], ...others.map((member) => [member.node, mayLead(member)] as const)]);
 }

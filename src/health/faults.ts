@@ -19,6 +19,8 @@ const table = {
   /** Clients' frames reach other members only. */
   LAN_SILENT: impairments.none,
   GUEST_PANICKED: impairments.none,
+  /** Its guest has outlived its daemon. If that continues, translated connections are reset and all others resynced. */
+  GUEST_ADOPTED: impairments.cannotWrite,
   LOG_VOLUME_FULL: impairments.cannotWrite,
   IMAGE_VOLUME_FULL: impairments.cannotWrite,
   /** QEMU has paused its guest for an I/O error. A member whose volume is full would do no better. */
@@ -89,6 +91,7 @@ export function faultsOf({ faults, phase, conditions }: GuestReport): Fault[] {
   const has = (condition: GuestCondition): boolean => conditions.includes(condition);
   const all: Fault[] = [...faults];
   if (phase === 'halted') all.push('GUEST_HALTED');
+  if (phase === 'adopted') all.push('GUEST_ADOPTED');
   if (has('resume-failed')) all.push('QEMU_HUNG');
   if (has('unresponsive')) all.push('GUEST_UNRESPONSIVE');
   if (has('disk-stalled')) all.push(has('passive') ? 'CHECKPOINT_STALLED' : 'DISK_FAILED');

@@ -246,6 +246,13 @@ export const defaultBounds = {
   /** A copy's clock is set ahead of its source's by what might pass unseen, so that clients do not see time go back. */
   guestClockAheadMs: 10,
   guestStopMs: 2_000,
+  /** A killed QEMU gives its memory back before it ends. */
+  guestKillMs: 30_000,
+  guestEndLookMs: 10,
+  /** A QEMU that has outlived its daemon passes its descriptors within this time, or is ended. */
+  orphanAnswerMs: 10_000,
+  /** How often an adopted QEMU and its swtpm, which are no children of the daemon, are looked for. */
+  orphanLookMs: 250,
   /** How long output waits for another backup after the failure of the last one in sync, and between two tries. */
   releaseAloneMs: 1_000,
   releaseRetryMs: 100,
@@ -607,6 +614,23 @@ export const defaultBounds = {
   /** The default of `falcon down --timeout`: twice the 90 s that systemd gives a unit to stop. */
   guestShutdownMs: 180_000,
   shutdownWaitMs: 6_000,
+  /** Hosts that shut down together learn of each other within this time. */
+  departureSettleMs: 2_000,
+  /** A departing member waits so long for a missing member, or for a resync that makes no progress. */
+  departureGraceMs: 30_000,
+  /** And so long for one that does. The unit's TimeoutStopSec covers this, the guest's shutdown and the last sync. */
+  departureMaxMs: 900_000,
+  /** And so long for a primary. */
+  departureElectionMs: 3_000,
+  departurePollMs: 250,
+  departureLapseMs: 10_000,
+  /** The taps are compared with the configuration so often, and soon after each change of a link. */
+  tapLookMs: 5_000,
+  tapSettleMs: 200,
+  tapRestoreMs: 1_000,
+  /** Of the test whether a member's port can be reached: one connection, and the whole test. */
+  portDialMs: 3_000,
+  portListenMs: 30_000,
   terminateWaitMs: 3_000,
   killWaitMs: 3_000,
   /** The shortest interval of the requests of `falcon selftest`, and how long a host waits for a reply. */

@@ -101,14 +101,14 @@ export function says(program: string, ...args: string[]): string | null {
 }
 
 /**
- * The pipes that `spawn` makes stop reading as soon as they are paused. By default they fill a buffer first, which takes a wake-up
+ * The streams that `make` makes stop reading as soon as they are paused. By default they fill a buffer first, which takes a wake-up
  * for each byte of a serial port. Node.js has no option for that.
  */
-export function withoutReadAhead<Child>(spawn: () => Child): Child {
+export function withoutReadAhead<Made>(make: () => Made): Made {
   const before = getDefaultHighWaterMark(false);
   setDefaultHighWaterMark(false, 1);
   try {
-    return spawn();
+    return make();
   } finally {
     setDefaultHighWaterMark(false, before);
   }

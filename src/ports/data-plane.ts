@@ -76,10 +76,16 @@ export interface DataPlane extends StreamCommands {
   admitInput(admit: boolean): void;
   /** `bootOp`: the newest vm-boot entry that this is said with knowledge of; an older one changes nothing while a guest boots. */
   setGuest(mode: GuestMode, bootOp: Op): void;
-  /** Makes the guest's rings empty and lets one guest attach. */
-  expectGuest(): void;
+  /** The adopted guest takes the log from here on. `op`: the entry that allows it. */
+  adoptGuest(bootOp: Op, op: Op): void;
+  /** Makes the guest's rings empty and lets one guest attach. `links`: it is connected already, by a socket for each NIC. */
+  expectGuest(links?: readonly number[]): void;
   /** A message may be dropped: its sender repeats it. */
   sendMail(peer: NodeId, message: Uint8Array): void;
+  /** The same, and while the fabric is busy the message also comes back as an `urgent` event. */
+  sendUrgent(peer: NodeId, message: Uint8Array): void;
+  /** A heartbeat, or its echo, has come by the side channel. */
+  takeBeat(peer: NodeId, message: Uint8Array): void;
   propose(kind: EntryKind, payload: Uint8Array): void;
 
   // ---- state transfer: one session a lane. What fails is told by `transfer-failed`.
@@ -220,6 +226,8 @@ export type PlaneEvent =
   | { readonly type: 'leading'; readonly view: View; readonly startOp: Op }
   /** `generation`: how many connections to the peer had been made when it came. */
   | { readonly type: 'mail'; readonly from: NodeId; readonly generation: number; readonly bytes: Uint8Array }
+  /** To be sent by the side channel, where it waits behind no bulk data. */
+  | { readonly type: 'urgent'; readonly peer: NodeId; readonly bytes: Uint8Array }
   /** A committed entry that is no frame. */
   | {
       readonly type: 'control';

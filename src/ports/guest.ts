@@ -1,9 +1,16 @@
 /** What runs the guest of a replica. */
 import type { DiskPlace } from '../lib/disks.js';
+import type { Op, View } from '../wire/viewstamp.js';
+
+/** The guest of this boot has all that clients were told in this view and earlier ones. */
+export interface GuestMark {
+  readonly view: View;
+  readonly bootOp: Op;
+}
 
 export interface GuestCallbacks {
-  /** No earlier guest runs any more, and the new one has not been started. */
-  readonly onEmpty: () => void;
+  /** No earlier guest runs any more, and the new one has not been started. `links`: the sockets of one that is adopted. */
+  readonly onEmpty: (links?: readonly number[]) => void;
   readonly onReady: () => void;
   readonly onExit: (reason: string) => void;
   /** The guest has reset itself or powered off. It stands, and its dirty log can still be collected. */
@@ -68,6 +75,8 @@ export interface GuestMemory {
   restartRings(): Promise<void>;
   /** The file of the main memory; a trailer of bounds.ramTrailerBytes is behind it. New for each guest; null if none runs. */
   readonly ramPath: string | null;
+  /** Before `ramPath` is opened: somebody may have removed the name. */
+  restoreRamPath?(): void;
   /** Size of the main memory, without the trailer. */
   readonly ramBytes: number;
   readonly disks: readonly DiskPlace[];
@@ -75,8 +84,20 @@ export interface GuestMemory {
   readonly variables?: Pick<DiskPlace, 'path' | 'bytes'> | undefined;
 }
 
+/** Of a guest that can outlive its daemon (src/guest/adoption.ts). */
+export interface GuestSurvival {
+  /** The guest that the last daemon has left, until `adopt` or `stop`; null: none. Without a mark it is stale. */
+  readonly orphan: { readonly mark: GuestMark | null } | null;
+  /** In force when it returns, also if the daemon is killed then. */
+  mark(mark: GuestMark | null): void;
+  /** Attaches the orphan to the rings. It is paused, and its dirty log is off. Errors: QEMU_FAILED, QMP_FAILED. */
+  adopt(callbacks: GuestCallbacks): Promise<void>;
+}
+
 /** The guest of a replica: QEMU, or the built-in service. */
 export interface GuestRunner extends GuestMemory {
+  /** Absent: it ends with its daemon. */
+  readonly survival?: GuestSurvival;
   /**
    * Starts a fresh guest; one that runs is stopped first, and starts that overlap are carried out one after the
    * other. `onReady` is called once when the service inside answers. `onExit` is called once when the guest ends without having been told to, or is

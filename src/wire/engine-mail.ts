@@ -21,6 +21,8 @@ export const mailTags = {
   placement: 10,
   lastSync: 11,
   verdict: 12,
+  /** A heartbeat or its echo on the side channel (native/plane/replication/side_channel.cc). */
+  beat: 13,
 } as const;
 
 /** The protocol that added phases and conditions, the cluster record, disk generations, concurrent sessions and passive backups. */
@@ -37,6 +39,9 @@ export const scheduleProtocol = 12;
 
 /** From this protocol on, sets of pages travel as runs, and a target says that it is still preparing. */
 export const largeGuestProtocol = 12;
+
+/** The protocol that added adopted guests, departures and the side channel. */
+export const adoptionProtocol = 13;
 
 /** What keeps a member from being ready, as it finds out itself. Their order is part of the protocol. */
 export const memberFaults = [
@@ -60,6 +65,7 @@ export const guestPhases = [
   'applying',
   'halted',
   'quarantined',
+  'adopted',
 ] as const;
 export type GuestPhase = (typeof guestPhases)[number];
 
@@ -120,6 +126,8 @@ export interface HostReport {
   readonly faultAt: number;
   /** The primary's `faultAt`, once it has repeated all its probes after learning of that; null: it does not say. */
   readonly recheckedFor: number | null;
+  /** It is about to stop (src/guest/departure.ts). */
+  readonly departing: boolean;
 }
 
 export const noHostReport: HostReport = {
@@ -134,6 +142,7 @@ export const noHostReport: HostReport = {
   fsyncMs: 0,
   faultAt: 0,
   recheckedFor: null,
+  departing: false,
 };
 
 export interface GuestReport extends HostReport {
@@ -196,7 +205,10 @@ const baseFields = 17;
 const verdictFields = 4;
 
 /** `protocol`: the newest that the receiver speaks. */
-export function encodeGuestReport(report: GuestReport, protocol: number = readinessProtocol): Uint8Array {
+export function encodeGuestReport(report: GuestReport, protocol: number = adoptionProtocol): Uint8Array {
+  // An older member must neither rely on an adopted guest nor boot the VM in its place.
+  if (report.phase === 'adopted' && protocol < adoptionProtocol)
+    return encodeGuestReport({ ...report, phase: 'running', conditions: ['resume-failed'] }, protocol);
   const { phase, conditions } = report;
   const extended = protocol >= verdictProtocol;
   const fields = [
@@ -224,7 +236,7 @@ export function encodeGuestReport(report: GuestReport, protocol: number = readin
     fields.push(bitsOf(report.faults, memberFaults), report.reaches ?? -1, report.missesBeacons ?? -1);
     fields.push(report.wantsStretch, report.electedView, report.choseActive, report.behind, report.lanProven);
     fields.push(resyncTurns.indexOf(report.resyncTurn), report.fsyncMs);
-    fields.push(report.faultAt, report.recheckedFor ?? -1);
+    fields.push(report.faultAt, report.recheckedFor ?? -1, report.departing);
   }
   return Uint8Array.from([mailTags.engine, ...pack(fields)]);
 }
@@ -248,7 +260,7 @@ export function decodeGuestReport(bytes: Uint8Array): GuestReport | null {
 function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport | null {
   const [faults, reaches, missesBeacons, wantsStretch, electedView, choseActive, behind, lanProven] = fields;
   // Earlier releases of the protocol end before these.
-  const [turn, fsyncMs, faultAt, recheckedFor] = fields.slice(8);
+  const [turn, fsyncMs, faultAt, recheckedFor, departing] = fields.slice(8);
   if (!isCount(faults) || !isCount(wantsStretch) || !isCount(electedView)) return null;
   if (![reaches, missesBeacons].every((mask) => mask === -1 || isCount(mask))) return null;
   if (typeof choseActive !== 'boolean' || typeof behind !== 'boolean' || typeof lanProven !== 'boolean')
@@ -267,6 +279,7 @@ function withHost(report: GuestReport, fields: readonly unknown[]): GuestReport 
     fsyncMs: isCount(fsyncMs) ? fsyncMs : 0,
     faultAt: isCount(faultAt) ? faultAt : 0,
     recheckedFor: isCount(recheckedFor) ? recheckedFor : null,
+    departing: departing === true,
   };
 }
 

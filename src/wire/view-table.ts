@@ -36,6 +36,11 @@ function lastOpOfRow(table: ViewTable, index: number, lastOp: Op): Op {
   return next === undefined ? lastOp : next.firstOp - 1;
 }
 
+/** The view of the entry `op`; 0: the table begins behind it. */
+export function viewOfOp(table: ViewTable, op: Op): View {
+  return table.findLast(({ firstOp }) => firstOp <= op)?.view ?? 0;
+}
+
 /** The greatest op up to which both logs hold the same entries; 0 if they share none. */
 export function agreementOp(a: LogTail, b: LogTail): Op {
   let i = a.table.length - 1;

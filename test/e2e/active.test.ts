@@ -5,6 +5,7 @@ import { whyNoNamespaces } from '../support/network.js';
 import { allRounds } from '../support/rounds.js';
 import { Bed, down } from '../support/steps/bed.js';
 import {
+  allDaemonsDie,
   daemonDies,
   hostIsReplaced,
   partition,
@@ -27,6 +28,7 @@ void t.test('active backups', { skip: whyNoNamespaces() ?? false, timeout }, asy
     'the primary pauses for longer than its lease': primaryPauses,
     "the primary's QEMU dies": qemuDies,
     "the primary's falcond dies, again and again": daemonDies,
+    'all daemons die': allDaemonsDie,
     'the primary is cut off, and joined again': partition,
     'an operator asks for a resync': resyncOnRequest,
     'a host is lost with its disk, and an empty one takes its place': hostIsReplaced,

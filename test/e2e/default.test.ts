@@ -6,7 +6,7 @@ import { whyNoNamespaces } from '../support/network.js';
 import { allRounds } from '../support/rounds.js';
 import { Bed, down } from '../support/steps/bed.js';
 import { lastCopy, powerCut, reboot, volumeFills } from '../support/steps/disks.js';
-import { initialSyncContinues, qemuDies, qemuHangs } from '../support/steps/failover.js';
+import { allDaemonsDie, initialSyncContinues, qemuDies, qemuHangs } from '../support/steps/failover.js';
 import {
   auditPasses,
   backupHangs,
@@ -37,6 +37,7 @@ void t.test(
       'a backup that hangs leaves the in-sync set, and returns': backupHangs,
       'a burst of writes larger than the staging memory': writeBurst,
       'daily operations': dailyOperations,
+      'all daemons die': allDaemonsDie,
       "the primary's QEMU dies": qemuDies,
       "the primary's QEMU hangs": qemuHangs,
       'an initial sync continues under another primary': initialSyncContinues,

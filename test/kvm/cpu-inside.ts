@@ -45,7 +45,6 @@ function guestIn(directory: string, cpuModel: string): KvmGuest {
     ramName: 'guest',
     vmSocket: join(directory, 'vm.sock'),
     qmpSocket: join(directory, 'qmp.sock'),
-    readySocket: join(directory, 'ready.sock'),
     warn: (text) => process.emitWarning(text),
   });
 }

@@ -96,7 +96,6 @@ export class Host implements GuestCallbacks {
       tapFds: this.replica.tapFds(),
       vmSocket,
       qmpSocket: join(this.directory, 'qmp.sock'),
-      readySocket: join(this.directory, 'ready.sock'),
       directory: this.directory,
       ramDirectory,
       ramName: 'n1',

@@ -3,6 +3,7 @@
  * with a sentence that says what a user would have lost.
  */
 import { assert } from '../../src/lib/assert.js';
+import { entryKinds } from '../../src/ports/data-plane.js';
 import type { VerifyRecord } from '../../src/transfer/types.js';
 import type { LogBase } from '../../src/wire/view-table.js';
 import { bootOpOf, guestWasEnded, isPassive, syncOpOf } from './engine.js';
@@ -68,6 +69,8 @@ export class Checkers {
   outputs = 0;
   /** State transfers whose copy was compared with its source. */
   copies = 0;
+  /** Guests that have outlived their daemons, and continued. */
+  adoptions = 0;
 
   /** Comparisons of two guests that said what there was to find, and those that found nothing. */
   compared = 0;
@@ -190,6 +193,8 @@ export class Checkers {
     }
     if (op === this.syncOf[node.id]) return;
     this.syncOf[node.id] = op;
+    if (op !== 0 && this.world.sim.entries(node.id, op, op + 1)[0]?.kind === entryKinds.inSync)
+      return this.adopted(node);
     const source = this.world.captures.get(op);
     if (op !== 0 && source === undefined && this.passive.has(node)) return this.passive.continued(node, op);
     this.outputRule?.copied(node, source?.frames ?? null);
@@ -211,6 +216,13 @@ export class Checkers {
     if (Buffer.compare(copy.bytes, source.image.bytes) !== 0)
       assert(false, `${who} differs in ${pagesDiffering(copy.bytes, source.image.bytes)}`);
     assert(copy.disk.equals(source.image.disk), `${who} has a different disk`);
+  }
+
+  /** It is no copy, and skips the frames that the log got without it. It must have all that clients know. */
+  private adopted(node: SimNode): void {
+    this.adoptions++;
+    this.world.forkedBoots.add(bootOpOf(node));
+    this.outputRule?.copied(node, this.world.sim.service(node.id).frames);
   }
 
   /** What comparing two guests has told is what a look at both, byte by byte, would have. */

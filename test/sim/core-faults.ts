@@ -238,4 +238,22 @@ export const coreFaults: readonly CoreFault[] = [
     world: passive,
     finds: /P17: .* on all hosts, and leadership has moved/,
   },
+  {
+    name: 'a guest is adopted although another has served since',
+    module: 'core',
+    right: 'view <= this.marked.view',
+    wrong: 'true',
+    episode: { daemons: 'only a stale guest outlives its daemon' },
+    world: { ...passive, witness: true },
+    finds: /P11/,
+  },
+  {
+    name: 'a guest serves without its mark',
+    module: 'core',
+    right: "runs || (state.phase === 'adopted' && state.attached)",
+    wrong: 'false',
+    episode: { daemons: 'all daemons crash' },
+    world: passive,
+    finds: /P10: the VM was booted/,
+  },
 ];

@@ -1,6 +1,8 @@
 /** One seeded drill: a VM with a disk goes through a few episodes, and must be fully protected again after each. */
 import { Random } from '../../src/lib/random.js';
 import type { BackupSetting } from '../../src/lib/release-mode.js';
+import { crashDuring, daemonFaultNames, daemonFaults } from './daemon-faults.js';
+import type { DaemonFault } from './daemon-faults.js';
 import { Drill } from './drill.js';
 import { describe } from './engine.js';
 import { evidenceFaults, evidenceNames } from './evidence-faults.js';
@@ -30,6 +32,8 @@ export type Episode =
   | { readonly gray: GrayName; readonly victim: GrayVictim }
   | { readonly shared: SharedName; readonly forMs: number }
   | { readonly evidence: EvidenceName }
+  | { readonly daemons: DaemonFault }
+  | { readonly crashDuring: Operation; readonly afterMs: number }
   | { readonly step: StreamStep; readonly victim: Victim };
 
 export interface DrillPlan {
@@ -41,6 +45,7 @@ export interface DrillPlan {
 
 export interface DrillResult extends CheckpointCounts {
   readonly activations: number;
+  readonly adoptions: number;
   readonly records: number;
   readonly checkpoints: number;
   readonly toleratedDeaths: number;
@@ -52,6 +57,15 @@ export interface DrillResult extends CheckpointCounts {
 const episodesADrill = 2;
 /** After these the VM must recover without an operator, whichever hosts die meanwhile. */
 const interruptible: readonly Mishap[] = ['reset', 'guest crashes'];
+
+const withRunningDaemons: readonly Operation[] = [
+  'load',
+  'transfer',
+  'sync',
+  'verify',
+  'backup',
+  'write bursts',
+];
 
 function randomEpisode(random: Random, witness: boolean): Episode {
   if (random.chance(0.25)) {
@@ -82,6 +96,16 @@ function evidenceEpisodes(seed: number): Episode[] {
   return random.chance(0.25) ? [{ evidence: random.pick(evidenceNames) }] : [];
 }
 
+/** As `sharedEpisodes`. */
+function daemonEpisodes(seed: number): Episode[] {
+  const random = new Random(seed + 13_000_027);
+  if (random.chance(0.6)) return [];
+  if (random.chance(0.6)) return [{ daemons: random.pick(daemonFaultNames) }];
+  return [
+    { crashDuring: random.pick(withRunningDaemons), afterMs: random.below(random.pick([40, 200])) / 2 },
+  ];
+}
+
 export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
   const random = new Random(seed);
   const witness = random.chance(0.15);
@@ -103,6 +127,7 @@ export function randomPlan(seed: number, backups?: BackupSetting): DrillPlan {
       ...Array.from({ length: episodesADrill }, () => randomEpisode(random, witness)),
       ...sharedEpisodes(seed),
       ...evidenceEpisodes(seed),
+      ...daemonEpisodes(seed),
     ],
   };
   const steps = streamSteps.filter(
@@ -145,6 +170,11 @@ async function play(drill: Drill, episode: Episode): Promise<void> {
   if ('evidence' in episode) {
     judge.expectIncremental(null);
     return evidenceFaults[episode.evidence](drill);
+  }
+  if ('daemons' in episode) return daemonFaults[episode.daemons](drill);
+  if ('crashDuring' in episode) {
+    judge.expectIncremental(null);
+    return crashDuring(drill, () => operations[episode.crashDuring](drill), episode.afterMs);
   }
   if ('step' in episode) {
     judge.expectProtection(episode.step.name);
@@ -191,6 +221,7 @@ export async function runDrill(plan: DrillPlan): Promise<DrillResult> {
     return {
       ...world.sim.checkpointCounts(),
       activations: drill.checkers.passive.activations,
+      adoptions: drill.checkers.adoptions,
       records: ledger.acknowledged.size,
       checkpoints: drill.checkers.copies,
       toleratedDeaths: drill.toleratedDeaths,

@@ -154,7 +154,7 @@ export class Drill {
   async stop(...nodes: SimNode[]): Promise<void> {
     const { interrupts } = this;
     this.interrupts = null;
-    const seals = await this.answer('shutdown', Promise.all(nodes.map(leave)));
+    const seals = await this.answer('shutdown', Promise.all(nodes.map((node) => leave(node))));
     await this.pass(bounds.farewellMs);
     for (const node of nodes) this.world.kill(node, false);
     for (const seal of seals) await seal();

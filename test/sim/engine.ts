@@ -49,7 +49,7 @@ export function makeEngine(
     progress: (into) => sim.progress(id, into),
     counters: () => sim.counters(id),
     outputs: () => [],
-    expectVm: () => sim.expectVm(id),
+    expectVm: (links) => sim.expectVm(id, links !== undefined),
   });
   // Drills make hosts slow, which no session may take for a failure.
   const waitMs = node.storage === null ? 400 : 1500;
@@ -77,6 +77,7 @@ export function makeEngine(
         table: recovered.table,
       },
       setEntries: recovered.setEntries,
+      baseView: recovered.baseView,
       ...scaled(settings),
       boot: { ...settings.boot, ...bootTimes },
       transfer: {
@@ -149,6 +150,7 @@ export function makeEngine(
         if (decision === 'boot') world.bootsAnew();
       },
       guest: node.guest,
+      sendUrgent: (peer, bytes) => world.sideChannel.send(id, peer, bytes),
       volumes: {
         log: () => world.probeVolume(node, 'logVolume'),
         images: () => world.probeVolume(node, 'imageVolume'),
@@ -188,13 +190,19 @@ function keepRecord(node: SimNode, record: ClusterRecord): void {
 }
 
 function openNotes(world: World, node: SimNode, storage: HostStorage): DiskNoteFile {
-  const notes = new DiskNoteFile(storage.directory, storage.places, undefined, {
-    replaceSector: async (path, line) => {
-      await world.writeDirectory(node, { fsyncs: 1, allocates: false });
-      replaceSector(path, line);
+  const notes = new DiskNoteFile(
+    storage.directory,
+    storage.places,
+    undefined,
+    {
+      replaceSector: async (path, line) => {
+        await world.writeDirectory(node, { fsyncs: 1, allocates: false });
+        replaceSector(path, line);
+      },
+      removeJournal: (disks) => Promise.resolve(removeJournal(disks)),
     },
-    removeJournal: (disks) => Promise.resolve(removeJournal(disks)),
-  });
+    { hasOrphan: node.guest?.survival.orphan != null },
+  );
   notes.now = () => Math.floor(world.nowNs / nsPerMs);
   // The seed fixes neither when a background write lands, nor the wall clock that file times are compared with.
   notes.beat = (note) =>
@@ -339,9 +347,9 @@ export function discard(node: SimNode): void {
 }
 
 /** Begins a clean stop. Resolves to its last step, for when the data plane is closed. */
-export async function leave(node: SimNode): Promise<() => Promise<void>> {
+export async function leave(node: SimNode, keepsGuest = false): Promise<() => Promise<void>> {
   const engine = engineOf(node);
-  await engine.leave();
+  await engine.leave(keepsGuest);
   await engine.vm.queue.drained;
   return () => engine.vm.seal();
 }

@@ -10,7 +10,7 @@ import { bounds } from '../../src/lib/bounds.js';
 import type { DiskPlace } from '../../src/lib/disks.js';
 import { FalconError } from '../../src/lib/errors.js';
 import type { Random } from '../../src/lib/random.js';
-import type { GuestCallbacks, GuestRunner } from '../../src/ports/guest.js';
+import type { GuestCallbacks, GuestMark, GuestRunner, GuestSurvival } from '../../src/ports/guest.js';
 import type { HostFaults } from './host-faults.js';
 
 const pageBytes = 4096;
@@ -31,6 +31,7 @@ export interface GuestWorld {
   attachDisk(place: DiskPlace): void;
   readImage(path: string): Buffer;
   startGuest(path: string, pages: number, seed: number): void;
+  reattachGuest(seed: number): void;
   stopGuest(): void;
   runGuest(run: boolean): void;
   logDirty(on: boolean): void;
@@ -72,6 +73,12 @@ export class SimGuest implements GuestRunner {
   ramPath: string | null = null;
   /** The device state that it has loaded last. That of a session is empty. */
   devices: Uint8Array = new Uint8Array();
+  readonly survival: { -readonly [Key in keyof GuestSurvival]: GuestSurvival[Key] } = {
+    orphan: null,
+    mark: (mark) => (this.mark = mark),
+    adopt: (callbacks) => this.withGuest(() => this.adopt(callbacks)),
+  };
+  mark: GuestMark | null = null;
   private readonly world: GuestWorld;
   private readonly random: Random;
   private readonly deeds: Deed[] = [];
@@ -148,6 +155,26 @@ export class SimGuest implements GuestRunner {
     this.empty();
     onExit('QEMU_LOST it ended by itself');
     return true;
+  }
+
+  /** Its daemon ends, and it pauses. */
+  orphan(): void {
+    this.deeds.length = this.pings.length = 0;
+    this.readyAtNs = this.onReady = this.onExit = null;
+    this.onHalt = this.onDiskError = undefined;
+    this.paused = true;
+    this.world.loaded();
+    this.survival.orphan = this.ramPath === null ? null : { mark: this.mark };
+  }
+
+  private adopt({ onEmpty, onExit, onHalt, onDiskError }: GuestCallbacks): void {
+    this.survival.orphan = null;
+    onEmpty([]);
+    this.world.reattachGuest(this.random.uint32());
+    if (this.halted || this.frozen) throw new FalconError('QEMU_FAILED', 'it cannot continue');
+    this.logging = false;
+    this.throttled = 0;
+    Object.assign(this, { onExit, onHalt, onDiskError });
   }
 
   /** The process ends, and the guest with it. */
@@ -335,7 +362,7 @@ export class SimGuest implements GuestRunner {
     this.world.stopGuest();
     if (this.ramPath !== null) rmSync(this.ramPath);
     this.ramPath = null;
-    this.onExit = null;
+    this.onExit = this.mark = this.survival.orphan = null;
     this.paused = this.frozen = this.halted = false;
     this.offAtNs = null;
     this.throttled = 0;

@@ -21,6 +21,8 @@ interface Client {
   port: number;
   request: Request | null;
   replies: number;
+  /** It may have been translated by a daemon that has died. */
+  mayReset?: boolean;
 }
 
 export class Ledger {
@@ -77,11 +79,18 @@ export class Ledger {
 
   /** The VM has booted: its connections are gone. */
   reconnect(): void {
-    for (const client of this.clients) {
-      this.world.sim.dropSocket(client.port);
-      client.port = this.nextPort++;
-      client.request = null;
-    }
+    for (const client of this.clients) this.reopen(client);
+  }
+
+  allowResets(): void {
+    for (const client of this.clients) client.mayReset = true;
+  }
+
+  private reopen(client: Client): void {
+    this.world.sim.dropSocket(client.port);
+    client.port = this.nextPort++;
+    client.request = null;
+    client.mayReset = false;
   }
 
   /** One client waits for an event, as in BLPOP. All must be idle. */
@@ -131,8 +140,9 @@ export class Ledger {
   }
 
   private receive(port: number, text: string): void {
-    assert(text !== '', `P10: the connection from port ${port} was reset`);
     const client = this.clients.find((one) => one.port === port);
+    if (text === '' && client?.mayReset === true) return this.reopen(client);
+    assert(text !== '', `P10: the connection from port ${port} was reset`);
     assert(client?.request != null, `port ${port} gets the reply ${text} to no request`);
     const { verb, number } = client.request;
     const value = Number(text.slice(2));

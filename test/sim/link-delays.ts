@@ -35,6 +35,10 @@ export class LinkDelays {
     this.links.set(at, { from, to, delayMs, flushAtMs: 0, postedAtMs: this.links.get(at)?.postedAtMs ?? [] });
   }
 
+  of(from: NodeId, to: NodeId): number {
+    return this.links.get(from * this.members + to)?.delayMs ?? 0;
+  }
+
   /** One step of every channel, for the operations that have been under way for long enough. */
   deliver(nowMs: number, chance: number, tearChance: number): void {
     for (const [at, { from, to, delayMs, postedAtMs, flushAtMs }] of this.links) {

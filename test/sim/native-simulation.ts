@@ -75,9 +75,11 @@ export interface NativeSimulation {
       stagedPages: number;
       overshootPages: number;
       vm: boolean;
+      /** It finds the flows that its last process has recorded. */
+      keepsFlowRecord: boolean;
     },
   ): NativeRecovered;
-  kill(node: number, losePower: boolean, keepWire: boolean): void;
+  kill(node: number, losePower: boolean, keepWire: boolean, keepGuest: boolean): void;
   loseDisk(node: number): void;
   snapshotLog(node: number): void;
   restoreLog(node: number): void;
@@ -91,7 +93,7 @@ export interface NativeSimulation {
   progress(node: number, into: Float64Array): void;
   counters(node: number): NativeCounters;
   mayRelease(node: number, nowNs: number): boolean;
-  expectVm(node: number): void;
+  expectVm(node: number, isAdopted: boolean): void;
   inject(node: number, frame: Uint8Array): boolean;
   outputs(node: number): SimOutput[];
   /**
@@ -113,6 +115,7 @@ export interface NativeSimulation {
   /** A row for each node: its time goes in; what `SimNode.seen` needs comes out. */
   observe(rows: Float64Array): void;
   service(node: number): { frames: number; digest: number };
+  reattachGuest(node: number, seed: number): void;
   startGuest(node: number, path: string, pages: number, seed: number): void;
   stopGuest(node: number): void;
   runGuest(node: number, run: boolean): void;

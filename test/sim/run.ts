@@ -158,6 +158,7 @@ export async function runSeed(seed: number, backups?: BackupSetting): Promise<Ru
   const guestFaults = new Random(seed + 2_000_003);
   const unlucky = new Random(seed + 7_000_003);
   const hasty = new Random(seed + 6_000_003);
+  const crashes = new Random(seed + 13_000_003);
   const nemesis: Nemesis = { undo: [] };
   let ends = 0;
   let cutsWhileFilling = 0;
@@ -180,6 +181,7 @@ export async function runSeed(seed: number, backups?: BackupSetting): Promise<Ru
       if (fickle.chance(0.003)) loseBootstrap(world, fickle);
       if (guestFaults.chance(0.001)) ends += endGuests(world, guestFaults);
       if (guestFaults.chance(0.01)) cutsWhileFilling += cutWhileFilling(world, guestFaults, nemesis);
+      if (crashes.chance(0.0015)) kills += killDaemons(world, crashes);
       if (i % 200 === 0) checkers.checkLogs();
     }
     if (guestFaults.chance(0.4)) lastCopies += await lastCopy(world, checkers, guestFaults, nemesis);
@@ -317,6 +319,15 @@ function disturb(world: World, checkers: Checkers, random: Random, nemesis: Neme
       return 0;
     }
   }
+}
+
+/** One daemon, or all but one. Their guests stay. */
+function killDaemons(world: World, random: Random): number {
+  const alive = world.nodes.filter((node) => node.alive);
+  if (alive.length <= 1) return 0;
+  const dying = random.chance(0.5) ? alive.toSpliced(random.below(alive.length), 1) : [random.pick(alive)];
+  for (const node of dying) world.killDaemon(node);
+  return dying.length;
 }
 
 /** As old as anything that a dead member has said, or that is waited for in its name, can be. */

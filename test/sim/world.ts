@@ -46,6 +46,7 @@ import {
   stream,
   timeScale,
 } from './settings.js';
+import { SideChannel } from './side-channel.js';
 import { StorageTime } from './storage-time.js';
 
 export const stepNs = 500_000;
@@ -124,6 +125,8 @@ export interface SimNode {
   /** Likewise of its last guest, which may have ended. */
   lastBootOp: number;
   guest: SimGuest | null;
+  /** It has outlived its daemon, and no other has started yet. */
+  orphan: SimGuest | null;
   failure: string | null;
   /** World time of its death. */
   diedAtNs: number;
@@ -172,6 +175,7 @@ export class World {
   private readonly numbers = progressBuffer();
   private readonly links = new Map<number, Link>();
   private readonly delays: LinkDelays;
+  readonly sideChannel: SideChannel;
   private readonly directory = mkdtempSync('/dev/shm/falcon-sim-');
   readonly config: ClusterConfig;
   /** Of every guest's memory. */
@@ -182,7 +186,7 @@ export class World {
   guestHasArrived = false;
   /** Logs that began anew behind what the primary keeps. */
   rebases = 0;
-  /** Boots of which a guest may have taken frames that were then cut from its log. */
+  /** Boots of which a guest may have taken frames that were then cut from its log, or skipped some when it was adopted. */
   readonly forkedBoots = new Set<number>();
   /** Writes of guests that a power loss has undone. */
   unflushedLost = 0;
@@ -200,6 +204,7 @@ export class World {
     this.observed = new Float64Array(options.members * observedFields);
     this.sim = new (loadTestAddon().Simulation)(options.members, this.random.uint32()) as NativeSimulation;
     this.delays = new LinkDelays(this.sim, options.members);
+    this.sideChannel = new SideChannel(this, this.delays);
     const storageRandom = new Random(options.seed + 2);
     for (let id = 0; id < options.members; id++) {
       this.nodes.push({
@@ -224,6 +229,7 @@ export class World {
         bootOp: 0,
         lastBootOp: 0,
         guest: null,
+        orphan: null,
         failure: null,
         diedAtNs: 0,
         storage:
@@ -286,6 +292,7 @@ export class World {
       overshootPages,
       ...(this.options.shortLogs ? shortLog : longLog),
       vm: this.runsGuest(node.id),
+      keepsFlowRecord: node.orphan !== null,
     });
     const damage = `${recovered.damageDetail}, after op ${recovered.lastOp}`;
     assert(
@@ -299,7 +306,8 @@ export class World {
     node.paused = false;
     node.started = true;
     node.bootOp = 0;
-    node.guest = this.runsGuest(node.id) ? this.makeGuest(node) : null;
+    node.guest = node.orphan ?? (this.runsGuest(node.id) ? this.makeGuest(node) : null);
+    node.orphan = null;
     node.failure = null;
     node.tickedNs = -Infinity;
     node.engine = makeEngine(this, node, recovered, safety);
@@ -313,6 +321,7 @@ export class World {
   replace(node: SimNode, { hard: { view }, timing, durability, storage }: SimNode): void {
     assert(!node.alive, 'a live process is not replaced');
     this.log(`replace ${node.id}`);
+    this.endOrphan(node);
     this.sim.loseDisk(node.id);
     node.storage?.erase(storage!.bytes);
     node.record = undefined;
@@ -323,16 +332,34 @@ export class World {
     node.unforced = false;
   }
 
-  /** SIGKILL, or with `losePower` the machine under it. */
+  /** SIGKILL for the daemon and its guest, or with `losePower` the machine under them. */
   kill(node: SimNode, losePower: boolean): void {
-    assert(node.alive, 'a dead process is not killed');
     this.log(`kill ${node.id}${losePower ? ' with its power' : ''}`);
+    this.endProcess(node, losePower);
+  }
+
+  /** SIGKILL for the daemon alone. */
+  killDaemon(node: SimNode): void {
+    this.log(`kill the daemon of ${node.id}`);
+    this.unflip(node);
+    node.orphan = node.guest?.ramPath == null ? null : node.guest;
+    this.endProcess(node, false);
+  }
+
+  endOrphan(node: SimNode): void {
+    node.orphan?.end();
+    node.orphan = null;
+  }
+
+  private endProcess(node: SimNode, losePower: boolean): void {
+    assert(node.alive, 'a dead process is not killed');
     this.countSyncs(node);
     node.engine?.stop();
     node.engine = null;
     node.storageTime.abort();
     if (losePower) this.unflushedLost += this.sim.loseUnflushed(node.id);
-    node.guest?.end();
+    if (node.orphan === null) node.guest?.end();
+    else node.orphan.orphan();
     node.seen.gateOpen = false;
     this.standing.delete(node.id);
     this.flipped.delete(node.id);
@@ -340,7 +367,7 @@ export class World {
     node.alive = false;
     node.diedAtNs = this.nowNs;
     node.bootOp = 0;
-    this.sim.kill(node.id, losePower, this.random.chance(0.5));
+    this.sim.kill(node.id, losePower, this.random.chance(0.5), node.orphan !== null);
     for (const peer of this.nodes) {
       if (peer === node) continue;
       this.links.delete(linkKey(node.id, peer.id));
@@ -417,6 +444,7 @@ export class World {
         attachDisk: ({ path, bytes }) => sim.attachDisk(id, path, bytes),
         readImage: (path) => sim.readImage(path),
         startGuest: (path, pages, seed) => sim.startGuest(id, path, pages, seed),
+        reattachGuest: (seed) => sim.reattachGuest(id, seed),
         stopGuest: () => sim.stopGuest(id),
         runGuest: (run) => sim.runGuest(id, run),
         logDirty: (on) => sim.logDirty(id, on),
@@ -556,6 +584,7 @@ export class World {
   /** Files of sessions go with the world. */
   close(): void {
     for (const node of this.nodes) if (node.alive) this.kill(node, false);
+    for (const node of this.nodes) this.endOrphan(node);
     rmSync(this.directory, { recursive: true, force: true });
   }
 
@@ -601,6 +630,10 @@ export class World {
         right.engine?.onPeerUp(a, connection, this.sim.descriptor(a));
       }
     }
+  }
+
+  hasBootstrap(a: NodeId, b: NodeId): boolean {
+    return this.links.get(linkKey(a, b))?.connectAtNs === null;
   }
 
   /** The bootstrap's connection between two members ends, and for `forMs` none is made. One of them may not notice. */
@@ -674,6 +707,7 @@ export class World {
       for (const event of events) this.onPlaneEvent(node, event);
       node.engine.onPlaneEvents(events);
     }
+    this.sideChannel.deliver(node);
     if (localNs >= node.tickedNs + node.engine.pace.restMs * nsPerMs) {
       node.tickedNs = localNs;
       node.engine.tick();

@@ -44,6 +44,7 @@ interface Changes {
   /** Incarnations of members, as the node knows them at its start. */
   readonly known?: ReadonlyMap<number, number>;
   readonly names?: readonly string[];
+  readonly onUrgent?: (peer: number, message: Uint8Array) => void;
 }
 
 const secret = randomBytes(bounds.secretBytes);
@@ -86,6 +87,7 @@ async function startNode(
   const bootstrap = await Bootstrap.start({
     cluster: changes.cluster ?? 'test-00000001',
     secret: changes.secret ?? secret,
+    ...(changes.onUrgent && { onUrgent: changes.onUrgent }),
     self: members[self]!,
     members,
     fabric: changes.fabric ?? 'shm',
@@ -375,7 +377,6 @@ t.test('what an insider says wrong is refused', async (t) => {
     ['bytes that are no record', framed(randomBytes(100))],
     ['nothing', framed(new Uint8Array())],
     ['a hello beyond its bound', framed(new Uint8Array(), bounds.bootstrapHelloMaxBytes + 1)],
-    ['something behind the hello', Buffer.concat([framed(pack(right)), Buffer.from('x')])],
   ];
   for (const [name, bytes] of hellos) {
     const before = node.bootstrap.refused.version + node.bootstrap.refused.other;
@@ -391,7 +392,22 @@ t.test('what an insider says wrong is refused', async (t) => {
   t.ok(await waitUntil(() => node.up.length === 1, soon), 'a hello may come byte by byte');
   socket.write('more');
   await closed;
-  t.ok(await waitUntil(() => node.down.length === 1, soon), 'nothing may come behind it later either');
+  t.ok(await waitUntil(() => node.down.length === 1, soon), 'a message beyond its bound ends it');
+});
+
+t.test('the side channel carries messages, but not with a member of protocol 12', async (t) => {
+  const ports = await freePorts(3);
+  const heard: string[] = [];
+  const onUrgent = (peer: number, message: Uint8Array): void =>
+    void heard.push(`${peer} ${Buffer.from(message).toString()}`);
+  const [a, b] = [await startNode(t, 0, ports, { onUrgent }), await startNode(t, 2, ports)];
+  t.ok(await waitUntil(() => a.up.length === 1 && b.up.length === 1, soon));
+  b.bootstrap.send(0, Buffer.from('vote'));
+  t.ok(await waitUntil(() => heard.includes('2 vote'), soon));
+  const older = await insider(a.port);
+  older.write(Buffer.concat([framed(hello({}, { oldest: 12, newest: 12 })), framed(Buffer.from('vote'))]));
+  await ended(older);
+  t.same(heard, ['2 vote']);
 });
 
 t.test('a second connection of the same member takes the place of the first', async (t) => {

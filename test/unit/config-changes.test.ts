@@ -33,7 +33,7 @@ t.test('each change is named by its path, with what it needs', (t) => {
     [parseConfig({ ...base, durability: 'memory' }), 'log durability'],
     [withSection('output', { release: 'compared' }), 'together output.release'],
     [withSection('vm', { memoryMiB: 512 }), 'together vm.memoryMiB'],
-    [nodeWith({ address: '10.0.0.9' }), 'command nodes[1].address'],
+    [nodeWith({ address: '10.0.0.9' }), 'restart nodes[1].address'],
     [withSection('vm', { disks: [{ name: 'disk0', sizeMiB: 1024 }] }), 'command vm.disks'],
     [withSection('vm', { disks: [...base.vm.disks, { name: 'more', sizeMiB: 1 }] }), 'together vm.disks'],
     [withSection('vm', { disks: [{ name: 'more', sizeMiB: 1 }, ...base.vm.disks] }), 'command vm.disks'],

@@ -27,7 +27,7 @@ const writes = (unflushedMs = 0) => ({ lastWritten: () => [], unflushedMs });
 function start(directory: string, isOnlyHost = false): DiskNoteFile {
   const path = join(directory, 'disk.raw');
   const disk = { name: 'disk', path, beside: `${path}.copy`, bytes: 2 << 20, bus: 'virtio-blk' } as const;
-  return new DiskNoteFile(directory, [disk], undefined, undefined, isOnlyHost);
+  return new DiskNoteFile(directory, [disk], undefined, undefined, { isOnlyHost });
 }
 
 /** A member that has served, and an older image of its disk. */

@@ -1,6 +1,4 @@
 /** A guest's file systems are thawed, whatever becomes of the backup that froze them. */
-import { connect } from 'node:net';
-import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { PassThrough } from 'node:stream';
 import t from 'tap';
@@ -9,8 +7,8 @@ import type { Test } from 'tap';
 import { GuestAgent } from '../../src/adapters/qemu/guest-agent.js';
 import { listenToGuest } from '../../src/adapters/qemu/guest-channel.js';
 import { bounds } from '../../src/lib/bounds.js';
-import { temporaryDirectory } from '../support/directory.js';
 import { MockClock } from '../support/mock-clock.js';
+import { socketPair } from '../support/socket-pair.js';
 
 interface Guest {
   frozen: boolean;
@@ -21,15 +19,14 @@ const soon = (clock: MockClock, holds: () => boolean): Promise<boolean> =>
   clock.until(holds, bounds.agentPingMs);
 
 async function agentOf(t: Test, clock: MockClock, guest: Guest): Promise<GuestAgent> {
-  const path = join(temporaryDirectory(t), 'agent');
+  const [ours, socket] = socketPair();
   let ready = false;
-  const channel = await listenToGuest(
-    path,
+  const channel = listenToGuest(
+    ours,
     true,
     () => (ready = true),
     (text) => t.fail(text),
   );
-  const socket = connect(path);
   t.teardown(() => [socket.destroy(), channel.close()]);
   socket.write('{"half of a line from before a failover\n');
   createInterface(socket).on('line', (line) => {

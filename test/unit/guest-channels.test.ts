@@ -1,6 +1,5 @@
 /** Floods, hangs and exceptions on the channels from a guest. */
 import { openSync, readFileSync, statSync } from 'node:fs';
-import { connect } from 'node:net';
 import { join } from 'node:path';
 import { Duplex, PassThrough } from 'node:stream';
 import { setImmediate as turn } from 'node:timers/promises';
@@ -15,6 +14,7 @@ import { bounds } from '../../src/lib/bounds.js';
 import { temporaryDirectory } from '../support/directory.js';
 import { planted, testJob } from '../support/jobs.js';
 import { MockClock } from '../support/mock-clock.js';
+import { socketPair } from '../support/socket-pair.js';
 
 /** Its other end reads nothing. */
 const stuckSocket = (): Duplex => new Duplex({ read: () => undefined, write: () => undefined });
@@ -27,16 +27,16 @@ for (const [hasAgent, last] of [
     `a flood on the ${hasAgent ? 'agent' : 'readiness'} port is throttled, and loses nothing`,
     async (t) => {
       const clock = new MockClock(t);
-      const path = join(temporaryDirectory(t), 'port');
+      const [ours, socket] = socketPair();
       const { burst, perSecond } = bounds.guestPortBytes;
       let readyAt = 0;
-      const channel = await listenToGuest(
-        path,
+      const channel = listenToGuest(
+        ours,
         hasAgent,
         () => (readyAt = performance.now()),
         (text) => t.fail(text),
       );
-      const socket = connect(path).on('error', () => socket.destroy());
+      socket.on('error', () => socket.destroy());
       t.teardown(() => [socket.destroy(), channel.close()]);
       const startedAt = performance.now();
       socket.write(`${'y\n'.repeat((burst + perSecond) / 2)}${last}${'y\n'.repeat(100)}`);

@@ -36,6 +36,7 @@ class Bench {
         stir: () => void this.stirs++,
         panicked: nothing,
         memoryFailed: nothing,
+        mark: nothing,
       },
     );
     this.send(...events);

@@ -56,8 +56,7 @@ t.test('a QEMU of a directory whose path ends alike lives on', async (t) => {
   const other = await standIn(t, 'qemu-system-x86_64', netdev(join('/srv', place.directory)));
   const said: string[] = [];
   await stopDaemons(place, place.config.nodes, (line) => said.push(line));
-  t.match(said, [`h1: QEMU ${own.pid} is still there, sending SIGKILL`]);
-  t.equal(said.length, 1);
+  t.same(said, []);
   t.notOk(lives(own));
   t.ok(lives(other));
 });

@@ -72,9 +72,9 @@ t.test('a RAM file', async (t) => {
     await t.rejects(reserveRamFile(join(directory, 'nobody')), { code: 'QEMU_FAILED' });
   });
 
-  await t.test('that cannot be examined leaks no descriptor', async (t) => {
+  await t.test('that cannot be sized leaks no descriptor', async (t) => {
     const before = readdirSync('/proc/self/fd');
-    const fault = t.capture(fs, 'lstatSync', planted);
+    const fault = t.capture(fs, 'ftruncateSync', planted);
     syncBuiltinESMExports();
     t.throws(() => makeRamFile({ directory, name: 'g', bytes }), { code: 'QEMU_FAILED' });
     fault.restore();

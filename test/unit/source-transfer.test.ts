@@ -37,7 +37,8 @@ class Bench {
     state: { phase: 'running' },
     mute: false,
     suspected: false,
-    has: (condition: string): boolean => (condition === 'quiet' ? this.keeper.mute : this.keeper.suspected),
+    has: (condition: string): boolean =>
+      condition === 'quiet' ? this.keeper.mute : condition === 'suspected' && this.keeper.suspected,
   };
   private now = 1;
 

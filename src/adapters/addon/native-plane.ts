@@ -50,8 +50,11 @@ export interface PlaneCommands extends OfView, OfSession {
   releaseOutput: { view: number; rule: number; alone: boolean; relied: Numbers<keyof Relied>[] };
   admitInput: { admit: boolean };
   setGuest: Numbers<'mode' | 'bootOp'>;
+  adoptGuest: Numbers<'bootOp' | 'op'>;
   disconnect: Numbers<'peer'>;
   sendMail: { peer: number; message: Uint8Array };
+  sendUrgent: { peer: number; message: Uint8Array };
+  takeBeat: { peer: number; message: Uint8Array };
   propose: { kind: EntryKind; payload: Uint8Array };
   transferOpen: Required<Omit<TransferOpen, 'variables'>> & { variablesPath: string; variablesBytes: number };
   transferAttach: Session & { inbox: Uint8Array; ram: Uint8Array };
@@ -79,7 +82,7 @@ export interface NativeTarget {
   progress(into: Float64Array): void;
   counters(): NativeCounters;
   outputs(): OutputApplication[];
-  expectVm(): void;
+  expectVm(links?: readonly number[]): void;
 }
 
 export class NativePlane implements DataPlane {
@@ -162,11 +165,20 @@ export class NativePlane implements DataPlane {
   setGuest(mode: GuestMode, bootOp: number): void {
     this.command('setGuest', { mode: guestModes[mode], bootOp });
   }
-  expectGuest(): void {
-    this.target.expectVm();
+  adoptGuest(bootOp: number, op: number): void {
+    this.command('adoptGuest', { bootOp, op });
+  }
+  expectGuest(links?: readonly number[]): void {
+    this.target.expectVm(links);
   }
   sendMail(peer: NodeId, message: Uint8Array): void {
     this.command('sendMail', { peer, message });
+  }
+  sendUrgent(peer: NodeId, message: Uint8Array): void {
+    this.command('sendUrgent', { peer, message });
+  }
+  takeBeat(peer: NodeId, message: Uint8Array): void {
+    this.command('takeBeat', { peer, message });
   }
   propose(kind: EntryKind, payload: Uint8Array): void {
     this.command('propose', { kind, payload });
@@ -302,6 +314,8 @@ export function convertEvent(event: NativeEvent): PlaneEvent {
       return { type: 'leading', view, startOp: op };
     case 'mail':
       return { type: 'mail', from: peer, generation: op, bytes: event.bytes ?? new Uint8Array() };
+    case 'urgent':
+      return { type: 'urgent', peer, bytes: event.bytes ?? new Uint8Array() };
     case 'control':
       return {
         type: 'control',

@@ -167,6 +167,8 @@ export interface NativeReplicaOptions extends NativePlaneOptions {
   readonly fabric: string;
   /** tcp: the address that peers dial. */
   readonly fabricAddress: string;
+  /** tcp: the caller listens there, and passes streams to `takeStream`. Absent: the fabric listens on any port. */
+  readonly fabricPort?: number;
   /** tcp: what peers say to each other cannot be read on the way. */
   readonly fabricEncrypts: boolean;
   /** null: another fabric. */
@@ -178,6 +180,10 @@ export interface NativeReplicaOptions extends NativePlaneOptions {
   readonly vmSocket: string;
   /** One for each network card of the VM; none: frames come from tests only. */
   readonly taps: readonly string[];
+  /** The descriptors by which the last daemon's QEMU has them open. These and the next stay the caller's. */
+  readonly openTaps?: readonly number[];
+  /** A file for the connections that need this process (native/vm/flows/state/flow_record.h). It is empty, or the last daemon's. */
+  readonly flowRecord?: number;
   /** The taps have a virtio-net header, so that one write can carry many segments. Not with `builtin`. */
   readonly tapGso?: boolean;
   /** What the taps carry at least, in bytes; 0: as they are. */
@@ -226,7 +232,11 @@ export interface NativeReplica {
   link(): NativeLink | null;
   /** In the order of `taps`. */
   tapFds(): number[];
-  expectVm(): void;
+  /** Attaches to the taps that were deleted and made anew. Returns how many. */
+  restoreTaps(): number;
+  /** These two duplicate their descriptors. */
+  expectVm(links?: readonly number[]): void;
+  takeStream(fd: number, head: Uint8Array): void;
   startLoad(load: {
     number: number;
     entryBytes: number;
@@ -265,6 +275,11 @@ export interface NativeAddon {
   readonly makeAnonymousFile: (name: string) => number;
   /** The descriptor of a new, empty file with room for `bytes`. `path` may be a link to it (native/os/memory_file.h). Errors: GUEST_MEMORY. */
   readonly makeMemoryFile: (path: string, bytes: number) => number;
+  /** Unix sockets. Errors of these three: VM_LINK. */
+  readonly socketPair: () => [number, number];
+  readonly listenAt: (path: string) => number;
+  /** Connects, and blocks until the first message has come; null: nobody listens. */
+  readonly receiveDescriptors: (path: string, limitMs: number) => number[] | null;
   /** What memfds may take: the available memory, less a reserve for the host. */
   readonly spareMemoryBytes: () => number;
   /** Locks an open file for this process alone until it is closed: 0, or the number of the system's error. */

@@ -19,6 +19,8 @@ export interface BootstrapOptions {
   readonly cluster: string;
   /** Shared by all members; who has it may join. */
   readonly secret: Uint8Array;
+  /** While the secret is being replaced. */
+  readonly alsoAccepted?: readonly Uint8Array[];
   readonly self: BootstrapMember;
   readonly members: readonly BootstrapMember[];
   readonly fabric: string;
@@ -37,12 +39,21 @@ export interface BootstrapOptions {
     met(theirs: Membership): Promise<void>;
     excluded(): readonly Pick<BootstrapMember, 'address' | 'port'>[];
   };
+  /** Where a member answered last; null: never. It is dialled there too. */
+  readonly lastMet?: {
+    get(member: BootstrapMember): Pick<BootstrapMember, 'address' | 'port'> | null;
+    set(member: BootstrapMember): void;
+  };
   /** The versions of the protocol in which this member can go on. */
   readonly versions: () => Range;
   /** How peers reach this replica's memory, asked for whenever a peer is met: it may change with each connection. */
   readonly descriptor: () => Uint8Array;
   /** Resolves when it is on disk that an earlier incarnation of this member is let in no more. */
   remember(member: BootstrapMember): Promise<void>;
+  /** A connection for the `tcp` fabric, of which `head` has been read. `fd` is closed when this returns. */
+  takeStream?(fd: number, head: Uint8Array): void;
+  /** What the peer has given to `send`. */
+  onUrgent?(peer: number, message: Uint8Array): void;
   /** A new connection is to be made, whatever was there before. */
   onPeerUp(peer: number, connection: Uint8Array, descriptor: Uint8Array): void;
   /** The peer is met again, and both sides have the same connection of the fabric still. */

@@ -3,25 +3,28 @@
  *
  * One TLS-PSK connection per pair of members, keyed by the cluster secret, dialled by the one with the higher
  * index. Both say hello (who they are, how their memory is reached, what they are set to, a nonce); the two nonces
- * name the incarnation of the connection, the same on both sides. Then nothing more is sent: everything else
- * crosses the fabric. The connection stays open because its end is the quickest hint that the peer is gone; a hint
- * only, since the fabric tells who lives. When both still have the same connection of the fabric, they keep it.
+ * name the incarnation of the connection, the same on both sides. Everything else crosses the fabric.
+ * The connection stays open as the side channel for heartbeats and votes, and because its end is the quickest hint that the peer
+ * is gone; a hint only, since the fabric tells who lives. When both still have the same connection of the fabric, they keep it.
  *
  * A member is let in only if all that safety rests on is the same on both sides. Both compare, and both say why not.
  */
 import { createHash, randomBytes } from 'node:crypto';
-import type { Socket } from 'node:net';
+import type { Server, Socket } from 'node:net';
 import { connect as tlsConnect, createServer } from 'node:tls';
-import type { Server, TLSSocket } from 'node:tls';
+import type { Server as TlsServer, TLSSocket } from 'node:tls';
 
 import { bounds } from '../../lib/bounds.js';
-import { errnoOf, FalconError, messageOf } from '../../lib/errors.js';
+import { errnoOf, messageOf } from '../../lib/errors.js';
 import { rangeText, spokenByAll } from '../../lib/formats.js';
+import { adoptionProtocol } from '../../wire/engine-mail.js';
 import { compareVersions, firstVersion } from '../../wire/membership.js';
 import { noRefusals } from './bootstrap-types.js';
 import type { BootstrapMember, BootstrapOptions, Refusal, RefusalCode, Refusals } from './bootstrap-types.js';
+import { framed, FrameReader } from './frames.js';
 import { connectionBytes, encodeHello, firstDifference, nonceBytes, parseHello } from './hello.js';
 import type { ForeignHello, Hello, Terms } from './hello.js';
+import { listenAsMember } from './member-port.js';
 
 export { noRefusals };
 export type { BootstrapMember, BootstrapOptions, Refusal, RefusalCode, Refusals };
@@ -31,6 +34,8 @@ interface Redial {
   delayMs: number;
   /** performance.now() of the hello of the connection that is, or was last; null: none since the last dial. */
   metAt: number | null;
+  /** Dials since the last hello. */
+  tries: number;
 }
 
 interface Stranger {
@@ -62,7 +67,8 @@ export class Bootstrap {
   private readonly options: BootstrapOptions;
   private readonly links = new Map<number, TLSSocket>();
   private readonly redials = new Map<number, Redial>();
-  private readonly server: Server;
+  private readonly tls: TlsServer;
+  private server: Server | null = null;
   private readonly open = new Set<Socket>();
   /** By member: the newest version of the protocol that it knows. */
   private readonly speaks = new Map<number, number>();
@@ -70,7 +76,8 @@ export class Bootstrap {
   private readonly strangers = new Map<string, Stranger>();
   /** By index; as the configuration has them, or newer. */
   private readonly members: Map<number, BootstrapMember>;
-  private readonly identity: string;
+  /** The first is the one to dial with. */
+  private secrets: readonly Uint8Array[];
   /** By member: the connection of the fabric that was made last, unless it has been reset since. */
   private readonly standing = new Map<number, Uint8Array>();
   private visits: NodeJS.Timeout | undefined;
@@ -80,15 +87,17 @@ export class Bootstrap {
   private constructor(options: BootstrapOptions) {
     this.options = options;
     this.members = new Map(options.members.map((member) => [member.index, member]));
-    this.identity = bootstrapIdentity(options.cluster, options.secret);
-    this.server = createServer({
+    this.secrets = [options.secret, ...(options.alsoAccepted ?? [])];
+    this.tls = createServer({
       ...tlsOptions,
       handshakeTimeout: bounds.bootstrapHandshakeMs,
-      pskCallback: (_socket, identity) => (identity === this.identity ? Buffer.from(options.secret) : null),
+      pskCallback: (_socket, identity) => {
+        const secret = this.secrets.find((one) => bootstrapIdentity(options.cluster, one) === identity);
+        return secret === undefined ? null : Buffer.from(secret);
+      },
     });
-    this.server.on('connection', (socket: Socket) => this.admit(socket));
-    this.server.on('secureConnection', (socket) => this.greet(socket, null));
-    this.server.on('tlsClientError', (error, socket) => {
+    this.tls.on('secureConnection', (socket) => this.greet(socket, null));
+    this.tls.on('tlsClientError', (error, socket) => {
       // Whoever just left is counted when its connection closes.
       if (!isTlsError(error)) return;
       const stranger = this.strangers.get(peerName(socket));
@@ -101,15 +110,13 @@ export class Bootstrap {
   static async start(options: BootstrapOptions): Promise<Bootstrap> {
     const bootstrap = new Bootstrap(options);
     const { address, port } = options.self;
-    await new Promise<void>((resolve, reject) => {
-      bootstrap.server.once('error', (error) => {
-        reject(
-          new FalconError('START_FAILED', `listen on ${address}:${port}: ${messageOf(error)}`, {
-            cause: error,
-          }),
-        );
-      });
-      bootstrap.server.listen({ host: address, port }, resolve);
+    bootstrap.server = await listenAsMember(address, port, {
+      accepted: (socket) => bootstrap.admit(socket),
+      forTls: (socket) => bootstrap.tls.emit('connection', socket),
+      forFabric: (socket, fd, head) => {
+        bootstrap.strangers.delete(peerName(socket));
+        options.takeStream?.(fd, head);
+      },
     });
     bootstrap.dialNew();
     bootstrap.visits = setInterval(() => bootstrap.visitExcluded(), bounds.bootstrapRedialMaxMs);
@@ -119,6 +126,18 @@ export class Bootstrap {
   /** Connections that have not said a right hello; never more than bounds.bootstrapConnectionsMax. */
   get strangersNow(): number {
     return this.strangers.size;
+  }
+
+  /** By the side channel. The message is dropped if the peer has none, or does not read it. */
+  send(peer: number, message: Uint8Array): void {
+    const link = this.links.get(peer);
+    if (link?.writableLength === 0 && (this.versionOf(peer) ?? 0) >= adoptionProtocol)
+      link.write(framed(message));
+  }
+
+  /** For connections from now on. */
+  setSecrets(secret: Uint8Array, alsoAccepted: readonly Uint8Array[]): void {
+    this.secrets = [secret, ...alsoAccepted];
   }
 
   /** The fabric's connection to a peer is of no use any more: they meet again, and make a new one. */
@@ -139,7 +158,7 @@ export class Bootstrap {
     this.options.onPeerReplaced(member.index);
   }
 
-  /** The membership has changed. The caller has stored it, and the replacements that come with it. */
+  /** The membership or an address has changed. The caller has stored it, and the replacements that come with it. */
   setMembers(members: readonly BootstrapMember[]): void {
     for (const { index, name } of [...this.members.values()]) {
       if (members.some((member) => member.index === index && member.name === name)) continue;
@@ -149,7 +168,8 @@ export class Bootstrap {
       link?.destroy();
     }
     for (const member of members) {
-      if (!this.members.has(member.index)) this.members.set(member.index, member);
+      const { incarnation = member.incarnation } = this.members.get(member.index) ?? {};
+      if (incarnation === member.incarnation) this.members.set(member.index, member);
       else if (member.index !== this.options.self.index) this.replace(member);
     }
     this.dialNew();
@@ -162,7 +182,7 @@ export class Bootstrap {
     for (const { timer } of this.redials.values()) if (timer !== null) clearTimeout(timer);
     for (const socket of this.open) socket.destroy();
     await new Promise<void>((resolve) => {
-      this.server.close(() => resolve());
+      this.server!.close(() => resolve());
     });
   }
 
@@ -210,8 +230,11 @@ export class Bootstrap {
     const member = this.members.get(index);
     if (member === undefined) this.redials.delete(index);
     if (this.closed || member === undefined) return;
-    this.redialOf(index);
-    const socket = this.connect(member, member.index);
+    // A member whose address is being changed listens at the old one until it restarts.
+    const before = this.redialOf(index).tries++ % 2 === 1 ? this.options.lastMet?.get(member) : null;
+    const place = { ...member, ...before };
+    const socket = this.connect(place, index);
+    socket.once('secureConnect', () => this.options.lastMet?.set(place));
     socket.once('error', (error: Error) => {
       // Not reached is no news; an alert of the other side is.
       if (!isTlsError(error)) return;
@@ -230,12 +253,16 @@ export class Bootstrap {
     { address, port }: Pick<BootstrapMember, 'address' | 'port'>,
     expected: number | null,
   ): TLSSocket {
+    const secret = this.secrets[0]!;
     const socket = tlsConnect({
       ...tlsOptions,
       host: address,
       port,
       checkServerIdentity: () => undefined,
-      pskCallback: () => ({ psk: Buffer.from(this.options.secret), identity: this.identity }),
+      pskCallback: () => ({
+        psk: Buffer.from(secret),
+        identity: bootstrapIdentity(this.options.cluster, secret),
+      }),
     });
     this.track(socket);
     socket.setTimeout(bounds.bootstrapHandshakeMs, () => socket.destroy());
@@ -261,7 +288,7 @@ export class Bootstrap {
   private redialOf(member: number): Redial {
     const known = this.redials.get(member);
     if (known !== undefined) return known;
-    const made: Redial = { timer: null, delayMs: bounds.bootstrapRedialMinMs, metAt: null };
+    const made: Redial = { timer: null, delayMs: bounds.bootstrapRedialMinMs, metAt: null, tries: 0 };
     this.redials.set(member, made);
     return made;
   }
@@ -271,27 +298,36 @@ export class Bootstrap {
     socket.setNoDelay(true);
     socket.setKeepAlive(true, bounds.bootstrapKeepAliveMs);
     const said = this.hello();
-    const hello = encodeHello(said, this.options.versions());
-    const head = Buffer.alloc(4);
-    head.writeUInt32LE(hello.length);
-    socket.write(Buffer.concat([head, hello]));
+    socket.write(framed(encodeHello(said, this.options.versions())));
     const deadline = setTimeout(() => socket.destroy(), bounds.bootstrapHandshakeMs);
     socket.once('close', () => clearTimeout(deadline));
-    let received = Buffer.alloc(0);
+    const reader = new FrameReader();
     const onData = (chunk: Buffer): void => {
-      received = Buffer.concat([received, chunk]);
-      if (received.length < 4) return;
-      const length = received.readUInt32LE();
-      if (length > bounds.bootstrapHelloMaxBytes)
-        return this.drop(socket, expected, 'PEER_REFUSED', `a hello of ${length} bytes`);
-      if (received.length < 4 + length) return;
+      reader.add(chunk);
+      if (reader.excess !== null)
+        return this.drop(socket, expected, 'PEER_REFUSED', `a hello of ${reader.excess} bytes`);
+      const hello = reader.next();
+      if (hello === null) return;
       clearTimeout(deadline);
       socket.off('data', onData);
-      if (received.length > 4 + length)
-        return this.drop(socket, expected, 'PEER_REFUSED', 'bytes behind the hello');
-      this.welcome(socket, expected, said, received.subarray(4));
+      this.welcome(socket, expected, said, hello);
+      const [member] = [...this.links].find(([, link]) => link === socket) ?? [];
+      if (member === undefined) return;
+      socket.on('data', (more: Buffer) => this.hear(socket, member, reader, more));
+      if (!reader.isEmpty) this.hear(socket, member, reader, Buffer.alloc(0));
     };
     socket.on('data', onData);
+  }
+
+  private hear(socket: TLSSocket, peer: number, reader: FrameReader, chunk: Buffer): void {
+    if (this.links.get(peer) !== socket) return;
+    reader.add(chunk);
+    while (reader.excess === null && (this.versionOf(peer) ?? 0) >= adoptionProtocol) {
+      const message = reader.next();
+      if (message === null) return;
+      this.options.onUrgent?.(peer, message);
+    }
+    this.drop(socket, peer, 'PEER_REFUSED', 'data behind the hello');
   }
 
   private get terms(): Terms {
@@ -435,7 +471,7 @@ export class Bootstrap {
   private letIn(socket: TLSSocket, hello: Hello, dialled: boolean): void {
     this.strangers.delete(peerName(socket));
     this.refusals.delete(hello.node);
-    if (dialled) this.redialOf(hello.node).metAt = performance.now();
+    if (dialled) Object.assign(this.redialOf(hello.node), { metAt: performance.now(), tries: 0 });
     const before = this.links.get(hello.node);
     this.links.set(hello.node, socket);
     before?.destroy();
@@ -444,8 +480,6 @@ export class Bootstrap {
       this.links.delete(hello.node);
       if (!this.closed) this.options.onPeerDown(hello.node);
     });
-    // Nothing more may come.
-    socket.on('data', () => this.drop(socket, hello.node, 'PEER_REFUSED', 'data behind the hello'));
   }
 
   private dropForeign(socket: TLSSocket, expected: number | null, { versions, node }: ForeignHello): void {

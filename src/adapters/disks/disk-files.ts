@@ -101,14 +101,15 @@ export class DiskNoteFile implements DiskNotes {
 
   /**
    * `disks`: of this host; none on a witness. Makes the images that are missing. Errors: DISK_FAILED, CONFIG_UNREADABLE if the file is
-   * damaged. `isOnlyHost`: no other member has disks, so even blank ones may boot.
+   * damaged. `isOnlyHost`: no other member has disks, so even blank ones may boot. `hasOrphan`: the last daemon's QEMU still has
+   * the images open, and may have written at any time.
    */
   constructor(
     directory: string,
     disks: readonly DiskPlace[],
     warn: (text: string) => void = () => undefined,
     writes: NoteWrites = backgroundWrites,
-    isOnlyHost = false,
+    { isOnlyHost = false, hasOrphan = false } = {},
   ) {
     this.warn = warn;
     this.writes = writes;
@@ -141,7 +142,7 @@ export class DiskNoteFile implements DiskNotes {
     this.identity = new DiskIdentity(directory, disks);
     const { same, history } = this.identity.examine(
       note,
-      known === null ? Infinity : this.pulse.ranUntil(statSync(this.path).mtimeMs),
+      known === null || hasOrphan ? Infinity : this.pulse.ranUntil(statSync(this.path).mtimeMs),
     );
     const swapped = !same && note.content === 'whole' && note.servedView > 0;
     const found = lost ? 'empty' : swapped ? 'outdated' : note.content;

@@ -12,7 +12,9 @@ interface Link {
   readonly mtu: number;
   readonly address?: string;
   readonly master?: string;
+  readonly flags?: readonly string[];
   readonly linkinfo?: {
+    readonly info_slave_data?: { readonly learning?: boolean; readonly flood?: boolean };
     readonly info_kind?: string;
     readonly info_data?: { readonly vlan_filtering?: number };
   };
@@ -32,6 +34,28 @@ export function joinBridges(taps: readonly JoinedTap[]): void {
     }
     attach(joined, kind);
   }
+}
+
+/** Returns what the tap had lost; null: nothing. Errors: TAP_OPEN. */
+export function restoreTap(joined: JoinedTap): string | null {
+  const lost = lostBy(joined);
+  if (lost !== null) joinBridges([joined]);
+  return lost;
+}
+
+function lostBy({ tap, bridge: port, mtu, learning }: JoinedTap): string | null {
+  const { bridge, vlan } = parsePort(port);
+  const [link] = links('dev', tap);
+  if (link === undefined) return 'device';
+  if (link.flags?.includes('UP') !== true) return 'link';
+  if (link.mtu !== mtu) return 'MTU';
+  if (link.master !== bridge) {
+    if (link.master === undefined || askOvs('port-to-br', tap)[0] !== bridge) return 'bridge';
+    return vlan === null || askOvs('get', 'port', tap, 'tag')[0] === String(vlan) ? null : 'VLAN';
+  }
+  const slave = link.linkinfo?.info_slave_data;
+  if (slave?.learning !== learning || slave.flood !== true) return 'port settings';
+  return vlan === null || vlansOf(tap).join() === String(vlan) ? null : 'VLAN';
 }
 
 /** Errors: TAP_OPEN. */
@@ -129,8 +153,8 @@ function isGuestPort(link: Link | undefined): boolean {
   return link.address?.startsWith('fe:') === true || /^tap\d+i\d+$|-nic$/.test(link.ifname);
 }
 
-function links(): Link[] {
-  return JSON.parse(says('ip', '-json', '-details', 'link', 'show') ?? '[]') as Link[];
+function links(...which: string[]): Link[] {
+  return JSON.parse(says('ip', '-json', '-details', 'link', 'show', ...which) ?? '[]') as Link[];
 }
 
 /** Nothing on a host without Open vSwitch. */

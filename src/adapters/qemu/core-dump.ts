@@ -2,7 +2,7 @@
  * The memory of a guest as a core for debuggers. QEMU's user can reach no path of ours, so QEMU inherits the file, and writes it when it
  * is asked to. It gets a name of its own once something is in it.
  */
-import { closeSync, fchownSync, openSync, readdirSync, renameSync, rmSync, statfsSync } from 'node:fs';
+import { fchownSync, openSync, readdirSync, renameSync, rmSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
@@ -26,17 +26,20 @@ export interface CoreOptions {
   readonly limitMs: number;
 }
 
+/** The descriptor of the file that QEMU inherits. `user`: who opens it in QEMU; null: the same as here. Errors: those of the file system. */
+export function openCore(directory: string, user: number | null): number {
+  const fd = openSync(join(directory, unused), 'w+', 0o600);
+  if (user !== null) fchownSync(fd, user, user);
+  return fd;
+}
+
 export class CoreDump {
-  readonly fd: number;
   private readonly directory: string;
   private path: string;
 
-  /** `user`: who opens it in QEMU; null: the same as here. Errors: those of the file system. */
-  constructor(directory: string, user: number | null) {
+  constructor(directory: string) {
     this.directory = directory;
     this.path = join(directory, unused);
-    this.fd = openSync(this.path, 'w+', 0o600);
-    if (user !== null) fchownSync(this.fd, user, user);
   }
 
   /** Returns the file's path. Errors: GUEST_WRONG_STATE if there is no room or no time, QMP_FAILED. */
@@ -73,7 +76,6 @@ export class CoreDump {
   }
 
   close(): void {
-    closeSync(this.fd);
     if (this.path.endsWith(unused)) rmSync(this.path, { force: true });
   }
 }

@@ -44,8 +44,8 @@ export interface QemuMachine extends Processors, Devices {
   readonly uefiVariables?: string;
   /** For the operator. */
   readonly qmpSocket: string;
-  /** Where the guest says that its service answers, or its agent does. */
-  readonly readySocket: string;
+  /** Where the guest says that its service answers, or its agent does: a path, or an inherited descriptor. */
+  readonly readySocket: string | number;
   readonly ready: Readiness;
   /** The guest can tell of a panic, and has a watchdog that it may feed: it stands still then. */
   readonly panicDevice?: boolean;
@@ -136,6 +136,11 @@ export function qemuArguments(m: QemuMachine): string[] {
 /** QEMU's main loop would poll an eventfd for each of the 64 queues on every frame. The guest sees no difference. */
 const serialWithoutEventfds = ['-global', 'virtio-serial-pci.ioeventfd=off'];
 
+function readyArguments({ readySocket }: QemuMachine): string[] {
+  const place = typeof readySocket === 'number' ? `fd=${readySocket}` : `path=${escaped(readySocket)}`;
+  return ['-chardev', `socket,id=ready,${place}`];
+}
+
 function ownMachine(m: QemuMachine): string[] {
   return [
     ...['-machine', `${machineTypeOf(m.hardware)},hpet=off,memory-backend=ram,usb=off`],
@@ -148,7 +153,7 @@ function ownMachine(m: QemuMachine): string[] {
     ...['-chardev', `${m.console},id=console`, '-serial', 'chardev:console'],
     ...serialWithoutEventfds,
     ...['-device', `virtio-serial-pci${slotOption(m, 'serial')}`],
-    ...['-chardev', `socket,id=ready,path=${escaped(m.readySocket)}`],
+    ...readyArguments(m),
     ...['-device', `virtserialport,chardev=ready,name=${readyPorts[m.ready]}`],
     ...nicArguments(m),
     // Behind all others, whose places do not change.
@@ -172,7 +177,7 @@ function domainMachine(m: QemuMachine, domain: DomainMachine): string[] {
     ...['-rtc', `clock=host${optionsOf(domain.rtc)}`],
     ...boardArguments(m, 'pc.ram', ',x-use-canonical-path-for-ramblock-id=off'),
     ...['-chardev', `${m.console},id=console`],
-    ...['-chardev', `socket,id=ready,path=${escaped(m.readySocket)}`],
+    ...readyArguments(m),
     ...serialWithoutEventfds,
     ...domainDeviceArguments(domain, m, readyPorts[m.ready]),
   ];

@@ -1,23 +1,39 @@
-/** Starts the QEMU process of a guest, with the descriptors that it inherits. */
+/** Starts the QEMU process of a guest with the descriptors that it inherits, or watches one that is adopted. */
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
-import { closeSync, openSync, writeFileSync } from 'node:fs';
+import { closeSync, rmSync } from 'node:fs';
 import { Duplex } from 'node:stream';
+
+import { bounds } from '../../lib/bounds.js';
 import { isTpm } from '../../lib/disks.js';
-import { FalconError } from '../../lib/errors.js';
-import { withoutReadAhead } from '../../lib/processes.js';
-import { SideJob } from '../../lib/side-job.js';
+import { FalconError, messageOf } from '../../lib/errors.js';
+import { findSwtpm, hasEnded, swtpmPrefix } from '../../lib/guest-processes.js';
+import { signal } from '../../lib/processes.js';
 import type { Warn } from '../../lib/side-job.js';
-import type { CoreDump } from './core-dump.js';
-import { keepLog } from './guest-log.js';
+import { loadNative } from '../addon/native.js';
 import type { Handover } from './incoming.js';
+import { keptNames } from './orphan.js';
+import type { KeptFds, Orphan } from './orphan.js';
 import { qemuArguments } from './qemu-arguments.js';
 import type { QemuMachine } from './qemu-arguments.js';
 import { escaped } from './qemu-devices.js';
-import type { SharedFiles } from './shared-file.js';
 import { spawnSwtpm, swtpmControlFd } from './swtpm.js';
 
-export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | 'console'> {
+/** What a guest needs to outlive this daemon. */
+export interface SurvivalOptions {
+  /** Where QEMU waits for the next daemon. */
+  readonly socket: string;
+  /** The data plane's record of flows. */
+  readonly flowRecord: number;
+  /** As in `GuestNote`. */
+  readonly identity: string;
+  /** What the last daemon has left. */
+  readonly orphan: Orphan | null;
+  /** A peer of the last daemon may still write to the orphan's memory. */
+  readonly hasLateWriters: boolean;
+}
+
+export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | 'console' | 'readySocket'> {
   /** Of its network cards, in their order. */
   readonly tapFds: readonly number[];
   /** Virtio NICs offer checksum and TCP segmentation offloads. */
@@ -35,93 +51,154 @@ export interface QemuOptions extends Omit<QemuMachine, 'netdevs' | 'ramPath' | '
   readonly tpmUser?: number | null;
   /** As in `nodePaths`. */
   readonly handover?: Handover;
+  /** Absent: QEMU ends with this process. */
+  readonly survival?: SurvivalOptions;
   /** Awaited before each start of QEMU. */
   readonly prepareFiles?: () => Promise<void>;
   /** Gets the failures of the side jobs that read from the guest. */
   readonly warn: Warn;
 }
 
-/** What the descriptors of the child are. */
-export const childFd = { console: 3, monitor: 4, dirty: 5, state: 6, core: 7, screen: 8, taps: 9 } as const;
+/** What the descriptors of the child are. An adopted one has an earlier release's, so the files keep their numbers. */
+export const childFd = { console: 3, monitor: 4, ready: 5, listener: 6, kept: 7 } as const;
 
-export interface QemuFiles {
-  readonly ramPath: string;
-  readonly shared: SharedFiles;
-  readonly core: CoreDump;
-  readonly logPath: string;
+export function keptFd(name: keyof KeptFds): number {
+  return childFd.kept + keptNames.indexOf(name);
 }
 
+const firstTapFd = childFd.kept + keptNames.length;
+
+/** The arguments of `falcon-keep-descriptors`. */
+export function keptDescriptors(cards: number): { listener: number; fds: number[] } {
+  const fds = Array.from({ length: keptNames.length + cards }, (_unused, at) => childFd.kept + at);
+  return { listener: childFd.listener, fds };
+}
+
+export interface QemuProcess {
+  /** null: it could not be started. */
+  readonly pid: number | null;
+  /** Resolves to why it has ended, which begins with a code. */
+  readonly ended: Promise<string>;
+  kill(name: NodeJS.Signals): void;
+}
+
+const channels = ['monitor', 'console', 'ready', 'log'] as const;
+type Channels = Record<(typeof channels)[number], number>;
+export type QemuFiles = Omit<KeptFds, keyof Channels>;
+
+/** Returns the daemon's ends of the channels too. Errors: VM_LINK, QEMU_FAILED. */
 export function spawnQemu(
   options: QemuOptions,
-  { ramPath, shared, core, logPath }: QemuFiles,
+  ramPath: string,
+  files: QemuFiles,
   more: readonly string[],
-): ChildProcess {
+): { readonly process: QemuProcess; readonly fds: KeptFds } {
+  const ours: Partial<Channels> = {};
+  const theirs: Partial<Channels & { listener: number }> = {};
+  try {
+    for (const name of channels) [ours[name], theirs[name]] = loadNative().socketPair();
+    if (options.survival !== undefined) {
+      rmSync(options.survival.socket, { force: true });
+      theirs.listener = loadNative().listenAt(options.survival.socket);
+    }
+    const fds = { ...files, ...(ours as Channels) };
+    const command = [...commandOf(options, ramPath), ...more];
+    return { process: spawnWith(options, command, fds, theirs as Channels), fds };
+  } catch (error) {
+    for (const fd of Object.values(ours)) closeSync(fd);
+    throw error;
+  } finally {
+    for (const fd of Object.values(theirs)) closeSync(fd);
+  }
+}
+
+function commandOf(options: QemuOptions, ramPath: string): string[] {
   const args = qemuArguments({
     ...options,
     ramPath,
-    tpmFd: childFd.taps + options.tapFds.length,
+    tpmFd: firstTapFd + options.tapFds.length,
     netdevs: options.tapFds.map((_fd, card) => {
       const socket = card === 0 ? options.vmSocket : `${options.vmSocket}.${card}`;
       const { offloads = false, hardware } = options;
       const offloaded = offloads && hardware?.nicModels[card] !== 'e1000e';
-      return `fd=${childFd.taps + card},falcon=${escaped(socket)}${offloaded ? ',falcon-offloads=on' : ''}`;
+      return `fd=${firstTapFd + card},falcon=${escaped(socket)}${offloaded ? ',falcon-offloads=on' : ''}`;
     }),
     console: `socket,fd=${childFd.console}`,
+    readySocket: childFd.ready,
   });
   const monitor = ['-chardev', `socket,id=monitor,fd=${childFd.monitor}`];
-  const control = ['-mon', 'chardev=monitor,mode=control'];
-  const command = [options.binary, ...args, ...monitor, ...control, ...more];
-  writeFileSync(logPath, '', { mode: 0o600 });
-  const log = openSync(logPath, 'a', 0o600);
-  let swtpm: ChildProcess | null = null;
+  return [options.binary, ...args, ...monitor, '-mon', 'chardev=monitor,mode=control'];
+}
+
+function spawnWith(
+  { disks, tpmUser = null, vmSocket, tapFds }: QemuOptions,
+  command: readonly string[],
+  kept: KeptFds,
+  { console, monitor, ready, log, listener }: Channels & { readonly listener?: number },
+): QemuProcess {
+  const swtpm = disks.some(isTpm) ? spawnSwtpm(tpmUser, { fd: log, prefix: swtpmPrefix(vmSocket) }) : null;
   try {
-    if (options.disks.some(isTpm)) swtpm = spawnSwtpm(options.tpmUser ?? null);
-    const child = withoutReadAhead(() =>
-      spawn('setpriv', ['--no-new-privs', '--', ...command], {
-        stdio: [
-          'ignore',
-          'pipe',
-          'pipe',
-          'pipe',
-          'pipe',
-          shared.dirty.fd,
-          shared.state.fd,
-          core.fd,
-          shared.screen.fd,
-          ...options.tapFds,
-          ...(swtpm === null ? [] : [streamOf(swtpm, swtpmControlFd)]),
-        ],
-        // Signals to the daemon's process group are for the daemon: SIGHUP, which opens its log anew, would end QEMU.
-        detached: true,
-      }),
-    );
+    const child = spawn('setpriv', ['--no-new-privs', '--', ...command], {
+      stdio: [
+        ...(['ignore', log, log, console, monitor, ready, listener ?? 'ignore'] as const),
+        ...keptNames.map((name) => kept[name]),
+        ...tapFds,
+        ...(swtpm === null ? [] : [controlOf(swtpm)]),
+      ],
+      // Signals to the daemon's process group are for the daemon: SIGHUP, which opens its log anew, would end QEMU.
+      detached: true,
+    });
     if (swtpm !== null) endTogether(child, swtpm);
-    const messages = [
-      streamOf(child, 1),
-      streamOf(child, 2),
-      ...(swtpm === null ? [] : [streamOf(swtpm, 2)]),
-    ];
-    keepLog(new SideJob('QEMU log', options.warn), messages, log);
-    return child;
+    const ended = new Promise<string>((resolve) => {
+      child.once('error', (error) => resolve(`QEMU_FAILED ${messageOf(error)}`));
+      child.once('exit', (code, by) => resolve(`QEMU_LOST it ended with ${code ?? by ?? 'nothing'}`));
+    });
+    return { pid: child.pid ?? null, ended, kill: (name) => void child.kill(name) };
   } catch (error) {
     swtpm?.kill('SIGKILL');
-    closeSync(log);
     throw error;
   }
 }
 
 /** A guest whose TPM is gone can be neither saved nor loaded, so it must not count as a replica. */
 function endTogether(qemu: ChildProcess, swtpm: ChildProcess): void {
-  streamOf(swtpm, swtpmControlFd).destroy();
+  controlOf(swtpm).destroy();
   for (const event of ['exit', 'error']) {
     swtpm.once(event, () => qemu.kill('SIGTERM'));
     qemu.once(event, () => swtpm.kill('SIGKILL'));
   }
 }
 
-export function streamOf(child: ChildProcess, fd: number): Duplex {
-  const stream = child.stdio[fd];
-  if (!(stream instanceof Duplex))
-    throw new FalconError('INTERNAL', `descriptor ${fd} is no pair of sockets`);
+function controlOf(swtpm: ChildProcess): Duplex {
+  const stream = swtpm.stdio[swtpmControlFd];
+  if (!(stream instanceof Duplex)) throw new FalconError('INTERNAL', 'swtpm has no control channel');
   return stream;
+}
+
+/** QEMU and its swtpm end together, as children do. */
+export function watchOrphan(pid: number, { disks, vmSocket }: QemuOptions): QemuProcess {
+  const swtpms = findSwtpm(vmSocket);
+  let resolve: (why: string) => void = () => undefined;
+  const ended = new Promise<string>((settle) => (resolve = settle));
+  let timer: NodeJS.Timeout | undefined;
+  let everyMs: number = bounds.orphanLookMs;
+  let isOver = false;
+  const look = (): void => {
+    isOver = hasEnded(pid);
+    if (isOver) {
+      for (const swtpm of findSwtpm(vmSocket).filter((one) => swtpms.includes(one))) signal(swtpm, 'SIGKILL');
+      return resolve('QEMU_LOST it has ended');
+    }
+    if (disks.some(isTpm) && swtpms.every(hasEnded)) signal(pid, 'SIGTERM');
+    timer = setTimeout(look, everyMs);
+  };
+  const kill = (name: NodeJS.Signals): void => {
+    if (isOver) return;
+    signal(pid, name);
+    clearTimeout(timer);
+    everyMs = bounds.guestEndLookMs;
+    look();
+  };
+  look();
+  return { pid, ended, kill };
 }

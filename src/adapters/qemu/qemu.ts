@@ -1,63 +1,43 @@
 /**
  * The guest as a QEMU process: patched QEMU on this replica's rings, with the tap that falcond has opened.
  *
- * QEMU attaches to falcond's socket by itself and ends by itself when that socket ends, so neither outlives the
- * other. The guest says that its service answers through a virtio-serial port that ends in a socket here. Its console
- * and QEMU's monitor are pairs of sockets whose other end QEMU inherits.
+ * QEMU attaches to falcond's socket by itself. When that socket ends it pauses, and the next falcond adopts it (orphan.ts).
+ * Its monitor, its console and the port on which the guest reports that it is ready are pairs of sockets (machine.ts).
  */
-import type { ChildProcess } from 'node:child_process';
-import { closeSync, existsSync, openSync, statSync } from 'node:fs';
+import { closeSync, existsSync, statSync } from 'node:fs';
 import type { FileHandle } from 'node:fs/promises';
-import { join } from 'node:path';
 
-import { bounds } from '../../lib/bounds.js';
 import type { DiskPlace } from '../../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
 import { Serial } from '../../lib/serial.js';
-import { SideJob } from '../../lib/side-job.js';
-import { monotonicMs, sleep } from '../../lib/time.js';
-import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
+import type { GuestCallbacks, GuestRunner, GuestSurvival } from '../../ports/guest.js';
 import { growImage, sizeOf } from '../disks/disk-files.js';
 import { DiskRetry } from './disk-retry.js';
-import { listenToGuest } from './guest-channel.js';
 import type { GuestChannel } from './guest-channel.js';
-import { keepLog } from './guest-log.js';
+import { GuestMemories } from './guest-memory.js';
 import { announceArrival, awaitArrival } from './incoming.js';
 import type { Handover } from './incoming.js';
-import { CoreDump } from './core-dump.js';
-import { QemuConsole } from './qemu-console.js';
-import { escaped, isLimited } from './qemu-devices.js';
-import { dispatchEvent, handledEvents } from './qemu-events.js';
-import { childFd, spawnQemu, streamOf } from './qemu-process.js';
-import { qemuVersionOf } from './qemu-version.js';
+import { Machine, qemuLogOf } from './machine.js';
+import type { MachineListener } from './machine.js';
+import type { Orphan } from './orphan.js';
+import type { QemuConsole } from './qemu-console.js';
+import { escaped } from './qemu-devices.js';
+import { dispatchEvent } from './qemu-events.js';
+import { keptFd } from './qemu-process.js';
 import type { QemuOptions } from './qemu-process.js';
-import { isUnknownCommand, QmpClient } from './qmp.js';
+import { qemuVersionOf } from './qemu-version.js';
+import { isUnknownCommand } from './qmp.js';
+import { adoptRamFile, holdRamFile, renewRamFile, reserveRamFile, restoreRamName } from './ram-file.js';
+import type { RamFileOptions } from './ram-file.js';
 import { handlingOf } from './run-states.js';
-import { SharedFiles } from './shared-file.js';
-import {
-  holdRamFile,
-  makeRamFile,
-  removeRamFile,
-  removeRamFiles,
-  renewRamFile,
-  reserveRamFile,
-} from './ram-file.js';
 
 export type { QemuOptions };
 
-/** One QEMU process, from its start to its end. */
-interface Machine {
-  readonly child: ChildProcess;
-  readonly callbacks: GuestCallbacks;
-  readonly qmp: QmpClient;
-  readonly ramPath: string;
-  readonly shared: SharedFiles;
-  readonly core: CoreDump;
-  readonly readiness: GuestChannel;
-  readonly console: QemuConsole;
+/** A machine, and what the engine has been told of it. */
+interface Run {
+  readonly machine: Machine;
   readonly diskRetry: DiskRetry;
-  /** Disks whose places are larger. */
-  readonly limited: readonly string[];
+  callbacks: GuestCallbacks;
   readyTimer: NodeJS.Timeout | null;
   /** It may say that it has ended; before, whoever prepares it is told. */
   announced: boolean;
@@ -65,43 +45,89 @@ interface Machine {
   dirtyRuns: boolean;
   /** Why it ended before it was announced. */
   ended: string | null;
+  /** It is an orphan that has not been resumed. */
+  isBase: boolean;
 }
+
+const nobody: GuestCallbacks = {
+  onEmpty: () => undefined,
+  onReady: () => undefined,
+  onExit: () => undefined,
+};
 
 export class QemuGuest implements GuestRunner {
   qemuVersion: string | null;
   reserving = false;
   variables: GuestRunner['variables'];
+  readonly survival: GuestSurvival & { orphan: GuestSurvival['orphan'] } = {
+    orphan: null,
+    mark: (mark) => this.run?.machine.record({ mark }),
+    adopt: (callbacks) => this.serial.run(() => this.adopt(callbacks)),
+  };
   private readonly options: QemuOptions;
+  private readonly memories: GuestMemories;
   private places: readonly DiskPlace[];
-  private machine: Machine | null = null;
+  private run: Run | null = null;
   /** The start before. */
   private readonly serial = new Serial();
-  /** Of the memory of the machine before. */
-  private removal: Promise<void> = Promise.resolve();
+  /** The orphan's new sockets, until it is adopted or ended. */
+  private links: readonly number[] = [];
+  private leavesGuest = false;
+  /** A session has made the guest stand still, or it is an orphan. */
+  private held = false;
+
+  private readonly listener: MachineListener = {
+    isPaused: () => this.held,
+    onReady: (machine) => {
+      if (this.run?.machine === machine) reportReady(this.run);
+    },
+    onEvent: (machine, name, data) => {
+      const { run } = this;
+      if (run?.machine !== machine) return;
+      dispatchEvent(name, data, run.callbacks, {
+        onDiskStop: () => run.diskRetry.schedule(),
+        onStop: () => {
+          // `pause` checks the status itself.
+          if (!this.held) void this.followRunState(run);
+        },
+      });
+    },
+  };
 
   constructor(options: QemuOptions) {
     this.options = options;
     this.places = options.disks;
+    this.memories = new GuestMemories(this.ramOptions);
     this.qemuVersion = qemuVersionOf(options.binary);
     for (const path of [options.binary, options.kernel, options.initrd]) {
       if (path !== null && !existsSync(path)) throw new FalconError('QEMU_FAILED', `no ${path}`);
     }
+    const orphan = options.survival?.orphan ?? null;
+    if (orphan !== null) this.takeOrphan(orphan);
   }
 
   get pid(): number | null {
-    return this.machine?.child.pid ?? null;
+    return this.run?.machine.process.pid ?? null;
   }
 
   get console(): QemuConsole | null {
-    return this.machine?.console ?? null;
+    return this.run?.machine.console ?? null;
   }
 
   get agent(): GuestChannel['agent'] {
-    return this.machine?.readiness.agent ?? null;
+    return this.run?.machine.readiness.agent ?? null;
   }
 
   get ramPath(): string | null {
-    return this.machine?.ramPath ?? null;
+    return this.run?.machine.ramPath ?? null;
+  }
+
+  restoreRamPath(): void {
+    try {
+      if (this.ramPath !== null) restoreRamName(this.ramPath);
+    } catch (error) {
+      this.options.warn(`GUEST_MEMORY: ${messageOf(error)}`);
+    }
   }
 
   get ramBytes(): number {
@@ -114,7 +140,8 @@ export class QemuGuest implements GuestRunner {
 
   /** The guest that runs was started when a disk's place was larger than the disk already: then it cannot be told of another size. */
   canGrow(name: string): boolean {
-    return this.machine === null || !this.machine.limited.includes(name);
+    const at = this.places.findIndex((place) => place.name === name);
+    return this.run?.machine.note.limited.includes(at) !== true;
   }
 
   async growDisk(name: string, bytes: number): Promise<{ readonly zeroed: boolean }> {
@@ -122,13 +149,18 @@ export class QemuGuest implements GuestRunner {
     const grown = places.find((place) => place.name === name);
     if (grown === undefined) throw new FalconError('DISK_FAILED', `there is no ${name}`);
     growImage(grown);
-    if (this.machine !== null) await this.execute('block_resize', { 'node-name': name, size: bytes });
+    if (this.run !== null) await this.execute('block_resize', { 'node-name': name, size: bytes });
     this.places = places;
+    this.run?.machine.record({ diskBytes: places.map((place) => place.bytes) });
     return { zeroed: statSync(grown.path).isFile() };
   }
 
   private get logPath(): string {
-    return join(this.options.directory, 'qemu.log');
+    return qemuLogOf(this.options);
+  }
+
+  private get ramOptions(): RamFileOptions {
+    return { directory: this.options.ramDirectory, name: this.options.ramName, bytes: this.ramBytes };
   }
 
   start(callbacks: GuestCallbacks, logDirty = false): Promise<void> {
@@ -136,21 +168,21 @@ export class QemuGuest implements GuestRunner {
       const { handover } = this.options;
       if (handover !== undefined && existsSync(handover.file))
         return this.receive(handover, callbacks, logDirty);
-      const machine = await this.launch(callbacks, logDirty ? ['-S'] : [], reserveRamFile);
-      machine.announced = true;
+      const run = await this.launch(callbacks, logDirty ? ['-S'] : [], () => this.memories.make(true));
+      run.announced = true;
       if (logDirty) {
         await this.dirtyStart();
         await this.execute('cont');
       }
       const { ready, readyTimeoutMs } = this.options;
       if (ready === 'started' || ready === 'port') {
-        await machine.qmp.execute('query-status');
-        machine.readyTimer = setTimeout(() => callbacks.onReady(), this.options.readyAfterMs);
+        await run.machine.qmp.execute('query-status');
+        run.readyTimer = setTimeout(() => callbacks.onReady(), this.options.readyAfterMs);
         return;
       }
       // After a loss of power the guest may have to look through its disks first, however long that takes.
       if (this.disks.length > 0) return;
-      machine.readyTimer = setTimeout(() => {
+      run.readyTimer = setTimeout(() => {
         callbacks.onExit(`GUEST_NOT_READY within ${readyTimeoutMs} ms`);
       }, readyTimeoutMs);
     });
@@ -158,20 +190,18 @@ export class QemuGuest implements GuestRunner {
 
   /** Returns once QEMU waits for the guest. */
   private async receive(handover: Handover, callbacks: GuestCallbacks, logDirty: boolean): Promise<void> {
-    const machine = await this.launch(
-      callbacks,
-      ['-S', '-incoming', `unix:${escaped(handover.socket)}`],
-      reserveRamFile,
-    );
-    machine.announced = true;
-    const runs = (): boolean => this.machine === machine;
+    const incoming = ['-S', '-incoming', `unix:${escaped(handover.socket)}`];
+    const run = await this.launch(callbacks, incoming, () => this.memories.make(true));
+    const { qmp } = run.machine;
+    run.announced = true;
+    const runs = (): boolean => this.run === run;
     const resume = async (): Promise<void> => {
-      await awaitArrival(handover, machine.qmp, runs);
+      await awaitArrival(handover, qmp, runs);
       if (logDirty && runs()) await this.dirtyStart();
       // Before input is admitted, so what the tap has queued for the domain is dropped.
-      await machine.qmp.execute('cont');
+      await qmp.execute('cont');
       callbacks.onReady();
-      await announceArrival(machine.qmp);
+      await announceArrival(qmp);
     };
     resume().catch((error: unknown) => {
       if (runs()) callbacks.onExit(`QEMU_FAILED ${messageOf(error)}; see ${this.logPath}`);
@@ -179,15 +209,21 @@ export class QemuGuest implements GuestRunner {
   }
 
   async allowMigration(enable: boolean): Promise<void> {
-    await this.execute('falcon-allow-migration', { enable });
+    await this.running.machine.allowMigration(enable);
   }
 
   prepare(callbacks: GuestCallbacks, inherits = false): Promise<void> {
     return this.serial.run(async () => {
-      const old =
-        inherits && this.ramPath !== null ? await holdRamFile(this.ramPath).catch(() => null) : null;
+      let old = inherits && this.ramPath !== null ? await holdRamFile(this.ramPath).catch(() => null) : null;
+      let base: string | null = null;
+      const memory = async (): Promise<string> => {
+        if (this.options.survival?.hasLateWriters === true) old ??= await this.memories.holdBase();
+        else base = this.memories.takeBase();
+        return base ?? this.memories.make(false);
+      };
       try {
-        await this.emptyMachine(await this.launch(callbacks, ['-S']), old);
+        const run = await this.launch(callbacks, ['-S'], memory);
+        await this.emptyMachine(run, base === null ? old : 'in-place');
       } finally {
         await old?.close();
       }
@@ -195,9 +231,10 @@ export class QemuGuest implements GuestRunner {
   }
 
   /** `old`: the memory that it inherits. */
-  private async emptyMachine(machine: Machine, old: FileHandle | null): Promise<void> {
+  private async emptyMachine(run: Run, old: FileHandle | 'in-place' | null): Promise<void> {
+    const { qmp, ramPath } = run.machine;
     try {
-      const info = (await machine.qmp.execute('query-falcon')) as { attached?: unknown; status?: unknown };
+      const info = (await qmp.execute('query-falcon')) as { attached?: unknown; status?: unknown };
       if (info.attached !== true || info.status !== 'prelaunch')
         throw new FalconError(
           'QEMU_FAILED',
@@ -205,131 +242,120 @@ export class QemuGuest implements GuestRunner {
         );
       // QEMU has put the kernel there for a guest that boots. No processor and no device has been started.
       this.reserving = true;
-      await renewRamFile(machine.ramPath, old, this.ramBytes).finally(() => (this.reserving = false));
-      if (this.machine !== machine) throw new FalconError('QEMU_FAILED', 'it was stopped');
+      const filled = old === 'in-place' ? reserveRamFile(ramPath) : renewRamFile(ramPath, old, this.ramBytes);
+      await filled.finally(() => (this.reserving = false));
+      if (this.run !== run) throw new FalconError('QEMU_FAILED', 'it was stopped');
     } catch (error) {
       // Another machine can only come behind this. What has ended by itself is still being removed.
       await this.end();
-      const why = machine.ended ?? asFalconError(error).detail;
+      const why = run.ended ?? asFalconError(error).detail;
       throw new FalconError('QEMU_FAILED', `${why}; see ${this.logPath}`, { cause: error });
     }
-    machine.announced = true;
+    run.announced = true;
   }
 
   private async launch(
     callbacks: GuestCallbacks,
     more: readonly string[],
-    reserve?: (ramPath: string) => Promise<void>,
-  ): Promise<Machine> {
+    memory: () => Promise<string>,
+  ): Promise<Run> {
     await this.end();
     this.held = false;
     callbacks.onEmpty();
     await this.options.prepareFiles?.();
-    const { directory, readySocket, ready, warn, uefiVariables } = this.options;
-    if (uefiVariables !== undefined) this.variables = { path: uefiVariables, bytes: sizeOf(uefiVariables) };
-    const ramPath = await this.makeMemory(reserve);
-    let readiness: GuestChannel | null = null;
-    let child: ChildProcess;
-    let shared: SharedFiles | null = null;
-    let core: CoreDump | null = null;
-    let console: number | null = null;
+    this.findVariables();
+    const ramPath = await memory();
+    let machine: Machine;
     try {
-      console = openSync(join(directory, 'console.log'), 'a', 0o600);
-      shared = new SharedFiles(this.options.user);
-      core = new CoreDump(directory, this.options.user);
-      readiness = await listenToGuest(readySocket, ready === 'agent', () => reportReady(machine), warn);
-      const halts = callbacks.onHalt === undefined ? [] : ['-no-shutdown'];
-      // A package upgrade replaces the binary under a running daemon.
-      this.qemuVersion = qemuVersionOf(this.options.binary);
-      child = spawnQemu(
-        { ...this.options, disks: this.places },
-        { ramPath, shared, core, logPath: this.logPath },
-        [...halts, ...more],
-      );
+      machine = Machine.start({ ...this.options, disks: this.places }, ramPath, more, this.listener);
     } catch (error) {
-      readiness?.close();
-      shared?.close();
-      core?.close();
-      if (console !== null) closeSync(console);
-      await removeRamFile(ramPath);
+      this.memories.release(ramPath, false);
+      await this.memories.settled();
       throw new FalconError('QEMU_FAILED', messageOf(error), { cause: error });
     }
-    const qmp = new QmpClient(streamOf(child, childFd.monitor), {
-      // A timeout would cost the guest, which may be the last. The engine's watchdog decides that.
-      requestMs: Infinity,
-      events: handledEvents,
-      onEvent: (name, data) => {
-        if (this.machine !== machine) return;
-        dispatchEvent(name, data, callbacks, {
-          onDiskStop: () => machine.diskRetry.schedule(),
-          onStop: () => {
-            // `pause` checks the status itself.
-            if (!this.held) void this.followRunState(machine);
-          },
-        });
-      },
-    });
-    const machine: Machine = {
-      child,
+    if (this.options.survival !== undefined) void this.outliveDaemon(machine);
+    return this.watch(machine, callbacks);
+  }
+
+  private findVariables(): void {
+    const { uefiVariables: path } = this.options;
+    if (path !== undefined) this.variables = { path, bytes: sizeOf(path) };
+  }
+
+  private async outliveDaemon(machine: Machine): Promise<void> {
+    // A QEMU that fails so early is reported by its end.
+    if (await machine.outliveDaemon(this.options.tapFds.length).catch(() => true)) return;
+    const lacks = 'ends with its daemon, and a passive backup cannot test its checkpoints';
+    this.options.warn(`QEMU_OUTDATED: ${this.options.binary} is of an earlier release: its guest ${lacks}`);
+  }
+
+  private watch(machine: Machine, callbacks: GuestCallbacks): Run {
+    const run: Run = {
+      machine,
       callbacks,
-      qmp,
-      ramPath,
-      shared,
-      core,
-      readiness,
-      console: new QemuConsole({
-        qmp,
-        vncSocket: this.options.hardware?.display === 'vga' ? (this.options.vncSocket ?? null) : null,
-        screen: shared.screen,
-        screenFd: childFd.screen,
-        isPaused: () => this.held,
-      }),
-      diskRetry: new DiskRetry(() => this.resumeAfterDiskError(machine)),
-      limited: this.places.filter(isLimited).map(({ name }) => name),
+      diskRetry: new DiskRetry(() => this.resumeAfterDiskError(run)),
       readyTimer: null,
       announced: false,
       dirtyRuns: false,
       ended: null,
+      isBase: false,
     };
-    this.machine = machine;
-    const serial = streamOf(child, childFd.console);
-    keepLog(new SideJob('serial console', warn), [serial], console, (chunk) =>
-      machine.console.receive(chunk),
-    );
-    const ended = (reason: string): void => {
-      if (this.machine !== machine) return;
-      this.machine = null;
-      this.release(machine);
-      machine.ended = reason;
-      if (machine.announced) callbacks.onExit(reason);
-    };
-    child.once('error', (error) => ended(`QEMU_FAILED ${messageOf(error)}`));
-    child.once('exit', (code, signal) => {
-      const how = code ?? signal ?? 'nothing';
-      ended(`QEMU_LOST it ended with ${how}; see ${this.logPath}`);
+    this.run = run;
+    this.qemuVersion = machine.note.qemuVersion;
+    void machine.process.ended.then((why) => {
+      if (this.run !== run) return;
+      this.run = null;
+      this.release(run);
+      run.ended = `${why}; see ${this.logPath}`;
+      if (run.announced) run.callbacks.onExit(run.ended);
     });
-    return machine;
+    return run;
   }
 
-  /** What the guest before had is given back when nobody maps it any more, so room is waited for. Errors: QEMU_FAILED. */
-  private async makeMemory(reserve?: (ramPath: string) => Promise<void>): Promise<string> {
-    const { ramDirectory, ramName } = this.options;
-    for (const until = monotonicMs() + bounds.guestMemoryWaitMs; ; await sleep(bounds.guestMemoryRetryMs)) {
-      let ramPath: string | null = null;
-      try {
-        await removeRamFiles(ramDirectory, ramName);
-        ramPath = makeRamFile({ directory: ramDirectory, name: ramName, bytes: this.ramBytes });
-        await reserve?.(ramPath);
-        return ramPath;
-      } catch (error) {
-        if (ramPath !== null) await removeRamFile(ramPath);
-        if (monotonicMs() >= until) throw error;
-      }
-    }
+  private takeOrphan(orphan: Orphan): void {
+    const { note, fds } = orphan;
+    const ramPath = adoptRamFile(this.ramOptions, note.ramName, fds.ram);
+    if (ramPath === null) closeSync(fds.ram);
+    this.links = orphan.links;
+    this.held = true;
+    this.watch(Machine.adopt(this.options, orphan, ramPath ?? '', this.listener), nobody).isBase =
+      ramPath !== null;
+    const fits = ramPath !== null && note.identity === this.options.survival?.identity;
+    this.survival.orphan = { mark: fits ? note.mark : null };
+  }
+
+  private async adopt(callbacks: GuestCallbacks): Promise<void> {
+    const run = this.running;
+    const { machine } = run;
+    this.survival.orphan = null;
+    callbacks.onEmpty(this.links);
+    this.closeLinks();
+    await this.execute('falcon-reattach');
+    const { status, frozen } = (await this.execute('query-falcon')) as { status?: unknown; frozen?: unknown };
+    if (frozen === true || !handlingOf({ status }).isPaused)
+      throw new FalconError('QEMU_FAILED', `it is ${String(status)}`);
+    // What the last daemon had set for its sessions. The dirty log may be off already.
+    await Promise.all([this.throttle(0), this.mayGiveUp(false), this.dirtyStop().catch(() => undefined)]);
+    for (const [at, { name, bytes }] of this.places.entries())
+      if (bytes !== machine.note.diskBytes[at]) await this.growDisk(name, bytes);
+    this.findVariables();
+    run.callbacks = callbacks;
+    run.announced = true;
+  }
+
+  private closeLinks(): void {
+    for (const fd of this.links) closeSync(fd);
+    this.links = [];
+  }
+
+  /** The daemon is about to end, and another may follow. From now on `stop` leaves a QEMU that can wait for that. */
+  leaveToNextDaemon(): void {
+    this.leavesGuest = true;
   }
 
   /** What runs ends at once, and whatever a start that is under way makes ends after it; the next start waits for both. */
   stop(): Promise<void> {
+    if (this.leavesGuest && this.run?.machine.outlivesDaemon === true) return Promise.resolve();
     const ended = this.end();
     return this.serial.run(async () => {
       await ended;
@@ -337,35 +363,34 @@ export class QemuGuest implements GuestRunner {
     });
   }
 
-  private async end(): Promise<void> {
-    const { machine } = this;
-    this.machine = null;
-    if (machine === null) return this.removal;
-    const { child } = machine;
-    if (child.pid !== undefined && child.exitCode === null && child.signalCode === null) {
-      const ended = new Promise<void>((resolve) => child.once('exit', () => resolve()));
-      child.kill('SIGTERM');
-      const timer = setTimeout(() => child.kill('SIGKILL'), bounds.guestStopMs);
-      await ended;
-      clearTimeout(timer);
-    }
-    this.release(machine);
-    await this.removal;
+  /** After the daemon's last `stop`. */
+  async close(): Promise<void> {
+    this.memories.dropBase();
+    await this.memories.settled();
   }
 
-  /** What a machine that has ended still holds. Whoever maps its memory keeps it. */
-  private release({ qmp, readiness, readyTimer, ramPath, shared, core }: Machine): void {
+  private async end(): Promise<void> {
+    const { run } = this;
+    this.run = null;
+    if (run !== null) {
+      await run.machine.end();
+      this.release(run);
+    }
+    await this.memories.settled();
+  }
+
+  /** What a machine that has ended still holds. */
+  private release({ machine, readyTimer, isBase }: Run): void {
     if (readyTimer !== null) clearTimeout(readyTimer);
-    qmp.close();
-    shared.close();
-    core.close();
-    readiness.close();
-    this.removal = removeRamFile(ramPath);
+    this.survival.orphan = null;
+    this.closeLinks();
+    machine.close();
+    if (machine.ramPath !== '') this.memories.release(machine.ramPath, isBase);
   }
 
   async ping(): Promise<void> {
     // One that is still starting has a time limit of its own.
-    if (this.machine?.qmp.isOpen === true) await this.followRunState(this.machine);
+    if (this.run?.machine.qmp.isOpen === true) await this.followRunState(this.run);
   }
 
   async freeze(): Promise<void> {
@@ -379,7 +404,7 @@ export class QemuGuest implements GuestRunner {
   }
 
   async powerButton(): Promise<void> {
-    this.running.readiness.agent?.askToShutDown();
+    this.running.machine.readiness.agent?.askToShutDown();
     await this.execute('system_powerdown');
   }
 
@@ -392,8 +417,8 @@ export class QemuGuest implements GuestRunner {
   }
 
   dump(paged: boolean, limitMs: number): Promise<string> {
-    const { core, qmp } = this.running;
-    return core.write({ qmp, childFd: childFd.core, ramBytes: this.ramBytes, paged, limitMs });
+    const { core, qmp } = this.running.machine;
+    return core.write({ qmp, childFd: keptFd('core'), ramBytes: this.ramBytes, paged, limitMs });
   }
 
   async pause(): Promise<void> {
@@ -407,32 +432,30 @@ export class QemuGuest implements GuestRunner {
   }
 
   /** Acts as run-states.ts says. A frozen guest is kept as it is, in whatever state. */
-  private async followRunState(machine: Machine): Promise<void> {
+  private async followRunState(run: Run): Promise<void> {
+    const { machine } = run;
     const answer = await machine.qmp.execute('query-falcon').catch(() => ({}));
-    if (this.machine !== machine || (answer as { frozen?: unknown }).frozen === true) return;
+    if (this.run !== run || (answer as { frozen?: unknown }).frozen === true) return;
     const { action } = handlingOf(answer);
-    if (action === 'lose') this.reportInternalError(machine);
+    if (action === 'lose') this.reportInternalError(run);
     // After a pause or a refusal the next ping tries again.
     if (action === 'wake' && !this.held) await machine.qmp.execute('system_wakeup').catch(() => undefined);
   }
 
   /** A guest that KVM has stopped cannot be resumed. QEMU stays until `stop`, so its last disk writes can be collected. */
-  private reportInternalError(machine: Machine): void {
-    if (!machine.announced) return;
-    machine.announced = false;
-    if (machine.readyTimer !== null) clearTimeout(machine.readyTimer);
-    machine.callbacks.onExit(`QEMU_LOST KVM stopped the guest with an internal error; see ${this.logPath}`);
+  private reportInternalError(run: Run): void {
+    if (!run.announced) return;
+    run.announced = false;
+    if (run.readyTimer !== null) clearTimeout(run.readyTimer);
+    run.callbacks.onExit(`QEMU_LOST KVM stopped the guest with an internal error; see ${this.logPath}`);
   }
 
-  /** A session has made the guest stand still. */
-  private held = false;
-
   /** If the guest stands still for an error, and for nothing else. */
-  private async resumeAfterDiskError(machine: Machine): Promise<void> {
-    if (this.machine !== machine) return;
-    const { status } = (await machine.qmp.execute('query-status')) as { status?: unknown };
-    if (status !== 'io-error' || this.machine !== machine) return;
-    if (this.held) machine.diskRetry.schedule();
+  private async resumeAfterDiskError(run: Run): Promise<void> {
+    if (this.run !== run) return;
+    const { status } = (await run.machine.qmp.execute('query-status')) as { status?: unknown };
+    if (status !== 'io-error' || this.run !== run) return;
+    if (this.held) run.diskRetry.schedule();
     else await this.resume();
   }
 
@@ -442,13 +465,14 @@ export class QemuGuest implements GuestRunner {
     // A clock that lags is no reason to stand still.
     this.execute('falcon-advance-clock', since).catch(() => undefined);
     this.held = false;
+    if (this.run !== null) this.run.isBase = false;
     await this.execute('cont');
   }
 
   async dirtyStart(): Promise<void> {
-    const { machine } = this;
+    const { run } = this;
     const answer = await this.execute('falcon-dirty-start', { disks: this.disks.map(({ name }) => name) });
-    if (machine !== null) machine.dirtyRuns = (answer as { runs?: unknown }).runs === true;
+    if (run !== null) run.dirtyRuns = (answer as { runs?: unknown }).runs === true;
   }
 
   async dirtyStop(): Promise<void> {
@@ -456,29 +480,29 @@ export class QemuGuest implements GuestRunner {
   }
 
   async dirtyCollect(path: string): Promise<{ readonly pages: number }> {
-    const { shared, dirtyRuns } = this.running;
+    const { machine, dirtyRuns } = this.running;
     const format = dirtyRuns ? { runs: true } : {};
-    const pages = await this.count('falcon-dirty-collect', childFd.dirty, 'pages', format);
-    shared.dirty.saveAs(path);
+    const pages = await this.count('falcon-dirty-collect', keptFd('dirty'), 'pages', format);
+    machine.dirty.saveAs(path);
     return { pages };
   }
 
   async saveState(path: string): Promise<{ readonly bytes: number }> {
-    const { state } = this.running.shared;
-    const bytes = await this.count('falcon-save-state', childFd.state, 'bytes');
+    const { state } = this.running.machine;
+    const bytes = await this.count('falcon-save-state', keptFd('state'), 'bytes');
     state.saveAs(path);
     return { bytes };
   }
 
   async loadState(path: string): Promise<{ readonly bytes: number }> {
-    this.running.shared.state.loadFrom(path);
-    return { bytes: await this.count('falcon-load-state', childFd.state, 'bytes') };
+    this.running.machine.state.loadFrom(path);
+    return { bytes: await this.count('falcon-load-state', keptFd('state'), 'bytes') };
   }
 
   async testState(path: string): Promise<void> {
-    this.running.shared.state.loadFrom(path);
+    this.running.machine.state.loadFrom(path);
     try {
-      await this.count('falcon-test-state', childFd.state, 'bytes');
+      await this.count('falcon-test-state', keptFd('state'), 'bytes');
     } catch (error) {
       // `vm.qemu` may name the build of an earlier release.
       if (!isUnknownCommand(error)) throw error;
@@ -497,20 +521,20 @@ export class QemuGuest implements GuestRunner {
     return value;
   }
 
-  private get running(): Machine {
-    if (this.machine === null) throw new FalconError('GUEST_WRONG_STATE', 'no guest runs');
-    return this.machine;
+  private get running(): Run {
+    if (this.run === null) throw new FalconError('GUEST_WRONG_STATE', 'no guest runs');
+    return this.run;
   }
 
   execute(command: string, args: Readonly<Record<string, unknown>> = {}): Promise<unknown> {
-    if (this.machine === null)
+    if (this.run === null)
       return Promise.reject(new FalconError('GUEST_WRONG_STATE', `${command}: no guest runs`));
-    return this.machine.qmp.execute(command, args);
+    return this.run.machine.qmp.execute(command, args);
   }
 }
 
-function reportReady(machine: Machine): void {
-  if (machine.readyTimer !== null) clearTimeout(machine.readyTimer);
-  machine.readyTimer = null;
-  machine.callbacks.onReady();
+function reportReady(run: Run): void {
+  if (run.readyTimer !== null) clearTimeout(run.readyTimer);
+  run.readyTimer = null;
+  run.callbacks.onReady();
 }

@@ -2,6 +2,7 @@
  * A client of QEMU's monitor protocol on a stream that is connected already: requests go out with an id and come back
  * in any order, events in between. An answer that comes after a request's time limit is dropped.
  */
+import { randomInt } from 'node:crypto';
 import type { Duplex } from 'node:stream';
 
 import { bounds } from '../../lib/bounds.js';
@@ -15,6 +16,8 @@ export interface QmpOptions {
   readonly onEvent?: (name: string, data: unknown) => void;
   /** Other events may be dropped unparsed: a guest can cause some of them at any rate. */
   readonly events?: readonly string[];
+  /** An earlier process has used the stream, and may have left it in the middle of a line in both directions. */
+  readonly inherited?: boolean;
 }
 
 interface Pending {
@@ -47,6 +50,8 @@ export class QmpClient {
   /** The capabilities have been negotiated. */
   isOpen = false;
   private nextId = 1;
+  /** What comes before the answer to the first request is meant for the earlier process. */
+  private skips: boolean;
   private unread: Buffer[] = [];
   private unreadBytes = 0;
   private ended: FalconError | null = null;
@@ -65,10 +70,8 @@ export class QmpClient {
     });
     stream.once('error', (error) => this.end(messageOf(error)));
     stream.once('close', () => this.end('the connection has ended'));
-    // The greeting is waited for like the answer to a request that nobody has sent.
-    this.opened = this.wait(0, greeting, options.greetingMs ?? bounds.qmpGreetingMs).then(() =>
-      this.request('qmp_capabilities', {}, Math.min(this.requestMs, bounds.qmpRequestMs)),
-    );
+    this.skips = options.inherited === true;
+    this.opened = this.skips ? this.resync() : this.greet(options.greetingMs ?? bounds.qmpGreetingMs);
     this.opened.then(
       () => (this.isOpen = true),
       () => undefined,
@@ -86,6 +89,19 @@ export class QmpClient {
 
   close(): void {
     this.end('it was closed');
+  }
+
+  /** The greeting is waited for like the answer to a request that nobody has sent. */
+  private async greet(limitMs: number): Promise<unknown> {
+    await this.wait(0, greeting, limitMs);
+    return this.request('qmp_capabilities', {}, Math.min(this.requestMs, bounds.qmpRequestMs));
+  }
+
+  private resync(): Promise<unknown> {
+    this.nextId = randomInt(2 ** 40, 2 ** 47);
+    // No JSON has this byte, so QEMU's parser starts over.
+    this.stream.write(Buffer.of(0xff, 0x0a));
+    return this.request('query-status', {});
   }
 
   private request(
@@ -140,7 +156,8 @@ export class QmpClient {
   }
 
   private take(line: string): void {
-    if (line.trim() === '') return;
+    this.skips &&= !line.includes(`"id": ${this.nextId - 1}`);
+    if (this.skips || line.trim() === '') return;
     let message: Message;
     try {
       message = JSON.parse(line) as Message;

@@ -1,17 +1,29 @@
 /**
  * The file that holds a guest's memory, for QEMU and falcond to map. Each guest has a new one under a new name, so
- * that nobody who still maps an old one sees the new guest. If its file system is full, the name is a link to a memfd of this process.
+ * that nobody who still maps an old one sees the new guest. This process holds it by a descriptor. If its file system
+ * is full, or somebody has removed it, the name is a link to that descriptor.
  */
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { close, closeSync, ftruncateSync, lstatSync, mkdirSync, readdirSync } from 'node:fs';
+import {
+  close,
+  closeSync,
+  fstatSync,
+  ftruncateSync,
+  mkdirSync,
+  readdirSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+} from 'node:fs';
 import { open, rm, stat, statfs, truncate } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 
 import { bounds } from '../../lib/bounds.js';
 import { errnoOf, FalconError, messageOf } from '../../lib/errors.js';
+import { whyNotPrivate } from '../../lib/private.js';
 import { loadNative } from '../addon/native.js';
 
 export interface RamFileOptions {
@@ -26,8 +38,50 @@ const copyBytes = 64 * 1024;
 /** Well within the time that a source waits for its offer to be accepted. */
 const copySeconds = 10;
 const suffix = /^-[0-9a-f]{16}\.ram$/;
-/** The descriptors that keep memfds alive, by their links. */
-const memfds = new Map<string, number>();
+/** The descriptors, by their paths. */
+const held = new Map<string, number>();
+
+export function ramDescriptor(path: string): number {
+  const fd = held.get(path);
+  if (fd === undefined) throw new FalconError('QEMU_FAILED', `${path} is not the memory of a guest`);
+  return fd;
+}
+
+function reach(path: string): string {
+  return held.has(path) ? `/proc/self/fd/${ramDescriptor(path)}` : path;
+}
+
+function isRamName(entry: string, name: string): boolean {
+  return entry.startsWith(name) && suffix.test(entry.slice(name.length));
+}
+
+/** Takes the descriptor of an orphan's memory, whose file was called `entry`. Returns its path; null: it is not such a file. */
+export function adoptRamFile(
+  { directory, name, bytes }: RamFileOptions,
+  entry: string,
+  fd: number,
+): string | null {
+  if (!isRamName(entry, name) || fstatSync(fd).size !== bytes + bounds.ramTrailerBytes) return null;
+  held.set(join(directory, entry), fd);
+  return join(directory, entry);
+}
+
+/** For those who open it by name: QEMU, the data plane, and peers on the fabric `shm`. Errors: those of the file system. */
+export function restoreRamName(path: string): void {
+  const fd = ramDescriptor(path);
+  const [own, named] = [fstatSync(fd), statSync(path, { throwIfNoEntry: false })];
+  if (named?.dev === own.dev && named.ino === own.ino) return;
+  mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
+  requirePrivate(dirname(path));
+  rmSync(path, { force: true });
+  symlinkSync(`/proc/${process.pid}/fd/${fd}`, path);
+}
+
+/** After a cleanup of /dev/shm another user could have made it. */
+function requirePrivate(directory: string): void {
+  const why = whyNotPrivate(directory);
+  if (why !== null) throw new FalconError('NOT_PRIVATE', why);
+}
 
 /** Makes a new sparse file of `bytes` and a trailer. Errors: QEMU_FAILED. */
 export function makeRamFile({ directory, name, bytes }: RamFileOptions): string {
@@ -39,9 +93,9 @@ export function makeRamFile({ directory, name, bytes }: RamFileOptions): string 
     try {
       ftruncateSync(file, size);
       loadNative().exemptFromNumaBalancing(file, size);
-      if (lstatSync(path).isSymbolicLink()) memfds.set(path, file);
+      held.set(path, file);
     } finally {
-      if (!memfds.has(path)) closeSync(file);
+      if (!held.has(path)) closeSync(file);
     }
     return path;
   } catch (error) {
@@ -55,10 +109,10 @@ export function makeRamFile({ directory, name, bytes }: RamFileOptions): string 
  */
 export async function reserveRamFile(path: string): Promise<void> {
   try {
-    const file = await open(path, 'r+');
+    const file = await open(reach(path), 'r+');
     try {
-      const { size } = await file.stat();
-      await (memfds.has(path) ? allocateAnonymous(file.fd, size) : allocate(file.fd, size));
+      const [{ size }, { blocks }] = await Promise.all([file.stat(), statfs(reach(path))]);
+      await (blocks === 0 ? allocateAnonymous(file.fd, size) : allocate(file.fd, size));
     } finally {
       await file.close();
     }
@@ -85,13 +139,13 @@ async function allocateAnonymous(fd: number, bytes: number): Promise<void> {
 
 /** Keeps a guest's memory beyond its file's removal, for `inheritRam`. null: there is no room for a second one. */
 export async function holdRamFile(path: string): Promise<FileHandle | null> {
-  const [{ size }, { bavail, bsize }] = await Promise.all([stat(path), statfs(path)]);
-  return bavail * bsize < size ? null : open(path, 'r');
+  const [{ size }, { bavail, bsize }] = await Promise.all([stat(reach(path)), statfs(reach(path))]);
+  return bavail * bsize < size ? null : open(reach(path), 'r');
 }
 
 /** Copies the first `bytes` of `old`, whole MiB, into an empty file. Zeros stay holes. What it has no time or room for is sent again. */
 export async function inheritRam(path: string, old: FileHandle, bytes: number): Promise<void> {
-  const file = await open(path, 'r+');
+  const file = await open(reach(path), 'r+');
   try {
     const ends = ['if=/proc/self/fd/3', 'of=/proc/self/fd/4'];
     const copy = ['dd', ...ends, `bs=${copyBytes}`, `count=${bytes / copyBytes}`, 'conv=sparse,notrunc'];
@@ -128,10 +182,9 @@ export async function removeRamFile(path: string): Promise<void> {
 }
 
 async function remove(path: string): Promise<void> {
-  await rm(path, { force: true });
-  const memfd = memfds.get(path);
-  memfds.delete(path);
-  if (memfd !== undefined) await promisify(close)(memfd);
+  const fd = held.get(path);
+  held.delete(path);
+  await rm(path, { force: true }).finally(() => (fd === undefined ? null : promisify(close)(fd)));
 }
 
 /**
@@ -139,9 +192,9 @@ async function remove(path: string): Promise<void> {
  * empty.
  */
 export async function clearRamFile(path: string): Promise<void> {
-  const { size } = await stat(path);
-  await truncate(path, 0);
-  await truncate(path, size);
+  const { size } = await stat(reach(path));
+  await truncate(reach(path), 0);
+  await truncate(reach(path), size);
 }
 
 /** For a guest that waits for its state: empty, or a copy of `old`, and with all its room. Errors: QEMU_FAILED. */
@@ -155,8 +208,7 @@ export async function renewRamFile(path: string, old: FileHandle | null, bytes: 
 export async function removeRamFiles(directory: string, name: string): Promise<void> {
   try {
     for (const entry of list(directory)) {
-      if (entry.startsWith(name) && suffix.test(entry.slice(name.length)))
-        await remove(join(directory, entry));
+      if (isRamName(entry, name)) await remove(join(directory, entry));
     }
   } catch (error) {
     throw new FalconError('QEMU_FAILED', messageOf(error), { cause: error });

@@ -10,13 +10,18 @@ import { loadNative } from '../addon/native.js';
 export class SharedFile {
   readonly fd: number;
 
+  constructor(fd: number) {
+    this.fd = fd;
+  }
+
   /** `user`: who opens it in QEMU; null: the same as here. Errors: GUEST_MEMORY, those of chown. */
-  constructor(user: number | null) {
-    this.fd = loadNative().makeAnonymousFile('shared');
+  static create(user: number | null): SharedFile {
+    const file = new SharedFile(loadNative().makeAnonymousFile('shared'));
     try {
-      if (user !== null) fchownSync(this.fd, user, user);
+      if (user !== null) fchownSync(file.fd, user, user);
+      return file;
     } catch (error) {
-      this.close();
+      file.close();
       throw error;
     }
   }
@@ -43,35 +48,6 @@ export class SharedFile {
   /** Opened anew by it, the file is read and written from its beginning. */
   private get path(): string {
     return `/proc/self/fd/${this.fd}`;
-  }
-}
-
-export class SharedFiles {
-  /** Pages that were written. */
-  readonly dirty: SharedFile;
-  /** Of the devices. */
-  readonly state: SharedFile;
-  /** The last screenshot. */
-  readonly screen: SharedFile;
-  private readonly all: SharedFile[] = [];
-
-  /** Errors: as `SharedFile`. */
-  constructor(user: number | null) {
-    const open = (): SharedFile => {
-      const file = new SharedFile(user);
-      this.all.push(file);
-      return file;
-    };
-    try {
-      [this.dirty, this.state, this.screen] = [open(), open(), open()];
-    } catch (error) {
-      this.close();
-      throw error;
-    }
-  }
-
-  close(): void {
-    for (const file of this.all) file.close();
   }
 }
 

@@ -1,6 +1,6 @@
 /**
- * The TPM of one QEMU process. swtpm runs as a user of its own, under its seccomp filter, and has no socket but the one that
- * QEMU inherits. Its file is scratch in memory: QEMU keeps the state on the VM's disk (src/lib/tpm-state.ts).
+ * The TPM of one QEMU process. swtpm runs as a user of its own, under its seccomp filter, and listens nowhere: QEMU
+ * inherits its control channel. Its file is scratch in memory: QEMU keeps the state on the VM's disk (src/lib/tpm-state.ts).
  */
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
@@ -20,18 +20,22 @@ export function hasSwtpm(): boolean {
   return existsSync(program);
 }
 
-/** Errors: QEMU_FAILED, those of `SharedFile`. */
-export function spawnSwtpm(user: number | null): ChildProcess {
+/** It ends when QEMU closes its data channel. Errors: QEMU_FAILED, those of `SharedFile`. */
+export function spawnSwtpm(
+  user: number | null,
+  log: { readonly fd: number; readonly prefix: string },
+): ChildProcess {
   if (!hasSwtpm()) throw new FalconError('QEMU_FAILED', "a TPM needs Debian's package swtpm");
   const identity = user === null ? [] : [`--reuid=${user}`, `--regid=${user}`, '--clear-groups'];
   const words = [
-    ...[...identity, '--no-new-privs', '--pdeathsig', 'KILL', '--', program, 'socket', '--tpm2'],
+    ...[...identity, '--no-new-privs', '--', program, 'socket', '--tpm2', '--terminate'],
+    ...['--log', `prefix=${log.prefix}`],
     ...['--tpmstate', `backend-uri=file:///proc/self/fd/${stateFd}`],
     ...['--ctrl', `type=unixio,clientfd=${swtpmControlFd}`, '--seccomp', 'action=kill'],
   ];
-  const state = new SharedFile(user);
+  const state = SharedFile.create(user);
   try {
-    return spawn('setpriv', words, { stdio: ['ignore', 'ignore', 'pipe', 'pipe', state.fd], detached: true });
+    return spawn('setpriv', words, { stdio: ['ignore', 'ignore', log.fd, 'pipe', state.fd], detached: true });
   } finally {
     state.close();
   }

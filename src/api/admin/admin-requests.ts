@@ -1,6 +1,7 @@
 /** Every request that a daemon answers on its admin socket. */
 import { z } from 'zod';
 
+import { departureReasons } from '../../guest/departure.js';
 import type { Branch } from '../../guest/disk-changes.js';
 import type { Verdict } from '../../guest/verdict.js';
 import { scopes, severities } from '../../guard/types.js';
@@ -297,6 +298,26 @@ export const adminRequests = {
     description: 'Report the configuration that the daemon runs with.',
     params: none,
     result: returns<unknown>('as `falcon config show --effective`'),
+  },
+  'reload-peers': {
+    description: "Read the secret and the other members' addresses from the cluster directory again.",
+    params: none,
+    result: done,
+  },
+  secret: {
+    description: 'Report which secret the daemon was started with.',
+    params: none,
+    result: returns<{ readonly digest: string }>('`{digest}`'),
+  },
+  depart: {
+    description:
+      'Announce that this replica is about to stop, and do what lets it stop without harm. Repeat it until `ready`.',
+    params: z.object({
+      reason: z.enum(departureReasons).describe('The unit restarts, it stops, or the host shuts down.'),
+    }),
+    result: returns<{ readonly ready: boolean; readonly text: string }>(
+      '`{ready, text}`; `text`: what it waits for, or why it no longer does',
+    ),
   },
   'change-safety': {
     description: 'Change lease times and durability on all members, through the log. Primary only.',

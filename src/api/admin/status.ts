@@ -11,7 +11,7 @@ import type { OutputApplication } from '../../wire/output-check.js';
 import type { BackupsStatus } from '../config/backups.js';
 import type { ShapeStatus } from '../directory/vm-shape.js';
 
-export type GuestState = 'none' | 'booting' | 'ready' | 'filling' | 'frozen' | 'lost';
+export type GuestState = 'none' | 'booting' | 'ready' | 'filling' | 'frozen' | 'lost' | 'adopted';
 
 export interface PeerStatus {
   readonly name: string;

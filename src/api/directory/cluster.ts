@@ -8,7 +8,7 @@
  *   <dir>/<node>/falcond.{log,pid}, *.sock     the running daemon and its QEMU
  *   <dir>/launch.lock, <node>/lock             held by who starts daemons, and by the daemon; both files stay
  */
-import { closeSync, existsSync, fstatSync, openSync, readFileSync, readSync, realpathSync } from 'node:fs';
+import { closeSync, existsSync, openSync, readFileSync, readSync, realpathSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
@@ -21,6 +21,7 @@ import { requirePrivate } from '../../lib/private.js';
 import { parseConfig } from '../config/config.js';
 import type { ClusterConfig, NodeConfig } from '../config/config.js';
 import { invalid, isRecord } from '../schema.js';
+import { readSecret } from './secret.js';
 
 /** What stopping needs to know; a secret is not part of it. */
 export interface ClusterPlace {
@@ -39,7 +40,8 @@ export interface NodePaths {
   readonly adminSocket: string;
   readonly vmSocket: string;
   readonly qmpSocket: string;
-  readonly readySocket: string;
+  /** Where a QEMU that has outlived its daemon waits for the next. */
+  readonly orphanSocket: string;
   readonly vncSocket: string;
   readonly consoleSocket: string;
   /** While this file exists the guest may run under libvirt, so QEMU waits for it on `incomingSocket` instead of booting. */
@@ -71,7 +73,7 @@ export function nodePaths(clusterDirectory: string, node: string): NodePaths {
     adminSocket: join(directory, 'admin.sock'),
     vmSocket: join(directory, 'vm.sock'),
     qmpSocket: join(directory, 'qmp.sock'),
-    readySocket: join(directory, 'ready.sock'),
+    orphanSocket: join(directory, 'qemu.sock'),
     vncSocket: join(directory, 'vnc.sock'),
     consoleSocket: join(directory, 'tty.sock'),
     handover: join(directory, 'handover.json'),
@@ -129,7 +131,7 @@ export function clientNamespace(cluster: string): string {
 export function loadCluster(directory: string): Cluster {
   const { directory: real, config } = openPlace(directory);
   for (const [i, node] of config.nodes.entries()) checkSocketPath(real, node, `nodes[${i}].name`);
-  return { directory: real, config, secret: readSecret(join(real, 'secret')) };
+  return { directory: real, config, secret: readSecret(real) };
 }
 
 /**
@@ -316,27 +318,6 @@ function readBounded(path: string): string {
   } catch (error) {
     if (error instanceof FalconError) throw error;
     throw new FalconError('CONFIG_UNREADABLE', `${path}: ${messageOf(error)}`, { cause: error });
-  } finally {
-    closeSync(file);
-  }
-}
-
-function readSecret(path: string): Uint8Array {
-  let file: number;
-  try {
-    file = openSync(path, 'r');
-  } catch (error) {
-    throw new FalconError('SECRET_WRONG', messageOf(error), { cause: error });
-  }
-  try {
-    const { mode } = fstatSync(file);
-    if ((mode & 0o7777) !== 0o600)
-      throw new FalconError('SECRET_MODE', `${path} has mode 0${(mode & 0o7777).toString(8)}`);
-    const text = readFileSync(file, 'utf8').trim();
-    if (!/^[0-9a-f]+$/.test(text) || text.length !== 2 * bounds.secretBytes) {
-      throw new FalconError('SECRET_WRONG', `${path} must hold ${bounds.secretBytes} bytes as hex digits`);
-    }
-    return Uint8Array.from(Buffer.from(text, 'hex'));
   } finally {
     closeSync(file);
   }

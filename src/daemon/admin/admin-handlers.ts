@@ -1,6 +1,8 @@
 /** Which part of a daemon answers which admin request. */
 import { eventsFrom } from '../../api/admin/events.js';
 import type { AdminHandlers } from '../../api/admin/server.js';
+import { loadCluster } from '../../api/directory/cluster.js';
+import { acceptedSecrets, secretDigest } from '../../api/directory/secret.js';
 import { bounds } from '../../lib/bounds.js';
 import { allowMigration } from './allow-migration.js';
 import { audit } from './audit.js';
@@ -68,6 +70,14 @@ export function adminHandlers(parts: Parts, shutDown: () => void): AdminHandlers
     dump: (params) => dumpGuest(engine, guest, params),
     discard: () => discardGuest(engine, now()),
     config: () => running.current,
+    'reload-peers': async () => {
+      const { config, secret } = loadCluster(cluster.directory);
+      parts.bootstrap?.setSecrets(secret, acceptedSecrets(cluster.directory));
+      await parts.members.readdress(config);
+      return {};
+    },
+    secret: () => ({ digest: secretDigest(cluster.secret) }),
+    depart: ({ reason }) => parts.departure.ask(reason),
     'change-safety': (params) => changeSafety(running, engine, params),
     member: (params) => replaceMember({ running, node, engine, speaks }, params),
     ...memberHandlers({ running, engine, names, plane, now, directory: paths.directory }),

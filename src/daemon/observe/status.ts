@@ -173,6 +173,7 @@ export function publicState(state: GuestState): ReplicaStatus['guest']['state'] 
     applying: 'filling',
     halted: 'lost',
     quarantined: 'frozen',
+    adopted: 'adopted',
   } as const;
   return names[state.phase];
 }

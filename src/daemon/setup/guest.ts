@@ -9,7 +9,10 @@ import { guestFiles, kernelAppend } from '../../adapters/qemu/guest-files.js';
 import { guestUser } from '../../adapters/qemu/guest-user.js';
 import { KvmGuest } from '../../adapters/qemu/kvm-guest.js';
 import { MediaCheck } from '../../adapters/qemu/media.js';
+import { loadNative } from '../../adapters/addon/native.js';
 import type { NativeReplica } from '../../adapters/addon/native.js';
+import { takeOrphan } from '../../adapters/qemu/orphan.js';
+import type { SurvivalOptions } from '../../adapters/qemu/qemu-process.js';
 import { uefi, machineTypeOf, modelOf } from '../../adapters/qemu/qemu-arguments.js';
 import { QemuGuest } from '../../adapters/qemu/qemu.js';
 import { diskPlaces, mediaDirectory, nodePaths, shmDirectory } from '../../api/directory/cluster.js';
@@ -33,13 +36,33 @@ export interface NodeGuest {
   /** null: there is no emulated machine. */
   readonly hardware: Omit<HardwareStatus, 'disks'> | null;
   /** What a disk that grows is told to, and what has the console. */
-  readonly qemu?: Pick<QemuGuest, 'agent' | 'canGrow' | 'console' | 'allowMigration' | 'disks' | 'execute'>;
+  readonly qemu?: Pick<
+    QemuGuest,
+    'agent' | 'canGrow' | 'console' | 'allowMigration' | 'disks' | 'execute' | 'leaveToNextDaemon' | 'close'
+  >;
   /** Absent: the vCPU is the same on every host. */
   readonly cpu?: CpuSource;
 }
 
+/** What the last daemon's guest has brought, or else what the next one will get. */
+export type Inherited = Pick<SurvivalOptions, 'orphan' | 'flowRecord'>;
+
+/** Before the taps are opened, which an orphan still has. Errors: STOP_FAILED, GUEST_MEMORY. */
+export async function inherit(cluster: Cluster, node: NodeConfig, warn: Warn): Promise<Inherited> {
+  const paths = nodePaths(cluster.directory, node.name);
+  const runsQemu = node.vm && cluster.config.vm.kind === 'qemu';
+  const orphan = runsQemu ? await takeOrphan({ ...paths, node: node.name }, warn) : null;
+  return { orphan, flowRecord: orphan?.fds.flows ?? loadNative().makeAnonymousFile('flows') };
+}
+
 /** Errors: QEMU_FAILED. */
-export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeReplica, warn: Warn): NodeGuest {
+export function makeGuest(
+  cluster: Cluster,
+  node: NodeConfig,
+  replica: NativeReplica,
+  inherited: Inherited,
+  warn: Warn,
+): NodeGuest {
   const { vm } = cluster.config;
   if (!node.vm) return { guest: null, machine: 'none', hardware: null };
   if (vm.kind === 'none') return { guest: new BuiltinGuest(), machine: 'none', hardware: null };
@@ -50,11 +73,17 @@ export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeRep
   const media = mediaDirectory(cluster.directory);
   const check = new MediaCheck(media);
   const template = hardware?.uefiVariables == null ? uefi.variables : join(media, hardware.uefiVariables);
+  // A mail has no room for a long list of features.
+  const model = digestOf(modelOf(vm));
+  // Nothing for those that there were before.
+  const devices = `${vm.panicDevice ? ', panic' : ''}${vm.watchdog ? ', watchdog' : ''}`;
+  const machine = `${accelerator} ${machineTypeOf(hardware)} ${model} ${memoryMiB} MiB ${macs.join(' ')} ${vm.connectionsMax} connections${devices}`;
+  const disks = diskPlaces(cluster, node);
   const Guest = accelerator === 'kvm' ? KvmGuest : QemuGuest;
   const guest = new Guest({
     ...files,
     ...{ accelerator, cpus, cpuModel, memoryMiB },
-    disks: diskPlaces(cluster, node),
+    disks,
     append: kernelAppend(files.kernel ?? '', vm.append),
     ready: vm.ready,
     panicDevice: vm.panicDevice,
@@ -77,7 +106,12 @@ export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeRep
     tapFds: replica.tapFds(),
     vmSocket: paths.vmSocket,
     qmpSocket: paths.qmpSocket,
-    readySocket: paths.readySocket,
+    survival: {
+      ...inherited,
+      socket: paths.orphanSocket,
+      identity: digestOf(JSON.stringify([machine, cpus, disks.map(({ name, path }) => [name, path])])),
+      hasLateWriters: cluster.config.fabric === 'shm',
+    },
     directory: paths.directory,
     ramDirectory: shmDirectory(cluster.config.cluster),
     ramName: node.name,
@@ -93,11 +127,6 @@ export function makeGuest(cluster: Cluster, node: NodeConfig, replica: NativeRep
     !existsSync(paths.uefi)
   )
     throw new FalconError('QEMU_FAILED', `UEFI needs Debian's package ovmf: there is no ${uefi.code}`);
-  // A mail has no room for a long list of features.
-  const model = digestOf(modelOf(vm));
-  // Nothing for those that there were before.
-  const devices = `${vm.panicDevice ? ', panic' : ''}${vm.watchdog ? ', watchdog' : ''}`;
-  const machine = `${accelerator} ${machineTypeOf(hardware)} ${model} ${memoryMiB} MiB ${macs.join(' ')} ${vm.connectionsMax} connections${devices}`;
   const cpu: CpuSource = {
     probe: () => probeCpu({ ...vm, qemu: files.binary }),
     loadedTscKhz: () => (guest instanceof KvmGuest ? guest.loadedTscKhz : null),

@@ -103,6 +103,7 @@ export function nativeOptions(cluster: Cluster, node: NodeConfig, start: PlaneSt
     retainBytes: log.retainBytes,
     fabric: config.fabric,
     fabricAddress: node.address,
+    fabricPort: node.port,
     fabricEncrypts: config.tcp.encrypt,
     // At a node's first start, a missing device is more likely a wrong name than a late driver.
     verbs:

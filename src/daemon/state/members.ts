@@ -72,6 +72,27 @@ export class Members {
     this.refresh();
   }
 
+  /** The member has answered at that address. */
+  dialled(member: BootstrapMember): void {
+    this.ports.memory.noteMet(member.name, member).catch((error: unknown) => {
+      this.ports.warn(`the address of ${member.name} cannot be stored: ${messageOf(error)}`);
+    });
+  }
+
+  /** Takes the other members' addresses from `config`. Its own changes with a restart. */
+  async readdress({ nodes }: ClusterConfig): Promise<void> {
+    const moved = (node: NodeConfig): NodeConfig => {
+      const there = nodes.find(
+        ({ name, incarnation }) => name === node.name && incarnation === node.incarnation,
+      );
+      if (there === undefined || node.name === this.self.name) return node;
+      return { ...node, address: there.address, port: there.port };
+    };
+    await this.ports.running.follow((config) => ({ ...config, nodes: config.nodes.map(moved) }));
+    this.refresh();
+    this.ports.bootstrap()?.setMembers(this.places);
+  }
+
   /** Errors: CONFIG_INVALID, those of the file system. */
   async keep(membership: Membership): Promise<void> {
     const { running, memory } = this.ports;

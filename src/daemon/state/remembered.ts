@@ -27,6 +27,8 @@ interface Remembered {
   readonly retired?: true;
   /** By name: the newest host in its place that was met, or told of. */
   readonly places: Readonly<Record<string, Place>>;
+  /** By name: where a member answered last. */
+  readonly met?: Readonly<Record<string, Place>>;
   /** A lease with its drift margin: the longest that a heartbeat acknowledged before may bind. */
   readonly boundMs: number;
   /** Safety settings as the log had changed them, by consensus/safety.ts; absent: it has not. */
@@ -84,9 +86,10 @@ export class Memory {
   /** Resolves when it is on disk. */
   keepSafety(safety: SafetyState): Promise<void> {
     const { leaseMs, driftMarginMs } = longestWaits(waitedFor(safety), bounds.leaseCeilingMs);
-    return this.write(({ nodes, places, membership, boundMs, retired }) => ({
+    return this.write(({ nodes, places, met, membership, boundMs, retired }) => ({
       nodes,
       places,
+      ...(met && { met }),
       ...(membership && { membership }),
       ...(retired && { retired }),
       boundMs: Math.max(boundMs, leaseMs + driftMarginMs),
@@ -118,6 +121,21 @@ export class Memory {
     );
   }
 
+  /** null: that host has never answered. */
+  lastMet(name: string, incarnation: number): Place | null {
+    const place = this.state.met?.[name];
+    return place?.incarnation === incarnation ? place : null;
+  }
+
+  /** Resolves when it is on disk. */
+  noteMet(name: string, { incarnation, address, port }: Place): Promise<void> {
+    return this.write((state) => {
+      const known = this.lastMet(name, incarnation);
+      if (known?.address === address && known.port === port) return state;
+      return { ...state, met: { ...state.met, [name]: { incarnation, address, port } } };
+    });
+  }
+
   private knows(name: string, { incarnation }: Place): boolean {
     return incarnation <= (this.state.places[name]?.incarnation ?? 0);
   }
@@ -147,18 +165,26 @@ function withMembers(state: Remembered, membership: Membership): Remembered {
 
 function isRemembered(value: unknown): value is Remembered {
   if (typeof value !== 'object' || value === null) return false;
-  const { nodes, membership, places, boundMs, safety, timing } = value as Partial<
-    Record<keyof Remembered, unknown>
-  >;
+  const {
+    nodes,
+    membership,
+    places,
+    met = {},
+    boundMs,
+    safety,
+    timing,
+  } = value as Partial<Record<keyof Remembered, unknown>>;
   const isNumber = (one: unknown): boolean => typeof one === 'number' && one >= 0;
+  const arePlaces = (one: unknown): boolean =>
+    typeof one === 'object' &&
+    one !== null &&
+    Object.values(one as Record<string, Partial<Place> | null>).every(
+      (place) => isNumber(place?.incarnation) && isNumber(place?.port) && typeof place?.address === 'string',
+    );
   return (
     Array.isArray(nodes) &&
     nodes.every((name) => typeof name === 'string') &&
-    typeof places === 'object' &&
-    places !== null &&
-    Object.values(places as Record<string, Partial<Place> | null>).every(
-      (place) => isNumber(place?.incarnation) && isNumber(place?.port) && typeof place?.address === 'string',
-    ) &&
+    [places, met].every(arePlaces) &&
     isNumber(boundMs) &&
     (membership === undefined || isMembership(membership)) &&
     [safety, timing].every((one) => one === undefined || decodeSafetyState(one, 'disk') !== null)

@@ -17,6 +17,11 @@ export class RunningConfig {
     return this.config;
   }
 
+  /** For a change that falcon.json has already. */
+  follow(change: (config: ClusterConfig) => ClusterConfig): Promise<void> {
+    return this.writes.run(() => void (this.config = change(this.config)));
+  }
+
   /**
    * falcon.json, which may have been edited since, changes in the same way, for the next start. `current` changes when that
    * write has ended, also if it has failed. Errors: those of `change`, CONFIG_INVALID, CONFIG_UNREADABLE.

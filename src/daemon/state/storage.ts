@@ -1,5 +1,5 @@
 /** The first steps of a daemon's start: it reads what the node has stored, and recovers its log. */
-import { mkdirSync } from 'node:fs';
+import { closeSync, mkdirSync } from 'node:fs';
 
 import type { Logger } from 'pino';
 
@@ -20,6 +20,7 @@ import { RecordFile, withRecord } from './cluster-record.js';
 import { ForcedLog, hadCleanStop } from './forced-log.js';
 import { logIdentity } from './log-identity.js';
 import { withCurrentMembers } from './members.js';
+import type { Inherited } from '../setup/guest.js';
 import { nativeOptions, realtime } from '../setup/native-options.js';
 import { enterRealtime } from '../setup/realtime.js';
 import { Memory } from './remembered.js';
@@ -64,16 +65,17 @@ export function readStorage(given: Cluster, node: NodeConfig): Stored {
   return { node, paths, config, running, cluster, memory, safety, recordFile, record };
 }
 
-export function recoverLog(stored: Stored, self: NodeId, logger: Logger): RecoveredLog {
+export function recoverLog(stored: Stored, self: NodeId, inherited: Inherited, logger: Logger): RecoveredLog {
   const { node, paths, config, cluster, safety } = stored;
   const store = openHardState(realFileSystem, paths.directory, { cluster: config.cluster, node: node.name });
   const native = loadNative();
   native.handleMemoryErrors();
   if (realtime(config)) enterRealtime((text) => logger.warn(text));
-  const replica = openReplica(
-    native,
-    nativeOptions(cluster, node, { self, promisedView: store.state.view, safety }),
-  );
+  const { flowRecord, orphan } = inherited;
+  const openTaps = orphan?.taps ?? [];
+  const options = nativeOptions(cluster, node, { self, promisedView: store.state.view, safety });
+  const replica = openReplica(native, { ...options, flowRecord, openTaps });
+  for (const fd of openTaps) closeSync(fd);
   const recovered = replica.recovered();
   logger.info({ ...recovered, table: undefined, setEntries: undefined }, 'log recovered');
   const identity = logIdentity(paths.directory, paths.wal, store.state.view > 0);

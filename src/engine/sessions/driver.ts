@@ -199,7 +199,8 @@ export class SessionDriver implements SessionContext {
     const now = this.ports.now();
     const { view, peers } = facts;
     const runs = keeper.runs && this.exclusive === null;
-    const able = facts.leads && runs;
+    // A passive guest has no mark, and must not replace one that has (src/guest/adoption.ts).
+    const able = facts.leads && runs && !keeper.has('passive');
     const suspected = keeper.has('suspected');
     // Nobody else knows of the request.
     if (!facts.leads || !keeper.runs) this.source.waiters.dismiss();
@@ -294,6 +295,7 @@ export class SessionDriver implements SessionContext {
   ): void {
     const { plane, guest } = this.ports;
     const { inbox, state } = this.options.files;
+    guest?.restoreRamPath?.();
     plane.transferOpen({
       session,
       peer,

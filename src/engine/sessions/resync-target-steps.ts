@@ -110,6 +110,7 @@ export class ResyncTargetSteps {
         // A newer primary knows of the reservation, and offers only what cannot wait.
         return keeper.has('reserved') && this.ports.speaks(source) < verdictProtocol ? 'busy' : 'live';
       case 'absent':
+      case 'adopted':
         return 'none';
       default:
         return 'busy';

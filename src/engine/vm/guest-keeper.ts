@@ -7,15 +7,16 @@ import type { GuestEffect, GuestEvent, GuestOptions } from '../../guest/types.js
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
 import type { DataPlane } from '../../ports/data-plane.js';
-import type { GuestCallbacks, GuestRunner } from '../../ports/guest.js';
+import type { GuestCallbacks, GuestMark, GuestRunner } from '../../ports/guest.js';
 import type { GuestCondition, GuestPhase } from '../../wire/engine-mail.js';
 import type { Op } from '../../wire/viewstamp.js';
 import type { GuestQueue } from './guest-queue.js';
 import type { EnginePorts } from '../types.js';
 
 export interface GuestPorts extends Pick<EnginePorts, 'log' | 'fail'> {
-  readonly plane: Pick<DataPlane, 'admitInput' | 'expectGuest' | 'setGuest'>;
-  readonly queue: Pick<GuestQueue, 'enqueue' | 'start' | 'stop' | 'quarantine' | 'resume'>;
+  readonly plane: Pick<DataPlane, 'admitInput' | 'adoptGuest' | 'expectGuest' | 'setGuest'>;
+  readonly queue: Pick<GuestQueue, 'enqueue' | 'start' | 'stop' | 'quarantine' | 'resume' | 'resumeAdopted'>;
+  mark(mark: GuestMark | null): void;
   now(): Milliseconds;
   leads(): boolean;
   /** The host's memory has failed under the guest, which was frozen for it. */
@@ -54,6 +55,10 @@ export class GuestKeeper {
 
   get summary(): GuestSummary {
     return this.core.summary;
+  }
+
+  get mark(): GuestMark | null {
+    return this.core.mark;
   }
 
   get runs(): boolean {
@@ -125,7 +130,7 @@ export class GuestKeeper {
   onDetached(): void {
     const { attached } = this;
     this.attached = null;
-    if (attached === this.process && this.runs)
+    if (attached === this.process && (this.runs || this.state.phase === 'adopted'))
       this.send({ type: 'crashed', reason: 'QEMU_LOST the guest is gone' });
   }
 
@@ -139,7 +144,7 @@ export class GuestKeeper {
       };
     return {
       // Only when the guest before has left the rings are they made empty.
-      onEmpty: () => this.ports.plane.expectGuest(),
+      onEmpty: (links) => this.ports.plane.expectGuest(links),
       onReady: current(() => this.send({ type: 'ready', bootOp })),
       onExit: current((reason) => this.send({ type: 'crashed', reason })),
       onHalt: current((cause) =>
@@ -173,6 +178,13 @@ export class GuestKeeper {
     switch (effect.type) {
       case 'start':
         return this.start(effect.bootOp, effect.evidence);
+      case 'adopt':
+        return this.adopt(effect.bootOp);
+      case 'resume':
+        plane.adoptGuest(effect.bootOp, effect.op);
+        return queue.enqueue((guest) => queue.resumeAdopted(guest));
+      case 'mark':
+        return this.ports.mark(effect.mark);
       case 'stop':
         this.process++;
         return queue.enqueue((guest) => queue.stop(guest));
@@ -204,6 +216,19 @@ export class GuestKeeper {
       } catch (error) {
         callbacks.onExit(`QEMU_FAILED ${messageOf(error)}`);
       }
+    });
+  }
+
+  private adopt(bootOp: Op): void {
+    const callbacks = this.callbacks(bootOp);
+    this.ports.queue.enqueue(async ({ survival }) => {
+      try {
+        await survival?.adopt(callbacks);
+        callbacks.onReady();
+      } catch (error) {
+        callbacks.onExit(`QEMU_LOST it cannot be adopted: ${messageOf(error)}`);
+      }
+      this.ports.stir();
     });
   }
 

@@ -110,9 +110,21 @@ export class GuestQueue {
 
   async start(guest: GuestRunner, callbacks: GuestCallbacks): Promise<void> {
     await this.closeLog(guest);
-    // A VM on one host has a lineage for its incremental backups.
-    this.logging = this.generations !== null && (this.replicated() || this.generations.lineage.length > 0);
+    this.logging = this.needsLog;
     await guest.start(callbacks, this.logging);
+  }
+
+  async resumeAdopted(guest: GuestRunner): Promise<void> {
+    try {
+      if (this.needsLog) await this.collect(guest, 0);
+    } finally {
+      await this.resume(guest);
+    }
+  }
+
+  /** The guest stays for the next daemon. */
+  async leave(guest: GuestRunner): Promise<void> {
+    await this.closeLog(guest);
   }
 
   async prepare(guest: GuestRunner, callbacks: GuestCallbacks, inherits = false): Promise<void> {
@@ -212,6 +224,11 @@ export class GuestQueue {
       this.ports.stuck();
       throw error;
     }
+  }
+
+  /** From the guest's first instruction on. A VM on one host has a lineage for its incremental backups. */
+  private get needsLog(): boolean {
+    return this.generations !== null && (this.replicated() || this.generations.lineage.length > 0);
   }
 
   private get allChanged(): number {

@@ -40,7 +40,8 @@ export class Power {
     pressAt: Milliseconds;
   } | null = null;
   private restartOrder: RestartOrder | null = null;
-  private rebootPressAt: Milliseconds = 0;
+  private pressAt: Milliseconds = 0;
+  private departsUntil: Milliseconds = -Infinity;
   /** A proposal may be dropped, and is repeated then. */
   private proposeAt: Milliseconds = 0;
 
@@ -55,6 +56,15 @@ export class Power {
 
   desired(view: View): DesiredState {
     return desiredIn(this.ports.record.current, view);
+  }
+
+  /** This replica is about to stop, and boots no guest. That lapses unless it is repeated. */
+  depart(now: Milliseconds): void {
+    this.departsUntil = now + bounds.departureLapseMs;
+  }
+
+  isDeparting(now: Milliseconds): boolean {
+    return now < this.departsUntil;
   }
 
   /** On the primary of `view`. A VM that has powered itself off stays `stopped` through a `down`. */
@@ -76,6 +86,13 @@ export class Power {
     const { how, view, bootOp } = this.restartOrder ?? {};
     if (how !== 'reset' || view !== order.view || bootOp !== order.bootOp || order.how === 'reset')
       this.restartOrder = order;
+  }
+
+  /** The power button of the guest here. It may be called at any rate. */
+  press(now: Milliseconds): void {
+    if (now < this.pressAt) return;
+    this.pressAt = now + bounds.powerButtonMs;
+    this.ports.queue.enqueue((guest) => guest.powerButton());
   }
 
   /** A halt entry has come through the log. `leads`: this replica has proposed it. */
@@ -116,7 +133,7 @@ export class Power {
       return this.propose(facts, { halt: 'reset' });
     if (!speaksForVm && state.phase !== 'booting') return;
     if (restart === 'reset') this.propose(facts, { halt: 'reset' });
-    if (restart === 'reboot') this.pressForReboot(facts.now);
+    if (restart === 'reboot') this.press(facts.now);
     if (desired === 'down') this.shutDown(facts);
     // A primary that did not know of the power-off has booted it. A VM that runs is never stopped for that.
     if (desired === 'stopped') this.propose(facts, { power: this.next(view, 'running', 0) });
@@ -126,12 +143,6 @@ export class Power {
     const order = this.restartOrder;
     const { bootOp } = this.ports.keeper.history;
     return order?.view === view && order.bootOp === bootOp && now < order.until ? order.how : null;
-  }
-
-  private pressForReboot(now: Milliseconds): void {
-    if (now < this.rebootPressAt) return;
-    this.rebootPressAt = now + bounds.powerButtonMs;
-    this.ports.queue.enqueue((guest) => guest.powerButton());
   }
 
   private shutDown(facts: LeadingFacts): void {

@@ -16,7 +16,7 @@ export interface ReporterPorts extends Pick<EnginePorts, 'speaks'> {
   readonly peers: Pick<Peers, 'connected'>;
   now(): Milliseconds;
   stopped(): boolean;
-  host(): Pick<GuestReport, 'faults' | 'resyncTurn' | 'faultAt' | 'recheckedFor'>;
+  host(): Pick<GuestReport, 'faults' | 'resyncTurn' | 'faultAt' | 'recheckedFor' | 'departing'>;
   /** The newest view-start that has come through the log. */
   viewStartOp(): Op;
 }
@@ -56,10 +56,9 @@ export class Reporter {
   private get digest(): string {
     const { conditions, admittedBootOp } = this.ports.keeper.summary;
     const urgent = conditions.filter((one) => one !== 'lagging');
-    const { faults, resyncTurn, faultAt, recheckedFor } = this.ports.host();
-    return [this.ports.viewStartOp(), admittedBootOp, urgent, faults, resyncTurn, faultAt, recheckedFor].join(
-      ' ',
-    );
+    const { faults, resyncTurn, faultAt, recheckedFor, departing } = this.ports.host();
+    const host = [faults, resyncTurn, faultAt, recheckedFor, departing];
+    return [this.ports.viewStartOp(), admittedBootOp, urgent, ...host].join(' ');
   }
 
   private send(report: GuestReport): void {

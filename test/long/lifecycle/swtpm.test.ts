@@ -11,7 +11,7 @@ import { ByteReader } from '../../../src/lib/byte-reader.js';
 const [init, stop] = [Buffer.from('0000000200000000', 'hex'), Buffer.from('0000000e', 'hex')];
 
 void t.test('swtpm leaks no descriptor', { skip: !hasSwtpm() && 'needs swtpm' }, async (t) => {
-  const swtpm = spawnSwtpm(null);
+  const swtpm = spawnSwtpm(null, { fd: process.stderr.fd, prefix: 'swtpm: ' });
   t.teardown(() => void swtpm.kill('SIGKILL'));
   const control = swtpm.stdio[swtpmControlFd] as Duplex;
   const replies = new ByteReader(control);

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 
 import { hang, slowDown } from '../../../cluster/faults/gray-faults.js';
 import type { ReplicaStatus, SyncRecord } from '../../../src/api/admin/status.js';
+import { hasEnded } from '../../../src/lib/guest-processes.js';
 import { signal } from '../../../src/lib/processes.js';
 import { waitUntil } from '../../../src/lib/time.js';
 import { falcon } from '../live-cluster.js';
@@ -68,11 +69,21 @@ export const daemonDies: Step = async (t, bed) => {
     const next = await cluster.primary(view);
     t.not(next.node, node);
     t.equal(next.guest.state, 'ready');
-    t.ok(await gone(guest.pid!, cluster), 'its QEMU ends with it');
+    t.notOk(hasEnded(guest.pid!), 'its QEMU stays');
     await bed.expectServed(t);
     t.match(await cluster.up('--node', node), { status: 0, out: /is back: its guest is synced/ });
+    t.ok(hasEnded(guest.pid!), 'until it is found stale');
     await bed.expectServed(t);
   }
+};
+
+export const allDaemonsDie: Step = async (t, bed) => {
+  const { cluster } = bed;
+  const { guest } = await bed.protected();
+  await Promise.all((await cluster.replicas()).map((replica) => cluster.kill(replica)));
+  t.match(await cluster.up(), { status: 0 });
+  await bed.expectServed(t);
+  t.equal((await bed.protected()).guest.pid, guest.pid, 'the same QEMU serves');
 };
 
 export const partition: Step = async (t, bed) => {

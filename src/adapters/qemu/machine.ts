@@ -1,0 +1,197 @@
+/** One QEMU process, started or adopted, and the daemon's ends of its channels. */
+import { closeSync, openSync, writeFileSync } from 'node:fs';
+import { Socket } from 'node:net';
+import { basename, join } from 'node:path';
+
+import { bounds } from '../../lib/bounds.js';
+import { withoutReadAhead } from '../../lib/processes.js';
+import { SideJob } from '../../lib/side-job.js';
+import type { GuestMark } from '../../ports/guest.js';
+import { loadNative } from '../addon/native.js';
+import { CoreDump, openCore } from './core-dump.js';
+import { listenToGuest } from './guest-channel.js';
+import type { GuestChannel } from './guest-channel.js';
+import { keepLog } from './guest-log.js';
+import { writeNote } from './orphan.js';
+import type { GuestNote, KeptFds, Orphan } from './orphan.js';
+import { QemuConsole } from './qemu-console.js';
+import { isLimited } from './qemu-devices.js';
+import { handledEvents } from './qemu-events.js';
+import { keptDescriptors, keptFd, spawnQemu, watchOrphan } from './qemu-process.js';
+import type { QemuOptions, QemuProcess } from './qemu-process.js';
+import { qemuVersionOf } from './qemu-version.js';
+import { isUnknownCommand, QmpClient } from './qmp.js';
+import { ramDescriptor } from './ram-file.js';
+import { SharedFile } from './shared-file.js';
+
+export interface MachineListener {
+  onEvent(machine: Machine, name: string, data: unknown): void;
+  onReady(machine: Machine): void;
+  isPaused(): boolean;
+}
+
+export function qemuLogOf({ directory }: Pick<QemuOptions, 'directory'>): string {
+  return join(directory, 'qemu.log');
+}
+
+export class Machine {
+  readonly process: QemuProcess;
+  readonly ramPath: string;
+  readonly qmp: QmpClient;
+  readonly console: QemuConsole;
+  readonly readiness: GuestChannel;
+  readonly core: CoreDump;
+  /** Pages that were written, and the state of the devices. */
+  readonly dirty: SharedFile;
+  readonly state: SharedFile;
+  /** It pauses when this daemon is gone. */
+  outlivesDaemon: boolean;
+  private readonly fds: KeptFds;
+  private current: GuestNote;
+  /** A migration may move the guest elsewhere. */
+  private mayMigrate = false;
+
+  /** Errors: those of the file system, VM_LINK, GUEST_MEMORY, QEMU_FAILED. */
+  static start(options: QemuOptions, ramPath: string, more: readonly string[], to: MachineListener): Machine {
+    const { directory, user, disks, survival } = options;
+    const opened: number[] = [];
+    const own = (fd: number): number => opened[opened.push(fd) - 1]!;
+    const shared = (): number => own(SharedFile.create(user).fd);
+    try {
+      const [dirty, state, screen] = [shared(), shared(), shared()];
+      const [core, note] = [own(openCore(directory, user)), own(loadNative().makeAnonymousFile('note'))];
+      const flows = survival?.flowRecord ?? note;
+      const first: GuestNote = {
+        format: 1,
+        identity: survival?.identity ?? '',
+        ramName: basename(ramPath),
+        diskBytes: disks.map(({ bytes }) => bytes),
+        limited: [...disks.keys()].filter((at) => isLimited(disks[at]!)),
+        // A package upgrade replaces the binary under a running daemon.
+        qemuVersion: qemuVersionOf(options.binary),
+        mark: null,
+      };
+      writeNote(note, first);
+      writeFileSync(qemuLogOf(options), '', { mode: 0o600 });
+      const files = { dirty, state, screen, core, note, flows, ram: ramDescriptor(ramPath) };
+      const logs = openLogs(options, own);
+      const spawned = spawnQemu(options, ramPath, files, more);
+      return new Machine(options, { ...spawned, ramPath, logs, note: first, isAdopted: false }, to);
+    } catch (error) {
+      for (const fd of opened) closeSync(fd);
+      throw error;
+    }
+  }
+
+  /** Errors: those of the file system. */
+  static adopt(
+    options: QemuOptions,
+    { pid, fds, note }: Orphan,
+    ramPath: string,
+    to: MachineListener,
+  ): Machine {
+    const parts = { fds, note, ramPath, logs: openLogs(options, (fd) => fd), isAdopted: true };
+    return new Machine(options, { ...parts, process: watchOrphan(pid, options) }, to);
+  }
+
+  private constructor(options: QemuOptions, parts: MachineParts, to: MachineListener) {
+    const { fds, logs } = parts;
+    const { warn } = options;
+    this.process = parts.process;
+    this.ramPath = parts.ramPath;
+    this.outlivesDaemon = parts.isAdopted;
+    this.fds = fds;
+    this.current = parts.note;
+    this.core = new CoreDump(options.directory);
+    this.dirty = new SharedFile(fds.dirty);
+    this.state = new SharedFile(fds.state);
+    this.qmp = new QmpClient(socketOf(fds.monitor), {
+      // A timeout would cost the guest, which may be the last. The engine's watchdog decides that.
+      requestMs: Infinity,
+      events: handledEvents,
+      inherited: parts.isAdopted,
+      onEvent: (name, data) => to.onEvent(this, name, data),
+    });
+    this.console = new QemuConsole({
+      qmp: this.qmp,
+      vncSocket: options.hardware?.display === 'vga' ? (options.vncSocket ?? null) : null,
+      screen: new SharedFile(fds.screen),
+      screenFd: keptFd('screen'),
+      isPaused: () => to.isPaused(),
+    });
+    this.readiness = listenToGuest(
+      socketOf(fds.ready),
+      options.ready === 'agent',
+      () => to.onReady(this),
+      warn,
+    );
+    keepLog(new SideJob('QEMU log', warn), [socketOf(fds.log)], logs.qemu);
+    keepLog(new SideJob('serial console', warn), [socketOf(fds.console)], logs.console, (chunk) =>
+      this.console.receive(chunk),
+    );
+  }
+
+  get note(): GuestNote {
+    return this.current;
+  }
+
+  /** For the next daemon. */
+  record(change: Partial<Pick<GuestNote, 'diskBytes'> & { mark: GuestMark | null }>): void {
+    this.current = { ...this.current, ...change };
+    writeNote(this.fds.note, this.mayMigrate ? { ...this.current, mark: null } : this.current);
+  }
+
+  async allowMigration(enable: boolean): Promise<void> {
+    this.mayMigrate ||= enable;
+    this.record({});
+    await this.qmp.execute('falcon-allow-migration', { enable });
+    this.mayMigrate = enable;
+    this.record({});
+  }
+
+  /** Returns false if this QEMU cannot: `vm.qemu` may name the build of an earlier release. */
+  async outliveDaemon(cards: number): Promise<boolean> {
+    try {
+      await this.qmp.execute('falcon-keep-descriptors', keptDescriptors(cards));
+      this.outlivesDaemon = true;
+    } catch (error) {
+      if (!isUnknownCommand(error)) throw error;
+    }
+    return this.outlivesDaemon;
+  }
+
+  async end(): Promise<void> {
+    const timer = setTimeout(() => this.process.kill('SIGKILL'), bounds.guestStopMs);
+    this.process.kill('SIGTERM');
+    await this.process.ended;
+    clearTimeout(timer);
+  }
+
+  /** Once it has ended. Its memory stays, and its logs are read to their ends. */
+  close(): void {
+    const { note, dirty, state, core, screen } = this.fds;
+    this.qmp.close();
+    this.readiness.close();
+    this.core.close();
+    for (const fd of [note, dirty, state, core, screen]) closeSync(fd);
+  }
+}
+
+interface MachineParts {
+  readonly process: QemuProcess;
+  readonly fds: KeptFds;
+  readonly note: GuestNote;
+  readonly ramPath: string;
+  readonly logs: { readonly qemu: number; readonly console: number };
+  readonly isAdopted: boolean;
+}
+
+function openLogs(options: QemuOptions, own: (fd: number) => number): MachineParts['logs'] {
+  const open = (path: string): number => own(openSync(path, 'a', 0o600));
+  return { qemu: open(qemuLogOf(options)), console: open(join(options.directory, 'console.log')) };
+}
+
+/** It is closed, and never shut down: QEMU holds the same socket for the next daemon. */
+function socketOf(fd: number): Socket {
+  return withoutReadAhead(() => new Socket({ fd, readable: true, writable: true }));
+}

@@ -1,0 +1,106 @@
+/** Marks the primary's guest, and lets one that has outlived its daemon continue. The rules are in src/guest/adoption.ts. */
+import type { Milliseconds, NodeId } from '../../consensus/types.js';
+import { whyStale } from '../../guest/adoption.js';
+import { countOnAdoption, countOnClaim, decodeInSync, encodeInSync } from '../../guest/in-sync.js';
+import { bounds } from '../../lib/bounds.js';
+import { entryKinds } from '../../ports/data-plane.js';
+import type { DataPlane, PlaneEvent } from '../../ports/data-plane.js';
+import type { GuestMark } from '../../ports/guest.js';
+import { adoptionProtocol } from '../../wire/engine-mail.js';
+import type { View } from '../../wire/viewstamp.js';
+import type { Peers } from '../members/peers.js';
+import type { EngineOptions, EnginePorts } from '../types.js';
+import type { LeadingFacts } from './boots.js';
+import type { DiskRecord } from './disk-record.js';
+import type { GuestKeeper } from './guest-keeper.js';
+import type { GuestQueue } from './guest-queue.js';
+
+export interface AdoptionPorts extends Pick<EnginePorts, 'guest' | 'log' | 'speaks'> {
+  readonly plane: Pick<DataPlane, 'propose'>;
+  readonly keeper: Pick<GuestKeeper, 'mark' | 'runs' | 'has' | 'send'>;
+  readonly queue: Pick<GuestQueue, 'enqueue' | 'stop'>;
+  readonly peers: Pick<Peers, 'connected'>;
+  /** null: the VM has no disks. */
+  readonly disks: Pick<DiskRecord, 'content'> | null;
+}
+
+export class Adoption {
+  private readonly options: EngineOptions;
+  private readonly ports: AdoptionPorts;
+  /** The newest view of which an in-sync entry has come through the log. */
+  private servedView: View = 0;
+  /** A proposal may be dropped, and is repeated then. */
+  private proposed = { view: 0, againAt: 0 };
+
+  constructor(options: EngineOptions, ports: AdoptionPorts) {
+    this.options = options;
+    this.ports = ports;
+  }
+
+  /** At the daemon's start. */
+  start(): void {
+    const { guest, keeper, queue, log } = this.ports;
+    const orphan = guest?.survival?.orphan ?? null;
+    if (orphan === null) return;
+    const why = orphan.mark === null ? "it was not the primary's" : this.whyNot(orphan.mark);
+    if (orphan.mark !== null && why === null) return keeper.send({ type: 'found', mark: orphan.mark });
+    log('info', 'the guest has outlived its daemon, and is only the base of a resync', { why });
+    guest?.survival?.mark(null);
+    queue.enqueue((runner) => queue.stop(runner));
+  }
+
+  /** An in-sync entry has come through the log. `leads`: this replica has proposed it. Returns whether it is a set. */
+  onEntry({ op, view, payload }: Extract<PlaneEvent, { type: 'control' }>, leads: boolean): boolean {
+    const { keeper } = this.ports;
+    const count = decodeInSync(payload)?.count;
+    this.servedView = view;
+    keeper.send({ type: 'served', view });
+    if (count === countOnAdoption) keeper.send({ type: 'adoption', op, view, own: leads });
+    return count !== countOnClaim && (count !== countOnAdoption || this.options.release !== 'immediate');
+  }
+
+  /** On a primary whose adopted guest is the best one. */
+  resume(facts: LeadingFacts): void {
+    const { keeper } = this.ports;
+    if (!this.hasDisksWhole) return keeper.send({ type: 'dropped' });
+    keeper.send({ type: 'leads', view: facts.view });
+    if (keeper.mark?.view === facts.view) this.propose(facts, countOnAdoption);
+  }
+
+  /** On a primary whose guest is the VM. `caughtUp`: it has taken the input of earlier views. Returns whether it may serve. */
+  serve(facts: LeadingFacts, caughtUp: boolean): boolean {
+    const { keeper, peers } = this.ports;
+    const { holdsAllOutput, core } = this.options;
+    const { view } = facts;
+    if (keeper.has('passive')) return false;
+    // Output that does not wait may tell of all committed input, and an older member would send it without an entry.
+    const mayMark =
+      holdsAllOutput ||
+      (caughtUp &&
+        (keeper.mark !== null || this.allKnowClaims(core.members.filter((id) => id !== core.self))));
+    if (mayMark && keeper.mark?.view !== view) keeper.send({ type: 'leads', view });
+    if (holdsAllOutput || this.servedView === view || !this.allKnowClaims([...peers.connected])) return true;
+    if (caughtUp && keeper.runs) this.propose(facts, countOnClaim);
+    return false;
+  }
+
+  private allKnowClaims(members: readonly NodeId[]): boolean {
+    return members.every((member) => this.ports.speaks(member) >= adoptionProtocol);
+  }
+
+  private get hasDisksWhole(): boolean {
+    return (this.ports.disks?.content ?? 'whole') === 'whole';
+  }
+
+  private whyNot(mark: GuestMark): string | null {
+    const { tail, setEntries = [], baseView = 0, reshaped } = this.options;
+    if (reshaped === true) return "the VM's hardware has changed";
+    return this.hasDisksWhole ? whyStale(mark, { tail, setEntries, baseView }) : 'its disks have changed';
+  }
+
+  private propose({ now, view }: { readonly now: Milliseconds; readonly view: View }, count: number): void {
+    if (view === this.proposed.view && now < this.proposed.againAt) return;
+    this.proposed = { view, againAt: now + bounds.silentReports * this.options.reportIntervalMs };
+    this.ports.plane.propose(entryKinds.inSync, encodeInSync({ members: [this.options.core.self], count }));
+  }
+}
