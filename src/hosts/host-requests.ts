@@ -8,6 +8,8 @@ import { bridgePort, clusterName, file, ipv4Address, lowerCaseName, tcpPort } fr
 import { returns } from '../api/admin/request-table.js';
 import type { InputOf, ParamsOf, RequestTable, ResultOf } from '../api/admin/request-table.js';
 import { cpuSpecSchema } from '../api/config/vm-config.js';
+import { secretPattern, secretSteps } from '../api/directory/secret.js';
+import type { SecretState } from '../api/directory/secret.js';
 import { shapeSchema } from '../api/directory/vm-shape.js';
 import type { ShapeOrder } from '../api/directory/vm-shape.js';
 import type { Activity } from '../fleet/types.js';
@@ -15,6 +17,7 @@ import type { Bridge } from '../lib/bridge-port.js';
 import type { CpuOffer } from '../lib/cpu-models.js';
 import type { CpuReport } from '../lib/cpu.js';
 import type { Build, DaemonFate, NotedDisks } from './host.js';
+import { portProbeSteps } from './port-probe.js';
 import type { RdmaEndpoint } from './rdma-probe.js';
 import type { Platform } from './selftest/platform.js';
 import type { Relayed } from './selftest/relay.js';
@@ -88,7 +91,7 @@ export const hostRequests = {
   fate: {
     description: 'Report whether the daemon runs, or why it exited.',
     params: ofReplica,
-    result: returns<DaemonFate>('`{running, ended}`'),
+    result: returns<DaemonFate>('`{running, ended, orphan}`; `orphan`: its QEMU is still there'),
     refusal,
   },
   start: {
@@ -148,6 +151,31 @@ export const hostRequests = {
     description: 'One step of the RDMA test of `falcon doctor`.',
     params: rdmaProbeParams,
     result: returns<RdmaEndpoint | null>('the endpoint after `open`, else `null`'),
+  },
+  'port-probe': {
+    description: "One step of the test whether the members reach each other's ports.",
+    params: ofReplica.extend({
+      step: z.enum(portProbeSteps).describe('`listen` does nothing if the port is in use.'),
+      address: ipv4Address.describe("A member's address."),
+      port: tcpPort.describe('Its port.'),
+    }),
+    result: returns<string | null>('why it has failed, or `null`'),
+    refusal,
+  },
+  secrets: {
+    description: "Report digests of the host's cluster secrets.",
+    params: ofReplica,
+    result: returns<SecretState>('`{current, accepted, retired}`'),
+    refusal,
+  },
+  'change-secret': {
+    description: 'One step of the replacement of the cluster secret.',
+    params: ofReplica.extend({
+      step: z.enum(secretSteps).describe('Accept it too, connect with it, or accept no other.'),
+      secret: z.string().regex(secretPattern).describe('The new secret, in hex.'),
+    }),
+    result: done,
+    refusal,
   },
   'selftest-open': {
     description:

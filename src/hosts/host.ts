@@ -5,16 +5,20 @@ import type { CallOptions } from '../api/admin/client.js';
 import type { ClusterConfig } from '../api/config/config.js';
 import type { ConsoleConnection, ConsoleRequest } from '../api/admin/console.js';
 import type { EventRecord } from '../api/admin/events.js';
+import type { SecretState, SecretStep } from '../api/directory/secret.js';
 import type { Shape, ShapeOrder } from '../api/directory/vm-shape.js';
 import type { CpuReport, CpuSpec } from '../lib/cpu.js';
 import type { DiskContent } from '../lib/disks.js';
 import type { Formats } from '../lib/formats.js';
+import type { PortProbeStep } from './port-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 
 export interface DaemonFate {
   readonly running: boolean;
   /** Why the last one has ended, as its log tells; null if that does not say so. */
   readonly ended: string | null;
+  /** A QEMU has outlived it. Absent: none has. */
+  readonly orphan?: true;
 }
 
 export interface NotedDisks {
@@ -70,6 +74,12 @@ export interface Host {
   facts(): Promise<HostFacts>;
   /** Errors: those of runRdmaProbeStep; METHOD_UNKNOWN from an older release. */
   probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null>;
+  /** Errors: those of runPortProbeStep; METHOD_UNKNOWN from an older release. */
+  probePort(step: PortProbeStep): Promise<string | null>;
+  /** Errors: SECRET_WRONG, SECRET_MODE; METHOD_UNKNOWN from an older release. */
+  secrets(): Promise<SecretState>;
+  /** The daemon is not told. Errors: CHANGE_REFUSED. */
+  changeSecret(step: SecretStep, secret: Uint8Array): Promise<void>;
   /** As the host has it: members that were replaced, and disks that have grown, are written down there. */
   config(): Promise<ClusterConfig>;
   /** Writes it down there, for the next start. Errors: CONFIG_INVALID, CONFIG_UNREADABLE. */

@@ -1,7 +1,8 @@
 /** The clusters that this machine has a part of. */
+import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
-import { openPlace } from '../api/directory/cluster.js';
+import { nodePaths, openPlace } from '../api/directory/cluster.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import type { NodeConfig } from '../api/config/config.js';
 import { clusterName } from '../api/fields.js';
@@ -22,4 +23,13 @@ export function clusterHere(cluster: string, open = openPlace): ClusterPlace & {
   if (node === undefined)
     throw new FalconError('HOST_WRONG', `${cluster} has no node with an address of this machine`);
   return { ...place, node };
+}
+
+/** As `clusterHere`, also if the host has lost the member's address: it is the member whose log it has. */
+export function replicaHere(cluster: string, open = openPlace): ReturnType<typeof clusterHere> {
+  const place = open(join(hostedClusters, cluster));
+  const [node, ...others] = place.config.nodes.filter(({ name }) =>
+    existsSync(nodePaths(place.directory, name).wal),
+  );
+  return node?.ssh != null && others.length === 0 ? { ...place, node } : clusterHere(cluster, open);
 }

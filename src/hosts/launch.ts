@@ -20,10 +20,14 @@ import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import { explainingLine, startRecord } from '../api/host/last-words.js';
 import {
   daemonCommand,
+  findTapWatch,
+  hasGuest,
   refuseSecondStart,
   runHostScript,
   stopCluster,
   stopDaemons,
+  stopKeepingGuests,
+  tapWatchArguments,
   usesNamespaces,
 } from '../api/host/lifecycle.js';
 import type { Say } from '../api/host/lifecycle.js';
@@ -104,24 +108,28 @@ async function start(
   interrupt: Waiter,
   say: Say,
 ): Promise<Launched[]> {
+  const adopts = nodes.some(({ name }) => hasGuest(place, name));
   try {
-    // What an unclean stop has left: sockets, pid files, shared memory, a QEMU without its falcond.
-    await stopDaemons(place, nodes, say);
+    // What an unclean stop has left: sockets, pid files, shared memory.
+    await stopKeepingGuests(place, nodes, say);
     claimCluster(place);
-    if (needsHosts(place.config, nodes)) await runHostScript(repositoryRoot, 'up', place.directory);
+    if (needsHosts(place.config, nodes, adopts)) await runHostScript(repositoryRoot, 'up', place.directory);
     for (const node of nodes) joinBridges(tapsOf(place.config, node));
     interrupt.check();
     const launched = nodes.map((node) => spawnDaemon(place.directory, node));
     await waitForAnswers(place, launched, interrupt);
+    for (const node of nodes)
+      if (tapsOf(place.config, node).length > 0) spawnTapWatch(place.directory, node.name);
     return launched;
   } catch (error) {
-    await takeBack(place, nodes, say);
+    await (adopts ? stopKeepingGuests : takeBack)(place, nodes, say);
     throw error;
   }
 }
 
-function needsHosts(config: ClusterConfig, nodes: readonly NodeConfig[]): boolean {
-  if (nodes.length === config.nodes.length) return usesNamespaces(config);
+/** A guest that is adopted keeps its taps. */
+function needsHosts(config: ClusterConfig, nodes: readonly NodeConfig[], adopts: boolean): boolean {
+  if (nodes.length === config.nodes.length && !adopts) return usesNamespaces(config);
   return nodes.some(
     ({ netns }) => netns !== null && statSync(`/run/netns/${netns}`, { throwIfNoEntry: false }) === undefined,
   );
@@ -154,6 +162,14 @@ function spawnDaemon(directory: string, node: NodeConfig): Launched {
   } finally {
     closeSync(log);
   }
+}
+
+function spawnTapWatch(directory: string, node: string): void {
+  if (findTapWatch(directory, node).length > 0) return;
+  const args = [join(repositoryRoot, 'dist/src/hosts/main.js'), ...tapWatchArguments(directory, node)];
+  const log = openSync(nodePaths(directory, node).log, 'a', 0o600);
+  spawn(process.execPath, args, { stdio: ['ignore', log, log], detached: true, cwd: directory }).unref();
+  closeSync(log);
 }
 
 /** One old log is kept, so that restarts do not fill the disk. */

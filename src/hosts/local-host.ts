@@ -22,11 +22,20 @@ import { diskPlaces, loadConfig, nodeNamed, nodePaths, writeConfig } from '../ap
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import { endOfDaemon } from '../api/host/last-words.js';
-import { findDaemon, refuseSecondStart, removeShared, stopDaemons } from '../api/host/lifecycle.js';
+import {
+  findDaemon,
+  hasGuest,
+  refuseSecondStart,
+  removeShared,
+  stopDaemons,
+  stopKeepingGuests,
+} from '../api/host/lifecycle.js';
 import type { Say } from '../api/host/lifecycle.js';
 import { requestConsole } from '../api/admin/console.js';
 import type { ConsoleConnection, ConsoleRequest } from '../api/admin/console.js';
 import type { EventRecord } from '../api/admin/events.js';
+import { secretState, takeSecretStep } from '../api/directory/secret.js';
+import type { SecretState, SecretStep } from '../api/directory/secret.js';
 import { needsOf, storedOrder } from '../api/directory/shape-needs.js';
 import { tapsOf } from '../api/config/taps.js';
 import { boundsOf, timeoutOf } from '../api/config/timeouts.js';
@@ -40,6 +49,8 @@ import { sleep, waitUntil } from '../lib/time.js';
 import type { Build, DaemonFate, Host, NotedDisks } from './host.js';
 import { launch } from './launch.js';
 import { Permit } from './permit.js';
+import { runPortProbeStep } from './port-probe.js';
+import type { PortProbeStep } from './port-probe.js';
 import { runRdmaProbeStep } from './rdma-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import { removeClusterFiles } from './removal.js';
@@ -78,7 +89,8 @@ export class LocalHost implements Host {
     const running = findDaemon(this.place.directory, this.node.name) !== null;
     const log = nodePaths(this.place.directory, this.node.name).log;
     const ended = running ? null : this.unit === null ? endOfDaemon(log) : this.unit.lastWords;
-    return Promise.resolve({ running, ended });
+    const orphan = !running && hasGuest(this.place, this.node.name);
+    return Promise.resolve({ running, ended, ...(orphan && { orphan }) });
   }
 
   journal(): Promise<readonly EventRecord[]> {
@@ -103,7 +115,7 @@ export class LocalHost implements Host {
     this.requireStartable();
     refuseElsewhere(this.place);
     if (this.unit === null) {
-      await stopDaemons(this.place, [this.node], this.say);
+      await stopKeepingGuests(this.place, [this.node], this.say);
       return this.launch();
     }
     this.unit.restart();
@@ -206,6 +218,18 @@ export class LocalHost implements Host {
     });
   }
 
+  probePort(step: PortProbeStep): Promise<string | null> {
+    return runPortProbeStep(step);
+  }
+
+  secrets(): Promise<SecretState> {
+    return new Promise((resolve) => resolve(secretState(this.place.directory)));
+  }
+
+  changeSecret(step: SecretStep, secret: Uint8Array): Promise<void> {
+    return new Promise((resolve) => resolve(takeSecretStep(this.place.directory, step, secret)));
+  }
+
   config(): Promise<ClusterConfig> {
     return Promise.resolve(loadConfig(this.place.directory));
   }
@@ -246,7 +270,7 @@ export async function prepareHost(place: ClusterPlace, node: NodeConfig, say: Sa
   new Permit(place, node).check();
   checkStorage(place, node);
   await refuseSecondStart(place, [node]);
-  await stopDaemons(place, [node], say);
+  await stopKeepingGuests(place, [node], say);
   joinBridges(tapsOf(place.config, node));
 }
 

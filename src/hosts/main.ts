@@ -7,8 +7,7 @@ import { execFileSync, spawn } from 'node:child_process';
 import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 
-import { openLastGood } from '../api/directory/cluster.js';
-import { refuseSecondStart } from '../api/host/lifecycle.js';
+import { nodeNamed, openLastGood } from '../api/directory/cluster.js';
 import { errorReply, formatLine, LineSplitter, parseRequest } from '../api/admin/protocol.js';
 import type { Reply } from '../api/admin/protocol.js';
 import { dispatch } from '../api/admin/request-table.js';
@@ -18,11 +17,13 @@ import { asFalconError, exitCodes, FalconError, formatError, messageOf } from '.
 import { monotonicMs, sleep } from '../lib/time.js';
 import { relayConsole } from './console-link.js';
 import { hostRequests } from './host-requests.js';
-import { clusterHere, clusterIn } from './hosted.js';
-import { prepareHost, tidyHost } from './local-host.js';
+import { clusterHere, clusterIn, replicaHere } from './hosted.js';
+import { leaveHost, tidyUnit } from './leave.js';
+import { prepareHost } from './local-host.js';
 import { arriving, hostHandlers, makeUnpacking } from './requests.js';
 import { requestedWords, requireHarmless, restrictHandlers } from './restricted.js';
 import { SelftestAgent } from './selftest/agent.js';
+import { watchTaps } from './tap-watch.js';
 import { environmentFileOf } from './unit.js';
 
 const help = `usage: falcon-host serve               answers requests on standard input, one JSON object a line
@@ -30,9 +31,11 @@ const help = `usage: falcon-host serve               answers requests on standar
        falcon-host console CLUSTER     joins standard input and output to the console socket of this host's replica
        falcon-host restricted          as the forced command of an ssh key: serve, receive or console, and nothing else
        falcon-host prepare CLUSTER     makes the taps of this host's replica, and removes what an unclean end has left
-       falcon-host tidy CLUSTER        removes what the replica has outside its directory
+       falcon-host leave CLUSTER       hands over or shuts the guest down, as far as needed, and stops the daemon
+       falcon-host tidy CLUSTER        removes what the replica has outside its directory, unless its guest waits for a daemon
+       falcon-host watch CLUSTER       restores the replica's taps when they are lost; without systemd: watch DIR NODE
 
-For "falcon" on other machines, and for the unit falcond@CLUSTER. Not for people.`;
+For "falcon" on other machines, and for the units falcond@CLUSTER and falcon-taps@CLUSTER. Not for people.`;
 
 const say = (line: string): void => void process.stderr.write(`${line}\n`);
 
@@ -128,17 +131,20 @@ async function main([verb, name, ...rest]: readonly string[], restricted: boolea
     return main(requestedWords(process.env['SSH_ORIGINAL_COMMAND']), true);
   if (verb === 'serve' && name === undefined)
     return serve(restricted ? restrictHandlers(allHandlers) : allHandlers).finally(() => selftest.close());
+  if (verb === 'watch' && name !== undefined && rest.length === 1) {
+    const place = openLastGood(name);
+    return watchTaps(place, nodeNamed(place.config, rest[0]!), false, say);
+  }
   if (name === undefined || rest.length > 0) throw new FalconError('USAGE', 'see falcon-host --help');
   const cluster = clusterIn(name);
   if (verb === 'receive') return receive(cluster, restricted);
   if (verb === 'console') return relayConsole(cluster);
-  if (verb !== 'prepare' && verb !== 'tidy') throw new FalconError('USAGE', 'see falcon-host --help');
-  if (verb === 'tidy') {
-    const { node, ...place } = clusterHere(cluster, openLastGood);
-    // The unit may have been refused because a replica runs that is none of its own.
-    await refuseSecondStart(place, [node]);
-    return tidyHost(place, node, say);
+  if (verb === 'leave' || verb === 'tidy' || verb === 'watch') {
+    const { node, ...place } = replicaHere(cluster, openLastGood);
+    if (verb === 'watch') return node.vm ? watchTaps(place, node, true, say) : undefined;
+    return (verb === 'leave' ? leaveHost : tidyUnit)(place, node, say);
   }
+  if (verb !== 'prepare') throw new FalconError('USAGE', 'see falcon-host --help');
   const place = await prepared(cluster);
   mkdirSync(dirname(environmentFileOf(cluster)), { recursive: true, mode: 0o755 });
   const lines = [`FALCON_NODE=${place.node.name}`, `FALCON_DIR=${place.directory}`, ''];

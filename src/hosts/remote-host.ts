@@ -7,6 +7,8 @@ import type { ClusterConfig } from '../api/config/config.js';
 import { requestConsole } from '../api/admin/console.js';
 import type { ConsoleConnection, ConsoleRequest } from '../api/admin/console.js';
 import type { EventRecord } from '../api/admin/events.js';
+import { hexOf } from '../api/directory/secret.js';
+import type { SecretState, SecretStep } from '../api/directory/secret.js';
 import type { Shape, ShapeOrder } from '../api/directory/vm-shape.js';
 import { bounds } from '../lib/bounds.js';
 import type { Bounds } from '../lib/bounds.js';
@@ -16,6 +18,7 @@ import { consoleThere } from './console-link.js';
 import { cpuThere } from './cpu-host.js';
 import type { HostInput, HostMethod, HostResult } from './host-requests.js';
 import type { Build, DaemonFate, Host, NotedDisks } from './host.js';
+import type { PortProbeStep } from './port-probe.js';
 import type { RdmaEndpoint, RdmaProbeStep } from './rdma-probe.js';
 import type { SshSession } from './ssh.js';
 
@@ -98,6 +101,18 @@ export class RemoteHost implements Host {
 
   probeRdma(step: RdmaProbeStep): Promise<RdmaEndpoint | null> {
     return this.request('rdma-probe', { ...this.replica, ...step }, bounds.hostFactsMs);
+  }
+
+  probePort(step: PortProbeStep): Promise<string | null> {
+    return this.request('port-probe', { ...this.replica, ...step }, bounds.hostFactsMs);
+  }
+
+  secrets(): Promise<SecretState> {
+    return this.request('secrets', this.replica);
+  }
+
+  async changeSecret(step: SecretStep, secret: Uint8Array): Promise<void> {
+    await this.request('change-secret', { ...this.replica, step, secret: hexOf(secret) });
   }
 
   async config(): Promise<ClusterConfig> {

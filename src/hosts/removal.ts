@@ -14,7 +14,7 @@ const replicaFiles = [
   'wal|disks|lock|backup\\.lock|backup-undo|permitted-boot|reshaped|clean-stop|log-mark|disk-pulse',
   'hard-state[\\w.-]*|fleet-events[\\w.-]*|uefi-variables\\.fd',
   '(disks|disk-identity|remembered|cluster-record|checked-paths|handover|backup-(targets|history))\\.json',
-  '(admin|vm|qmp|ready|vnc|tty|in)\\.sock',
+  '(admin|vm|qmp|qemu|ready|vnc|tty|in)\\.sock',
   '(falcond|qemu)\\.pid|(falcond|qemu|console)\\.log|events\\.jsonl',
   'core\\.unused|core-\\d{8}T\\d{6}|\\.falcon-[\\w-]+',
 ];
@@ -43,7 +43,8 @@ export function removeClusterFiles(place: ClusterPlace): string[] {
 }
 
 function isClusterFile(directory: string, path: string): boolean {
-  const own = /^(launch\.lock|(restored\.json|falcon\.json\.last-good)(\.new-\d+)?|falcon\.json\.new-\d+)$/;
+  const own =
+    /^(launch\.lock|(secret(\.accepted|\.retired)?|restored\.json|falcon\.json\.last-good)(\.new-\d+)?|falcon\.json\.new-\d+)$/;
   return own.test(basename(path)) || [mediaDirectory(directory), bootDirectory(directory)].includes(path);
 }
 

@@ -32,7 +32,7 @@ import { formats, version } from '../lib/formats.js';
 import { makePrivate } from '../lib/private.js';
 import { renameAside } from '../lib/rename-aside.js';
 import type { HostParams, hostRequests, HostSurvey } from './host-requests.js';
-import { clusterHere } from './hosted.js';
+import { clusterHere, replicaHere } from './hosted.js';
 import { LocalHost } from './local-host.js';
 import { activityOf } from './neighbour.js';
 import { Permit } from './permit.js';
@@ -49,8 +49,8 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
   },
   fate: (params) => hostIn(params).fate(),
   journal: (params) => hostIn(params).journal(),
-  start: (params) => hostIn(params).start(),
-  restart: (params) => hostIn(params).restart(),
+  start: (params) => hostIn(params, clusterHere).start(),
+  restart: (params) => hostIn(params, clusterHere).restart(),
   stop: (params) => hostIn(params).stop(),
   config: (params) => hostIn(params).config(),
   configure: (params) => hostIn(params).configure(parseConfig(params.config)),
@@ -59,6 +59,9 @@ export const hostHandlers: Omit<HandlersOf<typeof hostRequests>, 'move-member' |
   destroy: (params) => hostIn(params).destroy(params.step),
   'check-shape': (params) => hostIn(params).checkShape(params.shape),
   'rdma-probe': (params) => hostIn(params).probeRdma(params),
+  'port-probe': (params) => hostIn(params).probePort(params),
+  secrets: (params) => hostIn(params).secrets(),
+  'change-secret': (params) => hostIn(params).changeSecret(params.step, Buffer.from(params.secret, 'hex')),
   facts: (params) => hostIn(params).facts(),
   installed: (params) => hostIn(params).installed(),
   survey,
@@ -129,8 +132,8 @@ export function arriving(cluster: string): string {
   return join(hostedClusters, `.${cluster}.arriving`);
 }
 
-function hostIn({ cluster, node: name }: HostParams<'fate'>): LocalHost {
-  const place = clusterHere(cluster, openLastGood);
+function hostIn({ cluster, node: name }: HostParams<'fate'>, find = replicaHere): LocalHost {
+  const place = find(cluster, openLastGood);
   const node = nodeNamed(place.config, name);
   if (node !== place.node)
     throw new FalconError('HOST_WRONG', `this is the machine of ${place.node.name}, not of ${node.name}`);

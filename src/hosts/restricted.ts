@@ -95,6 +95,15 @@ export function restrictHandlers(handlers: Handlers): Handlers {
         );
       return handlers['move-member'](params);
     },
+    'port-probe': (params) => {
+      const { nodes } = clusterHere(params.cluster, openLastGood).config;
+      if (!nodes.some(({ address, port }) => address === params.address && port === params.port))
+        throw new FalconError('HOST_RESTRICTED', "use your own key to change a member's address");
+      return handlers['port-probe'](params);
+    },
+    'change-secret': () => {
+      throw new FalconError('HOST_RESTRICTED', 'use your own key to change the secret');
+    },
     'selftest-open': () => {
       throw new FalconError('HOST_RESTRICTED', 'use your own key for falcon selftest');
     },

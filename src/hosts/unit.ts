@@ -5,6 +5,7 @@ import { join } from 'node:path';
 
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import { explainingText } from '../api/host/last-words.js';
+import type { DepartureReason } from '../guest/departure.js';
 import { FalconError } from '../lib/errors.js';
 import { says } from '../lib/processes.js';
 
@@ -18,6 +19,13 @@ export function environmentFileOf(cluster: string): string {
 
 const unitFiles = ['/etc/systemd/system', '/lib/systemd/system', '/usr/lib/systemd/system'];
 const journalLines = '200';
+
+/** Why systemd is stopping the unit of this cluster. A daemon that has ended by itself is restarted. */
+export function stopReason(cluster: string): DepartureReason {
+  if (says('systemctl', 'show', '--property=SystemState', '--value') === 'stopping') return 'shutdown';
+  const jobs = says('systemctl', 'list-jobs', '--plain', '--no-legend', `falcond@${cluster}.service`) ?? '';
+  return /\sstop\s/.test(jobs) ? 'stop' : 'restart';
+}
 
 export class ReplicaUnit {
   private readonly name: string;

@@ -115,8 +115,16 @@ export function refuseSilence(place: ClusterPlace, rows: readonly StatusRow[]): 
   throw new FalconError('DAEMON_UNREACHABLE', `no replica of ${nameOfVm(place)} answers${reasons.join('')}`);
 }
 
-/** Why a replica is no more, if that is known. */
+/** What ssh has said; null: its host was reached. */
+export function unreachedReason(row: StatusRow): string | null {
+  if (!('error' in row) || row.error.code !== 'HOST_UNREACHABLE') return null;
+  return remoteError(row.error.code, row.error.message).detail;
+}
+
+/** Why a replica is no more or cannot be asked, if that is known. */
 export function endLines(row: StatusRow): string[] {
+  const unreached = unreachedReason(row);
+  if (unreached !== null) return [`${row.node} cannot be asked: ${unreached}`];
   return 'error' in row && row.ended !== null ? [`${row.node} ended: ${row.ended}`] : [];
 }
 

@@ -1,12 +1,15 @@
-/** Daemons without a guest: restarts with `durability: memory`, single stops, signals, a second daemon, a wrong secret. */
+/** Daemons without a guest: restarts with `durability: memory`, single stops, signals, a second daemon, secrets and addresses. */
 import { once } from 'node:events';
 import { existsSync, readFileSync, readlinkSync, renameSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
+import { connect as tlsConnect } from 'node:tls';
 
 import t from 'tap';
 
+import { bootstrapIdentity } from '../../src/adapters/control/bootstrap.js';
 import { nodePaths } from '../../src/api/directory/cluster.js';
+import { newSecret, readSecret, takeSecretStep, writeSecret } from '../../src/api/directory/secret.js';
 import { signal } from '../../src/lib/processes.js';
 import { repositoryRoot } from '../../src/lib/root.js';
 import { waitUntil } from '../../src/lib/time.js';
@@ -142,3 +145,56 @@ t.test('a node with another secret is refused, and the cluster serves without it
   t.match(await cluster.down(), { status: 0 });
   t.same(cluster.leftovers(), []);
 });
+
+t.test('reload changes the secret and the addresses while the cluster serves', async (t) => {
+  const cluster = await LiveCluster.init(t, '--nodes', '3', '--fabric', 'tcp', ...local);
+  cluster.configure(() => ({ timing: steadyTiming }));
+  t.match(await cluster.up(), { status: 0 });
+  const { directory } = cluster;
+  const reload = (...more: string[]): ReturnType<typeof falcon> => falcon('reload', directory, ...more);
+  const old = readSecret(directory);
+  // As a run leaves it that was interrupted after its first step.
+  takeSecretStep(directory, 'accept', newSecret());
+  t.match(await reload(), { status: 3, err: /secret.*--restart/ });
+  t.match(await reload('--restart', '--new-secret'), { status: 0, out: /changed: secret/ });
+  const renewed = readSecret(directory);
+  t.notSame(renewed, old);
+  t.match(await reload(), { status: 0, out: /all hosts have this configuration/ });
+  const { address, port } = cluster.place.config.nodes[0]!;
+  const admits = (secret: Uint8Array): Promise<boolean> =>
+    handshakes(address, port, cluster.place.config.cluster, secret);
+  t.same([await admits(old), await admits(renewed)], [false, true]);
+  writeSecret(directory, old);
+  t.match(await reload('--restart'), { status: 0, err: /have replaced the secret/ }, 'it does not come back');
+  writeSecret(directory, renewed);
+
+  const move = (to: string): void =>
+    cluster.configure(({ nodes }) => ({ nodes: nodes.map((node) => ({ ...node, address: to })) }));
+  move('192.0.2.1');
+  t.match(await reload('--restart'), { status: 8, err: /nothing was changed: h1 does not have the address/ });
+  move('127.0.0.2');
+  t.match(await reload('--restart'), { status: 0 });
+  t.match((await cluster.primary()).peers, Array(2).fill({ address: /^127\.0\.0\.2/, connected: true }));
+  const pids = (await cluster.replicas()).map(({ pid }) => `pid=${pid},`);
+  const listening = (await runLong('ss', ['-Hltnp'])).out
+    .split('\n')
+    .filter((line) => pids.some((pid) => line.includes(pid)));
+  t.same(
+    listening.map((line) => line.split(/\s+/)[3]).sort(),
+    cluster.place.config.nodes.map((node) => `127.0.0.2:${node.port}`),
+    'each member listens on its one port',
+  );
+  t.match(await cluster.down(), { status: 0 });
+});
+
+function handshakes(host: string, port: number, cluster: string, secret: Uint8Array): Promise<boolean> {
+  const pskCallback = () => ({ psk: Buffer.from(secret), identity: bootstrapIdentity(cluster, secret) });
+  const tls = { maxVersion: 'TLSv1.2', ciphers: 'ECDHE-PSK-CHACHA20-POLY1305' } as const;
+  const socket = tlsConnect({ ...tls, host, port, pskCallback, checkServerIdentity: () => undefined });
+  return once(socket, 'secureConnect')
+    .then(
+      () => true,
+      () => false,
+    )
+    .finally(() => socket.destroy());
+}

@@ -9,6 +9,7 @@ import { join } from 'node:path';
 
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
+import { endGuestProcesses, findQemu } from '../../lib/guest-processes.js';
 import { whyNotPrivate } from '../../lib/private.js';
 import { findProcesses, hasWords, keepTail, readPidFile, runsWith, signal } from '../../lib/processes.js';
 import { falconCommand } from '../../lib/shell.js';
@@ -16,7 +17,7 @@ import { waitUntil } from '../../lib/time.js';
 import { refuseElsewhere } from './claim.js';
 import { callDaemon, someoneListens } from '../admin/client.js';
 import { nodePaths, openLastGood, shmDirectory } from '../directory/cluster.js';
-import type { ClusterPlace } from '../directory/cluster.js';
+import type { ClusterPlace, NodePaths } from '../directory/cluster.js';
 import type { ClusterConfig, NodeConfig } from '../config/config.js';
 import { isRecord } from '../schema.js';
 import { boundsOf, timeoutOf } from '../config/timeouts.js';
@@ -91,6 +92,38 @@ export async function stopDaemons(
   }
 }
 
+/** Whether a QEMU of the node runs, with or without its daemon. */
+export function hasGuest({ directory }: ClusterPlace, node: string): boolean {
+  return findQemu(nodePaths(directory, node).vmSocket).length > 0;
+}
+
+/** As `stopDaemons`, but a guest stays for the next daemon. */
+export async function stopKeepingGuests(
+  place: ClusterPlace,
+  nodes: readonly NodeConfig[],
+  say: Say,
+): Promise<void> {
+  const { directory, config } = place;
+  for (const { name } of nodes) {
+    const pid = findDaemon(directory, name);
+    if (pid !== null && signal(pid, 'SIGTERM'))
+      await endProcess(directory, name, pid, timeoutOf(config, 'daemonStopMs'), say);
+  }
+  const kept = nodes.filter(({ name }) => hasGuest(place, name));
+  for (const { name } of kept) removeDaemonFiles(nodePaths(directory, name));
+  const rest = nodes.filter((node) => !kept.includes(node));
+  await stopDaemons(place, rest, say);
+}
+
+/** The arguments of `falcon-host` by which the process that restores a node's taps is started, and recognised. */
+export function tapWatchArguments(directory: string, node: string): readonly string[] {
+  return ['watch', directory, node];
+}
+
+export function findTapWatch(directory: string, node: string): number[] {
+  return findProcesses('node', (args) => hasWords(args, tapWatchArguments(directory, node)));
+}
+
 /**
  * What the cluster has in shared memory. A folder on which an operator has mounted a file system of its own stays, empty. What
  * somebody else has put in its place is left alone.
@@ -128,10 +161,14 @@ async function stopDaemon({ directory, config }: ClusterPlace, node: string, say
     }
     await endProcess(directory, node, pid, waitMs, say);
   }
-  await endGuests(paths.vmSocket, node, say);
-  const { adminSocket, vmSocket, qmpSocket, readySocket, vncSocket, consoleSocket, pidFile } = paths;
-  for (const path of [adminSocket, vmSocket, qmpSocket, readySocket, vncSocket, consoleSocket, pidFile])
-    rmSync(path, { force: true });
+  for (const watch of findTapWatch(directory, node)) signal(watch, 'SIGTERM');
+  await endGuestProcesses(paths.vmSocket, node);
+  removeDaemonFiles(paths);
+  for (const path of [paths.qmpSocket, paths.vncSocket, paths.orphanSocket]) rmSync(path, { force: true });
+}
+
+function removeDaemonFiles({ adminSocket, vmSocket, consoleSocket, pidFile }: NodePaths): void {
+  for (const path of [adminSocket, vmSocket, consoleSocket, pidFile]) rmSync(path, { force: true });
 }
 
 async function endProcess(
@@ -152,21 +189,6 @@ async function endProcess(
   signal(pid, 'SIGKILL');
   if (await gone(bounds.killWaitMs)) return;
   throw new FalconError('STOP_FAILED', `${node}: process ${pid} outlived SIGKILL`);
-}
-
-/** QEMU ends with its falcond; one that does not is recognised by the socket that -netdev gives it, all of its path. */
-async function endGuests(vmSocket: string, node: string, say: Say): Promise<void> {
-  const socket = `,falcon=${vmSocket}`;
-  const left = (): number[] => findProcesses('qemu', (args) => args.some((arg) => arg.endsWith(socket)));
-  const gone = (timeoutMs: number): Promise<boolean> =>
-    waitUntil(() => left().length === 0, { timeoutMs, everyMs: bounds.pollMs });
-  if (left().length === 0 || (await gone(bounds.terminateWaitMs))) return;
-  for (const pid of left()) {
-    say(`${node}: QEMU ${pid} is still there, sending SIGKILL`);
-    signal(pid, 'SIGKILL');
-  }
-  if (!(await gone(bounds.killWaitMs)))
-    throw new FalconError('STOP_FAILED', `${node}: QEMU outlived SIGKILL`);
 }
 
 /** Whether the nodes live in network namespaces of this machine. */

@@ -8,6 +8,7 @@ import { asFalconError, exitCodes } from '../../lib/errors.js';
 import { CpuFindings } from '../../operations/check/cpu-findings.js';
 import { compareHosts, findingsOf } from '../../operations/check/host-findings.js';
 import type { Finding } from '../../operations/check/host-findings.js';
+import { portFindings } from '../../operations/check/port-findings.js';
 import { rdmaFindings } from '../../operations/check/rdma-findings.js';
 import { readinessFindings } from '../../operations/check/readiness-findings.js';
 import { fetchAll } from '../../operations/replicas.js';
@@ -19,9 +20,9 @@ export const doctor: Command = {
   summary: 'check that hosts can run replicas, and suggest fixes',
   about:
     'Checks this host, or all hosts of a cluster: kernel, privileges, CPU, memory, the disk of DIR (it\n' +
-    'briefly writes a small file there), clocks, bridges, firewall and RDMA. DIR is a cluster directory, or\n' +
-    'the place for one. Without DIR it checks this host for any cluster. The exit code is 1 if a host cannot\n' +
-    'run a replica.',
+    'briefly writes a small file there), clocks, bridges, firewall and RDMA. Each host connects to the port\n' +
+    'of every other member. DIR is a cluster directory, or the place for one. Without DIR it checks this host\n' +
+    'for any cluster. The exit code is 1 if a host cannot run a replica.',
   place: hostedClusters,
   options: {
     json: {
@@ -75,6 +76,10 @@ async function examineMachines(cluster: OpenCluster, json: boolean, output: Outp
   const shared = reached.length > 1 ? reports.at(-1) : reached[0];
   const names = reached.map(({ node }) => node);
   shared?.findings.push(
+    ...(await portFindings(
+      cluster.host,
+      cluster.config.nodes.filter(({ name }) => names.includes(name)),
+    )),
     ...(await rdmaFindings(cluster, names)),
     ...readinessFindings(await fetchAll(cluster)),
   );

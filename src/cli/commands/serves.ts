@@ -7,6 +7,7 @@ import { isHere } from '../../hosts/launch.js';
 import { openCluster, statusOf } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { asFalconError, exitCodes, FalconError } from '../../lib/errors.js';
+import { endStaleGuest } from '../../operations/lifecycle/leaving.js';
 import type { Command } from '../command.js';
 
 export const serves: Command = {
@@ -19,6 +20,10 @@ export const serves: Command = {
   options: {
     node: { type: 'string', value: 'NODE', help: 'the replica [that of this host]' },
     probe: { type: 'boolean', help: "print the replica's name first, and `down` if its daemon does not run" },
+    tidy: {
+      type: 'boolean',
+      help: 'end a guest that has outlived its daemon, if another member has taken over',
+    },
   },
   async run(directory, options, output) {
     const cluster = openCluster(directory);
@@ -27,6 +32,7 @@ export const serves: Command = {
     const name = options.value('node') ?? (probes ? ownNode(config) : config.nodes.find(isHere)?.name);
     if (name === undefined) throw new FalconError('HOST_WRONG', 'this host has no replica of the cluster');
     nodeNamed(config, name);
+    if (options.flag('tidy')) await endStaleGuest(cluster, name);
     output.out(probes ? `${name} ${await probe(cluster, name)}` : await stateOf(cluster, name));
     return exitCodes.ok;
   },

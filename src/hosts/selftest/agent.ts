@@ -6,12 +6,13 @@ import { existsSync, rmSync } from 'node:fs';
 import { freemem, hostname } from 'node:os';
 import { join } from 'node:path';
 
-import { openPlace } from '../../api/directory/cluster.js';
+import { nodePaths, openPlace } from '../../api/directory/cluster.js';
 import type { ClusterPlace } from '../../api/directory/cluster.js';
 import { findDaemon, stopCluster } from '../../api/host/lifecycle.js';
 import type { Say } from '../../api/host/lifecycle.js';
 import { mebibyte } from '../../lib/disks.js';
 import { FalconError, formatError } from '../../lib/errors.js';
+import { findGuestProcesses } from '../../lib/guest-processes.js';
 import { signal } from '../../lib/processes.js';
 import { repositoryRoot } from '../../lib/root.js';
 import type { HostParams } from '../host-requests.js';
@@ -70,13 +71,14 @@ export class SelftestAgent {
   async kill({ node, step }: HostParams<'selftest-kill'>): Promise<void> {
     const place = testVmIn(this.requireCharge());
     const pid = place && findDaemon(place.directory, node);
-    if (pid === null) throw new FalconError('DAEMON_UNREACHABLE', `the test VM has no daemon of ${node}`);
+    if (place === null || pid === null)
+      throw new FalconError('DAEMON_UNREACHABLE', `the test VM has no daemon of ${node}`);
     if (step === 'freeze') {
       this.frozen = node;
       await (await this.openRelay()).atNextReply(() => signal(pid, 'SIGSTOP'));
     } else {
-      // Its QEMU ends with it.
-      signal(pid, 'SIGKILL');
+      const guests = findGuestProcesses(nodePaths(place.directory, node).vmSocket);
+      for (const one of [...guests, pid]) signal(one, 'SIGKILL');
       this.frozen = null;
     }
   }

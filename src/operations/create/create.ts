@@ -48,6 +48,8 @@ export interface ClusterSpec extends MachinesSpec {
   readonly unchecked: boolean;
   /** The VM itself answers for its address. */
   readonly holdsAddress?: boolean;
+  /** The command has no options for the VM's size and bridges, so nothing advises to change them. */
+  readonly isPreset?: boolean;
   /** Further sections of the configuration. */
   readonly settings?: object;
 }
@@ -200,7 +202,7 @@ export async function describeCluster(
   if (isNewer && found.older.length > 0)
     throw new FalconError('VERSION_MISMATCH', `upgrade ${found.older.join(', ')} for this VM's hardware`);
   if (config.vm.kind === 'qemu' && config.vm.disks.some(isTpm)) requireSwtpm(found.surveys);
-  if (config.vm.kind === 'qemu')
+  if (config.vm.kind === 'qemu' && spec.isPreset !== true)
     for (const line of shortfalls(config.vm, spec.bridges, found.surveys)) output.say(`warning: ${line}`);
   return config;
 }

@@ -9,6 +9,7 @@ import { parsePort, portText } from '../../lib/bridge-port.js';
 import { asFalconError } from '../../lib/errors.js';
 import { parseAddress } from '../../lib/typed-values.js';
 import type { HostAddress } from '../../lib/typed-values.js';
+import { readTrimmed } from '../../lib/optional-file.js';
 import type { ClusterSpec } from '../create/create.js';
 import { findMachines } from '../create/machines.js';
 import type { Output } from '../output.js';
@@ -117,6 +118,10 @@ export async function findAddress(
     // ARP knows no prefix.
     if (address !== undefined) return parseAddress(address.replace(/\/(0|31|32)$/, ''));
   }
+  // libvirt skips entries that are being confirmed, and some of its releases cannot read a newer kernel's table.
+  const neighbours = (readTrimmed('/proc/net/arp') ?? '').split('\n').map((line) => line.split(/\s+/));
+  const [known] = neighbours.find(([, , flags, hardware]) => flags !== '0x0' && hardware === mac) ?? [];
+  if (known !== undefined) return parseAddress(known);
   obstacles.push({ what: "the guest's IPv4 address is unknown", remedy: 'pass --address ADDRESS/BITS' });
   return { address: '0.0.0.0', prefix: 24 };
 }

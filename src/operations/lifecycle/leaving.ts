@@ -1,5 +1,6 @@
 /** The planned stop of one replica, while the others keep the VM running. */
 import { refuseElsewhere } from '../../api/host/claim.js';
+import { nodePaths } from '../../api/directory/cluster.js';
 import type { NodeConfig } from '../../api/config/config.js';
 import { isLegacy, memberIn, verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
@@ -9,6 +10,7 @@ import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
 import { asFalconError, FalconError } from '../../lib/errors.js';
+import { endGuestProcesses } from '../../lib/guest-processes.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
 import type { Output } from '../output.js';
@@ -36,6 +38,11 @@ export async function stopReplica(place: OpenCluster, node: NodeConfig, output: 
   const primary = primaryOf(rows);
   if (status === undefined) await refuseUnknown(place, node.name, primary);
   else if (primary !== null || status.primary !== null) await letGo(place, status, output);
+  else if (status.guest.state === 'adopted')
+    throw new FalconError(
+      'STOP_REFUSED',
+      `the guest of ${node.name} may be the newest state; falcon down stops all`,
+    );
   const ran = await place.host(node.name).stop();
   output.out(ran ? `stopped ${node.name}` : `${node.name} was not running`);
   return ran;
@@ -122,10 +129,19 @@ async function refuseUnknown(place: OpenCluster, node: string, primary: ReplicaS
     const settled = verdict.outage !== 'waiting' && verdict.outage !== 'failover';
     if (settled && memberIn(verdict, node).neededFor === null) return;
   }
-  const { running } = await place.host(node).fate();
-  if (!running || place.config.nodes.length === 1) return;
+  const { running, orphan = false } = await place.host(node).fate();
+  if ((!running && !orphan) || place.config.nodes.length === 1) return;
+  const what = running ? 'runs and does not answer' : 'has a guest that waits for its daemon';
   throw new FalconError(
     'STOP_REFUSED',
-    `${node} runs and does not answer, and the others are not known to serve without it; falcon down stops all`,
+    `${node} ${what}, and the others are not known to serve without it; falcon down stops all`,
   );
+}
+
+/** Ends the guest that a daemon on this machine has left, if the VM serves elsewhere. Errors: STOP_FAILED. */
+export async function endStaleGuest(place: OpenCluster, node: string): Promise<void> {
+  if ((await place.host(node).fate()).orphan !== true) return;
+  const primary = primaryOf(await fetchAll(place, node));
+  if (primary !== null && verdictOf(primary).serving)
+    await endGuestProcesses(nodePaths(place.directory, node).vmSocket, node);
 }

@@ -1,6 +1,7 @@
-/** Applying an edited falcon.json to all hosts. */
+/** Applying an edited falcon.json, and a new secret, to all hosts. */
 import { lastGoodConfig, loadConfig, writeConfig } from '../../api/directory/cluster.js';
 import { configWarnings } from '../../api/directory/config-warnings.js';
+import { newSecret, writeSecret } from '../../api/directory/secret.js';
 import { changesOf } from '../../api/config/config-changes.js';
 import type { Change } from '../../api/config/config-changes.js';
 import { parseConfig } from '../../api/config/config.js';
@@ -9,21 +10,25 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
+import { blockedText, portFindings } from '../check/port-findings.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { fetchElected, primaryOf, refuseSilence } from '../replicas.js';
 import { restartReplicas } from './restart.js';
+import { reloadPeers, requireRotatable, spreadSecret, surveySecrets } from './secret.js';
 import { pinSlots } from '../hardware/shape-sync.js';
 
 export interface ReloadParams {
   /** Restart replicas where a change needs that, instead of refusing it. */
   readonly restart: boolean;
+  /** Replace the directory's secret with a random one first. */
+  readonly newSecret?: boolean;
 }
 
 /** Changes nothing if any change is refused. Errors: CONFIG_INVALID, HOST_UNREACHABLE, those of changeSafety and restartReplicas. */
 export async function reloadConfig(
   directory: string,
-  { restart }: ReloadParams,
+  { restart, newSecret: renews = false }: ReloadParams,
   output: Output,
 ): Promise<void> {
   // Stopped replicas on this machine have no other record of what they ran with.
@@ -46,11 +51,20 @@ export async function reloadConfig(
   const earlier = [lastUsed ?? wanted, ...replicas.map(({ config }) => config)];
   for (const warning of configWarnings(directory, wanted, earlier)) output.say(warning);
   const changes = distinct(replicas.flatMap((replica) => replica.changes));
+  const runs = replicas.filter(({ running }) => running).map(({ name }) => name);
+  const secrets = await surveySecrets(cluster, runs);
+  if (secrets.isRetired && !renews)
+    output.say(`warning: the hosts have replaced the secret in ${directory}; copy the new one from a host`);
+  const rotates = renews || (!secrets.isRetired && (secrets.differs || secrets.outdated.length > 0));
+  if (rotates) {
+    requireRotatable(cluster, secrets);
+    changes.push({ path: 'secret', reach: 'restart', remark: 'the replicas have another one' });
+  }
   if (changes.length === 0) {
     output.out('all hosts have this configuration');
     return;
   }
-  const anyRuns = replicas.some(({ running }) => running);
+  const anyRuns = runs.length > 0;
   for (const { path, reach, remark } of changes) {
     if (reach === 'command') throw new FalconError('CONFIG_INVALID', `cannot change so: ${remark}`, { path });
     if (reach === 'together' && anyRuns)
@@ -62,15 +76,73 @@ export async function reloadConfig(
     if (reach === 'restart' && anyRuns && !restart)
       throw new FalconError('CONFIG_INVALID', `${remark}: falcon reload --restart does that`, { path });
   }
+  const moves = changes.some(({ path }) => placePath.test(path));
+  if (moves) await requireNewPlaces(cluster, earlier, secrets.older);
   if (anyRuns && changes.some(({ reach }) => reach === 'log')) await changeSafety(cluster, wanted, output);
   await tellHosts(cluster, wanted);
+  if (moves) await reloadPeers(cluster);
+  if (renews) await renewSecret(cluster);
+  if (rotates) await spreadSecret(cluster);
   output.out(`changed: ${changes.map(({ path }) => path).join(', ')}`);
-  const due = replicas.filter((one) => one.running && one.changes.some(({ reach }) => reach === 'restart'));
-  await restartReplicas(
-    cluster,
-    due.map(({ name }) => name),
-    output,
+  const outdated = renews ? runs : rotates ? secrets.outdated : [];
+  const due = replicas
+    .filter((one, index) => one.running && (outdated.includes(one.name) || needsRestart(one, index)))
+    .map(({ name }) => name);
+  // Members that have lost their addresses cannot wait for each other. The new daemons adopt the guests.
+  if (moves && primaryOf(await fetchElected(cluster)) === null) await restartAtOnce(cluster, due, output);
+  else await restartReplicas(cluster, due, output);
+}
+
+const placePath = /^nodes\[(\d+)\]\.(address|port)$/;
+
+/** A daemon follows the addresses of the others while it runs. */
+function needsRestart({ changes }: Replica, index: number): boolean {
+  return changes.some(
+    ({ path, reach }) => reach === 'restart' && Number(placePath.exec(path)?.[1] ?? index) === index,
   );
+}
+
+/** The directory may be a host's own, whose daemon must go on accepting the secret that it replaces. */
+async function renewSecret(cluster: OpenCluster): Promise<void> {
+  const secret = newSecret();
+  for (const { name } of cluster.config.nodes) await cluster.host(name).changeSecret('accept', secret);
+  await reloadPeers(cluster);
+  writeSecret(cluster.directory, secret);
+}
+
+/** `earlier`: what the replicas run with. Errors: CHANGE_REFUSED. */
+async function requireNewPlaces(
+  cluster: OpenCluster,
+  earlier: readonly ClusterConfig[],
+  older: readonly string[],
+): Promise<void> {
+  const { nodes } = cluster.config;
+  if (older.length > 0)
+    throw new FalconError(
+      'CHANGE_REFUSED',
+      `upgrade and restart ${older.join(', ')} before you change an address`,
+    );
+  const fixed = nodes.find(
+    ({ name, netns, address }) =>
+      netns !== null &&
+      earlier.some((config) => config.nodes.some((one) => one.name === name && one.address !== address)),
+  );
+  if (fixed !== undefined)
+    throw new FalconError('CHANGE_REFUSED', `the namespace of ${fixed.name} keeps its address`);
+  const blocked = blockedText(
+    await portFindings(
+      cluster.host,
+      nodes.filter(({ netns }) => netns === null),
+    ),
+  );
+  if (blocked !== null) throw new FalconError('CHANGE_REFUSED', `nothing was changed: ${blocked}`);
+}
+
+async function restartAtOnce(cluster: OpenCluster, nodes: readonly string[], output: Output): Promise<void> {
+  for (const node of nodes) {
+    await cluster.host(node).restart();
+    output.out(`restarted ${node}`);
+  }
 }
 
 interface Replica {

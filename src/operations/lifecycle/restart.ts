@@ -58,9 +58,13 @@ export async function restartReplicas(
   output: Output,
 ): Promise<void> {
   if (nodes.length === 0) return;
-  const leader = primaryOf(await fetchAll(cluster))?.node;
-  // The one that leads comes last: it has to hand over once.
-  const order = nodes.toSorted((a, b) => Number(a === leader) - Number(b === leader));
+  const primary = primaryOf(await fetchAll(cluster));
+  const absent =
+    primary === null ? [] : verdictOf(primary).members.filter(({ standing }) => standing === 'unreachable');
+  // One that is cut off comes first, since the others cannot be spared without it. The primary comes last, and hands over once.
+  const rank = (name: string): number =>
+    name === primary?.node ? 1 : absent.some(({ node }) => node === name) ? -1 : 0;
+  const order = nodes.toSorted((a, b) => rank(a) - rank(b));
   const interrupt = new Interrupt();
   try {
     for (const node of order) {

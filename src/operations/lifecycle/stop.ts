@@ -1,14 +1,17 @@
 /** Stopping all replicas of a cluster, or one. */
 import { refuseElsewhere } from '../../api/host/claim.js';
+import { isHeard } from '../../api/admin/status.js';
+import { boundsOf } from '../../api/config/timeouts.js';
 import { nodeNamed } from '../../api/directory/cluster.js';
 import { findDaemon, stopCluster } from '../../api/host/lifecycle.js';
 import { hasMachines, openDespiteTypo } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
-import { asFalconError, formatError } from '../../lib/errors.js';
+import { asFalconError, FalconError, formatError } from '../../lib/errors.js';
 import { repositoryRoot } from '../../lib/root.js';
 import { stopReplica } from './leaving.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
+import { answered, fetchAll, unreachedReason } from '../replicas.js';
 import { shutDownGuest } from './vm-power.js';
 
 export interface StopParams {
@@ -30,6 +33,7 @@ export async function stopReplicas(
     return;
   }
   if (!hasMachines(place)) refuseElsewhere(place);
+  if (hasMachines(place)) await requireRunningHosts(place);
   await shutDownGuest(place, graceMs, output);
   if (hasMachines(place)) return stopMachines(place, output);
   const running = place.config.nodes.filter(({ name }) => findDaemon(place.directory, name) !== null);
@@ -37,6 +41,19 @@ export async function stopReplicas(
   output.out(
     running.length === 0 ? 'nothing was running' : `stopped ${running.map(({ name }) => name).join(', ')}`,
   );
+}
+
+/** A host that this command cannot reach, and the replicas can, would go on alone. Errors: HOST_UNREACHABLE. */
+async function requireRunningHosts(place: OpenCluster): Promise<void> {
+  const rows = await fetchAll(place);
+  const peers = answered(rows).flatMap((row) => row.peers.filter((peer) => isHeard(peer, boundsOf(place))));
+  const reasons = rows.flatMap((row) =>
+    'error' in row && row.error.code === 'HOST_UNREACHABLE' && peers.some(({ name }) => name === row.node)
+      ? [`${row.node} runs, and this command cannot reach it (${unreachedReason(row)})`]
+      : [],
+  );
+  if (reasons.length > 0)
+    throw new FalconError('HOST_UNREACHABLE', `nothing was stopped: ${reasons.join('; ')}`);
 }
 
 /** Those that can be reached. Errors: the first of those that cannot, or that were not stopped. */

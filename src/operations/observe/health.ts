@@ -59,7 +59,7 @@ export function healthOf(place: ClusterPlace, rows: readonly StatusRow[], primar
   const [newest] = answered(rows).sort((a, b) => b.view - a.view);
   if (newest === undefined) {
     const errors = rows.flatMap((row) => ('error' in row ? [`${row.node}: ${row.error.code}`] : []));
-    const reason = `no replica responds (${errors.join(', ')})`;
+    const reason = [`no replica responds (${errors.join(', ')})`, ...rows.flatMap(endLines)].join('; ');
     return { state: 'UNKNOWN', reason, remedy: falconCommand('doctor', place.directory) };
   }
   // A primary that serves holds the lease. One that does not may have been deposed without knowing.
@@ -109,7 +109,8 @@ function withoutPrimary(place: ClusterPlace, rows: readonly StatusRow[], status:
   const { node, primary } = status;
   const away = verdictOf(status).members.filter(({ standing }) => standing === 'unreachable');
   if (primary !== null && primary !== node && !away.some((member) => member.node === primary)) {
-    const reason = `${node} follows the primary ${primary}, which does not respond to this command`;
+    const cause = `${node} follows the primary ${primary}, which does not respond to this command`;
+    const reason = [cause, ...rows.flatMap(endLines)].join('; ');
     return { state: 'UNKNOWN', reason, remedy: falconCommand('doctor', place.directory) };
   }
   const cause = `${node} has no primary, and an election needs a majority${because(away)}`;

@@ -75,6 +75,7 @@ export function testSpecOf({
     autoAccelerator,
     unchecked: false,
     holdsAddress: true,
+    isPreset: true,
     // The test VM's networks do not join the hosts, so the probe would find them cut.
     settings: {
       ...given,

@@ -8,12 +8,13 @@ import type { EventRecord } from '../../api/admin/events.js';
 import { verdictOf } from '../../api/admin/protection.js';
 import type { ReplicaStatus } from '../../api/admin/status.js';
 import { boundsOf } from '../../api/config/timeouts.js';
-import { openCluster } from '../../hosts/open-cluster.js';
+import { hasMachines, openCluster } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { testBridgeOf } from '../../hosts/selftest/test-vm.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { falconCommand } from '../../lib/shell.js';
+import { blockedText, portFindings } from '../check/port-findings.js';
 import { addBootFile, withOwnBootFiles } from '../create/boot-files.js';
 import { makeCluster } from '../create/create.js';
 import type { ClusterSpec } from '../create/create.js';
@@ -96,6 +97,10 @@ async function startAndRun<T>(
   let client: Client | undefined;
   try {
     const vm = await checks.during('start', async () => {
+      const blocked = hasMachines(cluster)
+        ? blockedText(await portFindings(cluster.host, cluster.config.nodes))
+        : null;
+      if (blocked !== null) throw new FalconError('SELFTEST_FAILED', blocked);
       await awaitProtection({ cluster, deadline });
       client = new Client({
         send: (datagram) => agents.send(datagram),

@@ -1,0 +1,81 @@
+/** What the unit runs to stop its replica, and afterwards. */
+import { closeSync, constants, openSync, writeSync } from 'node:fs';
+
+import type { NodeConfig } from '../api/config/config.js';
+import { boundsOf } from '../api/config/timeouts.js';
+import type { ClusterPlace } from '../api/directory/cluster.js';
+import { hasGuest, refuseSecondStart, stopKeepingGuests } from '../api/host/lifecycle.js';
+import type { Say } from '../api/host/lifecycle.js';
+import type { DepartureReason } from '../guest/departure.js';
+import { bounds } from '../lib/bounds.js';
+import { asFalconError, errnoOf, formatError } from '../lib/errors.js';
+import { monotonicMs, sleep } from '../lib/time.js';
+import { LocalHost, tidyHost } from './local-host.js';
+import { stopReason } from './unit.js';
+
+/** A guest that has outlived its daemon keeps its taps and its memory, unless the host shuts down. */
+export async function tidyUnit(place: ClusterPlace, node: NodeConfig, say: Say): Promise<void> {
+  // The unit may have been refused because a replica runs that is none of its own.
+  await refuseSecondStart(place, [node]);
+  if (!hasGuest(place, node.name) || stopReason(place.config.cluster) === 'shutdown')
+    return tidyHost(place, node, say);
+  say(`falcon: ${place.config.cluster}: QEMU stays for the next daemon; falcon down ends it`);
+}
+
+/** Waits until the daemon may stop (src/guest/departure.ts), and stops it. */
+export async function leaveHost(place: ClusterPlace, node: NodeConfig, say: Say): Promise<void> {
+  const host = new LocalHost(place, node, say);
+  if (!(await host.fate()).running) return;
+  const reason = stopReason(place.config.cluster);
+  const tell = (text: string): void => {
+    const line = `falcon: ${place.config.cluster}: ${text}`;
+    say(line);
+    if (reason === 'shutdown') toConsole(line);
+  };
+  try {
+    await untilReady(host, reason, tell);
+  } catch (error) {
+    if (asFalconError(error).code !== 'METHOD_UNKNOWN') tell(formatError(error));
+    else await handOverAsReleased(host, place, tell);
+  }
+  await stopKeepingGuests(place, [node], say);
+}
+
+/** Errors: those of the daemon, when it has not answered for bounds.departureGraceMs or has ended. */
+async function untilReady(host: LocalHost, reason: DepartureReason, tell: Say): Promise<void> {
+  let told = '';
+  for (let heardAt = monotonicMs(); ; await sleep(bounds.departurePollMs)) {
+    try {
+      const { ready, text } = await host.ask('depart', { reason });
+      heardAt = monotonicMs();
+      if (text !== told) tell((told = text));
+      if (ready) return;
+    } catch (error) {
+      const mayAnswer = reason === 'shutdown' && asFalconError(error).code === 'DAEMON_TIMEOUT';
+      if (!mayAnswer || monotonicMs() - heardAt >= bounds.departureGraceMs) throw error;
+    }
+  }
+}
+
+/** The daemon was started before the package was upgraded. */
+async function handOverAsReleased(host: LocalHost, place: ClusterPlace, tell: Say): Promise<void> {
+  try {
+    await host.ask('transfer-leader', { to: null }, { timeoutMs: boundsOf(place).adminTransferMs });
+  } catch (error) {
+    if (asFalconError(error).code !== 'NOT_PRIMARY') tell(formatError(error));
+  }
+}
+
+/** A host without a console, or with one that is stuck, does without. */
+function toConsole(line: string): void {
+  try {
+    const file = openSync('/dev/console', constants.O_WRONLY | constants.O_NOCTTY | constants.O_NONBLOCK);
+    try {
+      writeSync(file, `${line}\n`);
+    } finally {
+      closeSync(file);
+    }
+  } catch (error) {
+    if (errnoOf(error) === null) throw error;
+  }
+}

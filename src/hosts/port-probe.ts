@@ -1,0 +1,52 @@
+/** A host's part in the test whether members reach each other's ports. Their daemons need not run. */
+import { connect, createServer } from 'node:net';
+import type { Server } from 'node:net';
+
+import { bounds } from '../lib/bounds.js';
+import { errnoOf, messageOf } from '../lib/errors.js';
+
+export const portProbeSteps = ['listen', 'dial', 'close'] as const;
+
+export interface PortProbeStep {
+  readonly step: (typeof portProbeSteps)[number];
+  readonly address: string;
+  readonly port: number;
+}
+
+const listeners = new Map<string, Server>();
+
+/** Returns why it has failed; null: it has not. */
+export function runPortProbeStep({ step, address, port }: PortProbeStep): Promise<string | null> {
+  if (step === 'dial') return dial(address, port);
+  const name = `${address}:${port}`;
+  listeners.get(name)?.close();
+  listeners.delete(name);
+  if (step === 'close') return Promise.resolve(null);
+  const server = createServer((socket) => socket.destroy()).unref();
+  listeners.set(name, server);
+  return new Promise((resolve) => {
+    server.on('error', (error) => resolve(whyNotListening(error, address)));
+    server.listen({ host: address, port, signal: AbortSignal.timeout(bounds.portListenMs) }, () =>
+      resolve(null),
+    );
+  });
+}
+
+/** The daemon answers on a port that is in use. */
+function whyNotListening(error: Error, address: string): string | null {
+  if (errnoOf(error) === 'EADDRINUSE') return null;
+  return errnoOf(error) === 'EADDRNOTAVAIL' ? `does not have the address ${address}` : messageOf(error);
+}
+
+function dial(host: string, port: number): Promise<string | null> {
+  return new Promise((resolve) => {
+    const socket = connect({ host, port, timeout: bounds.portDialMs });
+    const end = (why: string | null): void => {
+      socket.destroy();
+      resolve(why);
+    };
+    socket.once('connect', () => end(null));
+    socket.once('timeout', () => end(`no answer in ${bounds.portDialMs / 1000} s`));
+    socket.once('error', (error) => end(errnoOf(error) ?? messageOf(error)));
+  });
+}
