@@ -6,6 +6,7 @@ import { writeConfig } from '../../src/api/directory/cluster.js';
 import type { DiskCheckResult } from '../../src/api/admin/status.js';
 import { answered } from '../../src/operations/replicas.js';
 import { exitCodes } from '../../src/lib/errors.js';
+import { administrationActions } from './administration.js';
 import { backup } from './backup.js';
 import type { Cluster } from './cluster.js';
 import { faultActions } from './faults.js';
@@ -199,4 +200,5 @@ export const actions: readonly Action[] = [
   onlyWaitingAction,
   ...faultActions,
   ...sharedCauseActions,
+  ...administrationActions,
 ];

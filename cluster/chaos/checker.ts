@@ -40,6 +40,8 @@ export class Checker {
   private cause = 'commands';
   /** When each id was acknowledged. */
   private readonly writes = { row: new Map<string, number>(), file: new Map<string, number>() };
+  /** All daemons have died, and with them the translation of connections. */
+  allowsResets = false;
   private readonly bootIds: string[] = [];
   private shuttingDown = false;
   private lastDeathMs = -Infinity;
@@ -74,7 +76,7 @@ export class Checker {
   }
 
   connectionBroke(client: string, why: string): void {
-    if (this.shuttingDown) return;
+    if (this.shuttingDown || this.allowsResets) return;
     this.counts.brokenConnections++;
     this.violations.push(`the connection of ${client} broke: ${why}`);
   }

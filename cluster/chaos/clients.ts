@@ -41,6 +41,20 @@ export class Clients {
     await this.close();
     run.checker.guestSeen(bootId);
     run.announce(`  the guest is up, boot id ${bootId}`);
+    await this.connect();
+  }
+
+  /** `work` may reset the connections. New ones take their place. */
+  async reconnectAfter(work: () => Promise<void>): Promise<void> {
+    this.run.checker.allowsResets = true;
+    await work();
+    await this.close();
+    this.run.checker.allowsResets = false;
+    await this.connect();
+  }
+
+  private async connect(): Promise<void> {
+    const { run, host } = this;
     for (const workload of this.workloads) {
       await run.until('the service to start', () => this.probe(workload.prepare(host)), limits.retryMs);
       for (let number = 1; number <= workload.connections; number++) {
