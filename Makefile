@@ -26,7 +26,7 @@ TYPES_WITH_GUESTS := $(filter-out golden% native% scenario% sim% tidy% unit%,$(o
 
 .NOTPARALLEL:
 .DEFAULT_GOAL := help
-.PHONY: help setup build program release benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-protect demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-native bench-services bench-transfer bench-writers bench-backup bench-bulk bench-size bench-stalls bench-idle clean
+.PHONY: help test-deployment setup build program release benches images deb check format reference test-fast test test-long test-softroce softroce sanitize fuzz model demo demo-protect demo-divergence demo-trouble demo-fleet demo-rdma chaos sim bench-fabric bench-log bench-vm bench-native bench-services bench-transfer bench-writers bench-backup bench-bulk bench-size bench-stalls bench-idle clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | while IFS='|' read -r name text; do printf '  make %-15s %s\n' "$$name" "$$text"; done
@@ -69,6 +69,10 @@ test-fast: ## the tests that need no guest and no root
 test: ## run all tests but the long ones: TYPES="unit golden" for some of them, JOBS= files at once
 	@$(PREPARE) $(if $(TYPES_WITH_GUESTS),$(FOR_TESTS),$(FOR_FAST_TESTS))
 	@cluster/build/run-tests $(TYPES)
+
+test-deployment: ## run README's deployment on three packaged hosts, which are containers
+	@$(PREPARE) $(FOR_TESTS) test/deployment/packages test/machines/packages test/hardware/packages
+	@cluster/build/run-tests deployment
 
 test-long: ## run what takes hours: AREA=disks|lifecycle|network|members|hosts|packaging|demos|simulator|qemu|intel, RESUME=folder that keeps the results
 	@[[ -z $$LONG_AREA || -d test/long/$$LONG_AREA ]] || { echo "falcon: USAGE: wrong usage: AREA is one of:" $$(basename -a test/long/*/) >&2; exit 2; }

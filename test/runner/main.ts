@@ -1,6 +1,6 @@
 /**
  * cluster/build/run-tests [--resume DIRECTORY] [NAME...] runs the compiled tests, $JOBS files at once, and prints their total.
- * NAME is a folder of test/ (unit, long/disks), or one file (sim/drills). Without one it runs all but the long and the tidy
+ * NAME is a folder of test/ (unit, long/disks), or one file (sim/drills). Without one it runs all but the deployment, long and tidy
  * tests, and skips those below the daemon that have passed with the same inputs.
  * --resume keeps the results in DIRECTORY, and does not run a file again that has passed there.
  */
@@ -27,7 +27,7 @@ function select(wanted: readonly string[]): string[] {
   const all = readdirSync(join(repositoryRoot, 'dist/test'), { recursive: true, encoding: 'utf8' })
     .filter((path) => path.endsWith(suffix))
     .map((path) => path.slice(0, -suffix.length));
-  if (wanted.length === 0) return all.filter((name) => !/^(long|tidy)\//.test(name));
+  if (wanted.length === 0) return all.filter((name) => !/^(deployment|long|tidy)\//.test(name));
   const names = wanted.flatMap((one) => {
     const found = all.filter((name) => `${name}/`.startsWith(join(one, '/')));
     if (found.length === 0) throw new FalconError('USAGE', `no tests in test/${one}`);

@@ -173,11 +173,16 @@ export class Machines {
     const powerOff = (): void => void child.stdin?.end();
     if (signal === 'SIGKILL') powerOff();
     else child.kill(signal);
-    const timer = setTimeout(powerOff, stopMs);
+    const timer = setTimeout(powerOff, commandMs);
     await ended;
     clearTimeout(timer);
     const gone = (): boolean => execFileSync('ip', ['netns', 'pids', this.spaceOf(name)]).length === 0;
     if (!(await waitUntil(gone, { timeoutMs: stopMs, everyMs: 20 }))) throw new Error(`${name} lives on`);
+  }
+
+  /** What the machine has written to its console. */
+  console(name: string): string {
+    return readFileSync(join(this.folder, name, 'console.log'), 'utf8');
   }
 
   /** A command on a machine, as root. */

@@ -1,0 +1,144 @@
+/** README's "Protect a VM", and the routine work on its hosts. One connection to the guest lasts until the hosts shut down together. */
+import t from 'tap';
+import type { Test } from 'tap';
+
+import { whyNoMachines } from '../support/machines.js';
+import { codeBlock, hosts, Site } from './site.js';
+
+type Step = (t: Test, site: Site) => Promise<void>;
+
+const timeout = 3_000_000;
+t.setTimeout(timeout);
+
+const lines = codeBlock('README.md', 'Protect a VM', 'sh').trim().split('\n');
+const unused = new Set(lines);
+
+/** README's line with that command. */
+function readme(verb: string): string {
+  const line = lines.find((one) => one.startsWith(`falcon ${verb} `));
+  if (line === undefined) throw new Error(`README has no falcon ${verb}`);
+  unused.delete(line);
+  return line;
+}
+
+const tpm = 'TPM2TOOLS_TCTI=device:/dev/tpmrm0 tpm2';
+const variable = '/sys/firmware/efi/efivars/Falcon-12345678-1234-1234-1234-123456789abc';
+/** A sector that the guest's file system does not use. */
+const sector = 'bs=512 count=1 of=/dev/vda seek=131000';
+const units = '"falcond@*"';
+const falconProcesses = 'ps -e -o args= | grep -E "[/]usr/lib/falcon/|[p]refix=swtpm-" || true';
+
+async function expectSameBoot(t: Test, site: Site): Promise<void> {
+  t.equal(await site.shell('echo $kept'), 'in-memory', 'the same boot answers, over the same connection');
+}
+
+async function expectStored(t: Test, site: Site): Promise<void> {
+  const read = `${tpm} nvread -C o -s 3 1; tail -c 4 ${variable}; dd if=/dev/vda bs=512 skip=131000 count=1 status=none | head -c 4`;
+  t.equal(await site.shell(read), 'tpmuefidisk', 'the TPM, the UEFI variables and the disk are whole');
+}
+
+const steps: Record<string, Step> = {
+  async selftest(t, site) {
+    const { status, out, err } = await site.attempt('h1', readme('selftest'));
+    t.equal(status, 0, out);
+    t.notMatch(err, /--bridge|--cpus/);
+  },
+
+  async protect(t, site) {
+    await site.startDomain();
+    await site.shell('kept=in-memory');
+    t.match(await site.on('h1', readme('protect')), /^PROTECTED/m);
+    t.match(await site.on('h1', readme('health')), /^PROTECTED: the VM tolerates 1 host failure/);
+    const page =
+      'exec 3<>/dev/tcp/127.0.0.1/8470 && printf "GET / HTTP/1.0\\r\\n\\r\\n" >&3 && head -n 1 <&3';
+    const ui = `${readme('ui').replace(/#.*/, '')} & for i in $(seq 100); do (${page}) && break; sleep 0.3; done; kill $!`;
+    t.match(await site.on('h1', ui), /^HTTP/m);
+    await site.shell(`${tpm} nvdefine -Q -s 3 1; printf tpm | ${tpm} nvwrite -C o -i - 1
+      printf '\\7\\0\\0\\0uefi' >${variable}; printf disk | dd ${sector} conv=sync,fsync`);
+    await expectSameBoot(t, site);
+  },
+
+  async "a host's death and return"(t, site) {
+    const dead = await site.primary();
+    await site.machines.kill(dead);
+    await expectSameBoot(t, site);
+    await site.machines.boot(dead);
+    await site.awaitProtection();
+  },
+
+  async 'all daemons are killed'(t, site) {
+    await site.onAll(`systemctl kill --kill-whom=main --signal=KILL ${units}`);
+    await expectSameBoot(t, site);
+    await expectStored(t, site);
+    await site.awaitProtection();
+  },
+
+  async 'all units are restarted'(t, site) {
+    await site.onAll(`systemctl restart ${units}`);
+    await expectSameBoot(t, site);
+    await site.awaitProtection();
+  },
+
+  async 'the taps lose their bridges, and shared memory is cleaned'(t, site) {
+    const detach =
+      'for tap in $(ip -o link show type tun | cut -d: -f2); do ip link set $tap nomaster down; done';
+    await site.onAll(`${detach}; find /dev/shm -type f -delete`);
+    await expectSameBoot(t, site);
+    await site.awaitProtection();
+  },
+
+  async 'a rolling reboot that waits for nothing but each boot'(t, site) {
+    const first = await site.primary();
+    for (const name of [first, ...hosts.filter((one) => one !== first)]) {
+      await site.machines.shutDown(name);
+      await site.machines.boot(name);
+    }
+    await expectSameBoot(t, site);
+    t.match(site.machines.console(first), /falcon: shop\S*: handing over to h\d/);
+    await site.awaitProtection();
+  },
+
+  async backup(t, site) {
+    await site.on('h1', 'falcon backup shop --to /root/shop.backup');
+    await expectSameBoot(t, site);
+  },
+
+  async unprotect(t, site) {
+    t.match(await site.on('h1', readme('unprotect')), /shop runs under libvirt/);
+    await expectSameBoot(t, site);
+    t.same([...unused], [], 'every line of README has run');
+    t.same(await site.onAll(falconProcesses), ['', '', '']);
+  },
+
+  async restore(t, site) {
+    await site.on('h1', 'virsh destroy shop');
+    const where = '--host root@h1 --host root@h2 --witness root@h3 --bridge br0';
+    await site.on('h1', `falcon restore /root/shop /root/shop.backup ${where} && falcon up /root/shop`);
+    await site.awaitBoot();
+    await expectStored(t, site);
+    await site.awaitProtection();
+  },
+
+  async 'a UPS shuts all hosts down'(t, site) {
+    // The open descriptor keeps the write in the guest's page cache, until its shutdown syncs that.
+    await site.shell(`exec 7</dev/vda; printf last | dd ${sector} conv=sync`);
+    await Promise.all(hosts.map((name) => site.machines.shutDown(name)));
+    await Promise.all(hosts.map((name) => site.machines.boot(name)));
+    await site.awaitBoot();
+    t.equal(await site.shell('dd if=/dev/vda bs=512 skip=131000 count=1 status=none | head -c 4'), 'last');
+  },
+
+  async 'down and purge leave no process'(t, site) {
+    await site.on('h1', 'falcon down /root/shop');
+    await site.onAll('dpkg --purge falcon');
+    t.same(await site.onAll(falconProcesses), ['', '', '']);
+  },
+};
+
+void t.test("README's deployment", { skip: whyNoMachines() ?? false, timeout }, async (t) => {
+  const site = await Site.start(t);
+  for (const [name, step] of Object.entries(steps)) {
+    await t.test(name, { timeout }, (t) => step(t, site));
+    if (!t.passing()) return;
+  }
+});
