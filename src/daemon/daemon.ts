@@ -69,7 +69,8 @@ export async function startDaemon(given: Cluster, node: NodeConfig, logger: Logg
   const finished = ended.then(async (error) => {
     // After a signal or an error another daemon may adopt the guest.
     const { keepsMemory, mark } = parts.engine.vm.guest;
-    const isSpare = parts.departure.isFinal && mark === null;
+    const isExpelled = error?.code === 'MEMBER_REMOVED' || error?.code === 'MEMBER_REPLACED';
+    const isSpare = isExpelled || (parts.departure.isFinal && mark === null);
     const keepsGuest = !stopWanted && !parts.shapes.restarts && !keepsMemory && !isSpare;
     await stop(parts, servers, { jobs, endTicks }, { error, keepsGuest });
     if (parts.shapes.restarts) lock.release();
@@ -140,11 +141,11 @@ async function stop(
   await sleep(bounds.farewellMs);
   await parts.bootstrap?.close();
   const disksWritten = parts.vm.guest === null || (await endGuest(parts, parts.vm.guest));
-  await parts.vm.qemu?.close();
+  const isStill = (await parts.vm.qemu?.close()) ?? true;
   const logWritten = log.replica.close();
   await engine.idle();
   await parts.stored.memory.idle();
-  if (disksWritten) await engine.vm.seal();
+  if (disksWritten && isStill) await engine.vm.seal();
   await servers.admin?.close();
   parts.recorder.stopped(error);
   await parts.journal.close();

@@ -501,8 +501,11 @@ export class ReplicatedVm {
       return false;
     }
     if (here && (this.gateView !== 0 || keeper.state.phase === 'halted')) disks?.claim(view);
-    const speaks = here && (disks?.isKnown(view) ?? true);
-    const mayServe = here && adoption.serve(facts, this.gateView !== 0 || progress.gate !== 'closed');
+    const caughtUp = this.gateView !== 0 || progress.gate !== 'closed';
+    const mayServe = here && adoption.serve(facts, caughtUp);
+    // Its first in-sync entry makes other marked guests stale, so it needs its own mark before.
+    const awaitsMark = keeper.runs && !caughtUp && keeper.mark?.view !== view;
+    const speaks = here && !awaitsMark && (disks?.isKnown(view) ?? true);
     if (speaks && mayServe && this.gateView !== 0) {
       this.ports.plane.openGate(this.gateView);
       this.gateView = 0;

@@ -29,7 +29,7 @@ export interface DepartureFacts {
 }
 
 export interface DepartureStep {
-  readonly action: 'go' | 'wait' | 'hand-over' | 'shut-down' | 'press-button';
+  readonly action: 'go' | 'wait' | 'drain' | 'hand-over' | 'shut-down' | 'press-button';
   /** Members are named as `replica N`. */
   readonly text: string;
   /** Of a handover. */
@@ -47,6 +47,7 @@ export class Departure {
   private progress = { token: '', at: 0 };
   private ledAt: Milliseconds;
   private handovers = 0;
+  private departing: readonly NodeId[] = [];
 
   constructor(reason: DepartureReason, now: Milliseconds) {
     this.reason = reason;
@@ -54,7 +55,12 @@ export class Departure {
   }
 
   /** The caller has carried out the step before. */
-  next(now: Milliseconds, facts: DepartureFacts): DepartureStep {
+  next(now: Milliseconds, seen: DepartureFacts): DepartureStep {
+    // One that has left says so no more.
+    const isBack = (node: NodeId): boolean =>
+      seen.led?.verdict.members.some((one) => one.node === node && one.standing !== 'unreachable') ?? false;
+    this.departing = [...new Set([...seen.departing, ...this.departing.filter((node) => !isBack(node))])];
+    const facts = { ...seen, departing: this.departing };
     const { self, led, progress } = facts;
     if (progress !== this.progress.token) this.progress = { token: progress, at: now };
     if (led !== null) this.ledAt = now;
@@ -113,7 +119,7 @@ export class Departure {
     if (voters.length < majorityOf(verdict.members.length))
       return wait('waiting for another member to return: the others are no majority');
     if (verdict.members.some(({ node, neededFor }) => node === self && neededFor !== null))
-      return wait('waiting for another member to be in sync');
+      return { action: 'drain', text: 'waiting for another member to be in sync' };
     return go('the VM does not need this host');
   }
 

@@ -155,7 +155,7 @@ export const hostRequests = {
   'port-probe': {
     description: "One step of the test whether the members reach each other's ports.",
     params: ofReplica.extend({
-      step: z.enum(portProbeSteps).describe('`listen` does nothing if the port is in use.'),
+      step: z.enum(portProbeSteps).describe('`listen` does nothing where the daemon listens.'),
       address: ipv4Address.describe("A member's address."),
       port: tcpPort.describe('Its port.'),
     }),

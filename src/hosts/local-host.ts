@@ -20,6 +20,7 @@ import { callDaemon, fetchStatus } from '../api/admin/client.js';
 import type { CallOptions } from '../api/admin/client.js';
 import { diskPlaces, loadConfig, nodeNamed, nodePaths, writeConfig } from '../api/directory/cluster.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
+import { parseConfig } from '../api/config/config.js';
 import type { ClusterConfig, NodeConfig } from '../api/config/config.js';
 import { endOfDaemon } from '../api/host/last-words.js';
 import {
@@ -218,7 +219,12 @@ export class LocalHost implements Host {
     });
   }
 
-  probePort(step: PortProbeStep): Promise<string | null> {
+  async probePort(step: PortProbeStep): Promise<string | null> {
+    if (step.step === 'listen' && (await this.fate()).running) {
+      const config = await this.ask('config').then(parseConfig, () => this.place.config);
+      const { address, port } = nodeNamed(config, this.node.name);
+      if (address === step.address && port === step.port) return null;
+    }
     return runPortProbeStep(step);
   }
 

@@ -15,7 +15,7 @@ export interface PortProbeStep {
 
 const listeners = new Map<string, Server>();
 
-/** Returns why it has failed; null: it has not. */
+/** Returns why it has failed; null: it has not. The caller skips `listen` where its daemon listens. */
 export function runPortProbeStep({ step, address, port }: PortProbeStep): Promise<string | null> {
   if (step === 'dial') return dial(address, port);
   const name = `${address}:${port}`;
@@ -25,16 +25,15 @@ export function runPortProbeStep({ step, address, port }: PortProbeStep): Promis
   const server = createServer((socket) => socket.destroy()).unref();
   listeners.set(name, server);
   return new Promise((resolve) => {
-    server.on('error', (error) => resolve(whyNotListening(error, address)));
+    server.on('error', (error) => resolve(whyNotListening(error, address, port)));
     server.listen({ host: address, port, signal: AbortSignal.timeout(bounds.portListenMs) }, () =>
       resolve(null),
     );
   });
 }
 
-/** The daemon answers on a port that is in use. */
-function whyNotListening(error: Error, address: string): string | null {
-  if (errnoOf(error) === 'EADDRINUSE') return null;
+function whyNotListening(error: Error, address: string, port: number): string {
+  if (errnoOf(error) === 'EADDRINUSE') return `has another program on port ${port} of ${address}`;
   return errnoOf(error) === 'EADDRNOTAVAIL' ? `does not have the address ${address}` : messageOf(error);
 }
 

@@ -121,7 +121,9 @@ const steps: Record<string, Step> = {
 
   async 'a UPS shuts all hosts down'(t, site) {
     // The open descriptor keeps the write in the guest's page cache, until its shutdown syncs that.
-    await site.shell(`exec 7</dev/vda; printf last | dd ${sector} conv=sync`);
+    await site.shell(
+      `echo 0 >/proc/sys/vm/dirty_writeback_centisecs; exec 7</dev/vda; printf last | dd ${sector} conv=sync`,
+    );
     await Promise.all(hosts.map((name) => site.machines.shutDown(name)));
     await Promise.all(hosts.map((name) => site.machines.boot(name)));
     await site.awaitBoot();

@@ -152,7 +152,11 @@ function activationStep(cause: 'backup' | 'failover', step: ActivationStep): Str
       const { backups } = drill;
       if (cause === 'failover') drill.killSilently(primary);
       else reserve(drill.random.pick(backups));
-      return watchFor(drill, step, () => backups.find((node) => activationStepOf(drill, node) === step));
+      // A backup's test load looks like the first steps too.
+      const activates = (node: SimNode): boolean => cause === 'backup' || isPrimary(node);
+      return watchFor(drill, step, () =>
+        backups.find((node) => activates(node) && activationStepOf(drill, node) === step),
+      );
     },
   };
 }

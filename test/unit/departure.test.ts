@@ -57,6 +57,12 @@ void t.test("the primary's host shuts down", async (t) => {
   t.same(actions('shutdown', { backup: 'syncing' }, grace - 1, grace), ['wait', 'shut-down'], 'no progress');
   const progresses = (now: number): Scene => ({ backup: 'syncing', progress: String(now) });
   t.same(actions('shutdown', progresses, grace, most - 1, most), ['wait', 'wait', 'shut-down']);
+  const leaves = (now: number): Scene => (now === 0 ? { departing: [1] } : { backup: 'unreachable' });
+  t.same(
+    actions('shutdown', leaves, 0, settled),
+    ['wait', 'shut-down'],
+    'one that has left is not waited for',
+  );
   t.same(actions('shutdown', { power: 'going-off' }, most), ['wait']);
   t.same(actions('shutdown', { power: 'off' }, settled), ['go']);
 });

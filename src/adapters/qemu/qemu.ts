@@ -9,7 +9,9 @@ import type { FileHandle } from 'node:fs/promises';
 
 import type { DiskPlace } from '../../lib/disks.js';
 import { asFalconError, FalconError, messageOf } from '../../lib/errors.js';
+import { bounds } from '../../lib/bounds.js';
 import { Serial } from '../../lib/serial.js';
+import { sleep } from '../../lib/time.js';
 import type { GuestCallbacks, GuestRunner, GuestSurvival } from '../../ports/guest.js';
 import { growImage, sizeOf } from '../disks/disk-files.js';
 import { DiskRetry } from './disk-retry.js';
@@ -363,10 +365,19 @@ export class QemuGuest implements GuestRunner {
     });
   }
 
-  /** After the daemon's last `stop`. */
-  async close(): Promise<void> {
+  /** After the daemon's last `stop`. Returns whether nothing writes to the disks any more. */
+  async close(): Promise<boolean> {
+    const paused = this.run === null ? Promise.resolve() : this.quiesce();
+    const isStill = await Promise.race([
+      paused.then(
+        () => true,
+        () => false,
+      ),
+      sleep(bounds.guestStopMs).then(() => false),
+    ]);
     this.memories.dropBase();
     await this.memories.settled();
+    return isStill;
   }
 
   private async end(): Promise<void> {

@@ -382,6 +382,8 @@ export interface ReplicaStatus {
     readonly syncOp: number;
     /** It is paused, and receives checkpoints. Absent: it is not. */
     readonly passive?: true;
+    /** It has served, and this replica knows of no guest that has since. Absent: it has not. */
+    readonly newest?: true;
     /** It stands for good, and is kept to be examined; null: it is not. */
     readonly frozen: { readonly reason: string; readonly at: string } | null;
   };

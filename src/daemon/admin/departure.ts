@@ -55,7 +55,7 @@ export class DepartureDriver {
     if (action === 'hand-over') await transferWithRetries(engine, to ?? null, { now: monotonicMs, sleep });
     else if (action === 'shut-down') await engine.vm.admin.setPower('down', bounds.guestShutdownMs);
     else if (action === 'press-button') engine.vm.admin.power.press(now());
-    else if (engine.role !== 'primary') engine.vm.drain();
+    else if (action === 'drain') engine.vm.drain();
   }
 
   private async facts(): Promise<DepartureFacts> {

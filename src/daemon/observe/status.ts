@@ -118,6 +118,7 @@ export function replicaStatus(sources: StatusSources): ReplicaStatus {
       pid: guest?.pid ?? null,
       syncOp: summary.syncOp,
       ...(summary.conditions.includes('passive') && { passive: true }),
+      ...(engine.vm.guest.mark !== null && guest?.survival !== undefined && { newest: true }),
       frozen: state.phase === 'quarantined' ? { reason: state.reason, at: wallTime(state.since, now) } : null,
     },
     protection: verdict,

@@ -21,7 +21,7 @@ export interface AdoptionPorts extends Pick<EnginePorts, 'guest' | 'log' | 'spea
   readonly queue: Pick<GuestQueue, 'enqueue' | 'stop'>;
   readonly peers: Pick<Peers, 'connected'>;
   /** null: the VM has no disks. */
-  readonly disks: Pick<DiskRecord, 'content'> | null;
+  readonly disks: Pick<DiskRecord, 'content' | 'note'> | null;
 }
 
 export class Adoption {
@@ -62,26 +62,42 @@ export class Adoption {
   /** On a primary whose adopted guest is the best one. */
   resume(facts: LeadingFacts): void {
     const { keeper } = this.ports;
-    if (!this.hasDisksWhole) return keeper.send({ type: 'dropped' });
+    if (!this.hasDisksWhole || (keeper.mark !== null && this.isOvertaken(keeper.mark)))
+      return keeper.send({ type: 'dropped' });
     keeper.send({ type: 'leads', view: facts.view });
     if (keeper.mark?.view === facts.view) this.propose(facts, countOnAdoption);
   }
 
-  /** On a primary whose guest is the VM. `caughtUp`: it has taken the input of earlier views. Returns whether it may serve. */
+  /**
+   * On a primary whose guest is the VM. An adopted guest skips the log, so it is marked only once it has `caughtUp` with the
+   * input of earlier views, which clients may have seen acknowledged. Returns whether it may serve.
+   */
   serve(facts: LeadingFacts, caughtUp: boolean): boolean {
-    const { keeper, peers } = this.ports;
+    const { keeper } = this.ports;
     const { holdsAllOutput, core } = this.options;
     const { view } = facts;
     if (keeper.has('passive')) return false;
-    // Output that does not wait may tell of all committed input, and an older member would send it without an entry.
-    const mayMark =
-      holdsAllOutput ||
-      (caughtUp &&
-        (keeper.mark !== null || this.allKnowClaims(core.members.filter((id) => id !== core.self))));
-    if (mayMark && keeper.mark?.view !== view) keeper.send({ type: 'leads', view });
-    if (holdsAllOutput || this.servedView === view || !this.allKnowClaims([...peers.connected])) return true;
+    if (this.mayServeUnclaimed) {
+      keeper.send({ type: 'served', view: Infinity });
+      return true;
+    }
+    const others = core.members.filter((id) => id !== core.self);
+    const mayMark = holdsAllOutput || keeper.mark !== null || this.allKnowClaims(others);
+    if (caughtUp && mayMark && keeper.mark?.view !== view) keeper.send({ type: 'leads', view });
+    if (holdsAllOutput || this.servedView === view) return true;
     if (caughtUp && keeper.runs) this.propose(facts, countOnClaim);
     return false;
+  }
+
+  /** Output that does not wait leaves an older member without an entry, so no mark tells anything. */
+  private get mayServeUnclaimed(): boolean {
+    return !this.options.holdsAllOutput && !this.allKnowClaims([...this.ports.peers.connected]);
+  }
+
+  /** An older member may have served without an entry while this one was away. */
+  private isOvertaken({ view }: GuestMark): boolean {
+    const { disks } = this.ports;
+    return this.mayServeUnclaimed || (!this.options.holdsAllOutput && (disks?.note.servedView ?? 0) > view);
   }
 
   private allKnowClaims(members: readonly NodeId[]): boolean {

@@ -24,7 +24,7 @@ export async function portFindings(hostOf: HostOf, nodes: readonly Place[]): Pro
         what,
         state: 'bad',
         found: `${name} ${listen.value}`,
-        remedy: 'give it that address, or change falcon.json',
+        remedy: 'correct the host, or falcon.json',
       };
     const others = able.filter((other) => other !== node);
     const failures = await Promise.all(

@@ -38,7 +38,7 @@ export async function stopReplica(place: OpenCluster, node: NodeConfig, output: 
   const primary = primaryOf(rows);
   if (status === undefined) await refuseUnknown(place, node.name, primary);
   else if (primary !== null || status.primary !== null) await letGo(place, status, output);
-  else if (status.guest.state === 'adopted')
+  else if (status.guest.newest === true)
     throw new FalconError(
       'STOP_REFUSED',
       `the guest of ${node.name} may be the newest state; falcon down stops all`,

@@ -67,3 +67,16 @@ export async function reloadPeers({ config, host }: OpenCluster): Promise<void> 
   for (const { name } of config.nodes)
     if ((await host(name).fate()).running) await host(name).ask('reload-peers');
 }
+
+/** A new member gets the directory's secret. `member`: one that runs. Errors: SECRET_WRONG. */
+export async function requireCurrentSecret(cluster: OpenCluster, member: string): Promise<void> {
+  const state = await cluster
+    .host(member)
+    .secrets()
+    .catch(() => null);
+  if (state !== null && state.current !== secretDigest(readSecret(cluster.directory)))
+    throw new FalconError(
+      'SECRET_WRONG',
+      `${member} has another one than ${cluster.directory}; copy it from there`,
+    );
+}

@@ -11,7 +11,7 @@ import type { ErrorCode } from '../../lib/errors.js';
 import type { Interrupt } from '../../lib/interrupt.js';
 import { monotonicMs, sleep, waitUntil } from '../../lib/time.js';
 import type { Output } from '../output.js';
-import { answered, fetchAll, primaryOf } from '../replicas.js';
+import { answered, fetchAll, primaryOf, unreachedReason } from '../replicas.js';
 
 /** After these the request may be repeated, to the next primary if need be. */
 export const transient: readonly ErrorCode[] = [
@@ -48,7 +48,13 @@ export async function powerOn(place: OpenCluster, interrupt: Interrupt): Promise
 export async function shutDownGuest(place: OpenCluster, graceMs: number, output: Output): Promise<void> {
   if (place.config.vm.kind !== 'qemu') return;
   const rows = await fetchAll(place);
-  if (answered(rows).length === 0) return;
+  if (answered(rows).length === 0) {
+    const asked = rows.filter((row) => unreachedReason(row) === null);
+    const fates = await Promise.allSettled(asked.map(({ node }) => place.host(node).fate()));
+    if (fates.some((fate) => fate.status === 'fulfilled' && fate.value.orphan === true))
+      output.out("cut the VM's power: its guest was waiting for a daemon");
+    return;
+  }
   const primary = primaryOf(rows);
   if (primary !== null && verdictOf(primary).outage === 'stopped') return untilSynced(place, output);
   const hasGuest = answered(rows).some(({ guest }) => guest.state !== 'none' && guest.state !== 'lost');

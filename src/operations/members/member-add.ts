@@ -21,6 +21,7 @@ import { requireCpu } from '../create/cpu-choice.js';
 import { findReplacement, nodeNames } from '../create/machines.js';
 import { changeMembers, noteMembership, putAside, runningPrimary, sayProtection } from './membership.js';
 import { findAll, learnConfig, sayMoved } from '../moved.js';
+import { requireCurrentSecret } from '../lifecycle/secret.js';
 import type { Output } from '../output.js';
 import { fetchElected } from '../replicas.js';
 import { waitForReplica } from '../lifecycle/waiting.js';
@@ -46,6 +47,7 @@ export async function addMember(
   const looked = await findAll(openCluster(directory));
   sayMoved(looked, output);
   const primary = runningPrimary(looked.place, await fetchElected(looked.place));
+  await requireCurrentSecret(looked.place, primary.node);
   const known = await learnConfig(looked.place, primary.node, output);
   const node = resumed(known, params) ?? (await newNode(looked.place, known, primary, params));
   interrupt.check();

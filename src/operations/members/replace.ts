@@ -19,10 +19,11 @@ import { requireCpu } from '../create/cpu-choice.js';
 import { stopReplica } from '../lifecycle/leaving.js';
 import { findReplacement } from '../create/machines.js';
 import { findAll, learnConfig, sayMoved } from '../moved.js';
+import { requireCurrentSecret } from '../lifecycle/secret.js';
 import type { Output } from '../output.js';
 import { commitReplacement, tellBackups } from './replacement.js';
 import type { Survivors } from './replacement.js';
-import { answered, fetchAll, primaryOf } from '../replicas.js';
+import { answered, fetchAll, primaryOf, unreachedReason } from '../replicas.js';
 
 export interface ReplaceParams {
   readonly node: string;
@@ -48,6 +49,7 @@ export async function replaceMember(directory: string, params: ReplaceParams, ou
   if (!moves && answered(rows).some((row) => row.node === name))
     throw new FalconError('ALREADY_RUNNING', `${name} still responds; stop it, or pass --stop`);
   const primary = whoServes(rows);
+  await requireCurrentSecret(place, primary.node);
   const known = await learnConfig(place, primary.node, output);
   const before = nodeNamed(known, name);
   const host = params.host ?? before.ssh;
@@ -74,6 +76,7 @@ export async function replaceMember(directory: string, params: ReplaceParams, ou
     throw error;
   }
   await tellBackups(place, survivors, { node: name, ...now }, output);
+  if (!moves) await endOrphan(place, rows, name, output);
   writeConfig(place.directory, config);
   const paths = nodePaths(place.directory, name);
   if (existsSync(paths.directory))
@@ -90,6 +93,21 @@ export async function replaceMember(directory: string, params: ReplaceParams, ou
   if (!params.start) return;
   await openCluster(place.directory).host(name).start();
   output.out(`${name} is starting`);
+}
+
+/** A daemon that has died may have left its guest on the old host. */
+async function endOrphan(
+  place: OpenCluster,
+  rows: readonly StatusRow[],
+  name: string,
+  output: Output,
+): Promise<void> {
+  if (rows.some((row) => row.node === name && unreachedReason(row) !== null)) return;
+  try {
+    if ((await place.host(name).fate()).orphan === true) await place.host(name).stop();
+  } catch (error) {
+    output.say(`warning: the old host of ${name} may still have a paused QEMU: ${messageOf(error)}`);
+  }
 }
 
 /** Returns whether it ran. One that cannot be ended, and that nobody hears, is shut out all the same. Errors: those of stopReplica. */

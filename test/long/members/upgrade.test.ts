@@ -13,12 +13,13 @@ import { withProtection } from '../../support/steps/bed.js';
 const timeout = 1_800_000;
 t.setTimeout(2 * timeout);
 
-const current = 12;
+const current = 13;
 const releases = [
   { revision: '47f5b79', protocol: 10, backups: 'active', output: 'compared' },
   { revision: '12e4283', protocol: 11, backups: 'auto', output: 'compared' },
   { revision: '12e4283', protocol: 11, backups: 'active', output: 'synchronised' },
   { revision: '9d7e5292', protocol: 12, backups: 'auto', output: 'compared' },
+  { revision: 'bd1e95e8', protocol: 12, backups: 'auto', output: 'compared' },
 ];
 
 for (const { revision, protocol, backups, output } of releases) {
@@ -66,7 +67,7 @@ for (const { revision, protocol, backups, output } of releases) {
       await step('transfer-leader', '--to', first);
       await step('sync', '--node', second);
       await step('transfer-leader', '--to', oldest);
-      if (protocol === current) await withPassive(cluster, 2);
+      if (protocol >= 12) await withPassive(cluster, 2);
       await step('restart', '--node', second);
       await step('restart', '--node', oldest);
       t.same(await protocols(), [current, current, current]);
