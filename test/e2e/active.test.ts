@@ -24,11 +24,12 @@ void t.test('active backups', { skip: whyNoNamespaces() ?? false, timeout }, asy
   const bed = await Bed.start(t, ['--fabric', 'tcp', '--backups', 'active'], { thinkMs });
   t.match((await bed.protected()).backups, { mode: 'active', passive: { length: 0 } });
   await bed.run(t, {
+    // Before the first failover, which may leave the connections translated.
+    'all daemons die': allDaemonsDie,
     'leadership is transferred under load': transfers,
     'the primary pauses for longer than its lease': primaryPauses,
     "the primary's QEMU dies": qemuDies,
     "the primary's falcond dies, again and again": daemonDies,
-    'all daemons die': allDaemonsDie,
     'the primary is cut off, and joined again': partition,
     'an operator asks for a resync': resyncOnRequest,
     'a host is lost with its disk, and an empty one takes its place': hostIsReplaced,

@@ -51,6 +51,16 @@ TEST(a_translated_connection_is_reset_at_both_ends_also_after_a_second_crash) {
   CHECK(Last(next.sink.guest).seq == kClientIss + 1);
 }
 
+TEST(a_client_that_only_waits_is_made_to_send) {
+  Bytes record;
+  Daemon(&record).Open(kOtherIss);
+  Daemon next(&record);
+  next.table->SetRole(FlowRole::kPrimary);
+  next.table->TakeOver(next.now);
+  CHECK(Last(next.sink.wire).flags == kTcpAck);
+  CHECK(Last(next.sink.wire).seq == 0);
+}
+
 TEST(a_connection_whose_input_only_the_table_had_is_reset) {
   for (const bool acknowledged : {false, true}) {
     Bytes record;

@@ -269,6 +269,7 @@ class FlowEngine final : public FlowTable {
   [[nodiscard]] Nanoseconds ExpiryOf(const Flow& flow) const;
   void ResendRetained(Flow* flow);
   void AbortToClient(Flow* flow);
+  void AskLostClient(const Flow& flow);
 
   // ---- flow_inherit.cc
   void Record(const Flow& flow);

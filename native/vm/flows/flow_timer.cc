@@ -148,6 +148,7 @@ void FlowEngine::TakeOver(Nanoseconds now) {
     if (!served) flow.opened_here = false;
     if (flow.diverged()) {
       AbortToClient(&flow);
+      AskLostClient(flow);
     } else if (!flow.defined && flow.guest_iss_known && !flow.closed) {
       // The guest itself repeats a SYN-ACK that was too long to keep.
       if (flow.handshake.length > 0) {
@@ -203,6 +204,15 @@ void FlowEngine::AbortToClient(Flow* flow) {
   segment.seq = flow->client_ack;
   segment.ack = flow->input.next();
   segment.flags = kTcpRst | kTcpAck;
+  ToWire(scratch().first(FinishSegment(scratch(), segment, 0)), true);
+}
+
+// An inherited flow does not know which reset its client would accept. The client answers a segment
+// outside its window with an acknowledgement, and that tells.
+void FlowEngine::AskLostClient(const Flow& flow) {
+  if (!flow.defined || flow.client_reset || flow.client_ack != 0) return;
+  TcpSegment segment = SegmentToWire(flow);
+  segment.flags = kTcpAck;
   ToWire(scratch().first(FinishSegment(scratch(), segment, 0)), true);
 }
 

@@ -267,9 +267,10 @@ export class QemuGuest implements GuestRunner {
     await this.options.prepareFiles?.();
     this.findVariables();
     const ramPath = await memory();
+    const args = [...more, ...(callbacks.onHalt === undefined ? [] : ['-no-shutdown'])];
     let machine: Machine;
     try {
-      machine = Machine.start({ ...this.options, disks: this.places }, ramPath, more, this.listener);
+      machine = Machine.start({ ...this.options, disks: this.places }, ramPath, args, this.listener);
     } catch (error) {
       this.memories.release(ramPath, false);
       await this.memories.settled();

@@ -131,6 +131,7 @@ export const initialSyncContinues: Step = async (t, bed) => {
   const source = await bed.protected();
   const [target] = await bed.backupsOf(source);
   const { node } = target!;
+  cluster.signalHost(target!, 'SIGKILL');
   await cluster.kill(target!);
   const repair = slowDown(
     { clusterId: cluster.place.config.cluster.slice(-8), node, network: 'rep0' },
