@@ -11,7 +11,10 @@ export const load: LoadHook = async (url, context, nextLoad) => {
   const loaded = await nextLoad(url, context);
   if (!/\/src\/(guest|backups|health|engine)\//.test(url)) return loaded;
   let source = typeof loaded.source === 'string' ? loaded.source : new TextDecoder().decode(loaded.source);
-  for (const [index, { module, right, wrong }] of coreFaults.entries()) {
+  const edits = coreFaults.flatMap((fault, index) =>
+    [fault, ...(fault.also ? [fault.also] : [])].map((edit) => ({ ...edit, index })),
+  );
+  for (const { index, module, right, wrong } of edits) {
     if (!url.endsWith(`/${module}.js`)) continue;
     const parts = source.split(right);
     assert(parts.length === 2, `${url} must have "${right}" once: update core-faults.ts`);

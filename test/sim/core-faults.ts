@@ -9,6 +9,8 @@ export interface CoreFault {
   /** An expression that occurs once in the module, and the one that takes its place. */
   readonly right: string;
   readonly wrong: string;
+  /** For a rule that two checks enforce. */
+  readonly also?: Pick<CoreFault, 'module' | 'right' | 'wrong'>;
   readonly episode: Episode;
   /** Absent: three hosts with active backups. */
   readonly world?: Partial<WorldOptions>;
@@ -240,16 +242,17 @@ export const coreFaults: readonly CoreFault[] = [
   },
   {
     name: 'a guest is adopted although another has served since',
-    module: 'core',
+    module: 'guest/core',
     right: 'view <= this.marked.view',
     wrong: 'true',
+    also: { module: 'rank', right: "set === 'out' ? unproven : 'last-resort'", wrong: "'last-resort'" },
     episode: { daemons: 'only a stale guest outlives its daemon' },
     world: { ...passive, witness: true },
-    finds: /P11/,
+    finds: /P11|a copy counted before it was one/,
   },
   {
     name: 'a guest serves without its mark',
-    module: 'core',
+    module: 'guest/core',
     right: "runs || (state.phase === 'adopted' && state.attached)",
     wrong: 'false',
     episode: { daemons: 'all daemons crash' },

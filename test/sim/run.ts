@@ -181,7 +181,7 @@ export async function runSeed(seed: number, backups?: BackupSetting): Promise<Ru
       if (fickle.chance(0.003)) loseBootstrap(world, fickle);
       if (guestFaults.chance(0.001)) ends += endGuests(world, guestFaults);
       if (guestFaults.chance(0.01)) cutsWhileFilling += cutWhileFilling(world, guestFaults, nemesis);
-      if (crashes.chance(0.0015)) kills += killDaemons(world, crashes);
+      if (crashes.chance(0.0005)) kills += crashDaemons(world, checkers, crashes);
       if (i % 200 === 0) checkers.checkLogs();
     }
     if (guestFaults.chance(0.4)) lastCopies += await lastCopy(world, checkers, guestFaults, nemesis);
@@ -321,12 +321,13 @@ function disturb(world: World, checkers: Checkers, random: Random, nemesis: Neme
   }
 }
 
-/** One daemon, or all but one. Their guests stay. */
-function killDaemons(world: World, random: Random): number {
+/** One daemon, or all. Each is started again at once, and finds its guest. */
+function crashDaemons(world: World, checkers: Checkers, random: Random): number {
   const alive = world.nodes.filter((node) => node.alive);
-  if (alive.length <= 1) return 0;
-  const dying = random.chance(0.5) ? alive.toSpliced(random.below(alive.length), 1) : [random.pick(alive)];
+  if (alive.length === 0) return 0;
+  const dying = random.chance(0.3) ? alive : [random.pick(alive)];
   for (const node of dying) world.killDaemon(node);
+  for (const node of dying) restart(world, checkers, node);
   return dying.length;
 }
 

@@ -23,7 +23,7 @@ class Service {
   private readonly asked = new Map<number, string>();
   private writes = 0;
 
-  constructor(t: Test, seed = Number(process.env['SEED'] ?? 1)) {
+  constructor(t: Test, seed = Number(process.env['SEED'] ?? 2)) {
     this.life = new Life(t, seed, 'compared', 'active');
     this.life.stepOwnClients = () => this.takeReplies();
   }
