@@ -20,6 +20,7 @@ import {
 } from './state.js';
 import type { Candidacy, MessageOf, State } from './state.js';
 import { jittered, randomBetween } from './timer.js';
+import { settleTransfer } from './transfer.js';
 import type { Milliseconds, NodeId } from './types.js';
 
 function refuse(s: State, to: NodeId, request: MessageOf<'vote'>, reason: string): void {
@@ -214,6 +215,7 @@ function winIfElected(s: State, candidacy: Candidacy): void {
   s.leaseEndsAt = null;
   s.ownTail = null;
   setRole(s, 'primary', s.options.self, 'elected');
+  settleTransfer(s);
   s.out.push({ type: 'lead', view: candidacy.view });
 }
 

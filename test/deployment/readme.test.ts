@@ -132,7 +132,7 @@ const steps: Record<string, Step> = {
 
   async 'down and purge leave no process'(t, site) {
     await site.on('h1', 'falcon down /root/shop');
-    await site.onAll('dpkg --purge falcon');
+    await site.onAll('dpkg --purge falcon && test ! -e /usr/bin/falcon');
     t.same(await site.onAll(falconProcesses), ['', '', '']);
   },
 };

@@ -261,6 +261,10 @@ export class Machines {
   /** Keys, and what a machine without a console and a time server need not start. */
   private furnish(name: string): void {
     const root = this.root(name);
+    // Each layer was installed by itself, and the one with libvirt hides that dpkg knows Falcon.
+    const installed = this.layers.get(name)?.find((layer) => existsSync(join(layer, 'usr/bin/falcon')));
+    const status = 'var/lib/dpkg/status';
+    if (installed !== undefined) writeFileSync(join(root, status), readFileSync(join(installed, status)));
     mkdirSync(join(root, 'root/.ssh'), { recursive: true, mode: 0o700 });
     writeFileSync(join(root, 'root/.ssh/authorized_keys'), readFileSync(join(this.folder, 'key.pub')));
     const key = join(root, 'etc/ssh/ssh_host_ed25519_key');

@@ -151,7 +151,7 @@ export class Backups {
       proposed: this.proposed?.filter(stays) ?? null,
       outage: outageOf(facts, desired),
       disconnected: this.ports.readiness.isDisconnected,
-      outputBlocked: facts.now - (progress.heldSince ?? facts.now) >= this.options.readiness.outputWaitMs,
+      outputBlocked: facts.now - (waitsSince(facts) ?? facts.now) >= this.options.readiness.outputWaitMs,
       whenUnprotected: this.options.whenUnprotected ?? 'serve',
     });
     return transition === null ? verdict : throughout(verdict, survey.own.node, transition);
@@ -313,4 +313,10 @@ function outageOf({ now, progress, survey }: LeadingFacts, desired: DesiredState
   return phase === 'running' && progress.gate === 'open' && (progress.leaseEndsAt ?? 0) > now
     ? null
     : 'failover';
+}
+
+/** A guest that stands for a checkpoint has no output to hold. */
+function waitsSince({ progress, survey }: LeadingFacts): Milliseconds | null {
+  const owes = survey.own.report?.conditions.includes('owes-response') === true;
+  return progress.heldSince ?? (owes ? progress.stream.requestedAt : null);
 }

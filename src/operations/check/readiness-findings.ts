@@ -9,7 +9,8 @@ const remedies: Readonly<Record<UnreadyCode, string>> = {
   QEMU_HUNG: 'Falcon restarts it once another member is in sync; see falcon events',
   LOG_VOLUME_FAILED: "check the device and the mount of its node directory, and the host's kernel log",
   IMAGE_VOLUME_FAILED: "check the device and the mount of its disk images, and the host's kernel log",
-  LAN_LINK_DOWN: "check the host's bridge, its NIC and the switch port on the VM's LAN",
+  LAN_LINK_DOWN:
+    "check the host's bridge, its NIC and the switch port on the VM's LAN, and the tap with systemctl status 'falcon-taps@*'",
   IMAGE_VOLUME_FULL: 'free space on the file system of its disk images',
   LOG_VOLUME_FULL: 'free space on the file system of its node directory',
   CHECKPOINT_OVERDUE:

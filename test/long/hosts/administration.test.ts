@@ -62,7 +62,7 @@ void t.test('a year of administration', { skip: whyNoMachines() ?? false, timeou
   await client.say('write', 60_000);
 
   const step = (name: string, work: (t: Test) => Promise<void> | void) =>
-    t.test(name, { timeout }, async (t) => {
+    t.test(name, { timeout, bail: true }, async (t) => {
       await work(t);
       await expectServed(t, client);
       t.ok(
