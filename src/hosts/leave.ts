@@ -6,12 +6,12 @@ import { boundsOf } from '../api/config/timeouts.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import { hasGuest, refuseSecondStart, stopKeepingGuests } from '../api/host/lifecycle.js';
 import type { Say } from '../api/host/lifecycle.js';
-import type { DepartureReason } from '../guest/departure.js';
 import { bounds } from '../lib/bounds.js';
 import { asFalconError, errnoOf, formatError } from '../lib/errors.js';
 import { monotonicMs, sleep } from '../lib/time.js';
 import { LocalHost, tidyHost } from './local-host.js';
 import { stopReason } from './unit.js';
+import type { StopReason } from './unit.js';
 
 /** A guest that has outlived its daemon keeps its taps and its memory, unless the host shuts down. */
 export async function tidyUnit(place: ClusterPlace, node: NodeConfig, say: Say): Promise<void> {
@@ -42,7 +42,7 @@ export async function leaveHost(place: ClusterPlace, node: NodeConfig, say: Say)
 }
 
 /** Errors: those of the daemon, when it has not answered for bounds.departureGraceMs or has ended. */
-async function untilReady(host: LocalHost, reason: DepartureReason, tell: Say): Promise<void> {
+async function untilReady(host: LocalHost, reason: StopReason, tell: Say): Promise<void> {
   let told = '';
   for (let heardAt = monotonicMs(); ; await sleep(bounds.departurePollMs)) {
     try {

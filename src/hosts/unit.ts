@@ -3,9 +3,9 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, realpathSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
+import type { AdminInput } from '../api/admin/admin-requests.js';
 import type { ClusterPlace } from '../api/directory/cluster.js';
 import { explainingText } from '../api/host/last-words.js';
-import type { DepartureReason } from '../guest/departure.js';
 import { FalconError } from '../lib/errors.js';
 import { says } from '../lib/processes.js';
 
@@ -20,8 +20,10 @@ export function environmentFileOf(cluster: string): string {
 const unitFiles = ['/etc/systemd/system', '/lib/systemd/system', '/usr/lib/systemd/system'];
 const journalLines = '200';
 
+export type StopReason = AdminInput<'depart'>['reason'];
+
 /** Why systemd is stopping the unit of this cluster. A daemon that has ended by itself is restarted. */
-export function stopReason(cluster: string): DepartureReason {
+export function stopReason(cluster: string): StopReason {
   if (says('systemctl', 'show', '--property=SystemState', '--value') === 'stopping') return 'shutdown';
   const jobs = says('systemctl', 'list-jobs', '--plain', '--no-legend', `falcond@${cluster}.service`) ?? '';
   return /\sstop\s/.test(jobs) ? 'stop' : 'restart';

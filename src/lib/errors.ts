@@ -185,7 +185,11 @@ export const errorTable = {
   },
   QEMU_FAILED: { severity: 'error', exit: x.failure, text: 'QEMU did not start' },
   QEMU_LOST: { severity: 'error', exit: x.failure, text: 'QEMU ended' },
-  QEMU_OUTDATED: { severity: 'warning', exit: x.failure, text: 'vm.qemu is the QEMU of an earlier release' },
+  QEMU_OUTDATED: {
+    severity: 'warning',
+    exit: x.failure,
+    text: 'the configured QEMU is of an earlier release',
+  },
   VM_LINK: { severity: 'error', exit: x.failure, text: 'the link to QEMU failed' },
   FLOW_STATE: { severity: 'error', exit: x.failure, text: 'the state of the connections is not valid' },
   TAP_OPEN: { severity: 'fatal', exit: x.failure, text: 'the tap cannot be opened' },

@@ -3,7 +3,7 @@ import t from 'tap';
 
 import type { Host } from '../../src/hosts/host.js';
 import { FalconError } from '../../src/lib/errors.js';
-import { blockedText, portFindings } from '../../src/operations/check/port-findings.js';
+import { blockedText, portFindings } from '../../src/operations/port-findings.js';
 
 const nodes = [1, 2, 3].map((n) => ({ name: `h${n}`, address: `10.0.0.${n}`, port: 7400 }));
 

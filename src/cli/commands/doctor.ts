@@ -8,7 +8,7 @@ import { asFalconError, exitCodes } from '../../lib/errors.js';
 import { CpuFindings } from '../../operations/check/cpu-findings.js';
 import { compareHosts, findingsOf } from '../../operations/check/host-findings.js';
 import type { Finding } from '../../operations/check/host-findings.js';
-import { portFindings } from '../../operations/check/port-findings.js';
+import { portFindings } from '../../operations/port-findings.js';
 import { rdmaFindings } from '../../operations/check/rdma-findings.js';
 import { readinessFindings } from '../../operations/check/readiness-findings.js';
 import { fetchAll } from '../../operations/replicas.js';

@@ -1,12 +1,28 @@
 /** Answers `depart`: it gathers the facts for src/guest/departure.ts, and carries out its steps. */
+import type { Logger } from 'pino';
+
 import { idOf, nodesById } from '../../api/config/membership.js';
+import type { ReplicaEngine } from '../../engine/replica.js';
 import { Departure } from '../../guest/departure.js';
 import type { DepartureFacts, DepartureReason, DepartureStep } from '../../guest/departure.js';
 import { bounds } from '../../lib/bounds.js';
 import { messageOf } from '../../lib/errors.js';
 import { monotonicMs, sleep } from '../../lib/time.js';
-import type { Parts } from '../parts.js';
+import type { MemberNames } from '../member-names.js';
+import type { VerdictRelay } from '../observe/verdict-relay.js';
+import type { Members } from '../state/members.js';
+import type { Stored } from '../state/storage.js';
 import { transferWithRetries } from './repeated-transfer.js';
+
+interface Parts {
+  readonly engine: ReplicaEngine;
+  readonly stored: Stored;
+  readonly members: Members;
+  readonly names: MemberNames;
+  readonly relay: VerdictRelay;
+  readonly logger: Logger;
+  readonly now: () => number;
+}
 
 interface Answer {
   readonly ready: boolean;

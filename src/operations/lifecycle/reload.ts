@@ -10,7 +10,7 @@ import { boundsOf } from '../../api/config/timeouts.js';
 import { hasMachines } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { FalconError } from '../../lib/errors.js';
-import { blockedText, portFindings } from '../check/port-findings.js';
+import { blockedText, portFindings } from '../port-findings.js';
 import { openWhereItIs } from '../moved.js';
 import type { Output } from '../output.js';
 import { fetchElected, primaryOf, refuseSilence } from '../replicas.js';

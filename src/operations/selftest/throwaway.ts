@@ -14,7 +14,7 @@ import { testBridgeOf } from '../../hosts/selftest/test-vm.js';
 import { bounds } from '../../lib/bounds.js';
 import { exitCodes, FalconError, messageOf } from '../../lib/errors.js';
 import { falconCommand } from '../../lib/shell.js';
-import { blockedText, portFindings } from '../check/port-findings.js';
+import { blockedText, portFindings } from '../port-findings.js';
 import { addBootFile, withOwnBootFiles } from '../create/boot-files.js';
 import { makeCluster } from '../create/create.js';
 import type { ClusterSpec } from '../create/create.js';

@@ -1,9 +1,16 @@
 /** Whether every host can connect to the port of every other member. */
-import type { NodeConfig } from '../../api/config/config.js';
-import type { Host } from '../../hosts/host.js';
-import type { PortProbeStep } from '../../hosts/port-probe.js';
-import { asFalconError } from '../../lib/errors.js';
-import type { Finding } from './host-findings.js';
+import type { NodeConfig } from '../api/config/config.js';
+import type { Host } from '../hosts/host.js';
+import type { PortProbeStep } from '../hosts/port-probe.js';
+import { asFalconError } from '../lib/errors.js';
+
+/** As `falcon doctor` prints it. */
+interface Finding {
+  readonly what: string;
+  readonly state: 'good' | 'warning' | 'bad';
+  readonly found: string;
+  readonly remedy: string;
+}
 
 type Place = Pick<NodeConfig, 'name' | 'address' | 'port'>;
 type HostOf = (node: string) => Pick<Host, 'probePort'>;
