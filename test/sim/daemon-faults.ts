@@ -13,11 +13,12 @@ function crash(drill: Drill, nodes: readonly SimNode[]): void {
   for (const node of nodes) drill.world.killDaemon(node);
 }
 
-/** In any order, and at any distance. */
+/** In any order. All are back before a majority gives up waiting for a silent member, and boots. */
 async function startInTurn(drill: Drill): Promise<void> {
   const { random, world } = drill;
+  const startsApartMs = world.seated.length > 3 ? 150 : 400;
   while (drill.alive.length < world.seated.length) {
-    await drill.pass(random.below(random.pick([5, 400])));
+    await drill.pass(random.below(random.pick([5, startsApartMs])));
     drill.start(random.pick(world.seated.filter(({ alive }) => !alive)));
   }
 }
