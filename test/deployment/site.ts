@@ -97,8 +97,7 @@ export class Site {
     await this.on('h1', `ip address add ${network}1/24 dev br0`);
     await this.on(
       'h1',
-      'virt-install --name shop --osinfo debian11 --virt-type qemu --import --memory 384 --vcpus 2 ' +
-        '--boot uefi,firmware.feature0.name=secure-boot,firmware.feature0.enabled=no ' +
+      'virt-install --name shop --osinfo debian11 --virt-type qemu --import --memory 384 --vcpus 2 --boot uefi ' +
         `--tpm emulator,model=tpm-crb,version=2.0 --disk ${images}/shop.img --network bridge=br0 --graphics none --noautoconsole`,
     );
     await this.awaitBoot();
