@@ -1,6 +1,5 @@
 /** A VM with one replica whose host is switched off: it begins a new life on another host, from the disks that both can reach. */
-import { randomBytes } from 'node:crypto';
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
@@ -8,7 +7,7 @@ import { realFileSystem } from '../adapters/file-system.js';
 import { createHardState } from '../adapters/hard-state.js';
 import { nodePaths, writeConfig } from '../api/directory/cluster.js';
 import type { ClusterConfig } from '../api/config/config.js';
-import { bounds } from '../lib/bounds.js';
+import { newSecret, writeSecret } from '../api/directory/secret.js';
 import { deliver, handOver } from './delivery.js';
 import { Permit } from './permit.js';
 
@@ -20,9 +19,7 @@ export async function relocate(
   const nodes = config.nodes.map((node) => ({ ...node, ...to, incarnation: node.incarnation + 1 }));
   const place = { directory: mkdtempSync(join(tmpdir(), 'falcon-')), config: { ...config, nodes } };
   try {
-    writeFileSync(join(place.directory, 'secret'), `${randomBytes(bounds.secretBytes).toString('hex')}\n`, {
-      mode: 0o600,
-    });
+    writeSecret(place.directory, newSecret());
     for (const node of nodes) {
       const { name } = node;
       const paths = nodePaths(place.directory, name);

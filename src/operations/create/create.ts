@@ -16,7 +16,7 @@ import { cpuHostAt, thisCpuHost } from '../../hosts/cpu-host.js';
 import { deliver, handOver, holderThere } from '../../hosts/delivery.js';
 import { hostedClusters } from '../../hosts/unit.js';
 import { Progress } from '../../import/progress.js';
-import { bounds } from '../../lib/bounds.js';
+import { hexOf, newSecret } from '../../api/directory/secret.js';
 import { isTpm } from '../../lib/disks.js';
 import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors.js';
 import { writeForced } from '../../lib/forced-file.js';
@@ -266,7 +266,7 @@ async function create(
     }
     await fill(real);
     const text = JSON.stringify({ ...config, vm: withoutPort(config.vm) }, null, 2);
-    writeForced(join(real, 'secret'), `${randomBytes(bounds.secretBytes).toString('hex')}\n`, 'wx');
+    writeForced(join(real, 'secret'), `${hexOf(newSecret())}\n`, 'wx');
     writeForced(join(real, 'falcon.json'), `${text}\n`, 'wx');
     loadCluster(real);
   } catch (error) {

@@ -32,8 +32,8 @@ export async function stopReplicas(
     await stopReplica(place, nodeNamed(place.config, only), output);
     return;
   }
-  if (!hasMachines(place)) refuseElsewhere(place);
   if (hasMachines(place)) await requireRunningHosts(place);
+  else refuseElsewhere(place);
   await shutDownGuest(place, graceMs, output);
   if (hasMachines(place)) return stopMachines(place, output);
   const running = place.config.nodes.filter(({ name }) => findDaemon(place.directory, name) !== null);
