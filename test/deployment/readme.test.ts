@@ -99,7 +99,7 @@ const steps: Record<string, Step> = {
   },
 
   async backup(t, site) {
-    await site.on('h1', 'falcon backup shop --to /root/shop.backup');
+    await site.on('h1', 'falcon backup shop --to /root/shop.backup --download');
     await expectSameBoot(t, site);
   },
 
