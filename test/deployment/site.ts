@@ -8,26 +8,16 @@ import type { Test } from 'tap';
 import { guestAddress } from '../../cluster/demo/libvirt-host.js';
 import type { StatusRow } from '../../src/api/admin/status.js';
 import { repositoryRoot } from '../../src/lib/root.js';
-import { quoted } from '../../src/lib/shell.js';
 import { waitUntil } from '../../src/lib/time.js';
 import { primaryOf } from '../../src/operations/replicas.js';
 import { startProgram } from '../support/consoles.js';
 import { runLong } from '../support/live-cluster.js';
+import { libvirtSetUp } from '../support/libvirt-set-up.js';
 import { Machines } from '../support/machines.js';
 
 export const hosts = ['h1', 'h2', 'h3'] as const;
 const images = '/var/lib/libvirt/images';
 const patienceMs = 300_000;
-
-/** A container has no control groups and no devices to hand out. */
-const settings = ['cgroup_controllers=[]', 'namespaces=[]', 'remember_owner=0', 'security_driver="none"'];
-const libvirtSetUp = [
-  `printf '%s\\n' ${settings.map(quoted).join(' ')} >>/etc/libvirt/qemu.conf`,
-  // A machine's first boot enables every unit.
-  'systemctl disable --now libvirtd-tls.socket libvirtd-tcp.socket',
-  'systemctl reset-failed',
-  'systemctl restart libvirtd',
-].join('; ');
 
 function build(script: string, ...args: string[]): string {
   return execFileSync(join(repositoryRoot, script), args, { encoding: 'utf8' }).trim();
@@ -97,7 +87,8 @@ export class Site {
     await this.on('h1', `ip address add ${network}1/24 dev br0`);
     await this.on(
       'h1',
-      'virt-install --name shop --osinfo debian11 --virt-type qemu --import --memory 384 --vcpus 2 --boot uefi ' +
+      'virt-install --name shop --osinfo debian11 --virt-type qemu --import --memory 384 --vcpus 2 ' +
+        '--boot uefi,firmware.feature0.name=secure-boot,firmware.feature0.enabled=no ' +
         `--tpm emulator,model=tpm-crb,version=2.0 --disk ${images}/shop.img --network bridge=br0 --graphics none --noautoconsole`,
     );
     await this.awaitBoot();

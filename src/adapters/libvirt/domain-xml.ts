@@ -224,3 +224,12 @@ export class DomainXml {
     return new XMLSerializer().serializeToString(this.document);
   }
 }
+
+/** libvirt 9.0 prints the features by which it has chosen a running domain's firmware, and then refuses that XML. */
+export function withoutUnusedFeatures(text: string): string {
+  const xml = new DomainXml(text);
+  const features = xml.find('os', 'firmware');
+  if (features === undefined || xml.find('os')?.hasAttribute('firmware') === true) return text;
+  remove(features);
+  return xml.toString();
+}

@@ -9,6 +9,7 @@ import { asFalconError, errnoOf, FalconError, messageOf } from '../../lib/errors
 import { syncDirectory } from '../../lib/forced-file.js';
 import { userOf } from '../../lib/processes.js';
 import { quoted } from '../../lib/shell.js';
+import { withoutUnusedFeatures } from './domain-xml.js';
 
 export type DomainState = 'running' | 'paused' | 'starting' | 'off';
 
@@ -168,9 +169,9 @@ export class Domain {
   }
 
   /** `next`: what its next start would use. `migratable`: what another QEMU needs to continue it. */
-  xml(which: 'live' | 'next' | 'migratable'): Promise<string> {
+  async xml(which: 'live' | 'next' | 'migratable'): Promise<string> {
     const options = { live: [], next: ['--inactive'], migratable: ['--migratable'] };
-    return this.run('dumpxml', '--security-info', ...options[which]);
+    return withoutUnusedFeatures(await this.run('dumpxml', '--security-info', ...options[which]));
   }
 
   async setAutostart(on: boolean): Promise<void> {

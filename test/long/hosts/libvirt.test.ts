@@ -8,6 +8,7 @@ import { RemoteClient } from '../../../cluster/demo/remote-client.js';
 import { repositoryRoot } from '../../../src/lib/root.js';
 import { quoted } from '../../../src/lib/shell.js';
 import { waitUntil } from '../../../src/lib/time.js';
+import { libvirtSetUp } from '../../support/libvirt-set-up.js';
 import { Machines, whyNoMachines } from '../../support/machines.js';
 import { expectNothingLost, expectServed } from '../../support/serving.js';
 
@@ -18,16 +19,6 @@ t.setTimeout(timeout);
 
 const build = (script: string, ...args: string[]): string =>
   execFileSync(join(repositoryRoot, script), args, { encoding: 'utf8' }).trim();
-
-/** A container has no control groups and no devices to hand out. */
-const settings = ['cgroup_controllers=[]', 'namespaces=[]', 'remember_owner=0', 'security_driver="none"'];
-const setUp = [
-  `printf '%s\\n' ${settings.map(quoted).join(' ')} >>/etc/libvirt/qemu.conf`,
-  // A machine's first boot enables every unit.
-  'systemctl disable --now libvirtd-tls.socket libvirtd-tcp.socket',
-  'systemctl reset-failed',
-  'systemctl restart libvirtd',
-];
 
 void t.test(
   'protect and unprotect on three machines',
@@ -46,7 +37,7 @@ void t.test(
     };
     const guest = build('cluster/guest/build', '--disk');
     const { append } = JSON.parse(readFileSync(join(guest, 'manifest.json'), 'utf8')) as { append: string };
-    for (const name of machines.names) on(name, setUp.join('; '));
+    for (const name of machines.names) on(name, libvirtSetUp);
     for (const file of ['vmlinux', 'initrd'])
       copyFileSync(join(guest, file), join(machines.root('h1'), images, file));
     const boot = `kernel=${images}/vmlinux,initrd=${images}/initrd,kernel_args="${append} falcon.ip=${address}/24"`;
