@@ -44,6 +44,8 @@ type Waiter = Pick<Interrupt, 'check' | 'pause'>;
 export interface Launched {
   readonly node: NodeConfig;
   readonly child: ChildProcess;
+  /** A guest was there before the daemon. */
+  readonly adopts: boolean;
   readonly log: string;
   /** Where this run's part of the log starts. */
   readonly logStart: number;
@@ -116,13 +118,13 @@ async function start(
     if (needsHosts(place.config, nodes, adopts)) await runHostScript(repositoryRoot, 'up', place.directory);
     for (const node of nodes) joinBridges(tapsOf(place.config, node));
     interrupt.check();
-    const launched = nodes.map((node) => spawnDaemon(place.directory, node));
+    const launched = nodes.map((node) => spawnDaemon(place.directory, node, adopts));
     await waitForAnswers(place, launched, interrupt);
     for (const node of nodes)
       if (tapsOf(place.config, node).length > 0) spawnTapWatch(place.directory, node.name);
     return launched;
   } catch (error) {
-    await (adopts ? stopKeepingGuests : takeBack)(place, nodes, say);
+    await undoStart(place, nodes, adopts, say);
     throw error;
   }
 }
@@ -135,13 +137,23 @@ function needsHosts(config: ClusterConfig, nodes: readonly NodeConfig[], adopts:
   );
 }
 
+/** After a start that failed or was interrupted. A guest that was there before may be the only copy, and stays for the next start. */
+export function undoStart(
+  place: ClusterPlace,
+  nodes: readonly NodeConfig[],
+  adopts: boolean,
+  say: Say,
+): Promise<void> {
+  return (adopts ? stopKeepingGuests : takeBack)(place, nodes, say);
+}
+
 /** Stops what was launched. One node alone leaves the namespaces and the shared memory to the others. */
 export async function takeBack(place: ClusterPlace, nodes: readonly NodeConfig[], say: Say): Promise<void> {
   if (nodes.length === place.config.nodes.length) await stopCluster(repositoryRoot, place, say);
   else await stopDaemons(place, nodes, say);
 }
 
-function spawnDaemon(directory: string, node: NodeConfig): Launched {
+function spawnDaemon(directory: string, node: NodeConfig, adopts: boolean): Launched {
   const paths = nodePaths(directory, node.name);
   mkdirSync(paths.directory, { recursive: true, mode: 0o700 });
   rotate(paths.log);
@@ -155,7 +167,7 @@ function spawnDaemon(directory: string, node: NodeConfig): Launched {
   try {
     const env = { ...process.env, UV_THREADPOOL_SIZE: String(bounds.storageThreads) };
     const child = spawn(file, args, { stdio: ['ignore', log, log], detached: true, cwd: directory, env });
-    const started: Launched = { node, child, log: paths.log, logStart, ended: null };
+    const started: Launched = { node, child, adopts, log: paths.log, logStart, ended: null };
     child.once('error', (error) => (started.ended = messageOf(error)));
     child.once('exit', (code, by) => (started.ended = `ended with ${code ?? by}`));
     return started;

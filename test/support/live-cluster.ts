@@ -25,7 +25,7 @@ interface Test {
   teardown(handler: () => void): void;
 }
 
-const cli = join(repositoryRoot, 'dist/src/cli/main.js');
+export const cli = join(repositoryRoot, 'dist/src/cli/main.js');
 const launchScript = join(repositoryRoot, 'cluster/launch');
 const commandMs = 240_000;
 

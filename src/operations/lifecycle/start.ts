@@ -5,7 +5,7 @@ import { changesOf } from '../../api/config/config-changes.js';
 import type { NodeConfig } from '../../api/config/config.js';
 import { findDaemon, refuseSecondStart } from '../../api/host/lifecycle.js';
 import { keepAddressesUnfiltered } from '../../api/directory/old-config.js';
-import { launch, takeBack } from '../../hosts/launch.js';
+import { launch, takeBack, undoStart } from '../../hosts/launch.js';
 import { hasMachines, withHosts } from '../../hosts/open-cluster.js';
 import type { OpenCluster } from '../../hosts/open-cluster.js';
 import { bounds } from '../../lib/bounds.js';
@@ -57,8 +57,8 @@ export async function startCluster(
     );
   const interrupt = new Interrupt();
   try {
-    await launch(place.directory, name, interrupt, output);
-    return await serve(started, noWait, foreground, interrupt, output);
+    const adopts = (await launch(place.directory, name, interrupt, output)).some((one) => one.adopts);
+    return await serve(started, { noWait, foreground, adopts }, interrupt, output);
   } finally {
     interrupt.dispose();
   }
@@ -114,8 +114,7 @@ function nodesOf({ place, node }: Started): readonly NodeConfig[] {
 
 async function serve(
   started: Started,
-  noWait: boolean,
-  foreground: boolean,
+  { noWait, foreground, adopts }: Readonly<Record<'noWait' | 'foreground' | 'adopts', boolean>>,
   interrupt: Interrupt,
   output: Output,
 ): Promise<number> {
@@ -124,7 +123,7 @@ async function serve(
     if (!foreground) return code;
     await stay(started, interrupt, output);
   } catch (error) {
-    await takeBack(started.place, nodesOf(started), output.say);
+    await undoStart(started.place, nodesOf(started), adopts, output.say);
     throw error;
   }
   if (started.node === null) await shutDownGuest(started.place, bounds.guestShutdownMs, output);

@@ -7,7 +7,8 @@ import type { ReplicaStatus, SyncRecord } from '../../../src/api/admin/status.js
 import { hasEnded } from '../../../src/lib/guest-processes.js';
 import { signal } from '../../../src/lib/processes.js';
 import { waitUntil } from '../../../src/lib/time.js';
-import { falcon } from '../live-cluster.js';
+import { startProgram } from '../consoles.js';
+import { cli, falcon } from '../live-cluster.js';
 import type { LiveCluster } from '../live-cluster.js';
 import type { Ran } from '../network.js';
 import { allRounds } from '../rounds.js';
@@ -79,8 +80,13 @@ export const daemonDies: Step = async (t, bed) => {
 
 export const allDaemonsDie: Step = async (t, bed) => {
   const { cluster } = bed;
-  const { guest } = await bed.protected();
+  const { guest, node } = await bed.protected();
   await Promise.all((await cluster.replicas()).map((replica) => cluster.kill(replica)));
+  const alone = startProgram(t, process.execPath, [cli, 'up', cluster.directory, '--node', node]);
+  await alone.out.expect(/process \d+/);
+  alone.stop();
+  await alone.status;
+  t.notOk(hasEnded(guest.pid!), 'an interrupted start leaves the guest that it found');
   t.match(await cluster.up(), { status: 0 });
   await bed.expectServed(t);
   t.equal((await bed.protected()).guest.pid, guest.pid, 'the same QEMU serves');
